@@ -1,5 +1,16 @@
 package auditformat
 
+// Every audit line has a sequence number (Seq) and the hash of the line before it. A trusted hash of
+// the last line therefore proves all earlier ones. This file also finds out what was damaged, in
+// two passes:
+//
+//  1. Add reads the file forward, and cuts it into pieces wherever the chain breaks.
+//  2. Finish walks backward from the trusted hash, and looks for the piece with each expected line.
+//     Lines without a piece were removed, and pieces that are left over were inserted.
+//
+// For example, if line 5 of 9 is edited, the pieces are 1-5 and 6-9. The trusted hash proves 6-9.
+// Line 6 then gives the original hash of line 5, which the first piece does not end with.
+
 import (
 	"bytes"
 	"cmp"
@@ -14,6 +25,11 @@ const MaxProblems = 100
 
 // maxPieces bounds the memory for a file that is damaged throughout.
 const maxPieces = 2 * SegmentLines
+
+const (
+	noSeq   = 0  // the Seq of text that is not an audit line
+	noPiece = -1 // the index of a piece that was not found
+)
 
 // A Span is a range of lines that a file must hold.
 type Span struct {
@@ -44,13 +60,17 @@ type Chain struct {
 
 // A piece is a run of chained audit lines, or a run of other text.
 type piece struct {
-	fleet.AuditRange              // zero for text that is not an audit line
-	line, lines      int          // where it starts in the file, and its length
+	fleet.AuditRange              // noSeq for text that is not an audit line
+	line             int          // the line number at which it starts in the file
+	lines            int          // its length
 	prev             fleet.Digest // the hash that its first line claims for the line before
 	hash             fleet.Digest // the hash of its last line
-	good, bad        uint64       // the first altered line is in the range (good, bad]; bad is 0 if none is known
 	cut              bool         // the text is a truncated audit line
 	used             bool         // follow has accounted for it
+
+	// Chain.Original knows only some lines, so it narrows the first edit down to a range: after
+	// lastGood, and no later than firstBad. firstBad is noSeq if it has found no edit.
+	lastGood, firstBad uint64
 }
 
 func (p *piece) lineOf(seq uint64) int { return p.line + int(seq-p.First) }
@@ -60,16 +80,17 @@ func (p *piece) isStray() bool {
 	if p.used {
 		return false
 	}
-	return p.First == 0 || p.lines == 1
+	return p.First == noSeq || p.lines == 1
 }
 
-// Add takes the next line of the file, without its line feed.
+// Add takes the next line of the file, without its line feed. complete is false if a missing line
+// feed shows that the line was cut off.
 func (c *Chain) Add(line []byte, complete bool) {
 	c.line++
 	seq := SeqOf(line)
 	prev, ok := PrevOf(line)
 	if !ok || !complete {
-		seq = 0
+		seq = noSeq
 	}
 
 	p := c.openPiece()
@@ -82,7 +103,7 @@ func (c *Chain) Add(line []byte, complete bool) {
 			AuditRange: fleet.AuditRange{First: seq},
 			line:       c.line,
 			prev:       prev,
-			good:       seq - 1,
+			lastGood:   seq - 1,
 			cut:        isTruncated(line, complete),
 		})
 		p = &c.pieces[len(c.pieces)-1]
@@ -92,13 +113,13 @@ func (c *Chain) Add(line []byte, complete bool) {
 	p.hash = fleet.Sum(line)
 
 	// Only the first altered line matters, because it changes the hashes of all later ones.
-	if seq == 0 || p.bad != 0 || c.Original == nil {
+	if seq == noSeq || p.firstBad != noSeq || c.Original == nil {
 		return
 	}
 	if same, known := c.Original(seq, p.hash); same {
-		p.good = seq
+		p.lastGood = seq
 	} else if known {
-		p.bad = seq
+		p.firstBad = seq
 	}
 }
 
@@ -114,11 +135,11 @@ func (c *Chain) openPiece() *piece {
 	return p
 }
 
-// continues reports whether a line extends p. seq is 0 for text that is not an audit line.
+// continues reports whether a line extends p.
 func (c *Chain) continues(p *piece, seq uint64, prev fleet.Digest) bool {
-	if seq == 0 || p.First == 0 {
+	if seq == noSeq || p.First == noSeq {
 		// Other text never shares a piece with audit lines.
-		return seq == 0 && p.First == 0
+		return seq == noSeq && p.First == noSeq
 	}
 
 	// Spans are verified separately, so no piece crosses the edge of one.
@@ -144,19 +165,26 @@ func (c *Chain) report(line int, format string, args ...any) {
 // proves it.
 func (c *Chain) Finish() (before fleet.Digest, known bool) {
 	if c.overflow {
-		c.report(c.pieces[1].line, "damaged throughout: the chain breaks here and in over %d other places", maxPieces-2)
+		// Every piece but the first starts at a break, and the message names one of those.
+		const otherBreaks = maxPieces - 2
+		firstBreak := c.pieces[1].line
+		c.report(firstBreak, "damaged throughout: the chain breaks here and in over %d other places", otherBreaks)
 		return before, false
 	}
 
-	after := len(c.pieces)
-	for _, s := range slices.Backward(c.Spans) {
-		before, known, after = c.follow(s, after)
+	// The walk starts past the last piece. It ends with the first span, whose result is returned.
+	position := len(c.pieces)
+	for _, span := range slices.Backward(c.Spans) {
+		var preceding expectedLine
+		preceding, position = c.follow(span, position)
+		before = preceding.hash
+		known = preceding.known && preceding.proven
 	}
 
 	for _, p := range c.pieces {
 		switch {
 		case p.used: // follow has reported its problems
-		case p.First == 0:
+		case p.First == noSeq:
 			c.report(p.line, "inserted: text that is not an audit line")
 		default:
 			c.report(p.line, "inserted: Seq %s does not belong here", p.AuditRange)
@@ -167,20 +195,20 @@ func (c *Chain) Finish() (before fleet.Digest, known bool) {
 	return before, known
 }
 
-// follow verifies a span backward, because each line contains the hash of the previous one.
-// The argument after is the index of the piece that follows the span. It returns the hash of the
-// line before the span, whether the file proves that hash, and the value of after for the previous span.
-func (c *Chain) follow(s Span, after int) (_ fleet.Digest, proven bool, first int) {
+// follow walks a span backward, and reports its problems. position is the index of the piece that
+// was visited last; in an intact file, the next one to visit is right before it. follow returns what
+// the file claims about the line before the span, and the position that it has reached.
+func (c *Chain) follow(s Span, position int) (preceding expectedLine, reached int) {
 	want := expectedLine{seq: s.Last, hash: s.Hash, known: s.Known, proven: true}
 	for want.seq >= s.First {
-		i := c.find(s.First, want.seq, want.hash, after)
-		if i < 0 || c.pieces[i].Last < want.seq {
+		i := c.find(s, want, position)
+		if i == noPiece || c.pieces[i].Last < want.seq {
 			// No piece has the line. Skip back to the end of the closest piece, or out of the span.
 			lost := fleet.AuditRange{First: s.First, Last: want.seq}
-			if i >= 0 {
+			if i != noPiece {
 				lost.First = c.pieces[i].Last + 1
 			}
-			c.reportLost(lost, i, after)
+			c.reportLost(lost, i, position)
 			want.seq = lost.First - 1
 			want.known = false
 			continue
@@ -193,20 +221,25 @@ func (c *Chain) follow(s Span, after int) (_ fleet.Digest, proven bool, first in
 			c.report(p.lineOf(repeated.First), "inserted: Seq %s appears twice", repeated)
 			want.known = false // p.hash belongs to a later line, so it cannot be compared
 		}
-		if i > after {
-			// Either piece could have moved. Report the shorter one.
-			moved := p
-			if c.pieces[after].lines < p.lines {
-				moved = &c.pieces[after]
-			}
-			c.report(moved.line, "reordered: Seq %s is out of place", moved.AuditRange)
+		if i > position {
+			c.reportReordered(p, &c.pieces[position])
 		}
 
 		intact := c.reportEdits(p, want)
 		want = expectedLine{seq: p.First - 1, hash: p.prev, known: true, proven: intact}
-		after = i
+		position = i
 	}
-	return want.hash, want.known && want.proven, after
+	return want, position
+}
+
+// reportReordered reports that p comes after its successor in the file. Either piece could have
+// moved, so it blames the shorter one.
+func (c *Chain) reportReordered(p, successor *piece) {
+	moved := p
+	if successor.lines < p.lines {
+		moved = successor
+	}
+	c.report(moved.line, "reordered: Seq %s is out of place", moved.AuditRange)
 }
 
 // An expectedLine is the line that follow looks for next.
@@ -221,35 +254,43 @@ type expectedLine struct {
 // shows no sign of any.
 func (c *Chain) reportEdits(p *piece, want expectedLine) (intact bool) {
 	seq := want.seq
-	differs := want.known && p.hash != want.hash // according to the next line, or to the span
-	edited := p.bad != 0 && p.bad <= seq         // according to Chain.Original
+	differs := want.known && p.hash != want.hash       // according to the next line, or to the span
+	edited := p.firstBad != noSeq && p.firstBad <= seq // according to Chain.Original
 
 	switch {
-	case edited && p.bad < seq:
-		c.report(p.lineOf(p.good+1), "edited: the first change is at Seq %s, and the chain was recomputed up to Seq %d",
-			fleet.AuditRange{First: p.good + 1, Last: p.bad}, seq)
+	case edited && p.firstBad < seq:
+		// The piece continues past an edited line, so the later hashes were forged to match.
+		suspects := fleet.AuditRange{First: p.lastGood + 1, Last: p.firstBad}
+		c.report(p.lineOf(suspects.First), "edited: the first change is at Seq %s, and the chain was recomputed up to Seq %d",
+			suspects, seq)
 	case edited, differs && want.proven:
 		c.report(p.lineOf(seq), "edited: Seq %d does not match its hash", seq)
-	case differs && p.good != seq:
+	case differs && p.lastGood != seq:
+		// The expected hash may itself be wrong, and Chain.Original has not confirmed this line.
 		c.report(p.lineOf(seq), "possibly edited: Seq %d does not match the hash in the next line, which was edited", seq)
 	}
 	return !edited && !differs
 }
 
-// find returns the unused piece that holds line seq or else ends closest before it, or -1.
-func (c *Chain) find(first, seq uint64, want fleet.Digest, after int) int {
-	best := -1
+// find returns the index of the span's unused piece that best fits the expected line, or noPiece.
+// In order of preference, that piece:
+//
+//  1. ends with exactly that line and hash;
+//  2. has that Seq, and is the closest one before position;
+//  3. has that Seq elsewhere, or else ends closest before it.
+func (c *Chain) find(s Span, want expectedLine, position int) int {
+	best := noPiece
 	for i := range c.pieces {
 		p := &c.pieces[i]
-		if p.used || p.First < first || p.First > seq {
+		if p.used || p.First < s.First || p.First > want.seq {
 			continue
 		}
-		if p.Last == seq && p.hash == want {
+		if p.Last == want.seq && p.hash == want.hash {
 			return i
 		}
 
-		endsCloser := best < 0 || min(p.Last, seq) > c.pieces[best].Last
-		holdsInOrder := p.Last >= seq && i < after
+		endsCloser := best == noPiece || min(p.Last, want.seq) > c.pieces[best].Last
+		holdsInOrder := p.Last >= want.seq && i < position
 		if endsCloser || holdsInOrder {
 			best = i
 		}

@@ -1,5 +1,9 @@
 package auditformat
 
+// An export is a signed checkpoint on its first line, followed by audit lines. Each audit line has
+// the hash of the one before it, and the checkpoint has the hash of the last. This file decodes an
+// export and verifies its checkpoint. It leaves the hashes of the lines to a Chain.
+
 import (
 	"bufio"
 	"bytes"
@@ -39,8 +43,8 @@ type ExportReport struct {
 	To      string             `json:"To,omitempty"`    // the time of the last line
 	Epoch   uint32             `json:"Epoch,omitempty"` // the epoch of the last line; set after a restore
 
-	// Trust names the signers' keys. Former voters can still sign under an old one, so compare it
-	// with a trust floor.
+	// Trust names the signers' keys. Former voters can still sign under an old version of it, so
+	// compare it with the oldest version that you accept.
 	Trust *identity.Trust `json:"-"`
 
 	UTF16        bool                 `json:"UTF16,omitempty"` // the file was converted, which can change its text
@@ -57,53 +61,69 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 		return nil, err
 	}
 
-	var c Chain
-	var last []byte
-	for more := true; more; {
+	var chain Chain
+	var lastLine []byte
+	hasCheckpoint := false
+	for atEnd := false; !atEnd; {
+		// A last line without a line feed arrives together with io.EOF.
 		line, err := readExportLine(in)
-		if err != nil && err != io.EOF {
-			return nil, fmt.Errorf("after line %d: %w", c.line, err)
+		atEnd = err == io.EOF
+		if err != nil && !atEnd {
+			return nil, fmt.Errorf("after line %d: %w", chain.line, err)
 		}
-		more = err == nil
-		if c.line == 0 {
-			line = bytes.TrimPrefix(line, []byte("\ufeff"))
+		if chain.line == 0 {
+			line = bytes.TrimPrefix(line, []byte("\ufeff")) // a byte order mark
 		}
 
-		switch text := bytes.TrimRight(line, "\r\n"); {
-		case len(line) == 0:
-			// The end of the file.
-		case len(text) == 0:
-			// A blank line only counts toward line numbers.
-			c.line++
-		case c.Spans == nil:
-			c.line++
-			if !report.begin(&c, text) {
+		// Problems refer to line numbers, so also count the lines that are not added to the chain.
+		text := bytes.TrimRight(line, "\r\n")
+		switch {
+		case len(line) == 0: // the end of the file
+		case len(text) == 0: // a blank line
+			chain.line++
+		case !hasCheckpoint:
+			chain.line++
+			hasCheckpoint = report.readCheckpoint(&chain, text)
+			if !hasCheckpoint {
 				return report, nil
 			}
 		default:
-			c.Add(text, true)
-			last = append(last[:0], text...)
-			report.Lines++
-			report.To = TimeOf(text)
-			if report.Lines == 1 {
-				report.From = report.To
-			}
+			report.addLine(&chain, text)
+			lastLine = append(lastLine[:0], text...) // the next read overwrites text
 		}
 	}
 
-	if c.Spans == nil {
-		c.report(1, "no checkpoint: the file is empty")
+	if !hasCheckpoint {
+		chain.report(1, "no checkpoint: the file is empty")
 	}
-	c.Finish()
+	report.finish(&chain, lastLine)
+	return report, nil
+}
+
+// addLine counts a line that follows the checkpoint, and adds it to the chain.
+func (report *ExportReport) addLine(chain *Chain, text []byte) {
+	const complete = true // an export does not need a final line feed
+	chain.Add(text, complete)
+
+	report.Lines++
+	report.To = TimeOf(text)
+	if report.Lines == 1 {
+		report.From = report.To
+	}
+}
+
+// finish verifies the chain, and fills in the epoch and the problems.
+func (report *ExportReport) finish(chain *Chain, lastLine []byte) {
+	chain.Finish()
 
 	var record fleet.AuditRecord
-	if json.Unmarshal(last, &record) == nil { // the chain check has already reported an unparsable line
+	if json.Unmarshal(lastLine, &record) == nil { // the chain check has already reported an unparsable line
 		report.Epoch = record.Epoch
 	}
-	listed := min(len(c.Problems), MaxProblems)
-	report.Problems = c.Problems[:listed]
-	report.MoreProblems = len(c.Problems) - listed
-	return report, nil
+
+	listed := min(len(chain.Problems), MaxProblems)
+	report.Problems = chain.Problems[:listed]
+	report.MoreProblems = len(chain.Problems) - listed
 }
 
 // readExportLine returns the next line, which is valid until the next read. It replaces an
@@ -117,64 +137,75 @@ func readExportLine(in *bufio.Reader) ([]byte, error) {
 	return line, err
 }
 
-// begin reads the checkpoint, and reports whether it is valid.
-func (report *ExportReport) begin(c *Chain, line []byte) bool {
+// readCheckpoint verifies the first line, and tells the chain which lines and hashes to expect. If
+// the checkpoint is invalid, it records that as the only problem, and returns false.
+func (report *ExportReport) readCheckpoint(chain *Chain, line []byte) bool {
 	const opening = `{"Checkpoint":`
-	p, err := parseCheckpoint(line)
+	var checkpoint *verifiedCheckpoint
+	var err error
 	switch {
 	case SeqOf(line) != 0:
 		err = errors.New(`no checkpoint: the first line was removed, or "fleet audit export" did not write this file`)
 	case !bytes.HasPrefix(line, []byte(opening)):
 		err = errors.New("no checkpoint: this is not an audit export, or it was reformatted, or compressed with something other than gzip")
+	default:
+		checkpoint, err = parseCheckpoint(line)
 	}
 	if err != nil {
-		report.Problems = []fleet.AuditProblem{{Line: c.line, Message: err.Error()}}
+		report.Problems = []fleet.AuditProblem{{Line: chain.line, Message: err.Error()}}
 		return false
 	}
 
-	report.FleetId = p.FleetId
-	report.Signers = p.signers
-	report.Seq = p.Seq
-	report.Gaps = p.Gaps
-	report.Trust = p.trust
+	report.FleetId = checkpoint.FleetId
+	report.Signers = checkpoint.signers
+	report.Seq = checkpoint.Seq
+	report.Gaps = checkpoint.Gaps
+	report.Trust = checkpoint.trust
 
-	c.Spans = p.spans
-	c.Original = func(seq uint64, hash fleet.Digest) (same, known bool) {
-		// Marks has dashes for a line in a gap.
-		at := p.Mark(seq)
-		known = at >= 0 && at < len(p.Marks) && p.Marks[at] != '-'
-		return known && strings.HasPrefix(p.Marks[at:], MarkOf(hash)), known
-	}
+	chain.Spans = checkpoint.spans
+	chain.Original = checkpoint.matchesMark
 	return true
+}
+
+// matchesMark compares a line's hash with its mark: the first digits of its original hash. A
+// checkpoint has marks for only a sample of the lines, and known is false for the others.
+func (p *Checkpoint) matchesMark(seq uint64, hash fleet.Digest) (same, known bool) {
+	at := p.Mark(seq)
+	if at < 0 || at >= len(p.Marks) {
+		return false, false
+	}
+	if p.Marks[at] == '-' { // the line is in a declared gap
+		return false, false
+	}
+	return strings.HasPrefix(p.Marks[at:], MarkOf(hash)), true
 }
 
 // decodeExport returns the text of an export as uncompressed UTF-8. It sets report.UTF16 if it converts it.
 func decodeExport(r io.Reader, report *ExportReport) (*bufio.Reader, error) {
 	in := bufio.NewReader(r)
-	start, err := in.Peek(2)
-	if string(start) == gzipMagic {
-		var z *gzip.Reader
-		if z, err = gzip.NewReader(in); err != nil {
+	magic, peekErr := in.Peek(len(gzipMagic))
+	if peekErr == nil && string(magic) == gzipMagic {
+		z, err := gzip.NewReader(in)
+		if err != nil {
 			return nil, fmt.Errorf("damaged gzip file: %w", err)
 		}
 		in = bufio.NewReader(gzipReader{z})
-		start, err = in.Peek(2)
+		magic, peekErr = in.Peek(len(bomLittleEndian))
 	}
-	if err != nil && err != io.EOF {
-		return nil, err
+	if peekErr != nil && peekErr != io.EOF { // a file that is too short fails verification instead
+		return nil, peekErr
 	}
 
-	switch string(start) {
+	var text io.Reader = in
+	switch string(magic) {
 	case bomLittleEndian:
-		r = &utf16Reader{in: in, order: binary.LittleEndian}
+		text = &utf16Reader{in: in, order: binary.LittleEndian}
 		report.UTF16 = true
 	case bomBigEndian:
-		r = &utf16Reader{in: in, order: binary.BigEndian}
+		text = &utf16Reader{in: in, order: binary.BigEndian}
 		report.UTF16 = true
-	default:
-		r = in
 	}
-	return bufio.NewReaderSize(r, MaxExportLine), nil
+	return bufio.NewReaderSize(text, MaxExportLine), nil
 }
 
 // utf16Reader converts UTF-16 to UTF-8.

@@ -1,6 +1,8 @@
 package filecopy
 
-// Both sides of the action fleet:collect.
+// A collection (the action fleet:collect) is a copy in reverse. The host runs SendCollected, which
+// lists its files in a manifest and answers requests. The client runs Collect, which fetches that
+// manifest and the chunks that it lacks, and then confirms that it has stored them.
 
 import (
 	"context"
@@ -17,6 +19,9 @@ import (
 	"fleet/node/fleet"
 )
 
+// noCommand is the command ID in the client's requests. Only a request to a peer needs one.
+const noCommand fleet.CommandID = ""
+
 // SendCollected sends a host's files to the client.
 func (p *Peer) SendCollected(ctx context.Context, t *Task, o *Order) error {
 	conn, err := p.admit(ctx, o.ClientKey, t.Ticket)
@@ -25,39 +30,48 @@ func (p *Peer) SendCollected(ctx context.Context, t *Task, o *Order) error {
 	}
 
 	files := &offer{uplink: &Uplink{Rate: o.Rate}, omitted: &omissions{}}
-	s := &Source{collected: true}
+	source := &Source{collected: true}
 
+	// Hashing can take longer than the client's read timeout. So scan in the background, while
+	// serve sends keepalives until the manifest is ready.
 	ctx, cancel := context.WithCancel(ctx)
 	var scanning sync.WaitGroup
 	defer scanning.Wait()
-	defer cancel()
-	scanning.Go(func() {
-		err := s.scan(ctx, s.expand(o.Sources), func(_, _ int64) {})
-		files.update(func() {
-			files.m = s.Manifest
-			files.content = s
-			files.err = err
-		})
-	})
-	if err := files.serve(ctx, conn, func(int64) {}); err != nil {
+	defer cancel() // runs before the wait, and interrupts the scan
+	scanning.Go(func() { source.scanInto(ctx, files, o.Sources) })
+
+	ignoreProgress := func(int64) {}
+	if err := files.serve(ctx, conn, ignoreProgress); err != nil {
 		return err
 	}
 
-	scanning.Wait()
+	scanning.Wait() // after this, files.err can be read without its lock
 	if files.err != nil {
 		return files.err
 	}
-	fmt.Fprintf(t.Stdout, "files: %d, bytes: %d, sent: %d\n", s.Files, s.Size, files.uplink.Sent.Load())
-	return files.omitted.err(s.Manifest)
+	fmt.Fprintf(t.Stdout, "files: %d, bytes: %d, sent: %d\n", source.Files, source.Size, files.uplink.Sent.Load())
+	return files.omitted.err(source.Manifest)
+}
+
+// scanInto scans the files that match patterns, and publishes the result or the error in files.
+func (s *Source) scanInto(ctx context.Context, files *offer, patterns []string) {
+	ignoreProgress := func(_, _ int64) {}
+	err := s.scan(ctx, s.expand(patterns), ignoreProgress)
+	files.update(func() {
+		files.m = s.Manifest
+		files.content = s
+		files.err = err
+	})
 }
 
 // expand replaces patterns with their matches. As in a shell, a pattern without any stays as it is.
 // It also sets s.parents to the folders between each pattern's fixed part and its matches.
+// For example, /home/*/log/app.log matches /home/ann/log/app.log with the parents ann and log.
 func (s *Source) expand(sources []string) (paths []string) {
 	s.parents = map[string][]string{}
 	for _, source := range sources {
 		var matches []string
-		if _, err := os.Lstat(source); err != nil {
+		if _, err := os.Lstat(source); err != nil { // the name of an existing file is never a pattern
 			matches, _ = filepath.Glob(foldPattern(source)) // an invalid pattern has no matches
 
 			// As in a shell, a hidden file matches only a pattern that starts with a dot.
@@ -91,7 +105,8 @@ func fixedFolder(pattern string) string {
 	return folder
 }
 
-// foldPattern makes a pattern ignore case on Windows, except inside brackets.
+// foldPattern makes a pattern ignore case on Windows, except inside brackets: *.log becomes
+// *.[lL][oO][gG].
 func foldPattern(pattern string) string {
 	if runtime.GOOS != "windows" || !strings.ContainsAny(pattern, "*?[") {
 		return pattern
@@ -118,6 +133,7 @@ func (o *omissions) add(reason string) {
 	if len(o.reasons) == maxNotes {
 		o.more++
 	} else {
+		// Keep the end of a long message, which has the cause.
 		o.reasons = append(o.reasons, reason[max(0, len(reason)-maxError):])
 	}
 }
@@ -151,24 +167,17 @@ type Collected struct {
 func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string,
 	progress func(present, total int64)) (c Collected, err error) {
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	m, err := fetchManifest(conn, "", fleet.Digest{})
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	defer stop()
+
+	var anyDigest fleet.Digest // the host creates the manifest, so the client cannot know its digest
+	m, err := fetchManifest(conn, noCommand, anyDigest)
 	if err != nil {
 		return c, err
 	}
-
-	c = Collected{Files: m.Files, Size: m.Size, Notes: m.Notes}
-	for i := range m.entries {
-		e := &m.entries[i]
-		if m.Files == 1 && (e.Kind == kindFile || e.Kind == kindLink) {
-			c.OnlyFile = e.Path
-		}
-
-		// The host is not trusted to set special bits, or to let others write. The owner can always read.
-		e.Mode = e.Mode&0o755 | 0o400
-		if e.Kind == kindLink && leavesFolder(e.Target) {
-			return c, fmt.Errorf("the host sent the symbolic link %.100q, which leaves its folder", e.Path)
-		}
+	c, err = sanitizeCollection(m)
+	if err != nil {
+		return c, err
 	}
 
 	keep := permissions{uid: unset, gid: unset, mode: unset}
@@ -204,6 +213,25 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string,
 	return c, d.omitted.err(m)
 }
 
+// sanitizeCollection restricts the modes in a host's manifest, and rejects links that leave their
+// folder. It returns a summary of the manifest, even with an error.
+func sanitizeCollection(m *Manifest) (Collected, error) {
+	c := Collected{Files: m.Files, Size: m.Size, Notes: m.Notes}
+	for i := range m.entries {
+		e := &m.entries[i]
+		if m.Files == 1 && (e.Kind == kindFile || e.Kind == kindLink) {
+			c.OnlyFile = e.Path
+		}
+
+		// The host is not trusted to set special bits, or to let others write. The owner can always read.
+		e.Mode = e.Mode&0o755 | 0o400
+		if e.Kind == kindLink && leavesFolder(e.Target) {
+			return c, fmt.Errorf("the host sent the symbolic link %.100q, which leaves its folder", e.Path)
+		}
+	}
+	return c, nil
+}
+
 // collectFrom gets the missing chunks from a host, and puts the files in place. It returns the
 // number of bytes received, even with an error.
 func (d *destination) collectFrom(ctx context.Context, conn net.Conn) (received int64, err error) {
@@ -214,7 +242,7 @@ func (d *destination) collectFrom(ctx context.Context, conn net.Conn) (received 
 		return 0, err
 	}
 	if d.missing() != nil {
-		received, err = d.fetch(ctx, conn, "")
+		received, err = d.fetch(ctx, conn, noCommand)
 		if err != nil {
 			return received, err
 		}

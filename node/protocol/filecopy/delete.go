@@ -19,8 +19,8 @@ type deletion struct {
 	report  *Report
 }
 
-// run deletes from the folders that were copied. As in rsync, base is one of them only if a
-// source stood for its contents.
+// run deletes from the folders that were copied into base. As in rsync, copying "site/" deletes
+// extra files from base itself, but copying "site" deletes them only from base/site.
 func (x deletion) run(ctx context.Context, m *Manifest, base *os.Root) error {
 	children := map[string][]*entry{}
 	for i := range m.entries {
@@ -31,10 +31,10 @@ func (x deletion) run(ctx context.Context, m *Manifest, base *os.Root) error {
 }
 
 // walk descends from dir, whose path in the manifest is at. children has the manifest's entries by
-// folder. copied is false only for a base that merely contains the copied folders: nothing is
+// folder. prune is false only for a base that merely contains the copied folders: nothing is
 // deleted from it, and those folders may be mount points.
-func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children map[string][]*entry, copied bool) error {
-	if copied {
+func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children map[string][]*entry, prune bool) error {
+	if prune {
 		names, err := extraNames(dir, children[at])
 		if err != nil {
 			return err
@@ -59,8 +59,9 @@ func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children ma
 		if err != nil {
 			return pathError(dir, name, err)
 		}
-		if !copied || x.sameMount(dir, child, e.Path) {
-			err = x.walk(ctx, child, e.Path, children, true)
+		if !prune || !x.skipMountPoint(dir, child, e.Path) {
+			const pruneChild = true // every folder of the manifest was copied
+			err = x.walk(ctx, child, e.Path, children, pruneChild)
 		}
 		closeErr := child.Close()
 		if err := cmp.Or(err, closeErr); err != nil {
@@ -73,27 +74,41 @@ func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children ma
 // extraNames lists a folder, except for the wanted entries and partial files.
 func extraNames(dir *os.Root, wanted []*entry) ([]string, error) {
 	names, err := readNames(dir)
+	if err != nil {
+		return nil, err
+	}
+
 	keep := map[string]bool{}
 	for _, e := range wanted {
 		name := path.Base(e.Path)
 		_, found := slices.BinarySearch(names, name)
 		keep[name] = found
-		if found {
-			continue
-		}
-
-		// A file system that ignores case or normalizes Unicode can list it under another name.
-		if info, err := dir.Lstat(name); err == nil {
-			for _, other := range names {
-				listed, _ := dir.Lstat(other) // nil is not the same file
-				if strings.EqualFold(name, other) || os.SameFile(info, listed) {
-					keep[other] = true
-				}
+		if !found {
+			for _, spelling := range otherSpellings(dir, name, names) {
+				keep[spelling] = true
 			}
 		}
 	}
 
-	return slices.DeleteFunc(names, func(name string) bool { return keep[name] || strings.HasPrefix(name, partialPrefix) }), err
+	stays := func(name string) bool { return keep[name] || strings.HasPrefix(name, partialPrefix) }
+	return slices.DeleteFunc(names, stays), nil
+}
+
+// otherSpellings returns the listed names that refer to the same file as name. A file system that
+// ignores case or normalizes Unicode can list a copied README as readme, which must not be deleted.
+func otherSpellings(dir *os.Root, name string, listed []string) (spellings []string) {
+	info, err := dir.Lstat(name)
+	if err != nil {
+		return nil
+	}
+
+	for _, other := range listed {
+		otherInfo, _ := dir.Lstat(other) // after an error it is nil, for which SameFile is false
+		if strings.EqualFold(name, other) || os.SameFile(info, otherInfo) {
+			spellings = append(spellings, other)
+		}
+	}
+	return spellings
 }
 
 // remove deletes a file or tree. Excluded files and mounts stay, with the folders above them.
@@ -135,7 +150,7 @@ func (x deletion) empty(ctx context.Context, parent *os.Root, name, at string) (
 		return false, pathError(parent, name, err)
 	}
 	defer dir.Close()
-	if !x.sameMount(parent, dir, at) {
+	if x.skipMountPoint(parent, dir, at) {
 		return false, nil
 	}
 
@@ -152,17 +167,23 @@ func (x deletion) empty(ctx context.Context, parent *os.Root, name, at string) (
 	return emptied, listErr
 }
 
-// sameMount reports whether a folder is on its parent's mount, and records it if not.
-func (x deletion) sameMount(parent, dir *os.Root, at string) bool {
+// skipMountPoint reports whether dir must be skipped because it may be on another mount than its
+// parent. If so, it adds dir to the report.
+func (x deletion) skipMountPoint(parent, dir *os.Root, at string) bool {
 	mount := mountOf(dir)
-	same := mount != "" && mount == mountOf(parent)
-	if !same && len(x.report.Mounts) < maxNotes {
+	if mount != "" && mount == mountOf(parent) {
+		return false
+	}
+
+	if len(x.report.Mounts) < maxNotes {
 		x.report.Mounts = append(x.report.Mounts, fmt.Sprintf("%.200s", at))
 	}
-	return same
+	return true
 }
 
-// mountOf identifies a folder's mount, or returns "". A bind mount can have its parent's device.
+// mountOf identifies a folder's mount, or returns "" if it cannot. The device number is not enough,
+// because a bind mount can have its parent's. So on Linux, it adds the ID from a line such as
+// "mnt_id: 29" in the descriptor's fdinfo.
 func mountOf(dir *os.Root) string {
 	f, info, err := openExisting(dir, ".", kindFolder)
 	if err != nil {

@@ -1,5 +1,15 @@
 package filecopy
 
+// A destination receives a copy in four steps:
+//
+//  1. survey (survey.go) looks for conflicts, without writing.
+//  2. prepare creates a partial file beside each file that changes. It fills in the chunks that the
+//     old file or an interrupted attempt already has.
+//  3. fetch (fetch.go) gets the remaining chunks from a sender.
+//  4. commit (commit.go) renames the partial files into place.
+//
+// Meanwhile, other hosts can fetch the chunks that have arrived, through has, open and read.
+
 import (
 	"cmp"
 	"context"
@@ -28,11 +38,11 @@ const partialPrefix = ".fleet-partial-"
 type destination struct {
 	m       *Manifest
 	base    string
-	rename  string // the new name of a single file
-	writer  string // distinguishes the partial files of hosts that share a file system
-	store   bool   // see Order.Store
-	want    permissions
-	omitted *omissions // set for a collection; if nil, all files are required
+	rename  string      // the new name of a single file
+	writer  string      // distinguishes the partial files of hosts that share a file system
+	store   bool        // the files go to the host's own file store, and not to a path that the user chose
+	want    permissions // the owner and mode that the user asked for
+	omitted *omissions  // set for a collection; if nil, all files are required
 
 	deletion *deletion // nil without --delete
 
@@ -105,12 +115,14 @@ func resumable(err error) bool {
 	return Retryable(err) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// pathOf returns the path below d.base at which an entry is written.
+// pathOf returns the path below d.base at which an entry is written: the new name of a single file,
+// a temporary path in a staged folder, or else its path in the manifest.
 func (d *destination) pathOf(e *entry) string {
 	return cmp.Or(d.rename, d.staged[e.Path], e.Path)
 }
 
-// swaps reports whether an entry is a folder that replaces a file or link.
+// swaps reports whether an entry is a folder that replaces a file or link. That is the top of a
+// staged tree, whose own parent is not staged.
 func (d *destination) swaps(e *entry) bool {
 	return d.staged[e.Path] != "" && d.staged[path.Dir(e.Path)] == ""
 }
@@ -118,7 +130,9 @@ func (d *destination) swaps(e *entry) bool {
 // partialName returns the name of a file's partial file. It is the same in every attempt, so that
 // a copy can resume, and its length does not depend on the name.
 func (d *destination) partialName(name string) string {
-	return partialPrefix + fleet.Sum([]byte(d.writer + "/" + name)).String()[:24] + "~"
+	const hexDigits = 24
+	digest := fleet.Sum([]byte(d.writer + "/" + name))
+	return partialPrefix + digest.String()[:hexDigits] + "~"
 }
 
 // paths returns the whole paths of an entry and of its partial file.
@@ -162,7 +176,9 @@ func (d *destination) prepare(ctx context.Context) error {
 				d.created = append(d.created, filepath.Join(d.base, cmp.Or(d.rename, e.Path)))
 			}
 		}
-		if d.swaps(e) { // what a crash left may be from another source
+
+		// A staged folder that a crash left behind may have the files of another copy, so start over.
+		if d.swaps(e) {
 			if err := rmtree.In(dir, name); err != nil {
 				return err
 			}
@@ -185,26 +201,24 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 	if err != nil {
 		return err
 	}
-	if old != nil {
+	replaces := old != nil
+	if replaces {
 		defer old.Close()
-		// Keep a file that already has the right content, unless it has several hard links and needs
-		// new permissions: changing them in place would affect the other links.
-		safeInPlace := idOf(info).links == 1 || d.want.of(e, info) == permissionsOf(info)
-		if info.Size() == e.Size && safeInPlace && d.verify(ctx, e, old) == nil {
-			_ = dir.Remove(d.partialName(name)) // of an abandoned copy, if any
+		if d.canKeep(ctx, e, old, info) {
+			_ = dir.Remove(d.partialName(name)) // an abandoned copy may have left one
 			for c := range d.m.chunksOf(e) {
-				d.mark(c)
+				d.markPresent(c)
 			}
 			return nil
 		}
 	}
 
-	f, err := d.createPartial(e, dir, d.partialName(name), old != nil)
+	f, err := d.createPartial(e, dir, d.partialName(name), replaces)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if old != nil && !hasPermissions { // Windows has no mode 0600 to protect the partial file, so copy the ACL now
+	if replaces && !hasPermissions { // Windows has no mode 0600 to protect the partial file, so copy the ACL now
 		if err := private.CopyAttributes(old, f); err != nil {
 			return err
 		}
@@ -216,6 +230,22 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 	return f.Close()
 }
 
+// canKeep reports whether an existing file has the right content, and can stay in place.
+func (d *destination) canKeep(ctx context.Context, e *entry, old *os.File, info fs.FileInfo) bool {
+	// Changing the permissions of a file in place would also change those of its other hard links.
+	hasOtherLinks := idOf(info).links != 1
+	if hasOtherLinks && d.want.of(e, info) != permissionsOf(info) {
+		return false
+	}
+	return info.Size() == e.Size && d.verify(ctx, e, old) == nil
+}
+
+// loadChunk reads a chunk from f into d.buffer, and reports whether it has the right checksum. Once
+// ctx is canceled, it reads nothing and returns false.
+func (d *destination) loadChunk(ctx context.Context, f *os.File, c chunk) bool {
+	return ctx.Err() == nil && c.read(f, d.buffer) == nil
+}
+
 // reuseChunks finds the chunks of a file that are already on this host, and checks that the rest
 // fits on the disk. old is the file that is being replaced, or nil.
 func (d *destination) reuseChunks(ctx context.Context, e *entry, dir *os.Root, partial, old *os.File) error {
@@ -223,8 +253,8 @@ func (d *destination) reuseChunks(ctx context.Context, e *entry, dir *os.Root, p
 	var missing []chunk
 	device := d.partials[e].device
 	for c := range d.m.chunksOf(e) {
-		if ctx.Err() == nil && c.read(partial, d.buffer) == nil {
-			d.mark(c)
+		if d.loadChunk(ctx, partial, c) {
+			d.markPresent(c)
 		} else {
 			missing = append(missing, c)
 			d.needed[device] += c.size
@@ -239,7 +269,7 @@ func (d *destination) reuseChunks(ctx context.Context, e *entry, dir *os.Root, p
 
 	// Chunks that are unchanged in the old file need not be transferred.
 	for _, c := range missing {
-		if old != nil && ctx.Err() == nil && c.read(old, d.buffer) == nil {
+		if old != nil && d.loadChunk(ctx, old, c) {
 			if err := d.write(partial, c); err != nil {
 				return err
 			}
@@ -257,6 +287,8 @@ func (d *destination) checkSpace(dir *os.Root, needed int64) error {
 		return nil
 	}
 
+	// A user's copy can fill the disk up to a small reserve. The file store must stop earlier,
+	// before free space counts as low.
 	reserve := min(disk.Floor, space.Total/100)
 	free := max(0, space.Free-reserve)
 	if d.store {
@@ -330,6 +362,7 @@ func (d *destination) createPartial(e *entry, dir *os.Root, name string, replace
 	return f, nil
 }
 
+// openPartial reopens an entry's partial file, which must still be the one that prepare recorded.
 func (d *destination) openPartial(e *entry, dir *os.Root, name string) (*os.File, error) {
 	f, info, err := openRegular(dir, d.partialName(name), os.O_RDWR)
 	replaced := err == nil && idOf(info) != d.partials[e]
@@ -349,16 +382,17 @@ func (d *destination) verify(ctx context.Context, e *entry, f *os.File) error {
 	return nil
 }
 
-// write stores the verified chunk in d.buffer.
+// write writes a chunk to f. The caller has loaded it into d.buffer, and verified it.
 func (d *destination) write(f *os.File, c chunk) error {
 	_, err := f.WriteAt(d.buffer[:c.size], c.offset)
 	if err == nil {
-		d.mark(c)
+		d.markPresent(c)
 	}
 	return err
 }
 
-func (d *destination) mark(c chunk) {
+// markPresent makes a chunk available to peers, and reports the progress.
+func (d *destination) markPresent(c chunk) {
 	d.have[c.number].Store(true)
 	d.present(c.size)
 }

@@ -14,7 +14,8 @@ import (
 	"strings"
 )
 
-// listing is a scan in progress.
+// listing walks the sources of a copy, and gathers the entries of its manifest. In a collection
+// (Source.collected), it runs on a host, where other users may control the files.
 type listing struct {
 	*Source
 	list      []entry        // in the same order as Source.originals
@@ -23,7 +24,7 @@ type listing struct {
 	folders   bool // some source is a folder
 	notes     []string
 	moreNotes int    // notes beyond maxNotes, which are only counted
-	mode      uint32 // see header.Mode
+	mode      uint32 // for a destination folder that must be created; 0 until mergeMode sets it
 	omitted   omissions
 }
 
@@ -57,21 +58,23 @@ func (l *listing) addSource(ctx context.Context, source string) error {
 	defer dir.Close()
 
 	info, err := dir.Lstat(name)
-	_, as := filepath.Split(source)
-	switch {
-	case err != nil:
+	if err != nil {
 		return pathError(nil, source, err)
-	case as == "" || as == "." || as == "..": // the source stands for its contents, as "site/" does
-		// When several source folders are merged, use the most restrictive combination of their modes.
-		common := cmp.Or(l.mode, folderBits) & modeOf(info)
-		sticky := (l.mode | modeOf(info)) & 0o1000
-		l.mode = common | sticky | 0o700
+	}
+
+	// The copy keeps the name that the user gave, even if that is a link to another name.
+	_, givenName := filepath.Split(source)
+	switch {
+	case givenName == "" || givenName == "." || givenName == "..":
+		// As in rsync, "site/" copies the folder's contents without the folder itself.
+		l.mergeMode(modeOf(info))
 		return l.addContents(ctx, dir, name, "")
 	case !info.IsDir() && !info.Mode().IsRegular():
 		return fmt.Errorf("%s is not a file or folder", source)
 	}
 
-	// A match of a pattern keeps the folders that the wildcards matched; see Source.expand.
+	// A match of a pattern keeps the folders that the wildcards matched. For example,
+	// /home/*/app.log lists the folder ann, and then ann/app.log.
 	folder := ""
 	for _, parent := range l.parents[source] {
 		folder = path.Join(folder, parent)
@@ -79,9 +82,21 @@ func (l *listing) addSource(ctx context.Context, source string) error {
 			return err
 		}
 	}
-	return l.add(ctx, dir, name, path.Join(folder, as))
+	return l.add(ctx, dir, name, path.Join(folder, givenName))
 }
 
+// mergeMode adds the mode of a source folder to l.mode. The contents of several folders can go to
+// one destination, which gets the most restrictive combination: the permissions that all of them
+// have, and the sticky bit if any has it. The owner always has full access.
+func (l *listing) mergeMode(mode uint32) {
+	const stickyBit, ownerBits = 0o1000, 0o700
+
+	common := cmp.Or(l.mode, folderBits) & mode
+	sticky := (l.mode | mode) & stickyBit
+	l.mode = common | sticky | ownerBits
+}
+
+// modeOf returns the mode that a file gets in the manifest.
 func modeOf(info fs.FileInfo) uint32 {
 	if !hasPermissions {
 		return uint32(info.Mode() & 0o755)
@@ -92,18 +107,30 @@ func modeOf(info fs.FileInfo) uint32 {
 	return uint32(info.Mode().Perm())
 }
 
-// locate follows the links in the path of a source.
+// locate follows the links in the path of a source. It returns an open folder, and the source's
+// name in it.
 func (l *listing) locate(source string) (*os.Root, string, error) {
 	if l.collected {
-		dir, name, err := resolve(source, nil)
-		if err != nil && !strings.HasPrefix(err.Error(), source) { // it names a parent, or a link's target
-			err = fmt.Errorf("%s: %w", source, err)
-		}
-		return dir, name, err
+		return locateOnHost(source)
 	}
+	return locateOnClient(source)
+}
 
-	info, err := os.Stat(source)
-	if err == nil && !info.IsDir() && !info.Mode().IsRegular() {
+// locateOnHost follows only the links that no other user controls, because the agent runs as root.
+func locateOnHost(source string) (*os.Root, string, error) {
+	dir, name, err := resolve(source, nil)
+
+	// An error may name only a parent folder or a link's target. Add the path that the user gave.
+	if err != nil && !strings.HasPrefix(err.Error(), source) {
+		err = fmt.Errorf("%s: %w", source, err)
+	}
+	return dir, name, err
+}
+
+// locateOnClient follows all links.
+func locateOnClient(source string) (*os.Root, string, error) {
+	info, statErr := os.Stat(source) // EvalSymlinks reports a path that cannot be reached
+	if statErr == nil && !info.IsDir() && !info.Mode().IsRegular() {
 		return nil, "", fmt.Errorf("%s is not a file or folder; save the data to a file first", source)
 	}
 	resolved, err := filepath.EvalSymlinks(source)
@@ -112,7 +139,7 @@ func (l *listing) locate(source string) (*os.Root, string, error) {
 	}
 
 	parent, name := filepath.Dir(resolved), filepath.Base(resolved)
-	if info != nil && info.IsDir() { // its parent may be unreadable
+	if statErr == nil && info.IsDir() { // open a folder directly, because its parent may be unreadable
 		parent, name = resolved, "."
 	}
 	dir, err := os.OpenRoot(parent)
@@ -165,7 +192,8 @@ func (l *listing) add(ctx context.Context, dir *os.Root, name, as string) error 
 	return context.Cause(ctx)
 }
 
-// insert merges folders of the same name.
+// insert adds an entry to the list. A path can occur twice only for two folders, which are merged,
+// or for the same file.
 func (l *listing) insert(e entry, from original) error {
 	if len(e.Path) > maxPath {
 		return fmt.Errorf("the path %.100s... is too long", from.path)
@@ -194,6 +222,7 @@ func leavesFolder(target string) bool {
 	return !filepath.IsLocal(target) || slices.Contains(strings.Split(filepath.ToSlash(target), "/"), "..")
 }
 
+// addContents lists everything in the folder name of parent, below the path as in the manifest.
 func (l *listing) addContents(ctx context.Context, parent *os.Root, name, as string) error {
 	l.folders = true
 	dir, err := openChild(parent, name)

@@ -1,5 +1,10 @@
 package filecopy
 
+// A host receives each file into a partial file beside its destination, and keeps that after an
+// interruption so that the copy can resume. Its name depends on the destination and not on the
+// copy, so two copies to the same place must take turns. Partial files can be anywhere, so each
+// copy also stores a list of its own, from which sweep finds the abandoned ones.
+
 import (
 	"context"
 	"errors"
@@ -36,18 +41,25 @@ type partialFiles struct {
 	writers map[string]fleet.CommandID
 }
 
-// claim waits until no other copy writes any of a destination's files, and lists them for sweep.
-func (p *partialFiles) claim(ctx context.Context, id fleet.CommandID, d *destination) (release func(finished bool), err error) {
-	var paths []string
+// temporaryPaths returns the paths that a copy writes before it renames them into place.
+func (d *destination) temporaryPaths() (paths []string) {
 	for i := range d.m.entries {
-		if e := &d.m.entries[i]; e.Kind != kindFolder {
+		e := &d.m.entries[i]
+		switch {
+		case e.Kind != kindFolder:
 			_, partial := d.paths(e)
 			paths = append(paths, partial)
-		} else if d.swaps(e) {
+		case d.swaps(e): // a folder that replaces a file or link has a temporary name too
 			paths = append(paths, filepath.Join(d.base, d.pathOf(e)))
 		}
 	}
+	return paths
+}
 
+// claim waits until no other copy writes any of a destination's files, and lists them for sweep.
+// The caller must call release. Unless the copy has finished, its list then stays for keepPartials.
+func (p *partialFiles) claim(ctx context.Context, id fleet.CommandID, d *destination) (release func(finished bool), err error) {
+	paths := d.temporaryPaths()
 	deadline := time.Now().Add(claimTimeout)
 	for {
 		other := p.tryClaim(id, paths)
@@ -67,22 +79,27 @@ func (p *partialFiles) claim(ctx context.Context, id fleet.CommandID, d *destina
 		} else {
 			_ = os.Chtimes(file, time.Time{}, time.Now()) // on failure, the partial files only expire sooner
 		}
-
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		maps.DeleteFunc(p.writers, func(_ string, writer fleet.CommandID) bool { return writer == id })
-		if len(p.writers) == 0 {
-			p.writers = nil // free the memory, since Go maps never shrink
-		}
+		p.dropClaims(id)
 	}
 
 	mkdirErr := os.MkdirAll(filepath.Dir(file), 0o700)
 	writeErr := private.Replace(file, list, 0o600)
 	if err := errors.Join(mkdirErr, writeErr); err != nil {
-		release(false)
+		const unfinished = false
+		release(unfinished)
 		return nil, err
 	}
 	return release, nil
+}
+
+// dropClaims lets other copies claim the paths of a command.
+func (p *partialFiles) dropClaims(id fleet.CommandID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.writers, func(_ string, writer fleet.CommandID) bool { return writer == id })
+	if len(p.writers) == 0 {
+		p.writers = nil // free the memory, since Go maps never shrink
+	}
 }
 
 // tryClaim takes all paths, or returns the command that has one of them.
@@ -108,15 +125,21 @@ func (p *partialFiles) tryClaim(id fleet.CommandID, paths []string) fleet.Comman
 func (p *partialFiles) sweep(now time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	lists, err := os.ReadDir(p.host.File(partialsFolder))
+
+	folder := p.host.File(partialsFolder)
+	lists, err := os.ReadDir(folder)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 
+	// After any other error, still sweep the lists that were read, and return all errors together.
 	for _, list := range lists {
-		if info, gone := list.Info(); gone == nil && now.Sub(info.ModTime()) > keepPartials {
-			err = errors.Join(err, p.removeLocked(filepath.Join(p.host.File(partialsFolder), list.Name())))
+		info, statErr := list.Info()
+		if statErr != nil || now.Sub(info.ModTime()) <= keepPartials {
+			continue
 		}
+		removeErr := p.removeLocked(filepath.Join(folder, list.Name()))
+		err = errors.Join(err, removeErr)
 	}
 	return err
 }

@@ -9,14 +9,15 @@ import (
 	"fleet/node/fleet"
 )
 
-// Route defines each host's senders. The sites form a binary tree, and so do the hosts of each
-// site, unless a chain is faster. A host requests data only from hosts that precede it, which
-// rules out cycles.
+// Route defines which hosts pass the data of a copy on to which. The sites form a binary tree, and
+// so do the hosts of each site, unless a chain is faster. A tree is stored like a heap: position 0
+// sends to 1 and 2, position 1 sends to 3 and 4, and so on. A host requests data only from hosts
+// that precede it, which rules out cycles.
 type Route []Site
 
 // Site is a group of hosts with fast links between them. Those that can be dialed come first.
 type Site struct {
-	Fanout int // 1 or 2
+	Fanout int // chainFanout or treeFanout
 	Stops  []Stop
 }
 
@@ -26,6 +27,12 @@ type Stop struct {
 	Outbound bool // the host cannot be dialed, so it serves no peers
 	Attached bool // the client connects to this host to get progress, and to send the data if no peer can
 }
+
+// The number of receivers of each sender.
+const (
+	chainFanout = 1
+	treeFanout  = 2
+)
 
 const (
 	// maxChain is the maximum number of hosts in a chain. It bounds the time that the manifest and
@@ -41,14 +48,17 @@ const (
 // many hosts. In a chain each host uploads the data once instead of twice, but there are more
 // hops.
 func (m *Manifest) Fanout(hosts int) int {
-	if hosts <= maxChain && int64(hosts)*(m.ChunkSize+int64(len(m.encoded))) < m.Size/2 {
-		return 1
+	// Each hop must receive the manifest and one chunk before it can pass data on. A chain pays off
+	// if that delay, in bytes, is small compared with the whole copy.
+	delayPerHop := m.ChunkSize + int64(len(m.encoded))
+	if hosts <= maxChain && int64(hosts)*delayPerHop < m.Size/2 {
+		return chainFanout
 	}
-	return 2
+	return treeFanout
 }
 
 // encode returns a text for each site: the fanout, and each ID without "mi-". A "-" marks an
-// outbound-only host, and a "*" an attached one.
+// outbound-only host, and a "*" an attached one, as in "2 ID* ID ID-*".
 func (r Route) encode() (sites []string) {
 	for _, site := range r {
 		words := []string{strconv.Itoa(site.Fanout)}
@@ -118,42 +128,50 @@ func (r Route) Sources(site, stop int) (sources []fleet.NodeID) {
 	}
 
 	// Only the sites before the first one without servers can send to other sites.
-	serving := 0
-	for serving < len(r) && len(r[serving].servers()) > 0 {
-		serving++
+	sendingSites := 0
+	for sendingSites < len(r) && len(r[sendingSites].servers()) > 0 {
+		sendingSites++
 	}
-	for _, i := range upstream(site, serving, 2) {
-		// Prefer the last hosts of the upstream site, which have no receivers within their own site.
-		// The two sites below it, and their hosts, start at different ones to spread the load. The
-		// first host of the upstream site is the fallback.
-		servers := r[i].servers()
-		sibling := (site + 1) % 2 // 0 for a left child in the tree of sites, and 1 for a right one
-		fromEnd := (sibling + stop) % len(servers)
-		sources = append(sources, servers[len(servers)-1-fromEnd].ID, servers[0].ID)
+	for _, i := range upstream(site, sendingSites, treeFanout) {
+		remote := r[i].servers()
+		fallback := remote[0]
+		sources = append(sources, preferredServer(remote, site, stop).ID, fallback.ID)
 	}
 	return slices.Compact(sources)
 }
 
-// upstream returns the positions that position i fetches from, in a tree in which only the
-// first n positions can send. The ancestors of i come first, followed by positions 0, 1 and so
-// on. That fixed order makes hosts whose ancestors have all failed choose the same
-// replacement.
-func upstream(i, n, fanout int) (sources []int) {
-	at := i
-	if i >= n && n > 0 {
-		// Positions that cannot send are spread over those that can, starting with the last.
-		at = n - 1 - (i-n)%n
+// preferredServer picks one of another site's servers for the host at site and stop. It counts from
+// the end, because the last servers have no receivers within their own site. To spread the load,
+// sibling sites and neighboring hosts start at different servers.
+func preferredServer(servers []Stop, site, stop int) Stop {
+	sibling := (site + 1) % treeFanout // 0 for a left child in the tree of sites, and 1 for a right one
+	fromEnd := (sibling + stop) % len(servers)
+	return servers[len(servers)-1-fromEnd]
+}
+
+// upstream returns the positions that a receiver fetches from, in a tree in which only the
+// positions below senders can send. Its ancestors come first, followed by positions 0, 1 and so on.
+// That fixed order makes hosts whose ancestors have all failed choose the same replacement.
+//
+// For example, position 5 of a binary tree tries its ancestors 2 and 0, and then 1, 3 and 4.
+func upstream(receiver, senders, fanout int) (sources []int) {
+	at := receiver
+	if receiver >= senders && senders > 0 {
+		// Positions that cannot send are spread over those that can, starting with the last. With
+		// three senders, positions 3, 4, 5 and 6 get the parents 2, 1, 0 and 2.
+		fromEnd := (receiver - senders) % senders
+		at = senders - 1 - fromEnd
 		sources = append(sources, at)
 	}
 
-	for at > 0 && at < n && len(sources) < fallbacks {
+	for at > 0 && at < senders && len(sources) < fallbacks {
 		at = (at - 1) / fanout // the parent, as in a heap
 		sources = append(sources, at)
 	}
 
-	for first := range min(i, n, fallbacks) {
-		if !slices.Contains(sources, first) {
-			sources = append(sources, first)
+	for replacement := range min(receiver, senders, fallbacks) {
+		if !slices.Contains(sources, replacement) {
+			sources = append(sources, replacement)
 		}
 	}
 	return sources

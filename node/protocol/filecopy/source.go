@@ -1,5 +1,11 @@
 package filecopy
 
+// The sender of a copy reads its files twice: first to compute the checksums for the manifest, and
+// then to send the chunks. It fails with ErrChanged if a file changes in between.
+//
+// The same code serves a collection, in which a host sends files to the client. A collection skips
+// and reports the files that it cannot read, instead of failing; see listing.tolerate.
+
 import (
 	"context"
 	"crypto/rand"
@@ -22,10 +28,11 @@ type Source struct {
 	collected bool // the files are being collected from a host, where logs may grow and other users control links
 	deletes   bool // hosts delete what is not listed
 	exclude   exclusions
-	originals []original
+	originals []original          // one for each entry of the manifest, at the same index
 	parents   map[string][]string // for each glob match, the parent folders to recreate at the destination
 }
 
+// original is a local file, as it was when it was listed.
 type original struct {
 	path string
 	info fs.FileInfo
@@ -42,6 +49,7 @@ func Scan(ctx context.Context, paths []string, rules Rules, progress func(read, 
 	return s, s.scan(ctx, paths, progress)
 }
 
+// scan lists and hashes the files, and sets s.Manifest.
 func (s *Source) scan(ctx context.Context, paths []string, progress func(read, total int64)) (err error) {
 	l := &listing{Source: s, index: map[string]int{}}
 	for _, p := range paths {
@@ -93,6 +101,7 @@ func (l *listing) hashAll(ctx context.Context, chunkSize int64, progress func(re
 		return context.Cause(ctx)
 	}
 
+	// Filter both slices in place, so that their indexes stay in step.
 	buffer := make([]byte, chunkSize)
 	kept := 0
 	for i := range l.list {
@@ -125,34 +134,52 @@ func (l *listing) hash(i int, buffer []byte, onRead func(n int) error) error {
 	}
 	defer f.Close()
 
-	short := false // the file ended before its listed size
-	for left := e.Size; left > 0 && !short; left -= int64(len(buffer)) {
-		n, err := io.ReadFull(f, buffer[:min(left, int64(len(buffer)))])
-		short = err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF)
-		if err != nil && !short {
-			return err
-		}
-		sum := fleet.Sum(buffer[:n])
-		e.Sums = append(e.Sums, sum[:]...)
-		if err := onRead(n); err != nil {
-			return err
-		}
+	endedEarly, err := e.sumChunks(f, buffer, onRead)
+	if err != nil {
+		return err
 	}
 
 	// If the length is wrong although the file has not changed, its reported size is not real.
-	more, _ := f.ReadAt(buffer[:1], e.Size) // io.EOF is expected
-	wrongLength := short || more > 0
-	now, err := f.Stat()
-	unchanged := err == nil && now.Size() == e.Size && now.ModTime().Equal(l.originals[i].info.ModTime())
-	if wrongLength && unchanged {
-		return errVirtual
+	extraBytes, _ := f.ReadAt(buffer[:1], e.Size) // io.EOF is expected
+	wrongLength := endedEarly || extraBytes > 0
+	if wrongLength {
+		current, err := f.Stat()
+		if err == nil && l.originals[i].matches(current) {
+			return errVirtual
+		}
 	}
-	if short {
+
+	if endedEarly {
 		return ErrChanged
 	}
-	return l.check(i, f)
+	return l.checkUnchanged(i, f)
 }
 
+// sumChunks reads up to e.Size bytes, and appends the checksum of each chunk to e.Sums.
+func (e *entry) sumChunks(r io.Reader, buffer []byte, onRead func(n int) error) (endedEarly bool, _ error) {
+	chunkSize := int64(len(buffer))
+	for left := e.Size; left > 0 && !endedEarly; left -= chunkSize {
+		n, err := io.ReadFull(r, buffer[:min(left, chunkSize)])
+		endedEarly = err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF)
+		if err != nil && !endedEarly {
+			return false, err
+		}
+
+		sum := fleet.Sum(buffer[:n])
+		e.Sums = append(e.Sums, sum[:]...)
+		if err := onRead(n); err != nil {
+			return false, err
+		}
+	}
+	return endedEarly, nil
+}
+
+// matches reports whether a file still has its listed size and modification time.
+func (o original) matches(current fs.FileInfo) bool {
+	return current.Size() == o.info.Size() && current.ModTime().Equal(o.info.ModTime())
+}
+
+// open opens entry i, which must still be the file that was listed.
 func (s *Source) open(i int) (*os.File, error) {
 	f, info, err := openUnchecked(s.originals[i].path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -164,20 +191,15 @@ func (s *Source) open(i int) (*os.File, error) {
 	return f, err
 }
 
-// check fails if a file's size or modification time has changed since it was listed. Collected
-// files are exempt, because logs grow: only the listed size is sent, and the checksums detect
-// changes to that part.
-func (s *Source) check(i int, f *os.File) error {
-	now, err := f.Stat()
+// checkUnchanged fails if a file's size or modification time has changed since it was listed.
+// Collected files are exempt, because logs grow: only the listed size is sent, and the checksums
+// detect changes to that part.
+func (s *Source) checkUnchanged(i int, f *os.File) error {
+	current, err := f.Stat()
 	if err != nil {
 		return err
 	}
-	if s.collected {
-		return nil
-	}
-
-	listed := s.originals[i].info
-	if now.Size() != listed.Size() || !now.ModTime().Equal(listed.ModTime()) {
+	if !s.collected && !s.originals[i].matches(current) {
 		return ErrChanged
 	}
 	return nil
@@ -189,7 +211,8 @@ func (s *Source) read(i int, f *os.File, c chunk, buffer []byte) error {
 	} else if err != nil {
 		return err
 	}
-	return s.check(i, f)
+	return s.checkUnchanged(i, f)
 }
 
+// has implements content. Unlike a host that is still receiving, a source has every chunk.
 func (s *Source) has(int) bool { return true }

@@ -1,6 +1,10 @@
 package filecopy
 
-// Comparing a destination with a manifest, without writing to it.
+// Before a copy writes anything, it compares the destination with the manifest. That finds
+// conflicts early, and gives a dry run its list of changes.
+//
+// It also decides which folders are staged. A folder that replaces a file or link is built under a
+// temporary name and renamed at the end, so that a failed copy leaves the old file in place.
 
 import (
 	"cmp"
@@ -13,37 +17,51 @@ import (
 	"path/filepath"
 )
 
-// survey rejects what a copy cannot replace, and fills d.staged. If preview is not nil, it gets
-// the changes that the copy would make.
+// The changes to an entry, as a dry run prints them.
+const (
+	changeNone    = ""
+	changeCreate  = "create"
+	changeUpdate  = "update"
+	changeReplace = "replace" // a folder takes the place of a file or link, or the reverse
+)
+
+// survey rejects what a copy cannot replace, and sets d.staged to the temporary paths of the staged
+// entries. preview is nil except in a dry run, where it gets the changes that the copy would make.
+// It relies on the manifest to list each folder before its contents.
 func (d *destination) survey(ctx context.Context, preview *Report) error {
-	created := map[string]bool{} // folders
+	newFolders := map[string]bool{}
 	staged := map[string]string{}
 	for i := range d.m.entries {
 		e := &d.m.entries[i]
 		parent := path.Dir(e.Path)
 
 		// Everything in a staged or new folder is new, so there is nothing to compare it with.
-		change := "create"
+		change := changeCreate
 		if staged[parent] != "" {
 			staged[e.Path] = path.Join(staged[parent], path.Base(e.Path))
-		} else if !created[parent] {
+		} else if !newFolders[parent] {
 			dir, name, err := d.folders.at(d.pathOf(e))
-			if err = cmp.Or(err, ctx.Err()); err != nil {
+			if err != nil {
 				return err
 			}
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+
 			change, err = d.compare(ctx, e, dir, name, preview)
 			if err != nil {
 				return pathError(dir, name, err)
 			}
-			if change == "replace" && e.Kind == kindFolder {
+			if change == changeReplace && e.Kind == kindFolder {
+				// The slash gives the folder another temporary name than a file would have.
 				staged[e.Path] = path.Join(parent, d.partialName(name+"/"))
 			}
 		}
 
-		if change == "create" && e.Kind == kindFolder {
-			created[e.Path] = true
+		if change == changeCreate && e.Kind == kindFolder {
+			newFolders[e.Path] = true
 		}
-		if change != "" && preview != nil {
+		if change != changeNone && preview != nil {
 			preview.add(change, d.pathOf(e), e.Kind == kindFolder)
 		}
 	}
@@ -51,11 +69,12 @@ func (d *destination) survey(ctx context.Context, preview *Report) error {
 	return nil
 }
 
-// compare returns the change to one entry, if any. Only a preview looks for updates.
+// compare returns the change to one entry. Only a dry run looks for updates here, because a real
+// copy compares the content later, in prepare.
 func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name string, preview *Report) (string, error) {
 	old, err := dir.Lstat(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return "create", nil
+		return changeCreate, nil
 	}
 	if err != nil {
 		return "", err
@@ -67,16 +86,17 @@ func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name 
 	case special, onlyOneIsFolder && isRoot(dir): // replacing the link /lib would break the host
 		return "", fmt.Errorf("it is %s, and the source is not; remove it or choose another destination", kindName(old))
 	case old.IsDir() && e.Kind != kindFolder:
-		return "replace", d.checkFolderCanGo(ctx, e, dir, name, cmp.Or(preview, &Report{}))
+		report := cmp.Or(preview, &Report{}) // outside a dry run, the list is discarded
+		return changeReplace, d.checkFolderCanGo(ctx, e, dir, name, report)
 	case !old.IsDir() && e.Kind == kindFolder:
-		return "replace", nil
+		return changeReplace, nil
 	case preview == nil:
-		return "", nil
+		return changeNone, nil
 	}
 	return d.previewUpdate(ctx, e, dir, name, old)
 }
 
-// previewUpdate returns "update" if an entry differs from the existing one, and otherwise "".
+// previewUpdate returns changeUpdate if an entry differs from the existing one, or else changeNone.
 func (d *destination) previewUpdate(ctx context.Context, e *entry, dir *os.Root, name string, old fs.FileInfo) (string, error) {
 	same := !hasPermissions || d.want.of(e, old) == permissionsOf(old)
 	switch e.Kind {
@@ -89,35 +109,39 @@ func (d *destination) previewUpdate(ctx context.Context, e *entry, dir *os.Root,
 			return "", err
 		}
 		if f == nil { // for example, a file replaces a link
-			return "update", nil
+			return changeUpdate, nil
 		}
 		defer f.Close()
 		same = same && old.Size() == e.Size && d.verify(ctx, e, f) == nil
 	}
+
 	if same {
-		return "", nil
+		return changeNone, nil
 	}
-	return "update", ctx.Err()
+	return changeUpdate, ctx.Err() // verify also fails if it is canceled
 }
 
-// checkFolderCanGo checks a folder that a file or link replaces. report gets its contents.
+// checkFolderCanGo returns an error unless a folder can be removed to make room for a file or link.
+// It simulates deleting the folder's contents, and lists them in report.
 func (d *destination) checkFolderCanGo(ctx context.Context, e *entry, dir *os.Root, name string, report *Report) error {
-	x := deletion{dryRun: true, report: report}
-	problem := "has excluded files or mounts, so remove it yourself"
-	if d.deletion != nil {
-		x.exclude = d.deletion.exclude
-	} else {
-		// With everything excluded, only an empty folder passes.
-		x.exclude, _ = parseExclusions([]string{"*"}) // it is valid
-		problem = "is not empty, so remove it, or copy to hosts with --delete"
-	}
-
 	const mismatch = "it is a folder, and the source is not; it "
-	if d.deletion != nil && x.exclude.match(e.Path, true) {
+	const asFolder = true
+	if d.deletion != nil && d.deletion.exclude.match(e.Path, asFolder) {
 		return errors.New(mismatch + "is excluded, so remove it yourself")
 	}
 
-	emptied, err := x.empty(ctx, dir, name, e.Path)
+	trial := deletion{dryRun: true, report: report}
+	var problem string
+	if d.deletion != nil {
+		trial.exclude = d.deletion.exclude
+		problem = "has excluded files or mounts, so remove it yourself"
+	} else {
+		// Without --delete, only an empty folder may go. Excluding everything has that effect.
+		trial.exclude, _ = parseExclusions([]string{"*"}) // the pattern is valid
+		problem = "is not empty, so remove it, or copy to hosts with --delete"
+	}
+
+	emptied, err := trial.empty(ctx, dir, name, e.Path)
 	if err != nil {
 		return err
 	}
