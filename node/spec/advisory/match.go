@@ -1,5 +1,14 @@
 package advisory
 
+// A vendor's record has entries (Affected), each with a range of vulnerable versions. Several
+// entries can cover the same package and CVE, and this file picks the one to report. They differ in:
+//
+//   - Stream. An rpm distribution can ship parallel versions of a module, such as nodejs:18 and
+//     nodejs:20. A fix in one stream does not apply to another.
+//   - Channel. Extra repositories, such as those of Ubuntu Pro, have their own fixes.
+//   - Origin. A tracker record describes one CVE. A notice describes one update, which can fix
+//     several CVEs in several packages.
+
 import (
 	"cmp"
 	"maps"
@@ -54,8 +63,10 @@ func (r Release) Key(p Package) (name, version string) {
 	return p.Upstream()
 }
 
+// withoutEpoch turns "1:3.0-2.el9" into "3.0-2.el9". The epoch is optional.
 func withoutEpoch(version string) string { return version[strings.IndexByte(version, ':')+1:] }
 
+// upstreamVersion turns "1:3.0-2.el9" into "3.0".
 func upstreamVersion(version string) string {
 	upstream, _, _ := strings.Cut(withoutEpoch(version), "-")
 	return upstream
@@ -106,7 +117,9 @@ func (d *Data) Match(p Package, channels []string, wanted func(cve string) bool)
 		}
 	}
 
-	// rpm does not record the epoch of the source, and a subpackage with its own version has its own epoch.
+	// An rpm version starts with an epoch, as in "1:3.0", but rpm does not record the epoch of the
+	// source package. If the source has another version than the installed package, it may also
+	// have another epoch, so the comparison must ignore epochs.
 	noEpoch := !deb && version != p.Version
 	m := matcher{release: d.Release, channels: channels, compare: d.Release.comparer(version, noEpoch)}
 	for cve, entries := range candidates {
@@ -164,7 +177,9 @@ func (a *Affected) fitsModule(p Package, version string) bool {
 		if !isModular(a.Fixed) {
 			return true
 		}
-		// Some packages were moved into a module such as virt:rhel. A numbered stream is an alternative instead.
+		// The package is not in a module, but its fix is. That fix applies if the same version was
+		// moved into a module such as virt:rhel. A numbered stream such as nodejs:12 is an
+		// alternative to the package, not its successor.
 		return installed == fixed && !slices.ContainsFunc(a.record.Streams, numberedStream.MatchString)
 	case !isModular(a.Fixed):
 		return false
@@ -172,13 +187,18 @@ func (a *Affected) fitsModule(p Package, version string) bool {
 		return slices.Contains(a.record.Streams, p.Module)
 	}
 
-	// One side does not name its stream, so compare the leading parts of the versions.
+	// One side does not name its stream, so infer it from the versions. The series is the stream's
+	// name if the installed version starts with that, as 7.4.19 does in php:7.4. Otherwise it is
+	// the major version.
 	_, series, _ := strings.Cut(p.Module, ":")
-	if !strings.HasPrefix(installed+".", series+".") {
+	if !inSeries(installed, series) {
 		series, _, _ = strings.Cut(installed, ".")
 	}
-	return strings.HasPrefix(fixed+".", series+".")
+	return inSeries(fixed, series)
 }
+
+// inSeries reports whether a version starts with a series: 7.4 includes 7.4.19, but not 7.40.
+func inSeries(version, series string) bool { return strings.HasPrefix(version+".", series+".") }
 
 // matcher decides for one version of a package.
 type matcher struct {
@@ -187,6 +207,7 @@ type matcher struct {
 	compare  func(bound string) int // compares the package with a version; if nil, it is in every range
 }
 
+// contains reports whether the package's version may be in the range of an entry.
 func (m *matcher) contains(a *Affected) bool {
 	switch {
 	case a.Unreadable || m.compare == nil:
@@ -227,25 +248,27 @@ func (m *matcher) forHost(entries []*Affected) (applying, paid []*Affected) {
 func (m *matcher) decide(entries []*Affected) (*Affected, fleet.ExposureStatus) {
 	applying, paid := m.forHost(entries)
 
-	a := m.worst(applying)
-	unfixed := a != nil && a.Fixed == ""
+	entry := m.worst(applying)
+
+	// Look at a subscription's entries only if the host's own offer no fix.
+	unfixed := entry != nil && entry.Fixed == ""
 	noFreeFix := len(applying) == 0 || unfixed
 	if len(paid) > 0 && noFreeFix {
-		a = m.worst(paid)
-		if a != nil && a.Fixed != "" {
-			return a, fleet.NeedsSubscription
+		entry = m.worst(paid)
+		if entry != nil && entry.Fixed != "" {
+			return entry, fleet.NeedsSubscription
 		}
 	}
 
 	switch {
-	case a == nil:
+	case entry == nil:
 		return nil, ""
-	case a.Unreadable:
-		return a, fleet.ExposureUnknown
-	case a.Fixed == "":
-		return a, fleet.NoFixYet
+	case entry.Unreadable:
+		return entry, fleet.ExposureUnknown
+	case entry.Fixed == "":
+		return entry, fleet.NoFixYet
 	}
-	return a, fleet.FixAvailable
+	return entry, fleet.FixAvailable
 }
 
 // clearedByTracker reports whether the vendor's tracker has readable entries for the CVE, and none
@@ -285,7 +308,9 @@ func (m *matcher) worst(entries []*Affected) (worst *Affected) {
 	return worst
 }
 
-// outranks reports whether a should be reported instead of other, which can be nil.
+// outranks reports whether a should be reported instead of other, which can be nil. Any fix beats
+// none, and a higher fixed version beats a lower one. In a tie, a tracker record gives way, so that
+// the finding names the notice of the update.
 func (m *matcher) outranks(a, other *Affected) bool {
 	switch {
 	case other == nil:

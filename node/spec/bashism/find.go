@@ -11,13 +11,14 @@ import (
 )
 
 // powerShellHeader matches a script that starts with a statement that PowerShell only accepts in
-// first place. The preamble would break it.
+// first place, such as param(...), after any comments. The line that Switch prepends would break it.
 var powerShellHeader = lazyregexp.New(`(?i)^(\s|#.*\n|<#(?s:.*?)#>)*(using\s|param\s*\(|(begin|process|end)\s*\{)`)
 
 // Find returns the start of the first construct that /bin/sh may read differently from bash. It
 // returns "" if there is none, or if the script selects its own interpreter.
 func Find(script string) string {
-	selectsInterpreter := strings.HasPrefix(script, "#!") || Typed(script) != script
+	alreadySwitched := Typed(script) != script
+	selectsInterpreter := alreadySwitched || strings.HasPrefix(script, "#!")
 	if selectsInterpreter || powerShellHeader.MatchString(script) {
 		return ""
 	}
@@ -27,13 +28,14 @@ func Find(script string) string {
 	return fmt.Sprintf("%.40s", firstLine)
 }
 
-// A finder searches one script.
+// A finder searches one script. Its methods take it by value: a nested search in the argument of
+// eval or trap shares the maps, but has its own assigned and inString.
 type finder struct {
 	// A POSIX script may define names that are special to bash, such as source and UID.
 	functions map[string]bool
-	assigned  names // at the current node
+	assigned  names // the special variables that the script has certainly set before the current node
 
-	values   map[string]traits // of everything that the script stores in each variable
+	values   map[string]traits // by variable: how its values can expand without quotes; see words.go
 	inString bool              // the search is in the argument of eval or trap
 }
 
@@ -86,7 +88,7 @@ func (f finder) noteDefinition(node syntax.Node) {
 	case *syntax.CallExpr:
 		// The arguments of set and of a function become the positional parameters.
 		if name := commandName(n); name == "set" || f.functions[name] {
-			f.noteItems("@", n.Args[1:])
+			f.noteItems(anyPositional, n.Args[1:])
 		}
 	}
 }
@@ -102,7 +104,7 @@ func commandName(call *syntax.CallExpr) string {
 func (f finder) needsBash(node syntax.Node) bool {
 	switch n := node.(type) {
 	case *syntax.TestClause, *syntax.ArithmCmd, *syntax.ProcSubst, *syntax.CStyleLoop, *syntax.LetClause, *syntax.CoprocClause:
-		return true
+		return true // [[ ]], (( )), <(command), for (( )), let and coproc
 	case *syntax.CallExpr:
 		return slices.ContainsFunc(n.Args, f.expandsInBash) || f.isBashCommand(n.Args)
 	case *syntax.DeclClause:
@@ -112,30 +114,32 @@ func (f finder) needsBash(node syntax.Node) bool {
 	case *syntax.Redirect:
 		return isBashRedirect(n)
 	case *syntax.BinaryCmd:
-		return n.Op == syntax.PipeAll
+		return n.Op == syntax.PipeAll // |&
 	case *syntax.FuncDecl:
-		return n.RsrvWord || (n.Name != nil && !syntax.ValidName(n.Name.Value))
+		return n.RsrvWord || (n.Name != nil && !syntax.ValidName(n.Name.Value)) // "function f", or my-func()
 	case *syntax.ForClause:
-		return n.Select || n.Braces
+		return n.Select || n.Braces // select, or { } in place of do and done
 	case *syntax.WordIter:
 		return slices.ContainsFunc(n.Items, f.expandsInBash)
 	case *syntax.CaseItem:
-		return n.Op != syntax.Break || slices.ContainsFunc(n.Patterns, f.hasCaretRange)
+		fallsThrough := n.Op != syntax.Break // ;& or ;;&
+		return fallsThrough || slices.ContainsFunc(n.Patterns, f.hasCaretRange)
 	case *syntax.Assign:
 		configuresBash := n.Name != nil && bashSetting.MatchString(n.Name.Value)
-		return configuresBash || n.Append || n.Index != nil || n.Array != nil
+		usesArray := n.Index != nil || n.Array != nil // a[1]=x, or a=(x y)
+		return configuresBash || usesArray || n.Append
 
 	case *syntax.SglQuoted:
-		return n.Dollar
+		return n.Dollar // $'text'
 	case *syntax.DblQuoted:
-		return n.Dollar
+		return n.Dollar // $"text"
 	case *syntax.ParamExp:
 		return f.isBashExpansion(n)
 	case *syntax.CmdSubst:
 		return len(n.Stmts) == 1 && n.Stmts[0].Cmd == nil // $(<file)
 
 	case *syntax.ArithmExp:
-		return n.Bracket || f.isBashOperand(n.X)
+		return n.Bracket || f.isBashOperand(n.X) // Bracket is $[1+2]
 	case *syntax.ParenArithm:
 		return f.isBashOperand(n.X)
 	case *syntax.UnaryArithm:
@@ -158,9 +162,9 @@ func isBashRedirect(r *syntax.Redirect) bool {
 
 	target := textOf(r.Word.Parts)
 	switch r.Op {
-	case syntax.RdrAll, syntax.AppAll, syntax.WordHdoc:
+	case syntax.RdrAll, syntax.AppAll, syntax.WordHdoc: // &>, &>> and <<<
 		return true
-	case syntax.DplOut, syntax.DplIn:
+	case syntax.DplOut, syntax.DplIn: // dash accepts >&2 and >&-, but not >&file
 		return !descriptor.MatchString(target)
 	}
 
@@ -168,6 +172,7 @@ func isBashRedirect(r *syntax.Redirect) bool {
 	return socketPath.MatchString(target) || strings.Contains(unquotedText(r.Word), "*")
 }
 
+// bashVariable matches the variables that bash sets by itself.
 var bashVariable = lazyregexp.New(`^(BASH(_[A-Z0-9_]+|OPTS|PID)?|DIRSTACK|EPOCH(REALTIME|SECONDS)|E?UID|FUNCNAME|GROUPS|HOSTNAME|` +
 	`(HOST|MACH|OS)TYPE|PIPESTATUS|S?RANDOM|SECONDS|SHELLOPTS|SHLVL|_)$`)
 
@@ -179,14 +184,16 @@ func (f finder) isBashVariable(name string) bool {
 }
 
 func (f finder) isBashExpansion(p *syntax.ParamExp) bool {
+	// ${!name}, ${name[1]}, ${name:1:2} or ${name/a/b}
 	if p.Excl || p.Index != nil || p.Slice != nil || p.Repl != nil {
 		return true
 	}
 	if p.Exp != nil {
 		switch p.Exp.Op {
 		case syntax.UpperFirst, syntax.UpperAll, syntax.LowerFirst, syntax.LowerAll, syntax.OtherParamOps:
-			return true
+			return true // such as ${name^^} or ${name@Q}
 		case syntax.RemSmallPrefix, syntax.RemLargePrefix, syntax.RemSmallSuffix, syntax.RemLargeSuffix:
+			// Both shells have ${name#pattern} and ${name%pattern}, so only the pattern matters.
 			if p.Exp.Word != nil && f.hasCaretRange(p.Exp.Word) {
 				return true
 			}

@@ -1,6 +1,12 @@
 package bashism
 
-// This file works out what a word can expand to, as far as the script shows it.
+// bash and dash expand some unquoted words differently, and the cause can be hidden in a variable:
+//
+//	pattern='[^a]*'; rm $pattern
+//
+// This file estimates what a word can expand to, without running the script. It reduces text to a
+// few traits. finder.values has the traits of everything that the script stores in each variable,
+// and a word inherits them if it uses that variable without quotes.
 
 import (
 	"path"
@@ -27,6 +33,9 @@ var (
 	positional = lazyregexp.New(`^[1-9]$`)
 )
 
+// anyPositional is the key in finder.values that $1 to $9, $@ and $* share.
+const anyPositional = "@"
+
 // listCommands usually print several names.
 var listCommands = []string{"find", "locate", "ls"}
 
@@ -44,17 +53,20 @@ func textTraits(text string) (t traits) {
 	return t
 }
 
+// isDotPattern reports whether a path element is a pattern that matches "..", such as ".*".
 func isDotPattern(element string) bool {
 	if !strings.HasPrefix(element, ".") || !wildcard.MatchString(element) {
 		return false
 	}
-	matches, err := path.Match(strings.ReplaceAll(element, "[!", "[^"), "..")
+	goPattern := strings.ReplaceAll(element, "[!", "[^") // path.Match negates only with a caret
+	matches, err := path.Match(goPattern, "..")
 	return err == nil && matches
 }
 
-// wordTraits judges an argument, in which quotes protect what they enclose.
+// wordTraits returns the traits of a command's argument, in which quotes protect what they enclose.
 func (f finder) wordTraits(word *syntax.Word) (t traits) {
 	// Rebuild the word with a neutral "_" for each special character that is escaped or quoted.
+	// For example, "a b"*.log becomes a_b*.log.
 	var text strings.Builder
 	for i, part := range word.Parts {
 		if literal, ok := part.(*syntax.Lit); ok {
@@ -68,7 +80,8 @@ func (f finder) wordTraits(word *syntax.Word) (t traits) {
 	return t | textTraits(text.String())
 }
 
-// valueTraits judges the value of a variable, which has lost its quotes when it is used.
+// valueTraits returns the traits of a value that is assigned to a variable. Its quotes protect
+// nothing, because the variable does not keep them: after x="a b", $x is two words.
 func (f finder) valueTraits(parts []syntax.WordPart) traits {
 	t := textTraits(textOf(parts))
 	for _, part := range parts {
@@ -80,6 +93,7 @@ func (f finder) valueTraits(parts []syntax.WordPart) traits {
 	return t
 }
 
+// substitutionTraits returns the traits of $name or $(command), and none for any other part.
 func (f finder) substitutionTraits(part syntax.WordPart) traits {
 	switch p := part.(type) {
 	case *syntax.ParamExp:
@@ -93,18 +107,19 @@ func (f finder) substitutionTraits(part syntax.WordPart) traits {
 }
 
 func (f finder) variableTraits(p *syntax.ParamExp) traits {
-	if p.Param == nil || p.Length {
+	if p.Param == nil || p.Length { // ${#name} is only a number
 		return 0
 	}
 
 	t := f.values[p.Param.Value]
 	switch name := p.Param.Value; {
 	case name == "@" || name == "*":
-		t = f.values["@"] | splits
+		t = f.values[anyPositional] | splits
 	case positional.MatchString(name):
-		t = f.values["@"]
+		t = f.values[anyPositional]
 	}
 
+	// ${name:-word}, ${name:=word} and ${name:+word} can also expand to the word.
 	if p.Exp != nil && p.Exp.Word != nil {
 		suppliesValue := strings.ContainsAny(p.Exp.Op.String(), "-=+")
 		if suppliesValue {
@@ -114,12 +129,17 @@ func (f finder) variableTraits(p *syntax.ParamExp) traits {
 	return t
 }
 
+// printsList guesses whether a statement prints several names, as "ls | sort" and "echo *.log" do.
 func printsList(statement *syntax.Stmt) bool {
 	switch command := statement.Cmd.(type) {
 	case *syntax.BinaryCmd:
-		last, ok := command.Y.Cmd.(*syntax.CallExpr)
-		passesListOn := ok && slices.Contains([]string{"grep", "sort"}, commandName(last))
-		return printsList(command.Y) || (passesListOn && printsList(command.X))
+		left, right := command.X, command.Y
+		if printsList(right) {
+			return true
+		}
+		filter, ok := right.Cmd.(*syntax.CallExpr)
+		passesListOn := ok && slices.Contains([]string{"grep", "sort"}, commandName(filter))
+		return passesListOn && printsList(left)
 	case *syntax.CallExpr:
 		return slices.Contains(listCommands, commandName(command)) || slices.ContainsFunc(command.Args, hasWildcard)
 	}
@@ -131,8 +151,10 @@ func hasWildcard(word *syntax.Word) bool { return wildcard.MatchString(unquotedT
 // noteItems records the values of a loop variable, or of the positional parameters.
 func (f finder) noteItems(variable string, items []*syntax.Word) {
 	for _, item := range items {
-		// What is not quoted is expanded before the variable gets it.
-		f.values[variable] |= f.valueTraits(item.Parts) &^ f.wordTraits(item)
+		// In `for x in *.log`, the shell expands the pattern first, so x gets plain names. Only
+		// the traits that quotes protect reach the variable, as in `for x in "*.log"`.
+		alreadyExpanded := f.wordTraits(item)
+		f.values[variable] |= f.valueTraits(item.Parts) &^ alreadyExpanded
 	}
 }
 
@@ -145,5 +167,7 @@ func (f finder) hasSeveralOperands(args []*syntax.Word) bool {
 	if len(args) != 1 {
 		return len(args) > 1
 	}
-	return f.wordTraits(args[0])&splits != 0 || textOf(args[0].Parts) == "$@"
+
+	isAllArguments := textOf(args[0].Parts) == "$@" // several words even in quotes
+	return isAllArguments || f.wordTraits(args[0])&splits != 0
 }

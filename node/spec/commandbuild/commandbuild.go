@@ -49,9 +49,11 @@ func DocumentAsSSM(store Store, asked string, req *ssm.SendCommandRequest) (*doc
 		return nil, err
 	}
 
+	// Stored values are now mixed with the caller's, and binding would resolve any reference in
+	// them. ExpandStored rejects such references, but cannot see one that JSON escapes disguise.
 	read := r.read
 	if expanded {
-		read = r.readNamed // JSON escapes can hide a reference from ExpandStored
+		read = r.readIfReferenced
 	}
 	if err := r.bindParameters(d, read); err != nil {
 		return nil, err
@@ -67,12 +69,17 @@ func DocumentAsSSM(store Store, asked string, req *ssm.SendCommandRequest) (*doc
 }
 
 // resolver reads the definitions that one request refers to, and records them in req.Uses.
+//
+// A request never contains a secret, only a placeholder such as {{fleet-secret:/db/password:3}}.
+// Documents and the caller may refer to secrets. The value of a plain stored parameter may not,
+// because its author may lack permission to read them. So the resolver keeps the texts that it
+// trusts, and finally checks that every secret in the command comes from one of them.
 type resolver struct {
 	store Store
 	req   *ssm.SendCommandRequest
 
-	types map[string]string // type of each stored parameter that was read
-	named [][]byte          // texts that may name a secret: documents, the caller's values and secret placeholders
+	types   map[string]string // type of each stored parameter that was read
+	trusted [][]byte          // documents, the caller's values, and the placeholders of the secrets that were read
 }
 
 func newResolver(store Store, req *ssm.SendCommandRequest) *resolver {
@@ -113,7 +120,7 @@ func (r *resolver) readDocument(asked string) ([]byte, error) {
 	if isSecret(v) {
 		return r.recordSecret(v), nil
 	}
-	r.named = append(r.named, v.Bytes())
+	r.trusted = append(r.trusted, v.Bytes())
 	return v.Bytes(), nil
 }
 
@@ -145,24 +152,24 @@ func isSecret(v *fleet.DefinitionView) bool {
 	return v.Attributes[definition.ParameterType] == definition.TypeSecureString
 }
 
-// recordSecret adds a secret's placeholder to r.named, and returns it.
+// recordSecret adds a secret's placeholder to r.trusted, and returns it.
 func (r *resolver) recordSecret(v *fleet.DefinitionView) []byte {
 	mark := []byte(document.SecretMark(v.Name, v.Version))
-	r.named = append(r.named, mark)
+	r.trusted = append(r.trusted, mark)
 	return mark
 }
 
-// readNamed is like read, but rejects a stored parameter that none of r.named refers to.
-func (r *resolver) readNamed(kind, asked string) ([]byte, error) {
+// readIfReferenced is like read, but rejects a stored parameter that no trusted text refers to.
+func (r *resolver) readIfReferenced(kind, asked string) ([]byte, error) {
 	refers := func(text []byte) bool { return document.RefersTo(text, asked) }
-	if kind == document.Stored && !slices.ContainsFunc(r.named, refers) {
+	if kind == document.Stored && !slices.ContainsFunc(r.trusted, refers) {
 		return nil, document.ErrNestedReference()
 	}
 	return r.read(kind, asked)
 }
 
 // selectDocument reads the document to run, and sets the request's fields that identify it. It also
-// records the caller's values in r.named, before anything is substituted in them.
+// records the caller's values in r.trusted, before anything is substituted in them.
 func (r *resolver) selectDocument(asked string) (*document.Document, error) {
 	req := r.req
 	asked = document.NameOf(asked)
@@ -182,7 +189,9 @@ func (r *resolver) selectDocument(asked string) (*document.Document, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.named = append(r.named, fmt.Append(nil, req.Parameters))
+
+	callerValues := fmt.Append(nil, req.Parameters) // only searched for references, so any layout works
+	r.trusted = append(r.trusted, callerValues)
 	return d, nil
 }
 
@@ -210,16 +219,17 @@ func (r *resolver) bindParameters(d *document.Document, read func(kind, asked st
 	if len(r.types) == 0 { // no stored value was read, so none can have formed a placeholder
 		return nil
 	}
-	return refuseComposed(d, r.req.Parameters, r.named)
+	return refuseComposed(d, r.req.Parameters, r.trusted)
 }
 
 // refuseComposed rejects a command that uses a secret whose placeholder is in none of the
-// texts in named. Such a placeholder was assembled from plain stored values, by concatenation
+// trusted texts. Such a placeholder was assembled from plain stored values, by concatenation
 // or through JSON escapes.
-func refuseComposed(d *document.Document, parameters map[string][]string, named [][]byte) error {
+func refuseComposed(d *document.Document, parameters map[string][]string, trusted [][]byte) error {
+	// If any secrets are returned beside an error, their rejection takes precedence over it.
 	secrets, err := document.SecretsOf(d, parameters)
 	for _, name := range secrets {
-		if !slices.ContainsFunc(named, func(text []byte) bool { return document.NamesSecret(text, name) }) {
+		if !slices.ContainsFunc(trusted, func(text []byte) bool { return document.NamesSecret(text, name) }) {
 			return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "the value of a stored parameter cannot refer to a secret")
 		}
 	}

@@ -7,8 +7,20 @@ import (
 	"fleet/node/lib/datafile"
 )
 
-// This file tracks which values contain a copy of a secret, made by a .env variable reference
-// or a YAML alias.
+// A .env variable reference or a YAML alias can copy a secret into another value:
+//
+//	PASSWORD=hunter2
+//	URL=postgres://app:${PASSWORD}@db1
+//
+// If PASSWORD is imported as a secret, URL must not be written to the folder in plaintext either.
+// The parsers record each copy as a link in the graph Import.copies. Once all files are read,
+// markCopies follows those links from every secret.
+
+// Values for the last argument of link.
+const (
+	wholeValue  = true
+	partOfValue = false
+)
 
 // scalarID identifies a scalar of a file. An alias has the position of its anchor's value.
 type scalarID struct {
@@ -28,47 +40,50 @@ func (im *Import) link(from, to any, equal bool) {
 	}
 }
 
-// linkScalars records which scalars make up the value of a parameter.
+// linkScalars records which scalars make up the value of a parameter. Two parameters that share a
+// scalar through an alias are then connected through its scalarID.
 func (im *Import) linkScalars(source, name string, v *value) {
 	if !im.mayHaveAliases || v == nil {
 		return
 	}
 	if isText(v) {
-		im.link(scalarID{source, v.Position}, name, true)
+		im.link(scalarID{source, v.Position}, name, wholeValue)
 	}
-	for _, e := range v.Items {
-		im.link(scalarID{source, e.Position}, name, false)
+	for _, element := range v.Items {
+		im.link(scalarID{source, element.Position}, name, partOfValue)
 	}
-	im.linkScalars(source, name, get(v, "value"))
+	im.linkScalars(source, name, get(v, "value")) // the long form, {value: ..., description: ...}
 }
 
 // markCopies marks every parameter that contains a secret as secret.
 func (im *Import) markCopies() {
 	seen := map[any]bool{}
 	for _, key := range slices.Sorted(maps.Keys(im.items)) {
-		secret := im.items[key]
-		if !secret.secret {
+		if item := im.items[key]; item.secret {
+			im.markCopiesOf(item.Name, seen)
+		}
+	}
+}
+
+// markCopiesOf marks the copies of one secret, and the copies of those. It skips the values in
+// seen, and adds those that it visits.
+func (im *Import) markCopiesOf(secretName string, seen map[any]bool) {
+	queue := []any{secretName}
+	for len(queue) > 0 {
+		next := queue[0]
+		queue = queue[1:]
+		if seen[next] {
 			continue
 		}
+		seen[next] = true
+		queue = append(queue, im.copies[next]...)
 
-		// A copy can itself be copied, so follow the links transitively.
-		queue := []any{secret.Name}
-		for len(queue) > 0 {
-			next := queue[0]
-			queue = queue[1:]
-			if seen[next] {
-				continue
-			}
-			seen[next] = true
-			queue = append(queue, im.copies[next]...)
-
-			name, _ := next.(string) // empty for a scalarID
-			parameter := Item{Type: Parameter, Name: name}
-			if n := im.items[parameter.Key()]; n != nil && !n.secret {
-				n.secret = true
-				im.warn("to keep it in the folder, remove the reference or alias from the input",
-					"%s: %s contains the secret %s, so it is a secret too", n.source, n.Name, secret.Name)
-			}
+		name, _ := next.(string) // empty for a scalarID
+		parameter := Item{Type: Parameter, Name: name}
+		if item := im.items[parameter.Key()]; item != nil && !item.secret {
+			item.secret = true
+			im.warn("to keep it in the folder, remove the reference or alias from the input",
+				"%s: %s contains the secret %s, so it is a secret too", item.source, item.Name, secretName)
 		}
 	}
 }

@@ -1,5 +1,15 @@
 package folder
 
+// This file imports parameters from a table, as a spreadsheet exports it:
+//
+//	Production settings
+//	name;value;type
+//	/app/mode;fast;String
+//
+// The header determines the separator. The CSV reader drops two things that can be part of a value:
+// leading spaces, and the CR of a CRLF inside quotes. So each value is also looked up in the
+// original text, by its line and column, to restore them.
+
 import (
 	"bytes"
 	"encoding/csv"
@@ -112,11 +122,15 @@ func (im *Import) csv(source string, text, exact []byte) error {
 			"%s: line %d: several columns give the %s; the last, column %d, is used", source, h.line, column, h.at[column]+1)
 	}
 
-	lines := &lineCursor{rest: exact, number: 1 - h.line} // the CSV reader counts from below the header
-	lines.crlf = bytes.HasSuffix(lines.line(0), []byte("\r"))
+	// The CSV reader starts below the header, and calls that line 1. Number the original lines alike.
+	const headerLine = 0
+	titleLines := h.line - 1
+	lines := &lineCursor{rest: exact, number: headerLine - titleLines}
+	lines.crlf = bytes.HasSuffix(lines.line(headerLine), []byte("\r"))
+
 	r := csv.NewReader(bytes.NewReader(h.rest))
 	r.Comma = h.comma
-	r.FieldsPerRecord = -1
+	r.FieldsPerRecord = -1                           // rows can differ in length
 	r.TrimLeadingSpace = h.comma != '\t' || h.spaced // trimming would swallow the empty cells of a TSV file
 
 	for rows := 0; ; rows++ {
@@ -163,11 +177,13 @@ func (im *Import) rowValue(source string, h *header, r *csv.Reader, lines *lineC
 func (im *Import) csvRow(source string, h *header, r *csv.Reader, lines *lineCursor, row []string) {
 	v := im.rowValue(source, h, r, lines, row)
 	name, typ := get(v, "name"), get(v, "type")
+	hasExtraCells := len(row) > h.width && strings.TrimSpace(strings.Join(row[h.width:], "")) != ""
+
 	switch {
 	case len(v.Pairs) == 0: // an empty row
 	case name == nil:
 		im.skip(nextFixInput, "%s: %sthe row has no name", source, at(v))
-	case len(row) > h.width && strings.TrimSpace(strings.Join(row[h.width:], "")) != "":
+	case hasExtraCells:
 		im.skip("put double quotes around values that contain the separator, and import again",
 			"%s: %s%.100s: the row has more cells than the header", source, at(v), textOf(name))
 	default:
@@ -220,7 +236,8 @@ func (h *header) restoreLeadingSpace(before []byte, cell string) (text, warning 
 	return string(space) + cell, "the value starts with a space or tab, which was kept"
 }
 
-// restoreLineEndings handles a quoted cell that starts on the line with the given number.
+// restoreLineEndings handles a quoted cell that starts on the line with the given number. A CRLF in
+// it counts as part of the value only if the file otherwise ends its lines with LF.
 func restoreLineEndings(lines *lineCursor, number int, cell string) (text, warning string) {
 	var b strings.Builder
 	for part := range strings.Lines(cell) {

@@ -58,14 +58,16 @@ const nextDecrypt = `decrypt it with "sops decrypt" or Ansible, and import the r
 // maxEntries limits the variables of a .env file and the rows of a table.
 const maxEntries = 100_000
 
-// imported is a definition of which some parts may still be unknown.
+// imported is a definition of which some parts may still be unknown. AWS exports a parameter's
+// value and its metadata (description and pattern) with different commands, so the two can come
+// from different files, and from different versions of the parameter.
 type imported struct {
 	Item
-	version   string
-	described string // the version that the description and pattern came from; set even if both are empty
-	source    string
-	known     bool // the content is known
-	typed     bool // the source states the type
+	source    string // the file that it came from
+	version   string // its version number in SSM, or "" for other formats
+	described string // the version that the metadata belongs to, or "" if no AWS export had metadata
+	known     bool   // Content is set; describe-parameters, for example, omits it
+	typed     bool   // the source states the type
 	secret    bool
 	fromAWS   bool
 }
@@ -121,26 +123,30 @@ func (im *Import) add(source string, incoming *imported) {
 }
 
 // inherit fills in the fields that n lacks from an older record of the same definition.
-func (n *imported) inherit(o *imported) {
-	if !n.known && o.known {
-		n.Content = o.Content
+func (n *imported) inherit(older *imported) {
+	if !n.known && older.known {
+		n.Content = older.Content
 		n.known = true
-		n.version = o.version
-		n.source = o.source
+		n.version = older.version
+		n.source = older.source
 	}
 	if !n.typed {
-		n.set(AttributeType, o.Attributes[AttributeType])
+		n.set(AttributeType, older.Attributes[AttributeType])
 	}
-	n.typed = n.typed || o.typed
-	n.fromAWS = n.fromAWS || o.fromAWS
+	n.typed = n.typed || older.typed
+	n.fromAWS = n.fromAWS || older.fromAWS
+	n.mergeMetadata(older)
+}
 
-	// If both records state the description and pattern, only the later statement counts: an
-	// attribute that it lacks was removed.
-	if n.described != "" && o.described != "" {
-		if newer(n.described, o.described) {
+// mergeMetadata combines the description and pattern of n with those of another record.
+func (n *imported) mergeMetadata(other *imported) {
+	// If both records have metadata, that of the higher version wins as a whole. For example, if
+	// version 3 has a pattern and version 4 has none, the pattern was removed and must not return.
+	if n.described != "" && other.described != "" {
+		if newer(n.described, other.described) {
 			return
 		}
-		if newer(o.described, n.described) {
+		if newer(other.described, n.described) {
 			delete(n.Attributes, AttributeDescription)
 			delete(n.Attributes, AttributePattern)
 		}
@@ -148,10 +154,10 @@ func (n *imported) inherit(o *imported) {
 
 	for _, key := range []string{AttributeDescription, AttributePattern} {
 		if n.Attributes[key] == "" {
-			n.set(key, o.Attributes[key])
+			n.set(key, other.Attributes[key])
 		}
 	}
-	n.described = cmp.Or(o.described, n.described)
+	n.described = cmp.Or(other.described, n.described)
 }
 
 // newer reports whether the decimal version number a is greater than b.
@@ -181,7 +187,8 @@ func (im *Import) Items() []*Item {
 		im.dropUnusablePattern(n)
 
 		// The folder supplies what the files omit, but never the value of a secret.
-		if old := existing[key]; old != nil && (n.known || !n.secret) {
+		secretWithoutValue := n.secret && !n.known
+		if old := existing[key]; old != nil && !secretWithoutValue {
 			n.inherit(&imported{Item: *old, known: true, source: n.source})
 		}
 
@@ -410,18 +417,28 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 		addWholeFile(typeOf(tree), statedName)
 	case isBaseline(tree) && (hasName(tree) || get(tree, "kind") != nil):
 		addWholeFile(Baseline, statedName)
-	case im.aws(source, tree): // imports the tree if it recognizes it
-	case tree.Kind == datafile.List && len(tree.Items) > 0:
-		return errors.New("list entries have no names: each needs Name and Value, as from --query 'Parameters[].{Name:Name,Type:Type,Value:Value}'")
 	default:
-		for _, p := range tree.Pairs {
-			im.plain(source, p.Key, p.Value)
-		}
+		return im.otherTree(source, tree)
 	}
 	return nil
 }
 
-// plain imports nested values, naming each by its key path.
+// otherTree imports the remaining outputs of the AWS CLI, or else a map of plain values.
+func (im *Import) otherTree(source string, tree *value) error {
+	if recognized := im.aws(source, tree); recognized {
+		return nil
+	}
+	if tree.Kind == datafile.List && len(tree.Items) > 0 {
+		return errors.New("list entries have no names: each needs Name and Value, as from --query 'Parameters[].{Name:Name,Type:Type,Value:Value}'")
+	}
+
+	for _, p := range tree.Pairs {
+		im.plain(source, p.Key, p.Value)
+	}
+	return nil
+}
+
+// plain imports nested values, naming each by its key path: {db: {url: x}} defines db/url.
 func (im *Import) plain(source, name string, v *value) {
 	if v.Kind != datafile.Map || len(name) > maxName {
 		im.define(source, name, v, notSecret)

@@ -1,6 +1,8 @@
 package icalendar
 
-// Whether an invalid event is in the past, judged by the parts of it that can be read.
+// An invalid event fails the whole calendar, because dropping it could lift a change freeze. The
+// exception is an event that has already ended. This file decides that from the parts of the event
+// that can still be read. Its estimates lean toward a late end, which keeps the error.
 
 import (
 	"slices"
@@ -14,53 +16,68 @@ import (
 // assumedLength is how long an event is taken to last if its end is malformed.
 const assumedLength = 366 * day
 
+// zoneMargin allows for the error of reading every time as UTC, and every date as midnight.
+const zoneMargin = 2 * day
+
 var (
-	yearInText   = lazyregexp.New(`(?:^|[^\dT])(\d{4})`)     // the first four digits of a number, except a time after T
-	longDuration = lazyregexp.New(`Y|P[^T]*(?:\d\dM|\d{3})`) // may exceed assumedLength
-	untilInRule  = lazyregexp.New(`\bUNTIL=([^;]+)`)
+	// yearInText captures the first four digits of a number, except a time after T. For example,
+	// it finds only 2027 in "20271340T120000".
+	yearInText = lazyregexp.New(`(?:^|[^\dT])(\d{4})`)
+
+	// longDuration matches a malformed duration that may exceed assumedLength: one with years
+	// (P1Y), with two digits of months (P18M), or with three digits of any date unit (P400DX).
+	longDuration = lazyregexp.New(`Y|P[^T]*(?:\d\dM|\d{3})`)
+
+	untilInRule = lazyregexp.New(`\bUNTIL=([^;]+)`)
 )
 
 // endedBefore reports whether all occurrences of an event ended before t. It is false if that
 // is unknown.
 func (r *reader) endedBefore(c *component, t time.Time) bool {
-	t = t.Add(-2 * day) // allows for an unknown zone, and for dates without their time of day
+	latestEnd := t.Add(-zoneMargin)
 	start, err := parseMoment(c.text("DTSTART"), utc)
 	if err != nil {
 		return false
 	}
-	lasts, known := longestLength(c, start, t.Year())
+	lasts, known := longestLength(c, start, latestEnd.Year())
 	if !known {
 		return false
 	}
 
-	limit := t.Add(-lasts) // every occurrence must start before this
-	early := func(text string) bool {
-		m, err := parseMoment(text, utc)
-		return err == nil && m.wall.Before(limit)
-	}
+	latestStart := latestEnd.Add(-lasts)
 	for _, p := range slices.Concat(c.properties["DTSTART"], c.properties["RDATE"]) {
 		for text := range strings.SplitSeq(p.value, ",") {
-			if !early(text) {
+			if !isDateBefore(text, latestStart) {
 				return false
 			}
 		}
 	}
 
 	for _, p := range c.properties["RRULE"] {
-		if p.value == "" {
-			continue
-		}
-
-		// An early UNTIL is enough, even if the rest of the rule is invalid.
-		if m := untilInRule.FindStringSubmatch(strings.ToUpper(p.value)); m != nil && early(m[1]) {
-			continue
-		}
-		more, err := r.repeat(p.value, start, limit, func(moment) error { return nil })
-		if more || err != nil {
+		if p.value != "" && !r.ruleStopsBefore(p.value, start, latestStart) {
 			return false
 		}
 	}
 	return true
+}
+
+// ruleStopsBefore reports whether all occurrences of an RRULE are known to start before limit.
+func (r *reader) ruleStopsBefore(rule string, start moment, limit time.Time) bool {
+	// An early UNTIL is enough, even if the rest of the rule is invalid.
+	until := untilInRule.FindStringSubmatch(strings.ToUpper(rule))
+	if until != nil && isDateBefore(until[1], limit) {
+		return true
+	}
+
+	discard := func(moment) error { return nil }
+	more, err := r.repeat(rule, start, limit, discard)
+	return err == nil && !more
+}
+
+// isDateBefore reports whether text is a valid date or time that precedes limit, if read as UTC.
+func isDateBefore(text string, limit time.Time) bool {
+	m, err := parseMoment(text, utc)
+	return err == nil && m.wall.Before(limit)
 }
 
 // longestLength returns how long an occurrence of an event can last. known is false if a malformed
@@ -80,10 +97,12 @@ func longestLength(c *component, start moment, year int) (lasts time.Duration, k
 	}
 
 	for _, p := range c.properties["DURATION"] {
-		l, err := parseDuration(p.value)
+		duration, err := parseDuration(p.value)
 		switch {
 		case err == nil:
-			lasts = max(lasts, l.wall+l.exact, l.wall) // the sum can overflow
+			// A sum of centuries overflows to a negative value. The days alone then count instead.
+			total := max(duration.wall+duration.exact, duration.wall)
+			lasts = max(lasts, total)
 		case longDuration.MatchString(strings.ToUpper(p.value)):
 			return 0, false
 		default:
@@ -102,18 +121,21 @@ func namesYearFrom(text string, year int) bool {
 }
 
 // shiftedSeries returns the UIDs of the series that have a RANGE override and may not have ended.
-// Such an override can postpone the last occurrences, so the series must have ended long ago.
+// Such an override changes "this and all future occurrences", and so can postpone the last ones.
+// The series therefore counts as ended only if all of its events ended assumedLength ago.
 func (r *reader) shiftedSeries(events []*component) map[string]bool {
-	ranged := map[string]bool{}
+	hasRange := map[string]bool{}
 	for _, c := range events {
 		if c.changesRange() {
-			ranged[c.text("UID")] = true
+			hasRange[c.text("UID")] = true
 		}
 	}
 
+	longAgo := r.Now.Add(-assumedLength)
 	current := map[string]bool{}
 	for _, c := range events {
-		if uid := c.text("UID"); ranged[uid] && !r.endedBefore(c, r.Now.Add(-assumedLength)) {
+		uid := c.text("UID")
+		if hasRange[uid] && !r.endedBefore(c, longAgo) {
 			current[uid] = true
 		}
 	}
