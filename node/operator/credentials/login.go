@@ -234,9 +234,6 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 			err = l.savePending(path, &cred)
 			return cred, path, err
 		}
-		if err := os.Remove(path); err != nil {
-			return cred, "", fmt.Errorf("replace the key of an earlier login attempt: %w", err)
-		}
 	}
 
 	who, err := fleet.ParseOperatorName(cmp.Or(name, fallback))
@@ -249,6 +246,12 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 			return cred, "", err
 		}
 		own = &key
+	}
+
+	if hasEarlierAttempt {
+		if err := os.Remove(path); err != nil {
+			return cred, "", fmt.Errorf("replace the key of an earlier login attempt: %w", err)
+		}
 	}
 
 	cred = identity.Credential{Fleet: t.Fleet, Name: t.Name, Operator: who, Key: *own, Addresses: t.Addresses}
