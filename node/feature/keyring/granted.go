@@ -1,5 +1,13 @@
 package keyring
 
+// A grant lets the hosts with certain labels read the parameters below a path. Each host caches all
+// the parameters that it may read, and polls a voter with the digest of that cache. The voter
+// decrypts and sends the parameters only if its own digest differs.
+//
+// After the fleet is restored from a backup, automation is paused, and a host's cache may be newer
+// than the voter's state. During the pause, the host does not replace its cache with the response.
+// It merges the two, so that its applications keep the values that the restore lost.
+
 import (
 	"context"
 	"crypto/sha256"
@@ -18,9 +26,9 @@ import (
 // maxHistory limits the total bytes of superseded, unlabeled versions that a host receives.
 const maxHistory = 4 << 20
 
-// granted returns the parameters granted to a host. The host sends the digest of its cache, so
-// the request is cheap if nothing has changed.
-func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.GrantedRequest) (*rpc.GrantedResponse, error) {
+// answerGranted returns the parameters granted to the calling host, or only a digest if the host
+// should keep its cache.
+func (k *Keyring) answerGranted(ctx context.Context, peer identity.Peer, req *rpc.GrantedRequest) (*rpc.GrantedResponse, error) {
 	live, err := k.host.Read(ctx)
 	if err != nil {
 		return nil, err
@@ -31,36 +39,27 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 		return nil, fleet.Errorf(fleet.Unavailable, "this voter does not know host %s", peer.Node)
 	}
 
+	cacheDigest := req.Held     // zero if the host has no cache
+	cacheConfirmed := req.Since // when a voter last confirmed the cache; 0 if the host cannot merge
+
 	resp := &rpc.GrantedResponse{Grants: GrantsFor(store, node.Labels)}
-	sum := sha256.New()
-	for _, g := range resp.Grants {
-		fmt.Fprintf(sum, "%q %q\n", g.Path, g.Users)
+	if store.PausedSince() != 0 && !cacheDigest.IsZero() {
+		resp.Paused = true
+		resp.ChangedGrants = changedGrants(store, cacheConfirmed)
 	}
-	rows := grantedRows(store, resp.Grants)
-	for _, r := range rows {
-		sum.Write(r.digest[:])
+	parameters := parametersBelow(store, resp.Grants)
+	resp.Digest = responseDigest(resp, parameters)
+
+	// A host that cannot merge would overwrite its newer values, so it gets nothing during a pause.
+	upToDate := resp.Digest == cacheDigest
+	wouldOverwrite := resp.Paused && cacheConfirmed == 0
+	if upToDate || wouldOverwrite {
+		return &rpc.GrantedResponse{Digest: cacheDigest, Paused: resp.Paused}, nil
 	}
 
-	resp.Paused = store.PausedSince() != 0 && !req.Held.IsZero()
-	if resp.Paused {
-		for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
-			if d.Newest().Stamp > min(req.Since, store.PausedSince()) {
-				resp.ChangedGrants = append(resp.ChangedGrants, fleet.Sum([]byte(d.Name)))
-			}
-		}
-		fmt.Fprint(sum, "paused", resp.ChangedGrants) // a merged copy must be replaced when the pause ends
-	}
-	resp.Digest = fleet.Digest(sum.Sum(nil))
-
-	// During a pause, a host that sends no Since keeps the copy that it has.
-	frozen := resp.Paused && req.Since == 0
-	if resp.Digest == req.Held || frozen {
-		return &rpc.GrantedResponse{Digest: req.Held, Paused: resp.Paused}, nil
-	}
-
-	history := maxHistory
-	for _, r := range rows {
-		p, err := k.parameter(store, r.Definition, &history)
+	historyLeft := maxHistory
+	for _, stored := range parameters {
+		p, err := k.decryptParameter(store, stored.Definition, &historyLeft)
 		if err != nil {
 			return nil, err
 		}
@@ -70,26 +69,63 @@ func (k *Keyring) granted(ctx context.Context, peer identity.Peer, req *rpc.Gran
 	return resp, nil
 }
 
-type row struct {
+// changedGrants returns the hashed paths of the grants that a host must drop from its cache when it
+// merges. The voter's version of a grant wins if it was written after the cache was confirmed, or
+// after the restore. An operator can therefore revoke access during the pause.
+func changedGrants(store *state.Store, cacheConfirmed int64) (paths []fleet.Digest) {
+	restored := store.PausedSince()
+	for _, grant := range allGrants(store) {
+		written := grant.Newest().Stamp
+		if written > cacheConfirmed || written > restored {
+			paths = append(paths, fleet.Sum([]byte(grant.Name)))
+		}
+	}
+	return paths
+}
+
+// responseDigest identifies the content of a response without decrypting its parameters.
+func responseDigest(resp *rpc.GrantedResponse, parameters []storedParameter) fleet.Digest {
+	sum := sha256.New()
+	for _, g := range resp.Grants {
+		fmt.Fprintf(sum, "%q %q\n", g.Path, g.Users)
+	}
+	for _, p := range parameters {
+		sum.Write(p.digest[:])
+	}
+
+	// The host stores this digest with the result of its merge. It must stop matching when the
+	// pause ends, so that the host then replaces its whole cache.
+	if resp.Paused {
+		fmt.Fprint(sum, "paused", resp.ChangedGrants)
+	}
+	return fleet.Digest(sum.Sum(nil))
+}
+
+// storedParameter is a parameter's definition, with the digest that the store keeps for it.
+type storedParameter struct {
 	*fleet.Definition
 	digest fleet.Digest
 }
 
-// grantedRows returns the parameters below the granted paths, by name.
-func grantedRows(store *state.Store, grants []rpc.GrantedPath) (rows []row) {
+// parametersBelow returns each parameter below the granted paths once, sorted by name. grants must
+// be sorted by path, as GrantsFor returns them.
+func parametersBelow(store *state.Store, grants []rpc.GrantedPath) (parameters []storedParameter) {
 	for i, g := range grants {
-		covered := slices.ContainsFunc(grants[:i], func(wider rpc.GrantedPath) bool { return fleet.Covers(wider.Path, g.Path) })
+		// A path sorts before those below it, so "/app" has already added the parameters of "/app/db".
+		covered := slices.ContainsFunc(grants[:i], func(earlier rpc.GrantedPath) bool { return fleet.Covers(earlier.Path, g.Path) })
 		if covered {
 			continue
 		}
+
+		// EachDefinition matches by prefix, so for "/app" it also visits "/apple".
 		store.EachDefinition(definition.Parameter, g.Path, func(d *fleet.Definition, digest fleet.Digest) {
 			if fleet.Covers(g.Path, d.Name) && !d.Newest().Removed {
-				rows = append(rows, row{d, digest})
+				parameters = append(parameters, storedParameter{d, digest})
 			}
 		})
 	}
-	slices.SortFunc(rows, func(a, b row) int { return strings.Compare(a.Name, b.Name) })
-	return rows
+	slices.SortFunc(parameters, func(a, b storedParameter) int { return strings.Compare(a.Name, b.Name) })
+	return parameters
 }
 
 // GrantedSecrets returns the values of the secrets that a host may read, or could until it was removed.
@@ -102,9 +138,9 @@ func (k *Keyring) GrantedSecrets(host fleet.NodeID) (values [][]byte, _ error) {
 		labels = r.Node.Labels
 	}
 
-	history := maxHistory
-	for _, r := range grantedRows(store, GrantsFor(store, labels)) {
-		p, err := k.parameter(store, r.Definition, &history)
+	historyLeft := maxHistory
+	for _, stored := range parametersBelow(store, GrantsFor(store, labels)) {
+		p, err := k.decryptParameter(store, stored.Definition, &historyLeft)
 		if err != nil {
 			return nil, err
 		}
@@ -117,8 +153,9 @@ func (k *Keyring) GrantedSecrets(host fleet.NodeID) (values [][]byte, _ error) {
 	return values, nil
 }
 
-// parameter returns the decrypted versions of a parameter. history is what remains of maxHistory.
-func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *int) (rpc.GrantedParameter, error) {
+// decryptParameter returns the versions of a parameter in plain text, oldest first. Superseded,
+// unlabeled versions use up the bytes in historyLeft, and are omitted once none remain.
+func (k *Keyring) decryptParameter(store *state.Store, d *fleet.Definition, historyLeft *int) (rpc.GrantedParameter, error) {
 	defaultVersion := d.Select("")
 	p := rpc.GrantedParameter{Name: d.Name, Default: defaultVersion.N}
 
@@ -135,8 +172,8 @@ func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *in
 		value := store.DefinedContent(v.Content)
 		superseded := v != defaultVersion && v != d.Newest()
 		if superseded && len(labels) == 0 {
-			*history -= len(value)
-			if *history < 0 {
+			*historyLeft -= len(value)
+			if *historyLeft < 0 {
 				continue
 			}
 		}
@@ -169,11 +206,16 @@ func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *in
 	return p, nil
 }
 
-// GrantsFor returns the paths that a host with these labels may read. A grant applies only
+// allGrants returns every grant, including removed ones, sorted by name. A grant's name is its path.
+func allGrants(store *state.Store) []*fleet.Definition {
+	return store.Definitions(fleet.GrantType, "", "", 0)
+}
+
+// GrantsFor returns the paths that a host with these labels may read, sorted. A grant applies only
 // while its owner may read those secrets.
 func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
 	var all []rpc.GrantedPath
-	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
+	for _, d := range allGrants(store) {
 		if Dormant(store, d) {
 			continue
 		}

@@ -83,7 +83,7 @@ func (k *Keyring) Run(ctx context.Context) error {
 // Answer registers the RPC handlers for the leader and for hosts.
 func (k *Keyring) Answer(s *rpc.Server) {
 	rpc.MethodSecretKey.Handle(s, k.handleSecretKey)
-	rpc.MethodGranted.Handle(s, k.granted)
+	rpc.MethodGranted.Handle(s, k.answerGranted)
 }
 
 func (k *Keyring) ask(ctx context.Context, voter fleet.NodeID, made []byte) (*identity.SignedSecretKey, error) {
