@@ -1,7 +1,13 @@
 package patch
 
-// apt's indexes name no CVEs. For an order that does, the agent asks the voters for the fixed
-// versions, and the worker treats them like the advisories of an rpm repository.
+// An operator can ask to install the fix for a CVE or an advisory. An rpm repository lists the
+// versions that fix each one, but apt's indexes do not. On a host with apt, the agent therefore asks
+// the voters, which hold imported advisory data, and passes the answer to the worker process in
+// Order.Fixes.
+//
+// That data names source packages, such as openssl, but a host installs binary packages, such as
+// libssl3. The worker translates each fix into versions of its binary packages, and from then on
+// treats it like an advisory of an rpm repository.
 
 import (
 	"cmp"
@@ -34,38 +40,60 @@ const (
 	voterRetry    = 2 * time.Second
 )
 
-// askFixes returns nil unless the order names advisories on a host with apt.
-func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (resp *rpc.FixesResponse, _ error) {
-	r := pkgtool.ReadRelease("/etc/os-release")
-	release := osv.ReleaseOf(r["ID"], r["VERSION_ID"])
+// askFixes returns the fixes for the CVEs and advisories among only, the names that the order
+// installs. It returns nil if there are no such names, or the host does not use apt.
+func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (*rpc.FixesResponse, error) {
+	osRelease := pkgtool.ReadRelease("/etc/os-release")
+	release := osv.ReleaseOf(osRelease["ID"], osRelease["VERSION_ID"])
 	advisories := slices.DeleteFunc(slices.Clone(only), func(name string) bool { return !definition.NamesAdvisory(name) })
 	if len(advisories) == 0 || release.Manager() != "dpkg" {
 		return nil, nil
 	}
 
-	file := fmt.Sprintf("fixes-%d.json", t.Number) // after a reboot, the step continues with the same ones
-	if b, err := t.Dir.ReadFile(file); err == nil && json.Unmarshal(b, &resp) == nil {
-		return resp, nil
-	}
-
-	req := &rpc.FixesRequest{Release: string(release), Patterns: advisories}
-	for attempt := 1; resp == nil; attempt++ {
-		answer, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodFixes, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
-		switch {
-		case err == nil:
-			resp = answer
-		case fleet.UnknownMethod.In(err):
-			return nil, nil // the voters run an older release
-		case attempt == voterAttempts || !sleep.For(ctx, voterRetry):
-			resp = &rpc.FixesResponse{Problem: "cannot ask the voters for advisory data: " + err.Error()}
+	// The answer is saved, so that the step continues with the same fixes after a reboot.
+	var fixes *rpc.FixesResponse
+	file := fmt.Sprintf("fixes-%d.json", t.Number)
+	if saved, err := t.Dir.ReadFile(file); err == nil {
+		if err := json.Unmarshal(saved, &fixes); err == nil {
+			return fixes, nil
 		}
 	}
 
-	b, err := json.Marshal(resp)
+	if fixes == nil { // nothing was decoded, not even in part
+		var known bool
+		fixes, known = p.fetchFixes(ctx, &rpc.FixesRequest{Release: string(release), Patterns: advisories})
+		if !known {
+			return nil, nil
+		}
+	}
+
+	encoded, err := json.Marshal(fixes)
 	if err != nil {
 		return nil, err
 	}
-	return resp, t.Dir.WriteFile(file, b, 0o600)
+	return fixes, t.Dir.WriteFile(file, encoded, 0o600)
+}
+
+// fetchFixes asks the voters, with retries. If they give no agreed answer, the response's Problem
+// explains why. known is false if they run an older release, which does not know the request.
+func (p *Part) fetchFixes(ctx context.Context, req *rpc.FixesRequest) (_ *rpc.FixesResponse, known bool) {
+	for attempt := 1; ; attempt++ {
+		resp, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodFixes, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
+		if err == nil {
+			return resp, true
+		}
+		if fleet.UnknownMethod.In(err) {
+			return nil, false
+		}
+
+		failure := &rpc.FixesResponse{Problem: "cannot ask the voters for advisory data: " + err.Error()}
+		if attempt == voterAttempts {
+			return failure, true
+		}
+		if !sleep.For(ctx, voterRetry) {
+			return failure, true
+		}
+	}
 }
 
 var (
@@ -74,8 +102,9 @@ var (
 	ubuntuKernel      = lazyregexp.New(`^([0-9.]+)-([0-9]+)\.`) // captures 5.15.0 and 91 in 5.15.0-91.101
 )
 
-// addCVEFixes adds the fixes of Order.Fixes to the installed packages, and finds those that cannot be fixed.
-func (w *worker) addCVEFixes(f *patchscan.Found) error {
+// addCVEFixes adds Order.Fixes to found.Fixes, once for each installed binary package. For a CVE
+// that no upgrade can fix on this host, it records the reason in w.unfixable.
+func (w *worker) addCVEFixes(found *patchscan.Found) error {
 	if w.o.Fixes == nil || len(w.o.Fixes.Fixes) == 0 {
 		return nil
 	}
@@ -83,82 +112,102 @@ func (w *worker) addCVEFixes(f *patchscan.Found) error {
 		w.note("%s", w.o.Fixes.Problem)
 	}
 
-	installed, err := inventory.Debs(w.tools.Path("/"))
-	bySource, kernels := groupBySource(installed, f)
-
 	w.unfixable = map[string]string{}
-	for _, x := range w.o.Fixes.Fixes {
-		packages := bySource[x.Source]
-		kernel := kernels[x.Source]
-		present := len(packages) > 0 || kernel != ""
-		bareKernel := len(packages) == 0 && kernel != ""
+	installed, err := inventory.Debs(w.tools.Path("/"))
+	if err != nil {
+		return err
+	}
+	upgradable, newestKernels := groupBySource(installed, found)
+
+	for _, fix := range w.o.Fixes.Fixes {
+		packages := upgradable[fix.Source]
+		kernelVersion := newestKernels[fix.Source]
+		sourceInstalled := len(packages) > 0 || kernelVersion != ""
+		kernelWithoutMetapackage := len(packages) == 0 && kernelVersion != ""
+
 		switch {
-		case present && x.Fixed == "":
-			w.unfixable[x.ID] = fmt.Sprintf("%s has no fix for %s yet", x.Source, x.ID)
-		case bareKernel && f.Compare(kernel, x.Fixed) < 0:
-			w.unfixable[x.ID] = x.ID + " needs a newer kernel: install a metapackage such as linux-image-amd64 or linux-image-generic"
+		case sourceInstalled && fix.Fixed == "":
+			w.unfixable[fix.ID] = fmt.Sprintf("%s has no fix for %s yet", fix.Source, fix.ID)
+		case kernelWithoutMetapackage && found.Compare(kernelVersion, fix.Fixed) < 0:
+			w.unfixable[fix.ID] = fix.ID + " needs a newer kernel: install a metapackage such as linux-image-amd64 or linux-image-generic"
 		default:
-			for _, a := range packages {
-				id := patchspec.Target{Name: a.Name, Arch: a.Architecture}.ID()
-				f.Fixes[id] = append(f.Fixes[id], patchscan.Fix{
-					Name:           a.Name,
-					Version:        binaryVersion(f, &a, x.Fixed),
+			for _, pkg := range packages {
+				id := patchspec.Target{Name: pkg.Name, Arch: pkg.Architecture}.ID()
+				found.Fixes[id] = append(found.Fixes[id], patchscan.Fix{
+					Name:           pkg.Name,
+					Version:        binaryVersion(found, &pkg, fix.Fixed),
 					Classification: patchspec.SecurityClass,
-					IDs:            []string{x.ID},
+					IDs:            []string{fix.ID},
 				})
 			}
 		}
 	}
-	return err
+	return nil
 }
 
-// groupBySource returns, by source package, the packages that an upgrade can fix, and the
-// version of the newest installed kernel.
-func groupBySource(installed []inventoryspec.Application, f *patchscan.Found) (bySource map[string][]inventoryspec.Application, kernels map[string]string) {
-	bySource = map[string][]inventoryspec.Application{}
-	kernels = map[string]string{}
-	for _, a := range installed {
-		source, version := a.Package().Upstream()
-		if osv.IsImage(a.Name) {
-			if newest := kernels[source]; newest == "" || f.Compare(version, newest) > 0 {
-				kernels[source] = version
+// groupBySource returns, by the name of the source package, the packages that an upgrade can fix,
+// and the version of the newest installed kernel.
+func groupBySource(
+	installed []inventoryspec.Application, found *patchscan.Found,
+) (upgradable map[string][]inventoryspec.Application, newestKernels map[string]string) {
+	upgradable = map[string][]inventoryspec.Application{}
+	newestKernels = map[string]string{}
+	for _, pkg := range installed {
+		sourceName, sourceVersion := pkg.Package().Upstream()
+		if osv.IsImage(pkg.Name) {
+			newest := newestKernels[sourceName]
+			if newest == "" || found.Compare(sourceVersion, newest) > 0 {
+				newestKernels[sourceName] = sourceVersion
 			}
 		}
 
-		// A fixed kernel is a package with a new name, which only upgrading a metapackage installs.
-		metapackage := kernelMetapackage.MatchString(a.Name) && !strings.HasPrefix(a.Name, "linux-image-unsigned-")
-		if metapackage || !osv.IsDebKernel(source) {
-			bySource[source] = append(bySource[source], a)
+		// A kernel package has its version in its name, so a fixed kernel is a different package.
+		// Only upgrading a metapackage, which depends on the newest kernel, installs it.
+		isMetapackage := kernelMetapackage.MatchString(pkg.Name) && !strings.HasPrefix(pkg.Name, "linux-image-unsigned-")
+		if isMetapackage || !osv.IsDebKernel(sourceName) {
+			upgradable[sourceName] = append(upgradable[sourceName], pkg)
 		}
 	}
-	return bySource, kernels
+	return upgradable, newestKernels
 }
 
-// binaryVersion returns the first version of a package that is built from the fixed source.
-func binaryVersion(f *patchscan.Found, a *inventoryspec.Application, fixed string) string {
-	_, source := a.Package().Upstream()
-	version := rebuildSuffix.ReplaceAllString(a.FullVersion, "")
+// binaryVersion returns the version of pkg from which it counts as fixed, given the version of
+// its source that has the fix. A binary package need not be numbered like its source, so the
+// result is inferred from how the two installed versions relate.
+func binaryVersion(found *patchscan.Found, pkg *inventoryspec.Application, fixedSource string) string {
+	_, installedSource := pkg.Package().Upstream()
+	installedBinary := rebuildSuffix.ReplaceAllString(pkg.FullVersion, "")
 
-	// Ubuntu's metapackage 5.15.0.91.88 has the kernel 5.15.0-91.101.
-	if kernelMetapackage.MatchString(a.Name) && !strings.Contains(version, "-") {
-		if m := ubuntuKernel.FindStringSubmatch(fixed); m != nil {
+	// Some of Ubuntu's metapackages use only dots: 5.15.0.91.88 installs the kernel 5.15.0-91.101.
+	// A fix in that kernel therefore needs at least 5.15.0.91.
+	if kernelMetapackage.MatchString(pkg.Name) && !strings.Contains(installedBinary, "-") {
+		if m := ubuntuKernel.FindStringSubmatch(fixedSource); m != nil {
 			return m[1] + "." + m[2]
 		}
 	}
 
-	switch {
-	case f.Compare(source, fixed) >= 0:
-		return a.FullVersion
-	case version == source:
-		return fixed
-	case strings.Contains(version, patchspec.WithoutEpoch(source)):
-		return strings.Replace(version, patchspec.WithoutEpoch(source), patchspec.WithoutEpoch(fixed), 1)
+	if found.Compare(installedSource, fixedSource) >= 0 {
+		return pkg.FullVersion // the fix is already installed
 	}
-	// The versions are unrelated, so any update counts. "A" sorts before "ubuntu1" and "+deb12u1".
-	return a.FullVersion + "A"
+	if installedBinary == installedSource {
+		return fixedSource // the usual case
+	}
+
+	// The binary version can embed the source version. telnet 0.17+2.4-2 is built from inetutils
+	// 2:2.4-2, so a fix in 2:2.4-3 needs telnet 0.17+2.4-3.
+	embedded := patchspec.WithoutEpoch(installedSource)
+	if strings.Contains(installedBinary, embedded) {
+		return strings.Replace(installedBinary, embedded, patchspec.WithoutEpoch(fixedSource), 1)
+	}
+
+	// The versions are unrelated, so any update counts as the fix. The suffix gives a version just
+	// above the installed one: 1.02-2A sorts before 1.02-2ubuntu1 and 1.02-2+deb12u1.
+	return pkg.FullVersion + "A"
 }
 
-// checkAdvisory fails if a CVE or advisory that matches no package may affect the host nevertheless.
+// checkAdvisory is called for a CVE or advisory that matches no package. That usually means that
+// the host is not affected. It returns an error if the cause is instead that there is no fix to
+// install, or no data to match against.
 func (w *worker) checkAdvisory(name string) error {
 	for _, id := range slices.Sorted(maps.Keys(w.unfixable)) {
 		if definition.Fits(name, []string{id}) {
@@ -168,7 +217,8 @@ func (w *worker) checkAdvisory(name string) error {
 
 	const noIDs = "matches nothing: this host's sources have no CVE or advisory IDs, so name the package"
 	if fixes := w.o.Fixes; fixes != nil {
-		if slices.ContainsFunc(fixes.Fixes, func(x rpc.Fix) bool { return definition.Fits(name, []string{x.ID}) }) {
+		matchesName := func(fix rpc.Fix) bool { return definition.Fits(name, []string{fix.ID}) }
+		if slices.ContainsFunc(fixes.Fixes, matchesName) {
 			return nil // the voters know it, and this host has no affected package
 		}
 		return fmt.Errorf("%s %s; %s", name, noIDs, cmp.Or(fixes.Problem, "the imported advisory data does not list it"))

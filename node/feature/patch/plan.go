@@ -1,5 +1,14 @@
 package patch
 
+// Planning finds the transaction that an installation would run, without installing anything.
+//
+// A patch is an update that the baseline or the order asks for. The package manager resolves patches
+// into steps, which include the dependencies and removals that they bring. resolve accepts a solution
+// only if every step is permitted. One patch without a solution must not block the others, so
+// feasible searches for a subset that has one.
+//
+// In the worker, o is the order, r the report that is being built, and m the package manager.
+
 import (
 	"cmp"
 	"context"
@@ -28,7 +37,7 @@ func (w *worker) prepare(ctx context.Context) ([]patchspec.Patch, error) {
 	if err := w.scan(ctx); err != nil {
 		return nil, err
 	}
-	if w.unlike != nil {
+	if w.unlike != nil { // the host cannot copy the versions in Order.Like, but still reports its scan
 		return nil, w.unlike
 	}
 	if err := w.checkOverrideList(); err != nil {
@@ -43,10 +52,13 @@ func (w *worker) prepare(ctx context.Context) ([]patchspec.Patch, error) {
 	plan, patches := choose(ctx)
 	slices.SortFunc(plan.Steps, func(a, b patchspec.Step) int { return strings.Compare(a.Name, b.Name) })
 	for _, s := range plan.Steps {
+		// Only a step that was not requested has a Reason, and only a removal has no To.
 		if s.Reason != "" && s.To != "" {
 			w.r.With = append(w.r.With, s.Target().Name+" "+s.To)
 		}
 	}
+
+	// On a host with apt, an installation first repairs the packages that an earlier one left broken.
 	if definition.UsesApt(w.baseline.OperatingSystem) && !w.matchesNothing() {
 		for _, p := range w.r.Of(patchspec.Failed) {
 			plan.Repair = append(plan.Repair, p.Name)
@@ -56,9 +68,9 @@ func (w *worker) prepare(ctx context.Context) ([]patchspec.Patch, error) {
 
 	// A pending reboot alone justifies rebooting, unless the command found nothing to install
 	// because of an unknown result, an unmatched name or an undo.
-	specialCase := w.r.Unknown != "" || len(w.r.Unmatched) > 0 || len(w.o.Undo) > 0
-	missed := len(patches) == 0 && specialCase
-	if w.o.mayReboot() && !missed {
+	needsChanges := w.r.Unknown != "" || len(w.r.Unmatched) > 0 || len(w.o.Undo) > 0
+	skipReboot := needsChanges && len(patches) == 0
+	if w.o.mayReboot() && !skipReboot {
 		expected, err := w.expectReboot(ctx, plan.Steps)
 		if err != nil {
 			return nil, err
@@ -73,7 +85,10 @@ func (w *worker) prepare(ctx context.Context) ([]patchspec.Patch, error) {
 func (w *worker) checkOverrideList() error {
 	w.r.Unmatched = w.found.Unmatched(w.o.Only)
 	for _, name := range w.r.Unmatched {
-		if err := w.checkAdvisory(name); err != nil && definition.NamesAdvisory(name) {
+		if !definition.NamesAdvisory(name) {
+			continue
+		}
+		if err := w.checkAdvisory(name); err != nil {
 			if w.unfixable[strings.ToUpper(name)] != "" { // it does match a package, which has no fix
 				w.r.Unmatched = slices.DeleteFunc(w.r.Unmatched, func(other string) bool { return other == name })
 			}
@@ -81,7 +96,7 @@ func (w *worker) checkOverrideList() error {
 		}
 	}
 
-	// These CVEs also affect other packages, which can be fixed.
+	// The patterns that select these CVEs also match packages that can be fixed, so a note is enough.
 	for _, id := range slices.Sorted(maps.Keys(w.unfixable)) {
 		w.note("%s", w.unfixable[id])
 	}
@@ -108,7 +123,8 @@ func (w *worker) planPatches(ctx context.Context) (*patchspec.Plan, []patchspec.
 	return plan, patches
 }
 
-// planner returns a function for feasible that keeps the last transaction that it resolved.
+// planner returns a try function for feasible. Each successful call overwrites plan.Steps, so the
+// plan ends up with the steps for the patches that feasible returns.
 func (w *worker) planner(ctx context.Context, plan *patchspec.Plan) func([]patchspec.Patch) error {
 	return func(some []patchspec.Patch) error {
 		_, steps, err := w.resolve(ctx, some)
@@ -126,45 +142,51 @@ func (w *worker) matchesNothing() bool {
 
 // feasible returns as many patches as try accepts together, and records why the others
 // fail. The last successful call of try is for exactly the returned patches.
+//
+// It tries all patches at once. A group that fails is split in half, and each half is tried together
+// with the patches accepted so far, until the ones that fail are isolated.
 func (w *worker) feasible(
 	ctx context.Context, patches []patchspec.Patch, try func([]patchspec.Patch) error,
-) (accepted []patchspec.Patch) {
-	var add func([]patchspec.Patch)
-	add = func(some []patchspec.Patch) {
-		if len(some) == 0 || ctx.Err() != nil {
-			return
-		}
-		err := try(slices.Concat(accepted, some))
-		if err == nil {
-			accepted = append(accepted, some...)
-			return
-		}
+) []patchspec.Patch {
+	return w.appendFeasible(ctx, nil, patches, try)
+}
 
-		// If the error names an unavailable version, there is no need to bisect to find it.
-		var rest []patchspec.Patch
-		for _, p := range some {
-			if why := pkgmanager.WhyAbsent(err, p.Target()); why != "" {
-				w.failures[p.Name] = why
-			} else {
-				rest = append(rest, p)
-			}
-		}
-
-		switch {
-		case len(rest) < len(some):
-			add(rest)
-		case len(some) == 1 || pkgtool.Locked(err):
-			for _, p := range some {
-				w.failures[p.Name] = err.Error()
-			}
-		default:
-			add(some[:len(some)/2])
-			add(some[len(some)/2:])
-		}
+// appendFeasible appends to accepted those of the candidates that try accepts with it.
+func (w *worker) appendFeasible(
+	ctx context.Context, accepted, candidates []patchspec.Patch, try func([]patchspec.Patch) error,
+) []patchspec.Patch {
+	if len(candidates) == 0 || ctx.Err() != nil {
+		return accepted
+	}
+	err := try(slices.Concat(accepted, candidates))
+	if err == nil {
+		return append(accepted, candidates...)
 	}
 
-	add(patches)
-	return accepted
+	// If the error names an unavailable version, there is no need to bisect to find it.
+	var available []patchspec.Patch
+	for _, p := range candidates {
+		if why := pkgmanager.WhyAbsent(err, p.Target()); why != "" {
+			w.failures[p.Name] = why
+		} else {
+			available = append(available, p)
+		}
+	}
+	if len(available) < len(candidates) {
+		return w.appendFeasible(ctx, accepted, available, try)
+	}
+
+	// While another process has locked the package manager, a smaller group would fail too.
+	if len(candidates) == 1 || pkgtool.Locked(err) {
+		for _, p := range candidates {
+			w.failures[p.Name] = err.Error()
+		}
+		return accepted
+	}
+
+	half := len(candidates) / 2
+	accepted = w.appendFeasible(ctx, accepted, candidates[:half], try)
+	return w.appendFeasible(ctx, accepted, candidates[half:], try)
 }
 
 // maxExclusions bounds how often the package manager is asked for another solution.
@@ -194,7 +216,7 @@ func (w *worker) resolve(
 
 		review := w.reviewSteps(steps, req.Install)
 		if review.problem == nil {
-			return req, steps, w.complete(ctx, req, steps)
+			return req, steps, w.checkNoneSkipped(ctx, req, steps)
 		}
 		lastErr = review.problem
 		if len(review.exclude) == 0 {
@@ -265,8 +287,8 @@ func (w *worker) checkStep(s *patchspec.Step, asked bool) error {
 	return w.r.Plan.Allows([]patchspec.Step{*s})
 }
 
-// complete checks that the package manager has not skipped a requested version.
-func (w *worker) complete(ctx context.Context, req pkgmanager.InstallRequest, steps []patchspec.Step) error {
+// checkNoneSkipped returns an error if the package manager has left a requested version out of steps.
+func (w *worker) checkNoneSkipped(ctx context.Context, req pkgmanager.InstallRequest, steps []patchspec.Step) error {
 	skipped := slices.DeleteFunc(slices.Clone(req.Install), func(t patchspec.Target) bool {
 		return slices.ContainsFunc(steps, func(s patchspec.Step) bool { return s.To != "" && s.Target().SameVersion(t) })
 	})
@@ -274,7 +296,8 @@ func (w *worker) complete(ctx context.Context, req pkgmanager.InstallRequest, st
 		return nil
 	}
 
-	// A skipped version is fine if it is installed already.
+	// A skipped version is fine if it is installed already. An error in listing the packages matters
+	// only if a version is then not found, and is reported with it.
 	packages, listErr := w.m.Installed(ctx)
 	for _, t := range skipped {
 		if slices.ContainsFunc(packages, func(p patchspec.Package) bool { return p.SameVersion(t) }) {
@@ -295,8 +318,8 @@ func (w *worker) permit(s *patchspec.Step, asked bool) error {
 	}
 
 	t := s.Target()
-	listed := w.rejects(s)
-	if listed && w.baseline.Block {
+	rejected := w.rejects(s)
+	if rejected && w.baseline.Block {
 		return fmt.Errorf("it would %s, which is rejected", s)
 	}
 	if patchspec.IsHeld(w.found.Packages, t) {
@@ -312,7 +335,7 @@ func (w *worker) permit(s *patchspec.Step, asked bool) error {
 		return fmt.Errorf("it would %s, which was %s", s, patchspec.UndoneReason)
 	case s.Action == patchspec.Remove:
 		return w.permitRemoval(s)
-	case listed:
+	case rejected:
 		s.Reason = "dependency (rejected, but not blocked)"
 	default:
 		s.Reason = "dependency"

@@ -1,7 +1,11 @@
 package patch
 
-// A snapshot takes the place of a peer (via.go): the agent answers the worker's requests from
-// stored files, and the worker verifies them as it does a peer's.
+// A snapshot is a frozen copy of package indexes and packages, which a host can patch from instead
+// of its repositories. Its files form a set, which is kept on store hosts (package filestore).
+//
+// The worker process that runs the package manager has no connection to the fleet. It requests the
+// files from the agent over a socket, exactly as it does when it patches through a peer (via.go).
+// The agent downloads them from the stores, and the worker verifies them as it does a peer's.
 
 import (
 	"context"
@@ -85,35 +89,49 @@ func (p *Part) chooseSnapshot(ctx context.Context, command fleet.CommandID, name
 		return nil
 	}
 
-	selects := func(r *rpc.SnapshotResponse) bool { return r.Problem != "" || len(r.Sets) > 0 }
 	_, err := os.Stat(filepath.Join(p.dir(), hasSnapshotFile))
 	hadDefault := err == nil
-	expected := name != "" || hadDefault
+	needsSnapshot := name != "" || hadDefault
 
 	req := &rpc.SnapshotRequest{Command: command, Name: name}
 	for attempt := 1; ; attempt++ {
-		resp, others, err := rpc.CallAgreeingVoters(ctx, rpc.MethodSnapshot, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
+		agreed, unconfirmed, err := rpc.CallAgreeingVoters(ctx, rpc.MethodSnapshot, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
 		if err == nil && name == "" {
-			err = p.markDefaultSnapshot(selects(resp))
+			err = p.markDefaultSnapshot(requiresSnapshot(agreed))
 		}
 		if err == nil {
-			return snapshotOf(resp)
+			return snapshotOf(agreed)
 		}
 
-		// Even without agreement, one answer that names a snapshot rules out the repositories.
-		agreed := resp != nil && selects(resp)
-		if agreed || slices.ContainsFunc(others, selects) {
-			expected = true
+		// Either the voters did not agree, or their answer could not be recorded. One answer that
+		// requires a snapshot still rules out the repositories, for all later attempts too.
+		if agreed != nil && requiresSnapshot(agreed) {
+			needsSnapshot = true
 		}
-		askedEnough := attempt > 1 || len(others) > 0 || fleet.UnknownMethod.In(err)
-		if !expected && askedEnough {
+		if slices.ContainsFunc(unconfirmed, requiresSnapshot) {
+			needsSnapshot = true
+		}
+
+		// Without any sign of a snapshot, retry only once, and only if no voter has answered.
+		voterAnswered := len(unconfirmed) > 0 || fleet.UnknownMethod.In(err)
+		if !needsSnapshot && (voterAnswered || attempt > 1) {
 			return nil
 		}
 
-		if attempt == voterAttempts || !sleep.For(ctx, voterRetry) {
-			return &Snapshot{Problem: "cannot ask the voters which snapshot to use: " + err.Error()}
+		failure := &Snapshot{Problem: "cannot ask the voters which snapshot to use: " + err.Error()}
+		if attempt == voterAttempts {
+			return failure
+		}
+		if !sleep.For(ctx, voterRetry) {
+			return failure
 		}
 	}
+}
+
+// requiresSnapshot reports whether a voter's answer rules out the host's repositories: it selects a
+// snapshot, or explains why the required one is not available.
+func requiresSnapshot(resp *rpc.SnapshotResponse) bool {
+	return resp.Problem != "" || len(resp.Sets) > 0
 }
 
 // markDefaultSnapshot creates or removes hasSnapshotFile.
@@ -141,25 +159,26 @@ func snapshotOf(resp *rpc.SnapshotResponse) *Snapshot {
 	return &Snapshot{SnapshotUsed: used, Skip: s.Skip, Sets: resp.Sets}
 }
 
-// snapshotServer answers a worker from the first of sets. The others supply earlier versions.
+// snapshotServer answers a worker's requests for indexes and files.
 type snapshotServer struct {
 	files     *filestore.Store
-	sets      []rpc.StoredSet
-	temporary string
+	sets      []rpc.StoredSet // the selected snapshot, then the others, which supply versions that it lacks
+	temporary string          // the path to which each file is downloaded
 
-	mu     sync.Mutex // held for each request
-	loaded []*loadedSet
+	mu     sync.Mutex   // held for each request
+	loaded []*loadedSet // the first len(loaded) of sets
 }
 
+// loadedSet is the manifest of one snapshot, arranged for lookups.
 type loadedSet struct {
 	from     *filestore.Fetcher
-	index    map[string]fileset.File
-	packages map[string]bool
+	index    map[string]fileset.File  // the repositories' index files
+	packages map[string]bool          // by "name.arch version"
 	entries  map[string]fileset.Entry // by the digest of their content
 }
 
-// find returns the first set that matches, or nil. The first set must be readable. Any other
-// counts as empty if it is not.
+// find returns the first set that matches, or nil. It fails if the selected snapshot cannot be
+// read. Any other unreadable snapshot counts as empty.
 func (s *snapshotServer) find(ctx context.Context, match func(*loadedSet) bool) (*loadedSet, error) {
 	for i, set := range s.sets {
 		if i == len(s.loaded) { // manifests are loaded on first use
@@ -169,10 +188,11 @@ func (s *snapshotServer) find(ctx context.Context, match func(*loadedSet) bool) 
 				packages: map[string]bool{},
 				entries:  map[string]fileset.Entry{},
 			}
-			m, err := l.from.Manifest(ctx, set.Manifest)
+			isSelected := i == 0
+			manifest, err := l.from.Manifest(ctx, set.Manifest)
 			if err == nil {
-				l.add(m.Files)
-			} else if i == 0 || ctx.Err() != nil {
+				l.add(manifest.Files)
+			} else if isSelected || ctx.Err() != nil {
 				return nil, err
 			}
 			s.loaded = append(s.loaded, l)
@@ -205,22 +225,31 @@ func (s *snapshotServer) serve(ctx context.Context, _ patchwire.Peer, req pkgsha
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	wantsIndex := req.Digest.IsZero()
-	digest := req.Digest.String()
-	l, err := s.find(ctx, func(l *loadedSet) bool {
-		if wantsIndex {
-			return req.Package == "" || l.packages[req.Package]
-		}
-		return l.entries[digest].Name != ""
-	})
-	switch {
-	case err != nil:
+	if req.Digest.IsZero() {
+		return s.serveIndex(ctx, req.Package, w)
+	}
+	return s.serveFile(ctx, req.Digest.String(), w)
+}
+
+// serveIndex writes the index of the first snapshot that has pkg, or an empty index if none has it.
+// Without pkg, it writes the index of the selected snapshot.
+func (s *snapshotServer) serveIndex(ctx context.Context, pkg string, w io.Writer) error {
+	l, err := s.find(ctx, func(l *loadedSet) bool { return pkg == "" || l.packages[pkg] })
+	if err != nil {
 		return err
-	case wantsIndex && l == nil:
+	}
+	if l == nil {
 		return pkgshare.WriteIndex(w, nil)
-	case wantsIndex:
-		return pkgshare.WriteIndex(w, l.index)
-	case l == nil:
+	}
+	return pkgshare.WriteIndex(w, l.index)
+}
+
+func (s *snapshotServer) serveFile(ctx context.Context, digest string, w io.Writer) error {
+	l, err := s.find(ctx, func(l *loadedSet) bool { return l.entries[digest].Name != "" })
+	if err != nil {
+		return err
+	}
+	if l == nil {
 		return fleet.Errorf(fleet.NotFound, "the snapshot does not have the file that the index lists")
 	}
 
@@ -236,11 +265,12 @@ func (s *snapshotServer) serve(ctx context.Context, _ patchwire.Peer, req pkgsha
 	return errors.Join(e.Unpack(w, f), f.Close(), os.Remove(s.temporary))
 }
 
-// snapshotPeer stands for the snapshot among peers.
+// snapshotPeer returns the name under which the worker treats a snapshot as its only peer. A peer
+// has the form NAME=ID, and a snapshot has no node ID.
 func snapshotPeer(s *Snapshot) patchwire.Peer { return patchwire.Peer("snapshot " + s.Name + "=") }
 
-// Resolve also rejects a transaction that needs a package that no snapshot has, so that the
-// plan shows it.
+// Resolve wraps the package manager's Resolve. It also rejects a transaction that needs a package
+// that no snapshot has, so that the problem appears in the plan and not during the download.
 func (v *viaPeers) Resolve(ctx context.Context, req pkgmanager.InstallRequest) ([]patchspec.Step, error) {
 	steps, err := v.Manager.Resolve(ctx, req)
 	if err != nil {
@@ -257,7 +287,8 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []patchspec.Step, dow
 
 	for _, s := range steps {
 		t := s.Target()
-		if s.To == "" || v.carried[t] {
+		isRemoval := s.To == ""
+		if isRemoval || v.carried[t] {
 			continue
 		}
 		if downgrade && pkgmanager.CachedFile(v.w.tools, t) != "" {

@@ -1,5 +1,13 @@
 package patch
 
+// A host that cannot reach its repositories can patch through peers: other hosts that relay the
+// repositories' index files and packages. A snapshot is served in the same way, as a single peer.
+//
+// Peers are not trusted. The host verifies the indexes, and imports them into a view: a directory
+// that the package manager uses instead of its own lists and cache. Each package must then match the
+// digest in an index. A repository's current index omits superseded versions, so an undo or --like may
+// also need old indexes, which peers keep for the packages that they have downloaded.
+
 import (
 	"cmp"
 	"context"
@@ -27,11 +35,12 @@ import (
 // viaPeers is a manager that gets indexes and packages from peers instead of repositories.
 // Its view is on disk, so an installation can continue after a reboot.
 type viaPeers struct {
-	pkgmanager.Manager
-	sharer  pkgmanager.Sharer
+	pkgmanager.Manager // runs on the view
+
+	sharer  pkgmanager.Sharer // verifies files, and imports them into the view
 	w       *worker
 	peers   []patchwire.Peer
-	down    map[patchwire.Peer]error
+	down    map[patchwire.Peer]error      // peers that were unreachable or sent altered data
 	used    map[string]bool               // digests of the index files in the view
 	stored  map[patchspec.Target][]string // paths of the packages that were received
 	failed  map[patchspec.Target]error    // peers are not asked twice: a failing download can take minutes
@@ -81,7 +90,8 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 	}, nil
 }
 
-// anyPeer tries the peers in order. Each failure is reported with the peer's name.
+// anyPeer calls try for each peer in order, until it succeeds. The failures, each with the peer's
+// name, then become notes in the report. If all peers fail, they form the error.
 func (v *viaPeers) anyPeer(try func(patchwire.Peer) error) error {
 	var failures []string
 	for _, peer := range v.peers {
@@ -110,6 +120,7 @@ func (v *viaPeers) anyPeer(try func(patchwire.Peer) error) error {
 	return errors.New(strings.Join(failures, "; "))
 }
 
+// errNoOldIndex is not a failure of the peer, so anyPeer returns it only if there is no other error.
 var errNoOldIndex = errors.New("no peer has downloaded this version")
 
 // UpdateLists replaces the view with the indexes of the first peer that supplies valid ones.
@@ -181,19 +192,20 @@ func (v *viaPeers) checkDates(dates map[string]time.Time) error {
 	return private.Replace(path, b, 0o600)
 }
 
-// addOldVersions adds the versions of the reference or the undo that the repositories have dropped.
+// addOldVersions imports old indexes for the versions that an undo or the reference hosts of --like
+// need, and that the current indexes no longer list.
 func (v *viaPeers) addOldVersions(ctx context.Context) error {
 	packages, err := v.Installed(ctx)
 	if err != nil {
 		return err
 	}
 
-	absent := v.w.earlierVersions()
+	needed := v.w.earlierVersions()
 	if v.w.like != nil {
-		absent = v.w.like.Absent(packages)
+		needed = v.w.like.Absent(packages)
 	}
-	missing := map[patchspec.Target]bool{}
-	for _, t := range absent {
+	missing := map[patchspec.Target]bool{} // the needed versions that the view does not list yet
+	for _, t := range needed {
 		missing[t] = true
 	}
 
@@ -201,30 +213,39 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 		return err
 	}
 
-	// One old index can supply several versions, so look for all of them after each import.
 	imported := map[string]bool{}
-	for _, t := range absent {
+	for _, t := range needed {
 		if !missing[t] || len(imported) >= maxOldIndexes {
 			continue
 		}
-		err := v.anyPeer(func(peer patchwire.Peer) error {
-			index, err := v.index(ctx, peer, t.Line())
-			if err != nil {
-				return err
-			}
-			id := fmt.Sprint(peer, index.Files)
-			if len(index.Files) == 0 || imported[id] {
-				return errNoOldIndex
-			}
-			imported[id] = true
-			importErr := v.sharer.ImportOld(ctx, v.getter(ctx, peer, index), missing)
-			return errors.Join(importErr, v.dropLocated(ctx, missing))
-		})
-		if err != nil && missing[t] && !errors.Is(err, errNoOldIndex) { // the patches that need it fail
+
+		// A failure is only noted, because it affects only the patches that need this version.
+		err := v.anyPeer(func(peer patchwire.Peer) error { return v.importOldIndex(ctx, peer, t, imported, missing) })
+		if err != nil && missing[t] && !errors.Is(err, errNoOldIndex) {
 			v.w.note("cannot use an earlier index %v", err)
 		}
 	}
 	return context.Cause(ctx)
+}
+
+// importOldIndex imports the index in which a peer found t, and records it in imported, so that it
+// is tried only once. The index can supply other versions too, and all are deleted from missing.
+func (v *viaPeers) importOldIndex(
+	ctx context.Context, peer patchwire.Peer, t patchspec.Target, imported map[string]bool, missing map[patchspec.Target]bool,
+) error {
+	index, err := v.index(ctx, peer, t.Line())
+	if err != nil {
+		return err
+	}
+	id := fmt.Sprint(peer, index.Files)
+	if len(index.Files) == 0 || imported[id] {
+		return errNoOldIndex
+	}
+	imported[id] = true
+
+	// An import that fails can still have added some versions.
+	importErr := v.sharer.ImportOld(ctx, v.getter(ctx, peer, index), missing)
+	return errors.Join(importErr, v.dropLocated(ctx, missing))
 }
 
 // dropLocated deletes the versions that the view now lists from missing.
@@ -246,6 +267,8 @@ func (v *viaPeers) index(ctx context.Context, peer patchwire.Peer, pkg string) (
 	return pkgshare.ReadIndex(r)
 }
 
+// getter returns a function that links the named index file to path, after downloading it if it is
+// not cached. The function returns false if the peer has no such file.
 func (v *viaPeers) getter(ctx context.Context, peer patchwire.Peer, index *pkgshare.Index) pkgmanager.IndexGetter {
 	return func(name, path string) (bool, error) {
 		file, ok := index.Find(name)
@@ -299,8 +322,10 @@ func (v *viaPeers) Fetch(ctx context.Context, req pkgmanager.InstallRequest) err
 	return nil
 }
 
-// RepairDatabase gets the packages that the repair installs.
+// RepairDatabase wraps the package manager's repair. Once its steps are allowed, and before they
+// run, it downloads the packages that they need.
 func (v *viaPeers) RepairDatabase(ctx context.Context, allow func([]patchspec.Step) error) error {
+	const downgrade = false
 	return v.Manager.RepairDatabase(ctx, func(steps []patchspec.Step) error {
 		packages, err := v.Installed(ctx)
 		if err != nil {
@@ -310,17 +335,19 @@ func (v *viaPeers) RepairDatabase(ctx context.Context, allow func([]patchspec.St
 			return err
 		}
 
+		// The repair also reinstalls each package whose unpacking was interrupted, which steps omits.
 		for _, p := range packages {
-			if p.Broken == patchspec.CutOff { // reinstalling is not a step
+			if p.Broken == patchspec.CutOff {
 				reinstall := []patchspec.Step{{Name: p.ID(), To: p.Version}}
-				_ = v.Obtain(ctx, reinstall, false) //nolint:errcheck // the repair may use another version
+				_ = v.Obtain(ctx, reinstall, downgrade) //nolint:errcheck // the repair may use another version
 			}
 		}
-		return v.Obtain(ctx, steps, false)
+		return v.Obtain(ctx, steps, downgrade)
 	})
 }
 
-// Obtain receives the packages of some steps.
+// Obtain downloads the packages that steps install. For a downgrade, it skips those that are still
+// in the host's own package cache.
 func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade bool) error {
 	wanted := map[patchspec.Target]bool{}
 	for _, s := range steps {
@@ -328,7 +355,8 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade
 		if err := v.failed[t]; err != nil {
 			return err
 		}
-		if s.To == "" || v.stored[t] != nil {
+		isRemoval := s.To == ""
+		if isRemoval || v.stored[t] != nil {
 			continue
 		}
 		if downgrade && pkgmanager.CachedFile(v.w.tools, t) != "" {
@@ -336,6 +364,7 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade
 		}
 		wanted[t] = true
 	}
+
 	locations, err := v.sharer.Locate(ctx, wanted)
 	if err != nil {
 		return err
@@ -353,6 +382,7 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade
 	var absent error
 	for _, s := range steps {
 		if t := s.Target(); wanted[t] && v.stored[t] == nil {
+			// The cause continues the sentence "cannot get PACKAGE". A failure starts with "via PEER:".
 			cause := cmp.Or(failures[t], errors.New("from the peer's indexes"))
 			absent = pkgmanager.AbsentError{Target: t, Err: fmt.Errorf("cannot get %s %w", t.Line(), cause)}
 			v.failed[t] = absent
