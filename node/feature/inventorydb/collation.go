@@ -17,10 +17,18 @@ import (
 	"fleet/node/spec/inventoryspec"
 )
 
-// Package versions have the collation PACKAGE. With one package format in the fleet,
-// that is the format's order. With several, a collation cannot tell which applies, so
-// tagVersions prefixes compared values with their row's format. Only views name these
-// collations: the index file stays readable by older releases.
+// dpkg and rpm order versions differently, and a query such as Version < '3.0' must use the right
+// order for each row. Version columns therefore have a custom SQLite collation, PACKAGE.
+//
+// With one package format in the fleet, PACKAGE is that format's order. With several, it cannot
+// tell which applies, because SQLite passes it only two strings. tagVersions then rewrites the query
+// to put a tag in front of each compared value, as in "rpm\x013.0.7". The tag is the row's package
+// manager or, in a table without that column, the host's node ID.
+//
+// The collation also watches for a common mistake. An epoch, the "1:" in "1:2.4", outranks the rest
+// of a version, so a query for versions below '3.0' misses 1:2.4. See versionWarnings.
+//
+// Only views name these collations, so the index file stays readable by older releases.
 
 // packageColumns maps each package version column to the column that gives its format.
 var packageColumns = map[string]string{
@@ -56,8 +64,9 @@ func compareAs(manager, a, b string) int {
 }
 
 const (
-	tagEnd    = "\x01" // between the tag and the version; collectors remove control characters
-	maxCached = 50_000 // comparisons per query
+	tagEnd         = "\x01" // between the tag and the version; collectors remove control characters
+	maxCached      = 50_000 // comparisons per query
+	maxCachedBytes = 256    // of the two versions of a cached comparison
 )
 
 // packageOrder is the PACKAGE collation of one query.
@@ -79,39 +88,49 @@ var epochPrefix = lazyregexp.New(`^0*[1-9][0-9]*:`)
 
 // compare orders two versions, which may be tagged. It also records in o.ambiguous and
 // o.epochless what versionWarnings needs.
-func (o *packageOrder) compare(a, b string) int {
-	if a == b {
+func (o *packageOrder) compare(taggedA, taggedB string) int {
+	if taggedA == taggedB {
 		return 0
 	}
-	key := [2]string{a, b}
-	if c, ok := o.cache[key]; ok {
-		return c
+	operands := [2]string{taggedA, taggedB}
+	if order, ok := o.cache[operands]; ok {
+		return order
 	}
 
-	managerA, a := o.untag(a)
-	managerB, b := o.untag(b)
-	manager := cmp.Or(managerA, managerB)
-	if len(o.managers) == 1 {
-		manager = o.managers[0]
-	} else if managerB != "" && managerB != manager {
-		manager = ""
-	}
-	c := compareAs(manager, o.checkEpoch(a, b), o.checkEpoch(b, a))
+	managerA, a := o.untag(taggedA)
+	managerB, b := o.untag(taggedB)
+	manager := o.commonManager(managerA, managerB)
+	order := compareAs(manager, o.noteMissingEpoch(a, b), o.noteMissingEpoch(b, a))
 
 	// Without a known format, the result is reliable only if all formats in the fleet agree.
-	disagrees := func(m string) bool { return compareAs(m, a, b) != c }
-	for _, v := range key {
-		if manager == "" && o.literals[v] && slices.ContainsFunc(o.managers, disagrees) {
-			o.ambiguous = v
+	if manager == "" {
+		disagrees := func(other string) bool { return compareAs(other, a, b) != order }
+		for _, operand := range operands {
+			if o.literals[operand] && slices.ContainsFunc(o.managers, disagrees) {
+				o.ambiguous = operand
+			}
 		}
 	}
 
-	if len(o.cache) < maxCached && len(key[0])+len(key[1]) < 256 {
-		o.cache[key] = c
+	if len(o.cache) < maxCached && len(taggedA)+len(taggedB) < maxCachedBytes {
+		o.cache[operands] = order
 	}
-	return c
+	return order
 }
 
+// commonManager returns the package manager whose order applies to two versions, given the manager
+// of each. "" means unknown.
+func (o *packageOrder) commonManager(a, b string) string {
+	if len(o.managers) == 1 {
+		return o.managers[0]
+	}
+	if a != "" && b != "" && a != b {
+		return ""
+	}
+	return cmp.Or(a, b)
+}
+
+// untag splits a value into its package manager, which is "" without a tag, and its version.
 func (o *packageOrder) untag(s string) (manager, version string) {
 	tag, version, ok := strings.Cut(s, tagEnd)
 	if !ok {
@@ -123,9 +142,9 @@ func (o *packageOrder) untag(s string) (manager, version string) {
 	return tag, version
 }
 
-// checkEpoch notes if v is a literal that lacks the other version's epoch. It returns v,
-// with an assumed epoch while epochMatters runs.
-func (o *packageOrder) checkEpoch(v, other string) string {
+// noteMissingEpoch records v if it is a literal that lacks the other version's epoch. It returns the
+// version to compare: v itself, or v with an assumed epoch while epochMatters runs.
+func (o *packageOrder) noteMissingEpoch(v, other string) string {
 	if !o.literals[v] || strings.Contains(v, ":") {
 		return v
 	}
@@ -147,15 +166,17 @@ func (a *queryRun) addCollations() error {
 		epochless: map[string]bool{},
 	}
 	a.order = o
+
+	// A quoted string that starts with a digit, such as '3.0.7', is taken for a version.
 	for _, t := range a.tokens {
 		if len(t.text) > 2 && t.text[0] == '\'' && isDigit(t.text[1]) {
-			o.literals[a.q.Query[t.start+1:t.end-1]] = true
+			unquoted := a.q.Query[t.start+1 : t.end-1]
+			o.literals[unquoted] = true
 		}
 	}
 
 	err := a.db.CreateFunction("kernel_flavour", 1, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, func(ctx sqlite3.Context, args ...sqlite3.Value) {
-		release := args[0].RawText()
-		flavour, _ := pkgversion.Kernel(string(release[:min(len(release), inventoryspec.MaxText)]))
+		flavour, _ := pkgversion.Kernel(boundedText(args[0].RawText()))
 		ctx.ResultText(flavour)
 	})
 	collations := map[string]func(a, b string) int{
@@ -165,15 +186,19 @@ func (a *queryRun) addCollations() error {
 		"KERNEL":  compareKernels,
 	}
 	for name, compare := range collations {
-		err = errors.Join(err, a.db.CreateCollation(name, func(a, b []byte) int {
-			// A collation cannot be interrupted, and the libraries allocate per segment.
-			return compare(string(a[:min(len(a), inventoryspec.MaxText)]), string(b[:min(len(b), inventoryspec.MaxText)]))
-		}))
+		collate := func(x, y []byte) int { return compare(boundedText(x), boundedText(y)) }
+		err = errors.Join(err, a.db.CreateCollation(name, collate))
 	}
 	if err != nil {
 		return err
 	}
 	return a.readManagers(o)
+}
+
+// boundedText truncates a value before it is parsed as a version. A query can build a huge one, the
+// parsers allocate for each segment, and SQLite cannot interrupt them.
+func boundedText(value []byte) string {
+	return string(value[:min(len(value), inventoryspec.MaxText)])
 }
 
 // readManagers finds the package formats in the fleet, if the query can compare package versions.
@@ -224,9 +249,12 @@ func (a *queryRun) versionWarnings(r *fleet.QueryInventoryResult) (warnings []st
 // reports whether the result changes. It tries a higher and an equal epoch. This avoids
 // warnings about rows that SQLite compared but another condition filtered out.
 func (a *queryRun) epochMatters(r *fleet.QueryInventoryResult) bool {
-	for _, prefix := range []string{"1", ""} { // the epoch "2:" becomes "12:", and then stays "2:"
+	higherEpoch := func(epoch string) string { return "1" + epoch } // "2:" becomes "12:"
+	sameEpoch := func(epoch string) string { return epoch }
+
+	for _, assume := range []func(string) string{higherEpoch, sameEpoch} {
 		clear(a.order.cache)
-		a.order.assume = func(epoch string) string { return prefix + epoch }
+		a.order.assume = assume
 		if again, err := a.run(); err != nil || !reflect.DeepEqual(again.Rows, r.Rows) {
 			return true
 		}

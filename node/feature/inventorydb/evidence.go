@@ -18,7 +18,11 @@ import (
 
 // A host that is absent from a query's result has passed the check only if it reported the
 // data that the query reads. This file finds the hosts for which that data is missing or
-// unusable.
+// unusable, and reports them as unknown.
+//
+// For the present, the table "part" has the outcome of each collector on each host. For a past day,
+// the table "seen" has what was missing then. Older releases did not keep that table, so the days
+// before its first one, which is called tracked below, can only be estimated.
 
 // seen has a row for each day on which a host reported. gaps is a JSON map from type
 // to partState, for the types that were missing or failed in the day's last report, and
@@ -27,7 +31,8 @@ const seenSchema = `
 CREATE TABLE IF NOT EXISTS seen(day INTEGER NOT NULL, host INTEGER NOT NULL, made INTEGER NOT NULL, gaps TEXT NOT NULL, PRIMARY KEY(host, day)) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
 
-// recordsNewTypes is a key of gaps since release 0.4.0. Earlier ones did not record newTypes as missing.
+// recordsNewTypes is a marker in gaps, not a type. A row without it was written before release 0.4.0,
+// which added newTypes. Those types were missing on that day, although the row does not list them.
 const recordsNewTypes = "0.4.0"
 
 var newTypes = []string{
@@ -46,9 +51,9 @@ type partState struct {
 
 // hostState is a host's last report on or before the queried day.
 type hostState struct {
-	made    int64
-	current bool
-	parts   map[string]partState
+	made    int64                // when the host signed the report, in Unix nanoseconds
+	current bool                 // the report is recent enough to answer the query
+	parts   map[string]partState // by type; nil if the host had never reported
 }
 
 // recordDay notes that the host reported today.
@@ -57,14 +62,18 @@ func (x intake) recordDay(list *inventory.Signed) error {
 		return nil // an old report, copied from the leader or indexed again
 	}
 
+	// Start with every built-in type as missing, and correct that for each reported one.
 	gaps := map[string]partState{}
 	for _, t := range inventoryspec.Types {
 		gaps[t.Name] = partState{}
 	}
 	err := x.db.run("SELECT type, captured, problem FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
-		delete(gaps, s.ColumnText(0))
-		if problem := s.ColumnText(2); problem != "" || strings.HasPrefix(s.ColumnText(0), customPrefix) {
-			gaps[s.ColumnText(0)] = partState{s.ColumnInt64(1), problem}
+		typ := s.ColumnText(0)
+		part := partState{Captured: s.ColumnInt64(1), Problem: s.ColumnText(2)}
+		if part.Problem != "" || strings.HasPrefix(typ, customPrefix) {
+			gaps[typ] = part
+		} else {
+			delete(gaps, typ)
 		}
 		return nil
 	}, x.hostID)
@@ -107,7 +116,7 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) error {
 	}
 
 	types := slices.Sorted(maps.Keys(a.asked))
-	readsReport := a.reads["part.host"] > 0
+	readsReport := a.reads["part.host"] > 0 // the view "report" joins on this column
 	needsReports := len(types) > 0 || readsReport
 	tracked, err := a.assessPastDay(r, needsReports)
 	if err != nil {
@@ -136,6 +145,7 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) error {
 			if !ok {
 				scan.Problem = "never scanned: run fleet patch scan"
 			}
+			// The data is as old as the older of the report and the scan, and has no time without a scan.
 			state.Captured = min(cmp.Or(state.Captured, scan.Captured), scan.Captured)
 			a.applyPatchProblems(&u, h, scan)
 		}
@@ -218,21 +228,25 @@ func (h hostState) combine(types []string) partState {
 			if h.parts == nil {
 				continue // the host is unknown anyway
 			}
-			p.Problem = "the agent does not report " + typ + ": upgrade it"
-			if strings.HasPrefix(typ, customPrefix) {
-				p.Problem = "the host does not report " + typ
-			}
-			if slices.Contains(newTypes, typ) {
-				p.Problem = "the agent is older than 0.4.0: upgrade it"
-			}
-			if typ == inventoryspec.WindowsUpdateType {
-				p.Problem = inventoryspec.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
-			}
+			p.Problem = whyNotReported(typ)
 		}
 		all.Captured = min(all.Captured, p.Captured)
 		all.Problem = cmp.Or(all.Problem, p.Problem)
 	}
 	return all
+}
+
+// whyNotReported explains why a host's report lacks a type.
+func whyNotReported(typ string) string {
+	switch {
+	case typ == inventoryspec.WindowsUpdateType:
+		return inventoryspec.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
+	case slices.Contains(newTypes, typ):
+		return "the agent is older than 0.4.0: upgrade it"
+	case strings.HasPrefix(typ, customPrefix):
+		return "the host does not report " + typ
+	}
+	return "the agent does not report " + typ + ": upgrade it"
 }
 
 // hostStates returns the hosts that had reported by the queried day.
@@ -288,6 +302,8 @@ func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hos
 		return nil, err
 	}
 
+	// For each host, select its last row of seen up to the queried day, if any. The subquery lists
+	// the collectors that have no data at present, in the format of gaps.
 	hosts := map[fleet.NodeID]hostState{}
 	query := `SELECT node, host.made, seen.made, day, gaps,
 	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
@@ -304,7 +320,10 @@ WHERE first <= ?1 AND ` + a.requested()
 		)
 
 		h := hostState{made: seenMade, current: seenDay == *a.at, parts: map[string]partState{}}
-		if seenGaps == "" { // older releases kept only the time of the last report
+		if seenGaps == "" {
+			// Without a row in seen, only the time of the host's newest report is known. If that
+			// precedes the day, the host had stopped reporting. Otherwise assume that it reported,
+			// unless seen already existed and would show it.
 			if dayOf(time.Unix(0, lastMade)) < *a.at {
 				h.made = lastMade
 			} else {
@@ -368,15 +387,19 @@ func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	if !a.asked[summaryType] {
 		return scans, nil
 	}
-	err := a.db.run(`SELECT node, OperationEndTime, coalesce("Unknown", Stale, CASE
+
+	// The third column is why the scan is unusable. An older agent, which sends no ScanFormat,
+	// mentions a failed refresh only in its notes.
+	query := `SELECT node, OperationEndTime, coalesce("Unknown", Stale, CASE
 	WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
 	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount
-FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE `+a.when()+" AND "+a.requested(), func(s *sqlite3.Stmt) error {
+FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE ` + a.when() + " AND " + a.requested()
+	err := a.db.run(query, func(s *sqlite3.Stmt) error {
 		id := fleet.NodeID(s.ColumnText(0))
 		scan := partState{Captured: s.ColumnInt64(1) * int64(time.Second), Problem: s.ColumnText(2)}
 		compliant := s.ColumnInt64(4) == 0
 		if scan.Problem == "" && a.at == nil && compliant {
-			scan.Problem = unreached(a.q.Store, id, fleet.CommandID(s.ColumnText(3)), scan.Captured)
+			scan.Problem = whyScanSuperseded(a.q.Store, id, fleet.CommandID(s.ColumnText(3)), scan.Captured)
 		}
 		scans[id] = scan
 		return nil

@@ -1,7 +1,14 @@
 package inventorydb
 
-// Exposure is computed for each query, and never stored: each distinct package is matched once,
-// and the result refers to its hosts as a set.
+// Exposure is the answer to which hosts have which CVEs. It is computed for each query, and never stored.
+//
+// Hosts with the same release and update channels form a class, and share its advisory data. Each
+// distinct package is matched once for each class, and the result refers to its hosts as a bit set.
+// Three kinds of code are matched: installed packages, the running kernel, and replaced packages,
+// whose old version a process still runs after an update.
+//
+// A host without findings looks safe. So wherever the data is insufficient, the host gets a doubt: a
+// reason why it is reported as unknown instead.
 
 import (
 	"cmp"
@@ -88,10 +95,10 @@ type exposedHost struct {
 	platform, version string
 	container         bool
 	uname, build      string
-	repositories      [][2]string
-	images            []int      // indexes of exposure.images
-	class             *hostClass // nil if there is no data for the host
-	doubt             string     // why the host can have other findings
+	repositories      [][2]string // the name and the file of each
+	images            []int       // indexes of exposure.images
+	class             *hostClass  // nil if there is no data for the host
+	doubt             string      // why the host can have other findings
 	used              matchCost
 }
 
@@ -106,7 +113,7 @@ type hostClass struct {
 // matchKey has all that the findings of a package depend on.
 type matchKey struct {
 	name, version, module string
-	ownVersion            bool
+	ownVersion            bool // version is that of the package itself, not only of its source
 }
 
 // exposed is a version of a package that has findings on some hosts.
@@ -135,7 +142,7 @@ type exposure struct {
 	heldFindings int // in packages, and in the caches of classes
 
 	exploited   *advisory.Data // nil without CISA's catalog
-	kevProblem  string
+	kevProblem  string         // why that catalog is missing or out of date
 	acceptances map[string]*acceptance
 }
 
@@ -147,7 +154,7 @@ type acceptance struct {
 
 func (x *exposure) newSet() hostSet { return make(hostSet, (len(x.hosts)+63)/64) }
 
-// expose finds the affected packages, and records in a.doubts which hosts cannot be assessed.
+// expose finds the affected packages, and the hosts that cannot be assessed. cve is "" for all CVEs.
 func (a *queryRun) expose(cve string, onlyExploited bool, now time.Time) (*exposure, error) {
 	if a.q.Advisories == nil || a.q.Rewind != 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the table cve is not available for a past time of day")
@@ -177,21 +184,25 @@ func (a *queryRun) expose(cve string, onlyExploited bool, now time.Time) (*expos
 	return x, nil
 }
 
-// depend makes the hosts unknown for which the result may be incomplete.
-func (x *exposure) depend(onCatalog bool) {
+// reportDoubts passes the hosts' doubts to the query, which lists those hosts as unknown. If the
+// query needs CISA's catalog, a problem with it applies to all hosts.
+func (x *exposure) reportDoubts(needsCatalog bool) {
 	for _, typ := range exposureTypes {
 		x.asked[typ] = true
 	}
 	for _, h := range x.hosts {
-		if onCatalog {
+		if needsCatalog {
 			h.doubt = cmp.Or(h.doubt, x.kevProblem)
 		}
 		x.doubts[h.id] = cmp.Or(x.doubts[h.id], h.doubt)
 	}
 }
 
-// eachRow calls take for each row of a table that meets the SQL condition where, which is "1"
-// for all rows. The requested columns start at index 1.
+// allRows is an SQL condition that is always true.
+const allRows = "1"
+
+// eachRow calls take for each row of a table that meets the SQL condition where. The requested
+// columns start at index 1.
 func (x *exposure) eachRow(table, columns, where string, take func(*exposedHost, *sqlite3.Stmt)) error {
 	sql := fmt.Sprintf(`SELECT n.host, %s FROM "all hosts" n CROSS JOIN main.has_%s h ON h."host id" = n.host JOIN main.row_%[2]s USING ("row id") WHERE %s AND %s`,
 		columns, table, x.when(), where)
@@ -201,7 +212,9 @@ func (x *exposure) eachRow(table, columns, where string, take func(*exposedHost,
 	})
 }
 
+// readHosts fills in x.hosts. It attempts every read, and returns the first error.
 func (x *exposure) readHosts() error {
+	// A host that has never reported has a negative key.
 	err := x.db.run(`SELECT host, node_id, node FROM "all hosts" WHERE host > 0 ORDER BY host`, func(s *sqlite3.Stmt) error {
 		h := &exposedHost{key: s.ColumnInt64(0), id: fleet.NodeID(s.ColumnText(1)), name: s.ColumnText(2)}
 		x.index[h.key] = len(x.hosts)
@@ -209,16 +222,16 @@ func (x *exposure) readHosts() error {
 		return nil
 	})
 
-	platformErr := x.eachRow("instance", "coalesce(PlatformId, PlatformName), PlatformVersion", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+	platformErr := x.eachRow("instance", "coalesce(PlatformId, PlatformName), PlatformVersion", allRows, func(h *exposedHost, s *sqlite3.Stmt) {
 		h.platform, h.version = s.ColumnText(1), s.ColumnText(2)
 	})
-	systemErr := x.eachRow("system", "Virtualization", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+	systemErr := x.eachRow("system", "Virtualization", allRows, func(h *exposedHost, s *sqlite3.Stmt) {
 		h.container = slices.Contains(containers, s.ColumnText(1))
 	})
 	kernelErr := x.eachRow("kernel", "Release, Build", "Running", func(h *exposedHost, s *sqlite3.Stmt) {
 		h.uname, h.build = s.ColumnText(1), s.ColumnText(2)
 	})
-	repositoryErr := x.eachRow("repository", "Name, File", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+	repositoryErr := x.eachRow("repository", "Name, File", allRows, func(h *exposedHost, s *sqlite3.Stmt) {
 		h.repositories = append(h.repositories, [2]string{s.ColumnText(1), s.ColumnText(2)})
 	})
 	return cmp.Or(err, platformErr, systemErr, kernelErr, repositoryErr)
@@ -227,35 +240,35 @@ func (x *exposure) readHosts() error {
 // classify puts hosts with the same release and update channels in one class. A host without
 // advisory data gets no class.
 func (x *exposure) classify() error {
-	type known struct {
+	type placement struct {
 		class *hostClass
 		doubt string
 	}
-	classes := map[string]*hostClass{}
-	bySettings := map[string]known{}
+	classes := map[string]*hostClass{}   // by release and channels
+	bySettings := map[string]placement{} // a cache, because many hosts have the same settings
 
 	for i, h := range x.hosts {
 		// Both keys are quoted, or a host could imitate the key of others and choose their class.
 		settings := fmt.Sprintf("%q %q %q", h.platform, h.version, h.repositories)
-		k, ok := bySettings[settings]
+		placed, ok := bySettings[settings]
 		if !ok {
 			release := advisory.ReleaseOf(h.platform, h.version)
 			channels := advisory.Channels(h.platform, h.version, h.repositories)
-			var data *advisory.Data
-			data, k.doubt = x.dataFor(h, release, channels)
+			data, doubt := x.dataFor(h, release, channels)
+
 			key := fmt.Sprintf("%q %q", release, channels)
 			if data != nil && classes[key] == nil {
 				classes[key] = &hostClass{data: data, channels: channels, hosts: x.newSet(), matched: map[matchKey][]advisory.Finding{}}
 				x.classes = append(x.classes, classes[key])
 			}
-			k.class = classes[key]
-			bySettings[settings] = k
+			placed = placement{class: classes[key], doubt: doubt}
+			bySettings[settings] = placed
 		}
 
-		h.class = k.class
-		h.doubt = k.doubt
-		if k.class != nil {
-			k.class.hosts.add(i)
+		h.class = placed.class
+		h.doubt = placed.doubt
+		if h.class != nil {
+			h.class.hosts.add(i)
 		}
 	}
 	return nil
@@ -323,6 +336,7 @@ func (x *exposure) requirePackages() error {
 	return nil
 }
 
+// match returns the findings of a package. They are cached, so the caller must not change them.
 func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
 	name, version := c.data.Release.Key(p)
 	key := matchKey{name: name, version: version, module: p.Module, ownVersion: version == p.Version}
@@ -353,30 +367,44 @@ func (x *exposure) add(c *hostClass, p advisory.Package, running string, finding
 // fewHosts is the number of hosts up to which it is faster to start from their packages than from all.
 const fewHosts = 100
 
+// installedQueries returns the SQL that lists the distinct installed packages, and the SQL that
+// lists the hosts of one of them, given its row ID.
+func (x *exposure) installedQueries() (packages, hostsOf string) {
+	isInstalled := `EXISTS (SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND ` + x.when() + ")"
+	hostsOf = `SELECT "host id" FROM main.has_application h WHERE "row id" = ? AND ` + x.when()
+	if len(x.hosts) <= fewHosts {
+		const onQueriedHosts = ` AND "host id" IN (SELECT host FROM "all hosts")`
+		isInstalled = `"row id" IN (SELECT "row id" FROM main.has_application h WHERE ` + x.when() + onQueriedHosts + ")"
+		hostsOf += onQueriedHosts
+	}
+
+	// The OFFSET finds out whether there are more than rareHosts, without counting all.
+	isCommon := fmt.Sprintf(`(SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND %s LIMIT 1 OFFSET %d)`, x.when(), rareHosts)
+
+	// Older agents report no SourceVersion, and the binary's version would give wrong results.
+	packages = `SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, "row id", ` + isCommon + ` FROM main.row_application r
+WHERE SourceVersion IS NOT NULL AND ` + isInstalled
+	return packages, hostsOf
+}
+
 // matchInstalled matches all packages except kernels, and collects the kernel images.
 func (x *exposure) matchInstalled() error {
 	if len(x.classes) == 0 {
 		return nil
 	}
-	rows, among := `EXISTS (SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND `+x.when()+")", ""
-	if len(x.hosts) <= fewHosts {
-		among = ` AND "host id" IN (SELECT host FROM "all hosts")`
-		rows = `"row id" IN (SELECT "row id" FROM main.has_application h WHERE ` + x.when() + among + ")"
-	}
-	hostsOf := `SELECT "host id" FROM main.has_application h WHERE "row id" = ? AND ` + x.when() + among
-	isCommon := fmt.Sprintf(`(SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND %s LIMIT 1 OFFSET %d)`, x.when(), rareHosts)
 
-	// Older agents report no SourceVersion, and the binary's version would give wrong results.
-	return x.db.run(`SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, "row id", `+isCommon+` FROM main.row_application r
-WHERE SourceVersion IS NOT NULL AND `+rows, func(s *sqlite3.Stmt) error {
-		p := installedPackage{Package: packageAt(s, 0), common: s.ColumnBool(8)}
-		p.BuiltUsing = s.ColumnText(5)
+	const builtUsingColumn, managerColumn, rowIDColumn, commonColumn = 5, 6, 7, 8
+	packages, hostsOf := x.installedQueries()
+	return x.db.run(packages, func(s *sqlite3.Stmt) error {
+		p := installedPackage{Package: packageAt(s, 0), common: s.ColumnBool(commonColumn)}
+		p.BuiltUsing = s.ColumnText(builtUsingColumn)
 		p.hosts = sync.OnceValues(func() (hostSet, error) {
 			hosts := x.newSet()
-			return hosts, x.db.run(hostsOf, x.collectHosts(hosts), s.ColumnInt64(7))
+			err := x.db.run(hostsOf, x.collectHosts(hosts), s.ColumnInt64(rowIDColumn))
+			return hosts, err
 		})
 
-		manager := s.ColumnText(6)
+		manager := s.ColumnText(managerColumn)
 		for _, c := range x.classes {
 			if c.data.Release.Manager() != manager {
 				continue
@@ -425,11 +453,15 @@ func (x *exposure) collectImage(c *hostClass, p installedPackage) error {
 // matchPackage adds the findings of an installed package on the hosts of one class.
 func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
 	if c.data.Effort(p.Package) == 0 || c.data.Release.IsKernel(p.Package) {
-		return nil
+		return nil // no advisory names the package, or matchKernels covers it
 	}
+
+	// An rpm module has parallel streams, such as nodejs:18 and nodejs:20, with separate fixes.
 	onlyOtherStreams := func(cve string) bool { return c.data.OnlyOtherStreams(p.Package, cve) }
 
-	// Most common packages are not affected, and then their hosts need not be listed.
+	// A host can invent packages, so matching a rare one is charged to the quotas of its hosts. A
+	// common one is exempt, and is matched first: most are not affected, and then their many hosts
+	// need not be listed.
 	var findings []advisory.Finding
 	exempt := p.common && overlong(p.Package) == ""
 	if exempt {
@@ -570,7 +602,7 @@ func (x *exposure) matchReplaced() error {
 		programs string
 	}
 	var all groups[replaced]
-	err := x.eachRow("replaced", "Name, FullVersion, Source, SourceVersion, Module, Programs", "1", func(h *exposedHost, s *sqlite3.Stmt) {
+	err := x.eachRow("replaced", "Name, FullVersion, Source, SourceVersion, Module, Programs", allRows, func(h *exposedHost, s *sqlite3.Stmt) {
 		r := replaced{class: h.class, Package: packageAt(s, 1), programs: s.ColumnText(6)}
 		if h.class == nil || h.class.data.Release.IsKernel(r.Package) {
 			return // there is no data for the host, or matchKernels covers the package
@@ -656,6 +688,7 @@ func stillRunning(findings []advisory.Finding, hosts hostSet, unfixed map[string
 	return parts
 }
 
+// readAcceptances finds the CVEs whose risk an operator has accepted, and on which hosts.
 func (x *exposure) readAcceptances(now time.Time) {
 	x.acceptances = map[string]*acceptance{}
 	if x.at != nil { // today's decisions do not excuse a past day

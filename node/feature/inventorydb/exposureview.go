@@ -1,6 +1,11 @@
 package inventorydb
 
-// The two forms of exposure: the table "cve", and the summary for "fleet cve".
+// Exposure is the result of matching the hosts' packages against advisory data: a list of vulnerable
+// package versions, each with its findings (one per CVE) and the set of hosts that have it. An
+// operator can accept the risk of a CVE for a time, on all hosts or on those with certain labels.
+//
+// This file presents exposure in two forms: the table "cve" for SQL queries, and the summary for
+// "fleet cve".
 
 import (
 	"cmp"
@@ -28,29 +33,39 @@ var namesCVETable = lazyregexp.New(`(?i)(^|[^\w'%-])cve($|[^\w-])`)
 // namesHost matches a condition that selects hosts, such as node = 'web1' or node_id IN ('...').
 var namesHost = lazyregexp.New(`(?i)\bnode(_id)?"?\s*(==?|in\s*\()\s*'`)
 
-// createCVEView fills its tables with one row for each package and CVE. Only the view has a row for each host.
-func (a *queryRun) createCVEView(now time.Time) (err error) {
-	if !namesCVETable.MatchString(a.q.Query) {
-		return nil
-	}
-	if a.exposure, err = a.expose("", false, now); err != nil {
-		return err
-	}
-
-	// SQLite cannot estimate these joins, and the wrong order visits every finding of every host.
-	joins := []string{`"cve findings" f ON f.id = p.id`, `json_each(p.hosts) j CROSS JOIN "all hosts" n ON n.host = j.value`}
-	if namesHost.MatchString(a.q.Query) {
-		slices.Reverse(joins)
-	}
-
-	err = a.db.Exec(`CREATE TEMP TABLE "cve packages"(id INTEGER PRIMARY KEY, Package TEXT COLLATE NOCASE, Source TEXT COLLATE NOCASE, Version TEXT COLLATE VERSION,
+// cveSchema stores each package version and each of its findings once, however many hosts have them.
+// The view expands them to a row for each host. createCVEView appends its joins.
+//
+// hosts is a JSON array of host keys. until is when an acceptance ends, and accepted lists its hosts,
+// as in ",3,17,". accepted is NULL if the acceptance covers all hosts.
+const cveSchema = `CREATE TEMP TABLE "cve packages"(id INTEGER PRIMARY KEY, Package TEXT COLLATE NOCASE, Source TEXT COLLATE NOCASE, Version TEXT COLLATE VERSION,
 	Running TEXT COLLATE NOCASE, hosts TEXT);
 CREATE TEMP TABLE "cve findings"(id INTEGER, CVE TEXT COLLATE NOCASE, Status TEXT COLLATE NOCASE, FixedVersion TEXT COLLATE VERSION, Severity TEXT COLLATE NOCASE,
 	Exploited INTEGER, Advisory TEXT COLLATE NOCASE, until INTEGER, accepted TEXT, PRIMARY KEY(id, CVE)) WITHOUT ROWID;
 CREATE TEMP VIEW cve AS SELECT n.node, f.CVE, Package, Source, Version, Status, FixedVersion, Severity, Exploited, Advisory, Running,
 	CASE WHEN until IS NOT NULL AND (accepted IS NULL OR instr(accepted, ',' || n.host || ',')) THEN datetime(until, 'unixepoch') END AS AcceptedUntil, n.node_id, n.labels
-FROM "cve packages" p CROSS JOIN ` + strings.Join(joins, " CROSS JOIN "))
+FROM "cve packages" p CROSS JOIN `
+
+// createCVEView creates and fills the view "cve", if the query mentions it.
+func (a *queryRun) createCVEView(now time.Time) (err error) {
+	if !namesCVETable.MatchString(a.q.Query) {
+		return nil
+	}
+	const anyCVE, onlyExploited = "", false
+	a.exposure, err = a.expose(anyCVE, onlyExploited, now)
 	if err != nil {
+		return err
+	}
+
+	// SQLite cannot estimate these joins, and the wrong order visits every finding of every host.
+	// CROSS JOIN fixes the order, so the table that the query probably filters goes first.
+	const findings = `"cve findings" f ON f.id = p.id`
+	const hosts = `json_each(p.hosts) j CROSS JOIN "all hosts" n ON n.host = j.value`
+	joins := findings + " CROSS JOIN " + hosts
+	if namesHost.MatchString(a.q.Query) {
+		joins = hosts + " CROSS JOIN " + findings
+	}
+	if err := a.db.Exec(cveSchema + joins); err != nil {
 		return err
 	}
 
@@ -102,11 +117,12 @@ func (x *exposure) keys(hosts hostSet) string {
 	return strings.TrimPrefix(string(b), ",")
 }
 
-// assessExposure applies the unknown hosts of the table "cve", if the query has read it.
+// assessExposure marks the hosts that could not be checked for CVEs as unknown, if the query has read
+// the table "cve". Every use of that view reads the column hosts.
 func (a *queryRun) assessExposure(r *fleet.QueryInventoryResult) {
 	if a.exposure != nil && a.reads["cve packages.hosts"] > 0 {
 		needsCatalog := strings.Contains(strings.ToLower(a.q.Query), "exploited")
-		a.exposure.depend(needsCatalog)
+		a.exposure.reportDoubts(needsCatalog)
 		if a.at != nil {
 			r.Warnings = append(r.Warnings, pastExposure)
 		}
@@ -128,7 +144,7 @@ func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExp
 		if req.Exploited && x.exploited == nil {
 			return fleet.Errorf(fleet.Conflict, "%s", x.kevProblem)
 		}
-		x.depend(req.Exploited)
+		x.reportDoubts(req.Exploited)
 		result = x.summarize(req.ByHost)
 		if x.kevProblem != "" && !req.Exploited {
 			result.Warnings = []string{x.kevProblem}
@@ -253,23 +269,16 @@ func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vu
 		Exploited: x.exploited.Describe(cve) != nil,
 	}
 
-	// The record that covers the fewest CVEs is the most specific one.
-	var about *advisory.Record
-	for _, c := range x.classes {
-		if r := c.data.Describe(cve); r != nil && (about == nil || len(r.CVEs) < len(about.CVEs)) {
-			about = r
-		}
-	}
-	if about != nil {
-		v.Summary, v.Severity = about.Summary, about.Severity
+	if record := x.mostSpecificRecord(cve); record != nil {
+		v.Summary, v.Severity = record.Summary, record.Severity
 	}
 	if v.Exploited {
 		v.Summary = x.exploited.Describe(cve).Summary
 	}
 
-	counted, affected := x.newSet(), x.newSet()
+	var accepted hostSet
 	if a := x.acceptances[cve]; a != nil {
-		counted.include(a.hosts)
+		accepted = a.hosts
 		until := "until " + a.End().UTC().Format("2006-01-02 15:04 MST ")
 		v.Acceptance = strings.TrimSpace(until+strings.Join(a.Labels, " ")) + ": " + a.Reason
 	}
@@ -278,28 +287,20 @@ func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vu
 		clear(hosts)
 	}
 	for i, h := range hits {
-		byStatus[slices.Index(fleet.ExposureStatuses, h.Status)].include(h.hosts)
+		status := slices.Index(fleet.ExposureStatuses, h.Status)
+		byStatus[status].include(h.hosts)
 		v.Packages = append(v.Packages, h.upstream)
+
+		// The worst severity among the findings replaces that of the record, even if it is lower.
 		if i == 0 || slices.Index(advisory.Severities, h.Severity) < slices.Index(advisory.Severities, v.Severity) {
 			v.Severity = h.Severity
 		}
-		if x.cve != "" {
+		if x.cve != "" { // only a request for one CVE gets the details
 			v.Findings = append(v.Findings, x.findingsOf(h)...)
 		}
 	}
+	x.countHosts(&v, byStatus, accepted)
 
-	// A host counts only under its first status, and not at all if the risk is accepted.
-	for i, status := range fleet.ExposureStatuses {
-		affected.include(byStatus[i])
-		byStatus[i].remove(counted)
-		counted.include(byStatus[i])
-		if byStatus[i].count() > 0 {
-			v.ByStatus[status] = byStatus[i].count()
-			v.Hosts += v.ByStatus[status]
-		}
-	}
-
-	v.Accepted = affected.count() - v.Hosts
 	slices.Sort(v.Packages)
 	v.Packages = slices.Compact(v.Packages)
 	slices.SortStableFunc(v.Findings, func(a, b fleet.ExposureFinding) int {
@@ -308,7 +309,38 @@ func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vu
 	return v
 }
 
-// findingsOf separates the hosts on which the risk is accepted.
+// mostSpecificRecord returns the advisory about a CVE that covers the fewest other CVEs, or nil.
+func (x *exposure) mostSpecificRecord(cve string) (best *advisory.Record) {
+	for _, c := range x.classes {
+		record := c.data.Describe(cve)
+		if record != nil && (best == nil || len(record.CVEs) < len(best.CVEs)) {
+			best = record
+		}
+	}
+	return best
+}
+
+// countHosts sets the host counts of v. A host with several affected packages can be in several sets
+// of byStatus. It counts and stays only in the first, and in none if its risk is accepted.
+func (x *exposure) countHosts(v *fleet.Vulnerability, byStatus []hostSet, accepted hostSet) {
+	affected := x.newSet()
+	excluded := x.newSet() // accepted, or already counted
+	excluded.include(accepted)
+
+	for i, status := range fleet.ExposureStatuses {
+		affected.include(byStatus[i])
+		byStatus[i].remove(excluded)
+		excluded.include(byStatus[i])
+		if n := byStatus[i].count(); n > 0 {
+			v.ByStatus[status] = n
+			v.Hosts += n
+		}
+	}
+	v.Accepted = affected.count() - v.Hosts
+}
+
+// findingsOf returns up to two entries for a hit: one for the hosts on which the risk is open, and
+// one for those on which it is accepted.
 func (x *exposure) findingsOf(h hit) (all []fleet.ExposureFinding) {
 	var covered hostSet
 	if a := x.acceptances[h.CVE]; a != nil {
@@ -316,7 +348,14 @@ func (x *exposure) findingsOf(h hit) (all []fleet.ExposureFinding) {
 	}
 	accepted, open := h.hosts.split(covered)
 
-	for i, hosts := range []hostSet{open, accepted} {
+	groups := []struct {
+		hosts    hostSet
+		accepted bool
+	}{
+		{hosts: open},
+		{hosts: accepted, accepted: true},
+	}
+	for _, group := range groups {
 		f := fleet.ExposureFinding{
 			Release:      string(h.release),
 			Package:      h.Name,
@@ -325,9 +364,9 @@ func (x *exposure) findingsOf(h hit) (all []fleet.ExposureFinding) {
 			FixedVersion: h.Fixed,
 			Advisory:     h.Advisory,
 			Running:      h.running,
-			Accepted:     i == 1,
+			Accepted:     group.accepted,
 		}
-		for i := range hosts.all() {
+		for i := range group.hosts.all() {
 			f.Hosts = append(f.Hosts, x.hosts[i].name)
 		}
 		slices.SortFunc(f.Hosts, nodeset.Compare)

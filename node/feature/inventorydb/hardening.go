@@ -1,5 +1,9 @@
 package inventorydb
 
+// A query for failed hardening rules finds no rows for a host that passed, but also none for a host
+// that was never checked. To tell them apart, this file records in queryRun.doubts why a host's
+// scans cannot answer the query. Such a host is reported as unknown.
+
 import (
 	"cmp"
 	"context"
@@ -14,79 +18,106 @@ import (
 	"fleet/node/spec/inventoryspec"
 )
 
-// assessHardening makes hosts unknown that lack a usable scan, if the query reads scans. A query
-// that names profiles needs those, and any other query needs all that the host has.
+// assessHardening records doubts about the hosts, if the query reads hardening scans. It completes
+// all checks even if a read fails, and returns the first error.
 func (a *queryRun) assessHardening(nodes []*fleet.Node) error {
 	if !a.asked[inventoryspec.ScapSummaryType] && !a.asked[inventoryspec.ScapResultType] {
 		return nil
 	}
 	a.asked[inventoryspec.ScapSummaryType] = true
 
-	named := a.named("profile")
-	for i := range named {
-		named[i] = strings.ToLower(named[i])
+	// These are the values in conditions such as Profile = 'cis'.
+	profiles := a.named("profile")
+	for i := range profiles {
+		profiles[i] = strings.ToLower(profiles[i])
 	}
 
-	scans := map[fleet.NodeID]map[string]string{} // by host and profile: why the scan is unusable, or ""
-	err := a.db.run(`SELECT node_id, lower(Profile), coalesce("Unknown", Stale, '') FROM "all hosts" n CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
-JOIN main.row_scap_summary USING ("row id") WHERE `+a.when(), func(s *sqlite3.Stmt) error {
-		id, profile := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1)
-		if scans[id] == nil {
-			scans[id] = map[string]string{}
+	firstErr := a.requireScans(nodes, profiles)
+	if a.asked[inventoryspec.ScapResultType] {
+		a.requireValidResults(nodes)
+	}
+	for _, rule := range a.named("rule") {
+		err := a.requireRule(nodes, rule, profiles)
+		firstErr = cmp.Or(firstErr, err)
+	}
+	return firstErr
+}
+
+// scanProblems maps each profile that a host was scanned with to why that scan is unusable, or to "".
+type scanProblems map[string]string
+
+// requireScans records a doubt about each host that lacks a usable scan.
+func (a *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
+	byHost := map[fleet.NodeID]scanProblems{}
+	query := `SELECT node_id, lower(Profile), coalesce("Unknown", Stale, '') FROM "all hosts" n CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
+JOIN main.row_scap_summary USING ("row id") WHERE ` + a.when()
+	err := a.db.run(query, func(s *sqlite3.Stmt) error {
+		id, profile, problem := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1), s.ColumnText(2)
+		if byHost[id] == nil {
+			byHost[id] = scanProblems{}
 		}
-		scans[id][profile] = s.ColumnText(2)
+		byHost[id][profile] = problem
 		return nil
 	})
 
+	// After an error, the hosts that were not read count as never scanned.
 	for _, n := range nodes {
-		own := scans[n.ID]
-		doubt := ""
-		if own == nil {
-			doubt = "never scanned: run fleet hardening scan"
+		a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], byHost[n.ID].doubt(profiles))
+	}
+	return err
+}
+
+// doubt returns why a host's scans cannot answer a query about profiles, or "". If the query names
+// no profiles, all of the host's scans must be usable.
+func (problems scanProblems) doubt(profiles []string) string {
+	if len(problems) == 0 {
+		return "never scanned: run fleet hardening scan"
+	}
+	for _, profile := range profiles {
+		if _, scanned := problems[profile]; !scanned {
+			return "never scanned with the profile " + profile
 		}
-		for _, profile := range named {
-			if _, ok := own[profile]; !ok {
-				doubt = cmp.Or(doubt, "never scanned with the profile "+profile)
-			}
-		}
-		for _, profile := range slices.Sorted(maps.Keys(own)) {
-			if named == nil || slices.Contains(named, profile) {
-				doubt = cmp.Or(doubt, own[profile])
-			}
-		}
-		a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], doubt)
 	}
 
-	// A misspelled result matches no rows, which would look like a pass.
+	for _, profile := range slices.Sorted(maps.Keys(problems)) {
+		relevant := profiles == nil || slices.Contains(profiles, profile)
+		if relevant && problems[profile] != "" {
+			return problems[profile]
+		}
+	}
+	return ""
+}
+
+var scapResults = []string{"pass", "fail", "manual", "notapplicable", "informational", "error", "unknown"}
+
+// requireValidResults records a doubt about every host if the query has a misspelled result, such
+// as Result = 'failed'. That matches no rows, which would look like a pass.
+func (a *queryRun) requireValidResults(nodes []*fleet.Node) {
 	for _, result := range a.named("result") {
-		if !a.asked[inventoryspec.ScapResultType] || slices.Contains(scapResults, strings.ToLower(result)) {
+		if slices.Contains(scapResults, strings.ToLower(result)) {
 			continue
 		}
 		for _, n := range nodes {
 			a.doubts[n.ID] = fmt.Sprintf("no rule can have the result %.40q: use one of %s", result, strings.Join(scapResults, ", "))
 		}
 	}
-
-	for _, rule := range a.named("rule") {
-		ruleErr := a.requireRule(nodes, rule, named)
-		err = cmp.Or(err, ruleErr)
-	}
-	return err
 }
 
-var scapResults = []string{"pass", "fail", "manual", "notapplicable", "informational", "error", "unknown"}
-
-// requireRule makes hosts unknown whose scans of some profiles, or of any, do not include a rule.
+// requireRule records a doubt about each host on which no scan has evaluated a rule. If profiles
+// is not nil, only the scans with those profiles count.
 func (a *queryRun) requireRule(nodes []*fleet.Node, rule string, profiles []string) error {
 	checked := map[fleet.NodeID]bool{}
-	err := a.db.run(`SELECT node_id, lower(Profile) FROM main.row_scap_result CROSS JOIN main.has_scap_result h USING ("row id") CROSS JOIN "all hosts" n ON n.host = h."host id"
-WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND `+a.when(), func(s *sqlite3.Stmt) error {
-		if profiles == nil || slices.Contains(profiles, s.ColumnText(1)) {
-			checked[fleet.NodeID(s.ColumnText(0))] = true
+	query := `SELECT node_id, lower(Profile) FROM main.row_scap_result CROSS JOIN main.has_scap_result h USING ("row id") CROSS JOIN "all hosts" n ON n.host = h."host id"
+WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND ` + a.when()
+	err := a.db.run(query, func(s *sqlite3.Stmt) error {
+		id, profile := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1)
+		if profiles == nil || slices.Contains(profiles, profile) {
+			checked[id] = true
 		}
 		return nil
 	}, rule)
 
+	// After an error, the hosts that were not read count as unchecked.
 	for _, n := range nodes {
 		if !checked[n.ID] {
 			a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], fmt.Sprintf("no scan has checked the rule %.100s", rule))

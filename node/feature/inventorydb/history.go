@@ -15,9 +15,12 @@ import (
 	"fleet/node/spec/inventoryspec"
 )
 
-// Reports do not contain the history from before this host became a quorum member or lost its
-// files, so it imports the leader's copy of the index. That history is only as trustworthy as
-// the leader, whereas current reports are signed by their hosts.
+// Each voter builds its own index, an SQLite database with the inventory of each day, from the
+// reports that hosts send. A report has only the present. A voter that is new or has lost its files
+// therefore downloads the past from the leader, in chunks, from one of the dated backup copies that
+// every voter keeps of its index.
+//
+// That history is only as trustworthy as the leader, whereas current reports are signed by their hosts.
 
 // firstDay returns the earliest day in the index, or today if the index is empty.
 func (f *Facts) firstDay() (first day, err error) {
@@ -36,12 +39,13 @@ func (f *Facts) readCopyChunk(before day, offset int64, resp *rpc.InventoriesRes
 	if err != nil {
 		return err
 	}
-	all := f.copies()
-	if first >= before || len(all) == 0 {
-		return nil
+	copies := f.copies()
+	if first >= before || len(copies) == 0 {
+		return nil // resp.Copy stays 0, which tells the caller that there is nothing to download
 	}
+	newest := copies[0]
 
-	file, err := os.Open(all[0])
+	file, err := os.Open(newest)
 	if err != nil {
 		return err
 	}
@@ -52,7 +56,8 @@ func (f *Facts) readCopyChunk(before day, offset int64, resp *rpc.InventoriesRes
 	}
 
 	resp.Size = info.Size()
-	if _, err := fmt.Sscanf(filepath.Base(all[0]), copyPattern, &resp.Copy); err != nil {
+	// The file's name has the day of the copy.
+	if _, err := fmt.Sscanf(filepath.Base(newest), copyPattern, &resp.Copy); err != nil {
 		return err
 	}
 	resp.Piece = make([]byte, max(0, min(rpc.MaxInventory, resp.Size-offset)))
@@ -67,7 +72,7 @@ func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 	err := f.use(ctx, func() (err error) {
 		name = filepath.Join(f.dir, "other.db")
 		first, err = f.firstDay()
-		return errors.Join(err, remove(name))
+		return errors.Join(err, remove(name)) // an interrupted download may have left the file
 	})
 	if err != nil {
 		return err
@@ -82,7 +87,8 @@ func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 		return err
 	}
 	size, err := f.fetchCopy(ctx, leader, first, file)
-	if err = errors.Join(err, file.Close()); err == nil && size > 0 {
+	err = errors.Join(err, file.Close())
+	if err == nil && size > 0 {
 		err = f.use(ctx, func() error { return f.importHistory(ctx, name) })
 	}
 	return errors.Join(err, remove(name))
@@ -92,7 +98,8 @@ func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 // or is too large.
 func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, to io.WriterAt) (size int64, err error) {
 	used := f.Used()
-	room := (min(f.host.Disk().Quarter(), f.host.Disk().Half(used)) - used) / 3 // the import temporarily needs three copies
+	diskLimit := min(f.host.Disk().Quarter(), f.host.Disk().Half(used))
+	room := (diskLimit - used) / 3 // the import temporarily needs three copies
 
 	var copyDay int64 // detects a new copy during the download
 	for at := int64(0); ; {
@@ -100,7 +107,7 @@ func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, 
 		switch {
 		case err != nil:
 			return 0, err
-		case resp.Copy == 0:
+		case resp.Copy == 0: // the leader has no older history
 			return 0, nil
 		case resp.Size > room:
 			f.host.Log("facts").Warn("not enough disk space for the leader's inventory history", "bytes", resp.Size, "room", room)
@@ -123,21 +130,22 @@ func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, 
 // importHistory replaces the history with that of an index from another host or release. An
 // unreadable index changes nothing. The caller holds mu.
 func (f *Facts) importHistory(ctx context.Context, name string) error {
-	made := filepath.Join(f.dir, "half.db")
-	if err := remove(made); err != nil {
+	imported := filepath.Join(f.dir, "half.db") // a temporary name, until it is complete
+	if err := remove(imported); err != nil {
 		return err
 	}
-	if err := copyRows(name, made); err != nil {
+	if err := copyRows(name, imported); err != nil {
 		f.host.Log("facts").Warn("cannot import inventory history", "file", name, "err", err)
-		return remove(made)
+		return remove(imported)
 	}
 
+	// A rebuild starts from a backup copy and adds the current reports, so make this the only copy.
 	for _, old := range f.copies() {
 		if err := remove(old); err != nil {
 			return err
 		}
 	}
-	if err := os.Rename(made, f.copyName(dayOf(f.host.Stamp()))); err != nil {
+	if err := os.Rename(imported, f.copyName(dayOf(f.host.Stamp()))); err != nil {
 		return err
 	}
 	return f.rebuild(ctx, errors.New("imported history from another index"))
@@ -187,23 +195,27 @@ INSERT INTO main.undo SELECT type, host, row, at, had FROM other.undo`)
 		if err != nil {
 			return err
 		}
-
-		for _, t := range inventoryspec.Types {
-			theirs := other.tables[t.Name]
-			sameColumns := theirs != nil && attributesOf(theirs.Type) == attributesOf(t)
-			if sameColumns {
-				continue
-			}
-
-			// The release that wrote the other index dropped attributes that this release needs.
-			// Invalidate the digests so that the reports are indexed again, and the row hashes so that the
-			// incomplete rows are not reused.
-			digestErr := x.db.run("UPDATE main.part SET digest = x'ff' WHERE type = ?", nil, t.Name)
-			hashErr := x.db.Exec(fmt.Sprintf(`UPDATE main."row_%s" SET "row hash" = randomblob(16)`, t.Table))
-			if err := errors.Join(digestErr, hashErr); err != nil {
-				return err
-			}
-		}
-		return nil
+		return x.invalidateChangedTypes(other)
 	})
+}
+
+// invalidateChangedTypes handles the types that have different attributes in the other index. The
+// release that wrote it has dropped values that this release needs.
+func (x *index) invalidateChangedTypes(other *index) error {
+	for _, t := range inventoryspec.Types {
+		theirs := other.tables[t.Name]
+		sameColumns := theirs != nil && attributesOf(theirs.Type) == attributesOf(t)
+		if sameColumns {
+			continue
+		}
+
+		// No report has this digest, so the reports are indexed again. No row has a random hash, so
+		// the incomplete rows are not reused for them.
+		digestErr := x.db.run("UPDATE main.part SET digest = x'ff' WHERE type = ?", nil, t.Name)
+		hashErr := x.db.Exec(fmt.Sprintf(`UPDATE main."row_%s" SET "row hash" = randomblob(16)`, t.Table))
+		if err := errors.Join(digestErr, hashErr); err != nil {
+			return err
+		}
+	}
+	return nil
 }

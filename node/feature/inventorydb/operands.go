@@ -8,8 +8,18 @@ import (
 	"strings"
 )
 
-// This file finds the places where a query compares a version column. It only splits
-// the SQL into tokens; SQLite resolves the names.
+// dpkg and rpm order versions differently, but an SQLite collation sees only two strings, and not
+// their rows. This file therefore rewrites a query, so that each compared version carries a tag with
+// its package format, which the collation PACKAGE (packageOrder) removes again. In essence,
+//
+//	WHERE a.Version < '3.0'
+//
+// becomes
+//
+//	WHERE (a.manager || tagEnd || a.version) COLLATE PACKAGE < '3.0'
+//
+// There is no SQL parser. The query is split into tokens, and a comparison is recognized by the
+// tokens next to the column. SQLite then confirms which table the column belongs to.
 
 // sqlToken matches, in this order: a comment, a string, an identifier in any of three kinds of
 // quotes, a number, a word, an operator of several characters, or any other character.
@@ -50,12 +60,13 @@ const (
 	tighter  = "| & + - * / % ~ << >> -> ->> ." // operators with higher precedence than comparisons
 )
 
-// operand is a reference to a version column, as token positions.
+// operand is a reference to a version column, as token positions. In "HAVING max(a.Version) < '3'",
+// first is at "a", last at "Version", before at "HAVING", and after at "<".
 type operand struct {
 	column        string
-	first, last   int // the span of [table.]column
-	before, after int // the adjacent tokens, outside any parentheses, min() or max()
-	aggregate     bool
+	first, last   int  // the span of [table.]column
+	before, after int  // the adjacent tokens, outside any parentheses, min() or max()
+	aggregate     bool // it is the argument of min() or max()
 }
 
 // operands finds the references to version columns, except those that are part of a computation.
@@ -116,37 +127,47 @@ func (t tokens) sorted(o operand) bool {
 	for i > o.before-maxDistance && !t.is(i, "by ( ) ;") {
 		i--
 	}
-	return t.is(i-1, "order") && t.is(o.before, "by ,") && t.is(o.after, ", ) ; asc desc nulls limit")
+
+	inOrderBy := t.is(i-1, "order")
+	isWholeTerm := t.is(o.before, "by ,") && t.is(o.after, ", ) ; asc desc nulls limit")
+	return inOrderBy && isWholeTerm
 }
 
-// unquotedVersion returns a decimal number that is compared with a version column.
+// unquotedVersion returns a decimal number that is compared with a version column, such as the
+// 9.10 in "Version < 9.10", or "".
 func (t tokens) unquotedVersion() string {
 	for _, o := range t.operands() {
-		var others []int // the positions of the values that o is compared with
-		if t.is(o.before, ordering+" "+equality) {
-			others = append(others, o.before-1)
-		}
-		if t.is(o.after, "not") {
-			o.after++
-		}
-		switch {
-		case t.is(o.after, ordering+" "+equality):
-			others = append(others, o.after+1)
-		case t.is(o.after, "between"):
-			others = append(others, o.after+1, o.after+3)
-		case t.is(o.after, "in"):
-			for i := o.after + 1; t.is(i, "( ,"); i += 2 {
-				others = append(others, i+1)
-			}
-		}
-
-		for _, i := range others {
+		for _, i := range t.comparedValues(o) {
 			if text := t.at(i); isDigit(text[0]) && strings.Contains(text, ".") {
 				return text
 			}
 		}
 	}
 	return ""
+}
+
+// comparedValues returns the positions of the values that an operand is compared with. It assumes
+// that each is a single token.
+func (t tokens) comparedValues(o operand) (positions []int) {
+	if t.is(o.before, ordering+" "+equality) { // x < Version
+		positions = append(positions, o.before-1)
+	}
+
+	operator := o.after
+	if t.is(operator, "not") {
+		operator++
+	}
+	switch {
+	case t.is(operator, ordering+" "+equality): // Version < x
+		positions = append(positions, operator+1)
+	case t.is(operator, "between"): // Version BETWEEN x AND y
+		positions = append(positions, operator+1, operator+3)
+	case t.is(operator, "in"): // Version IN (x, y)
+		for i := operator + 1; t.is(i, "( ,"); i += 2 {
+			positions = append(positions, i+1)
+		}
+	}
+	return positions
 }
 
 // maxSpellings limits the distinct column references that tagVersions examines. It has to
@@ -165,8 +186,8 @@ func (a *queryRun) tagVersions() string {
 	tags := a.taggedExpressions(spellings)
 	inOrder := slices.SortedFunc(maps.Keys(tags), func(x, y operand) int { return x.first - y.first })
 	tagged := a.substitute(inOrder, func(o operand) string { return tags[o] })
-	if a.references(tagged) == nil {
-		return a.q.Query // the ORDER BY of a UNION takes no expressions
+	if compiles := a.references(tagged) != nil; !compiles {
+		return a.q.Query // for example, the ORDER BY of a UNION takes no expressions
 	}
 	return tagged
 }
@@ -206,33 +227,38 @@ func (a *queryRun) operandsToTag() map[string][]operand {
 
 // taggedExpressions returns the SQL that replaces each operand that can be tagged.
 func (a *queryRun) taggedExpressions(spellings map[string][]operand) map[operand]string {
-	// An operand can be tagged if its format column is in scope and belongs to the same table. In
-	// that case, substituting the format column adds as many references to it as the version
-	// column loses.
+	const tagged = "CAST(coalesce(%[1]s%[2]s, '') || '%[3]s' || %[1]s%[4]s AS TEXT) COLLATE PACKAGE"
+
 	original := a.references(a.q.Query)
 	tags := map[operand]string{}
 	for _, operands := range spellings {
-		for name, format := range packageColumns {
+		for name, formatColumn := range packageColumns {
 			table, column, _ := strings.Cut(name, ".")
 			if column != operands[0].column || original[name] == 0 {
 				continue
 			}
 
-			withFormat := a.substitute(operands, func(o operand) string { return a.qualifier(o) + format })
+			// The text "a.Version" does not show which table a is, or whether it exposes the format.
+			// To find out, compile the query with "a.manager" in its place. If this is the right table,
+			// its format column gains exactly the references that its version column loses.
+			withFormat := a.substitute(operands, func(o operand) string { return a.qualifier(o) + formatColumn })
 			probe := a.references(withFormat)
 			lost := original[name] - probe[name]
-			gained := probe[table+"."+format] - original[table+"."+format]
-			if lost >= len(operands) && gained == lost {
-				for _, o := range operands {
-					tags[o] = fmt.Sprintf("CAST(coalesce(%[1]s%[2]s, '') || '%[3]s' || %[1]s%[4]s AS TEXT) COLLATE PACKAGE", a.qualifier(o), format, tagEnd, column)
-				}
+			gained := probe[table+"."+formatColumn] - original[table+"."+formatColumn]
+			if lost < len(operands) || gained != lost {
+				continue
+			}
+
+			for _, o := range operands {
+				tags[o] = fmt.Sprintf(tagged, a.qualifier(o), formatColumn, tagEnd, column)
 			}
 		}
 	}
 	return tags
 }
 
-// references counts the column references of a query; nil if it is not valid.
+// references counts the references of a query by "table.column". It returns nil if the query does
+// not compile.
 func (a *queryRun) references(sql string) map[string]int {
 	clear(a.reads) // the authorizer fills it while the statement is compiled
 	s, _, err := a.db.Prepare(sql)

@@ -16,6 +16,11 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// This file indexes what hosts report about patching. As for every inventory type, a row_ table has
+// the distinct rows, and a has_ table links each host to its rows from one day until another.
+// Patch changes are special: a host reports only its newest ones, so they are added to a log
+// instead of replacing the previous report.
+//
 // The voter fills in the patch group and the operator, because it does not trust hosts to
 // report them. Both are stored in the rows, so copies of the index keep them.
 
@@ -29,7 +34,8 @@ const (
 	maxChanges = 20_000
 )
 
-// cell returns the value that table.split stores for an attribute.
+// cell returns an attribute's value in a row. A host can send an attribute twice. The last value
+// that is not empty then wins, as it does when table.split stores the row.
 func cell(c inventoryspec.Content, row []string, attribute string) (value string) {
 	for i, name := range c.Attributes {
 		if strings.EqualFold(name, attribute) {
@@ -39,7 +45,8 @@ func cell(c inventoryspec.Content, row []string, attribute string) (value string
 	return value
 }
 
-// overwrite returns a copy of c in which value supplies one attribute.
+// overwrite returns a copy of c in which value supplies one attribute. The new values are appended
+// to the rows, and any that the host sent lose their attribute name, so they are not stored.
 func overwrite(c inventoryspec.Content, attribute string, value func(row []string) string) inventoryspec.Content {
 	out := inventoryspec.Content{Attributes: append(slices.Clone(c.Attributes), attribute)}
 	for i, name := range c.Attributes {
@@ -56,20 +63,28 @@ func overwrite(c inventoryspec.Content, attribute string, value func(row []strin
 // withPatchGroup fills in the host's label. A scan that is reported again, for example
 // because it became stale, keeps its group.
 func (x intake) withPatchGroup(c inventoryspec.Content) (inventoryspec.Content, error) {
-	known := map[[2]string]string{}
-	err := x.db.run(`SELECT ExecutionId, strftime('%Y-%m-%dT%H:%M:%SZ', OperationStartTime, 'unixepoch'), PatchGroup
-FROM has_patch_summary JOIN row_patch_summary USING ("row id") WHERE "host id" = ? AND "end day" IS NULL`, func(s *sqlite3.Stmt) error {
-		known[[2]string{s.ColumnText(0), s.ColumnText(1)}] = s.ColumnText(2)
+	type scanID struct{ command, started string }
+	storedGroups := map[scanID]string{}
+	const query = `SELECT ExecutionId, strftime('%Y-%m-%dT%H:%M:%SZ', OperationStartTime, 'unixepoch'), PatchGroup
+FROM has_patch_summary JOIN row_patch_summary USING ("row id") WHERE "host id" = ? AND "end day" IS NULL`
+	err := x.db.run(query, func(s *sqlite3.Stmt) error {
+		scan := scanID{command: s.ColumnText(0), started: s.ColumnText(1)}
+		storedGroups[scan] = s.ColumnText(2)
 		return nil
 	}, x.hostID)
 
-	return overwrite(c, "PatchGroup", func(row []string) string {
-		group, ok := known[[2]string{cell(c, row, "ExecutionId"), cell(c, row, "OperationStartTime")}]
-		if n := x.store.Node(x.node); !ok && n != nil {
+	groupOf := func(row []string) string {
+		scan := scanID{command: cell(c, row, "ExecutionId"), started: cell(c, row, "OperationStartTime")}
+		if group, ok := storedGroups[scan]; ok {
+			return group
+		}
+		if n := x.store.Node(x.node); n != nil {
 			return n.Labels[definition.PatchGroup]
 		}
-		return group
-	}), err
+		return ""
+	}
+	// A failed read only leaves storedGroups incomplete. The caller handles the error.
+	return overwrite(c, "PatchGroup", groupOf), err
 }
 
 // operatorOf returns who signed a command, if it exists and was sent to the host.
@@ -82,10 +97,10 @@ func operatorOf(store *state.Store, node fleet.NodeID, command string) string {
 	return ""
 }
 
-// retryOperators has a host's changes indexed again if they reached this voter before
-// their command did.
+// retryOperators handles changes that reached this voter before their command did, and so were
+// logged without an operator. Once the command is known, it has the host's changes indexed again.
 func (x *index) retryOperators(store *state.Store, node fleet.NodeID) error {
-	var host int64
+	var host int64 // the host's ID in the index; stays 0 if no operator can be filled in
 	err := x.db.run(`SELECT DISTINCT id, ExecutionId FROM host JOIN has_patch_change ON "host id" = id JOIN row_patch_change USING ("row id")
 WHERE node = ? AND Operator IS NULL`, func(s *sqlite3.Stmt) error {
 		if operatorOf(store, node, s.ColumnText(1)) != "" {
@@ -142,18 +157,20 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 	}
 
 	// If the command is no longer in the store, its changes keep the operator that was logged.
-	signed := overwrite(c, "Operator", func(row []string) string {
+	withOperators := overwrite(c, "Operator", func(row []string) string {
 		command := cell(c, row, "ExecutionId")
 		return cmp.Or(operatorOf(x.store, x.node, command), operators[command])
 	})
 
 	t := x.tables[changeType]
 	today := dayOf(x.now)
-	for _, row := range signed.Rows {
-		shared, own := t.split(signed.Attributes, row)
+	for _, row := range withOperators.Rows {
+		shared, timestamps := t.split(withOperators.Attributes, row)
+
+		// A change without a valid time, or with one in the future, is logged under today.
 		var key changeKey
 		since := today
-		if at, ok := own[t.columns["time"].at].(int64); ok {
+		if at, ok := timestamps[t.columns["time"].at].(int64); ok {
 			key.time = at
 			since = min(today, dayOf(time.Unix(at, 0)))
 		}
@@ -164,26 +181,23 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 			key.values[i] = cell(c, row, name)
 		}
 
-		id, err := x.row(t, shared)
+		rowID, err := x.row(t, shared)
 		if err != nil {
 			return err
 		}
 
 		// A change that is already in the log keeps its day, but takes the new values.
-		if old, ok := logged[key]; !ok {
-			insert := `INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"` + names(t.own) + ") VALUES(?, ?, ?" + placeholders(len(own)) + ")"
-			err = x.db.run(insert, nil, append([]any{x.hostID, id, since}, own...)...)
+		ref := rowRef{row: rowID, since: since}
+		if old, ok := logged[key]; ok {
+			ref.since = old.since
+			err = x.relinkChange(old, rowID)
 		} else {
-			since = old.since
-			if old.row != id {
-				err = x.db.run(`UPDATE OR REPLACE has_patch_change SET "row id" = ? WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`,
-					nil, id, x.hostID, old.row, since)
-			}
+			err = x.insertChange(t, ref, timestamps)
 		}
 		if err != nil {
 			return err
 		}
-		logged[key] = rowRef{row: id, since: since}
+		logged[key] = ref
 	}
 
 	// Keep the newest maxChanges. "LIMIT -1" means no limit.
@@ -191,13 +205,33 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 (SELECT "row id", "from day" FROM has_patch_change WHERE "host id" = ?1 ORDER BY Time DESC LIMIT -1 OFFSET ?2)`, nil, x.hostID, int64(maxChanges))
 }
 
-// unreached returns why a scan is out of date if a later patch run did not succeed on its host.
-func unreached(store *state.Store, id fleet.NodeID, scan fleet.CommandID, ended int64) string {
-	started, run := store.PatchUnreached(id)
-	if c := store.Command(scan); c != nil { // the host's clock may be wrong
-		ended = cmp.Or(c.Ended, math.MaxInt64)
+// insertChange adds an entry to the host's change log.
+func (x intake) insertChange(t *table, ref rowRef, timestamps []any) error {
+	insert := `INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"` + names(t.own) +
+		") VALUES(?, ?, ?" + placeholders(len(timestamps)) + ")"
+	args := append([]any{x.hostID, ref.row, ref.since}, timestamps...)
+	return x.db.run(insert, nil, args...)
+}
+
+// relinkChange points an entry of the host's change log to the row with its new values.
+func (x intake) relinkChange(old rowRef, rowID int64) error {
+	if old.row == rowID {
+		return nil
 	}
-	if ended >= started {
+	const update = `UPDATE OR REPLACE has_patch_change SET "row id" = ? WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`
+	return x.db.run(update, nil, rowID, x.hostID, old.row, old.since)
+}
+
+// whyScanSuperseded returns why a scan is out of date if a later patch run did not succeed on its
+// host. Otherwise it returns "".
+func whyScanSuperseded(store *state.Store, id fleet.NodeID, scan fleet.CommandID, scanEnded int64) string {
+	// The host's clock may be wrong, so prefer the end of the scan's command. One that is still
+	// running ends later than any run has started.
+	runStarted, run := store.PatchUnreached(id)
+	if c := store.Command(scan); c != nil {
+		scanEnded = cmp.Or(c.Ended, math.MaxInt64)
+	}
+	if scanEnded >= runStarted {
 		return ""
 	}
 	return fmt.Sprintf("%s%.8s; run fleet patch scan", fleet.ReasonUnreached, run)

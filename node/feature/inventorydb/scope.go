@@ -15,6 +15,10 @@ import (
 	"fleet/node/spec/inventoryspec"
 )
 
+// An operator who may read only some hosts can still send arbitrary SQL. Such a query has a Scope.
+// It reads views, each of which joins the two tables of an inventory type: row_TYPE has the distinct
+// rows of all hosts, and has_TYPE links each host to its rows and holds their timestamps.
+//
 // A scoped query is confined in two ways.
 //
 // It can name only the documented views. checkNames enforces that by compiling it in an
@@ -40,6 +44,10 @@ type Scope struct {
 	Association func(name string) bool
 }
 
+// A set of hosts counts as few if it has less than one in fewHostsRatio. See shadowRows.
+const fewHostsRatio = 8
+
+// visibleHosts is a subquery for the hosts in scope. It is valid after shadowHosts.
 const visibleHosts = "(SELECT id FROM temp.host)"
 
 // shadowHosts shadows the table "host" with the visible hosts, and "type" with an empty table
@@ -74,31 +82,32 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 		return nil, err
 	}
 
+	// Copying is expensive, so only the tables that the query may read are shadowed.
 	query := strings.ToLower(a.q.Query)
-	report := strings.Contains(query, "report")
+	readsReport := strings.Contains(query, "report")
 	requested := "(SELECT id FROM temp.host WHERE " + a.requested() + ")"
 	for _, t := range tables {
 		custom := strings.HasPrefix(t.Name, customPrefix)
-		listedInReport := custom && report
-		// Patch versions compare by the format of the host's packages: see addCollations.
-		ordersPatches := t.Table == "application" && strings.Contains(query, "patch")
-		needed := strings.Contains(query, t.Table) || listedInReport || ordersPatches
+		needed := mayReadTable(query, t) || (custom && readsReport) // the view "report" lists the custom types
 		if custom && !needed {
 			continue
 		}
 
 		if needed {
 			hosts, count := visibleHosts, visibleCount
-			// Custom columns and package formats depend on all visible hosts.
-			if len(a.q.Only) > 0 && !custom && t.Table != "application" {
+			// If the query is limited to some hosts, their rows are enough. The exceptions are the
+			// tables from which custom columns and package formats are derived for all visible hosts.
+			needsAllVisible := custom || t.Table == "application"
+			if len(a.q.Only) > 0 && !needsAllVisible {
 				hosts, count = requested, min(count, len(a.q.Only))
 			}
-			few := count < total/8
+			few := count < total/fewHostsRatio
 			if err := a.shadowRows(t, hosts, few); err != nil {
 				return nil, err
 			}
 		}
 
+		// Hosts choose the names and columns of custom types, so those can be hidden too.
 		if custom {
 			if t, err = a.visiblePart(t); err != nil {
 				return nil, err
@@ -113,7 +122,7 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 		}
 	}
 
-	if report {
+	if readsReport {
 		if err := a.shadow("part", "host IN "+requested); err != nil {
 			return nil, err
 		}
@@ -125,21 +134,34 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 	return visible, a.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, mayReadCommand)
 }
 
+// mayReadTable reports whether a query, in lowercase, can depend on the rows of a table.
+func mayReadTable(query string, t *table) bool {
+	if strings.Contains(query, t.Table) {
+		return true
+	}
+	// Patch versions compare by the format of the host's packages: see addCollations.
+	return t.Table == "application" && strings.Contains(query, "patch")
+}
+
 // shadow copies the selected rows of a table, with its indexes, to a temporary table of
 // the same name. Unqualified names then refer to the copy.
 func (a *queryRun) shadow(name, where string, args ...any) error {
+	// Repeat the original statements, the table's first: "CREATE TABLE host(...)" becomes
+	// "CREATE TABLE temp.host(...)".
+	const statements = "SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? AND sql IS NOT NULL ORDER BY type = 'index'"
 	var schema strings.Builder
-	err := a.db.run("SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? AND sql IS NOT NULL ORDER BY type = 'index'", func(s *sqlite3.Stmt) error {
+	err := a.db.run(statements, func(s *sqlite3.Stmt) error {
 		kind, rest, _ := strings.Cut(strings.TrimPrefix(s.ColumnText(0), "CREATE "), " ")
 		fmt.Fprintf(&schema, "CREATE %s temp.%s;", kind, rest)
 		return nil
 	}, name)
-	if err == nil {
-		err = a.db.Exec(schema.String())
-	}
 	if err != nil {
 		return err
 	}
+	if err := a.db.Exec(schema.String()); err != nil {
+		return err
+	}
+
 	return a.db.run(fmt.Sprintf(`INSERT INTO temp."%[1]s" SELECT * FROM main."%[1]s" r WHERE %[2]s`, name, where), nil, args...)
 }
 
@@ -152,6 +174,8 @@ func (a *queryRun) shadowRows(t *table, hosts string, few bool) error {
 		where = `"row id" IN (SELECT "row id" FROM "has_%s" WHERE "host id" IN %s)`
 	}
 	where = fmt.Sprintf(where, t.Table, hosts)
+
+	// A query of an earlier state also needs the rows that the undo log refers to.
 	if a.q.Rewind != 0 {
 		where += ` OR "row id" IN (SELECT row FROM undo WHERE type = ` + sqlite3.Quote(t.Name) + " AND host IN " + hosts + ")"
 	}
@@ -175,9 +199,13 @@ func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
 	for _, attribute := range t.Attributes {
 		fmt.Fprintf(&counts, ", count(%s)", sqlite3.QuoteIdentifier(attribute.Name))
 	}
-	err = a.db.run(fmt.Sprintf(`SELECT count(*) OR EXISTS (SELECT 1 FROM main.part WHERE type = ? AND host IN %s)%s FROM temp."row_%s"`,
-		visibleHosts, counts.String(), t.Table), func(s *sqlite3.Stmt) error {
-		if !s.ColumnBool(0) {
+
+	// The first column is whether a visible host has reported the type, even without rows. Each
+	// further column counts the values of one attribute.
+	query := fmt.Sprintf(`SELECT count(*) OR EXISTS (SELECT 1 FROM main.part WHERE type = ? AND host IN %s)%s FROM temp."row_%s"`,
+		visibleHosts, counts.String(), t.Table)
+	err = a.db.run(query, func(s *sqlite3.Stmt) error {
+		if reported := s.ColumnBool(0); !reported {
 			return nil
 		}
 		visible = &table{Type: inventoryspec.Type{Name: t.Name, Table: t.Table}}
@@ -192,6 +220,8 @@ func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
 }
 
 // masked returns the expression for a view's column, which is NULL where the scope hides it.
+// In the view, h is the has_ table, r the row_ table and n the host. Timestamps (kind Moment) need a
+// mask because they come from h, which is not shadowed.
 func (a *queryRun) masked(t *table, attribute inventoryspec.Attribute, value string) string {
 	switch {
 	case a.q.Scope == nil:
@@ -201,6 +231,7 @@ func (a *queryRun) masked(t *table, attribute inventoryspec.Attribute, value str
 	case attribute.Kind == inventoryspec.Moment:
 		return `CASE WHEN +h."host id" IN ` + visibleHosts + " THEN " + value + " END"
 	case t.Table == changeTable && attribute.Name == "Operator":
+		// The join conditions are repeated, because SQLite can evaluate this before it applies them.
 		return `CAST(CASE WHEN r."row id" = h."row id" AND n.host = h."host id" AND may_read_command(n.node_id, r.ExecutionId) THEN ` +
 			value + " END AS TEXT) COLLATE NOCASE"
 	}
@@ -271,8 +302,8 @@ func (a *queryRun) checkNames(ctx context.Context, sql string) error {
 
 		// Reject the other statements that compile here. DROP TABLE IF EXISTS is detected by having no
 		// result columns, and EXPLAIN by failing to compile with a second EXPLAIN in front.
-		s, _, err = db.Prepare("EXPLAIN " + sql)
-		_ = s.Close() // it never ran
+		explained, _, err := db.Prepare("EXPLAIN " + sql)
+		_ = explained.Close() // it never ran, and Close accepts nil
 		if columns == 0 || err != nil {
 			return explain(sqlite3.AUTH)
 		}
