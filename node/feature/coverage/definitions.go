@@ -1,5 +1,17 @@
 package coverage
 
+// Standing work is whatever keeps acting without an operator's request, such as a maintenance window
+// or a notification. This file turns each such definition into a Work, which records:
+//
+//   - Stopped: why it does nothing. Work.stop keeps the first reason, and ignores a nil error.
+//   - Parts: the hosts that it covers.
+//   - elements: phrases for its pieces, such as "task restart". The preview of an edit compares
+//     these lists, and names the pieces that disappear.
+//
+// A broken definition is a finding, not a failure, so the functions here record errors and continue.
+// engine.Outlook predicts the hosts that a definition would cover, the runbooks that it would start,
+// and why it would fail. That includes parse errors, so they are not recorded a second time.
+
 import (
 	"cmp"
 	"fmt"
@@ -50,14 +62,7 @@ const (
 func (s *Survey) addOwned(d *fleet.Definition, version *fleet.DefinitionVersion) (*Work, *fleet.Operator) {
 	w := s.add(d.Type, d.Name)
 	w.setOwner(state.OwnerName(version))
-	for _, l := range d.Labels {
-		if r := s.store.DefineRequest(l.Index); l.Label == fleet.PausedLabel && w.Owned && r != nil {
-			w.Stopped = paused
-			if s.in.Stamp-r.Stamp > int64(longPause) {
-				w.warn(warning.PausedLong.With(w.Noun, w.Name, timeText(r.Stamp), w.Command))
-			}
-		}
-	}
+	s.notePause(w, d)
 
 	owner, err := s.store.ActiveOwner(version, s.in.Stamp)
 	w.stop(err)
@@ -65,6 +70,24 @@ func (s *Survey) addOwned(d *fleet.Definition, version *fleet.DefinitionVersion)
 		w.Until = owner.Until
 	}
 	return w, owner
+}
+
+// notePause stops work whose definition has the paused label, and warns if that was set long ago.
+func (s *Survey) notePause(w *Work, d *fleet.Definition) {
+	for _, label := range d.Labels {
+		if label.Label != fleet.PausedLabel || !w.Owned {
+			continue
+		}
+		request := s.store.DefineRequest(label.Index) // the request that set the label
+		if request == nil {
+			continue
+		}
+
+		w.Stopped = paused
+		if s.in.Stamp-request.Stamp > int64(longPause) {
+			w.warn(warning.PausedLong.With(w.Noun, w.Name, timeText(request.Stamp), w.Command))
+		}
+	}
 }
 
 func (w *Work) setOwner(name fleet.OperatorName) {
@@ -78,17 +101,7 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 	w.stop(problem)
 
 	if content, calendar, err := engine.Calendar(s.store.View, d.Newest()); err == nil {
-		s.checkSchedule(w, content.Schedule, calendar)
-		s.checkOwner(w, w.next)
-		s.findFreezes(w, calendar)
-		if content.Schedule != "" {
-			w.elements = []string{"the schedule"}
-			w.recurs = !isOneTime(content.Schedule)
-		}
-		if day, _, _ := strings.Cut(content.StartDate, "T"); day > s.now().UTC().Format(time.DateOnly) {
-			w.start = day
-		}
-		w.end = content.EndDate
+		s.addWindowSchedule(w, content, calendar)
 
 		pins := runbook.Pins{}
 		for _, task := range content.Tasks {
@@ -105,7 +118,27 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 	s.setParts(w, parts...)
 }
 
-// addCalledSteps lets a preview name the steps that work loses through the runbooks that it starts.
+// addWindowSchedule records when a window runs, and warns about what will end or skip its runs.
+func (s *Survey) addWindowSchedule(w *Work, content *fleet.Window, calendar *window.Calendar) {
+	s.checkSchedule(w, content.Schedule, calendar) // sets w.next
+	s.checkOwner(w, w.next)
+	s.findFreezes(w, calendar)
+	if content.Schedule != "" {
+		w.elements = []string{"the schedule"}
+		w.recurs = !isOneTime(content.Schedule)
+	}
+
+	// Dates in the form 2026-01-31 can be compared as text.
+	startDay, _, _ := strings.Cut(content.StartDate, "T")
+	today := s.now().UTC().Format(time.DateOnly)
+	if startDay > today {
+		w.start = startDay
+	}
+	w.end = content.EndDate
+}
+
+// addCalledSteps adds the steps of the runbooks that work starts to its elements. The preview of an
+// edit to such a runbook can then name the steps that this work loses.
 func (s *Survey) addCalledSteps(w *Work, called []engine.Called) {
 	for _, c := range called {
 		book, err := engine.Runbook(s.store.View, c.Version)
@@ -161,10 +194,11 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 	w.stop(problem)
 
 	// After a failed rollout, hosts keep an earlier version, which has its own owner.
-	r := s.store.Rollouts(d.Name)
-	keepsEarlier := r.Active != nil && r.Active.Source != version.Index && r.Open == nil
+	rollouts := s.store.Rollouts(d.Name)
+	keepsEarlier := rollouts.Active != nil && rollouts.Active.Source != version.Index && rollouts.Open == nil
 	if keepsEarlier && !engine.Outdated(s.store.View, d.Name) {
-		parts, _, problem = engine.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in)
+		earlier := s.store.SourceOf(&rollouts.Active.Execution)
+		parts, _, problem = engine.Outlook(s.store.View, d, earlier, s.in)
 		if fleet.KindOf(problem) == fleet.Denied {
 			w.stop(problem)
 		}
@@ -186,13 +220,15 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 	s.setParts(w, parts...)
 }
 
-// checkInstalls adds what an association that installs patches has in common with a window.
+// checkInstalls records, for an association that installs patches, whether it is doing so now, and
+// which of its runs a freeze will skip.
 func (s *Survey) checkInstalls(w *Work, a *fleet.Association, version *fleet.DefinitionVersion) {
 	rollouts := s.store.Rollouts(w.Name)
 	if rollouts.Open != nil && association.Installs(a) {
 		w.patching = version.N
 	}
 
+	// The schedule counts from the latest rollout of this version, or else from when it was stored.
 	since := version.Stamp
 	if last := cmp.Or(rollouts.Open, rollouts.Last); last != nil && last.Source == version.Index {
 		since = last.Due
@@ -203,7 +239,7 @@ func (s *Survey) checkInstalls(w *Work, a *fleet.Association, version *fleet.Def
 }
 
 func (s *Survey) addRunbook(d *fleet.Definition) {
-	version := d.Select("")
+	version := d.Select("") // the default version
 	book, err := engine.Runbook(s.store.View, version)
 	readable := err == nil
 	triggered := readable && len(book.Triggers) > 0
@@ -245,13 +281,17 @@ func (s *Survey) addTriggers(w *Work, owner *fleet.Operator, version *fleet.Defi
 	s.checkEvents(w, owner, version, sources)
 }
 
-// eventSource is a preset or a pattern.
+// eventSource selects the events that work reacts to. It is a named preset or an event pattern.
 type eventSource struct {
-	name, text string
-	missing    func(may *policy.Permissions, text string) string
+	name string // for messages, such as "trigger 1"
+	text string // the preset's name, or the pattern
+
+	// missing returns which permission is lacking to read these events, or "".
+	missing func(may *policy.Permissions, text string) string
 }
 
-// checkEvents warns if an owner may read fewer events than when a version was stored, or none of a source.
+// checkEvents warns if the owner has lost a permission to read events since the version was stored,
+// or cannot read the events of one of the sources.
 func (s *Survey) checkEvents(w *Work, owner *fleet.Operator, version *fleet.DefinitionVersion, sources []eventSource) {
 	if w.Stopped != "" {
 		return
@@ -369,7 +409,8 @@ func (s *Survey) addRecording(d *fleet.Definition) {
 	s.setParts(w, engine.Part{Reach: byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) })})
 }
 
-// addSnapshot adds a snapshot that names its stores. Voters replace their own copies.
+// addSnapshot adds a snapshot that is kept on named hosts, because removing them loses its files.
+// Any other snapshot is kept on the voters, and a new voter fetches its own copy.
 func (s *Survey) addSnapshot(d *fleet.Definition) {
 	content, err := snapshot.Parse(s.store.DefinedContent(d.Newest().Content))
 	if err != nil || len(content.Stores) == 0 {
@@ -389,7 +430,8 @@ func (s *Survey) addSnapshot(d *fleet.Definition) {
 	}}}
 }
 
-// addFreeze adds a calendar. A freeze with one period is meant to end.
+// addFreeze adds a freeze with several periods, such as a holiday calendar, and warns before they
+// run out. A freeze with one period is meant to end, so it is not standing work.
 func (s *Survey) addFreeze(d *fleet.Definition) {
 	for _, f := range s.freezes() {
 		if f.name != d.Name || len(f.Periods) < 2 {

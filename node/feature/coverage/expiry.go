@@ -1,5 +1,8 @@
 package coverage
 
+// This file warns before work stops because time has passed: a credential, an owner's access, a
+// schedule or a certificate ends. Times of type int64 are Unix nanoseconds.
+
 import (
 	"crypto/x509"
 	"encoding/pem"
@@ -14,28 +17,34 @@ import (
 )
 
 const (
-	lead       = 21 * 24 * time.Hour // how long before its end something is announced
-	shortLife  = 25 * time.Hour      // a credential for one job or one day is meant to expire
-	expiredFor = 3 * 24 * time.Hour  // how long the warning about an expired credential stays
+	lead           = 21 * 24 * time.Hour // how long before its end something is announced
+	shortLife      = 25 * time.Hour      // a credential for one job or one day is meant to expire
+	expiredFor     = 3 * 24 * time.Hour  // how long the warning about an expired credential stays
+	minLifeForLead = 14 * 24 * time.Hour // the end of a shorter life is announced halfway through
 )
 
 func (s *Survey) now() time.Time { return time.Unix(0, s.in.Time) }
 
-// soon reports whether the end of a life is near enough to announce.
+// soon reports whether it is time to warn about something that is valid from start until end.
+// start is 0 if it is unknown.
 func soon(now, start, end int64) bool {
-	if life := end - start; life < int64(14*24*time.Hour) {
+	if life := end - start; life < int64(minLifeForLead) {
 		return now >= end-life/2
 	}
 	return now >= end-int64(lead)
 }
 
-// checkExpiry warns about a credential that was issued at start.
+// checkExpiry warns about a credential that was issued at start, and marks it as stopped once it
+// has expired.
 func (s *Survey) checkExpiry(w *Work, start int64) {
 	if s.in.Stamp >= w.Until {
 		w.Stopped = "it has expired"
 	}
+	if life := w.Until - start; life <= int64(shortLife) {
+		return
+	}
+
 	switch {
-	case w.Until-start <= int64(shortLife):
 	case w.Stopped != "":
 		w.warn(warning.Expired.With(w.Noun, w.Name, timeText(w.Until), w.remedy))
 	case soon(s.in.Stamp, start, w.Until):
@@ -53,28 +62,39 @@ func (s *Survey) checkOwner(w *Work, next time.Time) {
 	}
 }
 
+// isOneTime reports whether a schedule is an at(...) expression, unlike cron(...) and rate(...).
 func isOneTime(schedule string) bool {
 	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(schedule)), "at")
 }
 
-// checkSchedule warns about a recurring schedule whose last run is near or past.
+// checkSchedule sets w.next, and warns about a recurring schedule whose last run is near. If that
+// run is past, it also marks the work as stopped.
 func (s *Survey) checkSchedule(w *Work, schedule string, calendar *window.Calendar) {
-	after := func(seconds int) time.Time { return calendar.Next(s.now().Add(time.Duration(seconds) * time.Second)) }
-	w.next = after(0)
+	w.next = calendar.Next(s.now()) // zero if there are no more runs
 
 	recurs := strings.TrimSpace(schedule) != "" && !isOneTime(schedule)
-	switch {
-	case !recurs || w.Stopped != "":
-	case !after(int(lead.Seconds())).IsZero(): // the end is not near
-	case w.next.IsZero():
+	if !recurs || w.Stopped != "" {
+		return
+	}
+	if later := calendar.Next(s.now().Add(lead)); !later.IsZero() {
+		return // the end is not near
+	}
+
+	if w.next.IsZero() {
 		w.Stopped = "its schedule has ended"
 		w.warn(warning.ScheduleEnded.With(w.Noun, w.Name, w.Command))
-	default:
-		// Search for the first second after which there is no run.
-		end := sort.Search(int(lead.Seconds()), func(seconds int) bool { return after(seconds).IsZero() })
-		last := after(end - 1)
-		w.warn(warning.ScheduleEnding.With(w.Noun, w.Name, timeText(last.UnixNano()), w.Command))
+		return
 	}
+	last := finalRun(calendar, s.now())
+	w.warn(warning.ScheduleEnding.With(w.Noun, w.Name, timeText(last.UnixNano()), w.Command))
+}
+
+// finalRun returns the last run of a calendar that ends between now and now+lead. It does a binary
+// search for the first second after which there is no run.
+func finalRun(calendar *window.Calendar, now time.Time) time.Time {
+	runAfter := func(seconds int) time.Time { return calendar.Next(now.Add(time.Duration(seconds) * time.Second)) }
+	end := sort.Search(int(lead.Seconds()), func(seconds int) bool { return runAfter(seconds).IsZero() })
+	return runAfter(end - 1)
 }
 
 // checkCron is checkSchedule for work without an end date. Its cron() expression can still name a year.
@@ -89,7 +109,11 @@ func (s *Survey) checkCron(w *Work, schedule, zone string, stored int64) {
 func (s *Survey) checkCA(w *Work, bundle string) {
 	ends := expiries(bundle)
 	for i, end := range ends {
-		if end.Sub(s.now()) < lead && (end.After(s.now()) || i == len(ends)-1) {
+		expired := !end.After(s.now())
+		if expired && i < len(ends)-1 {
+			continue // a later certificate may have replaced it
+		}
+		if end.Sub(s.now()) < lead {
 			w.warn(warning.TrustedCAExpiring.With(w.Noun, w.Name, timeText(end.UnixNano())))
 			return
 		}

@@ -9,24 +9,36 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// checkPackages warns about the software packages that work names, and that are not stored.
+// checkPackages warns about the software packages that work names, and that are not stored. It also
+// fills in w.defaults for comparePackages.
 func (s *Survey) checkPackages(w *Work) {
 	w.defaults = map[string]string{}
-	warn := func(one fleet.Warning) {
+	warnOnce := func(one fleet.Warning) { // several parts can name the same package
 		if !slices.Contains(w.warnings, one) {
 			w.warn(one)
 		}
 	}
+
 	for _, part := range w.Parts {
 		for _, p := range part.Packages {
 			d := s.store.Definition(fleet.PackageType, p.Name)
-			switch content, err := distributor.Find(d, s.store.DefinedContent, p.Name, p.Version); {
-			case p.Uninstall && d == nil:
-				warn(warning.PackageUnknown.With(w.Noun, w.Name, p.Name))
-			case p.Uninstall:
-			case err != nil:
-				warn(warning.PackageMissing.With(w.Noun, w.Name, err))
-			case p.Version == "" && w.Type.Name == fleet.AssociationType && s.store.Rollouts(w.Name).Active != nil:
+			if p.Uninstall { // the version need not be stored
+				if d == nil {
+					warnOnce(warning.PackageUnknown.With(w.Noun, w.Name, p.Name))
+				}
+				continue
+			}
+
+			content, err := distributor.Find(d, s.store.DefinedContent, p.Name, p.Version)
+			if err != nil {
+				warnOnce(warning.PackageMissing.With(w.Noun, w.Name, err))
+				continue
+			}
+
+			// An active association that names no version installs whichever is the default at the
+			// time of each run. A new default therefore changes hosts, although the association is the same.
+			followsDefault := p.Version == "" && w.Type.Name == fleet.AssociationType
+			if followsDefault && s.store.Rollouts(w.Name).Active != nil {
 				if stored, err := distributor.Parse(content); err == nil {
 					w.defaults[p.Name] = stored.Spec.Version
 				}

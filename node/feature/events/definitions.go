@@ -17,7 +17,12 @@ const (
 // window reports that a window starts or stops running on its schedule. Other edits have no event.
 func (l Line) window() []Event {
 	r := l.Record
-	_, version, labelled := strings.Cut(","+r.Detail["Labels"], ","+fleet.PausedLabel+"=")
+
+	// The record lists the changed labels as NAME=VERSION, separated by commas. A window is paused by
+	// setting a label, and resumed by removing it, which is recorded as version 0.
+	_, labelValue, pauseChanged := strings.Cut(","+r.Detail["Labels"], ","+fleet.PausedLabel+"=")
+	resumed := pauseChanged && strings.HasPrefix(labelValue, "0")
+	paused := pauseChanged && !resumed
 
 	var done string
 	status := "ENABLED"
@@ -26,11 +31,11 @@ func (l Line) window() []Event {
 	case operation == "Delete":
 		status, done = "DISABLED", "deleted"
 		command = ""
-	case labelled && !strings.HasPrefix(version, "0"):
+	case paused:
 		status, done = "DISABLED", "paused"
 	case operation == "Create":
 		done = "created"
-	case labelled:
+	case resumed:
 		done = "resumed"
 	default:
 		return nil
@@ -45,12 +50,13 @@ func (l Line) window() []Event {
 	})}
 }
 
+// parameter reports a change to a parameter, as SSM's Parameter Store does.
 func (l Line) parameter() []Event {
 	r := l.Record
 	operation := r.Detail["Operation"]
 	typ := cmp.Or(r.Detail["Type"], "String")
 	command := "fleet param versions " + r.Target
-	done := strings.ToLower(operation) + "d"
+	done := strings.ToLower(operation) + "d" // created, updated or deleted
 	switch operation {
 	case "Annotate": // SSM has no event for tags
 		return nil

@@ -1,5 +1,13 @@
 package events
 
+// The Raft log does not record that a host is offline or that "fleet status" shows a warning. The
+// leader therefore polls for both, and reports when each problem starts and ends.
+//
+// A problem that has been reported is stored as a condition: a key and value in the replicated state,
+// which keeps a new leader from reporting it again. Each poll compares what it observes with the
+// conditions. A difference goes to a debouncer, with the time for which it must persist. Once it has,
+// the leader commits a note, which adds a line to the audit trail and sets or deletes the condition.
+
 import (
 	"cmp"
 	"context"
@@ -54,8 +62,12 @@ func (w *Warning) standingMark() string {
 	return markStanding + fleet.Sum([]byte(w.Message)).String()[:8] + ":"
 }
 
-// fromOlderRelease reports whether a key has the shorter hash of 0.3.0, whose remedies had another wording.
-func fromOlderRelease(key string) bool { return len(path.Base(key)) == 16 }
+// fromOlderRelease reports whether a key was written by release 0.3.0, which used a shorter hash. Its
+// remedies were worded differently, so the same warning now has another key.
+func fromOlderRelease(key string) bool {
+	const oldHashLength = 16
+	return len(path.Base(key)) == oldHashLength
+}
 
 // Condition keys are "lost/HOST" and "warning/CODE/HOST-OR-HASH". The value is a mark,
 // followed for a warning by the start of its message.
@@ -126,9 +138,12 @@ type term struct {
 	began time.Time
 	ended map[string]time.Time // when conditions were recently cleared
 
-	lost, back, raised, lingering, cleared debouncer
+	// Each kind of change is batched separately.
+	lost, back                 debouncer // hosts
+	raised, lingering, cleared debouncer // warnings
 }
 
+// units converts one of the time constants above to a duration.
 func (t *term) units(n int) time.Duration { return t.Heartbeat * time.Duration(n) / 3 }
 
 // notBefore returns wait, extended if necessary so that it ends at least age after the start
@@ -137,6 +152,7 @@ func (t *term) notBefore(age, wait int) time.Duration {
 	return max(t.units(wait), t.units(age)-time.Since(t.began))
 }
 
+// look observes the fleet once, and commits the changes that are due.
 func (t *term) look(ctx context.Context) error {
 	store := t.Store().Snapshot()
 	if store.Features() < entry.AuditLevel {
@@ -168,7 +184,7 @@ func (t *term) lostWaits(v state.View, seen Observation) map[string]time.Duratio
 		}
 
 		justJoined := last.IsZero() && t.Stamp().UnixNano()-n.Enrolled < int64(t.units(gracePeriod))
-		rebooting := running(v, maintenance, id) && v.PatchHost(id).Kind != state.PatchRebootOverdue
+		rebooting := isRunningAny(v, maintenance, id) && v.PatchHost(id).Kind != state.PatchRebootOverdue
 		if justJoined || rebooting {
 			lost[key] = t.units(gracePeriod)
 		} else {
@@ -178,8 +194,10 @@ func (t *term) lostWaits(v state.View, seen Observation) map[string]time.Duratio
 	return lost
 }
 
-// hostNotes returns the notes that report lost and returned hosts. Here and in warningNotes, a
-// note that has only a condition's key deletes that condition without an event.
+// forgetCondition returns a note that deletes a condition without an event.
+func forgetCondition(key string) entry.Note { return entry.Note{Condition: key} }
+
+// hostNotes returns the notes that report lost and returned hosts.
 func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 	lost := t.lostWaits(v, seen)
 
@@ -187,7 +205,7 @@ func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 	for _, c := range v.Conditions(lostPrefix) {
 		id := fleet.NodeID(strings.TrimPrefix(c.Key, lostPrefix))
 		if v.Node(id) == nil {
-			notes = append(notes, entry.Note{Condition: c.Key})
+			notes = append(notes, forgetCondition(c.Key))
 		} else if _, offline := seen.Offline[id]; !offline {
 			back[c.Key] = t.endsAfter(c, t.units(settle))
 		}
@@ -211,7 +229,8 @@ func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 	return notes
 }
 
-// mayReboot returns the open commands during which a reboot is expected.
+// mayReboot returns the open commands during which a reboot is expected: patch commands, and those of
+// an execution such as a window's run. In a runbook, only the steps that install patches count.
 func mayReboot(v state.View) (commands []*fleet.Command) {
 	for _, c := range v.OpenCommands() {
 		expected := c.Execution != ""
@@ -225,8 +244,8 @@ func mayReboot(v state.View) (commands []*fleet.Command) {
 	return commands
 }
 
-// running reports whether a host has started one of the commands and not finished it.
-func running(v state.View, commands []*fleet.Command, id fleet.NodeID) bool {
+// isRunningAny reports whether a host has started one of the commands and not finished it.
+func isRunningAny(v state.View, commands []*fleet.Command, id fleet.NodeID) bool {
 	for _, c := range commands {
 		if index, ok := state.TargetIndex(c, id); ok {
 			if row := v.Invocation(c.ID, index); row != nil && row.State == fleet.InProgress {
@@ -242,7 +261,7 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 	silences, ended := v.Silences(seen.Time.UnixNano())
 	for _, s := range ended {
 		key, _ := state.SilenceCondition(s)
-		notes = append(notes, entry.Note{Condition: key})
+		notes = append(notes, forgetCondition(key))
 	}
 
 	present := map[string]*Warning{} // the first warning with each key
@@ -256,8 +275,8 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 		c := v.Condition(key)
 		switch {
 		case warning.Silences(silences).Hide(w.Warning):
-			if c != nil { // forget it without an event, so that it is raised again when the silence ends
-				notes = append(notes, entry.Note{Condition: key})
+			if c != nil { // so that it is raised again when the silence ends
+				notes = append(notes, forgetCondition(key))
 			}
 		case c != nil && (!w.Standing || strings.HasPrefix(c.Value, w.standingMark())):
 			// Already reported. A standing warning is reported again when its message changes.
@@ -297,12 +316,18 @@ func (t *term) clearWaits(v state.View, seen Observation, present map[string]*Wa
 		_, offline := seen.Offline[host]
 		switch {
 		case host != "" && v.Node(host) == nil:
-			obsolete = append(obsolete, entry.Note{Condition: c.Key})
-		case present[c.Key] != nil, offline: // nothing is known about an offline host
+			obsolete = append(obsolete, forgetCondition(c.Key))
+		case present[c.Key] != nil:
+			// The warning still applies.
+		case offline:
+			// It may still apply: nothing is known about an offline host.
 		case host != "", strings.HasPrefix(c.Value, markStanding):
+			// Any leader would see these warnings, so their absence is reliable.
 			cleared[c.Key] = t.endsAfter(c, t.units(clearAfter))
-		case fromOlderRelease(c.Key) && codes[code]: // possibly the same warning under a new key
-		default: // give a new leader time to rediscover the previous leader's warnings
+		case fromOlderRelease(c.Key) && codes[code]:
+			// The same warning may be present under a new key.
+		default:
+			// Give a new leader time to rediscover the previous leader's warnings.
 			cleared[c.Key] = t.endsAfter(c, t.notBefore(gracePeriod, clearAfter))
 		}
 	}

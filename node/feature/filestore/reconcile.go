@@ -1,5 +1,16 @@
 package filestore
 
+// A store keeps sets of files, such as a snapshot's packages. Each file is named by its SHA-256, and
+// a manifest lists the files of a set. Definitions in the fleet's state name the sets and their stores.
+//
+// Each pass asks the voters for those sets, fetches the files that this host lacks (repair), and
+// removes those that it no longer needs (sweep).
+//
+// A set without a definition is not always garbage, so each set on this host has a marker file. It
+// contains "pending" during an upload, which precedes the definition. Later it contains the epoch in
+// which the set was last defined. Restoring a backup starts a new epoch, so the marker distinguishes a
+// deleted definition from one that a restore has lost.
+
 import (
 	"cmp"
 	"context"
@@ -31,10 +42,10 @@ const (
 // Run repairs and removes files until ctx is done. A host without stored files does nothing.
 func (s *Store) Run(ctx context.Context) error {
 	r := &reconciler{Store: s, verified: time.Now()}
-	asked := false
+	woken := false
 	for {
 		// A new store has no folder yet. It is woken by a voter's poll.
-		if _, err := os.Stat(r.path("")); err == nil || asked {
+		if _, err := os.Stat(r.path("")); err == nil || woken {
 			err := r.reconcile(ctx)
 			if ctx.Err() != nil {
 				return nil
@@ -49,9 +60,9 @@ func (s *Store) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-s.wake:
-			asked = true
+			woken = true
 		case <-time.After(askEvery):
-			asked = false
+			woken = false
 		}
 	}
 }
@@ -71,10 +82,12 @@ func (s *Store) report(err error) {
 
 type reconciler struct {
 	*Store
-	settled           string // the sets and the folder's time after the last pass that left nothing to do
-	checked, verified time.Time
+	settled  string    // the fingerprint after the last pass, if that left nothing to do
+	checked  time.Time // when the last pass began
+	verified time.Time // when the last pass that read all content began
 }
 
+// fingerprint changes when the sets change, or a file is added to or removed from the folder.
 func (r *reconciler) fingerprint(all *rpc.StoredSetsResponse) string {
 	info, err := os.Stat(r.path(""))
 	if err != nil {
@@ -97,6 +110,7 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 		r.settled = ""
 		r.checked = time.Now()
 
+		// Sweep even if the repair fails, because it may free the space that the repair needs.
 		repairErr := r.repair(ctx, all)
 		unfinished, sweepErr := r.sweep(ctx, all)
 		if err := cmp.Or(repairErr, sweepErr); err != nil {
@@ -109,7 +123,7 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 	})
 }
 
-// repair completes the sets that this host is a store of.
+// repair completes the sets that this host is a store of. It tries all, and returns the first error.
 func (r *reconciler) repair(ctx context.Context, all *rpc.StoredSetsResponse) (failure error) {
 	// Most passes compare only sizes, because verifying reads every file.
 	has := func(f fileset.File) bool {
@@ -117,15 +131,8 @@ func (r *reconciler) repair(ctx context.Context, all *rpc.StoredSetsResponse) (f
 		return err == nil && info.Size() == f.Size
 	}
 	if time.Since(r.verified) > verifyEvery {
-		intact := map[fileset.File]bool{} // sets share files
 		r.verified = time.Now()
-		has = func(f fileset.File) bool {
-			intact[f] = intact[f] || r.Has(f)
-			if !intact[f] {
-				_ = os.Remove(r.path(f.SHA256)) //nolint:errcheck // if it exists, later passes must not count it
-			}
-			return intact[f]
-		}
+		has = r.newVerifier()
 	}
 
 	for _, set := range all.Sets {
@@ -142,9 +149,23 @@ func (r *reconciler) repair(ctx context.Context, all *rpc.StoredSetsResponse) (f
 	return failure
 }
 
-// needs reports whether the set of a marker must stay, and whether that is only until other
-// stores have it.
-func (r *reconciler) needs(
+// newVerifier returns a function that reports whether a file is intact. It removes a damaged file,
+// which a later comparison of sizes could accept.
+func (r *reconciler) newVerifier() func(fileset.File) bool {
+	intact := map[fileset.File]bool{} // sets share files, which are read only once
+	return func(f fileset.File) bool {
+		if intact[f] || r.Has(f) {
+			intact[f] = true
+			return true
+		}
+		_ = os.Remove(r.path(f.SHA256)) //nolint:errcheck // it may not exist
+		return false
+	}
+}
+
+// needsSet reports whether a set must stay on this host, and whether that is only until other
+// stores have it. marked is when its marker was last written.
+func (r *reconciler) needsSet(
 	ctx context.Context, all *rpc.StoredSetsResponse, manifest fleet.Digest, marked time.Time,
 ) (needed, handingOver bool) {
 	sets := slices.DeleteFunc(slices.Clone(all.Sets), func(set rpc.StoredSet) bool { return set.Manifest != manifest })
@@ -154,7 +175,10 @@ func (r *reconciler) needs(
 	}
 
 	content, err := os.ReadFile(r.path(markerPrefix + manifest.String()))
-	if err != nil || slices.Contains(stores, r.host.ID()) {
+	if err != nil {
+		return true, false // in doubt, keep it
+	}
+	if slices.Contains(stores, r.host.ID()) {
 		return true, false
 	}
 
@@ -167,15 +191,23 @@ func (r *reconciler) needs(
 	}
 
 	// The set has moved to other stores. Keep it until all of them are complete.
-	lacking := false
-	for _, id := range stores { // each learns from the call that this host has a copy
+	handingOver = !r.allStoresHave(ctx, stores, manifest)
+	return handingOver || importing, handingOver
+}
+
+// allStoresHave reports whether each of the stores has the whole set. It always asks all of them,
+// because the request also tells a store that it can fetch the files from this host.
+func (r *reconciler) allStoresHave(ctx context.Context, stores []fleet.NodeID, manifest fleet.Digest) bool {
+	noneMissing := []int{0} // the response has one count for each manifest
+	complete := true
+	for _, id := range stores {
 		req := &rpc.StoreStateRequest{Manifests: []fleet.Digest{manifest}}
 		state, err := rpc.MethodStoreState.Call(ctx, r.host.RPC(), rpc.Agent(id), req)
-		if err != nil || !slices.Equal(state.Missing, []int{0}) {
-			lacking = true
+		if err != nil || !slices.Equal(state.Missing, noneMissing) {
+			complete = false
 		}
 	}
-	return lacking || importing, lacking
+	return complete
 }
 
 // sweep removes the files of sets that are no longer needed, and those that never belonged to one.
@@ -238,12 +270,16 @@ func (r *reconciler) planSweep(ctx context.Context, all *rpc.StoredSetsResponse,
 		}
 
 		manifest, _ := fleet.ParseDigest(name) //nolint:errcheck // checked above
-		needed, handingOver := r.needs(ctx, all, manifest, info.ModTime())
-		m, err := r.From().Manifest(ctx, manifest)
+		needed, handingOver := r.needsSet(ctx, all, manifest, info.ModTime())
 		defined := slices.ContainsFunc(all.Sets, func(set rpc.StoredSet) bool { return set.Manifest == manifest })
+
+		// Only the local copy of the manifest is read. Without it, the files of an undefined or
+		// unneeded set are left to expire by age.
+		m, err := r.From().Manifest(ctx, manifest)
 		if err != nil && needed && defined {
 			return nil, false
 		}
+
 		if handingOver {
 			plan.handingOver = true
 		}
@@ -257,7 +293,7 @@ func (r *reconciler) planSweep(ctx context.Context, all *rpc.StoredSetsResponse,
 			} else {
 				plan.drop[file] = true
 			}
-			if defined || !needed {
+			if defined || !needed { // only files that stay without a definition are loose
 				delete(plan.loose, file)
 			}
 		}

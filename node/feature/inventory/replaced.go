@@ -1,8 +1,12 @@
 package inventory
 
-// A process keeps running a file that an update has replaced. When the collector first sees such
-// a file, its version is that of the previous package list, because each collection of packages
-// is followed by this one. It remembers the version until no process uses the file.
+// An update replaces a program or library on disk, but a process that has loaded the old file keeps
+// running it, with its vulnerabilities. This collector finds such files, which /proc marks as
+// deleted, and reports the package versions that they came from.
+//
+// By then, the package database has only the new version. But the collector runs with every
+// collection of packages, before the new report is published. When it first sees a deleted file, the
+// last report therefore still has the old version. It remembers that until no process uses the file.
 
 import (
 	"bytes"
@@ -33,14 +37,17 @@ type Code struct {
 }
 
 var (
-	mappedCode   = lazyregexp.New(`^/(usr|lib[^/]*|s?bin|opt)/`)
+	// mappedCode matches the paths of installed software, unlike those in /home or /tmp.
+	mappedCode = lazyregexp.New(`^/(usr|lib[^/]*|s?bin|opt)/`)
+
+	// serviceGroup captures the unit in a cgroup such as "0::/system.slice/nginx.service".
 	serviceGroup = lazyregexp.New(`/system\.slice/(?:[^/\n]+/)*?([^/\n]+\.service)`)
 )
 
 // RunningCode lists the installed code that the host's processes run. It leaves out
 // containers, and fleet itself, whose old version finishes its commands after an upgrade.
 func RunningCode(root string) (all []Code) {
-	own, err := os.Readlink(filepath.Join(root, "proc/self/ns/pid"))
+	ownNamespace, err := os.Readlink(filepath.Join(root, "proc/self/ns/pid"))
 	if err != nil {
 		return nil
 	}
@@ -48,8 +55,8 @@ func RunningCode(root string) (all []Code) {
 	self, _ := os.Executable()                                   //nolint:errcheck // then it is listed like any other program
 	dirs, _ := filepath.Glob(filepath.Join(root, "proc/[0-9]*")) //nolint:errcheck // the pattern is valid
 	for _, dir := range dirs {
-		if ns, err := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || ns != own {
-			continue
+		if ns, err := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || ns != ownNamespace {
+			continue // it has exited, or runs in a container
 		}
 
 		read := func(name string) string {
@@ -90,19 +97,24 @@ type replacedWatch struct {
 	previous func() []inventoryspec.Replaced   // the packages of the last report; nil before the first
 	known    map[string]inventoryspec.Replaced // by inode and path; zero for a file that is not the system's
 
-	before []inventoryspec.Replaced // the result of previous, which is kept after a failure: the next report has the new versions
+	// If identifying the files fails, the next report has the new versions. The result of previous
+	// is therefore kept in before, and reused while failed is set.
+	before []inventoryspec.Replaced
 	failed bool
 }
 
+// collect returns a row for each package version that is replaced but still running.
 func (w *replacedWatch) collect(ctx context.Context) (rows []inventoryspec.Replaced, _ error) {
-	if b, err := os.ReadFile(w.file); w.known == nil && err == nil {
-		_ = json.Unmarshal(b, &w.known) //nolint:errcheck // then the versions are unknown
+	if w.known == nil { // the agent has just started
+		if b, err := os.ReadFile(w.file); err == nil {
+			_ = json.Unmarshal(b, &w.known) //nolint:errcheck // then the versions are unknown
+		}
 	}
 
 	// These have the same keys as w.known.
-	next := map[string]inventoryspec.Replaced{}
-	programs := map[string][]string{}
-	unseen := map[string]string{} // the paths of files that are not identified yet
+	next := map[string]inventoryspec.Replaced{} // replaces w.known, without the files that are no longer used
+	programs := map[string][]string{}           // the services or programs that use each file
+	unseen := map[string]string{}               // the paths of files that are not identified yet
 	for _, c := range RunningCode(w.root) {
 		if !c.Deleted {
 			continue
@@ -126,6 +138,7 @@ func (w *replacedWatch) collect(ctx context.Context) (rows []inventoryspec.Repla
 	}
 	w.known = next
 
+	// Several files can belong to one package, which gets a single row.
 	users := map[inventoryspec.Replaced][]string{}
 	for key, p := range next {
 		if p.Name != "" {
@@ -153,16 +166,24 @@ func (h host) halfInstalled() (rows []inventoryspec.Replaced) {
 }
 
 var (
+	// temporarySuffix matches what dpkg (".dpkg-new") and rpm (";5f3a9c01") append to a file's
+	// name during an update.
 	temporarySuffix = lazyregexp.New(`(\.dpkg-(new|tmp)|;[0-9a-f]{8})$`)
-	libraryVersion  = lazyregexp.New(`(-[0-9.]+)?\.so(\.[0-9][^/]*)?$`)
+
+	// libraryVersion matches the ends of "libc-2.31.so" and "libz.so.1.2.13".
+	libraryVersion = lazyregexp.New(`(-[0-9.]+)?\.so(\.[0-9][^/]*)?$`)
 )
 
-// stem is what the paths of a file have in common in all versions of its package.
+// stem is what the paths of a file have in common in all versions of its package. An update can
+// rename /usr/lib/libz.so.1.2.13 to libz.so.1.3, and both have the stem /lib/libz.so.
+//
+// Here and below, a leading /usr is dropped, because /lib and /bin can be links into /usr.
 func stem(file string) string {
 	return libraryVersion.ReplaceAllString(strings.TrimPrefix(file, "/usr"), ".so")
 }
 
-// identify adds the packages of some files to known.
+// identify finds the package version that each path in files came from, and adds it to known under
+// the same key.
 func (w *replacedWatch) identify(ctx context.Context, files map[string]string, known map[string]inventoryspec.Replaced) error {
 	if len(files) == 0 {
 		w.before, w.failed = nil, false
@@ -215,7 +236,9 @@ type fileOwners struct {
 }
 
 func (o fileOwners) add(file, name string) {
-	if !strings.HasSuffix(file, ".so") || o.byStem[stem(file)] == "" { // prefer the library to the link in its development package
+	// libz.so has the same stem as the library, but is usually a link in the development package.
+	mayBeLink := strings.HasSuffix(file, ".so")
+	if !mayBeLink || o.byStem[stem(file)] == "" {
 		o.byStem[stem(file)] = name
 	}
 	o.byPath[strings.TrimPrefix(file, "/usr")] = name
@@ -294,12 +317,17 @@ func (h host) addDpkgOwners(owners fileOwners, dirs, wanted map[string]bool) err
 func (h host) addRPMOwners(ctx context.Context, owners fileOwners, dir string, wanted map[string]bool) {
 	entries, _ := h.list(dir) //nolint:errcheck // then its files have no package
 	for _, e := range entries {
-		if file := dir + "/" + e.Name(); e.Type().IsRegular() && wanted[stem(file)] {
-			if name, err := h.queryRPM(ctx, "-qf", file, "--queryformat", "%{NAME}\n"); err == nil {
-				first, _, _ := strings.Cut(string(name), "\n")
-				owners.add(file, first)
-			}
+		file := dir + "/" + e.Name()
+		if !e.Type().IsRegular() || !wanted[stem(file)] {
+			continue
 		}
+
+		names, err := h.queryRPM(ctx, "-qf", file, "--queryformat", "%{NAME}\n")
+		if err != nil {
+			continue // rpm also fails for a file that no package owns
+		}
+		first, _, _ := strings.Cut(string(names), "\n")
+		owners.add(file, first)
 	}
 }
 

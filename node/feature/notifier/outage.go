@@ -1,5 +1,9 @@
 package notifier
 
+// Events normally come from the audit trail, and the leader sends them. During an outage, such as the
+// loss of the quorum, nothing can be added to the trail. The start and end of an outage are therefore
+// sent directly to the notifications' sinks.
+
 import (
 	"context"
 	"sync"
@@ -17,13 +21,21 @@ const (
 	outageRetry = 20 * time.Second
 )
 
+// outageState is whether the fleet is in an outage.
+type outageState bool
+
+const (
+	fleetDown outageState = true
+	fleetUp   outageState = false
+)
+
 // Run reports outages to the notifications that this voter last knew. Voters cannot agree on a
 // sender without a quorum, so each one sends.
 func (n *Notifier) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
-		w := n.await(ctx, true)
+		w := n.awaitStable(ctx, fleetDown)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -34,56 +46,81 @@ func (n *Notifier) Run(ctx context.Context) error {
 			wg.Go(func() { n.report(ctx, outage.Done(), d.Name, *w, since) })
 		}
 
-		n.await(ctx, false)
+		n.awaitStable(ctx, fleetUp)
 		end()
 	}
 }
 
-// await waits until there has been an outage, or none, for outageAfter.
-func (n *Notifier) await(ctx context.Context, outage bool) (w *fleet.Warning) {
+// awaitStable waits until the fleet has been in a state for outageAfter without a break, or ctx
+// ends. It returns the warning of the last poll, which is nil if the fleet is up.
+func (n *Notifier) awaitStable(ctx context.Context, want outageState) (w *fleet.Warning) {
 	var lasted time.Duration
 	for lasted <= outageAfter && sleep.For(ctx, outagePoll) {
 		w = n.cfg.Outage()
-		lasted += outagePoll
-		if down := w != nil; down != outage {
+		if outageState(w != nil) == want {
+			lasted += outagePoll
+		} else {
 			lasted = 0
 		}
 	}
 	return w
 }
 
-// report sends an outage to one notification, and its end once over is closed. The cause of an
-// outage can also block the sink, so it keeps trying for rejectionWait after the end.
+// report sends an outage to one notification, and its end once over is closed.
 func (n *Notifier) report(ctx context.Context, over <-chan struct{}, name string, w fleet.Warning, since time.Time) {
+	const ongoing, resolved = false, true
 	voter := n.host.Store().NodeName(n.host.ID())
-	raised := events.Outage(voter, w, since, n.host.Stamp(), false)
-
-	left := rejectionWait // shared by both events; it runs down only after the outage
-	deliver := func(e fleet.Event) {
-		for logged := false; left > 0; logged = true {
-			err := n.sendIfSelected(ctx, name, &raised, e)
-			if err == nil || !sleep.For(ctx, outageRetry) {
-				return
-			}
-			if !logged {
-				n.log.Error("cannot report an outage; retrying", "name", name, "err", errorText(err))
-			}
-			select {
-			case <-over:
-				left -= outageRetry
-			default:
-			}
-		}
+	sender := &outageSender{
+		notifier:  n,
+		name:      name,
+		raised:    events.Outage(voter, w, since, n.host.Stamp(), ongoing),
+		over:      over,
+		retryTime: rejectionWait,
 	}
 
-	deliver(raised)
+	sender.send(ctx, sender.raised)
 	<-over
 	if ctx.Err() == nil {
-		deliver(events.Outage(voter, w, since, n.host.Stamp(), true))
+		sender.send(ctx, events.Outage(voter, w, since, n.host.Stamp(), resolved))
 	}
 }
 
-// sendIfSelected sends e to a notification that selects the event raised.
+// outageSender sends the two events of one outage to one notification.
+type outageSender struct {
+	notifier *Notifier
+	name     string          // of the notification
+	raised   fleet.Event     // the event for the start of the outage
+	over     <-chan struct{} // closed when the outage ends
+
+	// retryTime is what remains for the retries of both events. The cause of an outage can also
+	// block the sink, so it runs down only after the outage.
+	retryTime time.Duration
+}
+
+// send tries to deliver e until it succeeds, retryTime is used up, or ctx ends.
+func (s *outageSender) send(ctx context.Context, e fleet.Event) {
+	for attempt := 1; s.retryTime > 0; attempt++ {
+		err := s.notifier.sendIfSelected(ctx, s.name, &s.raised, e)
+		if err == nil {
+			return
+		}
+		if !sleep.For(ctx, outageRetry) {
+			return
+		}
+		if attempt == 1 {
+			s.notifier.log.Error("cannot report an outage; retrying", "name", s.name, "err", errorText(err))
+		}
+
+		select {
+		case <-s.over:
+			s.retryTime -= outageRetry
+		default:
+		}
+	}
+}
+
+// sendIfSelected sends e if the notification's filter matches raised. A notification that gets the
+// start of an outage thus also gets its end.
 func (n *Notifier) sendIfSelected(ctx context.Context, name string, raised *fleet.Event, e fleet.Event) error {
 	r, err := n.resolve(n.host.Store().Snapshot(), name, nil)
 	if err != nil {

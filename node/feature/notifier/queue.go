@@ -14,7 +14,11 @@ import (
 	"fleet/node/fleet"
 )
 
-// queue holds the items of the lines after a worker's position.
+// queue holds what a worker has read from the audit trail, and not yet delivered. The trail's lines
+// are numbered, and each yields any number of items: events or uploads. The worker's position
+// (progress.Seq) is the last line with nothing left to deliver.
+//
+// Mail and chat sinks get a digest: one message with the whole queue.
 type queue struct {
 	items []item
 	end   uint64 // the last line that was read
@@ -22,25 +26,25 @@ type queue struct {
 	// Once a digest message is full, further events are counted here instead of queued. The first
 	// failure of each kind is still queued.
 	omitted, omittedFailures int
-	kinds                    map[string]bool
+	kinds                    map[string]bool // the kinds of failures that are queued
 }
 
 const maxKinds = 100
 
-// add queues an item, or counts it.
+// add queues an item. If the queue is for a digest and is full, it may only count the item.
 func (q *queue) add(it item, digest bool) {
-	first := false
+	firstOfKind := false
 	if digest && it.Failure() && len(q.kinds) < maxKinds {
 		kind := sinks.KindName(&it.Event.Event)
 		if q.kinds == nil {
 			q.kinds = map[string]bool{}
 		}
-		first = !q.kinds[kind]
+		firstOfKind = !q.kinds[kind]
 		q.kinds[kind] = true
 	}
 
 	switch {
-	case !digest || first || len(q.items) < sinks.MaxBatch:
+	case !digest || firstOfKind || len(q.items) < sinks.MaxBatch:
 		q.items = append(q.items, it)
 	case it.Failure():
 		q.omitted++
@@ -67,20 +71,22 @@ func (w *worker) fill(ctx context.Context) error {
 	q := &w.queue
 	r := w.route
 	head := r.store.Audit().Seq
-	visible := w.cfg.Visible(r.store, r.owner)
+	visibleEvents := w.cfg.Visible(r.store, r.owner)
 
-	next := head + 1 // the lines between q.end and next are missing
+	// ReadConfirmed skips the lines that this voter lacks. resumeAt is where the trail continues
+	// after the read, so any lines between q.end and resumeAt are missing.
+	resumeAt := head + 1
 	err := w.host.Trail().ReadConfirmed(ctx, q.end+1, head, r.store.Audit(), func(seq uint64, line []byte) error {
-		next = seq
 		afterGap := seq > q.end+1
 		full := len(q.items) >= sinks.MaxBatch && !r.digests() // a digest counts the excess instead
 		if afterGap || full {
+			resumeAt = seq
 			return errStop
 		}
 
-		all, err := visible(line)
+		all, err := visibleEvents(line)
 		if err != nil { // treat a corrupt line as missing
-			next = seq + 1
+			resumeAt = seq + 1
 			return errStop
 		}
 		for _, it := range r.items(all) {
@@ -89,15 +95,14 @@ func (w *worker) fill(ctx context.Context) error {
 			}
 		}
 		q.end = seq
-		next = head + 1
 		return nil
 	})
-
-	switch {
-	case err != nil && !errors.Is(err, errStop):
+	if err != nil && !errors.Is(err, errStop) {
 		return err
-	case len(q.items) == 0 && next > q.end+1:
-		return &gap{q.end + 1, next - 1}
+	}
+
+	if len(q.items) == 0 && resumeAt > q.end+1 {
+		return &gap{first: q.end + 1, last: resumeAt - 1}
 	}
 	return nil
 }
@@ -135,16 +140,21 @@ func (w *worker) send(ctx context.Context, items []item) (refused string, err er
 	ctx, cancel := context.WithTimeout(ctx, attemptTime)
 	defer cancel()
 
-	if !items[0].upload {
-		m := &sinks.Message{Omitted: w.queue.omitted, OmittedFailures: w.queue.omittedFailures}
-		for _, it := range items {
-			m.Events = append(m.Events, it.Event.Event)
-		}
-		w.addReports(ctx, m.Events)
-		err := w.route.sink.Send(ctx, m)
-		return m.Refused, err
+	if items[0].upload { // next never mixes uploads and events
+		return "", w.uploadAll(ctx, items)
 	}
 
+	m := &sinks.Message{Omitted: w.queue.omitted, OmittedFailures: w.queue.omittedFailures}
+	for _, it := range items {
+		m.Events = append(m.Events, it.Event.Event)
+	}
+	w.addReports(ctx, m.Events)
+	err = w.route.sink.Send(ctx, m) // sets m.Refused
+	return m.Refused, err
+}
+
+// uploadAll uploads session recordings and command output in parallel, and returns the first error.
+func (w *worker) uploadAll(ctx context.Context, items []item) error {
 	errs := make([]error, len(items))
 	var wg sync.WaitGroup
 	for i, it := range items {
@@ -157,7 +167,7 @@ func (w *worker) send(ctx context.Context, items []item) (refused string, err er
 		})
 	}
 	wg.Wait()
-	return "", cmp.Or(errs...)
+	return cmp.Or(errs...)
 }
 
 // addReports attaches the text of a patch run's report to events. Webhooks get it with patch

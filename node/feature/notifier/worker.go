@@ -44,25 +44,31 @@ const (
 	idleCommitEvery = time.Hour // commit interval while there is nothing to send
 )
 
-// worker delivers one notification.
+// worker delivers one notification. It runs on the leader, and follows the audit trail: it turns new
+// lines into queued items, and sends those in order to a sink, such as a webhook or a mail server.
+// Some sinks get a digest, which is one message for many events.
+//
+// The worker's position in the trail is committed to the Raft log from time to time. A new leader
+// resumes there, so a message can be sent twice. A message that fails is retried, and blocks those
+// after it. It is dropped only if the sink keeps rejecting it, or its content cannot be read.
 type worker struct {
 	*Notifier
-	retry chan struct{}
+	retry chan struct{} // ends a backoff early
 
-	route    *route
+	route    *route // the sink, filter and owner; nil while they cannot be resolved
 	queue    queue
 	handled  map[itemID]bool // items after the position that need not be sent again
 	due      time.Time       // when the next digest or object is sent
 	nextBeat time.Time
 
-	progress    fleet.Delivery
-	committed   fleet.Delivery
+	progress    fleet.Delivery // the position (Seq), counters and failures
+	committed   fleet.Delivery // progress as of committedAt
 	committedAt time.Time
 	edited      bool // the notification changed since the last commit
 
 	// These describe the failures of the next message.
 	attempts, rejections int
-	since                time.Time
+	since                time.Time // when the first attempt failed
 	sendBegan            time.Time // in the current step; zero until it sends
 
 	rejecting time.Time // since when the sink has rejected every message
@@ -88,7 +94,7 @@ func (w *worker) retryNow() {
 }
 
 func (w *worker) run(ctx context.Context) {
-	defer func() { w.route.close() }()
+	defer func() { w.route.close() }() // whichever route is current by then
 	for ctx.Err() == nil {
 		// Watch before reading, so that a line that is added during the step is not missed.
 		store := w.host.Store()
@@ -100,10 +106,10 @@ func (w *worker) run(ctx context.Context) {
 
 		var pause time.Duration
 		if err != nil {
-			pause = w.failed(err)
+			pause = w.handleFailure(err)
 		}
 		commitIn := w.commit(ctx)
-		if w.beats() {
+		if w.beats() { // wake up in time for the next heartbeat
 			pause = min(pause, heartbeatEvery)
 			commitIn = min(commitIn, time.Until(w.nextBeat))
 		}
@@ -129,12 +135,13 @@ func (w *worker) run(ctx context.Context) {
 // permissions, and resets the queue if any of them changed.
 func (w *worker) refresh() error {
 	old := w.route
-	before := ""
+	oldPermissions := ""
 	if old != nil {
-		before = permissionsOf(old.owner)
+		oldPermissions = permissionsOf(old.owner)
 	}
 
-	// On an error r is nil, so the old route is closed and nothing more is sent over it.
+	// resolve returns old itself if it is still valid. On an error it returns nil, so the old route
+	// is closed and nothing more is sent over it.
 	r, err := w.resolve(w.host.Store().Snapshot(), w.progress.Name, old)
 	if r != old {
 		old.close()
@@ -144,13 +151,14 @@ func (w *worker) refresh() error {
 	}
 
 	// The queued events were selected with the old filter and permissions.
-	permissionsChanged := r == old && r != nil && permissionsOf(r.owner) != before
+	permissionsChanged := r == old && r != nil && permissionsOf(r.owner) != oldPermissions
 	if r != old || permissionsChanged {
 		w.queue = queue{end: w.progress.Seq}
 	}
 	return err
 }
 
+// permissionsOf encodes an operator's permissions, so that they can be compared.
 func permissionsOf(o *fleet.Operator) string {
 	text, _ := json.Marshal([]any{o.May, o.Held}) // only strings
 	return string(text)
@@ -165,7 +173,7 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 
 	if len(w.queue.items) == 0 || w.route.digests() {
 		err := w.fill(ctx)
-		w.remove(nil) // advance past the lines that had nothing to send
+		w.remove(nil) // advance past the lines that had nothing to send, even if a later one failed
 		if err != nil {
 			return false, err
 		}
@@ -174,7 +182,7 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 		if err := w.beat(ctx); err != nil {
 			return false, err
 		}
-		w.recovered(w.progress.Seq)
+		w.noteRecovery(w.progress.Seq)
 		return true, nil
 	}
 
@@ -191,19 +199,19 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	w.delivered(items, refused)
+	w.noteDelivery(items, refused)
 	return false, nil
 }
 
-// delivered records a successful attempt, and schedules the next batch. refused describes the
+// noteDelivery records a successful attempt, and schedules the next batch. refused describes the
 // recipients that a mail server did not accept, if any.
-func (w *worker) delivered(items []item, refused string) {
+func (w *worker) noteDelivery(items []item, refused string) {
 	first, last := items[0].Record.Seq, items[len(items)-1].Record.Seq
-	w.recovered(last)
+	w.noteRecovery(last)
 	w.rejecting = time.Time{}
 	w.since = time.Now()
 	if refused != "" {
-		w.record(errorText(errors.New(refused)), true, first, last)
+		w.recordFailure(errorText(errors.New(refused)), messageDropped, first, last)
 	}
 	w.progress.Sent += uint64(len(items) + w.queue.omitted)
 	w.progress.LastSent = w.host.Stamp().UnixNano()
@@ -234,8 +242,9 @@ func (w *worker) gather(ctx context.Context) error {
 			break
 		}
 
-		if w.progress.Sent != w.committed.Sent { // commit before pausing, so that a new leader does not resend the last message
-			w.committedAt = time.Time{}
+		// Commit before pausing, so that a new leader does not resend the last message.
+		if w.progress.Sent != w.committed.Sent {
+			w.committedAt = time.Time{} // makes the commit due
 			w.commit(ctx)
 		}
 		if !sleep.For(ctx, pause) {
@@ -252,22 +261,23 @@ func (w *worker) gather(ctx context.Context) error {
 	return nil
 }
 
-// failed notes a failed attempt, and returns the pause before the next one.
-func (w *worker) failed(err error) time.Duration {
+// handleFailure notes a failed attempt, and returns the pause before the next one. It can also give
+// up on the message, or on a gap: lines that this voter's copy of the audit trail lacks.
+func (w *worker) handleFailure(err error) time.Duration {
 	w.attempts++
 	if w.attempts == 1 {
 		w.since = cmp.Or(w.sendBegan, time.Now()) // an attempt that timed out has been failing since it began
 	}
 
-	failure, _ := errors.AsType[*sinks.Error](err)
+	failure, _ := errors.AsType[*sinks.Error](err) // nil for any other error
 	if missing, ok := errors.AsType[*gap](err); ok {
 		if w.skipGap(missing, err) {
 			return 0
 		}
 	} else if len(w.queue.items) > 0 {
 		items := slices.Clone(w.next())
-		if w.shouldDrop(items[0], failure) {
-			w.record(errorText(err), true, items[0].Record.Seq, items[len(items)-1].Record.Seq)
+		if drop := w.countRejection(items[0], failure); drop {
+			w.recordFailure(errorText(err), messageDropped, items[0].Record.Seq, items[len(items)-1].Record.Seq)
 			w.remove(items)
 			return 0
 		}
@@ -275,8 +285,9 @@ func (w *worker) failed(err error) time.Duration {
 
 	pause := w.retryPause(failure)
 
-	if w.progress.Error != "" || time.Since(w.since)+pause >= failingAfter {
-		if w.progress.Error == "" {
+	alreadyFailing := w.progress.Error != ""
+	if alreadyFailing || time.Since(w.since)+pause >= failingAfter {
+		if !alreadyFailing {
 			w.log.Warn("a notification is failing", "name", w.progress.Name, "err", errorText(err))
 		}
 		w.progress.FailingSince = w.failingSince()
@@ -297,7 +308,7 @@ func (w *worker) skipGap(missing *gap, err error) bool {
 		return false
 	}
 
-	w.record(err.Error(), true, missing.first, missing.last)
+	w.recordFailure(err.Error(), messageDropped, missing.first, missing.last)
 	w.queue.end = missing.last
 	w.remove(nil)
 	return true
@@ -318,9 +329,9 @@ func (w *worker) retryPause(failure *sinks.Error) time.Duration {
 	return pause
 }
 
-// shouldDrop reports whether to drop the next message, so that those after it can be sent.
-// It also counts the failure in w.rejections and starts w.rejecting, so call it once per attempt.
-func (w *worker) shouldDrop(first item, failure *sinks.Error) bool {
+// countRejection counts a failure that is caused by the message itself, and reports whether to drop
+// the message, so that those after it can be sent. first is its first item.
+func (w *worker) countRejection(first item, failure *sinks.Error) (drop bool) {
 	if failure == nil {
 		return false
 	}
@@ -349,17 +360,24 @@ func (w *worker) failingSince() int64 {
 	return cmp.Or(w.progress.FailingSince, w.host.Stamp().Add(-time.Since(w.since)).UnixNano())
 }
 
-// recovered ends a period of failures.
-func (w *worker) recovered(last uint64) {
+// noteRecovery ends a period of failures, which has delayed the audit lines up to last.
+func (w *worker) noteRecovery(last uint64) {
 	if w.progress.Error != "" {
 		w.log.Info("a notification has recovered", "name", w.progress.Name)
-		w.record(w.progress.Error, false, min(w.progress.Seq+1, last), last)
+		w.recordFailure(w.progress.Error, messageDelayed, min(w.progress.Seq+1, last), last)
 	}
 	w.attempts, w.rejections = 0, 0
 }
 
-// record adds to the list of failures. Messages that are dropped in a row share an entry.
-func (w *worker) record(text string, dropped bool, first, last uint64) {
+// The values of recordFailure's dropped.
+const (
+	messageDropped = true
+	messageDelayed = false
+)
+
+// recordFailure adds the failure of the audit lines from first to last to the history, and resets
+// the count of attempts. Messages that are dropped in a row share an entry.
+func (w *worker) recordFailure(text string, dropped bool, first, last uint64) {
 	p := &w.progress
 	f := fleet.DeliveryFailure{
 		Since:    w.failingSince(),
@@ -420,7 +438,7 @@ func (w *worker) backOff(ctx context.Context, pause time.Duration) {
 		changed := store.WatchDefinitions()
 		_ = w.refresh() // step reports the error
 		if w.route != old {
-			w.attempts = min(w.attempts, 1)
+			w.attempts = min(w.attempts, 1) // the new route starts with a short backoff
 			return
 		}
 
@@ -441,11 +459,14 @@ func (w *worker) backOff(ctx context.Context, pause time.Duration) {
 // the time until one is due.
 func (w *worker) commit(ctx context.Context) time.Duration {
 	current, old := &w.progress, &w.committed
+	startedOrStoppedFailing := (current.Error == "") != (old.Error == "")
+	movedFar := current.Seq >= old.Seq+auditformat.SegmentLines
+
 	every := commitEvery
 	switch {
-	case (current.Error == "") != (old.Error == ""): // it has begun or stopped failing
+	case startedOrStoppedFailing:
 		every = 0
-	case current.Sent != old.Sent, !slices.Equal(current.Failures, old.Failures), current.Seq >= old.Seq+auditformat.SegmentLines:
+	case current.Sent != old.Sent, !slices.Equal(current.Failures, old.Failures), movedFar:
 		// Progress is committed at the normal interval.
 	case current.Error != old.Error:
 		every = time.Minute

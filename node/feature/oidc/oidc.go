@@ -192,42 +192,52 @@ func (p *Provider) redeem(ctx context.Context, login *fleet.FinishLoginRequest, 
 		// Redact the secret first, so that a crafted code cannot split it and defeat redaction.
 		private: []string{secret, url.QueryEscape(secret), basic, login.Code, login.Verifier},
 	}
-	supports := func(method string) bool {
-		return len(p.discovery.AuthMethods) == 0 || slices.Contains(p.discovery.AuthMethods, method)
+
+	if secret == "" { // a public client sends only its ID, in the form
+		r.form.Set("client_id", id)
+		err = p.fetch(ctx, r, &answer)
+		return answer, err
 	}
 
-	retry := false
-	switch {
-	case secret == "": // a public client sends only its ID, in the form
-	case supports("client_secret_basic"):
-		header := r
-		header.authorization = "Basic " + basic
-		err = p.fetch(ctx, header, &answer)
-		retry = errors.As(err, new(clientRejected)) && supports("client_secret_post")
-		if !retry {
-			return answer, err
-		}
-	case !supports("client_secret_post"):
+	inHeader := p.discovery.supportsAuth("client_secret_basic")
+	inForm := p.discovery.supportsAuth("client_secret_post")
+	if !inHeader && !inForm {
 		return answer, broken("the provider supports neither client_secret_basic nor client_secret_post").
 			WithHint("register a public client, and remove the client secret")
 	}
 
-	r.form.Set("client_id", id)
-	if secret != "" {
-		r.form.Set("client_secret", secret)
+	if inHeader {
+		withHeader := r
+		withHeader.authorization = "Basic " + basic
+		err = p.fetch(ctx, withHeader, &answer)
+		tryForm := inForm && errors.As(err, new(clientRejected))
+		if !tryForm {
+			return answer, err
+		}
 	}
+
+	r.form.Set("client_id", id)
+	r.form.Set("client_secret", secret)
 	err = p.fetch(ctx, r, &answer)
-	if retry && fleet.KindOf(err) == fleet.Unauthenticated { // the first request may have used up the code
+	if inHeader && fleet.KindOf(err) == fleet.Unauthenticated { // the first request may have used up the code
 		err = broken("%v, after it rejected client_secret_basic", err).
 			WithHint("log in again; if that fails, check the client ID and the client secret")
 	}
 	return answer, err
 }
 
+// supportsAuth reports whether the token endpoint may accept a method of client authentication.
+// If the provider lists none, all are tried.
+func (d *discovery) supportsAuth(method string) bool {
+	return len(d.AuthMethods) == 0 || slices.Contains(d.AuthMethods, method)
+}
+
+// broken returns the error for a provider that is unreachable or misconfigured.
 func broken(format string, args ...any) *fleet.Error {
 	return fleet.Errorf(fleet.Unavailable, format, args...)
 }
 
+// rejected returns the error for a bad code or token.
 func rejected(format string, args ...any) *fleet.Error {
 	return fleet.Errorf(fleet.Unauthenticated, format, args...)
 }
