@@ -51,20 +51,17 @@ func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (*rp
 	}
 
 	// The answer is saved, so that the step continues with the same fixes after a reboot.
-	var fixes *rpc.FixesResponse
 	file := fmt.Sprintf("fixes-%d.json", t.Number)
 	if saved, err := t.Dir.ReadFile(file); err == nil {
+		var fixes *rpc.FixesResponse
 		if err := json.Unmarshal(saved, &fixes); err == nil {
 			return fixes, nil
 		}
 	}
 
-	if fixes == nil { // nothing was decoded, not even in part
-		var known bool
-		fixes, known = p.fetchFixes(ctx, &rpc.FixesRequest{Release: string(release), Patterns: advisories})
-		if !known {
-			return nil, nil
-		}
+	fixes, known := p.fetchFixes(ctx, &rpc.FixesRequest{Release: string(release), Patterns: advisories})
+	if !known {
+		return nil, nil
 	}
 
 	encoded, err := json.Marshal(fixes)
