@@ -14,6 +14,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -185,7 +186,9 @@ func (v *viaPeers) checkDates(dates map[string]time.Time) error {
 		}
 	}
 
-	b, err := json.Marshal(dates)
+	// Keep the dates of absent indexes, or a peer could omit one now and send an old one later.
+	maps.Copy(newest, dates)
+	b, err := json.Marshal(newest)
 	if err != nil {
 		return err
 	}
