@@ -15,10 +15,9 @@ import (
 // the leader does not have the requested version of a built-in document.
 var ErrOldVoters = errors.New("the voters need an upgrade")
 
-// explainOldVoters rewrites the error from a leader that lacks the requested version of a
-// built-in document. Such a leader validates SendCommand against version 1, and so reports an
-// unknown parameter, a wrong digest or a missing document. It also explains the rejection of
-// document.NeedsUpgrade. Other errors are returned unchanged.
+// explainOldVoters rewrites the error with which a leader of an older release rejects a SendCommand
+// that needs a newer one. Such a leader cannot know that it is too old, and blames the request, so
+// the cases are recognized by their wording. Other errors are returned unchanged.
 func explainOldVoters(body []byte, err error) error {
 	var rejected *fleet.Error
 	if !errors.As(err, &rejected) {
@@ -32,35 +31,54 @@ func explainOldVoters(body []byte, err error) error {
 		return err
 	}
 
+	// A request that an old release would run with wrong values carries this parameter on purpose,
+	// so that it is rejected instead.
 	if strings.Contains(rejected.Message, `the document has no parameter "`+document.NeedsUpgrade+`"`) {
 		return oldVoters("InvalidParameters",
 			"this request needs a stored StringList, a secret without a leading /, or a value escaped in JSON or YAML text")
 	}
+
+	// Long host lists are sent in this field, which an old leader rejects as an unknown key.
+	// InvalidTarget comes from a leader that knows the field.
 	if strings.Contains(rejected.Message, "PackedInstanceIds") && rejected.Code != "InvalidTarget" {
 		return fleet.Errorf(fleet.Invalid, "the voters run a release in which one command can list at most %d hosts", entry.MaxTargetNodes).
 			WithHint("select fewer hosts, or upgrade the voters: fleet upgrade --help")
 	}
 
+	// The remaining case is a version of a built-in document that this client has and the leader lacks.
 	content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
 	if !ok {
 		return err
 	}
-	d, unreadable := document.Parse(content)
-	if unreadable != nil {
+	doc, parseErr := document.Parse(content)
+	if parseErr != nil {
 		return err
 	}
-
-	old := strings.Contains(rejected.Message, "the request asks for "+req.DocumentHash) ||
-		strings.Contains(rejected.Message, `there is no document "`+req.DocumentName+`"`)
-	for name := range d.Parameters {
-		old = old || strings.Contains(rejected.Message, `the document has no parameter "`+name+`"`)
-	}
-	if !old {
+	if !lacksVersion(rejected.Message, &req, doc) {
 		return err
 	}
 	return oldVoters("InvalidDocumentVersion", "this request needs version "+version+" of "+req.DocumentName)
 }
 
+// lacksVersion reports whether a leader's message shows that it does not have doc, the requested
+// version of a built-in document. Such a leader validates req against version 1, if it has that.
+func lacksVersion(message string, req *ssm.SendCommandRequest, doc *document.Document) bool {
+	wrongDigest := strings.Contains(message, "the request asks for "+req.DocumentHash)
+	unknownDocument := strings.Contains(message, `there is no document "`+req.DocumentName+`"`)
+	if wrongDigest || unknownDocument {
+		return true
+	}
+
+	// Only the parameters of doc count. Any other unknown parameter is a mistake in the request.
+	for name := range doc.Parameters {
+		if strings.Contains(message, `the document has no parameter "`+name+`"`) {
+			return true
+		}
+	}
+	return false
+}
+
+// oldVoters returns an error that wraps ErrOldVoters. need describes what the request requires.
 func oldVoters(code, need string) error {
 	e := fleet.CodeErrorf(fleet.Invalid, code, "%s, which the voters do not support", need)
 	e.Err = hiddenError{ErrOldVoters}

@@ -262,7 +262,8 @@ func (c *Client) Quorum() []string {
 	return slices.Clone(c.quorum)
 }
 
-// dial tries the addresses in order until one answers and accepts the operator.
+// dial tries the addresses in order until one answers and accepts the operator. A key in ssh-agent
+// needs extra care, because each signature may prompt the user.
 func (c *Client) dial(ctx context.Context) (net.Conn, error) {
 	if c.cred.Key.Protection() == identity.BySSHAgent {
 		return c.dialWithAgent(ctx)
@@ -270,6 +271,8 @@ func (c *Client) dial(ctx context.Context) (net.Conn, error) {
 	return c.dialAny(ctx)
 }
 
+// dialAny connects to any address that the call has not ruled out (see withRetries). The list can
+// include throughAgent, which stands for a tunnel through the fleet agent on this host.
 func (c *Client) dialAny(ctx context.Context) (net.Conn, error) {
 	c.mu.Lock()
 	addresses := slices.Clone(c.addresses)
@@ -305,21 +308,21 @@ func (c *Client) dialEach(ctx context.Context, addresses []string) (r dialResult
 	}
 	attempts := make(chan attempt, len(addresses))
 	errs := make([]error, len(addresses))
-	started, inFlight := 0, 0
-	next := time.NewTimer(0)
-	defer next.Stop()
+	next, inFlight := 0, 0 // next is the index of the next address to dial
+	stagger := time.NewTimer(0)
+	defer stagger.Stop()
 
 	// Wait for every attempt that has started, even after a success, so that no connection leaks.
-	for started < len(addresses) || inFlight > 0 {
+	for next < len(addresses) || inFlight > 0 {
 		select {
-		case <-next.C:
-			if started == len(addresses) {
+		case <-stagger.C:
+			if next == len(addresses) {
 				continue
 			}
-			index := started
-			started++
+			index := next
+			next++
 			inFlight++
-			next.Reset(dialStagger)
+			stagger.Reset(dialStagger)
 			go func() {
 				conn, quorum, err := c.dialOne(ctx, addresses[index])
 				attempts <- attempt{index, conn, quorum, err}
@@ -338,9 +341,9 @@ func (c *Client) dialEach(ctx context.Context, addresses []string) (r dialResult
 			}
 
 			if r.conn != nil || ctx.Err() != nil {
-				started = len(addresses) // skip the remaining addresses
+				next = len(addresses) // skip the remaining addresses
 			}
-			next.Reset(0) // after a failure, the next address need not wait
+			stagger.Reset(0) // after a failure, the next address need not wait
 		}
 	}
 	if r.conn != nil {
@@ -386,9 +389,11 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 		return nil, nil, explainTimeout(ctx, began, err)
 	}
 
-	// This comes before the proof, which a voter from before a restore may reject.
+	// If the fleet was restored without this host, tell it to stop acting as a voter. Do so before
+	// authenticating, because such a host may not know the operator's key.
 	c.fence(ctx, conn, addr)
 
+	// ssh-agent may wait for the user, so signing is not subject to dialTimeout.
 	sign := func(ctx context.Context) ([]byte, error) { return c.connectProof(ctx, conn) }
 	proof, passTurn, err := signInTurn(parent, sign)
 	if err != nil {
@@ -396,14 +401,14 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 		return nil, nil, err
 	}
 	if c.cred.Key.Protection() == identity.BySSHAgent {
-		// Restart the timeout, because the wait for the agent is not the voter's delay.
+		// Restart the timeout, because the wait for ssh-agent is not the voter's delay.
 		ctx, cancel = context.WithTimeout(parent, dialTimeout)
 		defer cancel()
 	}
 
 	welcome, err := c.authenticate(ctx, conn, proof)
 	if err != nil {
-		passTurn()
+		passTurn()       // lets the attempt at another address sign
 		_ = conn.Close() // report the earlier error instead
 		return nil, nil, explainTimeout(ctx, began, err)
 	}
@@ -560,7 +565,8 @@ func addrsIfSameError(failures []dialFailure) []string {
 
 // CallStale is like Call, but allows a stale read that needs no quorum.
 func (c *Client) CallStale(ctx context.Context, operation string, req, resp any) error {
-	return c.call(ctx, operation, req, resp, true)
+	const stale = true
+	return c.call(ctx, operation, req, resp, stale)
 }
 
 // Call sends one request. resp may be nil, and a nil req is an empty request. Mutations are
@@ -669,51 +675,74 @@ func (c *Client) sign(ctx context.Context, operation string, body []byte) ([]byt
 // that report is returned if none responds.
 func (c *Client) withRetries(ctx context.Context, f func(context.Context) ([]byte, error)) ([]byte, error) {
 	backoff := firstBackoff
-	var bestErr error         // the last error that is more informative than a timeout
-	skip := map[string]bool{} // addresses that reported no quorum; each has already waited for one
-	ctx = context.WithValue(ctx, skipKey{}, skip)
+	history := retryHistory{noQuorumAt: map[string]bool{}}
+	ctx = context.WithValue(ctx, skipKey{}, history.noQuorumAt)
 
 	for {
 		answer, err := f(ctx)
 		if err == nil {
 			return answer, nil
 		}
-
-		kind := fleet.KindOf(err)
-		noneAnswered := errors.Is(err, errNoneAnswered)
-		quorumLost := len(skip) > 0 // according to an earlier attempt
-		if quorumLost && kind == fleet.Expired {
-			return nil, bestErr // an earlier voter accepted this machine's clock, so its error is more useful
+		if history.exhausted(err) {
+			return nil, history.bestErr
 		}
-
-		// That the remaining addresses do not respond is less useful than the report of no quorum.
-		noVoterLeft := quorumLost && noneAnswered
-		if noVoterLeft && kind == fleet.NoQuorum {
-			return nil, bestErr
-		}
-
-		informative := ctx.Err() == nil && !noVoterLeft
-		if bestErr == nil || informative {
-			bestErr = err
-		}
+		history.keepBestError(ctx, err)
 
 		// A voter without a quorum may only be cut off from the others. Try them, but briefly.
-		if kind == fleet.NoQuorum && !noneAnswered {
-			if !quorumLost {
+		voterLacksQuorum := fleet.KindOf(err) == fleet.NoQuorum && !errors.Is(err, errNoneAnswered)
+		if voterLacksQuorum {
+			if !history.quorumLost() { // only the first such report shortens the deadline
 				var cancel context.CancelFunc
 				ctx, cancel = context.WithTimeout(ctx, noQuorumTimeout)
 				defer cancel()
 			}
-			skip[c.Address()] = true
+			history.noQuorumAt[c.Address()] = true
 		}
 
 		if !retryable(err) || ctx.Err() != nil {
-			return nil, bestErr
+			return nil, history.bestErr
 		}
 		if !c.awaitRetry(ctx, err, backoff) {
-			return nil, bestErr
+			return nil, history.bestErr
 		}
 		backoff = min(2*backoff, longestBackoff)
+	}
+}
+
+// retryHistory is what the failed attempts of one call have shown.
+type retryHistory struct {
+	bestErr error // the error to return if no attempt succeeds
+
+	// noQuorumAt has the addresses that reported no quorum. Each has already waited for one, so
+	// dialAny skips them.
+	noQuorumAt map[string]bool
+}
+
+// quorumLost reports whether a voter has responded that it has no quorum.
+func (h *retryHistory) quorumLost() bool { return len(h.noQuorumAt) > 0 }
+
+// exhausted reports whether err ends the search for another voter after one had no quorum.
+func (h *retryHistory) exhausted(err error) bool {
+	if !h.quorumLost() {
+		return false
+	}
+
+	switch fleet.KindOf(err) {
+	case fleet.Expired:
+		return true // err blames this machine's clock, which the earlier voter accepted
+	case fleet.NoQuorum:
+		return errors.Is(err, errNoneAnswered)
+	}
+	return false
+}
+
+// keepBestError keeps err, unless an earlier error explains more. That is so if err is only the
+// call's timeout, or the silence of the remaining addresses after a report of no quorum.
+func (h *retryHistory) keepBestError(ctx context.Context, err error) {
+	noVoterLeft := h.quorumLost() && errors.Is(err, errNoneAnswered)
+	informative := ctx.Err() == nil && !noVoterLeft
+	if h.bestErr == nil || informative {
+		h.bestErr = err
 	}
 }
 
@@ -839,7 +868,7 @@ func contextError(ctx context.Context, r request) error {
 	var e *fleet.Error
 	switch {
 	case r.operation == ops.WatchCommand.Name && errors.As(cause, &e):
-		return e
+		return e // such as the stream's idle timeout, to which the hints below do not apply
 	case errors.Is(ctx.Err(), context.Canceled):
 		e = fleet.Errorf(fleet.Unknown, "interrupted while waiting for the response to %s", r.operation)
 	case errors.As(cause, &e):
@@ -859,6 +888,7 @@ func sendError(ctx context.Context, r request, err error) error {
 	var e *fleet.Error
 	switch {
 	case ctx.Err() != nil && errors.Is(err, context.Cause(ctx)):
+		// The cause can be a *fleet.Error too, which the next case would take for a dial error.
 		return contextError(ctx, r)
 	case errors.As(err, &e):
 		return e // a dial error, so nothing was sent

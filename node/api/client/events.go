@@ -13,6 +13,14 @@ import (
 	"fleet/node/trust/ops"
 )
 
+// Events are derived from the numbered lines of the audit trail. Every voter has its own copy with
+// the same numbers, so a broken stream resumes on another voter by line number. Two cases need more:
+//
+//   - A voter's copy can have gaps. The client then asks the other voters for the same line, and
+//     accepts the shortest gap only if none of them has it (eventGap).
+//   - A restore from a backup starts a new epoch, which reuses the numbers of the lost lines. The
+//     client then resumes by time, and drops the events that arrive twice (watchPosition).
+
 // maxEventBatch is large enough for the events of one audit line: 64 hosts with all their labels.
 const maxEventBatch = 8 << 20
 
@@ -26,20 +34,25 @@ type EventBatch struct {
 	Error   *ErrorBody    `json:"Error,omitempty"` // ends the stream
 }
 
-var errMissingLines = fleet.Errorf(fleet.Unavailable, "the voter lacks a part of the audit trail")
+// These errors end a stream on purpose. They are retryable, so Events reconnects to the next voter.
+var (
+	errMissingLines = fleet.Errorf(fleet.Unavailable, "the voter lacks a part of the audit trail")
+	errNewEpoch     = fleet.Errorf(fleet.Unavailable, "the fleet was restored")
+)
 
 // eventGap collects the answers of voters that lack a line.
 type eventGap struct {
-	line     uint64
-	asked    int
+	line     uint64                // the first missing line
+	asked    int                   // answers so far, including repeated ones from the same voter
 	voters   map[fleet.NodeID]bool // keyed by ID, since a voter can have several addresses
-	shortest *EventBatch
+	shortest *EventBatch           // the answer that skips the fewest lines
 }
 
 // add records the batch of a voter that lacks an audit line. It returns nil while there is
 // another voter to ask, and then the batch that skips the fewest lines.
 func (g *eventGap) add(c *Client, line uint64, b *EventBatch) *EventBatch {
-	if g.voters == nil || g.line != line {
+	isNewGap := g.voters == nil || g.line != line
+	if isNewGap {
 		*g = eventGap{line: line, voters: map[fleet.NodeID]bool{}, shortest: b}
 	}
 	if b.Missing <= g.shortest.Missing {
@@ -52,25 +65,30 @@ func (g *eventGap) add(c *Client, line uint64, b *EventBatch) *EventBatch {
 	g.asked++
 
 	// Some voters may be unreachable, so also stop after one attempt for each address.
-	if len(g.voters) < len(c.quorum) && g.asked < len(c.addresses) {
-		return nil
+	askedAllVoters := len(g.voters) >= len(c.quorum)
+	triedAllAddresses := g.asked >= len(c.addresses)
+	if askedAllVoters || triedAllAddresses {
+		return g.shortest
 	}
-	return g.shortest
+	return nil
 }
-
-var errNewEpoch = fleet.Errorf(fleet.Unavailable, "the fleet was restored")
 
 // watchPosition lets a watch continue after a restore, which reuses the numbers of lost audit lines.
 type watchPosition struct {
-	epoch uint32
+	epoch uint32          // 0 until a voter has reported one
 	since fleet.Instant   // the second of the last event
 	seen  map[string]bool // the IDs of that second's events
 }
 
-// pass removes the events that were seen before from a batch, and notes the others.
-func (p *watchPosition) pass(b *EventBatch) {
+// dropDuplicates removes the events that were seen before from a batch.
+func (p *watchPosition) dropDuplicates(b *EventBatch) {
 	b.Events = slices.DeleteFunc(b.Events, func(e fleet.Event) bool { return p.seen[e.ID] })
-	for _, e := range b.Events {
+}
+
+// advance moves the position past events. Their times are whole seconds, so a stream that resumes
+// by time repeats the last second. Only the IDs of that second have to be kept.
+func (p *watchPosition) advance(events []fleet.Event) {
+	for _, e := range events {
 		if at, err := time.Parse(time.RFC3339, e.Time); err == nil {
 			if second := fleet.InstantOf(at.UnixNano()); second != p.since {
 				p.since = second
@@ -104,7 +122,10 @@ func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each f
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case !retryable(err), time.Since(r.lastGood) > c.opts.Timeout+streamIdleTimeout:
+		case !retryable(err):
+			return err
+		case time.Since(r.lastGood) > c.opts.Timeout+streamIdleTimeout:
+			// Noticing a dead stream can take streamIdleTimeout, which must not use up the time for retries.
 			return err
 		}
 
@@ -141,7 +162,8 @@ func (r *eventReader) receive(received *EventBatch) error {
 			r.lastGood = time.Now()
 			return errNewEpoch
 		}
-		r.at.pass(received)
+		r.at.dropDuplicates(received)
+		r.at.advance(received.Events)
 	}
 
 	batch := received

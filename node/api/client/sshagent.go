@@ -10,7 +10,16 @@ import (
 	"fleet/node/fleet"
 )
 
-// This file dials with a key in ssh-agent, where each signature may need a confirmation.
+// This file dials with a key in ssh-agent, where each signature may need a confirmation, a PIN or
+// a touch.
+//
+// A dial tries several voters in overlapping attempts, and each connection needs its own signed
+// proof. To avoid a prompt for every voter, the attempts take turns. An attempt keeps the turn
+// after signing, because its success cancels the others. It passes the turn on only if its voter
+// fails or stalls.
+//
+// Meanwhile, each voter waits only 5 seconds for the proof. A slow confirmation would therefore
+// look like unreachable voters, so the attempts record when a signature was late.
 
 const (
 	// voterPatience is how long a voter waits for the proof, less a margin for the network.
@@ -36,6 +45,7 @@ type signTurns struct {
 	slow   bool       // an attempt failed after its signature came too late
 }
 
+// signTurnsKey is the context key under which dialWithAgent passes a *signTurns to signInTurn.
 type signTurnsKey struct{}
 
 // dialWithAgent dials a second time if the signature came too late, because the first one may
@@ -59,9 +69,9 @@ func (c *Client) dialWithAgent(ctx context.Context) (conn net.Conn, err error) {
 		WithHint("run the command again, and confirm the request or touch the device at once")
 }
 
-// signInTurn calls sign once the other attempts of the dial have failed or stalled. Call failed
-// if the connection then fails.
-func signInTurn(ctx context.Context, sign func(context.Context) ([]byte, error)) (proof []byte, failed func(), err error) {
+// signInTurn calls sign once the other attempts of the dial have failed or stalled. If the
+// connection then fails, call onFailure, which passes the turn on.
+func signInTurn(ctx context.Context, sign func(context.Context) ([]byte, error)) (proof []byte, onFailure func(), err error) {
 	t, ok := ctx.Value(signTurnsKey{}).(*signTurns)
 	if !ok {
 		// The key is in memory, so there is no need to take turns.
@@ -75,12 +85,12 @@ func signInTurn(ctx context.Context, sign func(context.Context) ([]byte, error))
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
-	pass := sync.OnceFunc(func() { <-t.turn })
+	passTurn := sync.OnceFunc(func() { <-t.turn }) // both the timer below and onFailure may call it
 
 	if time.Since(began) > voterPatience {
 		// The voter has given up, so the signature would be wasted.
 		t.markSlow()
-		pass()
+		passTurn()
 		return nil, nil, errSlowSignature
 	}
 
@@ -92,15 +102,16 @@ func signInTurn(ctx context.Context, sign func(context.Context) ([]byte, error))
 		return nil, nil, err
 	}
 
+	// The voter may still accept a late proof, so the delay matters only if the connection fails.
 	signedLate := time.Since(began) > voterPatience
-	time.AfterFunc(turnTimeout, pass) // in case the voter stalls
-	failed = func() {
+	time.AfterFunc(turnTimeout, passTurn) // in case the voter stalls
+	onFailure = func() {
 		if signedLate {
 			t.markSlow()
 		}
-		pass()
+		passTurn()
 	}
-	return proof, failed, nil
+	return proof, onFailure, nil
 }
 
 func (t *signTurns) markSlow() {

@@ -19,7 +19,11 @@ import (
 // This file lets the client distinguish current voters from former ones. A quorum certificate
 // is valid for 400 days, so only trust.json shows who is a voter now. It is signed by the root
 // key, so any host may supply it. The client keeps the newest version, so that a stolen former
-// voter cannot present an older one. A client that has seen none relies on its trust floor.
+// voter cannot present an older one. A client that has seen none relies on its trust floor: the
+// oldest trust.json that its credential or options accept.
+//
+// A trust.json is identified by its epoch, which each restore of the fleet raises, and its version.
+// Verification is off if Options.KeepTrust is nil.
 
 // notVoterError means that a host presented a quorum certificate but is not a voter.
 type notVoterError struct{ error }
@@ -32,13 +36,17 @@ func firstRootKey(conn *transport.Conn) (fleet.PublicKey, error) {
 	return identity.FirstRootKey(chain[len(chain)-1])
 }
 
-// fence sends the newest trust.json that this machine knows to a host that may still act as a
-// voter from before a restore. It uses the join protocol, which needs no credential, because
-// that host may not know the operator's key.
+// fence tells a voter from before a restore that it has been replaced. Such a host acts as a voter
+// until it sees a trust.json of a newer epoch that omits it, so fence sends it the newest one on
+// this machine. It uses the join protocol, which needs no credential, because that host may not
+// know the operator's key.
 func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 	root, err := firstRootKey(to)
-	if err != nil || c.opts.KeepTrust == nil {
+	if err != nil {
 		return // verifyVoter reports the error
+	}
+	if c.opts.KeepTrust == nil {
+		return
 	}
 
 	t := c.adoptLocalTrust(ctx, root)
@@ -90,7 +98,9 @@ func (c *Client) verifyVoter(ctx context.Context, conn *transport.Conn, w *Welco
 	}
 
 	newest := c.Trust()
-	if newest != nil && w.TrustEpoch != 0 && w.TrustEpoch < newest.Epoch {
+	// The epoch is 0 if the host did not report one.
+	predatesRestore := newest != nil && w.TrustEpoch != 0 && w.TrustEpoch < newest.Epoch
+	if predatesRestore {
 		return notVoterError{fleet.Errorf(fleet.Unavailable,
 			"%s claims to be a voter, but is not one in trust.json version %d: the fleet was restored or recovered without it",
 			conn.Peer.Node, newest.Version).
@@ -168,8 +178,10 @@ func (c *Client) adoptPresentedTrust(root fleet.PublicKey, raw []byte) (*identit
 	}
 
 	adopted := c.adoptIfNewer(root, presented)
-	unvouched := known == nil && c.opts.TrustFloor.IsZero()
-	if adopted && unvouched && c.opts.OnWeakTrust != nil {
+
+	// On first use, there is neither an earlier file nor a floor to check the host's file against.
+	firstUse := known == nil && c.opts.TrustFloor.IsZero()
+	if adopted && firstUse && c.opts.OnWeakTrust != nil {
 		if weakness := presented.Weakness(); weakness != "" {
 			c.opts.OnWeakTrust(weakness)
 		}
@@ -220,7 +232,7 @@ func fetchTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
 	}
 
 	if !stop() {
-		return nil, ctx.Err()
+		return nil, ctx.Err() // the interruption has begun, so conn is unusable
 	}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
