@@ -78,7 +78,8 @@ func (s *Server) mustClose(store *state.Store, c *authConn) bool {
 		return true
 	}
 
-	// The host ends a login's session at expiry, unless a later login has renewed it.
+	// The caller has expired. If this connection relays a login's session, leave it to the target
+	// host to end that session, because a later login may have renewed it.
 	loginSession := o.Login != nil && c.relays.Load()
 	return !loginSession || store.Withdrawn(c.caller.Key)
 }

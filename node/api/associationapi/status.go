@@ -1,7 +1,11 @@
 package associationapi
 
-// The status of an association on a host. A report counts only if it is current and about
-// the active revision.
+// This file computes the status of an association on each host.
+//
+// A version of an association becomes active when its rollout passes. Hosts then apply it on their
+// own, and report the result in their inventory. Such a report may be old, or about another
+// revision: another version, or the same one with other parameter values or documents. It counts
+// only if it is current and about the active revision. Otherwise the status is unknown.
 
 import (
 	"cmp"
@@ -25,11 +29,11 @@ type evidence struct {
 	facts     *inventorydb.Facts
 	fleetTime func() time.Time
 
-	nodes    []*fleet.Node // by ID
+	nodes    []*fleet.Node // the hosts to assess, sorted by ID
 	liveness *clusterview.View
-	eligible []fleet.NodeID
-	active   map[string]*engine.Active
-	gaps     map[fleet.NodeID]string
+	eligible []fleet.NodeID            // hosts that store the Raft log but do not vote
+	active   map[string]*engine.Active // by association name
+	gaps     map[fleet.NodeID]string   // why a host's reports may not be current, or ""
 }
 
 func (h *Handlers) evidence(ctx context.Context, sc *scope.Scope, nodes []*fleet.Node) (_ *evidence, err error) {
@@ -82,14 +86,14 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 		return err
 	}
 
-	selects, severity, obstacle := e.expect(d)
-	whyLeftOut := e.leftOut(d)
+	selects, severity, obstacle := e.expectation(d)
+	exclusionReason := e.exclusionReasons(d)
 	for _, n := range e.nodes {
 		// A host that matches the targets but is outside the owner's roles is listed with that reason.
-		outside := ""
+		exclusion := ""
 		if !selects(n) {
-			outside = whyLeftOut(n)
-			if outside == "" {
+			exclusion = exclusionReason(n)
+			if exclusion == "" {
 				continue
 			}
 		}
@@ -103,7 +107,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 				InstanceId:     n.ID,
 				Host:           n.Name,
 				Status:         fleet.SyncUnknown,
-				Reason:         cmp.Or(outside, obstacle, e.unavailableReason(n.ID), e.gaps[n.ID]),
+				Reason:         cmp.Or(exclusion, obstacle, e.unavailableReason(n.ID), e.gaps[n.ID]),
 				Reported:       r.Status,
 				Version:        r.Version,
 				Since:          r.Since,
@@ -136,24 +140,30 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 	return ctx.Err()
 }
 
-// leftOut returns a function that says why an association leaves out a host that it matches, or returns "".
-func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
+// exclusionReasons returns a function that explains why an association skips a host that matches
+// its targets: it runs with its owner's permissions, and their roles may not cover that host. The
+// function returns "" for any other host.
+func (e *evidence) exclusionReasons(d *fleet.Definition) func(*fleet.Node) string {
 	v := e.scope.Store.View
 	version := d.Newest()
 	if active := e.active[d.Name]; active != nil {
 		version = cmp.Or(d.Version(active.Version), version)
 	}
 
+	// Only an owner who is limited by roles can exclude hosts. For any other, parts stays empty.
 	var parts engine.Parts
 	if owner := v.Owner(state.OwnerName(version), version.Stamp); owner != nil && owner.Limited() {
-		parts, _, _ = engine.Outlook(v, d, version, engine.Input{Eligible: e.eligible}) // expect reports the problem
+		// The error is why the version cannot run, which is reported separately.
+		parts, _, _ = engine.Outlook(v, d, version, engine.Input{Eligible: e.eligible})
 	}
 
 	return func(n *fleet.Node) string {
-		if parts.Reach(n) < engine.LeftOut {
+		switch parts.Reach(n) {
+		case engine.Unmatched, engine.Covered:
 			return ""
+		default:
+			return "the association leaves it out: " + coverage.OutsideRoles(state.OwnerName(version))
 		}
-		return "the association leaves it out: " + coverage.OutsideRoles(state.OwnerName(version))
 	}
 }
 
@@ -180,9 +190,9 @@ func (h *Handlers) AssessAll(ctx context.Context, sc *scope.Scope, each func(*in
 	return nil
 }
 
-// expect returns an association's host filter and severity and, as obstacle, any reason why no
-// host can have a result. obstacle is always set if no version is active.
-func (e *evidence) expect(d *fleet.Definition) (selects func(*fleet.Node) bool, severity, obstacle string) {
+// expectation returns which hosts should apply an association, and its severity. obstacle is any
+// reason why no host can have a result. It is always set if no version is active.
+func (e *evidence) expectation(d *fleet.Definition) (selects func(*fleet.Node) bool, severity, obstacle string) {
 	v := e.scope.Store.View
 	version := d.Newest()
 	if v.Paused(d.Type, d.Name) {
@@ -195,6 +205,7 @@ func (e *evidence) expect(d *fleet.Definition) (selects func(*fleet.Node) bool, 
 		return active.Selector(v), active.Severity, cmp.Or(obstacle, active.Problem)
 	}
 
+	// No version is active, so describe what the newest one would target.
 	a, err := association.Parse(v.DefinedContent(version.Content))
 	if err != nil {
 		anyHost := func(*fleet.Node) bool { return true } // the targets are unknown

@@ -19,6 +19,17 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// Events are not stored. They are derived from the lines of the audit trail, which are numbered
+// from 1 and stored in segments of a fixed number of lines. A stream reads one segment at a time:
+// backward to list past events, or forward to follow new ones.
+//
+// Every batch carries the number of the next line, at which the client can resume on any voter.
+// Lines that this voter lacks are reported as missing, so that the client can ask another one.
+
+// noPosition is not a line number. In a request, it means that the client is not resuming. A list
+// arrives at it when it has moved back past line 1.
+const noPosition = 0
+
 // eventStream is one response to ListEvents.
 type eventStream struct {
 	call      *apicall.Call
@@ -30,9 +41,9 @@ type eventStream struct {
 	hosts        map[fleet.NodeID]bool
 	since, until string // in the time format of audit lines; empty for no limit
 
-	epoch uint32    // of the line numbers
-	next  uint64    // sequence number of the next audit line to read
-	beat  time.Time // when the stream last confirmed that it is current
+	epoch    uint32    // a restore starts a new epoch, which reuses the numbers of lost lines
+	next     uint64    // sequence number of the next audit line to read
+	lastBeat time.Time // when the stream last confirmed that it is current
 }
 
 // ListEvents streams the visible events: past ones, or new ones as they are committed.
@@ -50,7 +61,7 @@ func (h *Handlers) ListEvents(ctx context.Context, c *apicall.Call, req *fleet.L
 	}
 
 	c.Writer.Header().Set("Content-Type", "application/x-ndjson")
-	s.beat = time.Now()
+	s.lastBeat = time.Now()
 	s.epoch = s.call.Scope.Store.Trust().Epoch
 	if req.Follow {
 		err = s.follow(ctx, req)
@@ -120,16 +131,17 @@ func (s *eventStream) refresh(ctx context.Context, stale bool) error {
 	return err
 }
 
-// advance refreshes the scope. At each heartbeat it also does a consistent read, so that a
-// partitioned voter ends the stream, and sends the client its position.
-func (s *eventStream) advance(ctx context.Context) error {
-	if time.Since(s.beat) < s.heartbeat {
-		return s.refresh(ctx, true)
+// keepCurrent picks up new lines and changed permissions. At each heartbeat it also does a consistent
+// read, so that a partitioned voter ends the stream, and sends the client its position.
+func (s *eventStream) keepCurrent(ctx context.Context) error {
+	if time.Since(s.lastBeat) < s.heartbeat {
+		const stale = true // between heartbeats, the local state is enough
+		return s.refresh(ctx, stale)
 	}
 	if err := s.refresh(ctx, s.call.Stale); err != nil {
 		return err
 	}
-	s.beat = time.Now()
+	s.lastBeat = time.Now()
 	return s.sendPosition()
 }
 
@@ -143,7 +155,7 @@ func (s *eventStream) oldest(since fleet.Instant) uint64 {
 
 // list sends past events, newest first.
 func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) error {
-	if head := s.call.Scope.Store.Audit().Seq; s.next == 0 || s.next > head {
+	if head := s.call.Scope.Store.Audit().Seq; s.next == noPosition || s.next > head {
 		s.next = head
 	}
 	if req.Until != 0 {
@@ -161,7 +173,7 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 		if err := s.scan(ctx, first, s.next, newestFirst); err != nil {
 			return err
 		}
-		if err := s.advance(ctx); err != nil {
+		if err := s.keepCurrent(ctx); err != nil {
 			return err
 		}
 	}
@@ -173,8 +185,8 @@ func (s *eventStream) segment() uint64 {
 	return (s.next - 1) / auditformat.SegmentLines
 }
 
-// skipLaterLines moves the position back to the first line written at or after until. It skips
-// lines only if a line that this voter has proves that they are too late.
+// skipLaterLines moves the position back to the first line written at or after until. If this voter
+// has no such line, the position stays, because the lines that it lacks might be early enough.
 func (s *eventStream) skipLaterLines(ctx context.Context, until fleet.Instant) error {
 	found := errors.New("found") // stops the read
 	err := s.trail.ReadConfirmed(ctx, s.oldest(until), s.next, s.call.Scope.Store.Audit(), func(seq uint64, line []byte) error {
@@ -195,9 +207,9 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 	newest := s.call.Scope.Store.Audit().Seq
 	pastEnd := !s.call.Stale && s.next > newest // a restore can shorten the trail
 	switch {
-	case s.next == 0 && req.Since != 0:
+	case s.next == noPosition && req.Since != 0:
 		s.next = s.oldest(req.Since)
-	case s.next == 0 || pastEnd:
+	case s.next == noPosition || pastEnd:
 		s.next = newest + 1
 	}
 	if err := s.sendPosition(); err != nil {
@@ -216,11 +228,11 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 			case <-ctx.Done():
 				return context.Cause(ctx)
 			case <-store.WatchAudit():
-			case <-store.Abandoned():
-			case <-time.After(s.heartbeat - time.Since(s.beat)):
+			case <-store.Abandoned(): // the store was replaced
+			case <-time.After(s.heartbeat - time.Since(s.lastBeat)):
 			}
 		}
-		if err := s.advance(ctx); err != nil {
+		if err := s.keepCurrent(ctx); err != nil {
 			return err
 		}
 	}
@@ -271,8 +283,8 @@ func (s *eventStream) scan(ctx context.Context, first, last uint64, order scanOr
 			}
 		}
 
-		if time.Since(s.beat) >= s.heartbeat { // the client or the filter is slow
-			if err := s.advance(ctx); err != nil {
+		if time.Since(s.lastBeat) >= s.heartbeat { // the client or the filter is slow
+			if err := s.keepCurrent(ctx); err != nil {
 				return err
 			}
 		}
@@ -315,6 +327,7 @@ func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
 		e := &all[i]
 		concerned := len(s.hosts) == 0 || s.hosts[e.Host]
 		if !concerned && e.Host == "" {
+			// The event is not about a single host, so any host of its audit line counts.
 			concerned = slices.ContainsFunc(e.Record.Hosts, wantsHost)
 		}
 		if concerned && s.passesFilter(&e.Event) {
@@ -342,12 +355,12 @@ func (s *eventStream) passesFilter(e *fleet.Event) bool {
 // sendPosition sends a batch without events, which tells the client where it can resume.
 func (s *eventStream) sendPosition() error { return s.send(client.EventBatch{}) }
 
-// send writes a batch with the position at which the client can resume. At position 0 it marks
-// the batch as the last, because resuming from 0 would restart the list.
+// send writes a batch with the position at which the client can resume. At noPosition it marks
+// the batch as the last, because resuming from there would restart the list.
 func (s *eventStream) send(batch client.EventBatch) error {
 	batch.Next = s.next
 	batch.Epoch = s.epoch
-	if s.next == 0 {
+	if s.next == noPosition {
 		batch.End = true
 	}
 

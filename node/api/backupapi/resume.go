@@ -21,6 +21,13 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// A restore from a backup takes the voters back in time, but not the other hosts, which may hold
+// versions that the restored state has lost. The restore therefore pauses automation. This file
+// previews what resuming it would change.
+//
+// The numbers of lost versions are reused, so equal numbers do not mean equal versions. An
+// association is compared by its Revision instead, and a parameter by its Stamp.
+
 const heldAtOnce = 256 // hosts queried concurrently
 
 // PlanResume compares the hosts' data from before a restore with the restored state.
@@ -29,7 +36,7 @@ func (h *Handlers) PlanResume(ctx context.Context, _ *apicall.Call, store *state
 	v := store.View
 	result := &fleet.PlanResumeResult{Changes: []fleet.ResumeChange{}}
 	if v.PausedSince() == 0 {
-		return result, nil
+		return result, nil // automation is not paused
 	}
 	catalog, err := h.Catalog(ctx)
 	if err != nil {
@@ -111,8 +118,8 @@ func associationChanges(v state.View, catalog *engine.Catalog, n *fleet.Node, ra
 		case i < 0:
 			change.Change = fmt.Sprintf("version %d is applied, without a canary; there is no record of an earlier run", a.Version)
 		case ran[i].Revision == a.Revision:
-			continue
-		case ran[i].Settled:
+			continue // the host has run this very revision
+		case ran[i].Settled: // the association runs only once, and the host has already run the restored revision too
 			change.Change = fmt.Sprintf("hosts keep the effects of the lost version %d; version %d does not run again",
 				ran[i].Version, a.Version)
 		case ran[i].Version == a.Version:
@@ -151,63 +158,89 @@ func parameterChanges(store *state.Store, n *fleet.Node, cached []rpc.HeldVersio
 }
 
 // heldWork lists the work that the voters will start or continue when automation resumes.
-func heldWork(v state.View, now time.Time) (all []fleet.ResumeChange) {
-	add := func(typ, name, format string, args ...any) {
-		all = append(all, fleet.ResumeChange{Type: typ, Name: name, Change: fmt.Sprintf(format, args...)})
-	}
-	active := func(typ string) []*fleet.Definition {
-		return slices.DeleteFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool {
-			return d.Newest().Removed || v.Paused(typ, d.Name)
-		})
-	}
+func heldWork(v state.View, now time.Time) []fleet.ResumeChange {
+	var work workList
+	work.addAssociations(v, now)
+	work.addWindows(v, now)
+	work.addRunbooks(v)
+	work.addInterrupted(v)
+	return work
+}
 
-	for _, d := range active(fleet.AssociationType) {
+// enabledDefinitions returns the definitions of a type that are neither removed nor individually paused.
+func enabledDefinitions(v state.View, typ string) []*fleet.Definition {
+	const anyPrefix, fromStart, noLimit = "", "", 0
+	return slices.DeleteFunc(v.Definitions(typ, anyPrefix, fromStart, noLimit), func(d *fleet.Definition) bool {
+		return d.Newest().Removed || v.Paused(typ, d.Name)
+	})
+}
+
+// workList collects the result of heldWork.
+type workList []fleet.ResumeChange
+
+func (w *workList) add(typ, name, format string, args ...any) {
+	*w = append(*w, fleet.ResumeChange{Type: typ, Name: name, Change: fmt.Sprintf(format, args...)})
+}
+
+func (w *workList) addAssociations(v state.View, now time.Time) {
+	for _, d := range enabledDefinitions(v, fleet.AssociationType) {
 		if engine.Outdated(v, d.Name) {
-			add("association", d.Name, "version %d is rolled out", d.Newest().N)
+			w.add("association", d.Name, "version %d is rolled out", d.Newest().N)
 			continue
 		}
+
+		// An overdue installation still starts, for up to InstallTime.
 		due := engine.NextInstall(v, d.Name, now)
 		if !due.IsZero() && now.Sub(due) < association.InstallTime {
-			add("association", d.Name, "installs patches; the next run is due at %s", due.UTC().Format(time.RFC3339))
+			w.add("association", d.Name, "installs patches; the next run is due at %s", due.UTC().Format(time.RFC3339))
 		}
 	}
+}
 
-	for _, d := range active(fleet.WindowType) {
+func (w *workList) addWindows(v state.View, now time.Time) {
+	for _, d := range enabledDefinitions(v, fleet.WindowType) {
 		_, calendar, err := engine.Calendar(v, d.Newest())
 		if err != nil {
-			add("window", d.Name, "unknown: %v", err)
+			w.add("window", d.Name, "unknown: %v", err)
 			continue
 		}
 		due := engine.NextDue(v, d.Name, calendar, now)
 		when := due.UTC().Format(time.RFC3339)
 		if due.After(now) {
-			add("window", d.Name, "runs next at %s", when)
+			w.add("window", d.Name, "runs next at %s", when)
 		} else if !due.IsZero() {
-			add("window", d.Name, "due since %s; starts at once, unless the cutoff of its last due time has passed", when)
+			w.add("window", d.Name, "due since %s; starts at once, unless the cutoff of its last due time has passed", when)
 		}
 	}
+}
 
-	for _, d := range active(fleet.RunbookType) {
-		if rb, err := engine.Runbook(v, d.Select("")); err == nil && len(rb.Triggers) > 0 {
-			add("runbook", d.Name, "new events trigger it")
+func (w *workList) addRunbooks(v state.View) {
+	for _, d := range enabledDefinitions(v, fleet.RunbookType) {
+		if rb, err := engine.Runbook(v, d.Select(fleet.SelectDefault)); err == nil && len(rb.Triggers) > 0 {
+			w.add("runbook", d.Name, "new events trigger it")
 		}
 	}
+}
 
+// addInterrupted adds the unfinished runs and commands from before the restore.
+func (w *workList) addInterrupted(v state.View) {
 	for _, e := range v.OpenExecutions() {
 		if !v.HoldsExecution(e) {
 			continue
 		}
-		if e.Sequence > 0 && !v.Endorsed(e) {
-			add("run", e.ID, "%s fails, because the restore interrupted it; run it again", e.Name)
+
+		// A run that has started can continue only from a record that the current voters signed.
+		started := e.Sequence > 0
+		if started && !v.Endorsed(e) {
+			w.add("run", e.ID, "%s fails, because the restore interrupted it; run it again", e.Name)
 		} else {
-			add("run", e.ID, "%s continues, unless it has timed out", e.Name)
+			w.add("run", e.ID, "%s continues, unless it has timed out", e.Name)
 		}
 	}
 
 	for _, c := range v.OpenCommands() {
 		if v.HoldsCommand(c) {
-			add("command", string(c.ID), "%s from %s reaches its remaining hosts, unless it has expired", c.DocumentName, c.Operator)
+			w.add("command", string(c.ID), "%s from %s reaches its remaining hosts, unless it has expired", c.DocumentName, c.Operator)
 		}
 	}
-	return all
 }

@@ -15,6 +15,10 @@ const MaxNodesPage = 1000
 
 // cache keeps the cluster view across the pages of a host list, because each fetch
 // transfers the heartbeats of all hosts regardless of page size.
+//
+// When the view has expired, concurrent requests share one fetch: the first announces it by setting
+// the fetching channel, and the others wait for it. A request that would not accept the cached view
+// anyway fetches on its own, and neither waits nor announces.
 type cache struct {
 	mu       sync.Mutex    // guards what follows
 	newest   *View         // never modified; the same for all callers
@@ -26,7 +30,8 @@ type fetchFunc func(context.Context) (*View, error)
 
 // forPage always fetches a fresh view for the first page, so a list is never older than its request.
 func (l *cache) forPage(ctx context.Context, token string, now time.Time, fetch fetchFunc) (*View, error) {
-	return l.get(ctx, now, fetch, func(*View) bool { return token != "" })
+	isLaterPage := token != ""
+	return l.get(ctx, now, fetch, func(*View) bool { return isLaterPage })
 }
 
 // forInventory serves inventory requests, which arrive in series or together. It uses
@@ -66,24 +71,33 @@ func (l *cache) lookup(ctx context.Context, now time.Time, reuse func(*View) boo
 		return nil, false
 	}
 
-	// Wait for a fetch that is in progress, but only once, so that failures do not add up.
-	if other := l.fetching; other != nil && !l.recentLocked(now) {
-		l.mu.Unlock()
-		select {
-		case <-other:
-		case <-ctx.Done():
-		}
-		l.mu.Lock()
+	if l.fetching != nil && !l.recentLocked(now) {
+		l.awaitFetchLocked(ctx)
 	}
 
 	if l.recentLocked(now) {
 		return l.newest, false
 	}
+
+	// If the awaited fetch failed, another waiter may have announced the next one already. Do not
+	// wait again, or the delays of several failures would add up.
 	if l.fetching != nil {
 		return nil, false
 	}
 	l.fetching = make(chan struct{})
 	return nil, true
+}
+
+// awaitFetchLocked waits until the announced fetch has ended or ctx is done. Like sync.Cond.Wait,
+// it releases l.mu meanwhile.
+func (l *cache) awaitFetchLocked(ctx context.Context) {
+	done := l.fetching
+	l.mu.Unlock()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+	l.mu.Lock()
 }
 
 func (l *cache) recentLocked(now time.Time) bool { return now.Sub(l.newest.Now).Abs() <= maxListingAge }

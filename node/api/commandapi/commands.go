@@ -42,13 +42,18 @@ func commandsAfter(store *state.Store, after fleet.CommandID) iter.Seq[*fleet.Co
 }
 
 // ListCommands lists commands, newest first, each reduced to its visible targets.
+//
+// A caller whose roles cover only some targets must learn nothing about the others, so the counts
+// and status of such a command are computed again from the visible results. If the command has
+// been archived, those results are no longer in the state, and reading them can be slow or fail.
 func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *state.Store,
 	req *ssm.ListCommandsRequest) (*ssm.ListCommandsResult, error) {
 	size, err := paging.Size(req.MaxResults, 1, commandsPage)
 	if err != nil {
 		return nil, err
 	}
-	keep, err := ssmview.CommandFilter(req.Filters, true, store.CommandPeople)
+	const withStages, withoutStages = true, false // whether an ExecutionStage filter is accepted
+	keep, err := ssmview.CommandFilter(req.Filters, withStages, store.CommandPeople)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +80,7 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 	// h.reduced may have to read an archive, so apply the filters that need no counts first.
 	needsCounts := func(f ssm.CommandFilter) bool { return f.Key == "Status" || f.Key == "ExecutionStage" }
 	cheapFilters := slices.DeleteFunc(req.Filters, needsCounts)
-	mayMatch, err := ssmview.CommandFilter(cheapFilters, false, store.CommandPeople)
+	mayMatch, err := ssmview.CommandFilter(cheapFilters, withoutStages, store.CommandPeople)
 	if err != nil {
 		return nil, err
 	}
@@ -83,19 +88,20 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 	result := &ssm.ListCommandsResult{Commands: []ssm.Command{}}
 	listedTargets := 0
 	for p := range visibleCommands(c.Scope, commands, node, mayMatch) {
+		// One unreadable archive does not fail a list. That command is listed without a status.
 		cmd, archiveErr := h.reduced(ctx, c.Scope, p)
-		status, _ := cmd.Status()
-		if archiveErr != nil {
-			if req.CommandId != "" || ctx.Err() != nil {
-				return nil, archiveErr
-			}
-			// One unreadable archive does not fail a list. That command has no status.
-			status = ""
+		var status string
+		switch {
+		case archiveErr == nil:
+			status, _ = cmd.Status()
+		case req.CommandId != "", ctx.Err() != nil:
+			return nil, archiveErr
 		}
 		if !keep(cmd, status) {
 			continue
 		}
 
+		// A full page ends only at the next match, so that the last page has no token.
 		if n := len(result.Commands); n == size || listedTargets > maxListedTargets {
 			result.NextToken = paging.Token(result.Commands[n-1].CommandId)
 			break
@@ -161,6 +167,7 @@ const maxListedTargets = 200_000
 func cancelledBy(store *state.Store, id fleet.CommandID) []string {
 	var all []string
 	for _, r := range store.Requests() {
+		// The object of a cancellation starts with the ID of its command and a slash.
 		if r.Kind != entry.KindCancelCommand || !strings.HasPrefix(r.Object, string(id)+"/") {
 			continue
 		}

@@ -20,6 +20,20 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// This file adds live output to a WatchCommand stream. The client chooses one of two modes:
+//
+//   - All output. A goroutine for each host polls it while the command runs. When the host's
+//     result is committed, the goroutine sends the rest from the stored output, and then the result.
+//   - Only the newest lines (Live.Newest), to show progress. Only a few hosts are polled at a
+//     time, and the watcher sends the results itself.
+//
+// Each piece of output carries the position after it, so that a client can resume on another voter.
+// A failed read affects only one host, and is reported with its result. A failed write to the
+// client ends the stream.
+
+// outputComplete is the step number in a resume position if the client has all output of that host.
+const outputComplete = math.MaxUint32
+
 const (
 	// LiveMemory limits the output buffered per watcher. A host's next chunk is fetched only after
 	// the previous one has been sent.
@@ -38,8 +52,8 @@ const (
 // writes to the watcher, so a slow client applies backpressure.
 type live struct {
 	w       *watcher
-	offsets map[fleet.NodeID]fleet.OutputPlace
-	fail    context.CancelCauseFunc
+	offsets map[fleet.NodeID]fleet.OutputPlace // where a client that has reconnected resumes
+	fail    context.CancelCauseFunc            // ends the whole stream
 
 	hosts map[uint32]*liveHost // by target index; owned by the watcher's reporting loop
 	pulls sync.WaitGroup
@@ -50,10 +64,10 @@ type live struct {
 type liveHost struct {
 	stop context.CancelFunc // stops polling once the target has a result
 
-	// The result, which is set before stop is called. The reporting loop builds the event,
-	// because each heartbeat replaces the caller's scope.
-	end   row
-	event *fleet.InvocationEvent
+	// The result, which is set before stop is called. Building the event reads the caller's scope,
+	// which the watcher replaces at each heartbeat, so the host's goroutine must not build it.
+	result row
+	event  *fleet.InvocationEvent
 }
 
 func newLive(w *watcher) *live {
@@ -103,13 +117,13 @@ func (l *live) update(ctx context.Context, store *state.Store, changed []row) (o
 			h = l.startHost(ctx, store, r)
 		}
 		if final && h != nil {
-			h.end = r
+			h.result = r
 			h.event = l.w.event(store, r)
 			h.stop()
 		}
 
 		if sendsResult {
-			l.w.sent[r.inv.Index] = r.inv.State
+			l.w.sent[r.inv.Index] = r.inv.State // keeps the watcher from reporting it too
 		} else {
 			others = append(others, r)
 		}
@@ -119,20 +133,20 @@ func (l *live) update(ctx context.Context, store *state.Store, changed []row) (o
 
 // startHost starts the goroutine that sends one target's output.
 func (l *live) startHost(ctx context.Context, store *state.Store, r row) *liveHost {
-	running, stop := context.WithCancel(ctx)
+	pollCtx, stop := context.WithCancel(ctx)
 	h := &liveHost{stop: stop}
 	l.hosts[r.inv.Index] = h
 
 	l.pulls.Go(func() {
 		defer stop()
-		if err := l.host(ctx, running, store, h, r); err != nil {
+		if err := l.followHost(ctx, pollCtx, store, h, r); err != nil {
 			l.fail(err)
 		}
 	})
 	return h
 }
 
-// drain waits until everything has been sent.
+// drain waits until everything has been sent, and keeps up the stream's heartbeats meanwhile.
 func (l *live) drain(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() { // does not leak: the fetch goroutines exit when ctx is done
@@ -152,25 +166,25 @@ func (l *live) drain(ctx context.Context) error {
 	}
 }
 
-// host sends one target's output, followed by its result. It fails only if writing to the
-// watcher fails. ctx lasts as long as the stream, and running until the target has a result.
-func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHost, r row) error {
+// followHost sends one target's output, followed by its result. It fails only if writing to the
+// watcher fails. ctx lasts as long as the stream, and pollCtx until the target has a result.
+func (l *live) followHost(ctx, pollCtx context.Context, store *state.Store, h *liveHost, r row) error {
 	offset := l.offsets[r.node()]
 	offset.InstanceId = r.node()
 	piece := fleet.OutputPiece{Name: clusterview.HostName(store, r.node()), Next: offset}
-	if err := l.pull(running, r, &piece); err != nil {
+	if err := l.pull(pollCtx, r, &piece); err != nil {
 		return err
 	}
 
-	// Wait for the result: update sets h.end and h.event before it cancels running.
-	<-running.Done()
+	// Wait for the result: update sets h.result and h.event before it cancels pollCtx.
+	<-pollCtx.Done()
 	if ctx.Err() != nil || l.w.req.Live.Newest {
 		return nil
 	}
 
 	e := h.event
-	if piece.Next.Step != math.MaxUint32 { // otherwise the client received all output before it reconnected
-		if err := l.sendRemaining(ctx, h.end, e, &piece); err != nil {
+	if piece.Next.Step != outputComplete {
+		if err := l.sendRemaining(ctx, h.result, e, &piece); err != nil {
 			return err
 		}
 	}
@@ -179,21 +193,22 @@ func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHos
 
 // pull polls the host for output until the command finishes there or its result arrives. It
 // advances piece.Next past the output that it has sent.
-func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) error {
+func (l *live) pull(ctx context.Context, r row, piece *fleet.OutputPiece) error {
 	newest := l.w.req.Live.Newest
 	if newest {
 		select {
 		case l.slots <- struct{}{}:
 			defer func() { <-l.slots }()
-		case <-running.Done(): // the sleep and the loop below then end at once
+		case <-ctx.Done():
+			return nil
 		}
-		sleep.For(running, newestAfter)
+		sleep.For(ctx, newestAfter)
 	}
 
 	backoff := minPullBackoff
-	for running.Err() == nil {
+	for ctx.Err() == nil {
 		at := piece.Next
-		resp, err := l.w.handlers.Control.ReadOutput(running, r.node(), &rpc.ReadOutputRequest{
+		resp, err := l.w.handlers.Control.ReadOutput(ctx, r.node(), &rpc.ReadOutputRequest{
 			Command: r.cmd.ID,
 			Attempt: r.cmd.Attempt,
 			Limit:   uint32(pieceSize(r)),
@@ -201,23 +216,25 @@ func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) er
 			From:    rpc.OutputPlace{Step: at.Step, Stdout: at.Stdout, Stderr: at.Stderr},
 		})
 		switch {
-		case running.Err() != nil:
+		case ctx.Err() != nil:
 			return nil
 		case fleet.KindOf(err) == fleet.NotFound:
 			// The host's release does not support live output.
 			piece.Older = true
 			return l.send(piece, nil, nil)
 		case err != nil:
-			sleep.For(running, backoff)
+			sleep.For(ctx, backoff)
 			backoff = min(2*backoff, maxPullBackoff)
 			continue
 		}
 		backoff = minPullBackoff
 
 		piece.Next = fleet.OutputPlace{InstanceId: r.node(), Step: resp.Next.Step, Stdout: resp.Next.Stdout, Stderr: resp.Next.Stderr}
-		began := piece.Started == 0 && resp.Started != 0
+		justStarted := piece.Started == 0 && resp.Started != 0
 		piece.Started = fleet.InstantOf(resp.Started)
-		if began || len(resp.Stdout)+len(resp.Stderr) > 0 {
+
+		// The client learns the start time even if there is no output yet.
+		if justStarted || len(resp.Stdout)+len(resp.Stderr) > 0 {
 			if err := l.send(piece, resp.Stdout, resp.Stderr); err != nil {
 				return err
 			}
@@ -227,7 +244,7 @@ func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) er
 			return nil
 		}
 		if newest {
-			sleep.For(running, newestEvery)
+			sleep.For(ctx, newestEvery)
 		}
 	}
 	return nil
@@ -288,25 +305,31 @@ func addToSummary(summary *fleet.OutputText, s *runcmd.StreamDetail) {
 
 // sendStep sends a step's stdout and then its stderr, from the offsets in piece.Next. It continues
 // after a read error, and returns the last one as readErr.
-func (l *live) sendStep(ctx context.Context, r row, step *runcmd.StepDetail, piece *fleet.OutputPiece) (readErr, err error) {
-	sendStdout := func(b []byte) error { return l.send(piece, b, nil) }
-	stdoutErr, err := l.stream(ctx, r, &step.Stdout, &piece.Next.Stdout, sendStdout)
-	if err != nil {
-		return nil, err
+func (l *live) sendStep(ctx context.Context, r row, step *runcmd.StepDetail, piece *fleet.OutputPiece) (readErr, sendErr error) {
+	sendStdout := func(b []byte) error {
+		piece.Next.Stdout += uint64(len(b))
+		return l.send(piece, b, nil)
+	}
+	stdoutErr, sendErr := l.sendStored(ctx, r, &step.Stdout, piece.Next.Stdout, sendStdout)
+	if sendErr != nil {
+		return nil, sendErr
 	}
 
-	sendStderr := func(b []byte) error { return l.send(piece, nil, b) }
-	stderrErr, err := l.stream(ctx, r, &step.Stderr, &piece.Next.Stderr, sendStderr)
-	if err != nil {
-		return nil, err
+	sendStderr := func(b []byte) error {
+		piece.Next.Stderr += uint64(len(b))
+		return l.send(piece, nil, b)
+	}
+	stderrErr, sendErr := l.sendStored(ctx, r, &step.Stderr, piece.Next.Stderr, sendStderr)
+	if sendErr != nil {
+		return nil, sendErr
 	}
 	return cmp.Or(stderrErr, stdoutErr), nil
 }
 
-// stream sends what one stream has after offset *at, which it advances before each put. It returns
-// read errors as readErr and send errors as err.
-func (l *live) stream(ctx context.Context, r row, s *runcmd.StreamDetail, at *uint64, put func([]byte) error) (readErr, err error) {
-	if *at >= s.Stored {
+// sendStored passes the stored bytes of one stream to send, in pieces, starting at offset.
+func (l *live) sendStored(ctx context.Context, r row, s *runcmd.StreamDetail, offset uint64,
+	send func([]byte) error) (readErr, sendErr error) {
+	if offset >= s.Stored {
 		return nil, nil
 	}
 
@@ -315,7 +338,7 @@ func (l *live) stream(ctx context.Context, r row, s *runcmd.StreamDetail, at *ui
 		return err, nil
 	}
 	defer src.Close() //nolint:errcheck // read only
-	if _, err := io.CopyN(io.Discard, src, int64(*at)); err != nil {
+	if _, err := io.CopyN(io.Discard, src, int64(offset)); err != nil {
 		return fmt.Errorf("read output: %w", err), nil
 	}
 
@@ -323,8 +346,7 @@ func (l *live) stream(ctx context.Context, r row, s *runcmd.StreamDetail, at *ui
 	for {
 		n, err := io.ReadFull(src, b)
 		if n > 0 {
-			*at += uint64(n)
-			if err := put(b[:n]); err != nil {
+			if err := send(b[:n]); err != nil {
 				return nil, err
 			}
 		}

@@ -38,13 +38,20 @@ func (h *Handlers) DescribePatchRuns(ctx context.Context, c *apicall.Call, store
 	key := func(r *patchrun.Run) string { return fmt.Sprintf("%016x%s", ^uint64(r.Started), r.ID) }
 	page, next, err := paging.Of(runs, key, req.NextToken, patchRunsPage)
 	result := &fleet.DescribePatchRunsResult{Runs: []fleet.PatchRun{}, NextToken: next}
+	if err != nil {
+		return result, err
+	}
+
 	for _, r := range page {
 		result.Runs = append(result.Runs, h.patchRun(ctx, c.Scope, store, r))
 	}
-	return result, err
+	return result, nil
 }
 
 // patchRun describes a run, with the commands and hosts that the caller may read.
+//
+// A run consists of commands, and of the execution that sent them, if any. The caller's roles
+// cover these separately, and may cover a command on only some of its targets (a scope.Portion).
 func (h *Handlers) patchRun(ctx context.Context, sc *scope.Scope, store *state.Store, r *patchrun.Run) fleet.PatchRun {
 	view := fleet.PatchRun{
 		RunId:    r.ID,
@@ -53,6 +60,7 @@ func (h *Handlers) patchRun(ctx context.Context, sc *scope.Scope, store *state.S
 		Commands: []fleet.CommandID{},
 		Hosts:    []fleet.PatchRunHost{},
 	}
+
 	seesExecution := sc.SeesExecution(r.Execution)
 	if seesExecution {
 		view.Window = r.Window()
@@ -84,16 +92,20 @@ func (h *Handlers) patchRun(ctx context.Context, sc *scope.Scope, store *state.S
 		if !sc.Sees(host.InstanceId) {
 			continue
 		}
+
+		// A host's outcome in a command requires access to that command, or to the whole execution.
 		p := portions[host.CommandId]
-		readable := p != nil && p.Has(host.InstanceId)
-		if host.CommandId != "" && !readable && !seesExecution {
+		readsCommand := p != nil && p.Has(host.InstanceId)
+		if host.CommandId != "" && !readsCommand && !seesExecution {
 			continue
 		}
 
-		if !readable && host.Cause != "" {
+		if !readsCommand && host.Cause != "" {
 			host.Cause = "your roles do not allow reading the command"
 		}
 		host.Name = cmp.Or(clusterview.HostName(store, host.InstanceId), string(host.InstanceId))
+
+		// These texts can refer to other hosts, which are named only if the caller may see them.
 		host.Cause = patchrun.WithNames(store.View, host.Cause, sc.Sees)
 		host.Warning = patchrun.WithNames(store.View, host.Warning, sc.Sees)
 		view.Hosts = append(view.Hosts, host)
