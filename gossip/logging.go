@@ -30,10 +30,10 @@ var unencryptedWarning = []byte("without encryption!")
 type logBridge struct {
 	log *slog.Logger
 
-	mu         sync.Mutex // guards the fields below
-	since      time.Time
-	lines      int
-	suppressed int
+	mu         sync.Mutex           // guards the fields below
+	since      time.Time            // start of the current logInterval
+	lines      int                  // lines in that interval
+	suppressed int                  // those of them beyond logBurst
 	lastLogged map[string]time.Time // when each kind of warning was last logged
 }
 
@@ -44,20 +44,7 @@ func newLogBridge(log *slog.Logger) *logBridge {
 // Write logs one memberlist line.
 func (b *logBridge) Write(line []byte) (int, error) {
 	level, text := parseLine(line)
-	if bytes.HasSuffix(text, unencryptedWarning) || bytes.HasPrefix(text, conflicting) {
-		level = slog.LevelDebug
-	}
-	suppressed := 0
-	if level >= slog.LevelWarn && b.repeats(text, time.Now()) {
-		level = slog.LevelDebug
-	}
-	if level > slog.LevelDebug {
-		var quiet bool
-		if suppressed, quiet = b.count(time.Now()); quiet {
-			level = slog.LevelDebug
-		}
-	}
-
+	level, suppressed := b.throttle(level, text)
 	if !b.log.Enabled(context.Background(), level) {
 		return len(line), nil
 	}
@@ -69,8 +56,26 @@ func (b *logBridge) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// repeats reports whether a similar warning was logged recently. Warnings are compared by
-// their first five words, since names and numbers come later.
+// throttle returns the level at which to log a line: Debug if the line is irrelevant, repeated or
+// over the rate limit, and otherwise its own. suppressed is as for count.
+func (b *logBridge) throttle(level slog.Level, text []byte) (_ slog.Level, suppressed int) {
+	irrelevant := bytes.HasSuffix(text, unencryptedWarning) || bytes.HasPrefix(text, conflicting)
+	if irrelevant || level == slog.LevelDebug {
+		return slog.LevelDebug, 0
+	}
+	if level >= slog.LevelWarn && b.repeats(text, time.Now()) {
+		return slog.LevelDebug, 0
+	}
+
+	suppressed, overLimit := b.count(time.Now())
+	if overLimit {
+		return slog.LevelDebug, 0
+	}
+	return level, suppressed
+}
+
+// repeats reports whether a similar warning was logged recently, and otherwise records this one.
+// Warnings are compared by their first five words, since names and numbers come later.
 func (b *logBridge) repeats(text []byte, now time.Time) bool {
 	words := bytes.Fields(text)
 	kind := string(bytes.Join(words[:min(len(words), 5)], []byte(" ")))
@@ -87,9 +92,9 @@ func (b *logBridge) repeats(text []byte, now time.Time) bool {
 	return false
 }
 
-// count reports whether a line exceeds the rate limit. For the first line of an interval, it
-// also returns how many lines the previous interval suppressed.
-func (b *logBridge) count(now time.Time) (suppressed int, quiet bool) {
+// count counts a line and reports whether it exceeds the rate limit. For the first line of an
+// interval, it also returns how many lines the previous interval suppressed.
+func (b *logBridge) count(now time.Time) (suppressed int, overLimit bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if now.Sub(b.since) >= logInterval {

@@ -2,8 +2,8 @@
 //
 // It also lets a host find out that it was removed from the fleet. A removed host's connections are
 // rejected, so it cannot be notified. Instead, a host whose heartbeats go unanswered asks at the
-// join endpoint, which needs no certificate. As for a ticket, k voters must agree, so that one
-// compromised voter cannot evict hosts.
+// join endpoint, which needs no certificate. As many voters must agree as are needed to sign a
+// command (Trust.K), so that one compromised voter cannot evict hosts.
 package departure
 
 import (

@@ -1,5 +1,9 @@
 // Package heartbeatreply answers heartbeats on a quorum member. It records what each host reports,
 // and returns the updates that the host lacks.
+//
+// In a large fleet, most heartbeats carry no news in either direction. A response can therefore
+// excuse the host from sending more for a while, which keeps the voter's idle load constant. The
+// excuse ends early if either side has news. Package quiet keeps track of the excuses.
 package heartbeatreply
 
 import (
@@ -82,7 +86,8 @@ func (r *Responder) Respond(
 
 	trust := store.Trust()
 	if req.Level < entry.RecoveryLevel && trust.Succession != nil {
-		// This host cannot accept a new root key. The warning about that must fit in a full list.
+		// The root key was replaced, but this host cannot accept a new one yet. It gets the last
+		// trust.json of the first key, and a warning, which replaces the last one in a full list.
 		trust = trust.Legacy()
 		keep := min(len(req.Warnings), rpc.MaxWarnings-1)
 		req.Warnings = append(req.Warnings[:keep], fleet.WarnRootKeyOutdated)
@@ -100,7 +105,7 @@ func (r *Responder) Respond(
 		Associations: req.Assignments != nil,
 	})
 	r.cfg.Seen.RecordInstance(peer.Node, req.Boot, peer.Source, now)
-	pulling := r.cfg.Puller.ObserveDigest(peer.Node, req.Inventory)
+	fetchingInventory := r.cfg.Puller.ObserveDigest(peer.Node, req.Inventory)
 
 	stamp := r.cfg.Member.Stamp()
 	resp := &rpc.HeartbeatResponse{
@@ -116,17 +121,20 @@ func (r *Responder) Respond(
 		NextRoot:    r.cfg.NextRoot.Pending(),
 		Level:       store.Features(),
 	}
+
 	if resp.Leader == r.cfg.Self.ID() {
-		resp.Dial = uint8(r.cfg.Reach.Of(peer.Node).Dial)
+		resp.Dial = uint8(r.cfg.Reach.Of(peer.Node).Dial) // whether the leader can connect to the host
 	}
 	if trust.NewerThan(req.TrustEpoch, req.TrustVersion) {
 		resp.Trust = trust.Raw()
 	}
+
+	// A member that was removed from the quorum gets no more Raft traffic, so it finds out here.
 	resp.Outside = req.Quorum && r.cfg.Member.Raft.Outside(peer.Node)
 	hostListComplete := r.changes.Answer(store, req, resp) // adds the host list's changes to resp
 
 	// Only a host with nothing left to exchange can be excused from heartbeats.
-	settled := hostListComplete && !pulling && isUneventful(req, resp)
+	settled := hostListComplete && !fetchingInventory && isUneventful(req, resp)
 	finish(resp, settled)
 	return resp, nil
 }
@@ -137,12 +145,14 @@ func isUneventful(req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse) bool {
 	case resp.Leader == "":
 		return false
 	case resp.Trust != nil, resp.Keys != nil:
-		return false
+		return false // the host is only now getting trust.json or the gossip keys
 	case resp.Clones != nil, resp.Starts >= fleet.UnstableStarts:
-		return false
+		return false // the host is cloned, or its agent keeps restarting
 	case req.Assignments == nil:
-		return true
+		return true // the host does not run associations
 	}
+
+	// Equal digests mean that the host has the associations that are assigned to it.
 	return resp.Assignments != nil && *resp.Assignments == *req.Assignments
 }
 
@@ -166,6 +176,8 @@ func (r *Responder) newExcuses() *quiet.Voter {
 
 // heartbeatNews returns what all hosts must learn from heartbeat responses without delay. New
 // and changed hosts can wait, because gossip spreads their addresses.
+//
+// Package quiet only compares the result with the previous one, so every field must be comparable.
 func (r *Responder) heartbeatNews() any {
 	store := r.cfg.Member.Store()
 	return struct {

@@ -1,4 +1,7 @@
 // Package linkprobe tests the host's links to the fleet, for changes to its firewall or network.
+//
+// Established connections prove nothing, because they survive most new firewall rules. The host
+// therefore opens new ones to a few other hosts, its witnesses, and asks each of them to dial back.
 package linkprobe
 
 import (
@@ -53,19 +56,23 @@ const (
 // voter, a few non-voters.
 func (p *Prober) Witnesses() netcheck.Witnesses {
 	voters := p.cfg.Self.Voters()
-	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.cfg.Self.ID() })
-	if len(others) > 0 {
-		majority := len(voters)/2 + 1
-		ownVote := len(voters) - len(others) // 1 if this host is a voter
-		return netcheck.Witnesses{Hosts: others, Need: majority - ownVote, Voter: ownVote > 0, Probe: p.probeLinks}
+	otherVoters := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.cfg.Self.ID() })
+	if len(otherVoters) > 0 {
+		// The host must reach a majority of the voters. A voter counts toward that itself.
+		need := len(voters)/2 + 1
+		isVoter := len(otherVoters) < len(voters)
+		if isVoter {
+			need--
+		}
+		return netcheck.Witnesses{Hosts: otherVoters, Need: need, Voter: isVoter, Probe: p.probeLinks}
 	}
 
 	isOffline := func(id fleet.NodeID) bool { return !p.cfg.View.Live(p.cfg.View.Heard(id)) }
-	others = slices.DeleteFunc(p.cfg.Addresses.Others(), isOffline)
-	if len(others) == 0 {
-		others = p.cfg.Addresses.Others()
+	hosts := slices.DeleteFunc(p.cfg.Addresses.Others(), isOffline)
+	if len(hosts) == 0 {
+		hosts = p.cfg.Addresses.Others() // none is known to be online, so try any
 	}
-	sample := others[:min(len(others), addressbook.MaxNeighbors)]
+	sample := hosts[:min(len(hosts), addressbook.MaxNeighbors)]
 	return netcheck.Witnesses{Hosts: sample, Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
 }
 
@@ -91,9 +98,14 @@ func (p *Prober) probeLinks(ctx context.Context, witness fleet.NodeID) netcheck.
 	var working netcheck.Set
 	to := rpc.Agent(witness)
 	resp, err := rpc.MethodDialBack.Call(ctx, client, to, &rpc.Empty{})
-	working[netcheck.OutboundTCP] = connected.Load() // also works if the peer's release lacks the method
+
+	// The dial alone proves the outbound link. The call can still fail, for example if the
+	// witness's release lacks the method.
+	working[netcheck.OutboundTCP] = connected.Load()
+
+	// A non-voter may accept no connections at all. A quorum member can still ask it to dial back,
+	// over the connection that the witness has opened.
 	if m := p.cfg.Member(); m != nil && !connected.Load() && !slices.Contains(p.cfg.Self.Voters(), witness) {
-		// An outbound-only host is reached over the connection that it opened.
 		resp, err = rpc.MethodDialBack.Call(ctx, m.RPC, to, &rpc.Empty{})
 	}
 	if err == nil {

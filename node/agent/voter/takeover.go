@@ -1,6 +1,7 @@
 package voter
 
-// Before a voter leaves, a remaining one copies what the voters store outside the log.
+// The audit trail and the archived command results are files outside the Raft log, so a voter may
+// have the only copy of some. Before it leaves the quorum, a remaining voter copies what it lacks.
 
 import (
 	"context"
@@ -10,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/errno"
+	"fleet/raftfsm/state"
 )
 
 // takeOverTime bounds one attempt of TakeOver.
@@ -31,52 +33,74 @@ func (v *Voter) TakeOver(ctx context.Context) error {
 // CopyFiles copies the audit trail and the archived command results that this host lacks. It fails
 // unless this host then has all that the given voters can read.
 func (v *Voter) CopyFiles(ctx context.Context, from []fleet.NodeID) error {
-	store, err := v.Control.Read(ctx, false)
+	const stale = false
+	store, err := v.Control.Read(ctx, stale)
 	if err != nil {
 		return err
 	}
 
-	unwritable := func(err error) error {
-		return fleet.Errorf(fleet.Conflict, "%s cannot store the audit trail and command results: %v", v.Name(), err).
-			WithHint("free space on that host or repair its disk, then run the command again")
-	}
-	unfinished := func(source string) error {
-		return fleet.Errorf(fleet.Unavailable, "%s has not finished copying the audit trail and command results from %s",
-			v.Name(), source).
-			WithHint("run the command again; to replace a faulty voter without its files, stop its agent first")
+	if err := v.copyAuditTrail(ctx, store, from); err != nil {
+		return err
 	}
 
-	missed := v.audit.Complete(ctx)
-	if err := v.audit.Err(); err != nil {
-		return unwritable(err)
-	}
-	if ctx.Err() != nil {
-		return unfinished("the other voters")
-	}
-	for _, id := range from {
-		if slices.Contains(missed, id) {
-			return unfinished(store.NodeName(id))
+	const noLimit, fromNewest = 0, ""
+	for _, c := range store.Commands(noLimit, fromNewest) {
+		if c.History == nil {
+			continue // not archived
 		}
-	}
-
-	// Ask one voter after another for each archive, until this host has it.
-	for _, c := range store.Commands(0, "") {
-		for _, id := range from {
-			if c.History == nil || v.histories.Has(c.History.Digest) {
-				break
-			}
-
-			err := v.Control.CopyHistory(ctx, c, id)
-			if errno.Is(err, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EROFS) {
-				return unwritable(err)
-			}
-
-			// A lost archive must not block the change.
-			lost := fleet.KindOf(err) == fleet.NotFound || fleet.KindOf(err) == fleet.Corrupt
-			if err != nil && !lost {
-				return unfinished(store.NodeName(id))
-			}
+		if err := v.copyArchive(ctx, store, c, from); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// copyAuditTrail fills the gaps in this host's audit trail. It fails if one of the required voters
+// could not be asked.
+func (v *Voter) copyAuditTrail(ctx context.Context, store *state.Store, required []fleet.NodeID) error {
+	missedVoters := v.audit.Complete(ctx)
+	if err := v.audit.Err(); err != nil {
+		return v.unwritableError(err)
+	}
+	if ctx.Err() != nil {
+		return v.unfinishedError("the other voters")
+	}
+
+	for _, id := range required {
+		if slices.Contains(missedVoters, id) {
+			return v.unfinishedError(store.NodeName(id))
+		}
+	}
+	return nil
+}
+
+// copyArchive asks one voter after another for a command's archive, until this host has it. It also
+// succeeds if none has an intact copy, because a lost archive must not block the change of voters.
+func (v *Voter) copyArchive(ctx context.Context, store *state.Store, c *fleet.Command, from []fleet.NodeID) error {
+	for _, id := range from {
+		if v.histories.Has(c.History.Digest) {
+			return nil
+		}
+
+		err := v.Control.CopyHistory(ctx, c, id)
+		if errno.Is(err, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EROFS) {
+			return v.unwritableError(err)
+		}
+		lost := fleet.KindOf(err) == fleet.NotFound || fleet.KindOf(err) == fleet.Corrupt
+		if err != nil && !lost {
+			return v.unfinishedError(store.NodeName(id))
+		}
+	}
+	return nil
+}
+
+func (v *Voter) unwritableError(err error) error {
+	return fleet.Errorf(fleet.Conflict, "%s cannot store the audit trail and command results: %v", v.Name(), err).
+		WithHint("free space on that host or repair its disk, then run the command again")
+}
+
+func (v *Voter) unfinishedError(source string) error {
+	return fleet.Errorf(fleet.Unavailable, "%s has not finished copying the audit trail and command results from %s",
+		v.Name(), source).
+		WithHint("run the command again; to replace a faulty voter without its files, stop its agent first")
 }
