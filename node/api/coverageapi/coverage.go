@@ -1,5 +1,9 @@
 package coverageapi
 
+// Standing work is what the fleet keeps doing without an operator, such as maintenance windows and
+// associations. A survey computes, from one state, which hosts each piece of it covers. A preview
+// compares the surveys of the states before and after a change.
+
 import (
 	"context"
 	"encoding/json"
@@ -30,7 +34,8 @@ func (h *Handlers) DescribeCoverage(ctx context.Context, c *apicall.Call, store 
 	seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return h.Control.Presence(ctx) })
 	agentTooOld := func(id fleet.NodeID) bool {
 		host := seen()[id]
-		return !host.LastSeen.IsZero() && !host.Associations
+		hasReported := !host.LastSeen.IsZero()
+		return hasReported && !host.Associations
 	}
 
 	survey, err := coverage.New(ctx, store, in, req.Type, req.Name)
@@ -50,16 +55,22 @@ func (h *Handlers) DescribeCoverage(ctx context.Context, c *apicall.Call, store 
 		}
 
 		needsAssociations := w.Type.Name == fleet.AssociationType || w.Type.Name == fleet.RecordingPolicyType
-		view := survey.View(w, c.Scope.Sees, func(id fleet.NodeID) string {
+
+		// obstacleOn returns a reason, unknown to the survey, why the work cannot run on a host, or "".
+		obstacleOn := func(id fleet.NodeID) string {
 			if needsAssociations && agentTooOld(id) {
 				return "the agent needs an upgrade"
 			}
-			if store.PausedSince() != 0 && w.Owned && w.Type.Name != fleet.NotificationType {
+			fleetPaused := store.PausedSince() != 0
+			pausable := w.Owned && w.Type.Name != fleet.NotificationType
+			if fleetPaused && pausable {
 				return engine.ErrPaused.Error()
 			}
 			return ""
-		})
-		view.Warnings, _ = silences.Split(view.Warnings)
+		}
+
+		view := survey.View(w, c.Scope.Sees, obstacleOn)
+		view.Warnings, _ = silences.Split(view.Warnings) // drop the silenced ones
 		result.Coverage = append(result.Coverage, view)
 	}
 	return result, nil
@@ -83,11 +94,12 @@ func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state
 		return nil, err
 	}
 
-	current, err := coverage.New(ctx, before, in, "", "")
+	const anyType, anyName = "", ""
+	current, err := coverage.New(ctx, before, in, anyType, anyName)
 	if err != nil {
 		return nil, err
 	}
-	proposed, err := coverage.New(ctx, after, in, "", "")
+	proposed, err := coverage.New(ctx, after, in, anyType, anyName)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +108,7 @@ func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state
 	if err != nil {
 		return nil, err
 	}
-	consequences = append(consequences, leftBehind(c.Scope, before, after, req.Changes, in.Stamp)...)
+	consequences = append(consequences, revocationEffects(c.Scope, before, after, req.Changes, in.Stamp)...)
 	return &fleet.PreviewChangesResult{Consequences: consequences}, nil
 }
 
@@ -126,19 +138,15 @@ func (h *Handlers) visibleConsequences(ctx context.Context, sc *scope.Scope,
 	return consequences, nil
 }
 
-// leftBehind returns what revocations do to open work, and what the revoked people created.
-func leftBehind(sc *scope.Scope, before, after *state.Store, changes []fleet.ProposedChange, now int64) []fleet.Consequence {
+// revocationEffects returns what revocations do to unfinished commands and executions. A caller who
+// may read everything also gets the objects that the revoked people created.
+func revocationEffects(sc *scope.Scope, before, after *state.Store, changes []fleet.ProposedChange, now int64) []fleet.Consequence {
 	var created []fleet.Consequence
-	for _, change := range changes {
-		var req fleet.RevokeLeaseRequest // it also reads the Name of a DeleteOperatorRequest
-		if json.Unmarshal(change.Body, &req) != nil || !sc.All {
-			continue
-		}
-		name := fleet.OperatorName(req.Name)
-		deletesOperator := change.Operation == ops.DeleteOperator.Name && after.Operator(name) == nil
-		revokesPerson := change.Operation == ops.RevokeLease.Name && req.Person
-		if deletesOperator || revokesPerson {
-			created = append(created, review.Created(before.View, after.View, name, now)...)
+	if sc.All {
+		for _, change := range changes {
+			if name, ok := revokedPerson(change, after); ok {
+				created = append(created, review.Created(before.View, after.View, name, now)...)
+			}
 		}
 	}
 
@@ -147,4 +155,22 @@ func leftBehind(sc *scope.Scope, before, after *state.Store, changes []fleet.Pro
 		Execution: func(e *fleet.Execution) bool { return raftfsm.ReadsExecution(before.View, sc.By, e) },
 	})
 	return append(open, created...)
+}
+
+// revokedPerson returns the operator whom a change deletes, or the person whose logins it revokes.
+func revokedPerson(change fleet.ProposedChange, after *state.Store) (name fleet.OperatorName, ok bool) {
+	// A DeleteOperatorRequest has the same field Name, so one type decodes both requests.
+	var req fleet.RevokeLeaseRequest
+	if err := json.Unmarshal(change.Body, &req); err != nil {
+		return "", false
+	}
+	name = fleet.OperatorName(req.Name)
+
+	switch change.Operation {
+	case ops.DeleteOperator.Name:
+		return name, after.Operator(name) == nil // the operator remains if the change was rejected
+	case ops.RevokeLease.Name:
+		return name, req.Person
+	}
+	return "", false
 }

@@ -54,7 +54,7 @@ func (h *Handlers) DescribeDependents(_ context.Context, c *apicall.Call, store 
 	list.addLeases()
 	list.addProviders()
 	list.addActivations()
-	list.found = append(list.found, h.approvedBy(c.Scope, store, o)...)
+	list.found = append(list.found, h.approverDependents(c.Scope, store, o)...)
 	return &fleet.DescribeDependentsResult{Dependents: list.found}, nil
 }
 
@@ -74,7 +74,8 @@ func (l *dependentList) add(typ, name string, visible bool) {
 	l.found = append(l.found, fleet.Dependent{Type: typ, Name: name})
 }
 
-// isOwner reports whether the operator is the owner that was recorded by name at time stamp.
+// isOwner reports whether the operator owns an object that was stored at stamp with name as its
+// owner. The name is not enough, because it may have belonged to an earlier operator.
 func (l *dependentList) isOwner(name fleet.OperatorName, stamp int64) bool {
 	return name == l.operator.Name && l.store.Owner(name, stamp) != nil
 }
@@ -169,21 +170,33 @@ func (l *dependentList) addActivations() {
 	}
 }
 
-// approvedBy returns the roles and runbooks that have an operator among their approvers.
-func (h *Handlers) approvedBy(sc *scope.Scope, store *state.Store, o *fleet.Operator) (all []fleet.Dependent) {
-	add := func(typ, name string, a *fleet.Approvers) {
-		if a == nil || o.Service() || !policy.IsApprover(a, o) {
+// countOtherApprovers returns how many operators apart from o could approve a request now.
+func (h *Handlers) countOtherApprovers(store *state.Store, approvers *fleet.Approvers, o *fleet.Operator) int {
+	count := 0
+	for _, other := range store.Operators() {
+		if other.Name == o.Name || other.Service() {
+			continue
+		}
+		expired := other.Over(h.Now().UnixNano())
+		if !expired && policy.IsApprover(approvers, other) {
+			count++
+		}
+	}
+	return count
+}
+
+// approverDependents returns the roles and runbooks that have an operator among their approvers.
+func (h *Handlers) approverDependents(sc *scope.Scope, store *state.Store, o *fleet.Operator) (all []fleet.Dependent) {
+	add := func(typ, name string, approvers *fleet.Approvers) {
+		if approvers == nil || o.Service() || !policy.IsApprover(approvers, o) {
 			return
 		}
-		others := slices.DeleteFunc(store.Operators(), func(other *fleet.Operator) bool {
-			canApprove := !other.Service() && !other.Over(h.Now().UnixNano()) && policy.IsApprover(a, other)
-			return other.Name == o.Name || !canApprove
-		})
+		others := h.countOtherApprovers(store, approvers, o)
 
 		d := fleet.Dependent{Type: "approver of " + strings.ToLower(typ), Name: scope.HiddenName}
 		if sc.SeesDefinition(typ, name) {
 			d.Name = name
-			d.Reason = fmt.Sprintf("other approvers: %d, required: %d", len(others), a.Required)
+			d.Reason = fmt.Sprintf("other approvers: %d, required: %d", others, approvers.Required)
 		}
 		if !slices.Contains(all, d) {
 			all = append(all, d)
@@ -195,7 +208,7 @@ func (h *Handlers) approvedBy(sc *scope.Scope, store *state.Store, o *fleet.Oper
 	}
 
 	for _, d := range store.Definitions(fleet.RunbookType, "", "", 0) {
-		version := d.Select("")
+		version := d.Select("") // the default version
 		if version == nil {
 			continue
 		}

@@ -36,15 +36,7 @@ func (h *Handlers) DescribeExecutions(ctx context.Context, c *apicall.Call, stor
 			req.ExecutionId, minIDPrefix)
 	}
 
-	var found []*state.Execution
-	if e := store.Execution(req.ExecutionId); e != nil {
-		found = append(found, e)
-	} else {
-		found = store.Executions()
-	}
-	found = slices.DeleteFunc(found, func(e *state.Execution) bool {
-		return !executionMatches(store.View, e, req) || !c.Scope.SeesExecution(e)
-	})
+	found := matchingExecutions(c.Scope, store, req)
 	if req.ExecutionId != "" && len(found) == 0 {
 		return nil, state.ExecutionNotFound(req.ExecutionId)
 	}
@@ -57,6 +49,7 @@ func (h *Handlers) DescribeExecutions(ctx context.Context, c *apicall.Call, stor
 		return nil, err
 	}
 
+	// Only a pending approval needs the hosts that are eligible as voters, so do not ask otherwise.
 	in := engine.Input{Time: h.Now().UnixNano(), Stamp: h.FleetTime().UnixNano()}
 	if slices.ContainsFunc(page, func(e *state.Execution) bool { return awaitsApproval(store.View, e) }) {
 		if in.Eligible, err = h.Control.Eligible(ctx); err != nil {
@@ -76,6 +69,21 @@ func (h *Handlers) DescribeExecutions(ctx context.Context, c *apicall.Call, stor
 		result.Executions = append(result.Executions, view)
 	}
 	return result, nil
+}
+
+// matchingExecutions returns the visible executions that pass the filters of a request.
+func matchingExecutions(sc *scope.Scope, store *state.Store, req *fleet.DescribeExecutionsRequest) []*state.Execution {
+	// A full ID can be looked up. A prefix, or no ID, requires a scan.
+	var candidates []*state.Execution
+	if e := store.Execution(req.ExecutionId); e != nil {
+		candidates = append(candidates, e)
+	} else {
+		candidates = store.Executions()
+	}
+
+	return slices.DeleteFunc(candidates, func(e *state.Execution) bool {
+		return !executionMatches(store.View, e, req) || !sc.SeesExecution(e)
+	})
 }
 
 // executionMatches reports whether an execution passes the filters of a request.
@@ -173,11 +181,11 @@ func stepView(sc *scope.Scope, e *state.Execution, i int) fleet.StepView {
 	}
 	if cmd := sc.Store.Command(step.Command); cmd != nil {
 		view.CommandHidden = sc.PortionOf(cmd) == nil
-		view.Reason = strings.Trim(view.Reason+"; "+delays(sc, cmd), "; ")
+		view.Reason = strings.Trim(view.Reason+"; "+delays(sc, cmd), "; ") // either part can be empty
 	}
-	if step.Action != "" {
+	if inRunbook := step.Action != ""; inRunbook {
 		view.Action = step.FullAction()
-		view.Attempt = step.Attempt + 1
+		view.Attempt = step.Attempt + 1 // stored from 0, shown from 1
 		view.Cleanup = step.SurvivesStop()
 	}
 
@@ -190,7 +198,7 @@ func stepView(sc *scope.Scope, e *state.Execution, i int) fleet.StepView {
 	if children := step.Children; children != nil {
 		view.Runbook = fmt.Sprintf("%s:%d", children.Runbook, children.Version)
 		if started := counts.Succeeded + counts.Failed + counts.Running; started > 0 {
-			view.Child = fleet.ChildID(e.ID, i, 0)
+			view.Child = fleet.ChildID(e.ID, i, 0) // the first child run
 		}
 	}
 	return view
@@ -200,6 +208,8 @@ func stepView(sc *scope.Scope, e *state.Execution, i int) fleet.StepView {
 func delays(sc *scope.Scope, cmd *fleet.Command) string {
 	const maxReasons = 3
 
+	// The state has a condition for each delayed host. Its key ends with the host's ID, and its
+	// value is the reason. The host's invocation shows whether the delay still applies.
 	prefix := state.InvocationKey(state.PatchDelayPrefix, cmd.ID, "")
 	hosts := map[string][]string{} // names, by reason
 	for _, c := range sc.Store.Conditions(prefix) {

@@ -31,14 +31,18 @@ func (h *Handlers) DescribeRunbooks(_ context.Context, c *apicall.Call, store *s
 
 	page, next, err := paging.Of(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, runbooksPage)
 	result := &fleet.DescribeRunbooksResult{Runbooks: []fleet.RunbookView{}, NextToken: next}
+	if err != nil {
+		return result, err
+	}
+
 	for _, d := range page {
 		result.Runbooks = append(result.Runbooks, h.runbookView(c.Scope, store.View, d))
 	}
-	return result, err
+	return result, nil
 }
 
 func (h *Handlers) runbookView(sc *scope.Scope, v state.View, d *fleet.Definition) fleet.RunbookView {
-	version := d.Select("")
+	version := d.Select("") // the default version
 	view := fleet.RunbookView{
 		Name:      d.Name,
 		Version:   version.N,
@@ -48,6 +52,8 @@ func (h *Handlers) runbookView(sc *scope.Scope, v state.View, d *fleet.Definitio
 		Paused:    v.Paused(d.Type, d.Name),
 		Host:      version.Attributes[runbook.HostAttribute],
 	}
+
+	// The attribute is a host's ID. If possible, show the name of that host, or of its replacement.
 	if id := v.Successor(fleet.NodeID(view.Host)); v.Node(id) != nil && sc.Sees(id) {
 		view.Host = v.Node(id).Name
 	}
@@ -55,17 +61,25 @@ func (h *Handlers) runbookView(sc *scope.Scope, v state.View, d *fleet.Definitio
 		view.Problem = err.Error()
 	}
 
+	if last := lastVisibleRun(sc, v, d); last != nil {
+		view.Last = new(View(sc, last))
+		view.Last.Steps = []fleet.StepView{} // a listing has only the summary
+	}
+	return view
+}
+
+// lastVisibleRun returns the newest run of a runbook that the caller may read, or nil. A run that
+// was started by another run of the same runbook is only a part of that one, and does not count.
+func lastVisibleRun(sc *scope.Scope, v state.View, d *fleet.Definition) *state.Execution {
 	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool {
 		parent := v.Execution(e.Parent())
 		ownChild := parent != nil && parent.Type == d.Type && parent.Name == d.Name
 		return ownChild || !sc.SeesExecution(e)
 	})
-	if len(runs) > 0 {
-		last := slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(a.Created, b.Created) })
-		view.Last = new(View(sc, last))
-		view.Last.Steps = []fleet.StepView{}
+	if len(runs) == 0 {
+		return nil
 	}
-	return view
+	return slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(a.Created, b.Created) })
 }
 
 // addRunbookContent fills in the fields that come from the parsed runbook. It returns the first
@@ -93,8 +107,10 @@ func (h *Handlers) addRunbookContent(sc *scope.Scope, v state.View, view *fleet.
 		}
 	}
 
+	// A delegated runbook is pinned to exact versions of what it refers to. Those can outlive the
+	// version labels in its text, which missingReference would report as missing.
 	if view.Delegated {
-		return nil // its references are pinned, and a pinned version can outlive its version label
+		return nil
 	}
 	return missingReference(v, book)
 }
@@ -130,7 +146,8 @@ func StartOf(v state.View, e *state.Execution) *entry.SignalV1 {
 // addRequest adds the request that started an execution to its view.
 func addRequest(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	view.Role = e.Role
-	if e.Sequence == 0 && awaitsApproval(sc.Store.View, e) {
+	unprocessed := e.Sequence == 0 // the engine has not updated the execution yet
+	if unprocessed && awaitsApproval(sc.Store.View, e) {
 		view.Status = fleet.ExecutionWaiting
 	}
 
@@ -156,12 +173,18 @@ func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	}
 
 	// All values share one namespace: NAME is a parameter, variable:NAME a variable, and STEP.NAME an output.
+	// Each filter reports whether a value is of its kind, and returns the name under which to show it.
 	outputs := engine.OutputNames(sc.Store.View, &e.Execution)
-	view.Run.Parameters = engine.Texts(e.Run, func(name string) (string, bool) { return name, !strings.ContainsAny(name, ".:") })
-	view.Run.Variables = engine.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") })
-	view.Run.Outputs = engine.Texts(e.Run, func(name string) (string, bool) { return name, slices.Contains(outputs, name) })
+	asParameter := func(name string) (string, bool) { return name, !strings.ContainsAny(name, ".:") }
+	asVariable := func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") }
+	asOutput := func(name string) (string, bool) { return name, slices.Contains(outputs, name) }
+
+	view.Run.Parameters = engine.Texts(e.Run, asParameter)
+	view.Run.Variables = engine.Texts(e.Run, asVariable)
+	view.Run.Outputs = engine.Texts(e.Run, asOutput)
+
 	for _, v := range e.Run.Values {
-		if strings.HasPrefix(v.JSON, "[") {
+		if isList := strings.HasPrefix(v.JSON, "["); isList {
 			view.Run.Lists = append(view.Run.Lists, v.Name)
 		}
 	}
@@ -178,6 +201,8 @@ func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	}
 }
 
+// approvalView describes an execution's request for approval, or returns nil if it has none. If
+// the request is waiting and the caller cannot answer it, Obstacle is the reason.
 func approvalView(sc *scope.Scope, e *state.Execution, in engine.Input, detailed bool) *fleet.ApprovalView {
 	view := engine.Approval(sc.Store.View, e, in, detailed)
 	if view == nil || !view.Waiting {

@@ -21,6 +21,10 @@ const slowStep = 5 * time.Second
 
 // addIterations adds each step's iteration to the view. It does nothing if the runbook version
 // has been removed.
+//
+// view.Steps is a flat history, with an entry for each time that a step ran. For a loop L with the
+// steps A and B, it could be L, A, B, A, B. The last four entries then get the position of L as
+// their Loop, and the iterations 1, 1, 2 and 2.
 func addIterations(v state.View, view *fleet.ExecutionView, e *state.Execution) {
 	if !slices.ContainsFunc(view.Steps, func(s fleet.StepView) bool { return s.Action == runbook.ActionLoop }) {
 		return
@@ -34,27 +38,33 @@ func addIterations(v state.View, view *fleet.ExecutionView, e *state.Execution) 
 		return
 	}
 
-	number := map[*runbook.Step]int{}    // position of each step's latest run in view.Steps, from 1
+	position := map[*runbook.Step]int{}  // of each step's latest entry in view.Steps, from 1
 	iteration := map[*runbook.Step]int{} // current iteration of each loop
 	for i := range view.Steps {
-		step := &view.Steps[i]
-		s := book.Step(step.Task)
-		number[s] = i + 1
-		iteration[s] = 0 // a loop that is entered again counts from the start
-		if s == nil || s.Loop == nil {
+		entry := &view.Steps[i]
+		step := book.Step(entry.Task)
+		if step == nil {
+			continue
+		}
+		position[step] = i + 1
+		iteration[step] = 0 // a loop that is entered again counts from the start
+
+		loop := step.Loop // the loop that contains the step
+		if loop == nil {
 			continue
 		}
 
 		// An iteration begins with the first step of the body, unless that is a retry.
-		if s == s.Loop.Body && step.Attempt == 1 {
-			iteration[s.Loop]++
+		if step == loop.Body && entry.Attempt == 1 {
+			iteration[loop]++
 		}
-		step.Loop = number[s.Loop]
-		step.Iteration = iteration[s.Loop]
+		entry.Loop = position[loop]
+		entry.Iteration = iteration[loop]
 	}
 }
 
-// addOffline names the offline hosts that the current step of a run waits for.
+// addOffline names the offline hosts that the current step of a run waits for, and the time at
+// which it stops waiting. Hosts that the caller may not read are only counted.
 func (h *Handlers) addOffline(ctx context.Context, sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	if e.Run == nil || len(e.Steps) == 0 {
 		return
@@ -69,16 +79,16 @@ func (h *Handlers) addOffline(ctx context.Context, sc *scope.Scope, view *fleet.
 		return
 	}
 
-	heard, err := h.Cluster.Recent(ctx)
+	cluster, err := h.Cluster.Recent(ctx)
 	if err != nil {
 		return // show the run without its offline hosts
 	}
 
 	offline := new(fleet.OfflineHosts)
-	until := cmd.NotAfter
+	until := cmd.NotAfter // the deadline for delivery
 	for _, row := range store.Invocations(cmd.ID) {
 		id := cmd.Targets[row.Index]
-		if row.State.Final() || heard.Ping(id) != fleet.PingConnectionLost {
+		if row.State.Final() || cluster.Ping(id) != fleet.PingConnectionLost {
 			continue
 		}
 		offline.Count++
@@ -91,6 +101,8 @@ func (h *Handlers) addOffline(ctx context.Context, sc *scope.Scope, view *fleet.
 			offline.Names = append(offline.Names, cmp.Or(sc.Row(id).Name, string(id)))
 		}
 	}
+
+	// The step's own deadline ends the wait sooner, but it never interrupts a package installation.
 	if step.Deadline != 0 && !step.Installs {
 		until = min(until, step.Deadline)
 	}

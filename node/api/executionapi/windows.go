@@ -26,10 +26,15 @@ func (h *Handlers) DescribeWindows(_ context.Context, c *apicall.Call, store *st
 
 	page, next, err := paging.Of(windows, func(d *fleet.Definition) string { return d.Name }, req.NextToken, windowsPage)
 	result := &fleet.DescribeWindowsResult{Windows: []fleet.WindowView{}, NextToken: next}
-	for _, d := range page {
-		result.Windows = append(result.Windows, h.windowView(c.Scope, store.View, d, req.Name != ""))
+	if err != nil {
+		return result, err
 	}
-	return result, err
+
+	countHosts := req.Name != "" // only for a single window
+	for _, d := range page {
+		result.Windows = append(result.Windows, h.windowView(c.Scope, store.View, d, countHosts))
+	}
+	return result, nil
 }
 
 func (h *Handlers) windowView(sc *scope.Scope, v state.View, d *fleet.Definition, countHosts bool) fleet.WindowView {
@@ -73,6 +78,7 @@ func (h *Handlers) windowView(sc *scope.Scope, v state.View, d *fleet.Definition
 	return view
 }
 
+// recency orders runs by their creation, except that an open run is the most recent.
 func recency(e *state.Execution) uint64 {
 	if e.Open() {
 		return math.MaxUint64

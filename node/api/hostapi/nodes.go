@@ -58,18 +58,12 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Removed and PingStatus are mutually exclusive")
 	}
 
-	all := c.Scope.Enrolled()
 	if req.Removed {
-		all = c.Scope.Removed()
 		req.Brief = true // removed hosts have no live status
 	}
-	nodes := store.NodesAfter // PageOfNodes leaves out the hidden ones
-	if len(req.Nodes) > 0 || req.Removed {
-		named, err := all.Lookup(req.Nodes)
-		if err != nil {
-			return nil, err
-		}
-		nodes = func(string) iter.Seq[*fleet.Node] { return slices.Values(named) }
+	nodes, err := candidateNodes(c, store, req)
+	if err != nil {
+		return nil, err
 	}
 
 	if len(req.Labels) > maxFilters || len(req.PingStatus) > maxFilters {
@@ -79,6 +73,7 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Brief and PingStatus are mutually exclusive")
 	}
 
+	// The live status comes from the other voters. A brief listing does without it.
 	cluster := &clusterview.View{}
 	if !req.Brief {
 		if cluster, err = h.Cluster.ForPage(ctx, req.NextToken); err != nil {
@@ -99,6 +94,7 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 		v.Replaces = c.Scope.Mention(v.Replaces)
 		v.ReachVia = c.Scope.Mention(v.ReachVia)
 		if req.Brief {
+			// nodeView derived these from the empty view, so they mean nothing.
 			v.Role, v.PingStatus, v.Reach, v.ReachVia = "", "", "", ""
 		}
 		if h.Facts != nil {
@@ -110,6 +106,24 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 		result.Nodes = append(result.Nodes, v)
 	}
 	return result, nil
+}
+
+// candidateNodes returns the hosts to page through, in the form that Scope.PageOfNodes takes. That
+// skips hidden hosts and those of earlier pages, so the candidates may include both.
+func candidateNodes(c *apicall.Call, store *state.Store, req *fleet.DescribeNodesRequest) (func(after string) iter.Seq[*fleet.Node], error) {
+	if len(req.Nodes) == 0 && !req.Removed {
+		return store.NodesAfter, nil
+	}
+
+	registry := c.Scope.Enrolled()
+	if req.Removed {
+		registry = c.Scope.Removed()
+	}
+	found, err := registry.Lookup(req.Nodes) // all of them, if none is named
+	if err != nil {
+		return nil, err
+	}
+	return func(string) iter.Seq[*fleet.Node] { return slices.Values(found) }, nil
 }
 
 func removedView(r *fleet.Removal) *fleet.RemovedView {

@@ -25,7 +25,7 @@ func onlyOwner(ctx context.Context) error {
 		conn = limited.Conn
 	}
 	if adminpipe.Carries(conn) {
-		return nil
+		return nil // on Windows, only administrators can open the pipe
 	}
 
 	unix, ok := conn.(*net.UnixConn)

@@ -1,5 +1,12 @@
 package scope
 
+// Events are derived from the lines of the audit trail, which can name any host. For a caller whose
+// roles have limits, this file first redacts the parsed record, and then derives the events from
+// what is left.
+//
+// A line outlives the command or execution that it describes. While that object is in the state, it
+// determines what the caller may read. Once it is pruned, the record's own details have to do.
+
 import (
 	"cmp"
 	"fmt"
@@ -36,7 +43,7 @@ func (s *Scope) Events(line []byte) ([]events.Event, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !s.narrow(l.Subject(), l.Record) {
+	if !s.redact(l.Subject(), l.Record) {
 		return nil, nil
 	}
 
@@ -48,9 +55,9 @@ func (s *Scope) Events(line []byte) ([]events.Event, error) {
 	return all, nil
 }
 
-// narrow reports whether the caller may read a record's events, and redacts the parts that
-// they may not read, in place. Each of the narrow methods below does both for one subject.
-func (s *Scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
+// redact reports whether the caller may read a record's events, and redacts the parts that
+// they may not read, in place. Each of the redact methods below does both for one subject.
+func (s *Scope) redact(subject events.Subject, r *fleet.AuditRecord) bool {
 	switch subject {
 	case events.AboutHost:
 		return true // each event is checked by its host
@@ -59,21 +66,21 @@ func (s *Scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 	case events.AboutParameter:
 		return s.SeesDefinition(definition.Parameter, r.Target)
 	case events.AboutWarning:
-		return s.narrowWarning(r)
+		return s.redactWarning(r)
 	case events.AboutPatchRun:
-		return s.narrowPatchRun(r)
+		return s.redactPatchRun(r)
 	case events.AboutWindow, events.AboutUpcoming:
 		return s.SeesDefinition(fleet.WindowType, r.Target)
 	case events.AboutExecution:
-		return s.narrowExecution(r)
+		return s.redactExecution(r)
 	case events.AboutCommand, events.AboutSession:
-		return s.narrowCommand(r, subject)
+		return s.redactCommand(r, subject)
 	}
 	return false
 }
 
-// narrowWarning shows owners the warnings about their own work, without the hosts and causes.
-func (s *Scope) narrowWarning(r *fleet.AuditRecord) bool {
+// redactWarning shows owners the warnings about their own work, without the hosts and causes.
+func (s *Scope) redactWarning(r *fleet.AuditRecord) bool {
 	if !s.IsCaller(fleet.OperatorName(r.Detail["Owner"]), r.Time) {
 		return false
 	}
@@ -93,10 +100,10 @@ func (s *Scope) IsCaller(name fleet.OperatorName, at string) bool {
 	return t.UnixMilli() >= since.UnixMilli() // the precision of audit lines
 }
 
-// narrowExecution redacts an execution record. Like DescribeExecutions, it keeps the counts.
-// Those determine which listed hosts failed and which were offline, so a hidden host becomes
-// an empty entry.
-func (s *Scope) narrowExecution(r *fleet.AuditRecord) bool {
+// redactExecution redacts an execution record. Like DescribeExecutions, it keeps the counts of
+// hosts. The record has one list for the failed and the offline hosts, which readers divide by
+// those counts. So a hidden host is blanked instead of removed, and the others keep their positions.
+func (s *Scope) redactExecution(r *fleet.AuditRecord) bool {
 	e := &fleet.Execution{ID: r.Detail["Execution"], Type: r.Detail["Type"], Name: r.Target, Role: r.Detail["Role"]}
 	stored := s.Store.Execution(e.ID)
 	if stored != nil { // only the stored execution has the step approvers and the parent run
@@ -106,14 +113,17 @@ func (s *Scope) narrowExecution(r *fleet.AuditRecord) bool {
 		return false
 	}
 
-	// The record still shows who started an execution that has been pruned.
-	started := stored == nil && s.IsCaller(fleet.OperatorName(r.Detail["StartedBy"]), r.Time)
 	for i, h := range r.Hosts {
 		if !s.Sees(h.ID) {
 			r.Hosts[i] = fleet.AuditHost{}
 		}
 	}
-	return started || raftfsm.ReadsExecution(s.Store.View, s.By, e)
+
+	// The record still shows who started an execution that has been pruned.
+	if stored == nil && s.IsCaller(fleet.OperatorName(r.Detail["StartedBy"]), r.Time) {
+		return true
+	}
+	return raftfsm.ReadsExecution(s.Store.View, s.By, e)
 }
 
 // sentRecorded reports whether the caller sent the command of a record. cmd is nil if it was pruned.
@@ -125,9 +135,9 @@ func (s *Scope) sentRecorded(cmd *fleet.Command, r *fleet.AuditRecord) bool {
 	return s.IsCaller(r.Operator, requested) || s.IsCaller(r.Parent, requested)
 }
 
-// narrowCommand reduces a record to the visible targets. Once the command is pruned, only the
+// redactCommand reduces a record to the visible targets. Once the command is pruned, only the
 // hosts that the record names are known, and their number is not.
-func (s *Scope) narrowCommand(r *fleet.AuditRecord, subject events.Subject) bool {
+func (s *Scope) redactCommand(r *fleet.AuditRecord, subject events.Subject) bool {
 	cmd := s.Store.Command(fleet.CommandID(r.Target))
 	if s.May.Unlimited(policy.ReadCommands) || s.sentRecorded(cmd, r) {
 		return true
@@ -138,14 +148,17 @@ func (s *Scope) narrowCommand(r *fleet.AuditRecord, subject events.Subject) bool
 	if session {
 		kind.document = entry.SessionDocument
 	}
-	covered := s.commandTest(kind)
+	readableOn := s.commandTest(kind)
 	namedHosts := len(r.Hosts)
-	r.Hosts = slices.DeleteFunc(r.Hosts, func(h fleet.AuditHost) bool { return !covered(h.ID) })
+	r.Hosts = slices.DeleteFunc(r.Hosts, func(h fleet.AuditHost) bool { return !readableOn(h.ID) })
+
+	// These records are only about the hosts that they name.
 	if session || r.Action == fleet.ActionHostResult {
 		return len(r.Hosts) > 0
 	}
 
-	p := s.PortionOf(cmd)
+	// The others describe the whole command, and name only some of its targets.
+	p := s.PortionOf(cmd) // nil if the command is pruned, or has no visible target
 	if p == nil && len(r.Hosts) == 0 {
 		return false
 	}
@@ -153,13 +166,13 @@ func (s *Scope) narrowCommand(r *fleet.AuditRecord, subject events.Subject) bool
 	if p != nil && !p.HidesTargets() {
 		return true
 	}
-	return s.narrowCounts(r, p, namedHosts)
+	return s.redactCounts(r, p, namedHosts)
 }
 
-// narrowCounts replaces or removes the counts of a command's record, which may include hidden
+// redactCounts replaces or removes the counts of a command's record, which may include hidden
 // targets. p is nil if the visible targets are unknown. namedHosts is the number of hosts that the
 // record named before the hidden ones were removed.
-func (s *Scope) narrowCounts(r *fleet.AuditRecord, p *Portion, namedHosts int) bool {
+func (s *Scope) redactCounts(r *fleet.AuditRecord, p *Portion, namedHosts int) bool {
 	total, _ := strconv.Atoi(r.Detail["HostCount"])
 	succeeded, _ := strconv.Atoi(r.Detail["Succeeded"])
 	delete(r.Detail, "HostCount")
@@ -172,36 +185,40 @@ func (s *Scope) narrowCounts(r *fleet.AuditRecord, p *Portion, namedHosts int) b
 		return true
 	}
 
+	// The final record names the hosts that did not succeed, but at most entry.MaxLineHosts of them.
 	namesAllFailures := namedHosts == total-succeeded
-	return s.narrowEnd(r, p, namesAllFailures)
+	return s.redactEnd(r, p, namesAllFailures)
 }
 
-// narrowEnd recomputes a command's final status from the visible targets. The record lists
-// visible hosts that did not succeed; complete means that it lists all of them.
-func (s *Scope) narrowEnd(r *fleet.AuditRecord, p *Portion, complete bool) bool {
-	count := func(succeeded int) {
+// redactEnd recomputes a command's final status from the visible targets. The record lists
+// visible hosts that did not succeed; namesAllFailures means that none of them is missing.
+func (s *Scope) redactEnd(r *fleet.AuditRecord, p *Portion, namesAllFailures bool) bool {
+	setCounts := func(succeeded int) {
 		r.Detail["HostCount"] = fmt.Sprint(len(p.Targets))
 		r.Detail["Succeeded"] = fmt.Sprint(succeeded)
 	}
 
-	if p != nil && p.Command.History == nil {
+	hasInvocations := p != nil && p.Command.History == nil // History is set when they are archived
+	if hasInvocations {
 		rows := p.VisibleRows(s.Store.Invocations(p.Command.ID))
 		shown := p.Counted(rows)
 		r.Outcome, r.Detail["StatusDetails"] = shown.Status()
-		count(shown.Count(fleet.Success))
+		setCounts(shown.Count(fleet.Success))
 		return true
 	}
 
 	// The invocations are archived or pruned, so infer the result from the record.
-	if p != nil && complete {
-		count(len(p.Targets) - len(r.Hosts))
+	visibleFailures := len(r.Hosts)
+	if p != nil && namesAllFailures {
+		setCounts(len(p.Targets) - visibleFailures)
 	}
 	switch {
-	case len(r.Hosts) == 0 && !complete:
+	case visibleFailures == 0 && !namesAllFailures:
 		return false // the result on the visible targets is unknown
-	case len(r.Hosts) == 0:
+	case visibleFailures == 0:
 		r.Outcome = "Success"
-	case r.Outcome != "Success" && r.Outcome != "Cancelled": // hidden hosts may have determined which failure status it got
+	case r.Outcome != "Success" && r.Outcome != "Cancelled":
+		// A more specific status could reveal what happened on hidden hosts.
 		r.Outcome = "Failed"
 	}
 	r.Detail["StatusDetails"] = r.Outcome
@@ -235,9 +252,9 @@ func (s *Scope) UnreadableTriggers(triggers []runbook.Trigger) (notes []string) 
 	return notes
 }
 
-// narrowPatchRun restricts a patch report to the caller's scope, like narrow. Only readers of
+// redactPatchRun restricts a patch report to the caller's scope, like redact. Only readers of
 // the execution get its counts.
-func (s *Scope) narrowPatchRun(r *fleet.AuditRecord) bool {
+func (s *Scope) redactPatchRun(r *fleet.AuditRecord) bool {
 	if s.SeesExecution(s.Store.Execution(r.Target)) {
 		return true
 	}

@@ -1,5 +1,9 @@
 package scope
 
+// A saved target selects hosts with a node set, such as "web*,db1,@canaries", with labels, or with
+// both. Its text can reveal the names of hosts and of other saved targets. To decide whether a
+// caller may read it, this file expands it, and watches for names that the caller's roles hide.
+
 import (
 	"errors"
 	"path"
@@ -14,6 +18,9 @@ import (
 
 // maxTargetHosts bounds the expansion of one saved target.
 const maxTargetHosts = 100_000
+
+// hiddenHostID takes the place of the ID of a host that the caller may not read.
+const hiddenHostID = ""
 
 var errHiddenTarget = errors.New("the saved target is hidden")
 
@@ -32,9 +39,9 @@ func (s *Scope) SavedTargets() []*fleet.SavedTarget {
 // targetExpander expands saved targets among the visible hosts, as the caller's client will.
 type targetExpander struct {
 	scope   *Scope
-	hosts   []*fleet.Node
-	hostIDs map[string]string // from a lower-case name or ID to the ID; "" for a hidden host
-	done    map[fleet.TargetName]*expansion
+	hosts   []*fleet.Node                   // the visible hosts
+	hostIDs map[string]string               // from a lower-case name or ID to the ID, or to hiddenHostID
+	done    map[fleet.TargetName]*expansion // includes the expansions in progress
 }
 
 // expansion is a saved target as the caller sees it.
@@ -51,14 +58,15 @@ func newTargetExpander(s *Scope) *targetExpander {
 		done:    map[fleet.TargetName]*expansion{},
 	}
 
-	// Hosts can share a name. Index the visible ones last, so that they win over hidden ones.
+	// Mark all hosts as hidden, and then overwrite the visible ones. Hosts can share a name, and in
+	// this order a visible one wins.
 	for _, r := range s.Store.Removals() {
 		if !s.readable(&r.Node) {
-			x.index(&r.Node, "")
+			x.index(&r.Node, hiddenHostID)
 		}
 	}
 	for _, n := range s.Store.Nodes() {
-		x.index(n, "")
+		x.index(n, hiddenHostID)
 	}
 	for _, n := range x.hosts {
 		x.index(n, string(n.ID))
@@ -66,7 +74,7 @@ func newTargetExpander(s *Scope) *targetExpander {
 	return x
 }
 
-// index makes the name and the ID of a host resolve to id, which is "" if the host is hidden.
+// index makes the name and the ID of a host resolve to id.
 func (x *targetExpander) index(n *fleet.Node, id string) {
 	x.hostIDs[strings.ToLower(n.Name)] = id
 	x.hostIDs[string(n.ID)] = id
@@ -95,36 +103,47 @@ func (x *targetExpander) mayChange(t *fleet.SavedTarget) bool {
 
 // members returns the visible hosts of a target, and whether it names a hidden host or target.
 func (x *targetExpander) members(t *fleet.SavedTarget) (ids []string, namesHidden bool) {
-	resolve := func(word string) string {
-		id, known := x.hostIDs[strings.ToLower(word)]
-		if id != "" {
-			return id
-		}
-		if known {
-			namesHidden = true
-		}
-		return word
-	}
-
 	var named []string
-	if t.NodeSet != "" {
-		var err error
-		named, err = nodeset.Expand(t.NodeSet, maxTargetHosts, nodeset.Fleet{Group: x.group, Match: x.match, Name: resolve})
-		if err != nil {
-			return nil, true
-		}
+	hasNodeSet := t.NodeSet != ""
+	if hasNodeSet {
+		named, namesHidden = x.expandNodeSet(t.NodeSet)
 	}
-	selected, _ := x.scope.Store.Resolve(nil, t.Selectors) // only named hosts can fail, and these are labels
 
-	// If a target has both a node set and selectors, a host must match both.
+	// Resolve fails only for hosts that are given by ID, and these selectors are labels.
+	labeled, _ := x.scope.Store.Resolve(nil, t.Selectors)
+	hasLabels := len(t.Selectors) > 0
+
+	// If a target has both a node set and labels, a host must match both. Both lists are sorted.
 	for _, n := range x.hosts {
-		if _, ok := slices.BinarySearch(named, string(n.ID)); !ok && t.NodeSet != "" {
+		if _, ok := slices.BinarySearch(named, string(n.ID)); hasNodeSet && !ok {
 			continue
 		}
-		if _, ok := slices.BinarySearch(selected, n.ID); !ok && len(t.Selectors) > 0 {
+		if _, ok := slices.BinarySearch(labeled, n.ID); hasLabels && !ok {
 			continue
 		}
 		ids = append(ids, string(n.ID))
+	}
+	return ids, namesHidden
+}
+
+// expandNodeSet returns the sorted members of a node set: visible hosts by ID, and others as written.
+// A set that cannot be expanded, as when it refers to a hidden target, is empty and counts as hidden.
+func (x *targetExpander) expandNodeSet(set string) (ids []string, namesHidden bool) {
+	resolve := func(word string) string {
+		id, exists := x.hostIDs[strings.ToLower(word)]
+		if !exists {
+			return word
+		}
+		if id == hiddenHostID {
+			namesHidden = true
+			return word
+		}
+		return id
+	}
+
+	ids, err := nodeset.Expand(set, maxTargetHosts, nodeset.Fleet{Group: x.group, Match: x.match, Name: resolve})
+	if err != nil {
+		return nil, true
 	}
 	return ids, namesHidden
 }

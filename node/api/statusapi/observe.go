@@ -14,6 +14,14 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// wholeFleet is the Host of a warning that is not about a single host.
+const wholeFleet fleet.NodeID = ""
+
+// heartbeatWarnings returns all warnings from the heartbeats of hosts, regardless of silences.
+func heartbeatWarnings(cluster *clusterview.View, hosts ...*fleet.Node) []fleet.Warning {
+	return hostWarnings(cluster, hosts, nil, nil)
+}
+
 // sharedWarning reports whether a warning has a single cause that all affected hosts share.
 func sharedWarning(w fleet.Warning) bool {
 	return w.Code == warning.VotersUnreachable.Code || w.Code == warning.VersionSkew.Code
@@ -36,44 +44,45 @@ func (h *Handlers) Observe(ctx context.Context, store *state.Store) (events.Obse
 		}
 	}
 
-	var warned []*fleet.Node
+	var affected []*fleet.Node // the online hosts that have a warning
 	for _, n := range store.Nodes() {
 		switch seen := view.Seen[n.ID]; {
 		case view.Ping(n.ID) != fleet.PingOnline:
 			o.Offline[n.ID] = seen.LastSeen
 		case len(seen.Warnings) > 0 || seen.Clones != nil || seen.Starts >= fleet.UnstableStarts:
-			warned = append(warned, n)
-			own := hostWarnings(view, []*fleet.Node{n}, nil, nil)
+			affected = append(affected, n)
+			own := heartbeatWarnings(view, n)
 			add(n.ID, slices.DeleteFunc(own, sharedWarning))
 		}
 	}
 
 	// A warning with a shared cause is listed once, for the fleet.
-	merged := hostWarnings(view, warned, nil, nil)
-	add("", slices.DeleteFunc(merged, func(w fleet.Warning) bool { return !sharedWarning(w) }))
+	merged := heartbeatWarnings(view, affected...)
+	shared := slices.DeleteFunc(merged, func(w fleet.Warning) bool { return !sharedWarning(w) })
+	add(wholeFleet, shared)
+	add(wholeFleet, quorumWarnings(view, sc))
 
-	add("", quorumWarnings(view, sc))
 	standing, err := h.standingWarnings(ctx, sc)
 	if err != nil {
 		return o, err
 	}
 	o.Warnings = append(o.Warnings, standing...)
 	if h.OwnWarnings != nil {
-		add("", h.OwnWarnings())
+		add(wholeFleet, h.OwnWarnings())
 	}
 
 	markSecondary(view, o)
 	for i := range o.Warnings {
-		if w := &o.Warnings[i]; w.Host == "" {
-			w.Others = hostsOf(view, w.Warning, warned, store)
+		if w := &o.Warnings[i]; w.Host == wholeFleet {
+			w.Others = hostsOf(view, w.Warning, affected, store)
 		}
 	}
 	return o, nil
 }
 
 // hostsOf returns the hosts that a warning about the fleet names.
-func hostsOf(cluster *clusterview.View, w fleet.Warning, warned []*fleet.Node, store *state.Store) (hosts []fleet.NodeID) {
-	for _, n := range warned {
+func hostsOf(cluster *clusterview.View, w fleet.Warning, affected []*fleet.Node, store *state.Store) (hosts []fleet.NodeID) {
+	for _, n := range affected {
 		if sharedWarning(w) && slices.Contains(cluster.Seen[n.ID].Warnings, w.Code) {
 			hosts = append(hosts, n.ID)
 		}
@@ -94,6 +103,9 @@ func hostsOf(cluster *clusterview.View, w fleet.Warning, warned []*fleet.Node, s
 
 // markSecondary marks the warnings of o that only duplicate another event, such as a failed run or
 // an offline voter. It modifies o.Warnings in place.
+//
+// A warning about unreachable voters can outlast the outage that caused it. If no current outage
+// explains it, it is marked as lingering instead, which delays its report.
 func markSecondary(cluster *clusterview.View, o events.Observation) {
 	unreachable := false // some voter is unreachable
 	allOffline := true   // every unreachable voter is also reported as an offline host
@@ -107,18 +119,17 @@ func markSecondary(cluster *clusterview.View, o events.Observation) {
 		}
 	}
 
-	// For each warning that can duplicate an event: whether it does so now.
-	secondary := map[string]bool{
-		warning.WindowMissed.Code:      true,
-		warning.RolloutStopped.Code:    true,
-		warning.NoSpareVoter.Code:      true,
-		warning.VoterUnreachable.Code:  allOffline,
-		warning.VotersUnreachable.Code: unreachable,
-	}
 	for i := range o.Warnings {
 		w := &o.Warnings[i]
-		repeats, canRepeat := secondary[w.Code]
-		w.Secondary = repeats
-		w.Lingers = canRepeat && !repeats
+		switch w.Code {
+		case warning.WindowMissed.Code, warning.RolloutStopped.Code, warning.NoSpareVoter.Code:
+			w.Secondary = true
+		case warning.VoterUnreachable.Code: // from the quorum's view of one voter
+			w.Secondary = allOffline
+			w.Lingers = !allOffline
+		case warning.VotersUnreachable.Code: // from the heartbeats of hosts
+			w.Secondary = unreachable
+			w.Lingers = !unreachable
+		}
 	}
 }
