@@ -1,5 +1,12 @@
 package cli
 
+// "fleet run" takes its hosts from its first argument or from flags, which determines where the
+// remote command starts. This file has the parts of the parser that tell these forms apart:
+//
+//	fleet run web1 -- uname -r        after a hosts argument, the command requires "--"
+//	fleet run --all uname -r          after a flag, it starts at the first argument
+//	fleet run web1 --document NAME    there is no remote command
+
 import (
 	"fmt"
 	"io"
@@ -22,7 +29,7 @@ func runsDocument(flags, rest []string) bool {
 		return true
 	}
 
-	// In these cases, a later --document may belong to the remote command.
+	// If there is a remote command, a later -d may belong to it, as in: fleet run --all ls -d.
 	if slices.Contains(rest, "--") || slices.ContainsFunc(flags, cmdenv.Selects) {
 		return false
 	}
@@ -55,20 +62,20 @@ func (l *line) runWord(args []string) (consumed bool, err error) {
 	dashes := slices.Contains(args, "--")
 
 	switch {
-	case l.hosts != "" && dashes:
+	case l.hosts != "" && dashes: // fleet run web1 web2 -- uptime
 		return false, cmdenv.Usagef("%s %s: separate hosts with a comma", l.hosts, word).
 			WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
-	case l.hosts != "":
+	case l.hosts != "": // fleet run web1 uptime
 		hint := fmt.Sprintf("put the command after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
 		if info, err := os.Stat(word); err == nil && info.Mode().IsRegular() {
 			hint += fmt.Sprintf("; to run the local file: fleet run %s --script %s", l.hosts, word)
 		}
 		return false, cmdenv.Usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
-	case !slices.ContainsFunc(l.flags, cmdenv.Selects):
+	case !slices.ContainsFunc(l.flags, cmdenv.Selects): // fleet run web1
 		l.hosts = word
 		l.flags = append(l.flags, "--node="+word)
 		return true, nil
-	case len(args) > 1 && args[1] == "--":
+	case len(args) > 1 && args[1] == "--": // fleet run --all web1 -- uptime
 		return false, cmdenv.Usagef("ambiguous argument %s before --: the flags already select hosts", word).
 			WithHint("if it is a host, use --node %s; if it starts the command, put -- before it", word)
 	}

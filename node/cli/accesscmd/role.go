@@ -73,7 +73,7 @@ func roleLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 	names := operator.Map(all, func(r *access.Role) string { return r.Name })
 	return env.Print(c, cmdenv.Result{Value: map[string]any{"Roles": all}, Names: names, Table: func(w io.Writer) {
-		holders, err := access.RoleHolders(c.Context, api)
+		holders, holdersErr := access.RoleHolders(c.Context, api) // the roles are listed even if this fails
 		t := display.NewTable("NAME", "VERSION", "HOLDERS", "OPERATIONS", "APPROVERS", "DESCRIPTION")
 		for _, role := range all {
 			var operations []string
@@ -84,7 +84,7 @@ func roleLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			operations = slices.Compact(operations)
 
 			held := fmt.Sprint(len(holders[role.Name]))
-			if err != nil {
+			if holdersErr != nil {
 				held = "unknown"
 			}
 			t.Add(role.Name, roleVersion(role), held, strings.Join(operations, ","),
@@ -121,17 +121,18 @@ func approversText(a *fleet.Approvers) string {
 
 // describeRole prints a role's rules with the hosts that they match, its approvers and its holders.
 func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, role *fleet.AccessRole) {
-	visible := ""
+	qualifier := "" // follows each count, if the caller's roles may hide part of it
 	if api.Limited() {
-		visible = " that you can see"
+		qualifier = " that you can see"
 	}
 
-	reaches, err := access.Reaches(c.Context, api, role.Rules)
+	// The rules are printed even if their hosts cannot be counted.
+	reaches, countErr := access.Reaches(c.Context, api, role.Rules)
 	for i := range role.Rules {
 		matches := "number unknown"
 		excluded := ""
-		if err == nil {
-			matches = display.Count(reaches[i].Hosts, "host") + visible
+		if countErr == nil {
+			matches = display.Count(reaches[i].Hosts, "host") + qualifier
 			excluded = nodeset.Fold(reaches[i].ExcludedVoters)
 		}
 		fmt.Fprintln(w)
@@ -143,7 +144,7 @@ func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, 
 	if holders, err := access.RoleHolders(c.Context, api); err != nil {
 		display.Properties(w, "held by", "unknown: "+err.Error())
 	} else {
-		display.Properties(w, "held by", cmdenv.FirstOf(strings.Join(holders[name], ", "), "nobody"+visible))
+		display.Properties(w, "held by", cmdenv.FirstOf(strings.Join(holders[name], ", "), "nobody"+qualifier))
 	}
 }
 

@@ -113,30 +113,37 @@ func installService(env *cmdenv.Env, c *cli.Context) error {
 // only make the service manager restart it.
 func runAgent(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *service.Notifier) error {
 	for {
-		reason := runHost(ctx, env, cfg, notify)
+		runErr := runHost(ctx, env, cfg, notify)
 		if _, _, err := enrollment.OpenDir(cfg.DataDir); !enrollment.IsCopy(err) {
-			return reason
+			return runErr
 		}
 
-		log, _ := newLogger(env, cfg, notify.Events())
-		log.Error("the agent is idle", "reason", reason, "remedy", fleet.HintOf(reason))
-		logIfFailed := logNotifyError(log)
-		logIfFailed(notify.Ready("idle: this machine is a copy of another host"))
-
-		// Wait for "fleet join" to enroll this machine, or to give it the host's identity with --rejoin.
-		for enrollment.IsCopy(reason) || errors.Is(reason, enrollment.ErrNotEnrolled) {
-			if !sleep.For(ctx, time.Second) {
-				return nil
-			}
-			if notify.Interval() > 0 {
-				logIfFailed(notify.Alive())
-			}
-			_, _, reason = enrollment.OpenDir(cfg.DataDir)
-		}
-		if reason != nil {
-			return reason
+		resolved, err := idleAsClone(ctx, env, cfg, notify, runErr)
+		if !resolved {
+			return err
 		}
 	}
+}
+
+// idleAsClone waits for "fleet join" to enroll this machine, or to give it the host's identity with
+// --rejoin. runErr is why the agent stopped. If ctx ends first, it returns false without an error.
+func idleAsClone(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *service.Notifier, runErr error) (resolved bool, _ error) {
+	log, _ := newLogger(env, cfg, notify.Events())
+	log.Error("the agent is idle", "reason", runErr, "remedy", fleet.HintOf(runErr))
+	logIfFailed := logNotifyError(log)
+	logIfFailed(notify.Ready("idle: this machine is a copy of another host"))
+
+	obstacle := runErr
+	for enrollment.IsCopy(obstacle) || errors.Is(obstacle, enrollment.ErrNotEnrolled) {
+		if !sleep.For(ctx, time.Second) {
+			return false, nil
+		}
+		if hasWatchdog := notify.Interval() > 0; hasWatchdog {
+			logIfFailed(notify.Alive())
+		}
+		_, _, obstacle = enrollment.OpenDir(cfg.DataDir)
+	}
+	return obstacle == nil, obstacle
 }
 
 // logNotifyError returns a function that logs a failed notification. The agent keeps running.
@@ -202,9 +209,9 @@ func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *s
 	log, levels := newLogger(env, cfg, notify.Events())
 	logIfFailed := logNotifyError(log)
 
-	// Until started is called, the service manager's startup timeout keeps being extended.
-	started := sync.OnceFunc(notify.Starting(logIfFailed))
-	defer started()
+	// Until endStartup is called, the service manager's startup timeout keeps being extended.
+	endStartup := sync.OnceFunc(notify.Starting(logIfFailed))
+	defer endStartup()
 
 	nodeConfig, err := newNodeConfig(env, cfg, log, levels)
 	if err != nil {
@@ -224,7 +231,7 @@ func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *s
 		"fleet", status.FleetName, "node", n.ID(), "name", n.Name(), "role", status.Role,
 		"data", cfg.DataDir, "listen", cfg.Listen, "addr", n.Address(), "socket", cfg.Socket,
 		"containment", nodeConfig.Cgroups, "next", nextStep(cfg))
-	started()
+	endStartup()
 
 	// Report readiness as soon as the agent is serving. Unreachable voters are no reason for the
 	// service manager to restart it.

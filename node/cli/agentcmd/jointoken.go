@@ -9,12 +9,16 @@ import (
 	"fleet/node/lib/savedtext"
 )
 
-// Token reads the join token: never from the command line. With an activation ID, it
-// reads the activation code instead.
+// maxTokenLikePath tells a file whose name merely starts like a token from a token that was passed
+// in place of a file name, which is longer.
+const maxTokenLikePath = 100
+
+// Token reads the join token from the file at path, or else from FLEET_TOKEN or a prompt. It never
+// accepts one on the command line. With an activation ID, it reads the activation code instead.
 func Token(env *cmdenv.Env, path, activationID string) (identity.JoinToken, error) {
 	text := env.Getenv("FLEET_TOKEN")
 	switch {
-	case identity.IsJoinToken(path) && len(path) > 100:
+	case identity.IsJoinToken(path) && len(path) > maxTokenLikePath:
 		return identity.JoinToken{}, cmdenv.Usagef("--token-file takes the name of a file, not the token").
 			WithHint("run fleet join without it and paste the token at the prompt, or set FLEET_TOKEN")
 	case path != "":
@@ -37,7 +41,8 @@ func Token(env *cmdenv.Env, path, activationID string) (identity.JoinToken, erro
 func promptToken(env *cmdenv.Env, activationID string) (identity.JoinToken, error) {
 	text := ""
 	blanks := 0 // only two blank lines in a row end the input, because a pasted CRLF adds one
-	for prompt := "Token: "; ; prompt = "Rest of the token (Enter twice to stop): " {
+	prompt := "Token: "
+	for {
 		line, err := env.Secret(prompt)
 		if err != nil {
 			return identity.JoinToken{}, err
@@ -55,12 +60,14 @@ func promptToken(env *cmdenv.Env, activationID string) (identity.JoinToken, erro
 			return token, nil
 		}
 
-		startsCode := activationID != "" && identity.IsActivationCode(text)
-		started := identity.IsJoinToken(text) || startsCode
-		ended := blanks == 2 || len(text) > identity.MaxJoinToken
-		if !started || ended {
+		// Ask for more only if the text could be the first part of a token.
+		startsLikeCode := activationID != "" && identity.IsActivationCode(text)
+		mayBePartial := identity.IsJoinToken(text) || startsLikeCode
+		endOfInput := blanks == 2 || len(text) > identity.MaxJoinToken
+		if !mayBePartial || endOfInput {
 			return token, err
 		}
+		prompt = "Rest of the token (Enter twice to stop): "
 	}
 }
 

@@ -115,7 +115,7 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	showUpgrade(env, binaries, u.Plan)
 	showSkipped(env, u.Skipped)
 	if cmdenv.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
-		return upgraded(env, c, u, binaries.Name(), nil)
+		return reportUpgrade(env, c, u, binaries.Name(), nil)
 	}
 	question := fmt.Sprintf("Upgrade %s to %s?", display.Count(u.Plan.Hosts(), "host"), binaries.Name())
 	if err := env.ConfirmUnlessYes(c, question); err != nil {
@@ -134,7 +134,7 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
 		fmt.Fprintf(env.Err, "upgrades that have started continue; follow them with: fleet command attach %s\n", detached.CommandID)
 	}
-	return upgraded(env, c, u, binaries.Name(), err)
+	return reportUpgrade(env, c, u, binaries.Name(), err)
 }
 
 // readBinaries reads and checks --file, --signature and the time limits.
@@ -234,8 +234,8 @@ func showSkipped(env *cmdenv.Env, hosts []rollout.UpgradedHost) {
 	}
 }
 
-// upgraded prints the result of an upgrade that ended with runErr, and returns the command's error.
-func upgraded(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version string, runErr error) error {
+// reportUpgrade prints the result of an upgrade that ended with runErr, and returns the command's error.
+func reportUpgrade(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version string, runErr error) error {
 	good := len(u.Done)
 	var bad, untouched int
 	var names []string

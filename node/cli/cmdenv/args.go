@@ -1,6 +1,10 @@
 package cmdenv
 
 // This file turns the words after "--" into a line for the remote shell.
+//
+// The local shell has already removed their quotes, so the intent can be unclear. The user who types
+// rm 'my file' means one argument, but the user who types ls '| wc -l' means a pipeline. --args
+// settles that. Without it, guessLine decides for each word.
 
 import (
 	"fmt"
@@ -86,9 +90,17 @@ func exactScript(words []string, shell string) (line, useShell string, err error
 
 	exact := ExactLine(words)
 	if exact != joined && shell == run.Auto {
-		return bashism.Switch(exact), run.Sh, nil // a Windows host must fail, not read these quotes as PowerShell
+		line, useShell = requirePOSIXShell(exact)
+		return line, useShell, nil
 	}
 	return exact, shell, nil
+}
+
+// requirePOSIXShell replaces run.Auto for a script with POSIX quotes. On Windows, run.Auto would
+// select PowerShell, which reads them differently, so such a host must fail instead. The returned
+// script still switches to bash if it has bash syntax.
+func requirePOSIXShell(script string) (line, shell string) {
+	return bashism.Switch(script), run.Sh
 }
 
 // guessedScript is CommandLine for ArgsAuto. If the words are ambiguous, it prints its guess.
@@ -108,10 +120,10 @@ func (e *Env) guessedScript(words []string, shell string) (line, useShell string
 		})
 	}
 
-	// A Windows host must fail, not read the added quotes as PowerShell.
 	addedPOSIXQuotes := strings.Count(guess, escapedQuote) > strings.Count(joined, escapedQuote)
 	if addedPOSIXQuotes && shell == run.Auto {
-		return bashism.Switch(line), run.Sh, nil
+		line, useShell = requirePOSIXShell(line)
+		return line, useShell, nil
 	}
 	return line, shell, nil
 }
@@ -132,8 +144,12 @@ func Ambiguous(words []string) bool {
 
 // guessLine joins words, and quotes each word after the first that is empty or has
 // whitespace, unless it also has shell syntax. Users depend on this rule: do not
-// refine it. If the line is for a POSIX shell and cannot work with these quotes, the
-// words responsible are left unquoted, as they were before the rule existed.
+// refine it.
+//
+//	typed                   sent
+//	rm 'my file'            rm 'my file'
+//	ls '| wc -l'            ls | wc -l
+//	true '&&' 'uname -s'    true && uname -s    (see removeHarmfulQuotes)
 func guessLine(words []string, posix bool) string {
 	parts := slices.Clone(words)
 	for i, w := range words {
@@ -144,20 +160,29 @@ func guessLine(words []string, posix bool) string {
 		}
 	}
 
+	if posix {
+		parts = removeHarmfulQuotes(parts, words)
+	}
+	return strings.Join(parts, " ")
+}
+
+// removeHarmfulQuotes undoes the added quotes with which a line cannot work in a POSIX shell.
+// parts[i] is words[i], either quoted or unchanged. It may modify parts.
+func removeHarmfulQuotes(parts, words []string) []string {
 	// Removing quotes changes how the rest of the line parses, so repeat until nothing changes.
-	for posix && !slices.Equal(parts, words) {
+	for !slices.Equal(parts, words) {
 		script, err := parseShell(parts)
 		if err != nil {
-			if _, err := parseShell(words); err == nil { // the quotes hide a keyword such as "do"
-				parts = words
+			if _, err := parseShell(words); err == nil {
+				return words // the quotes hide a keyword such as "do"
 			}
-			break
+			return parts // the quotes are not the cause
 		}
-		if !unquotePrograms(script, parts, words) {
+		if changed := unquotePrograms(script, parts, words); !changed {
 			break
 		}
 	}
-	return strings.Join(parts, " ")
+	return parts
 }
 
 func parseShell(parts []string) (*syntax.File, error) {
@@ -192,10 +217,15 @@ func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) 
 // quotedCommandLine returns the index in words of a call's program, if that word was quoted and
 // cannot be the name of a program. The program is the first word that is not a wrapper.
 func quotedCommandLine(call *syntax.CallExpr, quotedAt map[uint]int, words []string) (index int, found bool) {
-	for n, arg := range call.Args {
+	for position, arg := range call.Args {
 		if i, quoted := quotedAt[arg.Pos().Offset()]; quoted {
-			wrapperArgument := n > 0 && (strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")) // as in: env 'A=b c'
-			return i, !wrapperArgument && !mayBeProgram(words[i])
+			// After a wrapper, the word may be the wrapper's own argument, as in: env 'A=b c'.
+			afterWrapper := position > 0
+			isOptionOrVariable := strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")
+			if afterWrapper && isOptionOrVariable {
+				return i, false
+			}
+			return i, !mayBeProgram(words[i])
 		}
 		if !slices.Contains(wrappers, path.Base(arg.Lit())) {
 			break

@@ -1,7 +1,14 @@
 package cmdenv
 
-// This file keeps the code after -c in one argument. Joined like other words,
-// sh -c 'cd /cache && rm -r *' would remove the files of the home directory.
+// This file keeps the code after -c in one argument.
+//
+// Like ssh, fleet can join the words of a remote command with spaces, for the host's shell to parse.
+// By then, the local shell has removed their quotes. This command:
+//
+//	sh -c 'cd /cache && rm -r *'
+//
+// would arrive as "sh -c cd /cache && rm -r *", and remove the files of the home directory. So
+// quoteCode scans the words from left to right, and puts the quotes back around such code.
 
 import (
 	"path"
@@ -20,8 +27,8 @@ var (
 	// codeOption matches an interpreter's -c, also among other letters as in bash -lc.
 	codeOption = OnFirstUse(`^(-[a-zA-Z]*c[a-zA-Z]*|--(session-)?command)$`)
 
-	// attachedCode matches an option that has its code in the same word. The third group is the code.
-	attachedCode = OnFirstUse(`^(--(session-)?command=|-c)(?s:(.+))`)
+	// attachedCode matches an option that has its code in the same word, and captures the code.
+	attachedCode = OnFirstUse(`^(?:--(?:session-)?command=|-c)(?s:(.+))`)
 
 	// otherOption matches the options that a shell accepts between -c and the code.
 	otherOption = OnFirstUse(`^([-+][-a-zA-Z]+|errexit|nounset|pipefail|xtrace)$`)
@@ -48,7 +55,9 @@ func quoteCode(words []string, shell string) []string {
 			position.afterOption = false
 			continue
 		}
-		for field := range strings.FieldsSeq(word) { // as in: 'sudo sh -c' 'a; b'
+
+		// One word can hold both the program and its -c, as in: 'sudo sh -c' 'a; b'.
+		for field := range strings.FieldsSeq(word) {
 			position.advance(field)
 		}
 	}
@@ -57,7 +66,7 @@ func quoteCode(words []string, shell string) []string {
 
 // codePosition describes what precedes a word in its command.
 type codePosition struct {
-	inInterpreter bool
+	inInterpreter bool // an earlier word names an interpreter, such as sh
 	afterOption   bool // the word is the argument of -c
 }
 
@@ -69,10 +78,13 @@ func (p *codePosition) advance(field string) {
 	}
 
 	if p.inInterpreter {
+		// In "bash -c -e CODE", the code is still to come after -e.
 		stillPending := p.afterOption && otherOption().MatchString(field)
 		p.afterOption = stillPending || codeOption().MatchString(field)
 		return
 	}
+
+	// For any other program, only a separate -c counts. The c in "tar -cf" has nothing to do with code.
 	p.afterOption = field == "-c" || field == "--command"
 	p.inInterpreter = interpreter().MatchString(path.Base(field))
 }
@@ -81,15 +93,20 @@ func (p *codePosition) advance(field string) {
 func (p *codePosition) mustQuote(word string) bool {
 	code := word
 	if !p.afterOption {
+		// The word can still be an interpreter's option with its code, as in: su --command='a; b'.
 		attached := attachedCode().FindStringSubmatch(word)
 		if attached == nil || !p.inInterpreter {
 			return false
 		}
-		code = strings.TrimSpace(attached[3])
+		code = strings.TrimSpace(attached[1])
 	}
 
 	switch {
-	case !shellSpecial().MatchString(code), bareOperator().MatchString(code), isQuotedForHost(code):
+	case !shellSpecial().MatchString(code): // sh -c uptime
+		return false
+	case bareOperator().MatchString(code): // wc -c '<' file
+		return false
+	case isQuotedForHost(code):
 		return false
 	case p.inInterpreter:
 		return true
@@ -105,11 +122,15 @@ func (p *codePosition) mustQuote(word string) bool {
 func isQuotedForHost(code string) bool {
 	startsQuoted := strings.HasPrefix(code, `'`) || strings.HasPrefix(code, `"`) || strings.HasPrefix(code, `$'`)
 	if !isOneWord(code) {
+		// The quoted code can span several words, as in: sh -c "'a;" "b'". Its first word then
+		// fails to parse because the quote is still open.
 		_, err := parseShell([]string{code})
-		return startsQuoted && syntax.IsIncomplete(err) // a later word closes the quote
+		return startsQuoted && syntax.IsIncomplete(err)
 	}
 
-	if code == `"$@"` || code == `"$0"` || code == `"$1"` { // only the inner shell has arguments
+	// In sh -c '"$@"', the double quotes are part of the code. The host's shell has no arguments to
+	// expand there, so they must be meant for the inner shell.
+	if code == `"$@"` || code == `"$0"` || code == `"$1"` {
 		return false
 	}
 	return startsQuoted || strings.Contains(code, `\ `) // printf %q quotes with backslashes
@@ -127,6 +148,8 @@ func isOneWord(text string) bool {
 		return false
 	}
 
-	length := call.Args[1].End().Offset() - call.Args[1].Pos().Offset()
+	// The argument must span the whole text. In "a >file" and "a;", it does not.
+	argument := call.Args[1]
+	length := argument.End().Offset() - argument.Pos().Offset()
 	return int(length) == len(strings.TrimSpace(text))
 }

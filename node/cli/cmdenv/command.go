@@ -80,6 +80,7 @@ type Action func(env *Env, c *cli.Context) error
 // limit. The action runs in this environment.
 func (e *Env) Leaf(c *cli.Command, minArgs, maxArgs int, action Action) *cli.Command {
 	c.OnUsageError = func(_ *cli.Context, err error, _ bool) error {
+		// The flag package reports: invalid boolean value "VALUE" for -NAME: parse error.
 		text := err.Error()
 		if _, flag, ok := strings.Cut(text, "\" for -"); ok && strings.HasPrefix(text, "invalid boolean value") {
 			// Omit the value, which may be a secret: --secret=...

@@ -1,5 +1,12 @@
 package cmdenv
 
+// At each Tab, the shell's completion script runs "fleet __complete" with the unfinished command
+// line: either split into words after "--", or as one string after "--line". The output is a mode,
+// followed by one candidate per line, with a tab before its description.
+//
+// Commands and flags are completed from the command tree. Values are completed by their placeholder
+// in the help, such as HOST or FILE, for which a command registers a function with Env.Offer.
+
 import (
 	"context"
 	"fmt"
@@ -180,9 +187,10 @@ func (e *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok boo
 			at.below = command.Subcommands
 
 		case e.expectsHosts(at):
-			e.Given["node"] = word
+			e.Given["node"] = word // "fleet run SET" is short for "fleet run --node SET"
 
 		default:
+			// Record the NAME of "runbook run NAME" like --runbook, so that its parameters are completed.
 			startsRunbook := at.path[0].Name == "runbook" && at.path[len(at.path)-1].Name == "run"
 			if startsRunbook && len(e.arguments) == 0 {
 				e.Given["runbook"] = word
@@ -307,8 +315,8 @@ func (e *Completer) FlagValues(path []*cli.Command, f cli.Flag, prefix, typed st
 	return e.valuesOf(path, typed, "--"+name, kind).After(prefix)
 }
 
-// ArgumentWord matches one placeholder in ArgsUsage. For "[NODE...]" it captures NODE and the
-// ellipsis.
+// ArgumentWord matches one placeholder in ArgsUsage, or a choice such as "bash|zsh". For "[NODE...]"
+// it captures NODE and the ellipsis, and for "KEY=VALUE" only KEY.
 var ArgumentWord = OnFirstUse(`([A-Z][A-Z-]*|[a-z]+(?:\|[a-z]+)+)[A-Z=]*(\.\.\.)?`)
 
 // ArgumentPlaceholder returns the word for the nth argument in a command's ArgsUsage, or "".
@@ -335,7 +343,8 @@ func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Com
 		return e.completeLogin(typed)
 	}
 
-	// The first argument of "put" is the name to store.
+	// Once a document or runbook is named, the arguments of "run" and "put" are its parameters.
+	// The exception is the first argument of "put", which is the name to store.
 	takesParameters := c.Name == "run" || (c.Name == "put" && n > 0)
 	hasParameters := e.Given["document"] != "" || e.Given["runbook"] != ""
 	if takesParameters && hasParameters {
@@ -393,9 +402,9 @@ func plainText(s string) string {
 func ShellWords(line string) []string {
 	var words []string
 	var word strings.Builder
-	began := false
-	quote := rune(0)
-	escaped := false
+	began := false   // a word has begun, even if it is still empty, as after ""
+	quote := rune(0) // the quote that is open, if any
+	escaped := false // the previous character was a backslash
 
 	for _, r := range line {
 		switch {

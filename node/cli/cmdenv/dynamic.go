@@ -41,6 +41,7 @@ type Source struct {
 	Ask   func(context.Context, *client.Client) ([]string, error) // returns values in the format of Described
 }
 
+// The keys of the two sources that the local agent can also serve.
 const (
 	dynamicNodes  = "nodes"
 	dynamicLabels = "labels"
@@ -94,15 +95,19 @@ func StoredNames(typ string) CompleteFunc {
 var CompleteWithin = 300 * time.Millisecond
 
 const (
-	// completePages is the extra time that completion allows for fetching more pages of hosts once
+	// morePagesTimeout is the extra time that completion allows for fetching more pages of hosts once
 	// the first has arrived.
-	completePages = 2 * time.Second
+	morePagesTimeout = 2 * time.Second
 
 	// completeCacheTTL is how long cached completions are reused.
 	completeCacheTTL = 5 * time.Second
 
-	maxOffered      = fleet.MaxHosts
-	maxCompleteFile = 2 << 20
+	maxOffered      = fleet.MaxHosts // candidates
+	maxCompleteFile = 2 << 20        // bytes in the cache file
+
+	completionCacheVersion = 1
+
+	hostIDPrefix = "mi-"
 )
 
 // safeWord matches words without characters that are special to bash, zsh or fish. Name
@@ -117,8 +122,8 @@ func OnFirstUse(pattern string) func() *regexp.Regexp {
 // completionCache is the content of the completion cache file.
 type completionCache struct {
 	Version int                 `json:"version"`
-	Values  map[string][]string `json:"values"`            // by kind
-	Limited bool                `json:"limited,omitempty"` // the credential had only roles; kept after the values expire
+	Values  map[string][]string `json:"values"`            // by Source.Key
+	Limited bool                `json:"limited,omitempty"` // roles limit what the credential can read; kept after the values expire
 }
 
 // Complete is a CompleteFunc.
@@ -133,8 +138,8 @@ func (s Source) Filter(all []string, typed string) Completion {
 	var r []candidate
 	for _, v := range all {
 		value, about, _ := strings.Cut(v, "\t")
-		isID := strings.HasPrefix(value, "mi-")
-		wantsID := strings.HasPrefix(typed, "mi-")
+		isID := strings.HasPrefix(value, hostIDPrefix)
+		wantsID := strings.HasPrefix(typed, hostIDPrefix)
 		if s.Key == dynamicNodes && isID != wantsID {
 			continue // offer names, unless the user started typing an ID
 		}
@@ -149,6 +154,10 @@ func (s Source) Filter(all []string, typed string) Completion {
 }
 
 // lookup returns the values of a source from the local agent, the cache or the voters.
+//
+// The local agent lists all hosts, including those that the caller's roles hide. Only a voter knows
+// whether the caller has such roles, so lookup connects even if the agent has responded, and caches
+// what it learns. Completion cannot print errors, so after one it uses the values that it has.
 func (e *Completer) lookup(ctx context.Context, s Source) []string {
 	c, err := e.lineContext(ctx)
 	if err != nil {
@@ -162,6 +171,8 @@ func (e *Completer) lookup(ctx context.Context, s Source) []string {
 	}
 	file := e.completeFile(string(cred.Fleet) + " " + cred.Key.Public().Text())
 	cache := e.readCompletionCache(file)
+
+	// A key in ssh-agent stays locked, unless the user lets completion sign with it.
 	if cred.Key.Protection() == identity.BySSHAgent && e.Getenv("FLEET_COMPLETE_WITH_AGENT") == "1" {
 		cred.Key = identity.AgentKey(cred.Key.Public(), sshagent.Agent{Socket: e.Getenv(sshagent.SocketVariable)})
 	}
@@ -173,7 +184,7 @@ func (e *Completer) lookup(ctx context.Context, s Source) []string {
 
 	api, err := e.openStale(ctx, c, cred, path)
 	if k := fleet.KindOf(err); k == fleet.Denied || k == fleet.Unauthenticated {
-		return nil
+		return nil // a rejected credential gets nothing, not even the local values
 	}
 	if err != nil {
 		return cache.choose(s.Key, local)
@@ -210,10 +221,12 @@ func (e *Completer) localValues(ctx context.Context, c *cli.Context, kind string
 	if err != nil {
 		return nil
 	}
-	return ofNodes(kind, len(nodes.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
-		n := nodes.Nodes[i]
-		return n.Name, n.InstanceId, n.Labels
-	})
+
+	var values []string
+	for _, n := range nodes.Nodes {
+		values = appendHostValues(values, kind, n.Name, n.InstanceId, n.Labels)
+	}
+	return sortedDistinct(values)
 }
 
 // lineContext returns a context with the connection flags typed so far.
@@ -237,26 +250,29 @@ func (e *Completer) lineContext(ctx context.Context) (*cli.Context, error) {
 	return c, nil
 }
 
-// ofNodes returns the sorted candidates of a kind for n hosts. get returns a host's name, ID and labels.
-func ofNodes(kind string, n int, get func(i int) (string, fleet.NodeID, map[string]string)) []string {
-	var all []string
-	for i := range n {
-		name, id, labels := get(i)
-		switch {
-		case kind == dynamicLabels:
-			for k, v := range labels {
-				if fleet.CheckLabel(k, v) == nil {
-					all = append(all, k+"="+v)
-				}
+// appendHostValues appends the candidates that one host contributes. For dynamicLabels, those are its
+// labels as KEY=VALUE. Otherwise they are its name and its ID, each with the other as its description.
+func appendHostValues(values []string, kind, name string, id fleet.NodeID, labels map[string]string) []string {
+	if kind == dynamicLabels {
+		for key, value := range labels {
+			if fleet.CheckLabel(key, value) == nil {
+				values = append(values, key+"="+value)
 			}
-		// Validate before joining with a tab, because an invalid name could contain one.
-		case validHost(name) && validHost(string(id)):
-			all = append(all, name+"\t"+string(id), string(id)+"\t"+name)
 		}
+		return values
 	}
 
-	slices.SortFunc(all, nodeset.Compare)
-	return slices.Compact(all)
+	// Validate before joining with a tab, because an invalid name could contain one.
+	if !validHost(name) || !validHost(string(id)) {
+		return values
+	}
+	return append(values, name+"\t"+string(id), string(id)+"\t"+name)
+}
+
+// sortedDistinct sorts values in place, and returns them without duplicates.
+func sortedDistinct(values []string) []string {
+	slices.SortFunc(values, nodeset.Compare)
+	return slices.Compact(values)
 }
 
 // openStale connects for stale reads, which need no quorum.
@@ -273,15 +289,17 @@ func (e *Env) openStale(ctx context.Context, c *cli.Context, cred identity.Crede
 // askNodes returns the Source.Ask function for hosts or for labels.
 func askNodes(kind string) func(context.Context, *client.Client) ([]string, error) {
 	return func(ctx context.Context, api *client.Client) ([]string, error) {
-		nodes, err := briefNodes(ctx, api)
-		values := ofNodes(kind, len(nodes), func(i int) (string, fleet.NodeID, map[string]string) {
-			return nodes[i].Name, nodes[i].InstanceId, nodes[i].Labels
-		})
-		return values, err
+		nodes, err := briefNodes(ctx, api) // if a later page fails, nodes has the earlier ones
+
+		var values []string
+		for _, n := range nodes {
+			values = appendHostValues(values, kind, n.Name, n.InstanceId, n.Labels)
+		}
+		return sortedDistinct(values), err
 	}
 }
 
-// briefNodes lists the hosts. ctx limits only the first page; the others get completePages.
+// briefNodes lists the hosts. ctx limits only the first page; the others get morePagesTimeout.
 func briefNodes(ctx context.Context, api *client.Client) ([]fleet.NodeView, error) {
 	var first fleet.DescribeNodesResult
 	if err := ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Brief: true}, &first); err != nil {
@@ -291,7 +309,7 @@ func briefNodes(ctx context.Context, api *client.Client) ([]fleet.NodeView, erro
 		return first.Nodes, nil
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), completePages)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), morePagesTimeout)
 	defer cancel()
 	more, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true, NextToken: first.NextToken})
 	return append(first.Nodes, more...), err
@@ -324,34 +342,34 @@ func (e *Env) readCompletionCache(path string) completionCache {
 	if err != nil {
 		return completionCache{}
 	}
-	o, err := parseCompletionCache(b)
+	cache, err := parseCompletionCache(b)
 	if err != nil {
 		return completionCache{}
 	}
 
 	if e.Now().Sub(info.ModTime()).Abs() > completeCacheTTL {
-		o.Values = nil
+		cache.Values = nil
 	}
-	return *o
+	return *cache
 }
 
 func parseCompletionCache(b []byte) (*completionCache, error) {
 	if len(b) > maxCompleteFile {
 		return nil, errors.New("completion cache is too large")
 	}
-	var o completionCache
-	if err := wire.StrictJSON(b, &o); err != nil {
+	var cache completionCache
+	if err := wire.StrictJSON(b, &cache); err != nil {
 		return nil, err
 	}
-	if o.Version != 1 {
+	if cache.Version != completionCacheVersion {
 		return nil, errors.New("unsupported completion cache version")
 	}
-	return &o, nil
+	return &cache, nil
 }
 
 // writeCompletionCache caches completions. Errors are ignored, because the next completion can
 // query the fleet again.
-func (e *Env) writeCompletionCache(path string, o completionCache) {
+func (e *Env) writeCompletionCache(path string, cache completionCache) {
 	if path == "" {
 		return
 	}
@@ -359,8 +377,8 @@ func (e *Env) writeCompletionCache(path string, o completionCache) {
 		return
 	}
 
-	o.Version = 1
-	b, err := json.Marshal(o)
+	cache.Version = completionCacheVersion
+	b, err := json.Marshal(cache)
 	if err != nil || len(b) > maxCompleteFile {
 		return
 	}

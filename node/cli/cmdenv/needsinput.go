@@ -2,6 +2,15 @@ package cmdenv
 
 // This file recognizes commands that exist to consume their input. ssh forwards stdin and fleet run
 // does not, so "cat >file" would empty the file, and "bash -s" would succeed without doing anything.
+//
+// The search parses the script, and visits each command that inherits the script's stdin. Whether
+// such a command is a consumer often depends on where its output goes. The functions below pass that
+// down as kept, which is true if stdout is stored or run, and false if it is only printed:
+//
+//	sort             no consumer: the result is only printed
+//	sort >file       sort is a consumer
+//	sort | sh        sort is a consumer, because sh runs its output
+//	sort <a >file    no consumer: sort does not inherit stdin
 
 import (
 	"cmp"
@@ -43,17 +52,23 @@ var (
 	connectionOption = OnFirstUse(`^(-[dDhpPuU]|--(database|dbname|host|password|port|user))`)
 )
 
+// Values for the parameter kept.
+const (
+	outputPrinted = false
+	outputKept    = true
+)
+
 // InputConsumer returns the first program of a script that would store or run the script's own
 // stdin, or "". It leaves out programs that only print what they read, and any doubtful case.
 func InputConsumer(script string) string {
-	return newInputSearch().scriptConsumer(script, false)
+	return newInputSearch().scriptConsumer(script, outputPrinted)
 }
 
 // InputConsumerExceptPrompts is like InputConsumer, but ignores "read" unless the output around it is stored.
 func InputConsumerExceptPrompts(script string) string {
 	s := newInputSearch()
 	s.ignorePrompts = true
-	return s.scriptConsumer(script, false)
+	return s.scriptConsumer(script, outputPrinted)
 }
 
 // inputSearch is the state of one search through a script.
@@ -69,6 +84,7 @@ func newInputSearch() *inputSearch {
 	return &inputSearch{functions: map[string]*syntax.Stmt{}, followed: map[functionCall]bool{}}
 }
 
+// A functionCall identifies one search of a shell function, whose result depends on kept.
 type functionCall struct {
 	body *syntax.Stmt
 	kept bool
@@ -78,7 +94,6 @@ type functionCall struct {
 const maxCodeDepth = 8
 
 // scriptConsumer parses shell code and returns its first consumer, or "".
-// Here and below, kept is set if stdout is stored or run, rather than only printed.
 func (s *inputSearch) scriptConsumer(script string, kept bool) string {
 	if s.depth >= maxCodeDepth {
 		return ""
@@ -96,6 +111,9 @@ func (s *inputSearch) scriptConsumer(script string, kept bool) string {
 // firstConsumer searches the commands under root that inherit its stdin.
 func (s *inputSearch) firstConsumer(root syntax.Node, kept bool) (program string) {
 	inputReplaced := false // after "exec <file", no later command has the script's stdin
+
+	// The callback returns true to descend into a node. Most cases search the node's children
+	// themselves, because kept can change on the way down.
 	syntax.Walk(root, func(node syntax.Node) bool {
 		if program != "" || inputReplaced {
 			return false
@@ -112,7 +130,7 @@ func (s *inputSearch) firstConsumer(root syntax.Node, kept bool) (program string
 			inputReplaced = isExec(node) && hasOtherInput(node)
 		case *syntax.CmdSubst:
 			// The output of $(...) is always kept.
-			program = s.firstConsumer(&syntax.Block{Stmts: node.Stmts}, true)
+			program = s.firstConsumer(&syntax.Block{Stmts: node.Stmts}, outputKept)
 		case *syntax.ProcSubst:
 			// The commands in <(...) inherit stdin, but those in >(...) read a pipe.
 			return node.Op == syntax.CmdIn
@@ -135,8 +153,9 @@ func (s *inputSearch) consumerIn(statement *syntax.Stmt, kept bool) string {
 	case *syntax.BinaryCmd:
 		if command.Op == syntax.Pipe || command.Op == syntax.PipeAll {
 			// Only the left side inherits stdin. The right side decides what becomes of it.
-			kept = keepsOutput(command.Y, kept) || s.consumerIn(command.Y, kept) != ""
-			return s.consumerIn(command.X, kept)
+			left, right := command.X, command.Y
+			rightKeeps := keepsOutput(right, kept) || s.consumerIn(right, kept) != ""
+			return s.consumerIn(left, rightKeeps)
 		}
 	case *syntax.CallExpr:
 		if program := s.callConsumer(operator.Map(command.Args, argumentText), kept); program != "" {
@@ -161,7 +180,8 @@ func hasOtherInput(statement *syntax.Stmt) bool {
 	})
 }
 
-// keepsOutput applies a statement's redirections to kept.
+// keepsOutput applies a statement's redirections to kept. The last one of stdout decides:
+// ">file" keeps the output, but ">&2" and ">/dev/null" do not.
 func keepsOutput(statement *syntax.Stmt, kept bool) bool {
 	for _, redirect := range statement.Redirs {
 		onStdout := redirect.N == nil || redirect.N.Value == "1"
@@ -238,7 +258,7 @@ func (s *inputSearch) callConsumer(words []string, kept bool) string {
 	return ""
 }
 
-// shellCodeIn returns the argument of -c.
+// shellCodeIn returns the argument of -c. Other options can come between the two, as in: sh -c -e CODE.
 func shellCodeIn(args []string) (string, bool) {
 	afterOption := false
 	for _, arg := range args {
@@ -272,26 +292,32 @@ func consumesInput(program string, args []string, kept bool) bool {
 		return opensslReadsInput(args) && (kept || slices.Contains(args, "-out"))
 	case "tar":
 		return tarFromStdin().MatchString(strings.Join(args, " "))
-	case "read":
+	case "read": // -u reads another descriptor, and -t has a timeout
 		return !hasPrefix("-u") && !hasPrefix("-t")
-	case "xargs":
+	case "xargs": // -a reads a file instead
 		return !hasPrefix("-a") && !hasPrefix("--arg-file") && !hasPrefix("--version")
 	case "sponge", "tee":
 		return len(args) > 0 && !hasPrefix("--version") && !hasPrefix("--help")
 	case "dd":
-		return (kept || hasPrefix("of=")) && !hasPrefix("if=") && !hasPrefix("count=0")
+		readsStdin := !hasPrefix("if=") && !hasPrefix("count=0")
+		storesOutput := kept || hasPrefix("of=")
+		return readsStdin && storesOutput
 	case "crontab":
 		return len(args) == 0 || args[len(args)-1] == "-"
 	case "perl", "ruby":
+		// "perl -pe CODE" is a filter. In any other form, they are judged as interpreters below.
 		if len(args) == 2 && lineLoopOption().MatchString(args[0]) {
 			return kept
 		}
 	case "chpasswd", "iptables-restore":
 		return len(args) == 0
 	case "mysql", "mariadb", "psql":
+		// They run SQL from stdin, unless an option such as -e gives them something else to do.
+		// An empty argument is an expansion, which could be such an option.
 		isOtherOption := func(arg string) bool { return strings.HasPrefix(arg, "-") && !connectionOption().MatchString(arg) }
 		return !slices.ContainsFunc(args, isOtherOption) && !slices.Contains(args, "")
 	}
+
 	return stdinInterpreter().MatchString(program) && runsStdin(program, args)
 }
 

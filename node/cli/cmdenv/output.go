@@ -139,8 +139,8 @@ func (e *Env) Notes(all []string) {
 	}
 }
 
-// Wording selects a text for stdout. Scripts depend on the released one, so only a terminal gets
-// the plain one.
+// Wording chooses between two versions of a text for stdout. Scripts may match the text of earlier
+// releases, so pipes and files still get released. A terminal gets plain, which is easier to read.
 func (e *Env) Wording(released, plain string) string {
 	if e.OutTTY {
 		return plain

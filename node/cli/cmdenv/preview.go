@@ -1,5 +1,12 @@
 package cmdenv
 
+// Standing work is what the fleet keeps doing without an operator, such as maintenance windows and
+// backup schedules. An unrelated change, such as removing a role, can stop it or take hosts out of it.
+//
+// Commands need no code of their own to warn about that. Before the API client sends a change, it
+// passes it to the client.Reviewer in the context, which asks a voter for the consequences. If the
+// reviewer returns an error, the change is not sent. That is how --dry-run works.
+
 import (
 	"context"
 	"errors"
@@ -19,6 +26,12 @@ import (
 // errDryRun ends a command at its first change.
 var errDryRun = errors.New("dry run")
 
+// Values for the last argument of standing.Preview.
+const (
+	failIfRejected   = true // fail as the changes themselves would
+	consequencesOnly = false
+)
+
 // Previewed makes a command print the standing work that its change stops or narrows, and adds
 // --dry-run. A command that makes several changes, or asks for confirmation, must call Rehearse
 // first. It must not change anything else before its first request.
@@ -33,31 +46,36 @@ func (e *Env) Previewed(cmd *cli.Command) {
 
 	action := cmd.Action
 	cmd.Action = func(c *cli.Context) error {
-		if !Opt.DryRun.Get(c) {
-			c.Context = client.WithReviewer(c.Context, e.WarnOfConsequences)
-			return action(c)
+		if Opt.DryRun.Get(c) {
+			return e.dryRunAction(c, action)
 		}
-
-		var preview *fleet.PreviewChangesResult
-		c.Context = client.WithReviewer(c.Context, func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
-			result, err := standing.Preview(ctx, api, changes, true)
-			if err != nil {
-				return err
-			}
-			preview = result
-			return errDryRun
-		})
-
-		err := action(c)
-		if preview != nil {
-			// The action's error is only the result of errDryRun.
-			err = e.printPreview(c, preview)
-		}
-		if err == nil {
-			e.Say("dry run: nothing was changed")
-		}
-		return err
+		c.Context = client.WithReviewer(c.Context, e.WarnOfConsequences)
+		return action(c)
 	}
+}
+
+// dryRunAction runs action up to its first change, and prints the consequences of that change.
+func (e *Env) dryRunAction(c *cli.Context, action cli.ActionFunc) error {
+	var preview *fleet.PreviewChangesResult // nil if the action ends before a change is previewed
+	previewAndStop := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
+		result, err := standing.Preview(ctx, api, changes, failIfRejected)
+		if err != nil {
+			return err
+		}
+		preview = result
+		return errDryRun
+	}
+	c.Context = client.WithReviewer(c.Context, previewAndStop)
+
+	err := action(c)
+	if preview != nil {
+		// The action's error is only the result of errDryRun.
+		err = e.printPreview(c, preview)
+	}
+	if err == nil {
+		e.Say("dry run: nothing was changed")
+	}
+	return err
 }
 
 // Rehearse previews all changes that do makes as one; see client.Client.Review.
@@ -68,10 +86,12 @@ func Rehearse(c *cli.Context, api *client.Client, do func(context.Context) error
 
 // WarnOfConsequences is a client.Reviewer that only prints warnings.
 func (e *Env) WarnOfConsequences(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
-	result, err := standing.Preview(ctx, api, changes, false)
+	result, err := standing.Preview(ctx, api, changes, consequencesOnly)
 	if fleet.KindOf(err) == fleet.NoQuorum || ctx.Err() != nil {
 		return err
 	}
+
+	// Any other failure must not prevent the change. result is not nil even then.
 	if err != nil {
 		e.Notes([]string{"cannot check what this change stops or narrows: " + err.Error()})
 	}

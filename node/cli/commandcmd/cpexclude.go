@@ -1,6 +1,12 @@
 package commandcmd
 
-// --exclude names hosts in other commands and in release 0.3.0, but files in rsync.
+// This file decides what --exclude means for "fleet cp". In other commands, and for cp in release
+// 0.3.0, it names hosts. Users of rsync expect it to name files. Each value is judged in two steps:
+//
+//  1. Before connecting, splitExclude takes it as hosts, unless it looks like a file pattern.
+//  2. A pattern such as "*.prod" could still mean hosts, so assignExclude compares it with their names.
+//
+// --exclude-hosts and --exclude-files need no guess.
 
 import (
 	"fmt"
@@ -32,9 +38,12 @@ var fileSign = cmdenv.OnFirstUse(`^\*?\.|[/_~]`)
 func splitExclude(c *cli.Context) (sets, fileLike []string) {
 	for _, value := range cmdenv.Opt.Exclude.Get(c) {
 		// The slash in a range such as web[1-9/2] is not a path separator.
-		bare := nodeRange().ReplaceAllString(value, "0")
-		looksLikeHosts := strings.ContainsAny(bare, "@,\r\n\ufeff")
-		if fileSign().MatchString(bare) && !looksLikeHosts {
+		withoutRanges := nodeRange().ReplaceAllString(value, "0")
+
+		// These occur in @TARGET, in a list, and in the contents of a host file, which can start
+		// with a byte order mark.
+		looksLikeHosts := strings.ContainsAny(withoutRanges, "@,\r\n\ufeff")
+		if fileSign().MatchString(withoutRanges) && !looksLikeHosts {
 			fileLike = append(fileLike, value)
 		} else {
 			sets = append(sets, value)
@@ -83,6 +92,7 @@ func assignExclude(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	return checkCopyRules(o)
 }
 
+// checkCopyRules validates --delete, --dry-run and the patterns of excluded files.
 func checkCopyRules(o *copying.Options) error {
 	if o.Collect && (o.Delete || o.DryRun || len(o.Exclude) > 0) {
 		return cmdenv.Usagef("--delete, --dry-run and excluding files apply only when you copy to hosts").
@@ -95,13 +105,16 @@ func checkCopyRules(o *copying.Options) error {
 		return nil
 	}
 
-	// rsync accepts these mistakes, and deletes the files.
+	// With --delete, a pattern that matches nothing by mistake loses the files that it was meant
+	// to protect. Unlike rsync, reject two such mistakes: "/var/www/logs" for "/logs" when copying
+	// to /var/www, and a list such as "*.log,*.tmp".
 	for _, pattern := range o.Exclude {
 		if rest, absolute := strings.CutPrefix(pattern, path.Clean(o.Destination)+"/"); absolute {
 			return cmdenv.Usagef("the pattern %.200q would protect nothing, because patterns are relative to the destination", pattern).
 				WithHint("use /%s", rest)
 		}
-		if strings.Contains(strings.ReplaceAll(pattern, "[,]", ""), ",") {
+		hasBareComma := strings.Contains(strings.ReplaceAll(pattern, "[,]", ""), ",")
+		if hasBareComma {
 			return cmdenv.Usagef("%.200q is one pattern, not a list", pattern).
 				WithHint("repeat --exclude-files for each pattern, or write a comma as [,]")
 		}

@@ -20,13 +20,58 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
+const (
+	progressInterval = 250 * time.Millisecond
+
+	maxRateIntervals = 12 // the transfer rate is averaged over this many intervals
+	minRateIntervals = 4  // and is not shown until this many have passed
+)
+
+// A copyMeter estimates the rate of a copy from one sample per progressInterval.
+type copyMeter struct {
+	samples []int64 // the latest byte counts, oldest first
+}
+
+func (m *copyMeter) add(bytes int64) {
+	if len(m.samples) > maxRateIntervals {
+		m.samples = m.samples[1:]
+	}
+	m.samples = append(m.samples, bytes)
+}
+
+// bytesPerSecond returns the recent rate, or 0 if there are too few samples.
+func (m *copyMeter) bytesPerSecond() float64 {
+	intervals := len(m.samples) - 1
+	if intervals < minRateIntervals {
+		return 0
+	}
+	copied := m.samples[len(m.samples)-1] - m.samples[0]
+	return float64(copied) / progressInterval.Seconds() / float64(intervals)
+}
+
+// nextLine takes a sample of a copy's progress, and returns the line to display.
+func (m *copyMeter) nextLine(job *copying.Copy) string {
+	p := job.Progress()
+	line := fmt.Sprintf("%d/%d hosts", p.Finished, p.Hosts)
+	if p.Reading {
+		line = "reading"
+	}
+	if p.Total <= 0 {
+		return line
+	}
+	line += fmt.Sprintf("  %d%% of %s", p.Present*100/p.Total, display.Size(uint64(p.Total)))
+
+	m.add(p.Present)
+	if rate := m.bytesPerSecond(); rate > 0 {
+		left := time.Duration(float64(p.Total-p.Present)/rate) * time.Second
+		line += fmt.Sprintf("  %s/s  %s left", display.Size(uint64(rate)), left)
+	}
+	return line
+}
+
 // showCopyProgress keeps one line on the terminal current, until stop is called.
 func showCopyProgress(env *cmdenv.Env, c *cli.Context, job *copying.Copy) (stop func()) {
-	const (
-		every     = 250 * time.Millisecond
-		samples   = 12 // the rate is averaged over this many intervals
-		clearLine = "\r\x1b[K"
-	)
+	const clearLine = "\r\x1b[K"
 	if !env.ErrTTY || cmdenv.Opt.Quiet.Get(c) {
 		return func() {}
 	}
@@ -36,26 +81,9 @@ func showCopyProgress(env *cmdenv.Env, c *cli.Context, job *copying.Copy) (stop 
 	showing.Go(func() {
 		defer fmt.Fprint(env.Err, clearLine)
 
-		var recent []int64 // the latest byte counts, oldest first
-		for sleep.For(ctx, every) {
-			p := job.Progress()
-			line := fmt.Sprintf("%d/%d hosts", p.Finished, p.Hosts)
-			if p.Reading {
-				line = "reading"
-			}
-
-			if p.Total > 0 {
-				line += fmt.Sprintf("  %d%% of %s", p.Present*100/p.Total, display.Size(uint64(p.Total)))
-				recent = append(recent[max(0, len(recent)-samples):], p.Present)
-
-				// Show the rate only once there are enough samples to average.
-				rate := float64(p.Present-recent[0]) / every.Seconds() / float64(len(recent)-1)
-				if rate > 0 && len(recent) > samples/3 {
-					left := time.Duration(float64(p.Total-p.Present)/rate) * time.Second
-					line += fmt.Sprintf("  %s/s  %s left", display.Size(uint64(rate)), left)
-				}
-			}
-			fmt.Fprint(env.Err, clearLine+line)
+		var meter copyMeter
+		for sleep.For(ctx, progressInterval) {
+			fmt.Fprint(env.Err, clearLine+meter.nextLine(job))
 		}
 	})
 
@@ -194,6 +222,7 @@ func listChanges(h *copying.Host, dryRun bool) string {
 		b.WriteString("\n  " + display.EscapeCell(change))
 	}
 
+	// h.Changes can be truncated. A dry run lists all kinds of changes there, and a copy only deletions.
 	total := h.Deleted
 	if dryRun {
 		total = h.Changed

@@ -26,9 +26,9 @@ type outputPrinter struct {
 	api     *client.Client
 	request fleet.GetCommandOutputRequest // without a host
 
-	raw      bool
-	prefixed bool // each line starts with the host name
-	altered  remoterun.Alterations
+	raw      bool                  // do not escape the output
+	prefixed bool                  // each line starts with the host name
+	altered  remoterun.Alterations // what formatting has changed, to report at the end
 }
 
 // printStored implements "command output COMMAND NODE...".
@@ -59,13 +59,17 @@ func printStored(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.C
 
 // printNamed prints the output of one host, which may have left the fleet.
 func (p *outputPrinter) printNamed(ctx context.Context, name string) error {
-	n, err := targets.One(ctx, p.api, name, true)
+	const brief = true // only the name and ID are needed
+	current, err := targets.One(ctx, p.api, name, brief)
 	if err == nil {
-		err = p.printHost(ctx, n)
+		err = p.printHost(ctx, current)
 	}
+
+	// Either no host has this name, or the one that has it now has no output. In both cases, the
+	// command may have run on an earlier host with the name. current is nil in the first case.
 	if targets.IsMissing(err) {
-		if gone := run.RemovedTarget(ctx, p.api, p.request.CommandId, name, n); gone != nil {
-			return p.printHost(ctx, gone)
+		if former := run.RemovedTarget(ctx, p.api, p.request.CommandId, name, current); former != nil {
+			return p.printHost(ctx, former)
 		}
 	}
 	return err
@@ -78,6 +82,7 @@ func (p *outputPrinter) printSets(c *cli.Context, sets []string) error {
 		return err
 	}
 
+	// Missing output (ExitSome) takes precedence over truncated output (ExitPart).
 	var outcome error
 	for i := range nodes {
 		err := p.printHost(c.Context, &nodes[i])
@@ -95,12 +100,14 @@ func (p *outputPrinter) printSets(c *cli.Context, sets []string) error {
 	return outcome
 }
 
+// printHost prints the output of one host. It returns ExitPart if some of the output was lost.
 func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error {
 	req := p.request
 	req.InstanceId = n.InstanceId
 	name := display.EscapeCell(cmdenv.FirstOf(n.Name, string(n.InstanceId)))
 
-	// Any byte can show that the output is binary, so read all of it first.
+	// Any byte can show that the output is binary, so read all of it first. If the read fails,
+	// print the part that has arrived.
 	var output strings.Builder
 	kept, total, readErr := run.Copy(ctx, p.api, req, &output)
 	_, writeErr := io.WriteString(p.env.Out, p.format(name, output.String()))
@@ -116,15 +123,20 @@ func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error 
 		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 
+	// A host eventually stops reading output that a background process holds open. The sizes above
+	// do not show that. As in "fleet run", it is a failure only if the output is binary.
 	if !remoterun.IsBinary(output.String()) {
 		return nil
 	}
 	cut, err := run.WasCut(ctx, p.api, req.CommandId, n.InstanceId)
+	if err != nil {
+		return err
+	}
 	if cut {
 		fmt.Fprintf(p.env.Err, "%s: output may be truncated: a background process kept it open\n", name)
 		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
-	return err
+	return nil
 }
 
 func (p *outputPrinter) format(host, output string) string {
@@ -132,5 +144,6 @@ func (p *outputPrinter) format(host, output string) string {
 		prefix := host + remoterun.StreamMarks[p.request.Stream] + " "
 		return p.altered.Prefixed(host, prefix, output, p.raw)
 	}
-	return p.altered.Verbatim(host, output, p.raw || remoterun.SavesExactly(p.env, output))
+	unescaped := p.raw || remoterun.SavesExactly(p.env, output)
+	return p.altered.Verbatim(host, output, unescaped)
 }

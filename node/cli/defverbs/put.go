@@ -79,10 +79,12 @@ func ReadPutFile[T any](env *cmdenv.Env, l PutLine, parse func(content []byte) (
 	}
 
 	in.File = definitions.File{Path: l.Path, Content: content}
-	locate := in.Explain
+
+	// Add the file's path to whatever explanation the parser gives.
+	explainInFile := in.Explain
 	in.Explain = func(err error) error {
-		if locate != nil {
-			err = locate(err)
+		if explainInFile != nil {
+			err = explainInFile(err)
 		}
 		return fmt.Errorf("%s: %w", l.Path, err)
 	}

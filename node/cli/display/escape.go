@@ -21,7 +21,14 @@ func EscapeCell(s string) string {
 }
 
 // keyForms matches secrets that users pass in place of a file name, and that a "no such file"
-// error would then print. The last alternative is base64 of JSON, a token, an age key or PEM.
+// error would then print. Its alternatives are, in order:
+//
+//   - a join token
+//   - an age key
+//   - a PEM key, whose end may be cut off
+//   - the JSON field "key": "...", also with backslashes before its quotes
+//   - any of those in base64. The prefixes encode the start of compact JSON, indented JSON, a token,
+//     an age key, the comment in an age key file, and PEM.
 var keyForms = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?s)fleet1_[\w-]+|AGE-SECRET-KEY-[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)|\\?"key\\?"\s*:\s*\\?"[^"]*"` +
 		`|\b(eyJ|ewo|ZmxlZXQx|QUdFLV|IyB|LS0tLS)[\w+/=\r\n\\-]{40,}`)
@@ -33,7 +40,9 @@ func WithoutSecrets(s string) string { return keyForms().ReplaceAllString(s, ope
 // EscapeJSON escapes JSON text for a terminal without changing its meaning. After
 // encoding/json, only multibyte characters need escaping, and those occur only in strings.
 func EscapeJSON(s string) string {
-	return escapeWith(s, func(r rune) bool { return r < 0x80 || r > 0xffff })
+	const maxJSONEscape = 0xffff // \uXXXX has only four digits
+	unchanged := func(r rune) bool { return r < utf8.RuneSelf || r > maxJSONEscape }
+	return escapeWith(s, unchanged)
 }
 
 // EscapeWriter escapes a stream that ends with a newline. A character may be split between two writes.
@@ -47,19 +56,27 @@ func (e *EscapeWriter) Write(b []byte) (int, error) {
 	all := append(e.rest, b...)
 
 	// Hold back an incomplete last character, which Escape would treat as invalid UTF-8.
-	whole := len(all)
-	for i := 1; i < utf8.UTFMax && i <= len(all); i++ {
-		if start := len(all) - i; utf8.RuneStart(all[start]) {
-			if !utf8.FullRune(all[start:]) {
-				whole = start
-			}
-			break
-		}
-	}
+	whole := completeLength(all)
 	e.rest = append([]byte(nil), all[whole:]...)
 
 	if _, err := io.WriteString(e.W, Escape(string(all[:whole]))); err != nil {
 		return 0, err
 	}
 	return len(b), nil
+}
+
+// completeLength returns the length of b without an incomplete UTF-8 sequence at its end.
+func completeLength(b []byte) int {
+	// Search backward for the first byte of the last character.
+	for size := 1; size < utf8.UTFMax && size <= len(b); size++ {
+		start := len(b) - size
+		if !utf8.RuneStart(b[start]) {
+			continue
+		}
+		if utf8.FullRune(b[start:]) {
+			return len(b)
+		}
+		return start
+	}
+	return len(b)
 }
