@@ -145,10 +145,7 @@ func (r *sessionReader) session(s spot, d *Session, tree any) {
 		r.fail(s.key("sessionType"), "expected one of %s", strings.Join(sessionTypes, ", "))
 	}
 
-	// Anyone who can write a stored parameter would run code in other people's sessions.
-	if references := storeReferences(m); len(references) > 0 {
-		r.fail(s, "references to stored parameters are not supported: %s", clip(references[0]))
-	}
+	r.rejectStored(s, m)
 
 	at, parameters := r.section(s, m, "parameters", nil)
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
@@ -157,12 +154,23 @@ func (r *sessionReader) session(s spot, d *Session, tree any) {
 		}
 		p := r.parameter(at.key(name), parameters[name])
 		d.Parameters[name] = p
+
+		// A default that is JSON text has only now been decoded, and its escapes could hide a reference.
+		r.rejectStored(at.key(name), p.Default)
 		if p.Interpolation != ByDefault && p.Interpolation != AsText {
 			r.fail(at.key(name), "a session document inserts values only as text: remove interpolationType")
 		}
 	}
 
 	r.settings(s, d.Type, m) // only to record errors
+}
+
+// rejectStored records an error if v refers to a stored parameter. Anyone who can write that
+// parameter would run code in other people's sessions.
+func (r *sessionReader) rejectStored(s spot, v any) {
+	if references := storeReferences(v); len(references) > 0 {
+		r.fail(s, "references to stored parameters are not supported: %s", clip(references[0]))
+	}
 }
 
 // section returns the optional map at key, and checks its keys unless known is nil.

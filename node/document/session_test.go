@@ -54,6 +54,7 @@ func TestBadSessions(t *testing.T) {
 		{`"True"`, "1", "true or false"},
 		{`""`, "1441", "1 to 1440"},
 		{`default: "5"`, `default: "{{ssm:/idle}}"`, "stored parameters"},
+		{"{type: String}", `{type: StringList, default: '["\u007b{ssm:/x}}"]'}`, "stored parameters"},
 		{"{type: String}", "{type: String, interpolationType: ENV_VAR}", "interpolationType"},
 		{"cd /,", "{a: b},", "list of strings"},
 		{"  linux: {commands", "  solaris: {commands", "requires commands"},
