@@ -105,9 +105,14 @@ func (s *Step) readSourceInfo(source *Source, find Find) error {
 		}
 
 		// A null that is kept becomes the text "null". As a sha256, that fails the download instead
-		// of turning off its verification.
+		// of turning off its verification. For HTTP, it also decides whether url and authMethod are
+		// valid, on which voters must agree with release 0.4.0.
 		keepsNull := source.Type == "HTTP" || key == "sha256"
 		if info[givenKey] == nil && !keepsNull {
+			continue
+		}
+		if info[givenKey] == nil && slices.Contains(credentialKeys, key) {
+			delete(source.Info, key) // like any value, it overrides another spelling of the key
 			continue
 		}
 
