@@ -44,6 +44,9 @@ func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
 		escaping := *r
 		escaping.escapeJSON = true
 		resolved := escaping.replace(v)
+		if escaping.findErr != nil {
+			return nil, escaping.findErr
+		}
 
 		// Release 0.2.0 substitutes without escaping, as r does.
 		if !s.needsUpgrade && asText(resolved) != asText(r.replace(v)) {

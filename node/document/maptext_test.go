@@ -1,6 +1,7 @@
 package document
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"strings"
@@ -100,5 +101,24 @@ func FuzzMapsAsText(f *testing.F) {
 func TestTreePrintsNumbersAsReleased(t *testing.T) {
 	if v, err := Tree([]byte("[1.10, 2.0]")); err != nil || fmt.Sprint(v) != "[1.1 2]" {
 		t.Errorf("got %v, %v", v, err)
+	}
+}
+
+func TestMapReportsFailedTypeLookup(t *testing.T) {
+	d := parse(t, `{"schemaVersion":"2.2","mainSteps":[{"name":"s","action":"aws:runDocument",
+		"inputs":{"documentType":"LocalPath","documentPath":"d","documentParameters":{"M":["{{ssm:/list}}"]}}}]}`)
+
+	errLookup := errors.New("connection lost")
+	failed := false
+	failOnce := func(kind, _ string) ([]byte, error) {
+		if kind == StoredTypes && !failed {
+			failed = true
+			return nil, errLookup
+		}
+		return []byte("a,b"), nil
+	}
+
+	if _, _, err := Resolve(d, nil, failOnce); !errors.Is(err, errLookup) {
+		t.Errorf("got %v, want %v", err, errLookup)
 	}
 }
