@@ -18,7 +18,7 @@ import (
 // CheckData rejects a command whose document could execute one of the parameters named in data
 // as code. parameters are those of the bound command. The result does not depend on the data
 // values, except that they must not form a reference to a secret.
-func CheckData(d *Document, parameters map[string][]string, data []string) error {
+func CheckData(d *Document, parameters map[string][]string, data []string, tracking Tracking) error {
 	data = slices.DeleteFunc(slices.Clone(data), func(name string) bool {
 		// A parameter with a fixed set of values is safe. allowedValues does not restrict maps.
 		p := d.Parameters[name]
@@ -46,6 +46,7 @@ func CheckData(d *Document, parameters map[string][]string, data []string) error
 	c := dataCheck{
 		resolver: resolver{doc: d, values: values, given: parameters, find: find, env: map[string]string{}},
 		data:     data,
+		tracking: tracking,
 	}
 	for i := range d.Steps {
 		s := &d.Steps[i]
@@ -62,7 +63,8 @@ var errFormsSecret = errors.New("a value from a host, an event or stored data ca
 
 type dataCheck struct {
 	resolver
-	data []string // names of the untrusted parameters
+	data     []string // names of the untrusted parameters
+	tracking Tracking
 }
 
 // firstIn returns the name of the first untrusted parameter (see c.data) that v refers to, or "".
@@ -176,7 +178,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 
 	// Placeholders must differ from all text in the script and in the values that are pasted into it.
 	placeholders := newMarks([]any{asText(v), asText(c.values)})
-	tracker := &scriptData{marks: placeholders, variables: variables, pasted: true}
+	tracker := &scriptData{marks: placeholders, variables: variables, pasted: true, tracking: c.tracking}
 
 	lines, _ := Strings(v)
 	marked := make([]any, len(lines))

@@ -13,7 +13,7 @@ func checkDataOf(t *testing.T, declaration, action, inputs, value string) error 
 	t.Helper()
 	d := parse(t, fmt.Sprintf(`{"schemaVersion": "2.2", "parameters": {"P": %s, "Own": {"type": "String", "default": "{"}},
 		"mainSteps": [{"name": "s", "action": %q, "inputs": %s}]}`, declaration, action, inputs))
-	return CheckData(d, map[string][]string{"P": {value}}, []string{"P"})
+	return CheckData(d, map[string][]string{"P": {value}}, []string{"P"}, TrackIndirect)
 }
 
 func wantRefusal(t *testing.T, what string, err error, want string) {
@@ -46,6 +46,21 @@ func TestUntrustedPlaces(t *testing.T) {
 		{`awk -F : -v n="@" '$1 == n' f`, ""},
 		{`x="@"; awk -v n="$x" '$1 == n' f`, ""},
 		{`set -- "@"; echo "$1" $((1 + $#))`, ""},
+		{`log() { echo "$1"; }; run() { $1; }; log "@"; run ls; $1`, ""},
+		{`read -r line <<< "@"; $REPLY`, ""},
+		{`printf -v x %s "@"; echo "$x"`, ""},
+
+		{`f() { eval "$1"; }; f "@"`, "$1 comes from"},
+		{`g() { $*; }; function f { local a=$2; g "$a"; }; f 1 "@"`, "$* comes from"},
+		{`f() { for a; do $a; done; }; f "@"`, "$a comes from"},
+		{`f() { getopts c: o; $OPTARG; }; f -c "@"`, "$OPTARG comes from"},
+		{`read -r <<< "@"; eval "$REPLY"`, "$REPLY comes from"},
+		{`echo "@" | { read -p name; $REPLY; }`, "$REPLY comes from"},
+		{`mapfile -t <<< "@"; ${MAPFILE[0]}`, "$MAPFILE comes from"},
+		{`printf -v x %s "@"; eval "$x"`, "$x comes from"},
+		{`builtin printf -v'x[0]' %s "@"; $x`, "$x comes from"},
+		{`printf -v PATH %s "@"; ls`, "in PATH"},
+		{`: "${x:=@}"; $x`, "comes from"},
 
 		{`awk -v n=@ '$1 == n'`, `argument of awk: write awk -v name="VALUE"`},
 		{`x="@"; awk -v n=$x '$1 == n'`, "argument of awk"},
@@ -132,12 +147,19 @@ func TestScriptAnalysisIsBounded(t *testing.T) {
 		script += fmt.Sprintf("; v%d=$v%d", i, i+1)
 	}
 	wantRefusal(t, "copies", composeAt(script, false), "so many variables")
+
+	script = `f30 "@"`
+	for i := range 30 {
+		script += fmt.Sprintf("; f%d() { f%d $1; }", i+1, i)
+	}
+	wantRefusal(t, "calls", composeAt(script, false), "so many functions")
 }
 
 // composeAt composes a script that has an untrusted value in place of its @.
 func composeAt(script string, isPowerShell bool) error {
 	before, after, _ := strings.Cut(script, "@")
 	s := Script{PowerShell: isPowerShell, Lines: [][]ScriptPart{{{Text: before}, {Text: "x", Name: "P", Untrusted: true}, {Text: after}}}}
+	s.Tracking = TrackIndirect
 	_, _, err := s.Compose()
 	return err
 }
@@ -208,7 +230,7 @@ func TestCheckDataOfBuiltins(t *testing.T) {
 		{"Fleet-File", map[string][]string{"Path": {"/f"}, "Validate": {"true"}}, "Validate", "cannot set this input"},
 	} {
 		content, _, _ := Builtin(c.name)
-		wantRefusal(t, c.name+" "+c.data, CheckData(parse(t, string(content)), c.parameters, []string{c.data}), c.want)
+		wantRefusal(t, c.name+" "+c.data, CheckData(parse(t, string(content)), c.parameters, []string{c.data}, TrackIndirect), c.want)
 	}
 }
 

@@ -42,7 +42,8 @@ func (sh shell) requote(script string, m *marks) (after, before []string, _ *str
 	}
 
 	// Also apply the stricter check for untrusted values, which follows them through variables.
-	data := &scriptData{marks: m, untrusted: candidates}
+	// Hosts and voters of release 0.4.0 must resolve the same script, so the tracking cannot change.
+	data := &scriptData{marks: m, untrusted: candidates, tracking: TrackDirect}
 	if data.check(rewritten, sh.isPowerShell) != nil {
 		return before, before, nil
 	}

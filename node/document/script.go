@@ -31,6 +31,7 @@ type Script struct {
 	Lines      [][]ScriptPart
 	PowerShell bool
 	Untrusted  []string // environment variables with untrusted values
+	Tracking   Tracking
 }
 
 // IsHarmless reports whether a value has no character that a shell or language interprets.
@@ -188,8 +189,8 @@ func (s *Script) checkValues(script string, sh shell, m *marks, values []*Script
 	// Two groups of values are followed through the script, because their errors differ: untrusted
 	// values, and those that a person supplied but that have special characters. That person may only
 	// have started the runbook, which can run with its owner's permissions.
-	untrustedValues := &scriptData{marks: m, variables: slices.Clone(s.Untrusted)}
-	specialValues := &scriptData{marks: m}
+	untrustedValues := &scriptData{marks: m, variables: slices.Clone(s.Untrusted), tracking: s.Tracking}
+	specialValues := &scriptData{marks: m, tracking: s.Tracking}
 
 	var evaluator string // a PowerShell construct that runs text as code, such as Invoke-Expression
 	if s.PowerShell {

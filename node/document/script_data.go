@@ -33,6 +33,13 @@ type scriptData struct {
 	// pasted is set if safe values replace their placeholders as text, as in a document.
 	pasted bool
 
+	tracking Tracking
+
+	// These fields are used only with TrackIndirect.
+	functions map[string]bool // the functions that the script declares
+	called    map[string]bool // those that are called with an untrusted argument
+	enclosing []string        // the functions around the node that walk is visiting
+
 	iterated []int // placeholders in the list of a for loop; set by check
 	examined uint  // total bytes of shell commands scanned; see maxExamined
 }
@@ -92,18 +99,24 @@ func (d *scriptData) checkBourne(script string) error {
 		return err
 	}
 
-	// Repeat until a pass finds no further variable that holds an untrusted value.
+	d.functions = declaredFunctions(file)
+	d.called = map[string]bool{}
+
+	// Repeat until a pass finds no further variable or function that holds an untrusted value.
 	for range maxAssignments {
-		known := len(d.variables)
+		known := len(d.variables) + len(d.called)
 		if err := d.walk(file); err != nil {
 			return err
 		}
-		if len(d.variables) == known {
+		if len(d.variables)+len(d.called) == known {
 			return nil
 		}
 		if len(d.variables) > maxScriptValues {
 			break
 		}
+	}
+	if len(d.variables) == 0 {
+		return untrustedAt(d.firstReference(script), "passed through so many functions")
 	}
 	return untrustedAt("$"+d.variables[len(d.variables)-1], "copied through so many variables")
 }
@@ -122,10 +135,21 @@ func (d *scriptData) walk(file *syntax.File) (err error) {
 	var nodes []syntax.Node // path from the root to the current node
 	syntax.Walk(file, func(n syntax.Node) bool {
 		if n == nil {
+			if _, ok := nodes[len(nodes)-1].(*syntax.FuncDecl); ok {
+				d.enclosing = d.enclosing[:len(d.enclosing)-1]
+			}
 			nodes = nodes[:len(nodes)-1]
 			return true
 		}
+
 		nodes = append(nodes, n)
+		if function, ok := n.(*syntax.FuncDecl); ok {
+			d.enclosing = append(d.enclosing, functionName(function))
+		}
+
+		if d.tracking == TrackIndirect {
+			d.assignFromArguments(n)
+		}
 		if lit, ok := n.(*syntax.Lit); ok && err == nil {
 			err = d.checkLiteral(lit, nodes)
 		}
@@ -140,7 +164,7 @@ func (d *scriptData) checkLiteral(lit *syntax.Lit, nodes []syntax.Node) error {
 	if what := d.firstReference(lit.Value); what != "" {
 		return d.follow(what, lit, nodes)
 	}
-	if !slices.Contains(d.variables, lit.Value) {
+	if !d.isUntrusted(lit.Value) {
 		return nil
 	}
 
@@ -195,7 +219,13 @@ func (d *scriptData) follow(what string, lit *syntax.Lit, nodes []syntax.Node) e
 				return untrustedAt(what, "on a line that could end its here-document")
 			}
 		}
+
 		d.assignReceivers(nodes[i], child)
+		if d.tracking == TrackIndirect {
+			if err := d.assignIndirect(what, nodes[i], child); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
@@ -266,6 +296,9 @@ func (d *scriptData) assignRead(n syntax.Node) {
 			return true
 		}
 
+		if d.tracking == TrackIndirect {
+			d.assignDefaultOfReader(wordTexts(call.Args))
+		}
 		for _, word := range call.Args[1:] {
 			if name := word.Lit(); syntax.ValidName(name) && len(d.variables) <= maxScriptValues {
 				d.assign(&syntax.Lit{Value: name})

@@ -44,6 +44,7 @@ const (
 	TemplateReadsLevel uint32 = 7 // the roles of a run limit the parameters that its templates read
 	PatchRunLevel      uint32 = 7 // a command names its patch run in typed fields
 	RemarkLevel        uint32 = 7 // text that a reason only quotes does not make an installation incomplete
+	TrackingLevel      uint32 = 7 // the check of a runbook's scripts follows values through indirect assignments
 	DigestLevel        uint32 = 7 // Apply rejects a definition whose digest is all zeros
 )
 

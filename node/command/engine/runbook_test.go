@@ -365,6 +365,34 @@ func TestForgedResultsAndHostOutput(t *testing.T) {
 	})
 }
 
+// Below TrackingLevel, voters must agree with release 0.4.0, which sends the command.
+func TestTrackingLevel(t *testing.T) {
+	const stored = "{name: two, action: 'aws:runCommand', inputs: {DocumentName: runs, InstanceIds: [b], Parameters: {x: '{{ one.Output }}'}}}"
+	inline := shell("two", "b", `f() { $1; }; f "{{ one.Output }}"`)
+
+	start := func(w *world, level uint32, step string) {
+		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
+		w.define("ada", "Document", "runs", `{"schemaVersion":"2.2","parameters":{"x":{"type":"String"}},
+			"mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["f() { $1; }; f {{ x }}"]}}]}`)
+		w.runbook("ada", shell("one", "a", "true"), step)
+		w.output = "reboot"
+		w.succeed()
+	}
+
+	for name, step := range map[string]string{"inline": inline, "stored": stored} {
+		scenarios(t, map[string]func(*world){
+			name + " below the level": func(w *world) {
+				start(w, entry.TrackingLevel-1, step)
+				w.want("InProgress: one[a] Success, two[b] InProgress")
+			},
+			name + " at the level": func(w *world) {
+				start(w, entry.TrackingLevel, step)
+				w.want("Failed: one[a] Success, two[] Failed", "$1 comes from a host")
+			},
+		})
+	}
+}
+
 func TestTemporaryLabels(t *testing.T) {
 	label := func(temporary bool) string {
 		return fmt.Sprintf("{name: grant, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, ResourceType: ManagedInstance, ResourceId: a, "+

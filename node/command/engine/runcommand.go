@@ -129,7 +129,12 @@ func (r *run) checkSelected(target *fleet.WindowTarget, hosts []*fleet.Node) err
 
 // bindStep binds the command of a step, without its hosts.
 func (r *run) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, *bound, error) {
-	c, err := s.Command(scope)
+	tracking := document.TrackIndirect
+	if r.Features() < entry.TrackingLevel {
+		tracking = document.TrackDirect
+	}
+
+	c, err := s.Command(scope, tracking)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -145,7 +150,7 @@ func (r *run) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, 
 	if err != nil {
 		return c, b, err // the subject of an approval shows c even if it cannot be bound
 	}
-	return c, b, document.CheckData(b.document, b.req.Parameters, c.Data)
+	return c, b, document.CheckData(b.document, b.req.Parameters, c.Data, tracking)
 }
 
 func (r *run) sendStep(i int, s *runbook.Step) error {

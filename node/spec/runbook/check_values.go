@@ -35,7 +35,7 @@ func (r *reader) checkValues(s *Step) {
 	at := r.sources[s].at.Key("inputs")
 	switch s.Action {
 	case ActionCommand, ActionScript, ActionWebhook:
-		r.try(s, errorBeforeRun((*Step).Command))
+		r.try(s, errorBeforeRun((*Step).releasedCommand))
 		r.try(s, errorBeforeRun((*Step).Hosts))
 		r.checkDocument(at, s)
 	case ActionRunbook:

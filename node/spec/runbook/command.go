@@ -32,8 +32,8 @@ type Command struct {
 }
 
 // Command evaluates the step's inputs and returns the command to send. s.SendsCommand must be true.
-func (s *Step) Command(scope Scope) (*Command, error) {
-	e := &evaluator{scope: scope}
+func (s *Step) Command(scope Scope, tracking document.Tracking) (*Command, error) {
+	e := &evaluator{scope: scope, tracking: tracking}
 	c := &Command{}
 	c.Task.RunAs = e.trusted(e.at(s.Inputs, "RunAs"))
 	switch s.Action {
@@ -45,6 +45,11 @@ func (s *Step) Command(scope Scope) (*Command, error) {
 		e.runCommand(s, c)
 	}
 	return evaluated(e, c)
+}
+
+// releasedCommand is Command with the checks of release 0.4.0, whose stored runbooks must still parse.
+func (s *Step) releasedCommand(scope Scope) (*Command, error) {
+	return s.Command(scope, document.TrackDirect)
 }
 
 // maxCommentLength is SSM's limit, in characters.

@@ -17,7 +17,7 @@ import (
 )
 
 func TestCommandInputs(t *testing.T) {
-	evaluateAll(t, ActionCommand, (*Step).Command, [][2]string{
+	evaluateAll(t, ActionCommand, (*Step).releasedCommand, [][2]string{
 		{`{"DocumentName": "d", "DocumentVersion": "{{ Number }}", "RunAs": "{{ Word }}", "MaxConcurrency": 2, "MaxErrors": "5%", "TimeoutSeconds": 90,
 			"Comment": "for\n{{ h.Word }}", "Parameters": {"A": "{{ h.List }}", "B": ["{{ Map }}", 1], "C": "{{ Again }}", "D": "x {{ f.Word }}"}}`,
 			`{"Task":{"Name":"","Document":"d:7","Parameters":{"A":["a","b"],"B":["{\"k\":\"<v>\"}","1"],"C":["{{ Word }}"],"D":["x web"]},` +
@@ -70,7 +70,7 @@ func TestScriptReferences(t *testing.T) {
 	} {
 		s := stepWith(t, ActionCommand, `{"DocumentName": "`+c.document+`", "Parameters": {`+c.parameters+`}}`)
 		var got any
-		command, err := s.Command(sampleScope(t))
+		command, err := s.Command(sampleScope(t), document.TrackIndirect)
 		if err == nil {
 			got = []any{command.Task.Document, command.Task.Parameters}
 		}
@@ -84,7 +84,7 @@ func TestScriptReferences(t *testing.T) {
 
 func TestWebhookBody(t *testing.T) {
 	evaluateAll(t, ActionWebhook, func(s *Step, scope Scope) ([]string, error) {
-		c, err := s.Command(scope)
+		c, err := s.Command(scope, document.TrackIndirect)
 		if err != nil {
 			return nil, err
 		}
@@ -107,7 +107,7 @@ func runOnShell(t *testing.T, s *Step, scope Scope, shell []string, env ...strin
 	if _, err := exec.LookPath(shell[0]); err != nil {
 		t.Skip(err)
 	}
-	c, err := s.Command(scope)
+	c, err := s.Command(scope, document.TrackIndirect)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +219,7 @@ func TestPowerShellHandler(t *testing.T) {
 func TestHandlerInputs(t *testing.T) {
 	evaluateAll(t, ActionScript, func(s *Step, scope Scope) ([]string, error) {
 		s.Timeout = time.Second
-		c, err := s.Command(scope)
+		c, err := s.Command(scope, document.TrackIndirect)
 		if err != nil {
 			return nil, err
 		}
@@ -261,7 +261,7 @@ func TestParameterStaysData(t *testing.T) {
 	} {
 		s := &Step{Action: ActionCommand, Inputs: map[string]any{"DocumentName": c[0], "Parameters": map[string]any{"commands": toList(strings.Split(c[1], "\n"))}}}
 		var got []string
-		command, err := s.Command(scope)
+		command, err := s.Command(scope, document.TrackIndirect)
 		if err == nil {
 			got = command.Task.Parameters["commands"]
 		}

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 )
@@ -39,6 +40,7 @@ type evaluator struct {
 	input       string // the current input's name, for errors
 	substituted int
 	released    bool // accept only the targets that release 0.3.0 accepts
+	tracking    document.Tracking
 	err         error
 }
 

@@ -21,7 +21,10 @@ func isScriptDocument(reference string) bool {
 // task to fleetShellScript, which supports that.
 func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTask) {
 	name, _ := fleet.CutSelector(task.Document)
-	script := document.Script{PowerShell: name == awsPowerShell || slices.Equal(task.Parameters["shell"], []string{"powershell"})}
+	script := document.Script{
+		PowerShell: name == awsPowerShell || slices.Equal(task.Parameters["shell"], []string{"powershell"}),
+		Tracking:   e.tracking,
+	}
 
 	var environment []string
 	e.input = "Parameters: environment"
@@ -121,7 +124,8 @@ func (s *Step) CheckScript(origin func(reference string) Origin) error {
 }
 
 func (s *Step) checkScript(scope Scope) error {
-	e := &evaluator{scope: scope}
+	// Runbooks that release 0.4.0 stored must still parse. The stricter check applies when a step is bound.
+	e := &evaluator{scope: scope, tracking: document.TrackDirect}
 	if s.Action == ActionScript {
 		e.handlerSource(s)
 		return e.err

@@ -1,0 +1,148 @@
+package document
+
+// This file extends the check in script_data.go to values that reach a variable indirectly:
+//
+//	f() { eval "$1"; }; f "{{ Value }}"
+//	read <<< "{{ Value }}"; eval "$REPLY"
+//	printf -v name %s "{{ Value }}"; eval "$name"
+
+import (
+	"slices"
+	"strings"
+
+	"mvdan.cc/sh/v3/syntax"
+
+	"fleet/node/lib/lazyregexp"
+)
+
+// Tracking selects how far the check of a script follows untrusted values. All voters must
+// reject the same scripts, so it depends on the feature level.
+type Tracking int
+
+const (
+	// TrackDirect follows assignments, for loops, set, and read with a name, as release 0.4.0 does.
+	TrackDirect Tracking = iota
+
+	// TrackIndirect also follows function arguments, printf -v, ${name:=value} and the variables
+	// that the shell sets by default, such as REPLY.
+	TrackIndirect
+)
+
+var (
+	positionalParameter = lazyregexp.New(`^([1-9][0-9]*|[*@])$`)
+
+	// readValueOption matches the options of read whose value is the next word and is not a variable.
+	readValueOption = lazyregexp.New(`^-[ers]*[dinNptu]$`)
+)
+
+func declaredFunctions(file *syntax.File) map[string]bool {
+	names := map[string]bool{}
+	syntax.Walk(file, func(n syntax.Node) bool {
+		if function, ok := n.(*syntax.FuncDecl); ok {
+			names[functionName(function)] = true
+		}
+		return true
+	})
+	return names
+}
+
+func functionName(function *syntax.FuncDecl) string {
+	if function.Name == nil {
+		return ""
+	}
+	return function.Name.Value
+}
+
+// isUntrusted reports whether a variable can hold an untrusted value at the node that walk is visiting.
+func (d *scriptData) isUntrusted(name string) bool {
+	if slices.Contains(d.variables, name) {
+		return true
+	}
+	if len(d.enclosing) == 0 {
+		return false
+	}
+
+	// Word splitting and shift can move an argument to any position.
+	function := d.enclosing[len(d.enclosing)-1]
+	return d.called[function] && positionalParameter.MatchString(name)
+}
+
+// assignIndirect records the function or variable to which n passes child, which holds an
+// untrusted value. what names the value in errors.
+func (d *scriptData) assignIndirect(what string, n, child syntax.Node) error {
+	var name string
+	switch n := n.(type) {
+	case *syntax.CallExpr:
+		if _, isArgument := child.(*syntax.Word); !isArgument {
+			return nil
+		}
+		words := wordTexts(n.Args)
+		if d.functions[words[0]] {
+			d.called[words[0]] = true
+		}
+		name = printfVariable(withoutLaunchers(words))
+
+	case *syntax.ParamExp:
+		if n.Param == nil || n.Exp == nil || n.Exp.Word != child {
+			return nil
+		}
+		if n.Exp.Op == syntax.AssignUnset || n.Exp.Op == syntax.AssignUnsetOrNull {
+			name = n.Param.Value
+		}
+	}
+
+	if codeVariable.MatchString(name) {
+		return untrustedAt(what, "in "+name+", which decides what runs")
+	}
+	if syntax.ValidName(name) {
+		d.assign(&syntax.Lit{Value: name})
+	}
+	return nil
+}
+
+// printfVariable returns the variable that the command "printf -v NAME" sets, or "" for other commands.
+func printfVariable(words []string) string {
+	if len(words) < 3 || words[0] != "printf" {
+		return ""
+	}
+	name, ok := strings.CutPrefix(words[1], "-v")
+	if !ok {
+		return ""
+	}
+
+	if name == "" {
+		name = words[2]
+	}
+	name, _, _ = strings.Cut(name, "[") // an element stands for its array
+	return name
+}
+
+// assignFromArguments handles the constructs that read the positional parameters without naming
+// them: getopts, and a for loop without a list.
+func (d *scriptData) assignFromArguments(n syntax.Node) {
+	switch n := n.(type) {
+	case *syntax.WordIter:
+		if !n.InPos.IsValid() && len(d.variables) <= maxScriptValues && d.isUntrusted("@") {
+			d.assign(n.Name)
+		}
+	case *syntax.CallExpr:
+		if len(n.Args) > 0 && n.Args[0].Lit() == "getopts" && d.isUntrusted("@") {
+			d.assign(&syntax.Lit{Value: "OPTARG"})
+		}
+	}
+}
+
+// assignDefaultOfReader marks as untrusted the variable that one of readers sets if it is given no name.
+func (d *scriptData) assignDefaultOfReader(words []string) {
+	if words[0] != "read" {
+		d.assign(&syntax.Lit{Value: "MAPFILE"}) // scripts have no other use for this name
+		return
+	}
+
+	for i := 1; i < len(words); i++ {
+		if syntax.ValidName(words[i]) && !readValueOption.MatchString(words[i-1]) {
+			return
+		}
+	}
+	d.assign(&syntax.Lit{Value: "REPLY"})
+}
