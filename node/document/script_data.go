@@ -36,9 +36,9 @@ type scriptData struct {
 	tracking Tracking
 
 	// These fields are used only with TrackIndirect.
-	functions map[string]bool // the functions that the script declares
-	called    map[string]bool // those that are called with an untrusted argument
-	enclosing []string        // the functions around the node that walk is visiting
+	functions map[string]bool   // see followedFunctions
+	arguments map[argument]bool // their arguments that can be untrusted
+	enclosing []string          // the functions around the node that walk is visiting
 
 	iterated []int // placeholders in the list of a for loop; set by check
 	examined uint  // total bytes of shell commands scanned; see maxExamined
@@ -99,16 +99,16 @@ func (d *scriptData) checkBourne(script string) error {
 		return err
 	}
 
-	d.functions = declaredFunctions(file)
-	d.called = map[string]bool{}
+	d.functions = followedFunctions(file)
+	d.arguments = map[argument]bool{}
 
 	// Repeat until a pass finds no further variable or function that holds an untrusted value.
 	for range maxAssignments {
-		known := len(d.variables) + len(d.called)
+		known := len(d.variables) + len(d.arguments)
 		if err := d.walk(file); err != nil {
 			return err
 		}
-		if len(d.variables)+len(d.called) == known {
+		if len(d.variables)+len(d.arguments) == known {
 			return nil
 		}
 		if len(d.variables) > maxScriptValues {

@@ -5,9 +5,13 @@ package document
 //	f() { eval "$1"; }; f "{{ Value }}"
 //	read <<< "{{ Value }}"; eval "$REPLY"
 //	printf -v name %s "{{ Value }}"; eval "$name"
+//
+// Safe scripts that earlier releases accepted must keep working, such as retry curl "{{ Value }}",
+// where retry runs "$@". So an argument is followed only at the position where the call has it.
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"mvdan.cc/sh/v3/syntax"
@@ -28,22 +32,33 @@ const (
 	TrackIndirect
 )
 
-var (
-	positionalParameter = lazyregexp.New(`^([1-9][0-9]*|[*@])$`)
+// readValueOption matches the options of read whose value is the next word and is not a variable.
+var readValueOption = lazyregexp.New(`^-[ers]*[dinNptu]$`)
 
-	// readValueOption matches the options of read whose value is the next word and is not a variable.
-	readValueOption = lazyregexp.New(`^-[ers]*[dinNptu]$`)
-)
+// An argument is a positional parameter of a function, such as "1" or "@".
+type argument struct{ function, name string }
 
-func declaredFunctions(file *syntax.File) map[string]bool {
+// followedFunctions returns the functions of a script whose arguments keep their positions.
+func followedFunctions(file *syntax.File) map[string]bool {
 	names := map[string]bool{}
 	syntax.Walk(file, func(n syntax.Node) bool {
-		if function, ok := n.(*syntax.FuncDecl); ok {
-			names[functionName(function)] = true
+		function, isFunction := n.(*syntax.FuncDecl)
+		if isFunction {
+			names[functionName(function)] = !callsShift(function)
 		}
-		return true
+		return !isFunction // searching nested functions again would take quadratic time
 	})
 	return names
+}
+
+func callsShift(function *syntax.FuncDecl) (found bool) {
+	syntax.Walk(function, func(n syntax.Node) bool {
+		if call, ok := n.(*syntax.CallExpr); ok && len(call.Args) > 0 && call.Args[0].Lit() == "shift" {
+			found = true
+		}
+		return !found
+	})
+	return found
 }
 
 func functionName(function *syntax.FuncDecl) string {
@@ -62,9 +77,19 @@ func (d *scriptData) isUntrusted(name string) bool {
 		return false
 	}
 
-	// Word splitting and shift can move an argument to any position.
 	function := d.enclosing[len(d.enclosing)-1]
-	return d.called[function] && positionalParameter.MatchString(name)
+	return d.arguments[argument{function, name}]
+}
+
+// assignArgument marks a function's argument as untrusted. Positions count from 1.
+func (d *scriptData) assignArgument(function string, position int) {
+	d.arguments[argument{function, strconv.Itoa(position)}] = true
+
+	// In a wrapper that runs "$@", only the first argument selects the program.
+	if position == 1 {
+		d.arguments[argument{function, "@"}] = true
+		d.arguments[argument{function, "*"}] = true
+	}
 }
 
 // assignIndirect records the function or variable to which n passes child, which holds an
@@ -73,12 +98,13 @@ func (d *scriptData) assignIndirect(what string, n, child syntax.Node) error {
 	var name string
 	switch n := n.(type) {
 	case *syntax.CallExpr:
-		if _, isArgument := child.(*syntax.Word); !isArgument {
+		word, isArgument := child.(*syntax.Word)
+		if !isArgument {
 			return nil
 		}
 		words := wordTexts(n.Args)
 		if d.functions[words[0]] {
-			d.called[words[0]] = true
+			d.assignArgument(words[0], slices.Index(n.Args, word))
 		}
 		name = printfVariable(withoutLaunchers(words))
 
