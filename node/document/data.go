@@ -18,7 +18,12 @@ import (
 // CheckData rejects a command whose document could execute one of the parameters named in data
 // as code. parameters are those of the bound command. The result does not depend on the data
 // values, except that they must not form a reference to a secret.
-func CheckData(d *Document, parameters map[string][]string, data []string, tracking Tracking) error {
+func CheckData(d *Document, parameters map[string][]string, data []string) error {
+	return CheckDataWith(d, parameters, data, TrackDirect)
+}
+
+// CheckDataWith is like CheckData, but lets the caller choose how far values are followed.
+func CheckDataWith(d *Document, parameters map[string][]string, data []string, tracking Tracking) error {
 	data = slices.DeleteFunc(slices.Clone(data), func(name string) bool {
 		// A parameter with a fixed set of values is safe. allowedValues does not restrict maps.
 		p := d.Parameters[name]

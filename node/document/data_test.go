@@ -13,7 +13,7 @@ func checkDataOf(t *testing.T, declaration, action, inputs, value string) error 
 	t.Helper()
 	d := parse(t, fmt.Sprintf(`{"schemaVersion": "2.2", "parameters": {"P": %s, "Own": {"type": "String", "default": "{"}},
 		"mainSteps": [{"name": "s", "action": %q, "inputs": %s}]}`, declaration, action, inputs))
-	return CheckData(d, map[string][]string{"P": {value}}, []string{"P"}, TrackIndirect)
+	return CheckDataWith(d, map[string][]string{"P": {value}}, []string{"P"}, TrackIndirect)
 }
 
 func wantRefusal(t *testing.T, what string, err error, want string) {
@@ -233,7 +233,7 @@ func TestCheckDataOfBuiltins(t *testing.T) {
 		{"Fleet-File", map[string][]string{"Path": {"/f"}, "Validate": {"true"}}, "Validate", "cannot set this input"},
 	} {
 		content, _, _ := Builtin(c.name)
-		wantRefusal(t, c.name+" "+c.data, CheckData(parse(t, string(content)), c.parameters, []string{c.data}, TrackIndirect), c.want)
+		wantRefusal(t, c.name+" "+c.data, CheckData(parse(t, string(content)), c.parameters, []string{c.data}), c.want)
 	}
 }
 

@@ -150,7 +150,7 @@ func (r *run) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, 
 	if err != nil {
 		return c, b, err // the subject of an approval shows c even if it cannot be bound
 	}
-	return c, b, document.CheckData(b.document, b.req.Parameters, c.Data, tracking)
+	return c, b, document.CheckDataWith(b.document, b.req.Parameters, c.Data, tracking)
 }
 
 func (r *run) sendStep(i int, s *runbook.Step) error {
