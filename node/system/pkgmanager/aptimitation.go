@@ -15,8 +15,10 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// AptImitation reads the lists that all systems of an export share. This machine's proxies and
-// credentials apply.
+// AptImitation runs this machine's apt as if on another host, to download packages for that host.
+// Its apt.conf points into a private root directory, which has the host's sources, keys, pins and
+// dpkg status. All imitations of an export share one directory of package lists. This machine's
+// proxies and credentials apply.
 type AptImitation struct{ *apt }
 
 const dpkgStatus = "/var/lib/dpkg/status"
@@ -87,7 +89,7 @@ func NewAptImitation(s *exportspec.Sources, root, listsDir, sources string) (*Ap
 	if err != nil {
 		return nil, err
 	}
-	m, _, _ := Open(t) //nolint:errcheck // then it is nil
+	m, _, _ := Open(t) //nolint:errcheck // on failure m is nil, which is reported below as a missing apt
 	a, ok := m.(*apt)
 	if !ok {
 		return nil, errors.New("this machine needs apt to download for " + s.Product())
@@ -108,7 +110,9 @@ func (im *AptImitation) Become(packages []string) (Manager, error) {
 	if err := os.WriteFile(im.Path(dpkgStatus), []byte(strings.Join(packages, "\n")), 0o600); err != nil {
 		return nil, err
 	}
-	return im.apt, pkgtool.RemoveIfExists(im.Path("/cache/pkgcache.bin")) // apt notices a change only by size and second
+
+	// apt would miss a change that keeps the file's size within the same second, so drop its cache.
+	return im.apt, pkgtool.RemoveIfExists(im.Path("/cache/pkgcache.bin"))
 }
 
 // Closure returns what installing some versions and some named packages would install.
@@ -131,7 +135,8 @@ func (im *AptImitation) Closure(
 	return tx.simulate(ctx)
 }
 
-// Locate reads only the lists of this system.
+// Locate finds versions in the lists of this imitation's sources, ignoring the rest of the shared
+// directory. It continues after an error, and returns the first one with what it found.
 func (im *AptImitation) Locate(ctx context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
 	out, err := im.Read(ctx, "apt-get", "indextargets", "--format", "$(FILENAME)", "Created-By: Packages")
 	for _, path := range slices.Compact(slices.Sorted(strings.Lines(out))) {

@@ -32,10 +32,8 @@ var aptInstall = []string{
 
 func aptName(t patchspec.Target) string { return strings.TrimSuffix(t.Name+":"+t.Arch, ":all") }
 
-// get builds the apt-get command line for req and calls the run function with it. Excluded and
-// preferred versions become pins in a temporary preferences file, ahead of the host's own
-// pins.
-func (a *apt) get(ctx context.Context, req InstallRequest, run func(context.Context, ...string) error, options ...string) error {
+// requestPins returns the apt_preferences(5) entries for a request's excluded and preferred versions.
+func requestPins(req InstallRequest) []byte {
 	const pin = "Package: %s\nPin: version %s\nPin-Priority: %d\n\n"
 	const never = -1
 	const preferred = 999 // the highest priority that causes no downgrade
@@ -46,8 +44,15 @@ func (a *apt) get(ctx context.Context, req InstallRequest, run func(context.Cont
 	for _, t := range req.Prefer {
 		pins = fmt.Appendf(pins, pin, aptName(t), t.Version, preferred)
 	}
+	return pins
+}
 
-	own, err := a.config(ctx, "Dir::Etc::preferences/f")
+// runInstall builds the "apt-get install" command line for req and passes it to run. The request's
+// pins go into a temporary preferences file, ahead of the host's own, which exists until run returns.
+func (a *apt) runInstall(
+	ctx context.Context, req InstallRequest, run func(context.Context, ...string) error, options ...string,
+) error {
+	hostPreferences, err := a.config(ctx, "Dir::Etc::preferences/f")
 	if err != nil {
 		return err
 	}
@@ -56,7 +61,7 @@ func (a *apt) get(ctx context.Context, req InstallRequest, run func(context.Cont
 		return err
 	}
 	defer os.Remove(file.Name())
-	_, err = file.Write(append(pins, pkgtool.ReadSmall(own)...))
+	_, err = file.Write(append(requestPins(req), pkgtool.ReadSmall(hostPreferences)...))
 	if err = errors.Join(err, file.Close()); err != nil {
 		return err
 	}
@@ -71,7 +76,7 @@ func (a *apt) get(ctx context.Context, req InstallRequest, run func(context.Cont
 	args = append(args, "install", "--")
 	for _, t := range req.Install {
 		spec := aptName(t) + "=" + t.Version
-		if req.Downgrade {
+		if req.Downgrade { // the old version may exist only in the cache
 			spec = cmp.Or(CachedFile(a.Tools, t), spec)
 		}
 		args = append(args, spec)
@@ -83,13 +88,14 @@ func (a *apt) Resolve(ctx context.Context, req InstallRequest) ([]patchspec.Step
 	return a.simulate(ctx, req)
 }
 
+// simulate returns the steps of a dry run of req.
 func (a *apt) simulate(ctx context.Context, req InstallRequest, options ...string) ([]patchspec.Step, error) {
 	var out string
 	read := func(ctx context.Context, args ...string) (err error) {
 		out, err = a.Read(ctx, args...)
 		return err
 	}
-	if err := a.get(ctx, req, read, append(options, "-s")...); err != nil {
+	if err := a.runInstall(ctx, req, read, append(options, "-s")...); err != nil {
 		if why := unmet(out, err); why != "" {
 			err = errors.New(why)
 		}
@@ -110,7 +116,12 @@ func (a *apt) simulate(ctx context.Context, req InstallRequest, options ...strin
 // aptStep matches "Inst name:arch [old] (new sources [arch])" and "Remv name:arch [old]".
 var aptStep = lazyregexp.New(`^(?:Inst|Remv|Purg) ([^ :]+)(?::(\S+))?(?: \[(\S+)\])?(?: \((\S+) .*?\[(\S+)\]\))?`)
 
-// parseSimulation reads the output of "apt-get -s".
+// parseSimulation reads the output of "apt-get -s", with lines such as:
+//
+//	Inst curl [7.88-1] (7.88-2 Debian:12/stable [amd64])
+//	Remv libfoo:i386 [1.0-1]
+//
+// native is the host's architecture, and packages are the installed ones.
 func parseSimulation(out, native string, packages []patchspec.Package) (steps []patchspec.Step, err error) {
 	for line := range strings.Lines(out) {
 		m := aptStep.FindStringSubmatch(strings.TrimSpace(line))
@@ -119,7 +130,8 @@ func parseSimulation(out, native string, packages []patchspec.Package) (steps []
 		}
 		name, qualifier, from, to, arch := m[1], m[2], m[3], m[4], m[5]
 		installs := strings.HasPrefix(line, "Inst")
-		if installs != (to != "") {
+		hasNewVersion := to != ""
+		if installs != hasNewVersion {
 			return nil, fmt.Errorf("apt-get: unexpected output %.100q", line)
 		}
 		if from == to {
@@ -161,60 +173,75 @@ func unmet(out string, err error) string {
 }
 
 func (a *apt) Fetch(ctx context.Context, req InstallRequest) error {
-	return a.get(ctx, req, a.Do, "-d")
+	return a.runInstall(ctx, req, a.Do, "-d")
 }
 
 func (a *apt) Install(ctx context.Context, req InstallRequest) error {
-	err := a.get(ctx, req, a.Once)
+	err := a.runInstall(ctx, req, a.Once)
 	if pkgtool.FailedWith(err, "dpkg was interrupted") { // a package that fails to configure can leave dpkg in this state
 		_ = a.configure(ctx) //nolint:errcheck // the next apt call reports any remaining problem
-		err = a.get(ctx, req, a.Once)
+		err = a.runInstall(ctx, req, a.Once)
 	}
 	return err
 }
 
+// RepairDatabase tries three repairs, the least invasive first: configuring unpacked packages,
+// reinstalling half-installed ones, and "apt-get --fix-broken".
 func (a *apt) RepairDatabase(ctx context.Context, allow func([]patchspec.Step) error) error {
-	consistent := func() bool {
-		out, err := a.Read(ctx, "dpkg", "--audit")
-		return err == nil && strings.TrimSpace(out) == ""
-	}
 	journal, _ := os.ReadDir(a.Path("/var/lib/dpkg/updates")) //nolint:errcheck // dpkg reports it if it is missing
-	if len(journal) == 0 && consistent() {
+	if len(journal) == 0 && a.passesAudit(ctx) {
 		return nil
 	}
 
-	repair := func(req InstallRequest, option string) error {
-		steps, err := a.simulate(ctx, req, option)
-		if err == nil {
-			err = allow(steps)
-		}
-		if err != nil {
-			return fmt.Errorf("%w (see: apt-get --fix-broken install)", err)
-		}
-		return a.get(ctx, req, a.Do, option)
-	}
-
-	// Try the least invasive repairs first. Their errors matter only if the last one fails too.
+	// These errors matter only if the last repair fails too.
 	configureErr := a.configure(ctx)
-	packages, reinstallErr := a.Installed(ctx)
-	var again InstallRequest
-	for _, p := range packages {
-		if p.Broken == patchspec.CutOff {
-			again.Install = append(again.Install, p.Target)
-		}
-	}
-	if len(again.Install) > 0 {
-		reinstallErr = repair(again, "--reinstall")
-	}
-	if consistent() {
+	reinstallErr := a.reinstallInterrupted(ctx, allow)
+	if a.passesAudit(ctx) {
 		return nil
 	}
 
-	// This replaces a version that the mirrors no longer have.
-	if err := repair(InstallRequest{}, "-f"); err != nil {
+	// A version that the mirrors no longer have cannot be reinstalled, but -f can replace it.
+	if err := a.installIfAllowed(ctx, InstallRequest{}, allow, "-f"); err != nil {
 		return errors.Join(configureErr, reinstallErr, err)
 	}
 	return nil
+}
+
+// passesAudit reports whether dpkg finds no partly installed packages.
+func (a *apt) passesAudit(ctx context.Context) bool {
+	out, err := a.Read(ctx, "dpkg", "--audit")
+	return err == nil && strings.TrimSpace(out) == ""
+}
+
+// reinstallInterrupted reinstalls the packages whose installation was cut off.
+func (a *apt) reinstallInterrupted(ctx context.Context, allow func([]patchspec.Step) error) error {
+	packages, err := a.Installed(ctx)
+	if err != nil {
+		return err
+	}
+
+	var req InstallRequest
+	for _, p := range packages {
+		if p.Broken == patchspec.CutOff {
+			req.Install = append(req.Install, p.Target)
+		}
+	}
+	if len(req.Install) == 0 {
+		return nil
+	}
+	return a.installIfAllowed(ctx, req, allow, "--reinstall")
+}
+
+// installIfAllowed runs a repair, if allow accepts the steps of its dry run.
+func (a *apt) installIfAllowed(ctx context.Context, req InstallRequest, allow func([]patchspec.Step) error, option string) error {
+	steps, err := a.simulate(ctx, req, option)
+	if err == nil {
+		err = allow(steps)
+	}
+	if err != nil {
+		return fmt.Errorf("%w (see: apt-get --fix-broken install)", err)
+	}
+	return a.runInstall(ctx, req, a.Do, option)
 }
 
 func (a *apt) configure(ctx context.Context) error {

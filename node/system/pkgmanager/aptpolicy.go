@@ -12,7 +12,20 @@ import (
 	"fleet/node/system/patchscan"
 )
 
-// policy is what "apt-cache policy" prints for one package.
+// policy is what "apt-cache policy" prints for one package:
+//
+//	curl:
+//	  Installed: 7.88-1
+//	  Candidate: 7.88-2
+//	  Version table:
+//	     7.88-2 500
+//	        500 http://mirror/debian bookworm/main amd64 Packages
+//	 *** 7.88-1 100
+//	        100 /var/lib/dpkg/status
+//
+// The candidate is the version that apt would install. Each version has a priority, and is
+// followed by the lists that have it, with their priorities. A version normally has the highest
+// priority of its lists, so a difference reveals a pin on the package; see apt_preferences(5).
 type policy struct {
 	name, candidate string
 	versions        []policyVersion
@@ -86,10 +99,10 @@ func (p *policy) excludesUpdates(f *patchscan.Found, installed *patchspec.Packag
 			continue
 		}
 		if v.priority >= aptDefault {
-			return false
+			return false // apt would accept this update
 		}
 		if v.priority < v.general {
-			excluded = true
+			excluded = true // a pin lowered it
 		}
 	}
 	return excluded
@@ -114,11 +127,11 @@ func (p *policy) offer(f *patchscan.Found, installed *patchspec.Package, lists m
 			u.Hold = patchspec.PinnedReason
 		}
 
-		var secure *aptList
+		var securityList *aptList // the first one that has this version
 		for _, name := range v.lists {
 			list := lists[name]
 			if list == nil {
-				continue
+				continue // not a repository, such as dpkg's status file
 			}
 			u.Sources = append(u.Sources, &list.Source)
 			list.packages[id] = true
@@ -126,30 +139,35 @@ func (p *policy) offer(f *patchscan.Found, installed *patchspec.Package, lists m
 			// The security suite of another release counts only if apt would install from it.
 			applies := !list.foreign || !pinned
 			if list.security && applies {
-				secure = cmp.Or(secure, list)
+				securityList = cmp.Or(securityList, list)
 			}
 		}
-		if secure != nil {
-			x := patchscan.Fix{
+		isSecurityFix := securityList != nil
+		if isSecurityFix {
+			f.Fixes[id] = append(f.Fixes[id], patchscan.Fix{
 				Name:           installed.Name,
 				Version:        v.version,
 				Classification: patchspec.SecurityClass,
-				Origin:         secure.Origin,
-			}
-			f.Fixes[id] = append(f.Fixes[id], x)
+				Origin:         securityList.Origin,
+			})
 		}
 
 		if f.Compare(v.version, installed.Version) <= 0 {
-			continue
+			continue // not an update
 		}
-		inRegularList := !v.phased && v.general >= max(candidate.general, aptDefault)
+
 		switch {
 		case v.deferred && !pinned && !p.hasSecurityFix(f, installed.Version, v.version, lists):
+			// Ubuntu's phased rollout has not reached this host, and the update can wait.
 			f.OnRequest = append(f.OnRequest, u)
 			f.Deferred = append(f.Deferred, id)
-		case !pinned || secure != nil || inRegularList:
+
+		case !pinned, isSecurityFix, v.inRegularList(candidate):
+			// The host should have this update. If a pin prevents that, u.Hold reports it.
 			f.Updates[id] = append(f.Updates[id], u)
+
 		default:
+			// apt takes this version only if it is named, as with backports.
 			if v.requestable(candidate) {
 				u.Hold = ""
 			}
@@ -158,13 +176,18 @@ func (p *policy) offer(f *patchscan.Found, installed *patchspec.Package, lists m
 	}
 }
 
+// inRegularList reports whether v is fully released in a list from which apt normally upgrades the package.
+func (v policyVersion) inRegularList(candidate policyVersion) bool {
+	return !v.phased && v.general >= max(candidate.general, aptDefault)
+}
+
 // pinnedOut reports whether the host's priorities keep apt from taking a version.
 func (p *policy) pinnedOut(f *patchscan.Found, installed *patchspec.Package, v, candidate policyVersion) bool {
 	if candidate.version == "" || f.Compare(v.version, candidate.version) > 0 {
-		return true
+		return true // apt chose an older version, or none
 	}
 	if v.priority < min(candidate.priority, aptDefault) {
-		return true
+		return true // an older version is acceptable only at a normal priority, or the candidate's
 	}
 	return v.dropped() && p.excludesUpdates(f, installed)
 }

@@ -25,8 +25,16 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// aptSharer has apt verify a peer's files as local copies of the host's sources. The lists
-// that apt accepts then get their original names, so that pins and filters apply as usual.
+// aptSharer is the Sharer for apt. It lets a host get its package indexes from a peer instead of
+// its repositories. The peer is not trusted, so apt itself verifies the files:
+//
+//  1. The host's sources files are rewritten into dir/verify/sources, with URIs that point into
+//     the local directory dir/verify/mirror.
+//  2. The peer's files are stored in that mirror.
+//  3. A second aptSharer, the verifier, runs "apt-get update" on the rewritten sources, which
+//     checks the signatures with the host's keys.
+//  4. The lists that apt accepts are linked into dir/lists under their original names, so that
+//     pins and filters apply as usual.
 type aptSharer struct {
 	*apt
 	dir string
@@ -39,19 +47,30 @@ var aptReleaseFiles = []string{"InRelease", "Release", "Release.gpg"}
 
 // newAptSharer replaces the options of a, so that it keeps its lists and caches in dir.
 func newAptSharer(a *apt, dir string) *aptSharer {
-	options := []string{
-		"-o", "Dir::State::lists=" + dir + "/lists",
-		"-o", "Dir::Cache=" + dir,
-		"-o", "Dir::Cache::archives=" + dir + "/archives",
-	}
-	a.Options = map[string][]string{"apt-get": options, "apt-cache": options}
-	return &aptSharer{a, dir}
+	s := &aptSharer{apt: a, dir: dir}
+	s.resetOptions()
+	return s
 }
 
-func (s *aptSharer) View() Manager {
+// resetOptions leaves apt with only the options that select the sharer's directory.
+func (s *aptSharer) resetOptions() {
+	options := []string{
+		"-o", "Dir::State::lists=" + s.dir + "/lists",
+		"-o", "Dir::Cache=" + s.dir,
+		"-o", "Dir::Cache::archives=" + s.dir + "/archives",
+	}
+	s.Options = map[string][]string{"apt-get": options, "apt-cache": options}
+}
+
+// includeOldVersions has apt read aptOld as an additional package list, if it exists.
+func (s *aptSharer) includeOldVersions() {
 	if _, err := os.Stat(s.dir + aptOld); err == nil {
 		s.addOptions("-o", "APT::Sources::With::fleet="+s.dir+aptOld)
 	}
+}
+
+func (s *aptSharer) View() Manager {
+	s.includeOldVersions()
 	return s.apt
 }
 
@@ -66,7 +85,9 @@ func (s *aptSharer) addOptions(options ...string) {
 // aptTarget is a stanza of "apt-get indextargets".
 type aptTarget map[string]string
 
-// prefix is the path of the target's Release files, without their names.
+// prefix is the path of the target's Release files, without their names. For the Filename
+// ".../host_dists_stable_main_binary-amd64_Packages" and the MetaKey "main/binary-amd64/Packages",
+// it is ".../host_dists_stable_".
 func (t aptTarget) prefix() string {
 	name := strings.NewReplacer("_", "%5f", "/", "_").Replace(t["MetaKey"])
 	return strings.TrimSuffix(t["Filename"], name)
@@ -101,7 +122,7 @@ Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; 
 	return lists, os.WriteFile(s.dir+"/apt.conf", []byte(config), 0o644)
 }
 
-// update must be called after targets.
+// update runs "apt-get update" with the apt.conf that an earlier call of targets wrote.
 func (s *aptSharer) update(ctx context.Context) error {
 	s.addOptions("-c", s.dir+"/apt.conf")
 	return s.UpdateLists(ctx)
@@ -112,7 +133,10 @@ func (s *aptSharer) Refresh(ctx context.Context) (map[string]string, error) {
 		return nil, err
 	}
 	err := s.update(ctx)
-	if pkgtool.FailedWith(err, "changed its '") { // apt's usual fix would update only the host's own lists
+
+	// apt rejects a repository that "changed its 'Suite' value", for example. Its usual fix would
+	// update only the host's own lists.
+	if pkgtool.FailedWith(err, "changed its '") {
 		return nil, fmt.Errorf("to accept this change, remove %s: %w", SharedIndexes, errors.Unwrap(err))
 	}
 	if err != nil {
@@ -145,7 +169,10 @@ var (
 )
 
 // localSources points the entries of a sources file into a directory, and disables the
-// options that would accept an unsigned index.
+// options that would accept an unsigned index by renaming them:
+//
+//	before: deb [trusted=yes] https://user@host/debian stable main
+//	after:  deb [ignored-trusted=yes] copy:DIR/host/debian stable main
 func localSources(text, dir string) string {
 	text = aptScheme.ReplaceAllString(text, "${1}copy:"+dir+"/")
 	return aptInsecure.ReplaceAllString(text, "ignored-$0")
@@ -184,6 +211,7 @@ func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
 	err := errors.Join(rmtree.All(v.dir), os.MkdirAll(v.dir+"/sources", 0o755))
 	for _, target := range targets {
 		file, _, _ := strings.Cut(target["Sourcesentry"], ":")
+		// Name the copy after a digest of the original's path. The extension tells apt the format.
 		name := v.dir + "/sources/" + fleet.Sum([]byte(file)).String() + filepath.Ext(file)
 		sources := localSources(s.withoutSkipped(file), v.dir+"/mirror")
 		err = errors.Join(err, os.WriteFile(name, []byte(sources), 0o600))
@@ -239,7 +267,9 @@ func (s *aptSharer) verify(ctx context.Context, get IndexGetter, age indexAge, k
 func (s *aptSharer) updateFromCopies(ctx context.Context, age indexAge) error {
 	if age == oldIndexes {
 		s.addOptions("-o", "Acquire::Check-Valid-Until=false")
-	} else if s.Snapshot != nil { // checkAge compares the expiry with the time of the snapshot, which has its own limit
+	} else if s.Snapshot != nil {
+		// A snapshot's indexes need only have been valid when it was created, which checkAge
+		// verifies. Keep apt from comparing their expiry with the current time.
 		const twentyYears = 20 * 365 * 24 * 60 * 60
 		s.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", twentyYears))
 	}
@@ -277,14 +307,15 @@ func (s *aptSharer) placeLists(get IndexGetter, own, copies []aptTarget, age ind
 // placeList puts the files of a target where its local copy reads them, and adds to paths
 // where apt will store them. It reports whether the peer has the target's Release.
 func placeList(get IndexGetter, own, local aptTarget, paths map[string]string) (found bool, err error) {
-	list, err := url.PathUnescape(strings.TrimPrefix(local["URI"], "copy:"))
+	listPath, err := url.PathUnescape(strings.TrimPrefix(local["URI"], "copy:"))
 	if err != nil {
 		return false, err
 	}
+	suiteDir := strings.TrimSuffix(listPath, local["MetaKey"])
 
 	for _, release := range aptReleaseFiles {
 		name := filepath.Base(own.prefix() + release)
-		ok, err := get(name, strings.TrimSuffix(list, local["MetaKey"])+release)
+		ok, err := get(name, suiteDir+release)
 		if err != nil {
 			return false, err
 		}
@@ -294,14 +325,15 @@ func placeList(get IndexGetter, own, local aptTarget, paths map[string]string) (
 
 	name := filepath.Base(own["Filename"])
 	paths[name] = local["Filename"]
-	_, err = get(name, list) // leave it to apt to decide whether a missing list is an error
+	_, err = get(name, listPath) // leave it to apt to decide whether a missing list is an error
 	return found, err
 }
 
 func (s *aptSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
-	newAptSharer(s.apt, s.dir) // reset apt's options, to drop the old versions of the previous import
+	s.resetOptions() // drops the old versions of the previous import
 	dates := map[string]time.Time{}
 	err := s.verify(ctx, get, currentIndexes, func(name, path string) error {
+		// SUITE_Release and SUITE_InRelease both give the date of "SUITE_".
 		if suite, ok := strings.CutSuffix(name, "Release"); ok {
 			dates[strings.TrimSuffix(suite, "In")] = releaseDate(string(pkgtool.ReadSmall(path)))
 		}
@@ -347,7 +379,7 @@ func (s *aptSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[p
 	// Keep the versions from the accepted lists, even if apt rejected others.
 	mkdirErr := os.MkdirAll(filepath.Dir(s.dir+aptOld), 0o755)
 	writeErr := os.WriteFile(s.dir+aptOld, list, 0o644)
-	s.View() // adds the file to apt's options
+	s.includeOldVersions()
 	return errors.Join(err, mkdirErr, writeErr)
 }
 

@@ -25,16 +25,16 @@ type aptList struct {
 	packages    map[string]bool // installed packages of which this list has any version
 }
 
-// config reads one setting of apt.
+// config reads one setting of apt. A key that ends in "/b" is read as a Boolean.
 func (a *apt) config(ctx context.Context, key string) (string, error) {
-	out, err := a.Read(ctx, "apt-config", "shell", "V", key)
+	out, err := a.Read(ctx, "apt-config", "shell", "V", key) // prints V='value'
 	quoted := strings.TrimPrefix(strings.TrimSpace(out), "V=")
 	return strings.Trim(quoted, "'"), err
 }
 
 // addSources adds the host's package lists to f, once their packages are known.
 func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList) error {
-	check, err := a.config(ctx, "Acquire::Check-Valid-Until/b")
+	checkValidUntil, err := a.config(ctx, "Acquire::Check-Valid-Until/b")
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList
 	// If the distribution's security suite is configured, updates from other suites can be
 	// classified as non-security. Assume that the largest list is the distribution's.
 	distribution := slices.MaxFunc(all, func(a, b *aptList) int { return len(a.packages) - len(b.packages) })
-	secure := slices.ContainsFunc(all, distribution.securedBy)
+	hasSecuritySuite := slices.ContainsFunc(all, distribution.securedBy)
 
 	// A snapshot has an age limit of its own, so its Release files are judged as of its creation.
 	at := time.Now()
@@ -53,15 +53,15 @@ func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList
 		at = a.Snapshot.Created
 	}
 
-	expires := check != "false"
+	enforceExpiry := checkValidUntil != "false"
 	checked := map[string]bool{} // the lists of a suite share one Release file
 	for _, l := range all {
-		l.Classifies = secure
+		l.Classifies = hasSecuritySuite
 		f.Sources = append(f.Sources, &l.Source)
 		if !checked[l.prefix] {
 			checked[l.prefix] = true
-			hasFixes := l.security || !secure
-			l.checkAge(f, at, expires, hasFixes)
+			hasFixes := l.security || !hasSecuritySuite // without that suite, any list may have them
+			l.checkAge(f, at, enforceExpiry, hasFixes)
 		}
 	}
 	return nil
@@ -90,9 +90,10 @@ func (l *aptList) securedBy(other *aptList) bool {
 // oldSource is the age at which a source of security fixes is reported as outdated.
 const oldSource = 30 * 24 * time.Hour
 
-// checkAge reports an expired Release. apt checks that only when the file has changed,
-// which on an abandoned mirror it never does.
-func (l *aptList) checkAge(f *patchscan.Found, at time.Time, expires, hasFixes bool) {
+// checkAge adds a problem or a note to f if the list's Release file has expired. apt checks that
+// only when the file has changed, which on an abandoned mirror it never does. A list that has
+// security fixes also gets a note if it is older than oldSource.
+func (l *aptList) checkAge(f *patchscan.Found, at time.Time, enforceExpiry, hasFixes bool) {
 	content := pkgtool.ReadSmall(l.prefix + "InRelease")
 	if len(content) == 0 {
 		content = pkgtool.ReadSmall(l.prefix + "Release")
@@ -101,7 +102,7 @@ func (l *aptList) checkAge(f *patchscan.Found, at time.Time, expires, hasFixes b
 
 	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && at.After(until) {
 		text := fmt.Sprintf("the Release file of %s expired on %s", l.Names[0], until.UTC().Format(time.DateOnly))
-		if expires && !l.snapshot() {
+		if enforceExpiry && !l.overridesExpiry() {
 			f.Problems = append(f.Problems, text+"; update the mirror, or set check-valid-until=no on the source if it is a snapshot")
 		} else {
 			f.Notes = append(f.Notes, text+"; the host is configured to accept that")
@@ -116,20 +117,27 @@ func (l *aptList) checkAge(f *patchscan.Found, at time.Time, expires, hasFixes b
 	}
 }
 
+// ownExpiry matches the options with which a source entry overrides the expiry of its Release
+// file, such as "[check-valid-until=no]" or "Check-Valid-Until: no", unless they are commented out.
 var ownExpiry = lazyregexp.New(`(?im)^[^#\n]*(check-valid-until[=:] *(no|false)|valid-until-min)`)
 
-// snapshot reports whether the list's entry overrides the expiry of its Release.
-func (l *aptList) snapshot() bool {
-	file, _, _ := strings.Cut(l.entry, ":")
-	uri := l.Names[len(l.Names)-1]
-	_, location, _ := strings.Cut(uri, ":")
+// overridesExpiry reports whether the list's entry overrides the expiry of its Release.
+func (l *aptList) overridesExpiry() bool {
+	// Find the entry by a location such as "deb.debian.org/debian". The whole URI would not match
+	// an entry that has credentials.
+	uri := l.Names[len(l.Names)-1] // parseLists puts it last
+	_, afterScheme, _ := strings.Cut(uri, ":")
+	location := strings.Trim(afterScheme, "/")
 
+	file, _, _ := strings.Cut(l.entry, ":")
 	entries := strings.Split(string(pkgtool.ReadSmall(file)), entrySeparator(file))
 	return slices.ContainsFunc(entries, func(entry string) bool {
-		return strings.Contains(entry, strings.Trim(location, "/")) && ownExpiry.MatchString(entry)
+		return strings.Contains(entry, location) && ownExpiry.MatchString(entry)
 	})
 }
 
+// entrySeparator returns the text between the entries of a sources file. They are paragraphs in a
+// .sources file, and lines in a .list file.
 func entrySeparator(sourcesFile string) string {
 	if strings.HasSuffix(sourcesFile, ".sources") {
 		return "\n\n"
@@ -137,7 +145,14 @@ func entrySeparator(sourcesFile string) string {
 	return "\n"
 }
 
-// parseLists reads the output of "apt-get indextargets".
+// parseLists reads the output of "apt-get indextargets" on a host whose release has the given
+// codename. The output has one stanza for each list, with fields such as:
+//
+//	MetaKey: main/binary-amd64/Packages
+//	Description: http://mirror/debian bookworm/main amd64 Packages
+//	Filename: /var/lib/apt/lists/mirror_debian_dists_bookworm_main_binary-amd64_Packages
+//	Release: bookworm
+//	Sourcesentry: /etc/apt/sources.list:1
 func parseLists(out, codename string) (all []*aptList) {
 	for stanza := range strings.SplitSeq(out, "\n\n") {
 		v := pkgtool.ParseFields(stanza)
@@ -157,7 +172,10 @@ func parseLists(out, codename string) (all []*aptList) {
 		if v["Component"] == "" { // a flat repository is just "./"
 			l.Names = slices.Insert(l.Names, 0, uri)
 		}
-		if i := strings.LastIndex(v["Filename"], strings.ReplaceAll(v["MetaKey"], "/", "_")); i >= 0 {
+
+		// The suite's Release file has the list's path, up to the part that comes from MetaKey.
+		listName := strings.ReplaceAll(v["MetaKey"], "/", "_")
+		if i := strings.LastIndex(v["Filename"], listName); i >= 0 {
 			l.prefix = v["Filename"][:i]
 		}
 

@@ -1,7 +1,11 @@
 package pkgmanager
 
-// Packages that were installed as dependencies, which autoremove may take. The managers' records
-// are read directly or cached: starting one costs more than the rest of a run that changes nothing.
+// A package manager marks the packages that it installs as dependencies as "automatic", and
+// autoremove deletes them once nothing depends on them. A package that a Goal names must stay, so
+// this file marks it as manually installed.
+//
+// The marks are read from the manager's files or from a cache, because starting the manager costs
+// more than the rest of a run that changes nothing.
 
 import (
 	"bytes"
@@ -50,38 +54,68 @@ func (e *Ensurer) automatic(
 	return found, texts, nil
 }
 
-func (e *Ensurer) automaticMarks(ctx context.Context) (marked []patchspec.Target, err error) {
-	var text []byte
-	switch f := e.frontend().(type) {
-	case nil: // apt
+// automaticMarks lists all packages that are marked as automatically installed. With yum, it lists none.
+func (e *Ensurer) automaticMarks(ctx context.Context) ([]patchspec.Target, error) {
+	var (
+		text  []byte
+		parse func(string) []patchspec.Target
+		err   error
+	)
+	switch frontend := e.frontend().(type) {
+	case nil: // apt; only rpm has frontends
 		text, err = os.ReadFile(e.Path("/var/lib/apt/extended_states"))
-		for stanza := range strings.SplitSeq(string(text), "\n\n") {
-			if f := pkgtool.ParseFields(stanza); f["Auto-Installed"] == "1" {
-				marked = append(marked, patchspec.Target{Name: f["Package"], Arch: f["Architecture"]})
-			}
-		}
+		parse = parseAptMarks
 	case *zypper:
 		text, err = os.ReadFile(e.Path(zyppAutomatic))
-		for name := range strings.SplitSeq(string(text), "\n") {
-			marked = append(marked, patchspec.Target{Name: name})
-		}
+		parse = parseZypperMarks
 	case *dnf:
-		text, err = e.dnfReasons(ctx, f)
-		for line := range strings.Lines(string(text)) {
-			words := strings.Fields(line) // name, architecture and reason
-			if len(words) < 3 {
-				continue
-			}
-			switch strings.ToLower(words[2]) {
-			case "dependency", "weak-dependency", "weak", "clean":
-				marked = append(marked, patchspec.Target{Name: words[0], Arch: words[1]})
-			}
-		}
+		text, err = e.dnfReasons(ctx, frontend)
+		parse = parseDnfMarks
+	default:
+		return nil, nil
 	}
-	return marked, err
+	if err != nil {
+		return nil, err
+	}
+	return parse(string(text)), nil
 }
 
-// dnfReasons lists why each package is installed. The list is cached until dnf's records change.
+// parseAptMarks reads apt's extended_states, which has a stanza for each package.
+func parseAptMarks(text string) (marked []patchspec.Target) {
+	for stanza := range strings.SplitSeq(text, "\n\n") {
+		if fields := pkgtool.ParseFields(stanza); fields["Auto-Installed"] == "1" {
+			marked = append(marked, patchspec.Target{Name: fields["Package"], Arch: fields["Architecture"]})
+		}
+	}
+	return marked
+}
+
+// parseZypperMarks reads zyppAutomatic, which has one name on each line.
+func parseZypperMarks(text string) (marked []patchspec.Target) {
+	for name := range strings.SplitSeq(text, "\n") {
+		marked = append(marked, patchspec.Target{Name: name})
+	}
+	return marked
+}
+
+// parseDnfMarks reads the result of dnfReasons, which has lines such as "zlib x86_64 dependency".
+func parseDnfMarks(text string) (marked []patchspec.Target) {
+	for line := range strings.Lines(text) {
+		words := strings.Fields(line)
+		if len(words) < 3 {
+			continue
+		}
+		name, arch, reason := words[0], words[1], words[2]
+		switch strings.ToLower(reason) {
+		case "dependency", "weak-dependency", "weak", "clean":
+			marked = append(marked, patchspec.Target{Name: name, Arch: arch})
+		}
+	}
+	return marked
+}
+
+// dnfReasons lists why each package is installed. The list is cached until dnf's records change:
+// the first line of the cache is the dnfRecordsStamp for which the rest is valid.
 func (e *Ensurer) dnfReasons(ctx context.Context, d *dnf) ([]byte, error) {
 	cache := d.cacheDir() + "/reasons"
 	text, _ := os.ReadFile(cache) // absent at first
@@ -119,6 +153,7 @@ func (e *Ensurer) dnfRecordsStamp() (stamp string) {
 	return stamp
 }
 
+// noExcludes returns the option that disables the host's excludes, which dnf5 spells differently.
 func (d *dnf) noExcludes() string {
 	if d.five {
 		return "--setopt=disable_excludes=*"
@@ -142,10 +177,11 @@ func (e *Ensurer) MarkManual(ctx context.Context) ([]string, error) {
 
 	for i, t := range found {
 		if err := e.mark(ctx, t); err != nil {
-			return texts[:i], err
+			return texts[:i], err // the changes that were made
 		}
 	}
 
+	// Read the marks again to confirm the changes.
 	_, left, err := e.automatic(ctx, packages)
 	if err != nil {
 		return texts, err
@@ -156,6 +192,7 @@ func (e *Ensurer) MarkManual(ctx context.Context) ([]string, error) {
 	return texts, nil
 }
 
+// mark marks one package as manually installed.
 func (e *Ensurer) mark(ctx context.Context, t patchspec.Target) error {
 	switch f := e.frontend().(type) {
 	case *dnf:

@@ -16,7 +16,8 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// Describe returns the host's sources and packages, without credentials.
+// Describe returns the host's sources and packages, without credentials. Another machine uses the
+// description to imitate this host's package manager, and to download packages for it.
 func Describe(ctx context.Context, t *pkgtool.Tools) (*exportspec.Description, error) {
 	s, err := OpenSharer(t, PeerView)
 	if err != nil {
@@ -50,6 +51,7 @@ func reduceStatus(status string) (stanzas []string) {
 			continue
 		}
 
+		// Describe a half-installed package as intact, but keep a desired action such as "hold".
 		values["Status"] = state[0] + " ok installed"
 		text := ""
 		for _, key := range statusFields {
@@ -63,44 +65,59 @@ func reduceStatus(status string) (stanzas []string) {
 }
 
 var (
-	keyPath     = lazyregexp.New(`[\s=,:](/[^\s,\]]+)`)
-	signedBy    = lazyregexp.New(`(?im)^[^#\n]*signed-by[=:].*`)
+	// signedBy matches a line of a sources file that names signing keys, such as
+	// "deb [signed-by=/a.gpg,/b.gpg] ..." or "Signed-By: /a.gpg". keyPath captures each path in it.
+	signedBy = lazyregexp.New(`(?im)^[^#\n]*signed-by[=:].*`)
+	keyPath  = lazyregexp.New(`[\s=,:](/[^\s,\]]+)`)
+
+	// commentLine matches a comment in apt's files. Preferences also use "Explanation:" for those.
 	commentLine = lazyregexp.New(`(?m)^(#|Explanation:).*\n`)
 )
 
+// aptConfigReader reads apt's settings, and keeps the first error for one check at the end.
+type aptConfigReader struct {
+	apt *apt
+	err error
+}
+
+// value returns a setting. The suffixes /f and /d of a key ask for the full path of a file or directory.
+func (r *aptConfigReader) value(ctx context.Context, key string) string {
+	value, err := r.apt.config(ctx, key)
+	r.err = cmp.Or(r.err, err)
+	return value
+}
+
+// files lists the file of a setting and those in its parts directory, such as
+// /etc/apt/preferences and /etc/apt/preferences.d/*.
+func (r *aptConfigReader) files(ctx context.Context, key string) []string {
+	file := r.value(ctx, key+"/f")
+	partsDir := r.value(ctx, key+"parts/d")
+	return append([]string{file}, pkgtool.MatchingFiles(partsDir+"*")...)
+}
+
+// describe adds apt's settings, sources, keys and pins, and the installed packages, to d.
 func (s *aptSharer) describe(ctx context.Context, d *exportspec.Description) error {
-	s.Options = nil // the host's own configuration
+	s.Options = nil // use the host's own directories instead of the sharer's
 	out, err := s.Read(ctx, "apt-get", "indextargets", "--no-release-info", "Created-By: Packages")
 	if err != nil {
 		return err
 	}
 
-	var configErr error
-	config := func(key string) string {
-		value, err := s.config(ctx, key)
-		configErr = cmp.Or(configErr, err)
-		return value
-	}
-	// configFiles lists the file of a setting, and the files in its parts directory. The suffixes
-	// /f and /d make apt-config print the full path of a file or directory.
-	configFiles := func(key string) []string {
-		return append([]string{config(key + "/f")}, pkgtool.MatchingFiles(config(key+"parts/d")+"*")...)
-	}
-
-	d.Architectures = []string{config("APT::Architecture")}
+	config := &aptConfigReader{apt: s.apt}
+	d.Architectures = []string{config.value(ctx, "APT::Architecture")}
 	d.Settings = map[string]string{}
 	for _, key := range exportspec.AptSettings {
-		if value := config(key); value != "" {
+		if value := config.value(ctx, key); value != "" {
 			d.Settings[key] = value
 		}
 	}
 
 	sourceKeys := addAptLists(&d.Sources, out)
-	for _, path := range textlist.Union(configFiles("Dir::Etc::trusted"), sourceKeys) {
+	for _, path := range textlist.Union(config.files(ctx, "Dir::Etc::trusted"), sourceKeys) {
 		d.AddKeys(pkgtool.ReadSmall(path))
 	}
 
-	for _, path := range configFiles("Dir::Etc::preferences") {
+	for _, path := range config.files(ctx, "Dir::Etc::preferences") {
 		if extension := filepath.Ext(path); extension != "" && extension != ".pref" {
 			continue // apt ignores it
 		}
@@ -109,14 +126,21 @@ func (s *aptSharer) describe(ctx context.Context, d *exportspec.Description) err
 		}
 	}
 
-	status, statusErr := bounded.ReadFile(config("Dir::State::status/f"), pkgtool.MaxRead)
+	status, err := bounded.ReadFile(config.value(ctx, "Dir::State::status/f"), pkgtool.MaxRead)
+	if config.err != nil {
+		return config.err
+	}
+	if err != nil {
+		return err
+	}
+
 	d.Packages = reduceStatus(string(status))
 	for _, stanza := range d.Packages {
 		if arch := pkgtool.ParseFields(stanza)["Architecture"]; arch != "all" && !slices.Contains(d.Architectures, arch) {
 			d.Architectures = append(d.Architectures, arch)
 		}
 	}
-	return cmp.Or(configErr, statusErr)
+	return nil
 }
 
 // addAptLists adds the lists in the output of "apt-get indextargets", and returns the files that
@@ -130,7 +154,7 @@ func addAptLists(s *exportspec.Sources, out string) (keyFiles []string) {
 		s.Lists = append(s.Lists, t.list())
 
 		// Signed-By can name files, or hold the key itself.
-		file, _, _ := strings.Cut(t["Sourcesentry"], ":")
+		file, _, _ := strings.Cut(t["Sourcesentry"], ":") // as in /etc/apt/sources.list:3
 		entries := string(pkgtool.ReadSmall(file))
 		keyFiles = append(keyFiles, file)
 		signedByLines := strings.Join(signedBy.FindAllString(entries, -1), " ")
@@ -138,6 +162,7 @@ func addAptLists(s *exportspec.Sources, out string) (keyFiles []string) {
 			keyFiles = append(keyFiles, m[1])
 		}
 
+		// The description has one setting for expiry, so an override on any source disables it for all.
 		if ownExpiry.MatchString(entries) {
 			s.Settings[exportspec.AptValidity] = "false"
 		}
@@ -176,10 +201,11 @@ func readWithoutComments(path string) string {
 }
 
 var (
-	dnfVariable   = lazyregexp.New(`\$\{?(\w+)\}?`)
+	dnfVariable   = lazyregexp.New(`\$\{?(\w+)\}?`) // $basearch or ${basearch}
 	ownReleasever = lazyregexp.New(`system-release\(releasever\) = (\S+)`)
 )
 
+// describe adds the installed packages, and dnf's settings, repositories and modules, to d.
 func (s *dnfSharer) describe(ctx context.Context, d *exportspec.Description) error {
 	packages, err := s.manager.Installed(ctx)
 	if err != nil {
@@ -190,6 +216,7 @@ func (s *dnfSharer) describe(ctx context.Context, d *exportspec.Description) err
 		return err
 	}
 
+	// The lines follow rpmFormat, with the last two columns empty.
 	for _, p := range packages {
 		d.Packages = append(d.Packages, fmt.Sprintf("%s\t%s\t%s\t\t\n", p.Name, p.Arch, p.Version))
 	}
@@ -201,13 +228,7 @@ func (s *dnfSharer) describe(ctx context.Context, d *exportspec.Description) err
 	}
 	d.Architectures = []string{strings.TrimSpace(arch)}
 
-	//nolint:errcheck // few releases have it
-	provides, _ := s.Read(ctx, "rpm", "-q", "--provides", "--whatprovides", "system-release(releasever)")
-	releasever, _, _ := strings.Cut(d.Release["VERSION_ID"], ".")
-	if m := ownReleasever.FindStringSubmatch(provides); m != nil {
-		releasever = m[1]
-	}
-	d.Variables = map[string]string{"releasever": releasever}
+	d.Variables = map[string]string{"releasever": s.defaultReleasever(ctx, d.Release["VERSION_ID"])}
 
 	d.Settings = pkgtool.Section(pkgtool.ReadSections(s.Path("/etc/dnf/dnf.conf")), "main", exportspec.DnfSettings)
 	s.describeRepositories(d, names)
@@ -219,29 +240,50 @@ func (s *dnfSharer) describe(ctx context.Context, d *exportspec.Description) err
 	return nil
 }
 
+// defaultReleasever returns the $releasever that the distribution's release package declares, or
+// else the major version: "9" for the versionID "9.4".
+func (s *dnfSharer) defaultReleasever(ctx context.Context, versionID string) string {
+	//nolint:errcheck // few distributions declare it
+	provides, _ := s.Read(ctx, "rpm", "-q", "--provides", "--whatprovides", "system-release(releasever)")
+	if m := ownReleasever.FindStringSubmatch(provides); m != nil {
+		return m[1]
+	}
+	major, _, _ := strings.Cut(versionID, ".")
+	return major
+}
+
 // describeRepositories adds the enabled repositories, their keys, and the variables that they use.
 func (s *dnfSharer) describeRepositories(d *exportspec.Description, names map[string]string) {
 	config := pkgtool.ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
-	used := "$releasever"
+	allValues := "$releasever" // searched for variables below
 	for _, id := range slices.Sorted(slices.Values(s.ids)) {
 		settings := pkgtool.Section(config, id, exportspec.RepoSettings)
 		for key, value := range settings {
+			// Remove credentials first, so that the variable in https://$token@host is not exported.
 			settings[key] = exportspec.WithoutUser(value)
-			used += " " + settings[key] // a variable before the @ is a credential
+			allValues += " " + settings[key]
 		}
 
-		for _, url := range strings.FieldsFunc(settings["gpgkey"], func(r rune) bool { return r == ' ' || r == ',' }) {
-			pattern := dnfVariable.ReplaceAllString(strings.TrimPrefix(url, "file://"), "*")
-			for _, path := range pkgtool.MatchingFiles(pattern) {
-				d.AddKeys(pkgtool.ReadSmall(path))
-			}
-		}
+		addDnfKeys(d, settings["gpgkey"])
 		d.Repositories = append(d.Repositories, exportspec.RPMRepository{ID: id, Name: names[id], Settings: settings})
 	}
 
-	for _, m := range dnfVariable.FindAllStringSubmatch(used, -1) {
-		if value := s.variable(m[1]); value != "" {
-			d.Variables[m[1]] = value
+	for _, m := range dnfVariable.FindAllStringSubmatch(allValues, -1) {
+		name := m[1]
+		if value := s.variable(name); value != "" {
+			d.Variables[name] = value
+		}
+	}
+}
+
+// addDnfKeys adds the local files that a gpgkey setting lists. Variables match any text, so
+// file:///etc/pki/KEY-$releasever adds /etc/pki/KEY-*.
+func addDnfKeys(d *exportspec.Description, gpgkey string) {
+	urls := strings.FieldsFunc(gpgkey, func(r rune) bool { return r == ' ' || r == ',' })
+	for _, url := range urls {
+		pattern := dnfVariable.ReplaceAllString(strings.TrimPrefix(url, "file://"), "*")
+		for _, path := range pkgtool.MatchingFiles(pattern) {
+			d.AddKeys(pkgtool.ReadSmall(path))
 		}
 	}
 }

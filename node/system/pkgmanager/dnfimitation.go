@@ -16,7 +16,10 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// DnfImitation resolves in an empty root, because a request has no rpm database: it installs the
+// DnfImitation runs this machine's dnf as if on another host, to download packages for that host.
+// It works from the host's description of its sources and packages; see Describe.
+//
+// A description has no rpm database, so dnf resolves in an empty root: it plans to install the
 // host's packages again, together with the new versions. That can find a few dependencies too
 // many, such as weak ones that the host has removed.
 type DnfImitation struct {
@@ -31,13 +34,13 @@ func NewDnfImitation(ctx context.Context, s *exportspec.Sources, root string, fi
 		return nil, err
 	}
 
-	// dnf 4 puts the root before some paths that already have it.
+	// dnf 4 puts the root before some paths that already have it, so make /ROOT/ROOT lead to /ROOT.
 	doubled := root + root
 	if err := errors.Join(os.MkdirAll(filepath.Dir(doubled), 0o755), os.Symlink(root, doubled)); err != nil {
 		return nil, err
 	}
 
-	m, _, _ := Open(t) //nolint:errcheck // then it is nil
+	m, _, _ := Open(t) //nolint:errcheck // on failure m is nil, which is reported below as a missing dnf
 	im := new(DnfImitation)
 	if manager, ok := m.(*rpm); ok {
 		im.manager = manager
@@ -47,9 +50,10 @@ func NewDnfImitation(ctx context.Context, s *exportspec.Sources, root string, fi
 		return nil, errors.New("this machine needs dnf to download for it")
 	}
 
+	// On Amazon Linux, the release is normally replaced with "latest". Keep one that the hosts chose.
 	releasever := s.Variables["releasever"]
 	if releasever != s.Release["VERSION_ID"] {
-		im.amazon = false // the hosts name a release, so do not replace it with "latest"
+		im.amazon = false
 	}
 
 	options := []string{"--installroot=" + root, "--config=" + root + "/etc/dnf/dnf.conf", "--releasever=" + releasever}
@@ -64,13 +68,15 @@ func NewDnfImitation(ctx context.Context, s *exportspec.Sources, root string, fi
 	return im, nil
 }
 
-// Become takes on the installed packages of one host.
+// Become returns a manager that reports one host's packages as installed. They are the lines of
+// its Description.Packages.
 func (im *DnfImitation) Become(packages []string) (Manager, error) {
 	im.manager.described = strings.Join(packages, "")
 	return im.manager, nil
 }
 
-// Closure returns what installing some versions and some named packages would install.
+// Closure returns the steps, including dependencies, that install some versions and some named
+// packages on a host that has the given installed packages.
 func (im *DnfImitation) Closure(
 	ctx context.Context, installed []patchspec.Package, versions []patchspec.Target, names []patchspec.Named,
 ) ([]patchspec.Step, error) {
@@ -81,39 +87,59 @@ func (im *DnfImitation) Closure(
 
 	asked := nevras("", versions)
 	for _, n := range names {
-		if !slices.ContainsFunc(builds, func(b build) bool { return new(Ensurer).satisfies(n, b.Target) }) {
+		if !slices.ContainsFunc(builds, func(b build) bool { return rpmMatches(n, b.Target) }) {
 			return nil, fmt.Errorf("no repository has a package %s", n)
 		}
-		asked = append(asked, strings.Replace(n.String(), "=", "-", 1))
+		asked = append(asked, strings.Replace(n.String(), "=", "-", 1)) // dnf writes curl=8.2 as curl-8.2
 	}
 
+	// The host's other packages steer the choice between providers. They may conflict with older
+	// versions, in which case the request is resolved again without them.
+	others := otherPackageIDs(installed, versions, builds)
+	steps, err := im.planInstall(ctx, slices.Concat(asked, others), "--skip-broken")
+	if err != nil || !installsAll(steps, versions, names) {
+		steps, err = im.planInstall(ctx, asked)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	// The root is empty, so the steps include what the host already has.
+	return dropInstalledSteps(steps, installed), nil
+}
+
+// rpmMatches reports whether an rpm has the name, and the version if any, that n asks for.
+func rpmMatches(n patchspec.Named, t patchspec.Target) bool {
+	return new(Ensurer).satisfies(n, t) // an Ensurer without apt follows rpm's rules
+}
+
+// otherPackageIDs returns the installed packages that have a build, and that are not among versions.
+func otherPackageIDs(installed []patchspec.Package, versions []patchspec.Target, builds []build) (ids []string) {
 	available := map[string]bool{}
 	for _, b := range builds {
 		available[b.ID()] = true
 	}
-	newest := map[string]string{} // the installed version, by ID
-	var others []string
+
+	for _, p := range installed {
+		if available[p.ID()] && !slices.ContainsFunc(versions, p.SamePackage) {
+			ids = append(ids, p.ID())
+		}
+	}
+	return ids
+}
+
+// dropInstalledSteps deletes the steps whose version, or a later one, is installed.
+func dropInstalledSteps(steps []patchspec.Step, installed []patchspec.Package) []patchspec.Step {
+	newest := map[string]string{} // by package ID, which is also the Name of a step
 	for _, p := range installed {
 		if pkgversion.RPM(p.Version, newest[p.ID()]) > 0 {
 			newest[p.ID()] = p.Version
 		}
-		if available[p.ID()] && !slices.ContainsFunc(versions, p.SamePackage) {
-			others = append(others, p.ID())
-		}
 	}
 
-	// The host's other packages steer the choice between providers. They may conflict with older
-	// versions, so the versions are also resolved alone.
-	steps, err := im.install(ctx, slices.Concat(asked, others), "--skip-broken")
-	if err != nil || !installsAll(steps, versions, names) {
-		steps, err = im.install(ctx, asked)
-	}
-
-	// The root is empty, so the steps include what the host already has.
-	steps = slices.DeleteFunc(steps, func(s patchspec.Step) bool {
+	return slices.DeleteFunc(steps, func(s patchspec.Step) bool {
 		return newest[s.Name] != "" && pkgversion.RPM(s.To, newest[s.Name]) <= 0
 	})
-	return steps, err
 }
 
 // installsAll reports whether there is a step for each of the versions and named packages.
@@ -124,18 +150,18 @@ func installsAll(steps []patchspec.Step, versions []patchspec.Target, names []pa
 		}
 	}
 	for _, n := range names {
-		if !slices.ContainsFunc(steps, func(s patchspec.Step) bool { return new(Ensurer).satisfies(n, s.Target()) }) {
+		if !slices.ContainsFunc(steps, func(s patchspec.Step) bool { return rpmMatches(n, s.Target()) }) {
 			return false
 		}
 	}
 	return true
 }
 
-// install returns the steps of a "dnf install", without running them.
-func (im *DnfImitation) install(ctx context.Context, specs []string, options ...string) ([]patchspec.Step, error) {
+// planInstall returns the steps of a "dnf install", without running them.
+func (im *DnfImitation) planInstall(ctx context.Context, specs []string, options ...string) ([]patchspec.Step, error) {
 	args := []string{"-C", "--assumeno", "--setopt=best=False"}
 	if !im.five {
-		args = append(args, "--setopt=debuglevel=2") // lower levels omit the table
+		args = append(args, "--setopt=debuglevel=2") // at lower levels, dnf 4 omits the table of steps
 	}
 	args = slices.Concat(args, []string{"install"}, options, specs)
 

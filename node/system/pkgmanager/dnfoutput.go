@@ -18,7 +18,8 @@ import (
 // rpmVersion matches [EPOCH:]VERSION-RELEASE.
 var rpmVersion = lazyregexp.New(`^([0-9]+:)?[^-:\s]+-[^-:\s]+$`)
 
-// parseRepolist returns the repository IDs. yum decorates them: "!base/7/x86_64".
+// parseRepolist returns the first column of the table that starts with "repo id". It removes yum's
+// decorations, so "!base/7/x86_64" becomes "base", and skips yum's total, "repolist: 10,072".
 func parseRepolist(out string) (ids []string, err error) {
 	_, table, ok := strings.Cut("\n"+out, "\nrepo id ")
 	if !ok && strings.TrimSpace(out) != "" {
@@ -35,7 +36,10 @@ func parseRepolist(out string) (ids []string, err error) {
 	return ids, nil
 }
 
-// parseRepoquery reads dnfFormat.
+// parseRepoquery reads dnfFormat, in which each package is followed by what it obsoletes:
+//
+//	|app x86_64 0:2.0-1 updates
+//	oldapp < 2.0
 func parseRepoquery(out string) (all []build, err error) {
 	for line := range strings.Lines(out) {
 		rest, startsPackage := strings.CutPrefix(line, "|")
@@ -130,17 +134,29 @@ type tableRow struct {
 	replaces []patchspec.Target
 }
 
-// parseTransaction reads a transaction table and checks it against its summary.
+// parseTransaction reads a transaction table and checks it against its summary. With dnf 4, they
+// look like this:
+//
+//	 Package   Arch     Version   Repository   Size
+//	================================================
+//	Installing:
+//	 app       x86_64   2.0-1     updates      10 k
+//	     replacing  oldapp.x86_64 1.0-1
+//
+//	Transaction Summary
+//	================================================
+//	Install  1 Package
 func parseTransaction(out string, installed []patchspec.Package) ([]patchspec.Step, error) {
-	table, summary, ok := strings.Cut(out, "\nTransaction Summary")
+	table, summary, hasSummary := strings.Cut(out, "\nTransaction Summary")
 	header := tableHeader.FindStringIndex(table)
-	if !ok && emptyTable.MatchString(out) {
+	if !hasSummary && emptyTable.MatchString(out) {
 		return nil, nil
 	}
-	if !ok || header == nil {
+	if !hasSummary || header == nil {
 		return nil, unparsed("the transaction", out)
 	}
-	rows, err := parseTable(table[header[1]:])
+	headerEnd := header[1]
+	rows, err := parseTable(table[headerEnd:])
 	if err != nil {
 		return nil, err
 	}
@@ -150,6 +166,14 @@ func parseTransaction(out string, installed []patchspec.Package) ([]patchspec.St
 	for _, r := range rows {
 		listed[r.action]++
 	}
+	if !maps.Equal(listed, summaryCounts(summary)) {
+		return nil, unparsed("the transaction, whose table differs from its summary", summary)
+	}
+	return tableSteps(rows, installed)
+}
+
+// summaryCounts returns the number of packages in a transaction's summary, by action.
+func summaryCounts(summary string) map[string]int {
 	counted := map[string]int{}
 	for _, m := range summaryLine.FindAllStringSubmatch(summary, -1) {
 		action := tableActions[m[1]]
@@ -159,14 +183,17 @@ func parseTransaction(out string, installed []patchspec.Package) ([]patchspec.St
 			}
 		}
 	}
-	if !maps.Equal(listed, counted) {
-		return nil, unparsed("the transaction, whose table differs from its summary", summary)
-	}
-	return tableSteps(rows, installed)
+	return counted
 }
 
-// tableLines splits a transaction table into the words of its lines, and joins wrapped rows.
-// A heading is one word. A row starts with "" or "replacing".
+// The markers with which tableLines starts a row.
+const (
+	packageMarker   = ""          // a package to which the heading applies
+	replacingMarker = "replacing" // an installed package that the row above replaces
+)
+
+// tableLines splits a transaction table into the words of its lines, and joins wrapped rows. A
+// heading is reduced to its first word. A row is a marker, followed by its columns.
 func tableLines(table string) (lines [][]string) {
 	for line := range strings.Lines(table) {
 		words := strings.Fields(line)
@@ -176,19 +203,21 @@ func tableLines(table string) (lines [][]string) {
 
 		nested := strings.HasPrefix(line, "  ") // rows are indented by one space
 		switch {
-		case line[0] != ' ':
+		case line[0] != ' ': // a heading
 			lines = append(lines, []string{strings.TrimSuffix(words[0], ":")})
-		case nested && words[0] == "replacing":
+		case nested && words[0] == replacingMarker:
 			lines = append(lines, words)
-		case nested && len(lines) > 0:
+		case nested && len(lines) > 0: // the rest of a wrapped row
 			lines[len(lines)-1] = append(lines[len(lines)-1], words...)
 		default:
-			lines = append(lines, append([]string{""}, words...))
+			lines = append(lines, append([]string{packageMarker}, words...))
 		}
 	}
 	return lines
 }
 
+// parseTable reads the part of a transaction table below its header. Each row takes its action
+// from the heading above it.
 func parseTable(table string) (rows []tableRow, err error) {
 	heading := ""
 	for _, words := range tableLines(table) {
@@ -198,13 +227,16 @@ func parseTable(table string) (rows []tableRow, err error) {
 		}
 		switch heading {
 		case "Enabling", "Skipping", "Skipped", "(add":
-			continue // no package changes
+			// These list module streams and skipped packages. "(add" starts dnf's hint between the
+			// heading of skipped packages and their rows: "(add '--best --allowerasing' to ...".
+			continue
 		}
 
-		replacing := words[0] == "replacing"
-		if replacing && len(words) == 3 { // only dnf5 has a column for the architecture
+		// Only dnf5 has a column for the architecture here. The others print "replacing NAME.ARCH VERSION".
+		replacing := words[0] == replacingMarker
+		if replacing && len(words) == 3 {
 			name, arch := patchspec.SplitID(words[1])
-			words = []string{"replacing", name, arch, words[2]}
+			words = []string{replacingMarker, name, arch, words[2]}
 		}
 
 		marker, columns := words[0], words[1:]
@@ -212,7 +244,7 @@ func parseTable(table string) (rows []tableRow, err error) {
 		action := tableActions[heading]
 		valid := ok && action != ""
 		switch {
-		case valid && marker == "":
+		case valid && marker == packageMarker:
 			rows = append(rows, tableRow{Target: target, action: action})
 		case valid && replacing && len(rows) > 0:
 			above := &rows[len(rows)-1]
@@ -248,7 +280,8 @@ func (r *tableRow) replaceInstalled(installed []patchspec.Package) (newest patch
 	return newest
 }
 
-// tableSteps adds the old versions, and a step for every package that is replaced.
+// tableSteps converts rows to steps. A row does not show the version that it upgrades or
+// downgrades, so that is looked up in installed. The removals come last.
 func tableSteps(rows []tableRow, installed []patchspec.Package) (steps []patchspec.Step, err error) {
 	gone := map[patchspec.Target]bool{} // the old versions that already have a step
 	for i := range rows {
@@ -265,7 +298,12 @@ func tableSteps(rows []tableRow, installed []patchspec.Package) (steps []patchsp
 			steps = append(steps, patchspec.NewStep(r.ID(), from.Version, r.Version, pkgversion.RPM))
 		}
 	}
+	return append(steps, removalSteps(rows, gone)...), nil
+}
 
+// removalSteps returns one step for each version that rows remove or replace. It skips the
+// versions in gone, and adds the others to it.
+func removalSteps(rows []tableRow, gone map[patchspec.Target]bool) (steps []patchspec.Step) {
 	remove := func(t patchspec.Target, reason string) {
 		if !gone[t] {
 			gone[t] = true
@@ -283,6 +321,8 @@ func tableSteps(rows []tableRow, installed []patchspec.Package) (steps []patchsp
 		if r.action != patchspec.Remove {
 			continue
 		}
+
+		// A kernel is installed beside its older versions, of which only a limited number are kept.
 		addsNewer := slices.ContainsFunc(rows, func(other tableRow) bool {
 			return other.action == patchspec.Add && other.SamePackage(r.Target) && pkgversion.RPM(other.Version, r.Version) > 0
 		})
@@ -292,5 +332,5 @@ func tableSteps(rows []tableRow, installed []patchspec.Package) (steps []patchsp
 			remove(r.Target, "")
 		}
 	}
-	return steps, nil
+	return steps
 }

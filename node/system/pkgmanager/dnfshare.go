@@ -20,8 +20,13 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// dnfSharer points the host's repositories at local copies of a peer's files. Metadata is
-// often unsigned, so it is untrusted input here, and package signatures are always checked.
+// dnfSharer is the Sharer for dnf. It lets a host get its metadata from a peer instead of its
+// repositories. The peer's files are copied into dir/repos, and command-line options point dnf there:
+//
+//	repos/ID               the current metadata, which replaces the URL of the repository ID
+//	repos/ID-fleet-old-N   earlier metadata with a wanted version, as an additional repository
+//
+// Metadata is often unsigned, so it is untrusted input here, and package signatures are always checked.
 type dnfSharer struct {
 	*dnf
 	manager      *rpm
@@ -33,13 +38,20 @@ const (
 	oldRepo    = "-fleet-old-" // separates a repository's ID from the number of an earlier copy
 )
 
-// View also rebuilds dnf's options from the directories in s.dir/repos. Call it again after adding
-// or removing one.
+// View returns the manager that reads the local copies.
 func (s *dnfSharer) View() Manager {
+	s.rebuildOptions()
+	return s.manager
+}
+
+// rebuildOptions sets dnf's options from the directories in s.dir/repos. Call it again after
+// adding or removing one.
+func (s *dnfSharer) rebuildOptions() {
+	// Disable the repositories that the snapshot leaves out.
 	config := pkgtool.ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
 	var options []string
-	for key := range config {
-		id := key[0]
+	for sectionAndKey := range config {
+		id := sectionAndKey[0] // repeats for each setting of a repository
 		repo := exportspec.RPMRepository{Settings: pkgtool.Section(config, id, exportspec.RPMURLKeys)}
 		option := "--setopt=" + id + ".enabled=0"
 		if s.Snapshot.Skips(id, exportspec.WithoutUser(repo.URL())) && !slices.Contains(options, option) {
@@ -47,6 +59,7 @@ func (s *dnfSharer) View() Manager {
 		}
 	}
 
+	// Redirect each repository to its copy, and define a new one for each earlier copy.
 	for _, dir := range pkgtool.MatchingFiles(s.dir + "/repos/*") {
 		id := filepath.Base(dir)
 		settings := []string{"baseurl=file://" + dir, "metalink=", "mirrorlist="}
@@ -61,7 +74,6 @@ func (s *dnfSharer) View() Manager {
 
 	s.Options = map[string][]string{"dnf": options, "dnf5": options}
 	s.ids = nil // the options change which repositories are enabled
-	return s.manager
 }
 
 func (s *dnfSharer) ViewTools() *pkgtool.Tools { return s.Tools }
@@ -70,8 +82,9 @@ func (s *dnfSharer) ViewTools() *pkgtool.Tools { return s.Tools }
 func (s *dnfSharer) inheritedSettings(id string) (settings []string) {
 	values := pkgtool.Section(s.allSections(), id, exportspec.RepoOptions)
 
-	// Plugins and dnf5's overrides can also turn the check on. dnf stores the signature of the
-	// current index only if it has checked it.
+	// If dnf checks the signature of the current index, it must check that of an earlier one too.
+	// The files do not show whether it does, because plugins and dnf5's overrides can also set
+	// repo_gpgcheck. The cache does: dnf stores the signature only if it has checked it.
 	for _, repomd := range s.cached(id) {
 		if _, err := os.Stat(repomd + ".asc"); err == nil {
 			values["repo_gpgcheck"] = "1"
@@ -100,8 +113,9 @@ func (s *dnfSharer) allSections() map[[2]string]string {
 	return all
 }
 
-// names identifies the enabled repositories across hosts. The same ID and URL template mean
-// another repository on another platform.
+// names maps the IDs of the enabled repositories to names that identify them across hosts. A name
+// is "PLATFORM ID URL ", because the same ID and URL template mean another repository on another
+// platform. Hosts ask a peer for an index file by appending its base name.
 func (s *dnfSharer) names(ctx context.Context) (map[string]string, error) {
 	packages, err := s.manager.Installed(ctx)
 	if err != nil {
@@ -127,6 +141,10 @@ func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
 	}
 
 	names, err := s.names(ctx)
+	if err != nil {
+		return map[string]string{}, err
+	}
+
 	paths := map[string]string{}
 	for id, name := range names {
 		for _, repomd := range s.cached(id) {
@@ -135,7 +153,7 @@ func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
 			}
 		}
 	}
-	return paths, err
+	return paths, nil
 }
 
 func (s *dnfSharer) Download(ctx context.Context, pkg, dir string) error {
@@ -143,7 +161,8 @@ func (s *dnfSharer) Download(ctx context.Context, pkg, dir string) error {
 	if err != nil {
 		return err
 	}
-	err = s.Do(ctx, s.command("-y", "download", "--destdir="+dir, nevras("", []patchspec.Target{t})[0])...)
+	spec := nevras("", []patchspec.Target{t})[0]
+	err = s.Do(ctx, s.command("-y", "download", "--destdir="+dir, spec)...)
 	if pkgtool.FailedWith(err, "No such command") {
 		return errors.New("dnf has no download command; install dnf-plugins-core on the peer")
 	}
@@ -155,7 +174,7 @@ type rpmLocation struct {
 	Href string
 	Base string
 
-	read bool
+	read bool // UnmarshalXML has been called
 }
 
 // UnmarshalXML rejects a location that is stated twice, because dnf might use the other one.
@@ -196,7 +215,8 @@ func (l rpmLocation) below(dir string) (string, error) {
 	return filepath.Join(dir, l.Href), nil
 }
 
-// placeRepo copies the metadata of a repository into dir, and returns its date.
+// placeRepo copies a repository's repomd.xml from the peer into dir, with its signature and the
+// files that it lists. date is that of the newest file. found is false if the peer lacks the repository.
 func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date time.Time, found bool, err error) {
 	found, err = get(name+"repomd.xml", dir+repomdPath)
 	if err != nil {
@@ -227,7 +247,7 @@ func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date tim
 }
 
 func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
-	s.View() // reset dnf's options, to drop the repositories of the previous import
+	s.rebuildOptions() // drops the repositories of the previous import
 	names, err := s.names(ctx)
 	if err != nil {
 		return nil, err
@@ -247,6 +267,7 @@ func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[str
 	return dates, s.verify(ctx)
 }
 
+// verify has dnf load the local copies into its cache, which checks them.
 func (s *dnfSharer) verify(ctx context.Context) error {
 	if err := s.View().UpdateLists(ctx); err != nil {
 		return fmt.Errorf("its indexes failed verification: %w", err)
@@ -262,14 +283,14 @@ func (s *dnfSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[p
 
 	var failures []error
 	for id, name := range names {
-		number := len(pkgtool.MatchingFiles(s.dir + "/repos/*"))
+		number := len(pkgtool.MatchingFiles(s.dir + "/repos/*")) // grows with each copy, so the name is new
 		dir := fmt.Sprint(s.dir, "/repos/", id, oldRepo, number)
 		usable, err := s.importOldRepo(ctx, get, name, dir, wanted)
 
 		// Every directory is a repository of the view, so remove a copy that is useless or rejected.
 		if !usable {
 			failures = append(failures, err, rmtree.All(dir))
-			s.View()
+			s.rebuildOptions()
 		}
 	}
 	return errors.Join(failures...)
@@ -316,6 +337,7 @@ func (s *dnfSharer) Locate(ctx context.Context, wanted map[patchspec.Target]bool
 	return all, nil
 }
 
+// locateRPMs finds the wanted versions in a repository's primary metadata. Their paths are below dir.
 func locateRPMs(ctx context.Context, dir, repomd string, wanted map[patchspec.Target]bool) (all []Location, err error) {
 	type entry struct {
 		Name    string `xml:"name"`
@@ -345,6 +367,7 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[patchspec.Ta
 			return err
 		}
 
+		// Untrusted metadata must not give two packages one path, or make the list grow without limit.
 		const maxEntries = 4 // for each wanted version, on average
 		pathTaken := slices.ContainsFunc(all, func(l Location) bool { return l.Path == path && l.Target != t })
 		if pathTaken || len(all) > maxEntries*len(wanted) {

@@ -34,9 +34,14 @@ type frontend interface {
 type rpm struct {
 	*pkgtool.Tools
 	frontend
-	resolved map[string]InstallRequest // what the frontend was given for the request that was resolved last
 
-	described string // replaces the database, in an export
+	// resolved passes a request from Resolve, which adjusts it, to Fetch and Install, which are
+	// called with the original again. It holds only the latest one, under its original's requestKey.
+	resolved map[string]InstallRequest
+
+	// described replaces the database if Tools.Foreign is set, which means that this manager
+	// imitates another host. It lists that host's packages in rpmFormat.
+	described string
 }
 
 // rpmManager selects the frontend of a host, which may have several. It returns nil if there is none.
@@ -46,7 +51,7 @@ func rpmManager(t *pkgtool.Tools, r patchspec.OSRelease) Manager {
 	program, _ := filepath.EvalSymlinks(dnfPath) //nolint:errcheck // then it is not a link to dnf5
 	prefersDnf5 := dnfPath == "" || filepath.Base(program) == "dnf5"
 	major, _, _ := strings.Cut(r["VERSION_ID"], ".")
-	prefersYum := dnfPath == "" || system == "AMAZON_LINUX_2" || major == "7"
+	prefersYum := dnfPath == "" || system == "AMAZON_LINUX_2" || major == "7" // Enterprise Linux 7
 
 	m := &rpm{Tools: t, resolved: map[string]InstallRequest{}}
 	switch {
@@ -64,13 +69,16 @@ func rpmManager(t *pkgtool.Tools, r patchspec.OSRelease) Manager {
 	return m
 }
 
+// rpmFormat makes rpm print five columns: name, architecture, [EPOCH:]VERSION-RELEASE,
+// installation time and vendor.
 const rpmFormat = `%{NAME}\t%{ARCH}\t%|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}\t%{INSTALLTIME}\t%{VENDOR}\n`
 
 func rpmTarget(name, arch, version string) patchspec.Target {
 	return patchspec.Target{Name: name, Arch: arch, Version: strings.TrimPrefix(version, "0:")}
 }
 
-// nevras formats targets as full NEVRA package specs, so that each matches exactly one version.
+// nevras formats targets as NAME-EPOCH:VERSION-RELEASE.ARCH, so that each matches exactly one
+// version. Each starts with prefix, which is empty or an option such as "--exclude=".
 func nevras(prefix string, targets []patchspec.Target) (specs []string) {
 	for _, t := range targets {
 		if !strings.Contains(t.Version, ":") {
@@ -141,8 +149,8 @@ func parseRPM(out string) (all []patchspec.Package, vendors map[patchspec.Target
 	return all, vendors, nil
 }
 
-// markThirdParty compares vendors with those of the packages that only a distribution
-// ships. It compares first words, because distributions vary the rest.
+// markThirdParty sets ThirdParty on the packages whose vendor is not the distribution's. It takes
+// the distribution's vendors from packages that no one else ships, such as glibc.
 func (m *rpm) markThirdParty(ctx context.Context, packages []patchspec.Package, vendors map[patchspec.Target]string) error {
 	if m.Foreign {
 		return nil
@@ -153,24 +161,31 @@ func (m *rpm) markThirdParty(ctx context.Context, packages []patchspec.Package, 
 		return err
 	}
 
-	aliases := strings.NewReplacer("opensuse", "suse", "cloudlinux", "almalinux")
-	brand := func(vendor string) string {
-		end := strings.IndexFunc(vendor+" ", func(r rune) bool { return !unicode.IsLetter(r) })
-		return aliases.Replace(strings.ToLower(vendor[:end]))
-	}
-
-	var own []string
+	var ownBrands []string
 	for line := range strings.Lines(out) {
 		if vendor, ok := strings.CutPrefix(line, "vendor "); ok {
-			own = append(own, brand(vendor))
+			ownBrands = append(ownBrands, vendorBrand(vendor))
 		}
 	}
 
-	known := len(own) > 0 && !slices.Contains(own, "")
+	// If the distribution names no vendor, no package can be identified as third-party.
+	known := len(ownBrands) > 0 && !slices.Contains(ownBrands, "")
 	for i, p := range packages {
-		packages[i].ThirdParty = known && !slices.Contains(own, brand(vendors[p.Target]))
+		packages[i].ThirdParty = known && !slices.Contains(ownBrands, vendorBrand(vendors[p.Target]))
 	}
 	return nil
+}
+
+// brandAliases merges the brands that count as one distribution.
+var brandAliases = strings.NewReplacer("opensuse", "suse", "cloudlinux", "almalinux")
+
+// vendorBrand reduces a vendor to its first word, because distributions vary the rest. For
+// example, "SUSE LLC" and "openSUSE" both become "suse".
+func vendorBrand(vendor string) string {
+	if end := strings.IndexFunc(vendor, func(r rune) bool { return !unicode.IsLetter(r) }); end >= 0 {
+		vendor = vendor[:end]
+	}
+	return brandAliases.Replace(strings.ToLower(vendor))
 }
 
 func (m *rpm) Files(ctx context.Context, packages []patchspec.Target) ([]string, error) {
@@ -179,14 +194,18 @@ func (m *rpm) Files(ctx context.Context, packages []patchspec.Target) ([]string,
 	return strings.FieldsFunc(out, func(r rune) bool { return r == '\n' }), err
 }
 
+// requestKey identifies a request, which cannot be a map key itself because it has slices.
+func requestKey(req InstallRequest) string { return fmt.Sprint(req) }
+
+// Resolve simulates a request without the versions that are already installed, and with the
+// preferred versions of its dependencies. It saves that adjusted request in m.resolved.
 func (m *rpm) Resolve(ctx context.Context, req InstallRequest) ([]patchspec.Step, error) {
 	packages, err := m.Installed(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	// Fetch and Install get the caller's request again, and look up the adjusted one by this key.
-	key := fmt.Sprint(req)
+	key := requestKey(req) // before req is adjusted
 	installed := func(t patchspec.Target) bool { return patchspec.HasInstalled(packages, t) }
 	req.Install = slices.DeleteFunc(slices.Clone(req.Install), installed)
 	m.resolved = map[string]InstallRequest{key: req}
@@ -199,41 +218,51 @@ func (m *rpm) Resolve(ctx context.Context, req InstallRequest) ([]patchspec.Step
 	}
 
 	// Solvers take the newest version of a dependency. Ask for the preferred one instead.
-	asked := len(req.Install)
-	for _, t := range req.Prefer {
-		if slices.ContainsFunc(req.Install[:asked], t.SamePackage) || slices.Contains(req.Exclude, t) {
-			continue
-		}
-		otherVersion := func(s patchspec.Step) bool { return s.To != "" && s.To != t.Version && s.Target().SamePackage(t) }
-		if slices.ContainsFunc(steps, otherVersion) {
-			req.Install = append(req.Install, t)
-		}
-	}
-	if len(req.Install) > asked {
+	if preferred := missedPreferences(req, steps); len(preferred) > 0 {
+		req.Install = append(req.Install, preferred...)
+
 		// A preference is only a hint, so keep the first solution if this fails.
-		if preferred, err := m.simulate(ctx, req, packages); err == nil {
-			steps = preferred
+		if preferredSteps, err := m.simulate(ctx, req, packages); err == nil {
+			steps = preferredSteps
 			m.resolved[key] = req
 		}
 	}
 	return steps, nil
 }
 
-func (m *rpm) Fetch(ctx context.Context, req InstallRequest) error {
-	return pkgtool.RetryWhileLocked(ctx, func() error { return m.run(ctx, req, true) })
+// missedPreferences returns the preferred versions of the dependencies that steps install in
+// another version.
+func missedPreferences(req InstallRequest, steps []patchspec.Step) (missed []patchspec.Target) {
+	for _, t := range req.Prefer {
+		if slices.ContainsFunc(req.Install, t.SamePackage) || slices.Contains(req.Exclude, t) {
+			continue
+		}
+		otherVersion := func(s patchspec.Step) bool { return s.To != "" && s.To != t.Version && s.Target().SamePackage(t) }
+		if slices.ContainsFunc(steps, otherVersion) {
+			missed = append(missed, t)
+		}
+	}
+	return missed
 }
 
-func (m *rpm) Install(ctx context.Context, req InstallRequest) error { return m.run(ctx, req, false) }
+func (m *rpm) Fetch(ctx context.Context, req InstallRequest) error {
+	return pkgtool.RetryWhileLocked(ctx, func() error { return m.runResolved(ctx, req, downloadOnly) })
+}
 
-func (m *rpm) run(ctx context.Context, req InstallRequest, downloadOnly bool) error {
-	req, ok := m.resolved[fmt.Sprint(req)]
+func (m *rpm) Install(ctx context.Context, req InstallRequest) error {
+	return m.runResolved(ctx, req, forReal)
+}
+
+// runResolved runs a request as Resolve adjusted it. extent is downloadOnly or forReal.
+func (m *rpm) runResolved(ctx context.Context, req InstallRequest, extent mode) error {
+	adjusted, ok := m.resolved[requestKey(req)]
 	switch {
 	case !ok:
 		return errors.New("the transaction was not resolved first")
-	case len(req.Install) == 0: // without arguments, everything would be upgraded
+	case len(adjusted.Install) == 0: // without arguments, everything would be upgraded
 		return nil
 	}
-	return m.apply(ctx, req, downloadOnly)
+	return m.apply(ctx, adjusted, extent == downloadOnly)
 }
 
 // RepairDatabase skips the approval callback, because it removes at most the older version of

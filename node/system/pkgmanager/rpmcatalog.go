@@ -39,6 +39,8 @@ type catalog struct {
 	native  string                      // the host's main architecture
 }
 
+// Inspect compares the rpm database with the repositories. It returns the installed packages,
+// their updates, and the fixes that the repositories' errata list for them.
 func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
 	packages, vendors, err := m.database(ctx)
 	if err != nil {
@@ -52,7 +54,8 @@ func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d, isDnf := m.frontend.(*dnf); isDnf && m.described == "" {
+	inspectsThisHost := m.described == "" // a DnfImitation has only another host's list of packages
+	if d, isDnf := m.frontend.(*dnf); isDnf && inspectsThisHost {
 		if err := d.markDuplicates(ctx, packages); err != nil {
 			return nil, err
 		}
@@ -89,7 +92,8 @@ func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
 	if err := m.addUpdates(ctx, f, c, installed, errata.retracted); err != nil {
 		return nil, err
 	}
-	errata.assign(f, c, installed, pkgtool.ReadSections(m.Path("/etc/dnf/modules.d/*.module")))
+	modules := pkgtool.ReadSections(m.Path("/etc/dnf/modules.d/*.module"))
+	errata.assign(f, c, installed, modules)
 	return f, nil
 }
 
@@ -97,22 +101,30 @@ func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
 func (m *rpm) addUpdates(
 	ctx context.Context, f *patchscan.Found, c *catalog, installed map[string][]*patchspec.Package, retracted map[patchspec.Target]bool,
 ) error {
-	var hold func(*patchspec.Package, *build) string
+	// holdReason returns why the host's configuration forbids an update, or "". It is loaded at
+	// the first update, which spares an up-to-date host the queries.
+	var holdReason func(*patchspec.Package, *build) string
+
 	for i := range c.builds {
 		b := &c.builds[i]
 		for _, p := range c.replaced(b, installed) {
-			if hold == nil { // an up-to-date host needs no more queries
+			if holdReason == nil {
 				var err error
-				hold, err = m.holds(ctx, c)
+				holdReason, err = m.holds(ctx, c)
 				if err != nil {
 					return err
 				}
 			}
-
-			if !retracted[b.Target] {
-				u := patchscan.Update{Target: b.Target, Sources: []*patchscan.Source{&c.repos[b.repo].Source}, Hold: hold(p, b)}
-				f.Updates[p.ID()] = mergeUpdate(f.Updates[p.ID()], u)
+			if retracted[b.Target] {
+				continue
 			}
+
+			update := patchscan.Update{
+				Target:  b.Target,
+				Sources: []*patchscan.Source{&c.repos[b.repo].Source},
+				Hold:    holdReason(p, b),
+			}
+			f.Updates[p.ID()] = mergeUpdate(f.Updates[p.ID()], update)
 		}
 	}
 	return nil
@@ -130,6 +142,7 @@ func (c *catalog) index(packages []patchspec.Package) error {
 		c.byName[b.Name] = append(c.byName[b.Name], b)
 	}
 
+	// The native architecture is the most common one among the installed packages.
 	count := map[string]int{}
 	for _, p := range packages {
 		count[p.Arch]++
@@ -140,8 +153,8 @@ func (c *catalog) index(packages []patchspec.Package) error {
 	return nil
 }
 
-// mergeUpdate adds u, listing each version once. A version is not held if any of its
-// repositories permits it.
+// mergeUpdate adds u, which has one source, listing each version once. A version is not held if
+// any of its repositories permits it.
 func mergeUpdate(all []patchscan.Update, u patchscan.Update) []patchscan.Update {
 	i := slices.IndexFunc(all, func(v patchscan.Update) bool { return v.Target == u.Target })
 	switch {
@@ -177,6 +190,11 @@ func (c *catalog) replaced(b *build, installed map[string][]*patchspec.Package) 
 		}
 	}
 
+	return append(all, c.obsoletedBy(b, installed)...)
+}
+
+// obsoletedBy lists the installed packages of other names that a build's Obsoletes relations match.
+func (c *catalog) obsoletedBy(b *build, installed map[string][]*patchspec.Package) (all []*patchspec.Package) {
 	for _, relation := range b.obsoletes {
 		name, _, _ := strings.Cut(relation, " ")
 		for _, p := range installed[name] {
@@ -195,8 +213,8 @@ func (c *catalog) replaced(b *build, installed map[string][]*patchspec.Package) 
 	return all
 }
 
-// satisfies evaluates "name" or "name <= version". A version without a release stands for
-// all its releases.
+// satisfies reports whether t matches a relation, which is "name" or like "name <= version". A
+// version without a release matches all its releases: 1.2-3 satisfies "name = 1.2".
 func satisfies(t patchspec.Target, relation string) bool {
 	words := strings.Fields(relation)
 	if len(words) != 3 || words[0] != t.Name {

@@ -13,7 +13,11 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// transaction installs, upgrades or removes named packages.
+// transaction installs, upgrades or removes named packages. It has two phases: plan asks the
+// package manager for a dry run and checks the proposed steps, and commit runs the command for real.
+//
+// The embedded Ensurer selects the manager: its apt field is set for apt, and otherwise its
+// frontend is dnf, yum or zypper. Its via field is set if the packages come from a snapshot.
 type transaction struct {
 	*Ensurer
 	action    string // Add, Upgrade or Remove
@@ -33,10 +37,13 @@ const (
 	forReal
 )
 
-// plan returns the steps, or why they are not acceptable.
+// noDowngrade is the downgrade argument that a transaction passes to its Supplier.
+const noDowngrade = false
+
+// plan returns the steps, or why they are not acceptable. It sets tx.specs and tx.removes for commit.
 func (tx *transaction) plan(ctx context.Context) (steps []patchspec.Step, err error) {
 	for _, n := range tx.named {
-		specs, err := tx.spell(ctx, n)
+		specs, err := tx.packageSpecs(ctx, n)
 		if err != nil {
 			return nil, err
 		}
@@ -46,7 +53,9 @@ func (tx *transaction) plan(ctx context.Context) (steps []patchspec.Step, err er
 		return nil, nil
 	}
 
-	tx.removes = tx.AllowRemovals || tx.apt != nil // apt identifies conflicting packages only by proposing to remove them
+	// apt identifies conflicting packages only by proposing to remove them, so its dry run always
+	// permits that. checkSteps rejects the removals that the goal does not allow.
+	tx.removes = tx.AllowRemovals || tx.apt != nil
 	steps, err = tx.simulate(ctx)
 	if pkgtool.FailedWith(err, "Problem: conflicting requests") {
 		return nil, fmt.Errorf("%w; a package may be held (see zypper locks)", err)
@@ -55,11 +64,11 @@ func (tx *transaction) plan(ctx context.Context) (steps []patchspec.Step, err er
 		return nil, err
 	}
 
-	if err := tx.allows(steps); err != nil {
+	if err := tx.checkSteps(steps); err != nil {
 		return nil, err
 	}
 	if tx.via != nil {
-		if err := tx.via.CheckCarried(ctx, steps, false); err != nil {
+		if err := tx.via.CheckCarried(ctx, steps, noDowngrade); err != nil {
 			return nil, err
 		}
 	}
@@ -72,8 +81,8 @@ func (tx *transaction) plan(ctx context.Context) (steps []patchspec.Step, err er
 }
 
 // checkPlanned returns an error if a named package needs a change that is not among the steps.
-// Managers skip excluded packages. They also accept virtual packages and NAME-VERSION,
-// which a later query would not find.
+// A dry run can succeed without that change: managers silently skip excluded packages. They also
+// resolve a virtual package or NAME-VERSION to another name, which a later query would not find.
 func (tx *transaction) checkPlanned(ctx context.Context, n patchspec.Named, steps []patchspec.Step) error {
 	for _, s := range steps {
 		sameDirection := (s.Action == patchspec.Remove) == (tx.action == patchspec.Remove)
@@ -82,6 +91,8 @@ func (tx *transaction) checkPlanned(ctx context.Context, n patchspec.Named, step
 		}
 	}
 
+	// On an rpm host, Ensurer.Upgrade names only packages that have an update. With apt, the
+	// package may be up to date.
 	skippedRemoval := tx.action == patchspec.Remove && len(tx.matching(n, tx.installed)) > 0
 	skippedUpgrade := tx.action == patchspec.Upgrade && tx.apt == nil
 	if skippedRemoval || skippedUpgrade {
@@ -112,14 +123,15 @@ func (tx *transaction) providers(ctx context.Context, n patchspec.Named, steps [
 	return " (the package manager chose " + textlist.Abbreviate(names) + ")"
 }
 
-// allows rejects changes to held packages, and removals that were not requested.
-func (tx *transaction) allows(steps []patchspec.Step) error {
+// checkSteps rejects changes to held packages, upgrades that an undo has reverted, and removals
+// that were not requested.
+func (tx *transaction) checkSteps(steps []patchspec.Step) error {
 	undone, err := tx.Undone()
 	if err != nil {
 		return err
 	}
 
-	var others []string
+	var unrequested []string // packages that would be removed as a side effect
 	for _, s := range steps {
 		t := s.Target()
 		switch {
@@ -137,8 +149,8 @@ func (tx *transaction) allows(steps []patchspec.Step) error {
 		if named && tx.action == patchspec.Remove {
 			continue
 		}
-		if s.Reason == "" {
-			others = append(others, t.Name)
+		if s.Reason == "" { // only a removal that an upgrade causes has one, such as "replaced by NAME"
+			unrequested = append(unrequested, t.Name)
 			continue
 		}
 
@@ -149,14 +161,15 @@ func (tx *transaction) allows(steps []patchspec.Step) error {
 		}
 	}
 
-	if len(others) > 0 && !tx.AllowRemovals {
-		return fmt.Errorf("this would also remove %s; set AllowRemovals to permit that", strings.Join(others, ", "))
+	if len(unrequested) > 0 && !tx.AllowRemovals {
+		return fmt.Errorf("this would also remove %s; set AllowRemovals to permit that", strings.Join(unrequested, ", "))
 	}
 	return nil
 }
 
-// spell returns the arguments for a package, or none if it needs no change.
-func (tx *transaction) spell(ctx context.Context, n patchspec.Named) (specs []string, err error) {
+// packageSpecs returns the manager's arguments for a package, or none if it needs no change. A
+// version is written as NAME=VERSION for apt and zypper, and as NAME-VERSION for dnf and yum.
+func (tx *transaction) packageSpecs(ctx context.Context, n patchspec.Named) (specs []string, err error) {
 	have := tx.matching(n, tx.installed)
 	_, zypp := tx.frontend().(*zypper)
 	switch {
@@ -177,8 +190,9 @@ func (tx *transaction) spell(ctx context.Context, n patchspec.Named) (specs []st
 	return []string{n.Name + "-" + n.Version}, nil
 }
 
-// aptVersion looks a name up exactly. apt-get would read an unknown one as a regular
-// expression, or its last character as "install" or "remove".
+// aptVersion is packageSpecs for an installation or upgrade with apt. It first checks that the
+// exact name exists, because apt-get would read an unknown one as a regular expression, or a final
+// "+" or "-" as "install" or "remove". have lists the installed packages that n names.
 func (tx *transaction) aptVersion(ctx context.Context, n patchspec.Named, have []patchspec.Package) ([]string, error) {
 	out, err := tx.Read(ctx, "apt-cache", "-o", "APT::Cmd::Pattern-Only=true", "policy", "--", n.Name)
 	if err != nil {
@@ -212,6 +226,8 @@ func (tx *transaction) aptVersion(ctx context.Context, n patchspec.Named, have [
 // noCandidate explains why apt knows a package name but cannot install it.
 func (tx *transaction) noCandidate(ctx context.Context, name string) error {
 	out, _ := tx.Read(ctx, "apt-cache", "showpkg", "--", name) //nolint:errcheck // only for the hint
+
+	// The last section has a line such as "postfix 3.7.6-0 (= )" for each provider.
 	_, list, _ := strings.Cut(out, "\nReverse Provides: \n")
 	var providers []string
 	for line := range strings.Lines(list) {
@@ -226,6 +242,7 @@ func (tx *transaction) noCandidate(ctx context.Context, name string) error {
 	return fmt.Errorf("%s is a virtual package; name its provider: %s", name, textlist.Abbreviate(slices.Compact(providers)))
 }
 
+// frontend returns the rpm frontend, or nil on an apt host.
 func (e *Ensurer) frontend() frontend {
 	if m, ok := e.m.(*rpm); ok {
 		return m.frontend
@@ -316,7 +333,7 @@ func (tx *transaction) zypperArgs(m mode) (args []string) {
 func (tx *transaction) aptCommand(m mode) []string {
 	args := slices.Concat(aptInstall, []string{"-o", "APT::Get::Mark-Auto=false", "--allow-downgrades"})
 	if m == dryRun {
-		// Held packages must appear in the steps, so that allows can name them.
+		// Held packages must appear in the steps, so that checkSteps can name them.
 		args = append(args, "-s", "--allow-change-held-packages")
 	}
 	if m == downloadOnly {
@@ -407,7 +424,7 @@ func (tx *transaction) commit(ctx context.Context, plan []patchspec.Step) error 
 	if tx.via != nil {
 		repair = tx.via.RepairDatabase
 		if len(plan) > 0 {
-			if err := tx.via.Obtain(ctx, plan, false); err != nil {
+			if err := tx.via.Obtain(ctx, plan, noDowngrade); err != nil {
 				return err
 			}
 		}
@@ -418,12 +435,13 @@ func (tx *transaction) commit(ctx context.Context, plan []patchspec.Step) error 
 		}
 	}
 
+	// This is the last point at which a cancellation takes effect.
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	ctx = context.WithoutCancel(ctx)
 	if tx.repairs(plan) {
-		if err := repair(ctx, tx.allows); err != nil {
+		if err := repair(ctx, tx.checkSteps); err != nil {
 			return err
 		}
 	}
@@ -452,6 +470,8 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 	if zypp {
 		err = zypperError(err)
 	}
+
+	// Check the output even without an error: rpm only warns about a failed post-install script.
 	if failed := FailedScriptlets(output); len(failed) > 0 {
 		return fmt.Errorf("the installation script of %s failed; reinstall the package", failed[0])
 	}

@@ -40,6 +40,8 @@ type advisory struct {
 	} `xml:"pkglist>collection"`
 }
 
+// moduleStream identifies a build of a dnf module, such as the stream 18 of nodejs. A host enables
+// at most one stream of a module. The fields are empty if an advisory names no module.
 type moduleStream struct {
 	Name    string `xml:"name,attr"`
 	Stream  string `xml:"stream,attr"`
@@ -52,7 +54,8 @@ type advisoryDate struct {
 
 // time is zero if the format is unknown; the fix then counts from when it was first seen.
 func (d advisoryDate) time() time.Time {
-	if seconds, err := strconv.ParseUint(d.Date, 10, 33); err == nil {
+	const timestampBits = 33 // Unix times until the year 2242
+	if seconds, err := strconv.ParseUint(d.Date, 10, timestampBits); err == nil {
 		return time.Unix(int64(seconds), 0).UTC()
 	}
 	for _, layout := range []string{time.DateTime, "2006-01-02 15:04", time.DateOnly, time.RFC3339} {
@@ -63,7 +66,7 @@ func (d advisoryDate) time() time.Time {
 	return time.Time{}
 }
 
-// fix is what the advisory says about each of its packages.
+// fix returns the fields that the fixes of all of the advisory's packages share.
 func (a *advisory) fix() *patchscan.Fix {
 	capitalize := func(s string) string {
 		s = strings.ToLower(strings.TrimSpace(s))
@@ -102,15 +105,17 @@ type erratum struct {
 	visible bool // this very version is installed or offered
 }
 
+// errata is the part of the repositories' advisories that can concern this host.
 type errata struct {
 	all       []erratum
-	retracted map[patchspec.Target]bool
-	contexts  map[moduleStream]bool // with a visible package
+	retracted map[patchspec.Target]bool // versions whose advisory the vendor has withdrawn
+	contexts  map[moduleStream]bool     // module builds of which a package is installed or offered
 }
 
+// maxErrata limits the length of errata.all.
 const maxErrata = 4 << 20
 
-// readErrata reads the advisories of all repositories, and marks those that have any.
+// readErrata reads the advisories of all repositories, and sets Classifies on those that have any.
 func (c *catalog) readErrata(ctx context.Context, installed map[string][]*patchspec.Package) (*errata, error) {
 	e := &errata{retracted: map[patchspec.Target]bool{}, contexts: map[moduleStream]bool{}}
 	for _, id := range slices.Sorted(maps.Keys(c.repos)) {
@@ -133,7 +138,7 @@ func (c *catalog) readErrata(ctx context.Context, installed map[string][]*patchs
 
 // add keeps the binary packages of an advisory whose names are installed or offered.
 func (e *errata) add(a *advisory, c *catalog, installed map[string][]*patchspec.Package) {
-	x := a.fix()
+	fix := a.fix()
 	for _, list := range a.Collections {
 		module := list.Module
 		for _, p := range list.Packages {
@@ -152,9 +157,9 @@ func (e *errata) add(a *advisory, c *catalog, installed map[string][]*patchspec.
 				continue
 			}
 
-			_, isInstalled := c.vendors[t]
+			_, isInstalled := c.vendors[t] // it has an entry for every installed version
 			visible := isInstalled || slices.ContainsFunc(c.byName[t.Name], func(b *build) bool { return b.Target == t })
-			e.all = append(e.all, erratum{Target: t, fix: x, module: &module, visible: visible})
+			e.all = append(e.all, erratum{Target: t, fix: fix, module: &module, visible: visible})
 			if visible {
 				e.contexts[module] = true
 			}
@@ -162,27 +167,30 @@ func (e *errata) add(a *advisory, c *catalog, installed map[string][]*patchspec.
 	}
 }
 
-// assign fills f.Fixes. modules is the content of dnf's module state files.
+// assign adds each erratum to f.Fixes, under the installed packages that it applies to. modules is
+// the content of dnf's module state files, by section and key.
 func (e *errata) assign(f *patchscan.Found, c *catalog, installed map[string][]*patchspec.Package, modules map[[2]string]string) {
-	for _, r := range e.all {
-		if r.module.Name != "" && !r.visible && !r.module.enabled(modules) {
-			continue
+	for _, entry := range e.all {
+		if entry.module.Name != "" && !entry.visible && !entry.module.enabled(modules) {
+			continue // it is for a module stream that this host does not use
 		}
 
-		x := *r.fix
-		x.Name = r.Name
-		x.Version = r.Version
+		fix := *entry.fix
+		fix.Name = entry.Name
+		fix.Version = entry.Version
 		isInstalled := false
-		for _, p := range installed[r.Name] {
-			if p.Arch == r.Arch {
+		for _, p := range installed[entry.Name] {
+			if p.Arch == entry.Arch {
 				isInstalled = true
 			}
-			if c.succeeds(p.Arch, r.Arch) && e.applies(&r, p, f) {
-				f.Fixes[p.ID()] = append(f.Fixes[p.ID()], x)
+			if c.succeeds(p.Arch, entry.Arch) && e.applies(&entry, p, f) {
+				f.Fixes[p.ID()] = append(f.Fixes[p.ID()], fix)
 			}
 		}
-		if !isInstalled { // it may become a dependency or a replacement; see Found.Fixes
-			f.Fixes[r.ID()] = append(f.Fixes[r.ID()], x)
+
+		// Keep the fixes of other packages too: an update may add one as a dependency or a replacement.
+		if !isInstalled {
+			f.Fixes[entry.ID()] = append(f.Fixes[entry.ID()], fix)
 		}
 	}
 
@@ -202,7 +210,8 @@ func (m *moduleStream) enabled(modules map[[2]string]string) bool {
 // update contains it.
 func (e *errata) applies(r *erratum, p *patchspec.Package, f *patchscan.Found) bool {
 	ownContext := r.module.Name != "" && e.contexts[*r.module]
-	nonModular := r.module.Name == "" && !strings.Contains(r.Version+p.Version, ".module")
+	modularVersion := strings.Contains(r.Version+p.Version, ".module") // either one, as in 18.1-1.module+el8
+	nonModular := r.module.Name == "" && !modularVersion
 	if ownContext || nonModular {
 		return true
 	}

@@ -27,6 +27,9 @@ type zypperPackages struct {
 	builds []build
 }
 
+// zypperExitNoRepos is zypper's exit code if no repositories are defined.
+const zypperExitNoRepos = 6
+
 func (*zypper) command(args ...string) []string {
 	return append([]string{"zypper", "--non-interactive", "--no-color", "--no-refresh"}, args...)
 }
@@ -75,7 +78,7 @@ func (z *zypper) UpdateLists(ctx context.Context) error {
 // catalog reads primary.xml, because zypper lists neither vendors nor obsoletes in bulk.
 func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
 	o, err := z.query(ctx, "repos")
-	if err != nil && !pkgtool.ExitedWith(err, 6) { // no repositories
+	if err != nil && !pkgtool.ExitedWith(err, zypperExitNoRepos) {
 		return nil, err
 	}
 
@@ -97,6 +100,7 @@ func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
 			continue
 		}
 
+		// Reuse the packages of the previous call, unless the repository's index has changed.
 		packages := z.primary[r.Alias]
 		if packages.repomd != index {
 			packages = zypperPackages{repomd: index}
@@ -118,8 +122,8 @@ func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
 	return c, nil
 }
 
-// holds applies locks, priorities and vendor stickiness. zypper itself ignores the last two
-// when it is asked for an exact version.
+// holds applies locks, repository priorities, and the rule that an update must come from the
+// installed package's vendor. zypper itself ignores the last two when it is asked for an exact version.
 func (z *zypper) holds(ctx context.Context, c *catalog) (func(*patchspec.Package, *build) string, error) {
 	// Read the table, because the XML output omits locks.
 	search := z.command("--quiet", "--no-abbrev", "--table-style", "0", "search", "--details", "--type", "package")
@@ -142,22 +146,22 @@ func (z *zypper) holds(ctx context.Context, c *catalog) (func(*patchspec.Package
 	}
 
 	return func(p *patchspec.Package, b *build) string {
-		accepted := func(b *build) bool {
-			if sameVendor(c.vendors[p.Target], b.vendor) {
+		vendorAllowed := func(update *build) bool {
+			if sameVendor(c.vendors[p.Target], update.vendor) {
 				return true
 			}
 			// If zypper proposes an update from a vendor, the host permits that vendor.
-			return slices.ContainsFunc(c.byName[b.Name], func(other *build) bool {
-				return proposed[other.Target] && other.vendor == b.vendor
+			return slices.ContainsFunc(c.byName[update.Name], func(other *build) bool {
+				return proposed[other.Target] && other.vendor == update.vendor
 			})
 		}
 
 		switch {
 		case locks[p.Target] || locks[b.Target]:
 			return patchspec.HeldReason
-		case !accepted(b):
+		case !vendorAllowed(b):
 			return patchspec.PinnedReason
-		case !proposed[b.Target] && c.outranked(b, accepted):
+		case !proposed[b.Target] && c.outranked(b, vendorAllowed):
 			return patchspec.PinnedReason
 		}
 		return ""
@@ -215,7 +219,13 @@ func (z *zypper) simulate(ctx context.Context, req InstallRequest, installed []p
 		}
 	}
 
-	// zypper does not report why it removes a package, so look for a new one that obsoletes it.
+	z.markReplacements(added, removed)
+	return tableSteps(rows, installed)
+}
+
+// markReplacements records in each added row which of the removed packages it obsoletes, because
+// zypper does not report why it removes a package.
+func (z *zypper) markReplacements(added map[patchspec.Target]*tableRow, removed []patchspec.Target) {
 	for _, packages := range z.primary {
 		for _, b := range packages.builds {
 			row := added[b.Target]
@@ -229,11 +239,11 @@ func (z *zypper) simulate(ctx context.Context, req InstallRequest, installed []p
 			}
 		}
 	}
-	return tableSteps(rows, installed)
 }
 
-// apply restores the "automatically installed" marks that zypper takes from named packages. It
-// does so after a failure too, because zypper may have installed some of them.
+// apply downloads or installs a request. zypper marks every package on its command line as manually
+// installed, so apply restores the earlier marks. It does so after a failure too, because zypper
+// may have installed some of the packages.
 func (z *zypper) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {
 	if downloadOnly {
 		return z.install(ctx, req, "--download-only")
