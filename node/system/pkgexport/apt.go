@@ -1,5 +1,8 @@
 package pkgexport
 
+// An export downloads packages for hosts that cannot reach their repositories. For each system
+// in the request, it sets up an imitation: this machine's apt, with that system's sources and keys.
+
 import (
 	"cmp"
 	"context"
@@ -21,7 +24,8 @@ import (
 
 var downloadable = lazyregexp.New(`^(https?://|ftp://|file:/)\S+$`)
 
-// aptURL returns where to download a list.
+// aptURL returns where to download a list: from the mirror that the user chose, else from the
+// first entry in the host's mirror list, else from the list's own URL.
 func (x *Export) aptURL(l exportspec.AptList) string {
 	url, chosen := x.mirrored("", l.URL)
 	if !chosen {
@@ -30,6 +34,7 @@ func (x *Export) aptURL(l exportspec.AptList) string {
 	return strings.TrimRight(url, "/") + "/"
 }
 
+// aptLists returns a system's lists, except those that the user chose to skip.
 func (x *Export) aptLists(s *exportspec.Sources) []exportspec.AptList {
 	return slices.DeleteFunc(slices.Clone(s.Lists), func(l exportspec.AptList) bool { return snapshot.Skips(x.Skip, "", l.URL) })
 }
@@ -39,12 +44,10 @@ func (x *Export) aptSourcesList(s *exportspec.Sources) (string, error) {
 	var entries []string
 	lists := x.aptLists(s)
 	for _, l := range lists {
-		implies := func(other exportspec.AptList) bool {
-			sameSource := other.URL == l.URL && other.Suite == l.Suite && other.Component == l.Component
-			return sameSource && other.Architecture != "all"
-		}
-		if l.Architecture == "all" && slices.ContainsFunc(lists, implies) {
-			continue // apt adds it if the repository has it, and fails if it is named but absent
+		// apt adds the list for "all" to any other architecture if the repository has it, but fails
+		// if that list is named and absent.
+		if l.Architecture == "all" && hasSpecificArchitecture(lists, l) {
+			continue
 		}
 
 		url := x.aptURL(l)
@@ -52,7 +55,7 @@ func (x *Export) aptSourcesList(s *exportspec.Sources) (string, error) {
 			return "", unreachable(fmt.Errorf("%s is not an HTTP, FTP or file URL", url))
 		}
 		option := "[arch=" + l.Architecture + " target=Packages]"
-		if l.Architecture == "" {
+		if l.Architecture == "" { // a flat repository
 			option = "[target=Packages]"
 		}
 		entries = append(entries, fmt.Sprintln("deb", option, url, l.Suite, l.Component))
@@ -60,6 +63,14 @@ func (x *Export) aptSourcesList(s *exportspec.Sources) (string, error) {
 
 	slices.Sort(entries)
 	return strings.Join(slices.Compact(entries), ""), nil
+}
+
+// hasSpecificArchitecture reports whether lists has l's source for an architecture other than "all".
+func hasSpecificArchitecture(lists []exportspec.AptList, l exportspec.AptList) bool {
+	return slices.ContainsFunc(lists, func(other exportspec.AptList) bool {
+		sameSource := other.URL == l.URL && other.Suite == l.Suite && other.Component == l.Component
+		return sameSource && other.Architecture != "all"
+	})
 }
 
 func (x *Export) newAptImitation(s *exportspec.Sources, root string) (*pkgmanager.AptImitation, error) {
@@ -70,8 +81,8 @@ func (x *Export) newAptImitation(s *exportspec.Sources, root string) (*pkgmanage
 	return pkgmanager.NewAptImitation(s, root, x.dir+"/lists", sources)
 }
 
-// updateAptLists downloads the lists of all systems at once, so that they agree on each.
-func (x *Export) updateAptLists(ctx context.Context) error {
+// mergeAptSources returns the lists, architectures and keys of all systems that use apt.
+func (x *Export) mergeAptSources() exportspec.Sources {
 	all := exportspec.Sources{Settings: map[string]string{}}
 	for _, s := range x.Request.Systems {
 		if len(s.Lists) == 0 {
@@ -85,6 +96,13 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 			all.AddKeys(key)
 		}
 	}
+	return all
+}
+
+// updateAptLists downloads the lists of all systems at once, so that systems that share a list
+// get the same version of it.
+func (x *Export) updateAptLists(ctx context.Context) error {
+	all := x.mergeAptSources()
 	if len(all.Lists) == 0 {
 		return nil
 	}
@@ -109,17 +127,22 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 // noteExpired reports expired indexes, which apt accepts if any of the hosts has turned its check off.
 func (x *Export) noteExpired() error {
 	paths, err := filepath.Glob(x.dir + "/lists/*Release")
+	if err != nil {
+		return err
+	}
+
 	for _, path := range paths {
 		release := pkgtool.ParseFields(string(pkgtool.ReadSmall(path)))
 		if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && now().After(until) {
-			name := strings.ReplaceAll(filepath.Base(path), "_", "/")
+			name := strings.ReplaceAll(filepath.Base(path), "_", "/") // apt names the file after its URL
 			x.note("%s expired on %s; hosts that check Valid-Until will be unknown", name, until.UTC().Format(time.DateOnly))
 		}
 	}
-	return err
+	return nil
 }
 
-// imitateApt also saves the system's lists, under the names that they have on its hosts.
+// imitateApt returns the imitation of a system, and adds its lists to the export under the names
+// that they have on its hosts. updateAptLists must have downloaded them.
 func (x *Export) imitateApt(ctx context.Context, s *exportspec.Sources, root string) (imitation, error) {
 	im, err := x.newAptImitation(s, root)
 	if err != nil {
@@ -131,6 +154,7 @@ func (x *Export) imitateApt(ctx context.Context, s *exportspec.Sources, root str
 	}
 
 	x.Progress(s.Product() + ": compressing the indexes")
+	var firstErr error
 	for _, l := range x.aptLists(s) {
 		url := x.aptURL(l)
 		paths, ok := lists.Files(l, url)
@@ -142,10 +166,10 @@ func (x *Export) imitateApt(ctx context.Context, s *exportspec.Sources, root str
 			if _, statErr := os.Stat(path); statErr != nil {
 				continue // apt stores either InRelease, or Release and its signature
 			}
-			compress := name == l.Name
+			compress := name == l.Name // the package list, but not its Release files
 			addErr := x.addIndex(name, path, compress)
-			err = cmp.Or(err, addErr)
+			firstErr = cmp.Or(firstErr, addErr)
 		}
 	}
-	return im, err
+	return im, firstErr
 }

@@ -25,7 +25,11 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// Export is one run of an export.
+// Export is one run of an export, which downloads a snapshot of the updates that other hosts need.
+//
+// The Request groups those hosts into systems, which share their package sources. Within a system,
+// hosts with the same installed packages are one "kind". For each system, Run sets up this machine's
+// package manager as an imitation, asks it what each kind of host would install, and downloads that.
 type Export struct {
 	exportspec.ExportOptions
 	Request *exportspec.Request
@@ -40,10 +44,13 @@ type Export struct {
 	Root string // of this machine's configuration; empty for "/"
 
 	own     *ownRepositories
-	dir     string
-	entries map[fileset.File][]fileset.Entry
-	indexes map[string]fileset.File   // the content of each index, by name
-	added   map[patchspec.Named]error // nil once some host can install the package
+	dir     string                           // temporary working directory
+	entries map[fileset.File][]fileset.Entry // the snapshot so far; a file can have several names
+	indexes map[string]fileset.File          // the content of each index, by name
+
+	// added has the extra packages that the user named in Add. The value is why the package cannot
+	// be installed, or nil once some host can install it.
+	added map[patchspec.Named]error
 }
 
 // imitation is this machine's package manager, set up as that of a HostSystem.
@@ -131,13 +138,18 @@ func (x *Export) readOptions() error {
 		return nil
 	}
 	names, err := patchspec.ParseNames(patchspec.Present, x.Add)
+	if err != nil {
+		return err
+	}
 	for _, n := range names {
 		x.added[n] = errors.New("no system has it")
 	}
-	return err
+	return nil
 }
 
-// mirrored returns where to download a repository, and whether the user chose that.
+// mirrored returns where to download a repository, and whether the user chose that. The keys of
+// x.Mirrors are repository IDs or URL prefixes: with http://a=http://b, http://a/debian becomes
+// http://b/debian.
 func (x *Export) mirrored(id, url string) (string, bool) {
 	if to := x.Mirrors[id]; to != "" {
 		return to, true
@@ -191,6 +203,8 @@ func (x *Export) chooseFor(ctx context.Context, s *exportspec.HostSystem, root s
 
 	wanted := map[patchspec.Target]bool{}
 	optional := map[patchspec.Target]bool{} // the installed versions that an undo would restore
+
+	// Each bitmap selects the installed packages of one kind of host.
 	for i, bitmap := range s.Hosts {
 		x.Progress(fmt.Sprintf("%s: choosing packages for %d of %d kinds of hosts", s.Product(), i+1, len(s.Hosts)))
 		m, err := im.Become(s.PackagesOf(bitmap))
@@ -242,34 +256,43 @@ const lookAhead = 100
 // choices returns the sets of versions that a host may install: the newest, and those that each
 // baseline approves today and on later days.
 func choices(f *patchscan.Found, baselines []*definition.Baseline, today time.Time) (all [][]patchspec.Target) {
-	add := func(b *definition.Baseline, only []string, seen patchscan.FirstSeen, day int) {
-		var r patchspec.Report
-		f.Decide(&r, b, only, seen, today.AddDate(0, 0, day))
-
-		var versions []patchspec.Target
-		for _, p := range r.Patches {
-			if p.Wanted {
-				versions = append(versions, p.Target())
-			}
-		}
+	addDistinct := func(versions []patchspec.Target) {
 		known := slices.ContainsFunc(all, func(other []patchspec.Target) bool { return slices.Equal(other, versions) })
 		if len(versions) > 0 && !known {
 			all = append(all, versions)
 		}
 	}
 
-	add(new(definition.Baseline), []string{"*"}, patchscan.FirstSeen{}, 0)
+	// Naming every package selects the newest versions, without any rule of a baseline.
+	everyPackage := []string{"*"}
+	var newest patchspec.Report
+	f.Decide(&newest, new(definition.Baseline), everyPackage, patchscan.FirstSeen{}, today)
+	addDistinct(wantedVersions(&newest))
+
+	// A rule with a delay approves further versions each day, until the delay has passed.
 	for _, b := range baselines {
 		delay := 0
-		for _, r := range b.Rules {
-			delay = max(delay, r.AfterDays)
+		for _, rule := range b.Rules {
+			delay = max(delay, rule.AfterDays)
 		}
 		seen := patchscan.FirstSeen{} // shared by all days, so that versions without a date age too
 		for day := range min(delay, lookAhead) + 1 {
-			add(b, nil, seen, day)
+			var approved patchspec.Report
+			f.Decide(&approved, b, nil, seen, today.AddDate(0, 0, day))
+			addDistinct(wantedVersions(&approved))
 		}
 	}
 	return all
+}
+
+// wantedVersions returns the versions that a report selects for installation.
+func wantedVersions(r *patchspec.Report) (versions []patchspec.Target) {
+	for _, p := range r.Patches {
+		if p.Wanted {
+			versions = append(versions, p.Target())
+		}
+	}
+	return versions
 }
 
 // A resolver collects the versions that installations on one kind of host would need.
@@ -283,12 +306,15 @@ type resolver struct {
 // add collects what installing some versions and named packages would install.
 func (r *resolver) add(ctx context.Context, versions []patchspec.Target, names ...patchspec.Named) error {
 	steps, err := r.manager.Closure(ctx, r.host.Packages, versions, names)
+	if err != nil {
+		return err
+	}
 	for _, s := range steps {
-		if s.To != "" {
+		if s.To != "" { // not a removal
 			r.wanted[s.Target()] = true
 		}
 	}
-	return err
+	return nil
 }
 
 // addOrBisect is like add, but bisects after a failure, so that one conflict does not hide the
@@ -314,6 +340,7 @@ func (x *Export) choose(
 ) error {
 	dependencies := &resolver{manager: im, host: f, wanted: wanted, note: x.note}
 
+	// The sets overlap, so run the package manager only for a set that has a new version.
 	resolved := map[patchspec.Target]bool{}
 	for _, versions := range choices(f, baselines, now()) {
 		if slices.ContainsFunc(versions, func(t patchspec.Target) bool { return !resolved[t] }) {

@@ -1,6 +1,8 @@
 package pkgexport
 
-// Saving the files of an export.
+// This file adds packages and indexes to the snapshot that an export produces. Files are
+// identified by digest. Each is recorded in the snapshot's list of entries, but its content is
+// saved only if x.Has reports that it is not available yet.
 
 import (
 	"context"
@@ -60,17 +62,14 @@ func (x *Export) planDownloads(ctx context.Context, im imitation, wanted, option
 	}
 	for _, l := range locations {
 		d.listed[l.File] = l.Target
+		entry := fileset.Entry{Name: exportspec.PackagePrefix + l.Line(), File: l.File}
 		needed := wanted[l.Target] || optional[l.Target]
-		available := held[l.File]
-		if needed {
-			available = x.entries[l.File] != nil || x.Has(l.File)
-		}
-
-		if available {
-			x.record(fileset.Entry{Name: exportspec.PackagePrefix + l.Line(), File: l.File})
-			d.done[l.Target] = true
-		} else if needed {
+		switch {
+		case needed && x.entries[l.File] == nil && !x.Has(l.File):
 			d.absent[l.Target] = l.File.Size
+		case needed, held[l.File]: // no download is necessary
+			x.record(entry)
+			d.done[l.Target] = true
 		}
 	}
 
@@ -79,7 +78,8 @@ func (x *Export) planDownloads(ctx context.Context, im imitation, wanted, option
 	return d, nil
 }
 
-// fetch saves the wanted versions, and the optional ones that the indexes list.
+// fetch saves the wanted versions, and the optional ones that the indexes list. The optional
+// versions are the installed ones, which only an undo needs.
 func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted, optional map[patchspec.Target]bool) error {
 	d, err := x.planDownloads(ctx, im, wanted, optional)
 	if err != nil {
@@ -148,24 +148,32 @@ func (x *Export) download(ctx context.Context, im imitation, versions []patchspe
 		return err
 	}
 
-	failure := im.Download(ctx, versions, dir)
-	for _, path := range pkgtool.MatchingFiles(dir + "/*") { // keep what is complete, also after an error
+	// Save the complete files even if the download failed, and report its error afterward.
+	downloadErr := im.Download(ctx, versions, dir)
+	for _, path := range pkgtool.MatchingFiles(dir + "/*") {
 		file, err := digestfile.Identify(path)
-		if t, ok := d.listed[file]; err == nil && ok {
-			if err := x.Save(file, path); err != nil {
-				return err
-			}
-			x.record(fileset.Entry{Name: exportspec.PackagePrefix + t.Line(), File: file})
-			d.done[t] = true
+		if err != nil {
+			continue // fetch reports the wanted versions that are missing
 		}
+		t, listed := d.listed[file]
+		if !listed {
+			continue
+		}
+
+		if err := x.Save(file, path); err != nil {
+			return err
+		}
+		x.record(fileset.Entry{Name: exportspec.PackagePrefix + t.Line(), File: file})
+		d.done[t] = true
 	}
 
-	if failure != nil {
-		return fmt.Errorf("cannot download packages: %s", exportspec.WithoutUser(failure.Error()))
+	if downloadErr != nil {
+		return fmt.Errorf("cannot download packages: %s", exportspec.WithoutUser(downloadErr.Error()))
 	}
 	return nil
 }
 
+// record lists a file in the snapshot, once for each of its names.
 func (x *Export) record(e fileset.Entry) {
 	if !slices.ContainsFunc(x.entries[e.File], func(other fileset.Entry) bool { return other.Name == e.Name }) {
 		x.entries[e.File] = append(x.entries[e.File], e)
@@ -178,6 +186,8 @@ func (x *Export) addIndex(name, path string, compress bool) error {
 	if err != nil {
 		return err
 	}
+
+	// Several systems can share an index, but must all have seen the same content.
 	if earlier, ok := x.indexes[name]; ok {
 		if earlier != plain {
 			return fmt.Errorf("the index %s changed during the download; try again", name)

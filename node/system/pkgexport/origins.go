@@ -1,7 +1,10 @@
 package pkgexport
 
 // Hosts choose the URLs in a request, and one of them may be compromised. This file compares
-// those URLs with the configuration of the machine that downloads.
+// those URLs with the configuration of the machine that downloads, so that a host can neither have
+// it read an arbitrary location unnoticed, nor send its repository credentials to another server.
+//
+// With dnf, a host also supplies the variables in its URLs, such as $releasever, so those are checked too.
 
 import (
 	"context"
@@ -20,9 +23,9 @@ import (
 
 // ownRepositories is the package configuration of this machine.
 type ownRepositories struct {
-	apt       []string // URLs
-	dnf       map[[2]string]string
-	variables map[string]string // of dnf
+	apt       []string             // URLs
+	dnf       map[[2]string]string // settings, by repository ID and name
+	variables map[string]string    // of dnf
 }
 
 // readOwnRepositories reads the configuration below root, which is empty for "/".
@@ -48,12 +51,15 @@ func readOwnRepositories(ctx context.Context, root string) *ownRepositories {
 }
 
 var (
-	// One URL: printable ASCII, without the separators of dnf's lists, and without a backslash,
-	// which parsers read differently.
+	// singleURL matches printable ASCII without a space or comma, which separate dnf's lists, and
+	// without a backslash, which parsers read differently.
 	singleURL = lazyregexp.New(`^[!-+\--\[\]-~]*$`)
 
+	// parentDirectory matches "..", and any percent-encoded dot.
 	parentDirectory = lazyregexp.New(`(?i)\.\.|%2e`)
-	serverOfURL     = lazyregexp.New(`^[a-z]+://[^/$]+/`)
+
+	// serverOfURL matches the "https://host:port/" that starts a URL, unless it has a variable.
+	serverOfURL = lazyregexp.New(`^[a-z]+://[^/$]+/`)
 )
 
 // harmlessVariables reports whether no variable can add a second URL or leave a directory.
@@ -70,8 +76,12 @@ func harmlessVariables(variables map[string]string) bool {
 // the same ID, whatever dnf makes of the host's variables.
 func (o *ownRepositories) onOwnServer(id, url string, variables map[string]string) bool {
 	local := exportspec.RPMRepository{Settings: pkgtool.Section(o.dnf, id, exportspec.RPMURLKeys)}
-	server := serverOfURL.FindString(exportspec.ExpandVariables(local.URL(), o.variables) + "/")
-	if server == "" || !singleURL.MatchString(url) || parentDirectory.MatchString(url) || !harmlessVariables(variables) {
+	localURL := exportspec.ExpandVariables(local.URL(), o.variables)
+	server := serverOfURL.FindString(localURL + "/")
+	if server == "" {
+		return false
+	}
+	if !singleURL.MatchString(url) || parentDirectory.MatchString(url) || !harmlessVariables(variables) {
 		return false
 	}
 
@@ -82,6 +92,7 @@ func (o *ownRepositories) onOwnServer(id, url string, variables map[string]strin
 // mayUseCredentials reports whether this machine's credentials for a repository may be sent to
 // the location in a host's settings.
 func (o *ownRepositories) mayUseCredentials(repo exportspec.RPMRepository, variables map[string]string) bool {
+	// Only one URL is checked, so the host must set exactly one of baseurl, metalink and mirrorlist.
 	locations := exportspec.Pick(repo.Settings, exportspec.RPMURLKeys)
 	if len(locations) != 1 || !o.onOwnServer(repo.ID, repo.URL(), variables) {
 		return false
@@ -97,18 +108,20 @@ func (o *ownRepositories) mayUseCredentials(repo exportspec.RPMRepository, varia
 
 // mayFetchKey reports whether a key's URL may be in a repository that has this machine's credentials.
 func (o *ownRepositories) mayFetchKey(id, url string, variables map[string]string) bool {
-	configuredHere := slices.Contains(exportspec.SplitURLs(o.dnf[[2]string{id, "gpgkey"}]), url) && !strings.Contains(url, "$")
+	ownKeys := exportspec.SplitURLs(o.dnf[[2]string{id, "gpgkey"}])
+	configuredHere := slices.Contains(ownKeys, url) && !strings.Contains(url, "$") // the host controls the variables
 	return configuredHere || o.onOwnServer(id, url, variables)
 }
 
 // hasRPMRepository reports whether this machine has a host's repository, under any ID.
 func (o *ownRepositories) hasRPMRepository(url string, variables map[string]string) bool {
 	for key, configured := range o.dnf {
-		if !slices.Contains(exportspec.RPMURLKeys, key[1]) || !sameURL(configured, url) {
+		id, setting := key[0], key[1]
+		if !slices.Contains(exportspec.RPMURLKeys, setting) || !sameURL(configured, url) {
 			continue
 		}
 		isLocalPath := strings.HasPrefix(url, "file:") && harmlessVariables(variables)
-		if isLocalPath || o.onOwnServer(key[0], url, variables) {
+		if isLocalPath || o.onOwnServer(id, url, variables) {
 			return true
 		}
 	}
@@ -121,37 +134,48 @@ func sameURL(a, b string) bool { return strings.TrimRight(a, "/") == strings.Tri
 // have them and the user has not named them.
 func (x *Export) unfamiliar() (urls []string) {
 	allowed := slices.Concat(x.Allow, slices.Collect(maps.Values(x.Mirrors)))
-	isAllowed := func(url string) bool {
-		return !parentDirectory.MatchString(url) && snapshot.Skips(allowed, "", url)
-	}
-
 	for _, s := range x.Request.Systems {
-		for _, list := range x.aptLists(&s.Sources) {
-			url := x.aptURL(list)
-			configuredHere := slices.ContainsFunc(x.own.apt, func(own string) bool { return sameURL(own, url) })
-			if parentDirectory.MatchString(list.Suite + list.Component) { // apt appends them to the URL
-				urls = append(urls, url+list.Suite+"/"+list.Component)
-			} else if !isAllowed(url) && !configuredHere {
-				urls = append(urls, url)
-			}
-		}
-
-		for _, repo := range x.rpmRepositories(&s.Sources) {
-			for _, location := range exportspec.Pick(repo.Settings, exportspec.RPMURLKeys) {
-				if x.own.hasRPMRepository(location, s.Variables) {
-					continue
-				}
-				for _, url := range exportspec.SplitURLs(exportspec.ExpandVariables(location, s.Variables)) {
-					if !isAllowed(url) || !harmlessVariables(s.Variables) {
-						urls = append(urls, url)
-					}
-				}
-			}
-		}
+		urls = append(urls, x.unfamiliarAptURLs(&s.Sources, allowed)...)
+		urls = append(urls, x.unfamiliarRPMURLs(&s.Sources, allowed)...)
 	}
 
 	slices.Sort(urls)
 	return slices.Compact(urls)
+}
+
+// isAllowedURL reports whether url is below one of the allowed prefixes, which match as those of --skip do.
+func isAllowedURL(allowed []string, url string) bool {
+	return !parentDirectory.MatchString(url) && snapshot.Skips(allowed, "", url)
+}
+
+func (x *Export) unfamiliarAptURLs(s *exportspec.Sources, allowed []string) (urls []string) {
+	for _, list := range x.aptLists(s) {
+		url := x.aptURL(list)
+		configuredHere := slices.ContainsFunc(x.own.apt, func(own string) bool { return sameURL(own, url) })
+		if parentDirectory.MatchString(list.Suite + list.Component) {
+			// apt appends these to the URL, so they could lead out of a familiar repository.
+			urls = append(urls, url+list.Suite+"/"+list.Component)
+		} else if !isAllowedURL(allowed, url) && !configuredHere {
+			urls = append(urls, url)
+		}
+	}
+	return urls
+}
+
+func (x *Export) unfamiliarRPMURLs(s *exportspec.Sources, allowed []string) (urls []string) {
+	for _, repo := range x.rpmRepositories(s) {
+		for _, location := range exportspec.Pick(repo.Settings, exportspec.RPMURLKeys) {
+			if x.own.hasRPMRepository(location, s.Variables) {
+				continue
+			}
+			for _, url := range exportspec.SplitURLs(exportspec.ExpandVariables(location, s.Variables)) {
+				if !isAllowedURL(allowed, url) || !harmlessVariables(s.Variables) {
+					urls = append(urls, url)
+				}
+			}
+		}
+	}
+	return urls
 }
 
 // checkOrigins fails, or warns, if the request has unfamiliar repositories.
