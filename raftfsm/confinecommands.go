@@ -1,6 +1,11 @@
 package raftfsm
 
 // This file enforces role limits on commands and sessions.
+//
+// A command can refer to stored parameters. The client looks them up, and the request then
+// "carries" their values and types, as "REFERENCE\nVALUE" and "REFERENCE\nTYPE". It also lists the
+// version and digest of each in Uses, which checkUses compares with the state. Every carried value
+// must match one of those, or a limited operator could substitute their own.
 
 import (
 	"fmt"
@@ -16,6 +21,8 @@ import (
 // that it carries.
 func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) {
 	r := req.Permission()
+
+	// The hosts are checked later. Partial asks whether the command is permitted on any.
 	anywhere := r
 	anywhere.Partial = true
 	if err := c.may.Check(anywhere); err != nil {
@@ -34,7 +41,7 @@ func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) 
 		}
 	}
 
-	// Restore does not check types, because the parameter version may have been deleted.
+	// c.past is set during Restore, which skips the types: the parameter version may have been deleted.
 	if c.past != nil {
 		return r, nil
 	}
@@ -59,12 +66,14 @@ func ReadOf(u *entry.UseV1) policy.Request {
 	return policy.Request{Operation: policy.ReadFleet}
 }
 
-// refersTo reports whether a reference in a document matches u, which checkUses compares with
-// the stored parameter. A name without a path may be written with a leading slash, unless a
-// parameter has exactly that name. Restore cannot tell whether such a parameter existed.
+// refersTo reports whether a reference in a document, such as "db" or "db:3", names the parameter u.
 func (c *confinement) refersTo(reference string, u *entry.UseV1) bool {
 	name, selector := fleet.CutSelector(reference)
-	if name != u.Name && c.past == nil {
+
+	// "/db" can stand for "db", unless a parameter is named exactly "/db". Restore cannot tell
+	// whether one was at the time of the request.
+	restoring := c.past != nil
+	if name != u.Name && !restoring {
 		if d := c.Definition(entry.ParameterType, name); d != nil && !d.Newest().Removed {
 			return false
 		}
@@ -106,7 +115,7 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 	permitted := c.may.Hosts(r)
 	for _, id := range named {
 		if !permitted(*c.host(fleet.NodeID(id))) {
-			return nil, c.onHost(r, fleet.NodeID(id))
+			return nil, c.onHost(r, fleet.NodeID(id)) // repeats the check to get its error
 		}
 	}
 
@@ -146,12 +155,15 @@ func (c *confinement) cancel(cmd *fleet.Command, covered func(index uint32) bool
 	permitted := c.may.Hosts(r)
 	for i, id := range cmd.Targets {
 		r.Host = c.host(id)
-		if covered(uint32(i)) && !permitted(*r.Host) {
-			if r.Host.Name == string(id) {
-				r.Host.Name = "all targets of " + string(cmd.ID) // do not reveal even the ID of a hidden host
-			}
-			return c.may.Check(r)
+		if !covered(uint32(i)) || permitted(*r.Host) {
+			continue
 		}
+
+		// c.host names a host that the principal cannot read by its ID. The denial must not reveal even that.
+		if r.Host.Name == string(id) {
+			r.Host.Name = "all targets of " + string(cmd.ID)
+		}
+		return c.may.Check(r)
 	}
 	return nil
 }

@@ -1,8 +1,12 @@
 package raftfsm
 
-// Derived entries: k voters, instead of an operator, sign each step of an execution. Apply
-// reads no schedule or window. It checks the signatures, the order of the steps, that what
-// the voters read has not changed since, and the owner's permissions.
+// An execution is one run of a maintenance window, association or runbook. No operator is present
+// to sign its commands. Instead, each voter derives the execution's next state from its own copy
+// of the fleet's state, and signs that as a "record". A Derive entry carries a record with the
+// signatures of at least Trust.K voters. Each record repeats the earlier steps, and may add some.
+//
+// Apply does not repeat the derivation. It checks the signatures, the order of the steps, that
+// what the voters read has not changed since, and the owner's permissions.
 
 import (
 	"slices"
@@ -13,6 +17,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// derive applies the next record of an execution.
 func derive(s *step, e *entry.Derive) (any, error) {
 	s.setTime(e.Stamp)
 	if err := s.requireWindows(); err != nil {
@@ -293,6 +298,7 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 	s.PutCommand(c)
 	s.PutRequest(&state.Request{Kind: entry.KindDerive, Object: string(c.ID), Stamp: s.stamp, Request: sent.Request})
 
+	// Do not wait for the targets that the record lists as offline.
 	s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
 		if _, offline := slices.BinarySearch(d.Offline, row.Index); offline {
 			row.State = fleet.Undeliverable
@@ -303,7 +309,7 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 	return nil
 }
 
-// limitToStep makes a command part of an execution: no host starts it after the cutoff.
+// limitToStep makes a command part of an execution: no host starts it after the cutoff, step.NotAfter.
 func limitToStep(c *fleet.Command, e *fleet.Execution, step *fleet.ExecutionStep) {
 	c.Execution = e.ID
 	c.Turns = step.Turns

@@ -1,8 +1,13 @@
 package raftfsm
 
-// Roles select hosts by label, so a snapshot must prove the labels. From entry.RoleLevel,
-// the newest signed request behind each label is stored. A label is also proved by the
-// activation that a host joined with, or by the host that it replaced.
+// Roles select hosts by label, so a voter that forged a label in a Raft snapshot could widen a
+// role. Restore therefore requires a proof for a label, which is one of:
+//
+//   - a signed AddTags request; these are stored from feature level entry.RoleLevel
+//   - the activation that the host joined with
+//   - the proof for the host that it replaced
+//
+// An "access label" is one by which any role has ever selected hosts.
 
 import (
 	"fmt"
@@ -17,42 +22,22 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// keepLabels stores the request that set labels, if a is not nil, and deletes requests that no
-// longer prove any label. Labels that a role has used stay provable after removal, because
-// they are needed to verify the requests that the role allowed. For those labels the oldest
-// request is kept too, since it may have authorized the newer ones.
-func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
+// keepLabels updates the stored proofs after a host's labels have changed. added is the request
+// that set labels, or nil if labels were removed.
+func (s *step) keepLabels(id fleet.NodeID, added *entry.Authority) error {
 	if s.Features() < entry.RoleLevel {
 		return nil
 	}
-	if a != nil {
-		s.storeRequest(entry.KindAddTags, labelObject(id, s.index), a)
+	if added != nil {
+		s.storeRequest(entry.KindAddTags, labelObject(id, s.index), added)
 	}
 
 	labels := s.Node(id).Labels
 	rows := s.RequestsBelow(entry.KindAddTags, string(id)+"/")
-	oldest, newest := map[state.Label]int{}, map[state.Label]int{} // indexes into rows
-	for i, row := range rows {
-		req, err := entry.ParseAddTags(row.Request)
-		if err != nil {
-			return err
-		}
-		for _, tag := range req.Tags {
-			l := state.Label(tag)
-			access := s.IsAccessLabel(l)
-			if _, seen := oldest[l]; access && !seen {
-				oldest[l] = i
-			}
-			value, has := labels[l.Key]
-			current := has && value == l.Value
-			if access || current {
-				newest[l] = i
-			}
-		}
+	needed, err := s.neededLabelRequests(rows, labels)
+	if err != nil {
+		return err
 	}
-
-	needed := slices.Collect(maps.Values(oldest))
-	needed = slices.AppendSeq(needed, maps.Values(newest))
 	for i, row := range rows {
 		if !slices.Contains(needed, i) {
 			s.DeleteRequest(row)
@@ -61,12 +46,44 @@ func (s *step) keepLabels(id fleet.NodeID, a *entry.Authority) error {
 	return nil
 }
 
+// neededLabelRequests returns the indexes of the rows that must be kept as proofs. rows are a
+// host's AddTags requests in log order, and labels are its current labels.
+func (s *step) neededLabelRequests(rows []*state.Request, labels map[string]string) ([]int, error) {
+	oldest, newest := map[state.Label]int{}, map[state.Label]int{}
+	for i, row := range rows {
+		req, err := entry.ParseAddTags(row.Request)
+		if err != nil {
+			return nil, err
+		}
+		for _, tag := range req.Tags {
+			label := state.Label(tag)
+			if value, has := labels[label.Key]; has && value == label.Value {
+				newest[label] = i
+			}
+
+			// An access label stays provable after its removal, to verify the requests that a role
+			// allowed because of it. Its oldest request may have authorized the newer ones.
+			if s.IsAccessLabel(label) {
+				newest[label] = i
+				if _, seen := oldest[label]; !seen {
+					oldest[label] = i
+				}
+			}
+		}
+	}
+
+	needed := slices.Collect(maps.Values(oldest))
+	return slices.AppendSeq(needed, maps.Values(newest)), nil
+}
+
 // labelObject returns the object name of a label request. A host's names sort in log order.
 func labelObject(id fleet.NodeID, index uint64) string { return fmt.Sprintf("%s/%016x", id, index) }
 
-// labelSet maps each label to the storage key (Request.Object) of the first request that set
-// it. The key is empty for a host's initial labels.
+// labelSet maps each label to the labelObject of the first request that set it, or to initialLabel.
 type labelSet map[state.Label]string
+
+// initialLabel marks a label that a host started with. It sorts before every labelObject.
+const initialLabel = ""
 
 func (set labelSet) add(labels map[string]string, object string) {
 	for key, value := range labels {
@@ -82,6 +99,7 @@ func (set labelSet) has(l state.Label) bool {
 	return ok
 }
 
+// hadBefore reports whether l was set earlier in the log than the request stored as object.
 func (set labelSet) hadBefore(l state.Label, object string) bool {
 	return set.has(l) && set[l] < object
 }
@@ -94,6 +112,7 @@ type labelProofs struct {
 	// and later requests count as proof, so that an old request cannot bring back a removed label.
 	known *state.Store
 
+	// Caches for the methods of and enrolledWith.
 	hosts       map[fleet.NodeID]labelSet
 	activations map[fleet.ActivationID]map[string]string
 }
@@ -115,6 +134,7 @@ func (p *labelProofs) of(id fleet.NodeID) labelSet {
 	set := labelSet{}
 	p.hosts[id] = set // cached before the recursion below, which therefore always ends
 
+	// Start with the host's initial labels.
 	n := p.Node(id)
 	if r := p.Removal(id); r != nil {
 		n = &r.Node
@@ -123,18 +143,18 @@ func (p *labelProofs) of(id fleet.NodeID) labelSet {
 	case n == nil:
 		return set
 	case p.known != nil && p.known.Host(id) != nil:
-		set.add(p.known.Host(id).Labels, "")
+		set.add(p.known.Host(id).Labels, initialLabel)
 	case n.Replaces != "":
 		for l := range p.of(n.Replaces) {
-			set[l] = ""
+			set[l] = initialLabel
 		}
 	default:
-		set.add(p.enrolledWith(n.Activation), "")
+		set.add(p.enrolledWith(n.Activation), initialLabel)
 	}
 
 	for _, row := range p.RequestsBelow(entry.KindAddTags, string(id)+"/") {
 		if p.known != nil && p.known.Request(row.Kind, row.Object) != nil {
-			continue // the label may have been removed since
+			continue // the trusted state has applied this request, and may have removed its labels since
 		}
 		req, err := entry.ParseAddTags(row.Request)
 		if err == nil && req.ResourceId == string(id) {
@@ -175,13 +195,7 @@ func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
 				continue // checked when a role first used it
 			}
 
-			var names []string
-			for _, n := range s.Nodes() {
-				if value, has := n.Labels[key]; has && value == label.Value && !proofs.of(n.ID).has(label) {
-					names = append(names, n.Name)
-				}
-			}
-			if len(names) > 0 {
+			if names := proofs.hostsWithoutProof(label); len(names) > 0 {
 				hosts := nodeset.Fold(names)
 				return fleet.CodeErrorf(fleet.Conflict, fleet.CodeUnsignedLabels,
 					"the label %s=%s was set on %.400s by an earlier release, which did not keep its signature", key, label.Value, hosts).
@@ -191,6 +205,17 @@ func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
 		}
 	}
 	return nil
+}
+
+// hostsWithoutProof returns the names of the hosts that have a label, but no proof for it.
+func (p *labelProofs) hostsWithoutProof(label state.Label) (names []string) {
+	for _, n := range p.Nodes() {
+		value, has := n.Labels[label.Key]
+		if has && value == label.Value && !p.of(n.ID).has(label) {
+			names = append(names, n.Name)
+		}
+	}
+	return names
 }
 
 // checkLabels requires a proof for each label that differs from this replica's state. If the

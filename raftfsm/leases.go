@@ -1,5 +1,17 @@
 package raftfsm
 
+// A lease gives a key permissions until a time. Its parent is the principal that issued it. The
+// fields of state.Lease distinguish these kinds:
+//
+//   - An operator's lease has a Proof, which is the signature of its parent.
+//   - A service account's lease also has a Creator: the operator who signed for the account.
+//   - A person's login has a Login. A console signs it with a Proof (directory logins), or the
+//     voters sign it with an Attestation (OIDC).
+//   - An approved request for one role has an Attestation, but no Login.
+//
+// A lease ends when it expires or is revoked. Its row is kept beyond that, because Restore needs it
+// to verify the stored requests that it signed.
+
 import (
 	"bytes"
 	"cmp"
@@ -53,13 +65,13 @@ func readLeaseProof(l *state.Lease) error {
 
 // readLeaseAttestation sets the parent of a lease that voters signed.
 func readLeaseAttestation(l *state.Lease) error {
-	e, err := l.Attestation.Parse(l.Request)
+	attested, err := l.Attestation.Parse(l.Request)
 	if err != nil {
 		return err
 	}
 
-	isLogin := l.Login != nil && e.Execution == ""
-	isApprovedAccess := l.Login == nil && e.Execution != "" && len(l.Roles) == 1
+	isLogin := l.Login != nil && attested.Execution == ""
+	isApprovedAccess := l.Login == nil && attested.Execution != "" && len(l.Roles) == 1
 	knownPurpose := isLogin || isApprovedAccess
 	renewed := l.Created != l.Stamp
 	ofService := l.Parent != "" || l.Creator != ""
@@ -67,14 +79,14 @@ func readLeaseAttestation(l *state.Lease) error {
 		return fleet.Errorf(fleet.Invalid, "lease %q is signed by voters, but is not a valid login or approved access request", l.Name)
 	}
 
-	l.Execution = e.Execution
-	l.Epoch = e.Epoch
+	l.Execution = attested.Execution
+	l.Epoch = attested.Epoch
 	if isLogin {
 		l.Parent = fleet.OperatorName(fleet.ProviderPrefix + l.Login.Provider)
 		l.ParentKey = sso.ID(l.Login)
 	} else {
-		l.Parent = e.Operator
-		l.ParentKey = e.Key
+		l.Parent = attested.Operator
+		l.ParentKey = attested.Key
 	}
 	return nil
 }
@@ -177,7 +189,8 @@ func renews(l, old *state.Lease) bool {
 	return old.ParentKey == l.ParentKey && sameSet(old.May, l.May) && sameSet(old.Roles, l.Roles)
 }
 
-// checkService checks that a service account can be the parent of a lease, if it is meant to be.
+// checkService checks that the signer may act as a lease's service account, and that the account
+// has the lease's permissions. Other kinds of leases pass.
 func (s *step) checkService(l *state.Lease, by *fleet.Operator) error {
 	if l.Creator == "" {
 		return nil
@@ -192,12 +205,12 @@ func (s *step) checkService(l *state.Lease, by *fleet.Operator) error {
 // checkDuration rejects a lease that is longer than one of its roles allows. It tolerates a
 // client's clock that is ahead, because the lease ends at the limit in any case.
 func (s *step) checkDuration(l *state.Lease) error {
-	o := s.WithRules(l.Holder(), state.Present)
+	holder := s.WithRules(l.Holder(), state.Present)
 	if isApprovedAccess := l.Attestation != nil && l.Login == nil; isApprovedAccess {
-		o = policy.Unlock(o, l.Roles[0])
+		holder = policy.Unlock(holder, l.Roles[0]) // the one role that was approved
 	}
 
-	limit, role := policy.Cap(o)
+	limit, role := policy.Cap(holder) // 0 means unlimited
 	tolerance := min(limit/10+2*time.Second, time.Minute)
 	if limit != 0 && l.Until > s.stamp+int64(limit+tolerance) {
 		text := policy.FormatDuration(limit)
@@ -241,25 +254,26 @@ func revokeLease(s *step, e *entry.RevokeLease, by *fleet.Operator) (string, err
 	if err != nil {
 		return "", err
 	}
-	l := s.Lease(req.Key().ID())
-	if l == nil || string(l.Name) != req.Name {
+	named := s.Lease(req.Key().ID())
+	if named == nil || string(named.Name) != req.Name {
 		return "", fleet.Errorf(fleet.NotFound, "lease %q not found", req.Name).WithHint("list them with: fleet lease ls")
 	}
 
-	all := []*state.Lease{l}
-	if req.Person && l.Login != nil {
-		all = s.LeasesNamed(l.Name)
+	// Revoking a person covers all of their logins, which share a name.
+	leases := []*state.Lease{named}
+	if req.Person && named.Login != nil {
+		leases = s.LeasesNamed(named.Name)
 	}
-	for _, one := range all {
-		active := one.Revoked == 0 && s.stamp < one.Until
-		if err := s.mayRevoke(by, one); err != nil {
-			if active || one == l {
+	for _, l := range leases {
+		active := l.Revoked == 0 && s.stamp < l.Until
+		if err := s.mayRevoke(by, l); err != nil {
+			if active || l == named {
 				return "", err
 			}
 			continue // another login of the same person, which has already ended
 		}
 
-		ended := *one
+		ended := *l
 		if active {
 			ended.Revoked = s.stamp
 		}
@@ -268,10 +282,13 @@ func revokeLease(s *step, e *entry.RevokeLease, by *fleet.Operator) (string, err
 		}
 		s.putLease(&ended)
 	}
-	return l.Key.Text(), nil
+	return named.Key.Text(), nil
 }
 
 // withdraws reports whether a revocation also sets the Withdrawn time of l, which has ended.
+// Some effects of a lease outlast a logout or its expiry, such as a person's approvals and the
+// cleanup of a run. Withdrawing the lease ends those too.
+//
 // wholePerson means that the request covers all logins of a person.
 func (s *step) withdraws(by *fleet.Operator, l *state.Lease, wholePerson bool) bool {
 	if l.Login != nil {
@@ -284,6 +301,7 @@ func (s *step) withdraws(by *fleet.Operator, l *state.Lease, wholePerson bool) b
 	return expired && s.Features() >= entry.AccessLevel
 }
 
+// mayRevoke checks that the signer, by, may revoke l.
 func (s *step) mayRevoke(by *fleet.Operator, l *state.Lease) error {
 	if s.Holds(by, l.Key.ID()) || s.Holds(by, l.ParentKey) {
 		return nil
@@ -292,7 +310,8 @@ func (s *step) mayRevoke(by *fleet.Operator, l *state.Lease) error {
 		return policy.Denied("lease %q may not revoke another lease", by.Name)
 	}
 
-	if l.Creator != "" && policy.Of(by).Has(entry.KindCreateLease.Operation()) { // those who can renew it
+	// Anyone who can renew a service account's lease can also revoke it.
+	if l.Creator != "" && policy.Of(by).Has(entry.KindCreateLease.Operation()) {
 		if _, err := CheckOwner(s.View, by, string(l.Parent), s.stamp); err == nil {
 			return nil
 		}
@@ -339,7 +358,7 @@ func (r *restorer) loadLease(l *state.Lease) error {
 		return errDuplicateRow
 	}
 
-	if l.Attestation == nil { // otherwise see checkEffects
+	if l.Attestation == nil { // checkEffects verifies attestations, once the whole snapshot is loaded
 		operation := entry.KindCreateLease.Operation()
 		_, _, err := authorize(r.step.View, r.operatorAt(l.Stamp), entry.MaxLevel, operation, l.Stamp, l.Request, l.Proof)
 		if err != nil {
@@ -360,6 +379,7 @@ func (r *restorer) loadLease(l *state.Lease) error {
 		return fmt.Errorf("the login name %s is not unique to one person", l.Name)
 	}
 
+	// Stamps never decrease, so a lease from before this replica's last entry must be in its state.
 	known := r.old.Lease(l.Key.ID())
 	seen := known != nil && known.Stamp == l.Stamp && bytes.Equal(known.Proof, l.Proof) && bytes.Equal(known.Request, l.Request)
 	if !seen && l.Stamp < r.old.LastStamp() {

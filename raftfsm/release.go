@@ -1,5 +1,9 @@
 package raftfsm
 
+// This file implements rate control. A "staged" command is delivered to all of its targets, but
+// each waits in the state Staged until a Release entry gives it a concurrency slot. The target holds
+// that slot until its result is final. The time for which it may do so is its "turn".
+
 import (
 	"fmt"
 	"math/bits"
@@ -16,15 +20,16 @@ import (
 func lastTurn(c *fleet.Command) int64 {
 	concurrency, _ := c.Limits()
 	batches := (len(c.Targets) + concurrency - 1) / concurrency
-	rampUp := bits.Len(uint(concurrency))
+	rampUp := bits.Len(uint(concurrency)) // extra batches, while the batch size doubles up to the limit
 	turns := int64(batches + rampUp)
 
-	turn := int64(c.DeliverySeconds+c.ExecutionSeconds)*int64(time.Second) + int64(entry.ExpiryGrace) + int64(entry.Skew)
-	most := int64(entry.MaxDeliverySeconds) * int64(time.Second)
-	if turns > most/turn { // divide, because the product could overflow
-		return c.Created + most
+	longestTurn := int64(c.DeliverySeconds+c.ExecutionSeconds)*int64(time.Second) + int64(entry.ExpiryGrace) + int64(entry.Skew)
+	limit := int64(entry.MaxDeliverySeconds) * int64(time.Second)
+	if turns > limit/longestTurn { // divide, because the product could overflow
+		return c.Created + limit
 	}
-	return c.Created + min(most, int64(c.DeliverySeconds)*int64(time.Second)+turns*turn)
+	delivery := int64(c.DeliverySeconds) * int64(time.Second)
+	return c.Created + min(limit, delivery+turns*longestTurn)
 }
 
 // release allows targets of a staged command to start. It enforces MaxConcurrency and
@@ -38,7 +43,7 @@ func release(s *step, e *entry.Release) (any, error) {
 	}
 
 	concurrency := concurrencySlots(c)
-	last := e.Indexes[len(e.Indexes)-1]
+	last := e.Indexes[len(e.Indexes)-1] // e.Check requires a sorted list that is not empty
 	switch {
 	case !c.Open():
 		return nil, fleet.Errorf(fleet.Conflict, "command %s has finished", c.ID)
@@ -60,7 +65,8 @@ func release(s *step, e *entry.Release) (any, error) {
 		}
 	}
 
-	// The indexes are sorted, so each shard is copied and stored once.
+	// Invocations are stored in shards of ShardSize rows. Each pass of the outer loop copies one
+	// shard, releases the leading indexes that fall into it, and stores it.
 	changed := s.changing(c)
 	for rest := e.Indexes; len(rest) > 0; {
 		n := rest[0] / fleet.ShardSize
@@ -146,5 +152,7 @@ func releaseConsistent(c *fleet.Command, row *fleet.Invocation) bool {
 	if released && !inTime {
 		return false
 	}
+
+	// An unfinished invocation holds a slot exactly if it was released.
 	return row.State.Final() || row.State.Holds() == released
 }

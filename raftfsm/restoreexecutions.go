@@ -1,8 +1,13 @@
 package raftfsm
 
-// This file verifies the executions in a snapshot, and their commands. A record is verified
-// against the trust.json version that it names, even if its window or signers have since been
-// removed.
+// This file verifies the executions in a snapshot, and their commands. The snapshot may come from
+// a compromised voter, so each row is checked in two ways:
+//
+//   - Against its "record", the state of the execution that the voters last signed. The signers
+//     are those of the trust.json version that the record names, even if they or the execution's
+//     window have since been removed.
+//   - Against this replica's own state, which it must not roll back. That state is r.old, and its
+//     rows are called "known". r.step holds the snapshot's rows.
 
 import (
 	"bytes"
@@ -17,6 +22,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// loadSigningTrust loads a trust.json version under which voters signed records.
 func (r *restorer) loadSigningTrust(row *bytesRow) error {
 	if r.step.Trust() == nil {
 		return errNoGenesis
@@ -60,6 +66,7 @@ func checkSignalObject(v state.View, row *state.Request) error {
 		id = pending.ID
 	}
 
+	// Approvals, denials and resumes are stored by step and person, and the others once per execution.
 	object := state.SignalObject(id, req.Action)
 	if req.Action != fleet.SignalStart && req.Action != fleet.SignalStop && req.Action != fleet.SignalForceStop {
 		object = answerObject(v, req, row.Proof)
@@ -208,7 +215,7 @@ func (r *restorer) checkExecutions() error {
 	}
 
 	for _, stored := range s.Requests() {
-		id, _, _ := strings.Cut(stored.Object, "/")
+		id, _, _ := strings.Cut(stored.Object, "/") // the ID of the execution or command comes first
 		c := s.Command(fleet.CommandID(id))
 		lacksExecution := stored.Kind == entry.KindSignal && s.Execution(id) == nil
 		lacksCommand := stored.Kind == entry.KindDerive && (c == nil || c.Execution == "")
@@ -250,24 +257,25 @@ func (r *restorer) checkScheduledRuns() error {
 
 // checkRollouts requires that no association goes back to an earlier revision, or repeats a rollout.
 func (r *restorer) checkRollouts() error {
-	// lost reports whether a rollout that this replica knows is later than its counterpart in the
-	// snapshot. That matters only while the snapshot has the version that was rolled out.
-	lost := func(known, restored *state.Execution) bool {
-		if known == nil || known.Revision == "" {
-			return false
-		}
-		return r.step.SourceOf(&known.Execution) != nil && known.Follows(restored)
-	}
-
 	for _, d := range r.old.Definitions(fleet.AssociationType, "", "", 0) {
-		known, now := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name)
-		// A rollout that was open may have finished since.
-		lostOpen := lost(known.Open, now.Open) && lost(known.Open, now.Last)
-		if lost(known.Last, now.Last) || lost(known.Active, now.Active) || lostOpen {
+		known, restored := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name)
+
+		// A rollout that was open may have finished since, and is then the last one.
+		losesOpen := r.losesRollout(known.Open, restored.Open) && r.losesRollout(known.Open, restored.Last)
+		if r.losesRollout(known.Last, restored.Last) || r.losesRollout(known.Active, restored.Active) || losesOpen {
 			return fmt.Errorf("a rollout of association %s would be lost", d.Name)
 		}
 	}
 	return nil
+}
+
+// losesRollout reports whether a rollout that this replica knows is later than its counterpart in
+// the snapshot. That matters only while the snapshot has the version that was rolled out.
+func (r *restorer) losesRollout(known, restored *state.Execution) bool {
+	if known == nil || known.Revision == "" {
+		return false
+	}
+	return r.step.SourceOf(&known.Execution) != nil && known.Follows(restored)
 }
 
 // wasOlder reports whether e precedes other in this replica's own state. The snapshot's row

@@ -19,9 +19,10 @@ func newestScheduled(runs []*state.Execution) (newest *state.Execution) {
 	return newest
 }
 
-// retiredExecutions returns the finished executions whose retention period has passed. It
-// excludes a window's newest scheduled run, from which the next run is computed, and an
-// association's last and active rollouts.
+// retiredExecutions returns up to entry.MaxRetired executions that can be deleted.
+//
+// An execution is retired once its retentionClass has enough newer ones. If it has no stored
+// definition, it is also retired by age. In both cases it is kept while something depends on it.
 func (s *step) retiredExecutions() (gone []*state.Execution) {
 	all := s.Executions()
 	newestFirst := func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) }
@@ -31,34 +32,32 @@ func (s *step) retiredExecutions() (gone []*state.Execution) {
 	hasNewestRun := map[string]bool{} // by window
 	for _, e := range all {
 		parent := s.Execution(e.Parent())
-		awaited := parent != nil && e.Run.Step < len(parent.Steps) && !parent.Steps[e.Run.Step].Status.Final()
-		if awaited {
+		if awaitsChild(parent, e) {
 			continue // keep it, or the parent would start this child again
 		}
 
 		class, limit := retentionOf(e, parent)
 		counts[class]++
 
-		defined := e.Type != fleet.RolloutType && s.Newest(e.Type, e.Name) != nil
-		if defined && e.Type == fleet.WindowType && e.Scheduled() && !hasNewestRun[e.Name] {
+		// Keep a window's newest scheduled run, from which its next run is computed.
+		hasDefinition := e.Type != fleet.RolloutType && s.Newest(e.Type, e.Name) != nil
+		isWindowRun := hasDefinition && e.Type == fleet.WindowType && e.Scheduled()
+		if isWindowRun && !hasNewestRun[e.Name] {
 			hasNewestRun[e.Name] = true
 			continue
 		}
 
-		// While a definition exists, only the number of its executions is limited, not their age.
-		evicted := counts[class] > limit && s.stamp >= e.Stamp+int64(entry.KeptAtLeast)
-		expired := !defined && s.stamp >= e.Stamp+int64(entry.KeptFor)
-		if !evicted && !expired {
+		overLimit := counts[class] > limit && s.stamp >= e.Stamp+int64(entry.KeptAtLeast)
+		tooOld := !hasDefinition && s.stamp >= e.Stamp+int64(entry.KeptFor)
+		if !overLimit && !tooOld {
 			continue
 		}
 
-		if defined && e.Type == fleet.AssociationType {
-			if rollouts := s.Rollouts(e.Name); e == rollouts.Last || e == rollouts.Active {
-				continue
-			}
+		if hasDefinition && s.isCurrentRollout(e) {
+			continue
 		}
 		if e.Open() || slices.ContainsFunc(s.commandsOf(e), (*fleet.Command).Open) {
-			continue
+			continue // still running
 		}
 
 		gone = append(gone, e)
@@ -69,10 +68,28 @@ func (s *step) retiredExecutions() (gone []*state.Execution) {
 	return gone
 }
 
+// awaitsChild reports whether the step that started a child run is unfinished. parent may be nil.
+func awaitsChild(parent, child *state.Execution) bool {
+	if parent == nil || child.Run.Step >= len(parent.Steps) {
+		return false
+	}
+	return !parent.Steps[child.Run.Step].Status.Final()
+}
+
+// isCurrentRollout reports whether e is the last or the active rollout of an association.
+func (s *step) isCurrentRollout(e *state.Execution) bool {
+	if e.Type != fleet.AssociationType {
+		return false
+	}
+	rollouts := s.Rollouts(e.Name)
+	return e == rollouts.Last || e == rollouts.Active
+}
+
 // retentionClass is a group of executions that share a limit on their number.
 type retentionClass struct {
-	typ, name string
-	started   bool
+	typ, name string // of the definition; empty for child runs
+	started   bool   // executions that never started are counted separately
+	orphaned  bool   // child runs whose parent was deleted
 }
 
 // retentionOf returns the class of an execution, and how many of that class are kept. parent is
@@ -81,8 +98,8 @@ func retentionOf(e, parent *state.Execution) (_ retentionClass, limit int) {
 	switch {
 	case parent != nil: // all child runs share one limit
 		return retentionClass{}, entry.KeptChildren
-	case e.Parent() != "": // the parent was deleted
-		return retentionClass{started: true}, 0 // started only sets this class apart from the one above
+	case e.Parent() != "":
+		return retentionClass{orphaned: true}, 0
 	case e.Started != 0:
 		return retentionClass{typ: e.Type, name: e.Name, started: true}, entry.KeptRuns
 	default:
