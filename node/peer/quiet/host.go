@@ -16,8 +16,11 @@ type Sender struct {
 	excuses map[fleet.NodeID]excuse
 }
 
+// An excuse is a voter's permission to omit heartbeats. In a large fleet, the voter grants it in
+// its response, and watches the host's connection instead. The excuse ends early if the host has
+// something new to report, or if the voter "wakes" it over that connection to ask for a heartbeat.
 type excuse struct {
-	link   rpc.Link
+	link   rpc.Link     // the connection that the voter watches
 	wakes  uint32       // link.Wakes before the heartbeat, because a wake can overtake the response
 	report fleet.Digest // what the heartbeat reported
 	until  time.Time
@@ -37,6 +40,7 @@ func (s *Sender) Send(ctx context.Context, c *rpc.Client, voter fleet.NodeID, re
 	wakes := link.Wakes()
 	resp, err := rpc.MethodHeartbeat.Call(ctx, c, rpc.QuorumHost(voter), req)
 
+	// Any heartbeat ends the old excuse. Only the host's regular voters can grant a new one.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.excuses, voter)

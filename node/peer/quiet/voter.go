@@ -1,5 +1,12 @@
 package quiet
 
+// In a large fleet, a voter "excuses" a host from sending unchanged heartbeats for a few
+// intervals. Meanwhile TCP keepalive on the host's connection shows that it is reachable, and the
+// voter copies that into its presence table.
+//
+// Hosts also learn of changes in the fleet ("news") from the responses to their heartbeats. So
+// when there is news, the voter wakes the excused hosts, which makes them send a heartbeat.
+
 import (
 	"cmp"
 	"context"
@@ -17,10 +24,12 @@ import (
 )
 
 const (
-	// hostsPerBeat is the fleet size that gets a heartbeat from every host in every interval. A
-	// fleet of n times that size, from n = 2, excuses its hosts for n intervals.
+	// A fleet of n times hostsPerBeat hosts excuses them for n heartbeat intervals, so that the
+	// rate of heartbeats stays about the same. Below minIntervals, an excuse would save nothing.
 	hostsPerBeat = 1000
+	minIntervals = 2
 
+	// newsEvery is the interval between calls of Config.News.
 	newsEvery = time.Second
 
 	// checkEvery is the interval between checks of the connections. With transport.KeepAliveIdle, a
@@ -80,8 +89,8 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 	era := v.era
 
 	return func(resp *rpc.HeartbeatResponse, upToDate bool) {
-		intervals := v.cfg.Hosts() / cmp.Or(v.cfg.HostsPerBeat, hostsPerBeat)
-		if !req.Regular || intervals < 2 {
+		intervals := v.excusedIntervals()
+		if !req.Regular || intervals < minIntervals {
 			return
 		}
 		link := v.cfg.RPC.Downlink(host)
@@ -93,6 +102,7 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		resp.Quiet = uint32(period / time.Second)
+
 		// If the era has changed since Begin, the response may lack the latest news.
 		resp.Excused = upToDate && link.Quiet() && era == v.era
 		if resp.Excused {
@@ -101,33 +111,42 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 	}
 }
 
+// excusedIntervals returns for how many heartbeat intervals a fleet of this size excuses a host.
+func (v *Voter) excusedIntervals() int {
+	return v.cfg.Hosts() / cmp.Or(v.cfg.HostsPerBeat, hostsPerBeat)
+}
+
 // Run wakes the excused hosts when there is news, and records that they are reachable.
 func (v *Voter) Run(ctx context.Context) error {
-	var news any
-	next := map[rpc.Link]time.Time{}
-	checked := time.Now()
+	var lastNews any
+	nextCheck := map[rpc.Link]time.Time{}
+	lastCheck := time.Now()
 	for sleep.For(ctx, newsEvery) {
-		if now := v.news(); now != news {
-			news = now
-			for links := range slices.Chunk(v.recall(), wakeBatch) {
-				for _, link := range links {
-					link.Wake()
-				}
-				sleep.For(ctx, wakePause)
-			}
+		if news := v.news(); news != lastNews {
+			lastNews = news
+			wakeInBatches(ctx, v.recall())
 		}
 
-		if time.Since(checked) >= checkEvery {
-			checked = time.Now()
-			v.check(next)
+		if time.Since(lastCheck) >= checkEvery {
+			lastCheck = time.Now()
+			v.recordReachable(nextCheck)
 		}
 	}
 	return nil
 }
 
+func wakeInBatches(ctx context.Context, links []rpc.Link) {
+	for batch := range slices.Chunk(links, wakeBatch) {
+		for _, link := range batch {
+			link.Wake()
+		}
+		sleep.For(ctx, wakePause)
+	}
+}
+
 // news returns nil while the fleet is too small for excuses.
 func (v *Voter) news() any {
-	if v.cfg.Hosts() < 2*cmp.Or(v.cfg.HostsPerBeat, hostsPerBeat) {
+	if v.excusedIntervals() < minIntervals {
 		return nil
 	}
 	return v.cfg.News()
@@ -138,33 +157,38 @@ func (v *Voter) recall() (links []rpc.Link) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.era++
-	due := time.Now().Add(liveness.HeartbeatInterval)
-	for _, a := range v.excused {
-		if !a.woken {
-			a.woken = true
-			links = append(links, a.link)
+
+	nextHeartbeat := time.Now().Add(liveness.HeartbeatInterval)
+	for _, record := range v.excused {
+		if !record.woken {
+			record.woken = true
+			links = append(links, record.link)
 		}
-		if due.Before(a.until) {
-			a.until = due
+		if nextHeartbeat.Before(record.until) {
+			record.until = nextHeartbeat
 		}
 	}
 	return links
 }
 
-// check records when each excused host was last reachable. It also checks the quiet connections
-// of the hosts whose heartbeats go to other voters, which closes the dead ones. next has the time
-// at which a check can learn something new, because each costs a system call.
-func (v *Voter) check(next map[rpc.Link]time.Time) {
+// recordReachable records when each excused host was last reachable, and drops expired excuses.
+// It also checks the quiet connections of hosts whose heartbeats go to other voters, because
+// Link.Check closes the dead ones.
+//
+// Each check costs a system call, and learns nothing new until the kernel has sent another
+// keepalive probe. nextCheck keeps that time for each connection from one call to the next.
+func (v *Voter) recordReachable(nextCheck map[rpc.Link]time.Time) {
 	began := time.Now()
-	maps.DeleteFunc(next, func(_ rpc.Link, at time.Time) bool { return !began.Before(at) })
+	maps.DeleteFunc(nextCheck, func(_ rpc.Link, at time.Time) bool { return !began.Before(at) })
+
 	for host, link := range v.cfg.RPC.QuietDownlinks() {
-		if _, waiting := next[link]; waiting {
+		if _, waiting := nextCheck[link]; waiting {
 			continue
 		}
 
 		now := v.cfg.Now()
 		silence, ok := link.Check()
-		next[link] = began.Add(transport.KeepAliveIdle - silence)
+		nextCheck[link] = began.Add(transport.KeepAliveIdle - silence)
 
 		v.mu.Lock()
 		record := v.excused[host]
@@ -177,5 +201,5 @@ func (v *Voter) check(next map[rpc.Link]time.Time) {
 
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, a *excuseRecord) bool { return began.After(a.until) })
+	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, record *excuseRecord) bool { return began.After(record.until) })
 }

@@ -25,9 +25,9 @@ import (
 // Reconnect backoff. The first delay is jittered too, because the whole fleet reconnects when
 // a voter restarts.
 const (
-	first  = time.Second
-	long   = 15 * time.Second
-	steady = 30 * time.Second // a connection that lasted this long counts as healthy
+	minPause     = time.Second
+	maxPause     = 15 * time.Second
+	healthyAfter = 30 * time.Second // a connection that lasted this long resets the backoff
 )
 
 // Host is the interface that Connections needs from the local host.
@@ -77,10 +77,12 @@ func (k *Connections) Run(ctx context.Context) error {
 	return servers.Wait()
 }
 
+// queues pass the connections that this host has dialed to its RPC server, which accepts them as
+// if from a listener. Each protocol has its own queue.
 type queues map[transport.Proto]*listeners.Queue
 
 // keep runs keepTo for each voter in trust.json.
-func (k *Connections) keep(ctx context.Context, to queues) {
+func (k *Connections) keep(ctx context.Context, opened queues) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	running := map[fleet.NodeID]context.CancelFunc{}
@@ -98,9 +100,9 @@ func (k *Connections) keep(ctx context.Context, to queues) {
 			if running[id] != nil || id == k.host.ID() {
 				continue
 			}
-			keeping, stop := context.WithCancel(ctx)
+			voterCtx, stop := context.WithCancel(ctx)
 			running[id] = stop
-			wg.Go(func() { k.keepTo(keeping, id, to) })
+			wg.Go(func() { k.keepTo(voterCtx, id, opened) })
 		}
 
 		select {
@@ -115,10 +117,10 @@ func (k *Connections) keep(ctx context.Context, to queues) {
 }
 
 // keepTo maintains the connection to one voter.
-func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to queues) {
+func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, opened queues) {
 	pause := time.Duration(0)
 	for {
-		timer := time.NewTimer(pause/2 + rand.N(pause/2+1))
+		timer := time.NewTimer(pause/2 + rand.N(pause/2+1)) // 50% to 100% of pause
 		select {
 		case <-ctx.Done():
 			timer.Stop()
@@ -130,29 +132,40 @@ func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, to queues)
 		}
 
 		began := time.Now() // for measuring a duration, so not fleet time
-		if err := k.open(ctx, voter, to); err != nil && ctx.Err() == nil {
+		if err := k.open(ctx, voter, opened); err != nil && ctx.Err() == nil {
 			k.host.Log("reverse").Debug("reverse connection failed", "peer", voter, "err", err)
 		}
 
-		if time.Since(began) >= steady {
+		if time.Since(began) >= healthyAfter {
 			pause = 0
 		}
-		pause = min(max(2*pause, first), long)
+		pause = min(max(2*pause, minPause), maxPause)
 	}
 }
 
-// open opens one connection and returns when it has ended.
-func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to queues) error {
+// dial connects to a voter. It returns the connection, and the view of it that the RPC server must
+// read. They differ for a duplex connection, which also carries this host's own calls.
+func (k *Connections) dial(ctx context.Context, voter fleet.NodeID) (conn *transport.Conn, serverConn net.Conn, _ error) {
 	c, err := k.host.Dial(ctx, transport.Duplex, fleet.RoleAgent, voter, fleet.RoleQuorum)
 	if errors.Is(err, transport.ErrOtherProtocol) { // a voter of an older release
 		c, err = k.host.Dial(ctx, transport.Reverse, fleet.RoleAgent, voter, fleet.RoleQuorum)
 	}
-	conn, _ := c.(*transport.Conn)
-	if err == nil && conn.Proto == transport.Duplex {
-		c = k.host.RPC().UseDuplex(voter, conn)
+	if err != nil {
+		return nil, nil, err
 	}
 
-	// Signal AwaitFirst only after UseDuplex, so that the first heartbeat uses this connection.
+	conn = c.(*transport.Conn)
+	if conn.Proto == transport.Duplex {
+		return conn, k.host.RPC().UseDuplex(voter, conn), nil
+	}
+	return conn, conn, nil
+}
+
+// open opens one connection and returns when it has ended.
+func (k *Connections) open(ctx context.Context, voter fleet.NodeID, opened queues) error {
+	conn, serverConn, err := k.dial(ctx, voter)
+
+	// Signal AwaitFirst even after a failure. After a success, the first heartbeat uses this connection.
 	select {
 	case k.tried <- struct{}{}:
 	default:
@@ -161,13 +174,13 @@ func (k *Connections) open(ctx context.Context, voter fleet.NodeID, to queues) e
 		return err
 	}
 
-	if !to[conn.Proto].Offer(ctx, c) {
-		return c.Close()
+	if !opened[conn.Proto].Offer(ctx, serverConn) {
+		return serverConn.Close()
 	}
 	select {
 	case <-conn.Done():
 		return nil
 	case <-ctx.Done():
-		return c.Close() // the peer is no longer a voter, or this host is stopping; the grace period for calls is over
+		return serverConn.Close() // the peer is no longer a voter, or this host is stopping; the grace period for calls is over
 	}
 }

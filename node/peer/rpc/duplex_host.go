@@ -1,6 +1,11 @@
 package rpc
 
-// The host's end of a duplex connection.
+// This file is the host's end of a duplex connection: one that the host opens to a voter, and that
+// carries calls in both directions. duplex.go defines its messages, which are called segments.
+//
+// The host numbers its calls, and sends each in one segmentCall. The voter answers under the same
+// number, with any number of segmentPart and then a segmentReply or segmentError. While there are
+// no calls, the host sends pings, because both ends close a connection that stays silent.
 
 import (
 	"bytes"
@@ -17,18 +22,19 @@ import (
 type uplink struct {
 	*duplex
 	closed chan struct{}
-	ping   *time.Timer
+	ping   *time.Timer   // sends the next ping
 	slots  chan struct{} // a token for each call in progress
 
-	mu      sync.Mutex // guards what follows
-	last    uint32
-	pending map[uint32]*pendingCall
+	mu      sync.Mutex              // guards what follows
+	lastID  uint32                  // number of the latest call
+	pending map[uint32]*pendingCall // by call number
 }
 
+// pendingCall collects the reply to one call.
 type pendingCall struct {
-	limit  int
-	frame  []byte
-	failed bool
+	limit  int           // maximum length of frame
+	frame  []byte        // the parts received so far
+	failed bool          // frame holds an error instead of a response
 	done   chan struct{} // closed when frame is complete
 }
 
@@ -58,11 +64,13 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 	defer c.mu.Unlock()
 	c.uplinks[to] = u
 	if pc := c.conns[to]; pc != nil {
-		c.retireLocked(pc, false)
+		c.retireLocked(pc, false) // close the dialed connection once its calls have finished
 	}
 	return u.duplex
 }
 
+// sendPing sends a ping and schedules the next. In place of a call number, a ping has the seconds
+// that this host adds to the usual interval, so that the voter tolerates the longer silence.
 func (u *uplink) sendPing() {
 	extra := u.quietFor()
 	if err := u.send(segmentPing, uint32(extra/time.Second), nil); err == nil {
@@ -73,7 +81,7 @@ func (u *uplink) sendPing() {
 // toVoter calls a quorum member over the duplex connection. It falls back to dialing if there
 // is no usable duplex connection, or if the connection closes during the call.
 func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
-	var lost error
+	var duplexErr error // set if the duplex connection was tried, and gave no reply
 	if u := c.uplinkFor(to, m, len(frame)); u != nil {
 		p, err := u.call(ctx, m, frame)
 		switch {
@@ -82,15 +90,15 @@ func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte)
 		case err == nil:
 			return readFrame(bytes.NewBuffer(p.frame), m.MaxResponse)
 		}
-		lost = noAnswer(to, m.Name, err)
+		duplexErr = noAnswer(to, m.Name, err)
 		if ctx.Err() != nil {
-			return nil, lost
+			return nil, duplexErr
 		}
 	}
 
 	answer, answered, err := c.callDirect(ctx, to, m, frame)
-	if !answered && lost != nil {
-		return nil, lost // the voter may have received the first attempt
+	if !answered && duplexErr != nil {
+		return nil, duplexErr // the voter may have received the first attempt
 	}
 	return answer, err
 }
@@ -101,10 +109,13 @@ func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte)
 func (c *Client) uplinkFor(to Target, m Method, size int) *uplink {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	u := c.uplinks[to]
-	if u == nil || c.ctx.Err() != nil || len(m.Name)+1+size > maxSegment {
+	payloadSize := len(m.Name) + 1 + size // a zero byte follows the name
+	if u == nil || c.ctx.Err() != nil || payloadSize > maxSegment {
 		return nil
 	}
+
 	if pc := c.conns[to]; pc != nil && pc.calls == 0 && m.Name == MethodHeartbeat.Name {
 		c.retireLocked(pc, false)
 	}
@@ -121,8 +132,8 @@ func (u *uplink) call(ctx context.Context, m Method, frame []byte) (*pendingCall
 
 	p := &pendingCall{limit: frameHeader + max(m.MaxResponse, maxErrorBody), done: make(chan struct{})}
 	u.mu.Lock()
-	u.last++
-	id := u.last
+	u.lastID++
+	id := u.lastID
 	u.pending[id] = p
 	u.mu.Unlock()
 
@@ -165,11 +176,13 @@ func (u *uplink) abandon(id uint32) bool {
 	return open
 }
 
+// takeReply acts on one segment from the voter. It runs in the connection's reader, so it must
+// not block.
 func (u *uplink) takeReply(kind segmentKind, id uint32, payload []byte) error {
 	switch kind {
 	case segmentPing:
 		return nil
-	case segmentWake:
+	case segmentWake: // the voter asks for a heartbeat; see Link.Wakes
 		u.wakes.Add(1)
 		return nil
 	case segmentPart, segmentReply, segmentError:
@@ -188,10 +201,11 @@ func (u *uplink) takeReply(kind segmentKind, id uint32, payload []byte) error {
 		return errSegment
 	}
 
-	if p.frame != nil {
-		payload = append(p.frame, payload...)
+	if p.frame == nil {
+		p.frame = payload // avoid a copy
+	} else {
+		p.frame = append(p.frame, payload...)
 	}
-	p.frame = payload
 	if kind != segmentPart {
 		p.failed = kind == segmentError
 		delete(u.pending, id)

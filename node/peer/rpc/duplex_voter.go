@@ -1,6 +1,11 @@
 package rpc
 
-// The voter's end of a duplex connection.
+// This file is the voter's end of a duplex connection: one that a host opens, and that carries
+// calls in both directions. duplex.go defines its messages, which are called segments.
+//
+// The host numbers its calls, and sends each in one segmentCall. The voter runs them concurrently.
+// It answers each under the same number, with any number of segmentPart and then a segmentReply
+// or segmentError. The host can also cancel a call, and send pings, which the voter echoes.
 
 import (
 	"bytes"
@@ -34,56 +39,74 @@ type downlink struct {
 	work *service
 	peer identity.Peer
 
-	pinged atomic.Bool // a ping is being returned
+	echoing atomic.Bool // the echo of a ping is being sent
 
-	mu      sync.Mutex // guards running
-	running map[uint32]context.CancelFunc
+	mu      sync.Mutex                    // guards running
+	running map[uint32]context.CancelFunc // by call number
 }
 
 func (s *service) newDownlink(ctx context.Context, conn net.Conn, peer identity.Peer) net.Conn {
 	ctx, cancel := context.WithCancel(ctx)
 	d := &downlink{work: s, peer: peer, running: map[uint32]context.CancelFunc{}}
 	receive := func(kind segmentKind, id uint32, payload []byte) error {
-		return d.takeCall(ctx, kind, id, payload)
+		return d.handleSegment(ctx, kind, id, payload)
 	}
 	d.duplex = newDuplex(conn, receive, cancel)
 	return d.duplex
 }
 
-func (d *downlink) takeCall(ctx context.Context, kind segmentKind, id uint32, payload []byte) error {
+// handleSegment acts on one segment from the host. It runs in the connection's reader, so it must
+// not block.
+func (d *downlink) handleSegment(ctx context.Context, kind segmentKind, id uint32, payload []byte) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	cancel, running := d.running[id]
-	switch {
-	case kind == segmentPing:
-		// In a ping, the call number holds the host's quiet period.
+	switch kind {
+	case segmentPing:
+		// In a ping, the call number holds the seconds that the host adds to its ping interval.
 		d.setQuiet(time.Duration(id) * time.Second)
-		if !d.pinged.Swap(true) {
-			go func() {
-				defer d.pinged.Store(false)
-				_ = d.send(segmentPing, 0, nil) // a failure closes the connection
-			}()
-		}
+		d.echoPing()
 		return nil
-	case kind == segmentCancel:
-		if running {
+	case segmentCancel:
+		if cancel, running := d.running[id]; running {
 			cancel()
 		}
 		return nil
-	case kind != segmentCall || running || len(d.running) >= maxDuplexCalls:
+	case segmentCall:
+		return d.startCallLocked(ctx, id, payload)
+	default:
 		return errSegment
-	case !d.work.begin():
-		return net.ErrClosed
+	}
+}
+
+// echoPing answers a ping in the background, unless an earlier echo is still being sent.
+func (d *downlink) echoPing() {
+	if d.echoing.Swap(true) {
+		return
+	}
+	go func() {
+		defer d.echoing.Store(false)
+		_ = d.send(segmentPing, 0, nil) // a failure closes the connection
+	}()
+}
+
+// startCallLocked answers a call in the background.
+func (d *downlink) startCallLocked(ctx context.Context, id uint32, payload []byte) error {
+	_, duplicate := d.running[id]
+	if duplicate || len(d.running) >= maxDuplexCalls {
+		return errSegment
+	}
+	if !d.work.begin() {
+		return net.ErrClosed // the server is shutting down
 	}
 
-	// Answer in a goroutine, because the connection's reader must not block.
-	ctx, cancel = context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	d.running[id] = cancel
 	go func() {
 		defer d.work.end()
 		defer cancel()
 		d.answer(ctx, id, payload)
+
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		delete(d.running, id)
@@ -91,6 +114,8 @@ func (d *downlink) takeCall(ctx context.Context, kind segmentKind, id uint32, pa
 	return nil
 }
 
+// answer runs a call, and sends its reply or error. payload is the method's name, a zero byte and
+// the request's frame.
 func (d *downlink) answer(ctx context.Context, id uint32, payload []byte) {
 	method, request, _ := bytes.Cut(payload, []byte{0})
 	name := string(method)
