@@ -1,5 +1,9 @@
 package params
 
+// Secrets are encrypted to a numbered key, and each rotation increases the number. A former voter
+// may still hold the keys up to DescribeSecretKeyResult.Exposed. A value that was ever encrypted
+// to one of those is "exposed", and stays so if it is stored again under a newer key.
+
 import (
 	"context"
 	"errors"
@@ -30,7 +34,7 @@ func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView
 		return e, err
 	}
 
-	inUse := map[string]uint32{}
+	inUse := map[string]uint32{} // version by name
 	var names []string
 	for _, v := range all {
 		if definitions.IsSecret(v.Attributes) {
@@ -46,6 +50,8 @@ func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView
 	if err != nil {
 		return e, err
 	}
+
+	// Only a secret that once had an exposed key can repeat an exposed value.
 	wasExposed := map[string]bool{}
 	for _, v := range history.Definitions {
 		if definitions.IsSecret(v.Attributes) && keyNumber(&v) <= e.Key.Exposed {
@@ -53,7 +59,7 @@ func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView
 		}
 	}
 
-	var uncompared []error
+	var compareErrs []error
 	for _, v := range history.Definitions {
 		used := v.Version == inUse[v.Name] || len(v.Labels) > 0
 		if !used || !wasExposed[v.Name] || !definitions.IsSecret(v.Attributes) {
@@ -62,15 +68,15 @@ func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView
 
 		exposed, err := hasExposedValue(ctx, api, &v, e.Key.Exposed)
 		if err != nil {
-			uncompared = append(uncompared, fmt.Errorf("%s: %w", v.Name, err))
+			compareErrs = append(compareErrs, fmt.Errorf("%s: %w", v.Name, err))
 		} else if exposed {
 			e.Versions = append(e.Versions, v)
 		}
 	}
 
-	if len(uncompared) > 0 {
+	if len(compareErrs) > 0 {
 		e.Warnings = []fleet.Warning{{
-			Message: fmt.Sprintf("cannot compare %s with the exposed ones; %v", operator.Count(len(uncompared), "new value"), uncompared[0]),
+			Message: fmt.Sprintf("cannot compare %s with the exposed ones; %v", operator.Count(len(compareErrs), "new value"), compareErrs[0]),
 			Remedy:  "run fleet param ls --exposed with the permission GetSecrets, once all voters are upgraded",
 		}}
 	}
@@ -100,12 +106,16 @@ func lostHistoryWarnings(history []fleet.DefinitionView, lastExposed int) []flee
 
 // mayHaveLostExposed reports whether a secret's last exposed version may be missing from its
 // versions, which are in ascending order.
+//
+// That is so if the numbers have a gap between the last stored version with an exposed key and
+// the first with a safe key. For example, if version 2 is exposed and the next stored one is 5,
+// then 3 and 4 may have been exposed too, and 5 cannot be compared with them.
 func mayHaveLostExposed(versions []fleet.DefinitionView, lastExposed int) bool {
-	lost := false
+	gap := false // versions are missing since the last exposed one
 	previous := uint32(0)
 	for _, v := range versions {
 		if v.Version != previous+1 {
-			lost = true
+			gap = true
 		}
 		previous = v.Version
 
@@ -113,11 +123,11 @@ func mayHaveLostExposed(versions []fleet.DefinitionView, lastExposed int) bool {
 			continue
 		}
 		if keyNumber(&v) > lastExposed {
-			return lost // later versions have a safe key too
+			return gap // later versions have a safe key too
 		}
-		lost = false // this exposed version replaced the lost ones
+		gap = false // this exposed version replaced the missing ones
 	}
-	return lost
+	return gap
 }
 
 // hasExposedValue reports whether the value of v was ever encrypted to a key up to lastExposed.
@@ -126,7 +136,8 @@ func hasExposedValue(ctx context.Context, api *client.Client, v *fleet.Definitio
 		return true, nil
 	}
 
-	// A voter on 0.4.0 rejects this request, because it has no digest.
+	// The voter compares the plaintexts. One on 0.4.0 rejects this request, because it can only
+	// compare a secret with a digest that the caller supplies.
 	var result fleet.CompareSecretResult
 	err := ops.CompareSecret.Call(ctx, api, fleet.CompareSecretRequest{Name: v.Name, Version: v.Version, WithExposed: true}, &result)
 	if err == nil && !result.Compared {

@@ -1,5 +1,9 @@
 package params
 
+// The client encrypts secrets to the fleet's secret key. Keys are numbered, and the attribute
+// definition.ParameterKey has the number of the one that a version uses. Voters accept a new
+// version only under the current key. A value is "exposed" if a former voter may hold its key.
+
 import (
 	"context"
 	"errors"
@@ -17,37 +21,40 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// seal encrypts the value of a secret. An unchanged value keeps its ciphertext, if this
-// operator may read it: encrypted again, it would look like a new value.
-func seal(ctx context.Context, api *client.Client, i *client.Change) error {
-	if !definitions.IsSecret(i.Attributes) {
-		delete(i.Attributes, definition.ParameterKey)
+// seal replaces the content of a change with its ciphertext, if it is a secret. Encrypting the
+// same value twice gives different ciphertexts, which would look like a change. So an unchanged
+// value keeps its stored ciphertext, provided that this operator may compare the two.
+func seal(ctx context.Context, api *client.Client, change *client.Change) error {
+	if !definitions.IsSecret(change.Attributes) {
+		delete(change.Attributes, definition.ParameterKey)
 		return nil
 	}
-	if err := checkPlaintext(i); err != nil {
+	if err := checkPlaintext(change); err != nil {
 		return err
 	}
 
-	newest, err := definitions.Newest(ctx, api, definition.Parameter, true, i.Name)
+	const withContents = true
+	newest, err := definitions.Newest(ctx, api, definition.Parameter, withContents, change.Name)
 	if err != nil {
 		return err
 	}
-	stored := newest[i.Name]
+	stored := newest[change.Name]
 	if stored.Removed || !definitions.IsSecret(stored.Attributes) {
-		return Encrypt(ctx, api, i)
+		return Encrypt(ctx, api, change)
 	}
 
-	same, compareErr := hasValue(ctx, api, &stored, i.Content)
+	// Assume that the stored ciphertext is kept. Otherwise Encrypt sets the current key's number.
+	change.Attributes[definition.ParameterKey] = stored.Attributes[definition.ParameterKey]
 
-	// The stored ciphertext needs its own key. Encrypt replaces this with the current one.
-	i.Attributes[definition.ParameterKey] = stored.Attributes[definition.ParameterKey]
+	// If the comparison fails, the value counts as changed, and the error is examined below.
+	same, compareErr := hasValue(ctx, api, &stored, change.Content)
 	if same {
-		keep, err := keepsCiphertext(ctx, api, &stored, i.Attributes)
+		keep, err := keepsCiphertext(ctx, api, &stored, change.Attributes)
 		if err != nil {
 			return err
 		}
 		if keep {
-			i.Content = stored.Bytes()
+			change.Content = stored.Bytes()
 			return nil
 		}
 	}
@@ -57,7 +64,7 @@ func seal(ctx context.Context, api *client.Client, i *client.Change) error {
 	if compareErr != nil && !unreadable {
 		return compareErr
 	}
-	return Encrypt(ctx, api, i)
+	return Encrypt(ctx, api, change)
 }
 
 // keepsCiphertext reports whether the voters accept v's ciphertext with other attributes. If not,
@@ -93,8 +100,12 @@ func hasValue(ctx context.Context, api *client.Client, v *fleet.DefinitionView, 
 		return result.Equal, err
 	}
 
-	known, err := api.Secrets(ctx, []string{fmt.Sprintf("%s:%d", v.Name, v.Version)}) // the voter runs an older release
-	return err == nil && known[0] == string(value), err
+	// The voter is too old to compare secrets, so fetch the plaintext instead.
+	plaintexts, err := api.Secrets(ctx, []string{fmt.Sprintf("%s:%d", v.Name, v.Version)})
+	if err != nil {
+		return false, err
+	}
+	return plaintexts[0] == string(value), nil
 }
 
 // PutSecretAttributes stores a secret with another description and pattern, and the value of
@@ -140,24 +151,24 @@ func isOldKey(err error) bool {
 }
 
 // Encrypt replaces the content of a change, which the caller has validated, with its ciphertext.
-func Encrypt(ctx context.Context, api *client.Client, i *client.Change) error {
+func Encrypt(ctx context.Context, api *client.Client, change *client.Change) error {
 	key, err := api.SecretKey(ctx)
 	if err != nil {
 		return err
 	}
-	i.Attributes[definition.ParameterKey] = fmt.Sprint(key.N)
-	i.Content, err = secrets.Seal(key, i.Name, i.Content)
+	change.Attributes[definition.ParameterKey] = fmt.Sprint(key.N)
+	change.Content, err = secrets.Seal(key, change.Name, change.Content)
 	return err
 }
 
 // Decrypt replaces the content of each secret with its value. It requires GetSecrets.
 func Decrypt(ctx context.Context, api *client.Client, all []fleet.DefinitionView) error {
 	var names []string
-	var at []int
+	var encrypted []*fleet.DefinitionView // in the order of names
 	for i := range all {
 		if definitions.IsSecret(all[i].Attributes) && !all[i].Removed {
 			names = append(names, fmt.Sprintf("%s:%d", all[i].Name, all[i].Version))
-			at = append(at, i)
+			encrypted = append(encrypted, &all[i])
 		}
 	}
 
@@ -165,8 +176,8 @@ func Decrypt(ctx context.Context, api *client.Client, all []fleet.DefinitionView
 	if err != nil {
 		return err
 	}
-	for n, i := range at {
-		all[i].Content, all[i].Binary = values[n], nil
+	for i, secret := range encrypted {
+		secret.Content, secret.Binary = values[i], nil
 	}
 	return nil
 }

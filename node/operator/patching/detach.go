@@ -1,5 +1,8 @@
 package patching
 
+// A detached installation continues after the client exits. The client describes it as a
+// maintenance window with one task and no schedule, and asks the voters to run that once.
+
 import (
 	"context"
 	"encoding/base64"
@@ -31,6 +34,23 @@ const taskName = "patch"
 // Detach hands a whole plan to the voters, and returns the ID of the run. Hosts that are
 // offline take part, so that the run reports them.
 func (i *Installation) Detach(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options) (id string, _ error) {
+	task, hosts := i.windowTask(plan, limits)
+
+	// Both steps fail with TooLarge if there are too many host IDs, and the retry below covers both.
+	err := i.addFirstSeen(ctx, api, &task)
+	if err == nil {
+		id, err = i.start(ctx, api, task, len(hosts), nil)
+	}
+
+	tooManyHosts := fleet.KindOf(err) == fleet.TooLarge && len(hosts) >= minSplit
+	if tooManyHosts {
+		return i.retryPacked(ctx, api, task, hosts, err)
+	}
+	return id, err
+}
+
+// windowTask converts a plan to the task of a window, and returns all hosts that it targets.
+func (i *Installation) windowTask(plan rollout.Plan, limits rollout.Options) (fleet.WindowTask, []rollout.Host) {
 	task := fleet.WindowTask{Name: taskName, Patch: fleet.PatchInstall, Parameters: maps.Clone(i.params)}
 	delete(task.Parameters, "Operation") // the task sets it
 	delete(task.Parameters, "Format")    // the task's output should be human-readable
@@ -47,42 +67,37 @@ func (i *Installation) Detach(ctx context.Context, api *client.Client, plan roll
 	}
 	task.Targets = []fleet.WindowTarget{{InstanceIds: hostIDs(hosts)}}
 	task.MaxConcurrency, task.MaxErrors = plan.Limits(limits)
+	return task, hosts
+}
 
-	// Both steps fail with TooLarge if there are too many host IDs, and the retry below covers both.
-	err := i.addFirstSeen(ctx, api, &task)
-	if err == nil {
-		id, err = i.start(ctx, api, task, len(hosts), nil)
-	}
-	if err == nil {
-		return id, nil
-	}
-	tooManyHosts := fleet.KindOf(err) == fleet.TooLarge && len(hosts) >= minSplit
-	if !tooManyHosts {
-		return id, err
-	}
-
-	// Retry with packed IDs. Voters that accept those also split a command that is too large.
-	tooLarge := err
+// retryPacked starts the task with its host IDs in a compact binary form, outside the window's
+// text. Voters that accept that form also split a command that is too large. If packing does not
+// help, retryPacked returns tooLarge, the error of the first attempt.
+func (i *Installation) retryPacked(ctx context.Context, api *client.Client, task fleet.WindowTask, hosts []rollout.Host,
+	tooLarge error) (string, error) {
 	packed, err := entry.PackIDs(operator.Map(hosts, func(h rollout.Host) string { return string(h.ID) }))
 	if err != nil {
 		return "", err
 	}
+
 	task.Targets = nil
-	id, err = i.start(ctx, api, task, len(hosts), packed)
+	id, err := i.start(ctx, api, task, len(hosts), packed)
 	if fleet.KindOf(err) == fleet.TooLarge || fleet.PackedUnsupported.In(err) {
 		return "", tooLarge
 	}
 	return id, err
 }
 
-func (i *Installation) start(ctx context.Context, api *client.Client, task fleet.WindowTask, hosts int, packed []byte) (string, error) {
+// start asks the voters to run a task, and returns the ID of the run. packed is nil if the task
+// lists its own targets.
+func (i *Installation) start(ctx context.Context, api *client.Client, task fleet.WindowTask, hostCount int, packed []byte) (string, error) {
 	content, err := window.Encode(&fleet.Window{Duration: window.MaxDuration.String(), Tasks: []fleet.WindowTask{task}})
 	if err != nil {
 		return "", err
 	}
 	if len(content) > document.MaxContent {
 		return "", fleet.Errorf(fleet.TooLarge, "the rollout's scripts, baseline, approval dates and %d host IDs total %s; the limit is %s",
-			hosts, operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).
+			hostCount, operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).
 			WithHint("select fewer hosts, or omit --detach")
 	}
 
@@ -113,6 +128,9 @@ func (i *Installation) addFirstSeen(ctx context.Context, api *client.Client, tas
 	if err != nil {
 		return err
 	}
+
+	// The command is never sent: Bind only serves to look up the dates. It does so before it checks
+	// the size, so keep the dates even after an error, for retryPacked.
 	notes, err := command.Bind(ctx, api, targets.Named(i.set.nodes))
 	i.set.Notes = append(i.set.Notes, notes...)
 	if dates := command.Parameters()["FirstSeen"]; len(dates) > 0 {

@@ -26,7 +26,9 @@ type HostDigest struct {
 }
 
 // digestQuery groups the hosts by the columns of patch_summary that a digest depends on, so that
-// a large fleet has few rows.
+// a large fleet has few rows. node_id becomes a comma-separated list. A digest depends only on
+// whether a list or count is empty, so lists are cut to one character and counts to 0 or 1, which
+// lets more hosts share a row.
 const digestQuery = `SELECT group_concat(node_id) AS node_id, Product, BaselineId, Problem, ScanFormat, Unknown, Stale, Notes,
 substr(NeedsReboot, 1, 1) AS NeedsReboot, substr(NeedsRestart, 1, 1) AS NeedsRestart, MissingCount > 0 AS MissingCount, FailedCount > 0 AS FailedCount,
 InstalledRejectedCount > 0 AS InstalledRejectedCount, InstalledPendingRebootCount > 0 AS InstalledPendingRebootCount
@@ -36,39 +38,28 @@ FROM patch_summary GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14 ORDER BY 
 const criticalQuery = `SELECT DISTINCT node_id FROM patch WHERE State IN ('Missing', 'Failed')
 AND (Level = 'CRITICAL' OR lower(Severity) = 'critical')`
 
-// Digests returns the current patch state of hosts, in their order. It calls hosts while it waits for the voter.
+// Digests returns the current patch state of the hosts that the function hosts lists, in the same
+// order. That function runs concurrently with the inventory queries. If only the comparison with
+// the current baselines fails, Digests returns the digests together with the error.
 func Digests(ctx context.Context, api *client.Client, hosts func(context.Context) ([]fleet.NodeView, error), now time.Time) ([]HostDigest, error) {
 	var (
 		nodes    []fleet.NodeView
 		summary  *fleet.QueryInventoryResult
-		reports  = map[fleet.NodeID]*patchspec.Report{}
-		critical = map[fleet.NodeID]bool{}
+		reports  map[fleet.NodeID]*patchspec.Report
+		critical map[fleet.NodeID]bool
 	)
 
-	reads, reading := errgroup.WithContext(ctx)
+	reads, readCtx := errgroup.WithContext(ctx)
 	reads.Go(func() (err error) {
-		nodes, err = hosts(reading)
+		nodes, err = hosts(readCtx)
 		return err
 	})
 	reads.Go(func() (err error) {
-		take := func(row patchspec.Row) {
-			// Each host gets its own copy, because reports are later marked as stale individually.
-			shared := row.Report()
-			for id := range strings.SplitSeq(row["node_id"], ",") {
-				reports[fleet.NodeID(id)] = new(*shared)
-			}
-		}
-		summary, err = query.EachRow(reading, api, digestQuery, "", take)
-		if query.Rejected(err) { // older voters lack some columns
-			summary, err = query.EachRow(reading, api, "SELECT * FROM patch_summary ORDER BY node_id", "", take)
-		}
+		reports, summary, err = readBriefReports(readCtx, api)
 		return err
 	})
-	reads.Go(func() error {
-		a, err := query.Ask(reading, api, fleet.QueryInventoryRequest{Query: criticalQuery, MaxRows: fleet.MaxHosts, RowsOnly: true})
-		for _, row := range query.Texts(a) {
-			critical[fleet.NodeID(row[0])] = true
-		}
+	reads.Go(func() (err error) {
+		critical, err = readCriticalHosts(readCtx, api)
 		return err
 	})
 	if err := reads.Wait(); err != nil {
@@ -80,7 +71,7 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 		h.Report = reports[id]
 	}
 	p.markUnknown(summary.Unknown)
-	err := p.checkBaselines(ctx, api, storedReports)
+	baselineErr := p.checkBaselines(ctx, api, storedReports)
 
 	digests := operator.Map(nodes, func(n fleet.NodeView) HostDigest {
 		h := p.Hosts[n.InstanceId]
@@ -91,14 +82,49 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 		}
 		return d
 	})
-	return digests, err
+	return digests, baselineErr
+}
+
+// readBriefReports returns each host's report, with only the fields that a digest needs, and the
+// last page of the query, which names the hosts without current data.
+func readBriefReports(ctx context.Context, api *client.Client) (map[fleet.NodeID]*patchspec.Report, *fleet.QueryInventoryResult, error) {
+	reports := map[fleet.NodeID]*patchspec.Report{}
+	addRow := func(row patchspec.Row) {
+		// Each host gets its own copy, because reports are later marked as stale individually.
+		shared := row.Report()
+		for id := range strings.SplitSeq(row["node_id"], ",") {
+			reports[fleet.NodeID(id)] = new(*shared)
+		}
+	}
+
+	const today = ""
+	lastPage, err := query.EachRow(ctx, api, digestQuery, today, addRow)
+	if query.Rejected(err) { // older voters lack some columns
+		lastPage, err = query.EachRow(ctx, api, "SELECT * FROM patch_summary ORDER BY node_id", today, addRow)
+	}
+	return reports, lastPage, err
+}
+
+// readCriticalHosts returns the hosts that lack a critical patch.
+func readCriticalHosts(ctx context.Context, api *client.Client) (map[fleet.NodeID]bool, error) {
+	result, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: criticalQuery, MaxRows: fleet.MaxHosts, RowsOnly: true})
+	if err != nil {
+		return nil, err
+	}
+
+	critical := map[fleet.NodeID]bool{}
+	for _, row := range query.Texts(result) {
+		critical[fleet.NodeID(row[0])] = true
+	}
+	return critical, nil
 }
 
 // VerdictsOn returns each host's verdict at the end of a past day, or nil if the history does
 // not have that day. Unlike Load, it reads no patch lists, which verdicts do not depend on.
 func VerdictsOn(ctx context.Context, api *client.Client, day string) (map[fleet.NodeID]string, error) {
+	const allHosts = true
 	p := &Set{At: day}
-	if err := p.HostsOfTheDay(ctx, api, true); err != nil || len(p.Hosts) == 0 {
+	if err := p.HostsOfTheDay(ctx, api, allHosts); err != nil || len(p.Hosts) == 0 {
 		return nil, err
 	}
 

@@ -18,18 +18,21 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// allRuns is the limit with which Client.PatchRuns returns every matching run.
+const allRuns = 0
+
 // Runs returns the patch runs that req selects. If req.Since is unset, it returns one run: the
 // one with req.RunId, or else the newest.
 func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRequest) ([]fleet.PatchRun, error) {
 	const hint = "list recent runs with: fleet patch report --since 30d"
 	limit := 2 // a second run reveals an ambiguous ID
 	if req.Since != 0 {
-		limit = 0
+		limit = allRuns
 	}
 
 	runs, err := api.PatchRuns(ctx, req, limit)
 	switch {
-	case fleet.KindOf(err) == fleet.NotFound:
+	case fleet.KindOf(err) == fleet.NotFound: // older voters lack this operation
 		return nil, entry.ErrPatchLevel
 	case err != nil:
 		return runs, err
@@ -54,16 +57,7 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 	following.Go(func() {
 		reported := map[string]string{}
 		for p.Delayed != nil && sleep.For(ctx, 5*time.Second) {
-			runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{RunId: command}, 1) //nolint:errcheck // the wait for results reports failures
-			for _, run := range runs {
-				for _, h := range run.Hosts {
-					open := h.Outcome == fleet.PatchWaiting || h.Outcome == fleet.PatchRunning
-					if open && h.Cause != "" && h.Cause != reported[h.Name] {
-						reported[h.Name] = h.Cause
-						p.Delayed(h.Name, h.Cause)
-					}
-				}
-			}
+			p.reportNewDelays(ctx, api, command, reported)
 		}
 	})
 	return func() {
@@ -72,9 +66,28 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 	}
 }
 
+// reportNewDelays calls p.Delayed for each unfinished host that has a new reason to wait. reported
+// keeps the last reason of each host, by name.
+func (p *Set) reportNewDelays(ctx context.Context, api *client.Client, command string, reported map[string]string) {
+	runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{RunId: command}, 1) //nolint:errcheck // the wait for results reports failures
+	for _, run := range runs {
+		for _, h := range run.Hosts {
+			unfinished := h.Outcome == fleet.PatchWaiting || h.Outcome == fleet.PatchRunning
+			if unfinished && h.Cause != "" && h.Cause != reported[h.Name] {
+				reported[h.Name] = h.Cause
+				p.Delayed(h.Name, h.Cause)
+			}
+		}
+	}
+}
+
 // listOthers returns the hosts that a rollout's first command does not target, and that command's
-// parameters. Unless typed is set, the parameters list those hosts. If the rollout stops early, the
-// voters then know which hosts it did not reach.
+// parameters. The command lists those hosts so that, if the rollout stops early, the voters know
+// which ones it did not reach.
+//
+// If typed is set, the voters support the command's field PatchRun, and the caller puts the list
+// there. Otherwise it is added to the parameters. The list is dropped if it is too long, or if the
+// caller's roles would deny the command with it.
 func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan,
 	typed bool) (patchwire.Others, map[string][]string) {
 	others := patchwire.Others{Offline: hostIDs(plan.Away)}
@@ -121,6 +134,7 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 		return nil, nil
 	}
 
+	// An error is returned at the end, with the warnings about any hosts that were listed.
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
 	for _, n := range nodes {
 		cluster := n.Labels[fleet.ClusterLabel]
@@ -129,7 +143,8 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 		}
 
 		limit := n.Labels[fleet.MaxDownLabel]
-		if number, err := strconv.Atoi(limit); limit != "" && (err != nil || number < 1) {
+		number, parseErr := strconv.Atoi(limit)
+		if limit != "" && (parseErr != nil || number < 1) {
 			warnings = append(warnings, fmt.Sprintf("warning: %s=%s on %s is not a positive number, and counts as 1",
 				fleet.MaxDownLabel, limit, n.Name))
 		}
@@ -146,7 +161,7 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 // It also passes each such host to p.Delayed.
 func (p *Set) beingPatched(ctx context.Context, api *client.Client) (waits bool) {
 	req := fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(p.Now.UnixNano())}
-	runs, _ := api.PatchRuns(ctx, req, 0) //nolint:errcheck // older voters lack this operation
+	runs, _ := api.PatchRuns(ctx, req, allRuns) //nolint:errcheck // older voters lack this operation
 	for _, run := range runs {
 		for _, h := range run.Hosts {
 			if h.Outcome == fleet.PatchRunning && p.Hosts[h.InstanceId] != nil {

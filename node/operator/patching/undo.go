@@ -16,7 +16,11 @@ import (
 	"fleet/node/ssm"
 )
 
-// Undo reverts the package changes of a run.
+// Undo reverts the package changes of a run. It also puts the reverted versions "on hold", so that
+// the next installation does not bring them back, until Set.Release ends the hold.
+//
+// Hosts do all of this through the patch document, with its parameters Undo, Hold and Release.
+// Call NewUndo and Plan, then install on Changed with Options, and call HoldOthers.
 type Undo struct {
 	Run fleet.PatchRun
 	// Changed holds the hosts on which the run started. Plan keeps only those on which it changed
@@ -35,11 +39,11 @@ func NewUndo(ctx context.Context, api *client.Client, id string, nodes []fleet.N
 		return nil, err
 	}
 	u := &Undo{Run: runs[0], Inherited: map[string][]string{}}
-	if err := u.check(); err != nil {
+	if err := u.checkUndoable(); err != nil {
 		return nil, err
 	}
 
-	commands := map[fleet.NodeID]fleet.CommandID{}
+	commands := map[fleet.NodeID]fleet.CommandID{} // for the hosts on which the run started
 	inRun := map[fleet.NodeID]bool{}
 	for _, h := range u.Run.Hosts {
 		inRun[h.InstanceId] = true
@@ -73,7 +77,7 @@ func NewUndo(ctx context.Context, api *client.Client, id string, nodes []fleet.N
 	return u, u.inherit(ctx, api, slices.Collect(maps.Keys(used)))
 }
 
-func (u *Undo) check() error {
+func (u *Undo) checkUndoable() error {
 	switch {
 	case u.Run.Undo:
 		return fleet.Errorf(fleet.Invalid, "run %.8s is itself an undo", u.Run.RunId).
@@ -91,7 +95,7 @@ func (u *Undo) CheckStopped() error {
 		return nil
 	}
 
-	// A run that a client drives has the ID of its first command.
+	// A run that a client drives has the ID of its first command. Any other is a window's run.
 	stop := "fleet window stop " + u.Run.RunId
 	if u.Run.RunId == string(u.Run.Commands[0]) {
 		stop = "fleet command cancel " + string(u.Run.Hosts[waiting].CommandId)
@@ -113,7 +117,8 @@ func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet
 	return u.inheritFrom(tasks)
 }
 
-// inheritFrom fails if the patch tasks differ in a safeguard.
+// inheritFrom fills u.Inherited from the commands of the run's tasks. The undo has one set of
+// parameters for all hosts, so it fails if the patch tasks differ in a safeguard.
 func (u *Undo) inheritFrom(tasks []*ssm.Command) error {
 	hasInherited := false
 	for _, c := range tasks {
@@ -155,20 +160,34 @@ func (u *Undo) inheritSource(o *Options) {
 	}
 }
 
-// Plan asks the hosts what they would do. Their reports are in the returned set.
+// Values of the argument preview of Set.Scan.
+const (
+	previewOnly = true
+	storeStatus = false
+)
+
+// ignoreStart is the argument started of Set.Scan for a caller that shows no progress.
+func ignoreStart(int) {}
+
+// Plan asks the hosts what they would do. Their reports are in the returned set. It moves the
+// hosts that have nothing to revert from u.Changed to u.Others.
 func (u *Undo) Plan(ctx context.Context, api *client.Client, o Options) (*Set, error) {
 	planned := u.Changed
-	if err := planned.Scan(ctx, api, u.Options(o), true, func(int) {}); err != nil {
+	if err := planned.Scan(ctx, api, u.Options(o), previewOnly, ignoreStart); err != nil {
 		return planned, err
 	}
 
 	var changed []fleet.NodeView
 	for _, n := range planned.nodes {
-		switch r := planned.Hosts[n.InstanceId].Report; {
-		case r == nil || r.Plan == nil:
-		case len(r.Held) > 0:
+		report := planned.Hosts[n.InstanceId].Report
+		if report == nil || report.Plan == nil {
+			continue // the host made no plan, so it is in neither group
+		}
+
+		// Held lists the versions that the undo would revert and put on hold.
+		if len(report.Held) > 0 {
 			changed = append(changed, n)
-		default:
+		} else {
 			u.Others = append(u.Others, n)
 		}
 	}
@@ -189,12 +208,12 @@ func (u *Undo) HoldOthers(ctx context.Context, api *client.Client, o Options, pl
 	o.extra = map[string][]string{"Hold": slices.Compact(versions)}
 	u.inheritSource(&o)
 	others := NewSet(u.Others, planned.Now)
-	return others, others.Scan(ctx, api, o, false, func(int) {})
+	return others, others.Scan(ctx, api, o, storeStatus, ignoreStart)
 }
 
 // Release ends the holds on the packages that match o.Only, or on all, and scans the hosts.
 func (p *Set) Release(ctx context.Context, api *client.Client, o Options) error {
 	o.extra = map[string][]string{"Release": {cmp.Or(o.Only, "*")}}
 	o.Only = ""
-	return p.Scan(ctx, api, o, false, func(int) {})
+	return p.Scan(ctx, api, o, storeStatus, ignoreStart)
 }

@@ -51,7 +51,9 @@ type Past struct {
 
 // PastAt returns the state at a time, or at the end of the day before if only daily history is left.
 func PastAt(ctx context.Context, api *client.Client, at time.Time) (past Past, notes []string, err error) {
-	past = Past{at.UTC().Format(time.DateOnly), fleet.InstantOf(at.UnixNano())}
+	past = Past{Day: at.UTC().Format(time.DateOnly), Time: fleet.InstantOf(at.UnixNano())}
+
+	// A trivial query shows whether the voter can still rewind the inventory to that time.
 	_, err = Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT 1", Rewind: past.Time})
 	if !Rejected(err) {
 		return past, nil, err
@@ -61,7 +63,9 @@ func PastAt(ctx context.Context, api *client.Client, at time.Time) (past Past, n
 	return Past{Day: day}, []string{"only daily history is available for that time: comparing with the end of " + day + " (UTC)"}, nil
 }
 
-// Diff returns the rows in which host a, as of past, differs from host b as it is now.
+// Diff returns the rows in which host a, as of past, differs from host b as it is now. A row has
+// the table, the key and both values, such as: application, "bash amd64", "5.1-2", "5.2-1".
+// A value is empty if that host lacks the key.
 func Diff(ctx context.Context, api *client.Client, tables []inventoryspec.Type, a, b *fleet.NodeView,
 	past Past) (*fleet.QueryInventoryResult, error) {
 	out := &fleet.QueryInventoryResult{
@@ -73,12 +77,15 @@ func Diff(ctx context.Context, api *client.Client, tables []inventoryspec.Type, 
 	if past.Day != "" && a.InstanceId == b.InstanceId {
 		out.Hosts = 1
 	}
+
+	// These requests only select the time. rowsBy adds the query.
+	now := fleet.QueryInventoryRequest{}
 	then := fleet.QueryInventoryRequest{Rewind: past.Time}
 	if past.Time == 0 {
 		then.At = past.Day
 	}
 
-	known := false // whether the left side has anything at all
+	hasHistory := false // the inventory covers host a at that time
 	for _, t := range tables {
 		by, ok := diffColumns[t.Table]
 		if !ok {
@@ -89,29 +96,37 @@ func Diff(ctx context.Context, api *client.Client, tables []inventoryspec.Type, 
 		if err != nil {
 			return nil, err
 		}
-		right, err := rowsBy(ctx, api, t.Table, by, b.InstanceId, fleet.QueryInventoryRequest{}, out)
+		right, err := rowsBy(ctx, api, t.Table, by, b.InstanceId, now, out)
 		if err != nil {
 			return nil, err
 		}
-		rewound := past.Time != 0 && len(right) > 0
-		if len(left) > 0 || rewound {
-			known = true
-		}
 
-		both := maps.Clone(left)
-		maps.Copy(both, right)
-		for _, key := range slices.SortedFunc(maps.Keys(both), nodeset.Compare) {
-			if left[key] != right[key] {
-				out.Rows = append(out.Rows, []any{t.Table, key, left[key], right[key]})
-			}
+		// A past day without rows has no inventory. A rewind starts from the present, so there
+		// an empty table means that all current rows were added since.
+		allAddedSince := past.Time != 0 && len(right) > 0
+		if len(left) > 0 || allAddedSince {
+			hasHistory = true
 		}
+		out.Rows = append(out.Rows, differingRows(t.Table, left, right)...)
 	}
 
-	if past.Day != "" && !known {
+	if past.Day != "" && !hasHistory {
 		return nil, fleet.Errorf(fleet.NotFound, "no inventory found for %s on %s", a.Name, past.Day).
 			WithHint("specify a later day with --since DATE")
 	}
 	return out, nil
+}
+
+// differingRows returns the rows of Diff for one table, sorted by key.
+func differingRows(table string, left, right map[string]string) (rows [][]any) {
+	both := maps.Clone(left)
+	maps.Copy(both, right)
+	for _, key := range slices.SortedFunc(maps.Keys(both), nodeset.Compare) {
+		if left[key] != right[key] {
+			rows = append(rows, []any{table, key, left[key], right[key]})
+		}
+	}
+	return rows
 }
 
 // rowsBy returns a host's rows in a table as a map from the key columns to the value columns.
@@ -141,7 +156,7 @@ func rowsBy(ctx context.Context, api *client.Client, table string, by comparedCo
 		if value == "" {
 			value = "yes" // an empty value would look like a missing row
 		}
-		if rows[key] != "" {
+		if rows[key] != "" { // such as a package that is installed in two versions
 			value = rows[key] + ", " + value
 		}
 		rows[key] = value

@@ -37,7 +37,6 @@ type HostRows struct {
 // sorted and not empty. For many hosts, the voter sends rows that differ only in Own once.
 func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.NodeID,
 	take func(fleet.NodeID, patchspec.Row)) (*fleet.QueryInventoryResult, error) {
-	literal := func(id fleet.NodeID) string { return Literal(string(id)) }
 	req := fleet.QueryInventoryRequest{At: q.At, RowsOnly: q.RowsOnly}
 	if len(hosts) <= maxOnly {
 		req.Only = hosts
@@ -49,14 +48,10 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 			take(id, row)
 		}
 	}
-	order := ""
-	if q.OrderBy != "" {
-		order = q.OrderBy + ", "
-	}
 
 	if len(hosts) <= maxListed {
-		listed := strings.Join(operator.Map(hosts, literal), ", ")
-		req.Query = fmt.Sprintf("SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %snode_id", q.Table, listed, order)
+		listed := strings.Join(operator.Map(hosts, idLiteral), ", ")
+		req.Query = fmt.Sprintf("SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %s", q.Table, listed, q.orderThen("node_id"))
 		return eachRow(ctx, api, req, infallible(takeWanted))
 	}
 
@@ -64,28 +59,49 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 	if err != nil {
 		return nil, err
 	}
+	req.Query = q.groupedSQL(own, shared, hosts[0], hosts[len(hosts)-1])
+	return eachRow(ctx, api, req, func(group patchspec.Row) error { return q.ungroup(group, own, takeWanted) })
+}
 
-	// Each result row has one combination of the shared columns, and in "hosts" a JSON array with
-	// the own columns of each host that has it. The unary + keeps SQLite from using an index on node_id.
+// orderThen returns the terms of ORDER BY: q.OrderBy, if any, and then tieBreaker.
+func (q HostRows) orderThen(tieBreaker string) string {
+	if q.OrderBy == "" {
+		return tieBreaker
+	}
+	return q.OrderBy + ", " + tieBreaker
+}
+
+// groupedSQL returns a query for all hosts whose IDs are from first to last. Its result has one row
+// for each combination of the shared columns. The extra column "hosts" is a JSON array with the own
+// columns of each host that has this combination. For the own columns node_id and Since:
+//
+//	hosts                                          Title    State
+//	[["mi-1","2026-11-02"],["mi-2","2026-11-03"]]  openssl  Missing
+func (q HostRows) groupedSQL(own, shared []string, first, last fleet.NodeID) string {
 	// Grouping by JSON text ignores the columns' collations, under which different values are equal.
-	req.Query = fmt.Sprintf(`SELECT json_group_array(json_array(%s)) AS hosts, %s FROM %s WHERE +node_id BETWEEN %s AND %s GROUP BY json_array(%[2]s) ORDER BY %[6]sjson_array(%[2]s)`,
-		identifiers(own), identifiers(shared), q.Table, literal(hosts[0]), literal(hosts[len(hosts)-1]), order)
-	return eachRow(ctx, api, req, func(group patchspec.Row) error {
-		var members [][]string
-		if err := json.Unmarshal([]byte(group["hosts"]), &members); err != nil {
-			return fmt.Errorf("read the hosts of a row of %s: %w", q.Table, err)
-		}
-		delete(group, "hosts")
+	groupKey := "json_array(" + identifiers(shared) + ")"
 
-		for _, cells := range members {
-			row := maps.Clone(group)
-			for i := range min(len(own), len(cells)) {
-				row[own[i]] = cells[i]
-			}
-			takeWanted(row)
+	// The unary + keeps SQLite from using an index on node_id.
+	const sql = "SELECT json_group_array(json_array(%s)) AS hosts, %s FROM %s WHERE +node_id BETWEEN %s AND %s GROUP BY %s ORDER BY %s"
+	return fmt.Sprintf(sql, identifiers(own), identifiers(shared), q.Table, idLiteral(first), idLiteral(last), groupKey, q.orderThen(groupKey))
+}
+
+// ungroup converts a row of groupedSQL back to one row for each host, and passes those to take.
+func (q HostRows) ungroup(group patchspec.Row, own []string, take func(patchspec.Row)) error {
+	var members [][]string
+	if err := json.Unmarshal([]byte(group["hosts"]), &members); err != nil {
+		return fmt.Errorf("read the hosts of a row of %s: %w", q.Table, err)
+	}
+	delete(group, "hosts")
+
+	for _, cells := range members {
+		row := maps.Clone(group)
+		for i := range min(len(own), len(cells)) {
+			row[own[i]] = cells[i]
 		}
-		return nil
-	})
+		take(row)
+	}
+	return nil
 }
 
 // splitColumns divides the table's columns into those of each host and those that hosts tend to
@@ -108,6 +124,9 @@ func (q HostRows) splitColumns(ctx context.Context, api *client.Client, host fle
 	return own, shared, nil
 }
 
+func idLiteral(id fleet.NodeID) string { return Literal(string(id)) }
+
+// identifiers quotes column names, and joins them with commas.
 func identifiers(names []string) string {
 	quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
 	return strings.Join(operator.Map(names, quote), ", ")
