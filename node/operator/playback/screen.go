@@ -10,6 +10,11 @@ import (
 // cursor movement, colors and erasing. It drops terminal queries, whose replies would be typed
 // into the viewer's shell, and sequences that set the title, write the clipboard, print or
 // enable the mouse.
+//
+// It is a state machine, because a sequence can span several writes. Most sequences have the "CSI"
+// form of ECMA-48: ESC [, parameters, and a final byte that selects the function. For example,
+// "ESC [ 1;31 m" selects bold red and passes, while "ESC [ 6 n" asks for the cursor's position and
+// is dropped.
 type safeScreen struct {
 	to    io.Writer
 	state screenState
@@ -28,8 +33,20 @@ const (
 	inStringEsc             // after ESC inside a control string
 )
 
-// maxSequence limits the length of a sequence's parameters; longer sequences are dropped.
-const maxSequence = 64
+// Control characters that start or end a sequence.
+const (
+	bell             = 0x07
+	cancelChar       = 0x18
+	substitute       = 0x1a
+	escape           = 0x1b
+	stringTerminator = 0x9c
+)
+
+// Sequences that exceed these limits are dropped.
+const (
+	maxSequence = 64 // length of all parameters
+	maxDigits   = 5  // of one number, because a huge count could hang the terminal
+)
 
 // ResetTerminal undoes what a truncated recording may have changed: colors, character set,
 // scroll region, cursor and alternate screen.
@@ -58,6 +75,7 @@ func visible(text string) string {
 	return keepPrintable.Replace(quoted[1 : len(quoted)-1])
 }
 
+// keepPrintable undoes the escapes that strconv adds for harmless characters.
 var keepPrintable = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\t`, "\t")
 
 func (s *safeScreen) close() {
@@ -66,8 +84,16 @@ func (s *safeScreen) close() {
 	}
 }
 
+// isText reports whether r is printable, moves the cursor, or switches the character set (SO, SI).
+func isText(r rune) bool {
+	printableASCII := r >= ' ' && r <= '~'
+	aboveControls := r >= 0xa0
+	return printableASCII || aboveControls || strings.ContainsRune("\b\t\n\v\f\r\x0e\x0f", r)
+}
+
+// next advances the state machine by one character, and writes to out whatever may pass.
 func (s *safeScreen) next(out *strings.Builder, r rune) {
-	if r == 0x18 || r == 0x1a { // CAN and SUB abort any sequence
+	if r == cancelChar || r == substitute { // these abort any sequence
 		s.state = inText
 		return
 	}
@@ -75,9 +101,9 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 	switch s.state {
 	case inText:
 		switch {
-		case r == 0x1b:
+		case r == escape:
 			s.state = inEscape
-		case r >= 0x20 && r < 0x7f, r >= 0xa0, strings.ContainsRune("\b\t\n\v\f\r\x0e\x0f", r):
+		case isText(r):
 			out.WriteRune(r)
 		}
 
@@ -95,25 +121,25 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 			s.state = inString
 		case strings.ContainsRune("78DEHMc", r): // cursor movement, tab stops and reset
 			out.WriteString("\x1b" + string(r))
-		case r == 0x1b:
+		case r == escape:
 			s.state = inEscape
-		case r >= 0x20 && r < 0x30: // an intermediate byte, so one more follows
+		case r >= 0x20 && r < 0x30: // an intermediate byte; with seq empty, inCharset drops the byte that follows
 			s.state = inCharset
 			s.seq.Reset()
 		}
 
 	case inCharset:
 		s.state = inText
-		if s.seq.Len() > 0 && strings.ContainsRune("0AB", r) {
+		if s.seq.Len() > 0 && strings.ContainsRune("0AB", r) { // line drawing, British or ASCII
 			out.WriteString("\x1b" + s.seq.String() + string(r))
 		}
 
 	case inSequence:
 		switch {
-		case r == 0x1b:
+		case r == escape:
 			s.state = inEscape
 		case r >= 0x20 && r < 0x40: // a parameter or intermediate byte
-			if s.seq.Len() <= maxSequence {
+			if s.seq.Len() <= maxSequence { // keep one byte too many, so that onlyDraws rejects it
 				s.seq.WriteRune(r)
 			}
 		case r >= 0x40 && r < 0x7f: // the final byte
@@ -125,15 +151,15 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 
 	case inString:
 		switch r {
-		case 0x1b:
+		case escape:
 			s.state = inStringEsc
-		case 0x07, 0x9c: // BEL and ST
+		case bell, stringTerminator:
 			s.state = inText
 		}
 
 	case inStringEsc:
 		s.state = inString
-		if r == '\\' {
+		if r == '\\' { // ESC \ is the 7-bit form of stringTerminator
 			s.state = inText
 		}
 	}
@@ -141,42 +167,71 @@ func (s *safeScreen) next(out *strings.Builder, r rune) {
 
 // modes lists the terminal modes that affect only the display: cursor, margins and alternate screen.
 var modes = map[string]bool{
-	"4": true, "?5": true, "?6": true, "?7": true, "?12": true, "?25": true, "?47": true, "?1047": true, "?1048": true, "?1049": true,
-	"?2026": true,
+	"4":     true, // insert instead of overwriting
+	"?5":    true, // reverse video
+	"?6":    true, // positions are relative to the margins
+	"?7":    true, // wrap long lines
+	"?12":   true, // blinking cursor
+	"?25":   true, // visible cursor
+	"?47":   true, // alternate screen
+	"?1047": true, // alternate screen, cleared on exit
+	"?1048": true, // save the cursor
+	"?1049": true, // save the cursor and use the alternate screen
+	"?2026": true, // synchronized output
 }
+
+// drawingFinals are the final bytes of the CSI sequences that move the cursor, scroll, insert,
+// repeat or erase text, or change colors, margins or tab stops.
+const drawingFinals = "@ABCDEFGHIJKLMPSTXZ`abdefgmrsu"
 
 // onlyDraws reports whether a CSI sequence affects only the display.
 func onlyDraws(parameters string, final rune) bool {
-	digits := 0
-	for _, r := range parameters {
-		digits++
-		if r < '0' || r > '9' {
-			digits = 0
-		}
-		if digits > 5 || r < 0x30 { // a huge count could hang the terminal; intermediate bytes change the meaning
-			return false
-		}
-	}
-	if len(parameters) > maxSequence {
+	if !plainParameters(parameters) {
 		return false
 	}
 
 	switch {
 	case final == 'h' || final == 'l': // set or reset modes
-		private := strings.HasPrefix(parameters, "?")
-		for one := range strings.SplitSeq(strings.TrimPrefix(parameters, "?"), ";") {
-			if private {
-				one = "?" + one
-			}
-			if !modes[one] {
-				return false
-			}
-		}
-		return true
+		return onlyDisplayModes(parameters)
 	case strings.HasPrefix(parameters, "?"):
 		return final == 'J' || final == 'K' // selective erase
-	case strings.ContainsAny(parameters, "<=>?"):
+	case strings.ContainsAny(parameters, "<=>?"): // other vendor extensions
 		return false
 	}
-	return strings.ContainsRune("@ABCDEFGHIJKLMPSTXZ`abdefgmrsu", final)
+	return strings.ContainsRune(drawingFinals, final)
+}
+
+// plainParameters reports whether parameters are within the limits, and have no intermediate bytes,
+// which would change the meaning of the final byte.
+func plainParameters(parameters string) bool {
+	digits := 0 // of the current number
+	for _, r := range parameters {
+		switch {
+		case r < '0': // an intermediate byte
+			return false
+		case r <= '9':
+			digits++
+		default: // a separator or prefix
+			digits = 0
+		}
+		if digits > maxDigits {
+			return false
+		}
+	}
+	return len(parameters) <= maxSequence
+}
+
+// onlyDisplayModes reports whether every mode of a list is in modes. A leading ? applies to the
+// whole list, so "?7;25" means "?7" and "?25".
+func onlyDisplayModes(parameters string) bool {
+	list, private := strings.CutPrefix(parameters, "?")
+	for mode := range strings.SplitSeq(list, ";") {
+		if private {
+			mode = "?" + mode
+		}
+		if !modes[mode] {
+			return false
+		}
+	}
+	return true
 }

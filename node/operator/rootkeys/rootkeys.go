@@ -1,5 +1,9 @@
 // Package rootkeys rotates a fleet's root key, and replaces a lost one. The new key is written
 // to disk before it is submitted to the fleet, and an interrupted change can be retried.
+//
+// The root key signs trust.json, the list of voters. Hosts accept a new root key through the
+// "succession" in that file: a chain of keys that starts at the fleet's original one. Each link is
+// approved by the previous key (Rotate) or, if that is lost, by all voters (Replace).
 package rootkeys
 
 import (
@@ -60,6 +64,15 @@ type Change struct {
 // Key returns the new key, or zero if its file does not exist.
 func (c *Change) Key() fleet.PublicKey { return c.key.Public() }
 
+// Values of the argument create of Change.Passphrase.
+const (
+	forExistingFile = false
+	forNewFile      = true
+)
+
+// withoutForce is the argument force of voters.Change.Commit.
+const withoutForce = false
+
 // load reads trust.json and the new key's file. It reports whether that key is in effect.
 func (c *Change) load(ctx context.Context) (done bool, err error) {
 	var current fleet.GetTrustResult
@@ -76,15 +89,21 @@ func (c *Change) load(ctx context.Context) (done bool, err error) {
 	}
 	c.eligible = current.Eligible
 
-	c.file, c.key, err = identity.OpenSuccessorFile(c.Path, func() ([]byte, error) { return c.Passphrase(false) })
-	switch s := c.trust.Succession; {
-	case errors.Is(err, fs.ErrNotExist):
+	c.file, c.key, err = identity.OpenSuccessorFile(c.Path, func() ([]byte, error) { return c.Passphrase(forExistingFile) })
+	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil // the first attempt; create writes the file
-	case err != nil:
+	}
+	if err != nil {
 		return false, err
-	case s != nil && s.Key(c.first) == c.Key():
-		return true, nil
-	case c.file.Fleet != c.trust.Fleet || slices.Contains(s.Keys(c.first), c.Key()):
+	}
+
+	succession := c.trust.Succession // nil if the root key has never changed
+	if succession != nil && succession.Key(c.first) == c.Key() {
+		return true, nil // an earlier attempt was committed
+	}
+
+	// Reject the key of another fleet, and a former key of this one.
+	if c.file.Fleet != c.trust.Fleet || slices.Contains(succession.Keys(c.first), c.Key()) {
 		return false, c.errNotNew()
 	}
 	return false, nil
@@ -100,7 +119,7 @@ func (c *Change) create() error {
 		return nil
 	}
 
-	passphrase, err := c.Passphrase(true)
+	passphrase, err := c.Passphrase(forNewFile)
 	if err != nil {
 		return err
 	}
@@ -165,7 +184,7 @@ func (c *Change) commit(ctx context.Context, by identity.Approvals, inherited []
 	}
 
 	change := &voters.Change{API: c.API, File: c.file, Root: c.key, Now: c.Now, Warn: c.Warn}
-	if _, err := change.Commit(ctx, voterplan.Unchanged(c.trust), false); err != nil {
+	if _, err := change.Commit(ctx, voterplan.Unchanged(c.trust), withoutForce); err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "%w", err).
 			WithHint("keep %s, and repeat this command: the change may have been committed", c.Path)
 	}
@@ -301,6 +320,6 @@ func (c *Change) storeSecretKeys(ctx context.Context, s *identity.Succession) er
 
 // Veto cancels all confirmations of a replacement, by signing the next trust.json.
 func Veto(ctx context.Context, r *voters.Change) error {
-	_, err := r.Commit(ctx, voterplan.Unchanged(r.Trust), false)
+	_, err := r.Commit(ctx, voterplan.Unchanged(r.Trust), withoutForce)
 	return err
 }

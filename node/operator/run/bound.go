@@ -73,8 +73,8 @@ func OwnParameters(cmd *ssm.Command) map[string][]string {
 	return own
 }
 
-// refuseUnsafeCheck fails if a host could make changes, because its release ignores Check in a
-// step without the input check.
+// refuseUnsafeCheck fails if a dry run could change a host. The parameter Check asks for a dry run
+// of the whole document, but releases before 0.4.0 ignore it in steps that lack the input "check".
 func (c *Command) refuseUnsafeCheck(ctx context.Context, api *client.Client) error {
 	if c.parsed == nil || !document.AsksForCheck(c.request.Parameters) {
 		return nil

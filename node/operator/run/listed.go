@@ -10,8 +10,11 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// KeepListed undoes a script's switch to bash if one of the caller's roles lists the script's
-// exact text, because that role would deny the added line.
+// KeepListed returns a script as the user typed it, if one of their roles allows exactly that text.
+// Otherwise it returns lines unchanged, even with an error.
+//
+// The client adds a preamble to a script with bash syntax, which makes it run in bash (see
+// bashism.SwitchLines). A role that lists the permitted scripts would deny the changed text.
 func KeepListed(ctx context.Context, api *client.Client, lines []string) (kept, notes []string, err error) {
 	typed := bashism.TypedLines(lines)
 	if slices.Equal(typed, lines) || !api.Limited() {
@@ -30,6 +33,7 @@ func KeepListed(ctx context.Context, api *client.Client, lines []string) (kept, 
 	return lines, nil, nil
 }
 
+// listsScript reports whether a role has every line among the allowed values of one parameter.
 func listsScript(role fleet.HeldRole, lines []string) bool {
 	for _, rule := range role.Rules {
 		for _, document := range rule.Documents {

@@ -29,21 +29,36 @@ type Live struct {
 }
 
 type liveHost struct {
-	name    string
-	next    fleet.OutputPlace
-	older   bool
-	streams [2]liveStream
+	name     string
+	next     fleet.OutputPlace // where a restarted watch resumes
+	oldAgent bool              // the host's release has no live output
+
+	stdout, stderr liveStream
 }
 
+// liveStream keeps the end of a stream, and a hash of all of it for comparing hosts.
 type liveStream struct {
 	end   []byte
-	total uint64
+	total uint64 // bytes received
 	sum   hash.Hash
+}
+
+// add appends output, and drops all but the last keep bytes.
+func (s *liveStream) add(output []byte, keep int) {
+	s.total += uint64(len(output))
+	s.end = append(s.end, output...)
+	s.end = s.end[max(0, len(s.end)-keep):]
+	s.sum.Write(output)
+}
+
+func (s *liveStream) text() fleet.OutputText {
+	return fleet.OutputText{Text: string(s.end), Total: s.total, Truncated: uint64(len(s.end)) < s.total}
 }
 
 // Follow stops following the hosts that are not in running, and adds others up to MaxHosts.
 // changed is called after new output. Call it repeatedly, and Stop at the end.
 func (l *Live) Follow(ctx context.Context, api *client.Client, running []fleet.InvocationEvent, changed func()) {
+	// One watch request lists all followed hosts, so adding a host needs a restart, as a failure does.
 	l.mu.Lock()
 	restart := l.err != nil
 
@@ -57,16 +72,19 @@ func (l *Live) Follow(ctx context.Context, api *client.Client, running []fleet.I
 	}
 	for _, i := range running {
 		if l.hosts[i.InstanceId] == nil && len(l.hosts) < l.MaxHosts {
-			h := &liveHost{name: cmp.Or(i.Name, string(i.InstanceId)), next: fleet.OutputPlace{InstanceId: i.InstanceId}}
-			h.streams[0].sum, h.streams[1].sum = sha256.New(), sha256.New()
-			l.hosts[i.InstanceId] = h
+			l.hosts[i.InstanceId] = &liveHost{
+				name:   cmp.Or(i.Name, string(i.InstanceId)),
+				next:   fleet.OutputPlace{InstanceId: i.InstanceId},
+				stdout: liveStream{sum: sha256.New()},
+				stderr: liveStream{sum: sha256.New()},
+			}
 			restart = true
 		}
 	}
 	idle := len(l.hosts) == 0
 	l.mu.Unlock()
 
-	// Stop waits for the watch, which takes the lock.
+	// The lock must be free here: Stop waits for the watch's goroutine, which takes it.
 	if restart || idle {
 		l.Stop()
 	}
@@ -75,6 +93,7 @@ func (l *Live) Follow(ctx context.Context, api *client.Client, running []fleet.I
 	}
 }
 
+// watch starts to read the output of the followed hosts in the background, until Stop.
 func (l *Live) watch(ctx context.Context, api *client.Client, changed func()) {
 	live := new(fleet.LiveOutput)
 	l.mu.Lock()
@@ -126,14 +145,9 @@ func (l *Live) add(p *fleet.OutputPiece) {
 	}
 
 	h.next = p.Next
-	h.older = p.Older
-	for i, b := range [][]byte{p.Stdout, p.Stderr} {
-		s := &h.streams[i]
-		s.total += uint64(len(b))
-		s.end = append(s.end, b...)
-		s.end = s.end[max(0, len(s.end)-l.Keep):]
-		s.sum.Write(b)
-	}
+	h.oldAgent = p.Older
+	h.stdout.add(p.Stdout, l.Keep)
+	h.stderr.add(p.Stderr, l.Keep)
 }
 
 // Groups groups the followed hosts that have not finished in a by their output so far, the
@@ -144,23 +158,20 @@ func (l *Live) Groups(a *Answers) ([]Group, error) {
 
 	byOutput := map[string]Group{}
 	for _, id := range slices.Sorted(maps.Keys(l.hosts)) {
-		i, open := a.Open[id]
+		example, open := a.Open[id]
 		if !open {
 			continue
 		}
 
 		h := l.hosts[id]
-		key := ""
-		for n, o := range []*fleet.OutputText{&i.Stdout, &i.Stderr} {
-			s := &h.streams[n]
-			*o = fleet.OutputText{Text: string(s.end), Total: s.total, Truncated: uint64(len(s.end)) < s.total}
-			key += string(s.sum.Sum(nil))
+		example.Stdout = h.stdout.text()
+		example.Stderr = h.stderr.text()
+		if h.oldAgent {
+			example.OutputError = "the agent is too old to report output before the command ends"
 		}
-		if h.older {
-			i.OutputError = "the agent is too old to report output before the command ends"
-		}
-		key += i.OutputError
-		byOutput[key] = Group{Example: i, Hosts: append(byOutput[key].Hosts, h.name)}
+
+		key := string(h.stdout.sum.Sum(nil)) + string(h.stderr.sum.Sum(nil)) + example.OutputError
+		byOutput[key] = Group{Example: example, Hosts: append(byOutput[key].Hosts, h.name)}
 	}
 
 	for _, g := range byOutput {

@@ -78,6 +78,17 @@ const wrapperPrefix = `set -e; cat >"$0.run" <<'`
 
 // wrapScript returns a wrapper that runs script with the given arguments and standard input. A
 // wrapper works on hosts of every release, so no host can run the script without them.
+//
+// The wrapper saves the script and its input next to its own file, $0. For the script "grep $1",
+// the argument "h" and the input "hi", it is:
+//
+//	set -e; cat >"$0.run" <<'END'
+//	grep $1
+//	END
+//	chmod 700 "$0.run"; base64 -d >"$0.in" <<'END'
+//	aGk=
+//	END
+//	exec /bin/sh "$0.run" 'h' <"$0.in"
 func wrapScript(script, shell string, args []string, input []byte) ([]string, error) {
 	// The delimiter of the here-document must not occur in the script.
 	end := "END"

@@ -20,7 +20,11 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// The session list joins the commands of sessions with the summaries that voters store.
+// A session has up to two records, which this file joins by their ID:
+//
+//   - The command that opened it, and that command's invocation on the host. An emergency session
+//     has none, and an "archived" session is one whose command is no longer stored.
+//   - A summary that the host sends to the voters, with details such as how the session ended.
 
 const (
 	// Statuses of sessions that have no command.

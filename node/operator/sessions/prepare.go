@@ -1,5 +1,9 @@
 package sessions
 
+// To open a session, the client asks a voter for the host's address, and then dials the host. To
+// overlap the two, it caches the address in a file, and dials that "early" the next time, while it
+// is still connecting to the voter. A nil *earlyDial means that there is no cache.
+
 import (
 	"context"
 	"fmt"
@@ -19,7 +23,7 @@ const earlyLifetime = 3 * time.Second
 // earlyDial is a connection to the ID and address that a host had in its last session. They are
 // only a hint: the connection carries nothing unless the voter returns the same ones.
 type earlyDial struct {
-	file    string
+	file    string // the cache, with one line: "NODE-ID ADDRESS"
 	node    fleet.NodeID
 	address string
 	conn    chan *transport.Conn // closed if the dial failed, or once the connection is taken or too old
@@ -38,7 +42,10 @@ func (o *Options) Prepare(ctx context.Context, cred identity.Credential, opts *c
 	}
 
 	sum := fleet.Sum(fmt.Appendf(nil, "%s %s", cred.Fleet, host))
-	e := &earlyDial{file: filepath.Join(dir, ".hosts", fmt.Sprintf("%x", sum[:16])), conn: make(chan *transport.Conn)}
+	e := &earlyDial{
+		file: filepath.Join(dir, ".hosts", fmt.Sprintf("%x", sum[:16])),
+		conn: make(chan *transport.Conn),
+	}
 	if info, err := os.Stat(e.file); err == nil && !info.Mode().IsRegular() { // a FIFO would block
 		return
 	}
@@ -54,17 +61,21 @@ func (o *Options) Prepare(ctx context.Context, cred identity.Credential, opts *c
 		defer close(e.conn)
 		conn, err := transport.DialSession(ctx, o.Dial, e.address, cred.Fleet, e.node, o.Now)
 		if err != nil {
-			return
+			return // Open dials again, and reports the error
 		}
-
-		select {
-		case e.conn <- conn:
-			return
-		case <-ctx.Done():
-		case <-time.After(earlyLifetime):
-		}
-		_ = conn.Close() // nothing was sent
+		e.offer(ctx, conn)
 	}()
+}
+
+// offer hands conn to take, or closes it if take is not called in time.
+func (e *earlyDial) offer(ctx context.Context, conn *transport.Conn) {
+	select {
+	case e.conn <- conn:
+		return
+	case <-ctx.Done():
+	case <-time.After(earlyLifetime):
+	}
+	_ = conn.Close() // nothing was sent
 }
 
 func (e *earlyDial) matches(node *fleet.NodeView) bool {

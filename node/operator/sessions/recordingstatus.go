@@ -47,6 +47,20 @@ type HostRecording struct {
 	online bool
 }
 
+// recordingQuery reads each host's last report of its recording settings.
+const recordingQuery = "SELECT node_id, Recording, RecordingRequired, Syslog, HostAuditors, Policies FROM session_policy"
+
+// The columns of recordingQuery. Booleans are "1" or "0".
+const (
+	columnNodeID = iota
+	columnRecording
+	columnRequired
+	columnSyslog
+	columnHostAuditors
+	columnPolicies // such as "audit:3,pci:1"
+	recordingColumns
+)
+
 // RecordingStatus returns the state of the hosts that req selects, by name. If policy is
 // not empty, it returns only those that the policy covers.
 func RecordingStatus(ctx context.Context, api *client.Client, req fleet.DescribeNodesRequest, policy string) ([]HostRecording, error) {
@@ -58,9 +72,7 @@ func RecordingStatus(ctx context.Context, api *client.Client, req fleet.Describe
 	if err != nil {
 		return nil, err
 	}
-	reports, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{
-		Query: "SELECT node_id, Recording, RecordingRequired, Syslog, HostAuditors, Policies FROM session_policy", MaxRows: 100000,
-	})
+	reports, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: recordingQuery, MaxRows: 100_000})
 	if err != nil {
 		return nil, err
 	}
@@ -69,14 +81,16 @@ func RecordingStatus(ctx context.Context, api *client.Client, req fleet.Describe
 	return assessRecording(policies, nodes, reports, policy), nil
 }
 
+// assessRecording compares the policies that cover each host with those that it has reported. If
+// only names a policy, the hosts that it does not cover are left out.
 func assessRecording(policies []*RecordingPolicy, nodes []fleet.NodeView, reports *fleet.QueryInventoryResult, only string) []HostRecording {
 	rows := map[fleet.NodeID][]string{}
 	for _, row := range query.Texts(reports) {
-		rows[fleet.NodeID(row[0])] = row
+		rows[fleet.NodeID(row[columnNodeID])] = row
 	}
-	gaps := map[fleet.NodeID]string{}
+	staleReasons := map[fleet.NodeID]string{}
 	for _, u := range reports.Unknown {
-		gaps[u.InstanceId] = cmp.Or(u.Problem, "the host has no current inventory report")
+		staleReasons[u.InstanceId] = cmp.Or(u.Problem, "the host has no current inventory report")
 	}
 
 	hosts := []HostRecording{}
@@ -98,35 +112,35 @@ func assessRecording(policies []*RecordingPolicy, nodes []fleet.NodeView, report
 			}
 		}
 		if selected {
-			h.assess(rows[n.InstanceId], gaps[n.InstanceId])
+			h.setStatus(rows[n.InstanceId], staleReasons[n.InstanceId])
 			hosts = append(hosts, h)
 		}
 	}
 	return hosts
 }
 
-// assess sets the status from the host's last report, which may be nil. gap is the reason that
-// report is not current, if any.
-func (h *HostRecording) assess(row []string, gap string) {
+// setStatus fills in h from the host's row of recordingQuery, which is nil if it has none.
+// staleReason is why that row is not current, or empty if it is.
+func (h *HostRecording) setStatus(row []string, staleReason string) {
 	var on, required bool
-	if len(row) == 6 {
-		// The columns are those of the query in RecordingStatus.
-		on = row[1] == "1"
-		required = row[2] == "1"
-		h.Syslog = row[3] == "1"
-		h.HostAuditors = row[4] != "" && row[4] != "0"
-		h.Policies = append(h.Policies, strings.FieldsFunc(row[5], func(r rune) bool { return r == ',' })...)
+	if len(row) == recordingColumns {
+		on = row[columnRecording] == "1"
+		required = row[columnRequired] == "1"
+		h.Syslog = row[columnSyslog] == "1"
+		h.HostAuditors = row[columnHostAuditors] != "" && row[columnHostAuditors] != "0"
+		h.Policies = append(h.Policies, strings.FieldsFunc(row[columnPolicies], func(r rune) bool { return r == ',' })...)
 	}
 
+	// An offline host keeps its last status, unless its policies have changed since.
 	confirmed := row != nil && slices.Equal(h.Policies, h.Expected)
-	stale := h.online && gap != ""
+	stale := h.online && staleReason != ""
 	switch {
 	case !h.online && !confirmed:
 		h.Status, h.Reason = RecordingUnknown, "the host is offline"
-	case h.online && strings.HasSuffix(gap, "upgrade it"): // the agent does not report this table
+	case stale && strings.HasSuffix(staleReason, "upgrade it"): // the agent does not report this table
 		h.Status, h.Reason = RecordingNeedsUpgrade, "the agent ignores recording policies: only its fleet.yaml can turn on recording"
 	case stale || row == nil:
-		h.Status, h.Reason = RecordingUnknown, gap
+		h.Status, h.Reason = RecordingUnknown, staleReason
 	case !confirmed:
 		h.Status, h.Reason = RecordingPending, "the host has not confirmed the current policies"
 	case on:
@@ -147,11 +161,18 @@ func AwaitRecording(ctx context.Context, api *client.Client, policy string, wait
 	began := time.Now()
 	for pause := 100 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		hosts, err := RecordingStatus(ctx, api, fleet.DescribeNodesRequest{}, policy)
+		if err != nil {
+			return nil, err
+		}
+
 		waiting := slices.ContainsFunc(hosts, func(h HostRecording) bool {
 			return h.online && (h.Status == RecordingPending || h.Status == RecordingUnknown)
 		})
-		if !waiting || time.Since(began) >= wait || !sleep.For(ctx, pause) {
-			return hosts, err
+		if !waiting || time.Since(began) >= wait {
+			return hosts, nil
+		}
+		if !sleep.For(ctx, pause) {
+			return hosts, nil
 		}
 	}
 }

@@ -36,29 +36,36 @@ func (s *Session) Client(ctx context.Context, abort func(error)) (*ssh.Client, e
 	if s.Silent != nil {
 		go watched.reportSilence(ctx, s.Silent)
 	}
-	go func() {
-		// Count intervals instead of elapsed time, so that suspending this machine does not cause a timeout.
-		for sleep.For(ctx, KeepaliveInterval) && !watched.ended.Load() {
-			silence := time.Duration(watched.silent.Add(1)) * KeepaliveInterval
-			if silence > KeepaliveTimeout {
-				abort(fleet.Errorf(fleet.Unavailable, "%s has not responded for %.0f seconds", s.Host, KeepaliveTimeout.Seconds()))
-			}
-		}
-	}()
+	go s.abortOnSilence(ctx, watched, abort)
 
 	conn, channels, requests, err := s.handshake(watched)
 	if err != nil {
 		return nil, fmt.Errorf("SSH handshake with the host: %w", err)
 	}
 
-	go func() {
-		for sleep.For(ctx, KeepaliveInterval) {
-			if _, _, err := conn.SendRequest("keepalive@openssh.com", true, nil); err != nil {
-				return
-			}
-		}
-	}()
+	go sendKeepalives(ctx, conn)
 	return ssh.NewClient(conn, channels, requests), nil
+}
+
+// abortOnSilence calls abort if nothing arrives for KeepaliveTimeout. It counts intervals instead
+// of elapsed time, so that suspending this machine does not cause a timeout.
+func (s *Session) abortOnSilence(ctx context.Context, conn *watchedConn, abort func(error)) {
+	for sleep.For(ctx, KeepaliveInterval) && !conn.ended.Load() {
+		silence := time.Duration(conn.silentIntervals.Add(1)) * KeepaliveInterval
+		if silence > KeepaliveTimeout {
+			abort(fleet.Errorf(fleet.Unavailable, "%s has not responded for %.0f seconds", s.Host, KeepaliveTimeout.Seconds()))
+		}
+	}
+}
+
+// sendKeepalives makes an idle host send something in every interval.
+func sendKeepalives(ctx context.Context, conn ssh.Conn) {
+	const wantReply = true
+	for sleep.For(ctx, KeepaliveInterval) {
+		if _, _, err := conn.SendRequest("keepalive@openssh.com", wantReply, nil); err != nil {
+			return
+		}
+	}
 }
 
 func (s *Session) handshake(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request, error) {
@@ -82,23 +89,24 @@ func (s *Session) handshake(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-c
 // a keepalive can be queued behind megabytes of output.
 type watchedConn struct {
 	net.Conn
-	silent atomic.Int64 // keepalive intervals since the last read
-	quiet  atomic.Int64 // seconds since the last read, for reportSilence
-	ended  atomic.Bool  // the connection is closed; buffered output may still be draining
+	silentIntervals atomic.Int64 // since the last read; counted by abortOnSilence
+	silentSeconds   atomic.Int64 // since the last read; counted by reportSilence
+	ended           atomic.Bool  // the connection is closed; buffered output may still be draining
 }
 
 func (c *watchedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	c.silent.Store(0)
-	c.quiet.Store(0)
+	c.silentIntervals.Store(0)
+	c.silentSeconds.Store(0)
 	c.ended.Store(err != nil)
 	return n, err
 }
 
-func (c *watchedConn) reportSilence(ctx context.Context, report func(bool)) {
+// reportSilence calls report when the host has been silent for silenceWarning, and when that ends.
+func (c *watchedConn) reportSilence(ctx context.Context, report func(silent bool)) {
 	wasSilent := false
 	for sleep.For(ctx, time.Second) {
-		silence := time.Duration(c.quiet.Add(1)) * time.Second
+		silence := time.Duration(c.silentSeconds.Add(1)) * time.Second
 		silent := silence > silenceWarning && !c.ended.Load()
 		if silent != wasSilent {
 			wasSilent = silent
@@ -110,6 +118,7 @@ func (c *watchedConn) reportSilence(ctx context.Context, report func(bool)) {
 // KeepHostKey adds the host's key to a known_hosts file, unless it is there already.
 // The line is appended in one write, because many clients may run at once.
 func (s *Session) KeepHostKey(file, host string) error {
+	// The line covers the host on any port: "web1,[web1]:* ssh-ed25519 AAAA...\n".
 	line := fmt.Sprintf("%[1]s,[%[1]s]:* %[2]s", strings.ToLower(host), ssh.MarshalAuthorizedKey(s.HostKey))
 	old, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -1,4 +1,8 @@
 // Package standing reads the coverage of standing work, previews changes to it, and silences warnings.
+//
+// Standing work is stored once and keeps acting on its owner's behalf, such as a maintenance window
+// or a parameter grant. Its coverage is the hosts that it reaches. A change elsewhere, such as to
+// the owner's roles, can stop that work, or narrow it to fewer hosts.
 package standing
 
 import (
@@ -23,8 +27,8 @@ func Coverage(ctx context.Context, api *client.Client, typ, name string) ([]flee
 	return result.Coverage, err
 }
 
-// Remarks returns the warnings that a listing adds to its own report of what has stopped.
-// Older voters have none.
+// Remarks returns the coverage warnings to print below a listing of standing work. It omits what
+// the listing already shows. Older voters have none.
 func Remarks(ctx context.Context, api *client.Client, typ, name string) (warnings []fleet.Warning) {
 	all, err := Coverage(ctx, api, typ, name)
 	if err != nil && !fleet.UnknownOperation.In(err) {
@@ -63,7 +67,14 @@ func leftOutWarnings(c fleet.Coverage) (warnings []fleet.Warning) {
 	return warnings
 }
 
-// Preview returns what changes would stop or narrow. With check, it fails as they would.
+// Values of the argument check of Preview.
+const (
+	withCheck    = true
+	withoutCheck = false
+)
+
+// Preview returns the standing work that changes would stop or narrow. With check, it also returns
+// the error with which the voters would reject them. The result is not nil, even with an error.
 func Preview(ctx context.Context, api *client.Client, changes []fleet.ProposedChange, check bool) (*fleet.PreviewChangesResult, error) {
 	result := &fleet.PreviewChangesResult{Consequences: []fleet.Consequence{}}
 	if len(changes) == 0 {
@@ -76,14 +87,14 @@ func Preview(ctx context.Context, api *client.Client, changes []fleet.ProposedCh
 // would fail. It changes nothing; see client.Client.Review.
 func Rehearse(ctx context.Context, api *client.Client, do func(context.Context) error) (warnings []fleet.Warning, _ error) {
 	review := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
-		result, rejection := Preview(ctx, api, changes, true)
+		result, rejection := Preview(ctx, api, changes, withCheck)
 		warnings = SideEffects(result.Consequences)
 		if rejection == nil {
 			return nil
 		}
 
 		// Ask again without the check, to tell a rejected change from older voters that have no preview.
-		if _, err := Preview(ctx, api, changes, false); fleet.KindOf(err) == fleet.NotFound {
+		if _, err := Preview(ctx, api, changes, withoutCheck); fleet.KindOf(err) == fleet.NotFound {
 			warnings = []fleet.Warning{{Message: "cannot check what this change stops or narrows: " + err.Error()}}
 			return nil
 		}
@@ -127,8 +138,9 @@ func ParseCode(text string) (string, error) {
 	return kind.Code, nil
 }
 
-// IndirectEffects returns what removing operators does to work other than their dependents, such
-// as a window that needs their grant or approval, and what remains of theirs.
+// IndirectEffects previews the removal of operators. dependents is their own work, which the caller
+// reports itself, so only warnings about that are included. The rest of the result is about other
+// work, such as a window that needs their grant or approval.
 func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.OperatorName,
 	dependents []fleet.Dependent) ([]fleet.Consequence, error) {
 	var changes []fleet.ProposedChange
@@ -137,13 +149,14 @@ func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.Oper
 		changes = append(changes, fleet.ProposedChange{Operation: ops.DeleteOperator.Name, Body: body})
 	}
 
-	result, err := Preview(ctx, api, changes, false)
+	result, err := Preview(ctx, api, changes, withoutCheck)
 	if fleet.UnknownOperation.In(err) {
 		err = nil // older voters have no preview
 	}
 
-	return slices.DeleteFunc(result.Consequences, func(c fleet.Consequence) bool {
+	alreadyReported := func(c fleet.Consequence) bool {
 		isDependent := slices.ContainsFunc(dependents, func(d fleet.Dependent) bool { return d.Type == c.Type && d.Name == c.Name })
 		return isDependent && c.Effect != fleet.EffectWarns
-	}), err
+	}
+	return slices.DeleteFunc(result.Consequences, alreadyReported), err
 }

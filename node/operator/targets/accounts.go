@@ -1,5 +1,9 @@
 package targets
 
+// A role can limit commands and sessions to some accounts on the host, and a session to tunnels
+// (port forwarding) without a shell. This file finds the choices that remain, for front ends to
+// offer. A nil *Access is a caller who is not limited by roles.
+
 import (
 	"cmp"
 	"context"
@@ -47,41 +51,64 @@ func SessionAccounts(ctx context.Context, api *client.Client, n *fleet.NodeView)
 		return nil, err
 	}
 
-	if a == nil { // a --may list can name accounts too
-		var who fleet.GetCallerIdentityResult
-		if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
+	if a == nil {
+		a, err = accessWithoutRoles(ctx, api)
+		if err != nil {
 			return nil, err
 		}
-		a = &Access{
-			may:   policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles}),
-			voter: api.Trust().HasVoter,
-		}
-		for _, word := range who.May {
-			if _, account, ok := strings.Cut(word, ":"); ok && !slices.Contains(a.accounts, account) {
-				a.accounts = append(a.accounts, account)
-			}
-		}
 	}
 
-	noShell := func(account string) bool {
-		return a.Check(policy.Request{Operation: policy.StartSession, Account: account}, n) != nil
+	hasShell := func(account string) bool {
+		return a.Check(policy.Request{Operation: policy.StartSession, Account: account}, n) == nil
 	}
-	noTunnel := func(account string) bool { return len(a.Tunnels(account, n)) == 0 }
+	if hasShell("root") {
+		return nil, nil
+	}
+	if accounts := a.accountsWhere(hasShell); len(accounts) > 0 {
+		return accounts, nil
+	}
 
 	// Accounts that are limited to tunnels count only if none has a shell.
-	for _, denied := range []func(string) bool{noShell, noTunnel} {
-		if !denied("root") {
-			break
-		}
-		if accounts := slices.DeleteFunc(slices.Clone(a.accounts), denied); len(accounts) > 0 {
-			return accounts, nil
-		}
+	hasTunnel := func(account string) bool { return len(a.Tunnels(account, n)) > 0 }
+	if hasTunnel("root") {
+		return nil, nil
 	}
-	return nil, nil
+	return a.accountsWhere(hasTunnel), nil
 }
 
-// Shell reports whether the caller's roles allow a shell on a host, as any account. role is one
-// that would allow it after an approval: as root if possible, and only if it adds something.
+func (a *Access) accountsWhere(allowed func(account string) bool) (accounts []string) {
+	for _, account := range a.accounts {
+		if allowed(account) {
+			accounts = append(accounts, account)
+		}
+	}
+	return accounts
+}
+
+// accessWithoutRoles returns the access of a caller who is not limited by roles. Their own
+// permissions (--may) can name accounts too, as in "StartSession:deploy".
+func accessWithoutRoles(ctx context.Context, api *client.Client) (*Access, error) {
+	var caller fleet.GetCallerIdentityResult
+	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &caller); err != nil {
+		return nil, err
+	}
+
+	a := &Access{
+		may:   policy.Of(&fleet.Operator{Name: caller.Operator, May: caller.May, Held: caller.Roles}),
+		voter: api.Trust().HasVoter,
+	}
+	for _, permission := range caller.May {
+		if _, account, ok := strings.Cut(permission, ":"); ok && !slices.Contains(a.accounts, account) {
+			a.accounts = append(a.accounts, account)
+		}
+	}
+	return a, nil
+}
+
+// Shell reports whether the caller's roles allow a shell on a host, as any account.
+//
+// Unless they already allow root, it also returns a role that the caller could request from its
+// approvers: one that allows root or, if the caller has no shell at all, one for another account.
 func (a *Access) Shell(n *fleet.NodeView) (allowed bool, role string) {
 	r := policy.Request{Operation: policy.StartSession, Account: "root"}
 	if a.Check(r, n) == nil {

@@ -1,7 +1,6 @@
 package targets
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -57,6 +56,8 @@ func Search(ctx context.Context, api *client.Client, nodes []fleet.NodeView, tex
 
 func (d *Directory) search(text string) ([]fleet.NodeView, error) {
 	words := searchWords(text)
+
+	// No host can match two whole names, so read "web1 web2" as the node set "web1,web2".
 	if len(words) > 1 && d.areNames(words) {
 		words = []string{strings.Join(words, ",")}
 	}
@@ -77,6 +78,8 @@ func (d *Directory) search(text string) ([]fleet.NodeView, error) {
 	return found, nil
 }
 
+// searchWords splits text at spaces, except in quotes and around commas and equal signs. For
+// example, `role = web "rack 7"` has the words `role=web` and `rack 7`.
 func searchWords(text string) []string {
 	quoted := false
 	fields := strings.FieldsFunc(text, func(r rune) bool {
@@ -120,30 +123,57 @@ func (d *Directory) areNames(words []string) bool {
 	return len(names) == 0
 }
 
+// matcher returns the test for one word of a search.
 func (d *Directory) matcher(word string) (func(fleet.NodeView) bool, error) {
 	switch {
 	case strings.Contains(word, "="):
-		if !strings.HasSuffix(word, "!=") {
-			word = strings.TrimSuffix(word, "=") // the value is still being typed
-		}
-		with, without, err := ParseLabels([]string{word})
-		return func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, with) && !HasAny(n, without) }, err
-
+		return labelMatcher(word)
 	case nodeset.IsExpression(word):
-		if d.byNameOrID == nil {
-			d.index()
-		}
-		ids, missing, err := d.ids(cmp.Or(strings.TrimSuffix(word, ","), word), nil) // "web1," is a list that is being typed
-		if len(missing) > 0 {
-			d.notes = append(d.notes, fmt.Sprintf("no such hosts: %.200s", nodeset.Fold(missing)))
-		}
-		slices.Sort(ids)
-		return func(n fleet.NodeView) bool {
-			_, ok := slices.BinarySearch(ids, string(n.InstanceId))
-			return ok
-		}, err
+		return d.nodeSetMatcher(word)
+	default:
+		return textMatcher(word), nil
+	}
+}
+
+func labelMatcher(selector string) (func(fleet.NodeView) bool, error) {
+	// In "role=", the user has not typed the value yet, so match every host that has the key.
+	if !strings.HasSuffix(selector, "!=") {
+		selector = strings.TrimSuffix(selector, "=")
 	}
 
+	with, without, err := ParseLabels([]string{selector})
+	if err != nil {
+		return nil, err
+	}
+	return func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, with) && !HasAny(n, without) }, nil
+}
+
+// nodeSetMatcher also adds a note to d about the names that no host has.
+func (d *Directory) nodeSetMatcher(set string) (func(fleet.NodeView) bool, error) {
+	if d.byNameOrID == nil {
+		d.index()
+	}
+
+	// In "web1,", the user has not typed the next name yet.
+	if set != "," {
+		set = strings.TrimSuffix(set, ",")
+	}
+	ids, missing, err := d.ids(set, nil)
+	if err != nil {
+		return nil, err
+	}
+	if len(missing) > 0 {
+		d.notes = append(d.notes, fmt.Sprintf("no such hosts: %.200s", nodeset.Fold(missing)))
+	}
+
+	slices.Sort(ids)
+	return func(n fleet.NodeView) bool {
+		_, ok := slices.BinarySearch(ids, string(n.InstanceId))
+		return ok
+	}, nil
+}
+
+func textMatcher(word string) func(fleet.NodeView) bool {
 	word = strings.ToLower(word)
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), word) }
 	return func(n fleet.NodeView) bool {
@@ -158,5 +188,5 @@ func (d *Directory) matcher(word string) (func(fleet.NodeView) bool, error) {
 		byAddress := strings.ContainsAny(word, ".:") && has(n.Address)
 		byID := strings.HasPrefix(word, "mi-") && strings.HasPrefix(string(n.InstanceId), word)
 		return has(n.Name) || byAddress || byID
-	}, nil
+	}
 }

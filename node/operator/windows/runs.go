@@ -16,17 +16,25 @@ func findRun(ctx context.Context, api *client.Client, id string) (*fleet.Executi
 	return executions.Find(ctx, api, id, "list the full IDs with: fleet window history -o name")
 }
 
-// allHistory returns the newest runs of all windows and rollouts. It filters out other
-// execution types, so it may have to read more than limit executions.
+// noLimit is the limit that selects all runs.
+const noLimit = 0
+
+// allHistory returns the newest runs of all windows and rollouts. A request can select only one
+// type of execution, so it reads all types and drops the others. If too few are left, it starts
+// again with a larger request. An error is returned together with any runs that were read.
 func allHistory(ctx context.Context, api *client.Client, limit int) ([]fleet.ExecutionView, error) {
-	for asked := limit; ; asked *= 8 {
+	const growth = 8
+	otherType := func(r fleet.ExecutionView) bool { return r.Type != fleet.WindowType && r.Type != fleet.RolloutType }
+
+	for asked := limit; ; asked *= growth {
 		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{}, asked)
-		complete := asked == 0 || len(runs) < asked
-		runs = slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return r.Type != fleet.WindowType && r.Type != fleet.RolloutType })
+		noMore := asked == noLimit || len(runs) < asked
+
+		runs = slices.DeleteFunc(runs, otherType)
 		if limit > 0 && len(runs) >= limit {
 			return runs[:limit], err
 		}
-		if complete {
+		if noMore {
 			return runs, err
 		}
 	}
@@ -38,9 +46,9 @@ func Current(ctx context.Context, api *client.Client, nameOrID string) (*fleet.E
 	if run, err := Runs.FindRun(ctx, api, nameOrID); run != nil || err != nil {
 		return run, err
 	}
-	runs, err := Runs.History(ctx, api, nameOrID, 0)
+	runs, err := Runs.History(ctx, api, nameOrID, noLimit)
 	if len(runs) == 0 {
-		return nil, err
+		return nil, err // nil if the window has never run
 	}
 
 	if open := slices.IndexFunc(runs, func(r fleet.ExecutionView) bool { return !r.Status.Final() }); open >= 0 {
@@ -58,8 +66,8 @@ func Start(ctx context.Context, api *client.Client, name string, ignoreFreeze bo
 		IgnoreFreeze: ignoreFreeze,
 	})
 	if fleet.KindOf(err) == fleet.NotFound {
-		if _, missing := State(ctx, api, name); fleet.KindOf(missing) == fleet.NotFound {
-			err = missing // this error suggests a similar name
+		if _, stateErr := State(ctx, api, name); fleet.KindOf(stateErr) == fleet.NotFound {
+			err = stateErr // this error suggests a similar name
 		}
 	}
 	return id, err
