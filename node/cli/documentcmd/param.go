@@ -41,7 +41,7 @@ var parameters = &defverbs.Noun{
 		if !opt.Exposed.Get(c) {
 			return all, nil
 		}
-		exposure, err := params.Exposed(c.Context, api, all)
+		exposure, err := params.FindExposure(c.Context, api, all)
 		env.WarningLines(exposure.Warnings)
 		return exposure.Versions, err
 	},

@@ -56,7 +56,7 @@ func secretKeyStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error 
 		}
 	}
 
-	exposure, err := params.Exposed(c.Context, api, all.Definitions)
+	exposure, err := params.FindExposure(c.Context, api, all.Definitions)
 	if err != nil {
 		return err
 	}

@@ -26,9 +26,15 @@ type Exposure struct {
 	Warnings []fleet.Warning // why Versions may be incomplete
 }
 
-// Exposed finds the versions of the given secrets that a former voter could decrypt, or that
+// Exposed is like FindExposure, but without the warnings.
+func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView) (fleet.DescribeSecretKeyResult, []fleet.DefinitionView, error) {
+	e, err := FindExposure(ctx, api, all)
+	return e.Key, e.Versions, err
+}
+
+// FindExposure finds the versions of the given secrets that a former voter could decrypt, or that
 // repeat the value of such a version. It considers only versions that are in use or have a label.
-func Exposed(ctx context.Context, api *client.Client, all []fleet.DefinitionView) (Exposure, error) {
+func FindExposure(ctx context.Context, api *client.Client, all []fleet.DefinitionView) (Exposure, error) {
 	e := Exposure{Versions: []fleet.DefinitionView{}}
 	if err := ops.DescribeSecretKey.Call(ctx, api, fleet.DescribeSecretKeyRequest{}, &e.Key); err != nil {
 		return e, err
