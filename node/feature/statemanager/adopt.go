@@ -1,7 +1,15 @@
 package statemanager
 
-// This file fetches a host's list of associations from the voters. A digest in a heartbeat
-// reply is only a hint.
+// This file keeps a host's list of associations up to date.
+//
+// The list decides what runs as root, so the host does not take it from a single voter. Each
+// heartbeat reply carries a digest of the list that the voter has for this host. A different digest
+// only prompts an update: the host asks the voters in turn, and adopts the list that k of them
+// return. In comments, k is that trust threshold, Trust().K.
+//
+// A voter "confirms" the host's list if it reports the same one, and otherwise "dissents". An
+// update that fails or finds the voters divided starts a "dispute", which becomes a warning if it
+// lasts. Heartbeats go to only two voters, so a periodic "audit" also asks one of the others.
 
 import (
 	"cmp"
@@ -23,8 +31,11 @@ import (
 )
 
 const (
-	warnAfter  = 2 * time.Minute
+	warnAfter  = 2 * time.Minute // how long a dispute lasts before it is reported
 	auditEvery = 30 * time.Minute
+
+	// A voter counts as unpolled if it last answered this long before the others confirmed the list.
+	unpolledAfter = warnAfter / 4
 
 	// These pauses follow each attempt, to limit the work that a malicious voter can cause.
 	pauseAfterChange = 100 * time.Millisecond
@@ -73,7 +84,10 @@ func (k *Reconciler) ObserveDigest(voter fleet.NodeID, digest *fleet.Digest) {
 // k voters have confirmed this one since the dispute began.
 func (k *Reconciler) settleDisputeLocked() {
 	maps.DeleteFunc(k.dissent, func(_ fleet.NodeID, at time.Time) bool { return k.host.Now().Sub(at) > warnAfter })
-	if !k.disputed.IsZero() && len(k.dissent) == 0 && k.confirmedLocked().After(k.disputed) {
+	if k.disputed.IsZero() || len(k.dissent) > 0 {
+		return
+	}
+	if k.confirmedLocked().After(k.disputed) {
 		k.disputed, k.dispute = time.Time{}, nil
 	}
 }
@@ -84,6 +98,8 @@ func (k *Reconciler) confirmedLocked() time.Time {
 	for _, voter := range k.host.Voters() {
 		times = append(times, k.confirmed[voter])
 	}
+
+	// With the newest first, the k-th time is the oldest confirmation that is needed.
 	slices.SortFunc(times, func(a, b time.Time) int { return b.Compare(a) })
 	if need := k.host.Trust().K; need > 0 && need <= len(times) {
 		return times[need-1]
@@ -157,29 +173,32 @@ func (k *Reconciler) recordDispute(ctx context.Context, err error) {
 
 // auditUnpolledVoter makes the next update query a voter that this host sends no heartbeats
 // to, if there is one. The two that get heartbeats could be a compromised leader and a voter
-// that it keeps out of date.
+// that it keeps out of date. It reports whether an update is needed.
 func (k *Reconciler) auditUnpolledVoter() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
 	now := k.host.Now()
 	confirmed := k.confirmedLocked()
-	if k.digest == association.Unused || now.Sub(confirmed) > warnAfter {
+	if k.digest == association.Unused { // the fleet does not use associations
+		return false
+	}
+	if now.Sub(confirmed) > warnAfter { // there is no recent confirmation to cross-check
 		return false
 	}
 
-	// A voter counts as unpolled if it last answered well before the others confirmed the list.
-	// Marking it as dissenting puts it first in rankedVoters.
-	silent := slices.DeleteFunc(slices.Clone(k.host.Voters()), func(v fleet.NodeID) bool {
-		return confirmed.Sub(k.answered[v]) < warnAfter/4
-	})
-	for _, voter := range silent {
-		k.dissent[voter] = now
+	found := false
+	for _, voter := range k.host.Voters() {
+		if confirmed.Sub(k.answered[voter]) >= unpolledAfter {
+			k.dissent[voter] = now // puts it first in rankedVoters
+			found = true
+		}
 	}
-	return len(silent) > 0
+	return found
 }
 
-// update adopts the list that k voters return, with its jobs.
+// update adopts the list that k voters return, with its jobs. If another voter returned a different
+// list, update still adopts the agreed one, but returns errDelayed.
 func (k *Reconciler) update(ctx context.Context) error {
 	k.mu.Lock()
 	held := k.list // only this goroutine replaces it
@@ -290,10 +309,12 @@ func (k *Reconciler) fetchList(ctx context.Context, voter fleet.NodeID, held *as
 	}
 
 	list, err := association.ParseList(resp.List)
-	now, _ := k.host.FleetTime()
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
+	}
+
+	now, _ := k.host.FleetTime() // Older accepts an unknown time
+	switch {
 	case list.Fleet != k.host.Fleet() || list.Node != k.host.ID():
 		return nil, errors.New("received the association list of another host")
 	case list.Older(held, now) || list.Unpauses(held, resp.Applied):
@@ -322,28 +343,36 @@ func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, vote
 			return failure
 		}
 
-		before := len(missing)
 		resp, err := rpc.MethodJobs.Call(ctx, k.host.RPC(), rpc.QuorumHost(voters[0]), &rpc.JobsRequest{Digests: missing})
 		if err != nil {
 			failure = err
 			voters = voters[1:]
 			continue
 		}
-		for _, job := range resp.Jobs {
-			if i := slices.Index(missing, fleet.Sum(job)); i >= 0 {
-				if err := k.files.write(jobFile(missing[i]), job); err != nil {
-					k.log.Warn("failed to store an association's document", "err", err)
-				}
-				missing = slices.Delete(missing, i, i+1)
-			}
-		}
 
 		// A response has a size limit, so a voter is asked again as long as it sends something.
+		before := len(missing)
+		missing = k.storeJobs(resp.Jobs, missing)
 		if len(missing) == before {
 			voters = voters[1:]
 		}
 	}
 	return nil
+}
+
+// storeJobs writes the jobs whose digests are in missing, and returns missing without those digests.
+func (k *Reconciler) storeJobs(jobs [][]byte, missing []fleet.Digest) []fleet.Digest {
+	for _, job := range jobs {
+		i := slices.Index(missing, fleet.Sum(job))
+		if i < 0 {
+			continue
+		}
+		if err := k.files.write(jobFile(missing[i]), job); err != nil {
+			k.log.Warn("failed to store an association's document", "err", err)
+		}
+		missing = slices.Delete(missing, i, i+1)
+	}
+	return missing
 }
 
 // useLocked makes list the current list.
@@ -355,8 +384,8 @@ func (k *Reconciler) useLocked(list *association.List) {
 
 	k.timetables = map[string]timetable{}
 	for _, a := range list.Assignments {
-		t, same := known[a.Name]
-		if !same || t.revision != a.Revision {
+		t, found := known[a.Name]
+		if !found || t.revision != a.Revision {
 			t = timetable{revision: a.Revision, since: now}
 			t.Timetable, t.err = association.TimetableOf(a.Schedule, scheduleOrigin)
 		}
@@ -364,9 +393,7 @@ func (k *Reconciler) useLocked(list *association.List) {
 	}
 }
 
-// forgetLocked drops the records that the list no longer needs, and returns the files to keep.
-// A rollout reaches a host before the list does, so its record stays. After an outage of the
-// voters, the association can become active much later than RolloutTime.
+// forgetLocked drops the run records that the current list no longer needs, and returns the files to keep.
 func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 	for _, a := range k.list.Assignments {
 		keep = append(keep, jobFile(a.Job))
@@ -374,12 +401,16 @@ func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 
 	for name, r := range k.records {
 		last := r.last()
+
+		// A new association first runs through its rollout, and enters the list only once that has
+		// passed. Its record must wait for that, which can take long if the voters have an outage.
 		mayPrecedeList := last != nil && (last.Rollout || last.Inherited != 0)
 		awaited := mayPrecedeList && previous.Find(name) == nil && k.mayBeRecent(last.Sent, last.Inherited)
+
 		switch {
-		case last != nil && last.open():
+		case last != nil && last.open(): // the run is in progress
 			keep = append(keep, recordFile(name), jobFile(last.Job))
-		case r.Lost != nil && k.mayBeRecent(r.Lost.At):
+		case r.Lost != nil && k.mayBeRecent(r.Lost.At): // the association may come back; see lost.go
 			keep = append(keep, recordFile(name), jobFile(r.Lost.Job))
 		case k.list.Find(name) != nil || awaited:
 			keep = append(keep, recordFile(name))
@@ -391,7 +422,7 @@ func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 }
 
 // mayBeRecent reports whether one of the stamps is less than keepLost from fleet time, or fleet time is
-// unknown. By the host's clock, a change of the time would drop a record and repeat its run.
+// unknown. It avoids the host's clock: setting that could drop a record, and so repeat its run.
 func (k *Reconciler) mayBeRecent(stamps ...int64) bool {
 	now, known := k.host.FleetTime()
 	return !known || slices.ContainsFunc(stamps, func(at int64) bool { return now.Sub(time.Unix(0, at)).Abs() < keepLost })

@@ -1,6 +1,11 @@
 package statemanager
 
-// This file computes when an association runs next.
+// This file computes when an association runs next on this host.
+//
+// The voters assign the host one revision of each association, which it runs on its own schedule.
+// A new revision first arrives as the command of a rollout, and is assigned only if that rollout
+// passes. So the host's most recent run ("last") can differ from its last finished run of the
+// assigned revision ("own").
 
 import (
 	"slices"
@@ -54,6 +59,9 @@ type situation struct {
 func (s *situation) plan() (next time.Time, unknown string) {
 	last := s.record.last()            // of any revision, and perhaps still in progress
 	own := s.record.lastOf(s.Revision) // the last finished run of the assigned revision
+
+	// In these cases, the host starts no run itself. VotersInstall is not a fault: it marks a patch
+	// installation, which only the voters start.
 	switch {
 	case s.Problem != "" && s.Problem != association.VotersInstall:
 		return time.Time{}, s.Problem
@@ -71,6 +79,7 @@ func (s *situation) plan() (next time.Time, unknown string) {
 
 	needsResult := own == nil || own.Retry
 	checkFailed := !s.timetable.checkFailed.IsZero() && !s.timetable.checkFailed.After(s.now)
+	ranOtherRevision := last != nil && last.Revision != s.Revision
 	switch {
 	case s.Schedule.OnlyAtCron:
 		return s.atCron(own)
@@ -80,9 +89,9 @@ func (s *situation) plan() (next time.Time, unknown string) {
 		return s.now, "it has not run yet"
 	case s.Schedule.Expression == fleet.ScheduleBoot && own.Boot != s.boot:
 		return s.now, "it has not run since the host booted"
-	case s.Schedule.Expression == fleet.ScheduleOnce && s.record.Lost != nil && last.Revision != s.Revision:
+	case s.Schedule.Expression == fleet.ScheduleOnce && s.record.Lost != nil && ranOtherRevision:
 		return time.Time{}, "the version that the host last ran was lost in a restore; store it again, or apply this version with fleet state run"
-	case s.Schedule.Recurs() && last.Revision != s.Revision:
+	case s.Schedule.Recurs() && ranOtherRevision:
 		return s.now, "the host is undoing a change that was not activated"
 	case s.inFuture(own) && (own.Retry || s.Schedule.Recurs()):
 		return s.afterClockChange(own), ""
@@ -97,9 +106,13 @@ func (s *situation) planAfter(own *run) (next time.Time, unknown string) {
 		next = s.timetable.Next(s.host, s.Name, own.ended())
 	}
 
-	if retry := own.ended().Add(retryAfter); own.Retry && (next.IsZero() || retry.Before(next)) {
-		next = retry
+	if own.Retry {
+		retry := own.ended().Add(retryAfter)
+		if next.IsZero() || retry.Before(next) {
+			next = retry
+		}
 	}
+
 	if !next.IsZero() && s.now.Sub(next) > lateAfter {
 		unknown = "a scheduled run is overdue"
 	}
@@ -111,8 +124,11 @@ func (s *situation) inFuture(r *run) bool { return r.ended().After(s.now.Add(lat
 
 // afterClockChange plans from the last run that is not in the future.
 func (s *situation) afterClockChange(own *run) time.Time {
+	if own.Retry {
+		return s.now
+	}
 	for _, r := range slices.Backward(s.record.Runs) {
-		if !own.Retry && r.Revision == s.Revision && !r.open() && !s.inFuture(&r) {
+		if r.Revision == s.Revision && !r.open() && !s.inFuture(&r) {
 			return s.timetable.Next(s.host, s.Name, r.ended())
 		}
 	}
@@ -134,17 +150,20 @@ func (s *situation) missedInstall(own *run) string {
 }
 
 // suspendedUntil returns the end of the suspension caused by a run of another revision, or zero.
+// Running the assigned revision during a rollout would undo the change that is being rolled out.
 func (s *situation) suspendedUntil(last *run) time.Time {
 	if last == nil || !last.Rollout || last.Revision == s.Revision {
 		return time.Time{}
 	}
-	if last.Sent <= s.Settled || s.inFuture(last) {
+	rolloutEnded := last.Sent <= s.Settled // Settled is when the association's last rollout ended
+	if rolloutEnded || s.inFuture(last) {
 		return time.Time{}
 	}
 	if last.Epoch < s.epoch { // a restored fleet does not continue that rollout
 		return time.Time{}
 	}
 
+	// Each confirmation of the unchanged list extends the wait, for as long as a rollout can take.
 	until := last.ended()
 	if s.confirmed.After(until) {
 		until = s.confirmed
@@ -157,6 +176,7 @@ func (s *situation) suspendedUntil(last *run) time.Time {
 
 // atCron plans the next scheduled run, without catching up on missed ones.
 func (s *situation) atCron(own *run) (next time.Time, unknown string) {
+	// Search from when the host learned of the revision, but skip the times that count as missed.
 	from := s.timetable.since
 	earliest, latest := s.now.Add(-lateAfter), s.now.Add(lateAfter)
 	if from.Before(earliest) || from.After(latest) { // from is in the future if the clock was set back
@@ -164,11 +184,16 @@ func (s *situation) atCron(own *run) (next time.Time, unknown string) {
 	}
 
 	if own == nil {
-		unknown = "its first scheduled time has not come"
-	} else if due := s.timetable.Next(s.host, s.Name, own.ended()); !due.IsZero() && !due.After(from) {
+		return s.timetable.Next(s.host, s.Name, from), "its first scheduled time has not come"
+	}
+
+	lastEnd := own.ended()
+	due := s.timetable.Next(s.host, s.Name, lastEnd)
+	switch {
+	case !due.IsZero() && !due.After(from):
 		unknown = "the host missed the last scheduled run"
-	} else if own.ended().After(from) && !own.ended().After(latest) {
-		from = own.ended()
+	case lastEnd.After(from) && !lastEnd.After(latest):
+		from = lastEnd // do not repeat the run that has just ended
 	}
 	return s.timetable.Next(s.host, s.Name, from), unknown
 }

@@ -1,8 +1,16 @@
 package statemanager
 
-// Restoring the fleet from a backup can lose a "once" association that this host has already
-// run. If an operator recreates the association, it gets a new revision, but the host must not
-// run the same job again.
+// A "once" association must not run twice on a host. The host normally ensures that by looking
+// for a run of the assigned revision in its record. Restoring the fleet from a backup, which the
+// host sees as a later epoch, defeats that check in three ways:
+//
+//   - The backup predates the association. An operator creates it again, and it gets a new
+//     revision. markLost remembers the job that ran, and inheritLost credits that run to the new
+//     revision if its job is the same.
+//   - The backup predates the end of a rollout, which therefore starts again. ranBeforeRestore
+//     recognizes the repeated command.
+//   - The backup predates the association's removal, so it comes back after the host has deleted
+//     its record. trackDropped keeps a copy of the run for that case.
 
 import (
 	"cmp"
@@ -47,7 +55,7 @@ func (k *Reconciler) markLost(next *association.List) {
 				continue
 			}
 
-			if now := next.Find(a.Name); now == nil || now.Revision != a.Revision {
+			if successor := next.Find(a.Name); successor == nil || successor.Revision != a.Revision {
 				r.Lost = &lostRun{Job: a.Job, At: k.stamp()}
 				changed = append(changed, r)
 			}
@@ -58,21 +66,9 @@ func (k *Reconciler) markLost(next *association.List) {
 
 // inheritLost credits a run that markLost marked to a new revision with the same job, so that
 // the job does not run again. It reports whether it found such a run.
-func (k *Reconciler) inheritLost(name, revision string, version uint32, same func(job fleet.Digest) bool) bool {
-	k.mu.Lock()
-	r := k.records[name]
-	own := r.lastOf(revision)
-	marked := r.last() != nil && r.Lost != nil
-	ranEarlier := own != nil && own != r.last()
-	if !marked || ranEarlier {
-		k.mu.Unlock()
-		return false
-	}
-	job := r.Lost.Job
-	last := *r.last()
-	k.mu.Unlock()
-
-	if !same(job) {
+func (k *Reconciler) inheritLost(name, revision string, version uint32, sameJob func(fleet.Digest) bool) bool {
+	last, job, found := k.findLostRun(name, revision)
+	if !found || !sameJob(job) {
 		return false
 	}
 
@@ -85,35 +81,43 @@ func (k *Reconciler) inheritLost(name, revision string, version uint32, same fun
 	return true
 }
 
-// ranBeforeRestore is inheritLost for the command of a rollout. It also recognizes a rollout that
-// starts again after a restore, before its revision became active.
+// findLostRun returns a copy of an association's last run and its job, if markLost has marked it.
+// It finds nothing if the revision has an earlier run of its own.
+func (k *Reconciler) findLostRun(name, revision string) (_ run, job fleet.Digest, found bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	r := k.records[name]
+	last := r.last()
+	if last == nil || r.Lost == nil {
+		return run{}, fleet.Digest{}, false
+	}
+	if own := r.lastOf(revision); own != nil && own != last {
+		return run{}, fleet.Digest{}, false
+	}
+	return *last, r.Lost.Job, true
+}
+
+// ranBeforeRestore reports whether the host already ran the job of a rollout's command before a
+// restore, and if so credits that run to the rollout. mark names the association and revision
+// that the command rolls out.
 func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, parameters map[string][]string) bool {
 	k.mu.Lock()
-	last := k.records[mark.Name].last()
-	active := k.list.Find(mark.Name)
-	rolledOutEarlier := last != nil && last.Rollout && last.Epoch < t.Epoch && last.Revision == mark.Revision
-	becameActive := active != nil && active.Revision == mark.Revision
-	if rolledOutEarlier && last.succeeded() && !becameActive {
-		credited := *last
-		k.mu.Unlock()
+	repeated := k.repeatedRolloutLocked(mark, t.Epoch)
+	next := k.expectedListLocked(mark, t.Epoch)
+	k.mu.Unlock()
 
+	if repeated != nil {
 		// The run counts for this rollout only.
-		credited.Epoch = t.Epoch
-		credited.Sent = t.Created
-		if err := k.store(mark.Name, credited); err != nil {
+		repeated.Epoch = t.Epoch
+		repeated.Sent = t.Created
+		if err := k.store(mark.Name, *repeated); err != nil {
 			k.log.Warn("failed to record association run", "association", mark.Name, "err", err)
 		}
 		return true
 	}
 
-	// The rollout can arrive before the first list of its epoch. So markLost gets a stand-in for that
-	// list: the current one, without the revision that the rollout replaces.
-	remaining := slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
-		return a.Name == mark.Name && a.Revision != mark.Revision
-	})
-	next := &association.List{Epoch: t.Epoch, Assignments: remaining}
-	k.mu.Unlock()
-
+	// The rollout can arrive before the first list of its epoch, so the run may not be marked yet.
 	k.disk.RLock()
 	k.markLost(next)
 	k.disk.RUnlock()
@@ -131,6 +135,31 @@ func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, p
 	})
 }
 
+// repeatedRolloutLocked returns a copy of the last run if it successfully rolled out the same
+// revision in an earlier epoch, and that revision is not active. Otherwise it returns nil.
+func (k *Reconciler) repeatedRolloutLocked(mark association.Mark, epoch uint32) *run {
+	last := k.records[mark.Name].last()
+	if last == nil || !last.Rollout || !last.succeeded() {
+		return nil
+	}
+	if last.Epoch >= epoch || last.Revision != mark.Revision {
+		return nil
+	}
+	if active := k.list.Find(mark.Name); active != nil && active.Revision == mark.Revision {
+		return nil
+	}
+	return new(*last)
+}
+
+// expectedListLocked returns a stand-in for the list of a rollout's epoch: the current one,
+// without the revision that the rollout replaces.
+func (k *Reconciler) expectedListLocked(mark association.Mark, epoch uint32) *association.List {
+	remaining := slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
+		return a.Name == mark.Name && a.Revision != mark.Revision
+	})
+	return &association.List{Epoch: epoch, Assignments: remaining}
+}
+
 // droppedPrefix is the name prefix of records that keep the last run of a "once" association
 // after it is unassigned, in case a restore brings the association back. The names cannot
 // collide, because association names contain no slash.
@@ -144,9 +173,14 @@ func (k *Reconciler) trackDropped(next *association.List) {
 		for _, a := range k.list.Assignments {
 			own := k.records[a.Name].lastOf(a.Revision)
 			if own != nil && a.Schedule.Expression == fleet.ScheduleOnce && next.Find(a.Name) == nil {
-				r := &record{Format: recordFormat, Name: droppedPrefix + a.Name, Runs: []run{*own}, Lost: &lostRun{At: k.stamp()}}
-				r.Runs[0].Output = ""
-				changed = append(changed, r)
+				saved := *own
+				saved.Output = ""
+				changed = append(changed, &record{
+					Format: recordFormat,
+					Name:   droppedPrefix + a.Name,
+					Runs:   []run{saved},
+					Lost:   &lostRun{At: k.stamp()}, // keeps the record for keepLost
+				})
 			}
 		}
 

@@ -44,14 +44,16 @@ func (r receipt) sign(key identity.PrivateKey) []byte {
 
 func parseReceipt(b []byte, key fleet.PublicKey) (r receipt, err error) {
 	payload, signature, err := identity.DecodeSigned(b, maxReceipt, "run receipt", &r)
-	switch {
-	case err != nil:
-	case r.Format != receiptFormat:
-		err = fleet.Errorf(fleet.Invalid, "the run receipt has format %d; this release supports format %d", r.Format, receiptFormat)
-	case !identity.Verify(key, identity.UseOnceRun, payload, signature):
-		err = fleet.Errorf(fleet.Invalid, "the run receipt has an invalid signature")
+	if err != nil {
+		return r, err
 	}
-	return r, err
+	if r.Format != receiptFormat {
+		return r, fleet.Errorf(fleet.Invalid, "the run receipt has format %d; this release supports format %d", r.Format, receiptFormat)
+	}
+	if !identity.Verify(key, identity.UseOnceRun, payload, signature) {
+		return r, fleet.Errorf(fleet.Invalid, "the run receipt has an invalid signature")
+	}
+	return r, nil
 }
 
 // receipts returns the runs that the voters should store. A rollout does not include its
@@ -61,10 +63,12 @@ func (k *Reconciler) receipts() (all []receipt) {
 	defer k.mu.Unlock()
 
 	for _, name := range slices.Sorted(maps.Keys(k.records)) {
-		if strings.HasPrefix(name, droppedPrefix) {
+		if strings.HasPrefix(name, droppedPrefix) { // a saved copy, for an association that is no longer assigned
 			continue
 		}
 
+		// Two runs can need a receipt: the newest, whose revision may become active, and the last of
+		// the assigned revision. They are usually the same run, which Compact then lists once.
 		runs := []*run{k.records[name].last()}
 		if a := k.list.Find(name); a != nil {
 			if a.Schedule.Expression != fleet.ScheduleOnce {
@@ -77,14 +81,16 @@ func (k *Reconciler) receipts() (all []receipt) {
 			if r != nil && !r.open() && !r.Retry {
 				summary := r.AssociationRun
 				summary.Changes, summary.Output = nil, ""
-				all = append(all, receipt{receiptFormat, name, r.Revision, summary})
+				all = append(all, receipt{Format: receiptFormat, Name: name, Revision: r.Revision, Run: summary})
 			}
 		}
 	}
 	return all
 }
 
-// sendReceipts keeps the voters' receipts up to date.
+// sendReceipts keeps the voters' receipts up to date. Each request has all current receipts, and
+// names the associations whose receipts the voter should drop. The scheduler signals k.send on each
+// of its passes, so retries need no timer of their own.
 func (k *Reconciler) sendReceipts(ctx context.Context) {
 	var version string         // identifies the receipts and the trust bundle
 	var pending []fleet.NodeID // voters that have not acknowledged this version
@@ -100,12 +106,15 @@ func (k *Reconciler) sendReceipts(ctx context.Context) {
 		// Send to all voters again whenever the receipts or the trust bundle change.
 		all := k.receipts()
 		trust := k.host.Trust()
-		if v := fmt.Sprint(trust.Epoch, trust.Version, fleet.Sum(wire.MustMarshal(all))); v != version {
-			version = v
+		current := fmt.Sprint(trust.Epoch, trust.Version, fleet.Sum(wire.MustMarshal(all)))
+		if current != version {
+			version = current
 			pending = slices.Clone(k.host.Voters())
 			retryAt = time.Time{}
 		}
-		if len(all)+len(sent) == 0 || len(pending) == 0 || time.Now().Before(retryAt) {
+
+		nothingToSend := len(all) == 0 && len(sent) == 0
+		if nothingToSend || len(pending) == 0 || time.Now().Before(retryAt) {
 			continue
 		}
 
@@ -119,8 +128,10 @@ func (k *Reconciler) sendReceipts(ctx context.Context) {
 		replies := k.exchangeReceipts(ctx, pending, req)
 		pending = slices.DeleteFunc(pending, func(voter fleet.NodeID) bool { return replies[voter] != nil })
 		retryAt = time.Now().Add(resendAfter)
-		if len(pending) == 0 {
-			maps.DeleteFunc(sent, func(name string, _ bool) bool { return slices.Contains(req.Drop, name) })
+		if len(pending) == 0 { // every voter has dropped these
+			for _, name := range req.Drop {
+				delete(sent, name)
+			}
 		}
 	}
 }
@@ -134,7 +145,8 @@ func (k *Reconciler) unassigned(names map[string]bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool { return k.records[name] != nil })
 }
 
-// exchangeReceipts returns the reply of each voter that responds: nil if it is too old for the method.
+// exchangeReceipts sends a request to the voters concurrently, and returns their replies. A voter that
+// fails has no entry. One whose release lacks the method, and so has no receipts, has a nil entry.
 func (k *Reconciler) exchangeReceipts(ctx context.Context, voters []fleet.NodeID, req *rpc.OnceRunsRequest) map[fleet.NodeID]*rpc.OnceRunsResponse {
 	var mu sync.Mutex // guards replies
 	replies := map[fleet.NodeID]*rpc.OnceRunsResponse{}
@@ -162,7 +174,10 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 	if a.Schedule.Expression != fleet.ScheduleOnce {
 		return true
 	}
-	if k.inheritLost(name, a.Revision, a.Version, func(job fleet.Digest) bool { return job == a.Job }) {
+
+	// The same job may have run under a revision that was lost in a restore.
+	sameJob := func(job fleet.Digest) bool { return job == a.Job }
+	if k.inheritLost(name, a.Revision, a.Version, sameJob) {
 		return false
 	}
 
@@ -175,6 +190,7 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 		return false
 	}
 
+	// If the answer is inconclusive, checkFailed makes the scheduler try again after recheckAfter.
 	t := k.timetables[name]
 	t.checkFailed = time.Time{}
 	majority := responded > len(voters)/2
@@ -182,7 +198,7 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 		t.checkFailed = k.host.Now()
 	}
 	k.timetables[name] = t
-	return !found && t.checkFailed.IsZero()
+	return !found && majority
 }
 
 // restoreFromReceipt asks the voters for the receipt of a revision, and stores the run in the first

@@ -22,6 +22,9 @@ import (
 )
 
 // ReceiptStore is the part of a voter that stores run receipts, in a file for each host.
+//
+// A receipt is a host's signed statement that it ran a "once" association. The host asks for it
+// before such a run, so that it does not repeat the run after losing its own record.
 type ReceiptStore struct {
 	host  Quorum
 	files files
@@ -62,12 +65,15 @@ func (s *ReceiptStore) Run(ctx context.Context) error {
 // Answer serves each host its own receipts.
 func (s *ReceiptStore) Answer(server *rpc.Server) { rpc.MethodOnceRuns.Handle(server, s.exchange) }
 
+// exchange serves both kinds of request from a host. An update stores req.Receipts and deletes those
+// of the associations in req.Drop. A lookup returns the receipt for req.Name and req.Revision.
 func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rpc.OnceRunsRequest) (*rpc.OnceRunsResponse, error) {
 	store, err := s.host.Read(ctx) // a voter that is behind would drop the receipts of new associations
 	if err != nil {
 		return nil, err
 	}
-	// The receipt of an inactive revision may have been pruned.
+
+	// The receipt of an inactive revision may have been pruned, so its absence would prove nothing.
 	if req.Name != "" && !slotOf(store.View, req.Name, req.Revision).active {
 		return nil, fleet.Errorf(fleet.Conflict, "this revision of the association is not active")
 	}
@@ -75,30 +81,13 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 	lock := &s.locks[int(peer.Key[0])%len(s.locks)]
 	lock.Lock()
 	defer lock.Unlock()
+
 	stored, err := s.load(peer.Node)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the host and the other voters have copies
 		s.host.Log("associations").Warn("cannot read run receipts", "node", peer.Node, "err", err)
 	}
 
-	// Each slot keeps its newest receipt. In a tie, the request wins.
-	signed := map[slot][]byte{}
-	newest := map[slot]fleet.AssociationRun{}
-	for _, b := range slices.Concat(stored, req.Receipts) {
-		r, err := parseReceipt(b, peer.Key)
-		if err != nil || slices.Contains(req.Drop, r.Name) {
-			s.host.Log("associations").Debug("run receipt dropped", "node", peer.Node, "err", err)
-			continue
-		}
-
-		at := slotOf(store.View, r.Name, r.Revision)
-		old := newest[at]
-		order := cmp.Or(cmp.Compare(r.Run.Version, old.Version), cmp.Compare(r.Run.Ended, old.Ended))
-		if at.name != "" && order >= 0 {
-			signed[at] = b
-			newest[at] = r.Run
-		}
-	}
-
+	signed := s.newestBySlot(store.View, peer, slices.Concat(stored, req.Receipts), req.Drop)
 	kept := slices.SortedFunc(maps.Values(signed), bytes.Compare)
 	isUpdate := len(req.Receipts) > 0 || len(req.Drop) > 0
 	if isUpdate && !slices.EqualFunc(kept, stored, bytes.Equal) {
@@ -107,6 +96,32 @@ func (s *ReceiptStore) exchange(ctx context.Context, peer identity.Peer, req *rp
 		}
 	}
 	return &rpc.OnceRunsResponse{Receipt: signed[slot{name: req.Name, active: true}]}, nil
+}
+
+// newestBySlot returns the newest valid receipt for each slot, except those of the associations in
+// drop. In a tie, the one that comes later in receipts wins.
+func (s *ReceiptStore) newestBySlot(v state.View, peer identity.Peer, receipts [][]byte, drop []string) map[slot][]byte {
+	signed := map[slot][]byte{}
+	newest := map[slot]fleet.AssociationRun{}
+	for _, encoded := range receipts {
+		r, err := parseReceipt(encoded, peer.Key)
+		if err != nil || slices.Contains(drop, r.Name) {
+			s.host.Log("associations").Debug("run receipt dropped", "node", peer.Node, "err", err)
+			continue
+		}
+		key := slotOf(v, r.Name, r.Revision)
+		if key.name == "" {
+			continue // the revision needs no receipt
+		}
+
+		old := newest[key]
+		order := cmp.Or(cmp.Compare(r.Run.Version, old.Version), cmp.Compare(r.Run.Ended, old.Ended))
+		if order >= 0 {
+			signed[key] = encoded
+			newest[key] = r.Run
+		}
+	}
+	return signed
 }
 
 // load returns the signed receipts of a host, without verifying them.
@@ -140,12 +155,12 @@ func slotOf(v state.View, name, revision string) slot {
 		return slot{}
 	}
 	if active := v.Rollouts(name).Active; active != nil && active.Revision == revision {
-		return slot{name, true}
+		return slot{name: name, active: true}
 	}
 
 	// If this release cannot parse the association, keep the receipt: the schedule could be "once".
 	if a, err := association.Parse(v.DefinedContent(d.Newest().Content)); err == nil && a.Schedule != fleet.ScheduleOnce {
 		return slot{}
 	}
-	return slot{name, false}
+	return slot{name: name, active: false}
 }

@@ -1,6 +1,13 @@
 package statemanager
 
-// The tasks of a playbook, read from Ansible's output.
+// This file finds the changed and failed tasks in the output of ansible-playbook. It recognizes
+// three kinds of lines: a task's heading, its result, and the recap at the end of a playbook.
+//
+//	TASK [Install nginx] ***********
+//	changed: [localhost]
+//	localhost : ok=3 changed=1 unreachable=0 failed=0
+//
+// This example yields the change "Ansible task: Install nginx" when the recap is read.
 
 import (
 	"slices"
@@ -9,7 +16,7 @@ import (
 )
 
 var (
-	ansibleTask   = lazyregexp.New(`^(?:TASK|RUNNING HANDLER) \[(.*?)(?:\][ *]*)?\s*$`) // a long line is cut
+	ansibleTask   = lazyregexp.New(`^(?:TASK|RUNNING HANDLER) \[(.*?)(?:\][ *]*)?\s*$`) // a truncated line lacks the "]"
 	ansibleResult = lazyregexp.New(`^(changed|fatal|failed): \[localhost[\] ]`)
 	ansibleRecap  = lazyregexp.New(`^\S+ +: ok=\d+ +changed=(\d+) (.*failed=[1-9])?`) // a host's line below "PLAY RECAP"
 )
@@ -32,29 +39,47 @@ func (p *play) read(line string) (changes []string, ansible bool) {
 	}
 
 	if m := ansibleResult.FindStringSubmatch(line); m != nil {
-		name := "Ansible task: " + p.task
-		if m[1] != "changed" {
+		if result := m[1]; result == "changed" {
+			p.addChangedTask()
+		} else {
 			p.fatal = p.task
-		} else if p.task != "" && len(p.changed) < maxTasks && !slices.Contains(p.changed, name) { // a loop has a line per item
-			p.changed = append(p.changed, name)
 		}
 		return nil, true
 	}
 
-	m := ansibleRecap.FindStringSubmatch(line)
-	if m == nil {
-		return nil, false
+	if m := ansibleRecap.FindStringSubmatch(line); m != nil {
+		changedCount := m[1]
+		hasFailures := m[2] != ""
+		return p.finish(changedCount, hasFailures), true
 	}
-	changedCount, failures := m[1], m[2]
-	if failures != "" {
+	return nil, false
+}
+
+// addChangedTask records that the current task changed something.
+func (p *play) addChangedTask() {
+	if p.task == "" || len(p.changed) >= maxTasks {
+		return
+	}
+
+	// A task with a loop prints a result for each item.
+	name := "Ansible task: " + p.task
+	if !slices.Contains(p.changed, name) {
+		p.changed = append(p.changed, name)
+	}
+}
+
+// finish returns the changes of a playbook that has printed its recap, and resets p for the next one.
+func (p *play) finish(changedCount string, hasFailures bool) (changes []string) {
+	if hasFailures {
 		p.failed = p.fatal
 	}
 	if changedCount != "0" {
 		changes = p.changed
-		if len(changes) == 0 {
+		if len(changes) == 0 { // the output did not name the tasks
 			changes = []string{"Ansible tasks: " + changedCount}
 		}
 	}
-	*p = play{failed: p.failed}
-	return changes, true
+
+	*p = play{failed: p.failed} // the run's status still needs the failure
+	return changes
 }

@@ -15,6 +15,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
 )
 
 const (
@@ -29,6 +30,7 @@ type storedRecord struct {
 	Record rpc.OwnRecord `msgpack:"r"`
 }
 
+// ownRecord runs on a voter, and returns the name and labels of the calling host.
 func (a *Assigner) ownRecord(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.OwnRecord, error) {
 	store, err := a.host.Read(ctx)
 	if err != nil {
@@ -50,13 +52,10 @@ func (k *Reconciler) OwnRecord(ctx context.Context, scheduled bool) (*rpc.OwnRec
 	list := k.list
 	k.mu.Unlock()
 
-	var held storedRecord
-	b, err := k.files.read(ownFile)
-	if scheduled && err == nil && wire.Unmarshal(b, &held) == nil {
-		usable := held.Format == recordFormat && held.Node == k.host.ID()
-		current := held.Record.Epoch == list.Epoch && held.Record.Index >= list.Labels
-		if usable && current {
-			return &held.Record, nil
+	stored, readErr := k.files.read(ownFile) // a missing or unreadable copy is replaced below
+	if scheduled && readErr == nil {
+		if r := k.parseCurrentCopy(stored, list); r != nil {
+			return r, nil
 		}
 	}
 
@@ -71,14 +70,34 @@ func (k *Reconciler) OwnRecord(ctx context.Context, scheduled bool) (*rpc.OwnRec
 		return nil, fmt.Errorf("cannot get this host's name and labels from the voters: %w", err)
 	}
 
-	if now := wire.MustMarshal(&storedRecord{recordFormat, k.host.ID(), *r}); !bytes.Equal(now, b) {
+	encoded := wire.MustMarshal(&storedRecord{Format: recordFormat, Node: k.host.ID(), Record: *r})
+	if !bytes.Equal(encoded, stored) {
 		k.disk.RLock()
 		defer k.disk.RUnlock()
-		if err := k.files.write(ownFile, now); err != nil {
+		if err := k.files.write(ownFile, encoded); err != nil {
 			k.log.Warn("failed to store this host's labels", "err", err)
 		}
 	}
 	return r, nil
+}
+
+// parseCurrentCopy parses the content of ownFile. It returns nil if that is damaged, belongs to
+// another host, or is older than the list.
+func (k *Reconciler) parseCurrentCopy(content []byte, list *association.List) *rpc.OwnRecord {
+	var stored storedRecord
+	if err := wire.Unmarshal(content, &stored); err != nil {
+		return nil
+	}
+	if stored.Format != recordFormat || stored.Node != k.host.ID() {
+		return nil
+	}
+
+	// Index and list.Labels are both the log index of the last change to this host. They are
+	// comparable only within an epoch, because a restore resets their order.
+	if stored.Record.Epoch != list.Epoch || stored.Record.Index < list.Labels {
+		return nil
+	}
+	return &stored.Record
 }
 
 // refreshOwnRecord keeps the copy current, if a template has ever needed one.
@@ -86,17 +105,19 @@ func (k *Reconciler) refreshOwnRecord(ctx context.Context) {
 	if _, err := k.files.read(ownFile); err != nil {
 		return
 	}
-	if _, err := k.OwnRecord(ctx, true); err != nil {
+	const scheduled = true // a current copy needs no request
+	if _, err := k.OwnRecord(ctx, scheduled); err != nil {
 		k.log.Info("failed to update this host's labels", "err", err)
 	}
 }
 
+// fetchOwnRecord asks the voters in turn, until k have returned the same record.
 func (k *Reconciler) fetchOwnRecord(ctx context.Context) (*rpc.OwnRecord, error) {
 	var failure error
 	votes := map[string]int{}
 	for _, voter := range k.rankedVoters() {
 		r, err := rpc.MethodOwnRecord.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
-		if fleet.KindOf(err) == fleet.NotFound {
+		if fleet.KindOf(err) == fleet.NotFound { // the voter's release lacks the method
 			err = errors.New("a voter needs an upgrade")
 		}
 		if err != nil {
@@ -104,7 +125,7 @@ func (k *Reconciler) fetchOwnRecord(ctx context.Context) (*rpc.OwnRecord, error)
 			continue
 		}
 
-		key := fmt.Sprintf("%#v", *r)
+		key := fmt.Sprintf("%#v", *r) // the record contains a map, so it cannot be a key itself
 		votes[key]++
 		if votes[key] >= k.host.Trust().K {
 			return r, nil

@@ -1,6 +1,10 @@
 package statemanager
 
-// This file defines the run history that a host stores.
+// This file defines the run history that a host stores for each association.
+//
+// Each run applies one revision: a version of the association together with the parameter values
+// that it uses. A run is "local" if the host started it on its own schedule, rather than for a
+// rollout's command, and "open" until it has ended.
 
 import (
 	"slices"
@@ -14,6 +18,7 @@ const (
 	keptRuns    = 5  // most recent runs
 	keptNotable = 15 // older runs whose status was not in sync
 
+	// A run remembers the corrections of drift within this time, up to this number.
 	driftSpan      = 7 * 24 * time.Hour
 	maxCorrections = 20
 )
@@ -82,28 +87,36 @@ func (r *record) lastOf(revision string) *run {
 }
 
 // put adds a run, or replaces its open entry. The last run of the assigned revision always stays.
-func (r *record) put(now run, assigned string) {
+func (r *record) put(latest run, assignedRevision string) {
 	r.Lost = nil
-	r.Runs = slices.DeleteFunc(r.Runs, func(old run) bool { return old.CommandId == now.CommandId })
-	if !now.open() {
-		undoes := r.last() != nil && r.last().Revision != now.Revision
-		now.accumulate(r.lastOf(now.Revision), undoes)
-	}
-	r.Runs = append(r.Runs, now)
+	r.Runs = slices.DeleteFunc(r.Runs, func(old run) bool { return old.CommandId == latest.CommandId })
 
-	var kept []run
-	own := r.lastOf(assigned)
+	if !latest.open() {
+		undoes := r.last() != nil && r.last().Revision != latest.Revision
+		latest.accumulate(r.lastOf(latest.Revision), undoes)
+	}
+	r.Runs = append(r.Runs, latest)
+	r.trim(assignedRevision)
+}
+
+// trim drops the runs beyond keptRuns and keptNotable. It spares the last run of the assigned
+// revision, without which the scheduler would conclude that the revision has never run.
+func (r *record) trim(assignedRevision string) {
+	lastAssigned := r.lastOf(assignedRevision)
+
+	var kept []run // newest first
 	notable := 0
 	for i := range slices.Backward(r.Runs) {
-		switch old := &r.Runs[i]; {
-		case len(kept) < keptRuns || old == own:
+		old := &r.Runs[i]
+		switch {
+		case len(kept) < keptRuns || old == lastAssigned:
+			kept = append(kept, *old)
 		case old.Status != fleet.SyncInSync && notable < keptNotable:
+			kept = append(kept, *old)
 			notable++
-		default:
-			continue
 		}
-		kept = append(kept, r.Runs[i])
 	}
+
 	slices.Reverse(kept)
 	r.Runs = kept
 }
@@ -122,6 +135,7 @@ func (r *run) accumulate(before *run, undoes bool) {
 		}
 	}
 
+	// The first successful run sets the host up. Only changes after that correct drift.
 	if r.Applied && !undoes && r.Status == fleet.SyncCorrected {
 		excess := max(0, len(r.Corrections)+1-maxCorrections)
 		r.Corrections = append(r.Corrections[excess:], r.Ended)
