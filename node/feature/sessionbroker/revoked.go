@@ -1,6 +1,10 @@
 package sessionbroker
 
-// A host asks the voters whether the operator of a session still has access.
+// While a session is open, its host keeps asking the voters whether the operator still has access.
+//
+// There is no separate RPC for that. Voters check the access whenever a host uploads a chunk of a
+// recording (rpc.MethodRecord), so the host sends that request without a chunk. An error tells it
+// that the access was revoked or has expired, and a response tells it how much time is left.
 
 import (
 	"context"
@@ -19,12 +23,12 @@ var _ runcmd.Revocable = plugin{}
 
 // Revoked asks a voter whether a finished session was killed or its operator revoked.
 func (p plugin) Revoked(ctx context.Context, session fleet.CommandID) (bool, error) {
-	ended := func(err error) bool { return endOfAccess(err) != nil || recordings.Killed(err) }
+	isVerdict := func(err error) bool { return endOfAccess(err) != nil || recordings.Killed(err) }
 	req := &rpc.RecordRequest{Command: session}
-	_, err := rpc.CallAnyVoterUntil(ctx, rpc.MethodRecord, p.host.RPC(), p.host.Voters(), voterHedgeDelay, req, ended)
+	_, err := rpc.CallAnyVoterUntil(ctx, rpc.MethodRecord, p.host.RPC(), p.host.Voters(), voterHedgeDelay, req, isVerdict)
 	switch {
-	case ended(err):
-		return !recordings.Expired(err), nil
+	case isVerdict(err):
+		return !recordings.Expired(err), nil // an ordinary expiry is not a revocation
 	case fleet.KindOf(err) == fleet.NotFound: // the voters no longer have the command
 		return false, nil
 	}
@@ -55,9 +59,11 @@ func (p *Part) checkAccess(ctx context.Context, id fleet.CommandID, end context.
 }
 
 // watchAccess checks a session until it ends, and warns before the operator's access expires.
+// It sends the current warning, or "", after each response. The session ignores repeated texts.
 func (p *Part) watchAccess(ctx context.Context, id fleet.CommandID, warnings chan<- string, end context.CancelCauseFunc) {
 	warned := false
-	for wait := time.Second; sleep.For(ctx, wait); {
+	wait := time.Second
+	for sleep.For(ctx, wait) {
 		terms := p.checkAccess(ctx, id, end)
 		wait = revocationPoll
 		if terms == nil {
@@ -69,9 +75,10 @@ func (p *Part) watchAccess(ctx context.Context, id fleet.CommandID, warnings cha
 		}
 
 		text := expiryWarning(terms)
-		renewed := warned && text == ""
-		warned = text != ""
-		if renewed {
+		if text != "" {
+			warned = true
+		} else if warned {
+			warned = false
 			text = "your access was renewed; this session stays open"
 		}
 		select {
@@ -81,7 +88,8 @@ func (p *Part) watchAccess(ctx context.Context, id fleet.CommandID, warnings cha
 	}
 }
 
-// expiryWarning returns the same text until the next warning is due, and "" if none is.
+// expiryWarning returns the warning for the time that is left, or "" if none is due. The text has
+// no exact time, so that the user sees only two warnings: at ten minutes and at one.
 func expiryWarning(terms *rpc.RecordResponse) string {
 	if terms.Left <= 0 || terms.Left > 10*time.Minute {
 		return ""

@@ -23,14 +23,17 @@ const (
 	inPlace   = "In-place update"
 )
 
-// order is the inputs of a step.
+const maxVersionLength = 128
+
+// order holds the parsed inputs of an aws:configurePackage step.
 type order struct {
-	name, version      string
+	name, version      string // an empty version means that none was specified, or the latest
 	uninstall, inPlace bool
-	env                []string
+	env                []string // additionalArguments, as NAME=VALUE
 }
 
-// attempt identifies one way to install a version.
+// attempt returns a digest of everything that determines how v is installed. The host stores it
+// after a rollback, so that scheduled runs do not repeat the installation that failed.
 func (o order) attempt(v *version) string {
 	return fleet.Sum(fmt.Appendf(nil, "%q %q %t %q", v.Version, v.SHA256, o.inPlace, o.env)).String()
 }
@@ -48,6 +51,7 @@ func parseOrder(inputs map[string]any) (o order, err error) {
 			}
 			texts[name] = strings.TrimSpace(text)
 		case "additionalArguments", "timeoutSeconds", "id":
+			// These are valid, and need not be strings.
 		default:
 			return o, fmt.Errorf("%s has no input %.64q", document.ActionConfigurePackage, name)
 		}
@@ -70,33 +74,53 @@ func parseOrder(inputs map[string]any) (o order, err error) {
 		return o, fmt.Errorf("action must be Install or Uninstall, not %.64q", action)
 	case !o.inPlace && how != reinstall:
 		return o, fmt.Errorf("installationType must be %q or %q", reinstall, inPlace)
-	case len(o.version) > 128:
+	case len(o.version) > maxVersionLength:
 		return o, errors.New("version exceeds 128 characters")
 	}
 
 	o.env, err = parseArguments(inputs["additionalArguments"])
-	return o, cmp.Or(definition.CheckPackageName(o.name), err)
+	if nameErr := definition.CheckPackageName(o.name); nameErr != nil {
+		return o, nameErr // takes precedence over invalid arguments
+	}
+	return o, err
 }
 
-// parseArguments returns environment variables. Its errors include no value.
-func parseArguments(v any) (env []string, _ error) {
-	arguments, ok := v.(map[string]any)
-	if text, isText := v.(string); isText {
-		ok = strings.TrimSpace(text) == "" || json.Unmarshal([]byte(text), &arguments) == nil
+// argumentMap returns the input additionalArguments, which is optional, and can be a map or a
+// string with the JSON of one.
+func argumentMap(input any) (arguments map[string]any, ok bool) {
+	switch input := input.(type) {
+	case nil:
+		return nil, true
+	case map[string]any:
+		return input, true
+	case string:
+		if strings.TrimSpace(input) == "" {
+			return nil, true
+		}
+		err := json.Unmarshal([]byte(input), &arguments)
+		return arguments, err == nil
 	}
-	if !ok && v != nil {
+	return nil, false
+}
+
+// parseArguments converts additionalArguments to environment variables: {"SSM_PORT": 8080} becomes
+// SSM_PORT=8080. Its errors include no value.
+func parseArguments(input any) (env []string, _ error) {
+	arguments, ok := argumentMap(input)
+	if !ok {
 		return nil, errors.New(`additionalArguments must be a map, such as {"SSM_PORT": "8080"}`)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
-		value, ok := document.Spelled(arguments[name]).(string)
+		value, isText := document.Spelled(arguments[name]).(string) // numbers and booleans become text
 		switch {
 		case !argumentName.MatchString(name) || name == "SSM_COMMAND_ID":
 			// Other names, such as PATH, would let the sender choose what runs.
 			return nil, fmt.Errorf("additionalArguments: the name %.64q is reserved, or is not SSM_ followed by letters, digits and _", name)
-		case !ok:
+		case !isText:
 			return nil, fmt.Errorf("additionalArguments: the value of %.64s must be a string", name)
-		case document.HasSecretMark([]byte(value)): // hidden from the voters by JSON escapes
+		case document.HasSecretMark([]byte(value)):
+			// JSON escapes can hide a reference to a secret from the voters, so check the decoded value.
 			return nil, fmt.Errorf("additionalArguments: the value of %.64s cannot refer to a secret", name)
 		}
 		env = append(env, name+"="+value)
@@ -104,8 +128,8 @@ func parseArguments(v any) (env []string, _ error) {
 	return env, process.CheckEnv(env)
 }
 
-// merged returns the variables in first, and those in second that have other names.
-func merged(first, second []string) []string {
+// mergeEnv returns the variables in first, and those in second that have other names.
+func mergeEnv(first, second []string) []string {
 	added := slices.DeleteFunc(slices.Clone(second), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
 		return slices.ContainsFunc(first, func(other string) bool { return strings.HasPrefix(other, name+"=") })

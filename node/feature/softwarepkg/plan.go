@@ -1,5 +1,9 @@
 package softwarepkg
 
+// This file plans which scripts of a package run. The plan depends on two versions in the host's
+// record: Good is the last one whose installation succeeded, and Partial, if set, is one whose
+// scripts have run since without completing.
+
 import (
 	"os"
 	"path/filepath"
@@ -17,9 +21,9 @@ const (
 // script is one script of a change.
 type script struct {
 	Name    string
-	Of      *version
-	MayLack bool // the package need not have it
-	MayFail bool // it cleans up after an incomplete installation
+	Of      *version // the version whose archive has the script
+	MayLack bool     // the package need not have it
+	MayFail bool     // it cleans up after an incomplete installation
 }
 
 // file returns the script's name in the archive.
@@ -30,11 +34,11 @@ func (s script) file() string {
 	return s.Name + ".sh"
 }
 
-// change is the work of one step.
+// change is the work of one step. It is saved with the record, so that it survives a reboot.
 type change struct {
-	Step    string   // the step that can continue it
-	ID      string   // random; with Started, it names the keeper of a script
-	Started int      // scripts that have ended
+	Step    string   // identifies the step that planned it; no other step continues it
+	ID      string   // random; together with Started, it identifies one run of a script
+	Started int      // how many runs of scripts have ended
 	Scripts []script // those that remain
 	Result  *version // what is installed if they succeed
 
@@ -44,12 +48,16 @@ type change struct {
 	TimedOut bool
 }
 
+// has reports whether the unpacked archive contains a script.
 func (r *record) has(s script) bool {
 	info, err := os.Stat(filepath.Join(r.folder(s.Of), s.file()))
 	return err == nil && info.Mode().IsRegular()
 }
 
-// installation returns the scripts that install a version.
+// installation returns the scripts that install v. For example, to replace version 1 with 2:
+//
+//	in place:   update of 2, validate of 2
+//	otherwise:  uninstall of 1, install of 2, validate of 2
 func (r *record) installation(v *version, inPlace bool) []script {
 	scripts := []script{{Name: install, Of: v}, {Name: validate, Of: v, MayLack: true}}
 	if inPlace {
@@ -71,5 +79,6 @@ func (r *record) rollback() []script {
 	if r.Good == nil || r.Good.is(r.Change.Result) {
 		return nil
 	}
-	return r.installation(r.Good, false)
+	const inPlace = false
+	return r.installation(r.Good, inPlace)
 }

@@ -1,5 +1,10 @@
 package softwarepkg
 
+// A step has two phases. prepare compares the step's inputs with the package's record on this host,
+// and plans a change: a list of scripts, such as uninstall, install and validate. apply then runs
+// them, and saves the record before each one, so that the step can continue after a reboot. If a
+// script fails, the remaining ones are replaced with those that restore the last good version.
+
 import (
 	"cmp"
 	"context"
@@ -25,8 +30,8 @@ type plugin struct{ *Part }
 // step is one run of the plugin.
 type step struct {
 	*Part
-	*record
-	order
+	*record  // the package's stored state: the capitalized fields, such as Good, Partial and Change
+	order    // the step's inputs: name, version, uninstall, inPlace and env
 	task     *runcmd.Task
 	deadline time.Time
 }
@@ -35,8 +40,9 @@ type step struct {
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	s := &step{Part: p.Part, task: t}
 
-	// The turn is taken inside RootAction, so that the step's timeout limits the wait. It is kept
-	// for the scripts, which run outside that timeout, because a rollback can exceed it.
+	// Only the step that holds p.turn may change packages. RootAction applies the step's timeout, so
+	// waiting for the turn belongs inside it. The scripts still need the turn, but run outside
+	// RootAction, because a rollback can exceed that timeout.
 	hasTurn := false
 	defer func() {
 		if hasTurn {
@@ -86,7 +92,7 @@ func (s *step) prepare(ctx context.Context) (err error) {
 	if s.Change != nil && s.Change.Step == c.Step { // this step continues after a reboot or an agent restart
 		return nil
 	}
-	s.Name = s.name
+	s.record.Name = s.order.name
 	s.Change = nil
 
 	if s.uninstall {
@@ -180,7 +186,7 @@ func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
 			return o, nil
 		}
 
-		c.Started++
+		c.Started++ // gives the next script a new ID
 		failure := fmt.Sprintf("%s of %s %s: %s", next.file(), s.name, next.Of.Version, o.Reason)
 		switch {
 		case o.AsksForReboot(): // the same script then runs again
@@ -220,7 +226,7 @@ func (s *step) beginRollback(failure string, o runcmd.Outcome) bool {
 
 // complete records the result after the last script of a change, or of its rollback.
 func (s *step) complete(c *change) (runcmd.Outcome, error) {
-	last := s.Partial
+	lastRun := s.Partial // names the version after an uninstallation, which has no Result
 	s.Good = c.Result
 	s.Partial = nil
 	s.Since = time.Now().Truncate(time.Second)
@@ -239,21 +245,23 @@ func (s *step) complete(c *change) (runcmd.Outcome, error) {
 	if s.uninstall {
 		verb = "uninstalled"
 	}
-	s.say("%s%s %s %s", fleet.ChangedPrefix, verb, s.name, cmp.Or(c.Result, last).Version)
+	s.say("%s%s %s %s", fleet.ChangedPrefix, verb, s.name, cmp.Or(c.Result, lastRun).Version)
 	return o, nil
 }
 
+// failed returns the outcome for the script that failed, with its consequence for the package.
 func (c *change) failed(consequence string) runcmd.Outcome {
 	o := runcmd.Outcome{State: fleet.Failed, Code: c.Code, Reason: c.Failure + "; " + consequence}
 	if c.TimedOut {
 		o.State = fleet.ExecutionTimedOut
 	}
-	if o.EndsDocument() { // one of those codes would make the step a success
+	if o.EndsDocument() { // the script's exit code has a special meaning, which could make the step a success
 		o.Code = 1
 	}
 	return o
 }
 
+// finish ends the change, whether or not it succeeded, and returns o.
 func (s *step) finish(o runcmd.Outcome) (runcmd.Outcome, error) {
 	s.Change = nil
 	if err := s.save(); err != nil {
@@ -284,17 +292,18 @@ func (s *step) run(ctx context.Context, one script) runcmd.Outcome {
 	return s.task.RunScript(ctx, id, line, s.folder(one.Of), s.argumentsOf(one), limit)
 }
 
-// argumentsOf returns the variables of a script. Those of the earlier version depend on how it was installed.
+// argumentsOf returns the variables of a script. s.env has those of this step, and s.Arguments those
+// with which the earlier version, s.Good, was installed. In mergeEnv, the first list wins.
 func (s *step) argumentsOf(one script) []string {
 	switch {
 	case s.uninstall:
-		return merged(s.env, s.Arguments)
+		return mergeEnv(s.env, s.Arguments)
 	case !one.Of.is(s.Good): // the script is not from the earlier version
 		return s.env
 	case s.Change.Failure != "": // a rollback installs the earlier version as it was
 		return s.Arguments
 	case one.Name == uninstall: // an upgrade removes the earlier version
-		return merged(s.Arguments, s.env)
+		return mergeEnv(s.Arguments, s.env)
 	}
 	return s.env
 }

@@ -1,6 +1,11 @@
 package ssologin
 
-// A voter signs only bytes that it derived itself.
+// A login, and the list of identity providers, are valid only with the signatures of k voters,
+// where k is the fleet's trust threshold. The voter that a client reaches collects them.
+//
+// That voter could be compromised, so it sends the others only the inputs, such as the ID token.
+// Each verifies them, builds the statement from its own state, and returns just a signature. The
+// signature counts only if both voters arrived at the same bytes.
 
 import (
 	"context"
@@ -30,7 +35,8 @@ func (s *Service) Answer(server *rpc.Server) {
 	rpc.MethodLogin.Handle(server, rpc.IgnorePeer(s.signLogin))
 }
 
-// signProviders reads linearizably, so that the asking voter cannot choose an older provider.
+// signProviders signs this voter's list of identity providers. It first catches up with the log,
+// so that the asking voter cannot obtain a signature for an older list.
 func (s *Service) signProviders(ctx context.Context, req *rpc.ProvidersRequest) (*rpc.SignatureResponse, error) {
 	store, err := s.Read(ctx)
 	if err != nil {
@@ -44,6 +50,7 @@ func (s *Service) signProviders(ctx context.Context, req *rpc.ProvidersRequest) 
 	return &rpc.SignatureResponse{Signature: s.QuorumKey().Sign(identity.UseProviders, statement)}, nil
 }
 
+// signLogin verifies a login with its identity provider, and signs the lease that it yields.
 func (s *Service) signLogin(ctx context.Context, req *rpc.LoginRequest) (*rpc.SignatureResponse, error) {
 	if off := s.Stamp().Sub(time.Unix(0, req.Stamp)).Abs(); off > cosign.Freshness {
 		return nil, fleet.Errorf(fleet.Expired, "its clock differs by %s", off.Round(time.Second))
@@ -54,22 +61,27 @@ func (s *Service) signLogin(ctx context.Context, req *rpc.LoginRequest) (*rpc.Si
 		return nil, err
 	}
 	v := store.Snapshot().View
-	p, provider, err := discover(ctx, v, req.Provider)
+	config, provider, err := discover(ctx, v, req.Provider)
 	if err != nil {
 		return nil, err
 	}
 	defer provider.Close()
 
-	e, err := s.derive(ctx, v, p, provider, req, new(fleet.FinishLoginResult))
+	var unused fleet.FinishLoginResult // only the voter that answers the client needs it
+	login, err := s.derive(ctx, v, config, provider, req, &unused)
 	if err != nil {
 		return nil, err
 	}
-	return &rpc.SignatureResponse{Signature: s.QuorumKey().Sign(identity.UseEffect, e.Attestation.Statement)}, nil
+	return &rpc.SignatureResponse{Signature: s.QuorumKey().Sign(identity.UseEffect, login.Attestation.Statement)}, nil
 }
 
-// derive verifies tokens, and returns their login without signatures. It fills in result as far as it gets.
-func (s *Service) derive(ctx context.Context, v state.View, p *fleet.IdentityProvider, provider *oidc.Provider, req *rpc.LoginRequest,
-	result *fleet.FinishLoginResult) (*entry.Login, error) {
+// derive verifies the tokens in req, and returns the log entry that creates their lease, without
+// signatures. It fills in result even if a later check fails, so that a refusal can name the person.
+func (s *Service) derive(
+	ctx context.Context, v state.View, config *fleet.IdentityProvider, provider *oidc.Provider,
+	req *rpc.LoginRequest, result *fleet.FinishLoginResult,
+) (*entry.Login, error) {
+	// The nonce binds the token to the lease's key, so a voter cannot reuse it for a key of its own.
 	trust := v.Trust()
 	tokens := oidc.Tokens{ID: req.IDToken, Access: req.AccessToken}
 	nonce := sso.Nonce(trust.Fleet, req.Provider, req.Key, req.Seconds)
@@ -82,7 +94,7 @@ func (s *Service) derive(ctx context.Context, v state.View, p *fleet.IdentityPro
 		return nil, fleet.Errorf(fleet.Conflict, "this login was already used").WithHint("log in again")
 	}
 
-	login := sso.LoginOf(req.Provider, p, person)
+	login := sso.LoginOf(req.Provider, config, person)
 	plan, err := raftfsm.PlanLogin(v, &login, req.Seconds, req.Stamp)
 	if err != nil {
 		return nil, err
@@ -96,33 +108,39 @@ func (s *Service) derive(ctx context.Context, v state.View, p *fleet.IdentityPro
 		Until:     plan.Until,
 		Login:     &login,
 	})
+	if err != nil {
+		return nil, err
+	}
+
 	effect := entry.Effect{
 		Signers: entry.Signers{Fleet: trust.Fleet, Epoch: trust.Epoch, TrustVersion: trust.Version, Stamp: req.Stamp},
-		Kind:    entry.KindCreateLease, Body: fleet.Sum(request),
+		Kind:    entry.KindCreateLease,
+		Body:    fleet.Sum(request),
 	}
-	return &entry.Login{Request: request, Attestation: entry.Attestation{Statement: effect.Encode()}}, err
+	return &entry.Login{Request: request, Attestation: entry.Attestation{Statement: effect.Encode()}}, nil
 }
 
-// collect signs a message and requests signatures from the other voters until it has k. If all
-// is true, it waits for every voter. declined lists the reasons of voters that did not sign.
+// collect signs a message, and calls method on the other voters until it has k signatures or, with
+// waitForAll, until all have answered. declined lists the reasons of voters that did not sign.
 func collect[Req any](
 	ctx context.Context, s *Service, trust *identity.Trust, use identity.Use, message []byte,
-	method rpc.Op[Req, rpc.SignatureResponse], req *Req, all bool,
+	method rpc.Op[Req, rpc.SignatureResponse], req *Req, waitForAll bool,
 ) (signatures []identity.KeySignature, declined []string, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
+	// This host's own signature counts only if trust lists it as a voter.
 	key := s.QuorumKey()
 	others := slices.Clone(trust.Voters)
 	if i := slices.IndexFunc(others, func(v identity.TrustVoter) bool { return v.Key == key.Public() }); i >= 0 {
 		signatures = []identity.KeySignature{{Key: key.Public().ID(), Signature: key.Sign(use, message)}}
 		others = slices.Delete(others, i, i+1)
 	}
-	if len(signatures) >= trust.K && !all {
+	if len(signatures) >= trust.K && !waitForAll {
 		return signatures, nil, nil
 	}
 
-	var mu sync.Mutex // guards the results
+	var mu sync.Mutex // guards signatures and declined
 	var asking sync.WaitGroup
 	for _, voter := range others {
 		asking.Go(func() {
@@ -139,8 +157,8 @@ func collect[Req any](
 				return
 			}
 			signatures = append(signatures, identity.KeySignature{Key: voter.Key.ID(), Signature: resp.Signature})
-			if len(signatures) >= trust.K && !all {
-				cancel()
+			if len(signatures) >= trust.K && !waitForAll {
+				cancel() // the remaining calls are not needed
 			}
 		})
 	}

@@ -1,6 +1,13 @@
 package triggers
 
-// The evidence that a voter requires for each type of event.
+// An event can start a runbook, so a single compromised voter must not be able to invent one. Each
+// voter therefore requires evidence, which depends on the source of the event's audit line:
+//
+//   - A committed change needs none: its signatures were verified when the log entry was applied.
+//   - The result of a command or execution needs the hosts' signatures, because the leader alone
+//     can write a failure to the log.
+//   - A "note", which one voter reported, must match what this voter saw itself. witness.go
+//     collects those observations in Triggers.hosts and Triggers.findings.
 
 import (
 	"bytes"
@@ -22,6 +29,7 @@ import (
 // errNever marks a permanent rejection of an event, which is not retried.
 var errNever = errors.New("the event cannot start a run")
 
+// never returns a permanent rejection with a reason.
 func never(format string, args ...any) error {
 	return fleet.Errorf(fleet.Denied, "%w: %s", errNever, fmt.Sprintf(format, args...))
 }
@@ -36,17 +44,18 @@ func (t *Triggers) confirm(ctx context.Context, v state.View, e *events.Event) e
 		return t.confirmNote(ctx, v, e)
 	}
 
-	run := v.Execution(r.Detail["Execution"])
+	executionID := r.Detail["Execution"]
+	execution := v.Execution(executionID)
 	switch {
-	case r.Detail["Execution"] != "" && run == nil:
+	case executionID != "" && execution == nil:
 		return never("its execution is no longer stored")
-	case run != nil && run.Run != nil && run.Run.Event != "":
+	case execution != nil && execution.Run != nil && execution.Run.Event != "": // triggers could otherwise loop
 		return never("it was caused by a run that a trigger started")
 	}
 
 	switch r.Action {
 	case fleet.ActionExecution, fleet.ActionStep:
-		return t.confirmExecution(v, run)
+		return t.confirmExecution(v, execution)
 	case fleet.ActionHostResult, fleet.ActionEndCommand, fleet.ActionEndSession:
 		return t.confirmCommand(v, fleet.CommandID(r.Target), e)
 	}
@@ -87,30 +96,44 @@ func (t *Triggers) confirmExecution(v state.View, e *state.Execution) error {
 	}
 	for i := range e.Steps {
 		step := &e.Steps[i]
-		for child := 0; step.Children != nil && child < step.Children.Count; child++ {
-			if err := t.confirmExecution(v, v.Execution(fleet.ChildID(e.ID, i, child))); err != nil {
-				return err
+		if step.Children != nil {
+			for child := range step.Children.Count {
+				childRun := v.Execution(fleet.ChildID(e.ID, i, child))
+				if err := t.confirmExecution(v, childRun); err != nil {
+					return err
+				}
 			}
 		}
-		if step.Command == "" {
+		if err := t.confirmStep(v, step); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// confirmStep verifies the final host results of a step's command, if it has one.
+func (t *Triggers) confirmStep(v state.View, step *fleet.ExecutionStep) error {
+	if step.Command == "" {
+		return nil
+	}
+	c := v.Command(step.Command)
+	if c == nil || c.History != nil { // History is set once the results are archived
+		return never("the results of command %s are no longer stored", step.Command)
+	}
+
+	// A step can fail although its host succeeded, for example if the output cannot be fetched.
+	// No host has signed such a failure.
+	unsuccessful := len(c.Targets) - c.Count(fleet.Success)
+	if step.Counts.Failed > unsuccessful || fleet.OutputLost.In(step.Reason) {
+		return never("only the leader disputes a successful result of command %s", c.ID)
+	}
+
+	for _, row := range v.Invocations(c.ID) {
+		if !row.State.Final() || engine.EvidenceOf(v, c, &row) == engine.NeverStarted {
 			continue
 		}
-
-		c := v.Command(step.Command)
-		switch {
-		case c == nil || c.History != nil:
-			return never("the results of command %s are no longer stored", step.Command)
-		case step.Counts.Failed > len(c.Targets)-c.Count(fleet.Success), fleet.OutputLost.In(step.Reason):
-			return never("only the leader disputes a successful result of command %s", c.ID)
-		}
-
-		for _, row := range v.Invocations(c.ID) {
-			if !row.State.Final() || engine.EvidenceOf(v, c, &row) == engine.NeverStarted {
-				continue
-			}
-			if err := t.confirmResult(v, c, &row); err != nil {
-				return err
-			}
+		if err := t.confirmResult(v, c, &row); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -159,8 +182,8 @@ const (
 // confirmNote verifies an audit line that a single voter reported. All of its fields are untrusted.
 func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Event) error {
 	r := e.Record
-	var seen change
-	var status string
+	var seen change   // this voter's own observation
+	var status string // what the line claims; empty if voters do not watch for its action
 	switch r.Action {
 	case fleet.ActionHostLost, fleet.ActionHostBack:
 		seen = t.hosts.get(topic{host: e.Host})
@@ -181,7 +204,8 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 		return never("only one voter reports it")
 	}
 
-	// A report from before the previous status began is about an earlier change.
+	// The report must be close in time to seen.since, when this voter saw the change. A report from
+	// before seen.before, when the previous status began, is about an earlier change.
 	from := seen.since.Add(-reportedEarly)
 	if seen.before.After(from) {
 		from = seen.before

@@ -1,6 +1,10 @@
 package triggers
 
 // The leader follows the audit trail, and starts runs for matching events.
+//
+// It reads each new line once. An event that matches a trigger becomes a candidate, whose run needs
+// the signatures of other voters. Those may not have seen the change yet, so a candidate that cannot
+// start waits and is retried. When it is older than maxAge, it is abandoned with a warning.
 
 import (
 	"context"
@@ -43,7 +47,7 @@ func (c *candidate) backOff() {
 	c.retry = time.Now().Add(c.pause)
 }
 
-// follower is the state of one term.
+// follower is the leader's progress through the audit trail during one term. It is not a Raft follower.
 type follower struct {
 	*Triggers
 	start   func(rpc.EventKey) error
@@ -54,7 +58,8 @@ type follower struct {
 // Lead starts runs until ctx is done.
 func (t *Triggers) Lead(ctx context.Context) {
 	f := &follower{Triggers: t, start: t.cfg.Starter(ctx)}
-	t.while(ctx, func(*armed) bool { return true }, f.follow)
+	anyRunbook := func(*armed) bool { return true }
+	t.while(ctx, anyRunbook, f.follow)
 }
 
 func (f *follower) follow(ctx context.Context) {
@@ -63,7 +68,7 @@ func (f *follower) follow(ctx context.Context) {
 	f.next = max(f.next, firstRecent)
 	f.waiting = nil
 
-	for ok := true; ok; ok = sleep.For(ctx, readPause) {
+	for {
 		store := f.host.Store().Snapshot()
 		grown := store.WatchAudit()
 		if err := f.readNew(ctx, store); err != nil && ctx.Err() == nil {
@@ -82,6 +87,9 @@ func (f *follower) follow(ctx context.Context) {
 		case <-retry:
 		case <-store.Abandoned():
 		}
+		if !sleep.For(ctx, readPause) {
+			return
+		}
 	}
 }
 
@@ -95,15 +103,16 @@ func (f *follower) retryWaiting(ctx context.Context) {
 	})
 }
 
-// readNew handles the lines that are not read yet. It skips those that this voter cannot sign for.
+// readNew handles the lines that are not read yet. It skips those that this voter did not derive
+// from the log itself, because it would refuse to sign their runs.
 func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 	head := store.Audit()
 	cutoff := max(f.host.Stamp().Add(-maxAge).UnixNano(), store.ResumedAt())
-	oldest := time.Unix(0, cutoff).UTC().Format(fleet.AuditTimeLayout)
+	oldest := time.Unix(0, cutoff).UTC().Format(fleet.AuditTimeLayout) // these times sort as text
 	first := max(f.next, f.host.Trail().DerivedFrom(head.Seq))
 
 	// Each line gets one attempt. ReadConfirmed fails only when ctx ends: it omits the lines that
-	// it cannot read, and relabelled reports the gap.
+	// it cannot read, and lastLabelChanges reports the gap.
 	f.next = head.Seq + 1
 
 	// Events during a pause are skipped, not postponed.
@@ -111,29 +120,30 @@ func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 		return nil
 	}
 
-	relabelled, failure := f.relabelled(ctx, head, first) // safe to continue after an error: Observe repeats this check
+	// An incomplete result is safe to use, because each voter repeats this check before it signs.
+	changedAt, labelsErr := f.lastLabelChanges(ctx, head, first)
 	readers := f.readers(store)
 	readErr := f.host.Trail().ReadConfirmed(ctx, first, head.Seq, head, func(seq uint64, line []byte) error {
 		if auditformat.TimeOf(line) < oldest {
 			return nil
 		}
 		for _, r := range readers {
-			found, err := r.candidates(line)
+			found, err := r.candidates(line) // those found before an error still count
 			if err != nil {
 				f.log.Warn("cannot read an event for triggers", "line", seq, "err", err)
 			}
 			for _, c := range found {
-				if seq <= relabelled[c.key.Runbook] {
+				if seq <= changedAt[c.key.Runbook] {
 					continue // the runbook was resumed, or got its default version, after the event
 				}
 				if done := f.attempt(ctx, c); !done {
-					f.wait(c)
+					f.retryLater(c)
 				}
 			}
 		}
 		return ctx.Err()
 	})
-	return errors.Join(failure, readErr)
+	return errors.Join(labelsErr, readErr)
 }
 
 // A reader renders each line once for all runbooks of an owner.
@@ -160,8 +170,10 @@ func (f *follower) readers(store *state.Store) (all []*reader) {
 	return all
 }
 
+// candidates returns the events of a line that match a trigger. With an error, it returns those
+// that it has found so far.
 func (r *reader) candidates(line []byte) (found []*candidate, _ error) {
-	list, err := r.visible(line)
+	list, renderErr := r.visible(line)
 	for i, e := range list {
 		s, err := newSubject(e)
 		if err != nil {
@@ -174,10 +186,10 @@ func (r *reader) candidates(line []byte) (found []*candidate, _ error) {
 			}
 		}
 	}
-	return found, err
+	return found, renderErr
 }
 
-func (f *follower) wait(c *candidate) {
+func (f *follower) retryLater(c *candidate) {
 	if len(f.waiting) == maxWaiting {
 		f.abandon(f.waiting[0])
 		f.waiting = slices.Delete(f.waiting, 0, 1)
@@ -192,7 +204,10 @@ func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 	stamp := f.host.Stamp()
 	input := engine.Input{Trigger: c.run, Time: f.host.Now().UnixNano(), Stamp: stamp.UnixNano()}
 	due, queued, coveredBy := engine.TriggerDue(v, input)
-	if coveredBy != "" && c.event.Record.Action != fleet.ActionEventCovered { // a trigger can match this line too
+
+	// If another run already covers the event, record that in the audit trail. That line is an event
+	// too, and must not cause another such line.
+	if coveredBy != "" && c.event.Record.Action != fleet.ActionEventCovered {
 		f.cfg.Note(fleet.Activity{
 			Kind:   fleet.AuditEvent,
 			Action: fleet.ActionEventCovered,
@@ -205,7 +220,7 @@ func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 	}
 
 	expired := stamp.Sub(timeOf(c.event.Record)) > maxAge
-	if queued {
+	if queued { // the event must wait for an earlier run to end
 		c.backOff()
 		if expired {
 			c.err = engine.ErrQueued
@@ -213,7 +228,7 @@ func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 		}
 		return expired
 	}
-	if c.err != nil && expired {
+	if failedBefore := c.err != nil; failedBefore && expired {
 		f.abandon(c)
 		return true
 	}

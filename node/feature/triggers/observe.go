@@ -1,6 +1,11 @@
 package triggers
 
-// What a voter does before it signs the run of an event.
+// A trigger starts a runbook only if enough voters sign the run. The leader could be compromised,
+// so it sends them only a key: a runbook's name, the number of an audit line, and the position of
+// the event among those of that line. Each voter then rebuilds the event from its own audit trail,
+// matches it against the triggers, and checks the evidence for it.
+//
+// Errors from the function never are permanent. After any other, a later attempt can succeed.
 
 import (
 	"bytes"
@@ -17,52 +22,68 @@ import (
 
 // Observe returns the run that an event asks for, if this voter can confirm the event.
 func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.EventKey) (*engine.Triggered, error) {
-	all := t.armed(store.View)
+	runbooks := t.armed(store.View)
 	head := store.Audit()
-	i := slices.IndexFunc(all, func(a *armed) bool { return a.name == key.Runbook })
+	i := slices.IndexFunc(runbooks, func(a *armed) bool { return a.name == key.Runbook })
 	if i < 0 {
 		return nil, never("runbook %.140q is paused or has no triggers", key.Runbook)
 	}
+	target := runbooks[i]
+
+	// Lines before DerivedFrom may be copies, which only the voter that sent them vouches for.
 	if key.Line < t.host.Trail().DerivedFrom(head.Seq) || key.Line > head.Seq {
 		return nil, never("this voter did not derive audit line %d from the log", key.Line)
 	}
-	owner, err := store.ActiveOwner(all[i].version, t.host.Stamp().UnixNano())
+
+	owner, err := store.ActiveOwner(target.version, t.host.Stamp().UnixNano())
 	if err != nil {
 		return nil, err
 	}
-
-	// The leader sends only a key, so the event comes from this voter's own trail.
-	var s *subject
-	err = t.read(ctx, head, key.Line, key.Line, func(_ uint64, line []byte) error {
-		list, err := t.cfg.Visible(store, owner)(line)
-		if err == nil && uint64(key.Index) < uint64(len(list)) {
-			s, err = newSubject(list[key.Index])
-		}
-		return err
-	})
+	event, err := t.readEvent(ctx, store, head, owner, key)
 	if err != nil {
 		return nil, err
 	}
 
 	var run *engine.Triggered
-	if s != nil {
-		run = all[i].match(s)
+	if event != nil {
+		run = target.match(event)
 	}
 	if run == nil {
 		return nil, never("event %d of audit line %d matches no trigger of runbook %s", key.Index, key.Line, key.Runbook)
 	}
 
-	if err := t.confirm(ctx, store.View, &s.Event); err != nil {
+	if err := t.confirm(ctx, store.View, &event.Event); err != nil {
 		return nil, err
 	}
-	relabelled, err := t.relabelled(ctx, head, key.Line)
+
+	// The triggers that are in effect now must also have been in effect at the time of the event.
+	changedAt, err := t.lastLabelChanges(ctx, head, key.Line)
 	if err != nil {
 		return nil, err
 	}
-	if relabelled[key.Runbook] != 0 {
+	if changedAt[key.Runbook] != 0 {
 		return nil, never("runbook %s was resumed, or got its default version, after the event", key.Runbook)
 	}
 	return run, nil
+}
+
+// readEvent returns the event that a key refers to, or nil if its line has no such event. The key's
+// index counts only the events that the runbook's owner may read.
+func (t *Triggers) readEvent(ctx context.Context, store *state.Store, head state.Audit, owner *fleet.Operator, key rpc.EventKey) (*subject, error) {
+	var event *subject
+	err := t.read(ctx, head, key.Line, key.Line, func(_ uint64, line []byte) error {
+		eventsOf := t.cfg.Visible(store, owner)
+		visible, err := eventsOf(line)
+		if err != nil {
+			return err
+		}
+		if uint64(key.Index) >= uint64(len(visible)) {
+			return nil
+		}
+		event, err = newSubject(visible[key.Index])
+		return err
+	})
+	return event, err
 }
 
 // read passes the audit lines from first to last to a callback, and fails if one is missing.
@@ -96,16 +117,19 @@ func (t *Triggers) search(ctx context.Context, head state.Audit, first, last uin
 	})
 }
 
-// relabelled returns, for each runbook, the sequence number of the latest audit line that
+// lastLabelChanges returns, for each runbook, the sequence number of the latest audit line that
 // paused it, resumed it or set its default version. It searches the trail starting at line
-// first, because the state does not record when a label was removed.
-func (t *Triggers) relabelled(ctx context.Context, head state.Audit, first uint64) (map[string]uint64, error) {
+// first, because the state does not record when a label was removed. With an error, it returns
+// what it has found so far.
+func (t *Triggers) lastLabelChanges(ctx context.Context, head state.Audit, first uint64) (map[string]uint64, error) {
 	const action = "Define" + fleet.RunbookType
 	lines := map[string]uint64{}
-	return lines, t.search(ctx, head, first, head.Seq, action, func(r *fleet.AuditRecord) error {
-		if r.Voter != "" || r.Action != action {
+	err := t.search(ctx, head, first, head.Seq, action, func(r *fleet.AuditRecord) error {
+		fromOneVoter := r.Voter != "" // such a line does not prove a committed change
+		if fromOneVoter || r.Action != action {
 			return nil
 		}
+
 		for change := range strings.SplitSeq(r.Detail["Labels"], ",") {
 			label, _, _ := strings.Cut(change, "=")
 			if label == fleet.PausedLabel || label == fleet.DefaultLabel {
@@ -114,4 +138,5 @@ func (t *Triggers) relabelled(ctx context.Context, head state.Audit, first uint6
 		}
 		return nil
 	})
+	return lines, err
 }

@@ -17,7 +17,11 @@ import (
 // guardPoll is the guard's poll interval.
 const guardPoll = time.Second
 
-// Guard runs from the old binary, and supervises the new one until it is confirmed.
+// Guard runs from the old binary, as a service of its own, and supervises the new one.
+//
+// The guard and the agent communicate through the upgrade record, a file in DataDir. The new agent
+// marks the upgrade as done there once it is healthy. If it keeps exiting or takes too long, the
+// guard restores the old binary.
 type Guard struct {
 	DataDir string
 	Manager service.UpgradeManager
@@ -30,32 +34,25 @@ type Guard struct {
 // guard's own service.
 func (g *Guard) Run(ctx context.Context) error {
 	began := g.Now()
-	before := -1 // the service's restart count at the first successful query
-	restarts := func() int {
-		status, err := g.Manager.Status(ctx)
-		if err != nil {
-			g.Log.Warn("cannot read the status of the agent's service", "err", err)
-			return 0
-		}
-		if before < 0 {
-			before = status.Restarts
-		}
-		return status.Restarts - before
-	}
-	restarts() // take the baseline before Ready lets the agent restart
+	restarts := &restartCounter{guard: g}
+	restarts.poll(ctx) // take the baseline before Ready lets the agent restart
 
 	r, err := g.load(ctx)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err != nil || r == nil {
+	if err != nil || r == nil { // without a valid record, there is nothing to guard
 		return errors.Join(err, g.Manager.Unguard(ctx))
 	}
 	if err := g.Ready(); err != nil {
 		return err
 	}
 	g.Log.Info("guarding", "version", r.To.Version, "previous", r.From.Version, "within", r.Healthy)
+	return g.watch(ctx, began, restarts)
+}
 
+// watch polls the record and the agent's service until the upgrade has ended or is rolled back.
+func (g *Guard) watch(ctx context.Context, began time.Time, restarts *restartCounter) error {
 	for {
 		r, err := g.load(ctx)
 		if ctx.Err() != nil {
@@ -65,9 +62,9 @@ func (g *Guard) Run(ctx context.Context) error {
 			return errors.Join(err, g.Manager.Unguard(ctx))
 		}
 
-		over, reason := judge(observation{
+		over, rollbackReason := judge(observation{
 			stage:   r.Stage,
-			exits:   restarts(),
+			exits:   restarts.poll(ctx),
 			elapsed: g.Now().Sub(began),
 			healthy: time.Duration(r.Healthy) * time.Second,
 		})
@@ -75,14 +72,35 @@ func (g *Guard) Run(ctx context.Context) error {
 		case over:
 			g.Log.Info("the upgrade has finished", "stage", r.Stage, "reason", r.Reason)
 			return g.Manager.Unguard(ctx)
-		case reason != "":
-			return g.rollBack(ctx, reason)
+		case rollbackReason != "":
+			return g.rollBack(ctx, rollbackReason)
 		}
 
 		if !sleep.For(ctx, guardPoll) {
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// A restartCounter counts the restarts of the agent's service since its first successful poll.
+type restartCounter struct {
+	guard       *Guard
+	baseline    int
+	hasBaseline bool
+}
+
+// poll returns the count, or 0 if the service's status cannot be read.
+func (c *restartCounter) poll(ctx context.Context) int {
+	status, err := c.guard.Manager.Status(ctx)
+	if err != nil {
+		c.guard.Log.Warn("cannot read the status of the agent's service", "err", err)
+		return 0
+	}
+	if !c.hasBaseline {
+		c.baseline = status.Restarts
+		c.hasBaseline = true
+	}
+	return status.Restarts - c.baseline
 }
 
 // load is like Load, but retries I/O errors until ctx is done, because the upgrade may still need
@@ -107,12 +125,14 @@ func (g *Guard) load(ctx context.Context) (*Record, error) {
 // service manager.
 const lastLines = 20
 
-// lastMessage returns the last message that fleet itself wrote to the service's log.
+// lastMessage returns the last message that fleet itself wrote to the service's log. Such a line
+// looks like "TIME HOST fleet[812]: MESSAGE".
 func lastMessage(lines []string) string {
+	const maxBytes = 120
 	for _, line := range slices.Backward(lines) {
 		if _, rest, ok := strings.Cut(line, " fleet["); ok {
 			if _, msg, ok := strings.Cut(rest, "]: "); ok {
-				return cut(strings.ToValidUTF8(strings.TrimSpace(msg), "?"), 120)
+				return cut(strings.ToValidUTF8(strings.TrimSpace(msg), "?"), maxBytes)
 			}
 		}
 	}
@@ -131,7 +151,7 @@ func (g *Guard) rollBack(ctx context.Context, reason string) error {
 	progress := &rollback{guard: g, reason: reason}
 	lastError := ""
 	for {
-		err := update(g.DataDir, func(r *Record) (*Record, bool, error) {
+		err := update(g.DataDir, func(r *Record) (_ *Record, write bool, _ error) {
 			if r == nil || r.Stage != Pending {
 				return r, false, nil // the new binary has just confirmed itself
 			}
