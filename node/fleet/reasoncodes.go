@@ -116,7 +116,9 @@ func ParsePatchRemark(reason string) PatchRemark {
 }
 
 // ParseLevel6PatchRemark is ParsePatchRemark for replicated code at feature level 6, which finds
-// Left anywhere in the text.
+// Left anywhere in the text. Each part of a remark is optional, but their order is fixed:
+//
+//	canary; rebooted; nothing matches vim,curl; not fully patched: needs a reboot
 func ParseLevel6PatchRemark(reason string) (r PatchRemark) {
 	reason, r.Left, _ = strings.Cut(reason, remarkLeft)
 	reason, r.Canary = strings.CutPrefix(reason+"; ", remarkCanary)

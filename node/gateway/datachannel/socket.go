@@ -1,5 +1,14 @@
 package datachannel
 
+// This file connects a Channel to its client, AWS's session-manager-plugin. A channel outlives its
+// WebSocket connections, so both sides number their messages, and keep them until the other side
+// acknowledges them.
+//
+// Output waits in c.unacknowledged, whose first c.sent messages have been sent on the current
+// connection. Input can arrive twice or out of order, and waits in c.early until its number is
+// c.nextInput. Its acknowledgements are queued in c.replies. c.farewell is the final message, which
+// is set once the session has ended.
+
 import (
 	"context"
 	"encoding/json"
@@ -17,7 +26,7 @@ const (
 	tokenTimeout   = 10 * time.Second
 	maxBeforeToken = 16 // maximum number of messages skipped while waiting for the token
 
-	actionSucceeded = 1
+	actionSucceeded = 1 // an ActionStatus in the client's handshake response
 )
 
 // Serve serves a WebSocket request until its connection ends. If redeem accepts the client's
@@ -93,12 +102,13 @@ func (c *Channel) attach(socket *websocket.Conn) bool {
 	case c.state != Connecting && !c.open:
 		c.abort(errors.New("the connection broke during the handshake"))
 	case len(c.unacknowledged) >= 2*window:
+		// Writers stop at window, so the excess consists of the messages that each reconnection adds below.
 		c.abort(errors.New("the client keeps reconnecting without acknowledging output"))
 	default:
 		c.deadline.Stop()
 		c.socket = socket
 		c.state = Connected
-		c.sent = 0
+		c.sent = 0 // send all unacknowledged output again
 		if !c.drained() {
 			// The plugin does not acknowledge duplicates, so follow them with a new message.
 			c.queue(payloadData, nil)
@@ -143,32 +153,46 @@ func (c *Channel) detach(socket *websocket.Conn) {
 
 // transmit writes to a socket until it fails or is replaced, or the channel is finished.
 func (c *Channel) transmit(ctx context.Context, socket *websocket.Conn) {
-	for last := false; !last; {
-		c.mu.Lock()
-		for c.socket == socket && len(c.replies) == 0 && c.sent == len(c.unacknowledged) && c.farewell == nil {
-			c.changed.Wait()
-		}
-		if c.socket != socket {
-			c.mu.Unlock()
-			return
-		}
-
-		batch := append(c.replies, c.unacknowledged[c.sent:]...)
-		c.replies = nil
-		c.sent = len(c.unacknowledged)
-		last = c.farewell != nil
-		if last {
-			batch = append(batch, *c.farewell)
-		}
-		c.mu.Unlock()
-
+	for {
+		batch, more := c.nextBatch(socket)
 		for _, m := range batch {
 			if socket.Write(ctx, websocket.MessageBinary, m.marshal()) != nil {
 				c.detach(socket)
 				return
 			}
 		}
+		if !more {
+			return
+		}
 	}
+}
+
+// nextBatch waits for messages to send on a socket, and marks them as sent. more is false if the
+// batch ends the session, or the socket is no longer the channel's connection.
+func (c *Channel) nextBatch(socket *websocket.Conn) (batch []message, more bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for c.socket == socket && c.nothingToSend() {
+		c.changed.Wait()
+	}
+	if c.socket != socket {
+		return nil, false
+	}
+
+	batch = c.replies
+	batch = append(batch, c.unacknowledged[c.sent:]...)
+	c.replies = nil
+	c.sent = len(c.unacknowledged)
+	if c.farewell != nil {
+		return append(batch, *c.farewell), false
+	}
+	return batch, true
+}
+
+// nothingToSend reports whether no message is waiting to be sent. The caller holds mu.
+func (c *Channel) nothingToSend() bool {
+	return len(c.replies) == 0 && c.sent == len(c.unacknowledged) && c.farewell == nil
 }
 
 // receive processes one message from the client. An error ends the session.
@@ -207,7 +231,10 @@ func (c *Channel) receiveInput(m message) error {
 		return nil // do not acknowledge the duplicate: a message during port forwarding setup makes the plugin hang
 	}
 
-	if _, duplicate := c.early[m.sequence]; !duplicate && m.sequence >= c.nextInput {
+	_, buffered := c.early[m.sequence]
+	delivered := m.sequence < c.nextInput
+	if !buffered && !delivered {
+		// The next message is accepted even if the buffer is full, because only it can drain the buffer.
 		if m.sequence > c.nextInput && c.earlyBytes >= maxEarly {
 			return nil // the client retransmits it
 		}
@@ -217,7 +244,11 @@ func (c *Channel) receiveInput(m message) error {
 	if len(c.replies) < maxReplies { // if the queue is full, the client's retransmission is acknowledged instead
 		c.replies = append(c.replies, m.acknowledgement())
 	}
+	return c.deliverInOrder()
+}
 
+// deliverInOrder delivers the buffered input up to the first gap. The caller holds mu.
+func (c *Channel) deliverInOrder() error {
 	for {
 		next, found := c.early[c.nextInput]
 		if !found {

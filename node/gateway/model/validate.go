@@ -32,9 +32,11 @@ func (s *Shape) Validate(value any) error {
 	return nil
 }
 
+// A validator walks a decoded value together with its shape, and collects what is wrong. Paths are
+// spelled as in SSM's errors: the Key of the first item of Targets is "targets.1.member.key".
 type validator struct {
-	violations []string
-	malformed  error
+	violations []string // constraints that are not met, such as a length or pattern
+	malformed  error    // a wrong type or unknown field, which ends the walk and is reported alone
 }
 
 func (v *validator) violate(path, format string, args ...any) {
@@ -47,36 +49,34 @@ func (v *validator) check(s *Shape, value any, path string) {
 		return
 	}
 
-	var typed bool
+	var typeMatches bool
 	switch value := value.(type) {
 	case nil:
-		typed = true
+		typeMatches = true // null is reported as a violation, and not as a wrong type
 		v.violate(path, "not be null")
 	case bool:
-		typed = s.Type == "boolean"
+		typeMatches = s.Type == "boolean"
 	case float64:
-		typed = s.holdsNumber(value)
+		typeMatches = s.holdsNumber(value)
 		v.checkRange(s, value, path, "value")
 	case string:
-		typed = s.Type == "string" || s.Type == "blob"
-		if typed {
+		typeMatches = s.Type == "string" || s.Type == "blob"
+		if typeMatches {
 			v.checkText(s, value, path)
 		}
 	case []any:
-		typed = s.Type == "list"
-		if typed && v.checkRange(s, float64(len(value)), path, "length") {
-			for i, item := range value {
-				v.check(SSM().Shapes[s.Item], item, fmt.Sprintf("%s.%d.member", path, i+1))
-			}
+		typeMatches = s.Type == "list"
+		if typeMatches {
+			v.checkList(s, value, path)
 		}
 	case map[string]any:
-		typed = s.Type == "structure" || s.Type == "map"
-		if typed && v.checkRange(s, float64(len(value)), path, "length") {
+		typeMatches = s.Type == "structure" || s.Type == "map"
+		if typeMatches {
 			v.checkObject(s, value, path)
 		}
 	}
 
-	if !typed {
+	if !typeMatches {
 		v.malformed = awsjson.Errorf("SerializationException", "the value at '%s' is not a valid %s", path, s.Type)
 	}
 }
@@ -95,6 +95,8 @@ func (s *Shape) holdsNumber(n float64) bool {
 	return false
 }
 
+// checkRange reports whether n is within the shape's bounds, and records a violation if it is not.
+// what names n in the message.
 func (v *validator) checkRange(s *Shape, n float64, path, what string) bool {
 	switch {
 	case s.Min != nil && n < float64(*s.Min):
@@ -108,8 +110,10 @@ func (v *validator) checkRange(s *Shape, n float64, path, what string) bool {
 }
 
 func (v *validator) checkText(s *Shape, text, path string) {
+	if !v.checkRange(s, float64(utf8.RuneCountInString(text)), path, "length") {
+		return
+	}
 	switch {
-	case !v.checkRange(s, float64(utf8.RuneCountInString(text)), path, "length"):
 	case s.Enum != nil && !slices.Contains(s.Enum, text):
 		v.violate(path, "satisfy enum value set: [%s]", strings.Join(s.Enum, ", "))
 	case s.Pattern != "" && !s.pattern().MatchString(text):
@@ -117,25 +121,51 @@ func (v *validator) checkText(s *Shape, text, path string) {
 	}
 }
 
+func (v *validator) checkList(s *Shape, items []any, path string) {
+	if !v.checkRange(s, float64(len(items)), path, "length") {
+		return
+	}
+	for i, item := range items {
+		v.check(SSM().Shapes[s.Item], item, fmt.Sprintf("%s.%d.member", path, i+1))
+	}
+}
+
+// checkObject checks a map, whose keys the client chooses, or a structure, which has fixed members.
 func (v *validator) checkObject(s *Shape, object map[string]any, path string) {
-	below := func(member string) string {
-		return strings.TrimPrefix(path+"."+strings.ToLower(member[:1])+member[1:], ".")
+	if !v.checkRange(s, float64(len(object)), path, "length") {
+		return
 	}
 	for _, name := range s.Required {
 		if object[name] == nil {
-			v.violate(below(name), "not be null")
+			v.violate(memberPath(path, name), "not be null")
 		}
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(object)) {
-		switch member := s.Member(name); {
-		case s.Type == "map":
+		if s.Type == "map" {
 			v.check(SSM().Shapes[s.Key], name, path+".key")
 			v.check(SSM().Shapes[s.Item], object[name], fmt.Sprintf("%s.%.64s", path, name))
-		case member == nil && v.malformed == nil:
-			v.malformed = awsjson.Invalidf("fleet does not support the field %.200q", strings.TrimPrefix(path+"."+name, "."))
-		case member != nil && object[name] != nil:
-			v.check(member, object[name], below(name))
+		} else {
+			v.checkMember(s, name, object[name], path)
 		}
 	}
+}
+
+// checkMember checks one member of the structure s. A null value counts as absent.
+func (v *validator) checkMember(s *Shape, name string, value any, path string) {
+	member := s.Member(name)
+	if member == nil {
+		if v.malformed == nil {
+			v.malformed = awsjson.Invalidf("fleet does not support the field %.200q", strings.TrimPrefix(path+"."+name, "."))
+		}
+		return
+	}
+	if value != nil {
+		v.check(member, value, memberPath(path, name))
+	}
+}
+
+// memberPath appends a member's name to a path, which may be empty, with its first letter in lower case.
+func memberPath(path, name string) string {
+	return strings.TrimPrefix(path+"."+strings.ToLower(name[:1])+name[1:], ".")
 }

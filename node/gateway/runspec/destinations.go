@@ -18,13 +18,15 @@ import (
 const DestinationsNote = "See [output and notifications](../automate/aws-api.md#output-and-notifications)."
 
 // DestinationsOf returns the stored form of the destinations among a value's fields, or "". It
-// warns of those that nothing serves.
+// warns of those that no notification serves. recurs means that they belong to an association that
+// hosts run on their own schedule.
 func DestinationsOf(ctx context.Context, c *call.Call, fields any, recurs bool) (string, error) {
 	d := shapes.Convert[notification.Destinations](fields)
 	if shapes.Encode(d) == "{}" {
 		return "", nil
 	}
 
+	// The notifications are needed only for the warnings, so a denial just makes those less certain.
 	found, err := c.API.Notifications(ctx, "")
 	if err != nil && awserr.KindOf(err) != fleet.Denied {
 		return "", err

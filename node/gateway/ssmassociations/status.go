@@ -76,38 +76,44 @@ func addResults(d *model.AssociationDescription, v *fleet.AssociationView, now t
 // associationOverview summarizes the status of an association's newest version. Until that
 // version is active, the counts in v.Hosts refer to an earlier one.
 func associationOverview(v *fleet.AssociationView, now time.Time) *model.AssociationOverview {
-	n, r := v.Hosts, v.Rollout
-	succeeded := n.InSync + n.Corrected + n.Drifted
+	hosts := v.Hosts
+	rollout := v.Rollout // the current or latest one; may be nil
+	succeeded := hosts.InSync + hosts.Corrected + hosts.Drifted
 
+	// Each case changes only what differs from these defaults.
 	status := Pending
 	detail := associations.Notes(v, nil)
-	counts := statusCounts(succeeded, n.Failed, n.Unknown)
+	counts := statusCounts(succeeded, hosts.Failed, hosts.Unknown)
 	switch {
 	case v.Paused:
 		// SSM has no status for a pause, so the association stays Pending, whatever its results.
 	case associations.StatusOf(v).Problem != "":
 		status, detail = Failed, v.Problem
 	case associations.Rolling(v):
-		counts = rolloutCounts(r)
-	case v.Pending, r == nil && !associations.Passed(v):
+		counts = rolloutCounts(rollout)
+	case v.Pending, rollout == nil && !associations.Passed(v):
+		// The rollout has not started, so every host is pending.
 		detail = cmp.Or(v.Problem, detail)
-		counts = statusCounts(0, 0, succeeded+n.Failed+n.Unknown)
-	case r != nil && r.Status == fleet.ExecutionSkipped:
-		detail = "skipped: " + r.Reason
+		counts = statusCounts(0, 0, succeeded+hosts.Failed+hosts.Unknown)
+	case rollout != nil && rollout.Status == fleet.ExecutionSkipped:
+		detail = "skipped: " + rollout.Reason
 	case !associations.Passed(v):
+		// The rollout ended without activating the version.
 		status = Failed
-		counts = rolloutCounts(r)
-	case n.Failed > 0:
-		status, detail = Failed, "failed on "+operator.Count(n.Failed, "host")
-	case n.Unknown > 0:
-		detail = "no current result from " + operator.Count(n.Unknown, "host")
+		counts = rolloutCounts(rollout)
+
+	// In the remaining cases the newest version is active, so the hosts' results decide.
+	case hosts.Failed > 0:
+		status, detail = Failed, "failed on "+operator.Count(hosts.Failed, "host")
+	case hosts.Unknown > 0:
+		detail = "no current result from " + operator.Count(hosts.Unknown, "host")
 	case succeeded == 0:
 		detail = "no hosts match"
 	case associations.ReportsMayLag(v, now):
 		detail = "waiting for the hosts' reports"
-		counts = rolloutCounts(r)
-	case n.Drifted > 0:
-		status, detail = Success, "drift on "+operator.Count(n.Drifted, "host")
+		counts = rolloutCounts(rollout)
+	case hosts.Drifted > 0:
+		status, detail = Success, "drift on "+operator.Count(hosts.Drifted, "host")
 	default:
 		status, detail = Success, Success
 	}
@@ -125,35 +131,46 @@ func associationsOfHost(ctx context.Context, c *call.Call, id string) ([]fleet.A
 func associationPage(
 	ctx context.Context, c *call.Call, all []fleet.AssociationHost,
 ) (_ []fleet.AssociationHost, _ map[string]*storedVersion, next string, err error) {
-	if all, next, err = listing.Page(c, all, func(h *fleet.AssociationHost) string { return h.Name }); err != nil {
-		return nil, nil, "", err
-	}
-
-	names := operator.Map(all, func(h fleet.AssociationHost) string { return h.Name })
-	newest, err := definitions.Newest(ctx, c.API, fleet.AssociationType, true, names...)
+	page, next, err := listing.Page(c, all, func(h *fleet.AssociationHost) string { return h.Name })
 	if err != nil {
 		return nil, nil, "", err
 	}
-	all = slices.DeleteFunc(all, func(h fleet.AssociationHost) bool {
+
+	const withContents = true
+	names := operator.Map(page, func(h fleet.AssociationHost) string { return h.Name })
+	newest, err := definitions.Newest(ctx, c.API, fleet.AssociationType, withContents, names...)
+	if err != nil {
+		return nil, nil, "", err
+	}
+	page = slices.DeleteFunc(page, func(h fleet.AssociationHost) bool {
 		v, found := newest[h.Name]
 		return !found || v.Removed
 	})
 
 	versions := map[string]*storedVersion{}
-	for _, h := range all {
-		v := newest[h.Name]
-		if h.Version != 0 && h.Version != v.Version {
-			if older, err := definitions.Find(ctx, c.API, fleet.AssociationType, fmt.Sprintf("%s:%d", h.Name, h.Version)); err == nil {
-				v = *older
-			} else if awserr.KindOf(err) != fleet.NotFound {
-				return nil, nil, "", err
-			}
-		}
-		if versions[h.Name], err = parseVersion(&v); err != nil {
+	for _, h := range page {
+		versions[h.Name], err = versionOnHost(ctx, c, h, newest[h.Name])
+		if err != nil {
 			return nil, nil, "", err
 		}
 	}
-	return all, versions, next, nil
+	return page, versions, next, nil
+}
+
+// versionOnHost returns the version in a host's row, or newest if the row has none or it no longer exists.
+func versionOnHost(ctx context.Context, c *call.Call, h fleet.AssociationHost, newest fleet.DefinitionView) (*storedVersion, error) {
+	if h.Version == 0 || h.Version == newest.Version {
+		return parseVersion(&newest)
+	}
+
+	older, err := definitions.Find(ctx, c.API, fleet.AssociationType, fmt.Sprintf("%s:%d", h.Name, h.Version))
+	if awserr.KindOf(err) == fleet.NotFound {
+		return parseVersion(&newest)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return parseVersion(older)
 }
 
 func describeInstanceAssociations(
@@ -164,13 +181,13 @@ func describeInstanceAssociations(
 		return nil, err
 	}
 
-	all, versions, next, err := associationPage(ctx, c, all)
+	page, versions, next, err := associationPage(ctx, c, all)
 	if err != nil {
 		return nil, err
 	}
 
 	result := &model.DescribeInstanceAssociationsStatusResult{NextToken: next}
-	result.InstanceAssociationStatusInfos = operator.Map(all, func(h fleet.AssociationHost) model.InstanceAssociationStatusInfo {
+	result.InstanceAssociationStatusInfos = operator.Map(page, func(h fleet.AssociationHost) model.InstanceAssociationStatusInfo {
 		d := versions[h.Name].describe()
 		return model.InstanceAssociationStatusInfo{
 			AssociationId:      d.AssociationId,
@@ -196,6 +213,7 @@ func describeEffectiveAssociations(
 		return nil, err
 	}
 
+	// Set each row to the version that the host should enforce, or to 0 if there is none.
 	for i := range all {
 		if h := &all[i]; h.Status == fleet.SyncUnknown { // with any other status, the row already has the active version
 			found, err := c.API.Associations(ctx, h.Name)
@@ -210,13 +228,13 @@ func describeEffectiveAssociations(
 	}
 
 	active := slices.DeleteFunc(all, func(h fleet.AssociationHost) bool { return h.Version == 0 })
-	all, versions, next, err := associationPage(ctx, c, active)
+	page, versions, next, err := associationPage(ctx, c, active)
 	if err != nil {
 		return nil, err
 	}
 
 	result := &model.DescribeEffectiveInstanceAssociationsResult{NextToken: next}
-	for _, h := range all {
+	for _, h := range page {
 		// If the caller cannot read the document, the association is listed without its content.
 		content, err := documentContent(ctx, c, versions[h.Name])
 		if err != nil && awserr.KindOf(err) != fleet.Denied && awserr.KindOf(err) != fleet.NotFound {
