@@ -66,12 +66,16 @@ func PresetsByType(pattern string) (all [][]string) {
 	return all
 }
 
+// presetsOf maps each detail type to the names of the presets that can match it.
 var presetsOf = sync.OnceValue(func() map[string][]string {
 	names := map[string][]string{}
 	for _, preset := range Presets {
 		p, err := eventpattern.Parse([]byte(preset.Pattern))
+		if err != nil {
+			continue
+		}
 		for _, t := range EventTypes {
-			if err == nil && p.MayMatch(map[string]any{"detail-type": t.Name}) {
+			if p.MayMatch(map[string]any{"detail-type": t.Name}) {
 				names[t.Name] = append(names[t.Name], preset.Name)
 			}
 		}
@@ -80,42 +84,53 @@ var presetsOf = sync.OnceValue(func() map[string][]string {
 })
 
 // valueNotes returns warnings for the detail types, sources and statuses in p that can never
-// match an event.
-func valueNotes(p *eventpattern.Pattern) (notes []string) {
-	var names, sources, keys []string
-	statuses := map[string][]string{} // possible statuses of the event types that the pattern allows
+// match an event. For example, a pattern for "Host State Change" cannot match the status "Failed".
+func valueNotes(p *eventpattern.Pattern) []string {
+	// The values of all event types.
+	var names, statusKeys []string
+	// The values of only the types that the pattern selects.
+	var sources []string
+	statuses := map[string][]string{} // by status key
+
 	for _, t := range EventTypes {
 		names = append(names, t.Name)
-		keys = append(keys, t.StatusKey)
+		statusKeys = append(statusKeys, t.StatusKey)
 		if p.MayMatch(map[string]any{"detail-type": t.Name}) {
 			sources = append(sources, t.Source)
 			statuses[t.StatusKey] = append(statuses[t.StatusKey], strings.Fields(t.Statuses)...)
 		}
 	}
 
-	check := func(events string, known []string, key string, rest ...string) {
-		field := strings.Join(append([]string{key}, rest...), ".")
-		for _, text := range p.Texts(key, rest...) {
-			if !slices.Contains(known, text) {
-				notes = append(notes, fmt.Sprintf("no %s has the value %.64q in %q; %s", events, text, field, valueHint(known, text)))
-			}
-		}
-	}
-
-	check("event", names, "detail-type")
+	notes := unknownValueNotes(p, "event", names, "detail-type")
 	if len(sources) == 0 { // no type of event matches, so every other value would be reported too
 		return notes
 	}
-	check("selected event", sources, "source")
+
+	notes = append(notes, unknownValueNotes(p, "selected event", sources, "source")...)
 	for _, key := range p.Fields("detail") {
-		if key != "" && slices.Contains(keys, key) {
-			check("selected event", statuses[key], "detail", key)
+		if key != "" && slices.Contains(statusKeys, key) {
+			notes = append(notes, unknownValueNotes(p, "selected event", statuses[key], "detail", key)...)
 		}
 	}
 	return notes
 }
 
+// unknownValueNotes returns a warning for each value of a field in p that is not in known. The
+// field's path is key and then subkeys. subject is what the warning calls an event.
+func unknownValueNotes(p *eventpattern.Pattern, subject string, known []string, key string, subkeys ...string) (notes []string) {
+	field := strings.Join(append([]string{key}, subkeys...), ".")
+	for _, text := range p.Texts(key, subkeys...) {
+		if !slices.Contains(known, text) {
+			notes = append(notes, fmt.Sprintf("no %s has the value %.64q in %q; %s", subject, text, field, valueHint(known, text)))
+		}
+	}
+	return notes
+}
+
+// valueHint suggests what to write instead of text. It prefers a value that differs only in case.
 func valueHint(known []string, text string) string {
+	const maxListed = 10
+
 	known = slices.Compact(slices.Sorted(slices.Values(known)))
 	near := nodeset.Nearest(known, text)
 	if i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, text) }); i >= 0 {
@@ -127,7 +142,7 @@ func valueHint(known []string, text string) string {
 		return fmt.Sprintf("did you mean %q?", near)
 	case len(known) == 0:
 		return "these events have no such field"
-	case len(known) > 10:
+	case len(known) > maxListed:
 		return "see the values with: fleet event ls -o json"
 	}
 	return "expected " + strings.Join(known, ", ")

@@ -12,7 +12,13 @@ const ListSeparator = "; "
 // AskFirstSeen is a query about the packages that await their approval date on some host. For
 // each version, it returns when any host was first offered it or installed it.
 //
-// A Title is "name.arch", and the nested rtrim calls cut off the architecture. A KBId is "Title:version".
+// The query has three parts:
+//
+//  1. waits lists those packages. A Title is "name.arch". The inner rtrim removes all trailing
+//     characters except a dot, and the outer one the dot: "libc6.amd64", "libc6.", "libc6".
+//  2. The union lists when hosts were offered each version (table patch, whose KBId is
+//     "Title:version"), and when they installed it (table application).
+//  3. The outer SELECT formats the earliest time: "libc6.amd64 2.36-9 2026-12-01T09:00:00Z".
 const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + ApprovedFromPrefix + `%')
 SELECT Title || ' ' || Version || ' ' || strftime('%Y-%m-%dT%H:%M:%SZ', min(Seen)) FROM (
 SELECT Title, substr(KBId, length(Title) + 2) AS Version, Since AS Seen FROM patch WHERE Title IN (SELECT Title FROM waits) AND Since IS NOT NULL

@@ -1,6 +1,11 @@
 package runbook
 
 // This file detects uses of untrusted values that would always be rejected at run time.
+//
+// A value's Origin says who controls it. From most to least trusted, and in ascending order, the
+// origins are FromPerson, FromFleet (an event or stored data) and FromHost (a command's output).
+// Values are unknown before a run, but the name in a reference shows the best origin that it can
+// have. If even that is not trusted enough for the input, the step can never succeed.
 
 import (
 	"maps"
@@ -14,7 +19,7 @@ import (
 // origins computes the most trusted origin that each reference can have.
 type origins struct {
 	rb    *Runbook
-	known map[string]Origin
+	known map[string]Origin // by reference; caches the results of infer
 }
 
 func (o origins) of(reference string) Origin {
@@ -23,33 +28,50 @@ func (o origins) of(reference string) Origin {
 	}
 	o.known[reference] = fleet.FromPerson // provisional value that stops the recursion if loops refer to each other
 
-	name, output, isOutput := strings.Cut(reference, ".")
-	origin := fleet.FromPerson
-	switch s := o.rb.Step(name); {
-	case strings.HasPrefix(reference, "ssm:"):
-		origin = fleet.FromFleet
-	case !isOutput || s == nil: // not the output of a step
-	case s.SendsCommand():
-		if i := slices.IndexFunc(s.Outputs, func(o Output) bool { return o.Name == output }); i >= 0 {
-			output = firstKey(s.Outputs[i].Selector)
-		}
-		origin = commandOrigin(output)
-	case s.Action != ActionLoop:
-		origin = fleet.FromFleet
-	case output == "CurrentIteratorValue":
-		for _, inner := range referencesIn(s.Inputs["Iterators"]) {
-			origin = max(origin, o.of(inner))
-		}
-	}
-
+	origin := o.infer(reference)
 	o.known[reference] = origin
 	return origin
+}
+
+// infer derives the origin from the form of a reference: ssm:NAME, STEP.OUTPUT or another name.
+func (o origins) infer(reference string) Origin {
+	if strings.HasPrefix(reference, "ssm:") {
+		return fleet.FromFleet
+	}
+
+	name, output, isOutput := strings.Cut(reference, ".")
+	s := o.rb.Step(name)
+	switch {
+	case !isOutput || s == nil:
+		return fleet.FromPerson // such as a parameter or variable
+
+	case s.SendsCommand():
+		// A declared output has the origin of the part of the result that it selects.
+		resultKey := output
+		if i := slices.IndexFunc(s.Outputs, func(declared Output) bool { return declared.Name == output }); i >= 0 {
+			resultKey = firstKey(s.Outputs[i].Selector)
+		}
+		return commandOrigin(resultKey)
+
+	case s.Action == ActionLoop:
+		// The current item is only as trusted as the list that it comes from.
+		origin := fleet.FromPerson
+		if output == "CurrentIteratorValue" {
+			for _, inner := range referencesIn(s.Inputs["Iterators"]) {
+				origin = max(origin, o.of(inner))
+			}
+		}
+		return origin
+	}
+	return fleet.FromFleet
 }
 
 // checkOrigins finds unsafe uses of untrusted values. It reports an error if every run would
 // fail on one, and a warning if only runs started by a trigger would.
 func (r *reader) checkOrigins() {
 	always := origins{rb: r.rb, known: map[string]Origin{}}
+
+	// A trigger can fill parameters from its event, which makes them less trusted.
 	triggered := origins{rb: r.rb, known: map[string]Origin{}}
 	for _, t := range r.rb.Triggers {
 		for name, texts := range t.Parameters {
@@ -121,12 +143,16 @@ func (r *reader) originProblems(s *Step, o origins) (problems []originProblem) {
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
 		at := r.sources[s].at.Key("inputs").Key(key)
 		v := s.Inputs[key]
+		namesHosts := key == "InstanceIds" || key == "InstanceId" || key == "ResourceId" || key == "ResourceIds"
+		suppliesAllParameters := key == "Parameters" && isReference(v) // and so chooses their names
+
 		switch {
-		case onlyReads && key != "PropertySelector": // the request of a read can have any origin
-		case key == "InstanceIds", key == "InstanceId", key == "ResourceId", key == "ResourceIds":
-			problems = append(problems, o.exceeding(at, v, fleet.FromFleet)...)
-		case isCall, slices.Contains(personInputs, key), key == "Parameters" && isReference(v):
-			problems = append(problems, o.exceeding(at, v, fleet.FromPerson)...)
+		case onlyReads && key != "PropertySelector":
+			continue // the request of a read can have any origin
+		case namesHosts:
+			problems = append(problems, o.untrustedUses(at, v, fleet.FromFleet)...)
+		case isCall, slices.Contains(personInputs, key), suppliesAllParameters:
+			problems = append(problems, o.untrustedUses(at, v, fleet.FromPerson)...)
 		case key == "Targets":
 			problems = append(problems, o.targetProblems(at, v)...)
 		}
@@ -139,8 +165,8 @@ func (r *reader) originProblems(s *Step, o origins) (problems []originProblem) {
 	return problems
 }
 
-// exceeding returns a problem for each reference in v that is less trusted than limit.
-func (o origins) exceeding(at document.Spot, v any, limit Origin) (problems []originProblem) {
+// untrustedUses returns a problem for each reference in v that is less trusted than limit.
+func (o origins) untrustedUses(at document.Spot, v any, limit Origin) (problems []originProblem) {
 	eachReference(at, v, func(at document.Spot, name string) {
 		if o.of(name) > limit {
 			problems = append(problems, originProblem{at: at, text: explainOriginLimit(name, limit)})
@@ -175,9 +201,9 @@ func (o origins) targetProblems(at document.Spot, v any) (problems []originProbl
 	case m["Key"] == "ParameterValues":
 		return nil // these are passed to child runs, and select no hosts here
 	case strings.EqualFold(toText(m["Key"]), "InstanceIds"):
-		return o.exceeding(at.Key("Values"), m["Values"], fleet.FromFleet)
+		return o.untrustedUses(at.Key("Values"), m["Values"], fleet.FromFleet)
 	case len(referencesIn(m["Key"])) > 0:
-		return o.exceeding(at.Key("Key"), m["Key"], fleet.FromPerson)
+		return o.untrustedUses(at.Key("Key"), m["Key"], fleet.FromPerson)
 	}
-	return o.exceeding(at, v, fleet.FromPerson)
+	return o.untrustedUses(at, v, fleet.FromPerson)
 }

@@ -17,13 +17,14 @@ import (
 
 var errNotYetKnown = errors.New("not known before a run")
 
+// beforeRun is the Scope for validation, in which no reference has a value yet.
 func beforeRun(string) (Value, error) { return Value{}, errNotYetKnown }
 
 // endOfTime is the start time used to validate sleep steps, so that no Timestamp is rejected
 // as too far in the future.
 var endOfTime = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 
-// errorBeforeRun adapts a method of Step for try.
+// errorBeforeRun adapts a method of Step for reportInputErrors.
 func errorBeforeRun[T any](evaluate func(*Step, Scope) (T, error)) func(*Step) error {
 	return func(s *Step) error {
 		_, err := evaluate(s, beforeRun)
@@ -35,27 +36,27 @@ func (r *reader) checkValues(s *Step) {
 	at := r.sources[s].at.Key("inputs")
 	switch s.Action {
 	case ActionCommand, ActionScript, ActionWebhook:
-		r.try(s, errorBeforeRun((*Step).releasedCommand))
-		r.try(s, errorBeforeRun((*Step).Hosts))
+		r.reportInputErrors(s, errorBeforeRun((*Step).releasedCommand))
+		r.reportInputErrors(s, errorBeforeRun((*Step).Hosts))
 		r.checkDocument(at, s)
 	case ActionRunbook:
-		r.try(s, errorBeforeRun((*Step).Child))
-		r.try(s, errorBeforeRun((*Step).Hosts))
+		r.reportInputErrors(s, errorBeforeRun((*Step).Child))
+		r.reportInputErrors(s, errorBeforeRun((*Step).Hosts))
 		r.checkDocument(at, s)
 	case ActionLock:
 		r.checkLock(at, s)
 	case ActionSleep:
-		r.try(s, func(s *Step) error {
+		r.reportInputErrors(s, func(s *Step) error {
 			_, err := s.Wake(beforeRun, endOfTime)
 			return err
 		})
 	case ActionApprove:
-		r.try(s, func(s *Step) error {
+		r.reportInputErrors(s, func(s *Step) error {
 			_, _, err := s.Approval(beforeRun)
 			return err
 		})
 	case ActionVariable:
-		r.try(s, func(s *Step) error {
+		r.reportInputErrors(s, func(s *Step) error {
 			_, _, err := s.Assign(r.rb, beforeRun)
 			return err
 		})
@@ -79,12 +80,13 @@ var standIns = map[string]any{
 	"TargetMaps":          []any{map[string]any{}},
 }
 
-// maxTrials limits how often try evaluates one step. Any remaining errors are found at run time.
+// maxTrials limits how often one step is evaluated. Any remaining errors are found at run time.
 const maxTrials = 32
 
-// try reports the errors in a step's inputs. Evaluation stops at the first error, so try
-// removes or replaces the failing input and evaluates again.
-func (r *reader) try(s *Step, evaluate func(*Step) error) {
+// reportInputErrors reports the errors in a step's inputs. Evaluation stops at the first error, so
+// it works on a copy of the step, removes or replaces the failing input, and evaluates again. An
+// input with a reference fails with errNotYetKnown, and is skipped in the same way without a report.
+func (r *reader) reportInputErrors(s *Step, evaluate func(*Step) error) {
 	rule := actionRules[s.Action]
 	trial := *s
 	trial.Inputs = maps.Clone(s.Inputs)
@@ -113,10 +115,11 @@ func (r *reader) try(s *Step, evaluate func(*Step) error) {
 			r.Fail(at, "%s", text)
 		}
 
+		// Remove only the failing parameter, if there is one, so that the others are still checked.
 		if parameter != "" && parameters[parameter] != nil {
 			delete(parameters, parameter)
 		} else {
-			trial.Inputs[input] = standIns[input]
+			trial.Inputs[input] = standIns[input] // nil, and so absent, if it has no stand-in
 			replaced[input] = true
 		}
 	}
@@ -153,32 +156,39 @@ var reservedName = lazyregexp.New(`^(?i:aws-|fleet-|amazon-)`)
 // built-in document that the step can run.
 func (r *reader) checkDocument(at document.Spot, s *Step) {
 	written, ok := literal(s.Inputs["DocumentName"])
+	if !ok {
+		return
+	}
 	name, _ := fleet.CutSelector(document.NameOf(strings.TrimSpace(written)))
-	if !ok || !reservedName.MatchString(name) {
+	if !reservedName.MatchString(name) {
 		return
 	}
 
 	versions := document.BuiltinVersions(name)
+	isBuiltIn := versions != nil
 	advice := document.Equivalent(name)
 	switch at := at.Key("DocumentName"); {
-	case s.Action == ActionRunbook && versions != nil:
+	case s.Action == ActionRunbook && isBuiltIn:
 		r.Fail(at, "%s is a Command document: run it with %s", name, ActionCommand)
 	case s.Action == ActionRunbook:
 		r.Fail(at, "the runbook %.128q needs AWS, and no runbook is built in: store your own under another name", name)
-	case versions == nil && advice != "":
+	case !isBuiltIn && advice != "":
 		r.Fail(at, "the document %.128q needs AWS: %s", name, advice)
-	case versions == nil:
+	case !isBuiltIn:
 		r.Fail(at, "the document %.128q is not built in: %s", name, suggest(name, document.BuiltinNames()))
 	}
-	if s.Action != ActionCommand || versions == nil {
+	if s.Action != ActionCommand || !isBuiltIn {
 		return
 	}
 
 	if r.builtins[name] == nil {
 		r.builtins[name], _ = document.Parse(versions[len(versions)-1]) // TestBuiltin checks that each is valid
 	}
+
+	// Parameters can itself be a reference, whose keys are not known yet.
 	given, isMap := s.Inputs["Parameters"].(map[string]any)
-	if d := r.builtins[name]; d != nil && (isMap || s.Inputs["Parameters"] == nil) {
+	keysKnown := isMap || s.Inputs["Parameters"] == nil
+	if d := r.builtins[name]; d != nil && keysKnown {
 		r.checkDocumentParameters(at.Key("Parameters"), given, name, d)
 	}
 }
@@ -223,11 +233,12 @@ func (r *reader) checkLoop(at document.Spot, s *Step) {
 	if itemType, ok := literal(s.Inputs["IteratorDataType"]); ok && !slices.Contains(iteratorTypes, itemType) {
 		r.Fail(at.Key("IteratorDataType"), "unknown type %.64q: %s", itemType, suggest(itemType, iteratorTypes))
 	} else {
-		r.try(s, errorBeforeRun((*Step).Items))
+		r.reportInputErrors(s, errorBeforeRun((*Step).Items))
 	}
 
-	r.try(s, func(s *Step) error {
-		_, err := s.Repeats(beforeRun, 0)
+	r.reportInputErrors(s, func(s *Step) error {
+		const iterationsDone = 0
+		_, err := s.Repeats(beforeRun, iterationsDone)
 		return err
 	})
 }

@@ -1,6 +1,11 @@
 package runbook
 
-// This file resolves the references in a step's inputs.
+// This file resolves the references in a step's inputs. An input that is only a reference, such as
+// "{{ hosts }}", becomes that value and keeps its type. In "restart {{ unit }}", the value is
+// inserted as text.
+//
+// Each value has an Origin: a person, the fleet or a host, from most to least trusted. A combined
+// value is only as trusted as its least trusted part, so it gets the maximum of their origins.
 
 import (
 	"encoding/json"
@@ -36,12 +41,12 @@ func (v verbatim) MarshalJSON() ([]byte, error) { return []byte(toJSON(v.Data)),
 // evaluator evaluates step inputs. It records the first error, after which its results must be
 // ignored.
 type evaluator struct {
-	scope       Scope
-	input       string // the current input's name, for errors
-	substituted int
-	released    bool // accept only the targets that release 0.3.0 accepts
-	tracking    document.Tracking
-	err         error
+	scope         Scope
+	input         string // the current input's name, for errors
+	substituted   int    // bytes that references have added so far
+	legacyTargets bool   // accept only the targets that release 0.3.0 accepts
+	tracking      document.Tracking
+	err           error
 }
 
 // at returns inputs[name], and records name as the context for subsequent errors.
@@ -77,7 +82,8 @@ type segment struct {
 	name string
 }
 
-// split returns the segments of text, omitting empty literal segments.
+// split resolves the references in text, and returns its segments. For example, "restart {{ unit }}"
+// gives the literal "restart " and the value of unit. Empty literal segments are omitted.
 func (e *evaluator) split(text string) (segments []segment) {
 	consumed := 0 // bytes of text that segments covers
 	for _, m := range placeholder.FindAllStringSubmatchIndex(text, -1) {
@@ -122,8 +128,10 @@ func wholeValue(segments []segment) (Value, bool) {
 	if len(rest) != 1 || rest[0].name == "" {
 		return Value{}, false
 	}
+
 	_, isString := rest[0].Data.(string)
-	return rest[0].Value, !isString || len(segments) == 1
+	hasSurroundingSpace := len(segments) > 1
+	return rest[0].Value, !isString || !hasSurroundingSpace
 }
 
 func joinSegments(segments []segment) Value {
@@ -271,7 +279,8 @@ var (
 )
 
 // jsonText evaluates an input to text. If its author wrote a JSON object, a value cannot change
-// the structure around it.
+// the structure around it. For example, if x is a"b, both {"k": "{{ x }}"} and {"k": {{ x }}}
+// become {"k": "a\"b"}.
 func (e *evaluator) jsonText(input any) string {
 	if input == nil {
 		return ""
@@ -287,6 +296,7 @@ func (e *evaluator) jsonText(input any) string {
 		part := toText(s.Data)
 		switch {
 		case s.name == "":
+			// Literal text is copied. Its quotes determine whether the next value is inside a string.
 			unescapedQuotes := strings.Count(jsonEscaped.ReplaceAllString(part, ""), `"`)
 			if unescapedQuotes%2 == 1 {
 				inString = !inString
@@ -313,9 +323,10 @@ var errAddsReference = errors.New("a value cannot refer to a secret or a stored 
 func (e *evaluator) texts(input any) ([]string, Origin) {
 	v := e.value(input)
 
+	// Compare the stored references with and without the values. Any difference comes from a value.
 	var written []string
 	if _, isValue := input.(verbatim); !isValue && e.err == nil {
-		written = storedReferencesIn(e.masked(input))
+		written = storedReferencesIn(e.maskValues(input))
 	}
 	if !slices.Equal(written, storedReferencesIn(v)) {
 		e.check(errAddsReference)
@@ -323,9 +334,9 @@ func (e *evaluator) texts(input any) ([]string, Origin) {
 	return v.Texts(), v.Origin
 }
 
-// masked evaluates an input with a NUL in place of every value, which leaves only what the
+// maskValues evaluates an input with a NUL in place of every value, which leaves only what the
 // runbook's author wrote.
-func (e *evaluator) masked(input any) Value {
+func (e *evaluator) maskValues(input any) Value {
 	masking := evaluator{scope: func(name string) (Value, error) {
 		_, err := e.scope(name)
 		return Value{Data: "\x00"}, err

@@ -1,5 +1,14 @@
 package runbook
 
+// This file evaluates the inputs that select a step's hosts. A step lists them in InstanceIds, or
+// describes them in Targets:
+//
+//	Targets:
+//	  - {Key: InstanceIds, Values: [web1, web2]}
+//	  - {Key: "tag:role", Values: [web]}
+//
+// e.fail does not end the evaluation. It records the first error, which replaces the result.
+
 import (
 	"slices"
 	"strings"
@@ -21,9 +30,11 @@ type Hosts struct {
 // It returns nil if a lock, script or webhook names no host, or if there are no Targets that select hosts.
 func (s *Step) Hosts(scope Scope) (*Hosts, error) { return s.hosts(&evaluator{scope: scope}) }
 
-// ReleasedHosts is Hosts with the target keys of release 0.3.0, and its errors for the others.
+// ReleasedHosts is like Hosts, but accepts only the target keys of release 0.3.0, and returns that
+// release's errors. Every voter must evaluate a step identically, so runs use it until all voters
+// have been upgraded.
 func (s *Step) ReleasedHosts(scope Scope) (*Hosts, error) {
-	return s.hosts(&evaluator{scope: scope, released: true})
+	return s.hosts(&evaluator{scope: scope, legacyTargets: true})
 }
 
 func (s *Step) hosts(e *evaluator) (*Hosts, error) {
@@ -81,6 +92,7 @@ type target struct {
 	values []any
 }
 
+// isValues reports whether the target lists parameter values for child runs, instead of hosts.
 func (t target) isValues() bool { return t.key == "ParameterValues" }
 
 func (e *evaluator) targets(s *Step) (targets []target) {
@@ -89,57 +101,29 @@ func (e *evaluator) targets(s *Step) (targets []target) {
 		if len(fields) != 2 || fields["Key"] == nil || fields["Values"] == nil {
 			e.fail("a target must have exactly Key and Values")
 		}
-		targets = append(targets, target{e.trusted(fields["Key"]), e.items(fields["Values"])})
+		targets = append(targets, target{key: e.trusted(fields["Key"]), values: e.items(fields["Values"])})
 	}
 	return targets
 }
 
+// targetHosts combines a step's targets into one selection.
 func (e *evaluator) targetHosts(targets []target) *Hosts {
 	h := &Hosts{}
 	for _, t := range targets {
-		if !e.released && strings.EqualFold(t.key, "InstanceIds") {
-			t.key = "InstanceIds"
-		}
-
-		label, isLabel := strings.CutPrefix(t.key, "tag:")
-		isGroup := strings.HasPrefix(t.key, "resource-groups:") || t.key == "ResourceGroup"
-		switch {
-		case len(t.values) == 0:
-			e.fail("the list for %.140s is empty, so it selects no hosts", t.key)
-		case isLabel:
-			filter := fleet.LabelFilter{Key: label}
-			for _, v := range t.values {
-				filter.Values = append(filter.Values, e.trusted(v))
-			}
-			h.Labels = append(h.Labels, filter)
-		case t.key == "tag-key" && len(t.values) == 1:
-			h.Labels = append(h.Labels, fleet.LabelFilter{Key: e.trusted(t.values[0])})
-		case isGroup && !e.released:
-			e.group(h, t)
-		case t.key != "InstanceIds":
-			e.fail("invalid key %.140q: expected InstanceIds, tag:KEY, or tag-key with one value", t.key)
-		case h.Nodes != nil:
-			e.fail("only one target can have the key InstanceIds")
-		default:
-			for _, v := range t.values {
-				h.Nodes = append(h.Nodes, e.host(v))
-			}
-		}
+		e.addTarget(h, t)
 	}
 
-	// Translate tag keys to label keys. Release 0.3.0 translates only "Patch Group".
-	for i := range h.Labels {
-		if h.Labels[i].Key == "Patch Group" {
-			h.Labels[i].Key = "PatchGroup"
-		} else if !e.released {
-			h.Labels[i].Key = tagkey.Either(h.Labels[i].Key)
-		}
-		e.check(fleet.CheckLabel(h.Labels[i].Key, ""))
+	for i, filter := range h.Labels {
+		key := e.labelKey(filter.Key)
+		e.check(fleet.CheckLabel(key, ""))
+		h.Labels[i].Key = key
 	}
 
 	if h.Group != "" && h.Nodes != nil {
 		e.fail("specify either InstanceIds or a resource group")
 	}
+
+	// The ID "*" means every host, so only the labels can narrow the selection.
 	if slices.Equal(h.Nodes, []string{"*"}) {
 		h.Nodes = nil
 		h.All = len(h.Labels) == 0
@@ -147,8 +131,55 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 	return h
 }
 
-// group evaluates a target that names a resource group, or the types of its resources.
-func (e *evaluator) group(h *Hosts, t target) {
+// addTarget narrows h by one target.
+func (e *evaluator) addTarget(h *Hosts, t target) {
+	if !e.legacyTargets && strings.EqualFold(t.key, "InstanceIds") {
+		t.key = "InstanceIds"
+	}
+
+	label, isLabel := strings.CutPrefix(t.key, "tag:")
+	isGroup := strings.HasPrefix(t.key, "resource-groups:") || t.key == "ResourceGroup"
+	switch {
+	case len(t.values) == 0:
+		e.fail("the list for %.140s is empty, so it selects no hosts", t.key)
+	case isLabel:
+		filter := fleet.LabelFilter{Key: label}
+		for _, v := range t.values {
+			filter.Values = append(filter.Values, e.trusted(v))
+		}
+		h.Labels = append(h.Labels, filter)
+	case t.key == "tag-key" && len(t.values) == 1:
+		h.Labels = append(h.Labels, fleet.LabelFilter{Key: e.trusted(t.values[0])})
+	case isGroup && !e.legacyTargets:
+		e.addResourceGroup(h, t)
+	case t.key == "InstanceIds":
+		if h.Nodes != nil {
+			e.fail("only one target can have the key InstanceIds")
+			return
+		}
+		for _, v := range t.values {
+			h.Nodes = append(h.Nodes, e.host(v))
+		}
+	default:
+		e.fail("invalid key %.140q: expected InstanceIds, tag:KEY, or tag-key with one value", t.key)
+	}
+}
+
+// labelKey translates the key of an AWS tag, such as "Cost Center", to the key of a label.
+// Release 0.3.0 translates only "Patch Group".
+func (e *evaluator) labelKey(tag string) string {
+	if tag == "Patch Group" {
+		return "PatchGroup"
+	}
+	if e.legacyTargets {
+		return tag
+	}
+	return tagkey.Either(tag)
+}
+
+// addResourceGroup evaluates a target that names a resource group, or the types of its resources.
+// fleet's equivalent of a resource group is a saved target.
+func (e *evaluator) addResourceGroup(h *Hosts, t target) {
 	isHosts := func(v any) bool { return slices.Contains(HostResourceTypes, e.trusted(v)) }
 	namesGroup := t.key == "resource-groups:Name" || t.key == "ResourceGroup"
 	switch {
@@ -170,6 +201,7 @@ var HostResourceTypes = []string{"AWS::SSM::ManagedInstance", "AWS::EC2::Instanc
 
 // extendsTargets reports whether a step has Targets that release 0.3.0 rejects.
 func (s *Step) extendsTargets() bool {
+	// References have no values before a run, so each gets a placeholder.
 	anyValue := func(string) (Value, error) { return Value{Data: "x"}, nil }
 	accepts := func(e *evaluator) bool {
 		e.targetHosts(e.targets(s))
@@ -177,19 +209,22 @@ func (s *Step) extendsTargets() bool {
 	}
 
 	current := &evaluator{scope: anyValue}
-	released := &evaluator{scope: anyValue, released: true}
-	return accepts(current) && !accepts(released)
+	legacy := &evaluator{scope: anyValue, legacyTargets: true}
+	return accepts(current) && !accepts(legacy)
 }
 
-// host evaluates an ID, name or node set.
+// host evaluates an ID, name or node set. The less trusted the value, the less it can select: a
+// person can use any form, an event or stored data only an ID, and a host's output nothing.
 func (e *evaluator) host(input any) string {
 	text, origin := e.scalar(input)
 	text = strings.TrimSpace(text)
 	_, err := fleet.ParseNodeID(text)
+	isID := err == nil
+
 	switch {
 	case origin >= fleet.FromHost:
 		e.fail("the output of a host cannot select hosts, nor can its name in an event: use a parameter, labels, $.detail.instance-id or DescribeInstanceInformation")
-	case origin == fleet.FromFleet && err != nil:
+	case origin == fleet.FromFleet && !isID:
 		e.fail("a value from an event or stored data can select hosts only by ID, got %.80q", text)
 	case text == "":
 		e.fail("the name of a host is empty")

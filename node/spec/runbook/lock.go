@@ -40,8 +40,8 @@ func (r *reader) checkLock(at document.Spot, s *Step) {
 		r.Warn(r.sources[s].at.Key("onFailure"), "the run continues without the lock if another run holds it: use Abort")
 	}
 
-	r.try(s, errorBeforeRun((*Step).LockName))
-	r.try(s, errorBeforeRun((*Step).Hosts))
+	r.reportInputErrors(s, errorBeforeRun((*Step).LockName))
+	r.reportInputErrors(s, errorBeforeRun((*Step).Hosts))
 }
 
 // checkCleanup warns of a rollback that runs without its lock, or that a stop skips.

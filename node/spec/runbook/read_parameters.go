@@ -36,16 +36,19 @@ func (r *reader) declarations(at document.Spot, m map[string]any, key string) ma
 // resourceType matches the types that SSM's console offers a picker for.
 var resourceType = lazyregexp.New(`^AWS(::[a-zA-Z0-9]+)+$`)
 
-// declaration returns a copy of a declaration, with String or StringList for SSM's resource types.
+// declaration returns a copy of a declaration without SSM's resource types. For example,
+// AWS::EC2::Instance::Id becomes String, and List<AWS::EC2::Instance::Id> becomes StringList.
 func (r *reader) declaration(at document.Spot, v any) map[string]any {
 	m := r.Object(at, v)
 	written, _ := m["type"].(string)
-	item, isList := strings.CutPrefix(written, "List<")
-	item, closed := strings.CutSuffix(item, ">")
+	inner, hasStart := strings.CutPrefix(written, "List<")
+	item, hasEnd := strings.CutSuffix(inner, ">")
+	isList := hasStart && hasEnd
+
 	switch {
 	case resourceType.MatchString(written):
 		m["type"] = string(document.String)
-	case isList && closed && (resourceType.MatchString(item) || item == string(document.String)):
+	case isList && (resourceType.MatchString(item) || item == string(document.String)):
 		m["type"] = string(document.StringList)
 	}
 	return m
@@ -54,13 +57,14 @@ func (r *reader) declaration(at document.Spot, v any) map[string]any {
 // parameters reads the parameter declarations. Call it after reading everything that can refer
 // to a parameter.
 func (r *reader) parameters(at document.Spot, declared map[string]any) {
-	idle := referencesIn(r.rb.AssumeRole)
+	// Fields such as assumeRole are accepted, but have no effect outside AWS.
+	inIgnoredFields := referencesIn(r.rb.AssumeRole)
 	for _, s := range r.rb.Steps {
-		idle = append(idle, r.sources[s].ignoredRefs...)
+		inIgnoredFields = append(inIgnoredFields, r.sources[s].ignoredRefs...)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
-		r.checkDefault(at.Key(name), declared[name], false)
+		r.checkDefault(at.Key(name), declared[name], parameterDeclaration)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
@@ -68,7 +72,7 @@ func (r *reader) parameters(at document.Spot, declared map[string]any) {
 		if m == nil {
 			continue
 		}
-		if !r.needed[name] && slices.Contains(idle, name) {
+		if !r.needed[name] && slices.Contains(inIgnoredFields, name) {
 			// This parameter's value has no effect, so make it optional and drop its constraints and its
 			// original default.
 			maps.DeleteFunc(m, func(key string, _ any) bool { return key != "type" && key != "description" })
@@ -87,7 +91,7 @@ func (r *reader) variables(at document.Spot, declared map[string]any) {
 		if m["default"] == nil {
 			m["default"] = emptyValue(m["type"])
 		}
-		r.checkDefault(at.Key(name), m, true)
+		r.checkDefault(at.Key(name), m, variableDeclaration)
 		r.rb.Variables[name] = r.Parameter(at.Key(name), m)
 	}
 }
@@ -103,18 +107,30 @@ func emptyValue(declaredType any) string {
 	return ""
 }
 
-// checkDefault checks the references in a default, which is evaluated before the first step.
-func (r *reader) checkDefault(at document.Spot, declaration any, ofVariable bool) {
+type declarationKind int
+
+const (
+	parameterDeclaration declarationKind = iota
+	variableDeclaration
+)
+
+// checkDefault checks the references in a default. A run evaluates the defaults of parameters, then
+// those of variables, and then its steps. So only a variable can use a parameter, and no default
+// can use the output of a step.
+func (r *reader) checkDefault(at document.Spot, declaration any, kind declarationKind) {
 	m, _ := declaration.(map[string]any)
 	eachReference(at.Key("default"), m["default"], func(at document.Spot, name string) {
 		_, isParameter := r.rb.Parameters[name]
-		step, _, isOutput := strings.Cut(name, ".")
+		step, _, hasDot := strings.Cut(name, ".")
+		isOutput := hasDot && r.rb.Step(step) != nil
+		hasNamespace := strings.Contains(name, ":") // such as ssm:NAME or global:DATE
+
 		switch {
 		case strings.HasPrefix(name, "variable:"):
 			r.Fail(at, "a default cannot refer to a variable")
-		case strings.Contains(name, ":"), isParameter && ofVariable:
+		case hasNamespace, isParameter && kind == variableDeclaration:
 			r.checkReference(at, nil, name)
-		case isParameter, isOutput && r.rb.Step(step) != nil, slices.Contains(pseudoParameters, name):
+		case isParameter, isOutput, slices.Contains(pseudoParameters, name):
 			r.Warn(at, "{{ %s }} stays text, because it has no value when defaults are evaluated", name)
 		}
 	})

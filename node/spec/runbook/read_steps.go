@@ -1,5 +1,9 @@
 package runbook
 
+// This file reads a runbook's steps in two passes, because a step can jump to a later one. The
+// first pass (steps) builds each Step, and the second (link) resolves the names in its jumps.
+// r.Fail records a problem and reading continues, so that the author sees all problems at once.
+
 import (
 	"maps"
 	"slices"
@@ -52,6 +56,7 @@ func (r *reader) steps(at document.Spot, v any, loop *Step) (first *Step) {
 	return first
 }
 
+// step reads one step and adds it to the runbook. loop is the step that contains it, or nil.
 func (r *reader) step(at document.Spot, v any, loop *Step) *Step {
 	m := r.Object(at, v)
 	if m == nil {
@@ -80,7 +85,8 @@ func (r *reader) step(at document.Spot, v any, loop *Step) *Step {
 	s.Action = r.Text(at, m, "action")
 	s.Description = r.Text(at, m, "description")
 	s.MaxAttempts = r.count(at, m, "maxAttempts", 1, MaxAttempts)
-	seconds := r.count(at, m, "timeoutSeconds", int(actionRules[s.Action].timeout/time.Second), int(MaxWait/time.Second))
+	defaultSeconds := int(actionRules[s.Action].timeout / time.Second)
+	seconds := r.count(at, m, "timeoutSeconds", defaultSeconds, int(MaxWait/time.Second))
 	s.Timeout = time.Duration(seconds) * time.Second
 
 	onFailure, _ := m["onFailure"].(string)
@@ -89,13 +95,20 @@ func (r *reader) step(at document.Spot, v any, loop *Step) *Step {
 	s.Ends = r.flag(at, m, "isEnd", false)
 	r.cleanup(at, m, s)
 
-	r.sources[s].rejected = !r.action(s)
+	supported := r.action(s) // also reads s.Inputs
+	r.sources[s].rejected = !supported
 	r.stepOutputs(s)
 
-	newerKey := m["isCleanup"] != nil || s.Inputs["Strict"] != nil
-	newerAction := s.Action == ActionLock || s.Action == ActionTags || s.Inputs["Api"] == DescribeEC2
-	r.rb.Extended = r.rb.Extended || newerKey || newerAction || s.extendsTargets()
+	r.rb.Extended = r.rb.Extended || s.usesNewerFeature(m)
 	return s
+}
+
+// usesNewerFeature reports whether a step, with these keys as written, has something that
+// release 0.3.0 rejects.
+func (s *Step) usesNewerFeature(keys map[string]any) bool {
+	newerKey := keys["isCleanup"] != nil || s.Inputs["Strict"] != nil
+	newerAction := s.Action == ActionLock || s.Action == ActionTags || s.Inputs["Api"] == DescribeEC2
+	return newerKey || newerAction || s.extendsTargets()
 }
 
 // cleanup reads isCleanup, which the steps of a loop inherit.
@@ -116,7 +129,7 @@ func (r *reader) body(at document.Spot, loop *Step, v any) {
 	for outer := loop.Loop; outer != nil; outer = outer.Loop {
 		depth++
 	}
-	if depth == MaxLoopDepth+1 {
+	if depth == MaxLoopDepth+1 { // report only the outermost loop that is too deep
 		r.Fail(r.sources[loop].at, "loops are nested too deeply: the limit is %d", MaxLoopDepth)
 	}
 	loop.Body = r.steps(at, v, loop)
@@ -201,6 +214,8 @@ func (r *reader) linkStep(s *Step) {
 func (r *reader) recordSuccessors(s *Step) {
 	source := r.sources[s]
 	source.successors = []*Step{s.OnFailure, s.OnCancel, s.Body, s.Loop}
+
+	// A branch with a Default always chooses a step. It reaches Next only by continuing after a failure.
 	alwaysJumps := s.Action == ActionBranch && s.Inputs["Default"] != nil && !s.Continue
 	if !alwaysJumps {
 		source.successors = append(source.successors, s.Next)
@@ -217,7 +232,8 @@ func (r *reader) markUnreachable() {
 	}
 	reached := r.after(r.rb.Steps[0], nil)
 	for _, s := range r.rb.Steps[1:] {
-		if !reached[s] && (s.Loop == nil || reached[s.Loop]) {
+		loopReached := s.Loop == nil || reached[s.Loop]
+		if !reached[s] && loopReached {
 			s.Unreachable = true
 			r.Warn(r.sources[s].at, "unreachable: no step leads to it")
 		}
@@ -290,7 +306,8 @@ func (r *reader) stepNames() (names []string) {
 	return names
 }
 
-// after returns the steps that can run after a step. A path ends at a step for which ends is true.
+// after returns the steps that can run after first. A path ends at a step for which ends is true.
+// If ends is nil, every path is followed to its end.
 func (r *reader) after(first *Step, ends func(*Step) bool) map[*Step]bool {
 	reached := map[*Step]bool{}
 	queue := []*Step{first}

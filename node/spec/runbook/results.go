@@ -1,6 +1,8 @@
 package runbook
 
-// The outputs of steps.
+// This file turns the result of a step into outputs, which later steps read as {{ STEP.OUTPUT }}.
+// A built-in output is a top-level key of the result, such as Status. A declared output is chosen
+// by a selector, such as $.Payload.version, and hides a built-in output of the same name.
 
 import (
 	"encoding/json"
@@ -33,7 +35,7 @@ func (s *Step) results(result any, origin func(key string) Origin) (map[string]V
 		}
 	}
 
-	e := &evaluator{}
+	e := &evaluator{}    // only keeps the first error, with the name of its output
 	work := &selection{} // one budget for all selectors of the step
 	for _, o := range s.Outputs {
 		e.input = "output " + o.Name
@@ -54,7 +56,8 @@ func (s *Step) declares(output string) bool {
 	return slices.ContainsFunc(s.Outputs, func(o Output) bool { return o.Name == output })
 }
 
-// firstKey returns the only key of a result that a selector reads, or "".
+// firstKey returns the only key of a result that a selector reads, or "". It is "Payload" for
+// $.Payload.version, and "" for $..version.
 func firstKey(selector string) string {
 	steps, err := parseSelector(selector)
 	if err != nil || len(steps) == 0 {
@@ -66,6 +69,7 @@ func firstKey(selector string) string {
 	return ""
 }
 
+// hasType reports whether decoded JSON has the type t.
 func hasType(data any, t document.Type) bool {
 	switch data := data.(type) {
 	case string:
@@ -132,27 +136,35 @@ func (s *Step) CommandResults(ran Ran) (map[string]Value, error) {
 		result["ResponseCode"] = json.Number(strconv.Itoa(*ran.Code))
 	}
 
-	var problem error
-	switch {
-	case !s.ReadsOutput():
-	case ran.Code != nil:
-		problem = s.addOutput(result, ran.Output)
-	case s.Action != ActionCommand:
-		problem = fleet.Errorf(fleet.Invalid, "the host did not report a result")
+	outputErr := s.addOutputIfNeeded(result, ran)
+	values, selectErr := s.results(result, commandOrigin)
+	if ran.Status != "Success" {
+		return values, nil // whatever could be selected, despite either error
 	}
 
-	values, err := s.results(result, commandOrigin)
 	switch {
-	case ran.Status != "Success":
-		return values, nil
-	case problem != nil:
-		return nil, problem
-	case err != nil && ran.Code == nil:
-		return nil, fleet.Errorf(fleet.Invalid, "%w: only a command on one host has Output and ResponseCode", err)
-	case err != nil:
-		return nil, err
+	case outputErr != nil:
+		return nil, outputErr
+	case selectErr != nil && ran.Code == nil:
+		return nil, fleet.Errorf(fleet.Invalid, "%w: only a command on one host has Output and ResponseCode", selectErr)
+	case selectErr != nil:
+		return nil, selectErr
 	}
 	return values, nil
+}
+
+// addOutputIfNeeded adds the host's output to result, if the runbook uses it.
+func (s *Step) addOutputIfNeeded(result map[string]any, ran Ran) error {
+	hasHostResult := ran.Code != nil
+	switch {
+	case !s.ReadsOutput():
+		return nil
+	case hasHostResult:
+		return s.addOutput(result, ran.Output)
+	case s.Action == ActionCommand:
+		return nil // it can run on several hosts, and then has no single output
+	}
+	return fleet.Errorf(fleet.Invalid, "the host did not report a result")
 }
 
 // addOutput adds the keys that come from a host's standard output.
@@ -163,6 +175,7 @@ func (s *Step) addOutput(result map[string]any, output []byte) error {
 		return nil
 	}
 
+	// Scripts and webhooks print their result as JSON.
 	data, err := fromJSON(text)
 	switch {
 	case err != nil && len(output) >= MaxOutput:
@@ -174,6 +187,7 @@ func (s *Step) addOutput(result map[string]any, output []byte) error {
 		return nil
 	}
 
+	// A webhook prints the HTTP response: {"ResponseCode": 200, "Response": "..."}.
 	fields, _ := data.(map[string]any)
 	if !hasType(fields["ResponseCode"], document.Integer) || !hasType(fields["Response"], document.String) {
 		return fleet.Errorf(fleet.Invalid, "expected ResponseCode and Response, got %.80q", text)

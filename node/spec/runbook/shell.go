@@ -1,6 +1,11 @@
 package runbook
 
 // This file resolves references in the "commands" parameter of the built-in script documents.
+//
+// Pasting a value into a script would let it run as code. So each line is split into the author's
+// text and the referenced values, and document.Script.Compose decides which values can be inserted
+// and which must be passed in environment variables. A value is trusted only if its origin is
+// FromPerson: the runbook's author, or the person who started the run.
 
 import (
 	"slices"
@@ -21,13 +26,11 @@ func isScriptDocument(reference string) bool {
 // task to fleetShellScript, which supports that.
 func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTask) {
 	name, _ := fleet.CutSelector(task.Document)
-	script := document.Script{
-		PowerShell: name == awsPowerShell || slices.Equal(task.Parameters["shell"], []string{"powershell"}),
-		Tracking:   e.tracking,
-	}
+	isPowerShell := name == awsPowerShell || slices.Equal(task.Parameters["shell"], []string{"powershell"})
+	script := document.Script{PowerShell: isPowerShell, Tracking: e.tracking}
 
 	var environment []string
-	e.input = "Parameters: environment"
+	e.input = "Parameters: environment" // names the input in errors
 	for _, item := range e.items(parameters["environment"]) {
 		texts, origin := e.texts(item)
 		environment = append(environment, texts...)
@@ -46,6 +49,8 @@ func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTa
 		e.check(err)
 		return
 	}
+
+	// A value such as "{{ssm:/db/password}}" would be resolved later, when the command is sent or run.
 	if slices.ContainsFunc(variables, storedReference.MatchString) {
 		e.check(errAddsReference)
 	}
@@ -54,12 +59,20 @@ func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTa
 	if len(environment)+len(variables) > 0 {
 		task.Parameters["environment"] = append(environment, variables...)
 	}
-	if len(variables) == 0 || name == fleetShellScript {
-		return
+	if len(variables) > 0 && name != fleetShellScript {
+		switchToFleetScript(task, isPowerShell)
 	}
+}
 
-	task.Document = fleetShellScript + strings.TrimPrefix(task.Document, name)
-	if script.PowerShell {
+// switchToFleetScript replaces a task's AWS script document with fleetShellScript. The AWS document
+// implied the shell, which must now be named, unless the script has a #! line.
+func switchToFleetScript(task *fleet.WindowTask, isPowerShell bool) {
+	name, _ := fleet.CutSelector(task.Document)
+	versionSuffix := strings.TrimPrefix(task.Document, name) // such as ":1", or empty
+	task.Document = fleetShellScript + versionSuffix
+
+	lines := task.Parameters["commands"]
+	if isPowerShell {
 		task.Parameters["shell"] = []string{"powershell"}
 	} else if !strings.HasPrefix(lines[0], "#!") {
 		task.Parameters["shell"] = []string{"sh"}
@@ -68,7 +81,8 @@ func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTa
 
 var variableAssignment = lazyregexp.New(`^(\w+)=`)
 
-// variableName returns the NAME of NAME=VALUE, which a person must have written.
+// variableName returns the NAME of an item NAME=VALUE that contains an untrusted value. A person
+// must have written the name: "OUT={{ step.Output }}" gives OUT, but "{{ step.Output }}=1" fails.
 func (e *evaluator) variableName(item any) string {
 	text, _ := item.(string)
 	segments := e.split(text)
@@ -93,18 +107,7 @@ func (e *evaluator) scriptLines(input any) (lines [][]document.ScriptPart) {
 			lines = append(lines, e.scriptLines(item)...)
 		}
 	case string:
-		segments := e.split(input)
-		v, _ := wholeValue(segments)
-		_, isList := v.Data.([]any)
-		var line []document.ScriptPart
-		for _, s := range segments {
-			if isList && s.name != "" {
-				e.requirePerson(s.Origin)
-				s.Data = strings.Join(s.Texts(), "\n")
-			}
-			line = append(line, document.ScriptPart{Text: toText(s.Data), Name: s.name, Untrusted: s.Origin != fleet.FromPerson})
-		}
-		lines = append(lines, line)
+		lines = append(lines, e.scriptParts(input))
 	case map[string]any:
 		e.fail("expected a line of the script, got a map: put quotes around a line that contains a colon and a space")
 	default:
@@ -117,12 +120,31 @@ func (e *evaluator) scriptLines(input any) (lines [][]document.ScriptPart) {
 	return lines
 }
 
+// scriptParts splits one item of "commands".
+func (e *evaluator) scriptParts(text string) (parts []document.ScriptPart) {
+	segments := e.split(text)
+	whole, _ := wholeValue(segments) // zero unless the item is a single reference
+	_, isList := whole.Data.([]any)
+
+	for _, s := range segments {
+		if isList && s.name != "" {
+			// The items of the list become lines of code.
+			e.requirePerson(s.Origin)
+			s.Data = strings.Join(s.Texts(), "\n")
+		}
+		parts = append(parts, document.ScriptPart{Text: toText(s.Data), Name: s.name, Untrusted: s.Origin != fleet.FromPerson})
+	}
+	return parts
+}
+
 // CheckScript rejects a step whose script would be refused whatever its references resolve to.
 // origin returns the most trusted origin that a reference can have.
 func (s *Step) CheckScript(origin func(reference string) Origin) error {
-	return s.checkScript(func(name string) (Value, error) { return Value{"x", origin(name)}, nil })
+	const harmlessValue = "x"
+	return s.checkScript(func(name string) (Value, error) { return Value{Data: harmlessValue, Origin: origin(name)}, nil })
 }
 
+// checkScript evaluates a step's script, if it has one, and returns only the error.
 func (s *Step) checkScript(scope Scope) error {
 	// Runbooks that release 0.4.0 stored must still parse. The stricter check applies when a step is bound.
 	e := &evaluator{scope: scope, tracking: document.TrackDirect}

@@ -110,11 +110,11 @@ func invalid(field, format string, args ...any) error {
 
 // Check validates a window, except for its schedule.
 func Check(w *fleet.Window) error {
-	duration, err := between("Duration", w.Duration, MinDuration, MaxDuration)
+	duration, err := parseDurationIn("Duration", w.Duration, MinDuration, MaxDuration)
 	if err != nil {
 		return err
 	}
-	cutoff, err := between("Cutoff", cmp.Or(w.Cutoff, "0s"), 0, MaxDuration)
+	cutoff, err := parseDurationIn("Cutoff", cmp.Or(w.Cutoff, "0s"), 0, MaxDuration)
 	if err != nil {
 		return err
 	}
@@ -147,26 +147,29 @@ func Check(w *fleet.Window) error {
 	return nil
 }
 
-func between(field, text string, least, most time.Duration) (time.Duration, error) {
+// parseDurationIn parses the duration in a field, which must be from least to most.
+func parseDurationIn(field, text string, least, most time.Duration) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
 	if err != nil || d < least || d > most {
-		shortest := strings.Replace(least.String(), "m0s", "m", 1)
+		shortest := strings.Replace(least.String(), "m0s", "m", 1) // "1m0s" becomes "1m"
 		return 0, invalid(field, "invalid value %.40q: expected a duration from %s to 24h, such as 90m", text, shortest)
 	}
 	return d, nil
 }
 
-// checked returns a duration that Check has accepted; an empty one is 0.
-func checked(text string) time.Duration {
+// validDuration returns a duration that Check has accepted; an empty one is 0.
+func validDuration(text string) time.Duration {
 	d, _ := time.ParseDuration(text)
 	return d
 }
 
 // StartWithin returns the time from the start of a valid window to its cutoff.
-func StartWithin(w *fleet.Window) time.Duration { return checked(w.Duration) - checked(w.Cutoff) }
+func StartWithin(w *fleet.Window) time.Duration {
+	return validDuration(w.Duration) - validDuration(w.Cutoff)
+}
 
 // Delivery returns how long a valid task waits for offline hosts; 0 skips them.
-func Delivery(t *fleet.WindowTask) time.Duration { return checked(t.DeliverWithin) }
+func Delivery(t *fleet.WindowTask) time.Duration { return validDuration(t.DeliverWithin) }
 
 // checkTaskKind checks that a task runs exactly one thing, and has only the fields that apply to it.
 func checkTaskKind(t *fleet.WindowTask) error {
@@ -192,14 +195,26 @@ func checkTaskKind(t *fleet.WindowTask) error {
 		return invalid("Targets", "a Runbook with targets requires a TargetParameter")
 	}
 
+	// A task either pins the versions of its documents or follows their current ones.
 	hasVersions := t.Document != "" || t.Runbook != ""
 	pinned := len(t.Pinned) > 0
-	switch {
-	case !hasVersions && (pinned || t.FollowDocuments), pinned && t.FollowDocuments:
+	choosesVersions := pinned || t.FollowDocuments
+	choosesBoth := pinned && t.FollowDocuments
+	if (choosesVersions && !hasVersions) || choosesBoth {
 		return invalid("FollowDocuments", "it and Pinned require a Document or Runbook, and exclude each other")
+	}
+	return checkShorthands(t)
+}
+
+// checkShorthands checks the fields that stand for parameters of the script or patch document. Like
+// names the hosts whose package versions to match, and Via the peers that supply the packages.
+func checkShorthands(t *fleet.WindowTask) error {
+	setsCommandsTwice := t.Script != "" && t.Parameters["commands"] != nil
+	setsOperationTwice := t.Patch != "" && t.Parameters["Operation"] != nil
+	switch {
 	case t.Baseline != "" && t.Patch == "":
 		return invalid("Baseline", "it requires Patch")
-	case t.Script != "" && t.Parameters["commands"] != nil, t.Patch != "" && t.Parameters["Operation"] != nil:
+	case setsCommandsTwice || setsOperationTwice:
 		return invalid("Parameters", "Script sets commands, and Patch sets Operation")
 	case t.Like != nil && (t.Patch != fleet.PatchInstall || t.Parameters["Like"] != nil):
 		return invalid("Like", "it requires Patch: Install, and replaces the parameter Like")
@@ -228,7 +243,7 @@ func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
 	}
 
 	if t.DeliverWithin != "" {
-		if _, err := between("DeliverWithin", t.DeliverWithin, minDelivery, MaxDuration); err != nil {
+		if _, err := parseDurationIn("DeliverWithin", t.DeliverWithin, minDelivery, MaxDuration); err != nil {
 			return err
 		}
 	}
@@ -257,17 +272,18 @@ func checkTargets(targets []fleet.WindowTarget, w *fleet.Window) error {
 		return fleet.Errorf(fleet.Invalid, "%d targets exceed the limit of %d", len(targets), MaxTargets)
 	}
 
+	ofTask := w != nil
 	for i := range targets {
 		t := &targets[i]
 		switch {
-		case w != nil && IsReference(t):
-			if named(w.Targets, t.Name) == nil {
+		case ofTask && IsReference(t):
+			if findTarget(w.Targets, t.Name) == nil {
 				return fleet.Errorf(fleet.Invalid, "the window has no target named %.140q", t.Name)
 			}
-		case w != nil && t.Name != "" && named(w.Targets, t.Name) != nil:
+		case ofTask && t.Name != "" && findTarget(w.Targets, t.Name) != nil:
 			// The task's conditions would replace the window's instead of narrowing them.
 			return fleet.Errorf(fleet.Invalid, "the window's target %.140q cannot be narrowed: remove the Name, and state all conditions", t.Name)
-		case t.Name != "" && named(targets[:i], t.Name) != nil:
+		case t.Name != "" && findTarget(targets[:i], t.Name) != nil:
 			return fleet.Errorf(fleet.Invalid, "two targets are named %.140q", t.Name)
 		default:
 			if t.Name != "" {
@@ -289,7 +305,7 @@ func checkTarget(t *fleet.WindowTarget) error {
 		return fleet.Errorf(fleet.Invalid, "Nodes requires the InstanceIds that it resolves to")
 	case len(t.Exclude) > 0 && len(t.ExcludeIds) == 0:
 		return fleet.Errorf(fleet.Invalid, "Exclude requires the ExcludeIds that it resolves to")
-	case !selects(t):
+	case !selectsHosts(t):
 		return fleet.Errorf(fleet.Invalid, "a target requires All, Labels or Nodes; those of a task replace the window's")
 	}
 
@@ -309,16 +325,16 @@ func checkTarget(t *fleet.WindowTarget) error {
 	return nil
 }
 
-func selects(t *fleet.WindowTarget) bool {
+func selectsHosts(t *fleet.WindowTarget) bool {
 	return t.All || len(t.Labels)+len(t.Without)+len(t.Nodes)+len(t.InstanceIds) > 0
 }
 
 // IsReference reports whether a task's target only names a target of its window.
 func IsReference(t *fleet.WindowTarget) bool {
-	return t.Name != "" && !selects(t) && len(t.Exclude)+len(t.ExcludeIds) == 0
+	return t.Name != "" && !selectsHosts(t) && len(t.Exclude)+len(t.ExcludeIds) == 0
 }
 
-func named(targets []fleet.WindowTarget, name string) *fleet.WindowTarget {
+func findTarget(targets []fleet.WindowTarget, name string) *fleet.WindowTarget {
 	if i := slices.IndexFunc(targets, func(t fleet.WindowTarget) bool { return t.Name == name }); i >= 0 {
 		return &targets[i]
 	}
@@ -333,7 +349,7 @@ func TargetsOf(w *fleet.Window, task *fleet.WindowTask) []fleet.WindowTarget {
 	targets := slices.Clone(task.Targets)
 	for i := range targets {
 		if IsReference(&targets[i]) {
-			targets[i] = *named(w.Targets, targets[i].Name)
+			targets[i] = *findTarget(w.Targets, targets[i].Name)
 		}
 	}
 	return targets
