@@ -22,7 +22,8 @@ import (
 const (
 	packMagic  = "fleetpk\x01"
 	packPrefix = "pack-"
-	packEntry  = len(fleet.Digest{}) + 4
+	uint32Size = 4
+	packEntry  = len(fleet.Digest{}) + uint32Size
 
 	packBelow    = 16 << 10    // bytes; larger blobs are not packed
 	minPackBlobs = 1024        // packing waits for this many blobs
@@ -93,6 +94,7 @@ func (s *Store) packable(now time.Time) []fleet.Digest {
 	return digests
 }
 
+// pack moves standalone blobs into a new pack.
 func (s *Store) pack(digests []fleet.Digest) error {
 	var entries []packed
 	var content bytes.Buffer
@@ -140,7 +142,9 @@ func (s *Store) CacheAll(all [][]byte) error {
 	return nil
 }
 
-// writePack always syncs, because a pack may replace files that were synced.
+// writePack stores and indexes a pack. It always syncs, because a pack may replace files that were
+// synced. It uses a Writer for the temporary file and the quota, but does not call Commit, which
+// would index the file as a single blob.
 func (s *Store) writePack(entries []packed, content []byte) error {
 	head := encodePackHead(entries)
 	w, err := s.Create(int64(len(head) + len(content)))
@@ -152,19 +156,21 @@ func (s *Store) writePack(entries []packed, content []byte) error {
 	_, _ = w.Write(head)
 	_, _ = w.Write(content)
 	name := packPrefix + w.Digest().String()
-	if err = errors.Join(w.err, w.f.Sync()); err == nil {
+	err = errors.Join(w.err, w.f.Sync())
+	if err == nil {
 		err = s.root.Rename(w.name, name)
 	}
 	if err != nil {
 		return errors.Join(s.diskError("pack blobs", err), w.Abort())
 	}
-	err = errors.Join(w.f.Close(), private.SyncRoot(s.root))
+	finishErr := errors.Join(w.f.Close(), private.SyncRoot(s.root))
 
+	// Release the writer's reservation even after an error. adoptPackLocked charges the pack's cost.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used -= w.reserved
-	if err != nil {
-		return errors.Join(s.diskError("pack blobs", err), s.root.Remove(name))
+	if finishErr != nil {
+		return errors.Join(s.diskError("pack blobs", finishErr), s.root.Remove(name))
 	}
 	return s.adoptPackLocked(name, w.size, entries, time.Now())
 }
@@ -174,25 +180,26 @@ func (s *Store) adoptPackLocked(name string, size int64, entries []packed, writt
 	p := &pack{name: name, cost: max(size, int64(len(entries))*packedCost)}
 	s.used += p.cost
 
-	at := int64(len(packMagic) + 4 + len(entries)*packEntry)
+	nextOffset := int64(len(packMagic) + uint32Size + len(entries)*packEntry)
 	var failures []error
 	for _, e := range entries {
+		offset := nextOffset
+		nextOffset += int64(e.size)
+
 		b := s.blobs[e.digest]
 		switch {
 		case b == nil:
 			b = &blob{size: int64(e.size), written: written}
 			s.blobs[e.digest] = b
 		case b.pack != nil: // a crash left the blob in two packs
-			at += int64(e.size)
 			continue
-		default:
+		default: // the pack replaces the blob's own file
 			failures = append(failures, s.root.Remove(e.digest.String()))
 			s.used -= cost(b.size)
 			delete(s.small, e.digest)
 		}
 		b.pack = p
-		b.offset = at
-		at += int64(e.size)
+		b.offset = offset
 		p.blobs++
 	}
 
@@ -250,7 +257,7 @@ func encodePackHead(entries []packed) []byte {
 // parsePackHead reads a pack's index and checks it against the file size.
 func parsePackHead(r io.Reader, size int64) ([]packed, error) {
 	damaged := fleet.Errorf(fleet.Corrupt, "the blob pack is truncated or corrupt")
-	head := make([]byte, len(packMagic)+4)
+	head := make([]byte, len(packMagic)+uint32Size)
 	if _, err := io.ReadFull(r, head); err != nil || string(head[:len(packMagic)]) != packMagic {
 		return nil, damaged
 	}
@@ -265,14 +272,14 @@ func parsePackHead(r io.Reader, size int64) ([]packed, error) {
 	}
 
 	entries := make([]packed, 0, n)
-	size -= int64(len(head) + len(list))
+	expectedSize := int64(len(head) + len(list))
 	for e := range slices.Chunk(list, packEntry) {
 		const digestSize = len(fleet.Digest{})
 		p := packed{digest: fleet.Digest(e[:digestSize]), size: binary.BigEndian.Uint32(e[digestSize:])}
 		entries = append(entries, p)
-		size -= int64(p.size)
+		expectedSize += int64(p.size)
 	}
-	if size != 0 {
+	if size != expectedSize {
 		return nil, damaged
 	}
 	return entries, nil

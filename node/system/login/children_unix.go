@@ -23,9 +23,11 @@ import (
 // pamPrefix is what pam.py puts before the names of PAM's variables.
 const pamPrefix = "FLEET_PAM_"
 
-// children are the commands of the login process.
+// children are the commands of the login process. The agent opens one connection, a call, for each
+// command. It sends signal names on that connection, and receives the command's Exit.
 type children struct {
-	// mu is held while starting, signalling and reaping, so no PID is used after its reuse.
+	// mu is held while starting, signaling and reaping. The system can reuse the PID of a reaped
+	// command, and a signal must not reach the new process.
 	mu    sync.Mutex
 	calls map[int]net.Conn // by PID
 }

@@ -2,6 +2,10 @@
 
 package login
 
+// A login must follow the host's PAM rules, but this binary does not link libpam. So the login
+// process is started through a program that applies them: a Python script that calls libpam, or
+// su on a host without Python.
+
 import (
 	_ "embed"
 	"errors"
@@ -35,15 +39,18 @@ type method func(c Config, spec *process.Spec) (warning string, err error)
 // sshdContext is the SELinux context in which policies expect PAM to open a remote session.
 const sshdContext = "system_u:system_r:sshd_t:s0-s0:c0.c1023"
 
+// agentContext is the empty SELinux context, with which a session keeps the agent's own.
+const agentContext = ""
+
 // methods returns the login methods, starting with the one closest to sshd's behavior.
 func methods() (all []method) {
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 || hostPolicy.service() == "" {
 		return []method{withoutPAM}
 	}
 
-	contexts := []string{""}
+	contexts := []string{agentContext}
 	if selinux.Enabled() {
-		contexts = []string{sshdContext, ""}
+		contexts = []string{sshdContext, agentContext}
 	}
 	for _, context := range contexts {
 		all = append(all, withLibpam("/usr/libexec/platform-python", context), withLibpam("/usr/bin/python3", context))
@@ -51,17 +58,19 @@ func methods() (all []method) {
 	return append(all, withSu)
 }
 
-// runScript runs the file in its first argument. Python 2, which is platform-python on RHEL 7,
-// must be able to parse it.
+// runScript runs the file in its first argument, after removing the working directory from the
+// import path. It exits with exitUnavailable before Python 3.6. Python 2, which is platform-python
+// on RHEL 7, must be able to parse it.
 var runScript = fmt.Sprintf("import sys; del sys.path[0], sys.argv[0]; sys.version_info < (3, 6) and sys.exit(%d); exec(open(sys.argv[0]).read())", exitUnavailable)
 
+// withLibpam returns the method that runs pam.py with an interpreter and an SELinux context.
 func withLibpam(python, context string) method {
 	return func(c Config, spec *process.Spec) (warning string, err error) {
 		if firstFile(python) == "" {
 			return "", errUnavailable
 		}
-		if context == "" {
-			warning, err = withAgentContext(c, "fleet's policy module is missing or does not work; "+selinux.ModuleHint)
+		if context == agentContext {
+			warning, err = checkAgentContext(c, "fleet's policy module is missing or does not work; "+selinux.ModuleHint)
 			if err != nil {
 				return "", err
 			}
@@ -77,6 +86,8 @@ func withLibpam(python, context string) method {
 			_, _ = w.WriteString(pamScript) // fails only if Python does not start
 		}()
 
+		// Python runs as root, so it ignores its environment variables (-E) and site packages (-s, -S),
+		// and writes no bytecode (-B).
 		a := c.Account
 		interpreter := []string{python, "-EsSBc", runScript, inherit(spec, script)}
 		scriptArgs := []string{hostPolicy.service(), context, a.Name, a.UID, a.GID, c.From}
@@ -87,8 +98,8 @@ func withLibpam(python, context string) method {
 	}
 }
 
-// withAgentContext rejects an account that would escape its confinement in the agent's SELinux context.
-func withAgentContext(c Config, cause string) (warning string, err error) {
+// checkAgentContext rejects an account that would escape its confinement in the agent's SELinux context.
+func checkAgentContext(c Config, cause string) (warning string, err error) {
 	switch {
 	case !selinux.Enforcing():
 		return "", nil
@@ -105,10 +116,10 @@ func withSu(c Config, spec *process.Spec) (warning string, err error) {
 	if su == "" {
 		return "", errors.New("install python3 on this host to apply its PAM configuration")
 	}
-	if _, err := withoutPAM(c, spec); err != nil {
+	if err := checkBasicRules(c); err != nil {
 		return "", err
 	}
-	if warning, err = withAgentContext(c, "install python3 on this host"); err != nil {
+	if warning, err = checkAgentContext(c, "install python3 on this host"); err != nil {
 		return "", err
 	}
 
@@ -119,10 +130,14 @@ func withSu(c Config, spec *process.Spec) (warning string, err error) {
 		}
 	}
 
-	// Set the audit login UID, because su does not. Ignore failures: containers and some kernels
-	// forbid the write. su gets no input, so that a prompt for a new password fails.
+	// Three programs run before the login process:
+	//
+	//  1. sh sets the audit login UID to $0, because su does not. It ignores failures: containers and
+	//     some kernels forbid the write. It then moves stdin, the control socket, to descriptor 9.
+	//  2. su runs without input, so that a prompt for a new password fails.
+	//  3. sh, now as the account, moves descriptor 9 back to stdin.
 	const script = `{ echo "$0" >/proc/self/loginuid; } 2>/dev/null; exec "$@" 9<&0 </dev/null`
-	command := "exec " + strings.Join(spec.Args, " ") + " <&9 9<&-" // descriptor 9 carries the input past su
+	command := "exec " + strings.Join(spec.Args, " ") + " <&9 9<&-"
 	spec.Args = []string{
 		"/bin/sh", "-c", script, c.Account.UID,
 		su, "-s", "/bin/sh", "-c", command, "--", c.Account.Name,
@@ -131,11 +146,17 @@ func withSu(c Config, spec *process.Spec) (warning string, err error) {
 	return warning, nil
 }
 
+// withoutPAM is the method that starts the login process directly.
 func withoutPAM(c Config, _ *process.Spec) (warning string, err error) {
+	return "", checkBasicRules(c)
+}
+
+// checkBasicRules applies nologin and account expiry, except to the agent's own account.
+func checkBasicRules(c Config) error {
 	if c.Account.Own {
-		return "", nil
+		return nil
 	}
-	return "", hostPolicy.check(c.Account.Name)
+	return hostPolicy.check(c.Account.Name)
 }
 
 // ownBinary returns the path by which the login process starts. On Linux it works even

@@ -58,6 +58,7 @@ func Open(ctx context.Context, c Config) (*Login, error) {
 	return l, nil
 }
 
+// open logs in with the first method that is available on this host.
 func open(ctx context.Context, c Config) (l *Login, err error) {
 	timeout := rootTimeout
 	if a := c.Account; a.UID != rootUID {
@@ -68,7 +69,8 @@ func open(ctx context.Context, c Config) (l *Login, err error) {
 	}
 
 	for _, m := range methods() {
-		if l, err = start(ctx, c, m, timeout); !errors.Is(err, errUnavailable) {
+		l, err = start(ctx, c, m, timeout)
+		if !errors.Is(err, errUnavailable) {
 			break
 		}
 	}
@@ -77,9 +79,11 @@ func open(ctx context.Context, c Config) (l *Login, err error) {
 
 // start starts the login process and waits until it is ready.
 func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*Login, error) {
-	stderr := process.Buffer{Limit: 300}
+	const maxStderr = 300 // bytes to quote in an error
+	stderr := process.Buffer{Limit: maxStderr}
 	spec := process.Spec{Stderr: &stderr, Grace: killGrace, Drain: time.Millisecond}
-	defer func() { closeAll(spec.Files) }()
+	defer func() { closeAll(spec.Files) }() // ownBinary and wrap add files for the process to inherit
+
 	binary, err := ownBinary(&spec)
 	if err != nil {
 		return nil, err
@@ -96,7 +100,8 @@ func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*
 		return nil, err
 	}
 
-	// The process outlives ctx, which bounds only the login itself.
+	// The process outlives ctx, which bounds only the login itself. c.Start blocks until the process
+	// exits, so exit and startErr can be read only after l.done is closed.
 	life, kill := context.WithCancel(context.WithoutCancel(ctx))
 	l.kill = kill
 	var exit process.Exit
@@ -108,29 +113,39 @@ func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*
 		exit, startErr = c.Start(life, spec)
 	}()
 
-	// The process writes one byte when it is ready.
+	// The process writes one byte when it is ready. A timeout kills it, which also ends the read.
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the login did not complete within %s", timeout))
 	defer cancel()
-	stop := context.AfterFunc(ctx, kill)
-	if _, err := l.control.Read(make([]byte, 1)); err == nil && stop() {
-		return l, nil
+	disarmKill := context.AfterFunc(ctx, kill)
+	if _, err := l.control.Read(make([]byte, 1)); err == nil {
+		if inTime := disarmKill(); inTime {
+			return l, nil
+		}
 	}
 
+	// The process has failed, or is being killed.
 	<-l.done
-	message := strings.Join(strings.Fields(stderr.String()), " ")
-	switch {
-	case ctx.Err() != nil:
+	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
-	case startErr != nil:
-		return nil, startErr
-	case exit.Code == exitUnavailable:
-		return nil, errUnavailable
-	case strings.Contains(message, "fatal error: "): // from the Go runtime
-		return nil, errors.New("the login process cannot start within the account's limits; it needs 1.5 GB of address space and 10 threads")
-	case exit.Code == exitDenied:
-		return nil, fleet.Errorf(fleet.Denied, "%s (PAM service %s)", strings.TrimSuffix(message, "."), hostPolicy.service())
 	}
-	return nil, errors.New(cmp.Or(message, fmt.Sprintf("the login process exited with code %d", exit.Code)))
+	if startErr != nil {
+		return nil, startErr
+	}
+	return nil, earlyExitError(exit, stderr.String())
+}
+
+// earlyExitError explains why a login process exited before it was ready.
+func earlyExitError(exit process.Exit, stderr string) error {
+	message := strings.Join(strings.Fields(stderr), " ")
+	switch {
+	case exit.Code == exitUnavailable:
+		return errUnavailable
+	case strings.Contains(message, "fatal error: "): // from the Go runtime
+		return errors.New("the login process cannot start within the account's limits; it needs 1.5 GB of address space and 10 threads")
+	case exit.Code == exitDenied:
+		return fleet.Errorf(fleet.Denied, "%s (PAM service %s)", strings.TrimSuffix(message, "."), hostPolicy.service())
+	}
+	return errors.New(cmp.Or(message, fmt.Sprintf("the login process exited with code %d", exit.Code)))
 }
 
 // Done is closed when the login process has exited.

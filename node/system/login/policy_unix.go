@@ -46,22 +46,30 @@ func (p policy) serviceFile(name string) (string, bool) {
 	return "", false
 }
 
-// rules returns the lines of one type, such as "account", without that word and with includes expanded.
-func (p policy) rules(typ, service string, seen map[string]bool) (rules []string) {
+// rules returns a PAM service's lines of one type, without the type and with includes expanded. For
+// the type "account", the line "account required pam_unix.so" gives "required pam_unix.so".
+func (p policy) rules(typ, service string) []string {
+	return p.expandRules(typ, service, map[string]bool{})
+}
+
+// expandRules implements rules. It skips the services in seen, so that a cycle of includes ends.
+func (p policy) expandRules(typ, service string, seen map[string]bool) (rules []string) {
 	if seen[service] {
 		return nil
 	}
 	seen[service] = true
 	text, found := p.serviceFile(service)
 	if !found {
-		return []string{"include " + service} // PAM fails
+		// A missing file makes PAM fail, so keep the include as a rule instead of dropping it.
+		return []string{"include " + service}
 	}
 
-	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", " ")) {
+	text = strings.ReplaceAll(text, "\\\n", " ") // join continued lines
+	for line := range strings.Lines(text) {
 		line, _, _ = strings.Cut(line, "#")
 		words := strings.Fields(line)
 		if len(words) >= 2 && words[0] == "@include" {
-			rules = append(rules, p.rules(typ, words[1], seen)...)
+			rules = append(rules, p.expandRules(typ, words[1], seen)...)
 			continue
 		}
 
@@ -71,7 +79,7 @@ func (p policy) rules(typ, service string, seen map[string]bool) (rules []string
 		}
 		control, included := words[1], words[2]
 		if strings.EqualFold(control, "include") || strings.EqualFold(control, "substack") {
-			rules = append(rules, p.rules(typ, included, seen)...)
+			rules = append(rules, p.expandRules(typ, included, seen)...)
 		} else {
 			rules = append(rules, strings.Join(words[1:], " "))
 		}
@@ -89,12 +97,23 @@ var (
 // differ under su.
 var usesOrigin = regexp.MustCompile(`pam_(access|sss|time)\.so|[ =](rhost|ruser|service|tty)( |$)`)
 
-// skippedBySu returns, quoted, a rule for sessions that su may evaluate differently, or "", and
-// whether that rule can deny the login. The order of account rules matters, because one can end the
-// evaluation.
+// skippedBySu returns, quoted, a PAM rule that su may not apply, or "". decides is whether that rule
+// can deny the login.
+//
+// On a host without Python, fleet logs accounts in through su. PAM then applies su's rules instead
+// of those for remote logins, so the two sets must be compared.
 func (p policy) skippedBySu() (skipped string, decides bool) {
+	if rule := p.accountRuleSkippedBySu(); rule != "" {
+		return rule, true
+	}
+	return p.sessionRuleSkippedBySu()
+}
+
+// accountRuleSkippedBySu returns the first account rule that su may evaluate differently, or "". su
+// must have each rule in the same position, because an earlier rule can end the evaluation.
+func (p policy) accountRuleSkippedBySu() string {
 	accountRules := func(service string) []string {
-		return slices.DeleteFunc(p.rules("account", service, map[string]bool{}), func(rule string) bool {
+		return slices.DeleteFunc(p.rules("account", service), func(rule string) bool {
 			return strings.HasSuffix(rule, " pam_nologin.so") // covered by check
 		})
 	}
@@ -102,13 +121,19 @@ func (p policy) skippedBySu() (skipped string, decides bool) {
 	su := accountRules("su")
 	for i, rule := range accountRules(p.service()) {
 		sameUnderSu := i < len(su) && su[i] == rule
-		if !sameUnderSu || usesOrigin.MatchString(rule) || strings.Contains(rule, "pam_exec.so") {
-			return strconv.Quote("account " + rule), true
+		runsProgram := strings.Contains(rule, "pam_exec.so") // which can depend on anything
+		if !sameUnderSu || usesOrigin.MatchString(rule) || runsProgram {
+			return strconv.Quote("account " + rule)
 		}
 	}
+	return ""
+}
 
-	su = p.rules("session", "su", map[string]bool{})
-	for _, rule := range p.rules("session", p.service(), map[string]bool{}) {
+// sessionRuleSkippedBySu is skippedBySu for session rules, in any order. It prefers a rule that can
+// deny the login, and otherwise returns the first skipped rule whose module is not ignored.
+func (p policy) sessionRuleSkippedBySu() (skipped string, decides bool) {
+	su := p.rules("session", "su")
+	for _, rule := range p.rules("session", p.service()) {
 		canDeny := decidingModules.MatchString(rule)
 		decidesByOrigin := canDeny && usesOrigin.MatchString(rule)
 		if slices.Contains(su, rule) && !decidesByOrigin {

@@ -1,5 +1,11 @@
 package outbound
 
+// This file parses the three ways to name an S3 object:
+//
+//	s3://BUCKET/KEY
+//	https://BUCKET.s3.eu-west-1.amazonaws.com/KEY   (virtual-hosted, recognized only for AWS)
+//	https://HOST/BUCKET/KEY                         (path-style)
+
 import (
 	"cmp"
 	"errors"
@@ -28,6 +34,7 @@ type bucket struct {
 	anyRegion    bool    // an AWS bucket whose region was not specified
 }
 
+// awsBucket returns the address of a bucket at AWS. It is virtual-hosted if the name permits that.
 func awsBucket(name, region string) bucket {
 	b := bucket{name: name, region: region, anyRegion: region == ""}
 	b.base = url.URL{Scheme: "https", Host: "s3." + cmp.Or(region, defaultS3Region) + ".amazonaws.com"}
@@ -56,29 +63,42 @@ func parseS3Location(location, endpoint, region string) (b bucket, key string, e
 		var name string
 		name, key, _ = strings.Cut(rest, "/")
 		b = awsBucket(name, region)
-	} else if b, key, err = parseS3URL(location, region); err != nil {
-		return b, "", err
+	} else {
+		b, key, err = parseS3URL(location, region)
+		if err != nil {
+			return b, "", err
+		}
 	}
 	if !bucketName.MatchString(b.name) {
 		return b, "", errors.New("the S3 location has no valid bucket name: expected s3://BUCKET/KEY")
 	}
-	if endpoint == "" {
-		return b, key, nil
-	}
 
+	if endpoint != "" {
+		if err := b.useEndpoint(endpoint, region); err != nil {
+			return b, "", err
+		}
+	}
+	return b, key, nil
+}
+
+// useEndpoint directs requests to endpoint, in path style. An explicit region takes precedence over
+// one in the endpoint's host name, and both over the one that b has.
+func (b *bucket) useEndpoint(endpoint, region string) error {
 	if !strings.Contains(endpoint, "://") {
 		endpoint = "https://" + endpoint
 	}
 	u, ok := parseServerURL(endpoint)
 	if !ok {
-		return b, "", errors.New("invalid S3 endpoint: expected https://HOST[:PORT], without credentials or a query")
+		return errors.New("invalid S3 endpoint: expected https://HOST[:PORT], without credentials or a query")
 	}
+
 	b.base = url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimRight(u.Path, "/") + "/" + b.name}
 	b.anyRegion = false
 	if m := awsHost.FindStringSubmatch(u.Hostname()); m != nil {
-		b.region = cmp.Or(region, m[2], b.region)
+		hostRegion := m[2]
+		b.region = cmp.Or(region, hostRegion, b.region)
 	}
-	return b, key, nil
+	return nil
 }
 
 // SplitS3Location returns the bucket name and the key of an s3:// location or a URL.
@@ -87,6 +107,7 @@ func SplitS3Location(location string) (name, key string, err error) {
 	return b.name, key, err
 }
 
+// parseS3URL parses a virtual-hosted or path-style URL.
 func parseS3URL(location, region string) (b bucket, key string, err error) {
 	u, ok := parseServerURL(strings.ReplaceAll(location, "+", "%20"))
 	if !ok {
@@ -127,12 +148,15 @@ func parseServerURL(text string) (*url.URL, bool) {
 	return u, true
 }
 
-// url escapes as Signature Version 4 requires: everything but unreserved characters.
+// url returns the URL of a key, or of the bucket if key is empty. Signature Version 4 requires
+// escaping everything but unreserved characters and slashes: "a b/c+d" becomes "a%20b/c%2Bd".
 func (b bucket) url(key string, query url.Values) string {
 	path := b.base.Path
 	if key != "" || path == "" {
 		path += "/" + key
 	}
+
+	// QueryEscape comes closest, but it escapes slashes and writes a space as "+".
 	text := b.base.Scheme + "://" + b.base.Host + strings.ReplaceAll(url.QueryEscape(path), "%2F", "/")
 	if len(query) > 0 {
 		text += "?" + query.Encode()

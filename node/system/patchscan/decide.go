@@ -1,5 +1,12 @@
 package patchscan
 
+// This file compares a host's packages with a patch baseline. Each available version of a package
+// is an offer. The baseline gives each offer a verdict (approve), and the best-ranked offer
+// determines the package's state in the report (choose).
+//
+// Two things can take the baseline's place in selecting what is installed: an override list of
+// patches (only), and reference hosts whose versions this host should match (like).
+
 import (
 	"cmp"
 	"maps"
@@ -14,7 +21,8 @@ import (
 // FirstSeen is when the host first saw each version, by "name.arch version".
 type FirstSeen map[string]time.Time
 
-// Learn merges earlier first-seen times from other hosts. seen holds rows of the AskFirstSeen query.
+// Learn merges earlier first-seen times from other hosts. seen holds rows of the AskFirstSeen query,
+// such as "openssl.amd64 3.0.17-1 2026-12-01T09:00:00Z".
 func (t FirstSeen) Learn(seen []string) {
 	for _, line := range seen {
 		i := strings.LastIndexByte(line, ' ')
@@ -41,13 +49,14 @@ type KnownFix struct {
 // offers it, and a point release moves it to another source. The installed fix is stored too, in
 // case the package is downgraded.
 //
-// With a snapshot, a fix that it does not offer is only remembered: it is from a later date.
+// snapshot means that the host uses a frozen copy of its repositories. A known fix that is neither
+// in that copy nor installed is newer than the copy, so it is stored again but not reported.
 func (f *Found) Recall(known map[string][]KnownFix, snapshot bool) map[string][]KnownFix {
 	next := map[string][]KnownFix{}
 	for _, p := range f.Newest() {
 		id := p.ID()
 		for _, old := range known[id] {
-			if slices.ContainsFunc(f.Fixes[id], func(x Fix) bool { return x.Version == old.Version }) {
+			if slices.ContainsFunc(f.Fixes[id], func(fix Fix) bool { return fix.Version == old.Version }) {
 				continue // a source still has it
 			}
 
@@ -65,10 +74,10 @@ func (f *Found) Recall(known map[string][]KnownFix, snapshot bool) map[string][]
 			})
 		}
 
-		for _, x := range f.Fixes[id] {
-			knownBySource := len(x.IDs) == 0 && x.Classification == patchspec.SecurityClass
-			if knownBySource && f.Compare(x.Version, p.Version) >= 0 {
-				next[id] = append(next[id], KnownFix{Version: x.Version, Origin: x.Origin})
+		for _, fix := range f.Fixes[id] {
+			knownBySource := len(fix.IDs) == 0 && fix.Classification == patchspec.SecurityClass
+			if knownBySource && f.Compare(fix.Version, p.Version) >= 0 {
+				next[id] = append(next[id], KnownFix{Version: fix.Version, Origin: fix.Origin})
 			}
 		}
 	}
@@ -92,23 +101,27 @@ func (v verdict) installable() bool { return v.Hold == "" }
 // approve judges an offer by a baseline. Its list of rejected patches takes precedence over its
 // list of approved ones, and both take precedence over its rules.
 func (f *Found) approve(b *definition.Baseline, p *patchspec.Package, o *offer, now time.Time) verdict {
-	if o.named(b.Rejected, p) {
+	if o.namedIn(b.Rejected, p) {
 		return verdict{offer: o, reason: patchspec.RejectedReason}
 	}
-	if o.chosen(b.Approved, p) {
+	if o.selectedBy(b.Approved, p) {
 		return verdict{offer: o, level: cmp.Or(b.Level, "UNSPECIFIED")}
 	}
 
 	var level string
 	var due time.Time
 	reason := patchspec.UnapprovedReason
-	for _, x := range o.grounds {
+	for _, fix := range o.grounds {
 		for _, rule := range b.Rules {
-			if !ruleAdmits(&rule, &x) || !f.matches(slices.Concat(b.Global, rule.Filters), p, &o.Update, &x) {
+			if !ruleAdmits(&rule, &fix) {
+				continue
+			}
+			filters := slices.Concat(b.Global, rule.Filters)
+			if !f.matches(filters, p, &o.Update, &fix) {
 				continue
 			}
 
-			from := x.Released.AddDate(0, 0, rule.AfterDays)
+			from := fix.Released.AddDate(0, 0, rule.AfterDays)
 			if rule.AfterDays > 0 && now.Before(from) {
 				due = earlier(due, from)
 				reason = patchspec.ApprovedFromPrefix + due.Format(time.DateOnly) + " on"
@@ -126,13 +139,13 @@ func (f *Found) approve(b *definition.Baseline, p *patchspec.Package, o *offer, 
 }
 
 // ruleAdmits reports whether a fix passes a rule's EnableNonSecurity and ApproveUntilDate.
-func ruleAdmits(rule *definition.Rule, x *Fix) bool {
+func ruleAdmits(rule *definition.Rule, fix *Fix) bool {
 	// A rule that names a classification needs no EnableNonSecurity.
 	securityOnly := !rule.NonSecurity && len(withKeys(rule.Filters, "CLASSIFICATION")) == 0
-	if securityOnly && x.Classification != patchspec.SecurityClass {
+	if securityOnly && fix.Classification != patchspec.SecurityClass {
 		return false
 	}
-	return rule.Until.IsZero() || x.Released.Before(rule.Until)
+	return rule.Until.IsZero() || fix.Released.Before(rule.Until)
 }
 
 // earlier returns the earlier of two times, ignoring a zero time.
@@ -162,17 +175,17 @@ func (f *Found) Decide(r *patchspec.Report, b *definition.Baseline, only []strin
 			offered[key] = cmp.Or(seen[key], now)
 			return offered[key]
 		}
-		var all []verdict
+		var verdicts []verdict
 		for _, o := range f.offers(p, firstSeen) {
-			all = append(all, f.approve(b, p, o, now))
+			verdicts = append(verdicts, f.approve(b, p, o, now))
 		}
 
-		if len(all) > 0 {
+		if len(verdicts) > 0 {
 			r.Pending++
-			countWithheld(&r.Security, all)
+			countWithheld(&r.Security, verdicts)
 		}
 
-		patch, nextApproval := f.decidePackage(b, p, all, only)
+		patch, nextApproval := f.decidePackage(b, p, verdicts, only)
 		due = earlier(due, nextApproval)
 
 		r.Counts[patch.State]++
@@ -262,7 +275,7 @@ func choose(patch *patchspec.Patch, p *patchspec.Package, all []verdict, only []
 		if like != nil && referenceSelects(like, p, v) {
 			return true
 		}
-		return v.chosen(only, p)
+		return v.selectedBy(only, p)
 	}
 
 	// The newest offer comes first, and so wins a tie.
@@ -287,6 +300,7 @@ func choose(patch *patchspec.Patch, p *patchspec.Package, all []verdict, only []
 		patch.Level = patchspec.HigherLevel(patch.Level, v.level)
 	}
 
+	// From here on, Reason is why the missing patch will not be installed, or empty if it will be.
 	overridden := len(only) > 0 || like != nil
 	patch.Selected = listed || !overridden
 	switch {
@@ -320,7 +334,8 @@ func setOffer(patch *patchspec.Patch, p *patchspec.Package, o *offer) {
 // countWithheld counts a package as withheld, by reason, if its newest security fix is in no offer
 // that is both approved and installable.
 func countWithheld(w *patchspec.Withheld, all []verdict) {
-	// If a usable offer comes first, it includes the fix, and none of the cases below applies.
+	// The verdicts are sorted newest first. If a usable offer comes before the one that introduces
+	// the fix, it includes that fix, and none of the cases below applies.
 	i := slices.IndexFunc(all, func(v verdict) bool {
 		usable := v.approved() && v.installable()
 		return usable || v.secures

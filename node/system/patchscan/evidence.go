@@ -1,5 +1,9 @@
 package patchscan
 
+// This file decides whether a scan has enough data to be believed. A baseline that approves only
+// security updates finds nothing missing in a repository that does not mark them, so an unpatched
+// host would look compliant. Such a case is reported as a doubt, and compliance is then unknown.
+
 import (
 	"fmt"
 	"slices"
@@ -29,41 +33,58 @@ func (f *Found) Doubts(b *definition.Baseline, note func(format string, args ...
 		return append(doubts, "no package source is enabled, or all are empty; configure one and scan again")
 	}
 
-	// Split the rules that apply to this host into those that need updates to be classified
-	// (classed) and those that do not (plain).
-	var classed, plain [][]definition.Filter
+	rules := f.applicableRules(b, note)
+	if len(b.Rules) > 0 && len(rules.needAdvisories)+len(rules.plain) == 0 {
+		return append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s with Repository %s; add one",
+			f.Product, sourceNames(f.Sources)))
+	}
+
+	// Approving an advisory by name needs advisory data too, for any package.
+	if slices.ContainsFunc(b.Approved, definition.NamesAdvisory) {
+		var noFilters []definition.Filter
+		rules.needAdvisories = append(rules.needAdvisories, noFilters)
+	}
+	if len(rules.needAdvisories) == 0 {
+		return doubts
+	}
+	return append(doubts, f.advisoryDoubts(b, rules, note)...)
+}
+
+// hostRules holds the filters of each baseline rule that applies to this host.
+type hostRules struct {
+	needAdvisories [][]definition.Filter // rules that select by classification, severity or advisory
+	plain          [][]definition.Filter // rules that can approve an update without such data
+}
+
+// applicableRules returns the rules that match the host's release and one of its repositories.
+func (f *Found) applicableRules(b *definition.Baseline, note func(string, ...any)) (rules hostRules) {
 	for i, r := range b.Rules {
 		// A filter that accepts any value needs no data.
 		filters := slices.DeleteFunc(slices.Concat(b.Global, r.Filters), func(filter definition.Filter) bool {
 			return slices.Contains(filter.Values, "*")
 		})
-		anyClass := r.NonSecurity || len(withKeys(r.Filters, "CLASSIFICATION")) > 0
-		switch {
-		case !f.matches(withKeys(filters, "PRODUCT"), nil, nil, nil):
-			// The rule is for another release.
-		case !f.matches(withKeys(filters, "REPOSITORY"), nil, &Update{Sources: f.Sources}, nil):
+
+		// These two keys describe the host, so matching them needs no package or fix.
+		if !f.matches(withKeys(filters, "PRODUCT"), nil, nil, nil) {
+			continue
+		}
+		if !f.matches(withKeys(filters, "REPOSITORY"), nil, &Update{Sources: f.Sources}, nil) {
 			note("rule %d of the baseline matches no repository of this host: %s", i+1, sourceNames(f.Sources))
-		case anyClass && len(withKeys(filters, advisoryKeys...)) == 0:
-			plain = append(plain, filters)
-		default:
-			classed = append(classed, filters)
+			continue
+		}
+
+		// By default, a rule approves only security updates.
+		securityOnly := !r.NonSecurity && len(withKeys(r.Filters, "CLASSIFICATION")) == 0
+		if securityOnly || len(withKeys(filters, advisoryKeys...)) > 0 {
+			rules.needAdvisories = append(rules.needAdvisories, filters)
+		} else {
+			rules.plain = append(rules.plain, filters)
 		}
 	}
-	if len(b.Rules) > 0 && len(classed)+len(plain) == 0 {
-		return append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s with Repository %s; add one",
-			f.Product, sourceNames(f.Sources)))
-	}
-
-	// Approving an advisory by name needs the same data as a classed rule without filters.
-	if slices.ContainsFunc(b.Approved, definition.NamesAdvisory) {
-		classed = append(classed, nil)
-	}
-	if len(classed) == 0 {
-		return doubts
-	}
-	return append(doubts, f.unclassified(b, classed, plain, note)...)
+	return rules
 }
 
+// advisoryKeys are the filter keys whose values come from advisories.
 var advisoryKeys = []string{"CLASSIFICATION", "SEVERITY", "ADVISORY_ID", "CVE_ID"}
 
 // Classifies reports whether any source of the host marks its security updates.
@@ -80,9 +101,9 @@ type evidenceGaps struct {
 	unrated    []string  // security advisories without a severity
 }
 
-// unclassified returns the doubts that arise from missing advisory data.
-func (f *Found) unclassified(b *definition.Baseline, classed, plain [][]definition.Filter, note func(string, ...any)) []string {
-	gaps := f.findGaps(b, classed, plain)
+// advisoryDoubts returns the doubts that arise from missing advisory data.
+func (f *Found) advisoryDoubts(b *definition.Baseline, rules hostRules, note func(string, ...any)) []string {
+	gaps := f.findGaps(b, rules)
 	if len(gaps.thirdParty) > 0 {
 		note("updates of third-party packages are not assessed, because these repositories have no advisories: %s",
 			sourceNames(gaps.thirdParty))
@@ -98,7 +119,7 @@ func (f *Found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 	// that approves whole repositories implies that security fixes arrive there.
 	sources := gaps.sources
 	if gaps.packages == 0 {
-		approvesRepositories := slices.ContainsFunc(plain, func(filters []definition.Filter) bool {
+		approvesRepositories := slices.ContainsFunc(rules.plain, func(filters []definition.Filter) bool {
 			return len(withKeys(filters, "NAME", "SECTION", "VERSION")) == 0
 		})
 		if !gaps.blind || approvesRepositories {
@@ -113,32 +134,27 @@ func (f *Found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 	return append(doubts, fmt.Sprintf(text, sourceNames(sources), gaps.packages))
 }
 
-func (f *Found) findGaps(b *definition.Baseline, classed, plain [][]definition.Filter) evidenceGaps {
+// findGaps looks for updates that the baseline might approve if their sources published more data.
+// It examines each package's offers from the newest, and ignores approval dates.
+func (f *Found) findGaps(b *definition.Baseline, rules hostRules) evidenceGaps {
 	gaps := evidenceGaps{blind: !f.Classifies()}
 	undated := func(string) time.Time { return time.Time{} }
 
 	for _, p := range f.Newest() {
 		var sources []*Source
 		for _, o := range f.offers(p, undated) {
-			if o.named(b.Rejected, p) {
+			if o.namedIn(b.Rejected, p) {
 				continue
 			}
-			approvedFix := func(x Fix) bool { return x.Classification == patchspec.SecurityClass && f.matchesAny(classed, p, o, x) }
-			if o.chosen(b.Approved, p) || f.matchesAny(plain, p, o, Fix{}) || slices.ContainsFunc(o.grounds, approvedFix) {
+			if o.selectedBy(b.Approved, p) || f.rulesApprove(rules, p, o) {
 				break // this offer is or will be approved, and supersedes the older ones
 			}
-
-			for _, x := range o.grounds {
-				unrated := x.Classification == patchspec.SecurityClass && SeverityRank(x.Severity) == 0 && len(x.IDs) > 0
-				if unrated && f.matchesAny(classed, p, o, x, "SEVERITY") {
-					gaps.unrated = append(gaps.unrated, x.IDs[0])
-				}
-			}
+			gaps.unrated = append(gaps.unrated, f.unratedAdvisories(rules, p, o)...)
 
 			switch {
 			case slices.ContainsFunc(o.Sources, classifies):
 				// The source would have marked a security update.
-			case !f.matchesAny(classed, p, o, Fix{}, advisoryKeys...):
+			case !f.matchesAny(rules.needAdvisories, p, o, Fix{}, advisoryKeys...):
 				// No advisory could get this update approved.
 			case p.ThirdParty && !gaps.blind:
 				gaps.thirdParty = append(gaps.thirdParty, o.Sources...)
@@ -155,12 +171,35 @@ func (f *Found) findGaps(b *definition.Baseline, classed, plain [][]definition.F
 	return gaps
 }
 
+// rulesApprove reports whether a rule matches an offer as a plain update, or for a security fix.
+func (f *Found) rulesApprove(rules hostRules, p *patchspec.Package, o *offer) bool {
+	if f.matchesAny(rules.plain, p, o, Fix{}) {
+		return true
+	}
+	return slices.ContainsFunc(o.grounds, func(fix Fix) bool {
+		return fix.Classification == patchspec.SecurityClass && f.matchesAny(rules.needAdvisories, p, o, fix)
+	})
+}
+
+// unratedAdvisories returns the security advisories of an offer that have no severity, and that
+// pass all other filters of some rule.
+func (f *Found) unratedAdvisories(rules hostRules, p *patchspec.Package, o *offer) (ids []string) {
+	for _, fix := range o.grounds {
+		isSecurityAdvisory := fix.Classification == patchspec.SecurityClass && len(fix.IDs) > 0
+		unrated := isSecurityAdvisory && SeverityRank(fix.Severity) == 0
+		if unrated && f.matchesAny(rules.needAdvisories, p, o, fix, "SEVERITY") {
+			ids = append(ids, fix.IDs[0]) // the remaining IDs are its CVEs
+		}
+	}
+	return ids
+}
+
 // matchesAny reports whether an offer passes the filters of some rule, except those with an ignored key.
-func (f *Found) matchesAny(rules [][]definition.Filter, p *patchspec.Package, o *offer, x Fix, ignore ...string) bool {
+func (f *Found) matchesAny(rules [][]definition.Filter, p *patchspec.Package, o *offer, fix Fix, ignore ...string) bool {
 	ignored := func(filter definition.Filter) bool { return slices.Contains(ignore, filter.Key) }
 	for _, filters := range rules {
 		filters = slices.DeleteFunc(slices.Clone(filters), ignored)
-		if f.matches(filters, p, &o.Update, &x) {
+		if f.matches(filters, p, &o.Update, &fix) {
 			return true
 		}
 	}

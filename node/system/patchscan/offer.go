@@ -1,5 +1,9 @@
 package patchscan
 
+// This file joins a package's available updates with the published fixes. A baseline's rules select
+// fixes (for example, security fixes that are a week old), but a host installs versions. So each
+// version becomes an offer, which lists the fixes on whose grounds a rule can approve it.
+
 import (
 	"cmp"
 	"slices"
@@ -17,50 +21,51 @@ type offer struct {
 	secures bool  // this is the oldest offer that contains one of the security fixes
 }
 
-// named reports whether a baseline's list names the offer, or the package that it obsoletes.
-func (o *offer) named(list []string, p *patchspec.Package) bool {
+// namedIn reports whether a baseline's list names the offer, or the package that it obsoletes.
+func (o *offer) namedIn(list []string, p *patchspec.Package) bool {
 	if patchspec.MatchesList(list, o.Target, o.sum.IDs) {
 		return true
 	}
 	return o.Name != p.Name && patchspec.MatchesList(list, patchspec.Target{Name: p.Name, Arch: p.Arch}, nil)
 }
 
-// chosen is like named, but for approval lists. An advisory selects only the offers that have
-// it in grounds, not a vendor's later version.
-func (o *offer) chosen(list []string, p *patchspec.Package) bool {
-	own := offer{Update: o.Update}
-	for _, x := range o.grounds {
-		own.sum.IDs = append(own.sum.IDs, x.IDs...)
+// selectedBy is like namedIn, but for approval lists. An advisory selects only the offers that have
+// it in grounds, not a later version from another repository.
+func (o *offer) selectedBy(list []string, p *patchspec.Package) bool {
+	groundsOnly := offer{Update: o.Update}
+	for _, fix := range o.grounds {
+		groundsOnly.sum.IDs = append(groundsOnly.sum.IDs, fix.IDs...)
 	}
-	return own.named(list, p)
+	return groundsOnly.namedIn(list, p)
 }
 
-// has reports whether an update is known to contain a fix.
-func (f *Found) has(u *Update, x *Fix) bool {
-	if u.Name != x.Name {
+// containsFix reports whether an update is known to contain a fix.
+func (f *Found) containsFix(u *Update, fix *Fix) bool {
+	if u.Name != fix.Name {
 		return false
 	}
 
-	switch order := f.Compare(u.Version, x.Version); {
+	switch order := f.Compare(u.Version, fix.Version); {
 	case order < 0:
 		return false
-	case order == 0, x.Origin == "":
+	case order == 0, fix.Origin == "":
 		return true
 	}
 	// A later version from another publisher may lack the fix.
-	return slices.ContainsFunc(u.Sources, func(s *Source) bool { return s.Origin == x.Origin })
+	return slices.ContainsFunc(u.Sources, func(s *Source) bool { return s.Origin == fix.Origin })
 }
 
 // missingFixes are the fixes that an installed package lacks, the newest first.
 func (f *Found) missingFixes(p *patchspec.Package) []Fix {
-	fixes := slices.DeleteFunc(slices.Clone(f.Fixes[p.ID()]), func(x Fix) bool {
-		return x.Name == p.Name && f.Compare(x.Version, p.Version) <= 0
+	fixes := slices.DeleteFunc(slices.Clone(f.Fixes[p.ID()]), func(fix Fix) bool {
+		return fix.Name == p.Name && f.Compare(fix.Version, p.Version) <= 0
 	})
 	slices.SortStableFunc(fixes, func(a, b Fix) int { return f.Compare(b.Version, a.Version) })
 	return fixes
 }
 
-// offers lists the updates of a package, best first: replacements, then by version.
+// offers lists the updates of a package, best first: the packages that obsolete it, and then its
+// own versions from the newest.
 //
 // A fix justifies approving the oldest version that contains it, from the date of the fix, so
 // a mirror that prunes versions does not delay approval. It also justifies later versions in
@@ -68,7 +73,8 @@ func (f *Found) missingFixes(p *patchspec.Package) []Fix {
 // cannot be installed.
 func (f *Found) offers(p *patchspec.Package, firstSeen func(version string) time.Time) (all []*offer) {
 	for _, u := range f.Updates[p.ID()] {
-		if u.Name != p.Name || f.Compare(u.Version, p.Version) > 0 {
+		isReplacement := u.Name != p.Name
+		if isReplacement || f.Compare(u.Version, p.Version) > 0 {
 			if p.Held {
 				u.Hold = patchspec.HeldReason
 			}
@@ -77,14 +83,15 @@ func (f *Found) offers(p *patchspec.Package, firstSeen func(version string) time
 	}
 
 	fixes := f.missingFixes(p)
-	for _, x := range fixes {
-		if x.Name == p.Name && !slices.ContainsFunc(all, func(o *offer) bool { return f.has(&o.Update, &x) }) {
-			fixed := patchspec.Target{Name: p.Name, Arch: p.Arch, Version: x.Version}
+	for _, fix := range fixes {
+		providesFix := func(o *offer) bool { return f.containsFix(&o.Update, &fix) }
+		if fix.Name == p.Name && !slices.ContainsFunc(all, providesFix) {
+			fixed := patchspec.Target{Name: p.Name, Arch: p.Arch, Version: fix.Version}
 			all = append(all, &offer{Update: Update{Target: fixed, Hold: patchspec.UnavailableReason}})
 		}
 	}
 
-	// The key is empty for p's own versions, which therefore come last.
+	// Sort in descending order. The key is empty for p's own versions, which therefore come last.
 	nameKey := func(o *offer) string {
 		if o.Name == p.Name {
 			return ""
@@ -101,51 +108,59 @@ func (f *Found) offers(p *patchspec.Package, firstSeen func(version string) time
 
 // attachFixes fills in the fixes and grounds of a package's offers. Both lists are newest first.
 func (f *Found) attachFixes(all []*offer, fixes []Fix, firstSeen func(version string) time.Time) {
-	carriers := make([]*offer, len(fixes)) // the oldest offer that contains each fix
+	// Go from old to new, so that the first offer found with a fix is the oldest one.
+	oldestWithFix := make([]*offer, len(fixes))
 	for _, o := range slices.Backward(all) {
 		date := firstSeen(o.Version)
-		if i := slices.IndexFunc(fixes, func(x Fix) bool { return x.Name == o.Name && x.Version == o.Version }); i >= 0 {
-			date = cmp.Or(fixes[i].Released, date)
+		ownFix := slices.IndexFunc(fixes, func(fix Fix) bool { return fix.Name == o.Name && fix.Version == o.Version })
+		if ownFix >= 0 {
+			date = cmp.Or(fixes[ownFix].Released, date)
 		} else if o.Hold != patchspec.UnavailableReason {
 			// A version without a fix of its own can be approved as a plain update.
 			o.grounds = []Fix{{Classification: f.Plain, Released: date}}
 		}
 		o.sum = Fix{Classification: f.Plain, Released: date}
 
-		for i, x := range slices.Backward(fixes) {
-			if !f.has(&o.Update, &x) {
+		for i, fix := range slices.Backward(fixes) {
+			if !f.containsFix(&o.Update, &fix) {
 				continue
 			}
-			o.sum.add(&x)
+			o.sum.add(&fix)
 
-			switch first := carriers[i]; {
-			case first == nil:
-				carriers[i] = o
-				if x.Classification == patchspec.SecurityClass {
+			// The offer gets its own copy of the fix, dated from when its approval delay starts.
+			switch oldest := oldestWithFix[i]; {
+			case oldest == nil:
+				oldestWithFix[i] = o
+				if fix.Classification == patchspec.SecurityClass {
 					o.secures = true
 				}
-				if x.Released.IsZero() {
-					x.Released = firstSeen(x.Version)
+				if fix.Released.IsZero() {
+					fix.Released = firstSeen(fix.Version)
 				}
-			case slices.ContainsFunc(o.Sources, func(s *Source) bool { return slices.Contains(first.Sources, s) }):
-				x.Released = date
+			case o.sharesSource(oldest):
+				fix.Released = date
 			default:
 				continue // another repository: the offer has the fix, but is not approved for it
 			}
-			o.grounds = append(o.grounds, x)
+			o.grounds = append(o.grounds, fix)
 		}
 	}
 }
 
-// add merges another fix into a sum.
-func (sum *Fix) add(x *Fix) {
+// sharesSource reports whether one repository provides both offers.
+func (o *offer) sharesSource(other *offer) bool {
+	return slices.ContainsFunc(o.Sources, func(s *Source) bool { return slices.Contains(other.Sources, s) })
+}
+
+// add merges another fix into a sum. The security classification and the highest severity win.
+func (sum *Fix) add(fix *Fix) {
 	if sum.Classification != patchspec.SecurityClass {
-		sum.Classification = x.Classification
+		sum.Classification = fix.Classification
 	}
-	if sum.Severity == "" || SeverityRank(x.Severity) > SeverityRank(sum.Severity) {
-		sum.Severity = x.Severity
+	if sum.Severity == "" || SeverityRank(fix.Severity) > SeverityRank(sum.Severity) {
+		sum.Severity = fix.Severity
 	}
-	for _, id := range x.IDs {
+	for _, id := range fix.IDs {
 		if !slices.Contains(sum.IDs, id) {
 			sum.IDs = append(sum.IDs, id)
 		}

@@ -16,7 +16,8 @@ import (
 // maxSecurityAge is the longest gap between two monthly releases, plus ten days to distribute one.
 const maxSecurityAge = 45 * 24 * time.Hour
 
-// Doubts is the Windows counterpart of Found.Doubts. It must be called after Decide.
+// Doubts lists the reasons why the scan cannot establish compliance, even if no update is missing.
+// Lesser limitations are passed to note. It must be called after Decide.
 func (s *WindowsScan) Doubts(note func(format string, args ...any)) (doubts []string) {
 	if err := s.search.Incomplete; err != nil {
 		doubts = append(doubts, fmt.Sprintf("the search of %s is incomplete: %v", s.source.Name(), err))
@@ -61,6 +62,7 @@ func (s *WindowsScan) sourceDoubts(note func(string, ...any)) []string {
 		return nil // Microsoft's own service withholds nothing, but need not list what is installed
 	}
 
+	// An offline catalog changes only when someone replaces the file, so its age is always reported.
 	age := fmt.Sprintf("the newest security update for %s in %s is from %s", s.Product, name, newest.Format(time.DateOnly))
 	old := s.now.Sub(newest) > maxSecurityAge
 	switch {
@@ -78,11 +80,10 @@ func (s *WindowsScan) sourceDoubts(note func(string, ...any)) []string {
 func (s *WindowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
 	applies := len(s.baseline.Rules) == 0
 	for i, r := range s.baseline.Rules {
-		fits := func(u *wua.Update, keys ...string) bool {
-			return s.matches(withKeys(r.Filters, keys...), nil, nil, new(s.describe(u)))
+		covers := func(u *wua.Update) bool {
+			return s.passesFilters(u, r.Filters, "PATCH_SET", "PRODUCT", "PRODUCT_FAMILY")
 		}
-		covers := func(u *wua.Update) bool { return fits(u, "PATCH_SET", "PRODUCT", "PRODUCT_FAMILY") }
-		coversOS := covers(&wua.Update{}) // describe gives it this host's product
+		coversOS := covers(&wua.Update{}) // an empty update counts as one for this host's Windows release
 		if !coversOS && !slices.ContainsFunc(s.search.Updates, covers) {
 			note("rule %d of the baseline matches no product that %s lists for this host", i+1, s.source.Name())
 			continue
@@ -91,7 +92,7 @@ func (s *WindowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
 
 		approvesNonSecurity := func(class string) bool {
 			sample := &wua.Update{Classification: class}
-			return class != patchspec.WindowsSecurityClass && fits(sample, "CLASSIFICATION", "MSRC_SEVERITY")
+			return class != patchspec.WindowsSecurityClass && s.passesFilters(sample, r.Filters, "CLASSIFICATION", "MSRC_SEVERITY")
 		}
 		if s.source.Offline() && slices.ContainsFunc(definition.WindowsClassifications, approvesNonSecurity) {
 			const text = "rule %d approves non-security updates, which %s does not list; limit it to %s, or use WSUS"
@@ -103,6 +104,13 @@ func (s *WindowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
 		doubts = append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s; add one", s.Product))
 	}
 	return doubts
+}
+
+// passesFilters reports whether u passes those filters that have one of the keys.
+func (s *WindowsScan) passesFilters(u *wua.Update, filters []definition.Filter, keys ...string) bool {
+	// The fix has all properties of a Windows update, so there is no package or version to pass.
+	fix := s.describe(u)
+	return s.matches(withKeys(filters, keys...), nil, nil, &fix)
 }
 
 // metadataDoubts finds updates that may be unapproved only for lack of a rating or classification.
