@@ -9,7 +9,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,6 +27,7 @@ import (
 	"fleet/node/ssm"
 )
 
+// isRateControlled reports whether a run has targets. Its first step then starts a child run for each.
 func isRateControlled(r *fleet.ExecutionView) bool {
 	in := RunOf(r).Input
 	return in != nil && in.RateControlled()
@@ -42,16 +42,22 @@ func childCount(s *fleet.StepView) int {
 // step counts from 0.
 func ChildRuns(ctx context.Context, c *call.Call, r *fleet.ExecutionView, step int) (ofStep []fleet.ExecutionView, _ error) {
 	all, err := runbooks.Children(ctx, c.API, r.ExecutionId)
+	if err != nil {
+		return nil, err
+	}
 	byID := map[string]fleet.ExecutionView{}
 	for _, child := range all {
 		byID[child.ExecutionId] = child
 	}
+
+	// all has the children of every step. A child's ID is derived from its step and its position, so try
+	// each position that this step can have used.
 	for n := range max(len(all), childCount(&r.Steps[step])) {
 		if child, started := byID[fleet.ChildID(r.ExecutionId, step, n)]; started {
 			ofStep = append(ofStep, child)
 		}
 	}
-	return ofStep, err
+	return ofStep, nil
 }
 
 // childSteps describes each child of a rate-controlled run as a step.
@@ -62,6 +68,9 @@ func childSteps(ctx context.Context, c *call.Call, r *fleet.ExecutionView) ([]mo
 	}
 
 	children, err := ChildRuns(ctx, c, r, 0)
+	if err != nil {
+		return nil, err
+	}
 	for _, child := range children {
 		steps = append(steps, model.StepExecution{
 			StepExecutionId:    child.ExecutionId,
@@ -73,7 +82,7 @@ func childSteps(ctx context.Context, c *call.Call, r *fleet.ExecutionView) ([]mo
 			FailureMessage:     failureMessage(child.Status, child.Reason),
 		})
 	}
-	return steps, err
+	return steps, nil
 }
 
 // automationSteps returns the steps of a run in the order of their start, and then those that have not started.
@@ -82,15 +91,31 @@ func automationSteps(ctx context.Context, c *call.Call, r *fleet.ExecutionView) 
 		return childSteps(ctx, c, r)
 	}
 
-	// The operator who started a run can read it, but not always its runbook.
-	v, rb, err := runbooks.Content(ctx, c.API, r.Name+":"+objects.VersionText(r.Version))
-	if err != nil && !slices.Contains([]fleet.Kind{fleet.NotFound, fleet.Denied, fleet.Invalid}, awserr.KindOf(err)) {
+	rb, err := runbookOfRun(ctx, c, r)
+	if err != nil {
 		return nil, err
 	}
-	if err != nil || v.Modified > r.Due { // a version newer than the run belongs to a re-created runbook that reused the number
-		rb = new(runbook.Runbook)
-	}
 	return describeAutomationSteps(r, rb), nil
+}
+
+// runbookOfRun returns the version of the runbook that a run uses, or an empty runbook if that is not
+// available. The operator who started a run can read the run, but not always its runbook.
+func runbookOfRun(ctx context.Context, c *call.Call, r *fleet.ExecutionView) (*runbook.Runbook, error) {
+	version, rb, err := runbooks.Content(ctx, c.API, r.Name+":"+objects.VersionText(r.Version))
+	if err != nil {
+		switch awserr.KindOf(err) {
+		case fleet.NotFound, fleet.Denied, fleet.Invalid:
+			return new(runbook.Runbook), nil
+		default:
+			return nil, err
+		}
+	}
+
+	// A version that is newer than the run belongs to a re-created runbook that reused the number.
+	if version.Modified > r.Due {
+		return new(runbook.Runbook), nil
+	}
+	return rb, nil
 }
 
 // A stepList collects the step executions of a run. A step has several if it runs again, as in a loop.
@@ -160,7 +185,7 @@ func describeAutomationSteps(r *fleet.ExecutionView, rb *runbook.Runbook) []mode
 		if childCount(&s) == 1 && s.Child != "" {
 			d.Outputs["ExecutionId"] = []string{s.Child}
 		}
-		if r.Approval != nil && r.Approval.Step == i+1 {
+		if r.Approval != nil && r.Approval.Step == i+1 { // Approval.Step counts from 1
 			describeApproval(d, r.Approval)
 		}
 	}
@@ -203,19 +228,22 @@ func describeApproval(d *model.StepExecution, a *fleet.ApprovalView) {
 		d.Inputs["Message"] = shapes.Encode(a.Message)
 	}
 
-	if a.Subject != "" { // hash it here, so that a voter cannot pair one subject with the digest of another
+	// The subject describes what would run, and an approver signs its digest. Compute the digest here, so
+	// that a compromised server cannot pair one subject with the digest of another.
+	if a.Subject != "" {
 		d.Outputs["ApprovalSubject"] = []string{a.Subject}
 		d.Outputs["ApprovalDigest"] = []string{fleet.Sum([]byte(a.Subject)).String()}
 	}
 
 	decisions := []string{}
-	status := ""
+	rejected := false
 	for _, answer := range a.Answers {
 		decision := "Approved"
 		if !answer.Approved {
-			decision, status = "Rejected", "Rejected"
+			decision = "Rejected"
+			rejected = true
 		}
-		if answer.Lapsed == "" {
+		if answer.Lapsed == "" { // Lapsed is the reason that an approval no longer counts
 			decisions = append(decisions, shapes.Encode(map[string]string{
 				"Approver": shapes.OperatorARN(answer.Person),
 				"Decision": decision,
@@ -225,15 +253,15 @@ func describeApproval(d *model.StepExecution, a *fleet.ApprovalView) {
 	}
 	d.Outputs["ApproverDecisions"] = decisions
 
-	if status == "" && a.Waiting {
-		status = "Waiting"
+	switch {
+	case a.Waiting && !rejected:
+		d.Outputs["ApprovalStatus"] = []string{"Waiting"}
 		missing := operator.Count(approvals.Missing(a), "approval")
 		d.Response = strings.TrimSuffix(fmt.Sprintf("waiting for %s; %s", missing, a.Obstacle), "; ")
-	} else if d.StepStatus == string(fleet.ExecutionSuccess) {
-		status = "Approved"
-	}
-	if status != "" {
-		d.Outputs["ApprovalStatus"] = []string{status}
+	case d.StepStatus == string(fleet.ExecutionSuccess):
+		d.Outputs["ApprovalStatus"] = []string{"Approved"}
+	case rejected:
+		d.Outputs["ApprovalStatus"] = []string{"Rejected"}
 	}
 }
 
@@ -262,10 +290,11 @@ func describeStepExecutions(
 	// listing.Page sorts by a text key, so give each step its position, padded with zeros.
 	order := map[string]string{}
 	for i, s := range all {
+		position := i
 		if shapes.ValueOr(req.ReverseOrder, false) {
-			i = math.MaxInt32 - i
+			position = math.MaxInt32 - i
 		}
-		order[s.StepExecutionId] = fmt.Sprintf("%010d", i)
+		order[s.StepExecutionId] = fmt.Sprintf("%010d", position)
 	}
 
 	started := func(s *model.StepExecution) ssm.Time { return s.ExecutionStartTime }

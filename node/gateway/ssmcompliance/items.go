@@ -1,7 +1,13 @@
 package ssmcompliance
 
-// fleet's verdicts as SSM's compliance items. SSM has no status for missing evidence, so
-// such an item is NON_COMPLIANT, and its details say that it is unknown.
+// This file builds each host's compliance items from three sources:
+//
+//   - Standings. A standing is the result of one rule or association, with a verdict for each host.
+//   - The host's last patch scan.
+//   - Custom items, which PutComplianceItems has stored in the host's inventory.
+//
+// A verdict is compliant, non-compliant or, if the evidence is missing or stale, unknown. SSM has no
+// status for the last, so such an item is NON_COMPLIANT, and its detail FleetStatus is UNKNOWN.
 
 import (
 	"cmp"
@@ -52,6 +58,7 @@ func (all complianceByHost) add(item model.ComplianceItem, v compliance.Verdict)
 		item.Severity = "UNSPECIFIED"
 	}
 
+	// The item's own DetailedText takes precedence, except over the reason that its status is unknown.
 	details := map[string]string{"DetailedText": v.Reason}
 	maps.Copy(details, item.Details)
 	if v.Status != patching.Compliant && v.Status != patching.NonCompliant {
@@ -88,6 +95,7 @@ func eachCompliance(
 		return nil
 	}
 
+	// These cover all hosts, so call.Survey reads them once and keeps them for the listing's later pages.
 	standings, err := call.Survey(c, "standings", func() ([]*compliance.Standing, error) { return complianceStandings(ctx, c, f) })
 	if err != nil {
 		return err
@@ -102,13 +110,16 @@ func eachCompliance(
 
 	// A small first batch usually fills a page. It has two extra hosts: the one at which the previous
 	// page ended, and one that shows whether there is a next page.
-	for size := c.PageSize() + 2; len(rest) > 0; size = hostsPerBatch {
-		size = min(size, len(rest))
-		hosts, err := complianceHosts(ctx, c, f, rest[:size])
+	batchSize := c.PageSize() + 2
+	for len(rest) > 0 {
+		ids := rest[:min(batchSize, len(rest))]
+		rest = rest[len(ids):]
+		batchSize = hostsPerBatch
+
+		hosts, err := complianceHosts(ctx, c, f, ids)
 		if err != nil {
 			return err
 		}
-		rest = rest[size:]
 		if len(hosts) == 0 {
 			continue
 		}
@@ -194,7 +205,8 @@ func complianceHosts(ctx context.Context, c *call.Call, f *complianceFilters, id
 	// An empty result would look compliant. It is an error if the requested host is unknown, or if
 	// the caller's roles cover no hosts.
 	if f.host != "" {
-		_, err := targeting.Node(ctx, c, string(f.host), true)
+		const brief = true
+		_, err := targeting.Node(ctx, c, string(f.host), brief)
 		return nil, awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
 	}
 	return nil, compliance.RequireHosts(ctx, c.API)
@@ -243,7 +255,7 @@ func (all complianceByHost) addStandings(standings []*compliance.Standing, hosts
 // host's overall verdict, it also adds an item for the scan. If the host's patch state is
 // unknown, compliant patches are omitted and the rest are marked unknown.
 func (all complianceByHost) addPatches(h *patching.Host) {
-	v := compliance.PatchVerdict(h)
+	overall := compliance.PatchVerdict(h)
 	scan := model.ComplianceItem{
 		ComplianceType: typePatch,
 		Id:             compliance.PatchRule,
@@ -252,7 +264,7 @@ func (all complianceByHost) addPatches(h *patching.Host) {
 		Details:        map[string]string{"PatchGroup": h.PatchGroup},
 	}
 	if h.Report == nil {
-		all.add(scan, v)
+		all.add(scan, overall)
 		return
 	}
 	if name, _ := fleet.CutSelector(h.Report.Baseline); name != "" {
@@ -260,33 +272,46 @@ func (all complianceByHost) addPatches(h *patching.Host) {
 	}
 	scan.ExecutionSummary = complianceExecution(h.Report.Ended, h.Report.Command, "Command")
 
-	unknown := v.Status == patching.Unknown || h.Verdict() == patching.Unknown
-	explained := false // whether an item reflects the host's verdict
+	// PatchVerdict reports a host with missing patches as non-compliant even if its scan is in doubt.
+	if h.Verdict() == patching.Unknown {
+		overall.Status = patching.Unknown
+	}
+
+	overallShown := false
 	for _, p := range h.Report.Patches {
-		status := patching.NonCompliant
-		if p.State.Compliant() {
-			status = patching.Compliant
-		}
-		unproven := unknown && status == patching.Compliant
-		if p.State == patchspec.NotApplicable || unproven {
+		verdict, listed := verdictOfPatch(&p, overall)
+		if !listed {
 			continue
 		}
-
-		verdict := compliance.Verdict{ID: v.ID, Status: status, Reason: p.Reason}
-		if unknown {
-			verdict.Status = patching.Unknown
-			verdict.Reason = strings.TrimPrefix(p.Reason+"; "+v.Reason, "; ")
-		}
 		all.add(patchItem(scan, &p), verdict)
-		explained = explained || unknown || status == v.Status
+		if verdict.Status == overall.Status {
+			overallShown = true
+		}
 	}
+	if !overallShown {
+		all.add(scan, overall)
+	}
+}
 
-	if unknown {
-		v.Status = patching.Unknown
+// verdictOfPatch returns the verdict for one patch of a host, and whether the patch gets an item.
+func verdictOfPatch(p *patchspec.Patch, host compliance.Verdict) (_ compliance.Verdict, listed bool) {
+	hostUnknown := host.Status == patching.Unknown
+	verdict := compliance.Verdict{ID: host.ID, Reason: p.Reason}
+
+	switch {
+	case p.State == patchspec.NotApplicable:
+		return compliance.Verdict{}, false
+	case hostUnknown && p.State.Compliant(): // an unreliable scan does not prove compliance
+		return compliance.Verdict{}, false
+	case hostUnknown:
+		verdict.Status = patching.Unknown
+		verdict.Reason = strings.TrimPrefix(p.Reason+"; "+host.Reason, "; ")
+	case p.State.Compliant():
+		verdict.Status = patching.Compliant
+	default:
+		verdict.Status = patching.NonCompliant
 	}
-	if !explained {
-		all.add(scan, v)
-	}
+	return verdict, true
 }
 
 // patchItem returns the item for one patch. It inherits the execution and details of the scan's item.
@@ -308,10 +333,12 @@ func patchItem(scan model.ComplianceItem, p *patchspec.Patch) model.ComplianceIt
 	return item
 }
 
-// addCustomCompliance adds what hosts have in ssminventory.ComplianceType. Root on a host can write anything there.
+// addCustomCompliance adds the custom items in the inventory of some hosts. Root on a host can write
+// anything there, so an entry must not be able to pose as a patch, association or rule.
 func addCustomCompliance(ctx context.Context, c *call.Call, table string, ids []fleet.NodeID, all complianceByHost) error {
+	// Name no columns: empty ones are hidden from callers who are limited by a role.
+	sql := "SELECT * FROM " + table + " ORDER BY node_id"
 	var rows []patchspec.Row
-	sql := "SELECT * FROM " + table + " ORDER BY node_id" // name no columns, because empty ones are hidden from callers limited by a role
 	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) { rows = append(rows, row) }, ids...)
 	if err != nil {
 		return err
@@ -322,13 +349,15 @@ func addCustomCompliance(ctx context.Context, c *call.Call, table string, ids []
 		unknown[u.InstanceId] = query.UnknownCause(u)
 	}
 	for _, row := range rows {
-		switch id := fleet.NodeID(row["node_id"]); {
-		case !slices.Contains(ids, id): // an older voter ignores the query's host filter (Only)
-		case isCustomCompliance(row["ComplianceType"]):
-			all.addCustom(row, compliance.Verdict{ID: id, Status: row["Status"], Reason: unknown[id]})
-		default:
-			c.Warn(row["node"] + " has an entry of " + ssminventory.ComplianceType + " without a valid ComplianceType")
+		id := fleet.NodeID(row["node_id"])
+		if !slices.Contains(ids, id) {
+			continue // a server of an older release ignores ids, and returns the rows of all hosts
 		}
+		if !isCustomCompliance(row["ComplianceType"]) {
+			c.Warn(row["node"] + " has an entry of " + ssminventory.ComplianceType + " without a valid ComplianceType")
+			continue
+		}
+		all.addCustom(row, compliance.Verdict{ID: id, Status: row["Status"], Reason: unknown[id]})
 	}
 	return nil
 }

@@ -1,8 +1,9 @@
 package ssmdocuments
 
-// Each DocumentType is a definition type; an Automation document is a runbook. SSM has one name
-// space for all documents, and fleet has one per type. If the fleet CLI has used a name in
-// several, it means the first of documentKinds here.
+// fleet stores each of SSM's DocumentTypes as a separate kind of object; for example, an Automation
+// document is a runbook. SSM has one namespace for all documents, and fleet has one for each kind, so a
+// request that only names a document must search all kinds. If the fleet CLI has given the same name to
+// several kinds, the first in documentKinds wins.
 
 import (
 	"context"
@@ -56,31 +57,48 @@ func KindOf(ctx context.Context, c *call.Call, name string) (_ *objects.Kind, ex
 
 	var readable []*objects.Kind
 	for _, k := range documentKinds {
-		newest, err := definitions.Newest(ctx, c.API, k.Type, false, name)
-		switch v, known := newest[name]; {
-		case known && !v.Removed:
-			return k, true, nil
-		case err == nil:
-			readable = append(readable, k)
-		case awserr.KindOf(err) != fleet.Denied && !objects.LacksType(err):
+		const withContents = false
+		newest, err := definitions.Newest(ctx, c.API, k.Type, withContents, name)
+		if err != nil {
+			if awserr.KindOf(err) == fleet.Denied || objects.LacksType(err) {
+				continue // the caller may not read this kind, or the servers are too old to have it
+			}
 			return nil, false, err
 		}
-	}
-	if len(readable) > 0 && (readable[0] == objects.Document || readable[0] == objects.Runbook) {
-		return readable[0], false, nil
+
+		if v, known := newest[name]; known && !v.Removed {
+			return k, true, nil
+		}
+		readable = append(readable, k)
 	}
 
-	// Almost anyone can read the other kinds. Unless the caller manages them, the name probably
-	// means a Command document, which may exist outside their roles.
-	may, err := stores.Permissions(ctx, c.API)
-	if i := slices.IndexFunc(readable, func(k *objects.Kind) bool { return may.Has(definition.Of(k.Type).Operation()) }); i >= 0 {
-		return readable[i], false, err
-	}
-	return objects.Document, false, err
+	k, err := kindOfMissingDocument(ctx, c, readable)
+	return k, false, err
 }
 
-// settleRunbook sets the attributes of a new version of a runbook: its pins, and the owner and
-// host of the old version.
+// kindOfMissingDocument guesses which kind the caller meant by a name that no readable kind has.
+// readable is in the order of documentKinds.
+func kindOfMissingDocument(ctx context.Context, c *call.Call, readable []*objects.Kind) (*objects.Kind, error) {
+	if len(readable) > 0 && (readable[0] == objects.Document || readable[0] == objects.Runbook) {
+		return readable[0], nil
+	}
+
+	// Almost anyone can read session documents and packages. Unless the caller can also write them, the
+	// name probably means a Command document, which may exist outside their roles.
+	permissions, err := stores.Permissions(ctx, c.API)
+	if err != nil {
+		return objects.Document, err
+	}
+	for _, k := range readable {
+		if permissions.Has(definition.Of(k.Type).Operation()) {
+			return k, nil
+		}
+	}
+	return objects.Document, nil
+}
+
+// settleRunbook sets the attributes of a new version of a runbook: the versions of the documents that
+// it uses, and the owner and host, which carry over from the old version.
 func settleRunbook(ctx context.Context, c *call.Call, old *fleet.DefinitionView, ch *objects.Change) (err error) {
 	ch.Attributes, err = runbooks.Attributes(ctx, c.API, runbooks.Draft{Name: ch.Name, Content: ch.Content}, old)
 	if err != nil {
@@ -91,14 +109,19 @@ func settleRunbook(ctx context.Context, c *call.Call, old *fleet.DefinitionView,
 		return err
 	}
 
-	was := old.Attributes[fleet.OwnerAttribute]
-	if len(rb.Triggers) == 0 { // without triggers, no run uses the signer's permissions
-		old = new(fleet.DefinitionView)
+	// Triggered runs have the permissions of the runbook's owner, by default whoever stored it last, so
+	// SettleOwner checks a change of owner. Without triggers, no run uses that person's permissions, and
+	// an empty previous version skips the check.
+	oldOwner := old.Attributes[fleet.OwnerAttribute]
+	previous := old
+	if len(rb.Triggers) == 0 {
+		previous = new(fleet.DefinitionView)
 	}
-	if err := objects.SettleOwner(ctx, c, old, ch); err != nil {
+	if err := objects.SettleOwner(ctx, c, previous, ch); err != nil {
 		return err
 	}
-	if owner := ch.Attributes[fleet.OwnerAttribute]; owner != was && owner != "" {
+
+	if owner := ch.Attributes[fleet.OwnerAttribute]; owner != oldOwner && owner != "" {
 		c.Warn(fmt.Sprintf("runbook %s runs with the permissions of %s, whoever starts it", ch.Name, owner))
 	}
 	return nil

@@ -57,14 +57,20 @@ func filterDocuments(all []listedDocument, f model.DocumentKeyValuesFilter) ([]l
 	return documentFilters.Keep(all, f.Key, f.Values, ssm.InvalidFilterKey)
 }
 
-func listDocuments(ctx context.Context, c *call.Call, req *model.ListDocumentsRequest) (*model.ListDocumentsResult, error) {
+// allDocuments returns the stored documents of every kind, followed by the built-in ones.
+func allDocuments(ctx context.Context, c *call.Call) ([]listedDocument, error) {
 	var all []listedDocument
 	taken := map[string]bool{}
 	for _, k := range documentKinds {
-		stored, err := objects.List(ctx, c, k, true)
-		if err != nil && (k == objects.Document || !objects.LacksType(err)) {
+		const withContents = true
+		stored, err := objects.List(ctx, c, k, withContents)
+		if k != objects.Document && objects.LacksType(err) {
+			continue // the servers' release predates this kind
+		}
+		if err != nil {
 			return nil, err
 		}
+
 		for _, v := range stored {
 			if !taken[v.Name] { // an earlier kind hides a later one with the same name
 				taken[v.Name] = true
@@ -80,22 +86,33 @@ func listDocuments(ctx context.Context, c *call.Call, req *model.ListDocumentsRe
 		}
 		all = append(all, listedDocument{v, objects.Document})
 	}
+	return all, nil
+}
 
+func listDocuments(ctx context.Context, c *call.Call, req *model.ListDocumentsRequest) (*model.ListDocumentsResult, error) {
+	all, err := allDocuments(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+
+	// DocumentFilterList is the older form of Filters, with one value for each key.
 	for _, f := range req.DocumentFilterList {
 		req.Filters = append(req.Filters, model.DocumentKeyValuesFilter{Key: f.Key, Values: []string{f.Value}})
 	}
 	for _, f := range req.Filters {
-		var err error
 		if all, err = filterDocuments(all, f); err != nil {
 			return nil, err
 		}
 	}
 
-	all, next, err := listing.Page(c, all, func(v *listedDocument) string { return v.Name })
-	identifiers := operator.Map(all, func(v listedDocument) model.DocumentIdentifier {
+	page, next, err := listing.Page(c, all, func(v *listedDocument) string { return v.Name })
+	if err != nil {
+		return nil, err
+	}
+	identifiers := operator.Map(page, func(v listedDocument) model.DocumentIdentifier {
 		return shapes.Convert[model.DocumentIdentifier](v.describe())
 	})
-	return &model.ListDocumentsResult{NextToken: next, DocumentIdentifiers: identifiers}, err
+	return &model.ListDocumentsResult{NextToken: next, DocumentIdentifiers: identifiers}, nil
 }
 
 func listDocumentVersions(
@@ -105,16 +122,23 @@ func listDocumentVersions(
 	if err != nil {
 		return nil, err
 	}
-	all, byDefault, err := documentVersions(ctx, c, k, req.Name, true)
+	const withContents = true
+	all, byDefault, err := documentVersions(ctx, c, k, req.Name, withContents)
 	if err != nil {
 		return nil, err
 	}
 
-	all, next, err := listing.Page(c, all, func(v *fleet.DefinitionView) string { return fmt.Sprintf("%010d", math.MaxUint32-v.Version) })
-	versions := operator.Map(all, func(v fleet.DefinitionView) model.DocumentVersionInfo {
+	// listing.Page sorts by ascending text, so invert the version number and pad it with zeros.
+	newestFirst := func(v *fleet.DefinitionView) string { return fmt.Sprintf("%010d", math.MaxUint32-v.Version) }
+	page, next, err := listing.Page(c, all, newestFirst)
+	if err != nil {
+		return nil, err
+	}
+
+	versions := operator.Map(page, func(v fleet.DefinitionView) model.DocumentVersionInfo {
 		info := shapes.Convert[model.DocumentVersionInfo](describeDocumentVersion(k, &v, byDefault))
 		info.IsDefaultVersion = v.Version == byDefault
 		return info
 	})
-	return &model.ListDocumentVersionsResult{NextToken: next, DocumentVersions: versions}, err
+	return &model.ListDocumentVersionsResult{NextToken: next, DocumentVersions: versions}, nil
 }

@@ -84,7 +84,7 @@ func checkContent(k *objects.Kind, name string, content []byte) ([]string, error
 	return notes, err
 }
 
-// writtenDocument returns the response to a retry.
+// writtenDocument returns the response to a retry, whose first attempt has already stored version.
 func writtenDocument(ctx context.Context, c *call.Call, k *objects.Kind, name string, version uint32) (*documentResult, error) {
 	v, byDefault, err := SelectVersion(ctx, c, k, name, objects.VersionText(version), "")
 	if err != nil {
@@ -104,8 +104,9 @@ func setDocumentContent(
 	return nil
 }
 
-// unusedDocument returns the placeholder for objects.Define, or an error if a document of any type has the name.
-// For a retry, it returns the document that the first attempt created.
+// unusedDocument checks that no document of any type has the name. It returns the "previous version"
+// that objects.Define requires: a placeholder with the last version number of a deleted document, if any.
+// If an earlier attempt at this request has created the document, it returns that instead.
 func unusedDocument(ctx context.Context, c *call.Call, k *objects.Kind, name string) (*fleet.DefinitionView, error) {
 	_, exists, err := KindOf(ctx, c, name)
 	if err != nil {

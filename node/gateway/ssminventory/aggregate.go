@@ -1,5 +1,12 @@
 package ssminventory
 
+// This file serves GetInventory with Aggregators, which counts hosts instead of listing them. An
+// aggregator has one of two forms:
+//
+//   - An Expression such as AWS:Application.Name counts the hosts that have each value. With a nested
+//     aggregator such as AWS:Application.Version, it counts each combination of values.
+//   - Groups are named lists of filters. Each counts the hosts that match and those that do not.
+
 import (
 	"context"
 	"slices"
@@ -28,19 +35,20 @@ type inventoryCount struct {
 	groups []model.InventoryGroup
 }
 
-// counts flattens a tree of aggregators into one count for each innermost aggregator. outer has
-// the fields of the aggregators that enclose these.
-func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.InventoryAggregator) (counts []inventoryCount, _ error) {
+// flattenAggregators returns one count for each innermost aggregator of a tree. For example, A with the
+// nested aggregators B and C gives (A, B) and (A, C). outer has the fields of the enclosing aggregators.
+func flattenAggregators(types inventoryTypes, outer []inventoryField, aggregators []model.InventoryAggregator) ([]inventoryCount, error) {
+	var counts []inventoryCount
 	for _, a := range aggregators {
 		if len(a.Groups) > 0 {
-			if a.Expression != "" || len(a.Aggregators)+len(outer) > 0 {
+			if a.Expression != "" || len(a.Aggregators) > 0 || len(outer) > 0 {
 				return nil, awsjson.Errorf(badAggregator, "fleet does not support Groups together with an expression or nested aggregators")
 			}
 			counts = append(counts, inventoryCount{groups: a.Groups})
 			continue
 		}
 
-		f, err := all.field(a.Expression, badAggregator)
+		f, err := types.field(a.Expression, badAggregator)
 		if err != nil {
 			return nil, err
 		}
@@ -49,13 +57,16 @@ func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.Inv
 		}
 
 		fields := append(slices.Clip(outer), f)
-		inner := []inventoryCount{{fields: fields}}
-		if len(a.Aggregators) > 0 {
-			if inner, err = all.counts(fields, a.Aggregators); err != nil {
+		if len(a.Aggregators) == 0 {
+			counts = append(counts, inventoryCount{fields: fields})
+		} else {
+			nested, err := flattenAggregators(types, fields, a.Aggregators)
+			if err != nil {
 				return nil, err
 			}
+			counts = append(counts, nested...)
 		}
-		counts = append(counts, inner...)
+
 		if len(fields) > maxInventoryNesting || len(counts) > maxInventoryCounts {
 			return nil, awsjson.Errorf(badAggregator,
 				"the limits are %d levels and %d innermost aggregators", maxInventoryNesting, maxInventoryCounts)
@@ -67,11 +78,12 @@ func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.Inv
 func aggregateInventory(
 	ctx context.Context, c *call.Call, s *inventorySelection, aggregators []model.InventoryAggregator,
 ) (*model.GetInventoryResult, error) {
-	counts, err := s.types.counts(nil, aggregators)
+	counts, err := flattenAggregators(s.types, nil, aggregators)
 	if err != nil {
 		return nil, err
 	}
 
+	// Select the page first, so that only its queries run. Equal sort keys keep the order of the request.
 	result := new(model.GetInventoryResult)
 	counts, result.NextToken, err = listing.PageOfRepeats(c, counts, func(*inventoryCount) string { return "" })
 	if err != nil {
@@ -93,6 +105,7 @@ func aggregateInventory(
 	return result, nil
 }
 
+// countInventory runs a query and returns its rows as text. It fails if they would be truncated.
 func countInventory(ctx context.Context, c *call.Call, sql string) ([][]string, error) {
 	answer, err := query.Ask(ctx, c.API, fleet.QueryInventoryRequest{Query: sql, MaxRows: inventoryspec.MaxRows})
 	if err != nil {
@@ -106,12 +119,15 @@ func countInventory(ctx context.Context, c *call.Call, sql string) ([][]string, 
 	return query.Texts(answer), nil
 }
 
-// countInventoryValues counts the hosts that have each combination of values, in the rows that match the filters.
-func countInventoryValues(
-	ctx context.Context, c *call.Call, s *inventorySelection, fields []inventoryField,
-) (map[string]model.InventoryResultItem, error) {
+// valueCountsQuery returns the SQL for countInventoryValues. For fields of two types, it has the form:
+//
+//	SELECT count(DISTINCT t1.node_id), t1.A, t2.B FROM table1 t1, table2 t2
+//	WHERE t1.node_id IN (<selected hosts>) AND <filters on t1 and t2> AND t2.node_id = t1.node_id
+//	GROUP BY t1.A, t2.B ORDER BY 1 DESC, t1.A, t2.B
+func valueCountsQuery(s *inventorySelection, fields []inventoryField) string {
 	first := fields[0].typ
 	id := s.types.alias(first) + ".node_id"
+
 	var columns, tables []string
 	conditions := []string{id + " IN (SELECT node_id FROM node WHERE " + s.ofHosts() + ")"}
 	for _, f := range fields {
@@ -130,16 +146,23 @@ func countInventoryValues(
 	}
 
 	list := strings.Join(columns, ", ")
-	sql := "SELECT count(DISTINCT " + id + "), " + list +
+	return "SELECT count(DISTINCT " + id + "), " + list +
 		" FROM " + strings.Join(tables, ", ") +
 		" WHERE " + sqlAnd(conditions) +
 		" GROUP BY " + list +
 		" ORDER BY 1 DESC, " + list
-	rows, err := countInventory(ctx, c, sql)
+}
+
+// countInventoryValues counts the hosts that have each combination of values, in the rows that match the filters.
+func countInventoryValues(
+	ctx context.Context, c *call.Call, s *inventorySelection, fields []inventoryField,
+) (map[string]model.InventoryResultItem, error) {
+	rows, err := countInventory(ctx, c, valueCountsQuery(s, fields))
 	if err != nil {
 		return nil, err
 	}
 
+	first := fields[0].typ // the result is named after the outermost aggregator's type
 	item := model.InventoryResultItem{
 		TypeName:      first.Name,
 		SchemaVersion: schemaVersion(first.Name),
@@ -159,6 +182,8 @@ func countInventoryValues(
 func countInventoryGroups(
 	ctx context.Context, c *call.Call, s *inventorySelection, groups []model.InventoryGroup,
 ) (map[string]model.InventoryResultItem, error) {
+	// Each group's query gives one row: its name and the two counts. All of them read the selected hosts
+	// from the table "chosen", which is defined below.
 	var queries []string
 	for i, g := range groups {
 		if slices.ContainsFunc(groups[:i], func(other model.InventoryGroup) bool { return other.Name == g.Name }) {

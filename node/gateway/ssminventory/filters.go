@@ -1,6 +1,10 @@
 package ssminventory
 
-// SSM's inventory types and filters as SQL.
+// This file translates SSM's inventory filters to SQL. Each inventory type is a table with a column for
+// each attribute, and the column node_id, which refers to the table of hosts, "node". A filter on
+// AWS:Application.Name with the value nginx becomes a condition on "node" of this form:
+//
+//	node_id IN (SELECT node_id FROM <table of AWS:Application> t1 WHERE (t1."Name" = 'nginx'))
 
 import (
 	"cmp"
@@ -51,13 +55,20 @@ func readTypes(ctx context.Context, c *call.Call, host fleet.NodeID, always bool
 	var custom []inventoryspec.Type
 	if always || mentions(c, `"`+CustomPrefix) {
 		custom, err = query.CustomTables(ctx, c.API, host)
+		if err != nil {
+			return nil, err
+		}
 	}
-	return slices.Concat(builtIn, []inventoryspec.Type{tags}, custom), err
+	return slices.Concat(builtIn, []inventoryspec.Type{tags}, custom), nil
 }
 
 // surveyTypes reads the types of all hosts once for the pages of a listing.
 func surveyTypes(ctx context.Context, c *call.Call) (inventoryTypes, error) {
-	return call.Survey(c, "types", func() (inventoryTypes, error) { return readTypes(ctx, c, "", false) })
+	const (
+		allHosts     = ""
+		alwaysCustom = false
+	)
+	return call.Survey(c, "types", func() (inventoryTypes, error) { return readTypes(ctx, c, allHosts, alwaysCustom) })
 }
 
 func (all inventoryTypes) has(name string) bool {
@@ -94,22 +105,23 @@ type inventoryField struct {
 
 // field resolves TYPE.ATTRIBUTE. An unknown attribute is an error with code.
 func (all inventoryTypes) field(key, code string) (inventoryField, error) {
-	name := ""
-	for _, t := range all { // the name of a custom type can contain dots
-		if strings.HasPrefix(key, t.Name+".") && len(t.Name) > len(name) {
-			name = t.Name
-		}
-	}
-
-	before, _, dotted := strings.Cut(key, ".")
+	typeName, _, dotted := strings.Cut(key, ".")
 	if !dotted {
 		return inventoryField{}, awsjson.Errorf(code, "invalid key %.200q: expected TYPE.ATTRIBUTE, such as AWS:Application.Name", key)
 	}
-	t, err := all.find(cmp.Or(name, before))
+
+	// The name of a custom type can contain dots, as in Custom:My.App.Version, so the longest match wins.
+	for _, t := range all {
+		if strings.HasPrefix(key, t.Name+".") && len(t.Name) > len(typeName) {
+			typeName = t.Name
+		}
+	}
+	t, err := all.find(typeName)
 	if err != nil {
 		return inventoryField{}, err
 	}
-	a := findAttribute(t, key[len(t.Name)+1:])
+
+	a := findAttribute(t, strings.TrimPrefix(key, t.Name+"."))
 	if a == nil {
 		return inventoryField{}, awsjson.Errorf(code,
 			"fleet does not have the attribute %.200q: list the attributes with GetInventorySchema", key)
@@ -117,7 +129,7 @@ func (all inventoryTypes) field(key, code string) (inventoryField, error) {
 	return inventoryField{t, *a}, nil
 }
 
-// sql returns the field's value. table is an alias with its dot, or empty.
+// sql returns the SQL expression for the field's value. table is a prefix such as "t1.", or empty.
 func (f inventoryField) sql(table string) string {
 	column := table + `"` + strings.ReplaceAll(inventoryspec.ColumnName(f.Name), `"`, `""`) + `"`
 	if f.Kind == inventoryspec.Moment {
@@ -197,6 +209,7 @@ type inventorySelection struct {
 	types inventoryTypes
 }
 
+// alias returns the SQL alias of a type's table, such as t3, which is unique within a request.
 func (all inventoryTypes) alias(t *inventoryspec.Type) string {
 	return "t" + strconv.Itoa(slices.IndexFunc(all, func(other inventoryspec.Type) bool { return other.Name == t.Name }))
 }
@@ -213,19 +226,7 @@ func (all inventoryTypes) selection(filters []model.InventoryFilter) (*inventory
 
 func (s *inventorySelection) add(filter model.InventoryFilter) error {
 	if filter.Key == "TypeName" && filter.Type == "Exists" {
-		options := []string{"0"} // false, in case no type exists
-		for _, name := range filter.Values {
-			if strings.HasPrefix(name, CustomPrefix) && !s.types.has(name) {
-				continue
-			}
-			t, err := s.types.find(name)
-			if err != nil {
-				return err
-			}
-			options = append(options, "node_id IN (SELECT node_id FROM "+t.Table+")")
-		}
-		s.hosts = append(s.hosts, "("+strings.Join(options, " OR ")+")")
-		return nil
+		return s.requireAnyType(filter.Values)
 	}
 
 	f, err := s.types.field(filter.Key, awserr.InvalidFilter)
@@ -237,6 +238,24 @@ func (s *inventorySelection) add(filter model.InventoryFilter) error {
 		return err
 	}
 	s.rows[f.typ] = append(s.rows[f.typ], condition)
+	return nil
+}
+
+// requireAnyType selects the hosts that have an entry of at least one of the named types.
+func (s *inventorySelection) requireAnyType(names []string) error {
+	options := []string{sqlFalse} // in case none of the types exists
+	for _, name := range names {
+		if strings.HasPrefix(name, CustomPrefix) && !s.types.has(name) {
+			continue // no host has this custom type, which is not an error
+		}
+		t, err := s.types.find(name)
+		if err != nil {
+			return err
+		}
+		options = append(options, "node_id IN (SELECT node_id FROM "+t.Table+")")
+	}
+
+	s.hosts = append(s.hosts, "("+strings.Join(options, " OR ")+")")
 	return nil
 }
 
@@ -257,8 +276,11 @@ func (s *inventorySelection) ofHosts() string {
 	return sqlAnd(all)
 }
 
-// sqlTrue is the condition that all rows meet.
-const sqlTrue = "1"
+// The conditions that all rows meet, and that none meets.
+const (
+	sqlTrue  = "1"
+	sqlFalse = "0"
+)
 
 func sqlAnd(conditions []string) string { return cmp.Or(strings.Join(conditions, " AND "), sqlTrue) }
 

@@ -92,8 +92,9 @@ func inventoryFailure(command string, i fleet.InvocationEvent) string {
 	return i.Name + ": " + cmp.Or(i.Reason, i.StatusDetails) + " (command " + command + ")"
 }
 
-// Store stores items on a host. where is as in inventoryspec.StoreDocument. badHost and
-// tooMany are the operation's error codes.
+// Store stores items on the host with an ID. If where is a condition such as "ComplianceType=Custom:X",
+// they replace only the entries that match it. SSM's error codes differ between operations, so the
+// caller passes those for an unusable host (badHost) and for too many custom types (tooMany).
 func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.Item, where, badHost, tooMany string) error {
 	for _, item := range items {
 		if _, err := item.Encode(); fleet.KindOf(err) == fleet.TooLarge {
@@ -103,13 +104,16 @@ func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.I
 		}
 	}
 
-	text := strings.ReplaceAll(shapes.Encode(items), "{{", `{\u007b`) // equivalent JSON that cannot contain a parameter reference
+	// In a command's parameter, "{{" would start a reference, so write its second brace as a JSON escape.
+	// The text travels as a JSON string, so measure it after encoding it again.
+	text := strings.ReplaceAll(shapes.Encode(items), "{{", `{\u007b`)
 	if size := len(shapes.Encode(text)); size > maxInventoryPut {
 		return awsjson.Errorf("TotalSizeLimitExceededException",
 			"the items take %d bytes in a command; the limit is %d", size, maxInventoryPut)
 	}
 
-	n, err := targeting.Node(ctx, c, id, false)
+	const brief = false // the ping status is needed
+	n, err := targeting.Node(ctx, c, id, brief)
 	if err != nil {
 		return awserr.Recode(err, fleet.NotFound, badHost)
 	}
@@ -163,29 +167,46 @@ func checkInventoryTables(ctx context.Context, c *call.Call, id fleet.NodeID, it
 	return nil
 }
 
-func putInventory(ctx context.Context, c *call.Call, req *model.PutInventoryRequest) (*model.PutInventoryResult, error) {
-	var items []inventoryspec.Item
-	for _, item := range req.Items {
-		captured, badTime := time.Parse(time.RFC3339, item.CaptureTime)
-		switch err := inventoryspec.CheckCustomName(item.TypeName); {
-		case err != nil:
-			return nil, awsjson.Errorf(badType, "%v", err)
-		case strings.EqualFold(item.TypeName, ComplianceType):
-			return nil, awsjson.Errorf(badType, "%s is reserved: use PutComplianceItems", ComplianceType)
-		case slices.ContainsFunc(items, func(other inventoryspec.Item) bool { return strings.EqualFold(other.TypeName, item.TypeName) }):
-			return nil, awsjson.Errorf(badType, "more than one item has the type %s", item.TypeName)
-		case item.SchemaVersion != defaultSchemaVersion:
-			return nil, awsjson.Errorf("UnsupportedInventorySchemaVersionException",
-				"fleet does not support the schema version %s: use %s, which can have any attributes", item.SchemaVersion, defaultSchemaVersion)
-		case badTime != nil:
-			return nil, awsjson.Errorf(badContent, "invalid CaptureTime: %v", badTime)
-		case item.Content == nil:
-			return nil, awsjson.Errorf(badContent, "%s has no Content: send an empty list to remove its entries", item.TypeName)
+// parseItem validates and converts an item of PutInventory. earlier has the request's previous items.
+func parseItem(item model.InventoryItem, earlier []inventoryspec.Item) (inventoryspec.Item, error) {
+	if err := inventoryspec.CheckCustomName(item.TypeName); err != nil {
+		return inventoryspec.Item{}, awsjson.Errorf(badType, "%v", err)
+	}
+	if strings.EqualFold(item.TypeName, ComplianceType) {
+		return inventoryspec.Item{}, awsjson.Errorf(badType, "%s is reserved: use PutComplianceItems", ComplianceType)
+	}
+	for _, other := range earlier {
+		if strings.EqualFold(other.TypeName, item.TypeName) {
+			return inventoryspec.Item{}, awsjson.Errorf(badType, "more than one item has the type %s", item.TypeName)
 		}
-		items = append(items, inventoryspec.Item{TypeName: item.TypeName, Captured: captured, Content: item.Content})
 	}
 
-	err := Store(ctx, c, req.InstanceId, items, "", ssm.InvalidInstanceId, "CustomSchemaCountLimitExceededException")
+	if item.SchemaVersion != defaultSchemaVersion {
+		return inventoryspec.Item{}, awsjson.Errorf("UnsupportedInventorySchemaVersionException",
+			"fleet does not support the schema version %s: use %s, which can have any attributes", item.SchemaVersion, defaultSchemaVersion)
+	}
+	captured, err := time.Parse(time.RFC3339, item.CaptureTime)
+	if err != nil {
+		return inventoryspec.Item{}, awsjson.Errorf(badContent, "invalid CaptureTime: %v", err)
+	}
+	if item.Content == nil {
+		return inventoryspec.Item{}, awsjson.Errorf(badContent, "%s has no Content: send an empty list to remove its entries", item.TypeName)
+	}
+	return inventoryspec.Item{TypeName: item.TypeName, Captured: captured, Content: item.Content}, nil
+}
+
+func putInventory(ctx context.Context, c *call.Call, req *model.PutInventoryRequest) (*model.PutInventoryResult, error) {
+	var items []inventoryspec.Item
+	for _, sent := range req.Items {
+		item, err := parseItem(sent, items)
+		if err != nil {
+			return nil, err
+		}
+		items = append(items, item)
+	}
+
+	const allEntries = ""
+	err := Store(ctx, c, req.InstanceId, items, allEntries, ssm.InvalidInstanceId, "CustomSchemaCountLimitExceededException")
 	return &model.PutInventoryResult{}, err
 }
 
@@ -231,7 +252,8 @@ func hostsWithType(name string) string {
 }
 
 // deleteFromHosts deletes a type on the hosts with the sorted ids, and returns the ID of the command.
-// It does not start if one of them is among the unknown hosts, because the type would remain there.
+// unknown has the hosts without current inventory. If one of them has the type, nothing is deleted,
+// because the type would remain there.
 func deleteFromHosts(
 	ctx context.Context, c *call.Call, req *model.DeleteInventoryRequest, ids []string, unknown []fleet.UnknownFacts,
 ) (string, error) {

@@ -27,8 +27,9 @@ var nodeFilterValues = map[string][]string{
 	"AssociationStatus": {ssmassociations.Success, ssmassociations.Pending, ssmassociations.Failed}, // from best to worst
 }
 
-// A nodeQuery holds the filters of DescribeInstanceInformation, split between the voters and
-// the gateway.
+// A nodeQuery holds the filters of DescribeInstanceInformation. The voters, which store the list of
+// hosts, apply most of them. PlatformTypes and AssociationStatus need other data, so the gateway
+// evaluates those first, which gives the candidates that it then asks the voters about.
 type nodeQuery struct {
 	filters []ssm.InstanceInformationStringFilter // applied by the voters
 
@@ -36,7 +37,7 @@ type nodeQuery struct {
 	candidates []string // sorted IDs
 }
 
-// narrow keeps the candidates that have one of the values.
+// narrow keeps the candidates whose value in byID is one of values. At first, every host is a candidate.
 func (q *nodeQuery) narrow(byID map[string]string, values []string) {
 	var kept []string
 	for id, value := range byID {
@@ -61,24 +62,24 @@ func nodeQueryOf(ctx context.Context, c *call.Call, req *model.DescribeInstanceI
 	}
 
 	q := new(nodeQuery)
-	own := map[string][][]string{} // by key, the values of each filter that the gateway applies
-	var only []string
+	gatewayFilters := map[string][][]string{} // by key, the values of each filter with that key
+	var requestedIDs []string
 	for _, f := range all {
 		if err := translateNodeFilter(&f); err != nil {
 			return nil, err
 		}
 		if f.Key == "PlatformTypes" || f.Key == "AssociationStatus" {
-			own[f.Key] = append(own[f.Key], f.Values)
+			gatewayFilters[f.Key] = append(gatewayFilters[f.Key], f.Values)
 			continue
 		}
 		q.filters = append(q.filters, f)
 		if f.Key == targeting.IDsKey {
-			only = f.Values
+			requestedIDs = f.Values
 		}
 	}
 
-	for key, filters := range own {
-		byID, err := nodeValues(ctx, c, key, only)
+	for key, filters := range gatewayFilters {
+		byID, err := nodeValues(ctx, c, key, requestedIDs)
 		if err != nil {
 			return nil, err
 		}
@@ -106,14 +107,15 @@ func translateNodeFilter(f *ssm.InstanceInformationStringFilter) error {
 		}
 	}
 
-	switch tag, isTag := strings.CutPrefix(f.Key, shapes.TagPrefix); {
+	tag, isTag := strings.CutPrefix(f.Key, shapes.TagPrefix)
+	switch {
 	case isTag:
 		f.Key = shapes.TagPrefix + tagkey.Label(tag)
 	case f.Key == "tag-key":
 		f.Values = operator.Map(f.Values, tagkey.Label)
 	case f.Key == "SourceIds":
 		f.Key = targeting.IDsKey
-	case f.Key == "SourceTypes":
+	case f.Key == "SourceTypes": // AWS::SSM::ManagedInstance is the resource type ManagedInstance
 		f.Key = "ResourceType"
 		f.Values = operator.Map(f.Values, func(v string) string { return strings.TrimPrefix(v, "AWS::SSM::") })
 	case !enumerated && !slices.Contains([]string{targeting.IDsKey, "ActivationIds", "AgentVersion", "IamRole"}, f.Key):
@@ -125,17 +127,35 @@ func translateNodeFilter(f *ssm.InstanceInformationStringFilter) error {
 // nodeValues returns each host's platform type, or the worst status of its associations.
 // It covers at least the hosts in only, or all if that is empty.
 func nodeValues(ctx context.Context, c *call.Call, key string, only []string) (map[string]string, error) {
-	byID := map[string]string{}
 	if key == "PlatformTypes" {
-		platforms, err := Platforms(ctx, c, only)
-		for id, p := range platforms {
-			byID[id] = p.Type
-		}
-		return byID, err
+		return platformTypesByID(ctx, c, only)
+	}
+	return worstAssociationStatusByID(ctx, c)
+}
+
+func platformTypesByID(ctx context.Context, c *call.Call, ids []string) (map[string]string, error) {
+	platforms, err := Platforms(ctx, c, ids)
+	if err != nil {
+		return nil, err
 	}
 
-	bestToWorst := nodeFilterValues[key]
-	hosts, err := associations.OfHost(ctx, c.API, "")
+	byID := map[string]string{}
+	for id, p := range platforms {
+		byID[id] = p.Type
+	}
+	return byID, nil
+}
+
+func worstAssociationStatusByID(ctx context.Context, c *call.Call) (map[string]string, error) {
+	const allHosts = ""
+	hosts, err := associations.OfHost(ctx, c.API, allHosts)
+	if err != nil {
+		return nil, err
+	}
+
+	// A host appears once for each association. Until its first, the index of its status is -1.
+	bestToWorst := nodeFilterValues["AssociationStatus"]
+	byID := map[string]string{}
 	for _, h := range hosts {
 		status := ssmassociations.HostStatus(h.Status)
 		id := string(h.InstanceId)
@@ -143,5 +163,5 @@ func nodeValues(ctx context.Context, c *call.Call, key string, only []string) (m
 			byID[id] = status
 		}
 	}
-	return byID, err
+	return byID, nil
 }

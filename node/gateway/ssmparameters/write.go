@@ -1,5 +1,12 @@
 package ssmparameters
 
+// This file creates, overwrites and deletes parameters. A parameter is a series of numbered versions,
+// and a deletion is recorded as one more version. Readers get the version with the label "default",
+// or else the newest.
+//
+// In SSM, "name" and "/name" are the same top-level parameter. fleet may have stored either of these
+// spellings, so every operation considers both.
+
 import (
 	"cmp"
 	"context"
@@ -34,10 +41,12 @@ var parameterDataTypes = []string{paramstore.DefaultDataType, "aws:ec2:image", "
 
 func putParameter(ctx context.Context, c *call.Call, req *model.PutParameterRequest) (*model.PutParameterResult, error) {
 	names, err := paramstore.Spellings(req.Name)
+	if err != nil {
+		return nil, err
+	}
+
 	overwrite := shapes.ValueOr(req.Overwrite, false)
 	switch {
-	case err != nil:
-		return nil, err
 	case strings.Count(names[0], "/") > maxParameterLevels:
 		return nil, awsjson.Errorf("HierarchyLevelLimitExceededException", "a name can have at most %d levels", maxParameterLevels)
 	case overwrite && len(req.Tags) > 0:
@@ -46,45 +55,70 @@ func putParameter(ctx context.Context, c *call.Call, req *model.PutParameterRequ
 		return nil, awsjson.Invalidf("invalid DataType %q: expected one of %s", req.DataType, strings.Join(parameterDataTypes, ", "))
 	}
 
-	// Look up the default and the newest version of each spelling. The newest can be a deletion,
-	// after which version numbers continue.
+	unlock := c.Objects.Lock(strings.TrimPrefix(names[0], "/")) // both spellings share one lock
+	defer unlock()
+	return objects.RetryOnConflict(ctx, func() (*model.PutParameterResult, error) {
+		return tryPutParameter(ctx, c, req, names)
+	})
+}
+
+// tryPutParameter makes one attempt to store a new version. names has the parameter's spellings.
+func tryPutParameter(
+	ctx context.Context, c *call.Call, req *model.PutParameterRequest, names []string,
+) (*model.PutParameterResult, error) {
+	// Look up the version in use and the newest version of each spelling.
 	var references []string
 	for _, name := range names {
 		references = append(references, name, name+":"+fleet.SelectNewest)
 	}
+	found, err := findParameterMetadata(ctx, c, references)
+	if err != nil {
+		return nil, err
+	}
 
-	defer c.Objects.Lock(strings.TrimPrefix(names[0], "/"))() // "name" and "/name" share one lock
-	return objects.RetryOnConflict(ctx, func() (*model.PutParameterResult, error) {
-		found, err := objects.FindVersions(ctx, c.API, objects.Parameter, false, references...)
-		if err != nil {
-			return nil, err
-		}
+	name := cmp.Or(storedSpelling(found, names), names[0])
+	inUse := found[name] // nil if the parameter is new or deleted
+	newest := found[name+":"+fleet.SelectNewest]
+	if newest == nil {
+		newest = &fleet.DefinitionView{Name: name, Removed: true} // the placeholder that objects.Define requires
+	}
 
-		// Use the spelling that already exists, if any.
-		name := names[0]
-		if i := slices.IndexFunc(names, func(name string) bool { return found[name] != nil }); i >= 0 {
-			name = names[i]
-		}
-		inUse := found[name]
-		old := cmp.Or(found[name+":"+fleet.SelectNewest], &fleet.DefinitionView{Name: name, Removed: true})
-		switch version := objects.EarlierWrite(c, old); {
-		case version != 0:
-			return &model.PutParameterResult{Version: int64(version), Tier: paramstore.TierOf(old)}, nil
-		case inUse != nil && !overwrite:
-			return nil, awsjson.Errorf("ParameterAlreadyExists", "parameter %s already exists: set Overwrite to replace its value", name)
-		case inUse == nil && req.Type == "":
-			return nil, awsjson.Invalidf("Type is required for a new parameter")
-		}
+	// A retry of a request that has already succeeded must not create another version.
+	if version := objects.EarlierWrite(c, newest); version != 0 {
+		return &model.PutParameterResult{Version: int64(version), Tier: paramstore.TierOf(newest)}, nil
+	}
 
-		v, err := objects.Define(ctx, c, objects.Parameter, old, func(_ *fleet.DefinitionView, ch *objects.Change) error {
-			return newParameterVersion(ctx, c, req, old, ch)
-		})
-		if err != nil {
-			return nil, err
-		}
-		warnOfParameter(ctx, c, inUse, v)
-		return &model.PutParameterResult{Version: int64(v.Version), Tier: paramstore.TierOf(v)}, nil
+	if inUse != nil && !shapes.ValueOr(req.Overwrite, false) {
+		return nil, awsjson.Errorf("ParameterAlreadyExists", "parameter %s already exists: set Overwrite to replace its value", name)
+	}
+	if inUse == nil && req.Type == "" {
+		return nil, awsjson.Invalidf("Type is required for a new parameter")
+	}
+
+	written, err := objects.Define(ctx, c, objects.Parameter, newest, func(_ *fleet.DefinitionView, ch *objects.Change) error {
+		return newParameterVersion(ctx, c, req, newest, ch)
 	})
+	if err != nil {
+		return nil, err
+	}
+	warnOfParameter(ctx, c, inUse, written)
+	return &model.PutParameterResult{Version: int64(written.Version), Tier: paramstore.TierOf(written)}, nil
+}
+
+// findParameterMetadata looks up each NAME or NAME:SELECTOR, and omits those that do not exist.
+func findParameterMetadata(ctx context.Context, c *call.Call, references []string) (map[string]*fleet.DefinitionView, error) {
+	const withContents = false
+	return objects.FindVersions(ctx, c.API, objects.Parameter, withContents, references...)
+}
+
+// storedSpelling returns the first of a parameter's spellings that was found, or "".
+func storedSpelling(found map[string]*fleet.DefinitionView, spellings []string) string {
+	for _, name := range spellings {
+		if found[name] != nil {
+			return name
+		}
+	}
+	return ""
 }
 
 // newParameterVersion describes the version after old. What the request omits is inherited.
@@ -106,6 +140,9 @@ func newParameterVersion(
 			ch.Attributes[key] = value
 		}
 	}
+
+	// Defaults are not stored. ParameterKey identifies the key that the old value was encrypted to, so it
+	// is not inherited; params.Encrypt sets it again.
 	maps.DeleteFunc(ch.Attributes, func(key, value string) bool {
 		isDefaultType := key == definition.ParameterType && value == definition.TypeString
 		return value == "" || key == definition.ParameterKey || isDefaultType
@@ -132,9 +169,13 @@ func checkParameterValue(ch *objects.Change) error {
 	if len(ch.Content) > entry.MaxDocument {
 		return awsjson.Invalidf("the value exceeds the limit of %d bytes", entry.MaxDocument)
 	}
-	if err := cmp.Or(entry.CheckDefinitionName(ch.Name), definitions.Check(definition.Parameter, ch.Name, ch.Content, nil)); err != nil {
+	if err := entry.CheckDefinitionName(ch.Name); err != nil {
 		return err
 	}
+	if err := definitions.Check(definition.Parameter, ch.Name, ch.Content, nil); err != nil {
+		return err
+	}
+
 	pattern, err := regexp.Compile(ch.Attributes[definition.ParameterPattern])
 	if err != nil {
 		return awsjson.Errorf("InvalidAllowedPatternException", "AllowedPattern is not a valid RE2 expression: %v", err)
@@ -167,6 +208,8 @@ func annotateParameter(req *model.PutParameterRequest, ch *objects.Change) (err 
 	}
 
 	set(paramstore.DataTypeAnnotation, req.DataType, paramstore.DefaultDataType)
+
+	// Intelligent tiering is not a tier itself. It selects the advanced tier if the parameter needs that.
 	if req.Tier != paramstore.TierIntelligent {
 		set(paramstore.TierAnnotation, req.Tier, paramstore.TierStandard)
 	} else if len(req.Value) > maxStandardParameter || len(policies) > 0 {
@@ -224,7 +267,7 @@ func deleteParameters(ctx context.Context, c *call.Call, req *model.DeleteParame
 
 	return objects.RetryOnConflict(ctx, func() (*model.DeleteParametersResult, error) {
 		names := slices.Concat(slices.Collect(maps.Values(spellings))...)
-		found, err := objects.FindVersions(ctx, c.API, objects.Parameter, false, names...)
+		found, err := findParameterMetadata(ctx, c, names)
 		if err != nil {
 			return nil, err
 		}
@@ -232,12 +275,12 @@ func deleteParameters(ctx context.Context, c *call.Call, req *model.DeleteParame
 		result := new(model.DeleteParametersResult)
 		removals := map[string]client.Change{} // by name, because two spellings can mean one parameter
 		for _, asked := range slices.Compact(slices.Sorted(slices.Values(req.Names))) {
-			i := slices.IndexFunc(spellings[asked], func(name string) bool { return found[name] != nil })
-			if i < 0 {
+			name := storedSpelling(found, spellings[asked])
+			if name == "" { // the name is malformed, or the parameter does not exist
 				result.InvalidParameters = append(result.InvalidParameters, asked)
 				continue
 			}
-			v := found[spellings[asked][i]]
+			v := found[name]
 			removals[v.Name] = client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Newest, Remove: true}}
 			result.DeletedParameters = append(result.DeletedParameters, spellings[asked][0])
 		}

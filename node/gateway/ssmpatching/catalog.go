@@ -21,8 +21,8 @@ import (
 
 // A reportedPatch is an update that at least one host is offered.
 type reportedPatch struct {
-	patchspec.Patch
-	shown model.Patch
+	patchspec.Patch             // as the scan reported it
+	shown           model.Patch // in SSM's form
 }
 
 func (p *reportedPatch) key() string { return p.shown.Product + "\x00" + p.shown.Title }
@@ -30,13 +30,14 @@ func (p *reportedPatch) key() string { return p.shown.Product + "\x00" + p.shown
 // reportedPatches returns each update of each product once, from the last scans that match an SQL
 // condition. If hosts disagree about an update, the report of one that approves it is used.
 func reportedPatches(ctx context.Context, c *call.Call, scans string) (all []reportedPatch, _ error) {
+	// Only an approved update has a compliance Level. Those rows sort first, and an update's first row wins.
 	const columns = "Product, Title, KBId, Level, Reason, Version, Classification, Severity, IDs, Repository, Replacement"
 	sql := "SELECT DISTINCT " + columns + " FROM patch" +
 		" JOIN (SELECT node_id, Product FROM patch_summary WHERE " + scans + ") USING (node_id)" +
 		" ORDER BY Level IS NULL, " + columns
 
 	seen := map[string]bool{}
-	last, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) {
+	lastPage, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) {
 		p := reportedPatch{Patch: row.Patch()}
 		p.shown = catalogPatchOf(row["Product"], &p.Patch)
 		if p.Offered != "" && !seen[p.key()] {
@@ -44,10 +45,14 @@ func reportedPatches(ctx context.Context, c *call.Call, scans string) (all []rep
 			all = append(all, p)
 		}
 	})
-	if err == nil && len(last.Unknown) > 0 {
+	if err != nil {
+		return nil, err
+	}
+
+	if len(lastPage.Unknown) > 0 {
 		c.Warn("the list of patches may be incomplete, because some hosts have no current scan; see fleet patch status")
 	}
-	return all, err
+	return all, nil
 }
 
 func catalogPatchOf(product string, p *patchspec.Patch) model.Patch {
@@ -91,7 +96,8 @@ func catalogPatchOf(product string, p *patchspec.Patch) model.Patch {
 func describeAvailablePatches(
 	ctx context.Context, c *call.Call, req *model.DescribeAvailablePatchesRequest,
 ) (*model.DescribeAvailablePatchesResult, error) {
-	found, err := reportedPatches(ctx, c, "TRUE")
+	const allScans = "TRUE"
+	found, err := reportedPatches(ctx, c, allScans)
 	if err != nil {
 		return nil, err
 	}
@@ -116,8 +122,25 @@ func describeAvailablePatches(
 	}
 
 	found, next, err := listing.FilteredPage(c, found, fields, req.Filters, awsjson.Validation, (*reportedPatch).key)
+	if err != nil {
+		return nil, err
+	}
 	patches := operator.Map(found, func(p reportedPatch) model.Patch { return p.shown })
-	return &model.DescribeAvailablePatchesResult{Patches: patches, NextToken: next}, err
+	return &model.DescribeAvailablePatchesResult{Patches: patches, NextToken: next}, nil
+}
+
+// scansWithBaseline returns the SQL condition for the scans that used the current version of b.
+func scansWithBaseline(b *baseline) string {
+	// A scan names a stored baseline as NAME:VERSION. A predefined one can appear as its stored copy, or
+	// under its own name, with or without a version.
+	references := []string{fmt.Sprintf("%s:%d", b.stored.Name, b.stored.Version)}
+	if b.predefined() {
+		references = append(references, b.name, b.name+":1")
+	}
+	literals := strings.Join(operator.Map(references, query.Literal), ", ")
+
+	// A scan with an override list reports patches as missing even if the baseline does not approve them.
+	return "coalesce(InstallOverrideList, '') = '' AND BaselineId IN (" + literals + ")"
 }
 
 func describeEffectivePatches(
@@ -135,13 +158,7 @@ func describeEffectivePatches(
 		return nil, awsjson.Errorf("UnsupportedOperatingSystem", "fleet cannot patch %s", b.OperatingSystem)
 	}
 
-	references := []string{fmt.Sprintf("%s:%d", b.stored.Name, b.stored.Version)}
-	if b.predefined() {
-		references = append(references, b.name, b.name+":1")
-	}
-	literals := strings.Join(operator.Map(references, query.Literal), ", ")
-	// An override list makes patches missing that the baseline does not approve.
-	found, err := reportedPatches(ctx, c, "coalesce(InstallOverrideList, '') = '' AND BaselineId IN ("+literals+")")
+	found, err := reportedPatches(ctx, c, scansWithBaseline(b))
 	if err != nil {
 		return nil, err
 	}
@@ -151,9 +168,13 @@ func describeEffectivePatches(
 
 	found = slices.DeleteFunc(found, func(p reportedPatch) bool {
 		status, _ := p.Approval(&b.Baseline)
-		return status == ""
+		return status == "" // the baseline neither approves nor rejects it
 	})
 	found, next, err := listing.Page(c, found, (*reportedPatch).key)
+	if err != nil {
+		return nil, err
+	}
+
 	effective := operator.Map(found, func(p reportedPatch) model.EffectivePatch {
 		status, from := p.Approval(&b.Baseline)
 		return model.EffectivePatch{
@@ -161,5 +182,5 @@ func describeEffectivePatches(
 			PatchStatus: &model.PatchStatus{DeploymentStatus: status, ComplianceLevel: p.Level, ApprovalDate: patchTime(from)},
 		}
 	})
-	return &model.DescribeEffectivePatchesForPatchBaselineResult{NextToken: next, EffectivePatches: effective}, err
+	return &model.DescribeEffectivePatchesForPatchBaselineResult{NextToken: next, EffectivePatches: effective}, nil
 }

@@ -1,7 +1,11 @@
 package ssmpatching
 
-// SSM sees one version of each baseline: the one that hosts use. If the label "default" pins
-// it, a change starts from that version and moves the label, so it publishes no newer draft.
+// This file reads and writes patch baselines, which are either predefined or stored by users.
+//
+// fleet keeps numbered versions of a stored baseline. Hosts use the one with the label "default", or
+// else the newest. SSM has no versions, so its clients see only the one that hosts use. A change starts
+// from that version and moves the label to the result. Otherwise it would publish any drafts that were
+// stored after the labeled version.
 
 import (
 	"bytes"
@@ -19,10 +23,12 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// baselineCopyPrefix starts the name of a stored copy of a predefined baseline. Predefined
-// baselines are read-only, so the copy records their patch groups, and whether an optional
-// baseline is the default. A copy that differs in any other way is treated as an ordinary
-// baseline.
+// baselineCopyPrefix starts the name of a stored copy of a predefined baseline.
+//
+// Predefined baselines are read-only, but clients can assign patch groups to them. They can also make
+// an "optional" one, which is not its system's built-in default, the default. The copy records those
+// two settings, and clients see it as the predefined baseline itself. A copy that differs in any other
+// way is treated as an ordinary baseline.
 const baselineCopyPrefix = "copy-of-"
 
 // A baseline is a stored or predefined patch baseline.
@@ -64,12 +70,33 @@ var predefinedBaselines = sync.OnceValue(func() (all []baseline) {
 // A baselineList has all baselines, the predefined ones first.
 type baselineList []baseline
 
-func listBaselines(ctx context.Context, c *call.Call) (baselineList, error) {
-	stored, err := objects.List(ctx, c, objects.Baseline, true)
-	if err == nil && len(stored) == 0 && c.API.Limited() {
-		// Without permission the list is just empty, so request any name to get the denial.
-		_, err = definitions.Newest(ctx, c.API, objects.Baseline.Type, false, "any")
+// readStoredBaselines returns the version in use of each stored baseline.
+func readStoredBaselines(ctx context.Context, c *call.Call) ([]fleet.DefinitionView, error) {
+	const withContents = true
+	stored, err := objects.List(ctx, c, objects.Baseline, withContents)
+	if err != nil {
+		return nil, err
 	}
+
+	// A caller whose roles do not cover baselines gets an empty list instead of an error. A lookup by
+	// name is denied, so make one with an arbitrary name.
+	if len(stored) == 0 && c.API.Limited() {
+		if _, err := newestBaselineMetadata(ctx, c, "any"); err != nil {
+			return nil, err
+		}
+	}
+	return stored, nil
+}
+
+// newestBaselineMetadata maps name to its newest version, if any. That version may record a deletion.
+func newestBaselineMetadata(ctx context.Context, c *call.Call, name string) (map[string]fleet.DefinitionView, error) {
+	const withContents = false
+	return definitions.Newest(ctx, c.API, objects.Baseline.Type, withContents, name)
+}
+
+// listBaselines returns all baselines, with each stored copy merged into its predefined baseline.
+func listBaselines(ctx context.Context, c *call.Call) (baselineList, error) {
+	stored, err := readStoredBaselines(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -81,21 +108,31 @@ func listBaselines(ctx context.Context, c *call.Call) (baselineList, error) {
 			return nil, objects.Baseline.Unreadable(&v, err)
 		}
 
-		// Compare with the predefined baselines, ignoring the fields in which a copy may differ.
-		ungrouped := *b
-		ungrouped.PatchGroups = nil
-		ungrouped.Default = b.Default && !definition.OptionalBaseline(strings.TrimPrefix(v.Name, baselineCopyPrefix))
-		original := all.first(func(p *baseline) bool {
-			return p.predefined() && baselineCopyPrefix+p.name == v.Name && bytes.Equal(p.JSON(), ungrouped.JSON())
-		})
-		if original != nil {
+		if original := all.originalOf(v.Name, *b); original != nil {
 			original.Baseline = *b
 			original.stored = v
 		} else {
-			all = append(all, baseline{*b, v.Name, v})
+			all = append(all, baseline{Baseline: *b, name: v.Name, stored: v})
 		}
 	}
 	return all, nil
+}
+
+// originalOf returns the predefined baseline of which a stored one is a copy, or nil.
+func (all baselineList) originalOf(storedName string, content definition.Baseline) *baseline {
+	name, namedAsCopy := strings.CutPrefix(storedName, baselineCopyPrefix)
+	if !namedAsCopy {
+		return nil
+	}
+
+	// Ignore the settings in which a copy may differ.
+	content.PatchGroups = nil
+	if definition.OptionalBaseline(name) {
+		content.Default = false
+	}
+	return all.first(func(b *baseline) bool {
+		return b.predefined() && b.name == name && bytes.Equal(b.JSON(), content.JSON())
+	})
 }
 
 func (all baselineList) first(match func(*baseline) bool) *baseline {
@@ -131,13 +168,15 @@ func (all baselineList) isDefault(b *baseline) bool {
 // effective returns the baseline that a patch command gives to a host of a system and group.
 func (all baselineList) effective(system, group string) (*baseline, error) {
 	system = cmp.Or(system, definition.Windows)
+
+	// A patch command fails if two baselines claim the same hosts. Bind them only to get that error.
 	var stored []fleet.DefinitionView
 	for _, b := range all {
 		if b.stored.Name != "" && b.OperatingSystem == system {
 			stored = append(stored, b.stored)
 		}
 	}
-	if _, err := definition.BindBaselines(stored, nil); err != nil { // two baselines claim the same hosts
+	if _, err := definition.BindBaselines(stored, nil); err != nil {
 		return nil, err
 	}
 
@@ -154,7 +193,9 @@ func (all baselineList) effective(system, group string) (*baseline, error) {
 // withBaseline calls f with the baseline that has an ID, and retries on a conflict. A gateway
 // changes one baseline at a time, because groups and defaults affect all of them.
 func withBaseline(ctx context.Context, c *call.Call, id string, f func(all baselineList, b *baseline) error) error {
-	defer c.Objects.Lock(objects.Baseline.Type)()
+	unlock := c.Objects.Lock(objects.Baseline.Type)
+	defer unlock()
+
 	_, err := objects.RetryOnConflict(ctx, func() (*baseline, error) {
 		all, err := listBaselines(ctx, c)
 		if err != nil {
@@ -171,6 +212,7 @@ func withBaseline(ctx context.Context, c *call.Call, id string, f func(all basel
 
 // defineBaseline applies a change to a stored baseline.
 func defineBaseline(ctx context.Context, c *call.Call, b *baseline, f func(ch *objects.Change)) (*fleet.DefinitionView, error) {
+	// objects.Define requires the newest version's number, but b.stored may be an older, labeled version.
 	old := b.stored
 	old.Version = old.Newest
 	return objects.Define(ctx, c, objects.Baseline, &old, func(_ *fleet.DefinitionView, ch *objects.Change) error {
@@ -186,13 +228,17 @@ func prepareCopy(ctx context.Context, c *call.Call, b *baseline) error {
 	}
 
 	name := baselineCopyPrefix + b.name
-	newest, err := definitions.Newest(ctx, c.API, objects.Baseline.Type, false, name)
+	newest, err := newestBaselineMetadata(ctx, c, name)
 	if err != nil {
 		return err
 	}
+
+	// listBaselines would have merged a true copy into b, so a baseline with this name has other content.
 	if v, known := newest[name]; known && !v.Removed {
 		return fleet.Errorf(fleet.Conflict, "the baseline %s differs from %s: register it instead, or delete it", name, b.name)
 	}
+
+	// Version numbers continue after those of a deleted copy.
 	b.stored = fleet.DefinitionView{Name: name, Newest: newest[name].Version}
 	return nil
 }

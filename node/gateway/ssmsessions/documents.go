@@ -1,5 +1,8 @@
 package ssmsessions
 
+// In SSM, a session document determines whether a session runs a shell, runs a command or forwards a
+// port. This file resolves the document and parameters of a StartSession request to a sessionPlan.
+
 import (
 	"cmp"
 	"context"
@@ -28,27 +31,37 @@ const (
 	sessionShellDocument = "SSM-SessionManagerRunShell"
 )
 
-// Parts of the standard documents, in YAML.
+// The standard documents in YAML, without their schemaVersion.
 const (
-	commandSession = `
+	shellSession          = "sessionType: " + document.SessionShell
+	interactiveSession    = "sessionType: " + document.SessionInteractive + commandSettings
+	nonInteractiveSession = "sessionType: " + document.SessionNonInteractive + commandSettings
+
+	commandSettings = `
 parameters: {command: {type: String, minChars: 1}}
 properties: {linux: {commands: "{{command}}"}, macos: {commands: "{{command}}"}, windows: {commands: "{{command}}"}}`
-	sshSession = `
+
+	sshSession = "sessionType: " + document.SessionPort + `
 parameters: {portNumber: {type: String, default: "22"}}
 properties: {portNumber: "{{portNumber}}"}`
-	forwardingSession = `
-parameters: {portNumber: {type: String, default: "80"}, localPortNumber: {type: String, default: "0"}%s}
-properties: {portNumber: "{{portNumber}}", localPortNumber: "{{localPortNumber}}", type: LocalPortForwarding%s}`
+
+	forwardingSession = "sessionType: " + document.SessionPort + `
+parameters: {portNumber: {type: String, default: "80"}, localPortNumber: {type: String, default: "0"}}
+properties: {portNumber: "{{portNumber}}", localPortNumber: "{{localPortNumber}}", type: LocalPortForwarding}`
+
+	remoteForwardingSession = "sessionType: " + document.SessionPort + `
+parameters: {portNumber: {type: String, default: "80"}, localPortNumber: {type: String, default: "0"}, host: {type: String, minChars: 1}}
+properties: {portNumber: "{{portNumber}}", localPortNumber: "{{localPortNumber}}", type: LocalPortForwarding, host: "{{host}}"}`
 )
 
-// standardSessions has the sessionType and the remaining content of SSM's session documents.
+// standardSessions has the session documents that SSM provides, by name.
 var standardSessions = map[string]string{
-	sessionShellDocument:                         document.SessionShell,
-	"AWS-StartInteractiveCommand":                document.SessionInteractive + commandSession,
-	"AWS-StartNonInteractiveCommand":             document.SessionNonInteractive + commandSession,
-	"AWS-StartSSHSession":                        document.SessionPort + sshSession,
-	"AWS-StartPortForwardingSession":             document.SessionPort + fmt.Sprintf(forwardingSession, "", ""),
-	"AWS-StartPortForwardingSessionToRemoteHost": document.SessionPort + fmt.Sprintf(forwardingSession, ", host: {type: String, minChars: 1}", `, host: "{{host}}"`),
+	sessionShellDocument:                         shellSession,
+	"AWS-StartInteractiveCommand":                interactiveSession,
+	"AWS-StartNonInteractiveCommand":             nonInteractiveSession,
+	"AWS-StartSSHSession":                        sshSession,
+	"AWS-StartPortForwardingSession":             forwardingSession,
+	"AWS-StartPortForwardingSessionToRemoteHost": remoteForwardingSession,
 }
 
 func sessionDocumentNames() []string { return slices.Sorted(maps.Keys(standardSessions)) }
@@ -67,7 +80,7 @@ type sessionPlan struct {
 func resolveSession(
 	stored map[string]*fleet.DefinitionView, name string, given map[string][]string,
 ) (string, *document.SessionSettings, error) {
-	content := []byte("schemaVersion: '1.0'\nsessionType: " + standardSessions[name])
+	content := []byte("schemaVersion: '1.0'\n" + standardSessions[name])
 	if stored[name] != nil {
 		content = stored[name].Bytes()
 	}
@@ -86,10 +99,12 @@ func resolveSession(
 func planSession(ctx context.Context, c *call.Call, req *model.StartSessionRequest) (*sessionPlan, error) {
 	name := cmp.Or(objects.Document.WithoutARN(req.DocumentName), sessionShellDocument)
 	names := slices.Compact([]string{name, sessionShellDocument}) // the default document has the preferences
-	stored, err := objects.FindVersions(ctx, c.API, objects.SessionDocument, true, names...)
-	if err != nil && !objects.LacksType(err) {
+	const withContents = true
+	stored, err := objects.FindVersions(ctx, c.API, objects.SessionDocument, withContents, names...)
+	if err != nil && !objects.LacksType(err) { // older servers cannot store session documents, but the standard ones work
 		return nil, err
 	}
+
 	exists := stored[name] != nil || standardSessions[name] != ""
 	if !exists || strings.Contains(name, ":") { // the fleet parses a colon as a version selector
 		return nil, awsjson.Errorf(objects.SessionDocument.Missing, "session document %s does not exist", name).
@@ -132,7 +147,8 @@ func sessionPlatform(ctx context.Context, c *call.Call, target string) (string, 
 	if err != nil {
 		return "", err
 	}
-	n, err := targeting.Node(ctx, c, host, true)
+	const brief = true // without the ping status
+	n, err := targeting.Node(ctx, c, host, brief)
 	if err != nil {
 		return "", awserr.Recode(err, fleet.NotFound, awserr.TargetNotConnected)
 	}
@@ -152,8 +168,12 @@ func (p *sessionPlan) chooseProgram(commands map[string]document.SessionCommand,
 		p.RunAs = false
 	}
 
+	if found {
+		return nil // profiles apply only to shells
+	}
+
+	// The profile is typed into the shell, so each line ends with Enter, which is "\r" on Windows.
 	switch {
-	case found:
 	case isWindows && p.WindowsProfile != "":
 		p.profile = strings.NewReplacer("\r\n", "\r", "\n", "\r").Replace(p.WindowsProfile + "\n")
 	case !isWindows && p.LinuxProfile != "":

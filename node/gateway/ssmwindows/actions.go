@@ -1,6 +1,14 @@
 package ssmwindows
 
-// What a window's task runs: SSM's document and parameters, and fleet's Script, Patch, Document and Runbook.
+// This file translates what a window's task runs, its "action", between SSM's form and fleet's.
+//
+// In SSM, a task names a document in TaskArn, and has options and parameters. A fleet.WindowTask sets
+// one of Script, Patch, Document and Runbook. It either pins its documents to the versions that were
+// current when it was saved, or "follows" them, which means that each run looks them up again.
+//
+// Many SSM forms give the same task: a name or an ARN, "Deploy:3" or DocumentVersion 3. Terraform
+// reports drift unless it reads back what it sent, so setAction returns the client's form for storage
+// in an annotation, and describeAction reports that form for as long as it agrees with the task.
 
 import (
 	"cmp"
@@ -37,6 +45,7 @@ type taskAction struct {
 }
 
 // target returns the document that an action names, and whether it follows that document's changes.
+// selector is a version such as "3" or "$LATEST", or empty for the default version.
 func (a taskAction) target() (name, selector string, follows bool) {
 	run := runCommandOf(a.Invocation)
 	name, selector = fleet.CutSelector(objects.Document.WithoutARN(a.TaskArn))
@@ -70,7 +79,8 @@ func (a taskAction) effect(t *fleet.WindowTask) actionEffect {
 		selector = "" // a patch task does not store its document's version
 	}
 
-	// Such an action fits both a pinned task and one that follows its document, so the task decides.
+	// An action without a DocumentVersion, or with a built-in document, can describe both a pinned task and
+	// one that follows its documents. In that case, the task's own setting applies.
 	if runCommandOf(a.Invocation).DocumentVersion == "" || definition.BuiltIn(name) {
 		follows = follows && t.FollowDocuments
 	}
@@ -85,6 +95,7 @@ func runCommandOf(p *model.MaintenanceWindowTaskInvocationParameters) *model.Mai
 	return p.RunCommand
 }
 
+// legacyParameters converts parameters to the form of TaskParameters, SSM's older field for them.
 func legacyParameters(parameters map[string][]string) taskParameters {
 	legacy := taskParameters{}
 	for name, values := range parameters {
@@ -93,6 +104,7 @@ func legacyParameters(parameters map[string][]string) taskParameters {
 	return legacy
 }
 
+// followsDocument reports whether a DocumentVersion can select other content as the document changes.
 func followsDocument(version string) bool {
 	return version == fleet.SelectDefault || version == fleet.SelectNewest
 }
@@ -115,6 +127,7 @@ func describeAction(d *ssmTask, t *fleet.WindowTask, sent taskAction) {
 	d.TaskInvocationParameters = shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](action.Invocation)
 	run := runCommandOf(d.TaskInvocationParameters)
 	run.Parameters = nil // they come only from t, because sent can be forged
+
 	pin, pinned := t.Pinned[t.Document]
 	if pinned && run.DocumentHash != "" && !strings.EqualFold(run.DocumentHash, pin.SHA256) {
 		// The hash is stale, because the fleet CLI has since pinned different content.
@@ -131,12 +144,14 @@ func describeAction(d *ssmTask, t *fleet.WindowTask, sent taskAction) {
 		d.TaskInvocationParameters.RunCommand = run
 	}
 
-	options := d.TaskInvocationParameters
-	if options == nil {
-		return
+	if d.TaskInvocationParameters != nil {
+		matchOptionsToTaskType(d.TaskInvocationParameters, t)
 	}
+}
 
-	// So far, the options are those of RUN_COMMAND, whatever the task's type. See asRunCommand.
+// matchOptionsToTaskType is the inverse of asRunCommand. This file keeps the options of every task in
+// the field RunCommand, but clients expect those of a runbook in Automation.
+func matchOptionsToTaskType(options *model.MaintenanceWindowTaskInvocationParameters, t *fleet.WindowTask) {
 	if t.Runbook != "" {
 		options.Automation = shapes.Convert[*model.MaintenanceWindowAutomationParameters](options.RunCommand)
 		options.RunCommand = nil
@@ -195,64 +210,82 @@ func splitAction(d *ssmTask) (taskAction, map[string][]string, error) {
 
 // setAction changes what t runs from the description old to the description to, and pins its
 // documents. It returns the action to store in the task's annotation.
-func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *ssmTask) (none taskAction, err error) {
-	old, err = asRunCommand(old)
+func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *ssmTask) (taskAction, error) {
+	// Move a runbook's options to the field RunCommand, so that both task types take the same path.
+	current, err := asRunCommand(old)
 	if err != nil {
-		return none, err
+		return taskAction{}, err
 	}
-	to, err = asRunCommand(to)
+	wanted, err := asRunCommand(to)
 	if err != nil {
-		return none, err
+		return taskAction{}, err
 	}
 
-	action, parameters, err := splitAction(to)
+	action, parameters, err := splitAction(wanted)
 	if err != nil {
-		return none, err
+		return taskAction{}, err
 	}
 	name, selector, follows := action.target()
 
-	stored := *t
-	_, oldParameters := runspec.CommandOf(&stored)
+	_, oldParameters := runspec.CommandOf(t)
 	if err := runspec.CheckParameterReferences(name, parameters, oldParameters); err != nil {
-		return none, err
+		return taskAction{}, err
 	}
 	t.Parameters = parameters
 
-	// Another spelling of the same document must not remove its pin.
-	run, oldRun := runCommandOf(to.TaskInvocationParameters), runCommandOf(old.TaskInvocationParameters)
-	otherDocument := objects.Document.WithoutARN(to.TaskArn) != objects.Document.WithoutARN(old.TaskArn)
-	if otherDocument || run.DocumentVersion != oldRun.DocumentVersion || run.DocumentHash != oldRun.DocumentHash {
-		t.FollowDocuments = follows && (name == runspec.NestingDocument || !definition.BuiltIn(name))
+	// A pinned task stays pinned unless the request selects another document or version.
+	if !sameDocumentVersion(current, wanted) {
+		// Only stored documents can be followed. NestingDocument is built in, but runs stored ones.
+		usesStoredDocuments := name == runspec.NestingDocument || !definition.BuiltIn(name)
+		t.FollowDocuments = follows && usesStoredDocuments
 	}
 
-	if to.TaskType == typeAutomation {
-		action.Host, err = setRunbook(t, strings.TrimSuffix(name+":"+selector, ":"))
+	if wanted.TaskType == typeAutomation {
+		action.Host, err = setRunbook(t, documentReference(name, selector))
 	} else {
 		err = setDocument(t, name, selector)
 	}
 	if err != nil {
-		return none, err
+		return taskAction{}, err
 	}
 
 	// An unchanged timeout keeps its stored spelling, such as "1h".
+	oldSeconds := shapes.ValueOr(runCommandOf(current.TaskInvocationParameters).TimeoutSeconds, 0)
 	if seconds := action.deliverySeconds(); seconds == 0 {
 		t.DeliverWithin = ""
-	} else if seconds != shapes.ValueOr(oldRun.TimeoutSeconds, 0) {
+	} else if seconds != oldSeconds {
 		t.DeliverWithin = strconv.Itoa(seconds) + "s"
 	}
 
+	oldPins := t.Pinned
 	if err := commandbuild.Pin(definitions.Store(ctx, c.API), t); err != nil {
-		return none, err
+		return taskAction{}, err
 	}
-	runspec.WarnOfPins(c, stored.Pinned, t.Pinned, t.FollowDocuments)
-	return action, checkDocumentHash(t, name, run)
+	runspec.WarnOfPins(c, oldPins, t.Pinned, t.FollowDocuments)
+	return action, checkDocumentHash(t, name, runCommandOf(wanted.TaskInvocationParameters))
+}
+
+// sameDocumentVersion reports whether two results of asRunCommand have the same document, by name or
+// ARN, and the same DocumentVersion and DocumentHash.
+func sameDocumentVersion(a, b *ssmTask) bool {
+	if objects.Document.WithoutARN(a.TaskArn) != objects.Document.WithoutARN(b.TaskArn) {
+		return false
+	}
+	optionsA := runCommandOf(a.TaskInvocationParameters)
+	optionsB := runCommandOf(b.TaskInvocationParameters)
+	return optionsA.DocumentVersion == optionsB.DocumentVersion && optionsA.DocumentHash == optionsB.DocumentHash
+}
+
+// documentReference returns NAME:SELECTOR, or NAME if the selector is empty.
+func documentReference(name, selector string) string {
+	return strings.TrimSuffix(name+":"+selector, ":")
 }
 
 // setDocument makes t run a document; it is the inverse of runspec.CommandOf. t.Parameters
 // must already be set. The script document is stored as t.Script only if t was a script task
 // before.
 func setDocument(t *fleet.WindowTask, name, selector string) error {
-	reference := strings.TrimSuffix(name+":"+selector, ":")
+	reference := documentReference(name, selector)
 	wasScript := t.Script != ""
 	t.Script, t.Patch, t.Document = "", "", ""
 
@@ -276,15 +309,17 @@ func setDocument(t *fleet.WindowTask, name, selector string) error {
 	default:
 		t.Document = reference
 	}
-	t.Baseline = ""
+	t.Baseline = "" // only a patch task has one
 	return nil
 }
 
+// checkDocumentHash verifies that a DocumentHash, if any, is that of a built-in version or of t's pin.
 func checkDocumentHash(t *fleet.WindowTask, name string, run *model.MaintenanceWindowRunCommandParameters) error {
 	hash := strings.ToLower(run.DocumentHash)
 	_, _, builtIn := document.BuiltinByDigest(name, hash)
 	switch {
 	case hash == "":
+		return nil
 	case run.DocumentHashType == "Sha1":
 		return awserr.Unsupported("the DocumentHashType Sha1: use Sha256")
 	case !builtIn && t.Pinned[t.Document].SHA256 != hash:

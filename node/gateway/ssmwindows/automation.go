@@ -19,8 +19,11 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
+// hostPlaceholder matches {{RESOURCE_ID}} and {{TARGET_ID}}. In SSM, a parameter with that value receives
+// each host's ID. fleet stores the name of that parameter instead, as the task's TargetParameter.
 var hostPlaceholder = lazyregexp.New(`\{\{ *(RESOURCE|TARGET)_ID *\}\}`)
 
+// isHostPlaceholder reports whether text is a placeholder and nothing else.
 func isHostPlaceholder(text string) bool {
 	return text != "" && hostPlaceholder.FindString(text) == text
 }
@@ -32,9 +35,10 @@ func windowTaskType(t *fleet.WindowTask) string {
 	return typeRunCommand
 }
 
+// isTargetless reports whether a task runs its runbook once, instead of once for each host.
 func isTargetless(t *fleet.WindowTask) bool { return t.Runbook != "" && t.TargetParameter == "" }
 
-// parametersOf returns the parameters in a task's options, whatever its type.
+// parametersOf returns the field of a task's options that holds its parameters, so that the caller can clear it.
 func parametersOf(p *model.MaintenanceWindowTaskInvocationParameters) *map[string][]string {
 	if p != nil && p.Automation != nil && len(p.Automation.Parameters) > 0 {
 		return &p.Automation.Parameters
@@ -44,22 +48,35 @@ func parametersOf(p *model.MaintenanceWindowTaskInvocationParameters) *map[strin
 
 // asRunCommand returns a copy of a description whose options are those of RUN_COMMAND.
 func asRunCommand(d *ssmTask) (*ssmTask, error) {
-	d = shapes.Convert[*ssmTask](d)
-	switch p := d.TaskInvocationParameters; {
-	case p == nil:
-	case d.TaskType == typeRunCommand && shapes.IsSet(shapes.Convert[any](p.Automation), ""):
-		return nil, awsjson.Invalidf("a %s task cannot have TaskInvocationParameters.Automation", d.TaskType)
-	case d.TaskType == typeAutomation && shapes.IsSet(shapes.Convert[any](p.RunCommand), ""):
-		return nil, awsjson.Invalidf("an %s task cannot have TaskInvocationParameters.RunCommand", d.TaskType)
-	case d.TaskType == typeAutomation:
-		p.RunCommand = shapes.Convert[*model.MaintenanceWindowRunCommandParameters](p.Automation)
-		p.Automation = nil
+	clone := shapes.Convert[*ssmTask](d) // a deep copy
+	options := clone.TaskInvocationParameters
+	if options == nil {
+		return clone, nil
 	}
-	return d, nil
+
+	switch d.TaskType {
+	case typeRunCommand:
+		if hasAnyValue(options.Automation) {
+			return nil, awsjson.Invalidf("a %s task cannot have TaskInvocationParameters.Automation", d.TaskType)
+		}
+	case typeAutomation:
+		if hasAnyValue(options.RunCommand) {
+			return nil, awsjson.Invalidf("an %s task cannot have TaskInvocationParameters.RunCommand", d.TaskType)
+		}
+		options.RunCommand = shapes.Convert[*model.MaintenanceWindowRunCommandParameters](options.Automation)
+		options.Automation = nil
+	}
+	return clone, nil
 }
 
-// setRunbook is the reverse of runspec.CommandOf for a runbook, for a task that has all its
-// parameters. It returns the placeholder that stood for the host.
+// hasAnyValue reports whether a structure has a field, at any depth, that is neither empty nor false.
+func hasAnyValue(options any) bool {
+	const rootPath = ""
+	return shapes.IsSet(shapes.Convert[any](options), rootPath)
+}
+
+// setRunbook makes t run a runbook. t.Parameters must already be set. If one of them is a host
+// placeholder, that parameter becomes t.TargetParameter, and the placeholder is returned as it was written.
 func setRunbook(t *fleet.WindowTask, reference string) (placeholder string, _ error) {
 	t.Runbook = reference
 	t.TargetParameter = ""
@@ -97,15 +114,20 @@ func dropRateControl(c *call.Call, to *ssmTask) error {
 
 // runbookInvocations returns an invocation for each run that a task's step has started.
 func runbookInvocations(ctx context.Context, c *call.Call, t *taskExecution, step fleet.StepView) (all []windowInvocation, _ error) {
+	// A task has separate steps for its canaries, which run first, and for the other hosts.
 	index := slices.IndexFunc(t.run.Steps, func(s fleet.StepView) bool {
 		return s.Task == step.Task && s.Canaries == step.Canaries
 	})
 	children, err := ssmautomation.ChildRuns(ctx, c, t.run, index)
+	if err != nil {
+		return nil, err
+	}
+
 	for _, child := range children {
 		d := t.invocation(child.ExecutionId, child.Status, child.Reason, ssmautomation.RunOf(&child).Target)
 		d.StartTime = ssmautomation.StartTime(&child)
 		d.EndTime = shapes.TimeOf(child.Ended)
 		all = append(all, d)
 	}
-	return all, err
+	return all, nil
 }

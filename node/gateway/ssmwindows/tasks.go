@@ -1,5 +1,12 @@
 package ssmwindows
 
+// This file serves the operations on a window's tasks. A task is stored in two places. Everything that
+// affects a run is in a fleet.WindowTask in the window's content. What only SSM clients need, such as a
+// description or the exact form in which they sent the targets, is in an annotation: the taskNote.
+//
+// describeTask combines the two into SSM's form. An update overlays the request on that description,
+// and setWindowTask splits the result again.
+
 import (
 	"cmp"
 	"context"
@@ -29,6 +36,8 @@ const (
 )
 
 func taskOperations() []call.Operation {
+	// These are space-separated lists of request fields: those that take effect, those that are only
+	// stored, and those that are rejected.
 	const (
 		run  = " TaskInvocationParameters.RunCommand."
 		uses = "WindowId Name Targets TaskArn TaskParameters TaskInvocationParameters " +
@@ -86,6 +95,7 @@ func (w *storedWindow) taskTargets(task *fleet.WindowTask) (all []ssm.Target) {
 		if window.IsReference(&t) {
 			ids = append(ids, window.TargetID(w.stored.Name, t.Name))
 		} else if name := deregisteredName(t); name != "" && !slices.Contains(w.targetNames(), name) {
+			// The target was deregistered, but the task still reports its ID.
 			ids = append(ids, window.TargetID(w.stored.Name, name))
 		} else {
 			union = append(union, targeting.ToSSM(t))
@@ -157,7 +167,8 @@ func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmTask, taskNote) {
 		LoggingInfo:    note.LoggingInfo,
 	}
 
-	// Any editor can forge the note, and an update that needs targets would adopt those in it.
+	// Anyone who can edit the window can write targets into the note. Ignore them for a task without
+	// targets, or a later update could adopt them from this description.
 	if !isTargetless(t) {
 		d.Targets = note.Targets.Or(w.taskTargets(t))
 	}
@@ -165,13 +176,15 @@ func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmTask, taskNote) {
 	return d, note
 }
 
-// setWindowTask updates t, currently described by old, to match the new description. Settings
-// that SSM cannot express are preserved.
+// setWindowTask changes t from the description old, which is empty for a new task, to the description
+// to, and records its note in ch. Settings that SSM cannot express are preserved.
 func setWindowTask(
 	ctx context.Context, c *call.Call, w *storedWindow, ch *objects.Change, t *fleet.WindowTask, old, to *ssmTask, note taskNote,
 ) (err error) {
 	// Determine this first, because the new action can change whether the task has targets.
-	getsTargets := old.WindowTaskId == "" || isTargetless(t)
+	isNew := old.WindowTaskId == ""
+	hadNoTargets := isNew || isTargetless(t)
+
 	if c.Has("TaskArn") || c.Has("TaskParameters") || c.Has("TaskInvocationParameters") {
 		note.Action, err = setAction(ctx, c, t, old, to)
 		if err != nil {
@@ -179,24 +192,14 @@ func setWindowTask(
 		}
 	}
 
-	targetsChanged := shapes.Encode(to.Targets) != shapes.Encode(old.Targets)
-	namesGroup := c.Has("Targets") && targeting.UsesResourceGroup(to.Targets) // the saved target may have changed
 	if isTargetless(t) {
 		t.Targets = nil
 		err = dropRateControl(c, to)
-	} else if getsTargets || targetsChanged || namesGroup {
-		t.Targets, err = resolveTaskTargets(ctx, c, w, to.Targets)
+	} else {
+		err = setTaskTargets(ctx, c, w, t, old, to, hadNoTargets)
 	}
 	if err != nil {
 		return err
-	}
-
-	// SSM requires MaxConcurrency and MaxErrors, but a task created with the fleet CLI may lack
-	// them. Require them only if the task is gaining targets or had them set before.
-	lacksConcurrency := to.MaxConcurrency == "" && (getsTargets || old.MaxConcurrency != "")
-	lacksErrors := to.MaxErrors == "" && (getsTargets || old.MaxErrors != "")
-	if !isTargetless(t) && (lacksConcurrency || lacksErrors) {
-		return awsjson.Invalidf("a task with targets requires MaxConcurrency and MaxErrors")
 	}
 
 	t.Priority = to.Priority
@@ -214,6 +217,30 @@ func setWindowTask(
 	return annotateTaskDestinations(ctx, c, ch, t, to)
 }
 
+// setTaskTargets updates the targets of a task that runs on hosts, and checks that it has rate control.
+func setTaskTargets(
+	ctx context.Context, c *call.Call, w *storedWindow, t *fleet.WindowTask, old, to *ssmTask, hadNoTargets bool,
+) (err error) {
+	// A resource group is copied into the task, so sending the same name again can select other hosts.
+	namesGroup := c.Has("Targets") && targeting.UsesResourceGroup(to.Targets)
+	targetsChanged := shapes.Encode(to.Targets) != shapes.Encode(old.Targets)
+	if hadNoTargets || targetsChanged || namesGroup {
+		t.Targets, err = resolveTaskTargets(ctx, c, w, to.Targets)
+		if err != nil {
+			return err
+		}
+	}
+
+	// SSM requires MaxConcurrency and MaxErrors, but a task created with the fleet CLI may lack
+	// them. Require them only if the task is gaining targets or had them set before.
+	lacksConcurrency := to.MaxConcurrency == "" && (hadNoTargets || old.MaxConcurrency != "")
+	lacksErrors := to.MaxErrors == "" && (hadNoTargets || old.MaxErrors != "")
+	if lacksConcurrency || lacksErrors {
+		return awsjson.Invalidf("a task with targets requires MaxConcurrency and MaxErrors")
+	}
+	return nil
+}
+
 // annotateTaskDestinations stores where a task's output and notifications go. A bucket in the
 // task's options takes precedence over LoggingInfo.
 func annotateTaskDestinations(ctx context.Context, c *call.Call, ch *objects.Change, t *fleet.WindowTask, to *ssmTask) error {
@@ -223,9 +250,14 @@ func annotateTaskDestinations(ctx context.Context, c *call.Call, ch *objects.Cha
 	} else if l != nil && run.OutputS3BucketName == "" {
 		run.OutputS3BucketName, run.OutputS3KeyPrefix = l.S3BucketName, l.S3KeyPrefix
 	}
-	destinations, err := runspec.DestinationsOf(ctx, c, run, false)
+
+	const recurs = false // true only for associations, which hosts run on their own schedule
+	destinations, err := runspec.DestinationsOf(ctx, c, run, recurs)
+	if err != nil {
+		return err
+	}
 	ch.Annotate(notification.DestinationsKey(t.Name), destinations)
-	return err
+	return nil
 }
 
 func registerWindowTask(
@@ -237,18 +269,18 @@ func registerWindowTask(
 
 	result := new(model.RegisterTaskWithMaintenanceWindowResult)
 	from := objects.OriginOf(c, req.ClientToken)
-	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
+	err := editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		names := operator.Map(w.Tasks, func(t fleet.WindowTask) string { return t.Name })
-		name, err := w.registered(taskPrefix, names, from, window.MaxTasks)
+		existing, err := w.registered(taskPrefix, names, from, window.MaxTasks)
 		if err != nil {
 			return err
 		}
-		if name != "" { // a retry
-			result.WindowTaskId = window.TaskID(w.stored.Name, name)
+		if existing != "" { // an earlier attempt at this request has registered the task
+			result.WindowTaskId = window.TaskID(w.stored.Name, existing)
 			return nil
 		}
 
-		name = objects.FreeName(cmp.Or(req.Name, defaultTaskName(req.TaskArn)), names)
+		name := objects.FreeName(cmp.Or(req.Name, defaultTaskName(req.TaskArn)), names)
 		result.WindowTaskId = window.TaskID(w.stored.Name, name)
 		w.Tasks = append(w.Tasks, fleet.WindowTask{Name: name})
 
@@ -256,6 +288,7 @@ func registerWindowTask(
 		note := taskNote{windowPart: windowPart{Origin: from}}
 		return setWindowTask(ctx, c, w, ch, task, new(ssmTask), shapes.Convert[*ssmTask](req), note)
 	})
+	return result, err
 }
 
 // defaultTaskName names a task after its document, if that is a valid name for a task.
@@ -271,7 +304,7 @@ func updateWindowTask(
 	ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowTaskRequest,
 ) (*model.UpdateMaintenanceWindowTaskResult, error) {
 	result := new(model.UpdateMaintenanceWindowTaskResult)
-	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
+	err := editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		i := w.taskIndex(req.WindowTaskId)
 		if i < 0 {
 			return w.lacks("task", req.WindowTaskId)
@@ -303,6 +336,7 @@ func updateWindowTask(
 		*result = shapes.Convert[model.UpdateMaintenanceWindowTaskResult](to)
 		return nil
 	})
+	return result, err
 }
 
 func deregisterWindowTask(
