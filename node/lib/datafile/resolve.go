@@ -2,7 +2,14 @@ package datafile
 
 import "slices"
 
-// resolver expands aliases and merge keys, and rejects repeated keys.
+// resolver expands aliases and merge keys, and rejects repeated keys. For example:
+//
+//	base: &b {x: 1, y: 2}
+//	next: {<<: *b, y: 3}    # becomes {y: 3, x: 1}
+//
+// It rewrites the tree in place, except below an anchor: every alias expands the anchor's original
+// nodes again, so those are copied. Nested aliases can grow exponentially, so every value that the
+// resolver visits counts toward the limits.
 type resolver struct {
 	budget
 	Options

@@ -15,6 +15,10 @@ import (
 
 // The library's scanner returns all tokens of its input at once, at about 200 bytes each.
 // A large file is therefore scanned in windows, each of which starts at a key or a list item.
+//
+// A line can look like such an entry and yet be part of a multi-line string or of brackets, and only
+// the scanner can tell. So a possible end of a window is tested by replacing the text from that line
+// on with a sentinel key, and scanning the result.
 const (
 	window    = 128 << 10 // large enough for any stored document
 	maxWindow = 1 << 20
@@ -37,11 +41,10 @@ func scan(text []byte, emit func(*token.Token) error) error {
 	line := 0 // lines before the window; the scanner counts from the window's start
 	for len(text) > 0 {
 		tokens, size, err := scanWindow(text)
-		var e *Error
-		if errors.As(err, &e) {
-			e.Line += int32(line)
-		}
 		if err != nil {
+			if e, ok := errors.AsType[*Error](err); ok {
+				e.Line += int32(line)
+			}
 			return err
 		}
 
@@ -73,20 +76,22 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 		// ends the window just before the entry that contains the value.
 		end := limit
 		for range 2 {
-			if size = lastEntry(text, end); size == 0 {
+			size = lastEntry(text, end)
+			if size == 0 {
 				break
 			}
 
 			tokens, err = tokenize(cutWithSentinel(text, size))
+			if err != nil && !isUnclosedQuote(err) {
+				return nil, 0, err
+			}
+
+			// An unclosed quote may only mean that the window ends inside a string. The tokens before
+			// the error then show where that string's entry starts.
 			last := lastSeparator(tokens)
 			endsWithSentinel := last > 0 && last == len(tokens)-1 && tokens[last-1].Value == sentinel
 			if err == nil && endsWithSentinel {
 				return tokens[:last-1], size, nil // without the sentinel and its colon
-			}
-
-			// An unclosed quote may only mean that the window ends inside the value.
-			if err != nil && !strings.Contains(err.Error(), "could not find end character") {
-				return nil, 0, err
 			}
 			if last < 0 {
 				break // no entry starts in this window
@@ -104,6 +109,11 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 	return nil, 0, Position{1, 1}.overLimit("YAML: one entry is longer than %d MiB", maxWindow>>20)
 }
 
+// isUnclosedQuote recognizes the scanner's message for text that ends inside a quoted string.
+func isUnclosedQuote(err error) bool {
+	return strings.Contains(err.Error(), "could not find end character")
+}
+
 // cutWithSentinel replaces the text from the line at offset onward with the sentinel key, which is
 // indented like that line.
 func cutWithSentinel(text []byte, offset int) string {
@@ -112,9 +122,9 @@ func cutWithSentinel(text []byte, offset int) string {
 	return string(text[:offset+indent]) + sentinel + ":\n"
 }
 
-// lastEntry returns the start of the last line at or before end that looks like an entry.
+// lastEntry returns the start of the last line at or before end that looks like an entry, or 0.
 func lastEntry(text []byte, end int) int {
-	stop := min(len(text), end+window)
+	stop := min(len(text), end+window) // the line that contains end can continue past it
 	for end > 0 {
 		start := bytes.LastIndexByte(text[:end], '\n') + 1
 		if entryStart.Match(text[start:stop]) {
@@ -145,6 +155,7 @@ func lastSeparator(tokens token.Tokens) int {
 	return last
 }
 
+// lineOffset returns where a line starts. Lines count from 1.
 func lineOffset(text []byte, line int) (offset int) {
 	for range line - 1 {
 		offset += bytes.IndexByte(text[offset:], '\n') + 1
@@ -193,6 +204,11 @@ const (
 )
 
 // checkScanCost rejects text that would keep the scanner busy for more than a few seconds.
+// It estimates the scanner's work in one pass:
+//
+//   - Each blank line of a long series can copy a text block, which is at most a window.
+//   - A tab can make the scanner read the rest of its line, and a < the rest of its series. So each
+//     character is counted once for each tab or < that reads over it.
 func checkScanCost(text []byte) error {
 	var (
 		copied, reread int64 // estimated work; see maxCopied and maxReread

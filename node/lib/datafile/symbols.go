@@ -1,5 +1,12 @@
 package datafile
 
+// YAML is read in three stages: the library's scanner produces tokens, this file condenses them into
+// symbols, and yaml.go parses those. A symbol joins the tokens that belong together. For example,
+// "port: &p 80" has the five tokens port, :, &, p and 80, and three symbols: a key, an anchor and an integer.
+//
+// This stage also corrects mistakes of the scanner. Options.Frozen disables the corrections for stored
+// content, from which hosts of every release must read the same values.
+
 import (
 	"cmp"
 	"strings"
@@ -18,9 +25,10 @@ type symbol struct {
 	flags uint8
 }
 
+// Values of symbol.mark that are not the character itself.
 const (
-	documentStart = 'S'
-	documentEnd   = 'E'
+	documentStart = 'S' // ---
+	documentEnd   = 'E' // ...
 	endOfInput    = '$'
 )
 
@@ -80,7 +88,7 @@ type symbolizer struct {
 	Options
 	symbols  []symbol
 	previous *token.Token
-	pending  bool // the last symbol takes its text from the next token
+	pending  bool // the last symbol is a &, *, | or >, which takes its text from the next token
 }
 
 // add takes the next token. It starts a new symbol, or completes the last one.
@@ -93,11 +101,11 @@ func (z *symbolizer) add(t *token.Token) error {
 	z.previous = t
 
 	kind, known := kinds[t.Type]
-	tagged := previous != nil && previous.Type == token.TagType
+	isScalar := known && kind <= String // the scalar kinds come first
 	switch {
 	case z.pending:
 		return z.complete(t, previous)
-	case tagged && (!known || kind > String): // the kinds after String are not scalars
+	case isTagToken(previous) && !isScalar:
 		return at.Errorf("YAML: !!str is not followed by text")
 	case t.Type == token.MappingValueType:
 		return z.colon(at, previous)
@@ -110,9 +118,17 @@ func (z *symbolizer) add(t *token.Token) error {
 	case len(z.symbols) > 2*z.MaxValues+window: // a rough bound on memory; the parser counts the values exactly
 		return at.overLimit("more than %d values", z.MaxValues)
 	}
+	return z.startSymbol(t, previous)
+}
 
-	s := symbol{Position: at, text: t.Value, kind: kind, mark: marks[t.Type]}
-	if tagged {
+// isTagToken reports whether t, which may be nil, is a tag. add accepts only the tag !!str.
+func isTagToken(t *token.Token) bool { return t != nil && t.Type == token.TagType }
+
+// startSymbol appends the symbol that begins with t. previous is the token before t, or nil.
+func (z *symbolizer) startSymbol(t, previous *token.Token) error {
+	kind, known := kinds[t.Type]
+	s := symbol{Position: positionOf(t), text: t.Value, kind: kind, mark: marks[t.Type]}
+	if isTagToken(previous) {
 		s.kind = String
 	}
 	if t.Type == token.LiteralType || t.Type == token.FoldedType {
@@ -138,7 +154,7 @@ func (z *symbolizer) add(t *token.Token) error {
 // correctPlain restores the tabs that the scanner drops from the unquoted scalar t. It fails if the
 // scalar was meant to be an entry, but has a no-break space.
 func (s *symbol) correctPlain(t, previous *token.Token) error {
-	written := strings.Trim(t.Origin, " \t\r\n")
+	written := strings.Trim(t.Origin, " \t\r\n") // Origin is the source text, with the space around it
 	if written != s.text && strings.ReplaceAll(written, "\t", "") == s.text {
 		s.text = written
 		s.kind = String
@@ -181,6 +197,7 @@ func unquoteSingle(t *token.Token) string {
 	if len(written) < 2 || written[0] != '\'' || !strings.Contains(written, "\n") {
 		return t.Value
 	}
+
 	folded := lineBreaks.ReplaceAllStringFunc(written[1:len(written)-1], func(breaks string) string {
 		// One line break folds into a space. Of several, the first is dropped.
 		return cmp.Or(strings.Repeat("\n", strings.Count(breaks, "\n")-1), " ")
@@ -206,6 +223,7 @@ func (z *symbolizer) colon(at Position, key *token.Token) error {
 	if s.kind == String && strings.ContainsAny(written, "\r\n") {
 		s.flags |= multiline
 	}
+
 	written = strings.TrimRight(written, " \r\n")
 	lastLine := int(s.Line) + strings.Count(written, "\n") + strings.Count(written, "\r")
 	if key.Type == token.StringType && lastLine != int(at.Line) {

@@ -25,24 +25,39 @@ func ToYAML(text []byte) (string, error) {
 
 type writer struct{ strings.Builder }
 
-// value writes n and a newline. Its first line is already indented.
+// value writes n and a newline. The caller has indented the first line; indent is for the others.
 func (w *writer) value(n *Node, indent string) {
+	switch {
+	case len(n.Items) > 0:
+		w.list(n.Items, indent)
+	case len(n.Pairs) > 0:
+		w.mapping(n.Pairs, indent)
+	default:
+		w.WriteString(leaf(n, indent) + "\n")
+	}
+}
+
+func (w *writer) list(items []*Node, indent string) {
 	inner := indent + "  "
-	for i, item := range n.Items {
+	for i, item := range items {
 		if i > 0 {
 			w.WriteString(indent)
 		}
 		w.WriteString("- ")
 		w.value(item, inner)
 	}
+}
 
-	for i, p := range n.Pairs {
+func (w *writer) mapping(pairs []Pair, indent string) {
+	inner := indent + "  "
+	for i, p := range pairs {
 		if i > 0 {
 			w.WriteString(indent)
 		}
 		w.WriteString(oneLine(p.Key) + ":")
+
 		switch {
-		case len(p.Value.Items) > 0:
+		case len(p.Value.Items) > 0: // a list's dashes line up with its key
 			w.WriteString("\n" + indent)
 			w.value(p.Value, indent)
 		case len(p.Value.Pairs) > 0:
@@ -53,12 +68,9 @@ func (w *writer) value(n *Node, indent string) {
 			w.value(p.Value, inner)
 		}
 	}
-
-	if len(n.Items)+len(n.Pairs) == 0 {
-		w.WriteString(leaf(n, indent) + "\n")
-	}
 }
 
+// leaf formats a scalar, or an empty list or map. indent is empty only for the document's root.
 func leaf(n *Node, indent string) string {
 	switch n.Kind {
 	case Null:
@@ -75,9 +87,11 @@ func leaf(n *Node, indent string) string {
 		if indent == "" || !fitsBlock(n.Text) {
 			return oneLine(n.Text)
 		}
+
+		// A literal block that starts with | keeps its final newline, and one with |- has none.
 		header := "|\n"
-		body, ends := strings.CutSuffix(n.Text, "\n")
-		if !ends {
+		body, endsWithNewline := strings.CutSuffix(n.Text, "\n")
+		if !endsWithNewline {
 			header = "|-\n"
 		}
 		return header + indent + strings.ReplaceAll(body, "\n", "\n"+indent)
@@ -97,12 +111,22 @@ func fitsBlock(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) })
 }
 
-// ambiguous matches plain text that some reader takes for syntax, a number or a time. Its first line
-// covers "? ", document markers, dates and the merge key. The second covers a lone ? or =, and
-// numbers, including those with a base prefix, with underscores, or in base 60 (1:30).
-var ambiguous = lazyregexp.New(`(?i)^(?:\? |---|\.\.\.|\d{4}-\d\d?-\d\d?(?:$|[t ]+\d))|<<|` +
-	`^(?:[?=]|[-+]?(?:0[xob][\da-f_]+|\.inf|\.nan|(?:\d[\d_]*(?::[0-5]?\d)*(?:\.[\d_]*)?|\.[\d_]+)(?:e[-+]?\d+)?))$`)
+// Patterns of unquoted text that some YAML reader does not take for a string.
+const (
+	syntaxPrefix = `\? |---|\.\.\.`                 // an explicit key, or a document marker
+	datePrefix   = `\d{4}-\d\d?-\d\d?(?:$|[t ]+\d)` // 2026-07-07, alone or before a time
 
+	specialNumber = `0[xob][\da-f_]+|\.inf|\.nan`                  // 0x1f, 0o17, .inf
+	mantissa      = `\d[\d_]*(?::[0-5]?\d)*(?:\.[\d_]*)?|\.[\d_]+` // 1_000, 1:30 (base 60), 1.5, .5
+	exponent      = `(?:e[-+]?\d+)?`
+	signedNumber  = `[-+]?(?:` + specialNumber + `|(?:` + mantissa + `)` + exponent + `)`
+)
+
+// ambiguous matches text that starts like syntax or a date, contains the merge key <<, or is a lone ?
+// or = or a number.
+var ambiguous = lazyregexp.New(`(?i)^(?:` + syntaxPrefix + `|` + datePrefix + `)|<<|^(?:[?=]|` + signedNumber + `)$`)
+
+// oneLine formats a string as a single line, in quotes if a reader could mistake it for anything else.
 func oneLine(s string) string {
 	_, err := strconv.ParseFloat(s, 64)
 	isNumber := err == nil

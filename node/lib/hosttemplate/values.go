@@ -63,6 +63,8 @@ func (v *values) Facts() (map[string]string, error) {
 
 func (v *values) Parameters() map[string]any { return v.parameters }
 
+// functions returns the functions that a template can call. Some of them panic on a wrong argument, as
+// in a division by zero or an index out of range. text/template turns such a panic into an error.
 func (v *values) functions() template.FuncMap {
 	functions := template.FuncMap{
 		"param":     func(name string) (string, error) { return v.host.Parameter(v.ctx, name) },
@@ -72,7 +74,7 @@ func (v *values) functions() template.FuncMap {
 		"int":       integer,
 		"add":       arithmetic(func(a, b int64) int64 { return a + b }),
 		"mul":       arithmetic(func(a, b int64) int64 { return a * b }),
-		"div":       arithmetic(func(a, b int64) int64 { return a / b }), // text/template turns a panic into an error
+		"div":       arithmetic(func(a, b int64) int64 { return a / b }),
 		"printf":    v.printf,
 		"split":     v.split,
 		"join":      v.join,
@@ -120,7 +122,8 @@ func (v *values) join(separator string, list any) (string, error) {
 func (v *values) reserve(factor int, args ...any) error {
 	for _, arg := range args {
 		text := fmt.Sprint(arg)
-		if strings.Contains(text, "{{fleet-secret:") { // the function would get the placeholder
+		// A template sees only a placeholder for a secret, so a function would transform that instead.
+		if strings.Contains(text, "{{fleet-secret:") {
 			return errors.New("a secret can only be inserted as it is")
 		}
 		v.built += factor * (len(text) + 1)
