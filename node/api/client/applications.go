@@ -21,14 +21,16 @@ const (
 )
 
 // Granted reads parameters by path or by name, limited to those granted to this host and this
-// process's account. If no voter is reachable, age is the age of the cached values.
+// process's account. If no voter is reachable, age is the age of the oldest cached value.
 func (l *Local) Granted(ctx context.Context, path string, names []string) (all []ssm.Parameter, age time.Duration, err error) {
 	for _, name := range names {
 		req := ssm.GetParameterRequest{Name: name, WithDecryption: true}
 		var one ssm.GetParameterResult
-		if age, err = l.callApplications(ctx, "GetParameter", req, &one); err != nil {
+		valueAge, err := l.callApplications(ctx, "GetParameter", req, &one)
+		if err != nil {
 			return nil, 0, err
 		}
+		age = max(age, valueAge)
 		all = append(all, one.Parameter)
 	}
 	if len(names) > 0 {
@@ -38,9 +40,11 @@ func (l *Local) Granted(ctx context.Context, path string, names []string) (all [
 	req := ssm.GetParametersByPathRequest{Path: path, Recursive: true, WithDecryption: true}
 	for {
 		var page ssm.GetParametersByPathResult
-		if age, err = l.callApplications(ctx, "GetParametersByPath", req, &page); err != nil {
+		pageAge, err := l.callApplications(ctx, "GetParametersByPath", req, &page)
+		if err != nil {
 			return nil, 0, err
 		}
+		age = max(age, pageAge)
 		all = append(all, page.Parameters...)
 		if page.NextToken == "" {
 			return all, age, nil
