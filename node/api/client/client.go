@@ -19,6 +19,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -676,10 +677,11 @@ func (c *Client) sign(ctx context.Context, operation string, body []byte) ([]byt
 func (c *Client) withRetries(ctx context.Context, f func(context.Context) ([]byte, error)) ([]byte, error) {
 	backoff := firstBackoff
 	history := retryHistory{noQuorumAt: map[string]bool{}}
-	ctx = context.WithValue(ctx, skipKey{}, history.noQuorumAt)
 
 	for {
-		answer, err := f(ctx)
+		// Each attempt gets a copy, because net/http can continue a dial after the attempt has ended.
+		attempt := context.WithValue(ctx, skipKey{}, maps.Clone(history.noQuorumAt))
+		answer, err := f(attempt)
 		if err == nil {
 			return answer, nil
 		}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -112,5 +113,26 @@ func TestIdenticalRejectionsAreMerged(t *testing.T) {
 	err = c.combineFailures([]dialFailure{{addr: "10.0.0.1:7790", err: unknown()}, {addr: "10.0.0.2:7790", err: errors.New("refused")}})
 	if want := "accepts ada:\n  10.0.0.1:7790: the key is not known\n  10.0.0.2:7790: refused"; !strings.HasSuffix(err.Error(), want) {
 		t.Errorf("got %q, want its end %q", err, want)
+	}
+}
+
+// A dial can outlive its attempt, and reads the skipped addresses without a lock.
+func TestRetryKeepsSkippedAddressesOfEarlierAttempts(t *testing.T) {
+	c := &Client{addresses: []string{"voter1", "voter2"}}
+	c.link.Store(c.newLink(c.cred.Key))
+
+	var skipped []map[string]bool
+	_, err := c.withRetries(t.Context(), func(ctx context.Context) ([]byte, error) {
+		skip, _ := ctx.Value(skipKey{}).(map[string]bool)
+		skipped = append(skipped, skip)
+		if len(skipped) == 1 {
+			return nil, fleet.Errorf(fleet.NoQuorum, "no quorum")
+		}
+		return nil, nil
+	})
+	testcheck.NoError(t, err)
+
+	if len(skipped[0]) != 0 || !skipped[1]["voter1"] {
+		t.Errorf("the attempts skip %v, want nothing and then voter1", skipped)
 	}
 }
