@@ -170,9 +170,12 @@ func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts i
 	lastUp := time.Now() // the service is briefly down during a restart
 	for {
 		status, err := local.Status(ctx)
-		answered = answered || err == nil
-		if err == nil && status.QuorumReachable {
-			return nil
+		if err == nil {
+			if status.QuorumReachable {
+				return nil
+			}
+			answered = true
+			lastUp = time.Now()
 		}
 
 		// Only an agent that does not respond can have failed to stay running.
