@@ -100,6 +100,8 @@ func (h *Handlers) patchRun(ctx context.Context, sc *scope.Scope, store *state.S
 			continue
 		}
 
+		// The cause can quote the result of the command. The warning stays, because the leader
+		// writes it, and it only reports that a cluster member was down.
 		if !readsCommand && host.Cause != "" {
 			host.Cause = "your roles do not allow reading the command"
 		}
