@@ -24,7 +24,7 @@ func (endedCommand) RoundTrip(*http.Request) (*http.Response, error) {
 func TestFailedStepKeepsStdoutPiped(t *testing.T) {
 	env := &cmdenv.Env{Err: io.Discard, ErrTTY: true}
 	steps := newStepLog(env, &cli.Context{Context: t.Context()}, client.InProcess(endedCommand{}))
-	steps.failures(&fleet.StepView{})
+	steps.printFailedOutput(&fleet.StepView{})
 	if env.OutTTY {
 		t.Error("piped stdout is now treated as a terminal")
 	}
