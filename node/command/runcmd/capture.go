@@ -15,19 +15,23 @@ import (
 // capture collects one output stream of a step. Short output stays in memory; long output is
 // streamed to a blob. Writes never fail and block only on the disk, so readers cannot affect
 // the command. Stored output can be read while the step runs (live.go).
+//
+// The output goes to exactly one place: first to small, and once that is outgrown to writer, or to
+// count if no blob can be created. A blob stores only the first limit bytes, so the last bytes of a
+// longer stream are also kept in tail.
 type capture struct {
 	blobs *blob.Store
 	limit int64
 
-	mu    sync.Mutex // guards the fields below
-	done  *StreamDetail
-	small []byte          // the whole output, while w is nil
-	w     *blob.Writer    // set once the output outgrows small
-	err   error           // blob error; output is then counted but not stored
-	count *counter        // replaces w after an error
-	whole process.Printed // size and digest of the full output, if a keeper truncated it
-	seen  int64           // bytes written
-	tail  process.Buffer  // the last bytes beyond limit
+	mu     sync.Mutex      // guards the fields below
+	done   *StreamDetail   // set by finish
+	small  []byte          // the whole output, up to MaxInline bytes
+	writer *blob.Writer    // set once the output outgrows small
+	err    error           // blob error; output is then counted but not stored
+	count  *counter        // replaces writer after an error
+	whole  process.Printed // see recordKeeperTotals
+	seen   int64           // bytes written
+	tail   process.Buffer  // the last bytes beyond limit
 }
 
 func newCapture(blobs *blob.Store, limit int64) *capture {
@@ -46,18 +50,21 @@ func (c *capture) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// end returns up to room of the last bytes that s does not store.
-func (c *capture) end(s *StreamDetail, room int) []byte {
+// unstoredTail returns up to room of the last bytes that s does not store.
+func (c *capture) unstoredTail(s *StreamDetail, room int) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := min(uint64(len(c.tail.Bytes)), s.Total-s.Stored, uint64(max(0, room)))
+
+	room = max(0, room)
+	unstored := s.Total - s.Stored
+	n := min(uint64(len(c.tail.Bytes)), unstored, uint64(room))
 	return c.tail.Bytes[len(c.tail.Bytes)-int(n):]
 }
 
 func (c *capture) writeLocked(b []byte) {
 	switch {
-	case c.w != nil:
-		_, _ = c.w.Write(b) // Commit returns any error
+	case c.writer != nil:
+		_, _ = c.writer.Write(b) // Commit returns any error
 	case c.count != nil:
 		c.count.add(b)
 	case len(c.small)+len(b) <= MaxInline:
@@ -73,16 +80,16 @@ func (c *capture) spillLocked() {
 	small := c.small
 	c.small = nil
 
-	c.w, c.err = c.blobs.Create(c.limit)
+	c.writer, c.err = c.blobs.Create(c.limit)
 	if c.err != nil {
-		c.w = nil
+		c.writer = nil
 		c.count = newCounter()
 		c.count.add(small)
 		return
 	}
 
-	c.w.Pin() // until the result is acknowledged
-	_, _ = c.w.Write(small)
+	c.writer.Pin() // until the result is acknowledged
+	_, _ = c.writer.Write(small)
 }
 
 // finish closes the stream. inline is the maximum number of bytes to embed in the details.
@@ -91,7 +98,7 @@ func (c *capture) finish(name string, inline int) (s StreamDetail, note string) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	inMemory := c.w == nil && c.count == nil
+	inMemory := c.writer == nil && c.count == nil
 	if inMemory && len(c.small) > inline {
 		c.spillLocked()
 	}
@@ -99,16 +106,16 @@ func (c *capture) finish(name string, inline int) (s StreamDetail, note string) 
 	switch {
 	case c.count != nil:
 		s = StreamDetail{Total: c.count.total, Digest: c.count.sum()}
-	case c.w != nil:
+	case c.writer != nil:
 		var ref blob.Ref
-		ref, c.err = c.w.Commit()
+		ref, c.err = c.writer.Commit() // after an error, only the totals are kept; see below
 		s = StreamDetail{Total: uint64(ref.Total), Digest: ref.TotalDigest, Stored: uint64(ref.Size), Blob: ref.Digest}
 	default:
 		n := uint64(len(c.small))
 		s = StreamDetail{Total: n, Digest: fleet.Sum(c.small), Stored: n, Inline: c.small}
 	}
 
-	if c.whole.Total > s.Total {
+	if c.whole.Total > s.Total { // a keeper truncated the output before it arrived here
 		s.Total = c.whole.Total
 		s.Digest = c.whole.Digest
 	}
@@ -121,9 +128,10 @@ func (c *capture) finish(name string, inline int) (s StreamDetail, note string) 
 	return s, note
 }
 
-// printed records the size and digest of the full output as seen by a keeper, which stores
-// only up to this host's output limit.
-func printed(w io.Writer, p process.Printed) {
+// recordKeeperTotals gives w, if it is a capture, the size, digest and tail of a process's full output.
+// A process that can outlive the agent writes to a keeper process, which passes on output only up to
+// this host's limit, so the capture cannot compute them itself.
+func recordKeeperTotals(w io.Writer, p process.Printed) {
 	if c, ok := w.(*capture); ok {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -139,8 +147,8 @@ func (c *capture) readAt(b []byte, off int64) (n int, ended bool) {
 	switch {
 	case c.done != nil && !c.done.Blob.IsZero():
 		n = c.blobs.ReadAt(c.done.Blob, b, off)
-	case c.done == nil && c.w != nil:
-		n = c.w.ReadAt(b, off)
+	case c.done == nil && c.writer != nil:
+		n = c.writer.ReadAt(b, off)
 	case off < int64(len(c.small)):
 		n = copy(b, c.small[off:])
 	}
@@ -154,8 +162,8 @@ func (c *capture) kept() int64 {
 	switch {
 	case c.done != nil:
 		return int64(c.done.Stored)
-	case c.w != nil:
-		return c.w.Stored()
+	case c.writer != nil:
+		return c.writer.Stored()
 	}
 	return int64(len(c.small))
 }

@@ -58,6 +58,8 @@ func (r *Runner) Depart(ctx context.Context) (ended, left int) {
 	}
 }
 
-// departed reports whether a command's context was canceled by a voter or because the host is
+// commandCancelled reports whether a command's context was canceled by a voter or because the host is
 // leaving the fleet.
-func departed(running context.Context) bool { return errors.Is(context.Cause(running), errCancelled) }
+func commandCancelled(running context.Context) bool {
+	return errors.Is(context.Cause(running), errCancelled)
+}

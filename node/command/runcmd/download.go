@@ -23,11 +23,20 @@ import (
 // included with the command.
 type Download struct{}
 
-// placeScript defines "place FROM TO NAME". It copies a file to TO, or to NAME in it if
-// TO is a directory, and a directory's content into TO. It runs as the account of the
-// command, which therefore writes only where it has permission. It does not write
-// through a symbolic link. An existing file is replaced by a copy with its owner and mode,
-// which also works for a running program.
+// placeScript defines the shell function "place FROM TO NAME", which copies downloaded content to its
+// destination. It is a script so that it runs as the command's account, and writes only where that
+// account has permission. It does not write through a symbolic link. If FLEET_EXECUTABLE is set, it
+// makes the files executable.
+//
+// If FROM is a directory, its content is merged into TO. The nested "sh -c", in which $0 is TO, first
+// checks that none of the paths to be written is a symbolic link there.
+//
+// If FROM is a file, it is copied to TO, or to TO/NAME if TO is a directory or ends in a slash:
+//
+//   - An existing readable file keeps its owner and mode. "cp -p" copies it to a temporary directory
+//     next to it, the copy gets the new content, and mv puts it in place. Unlike writing to the file
+//     itself, that also works for a running program.
+//   - Anything else, including a symbolic link, is removed first.
 const placeScript = `set -e
 place() {
 	to=$2
@@ -77,6 +86,8 @@ func (Download) Run(ctx context.Context, t *Task) Outcome {
 	return download(ctx, t, in, timeout)
 }
 
+// download fetches a source to a staging path in the command's directory, and runs placeScript to
+// copy it to the destination. The script itself clones a Git source; the agent fetches all others.
 func download(ctx context.Context, t *Task, in document.Source, timeout time.Duration) Outcome {
 	if runtime.GOOS == "windows" {
 		return failed("downloads are not supported on Windows")
@@ -95,29 +106,29 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 		Grace:   grace,
 		Limits:  scriptLimits,
 	}
-	if !filepath.IsAbs(in.Destination) || t.Step.Action == document.ActionDownloadScripts {
+	inDownloadDir := !filepath.IsAbs(in.Destination)
+	if inDownloadDir || t.Step.Action == document.ActionDownloadScripts {
 		spec.Env = append(slices.Clip(spec.Env), "FLEET_EXECUTABLE=1")
 	}
 
-	// The content first goes to the command's directory. Only the script, which runs as the
-	// command's account, writes to the destination.
-	from := fmt.Sprintf("download-%d", t.Number)
+	staging := fmt.Sprintf("download-%d", t.Number)
 	name := in.Name()
 	script := placeScript + `place "$@"`
 	if in.Git != nil {
 		script = placeScript + gitScript
 		spec.Env = append(gitEnvironment(in.Git, os.Getenv), spec.Env...)
 	} else {
-		defer rmtree.In(t.Dir, from) //nolint:errcheck // removed with the command's directory anyway
+		defer rmtree.In(t.Dir, staging) //nolint:errcheck // removed with the command's directory anyway
 
 		var failure *Outcome
-		name, failure = fetchWithin(ctx, t, in, from, timeout)
+		name, failure = fetchWithin(ctx, t, in, staging, timeout)
 		if failure != nil {
 			return *failure
 		}
 	}
 
-	spec.Args = []string{"/bin/sh", "-c", script, "sh", filepath.Join(t.DirPath, from), to, name}
+	from := filepath.Join(t.DirPath, staging)
+	spec.Args = []string{"/bin/sh", "-c", script, "sh", from, to, name} // "sh" becomes $0
 	exit, err := t.Start(ctx, spec)
 	if err != nil {
 		return notStarted(ctx, err)
@@ -139,11 +150,12 @@ func fetchWithin(ctx context.Context, t *Task, in document.Source, to string, ti
 		err = fetchSource(fetching, t, in, to)
 	}
 
+	// A cancellation or timeout also causes an error, so check for those first.
 	switch {
 	case ctx.Err() != nil:
-		return "", new(StoppedOutcome(ctx, -1))
+		return "", new(StoppedOutcome(ctx, noExitCode))
 	case fetching.Err() != nil:
-		return "", &Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
+		return "", &Outcome{State: fleet.ExecutionTimedOut, Code: noExitCode, Reason: fmt.Sprintf("timed out after %s", timeout)}
 	case err != nil:
 		return "", new(failed("%s: %v", in.Type, err))
 	}

@@ -7,6 +7,16 @@ import (
 	"fleet/node/fleet"
 )
 
+// A step that stops the agent or reboots the host would interrupt other commands, so it first waits
+// for exclusive access. That has two phases:
+//
+//  1. Ordinary commands no longer start, and the running ones finish. Attended steps, such as
+//     shells, are not affected yet.
+//  2. Attended steps last as long as their clients want. So once only they remain, closing
+//     r.dismissed tells them to end, and r.attendedBlocked keeps new ones from starting.
+//
+// r.exclusiveWake is set from the start of the wait until the access is released.
+
 // attended reports whether a step serves a connected client.
 func (r *Runner) attended(s *document.Step) bool {
 	_, attended := r.cfg.Plugins[s.Action].(Attended)
@@ -28,39 +38,49 @@ func (r *Runner) exclusive(ctx context.Context) (release func(), err error) {
 		r.mu.Unlock()
 		return nil, fleet.Errorf(fleet.Conflict, "another exclusive command is running or waiting on this host")
 	}
-	left := make(chan struct{}, 1)
-	r.exclusiveWake = left
+	othersChanged := make(chan struct{}, 1)
+	r.exclusiveWake = othersChanged
 	r.mu.Unlock()
-
-	release = func() {
-		r.mu.Lock()
-		r.exclusiveWake = nil
-		if r.attendedBlocked {
-			r.attendedBlocked = false
-			r.dismissed = make(chan struct{}) // the old channel is closed
-		}
-		r.mu.Unlock()
-		// Wake the workers that found the queue blocked.
-		signal(r.wake)
-	}
 
 	for {
 		r.mu.Lock()
-		others := len(r.running) - 1 - r.yieldingLocked() // an installation that waits for the caller would never end
-		if others == r.attendedLocked() && !r.attendedBlocked {
+		others := r.countOthersLocked()
+		onlyAttendedRemain := others == r.attendedLocked()
+		if onlyAttendedRemain && !r.attendedBlocked {
 			r.attendedBlocked = true
 			close(r.dismissed)
 		}
 		r.mu.Unlock()
 
 		if others == 0 {
-			return release, nil
+			return r.releaseExclusive, nil
 		}
 		select {
-		case <-left:
+		case <-othersChanged:
 		case <-ctx.Done():
-			release()
+			r.releaseExclusive()
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// countOthersLocked returns how many running commands the caller of exclusive must wait for. It
+// omits a patch installation that is itself waiting for running work, which would be a deadlock.
+func (r *Runner) countOthersLocked() int {
+	const self = 1
+	return len(r.running) - self - r.yieldingLocked()
+}
+
+// releaseExclusive ends exclusive access, or the wait for it.
+func (r *Runner) releaseExclusive() {
+	r.mu.Lock()
+	r.exclusiveWake = nil
+	if r.attendedBlocked {
+		r.attendedBlocked = false
+		r.dismissed = make(chan struct{}) // the old channel is closed
+	}
+	r.mu.Unlock()
+
+	// Wake the workers that found the queue blocked.
+	signal(r.wake)
 }

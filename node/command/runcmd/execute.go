@@ -2,29 +2,29 @@ package runcmd
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"runtime/debug"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"fleet/node/command/journal"
-	"fleet/node/document"
 	"fleet/node/fleet"
-	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
 )
+
+// This file takes a command from the queue to its result; steps.go runs the document itself.
+//
+// A command can outlive the agent process, for example during an upgrade or a reboot that it
+// requested. "An earlier agent" and "the next agent" are the processes before and after this one.
+// So a dequeued command may have started already (Entry.Starts > 0). It is then resumed from its
+// saved progress if possible. Otherwise its leftover processes are killed, and it either starts over
+// or ends as Interrupted. Returning without a result leaves the command to the next agent.
+//
+// Many functions take two contexts. ctx ends when the agent stops. running also ends when the
+// command is canceled, after which ctx is still needed to clean up and journal the result.
 
 // retryDelay is how long a worker waits before checking again for fleet time or for disk space
 // for the journal.
@@ -42,7 +42,7 @@ func (r *Runner) work(ctx context.Context) {
 	var workers atomic.Int32
 	for ctx.Err() == nil {
 		if workers.Load() < maxParallelLimit+maxAttended {
-			if k, running, ok := r.next(ctx); ok {
+			if k, running, ok := r.dequeue(ctx); ok {
 				workers.Add(1)
 				wg.Go(func() {
 					r.execute(ctx, running, k)
@@ -61,9 +61,9 @@ func (r *Runner) work(ctx context.Context) {
 	}
 }
 
-// next dequeues a command and returns the context to run it in, which stop can cancel from now
-// on. The caller must call leave.
-func (r *Runner) next(ctx context.Context) (journal.Key, context.Context, bool) {
+// dequeue takes a command from the queue and returns the context to run it in, which stop can cancel
+// from now on. The caller must call leave.
+func (r *Runner) dequeue(ctx context.Context) (journal.Key, context.Context, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -79,10 +79,12 @@ func (r *Runner) next(ctx context.Context) (journal.Key, context.Context, bool) 
 	return k, ctx, true
 }
 
+// leave removes a command from the running ones, and wakes a step that is waiting to run alone.
 func (r *Runner) leave(k journal.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.running[k](nil)
+	cancel := r.running[k]
+	cancel(nil)
 	delete(r.running, k)
 	delete(r.writing, k)
 	if r.exclusiveWake != nil {
@@ -101,17 +103,9 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 		e.StartBy = by
 	}
 
-	j, err := r.loadJob(&e)
-	for fleet.KindOf(err) == fleet.Unavailable && r.canWait(&e) { // the user directory is unreachable
-		stopped := !sleep.For(running, lookupRetryDelay)
-		e.Cancel = r.cancelOf(k)
-		if e.Cancel != nil || departed(running) {
-			break
-		}
-		if stopped {
-			return // the next agent tries again
-		}
-		j, err = r.loadJob(&e)
+	j, detached, err := r.loadJobWithRetry(running, &e)
+	if detached {
+		return // the next agent tries again
 	}
 	if err != nil {
 		r.finishUnloadable(ctx, &e, err)
@@ -125,6 +119,27 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 
 	leftover := r.cleanUpEarlierStart(ctx, &e)
 	r.startOrFinish(ctx, running, &e, j, leftover)
+}
+
+// loadJobWithRetry retries loadJob while the directory service that has the command's user is
+// unreachable. It returns the last error once the command is canceled or cannot wait any longer, and
+// keeps e.Cancel current. detached reports that the agent stopped first.
+func (r *Runner) loadJobWithRetry(running context.Context, e *journal.Entry) (_ *job, detached bool, _ error) {
+	for {
+		j, err := r.loadJob(e)
+		if fleet.KindOf(err) != fleet.Unavailable || !r.canWait(e) {
+			return j, false, err
+		}
+
+		stopped := !sleep.For(running, lookupRetryDelay)
+		e.Cancel = r.cancelOf(e.Key)
+		if e.Cancel != nil || commandCancelled(running) {
+			return nil, false, err
+		}
+		if stopped {
+			return nil, true, nil
+		}
+	}
 }
 
 // canWait reports whether a command could still start or resume later.
@@ -164,12 +179,12 @@ func (r *Runner) cleanUpEarlierStart(ctx context.Context, e *journal.Entry) (lef
 func (r *Runner) finishUnloadable(ctx context.Context, e *journal.Entry, cause error) {
 	leftover := r.cleanUpEarlierStart(ctx, e)
 
-	o := Outcome{State: fleet.Undeliverable, Code: -1, Reason: cause.Error()}
+	o := Outcome{State: fleet.Undeliverable, Code: noExitCode, Reason: cause.Error()}
 	switch {
 	case e.Cancel != nil:
 		o = cancelledOutcome(leftover)
 	case e.Starts > 0:
-		o = Outcome{State: fleet.Interrupted, Code: -1, Reason: leftover}
+		o = Outcome{State: fleet.Interrupted, Code: noExitCode, Reason: leftover}
 	}
 	r.finish(ctx, e, o, nil)
 }
@@ -177,7 +192,7 @@ func (r *Runner) finishUnloadable(ctx context.Context, e *journal.Entry, cause e
 // continueStarted continues a command that an earlier agent started. It returns false if that is
 // impossible, and the caller must treat the command as interrupted or canceled.
 func (r *Runner) continueStarted(ctx, running context.Context, e *journal.Entry, j *job) (handled bool) {
-	if r.hasOnlyYielded(e.Key) {
+	if r.hasOnlyYielded(e.Key) { // it was still waiting for other work, so no step has run
 		r.run(ctx, running, e, j, nil)
 		return true
 	}
@@ -188,7 +203,7 @@ func (r *Runner) continueStarted(ctx, running context.Context, e *journal.Entry,
 	}
 	if past.Again != nil { // a step requested a reboot
 		resumable, ended := r.resume(running, e.Key, past, j.ticket.Expires)
-		if ended && departed(running) {
+		if ended && commandCancelled(running) {
 			// The agent keeps running, so the caller must give the canceled command a result.
 			e.Cancel = r.cancelOf(e.Key)
 			return false
@@ -209,29 +224,31 @@ func (r *Runner) continueStarted(ctx, running context.Context, e *journal.Entry,
 // startOrFinish runs a command from its first step as soon as it may start, or records why it never
 // will. leftover describes how an earlier start ended, if there was one.
 func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j *job, leftover string) {
-	// Without a cancellation, execute has killed only the interrupted step.
-	spared := e.Starts > 0 && e.Cancel == nil
+	// Unless the command was canceled by then, cleanUpEarlierStart killed only the interrupted step.
+	// A cancellation that arrives later must also kill what the other steps left running.
+	sparedProcesses := e.Starts > 0 && e.Cancel == nil
 
 	for {
 		now, known := r.cfg.Clock.FleetTime()
 		next := steer(e, j.ticket, j.doc.Idempotent, now, known)
 		if next == courseInterrupt && r.completes(e, j.ticket, j, now) {
-			next = courseRun
+			next = courseRun // a half-done transaction is completed by running it again
 		}
 
 		switch next {
 		case courseCancelled:
-			if spared {
-				leftover = r.killLeftovers(ctx, e, true)
+			if sparedProcesses {
+				const cancelled = true
+				leftover = r.killLeftovers(ctx, e, cancelled)
 			}
 			r.finish(ctx, e, cancelledOutcome(leftover), nil)
 			return
 		case courseLate:
 			reason := tooLate(latestStart(e, j.ticket), now)
-			r.finish(ctx, e, Outcome{State: fleet.DeliveryTimedOut, Code: -1, Reason: reason}, nil)
+			r.finish(ctx, e, Outcome{State: fleet.DeliveryTimedOut, Code: noExitCode, Reason: reason}, nil)
 			return
 		case courseInterrupt:
-			r.finish(ctx, e, Outcome{State: fleet.Interrupted, Code: -1, Reason: leftover}, nil)
+			r.finish(ctx, e, Outcome{State: fleet.Interrupted, Code: noExitCode, Reason: leftover}, nil)
 			return
 		case courseRun:
 			// The start must be durable before anything runs, or a crash could run the command twice.
@@ -253,7 +270,7 @@ func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j
 		stopped := !sleep.For(running, retryDelay)
 		e.Cancel = r.cancelOf(e.Key)
 		if stopped && e.Cancel == nil {
-			if departed(running) { // the host is leaving the fleet
+			if commandCancelled(running) { // without a signed Cancel, so the host is leaving the fleet
 				r.finish(ctx, e, cancelledOutcome(leftover), nil)
 			}
 			return
@@ -309,6 +326,7 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 
 // run runs a started command, resuming from past if it is not nil, and journals the result.
 func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, past *progress) {
+	// Only the command of an association's rollout has an observer, which can decide to skip it.
 	observer := r.observerOf(running, j)
 	if observer != nil && observer.Skip.Reason != "" {
 		r.finish(ctx, e, observer.Skip, &Detail{})
@@ -316,8 +334,8 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 		return
 	}
 
-	steps, outcomes, left := r.runSteps(running, e, j, past)
-	if left {
+	steps, outcomes, detached := r.runSteps(running, e, j, past)
+	if detached {
 		r.cfg.Logger.Info("leaving command running for the next agent process", "command", e.Command)
 		return
 	}
@@ -326,13 +344,8 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 	r.show(observer, steps, whole)
 
 	if whole.State == fleet.Cancelled || whole.State == fleet.Interrupted {
-		// The command may have ended before its processes were reattached, or been canceled during a hangup.
-		current, _ := r.cfg.Journal.Lookup(e.Key)
-		cancelled := current.Cancel != nil
-		missedCancel := cancelled && !Cancelled(running)
-		if past != nil || missedCancel {
-			r.killLeftovers(context.WithoutCancel(ctx), &current, cancelled)
-		}
+		resumed := past != nil
+		r.killMissedProcesses(ctx, running, e.Key, resumed)
 	}
 
 	if whole.State == fleet.Interrupted && r.cancelOf(e.Key) != nil {
@@ -350,6 +363,18 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 	// An unfinished command needs its directories after an agent restart.
 	if current, ok := r.cfg.Journal.Lookup(e.Key); !ok || current.Finished != nil {
 		r.removeDirs(current.Key)
+	}
+}
+
+// killMissedProcesses kills the processes that stopping a command's step may not have reached. A
+// resumed command can be stopped before it reattaches to the earlier agent's processes. And if running
+// had already ended for another reason when a cancellation arrived, the step never saw the cancellation.
+func (r *Runner) killMissedProcesses(ctx, running context.Context, k journal.Key, resumed bool) {
+	current, _ := r.cfg.Journal.Lookup(k)
+	cancelled := current.Cancel != nil
+	missedCancel := cancelled && !Cancelled(running)
+	if resumed || missedCancel {
+		r.killLeftovers(context.WithoutCancel(ctx), &current, cancelled)
 	}
 }
 
@@ -387,430 +412,4 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 	r.cfg.Logger.Info("command finished", "command", e.Command, "state", o.State.Details(), "code", o.Code, "dur", took,
 		"reason", cut(o.Reason, maxReason))
 	r.finished(e.Key)
-}
-
-// sequence is the state that the steps of one run of a document share.
-type sequence struct {
-	entry    *journal.Entry
-	job      *job
-	past     *progress // nil unless the run was resumed
-	dir      *os.Root
-	dirPath  string
-	siblings Siblings
-
-	details      []StepDetail // of the finished steps
-	outcomes     []Outcome
-	inline       int         // bytes of output that may still be embedded in the details
-	beforeReboot *StepDetail // the earlier result of the next step, if it requested a reboot
-}
-
-// restore adds the steps that an earlier agent finished.
-func (seq *sequence) restore(past *progress) {
-	seq.beforeReboot = past.Again
-	seq.details = past.Steps
-	seq.outcomes = past.outcomes()
-	for _, d := range past.Steps {
-		seq.inline -= d.Stdout.embedded() + d.Stderr.embedded()
-	}
-}
-
-// runSteps runs a document's steps in order and returns the results of those that it reached.
-// left reports that the command is still running and the next agent will resume it.
-func (r *Runner) runSteps(
-	ctx context.Context, e *journal.Entry, j *job, past *progress,
-) (details []StepDetail, outcomes []Outcome, left bool) {
-	seq := &sequence{entry: e, job: j, past: past, siblings: NewSiblings(j.steps), inline: inlineBudget(len(j.steps))}
-
-	// A failure to set up the run is reported as that of its first step.
-	failSetup := func(err error) ([]StepDetail, []Outcome, bool) {
-		o := failed("%v", err)
-		first := r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})
-		return []StepDetail{first}, []Outcome{o}, false
-	}
-
-	resuming := past != nil
-	if resuming {
-		seq.restore(past)
-	} else {
-		detached, err := r.awaitUnattended(ctx, e)
-		if detached {
-			return nil, nil, true
-		}
-		if err != nil {
-			return failSetup(err)
-		}
-	}
-
-	var err error
-	seq.dir, seq.dirPath, err = r.makeDir(e.Key, j.account, resuming)
-	if err != nil {
-		return failSetup(err)
-	}
-	defer seq.dir.Close() //nolint:errcheck // a directory handle has nothing to flush
-
-	for i := len(seq.details); i < len(j.steps); i++ {
-		detail, o, left := r.nextStep(ctx, seq, i)
-		if left {
-			return nil, nil, true
-		}
-		seq.details = append(seq.details, detail)
-		seq.outcomes = append(seq.outcomes, o)
-
-		if o.State == fleet.Interrupted || o.State == fleet.Cancelled {
-			break
-		}
-		if err := r.endStep(e.Key, seq.details, seq.outcomes); err != nil {
-			r.cfg.Logger.Warn("failed to save command progress", "command", e.Command, "err", err)
-		}
-	}
-	return seq.details, seq.outcomes, false
-}
-
-// nextStep runs step i, unless it is skipped or the command was stopped. left is as in runSteps.
-func (r *Runner) nextStep(ctx context.Context, seq *sequence, i int) (_ StepDetail, _ Outcome, left bool) {
-	s := &seq.job.steps[i]
-	reached := r.cfg.Now()
-	notRun := func(o Outcome) (StepDetail, Outcome, bool) {
-		return r.detail(s, o, reached, StreamDetail{}, StreamDetail{}), o, false
-	}
-
-	if end := before(seq.job.steps, seq.outcomes, r.cfg.Plugins.status(s.Action), platform()); end != nil {
-		return notRun(*end)
-	}
-	if ctx.Err() != nil {
-		if r.leaves(ctx) {
-			return StepDetail{}, Outcome{}, true
-		}
-		return notRun(StoppedOutcome(ctx, -1))
-	}
-
-	kept, began, err := r.beginStep(seq.entry.Key, i)
-	if err != nil {
-		return notRun(failed("%v", err))
-	}
-	if seq.beforeReboot != nil {
-		began = time.Unix(0, seq.beforeReboot.Started)
-	}
-	return r.performStep(ctx, seq, i, kept, began)
-}
-
-// performStep runs step i after beginStep, and reboots the host if the step requests it.
-func (r *Runner) performStep(
-	ctx context.Context, seq *sequence, i int, kept string, began time.Time,
-) (_ StepDetail, o Outcome, left bool) {
-	s := &seq.job.steps[i]
-
-	// While the plugin runs, task.Start sets left if the agent detaches from one of its processes.
-	task := r.newTask(seq, i, kept, &left)
-
-	var stdout, stderr StreamDetail
-	switch local := seq.job.local; {
-	case seq.beforeReboot != nil && seq.past.pending(r.cfg.Boot):
-		// Only the agent has restarted. Repeat the request for a reboot without running the step.
-		o = after(s, Outcome{State: fleet.Failed, Code: seq.beforeReboot.Code})
-		stdout, stderr = seq.beforeReboot.Stdout, seq.beforeReboot.Stderr
-	case local != nil:
-		task.Stdout, task.Stderr = local.Stdout, local.Stderr
-		o = after(s, r.callPlugin(ctx, task))
-		if !left { // a resumed step prints its output again
-			local.StepEnded()
-		}
-	default:
-		o, stdout, stderr = r.runStep(ctx, task, seq.beforeReboot, seq.inline)
-	}
-
-	if o.restart && r.cfg.Restart {
-		soFar := r.detail(s, o, began, stdout, stderr)
-		saved := newProgress(seq.details, seq.outcomes)
-		saved.Again = &soFar
-		if seq.past != nil {
-			saved.Restarts = seq.past.Restarts
-		}
-		o, left = r.restart(ctx, seq.entry, seq.job, saved, o.Code)
-
-		// A transaction must not stay half done, so its step runs again even without the reboot.
-		_, transactional := r.cfg.Plugins[s.Action].(Transactional)
-		if transactional && !left && o.State == fleet.Failed {
-			task.NoReboot = o.Reason
-			o, stdout, stderr = r.runStep(ctx, task, &soFar, seq.inline)
-		}
-		o.exits = true // later steps depend on the reboot
-	}
-	if left {
-		return StepDetail{}, Outcome{}, true
-	}
-
-	seq.beforeReboot = nil
-	seq.inline -= stdout.embedded() + stderr.embedded()
-	return r.detail(s, o, began, stdout, stderr), o, false
-}
-
-// newTask returns the Task of step i, without its output streams. kept and left are as in starter.
-func (r *Runner) newTask(seq *sequence, i int, kept string, left *bool) *Task {
-	key := seq.entry.Key
-	j := seq.job
-	attended := r.attended(&j.steps[i])
-	if attended {
-		kept = "" // the step ends with the agent, so it needs no keeper
-	}
-
-	r.mu.Lock()
-	operator := r.known[key].operator
-	r.mu.Unlock()
-
-	return &Task{
-		Command:   key.Command,
-		Attempt:   key.Attempt,
-		Ticket:    seq.entry.Ticket,
-		Step:      &j.steps[i],
-		Number:    i,
-		Siblings:  seq.siblings,
-		Resumed:   seq.past != nil && hasEntries(kept),
-		Operator:  operator,
-		Account:   j.account,
-		Env:       j.env,
-		Limits:    r.cfg.Limits,
-		Dir:       seq.dir,
-		DirPath:   seq.dirPath,
-		Carried:   j.carried,
-		Tunnels:   j.parameters[document.Tunnels],
-		Space:     r.cfg.Space,
-		Exclusive: r.exclusive,
-		Dismissed: r.dismissal(),
-		Start:     r.starter(key, j, kept, attended, left),
-		secret:    r.secret,
-	}
-}
-
-func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, stderr StreamDetail) StepDetail {
-	d := StepDetail{
-		Name:    s.Name,
-		Plugin:  s.Action,
-		State:   o.State,
-		Skipped: o.Skipped,
-		Code:    o.Code,
-		Reason:  cut(o.Reason, maxReason),
-		Stdout:  stdout,
-		Stderr:  stderr,
-	}
-	if !o.Skipped {
-		d.Started = began.UnixNano()
-		d.Ended = r.cfg.Now().UnixNano()
-	}
-	return d
-}
-
-// runStep runs one step with its plugin and captures its output. beforeReboot is the step's
-// earlier result if it requested a reboot, or nil.
-func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail, inline int) (o Outcome, stdout, stderr StreamDetail) {
-	out := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
-	errs := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
-	if beforeReboot != nil {
-		r.replay(out, beforeReboot.Stdout)
-		r.replay(errs, beforeReboot.Stderr)
-	}
-	t.Stdout, t.Stderr = out, errs
-	r.registerOutput(journal.Key{Command: t.Command, Attempt: t.Attempt}, t.Number, out, errs)
-
-	o = r.callPlugin(ctx, t)
-
-	stdout, outNote := out.finish("stdout", inline)
-	stderr, errNote := errs.finish("stderr", inline-len(stdout.Inline))
-	if r.cfg.KeepTails != nil && r.cfg.KeepTails() {
-		// The tails share the rest of the budget, and stderr has priority.
-		stderr.Tail = errs.end(&stderr, inline-stdout.embedded()-stderr.embedded())
-		stdout.Tail = out.end(&stdout, inline-stdout.embedded()-stderr.embedded())
-	}
-
-	o = after(t.Step, o)
-	for _, note := range []string{outNote, errNote} {
-		if note != "" {
-			r.cfg.Logger.Warn("failed to store output", "command", t.Command, "err", note)
-			o.Reason = strings.TrimPrefix(o.Reason+"; "+note, "; ")
-		}
-	}
-	return o, stdout, stderr
-}
-
-// callPlugin calls the step's plugin. A panic fails the step instead of crashing the agent,
-// which is running other commands.
-func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
-	defer func() {
-		if p := recover(); p != nil {
-			r.cfg.Logger.Error("plugin crashed", "command", t.Command, "plugin", t.Step.Action, "err", fmt.Sprint(p),
-				"stack", string(debug.Stack()))
-			o = failed("the plugin %s crashed", t.Step.Action)
-		}
-	}()
-	return r.cfg.Plugins[t.Step.Action].Run(ctx, t)
-}
-
-// keeperDirs assigns directories to the keepers of one step's processes.
-type keeperDirs struct {
-	parent  string
-	unnamed map[string]int // unnamed processes so far, by directory prefix
-}
-
-// next returns the directory for a process. Unless Spec.Kept names it, it is numbered in start
-// order, so that a resumed step finds the same directories again.
-func (d *keeperDirs) next(spec *process.Spec) string {
-	name := spec.Kept
-	if name == "" {
-		prefix := keptPrefix(spec.Env)
-		name = prefix + strconv.Itoa(d.unnamed[prefix])
-		d.unnamed[prefix]++
-	}
-	return filepath.Join(d.parent, name)
-}
-
-// starter returns the function that starts a step's processes. Each process is journaled
-// before it runs and marked, so that leftovers can be found after a crash. Keeper directories
-// are created in kept; if it is empty, processes have no keeper. *left is set if a process
-// outlives this agent.
-func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left *bool) process.Starter {
-	keepers := &keeperDirs{parent: kept, unnamed: map[string]int{}}
-	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-		reattached := false // an earlier agent started this process
-		if kept == "" {
-			spec.Kept = ""
-		} else {
-			spec.Kept = keepers.next(&spec)
-			spec.KeptOutput = r.cfg.StreamCap
-			_, err := os.Lstat(spec.Kept)
-			reattached = err == nil
-		}
-
-		env, _, err := document.OpenSecrets(spec.Env, func(name string, version uint32) (string, error) {
-			if reattached { // the process has its environment already
-				return "", nil
-			}
-			return r.secret(ctx, name, version)
-		})
-		if err != nil {
-			return process.Exit{}, err
-		}
-		spec.Env = env
-
-		spec.Mark = fmt.Sprintf("%s/%s/%d", r.cfg.Self, k.Command, k.Attempt)
-		spec.Cgroups = r.cfg.Cgroups
-		spec.SpareDaemons = attended
-		spec.Limits.Tasks = r.cfg.Limits.Tasks
-		spec.Limits.Memory = r.cfg.Limits.Memory
-		spec.Limits.CPU = r.cfg.Limits.CPU
-		if !j.account.Own {
-			spec.User = j.account.Name
-		}
-
-		spec.Spawned = r.spawnHook(k, j, spec.Spawned)
-
-		exit, err := r.cfg.Starter(ctx, spec)
-		if errors.Is(err, process.ErrDetached) {
-			*left = true
-			_ = os.Remove(kept) // succeeds only if empty, which means that the step never started
-		}
-		printed(spec.Stdout, exit.Stdout)
-		printed(spec.Stderr, exit.Stderr)
-		return exit, err
-	}
-}
-
-// spawnHook returns a Spec.Spawned that records a process, and then calls the plugin's own hook,
-// which may be nil.
-func (r *Runner) spawnHook(k journal.Key, j *job, plugin func(process.Identity) error) func(process.Identity) error {
-	return func(id process.Identity) error {
-		err := r.spawned(k, j, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
-		if err != nil {
-			if r.cancelOf(k) != nil {
-				r.stop(k) // cancel now, so that the step is reported as canceled rather than failed
-			}
-			r.fatal(err)
-			return err
-		}
-
-		if plugin == nil {
-			return nil
-		}
-		return plugin(id)
-	}
-}
-
-func (r *Runner) secret(ctx context.Context, name string, version uint32) (string, error) {
-	if r.cfg.Secret == nil {
-		return "", fleet.Errorf(fleet.Unavailable, "secrets are not available on this host")
-	}
-	return r.cfg.Secret(ctx, name, version)
-}
-
-// dirName returns the name of a command's directory. It hashes the key so that untrusted input
-// never becomes a path.
-func dirName(k journal.Key) string {
-	sum := sha256.Sum256([]byte(k.String()))
-	if k.Attempt == localAttempt {
-		return localPrefix + hex.EncodeToString(sum[:16])
-	}
-	return hex.EncodeToString(sum[:16])
-}
-
-// makeDir creates a command's directory, or opens the existing one when resuming. removeDirs
-// removes it.
-func (r *Runner) makeDir(k journal.Key, owner process.Account, resuming bool) (dir *os.Root, path string, err error) {
-	name := dirName(k)
-	if !resuming {
-		r.removeDirs(k) // left over from a run that crashed
-		if kept := r.keepName(k); kept != "" {
-			if err := r.dir.Mkdir(kept, 0o700); err != nil {
-				return nil, "", err
-			}
-		}
-	}
-
-	err = process.MakeDir(r.dir, name, owner)
-	reused := resuming && errors.Is(err, fs.ErrExist)
-	if err != nil && !reused {
-		return nil, "", err
-	}
-	if dir, err = r.dir.OpenRoot(name); err != nil {
-		return nil, "", fmt.Errorf("open command directory: %w", err)
-	}
-	return dir, filepath.Join(r.cfg.Dir, name), nil
-}
-
-// removeDirs removes a command's files from the work directory.
-func (r *Runner) removeDirs(k journal.Key) {
-	for _, name := range []string{dirName(k), r.keepName(k), restartName(k), yieldingName(k)} {
-		if name == "" {
-			continue
-		}
-		if err := rmtree.In(r.dir, name); err != nil {
-			r.cfg.Logger.Warn("failed to remove command directory", "command", k.Command, "err", err)
-		}
-	}
-}
-
-// isCommandEntry reports whether a command created an entry. The directory can predate fleet.
-func isCommandEntry(e fs.DirEntry) bool {
-	name, suffix, _ := strings.Cut(strings.TrimPrefix(e.Name(), localPrefix), ".")
-	if _, err := hex.DecodeString(name); err != nil || len(name) != 32 {
-		return false // not from dirName
-	}
-	return e.IsDir() || strings.HasPrefix(suffix, "restart")
-}
-
-// sweep removes the directories that a crash left.
-func (r *Runner) sweep() {
-	entries, err := fs.ReadDir(r.dir.FS(), ".")
-	if err != nil {
-		r.cfg.Logger.Warn("failed to list old command directories", "err", err)
-		return
-	}
-
-	kept := r.keptDirs()
-	for _, e := range entries {
-		if !isCommandEntry(e) || strings.HasPrefix(e.Name(), localPrefix) || slices.Contains(kept, e.Name()) {
-			continue // not ours, or its command is still running
-		}
-		if err := rmtree.In(r.dir, e.Name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			r.cfg.Logger.Warn("failed to remove old command directory", "err", err)
-		}
-	}
 }

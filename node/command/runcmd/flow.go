@@ -9,6 +9,12 @@ import (
 	"fleet/node/fleet"
 )
 
+// This file decides how a document proceeds, without any I/O. For each step, before decides whether
+// it runs, and after interprets its result. overall then combines the steps' outcomes into one.
+
+// noExitCode is the Code of an Outcome for which no process has exited.
+const noExitCode = -1
+
 // Exit codes with which a script controls the document's flow, as in SSM.
 const (
 	exitSuccess       = 168 // the step succeeded, nothing after it runs
@@ -45,7 +51,7 @@ func (o Outcome) AsksForReboot() bool {
 func (o Outcome) EndsDocument() bool { return o.Code == exitSuccess || o.Code == exitFailure }
 
 func failed(format string, args ...any) Outcome {
-	return Outcome{State: fleet.Failed, Code: -1, Reason: fmt.Sprintf(format, args...)}
+	return Outcome{State: fleet.Failed, Code: noExitCode, Reason: fmt.Sprintf(format, args...)}
 }
 
 func skipped(format string, args ...any) Outcome {
@@ -66,32 +72,33 @@ const (
 func before(steps []document.Step, past []Outcome, plugin pluginStatus, platform string) *Outcome {
 	i := len(past)
 	s := &steps[i]
-	end := func(o Outcome) *Outcome { return &o }
 
+	// A "finally" step runs even after another step has ended the document, but only in last place.
 	final := s.Finally && i == len(steps)-1
 	for j, o := range past {
 		// Check onFailure here too, because o.exits is not set for a step that failed without running.
 		exitsOnFailure := o.State == fleet.Failed && steps[j].OnFailure == document.FailureExit
 		exits := o.exits || exitsOnFailure
 		if exits && !final {
-			return end(skipped("skipped: step %s ended the document", steps[j].Name))
+			return new(skipped("skipped: step %s ended the document", steps[j].Name))
 		}
 	}
 
+	// Old steps are from schemas before 2.2. They fail where a newer step would be skipped.
 	met, problems := s.Precondition.Met(platform)
 	switch {
 	case met && plugin == pluginUnknown:
-		return end(failed("%s is "+fleet.ReasonUnsupported, s.Action))
+		return new(failed("%s is "+fleet.ReasonUnsupported, s.Action))
 	case s.Old && s.Precondition != nil:
-		return end(failed("a precondition needs schemaVersion 2.2"))
+		return new(failed("a precondition needs schemaVersion 2.2"))
 	case s.Old && plugin != pluginAvailable:
-		return end(failed("%s is not supported on %s", s.Action, platform))
+		return new(failed("%s is not supported on %s", s.Action, platform))
 	case plugin != pluginAvailable:
-		return end(skipped("skipped: %s is not supported on %s", s.Action, platform))
+		return new(skipped("skipped: %s is not supported on %s", s.Action, platform))
 	case !met:
-		return end(skipped("skipped: unsatisfied preconditions: %s", strings.Join(problems, ", ")))
+		return new(skipped("skipped: unsatisfied preconditions: %s", strings.Join(problems, ", ")))
 	case len(problems) > 0:
-		return end(failed("unrecognized precondition(s): %s", strings.Join(problems, ", ")))
+		return new(failed("unrecognized precondition(s): %s", strings.Join(problems, ", ")))
 	}
 	return nil
 }
@@ -101,7 +108,7 @@ func before(steps []document.Step, past []Outcome, plugin pluginStatus, platform
 // not want the next step to run.
 func after(s *document.Step, o Outcome) Outcome {
 	if o.State == fleet.Failed && o.Code == 0 {
-		o.Code = 1
+		o.Code = 1 // a failure must not report the exit code of a success
 	}
 	addReason := func(text string) {
 		if o.Reason != "" {
@@ -135,9 +142,10 @@ func after(s *document.Step, o Outcome) Outcome {
 	case o.State == fleet.Success && !o.Skipped && s.OnSuccess == document.SuccessExit:
 		addReason("onSuccess: no further step is run")
 	default:
-		return o
+		return o // the document continues
 	}
 
+	// Every other case ends the document.
 	o.exits = true
 	return o
 }
@@ -160,7 +168,8 @@ func overall(steps []document.Step, outcomes []Outcome) Outcome {
 	return noteOutputCut(overallSuccess(steps, outcomes), outcomes)
 }
 
-// overallFailure returns the outcome of a document whose state is that of step i.
+// overallFailure returns the outcome of a document whose state is that of step i. With several
+// steps, its reason reads like "step build: exit code 2; failed too: test".
 func overallFailure(steps []document.Step, outcomes []Outcome, i int) Outcome {
 	o := outcomes[i]
 	last := slices.IndexFunc(steps, func(s document.Step) bool { return s.Name == o.LastStep })
@@ -170,38 +179,45 @@ func overallFailure(steps []document.Step, outcomes []Outcome, i int) Outcome {
 		// The steps up to last share this outcome, so they are not listed as further failures.
 		otherSteps := slices.Concat(steps[:i+1], steps[last+1:])
 		otherOutcomes := slices.Concat(outcomes[:i+1], outcomes[last+1:])
-		o.Reason = fmt.Sprintf("steps %s to %s: %s", steps[i].Name, o.LastStep, o.Reason) + others(otherSteps, otherOutcomes, i)
+		others := describeOtherSteps(otherSteps, otherOutcomes, i)
+		o.Reason = fmt.Sprintf("steps %s to %s: %s", steps[i].Name, o.LastStep, o.Reason) + others
 		o.LastStep = ""
 	case len(steps) > 1:
-		o.Reason = fmt.Sprintf("step %s: %s", steps[i].Name, o.Reason) + others(steps, outcomes, i)
+		o.Reason = fmt.Sprintf("step %s: %s", steps[i].Name, o.Reason) + describeOtherSteps(steps, outcomes, i)
 	}
 	return o
 }
 
 // overallSuccess returns the outcome of a document whose steps all succeeded or were skipped.
 func overallSuccess(steps []document.Step, outcomes []Outcome) Outcome {
-	whole := Outcome{State: fleet.Success, Skipped: true, Reason: "no step was run here"}
-	remarks := ""
+	anyRan := slices.ContainsFunc(outcomes, func(o Outcome) bool { return !o.Skipped })
+	if !anyRan {
+		if len(outcomes) == 1 {
+			return skipped("%s", outcomes[0].Reason)
+		}
+		return skipped("no step was run here")
+	}
+
+	var lastCode int32
+	remarks := "" // each starts with "; "
 	for i, o := range outcomes {
 		if o.Skipped {
 			continue
 		}
-		whole = Outcome{State: fleet.Success, Code: o.Code}
-		if o.Reason != "" && len(steps) > 1 {
+		lastCode = o.Code
+		if o.Reason == "" {
+			continue
+		}
+
+		if len(steps) > 1 {
 			o.Reason = fmt.Sprintf("step %s: %s", steps[i].Name, o.Reason)
 		}
-		if o.Reason != "" {
-			remarks += "; " + o.Reason
-		}
+		remarks += "; " + o.Reason
 	}
 
-	switch {
-	case whole.Skipped && len(outcomes) == 1:
-		whole.Reason = outcomes[0].Reason
-	case !whole.Skipped:
-		whole.Reason = strings.TrimPrefix(remarks+others(steps, outcomes, -1), "; ")
-	}
-	return whole
+	const noFailedStep = -1
+	remarks += describeOtherSteps(steps, outcomes, noFailedStep)
+	return Outcome{State: fleet.Success, Code: lastCode, Reason: strings.TrimPrefix(remarks, "; ")}
 }
 
 // noteOutputCut ensures that the result mentions truncated output in any step, even if another
@@ -209,15 +225,20 @@ func overallSuccess(steps []document.Step, outcomes []Outcome) Outcome {
 func noteOutputCut(whole Outcome, outcomes []Outcome) Outcome {
 	const note = "; " + fleet.ReasonOutputCut
 	for _, o := range outcomes {
-		if fleet.OutputCut.In(o.Reason) && !fleet.OutputCut.In(cut(whole.Reason, maxReason)) {
+		if !fleet.OutputCut.In(o.Reason) {
+			continue
+		}
+		signedPart := cut(whole.Reason, maxReason) // the rest does not fit in the result
+		if !fleet.OutputCut.In(signedPart) {
 			whole.Reason = cut(whole.Reason, maxReason-len(note)) + note
 		}
 	}
 	return whole
 }
 
-// others names the steps that failed besides step i, and those that were skipped.
-func others(steps []document.Step, outcomes []Outcome, i int) (text string) {
+// describeOtherSteps names the steps that failed besides step i, and those that were skipped. The
+// text is a suffix for a reason, such as "; failed too: test, deploy", or empty.
+func describeOtherSteps(steps []document.Step, outcomes []Outcome, i int) (text string) {
 	var bad, skipped []string
 	for j, o := range outcomes {
 		switch {

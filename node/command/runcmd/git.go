@@ -7,13 +7,27 @@ import (
 	"fleet/node/document"
 )
 
-// gitScript clones a repository into $1 and places it at $2 with the host's git. Credentials
-// stay in the environment: a helper that is configured for one origin prints the
-// password, and an ssh-agent of the script's own holds the key.
+// gitScript clones a repository with the host's git, and copies it to the step's destination. It is
+// appended to placeScript, which turns on "set -e" and defines place. Its arguments are a temporary
+// directory for the clone, the destination, and the name to give a single file. All other inputs
+// come from gitEnvironment, so that no credential appears in a command line.
 //
-// An existing .git is replaced only if it has the fingerprint that a download left in it.
-// The index is excluded, because git status rewrites it. Git never runs in the destination,
-// whose hooks and configuration may be another user's.
+// In order, the script:
+//
+//  1. Loads the SSH key, if any, into an ssh-agent of its own, which it kills on exit.
+//  2. Collects git's arguments in "$@" with "set --", because sh has no arrays, and clones. With a
+//     user or password, the empty credential.helper disables the host's own credential helpers, and
+//     an inline one prints the two variables for the repository's origin only.
+//  3. Checks out the requested commit, if any. The resolved ID must start with the requested one,
+//     because rev-parse would also accept a branch or tag of that name.
+//  4. Drops the clone's .git if only one path of the repository is wanted.
+//  5. Otherwise, protects local work in the destination. Each download stores a checksum of its .git
+//     in .git/fleet-download. An existing .git is replaced only if it still matches that checksum
+//     and is not a symbolic link. The checksum covers the names of the objects and the content of the
+//     other files, except the index, which even git status rewrites.
+//  6. Copies the files with place.
+//
+// Git never runs in the destination, whose hooks and configuration may be another user's.
 const gitScript = `clone=$1 to=$2 name=$3
 command -v git >/dev/null || { echo "git is not installed on this host" >&2; exit 127; }
 trap 'rm -rf -- "$clone"; [ -z "$SSH_AGENT_PID" ] || kill "$SSH_AGENT_PID"' EXIT
@@ -76,7 +90,10 @@ func gitEnvironment(r *document.Repository, getenv func(string) string) []string
 	}
 	env = append(env, ssh)
 
-	if r.Path != "" && r.Commit == "" && r.Origin == "https://github.com" { // not every server supports shallow clones
+	// One path at the tip of a branch needs no history. Not every server supports shallow clones, but
+	// GitHub does.
+	needsHistory := r.Path == "" || r.Commit != ""
+	if !needsHistory && r.Origin == "https://github.com" {
 		env = append(env, "FLEET_GIT_SHALLOW=1")
 	}
 

@@ -86,7 +86,7 @@ func keptPrefix(env []string) string {
 // if the command cannot be resumed: the host rebooted unexpectedly, or the agent died during a
 // step that had no keeper.
 func (r *Runner) loadProgress(k journal.Key) (*progress, bool) {
-	if p, ok := r.restarted(k); ok {
+	if p, ok := r.loadRebootProgress(k); ok {
 		return p, true
 	}
 

@@ -32,8 +32,8 @@ type Piece struct {
 	Over           bool      // no more live output; the rest is in the result
 }
 
-// writing holds the output of a running command's steps.
-type writing struct {
+// liveOutput holds the output of a running command's steps.
+type liveOutput struct {
 	started time.Time
 	steps   []*streams // nil for a step that was skipped
 }
@@ -46,14 +46,16 @@ func (r *Runner) registerOutput(k journal.Key, step int, out, errs *capture) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	w := r.writing[k]
-	if w == nil {
-		w = &writing{started: r.cfg.Now()}
-		r.writing[k] = w
+	output := r.writing[k]
+	if output == nil {
+		output = &liveOutput{started: r.cfg.Now()}
+		r.writing[k] = output
 	}
 
-	w.steps = append(w.steps, make([]*streams, step-len(w.steps)+1)...)
-	w.steps[step] = &streams{stdout: out, stderr: errs}
+	// Skipped steps never register, so the list may have to grow by more than one.
+	missing := step + 1 - len(output.steps)
+	output.steps = append(output.steps, make([]*streams, missing)...)
+	output.steps[step] = &streams{stdout: out, stderr: errs}
 }
 
 // Read waits until a command has output after from, or ctx is done, and returns at most limit
@@ -64,7 +66,7 @@ func (r *Runner) Read(ctx context.Context, command fleet.CommandID, attempt uint
 	defer ticker.Stop()
 
 	for waited := false; ; waited = true {
-		p := r.piece(k, from, limit, newest)
+		p := r.readNow(k, from, limit, newest)
 		if p.Over || ctx.Err() != nil {
 			return p
 		}
@@ -83,44 +85,54 @@ func (r *Runner) Read(ctx context.Context, command fleet.CommandID, attempt uint
 	}
 }
 
-// piece is like Read, but does not wait.
-func (r *Runner) piece(k journal.Key, from Cursor, limit int, newest bool) Piece {
-	p := Piece{Next: from}
-	r.mu.Lock()
-	w := r.writing[k]
-	var steps []*streams
-	if w != nil {
-		steps = w.steps
-		p.Started = w.started
-	}
-	r.mu.Unlock()
-
-	if w == nil {
+// readNow is like Read, but does not wait.
+func (r *Runner) readNow(k journal.Key, from Cursor, limit int, newest bool) Piece {
+	output, running := r.liveOutputOf(k)
+	if !running {
+		// Output can still come only if the command is waiting to start.
 		e, known := r.cfg.Journal.Lookup(k)
-		p.Over = !known || e.Finished != nil
-		return p
+		return Piece{Next: from, Over: !known || e.Finished != nil}
 	}
 
-	if last := len(steps) - 1; newest && p.Next.Step < last {
-		p.Next = Cursor{Step: last}
+	p := Piece{Next: from, Started: output.started}
+	lastStep := len(output.steps) - 1
+	if newest && p.Next.Step < lastStep {
+		p.Next = Cursor{Step: lastStep}
 	}
 
 	// Advance past the steps that were skipped or have been read to their end.
-	for p.Next.Step < len(steps) {
-		if step := steps[p.Next.Step]; step != nil {
-			var outEnded, errEnded bool
-			p.Stdout, outEnded = readFrom(step.stdout, &p.Next.Stdout, limit, newest)
-			p.Stderr, errEnded = readFrom(step.stderr, &p.Next.Stderr, limit-len(p.Stdout), newest)
-			if len(p.Stdout)+len(p.Stderr) > 0 || !outEnded || !errEnded {
-				break
-			}
-		}
-		if p.Next.Step == len(steps)-1 {
+	for p.Next.Step <= lastStep {
+		exhausted := p.fillFrom(output.steps[p.Next.Step], limit, newest)
+		if !exhausted || p.Next.Step == lastStep {
 			break
 		}
 		p.Next = Cursor{Step: p.Next.Step + 1}
 	}
 	return p
+}
+
+// liveOutputOf returns the steps that a command has started so far, or false if it is not running any.
+func (r *Runner) liveOutputOf(k journal.Key) (liveOutput, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if output := r.writing[k]; output != nil {
+		return *output, true
+	}
+	return liveOutput{}, false
+}
+
+// fillFrom reads a step's output at p.Next into p, and advances p.Next. Stderr gets the part of limit
+// that stdout leaves. exhausted reports that there was nothing to read, and never will be.
+func (p *Piece) fillFrom(step *streams, limit int, newest bool) (exhausted bool) {
+	if step == nil {
+		return true
+	}
+
+	var stdoutEnded, stderrEnded bool
+	p.Stdout, stdoutEnded = readFrom(step.stdout, &p.Next.Stdout, limit, newest)
+	p.Stderr, stderrEnded = readFrom(step.stderr, &p.Next.Stderr, limit-len(p.Stdout), newest)
+	empty := len(p.Stdout)+len(p.Stderr) == 0
+	return empty && stdoutEnded && stderrEnded
 }
 
 // readFrom reads up to limit bytes at *off and advances it. It reports whether the stream has ended there.
@@ -130,7 +142,8 @@ func readFrom(c *capture, off *int64, limit int, newest bool) ([]byte, bool) {
 		*off = max(*off, kept-tail)
 	}
 
-	b := make([]byte, max(0, min(kept-*off, int64(limit))))
+	size := min(kept-*off, int64(limit))
+	b := make([]byte, max(0, size)) // the reader's offset may be past the end
 	n, ended := c.readAt(b, *off)
 	*off += int64(n)
 	return b[:n], ended && *off >= c.kept() // more output may have arrived during the read

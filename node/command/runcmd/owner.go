@@ -21,24 +21,31 @@ import (
 // A patch installation owns its host until it has a result, across reboots. Patch commands,
 // associations and the commands of windows and runbooks wait for it. Sessions and other
 // commands of operators do not, so that they can repair a host whose installation hangs.
+//
+// The waiting also goes the other way. If such work is already running when an installation starts,
+// the installation yields: it blocks new work, but runs no step until the earlier work has ended.
+// That work may restart the agent or the host, so a marker file records that nothing was installed yet.
 
 // A claim specifies whether a command owns the host (a patch installation), waits for the
 // owner, or ignores it.
 type claim uint8
 
 const (
-	claimNone claim = iota
-	claimYields
-	claimOwns
+	claimNone   claim = iota // runs regardless of an installation
+	claimYields              // does not start while an installation owns the host
+	claimOwns                // is an installation
 )
 
 // claimOf classifies a command. One that does not parse is rejected elsewhere.
 func (r *Runner) claimOf(id fleet.CommandID, content, parameters []byte) claim {
 	steps := r.patchSteps(content, parameters)
+	installs := slices.ContainsFunc(steps, func(s document.Step) bool { return s.Inputs["operation"] == fleet.PatchInstall })
+	sentByVoters := fleet.IsDerivedID(string(id)) // for a window, association or runbook
+
 	switch {
-	case slices.ContainsFunc(steps, func(s document.Step) bool { return s.Inputs["operation"] == fleet.PatchInstall }):
+	case installs:
 		return claimOwns
-	case len(steps) > 0 || fleet.IsDerivedID(string(id)):
+	case len(steps) > 0 || sentByVoters:
 		return claimYields
 	}
 	return claimNone
@@ -64,11 +71,16 @@ func (r *Runner) patchSteps(content, parameters []byte) []document.Step {
 // ownerLocked returns the command that owns the host, or "".
 func (r *Runner) ownerLocked() fleet.CommandID {
 	for k, q := range r.known {
-		if q.claim == claimOwns && (q.runs || r.running[k] != nil) {
+		if q.claim == claimOwns && r.hasStartedLocked(k) {
 			return k.Command
 		}
 	}
 	return ""
+}
+
+// hasStartedLocked reports whether this agent process or an earlier one has started a command.
+func (r *Runner) hasStartedLocked(k journal.Key) bool {
+	return r.known[k].runs || r.running[k] != nil
 }
 
 // yieldingName is the file that marks an installation that has started, but has only waited.
@@ -78,21 +90,24 @@ func yieldingName(k journal.Key) string { return restartName(k) + "-yielding" }
 func (r *Runner) hasOnlyYielded(k journal.Key) bool { return r.exists(yieldingName(k)) }
 
 // awaitUnattended makes a patch installation wait for unattended work that was already running
-// when it started. That work may reboot the host or replace the agent; left then reports that the
-// next agent continues to wait.
-func (r *Runner) awaitUnattended(ctx context.Context, e *journal.Entry) (left bool, err error) {
+// when it started. That work may reboot the host or replace the agent; detached then reports that the
+// next agent continues to wait. For any other command, it returns at once.
+func (r *Runner) awaitUnattended(ctx context.Context, e *journal.Entry) (detached bool, err error) {
 	k := e.Key
+
+	// Write the marker file, unless an earlier agent did, or there is nothing to wait for.
 	if !r.hasOnlyYielded(k) {
 		r.mu.Lock()
-		first := r.yieldsToLocked(k)
+		blocker := r.blockerOfLocked(k)
 		r.mu.Unlock()
-		if first == "" {
+		if blocker == "" {
 			return false, nil
 		}
 		if err := r.writeSafely(yieldingName(k), nil); err != nil {
 			return false, fmt.Errorf("nothing was installed: %w", err)
 		}
 	}
+
 	defer r.setWaiting(k, "")
 	if err := r.waitForEarlierWork(ctx, e); err != nil {
 		return false, err
@@ -115,52 +130,57 @@ func (r *Runner) waitForEarlierWork(ctx context.Context, e *journal.Entry) error
 	waited := max(0, r.cfg.Now().Sub(time.Unix(0, e.Started)))
 	deadline := time.Now().Add(drainTimeout - waited)
 
-	other := "a reboot or agent restart" // the cause if the deadline has already passed
+	blocker := "a reboot or agent restart" // the cause if the deadline has already passed
 	for time.Now().Before(deadline) {
-		other = r.yield(e.Key)
-		if other == "" {
+		blocker = r.updateYielding(e.Key)
+		if blocker == "" {
 			return nil
 		}
-		r.setWaiting(e.Key, "waiting for "+other)
+		r.setWaiting(e.Key, "waiting for "+blocker)
 		if !sleep.For(ctx, retryDelay) {
 			return nil
 		}
 	}
-	return fmt.Errorf("nothing was installed: %s had not ended after %s", other, drainTimeout)
+	return fmt.Errorf("nothing was installed: %s had not ended after %s", blocker, drainTimeout)
 }
 
-// yield describes the work that an installation waits for, or returns "". It marks a waiting
-// installation as yielding, so that this work can get exclusive access without a deadlock.
-func (r *Runner) yield(k journal.Key) string {
+// updateYielding records whether an installation still has to wait, and describes the work that it
+// waits for, or returns "". Before a reboot, that work waits in turn for all other commands to end.
+// To avoid a deadlock it does not count a yielding installation, and is woken here to count again.
+func (r *Runner) updateYielding(k journal.Key) (blocker string) {
+	// An association's run that rebooted the host is not in r.running until it resumes. Only its
+	// saved progress shows that it is unfinished.
 	resuming, _ := fs.Glob(r.dir.FS(), localPrefix+"*.restart") //nolint:errcheck // the pattern is valid
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	other := r.yieldsToLocked(k)
-	if other == "" && len(resuming) > 0 {
-		other = "an association"
+	blocker = r.blockerOfLocked(k)
+	if blocker == "" && len(resuming) > 0 {
+		blocker = "an association"
 	}
 
 	q := r.known[k]
-	q.yielding = other != ""
+	q.yielding = blocker != ""
 	r.known[k] = q
 	if r.exclusiveWake != nil {
 		signal(r.exclusiveWake)
 	}
-	return other
+	return blocker
 }
 
-func (r *Runner) yieldsToLocked(owner journal.Key) string {
+// blockerOfLocked describes running work that the installation owner must wait for. It returns "" if
+// there is none, or if owner is not an installation.
+func (r *Runner) blockerOfLocked(owner journal.Key) string {
 	if r.known[owner].claim != claimOwns {
 		return ""
 	}
 	for k, q := range r.known {
-		if q.claim == claimYields && (q.runs || r.running[k] != nil) {
+		if q.claim == claimYields && r.hasStartedLocked(k) {
 			return "command " + string(k.Command)
 		}
 	}
 	for k := range r.running {
-		if k.Attempt == localAttempt {
+		if k.Attempt == localAttempt { // a run that the host started by itself
 			return "an association"
 		}
 	}
@@ -170,13 +190,14 @@ func (r *Runner) yieldsToLocked(owner journal.Key) string {
 // yieldingLocked returns the number of installations that cannot begin before other running work ends.
 func (r *Runner) yieldingLocked() (n int) {
 	for k := range r.running {
-		if r.known[k].yielding && r.yieldsToLocked(k) != "" {
+		if r.known[k].yielding && r.blockerOfLocked(k) != "" {
 			n++
 		}
 	}
 	return n
 }
 
+// setWaiting sets the text that Pending reports for a command; "" clears it.
 func (r *Runner) setWaiting(k journal.Key, why string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -22,8 +22,11 @@ type RebootGuard interface {
 
 const guardPause = 3 * time.Second // average; jittered so that voters waiting to reboot do not retry in lockstep
 
+// noRebootDeadline lets a reboot wait indefinitely.
+const noRebootDeadline = 0
+
 // awaitReboot waits until the guard permits a reboot and other commands have ended. until is
-// the deadline in fleet time, or 0 for none. On success, the caller must call release.
+// the deadline in fleet time, or noRebootDeadline. On success, the caller must call release.
 func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (release func(), err error) {
 	defer r.setWaiting(k, "")
 
@@ -39,7 +42,7 @@ func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (r
 		}
 
 		now, known := r.cfg.Clock.FleetTime()
-		if known && until != 0 && now.UnixNano() > until {
+		if known && until != noRebootDeadline && now.UnixNano() > until {
 			return nil, fmt.Errorf("timed out waiting for %s", why)
 		}
 
@@ -92,25 +95,32 @@ func (r *Runner) drain(ctx context.Context) (release func()) {
 
 // rebootObstacle returns why a reboot must wait, or an error if it must not happen.
 func (r *Runner) rebootObstacle(ctx context.Context, k journal.Key, began time.Time) (string, error) {
+	// A reboot must not interrupt another command's patch installation. But an installation does not
+	// begin while a local run or a command with claimYields is running (owner.go), so those may reboot.
 	r.mu.Lock()
-	owner := r.ownerLocked()
-	precedes := k.Attempt == localAttempt || r.known[k].claim == claimYields
+	installation := r.ownerLocked()
+	installationWaits := k.Attempt == localAttempt || r.known[k].claim == claimYields
 	r.mu.Unlock()
 
-	switch {
-	case owner != "" && owner != k.Command && !precedes: // if precedes is true, the patch installation is still waiting for k
-		return "", fmt.Errorf("command %s is installing patches", owner)
-	case r.cfg.Guard == nil:
+	otherInstalls := installation != "" && installation != k.Command
+	if otherInstalls && !installationWaits {
+		return "", fmt.Errorf("command %s is installing patches", installation)
+	}
+	if r.cfg.Guard == nil {
 		return "", nil
 	}
 	return r.cfg.Guard.Check(ctx, time.Since(began))
 }
 
-// rebootBy is the last stamp at which a command may reboot the host: the voters stop waiting for
-// its result soon afterwards. It is 0 for a local run.
+// rebootBy returns the latest fleet time at which a command may reboot the host: the voters stop
+// waiting for its result soon afterwards. They do not wait for a run that the host started by itself.
 func rebootBy(e *journal.Entry, j *job) int64 {
 	if j.local != nil {
-		return 0
+		return noRebootDeadline
 	}
-	return latestStart(e, j.ticket) + j.ticket.Expires - j.ticket.NotAfter - int64(entry.ExpiryGrace)
+
+	// A ticket expires after its start deadline (NotAfter), the time allowed for running, and a grace
+	// period. This host's start deadline can be earlier than the ticket's.
+	runTime := j.ticket.Expires - j.ticket.NotAfter - int64(entry.ExpiryGrace)
+	return latestStart(e, j.ticket) + runTime
 }

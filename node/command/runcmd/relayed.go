@@ -129,6 +129,6 @@ func (r *Runner) takeAcked(waiting map[journal.Key]*pending) {
 		if !ok || e.Finished == nil || ticket.ResultIDOf(e.Finished.Result) != a.result {
 			continue
 		}
-		r.acknowledge(waiting, reported{key: a.key, index: a.index})
+		r.handleAnswer(waiting, reportAnswer{key: a.key, index: a.index})
 	}
 }

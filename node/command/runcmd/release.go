@@ -11,6 +11,10 @@ import (
 	"fleet/node/trust/ticket"
 )
 
+// Under rate control, a command is staged: it is delivered early, and waits in r.staged. When it is
+// this host's turn, a voter sends a signed Release with a start deadline, which moves the command to
+// r.queue. This file handles Releases, and fails the commands that wait too long in either place.
+
 const (
 	// beginWait is how long Release waits for the command to start before answering, so that one
 	// round trip is enough unless the host is busy.

@@ -13,6 +13,10 @@ import (
 	"fleet/node/trust/ticket"
 )
 
+// This file sends the results of finished commands to the voters, and retries each until it is
+// acknowledged with its index in their log. If a command came through a relay, its result is first
+// offered to that relay (relayed.go), and sent directly only if no acknowledgement comes back in time.
+
 const (
 	maxReports    = 4               // concurrent reports
 	reportTimeout = 2 * time.Minute // per attempt, including blobs
@@ -23,6 +27,7 @@ const (
 	// denialBackoff is the delay after an error that every voter would return. It may clear up,
 	// for example if the voter was behind, but not soon.
 	denialBackoff = 10 * time.Minute
+	quickDenials  = 3 // attempts before denialBackoff applies
 
 	// compactEvery is how often the journal is compacted. compactCheck is how often its size is
 	// checked for an early compaction.
@@ -43,7 +48,7 @@ func backoff(tries int, kind fleet.Kind, chance float64) time.Duration {
 	}
 	switch kind {
 	case fleet.Denied, fleet.Invalid, fleet.NotFound, fleet.TooLarge:
-		if tries > 3 {
+		if tries > quickDenials {
 			d = denialBackoff
 		}
 	}
@@ -52,23 +57,25 @@ func backoff(tries int, kind fleet.Kind, chance float64) time.Duration {
 
 // pending is an unacknowledged result.
 type pending struct {
-	due   time.Time
-	tries int
-	busy  bool
+	due   time.Time // of the next attempt
+	tries int       // failed attempts
+	busy  bool      // an attempt is in flight
 }
 
-type reported struct {
+// reportAnswer is how one attempt to report a result ended.
+type reportAnswer struct {
 	key   journal.Key
-	index uint64
+	index uint64 // log index of the committed result
 	err   error
 	gone  bool // the journal has dropped it, or no voter will ever accept it
 }
 
-// report sends results to the voters until ctx is done.
+// report sends results to the voters until ctx is done, and then waits for the attempts in flight.
+// Each attempt has its own goroutine, but only this one uses waiting.
 func (r *Runner) report(ctx context.Context) {
 	waiting := map[journal.Key]*pending{}
-	answers := make(chan reported, maxReports)
-	busy := 0
+	answers := make(chan reportAnswer, maxReports)
+	inFlight := 0
 
 	for {
 		done := ctx.Done()
@@ -77,36 +84,38 @@ func (r *Runner) report(ctx context.Context) {
 			done = nil // wait only for reports in flight
 		}
 
+		// Add the new results, and remove those that were acknowledged through a relay.
 		for _, k := range r.takeFresh() {
 			relayTime := r.notifyWatchers(k)
 			waiting[k] = &pending{due: time.Now().Add(relayTime)}
 		}
 		r.takeAcked(waiting)
 
-		next := time.Hour
+		// Start the attempts that are due, and find out when the next one is.
+		untilNext := time.Hour // if none is scheduled; a new result ends the wait
 		for k, p := range waiting {
 			wait := time.Until(p.due)
 			switch {
 			case p.busy: // its report is in flight
 			case wait > 0:
-				next = min(next, wait)
-			case busy < maxReports && !stopping:
+				untilNext = min(untilNext, wait)
+			case inFlight < maxReports && !stopping:
 				p.busy = true
-				busy++
+				inFlight++
 				go func() { answers <- r.send(ctx, k) }() // awaited below
 			}
 		}
-		if stopping && busy == 0 {
+		if stopping && inFlight == 0 {
 			return
 		}
 
 		select {
 		case <-done:
 		case <-r.wakeReporter:
-		case <-time.After(next):
+		case <-time.After(untilNext):
 		case a := <-answers:
-			busy--
-			r.acknowledge(waiting, a)
+			inFlight--
+			r.handleAnswer(waiting, a)
 		}
 	}
 }
@@ -120,16 +129,16 @@ func (r *Runner) takeFresh() []journal.Key {
 }
 
 // send reports one result.
-func (r *Runner) send(ctx context.Context, k journal.Key) reported {
+func (r *Runner) send(ctx context.Context, k journal.Key) reportAnswer {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
 	e, ok := r.cfg.Journal.Lookup(k)
 	if !ok {
-		return reported{key: k, gone: true}
+		return reportAnswer{key: k, gone: true}
 	}
 	if e.Finished == nil {
-		return reported{key: k, err: fleet.Errorf(fleet.Corrupt, "the journal has no result for %s", k)}
+		return reportAnswer{key: k, err: fleet.Errorf(fleet.Corrupt, "the journal has no result for %s", k)}
 	}
 
 	// A missing blob must not block the result.
@@ -138,19 +147,20 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 	if r.orphaned(&e, err) {
 		r.cfg.Logger.Warn("result will not be reported: the host was removed or the fleet was restored",
 			"command", k.Command, "err", err)
-		return reported{key: k, gone: true}
+		return reportAnswer{key: k, gone: true}
 	}
 
 	if err != nil {
-		return reported{key: k, index: index, err: err}
+		return reportAnswer{key: k, index: index, err: err}
 	}
 	if index == 0 {
-		return reported{key: k, err: fleet.Errorf(fleet.Unknown, "the voter accepted the result but returned no log index")}
+		return reportAnswer{key: k, err: fleet.Errorf(fleet.Unknown, "the voter accepted the result but returned no log index")}
 	}
 
-	// If this check fails, the result stays unacknowledged, so that the next report repeats it.
+	// If the command was a session, ask whether it was revoked. If that fails, the result stays
+	// unacknowledged, so that the next report asks again.
 	err = r.killIfRevoked(ctx, &e)
-	return reported{key: k, index: index, err: err}
+	return reportAnswer{key: k, index: index, err: err}
 }
 
 // orphaned reports whether a report has failed permanently. The result stays in the journal,
@@ -159,14 +169,16 @@ func (r *Runner) orphaned(e *journal.Entry, failure error) bool {
 	if fleet.KindOf(failure) != fleet.NotFound {
 		return errors.Is(failure, ErrLeftFleet)
 	}
-	// Unless the fleet was restored after the command was sent, a single voter must not be able to
-	// discard its result.
+
+	// The voter does not know the command. That is expected if the fleet was restored from a backup
+	// since, which starts a new epoch. Otherwise a single voter must not be able to discard a result.
 	t, err := ticket.ParseUnverified(e.Ticket)
 	return err == nil && t.Epoch < r.cfg.Trust().Epoch
 }
 
-// acknowledge acts on the answer to a report.
-func (r *Runner) acknowledge(waiting map[journal.Key]*pending, a reported) {
+// handleAnswer schedules a retry after a failed report. Otherwise it journals the acknowledgement,
+// if there is one, and lets the blob store evict the command's output.
+func (r *Runner) handleAnswer(waiting map[journal.Key]*pending, a reportAnswer) {
 	p := waiting[a.key]
 	p.busy = false
 	if a.err == nil && !a.gone {

@@ -21,6 +21,9 @@ import (
 // This file reboots the host when a step's exit code requests it, and then runs the step
 // again, as SSM does. Progress is saved in a file next to the command's directory. The script
 // itself must detect which work is already done.
+//
+// A successful reboot shows only in that the shutdown stops the agent, which ends ctx. The command
+// then has no outcome yet. After the boot, the next agent process finds the file and resumes it.
 
 const (
 	// maxRestarts limits the reboots per command, to prevent a reboot loop.
@@ -39,24 +42,25 @@ const (
 
 func restartName(k journal.Key) string { return dirName(k) + ".restart" }
 
-// restart saves the progress p and reboots the host. left reports that the agent is shutting
+// restart saves the progress p and reboots the host. detached reports that the agent is shutting
 // down; otherwise the outcome explains why the host did not reboot.
-func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progress, code int32) (o Outcome, left bool) {
+func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progress, code int32) (o Outcome, detached bool) {
 	k := e.Key
 	p.Restarts++
 	if p.Restarts > maxRestarts {
 		return failed("exit code %d: not rebooting, because this command has reached the limit of %d reboots", code, maxRestarts), false
 	}
 
-	p.Boot, _ = r.cfg.Boot()
+	p.Boot, _ = r.cfg.Boot() // without a boot ID, the next agent assumes that the host has rebooted
 	err := r.writeSafely(restartName(k), wire.MustMarshal(p))
 	if err != nil {
 		return failed("exit code %d: not rebooting, because the command's progress could not be saved: %v", code, err), false
 	}
 
-	r.cfg.Logger.Warn("rebooting host as requested by command", "command", k.Command, "step", j.steps[len(p.Steps)].Name)
-	o, left = r.rebootWhenPermitted(ctx, k, rebootBy(e, j), code)
-	if left {
+	step := j.steps[len(p.Steps)].Name // the first unfinished one
+	r.cfg.Logger.Warn("rebooting host as requested by command", "command", k.Command, "step", step)
+	o, detached = r.rebootWhenPermitted(ctx, k, rebootBy(e, j), code)
+	if detached {
 		return o, true
 	}
 
@@ -70,7 +74,7 @@ func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progr
 
 // rebootWhenPermitted waits until the host may reboot, and reboots it. until is as in awaitReboot,
 // and the results are those of restart.
-func (r *Runner) rebootWhenPermitted(ctx context.Context, k journal.Key, until int64, code int32) (o Outcome, left bool) {
+func (r *Runner) rebootWhenPermitted(ctx context.Context, k journal.Key, until int64, code int32) (o Outcome, detached bool) {
 	release, err := r.awaitReboot(ctx, k, until)
 	if err != nil {
 		if ctx.Err() != nil {
@@ -90,7 +94,7 @@ func (r *Runner) rebootWhenPermitted(ctx context.Context, k journal.Key, until i
 
 // stoppedDuringReboot returns the results of restart once ctx is done, because the command was
 // canceled or the agent is stopping.
-func stoppedDuringReboot(ctx context.Context, code int32) (o Outcome, left bool) {
+func stoppedDuringReboot(ctx context.Context, code int32) (o Outcome, detached bool) {
 	if errors.Is(context.Cause(ctx), errCancelled) {
 		return StoppedOutcome(ctx, code), false
 	}
@@ -148,9 +152,9 @@ func (r *Runner) writeSafely(name string, b []byte) error {
 	return errors.Join(r.dir.Rename(name+".new", name), private.SyncRoot(r.dir))
 }
 
-// restarted reads the progress saved when a step requested a reboot. It returns false if there
-// is none.
-func (r *Runner) restarted(k journal.Key) (*progress, bool) {
+// loadRebootProgress reads the progress saved when a step requested a reboot. It returns false if
+// there is none.
+func (r *Runner) loadRebootProgress(k journal.Key) (*progress, bool) {
 	b, err := r.dir.ReadFile(restartName(k))
 	if err != nil {
 		return nil, false
@@ -174,49 +178,66 @@ func (r *Runner) resume(ctx context.Context, k journal.Key, p *progress, expires
 		return true, false // already resumed
 	}
 
-	for {
-		now, known := r.cfg.Clock.FleetTime()
-		if known && now.UnixNano() > expires {
-			return false, false
-		}
-		if known {
-			break
-		}
-		if !sleep.For(ctx, retryDelay) {
-			return false, true
-		}
+	now, known := r.awaitFleetTime(ctx)
+	if !known {
+		return false, true
+	}
+	if now.UnixNano() > expires {
+		return false, false
 	}
 	return r.continueAfterRestart(k, p), false
+}
+
+// awaitFleetTime waits until the voters have reported the time. It returns false if ctx is done first.
+func (r *Runner) awaitFleetTime(ctx context.Context) (time.Time, bool) {
+	for {
+		if now, known := r.cfg.Clock.FleetTime(); known {
+			return now, true
+		}
+		if !sleep.For(ctx, retryDelay) {
+			return time.Time{}, false
+		}
+	}
 }
 
 // continueAfterRestart prepares a command to continue after a reboot, and reports whether it
 // can. Unlike r.resume, it does not check the time limit.
 func (r *Runner) continueAfterRestart(k journal.Key, p *progress) bool {
-	if !r.exists(restartName(k)) || p.pending(r.cfg.Boot) {
-		return true
+	if !r.exists(restartName(k)) {
+		return true // already resumed
+	}
+	if p.rebootPending(r.cfg.Boot) {
+		return true // the file is still needed, because the reboot is requested again
 	}
 
 	// From here on it is a normal command: it survives an agent restart, but not a host crash.
-	var err error
-	if name := r.keepName(k); name != "" {
-		err = r.dir.Mkdir(name, 0o700)
-		if err == nil || errors.Is(err, fs.ErrExist) {
-			err = r.dir.WriteFile(filepath.Join(name, "progress"), wire.MustMarshal(p), 0o600)
-		}
-	}
+	saveErr := r.saveForThisBoot(k, p)
 
-	// Remove the file durably, so that the step runs again at most once.
-	err = errors.Join(err, r.dir.Remove(restartName(k)), private.SyncRoot(r.dir))
+	// Remove the file durably, even if saving failed, so that the step runs again at most once.
+	removeErr := r.dir.Remove(restartName(k))
+	err := errors.Join(saveErr, removeErr, private.SyncRoot(r.dir))
 	if err != nil {
 		r.cfg.Logger.Warn("failed to resume command after reboot", "command", k.Command, "err", err)
 	}
 	return err == nil
 }
 
-// pending reports whether only the agent has restarted and the reboot is still to come.
-func (p *progress) pending(boot func() (string, error)) bool {
-	now, err := boot()
-	return err == nil && now != "" && now == p.Boot
+// saveForThisBoot writes p to the command's ordinary progress directory, which is tied to the boot ID.
+func (r *Runner) saveForThisBoot(k journal.Key, p *progress) error {
+	name := r.keepName(k)
+	if name == "" {
+		return nil // commands cannot outlive this agent
+	}
+	if err := r.dir.Mkdir(name, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return r.dir.WriteFile(filepath.Join(name, "progress"), wire.MustMarshal(p), 0o600)
+}
+
+// rebootPending reports whether only the agent has restarted and the reboot is still to come.
+func (p *progress) rebootPending(bootID func() (string, error)) bool {
+	current, err := bootID()
+	return err == nil && current != "" && current == p.Boot
 }
 
 // replay writes the output that a step printed before the reboot.

@@ -216,7 +216,7 @@ type Runner struct {
 	staged          map[journal.Key]int64                   // accepted, waiting for a Release until this time
 	turns           map[journal.Key]*turn                   // commands released since the agent started
 	running         map[journal.Key]context.CancelCauseFunc // commands that a worker has dequeued
-	writing         map[journal.Key]*writing                // live output of running commands
+	writing         map[journal.Key]*liveOutput             // live output of running commands
 	open            int                                     // accepted, without a result
 	fresh           []journal.Key                           // finished, the reporter has not seen them yet
 	unreported      int                                     // finished and not acknowledged
@@ -262,7 +262,7 @@ func New(cfg Config) (*Runner, error) {
 		staged:       map[journal.Key]int64{},
 		turns:        map[journal.Key]*turn{},
 		running:      map[journal.Key]context.CancelCauseFunc{},
-		writing:      map[journal.Key]*writing{},
+		writing:      map[journal.Key]*liveOutput{},
 		dismissed:    make(chan struct{}),
 	}
 	r.loadJournal()

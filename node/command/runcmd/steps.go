@@ -1,0 +1,386 @@
+package runcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/command/journal"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/system/process"
+)
+
+// This file runs the steps of a document, and starts their processes.
+//
+// A process normally runs under a keeper: a separate process that saves its output and exit status
+// in a directory, so that it can outlive the agent. An agent that stops detaches from such processes.
+// The functions here then report detached instead of an outcome. The next agent process runs the
+// same step again, finds the keepers' directories, and reattaches instead of starting new processes.
+
+// sequence is the state that the steps of one run of a document share.
+type sequence struct {
+	entry    *journal.Entry
+	job      *job
+	past     *progress // nil unless the run was resumed
+	dir      *os.Root
+	dirPath  string
+	siblings Siblings
+
+	details      []StepDetail // of the finished steps
+	outcomes     []Outcome
+	inline       int         // bytes of output that may still be embedded in the details
+	beforeReboot *StepDetail // the earlier result of the next step, if it requested a reboot
+}
+
+// restore adds the steps that an earlier agent finished.
+func (seq *sequence) restore(past *progress) {
+	seq.beforeReboot = past.Again
+	seq.details = past.Steps
+	seq.outcomes = past.outcomes()
+	for _, d := range past.Steps {
+		seq.inline -= d.Stdout.embedded() + d.Stderr.embedded()
+	}
+}
+
+// runSteps runs a document's steps in order and returns the results of those that it reached.
+// detached reports that the command is still running and the next agent will resume it.
+func (r *Runner) runSteps(
+	ctx context.Context, e *journal.Entry, j *job, past *progress,
+) (details []StepDetail, outcomes []Outcome, detached bool) {
+	seq := &sequence{entry: e, job: j, past: past, siblings: NewSiblings(j.steps), inline: inlineBudget(len(j.steps))}
+
+	// A failure to set up the run is reported as that of its first step.
+	failSetup := func(err error) ([]StepDetail, []Outcome, bool) {
+		o := failed("%v", err)
+		first := r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})
+		return []StepDetail{first}, []Outcome{o}, false
+	}
+
+	resuming := past != nil
+	if resuming {
+		seq.restore(past)
+	} else {
+		detached, err := r.awaitUnattended(ctx, e)
+		if detached {
+			return nil, nil, true
+		}
+		if err != nil {
+			return failSetup(err)
+		}
+	}
+
+	var err error
+	seq.dir, seq.dirPath, err = r.makeDir(e.Key, j.account, resuming)
+	if err != nil {
+		return failSetup(err)
+	}
+	defer seq.dir.Close() //nolint:errcheck // a directory handle has nothing to flush
+
+	for i := len(seq.details); i < len(j.steps); i++ {
+		detail, o, detached := r.nextStep(ctx, seq, i)
+		if detached {
+			return nil, nil, true
+		}
+		seq.details = append(seq.details, detail)
+		seq.outcomes = append(seq.outcomes, o)
+
+		if o.State == fleet.Interrupted || o.State == fleet.Cancelled {
+			break
+		}
+		if err := r.endStep(e.Key, seq.details, seq.outcomes); err != nil {
+			r.cfg.Logger.Warn("failed to save command progress", "command", e.Command, "err", err)
+		}
+	}
+	return seq.details, seq.outcomes, false
+}
+
+// nextStep runs step i, unless it is skipped or the command was stopped. detached is as in runSteps.
+func (r *Runner) nextStep(ctx context.Context, seq *sequence, i int) (_ StepDetail, _ Outcome, detached bool) {
+	s := &seq.job.steps[i]
+	reached := r.cfg.Now()
+	notRun := func(o Outcome) (StepDetail, Outcome, bool) {
+		return r.detail(s, o, reached, StreamDetail{}, StreamDetail{}), o, false
+	}
+
+	if end := before(seq.job.steps, seq.outcomes, r.cfg.Plugins.status(s.Action), platform()); end != nil {
+		return notRun(*end)
+	}
+	if ctx.Err() != nil {
+		if r.leaves(ctx) {
+			return StepDetail{}, Outcome{}, true
+		}
+		return notRun(StoppedOutcome(ctx, noExitCode))
+	}
+
+	keeperDir, began, err := r.beginStep(seq.entry.Key, i)
+	if err != nil {
+		return notRun(failed("%v", err))
+	}
+	if seq.beforeReboot != nil {
+		began = time.Unix(0, seq.beforeReboot.Started)
+	}
+	return r.performStep(ctx, seq, i, keeperDir, began)
+}
+
+// performStep runs step i after beginStep, and reboots the host if the step requests it.
+func (r *Runner) performStep(
+	ctx context.Context, seq *sequence, i int, keeperDir string, began time.Time,
+) (_ StepDetail, o Outcome, detached bool) {
+	s := &seq.job.steps[i]
+
+	// While the plugin runs, task.Start sets detached if the agent detaches from one of its processes.
+	task := r.newTask(seq, i, keeperDir, &detached)
+
+	var stdout, stderr StreamDetail
+	switch local := seq.job.local; {
+	case seq.beforeReboot != nil && seq.past.rebootPending(r.cfg.Boot):
+		// Only the agent has restarted. Repeat the request for a reboot without running the step.
+		o = after(s, Outcome{State: fleet.Failed, Code: seq.beforeReboot.Code})
+		stdout, stderr = seq.beforeReboot.Stdout, seq.beforeReboot.Stderr
+	case local != nil: // a run that the host started by itself has its own output streams
+		task.Stdout, task.Stderr = local.Stdout, local.Stderr
+		o = after(s, r.callPlugin(ctx, task))
+		if !detached { // a resumed step prints its output again
+			local.StepEnded()
+		}
+	default:
+		o, stdout, stderr = r.runStep(ctx, task, seq.beforeReboot, seq.inline)
+	}
+
+	if o.restart && r.cfg.Restart {
+		soFar := r.detail(s, o, began, stdout, stderr)
+		o, detached = r.restart(ctx, seq.entry, seq.job, seq.progressForReboot(&soFar), o.Code)
+
+		// Unless the agent is now stopping, the host did not reboot, and o has the reason.
+		// A transaction must not stay half done, so its step runs again even without the reboot.
+		_, transactional := r.cfg.Plugins[s.Action].(Transactional)
+		if transactional && !detached && o.State == fleet.Failed {
+			task.NoReboot = o.Reason
+			o, stdout, stderr = r.runStep(ctx, task, &soFar, seq.inline)
+		}
+		o.exits = true // later steps depend on the reboot
+	}
+	if detached {
+		return StepDetail{}, Outcome{}, true
+	}
+
+	seq.beforeReboot = nil
+	seq.inline -= stdout.embedded() + stderr.embedded()
+	return r.detail(s, o, began, stdout, stderr), o, false
+}
+
+// progressForReboot returns the progress to save when the current step requests a reboot. soFar is
+// that step's result up to the request.
+func (seq *sequence) progressForReboot(soFar *StepDetail) *progress {
+	saved := newProgress(seq.details, seq.outcomes)
+	saved.Again = soFar
+	if seq.past != nil {
+		saved.Restarts = seq.past.Restarts
+	}
+	return saved
+}
+
+// newTask returns the Task of step i, without its output streams. keeperDir and detached are as in starter.
+func (r *Runner) newTask(seq *sequence, i int, keeperDir string, detached *bool) *Task {
+	key := seq.entry.Key
+	j := seq.job
+	attended := r.attended(&j.steps[i])
+	if attended {
+		keeperDir = "" // the step ends with the agent, so it needs no keeper
+	}
+
+	r.mu.Lock()
+	operator := r.known[key].operator
+	r.mu.Unlock()
+
+	return &Task{
+		Command:   key.Command,
+		Attempt:   key.Attempt,
+		Ticket:    seq.entry.Ticket,
+		Step:      &j.steps[i],
+		Number:    i,
+		Siblings:  seq.siblings,
+		Resumed:   seq.past != nil && hasEntries(keeperDir),
+		Operator:  operator,
+		Account:   j.account,
+		Env:       j.env,
+		Limits:    r.cfg.Limits,
+		Dir:       seq.dir,
+		DirPath:   seq.dirPath,
+		Carried:   j.carried,
+		Tunnels:   j.parameters[document.Tunnels],
+		Space:     r.cfg.Space,
+		Exclusive: r.exclusive,
+		Dismissed: r.dismissal(),
+		Start:     r.starter(key, j, keeperDir, attended, detached),
+		secret:    r.secret,
+	}
+}
+
+func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, stderr StreamDetail) StepDetail {
+	d := StepDetail{
+		Name:    s.Name,
+		Plugin:  s.Action,
+		State:   o.State,
+		Skipped: o.Skipped,
+		Code:    o.Code,
+		Reason:  cut(o.Reason, maxReason),
+		Stdout:  stdout,
+		Stderr:  stderr,
+	}
+	if !o.Skipped {
+		d.Started = began.UnixNano()
+		d.Ended = r.cfg.Now().UnixNano()
+	}
+	return d
+}
+
+// runStep runs one step with its plugin and captures its output. beforeReboot is the step's
+// earlier result if it requested a reboot, or nil.
+func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail, inline int) (o Outcome, stdout, stderr StreamDetail) {
+	out := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
+	errs := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
+	if beforeReboot != nil {
+		r.replay(out, beforeReboot.Stdout)
+		r.replay(errs, beforeReboot.Stderr)
+	}
+	t.Stdout, t.Stderr = out, errs
+	r.registerOutput(journal.Key{Command: t.Command, Attempt: t.Attempt}, t.Number, out, errs)
+
+	o = r.callPlugin(ctx, t)
+
+	stdout, outNote := out.finish("stdout", inline)
+	stderr, errNote := errs.finish("stderr", inline-len(stdout.Inline))
+	if r.cfg.KeepTails != nil && r.cfg.KeepTails() {
+		// A truncated stream also reports its last bytes. These tails share the rest of the inline
+		// budget, and stderr has priority.
+		room := inline - stdout.embedded() - stderr.embedded()
+		stderr.Tail = errs.unstoredTail(&stderr, room)
+		stdout.Tail = out.unstoredTail(&stdout, room-len(stderr.Tail))
+	}
+
+	o = after(t.Step, o)
+	for _, note := range []string{outNote, errNote} {
+		if note != "" {
+			r.cfg.Logger.Warn("failed to store output", "command", t.Command, "err", note)
+			o.Reason = strings.TrimPrefix(o.Reason+"; "+note, "; ")
+		}
+	}
+	return o, stdout, stderr
+}
+
+// callPlugin calls the step's plugin. A panic fails the step instead of crashing the agent,
+// which is running other commands.
+func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
+	defer func() {
+		if p := recover(); p != nil {
+			r.cfg.Logger.Error("plugin crashed", "command", t.Command, "plugin", t.Step.Action, "err", fmt.Sprint(p),
+				"stack", string(debug.Stack()))
+			o = failed("the plugin %s crashed", t.Step.Action)
+		}
+	}()
+	return r.cfg.Plugins[t.Step.Action].Run(ctx, t)
+}
+
+// keeperDirs assigns directories to the keepers of one step's processes.
+type keeperDirs struct {
+	parent  string
+	unnamed map[string]int // unnamed processes so far, by directory prefix
+}
+
+// next returns the directory for a process. Unless Spec.Kept names it, it is numbered in start
+// order, so that a resumed step finds the same directories again.
+func (d *keeperDirs) next(spec *process.Spec) string {
+	name := spec.Kept
+	if name == "" {
+		prefix := keptPrefix(spec.Env)
+		name = prefix + strconv.Itoa(d.unnamed[prefix])
+		d.unnamed[prefix]++
+	}
+	return filepath.Join(d.parent, name)
+}
+
+// starter returns the function that starts a step's processes. Each process is journaled
+// before it runs and marked, so that leftovers can be found after a crash. Keeper directories
+// are created in keeperDir; if it is empty, processes have no keeper. *detached is set if a process
+// outlives this agent.
+func (r *Runner) starter(k journal.Key, j *job, keeperDir string, attended bool, detached *bool) process.Starter {
+	keepers := &keeperDirs{parent: keeperDir, unnamed: map[string]int{}}
+	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
+		reattached := false // an earlier agent started this process
+		if keeperDir == "" {
+			spec.Kept = ""
+		} else {
+			spec.Kept = keepers.next(&spec)
+			spec.KeptOutput = r.cfg.StreamCap
+			_, err := os.Lstat(spec.Kept)
+			reattached = err == nil
+		}
+
+		env, _, err := document.OpenSecrets(spec.Env, func(name string, version uint32) (string, error) {
+			if reattached { // the process has its environment already
+				return "", nil
+			}
+			return r.secret(ctx, name, version)
+		})
+		if err != nil {
+			return process.Exit{}, err
+		}
+		spec.Env = env
+
+		spec.Mark = fmt.Sprintf("%s/%s/%d", r.cfg.Self, k.Command, k.Attempt)
+		spec.Cgroups = r.cfg.Cgroups
+		spec.SpareDaemons = attended
+		spec.Limits.Tasks = r.cfg.Limits.Tasks
+		spec.Limits.Memory = r.cfg.Limits.Memory
+		spec.Limits.CPU = r.cfg.Limits.CPU
+		if !j.account.Own {
+			spec.User = j.account.Name
+		}
+
+		spec.Spawned = r.spawnHook(k, j, spec.Spawned)
+
+		exit, err := r.cfg.Starter(ctx, spec)
+		if errors.Is(err, process.ErrDetached) {
+			*detached = true
+			_ = os.Remove(keeperDir) // succeeds only if empty, which means that the step never started
+		}
+		recordKeeperTotals(spec.Stdout, exit.Stdout)
+		recordKeeperTotals(spec.Stderr, exit.Stderr)
+		return exit, err
+	}
+}
+
+// spawnHook returns a Spec.Spawned that records a process, and then calls the plugin's own hook,
+// which may be nil.
+func (r *Runner) spawnHook(k journal.Key, j *job, plugin func(process.Identity) error) func(process.Identity) error {
+	return func(id process.Identity) error {
+		err := r.spawned(k, j, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
+		if err != nil {
+			if r.cancelOf(k) != nil {
+				r.stop(k) // cancel now, so that the step is reported as canceled rather than failed
+			}
+			r.fatal(err)
+			return err
+		}
+
+		if plugin == nil {
+			return nil
+		}
+		return plugin(id)
+	}
+}
+
+func (r *Runner) secret(ctx context.Context, name string, version uint32) (string, error) {
+	if r.cfg.Secret == nil {
+		return "", fleet.Errorf(fleet.Unavailable, "secrets are not available on this host")
+	}
+	return r.cfg.Secret(ctx, name, version)
+}
