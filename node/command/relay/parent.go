@@ -1,5 +1,13 @@
 package relay
 
+// A command reaches its hosts through a tree. A parent sends each child an order: the command, and
+// the targets of the child's subtree as a list of items. The child itself is the first item, and
+// each item's Below counts the following items that are under it. Reports about these targets come
+// back on the same stream.
+//
+// If a child fails, the targets that have not reported yet are reassigned: the next of them becomes
+// the child, or the parent contacts each one itself if only a few remain.
+
 import (
 	"context"
 	"fmt"
@@ -13,12 +21,15 @@ import (
 )
 
 const (
-	// direct is the largest number of a failed child's targets that the parent contacts
+	// maxDirect is the largest number of a failed child's targets that the parent contacts
 	// individually. With more, the next target becomes the relay.
-	direct = 16
+	maxDirect = 16
 
 	// maxOpening limits how many children a parent waits on at once to accept an order.
 	maxOpening = 128
+
+	// noState is the state of a target that has not reported, and of a rejected report.
+	noState rpc.DeliverState = 0
 )
 
 // Stream is a parent's connection to one child, implemented by rpc.CarryStream. Send and Recv
@@ -71,7 +82,7 @@ type Failure struct {
 type Parent struct {
 	cfg   ParentConfig
 	order rpc.CarryOrder // with Items cleared
-	slots chan struct{}
+	slots chan struct{}  // semaphore for maxOpening
 
 	mu       sync.Mutex // guards children
 	children map[*child]struct{}
@@ -93,7 +104,7 @@ type child struct {
 	up     chan *rpc.CarryUp   // messages from receiveLoop
 	ended  chan error          // the error that ended receiveLoop; buffered
 
-	// known has the last reported state of each item by target index, or 0 if there is none. Only
+	// known has the last reported state of each item by target index, or noState. Only
 	// the goroutine that monitors the child uses it.
 	known map[uint32]rpc.DeliverState
 
@@ -114,7 +125,7 @@ func newChild(items []rpc.CarryItem, stream Stream) *child {
 		results: map[ticket.ResultID]bool{},
 	}
 	for i := range items {
-		c.known[items[i].Index] = 0
+		c.known[items[i].Index] = noState
 	}
 	return c
 }
@@ -129,55 +140,67 @@ const maxDown = 64
 func (p *Parent) Carry(ctx context.Context, branches [][]rpc.CarryItem) {
 	var wg sync.WaitGroup
 	for _, items := range branches {
-		wg.Go(func() { p.branch(ctx, items) })
+		wg.Go(func() { p.carryBranch(ctx, items) })
 	}
 	wg.Wait()
 }
 
-// branch forwards the order to one subtree, failing over to other children as needed.
-func (p *Parent) branch(ctx context.Context, items []rpc.CarryItem) {
+// carryBranch forwards the order to one subtree, failing over to other children as needed.
+func (p *Parent) carryBranch(ctx context.Context, items []rpc.CarryItem) {
 	for {
-		left, failure := p.child(ctx, items)
-		if failure.Invalid+failure.Duplicates > 0 {
-			failure.Reason = "sent invalid or duplicate reports"
-		}
-		if failure.About != "" && failure.About != failure.Child {
-			failure.Reason += fmt.Sprintf(", most recently for host %s, which may itself be the cause", failure.About)
-		}
-		if ctx.Err() != nil || len(left) == 0 {
-			p.failed(failure)
+		unanswered, failure := p.runChild(ctx, items)
+		failure.explainBadReports()
+		if ctx.Err() != nil || len(unanswered) == 0 {
+			p.reportIfAtFault(failure)
 			return
 		}
 
-		// The failed child is not tried again, even as a plain target.
-		head := left[0]
-		if head.Node == failure.Child {
+		// The failed child is not tried again, even as a plain target. Items keep their order, so it
+		// can only be the first.
+		if head := unanswered[0]; head.Node == failure.Child {
 			p.cfg.Lost(head, failure.Reason)
-			left = left[1:]
+			unanswered = unanswered[1:]
 		}
-		failure.Reassigned = len(left)
-		p.failed(failure)
-		if len(left) == 0 {
+		failure.Reassigned = len(unanswered)
+		p.reportIfAtFault(failure)
+		if len(unanswered) == 0 {
 			return
 		}
 
-		if len(left) <= direct {
-			var alone [][]rpc.CarryItem
-			for _, item := range left {
-				item.Below = 0
-				alone = append(alone, []rpc.CarryItem{item})
-			}
-			p.Carry(ctx, alone)
+		if len(unanswered) <= maxDirect {
+			p.Carry(ctx, separateBranches(unanswered))
 			return
 		}
-		items = Flat(left)
+		items = Flat(unanswered)
 	}
 }
 
-func (p *Parent) failed(f Failure) {
-	if p.cfg.Failed != nil && !f.Busy && f.Reassigned+f.Invalid+f.Duplicates > 0 {
+// explainBadReports makes the child's invalid or duplicate reports, if any, the failure's reason.
+func (f *Failure) explainBadReports() {
+	if f.Invalid+f.Duplicates > 0 {
+		f.Reason = "sent invalid or duplicate reports"
+	}
+	if f.About != "" && f.About != f.Child {
+		f.Reason += fmt.Sprintf(", most recently for host %s, which may itself be the cause", f.About)
+	}
+}
+
+// reportIfAtFault calls ParentConfig.Failed if the child did harm as a relay. Every stream ends
+// with a Failure value, including those that delivered everything.
+func (p *Parent) reportIfAtFault(f Failure) {
+	didHarm := f.Reassigned+f.Invalid+f.Duplicates > 0
+	if p.cfg.Failed != nil && didHarm && !f.Busy {
 		p.cfg.Failed(f)
 	}
+}
+
+// separateBranches makes each item a subtree of its own.
+func separateBranches(items []rpc.CarryItem) (branches [][]rpc.CarryItem) {
+	for _, item := range items {
+		item.Below = 0
+		branches = append(branches, []rpc.CarryItem{item})
+	}
+	return branches
 }
 
 // Flat returns items as a subtree in which all others are direct children of the first.
@@ -190,9 +213,9 @@ func Flat(items []rpc.CarryItem) []rpc.CarryItem {
 	return flat
 }
 
-// child sends a subtree to its first item and monitors the stream until it ends. It returns
+// runChild sends a subtree to its first item and monitors the stream until it ends. It returns
 // the items that never responded, and the failure.
-func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.CarryItem, failure Failure) {
+func (p *Parent) runChild(ctx context.Context, items []rpc.CarryItem) (unanswered []rpc.CarryItem, failure Failure) {
 	failure = Failure{Child: items[0].Node}
 
 	// The slot is held only until the child accepts the order.
@@ -210,6 +233,7 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 	defer wg.Wait()
 	defer cancel()
 
+	// The hosts of a large command slow each other down, so their deadlines are longer.
 	w := &watch{accept: p.cfg.Pace.Accept(), opened: time.Now(), missing: len(items)}
 	if p.cfg.Targets > Crowd {
 		w.accept += crowdSlack
@@ -391,19 +415,19 @@ func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failu
 
 	for _, s := range news { // register first, because the acknowledgement may arrive immediately
 		if len(s.Result) > 0 {
-			c.expect(ticket.ResultIDOf(s.Result))
+			c.expectAck(ticket.ResultIDOf(s.Result))
 		}
 	}
 	p.cfg.OnReports(c.node, news)
 
 	for _, s := range news {
 		switch {
-		case s.State == 0: // rejected by OnReports
+		case s.State == noState: // rejected by OnReports
 			failure.Invalid++
 			i := slices.IndexFunc(c.items, func(item rpc.CarryItem) bool { return item.Index == s.Index })
 			failure.About = c.items[i].Node
 			continue
-		case c.known[s.Index] == 0:
+		case c.known[s.Index] == noState:
 			fresh++
 		}
 		c.known[s.Index] = s.State
@@ -421,7 +445,7 @@ const (
 
 func rank(s rpc.DeliverState) int {
 	switch s {
-	case 0:
+	case noState:
 		return rankNothing
 	case rpc.DeliverStaged:
 		return rankStaged
@@ -433,18 +457,19 @@ func rank(s rpc.DeliverState) int {
 
 // maxInvalid is how many invalid reports per target a child may send before it is dropped,
 // since each costs a signature check. An honest relay that forwards its targets' invalid
-// reports stays within the limit.
+// reports stays within the limit, because it forwards at most one report per target and rank.
 const maxInvalid = rankLast
 
-func (c *child) expect(id ticket.ResultID) {
+// expectAck records that the acknowledgement of a result must be forwarded to this child.
+func (c *child) expectAck(id ticket.ResultID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.results[id] = true
 }
 
-// wants reports whether a message is for this child or a target below it. An acknowledgement
+// claim reports whether a message is for this child or a target below it. An acknowledgement
 // matches the results that came from the child, and removes them from the pending set.
-func (c *child) wants(w *voterMessage) bool {
+func (c *child) claim(w *voterMessage) bool {
 	if w.ack == nil {
 		return slices.ContainsFunc(c.items, func(item rpc.CarryItem) bool { return w.covers(item.Index) })
 	}
@@ -485,7 +510,7 @@ func (p *Parent) forward(w *voterMessage) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range p.children {
-		if !c.wants(w) {
+		if !c.claim(w) {
 			continue
 		}
 		select {
