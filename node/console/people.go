@@ -31,8 +31,9 @@ var peopleRoutes = slices.Concat(
 	previewed("people.revoke", revokeLease),
 )
 
-// readsPeople predicts the denial, so that an open page adds nothing to the audit trail.
-func (c *caller) readsPeople(ctx context.Context) error {
+// checkCanReadPeople checks the caller's permission locally. The voters record every request that
+// they deny, so a page that is merely open would otherwise fill the audit trail.
+func (c *caller) checkCanReadPeople(ctx context.Context) error {
 	return c.predict(ctx, policy.Request{Operation: policy.ReadFleet})
 }
 
@@ -82,18 +83,22 @@ type leasePage struct {
 
 func listLeases(ctx context.Context, c *caller, req leaseSearch) (p leasePage, _ error) {
 	all, err := access.Leases(ctx, c.api, fleet.DescribeLeasesRequest{Ended: req.Ended})
+	if err != nil {
+		return p, err
+	}
+
 	found := slices.DeleteFunc(all, func(l fleet.LeaseView) bool {
 		texts := append([]string{string(l.Name), string(l.Parent)}, l.Roles...)
 		return !req.matches(texts...)
 	})
 	p.Leases, p.Paging = pageOf(found, req.Page, pageSize)
-	return p, err
+	return p, nil
 }
 
 type roleRow struct {
 	access.Role
-	Holders []string
-	Held    int
+	Holders []string // at most pageSize
+	Held    int      // total number of holders
 }
 
 func listRoles(ctx context.Context, c *caller, _ none) ([]roleRow, error) {
@@ -102,9 +107,15 @@ func listRoles(ctx context.Context, c *caller, _ none) ([]roleRow, error) {
 		return nil, err
 	}
 	holders, err := access.RoleHolders(ctx, c.api)
-	return operator.Map(all, func(r *access.Role) roleRow {
-		return roleRow{*r, first(holders[r.Name], pageSize), len(holders[r.Name])}
-	}), err
+	if err != nil {
+		return nil, err
+	}
+
+	rows := operator.Map(all, func(r *access.Role) roleRow {
+		names := holders[r.Name]
+		return roleRow{Role: *r, Holders: first(names, pageSize), Held: len(names)}
+	})
+	return rows, nil
 }
 
 type providerRow struct {
@@ -115,13 +126,18 @@ type providerRow struct {
 }
 
 func listIdentityProviders(ctx context.Context, c *caller, _ none) ([]providerRow, error) {
-	if err := c.readsPeople(ctx); err != nil {
+	if err := c.checkCanReadPeople(ctx); err != nil {
 		return nil, err
 	}
 	all, err := providers.List(ctx, c.api)
-	return operator.Map(all, func(v providers.View) providerRow {
+	if err != nil {
+		return nil, err
+	}
+
+	rows := operator.Map(all, func(v providers.View) providerRow {
 		return providerRow{v.Name, v.Description, v.Groups, v.ActiveLogins, v.Warnings()}
-	}), err
+	})
+	return rows, nil
 }
 
 type hostAccessList struct {
@@ -130,11 +146,16 @@ type hostAccessList struct {
 }
 
 func listHostAccess(ctx context.Context, c *caller, req hostRef) (hostAccessList, error) {
-	if err := c.readsPeople(ctx); err != nil {
+	if err := c.checkCanReadPeople(ctx); err != nil {
 		return hostAccessList{}, err
 	}
-	all, err := access.Who(ctx, c.api, []string{string(req.ID)}, "")
-	return hostAccessList{first(all, maxDefinitions), len(all)}, err
+
+	const anyAccount = ""
+	all, err := access.Who(ctx, c.api, []string{string(req.ID)}, anyAccount)
+	if err != nil {
+		return hostAccessList{}, err
+	}
+	return hostAccessList{Access: first(all, maxDefinitions), Total: len(all)}, nil
 }
 
 type operatorRoles struct {
@@ -170,7 +191,8 @@ func addOperator(ctx context.Context, c *caller, req newOperator) (none, error) 
 		put.PublicKey = key[:]
 	}
 
-	_, err = access.AsOperator(c.api).Add(ctx, put, "")
+	const noCredentialFile = ""
+	_, err = access.AsOperator(c.api).Add(ctx, put, noCredentialFile)
 	return none{}, err
 }
 
@@ -179,15 +201,21 @@ func setOperatorRoles(ctx context.Context, c *caller, req operatorRoles) (outcom
 	if err != nil {
 		return outcome{}, err
 	}
-	_, _, err = access.Update(ctx, c.api, put, false)
+
+	const clearExpiry = false
+	_, _, err = access.Update(ctx, c.api, put, clearExpiry)
 	return outcome{}, err
 }
 
-// previewRemoval also lists paused work, which a rehearsal does not.
-func previewRemoval(ctx context.Context, c *caller, req definitionName) (o outcome, _ error) {
+// previewRemoval warns about the work that would be affected if an operator were removed.
+func previewRemoval(ctx context.Context, c *caller, req definitionName) (outcome, error) {
 	name := fleet.OperatorName(req.Name)
+
+	// A rehearsal is a dry run, which shows whether the voters would accept the removal. Its list of
+	// side effects omits paused work, so it is discarded, and a full list is built below.
+	var dryRun outcome
 	_, err := standing.Rehearse(ctx, c.api, func(ctx context.Context) (err error) {
-		o, err = removeOperator(ctx, c, req)
+		dryRun, err = removeOperator(ctx, c, req)
 		return err
 	})
 	if err != nil {
@@ -200,15 +228,24 @@ func previewRemoval(ctx context.Context, c *caller, req definitionName) (o outco
 	}
 	direct := operator.Map(dependents, func(d access.Dependent) fleet.Dependent { return d.Dependent })
 	indirect, err := standing.IndirectEffects(ctx, c.api, []fleet.OperatorName{name}, direct)
+	if err != nil {
+		return outcome{}, err
+	}
 
-	warnings := slices.Concat(operator.Map(dependents, access.Dependent.Warning), standing.SideEffects(indirect), o.Warnings)
-	return outcome{Warnings: warnings}, err
+	warnings := slices.Concat(
+		operator.Map(dependents, access.Dependent.Warning),
+		standing.SideEffects(indirect),
+		dryRun.Warnings,
+	)
+	return outcome{Warnings: warnings}, nil
 }
 
 func removeOperator(ctx context.Context, c *caller, req definitionName) (o outcome, _ error) {
-	err := access.Remove(ctx, c.api, []fleet.OperatorName{fleet.OperatorName(req.Name)}, o.note, func(name fleet.OperatorName) {
-		o.Warnings = access.OpenCommands(ctx, c.api, name)
-	})
+	names := []fleet.OperatorName{fleet.OperatorName(req.Name)}
+	warnOfOpenCommands := func(removed fleet.OperatorName) {
+		o.Warnings = access.OpenCommands(ctx, c.api, removed)
+	}
+	err := access.Remove(ctx, c.api, names, o.note, warnOfOpenCommands)
 	return o, err
 }
 

@@ -1,5 +1,10 @@
 package console
 
+// The form that runs a command. The page first requests a preview, which validates the fields and
+// binds the command: it fixes the document and the hosts. The preview returns a fingerprint of the
+// bound command. Sending binds the form again, and proceeds only if the fingerprint is the same,
+// so that exactly what the operator reviewed is run.
+
 import (
 	"cmp"
 	"context"
@@ -32,8 +37,11 @@ type runDocuments struct {
 
 func runListDocuments(ctx context.Context, c *caller, _ none) (runDocuments, error) {
 	stored, builtIn, err := run.Documents(ctx, c.api)
+	if err != nil {
+		return runDocuments{}, err
+	}
 	shown := min(len(stored), runMaxDocuments)
-	return runDocuments{Stored: stored[:shown], BuiltIn: builtIn, Omitted: len(stored) - shown}, err
+	return runDocuments{Stored: stored[:shown], BuiltIn: builtIn, Omitted: len(stored) - shown}, nil
 }
 
 type runDocument struct {
@@ -89,8 +97,8 @@ type runForm struct {
 	Parameters                                     []string // KEY=VALUE
 	User, Timeout, Concurrency, MaxErrors, Comment string
 
-	Again  fleet.CommandID
-	Failed bool
+	Again  fleet.CommandID // the command to rerun
+	Failed bool            // as its flag --failed
 
 	Fingerprint string // from the preview; required to send
 }
@@ -108,8 +116,8 @@ type runPlan struct {
 	command *run.Command // bound to its document and hosts; nil if the form cannot be sent
 }
 
-// check records err, if any, as the validation error of a field.
-func (p *runPlan) check(field string, err error) {
+// setFieldError records err, if any, as the validation error of a field.
+func (p *runPlan) setFieldError(field string, err error) {
 	if err != nil {
 		p.Fields[field] = problemOf(err)
 	}
@@ -119,10 +127,10 @@ func (p *runPlan) check(field string, err error) {
 func (p *runPlan) build(ctx context.Context, c *caller, f runForm) (*run.Command, error) {
 	options := run.Options{User: f.User, Comment: f.Comment, Concurrency: f.Concurrency, MaxErrors: f.MaxErrors}
 	if f.Concurrency != "" {
-		p.check("Concurrency", run.CheckConcurrency(f.Concurrency))
+		p.setFieldError("Concurrency", run.CheckConcurrency(f.Concurrency))
 	}
 	if f.MaxErrors != "" {
-		p.check("MaxErrors", run.CheckMaxErrors(f.MaxErrors))
+		p.setFieldError("MaxErrors", run.CheckMaxErrors(f.MaxErrors))
 	}
 
 	if f.Document == "" {
@@ -133,7 +141,7 @@ func (p *runPlan) build(ctx context.Context, c *caller, f runForm) (*run.Command
 
 func (p *runPlan) buildScript(f runForm, options run.Options) (*run.Command, error) {
 	timeout, err := run.ParseTimeout(f.Timeout)
-	p.check("Timeout", err)
+	p.setFieldError("Timeout", err)
 
 	text, err := run.ScriptText([]byte(f.Script), "the script")
 	switch {
@@ -142,7 +150,7 @@ func (p *runPlan) buildScript(f runForm, options run.Options) (*run.Command, err
 	case err == nil && strings.TrimSpace(text) == "":
 		err = operator.Usagef("a script is required")
 	}
-	p.check("Script", err)
+	p.setFieldError("Script", err)
 	return run.Shell(run.Script{Text: text, Timeout: timeout}, options)
 }
 
@@ -160,7 +168,7 @@ func (p *runPlan) buildDocument(ctx context.Context, c *caller, f runForm, optio
 	}
 
 	for name, parameter := range d.Parameters {
-		p.check("Parameters."+name, parameter.Check(parameters[name]))
+		p.setFieldError("Parameters."+name, parameter.Check(parameters[name]))
 	}
 	return run.Document(f.Document, parameters, options), nil
 }
@@ -181,10 +189,17 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, purpose runPur
 		return nil, nil, err
 	}
 
-	// An incomplete form still gets a preview of its hosts, based on a partial permission check.
+	// A form with invalid fields still gets a preview of its hosts. Its exact permission is not known
+	// yet, so it uses a partial request, which ignores a role's limits on the fields left empty.
 	complete := len(p.Fields) == 0
-	name, _ := fleet.CutSelector(cmp.Or(f.Document, command.Permission().Document))
-	need := policy.Request{Operation: policy.SendCommand, Account: policy.Account(f.User), Document: name, Partial: true}
+	reference := cmp.Or(f.Document, command.Permission().Document)
+	documentName, _ := fleet.CutSelector(reference) // "deploy:3" becomes "deploy"
+	need := policy.Request{
+		Operation: policy.SendCommand,
+		Account:   policy.Account(f.User),
+		Document:  documentName,
+		Partial:   true,
+	}
 	if complete {
 		notes, err = command.BindDocument(ctx, c.api)
 		if err != nil {
@@ -213,7 +228,10 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, purpose runPur
 
 	p.command = command
 	bindNotes, err := command.Bind(ctx, c.api, hosts)
-	return hosts.Nodes, append(notes, bindNotes...), err
+	if err != nil {
+		return nil, nil, err
+	}
+	return hosts.Nodes, append(notes, bindNotes...), nil
 }
 
 // predict checks the caller's permissions locally, so that previewing a form does not add a
@@ -226,6 +244,8 @@ func (p *runPlan) predict(ctx context.Context, c *caller, s *selection, need pol
 	if access == nil { // no role limits the caller
 		return nil
 	}
+
+	// First check the request regardless of hosts, then on the selected ones, if there are any yet.
 	if err := access.Check(need, nil); err != nil {
 		p.Accounts = access.Accounts(need, nil)
 		return err
@@ -234,7 +254,7 @@ func (p *runPlan) predict(ctx context.Context, c *caller, s *selection, need pol
 	if s == nil {
 		return nil
 	}
-	readable, err := c.resolve(ctx, *s, policy.Request{})
+	readable, err := c.resolve(ctx, *s, policy.Request{}) // not yet narrowed to the hosts that allow need
 	if err != nil {
 		return err
 	}

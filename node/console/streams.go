@@ -2,6 +2,14 @@ package console
 
 // A stream is carried by a WebSocket, because browsers allow only six HTTP/1.1 connections per
 // origin. Behind a proxy that does not pass WebSockets, the page polls instead.
+//
+// A stream survives the loss of its connection, because its state is in a socket (socket.go):
+//
+//   - Each side numbers the frames that it sends from 0, and keeps them until the other side
+//     confirms them. A confirmation is the count of all frames received so far.
+//   - Every connection starts with a hello from the page. It names the stream, and gives the number
+//     of the page's next frame (First) and the count that the page has received (Received).
+//   - The console then sends everything from Received on, and drops frames that it already has.
 
 import (
 	"context"
@@ -30,24 +38,25 @@ const (
 
 // A hello starts or resumes a stream. It is the first message of a WebSocket, and the body of a poll.
 type hello struct {
-	batch
+	batch                   // the page's position in the stream, and in a poll its frames
 	ID      string          // chosen by the page
 	Request json.RawMessage // present until the console has answered
-	acting
+	acting                  // the user's time zone and lease
 
 	// Only in a poll:
-	Route       string
-	Wait, Close bool
+	Route string // a WebSocket has this in its URL
+	Wait  bool   // delay the response until there are frames for the page
+	Close bool   // end the stream
 }
 
 var errStreamLost = fleet.Errorf(fleet.Unavailable, "the connection to the console was interrupted for too long")
 
-// findStream returns the socket of a stream, which it starts if necessary.
-func (s *Server) findStream(ctx context.Context, in *session, route Route, h hello) (*socket, error) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
+// findOrStartStream returns the socket of a stream, which it starts if necessary.
+func (s *Server) findOrStartStream(ctx context.Context, login *session, route Route, h hello) (*socket, error) {
+	login.mu.Lock()
+	defer login.mu.Unlock()
 
-	if sock := in.sockets[h.ID]; sock != nil {
+	if sock := login.sockets[h.ID]; sock != nil {
 		sock.touch()
 		sock.confirm(h.Received)
 		return sock, nil
@@ -57,44 +66,45 @@ func (s *Server) findStream(ctx context.Context, in *session, route Route, h hel
 	}
 
 	// A shared console limits streams, because each one holds buffers and a client.
-	if in.person != nil && !s.shared.openStreams.Acquire(in.person.name) {
+	if login.person != nil && !s.shared.openStreams.Acquire(login.person.name) {
 		return nil, fleet.Errorf(fleet.Throttled, "you or the console have too many terminals and live views").
 			WithHint("close some tabs or terminals")
 	}
 
 	// The stream outlives this request, so that the page can resume it on another connection.
 	sock := newSocket(context.WithoutCancel(ctx))
-	in.sockets[h.ID] = sock
+	login.sockets[h.ID] = sock
 	s.streams.Go(func() {
-		s.runStream(in, route, h, sock)
-		if in.person != nil {
-			s.shared.openStreams.Release(in.person.name)
+		s.runStream(login, route, h, sock)
+		if login.person != nil {
+			s.shared.openStreams.Release(login.person.name)
 		}
-		in.mu.Lock()
-		defer in.mu.Unlock()
-		delete(in.sockets, h.ID)
+		login.mu.Lock()
+		defer login.mu.Unlock()
+		delete(login.sockets, h.ID)
 	})
 	return sock, nil
 }
 
-// runStream returns when the socket is closed.
-func (s *Server) runStream(in *session, route Route, h hello, sock *socket) {
+// runStream runs the route's handler and queues the last frame, which has the handler's error. It
+// returns when the socket is closed, normally because the page has confirmed that frame.
+func (s *Server) runStream(login *session, route Route, h hello, sock *socket) {
 	ctx, cancel := context.WithCancel(sock.ctx)
 	defer cancel()
 
 	// The socket outlives the session briefly, so that the page learns why it ended.
-	stop := context.AfterFunc(in.ctx, func() {
+	stop := context.AfterFunc(login.ctx, func() {
 		cancel()
 		time.AfterFunc(time.Second, sock.close)
 	})
 	defer stop()
 
-	ctx, u, err := h.resolve(ctx, s.userOf(in), route)
+	ctx, u, err := h.resolve(ctx, s.userOf(login), route)
 	if err == nil {
 		err = u.serveStream(ctx, route, h.Request, sock)
 	}
-	if err != nil && s.hasEnded(ctx, in, err) {
-		err = s.logins.whyEnded(in.key)
+	if err != nil && s.hasEnded(ctx, login, err) {
+		err = s.logins.whyEnded(login.key)
 	}
 
 	sock.finish(err)
@@ -105,8 +115,10 @@ func acceptSocket(w http.ResponseWriter, r *http.Request) (*websocket.Conn, erro
 	return websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{subprotocol}})
 }
 
+// serveSocket returns the handler for a route's WebSockets. It reads the hello, and then carries the
+// stream's frames until the connection ends or a newer one replaces it.
 func (s *Server) serveSocket(route Route) func(http.ResponseWriter, *http.Request, *session) {
-	return func(w http.ResponseWriter, r *http.Request, in *session) {
+	return func(w http.ResponseWriter, r *http.Request, login *session) {
 		s.streams.Add(1)
 		defer s.streams.Done()
 
@@ -117,25 +129,27 @@ func (s *Server) serveSocket(route Route) func(http.ResponseWriter, *http.Reques
 		defer conn.CloseNow() //nolint:errcheck // the connection is over
 
 		conn.SetReadLimit(maxRequest)
-		greeting, cancel := context.WithTimeout(r.Context(), readTimeout)
+		helloCtx, cancel := context.WithTimeout(r.Context(), readTimeout)
 		defer cancel()
-		_, body, err := conn.Read(greeting)
+		_, body, err := conn.Read(helloCtx)
 		if err != nil {
 			return
 		}
 
 		h, err := decode[hello](body)
 		if err != nil {
-			refuseStream(greeting, conn, err)
+			refuseStream(helloCtx, conn, err)
 			return
 		}
-		sock, err := s.findStream(r.Context(), in, route, h)
+		sock, err := s.findOrStartStream(r.Context(), login, route, h)
 		if err != nil {
-			refuseStream(greeting, conn, err)
+			refuseStream(helloCtx, conn, err)
 			return
 		}
 
 		conn.SetReadLimit(terminalMessageSize) // terminals queue input messages, so keep each one small
+
+		// Whichever direction ends first calls detach, which cancels ctx and so stops the other.
 		ctx, detach := sock.attach()
 		defer detach()
 		s.streams.Go(func() {
@@ -224,11 +238,11 @@ func writeFrames(ctx context.Context, conn *websocket.Conn, sock *socket, next i
 
 // poll exchanges the frames of a stream in an ordinary request.
 func (s *Server) poll(routes map[string]Route) func(http.ResponseWriter, *http.Request, *session) {
-	return func(w http.ResponseWriter, r *http.Request, in *session) {
+	return func(w http.ResponseWriter, r *http.Request, login *session) {
 		s.streams.Add(1)
 		defer s.streams.Done()
 
-		b, err := s.exchangeFrames(w, r, in, routes)
+		b, err := s.exchangeFrames(w, r, login, routes)
 		if err != nil {
 			writeProblem(w, err)
 			return
@@ -238,7 +252,7 @@ func (s *Server) poll(routes map[string]Route) func(http.ResponseWriter, *http.R
 }
 
 // exchangeFrames delivers the frames of a poll, and returns those that the page has not received.
-func (s *Server) exchangeFrames(w http.ResponseWriter, r *http.Request, in *session, routes map[string]Route) (b batch, _ error) {
+func (s *Server) exchangeFrames(w http.ResponseWriter, r *http.Request, login *session, routes map[string]Route) (b batch, _ error) {
 	body, err := readBody(w, r, maxRequest)
 	if err != nil {
 		return b, err
@@ -247,7 +261,7 @@ func (s *Server) exchangeFrames(w http.ResponseWriter, r *http.Request, in *sess
 	if err != nil {
 		return b, err
 	}
-	sock, err := s.findStream(r.Context(), in, routes[h.Route], h)
+	sock, err := s.findOrStartStream(r.Context(), login, routes[h.Route], h)
 	if err != nil {
 		return b, err
 	}
