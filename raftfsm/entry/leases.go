@@ -100,7 +100,7 @@ func (r *RevokeLeaseV1) Key() fleet.PublicKey { return keyOf(r.PublicKey) }
 func checkPermissions(may, roles []string) error {
 	switch {
 	case len(roles) == 0:
-		return checkMay(may, true)
+		return checkMay(may, withSessionUsers)
 	case len(may) > 0:
 		return invalidf(validation, "May and Roles are mutually exclusive")
 	case len(roles) > policy.MaxHeld:

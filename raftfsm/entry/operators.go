@@ -84,7 +84,7 @@ func (r *CreateOperatorV1) check() error {
 	if err := checkHolder(r.Name, r.PublicKey); err != nil {
 		return err
 	}
-	return checkMay(r.May, false)
+	return checkMay(r.May, withoutSessionUsers)
 }
 
 // Key returns the operator's key. It is zero unless the request was parsed.
@@ -111,19 +111,25 @@ func keyOf(text string) fleet.PublicKey {
 	return key
 }
 
-// checkMay validates a list of operation names. If users is set, as for PutOperator and later
-// kinds, StartSession:USER is also allowed.
-func checkMay(may []string, users bool) error {
+// Arguments of checkMay. Only PutOperator and later entry kinds accept StartSession:USER.
+const (
+	withSessionUsers    = true
+	withoutSessionUsers = false
+)
+
+// checkMay validates a list of operation names.
+func checkMay(may []string, allowSessionUsers bool) error {
 	if len(may) == 0 || len(may) > MaxMay {
 		return invalidf(validation, "May lists %d operations: expected 1 to %d", len(may), MaxMay)
 	}
 
 	seen := map[string]bool{}
 	for _, permission := range may {
-		user, ofUser := strings.CutPrefix(permission, StartSession+":")
+		if allowSessionUsers && namesSessionUser(permission) {
+			continue
+		}
+
 		switch {
-		case users && ofUser && user != "" && CheckRunAs(user) == nil:
-			// A valid StartSession:USER.
 		case permission == AllOperations && len(may) > 1:
 			return invalidf(validation, "May cannot combine * with other operations: * includes all of them")
 		case permission != AllOperations && !operationPattern().MatchString(permission):
@@ -134,6 +140,12 @@ func checkMay(may []string, users bool) error {
 		seen[permission] = true
 	}
 	return nil
+}
+
+// namesSessionUser reports whether permission is StartSession:USER with a valid user name.
+func namesSessionUser(permission string) bool {
+	user, found := strings.CutPrefix(permission, StartSession+":")
+	return found && user != "" && CheckRunAs(user) == nil
 }
 
 // PutOperatorV1 is the signed request to set an operator's permissions.

@@ -15,6 +15,16 @@ import (
 // Restore fails. The next start would restore it into an empty state, without the
 // comparisons that rejected it. So a received snapshot is staged outside the store,
 // and stored only after Restore has accepted it and before Raft acknowledges it.
+//
+// Raft makes these calls for a received snapshot:
+//
+//  1. staging.Create returns a stagedSink, which writes to a temporary file.
+//  2. stagedSink.Close leaves the sink in staging.received.
+//  3. staging.Open moves it to staging.restoring, and opens the file.
+//  4. staging.Restore restores the state, and on success copies the file into the store.
+//
+// A snapshot of this host's own state needs no staging, but Create cannot tell the two apart. Raft
+// calls Persist only for such a snapshot, so ownSnapshot.Persist redirects the sink to the store.
 
 // receivedID is the ID and file name of the staged snapshot. Raft receives one at a
 // time, and removeUnfinished deletes the file after a crash.
@@ -27,11 +37,13 @@ type staging struct {
 
 	startErr error // why stored snapshots were rejected at startup; Raft only logs it
 
-	started  atomic.Bool              // Raft has restored a stored snapshot, if there is one
-	restored uint64                   // index of the snapshot restored at startup
-	applied  atomic.Pointer[position] // the last applied entry
-	replayed chan struct{}            // closed after replay
-	ahead    uint64                   // index of the last replayed entry; set until Raft catches up to it
+	started  atomic.Bool // Raft has restored a stored snapshot, if there is one
+	restored uint64      // index of the snapshot restored at startup
+
+	// At startup, this host reapplies its log before Raft does; see replay.go.
+	applied         atomic.Pointer[position] // the last applied entry
+	replayed        chan struct{}            // closed after the replay
+	replayedThrough uint64                   // index of the last replayed entry, or 0 once Raft has caught up with it
 
 	// These need no lock, because Raft's main loop waits for the state machine's goroutine.
 	received  *stagedSink // a fully received snapshot that Raft has not opened yet
@@ -74,9 +86,11 @@ func (s *staging) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return &sink.meta, r, nil
 }
 
+// Snapshot captures this host's own state. It fails while the replayed state is ahead of Raft, which
+// would store the snapshot under too low an index.
 func (s *staging) Snapshot() (raft.FSMSnapshot, error) {
 	<-s.replayed
-	if s.ahead != 0 {
+	if s.replayedThrough != 0 {
 		return nil, errReplayed
 	}
 	snapshot, err := s.fsm.Snapshot()
@@ -99,7 +113,7 @@ func (s *staging) Restore(from io.ReadCloser) error {
 		return errors.Join(err, sink.discard())
 	}
 
-	s.ahead = 0 // the snapshot has replaced the replayed state
+	s.replayedThrough = 0 // the snapshot has replaced the replayed state
 	storeErr := sink.store()
 	return errors.Join(storeErr, sink.discard())
 }
@@ -107,9 +121,10 @@ func (s *staging) Restore(from io.ReadCloser) error {
 // ownSnapshot is a snapshot of this host's state. It goes straight to the store.
 type ownSnapshot struct{ raft.FSMSnapshot }
 
+// Persist bypasses the staging sink. Raft still closes or cancels that sink, which forwards the call.
 func (o ownSnapshot) Persist(to raft.SnapshotSink) (err error) {
 	sink := to.(*stagedSink) //nolint:errcheck // from staging.Create
-	sink.own, err = sink.create()
+	sink.own, err = sink.createInStore()
 	if err != nil {
 		return err
 	}
@@ -134,9 +149,11 @@ func (s *stagedSink) ID() string {
 	return receivedID
 }
 
+// Write appends to the staged snapshot. The file is created by the first write, so that this host's
+// own snapshots never touch it.
 func (s *stagedSink) Write(b []byte) (n int, err error) {
 	s.meta.Size += int64(len(b))
-	if s.staging.dir == "" {
+	if inMemory := s.staging.dir == ""; inMemory {
 		return s.memory.Write(b)
 	}
 
@@ -154,6 +171,7 @@ func (s *stagedSink) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
+// Close completes the snapshot. A received one then waits for staging.Open.
 func (s *stagedSink) Close() error {
 	if s.own != nil {
 		return s.own.Close()
@@ -176,6 +194,7 @@ func (s *stagedSink) Cancel() error {
 	return nil
 }
 
+// open returns a reader of the staged data.
 func (s *stagedSink) open() (r io.ReadCloser, err error) {
 	if s.file == nil {
 		return io.NopCloser(bytes.NewReader(s.memory.Bytes())), nil
@@ -187,6 +206,7 @@ func (s *stagedSink) open() (r io.ReadCloser, err error) {
 	return r, err
 }
 
+// discard deletes the staged file, if there is one.
 func (s *stagedSink) discard() error {
 	if s.file == nil {
 		return nil
@@ -194,7 +214,8 @@ func (s *stagedSink) discard() error {
 	return s.staging.guard.do("remove received snapshot", func() error { return os.Remove(s.file.Name()) })
 }
 
-func (s *stagedSink) create() (raft.SnapshotSink, error) {
+// createInStore starts a snapshot with the same metadata in the real store.
+func (s *stagedSink) createInStore() (raft.SnapshotSink, error) {
 	m := s.meta
 	return s.staging.snapshotStore.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, s.transport)
 }
@@ -208,7 +229,7 @@ func (s *stagedSink) store() error {
 	}
 	defer from.Close() //nolint:errcheck // nothing is written
 
-	to, err := s.create()
+	to, err := s.createInStore()
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,9 @@ import (
 // snapshot until a leader contacts it. A compromised leader could use that window to replace
 // entries that the voter had already applied. The disk probe therefore records the last
 // applied entry, and the voter replays its log up to it before accepting Raft RPCs.
+//
+// Raft does not know about the replay. Once a leader confirms those entries, Raft applies them again,
+// and Apply must skip them. Until then, staging.replayedThrough holds the index of the last one.
 
 // position identifies a log entry, and with it all entries before it.
 type position struct{ index, term uint64 }
@@ -29,6 +32,7 @@ func recordedPosition(dir string) (p position) {
 		return position{}
 	}
 
+	// The file has the time of the probe on one line, and "INDEX TERM" on the next.
 	var written int64
 	if _, err := fmt.Sscanf(string(text), "%d\n%d %d", &written, &p.index, &p.term); err != nil {
 		return position{}
@@ -41,37 +45,42 @@ func recordedPosition(dir string) (p position) {
 func (s *staging) replay(logs raft.LogStore, first uint64) {
 	defer close(s.replayed)
 
-	to := s.applied.Load()
-	if to.index < first {
-		return
+	target := s.applied.Load()
+	if target.index < first {
+		return // the snapshot already covers it
 	}
+
+	// An entry with the same index but another term is not the one that was applied.
 	var last raft.Log
-	if err := logs.GetLog(to.index, &last); err != nil || last.Term != to.term {
+	if err := logs.GetLog(target.index, &last); err != nil || last.Term != target.term {
 		return
 	}
 
-	for i := first; i <= to.index; i++ {
+	for i := first; i <= target.index; i++ {
 		l := new(raft.Log)
 		if logs.GetLog(i, l) != nil {
 			return // Raft reports the error when it reads this entry
 		}
 		if l.Type == raft.LogCommand {
 			s.fsm.Apply(l)
-			s.ahead = i
+			s.replayedThrough = i
 		}
 	}
 }
 
-// Apply skips the entries that replay has applied.
+// Apply applies an entry unless replay already did, and records its position for the disk probe.
 func (s *staging) Apply(l *raft.Log) any {
 	<-s.replayed
 
-	skip := l.Index <= s.ahead
-	if l.Index >= s.ahead { // Raft has caught up; until then, the recorded position must not go back
-		s.ahead = 0
-		s.applied.Store(&position{l.Index, l.Term})
+	if l.Index < s.replayedThrough {
+		return nil // recording this entry would move the position backward
 	}
-	if skip {
+
+	// Raft has caught up with the replay, if there was one.
+	isLastReplayed := l.Index == s.replayedThrough
+	s.replayedThrough = 0
+	s.applied.Store(&position{index: l.Index, term: l.Term})
+	if isLastReplayed {
 		return nil
 	}
 	return s.fsm.Apply(l)

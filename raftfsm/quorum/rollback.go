@@ -54,17 +54,18 @@ type Standing struct {
 
 // mark is a peer's known progress, which is the minimum that its store must hold.
 type mark struct {
-	term     uint64 // highest term that the peer was seen in
-	ackTerm  uint64 // term in which the peer stored the entry at index ack
-	ack      uint64
-	voteTerm uint64 // last term in which the peer voted for this host
-	older    bool   // the peer's response to this leader showed that it lost acknowledged entries
+	term       uint64 // highest term that the peer was seen in
+	ackTerm    uint64 // term in which the peer stored the entry at index ack
+	ack        uint64
+	voteTerm   uint64 // last term in which the peer voted for this host
+	rolledBack bool   // the peer's response to this leader showed that it lost acknowledged entries
 }
 
-func (m *mark) inTerm(term uint64) { m.term = max(m.term, term) }
+func (m *mark) recordTerm(term uint64) { m.term = max(m.term, term) }
 
-func (m *mark) stored(term, index uint64) {
-	m.inTerm(term)
+// recordAck records that the peer held the log up to index in a term. Index 0 proves only the term.
+func (m *mark) recordAck(term, index uint64) {
+	m.recordTerm(term)
 	if index != 0 && m.behind(term, index) {
 		m.ackTerm = term
 		m.ack = index
@@ -79,8 +80,8 @@ func (m *mark) behind(term, index uint64) bool {
 	return m.ack < index
 }
 
-func (m *mark) voted(term uint64) {
-	m.inTerm(term)
+func (m *mark) recordVote(term uint64) {
+	m.recordTerm(term)
 	m.voteTerm = max(m.voteTerm, term)
 }
 
@@ -103,7 +104,8 @@ type marks struct {
 	rows map[fleet.NodeID]*mark
 }
 
-func (m *marks) note(id fleet.NodeID, what func(*mark)) {
+// update calls change with a peer's mark, under the lock. It creates the mark if necessary.
+func (m *marks) update(id fleet.NodeID, change func(*mark)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.rows == nil {
@@ -112,9 +114,10 @@ func (m *marks) note(id fleet.NodeID, what func(*mark)) {
 	if m.rows[id] == nil {
 		m.rows[id] = &mark{}
 	}
-	what(m.rows[id])
+	change(m.rows[id])
 }
 
+// of returns a copy of a peer's mark, which is zero if nothing is known.
 func (m *marks) of(id fleet.NodeID) mark {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -164,7 +167,7 @@ func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
 	rows := map[fleet.NodeID]*mark{}
 	for _, m := range newest {
 		row := &mark{}
-		row.stored(m.Term, m.Index)
+		row.recordAck(m.Term, m.Index)
 		rows[m.Node] = row
 	}
 	return rows, nil
@@ -217,6 +220,7 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (Verdict, error) {
 	}
 	verdict := Verdict{Nonvoter: !slices.Contains(voters, q.cfg.Self)}
 
+	// Forget former voters, which may rejoin with a new, empty store.
 	q.marks.keep(voters)
 	if !slices.Contains(voters, id) {
 		return verdict, nil
@@ -224,9 +228,10 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (Verdict, error) {
 
 	m := q.marks.of(id)
 	if q.cfg.Mark != nil {
-		// A mark of a future term is from before a restore by release 0.3.0 or earlier.
+		// Add the progress that leaders have logged. Ignore a mark of a future term: it is left over from
+		// before a restore by release 0.3.0 or earlier.
 		if known := q.cfg.Mark(id); known.Term <= q.raft.CurrentTerm() {
-			m.stored(known.Term, known.Index)
+			m.recordAck(known.Term, known.Index)
 		}
 	}
 
@@ -244,7 +249,7 @@ func (q *Quorum) RolledBack() []fleet.NodeID {
 	defer q.marks.mu.Unlock()
 	var ids []fleet.NodeID
 	for id, m := range q.marks.rows {
-		if m.older {
+		if m.rolledBack {
 			ids = append(ids, id)
 		}
 	}
@@ -267,7 +272,7 @@ func (q *Quorum) Marks() ([]fleet.VoterMark, error) {
 			row.Term = q.raft.CurrentTerm()
 			row.Index = q.raft.LastIndex()
 		}
-		if row.Index == 0 {
+		if row.Index == 0 { // nothing is known to be stored
 			row.Term = 0
 		}
 		all = append(all, row)
@@ -487,7 +492,7 @@ func (t gatedTransport) forward() {
 				r.Respond(nil, errNotAdmitted)
 				continue
 			}
-			t.note(r.Command)
+			t.recordSender(r.Command)
 			select {
 			case t.rpc <- r:
 			case <-t.q.ctx.Done():
@@ -514,17 +519,17 @@ func (t gatedTransport) SetHeartbeatHandler(answer func(raft.RPC)) {
 	})
 }
 
-// note records the sender's progress from a request. A leader persists entries before sending
+// recordSender records the sender's progress from a request. A leader persists entries before sending
 // them, and a candidate persists its term. A pre-vote proves nothing, because its term is
 // tentative.
-func (t gatedTransport) note(request any) {
+func (t gatedTransport) recordSender(request any) {
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:
-		t.q.marks.note(fleet.NodeID(r.ID), func(m *mark) { m.stored(r.Term, r.PrevLogEntry+uint64(len(r.Entries))) })
+		t.q.marks.update(fleet.NodeID(r.ID), func(m *mark) { m.recordAck(r.Term, r.PrevLogEntry+uint64(len(r.Entries))) })
 	case *raft.InstallSnapshotRequest:
-		t.q.marks.note(fleet.NodeID(r.ID), func(m *mark) { m.stored(r.Term, r.LastLogIndex) })
+		t.q.marks.update(fleet.NodeID(r.ID), func(m *mark) { m.recordAck(r.Term, r.LastLogIndex) })
 	case *raft.RequestVoteRequest:
-		t.q.marks.note(fleet.NodeID(r.ID), func(m *mark) { m.inTerm(r.Term) }) // the candidate's own vote may not be persisted yet
+		t.q.marks.update(fleet.NodeID(r.ID), func(m *mark) { m.recordTerm(r.Term) }) // the candidate's own vote may not be persisted yet
 	}
 }
 
@@ -538,10 +543,10 @@ func (t gatedTransport) RequestVote(id raft.ServerID, target raft.ServerAddress,
 		return err
 	}
 
-	t.q.marks.note(fleet.NodeID(id), func(m *mark) {
-		m.inTerm(resp.Term)
+	t.q.marks.update(fleet.NodeID(id), func(m *mark) {
+		m.recordTerm(resp.Term)
 		if resp.Granted {
-			m.voted(req.Term)
+			m.recordVote(req.Term)
 		}
 	})
 	return nil
@@ -563,44 +568,53 @@ var errRolledBack = errors.New("the store of this voter is older than what it ac
 // AppendEntries sends entries and heartbeats.
 func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if !t.q.admission.opened() { // a sole voter elects itself, and its RPCs would make the progress that it reports look stale
+	// A sole voter elects itself before it is admitted. If its peers saw that new term, they would take
+	// the progress that it read at startup for a rollback.
+	if !t.q.admission.opened() {
 		return errNotAdmitted
 	}
 	if err := t.provingTransport.AppendEntries(id, target, req, resp); err != nil {
 		return err
 	}
 
-	last := req.PrevLogEntry + uint64(len(req.Entries))
 	if isHeartbeat(req) {
 		return nil // heartbeat responses can arrive out of order with replication responses
 	}
 
-	lost := false
-	t.q.marks.note(fleet.NodeID(id), func(m *mark) {
-		switch {
-		case resp.Success && resp.Term == req.Term:
-			m.stored(req.Term, last)
-		case resp.Term == req.Term && m.ackTerm == req.Term && resp.LastLog < m.ack:
-			// The peer's log ends before an entry that it acknowledged in this very term.
-			lost = true
-			m.older = true
-		default:
-			m.inTerm(resp.Term)
-		}
-	})
+	peer := fleet.NodeID(id)
+	var lostEntries bool
+	t.q.marks.update(peer, func(m *mark) { lostEntries = m.recordAppend(req, resp) })
+
+	// The follower has new entries, so it may now be told that they are committed; see commits.go.
 	if resp.Success && len(req.Entries) > 0 {
 		t.q.signalCommit()
 	}
-
-	if lost {
-		if voters, _, err := t.q.voters(); err == nil && !slices.Contains(voters, fleet.NodeID(id)) {
-			t.q.marks.keep(voters) // the host is no longer a voter, and is rejoining with a new store
-			return nil
-		}
-		t.q.log.Warn("a voter has lost log entries that it had acknowledged", "peer", string(id))
-		return errRolledBack
+	if !lostEntries {
+		return nil
 	}
-	return nil
+
+	if voters, _, err := t.q.voters(); err == nil && !slices.Contains(voters, peer) {
+		t.q.marks.keep(voters) // the host is no longer a voter, and is rejoining with a new store
+		return nil
+	}
+	t.q.log.Warn("a voter has lost log entries that it had acknowledged", "peer", string(id))
+	return errRolledBack
+}
+
+// recordAppend records a peer's response to AppendEntries. It reports whether the peer's log ends
+// before an entry that it acknowledged in this very term.
+func (m *mark) recordAppend(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (lostEntries bool) {
+	sameTerm := resp.Term == req.Term
+	switch {
+	case sameTerm && resp.Success:
+		m.recordAck(req.Term, req.PrevLogEntry+uint64(len(req.Entries)))
+	case sameTerm && m.ackTerm == req.Term && resp.LastLog < m.ack:
+		m.rolledBack = true
+		return true
+	default:
+		m.recordTerm(resp.Term)
+	}
+	return false
 }
 
 // InstallSnapshot sends a snapshot.
@@ -614,7 +628,7 @@ func (t gatedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddr
 	}
 
 	if resp.Success && resp.Term == req.Term {
-		t.q.marks.note(fleet.NodeID(id), func(m *mark) { m.stored(req.Term, req.LastLogIndex) })
+		t.q.marks.update(fleet.NodeID(id), func(m *mark) { m.recordAck(req.Term, req.LastLogIndex) })
 	}
 	return nil
 }

@@ -179,7 +179,7 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 	if err := checkClosed(path); err != nil {
 		return nil, err
 	}
-	if emptyIsNew(path) {
+	if emptyIsNew(path) { // never true, except in a mutation test
 		return openFiles(dir, log)
 	}
 	if err := checkBolt(path); err != nil {

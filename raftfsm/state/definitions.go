@@ -1,5 +1,16 @@
 package state
 
+// A definition is a named, versioned text that an operator signed, such as a document or a parameter.
+// Four tables store them:
+//
+//   - "definitions" has one row for each name, with its versions, labels and annotations.
+//   - "definedcontents" has the text of the versions, by digest.
+//   - "definedrequests" has the signed requests that made the changes, by log index.
+//   - "definedbytes" has the total size of the other three, which entry.MaxDefined limits.
+//
+// Definitions can share contents and requests, so those are reference-counted. A writer first adds
+// them without references, and then calls PutDefinition, which updates the counts.
+
 import (
 	"encoding/binary"
 	"strings"
@@ -17,8 +28,8 @@ type DefineRequest struct {
 	Proof   []byte `msgpack:"p"`
 }
 
-// definition caches a row's digest and size on write, to keep the once-a-minute state
-// comparison cheap.
+// definition is a row of "definitions". Its digest and size are computed on write, because the
+// state is hashed every minute to compare it between voters.
 type definition struct {
 	*fleet.Definition
 	digest fleet.Digest // digest of the encoded row
@@ -33,6 +44,7 @@ type defined[T any] struct {
 	refs  int
 }
 
+// definedBytes is the only row of "definedbytes".
 type definedBytes struct{ n int }
 
 // contentMemory is the memory overhead per version in bytes, measured by BenchmarkDefinitions.
@@ -180,10 +192,14 @@ func (t *Txn) addBytes(n int) {
 
 // PutDefinedContent adds a content that a version is about to refer to.
 func (t *Txn) PutDefinedContent(b []byte) {
-	if digest := fleet.Sum(b); t.DefinedContent(digest) == nil {
-		t.put("definedcontents", &defined[[]byte]{key: string(digest[:]), value: b, size: len(b) + contentMemory})
-		t.addBytes(len(b) + contentMemory)
+	digest := fleet.Sum(b)
+	if t.DefinedContent(digest) != nil {
+		return
 	}
+
+	row := &defined[[]byte]{key: string(digest[:]), value: b, size: len(b) + contentMemory}
+	t.put("definedcontents", row)
+	t.addBytes(row.size)
 }
 
 // PutDefineRequest adds a request that versions are about to refer to.
@@ -221,37 +237,46 @@ func (t *Txn) DeleteDefinition(d *fleet.Definition) {
 	}
 }
 
-// updateRefs updates reference counts when row replaces old. Either may be nil.
+// updateRefs updates the reference counts and the total size when row replaces old. Either may be nil.
 func (t *Txn) updateRefs(old, row *definition) {
 	// Apply only the net changes, or something that both rows refer to could be deleted in between.
-	contents := map[fleet.Digest]int{}
-	requests := map[uint64]int{}
-	count := func(d *definition, by int) {
-		if d == nil {
-			return
-		}
-		t.addBytes(by * d.size)
-		for _, v := range d.Versions {
-			if !v.Removed {
-				contents[v.Content] += by
-			}
-			requests[v.Index] += by
-		}
-		for _, l := range d.Labels {
-			requests[l.Index] += by
-		}
-		for _, a := range d.Annotations {
-			requests[a.Index] += by
-		}
+	changes := refChanges{contents: map[fleet.Digest]int{}, requests: map[uint64]int{}}
+	if old != nil {
+		t.addBytes(-old.size)
+		changes.add(old, -1)
 	}
-	count(old, -1)
-	count(row, 1)
+	if row != nil {
+		t.addBytes(row.size)
+		changes.add(row, +1)
+	}
 
-	for digest, by := range contents { // map order is safe here, because the updates are independent
+	for digest, by := range changes.contents { // map order is safe here, because the updates are independent
 		addRefs[[]byte](t, "definedcontents", string(digest[:]), by)
 	}
-	for index, by := range requests {
+	for index, by := range changes.requests {
 		addRefs[*DefineRequest](t, "definedrequests", definedIndex(index), by)
+	}
+}
+
+// refChanges accumulates changes to reference counts.
+type refChanges struct {
+	contents map[fleet.Digest]int
+	requests map[uint64]int // by log index
+}
+
+// add records a change of delta for each reference that d has to a content or a request.
+func (c refChanges) add(d *definition, delta int) {
+	for _, version := range d.Versions {
+		if !version.Removed {
+			c.contents[version.Content] += delta
+		}
+		c.requests[version.Index] += delta
+	}
+	for _, label := range d.Labels {
+		c.requests[label.Index] += delta
+	}
+	for _, annotation := range d.Annotations {
+		c.requests[annotation.Index] += delta
 	}
 }
 
@@ -289,6 +314,7 @@ func (v View) HasUnreferenced() bool {
 
 // PruneRemovals deletes up to limit tombstones older than stamp.
 func (t *Txn) PruneRemovals(stamp int64, limit int) {
+	// This index has only the removed definitions, oldest removal first.
 	it, err := t.txn.Get("definitions", "removed")
 	if err != nil {
 		panic(err) // the schema is a constant

@@ -1,5 +1,11 @@
 package state
 
+// An execution is one run of a maintenance window or runbook, one rollout, or one request for access.
+// It advances without an operator, so the voters sign a record of each new state. trust.json lists
+// the voters, and the number k of signatures that a record needs.
+//
+// An execution acts with the permissions of its owner; see ExecutionOwner.
+
 import (
 	"iter"
 	"slices"
@@ -151,15 +157,22 @@ func (v View) Paused(typ, name string) bool {
 
 // SourceOf returns the version of the definition that an execution runs, or nil if it is gone.
 func (v View) SourceOf(e *fleet.Execution) *fleet.DefinitionVersion {
-	if d := v.Definition(e.Type, e.Name); d != nil {
-		if version := d.Version(e.Version); version != nil && version.Index == e.Source && !version.Removed {
-			return version
-		}
+	d := v.Definition(e.Type, e.Name)
+	if d == nil {
+		return nil
 	}
-	return nil
+
+	// e.Source is the version's log index. It distinguishes a re-created definition whose version has
+	// the same number.
+	version := d.Version(e.Version)
+	if version == nil || version.Index != e.Source || version.Removed {
+		return nil
+	}
+	return version
 }
 
-// Rollouts holds the executions that determine an association's state. Each can be nil.
+// Rollouts holds the executions that determine the state of an association, which is a configuration
+// that hosts enforce once it has been rolled out. Each can be nil.
 type Rollouts struct {
 	Open   *Execution
 	Last   *Execution // the newest that started and finished, even if its version was removed
@@ -174,7 +187,7 @@ func (e *Execution) Follows(other *Execution) bool {
 		return true
 	}
 	if e.Source != other.Source {
-		return e.Source > other.Source
+		return e.Source > other.Source // the log indexes of the versions that they roll out
 	}
 	return e.Due > other.Due
 }
@@ -182,10 +195,11 @@ func (e *Execution) Follows(other *Execution) bool {
 // Rollouts returns the open, last and active rollouts of an association.
 func (v View) Rollouts(name string) (r Rollouts) {
 	for _, e := range v.ExecutionsOf(fleet.AssociationType, name) {
+		started := e.Revision != ""
 		switch {
 		case e.Open():
 			r.Open = e
-		case e.Revision != "" && e.Follows(r.Last):
+		case started && e.Follows(r.Last):
 			r.Last = e
 		}
 		if e.Activated && e.Follows(r.Active) {
@@ -193,6 +207,7 @@ func (v View) Rollouts(name string) (r Rollouts) {
 		}
 	}
 
+	// Hosts cannot apply a version that was removed.
 	if r.Active != nil && v.SourceOf(&r.Active.Execution) == nil {
 		r.Active = nil
 	}
@@ -229,9 +244,9 @@ func (v View) Starter(e *fleet.Execution, stamp int64) (*fleet.Operator, error) 
 // to finish its current step and clean up.
 const CleanupGrace = time.Hour
 
-// runner is like Starter, except that an execution that has begun can continue under a later login
-// of the same person, or during CleanupGrace.
-func (v View) runner(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
+// currentStarter is like Starter, except that an execution that has begun can continue under a later
+// login of the same person, or during CleanupGrace.
+func (v View) currentStarter(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
 	if v.Features() >= entry.AccessLevel && e.Started != 0 {
 		o, err := v.Sponsor(entry.KindSignal, SignalObject(e.ID, fleet.SignalStart), stamp)
 		if err == nil && mayContinue(o, e, stamp) {
@@ -241,13 +256,23 @@ func (v View) runner(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
 	return v.Starter(e, stamp)
 }
 
-// mayContinue reports whether an execution can still use its sponsor's permissions at stamp.
+// mayContinue reports whether an execution can still use the permissions of its sponsor (the starter,
+// or their later login) at stamp.
 func mayContinue(sponsor *fleet.Operator, e *fleet.Execution, stamp int64) bool {
 	if !sponsor.Over(stamp) {
 		return true
 	}
-	inGrace := e.Run != nil && !sponsor.Over(stamp-int64(CleanupGrace))
-	return inGrace && !policy.KillsAtExpiry(policy.Unlock(sponsor, e.Role))
+
+	// The sponsor has expired. Only a runbook gets time to clean up.
+	isRunbook := e.Run != nil
+	graceOver := sponsor.Over(stamp - int64(CleanupGrace))
+	if !isRunbook || graceOver {
+		return false
+	}
+
+	// Any role in use can forbid the grace period, including the one requested for this run.
+	withRequestedRole := policy.Unlock(sponsor, e.Role)
+	return !policy.KillsAtExpiry(withRequestedRole)
 }
 
 // ExecutionOwner returns the principal whose permissions limit an execution. It can have expired;
@@ -285,7 +310,7 @@ func (v View) inheritedOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, 
 
 // personalOwner returns the starter of an execution, with the role that they requested for it, if any.
 func (v View) personalOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
-	o, err := v.runner(e, stamp)
+	o, err := v.currentStarter(e, stamp)
 	if err != nil {
 		return nil, err
 	}
@@ -293,6 +318,7 @@ func (v View) personalOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, e
 		return o, nil
 	}
 
+	// An approval covers the role only as it was at that point in the log.
 	if e.Approved != nil && v.Role(e.Role).VersionAt(Present).Index > e.Approved.Index {
 		return nil, fleet.Errorf(fleet.Denied, "role %s changed after the approval", e.Role)
 	}
@@ -303,6 +329,7 @@ func (v View) personalOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, e
 // deleted; only the root key can create one.
 type SigningTrust struct{ *identity.Trust }
 
+// trustKey returns an index key that sorts by epoch, and then by version.
 func trustKey(epoch, version uint32) string { return indexKey(uint64(epoch)<<32 | uint64(version)) }
 
 // SigningTrust returns the trust.json that a record names, or nil.

@@ -6,7 +6,16 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Lease gives a key permissions until a time.
+// Lease gives a key permissions until a time. It works only while its issuer exists, and the
+// issuer depends on the kind of lease:
+//
+//   - An ordinary lease depends on its parent, an operator or a service account.
+//   - An OIDC login is signed by the voters, and depends only on its identity provider.
+//   - A directory (LDAP) login depends on its provider, and on the operator whose console issued it.
+//   - An approved request for a role is signed by the voters, and depends on the operator or login
+//     that made the request.
+//
+// Times are in Unix nanoseconds.
 type Lease struct {
 	Stamp   int64  `msgpack:"s"` // when the lease was created or last renewed
 	Request []byte `msgpack:"q"`
@@ -15,8 +24,9 @@ type Lease struct {
 	Revoked int64  `msgpack:"r,omitempty"` // when the lease was revoked, or 0
 	Review  int64  `msgpack:"v"`           // when to check next whether it can be deleted
 
-	// Withdrawn is when a login was revoked other than by logging out, which can be after its end,
-	// or when another lease was revoked after its expiry.
+	// Withdrawn is when access was taken away, in the two cases that Revoked cannot express. For a
+	// login, a logout sets Revoked too, so only Withdrawn shows a real revocation. A lease that has
+	// already expired gets no Revoked, but work that it started may still have to be stopped.
 	Withdrawn int64 `msgpack:"w,omitempty"`
 
 	// Attestation replaces Proof if voters signed the lease: for an OIDC login, or an approved
@@ -37,9 +47,15 @@ type Lease struct {
 	Parent    fleet.OperatorName `msgpack:"-"`
 	ParentKey fleet.KeyID        `msgpack:"-"`
 	Login     *fleet.Login       `msgpack:"-"` // set for a login; if Attestation is also set, ParentKey holds the person's ID
-	Execution string             `msgpack:"-"` // copied from the attestation
-	Epoch     uint32             `msgpack:"-"` // copied from the attestation
+	Execution string             `msgpack:"-"` // for an approved request, the ID of the execution that granted it
+	Epoch     uint32             `msgpack:"-"` // the trust epoch in which the voters signed Attestation
 }
+
+func (l *Lease) isOIDCLogin() bool { return l.Login != nil && l.Attestation != nil }
+
+func (l *Lease) isApprovedRequest() bool { return l.Login == nil && l.Attestation != nil }
+
+func (l *Lease) hasServiceParent() bool { return l.Creator != "" }
 
 // End returns when a lease expires or was revoked.
 func (l *Lease) End() int64 {
@@ -95,19 +111,16 @@ func (v View) hasIssuer(l *Lease) bool {
 		return login.Revoked == 0 && v.hasIssuer(login)
 	}
 
-	if l.Login != nil {
-		if !v.hasProvider(l) {
-			return false
-		}
-		if l.Attestation != nil {
-			return true // an OIDC login has no parent; a directory login also needs its console
-		}
-	}
-
-	if l.Creator != "" {
+	switch {
+	case l.Login != nil && !v.hasProvider(l):
+		return false
+	case l.isOIDCLogin():
+		return true // it has no parent
+	case l.hasServiceParent():
 		return v.serviceOf(l, Present) != nil
+	default:
+		return v.OperatorByKey(l.ParentKey) != nil
 	}
-	return v.OperatorByKey(l.ParentKey) != nil
 }
 
 // ServiceKey is the ParentKey of the leases of a service account, which has no key.
@@ -128,7 +141,7 @@ func (v View) serviceOf(l *Lease, stamp int64) *fleet.Operator {
 
 // IsParent reports whether a lease depends on an operator, a service account or any login of a person.
 func (v View) IsParent(o *fleet.Operator, l *Lease) bool {
-	if l.Creator != "" {
+	if l.hasServiceParent() {
 		return o.Service() && o.Name == l.Parent && o.Created <= l.Created
 	}
 	return v.Holds(o, l.ParentKey)
@@ -147,8 +160,9 @@ func (v View) loginOf(l *Lease) *Lease {
 
 // LeaseStatus returns one of the values of fleet.LeaseView.Status.
 func (v View) LeaseStatus(l *Lease, now int64) string {
+	revokedAfterExpiry := l.Withdrawn != 0 && l.Login == nil
 	switch {
-	case l.Revoked != 0, l.Withdrawn != 0 && l.Login == nil:
+	case l.Revoked != 0, revokedAfterExpiry:
 		return fleet.LeaseRevoked
 	case now >= l.Until:
 		return fleet.LeaseExpired
@@ -156,16 +170,20 @@ func (v View) LeaseStatus(l *Lease, now int64) string {
 		return fleet.LeaseRevoked
 	}
 
-	o, err := v.leaseHolder(l, Present)
-	switch {
-	case err != nil:
+	holder, err := v.leaseHolder(l, Present)
+	if err != nil {
 		return fleet.LeaseSuspended
-	case !o.Over(now):
-		return fleet.LeaseActive
-	case !o.EndsWithParent: // it reached the limit of a role
-		return fleet.LeaseExpired
 	}
-	return fleet.LeaseSuspended // the parent's expiry may still be extended
+	if !holder.Over(now) {
+		return fleet.LeaseActive
+	}
+
+	// The holder expired before l.Until, either with the parent or at a role's maximum duration.
+	// Only the former can be undone, by extending the parent's expiry.
+	if holder.EndsWithParent {
+		return fleet.LeaseSuspended
+	}
+	return fleet.LeaseExpired
 }
 
 // WatchLeases returns a channel that is closed when a lease changes.

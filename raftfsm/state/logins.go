@@ -1,8 +1,11 @@
 package state
 
-// A login is a lease that has the name of a person. Among stored leases, each person has one name
-// and that name belongs to nobody else. A lease is stored for as long as any request that it
-// signed, so comparing names tells whether two requests are from the same person.
+// When a person logs in through an identity provider (OIDC or LDAP), they get a login: a lease, or
+// temporary key, that has their name. Each login has a new key, so a person can have several.
+//
+// Among stored leases, each person has one name, which they share with no one. A lease is stored
+// for as long as any request that it signed, so comparing names tells whether two requests are
+// from the same person.
 
 import (
 	"fmt"
@@ -17,9 +20,12 @@ import (
 // Provider returns an identity provider and its version.
 func (v View) Provider(name string) (*fleet.IdentityProvider, *fleet.DefinitionVersion, error) {
 	version := v.Newest(fleet.ProviderType, name)
-	since := v.RolesSince()
-	// The signers of definitions from below entry.RoleLevel were not checked.
-	if version == nil || since == 0 || version.Stamp <= since {
+	rolesSince := v.RolesSince() // when the fleet reached entry.RoleLevel, or 0
+
+	// Below that level, the signer of a provider's definition was not checked. A version from that
+	// time cannot be trusted to grant roles, so it is treated as missing.
+	trusted := version != nil && rolesSince != 0 && version.Stamp > rolesSince
+	if !trusted {
 		return nil, nil, fleet.Errorf(fleet.NotFound, "identity provider %.80q not found", name)
 	}
 
@@ -30,7 +36,8 @@ func (v View) Provider(name string) (*fleet.IdentityProvider, *fleet.DefinitionV
 // Providers returns the identity providers by name.
 func (v View) Providers() map[string]*fleet.IdentityProvider {
 	all := map[string]*fleet.IdentityProvider{}
-	for _, d := range v.Definitions(fleet.ProviderType, "", "", 0) {
+	const anyPrefix, fromStart, noLimit = "", "", 0
+	for _, d := range v.Definitions(fleet.ProviderType, anyPrefix, fromStart, noLimit) {
 		if p, _, err := v.Provider(d.Name); err == nil {
 			all[d.Name] = p
 		}
@@ -41,7 +48,11 @@ func (v View) Providers() map[string]*fleet.IdentityProvider {
 // hasProvider reports whether the provider of a login still exists. A later one with its name does not count.
 func (v View) hasProvider(l *Lease) bool {
 	d := v.Definition(fleet.ProviderType, l.Login.Provider)
-	return d != nil && !d.Newest().Removed && d.Versions[0].Stamp <= l.Stamp
+	if d == nil || d.Newest().Removed {
+		return false
+	}
+	oldest := &d.Versions[0]
+	return oldest.Stamp <= l.Stamp
 }
 
 // LoginProblem returns why the provider's current configuration disallows a login, or "".
@@ -53,10 +64,11 @@ func (v View) LoginProblem(l *Lease) string {
 	}
 
 	providerIsOIDC := p.OIDC != nil
-	loginIsOIDC := l.Attestation != nil
-	if l.Login.Issuer != sso.Issuer(name, p) || providerIsOIDC != loginIsOIDC {
+	if l.Login.Issuer != sso.Issuer(name, p) || providerIsOIDC != l.isOIDCLogin() {
 		return "identity provider " + name + " has another issuer"
 	}
+
+	// An LDAP login is issued by a web console, whose operator the provider must list.
 	if p.LDAP != nil && !slices.Contains(p.LDAP.Consoles, string(l.Parent)) {
 		return fmt.Sprintf("operator %q is not a console of identity provider %s", l.Parent, name)
 	}
@@ -99,8 +111,10 @@ func (v View) PersonName(login *fleet.Login) fleet.OperatorName {
 	return ""
 }
 
+// personKey identifies a person in the "person" index, whatever their name is.
 func personKey(l *fleet.Login) string { return fmt.Sprintf("%q %q", l.Issuer, l.Subject) }
 
+// personOf returns a lease's key in the "person" index, which has only logins.
 func personOf(l *Lease) (string, bool) {
 	if l.Login == nil {
 		return "", false
@@ -129,8 +143,8 @@ func (v View) newestLogin(name fleet.OperatorName, now int64) (newest *Lease) {
 }
 
 // NamedSince returns the earliest time at which a principal is known to have had its name. For
-// a person, the result moves forward as old logins are pruned, so Restore's checks must not
-// depend on it.
+// a person, the result moves forward as old logins are pruned. Do not use it to verify a snapshot,
+// which must reach the same result as when the entries were applied.
 func (v View) NamedSince(o *fleet.Operator) int64 {
 	since := o.Created
 	if o.Login != nil {
@@ -151,14 +165,16 @@ func (v View) SignedByPerson(kind entry.Kind, object string, login *fleet.Operat
 // ApprovalsValid reports whether a login's approvals are valid at stamp. Expiry and logout do
 // not withdraw them, because neither implies that the person's groups changed.
 func (v View) ApprovalsValid(l *Lease, stamp int64) bool {
-	standing := *l
-	standing.Revoked = l.Withdrawn
-	_, err := v.leaseHolder(&standing, stamp)
+	// leaseHolder ignores expiry, but rejects a lease with Revoked, which a logout also sets. Give it
+	// a copy with Withdrawn instead, which only a real revocation sets.
+	withoutLogout := *l
+	withoutLogout.Revoked = l.Withdrawn
+	_, err := v.leaseHolder(&withoutLogout, stamp)
 	return err == nil
 }
 
 // MayLogInAs reports whether approvers could include people who log in through an identity
-// provider, whose number is unknown.
+// provider. Such people are unknown until they log in, so the approvers cannot be counted in advance.
 func (v View) MayLogInAs(approvers *fleet.Approvers) bool {
 	return slices.ContainsFunc(approvers.From, func(from string) bool {
 		if role, isRole := strings.CutPrefix(from, fleet.RolePrefix); isRole {

@@ -1,7 +1,12 @@
 package state
 
-// A principal is an operator or a lease, with the rules of its roles filled in. Use one
-// for every permission check: the stored row of a role holder allows nothing.
+// A principal is an operator or a lease (a key with temporary permissions), with the rules of its
+// roles filled in. Both are represented as a fleet.Operator. Use a principal for every permission
+// check: a stored row has only the names of its roles, which allow nothing.
+//
+// Many lookups take a stamp, which is the time of a log entry in Unix nanoseconds. They need to
+// look into the past because restoring a snapshot verifies each stored request again, against the
+// permissions that its signer had when it was applied.
 
 import (
 	"math"
@@ -51,11 +56,13 @@ func (v View) PrincipalNamed(name fleet.OperatorName, now int64) (*fleet.Operato
 		WithHint("list them with: fleet operator ls, fleet lease ls")
 }
 
+// operatorAt returns the operator who had this name and key at a time, even if they were revoked later.
 func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) (*fleet.Operator, error) {
 	if stamp != Present {
-		for _, f := range v.FormerOperators() {
-			if f.Name == name && f.Created <= stamp && stamp <= f.Ended && f.HasKey(key) {
-				return v.WithRules(asOf(&f.Operator, stamp), stamp), nil
+		for _, former := range v.FormerOperators() {
+			existed := former.Created <= stamp && stamp <= former.Ended
+			if former.Name == name && existed && former.HasKey(key) {
+				return v.WithRules(asOf(&former.Operator, stamp), stamp), nil
 			}
 		}
 	}
@@ -72,27 +79,36 @@ func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) 
 	return v.WithRules(asOf(o, stamp), stamp), nil
 }
 
-// asOf returns an operator with the permissions that they had at stamp. Below feature level 5,
-// a change can share its stamp with earlier entries, so both the old and the new permissions
-// apply at that stamp. Roles and service accounts exist only from level 5.
+// asOf returns an operator with the permissions that they had at stamp. Each element of o.Past
+// holds the permissions from before one change, so asOf undoes the later changes, newest first.
 func asOf(o *fleet.Operator, stamp int64) *fleet.Operator {
 	was := *o
-	for _, g := range slices.Backward(o.Past) {
-		hasRoles := len(was.Roles) > 0 || len(g.Roles) > 0
+	for _, old := range slices.Backward(o.Past) {
+		// Roles and service accounts exist only from entry.RoleLevel.
+		mayPredateRoles := len(was.Roles) == 0 && len(old.Roles) == 0 && !o.Service()
+
 		switch {
-		case g.Changed > stamp:
-			was.May = g.May
-			was.Roles = g.Roles
-			was.Until = g.Until
-		case g.Changed == stamp && !hasRoles && !o.Service():
-			was.May = slices.Concat(was.May, g.May)
-			lastedLonger := g.Until == 0 || g.Until > was.Until // 0 means no expiry
-			if was.Until != 0 && lastedLonger {
-				was.Until = g.Until
-			}
+		case old.Changed > stamp:
+			was.May = old.May
+			was.Roles = old.Roles
+			was.Until = old.Until
+		case old.Changed == stamp && mayPredateRoles:
+			// Below that level, several entries can share a stamp. A request with this one may have come
+			// before or after the change, so both the old and the new permissions apply.
+			was.May = slices.Concat(was.May, old.May)
+			was.Until = laterExpiry(was.Until, old.Until)
 		}
 	}
 	return &was
+}
+
+// laterExpiry returns the later of two values of fleet.Operator.Until.
+func laterExpiry(a, b int64) int64 {
+	const never = 0
+	if a == never || b == never {
+		return never
+	}
+	return max(a, b)
 }
 
 // WithRules returns a copy of an operator with the rules that its roles had at a time.
@@ -111,15 +127,16 @@ func (v View) HeldRole(name string, stamp int64) fleet.HeldRole {
 	return fleet.HeldRole{Name: name, Rules: v.RulesAt(name, stamp), Approvers: version.Approvers, RoleTerms: version.Terms}
 }
 
-// leaseHolder returns a lease as a principal. A lease works only while its parent has
-// all of its permissions, and no longer than its parent.
+// leaseHolder returns a lease as a principal, or an error if it is revoked or suspended at stamp.
+// A lease works only while its parent, who issued it, has all of its permissions. Its expiry is
+// brought forward to that of the parent, and to the maximum duration of its roles.
 func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 	if l.Revoked != 0 && l.Revoked < stamp {
 		return nil, unauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Revoked))
 	}
 
 	o := v.WithRules(l.Holder(), stamp)
-	if l.Login == nil || l.Attestation == nil { // an OIDC login has no parent
+	if !l.isOIDCLogin() { // an OIDC login has no parent
 		if err := v.limitToParent(l, o, stamp); err != nil {
 			return nil, err
 		}
@@ -130,9 +147,9 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 		}
 	}
 
-	// An approval covers one role, as it was at that time.
-	approved := l.Attestation != nil && l.Login == nil
-	if approved {
+	// A role that has approvers is locked until they approve a request for it. The approval covers
+	// that one role, as it was at the time.
+	if l.isApprovedRequest() {
 		role := l.Roles[0]
 		if v.Role(role).VersionAt(stamp).Stamp > l.Stamp {
 			return nil, outdated("lease %q is suspended: role %s changed after it was approved", l.Name, role)
@@ -148,8 +165,8 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 }
 
 // checkProviderAndVoters returns an error if a lease's identity provider no longer allows it, or if
-// its signers are no longer the voters (Endorsed explains why that matters). It cannot check a past
-// time, because earlier versions of providers are not kept.
+// its signers are no longer the voters. (Earlier voters may have needed only one signature, so theirs
+// prove too little.) It cannot check a past time, because earlier versions of providers are not kept.
 func (v View) checkProviderAndVoters(l *Lease) error {
 	if l.Login != nil {
 		if problem := v.LoginProblem(l); problem != "" {
@@ -164,8 +181,11 @@ func (v View) checkProviderAndVoters(l *Lease) error {
 	return nil
 }
 
-// leaseLimit returns how long the roles of o let a lease last, or 0. They may have got their limit
-// after the lease was issued. Raising a limit does not revive a lease that has reached it.
+// leaseLimit returns how many nanoseconds the roles of o let a lease last, or 0 if there is no limit.
+// A limit also applies to leases that were issued before it was set.
+//
+// Raising a limit must not revive a lease that has reached it. If a lease was issued at 9:00 under a
+// limit of one hour, and the limit is raised at 11:00, the result is still one hour.
 func (v View) leaseLimit(l *Lease, o *fleet.Operator, stamp int64) int64 {
 	limit, _ := policy.Cap(o)
 	for _, held := range o.Held {
@@ -194,6 +214,7 @@ func (v View) leaseLimit(l *Lease, o *fleet.Operator, stamp int64) int64 {
 	return int64(limit)
 }
 
+// outdated returns the error for a lease whose role or signers have changed since it was issued.
 func outdated(format string, args ...any) error {
 	return fleet.Errorf(fleet.Unauthenticated, format, args...).Because(fleet.LeaseOutdated)
 }
@@ -226,7 +247,7 @@ func (v View) parentOf(l *Lease, stamp int64) (*fleet.Operator, error) {
 		return person, nil
 	}
 
-	if l.Creator != "" {
+	if l.hasServiceParent() {
 		account := v.serviceOf(l, stamp)
 		if account == nil {
 			return nil, unauthenticated("lease %q ended when its service account %q was removed", l.Name, l.Parent)
@@ -278,6 +299,7 @@ func (v View) Signer(kind entry.Kind, object string) (*fleet.Operator, error) {
 	return v.Principal(p.Operator, p.Key)
 }
 
+// proofOf returns the signature and signer of the stored request behind an object.
 func (v View) proofOf(kind entry.Kind, object string) (*identity.SignedProof, error) {
 	r := v.Request(kind, object)
 	if r == nil {
@@ -293,8 +315,9 @@ func (v View) SentBy(c *fleet.Command, o *fleet.Operator) bool {
 		return c.Operator == o.Name && o.Created <= c.Created
 	}
 
-	// To avoid parsing the proof, rule out another sender if the principal has issued no leases. Do
-	// not do so for logins: the count drops when leases are pruned, and Restore must agree with Apply.
+	// Parsing the proof is avoidable if the command has another name and o has issued no leases.
+	// Logins cannot take this shortcut: their lease count drops as leases are pruned, and the result
+	// must be the same when a snapshot is verified later.
 	if c.Operator != o.Name && o.Login == nil {
 		issuedLeases := len(o.Keys) > 0 && v.LeaseCount(o.Keys[0].ID()) != 0
 		if !issuedLeases {
@@ -309,6 +332,7 @@ func (v View) SentBy(c *fleet.Command, o *fleet.Operator) bool {
 	return v.holdsOrIssued(o, p.Key)
 }
 
+// holdsOrIssued reports whether key is o's own, or that of a lease that o issued.
 func (v View) holdsOrIssued(o *fleet.Operator, key fleet.KeyID) bool {
 	if v.Holds(o, key) {
 		return true
@@ -319,6 +343,7 @@ func (v View) holdsOrIssued(o *fleet.Operator, key fleet.KeyID) bool {
 
 // ServiceAccountAt returns the service account that had a name at a time, or nil.
 func (v View) ServiceAccountAt(name fleet.OperatorName, stamp int64) *fleet.Operator {
+	// A removed account that had the name at that time takes precedence over the current one.
 	o := v.Operator(name)
 	for _, f := range v.FormerOperators() {
 		if f.Name == name && f.Created <= stamp && stamp < f.Ended {
@@ -334,15 +359,15 @@ func (v View) ServiceAccountAt(name fleet.OperatorName, stamp int64) *fleet.Oper
 
 // Owner returns the operator or service account that owns an object stored at stamp, or nil if
 // the owner was removed. An operator re-created under the same name does not inherit the
-// object, unless the operator was re-created before feature level 5.
+// object, unless the operator was re-created before the fleet reached entry.RoleLevel.
 func (v View) Owner(name fleet.OperatorName, stamp int64) *fleet.Operator {
 	o := v.Operator(name)
 	if o == nil {
 		return nil
 	}
 
-	since := v.RolesSince()
-	recreated := since != 0 && o.Created > max(stamp, since)
+	rolesSince := v.RolesSince() // 0 until the fleet reaches that level
+	recreated := rolesSince != 0 && o.Created > max(stamp, rolesSince)
 	if recreated {
 		return nil
 	}

@@ -1,7 +1,14 @@
 package state
 
-// Sessions and runs go on after the request that started them. This file tells a revocation of
-// their signer from a routine end of access.
+// Sessions and runs continue after the request that started them, so their signer's access can end
+// in the meantime. This file distinguishes a routine end (expiry or logout) from a revocation.
+//
+// The signer is an operator or a lease, which is a temporary key. A login is the lease of a person.
+// Two fields record how a lease ended early:
+//
+//   - Revoked is set when an active lease is ended. For a login, that includes a logout.
+//   - Withdrawn is set when a login is revoked other than by a logout, or when any lease is
+//     revoked after it has expired.
 
 import (
 	"cmp"
@@ -21,58 +28,73 @@ func (v View) Sponsor(kind entry.Kind, object string, now int64) (*fleet.Operato
 	}
 	l := v.Lease(p.Key)
 	if l == nil || l.Name != p.Operator {
-		return v.Principal(p.Operator, p.Key)
+		return v.Principal(p.Operator, p.Key) // the signer is an operator
 	}
 
-	o, err := v.holderUntilEnd(l, now)
+	holder, err := v.holderUntilEnd(l, now)
 	if err != nil {
 		return nil, err
 	}
-	if l.Login == nil || l.Revoked != 0 {
-		return o, nil
-	}
 
-	// A later login takes over if it lasts longer and has at least the same permissions.
-	had := policy.Of(o)
-	for _, later := range v.LeasesNamed(l.Name) {
-		if later.Login == nil || later.Created < l.Created || later.End() <= o.Until {
+	// Only a login can be continued by another, and not after a logout.
+	if l.Login == nil || l.Revoked != 0 {
+		return holder, nil
+	}
+	return v.longestRenewal(l, holder, now), nil
+}
+
+// longestRenewal returns the longest-lasting of the person's later logins that have at least the
+// permissions of holder, the principal of login. It returns holder if none outlasts it.
+func (v View) longestRenewal(login *Lease, holder *fleet.Operator, now int64) *fleet.Operator {
+	required := policy.Of(holder)
+	longest := holder
+	for _, candidate := range v.LeasesNamed(login.Name) {
+		isLaterLogin := candidate.Login != nil && candidate.Created >= login.Created
+		if !isLaterLogin || candidate.End() <= longest.Until {
 			continue
 		}
-		renewed, err := v.holderUntilEnd(later, now)
-		if err != nil || renewed.Until <= o.Until {
+
+		// Compare again, because a role or the parent can make the principal expire before its lease.
+		renewed, err := v.holderUntilEnd(candidate, now)
+		if err != nil || renewed.Until <= longest.Until {
 			continue
 		}
-		if _, lacks := policy.Of(renewed).Lacks(had); !lacks {
-			o = renewed
+		if _, lacks := policy.Of(renewed).Lacks(required); !lacks {
+			longest = renewed
 		}
 	}
-	return o, nil
+	return longest
 }
 
 // holderUntilEnd returns a lease as it is now, or as it was when it expired or its holder logged out.
 func (v View) holderUntilEnd(l *Lease, now int64) (*fleet.Operator, error) {
-	login := cmp.Or(v.loginOf(l), l)
+	// A lease that a person requested while logged in ends with that login. Any other lease is its
+	// own origin.
+	origin := cmp.Or(v.loginOf(l), l)
 	switch {
-	case login.Withdrawn != 0:
-		return nil, unauthenticated("lease %q was revoked at %s", login.Name, formatTime(login.Withdrawn))
+	case origin.Withdrawn != 0:
+		return nil, unauthenticated("lease %q was revoked at %s", origin.Name, formatTime(origin.Withdrawn))
 	case l.Withdrawn != 0:
 		return nil, unauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Withdrawn))
 	case l.Login == nil && l.Revoked != 0:
-		return v.leaseHolder(l, Present) // reports the revocation
-	}
-
-	end := min(l.End(), login.End())
-	if end > now && login.Revoked == 0 {
+		// Only a login can log out, so this is a revocation. leaseHolder returns the error for it.
 		return v.leaseHolder(l, Present)
 	}
 
-	// The lease has ended. Its past state does not show a later loss of its issuer or provider.
-	if !v.hasIssuer(login) {
-		return nil, unauthenticated("the issuer of lease %q was removed", login.Name)
+	end := min(l.End(), origin.End())
+	active := end > now && origin.Revoked == 0
+	if active {
+		return v.leaseHolder(l, Present)
 	}
-	if login.Login != nil {
-		if problem := v.LoginProblem(login); problem != "" {
-			return nil, unauthenticated("lease %q is suspended: %s", login.Name, problem)
+
+	// The lease has ended routinely, so it is looked up as it was then. That lookup would miss a later
+	// loss of its issuer or identity provider, so check those first.
+	if !v.hasIssuer(origin) {
+		return nil, unauthenticated("the issuer of lease %q was removed", origin.Name)
+	}
+	if origin.Login != nil {
+		if problem := v.LoginProblem(origin); problem != "" {
+			return nil, unauthenticated("lease %q is suspended: %s", origin.Name, problem)
 		}
 	}
 
@@ -80,7 +102,9 @@ func (v View) holderUntilEnd(l *Lease, now int64) (*fleet.Operator, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Until = min(o.Until, end, now) // now can lag behind the stamp of a logout
+
+	// The result must count as expired, even if the caller's clock is behind the time of the logout.
+	o.Until = min(o.Until, end, now)
 	return o, nil
 }
 
