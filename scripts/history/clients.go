@@ -1,5 +1,9 @@
 package history
 
+// This file generates the workload. The checker knows only keys with string values, so each useX
+// function maps Read, Write and Delete to the API calls for one kind of object, and records the result.
+// A read asks for a list with at most one match. If there is none, or the call fails, the value stays "".
+
 import (
 	"context"
 	"crypto/ed25519"
@@ -55,9 +59,9 @@ const maxActivations = 20 // per client
 // parameter until ctx is done. It counts those with a known outcome in done.
 func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand.Rand, done *atomic.Int64) {
 	p := r.Process()
-	made := 0
-	seen := "" // last value read from the parameter
-	var activation fleet.ActivationID
+	activationAttempts := 0
+	seen := ""                        // last value read from the parameter
+	var activation fleet.ActivationID // this client's current activation, or ""
 
 	for ctx.Err() == nil {
 		value := fmt.Sprintf("v%d", r.next.Add(1)) // unique value for each write
@@ -66,21 +70,24 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 		var res Result
 		switch objectMix[seed.IntN(len(objectMix))] {
 		case onLabel:
-			res = label(ctx, p, c, keys.Node, fmt.Sprintf("k%d", seed.IntN(keys.Labels)), verb, value)
+			key := fmt.Sprintf("k%d", seed.IntN(keys.Labels))
+			res = useLabel(ctx, p, c, keys.Node, key, verb, value)
 		case onTarget:
-			res = target(ctx, p, c, fmt.Sprintf("t%d", seed.IntN(keys.Targets)), verb, value)
+			name := fmt.Sprintf("t%d", seed.IntN(keys.Targets))
+			res = useTarget(ctx, p, c, name, verb, value)
 		case onName:
-			res = name(ctx, p, c, keys.Node, verb, value)
+			res = useName(ctx, p, c, keys.Node, verb, value)
 
 		case onActivation:
+			// The server chooses an activation's ID, so a client creates one and uses it until it deletes it.
 			if activation != "" {
 				res = useActivation(ctx, p, c, activation, verb)
 				if verb == Delete {
 					activation = "" // regardless of the outcome
 				}
-			} else if made < maxActivations {
-				made++
-				activation = activate(ctx, p, c, value)
+			} else if activationAttempts < maxActivations {
+				activationAttempts++
+				activation = createActivation(ctx, p, c, value)
 				res.Unknown = activation == ""
 			} else {
 				continue // no operation ran
@@ -88,7 +95,7 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 
 		case onParameter:
 			if verb == Read {
-				res = parameter(ctx, p, c)
+				res = readParameter(ctx, p, c)
 				if !res.Unknown {
 					seen = res.Value
 				}
@@ -115,7 +122,8 @@ func call(ctx context.Context, c Caller, operation string, req, resp any) Result
 	}
 }
 
-func label(ctx context.Context, p *Process, c Caller, node fleet.NodeID, key string, verb Verb, value string) Result {
+// useLabel reads, sets or removes one label of a node.
+func useLabel(ctx context.Context, p *Process, c Caller, node fleet.NodeID, key string, verb Verb, value string) Result {
 	return p.Do(Op{Key: "label " + key, Verb: verb, Value: value}, func() Result {
 		switch verb {
 		case Write:
@@ -144,7 +152,8 @@ func label(ctx context.Context, p *Process, c Caller, node fleet.NodeID, key str
 	})
 }
 
-func target(ctx context.Context, p *Process, c Caller, name string, verb Verb, value string) Result {
+// useTarget reads, writes or deletes a saved target, whose description holds the value.
+func useTarget(ctx context.Context, p *Process, c Caller, name string, verb Verb, value string) Result {
 	return p.Do(Op{Key: "target " + name, Verb: verb, Value: value, Strict: true}, func() Result {
 		switch verb {
 		case Write:
@@ -163,8 +172,8 @@ func target(ctx context.Context, p *Process, c Caller, name string, verb Verb, v
 	})
 }
 
-// name reads or changes a node's name. A name cannot be deleted, so Delete becomes Write.
-func name(ctx context.Context, p *Process, c Caller, node fleet.NodeID, verb Verb, value string) Result {
+// useName reads or changes a node's name. A name cannot be deleted, so Delete becomes Write.
+func useName(ctx context.Context, p *Process, c Caller, node fleet.NodeID, verb Verb, value string) Result {
 	if verb != Read {
 		verb = Write
 	}
@@ -183,9 +192,9 @@ func name(ctx context.Context, p *Process, c Caller, node fleet.NodeID, verb Ver
 
 const parameterName = "/history"
 
-// parameter reads the parameter that all clients change. Its version is part of
-// the value.
-func parameter(ctx context.Context, p *Process, c Caller) Result {
+// readParameter reads the parameter that all clients change. The API's compare-and-swap compares
+// versions, but the checker's compares values, so the recorded value has both: "3 v17" is version 3.
+func readParameter(ctx context.Context, p *Process, c Caller) Result {
 	return p.Do(Op{Key: "parameter", Verb: Read}, func() Result {
 		var list fleet.DescribeDefinitionsResult
 		req := fleet.DescribeDefinitionsRequest{Type: "Parameter", Names: []string{parameterName}, Contents: true}
@@ -211,7 +220,8 @@ func setParameter(ctx context.Context, p *Process, c Caller, seen, value string)
 	})
 }
 
-func activate(ctx context.Context, p *Process, c Caller, value string) (id fleet.ActivationID) {
+// createActivation creates an activation whose description is value. It returns "" on failure.
+func createActivation(ctx context.Context, p *Process, c Caller, value string) (id fleet.ActivationID) {
 	p.Created(func() (string, string, bool) {
 		key, _, err := ed25519.GenerateKey(rand.Reader)
 		if err != nil {
@@ -252,11 +262,11 @@ func useActivation(ctx context.Context, p *Process, c Caller, id fleet.Activatio
 func (r *Recorder) Settle(ctx context.Context, c Caller, keys Keys) {
 	p := r.Process()
 	for i := range keys.Labels {
-		label(ctx, p, c, keys.Node, fmt.Sprintf("k%d", i), Read, "")
+		useLabel(ctx, p, c, keys.Node, fmt.Sprintf("k%d", i), Read, "")
 	}
 	for i := range keys.Targets {
-		target(ctx, p, c, fmt.Sprintf("t%d", i), Read, "")
+		useTarget(ctx, p, c, fmt.Sprintf("t%d", i), Read, "")
 	}
-	name(ctx, p, c, keys.Node, Read, "")
-	parameter(ctx, p, c)
+	useName(ctx, p, c, keys.Node, Read, "")
+	readParameter(ctx, p, c)
 }

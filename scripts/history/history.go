@@ -46,6 +46,9 @@ type Result struct {
 	Unknown bool
 }
 
+// pending is the return time of an operation whose outcome is unknown, and which may still take effect.
+const pending = math.MaxInt64
+
 // Recorder records a history. It may be used concurrently.
 type Recorder struct {
 	clock atomic.Int64 // logical clock that orders calls and responses
@@ -77,10 +80,10 @@ func (p *Process) Do(op Op, do func() Result) Result {
 	if res.Unknown {
 		p.r.unknown++
 		if op.Verb != Read { // a read that failed did nothing
-			record.Return = math.MaxInt64 // it may still take effect
+			record.Return = pending
 			p.r.ops = append(p.r.ops, record)
 		}
-		p.id = p.r.next.Add(1)
+		p.id = p.r.next.Add(1) // a client can have only one operation in progress, so continue as a new one
 		return res
 	}
 	p.r.ops = append(p.r.ops, record)
@@ -89,9 +92,9 @@ func (p *Process) Do(op Op, do func() Result) Result {
 
 // Created records the creation of a key whose name is assigned by the server. Failed creations
 // are only counted, since their key is unknown.
-func (p *Process) Created(make func() (key, value string, ok bool)) {
+func (p *Process) Created(create func() (key, value string, ok bool)) {
 	call := p.r.clock.Add(1)
-	key, value, ok := make()
+	key, value, ok := create()
 	end := p.r.clock.Add(1)
 
 	p.r.mu.Lock()
@@ -160,7 +163,7 @@ func (r *Recorder) Of(key string) string {
 	for _, o := range r.ops {
 		if op := o.Input.(Op); op.Key == key {
 			until := fmt.Sprint(o.Return)
-			if o.Return == math.MaxInt64 {
+			if o.Return == pending {
 				until = "?"
 			}
 			fmt.Fprintf(&lines, "%d-%s client %d: %s\n", o.Call, until, o.ClientId, register.DescribeOperation(op, o.Output))
@@ -169,33 +172,40 @@ func (r *Recorder) Of(key string) string {
 	return lines.String()
 }
 
+// step applies op to a key whose value is before, where "" means absent. It reports whether a client
+// could have received res, and returns the key's new value.
+func step(before string, op Op, res Result) (possible bool, after string) {
+	switch op.Verb {
+	case Read:
+		return res.Value == before, before
+
+	case Write:
+		return true, op.Value
+
+	case Swap:
+		matches := before == op.Expect
+		rejected := res.Absent
+		if matches && !rejected {
+			return true, op.Value
+		}
+		rightlyRejected := rejected && !matches
+		return rightlyRejected || res.Unknown, before
+
+	default: // Delete
+		// Only a strict delete reports whether the key existed.
+		if op.Strict && !res.Unknown {
+			wasAbsent := before == ""
+			return res.Absent == wasAbsent, ""
+		}
+		return true, ""
+	}
+}
+
 // register models a key as a register that holds a value or is empty.
 var register = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {
-		was := state.(string)
-		op := input.(Op)
-		res := output.(Result)
-
-		switch op.Verb {
-		case Read:
-			return res.Value == was, was
-		case Write:
-			return true, op.Value
-		case Swap:
-			matches := was == op.Expect
-			if matches && !res.Absent {
-				return true, op.Value
-			}
-			rightlyRejected := res.Absent && !matches
-			return rightlyRejected || res.Unknown, was
-		}
-
-		// Only a strict delete reports whether the key existed.
-		if op.Strict && !res.Unknown {
-			return res.Absent == (was == ""), ""
-		}
-		return true, ""
+		return step(state.(string), input.(Op), output.(Result))
 	},
 	Equal: func(a, b any) bool { return a == b },
 	DescribeOperation: func(input, output any) string {

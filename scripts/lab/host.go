@@ -17,7 +17,8 @@ import (
 	"time"
 )
 
-// Host is one machine of the lab.
+// Host is one simulated host: a set of Linux namespaces and cgroups that host.sh sets up. In this
+// file, "the machine" is the real system that runs the test.
 type Host struct {
 	lab    *Lab
 	name   string
@@ -72,12 +73,18 @@ func (h *Host) Address() string { return h.Addresses()[0] }
 func (h *Host) pid() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// The process chain is nsenter, the shell that holds the network namespace, then unshare.
-	first := child(child(child(h.bootPID)))
-	if _, err := os.Stat(fmt.Sprintf("/proc/%d/root/run/lab/up", first)); err != nil {
+
+	// Boot started nsenter, which starts host.sh, which starts unshare, which starts init. If any of
+	// them is missing, child returns 0 and the file below does not exist.
+	scriptPID := child(h.bootPID)
+	unsharePID := child(scriptPID)
+	initPID := child(unsharePID)
+
+	// host.sh creates this file when it has set the host up.
+	if _, err := os.Stat(fmt.Sprintf("/proc/%d/root/run/lab/up", initPID)); err != nil {
 		return 0
 	}
-	return first
+	return initPID
 }
 
 // script returns the command line that runs a stage of host.sh.
@@ -102,6 +109,7 @@ func (h *Host) script(stage string) []string {
 	}
 }
 
+// install creates the host's disk and cgroups, before its first boot.
 func (h *Host) install() {
 	h.lab.t.Helper()
 	h.lab.inWorld("", h.script("install")...)
@@ -139,7 +147,8 @@ func (h *Host) Boot() {
 	h.bootPID = cmd.Process.Pid
 	h.mu.Unlock()
 
-	h.started(0, func() {
+	const noPreviousPID = 0
+	h.waitForBoot(noPreviousPID, func() {
 		select {
 		case <-ended:
 			b, _ := os.ReadFile(log.Name())
@@ -149,13 +158,14 @@ func (h *Host) Boot() {
 	})
 }
 
-// started waits until the host's init PID differs from before and the host is ready.
-func (h *Host) started(before int, check func()) {
+// waitForBoot waits until the host has an init process other than previousPID, and is ready. It
+// calls failIfDead on each poll for that process, so that a failed boot need not time out.
+func (h *Host) waitForBoot(previousPID int, failIfDead func()) {
 	h.lab.t.Helper()
 	h.lab.waitFor(h.name+" to boot", func() bool {
-		check()
-		first := h.pid()
-		return first != 0 && first != before
+		failIfDead()
+		initPID := h.pid()
+		return initPID != 0 && initPID != previousPID
 	})
 
 	if h.lab.opts.Systemd {
@@ -171,18 +181,18 @@ func (h *Host) Restart() {
 	h.lab.t.Helper()
 	before := h.pid()
 	h.Run("shutdown", "-r", "now") // may be killed before it returns
-	h.started(before, func() {})
+	h.waitForBoot(before, func() {})
 }
 
 // PowerOff kills all of the host's processes at once. Its disk persists for the next Boot.
 func (h *Host) PowerOff() {
 	h.lab.t.Helper()
-	first := h.pid()
-	if first == 0 {
+	initPID := h.pid()
+	if initPID == 0 {
 		h.lab.t.Fatalf("lab: %s is off", h.name)
 	}
 
-	h.lab.check(syscall.Kill(first, syscall.SIGKILL))
+	h.lab.check(syscall.Kill(initPID, syscall.SIGKILL))
 	h.lab.waitFor(h.name+" to be off", func() bool { return len(h.processes(nil)) == 0 })
 	h.mu.Lock()
 	h.bootPID = 0
@@ -196,12 +206,14 @@ func (h *Host) PowerOff() {
 // and in the host's cgroups.
 func (h *Host) enter(env []string, args ...string) *exec.Cmd {
 	h.lab.t.Helper()
-	first := h.pid()
-	if first == 0 {
+	initPID := h.pid()
+	if initPID == 0 {
 		h.lab.t.Fatalf("lab: %s is off: %s", h.name, strings.Join(args, " "))
 	}
 
-	all := []string{"nsenter", "-t", strconv.Itoa(first), "-m", "-u", "-i", "-n", "-p", "-C", "--",
+	// Each program runs the next. nsenter joins the host's namespaces, and setpriv drops capabilities
+	// that would affect the whole machine, such as setting the clock.
+	all := []string{"nsenter", "-t", strconv.Itoa(initPID), "-m", "-u", "-i", "-n", "-p", "-C", "--",
 		"setpriv", "--bounding-set=-sys_time,-sys_module,-sys_rawio,-syslog,-wake_alarm", "--inh-caps=-all", "--",
 		"env", "-i", "HOME=/root", "USER=root", "LOGNAME=root", "LANG=C.UTF-8", "SHELL=/bin/bash",
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
@@ -298,6 +310,7 @@ func (h *Host) RunOnNetwork(in Input, args ...string) Result {
 	return h.run(h.lab.inGroups(h.loginGroups(), append(enter, args...)...), in, args)
 }
 
+// run runs cmd, an nsenter command that wraps args, and kills it at the timeout. args is only for messages.
 func (h *Host) run(cmd *exec.Cmd, in Input, args []string) Result {
 	h.lab.t.Helper()
 	var stdout, stderr bytes.Buffer

@@ -230,7 +230,7 @@ func (r *room) powerOn(disks []*disk) (string, error) {
 		}
 
 		r.mu.Lock()
-		lost := d.reveal()
+		lost := d.loseUnsynced()
 		d.off = false
 		r.mu.Unlock()
 
