@@ -2,6 +2,7 @@ package runcmd
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"fleet/node/command/journal"
@@ -116,7 +117,7 @@ func (r *Runner) liveOutputOf(k journal.Key) (liveOutput, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if output := r.writing[k]; output != nil {
-		return *output, true
+		return liveOutput{started: output.started, steps: slices.Clone(output.steps)}, true
 	}
 	return liveOutput{}, false
 }
