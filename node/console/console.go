@@ -10,7 +10,7 @@
 //   - GET returns only static files, so following a link never changes anything.
 //
 // A shared console (shared.go) serves the same routes over TLS. There, a login through an
-// identity provider buys the token, and Host must be the console's URL.
+// identity provider buys the token, and Origin must be the console's URL.
 package console
 
 import (
