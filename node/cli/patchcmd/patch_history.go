@@ -1,7 +1,6 @@
 package patchcmd
 
 import (
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,84 +36,144 @@ func patchHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(list.Commands, func(command ssm.Command) string { return command.CommandId })
-	t := display.NewTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT", "LIKE", "VIA")
-	for _, command := range list.Commands {
-		what := strings.Join(command.Parameters["Operation"], "")
-		like, via := patching.Sources(&command)
-		sent := display.Date(fleet.Instant(command.RequestedDateTime))
-		status := display.StatusText(command.Status, command.StatusDetails)
-		t.Add(sent, command.CommandId, what, status,
-			strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment, like, via)
-	}
-
-	// LIKE and VIA, the last two columns, appear only if a command uses one of them.
-	hasSources := func(c ssm.Command) bool { return len(c.Parameters["Like"]) > 0 || len(c.Parameters["Via"]) > 0 }
-	if !slices.ContainsFunc(list.Commands, hasSources) {
-		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:len(row)-2] })
-	}
-	return env.Print(c, cmdenv.Result{Value: list, Names: names, Table: t.Write})
+	table := commandHistoryTable(list.Commands)
+	return env.Print(c, cmdenv.Result{Value: list, Names: names, Table: table.Write})
 }
 
-// packageHistory lists the rows of patch_change, of some hosts or all.
+// commandHistoryTable has a row for each patch command. The columns LIKE and VIA appear only if
+// a command uses one of them.
+func commandHistoryTable(commands []ssm.Command) *display.Table {
+	showSources := slices.ContainsFunc(commands, usesLikeOrVia)
+
+	header := []string{"SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT"}
+	if showSources {
+		header = append(header, "LIKE", "VIA")
+	}
+	table := display.NewTable(header...)
+
+	for _, command := range commands {
+		row := []string{
+			display.Date(fleet.Instant(command.RequestedDateTime)),
+			command.CommandId,
+			strings.Join(command.Parameters["Operation"], ""),
+			display.StatusText(command.Status, command.StatusDetails),
+			strconv.Itoa(command.TargetCount),
+			strconv.Itoa(command.ErrorCount),
+			command.Comment,
+		}
+		if showSources {
+			like, via := patching.Sources(&command)
+			row = append(row, like, via)
+		}
+		table.Add(row...)
+	}
+	return table
+}
+
+func usesLikeOrVia(command ssm.Command) bool {
+	return len(command.Parameters["Like"]) > 0 || len(command.Parameters["Via"]) > 0
+}
+
+// packageHistory lists the packages that patching changed, on some hosts or all.
 func packageHistory(env *cmdenv.Env, c *cli.Context, api *client.Client, hosts []string) error {
 	var since time.Time
-	var limit int
-	var err error
 	if opt.Since.IsSet(c) {
-		if since, err = cmdenv.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), false); err != nil {
+		const endOfDay = false // a date stands for the start of that day
+		var err error
+		since, err = cmdenv.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), endOfDay)
+		if err != nil {
 			return err
 		}
 	}
+
+	// The flag's default applies only to the list of commands. Zero means no limit.
+	var limit int
 	if opt.Limit.IsSet(c) {
 		limit = opt.Limit.Get(c)
 	}
 
-	h, err := patching.Changes(c.Context, api, hosts, since, limit)
+	history, err := patching.Changes(c.Context, api, hosts, since, limit)
 	if err != nil {
 		return err
 	}
-	env.Notes(h.Notes())
-
-	var names []string
-	rows := [][]string{{
-		"time", "host", "package", "action", "old_version", "new_version", "result", "reboot", "operator",
-		"command_id", "host_id", "ids", "reason", // not in the table
-	}}
-	for _, change := range h.Changes {
-		row := operator.Map(h.Columns, func(column string) string { return change[column] })
-		rows = append(rows, row)
-		names = append(names, change["Package"])
-	}
+	env.Notes(history.Notes())
 
 	if cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV {
-		return cmdenv.WriteRows(env.Out, rows)
+		return cmdenv.WriteRows(env.Out, packageHistoryCSV(history))
 	}
-	return env.Print(c, cmdenv.Result{Value: h, Names: names, Table: func(w io.Writer) {
-		header := []string{"TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR"}
-		t := display.NewTable(header...)
-		for _, row := range rows[1:] {
-			t.Add(row[:len(header)]...)
-		}
-		t.Write(w)
-	}})
+
+	var names []string
+	table := display.NewTable("TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR")
+	for _, change := range history.Changes {
+		names = append(names, change["Package"])
+		table.Add(
+			change["Time"], change["Host"], change["Package"], change["Action"],
+			change["OldVersion"], change["NewVersion"], change["Result"], change["Reboot"], change["Operator"],
+		)
+	}
+	return env.Print(c, cmdenv.Result{Value: history, Names: names, Table: table.Write})
 }
 
-// historyHosts returns the IDs of the argument's hosts, or nil without one.
-func historyHosts(c *cli.Context, api *client.Client) ([]string, error) {
-	switch set := c.Args().First(); {
-	case set == "":
-		return nil, nil
-	case strings.ContainsAny(set, ",[*?@!&^ "):
-		s, err := targets.Resolve(c.Context, api, targets.Selector{Sets: []string{set}})
-		if err != nil {
-			return nil, err
+// packageHistoryCSV returns a header, and a row with all the fields of each change.
+func packageHistoryCSV(history *patching.History) [][]string {
+	columns := []struct{ title, field string }{
+		{"time", "Time"},
+		{"host", "Host"},
+		{"package", "Package"},
+		{"action", "Action"},
+		{"old_version", "OldVersion"},
+		{"new_version", "NewVersion"},
+		{"result", "Result"},
+		{"reboot", "Reboot"},
+		{"operator", "Operator"},
+		{"command_id", "CommandId"},
+		{"host_id", "InstanceId"},
+		{"ids", "IDs"},
+		{"reason", "Reason"},
+	}
+
+	var header []string
+	for _, column := range columns {
+		header = append(header, column.title)
+	}
+
+	rows := [][]string{header}
+	for _, change := range history.Changes {
+		var row []string
+		for _, column := range columns {
+			row = append(row, change[column.field])
 		}
-		return operator.Map(s.Nodes, func(n fleet.NodeView) string { return string(n.InstanceId) }), s.Require()
-	default:
-		node, err := targets.One(c.Context, api, set, true)
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// nodeSetSyntax has the characters that distinguish a set of hosts, such as web[1-3] or db*, from
+// the name or ID of one host.
+const nodeSetSyntax = ",[*?@!&^ "
+
+// historyHosts returns the IDs of the argument's hosts, or nil without an argument.
+func historyHosts(c *cli.Context, api *client.Client) ([]string, error) {
+	arg := c.Args().First()
+	if arg == "" {
+		return nil, nil
+	}
+
+	if !strings.ContainsAny(arg, nodeSetSyntax) {
+		const brief = true // only the ID is needed
+		node, err := targets.One(c.Context, api, arg, brief)
 		if err != nil {
 			return nil, err
 		}
 		return []string{string(node.InstanceId)}, nil
 	}
+
+	selection, err := targets.Resolve(c.Context, api, targets.Selector{Sets: []string{arg}})
+	if err != nil {
+		return nil, err
+	}
+	if err := selection.Require(); err != nil {
+		return nil, err // no host matches
+	}
+	return targets.IDs(selection.Nodes), nil
 }
