@@ -52,60 +52,90 @@ func describeInstanceInformation(
 		return nil, err
 	}
 
-	var found ssm.DescribeInstanceInformationResult
-	size := shapes.ValueOr(req.MaxResults, defaultNodesPage)
-	if q.narrowed {
-		fetch := func(token string, n int) ([]ssm.InstanceInformation, string, error) {
-			return describeCandidates(ctx, c, q, token, n)
-		}
-		found.InstanceInformationList, found.NextToken, err = listing.FillPage(req.NextToken, size, fetch)
-	} else {
-		ask := ssm.DescribeInstanceInformationRequest{Filters: q.filters, MaxResults: size, NextToken: req.NextToken}
-		err = ops.DescribeInstanceInformation.Call(ctx, c.API, ask, &found)
-	}
+	pageSize := shapes.ValueOr(req.MaxResults, defaultNodesPage)
+	page, err := describePage(ctx, c, q, req.NextToken, pageSize)
 	if err != nil {
 		return nil, c.ForwardedError(err)
 	}
-	result := shapes.Convert[*model.DescribeInstanceInformationResult](found)
-	if len(found.InstanceInformationList) == 0 {
-		return result, nil
-	}
 
-	ids := operator.Map(found.InstanceInformationList, func(i ssm.InstanceInformation) string { return i.InstanceId })
-	platforms, err := Platforms(ctx, c, ids)
-	if awserr.KindOf(err) == fleet.Denied {
-		c.Warn("cannot read the platforms: " + err.Error())
-	} else if err != nil {
+	result := shapes.Convert[*model.DescribeInstanceInformationResult](page)
+	if err := addPlatformAndSource(ctx, c, result.InstanceInformationList); err != nil {
 		return nil, err
 	}
-	for i := range result.InstanceInformationList {
-		n := &result.InstanceInformationList[i]
-		p := platforms[n.InstanceId]
-		n.PlatformType = p.Type
-		n.PlatformName = p.Name
-		n.PlatformVersion = p.Version
-		n.SourceId = n.InstanceId
-		n.SourceType = nodeSourceType
-	}
 	return result, nil
+}
+
+// describePage returns one page of the hosts that match a query.
+func describePage(
+	ctx context.Context, c *call.Call, q *nodeQuery, token string, size int,
+) (page ssm.DescribeInstanceInformationResult, err error) {
+	// Usually the voters can apply every filter, so their page is the response.
+	if !q.narrowed {
+		req := ssm.DescribeInstanceInformationRequest{Filters: q.filters, MaxResults: size, NextToken: token}
+		err = ops.DescribeInstanceInformation.Call(ctx, c.API, req, &page)
+		return page, err
+	}
+
+	// Otherwise the gateway's own filters have chosen candidates. The voters' filters can drop
+	// some of them, so it may take several requests to fill the page.
+	fetch := func(token string, n int) ([]ssm.InstanceInformation, string, error) {
+		return describeCandidates(ctx, c, q, token, n)
+	}
+	page.InstanceInformationList, page.NextToken, err = listing.FillPage(token, size, fetch)
+	return page, err
 }
 
 // describeCandidates asks the voters about the next n hosts in q.candidates, and returns those
 // that match q.filters.
 func describeCandidates(
 	ctx context.Context, c *call.Call, q *nodeQuery, token string, n int,
-) ([]ssm.InstanceInformation, string, error) {
-	ids, next, err := awsjson.Page(append([]string{}, q.candidates...), func(id *string) string { return *id }, c.Op.Name, token, 0, n)
+) (hosts []ssm.InstanceInformation, nextToken string, err error) {
+	candidates := slices.Clone(q.candidates) // Page modifies its input
+	sortKey := func(id *string) string { return *id }
+	ids, nextToken, err := awsjson.Page(candidates, sortKey, c.Op.Name, token, n, n)
 	if err != nil || len(ids) == 0 {
 		return nil, "", err
 	}
 
+	filters := []ssm.InstanceInformationStringFilter{{Key: targeting.IDsKey, Values: ids}}
+	filters = append(filters, q.filters...)
+	req := ssm.DescribeInstanceInformationRequest{Filters: filters, MaxResults: max(n, minNodesPage)}
+
 	var found ssm.DescribeInstanceInformationResult
-	err = ops.DescribeInstanceInformation.Call(ctx, c.API, ssm.DescribeInstanceInformationRequest{
-		Filters:    append([]ssm.InstanceInformationStringFilter{{Key: targeting.IDsKey, Values: ids}}, q.filters...),
-		MaxResults: max(n, minNodesPage),
-	}, &found)
-	return found.InstanceInformationList, next, err
+	if err := ops.DescribeInstanceInformation.Call(ctx, c.API, req, &found); err != nil {
+		return nil, "", err
+	}
+	return found.InstanceInformationList, nextToken, nil
+}
+
+// addPlatformAndSource fills in the fields that the voters' list of hosts lacks. The platform
+// comes from the inventory. A caller who may not read that still gets the hosts, with a warning.
+func addPlatformAndSource(ctx context.Context, c *call.Call, hosts []model.InstanceInformation) error {
+	if len(hosts) == 0 {
+		return nil // without IDs, Platforms would query every host
+	}
+
+	var ids []string
+	for _, host := range hosts {
+		ids = append(ids, host.InstanceId)
+	}
+	platforms, err := Platforms(ctx, c, ids)
+	if awserr.KindOf(err) == fleet.Denied {
+		c.Warn("cannot read the platforms: " + err.Error())
+	} else if err != nil {
+		return err
+	}
+
+	for i := range hosts {
+		host := &hosts[i]
+		platform := platforms[host.InstanceId]
+		host.PlatformType = platform.Type
+		host.PlatformName = platform.Name
+		host.PlatformVersion = platform.Version
+		host.SourceId = host.InstanceId
+		host.SourceType = nodeSourceType
+	}
+	return nil
 }
 
 // A Platform is a host's operating system, as it last reported it.
@@ -139,10 +169,12 @@ func Platforms(ctx context.Context, c *call.Call, ids []string) (map[string]Plat
 func getConnectionStatus(
 	ctx context.Context, c *call.Call, req *model.GetConnectionStatusRequest,
 ) (*model.GetConnectionStatusResponse, error) {
-	n, err := targeting.Node(ctx, c, req.Target, false)
+	const brief = false // a brief description lacks the ping status
+	n, err := targeting.Node(ctx, c, req.Target, brief)
 	if err != nil && awserr.KindOf(err) != fleet.NotFound { // SSM has no error for an unknown node
 		return nil, err
 	}
+
 	result := &model.GetConnectionStatusResponse{Target: req.Target, Status: "notconnected"}
 	if err == nil && n.PingStatus == fleet.PingOnline {
 		result.Status = "connected"
@@ -153,6 +185,10 @@ func getConnectionStatus(
 func deregisterManagedInstance(
 	ctx context.Context, c *call.Call, req *model.DeregisterManagedInstanceRequest,
 ) (*model.DeregisterManagedInstanceResult, error) {
-	err := ops.DeregisterManagedInstance.Call(c.Once(ctx), c.API, ssm.DeregisterManagedInstanceRequest{InstanceId: req.InstanceId}, nil)
-	return &model.DeregisterManagedInstanceResult{}, c.ForwardedError(awserr.Recode(err, fleet.NotFound, ssm.InvalidInstanceId))
+	forwarded := ssm.DeregisterManagedInstanceRequest{InstanceId: req.InstanceId}
+	if err := ops.DeregisterManagedInstance.Call(c.Once(ctx), c.API, forwarded, nil); err != nil {
+		err = awserr.Recode(err, fleet.NotFound, ssm.InvalidInstanceId)
+		return nil, c.ForwardedError(err)
+	}
+	return &model.DeregisterManagedInstanceResult{}, nil
 }
