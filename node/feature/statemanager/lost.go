@@ -13,7 +13,6 @@ package statemanager
 //     its record. trackDropped keeps a copy of the run for that case.
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -99,53 +98,62 @@ func (k *Reconciler) findLostRun(name, revision string) (_ run, job fleet.Digest
 }
 
 // ranBeforeRestore reports whether the host already ran the job of a rollout's command before a
-// restore, and if so credits that run to the rollout. mark names the association and revision
-// that the command rolls out.
-func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, parameters map[string][]string) bool {
+// restore, and if so credits that run to the rollout.
+func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, rollout association.Mark, parameters map[string][]string) bool {
 	k.mu.Lock()
-	repeated := k.repeatedRolloutLocked(mark, t.Epoch)
-	next := k.expectedListLocked(mark, t.Epoch)
+	repeated := k.repeatedRolloutLocked(rollout, t.Epoch)
+	next := k.expectedListLocked(rollout, t.Epoch)
 	k.mu.Unlock()
 
+	// First case: the same revision is rolled out again. Only a run of an earlier epoch is
+	// credited, so moving it to this epoch means that a later rollout does run the job.
 	if repeated != nil {
-		// The run counts for this rollout only.
 		repeated.Epoch = t.Epoch
 		repeated.Sent = t.Created
-		if err := k.store(mark.Name, *repeated); err != nil {
-			k.log.Warn("failed to record association run", "association", mark.Name, "err", err)
+		if err := k.store(rollout.Name, *repeated); err != nil {
+			k.log.Warn("failed to record association run", "association", rollout.Name, "err", err)
 		}
 		return true
 	}
 
-	// The rollout can arrive before the first list of its epoch, so the run may not be marked yet.
+	// Second case: a new revision has the job of a lost one. The command can arrive before the
+	// first list of its epoch, so markLost may not have seen the restore yet.
 	k.disk.RLock()
 	k.markLost(next)
 	k.disk.RUnlock()
 
-	// The rollout's mark is not part of the job, so it is left out of the comparison.
+	sameJob := func(job fleet.Digest) bool { return k.commandRunsJob(t, parameters, job) }
+	return k.inheritLost(rollout.Name, rollout.Revision, rollout.Version, sameJob)
+}
+
+// commandRunsJob reports whether a rollout's command has the document, account and parameters of
+// a stored job.
+func (k *Reconciler) commandRunsJob(t *ticket.Ticket, parameters map[string][]string, digest fleet.Digest) bool {
+	job, err := k.files.job(digest)
+	if err != nil {
+		return false
+	}
+
+	// The command has one more parameter than the job, which identifies the rollout.
 	parameters = maps.Clone(parameters)
 	delete(parameters, document.Association)
-	return k.inheritLost(mark.Name, mark.Revision, mark.Version, func(d fleet.Digest) bool {
-		job, err := k.files.job(d)
-		if err != nil {
-			return false
-		}
-		sameParameters := maps.EqualFunc(job.Parameters, parameters, slices.Equal)
-		return fleet.Sum(job.Document) == t.Document && job.RunAs == t.RunAs && sameParameters
-	})
+
+	sameDocument := fleet.Sum(job.Document) == t.Document
+	sameParameters := maps.EqualFunc(job.Parameters, parameters, slices.Equal)
+	return sameDocument && sameParameters && job.RunAs == t.RunAs
 }
 
 // repeatedRolloutLocked returns a copy of the last run if it successfully rolled out the same
 // revision in an earlier epoch, and that revision is not active. Otherwise it returns nil.
-func (k *Reconciler) repeatedRolloutLocked(mark association.Mark, epoch uint32) *run {
-	last := k.records[mark.Name].last()
+func (k *Reconciler) repeatedRolloutLocked(rollout association.Mark, epoch uint32) *run {
+	last := k.records[rollout.Name].last()
 	if last == nil || !last.Rollout || !last.succeeded() {
 		return nil
 	}
-	if last.Epoch >= epoch || last.Revision != mark.Revision {
+	if last.Epoch >= epoch || last.Revision != rollout.Revision {
 		return nil
 	}
-	if active := k.list.Find(mark.Name); active != nil && active.Revision == mark.Revision {
+	if active := k.list.Find(rollout.Name); active != nil && active.Revision == rollout.Revision {
 		return nil
 	}
 	return new(*last)
@@ -153,10 +161,11 @@ func (k *Reconciler) repeatedRolloutLocked(mark association.Mark, epoch uint32) 
 
 // expectedListLocked returns a stand-in for the list of a rollout's epoch: the current one,
 // without the revision that the rollout replaces.
-func (k *Reconciler) expectedListLocked(mark association.Mark, epoch uint32) *association.List {
-	remaining := slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
-		return a.Name == mark.Name && a.Revision != mark.Revision
-	})
+func (k *Reconciler) expectedListLocked(rollout association.Mark, epoch uint32) *association.List {
+	isReplaced := func(a association.Assignment) bool {
+		return a.Name == rollout.Name && a.Revision != rollout.Revision
+	}
+	remaining := slices.DeleteFunc(slices.Clone(k.list.Assignments), isReplaced)
 	return &association.List{Epoch: epoch, Assignments: remaining}
 }
 
@@ -165,36 +174,64 @@ func (k *Reconciler) expectedListLocked(mark association.Mark, epoch uint32) *as
 // collide, because association names contain no slash.
 const droppedPrefix = "dropped/"
 
-// trackDropped saves the last run of each "once" association that the new list drops; see
-// droppedPrefix. If a restore brings an association back, trackDropped reinstates the saved
-// run. The caller must hold k.disk.
+// trackDropped saves the runs of associations that the new list drops, and reinstates those that
+// a restore brings back. The caller must hold k.disk.
 func (k *Reconciler) trackDropped(next *association.List) {
-	k.rewrite(func() (changed []*record) {
-		for _, a := range k.list.Assignments {
-			own := k.records[a.Name].lastOf(a.Revision)
-			if own != nil && a.Schedule.Expression == fleet.ScheduleOnce && next.Find(a.Name) == nil {
-				saved := *own
-				saved.Output = ""
-				changed = append(changed, &record{
-					Format: recordFormat,
-					Name:   droppedPrefix + a.Name,
-					Runs:   []run{saved},
-					Lost:   &lostRun{At: k.stamp()}, // keeps the record for keepLost
-				})
-			}
-		}
-
-		restored := next.Epoch > k.list.Epoch
-		for _, a := range next.Assignments {
-			saved := k.records[droppedPrefix+a.Name].lastOf(a.Revision)
-			if restored && saved != nil && k.records[a.Name].lastOf(a.Revision) == nil {
-				r := cmp.Or(k.records[a.Name], &record{Format: recordFormat, Name: a.Name})
-				r.Runs = slices.Insert(r.Runs, 0, *saved)
-				changed = append(changed, r)
-			}
+	k.rewrite(func() []*record {
+		changed := k.copyDroppedLocked(next)
+		if restored := next.Epoch > k.list.Epoch; restored {
+			changed = append(changed, k.reinstateDroppedLocked(next)...)
 		}
 		return changed
 	})
+}
+
+// copyDroppedLocked returns a new record for the last run of each "once" association that the
+// new list lacks.
+func (k *Reconciler) copyDroppedLocked(next *association.List) (copies []*record) {
+	for _, a := range k.list.Assignments {
+		if a.Schedule.Expression != fleet.ScheduleOnce || next.Find(a.Name) != nil {
+			continue
+		}
+		last := k.records[a.Name].lastOf(a.Revision)
+		if last == nil {
+			continue // it has not run here
+		}
+
+		saved := *last
+		saved.Output = ""
+		copies = append(copies, &record{
+			Format: recordFormat,
+			Name:   droppedPrefix + a.Name,
+			Runs:   []run{saved},
+
+			// The host deletes records that have no assignment, but keeps lost ones for keepLost.
+			Lost: &lostRun{At: k.stamp()},
+		})
+	}
+	return copies
+}
+
+// reinstateDroppedLocked puts saved runs back into the records of the new list's associations,
+// and returns those records.
+func (k *Reconciler) reinstateDroppedLocked(next *association.List) (changed []*record) {
+	for _, a := range next.Assignments {
+		saved := k.records[droppedPrefix+a.Name].lastOf(a.Revision)
+		if saved == nil {
+			continue
+		}
+
+		r := k.records[a.Name]
+		if r == nil {
+			r = &record{Format: recordFormat, Name: a.Name}
+		}
+		if r.lastOf(a.Revision) != nil {
+			continue // the record already shows that this revision has run
+		}
+		r.Runs = slices.Insert(r.Runs, 0, *saved)
+		changed = append(changed, r)
+	}
+	return changed
 }
 
 // rewrite calls change with k.mu held, and stores the records that it returns.
