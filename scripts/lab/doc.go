@@ -36,8 +36,8 @@
 //
 // Host N (from 1) has the addresses 10.77.0.N and fd77::N, which exist only inside the lab.
 // Partitions are bridge rules, one per direction, so they are independent of the hosts'
-// firewalls. Throttling uses a token bucket at both ends of a link. There is no added latency,
-// because not every kernel has netem.
+// firewalls. Throttling uses a token bucket at both ends of a link. Degrade adds latency and loss
+// with wirefilter, because not every kernel has netem.
 //
 // # Cleanup
 //
