@@ -37,6 +37,7 @@ const (
 	VoterFenced       ReasonCode = "VoterFenced"
 	LinesRemoved      ReasonCode = "LinesRemoved"
 	BinaryTooLarge    ReasonCode = "BinaryTooLarge"
+	AgentLacksTable   ReasonCode = "AgentLacksTable"
 )
 
 // A matcher reports whether a text has a certain form.
@@ -64,6 +65,7 @@ var reasonForms = map[ReasonCode]matcher{
 	NewlyApproved:     starting(ReasonNewlyApproved, ReasonStale+ReasonNewlyApproved),
 	VoterFenced:       starting(ReasonRecovered),
 	LinesRemoved:      starting(ReasonLinesRemoved),
+	AgentLacksTable:   ending(ReasonUpgradeAgent), // in UnknownFacts.Problem
 
 	// The errors with which 0.2.0 rejects a large binary: on a host, on the voter that receives it,
 	// and on the second voter.

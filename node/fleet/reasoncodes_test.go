@@ -13,6 +13,7 @@ func TestQuotedTextHasNoCode(t *testing.T) {
 		PatchesUnmatched: "task patch: --only a,b" + ReasonUnmatched + "; 1 not fully patched",
 		NewlyApproved:    "stale: " + ReasonNewlyApproved + "2026-01-02; run fleet patch scan",
 		BinaryTooLarge:   "a program of 70000000 bytes: at most 67108864",
+		AgentLacksTable:  "the agent is older than 0.4.0: upgrade it",
 	} {
 		if !code.In(reason) {
 			t.Errorf("%q lacks the code %s", reason, code)

@@ -67,4 +67,5 @@ const (
 	ReasonNeedsReboot   = "needs a reboot"
 	ReasonRecovered     = "the fleet was recovered"
 	ReasonLinesRemoved  = "removed: "
+	ReasonUpgradeAgent  = ": upgrade it"
 )

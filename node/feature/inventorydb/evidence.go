@@ -242,11 +242,11 @@ func whyNotReported(typ string) string {
 	case typ == inventoryspec.WindowsUpdateType:
 		return inventoryspec.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
 	case slices.Contains(newTypes, typ):
-		return "the agent is older than 0.4.0: upgrade it"
+		return "the agent is older than 0.4.0" + fleet.ReasonUpgradeAgent
 	case strings.HasPrefix(typ, customPrefix):
 		return "the host does not report " + typ
 	}
-	return "the agent does not report " + typ + ": upgrade it"
+	return "the agent does not report " + typ + fleet.ReasonUpgradeAgent
 }
 
 // hostStates returns the hosts that had reported by the queried day.

@@ -137,7 +137,7 @@ func (h *HostRecording) setStatus(row []string, staleReason string) {
 	switch {
 	case !h.online && !confirmed:
 		h.Status, h.Reason = RecordingUnknown, "the host is offline"
-	case stale && strings.HasSuffix(staleReason, "upgrade it"): // the agent does not report this table
+	case stale && fleet.AgentLacksTable.In(staleReason):
 		h.Status, h.Reason = RecordingNeedsUpgrade, "the agent ignores recording policies: only its fleet.yaml can turn on recording"
 	case stale || row == nil:
 		h.Status, h.Reason = RecordingUnknown, staleReason
