@@ -127,8 +127,8 @@ func (s *Script) isCodeAt(place string, inQuotes bool) bool {
 		return place == "" && !inQuotes
 	}
 
-	inOtherLanguage := strings.HasPrefix(place, "in a script for ")
-	passedToInterpreter := strings.HasSuffix(place, "run it as code")
+	inOtherLanguage := strings.HasPrefix(place, inScriptFor)
+	passedToInterpreter := strings.HasSuffix(place, runAsCode)
 	return place == asCommand || inOtherLanguage || passedToInterpreter
 }
 

@@ -39,7 +39,7 @@ const defaultAdvice = "pass it as an argument to a fixed command"
 func withAdvice(where string) string {
 	const explanationStart = ", wh"
 	place, _, _ := strings.Cut(where, explanationStart)
-	command, isArgument := strings.CutPrefix(place, "in an argument of ")
+	command, isArgument := strings.CutPrefix(place, inArgumentOf)
 
 	advice := defaultAdvice
 	switch {
@@ -53,7 +53,7 @@ func withAdvice(where string) string {
 		advice = "remove the delimiter's quotes"
 	case place == "in a numeric comparison", where == inArithmetic:
 		advice = `use single brackets, as in [ "VALUE" -gt 5 ], or expr`
-	case strings.HasPrefix(place, "in a script for "):
+	case strings.HasPrefix(place, inScriptFor):
 		advice = "pass it in the environment of Fleet-RunShellScript"
 	case strings.HasPrefix(place, "in a script that "):
 		return where // the script is too large or cannot be parsed, so moving the value would not help

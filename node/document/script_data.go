@@ -87,7 +87,7 @@ func (d *scriptData) checkBourne(script string) error {
 	probe := newMarks([]any{script})
 	probed := script + "# " + probe.add("") + "\n"
 	where := bournePlaces(probed, probe)[0]
-	if strings.HasPrefix(where, "in a script for ") {
+	if strings.HasPrefix(where, inScriptFor) {
 		return nil // a non-shell script gets values only through its environment
 	}
 	if where != "" {
@@ -536,7 +536,7 @@ func argumentPlace(before []string, word string) string {
 		slices.Contains([]string{"printf", "test", "["}, name) && last == "-v":
 		return asVariableName
 	case slices.Contains(evaluators, name), sourced, unknownProgram && afterCodeOption:
-		return "in an argument of " + name + ", which would run it as code"
+		return inArgumentOf + name + runAsCode
 	}
 
 	for i, w := range words { // the interpreter may not be the first word, as in "docker exec NAME sh -c"
@@ -546,7 +546,7 @@ func argumentPlace(before []string, word string) string {
 		}
 		expectsProgram := i == 0 && !hasProgram(words[1:])
 		if afterCodeOption || expectsProgram {
-			return "in an argument of " + name + ", which would run it as code"
+			return inArgumentOf + name + runAsCode
 		}
 	}
 	return ""
@@ -614,7 +614,7 @@ func inputPlace(n syntax.Node) (where string) {
 		getsInputAsArguments := isInterpreter && slices.Contains(all, "xargs")
 		readsProgram := isInterpreter && !isFilter && !hasProgram(words[1:])
 		if getsInputAsArguments || readsProgram || slices.Contains(evaluators, name) {
-			where = "in the input of " + name + ", which would run it as code"
+			where = "in the input of " + name + runAsCode
 		}
 		return true
 	})

@@ -48,6 +48,13 @@ var (
 // never parsed as a script.
 const asCommand = "in the position of a command name"
 
+// Parts of the descriptions of other places. The checks recognize a kind of place by them.
+const (
+	inScriptFor  = "in a script for "   // followed by an interpreter that is not a shell
+	inArgumentOf = "in an argument of " // followed by a command
+	runAsCode    = ", which would run it as code"
+)
+
 // marks are the placeholders that replace references while a script is analyzed. They are
 // alphanumeric, so the script parses as it would with safe values.
 type marks struct {
@@ -156,7 +163,7 @@ func bournePlaces(script string, m *marks) (places []string) {
 	}()
 
 	if name := shebangProgram(script); name != "" && !slices.Contains(shells, name) {
-		return m.everywhere("in a script for " + clip(name))
+		return m.everywhere(inScriptFor + clip(name))
 	}
 
 	substitutions := strings.Count(script, "$(") + strings.Count(script, "$[") + strings.Count(script, "<(")
@@ -296,7 +303,7 @@ func hereDocumentPlace(redirect *syntax.Redirect, parent syntax.Node) string {
 		return ""
 	}
 	if name := interpreter(call.Args); name != "" {
-		return "in the input of " + name + ", which would run it as code"
+		return "in the input of " + name + runAsCode
 	}
 	return ""
 }
@@ -316,7 +323,7 @@ func callPlace(call *syntax.CallExpr, word *syntax.Word, lit *syntax.Lit) string
 	// A whole argument after the program is data, as in: python3 tool.py "VALUE".
 	mayBeCode := !isWholeWord(word, lit) || takesCode(call.Args[at-1])
 	if mayBeCode && !setsAwkVariable(call, at) {
-		return "in an argument of " + name + ", which would run it as code"
+		return inArgumentOf + name + runAsCode
 	}
 	return ""
 }
