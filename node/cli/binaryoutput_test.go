@@ -76,6 +76,11 @@ func TestBinaryOutput(t *testing.T) {
 		t.Errorf("the truncated file has %d bytes, starting with %.8q", len(got), got)
 	}
 	w.check(t, cmdenv.ExitSome, ``, `node01: stdout is truncated`, "command", "export", "last", filepath.Join(dir, "export"))
+	index, err := os.ReadFile(filepath.Join(dir, "export", "index.json"))
+	testcheck.NoError(t, err)
+	if !strings.Contains(string(index), `"Truncated": true`) {
+		t.Errorf("the index does not mark the truncated file: %.2000s", index)
+	}
 }
 
 func TestEscapedText(t *testing.T) {

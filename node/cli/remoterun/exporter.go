@@ -196,7 +196,6 @@ func (x *Exporter) Directory(path string) error {
 		for _, o := range []*fleet.OutputText{&en.Stdout, &en.Stderr} {
 			o.Text = ""
 			o.Bytes = nil
-			o.Truncated = false
 		}
 		index.Invocations = append(index.Invocations, en)
 	}
