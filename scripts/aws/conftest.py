@@ -133,11 +133,15 @@ def ssm(gateway):
 
 @pytest.fixture
 def s3(tmp_path):
-    """The URL and the folder of an S3 server with the bucket "logs". It accepts only the key "own" with the secret "secret"."""
+    """The URL and the folder of an S3 server with the bucket "logs". It accepts only the key "own" with the secret "secret".
+
+    The server caches listings, so put files in the folder before the first request. Do not set
+    --dir-cache-time to 0: rclone then uses the CPU constantly, and can stall on a busy machine.
+    """
     (tmp_path / "s3/logs").mkdir(parents=True)
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = free.getsockname()
-    server = subprocess.Popen(["rclone", "serve", "s3", "-q", "--addr", "%s:%d" % address, "--auth-key", "own,secret", "--dir-cache-time", "0", tmp_path / "s3"])
+    server = subprocess.Popen(["rclone", "serve", "s3", "-q", "--addr", "%s:%d" % address, "--auth-key", "own,secret", tmp_path / "s3"])
 
     def listens():
         with socket.socket() as client:
