@@ -396,14 +396,19 @@ func (p *Parent) detach(ctx context.Context, c *child) (left []rpc.CarryItem) {
 func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failure) (fresh int) {
 	var news []rpc.CarrySaid
 	inMessage := map[uint32]rpc.DeliverState{} // not in c.known until OnReports has accepted them
+	repeats := map[uint32]int{}                // by target, the reports that repeat one of this message
 	for _, s := range reports {
 		before, mine := c.known[s.Index]
 		switch {
 		case !mine:
 			failure.Invalid++
 			continue
-		case rank(s.State) <= max(rank(before), rank(inMessage[s.Index])):
+		case rank(s.State) <= rank(before):
 			failure.Duplicates++
+			continue
+		case rank(s.State) <= rank(inMessage[s.Index]):
+			failure.Duplicates++
+			repeats[s.Index]++
 			continue
 		}
 		inMessage[s.Index] = s.State
@@ -423,7 +428,10 @@ func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failu
 	for _, s := range news {
 		switch {
 		case s.State == noState: // rejected by OnReports
-			failure.Invalid++
+			// Its repeats are invalid too, so that a child that floods the parent is dropped at once.
+			failure.Invalid += 1 + repeats[s.Index]
+			delete(repeats, s.Index)
+
 			i := slices.IndexFunc(c.items, func(item rpc.CarryItem) bool { return item.Index == s.Index })
 			failure.About = c.items[i].Node
 			continue
