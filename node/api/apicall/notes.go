@@ -184,7 +184,7 @@ func namesOf(body []byte) []string {
 	}
 
 	var removed []string
-	_ = json.Unmarshal(names.Remove, &removed)
+	_ = json.Unmarshal(names.Remove, &removed) // in some operations, Remove is not a list of names
 	all = append(all, removed...)
 	return slices.DeleteFunc(all, func(s string) bool { return s == "" })
 }

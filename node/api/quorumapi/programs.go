@@ -45,6 +45,7 @@ func (h *Handlers) PutProgram(ctx context.Context, c *apicall.Call) error {
 		return fmt.Errorf("set write deadline: %w", err)
 	}
 
+	// Read one extra byte, so that an oversized body is rejected instead of truncated.
 	body := &deadlineReader{r: io.LimitReader(c.Request.Body, size+1), rc: c.Controller}
 	copies, err := h.Control.KeepProgram(ctx, d, size, body)
 	if err != nil {

@@ -100,7 +100,7 @@ func testOIDC(ctx context.Context, env *cmdenv.Env, c *cli.Context, api *client.
 			"only a login checks the client ID, the client secret and the redirect URL",
 		})
 	case c.NArg() > 1:
-		env.Notes([]string{fmt.Sprintf("OIDC cannot look up a user: the result is for whoever logs in, so log in as %s", c.Args().Get(1))})
+		env.Notes([]string{fmt.Sprintf("OIDC cannot look up a user: the result is for the user who logs in, so log in as %s", c.Args().Get(1))})
 	}
 	return providers.TestOIDC(ctx, api, v.Name, login)
 }

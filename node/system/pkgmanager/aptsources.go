@@ -123,7 +123,7 @@ var ownExpiry = lazyregexp.New(`(?im)^[^#\n]*(check-valid-until[=:] *(no|false)|
 
 // overridesExpiry reports whether the list's entry overrides the expiry of its Release.
 func (l *aptList) overridesExpiry() bool {
-	// Find the entry by a location such as "deb.debian.org/debian". The whole URI would not match
+	// Find the entry by a location such as "mirror.example/debian". The whole URI would not match
 	// an entry that has credentials.
 	uri := l.Names[len(l.Names)-1] // parseLists puts it last
 	_, afterScheme, _ := strings.Cut(uri, ":")
