@@ -213,11 +213,6 @@ func scalarText(v any) (string, bool) {
 
 // typed converts a document value to the parameter's type.
 func (p *Parameter) typed(v any) (any, error) {
-	wrong := fmt.Errorf("expected a %s, got %s", p.Type, kindOf(v))
-	if p.Type == Integer {
-		wrong = fmt.Errorf("expected an Integer, got %s", kindOf(v))
-	}
-
 	switch p.Type {
 	case String:
 		if s, ok := scalarText(v); ok {
@@ -241,15 +236,7 @@ func (p *Parameter) typed(v any) (any, error) {
 		}
 	case StringList:
 		if list, ok := v.([]any); ok {
-			texts := make([]any, 0, len(list))
-			for _, e := range list {
-				s, ok := scalarText(e)
-				if !ok {
-					return nil, fmt.Errorf("%s items must be strings, got %s", p.Type, kindOf(e))
-				}
-				texts = append(texts, s)
-			}
-			return texts, nil
+			return p.stringItems(list)
 		}
 	case StringMap:
 		if m, ok := v.(map[string]any); ok {
@@ -257,15 +244,37 @@ func (p *Parameter) typed(v any) (any, error) {
 		}
 	case MapList:
 		if list, ok := v.([]any); ok {
-			for _, e := range list {
-				if _, ok := e.(map[string]any); !ok {
-					return nil, fmt.Errorf("%s items must be maps, got %s", p.Type, kindOf(e))
-				}
-			}
-			return list, nil
+			return p.mapItems(list)
 		}
 	}
-	return nil, wrong
+
+	if p.Type == Integer {
+		return nil, fmt.Errorf("expected an Integer, got %s", kindOf(v))
+	}
+	return nil, fmt.Errorf("expected a %s, got %s", p.Type, kindOf(v))
+}
+
+// stringItems returns a copy of list in which each item is a string.
+func (p *Parameter) stringItems(list []any) (any, error) {
+	texts := make([]any, 0, len(list))
+	for _, item := range list {
+		text, ok := scalarText(item)
+		if !ok {
+			return nil, fmt.Errorf("%s items must be strings, got %s", p.Type, kindOf(item))
+		}
+		texts = append(texts, text)
+	}
+	return texts, nil
+}
+
+// mapItems returns list if all its items are maps.
+func (p *Parameter) mapItems(list []any) (any, error) {
+	for _, item := range list {
+		if _, ok := item.(map[string]any); !ok {
+			return nil, fmt.Errorf("%s items must be maps, got %s", p.Type, kindOf(item))
+		}
+	}
+	return list, nil
 }
 
 // typedDefault converts a default to the parameter's type. Like SSM, it also accepts lists and

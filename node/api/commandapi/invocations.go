@@ -152,26 +152,44 @@ func (h *Handlers) invocations(ctx context.Context, sc *scope.Scope, store *stat
 			if !mayMatch(cmd) {
 				continue
 			}
-			p := sc.PortionOf(cmd)
-			if p == nil {
-				continue
-			}
-
-			first, end := targetRange(cmd, from, node)
-			for i := first; i < end; i++ {
-				if p.HidesTargets() && !p.Has(cmd.Targets[i]) {
-					continue
-				}
-				inv, archiveErr := h.invocation(ctx, store, cmd, i)
-				if archiveErr != nil {
-					inv = &fleet.Invocation{Index: i}
-				}
-				if inv != nil && !yield(row{cmd: cmd, inv: inv, archiveErr: archiveErr}) {
+			for index := range visibleTargets(sc, cmd, from, node) {
+				r := h.readRow(ctx, store, cmd, index)
+				if r.inv != nil && !yield(r) {
 					return
 				}
 			}
 		}
 	}, nil
+}
+
+// visibleTargets iterates over the indexes of targetRange whose hosts the caller may see.
+func visibleTargets(sc *scope.Scope, cmd *fleet.Command, from *position, node fleet.NodeID) iter.Seq[uint32] {
+	return func(yield func(uint32) bool) {
+		portion := sc.PortionOf(cmd)
+		if portion == nil {
+			return
+		}
+
+		first, end := targetRange(cmd, from, node)
+		for index := first; index < end; index++ {
+			if portion.HidesTargets() && !portion.Has(cmd.Targets[index]) {
+				continue
+			}
+			if !yield(index) {
+				return
+			}
+		}
+	}
+}
+
+// readRow returns the invocation of one target. If its archive cannot be read, the row has that
+// error and an empty invocation, so that a list can still name the host.
+func (h *Handlers) readRow(ctx context.Context, store *state.Store, cmd *fleet.Command, index uint32) row {
+	inv, err := h.invocation(ctx, store, cmd, index)
+	if err != nil {
+		return row{cmd: cmd, inv: &fleet.Invocation{Index: index}, archiveErr: err}
+	}
+	return row{cmd: cmd, inv: inv}
 }
 
 // targetRange returns the half-open range of the indexes of a command's targets that come after

@@ -35,55 +35,81 @@ const (
 
 // certificates finds the certificates that services of this host use.
 func (h host) certificates(ctx context.Context) ([]inventoryspec.Certificate, error) {
-	var list []inventoryspec.Certificate
-	seen := map[string]bool{}
-	folders := 0
+	search := &certificateSearch{host: h, seen: map[string]bool{}}
+	visit := func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return nil //nolint:nilerr // skip missing or unreadable directories
+		}
+
+		belowRoot := strings.TrimPrefix(path, h.root)
+		name := filepath.ToSlash("/" + strings.TrimPrefix(belowRoot, "/"))
+		if entry.IsDir() {
+			return search.enterFolder(ctx, name)
+		}
+		if mayHoldServiceCertificate(name, entry) {
+			search.addFile(name)
+		}
+		return nil
+	}
+
 	for _, dir := range certificateDirs {
-		err := filepath.WalkDir(h.path(dir), func(path string, d fs.DirEntry, err error) error {
-			if err != nil {
-				return nil //nolint:nilerr // skip missing or unreadable directories
-			}
-
-			name := filepath.ToSlash("/" + strings.TrimPrefix(strings.TrimPrefix(path, h.root), "/"))
-			if d.IsDir() {
-				folders++
-				if folders > maxFolders {
-					return fmt.Errorf("more than %d directories under %s", maxFolders, strings.Join(certificateDirs, ", "))
-				}
-				if slices.Contains(certificateSkipDirs, name) {
-					return fs.SkipDir
-				}
-				return ctx.Err()
-			}
-
-			switch strings.ToLower(filepath.Ext(name)) {
-			case ".pem", ".crt", ".cer", ".cert":
-			default:
-				return nil
-			}
-			// Symlinks in this directory point to the distribution's CA certificates.
-			if d.Type()&fs.ModeSymlink != 0 && strings.HasPrefix(name, "/etc/ssl/certs/") {
-				return nil
-			}
-
-			b, err := h.read(name)
-			if err != nil {
-				return nil //nolint:nilerr // a dangling symlink, or a large CA bundle
-			}
-			for _, c := range parseCertificates(b) {
-				c.Path = name
-				if !seen[c.Fingerprint] && len(list) < maxCertificates {
-					seen[c.Fingerprint] = true
-					list = append(list, c)
-				}
-			}
-			return nil
-		})
+		err := filepath.WalkDir(h.path(dir), visit)
 		if err != nil && !os.IsNotExist(err) {
 			return nil, err
 		}
 	}
-	return list, nil
+	return search.found, nil
+}
+
+// certificateSearch is the state of one walk through certificateDirs.
+type certificateSearch struct {
+	host    host
+	folders int             // how many it has entered
+	seen    map[string]bool // the fingerprints in found
+	found   []inventoryspec.Certificate
+}
+
+// enterFolder returns fs.SkipDir to skip a folder, or another error to end the search.
+func (s *certificateSearch) enterFolder(ctx context.Context, name string) error {
+	s.folders++
+	if s.folders > maxFolders {
+		return fmt.Errorf("more than %d directories under %s", maxFolders, strings.Join(certificateDirs, ", "))
+	}
+	if slices.Contains(certificateSkipDirs, name) {
+		return fs.SkipDir
+	}
+	return ctx.Err()
+}
+
+// addFile adds the certificates of a file that no earlier file had.
+func (s *certificateSearch) addFile(name string) {
+	content, err := s.host.read(name)
+	if err != nil {
+		return // a dangling symlink, or a large CA bundle
+	}
+
+	for _, c := range parseCertificates(content) {
+		if s.seen[c.Fingerprint] || len(s.found) >= maxCertificates {
+			continue
+		}
+		c.Path = name
+		s.seen[c.Fingerprint] = true
+		s.found = append(s.found, c)
+	}
+}
+
+func mayHoldServiceCertificate(name string, entry fs.DirEntry) bool {
+	// Symlinks in this directory point to the distribution's CA certificates.
+	isSymlink := entry.Type()&fs.ModeSymlink != 0
+	if isSymlink && strings.HasPrefix(name, "/etc/ssl/certs/") {
+		return false
+	}
+
+	switch strings.ToLower(filepath.Ext(name)) {
+	case ".pem", ".crt", ".cer", ".cert":
+		return true
+	}
+	return false
 }
 
 // parseCertificates parses a PEM or DER file. It ignores private keys, and returns nil for a

@@ -77,32 +77,58 @@ func spread(n inventoryspec.Network, addrs []net.Addr) []inventoryspec.Network {
 // gateways returns each interface's default gateway, preferring IPv4 to IPv6.
 func (h host) gateways() map[string]string {
 	found := map[string]string{}
-	ipv6, err := h.lines("/proc/net/ipv6_route")
-	if err == nil {
-		for _, line := range ipv6 { // destination, prefix length, source, prefix length, gateway, ..., interface
-			f := strings.Fields(line)
-			isDefault := len(f) == 10 && f[0] == strings.Repeat("0", 32) && f[1] == "00"
-			if isDefault && f[4] != f[0] { // a gateway of all zeros means none
-				if b, err := hex.DecodeString(f[4]); err == nil {
-					found[f[9]] = net.IP(b).String()
-				}
-			}
-		}
-	}
-
-	ipv4, err := h.lines("/proc/net/route")
-	if err == nil {
-		for _, line := range ipv4 { // interface, destination, gateway, flags, ..., mask at index 7
-			f := strings.Fields(line)
-			isDefault := len(f) > 7 && f[1] == "00000000" && f[7] == "00000000"
-			if isDefault && f[2] != f[1] {
-				if ip := sysfile.KernelIP(f[2]); ip != nil {
-					found[f[0]] = ip.String()
-				}
-			}
-		}
-	}
+	h.addGateways(found, "/proc/net/ipv6_route", defaultRoute6)
+	h.addGateways(found, "/proc/net/route", defaultRoute4)
 	return found
+}
+
+// addGateways sets the gateway of each interface that has a default route in a kernel table.
+func (h host) addGateways(found map[string]string, table string, parse func(fields []string) (string, net.IP)) {
+	lines, err := h.lines(table)
+	if err != nil {
+		return // the host does not have this IP version
+	}
+	for _, line := range lines {
+		device, gateway := parse(strings.Fields(line))
+		if gateway != nil {
+			found[device] = gateway.String()
+		}
+	}
+}
+
+// defaultRoute6 parses a line of /proc/net/ipv6_route. The gateway is nil unless the line is a
+// default route through a gateway.
+func defaultRoute6(fields []string) (device string, gateway net.IP) {
+	if len(fields) != 10 {
+		return "", nil
+	}
+	destination, prefixLength, nextHop, device := fields[0], fields[1], fields[4], fields[9]
+
+	const unspecified = "00000000000000000000000000000000"
+	isDefault := destination == unspecified && prefixLength == "00"
+	if !isDefault || nextHop == unspecified {
+		return "", nil
+	}
+	gateway, err := hex.DecodeString(nextHop)
+	if err != nil {
+		return "", nil
+	}
+	return device, gateway
+}
+
+// defaultRoute4 is like defaultRoute6, for /proc/net/route.
+func defaultRoute4(fields []string) (device string, gateway net.IP) {
+	if len(fields) < 8 {
+		return "", nil
+	}
+	device, destination, nextHop, mask := fields[0], fields[1], fields[2], fields[7]
+
+	const unspecified = "00000000"
+	isDefault := destination == unspecified && mask == unspecified
+	if !isDefault || nextHop == unspecified {
+		return "", nil
+	}
+	return device, sysfile.KernelIP(nextHop)
 }
 
 // nameServers returns the configured DNS servers, or the upstream servers if the host uses the

@@ -40,42 +40,61 @@ func (r *reports) put(list *inventory.Signed, contents map[fleet.Digest][]byte) 
 			return err
 		}
 
-		var old [][]byte
-		err := r.db.run("SELECT content FROM part WHERE node = ?", func(s *sqlite3.Stmt) error {
-			old = append(old, s.ColumnBlob(0, nil))
-			return nil
-		}, node)
+		oldDigests, err := r.deleteParts(node)
 		if err != nil {
 			return err
 		}
-		if err := r.db.run("DELETE FROM part WHERE node = ?", nil, node); err != nil {
+		for _, p := range list.Parts {
+			if err := r.insertPart(node, p.Digest, contents); err != nil {
+				return err
+			}
+		}
+		return r.deleteUnreferenced(oldDigests)
+	})
+}
+
+// deleteParts removes a host's references to contents, and returns the digests that they named.
+func (r *reports) deleteParts(node string) (digests [][]byte, err error) {
+	collect := func(s *sqlite3.Stmt) error {
+		digests = append(digests, s.ColumnBlob(0, nil))
+		return nil
+	}
+	if err := r.db.run("SELECT content FROM part WHERE node = ?", collect, node); err != nil {
+		return nil, err
+	}
+	if err := r.db.run("DELETE FROM part WHERE node = ?", nil, node); err != nil {
+		return nil, err
+	}
+	return digests, nil
+}
+
+// insertPart makes a host refer to a content, which must be in contents or already stored.
+func (r *reports) insertPart(node string, digest fleet.Digest, contents map[fleet.Digest][]byte) error {
+	if digest.IsZero() {
+		return nil
+	}
+	if err := r.db.run("INSERT OR IGNORE INTO part(node, content) VALUES(?, ?)", nil, node, digest[:]); err != nil {
+		return err
+	}
+
+	if packed, ok := contents[digest]; ok {
+		return r.db.run("INSERT OR IGNORE INTO content VALUES(?, ?)", nil, digest[:], packed)
+	}
+	if !r.has(digest) { // the other host's report that referenced it has since been replaced
+		return fleet.Errorf(fleet.Unavailable, "inventory content %s was deleted concurrently", digest)
+	}
+	return nil
+}
+
+// deleteUnreferenced deletes those of the contents that no host refers to. Hosts share contents.
+func (r *reports) deleteUnreferenced(digests [][]byte) error {
+	const query = "DELETE FROM content WHERE digest = ?1 AND NOT EXISTS (SELECT 1 FROM part WHERE content = ?1)"
+	for _, digest := range digests {
+		if err := r.db.run(query, nil, digest); err != nil {
 			return err
 		}
-
-		for _, p := range list.Parts {
-			if p.Digest.IsZero() {
-				continue
-			}
-			if err := r.db.run("INSERT OR IGNORE INTO part(node, content) VALUES(?, ?)", nil, node, p.Digest[:]); err != nil {
-				return err
-			}
-			if packed, ok := contents[p.Digest]; !ok {
-				if !r.has(p.Digest) { // the other host's report that referenced it has since been replaced
-					return fleet.Errorf(fleet.Unavailable, "inventory content %s was deleted concurrently", p.Digest)
-				}
-			} else if err := r.db.run("INSERT OR IGNORE INTO content VALUES(?, ?)", nil, p.Digest[:], packed); err != nil {
-				return err
-			}
-		}
-
-		// Hosts share contents, so one is deleted only with its last reference.
-		for _, digest := range old {
-			if err := r.db.run("DELETE FROM content WHERE digest = ?1 AND NOT EXISTS (SELECT 1 FROM part WHERE content = ?1)", nil, digest); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // has reports whether the content with this digest is stored.

@@ -186,21 +186,28 @@ func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts i
 			}
 			restarted := s.Restarts > 0 && s.Restarts != restarts
 			if restarted || time.Since(lastUp) > downTime {
-				state := cmp.Or(s.State, "not running")
-				if s.Result != "" && s.Result != "success" {
-					state += ", " + s.Result
-				}
-				return fleet.Errorf(fleet.Unavailable, "its agent does not stay running (%s)", state)
+				return errNotRunning(s.State, s.Result)
 			}
 		}
 
 		if !sleep.For(ctx, readyPoll) {
-			if answered {
-				return fleet.Errorf(fleet.NoQuorum, "no voter responded within %s; the agent keeps trying", operator.Duration(timeout))
-			}
-			return fleet.Errorf(fleet.Unavailable, "its agent did not respond at %s within %s", p.socket, operator.Duration(timeout))
+			break
 		}
 	}
+
+	if answered {
+		return fleet.Errorf(fleet.NoQuorum, "no voter responded within %s; the agent keeps trying", operator.Duration(timeout))
+	}
+	return fleet.Errorf(fleet.Unavailable, "its agent did not respond at %s within %s", p.socket, operator.Duration(timeout))
+}
+
+// errNotRunning reports the state and last result that the service manager gives for the agent.
+func errNotRunning(state, result string) error {
+	detail := cmp.Or(state, "not running")
+	if result != "" && result != "success" {
+		detail += ", " + result
+	}
+	return fleet.Errorf(fleet.Unavailable, "its agent does not stay running (%s)", detail)
 }
 
 // Restarts reports whether Apply replaces a running agent.

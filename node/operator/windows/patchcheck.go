@@ -58,11 +58,7 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 	}
 
 	r.noteUnmatched(ctx, t, only)
-	if t.Via != nil && t.Patch == fleet.PatchInstall && len(hosts) > 1 {
-		if peers := selectedBy(nodes, *t.Via); len(peers) == 1 && targets.NamesByID(hosts)[peers[0].InstanceId] != "" {
-			r.notef("warning: task %s also patches its only peer, %s; hosts that need it during its reboot fail", t.Name, peers[0].Name)
-		}
-	}
+	r.warnOfPatchedPeer(t, nodes, hosts)
 
 	if t.Like == nil {
 		return nil
@@ -72,6 +68,23 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 		return nil
 	}
 	return window.In("Like", r.checkReferences(ctx, t, hosts, references))
+}
+
+// warnOfPatchedPeer warns if a task can reboot the one host from which the others get their packages.
+func (r *resolver) warnOfPatchedPeer(t *fleet.WindowTask, all, patched []fleet.NodeView) {
+	if t.Via == nil || t.Patch != fleet.PatchInstall || len(patched) < 2 {
+		return
+	}
+	peers := selectedBy(all, *t.Via)
+	if len(peers) != 1 {
+		return
+	}
+
+	peer := peers[0]
+	isPatched := targets.NamesByID(patched)[peer.InstanceId] != ""
+	if isPatched {
+		r.notef("warning: task %s also patches its only peer, %s; hosts that need it during its reboot fail", t.Name, peer.Name)
+	}
 }
 
 // checkReferences fails if a host runs a system that no reference host runs.

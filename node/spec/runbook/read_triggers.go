@@ -84,6 +84,8 @@ func (r *reader) checkPattern(at document.Spot, text string) string {
 	return text
 }
 
+// triggerParameters reads the values that a trigger passes to the runbook. Each is either fixed,
+// or a selector that takes it from the event.
 func (r *reader) triggerParameters(at document.Spot, v any) map[string][]string {
 	var m map[string]any
 	if v != nil {
@@ -104,17 +106,11 @@ func (r *reader) triggerParameters(at document.Spot, v any) map[string][]string 
 		}
 
 		given[name] = Value{Data: m[name]}.Texts()
-		for _, text := range given[name] {
-			if selectsFromEvent(text) {
-				selector := r.selector(at.Key(name), text)
-				if warning := notification.PathMistake(eventPath(selector)); warning != "" {
-					r.Warn(at.Key(name), "%s", warning)
-				}
-			}
-		}
+		r.checkEventSelectors(at.Key(name), given[name])
 
 		// A value from the event is not known yet, so only fixed values can be checked.
-		if !slices.ContainsFunc(given[name], selectsFromEvent) && slices.Contains(outputTypes, string(p.Type)) {
+		isFixed := !slices.ContainsFunc(given[name], selectsFromEvent)
+		if isFixed && slices.Contains(outputTypes, string(p.Type)) {
 			if _, err := convert(p, Value{Data: m[name]}); err != nil {
 				r.Fail(at.Key(name), "%v", err)
 			}
@@ -127,6 +123,19 @@ func (r *reader) triggerParameters(at document.Spot, v any) map[string][]string 
 		}
 	}
 	return given
+}
+
+// checkEventSelectors warns of each selector among values whose path looks mistaken.
+func (r *reader) checkEventSelectors(at document.Spot, values []string) {
+	for _, text := range values {
+		if !selectsFromEvent(text) {
+			continue
+		}
+		path := eventPath(r.selector(at, text))
+		if warning := notification.PathMistake(path); warning != "" {
+			r.Warn(at, "%s", warning)
+		}
+	}
 }
 
 func selectsFromEvent(text string) bool { return strings.HasPrefix(text, "$.") }
