@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -21,6 +22,20 @@ func mayBackUp(op *fleet.Operator) error {
 	return nil
 }
 
+// mayBackUpKeys requires a permanent administrator. The recipients of such backups can pose as
+// the voters' hosts indefinitely, which no role or temporary access may lead to.
+func mayBackUpKeys(op *fleet.Operator) error {
+	if isPermanentAdmin(op) && op.Parent == "" {
+		return nil
+	}
+	return policy.Denied(
+		"%q may not schedule backups with keys: that requires the key of an operator who has all permissions and no expiry",
+		op.Name)
+}
+
+var errBackupKeysLevel = fleet.Errorf(fleet.Conflict, "scheduled backups with keys require release 0.5.0 on all voters").
+	WithHint("upgrade them: fleet upgrade --help")
+
 func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (string, error) {
 	req, err := entry.ParseScheduleBackup(e.Request)
 	if err != nil {
@@ -33,6 +48,9 @@ func scheduleBackup(s *step, e *entry.ScheduleBackup, op *fleet.Operator) (strin
 	}
 	if entry.NamesAudit(e.Request) && s.Features() < entry.RecoveryLevel {
 		return "", entry.ErrPatchLevel
+	}
+	if entry.NeedsBackupKeysLevel(e.Request) && s.Features() < entry.BackupKeysLevel {
+		return "", errBackupKeysLevel
 	}
 
 	known := s.BackupSchedule(fleet.ScheduleName(req.Name))
@@ -74,6 +92,7 @@ func newSchedule(req *entry.ScheduleBackupV1, op fleet.OperatorName, stamp int64
 		Modified:   stamp,
 		Owner:      fleet.OperatorName(req.Owner),
 		Audit:      req.Audit,
+		Keys:       req.Keys,
 	}
 }
 
@@ -102,6 +121,9 @@ func StillMayBackUp(v state.View, row *fleet.BackupSchedule) error {
 	if err != nil || op.Over(v.LastStamp()) {
 		return fleet.Errorf(fleet.Denied, "the schedule was signed by %s, whose key was revoked or has expired", row.Operator).
 			WithHint("give it another owner: fleet backup schedule put %s --owner NAME", row.Name)
+	}
+	if row.Keys {
+		return mayBackUpKeys(op)
 	}
 	return mayBackUp(op)
 }

@@ -147,6 +147,13 @@ func (c *confinement) scheduleBackup(req *entry.ScheduleBackupV1) error {
 	if req.Remove {
 		return nil
 	}
+	if req.Keys {
+		// The signer chooses the recipients, so the owner's permissions are not enough.
+		if err := mayBackUpKeys(c.by); err != nil {
+			return err
+		}
+	}
+
 	owner, err := c.owner(req.Owner)
 	if err != nil {
 		return err

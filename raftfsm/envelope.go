@@ -101,6 +101,8 @@ func requestLevel(row *state.Request) uint32 {
 	switch {
 	case isCommand && entry.NeedsPatchRunLevel(row.Request):
 		return entry.PatchRunLevel
+	case row.Kind == entry.KindScheduleBackup && entry.NeedsBackupKeysLevel(row.Request):
+		return entry.BackupKeysLevel
 	case isSignal && entry.NeedsRoundLevel(row.Request):
 		return entry.RoundLevel
 	case isSignal && action == fleet.SignalForceStop:

@@ -11,6 +11,7 @@ type ScheduleBackupRequest struct {
 	Recipients []string     `json:"Recipients,omitempty"`
 	Owner      OperatorName `json:"Owner,omitempty"` // a service account; absent: the signer
 	Audit      bool         `json:"Audit,omitempty"` // include the audit trail
+	Keys       bool         `json:"Keys,omitempty"`  // include each voter's host identity
 }
 
 // DescribeBackupSchedulesRequest has no members.
@@ -36,6 +37,7 @@ type BackupScheduleView struct {
 	Voters     []VoterBackup `json:"Voters,omitempty"`    // not set by ScheduleBackup
 	Owner      OperatorName  `json:"Owner,omitempty"`     // a service account; absent if Operator owns it
 	Audit      bool          `json:"Audit,omitempty"`     // backups include the audit trail
+	Keys       bool          `json:"Keys,omitempty"`      // backups can be restored on an empty machine
 }
 
 // VoterBackup is the status of a backup schedule on one voter.
@@ -58,6 +60,7 @@ func BackupScheduleOf(s *BackupSchedule) BackupScheduleView {
 		Directory:  s.Directory,
 		Keep:       s.Keep,
 		Audit:      s.Audit,
+		Keys:       s.Keys,
 		Recipients: s.Recipients,
 		Operator:   s.Operator,
 		Modified:   InstantOf(s.Modified),

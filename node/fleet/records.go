@@ -136,6 +136,7 @@ type BackupSchedule struct {
 	Modified   int64        `msgpack:"m"`           // log timestamp
 	Owner      OperatorName `msgpack:"w,omitempty"` // a service account; empty if Operator owns it
 	Audit      bool         `msgpack:"a,omitempty"` // backups include the audit trail
+	Keys       bool         `msgpack:"y,omitempty"` // backups include the voter's host identity
 }
 
 // VoterMark records the progress of a voter's log: it had stored entry Index while in Term.

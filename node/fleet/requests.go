@@ -248,6 +248,9 @@ type GetStatusResult struct {
 
 	Backups []BackupScheduleView `json:"Backups,omitempty"`
 
+	// NoBackupWithKeys is set if no schedule writes backups that restore on an empty machine.
+	NoBackupWithKeys bool `json:"NoBackupWithKeys,omitempty"`
+
 	Silenced []Warning `json:"Silenced,omitempty"` // these are not in Warnings
 	Silences []Silence `json:"Silences,omitempty"`
 }

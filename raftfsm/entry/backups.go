@@ -50,6 +50,7 @@ type ScheduleBackupV1 struct {
 	Recipients []string `json:"Recipients,omitempty"` // age public keys
 	Owner      string   `json:"Owner,omitempty"`      // a service account; requires RoleLevel
 	Audit      bool     `json:"Audit,omitempty"`      // includes the audit trail; requires RecoveryLevel
+	Keys       bool     `json:"Keys,omitempty"`       // includes each voter's host identity; requires BackupKeysLevel
 }
 
 // NamesAudit reports whether a ScheduleBackupV1 has the field Audit. Voters below RecoveryLevel
@@ -57,6 +58,13 @@ type ScheduleBackupV1 struct {
 func NamesAudit(request []byte) bool {
 	var fields map[string]json.RawMessage
 	return json.Unmarshal(request, &fields) == nil && fields["Audit"] != nil
+}
+
+// NeedsBackupKeysLevel reports whether a ScheduleBackupV1 has the field Keys. Voters below
+// BackupKeysLevel reject it even if it is false.
+func NeedsBackupKeysLevel(request []byte) bool {
+	var fields struct{ Keys json.RawMessage }
+	return json.Unmarshal(request, &fields) == nil && fields.Keys != nil
 }
 
 // ParseScheduleBackup reads the request of a ScheduleBackup.
@@ -68,7 +76,7 @@ func (r *ScheduleBackupV1) check() error {
 	}
 	if r.Remove {
 		hasText := r.Schedule != "" || r.Timezone != "" || r.Directory != "" || r.Owner != ""
-		if hasText || r.Keep != 0 || r.Audit || len(r.Recipients) != 0 {
+		if hasText || r.Keep != 0 || r.Audit || r.Keys || len(r.Recipients) != 0 {
 			return invalidf(validation, "Remove cannot be combined with other schedule settings")
 		}
 		return nil

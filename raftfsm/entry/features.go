@@ -46,6 +46,7 @@ const (
 	RemarkLevel        uint32 = 7 // text that a reason only quotes does not make an installation incomplete
 	TrackingLevel      uint32 = 7 // the check of a runbook's scripts follows values through indirect assignments
 	DigestLevel        uint32 = 7 // Apply rejects a definition whose digest is all zeros
+	BackupKeysLevel    uint32 = 7 // scheduled backups include the voter's host identity
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.

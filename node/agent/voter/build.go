@@ -155,10 +155,11 @@ func (v *Voter) buildFeatures() {
 		Key: func() (identity.PrivateKey, bool) {
 			return v.Member.Key, v.Trust().IsVoter(v.ID(), v.Member.Key.Public())
 		},
-		Now:    v.cfg.Now,
-		Others: v.OtherVoters,
-		RPC:    v.Member.RPC,
-		Logger: v.Log("backups"),
+		HostParts: v.cfg.Self.Dir().HostParts,
+		Now:       v.cfg.Now,
+		Others:    v.OtherVoters,
+		RPC:       v.Member.RPC,
+		Logger:    v.Log("backups"),
 	})
 	v.cfg.Disk.Budget.Part("audit trail", v.audit.Used)
 

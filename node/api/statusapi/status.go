@@ -9,6 +9,7 @@ import (
 	"fleet/node/api/apicall"
 	"fleet/node/fleet"
 	"fleet/node/trust/authz"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -55,6 +56,7 @@ func (h *Handlers) GetStatus(ctx context.Context, c *apicall.Call, store *state.
 	}
 	if c.Scope.All {
 		result.OnlyAdmin = onlyAdmin(store)
+		result.NoBackupWithKeys = lacksBackupWithKeys(store)
 	}
 	result.Voters, result.Reachable = cluster.Voters()
 
@@ -71,6 +73,15 @@ func (h *Handlers) GetStatus(ctx context.Context, c *apicall.Call, store *state.
 	result.Silenced = list.Silenced
 	result.Silences = list.Silences
 	return result, err
+}
+
+// lacksBackupWithKeys reports whether the fleet could schedule backups with keys, but has not. A
+// schedule that fails has its own warning.
+func lacksBackupWithKeys(store *state.Store) bool {
+	if store.Features() < entry.BackupKeysLevel {
+		return false
+	}
+	return !slices.ContainsFunc(store.BackupSchedules(), func(s *fleet.BackupSchedule) bool { return s.Keys })
 }
 
 // onlyAdmin returns the name of the fleet's permanent administrator if there is exactly one, or else "".

@@ -155,11 +155,29 @@ func printStatus(env *cmdenv.Env, c *cli.Context, s statusResult) error {
 
 	return env.Print(c, cmdenv.Result{Value: s, Names: names, Table: func(w io.Writer) {
 		statusText(env, w, s)
-		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && env.Store().FirstTime("only-admin-"+string(f.FleetId)) {
-			fmt.Fprintf(env.Err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
-				display.EscapeCell(string(f.OnlyAdmin)))
+		if s.Fleet != nil {
+			printAdvice(env, s.Fleet)
 		}
 	}})
+}
+
+// printAdvice suggests precautions. Unlike warnings, they never affect the exit code.
+func printAdvice(env *cmdenv.Env, f *fleet.GetStatusResult) {
+	if f.OnlyAdmin != "" && env.Store().FirstTime("only-admin-"+string(f.FleetId)) {
+		fmt.Fprintf(env.Err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
+			display.EscapeCell(string(f.OnlyAdmin)))
+	}
+
+	if !f.NoBackupWithKeys {
+		return
+	}
+	// A schedule without keys looks like full protection, so keep reminding a person of it.
+	remind := env.ErrTTY && len(f.Backups) > 0
+	firstTime := env.Store().FirstTime("backup-keys-" + string(f.FleetId))
+	if firstTime || remind {
+		fmt.Fprintln(env.Err, "advice   no scheduled backup can be restored on an empty machine; create a key with fleet backup keygen FILE, "+
+			"then run: fleet backup schedule put NAME --with-keys --directory DIR --recipient KEY")
+	}
 }
 
 // explainsUnreachableQuorum reports whether w gives the cause, which makes a general warning redundant.

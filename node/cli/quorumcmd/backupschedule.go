@@ -42,9 +42,12 @@ func backupScheduleCommand(env *cmdenv.Env) *cli.Command {
 backup starts immediately; repeating the same schedule changes nothing. Old backups
 are deleted once a newer one is complete and verified. Other files are never deleted.
 
-The backups have the same contents as "fleet backup create", are encrypted to the
-recipients, and never include private keys. The schedule runs only while its owner has
-the permissions ScheduleBackup and CreateBackup.
+The backups have the same contents as "fleet backup create", and are encrypted to the
+recipients. The schedule runs only while its owner has the permissions ScheduleBackup
+and CreateBackup.
+
+With --with-keys, each voter adds its host key, so that its backups can be restored on
+an empty machine. This requires all permissions, and a key that does not expire.
 
 You become the owner, unless a service account owns the schedule or you name one with
 --owner. Both require ActAs. --owner without other settings changes only the owner of
@@ -54,7 +57,7 @@ Schedules use SSM syntax: cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR), with ? for e
 DAY or WEEKDAY, or rate(12 hours).
 
 Examples:
-  fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq...
+  fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq... --with-keys
   fleet backup schedule put sundays --schedule 'cron(30 3 ? * SUN *)' --timezone Europe/Berlin \
     --keep 52 --directory /mnt/safe --recipients-file backup.pub
   fleet backup schedule put nightly --owner backups` + cmdenv.RequestExits,
@@ -63,6 +66,7 @@ Examples:
 					opt.Timezone.Define("time `ZONE` for cron, such as Europe/Berlin (default: UTC)"),
 					opt.Directory.Define("absolute path of the backup `DIR` on every voter"),
 					opt.Keep.Default(14).Define("keep `N` backups on each voter (default 14)"),
+					opt.WithKeys.Define("include each voter's host key, to restore on an empty machine"),
 					withAuditFlag(),
 				}, recipientFlags(), cmdenv.OwnerFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, 1, backupSchedulePut),
@@ -153,6 +157,10 @@ func backupScheduleShow(env *cmdenv.Env, c *cli.Context) error {
 		if s.Audit {
 			audit = "included"
 		}
+		keys := ""
+		if s.Keys {
+			keys = "included"
+		}
 		display.Properties(w,
 			"name", string(s.Name),
 			"schedule", scheduleText(s),
@@ -163,7 +171,8 @@ func backupScheduleShow(env *cmdenv.Env, c *cli.Context) error {
 			"changed", display.Date(s.Modified),
 			"by", string(s.Operator),
 			"owner", string(s.Owner),
-			"audit", audit)
+			"audit", audit,
+			"keys", keys)
 		fmt.Fprintln(w)
 
 		t := display.NewTable("VOTER", "LAST", "SIZE", "FILE")
@@ -203,6 +212,7 @@ func scheduleSettings(env *cmdenv.Env, c *cli.Context) (*fleet.ScheduleBackupReq
 		Directory: opt.Directory.Get(c),
 		Keep:      opt.Keep.Get(c),
 		Audit:     opt.WithAudit.Get(c),
+		Keys:      opt.WithKeys.Get(c),
 	}
 	for _, r := range recipients {
 		req.Recipients = append(req.Recipients, fmt.Sprint(r))
@@ -223,7 +233,7 @@ func backupSchedulePut(env *cmdenv.Env, c *cli.Context) error {
 	// --owner alone changes only the owner of an existing schedule, so settings stays nil.
 	var settings *fleet.ScheduleBackupRequest
 	hasSettings := flagdef.AnySet(c, opt.Schedule, opt.Timezone, opt.Directory, opt.Keep,
-		opt.WithAudit, opt.Recipient, opt.RecipientsFile)
+		opt.WithAudit, opt.WithKeys, opt.Recipient, opt.RecipientsFile)
 	if owner == "" || hasSettings {
 		if settings, err = scheduleSettings(env, c); err != nil {
 			return err

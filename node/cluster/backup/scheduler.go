@@ -11,6 +11,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -70,6 +71,9 @@ type SchedulerConfig struct {
 	State func(ctx context.Context, to io.Writer) error // a snapshot that covers every acknowledged write
 	Key   func() (key identity.PrivateKey, votes bool)  // this voter's signing key
 	Now   func() time.Time
+
+	// HostParts returns the parts that re-create this host on an empty machine, by name.
+	HostParts func() (map[string][]byte, error)
 
 	Others func() []fleet.NodeID // the other voters
 	RPC    *rpc.Client           // for calls to the other voters
@@ -629,7 +633,28 @@ func (s *Scheduler) fill(ctx context.Context, out io.Writer, spec *fleet.BackupS
 	if !b.SignerKnown() {
 		return fleet.Errorf(fleet.Unavailable, "this host is not a voter in the state being backed up")
 	}
+
+	if spec.Keys {
+		if err := s.writeHostParts(w); err != nil {
+			return err
+		}
+	}
 	return w.Close(key, b.Signature)
+}
+
+// writeHostParts adds this host's identity to a backup. It goes from the data directory straight
+// into the encrypted file, and never through the log.
+func (s *Scheduler) writeHostParts(w *Writer) error {
+	parts, err := s.cfg.HostParts()
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(parts)) {
+		if err := w.Part(name, bytes.NewReader(parts[name])); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // output counts and hashes the bytes written. It stops before the disk is full, because the

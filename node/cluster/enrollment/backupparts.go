@@ -7,21 +7,19 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
 )
 
-// hostFiles are the identity files of a quorum member that a backup can include. They are
-// enough to re-create the host on another machine.
-var hostFiles = []string{
-	"fleet.json", "trust.json", "gossip.keys",
-	"keys/agent.key", "keys/agent.crt",
-	"keys/quorum.key", "keys/quorum.crt",
-	"keys/issuer.key", "keys/issuer.crt",
-}
+// hostFiles are enough to re-create a host on another machine.
+var hostFiles = []string{"fleet.json", "trust.json", "gossip.keys", "keys/agent.key", "keys/agent.crt"}
+
+// voterFiles are optional in a backup, because a restore can create new ones with the root key.
+// Releases before 0.5.0 require them.
+var voterFiles = []string{"keys/quorum.key", "keys/quorum.crt", "keys/issuer.key", "keys/issuer.crt"}
 
 // hostPartPrefix is the prefix of their part names in a backup.
 const hostPartPrefix = "host/"
@@ -37,10 +35,13 @@ func BackupParts(dataDir string, fleetID fleet.ID) (map[string][]byte, error) {
 		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to a different fleet, %s", dataDir, f.Name)
 	}
 
-	parts := map[string][]byte{}
-	for _, name := range hostFiles {
+	parts, err := d.HostParts()
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range voterFiles {
 		b, err := os.ReadFile(d.File(name))
-		if errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(name, "keys/") {
+		if errors.Is(err, fs.ErrNotExist) {
 			return nil, fleet.Errorf(fleet.Conflict, "host %s is not a voter: it has no %s", f.NodeName, filepath.Base(name)).
 				WithHint("run this on a voter; list them with: fleet quorum ls")
 		}
@@ -50,6 +51,39 @@ func BackupParts(dataDir string, fleetID fleet.ID) (map[string][]byte, error) {
 		parts[hostPartPrefix+name] = b
 	}
 	return parts, nil
+}
+
+// HostParts is like BackupParts, but omits a voter's quorum key and issuing key. Every voter
+// writes scheduled backups, often to one directory, and two quorum keys would control the fleet.
+func (d *Dir) HostParts() (map[string][]byte, error) {
+	parts := map[string][]byte{}
+	for _, name := range hostFiles {
+		b, err := os.ReadFile(d.File(name))
+		if err != nil {
+			return nil, fmt.Errorf("read this host's files for the backup: %w", err)
+		}
+		parts[hostPartPrefix+name] = b
+	}
+
+	// The agent reads its files only at startup. If one was damaged since, good backups must not be
+	// replaced with ones that cannot be restored.
+	if err := d.checkHostParts(parts); err != nil {
+		return nil, fleet.Errorf(fleet.Corrupt, "this host's files cannot be backed up: %w", err).
+			WithHint("run fleet doctor on this host")
+	}
+	return parts, nil
+}
+
+// checkHostParts returns an error if one of hostFiles is damaged.
+func (d *Dir) checkHostParts(parts map[string][]byte) error {
+	info, err := BackupHost(parts)
+	if err != nil {
+		return err
+	}
+	_, trustErr := d.Trust(info.Root())
+	_, gossipErr := d.GossipKeys()
+	_, keyErr := d.LoadIdentity(Agent)
+	return errors.Join(trustErr, gossipErr, keyErr)
 }
 
 // BackupHost returns the host whose keys are in a backup, or nil if there are none.
@@ -93,11 +127,15 @@ func restoreHost(path string, f *Fleet, parts map[string][]byte, origin int64) (
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, name := range hostFiles {
+	for _, name := range slices.Concat(hostFiles, voterFiles) {
 		if name == "fleet.json" {
 			continue // finish writes it, along with FORMAT
 		}
-		if err := d.write(name, parts[hostPartPrefix+name], 0o600); err != nil {
+		content, included := parts[hostPartPrefix+name]
+		if !included {
+			continue
+		}
+		if err := d.write(name, content, 0o600); err != nil {
 			return nil, nil, err
 		}
 	}

@@ -22,6 +22,9 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 	if err := c.requireLevelIf(ctx, entry.RoleLevel, entry.NeedsRoleLevel, body); err != nil {
 		return nil, err
 	}
+	if err := c.requireLevelIf(ctx, entry.BackupKeysLevel, entry.NeedsBackupKeysLevel, body); err != nil {
+		return nil, err
+	}
 
 	if req.Audit {
 		by, err := c.signer(proof)
@@ -77,7 +80,8 @@ func sameSchedule(known *fleet.BackupSchedule, req *entry.ScheduleBackupV1) bool
 		known.Keep == req.Keep &&
 		slices.Equal(known.Recipients, req.Recipients) &&
 		string(known.Owner) == req.Owner &&
-		known.Audit == req.Audit
+		known.Audit == req.Audit &&
+		known.Keys == req.Keys
 }
 
 // resumeAutomation ends the pause after a restore.

@@ -92,6 +92,7 @@ func PutSchedule(ctx context.Context, api *client.Client, name fleet.ScheduleNam
 			Keep:       old.Keep,
 			Recipients: old.Recipients,
 			Audit:      old.Audit,
+			Keys:       old.Keys,
 		}
 	}
 	req.Name = name
