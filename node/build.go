@@ -239,6 +239,7 @@ func (n *Node) buildReporting() {
 		Voter:      n.voter.Load,
 		Addresses:  n.addressBook,
 		Role:       n.quorumRole,
+		Trust:      n.trustStore,
 		Clones:     n.cloneGuard,
 		Gossip:     n.gossipRing,
 		Disk:       n.space,

@@ -408,6 +408,11 @@ func (t *Trust) HasVoter(node fleet.NodeID) bool {
 	return t != nil && slices.ContainsFunc(t.Voters, func(v TrustVoter) bool { return v.Node == node })
 }
 
+// VotesAfterRecovery reports whether node is a voter of a fleet that has been restored or recovered.
+func (t *Trust) VotesAfterRecovery(node fleet.NodeID) bool {
+	return t.HasVoter(node) && t.Epoch > 1
+}
+
 // VoterIDs returns the IDs of the voters, in the order of t.Voters.
 func (t *Trust) VoterIDs() []fleet.NodeID {
 	ids := make([]fleet.NodeID, len(t.Voters))

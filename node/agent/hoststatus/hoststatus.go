@@ -19,6 +19,7 @@ import (
 	"fleet/node/agent/part"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/self"
+	"fleet/node/agent/truststore"
 	"fleet/node/agent/voter"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/cluster/rootrecovery"
@@ -40,6 +41,7 @@ type Config struct {
 	Voter     voter.Current
 	Addresses *addressbook.Book
 	Role      *quorumrole.Role
+	Trust     *truststore.Store
 	Clones    *cloneguard.Guard
 	Gossip    *gossipring.Ring
 	Disk      *diskspace.Space
@@ -235,12 +237,8 @@ func (sr *Reporter) HostWarnings() []fleet.Warning {
 	}
 	ws = append(ws, part.Warnings(sr.cfg.HostParts)...)
 
-	if r := sr.cfg.Role.Retired.Load(); r != nil && r.Fenced && pathExists(sr.cfg.Self.File(enrollment.RetiredDir)) {
-		ws = append(ws, warning.Fenced.With(r.Message, sr.cfg.Self.File(enrollment.RetiredDir), sr.cfg.Self.Name()))
-	}
-	if clones := sr.cfg.View.LastReply().Clones; len(clones) > 0 {
-		ws = append(ws, warning.Cloned.With(strings.Join(clones, " and ")))
-	}
+	ws = append(ws, sr.identityWarnings()...)
+	ws = append(ws, sr.cfg.Trust.Warnings()...)
 	if offset, ok := sr.cfg.WallClocks.Offset(); ok && offset.Abs() > enrollment.ClockWarning {
 		ws = append(ws, warning.ClockOff.With(enrollment.ClockText(offset)))
 	}
@@ -262,6 +260,31 @@ func (sr *Reporter) HostWarnings() []fleet.Warning {
 		return ws // voters reject a removed host, so connectivity warnings would mislead
 	}
 	return append(ws, sr.connectivityWarnings()...)
+}
+
+// identityWarnings reports that this host was fenced, or shares its identity with another machine.
+func (sr *Reporter) identityWarnings() []fleet.Warning {
+	host := sr.cfg.Self
+	retired := sr.cfg.Role.Retired.Load()
+	oldLog := host.File(enrollment.RetiredDir)
+	if retired.Superseded(host.Trust(), host.ID()) {
+		// The remedies below would harm the machine that has replaced this one.
+		return []fleet.Warning{warning.Superseded.With(retired.Message, host.Name(), oldLog)}
+	}
+
+	var ws []fleet.Warning
+	if retired != nil && retired.Fenced && pathExists(oldLog) {
+		ws = append(ws, warning.Fenced.With(retired.Message, oldLog, host.Name()))
+	}
+
+	clones := strings.Join(sr.cfg.View.LastReply().Clones, " and ")
+	if clones == "" {
+		return ws
+	}
+	if host.Trust().VotesAfterRecovery(host.ID()) {
+		return append(ws, warning.RestoredVoterCloned.With(host.Name(), host.ID(), clones))
+	}
+	return append(ws, warning.Cloned.With(clones))
 }
 
 // connectivityWarnings returns the warnings about this host's heartbeats to the voters.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet/gossip"
@@ -36,6 +37,8 @@ type Store struct {
 
 	trustMu      sync.Mutex    // held to replace trust, not to read it
 	trustUpdated chan struct{} // closed and replaced, under trustMu, when trust has changed
+
+	laterRoot atomic.Pointer[identity.Trust] // a rejected trust.json with a later root key, or nil
 }
 
 // New returns a Store.
@@ -56,6 +59,9 @@ func (t *Store) Adopt(raw []byte) error {
 
 	held := t.cfg.Self.Trust()
 	if !next.Replaces(held) {
+		if hasLaterRoot(held, next) {
+			t.laterRoot.Store(next)
+		}
 		return nil
 	}
 	firstRootChange := held.Succession == nil && next.Succession != nil

@@ -184,13 +184,22 @@ func quorumWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning 
 	return all
 }
 
+// cloneWarning describes a host whose identity is used at several addresses.
+func cloneWarning(cluster *clusterview.View, n *fleet.Node, clones []string) fleet.Warning {
+	addresses := strings.Join(clones, " and ")
+	if cluster.Quorum.Trust.VotesAfterRecovery(n.ID) {
+		return warning.RestoredVoterCloned.With(n.Name, n.ID, addresses)
+	}
+	return warning.OtherCloned.With(n.Name, n.ID, addresses)
+}
+
 // hostWarnings returns the warnings that hosts reported in heartbeats. It skips codes that are
 // already in the list own. A host with a silence of its own is listed apart from the others.
 func hostWarnings(cluster *clusterview.View, nodes []*fleet.Node, own []fleet.Warning, silences warning.Silences) []fleet.Warning {
 	var all []fleet.Warning
 	for _, n := range nodes {
 		if clones := cluster.Seen[n.ID].Clones; clones != nil {
-			all = append(all, warning.OtherCloned.With(n.Name, n.ID, strings.Join(clones, " and ")))
+			all = append(all, cloneWarning(cluster, n, clones))
 		}
 	}
 	all = append(all, unstableWarnings(cluster, nodes)...)

@@ -26,7 +26,8 @@ binary with a link, it becomes a copy of the current binary. Your own files in
 the data directory, and file systems mounted below it, are always kept.
 
 Run "fleet leave" first, or the host stays registered until "fleet node rm NAME".
-On a clone, skip both: they would remove the original.
+Skip both on a clone, or if this host was restored on another machine: they would
+remove that machine.
 
 Example:
   fleet uninstall
@@ -85,15 +86,31 @@ func uninstall(env *cmdenv.Env, c *cli.Context) error {
 		}})
 	}
 
-	// Without a remaining voter, there is no registration to remove.
-	registered := r.Host != nil && !r.Left && !r.Moved
-	voterRemains := !r.Voter || r.Others > 0
-	if registered && voterRemains {
-		// Suggest the ID, because another host may have taken the name.
-		fmt.Fprintf(env.Err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
-			display.EscapeCell(r.Host.NodeName), display.EscapeCell(r.Host.Name), r.Host.Node)
-	}
+	adviseDeregistration(env, r)
 	return nil
+}
+
+// adviseDeregistration explains whether to remove the uninstalled host from its fleet.
+func adviseDeregistration(env *cmdenv.Env, r *setup.Removal) {
+	if r.Host == nil || r.Left || r.Moved {
+		return
+	}
+	name := display.EscapeCell(r.Host.NodeName)
+	if r.Superseded {
+		fmt.Fprintf(env.Err, "%s now runs on another machine, so keep it registered; to reuse this one: fleet join --node-name NAME\n", name)
+		return
+	}
+	if r.Voter && r.Others == 0 {
+		return // without a remaining voter, there is no registration to remove
+	}
+
+	// Suggest the ID, because another host may have taken the name.
+	fmt.Fprintf(env.Err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
+		name, display.EscapeCell(r.Host.Name), r.Host.Node)
+	if r.Voter {
+		// A voter that has stayed off cannot know about a restore.
+		fmt.Fprintf(env.Err, "skip that if you restored %s on another machine, which has the same ID\n", name)
+	}
 }
 
 func listRemoval(env *cmdenv.Env, r *setup.Removal) {

@@ -21,19 +21,20 @@ import (
 
 // Removal is a planned uninstallation.
 type Removal struct {
-	Manager service.Manager // nil if the host has none
-	Status  service.Status
-	Paths   []string          // files that the service manager removes
-	Host    *enrollment.Fleet // nil if the host is not enrolled
-	Left    bool              // the host has left its fleet or was removed from it
-	Moved   bool              // the data was copied from another machine, which may still use this identity
-	Voter   bool
-	Others  int      // voters besides this host
-	Data    string   // directory to be purged; "" keeps it
-	Kept    []string // the entries in Data that fleet did not create
-	Mounted []string // after Apply, fleet's entries that remain because of a mount
-	Config  string   // file to be removed; "" keeps it
-	socket  string
+	Manager    service.Manager // nil if the host has none
+	Status     service.Status
+	Paths      []string          // files that the service manager removes
+	Host       *enrollment.Fleet // nil if the host is not enrolled
+	Left       bool              // the host has left its fleet or was removed from it
+	Moved      bool              // the data was copied from another machine, which may still use this identity
+	Superseded bool              // this identity was restored on another machine, which votes with it
+	Voter      bool
+	Others     int      // voters besides this host
+	Data       string   // directory to be purged; "" keeps it
+	Kept       []string // the entries in Data that fleet did not create
+	Mounted    []string // after Apply, fleet's entries that remain because of a mount
+	Config     string   // file to be removed; "" keeps it
+	socket     string
 }
 
 // PlanRemoval finds what to remove: the service, and with purge also the data and
@@ -102,6 +103,12 @@ func (r *Removal) inspectDataDir(dir string) error {
 	if err != nil {
 		return err
 	}
+	retired, _ := d.Retired() // if it is unreadable, the host counts as a voter, which is safer
+	r.Superseded = retired.Superseded(trust, host.Node)
+	if r.Superseded {
+		return nil
+	}
+
 	for _, v := range trust.Voters {
 		if v.Node == host.Node {
 			r.Voter = true
@@ -124,7 +131,7 @@ func (r *Removal) Check(ctx context.Context, force bool) error {
 			text = fmt.Sprintf("%d of %d voters remain, and the fleet tolerates one fewer failure", r.Others, r.Others+1)
 		}
 		return fleet.Errorf(fleet.Conflict, "%s is a voter of fleet %s; without it, %s", r.Host.NodeName, r.Host.Name, text).
-			WithHint("remove it from the quorum first, or use --force")
+			WithHint("remove it from the quorum first, or use --force; if it was restored on another machine, only use --force")
 	}
 
 	if r.Status.Foreign {

@@ -1,0 +1,22 @@
+package warning
+
+import "fleet/node/fleet"
+
+// Warnings about what a restore has left behind.
+var (
+	// Superseded is shown by a former voter whose identity was restored on another machine.
+	Superseded = Fenced.variant("{cause}; another machine now votes as {host}",
+		"do not add {host} to the quorum or remove it from the fleet; save {directory} if you need the old log, "+
+			"then run on this machine: fleet uninstall --purge")
+
+	// RestoredVoterCloned replaces Cloned and OtherCloned for a voter of a restored fleet. Their
+	// remedy would have the restored machine purged, because it is the copy.
+	RestoredVoterCloned = Cloned.variant(OtherCloned.Text,
+		"run fleet status on each machine; if one reports that another machine now votes as {host}, purge only that one; "+
+			"if {host} was not restored from a backup: "+fleet.ClonedRemedy)
+
+	// RootKeyReplaced is shown in a fleet that was restored with a former root key.
+	RootKeyReplaced = define("RootKeyReplaced", Critical, "The fleet was restored with a former root key",
+		"the fleet was restored with a root key that {key} had replaced; hosts that know the newer key reject these voters",
+		"stop fleet on the restored voters, and run on one of them, with the newer key: fleet quorum recover --root-key FILE --force")
+)
