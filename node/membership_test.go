@@ -489,12 +489,13 @@ func TestQuorumRecover(t *testing.T) {
 			if _, err := b.recover(survivor, false); fleet.KindOf(err) != fleet.Conflict {
 				t.Fatalf("recovery of a host that runs: %v", err)
 			}
+			previous := b.nodes[survivor].Trust().Epoch
 			b.crash(survivor)
 			r, err := b.recover(survivor, false)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if r.Epoch != uint32(round)+2 || len(r.Voters) != 2 {
+			if r.Epoch <= previous || len(r.Voters) != 2 {
 				t.Errorf("round %d: %+v", round, r)
 			}
 			b.start(survivor)
@@ -596,7 +597,7 @@ func TestQuorumRecoverRefuses(t *testing.T) {
 		// Try a second recovery from a voter that is unaware of the first.
 		refused("n2", "this host is out of date")
 		again, err := b.recover("n1", false) // a retry, as if the caller had been interrupted after the recovery finished
-		if err != nil || again.Epoch != before.Epoch+1 {
+		if err != nil || again.Epoch <= before.Epoch {
 			t.Errorf("the same host again: %+v, %v", again, err)
 		}
 		b.start("n1")
@@ -870,7 +871,7 @@ func TestRecoveredTwice(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if second.Epoch != first.Epoch+1 {
+		if second.Epoch <= first.Epoch {
 			t.Errorf("epoch %d and then %d: neither fences the other", first.Epoch, second.Epoch)
 		}
 		b.start("n2")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -51,7 +52,7 @@ func TestLostVotersAreFenced(t *testing.T) {
 					f.crash(name)
 				}
 				f.restore(b, "n4")
-				f.wait(5*time.Second, "n5 follows", func() bool { return f.nodes["n5"].Trust().Epoch == 2 })
+				f.wait(5*time.Second, "n5 follows", func() bool { return f.nodes["n5"].Trust().HasVoter(f.id("n4")) })
 				if was, marks := b.State().Marks(), f.nodes["n4"].CommittedState().Marks(); len(was) == 0 || len(marks) > 0 {
 					f.t.Errorf("%d of %d marks of the lost voters remain", len(marks), len(was))
 				}
@@ -152,7 +153,7 @@ func TestRestoredTrail(t *testing.T) {
 				f.t.Errorf("the notification continues after line %d, want %d", got, sent)
 			}
 			time.Sleep(5 * time.Second)
-			if r := f.awaitSameTrail(first, "n2")[head+1-first]; r.Action != fleet.ActionRestore || r.Epoch != 2 {
+			if r := f.awaitSameTrail(first, "n2")[head+1-first]; r.Action != fleet.ActionRestore || r.Epoch != f.nodes["n2"].Trust().Epoch {
 				f.t.Errorf("the line after the backup is %+v", r)
 			}
 		})
@@ -241,11 +242,11 @@ func TestRootKeyChanges(t *testing.T) {
 		f.start("n5")
 		f.ready("n5")
 		forged := *b.State().Trust()
-		forged.Epoch, forged.Version = 99, 99
+		forged.Epoch, forged.Version = math.MaxUint32, math.MaxUint32
 		raw, err := identity.SignTrust(stolen, forged)
 		testcheck.NoError(f.t, err)
 		f.nodes["n5"].trustStore.Offer(raw)
-		if held := f.nodes["n5"].Trust(); held.Epoch != 2 || held.Succession.Changes() != 3 {
+		if held := f.nodes["n5"].Trust(); held.Epoch != f.nodes["n4"].Trust().Epoch || held.Succession.Changes() != 3 {
 			f.t.Errorf("n5 has epoch %d after %d changes", held.Epoch, held.Succession.Changes())
 		}
 		if f.nodes["n4"].StateMachine().Try(&entry.Trust{Stamp: 1, Trust: raw}).Err == nil {

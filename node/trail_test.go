@@ -164,7 +164,7 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 		head := b.FSM.Store().Audit()
 		f.crash("n4")
 		f.restore(b, "n5")
-		if r := f.awaitSameTrail(head.Seq+1, "n5")[0]; r.Prev != head.Hash.String() || r.Action != fleet.ActionRestore || r.Epoch != 3 {
+		if r := f.awaitSameTrail(head.Seq+1, "n5")[0]; r.Prev != head.Hash.String() || r.Action != fleet.ActionRestore || r.Epoch != f.nodes["n5"].Trust().Epoch {
 			t.Errorf("the restored trail starts with %+v", r)
 		}
 

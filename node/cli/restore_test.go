@@ -239,7 +239,7 @@ func TestRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.start(1)
-	h.wait(1, `recovered by force without this host, as epoch 2`)
+	h.wait(1, `recovered by force without this host, as epoch [0-9]{10}`)
 }
 
 // encodings returns text as plaintext and in its three possible base64 alignments.

@@ -121,8 +121,7 @@ func TestRootKeyFileSignsOneOfAVersion(t *testing.T) {
 	}
 }
 
-// TestRootKeyFileThatCannotBeWritten checks that nothing is signed if it cannot be recorded,
-// as on full or read-only media.
+// TestRootKeyFileThatCannotBeWritten checks that a key on a full or read-only medium still signs.
 func TestRootKeyFileThatCannotBeWritten(t *testing.T) {
 	w := newWorld(t, 1)
 	// With a name this long, creating the temporary file fails.
@@ -131,10 +130,12 @@ func TestRootKeyFileThatCannotBeWritten(t *testing.T) {
 	testcheck.NoError(t, errors.Join(CreateRootKeyFile(made, "acme", w.root, w.rootDER, nil, w.now), os.Rename(made, path)))
 	f, err := ReadRootKeyFile(path)
 	testcheck.NoError(t, err)
-	_, err = f.SignTrust(w.root, bigTrust(w))
-	testcheck.Error(t, err, fleet.Unavailable, "nothing was signed, because the signature could not be recorded in the root key file")
-	if !strings.Contains(fleet.HintOf(err), "make its file system writable") {
-		t.Errorf("%v; hint %q", err, fleet.HintOf(err))
+	signed, err := f.SignTrust(w.root, bigTrust(w))
+	testcheck.NoError(t, err)
+	next, err := ParseTrust(signed, w.root.Public())
+	testcheck.NoError(t, err)
+	if err := f.NoteTrust(next.Version); err == nil {
+		t.Error("NoteTrust did not report that the file cannot be written")
 	}
 }
 

@@ -12,14 +12,16 @@ import (
 // The root key file records the trust.json versions that it has signed, so that a compromised
 // quorum cannot trick its holder into:
 //
-//   - signing two different files with one version (hosts would disagree forever),
-//   - building on an outdated version (a removed voter would return), or
-//   - reusing an epoch (two recoveries would not fence each other).
+//   - signing two different files with one version (hosts would disagree forever), or
+//   - building on an outdated version (a removed voter would return).
+//
+// The record is an extra defense, and nothing else may depend on it: a copy from a safe is out of
+// date, and one on a read-only medium stays so.
 
 // SignTrust signs t with the version after t.Version, or after the last version that this key
 // signed if that is higher. A version that never reached the fleet is not reused for different
 // content, but identical content yields the same file. The signature is recorded on disk
-// before it is returned.
+// before it is returned, if the file is writable.
 //
 // t.Version is the version that the fleet reports. If the fleet has reported a newer one
 // before, the error is of kind Conflict.
@@ -47,7 +49,9 @@ func (f *RootKeyFile) SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 		}
 	}
 
-	t.Version = max(raw.Trust, shown) + 1
+	// The epoch of a recovery comes from the clock. Starting its versions there keeps them above
+	// those that any other copy of this file has recorded, so that copy stays usable.
+	t.Version = max(raw.Trust+1, shown+1, t.Epoch)
 	signed, err := SignTrust(root, t)
 	if err != nil {
 		return nil, err
@@ -112,11 +116,7 @@ func (f *RootKeyFile) record(version, shown, epoch uint32, signed []byte) error 
 	if epoch > 1 { // omit the epoch until the first recovery
 		raw.Epoch = max(raw.Epoch, epoch)
 	}
-	if err := f.write(raw); err != nil {
-		return fleet.Errorf(fleet.Unavailable,
-			"nothing was signed, because the signature could not be recorded in the root key file: %w", err).
-			WithHint("make its file system writable (mount -o remount,rw) or free some space, then run the command again")
-	}
+	_ = f.write(raw) // a read-only key must work; NoteTrust reports the failure after the change
 
 	f.LastTrust = version
 	f.Epoch = raw.Epoch

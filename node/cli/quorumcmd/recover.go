@@ -35,7 +35,8 @@ lost voters are fenced: if they return, no host trusts them and they report it.
 "fleet quorum add" makes them voters again, with new keys.
 
 Recovery is refused if enough voters respond to form a quorum, which would split the
-fleet, or if this host missed the last quorum change. --force overrides both checks.
+fleet, if this host missed the last quorum change, or if its clock is implausible.
+--force overrides these checks.
 
 Example:
   systemctl stop fleet
@@ -71,6 +72,20 @@ func unlessDryRun(err error) error {
 	return err
 }
 
+// suspiciousAge is the age of the last change at which a clock that is ahead becomes likely.
+const suspiciousAge = 30 * 24 * time.Hour
+
+// warnOfClock asks the operator to check a clock that is long after the last change.
+func warnOfClock(env *cmdenv.Env, lastChange time.Time) {
+	if lastChange.IsZero() || env.Now().Sub(lastChange) < suspiciousAge {
+		return
+	}
+	env.WarningLines([]fleet.Warning{{
+		Message: fmt.Sprintf("this host's clock shows %s, long after the last change", env.Now().UTC().Format(time.RFC3339)),
+		Remedy:  "if that is wrong, set the clock first: it decides which restore or recovery is the newest",
+	}})
+}
+
 // confirmRecovery asks whether to continue. It sets r.AutomationPaused if the flag or the answer
 // asks for that.
 func confirmRecovery(env *cmdenv.Env, c *cli.Context, file *identity.RootKeyFile, r *enrollment.Recoverable, question string) error {
@@ -81,6 +96,7 @@ func confirmRecovery(env *cmdenv.Env, c *cli.Context, file *identity.RootKeyFile
 		}})
 	}
 	warnUnproven(env, r.Unproven)
+	warnOfClock(env, r.Written)
 
 	r.AutomationPaused = r.AutomationPaused || opt.PauseAutomation.Get(c)
 	if !r.AutomationPaused {

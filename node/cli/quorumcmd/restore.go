@@ -33,6 +33,9 @@ Run it as root, with the agent stopped, on a host that was in the fleet at the t
 of the backup. A --with-keys backup also works on an empty machine, which becomes the
 host that owned the keys.
 
+Any copy of the current root key works, even an old or read-only one. Check this host's
+clock first: it ranks the restore above all earlier ones.
+
 Changes after the backup are lost: newer hosts must join again, removed hosts and
 operators are back, and associations and secrets go back to their earlier versions.
 Hosts apply those within seconds, unless you pause automation.
@@ -58,7 +61,7 @@ Example:
 
 Exit codes: 0 success, 1 failed and the fleet is unchanged,
 4 wrong key or passphrase, 64 usage error`,
-		Flags: cmdenv.Flags(identityFlag(), recoveryFlags("restore even if voters are reachable or an unknown key signed the backup")),
+		Flags: cmdenv.Flags(identityFlag(), recoveryFlags("restore even if voters are reachable, the clock is implausible, or an unknown key signed the backup")),
 	}, 1, 1, cmdenv.FormChecked(backupRestore))
 }
 

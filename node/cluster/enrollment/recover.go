@@ -28,8 +28,8 @@ type RecoverOptions struct {
 	// Confirm is called before anything changes. An error aborts the recovery.
 	Confirm func(*Recoverable) error
 
-	// Force continues even if enough other voters are reachable to form a quorum, or if this host
-	// has missed a change of trust.json.
+	// Force continues even if enough other voters are reachable to form a quorum, if this host has
+	// missed a change of trust.json, or if the clock is implausible.
 	Force bool
 
 	// WithoutSecrets continues although the root key cannot decrypt the secrets.
@@ -78,18 +78,6 @@ type Recovered struct {
 	TrustVersion uint32
 }
 
-// checkClock rejects a clock that is behind the last committed entry, because anything signed
-// with it would expire early or never be valid.
-func checkClock(stamp int64, now time.Time) error {
-	newest := time.Unix(0, stamp)
-	if !now.Before(newest.Add(-maxSkew)) {
-		return nil
-	}
-	return fleet.Errorf(fleet.Conflict, "this host's clock shows %s, but the last change was committed at %s",
-		now.UTC().Format(time.RFC3339), newest.UTC().Format(time.RFC3339)).
-		WithHint("set the clock (timedatectl set-time, or chronyc makestep), then run the command again; if the clock is correct, use --force")
-}
-
 // answerTime is the timeout for checking whether the other voters are running.
 const answerTime = 5 * time.Second
 
@@ -131,7 +119,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	}
 
 	// Sign a trust.json in which this host is the only voter.
-	plan, err := o.planVoters(trust, info.Node, keys)
+	plan, err := o.planVoters(trust, summary.Epoch, info.Node, keys)
 	if err != nil {
 		return nil, err
 	}
@@ -178,15 +166,15 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 }
 
 // planVoters returns the plan that makes self the only voter.
-func (o *RecoverOptions) planVoters(trust *identity.Trust, self fleet.NodeID,
+func (o *RecoverOptions) planVoters(trust *identity.Trust, epoch uint32, self fleet.NodeID,
 	keys map[string]identity.PrivateKey) (*voterplan.Plan, error) {
 	if trust.IsVoter(self, keys[Quorum].Public()) {
-		return voterplan.Recovery(trust, self, keys[Issuer].Public(), o.Now())
+		return voterplan.Recovery(trust, epoch, self, keys[Issuer].Public(), o.Now())
 	}
 
 	// A newer trust.json has dropped this voter, which survey allows only with Force. The host is
 	// added back, as in a restore.
-	return voterplan.Restore(trust, self, keys[Quorum].Public(), keys[Issuer].Public(), o.Now()), nil
+	return voterplan.Restore(trust, epoch, self, keys[Quorum].Public(), keys[Issuer].Public(), o.Now()), nil
 }
 
 // survey checks that it is safe to recover from this host, and changes nothing on it. It returns
@@ -230,11 +218,16 @@ func (o *RecoverOptions) survey(ctx context.Context, dir *Dir, info *Fleet, stat
 	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
 		return nil, nil, err
 	}
+	epoch, err := recoveryEpoch(trust.Epoch, o.File, o.Now())
+	if err != nil {
+		return nil, nil, err
+	}
+
 	summary := &Recoverable{
 		Fleet:            info.Name,
 		Node:             info.Node,
 		NodeName:         info.NodeName,
-		Epoch:            trust.Epoch + 1,
+		Epoch:            epoch,
 		AutomationPaused: state.Store().PausedSince() != 0,
 		Unproven:         unproven,
 	}
@@ -300,7 +293,7 @@ func openStopped(dir *Dir, info *Fleet) (*quorum.Recovery, error) {
 }
 
 // newestOf returns trust with its version and epoch raised to those in the root key file, so
-// that the next trust.json supersedes every one signed before.
+// that the next trust.json supersedes every one that this copy has signed, whatever the clock shows.
 func newestOf(trust *identity.Trust, file *identity.RootKeyFile) *identity.Trust {
 	next := *trust
 	next.Version = max(trust.Version, file.TrustShown)

@@ -35,7 +35,8 @@ type RestoreOptions struct {
 	// Confirm is called before anything changes. An error aborts the restore.
 	Confirm func(*Recoverable) error
 
-	// Force continues even if voters are reachable or the backup's signer is unknown.
+	// Force continues even if voters are reachable, the backup's signer is unknown, or the clock is
+	// implausible.
 	Force bool
 
 	// WithoutSecrets continues although the root key cannot decrypt the secrets.
@@ -86,7 +87,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 
-	next, err := o.restore(target, node, trust, summary.AutomationPaused)
+	next, err := o.restore(target, node, trust, summary)
 	if err != nil {
 		return nil, err
 	}
@@ -132,7 +133,11 @@ func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
 	if _, err := recovery.secretKeyFor(store, trust); err != nil {
 		return nil, nil, err
 	}
-	if err := checkClock(store.LastStamp(), o.Now()); err != nil && !o.Force {
+	if err := o.checkClock(); err != nil && !o.Force {
+		return nil, nil, err
+	}
+	epoch, err := nextEpoch(trust.Epoch, o.Now())
+	if err != nil {
 		return nil, nil, err
 	}
 
@@ -142,7 +147,7 @@ func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
 		NodeName:         node.Name,
 		Index:            o.Backup.FSM.Applied(),
 		Written:          time.Unix(0, store.LastStamp()),
-		Epoch:            trust.Epoch + 1,
+		Epoch:            epoch,
 		AutomationPaused: store.PausedSince() != 0,
 		Unproven:         unproven,
 	}
@@ -153,9 +158,9 @@ func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
 	return trust, summary, nil
 }
 
-// restore makes target the only voter of the epoch after trust, and returns the new trust.json.
+// restore makes target the only voter of the confirmed epoch, and returns the new trust.json.
 func (o *RestoreOptions) restore(target *restoreTarget, node *fleet.Node, trust *identity.Trust,
-	pause bool) (*identity.Trust, error) {
+	confirmed *Recoverable) (*identity.Trust, error) {
 	info := target.info
 	dir, finish, err := target.open()
 	if err != nil {
@@ -166,7 +171,7 @@ func (o *RestoreOptions) restore(target *restoreTarget, node *fleet.Node, trust 
 		return nil, err
 	}
 
-	plan := voterplan.Restore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
+	plan := voterplan.Restore(trust, confirmed.Epoch, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
 	req, err := plan.Sign(o.Root, o.File, o.Now())
 	if err != nil {
 		return nil, err
@@ -188,7 +193,7 @@ func (o *RestoreOptions) restore(target *restoreTarget, node *fleet.Node, trust 
 	if err != nil {
 		return nil, err
 	}
-	if err := o.createStore(dir, info.Node, next, secretKey, pause); err != nil {
+	if err := o.createStore(dir, info.Node, next, secretKey, confirmed.AutomationPaused); err != nil {
 		return nil, err
 	}
 

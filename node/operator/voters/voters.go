@@ -256,12 +256,12 @@ func (r *Change) Commit(ctx context.Context, plan *voterplan.Plan, force bool) (
 }
 
 // NoteTrust records a committed trust version in the root key file. Failure is only
-// a warning: the medium may have been removed since the change was signed.
+// a warning: the medium may be read-only, or may have been removed since the change was signed.
 func NoteTrust(file *identity.RootKeyFile, version uint32) []fleet.Warning {
 	if err := file.NoteTrust(version); err != nil {
 		return []fleet.Warning{{
 			Message: fmt.Sprintf("the change succeeded, but %s could not be updated to trust version %d: %s", file.Path, version, err),
-			Remedy:  "no action is needed; the next command that uses the root key updates the file",
+			Remedy:  "no action is needed; a read-only or outdated copy of the root key keeps working",
 		}}
 	}
 	return nil

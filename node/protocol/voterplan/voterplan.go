@@ -178,9 +178,9 @@ func Rotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now time.T
 	return plan, nil
 }
 
-// Recovery plans the next epoch with self as the only voter. Anything that the former
+// Recovery plans a new epoch with self as the only voter. Anything that the former
 // voters commit or sign afterward is invalid.
-func Recovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicKey, now time.Time) (*Plan, error) {
+func Recovery(trust *identity.Trust, epoch uint32, self fleet.NodeID, issuer fleet.PublicKey, now time.Time) (*Plan, error) {
 	if !trust.HasVoter(self) {
 		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter: only voters have the complete log", self).
 			WithHint("run this on a voter")
@@ -188,7 +188,7 @@ func Recovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicKey, 
 
 	plan := &Plan{Voters: []fleet.NodeID{self}}
 	plan.startFrom(trust)
-	plan.next.Epoch++
+	plan.next.Epoch = epoch
 	for _, v := range trust.Voters {
 		if v.Node != self {
 			plan.removeVoter(v.Node, notCompromised, now)
@@ -345,11 +345,11 @@ func pruneIssuers(issuers []identity.TrustIssuer, now time.Time) []identity.Trus
 	return issuers
 }
 
-// Restore plans the next epoch with self as the only voter, whether or not it was a voter before.
-func Restore(trust *identity.Trust, self fleet.NodeID, quorumKey, issuerKey fleet.PublicKey, now time.Time) *Plan {
+// Restore plans a new epoch with self as the only voter, whether or not it was a voter before.
+func Restore(trust *identity.Trust, epoch uint32, self fleet.NodeID, quorumKey, issuerKey fleet.PublicKey, now time.Time) *Plan {
 	plan := &Plan{Voters: []fleet.NodeID{self}}
 	plan.startFrom(trust)
-	plan.next.Epoch++
+	plan.next.Epoch = epoch
 	for _, v := range trust.Voters {
 		plan.removeVoter(v.Node, notCompromised, now)
 	}
