@@ -49,6 +49,8 @@ var yearFaults = []action{
 	{name: "heal", weight: 5, do: (*year).heal, always: true},
 	{name: "restore", weight: 2, arguments: anyHost + " paused|running", do: (*year).restoreBackup},
 	{name: "recover", weight: 1, arguments: anyHost, do: (*year).recoverQuorum},
+	{name: "safe", weight: 1, do: (*year).copyKeyToSafe},
+	{name: "blackout", weight: 3, arguments: anyHost + " once|twice", do: (*year).restoreInBlackout},
 }
 
 func disturbing(do func(*year, []string) error) func(*year, []string) error {
@@ -205,6 +207,10 @@ func (y *year) heal([]string) (err error) {
 }
 
 func (y *year) takeBackup([]string) error {
+	if y.lastBackup == nil { // the root key goes into the safe with the first backup
+		testcheck.NoError(y.t, y.copyKeyToSafe(nil))
+	}
+
 	key, err := age.GenerateX25519Identity()
 	testcheck.NoError(y.t, err)
 	path := filepath.Join(y.dir, y.newToken()+".backup")
@@ -249,6 +255,7 @@ func (y *year) rebuild(on string, begin func() error) error {
 	y.machines[on].off, y.rebuilt = false, y.now()
 	y.world.Unlock()
 	y.pass(15 * time.Second)
+	y.insist("write on the new voter", y.writeAfterRebuild)
 	testcheck.NoError(y.t, y.bootAll(nil))
 	y.disturbed = false
 	y.insist("add voters", func() error { return y.addTwoVoters(on) })

@@ -87,3 +87,31 @@ func TestScheduleNeedsBothPermissions(t *testing.T) {
 	// Deleting a schedule requires only ScheduleBackup.
 	w.must(&entry.ScheduleBackup{Authority: w.signs("bob", key('O', 2), "ScheduleBackup", "", entry.ScheduleBackupV1{Name: "b", Remove: true})})
 }
+
+func TestScheduleWithKeys(t *testing.T) {
+	w := newWorld(t)
+	w.must(w.appoint("bob", 2, "ScheduleBackup", "CreateBackup"))
+	w.must(w.appoint("eve", 3, entry.AllOperations))
+	req := entry.ScheduleBackupV1{Name: "b", Schedule: "rate(1 day)", Directory: "/b", Keep: 1, Recipients: []string{"age1bob"}, Keys: true}
+	signedBy := func(name fleet.OperatorName, n int) *entry.ScheduleBackup {
+		return &entry.ScheduleBackup{Authority: w.signs(name, key('O', n), "ScheduleBackup", "", req)}
+	}
+
+	w.must(&entry.Features{Stamp: w.now, Level: entry.BackupKeysLevel - 1})
+	w.refused(signedBy("eve", 3), fleet.Conflict)
+
+	w.must(&entry.Features{Stamp: w.now, Level: entry.BackupKeysLevel})
+	w.refused(signedBy("bob", 2), fleet.Denied)
+	row := w.must(signedBy("eve", 3)).(*fleet.BackupSchedule)
+	if err := StillMayBackUp(w.fsm.Store().View, row); err != nil || !row.Keys {
+		t.Errorf("stored %+v: %v", row, err)
+	}
+	if level := rowLevel(w.fsm.Store().Request(entry.KindScheduleBackup, "b")); level != entry.BackupKeysLevel {
+		t.Errorf("clients of level %d would get a request that they cannot parse", level)
+	}
+
+	w.must(w.putOperator("eve", entry.PutOperatorV1{May: []string{"ScheduleBackup", "CreateBackup"}}))
+	if err := StillMayBackUp(w.fsm.Store().View, row); fleet.KindOf(err) != fleet.Denied {
+		t.Errorf("after eve was demoted: %v", err)
+	}
+}

@@ -21,6 +21,8 @@ type disaster struct{ *patches }
 const (
 	withRoot = " --root-key " + lab.RootKey + " --yes"
 	restore  = "fleet backup restore /media/acme.backup --identity /media/backup.key"
+
+	firstDayKey = "/media/first-day.key" // on host1: the root key before it signed any change
 )
 
 func newDisaster(t *testing.T, hosts int, clocks bool) *disaster {
@@ -32,6 +34,7 @@ func newDisaster(t *testing.T, hosts int, clocks bool) *disaster {
 	l := lab.New(t, lab.Options{Hosts: len(names), Names: names, Systemd: true, Clocks: clocks, Disk: 2 << 30})
 	d := &disaster{&patches{t: t, lab: l, desk: l.Hosts()[0], hosts: l.Hosts()[1:]}}
 	d.on(1, 0, "fleet init --name acme --root-key "+lab.RootKey+" && fleet activation create --limit 20 --token-file "+lab.Token)
+	d.on(1, 0, "cp -p "+lab.RootKey+" "+firstDayKey)
 	d.share(1, lab.Token)
 	d.each(d.hosts[1:], func(h *lab.Host) { h.Fleet("join", "--token-file", lab.Token).OK() })
 	d.on(1, 0, "fleet quorum add host2 host3"+withRoot+" && fleet node ls && fleet backup keygen /media/backup.key >/media/backup.pub")
@@ -192,29 +195,60 @@ func TestRecoveryPaused(t *testing.T) {
 	for n := 4; n <= 6; n++ { // app was never rolled back
 		d.until(d.host(n), "export HOME=/none; "+state, "^old\nnew\nold\nold\nnew\nagain\nold\n$")
 	}
-	d.on(4, 0, "fleet audit ls --action RestoreBackup,ResumeAutomation -o json").Has(`"Target":"/media/acme.backup".*"Account":"root".*"Epoch":2`).Has("ResumeAutomation")
+	d.on(4, 0, "fleet audit ls --action RestoreBackup,ResumeAutomation -o json").Has(`"Target":"/media/acme.backup".*"Account":"root".*"Epoch":\d{10}`).Has("ResumeAutomation")
 	d.until(d.host(4), "fleet audit verify", `(?s)(intact +1-.*){3}`)
-	d.on(4, 0, "fleet audit export /root/a.jsonl && fleet audit verify /root/a.jsonl").Has(`Seq 1-`).Has("epoch +2")
-	if _, after, _ := strings.Cut(d.host(4).ReadFile("/root/a.jsonl"), "RestoreBackup"); strings.Count(after, "\n") != strings.Count(after, `"Epoch":2,`) {
+	d.on(4, 0, "fleet audit export /root/a.jsonl && fleet audit verify /root/a.jsonl").Has(`Seq 1-`).Has(`epoch +\d{10}`)
+	if _, after, _ := strings.Cut(d.host(4).ReadFile("/root/a.jsonl"), "RestoreBackup"); strings.Count(after, "\n") != len(regexp.MustCompile(`"Epoch":\d{10},`).FindAllString(after, -1)) {
 		t.Errorf("some of the lines that reuse the numbers up to %s lack the epoch:\n%s", before, after)
 	}
 }
 
-// TestRecoveryEmptyMachine restores on a machine with nothing but the binary, at another address.
+// TestRecoveryEmptyMachine restores a scheduled backup on a machine with nothing but the binary,
+// at another address. All hosts are off, and neither the backup nor the read-only root key knows
+// that the fleet was recovered in between.
 func TestRecoveryEmptyMachine(t *testing.T) {
 	t.Parallel()
 	d := newDisaster(t, 5, false)
-	d.backUp(" --with-keys")
+	const withSafeCopy = " --root-key /media/safe/acme.key --yes"
+	d.host(1).CopyTo(d.host(0), firstDayKey)
+	d.on(0, 0, "mkdir /media/safe && mount -t tmpfs safe /media/safe && install -m 600 "+firstDayKey+" /media/safe/acme.key && mount -o remount,ro /media/safe")
+
+	d.on(1, 0, "fleet run 'host[1-3]' --yes -- install -d -m 700 /root/backups && echo hush | fleet param put /before --secret")
+	d.on(1, 0, "fleet status").Has("no scheduled backup can be restored on an empty machine")
+	d.on(1, 0, "fleet backup schedule put nightly --with-keys --directory /root/backups --recipients-file /media/backup.pub")
+	d.until(d.host(1), "cp /root/backups/*.backup /media/acme.backup && echo copied", "copied\n")
+	d.on(1, 1, "fleet status -o json | grep NoBackupWithKeys")
+	d.share(1, "/media/acme.backup")
+
+	// The second recovery takes its epoch from the clock, even in a new fleet.
 	d.service("stop", 1, 2, 3)
-	start := regexp.MustCompile(`(?m)^start  (.*)`).FindStringSubmatch(d.on(0, 0, restore+" --pause-automation"+withRoot).Has("start  fleet agent --service").Stdout)
-	d.on(0, 0, start[1]+" && systemctl is-enabled fleet")
-	d.on(0, 0, "rm -r /root/.config/fleet; fleet operator add ada --new /root/ada --admin --root-key "+lab.RootKey+" && fleet login --key-file /root/ada")
-	d.reaches(0, "host[1,4-5]")
-	d.on(0, 0, "fleet quorum add host4 host5"+withRoot)
+	d.on(1, 0, "fleet quorum recover"+withRoot+" && fleet quorum recover"+withRoot)
 	d.service("start", 1, 2, 3)
-	d.until(d.host(1), "fleet status -o json", "Fenced")
-	d.on(1, 0, "fleet uninstall --purge --force --yes")
+	d.reaches(1, "host[1-5]")
+	d.on(1, 0, "fleet quorum add host2 host3"+withRoot)
+	d.reaches(1, "host[1-5]")
+
+	d.service("stop", 1, 2, 3, 4, 5)
+	d.on(0, 0, restore+" --pause-automation"+withSafeCopy).Has("(?m)^start  fleet agent --service$").Has("read-only file system")
+	d.on(0, 0, "fleet agent --service && systemctl is-enabled fleet")
+	d.on(0, 0, "rm -r /root/.config/fleet; fleet operator add ada --new /root/ada --admin --root-key /media/safe/acme.key && fleet login --key-file /root/ada")
+	d.on(0, 0, "fleet param put /after kept")
+
+	// Everything returns, including the original host1. Follow its advice.
+	d.service("start", 1, 2, 3, 4, 5)
+	d.until(d.host(1), "fleet status", "(?s)another machine now votes as host1.*fleet uninstall --purge")
+	purged := d.on(1, 0, "fleet uninstall --purge --yes").Has("keep it registered")
+	if strings.Contains(purged.Stderr, "node rm") {
+		t.Error("uninstall suggests removing the restored voter")
+	}
+
 	d.reaches(0, "host[1-5]")
+	d.on(0, 0, "fleet quorum add host4 host5"+withSafeCopy)
+	d.on(0, 0, "fleet param get /before && fleet param get /after").Has("hush\n+kept")
+
+	// The copy of the root key that signed the lost epochs still works too.
+	d.host(1).CopyTo(d.host(0), lab.RootKey)
+	d.on(0, 0, "fleet ca rotate"+withRoot)
 }
 
 // TestRecoveryRotatedKey rotates twice while host5 is off. host6 runs 0.3.0.
