@@ -22,7 +22,7 @@ func TestWarningsGetTheirValues(t *testing.T) {
 		for n := range ast.Preorder(s.file) {
 			switch n := n.(type) {
 			case *ast.ValueSpec:
-				if s.path == catalogueDir+"/catalogue.go" {
+				if s.path == catalogueDir+"/catalogue.go" || s.path == catalogueDir+"/restore.go" {
 					args := n.Values[0].(*ast.CallExpr).Args
 					texts[n.Names[0].Name+".Text"], texts[n.Names[0].Name+".Remedy"] = types.ExprString(args[len(args)-2]), types.ExprString(args[len(args)-1])
 				}

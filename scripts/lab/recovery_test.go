@@ -85,7 +85,12 @@ func (d *disaster) reaches(from int, hosts string) {
 // downgrade makes a host run release 0.3.0, as its agent and its client.
 func (d *disaster) downgrade(n int) {
 	d.t.Helper()
-	content, err := os.ReadFile(upgrade.Binary(d.t, "0.3.0"))
+	d.downgradeTo(n, "0.3.0")
+}
+
+func (d *disaster) downgradeTo(n int, release string) {
+	d.t.Helper()
+	content, err := os.ReadFile(upgrade.Binary(d.t, release))
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -205,10 +210,11 @@ func TestRecoveryPaused(t *testing.T) {
 
 // TestRecoveryEmptyMachine restores a scheduled backup on a machine with nothing but the binary,
 // at another address. All hosts are off, and neither the backup nor the read-only root key knows
-// that the fleet was recovered in between.
+// that the fleet was recovered in between. host5 runs 0.4.0.
 func TestRecoveryEmptyMachine(t *testing.T) {
 	t.Parallel()
 	d := newDisaster(t, 5, false)
+	d.downgradeTo(5, "0.4.0")
 	const withSafeCopy = " --root-key /media/safe/acme.key --yes"
 	d.host(1).CopyTo(d.host(0), firstDayKey)
 	d.on(0, 0, "mkdir /media/safe && mount -t tmpfs safe /media/safe && install -m 600 "+firstDayKey+" /media/safe/acme.key && mount -o remount,ro /media/safe")
@@ -243,7 +249,8 @@ func TestRecoveryEmptyMachine(t *testing.T) {
 	}
 
 	d.reaches(0, "host[1-5]")
-	d.on(0, 0, "fleet quorum add host4 host5"+withSafeCopy)
+	d.on(0, 0, "fleet quorum add host2 host4"+withSafeCopy)
+	d.reaches(5, "host[1-5]")
 	d.on(0, 0, "fleet param get /before && fleet param get /after").Has("hush\n+kept")
 
 	// The copy of the root key that signed the lost epochs still works too.
