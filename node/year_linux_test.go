@@ -186,7 +186,7 @@ func TestYearTour(t *testing.T) {
 		window w1 alice b ok; window w2 tester all fail; start w1; associate s1 tester all reboot; settle; drift n5 s1; once; runbook bob a; wait 5s;
 		answer approve; patch tester all prod; settle; scan; night; audit; pause w2; resume w2; pause s1; resume s1; remove w2; freeze; thaw; backup;
 		crash n4; boot; reboot n2; wait 20s; isolate n1; cut n2 n3; heal; fill n5; skew n6 10m; clone n4; audit; replace n2 n4; days 40; audit;
-		restore n5 paused; audit; recover n5`)
+		restore n5 paused; audit; recover n5; safe; blackout n6 twice`)
 	for _, a := range slices.Concat(operations, yearFaults, passing) {
 		if !slices.ContainsFunc(steps, func(s yearStep) bool { return s[0] == a.name }) {
 			t.Errorf("the tour lacks %s", a.name)
