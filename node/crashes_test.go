@@ -118,6 +118,10 @@ func (b *simulation) reap(name string) {
 			b.t.Fatal(err)
 		}
 	}
+	// The goroutines of the killed host may have noted a later size.
+	if err := os.RemoveAll(b.journalPath(name) + ".size"); err != nil {
+		b.t.Fatal(err)
+	}
 	b.hosts[name].Up()
 }
 

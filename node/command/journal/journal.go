@@ -12,7 +12,7 @@
 //     record stores how much of the file was durable when it was written. A bad
 //     frame that a later record shows to have been durable is corruption, and
 //     Open fails, because skipping it could run a command twice. Corruption of
-//     the last records is indistinguishable from a crash.
+//     the last records looks like a crash, and only Check detects it.
 //   - After a write or fsync error, every change fails and the process must exit.
 //     The exception is a full disk, where the partial write is rolled back.
 //   - A journal records its start time. Older commands are refused, because they
@@ -218,6 +218,7 @@ func (j *Journal) load() error {
 	}
 	j.size = int64(good)
 	j.synced = j.size
+	j.noteSizeLocked()
 
 	// Record that the whole file is durable, so that later corruption is not mistaken for a torn write.
 	err = j.appendLocked(record{Kind: kindMarks, Origin: j.origin, Expired: j.expired})
@@ -404,6 +405,7 @@ func (j *Journal) appendLocked(r record) error {
 			return j.failLocked(err)
 		}
 		j.synced = j.size
+		j.noteSizeLocked()
 	}
 
 	j.apply(r)
@@ -463,6 +465,9 @@ func (j *Journal) Compact(now int64) error {
 	}
 
 	j.hooks.At.Reach(failpoint.Forget, "")
+	if err := removeSizeNote(j.path); err != nil {
+		return fmt.Errorf("compact journal: %w", err)
+	}
 	f, err := createFile(j.path, frames, true)
 	if err != nil {
 		return fmt.Errorf("compact journal: %w", err)
@@ -479,6 +484,7 @@ func (j *Journal) Compact(now int64) error {
 	if err := private.SyncDirWith(filepath.Dir(j.path), j.hooks.Sync); err != nil {
 		return j.failLocked(err) // either file could survive a power loss
 	}
+	j.noteSizeLocked()
 	j.hooks.At.Reach(failpoint.Forgotten, "")
 	return nil
 }
