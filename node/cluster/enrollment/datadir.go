@@ -36,6 +36,7 @@ const gossipKeySize = 32
 //	fleet.json      fleet and host identity, and the root certificate
 //	trust.json      the newest known trust.json
 //	keys/           agent.key agent.crt; on candidates and voters quorum.key quorum.crt issuer.key issuer.crt
+//	keys/spare/     copies of the identity files
 //	gossip.keys     hex, one per line, primary key first
 //	peers.json      last known addresses of the quorum and some other hosts
 //	journal  blob/  commands that ran here, and their output
@@ -95,6 +96,9 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 	d := &Dir{path: path}
 	format, err := os.ReadFile(d.File("FORMAT"))
 	if errors.Is(err, fs.ErrNotExist) {
+		if d.inspectable() {
+			return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is missing", d.File("FORMAT")).WithHint(repairHint)
+		}
 		e := fleet.Errorf(fleet.NotFound, "no fleet in %s: %w", path, ErrNotEnrolled)
 		return nil, nil, e.WithHint(`create a fleet with "fleet init", join one with "fleet join", or specify another --data-dir`)
 	}
@@ -103,6 +107,9 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 	}
 	if got := strings.TrimSpace(string(format)); got != Format {
 		e := fleet.Errorf(fleet.Corrupt, "the data directory %s has format %.20q; this release supports format %s", path, got, Format)
+		if isDamage(notBlank(d.File("FORMAT"))) {
+			return nil, nil, e.WithHint(repairHint)
+		}
 		return nil, nil, e.WithHint("run the release of fleet that wrote it")
 	}
 	if err := refuseInsecure(path); err != nil {
@@ -136,19 +143,25 @@ func (d *Dir) readFleet() (*Fleet, error) {
 	if err := d.readJSON("fleet.json", &f); err != nil {
 		return nil, err
 	}
+	if err := f.validate(d.File("fleet.json")); err != nil {
+		return nil, err
+	}
+	return &f, nil
+}
 
-	path := d.File("fleet.json")
+// validate checks the content of the fleet.json at path.
+func (f *Fleet) validate(path string) error {
 	if f.Version != 1 {
-		return nil, fleet.Errorf(fleet.Corrupt, "%s has version %d; this release supports version 1", path, f.Version)
+		return fleet.Errorf(fleet.Corrupt, "%s has version %d; this release supports version 1", path, f.Version)
 	}
 	root, err := identity.VerifyRoot(f.RootCertificate, f.Fleet)
 	if err != nil || len(f.RootKey) != len(root) || f.Root() != root {
-		return nil, fleet.Errorf(fleet.Corrupt, "%s is corrupt: its root key does not belong to fleet %.40q", path, f.Fleet)
+		return fleet.Errorf(fleet.Corrupt, "%s is corrupt: its root key does not belong to fleet %.40q", path, f.Fleet).WithHint(repairHint)
 	}
 	if _, err := fleet.ParseNodeID(string(f.Node)); err != nil {
-		return nil, fleet.Errorf(fleet.Corrupt, "%s is corrupt: %w", path, err)
+		return fleet.Errorf(fleet.Corrupt, "%s is corrupt: %w", path, err).WithHint(repairHint)
 	}
-	return &f, nil
+	return nil
 }
 
 // Enrolled returns the fleet that a data directory's host belongs to, or nil if the host is
@@ -291,7 +304,7 @@ func (d *Dir) Trust(root fleet.PublicKey) (*identity.Trust, error) {
 	}
 	t, err := identity.ParseTrust(b, root)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", d.File("trust.json"), err)
+		return nil, fleet.Errorf(fleet.KindOf(err), "%s: %w", d.File("trust.json"), err).WithHint(repairHint)
 	}
 	return t, nil
 }
@@ -403,7 +416,7 @@ func (d *Dir) LoadIdentity(name string) (*Identity, error) {
 		b = rest
 	}
 	if len(id.Chain) < 2 {
-		return nil, fleet.Errorf(fleet.Corrupt, "%s does not contain a certificate chain", d.File("keys/"+name+".crt"))
+		return nil, fleet.Errorf(fleet.Corrupt, "%s does not contain a certificate chain", d.File("keys/"+name+".crt")).WithHint(repairHint)
 	}
 	return id, nil
 }
@@ -423,7 +436,10 @@ func (d *Dir) LoadOrCreateKey(name string) (identity.PrivateKey, error) {
 	if err != nil {
 		return key, err
 	}
-	return key, identity.SaveKey(path, key)
+	if err := identity.SaveKey(path, key); err != nil {
+		return key, err
+	}
+	return key, d.updateSpares("keys/" + name + ".key")
 }
 
 // SaveChain replaces the certificate chain of an identity.
@@ -443,7 +459,7 @@ func (d *Dir) readJSON(name string, v any) error {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
 	if err := wire.StrictJSON(b, v); err != nil {
-		return fleet.Errorf(fleet.Corrupt, "%s is corrupt: %w", d.File(name), err)
+		return fleet.Errorf(fleet.Corrupt, "%s is corrupt: %w", d.File(name), err).WithHint(repairHint)
 	}
 	return nil
 }
@@ -456,11 +472,14 @@ func (d *Dir) writeJSON(name string, v any, mode fs.FileMode) error {
 	return d.write(name, append(b, '\n'), mode)
 }
 
-// write replaces a file atomically.
+// write replaces a file atomically, and then its spare.
 func (d *Dir) write(name string, b []byte, mode fs.FileMode) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.writeError(name, private.Replace(d.File(name), b, mode))
+	if err := private.Replace(d.File(name), b, mode); err != nil {
+		return d.writeError(name, err)
+	}
+	return d.updateSpares(name)
 }
 
 func (d *Dir) writeError(name string, err error) error {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -18,33 +19,20 @@ import (
 	"fleet/node/lib/rmtree"
 )
 
-const (
-	digestName = `[0-9a-f]{64}`
-	uuidName   = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
-	blobName   = `((pack-)?` + digestName + `|tmp-\d+-\d+)`
-	storeName  = `quorum(\.new|\.retired(-[A-Z2-7]{8})?)?`
-)
-
 // ownPath matches what any release creates in a data directory. A name that ends in a slash
 // is a directory whose contents all belong to fleet.
-var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
-	`FORMAT|genesis|unconfirmed|gossip\.keys|parameters\.sealed|ports\.nft|journal(\.new)?|reserve(\.probe)?|fleet\.sock(\.apps)?`,
-	`(fleet|trust|peers|gone|retired|guard|machine|next-root|replaced)\.json|upgrade\.json(\.tmp|\.lock)?`,
-	`keys/((agent|quorum|issuer|issuer-next)\.(key|crt)|node\.record)`,
-	`associations/(list|record|(job|runs)-[0-9a-f]{32,64})`,
-	`blob/` + blobName,
-	`facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`,
-	`hardening/([\w.-]+\.(json|xml|running)|` + digestName + `(\.partial)?)`,
-	`once-runs/mi-[0-9a-f]{17}`,
-	`packages/[0-9a-f]{16}/`,
-	`(partials|reloads|secret-files|loaded-files|account-notes)/` + digestName,
-	`patch/((state|finish|published)\.json|has-snapshot|(before|after|health)\.(sh|ps1)|lock|holder|progress|patch\.reason)`,
-	`(recordings|session-spool)/` + uuidName + `(\.summary)?`,
-	`stored/((set-)?` + digestName + `(\.partial)?|\.fleet-partial-[0-9a-f]{24}~)`,
-	`session-index/\d{4}-\d\d-\d\d\..+`,
-	`work/(local-)?[0-9a-f]{32}(/|\.restart.*|\..+/)`,
-	storeName + `/(raft\.db|store\.uuid|probe|fenced|older-copy|(audit|history|snapshots)/)`,
-}, "|") + `)$`)
+var ownPath = lazyregexp.New(ownPattern())
+
+func ownPattern() string {
+	var patterns []string
+	for _, rule := range startupRules {
+		patterns = append(patterns, regexp.QuoteMeta(rule.name))
+	}
+	for _, rule := range featureRules {
+		patterns = append(patterns, rule.pattern)
+	}
+	return `^(` + strings.Join(patterns, "|") + `)$`
+}
 
 // sharedDir matches the subdirectories that may predate fleet, and so can contain the user's
 // files next to fleet's. Ownership is checked for each entry inside them.
@@ -61,7 +49,7 @@ func Owns(name string) bool {
 		dir, base := m[1], m[2]
 		name = dir + base
 	}
-	return ownPath.MatchString(name)
+	return ownPath.MatchString(strings.TrimSuffix(name, damagedSuffix))
 }
 
 func ownsEntry(dir string, entry fs.DirEntry) bool {

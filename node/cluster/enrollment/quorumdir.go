@@ -28,7 +28,13 @@ func (d *Dir) UseNextIssuer() error {
 			return fmt.Errorf("activate the new issuing key: %w", err)
 		}
 	}
-	return nil
+	return d.updateSpares("keys/issuer.crt", "keys/issuer.key")
+}
+
+// HasQuorumIdentity reports whether the quorum key and its certificate are intact, and match.
+func (d *Dir) HasQuorumIdentity() bool {
+	_, err := d.loadKey(Quorum)
+	return err == nil && d.checkChainFor(d.File("keys/quorum.crt"), Quorum) == nil
 }
 
 // LoadIssuer reads the issuing key and its certificate.
@@ -56,6 +62,9 @@ func (d *Dir) LoadIssuer() (*Identity, error) {
 	}
 	if err := os.Rename(d.File("keys/"+NextIssuer+".key"), d.File("keys/"+Issuer+".key")); err != nil {
 		return nil, fmt.Errorf("activate the new issuing key: %w", err)
+	}
+	if err := d.updateSpares("keys/issuer.key"); err != nil {
+		return nil, err
 	}
 	return d.LoadIdentity(Issuer)
 }
@@ -139,6 +148,9 @@ func (d *Dir) FinishRetiring() error {
 	for _, name := range []string{Quorum, Issuer, NextIssuer} {
 		for _, ext := range []string{".crt", ".key"} {
 			if err := os.Remove(d.File("keys/" + name + ext)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return fmt.Errorf("remove the voter keys: %w", err)
+			}
+			if err := d.removeSpare("keys/" + name + ext); err != nil {
 				return fmt.Errorf("remove the voter keys: %w", err)
 			}
 		}

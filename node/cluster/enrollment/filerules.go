@@ -1,0 +1,128 @@
+package enrollment
+
+// This file lists everything that any release creates in a data directory, and what happens if it
+// is damaged. Owns is derived from the same list, so a new file cannot go without a rule.
+// docs/operate/damaged-files.md describes the rules for users.
+
+import "context"
+
+const (
+	digestName = `[0-9a-f]{64}`
+	uuidName   = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
+	storeName  = `quorum(\.new|\.damaged|\.retired(-[A-Z2-7]{8})?)?`
+)
+
+// A startupRule covers a file that the agent checks before it starts. A damaged file is replaced
+// with its spare, or else rebuilt. If neither works, the user gets the remedy.
+type startupRule struct {
+	name string
+
+	// check verifies the file, or its spare, at path.
+	check func(in *inspection, path string) error
+
+	// required reports whether the file must exist. If it is nil, the file is optional.
+	required func(in *inspection) bool
+
+	rebuild func(ctx context.Context, in *inspection, name string) error // nil if that is impossible
+	remedy  func(in *inspection) string
+	stops   Impact
+}
+
+// startupRules are applied in order, because later files are checked against earlier ones.
+var startupRules = []startupRule{
+	{name: "FORMAT", check: checkFormat, required: always, rebuild: rewriteFormat, remedy: repairAgain, stops: StopsAgent},
+	{name: "fleet.json", check: checkFleet, required: always, rebuild: deriveFleet, remedy: joinAgain, stops: StopsAgent},
+
+	// Only a join token can vouch for a new trust.json. Without its floor, a former voter could
+	// supply an old version that still lists it.
+	{name: "trust.json", check: checkTrust, required: always, remedy: joinAgain, stops: StopsAgent},
+	{name: "keys/agent.key", check: checkAgentKey, required: always, remedy: replaceHost, stops: StopsAgent},
+	{name: "peers.json", check: checkJSON, required: always, rebuild: forgetPeers, remedy: repairAgain},
+
+	// The voters tell the host again that it was removed from the fleet, or from the quorum.
+	{name: GoneFile, check: checkJSON, rebuild: discard, remedy: repairAgain},
+	{name: RetiredFile, check: checkJSON, rebuild: discard, remedy: repairAgain},
+
+	// Only the root key can certify a voter's keys.
+	{name: "keys/quorum.key", check: checkKey, required: inQuorum, rebuild: newVoterKey, remedy: recertify, stops: StopsVoting},
+	{name: "keys/issuer.key", check: checkKey, required: inQuorum, rebuild: newVoterKey, remedy: recertify, stops: StopsVoting},
+	{name: "keys/quorum.crt", check: checkQuorumChain, required: inQuorum, remedy: recertify, stops: StopsVoting},
+	{name: "keys/issuer.crt", check: checkIssuerChain, required: inQuorum, remedy: recertify, stops: StopsVoting},
+	{name: "keys/issuer-next.key", check: checkKey, rebuild: discard, remedy: repairAgain},
+	{name: "keys/issuer-next.crt", check: checkChain, rebuild: discard, remedy: repairAgain},
+	{name: GenesisFile, check: checkGenesis, remedy: initAgain, stops: StopsAgent},
+
+	{name: "keys/agent.crt", check: checkAgentChain, required: always, rebuild: renewAgent, remedy: joinAgain, stops: StopsAgent},
+	{name: "journal", check: checkJournal, rebuild: discardJournal, remedy: restartAgent, stops: StopsAgent},
+
+	// The agent fetches or writes these again, or works without them.
+	{name: "keys/node.record", check: checkNodeRecord, rebuild: discard, remedy: repairAgain},
+	{name: "gossip.keys", check: checkGossipKeys, rebuild: discard, remedy: repairAgain},
+	{name: MachineFile, check: checkJSON, rebuild: discard, remedy: repairAgain},
+	{name: "next-root.json", check: checkJSON, rebuild: discard, remedy: repairAgain},
+	{name: "replaced.json", check: checkJSON, rebuild: discard, remedy: repairAgain},
+	{name: "upgrade.json", check: checkJSON, rebuild: discard, remedy: repairAgain},
+}
+
+// A featureRule covers files that a feature reads when it needs them. There can be many, so only
+// "fleet doctor" looks at them all. Exactly one of outcome and loss is set.
+type featureRule struct {
+	// pattern is a regular expression. A name that ends in a slash is a directory whose contents
+	// all belong to fleet.
+	pattern string
+
+	check func(path string) error // nil if the content does not matter, or is checked elsewhere
+
+	// outcome describes how the feature deals with damage by itself.
+	outcome string
+
+	// loss describes what the host forgets without the file. The user must accept that, by moving it away.
+	loss string
+}
+
+const (
+	fetchedAgain = "fleet fetches it again when it is needed"
+	otherCopies  = "fleet uses the copies on other hosts"
+	scratch      = "it is temporary"
+)
+
+// featureRules are searched in order, and the first match applies.
+var featureRules = []featureRule{
+	{pattern: `guard\.json`, check: validJSON, loss: "how to roll back an unverified file or network change"},
+	{pattern: `ports\.nft`, check: validPortRules, loss: "its port rules until their associations run again"},
+	{pattern: `patch/state\.json`, check: validJSON, loss: "its patch history, its holds and any unfinished installation"},
+	{pattern: `patch/finish\.json`, check: validJSON, loss: "how to finish an interrupted patch installation"},
+	{pattern: `patch/published\.json`, check: validJSON, loss: "the dates of the package indexes from its peers"},
+	{pattern: `packages/[0-9a-f]{16}/state\.json`, check: validJSON, loss: "that it installed this software package"},
+	{pattern: `account-notes/` + digestName, check: notBlank, loss: "an account's earlier expiry date or group"},
+
+	{pattern: `parameters\.sealed|associations/(list|record)`, check: notBlank, outcome: fetchedAgain},
+	{pattern: `associations/job-[0-9a-f]{32,64}`, check: matchesDigest, outcome: fetchedAgain},
+	{pattern: `(stored/(set-)?|hardening/)` + digestName, check: notZeroed, outcome: fetchedAgain},
+	{pattern: `(blob|quorum/history)/` + digestName, check: matchesDigest, outcome: otherCopies},
+	{pattern: `(blob|quorum/history)/pack-` + digestName, check: notBlank, outcome: otherCopies},
+	{pattern: `once-runs/mi-[0-9a-f]{17}`, check: notBlank, outcome: otherCopies},
+	{pattern: `session-index/\d{4}-\d\d-\d\d\..+`, check: notZeroed, outcome: "this voter no longer lists the sessions in it"},
+	{pattern: `(recordings|session-spool)/` + uuidName + `(\.summary)?`, check: notZeroed, outcome: "this copy of the session is lost"},
+	{pattern: `associations/runs-[0-9a-f]{32,64}`, check: notBlank, outcome: `the association runs again, unless voters have its "once" receipt`},
+	{pattern: `facts/(reports|index|index-\d{6})\.db`, check: notZeroed, outcome: "the voter rebuilds it from the hosts' reports"},
+	{pattern: `hardening/[\w.-]+\.json`, check: validJSON, outcome: "the host is unknown until the next scan"},
+	{pattern: `hardening/[\w.-]+\.xml`, check: notBlank, outcome: "the next scan replaces it"},
+	{pattern: `(secret-files|loaded-files)/` + digestName, check: notZeroed, outcome: "its file step writes it again"},
+	{pattern: spareDir + `/`, check: notBlank, outcome: "the agent copies the original again when it starts"},
+	{pattern: `quorum/audit/`, check: notZeroed, outcome: "the voter repairs its audit trail from the other voters"},
+	{pattern: `quorum/snapshots/`, check: notZeroed, outcome: "the voter uses an earlier snapshot, or reports that it cannot vote"},
+
+	// See inspection.checkStore. A voter with a repaired log could forget what it acknowledged.
+	{pattern: storeName + `/(raft\.db|store\.uuid|probe|fenced|older-copy|(audit|history|snapshots)/)`, outcome: "it is never repaired"},
+
+	{pattern: `unconfirmed|patch/has-snapshot|hardening/[\w.-]+\.running|reloads/` + digestName, outcome: "only its existence matters"},
+	{pattern: `packages/[0-9a-f]{16}/`, outcome: "a step that needs it fails"},
+
+	{pattern: `journal\.(new|size)|reserve(\.probe)?|fleet\.sock(\.apps)?|upgrade\.json\.(tmp|lock)`, outcome: scratch},
+	{pattern: `blob/tmp-\d+-\d+|partials/` + digestName, outcome: scratch},
+	{pattern: `facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`, outcome: scratch},
+	{pattern: `(stored/(set-)?|hardening/)` + digestName + `\.partial|stored/\.fleet-partial-[0-9a-f]{24}~`, outcome: scratch},
+	{pattern: `patch/((before|after|health)\.(sh|ps1)|lock|holder|progress|patch\.reason)`, outcome: scratch},
+	{pattern: `work/(local-)?[0-9a-f]{32}(/|\.restart.*|\..+/)`, outcome: scratch},
+}

@@ -1,0 +1,74 @@
+package enrollment
+
+// What the rules in filerules.go tell the user to do about a file that cannot be repaired.
+
+import "fmt"
+
+const (
+	repairHint     = "run: fleet doctor --repair"
+	restoreCommand = "fleet backup restore BACKUP --identity KEY --root-key FILE"
+)
+
+func repairAgain(*inspection) string {
+	return "check that the disk is writable and has free space, then " + repairHint
+}
+
+func restartAgent(*inspection) string { return "restart the agent: fleet agent --service" }
+
+func initAgain(*inspection) string {
+	return "the fleet has never run, so run fleet uninstall --purge --force, and create it again with fleet init"
+}
+
+func joinAgain(in *inspection) string {
+	const join = "get a new token from fleet activation create, and run here: fleet join --token-file FILE"
+	mayBeOnlyVoter := in.trust == nil && HasLog(in.dir.path)
+	if mayBeOnlyVoter {
+		return join + "; if this is the only voter, copy trust.json from another host, or " + restoreWithKeys(in)
+	}
+	if in.isOnlyVoter() {
+		return recertify(in)
+	}
+	return join
+}
+
+// replaceHost is the remedy for a lost agent key, from which the host's ID is derived.
+func replaceHost(in *inspection) string {
+	if in.isOnlyVoter() {
+		return restoreWithKeys(in)
+	}
+
+	join := fmt.Sprintf("get a token from fleet activation create --replaces %s, and run here: fleet join --token-file FILE", in.info.Node)
+	if in.trust.HasVoter(in.info.Node) {
+		return replaceVoter(in) + "; then " + join
+	}
+	return join
+}
+
+// recertify is the remedy for a voter that has its log, but has lost a key or certificate.
+func recertify(in *inspection) string {
+	if in.isOnlyVoter() {
+		return "stop the agent, and run here: fleet quorum recover --root-key FILE --force"
+	}
+	return replaceVoter(in)
+}
+
+// replaceStore is the remedy for a voter that has lost its log.
+func replaceStore(in *inspection) string {
+	if in.isOnlyVoter() {
+		return fmt.Sprintf("stop the agent, move %s away, and run here: %s", in.dir.File("quorum"), restoreCommand)
+	}
+	return replaceVoter(in)
+}
+
+func replaceVoter(in *inspection) string {
+	return fmt.Sprintf("replace this voter, from the machine that has the root key: fleet quorum replace %s OTHER --root-key FILE",
+		in.info.NodeName)
+}
+
+func restoreWithKeys(in *inspection) string {
+	return fmt.Sprintf("move %s away, and restore a backup that has this voter's keys: %s", in.dir.path, restoreCommand)
+}
+
+func (in *inspection) isOnlyVoter() bool {
+	return in.trust != nil && len(in.trust.Voters) == 1 && in.trust.HasVoter(in.info.Node)
+}
