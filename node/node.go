@@ -73,6 +73,8 @@ type Node struct {
 	boot    string    // identifies this run of the agent
 	started time.Time // when New was called
 
+	voterDamage *enrollment.Damage // a lost key or certificate that keeps this host from voting, or nil
+
 	// The services, in the order in which they are built.
 	self          *self.Host
 	fleetView     *fleetview.View
@@ -145,6 +147,11 @@ func New(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	voterDamage, err := repairDataDir(&cfg)
+	if err != nil {
+		return nil, err
+	}
 	dir, info, err := enrollment.OpenDir(cfg.DataDir)
 	if err != nil {
 		return nil, err
@@ -157,6 +164,8 @@ func New(cfg Config) (*Node, error) {
 		seen:    presence.NewTable(cloneBeats * cmp.Or(cfg.Timing.Heartbeat, liveness.HeartbeatInterval)),
 		heard:   new(roster.Voters),
 		life:    lifecycle.New(cfg.Logger),
+
+		voterDamage: voterDamage,
 	}
 	n.self = self.New(n.life.Context(), self.Config{
 		Dir:         dir,
@@ -366,6 +375,10 @@ func (n *Node) Start(context.Context) error {
 
 // resumeQuorumMember starts the quorum services if this host was a quorum member when it last ran.
 func (n *Node) resumeQuorumMember() error {
+	if n.voterDamage != nil {
+		n.quorumRole.FenceForDamage(n.voterDamage)
+		return nil
+	}
 	if n.self.QuorumCert() == nil {
 		return nil
 	}

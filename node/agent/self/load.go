@@ -63,6 +63,8 @@ func (h *Host) Load() (*Saved, error) {
 	case err == nil:
 		cert := quorum.TLS()
 		h.quorumTLS.Store(&cert)
+	case fleet.KindOf(err) == fleet.Corrupt:
+		// enrollment.PrepareStart has reported it. The host runs, but does not vote.
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("quorum identity: %w", err)
 	}
