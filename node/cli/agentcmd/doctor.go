@@ -34,8 +34,11 @@ and whether it is a clone. For each ADDRESS, check name resolution, TCP, UDP in 
 directions, packet size and clock offset. An enrolled host defaults to the last known
 addresses of the voters and a few other hosts. The default port is 7790.
 
-It changes nothing and needs no agent or credential. If no agent is running, it opens
-the port briefly so that the other host can test it.
+It needs no agent or credential, and changes nothing without --repair. If no agent is
+running, it opens the port briefly so that the other host can test it.
+
+--repair restores or rebuilds damaged files where that is safe, and keeps each as
+NAME.damaged. For the others, it prints the command that fixes them.
 
 On a machine that is only a client, it checks your credential, the quorum and the
 connection to each voter instead. Use --context or --credential to do that on a host.
@@ -43,9 +46,12 @@ connection to each voter instead. Use --context or --credential to do that on a 
 Examples:
   fleet doctor
   fleet doctor 10.0.0.5:7790
+  fleet doctor --repair
 
 Exit codes: 0 no problems, 1 problem found, 64 usage error`,
-		Flags: cmdenv.Flags(cmdenv.OutputFlag(), hostconfig.Flags(), cmdenv.ContextFlags()),
+		Flags: cmdenv.Flags([]cli.Flag{
+			opt.Repair.Define("repair damaged files in this host's data directory"),
+		}, cmdenv.OutputFlag(), hostconfig.Flags(), cmdenv.ContextFlags()),
 	}, 0, -1, cmdenv.FormChecked(runDoctor))
 }
 
@@ -69,7 +75,11 @@ func runDoctor(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 	} else {
-		findings = examine(c.Context, env, cfg, addresses)
+		o := hostOptions(env, cfg, addresses)
+		if opt.Repair.Get(c) {
+			o.RepairFiles(c.Context)
+		}
+		findings = examineHost(c.Context, env, o)
 	}
 
 	var names []string // failed checks, for -o name
@@ -94,6 +104,9 @@ func runDoctor(env *cmdenv.Env, c *cli.Context) error {
 
 // diagnosesClient reports whether doctor checks this machine as a client instead of as a host.
 func diagnosesClient(env *cmdenv.Env, c *cli.Context) bool {
+	if opt.Repair.Get(c) {
+		return false
+	}
 	if flagdef.AnySet(c, cmdenv.Opt.Credential, cmdenv.Opt.Context) {
 		return true
 	}
@@ -147,10 +160,18 @@ func examineClient(env *cmdenv.Env, c *cli.Context, addresses []string) ([]docto
 // examine checks this host and its connectivity to addresses, which default to the known
 // quorum members.
 func examine(ctx context.Context, env *cmdenv.Env, cfg *config.Config, addresses []string) []doctor.Finding {
+	return examineHost(ctx, env, hostOptions(env, cfg, addresses))
+}
+
+func hostOptions(env *cmdenv.Env, cfg *config.Config, addresses []string) doctor.Options {
 	o := doctor.Options{Config: cfg, Addresses: addresses, Getenv: env.Getenv, Now: env.Now, Dial: env.Dial}
 	o.Name, _ = setup.NodeName(cfg, env.Hostname) // an empty name is reported as a finding
+	return o
+}
+
+func examineHost(ctx context.Context, env *cmdenv.Env, o doctor.Options) []doctor.Finding {
 	o.ReadHost(ctx)
-	agent, _ := client.OpenLocal(cfg.Socket).Status(ctx) // nil if the agent is not running
+	agent, _ := client.OpenLocal(o.Config.Socket).Status(ctx) // nil if the agent is not running
 	o.Binaries = binaryWarnings(ctx, env, agent)
 	return doctor.Examine(ctx, o)
 }

@@ -55,6 +55,9 @@ that respond learn where the voters are. A running agent continues automatically
 On a clone of a running host, join enrolls the machine as a new host. If the clone
 replaces the original instead, shut that down and use --rejoin.
 
+On a host with damaged files, join uses the token to fetch them again. If the host's
+key is lost, it enrolls the machine as a new host.
+
 Examples:
   fleet join --token-file t
   fleet join --activation-id 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b --token-file code
@@ -88,6 +91,10 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 		return Token(env, opt.TokenFile.Get(c), opt.ActivationID.Get(c))
 	})
 	hasToken := opt.TokenFile.Get(c) != "" || env.Getenv("FLEET_TOKEN") != ""
+
+	if err := repairBeforeJoin(c.Context, env, cfg, readToken); err != nil {
+		return err
+	}
 
 	// A clone can join as a new host, unless it has a copy of the fleet's state.
 	if err := checkCopy(c.Context, env, cfg); err != nil {

@@ -78,11 +78,11 @@ func Load(dir string) (*Saved, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	}
-	if err == nil {
-		err = json.Unmarshal(b, s)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("read the patch state: %w", err)
+	}
+	if err := json.Unmarshal(b, s); err != nil {
+		return nil, fmt.Errorf("the patch state is damaged; run fleet doctor on this host: %w", err)
 	}
 
 	if s.Seen == nil {

@@ -78,6 +78,9 @@ type Options struct {
 	identity    []fleet.Warning
 	names       map[fleet.NodeID]string
 	onFleetTime bool // this host's clock agrees with the voters'
+
+	repairs      []enrollment.Damage // what RepairFiles found
+	refusedStore *fleet.Warning      // why the running agent does not vote, or nil
 }
 
 // ReadHost completes the options from the data directory and the running agent.
@@ -117,6 +120,12 @@ func (o *Options) readAgent(ctx context.Context) {
 	o.Running = true
 	o.Containment = s.Containment
 	o.identity = IdentityWarnings(s)
+	for _, w := range s.Warnings {
+		if w.Code == fleet.WarnQuorumStore {
+			o.refusedStore = &w
+		}
+	}
+
 	o.onFleetTime = false
 	if s.FleetTime > 0 && o.Now != nil {
 		offset := time.Unix(0, s.FleetTime.Nanos()).Sub(o.Now())
@@ -181,6 +190,7 @@ func Examine(ctx context.Context, o Options) []Finding {
 	}
 
 	e.dataDir()
+	e.files(ctx)
 	e.port()
 	e.system()
 	e.remotes(ctx) // after port, which opens the listener that remote hosts connect back to
