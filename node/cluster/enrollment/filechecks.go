@@ -17,6 +17,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/wire"
 )
 
 func corrupt(reason string) error { return fleet.Errorf(fleet.Corrupt, "%s", reason) }
@@ -209,6 +210,17 @@ func validJSON(path string) error {
 	}
 	if !json.Valid(content) {
 		return corrupt("it is not valid JSON")
+	}
+	return nil
+}
+
+func validMsgpack(path string) error {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	if err := wire.Check(content); err != nil {
+		return corrupt(err.Error())
 	}
 	return nil
 }

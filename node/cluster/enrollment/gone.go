@@ -79,7 +79,7 @@ func (d *Dir) forgetGone() error {
 	}
 
 	err = RemoveOwn(d.path, "FORMAT", "fleet.json", "keys", "trust.json", "gossip.keys", "peers.json",
-		"journal", "work", "blob", "facts", "once-runs", "quorum", RetiredFile, RetiredDir)
+		"journal", "journal.size", "work", "blob", "facts", "once-runs", "quorum", RetiredFile, RetiredDir)
 	if err != nil {
 		return fmt.Errorf("remove the previous host's data: %w", err)
 	}

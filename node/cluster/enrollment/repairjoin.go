@@ -62,7 +62,7 @@ func (in *inspection) findAgentKey() (identity.PrivateKey, error) {
 	return identity.LoadKey(path)
 }
 
-// abandonIdentity clears the directory for a new host, but keeps a voter's log for inspection.
+// abandonIdentity frees the directory for a new host, but keeps a voter's log for inspection.
 func (in *inspection) abandonIdentity() error {
 	if in.isOnlyVoter() {
 		return fleet.Errorf(fleet.Conflict, "this host is the fleet's only voter, and has lost its key").
@@ -76,7 +76,7 @@ func (in *inspection) abandonIdentity() error {
 	if err := in.dir.SaveGone(gone); err != nil {
 		return err
 	}
-	return in.dir.forgetGone()
+	return RemoveOwn(in.dir.path, "FORMAT") // Join removes the rest
 }
 
 func (in *inspection) fetchIdentity(ctx context.Context, key identity.PrivateKey, token identity.JoinToken) error {
