@@ -48,7 +48,7 @@ func formatSteps(steps []yearStep) string {
 func stepsOf(seed uint64) (steps []yearStep) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	var menu []action
-	for _, a := range slices.Concat(operations, yearFaults, passing) {
+	for _, a := range slices.Concat(operations, yearFaults, yearDamage, passing) {
 		if r.IntN(4) > 0 || a.always {
 			menu = append(menu, slices.Repeat([]action{a}, a.weight)...)
 		}
@@ -186,8 +186,9 @@ func TestYearTour(t *testing.T) {
 		window w1 alice b ok; window w2 tester all fail; start w1; associate s1 tester all reboot; settle; drift n5 s1; once; runbook bob a; wait 5s;
 		answer approve; patch tester all prod; settle; scan; night; audit; pause w2; resume w2; pause s1; resume s1; remove w2; freeze; thaw; backup;
 		crash n4; boot; reboot n2; wait 20s; isolate n1; cut n2 n3; heal; fill n5; skew n6 10m; clone n4; audit; replace n2 n4; days 40; audit;
+		damage n1 trust.json half; damage n6 journal half; destroy n5 trust.json empty; destroy n3 quorum/raft.db zeros; audit;
 		restore n5 paused; audit; recover n5; safe; blackout n6 twice`)
-	for _, a := range slices.Concat(operations, yearFaults, passing) {
+	for _, a := range slices.Concat(operations, yearFaults, yearDamage, passing) {
 		if !slices.ContainsFunc(steps, func(s yearStep) bool { return s[0] == a.name }) {
 			t.Errorf("the tour lacks %s", a.name)
 		}

@@ -96,7 +96,7 @@ func runYear(t *testing.T, steps []yearStep) {
 	y.model = &model{now: y.now, facts: map[string][]fact{}}
 	y.keys[admin] = []identity.PrivateKey{y.cred.Key}
 	y.populate()
-	actions, done := slices.Concat(operations, yearFaults, passing), 0
+	actions, done := slices.Concat(operations, yearFaults, yearDamage, passing), 0
 	for i, s := range append(steps, yearStep{"audit"}) {
 		if t.Failed() {
 			return

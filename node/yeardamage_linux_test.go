@@ -1,0 +1,109 @@
+package node
+
+// The damaged files of the year simulation.
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+)
+
+const (
+	anyDamage = "empty|half|zeros|missing"
+
+	// The agent repairs these alone, whatever other faults there are. A name that ends in a slash or
+	// hyphen stands for all files with that prefix.
+	repairableFiles = "FORMAT|fleet.json|trust.json|peers.json|gossip.keys|journal|parameters.sealed|keys/node.record|" +
+		"keys/agent.key|keys/agent.crt|keys/quorum.key|keys/quorum.crt|keys/issuer.key|keys/issuer.crt|" +
+		"associations/list|associations/job-|facts/"
+
+	// These are destroyed together with their spares. Most then need an administrator.
+	vitalFiles = "fleet.json|trust.json|peers.json|keys/agent.crt|keys/quorum.key|keys/issuer.crt|quorum/raft.db|quorum/store.uuid"
+)
+
+var yearDamage = []action{
+	{name: "damage", weight: 4, arguments: anyHost + " " + repairableFiles + " " + anyDamage, do: disturbing((*year).damage)},
+	{name: "destroy", weight: 1, arguments: anyHost + " " + vitalFiles + " " + anyDamage, do: (*year).destroy},
+}
+
+// damage cuts a host's power, damages a file, and starts the host again.
+func (y *year) damage(args []string) error {
+	host, name, how := args[0], args[1], args[2]
+	if y.diskSpace(host).Bavail == 0 {
+		return errSkipped // the host could not replace its spare, which a later step may need
+	}
+	testcheck.NoError(y.t, y.powerOff(args))
+
+	isPrefix := strings.HasSuffix(name, "/") || strings.HasSuffix(name, "-")
+	for _, file := range y.filesOf(host) {
+		if file == name || (isPrefix && strings.HasPrefix(file, name)) {
+			y.damageFile(host, file, how)
+		}
+	}
+	if err := y.powerOn(host); err != nil {
+		y.violated("outage", "%s does not start with a damaged %s: %v", host, name, err)
+	}
+	return nil
+}
+
+// powerOn starts a host at once, and returns why its agent failed.
+func (y *year) powerOn(host string) error {
+	m := y.machine(host)
+	y.world.Lock()
+	m.off = false
+	y.world.Unlock()
+
+	m.startAt = time.Time{}
+	y.supervise(m)
+	return m.startErr
+}
+
+// destroy damages a file and its spare, and follows the hint. It first ends all other faults,
+// because the hints need a quorum.
+func (y *year) destroy(args []string) error {
+	host, name, how := args[0], args[1], args[2]
+	for _, other := range yearHosts {
+		if _, known := y.model.certain("voter/"+other, y.now()); !known {
+			return errSkipped // a change of the voters may be unfinished
+		}
+	}
+	testcheck.NoError(y.t, y.audit(nil))
+
+	testcheck.NoError(y.t, y.powerOff(args))
+	y.damageFile(host, name, how)
+	y.damageFile(host, spareOf(name), how)
+	if err := y.powerOn(host); err != nil {
+		y.followHint(host, fleet.HintOf(err))
+	} else if hint := y.votingHint(host); hint != "" {
+		y.followHint(host, hint)
+	}
+
+	y.insist("run a command after the repair", y.probe)
+	if left := y.problemsOf(host); len(left) > 0 {
+		y.violated("outage", "doctor still reports %+v", left)
+	}
+	return nil
+}
+
+func (y *year) followHint(host, hint string) {
+	if match := replaceVoterHint.FindStringSubmatch(hint); match != nil {
+		other := slices.IndexFunc(yearHosts, func(name string) bool { return !slices.Contains(y.voters(), name) })
+		y.pass(20 * time.Second) // until the other voters have a leader
+		if err := y.replace([]string{match[1], yearHosts[other]}); err != nil {
+			y.violated("outage", "cannot follow %q: %v", hint, err)
+		}
+		return
+	}
+
+	if !strings.Contains(hint, "fleet join --token-file") {
+		y.violated("outage", "%s gives no usable hint: %q", host, hint)
+		return
+	}
+	join := func(ctx context.Context, c *client.Client) error { return y.joinWithNewToken(ctx, c, host, "") }
+	y.insist("join with a new token", func() error { return y.as(admin, join) })
+}
