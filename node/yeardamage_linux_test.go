@@ -4,6 +4,7 @@ package node
 
 import (
 	"context"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -18,9 +19,9 @@ const (
 
 	// The agent repairs these alone, whatever other faults there are. A name that ends in a slash or
 	// hyphen stands for all files with that prefix.
-	repairableFiles = "FORMAT|fleet.json|trust.json|peers.json|gossip.keys|journal|parameters.sealed|keys/node.record|" +
-		"keys/agent.key|keys/agent.crt|keys/quorum.key|keys/quorum.crt|keys/issuer.key|keys/issuer.crt|" +
-		"associations/list|associations/job-|facts/"
+	repairableFiles = filesWithSpares + "|gossip.keys|journal|parameters.sealed|keys/node.record|associations/list|associations/job-|facts/"
+	filesWithSpares = "FORMAT|fleet.json|trust.json|peers.json|" +
+		"keys/agent.key|keys/agent.crt|keys/quorum.key|keys/quorum.crt|keys/issuer.key|keys/issuer.crt"
 
 	// These are destroyed together with their spares. Most then need an administrator.
 	vitalFiles = "fleet.json|trust.json|peers.json|keys/agent.crt|keys/quorum.key|keys/issuer.crt|quorum/raft.db|quorum/store.uuid"
@@ -35,7 +36,11 @@ var yearDamage = []action{
 func (y *year) damage(args []string) error {
 	host, name, how := args[0], args[1], args[2]
 	if y.diskSpace(host).Bavail == 0 {
-		return errSkipped // the host could not replace its spare, which a later step may need
+		return errSkipped // a new journal needs space
+	}
+	needsSpare := slices.Contains(strings.Split(filesWithSpares, "|"), name)
+	if _, err := os.Stat(y.data(host + "/" + spareOf(name))); needsSpare && err != nil {
+		return errSkipped // the host has no such file, or last wrote it while its disk was full
 	}
 	testcheck.NoError(y.t, y.powerOff(args))
 
