@@ -114,7 +114,7 @@ func (r *Role) HandleRaftRemoval(m *raftmember.Member, voter fleet.NodeID, resp 
 // endFenced retires a rejected Raft store once trust.json omits this host, so that the host
 // can be given a new one.
 func (r *Role) endFenced(trust *identity.Trust) {
-	if r.Fenced.Load() != nil && !r.IsVoterBy(trust) {
+	if r.Fenced.Load() != nil && !r.mayBeVoterBy(trust) {
 		r.askEnd("its Raft store was unusable, and trust.json no longer lists it as a voter")
 	}
 }

@@ -185,7 +185,8 @@ func (o *RecoverOptions) survey(ctx context.Context, dir *Dir, info *Fleet, stat
 	if err != nil {
 		return nil, nil, err
 	}
-	if !own.IsVoter(info.Node, quorumKey) {
+	replacesLostKey := o.Force && own.HasVoter(info.Node) && !dir.HasQuorumIdentity() // see newVoterKey
+	if !own.IsVoter(info.Node, quorumKey) && !replacesLostKey {
 		return nil, nil, fleet.Errorf(fleet.Conflict, "this host is not a voter in trust.json version %d", own.Version).
 			WithHint("run this on a voter")
 	}
