@@ -57,6 +57,7 @@ func TestQuorumRenew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
+		b.use400DayCertificates("n1", "n2", "n3")
 		c, now := b.later(350 * 24 * time.Hour)
 		defer c.Close()
 		warned := func() (names []string) {
@@ -94,7 +95,7 @@ func TestQuorumRenew(t *testing.T) {
 			t.Errorf("after the renewal status warns of %v", names)
 		}
 		for _, name := range []string{"n1", "n2", "n3"} {
-			if left := b.nodes[name].self.QuorumCert().Leaf.NotAfter.Sub(now()); left < 399*24*time.Hour {
+			if left := b.nodes[name].self.QuorumCert().Leaf.NotAfter.Sub(now()); left < 49*365*oneDay {
 				t.Errorf("the certificate of %s lasts another %s", name, left)
 			}
 			b.crash(name)

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 )
 
@@ -47,7 +46,6 @@ func TestFourteenMonthsAlone(t *testing.T) {
 			"lease short expires": 8, "activation ": 29, "lease long expires": 90, "window window runs for the last time": 120, "freeze holidays": 150,
 			"the CA certificate of notification private": 200, "operator archiver expires": 250, "backup schedule backup stops": 250, "operator svc expires": 300,
 			"association association stops": 300, "runbook runbook stops": 300, "grant /app stops": 300, "notification notification stops": 300,
-			"the quorum certificate of n1": int(identity.QuorumValidity / oneDay),
 		}
 		announced, seen := map[string]int{}, []fleet.Warning{}
 		for day := 4; day <= 14*31; day += 6 {
@@ -58,7 +56,8 @@ func TestFourteenMonthsAlone(t *testing.T) {
 			known := !slices.ContainsFunc(now, func(w fleet.Warning) bool {
 				return !slices.ContainsFunc(seen, func(old fleet.Warning) bool { return old.Code == w.Code && old.Subject == w.Subject })
 			})
-			if seen = now; known || time.Duration(day)*oneDay >= identity.QuorumValidity { // after that, no client can connect
+			seen = now
+			if known {
 				continue
 			}
 			time.Sleep(2 * time.Minute) // until the leader reports it
@@ -75,9 +74,6 @@ func TestFourteenMonthsAlone(t *testing.T) {
 			if t.Logf("%s: %d days before day %d", what, ahead, ends[what]); announced[what] == 0 || ahead < min(14, ends[what]/2) {
 				t.Errorf("%s: announced on day %d, ends on day %d", what, announced[what], ends[what])
 			}
-		}
-		if text := messageOf(seen, "QuorumCertificateExpiring"); !strings.Contains(text, "has expired") {
-			t.Errorf("after 14 months: %v", seen)
 		}
 	})
 }

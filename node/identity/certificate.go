@@ -20,9 +20,14 @@ import (
 
 // Certificate lifetimes. The root certificate effectively never expires: every host pins its
 // key, so expiry could only lock all hosts out.
+//
+// The same holds for a voter's quorum and issuer certificates, which only the offline root key can
+// renew. It is trust.json that ends a voter's authority, so VerifyChain ignores their end dates,
+// including those of the 400-day certificates that releases before 0.5.0 issued. Those releases do
+// enforce the dates, which is why QuorumValidity is long.
 const (
 	RootValidity   = 100 * 365 * 24 * time.Hour
-	QuorumValidity = 400 * 24 * time.Hour // quorum and issuer certificates
+	QuorumValidity = 50 * 365 * 24 * time.Hour // quorum and issuer certificates
 	AgentValidity  = 30 * 24 * time.Hour
 
 	// NotBeforeSlack is how far certificates are back-dated, so that a host
@@ -81,19 +86,19 @@ func newRootCertificate(root PrivateKey, name string, now time.Time, extensions 
 	return sign(template, template, root.Public(), root)
 }
 
-// IssueQuorum returns a DER certificate for a host's quorum key, valid for 400 days.
+// IssueQuorum returns a DER certificate for a host's quorum key.
 func IssueQuorum(root PrivateKey, rootDER []byte, node fleet.NodeID, key fleet.PublicKey, now time.Time) ([]byte, error) {
 	return issue(root, rootDER, fleet.RoleQuorum, node, key, now)
 }
 
-// IssueIssuer returns a DER certificate for a voter's issuing key, valid for 400 days. It can
+// IssueIssuer returns a DER certificate for a voter's issuing key. It can
 // sign agent certificates but not other issuers.
 func IssueIssuer(root PrivateKey, rootDER []byte, node fleet.NodeID, key fleet.PublicKey, now time.Time) ([]byte, error) {
 	return issue(root, rootDER, fleet.RoleIssuer, node, key, now)
 }
 
-// IssueAgent returns a DER certificate for a host's agent key, valid for 30 days or until the
-// issuer's certificate expires, if sooner. The node ID must match the key.
+// IssueAgent returns a DER certificate for a host's agent key, valid for 30 days.
+// The node ID must match the key.
 func IssueAgent(issuer PrivateKey, issuerDER []byte, node fleet.NodeID, key fleet.PublicKey, now time.Time) ([]byte, error) {
 	if node != fleet.NodeIDOf(key) {
 		return nil, fleet.Errorf(fleet.Invalid, "certify %s: its agent key belongs to %s", node, fleet.NodeIDOf(key))
@@ -134,7 +139,7 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 		Subject:               pkix.Name{CommonName: string(node)},
 		URIs:                  []*url.URL{{Scheme: "fleet", Host: string(id), Path: "/" + role.String() + "/" + string(node)}},
 		NotBefore:             latest(now.Add(-NotBeforeSlack), parent.NotBefore),
-		NotAfter:              earliest(now.Add(validity), parent.NotAfter),
+		NotAfter:              now.Add(validity),
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true,
@@ -147,10 +152,6 @@ func issue(by PrivateKey, byDER []byte, role fleet.Role, node fleet.NodeID, key 
 		template.MaxPathLenZero = true
 	}
 
-	if !template.NotAfter.After(now) {
-		return nil, fleet.Errorf(fleet.Expired, "certify %s as %s: the signing certificate expired on %s",
-			node, role, formatTime(parent.NotAfter))
-	}
 	return sign(template, parent, key, by)
 }
 
@@ -188,7 +189,7 @@ func sign(template, parent *x509.Certificate, key fleet.PublicKey, by PrivateKey
 
 // VerifyChain checks a chain exactly as a peer presents it, leaf first: either {quorum, root}
 // or {agent, issuer, root}. The root may be a former one. Errors are of kind Expired when only
-// the time is wrong, otherwise Unauthenticated.
+// the time is wrong, otherwise Unauthenticated. Quorum and issuer certificates do not expire.
 //
 // The caller must check revocation, and membership in trust.json or the Raft configuration.
 func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Peer, error) {
@@ -239,7 +240,11 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 
 	// Check validity periods last, so that the clock hint appears only for otherwise valid chains.
 	for i, role := range chainRoles[len(chain)] {
-		if err := checkTime(chain[i], role, now); err != nil {
+		check := checkTime
+		if role == "quorum" || role == "issuer" {
+			check = checkStart // see QuorumValidity
+		}
+		if err := check(chain[i], role, now); err != nil {
 			return Peer{}, err
 		}
 	}
@@ -370,22 +375,34 @@ func checkSignature(c *x509.Certificate, by fleet.PublicKey) error {
 	return nil
 }
 
+// checkTime returns an error if now is outside a certificate's validity period.
 func checkTime(c *x509.Certificate, role string, now time.Time) error {
-	hint := "compare the clocks on both machines (date -u) and set the wrong one (chronyc makestep, or timedatectl set-ntp true); " +
-		"if both are correct, the certificate must be renewed"
-	if role == "quorum" {
-		hint += ": stop fleet on the voter, then run there: fleet quorum renew --here --root-key FILE"
-	}
-
-	if now.Before(c.NotBefore) {
-		return fleet.Errorf(fleet.Expired, "the %s certificate is not valid until %s; the current time is %s",
-			role, formatTime(c.NotBefore), formatTime(now)).WithHint("%s", hint)
-	}
 	if now.After(c.NotAfter) {
 		return fleet.Errorf(fleet.Expired, "the %s certificate expired at %s; the current time is %s",
-			role, formatTime(c.NotAfter), formatTime(now)).WithHint("%s", hint)
+			role, formatTime(c.NotAfter), formatTime(now)).WithHint("%s", validityHint(role))
+	}
+	return checkStart(c, role, now)
+}
+
+// checkStart returns an error if a certificate is not valid yet.
+func checkStart(c *x509.Certificate, role string, now time.Time) error {
+	if now.Before(c.NotBefore) {
+		return fleet.Errorf(fleet.Expired, "the %s certificate is not valid until %s; the current time is %s",
+			role, formatTime(c.NotBefore), formatTime(now)).WithHint("%s", validityHint(role))
 	}
 	return nil
+}
+
+func validityHint(role string) string {
+	hint := "compare the clocks on both machines (date -u) and set the wrong one (chronyc makestep, or timedatectl set-ntp true); " +
+		"if both are correct, the certificate must be renewed"
+	switch role {
+	case "quorum":
+		hint += ": stop fleet on the voter, then run there: fleet quorum renew --here --root-key FILE"
+	case "agent":
+		hint += ": the host does that once it reaches a voter, so run fleet doctor there"
+	}
+	return hint
 }
 
 // name is the parsed form of a certificate's URI SAN.
@@ -473,13 +490,6 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 func latest(a, b time.Time) time.Time {
 	if a.After(b) {
-		return a
-	}
-	return b
-}
-
-func earliest(a, b time.Time) time.Time {
-	if a.Before(b) {
 		return a
 	}
 	return b

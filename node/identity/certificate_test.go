@@ -260,15 +260,9 @@ func TestVerifyChainRefuses(t *testing.T) {
 		{"agent not yet valid", fleet.Expired, w.now.Add(-NotBeforeSlack - time.Second),
 			"the agent certificate is not valid until 2026-02-28T12:00:00Z; the current time is 2026-02-28T11:59:59Z",
 			agent(nil)},
-		{"expired quorum", fleet.Expired, w.now.Add(401 * day),
-			"quorum certificate expired at",
-			quorum(nil)},
 		{"clock at 1970", fleet.Expired, time.Unix(0, 0),
 			"the current time is 1970-01-01",
 			quorum(nil)},
-		{"expired issuer", fleet.Expired, w.now,
-			"issuer certificate expired at",
-			issuer(func(c *x509.Certificate) { c.NotAfter = w.now.Add(-time.Hour) })},
 		{"issuer not yet valid", fleet.Expired, w.now,
 			"issuer certificate is not valid until",
 			issuer(func(c *x509.Certificate) { c.NotBefore = w.now.Add(time.Hour) })},
@@ -342,9 +336,6 @@ func TestIssueRefuses(t *testing.T) {
 		{"agent by a quorum key", func() ([]byte, error) {
 			return IssueAgent(w.quorum, w.quorumDER, w.node, w.agent.Public(), w.now)
 		}},
-		{"expired issuer", func() ([]byte, error) {
-			return IssueAgent(w.issuer, w.issuerDER, w.node, w.agent.Public(), w.now.Add(QuorumValidity))
-		}},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -355,14 +346,19 @@ func TestIssueRefuses(t *testing.T) {
 	}
 }
 
-func TestAgentNeverOutlivesIssuer(t *testing.T) {
+func TestVoterCertificatesOutliveTheirEndDate(t *testing.T) {
 	w := newWorld(t, 1)
-	now := w.now.Add(QuorumValidity - 10*24*time.Hour)
+	now := w.now.Add(QuorumValidity + time.Hour)
+	_, err := VerifyChain([]*x509.Certificate{w.quorumCert, w.rootCert}, w.fleet, now)
+	testcheck.NoError(t, err)
+
 	der, err := IssueAgent(w.issuer, w.issuerDER, w.node, w.agent.Public(), now)
 	testcheck.NoError(t, err)
-	if c := parseCert(t, der); !c.NotAfter.Equal(w.issuerCert.NotAfter) {
-		t.Errorf("agent until %s, issuer until %s", c.NotAfter, w.issuerCert.NotAfter)
-	}
+	chain := []*x509.Certificate{parseCert(t, der), w.issuerCert, w.rootCert}
+	_, err = VerifyChain(chain, w.fleet, now.Add(AgentValidity))
+	testcheck.NoError(t, err)
+	_, err = VerifyChain(chain, w.fleet, now.Add(AgentValidity+time.Second))
+	testcheck.Error(t, err, fleet.Expired, "the agent certificate expired")
 }
 
 func TestTLSCertificateHandshake(t *testing.T) {

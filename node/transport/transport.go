@@ -227,8 +227,8 @@ func (t *Transport) Addr() net.Addr { return t.cfg.Listener.Addr() }
 // transport closes it.
 func (t *Transport) Packet() net.PacketConn { return t.packet }
 
-// Recheck closes every open connection whose peer's certificate has expired or that Admit now
-// refuses. Call it after a revocation or a change to trust.json.
+// Recheck closes every open connection whose peer's agent certificate has expired or that Admit
+// now refuses. Call it after a revocation or a change to trust.json.
 func (t *Transport) Recheck() {
 	for _, c := range t.Open() {
 		if c.Peer.Role == fleet.RoleNone {
@@ -247,7 +247,9 @@ func (t *Transport) readmit(c *Conn) error {
 	if err := t.admit(c.Proto, c.Peer); err != nil {
 		return err
 	}
-	if t.cfg.Now().After(c.Peer.NotAfter) {
+
+	expires := c.Peer.Role != fleet.RoleQuorum // see identity.QuorumValidity
+	if expires && t.cfg.Now().After(c.Peer.NotAfter) {
 		return fleet.Errorf(fleet.Expired, "the certificate expired at %s", c.Peer.NotAfter.UTC().Format(time.RFC3339))
 	}
 	return nil

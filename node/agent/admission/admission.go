@@ -66,7 +66,7 @@ func (g *Gate) Admit(p transport.Proto, peer identity.Peer) error {
 			}
 		}
 
-		// A quorum certificate is valid for 400 days, so it does not prove current membership. Check
+		// A quorum certificate does not expire, so it does not prove current membership. Check
 		// trust.json and, on quorum members, the Raft configuration, which includes hosts that are
 		// joining or leaving.
 		if trust.IsVoter(peer.Node, peer.Key) {

@@ -17,7 +17,7 @@ import (
 )
 
 // This file lets the client distinguish current voters from former ones. A quorum certificate
-// is valid for 400 days, so only trust.json shows who is a voter now. It is signed by the root
+// does not expire, so only trust.json shows who is a voter now. It is signed by the root
 // key, so any host may supply it. The client keeps the newest version, so that a stolen former
 // voter cannot present an older one. A client that has seen none relies on its trust floor: the
 // oldest trust.json that its credential or options accept.

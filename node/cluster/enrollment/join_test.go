@@ -283,7 +283,7 @@ func TestDiskFull(t *testing.T) {
 
 // With a badly wrong clock, a host cannot even verify the server's certificate.
 func TestClockTooWrong(t *testing.T) {
-	for name, off := range map[string]time.Duration{"three days behind": -72 * time.Hour, "two years ahead": 2 * 365 * 24 * time.Hour} {
+	for name, off := range map[string]time.Duration{"three days behind": -72 * time.Hour, "after the root certificate": identity.RootValidity + time.Hour} {
 		simulate(t, name, func(t *testing.T, w *world) {
 			w.quorumHost()
 			o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))

@@ -544,7 +544,7 @@ const (
 )
 
 // CertificateWarning is how long before a quorum certificate expires the warning starts.
-// Certificates last 400 days, and renewal needs the offline root key.
+// Only releases before 0.5.0 enforce the date, but any client may still run one.
 const CertificateWarning = 60 * 24 * time.Hour
 
 // CertificateExpiryWarning returns the warning for an expiring or expired quorum certificate.

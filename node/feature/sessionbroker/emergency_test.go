@@ -67,7 +67,7 @@ func framed(v any) []byte {
 func TestEmergencyAuthorization(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		time.Sleep(2 * identity.QuorumValidity)
+		time.Sleep(2 * identity.AgentValidity)
 		at := w.net.Host("10.0.0.1")
 		tr := must(transport.New(transport.Config{
 			Fleet: w.fleet, Listener: must(at.Listen("tcp", 7790)), Packet: must(at.ListenPacket(7790)),

@@ -151,9 +151,11 @@ var (
 	PortClosed = define("PortClosed", Problem, "A future voter cannot be reached directly",
 		"{cause}", "{steps}")
 	QuorumCertificateExpiring = define("QuorumCertificateExpiring", Critical, "A voter's certificate expires soon",
-		"the quorum certificate of {host} expires in {count} days", "fleet quorum renew --root-key FILE")
-	QuorumCertificateExpired = QuorumCertificateExpiring.variant("the quorum certificate of {host} has expired", QuorumCertificateExpiring.Remedy)
-	QuorumDiskSlow           = define("QuorumDiskSlow", Problem, "A voter's disk is slow",
+		"the quorum certificate of {host} expires in {count} days; after that, hosts and clients older than 0.5.0 cannot connect to it",
+		"fleet quorum renew --root-key FILE")
+	QuorumCertificateExpired = QuorumCertificateExpiring.variant("the quorum certificate of {host} has expired, so hosts and clients older than 0.5.0 cannot connect to it",
+		"fleet quorum renew --root-key FILE; without a quorum, stop fleet on each voter, run fleet quorum renew --here --root-key FILE there, and start it again")
+	QuorumDiskSlow = define("QuorumDiskSlow", Problem, "A voter's disk is slow",
 		"disk writes on this voter take {duration} each, which slows down commits and leader elections",
 		"check what else is using this disk, or move {directory} to a faster one")
 	QuorumHostBehind = define("QuorumHostBehind", Notice, "A voter needs an upgrade",
