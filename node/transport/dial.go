@@ -240,11 +240,29 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 	}
 
 	conn := tls.Client(raw, cfg)
+	began := time.Now()
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close() // return the handshake error instead
+		if stalled(err, time.Since(began)) {
+			return nil, fleet.Errorf(fleet.Unavailable, "host at %s: %w: %w", addr, ErrHandshakeStalled, err)
+		}
 		return nil, dialError(addr, err)
 	}
 	return newConn(conn, peer, to.proto), nil
+}
+
+// ErrHandshakeStalled is wrapped by a dial error if the port is open, but one side gave up waiting
+// for the other. The handshake has a connection's first large packets, so this is the symptom of an
+// MTU black hole. A process that hangs has the same effect.
+var ErrHandshakeStalled = errors.New("TLS handshake stalled")
+
+// stallTime separates a server that rejects a connection from one whose handshake timeout closes it.
+const stallTime = 3 * time.Second
+
+// stalled reports whether a handshake failed because either side stopped waiting.
+func stalled(err error, waited time.Duration) bool {
+	gaveUp := fleet.HungUp(err) || errors.Is(err, context.DeadlineExceeded)
+	return gaveUp && waited >= stallTime
 }
 
 // connectError wraps a dial error without repeating the address.

@@ -66,6 +66,7 @@ type ProbeResult struct {
 	Root     fleet.PublicKey // root key of the responding host's fleet
 	Node     fleet.NodeID
 	Role     fleet.Role
+	NotAfter time.Time     // the end date of its certificate
 	Observed string        // this host's address as seen by the remote host
 	Offset   time.Duration // the remote clock minus this host's
 	Took     time.Duration // time to connect and complete the handshake, excluding the callback
@@ -111,6 +112,7 @@ func Probe(ctx context.Context, o ProbeOptions) (*ProbeResult, error) {
 		Root:     root,
 		Node:     conn.Peer.Node,
 		Role:     conn.Peer.Role,
+		NotAfter: conn.Peer.NotAfter,
 		Observed: a.Observed,
 		Took:     handshake,
 

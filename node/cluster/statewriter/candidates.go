@@ -6,15 +6,22 @@ package statewriter
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net"
+	"os"
 	"slices"
+	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/errno"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
+	"fleet/node/transport"
 	"fleet/raftfsm/entry"
 )
 
@@ -29,15 +36,40 @@ func (c *Control) probe(ctx context.Context, n *fleet.Node) (time.Duration, erro
 		return offset, nil
 	}
 	c.cfg.Logger.Warn("cannot connect to a voter candidate", "peer", n.ID, "err", err)
-	return 0, portClosed(c.cfg.FSM.Store().NodeName(c.cfg.Self), n)
+	return 0, cannotConnect(c.cfg.FSM.Store().NodeName(c.cfg.Self), n, err)
 }
 
-func portClosed(from string, n *fleet.Node) error {
-	_, port, _ := net.SplitHostPort(n.Address)
-	return fleet.Errorf(fleet.Conflict, "%s cannot connect to %s at %s, and a voter must accept connections",
-		from, n.Name, n.Address).
-		WithHint("open port %[1]s (TCP and UDP) on %[2]s, for example with ufw allow %[1]s, and check that %[3]s allows outbound connections; "+
-			"fleet doctor on %[2]s tests it", port, n.Name, from)
+// errNoDialBack is the cause of a failed probe by another host, which reports no details.
+var errNoDialBack = errors.New("its test connection failed")
+
+// cannotConnect returns the error for a current or future voter that the host named from cannot reach.
+func cannotConnect(from string, n *fleet.Node, cause error) error {
+	oneLine := strings.ReplaceAll(cause.Error(), "\n", "; ") // each address of the host has a line
+	return fleet.Errorf(fleet.Conflict, "%s cannot connect to %s at %s, and a voter must accept connections: %s",
+		from, n.Name, n.Address, oneLine).
+		WithHint("%s", connectHint(from, n, cause))
+}
+
+// connectHint returns what to do about a failed probe. If several addresses were tried, it
+// addresses the attempt that got furthest.
+func connectHint(from string, n *fleet.Node, cause error) string {
+	_, port, _ := net.SplitHostPort(n.Address) // a registered address is valid
+	openPort := fmt.Sprintf("open port %[1]s (TCP and UDP) on %[2]s, for example with ufw allow %[1]s, "+
+		"and check that %[3]s allows outbound connections", port, n.Name, from)
+	diagnose := fmt.Sprintf("for details, run on %s: fleet doctor %s", from, n.Address)
+	timedOut := errors.Is(cause, context.DeadlineExceeded) || errors.Is(cause, os.ErrDeadlineExceeded)
+
+	switch {
+	case errors.Is(cause, transport.ErrHandshakeStalled):
+		return "the port is open, so check the MTU between the hosts, and that the agent does not hang; " + diagnose
+	case errno.Is(cause, syscall.ECONNREFUSED):
+		return fmt.Sprintf("start fleet on %s; if it is running, %s", n.Name, openPort)
+	case errno.Is(cause, syscall.EHOSTUNREACH, syscall.ENETUNREACH):
+		return fmt.Sprintf("check that %s is up, and the routes and firewalls of both hosts; %s", n.Name, diagnose)
+	case timedOut, errors.Is(cause, errNoDialBack):
+		return openPort + "; " + diagnose
+	}
+	return diagnose
 }
 
 // requireOpenPorts fails if Raft could not reach a host that is about to vote.
@@ -63,7 +95,7 @@ func (c *Control) probeBack(ctx context.Context, id fleet.NodeID) error {
 	if err != nil || resp.TCP || self == nil {
 		return nil // older releases do not support this probe
 	}
-	return portClosed(store.NodeName(id), self)
+	return cannotConnect(store.NodeName(id), self, errNoDialBack)
 }
 
 // awaitCandidate waits until a host has replicated the log. If that is slow, it checks that

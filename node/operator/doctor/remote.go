@@ -18,6 +18,7 @@ import (
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/errno"
+	"fleet/node/spec/warning"
 	"fleet/node/transport"
 )
 
@@ -27,6 +28,8 @@ type remote struct {
 	addr   string
 	answer *enrollment.ProbeResult // nil if the host did not respond
 	found  []Finding
+
+	outOfDate bool // its certificate has expired, or is not valid yet
 }
 
 func (r *remote) add(check string, state State, text, remedy string) {
@@ -66,6 +69,7 @@ func (r *remote) examine(ctx context.Context) {
 	} else {
 		r.answer = answer
 		r.reportProbe(answer)
+		r.reportCertificate(answer)
 	}
 	if r.e.client {
 		return
@@ -133,17 +137,23 @@ func (r *remote) unreachable(err error, port string) {
 	case errno.Is(err, syscall.EHOSTUNREACH, syscall.ENETUNREACH):
 		r.add("tcp", Problem, "no route to the host: "+reason(err),
 			"check that the host is up, then check the address, and the routes and firewalls of both hosts")
+	case errors.Is(err, transport.ErrHandshakeStalled):
+		r.add("tcp", Problem, "port "+port+" is open, but the TLS handshake stalls: large packets are dropped on the way, or the server hangs",
+			mtuRemedy+"; if the MTU is correct, restart fleet on that host")
 	case errors.As(err, &timeout) && timeout.Timeout(), errors.Is(err, context.DeadlineExceeded):
 		r.add("tcp", Problem, "connection timed out: the host is down, or a firewall drops TCP to port "+port+", outbound on this host or inbound on that one",
 			bothFirewalls(port))
 	case fleet.KindOf(err) == fleet.Expired:
 		r.add("tcp", OK, "port "+port+" is open", "")
-		r.add("clock", Problem, reason(err), fleet.ClockRemedy)
+		r.add("clock", Problem, reason(err), fleet.HintOf(err))
+		r.outOfDate = true
 	default:
 		r.add("tcp", Problem, "port "+port+" is open, but the server is not a fleet agent: "+reason(err),
 			"check the address; fleet hosts cannot connect through a proxy or load balancer that terminates TLS")
 	}
 }
+
+const mtuRemedy = `check the MTU of the VPN or tunnel, or allow ICMP "fragmentation needed" messages`
 
 func bothFirewalls(port string) string {
 	return "on this host, allow outbound traffic to port " + port + "; on that host: " + firewallRule(port)
@@ -173,6 +183,21 @@ func (r *remote) reportProbe(a *enrollment.ProbeResult) {
 	} else {
 		r.add("clock", OK, fmt.Sprintf("the clocks differ by %s", a.Offset.Abs().Round(time.Millisecond)), "")
 	}
+}
+
+// reportCertificate warns about a voter whose certificate older releases reject. The certificate
+// must have expired by both clocks, so that one wrong clock does not cause this finding.
+func (r *remote) reportCertificate(a *enrollment.ProbeResult) {
+	here := r.e.Now()
+	there := here.Add(a.Offset)
+	expired := here.After(a.NotAfter) && there.After(a.NotAfter)
+	if a.Role != fleet.RoleQuorum || !expired {
+		return
+	}
+
+	w := warning.QuorumCertificateExpired.With(cmp.Or(r.e.names[a.Node], r.addr))
+	r.add("certificate", Warning, w.Message, w.Remedy)
+	r.outOfDate = true
 }
 
 func (r *remote) reportCallBack(a *enrollment.ProbeResult, tried bool) {
@@ -224,10 +249,13 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 	const directReply, unsolicitedReply = false, true
 	took, err := transport.ProbeUDP(ctx, conn, to, small, directReply)
 	if err != nil {
-		if tcpOK {
+		switch {
+		case r.outOfDate:
+			r.add("udp", Skipped, "no reply, but a host may not gossip until its certificate is valid", "")
+		case tcpOK:
 			r.add("udp", Warning, "packets to port "+port+" get no reply: a firewall drops them, or that host is not a gossip member",
 				bothFirewalls(port)+"; fleet node ls shows whether other hosts can reach it")
-		} else {
+		default:
 			r.add("udp", Problem, "packets to port "+port+" get no reply: a firewall drops them, or the agent is not running on that host",
 				bothFirewalls(port))
 		}
@@ -247,8 +275,7 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 	}
 
 	if _, err := transport.ProbeUDP(ctx, conn, to, large, directReply); err != nil {
-		r.add("mtu", Warning, fmt.Sprintf("large packets (%d bytes) are dropped between these hosts, but small ones arrive", large),
-			"check the MTU of the VPN or tunnel, or allow ICMP \"fragmentation needed\" messages")
+		r.add("mtu", Warning, fmt.Sprintf("large packets (%d bytes) are dropped between these hosts, but small ones arrive", large), mtuRemedy)
 	} else {
 		r.add("mtu", OK, fmt.Sprintf("packets of %d bytes arrive", large), "")
 	}
