@@ -247,6 +247,9 @@ func TestObserve(t *testing.T) {
 			continue
 		}
 		got = append(got, warning.Code+":"+w.store.NodeName(warning.Host))
+		if warning.Code == "VersionSkew" && !warning.Secondary {
+			t.Error("VersionSkew counts as a failure, although every upgrade causes it")
+		}
 		if warning.Lingers != (warning.Code == "VoterUnreachable" && !warning.Secondary) || (warning.Host == "") != (len(warning.Others) > 0) {
 			t.Errorf("%+v", warning)
 		}

@@ -102,7 +102,7 @@ func hostsOf(cluster *clusterview.View, w fleet.Warning, affected []*fleet.Node,
 }
 
 // markSecondary marks the warnings of o that only duplicate another event, such as a failed run or
-// an offline voter. It modifies o.Warnings in place.
+// an offline voter, or that every upgrade causes. It modifies o.Warnings in place.
 //
 // A warning about unreachable voters can outlast the outage that caused it. If no current outage
 // explains it, it is marked as lingering instead, which delays its report.
@@ -123,6 +123,8 @@ func markSecondary(cluster *clusterview.View, o events.Observation) {
 		w := &o.Warnings[i]
 		switch w.Code {
 		case warning.WindowMissed.Code, warning.RolloutStopped.Code, warning.NoSpareVoter.Code:
+			w.Secondary = true
+		case warning.VersionSkew.Code, warning.QuorumHostBehind.Code: // a failed upgrade has its own events
 			w.Secondary = true
 		case warning.VoterUnreachable.Code: // from the quorum's view of one voter
 			w.Secondary = allOffline
