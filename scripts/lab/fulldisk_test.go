@@ -41,3 +41,44 @@ func TestSessionOnFullDisk(t *testing.T) {
 		t.Errorf("the warning remains:\n%s", status)
 	}
 }
+
+// useUpInodes creates files in the data directory until its file system has no inodes left.
+const useUpInodes = `cd /var/lib/fleet; mkdir -p litter; while mktemp -p litter >/dev/null 2>&1; do :; done; [ "$(stat -f -c %d .)" = 0 ]`
+
+// TestRecordedSessionOnFullDisk opens several sessions under a recording policy, as you would to
+// find out what fills the disk. The only voter also has to store the recordings.
+func TestRecordedSessionOnFullDisk(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t, lab.Options{Hosts: 2})
+	l.Found(1)
+	voter, web := l.Hosts()[0], l.Hosts()[1]
+	voter.Fleet("session", "recording", "put", "all", "--all", "--new-key", "/root/auditor.key").OK()
+	for _, h := range l.Hosts() {
+		h.Sh("mount -o remount,nr_inodes=300 /var/lib/fleet").OK()
+	}
+
+	checkSession := func(h *lab.Host, text string) {
+		t.Helper()
+		voter.Fleet("exec", h.Name(), "--", "echo", text).OK().Has(text)
+		voter.Fleet("session", "replay", "last", "--identity", "/root/auditor.key").OK().Has(text)
+	}
+
+	web.Sh(useUpInodes).OK()
+	checkSession(web, "no-inodes")
+	web.Sh(useUpInodes).OK() // a runaway process takes the reserve too
+	checkSession(web, "no-reserve")
+
+	web.Kill()
+	web.Sh(useUpInodes).OK()
+	web.StartAgent()
+	web.WaitReady()
+	checkSession(web, "restarted")
+	voter.Fleet("exec", web.Name(), "--", "rm", "-r", "/var/lib/fleet/litter").OK()
+	voter.Fleet("run", "--node", web.Name(), "--", "true").OK()
+
+	// Leave the voter enough space for its log, but less than commands and recordings require.
+	voter.Sh("cd /var/lib/fleet; fallocate -l $(($(stat -f -c '%a*%S' .) - 4000000)) ballast").OK()
+	voter.Sh(useUpInodes).OK()
+	checkSession(voter, "first-on-voter")
+	checkSession(voter, "second-on-voter")
+}

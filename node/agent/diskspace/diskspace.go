@@ -64,6 +64,7 @@ func (s *Space) Run(ctx context.Context) error {
 			s.cfg.Logger.Warn("cannot evict outputs to free disk space", "err", err)
 		}
 		s.keepReserve()
+		s.keepInodes()
 		if !sleep.For(ctx, trimEvery) {
 			return nil
 		}

@@ -2,9 +2,9 @@ package diskspace
 
 import (
 	"crypto/rand"
-	"errors"
-	"io/fs"
 	"os"
+	"path/filepath"
+	"strconv"
 
 	"fleet/node/system/disk"
 )
@@ -13,7 +13,11 @@ import (
 
 const (
 	reserveFile = "reserve"
-	reserveSize = 256 << 10 // a session needs a few journal records and directories
+	reserveSize = 256 << 10 // a session needs a few journal records
+
+	// A session needs no inodes on its host, but a voter needs some to store the recording.
+	reserveDir    = "reserve.inodes"
+	reserveInodes = 16
 
 	voterSpace = 1 << 20 // a voter that cannot write this much does not start voting
 )
@@ -41,10 +45,39 @@ func (s *Space) keepReserve() {
 	}
 }
 
-// UseReserve deletes the reserve file, to make room for a session.
+// keepInodes is like keepReserve, for a file system that runs out of inodes.
+func (s *Space) keepInodes() {
+	dir := s.cfg.Dir.File(reserveDir)
+	if files, err := os.ReadDir(dir); err == nil && len(files) >= reserveInodes {
+		return
+	}
+	if s.cfg.Memory || s.Budget.Check() != nil {
+		return
+	}
+
+	if err := createEmptyFiles(dir, reserveInodes); err != nil {
+		s.cfg.Logger.Warn("cannot reserve inodes for sessions", "err", err)
+	}
+}
+
+func createEmptyFiles(dir string, count int) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	for i := range count {
+		if err := os.WriteFile(filepath.Join(dir, strconv.Itoa(i)), nil, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// UseReserve frees the reserved space and inodes, to make room for a session.
 func (s *Space) UseReserve() {
-	if err := os.Remove(s.cfg.Dir.File(reserveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.cfg.Logger.Warn("cannot free the disk space reserved for sessions", "err", err)
+	for _, name := range []string{reserveFile, reserveDir} {
+		if err := os.RemoveAll(s.cfg.Dir.File(name)); err != nil {
+			s.cfg.Logger.Warn("cannot free the disk space reserved for sessions", "err", err)
+		}
 	}
 }
 

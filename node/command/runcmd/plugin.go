@@ -20,7 +20,7 @@ type Plugin interface {
 
 // Attended marks a plugin whose steps serve a client connected to this agent, and so end with
 // the agent. They last as long as the client wants, so they use no concurrency slot and must
-// watch Task.Dismissed.
+// watch Task.Dismissed. Task.Dir may be nil.
 type Attended interface{ Attended() }
 
 // Transactional marks a plugin whose steps must not be left half done.

@@ -29,6 +29,7 @@ import (
 
 // Host is the quorum member that a Store runs on.
 type Host interface {
+	ID() fleet.NodeID
 	Name() string
 	NameOf(id fleet.NodeID) string
 	RootKeys() []fleet.PublicKey
@@ -246,7 +247,10 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 	if req.N < have {
 		return nil // duplicate
 	}
-	if used := k.Used(); used+int64(len(req.Sealed)) > k.host.Disk().Half(used) {
+
+	used := k.Used()
+	fits := used+int64(len(req.Sealed)) <= k.host.Disk().Half(used)
+	if !fits && !k.isCleanup(req.Command, path) {
 		return fleet.Errorf(fleet.Unavailable, "%s has no disk space for recordings", k.host.Name()).WithHint(roomHint)
 	}
 
@@ -256,6 +260,27 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 	k.last[req.Command] = req.N + 1
 	k.used.Add(int64(len(req.Sealed)) + sessioncast.FrameHead)
 	return nil
+}
+
+// cleanupLength is the size at which the recording of a cleanup session must fit the budget again.
+const cleanupLength = 1 << 20
+
+// isCleanup reports whether a session may be the one that frees this voter's full disk. If no other
+// voter can store its recording, which is at path, it may use the last of the free space.
+func (k *Store) isCleanup(session fleet.CommandID, path string) bool {
+	diskFull := k.host.Disk().Check() != nil
+	if !diskFull || len(k.host.OtherVoters()) > 0 {
+		return false
+	}
+	if _, err := k.sessionOf(k.host.ID(), session); err != nil {
+		return false // it is on another host
+	}
+
+	info, err := os.Stat(path)
+	if err != nil {
+		return errors.Is(err, os.ErrNotExist)
+	}
+	return info.Size() < cleanupLength
 }
 
 // writeChunk appends a chunk to the file at path. The caller holds mu.
