@@ -89,6 +89,19 @@ func (b *Book) Of(node fleet.NodeID) []string {
 	return addrs
 }
 
+// IPv4Alternative returns a known IPv4 address of a host whose registered address is IPv6, or "".
+func (b *Book) IPv4Alternative(node fleet.NodeID) string {
+	if Family(b.cfg.View.RegisteredAddress(node)) != 6 {
+		return ""
+	}
+	for _, addr := range b.Of(node) {
+		if Family(addr) == 4 {
+			return addr
+		}
+	}
+	return ""
+}
+
 // DialRPC returns an RPC dialer that uses one of this host's identities: the agent identity
 // for its own reports, or the quorum identity for calls on behalf of the quorum.
 func (b *Book) DialRPC(as fleet.Role) func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {

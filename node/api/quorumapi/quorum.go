@@ -63,6 +63,7 @@ func (h *Handlers) memberView(store *state.Store, quorum *statewriter.QuorumView
 		Leader:       server.ID == quorum.Leader,
 		Reachable:    server.Reachable,
 		AppliedIndex: server.Applied,
+		IPv4Address:  server.IPv4Address,
 	}
 	if !server.Expires.IsZero() {
 		m.CertificateExpires = fleet.InstantOf(server.Expires.UnixNano())

@@ -209,11 +209,7 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 		if err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &quorum); err != nil {
 			return token, err
 		}
-		for _, m := range quorum.Members {
-			if m.Role == fleet.RoleNameVoter && m.Address != "" && len(addresses) < MaxTokenAddresses {
-				addresses = append(addresses, m.Address)
-			}
-		}
+		addresses = tokenAddresses(quorum.Members)
 	}
 
 	floor := current.Floor()
@@ -223,6 +219,26 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 		Addresses: addresses,
 		RootPin:   floor.RootPin,
 	}, nil
+}
+
+// tokenAddresses returns the voters' addresses for a join token. A dual-stack voter that advertises
+// IPv6 is listed with both, so that hosts without IPv6 can join.
+func tokenAddresses(members []fleet.QuorumMember) []string {
+	var advertised, ipv4 []string
+	for _, m := range members {
+		if m.Role != fleet.RoleNameVoter || m.Address == "" {
+			continue
+		}
+		advertised = append(advertised, m.Address)
+		if m.IPv4Address != "" {
+			ipv4 = append(ipv4, m.IPv4Address)
+		}
+	}
+
+	// A token has few places, so keep some for each family.
+	ipv4 = ipv4[:min(len(ipv4), MaxTokenAddresses/2)]
+	advertised = advertised[:min(len(advertised), MaxTokenAddresses-len(ipv4))]
+	return slices.Concat(advertised, ipv4)
 }
 
 // Usable reports whether a host can still join with an activation.
