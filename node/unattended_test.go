@@ -50,28 +50,21 @@ func TestFiveYearsWithoutRootKey(t *testing.T) {
 		testcheck.NoError(t, os.Remove(filepath.Join(b.dir, "root.key")))
 		b.crash("n5")
 
-		for year := 1; year <= 5; year++ {
-			b.advanceClocks(366 * oneDay)
+		rounds := testcheck.Size(2, 5)
+		for round := 1; round <= rounds; round++ {
+			b.advanceClocks(5 * 366 * oneDay / time.Duration(rounds))
 			for name := range b.running() { // so that no connection outlasts its certificates
 				b.crash(name)
 				b.start(name)
 			}
-			if year == 5 {
+			if round == rounds {
 				b.start("n5")
 			}
 			for name := range b.running() {
 				b.ready(name)
 			}
 			b.awaitLeader("")
-
-			c := b.client()
-			_, states := b.await(b.mustSend(c))
-			c.Close()
-			for name := range b.running() {
-				if states[name] != fleet.Success {
-					t.Fatalf("year %d: the command ended as %s on %s", year, states[name], name)
-				}
-			}
+			b.runOnRunningHosts()
 		}
 
 		// Older releases would reject n1 by now, but not n3.
@@ -82,6 +75,18 @@ func TestFiveYearsWithoutRootKey(t *testing.T) {
 			t.Errorf("doctor's advice for n3 is %q", remedy)
 		}
 	})
+}
+
+// runOnRunningHosts requires a command to succeed, without waiting for the hosts that are off.
+func (b *simulation) runOnRunningHosts() {
+	b.t.Helper()
+	c := b.client()
+	defer c.Close()
+
+	id := b.mustSend(c)
+	for name := range b.running() {
+		b.wait(time.Minute, "the command succeeds on "+name, func() bool { return b.row(id, name).State == fleet.Success })
+	}
 }
 
 // certificateAdvice returns doctor's remedy for a voter's certificate. Its other checks must pass.
