@@ -220,6 +220,9 @@ type QuorumMember struct {
 	Fingerprint  string `json:"Fingerprint,omitempty"` // fingerprint of the quorum key
 
 	CertificateExpires Instant `json:"CertificateExpires,omitempty"` // absent while the member is unreachable
+
+	// IPv4Address is set if Address is an IPv6 address, and the member is known to have both.
+	IPv4Address string `json:"IPv4Address,omitempty"`
 }
 
 // GetStatusRequest has no members.

@@ -100,6 +100,7 @@ func (v *Voter) buildControl() {
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 			return outputcopy.Send(ctx, v.Member.RPC, v.cfg.Disk.Blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
 		},
+		IPv4Address:   v.cfg.Addresses.IPv4Alternative,
 		Histories:     v.histories,
 		NextSecretKey: v.keyring.Next,
 		Now:           v.Stamp,

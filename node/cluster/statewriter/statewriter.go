@@ -74,6 +74,9 @@ type Config struct {
 	// Expires returns when this host's quorum certificate expires.
 	Expires func() time.Time
 
+	// IPv4Address returns a known IPv4 address of a host that advertises IPv6, or "".
+	IPv4Address func(fleet.NodeID) string
+
 	// Farewell is called before a leader that is leaving the quorum transfers leadership, because
 	// the hosts may know no other voter. It must return within seconds.
 	Farewell func(ctx context.Context)
@@ -608,6 +611,8 @@ type ServerView struct {
 	Applied   uint64    // last log index that it has applied
 	Expires   time.Time // expiry of its quorum certificate; zero if unknown
 	Level     uint32    // highest feature level it supports; 0 if unreachable
+
+	IPv4Address string // see Config.IPv4Address
 }
 
 // Quorum fetches the status of every quorum member.
@@ -623,7 +628,7 @@ func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 		Servers: make([]ServerView, len(servers)),
 	}
 	for i, s := range servers {
-		view.Servers[i] = ServerView{ID: s.ID, Voter: s.Voter}
+		view.Servers[i] = ServerView{ID: s.ID, Voter: s.Voter, IPv4Address: c.cfg.IPv4Address(s.ID)}
 		if s.ID == c.cfg.Self {
 			self := &view.Servers[i]
 			self.Reachable = true

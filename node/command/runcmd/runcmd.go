@@ -508,8 +508,7 @@ func (r *Runner) checkSpace(j *job) error {
 		return nil
 	}
 
-	session := len(j.steps) == 1 && r.attended(&j.steps[0])
-	if !session || r.cfg.UseReserve == nil {
+	if !r.onlyAttended(j) || r.cfg.UseReserve == nil {
 		return err
 	}
 	r.cfg.UseReserve()

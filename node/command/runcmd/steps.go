@@ -76,6 +76,10 @@ func (r *Runner) runSteps(
 		}
 	}
 
+	if r.onlyAttended(j) && !resuming {
+		return r.runSession(ctx, seq)
+	}
+
 	var err error
 	seq.dir, seq.dirPath, err = r.makeDir(e.Key, j.account, resuming)
 	if err != nil {
