@@ -258,6 +258,7 @@ func builtIn(document string) bool {
 type signedDefine struct {
 	typ      string
 	operator fleet.OperatorName
+	key      fleet.KeyID
 	stamp    int64
 	items    map[string]*entry.DefineItemV1
 }
@@ -270,6 +271,20 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	if r.step.DefineRequest(row.Index) != nil {
 		return errDuplicateRow
 	}
+	if len(row.More) > 0 && r.step.Features() < entry.ChangeLevel {
+		return errors.New("the feature level does not support several requests in one entry")
+	}
+
+	for _, part := range row.Parts() {
+		if err := r.loadDefinePart(part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// loadDefinePart verifies one of the requests at a log index.
+func (r *restorer) loadDefinePart(row *state.DefineRequest) error {
 	if err := entry.CheckStamp(row.Stamp); err != nil {
 		return err
 	}
@@ -286,13 +301,18 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 		return fmt.Errorf("%s is not a Define operation", p.Operation)
 	}
 
+	// The first proof at an index names the author of all its versions.
+	if earlier := r.defines[row.Index]; len(earlier) > 0 && earlier[0].key != p.Key {
+		return errors.New("the requests of one entry have different signers")
+	}
+
 	if err := r.authorizeDefine(row, p.Operation); err != nil {
 		return err
 	}
 	if err := r.useProof(proofID{p.Key, p.Nonce}, entryID(entry.KindDefine, row.Index)); err != nil {
 		return err
 	}
-	if r.old.DefineRequest(row.Index) == nil && row.Stamp < r.old.LastStamp() {
+	if !r.knowsDefine(row) && row.Stamp < r.old.LastStamp() {
 		return fmt.Errorf("the request is dated %s, but this replica never applied it or has already pruned it", formatTime(row.Stamp))
 	}
 
@@ -303,15 +323,26 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	signed := &signedDefine{
 		typ:      typ,
 		operator: p.Operator,
+		key:      p.Key,
 		stamp:    row.Stamp,
 		items:    make(map[string]*entry.DefineItemV1, len(req.Items)),
 	}
 	for i := range req.Items {
 		signed.items[req.Items[i].Name] = &req.Items[i]
 	}
-	r.defines[row.Index] = signed
+	r.defines[row.Index] = append(r.defines[row.Index], signed)
 	r.step.PutDefineRequest(row)
 	return nil
+}
+
+// knowsDefine reports whether this replica has a request at the same log index.
+func (r *restorer) knowsDefine(row *state.DefineRequest) bool {
+	known := r.old.DefineRequest(row.Index)
+	if known == nil {
+		return false
+	}
+	sameProof := func(part *state.DefineRequest) bool { return bytes.Equal(part.Proof, row.Proof) }
+	return slices.ContainsFunc(known.Parts(), sameProof)
 }
 
 // authorizeDefine verifies the proof of a stored Define request, and queues it for checkConfined.
@@ -362,11 +393,12 @@ func (r *restorer) loadDefinition(row *fleet.Definition) error {
 // signedItem returns the Define request at a log index, and its item for d. The item is nil if
 // there is no such request, or if it does not mention d.
 func (r *restorer) signedItem(d *fleet.Definition, index uint64) (*signedDefine, *entry.DefineItemV1) {
-	signed := r.defines[index]
-	if signed == nil || signed.typ != d.Type {
-		return nil, nil
+	for _, signed := range r.defines[index] {
+		if item := signed.items[d.Name]; item != nil && signed.typ == d.Type {
+			return signed, item
+		}
 	}
-	return signed, signed.items[d.Name]
+	return nil, nil
 }
 
 // versionsSigned reports whether a snapshot's definition has versions, whether they are ordered,

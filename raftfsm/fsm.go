@@ -54,7 +54,7 @@ type Answer struct {
 	//	Retire                         int, the number of commands and executions deleted
 	//	Features                       uint32, the level
 	//	Marks, Define, Notes           nil
-	//	Delivered                      nil
+	//	Delivered, Change              nil
 	//	CreateLease, RevokeLease       *state.Lease
 	//	Signal                         string, the ID of the execution
 	//	Derive                         *state.Execution
@@ -237,6 +237,7 @@ var handlers = map[entry.Kind]handler{
 	entry.KindNotes:            on(notes),
 	entry.KindDelivered:        on(delivered),
 	entry.KindLogin:            on(login),
+	entry.KindChange:           on(changeFragment),
 }
 
 // on adapts a typed function to a handler.

@@ -51,7 +51,7 @@ type restorer struct {
 
 	names map[fleet.NodeID]*string // cache for expectedName; nil marks a lookup in progress
 
-	defines map[uint64]*signedDefine // by log index
+	defines map[uint64][]*signedDefine // by log index
 
 	confined []confinedRequest
 }
@@ -63,7 +63,7 @@ func newRestorer(id fleet.ID, old *state.Store) *restorer {
 		old:     old,
 		objects: map[proofID]objectID{},
 		names:   map[fleet.NodeID]*string{},
-		defines: map[uint64]*signedDefine{},
+		defines: map[uint64][]*signedDefine{},
 	}
 	r.step = &step{Txn: r.store.Write(), fleet: id}
 	return r
@@ -104,6 +104,7 @@ var tables = []tableLoader{
 	{tableMarks, loader((*restorer).loadMark)},
 	{tableSchedules, loader((*restorer).loadSchedule)},
 	{tableSecretKey, loader((*restorer).loadSecretKey)},
+	{tablePartial, loader((*restorer).loadPartialChange)},
 	{tableAudit, loader((*restorer).loadAudit)},
 	{tableConditions, loader((*restorer).loadCondition)},
 	{tableDeliveries, loader((*restorer).loadDelivery)},
@@ -384,7 +385,7 @@ func (r *restorer) reserveKnownProofs() error {
 		}
 		r.objects[proofID{p.Key, p.Nonce}] = objectID{stored.Kind, stored.Object}
 	}
-	for _, stored := range r.old.DefineRequests() {
+	for _, stored := range r.old.SingleDefineRequests() {
 		p, err := identity.ParseProof(stored.Proof)
 		if err != nil {
 			return err

@@ -67,6 +67,7 @@ const (
 	tableDefines     = "definerequests"
 	tableDefined     = "definedcontents"
 	tableDefinitions = "definitions"
+	tablePartial     = "partialchange"
 	tableAudit       = "audit"
 	tableConditions  = "conditions"
 	tableDeliveries  = "deliveries"
@@ -138,6 +139,9 @@ func rows(v state.View, emit func(table string, row any) error) error {
 	addRows(out, tableSchedules, v.BackupSchedules())
 	if k := v.SecretKey(); k != nil {
 		out.add(tableSecretKey, k)
+	}
+	if p := v.PartialChange(); p != nil {
+		out.add(tablePartial, p)
 	}
 
 	if out.err != nil {

@@ -128,7 +128,7 @@ func (r *review) describe(row *state.Request) string {
 
 // definitions also reports earlier versions, because windows and associations can pin them.
 func (r *review) definitions() {
-	for _, row := range r.state.DefineRequests() {
+	for _, row := range r.state.SingleDefineRequests() {
 		proof := r.forgeableProof(row.Proof)
 		if proof == nil {
 			continue

@@ -64,6 +64,10 @@ type PreviewChangesRequest struct {
 // PreviewChangesResult lists what the changes would stop or narrow.
 type PreviewChangesResult struct {
 	Consequences []Consequence `json:"Consequences"`
+
+	// Voters before 0.5.0 omit these.
+	Broken []Consequence     `json:"Broken,omitempty"` // work that could not run afterward, whatever the cause
+	InUse  []DefinitionInUse `json:"InUse,omitempty"`  // what the changes remove too early
 }
 
 // Consequence is one effect of a change on one piece of standing work.

@@ -101,6 +101,7 @@ const (
 	KindNotes            Kind = 41
 	KindDelivered        Kind = 42
 	KindLogin            Kind = 43
+	KindChange           Kind = 44
 )
 
 // Body is the decoded body of an entry: a pointer to one of the types below.
@@ -159,6 +160,7 @@ var kinds = map[Kind]kindInfo{
 	KindNotes:            {"Notes", "", decode[Notes]},
 	KindDelivered:        {"Delivered", "", decode[Delivered]},
 	KindLogin:            {"Login", "", decode[Login]},
+	KindChange:           {"Change", "", decode[Change]},
 }
 
 // String returns the name of the kind, or its number if it is unknown.

@@ -13,6 +13,7 @@ package state
 
 import (
 	"encoding/binary"
+	"slices"
 	"strings"
 
 	"fleet/node/fleet"
@@ -26,6 +27,26 @@ type DefineRequest struct {
 	Stamp   int64  `msgpack:"s"`
 	Request []byte `msgpack:"q"`
 	Proof   []byte `msgpack:"p"`
+
+	// More has the other requests of a Change entry. They share the index and the signer, and are
+	// kept together.
+	More []DefinePart `msgpack:"m,omitempty"`
+}
+
+// DefinePart is a further request in the log entry of a DefineRequest.
+type DefinePart struct {
+	Stamp   int64  `msgpack:"s"`
+	Request []byte `msgpack:"q"`
+	Proof   []byte `msgpack:"p"`
+}
+
+// Parts returns each request of the log entry on its own.
+func (r *DefineRequest) Parts() []*DefineRequest {
+	parts := []*DefineRequest{{Index: r.Index, Stamp: r.Stamp, Request: r.Request, Proof: r.Proof}}
+	for _, p := range r.More {
+		parts = append(parts, &DefineRequest{Index: r.Index, Stamp: p.Stamp, Request: p.Request, Proof: p.Proof})
+	}
+	return parts
 }
 
 // definition is a row of "definitions". Its digest and size are computed on write, because the
@@ -176,6 +197,14 @@ func (v View) DefineRequests() []*DefineRequest {
 	return out
 }
 
+// SingleDefineRequests is like DefineRequests, but lists each request of a Change entry on its own.
+func (v View) SingleDefineRequests() (out []*DefineRequest) {
+	for _, r := range v.DefineRequests() {
+		out = append(out, r.Parts()...)
+	}
+	return out
+}
+
 // DefinedBytes returns the memory used by definitions, including contents and signed requests.
 func (v View) DefinedBytes() int {
 	if b := first[definedBytes](v, "definedbytes", "id", ""); b != nil {
@@ -202,11 +231,20 @@ func (t *Txn) PutDefinedContent(b []byte) {
 	t.addBytes(row.size)
 }
 
-// PutDefineRequest adds a request that versions are about to refer to.
+// PutDefineRequest adds a single request that versions are about to refer to. It joins those that
+// already have its log index.
 func (t *Txn) PutDefineRequest(r *DefineRequest) {
 	row := &defined[*DefineRequest]{key: definedIndex(r.Index), value: r, size: len(r.Request) + len(r.Proof)}
-	t.put("definedrequests", row)
 	t.addBytes(row.size)
+
+	if earlier := first[defined[*DefineRequest]](t.View, "definedrequests", "id", row.key); earlier != nil {
+		joined := *earlier.value
+		joined.More = append(slices.Clone(joined.More), DefinePart{Stamp: r.Stamp, Request: r.Request, Proof: r.Proof})
+		row.value = &joined
+		row.size += earlier.size
+		row.refs = earlier.refs
+	}
+	t.put("definedrequests", row)
 }
 
 // DropUnreferenced removes the request at index if nothing refers to it, as when it only
@@ -216,6 +254,19 @@ func (t *Txn) DropUnreferenced(index uint64) {
 	if row != nil && row.refs == 0 {
 		t.remove("definedrequests", row)
 		t.addBytes(-row.size)
+	}
+}
+
+// DropAllUnreferenced removes every content and request that no definition refers to.
+func (t *Txn) DropAllUnreferenced() {
+	for _, r := range t.DefineRequests() {
+		t.DropUnreferenced(r.Index)
+	}
+	for _, c := range all[defined[[]byte]](t.View, "definedcontents", "id") {
+		if c.refs == 0 {
+			t.remove("definedcontents", c)
+			t.addBytes(-c.size)
+		}
 	}
 }
 

@@ -289,6 +289,7 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 	"definedrequests": table("definedrequests",
 		id(func(r *defined[*DefineRequest]) string { return r.key }),
 		partialIndex("signer", func(r *defined[*DefineRequest]) (string, bool) { return signerKey(r.value.Proof) })),
+	"partialchange": table("partialchange", id(only[PartialChange])),
 
 	"audit":        table("audit", id(only[Audit])),
 	"conditions":   table("conditions", id(func(c *Condition) string { return c.Key })),

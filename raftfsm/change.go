@@ -1,0 +1,224 @@
+package raftfsm
+
+// A change is several Define requests in one transaction, so no reader ever sees only some of
+// them. Each request is signed, authorized and audited as it would be on its own. A change holds
+// no locks: it names the versions that it relies on, and the later of two rivals is rejected.
+//
+// The leader has the whole change before it proposes anything, so the client's fate does not
+// matter. It splits a large change into fragments, which the state collects until the last one
+// arrives. If the leader fails before that, they have no effect, and the next change discards them.
+//
+// The premise is that the leader is trusted to keep the requests together, as it is trusted with
+// their order. A compromised leader can omit a request, but cannot add or alter one.
+
+import (
+	"errors"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// changeFragment collects a fragment, and applies the change if it is the last one.
+func changeFragment(s *step, e *entry.Change) (any, error) {
+	if s.Features() < entry.ChangeLevel {
+		return nil, fleet.Errorf(fleet.Conflict, "a change requires feature level %d", entry.ChangeLevel)
+	}
+	s.setTime(e.Stamp)
+
+	data, err := s.joinFragment(e)
+	if err != nil {
+		return nil, err
+	}
+	if len(data) < e.Size {
+		s.PutPartialChange(&state.PartialChange{Digest: e.Digest, Data: data})
+		return nil, nil
+	}
+
+	s.DeletePartialChange()
+	if fleet.Sum(data) != e.Digest {
+		return nil, fleet.Errorf(fleet.Invalid, "the change does not match its digest")
+	}
+	change, err := entry.ParseChange(data)
+	if err != nil {
+		return nil, err
+	}
+	return nil, s.applyChange(change)
+}
+
+// joinFragment returns a change up to the end of a fragment.
+func (s *step) joinFragment(e *entry.Change) ([]byte, error) {
+	if e.Offset == 0 {
+		return e.Data, nil
+	}
+
+	start := s.PartialChange()
+	if start == nil || start.Digest != e.Digest || len(start.Data) != e.Offset {
+		// After Unavailable, the request is sent again.
+		return nil, fleet.Errorf(fleet.Unavailable, "another change interrupted this one")
+	}
+	return slices.Concat(start.Data, e.Data), nil
+}
+
+// definitionID identifies a definition.
+type definitionID struct{ typ, name string }
+
+func (s *step) applyChange(change *entry.ChangeV1) error {
+	proof, err := change.FirstProof()
+	if err != nil {
+		return err
+	}
+
+	// A retry succeeds even if the basis has changed since. Its parts are verified, but write nothing.
+	isRetry := s.usedBy(proof) != nil
+	if !isRetry {
+		if err := s.checkBasis(change.Basis); err != nil {
+			return err
+		}
+	}
+
+	var written []definitionID
+	for _, part := range change.Defines(s.stamp) {
+		ids, err := s.applyPart(part)
+		if err != nil {
+			return err
+		}
+		if wasApplied := len(ids) == 0; wasApplied != isRetry {
+			return fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused, "a part of this change was used in another request")
+		}
+		written = append(written, ids...)
+	}
+
+	if err := checkWrittenOnce(written); err != nil {
+		return err
+	}
+	return s.checkRollbacks(written, change.Basis)
+}
+
+// checkBasis rejects a change that was planned against another state.
+func (s *step) checkBasis(basis fleet.ChangeBasis) error {
+	for _, seen := range basis.Unchanged {
+		if newest := s.Newest(seen.Type, seen.Name); newest == nil || newest.N != seen.Version {
+			return seen.Outdated()
+		}
+	}
+
+	checked := map[string]bool{} // limits the work to one pass over the definitions
+	for _, total := range basis.Totals {
+		if checked[total.Type] {
+			return fleet.Errorf(fleet.Invalid, "the change has two totals for the type %.40s", total.Type)
+		}
+		checked[total.Type] = true
+
+		if s.countDefinitions(total.Type) != total.Count {
+			return fleet.ChangeOutdated("a definition of the type %.40s was added or removed", total.Type)
+		}
+	}
+	return nil
+}
+
+func (s *step) countDefinitions(typ string) (n int) {
+	s.EachDefinition(typ, "", func(d *fleet.Definition, _ fleet.Digest) {
+		if !d.Newest().Removed {
+			n++
+		}
+	})
+	return n
+}
+
+// applyPart applies one request within the transaction of s, and returns the definitions that it
+// wrote. It returns none if the request was applied before.
+func (s *step) applyPart(e *entry.Define) (written []definitionID, _ error) {
+	if err := e.Check(); err != nil {
+		return nil, err
+	}
+
+	part := &step{Txn: s.Txn, fleet: s.fleet, index: s.index, draft: s.draft}
+	defer func() { *part = step{} }() // for the same reason as in evaluate
+
+	handle := signed(define, answerDefined)
+	if _, err := handle(part, e); err != nil {
+		return nil, err
+	}
+	if part.by == nil {
+		return nil, nil
+	}
+
+	// A change of roles advances the time, which orders it between the other parts for Restore.
+	s.stamp = part.stamp
+	s.SetStamp(s.stamp)
+
+	part.describeDefine(e, fleet.Activity{
+		Kind:     fleet.AuditChange,
+		Outcome:  fleet.OutcomeSuccess,
+		Operator: part.by.Name,
+		Parent:   part.by.Parent,
+		Address:  e.Source,
+	})
+	part.describeOrigins(e)
+	s.records = append(s.records, part.records...)
+
+	for _, item := range part.request.(*entry.DefineV1).Items {
+		written = append(written, definitionID{e.Type, item.Name})
+	}
+	return written, nil
+}
+
+// checkWrittenOnce rejects two parts for one definition, because a log index must identify a version.
+func checkWrittenOnce(written []definitionID) error {
+	seen := map[definitionID]bool{}
+	for _, id := range written {
+		if seen[id] {
+			return fleet.Errorf(fleet.Invalid, "the change names %s %s twice", state.DefinitionNoun(id.typ), id.name)
+		}
+		seen[id] = true
+	}
+	return nil
+}
+
+// checkRollbacks rejects a change that has removed what hosts need after a failed rollout. Only
+// the associations that the change names count. Otherwise anyone who can read a parameter could
+// keep its owner from pruning it.
+func (s *step) checkRollbacks(written []definitionID, basis fleet.ChangeBasis) error {
+	named := slices.Clone(written)
+	for _, seen := range basis.Unchanged {
+		named = append(named, definitionID{seen.Type, seen.Name})
+	}
+
+	checked := map[string]bool{}
+	for _, id := range named {
+		if id.typ != fleet.AssociationType || checked[id.name] {
+			continue
+		}
+		checked[id.name] = true
+
+		for _, d := range s.RemovedUses(id.name) {
+			if d.Newest().Index == s.index {
+				return fleet.ChangeOutdated("association %s still uses %s %s", id.name, state.DefinitionNoun(d.Type), d.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// loadPartialChange needs no signature: the change is verified when its last fragment is applied.
+func (r *restorer) loadPartialChange(row *state.PartialChange) error {
+	if r.step.PartialChange() != nil {
+		return errDuplicateRow
+	}
+	if r.step.Features() < entry.ChangeLevel || len(row.Data) > entry.MaxChange {
+		return errors.New("the partial change is too large, or the feature level does not support it")
+	}
+	r.step.PutPartialChange(row)
+	return nil
+}
+
+// singleRequest returns the one request of a change that a view below entry.ChangeLevel can
+// include. It prefers the one for roles, without which the whole view would be invalid.
+func (s *snapshot) singleRequest(row *state.DefineRequest) *state.DefineRequest {
+	if roles := s.store.Appointment(row.Index); roles != nil {
+		return &state.DefineRequest{Index: row.Index, Stamp: roles.Stamp, Request: roles.Request, Proof: roles.Proof}
+	}
+	return row.Parts()[0]
+}
