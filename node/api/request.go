@@ -130,9 +130,14 @@ func (s *Server) run(c *apicall.Call, r route) (err error) {
 
 // readBody sets c.Body.
 func readBody(c *apicall.Call) (err error) {
-	c.Body, err = io.ReadAll(http.MaxBytesReader(c.Writer.ResponseWriter, c.Request.Body, maxBody))
+	limit := int64(maxBody)
+	if c.Op == ops.ApplyChange.Operation || c.Op == ops.PreviewChanges.Operation {
+		limit = fleet.MaxChangeRequest
+	}
+
+	c.Body, err = io.ReadAll(http.MaxBytesReader(c.Writer.ResponseWriter, c.Request.Body, limit))
 	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
-		return fleet.Errorf(fleet.TooLarge, "the request exceeds %d bytes", maxBody)
+		return fleet.Errorf(fleet.TooLarge, "the request exceeds %d bytes", limit)
 	}
 	if err != nil {
 		return fleet.Errorf(fleet.Invalid, "the request is truncated")

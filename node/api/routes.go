@@ -161,6 +161,12 @@ func (s *Server) mutate(ctx context.Context, c *apicall.Call) error {
 			p.Operator, c.Caller.Operator)
 	}
 
+	if c.Op == ops.ApplyChange.Operation {
+		if err := checkBasisReadable(ctx, c); err != nil {
+			return err
+		}
+	}
+
 	response, err := s.cfg.Control.Mutate(statewriter.WithSource(ctx, c.Request.RemoteAddr), c.Op.Name, c.Body, proof)
 	if err != nil {
 		return err

@@ -161,7 +161,8 @@ func namesOf(body []byte) []string {
 		Candidates  []struct{ InstanceId string }
 		Remove      json.RawMessage // a host list in a quorum change, or a bool in a backup schedule
 
-		Request []byte // nested signed request for definitions
+		Request []byte                     // nested signed request for definitions
+		Parts   []struct{ Request []byte } // likewise, for a change
 	}
 	_ = json.Unmarshal(body, &names) // an unparsable request is rejected anyway, and has no names
 	if names.Request != nil {
@@ -175,6 +176,9 @@ func namesOf(body []byte) []string {
 	all = slices.Concat(all, names.InstanceIds, names.Names, names.Nodes)
 	for _, t := range names.Targets {
 		all = append(all, t.Key+"="+strings.Join(t.Values, ","))
+	}
+	for _, part := range names.Parts {
+		all = append(all, namesOf(part.Request)...)
 	}
 	for _, item := range names.Items {
 		all = append(all, item.Name)

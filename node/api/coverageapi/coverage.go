@@ -109,7 +109,11 @@ func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state
 		return nil, err
 	}
 	consequences = append(consequences, revocationEffects(c.Scope, before, after, req.Changes, in.Stamp)...)
-	return &fleet.PreviewChangesResult{Consequences: consequences}, nil
+	return &fleet.PreviewChangesResult{
+		Consequences: consequences,
+		Broken:       brokenWork(c.Scope, proposed, h.Now().UnixNano()),
+		InUse:        removedInUse(c.Scope, before, after),
+	}, nil
 }
 
 // visibleConsequences compares two surveys. If the change stops or narrows work that the caller

@@ -21,6 +21,11 @@ func (c *Control) define(ctx context.Context, t definition.Type, body, proof []b
 	if err := wire.StrictJSON(body, &sent); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
 	}
+	return c.defineSigned(ctx, t, sent, proof)
+}
+
+// defineSigned is define for a decoded body.
+func (c *Control) defineSigned(ctx context.Context, t definition.Type, sent fleet.SignedDefine, proof []byte) ([]byte, error) {
 	if err := c.authenticate(t.Operation(), sent.Request, proof); err != nil {
 		return nil, err
 	}

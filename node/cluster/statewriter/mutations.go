@@ -39,6 +39,7 @@ var mutations = map[string]func(c *Control, ctx context.Context, body, proof []b
 	ops.SignalExecution.Name:           (*Control).signalExecution,
 	ops.CreateLease.Name:               (*Control).createLease,
 	ops.RevokeLease.Name:               (*Control).revokeLease,
+	ops.ApplyChange.Name:               (*Control).applyChange,
 }
 
 // authority timestamps a request. The proposer chooses all nondeterministic values and stores

@@ -24,9 +24,7 @@ var previewable = []string{
 // caller has authenticated. If a change is rejected, after has only the earlier ones.
 func (c *Control) Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID,
 	changes []fleet.ProposedChange) (before, after *state.Store, _ error) {
-	draft := &Control{cfg: c.cfg, membership: make(chan struct{}, 1)}
-	draft.cfg.FSM = c.cfg.FSM.Draft()
-	draft.cfg.Logger = slog.New(slog.DiscardHandler)
+	draft := c.newDraft()
 	after = draft.cfg.FSM.Store() // changes as the handlers run
 	before = after.Snapshot()
 
@@ -53,6 +51,14 @@ func (c *Control) Preview(ctx context.Context, by fleet.OperatorName, key fleet.
 		}
 	}
 	return before, after, nil
+}
+
+// newDraft returns a Control whose handlers change only a private copy of the state.
+func (c *Control) newDraft() *Control {
+	draft := &Control{cfg: c.cfg, membership: make(chan struct{}, 1)}
+	draft.cfg.FSM = c.cfg.FSM.Draft()
+	draft.cfg.Logger = slog.New(slog.DiscardHandler)
+	return draft
 }
 
 // previewChange runs the handler of one change. c must have a draft state.

@@ -104,6 +104,7 @@ type Control struct {
 	cfg Config
 
 	membership chan struct{} // serializes quorum changes
+	changing   chan struct{} // serializes proposeFragments
 	programs   programs
 	raising    raising
 	history    lastHistory
@@ -111,7 +112,12 @@ type Control struct {
 
 // New returns a Control.
 func New(cfg Config) *Control {
-	return &Control{cfg: cfg, membership: make(chan struct{}, 1), raising: raising{turn: make(chan struct{}, 1)}}
+	return &Control{
+		cfg:        cfg,
+		membership: make(chan struct{}, 1),
+		changing:   make(chan struct{}, 1),
+		raising:    raising{turn: make(chan struct{}, 1)},
+	}
 }
 
 // Internal operations, requested by hosts rather than operators. They carry their own

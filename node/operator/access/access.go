@@ -57,6 +57,9 @@ func ParsePermissions(words []string) ([]string, error) {
 func Grantable() []string {
 	all := []string{authz.ReadOnly, policy.ActAs, policy.ChangeAccessLabels}
 	for _, op := range ops.All {
+		if op == ops.ApplyChange.Operation {
+			continue // it needs no permission of its own
+		}
 		if op.Class.Granted() && op != ops.ResumeAutomation.Operation { // it requires all permissions
 			all = append(all, op.Name)
 		}

@@ -151,7 +151,7 @@ var (
 	MethodInstallQuorum = unary[InstallQuorumRequest, Empty]("InstallQuorum", fromQuorum, unmetered, 96<<10, 1<<10, 1, 60*time.Second)
 
 	// Called by quorum members on each other.
-	MethodForward       = unary[ForwardRequest, ForwardResponse]("Forward", fromQuorum, unmetered, 1<<20+8<<10, 1<<20, 100, 30*time.Second)
+	MethodForward       = unary[ForwardRequest, ForwardResponse]("Forward", fromQuorum, unmetered, fleet.MaxChangeRequest+8<<10, 1<<20, 100, 30*time.Second)
 	MethodForwardReport = unary[ForwardReportRequest, ReportResponse]("ForwardReport", fromQuorum, unmetered, 80<<10, 1<<10, 100, 30*time.Second)
 	MethodCoSign        = unary[CoSignRequest, CoSignResponse]("CoSign", fromQuorum, unmetered, 1<<10, 1<<10, 100, 10*time.Second)
 	MethodDerive        = unary[DeriveRequest, DeriveResponse]("Derive", fromQuorum, unmetered, 512<<10, 1<<10, 4, 10*time.Second)

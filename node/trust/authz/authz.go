@@ -29,6 +29,8 @@ func Grantable(permission string) bool {
 	switch permission {
 	case All, ReadOnly, policy.ActAs, policy.ChangeAccessLabels:
 		return true
+	case ops.ApplyChange.Name:
+		return false
 	}
 	if IsUser(permission) {
 		return true
@@ -107,6 +109,8 @@ func mayAttempt(may *policy.Permissions, op ops.Operation) bool {
 	case policy.CancelCommand: // operators can always cancel their own commands
 		return may.Has(op.Name) || may.Has(policy.SendCommand) || may.Has(startSession)
 	case policy.SignalExecution, ops.RevokeLease.Name: // everyone can be an approver, and revoke their own lease
+		return true
+	case ops.ApplyChange.Name: // each of its parts is authorized on its own
 		return true
 	case startSession:
 		return may.Has(op.Name) || MayCopy(may, nil)

@@ -30,6 +30,9 @@ var (
 	CreateLease               = signed[fleet.CreateLeaseRequest, fleet.CreateLeaseResult]("CreateLease")
 	RevokeLease               = signed[fleet.RevokeLeaseRequest, fleet.RevokeLeaseResult]("RevokeLease")
 
+	// It needs no permission of its own: each of its parts is authorized as a Define request.
+	ApplyChange = signed[fleet.ApplyChangeRequest, struct{}]("ApplyChange")
+
 	GetCallerIdentity           = Op[fleet.GetCallerIdentityRequest, fleet.GetCallerIdentityResult]{add("GetCallerIdentity", Read, "GetCallerIdentity", reads)}
 	DescribeInstanceInformation = Op[ssm.DescribeInstanceInformationRequest, ssm.DescribeInstanceInformationResult]{add("DescribeInstanceInformation", Read, "DescribeNodes", reads)}
 	DescribeNodes               = Op[fleet.DescribeNodesRequest, fleet.DescribeNodesResult]{add("DescribeNodes", Read, "DescribeNodes", reads)}
