@@ -17,6 +17,7 @@ import (
 	"fleet/node/lib/textdiff"
 	"fleet/node/operator"
 	"fleet/node/operator/compliance"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/folders"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/providers"
@@ -32,24 +33,28 @@ func ApplyCommand(env *cmdenv.Env) *cli.Command {
 		Name: "apply", Category: cmdenv.CategoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
 		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes, windows,
 runbooks, associations, notifications, recording policies and identity providers in DIR
-(see docs/configure/configuration-as-code.md). Only changed definitions get a new version, so it is safe to run
-again, even after an interruption. "fleet diff DIR" previews the changes.
+(see docs/configure/configuration-as-code.md). All changes take effect at once, or none
+does. Only changed definitions get a new version. "fleet diff DIR" previews the changes.
 
 A role that names a document without SHA256 is pinned to its current version each time.
 So are the documents of a window, and its host names are resolved again. If you change
 a window, you become its owner, unless a service account owns it. A file can pause a
 window, but only "fleet window resume" resumes it. The same applies to associations.
-With --wait, the command follows their rollouts, and retries a version that failed.
 A runbook is pinned again too, and keeps its service account and host.
 
+With --wait, the command follows the rollouts of associations, and retries a version that
+failed. With --strict too, exit code 0 means that they are in effect on every online host.
+
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
-and add --confirm to review the list first. Secrets are never pruned.
+and add --confirm to review the list first. Secrets are never pruned. Documents and
+parameters stay until the folder's associations have been rolled out without them.
 
 Examples:
   fleet apply infra/ --strict --wait
   fleet apply infra/ --prune-path /app --confirm
 
 Exit codes: 0 success, 1 request failed, you declined or --strict found a mistake,
+or (with --wait) an association is paused or another change replaced this one,
 2 hosts failed (with --wait), 3 no quorum, 4 permission denied,
 5 skipped definitions of a newer release, 64 usage error`,
 		Flags: cmdenv.Flags(
@@ -73,8 +78,42 @@ func applyAndWait(env *cmdenv.Env, c *cli.Context) error {
 		if err := apply(env, c, api, plan); err != nil {
 			return err
 		}
-		return staterollout.AwaitAll(env, c, api, plan.Associations, plan.States)
+
+		applied := staterollout.Applied{Env: env, Command: c, API: api, Plan: plan, Strict: opt.Strict.Get(c)}
+		if err := applied.Await(); err != nil {
+			noteDeferred(env, plan)
+			return err
+		}
+		return finishPruning(env, c, api, plan.Remainder())
 	})
+}
+
+// finishPruning makes the removals that had to wait for the rollouts.
+func finishPruning(env *cmdenv.Env, c *cli.Context, api *client.Client, rest *folders.Plan) error {
+	if err := rest.DeferRemovals(c.Context, api); err != nil {
+		return err
+	}
+
+	err := rest.Commit(c.Context, api, env.WarningLines)
+	if errors.Is(err, folders.ErrOutdated) {
+		// The error is not wrapped, or withPlan would apply the folder again over a later one.
+		return fleet.Errorf(fleet.Conflict, "cannot finish pruning: %v", err).WithHint("see the differences with: fleet diff DIR")
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, removal := range rest.Changes {
+		fmt.Fprintln(env.Out, display.EscapeCell(removal.String()))
+	}
+	noteDeferred(env, rest)
+	return nil
+}
+
+func noteDeferred(env *cmdenv.Env, plan *folders.Plan) {
+	for _, removal := range plan.Deferred {
+		env.Notes([]string{removal.String() + "; apply again after its rollout has passed"})
+	}
 }
 
 // DiffCommand returns "fleet diff".
@@ -118,10 +157,15 @@ func withPlan(env *cmdenv.Env, c *cli.Context, purpose planPurpose,
 		return err
 	}
 
-	return env.WithClient(c, func(api *client.Client) error {
+	compareAndAct := func(api *client.Client) error {
 		plan, err := folders.Compare(c.Context, api, c.Args().First(), items, prune, purpose == forDiff)
 		if err != nil {
 			return err
+		}
+		if purpose == forApply {
+			if err := plan.DeferRemovals(c.Context, api); err != nil {
+				return err
+			}
 		}
 
 		plan.Skipped = append(plan.Skipped, ignored...)
@@ -132,7 +176,22 @@ func withPlan(env *cmdenv.Env, c *cli.Context, purpose planPurpose,
 			return err
 		}
 		return action(env, c, api, plan)
-	})
+	}
+	return env.WithClient(c, func(api *client.Client) error { return repeatIfOutdated(env, c, api, compareAndAct) })
+}
+
+// repeatIfOutdated calls attempt again if it stored nothing because another change came first.
+func repeatIfOutdated(env *cmdenv.Env, c *cli.Context, api *client.Client, attempt func(*client.Client) error) error {
+	reviewed := c.Context
+	for try := 1; ; try++ {
+		err := attempt(api)
+		if !errors.Is(err, folders.ErrOutdated) || try == definitions.MaxTries {
+			return err
+		}
+
+		env.Notes([]string{err.Error() + "; comparing again"})
+		c.Context = reviewed // cmdenv.Rehearse has removed the reviewer
+	}
 }
 
 // checkPlan warns about the mistakes in a plan. It fails if there are any and --strict is set,
@@ -156,6 +215,20 @@ func checkPlan(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folder
 	default:
 		// One of the changes might fix the rollout, so --strict must not block them.
 		env.WarningLines(plan.Failed)
+	}
+
+	// The voters' findings would often repeat a mistake, without its file and line.
+	if opt.Strict.Get(c) && len(mistakes) == 0 {
+		broken, err := plan.BrokenWork(c.Context, api)
+		if err != nil {
+			return err
+		}
+		mistakes = broken
+	}
+
+	// A pin keeps a file from taking effect, which these flags together rule out.
+	if purpose == forApply && opt.Strict.Get(c) && opt.Wait.Get(c) {
+		mistakes = append(mistakes, definitions.Warnings(plan.Pinned)...)
 	}
 	return defverbs.ReportMistakes(env, mistakes, opt.Strict.Get(c))
 }
@@ -193,6 +266,12 @@ func apply(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Pl
 	}
 
 	removals, changedDocuments := summarizeChanges(plan.Changes)
+	if opt.Wait.Get(c) {
+		for _, deferred := range plan.Deferred { // finishPruning does not ask again
+			removals = append(removals, deferred.Change.String())
+		}
+	}
+
 	if err := cmdenv.Rehearse(c, api, plan.Rehearsal(api)); err != nil {
 		return err
 	}
@@ -200,7 +279,7 @@ func apply(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Pl
 		return err
 	}
 
-	suspendedLogins, err := storeChanges(c, api, plan)
+	suspendedLogins, err := storeChanges(env, c, api, plan)
 	if err != nil {
 		return err
 	}
@@ -212,6 +291,9 @@ func apply(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Pl
 	defverbs.NoteStaleRoles(env, c, api, changedDocuments, plan.RoleFiles)
 	if !opt.Wait.Get(c) && slices.ContainsFunc(plan.Changes, startedRollout) {
 		env.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
+	}
+	if !opt.Wait.Get(c) {
+		noteDeferred(env, plan)
 	}
 	env.WarningLines(suspendedLogins)
 	return printErr
@@ -256,14 +338,14 @@ func summarizeChanges(changes []folders.Change) (removals, changedDocuments []st
 
 // storeChanges applies a plan. If that changes an identity provider, it returns warnings about
 // the logins that are now suspended.
-func storeChanges(c *cli.Context, api *client.Client, plan *folders.Plan) ([]fleet.Warning, error) {
+func storeChanges(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan) ([]fleet.Warning, error) {
 	isProvider := func(f folders.Change) bool { return f.Type == fleet.ProviderType }
 	if !slices.ContainsFunc(plan.Changes, isProvider) {
-		return nil, plan.Apply(c.Context, api)
+		return nil, plan.Commit(c.Context, api, env.WarningLines)
 	}
 
 	suspendedSince := providers.WatchLogins(c.Context, api)
-	if err := plan.Apply(c.Context, api); err != nil {
+	if err := plan.Commit(c.Context, api, env.WarningLines); err != nil {
 		return nil, err
 	}
 	return suspendedSince(), nil

@@ -8,12 +8,8 @@
 package staterollout
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
 	"io"
-	"reflect"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -76,14 +72,24 @@ func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions
 		return Print(env, c, Result{AssociationView: v, Unchanged: put.Unchanged})
 	}
 
-	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, progressOf(env, put.Version))
+	v, err := awaitEnd(env, c, api, put, started)
 	if err != nil {
-		if fleet.KindOf(err) != fleet.NotFound {
-			env.Say(fmt.Sprintf("the rollout was not stopped; see it with: fleet state show %[1]s, or stop it with: fleet state pause %[1]s", put.Name))
-		}
 		return err
 	}
+	return report(env, c, api, put, v)
+}
 
+// awaitEnd reports the progress of a version's rollout, and returns the association's state after it.
+func awaitEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) (*fleet.AssociationView, error) {
+	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, progressOf(env, put.Version))
+	if err != nil && fleet.KindOf(err) != fleet.NotFound {
+		env.Say(fmt.Sprintf("the rollout was not stopped; see it with: fleet state show %[1]s, or stop it with: fleet state pause %[1]s", put.Name))
+	}
+	return v, err
+}
+
+// report prints the result of awaitEnd, and returns its exit code.
+func report(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions.PutResult, v *fleet.AssociationView) error {
 	if v.Version > put.Version {
 		return fleet.Errorf(fleet.Conflict, "version %d replaced version %d", v.Version, put.Version).
 			WithHint("see the rollouts with: fleet state history %s", v.Name)
@@ -253,85 +259,6 @@ func printDiffs(env *cmdenv.Env, c *cli.Context, api *client.Client, rollout *fl
 	} else if commandWithMore != "" && len(diffs) > 0 {
 		env.Notes([]string{"see the other hosts with: fleet command output " + string(commandWithMore)})
 	}
-}
-
-// AwaitAll follows the rollouts of associations, and retries those whose last one failed.
-// before has their states from before they were stored. It returns the first failure.
-func AwaitAll(env *cmdenv.Env, c *cli.Context, api *client.Client, names []string, before []fleet.AssociationView) (failure error) {
-	for _, name := range names {
-		v, err := associations.State(c.Context, api, name)
-		if err != nil {
-			return err
-		}
-
-		err = awaitOne(env, c, api, v, before)
-		if isFatal(err) {
-			return err
-		}
-		failure = cmp.Or(failure, err)
-	}
-	return failure
-}
-
-// isFatal reports whether err ends the wait for all associations. An ExitError does not: it is
-// only the exit code of a failed rollout that has already been printed.
-func isFatal(err error) bool {
-	return err != nil && !errors.As(err, new(cmdenv.ExitError))
-}
-
-// awaitOne follows or retries the rollout of one association, unless it needs none.
-func awaitOne(env *cmdenv.Env, c *cli.Context, api *client.Client, v *fleet.AssociationView, before []fleet.AssociationView) error {
-	if v.Paused {
-		env.Notes([]string{v.Name + " is paused, so nothing is rolled out"})
-		return nil
-	}
-
-	unchanged := slices.ContainsFunc(before, func(old fleet.AssociationView) bool {
-		return old.Name == v.Name && old.Version == v.Version && reflect.DeepEqual(old.Rollout, v.Rollout)
-	})
-	if associations.Busy(v) || !unchanged {
-		return followNewest(env, c, api, v)
-	}
-
-	// Storing the association started no rollout, so its earlier state decides.
-	var problem error
-	if v.Problem != "" {
-		env.WarningLines(associations.ProblemWarnings(v))
-		problem = cmdenv.ExitError(cmdenv.ExitFailed)
-	}
-	if associations.Passed(v) {
-		return problem
-	}
-
-	err := retryNewest(env, c, api, v)
-	if isFatal(err) {
-		return err
-	}
-	return cmp.Or(problem, err)
-}
-
-// followNewest prints a heading, and follows the rollout of the newest version.
-func followNewest(env *cmdenv.Env, c *cli.Context, api *client.Client, v *fleet.AssociationView) error {
-	fmt.Fprintf(env.Out, "association %s:\n", v.Name)
-	return Follow(env, c, api, definitions.PutResult{Name: v.Name, Version: v.Version}, "")
-}
-
-// retryNewest repeats a rollout that did not pass. If the version is active and may run only at
-// its scheduled times, that rollout is only reported.
-func retryNewest(env *cmdenv.Env, c *cli.Context, api *client.Client, v *fleet.AssociationView) error {
-	if v.ActiveVersion == v.Version {
-		active, err := associations.Active(c.Context, api, v)
-		if err != nil {
-			return err
-		}
-		if active.ApplyOnlyAtCronInterval {
-			return followNewest(env, c, api, v)
-		}
-	}
-
-	fmt.Fprintf(env.Out, "association %s:\n", v.Name)
-	env.Say("the last rollout did not pass; trying again")
-	return Start(env, c, api, definitions.PutResult{Name: v.Name, Version: v.Version})
 }
 
 // SyncText formats the number of hosts with each status.

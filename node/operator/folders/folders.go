@@ -86,6 +86,9 @@ type Plan struct {
 	Extra   int                 `json:"-"` // number of unpruned definitions of the folder's types that exist only in the fleet
 	spared  map[string][]string // names by type that are not pruned because the folder has nothing of that type
 
+	Deferred []DeferredRemoval `json:"Deferred,omitempty"` // see DeferRemovals
+	basis    fleet.ChangeBasis // see Commit
+
 	// Skipped are the definitions that the plan would compare or prune if this release could
 	// read them. Unreadable are the others of the folder's types, which the plan does not need.
 	Skipped    []definition.Unreadable `json:"Skipped,omitempty"`
@@ -102,6 +105,13 @@ type Plan struct {
 	warnings  []fleet.Warning
 	counts    map[string]int  // stored definitions by type
 	pauses    map[string]bool // by Item.Key
+
+	pausedInFile []string // the associations whose files ask for that
+}
+
+// PausedInFile reports whether the file of an association pauses it.
+func (r *Plan) PausedInFile(association string) bool {
+	return slices.Contains(r.pausedInFile, association)
 }
 
 // Compare plans the changes that make the fleet match the items of dir. With contents,
@@ -155,6 +165,12 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 			return nil, err
 		}
 		r.planRemovals(t, have, prune, managed)
+
+		// Work that someone adds meanwhile would escape pruning, and run with this folder's values.
+		prunesAllWork := managed && isOwned(t.Name) && prune.on && len(prune.paths) == 0
+		if prunesAllWork && !api.Limited() {
+			r.basis.Totals = append(r.basis.Totals, fleet.DefinitionTotal{Type: t.Name, Count: len(have.inUse)})
+		}
 	}
 
 	if err := r.checkBaselines(dir, byType[folder.Baseline]); err != nil {
@@ -193,6 +209,7 @@ func (r *Plan) planItems(items []*folder.Item, have *stored) error {
 			change.From = v.Version
 			change.Have = &v
 		default:
+			r.basis.Unchanged = append(r.basis.Unchanged, fleet.NewestVersion{Type: item.Type, Name: item.Name, Version: v.Version})
 			continue
 		}
 		r.Changes = append(r.Changes, change)
@@ -264,7 +281,8 @@ func compareChanges(a, b Change) int {
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name))
 }
 
-// Apply makes the changes and records the new versions in them.
+// Apply makes the changes in several requests, and records the new versions in them. A failure
+// does not undo the earlier requests; see Commit.
 func (r *Plan) Apply(ctx context.Context, api *client.Client) error {
 	for rest := r.Changes; len(rest) > 0; {
 		batch := firstBatch(rest)
@@ -273,7 +291,7 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) error {
 		var err error
 		switch typ := batch[0].Type; {
 		case batch[0].Change == Remove:
-			err = removeBatch(ctx, api, typ, batch)
+			_, err = api.Define(ctx, typ, removalRequests(batch))
 		case isOwned(typ):
 			err = putOwned(ctx, api, typ, batch)
 		default:
@@ -299,13 +317,11 @@ func firstBatch(changes []Change) []Change {
 	return changes
 }
 
-func removeBatch(ctx context.Context, api *client.Client, typ string, changes []Change) error {
-	var removals []client.Change
+func removalRequests(changes []Change) (removals []client.Change) {
 	for _, c := range changes {
 		removals = append(removals, client.Change{DefineItem: fleet.DefineItem{Name: c.Name, Expect: c.From, Remove: true}})
 	}
-	_, err := api.Define(ctx, typ, removals)
-	return err
+	return removals
 }
 
 // putBatch stores new versions, and records their numbers in changes.

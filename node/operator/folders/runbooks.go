@@ -71,7 +71,7 @@ func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err e
 
 	if definitions.Matches(d.stored, converted.Content, converted.Attributes) {
 		if d.state.Problem != "" && len(*d.planned) == 0 { // a planned change might fix the problem
-			r.warnf("for details: fleet runbook show "+d.item.Name,
+			r.mistakef("for details: fleet runbook show "+d.item.Name,
 				"runbook %s cannot run as %s: %s", d.item.Name, d.state.Owner, d.state.Problem)
 		}
 		return &converted, nil

@@ -88,6 +88,11 @@ func (r *Plan) warnf(remedy, format string, args ...any) {
 	r.warnings = append(r.warnings, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
 }
 
+// mistakef is warnf for a warning that --strict makes an error.
+func (r *Plan) mistakef(remedy, format string, args ...any) {
+	r.Mistakes = append(r.Mistakes, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
+}
+
 // asStored returns a copy of an item with the content and attributes of a stored version.
 func asStored(item *folder.Item, v *fleet.DefinitionView) *folder.Item {
 	same := *item
@@ -214,6 +219,10 @@ func resolveOwned(ctx context.Context, d pair) (*resolved, error) {
 // planPause plans to pause a definition if its file asks for that. A file never resumes one.
 func (r *Plan) planPause(d pair, pausedInFile bool) {
 	r.pauses[d.item.Key()] = pausedInFile && !d.state.Paused
+	if pausedInFile && d.item.Type == fleet.AssociationType {
+		r.pausedInFile = append(r.pausedInFile, d.item.Name)
+	}
+
 	if d.state.Paused && !pausedInFile {
 		remedy := "to resume it: " + definitions.Command(d.item.Type) + " resume " + d.item.Name
 		r.warnf(remedy, "%s is paused, and apply does not resume it", d.title())
@@ -224,7 +233,7 @@ func (r *Plan) planPause(d pair, pausedInFile bool) {
 func (r *Plan) warnIfCannotRun(d pair) {
 	if d.state.Problem != "" && len(*d.planned) == 0 {
 		remedy := "for details: " + definitions.Command(d.item.Type) + " show " + d.item.Name
-		r.warnf(remedy, "%s cannot run: %s", d.title(), d.state.Problem)
+		r.mistakef(remedy, "%s cannot run: %s", d.title(), d.state.Problem)
 	}
 }
 
@@ -339,10 +348,21 @@ func withResolutions(text []byte, w *fleet.Window) []byte {
 // putOwned stores windows or associations and records their new versions. Each is paused by the request
 // that stores it, so it cannot start in between. Pausing alone creates no version.
 func putOwned(ctx context.Context, api *client.Client, typ string, changes []Change) error {
+	batch, err := versionRequests(ctx, api, typ, changes)
+	if err != nil {
+		return err
+	}
+	_, err = api.Define(ctx, typ, batch)
+	return err
+}
+
+// versionRequests returns the requests for creations and updates, and records their new versions.
+// Each request fails if its definition has changed since the comparison.
+func versionRequests(ctx context.Context, api *client.Client, typ string, changes []Change) ([]client.Change, error) {
 	names := operator.Map(changes, func(c Change) string { return c.Name })
 	newest, err := definitions.Newest(ctx, api, typ, false, names...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	var batch []client.Change
@@ -361,8 +381,7 @@ func putOwned(ctx context.Context, api *client.Client, typ string, changes []Cha
 		}
 		batch = append(batch, request)
 	}
-	_, err = api.Define(ctx, typ, batch)
-	return err
+	return batch, nil
 }
 
 // exportWindow returns the file content for a stored window. An existing file that is equivalent

@@ -1,0 +1,173 @@
+package folders
+
+// A plan is stored in one transaction, together with its basis: the versions of the definitions
+// that already matched their files. If someone has changed any part of the folder's definitions
+// since the comparison, the voters store nothing, and the caller compares again.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
+)
+
+// ErrOutdated is wrapped by the error of Commit if the fleet has changed since Compare.
+var ErrOutdated = errors.New("the fleet changed during the apply")
+
+// Commit makes all changes at once, and records the new versions in them. If the voters cannot do
+// that, it calls warn and then Apply. Call DeferRemovals first.
+func (r *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet.Warning)) error {
+	if len(r.Changes) == 0 {
+		return nil
+	}
+
+	supported, err := supportsChanges(ctx, api)
+	if err != nil {
+		return err
+	}
+	if !supported {
+		warn(notAtomic("a voter runs a release before 0.5.0", "upgrade the voters: fleet upgrade --help"))
+		return r.Apply(ctx, api)
+	}
+
+	groups, err := r.changeGroups(ctx, api)
+	if err != nil {
+		return err
+	}
+	err = api.ApplyChange(ctx, groups, r.basis)
+	if errors.Is(err, client.ErrChangeTooLarge) {
+		warn(notAtomic(err.Error(), "change at most 4 MiB and 100 roles in one commit"))
+		return r.Apply(ctx, api)
+	}
+	if err != nil && r.causedByRival(ctx, api, err) {
+		return fmt.Errorf("%w: %w", ErrOutdated, err)
+	}
+	return err
+}
+
+func supportsChanges(ctx context.Context, api *client.Client) (bool, error) {
+	var who fleet.GetCallerIdentityResult
+	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
+		return false, err
+	}
+	return who.FeatureLevel >= entry.ChangeLevel, nil
+}
+
+func notAtomic(cause, remedy string) []fleet.Warning {
+	message := cause + ", so definitions are stored in several steps, and hosts can run a mix of old and new ones"
+	return []fleet.Warning{{Message: message, Remedy: remedy}}
+}
+
+// changeGroups returns the requests for the plan's changes, in their order.
+func (r *Plan) changeGroups(ctx context.Context, api *client.Client) (groups []client.ChangeGroup, _ error) {
+	isRoles := func(g client.ChangeGroup) bool { return g.Type == fleet.RoleType }
+
+	for rest := r.Changes; len(rest) > 0; {
+		batch := firstBatch(rest)
+		rest = rest[len(batch):]
+
+		group, err := groupOf(ctx, api, batch)
+		if err != nil {
+			return nil, err
+		}
+
+		// A transaction has one request for roles, so their removals join their new versions.
+		if i := slices.IndexFunc(groups, isRoles); i >= 0 && isRoles(group) {
+			groups[i].Changes = append(groups[i].Changes, group.Changes...)
+			continue
+		}
+		groups = append(groups, group)
+	}
+	return groups, nil
+}
+
+// groupOf returns the requests for a result of firstBatch.
+func groupOf(ctx context.Context, api *client.Client, batch []Change) (client.ChangeGroup, error) {
+	typ := batch[0].Type
+	if batch[0].Change == Remove {
+		return client.ChangeGroup{Type: typ, Changes: removalRequests(batch)}, nil
+	}
+	requests, err := versionRequests(ctx, api, typ, batch)
+	return client.ChangeGroup{Type: typ, Changes: requests}, err
+}
+
+// causedByRival reports whether the voters rejected the plan because the fleet has changed since Compare.
+func (r *Plan) causedByRival(ctx context.Context, api *client.Client, rejection error) bool {
+	e, ok := errors.AsType[*fleet.Error](rejection)
+	if !ok || e.Kind != fleet.Conflict {
+		return false
+	}
+	if e.Code == fleet.CodeChangeOutdated {
+		return true
+	}
+
+	// The conflict of a single definition has no code.
+	var compared []fleet.NewestVersion
+	for _, c := range r.Changes {
+		compared = append(compared, fleet.NewestVersion{Type: c.Type, Name: c.Name, Version: c.From})
+	}
+	replaced, err := firstReplaced(ctx, api, compared)
+	return err == nil && replaced != nil // if the read fails, the rejection is the better error
+}
+
+// CheckCurrent fails if someone has changed one of the folder's definitions since Commit. Versions
+// only increase, so its success also vouches for everything that the caller has read in between.
+func (r *Plan) CheckCurrent(ctx context.Context, api *client.Client) error {
+	replaced, err := firstReplaced(ctx, api, r.committedVersions())
+	if err != nil {
+		return err
+	}
+	if replaced == nil {
+		return nil
+	}
+	return fleet.Errorf(fleet.Conflict, "this folder is no longer in effect: another change replaced version %d of %s %s",
+		replaced.Version, definitions.TypeName(replaced.Type), replaced.Name).
+		WithHint("see the differences with: fleet diff DIR")
+}
+
+// committedVersions returns the version of each of the folder's definitions after Commit.
+func (r *Plan) committedVersions() []fleet.NewestVersion {
+	versions := slices.Clone(r.basis.Unchanged)
+	for _, c := range r.Changes {
+		if c.Change != Remove {
+			version := cmp.Or(c.To, c.From) // a pause creates no version
+			versions = append(versions, fleet.NewestVersion{Type: c.Type, Name: c.Name, Version: version})
+		}
+	}
+	return versions
+}
+
+// firstReplaced returns one of the versions that is not the newest, or nil. Version 0 means that
+// the definition should not exist.
+func firstReplaced(ctx context.Context, api *client.Client, versions []fleet.NewestVersion) (*fleet.NewestVersion, error) {
+	names := map[string][]string{} // by type
+	for _, v := range versions {
+		names[v.Type] = append(names[v.Type], v.Name)
+	}
+
+	const withContents = false
+	newest := map[string]map[string]fleet.DefinitionView{}
+	for typ := range names {
+		found, err := definitions.Newest(ctx, api, typ, withContents, names[typ]...)
+		if err != nil {
+			return nil, err
+		}
+		newest[typ] = found
+	}
+
+	for _, v := range versions {
+		stored := newest[v.Type][v.Name]
+		stillAbsent := v.Version == 0 && stored.Removed
+		if stored.Version != v.Version && !stillAbsent {
+			return &v, nil
+		}
+	}
+	return nil, nil
+}
