@@ -742,7 +742,7 @@ func (r *ForwardRequest) Validate() error {
 	if err := checkText("operation", r.Operation, maxShortText); err != nil {
 		return err
 	}
-	return checkSizes(size{"body", len(r.Body), 1 << 20}, size{"proof", len(r.Proof), 1 << 10})
+	return checkSizes(size{"body", len(r.Body), fleet.MaxChangeRequest}, size{"proof", len(r.Proof), 1 << 10})
 }
 
 // ForwardResponse is the operation's answer, JSON.
