@@ -70,6 +70,7 @@ var unauditedKinds = map[entry.Kind]string{
 	entry.KindRetire:    "it deletes old results from the state, not from the trail",
 	entry.KindMarks:     "it records the progress of voters",
 	entry.KindDelivered: "its line would need a delivery itself",
+	entry.KindChange:    "a fragment has no effect; TestChangeIsAuditedOnce covers a whole change",
 }
 
 // TestAuditGolden applies every kind of entry at the audit level, each twice. Voters of

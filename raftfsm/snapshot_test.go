@@ -148,7 +148,7 @@ func bobsCommand() entry.SendCommandV1 {
 // TestGolden pins a log and the snapshot of its state. Running fleets store both formats, so
 // the files in testdata must always decode to the same state.
 func TestGolden(t *testing.T) {
-	w := fullWorld(t)
+	w := goldenWorld(t)
 	var log bytes.Buffer
 	for _, b := range w.log {
 		log.Write(binary.BigEndian.AppendUint32(nil, uint32(len(b))))
@@ -186,7 +186,7 @@ func TestGolden(t *testing.T) {
 
 func TestGoldenHasEveryKind(t *testing.T) {
 	seen := map[entry.Kind]bool{}
-	for _, b := range fullWorld(t).log {
+	for _, b := range goldenWorld(t).log {
 		seen[entry.Kind(b[1])] = true
 	}
 	for k := range handlers {

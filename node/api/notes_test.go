@@ -121,6 +121,7 @@ func TestEverySuccessIsNoted(t *testing.T) {
 	for kind := range entry.Kind(255) {
 		logged[kind.Operation()] = true
 	}
+	logged[ops.ApplyChange.Name] = true    // its parts are Define requests
 	logged[ops.SilenceWarning.Name] = true // its handler commits the line itself
 	delete(logged, "RotateGossipKey")      // its entry has no address
 	probes := readProbes()

@@ -280,6 +280,7 @@ func TestEveryChangeIsScoped(t *testing.T) {
 		"ChangeQuorum":           object{},
 		"RotateGossipKey":        object{},
 		"ResumeAutomation":       object{},
+		"ApplyChange":            object{"Basis": object{"Totals": []object{{"Type": "Window", "Count": 1}}}},
 		"SilenceWarning":         object{},
 		"RotateSecretKey":        object{},
 		"CreateOperator":         object{"Name": "new", "PublicKey": key[:], "May": []string{"SendCommand"}},

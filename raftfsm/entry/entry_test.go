@@ -86,6 +86,15 @@ func samples() []Body {
 			Statement:  Effect{Signers: Signers{TrustVersion: 1, Stamp: testStamp}, Kind: KindCreateLease, Body: fleet.Sum([]byte("{}"))}.Encode(),
 			Signatures: []identity.KeySignature{{Key: fleet.KeyID{1}, Signature: make([]byte, 64)}},
 		}},
+		NewChange(testStamp, &ChangeV1{
+			Parts: []fleet.ChangePart{{Type: "Document", Request: []byte("{}"), Proof: []byte("proof"), Contents: [][]byte{[]byte("text")}}},
+			Basis: fleet.ChangeBasis{
+				Unchanged: []fleet.NewestVersion{{Type: "Parameter", Name: "/a", Version: 2}},
+				Totals:    []fleet.DefinitionTotal{{Type: "Window", Count: 3}},
+			},
+			Source:  "192.0.2.9:50000",
+			Claimed: "192.0.2.10",
+		}),
 	}
 }
 

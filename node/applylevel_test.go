@@ -1,0 +1,44 @@
+package node
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/folders"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+	"fleet/raftfsm/entry"
+)
+
+func TestApplyBelowChangeLevel(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const voters, otherHosts, withContents = 1, 0, false
+		b := newSimulationWith(t, voters, otherHosts, simulationOptions{levels: map[string]uint32{"n1": entry.ChangeLevel - 1}})
+		defer b.stopAll()
+		api, err := client.Open(t.Context(), b.cred, client.Options{Dial: b.host.DialContext})
+		testcheck.NoError(t, err)
+		defer api.Close()
+
+		attributes := map[string]string{definition.ParameterType: definition.TypeString}
+		items := []*folder.Item{{Type: definition.Parameter, Name: "/a", Content: []byte("1"), Attributes: attributes}}
+		plan, err := folders.Compare(t.Context(), api, "", items, folders.Scope{}, withContents)
+		testcheck.NoError(t, err)
+
+		var warning string
+		testcheck.NoError(t, plan.Commit(t.Context(), api, func(w []fleet.Warning) { warning = w[0].Message }))
+		if !strings.Contains(warning, "in several steps") {
+			t.Errorf("got the warning %q", warning)
+		}
+		_, err = definitions.Find(t.Context(), api, definition.Parameter, "/a")
+		testcheck.NoError(t, err)
+
+		// An older voter would stop at the entry, so the leader must not propose it.
+		testcheck.Error(t, api.ApplyChange(t.Context(), nil, fleet.ChangeBasis{}), fleet.Conflict, "feature level 7")
+	})
+}
