@@ -124,6 +124,9 @@ func (m *simulatedMachine) start(ctx context.Context, spec process.Spec) (proces
 	if spec.Args[1] == patch.WorkCommand {
 		return m.patch(ctx, spec, text)
 	}
+	if script := strings.TrimSpace(string(text)); strings.HasPrefix(script, shop) {
+		return m.runCommit(ctx, script), nil
+	}
 	r := m.begin(strings.TrimSpace(string(text)), string(receiver.CommandOf(spec.Env)))
 	j := r.job
 	if !m.work(ctx, map[bool]time.Duration{false: runTime, true: 25 * time.Second}[j.mode == "slow"]) {

@@ -17,6 +17,7 @@ untrue     | an interrupted association run is in sync | node/feature/statemanag
 lost       | a new version forgets an earlier pause    | raftfsm/definitions.go             | s/ slices.Clone(old.Labels),/ nil,/
 second     | a voter reboots while another is down     | node/agent/rebootguard/rebootguard.go | s/-len(names) > len(voters)/-len(names) >= len(voters)/
 due        | a missed window counts as skipped         | node/command/engine/engine.go      | s/r.decline(fleet.ExecutionMissed,/r.decline(fleet.ExecutionSkipped,/
+mixed      | apply stores a commit piece by piece      | node/operator/folders/commit.go    | s/if !supported {/if supported {/
 '
 
 # plant FILE COMMAND writes the overlay that replaces a file with its edited copy.

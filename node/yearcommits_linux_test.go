@@ -1,0 +1,211 @@
+package node
+
+// In the year simulation, people apply commits of one folder. Its parameter, document and
+// association each put a word into the script, so a host can tell which files it runs.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/folders"
+	"fleet/node/system/process"
+	"fleet/raftfsm/entry"
+)
+
+const (
+	shop = "shop" // the name of the association, and the first word of its script
+
+	anyEdits = "value|steps|hosts|value,steps|value,hosts|value,steps,hosts|rename,value|rename,fail|value,steps,large"
+
+	commitJob jobKind = "commit"
+)
+
+// A commit is the content of the folder.
+type commit struct {
+	parameter, value string
+	steps            string
+	hosts            string // separated by commas
+	filler           string // if set, further documents make the change larger than a log entry
+}
+
+func (c commit) script() string { return strings.Join([]string{shop, c.value, c.steps, c.hosts}, " ") }
+
+func (c commit) files() map[string]string {
+	const document = `{schemaVersion: "2.2", description: %q, parameters: {V: {type: String, default: %q}, H: {type: String}},
+  mainSteps: [{action: "aws:runShellScript", name: run, inputs: {runCommand: ["shop {{V}} %s {{H}}"]}}]}`
+	const association = `{kind: association, Document: steps, Schedule: rate(6 hours), MaxConcurrency: "3",
+  Nodes: [%[1]s], Parameters: {H: %[1]q}}`
+
+	files := map[string]string{
+		"parameters.yaml": fmt.Sprintf("kind: parameters\nparameters: {/shop/%s: %s}", c.parameter, c.value),
+		"steps.yaml":      "---\n" + fmt.Sprintf(document, "steps", "{{ssm:/shop/"+c.parameter+"}}", c.steps),
+		shop + ".yaml":    "---\n" + fmt.Sprintf(association, c.hosts),
+	}
+	if c.filler != "" {
+		for _, name := range []string{"aaa", "bbb", "ccc", "ddd"} {
+			files[name+".yaml"] = "---\n" + fmt.Sprintf(document, strings.Repeat(name, 18_000), "unused", c.filler)
+		}
+	}
+	return files
+}
+
+// newCommit edits a commit, and allows hosts to run the result.
+func (y *year) newCommit(c commit, edits string) commit {
+	c.filler = ""
+	for edit := range strings.SplitSeq(edits, ",") {
+		token := y.newToken()
+		switch edit {
+		case "value":
+			c.value = token
+		case "fail":
+			c.value = "fail-" + token
+		case "rename":
+			c.parameter = token
+		case "steps":
+			c.steps = token
+		case "large":
+			c.filler = token
+		case "hosts":
+			spared := y.serial % len(yearHosts)
+			c.hosts = strings.Join(slices.Concat(yearHosts[:spared], yearHosts[spared+1:]), ",")
+		}
+	}
+
+	y.world.Lock()
+	defer y.world.Unlock()
+	y.commits = append(y.commits, c)
+	return c
+}
+
+func (y *year) lastCommit() commit {
+	if len(y.commits) == 0 {
+		return commit{parameter: "first", value: "first", steps: "first", hosts: strings.Join(yearHosts, ",")}
+	}
+	return y.commits[len(y.commits)-1]
+}
+
+// applyCommit takes the edits, and what happens meanwhile: alone, rival, killed or election.
+func (y *year) applyCommit(args []string) error {
+	edits, event := args[0], args[1]
+	leader := y.leader()
+	if leader == "" {
+		return errSkipped
+	}
+	if y.nodes[leader].OwnFSM().Store().Features() < entry.ChangeLevel {
+		return errSkipped // apply would warn that it is not atomic
+	}
+
+	base := y.lastCommit()
+	return y.as(admin, func(ctx context.Context, c *client.Client) error {
+		plan, err := y.planCommit(ctx, c, y.newCommit(base, edits))
+		if err != nil {
+			return err
+		}
+
+		switch event {
+		case "rival":
+			return y.commitWithRival(ctx, c, plan, y.newCommit(base, "steps"))
+		case "killed", "election":
+			y.commitInterrupted(ctx, c, plan, leader, event)
+			return nil
+		}
+		return plan.Commit(ctx, c, printWarnings)
+	})
+}
+
+func printWarnings(warnings []fleet.Warning) { fmt.Println("  warnings:", warnings) }
+
+func (y *year) planCommit(ctx context.Context, c *client.Client, content commit) (*folders.Plan, error) {
+	dir := y.t.TempDir()
+	for name, text := range content.files() {
+		testcheck.NoError(y.t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	items, err := folders.Read(dir)
+	testcheck.NoError(y.t, err)
+
+	const everywhere, withContents = false, false
+	prune, err := folders.NewScope(everywhere, []string{"/shop"})
+	testcheck.NoError(y.t, err)
+	plan, err := folders.Compare(ctx, c, dir, items, prune, withContents)
+	if err != nil {
+		return nil, err
+	}
+	return plan, plan.DeferRemovals(ctx, c)
+}
+
+// commitWithRival commits two plans at once, which were made against the same state.
+func (y *year) commitWithRival(ctx context.Context, c *client.Client, plan *folders.Plan, rival commit) error {
+	rivalPlan, err := y.planCommit(ctx, c, rival)
+	if err != nil {
+		return err
+	}
+
+	rivalResult := make(chan error)
+	go func() { rivalResult <- rivalPlan.Commit(ctx, c, printWarnings) }()
+	err = plan.Commit(ctx, c, printWarnings)
+	rivalErr := <-rivalResult
+	if err == nil || rivalErr == nil {
+		return nil
+	}
+	return errors.Join(err, rivalErr)
+}
+
+// commitInterrupted kills the client or isolates the leader as soon as one more entry is applied.
+func (y *year) commitInterrupted(ctx context.Context, c *client.Client, plan *folders.Plan, leader, event string) {
+	ctx, kill := context.WithCancel(ctx)
+	interrupt := kill
+	if event == "election" {
+		y.disturbed = true
+		interrupt = func() { y.net.Isolate(y.hosts[leader]) }
+	}
+
+	fsm := y.nodes[leader].OwnFSM()
+	next := fsm.Applied() + 1
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		if fsm.WaitApplied(ctx, next) == nil {
+			interrupt()
+		}
+	})
+
+	err := plan.Commit(ctx, c, printWarnings) // either result is valid
+	fmt.Println("  the interrupted apply returned:", err)
+	kill()
+	watcher.Wait()
+}
+
+// runCommit checks that one commit has this script, for this host. The caller holds year.world.
+func (m *simulatedMachine) runCommit(ctx context.Context, script string) process.Exit {
+	fmt.Printf("  %s starts %s\n", m.name, script)
+	m.y.ranKinds[commitJob]++
+
+	contains := func(c commit) bool { return c.script() == script && strings.Contains(c.hosts, m.host) }
+	if !slices.ContainsFunc(m.y.commits, contains) {
+		m.y.violated("mixed", "%s ran %q, which is in none of the commits %+v", m.name, script, m.y.commits)
+	}
+
+	switch alive := m.work(ctx, runTime); {
+	case !alive:
+		return killed
+	case strings.Contains(script, "fail"):
+		return process.Exit{Code: 1}
+	}
+	return process.Exit{}
+}
+
+// checkShop requires that hosts can run the active commit, whatever later ones have pruned.
+func (i *inspection) checkShop(v *fleet.AssociationView) {
+	if i.healthy && v.Problem != "" && !associations.Busy(v) {
+		i.complain("lost", "hosts cannot return to the active commit: %s", v.Problem)
+	}
+}
