@@ -326,6 +326,10 @@ func (i *inspection) checkAssociations() error {
 		if v.ActiveVersion == 0 {
 			continue
 		}
+		if v.Name == shop {
+			i.checkShop(&v)
+			continue
+		}
 		active, err := associations.Active(i.ctx, i.c, &v)
 		if err != nil {
 			return err

@@ -73,6 +73,7 @@ type year struct {
 	world    sync.Mutex
 	machines map[string]*simulatedMachine
 	jobs     map[string]*job
+	commits  []commit // only the steps append to it
 	audited  time.Time
 	starts   map[string]int // manual starts of windows, by name and night
 	mirror   int            // the newest patch level

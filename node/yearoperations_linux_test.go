@@ -51,6 +51,7 @@ var operations = []action{
 	{name: "window", weight: 5, arguments: "w1|w2 " + anyPerson + " " + anyZone + " ok|fail|slow|reboot|patch", do: (*year).window},
 	{name: "start", weight: 2, arguments: "w1|w2", do: (*year).startWindow},
 	{name: "associate", weight: 5, arguments: "s1|s2 " + anyPerson + " " + anyZone + " ok|ok|fail|slow|reboot", do: (*year).associate},
+	{name: "apply", weight: 6, arguments: anyEdits + " alone|rival|rival|killed|killed|election", do: (*year).applyCommit},
 	{name: "once", weight: 1, do: (*year).once},
 	{name: "drift", weight: 2, arguments: anyHost + " s1|s2", do: (*year).drift},
 	{name: "pause", weight: 3, arguments: anyWork, do: func(y *year, args []string) error { return y.setPaused(args[0], "yes") }},

@@ -197,6 +197,7 @@ func (s *snapshot) view(level uint32) (*snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.step.DropAllUnreferenced() // what only omitted definitions refer to
 	if err := r.checkWhole(); err != nil {
 		return nil, err
 	}
@@ -219,6 +220,9 @@ func (s *snapshot) downgrade(table string, row any, level uint32) (any, error) {
 		}
 	}
 
+	if request, ok := row.(*state.DefineRequest); ok && level < entry.ChangeLevel {
+		return s.singleRequest(request), nil
+	}
 	if d, ok := row.(*fleet.Definition); ok && level < entry.GuardLevel { // omitting the row would orphan its requests
 		legacy := *d
 		legacy.Unpinned = 0

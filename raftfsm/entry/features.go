@@ -75,6 +75,7 @@ var levels = map[Kind]uint32{
 	KindDerive:      WindowLevel,
 	KindNotes:       AuditLevel,
 	KindDelivered:   AuditLevel,
+	KindChange:      ChangeLevel,
 }
 
 // Level returns the feature level that must be committed before an entry of this kind is
