@@ -4,6 +4,7 @@ package statemanager
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -72,12 +73,26 @@ func (s *situation) row() inventoryspec.Association {
 	}
 	row.Changes = clean(strings.Join(changes, "; "), maxReportedChanges)
 
-	// The last result counts only if plan has found no reason to doubt it.
-	if row.Reason == "" {
-		row.Status = string(own.Status)
-		row.Reason = own.Reason
-		row.Since = time.Unix(0, own.Since.Nanos())
+	// A result counts only if plan has found no reason to doubt it.
+	if row.Reason != "" {
+		return row
 	}
+
+	// Some schedules, such as once, do not undo a failed rollout. The host then stays as that run left
+	// it, and the earlier result of the assigned revision no longer describes it.
+	if last := s.record.last(); last.Revision != s.Revision {
+		row.Reason = fmt.Sprintf("the host last ran a change that is not active (version %d)", last.Version)
+		if last.Status == fleet.SyncFailed {
+			row.Status = string(fleet.SyncFailed)
+			row.Reason += ": " + last.Reason
+			row.Since = time.Unix(0, last.Since.Nanos())
+		}
+		return row
+	}
+
+	row.Status = string(own.Status)
+	row.Reason = own.Reason
+	row.Since = time.Unix(0, own.Since.Nanos())
 	return row
 }
 
