@@ -33,6 +33,7 @@ const (
 	NoCanary          ReasonCode = "NoCanary"
 	PatchesUnmatched  ReasonCode = "PatchesUnmatched"
 	PatchRunMissed    ReasonCode = "PatchRunMissed"
+	SnapshotChanged   ReasonCode = "SnapshotChanged"
 	NewlyApproved     ReasonCode = "NewlyApproved"
 	VoterFenced       ReasonCode = "VoterFenced"
 	LinesRemoved      ReasonCode = "LinesRemoved"
@@ -62,6 +63,7 @@ var reasonForms = map[ReasonCode]matcher{
 	NoCanary:          starting(ReasonNoCanary),
 	PatchesUnmatched:  inClause(isUnmatched),
 	PatchRunMissed:    starting(ReasonUnreached),
+	SnapshotChanged:   starting(ReasonOtherSnapshot),
 	NewlyApproved:     starting(ReasonNewlyApproved, ReasonStale+ReasonNewlyApproved),
 	VoterFenced:       starting(ReasonRecovered),
 	LinesRemoved:      starting(ReasonLinesRemoved),

@@ -54,6 +54,10 @@ const ReasonUnmatched = " matches nothing on any host"
 // patch run did not reach the host.
 const ReasonUnreached = "not reached by patch run "
 
+// ReasonOtherSnapshot is the prefix of the explanation for a patch scan that is stale because its
+// snapshot is no longer the current one.
+const ReasonOtherSnapshot = "scanned with snapshot "
+
 // Parts of other reasons.
 const (
 	ReasonFreeze        = "change freeze "

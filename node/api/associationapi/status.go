@@ -5,7 +5,8 @@ package associationapi
 // A version of an association becomes active when its rollout passes. Hosts then apply it on their
 // own, and report the result in their inventory. Such a report may be old, or about another
 // revision: another version, or the same one with other parameter values or documents. It counts
-// only if it is current and about the active revision. Otherwise the status is unknown.
+// only if it is current and about the active revision. A success also requires that revision's
+// inputs to be current (inputs.go). Otherwise the status is unknown.
 
 import (
 	"cmp"
@@ -88,6 +89,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 
 	selects, severity, obstacle := e.expectation(d)
 	exclusionReason := e.exclusionReasons(d)
+	stale := e.staleReason(d.Name)
 	for _, n := range e.nodes {
 		// A host that matches the targets but is outside the owner's roles is listed with that reason.
 		exclusion := ""
@@ -121,6 +123,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 
 		// If active is nil, obstacle is set and the first case applies.
 		active := e.active[d.Name]
+		succeeded := r.Status == fleet.SyncInSync || r.Status == fleet.SyncCorrected
 		switch {
 		case h.Reason != "":
 			// The status is unknown, whatever the host has reported.
@@ -132,6 +135,8 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 			h.Reason = "the host reports other parameter values or documents than the active ones"
 		case r.Status == fleet.SyncUnknown:
 			h.Reason = cmp.Or(r.Reason, "the host reports no result")
+		case succeeded && stale != "":
+			h.Reason = stale
 		default:
 			h.Status, h.Reason = r.Status, r.Reason
 		}

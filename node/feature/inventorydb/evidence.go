@@ -392,14 +392,20 @@ func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	// mentions a failed refresh only in its notes.
 	query := `SELECT node, OperationEndTime, coalesce("Unknown", Stale, CASE
 	WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
-	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount
+	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount,
+	Snapshot, SnapshotTime, SnapshotRequested
 FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE ` + a.when() + " AND " + a.requested()
+	snapshots := &currentSnapshots{store: a.q.Store, byName: map[string]snapshotID{}}
 	err := a.db.run(query, func(s *sqlite3.Stmt) error {
 		id := fleet.NodeID(s.ColumnText(0))
 		scan := partState{Captured: s.ColumnInt64(1) * int64(time.Second), Problem: s.ColumnText(2)}
 		compliant := s.ColumnInt64(4) == 0
 		if scan.Problem == "" && a.at == nil && compliant {
 			scan.Problem = whyScanSuperseded(a.q.Store, id, fleet.CommandID(s.ColumnText(3)), scan.Captured)
+		}
+		if scan.Problem == "" && a.at == nil {
+			used := snapshotID{name: s.ColumnText(5), created: s.ColumnInt64(6)}
+			scan.Problem = snapshots.whyStale(id, used, s.ColumnText(7))
 		}
 		scans[id] = scan
 		return nil

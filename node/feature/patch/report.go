@@ -98,6 +98,7 @@ func (s *Saved) summary() inventoryspec.PatchSummary {
 	if r.Snapshot != nil {
 		row.Snapshot = r.Snapshot.Name
 		row.SnapshotTime = r.Snapshot.Created
+		row.SnapshotRequested = r.Snapshot.Requested
 	}
 	countNonCompliant(r, &row)
 	return row

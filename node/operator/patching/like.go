@@ -76,7 +76,7 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 		return fleet.Errorf(fleet.Conflict, "reference host %s %s", h.Name, why).WithHint("fix and scan that host, or leave it out")
 	}
 
-	if h.Report != nil && fleet.NewlyApproved.In(h.Report.Stale) {
+	if h.Report != nil && (fleet.NewlyApproved.In(h.Report.Stale) || fleet.SnapshotChanged.In(h.Report.Stale)) {
 		h.Report.Stale = "" // a stale scan affects the missing patches, not the installed versions
 	}
 	if doubt := h.Doubt(); doubt != "" {

@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
+	"fleet/node/spec/verdict"
 )
 
 const baselineType = "Baseline"
@@ -122,6 +123,8 @@ func (p *Set) markUnknown(hosts []fleet.UnknownFacts) {
 			h.Silent, h.Reason = true, query.UnknownCause(u)
 		case fleet.PatchRunMissed.In(u.Problem):
 			h.Report.Stale = u.Problem
+		case fleet.SnapshotChanged.In(u.Problem):
+			h.Report.Stale = cmp.Or(h.Report.Stale, u.Problem)
 		}
 	}
 }
@@ -227,8 +230,6 @@ func (index *baselineIndex) annotate(h *Host, chosen string, stored bool) {
 		warn("the baseline %s is not for %s; %s was used", chosen, r.System(), r.Baseline)
 	case !stored:
 		// The report comes from the command that just ran.
-	case assigned == r.Baseline:
-		// The host's baseline has not changed.
 	case assigned == "" && definition.BuiltIn(used):
 		// The host still uses a predefined baseline.
 	case assigned != "" && assigned == index.equivalent[r.Baseline].successor:
@@ -236,9 +237,10 @@ func (index *baselineIndex) annotate(h *Host, chosen string, stored bool) {
 	case index.unassigned[r.Baseline] && assigned == "":
 		warn("scanned with %s instead of the default baseline", r.Baseline)
 	default:
-		changed := fmt.Sprintf("scanned with %s, but the baseline is now %s; run fleet patch scan",
-			r.Baseline, cmp.Or(assigned, "the default"))
-		r.Stale = cmp.Or(r.Stale, changed)
+		baseline := verdict.Input{Name: "the baseline", Used: r.Baseline, Current: cmp.Or(assigned, "the default")}
+		if change := verdict.Stale(baseline); change != "" {
+			r.Stale = cmp.Or(r.Stale, fmt.Sprintf("scanned with %s, but %s; run fleet patch scan", r.Baseline, change))
+		}
 	}
 }
 

@@ -45,6 +45,7 @@ type PatchSummary struct {
 	NeedsRestart                     string    `help:"running programs whose executable was replaced"`
 	Snapshot                         string    `help:"the package snapshot that replaced the repositories" trailing:"true"`
 	SnapshotTime                     time.Time `help:"when the snapshot's indexes were downloaded" trailing:"true"`
+	SnapshotRequested                string    `help:"the snapshot or label that the scan named; empty for the host's default" trailing:"true"`
 }
 
 // Patch is a row of the inventory type AWS:PatchCompliance.

@@ -78,7 +78,7 @@ func (row Row) Report() *Report {
 	}
 
 	if row["Snapshot"] != "" {
-		r.Snapshot = &SnapshotUsed{Name: row["Snapshot"], Created: row.time("SnapshotTime")}
+		r.Snapshot = &SnapshotUsed{Name: row["Snapshot"], Created: row.time("SnapshotTime"), Requested: row["SnapshotRequested"]}
 	}
 	for _, s := range []State{Installed, InstalledOther, PendingReboot, InstalledRejects, NotApplicable, Missing, Failed} {
 		r.Counts[s] = row.number(string(s) + "Count")

@@ -10,6 +10,8 @@ type SnapshotUsed struct {
 	Name    string    `json:"Name"`
 	Created time.Time `json:"Created"`
 	Expires time.Time `json:"Expires,omitzero"`
+
+	Requested string `json:"Requested,omitempty"` // the snapshot or label that the step named; empty for the host's default
 }
 
 // Describe returns the snapshot's name and age.

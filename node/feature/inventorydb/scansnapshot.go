@@ -1,0 +1,92 @@
+package inventorydb
+
+// A patch scan against a snapshot shows only that the host has the fixes in that snapshot. This
+// file finds the scans whose snapshot is no longer the one that their host is measured against.
+
+import (
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/snapshot"
+	"fleet/node/spec/verdict"
+	"fleet/raftfsm/state"
+)
+
+// snapshotID identifies a snapshot, whose name can be reused after a removal. The zero value is none.
+type snapshotID struct {
+	name    string
+	created int64 // Unix seconds
+}
+
+func (id snapshotID) String() string {
+	if id.name == "" {
+		return ""
+	}
+	return id.name + " of " + time.Unix(id.created, 0).UTC().Format(time.RFC3339)
+}
+
+// currentSnapshots resolves the names of snapshots and labels, each once for all hosts of a query.
+type currentSnapshots struct {
+	store  *state.Store
+	byName map[string]snapshotID
+}
+
+// whyStale returns why a host's scan no longer counts, or "". requested is the snapshot or label
+// that the scan named. It is empty for the host's default, and on hosts before release 0.5.0.
+func (c *currentSnapshots) whyStale(host fleet.NodeID, used snapshotID, requested string) string {
+	n := c.store.Node(host)
+	if n == nil || used.name == "" {
+		return ""
+	}
+
+	var inputs []verdict.Input
+	if requested != "" {
+		inputs = append(inputs, verdict.Input{Name: requested, Used: used.String(), Current: c.resolve(requested).String()})
+	}
+
+	// A scan can override the host's default, for example to try next month's snapshot. It must not
+	// hide the fixes of a newer default.
+	if name := snapshot.DefaultOf(n.Labels); name != "" && name != requested {
+		current := c.resolve(name)
+		if requested == "" || current.created > used.created {
+			inputs = append(inputs, verdict.Input{Name: "the host's snapshot", Used: used.String(), Current: current.String()})
+		}
+	}
+
+	changes := verdict.Stale(inputs...)
+	if changes == "" {
+		return ""
+	}
+	return fleet.ReasonOtherSnapshot + HostText(used.name+", but "+changes) + "; run fleet patch scan"
+}
+
+func (c *currentSnapshots) resolve(name string) snapshotID {
+	id, known := c.byName[name]
+	if !known {
+		id = findSnapshot(c.store, name)
+		c.byName[name] = id
+	}
+	return id
+}
+
+// findSnapshot returns the snapshot that a name or label selects. One that this voter cannot read
+// counts as missing, which makes its scans unknown.
+func findSnapshot(store *state.Store, name string) snapshotID {
+	if v := store.Newest(fleet.SnapshotLabelType, name); v != nil {
+		label, err := snapshot.ParseLabel(store.DefinedContent(v.Content))
+		if err != nil {
+			return snapshotID{}
+		}
+		name = label.Snapshot
+	}
+
+	v := store.Newest(fleet.SnapshotType, name)
+	if v == nil {
+		return snapshotID{}
+	}
+	s, err := snapshot.Parse(store.DefinedContent(v.Content))
+	if err != nil {
+		return snapshotID{}
+	}
+	return snapshotID{name: name, created: s.Time().Unix()}
+}

@@ -1,0 +1,62 @@
+package inventorydb
+
+import (
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/snapshot"
+	"fleet/raftfsm/state"
+)
+
+// putOnlyVersion replaces a definition with one that has this content.
+func (h *quorumHost) putOnlyVersion(typ, name string, content []byte) {
+	h.commit(func(tx *state.Txn) {
+		tx.PutDefinedContent(content)
+		tx.PutDefineRequest(&state.DefineRequest{Index: 1})
+		versions := []fleet.DefinitionVersion{{N: 1, Index: 1, Content: fleet.Sum(content)}}
+		tx.PutDefinition(&fleet.Definition{Type: typ, Name: name, Versions: versions})
+	})
+}
+
+func TestScanCountsWhileItsSnapshotIsCurrent(t *testing.T) {
+	h := newQuorumHost(t)
+	created := map[string]time.Time{"dec": h.now.AddDate(0, -1, 0), "jan": h.now}
+	for name, at := range created {
+		s := &snapshot.Snapshot{Created: at.Format(time.RFC3339), MaxAgeDays: 90}
+		s.Manifest = fleet.Sum([]byte(name)).String()
+		h.putOnlyVersion(fleet.SnapshotType, name, snapshot.Encode(s))
+	}
+	moveLabel := func(to string) {
+		h.putOnlyVersion(fleet.SnapshotLabelType, "production", snapshot.Encode(&snapshot.Label{Snapshot: to}))
+	}
+
+	f, _ := h.start(t)
+	labeled := map[string]string{snapshot.HostLabel: "production"}
+	for host, scan := range map[string]struct {
+		labels          map[string]string
+		used, requested string
+	}{
+		"ahead":   {labeled, "jan", "jan"},
+		"behind":  {labeled, "dec", "dec"},
+		"default": {labeled, "dec", ""},
+		"fixed":   {nil, "dec", "dec"},
+		"window":  {nil, "dec", "production"},
+	} {
+		h.enrol(t, host, scan.labels)
+		h.send(t, f, host, parts{summaryType: one(inventoryspec.PatchSummary{
+			Product:           "Debian12",
+			OperationEndTime:  h.now,
+			Snapshot:          scan.used,
+			SnapshotTime:      created[scan.used],
+			SnapshotRequested: scan.requested,
+		})})
+	}
+
+	const query = "SELECT count(Product) FROM patch_summary"
+	moveLabel("dec")
+	h.want(t, f, query, "", "5")
+	moveLabel("jan")
+	h.want(t, f, query, "", "5 ?behind ?default ?window")
+}
