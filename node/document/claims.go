@@ -2,7 +2,9 @@ package document
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -18,6 +20,8 @@ type Claim struct {
 	part      string // identifies a line or block, if the step manages only that
 	metadata  bool   // only the file's existence, owner and mode
 	below     bool   // also everything below the path
+	goal      string // if set, steps with the same goal agree
+	pin       string // NAME=VERSION, if the step keeps a package at that version
 }
 
 // Conflicts reports whether two steps manage the same thing, and so can undo each other.
@@ -28,6 +32,10 @@ func (c Claim) Conflicts(other Claim) bool {
 	}
 	if c.covers(other) || other.covers(c) {
 		return true
+	}
+
+	if c.goal != "" && c.goal == other.goal {
+		return false
 	}
 
 	separateParts := c.isPartial() && other.isPartial() && c.part != other.part
@@ -57,6 +65,8 @@ func (s *Step) claims(on []string) []Claim {
 	switch {
 	case s.Action == ActionPackage:
 		return packageClaims(s.inputNames(input), on)
+	case s.Action == ActionConfigurePackage:
+		return []Claim{s.softwareClaim(on)}
 	case id == "" || !actions.All[s.Action].Resource:
 		return nil
 	case input == "path":
@@ -69,13 +79,48 @@ func (s *Step) claims(on []string) []Claim {
 	return []Claim{{Resource: kind + " " + id, platforms: on}}
 }
 
+// softwareClaim returns the claim of a step that installs or uninstalls a software package.
+func (s *Step) softwareClaim(on []string) Claim {
+	claim := Claim{Resource: "software package " + NameOf(s.inputLine("name")), platforms: on, goal: "absent"}
+	if s.inputLine("action") == "Uninstall" {
+		return claim
+	}
+
+	// The arguments are a map, or its JSON. Hosts reject anything else, which counts as none here.
+	arguments, isMap := s.Inputs["additionalArguments"].(map[string]any)
+	if !isMap {
+		_ = json.Unmarshal([]byte(s.inputLine("additionalArguments")), &arguments) //nolint:errcheck // see above
+	}
+
+	claim.goal = "version " + cmp.Or(s.inputLine("version"), "latest")
+	for _, name := range slices.Sorted(maps.Keys(arguments)) {
+		claim.goal += fmt.Sprintf(" %s=%q", name, asText(arguments[name]))
+	}
+	return claim
+}
+
 // packageClaims returns a claim for each package, given as NAME or NAME=VERSION.
 func packageClaims(packages, on []string) (all []Claim) {
 	for _, word := range packages {
-		name, _, _ := strings.Cut(word, "=")
-		all = append(all, Claim{Resource: "package " + name, platforms: on})
+		name, _, hasVersion := strings.Cut(word, "=")
+		claim := Claim{Resource: "package " + name, platforms: on}
+		if hasVersion {
+			claim.pin = word
+		}
+		all = append(all, claim)
 	}
 	return all
+}
+
+// PinnedPackages returns the packages that a command keeps at one version on Linux, as NAME=VERSION.
+// A step that only checks has no claims, and so pins nothing.
+func PinnedPackages(d *Document, parameters map[string][]string) (pinned []string) {
+	for _, c := range Inspect(d, parameters).Claims {
+		if c.pin != "" && slices.Contains(c.platforms, PlatformLinux) {
+			pinned = append(pinned, c.pin)
+		}
+	}
+	return pinned
 }
 
 // pathClaims returns a claim for each file that a tree copies, followed by one for target itself.

@@ -38,6 +38,8 @@ type Order struct {
 
 	Fixes *rpc.FixesResponse `json:"Fixes,omitempty"` // for the CVEs in Only, on a host with apt
 
+	Pins []patchspec.Pin `json:"Pins,omitempty"` // from the host's associations
+
 	Self     fleet.NodeID `json:"Self"`
 	Dir      string       `json:"Dir"`      // directory of state.json
 	Restarts bool         `json:"Restarts"` // the agent may reboot this host

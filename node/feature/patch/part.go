@@ -39,6 +39,9 @@ type Part struct {
 	// Listen serves a snapshot to a worker. A simulation, which cannot use sockets, replaces it.
 	Listen func(socket string, serve pkgshare.Serve) (stop func() error, err error)
 
+	// Pins returns the packages that the host's associations keep at one version. It may be nil.
+	Pins func() []patchspec.Pin
+
 	host      Host
 	restarts  bool
 	root      string // see pkgtool.Tools.Root

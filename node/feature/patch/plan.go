@@ -325,6 +325,9 @@ func (w *worker) permit(s *patchspec.Step, asked bool) error {
 	if patchspec.IsHeld(w.found.Packages, t) {
 		return fmt.Errorf("it would %s, which is %s", s, patchspec.HeldReason)
 	}
+	if err := w.checkPins(s); err != nil {
+		return err
+	}
 
 	switch {
 	case s.Action == patchspec.Downgrade && slices.ContainsFunc(w.earlierVersions(), t.SameVersion):

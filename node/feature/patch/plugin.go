@@ -62,6 +62,9 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		}
 		defer stop() //nolint:errcheck // the directory is removed with the socket
 	}
+	if o.Snapshot != nil {
+		o.Snapshot.Requested = snapshotName
+	}
 
 	// The worker has no connection to the voters, so their answers go into the order.
 	o.Fixes, err = p.askFixes(ctx, t, o.Only)
@@ -120,6 +123,9 @@ func (p plugin) orderOf(t *runcmd.Task) (Order, error) {
 	o.Restarts = p.restarts
 	o.NoReboot = t.NoReboot
 	o.Root = p.root
+	if p.Pins != nil {
+		o.Pins = p.Pins()
+	}
 
 	// The runner cannot detect patch steps in downloaded documents, so check for a conflict here.
 	if other := p.installing(); other != "" && other != t.Command {

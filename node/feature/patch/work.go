@@ -67,9 +67,10 @@ type worker struct {
 	name     string // the baseline's name
 	baseline *definition.Baseline
 	r        *patchspec.Report
-	found    *patchscan.Found  // result of the last scan
-	due      time.Time         // see Saved.Due
-	failures map[string]string // why a package could not be installed
+	found    *patchscan.Found    // result of the last scan
+	pinned   *pkgmanager.Ensurer // matches packages with Order.Pins; nil if there are none
+	due      time.Time           // see Saved.Due
+	failures map[string]string   // why a package could not be installed
 
 	like   *patchspec.Reference // nil without Order.Like
 	unlike error                // why Order.Like does not apply to this host
@@ -433,6 +434,9 @@ func (w *worker) scan(ctx context.Context) error {
 	// Add what the package manager does not know, from the saved state and the order.
 	w.saved.markUnfinished(f.Packages)
 	w.markHolds(f)
+	if err := w.markPins(f); err != nil {
+		return err
+	}
 	w.saved.Seen.Learn(w.o.FirstSeen)
 	w.saved.Fixes = f.Recall(w.saved.Fixes, w.o.Snapshot != nil)
 	if err := w.addCVEFixes(f); err != nil {
