@@ -54,7 +54,7 @@ func (v *Voter) quorumParts() []part.Named {
 		{Name: "host inventories", Part: v.puller},
 		{Name: "patch gate", Part: v.patchGate},
 		{Name: "stores", Part: v.stores},
-		{Name: "package catalog", Part: softwarepkg.Catalog{Read: v.Read}},
+		{Name: "package catalog", Part: softwarepkg.Catalog{Read: v.Read, Associations: v.assigner.Catalog}},
 		{Name: "advisories", Part: v.advisories},
 		{Name: "snapshots", Part: &snapshots.Part{Voter: v, Every: 2 * v.cfg.View.HeartbeatInterval()}},
 		{Name: "notifier", Part: v.notifier},

@@ -78,12 +78,19 @@ func lostCanaries(v state.View, last *state.Execution) bool {
 // changedUse returns a reference that now resolves to a different version, or nil.
 func changedUse(v state.View, uses []fleet.ExecutionUse) *fleet.ExecutionUse {
 	for i, u := range uses {
-		current, err := v.FindVersion(u.Type, u.Name, u.Selector)
-		if err != nil || current.N != u.Version || current.Stamp != u.Stamp {
+		if useChanged(v, u) {
 			return &uses[i]
 		}
 	}
 	return nil
+}
+
+func useChanged(v state.View, use fleet.ExecutionUse) bool {
+	if use.Type == fleet.PackageType {
+		return hasNewDefault(v, use)
+	}
+	current, err := v.FindVersion(use.Type, use.Name, use.Selector)
+	return err != nil || !use.Is(current)
 }
 
 // findVersion resolves a reference to a definition version. If r.pins is set, it finds only
@@ -171,6 +178,7 @@ func (r *run) beginRollout() error {
 	if err != nil {
 		return err
 	}
+	r.usePackages(b)
 
 	// Changing a recorded use starts a rollout. Editing a baseline must not start a patch
 	// installation, so that records no uses, and reads the current baseline each time.

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/distributor"
 	"fleet/node/spec/warning"
@@ -29,17 +30,17 @@ func (s *Survey) checkPackages(w *Work) {
 				continue
 			}
 
-			content, err := distributor.Find(d, s.store.DefinedContent, p.Name, p.Version)
+			version, err := s.store.FindPackage(p.Name, p.Version)
 			if err != nil {
 				warnOnce(warning.PackageMissing.With(w.Noun, w.Name, err))
 				continue
 			}
 
-			// An active association that names no version installs whichever is the default at the
-			// time of each run. A new default therefore changes hosts, although the association is the same.
+			// An active association that names no version follows the default one. A new default
+			// therefore changes hosts, although the association is the same.
 			followsDefault := p.Version == "" && w.Type.Name == fleet.AssociationType
 			if followsDefault && s.store.Rollouts(w.Name).Active != nil {
-				if stored, err := distributor.Parse(content); err == nil {
+				if stored, err := distributor.Parse(s.store.DefinedContent(version.Content)); err == nil {
 					w.defaults[p.Name] = stored.Spec.Version
 				}
 			}
@@ -47,10 +48,18 @@ func (s *Survey) checkPackages(w *Work) {
 	}
 }
 
-// comparePackages reports the new default versions that hosts will install without a rollout.
+// comparePackages reports the new default versions that hosts will install.
 func (c *comparison) comparePackages() {
 	for _, name := range slices.Sorted(maps.Keys(c.old.defaults)) {
-		if now := c.changed.defaults[name]; now != "" && now != c.old.defaults[name] {
+		now := c.changed.defaults[name]
+		if now == "" || now == c.old.defaults[name] {
+			continue
+		}
+
+		active := c.after.store.Rollouts(c.old.Name).Active
+		if engine.RolledOutDefault(c.after.store.View, active, name) != nil {
+			c.report(fleet.EffectWarns, "", "makes %s roll out %s %s", name, now)
+		} else {
 			c.report(fleet.EffectWarns, "", "makes %s install %s %s at each host's next run, without a canary", name, now)
 		}
 	}

@@ -39,7 +39,7 @@ func Sets(store *state.Store) (all []rpc.StoredSet) {
 
 // packageSets returns a set named NAME:VERSION for each version that hosts can install.
 func packageSets(store *state.Store, d *fleet.Definition) (all []rpc.StoredSet) {
-	for _, v := range distributor.KeptVersions(d) {
+	for _, v := range distributor.KeptVersions(d, store.PackageVersionsInUse(d)) {
 		version := &fleet.Definition{Type: d.Type, Name: fmt.Sprint(d.Name, ":", v.N), Versions: []fleet.DefinitionVersion{v}}
 		all = append(all, setOf(store, version))
 	}

@@ -115,9 +115,12 @@ func describe(ctx context.Context, api *client.Client, views []fleet.DefinitionV
 		for _, size := range p.Sizes {
 			v.Size += size
 		}
-		if !distributor.Kept(d.Version, d.Newest, v.Default) {
+
+		// The voters also report on the old versions that they keep for associations.
+		unconfirmed, onVoters := lost[fmt.Sprint(d.Name, ":", d.Version)]
+		if !onVoters && !distributor.Kept(d.Version, d.Newest, v.Default) {
 			v.Status = Expired
-		} else if lost[fmt.Sprint(d.Name, ":", d.Version)] {
+		} else if unconfirmed {
 			v.Status = Unconfirmed
 		}
 		all = append(all, v)

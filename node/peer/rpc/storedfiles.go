@@ -46,6 +46,8 @@ type SnapshotResponse struct {
 type PackageRequest struct {
 	Name    string `msgpack:"n"`
 	Version string `msgpack:"v,omitempty"` // as in its manifest; empty for the default
+
+	Scheduled bool `msgpack:"s,omitempty"` // the host started the run itself, for an association
 }
 
 // PackageResponse has either Problem or Content.

@@ -14,7 +14,7 @@ import (
 // Limits.
 const (
 	MaxPackages = 50       // in a fleet
-	MaxVersions = 25       // whose archives the fleet keeps, besides the default version
+	MaxVersions = 25       // whose archives the fleet keeps, besides the default version and those in use
 	MaxFiles    = 20       // archives in one version
 	MaxManifest = 40 << 10 // bytes; with the archives' sizes, it fits a definition
 	MaxArchive  = 4<<30 - 1
@@ -57,36 +57,38 @@ func Parse(content []byte) (_ *Package, err error) {
 	return p, p.CheckOnVoters()
 }
 
-// Kept reports whether the fleet keeps the archives of a version of a definition. The log cannot
-// remove a single version, so the oldest expire instead.
+// Kept reports whether the fleet keeps the archives of a version even if no association uses it. The
+// log cannot remove a single version, so the oldest expire instead.
 func Kept(version, newest uint32, isDefault bool) bool {
 	return isDefault || newest-version < MaxVersions
 }
 
-// KeptVersions returns the versions that hosts can install, oldest first.
-func KeptVersions(d *fleet.Definition) (kept []fleet.DefinitionVersion) {
+// KeptVersions returns the versions that hosts can install, oldest first. inUse has the numbers of
+// those that associations install.
+func KeptVersions(d *fleet.Definition, inUse []uint32) (kept []fleet.DefinitionVersion) {
 	for _, v := range d.Versions {
-		if !v.Removed && Kept(v.N, d.Newest().N, v.N == d.Labelled(fleet.DefaultLabel)) {
+		isDefault := v.N == d.Labelled(fleet.DefaultLabel)
+		needed := Kept(v.N, d.Newest().N, isDefault) || slices.Contains(inUse, v.N)
+		if needed && !v.Removed {
 			kept = append(kept, v)
 		}
 	}
 	return kept
 }
 
-// Find returns the stored form of a version, or of the default one if version is empty. d is nil
-// if the package was never stored. Hosts compare the errors of different voters.
-func Find(d *fleet.Definition, contentOf func(fleet.Digest) []byte, name, version string) ([]byte, error) {
+// Find returns one of KeptVersions, or the default one if version is empty. d is nil if the package
+// was never stored. Hosts compare the errors of different voters.
+func Find(d *fleet.Definition, inUse []uint32, contentOf func(fleet.Digest) []byte, name, version string) (*fleet.DefinitionVersion, error) {
 	if d == nil || d.Newest().Removed {
 		return nil, fmt.Errorf("there is no package %.128q, and fleet does not include AWS's packages: store it with fleet package put", name)
 	}
 	if version == "" {
-		return contentOf(d.Select("").Content), nil
+		return d.Select(""), nil
 	}
 
-	for _, v := range slices.Backward(KeptVersions(d)) {
-		content := contentOf(v.Content)
-		if p, err := Parse(content); err == nil && p.Spec.Version == version {
-			return content, nil
+	for _, v := range slices.Backward(KeptVersions(d, inUse)) {
+		if p, err := Parse(contentOf(v.Content)); err == nil && p.Spec.Version == version {
+			return &v, nil
 		}
 	}
 	return nil, fmt.Errorf("%s has no version %.128q: list its versions with fleet package show %[1]s", name, version)

@@ -98,7 +98,7 @@ func TestKeptVersions(t *testing.T) {
 	for n := range uint32(30) {
 		d.Versions = append(d.Versions, fleet.DefinitionVersion{N: n + 1})
 	}
-	if kept := KeptVersions(d); len(kept) != MaxVersions+1 || kept[0].N != 2 || kept[1].N != 6 {
+	if kept := KeptVersions(d, nil); len(kept) != MaxVersions+1 || kept[0].N != 2 || kept[1].N != 6 {
 		t.Errorf("got %+v", kept)
 	}
 }
