@@ -24,31 +24,40 @@ import (
 	"fleet/node/system/disk"
 )
 
-// fetch returns the version to install. Unless that is installed already, it unpacks its archive.
-func (s *step) fetch(ctx context.Context) (*version, error) {
-	resp, err := filestore.AskVoters(ctx, s.host, rpc.MethodPackage, &rpc.PackageRequest{Name: s.name, Version: s.version})
+// source is the archive of a version. Its name is empty if the voters did not answer.
+type source struct {
+	name string
+	file fileset.File
+}
+
+// choose returns the version to install, and its archive. It changes nothing.
+func (s *step) choose(ctx context.Context) (*version, source, error) {
+	req := &rpc.PackageRequest{Name: s.name, Version: s.version, Scheduled: s.task.Local()}
+	resp, err := filestore.AskVoters(ctx, s.host, rpc.MethodPackage, req)
 	if err != nil {
-		if v := s.installed(); ctx.Err() == nil && v != nil && v.Version == s.version {
-			return v, nil // an association with a fixed version needs no quorum
+		if ctx.Err() == nil && s.Good != nil && s.Good.Version == s.version {
+			return s.Good, source{}, nil // an association with a fixed version needs no quorum
 		}
-		return nil, fmt.Errorf("cannot ask the voters for the package %s: %w", s.name, err)
+		return nil, source{}, fmt.Errorf("cannot ask the voters for the package %s: %w", s.name, err)
 	}
 	if resp.Problem != "" {
-		return nil, errors.New(resp.Problem)
+		return nil, source{}, errors.New(resp.Problem)
 	}
 	p, err := distributor.Parse(resp.Content)
 	if err != nil {
-		return nil, err
+		return nil, source{}, err
 	}
 
 	instance, err := inventory.ThisInstance(ctx)
 	if err != nil {
-		return nil, err
+		return nil, source{}, err
 	}
 	host := platformOf(instance, runtime.GOOS, runtime.GOARCH)
 	name := p.Spec.Select(host)
 	if name == "" {
-		return nil, fmt.Errorf("%s %s has no archive for this host, which is %s: add that platform to its manifest, and store a new version", s.name, p.Spec.Version, host)
+		return nil, source{}, fmt.Errorf(
+			"%s %s has no archive for this host, which is %s: add that platform to its manifest, and store a new version",
+			s.name, p.Spec.Version, host)
 	}
 
 	v := &version{
@@ -57,26 +66,31 @@ func (s *step) fetch(ctx context.Context) (*version, error) {
 		Architecture: host.Architecture,
 		SHA256:       p.Spec.Files[name].Checksums.SHA256,
 	}
-	if err := s.checkUnattended(v, p.Spec); err != nil {
-		return nil, err
+	if err := s.checkStoredAgain(v, p.Spec); err != nil {
+		return nil, source{}, err
 	}
-	if v.is(s.installed()) {
-		return v, nil
-	}
+	return v, source{name: name, file: fileset.File{SHA256: v.SHA256, Size: p.Sizes[name]}}, nil
+}
+
+// fetch downloads and unpacks the archive of a version, unless the host still has it.
+func (s *step) fetch(ctx context.Context, v *version, from source) error {
 	sameArchive := s.Good != nil && s.Good.SHA256 == v.SHA256
-	if sameArchive && s.has(script{Name: install, Of: v}) { // it is still unpacked
-		return v, nil
+	if sameArchive && s.has(script{Name: install, Of: v}) {
+		return nil
+	}
+	if from.name == "" {
+		return fmt.Errorf("cannot download %s %s again, because the voters do not answer", s.name, v.Version)
 	}
 
 	pruneErr := s.prune()
 	mkdirErr := os.MkdirAll(s.record.dir, 0o700)
 	if err := cmp.Or(pruneErr, mkdirErr); err != nil {
-		return nil, err
+		return err
 	}
-	if err := s.download(ctx, v, fileset.File{SHA256: v.SHA256, Size: p.Sizes[name]}); err != nil {
-		return nil, errors.Join(fmt.Errorf("cannot install %s of %s %s: %w", name, s.name, v.Version, err), s.prune())
+	if err := s.download(ctx, v, from.file); err != nil {
+		return errors.Join(fmt.Errorf("cannot install %s of %s %s: %w", from.name, s.name, v.Version, err), s.prune())
 	}
-	return v, nil
+	return nil
 }
 
 // download fetches the archive of a version from the voters, and unpacks it to the version's folder.
@@ -101,8 +115,8 @@ func (s *step) download(ctx context.Context, v *version, file fileset.File) erro
 	return cmp.Or(clearErr, renameErr, removeErr)
 }
 
-// checkUnattended keeps a scheduled run from replacing working software with a failed or untested archive.
-func (s *step) checkUnattended(v *version, m *distributor.Manifest) error {
+// checkRejected keeps a scheduled run from interrupting working software with a change that has failed before.
+func (s *step) checkRejected(v *version) error {
 	old := s.installed()
 	if old == nil || !s.task.Local() {
 		return nil
@@ -110,6 +124,15 @@ func (s *step) checkUnattended(v *version, m *distributor.Manifest) error {
 
 	if r := s.Rejected; r != nil && r.Attempt == s.attempt(v) {
 		return fmt.Errorf("%s; %s stays installed, and scheduled runs do not try again: store another version, or use fleet state run", r.Failure, old.Version)
+	}
+	return nil
+}
+
+// checkStoredAgain keeps a scheduled run from replacing working software with an untested archive.
+func (s *step) checkStoredAgain(v *version, m *distributor.Manifest) error {
+	old := s.installed()
+	if old == nil || !s.task.Local() {
+		return nil
 	}
 
 	isInstalled := func(name string) bool { return m.Files[name].Checksums.SHA256 == old.SHA256 }

@@ -194,13 +194,6 @@ func TestTheEarlierVersionKeepsItsArguments(t *testing.T) {
 	for range 2 {
 		h.expect(inputs{"version": "2", "additionalArguments": inputs{"SSM_PORT": "81"}}, "rolled back", "uninstall-1 80 install-2 uninstall-2 81 install-1 80 validate-1 80", "1 installed")
 	}
-	for port, drifts := range map[string]bool{"80": false, "81": true} {
-		h.output.Reset()
-		h.expect(inputs{"version": "1", "additionalArguments": inputs{"SSM_PORT": port}}, "", "", "1 installed")
-		if strings.Contains(h.output.String(), "\n"+fleet.WouldChangePrefix) != drifts {
-			t.Errorf("port %s: got %q", port, h.output.String())
-		}
-	}
 	h.expect(inputs{"action": "Uninstall"}, "", "uninstall-1 80", "")
 }
 

@@ -50,7 +50,7 @@ func parseOrder(inputs map[string]any) (o order, err error) {
 				return o, fmt.Errorf("%s must be a string", name)
 			}
 			texts[name] = strings.TrimSpace(text)
-		case "additionalArguments", "timeoutSeconds", "id":
+		case "additionalArguments", "check", "timeoutSeconds", "id":
 			// These are valid, and need not be strings.
 		default:
 			return o, fmt.Errorf("%s has no input %.64q", document.ActionConfigurePackage, name)
@@ -83,6 +83,22 @@ func parseOrder(inputs map[string]any) (o order, err error) {
 		return o, nameErr // takes precedence over invalid arguments
 	}
 	return o, err
+}
+
+// parseCheck reads the optional input check, which has the same values as in a resource step.
+func parseCheck(input any) (bool, error) {
+	if input == nil {
+		return false, nil
+	}
+
+	text := fmt.Sprint(document.Spelled(input))
+	switch strings.ToLower(strings.TrimSpace(text)) {
+	case "true", "yes":
+		return true, nil
+	case "false", "no", "":
+		return false, nil
+	}
+	return false, fmt.Errorf("check must be true or false, not %.64q", text)
 }
 
 // argumentMap returns the input additionalArguments, which is optional, and can be a map or a

@@ -74,11 +74,30 @@ func (r *record) installation(v *version, inPlace bool) []script {
 	return scripts
 }
 
+// reconfiguration returns the scripts that give the installed version other arguments. They are
+// those that would replace it with another version. A first version often has no update script, so
+// an in-place update falls back on the install script.
+func (r *record) reconfiguration(inPlace bool) []script {
+	scripts := []script{{Name: install, Of: r.Good}, {Name: validate, Of: r.Good, MayLack: true}}
+	if !inPlace {
+		removal := script{Name: uninstall, Of: r.Good, MayLack: true, MayFail: r.Partial != nil}
+		return append([]script{removal}, scripts...)
+	}
+
+	if r.has(script{Name: update, Of: r.Good}) {
+		scripts[0].Name = update
+	}
+	return scripts
+}
+
 // rollback returns the scripts that restore the last good version after a failure, if there is one.
-func (r *record) rollback() []script {
-	if r.Good == nil || r.Good.is(r.Change.Result) {
+func (s *step) rollback() []script {
+	const inPlace = false
+	switch {
+	case s.changesArguments(s.Change.Result):
+		return s.reconfiguration(inPlace)
+	case s.Good == nil || s.Good.is(s.Change.Result):
 		return nil
 	}
-	const inPlace = false
-	return r.installation(r.Good, inPlace)
+	return s.installation(s.Good, inPlace)
 }

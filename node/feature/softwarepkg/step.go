@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"slices"
 	"strings"
 	"time"
 
@@ -30,8 +29,9 @@ type plugin struct{ *Part }
 // step is one run of the plugin.
 type step struct {
 	*Part
-	*record  // the package's stored state: the capitalized fields, such as Good, Partial and Change
-	order    // the step's inputs: name, version, uninstall, inPlace and env
+	*record       // the package's stored state: the capitalized fields, such as Good, Partial and Change
+	order         // the step's inputs: name, version, uninstall, inPlace and env
+	check    bool // the input check: only report what would change
 	task     *runcmd.Task
 	deadline time.Time
 }
@@ -76,9 +76,13 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	return o
 }
 
-// prepare sets s.Change to what must be done, or to nil. It runs no script.
+// prepare sets s.Change to what must be done, or to nil. It runs no script other than validate.
 func (s *step) prepare(ctx context.Context) (err error) {
 	if s.order, err = parseOrder(s.task.Step.Inputs); err != nil {
+		return err
+	}
+	s.check, err = parseCheck(s.task.Step.Inputs["check"])
+	if err != nil {
 		return err
 	}
 	if s.record, err = load(s.Part.dir(s.name)); err != nil {
@@ -89,7 +93,8 @@ func (s *step) prepare(ctx context.Context) (err error) {
 		Step: fleet.Sum(fmt.Append(nil, s.task.Command, s.task.Attempt, s.task.Number, s.order)).String(),
 		ID:   rand.Text(),
 	}
-	if s.Change != nil && s.Change.Step == c.Step { // this step continues after a reboot or an agent restart
+	resumes := s.Change != nil && s.Change.Step == c.Step // after a reboot or an agent restart
+	if resumes && !s.check {
 		return nil
 	}
 	s.record.Name = s.order.name
@@ -111,6 +116,10 @@ func (s *step) prepareUninstall(c *change) error {
 		s.say("%s %s is not installed; %s remains", s.name, s.version, v.Version)
 		return nil
 	}
+	if s.check {
+		s.say("%suninstall %s %s", fleet.WouldChangePrefix, s.name, v.Version)
+		return nil
+	}
 
 	c.Scripts = []script{{Name: uninstall, Of: v}}
 	if err := s.checkScripts(c.Scripts); err != nil {
@@ -122,25 +131,60 @@ func (s *step) prepareUninstall(c *change) error {
 }
 
 func (s *step) prepareInstall(ctx context.Context, c *change) error {
-	v, err := s.fetch(ctx)
+	v, from, err := s.choose(ctx)
 	if err != nil {
 		return err
 	}
-	if v.is(s.installed()) {
+	needed, err := s.neededChange(ctx, v)
+	if err != nil {
+		return err
+	}
+	if needed == "" {
 		s.say("%s %s is already installed", s.name, v.Version)
-		if len(s.env) > 0 && !slices.Equal(s.env, s.Arguments) {
-			s.say("%s%s was installed with other additionalArguments; to apply these, uninstall it first", fleet.WouldChangePrefix, s.name)
-		}
 		return nil
+	}
+	if s.check {
+		s.say("%s%s", fleet.WouldChangePrefix, needed)
+		return nil
+	}
+
+	if err := s.checkRejected(v); err != nil {
+		return err
+	}
+	if err := s.fetch(ctx, v, from); err != nil {
+		return err
 	}
 
 	c.Result = v
 	c.Scripts = s.installation(v, s.inPlace)
+	if v.is(s.installed()) {
+		s.say("need to %s", needed)
+		if s.changesArguments(v) {
+			c.Scripts = s.reconfiguration(s.inPlace)
+		}
+	}
 	if err := s.checkScripts(c.Scripts); err != nil {
 		return errors.Join(err, s.prune())
 	}
 	s.Change = c
 	return nil
+}
+
+// neededChange describes what it takes to have v installed. It returns "" if nothing is needed.
+func (s *step) neededChange(ctx context.Context, v *version) (string, error) {
+	old := s.installed()
+	if old == nil {
+		return fmt.Sprintf("install %s %s", s.name, v.Version), nil
+	}
+	if !old.is(v) {
+		return fmt.Sprintf("install %s %s, replacing %s", s.name, v.Version, old.Version), nil
+	}
+
+	why, err := s.drift(ctx, v)
+	if err != nil || why == "" {
+		return "", err
+	}
+	return fmt.Sprintf("reinstall %s %s: %s", s.name, v.Version, why), nil
 }
 
 // checkScripts fails if a required script is missing.
@@ -227,6 +271,7 @@ func (s *step) beginRollback(failure string, o runcmd.Outcome) bool {
 // complete records the result after the last script of a change, or of its rollback.
 func (s *step) complete(c *change) (runcmd.Outcome, error) {
 	lastRun := s.Partial // names the version after an uninstallation, which has no Result
+	arguments := s.argumentsFor(c.Result)
 	s.Good = c.Result
 	s.Partial = nil
 	s.Since = time.Now().Truncate(time.Second)
@@ -234,7 +279,7 @@ func (s *step) complete(c *change) (runcmd.Outcome, error) {
 		return s.finish(c.failed("rolled back to " + s.Good.Version))
 	}
 
-	s.Arguments = s.env
+	s.Arguments = arguments
 	s.Rejected = nil
 	o, err := s.finish(runcmd.Outcome{State: fleet.Success})
 	if err != nil {
@@ -276,20 +321,29 @@ func (s *step) finish(o runcmd.Outcome) (runcmd.Outcome, error) {
 	return o, nil
 }
 
-// run runs a script in its folder. As in SSM, its #! line has no effect.
+// run runs the next script of s.Change.
 func (s *step) run(ctx context.Context, one script) runcmd.Outcome {
-	limit := max(time.Until(s.deadline).Round(time.Second), document.MinTimeout)
+	limit := s.timeLeft()
 	if s.Change.Failure != "" {
 		limit = max(limit, rollbackTime)
 	}
 
+	id := fmt.Sprint(s.Change.ID, "-", s.Change.Started)
+	return s.runScript(ctx, id, one, s.argumentsOf(one), limit)
+}
+
+func (s *step) timeLeft() time.Duration {
+	return max(time.Until(s.deadline).Round(time.Second), document.MinTimeout)
+}
+
+// runScript runs a script in its folder. As in SSM, its #! line has no effect.
+func (s *step) runScript(ctx context.Context, id string, one script, env []string, limit time.Duration) runcmd.Outcome {
 	line := "exec /bin/sh " + one.file()
 	if runtime.GOOS == "windows" {
 		line = `try { & .\` + one.file() + ` } catch { Write-Error $_; exit 1 }; exit $LASTEXITCODE`
 	}
 	s.say("running %s of %s %s", one.file(), s.name, one.Of.Version)
-	id := fmt.Sprint(s.Change.ID, "-", s.Change.Started)
-	return s.task.RunScript(ctx, id, line, s.folder(one.Of), s.argumentsOf(one), limit)
+	return s.task.RunScript(ctx, id, line, s.folder(one.Of), env, limit)
 }
 
 // argumentsOf returns the variables of a script. s.env has those of this step, and s.Arguments those
@@ -300,10 +354,12 @@ func (s *step) argumentsOf(one script) []string {
 		return mergeEnv(s.env, s.Arguments)
 	case !one.Of.is(s.Good): // the script is not from the earlier version
 		return s.env
+	case s.Change.Failure != "" && one.Name == uninstall: // a rollback removes what the new arguments installed
+		return s.env
 	case s.Change.Failure != "": // a rollback installs the earlier version as it was
 		return s.Arguments
 	case one.Name == uninstall: // an upgrade removes the earlier version
 		return mergeEnv(s.Arguments, s.env)
 	}
-	return s.env
+	return s.argumentsFor(one.Of)
 }
