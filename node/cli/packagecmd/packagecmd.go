@@ -13,6 +13,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
+	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -20,6 +21,10 @@ import (
 	"fleet/node/operator/stores"
 	"fleet/node/spec/distributor"
 )
+
+var opt = flagdef.Bind[struct {
+	Version flagdef.String
+}]()
 
 // PackageCommand returns "fleet package".
 func PackageCommand(env *cmdenv.Env) *cli.Command {
@@ -29,17 +34,21 @@ func PackageCommand(env *cmdenv.Env) *cli.Command {
 		Subcommands: []*cli.Command{
 			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "DIR", Usage: "store a version of a package",
-				Description: `DIR has a manifest.json in the format of SSM Distributor, and the zip archives that it
-lists. Only archives that the voters lack are uploaded. No host changes until it runs the
-document AWS-ConfigureAWSPackage. A package's scripts run as root.
+				Description: `DIR has install.sh or install.ps1, and any other files to install. For different files on
+each platform, it instead has a manifest.json in the format of SSM Distributor, and the zip
+archives that it lists. Only archives that the voters lack are uploaded.
+
+Hosts install a package with the document AWS-ConfigureAWSPackage, and run its scripts as
+root. Associations that name no version roll out the new one.
 
 For packages from apt or dnf repositories, use the document Fleet-Package instead.
 
 Examples:
-  fleet package put ./my-agent
+  fleet package put ./my-agent --version 1.0.1
   fleet run --all --document AWS-ConfigureAWSPackage action=Install name=my-agent` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{
 					defverbs.Opt.Name.Define("the package's `NAME` (default: the name of DIR)"),
+					opt.Version.Define("the `VERSION` of a folder without a manifest (default: a checksum of its content)"),
 				}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, 1, 1, cmdenv.Connected(put))),
 			env.Leaf(&cli.Command{
@@ -80,9 +89,22 @@ Example:
 	}
 }
 
+// readFolder returns the package in a folder, which may be a plain one.
+func readFolder(dir, version string) (packages.Source, error) {
+	if packages.IsPlain(dir) {
+		return packages.PlainFolder(dir, version)
+	}
+
+	source, err := packages.Folder(dir)
+	if err == nil && version != "" {
+		return source, operator.Usagef("--version cannot be used with %s, which has its own version", distributor.ManifestName)
+	}
+	return source, err
+}
+
 // put uploads the archives in a folder, and stores them as a version of a package.
 func put(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	source, err := packages.Folder(c.Args().First())
+	source, err := readFolder(c.Args().First(), opt.Version.Get(c))
 	if err != nil {
 		return err
 	}

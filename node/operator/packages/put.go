@@ -42,7 +42,7 @@ func Folder(dir string) (Source, error) {
 	manifest, err := bounded.ReadFile(filepath.Join(dir, distributor.ManifestName), distributor.MaxManifest)
 	if err != nil {
 		return Source{}, fleet.Errorf(fleet.Invalid, "%v", err).
-			WithHint("specify a folder with %s and the zip archives that it lists", distributor.ManifestName)
+			WithHint("specify a folder with %s and the zip archives that it lists, or with install.sh", distributor.ManifestName)
 	}
 	dir, err = filepath.Abs(dir)
 	open := func(_ context.Context, file string) (io.ReadCloser, error) { return os.Open(filepath.Join(dir, file)) }
@@ -141,7 +141,7 @@ func (u *Uploaded) findExisting(s Source, earlier []Version) error {
 		} else if v.Version == u.Version {
 			return fleet.CodeErrorf(fleet.Conflict, "DuplicateDocumentVersionName",
 				"%s already has a version %s, with a different manifest", s.Name, u.Version).
-				WithHint("change the version in %s", distributor.ManifestName)
+				WithHint("change the version in %s, or --version if the folder has no manifest", distributor.ManifestName)
 		}
 	}
 	return nil
