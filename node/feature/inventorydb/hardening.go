@@ -16,6 +16,9 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/scap"
+	"fleet/node/spec/verdict"
+	"fleet/raftfsm/state"
 )
 
 // assessHardening records doubts about the hosts, if the query reads hardening scans. It completes
@@ -49,10 +52,14 @@ type scanProblems map[string]string
 // requireScans records a doubt about each host that lacks a usable scan.
 func (a *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
 	byHost := map[fleet.NodeID]scanProblems{}
-	query := `SELECT node_id, lower(Profile), coalesce("Unknown", Stale, '') FROM "all hosts" n CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
+	query := `SELECT node_id, lower(Profile), coalesce("Unknown", Stale, ''), Content, ContentSHA256
+FROM "all hosts" n CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
 JOIN main.row_scap_summary USING ("row id") WHERE ` + a.when()
 	err := a.db.run(query, func(s *sqlite3.Stmt) error {
 		id, profile, problem := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1), s.ColumnText(2)
+		if problem == "" && a.at == nil {
+			problem = whyContentReplaced(a.q.Store, s.ColumnText(3), s.ColumnText(4))
+		}
 		if byHost[id] == nil {
 			byHost[id] = scanProblems{}
 		}
@@ -65,6 +72,25 @@ JOIN main.row_scap_summary USING ("row id") WHERE ` + a.when()
 		a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], byHost[n.ID].doubt(profiles))
 	}
 	return err
+}
+
+// whyContentReplaced returns why a scan no longer counts if another file was stored under the name of
+// its content, or "". Removing the content adds no rules, so the scan then counts until its age limit.
+func whyContentReplaced(store *state.Store, name, checksum string) string {
+	v := store.Newest(fleet.HardeningContentType, name)
+	if v == nil {
+		return ""
+	}
+	content, err := scap.ParseContent(store.DefinedContent(v.Content))
+	if err != nil {
+		return "this voter cannot read the content " + name
+	}
+
+	change := verdict.Stale(verdict.Input{Name: "the checksum of " + name, Used: checksum, Current: content.SHA256})
+	if change == "" {
+		return ""
+	}
+	return change + ": run fleet hardening scan"
 }
 
 // doubt returns why a host's scans cannot answer a query about profiles, or "". If the query names

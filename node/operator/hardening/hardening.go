@@ -343,11 +343,15 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 
 	all := []Summary{}
 	scanned := map[fleet.NodeID]bool{}
+	explained := map[fleet.NodeID]bool{} // one of the host's rows has a reason
 	sql := "SELECT *, unixepoch(EndTime) AS ended FROM scap_summary WHERE " + where(profile) + " ORDER BY node_id, Profile"
 	last, err := query.EachRow(ctx, api, sql, "", func(row patchspec.Row) {
 		s := summaryOf(row)
 		all = append(all, s)
 		scanned[s.InstanceId] = true
+		if s.Reason != "" {
+			explained[s.InstanceId] = true
+		}
 	}, hosts...)
 	if err != nil {
 		return nil, err
@@ -357,7 +361,7 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 	for _, u := range last.Unknown {
 		if !scanned[u.InstanceId] {
 			all = append(all, Summary{InstanceId: u.InstanceId, Name: u.Name, Reason: query.UnknownCause(u)})
-		} else if !u.Current { // otherwise the cause is in one of its rows
+		} else if !u.Current || !explained[u.InstanceId] { // only the voters know the cause, such as replaced content
 			outdated[u.InstanceId] = query.UnknownCause(u)
 		}
 	}
