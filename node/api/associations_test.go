@@ -227,8 +227,10 @@ func TestAssociationOwner(t *testing.T) {
 
 func TestAssociationScope(t *testing.T) {
 	w := newTeams(t)
-	w.rollOut("web-state", true,
-		fleet.ExecutionUse{Type: "Parameter", Name: "/web/port", Version: 1}, fleet.ExecutionUse{Type: "Parameter", Name: "/web-hush", Version: 1})
+	use := func(name string) fleet.ExecutionUse {
+		return fleet.ExecutionUse{Type: "Parameter", Name: name, Version: 1, Stamp: w.store.Newest("Parameter", name).Stamp}
+	}
+	w.rollOut("web-state", true, use("/web/port"), use("/web-hush"))
 	if v := w.stateAdmin.association(""); v.Hosts != (fleet.SyncCounts{InSync: 1, Unknown: 1}) || fmt.Sprint(v.Rollout.Uses) != "[/web/port:1]" || !v.Rollout.Activated {
 		t.Errorf("%+v, rollout %+v", v, v.Rollout)
 	}

@@ -9,6 +9,8 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/distributor"
 	"fleet/node/spec/distributor/distributortest"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 // putPackage stores a version of the package "agent", and ticks.
@@ -24,8 +26,9 @@ func (w *world) putPackage(version int) {
 }
 
 // installAgent stores version 1 of the package, and rolls out an association that installs it.
-func (w *world) installAgent(version, schedule string) {
+func (w *world) installAgent(level uint32, version, schedule string) {
 	w.t.Helper()
+	w.write(func(txn *state.Txn) { txn.SetFeatures(level, w.stamp()) })
 	w.putPackage(1)
 	parameters := map[string][]string{"action": {"Install"}, "name": {"agent"}, "version": {version}}
 	w.associate("ada", desired{Document: "AWS-ConfigureAWSPackage", Parameters: parameters, Schedule: schedule})
@@ -51,7 +54,7 @@ func (w *world) wantNoOpenRollout() {
 
 func TestNewDefaultPackageHasACanary(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent("", "")
+	w.installAgent(entry.PackageLevel, "", "")
 
 	w.putPackage(2)
 	w.wantScheduledDefault(1)
@@ -69,16 +72,24 @@ func TestNewDefaultPackageHasACanary(t *testing.T) {
 	w.wantIdle()
 }
 
+func TestEarlierLevelsRecordNoPackage(t *testing.T) {
+	w := newWorld(t)
+	w.installAgent(entry.PackageLevel-1, "", "")
+	w.putPackage(2)
+	w.wantNoOpenRollout()
+	w.wantScheduledDefault(2)
+}
+
 func TestNewPackageDoesNotRepeatAJob(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent("", fleet.ScheduleOnce)
+	w.installAgent(entry.PackageLevel, "", fleet.ScheduleOnce)
 	w.putPackage(2)
 	w.wantNoOpenRollout()
 }
 
 func TestPinnedPackageDoesNotExpire(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent("1", "")
+	w.installAgent(entry.PackageLevel, "1", "")
 	for version := 2; version <= distributor.MaxVersions+2; version++ {
 		w.putPackage(version)
 	}
