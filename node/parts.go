@@ -35,6 +35,7 @@ func (n *Node) hostParts() []part.Named {
 	sessions := sessionbroker.NewPart(n, n.cfg.Sessions)
 	n.files = filestore.New(n)
 	n.patches = patch.New(n, n.inventory, n.files, n.cfg.Restart, n.cfg.PatchRoot)
+	n.patches.Pins = n.assignments.Pins
 	values := files.Values{Record: n.assignments.OwnRecord, Table: n.inventory.Table, Parameter: n.apps.Parameter}
 
 	parts := []part.Named{
