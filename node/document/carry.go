@@ -70,6 +70,13 @@ const (
 	// step lacks the input check. Only voters add it, from feature level 6.
 	CheckNeedsUpgrade = "FleetCheckNeedsUpgrade"
 
+	// PackageCheckNeedsUpgrade is the same for a check of a software package, which release 0.4.0
+	// would install. Clients add it, and voters do from feature level 7.
+	PackageCheckNeedsUpgrade = "FleetPackageCheckNeedsUpgrade"
+
+	// DryRunOnly makes a host resolve the command with ResolveDryRun. Release 0.4.0 rejects it too.
+	DryRunOnly = "FleetDryRunNeedsUpgrade"
+
 	// Tunnels limits a session to forwarding connections; see policy.TunnelsParameter.
 	Tunnels = "FleetTunnelsNeedUpgrade"
 
@@ -85,7 +92,8 @@ const (
 // IsCarried reports whether a parameter name is reserved, so that callers cannot set it.
 func IsCarried(parameter string) bool {
 	switch parameter {
-	case Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, Tunnels, Association, fromStep:
+	case Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, PackageCheckNeedsUpgrade, DryRunOnly,
+		Tunnels, Association, fromStep:
 		return true
 	}
 	return false

@@ -114,7 +114,7 @@ func (c *dataCheck) checkInput(s *Step, key string) error {
 	}
 
 	action := actions.All[s.Action]
-	acceptsData := action.Resource || action.AcceptsData
+	acceptsData := (action.Resource && !action.Late) || action.AcceptsData
 	isCommand := key == "validate" || key == "verify" || key == "health" // a file step runs these
 	switch {
 	case s.takesSecret(key) && action.Resource:

@@ -87,6 +87,8 @@ type Step struct {
 	Sources    []SourceFile   // what the input source names, with parents first
 	Parameters map[string]any // the document's parameters, if the input template is true
 
+	DryRun DryRun // set by ResolveDryRun
+
 	spot     spot     // location in the document
 	warnings []string // set by Resolve; see Warnings
 	requoted error    // see RefuseRequoted

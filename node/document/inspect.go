@@ -31,6 +31,9 @@ type Inspection struct {
 	Claims   []Claim
 	Recent   []string // names of the steps that need release 0.4.0
 
+	// ChecksPackage is set if the command needs the marker PackageCheckNeedsUpgrade.
+	ChecksPackage bool
+
 	// These are set only if the caller sets the parameter Check to true.
 	Unchecked []Finding // steps that can change any host
 	Implied   []Finding // steps that can change hosts older than 0.4.0, because they have no check input
@@ -65,8 +68,8 @@ type invocation struct {
 
 // walk inspects the steps of a document, and those of the documents that it runs.
 func (x *Inspection) walk(call invocation, find Find) {
-	steps, _, _ := Resolve(call.doc, call.parameters, find) // Bind has reported any error
-	values, _ := call.doc.values(call.parameters, find)     // the same
+	steps, _, _ := ResolveOnHost(call.doc, call.parameters, find) // Bind has reported any error
+	values, _ := call.doc.values(call.parameters, find)           // the same
 	checkValue, declaresCheck := values["Check"]
 	receivesCheck := declaresCheck && isTrue(asText(checkValue))
 
@@ -99,8 +102,12 @@ func (x *Inspection) walk(call invocation, find Find) {
 			continue
 		}
 
+		if s.Action == ActionConfigurePackage && s.readOnly() {
+			x.ChecksPackage = true
+		}
+
 		// Resolve has added an input that the author omitted. An older host would not.
-		checkImplied := unresolved.Inputs["check"] == nil && s.Inputs["check"] != nil
+		checkImplied := unresolved.Inputs["check"] == nil && s.Inputs["check"] != nil && !s.hasLateCheckMode()
 
 		// A reference to Check is not enough for a resource or a download, which readOnly judges by
 		// its inputs, nor for a document that could not be inspected above.
@@ -160,7 +167,12 @@ func (s *Step) usesCheck() bool {
 }
 
 func (s *Step) hasCheckMode() bool {
-	return actions.All[s.Action].Resource || s.Action == ActionDomainJoin
+	return actions.CheckRules[s.Action] == actions.CheckByInput
+}
+
+// hasLateCheckMode reports whether the action got the input check after feature level 6.
+func (s *Step) hasLateCheckMode() bool {
+	return actions.All[s.Action].Late || s.Action == ActionConfigurePackage
 }
 
 // readOnly reports whether a step is known to change nothing outside the command's directory.
@@ -214,7 +226,7 @@ func (d *Document) lintCheck() (all []Problem) {
 		receivesCheck := !s.runsDocument() // this step does not pass Check to a nested document
 
 		// A recent step needs no input, because it requires a host that implies one.
-		lacksInput := s.hasCheckMode() && s.Inputs["check"] == nil && !s.isRecent()
+		lacksInput := s.hasCheckMode() && s.Inputs["check"] == nil && !s.isRecent() && !s.hasLateCheckMode()
 
 		// If no step has the input, the author relies on current hosts, and one note is enough.
 		worthReporting := someStepHasInput || len(all) == 0
@@ -229,8 +241,9 @@ func (d *Document) lintCheck() (all []Problem) {
 		}
 
 		hasFixedInput := s.hasCheckMode() && s.Inputs["check"] != nil && !isTemplate(s.Inputs["check"])
-		mayChangeAnything := actions.All[s.Action].Shell != "" || s.runsDocument() || s.downloads()
-		if !s.readOnly() && (hasFixedInput || mayChangeAnything) {
+		notImplied := s.hasLateCheckMode() && s.Inputs["check"] == nil && !duringCheck.checkIsDryRun()
+		mayChangeAnything := !s.hasCheckMode() && actions.CheckRules[s.Action] != actions.ChangesNothing
+		if !s.readOnly() && (hasFixedInput || notImplied || mayChangeAnything) {
 			all = append(all, s.ignoredCheckWarning(receivesCheck))
 		}
 	}
@@ -246,11 +259,11 @@ var recentInputs = map[string][]string{
 	ActionPort:    nil,
 }
 
-// isRecent reports whether a step uses a resource or input that release 0.3.0 lacks.
+// isRecent reports whether a step uses a resource or input that release 0.4.0 added.
 func (s *Step) isRecent() bool {
 	inputs, released := recentInputs[s.Action]
 	if !released {
-		return actions.All[s.Action].Resource
+		return actions.All[s.Action].Resource && !actions.All[s.Action].Late
 	}
 	return slices.ContainsFunc(inputs, func(name string) bool { return s.Inputs[name] != nil })
 }

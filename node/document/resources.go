@@ -19,6 +19,7 @@ const (
 	ActionTree       = "fleet:tree"
 	ActionUser       = "fleet:user"
 	ActionPort       = "fleet:port"
+	ActionCron       = "fleet:cron"
 	ActionDomainJoin = "aws:domainJoin"
 )
 
@@ -133,12 +134,20 @@ func Spelled(v any) any {
 
 // impliesCheck reports whether a resource step that omits the input check, which selects a dry
 // run, takes it from the document's parameter Check.
-//
-// Release 0.3.0 did not do that, so an older document may use the name Check for something else.
-// The input is therefore implied only if no step uses Check, or if one shows that it means a dry run.
 func (r *resolver) impliesCheck(s *Step) bool {
+	if s.hasLateCheckMode() {
+		return false // left to ResolveOnHost
+	}
+	return s.hasCheckMode() && s.Inputs["check"] == nil && r.checkIsDryRun()
+}
+
+// checkIsDryRun reports whether the parameter Check is set, and implies the input check.
+//
+// Release 0.3.0 never implied it, so an older document may use the name Check for something else.
+// The input is therefore implied only if no step uses Check, or if one shows that it means a dry run.
+func (r *resolver) checkIsDryRun() bool {
 	value, declared := r.values["Check"]
-	if !declared || s.Inputs["check"] != nil || !s.hasCheckMode() {
+	if !declared {
 		return false
 	}
 	if slices.Contains([]string{"", "false", "no"}, strings.ToLower(asText(value))) {

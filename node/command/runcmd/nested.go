@@ -92,7 +92,12 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 	if err != nil {
 		return failed("%v", err)
 	}
-	steps, env, err := document.Resolve(d, parameters, t.Carried)
+
+	resolve := document.ResolveOnHost
+	if t.Step.DryRun != document.RealRun {
+		resolve = document.ResolveDryRun
+	}
+	steps, env, err := resolve(d, parameters, t.Carried)
 	if err != nil {
 		return failed("%v", err)
 	}
@@ -122,7 +127,7 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 		inner.Env = mergeEnv(t.Env, env, runtime.GOOS)
 		inner.depth = t.depth + 1
 
-		o := after(s, p.plugins[s.Action].Run(ctx, &inner))
+		o := after(s, p.plugins.run(ctx, &inner))
 		if o.restart || o.State == fleet.Interrupted || o.State == fleet.Cancelled {
 			return o // the whole step runs again after a reboot
 		}

@@ -290,7 +290,7 @@ func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
 			o = failed("the plugin %s crashed", t.Step.Action)
 		}
 	}()
-	return r.cfg.Plugins[t.Step.Action].Run(ctx, t)
+	return r.cfg.Plugins.run(ctx, t)
 }
 
 // keeperDirs assigns directories to the keepers of one step's processes.

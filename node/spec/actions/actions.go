@@ -15,7 +15,8 @@ type Descriptor struct {
 	Secret      string              // the input that can contain secrets
 	Shell       string              // Bourne or PowerShell, if the input runCommand is a script
 	Resource    bool                // the action also accepts the inputs check and timeoutSeconds, and lint reports unknown inputs
-	AcceptsData bool                // untrusted values can set its inputs; implied by Resource
+	Late        bool                // a Resource that is newer than feature level 6, and so has no rules in code that voters replay
+	AcceptsData bool                // untrusted values can set its inputs; implied by Resource, unless it is Late
 	RootOnly    bool                // role reviews warn if a rule does not allow root
 	SSMName     string              // the action that SSM's version of a built-in document uses instead
 	Placeholder bool                // one of SSM's Windows plugins, which fleet does not implement
@@ -147,6 +148,9 @@ var All = map[string]Descriptor{
 	"fleet:sysctl": {
 		Resource: true, Inputs: []string{"name", "value", "state", "file"},
 		Choices: map[string][]string{"check": Flag, "state": {"present", "absent"}},
+	},
+	"fleet:cron": {
+		Resource: true, Late: true, Inputs: []string{"name", "state", "schedule", "command", "user", "environment"},
 	},
 	"fleet:port": {
 		Resource: true, Inputs: []string{"port", "protocol", "state", "source", "backend"},

@@ -61,3 +61,15 @@ func TestDescriptorsMatchBuiltins(t *testing.T) {
 		}
 	}
 }
+
+func TestEveryActionHasACheckRule(t *testing.T) {
+	for name, d := range actions.All {
+		rule, listed := actions.CheckRules[name]
+		if !listed {
+			t.Errorf("%s is missing from CheckRules", name)
+		}
+		if d.Resource && rule != actions.CheckByInput {
+			t.Errorf("the resource %s is not checked through its input", name)
+		}
+	}
+}
