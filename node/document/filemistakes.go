@@ -20,8 +20,19 @@ var (
 	jinjaTag          = lazyregexp.New(`\{%-?\s*(if|for|set|include) `)
 )
 
-func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
+// lintFileItems checks step i, once for each of its items.
+func (d *Document) lintFileItems(i int, warn, advise warnFunc) {
 	s := &d.Steps[i]
+	if s.itemsAreReferences() {
+		d.lintFileStep(s, warn, advise) // the inputs that all items share
+	}
+	for _, item := range s.knownItems() {
+		d.lintFileStep(item, warn, advise)
+	}
+	d.lintOverwrite(i, warn)
+}
+
+func (d *Document) lintFileStep(s *Step, warn, advise warnFunc) {
 	inputs := s.spot.key("inputs")
 	contentInput := actions.All[s.Action].Secret // the input that may hold a secret is the file's content
 
@@ -30,7 +41,8 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 		warn(inputs.key("source"), "the step will fail: %v", problem)
 	}
 
-	if s.Action == ActionLine || s.Action == ActionBlock {
+	edits := s.Action == ActionLine || s.Action == ActionBlock
+	if edits && !s.Repeats() {
 		if _, err := s.Edit(); err != nil && !isTemplate(s.inputLine("state")+s.inputLine("marker")) {
 			warn(inputs, "the step will fail: %v", err)
 		}
@@ -56,7 +68,7 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 
 	lintEffect(s, paths, warn, advise)
 	d.lintService(s, paths, warn)
-	d.lintOverwrite(i, warn)
+	s.lintCronFiles(sources, warn)
 }
 
 // sourceMistake returns why a host would reject the input source, which names sources, or "".
@@ -176,8 +188,26 @@ func (d *Document) lintText(s *Step, input, name, text string, warn warnFunc) {
 	case jinjaTag.MatchString(text):
 		warn(at, "%s has Jinja tags, which are written as they are; use Go's syntax, such as {{ if ... }}", name)
 	default:
-		if err := hosttemplate.Check(name, d.withoutReferences(text)); err != nil {
-			warn(at, "the step will fail: %v", err)
+		d.lintTemplate(at, name, d.withoutReferences(text), warn)
+	}
+}
+
+// formerReference matches what withoutReferences puts in place of a reference.
+var formerReference = lazyregexp.New(`\{\{\s*0\s*\}\}`)
+
+// lintTemplate checks a template that withoutReferences has returned.
+func (d *Document) lintTemplate(at spot, name, text string, warn warnFunc) {
+	if err := hosttemplate.Check(name, text); err != nil {
+		warn(at, "the step will fail: %v", err)
+	}
+
+	mentions := hosttemplate.MentionsOf(text)
+	if slices.ContainsFunc(mentions.Strings, formerReference.MatchString) {
+		warn(at, `%s has a reference inside a template's string, where it does not work; use (param "/NAME") or .Parameters.NAME`, name)
+	}
+	for _, parameter := range mentions.Parameters {
+		if _, declared := d.Parameters[parameter]; !declared {
+			warn(at, "the step will fail: %s uses .Parameters.%s, which is not declared%s", name, clip(parameter), d.parameterAdvice(parameter))
 		}
 	}
 }
@@ -202,7 +232,7 @@ func (d *Document) lintOverwrite(i int, warn warnFunc) {
 		if s.Precondition != nil || slices.Contains([]string{"absent", "directory"}, s.inputWord("state")) {
 			return nil
 		}
-		return slices.DeleteFunc(s.claims(platforms), func(c Claim) bool { return c.metadata || c.below })
+		return slices.DeleteFunc(s.itemClaims(platforms), func(c Claim) bool { return c.metadata || c.below })
 	}
 
 	own := claims(d.Steps[i])

@@ -10,6 +10,7 @@ package document
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,6 +31,7 @@ type Inspection struct {
 	Mistakes []Finding // in the inputs of resources
 	Claims   []Claim
 	Recent   []string // names of the steps that need release 0.4.0
+	Late     []string // names of the steps that need release 0.5.0
 
 	// ChecksPackage is set if the command needs the marker PackageCheckNeedsUpgrade.
 	ChecksPackage bool
@@ -46,6 +48,16 @@ func Inspect(d *Document, parameters map[string][]string) (x Inspection) {
 		x.Unchecked, x.Implied = nil, nil
 	}
 	return x
+}
+
+// MarkPackageCheck returns a command's bound parameters, with PackageCheckNeedsUpgrade if it needs that.
+func MarkPackageCheck(d *Document, parameters map[string][]string) map[string][]string {
+	if !d.MayRun(ActionConfigurePackage) || !Inspect(d, parameters).ChecksPackage {
+		return parameters
+	}
+	marked := map[string][]string{PackageCheckNeedsUpgrade: {"true"}}
+	maps.Copy(marked, parameters)
+	return marked
 }
 
 // AsksForCheck reports whether parameters set Check to true.
@@ -118,16 +130,26 @@ func (x *Inspection) walk(call invocation, find Find) {
 			x.Implied = append(x.Implied, Finding{s.missingCheckWarning(), call.name})
 		case !s.readOnly() && !handlesCheck:
 			x.Unchecked = append(x.Unchecked, Finding{s.ignoredCheckWarning(receivesCheck), call.name})
-			x.Claims = append(x.Claims, s.claims(stepPlatforms)...)
+			x.Claims = append(x.Claims, s.itemClaims(stepPlatforms)...)
 		}
 	}
 }
 
-// inspectInputs adds the Mistakes of a resolved step, and lists it in Recent if it needs release 0.4.0.
+// inspectInputs adds the Mistakes of a resolved step, and lists it in Recent and Late.
 func (x *Inspection) inspectInputs(s *Step, document string) {
-	s.lintInputs(func(at spot, format string, args ...any) {
+	warn := func(at spot, format string, args ...any) {
 		x.Mistakes = append(x.Mistakes, Finding{at.warning(format, args...), document})
-	})
+	}
+	s.lintInputs(warn)
+	if actions.All[s.Action].ChangesFiles() {
+		for _, item := range s.knownItems() {
+			item.lintCronFiles(item.Sources, warn) // the path and content may come from parameters
+		}
+	}
+
+	if s.Repeats() || actions.All[s.Action].Late {
+		x.Late = append(x.Late, s.Name)
+	}
 
 	// These also need release 0.4.0. Adding them to isRecent would change how documents resolve,
 	// because resolver.impliesCheck calls it.

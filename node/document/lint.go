@@ -13,7 +13,9 @@ var platforms = []string{PlatformLinux, PlatformMacOS, PlatformWindows}
 // lint warns about constructs that are valid but behave unexpectedly, both here and in SSM.
 func (d *Document) lint() (all []Problem) {
 	warn := func(at spot, format string, args ...any) {
-		all = append(all, at.warning(format, args...))
+		if problem := at.warning(format, args...); !slices.Contains(all, problem) { // the items of a step share mistakes
+			all = append(all, problem)
+		}
 	}
 
 	// Advice is a warning about something that is often intended, so --strict accepts it.
@@ -46,7 +48,7 @@ func (d *Document) lint() (all []Problem) {
 			d.lintReferences(s, warn)
 		}
 		if actions.All[s.Action].ChangesFiles() {
-			d.lintFileStep(i, warn, advise)
+			d.lintFileItems(i, warn, advise)
 		}
 
 		if next := d.nextOrdinaryStep(i); next != nil && s.Inputs["onFailure"] == nil {

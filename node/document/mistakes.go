@@ -32,6 +32,10 @@ var ansibleInputs = map[string][]string{
 	"content":       {"block", "line"},
 	"delete":        {"purge"},
 	"exclude":       {"keep"},
+	"job":           {"command"},
+	"minute":        {"schedule"},
+	"hour":          {"schedule"},
+	"special_time":  {"schedule"},
 	"no_log":        {"diff"},
 }
 
@@ -40,8 +44,8 @@ var ansibleKeywords = map[string]string{
 	"notify":        "set reload or restart in the inputs of the step that changes the file",
 	"when":          "use a precondition",
 	"become":        "steps run as root by default",
-	"loop":          "write one step for each item",
-	"with_items":    "write one step for each item",
+	"loop":          "use the input forEach",
+	"with_items":    "use the input forEach",
 	"ignore_errors": "the next step runs by default",
 	"check_mode":    "use the input check",
 }
@@ -80,7 +84,7 @@ func (s *Step) ansibleAdvice(key string) string {
 func (s *Step) suggestKeys(problems []Problem) {
 	inputs := slices.Concat(actions.All[s.Action].Inputs, controlKeys, []string{"timeoutSeconds"})
 	if actions.All[s.Action].Resource {
-		inputs = append(inputs, "check")
+		inputs = append(inputs, "check", inputForEach)
 	}
 
 	for i := range problems {
@@ -135,6 +139,13 @@ func (s *Step) lintInputs(warn warnFunc) {
 	inputs := s.spot.key("inputs")
 	if !action.Resource {
 		return
+	}
+	if s.Repeats() {
+		s.lintItems(warn)
+		return
+	}
+	if s.Action == ActionCron {
+		s.lintCron(warn)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {

@@ -38,7 +38,7 @@ func (s *Step) lintResource(inputs spot, warn func(s spot, format string, args .
 		}
 
 		advice := "its inputs are " + strings.Join(known, ", ")
-		if meant := closestMatch(name, known); meant != "" {
+		if meant := closestMatch(name, append(known, inputForEach)); meant != "" {
 			advice = "did you mean " + meant + "?"
 		}
 		warn(inputs.key(name), "the step will fail: %s has no such input; %s", s.Action, advice)

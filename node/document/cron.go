@@ -1,0 +1,106 @@
+package document
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path"
+
+	"fleet/node/spec/actions"
+	"fleet/node/spec/crontab"
+)
+
+// Cron is what a step of ActionCron asks for.
+type Cron struct {
+	File *Step  // a step of ActionFile that writes or removes the job
+	User string // the account that runs the job; "" if it is removed
+}
+
+// CronPath returns the file that a resolved step of ActionCron manages.
+func (s *Step) CronPath() (string, error) { return crontab.Path(s.inputLine("name")) }
+
+// Cron reads the inputs of a resolved step of ActionCron.
+func (s *Step) Cron() (Cron, error) {
+	target, err := s.CronPath()
+	if err != nil {
+		return Cron{}, err
+	}
+	state := cmp.Or(s.inputWord("state"), "present")
+	file := &Step{Name: s.Name, Action: ActionFile, Inputs: map[string]any{"path": target, "state": state, "check": s.Inputs["check"]}}
+	if state == "absent" {
+		return Cron{File: file}, nil
+	}
+	if state != "present" {
+		return Cron{}, fmt.Errorf("invalid state %.40q: expected present or absent", state)
+	}
+
+	if _, isList := s.Inputs["command"].([]any); isList {
+		return Cron{}, errors.New("the command must be one line, not a list")
+	}
+	environment, ok := Strings(s.Inputs["environment"])
+	if !ok && s.Inputs["environment"] != nil {
+		return Cron{}, errors.New("environment: expected a list of NAME=VALUE")
+	}
+	job := crontab.Job{
+		Schedule:    s.inputLine("schedule"),
+		User:        cmp.Or(s.inputLine("user"), "root"),
+		Command:     s.inputLine("command"),
+		Environment: environment,
+	}
+	content, err := job.Format()
+	if err != nil {
+		return Cron{}, err
+	}
+
+	// cron ignores a file that any other user can write.
+	file.Inputs["owner"] = "0"
+	file.Inputs["mode"] = "644"
+	file.Inputs["content"] = content
+	return Cron{File: file, User: job.User}, nil
+}
+
+// lintCron checks a step of ActionCron, unless it depends on a parameter.
+func (s *Step) lintCron(warn warnFunc) {
+	for _, name := range actions.All[ActionCron].Inputs {
+		if isTemplate(s.inputLine(name)) {
+			return
+		}
+	}
+	if _, err := s.Cron(); err != nil {
+		warn(s.spot.key("inputs"), "the step will fail: %v", err)
+	}
+}
+
+// lintCronFiles finds jobs in the files of a step that cron would not run. sources are what its
+// input source names.
+func (s *Step) lintCronFiles(sources []SourceFile, warn warnFunc) {
+	if state := s.inputWord("state"); state == "absent" || state == "directory" {
+		return
+	}
+	if text, ok := s.Inputs[actions.All[s.Action].Secret].(string); ok {
+		sources = []SourceFile{{Path: ".", Content: text}}
+	}
+
+	inputs := s.spot.key("inputs")
+	mode, _ := ParseMode(s.inputLine("mode")) // valueMistake reports an invalid one
+	othersCanWrite := mode > 0 && mode&0o022 != 0
+	for _, f := range sources {
+		target := path.Join(s.inputLine("path"), f.Path)
+		if crontab.HasIgnoredName(target) {
+			warn(inputs.key("path"), "on Debian and Ubuntu, cron ignores %s; use only letters, digits, _ and - in its name", target)
+		}
+		if !crontab.IsTable(target) {
+			continue
+		}
+
+		if othersCanWrite {
+			warn(inputs.key("mode"), "cron ignores %s if its group or others can write to it", target)
+		}
+		if s.Action == ActionLine || s.Action == ActionBlock {
+			f.Content += "\n" // as the host does
+		}
+		for _, mistake := range crontab.Mistakes(f.Content) {
+			warn(inputs, "%s: %s", target, mistake)
+		}
+	}
+}
