@@ -1,5 +1,5 @@
 // Package resource implements the idempotent actions: files, packages, services, accounts,
-// kernel settings, ports and domain joins.
+// kernel settings, cron jobs, ports and domain joins.
 //
 // Each compares the host with its inputs, and changes only what differs. Comparing happens in
 // the agent, so a run that changes nothing is cheap. Programs that change the host are started
@@ -13,6 +13,7 @@ package resource
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"fleet/node/command/runcmd"
@@ -148,6 +149,7 @@ func (p *Part) Plugins() runcmd.Plugins {
 		document.ActionUser:       plugin{p, p.accounts.EnsureUser},
 		document.ActionPort:       plugin{p, p.ports.Ensure},
 		document.ActionDomainJoin: plugin{p, p.domain.Ensure},
+		document.ActionCron:       plugin{part: p},
 		"fleet:group":             plugin{p, p.accounts.EnsureGroup},
 		"fleet:sysctl":            plugin{p, p.sysctl.Ensure},
 	}
@@ -155,7 +157,7 @@ func (p *Part) Plugins() runcmd.Plugins {
 
 type plugin struct {
 	part   *Part
-	ensure converge.Action // nil for the file actions, which run in transactions
+	ensure converge.Action // nil for the file actions and fleet:cron, which run in transactions
 }
 
 // Run implements runcmd.Plugin.
@@ -170,12 +172,43 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		return p.part.files.Run(ctx, t)
 	}
 	return converge.RunLimited(ctx, t, []*document.Step{t.Step}, func(ctx context.Context) error {
-		s := &converge.Step{Task: t, Host: p.part.host}
-		if t.Step.Action == document.ActionDomainJoin {
-			if err := domainjoin.SkipUnsupported(s); err != nil {
-				return err
-			}
+		if t.Step.Repeats() {
+			return p.runItems(ctx, t)
 		}
-		return s.Converge(ctx, p.ensure)
+		return p.runOne(ctx, t)
 	})
+}
+
+// runItems runs a step once for each of its items. It continues after a failure, so that one
+// account that cannot be removed does not keep the others.
+func (p plugin) runItems(ctx context.Context, t *runcmd.Task) error {
+	items, err := t.Step.Items()
+	if err != nil {
+		return err
+	}
+
+	var failures []error
+	for i, item := range items {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err := p.runOne(ctx, t.ForItem(i, item)); err != nil {
+			// Not wrapped: one item that is skipped must not make the whole step count as skipped.
+			failures = append(failures, fmt.Errorf("item %d: %s", i+1, err.Error()))
+		}
+	}
+	return errors.Join(failures...)
+}
+
+func (p plugin) runOne(ctx context.Context, t *runcmd.Task) error {
+	s := &converge.Step{Task: t, Host: p.part.host}
+	switch t.Step.Action {
+	case document.ActionCron:
+		return p.part.ensureCron(ctx, s)
+	case document.ActionDomainJoin:
+		if err := domainjoin.SkipUnsupported(s); err != nil {
+			return err
+		}
+	}
+	return s.Converge(ctx, p.ensure)
 }

@@ -32,6 +32,7 @@ type fileStep struct {
 	fileInputs
 
 	tx       *transaction
+	member   *document.Step // the document's step, of which this can be one item
 	step     *converge.Step
 	report   strings.Builder // printed only if the changes are kept
 	rendered map[string]content
@@ -58,14 +59,6 @@ func (s *fileStep) ensure(ctx context.Context, _ *converge.Step) error {
 func (a *Actions) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	group := groupOf(t)
 	tx := &transaction{actions: a}
-	for _, member := range group {
-		f := &fileStep{tx: tx, rendered: map[string]content{}}
-		task := *t
-		task.Step = member
-		task.Stdout = &f.report
-		f.step = &converge.Step{Task: &task, Host: a.Host}
-		tx.steps = append(tx.steps, f)
-	}
 
 	var starterReport strings.Builder // stays empty unless the transaction runs the starter
 	if next := starterOf(t, group); next != nil {
@@ -76,7 +69,7 @@ func (a *Actions) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		tx.starter = &converge.Step{Task: &task, Host: a.Host}
 	}
 
-	outcome := converge.RunLimited(ctx, t, group, tx.run)
+	outcome := converge.RunLimited(ctx, t, group, func(ctx context.Context) error { return tx.runGroup(ctx, t, group) })
 	if outcome.State == fleet.Success && starterReport.Len() > 0 {
 		t.Siblings.Results[tx.starter.Step] = runcmd.Result{Outcome: outcome, Stdout: starterReport.String()}
 	}
@@ -89,22 +82,66 @@ func (a *Actions) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		t.Siblings.Secrets[t.Step] = tx.secrets
 	}
 
-	tx.reportResults(t, outcome)
+	tx.reportResults(t, group, outcome)
 	return outcome
 }
 
+// RunAlone runs a file step on behalf of another action, within that action's timeout.
+func (a *Actions) RunAlone(ctx context.Context, t *runcmd.Task) error {
+	tx := &transaction{actions: a}
+	if err := tx.runGroup(ctx, t, []*document.Step{t.Step}); err != nil {
+		return err
+	}
+	fmt.Fprint(t.Stdout, tx.reportOf(t.Step))
+	return nil
+}
+
+// runGroup adds each item of each step in group to the transaction, and runs it.
+func (tx *transaction) runGroup(ctx context.Context, t *runcmd.Task, group []*document.Step) error {
+	for _, member := range group {
+		items, err := member.Items()
+		if err != nil {
+			return err
+		}
+		for _, item := range items {
+			f := &fileStep{tx: tx, member: member, rendered: map[string]content{}}
+			task := *t
+			task.Step = item
+			task.Stdout = &f.report
+			f.step = &converge.Step{Task: &task, Host: tx.actions.Host}
+			tx.steps = append(tx.steps, f)
+		}
+	}
+
+	if len(tx.steps) == 0 {
+		return nil
+	}
+	return tx.run(ctx)
+}
+
+// reportOf returns what the items of a step have reported.
+func (tx *transaction) reportOf(member *document.Step) string {
+	var report strings.Builder
+	for _, s := range tx.steps {
+		if s.member == member {
+			report.WriteString(s.report.String())
+		}
+	}
+	return report.String()
+}
+
 // reportResults prints the report of the first step, whose task is t, and stores those of the others.
-func (tx *transaction) reportResults(t *runcmd.Task, outcome runcmd.Outcome) {
+func (tx *transaction) reportResults(t *runcmd.Task, group []*document.Step, outcome runcmd.Outcome) {
 	rolledBack := tx.protected && outcome.State != fleet.Success
-	for i, s := range tx.steps {
+	for i, member := range group {
 		result := runcmd.Result{Outcome: outcome}
 		if !rolledBack {
-			result.Stdout = s.report.String()
+			result.Stdout = tx.reportOf(member)
 		}
 		if i == 0 {
 			fmt.Fprint(t.Stdout, result.Stdout)
 		} else {
-			t.Siblings.Results[s.step.Step] = result
+			t.Siblings.Results[member] = result
 		}
 	}
 }
@@ -116,6 +153,11 @@ func groupOf(t *runcmd.Task) []*document.Step {
 	unit := unitOf(t.Step)
 	first := slices.Index(t.Siblings.Steps, t.Step)
 	if unit == "" || first < 0 {
+		return []*document.Step{t.Step}
+	}
+
+	// A transaction takes its service from its first file, so an empty list cannot lead one.
+	if items, err := t.Step.Items(); err == nil && len(items) == 0 {
 		return []*document.Step{t.Step}
 	}
 
@@ -165,7 +207,7 @@ func starterOf(t *runcmd.Task, group []*document.Step) *document.Step {
 	next := rest[0]
 	in := inputsOf(next)
 	unit, err := services.ParseName(in.Line("name"))
-	if err != nil || unit != unitOf(last) || inCheckMode(next) {
+	if err != nil || unit != unitOf(last) || inCheckMode(next) || next.Repeats() {
 		return nil
 	}
 

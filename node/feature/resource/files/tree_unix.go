@@ -122,7 +122,9 @@ func (p *purger) plan(specs []fileSpec) error {
 	for i := range specs {
 		p.wanted[specs[i].path] = specs[i].kind
 	}
-	p.spareOtherSteps()
+	if err := p.spareOtherSteps(); err != nil {
+		return err
+	}
 
 	root, err := filepath.EvalSymlinks(p.file.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -165,16 +167,34 @@ func mountPoints() (paths []string, err error) {
 
 // spareOtherSteps keeps the paths that the document's file steps manage. Otherwise every run would
 // remove them and create them again.
-func (p *purger) spareOtherSteps() {
+func (p *purger) spareOtherSteps() error {
 	for _, other := range p.file.step.Siblings.Steps {
-		file, ok := other.Inputs["path"].(string)
-		if !ok || !actions.All[other.Action].ChangesFiles() {
-			continue
+		items, err := other.Items()
+		if err != nil {
+			return fmt.Errorf("cannot tell which files step %s manages: %w", other.Name, err)
 		}
-		file = path.Clean(strings.TrimSpace(file))
-		p.others = append(p.others, file)
-		p.spareSources(other, file)
+		for _, item := range items {
+			p.spareStep(item)
+		}
 	}
+	return nil
+}
+
+func (p *purger) spareStep(other *document.Step) {
+	if other.Action == document.ActionCron {
+		if file, err := other.CronPath(); err == nil { // a job with an invalid name has no file
+			p.others = append(p.others, file)
+		}
+		return
+	}
+
+	file, ok := other.Inputs["path"].(string)
+	if !ok || !actions.All[other.Action].ChangesFiles() {
+		return
+	}
+	file = path.Clean(strings.TrimSpace(file))
+	p.others = append(p.others, file)
+	p.spareSources(other, file)
 }
 
 // spareSources keeps the files of another tree, which may share directories with this one.
