@@ -115,6 +115,11 @@ func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error 
 	if _, set := req.Parameters[document.CheckNeedsUpgrade]; set { // a voter on 0.3.0 would deny what this one applies
 		return policy.Denied("the parameter %s is reserved", document.CheckNeedsUpgrade)
 	}
+	_, checksPackage := req.Parameters[document.PackageCheckNeedsUpgrade]
+	if checksPackage && c.cfg.FSM.Store().Features() < entry.PackageCheckLevel { // the same for a voter on 0.4.0
+		return policy.Denied("checking a software package requires release 0.5.0 on all voters")
+	}
+
 	r := req.Permission()
 	r.Partial = true
 	return policy.Of(by).Check(r)

@@ -419,6 +419,9 @@ func (r *run) bindDocument(b *bound) (err error) {
 	if checkOnly && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
 		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
 	}
+	if r.Features() >= entry.PackageCheckLevel {
+		req.Parameters = document.MarkPackageCheck(b.document, req.Parameters)
+	}
 	return nil
 }
 

@@ -131,6 +131,7 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 	}
 
 	c.parsed = d
+	c.request.Parameters = document.MarkPackageCheck(d, c.request.Parameters)
 	return document.Warnings(d, c.request.Parameters), nil
 }
 

@@ -23,7 +23,8 @@ const SecretMark = "{{fleet-secret:"
 // isCarried reports whether fleet itself adds a parameter to commands, so that rules need not list it.
 func isCarried(parameter string) bool {
 	switch parameter {
-	case CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetCheckNeedsUpgrade", "FleetAssociation":
+	case CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetCheckNeedsUpgrade",
+		"FleetPackageCheckNeedsUpgrade", "FleetAssociation":
 		return true
 	}
 	return false
