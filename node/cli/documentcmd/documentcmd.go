@@ -5,7 +5,7 @@ import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Confirm, Exposed, Prune, Secret, Secrets, Strict, Wait flagdef.Bool
+	Confirm, Exposed, Hosts, Prune, Secret, Secrets, Strict, Wait flagdef.Bool
 
 	IfVersion flagdef.Int
 

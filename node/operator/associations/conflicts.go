@@ -55,6 +55,7 @@ func (l *Linter) load() {
 
 	found, err := l.api.Definitions(l.ctx, fleet.DescribeDefinitionsRequest{Type: fleet.AssociationType, Contents: true})
 	if err != nil {
+		l.loadErr = err
 		return
 	}
 	for _, v := range found.Definitions {

@@ -24,19 +24,21 @@ import (
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
+	"fleet/node/ssm"
 )
 
 // A Linter reads the fleet once for any number of associations. It skips what the caller cannot read.
 type Linter struct {
 	Documents []definitions.File // messages name these files instead of the stored documents
 
-	ctx    context.Context
-	api    *client.Client
-	store  commandbuild.Store
-	nodes  func() ([]fleet.NodeView, error)
-	grants func() ([]params.Access, error)
-	all    map[string]*Draft // by name; nil for one that will be removed
-	loaded bool              // all includes the stored associations
+	ctx     context.Context
+	api     *client.Client
+	store   commandbuild.Store
+	nodes   func() ([]fleet.NodeView, error)
+	grants  func() ([]params.Access, error)
+	all     map[string]*Draft // by name; nil for one that will be removed
+	loaded  bool              // all includes the stored associations
+	loadErr error             // why they could not be read
 }
 
 // NewLinter returns a Linter that finds documents and parameters in store.
@@ -81,6 +83,9 @@ type Draft struct {
 
 	steps     document.Inspection
 	secrets   []string
+	uses      []ssm.Use
+	reads     []string          // see document.TemplateReads
+	patches   bool              // a step scans for patches or installs them
 	documents map[string][]byte // by name, including nested ones
 	err       error             // why the document could not be inspected
 }
@@ -103,7 +108,7 @@ func (l *Linter) Add(name string, a *fleet.Association, file definitions.File) *
 // Remove leaves out a stored association.
 func (l *Linter) Remove(name string) { l.all[name] = nil }
 
-// inspect builds the command that a rollout would send, and sets d.documents, d.steps and d.secrets.
+// inspect builds the command that a rollout would send, and describes it in d.
 func (d *Draft) inspect() error {
 	req, err := commandbuild.Task(d.linter.store, &association.Rollout(d.a).Tasks[0], nil)
 	if err != nil {
@@ -127,6 +132,17 @@ func (d *Draft) inspect() error {
 	for _, carried := range req.Parameters[document.Documents] {
 		name, text, _ := strings.Cut(carried, "\n") // a nested document follows a line with its name
 		d.documents[name] = []byte(text)
+	}
+
+	patchSteps, err := definition.PatchSteps(parsed, req.Parameters)
+	if err != nil {
+		return err
+	}
+	d.patches = len(patchSteps) > 0
+	d.uses = req.Uses
+	d.reads, err = document.TemplateReads(parsed, req.Parameters)
+	if err != nil {
+		return err
 	}
 
 	d.steps = document.Inspect(parsed, req.Parameters)
@@ -175,7 +191,7 @@ func (d *Draft) Mistakes() (all []fleet.Warning) {
 // UnsafeCheck returns the reasons why an association with Check=True could change a host. Store
 // such an association paused, which hosts of every release respect.
 func (d *Draft) UnsafeCheck() []fleet.Warning {
-	if !document.AsksForCheck(d.a.Parameters) {
+	if !document.AsksForCheck(d.a.Parameters) && !d.steps.ChecksPackage {
 		return nil
 	}
 
@@ -183,8 +199,12 @@ func (d *Draft) UnsafeCheck() []fleet.Warning {
 	if d.err != nil {
 		reasons = append(reasons, d.warning("Document", "", "cannot inspect its steps: %v", d.err))
 	}
-	if d.mayHaveOldHosts() {
+	if d.mayHaveOldHosts(targets.Before040) {
 		reasons = append(reasons, d.report(d.steps.Implied)...)
+	}
+	if d.steps.ChecksPackage && d.mayHaveOldHosts(targets.Before050) {
+		reasons = append(reasons, d.warning("Document", "upgrade them first: fleet upgrade --help",
+			"hosts older than 0.5.0 cannot check a software package"))
 	}
 
 	if len(reasons) == 0 {
@@ -194,12 +214,12 @@ func (d *Draft) UnsafeCheck() []fleet.Warning {
 		"this check can change hosts unless it is paused; each new version is stored paused"))
 }
 
-// mayHaveOldHosts reports whether a matching host runs a release before 0.4.0, or an unknown one.
-func (d *Draft) mayHaveOldHosts() bool {
+// mayHaveOldHosts reports whether a matching host runs an old release, or an unknown one.
+func (d *Draft) mayHaveOldHosts(isOld func(fleet.NodeView) bool) bool {
 	if _, err := d.linter.nodes(); err != nil {
 		return true
 	}
-	return slices.ContainsFunc(d.hosts(), func(n fleet.NodeView) bool { return n.AgentVersion == "" || targets.Before040(n) })
+	return slices.ContainsFunc(d.hosts(), func(n fleet.NodeView) bool { return n.AgentVersion == "" || isOld(n) })
 }
 
 // UnsafeTasks warns about the tasks of a resolved window that can change hosts despite Check=True.
@@ -211,6 +231,14 @@ func (l *Linter) UnsafeTasks(w *fleet.Window) (warnings []fleet.Warning) {
 		d := &Draft{linter: l, a: &fleet.Association{Document: t.Document, Parameters: t.Parameters, Pinned: t.Pinned}}
 		if err := d.inspect(); err == nil { // storing the window reports an error
 			warnings = append(warnings, d.report(d.steps.Unchecked)...)
+		}
+
+		nodes, _ := l.nodes() // a Linter skips what the caller cannot read
+		if d.steps.ChecksPackage && slices.ContainsFunc(windows.Matching(nodes, w), targets.Before050) {
+			warnings = append(warnings, fleet.Warning{
+				Message: "task " + t.Name + ": hosts older than 0.5.0 cannot check a software package, and may install it",
+				Remedy:  "upgrade them first: fleet upgrade --help",
+			})
 		}
 	}
 	return warnings

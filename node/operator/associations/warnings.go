@@ -21,18 +21,26 @@ func (d *Draft) settingWarnings() (warnings []fleet.Warning) {
 		warnings = append(warnings, d.warning("cron", "set one with --timezone, or ScheduleTimezone in a file",
 			"the schedule has no time zone, so it is in UTC"))
 	}
-	if len(d.steps.Recent) > 0 {
-		old := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool { return !targets.Before040(n) })
-		if len(old) > 0 {
-			warnings = append(warnings, d.warning("Document", "upgrade those hosts first: fleet upgrade --help",
-				"step %s needs release 0.4.0, and will fail on %s", d.steps.Recent[0], fleet.FewOf(targets.Names(old))))
-		}
-	}
+	warnings = append(warnings, d.upgradeWarnings(d.steps.Recent, "0.4.0", targets.Before040)...)
+	warnings = append(warnings, d.upgradeWarnings(d.steps.Late, "0.5.0", targets.Before050)...)
 	if d.a.FollowDocuments && document.AsksForCheck(d.a.Parameters) {
 		warnings = append(warnings, d.warning("FollowDocuments", "remove --follow-documents, or FollowDocuments in a file",
 			"this check also runs later versions of its document, whose steps may ignore Check"))
 	}
 	return warnings
+}
+
+// upgradeWarnings names the hosts that are too old for steps that need a release.
+func (d *Draft) upgradeWarnings(steps []string, release string, isOld func(fleet.NodeView) bool) []fleet.Warning {
+	if len(steps) == 0 {
+		return nil
+	}
+	old := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool { return !isOld(n) })
+	if len(old) == 0 {
+		return nil
+	}
+	return []fleet.Warning{d.warning("Document", "upgrade those hosts first: fleet upgrade --help",
+		"step %s needs release %s, and will fail on %s", steps[0], release, fleet.FewOf(targets.Names(old)))}
 }
 
 // MissingGrants names the secrets that some hosts have no grant for. It returns nothing if

@@ -21,6 +21,8 @@ import (
 // files in dir, and converted has them by type as they would be stored.
 func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items []*folder.Item, converted map[string][]*folder.Item) {
 	linter := associations.NewLinter(ctx, api, storeAfter(ctx, api, r.Changes))
+	r.linter = linter
+
 	files := map[string]definitions.File{}
 	for _, item := range items {
 		f := definitions.File{Path: filepath.Join(dir, item.File), Content: item.Content}

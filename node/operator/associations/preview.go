@@ -1,0 +1,213 @@
+package associations
+
+// This file asks hosts what an association would change, with a dry run of its document.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/hosttemplate"
+	"fleet/node/operator/run"
+	"fleet/node/spec/association"
+	"fleet/node/ssm"
+)
+
+// Verdict is the result of a dry run on one host.
+type Verdict string
+
+// Values of Verdict.
+const (
+	NoChange    Verdict = "NoChange"    // all steps were checked, and none would change the host
+	WouldChange Verdict = "WouldChange" // all steps were checked
+	NotChecked  Verdict = "NotChecked"  // the effect of some or all steps is unknown
+	CheckFailed Verdict = "Failed"
+)
+
+// A Preview is what one association would change on one host.
+type Preview struct {
+	Association string       `json:"Association"`
+	Host        string       `json:"Host"`
+	InstanceId  fleet.NodeID `json:"InstanceId"`
+	Status      Verdict      `json:"Status"`
+	Changes     []string     `json:"Changes,omitempty"`
+	Diff        string       `json:"Diff,omitempty"`       // of files; the host has masked its secrets
+	NotChecked  []string     `json:"NotChecked,omitempty"` // what is unknown, and why
+	Error       string       `json:"Error,omitempty"`
+}
+
+// votersPatience is how long a preview waits for voters that have stopped answering.
+const votersPatience = 5 * time.Minute
+
+// Planned is how a Linter's store differs from the fleet.
+type Planned struct {
+	Unstored   func(ssm.Use) bool // see run.DryRun
+	Parameters []string           // the names of those that would be stored or removed
+}
+
+// Preview returns a result for each host of the added associations, and of the stored ones that use
+// something planned. starting is called before each association.
+func (l *Linter) Preview(ctx context.Context, planned Planned, starting func(name string, hosts int)) ([]Preview, error) {
+	if _, err := l.nodes(); err != nil {
+		return nil, err
+	}
+	l.load()
+	if l.loadErr != nil {
+		return nil, l.loadErr
+	}
+
+	previews := []Preview{}
+	for _, name := range slices.Sorted(maps.Keys(l.all)) {
+		d := l.all[name]
+		if d == nil {
+			continue // removing an association undoes nothing
+		}
+		inFolder := d.file.Path != ""
+		mayBeAffected := d.err != nil || slices.ContainsFunc(d.uses, planned.Unstored) || slices.ContainsFunc(planned.Parameters, d.mayRead)
+		if !inFolder && !mayBeAffected {
+			continue
+		}
+
+		starting(name, len(d.hosts()))
+		previews = append(previews, d.preview(ctx, planned)...)
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+	}
+	return previews, nil
+}
+
+// preview returns a result for each of the association's hosts, even if the dry run fails.
+func (d *Draft) preview(ctx context.Context, planned Planned) (previews []Preview) {
+	answers, err := d.dryRun(ctx, planned.Unstored)
+
+	// The function param asks the voters, which do not have the planned values.
+	staleRead := slices.IndexFunc(planned.Parameters, d.mayRead)
+
+	for _, host := range d.hosts() {
+		p, answered := answers[host.InstanceId]
+		switch {
+		case answered && staleRead >= 0 && p.Status != CheckFailed:
+			p.Status = NotChecked
+			p.NotChecked = append(p.NotChecked, "the change of "+planned.Parameters[staleRead]+", which a template can read with param")
+		case answered:
+		case isOffline(host):
+			p = notChecked("the host is offline")
+		case err != nil:
+			p = notChecked(err.Error())
+		default:
+			p = notChecked("the host did not answer")
+		}
+
+		p.Association = d.name
+		p.Host = host.Name
+		p.InstanceId = host.InstanceId
+		previews = append(previews, p)
+	}
+	return previews
+}
+
+// mayRead reports whether one of the association's templates can pass a name to the function param.
+func (d *Draft) mayRead(parameter string) bool {
+	parameter = strings.TrimPrefix(parameter, "/") // optional in a top-level name
+	for _, read := range d.reads {
+		start, computed := strings.CutSuffix(strings.TrimPrefix(read, "/"), hosttemplate.AnySuffix)
+		if parameter == start || (computed && strings.HasPrefix(parameter, start)) {
+			return true
+		}
+	}
+	return false
+}
+
+// dryRun runs the association on its online hosts. With an error, it returns the answers so far.
+func (d *Draft) dryRun(ctx context.Context, unstored func(ssm.Use) bool) (map[fleet.NodeID]Preview, error) {
+	online := slices.DeleteFunc(slices.Clone(d.hosts()), isOffline)
+	switch {
+	case d.a.Script != "":
+		return nil, errors.New("the script has no check mode")
+	case d.a.Patch != "" || d.patches:
+		// Voters would treat the command as a patch run.
+		return nil, errors.New("patching has its own preview: fleet patch scan")
+	case len(online) == 0:
+		return nil, errors.New("no host is online")
+	}
+
+	api := d.linter.api
+	command, err := run.DryRun(d.linter.store, &association.Rollout(d.a).Tasks[0], unstored, "dry run for fleet diff --hosts")
+	if err != nil {
+		return nil, err
+	}
+	sent, err := command.On(online).Send(ctx, api)
+	if err != nil {
+		return nil, explainRejection(err)
+	}
+
+	answers := map[fleet.NodeID]Preview{}
+	id := fleet.CommandID(sent.CommandId)
+	ignoreUnread := func(string, error) {} // previewOf sees that the stream is still truncated
+	err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: id, Output: true}, votersPatience, func(i *fleet.InvocationEvent) error {
+		whole, err := run.Whole(ctx, api, id, *i, ignoreUnread)
+		if err != nil {
+			return err
+		}
+		answers[i.InstanceId] = previewOf(&whole)
+		return nil
+	})
+	return answers, err
+}
+
+// explainRejection rewords the errors that would only name the reserved parameter of a dry run.
+func explainRejection(err error) error {
+	switch {
+	case !strings.Contains(err.Error(), document.DryRunOnly):
+		return err
+	case fleet.KindOf(err) == fleet.Denied:
+		return errors.New("a role that is limited to certain documents does not allow dry runs")
+	}
+	return errors.New("the voters need release 0.5.0")
+}
+
+func isOffline(n fleet.NodeView) bool { return n.PingStatus == fleet.PingConnectionLost }
+
+func notChecked(reason string) Preview {
+	return Preview{Status: NotChecked, NotChecked: []string{reason}}
+}
+
+// previewOf reads a host's answer. It keeps only reports and diffs, because the rest of a script's
+// output can contain secrets.
+func previewOf(i *fleet.InvocationEvent) (p Preview) {
+	if strings.Contains(i.Reason, document.DryRunOnly) { // an older host rejects that parameter
+		return notChecked("the host needs release 0.5.0")
+	}
+
+	for line := range strings.Lines(run.Text(i.Stdout)) {
+		if change, ok := strings.CutPrefix(line, fleet.WouldChangePrefix); ok {
+			p.Changes = append(p.Changes, strings.TrimSpace(change))
+		} else if step, ok := strings.CutPrefix(line, document.NotCheckedPrefix); ok {
+			p.NotChecked = append(p.NotChecked, strings.TrimSpace(step))
+		}
+	}
+	p.Diff = strings.Join(fileDiff.FindAllString(run.Text(i.Stderr), -1), "")
+	if i.Stdout.Truncated || i.Stderr.Truncated || i.OutputError != "" {
+		p.NotChecked = append(p.NotChecked, "a part of the host's report is missing")
+	}
+
+	switch {
+	case i.Status != "Success":
+		p.Status = CheckFailed
+		p.Error = cmp.Or(i.Reason, i.StatusDetails)
+	case len(p.NotChecked) > 0:
+		p.Status = NotChecked
+	case len(p.Changes) > 0:
+		p.Status = WouldChange
+	default:
+		p.Status = NoChange
+	}
+	return p
+}

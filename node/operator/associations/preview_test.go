@@ -1,0 +1,25 @@
+package associations
+
+import (
+	"testing"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+)
+
+func TestOnlyACompleteCheckMeansNoChange(t *testing.T) {
+	for _, c := range []struct {
+		answer fleet.InvocationEvent
+		want   Verdict
+	}{
+		{fleet.InvocationEvent{Status: "Success"}, NoChange},
+		{fleet.InvocationEvent{Status: "Success", Stdout: fleet.OutputText{Truncated: true}}, NotChecked},
+		{fleet.InvocationEvent{Status: "Success", OutputError: "deleted"}, NotChecked},
+		{fleet.InvocationEvent{Status: "Failed", Reason: "the document has no parameter " + document.DryRunOnly}, NotChecked},
+		{fleet.InvocationEvent{Status: "TimedOut"}, CheckFailed},
+	} {
+		if got := previewOf(&c.answer); got.Status != c.want {
+			t.Errorf("%+v: got %+v, want %s", c.answer, got, c.want)
+		}
+	}
+}
