@@ -70,6 +70,7 @@ func (r *rig) run(ctx context.Context, ensure action, inputs rigInputs, edit ...
 		Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "SSM_Content=private"},
 		Start: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			r.started = append(r.started, spec.Args)
+			spec.Kept = "" // the rig has no keepers
 			return process.Run(ctx, spec)
 		},
 	}).WithSecrets(func(_ context.Context, name string, _ uint32) (string, error) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -204,4 +205,20 @@ func TestUserRefusals(t *testing.T) {
 		r.sh("rm -rf home/ann; mkdir home/ann; chown 71 home/ann; cd home/ann; " + plant)
 		r.refuses(ensureUser, rigInputs{"name": "ann", "authorizedKeys": testPublicKey(1)}, reason, r.tree)
 	}
+}
+
+func TestBusyLeaverIsLocked(t *testing.T) {
+	r := newUserRig(t)
+	r.reports(ensureUser, rigInputs{"name": "ann", "uid": "1500", "home": r.path("home/ann"), "authorizedKeys": testPublicKey(1)}, "create")
+	const busy = "#!/bin/sh\necho 'user ann is currently used by process 7' >&2; exit 8\n"
+	r.must(os.WriteFile(filepath.Join(r.system.path[0], "userdel"), []byte(busy), 0o700))
+
+	r.refuses(ensureUser, rigInputs{"name": "ann", "state": "absent"}, "currently used", r.tree)
+
+	got := r.run(t.Context(), ensureUser, rigInputs{"name": "ann", "state": "absent", "locked": true, "authorizedKeys": testPublicKey(1)})
+	if !strings.Contains(got.Reason, "process 7; the account is locked") {
+		t.Errorf("got %+v", got)
+	}
+	r.wantRecord("shadow", "ann", fieldExpires, "1")
+	r.want("home/ann/.ssh/authorized_keys", "-rw------- 1500:1500 ")
 }

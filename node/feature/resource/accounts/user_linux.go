@@ -130,7 +130,7 @@ func (db Database) EnsureUser(ctx context.Context, s *converge.Step) error {
 	case u.absent && account == nil:
 		return nil
 	case u.absent:
-		return u.remove(ctx, s)
+		return u.removeOrLock(ctx, s)
 	}
 
 	if err := u.checkShell(s); err != nil {
