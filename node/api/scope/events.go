@@ -48,6 +48,9 @@ func (s *Scope) Events(line []byte) ([]events.Event, error) {
 	}
 
 	l.Sees = s.Sees // a sender still sees their command's result on a hidden host
+	l.ReadsRuns = func(association string, version uint32, host fleet.NodeID) bool {
+		return s.Sees(host) && s.ReadsRuns(association, version, host)
+	}
 	all := l.Changes()
 	if l.Subject() == events.AboutHost || l.Subject() == events.AboutCompliance {
 		return slices.DeleteFunc(all, func(e events.Event) bool { return !s.Sees(e.Host) }), nil

@@ -30,6 +30,10 @@ func (l Line) compliance() (all []Event) {
 
 	for _, h := range l.Record.Hosts {
 		summary := f.Summary(h.Name)
+		if cause := l.hostCause(h.ID); cause != "" {
+			summary = sentence(strings.TrimSuffix(summary, "."), cause, "fleet state show "+l.Record.Target)
+		}
+
 		if known && f.Status != previous && l.Record.Action == fleet.ActionAssociation {
 			resources := []string{hostARN(h.ID), arn("document/" + f.Document), associationARN(l.Record.Target)}
 			d := l.associationDetail(&f, h, summary)

@@ -60,6 +60,9 @@ type Line struct {
 	Record *fleet.AuditRecord
 	Sees   func(fleet.NodeID) bool // if set, the labels of other hosts are left out
 
+	// ReadsRuns, if set, decides whether events include the reason why an association failed on a host.
+	ReadsRuns func(association string, version uint32, host fleet.NodeID) bool
+
 	view state.View
 	hash fleet.Digest
 }

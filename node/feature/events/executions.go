@@ -167,7 +167,7 @@ func (l Line) associationRollout() Event {
 	resources = append(resources, associationARN(r.Target))
 
 	what := fmt.Sprintf("Rollout of association %s %s", r.Target, verb(r.Outcome))
-	summary := sentence(what, l.outcomes(), "fleet state history "+r.Target)
+	summary := sentence(what, join("; ", l.outcomes(), l.rolloutCause()), "fleet state history "+r.Target)
 	return l.event(SourceSSM, typeAssociation, summary, failure, resources, d)
 }
 
