@@ -167,7 +167,9 @@ func (n *Notifier) test(ctx context.Context, name, id string) error {
 		return err
 	}
 
-	if err := n.sendTest(ctx, store, name, id); err != nil { // return Conflict, because clients would retry on Unavailable
+	// Failures have the kind Conflict, because clients would retry on Unavailable.
+	refused, err := n.sendTest(ctx, store, name, id)
+	if err != nil {
 		return fleet.Errorf(fleet.Conflict, "the leader could not send to %s: %s", name, errorText(err))
 	}
 
@@ -175,24 +177,24 @@ func (n *Notifier) test(ctx context.Context, name, id string) error {
 	if w, ok := n.workers.Load(name); ok {
 		w.(*worker).retryNow()
 	}
+	if refused != "" {
+		return fleet.Errorf(fleet.Conflict, "the test reached only some recipients of %s: %s", name, errorText(errors.New(refused)))
+	}
 	return nil
 }
 
-// sendTest sends a test event over a route of its own. A refused recipient counts as a failure.
-func (n *Notifier) sendTest(ctx context.Context, store *state.Store, name, id string) error {
+// sendTest sends a test event over a route of its own. refused is as in sinks.Message.
+func (n *Notifier) sendTest(ctx context.Context, store *state.Store, name, id string) (refused string, _ error) {
 	r, err := n.resolve(store.Snapshot(), name, nil)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer r.close()
 
 	event := events.Test(store.Fleet().ID, id, name, n.host.Stamp())
 	m := &sinks.Message{Events: []fleet.Event{event}}
 	if err := r.sink.Send(ctx, m); err != nil {
-		return err
+		return "", err
 	}
-	if m.Refused != "" {
-		return errors.New(m.Refused)
-	}
-	return nil
+	return m.Refused, nil
 }

@@ -368,7 +368,7 @@ func TestRefusedRecipientIsVisible(t *testing.T) {
 		if f := w.store.Delivery("mail").Failures; len(f) != 1 || !f[0].Dropped || !strings.Contains(f[0].Error, "gone@example.com") {
 			t.Errorf("failures %+v", f)
 		}
-		if _, _, err := w.part.Test(w.t.Context(), "mail", fleet.RandomID()); err == nil || !strings.Contains(err.Error(), "gone@example.com") {
+		if _, _, err := w.part.Test(w.t.Context(), "mail", fleet.RandomID()); err == nil || !strings.Contains(err.Error(), "only some recipients of mail: recipient gone@example.com") {
 			t.Errorf("test: %v", err)
 		}
 	})
