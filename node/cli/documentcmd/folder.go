@@ -120,16 +120,24 @@ func noteDeferred(env *cmdenv.Env, plan *folders.Plan) {
 func DiffCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "diff", Category: cmdenv.CategoryDaily, ArgsUsage: "DIR", Usage: "show what \"fleet apply\" would change",
-		Description: `Examples:
+		Description: `With --hosts, each online host reports what the folder's associations would change on it.
+Nothing is stored or changed. Scripts without a check mode are listed as not checked.
+
+Examples:
   fleet diff infra/
+  fleet diff infra/ --hosts
   fleet diff infra/ --prune-path /app -o name
 
-Exit codes: 0 no differences, 1 differences found, 2 request failed or --strict found a
-mistake, 3 no quorum, 4 permission denied, 5 skipped definitions of a newer release,
-64 usage error`,
+Exit codes: 0 no differences, 1 differences found, 2 request or a host's check failed, or
+--strict found a mistake, 3 no quorum, 4 permission denied, 5 skipped definitions of a newer
+release, or hosts or steps were not checked, 64 usage error`,
 		Flags: cmdenv.Flags(pruneFlags("include what apply --prune would delete"),
+			[]cli.Flag{opt.Hosts.Define("show what would change on each host")},
 			strictFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
+		if opt.Hosts.Get(c) {
+			return diffError(env, withPlan(env, c, forDiff, diffHosts))
+		}
 		return diffError(env, withPlan(env, c, forDiff, diff))
 	})
 }

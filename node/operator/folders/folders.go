@@ -18,6 +18,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
+	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
@@ -112,6 +113,8 @@ type Plan struct {
 // PausedInFile reports whether the file of an association pauses it.
 func (r *Plan) PausedInFile(association string) bool {
 	return slices.Contains(r.pausedInFile, association)
+
+	linter * associations.Linter // has the associations as they will be
 }
 
 // Compare plans the changes that make the fleet match the items of dir. With contents,
