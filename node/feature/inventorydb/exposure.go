@@ -113,7 +113,8 @@ type hostClass struct {
 // matchKey has all that the findings of a package depend on.
 type matchKey struct {
 	name, version, module string
-	ownVersion            bool // version is that of the package itself, not only of its source
+	ownVersion            bool   // version is that of the package itself, not only of its source
+	binary                string // the package's own name, if the release tells the binaries of a source apart
 }
 
 // exposed is a version of a package that has findings on some hosts.
@@ -340,6 +341,10 @@ func (x *exposure) requirePackages() error {
 func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
 	name, version := c.data.Release.Key(p)
 	key := matchKey{name: name, version: version, module: p.Module, ownVersion: version == p.Version}
+	if c.data.Release.ListsBinaries() {
+		key.binary = p.Name
+	}
+
 	findings, ok := c.matched[key]
 	if !ok {
 		findings = c.data.Match(p, c.channels, x.only)

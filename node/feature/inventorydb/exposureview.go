@@ -126,7 +126,30 @@ func (a *queryRun) assessExposure(r *fleet.QueryInventoryResult) {
 		if a.at != nil {
 			r.Warnings = append(r.Warnings, pastExposure)
 		}
+		if skipsUnrated(a.q.Query) && a.exposure.hasUnrated() {
+			r.Warnings = append(r.Warnings, "some CVEs have no rating, and may be critical; to include them, add: OR Severity IS NULL")
+		}
 	}
+}
+
+var (
+	comparesSeverity = lazyregexp.New(`(?i)\bseverity"?\)?\s*([=!<>]|(not\s+)?(in|like)\b)`)
+	testsForUnrated  = lazyregexp.New(`(?i)\bseverity"?\s+is\s+(not\s+)?null`)
+)
+
+// skipsUnrated reports whether a query seems to select by severity without considering unrated CVEs.
+func skipsUnrated(query string) bool {
+	return comparesSeverity.MatchString(query) && !testsForUnrated.MatchString(query)
+}
+
+// hasUnrated reports whether any finding lacks a severity, as all of SUSE's do.
+func (x *exposure) hasUnrated() bool {
+	for i := range x.packages {
+		if slices.ContainsFunc(x.packages[i].findings, func(f advisory.Finding) bool { return f.Severity == "" }) {
+			return true
+		}
+	}
+	return false
 }
 
 // Exposure summarizes the vulnerabilities of the hosts that q may read.
@@ -253,7 +276,7 @@ func (x *exposure) countByHost(hits map[string][]hit) []fleet.HostExposure {
 func compareUrgency(a, b fleet.Vulnerability) int {
 	affectingFirst := oneIf(a.Hosts == 0) - oneIf(b.Hosts == 0)
 	exploitedFirst := oneIf(b.Exploited) - oneIf(a.Exploited)
-	severeFirst := slices.Index(advisory.Severities, a.Severity) - slices.Index(advisory.Severities, b.Severity)
+	severeFirst := slices.Index(advisory.ByUrgency, a.Severity) - slices.Index(advisory.ByUrgency, b.Severity)
 	fixableFirst := oneIf(a.ByStatus[fleet.FixAvailable] == 0) - oneIf(b.ByStatus[fleet.FixAvailable] == 0)
 	widespreadFirst := b.Hosts - a.Hosts
 	return cmp.Or(affectingFirst, exploitedFirst, severeFirst, fixableFirst, widespreadFirst, nodeset.Compare(b.CVE, a.CVE))

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
+	"fleet/node/lib/textlist"
 )
 
 // A release's file is gzip-compressed JSON: a header, and then one Record on each line.
@@ -46,10 +47,12 @@ type Record struct {
 type Affected struct {
 	Names []string `json:"Names"`
 	Span
-	CVEs []string `json:"CVEs,omitempty"` // if fewer than the record's
+	CVEs     []string `json:"CVEs,omitempty"`     // if fewer than the record's
+	Binaries []string `json:"Binaries,omitempty"` // built from the sources in Names; see builds.go
 
 	record  *Record
-	tracker bool // the record describes one CVE, and not one update
+	tracker bool      // the record describes one CVE, and not one update
+	omitted *omission // set if the record lacks this entry; see modules.go
 }
 
 // Span is a range of versions. An empty bound is open.
@@ -133,6 +136,11 @@ func Load(r io.Reader) (*Data, error) {
 		records = append(records, record)
 		newest[record.ID] = max(newest[record.ID], record.Modified)
 
+		// Release 0.4.0 stored the stream 389-ds:1.4 as ds:1.4, so read the summary again.
+		if len(record.Streams) > 0 {
+			record.Streams = textlist.Union(record.Streams, streamsIn(record.Summary))
+		}
+
 		for _, a := range record.Affected {
 			for i, name := range a.Names { // Ubuntu repeats the names of its kernels in thousands of records
 				if _, seen := names[name]; !seen {
@@ -147,10 +155,12 @@ func Load(r io.Reader) (*Data, error) {
 		return nil, err
 	}
 
+	records = slices.DeleteFunc(records, func(r *Record) bool { return r.Withdrawn || r.Modified != newest[r.ID] })
+	if d.Release.distribution().partialModules {
+		completeModules(records)
+	}
 	for _, record := range records {
-		if !record.Withdrawn && record.Modified == newest[record.ID] {
-			d.index(record)
-		}
+		d.index(record)
 	}
 	return d, nil
 }

@@ -5,6 +5,7 @@ package advisory
 //
 //   - Stream. An rpm distribution can ship parallel versions of a module, such as nodejs:18 and
 //     nodejs:20. A fix in one stream does not apply to another.
+//   - Build. One source package can have several, as builds.go explains.
 //   - Channel. Extra repositories, such as those of Ubuntu Pro, have their own fixes.
 //   - Origin. A tracker record describes one CVE. A notice describes one update, which can fix
 //     several CVEs in several packages.
@@ -121,17 +122,25 @@ func (d *Data) Match(p Package, channels []string, wanted func(cve string) bool)
 	// source package. If the source has another version than the installed package, it may also
 	// have another epoch, so the comparison must ignore epochs.
 	noEpoch := !deb && version != p.Version
-	m := matcher{release: d.Release, channels: channels, compare: d.Release.comparer(version, noEpoch)}
+	m := matcher{release: d.Release, installed: p, channels: channels, compare: d.Release.comparer(version, noEpoch)}
 	for cve, entries := range candidates {
-		if a, status := m.decide(entries); a != nil {
-			all = append(all, Finding{
-				CVE:      cve,
-				Severity: cmp.Or(d.byCVE[cve], a.record).Severity,
-				Status:   status,
-				Fixed:    a.Fixed,
-				Advisory: a.record.ID,
-			})
+		a, status := m.decide(entries)
+		if a == nil {
+			continue
 		}
+
+		finding := Finding{
+			CVE:      cve,
+			Severity: cmp.Or(d.byCVE[cve], a.record).Severity,
+			Status:   status,
+			Fixed:    a.Fixed,
+			Advisory: a.record.ID,
+		}
+		if a.fixesOtherBuild(p) {
+			finding.Status = fleet.ExposureUnknown
+			finding.Fixed = ""
+		}
+		all = append(all, finding)
 	}
 
 	slices.SortFunc(all, func(a, b Finding) int { return strings.Compare(a.CVE, b.CVE) })
@@ -167,6 +176,9 @@ func isModular(version string) bool {
 // fitsModule reports whether an entry is for the module stream of a package. Only a record's
 // summary names the stream, and some do not.
 func (a *Affected) fitsModule(p Package, version string) bool {
+	if a.omitted != nil {
+		return p.Module == a.omitted.stream
+	}
 	if a.Fixed == "" {
 		return true
 	}
@@ -202,15 +214,25 @@ func inSeries(version, series string) bool { return strings.HasPrefix(version+".
 
 // matcher decides for one version of a package.
 type matcher struct {
-	release  Release
-	channels []string
-	compare  func(bound string) int // compares the package with a version; if nil, it is in every range
+	release   Release
+	installed Package
+	channels  []string
+	compare   func(bound string) int // compares the package with a version; if nil, it is in every range
 }
 
 // contains reports whether the package's version may be in the range of an entry.
 func (m *matcher) contains(a *Affected) bool {
+	if m.compare == nil {
+		return true
+	}
+	if stock, foreign := a.foreignRebuild(m.installed); foreign {
+		return m.compare(stock) < 0
+	}
+
 	switch {
-	case a.Unreadable || m.compare == nil:
+	case a.omitted != nil && a.omitted.nextFix != "":
+		return m.compare(a.omitted.nextFix) < 0
+	case a.Unreadable:
 		return true
 	case a.Introduced != "" && m.compare(a.Introduced) < 0:
 		return false
@@ -294,6 +316,8 @@ func (m *matcher) worst(entries []*Affected) (worst *Affected) {
 	if m.clearedByTracker(entries) {
 		return nil
 	}
+
+	entries = preferOwnBuild(entries, m.installed)
 
 	// An unreadable entry contains every version, so it counts only if there is nothing better.
 	anyReadable := slices.ContainsFunc(entries, func(a *Affected) bool { return !a.Unreadable })

@@ -13,9 +13,11 @@ import (
 
 	cvss30 "github.com/pandatix/go-cvss/30"
 	cvss31 "github.com/pandatix/go-cvss/31"
+	cvss40 "github.com/pandatix/go-cvss/40"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/textlist"
 )
 
 // maxRecord limits one OSV record or catalog, in bytes of JSON.
@@ -42,9 +44,12 @@ type osvAffected struct {
 		Type   string
 		Events []map[string]string
 	}
-	Versions  json.RawMessage          // long, and needed only without ranges
-	Ecosystem struct{ Urgency string } `json:"ecosystem_specific"`
-	Database  struct {
+	Versions  json.RawMessage // long, and needed only without ranges
+	Ecosystem struct {
+		Urgency  string
+		Binaries json.RawMessage // its form depends on the vendor
+	} `json:"ecosystem_specific"`
+	Database struct {
 		CVEs struct{ CVEs []struct{ ID string } } `json:"cves_map"` // those of an Ubuntu notice that concern this package
 	} `json:"database_specific"`
 }
@@ -54,6 +59,9 @@ var ErrNoAdvisories = errors.New("expected OSV records or CISA's catalog of know
 
 // ReadJSON passes on the records of each release. The input is CISA's catalog, or OSV records one
 // after another or in an array. It holds only one record in memory.
+//
+// An invalid record does not stop it: it reads the others, and returns an InvalidRecordsError.
+// Malformed JSON does, because the rest of the input may be missing.
 func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) error {
 	limited := &io.LimitedReader{R: r, N: maxRecord}
 	in := json.NewDecoder(limited)
@@ -63,40 +71,62 @@ func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) erro
 		}
 	}
 
+	invalid := new(InvalidRecordsError)
 	for first := true; in.More(); first = false {
 		var d document
 		decodeErr := in.Decode(&d)
 		if limited.N == 0 {
 			return fleet.Errorf(fleet.TooLarge, "a record exceeds %d MiB", maxRecord>>20)
 		}
+		limited.N = maxRecord // the limit applies to each record
 
-		// Every OSV record has a modified time. Without one, a wrong type suggests an unrelated file.
-		_, wrongType := errors.AsType[*json.UnmarshalTypeError](decodeErr)
-		unrelated := wrongType && d.Modified == ""
-		if decodeErr != nil && !unrelated {
+		wrongType, isWellFormed := errors.AsType[*json.UnmarshalTypeError](decodeErr)
+		if decodeErr != nil && !isWellFormed {
 			return fmt.Errorf("invalid or incomplete JSON in the record at byte %d: %w", in.InputOffset(), decodeErr)
 		}
 
-		err := ErrNoAdvisories
-		if !unrelated {
-			err = d.reduce(take)
-		}
+		// SUSE's feed has an otherwise valid record with the ID "SUSE-SU-403 Forbidden-1".
+		d.ID = strings.ReplaceAll(d.ID, " ", "_")
 
-		// Callers skip input after ErrNoAdvisories, so damaged advisory data needs another error.
-		isAdvisoryData := !first || len(d.Affected) > 0 || d.DateReleased != ""
-		if errors.Is(err, ErrNoAdvisories) && isAdvisoryData {
-			return fmt.Errorf("invalid record before byte %d: expected an id, and a modified time in RFC 3339 format", in.InputOffset())
+		if problem := d.problem(wrongType); problem != "" {
+			if first && !d.isAdvisoryData() {
+				return ErrNoAdvisories
+			}
+			invalid.add(fmt.Sprintf("invalid record %.64q before byte %d: %s", d.ID, in.InputOffset(), problem))
+			continue
 		}
-		if err != nil {
+		if err := d.reduce(take, invalid); err != nil {
 			return err
 		}
-		limited.N = maxRecord // the limit applies to each record
 	}
 
 	if !readEnd(in, isArray) {
 		return fmt.Errorf("invalid or incomplete JSON after byte %d", in.InputOffset())
 	}
+	if invalid.Count > 0 {
+		return invalid
+	}
 	return nil
+}
+
+// isAdvisoryData tells an invalid record or catalog from an unrelated file, which callers skip.
+func (d *document) isAdvisoryData() bool {
+	isRecord := d.ID != "" && d.Modified != ""
+	return isRecord || len(d.Affected) > 0 || d.DateReleased != ""
+}
+
+// problem returns why a document cannot be used, or "". wrongType is from decoding it, and can be nil.
+func (d *document) problem(wrongType *json.UnmarshalTypeError) string {
+	isCatalog := len(d.Vulnerabilities) > 0 && d.DateReleased != ""
+	switch {
+	case wrongType != nil:
+		return fmt.Sprintf("the field %.64q has the wrong type", wrongType.Field)
+	case isCatalog:
+		return ""
+	case !recordID.MatchString(d.ID) || parseTime(d.Modified) == 0:
+		return "expected an id, and a modified time in RFC 3339 format"
+	}
+	return ""
 }
 
 // readEnd consumes the closing bracket of an array, and reports whether the input ends properly.
@@ -119,9 +149,6 @@ var (
 
 	// securityNotice matches the advisories that count even without a CVE.
 	securityNotice = lazyregexp.New(`SA-|-SU-|^(USN|DLA)-`)
-
-	// stream matches a module stream in a summary, such as nodejs:20.
-	stream = lazyregexp.New(`\b[0-9]*[a-zA-Z][\w.+-]*:\w[\w.]*`)
 
 	// vendorRating captures the rating that starts a summary, or else the one that ends a URL.
 	vendorRating = lazyregexp.New(`(?i)^(critical|important|moderate|low):|classification/#(\w+)$`)
@@ -146,24 +173,23 @@ func parseTime(text string) int64 {
 	return 0
 }
 
-// reduce passes on the records of a document. It returns ErrNoAdvisories if the document is invalid.
-func (d *document) reduce(take func(Release, *Record) error) error {
+// reduce passes on the records of a document that has no problem.
+func (d *document) reduce(take func(Release, *Record) error, invalid *InvalidRecordsError) error {
 	switch {
 	case len(d.Vulnerabilities) > 0:
-		return d.reduceCatalog(take)
+		return d.reduceCatalog(take, invalid)
 	case strings.HasPrefix(d.ID, "LSN-"): // live patches do not change a package
 		return nil
-	case !recordID.MatchString(d.ID) || parseTime(d.Modified) == 0:
-		return ErrNoAdvisories
 	}
 	return d.reduceOSV(take)
 }
 
-// reduceCatalog passes on one Record for each vulnerability in CISA's catalog.
-func (d *document) reduceCatalog(take func(Release, *Record) error) error {
+// reduceCatalog passes on one Record for each vulnerability in CISA's catalog, or adds it to invalid.
+func (d *document) reduceCatalog(take func(Release, *Record) error, invalid *InvalidRecordsError) error {
 	for _, v := range d.Vulnerabilities {
 		if !IsCVE(v.CVEID) {
-			return ErrNoAdvisories
+			invalid.add(fmt.Sprintf("invalid record %.64q in the catalog: expected a CVE", v.CVEID))
+			continue
 		}
 		record := &Record{
 			ID:        v.CVEID,
@@ -188,7 +214,7 @@ func (d *document) reduceOSV(take func(Release, *Record) error) error {
 		CVEs:      d.cves(),
 		Summary:   summary(cmp.Or(d.Summary, d.Details)),
 		Severity:  d.severity(),
-		Streams:   stream.FindAllString(d.Summary, 8),
+		Streams:   streamsIn(d.Summary),
 	}
 
 	var releases []Release
@@ -264,6 +290,10 @@ func summary(text string) string {
 // Severities lists the ratings in descending order.
 var Severities = []string{"critical", "high", "medium", "low", "", "negligible"}
 
+// ByUrgency has Severities in the order of a listing. An unrated CVE may be critical, so it comes
+// before those that are known to matter less.
+var ByUrgency = []string{"critical", "high", "", "medium", "low", "negligible"}
+
 // rating converts a vendor's word to one of Severities.
 func rating(word string) string {
 	word = strings.ToLower(word)
@@ -282,7 +312,9 @@ func rating(word string) string {
 }
 
 // severity prefers the vendor's rating to the CVSS score.
-func (d *document) severity() string { return cmp.Or(d.vendorSeverity(), d.cvssSeverity()) }
+func (d *document) severity() string {
+	return cmp.Or(d.vendorSeverity(), d.cvss3Severity(), d.cvss4Severity())
+}
 
 // vendorSeverity returns the first rating in words, or "". Vendors put it in place of a score, in
 // the summary, or in a link.
@@ -310,8 +342,8 @@ func (d *document) vendorSeverity() string {
 	return ""
 }
 
-// cvssSeverity returns the rating of the first CVSS 3 vector that has one, or "".
-func (d *document) cvssSeverity() string {
+// cvss3Severity returns the rating of the first CVSS 3 vector that has one, or "".
+func (d *document) cvss3Severity() string {
 	for _, s := range d.Severity {
 		var score float64
 		if v, err := cvss31.ParseVector(s.Score); err == nil {
@@ -323,6 +355,17 @@ func (d *document) cvssSeverity() string {
 		word, _ := cvss31.Rating(score) //nolint:errcheck // a base score is in range
 		if severity := rating(word); severity != "" {
 			return severity
+		}
+	}
+	return ""
+}
+
+// cvss4Severity returns the rating of the first CVSS 4 vector, or "".
+func (d *document) cvss4Severity() string {
+	for _, s := range d.Severity {
+		if v, err := cvss40.ParseVector(s.Score); err == nil {
+			word, _ := cvss40.Rating(v.Score()) //nolint:errcheck // a computed score is in range
+			return rating(word)
 		}
 	}
 	return ""
@@ -358,8 +401,13 @@ func (r *Record) add(release Release, channel string, a *osvAffected) {
 			i = len(r.Affected)
 			r.Affected = append(r.Affected, Affected{Span: span, CVEs: cves})
 		}
-		if e := &r.Affected[i]; !slices.Contains(e.Names, name) {
+
+		e := &r.Affected[i]
+		if !slices.Contains(e.Names, name) {
 			e.Names = append(e.Names, name)
+		}
+		if release.ListsBinaries() {
+			e.Binaries = textlist.Union(e.Binaries, a.binaries())
 		}
 	}
 }

@@ -3,6 +3,7 @@
 //   - osv.go reduces OSV records and CISA's catalog to a Record for each release.
 //   - data.go stores and loads the records of one release.
 //   - match.go and kernel.go decide whether a package is affected.
+//   - modules.go and builds.go handle records that omit a package, or are for another build of it.
 //   - definitions.go validates what the log holds: imported sets and accepted risks.
 package advisory
 
@@ -26,17 +27,20 @@ type distribution struct {
 	deb      bool // otherwise rpm
 	byBinary bool // records name binary packages, not source packages
 	minor    bool // each minor version has its own records
+
+	listsBinaries  bool // records name source packages, and list the binaries of each
+	partialModules bool // some records omit packages of a module
 }
 
 // distributions is indexed by the ID in os-release.
 var distributions = map[string]distribution{
 	"debian":        {deb: true},
 	"ubuntu":        {deb: true, minor: true},
-	"almalinux":     {byBinary: true},
+	"almalinux":     {byBinary: true, partialModules: true},
 	"rhel":          {byBinary: true},
-	"rocky":         {},
-	"sles":          {minor: true},
-	"opensuse-leap": {minor: true},
+	"rocky":         {partialModules: true},
+	"sles":          {minor: true, listsBinaries: true},
+	"opensuse-leap": {minor: true, listsBinaries: true},
 }
 
 var versionNumber = lazyregexp.New(`^([0-9]{1,3})(\.[0-9]{1,3})?`)
