@@ -51,7 +51,9 @@ earlier bundle in DIR. To resume an interrupted download, repeat the command.
 
 Examples:
   fleet bundle create /media/disk --request room.req --key carrier.key --add nginx
-  fleet bundle create /media/disk --key carrier.key --folder config --binary ./fleet` + localExits,
+  fleet bundle create /media/disk --key carrier.key --folder config --binary ./fleet
+
+Exit codes: 0 success, 1 failure, 2 created without some invalid advisories, 64 usage error`,
 				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Request.Define("download the updates for the request in `FILE`"), keyFlag(),
 					opt.After.Define("omit the files of the bundle in `DIR`, which must be imported first; repeatable"),
@@ -188,7 +190,14 @@ func bundleCreate(env *cmdenv.Env, c *cli.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return printBundle(env, c, f)
+
+	if err := printBundle(env, c, f); err != nil {
+		return err
+	}
+	if f.Incomplete {
+		return cmdenv.ExitError(cmdenv.ExitSome)
+	}
+	return nil
 }
 
 func printBundle(env *cmdenv.Env, c *cli.Context, f *bundles.Folder) error {

@@ -83,6 +83,8 @@ type Folder struct {
 	Manifest
 	Dir    string
 	Signer fleet.PublicKey
+
+	Incomplete bool // Create has left out invalid input, which its notes name
 }
 
 func manifestPath(dir, kind string) string { return filepath.Join(dir, "fleet-"+kind+".json") }

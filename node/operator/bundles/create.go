@@ -129,6 +129,12 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 		}
 	}
 
+	notes = append(notes, reducer.Notes...)
+	if err := reducer.LeftOut(); err != nil {
+		notes = append(notes, err.Error())
+		f.Incomplete = true
+	}
+
 	slices.SortFunc(f.Files, func(a, b Item) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.SHA256, b.SHA256))
 	})

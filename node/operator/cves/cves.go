@@ -105,8 +105,8 @@ type Import struct {
 // ErrOlder is the cause of an import that would replace newer data.
 var ErrOlder = errors.New("it is older")
 
-// Run imports from files, folders and URLs, and returns the releases that it has imported. If one release
-// is rejected, it imports the others and also returns an error: that one must not let all data age.
+// Run imports from files, folders and URLs, and returns the releases that it has imported. If a release or
+// record is rejected, it imports the others and also returns an error: that one must not let all data age.
 func (im *Import) Run(ctx context.Context, api *client.Client, sources []string) (imported []*Data, _ error) {
 	if len(sources) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "no advisories to import")
@@ -139,9 +139,10 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 	if len(reduced) == 0 {
 		return nil, allSkippedError(reducer.Skipped)
 	}
+	im.Notes = append(im.Notes, reducer.Notes...)
 
 	var items []stores.Item // in the same order as imported
-	var rejected error
+	rejected := reducer.LeftOut()
 	for _, one := range reduced {
 		d := all[one.Release]
 		if err := im.check(d, one); err != nil {

@@ -76,8 +76,9 @@ func reduce(t *testing.T, files ...string) (summary, content string, _ error) {
 	for _, one := range all {
 		summary += fmt.Sprint(one.Release, " ", one.Records, " ", one.Newest.Format(time.DateOnly))
 	}
+	summary = strings.Join(append([]string{summary}, r.Notes...), "; ")
 	b, err := os.ReadFile(all[0].Path)
-	return summary, string(b), err
+	return summary, string(b), errors.Join(err, r.LeftOut())
 }
 
 func TestFormatsGiveEqualBytes(t *testing.T) {
@@ -124,6 +125,9 @@ func TestTruncatedDownloads(t *testing.T) {
 
 func TestDatesAndBadInput(t *testing.T) {
 	future := record("DSA-3-1", "2026-01-12")
+	withdrawn := `{"withdrawn":"2026-01-03",` + strings.Replace(first[1:], "Debian:12", "Debian:10", 1)
+	undated := strings.Replace(second, "2026-01-09T", "", 1)
+	mistyped := `{"aliases":7,` + second[1:]
 	for _, c := range []struct {
 		files []string
 		want  string
@@ -132,11 +136,17 @@ func TestDatesAndBadInput(t *testing.T) {
 		{[]string{"1.json", second + `{"withdrawn":"2026-01-03",` + first[1:]}, "debian-12 2 2026-01-01"},
 		{[]string{"1.json", future}, "all advisories for debian-12 are withdrawn, undated or dated in the future"},
 		{[]string{"1.json", first, "all.zip", page}, "all.zip: expected OSV records"},
-		{[]string{"1.json", first + other + second}, "1.json: invalid record"},
+		{[]string{"1.json", first + other + second}, "debian-12 2 2026-01-02; left out 1 advisory record"},
+		{[]string{"all.zip", pack("zip", "1.json", undated, "2.json", first)}, `1.json: invalid record "DSA-2-1"`},
+		{[]string{"1.json", mistyped + first}, "debian-12 1 2026-01-02; left out 1 advisory record"},
+		{[]string{"1.json", first + strings.Repeat(undated, 12)}, "; and 2 more"},
+		{[]string{"1.json", undated}, "it has no valid advisories"},
+		{[]string{"1.json", first + withdrawn}, "debian-12 1 2026-01-02; left out debian-10, because all of its advisories are withdrawn; <nil>"},
+		{[]string{"1.json", withdrawn}, "no advisories remain: left out debian-10"},
 		{[]string{"package.json", other}, "it has no advisories"},
 		{[]string{"all.zip", pack("zip", "inner.zip", pack("zip", "1.json", first))}, "inner.zip: the archive contains another"},
 	} {
-		if summary, _, err := reduce(t, c.files...); !strings.Contains(fmt.Sprint(summary, err), c.want) {
+		if summary, _, err := reduce(t, c.files...); !strings.Contains(fmt.Sprint(summary, "; ", err), c.want) {
 			t.Errorf("got %q, %v; want %s", summary, err, c.want)
 		}
 	}

@@ -26,6 +26,7 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/savedtext"
+	"fleet/node/operator"
 	"fleet/node/spec/advisory"
 	"fleet/node/system/outbound"
 )
@@ -37,9 +38,10 @@ type Reduced struct {
 	Newest  time.Time        `json:"Newest"`
 	Path    string           `json:"-"`
 
-	ids  map[string]bool
-	file *os.File
-	out  *advisory.Writer
+	ids     map[string]bool
+	inForce bool // some record is not withdrawn
+	file    *os.File
+	out     *advisory.Writer
 }
 
 // Reducer streams advisories from any number of sources into one temporary file for each release.
@@ -49,10 +51,21 @@ type Reducer struct {
 	Progress func(text string)
 
 	Skipped map[advisory.Release]bool // the releases that Keep has rejected
+	Notes   []string                  // warnings for the user
 
 	dir      string
 	releases map[advisory.Release]*Reduced
-	seen     int // records of supported releases
+	seen     int    // records of supported releases
+	reading  string // the name of the current file or member of an archive
+	invalid  advisory.InvalidRecordsError
+}
+
+// LeftOut returns an error that names the invalid records that Read has skipped, or nil.
+func (r *Reducer) LeftOut() error {
+	if r.invalid.Count == 0 {
+		return nil
+	}
+	return fmt.Errorf("left out %s, so CVEs may be missing: %w", operator.Count(r.invalid.Count, "advisory record"), &r.invalid)
 }
 
 // Close removes the files.
@@ -65,7 +78,7 @@ func (r *Reducer) Close() {
 	}
 }
 
-// Read reads files, folders and https URLs, and returns the complete files.
+// Read reads files, folders and https URLs, and returns the complete files. Check LeftOut afterward.
 func (r *Reducer) Read(ctx context.Context, sources []string) (all []*Reduced, err error) {
 	r.releases = map[advisory.Release]*Reduced{}
 	r.Skipped = map[advisory.Release]bool{}
@@ -87,12 +100,26 @@ func (r *Reducer) Read(ctx context.Context, sources []string) (all []*Reduced, e
 		}
 	}
 
+	return r.finish()
+}
+
+// finish completes the files. It omits a release whose records are all withdrawn, as happens when
+// its vendor stops covering it.
+func (r *Reducer) finish() (all []*Reduced, _ error) {
 	for _, release := range slices.Sorted(maps.Keys(r.releases)) {
 		one := r.releases[release]
+		if !one.inForce {
+			r.Notes = append(r.Notes, fmt.Sprintf("left out %s, because all of its advisories are withdrawn", release))
+			continue
+		}
 		if err := one.finish(); err != nil {
 			return nil, err
 		}
 		all = append(all, one)
+	}
+
+	if len(all) == 0 && len(r.releases) > 0 {
+		return nil, fleet.Errorf(fleet.Conflict, "no advisories remain: %s", strings.Join(r.Notes, "; "))
 	}
 	return all, nil
 }
@@ -101,6 +128,7 @@ func (r *Reducer) Read(ctx context.Context, sources []string) (all []*Reduced, e
 func (r *Reducer) readSource(ctx context.Context, source string) (name string, err error) {
 	name = source
 	before := r.seen
+	invalidBefore := r.invalid.Count
 	if strings.Contains(source, "://") {
 		name, err = r.download(ctx, source)
 	} else {
@@ -110,6 +138,9 @@ func (r *Reducer) readSource(ctx context.Context, source string) (name string, e
 		return name, err
 	}
 
+	if r.seen == before && r.invalid.Count > invalidBefore {
+		return name, fmt.Errorf("it has no valid advisories: %w", &r.invalid)
+	}
 	if r.seen == before {
 		return name, errors.New("it has no advisories for Debian, Ubuntu, AlmaLinux, Rocky Linux, Red Hat or SUSE, and is not CISA's catalog")
 	}
@@ -209,6 +240,7 @@ func (r *Reducer) readFile(ctx context.Context, name string) error {
 	}
 	defer f.Close() //nolint:errcheck // only read
 
+	r.reading = filepath.Base(name)
 	in := bufio.NewReader(f)
 	if start, _ := in.Peek(len(zipMagic)); string(start) != zipMagic { //nolint:errcheck // a short file is not an archive
 		return r.readStream(ctx, in, 0)
@@ -224,6 +256,7 @@ func (r *Reducer) readFile(ctx context.Context, name string) error {
 		if !isInput(member.Name) {
 			continue
 		}
+		r.reading = member.Name
 		content, err := member.Open()
 		if err == nil {
 			in.Reset(content)
@@ -298,12 +331,7 @@ func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (
 	case len(text) > 0 && (text[0] == '{' || text[0] == '['):
 		_, _ = in.Discard(len(start) - len(text)) //nolint:errcheck // they are buffered
 		isArray := text[0] == '['
-		return advisory.ReadJSON(in, isArray, func(release advisory.Release, record *advisory.Record) error {
-			if err := context.Cause(ctx); err != nil {
-				return err
-			}
-			return r.take(release, record)
-		})
+		return r.readJSON(ctx, in, isArray)
 	default: // unlike ErrNoAdvisories, this also fails in a folder
 		return errors.New("expected OSV records or CISA's catalog as JSON, or a zip or tar archive of them")
 	}
@@ -312,6 +340,22 @@ func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (
 		return err
 	}
 	return r.readStream(ctx, bufio.NewReader(&sticky{r: inner, end: io.EOF}), depth+1)
+}
+
+// readJSON takes the valid records, and remembers the others for LeftOut.
+func (r *Reducer) readJSON(ctx context.Context, in io.Reader, isArray bool) error {
+	err := advisory.ReadJSON(in, isArray, func(release advisory.Release, record *advisory.Record) error {
+		if err := context.Cause(ctx); err != nil {
+			return err
+		}
+		return r.take(release, record)
+	})
+
+	if invalid, ok := errors.AsType[*advisory.InvalidRecordsError](err); ok {
+		r.invalid.Include(r.reading, invalid)
+		return nil
+	}
+	return err
 }
 
 // sticky repeats the first error of r, with end in place of io.EOF. The xz reader returns an
@@ -347,6 +391,7 @@ func (r *Reducer) readTar(ctx context.Context, in io.Reader, depth int) error {
 			continue
 		}
 
+		r.reading = member.Name
 		err = r.readStream(ctx, bufio.NewReader(archive), depth+1)
 		if err := inside(member.Name, err); err != nil {
 			return err
@@ -387,6 +432,9 @@ func (r *Reducer) take(release advisory.Release, record *advisory.Record) (err e
 	plausibleDate := record.Published > 0 && published.Before(r.Now.AddDate(0, 0, 1))
 	if !record.Withdrawn && plausibleDate && published.After(one.Newest) {
 		one.Newest = published
+	}
+	if !record.Withdrawn {
+		one.inForce = true
 	}
 	one.ids[record.ID] = true
 	return one.out.Add(record)
