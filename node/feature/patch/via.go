@@ -397,7 +397,7 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade
 
 // receivePackage downloads one package from a peer, and checks it.
 func (v *viaPeers) receivePackage(ctx context.Context, peer patchwire.Peer, l pkgmanager.Location) error {
-	if err := v.receive(ctx, peer, l.Line(), l.File, l.Path); err != nil {
+	if err := v.receiveListed(ctx, peer, l); err != nil {
 		return v.discardUnverified(l, err)
 	}
 	if err := v.sharer.Check(ctx, l); err != nil {

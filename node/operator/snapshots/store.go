@@ -196,8 +196,14 @@ func (s *Storing) Held(ctx context.Context) (held []exportspec.Held) {
 // and notes with an added entry for each manifest that it cannot read.
 func heldBy(ctx context.Context, api *client.Client, all []*View,
 	notes []string) (held []exportspec.Held, _ map[*View]*fileset.Manifest, _ []string) {
+	// A file can have several names, and an export looks for each of them.
+	type namedFile struct {
+		name string
+		file fileset.File
+	}
+	seen := map[namedFile]bool{}
+
 	manifests := map[*View]*fileset.Manifest{}
-	seen := map[fileset.File]bool{}
 	for _, v := range all {
 		m, err := v.ReadManifest(ctx, api)
 		if err != nil {
@@ -208,8 +214,8 @@ func heldBy(ctx context.Context, api *client.Client, all []*View,
 
 		h := exportspec.Held{In: "snapshot " + v.Name}
 		for _, e := range m.Files {
-			if !seen[e.File] {
-				seen[e.File] = true
+			if key := (namedFile{e.Name, e.File}); !seen[key] {
+				seen[key] = true
 				h.Files = append(h.Files, e)
 			}
 		}

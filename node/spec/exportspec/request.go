@@ -179,8 +179,14 @@ func (s *Sources) URLs() (all []string) {
 	return slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-// URL returns the location of the repository, or of its list of mirrors.
+// URL returns the location of the repository, or of its list of mirrors. Of several, it returns the first.
 func (r *RPMRepository) URL() string {
+	first, _, _ := strings.Cut(r.Locations(), " ")
+	return strings.TrimSuffix(first, ",")
+}
+
+// Locations returns the setting that locates the repository. A baseurl can list several URLs.
+func (r *RPMRepository) Locations() string {
 	return cmp.Or(r.Settings["baseurl"], r.Settings["metalink"], r.Settings["mirrorlist"])
 }
 

@@ -130,6 +130,11 @@ func (x *Export) imitateDnf(ctx context.Context, s *exportspec.Sources, root str
 		return nil, err
 	}
 
+	if release := s.Variables["releasever"]; s.Release["ID"] == "amzn" && release != "latest" {
+		x.note("%s: some hosts get no updates after release %s; unless you pinned releasever, upgrade their agents and try again",
+			s.Product(), release)
+	}
+
 	x.Progress(s.Product() + ": downloading dnf's indexes")
 	if err := im.UpdateLists(ctx); err != nil {
 		return nil, unreachable(err)

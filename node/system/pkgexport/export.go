@@ -48,6 +48,8 @@ type Export struct {
 	entries map[fileset.File][]fileset.Entry // the snapshot so far; a file can have several names
 	indexes map[string]fileset.File          // the content of each index, by name
 
+	byChecksum map[pkgmanager.Checksum]fileset.File // the packages so far whose index has no SHA-256
+
 	// added has the extra packages that the user named in Add. The value is why the package cannot
 	// be installed, or nil once some host can install it.
 	added map[patchspec.Named]error
@@ -71,6 +73,7 @@ type imitation interface {
 func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
 	x.entries = map[fileset.File][]fileset.Entry{}
 	x.indexes = map[string]fileset.File{}
+	x.byChecksum = map[pkgmanager.Checksum]fileset.File{}
 	x.added = map[patchspec.Named]error{}
 	if err := x.readOptions(); err != nil {
 		return nil, err

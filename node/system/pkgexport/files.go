@@ -19,6 +19,7 @@ import (
 	"fleet/node/spec/fileset"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/digestfile"
+	"fleet/node/system/pkgmanager"
 	"fleet/node/system/pkgtool"
 )
 
@@ -30,9 +31,9 @@ const (
 
 // downloads tracks the packages of one system during an export.
 type downloads struct {
-	listed map[fileset.File]patchspec.Target // the files that the indexes list
-	absent map[patchspec.Target]int64        // the sizes of the versions to download
-	done   map[patchspec.Target]bool         // the versions that are in the snapshot
+	listed map[int64][]pkgmanager.Location // the files that the indexes list, by size
+	absent map[patchspec.Target]int64      // the sizes of the versions to download
+	done   map[patchspec.Target]bool       // the versions that are in the snapshot
 }
 
 // planDownloads records the versions whose files are already available, and returns what is left
@@ -54,21 +55,23 @@ func (x *Export) planDownloads(ctx context.Context, im imitation, wanted, option
 	if err != nil {
 		return nil, err
 	}
+	x.fillKnownDigests(locations)
 
 	d := &downloads{
-		listed: map[fileset.File]patchspec.Target{},
+		listed: map[int64][]pkgmanager.Location{},
 		absent: map[patchspec.Target]int64{},
 		done:   map[patchspec.Target]bool{},
 	}
 	for _, l := range locations {
-		d.listed[l.File] = l.Target
-		entry := fileset.Entry{Name: exportspec.PackagePrefix + l.Line(), File: l.File}
+		d.listed[l.File.Size] = append(d.listed[l.File.Size], l)
 		needed := wanted[l.Target] || optional[l.Target]
 		switch {
-		case needed && x.entries[l.File] == nil && !x.Has(l.File):
+		case needed && !x.isAvailable(l.File):
 			d.absent[l.Target] = l.File.Size
 		case needed, held[l.File]: // no download is necessary
-			x.record(entry)
+			if err := x.recordPackage(l); err != nil {
+				return nil, err
+			}
 			d.done[l.Target] = true
 		}
 	}
@@ -76,6 +79,14 @@ func (x *Export) planDownloads(ctx context.Context, im imitation, wanted, option
 	// Several repositories can have a version, and one of their files is enough.
 	maps.DeleteFunc(d.absent, func(t patchspec.Target, _ int64) bool { return d.done[t] })
 	return d, nil
+}
+
+// isAvailable reports whether a file need not be downloaded.
+func (x *Export) isAvailable(file fileset.File) bool {
+	if file.SHA256 == "" { // only the download will reveal it
+		return false
+	}
+	return x.entries[file] != nil || x.Has(file)
 }
 
 // fetch saves the wanted versions, and the optional ones that the indexes list. The optional
@@ -91,7 +102,7 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 
 	for t := range wanted {
 		if !d.done[t] {
-			return fmt.Errorf("cannot get %s with the SHA-256 that its index lists", t.Line())
+			return fmt.Errorf("cannot get %s with the checksum that its index lists", t.Line())
 		}
 	}
 	dropped := 0
@@ -155,16 +166,21 @@ func (x *Export) download(ctx context.Context, im imitation, versions []patchspe
 		if err != nil {
 			continue // fetch reports the wanted versions that are missing
 		}
-		t, listed := d.listed[file]
-		if !listed {
+		l, err := d.identify(file, path)
+		if err != nil {
+			return err
+		}
+		if l == nil {
 			continue
 		}
 
 		if err := x.Save(file, path); err != nil {
 			return err
 		}
-		x.record(fileset.Entry{Name: exportspec.PackagePrefix + t.Line(), File: file})
-		d.done[t] = true
+		if err := x.recordPackage(*l); err != nil {
+			return err
+		}
+		d.done[l.Target] = true
 	}
 
 	if downloadErr != nil {

@@ -72,29 +72,45 @@ func harmlessVariables(variables map[string]string) bool {
 	return true
 }
 
-// onOwnServer reports whether a host's URL leads to the server of this machine's repository with
-// the same ID, whatever dnf makes of the host's variables.
-func (o *ownRepositories) onOwnServer(id, url string, variables map[string]string) bool {
-	local := exportspec.RPMRepository{Settings: pkgtool.Section(o.dnf, id, exportspec.RPMURLKeys)}
-	localURL := exportspec.ExpandVariables(local.URL(), o.variables)
-	server := serverOfURL.FindString(localURL + "/")
-	if server == "" {
-		return false
-	}
-	if !singleURL.MatchString(url) || parentDirectory.MatchString(url) || !harmlessVariables(variables) {
+// onOwnServer reports whether each of a host's space-separated URLs leads to a server of this
+// machine's repository with the same ID, whatever dnf makes of the host's variables.
+func (o *ownRepositories) onOwnServer(id, urls string, variables map[string]string) bool {
+	if !harmlessVariables(variables) {
 		return false
 	}
 
-	// The server must be spelled out in full. Any variable that remains is then in the path.
-	return strings.HasPrefix(exportspec.ExpandVariables(url, variables)+"/", server)
+	servers := o.servers(id)
+	for url := range strings.SplitSeq(urls, " ") {
+		expanded := exportspec.ExpandVariables(strings.TrimSuffix(url, ","), variables)
+		if !singleURL.MatchString(expanded) || parentDirectory.MatchString(expanded) {
+			return false
+		}
+
+		// The server must be spelled out in full. Any variable that remains is then in the path.
+		if !slices.Contains(servers, serverOfURL.FindString(expanded+"/")) {
+			return false
+		}
+	}
+	return true
+}
+
+// servers returns the "https://host:port/" of each URL of one of this machine's repositories.
+func (o *ownRepositories) servers(id string) (all []string) {
+	local := exportspec.RPMRepository{Settings: pkgtool.Section(o.dnf, id, exportspec.RPMURLKeys)}
+	for _, url := range exportspec.SplitURLs(exportspec.ExpandVariables(local.Locations(), o.variables)) {
+		if server := serverOfURL.FindString(url + "/"); server != "" {
+			all = append(all, server)
+		}
+	}
+	return all
 }
 
 // mayUseCredentials reports whether this machine's credentials for a repository may be sent to
 // the location in a host's settings.
 func (o *ownRepositories) mayUseCredentials(repo exportspec.RPMRepository, variables map[string]string) bool {
-	// Only one URL is checked, so the host must set exactly one of baseurl, metalink and mirrorlist.
+	// Only one setting is checked, so the host must set exactly one of baseurl, metalink and mirrorlist.
 	locations := exportspec.Pick(repo.Settings, exportspec.RPMURLKeys)
-	if len(locations) != 1 || !o.onOwnServer(repo.ID, repo.URL(), variables) {
+	if len(locations) != 1 || !o.onOwnServer(repo.ID, repo.Locations(), variables) {
 		return false
 	}
 	if locations["baseurl"] != "" {
@@ -117,10 +133,10 @@ func (o *ownRepositories) mayFetchKey(id, url string, variables map[string]strin
 func (o *ownRepositories) hasRPMRepository(url string, variables map[string]string) bool {
 	for key, configured := range o.dnf {
 		id, setting := key[0], key[1]
-		if !slices.Contains(exportspec.RPMURLKeys, setting) || !sameURL(configured, url) {
+		if !slices.Contains(exportspec.RPMURLKeys, setting) || !sameURL(pkgtool.OneLine(configured), url) {
 			continue
 		}
-		isLocalPath := strings.HasPrefix(url, "file:") && harmlessVariables(variables)
+		isLocalPath := strings.HasPrefix(url, "file:") && singleURL.MatchString(url) && harmlessVariables(variables)
 		if isLocalPath || o.onOwnServer(id, url, variables) {
 			return true
 		}

@@ -20,7 +20,6 @@ import (
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/rmtree"
 	"fleet/node/spec/exportspec"
-	"fleet/node/spec/fileset"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/pkgtool"
 )
@@ -93,6 +92,15 @@ func (t aptTarget) prefix() string {
 	return strings.TrimSuffix(t["Filename"], name)
 }
 
+// isInstallationMedium reports whether a source is the disc that an installer leaves in sources.list.
+// It never has updates, and no other machine can read it.
+func isInstallationMedium(uri string) bool { return strings.HasPrefix(uri, "cdrom:") }
+
+// leavesOut reports whether the view omits the source with a URI.
+func (s *aptSharer) leavesOut(uri string) bool {
+	return isInstallationMedium(uri) || s.Snapshot.Skips("", uri)
+}
+
 // targets lists the package lists of the sources. It configures apt to download nothing
 // else, to store them uncompressed, to insist on signatures and to run no update hooks.
 func (s *aptSharer) targets(ctx context.Context) (lists []aptTarget, err error) {
@@ -112,7 +120,7 @@ Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; 
 		switch t := pkgtool.ParseFields(stanza); t["Created-By"] {
 		case "": // the empty text after the last stanza
 		case "Packages":
-			if !s.Snapshot.Skips("", exportspec.WithoutUser(t["Repo-URI"])) {
+			if !s.leavesOut(exportspec.WithoutUser(t["Repo-URI"])) {
 				lists = append(lists, t)
 			}
 		default:
@@ -178,13 +186,13 @@ func localSources(text, dir string) string {
 	return aptInsecure.ReplaceAllString(text, "ignored-$0")
 }
 
-// withoutSkipped returns the entries of a sources file, except those that the snapshot leaves out.
+// withoutSkipped returns the entries of a sources file, except those that the view leaves out.
 func (s *aptSharer) withoutSkipped(file string) string {
 	skipped := func(entry string) bool {
 		entry = commentLine.ReplaceAllString(entry+"\n", "")
 		for word := range strings.FieldsSeq(entry) {
 			uri := strings.Replace(exportspec.WithoutUser(word), "file:///", "file:/", 1)
-			if s.Snapshot.Skips("", uri) {
+			if s.leavesOut(uri) {
 				return true
 			}
 		}
@@ -436,8 +444,8 @@ func parsePackages(r io.Reader, wanted map[patchspec.Target]bool, each func(l Lo
 			if sizeErr != nil || nameErr != nil {
 				return unparsed("a package list", string(stanza))
 			}
-			file := fileset.File{SHA256: v["SHA256"], Size: size}
-			each(Location{Target: t, File: file, Path: debFile(t)}, string(stanza))
+			digest := cmp.Or(v["SHA256"], v["SHA512"]) // apt accepts no others
+			each(newLocation(t, digest, size, debFile(t)), string(stanza))
 		}
 		stanza = stanza[:0]
 	}

@@ -148,7 +148,7 @@ func (s *aptSharer) describe(ctx context.Context, d *exportspec.Description) err
 func addAptLists(s *exportspec.Sources, out string) (keyFiles []string) {
 	for stanza := range strings.SplitSeq(out, "\n\n") {
 		t := aptTarget(pkgtool.ParseFields(stanza))
-		if t["Filename"] == "" {
+		if t["Filename"] == "" || isInstallationMedium(t["Repo-URI"]) {
 			continue
 		}
 		s.Lists = append(s.Lists, t.list())
@@ -200,11 +200,6 @@ func readWithoutComments(path string) string {
 	return commentLine.ReplaceAllString(string(pkgtool.ReadSmall(path)), "")
 }
 
-var (
-	dnfVariable   = lazyregexp.New(`\$\{?(\w+)\}?`) // $basearch or ${basearch}
-	ownReleasever = lazyregexp.New(`system-release\(releasever\) = (\S+)`)
-)
-
 // describe adds the installed packages, and dnf's settings, repositories and modules, to d.
 func (s *dnfSharer) describe(ctx context.Context, d *exportspec.Description) error {
 	packages, err := s.manager.Installed(ctx)
@@ -228,10 +223,9 @@ func (s *dnfSharer) describe(ctx context.Context, d *exportspec.Description) err
 	}
 	d.Architectures = []string{strings.TrimSpace(arch)}
 
-	d.Variables = map[string]string{"releasever": s.defaultReleasever(ctx, d.Release["VERSION_ID"])}
-
 	d.Settings = pkgtool.Section(pkgtool.ReadSections(s.Path("/etc/dnf/dnf.conf")), "main", exportspec.DnfSettings)
 	s.describeRepositories(d, names)
+	d.Variables = usedVariables(s.variables(ctx, d.Release["VERSION_ID"]), d.Repositories)
 
 	d.Modules = map[string]string{}
 	for _, path := range pkgtool.MatchingFiles(s.Path("/etc/dnf/modules.d/*.module")) {
@@ -240,39 +234,18 @@ func (s *dnfSharer) describe(ctx context.Context, d *exportspec.Description) err
 	return nil
 }
 
-// defaultReleasever returns the $releasever that the distribution's release package declares, or
-// else the major version: "9" for the versionID "9.4".
-func (s *dnfSharer) defaultReleasever(ctx context.Context, versionID string) string {
-	//nolint:errcheck // few distributions declare it
-	provides, _ := s.Read(ctx, "rpm", "-q", "--provides", "--whatprovides", "system-release(releasever)")
-	if m := ownReleasever.FindStringSubmatch(provides); m != nil {
-		return m[1]
-	}
-	major, _, _ := strings.Cut(versionID, ".")
-	return major
-}
-
-// describeRepositories adds the enabled repositories, their keys, and the variables that they use.
+// describeRepositories adds the enabled repositories and their keys.
 func (s *dnfSharer) describeRepositories(d *exportspec.Description, names map[string]string) {
 	config := pkgtool.ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
-	allValues := "$releasever" // searched for variables below
 	for _, id := range slices.Sorted(slices.Values(s.ids)) {
 		settings := pkgtool.Section(config, id, exportspec.RepoSettings)
 		for key, value := range settings {
 			// Remove credentials first, so that the variable in https://$token@host is not exported.
 			settings[key] = exportspec.WithoutUser(value)
-			allValues += " " + settings[key]
 		}
 
 		addDnfKeys(d, settings["gpgkey"])
 		d.Repositories = append(d.Repositories, exportspec.RPMRepository{ID: id, Name: names[id], Settings: settings})
-	}
-
-	for _, m := range dnfVariable.FindAllStringSubmatch(allValues, -1) {
-		name := m[1]
-		if value := s.variable(name); value != "" {
-			d.Variables[name] = value
-		}
 	}
 }
 

@@ -27,8 +27,17 @@ type DnfImitation struct {
 	manager *rpm
 }
 
+// misleadingPlugins apply this machine's own packages and version locks. Its other plugins stay
+// enabled, because they may authenticate to a repository.
+var misleadingPlugins = []string{"local", "versionlock"}
+
+const dnfPluginConfig = "/etc/dnf/plugins"
+
 // NewDnfImitation sets up dnf below root. files has its configuration, by path.
 func NewDnfImitation(ctx context.Context, s *exportspec.Sources, root string, files map[string]string) (*DnfImitation, error) {
+	for _, name := range misleadingPlugins {
+		files[dnfPluginConfig+"/"+name+".conf"] = "[main]\nenabled=0\n"
+	}
 	t, err := imitate(s, root, files)
 	if err != nil {
 		return nil, err
@@ -63,6 +72,10 @@ func NewDnfImitation(ctx context.Context, s *exportspec.Sources, root string, fi
 	}
 	if strings.TrimSpace(arch) != s.Architectures[0] {
 		options = append(options, "--forcearch="+s.Architectures[0])
+	}
+	if !im.five {
+		// The later directory wins. --disableplugin would add a warning about absent plugins to every error.
+		options = append(options, "--setopt=pluginconfpath="+dnfPluginConfig+","+root+dnfPluginConfig)
 	}
 	t.Options = map[string][]string{"dnf": options, "dnf5": options}
 	return im, nil
@@ -179,7 +192,7 @@ func (im *DnfImitation) Locate(ctx context.Context, wanted map[patchspec.Target]
 		for _, repomd := range im.cached(id) {
 			some, err := locateRPMs(ctx, im.Root, repomd, wanted)
 			if err != nil {
-				return nil, fmt.Errorf("repository %s: %w; copy it with dnf reposync and createrepo_c, "+
+				return nil, fmt.Errorf("repository %s: %w; copy it with dnf reposync and createrepo_c, add its updateinfo with modifyrepo_c, "+
 					"and add --mirror %[1]s=URL, or leave it out with --skip %[1]s", id, err)
 			}
 			all = append(all, some...)

@@ -15,7 +15,6 @@ import (
 
 	"fleet/node/lib/rmtree"
 	"fleet/node/spec/exportspec"
-	"fleet/node/spec/fileset"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/pkgtool"
 )
@@ -60,16 +59,22 @@ func (s *dnfSharer) rebuildOptions() {
 	}
 
 	// Redirect each repository to its copy, and define a new one for each earlier copy.
-	for _, dir := range pkgtool.MatchingFiles(s.dir + "/repos/*") {
+	copies := pkgtool.MatchingFiles(s.dir + "/repos/*")
+	for _, dir := range copies {
 		id := filepath.Base(dir)
-		settings := []string{"baseurl=file://" + dir, "metalink=", "mirrorlist="}
+		settings := []string{"baseurl=file://" + copyBase(dir), "metalink=", "mirrorlist="}
 		if original, _, old := strings.Cut(id, oldRepo); old {
-			options = append(options, "--repofrompath="+id+","+dir)
+			options = append(options, "--repofrompath="+id+","+copyBase(dir))
 			settings = s.inheritedSettings(original)
 		}
 		for _, setting := range append(settings, "gpgcheck=1") {
 			options = append(options, "--setopt="+id+"."+setting)
 		}
+	}
+
+	// Red Hat's plugin would make dnf fail. It only records which products are installed.
+	if !s.five && slices.ContainsFunc(copies, lacksProductID) {
+		options = append(options, "--disableplugin=product-id")
 	}
 
 	s.Options = map[string][]string{"dnf": options, "dnf5": options}
@@ -129,7 +134,12 @@ func (s *dnfSharer) names(ctx context.Context) (map[string]string, error) {
 	config := pkgtool.ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
 	names := map[string]string{}
 	for _, id := range s.ids {
-		url := cmp.Or(config[[2]string{id, "baseurl"}], config[[2]string{id, "metalink"}], config[[2]string{id, "mirrorlist"}])
+		url := ""
+		for _, key := range exportspec.RPMURLKeys {
+			// Peers and snapshots of release 0.4.0 name a repository by only the first line.
+			firstLine, _, _ := strings.Cut(config[[2]string{id, key}], "\n")
+			url = cmp.Or(url, firstLine)
+		}
 		names[id] = fmt.Sprintf("%s %s %s ", platform, id, exportspec.WithoutUser(url))
 	}
 	return names, nil
@@ -203,16 +213,20 @@ func (l *rpmLocation) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error
 	return d.Skip()
 }
 
-// below returns the file's path, and rejects a location that could lead out of dir.
-func (l rpmLocation) below(dir string) (string, error) {
+// below returns the file's path in the repository at root/base, and rejects a location that could
+// lead out of root.
+func (l rpmLocation) below(root, base string) (string, error) {
 	if l.Base != "" {
 		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q, with the xml:base %.100q",
 			l.Href, exportspec.WithoutUser(l.Base))
 	}
-	if !filepath.IsLocal(l.Href) || strings.ContainsAny(l.Href, ":%") {
+
+	path := filepath.Join(base, l.Href)
+	isRelativePath := l.Href != "" && !filepath.IsAbs(l.Href) && !strings.ContainsAny(l.Href, ":%")
+	if !isRelativePath || !filepath.IsLocal(path) {
 		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q", l.Href)
 	}
-	return filepath.Join(dir, l.Href), nil
+	return filepath.Join(root, path), nil
 }
 
 // placeRepo copies a repository's repomd.xml from the peer into dir, with its signature and the
@@ -236,7 +250,7 @@ func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date tim
 	newest := 0.0
 	err = readElements(ctx, dir+repomdPath, "data", func(d *data) error {
 		newest = max(newest, d.Timestamp)
-		path, err := d.Location.below(dir)
+		path, err := d.Location.below(dir, ".")
 		if err != nil {
 			return err
 		}
@@ -255,7 +269,7 @@ func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[str
 
 	dates := map[string]time.Time{}
 	for id, name := range names {
-		date, found, err := placeRepo(ctx, get, name, s.dir+"/repos/"+id)
+		date, found, err := placeRepo(ctx, get, name, copyBase(s.dir+"/repos/"+id))
 		if err != nil {
 			return nil, err
 		}
@@ -265,14 +279,6 @@ func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[str
 		dates[name] = date
 	}
 	return dates, s.verify(ctx)
-}
-
-// verify has dnf load the local copies into its cache, which checks them.
-func (s *dnfSharer) verify(ctx context.Context) error {
-	if err := s.View().UpdateLists(ctx); err != nil {
-		return fmt.Errorf("its indexes failed verification: %w", err)
-	}
-	return nil
 }
 
 func (s *dnfSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[patchspec.Target]bool) error {
@@ -301,7 +307,7 @@ func (s *dnfSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[p
 func (s *dnfSharer) importOldRepo(
 	ctx context.Context, get IndexGetter, name, dir string, wanted map[patchspec.Target]bool,
 ) (usable bool, _ error) {
-	_, found, err := placeRepo(ctx, get, name, dir)
+	_, found, err := placeRepo(ctx, get, name, copyBase(dir))
 	if err != nil {
 		return false, err
 	}
@@ -309,7 +315,7 @@ func (s *dnfSharer) importOldRepo(
 		return false, nil
 	}
 
-	versions, err := locateRPMs(ctx, dir, dir+repomdPath, wanted)
+	versions, err := locateRPMs(ctx, dir, copyBase(dir)+repomdPath, wanted)
 	if err != nil {
 		return false, err
 	}
@@ -362,7 +368,7 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[patchspec.Ta
 		if !wanted[t] {
 			return nil
 		}
-		path, err := e.Location.below(dir)
+		path, err := e.Location.inCopy(dir)
 		if err != nil {
 			return err
 		}
@@ -373,8 +379,7 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[patchspec.Ta
 		if pathTaken || len(all) > maxEntries*len(wanted) {
 			return fmt.Errorf("the metadata has conflicting entries for %s", t.Line())
 		}
-		file := fileset.File{SHA256: e.Checksum, Size: e.Size.Package}
-		all = append(all, Location{Target: t, File: file, Path: path})
+		all = append(all, newLocation(t, e.Checksum, e.Size.Package, path))
 		return nil
 	})
 	return all, err

@@ -59,6 +59,8 @@ type Location struct {
 	patchspec.Target
 	File fileset.File
 	Path string
+
+	Checksum Checksum // set instead of File.SHA256 if the index has only another algorithm
 }
 
 // OpenSharer returns the sharer for the host's package manager, working in dir.

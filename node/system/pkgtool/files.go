@@ -50,21 +50,41 @@ func ParseFields(text string) map[string]string {
 	return all
 }
 
-// ReadSections reads the values of INI files, by section and key.
+// ReadSections reads the values of INI files, by section and key. As in dnf, an indented line
+// continues the value before it, which then has several lines.
 func ReadSections(pattern string) map[[2]string]string {
 	values := map[[2]string]string{}
 	for _, path := range MatchingFiles(pattern) {
-		section := ""
-		for line := range strings.Lines(string(ReadSmall(path))) {
-			if name, ok := strings.CutPrefix(line, "["); ok {
-				section, _, _ = strings.Cut(name, "]")
-			} else if key, value, ok := strings.Cut(line, "="); ok {
-				values[[2]string{section, strings.TrimSpace(key)}] = strings.TrimSpace(value)
-			}
-		}
+		parseSections(string(ReadSmall(path)), values)
 	}
 	return values
 }
+
+// parseSections adds the values in one INI file.
+func parseSections(text string, values map[[2]string]string) {
+	var section, key string // key is empty unless the next line can continue its value
+	for line := range strings.Lines(text) {
+		indented := line[0] == ' ' || line[0] == '\t'
+		line = strings.TrimSpace(line)
+
+		switch {
+		case line == "", line[0] == '#', line[0] == ';':
+			continue
+		case line[0] == '[':
+			section, _, _ = strings.Cut(line[1:], "]")
+			key = ""
+		case indented && key != "":
+			values[[2]string{section, key}] += "\n" + line
+		default:
+			name, value, _ := strings.Cut(line, "=")
+			key = strings.TrimSpace(name)
+			values[[2]string{section, key}] = strings.TrimSpace(value)
+		}
+	}
+}
+
+// OneLine joins the lines of a value from ReadSections with spaces, which also separate dnf's lists.
+func OneLine(value string) string { return strings.TrimSpace(strings.ReplaceAll(value, "\n", " ")) }
 
 // MatchingFiles returns the paths that match a glob pattern.
 func MatchingFiles(pattern string) []string {
@@ -72,11 +92,11 @@ func MatchingFiles(pattern string) []string {
 	return paths
 }
 
-// Section returns some values of a section that ReadSections has read.
+// Section returns some values of a section that ReadSections has read, each on one line.
 func Section(config map[[2]string]string, name string, keys []string) map[string]string {
 	values := map[string]string{}
 	for _, key := range keys {
-		values[key] = config[[2]string{name, key}]
+		values[key] = OneLine(config[[2]string{name, key}])
 	}
 	return exportspec.Pick(values, keys)
 }
