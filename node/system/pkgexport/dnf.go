@@ -123,16 +123,26 @@ func (x *Export) dnfFiles(s *exportspec.Sources, root string) map[string]string 
 	return files
 }
 
+// chooseAmazonRelease has a system of Amazon Linux use the release "latest", unless its hosts have
+// named one. The repository of a dated release never gets updates.
+func (x *Export) chooseAmazonRelease(s *exportspec.Sources) {
+	release := s.Variables["releasever"]
+	if s.Release["ID"] != "amzn" || release == "" || release == "latest" {
+		return
+	}
+
+	if release == s.Release["VERSION_ID"] { // the default of a host with release 0.4.0
+		s.Variables["releasever"] = "latest"
+		return
+	}
+	x.note("%s: some hosts are locked to release %s, and get no later updates", s.Product(), release)
+}
+
 // imitateDnf also downloads and saves the system's metadata.
 func (x *Export) imitateDnf(ctx context.Context, s *exportspec.Sources, root string) (imitation, error) {
 	im, err := pkgmanager.NewDnfImitation(ctx, s, root, x.dnfFiles(s, root))
 	if err != nil {
 		return nil, err
-	}
-
-	if release := s.Variables["releasever"]; s.Release["ID"] == "amzn" && release != "latest" {
-		x.note("%s: some hosts get no updates after release %s; unless you pinned releasever, upgrade their agents and try again",
-			s.Product(), release)
 	}
 
 	x.Progress(s.Product() + ": downloading dnf's indexes")

@@ -79,6 +79,10 @@ func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
 		return nil, err
 	}
 
+	for _, s := range x.Request.Systems {
+		x.chooseAmazonRelease(&s.Sources)
+	}
+
 	x.own = readOwnRepositories(ctx, x.Root)
 	if err := x.checkOrigins(); err != nil {
 		return nil, err

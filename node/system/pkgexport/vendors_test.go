@@ -278,3 +278,13 @@ func TestAmazonLinuxRequestsLatest(t *testing.T) {
 	r.write("/etc/dnf/vars/releasever", "2023.6.20260101\n")
 	same(t, "when pinned", r.describe().Variables["releasever"], "2023.6.20260101")
 }
+
+func TestChooseAmazonRelease(t *testing.T) {
+	for described, want := range map[string]string{"2023": "latest", "latest": "latest", "2023.6.20260101": "2023.6.20260101"} {
+		s := &exportspec.Sources{Release: texts{"ID": "amzn", "VERSION_ID": "2023"}, Variables: texts{"releasever": described}}
+		x := new(Export)
+		x.chooseAmazonRelease(s)
+		same(t, described, s.Variables["releasever"], want)
+		same(t, described+" has a warning", len(x.Notes) > 0, want != "latest")
+	}
+}

@@ -59,11 +59,9 @@ func NewDnfImitation(ctx context.Context, s *exportspec.Sources, root string, fi
 		return nil, errors.New("this machine needs dnf to download for it")
 	}
 
-	// On Amazon Linux, the release is normally replaced with "latest". Keep one that the hosts chose.
+	// The caller has chosen the release, so do not replace that of Amazon Linux with "latest".
 	releasever := s.Variables["releasever"]
-	if releasever != s.Release["VERSION_ID"] {
-		im.amazon = false
-	}
+	im.amazon = false
 
 	options := []string{"--installroot=" + root, "--config=" + root + "/etc/dnf/dnf.conf", "--releasever=" + releasever}
 	arch, err := t.Read(ctx, "rpm", "--eval", "%_target_cpu")
