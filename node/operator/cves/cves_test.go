@@ -140,7 +140,7 @@ func TestDatesAndBadInput(t *testing.T) {
 		{[]string{"all.zip", pack("zip", "1.json", undated, "2.json", first)}, `1.json: invalid record "DSA-2-1"`},
 		{[]string{"1.json", mistyped + first}, "debian-12 1 2026-01-02; left out 1 advisory record"},
 		{[]string{"1.json", first + strings.Repeat(undated, 12)}, "; and 2 more"},
-		{[]string{"1.json", undated}, "it has no valid advisories"},
+		{[]string{"1.json", undated}, "there are no valid advisories"},
 		{[]string{"1.json", first + withdrawn}, "debian-12 1 2026-01-02; left out debian-10, because all of its advisories are withdrawn; <nil>"},
 		{[]string{"1.json", withdrawn}, "no advisories remain: left out debian-10"},
 		{[]string{"package.json", other}, "it has no advisories"},

@@ -118,6 +118,9 @@ func (r *Reducer) finish() (all []*Reduced, _ error) {
 		all = append(all, one)
 	}
 
+	if r.seen == 0 && r.invalid.Count > 0 {
+		return nil, fmt.Errorf("there are no valid advisories: %w", &r.invalid)
+	}
 	if len(all) == 0 && len(r.releases) > 0 {
 		return nil, fleet.Errorf(fleet.Conflict, "no advisories remain: %s", strings.Join(r.Notes, "; "))
 	}
@@ -127,8 +130,7 @@ func (r *Reducer) finish() (all []*Reduced, _ error) {
 // readSource reads one file, folder or URL. It also returns the name to use for it in errors.
 func (r *Reducer) readSource(ctx context.Context, source string) (name string, err error) {
 	name = source
-	before := r.seen
-	invalidBefore := r.invalid.Count
+	before := r.seen + r.invalid.Count
 	if strings.Contains(source, "://") {
 		name, err = r.download(ctx, source)
 	} else {
@@ -138,10 +140,7 @@ func (r *Reducer) readSource(ctx context.Context, source string) (name string, e
 		return name, err
 	}
 
-	if r.seen == before && r.invalid.Count > invalidBefore {
-		return name, fmt.Errorf("it has no valid advisories: %w", &r.invalid)
-	}
-	if r.seen == before {
+	if r.seen+r.invalid.Count == before {
 		return name, errors.New("it has no advisories for Debian, Ubuntu, AlmaLinux, Rocky Linux, Red Hat or SUSE, and is not CISA's catalog")
 	}
 	return name, nil
