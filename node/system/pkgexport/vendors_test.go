@@ -256,7 +256,9 @@ gpgkey=VENDOR/key.asc
 	update := patchspec.Target{Name: "app", Arch: patchspec.NoArch, Version: "2-1"}
 	r.exportRPM(update)
 
-	// A key is trusted only once the host has it.
+	// A key is trusted only once the host has it. At first, it has only its distribution's.
+	r.sh(`gpg --batch --passphrase '' --quick-gen-key other@example.com ed25519 sign never
+		gpg -a --export other@example.com >other.asc; rpmkeys --root "$PWD" --import other.asc`)
 	_, err := r.enterRoom()
 	if !strings.Contains(fmt.Sprint(err), "rpm --import") {
 		t.Errorf("without the vendor's key: %v", err)
