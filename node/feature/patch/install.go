@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
+	"fleet/node/system/hookscript"
 	"fleet/node/system/pkgmanager"
 	"fleet/node/system/pkgtool"
 )
@@ -81,7 +82,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 // checkAndRepair runs the health check that precedes an installation, and then finishes any
 // interrupted transaction.
 func (w *worker) checkAndRepair(ctx context.Context) error {
-	if err := w.checkHealth(ctx, beforeScript, 3*healthRetry); err != nil {
+	if err := w.checkHealth(ctx, hookscript.Before, 3*hookscript.HealthRetry); err != nil {
 		_, scanErr := w.prepare(ctx) // the status must show what stays missing
 		return errors.Join(err, scanErr)
 	}
@@ -200,7 +201,7 @@ func (w *worker) verifyAndFinish(ctx context.Context, open *Run) error {
 		return nil // the report already shows a failure
 	}
 
-	err := w.checkHealth(ctx, afterScript, serviceStart+watch)
+	err := w.checkHealth(ctx, hookscript.After, serviceStart+watch)
 	if err != nil && len(w.o.Undo) > 0 {
 		return fmt.Errorf("the earlier versions are installed, but %w", err)
 	}
@@ -221,7 +222,7 @@ func (w *worker) rebootProblem(open *Run) error {
 // change takes the host out of service, installs what is left of a run, and records it.
 func (w *worker) change(ctx context.Context, open *Run) error {
 	if !open.Ready {
-		if err := w.script(ctx, beforeScript, w.o.Before); err != nil {
+		if err := w.script(ctx, hookscript.Before, w.o.Before); err != nil {
 			return fmt.Errorf("nothing was installed: the --before script failed: %w", err)
 		}
 	}
@@ -413,7 +414,7 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 func (w *worker) runAfterScript(ctx context.Context, open *Run) {
 	w.afterErr = w.checkAfter(open)
 	if w.afterErr == nil {
-		w.afterErr = w.script(ctx, afterScript, open.Order.After, resultVariables(open.Problem)...)
+		w.afterErr = w.scripts().RunAfter(ctx, strings.Join(open.Order.After, "\n"), open.Problem)
 	}
 	if w.afterErr != nil {
 		// The run stays open, so that the script is tried again.

@@ -15,6 +15,7 @@ import (
 	"fleet/node/lib/textlist"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/patchspec"
+	"fleet/node/system/hookscript"
 	"fleet/node/system/pkgmanager"
 	"fleet/node/system/pkgtool"
 	"fleet/node/system/process"
@@ -180,7 +181,7 @@ func (w *worker) repeatHealthCheck(ctx context.Context) string {
 		// The remedy comes first, because "fleet status" shows only the start.
 		return "run fleet patch install again, because the last health check cannot be repeated: " + why
 	}
-	if err := w.script(ctx, healthScript, w.saved.Health); err != nil {
+	if err := w.script(ctx, hookscript.Health, w.saved.Health); err != nil {
 		return "the health check of the last installation still fails: " + err.Error()
 	}
 	return ""
