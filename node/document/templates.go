@@ -62,22 +62,46 @@ func isAlphanumeric(b byte) bool {
 // TemplateReads returns the parameters and secrets that a command's templates can read with the
 // function param, as hosttemplate.ParameterReads does for one template.
 func TemplateReads(d *Document, parameters map[string][]string) ([]string, error) {
+	texts, err := templatesOf(d, parameters)
+	if err != nil {
+		return nil, err
+	}
+
 	var names []string
+	for _, text := range texts {
+		names = append(names, hosttemplate.ParameterReads(text)...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// HostSelectors returns the sorted arguments with which a command's templates call the function hosts.
+func HostSelectors(d *Document, parameters map[string][]string) ([]hosttemplate.Selector, error) {
+	texts, err := templatesOf(d, parameters)
+	if err != nil {
+		return nil, err
+	}
+
+	var selectors []hosttemplate.Selector
+	for _, text := range texts {
+		selectors = append(selectors, hosttemplate.Selectors(text)...)
+	}
+	slices.SortFunc(selectors, slices.Compare)
+	return slices.CompactFunc(selectors, slices.Equal), nil
+}
+
+// templatesOf returns the templates that a command renders on any platform.
+func templatesOf(d *Document, parameters map[string][]string) (texts []string, _ error) {
 	for _, platform := range platforms {
 		steps, err := StepsOf(d, parameters, platform, anyAction)
 		if err != nil {
 			return nil, err
 		}
-
 		for i := range steps {
-			for _, text := range steps[i].templates() {
-				names = append(names, hosttemplate.ParameterReads(text)...)
-			}
+			texts = append(texts, steps[i].templates()...)
 		}
 	}
-
-	slices.Sort(names)
-	return slices.Compact(names), nil
+	return texts, nil
 }
 
 // ParametersMayChooseReads reports whether the document's parameters may decide which name one of

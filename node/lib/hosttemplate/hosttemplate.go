@@ -35,6 +35,9 @@ type Host interface {
 
 	// Parameter returns a granted parameter, or the placeholder of a secret.
 	Parameter(ctx context.Context, name string) (string, error)
+
+	// Groups returns the other hosts that the template lists; see Selectors.
+	Groups(ctx context.Context) ([]Group, error)
 }
 
 // Check reports the mistakes in a template that can be found without a host.
@@ -89,6 +92,9 @@ func prepare(tree *parse.Tree, node parse.Node, atTop bool) error {
 		return prepare(tree, n.Pipe, atTop)
 	case *parse.PipeNode:
 		for _, command := range n.Cmds {
+			if err := checkSelector(tree, command); err != nil {
+				return err
+			}
 			if err := prepareAll(tree, command.Args, atTop); err != nil {
 				return err
 			}

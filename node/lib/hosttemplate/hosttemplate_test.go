@@ -17,9 +17,25 @@ func (web1) Inventory(context.Context, string) ([]map[string]string, error) {
 	return []map[string]string{{"CPUs": "4", "Vendor": ""}}, nil
 }
 
+func (web1) Groups(context.Context) ([]Group, error) {
+	return []Group{
+		{Selector: Selector{"role=app", "env"}, Members: []Member{{"app1", "10.0.0.2"}, {"app2", "10.0.0.3"}}},
+		{Selector: Selector{"role=db"}},
+	}, nil
+}
+
 func FuzzRender(f *testing.F) {
 	for text, want := range map[string]string{ // an error if it starts with !
 		"": "",
+
+		`{{ range hosts "role=app" "env" }}{{ .Name }}={{ .Address }} {{ end }}`: "app1=10.0.0.2 app2=10.0.0.3 ",
+		`{{ range hosts "role=db" }}{{ else }}none{{ end }}`:                     "none",
+		`{{ hosts "role=app" }}`:                   "!have not listed",
+		`{{ if false }}{{ hosts .Name }}{{ end }}`: "!labels in quotes",
+		`{{ "role=db" | hosts }}`:                  "!labels in quotes",
+		`{{ hosts "role!=db" }}`:                   "!labels in quotes",
+		`{{ hosts "role=db,env=prod" }}`:           "!labels in quotes",
+
 		`{{ .Name | upper }} {{ .Address }} {{ join " " .Addresses }} {{ index .Addresses 1 }}`: "WEB1 10.0.0.1 10.0.0.1 fd00::1 fd00::1",
 		`{{ if eq .Labels.env "prod" }}{{ mul .Facts.CPUs .Parameters.N }}{{ end }}`:            "8",
 		`{{ range split "," (label "a-b") }}<{{ . }}>{{ end }}{{ label "none" "z" }}`:           "<x><y>z",

@@ -21,7 +21,8 @@ type values struct {
 
 	name   string // empty until Name has fetched the host's record
 	labels map[string]string
-	built  int // bytes that count toward maxBuilt
+	groups []Group // nil until hosts has fetched them
+	built  int     // bytes that count toward maxBuilt
 }
 
 func (v *values) Name() (_ string, err error) {
@@ -69,6 +70,7 @@ func (v *values) functions() template.FuncMap {
 	functions := template.FuncMap{
 		"param":     func(name string) (string, error) { return v.host.Parameter(v.ctx, name) },
 		"inventory": func(table string) ([]map[string]string, error) { return v.host.Inventory(v.ctx, table) },
+		"hosts":     v.hosts,
 		"label":     v.label,
 		"index":     index,
 		"int":       integer,

@@ -16,6 +16,8 @@ import (
 	"strings"
 
 	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/hosttemplate"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
@@ -136,6 +138,7 @@ type Values struct {
 	Record    func(ctx context.Context, scheduled bool) (*rpc.OwnRecord, error)
 	Table     func(ctx context.Context, name string) ([]map[string]string, error)
 	Parameter func(ctx context.Context, name, selector string) (*paramstore.Version, error)
+	Groups    func(ctx context.Context, command fleet.CommandID) ([]hosttemplate.Group, error)
 }
 
 // templateHost implements hosttemplate.Host.
@@ -176,6 +179,10 @@ func (h *templateHost) Addresses() (all []string, err error) {
 
 func (h *templateHost) Inventory(ctx context.Context, table string) ([]map[string]string, error) {
 	return h.file.tx.actions.Values.Table(ctx, table)
+}
+
+func (h *templateHost) Groups(ctx context.Context) ([]hosttemplate.Group, error) {
+	return h.file.tx.actions.Values.Groups(ctx, h.file.step.Command)
 }
 
 // Parameter returns the value of NAME or NAME:SELECTOR. For a secret, it returns a placeholder
