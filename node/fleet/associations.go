@@ -42,6 +42,13 @@ type Association struct {
 	CanaryHosts    *WindowTarget `json:"CanaryHosts,omitempty"`
 	MaxConcurrency string        `json:"MaxConcurrency,omitempty"`
 	MaxErrors      string        `json:"MaxErrors,omitempty"`
+
+	// These scripts run as root, on a host that needs a change. Before takes it out of service, After
+	// returns it, and Health must then pass. With any of them, the members of a cluster change one
+	// at a time, and MaxErrors defaults to 0.
+	Before string `json:"Before,omitempty"`
+	After  string `json:"After,omitempty"`
+	Health string `json:"Health,omitempty"`
 }
 
 // SyncStatus is the result of an association on one host.

@@ -11,6 +11,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/cli/staterollout"
@@ -41,6 +42,9 @@ boot or once. The flags replace the whole association; --owner alone changes onl
 owner, whose permissions it runs with. Labels are evaluated continuously. Host names,
 patterns, saved targets and document versions are resolved now.
 
+--before, --after and --health run as root, only on a host that needs a change. With any of
+them, hosts with the same "cluster" label change one at a time, and --max-errors defaults to 0.
+
 An association that installs patches needs --schedule. The voters start each installation,
 with the safeguards of a maintenance window.
 
@@ -53,6 +57,7 @@ Examples:
   fleet state put scan --all --schedule 'cron(0 3 ? * * *)' --timezone Europe/Berlin --patch-scan
   fleet state put patch --all --schedule 'cron(0 2 ? * SUN *)' --only-at-schedule --document AWS-RunPatchBaseline Operation=Install
   fleet state put warm-cache --label role=web --schedule boot -- /opt/app/warm-cache
+  fleet state put shop --label role=app --document shop --before drain.sh --after undrain.sh --health check.sh
   fleet state put --file no-telnet.yaml` + rolloutExits,
 		Flags: cmdenv.Flags(stateFlags(), []cli.Flag{
 			taskflags.Opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
@@ -85,6 +90,9 @@ func stateFlags() []cli.Flag {
 		remoterun.Opt.Canary.Define("roll out to `N` hosts first, or to named ones, and continue only if they succeed (default 1)"),
 		remoterun.Opt.Concurrency.Define("roll out to at most `N` or N% of the hosts at a time (default 10%)"),
 		remoterun.Opt.MaxErrors.Define("fail the rollout once more than `N` or N% of the hosts have failed (default 10%)"),
+		patchflags.Opt.Before.Define("run the script `FILE` before a host changes, to take it out of service"),
+		patchflags.Opt.After.Define("run the script `FILE` after the change, even if it failed, to return the host to service"),
+		patchflags.HealthFlag(),
 	})
 }
 
@@ -145,6 +153,9 @@ func associationOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) 
 	t.Targets = hosts
 	hasCanaryCount := remoterun.Opt.Canary.IsSet(c) && t.CanaryHosts == nil
 	association.SetTask(a, t, hasCanaryCount)
+	if err := readHooks(c, a); err != nil {
+		return nil, err
+	}
 
 	if opt.Check.Get(c) {
 		for name := range a.Parameters {
@@ -155,6 +166,30 @@ func associationOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) 
 		a.Parameters["Check"] = []string{"True"}
 	}
 	return a, nil
+}
+
+// readHooks sets the scripts of --before, --after and --health.
+func readHooks(c *cli.Context, a *fleet.Association) error {
+	hooks := []struct {
+		flag   flagdef.String
+		script *string
+	}{
+		{patchflags.Opt.Before, &a.Before},
+		{patchflags.Opt.After, &a.After},
+		{patchflags.Opt.Health, &a.Health},
+	}
+	for _, hook := range hooks {
+		// An unset shell variable must not cause a release without draining.
+		if hook.flag.IsSet(c) && hook.flag.Get(c) == "" {
+			return cmdenv.Usagef("--%s is empty", hook.flag.Name)
+		}
+		lines, err := patchflags.ReadHook(c, hook.flag)
+		if err != nil {
+			return err
+		}
+		*hook.script = strings.Join(lines, "\n")
+	}
+	return nil
 }
 
 // checkStateFlags rejects missing flags, and flags that would have no effect.
@@ -173,7 +208,8 @@ func checkStateFlags(c *cli.Context, command bool) error {
 		defverbs.Require("--document", document,
 			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments, opt.Check),
 		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, cmdenv.Opt.Args),
-		defverbs.Require("--document or a command", document || command, taskflags.Opt.User),
+		defverbs.Require("--document or a command", document || command,
+			taskflags.Opt.User, patchflags.Opt.Before, patchflags.Opt.After, patchflags.Opt.Health),
 		defverbs.Require("--patch-scan or a command", scan || command, cmdenv.Opt.Timeout),
 	})
 }

@@ -66,6 +66,7 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 		"schedule", associations.ScheduleText(a),
 		"severity", strings.ToLower(d.Severity),
 		"rollout limits", windows.TaskLimits(task),
+		"scripts", strings.ToLower(strings.Join(association.HooksOf(a).Names(), ", ")),
 		"last rollout", last,
 		"hosts", staterollout.SyncText(d.Hosts),
 		"notes", associations.Notes(&d.AssociationView, unapplied))

@@ -291,6 +291,9 @@ var flagOfField = map[string]string{
 	"ComplianceSeverity":      "severity",
 	"Like":                    "like",
 	"Via":                     "via",
+	"Before":                  "before",
+	"After":                   "after",
+	"Health":                  "health",
 }
 
 // ByFlag attributes an error about a field to the flag that sets it. Such an error starts with

@@ -1,6 +1,8 @@
 package statewriter
 
 import (
+	"encoding/json"
+
 	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
@@ -28,6 +30,11 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 		return err
 	}
 
+	if hasHookFields(content) && store.Features() < entry.DrainLevel {
+		return fleet.Errorf(fleet.Conflict, "--before, --after and --health require feature level %d for an association", entry.DrainLevel).
+			WithHint("upgrade all voters: fleet upgrade --help")
+	}
+
 	active := store.Rollouts(item.Name).Active
 	if active != nil && item.Next()-active.Version >= entry.KeptVersions {
 		return fleet.Errorf(fleet.TooLarge, "another version would delete version %d, which is still active on hosts", active.Version).
@@ -39,6 +46,16 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 		return err
 	}
 	return withField(engine.CheckAssociation(store.View, a, owner))
+}
+
+// hasHookFields reports whether an association has a field that voters below entry.DrainLevel
+// reject. They reject it even if its value is empty.
+func hasHookFields(content []byte) bool {
+	var fields struct{ Before, After, Health json.RawMessage }
+	if json.Unmarshal(content, &fields) != nil {
+		return false
+	}
+	return fields.Before != nil || fields.After != nil || fields.Health != nil
 }
 
 // checkHandover rejects a new owner who would add hosts to an unchanged association. Labels

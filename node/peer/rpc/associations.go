@@ -1,6 +1,9 @@
 package rpc
 
-import "fleet/node/fleet"
+import (
+	"fleet/node/fleet"
+	"fleet/node/lib/hosttemplate"
+)
 
 // MaxJobs is how many bytes of jobs one JobsResponse holds at most.
 const MaxJobs = 4 << 20
@@ -55,6 +58,16 @@ type OwnRecord struct {
 	Index  uint64            `msgpack:"i"` // the log index of the host's row
 	Name   string            `msgpack:"n"`
 	Labels map[string]string `msgpack:"l,omitempty"`
+}
+
+// HostGroupsRequest asks for the hosts that the templates of one of the caller's commands list.
+type HostGroupsRequest struct {
+	Command fleet.CommandID `msgpack:"c"`
+}
+
+// HostGroupsResponse has a group for each distinct call of the template function hosts.
+type HostGroupsResponse struct {
+	Groups []hosttemplate.Group `msgpack:"g,omitempty"`
 }
 
 // WithdrawnRequest asks whether the rollout that sent a command to the caller should still run.

@@ -63,7 +63,7 @@ func Check(a *fleet.Association) error {
 	case a.Canary != nil && a.CanaryHosts != nil:
 		return invalid("Canary", "specify either a number or CanaryHosts")
 	}
-	return cmp.Or(CheckInstallSchedule(a), WithoutTask(window.Check(Rollout(a))))
+	return cmp.Or(CheckInstallSchedule(a), checkHooks(a), WithoutTask(window.Check(Rollout(a))))
 }
 
 // WithoutTask strips the task name from a validation error. A rollout has only one task, so
@@ -94,8 +94,8 @@ func Rollout(a *fleet.Association) *fleet.Window {
 		MaxConcurrency:  cmp.Or(a.MaxConcurrency, defaultShare),
 		MaxErrors:       cmp.Or(a.MaxErrors, defaultShare),
 	}
-	if Installs(a) {
-		task.MaxErrors = cmp.Or(a.MaxErrors, "0") // as in a window
+	if Installs(a) || HooksOf(a).Any() {
+		task.MaxErrors = cmp.Or(a.MaxErrors, "0") // as in a window's patch task
 	}
 	if a.Canary != nil {
 		task.Canary = *a.Canary

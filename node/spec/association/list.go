@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/hosttemplate"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/recording"
 	"fleet/node/spec/window"
@@ -20,6 +21,9 @@ const (
 	// MaxList and MaxJob are limits in bytes.
 	MaxList = 1 << 20
 	MaxJob  = 512 << 10
+
+	// MaxGroups limits the encoded size of Job.Groups.
+	MaxGroups = 192 << 10
 
 	// orderKept is how long a host rejects lists with an earlier List.Changed than its own. The
 	// check must expire, because voters forget removals after twice this time, and Changed can
@@ -66,6 +70,8 @@ type Job struct {
 	Document   []byte         `msgpack:"d"`
 	Parameters wire.StringMap `msgpack:"p"`
 	RunAs      string         `msgpack:"u,omitempty"`
+
+	Groups []hosttemplate.Group `msgpack:"g,omitempty"` // the hosts that its templates list
 }
 
 // Encode returns the bytes of a list.

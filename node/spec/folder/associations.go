@@ -90,6 +90,9 @@ func (f *AssociationFile) read(tree *value) error {
 		{"ScheduleOffset|Offset", into(&a.ScheduleOffset, countOf)},
 		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", into(&a.ApplyOnlyAtCronInterval, boolOf)},
 		{"ComplianceSeverity|Severity", into(&a.ComplianceSeverity, stringOf)},
+		{"Before", into(&a.Before, hookOf)},
+		{"After", into(&a.After, hookOf)},
+		{"Health", into(&a.Health, hookOf)},
 	}
 	fields := append(shared, own...).wrap(f.recordLine)
 
@@ -105,6 +108,21 @@ func (f *AssociationFile) read(tree *value) error {
 	countStated := get(task, "Canary") != nil && !canaryNamesHosts
 	association.SetTask(a, &t, countStated)
 	return nil
+}
+
+// hookOf reads a script that is written as one text or as a list of lines. It drops final line
+// feeds, as the flags do, so that both store the same association.
+func hookOf(key string, v *value) (string, error) {
+	lines, err := textsOf(key, v)
+	if err != nil {
+		return "", err
+	}
+
+	script := strings.TrimRight(strings.Join(lines, "\n"), "\n")
+	if strings.TrimSpace(script) == "" {
+		return "", v.Errorf("%s is empty: write a script, or remove the key", key)
+	}
+	return script, nil
 }
 
 // Locate adds the line to an error that starts with the name of a field.

@@ -1,0 +1,25 @@
+package rpc
+
+// DrainBeginRequest asks the leader whether the caller may leave service to apply an association.
+type DrainBeginRequest struct {
+	Association string `msgpack:"a"`
+}
+
+// DrainBeginResponse permits the change, unless Wait is set.
+type DrainBeginResponse struct {
+	Wait   string `msgpack:"w,omitempty"` // the member to wait for, and why; the caller retries
+	Broken bool   `msgpack:"b,omitempty"` // that member is down or has failed, so waiting may not help
+}
+
+// DrainStateResponse is self-reported by the host, so it is used only to hold back its cluster.
+type DrainStateResponse struct {
+	Changing bool           `msgpack:"c,omitempty"` // it is asking for its turn, or using it
+	Failures []DrainFailure `msgpack:"f,omitempty"`
+}
+
+// DrainFailure is a change by an association from which a host has not recovered.
+type DrainFailure struct {
+	Association string `msgpack:"a"`
+	Reason      string `msgpack:"r"`
+	Drained     bool   `msgpack:"d,omitempty"`
+}
