@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/hosttemplate"
 	"fleet/node/spec/association"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/policy"
@@ -26,6 +27,7 @@ type Catalog struct {
 	Expires int64     // the stamp at which the first owner expires
 
 	PausedSince int64 // the catalog is stale once the state's value differs
+	ListsHosts  bool  // a template lists hosts, so the catalog is also stale once any host changes
 
 	changed    int64 // the stamp of the latest change, by which hosts recognize a stale list
 	baselines  []fleet.DefinitionView
@@ -45,9 +47,11 @@ type Active struct {
 	Owner       fleet.OperatorName
 	Err         error // reported to hosts as Problem
 
-	bound     *bound                 // the resolved document and parameters; nil if Err is set
-	permitted func(*fleet.Node) bool // nil if the owner has no permission on any host
-	job       []byte                 // nil if it depends on the host
+	bound      *bound                 // the resolved document and parameters; nil if Err is set
+	groups     []hosttemplate.Group   // the hosts that its templates list
+	listsHosts bool                   // also set if they cannot be listed
+	permitted  func(*fleet.Node) bool // nil if the owner has no permission on any host
+	job        []byte                 // nil if it depends on the host
 }
 
 // NewCatalog binds the associations. eligible is as in Input.
@@ -100,6 +104,7 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 	if needsBaselines && c.baselines == nil {
 		c.baselines = Baselines(v)
 	}
+	c.ListsHosts = c.ListsHosts || a.listsHosts
 	c.Active = append(c.Active, a)
 }
 
@@ -162,6 +167,10 @@ func (r *run) bindActive(settled int64) *Active {
 
 	task := &r.window.Tasks[0]
 	b, err := r.bindAsOwner(version, task)
+	if err == nil {
+		a.groups, err = HostGroups(r.View, r.owner, b.document, b.req.Parameters)
+		a.listsHosts = a.groups != nil || err != nil
+	}
 	if err != nil {
 		a.Err = err
 		a.Problem = short(err.Error())
@@ -177,7 +186,7 @@ func (r *run) bindActive(settled int64) *Active {
 	a.bound = b
 	a.permitted = r.permitted(a.bound.need)
 	if !commandbuild.NeedsBaselines(a.bound.req) {
-		a.job = association.Job{Document: a.bound.content, Parameters: a.bound.req.Parameters, RunAs: content.RunAs}.Encode()
+		a.job = association.Job{Document: a.bound.content, Parameters: a.bound.req.Parameters, RunAs: content.RunAs, Groups: a.groups}.Encode()
 		a.Job = fleet.Sum(a.job)
 	}
 	return a
@@ -262,7 +271,7 @@ func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignm
 		assigned.Problem = short(err.Error())
 		return assigned, nil
 	}
-	job = association.Job{Document: a.bound.content, Parameters: req.Parameters, RunAs: req.RunAs}.Encode()
+	job = association.Job{Document: a.bound.content, Parameters: req.Parameters, RunAs: req.RunAs, Groups: a.groups}.Encode()
 	assigned.Job = fleet.Sum(job)
 	return assigned, job
 }

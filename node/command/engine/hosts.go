@@ -11,6 +11,7 @@ import (
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -156,7 +157,7 @@ func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, 
 
 // canaries returns the hosts that run first, sorted by ID, or nil if the task has none. The
 // leader reports which hosts are offline and must not be able to make itself the canary, so a
-// voter is a canary only if it is named or the task has no other hosts.
+// voter is a canary only if it is named, if the task has no other hosts, or as in standIns.
 func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs bool) ([]*fleet.Node, error) {
 	candidates := slices.DeleteFunc(slices.Clone(hosts), r.storesLog)
 	want := task.Canary
@@ -187,10 +188,42 @@ func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs boo
 			chosen = append(chosen, n)
 		}
 	}
+	if len(chosen) == 0 && task.CanaryHosts == nil && !installs {
+		chosen = r.standIns(hosts)
+	}
 	if len(chosen) == 0 {
 		return nil, errNoCanary
 	}
 
 	slices.SortFunc(chosen, func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
 	return chosen, nil
+}
+
+// standIns returns the voters that are an association's canaries while all of its other hosts are
+// offline, or nil if too few are online. Only the leader vouches for that situation, and it could
+// fake its own success. There are therefore two, so that one of them is honest.
+func (r *run) standIns(hosts []*fleet.Node) []*fleet.Node {
+	if r.association == nil || r.Features() < entry.DrainLevel {
+		return nil
+	}
+
+	const want = 2
+	var online []*fleet.Node
+	for _, n := range hosts {
+		if r.Trust().HasVoter(n.ID) && !r.in.Offline(n.ID) {
+			online = append(online, n)
+		}
+	}
+	if len(online) < want {
+		return nil
+	}
+
+	slices.SortStableFunc(online, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
+	return online[:want]
+}
+
+// areStandIns reports whether the canaries of a task with these hosts come from standIns.
+func (r *run) areStandIns(task *fleet.WindowTask, canaries, hosts []*fleet.Node) bool {
+	hasOtherHosts := slices.ContainsFunc(hosts, func(n *fleet.Node) bool { return !r.storesLog(n) })
+	return task.CanaryHosts == nil && hasOtherHosts && r.storesLog(canaries[0])
 }
