@@ -334,14 +334,18 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 		return
 	}
 
-	steps, outcomes, detached := r.runSteps(running, e, j, past)
-	if detached {
+	var hooks Hooks
+	if observer != nil {
+		hooks = observer.Hooks
+	}
+	result := r.runDocument(ctx, running, e, j, past, hooks)
+	if result.detached {
 		r.cfg.Logger.Info("leaving command running for the next agent process", "command", e.Command)
 		return
 	}
 
-	whole := overall(j.steps, outcomes)
-	r.show(observer, steps, whole)
+	whole := result.whole
+	r.show(observer, result.steps, whole)
 
 	if whole.State == fleet.Cancelled || whole.State == fleet.Interrupted {
 		resumed := past != nil
@@ -358,7 +362,7 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 		return
 	}
 
-	r.finish(ctx, e, whole, &Detail{Steps: steps})
+	r.finish(ctx, e, whole, &Detail{Steps: result.steps})
 
 	// An unfinished command needs its directories after an agent restart.
 	if current, ok := r.cfg.Journal.Lookup(e.Key); !ok || current.Finished != nil {

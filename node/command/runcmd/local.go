@@ -35,6 +35,8 @@ type Observer struct {
 	Stdout, Stderr io.Writer // must not fail
 	StepEnded      func()    // separates the output of steps
 
+	Hooks Hooks // may be nil
+
 	// Done receives the outcome. It is not called if the run is left to resume after an agent restart.
 	Done func(Outcome)
 
@@ -70,7 +72,8 @@ func (t *Task) Local() bool { return t.Attempt == localAttempt }
 
 // RunLocal runs a document. If ctx ends, the run is left to resume after an agent restart. The
 // outcome Undeliverable means that nothing ran, because a secret or an account could not be
-// looked up. The only errors are ErrBusy and those from l.Starting.
+// looked up, or Hooks.Before failed with the kind Unavailable. The only errors are ErrBusy and
+// those from l.Starting.
 func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 	k := localKey(l.ID)
 	running, ok := r.enterLocal(ctx, k, l.Resume)
@@ -149,9 +152,9 @@ func (r *Runner) prepareLocal(l *Local) (*job, error) {
 
 // runLocalSteps runs the remaining steps and reports the outcome, unless the run is left to the next agent.
 func (r *Runner) runLocalSteps(ctx context.Context, e *journal.Entry, j *job, past *progress) {
-	_, outcomes, left := r.runSteps(ctx, e, j, past)
-	if !left {
-		j.local.Done(overall(j.steps, outcomes))
+	result := r.runDocument(ctx, ctx, e, j, past, j.local.Hooks) // only the agent's shutdown stops a local run
+	if !result.detached {
+		j.local.Done(result.whole)
 		r.removeLocalRun(e.Key)
 	}
 }

@@ -1,0 +1,175 @@
+package runcmd
+
+// A run with hooks takes its host out of service, so it starts with a dry run. If that proves that
+// nothing would change, the steps do not run at all: a change that became necessary a moment later
+// would otherwise be made while the host is in service.
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"runtime"
+	"sync"
+
+	"fleet/node/command/journal"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/system/process"
+)
+
+// Hooks surround the steps of an association.
+type Hooks interface {
+	// Before is called if the host needs a change, but not when the run resumes after a reboot or
+	// agent restart. After an error, no step runs.
+	Before(ctx context.Context) error
+
+	// After is called at the end of the run, even if Before failed or was not called. An error
+	// fails the run.
+	After(ctx context.Context, o Outcome) error
+}
+
+// runResult is the result of a whole document.
+type runResult struct {
+	steps    []StepDetail
+	whole    Outcome
+	detached bool // the run is left to the next agent, and the other fields are unset
+}
+
+// runDocument runs the steps of a job, between its hooks if it has any. The contexts are as in execute.go.
+func (r *Runner) runDocument(ctx, running context.Context, e *journal.Entry, j *job, past *progress, hooks Hooks) runResult {
+	if hooks == nil {
+		return r.runAllSteps(running, e, j, past)
+	}
+
+	var result runResult
+	if resumed := past != nil; resumed {
+		result = r.runAllSteps(running, e, j, past)
+	} else {
+		result = r.changeIfNeeded(running, e, j, hooks)
+	}
+	if result.detached {
+		return result
+	}
+
+	// This uses ctx, because a canceled command must still return its host to service.
+	err := hooks.After(ctx, result.whole)
+	switch {
+	case err == nil:
+	case errors.Is(err, process.ErrDetached):
+		return runResult{detached: true}
+	case result.whole.State == fleet.Success:
+		result.whole = failed("%v", err)
+	default:
+		result.whole.Reason += "; " + err.Error()
+	}
+	return result
+}
+
+func (r *Runner) runAllSteps(ctx context.Context, e *journal.Entry, j *job, past *progress) runResult {
+	steps, outcomes, detached := r.runSteps(ctx, e, j, past)
+	if detached {
+		return runResult{detached: true}
+	}
+	return runResult{steps: steps, whole: overall(j.steps, outcomes)}
+}
+
+func (r *Runner) changeIfNeeded(ctx context.Context, e *journal.Entry, j *job, hooks Hooks) runResult {
+	var report changeReport
+	checked := r.dryRun(ctx, e, j, &report)
+	if ctx.Err() != nil {
+		return runResult{whole: StoppedOutcome(ctx, noExitCode)}
+	}
+
+	// A failed check counts as a change, because a step may depend on what an earlier one would create.
+	if checked.State == fleet.Success && !report.needsChange() {
+		return runResult{whole: checked}
+	}
+
+	err := hooks.Before(ctx)
+	if err == nil {
+		return r.runAllSteps(ctx, e, j, nil)
+	}
+
+	o := failed("nothing was changed: %v", err)
+	if ctx.Err() != nil {
+		o = StoppedOutcome(ctx, noExitCode)
+	} else if j.local != nil && fleet.KindOf(err) == fleet.Unavailable {
+		o.State = fleet.Undeliverable // the host tries again
+	}
+	return runResult{whole: o}
+}
+
+// dryRun checks the steps of a job. It saves no progress and uses no keepers, so that the next
+// agent cannot mistake it for the real run.
+func (r *Runner) dryRun(ctx context.Context, e *journal.Entry, actual *job, stdout io.Writer) Outcome {
+	steps, env, err := document.ResolveDryRun(actual.doc, actual.parameters, actual.carried)
+	if err != nil {
+		return failed("%v", err)
+	}
+	j := *actual
+	j.steps = steps
+	j.env = mergeEnv(actual.env, env, runtime.GOOS)
+
+	const withoutProgress = true
+	seq := &sequence{entry: e, job: &j, siblings: NewSiblings(steps)}
+	seq.dir, seq.dirPath, err = r.makeDir(e.Key, j.account, withoutProgress)
+	if err != nil {
+		return failed("%v", err)
+	}
+	defer seq.dir.Close() //nolint:errcheck // a directory handle has nothing to flush
+
+	var outcomes []Outcome
+	for i := range steps {
+		if ctx.Err() != nil {
+			return StoppedOutcome(ctx, noExitCode)
+		}
+		s := &steps[i]
+		if notRun := before(steps, outcomes, r.cfg.Plugins.status(s.Action), platform()); notRun != nil {
+			outcomes = append(outcomes, *notRun)
+			continue
+		}
+
+		const noKeeper = ""
+		task := r.newTask(seq, i, noKeeper, new(bool))
+		task.Stdout = stdout
+		task.Stderr = io.Discard
+		outcomes = append(outcomes, after(s, r.callPlugin(ctx, task)))
+	}
+	return overall(steps, outcomes)
+}
+
+// changeReport searches the output of a dry run for a step that would change something, or that
+// cannot be checked.
+type changeReport struct {
+	mu    sync.Mutex // guards what follows
+	start []byte     // of the current line
+	found bool
+}
+
+func (c *changeReport) Write(b []byte) (int, error) {
+	const longestPrefix = max(len(fleet.WouldChangePrefix), len(document.NotCheckedPrefix))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for piece := range bytes.Lines(b) {
+		room := longestPrefix - len(c.start)
+		c.start = append(c.start, piece[:min(len(piece), room)]...)
+
+		wouldChange := bytes.HasPrefix(c.start, []byte(fleet.WouldChangePrefix))
+		notChecked := bytes.HasPrefix(c.start, []byte(document.NotCheckedPrefix))
+		if wouldChange || notChecked {
+			c.found = true
+		}
+		if piece[len(piece)-1] == '\n' {
+			c.start = c.start[:0]
+		}
+	}
+	return len(b), nil
+}
+
+func (c *changeReport) needsChange() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.found
+}
