@@ -128,6 +128,11 @@ func (v *Voter) PatchState(ctx context.Context, id fleet.NodeID, req *rpc.PatchS
 	return rpc.MethodPatchState.Call(ctx, v.Member.RPC, rpc.Agent(id), req)
 }
 
+// DrainState asks a host whether associations keep it out of service.
+func (v *Voter) DrainState(ctx context.Context, id fleet.NodeID) (*rpc.DrainStateResponse, error) {
+	return rpc.MethodDrainState.Call(ctx, v.Member.RPC, rpc.Agent(id), &rpc.Empty{})
+}
+
 // PatchHarm reads from a host's inventory whether patching left it drained or left services stopped.
 func (v *Voter) PatchHarm(ctx context.Context, id fleet.NodeID) (drained, stopped string, err error) {
 	return v.facts.PatchHarm(ctx, id)

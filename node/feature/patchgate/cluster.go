@@ -34,6 +34,8 @@ type answer struct {
 	rpc.PatchStateResponse
 	up     bool
 	legacy bool // the host's release lacks the PatchState RPC
+
+	changing bool // an association has its turn there; see withDrainState
 }
 
 // ask queries hosts in parallel for their patch state and that of their command, if any.
@@ -127,7 +129,7 @@ func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 			continue
 		}
 		retryDue := time.Since(s.unreachable[n.ID]) > unreachableBackoff
-		mayBeRebooting := s.v.PatchHost(n.ID).Kind == state.PatchInstalling
+		mayBeRebooting := s.v.PatchHost(n.ID).Kind == state.PatchInstalling || hasDrainTurn(s.v, n.ID)
 		if retryDue || mayBeRebooting {
 			hosts = append(hosts, target{node: n.ID})
 		}
@@ -135,11 +137,12 @@ func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 	s.mu.Unlock()
 
 	for i, a := range s.ask(ctx, hosts) {
-		s.answers[hosts[i].node] = a
+		id := hosts[i].node
+		s.answers[id] = s.withDrainState(ctx, s.v, id, a)
 	}
 }
 
-// harm describes the problem that patching or a reboot caused on a cluster member, or returns "".
+// harm describes the problem that patching, a reboot or an association caused on a member, or returns "".
 // It prefers the member's own answer, and falls back to what the voters have recorded.
 func (s *survey) harm(id fleet.NodeID) string {
 	a := s.answers[id]
@@ -155,6 +158,8 @@ func (s *survey) harm(id fleet.NodeID) string {
 		return state.PatchHost{Drained: a.Drained, Text: a.Trouble}.Problem()
 	case !a.up && recorded.Kind != "":
 		return cmp.Or(recorded.Problem(), "it has not returned from its installation")
+	case !a.up && hasDrainTurn(s.v, id):
+		return "it has not returned from a change by an association"
 	case failed:
 		return "its installation failed"
 	}
@@ -165,6 +170,8 @@ func (s *survey) harm(id fleet.NodeID) string {
 type verdict struct {
 	wait string // the member to wait for, and why
 	risk string // the warning to raise if the host proceeds
+
+	inProgress bool // that member is only using its turn
 }
 
 // judge applies the rules at the top of this file to a host. The zero verdict lets it proceed.
@@ -185,6 +192,10 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) verdict {
 	for _, n := range members {
 		if n.ID == id {
 			continue
+		}
+
+		if s.answers[n.ID].changing {
+			return verdict{wait: changingText(n.ID), inProgress: true}
 		}
 
 		// Two running members that both need repair must not wait for each other.

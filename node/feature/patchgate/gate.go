@@ -1,6 +1,7 @@
 // Package patchgate coordinates patching on the leader. It decides which host may start
 // (turn.go), keeps clusters available (cluster.go), chooses canaries by package (canary.go),
-// raises alarms (monitor.go), and announces runs (announce.go).
+// raises alarms (monitor.go), and announces runs (announce.go). Associations that drain their hosts
+// take turns under the same rules (drain.go).
 //
 // The gate asks hosts whether they are in service. The state needed to handle an unreachable
 // host is committed before the host leaves service, and so survives a change of leader.
@@ -36,6 +37,7 @@ type Host interface {
 	// AbsentVoter returns another voter that does not answer or is about to reboot, or "".
 	AbsentVoter(ctx context.Context) fleet.NodeID
 	PatchState(ctx context.Context, id fleet.NodeID, req *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error)
+	DrainState(ctx context.Context, id fleet.NodeID) (*rpc.DrainStateResponse, error)
 	PatchHarm(ctx context.Context, id fleet.NodeID) (drained, stopped string, err error)
 	SetConditions(ctx context.Context, notes []entry.Note) error
 }
@@ -45,6 +47,8 @@ type Gate struct {
 	host Host
 	wake chan struct{} // an installation is open
 
+	drainLock chan struct{} // semaphore for changing the conditions of drain.go
+
 	mu          sync.Mutex // guards:
 	given       map[string]turn
 	waits       map[target]string          // what each target waits for, as of the last decision
@@ -52,6 +56,7 @@ type Gate struct {
 	started     map[fleet.NodeID]time.Time // hosts that recently got a turn, which the monitor must check
 	unreachable map[fleet.NodeID]time.Time // when hosts last failed to answer
 	trials      map[string]*trials         // by run
+	drainTurns  int                        // how many turns associations have got
 
 	parsing    sync.Mutex // guards:
 	parsed     map[fleet.CommandID]effect
@@ -86,6 +91,7 @@ func New(host Host) *Gate {
 	return &Gate{
 		host:        host,
 		wake:        make(chan struct{}, 1),
+		drainLock:   make(chan struct{}, 1),
 		given:       map[string]turn{},
 		waits:       map[target]string{},
 		blocked:     map[target]bool{},
@@ -98,10 +104,18 @@ func New(host Host) *Gate {
 // Run does nothing: only the leader decides.
 func (*Gate) Run(context.Context) error { return nil }
 
-// Answer serves the hosts that are about to install, or to repeat a script.
+// Answer serves the hosts that are about to install, to drain, or to repeat a script.
 func (g *Gate) Answer(s *rpc.Server) {
 	rpc.MethodPatchBegin.Handle(s, g.begin)
 	rpc.MethodPatchScripts.Handle(s, g.scriptsWithdrawn)
+	rpc.MethodDrainBegin.Handle(s, g.beginDrain)
+}
+
+func (g *Gate) wakeMonitor() {
+	select {
+	case g.wake <- struct{}{}:
+	default: // it has been woken already
+	}
 }
 
 // setWait records what a target waits for. An empty text ends the wait.

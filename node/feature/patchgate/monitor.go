@@ -68,6 +68,10 @@ func (g *Gate) Lead(ctx context.Context) {
 			g.host.Log("patch").Warn("cannot record the state of patching", "err", err)
 		}
 
+		if again := g.endDrainTurns(ctx, store.View); again {
+			busy = true
+		}
+
 		// Pause for as long as the pass took, to limit the load on the leader.
 		sleep.For(ctx, min(time.Since(began), idlePoll))
 		if !busy {

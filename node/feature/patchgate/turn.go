@@ -94,6 +94,8 @@ type decision struct {
 	openVoters, openOthers int
 
 	free int // see freeSlots
+
+	drainTurnsSeen int // Gate.drainTurns before any member was asked
 }
 
 // Apart returns a function that reports whether a target must wait, or nil if none must. When
@@ -105,10 +107,7 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 		return nil
 	}
 
-	select {
-	case g.wake <- struct{}{}:
-	default: // the monitor has been woken already
-	}
+	g.wakeMonitor()
 
 	d := g.newDecision(v, c)
 	return func(id fleet.NodeID) (held bool) {
@@ -142,6 +141,7 @@ func (g *Gate) newDecision(v state.View, c *fleet.Command) *decision {
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	d.drainTurnsSeen = g.drainTurns
 	for _, open := range v.OpenCommands() {
 		if g.disrupts(v, open) {
 			d.addTargets(open)
@@ -279,6 +279,9 @@ func (d *decision) behindMember(id fleet.NodeID) (held bool, blocker string) {
 // The caller holds d.mu.
 func (d *decision) giveTurn(t target) bool {
 	clusters := d.clusters(t.node)
+	if len(clusters) > 0 && d.drainTurnsSeen != d.drainTurns {
+		return false // the answers of the members may be outdated
+	}
 	for _, cluster := range clusters {
 		if holder := d.given[cluster].holder(d.v); holder != "" && holder != t.node {
 			return false
