@@ -245,9 +245,11 @@ func (k *Reconciler) adopt(list, held *association.List) {
 		err = errors.Join(err, os.Remove(filepath.Join(k.files.dir, listFile)))
 	}
 
+	groups := k.files.fingerprints(list)
 	k.mu.Lock()
 	clear(k.confirmed)
 	k.useLocked(list)
+	k.groups = groups
 	keep := k.forgetLocked(held)
 	k.mu.Unlock()
 
@@ -412,7 +414,7 @@ func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 			keep = append(keep, recordFile(name), jobFile(last.Job))
 		case r.Lost != nil && k.mayBeRecent(r.Lost.At): // the association may come back; see lost.go
 			keep = append(keep, recordFile(name), jobFile(r.Lost.Job))
-		case k.list.Find(name) != nil || awaited:
+		case k.list.Find(name) != nil || awaited || r.Drain.inProgress():
 			keep = append(keep, recordFile(name))
 		default:
 			delete(k.records, name)

@@ -107,6 +107,9 @@ func (a *Assigner) refreshLocked(ctx context.Context, maxAge time.Duration) erro
 		store.Abandoned(),
 	}
 	a.catalog = engine.NewCatalog(store.View, eligible)
+	if a.catalog.ListsHosts {
+		a.stale = append(a.stale, store.WatchNodes())
+	}
 	a.built = time.Now()
 	a.eligible = eligible
 	a.digests = map[fleet.NodeID]listDigest{}
@@ -193,6 +196,7 @@ func (a *Assigner) Answer(s *rpc.Server) {
 	})
 
 	rpc.MethodOwnRecord.Handle(s, a.ownRecord)
+	rpc.MethodHostGroups.Handle(s, a.hostGroups)
 	rpc.MethodWithdrawn.Handle(s, a.withdrawn)
 
 	rpc.MethodJobs.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {

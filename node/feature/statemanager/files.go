@@ -122,12 +122,13 @@ func (f files) readRecord(file string) (*record, error) {
 	return parseRecord(b)
 }
 
-// prune removes fleet's files, except the list, the host's own record and those named.
+// prune removes fleet's files, except the list, the host's own record, hooks and those named.
 func (f files) prune(keep []string) error {
 	entries, err := os.ReadDir(f.dir)
 	for _, e := range entries {
 		needed := e.Name() == listFile || e.Name() == ownFile || slices.Contains(keep, e.Name())
-		if !needed && enrollment.Owns(dirName+"/"+e.Name()) {
+		isHook := slices.Contains([]string{".sh", ".ps1"}, filepath.Ext(e.Name())) // it may be about to run
+		if !needed && !isHook && enrollment.Owns(dirName+"/"+e.Name()) {
 			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))
 		}
 	}

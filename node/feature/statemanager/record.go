@@ -29,7 +29,8 @@ type record struct {
 	Name   string `msgpack:"n"`
 	Runs   []run  `msgpack:"r"` // oldest first
 
-	Lost *lostRun `msgpack:"l,omitempty"`
+	Lost  *lostRun `msgpack:"l,omitempty"`
+	Drain *drain   `msgpack:"d,omitempty"`
 }
 
 // run is one run. It is stored before it starts, so that no crash hides it.
@@ -45,6 +46,8 @@ type run struct {
 	Retry    bool             `msgpack:"rt,omitempty"` // the run has no result, and is safe to repeat
 
 	Report *report `msgpack:"rp,omitempty"` // what the finished steps of an open local run reported
+
+	Groups string `msgpack:"hg,omitempty"` // the fingerprint of the hosts that its templates listed
 
 	Inherited int64 `msgpack:"in,omitempty"` // when inheritLost credited the run to this revision
 

@@ -93,6 +93,7 @@ func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began tim
 			AssociationRun: fleet.AssociationRun{CommandId: fleet.CommandID(fleet.RandomID()), Version: a.Version},
 			Revision:       a.Revision,
 			Job:            a.Job,
+			Groups:         k.groups[a.Name],
 		}
 		k.startLocked(ctx, wg, a.Name, r, false)
 	}
@@ -146,6 +147,8 @@ type activity struct {
 	local bool
 	since time.Time     // monotonic
 	ended chan struct{} // closed by release
+
+	groups string // run.Groups of a rollout
 }
 
 func newActivity(local bool) *activity {
@@ -220,6 +223,8 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 		k.conclude(name, r, o, out)
 	})
 
+	observer.Hooks = k.hooksFor(name, r, job.Parameters, out)
+
 	// Store the changes after each step, so that a resumed run still reports them.
 	observer.StepEnded = func() {
 		out.endLine()
@@ -286,10 +291,13 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 	}
 
 	out := newOutput(parameters)
-	return new(out.observer(func(o runcmd.Outcome) {
+	observer := out.observer(func(o runcmd.Outcome) {
+		r.Groups = k.groupsSeen(mark.Name)
 		k.conclude(mark.Name, r, o, out)
 		k.release(mark.Name)
-	}))
+	})
+	observer.Hooks = k.hooksFor(mark.Name, r, parameters, out)
+	return &observer
 }
 
 // acquire reserves an association for a rollout until release is called. waited reports that
@@ -326,6 +334,7 @@ func (k *Reconciler) begin(name string, r run) error {
 
 // conclude stores the result of a run.
 func (k *Reconciler) conclude(name string, r run, o runcmd.Outcome, out *output) {
+	o = k.settleWithoutHooks(name, o)
 	r.Changes, r.Output = out.result()
 	status, reason := out.status(o)
 	k.finish(name, r, status, reason)

@@ -13,6 +13,7 @@ package statemanager
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"sync"
 	"time"
@@ -49,6 +50,7 @@ type Host interface {
 type Runner interface {
 	RunLocal(ctx context.Context, l runcmd.Local) error
 	SweepLocal(resumed []fleet.CommandID)
+	Pending(command fleet.CommandID) (waiting string, pending bool)
 }
 
 // Inventory publishes the results.
@@ -64,6 +66,8 @@ type Reconciler struct {
 	files     files
 	log       *slog.Logger
 	boot      string
+
+	hookRunner func(output io.Writer) hookRunner
 
 	fetch chan struct{} // signals that a voter has a different list
 	wake  chan struct{} // signals that a run may be due
@@ -82,7 +86,9 @@ type Reconciler struct {
 	timetables map[string]timetable
 	records    map[string]*record
 	busy       map[string]*activity
-	waiting    []string // due associations, in the order in which they start
+	groups     map[string]string // by association, the fingerprint of the hosts that its job lists
+	turn       string            // the association that may run its hooks; see drainturn.go
+	waiting    []string          // due associations, in the order in which they start
 	reported   []inventoryspec.Association
 	nextRound  *confirmation // the next check of the recording policies; nil if no session is waiting
 
@@ -111,6 +117,7 @@ func New(host Host, i Inventory) *Reconciler {
 		confirmed: map[fleet.NodeID]time.Time{},
 		dissent:   map[fleet.NodeID]time.Time{},
 	}
+	k.hookRunner = k.files.hookRunner
 	k.boot, _ = process.BootID() // without a boot ID, an association scheduled at boot runs only once
 
 	list, records, err := k.files.load(host.Fleet(), host.ID())
@@ -131,6 +138,7 @@ func New(host Host, i Inventory) *Reconciler {
 	}
 
 	k.useLocked(list)
+	k.groups = k.files.fingerprints(list)
 	i.Add(collector{k})
 	return k
 }
@@ -146,6 +154,7 @@ func (k *Reconciler) Run(ctx context.Context) error {
 	if !k.host.Left() {
 		wg.Go(func() { k.follow(working) })
 		wg.Go(func() { k.sendReceipts(working) })
+		wg.Go(func() { k.finishAbandoned(working) })
 		k.schedule(ctx, working.Done(), &wg)
 	}
 	wg.Wait()
@@ -165,6 +174,7 @@ func (k *Reconciler) Answer(s *rpc.Server) {
 		signal(k.fetch)
 		return &rpc.Empty{}, nil
 	})
+	rpc.MethodDrainState.Handle(s, rpc.IgnorePeer(k.drainState))
 	rpc.MethodRuns.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RunsRequest) (*rpc.RunsResponse, error) {
 		return k.Runs(req.Name), nil
 	})

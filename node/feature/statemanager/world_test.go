@@ -216,6 +216,8 @@ func (*world) Log(string) *slog.Logger      { return slog.New(slog.DiscardHandle
 func (*world) SweepLocal([]fleet.CommandID) {}
 func (*world) Add(inventory.Collector)      {}
 
+func (*world) Pending(fleet.CommandID) (waiting string, pending bool) { return "", false }
+
 func (w *world) FleetTime() (time.Time, bool) {
 	return time.Now().Add(time.Duration(w.leap.Load())), true
 }

@@ -1,0 +1,158 @@
+package statemanager
+
+// This file surrounds a run with its association's hooks. Rollouts and local runs take the same path:
+//
+//  1. The runner checks the document. If nothing would change, the run ends here.
+//  2. The host waits for its turn; see drainturn.go.
+//  3. In a rollout, the health script must pass.
+//  4. The host stores a drain in the association's record, and runs the before script.
+//  5. The runner applies the document.
+//  6. The after script runs, whatever has happened since step 4. Then the health script must pass.
+//
+// The drain stays in the record until all of that has succeeded, and holds the host's cluster back.
+// A later run that finds nothing to change therefore still repeats step 6.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/system/hookscript"
+	"fleet/node/system/pkgtool"
+)
+
+// How long the health script may take to pass, as in patching.
+const (
+	healthBeforeTime = 3 * hookscript.HealthRetry
+	healthAfterTime  = 90 * time.Second
+)
+
+// hookRunner is the interface of hookscript.Runner.
+type hookRunner interface {
+	Run(ctx context.Context, name, script string, env ...string) error
+	RunAfter(ctx context.Context, script, problem string) error
+	AwaitHealth(ctx context.Context, script, phase string, timeout time.Duration) error
+}
+
+func (f files) hookRunner(output io.Writer) hookRunner {
+	return hookscript.Runner{Tools: &pkgtool.Tools{Log: output, Windows: pkgtool.ThisWindows()}, Dir: f.dir}
+}
+
+// hookedRun implements runcmd.Hooks for one run.
+type hookedRun struct {
+	reconciler *Reconciler
+	name       string
+	run        run
+	hooks      association.Hooks
+	scripts    hookRunner
+}
+
+// hooksFor returns the hooks of a run, or nil if its association has none.
+func (k *Reconciler) hooksFor(name string, r run, parameters map[string][]string, out *output) runcmd.Hooks {
+	hooks := association.HooksIn(parameters)
+	if !hooks.Any() {
+		return nil
+	}
+	return &hookedRun{reconciler: k, name: name, run: r, hooks: hooks, scripts: k.hookRunner(writerFunc(out.keep))}
+}
+
+// Before takes the host out of service.
+func (h *hookedRun) Before(ctx context.Context) error {
+	k := h.reconciler
+	if err := k.awaitTurn(ctx, h.name, h.run); err != nil {
+		return err
+	}
+
+	// A host that is new, has drifted or is going back may be unhealthy until it has changed.
+	earlier := k.drainOf(h.name)
+	if h.run.Rollout && earlier.Failure == "" && k.hasSucceeded(h.name) {
+		if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.Before, healthBeforeTime); err != nil {
+			return fmt.Errorf("the health check failed before the change: %w", err)
+		}
+	}
+
+	// The drain must be durable first, or a crash could leave the host out of service unnoticed.
+	begun := drain{Run: h.run.CommandId, After: h.hooks.After, Drained: earlier.Drained || h.hooks.Drains()}
+	if err := k.storeDrain(h.name, begun); err != nil {
+		return errors.Join(err, k.storeDrain(h.name, earlier))
+	}
+	if err := h.scripts.Run(ctx, hookscript.Before, h.hooks.Before); err != nil {
+		return fmt.Errorf("the --before script failed: %w", err)
+	}
+	return nil
+}
+
+// After returns the host to service, if this run or an earlier one has taken it out.
+func (h *hookedRun) After(ctx context.Context, o runcmd.Outcome) error {
+	k := h.reconciler
+	defer k.releaseTurn(h.name)
+
+	d := k.drainOf(h.name)
+	beganChange := d.Run == h.run.CommandId
+	mayHaveRecovered := d != drain{} && o.State == fleet.Success
+	if !beganChange && !mayHaveRecovered {
+		return nil
+	}
+	if err := k.awaitHost(ctx, h.name); err != nil {
+		return err
+	}
+
+	problem := ""
+	if o.State != fleet.Success {
+		problem = cmp.Or(o.Reason, o.State.Details())
+	}
+	left, err := h.restore(ctx, d, problem)
+	if ctx.Err() != nil {
+		return context.Cause(ctx) // the agent is stopping, so the drain stays for the next one
+	}
+	return errors.Join(err, k.storeDrain(h.name, left))
+}
+
+// restore runs the after and health scripts, and returns what is left of a drain. problem is why the
+// change failed, or "". The error is that of a script.
+func (h *hookedRun) restore(ctx context.Context, d drain, problem string) (left drain, _ error) {
+	if d.Drained {
+		if err := h.undrain(ctx, problem); err != nil {
+			return drain{Drained: true, Failure: cmp.Or(problem, err.Error())}, fmt.Errorf("%s%w", fleet.ReasonDrained, err)
+		}
+	}
+	if problem != "" {
+		return drain{Failure: problem}, nil
+	}
+
+	if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.After, healthAfterTime); err != nil {
+		err = fmt.Errorf("the health check failed after the change: %w", err)
+		return drain{Failure: err.Error()}, err
+	}
+	return drain{}, nil
+}
+
+var errNoAfterScript = errors.New("this version has no --after script; put the association again with one")
+
+func (h *hookedRun) undrain(ctx context.Context, problem string) error {
+	if !h.hooks.Drains() { // another version has drained the host
+		return errNoAfterScript
+	}
+	if err := h.scripts.RunAfter(ctx, h.hooks.After, problem); err != nil {
+		return fmt.Errorf("the --after script failed: %w", err)
+	}
+	return nil
+}
+
+// hasSucceeded reports whether any recorded run of an association has succeeded on this host.
+func (k *Reconciler) hasSucceeded(name string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, r := range k.records[name].Runs {
+		if r.Applied {
+			return true
+		}
+	}
+	return false
+}

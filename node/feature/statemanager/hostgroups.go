@@ -1,0 +1,147 @@
+package statemanager
+
+// Templates can list other hosts. Such a list decides where traffic and secrets go, so a host accepts
+// it only from k voters. It gets one in two ways:
+//
+//   - The job of an association includes the lists. Scheduled runs therefore need no quorum, and a
+//     host that joins or leaves changes the job, which makes the association run again.
+//   - For a command, the host asks the voters when it renders the template.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"fleet/node/command/engine"
+	"fleet/node/document"
+	"fleet/node/feature/patchrun"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/hosttemplate"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+	"fleet/raftfsm/state"
+)
+
+var errNotRunning = fleet.Errorf(fleet.Denied, "the voters do not expect a result of this command from this host")
+
+// hostGroups runs on a voter, and returns the hosts that a command's templates list. The caller
+// chooses no labels, so it learns only what the command's sender meant to write on it.
+func (a *Assigner) hostGroups(ctx context.Context, peer identity.Peer, req *rpc.HostGroupsRequest) (*rpc.HostGroupsResponse, error) {
+	store, err := a.host.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := store.Snapshot().View
+
+	c := v.Command(req.Command)
+	if c == nil || !c.Open() {
+		return nil, errNotRunning
+	}
+	if _, targeted := state.TargetIndex(c, peer.Node); !targeted {
+		return nil, errNotRunning
+	}
+	sender, err := patchrun.CurrentSender(v, c, v.LastStamp())
+	if err != nil {
+		return nil, err
+	}
+
+	d, err := document.Parse(v.Content(c.Document))
+	if err != nil {
+		return nil, err
+	}
+	var parameters wire.StringMap
+	if len(c.Parameters) > 0 {
+		if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
+			return nil, err
+		}
+	}
+
+	groups, err := engine.HostGroups(v, sender, d, parameters)
+	return &rpc.HostGroupsResponse{Groups: groups}, err
+}
+
+// HostGroups returns the hosts that the templates of a command or local run list.
+func (k *Reconciler) HostGroups(ctx context.Context, id fleet.CommandID) ([]hosttemplate.Group, error) {
+	name, r := k.findRun(id)
+	if isLocal := !r.Job.IsZero(); isLocal {
+		job, err := k.files.job(r.Job)
+		if err != nil {
+			return nil, err
+		}
+		return job.Groups, nil
+	}
+
+	groups, err := k.fetchHostGroups(ctx, id)
+	if err != nil {
+		return nil, fmt.Errorf("cannot get the list of hosts from the voters: %w", err)
+	}
+
+	// Remember what a rollout has seen first. If that is still current when its revision becomes
+	// active, the host need not run the association again.
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if rollout := k.busy[name]; rollout != nil && rollout.groups == "" {
+		rollout.groups = fingerprint(groups)
+	}
+	return groups, nil
+}
+
+// findRun returns a run in progress and the name of its association, or zero values.
+func (k *Reconciler) findRun(id fleet.CommandID) (name string, _ run) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for name, r := range k.records {
+		if last := r.last(); last != nil && last.open() && last.CommandId == id {
+			return name, *last
+		}
+	}
+	return "", run{}
+}
+
+// groupsSeen returns the fingerprint of the hosts that the running rollout of an association has listed.
+func (k *Reconciler) groupsSeen(name string) string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.busy[name].groups
+}
+
+func (k *Reconciler) fetchHostGroups(ctx context.Context, id fleet.CommandID) ([]hosttemplate.Group, error) {
+	req := &rpc.HostGroupsRequest{Command: id}
+	for attempt := 1; ; attempt++ {
+		resp, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodHostGroups, k.host.RPC(), k.host.Voters(), k.host.Trust().K, req)
+		switch {
+		case err == nil:
+			return resp.Groups, nil
+		case fleet.UnknownMethod.In(err):
+			return nil, errors.New("a voter needs an upgrade")
+		case fleet.KindOf(err) == fleet.Denied, attempt == ownRecordAttempts:
+			return nil, err
+		}
+
+		if !sleep.For(ctx, pauseAfterNone) {
+			return nil, err
+		}
+	}
+}
+
+// fingerprint identifies the hosts that templates list. It is empty if no template lists any.
+func fingerprint(groups []hosttemplate.Group) string {
+	if len(groups) == 0 {
+		return ""
+	}
+	return fleet.Sum(wire.MustMarshal(groups)).String()
+}
+
+// fingerprints returns the fingerprint of each job in a list, by association.
+func (f files) fingerprints(list *association.List) map[string]string {
+	all := map[string]string{}
+	for _, a := range list.Assignments {
+		if job, err := f.job(a.Job); err == nil { // otherwise its run reports the error
+			all[a.Name] = fingerprint(job.Groups)
+		}
+	}
+	return all
+}
