@@ -18,6 +18,9 @@ import (
 // Only the last may leave the fleet with other hosts or voters than it found.
 var manualLast = []string{"patching", "upgrades", "hosts-and-voters", "recovery", "incidents"}
 
+// manualApart are the pages that have a fleet of their own, in TestWebServer and TestRollingReleases.
+var manualApart = []string{"web-server", "rolling-releases"}
+
 // TestManual runs the examples of the user pages on one fleet, each page from top to bottom.
 // To run one page: make test-lab LAB_RUN=TestManual/parameters.
 func TestManual(t *testing.T) {
@@ -28,7 +31,7 @@ func TestManual(t *testing.T) {
 	})
 	l := newManualLab(t)
 	for _, p := range pages {
-		if len(p.steps) > 0 && p.name != "web-server" { // TestWebServer runs that page
+		if len(p.steps) > 0 && !slices.Contains(manualApart, p.name) {
 			t.Run(p.name, func(t *testing.T) { runManualPage(t, l, p) })
 		}
 	}
