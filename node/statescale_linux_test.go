@@ -57,6 +57,8 @@ func (*lightHost) Log(string) *slog.Logger       { return slog.New(slog.DiscardH
 func (*lightHost) Add(inventory.Collector)       {}
 func (*lightHost) SweepLocal([]fleet.CommandID)  {}
 
+func (*lightHost) Pending(fleet.CommandID) (waiting string, pending bool) { return "", false }
+
 func (h *lightHost) RunLocal(_ context.Context, l runcmd.Local) error {
 	err := l.Starting()
 	if err == nil {

@@ -242,6 +242,10 @@ func byAgent() map[string][]attack {
 		rpc.MethodOnceRuns.Name:    {{"its own", harmless, unary(rpc.MethodOnceRuns, always(rpc.OnceRunsRequest{}))}},
 		rpc.MethodPatchScripts.Name: {{"of no command", harmless,
 			unary(rpc.MethodPatchScripts, always(rpc.WithdrawnRequest{}))}},
+		rpc.MethodHostGroups.Name: {{"of no command", refusedByMember,
+			unary(rpc.MethodHostGroups, always(rpc.HostGroupsRequest{}))}},
+		rpc.MethodDrainBegin.Name: {{"of no association", refusedByLeader,
+			unary(rpc.MethodDrainBegin, always(rpc.DrainBeginRequest{}))}},
 		rpc.MethodJobs.Name: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at endpoint) error {
 			resp, err := rpc.MethodJobs.Call(ctx, r.rpc, at.to, &rpc.JobsRequest{Digests: []fleet.Digest{fleet.Sum(nil)}})
 			if err == nil && len(resp.Jobs) > 0 {
@@ -326,6 +330,7 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodCandidate.Name:     {{"plain", harmless, unary(rpc.MethodCandidate, always(rpc.CandidateRequest{}))}},
 		rpc.MethodInstallQuorum.Name: installs(),
 		rpc.MethodPatchState.Name:    {{"plain", harmless, unary(rpc.MethodPatchState, always(rpc.PatchStateRequest{}))}},
+		rpc.MethodDrainState.Name:    {{"plain", harmless, unary(rpc.MethodDrainState, always(rpc.Empty{}))}},
 		rpc.MethodStoreState.Name:    {{"plain", harmless, unary(rpc.MethodStoreState, always(rpc.StoreStateRequest{Manifests: []fleet.Digest{{1}}}))}},
 		rpc.MethodReassign.Name:      {{"plain", harmless, unary(rpc.MethodReassign, always(rpc.Empty{}))}},
 		rpc.MethodHeld.Name:          {{"plain", harmless, unary(rpc.MethodHeld, always(rpc.Empty{}))}},

@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/spec/association"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -23,6 +24,15 @@ func (r *run) addHooks(req *ssm.SendCommandRequest) {
 	if hooks := association.HooksOf(r.association); hooks.Any() {
 		req.Parameters[document.Hooks] = hooks.Values()
 	}
+}
+
+// explainDeniedHooks replaces a denial of the parameter document.Hooks, which users never write.
+func (r *run) explainDeniedHooks(denial error) error {
+	if r.association == nil || !policy.DeniesParameter(denial, document.Hooks) {
+		return denial
+	}
+	return policy.Denied("--before, --after and --health require permission to run any script as root, which operator %q lacks",
+		r.owner.Name)
 }
 
 // withHookTime returns the timeout of a command whose steps can take the given time.

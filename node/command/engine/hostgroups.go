@@ -30,11 +30,7 @@ func HostGroups(v state.View, reader *fleet.Operator, d *document.Document, para
 		return nil, err
 	}
 
-	hosts, err := readableHosts(v, reader)
-	if err != nil {
-		return nil, err
-	}
-
+	hosts := readableHosts(v, reader)
 	var groups []hosttemplate.Group
 	size := 0
 	for _, selector := range selectors {
@@ -50,14 +46,8 @@ func HostGroups(v state.View, reader *fleet.Operator, d *document.Document, para
 }
 
 // readableHosts returns the hosts that reader may read, sorted by name.
-func readableHosts(v state.View, reader *fleet.Operator) (hosts []*fleet.Node, _ error) {
-	// Without any such permission, an empty result would leave a load balancer with no backends.
-	may := policy.Of(reader)
-	if err := may.Check(policy.Request{Operation: policy.ReadHosts, Partial: true}); err != nil {
-		return nil, err
-	}
-
-	readable := may.Hosts(policy.Request{Operation: policy.ReadHosts})
+func readableHosts(v state.View, reader *fleet.Operator) (hosts []*fleet.Node) {
+	readable := policy.Of(reader).Hosts(policy.Request{Operation: policy.ReadHosts})
 	for _, n := range v.Nodes() {
 		if readable(*v.Host(n.ID)) {
 			hosts = append(hosts, n)
@@ -66,7 +56,7 @@ func readableHosts(v state.View, reader *fleet.Operator) (hosts []*fleet.Node, _
 	slices.SortFunc(hosts, func(a, b *fleet.Node) int {
 		return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
-	return hosts, nil
+	return hosts
 }
 
 func groupOf(hosts []*fleet.Node, selector hosttemplate.Selector) hosttemplate.Group {

@@ -24,6 +24,7 @@ import (
 type localRun struct {
 	dir, document string
 	refuse        error // from Starting
+	hooks         Hooks
 
 	mu      sync.Mutex // guards what follows
 	output  string
@@ -53,7 +54,7 @@ func (l *localRun) Write(b []byte) (int, error) {
 }
 
 func (l *localRun) observer() Observer {
-	return Observer{Stdout: l, Stderr: l, StepEnded: func() { fmt.Fprint(l, "|") }, Done: func(o Outcome) { l.outcome = &o }}
+	return Observer{Stdout: l, Stderr: l, Hooks: l.hooks, StepEnded: func() { fmt.Fprint(l, "|") }, Done: func(o Outcome) { l.outcome = &o }}
 }
 
 func (l *localRun) ran() string {

@@ -3,10 +3,12 @@ package statemanager
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -51,6 +53,8 @@ type world struct {
 	started []string // documents
 	resumed int
 	reports int
+
+	leaderSays rpc.DrainBeginResponse
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
@@ -103,6 +107,11 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 		}
 		return &rpc.OwnRecord{Epoch: 1, Index: w.lists[id].Labels, Name: fmt.Sprint("web", w.lists[id].Labels)}, nil
 	}))
+	rpc.MethodDrainBegin.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.DrainBeginRequest) (*rpc.DrainBeginResponse, error) {
+		w.guard.Lock()
+		defer w.guard.Unlock()
+		return new(w.leaderSays), nil
+	}))
 	rpc.MethodJobs.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		w.guard.Lock()
 		defer w.guard.Unlock()
@@ -113,6 +122,7 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 
 func (w *world) start() {
 	w.Reconciler = New(w, w)
+	w.hookRunner = func(io.Writer) hookRunner { return fakeScripts{w} }
 	ctx, cancel := context.WithCancel(w.t.Context())
 	ended := make(chan error)
 	go func() { ended <- w.Run(ctx) }()
@@ -173,6 +183,17 @@ func (w *world) RunLocal(ctx context.Context, l runcmd.Local) error {
 			return err
 		}
 	}
+	if l.Hooks != nil && !l.Resume {
+		if strings.HasSuffix(string(l.Document), "in sync") {
+			endLocal(ctx, l, runcmd.Outcome{State: fleet.Success})
+			return nil
+		}
+		if err := l.Hooks.Before(ctx); err != nil {
+			endLocal(ctx, l, runcmd.Outcome{State: fleet.Undeliverable, Reason: err.Error()})
+			return nil
+		}
+	}
+
 	w.guard.Lock()
 	if l.Resume {
 		w.resumed++
@@ -185,9 +206,18 @@ func (w *world) RunLocal(ctx context.Context, l runcmd.Local) error {
 	case <-ctx.Done():
 	case <-time.After(takes):
 		_, _ = l.Stdout.Write(l.Document)
-		l.Done(runcmd.Outcome{State: fleet.Success})
+		endLocal(ctx, l, runcmd.Outcome{State: fleet.Success})
 	}
 	return nil
+}
+
+func endLocal(ctx context.Context, l runcmd.Local, o runcmd.Outcome) {
+	if l.Hooks != nil {
+		if err := l.Hooks.After(ctx, o); err != nil {
+			o = runcmd.Outcome{State: fleet.Failed, Reason: err.Error()}
+		}
+	}
+	l.Done(o)
 }
 
 func (w *world) Refresh(...string) {

@@ -24,7 +24,7 @@ type Impact struct {
 	Hosts   int      // number of matching hosts
 	Dropped []string // hosts that have the association but no longer match
 	Repeats bool     // the change reruns a non-recurring association, or an installation of patches, on hosts that have already applied it
-	Notes   []string // warnings about hosts that would run untested code
+	Notes   []string // warnings about hosts that would run untested code, or be drained together
 }
 
 // ImpactOf predicts the effect of Put with the same arguments.
@@ -38,6 +38,7 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 	rollout := association.Rollout(a)
 	nodes = windows.Matching(nodes, rollout)
 	impact.Notes = platforms.OfTask(nodes, definitions.Store(ctx, api), &rollout.Tasks[0])
+	impact.Notes = append(impact.Notes, clusterNotes(a, nodes)...)
 	for _, n := range nodes {
 		matching[n.InstanceId] = true
 	}
@@ -61,6 +62,21 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 		impact.Repeats = (runsOnce || installsNow) && differs(ctx, api, &found[0], a, owner)
 	}
 	return impact
+}
+
+// clusterNotes warns if an association drains several hosts that do not take turns.
+func clusterNotes(a *fleet.Association, nodes []fleet.NodeView) []string {
+	unlabeled := 0
+	for _, n := range nodes {
+		if n.Labels[fleet.ClusterLabel] == "" {
+			unlabeled++
+		}
+	}
+	if unlabeled < 2 || !association.HooksOf(a).Drains() {
+		return nil
+	}
+	return []string{fmt.Sprintf("%d hosts without the label cluster can be drained at the same time; "+
+		"to prevent that, run: fleet node label HOSTS cluster=NAME", unlabeled)}
 }
 
 // differs reports whether Put would store a version.

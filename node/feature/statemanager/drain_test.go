@@ -1,0 +1,152 @@
+package statemanager
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/hosttemplate"
+	"fleet/node/lib/testcheck"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+)
+
+// fakeScripts lists each script among the world's started documents. The script "fail" fails.
+type fakeScripts struct{ w *world }
+
+func (f fakeScripts) Run(_ context.Context, name, script string, _ ...string) error {
+	f.w.guard.Lock()
+	defer f.w.guard.Unlock()
+	f.w.started = append(f.w.started, name)
+	if script == "fail" {
+		return errors.New("exit code 1")
+	}
+	return nil
+}
+
+func (f fakeScripts) RunAfter(ctx context.Context, script, problem string) error {
+	return f.Run(ctx, strings.TrimSpace("after "+problem), script)
+}
+
+func (f fakeScripts) AwaitHealth(ctx context.Context, script, _ string, _ time.Duration) error {
+	return f.Run(ctx, "health", script)
+}
+
+var workingHooks = association.Hooks{Before: "ok", After: "ok", Health: "ok"}
+
+// yearly returns an assignment whose schedule does not start a second run during a test.
+func (w *world) yearly(name string, job association.Job) association.Assignment {
+	a := w.assignment(name, string(job.Document), "cron(0 0 1 7 ? *)")
+	a.Job = fleet.Sum(job.Encode())
+	w.with(func() { w.jobs[a.Job] = job.Encode() })
+	return a
+}
+
+func (w *world) hooked(name, content string, hooks association.Hooks) association.Assignment {
+	return w.yearly(name, association.Job{Document: []byte(content), Parameters: wire.StringMap{document.Hooks: hooks.Values()}})
+}
+
+// expectDrain checks the first association's status, and whether the host holds its cluster back.
+func (w *world) expectDrain(status fleet.SyncStatus, reason, cluster string) {
+	w.t.Helper()
+	reported, err := w.drainState(w.t.Context(), nil)
+	testcheck.NoError(w.t, err)
+	got := "free"
+	if reported.Changing || len(reported.Failures) > 0 {
+		got = "held"
+	}
+	if row := w.Status()[0]; row.Status != string(status) || !strings.Contains(row.Reason, reason) || got != cluster {
+		w.t.Errorf("got %s (%s) and %+v; want %s (%s) and a %s cluster", row.Status, row.Reason, reported, status, reason, cluster)
+	}
+}
+
+func TestDrainedHostRecovers(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.assign(w.hooked("app", "1", association.Hooks{Before: "ok", After: "fail"}))
+		w.expectStarted("a bad version", "before", "1", "after")
+		w.expectDrain(fleet.SyncFailed, "still drained", "held")
+
+		w.assign(w.hooked("app", "2", association.Hooks{}))
+		w.expectStarted("a version without hooks", "2")
+		w.expectDrain(fleet.SyncFailed, "no --after script", "held")
+
+		w.with(func() { w.leaderSays = rpc.DrainBeginResponse{Wait: "web2"} })
+		w.assign(w.hooked("app", "3", association.Hooks{After: "ok", Health: "fail"}))
+		w.expectStarted("a drained host does not wait", "before", "3", "after", "health")
+		w.expectDrain(fleet.SyncFailed, "health check failed after", "held")
+
+		w.assign(w.hooked("app", "4 in sync", workingHooks))
+		w.expectStarted("nothing to change after a failure", "health")
+		w.expectDrain(fleet.SyncInSync, "", "free")
+
+		w.assign(w.hooked("app", "5 in sync", workingHooks))
+		w.expectStarted("nothing to change")
+	})
+}
+
+func TestDrainWaitsForItsTurn(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.with(func() { w.leaderSays = rpc.DrainBeginResponse{Wait: "web2", Broken: true} })
+		w.assign(w.hooked("app", "1", workingHooks))
+		time.Sleep(brokenTime)
+		w.expectDrain(fleet.SyncUnknown, "gave up waiting for web2", "free")
+
+		w.with(func() { w.leaderSays.Broken = false })
+		time.Sleep(2 * retryAfter)
+		w.assign(w.hooked("app", "2", workingHooks))
+		w.expectStarted("while another member changes")
+
+		w.with(func() { w.leaderSays.Wait = "" })
+		time.Sleep(time.Minute)
+		w.expectStarted("in its turn, only the current version", "before", "2", "after", "health")
+	})
+}
+
+func TestDrainsDoNotOverlapAcrossARestart(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.with(func() { w.takes = 2 * time.Minute })
+		first := w.hooked("app", "1", workingHooks)
+		w.assign(first)
+		w.stop()
+		w.start()
+		w.assign(first, w.hooked("cache", "2", workingHooks))
+		time.Sleep(10 * time.Minute)
+		w.expectStarted("two associations", "before", "1", "after", "health", "before", "2", "after", "health")
+	})
+}
+
+func TestAfterScriptRunsAfterACrash(t *testing.T) {
+	inWorld(t, func(w *world) {
+		testcheck.NoError(w.t, w.begin("app", run{AssociationRun: fleet.AssociationRun{CommandId: "lost", Rollout: true, Started: 1}}))
+		w.stop()
+		testcheck.NoError(w.t, w.storeDrain("app", drain{Run: "lost", After: "ok", Drained: true}))
+		w.start()
+		time.Sleep(10 * abandonedPoll)
+
+		w.expectStarted("after the restart", "after the change was interrupted")
+		if d := w.drainOf("app"); d.Drained || d.Failure == "" {
+			w.t.Errorf("got %+v", d)
+		}
+	})
+}
+
+func TestRunsAgainWhenListedHostsChange(t *testing.T) {
+	listing := func(name string) association.Job {
+		return association.Job{Document: []byte("1"), Groups: []hosttemplate.Group{{Members: []hosttemplate.Member{{Name: name}}}}}
+	}
+	inWorld(t, func(w *world) {
+		w.assign(w.yearly("lb", listing("app1")))
+		w.stop()
+		w.start()
+		w.assign(w.yearly("lb", listing("app1")))
+		w.expectStarted("with the same hosts", "1")
+
+		w.assign(w.yearly("lb", listing("app2")))
+		w.expectStarted("with another host", "1")
+	})
+}
