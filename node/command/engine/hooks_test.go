@@ -38,15 +38,15 @@ func TestHooks(t *testing.T) {
 		},
 		"a role for one document does not allow them": func(w *world) {
 			w.raiseToDrainLevel()
-			w.define("ada", "Document", "lb", balancerDocument)
-			only := fleet.DocumentRule{Name: "lb", SHA256: []string{fleet.Sum([]byte(balancerDocument)).String()}}
-			w.role("lb", fleet.AccessRole{Rules: []fleet.AccessRule{
+			w.define("ada", "Document", "balancer", balancerDocument)
+			only := fleet.DocumentRule{Name: "balancer", SHA256: []string{fleet.Sum([]byte(balancerDocument)).String()}}
+			w.role("balancer", fleet.AccessRole{Rules: []fleet.AccessRule{
 				{Operations: []string{policy.SendCommand}, Documents: []fleet.DocumentRule{only}},
 			}})
-			w.operator("wes", "lb")
+			w.operator("wes", "balancer")
 			owner := w.view().Owner("wes", w.stamp())
 
-			a := complete(desired{Document: "lb", FollowDocuments: true})
+			a := complete(desired{Document: "balancer", FollowDocuments: true})
 			testcheck.NoError(w.t, CheckAssociation(w.view(), a, owner))
 			a.Health = "true"
 			testcheck.Error(w.t, CheckAssociation(w.view(), a, owner), fleet.Denied, "any script")
@@ -74,8 +74,8 @@ func (w *world) wantListed(want string) {
 
 func TestJobsListHosts(t *testing.T) {
 	rollOut := func(w *world, owner string) {
-		w.define("ada", "Document", "lb", balancerDocument)
-		w.associate(owner, desired{Document: "lb", FollowDocuments: true})
+		w.define("ada", "Document", "balancer", balancerDocument)
+		w.associate(owner, desired{Document: "balancer", FollowDocuments: true})
 		w.pass()
 	}
 	scenarios(t, map[string]func(*world){
