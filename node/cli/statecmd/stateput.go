@@ -179,10 +179,6 @@ func readHooks(c *cli.Context, a *fleet.Association) error {
 		{patchflags.Opt.Health, &a.Health},
 	}
 	for _, hook := range hooks {
-		// An unset shell variable must not cause a release without draining.
-		if hook.flag.IsSet(c) && hook.flag.Get(c) == "" {
-			return cmdenv.Usagef("--%s is empty", hook.flag.Name)
-		}
 		lines, err := patchflags.ReadHook(c, hook.flag)
 		if err != nil {
 			return err
