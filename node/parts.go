@@ -36,7 +36,12 @@ func (n *Node) hostParts() []part.Named {
 	n.files = filestore.New(n)
 	n.patches = patch.New(n, n.inventory, n.files, n.cfg.Restart, n.cfg.PatchRoot)
 	n.patches.Pins = n.assignments.Pins
-	values := files.Values{Record: n.assignments.OwnRecord, Table: n.inventory.Table, Parameter: n.apps.Parameter}
+	values := files.Values{
+		Record:    n.assignments.OwnRecord,
+		Groups:    n.assignments.HostGroups,
+		Table:     n.inventory.Table,
+		Parameter: n.apps.Parameter,
+	}
 
 	parts := []part.Named{
 		{Name: "upgrade", Part: n.program},

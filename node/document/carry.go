@@ -83,6 +83,10 @@ const (
 	// Association names the association that a rollout's command applies.
 	Association = "FleetAssociation"
 
+	// Hooks has an association's before, after and health scripts. A host of release 0.4.0 rejects
+	// it as an unknown parameter, and so never changes without being drained.
+	Hooks = "FleetHooksNeedUpgrade"
+
 	// fromStep marks a set of parameters that a step passes to a nested document. References in
 	// those values were already expanded, so any that remain are literal text. The marker is never
 	// sent.
@@ -93,7 +97,7 @@ const (
 func IsCarried(parameter string) bool {
 	switch parameter {
 	case Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, PackageCheckNeedsUpgrade, DryRunOnly,
-		Tunnels, Association, fromStep:
+		Tunnels, Association, Hooks, fromStep:
 		return true
 	}
 	return false

@@ -48,6 +48,7 @@ const (
 	PackageLevel       uint32 = 7 // a rollout records the versions of the software packages that it installs
 	DigestLevel        uint32 = 7 // Apply rejects a definition whose digest is all zeros
 	BackupKeysLevel    uint32 = 7 // scheduled backups include the voter's host identity
+	DrainLevel         uint32 = 7 // associations have hooks; templates list hosts; voters replace offline canaries
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.

@@ -120,6 +120,7 @@ var featureRules = []featureRule{
 	{pattern: `packages/[0-9a-f]{16}/`, outcome: "a step that needs it fails"},
 
 	{pattern: `journal\.(new|size)|reserve(\.probe)?|fleet\.sock(\.apps)?|upgrade\.json\.(tmp|lock)`, outcome: scratch},
+	{pattern: `reserve\.inodes/|associations/(before|after|health)\.(sh|ps1)`, outcome: scratch},
 	{pattern: `blob/tmp-\d+-\d+|partials/` + digestName, outcome: scratch},
 	{pattern: `facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`, outcome: scratch},
 	{pattern: `(stored/(set-)?|hardening/)` + digestName + `\.partial|stored/\.fleet-partial-[0-9a-f]{24}~`, outcome: scratch},

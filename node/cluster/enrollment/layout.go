@@ -25,10 +25,7 @@ var ownPath = lazyregexp.New(ownPattern())
 
 func ownPattern() string {
 	var patterns []string
-	for _, rule := range startupRules `(\.partial)?)`,
-	`reserve\.inodes/`,
-	`once-runs/mi-[0-9a-f]{17}`,
-	`packages/[0-9a-f]{
+	for _, rule := range startupRules {
 		patterns = append(patterns, regexp.QuoteMeta(rule.name))
 	}
 	for _, rule := range featureRules {

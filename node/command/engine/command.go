@@ -208,6 +208,9 @@ func (r *run) nextCommand(
 		if r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
 			limits.MaxConcurrency = fleet.Unlimited
 		}
+		if r.areStandIns(task, canaries, remaining) { // a bad change must not reach two voters at once
+			limits.MaxConcurrency = "1"
+		}
 	}
 
 	earlier := r.tally(task.Name)
@@ -343,6 +346,7 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	}
 	// A task must not set this parameter, because hosts trust it in derived commands.
 	delete(req.Parameters, document.Association)
+	r.addHooks(req)
 
 	send := &entry.SendCommandV1{
 		DocumentName: req.DocumentName,
@@ -357,7 +361,7 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	anywhere := b.need
 	anywhere.Partial = true
 	if err := may.Check(anywhere); err != nil {
-		return nil, err
+		return nil, r.explainDeniedHooks(err)
 	}
 
 	if err := r.bindDocument(b); err != nil {
@@ -463,6 +467,7 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 	if err != nil {
 		return nil, err
 	}
+	seconds = r.withHookTime(seconds)
 	request, err := r.encode(*req, ids)
 	if err != nil {
 		return nil, err

@@ -24,6 +24,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/disk"
+	"fleet/node/system/hookscript"
 	"fleet/node/system/patchscan"
 	"fleet/node/system/pkgmanager"
 	"fleet/node/system/pkgtool"
@@ -36,8 +37,8 @@ const (
 )
 
 const (
-	scriptTime  = 10 * time.Minute // timeout for each before or after script
-	cleanupTime = 80 * time.Second // timeout for each cleanup stage after a cancel
+	scriptTime  = hookscript.Timeout // timeout for each before or after script
+	cleanupTime = 80 * time.Second   // timeout for each cleanup stage after a cancel
 )
 
 // errStopped is reported instead of the signal that stopped the worker.

@@ -14,15 +14,15 @@ import (
 
 // StillPermitted reports whether the sender of a command could send it to a host again now.
 func StillPermitted(v state.View, c *fleet.Command, host fleet.NodeID, now int64) bool {
-	sender, err := currentSender(v, c, now)
+	sender, err := CurrentSender(v, c, now)
 	if err != nil || sender.Over(now) {
 		return false
 	}
 	return permittedHosts(v, sender, c)(host)
 }
 
-// currentSender returns the signer of a command, or the owner of its execution, as they are now.
-func currentSender(v state.View, c *fleet.Command, now int64) (*fleet.Operator, error) {
+// CurrentSender returns the signer of a command, or the owner of its execution, as they are now.
+func CurrentSender(v state.View, c *fleet.Command, now int64) (*fleet.Operator, error) {
 	if c.Execution == "" {
 		return v.Sponsor(entry.KindSendCommand, string(c.ID), now)
 	}

@@ -50,6 +50,7 @@ type situation struct {
 	timetable timetable
 	record    *record // may be nil
 	boot      string
+	groups    string // the fingerprint of the hosts that the job lists
 	now       time.Time
 	confirmed time.Time // when k voters last confirmed the list; may be zero
 }
@@ -93,6 +94,8 @@ func (s *situation) plan() (next time.Time, unknown string) {
 		return time.Time{}, "the version that the host last ran was lost in a restore; store it again, or apply this version with fleet state run"
 	case s.Schedule.Recurs() && ranOtherRevision:
 		return s.now, "the host is undoing a change that was not activated"
+	case s.Schedule.Recurs() && s.groups != "" && s.groups != own.Groups:
+		return s.now, "the hosts that its templates list have changed"
 	case s.inFuture(own) && (own.Retry || s.Schedule.Recurs()):
 		return s.afterClockChange(own), ""
 	}
@@ -206,6 +209,7 @@ func (k *Reconciler) situationLocked(a *association.Assignment) *situation {
 		timetable:  k.timetables[a.Name],
 		record:     k.records[a.Name],
 		boot:       k.boot,
+		groups:     k.groups[a.Name],
 		now:        k.host.Now().Round(0), // compare by the wall clock only
 		confirmed:  k.confirmedLocked(),
 	}

@@ -88,6 +88,13 @@ var (
 	MethodWithdrawn   = unary[WithdrawnRequest, WithdrawnResponse]("Withdrawn", fromAgents, generalQuota, 1<<10, 1<<10, 4, 5*time.Second)
 	MethodOnceRuns    = unary[OnceRunsRequest, OnceRunsResponse]("OnceRuns", fromAgents, generalQuota, MaxOnceRuns, 2<<10, 4, 5*time.Second)
 
+	// A host asks voters which other hosts the templates of a command list.
+	MethodHostGroups = unary[HostGroupsRequest, HostGroupsResponse]("HostGroups", fromAgents, generalQuota, 1<<10, 256<<10, 4, 5*time.Second)
+
+	// A host asks the leader before an association drains it, and the leader queries it until it is back.
+	MethodDrainBegin = unary[DrainBeginRequest, DrainBeginResponse]("DrainBegin", fromAgents, permitQuota, 1<<10, 4<<10, 2, 15*time.Second)
+	MethodDrainState = unary[Empty, DrainStateResponse]("DrainState", fromQuorum, unmetered, 1<<10, 256<<10, 16, 5*time.Second)
+
 	// Forwarded by a host for its local root user; authorized by the root key's signature.
 	MethodAppoint = unary[AppointRequest, AppointResponse]("Appoint", fromAgents, commitQuota, 16<<10, 16<<10, 1, 30*time.Second)
 

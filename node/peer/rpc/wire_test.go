@@ -27,6 +27,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/hosttemplate"
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/raftfsm/entry"
@@ -185,6 +186,13 @@ func samples() []any {
 		&HeartbeatResponse{Quiet: 90, Excused: true},
 		&PresenceResponse{Groups: []PresenceGroup{{Row: PresenceRow{Version: "1.2.3"}, IDs: []string{string(nodeA)}, LastSeen: []int64{1790000000000000000}}}},
 		&VouchResponse{Nonvoter: true},
+		&DrainBeginRequest{Association: "app"},
+		&DrainBeginResponse{Wait: "wait", Broken: true},
+		&DrainStateResponse{Changing: true, Failures: []DrainFailure{{Association: "app", Reason: "reason", Drained: true}}},
+		&HostGroupsRequest{Command: command},
+		&HostGroupsResponse{Groups: []hosttemplate.Group{
+			{Selector: hosttemplate.Selector{"role=app"}, Members: []hosttemplate.Member{{Name: "app1", Address: "192.0.2.7"}}},
+		}},
 	}
 }
 
