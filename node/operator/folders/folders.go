@@ -107,14 +107,13 @@ type Plan struct {
 	counts    map[string]int  // stored definitions by type
 	pauses    map[string]bool // by Item.Key
 
-	pausedInFile []string // the associations whose files ask for that
+	pausedInFile []string             // the associations whose files ask for that
+	linter       *associations.Linter // has the associations as they will be
 }
 
 // PausedInFile reports whether the file of an association pauses it.
 func (r *Plan) PausedInFile(association string) bool {
 	return slices.Contains(r.pausedInFile, association)
-
-	linter * associations.Linter // has the associations as they will be
 }
 
 // Compare plans the changes that make the fleet match the items of dir. With contents,
