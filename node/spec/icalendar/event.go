@@ -1,6 +1,8 @@
 package icalendar
 
-// The occurrences of one event.
+// This file expands one event into its occurrences. In RFC 5545, those are DTSTART, each RDATE and
+// each repetition of an RRULE, without the EXDATEs. A separate event with a RECURRENCE-ID replaces
+// the one occurrence that it names.
 
 import (
 	"errors"
@@ -16,7 +18,7 @@ const maxSummary = 100 // characters
 
 // event is a VEVENT that is being expanded.
 type event struct {
-	*reader
+	reader  *reader // collects the periods of all events
 	summary string
 	start   moment
 	length  length
@@ -74,7 +76,7 @@ func (r *reader) newEvent(c *component) (e *event, err error) {
 
 	switch {
 	case c.text("DTEND") != "":
-		e.length, err = e.until(e.start, c.properties["DTEND"][0], c.text("DTEND"))
+		e.length, err = e.lengthUntil(e.start, c.properties["DTEND"][0], c.text("DTEND"))
 	case c.text("DURATION") != "":
 		e.length, err = parseDuration(c.text("DURATION"))
 	}
@@ -88,9 +90,9 @@ func (r *reader) newEvent(c *component) (e *event, err error) {
 	return e, nil
 }
 
-// until returns the length from start to the time in text.
-func (e *event) until(start moment, p property, text string) (length, error) {
-	end, err := e.moment(p, text, e.defaultZone())
+// lengthUntil returns the length from start to the time in text, which is a value of p.
+func (e *event) lengthUntil(start moment, p property, text string) (length, error) {
+	end, err := e.reader.moment(p, text, e.defaultZone())
 	if err != nil {
 		return length{}, err
 	}
@@ -102,8 +104,9 @@ func (e *event) until(start moment, p property, text string) (length, error) {
 
 // defaultZone returns the zone for the event's values that do not specify one.
 func (e *event) defaultZone() *zone {
+	// A start in UTC says nothing about where the event takes place, so use the calendar's zone.
 	if e.start.zone == utc {
-		return e.floating
+		return e.reader.floating
 	}
 	return e.start.zone
 }
@@ -119,7 +122,7 @@ func (e *event) addSeries(c *component, changes []*component) error {
 		without = append(without, change.properties["RECURRENCE-ID"][0])
 	}
 	for _, p := range without {
-		if err := e.each(p, e.exclude); err != nil {
+		if err := e.visitValues(p, e.exclude); err != nil {
 			return err
 		}
 	}
@@ -128,60 +131,78 @@ func (e *event) addSeries(c *component, changes []*component) error {
 		return err
 	}
 	for _, p := range c.properties["RDATE"] {
-		if err := e.each(p, e.add); err != nil {
+		if err := e.visitValues(p, e.add); err != nil {
 			return err
 		}
 	}
 
-	for _, p := range c.properties["RRULE"] {
-		if p.value == "" {
+	addRepetition := func(start moment) error { return e.add(start, e.length) }
+	for _, rule := range c.properties["RRULE"] {
+		if rule.value == "" {
 			continue
 		}
-		more, err := e.repeat(p.value, e.start, e.Horizon, func(m moment) error { return e.add(m, e.length) })
+		passesHorizon, err := e.reader.repeat(rule.value, e.start, e.reader.Horizon, addRepetition)
 		if err != nil {
 			return err
 		}
-		if more {
+		if passesHorizon {
 			e.current = true
-			e.result.Continues = true
+			e.reader.result.Continues = true
 		}
 	}
 	return nil
 }
 
-// each calls visit with each date, time or period of a property.
-func (e *event) each(p property, visit func(moment, length) error) error {
-	for text := range strings.FieldsFuncSeq(p.value, func(r rune) bool { return r == ',' }) {
-		if err := e.spend(); err != nil {
+// visitValues calls visit with the occurrence of each comma-separated value of a property.
+func (e *event) visitValues(p property, visit func(moment, length) error) error {
+	for text := range strings.SplitSeq(p.value, ",") {
+		if text == "" {
+			continue
+		}
+		// Each value counts against the limit on the work that one file can cause.
+		if err := e.reader.spend(); err != nil {
 			return err
 		}
 
-		from, until, isPeriod := strings.Cut(strings.ToUpper(text), "/")
-		m, err := e.moment(p, from, e.defaultZone())
+		start, duration, err := e.parseOccurrence(p, strings.ToUpper(text))
 		if err != nil {
 			return err
 		}
-
-		l := e.length
-		switch {
-		case isPeriod && strings.Contains(until, "P"):
-			l, err = parseDuration(until)
-		case isPeriod:
-			l, err = e.until(m, p, until)
-		case m.date: // a date without a time inherits the event's time of day
-			timeOfDay := e.start.wall.Sub(e.start.wall.Truncate(day))
-			m.wall = m.wall.Add(timeOfDay)
-			m.zone = e.start.zone
-		}
-		if err != nil {
-			return err
-		}
-
-		if err := visit(m, l); err != nil {
+		if err := visit(start, duration); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// parseOccurrence reads one value of p, in any of these forms:
+//
+//	20270102                          a date
+//	20270102T090000                   a time
+//	20270102T090000/20270102T100000   a period with an end
+//	20270102T090000/PT1H              a period with a duration, which always contains a P
+func (e *event) parseOccurrence(p property, text string) (moment, length, error) {
+	startText, endText, isPeriod := strings.Cut(text, "/")
+	start, err := e.reader.moment(p, startText, e.defaultZone())
+	if err != nil {
+		return moment{}, length{}, err
+	}
+
+	switch {
+	case isPeriod && strings.Contains(endText, "P"):
+		duration, err := parseDuration(endText)
+		return start, duration, err
+	case isPeriod:
+		duration, err := e.lengthUntil(start, p, endText)
+		return start, duration, err
+	}
+
+	if start.date { // a date without a time inherits the event's time of day
+		timeOfDay := e.start.wall.Sub(e.start.wall.Truncate(day))
+		start.wall = start.wall.Add(timeOfDay)
+		start.zone = e.start.zone
+	}
+	return start, e.length, nil
 }
 
 // exclude removes an occurrence. Outlook uses a date-time even for an occurrence of an all-day event.
@@ -208,7 +229,7 @@ func (e *event) add(start moment, l length) error {
 		return nil
 	case until.Before(from):
 		return errors.New("it ends before it starts")
-	case !until.After(e.Now):
+	case !until.After(e.reader.Now):
 		e.past = true
 		return nil
 	case until.Equal(from):
@@ -220,7 +241,7 @@ func (e *event) add(start moment, l length) error {
 
 	shown := e.defaultZone()
 	e.current = true
-	return e.record(fleet.FreezePeriod{From: shown.local(from), Until: shown.local(until), Summary: e.summary})
+	return e.reader.record(fleet.FreezePeriod{From: shown.local(from), Until: shown.local(until), Summary: e.summary})
 }
 
 // occurrence identifies a period.
