@@ -251,6 +251,7 @@ func TestMistakes(t *testing.T) {
 		{"deliver at once", []string{"run", "--all", "--deliver-within", "4s", "--", "uname"}, `expected at least 5s`},
 		{"no duration", []string{"run", "--all", "--timeout", "soon", "--", "uname"}, `invalid --timeout "soon": expected a duration`},
 		{"script and input in one", []string{"run", "--all", "--stdin", "--script", "-"}, `cannot be both the script and its input`},
+		{"the same by its path", []string{"run", "--all", "--stdin", "--script", "/dev/stdin"}, `cannot be both the script and its input`},
 		{"input for PowerShell", []string{"run", "--all", "--stdin", "--shell", "powershell", "--", "x"}, `PowerShell scripts do not support --stdin`},
 		{"init without a name", []string{"init", "--enroll-only"}, `--name is required`},
 		{"init without a root key", []string{"init", "--enroll-only", "--name", "acme"}, `--root-key is required`},

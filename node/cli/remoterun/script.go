@@ -72,7 +72,7 @@ func scriptWithoutInput(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
 
 // scriptFromFile reads a script from path, or from stdin for "-". source names it in errors.
 func scriptFromFile(env *cmdenv.Env, c *cli.Context, path, source string, args []string) (run.Script, error) {
-	if path == "-" && Opt.Stdin.Get(c) {
+	if namesStdin(path) && Opt.Stdin.Get(c) {
 		return run.Script{}, cmdenv.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
 	}
 	text, err := scriptFile(env, path, source)
