@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"fleet/node/lib/rmtree"
 	"fleet/node/system/disk"
 )
 
@@ -75,7 +76,7 @@ func createEmptyFiles(dir string, count int) error {
 // UseReserve frees the reserved space and inodes, to make room for a session.
 func (s *Space) UseReserve() {
 	for _, name := range []string{reserveFile, reserveDir} {
-		if err := os.RemoveAll(s.cfg.Dir.File(name)); err != nil {
+		if err := rmtree.All(s.cfg.Dir.File(name)); err != nil {
 			s.cfg.Logger.Warn("cannot free the disk space reserved for sessions", "err", err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
 )
 
@@ -266,7 +267,7 @@ func notZeroed(path string) error {
 	}
 	defer f.Close() //nolint:errcheck // it was only read
 
-	sample, err := io.ReadAll(io.LimitReader(f, sampleSize))
+	sample, err := bounded.Excerpt(f, sampleSize)
 	if err != nil {
 		return err
 	}
