@@ -11,10 +11,8 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/private"
 )
 
 // sizeNoteFormat has the journal's start time, its compaction watermark and its durable size. The
@@ -39,12 +37,20 @@ func (j *Journal) noteSizeLocked() {
 	_ = f.Close() // see above
 }
 
-// removeSizeNote must be called before a journal is replaced with a shorter one.
-func removeSizeNote(path string) error {
-	if err := os.Remove(sizeNoteName(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+// resetSizeNoteLocked must be called before the journal is replaced with a shorter one. It keeps
+// the note's file, for which a full disk would have no room afterward.
+func (j *Journal) resetSizeNoteLocked() error {
+	f, err := os.OpenFile(sizeNoteName(j.path), os.O_WRONLY, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
 		return err
 	}
-	return private.SyncDir(filepath.Dir(path))
+
+	const noSize = 0
+	_, writeErr := fmt.Fprintf(f, sizeNoteFormat, j.origin, j.expired, noSize)
+	return errors.Join(writeErr, f.Sync(), f.Close())
 }
 
 // notedSize returns the size in a note, or 0 if the note is damaged or describes another file.

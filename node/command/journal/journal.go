@@ -465,11 +465,12 @@ func (j *Journal) Compact(now int64) error {
 	}
 
 	j.hooks.At.Reach(failpoint.Forget, "")
-	if err := removeSizeNote(j.path); err != nil {
+	if err := j.resetSizeNoteLocked(); err != nil {
 		return fmt.Errorf("compact journal: %w", err)
 	}
 	f, err := createFile(j.path, frames, true)
 	if err != nil {
+		j.noteSizeLocked() // the old journal stays
 		return fmt.Errorf("compact journal: %w", err)
 	}
 
