@@ -226,9 +226,8 @@ func TestRecoveryEmptyMachine(t *testing.T) {
 	d.on(1, 1, "fleet status -o json | grep NoBackupWithKeys")
 	d.share(1, "/media/acme.backup")
 
-	// The second recovery takes its epoch from the clock, even in a new fleet.
 	d.service("stop", 1, 2, 3)
-	d.on(1, 0, "fleet quorum recover"+withRoot+" && fleet quorum recover"+withRoot)
+	d.on(1, 0, "fleet quorum recover"+withRoot)
 	d.service("start", 1, 2, 3)
 	d.reaches(1, "host[1-5]")
 	d.on(1, 0, "fleet quorum add host2 host3"+withRoot)

@@ -12,21 +12,17 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 )
 
 const (
 	// maxIdleYears is how long after the last change a recovery still believes the clock.
 	maxIdleYears = 5
 
-	// newFleetAge is how long "quorum recover" counts epochs instead of using the clock.
-	newFleetAge = 10 * time.Minute
-
 	setClockHint   = "set the clock (timedatectl set-time, or chronyc makestep), then run the command again"
 	checkClockHint = setClockHint + "; if the clock is correct, use --force"
 )
 
-// nextEpoch returns the epoch of a restore. known is the highest epoch that it has found.
+// nextEpoch returns the epoch of a recovery. known is the highest epoch that it has found.
 func nextEpoch(known uint32, now time.Time) (uint32, error) {
 	if known == math.MaxUint32 {
 		return 0, fleet.Errorf(fleet.Conflict, "the fleet is in epoch %d, and there is no higher one", known).
@@ -39,18 +35,6 @@ func nextEpoch(known uint32, now time.Time) (uint32, error) {
 			WithHint(setClockHint)
 	}
 	return uint32(epoch), nil
-}
-
-// recoveryEpoch is nextEpoch for "quorum recover". Scripts that rehearse a recovery on a throwaway
-// fleet expect epoch 2, so the first recovery of a new fleet keeps that number. Any restore
-// outranks it.
-func recoveryEpoch(known uint32, file *identity.RootKeyFile, now time.Time) (uint32, error) {
-	neverRecovered := known == identity.FirstTrustFloor.Epoch
-	newFleet := file.Succession == nil && now.Sub(file.Created) < newFleetAge
-	if neverRecovered && newFleet {
-		return known + 1, nil
-	}
-	return nextEpoch(known, now)
 }
 
 // checkClock rejects a clock that is implausible, given the stamp of the last committed entry.

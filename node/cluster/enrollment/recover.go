@@ -219,7 +219,7 @@ func (o *RecoverOptions) survey(ctx context.Context, dir *Dir, info *Fleet, stat
 	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
 		return nil, nil, err
 	}
-	epoch, err := recoveryEpoch(trust.Epoch, o.File, o.Now())
+	epoch, err := nextEpoch(trust.Epoch, o.Now())
 	if err != nil {
 		return nil, nil, err
 	}
