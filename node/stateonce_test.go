@@ -40,7 +40,7 @@ func TestOnceSurvivesLostRecord(t *testing.T) {
 		f.expectRuns("without voters", "a 1", 0, func() {
 			f.crash("n1")
 			f.loseRuns("n3", "runs-*")
-			if row := f.row("n3", "a"); !strings.Contains(row.Reason, "waiting for the voters") {
+			if row := f.row("n3", "a"); !strings.Contains(row.Reason, "lost its run record") {
 				f.t.Errorf("status: %+v", row)
 			}
 			f.start("n1")

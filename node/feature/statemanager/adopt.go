@@ -393,10 +393,12 @@ func (k *Reconciler) useLocked(list *association.List) {
 		}
 		k.timetables[a.Name] = t
 	}
+	k.updateForgottenLocked()
 }
 
 // forgetLocked drops the run records that the current list no longer needs, and returns the files to keep.
 func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
+	keep = slices.Collect(maps.Keys(k.lostRecords))
 	for _, a := range k.list.Assignments {
 		keep = append(keep, jobFile(a.Job))
 	}

@@ -59,6 +59,7 @@ func (k *Reconciler) hooksFor(name string, r run, parameters map[string][]string
 	if !hooks.Any() {
 		return nil
 	}
+	k.assumeDrain(name, hooks)
 	return &hookedRun{reconciler: k, name: name, run: r, hooks: hooks, scripts: k.hookRunner(writerFunc(out.keep))}
 }
 

@@ -60,7 +60,8 @@ func (k *Reconciler) requestTurn(ctx context.Context, name string) rpc.DrainBegi
 	if other := k.reserveHost(name); other != "" {
 		return rpc.DrainBeginResponse{Wait: "association " + other + ", which is changing this host"}
 	}
-	if k.drainOf(name).Drained {
+	certainlyDrained := k.drainOf(name).Drained && !k.hasForgotten(name)
+	if certainlyDrained {
 		return rpc.DrainBeginResponse{} // the change takes nothing more from the cluster
 	}
 

@@ -38,7 +38,7 @@ type timetable struct {
 	revision string
 	since    time.Time // when this agent learned of the revision
 
-	checkFailed time.Time // when too few voters responded to mayStart; may be zero
+	checkFailed time.Time // when mayStart could not rule out an earlier run; may be zero
 }
 
 // situation holds the inputs for scheduling an assignment.
@@ -84,6 +84,8 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	switch {
 	case s.Schedule.OnlyAtCron:
 		return s.atCron(own)
+	case needsResult && checkFailed && s.record.forgotten():
+		return s.timetable.checkFailed.Add(recheckAfter), reasonForgotten
 	case needsResult && checkFailed:
 		return s.timetable.checkFailed.Add(recheckAfter), "waiting for the voters to confirm that it has not run before"
 	case own == nil:

@@ -1,7 +1,7 @@
 package statemanager
 
-// The directory "associations" holds the list, a file for each of its jobs, and a record for
-// each association.
+// The directory "associations" holds the list, a file for each of its jobs, and a record and
+// its marker for each association.
 
 import (
 	"errors"
@@ -122,11 +122,13 @@ func (f files) readRecord(file string) (*record, error) {
 	return parseRecord(b)
 }
 
-// prune removes fleet's files, except the list, the host's own record, hooks and those named.
+// prune removes fleet's files, except the list, the host's own record, hooks and those named. A
+// marker stays with its record, and otherwise goes first, because its name sorts first.
 func (f files) prune(keep []string) error {
 	entries, err := os.ReadDir(f.dir)
 	for _, e := range entries {
-		needed := e.Name() == listFile || e.Name() == ownFile || slices.Contains(keep, e.Name())
+		owner := strings.Replace(e.Name(), markerPrefix, recordPrefix, 1)
+		needed := e.Name() == listFile || e.Name() == ownFile || slices.Contains(keep, owner)
 		isHook := slices.Contains([]string{".sh", ".ps1"}, filepath.Ext(e.Name())) // it may be about to run
 		if !needed && !isHook && enrollment.Owns(dirName+"/"+e.Name()) {
 			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))

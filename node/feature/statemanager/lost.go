@@ -221,10 +221,7 @@ func (k *Reconciler) reinstateDroppedLocked(next *association.List) (changed []*
 			continue
 		}
 
-		r := k.records[a.Name]
-		if r == nil {
-			r = &record{Format: recordFormat, Name: a.Name}
-		}
+		r := k.recordLocked(a.Name)
 		if r.lastOf(a.Revision) != nil {
 			continue // the record already shows that this revision has run
 		}

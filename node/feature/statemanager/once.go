@@ -182,7 +182,17 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 	}
 
 	voters := k.host.Voters()
-	found, responded := k.restoreFromReceipt(ctx, voters, name, a.Revision)
+	forgotten := k.hasForgotten(name)
+	receiptSuffices := true
+	if forgotten {
+		receiptSuffices = k.checkForgottenJob(a)
+	}
+
+	var found bool
+	var responded int
+	if receiptSuffices {
+		found, responded = k.restoreFromReceipt(ctx, voters, name, a.Revision)
+	}
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -194,11 +204,12 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 	t := k.timetables[name]
 	t.checkFailed = time.Time{}
 	majority := responded > len(voters)/2
-	if !found && !majority {
+	conclusive := majority && !forgotten
+	if !found && !conclusive {
 		t.checkFailed = k.host.Now()
 	}
 	k.timetables[name] = t
-	return !found && majority
+	return !found && conclusive
 }
 
 // restoreFromReceipt asks the voters for the receipt of a revision, and stores the run in the first

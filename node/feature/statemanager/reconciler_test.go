@@ -49,7 +49,7 @@ func TestThirtyDaysWithoutVoters(t *testing.T) {
 		_, _, before, heapBefore := measure()
 		time.Sleep(30 * 24 * time.Hour)
 		runs, files, size, heap := measure()
-		if runs != 1440 || files != 3 || size > before+100 || size > maxRecord || heap > heapBefore+1<<20 {
+		if runs != 1440 || files != 4 || size > before+100 || size > maxRecord || heap > heapBefore+1<<20 {
 			w.t.Errorf("%d runs; %d files; they grew from %d to %d bytes, and the heap from %d to %d", runs, files, before, size, heapBefore, heap)
 		}
 		w.t.Logf("%d runs; %d files with %d bytes", runs, files, size)

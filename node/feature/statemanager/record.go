@@ -31,6 +31,8 @@ type record struct {
 
 	Lost  *lostRun `msgpack:"l,omitempty"`
 	Drain *drain   `msgpack:"d,omitempty"`
+
+	Forgotten bool `msgpack:"f,omitempty"` // it replaces a damaged record; see forgotten.go
 }
 
 // run is one run. It is stored before it starts, so that no crash hides it.

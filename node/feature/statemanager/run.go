@@ -363,17 +363,18 @@ func (k *Reconciler) store(name string, r run) error {
 	defer k.disk.RUnlock()
 
 	k.mu.Lock()
-	if k.records[name] == nil {
-		k.records[name] = &record{Format: recordFormat, Name: name}
-	}
 	assigned := ""
 	if a := k.list.Find(name); a != nil {
 		assigned = a.Revision
 	}
-	k.records[name].put(r, assigned)
+	k.recordLocked(name).put(r, assigned)
+	k.updateForgottenLocked()
 	b := wire.MustMarshal(k.records[name])
 	k.mu.Unlock()
 
 	// Heartbeats need k.mu, and must not wait for the disk. Runs of one name do not overlap.
-	return k.files.write(recordFile(name), b)
+	if err := k.files.write(recordFile(name), b); err != nil {
+		return err
+	}
+	return k.files.mark(recordFile(name))
 }

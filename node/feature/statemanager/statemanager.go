@@ -92,6 +92,8 @@ type Reconciler struct {
 	reported   []inventoryspec.Association
 	nextRound  *confirmation // the next check of the recording policies; nil if no session is waiting
 
+	lostRecords map[string]bool // the files of lost records whose associations are not known yet
+
 	answered  map[fleet.NodeID]time.Time // when each voter last answered a heartbeat
 	confirmed map[fleet.NodeID]time.Time // when each voter last confirmed this host's list
 	dissent   map[fleet.NodeID]time.Time // when each voter last reported a different list
@@ -124,6 +126,11 @@ func New(host Host, i Inventory) *Reconciler {
 	if err != nil {
 		k.log.Warn("failed to read stored associations", "err", err)
 	}
+	k.lostRecords, err = k.files.lostRecords(records)
+	if err != nil {
+		k.log.Warn("failed to check for lost run records", "err", err)
+	}
+
 	k.records = records
 	for name, r := range records {
 		switch last := r.last(); {
