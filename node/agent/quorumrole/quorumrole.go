@@ -11,7 +11,6 @@ import (
 
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
-	"fleet/node/cluster/crosscheck"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -53,7 +52,7 @@ func New(cfg Config) *Role {
 // it.
 func (r *Role) Fence(err error) {
 	r.cfg.Self.SetQuorumCert(nil)
-	next := crosscheck.ReplaceText(r.cfg.Self.Name())
+	next := r.cfg.Self.Dir().ReplaceStoreHint(r.cfg.Self.Name(), r.cfg.Self.Trust())
 	r.Fenced.Store(new(warning.QuorumStoreRefused.With(err, next)))
 	r.cfg.Logger.Error("this host does not vote: its Raft store is unusable", "err", err, "next", next)
 	r.endFenced(r.cfg.Self.Trust())

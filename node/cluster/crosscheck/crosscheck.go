@@ -4,7 +4,6 @@ package crosscheck
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -68,11 +67,4 @@ func (c *Checker) Lead(ctx context.Context) {
 // FleetWarnings reports clock skew, rolled-back stores and diverged states.
 func (c *Checker) FleetWarnings() []fleet.Warning {
 	return slices.Concat(c.clockWarnings(), c.storeWarnings(), c.stateWarnings())
-}
-
-// ReplaceText returns the remedy for a voter whose store cannot be trusted.
-func ReplaceText(name string) string {
-	return fmt.Sprintf("replace this voter, from the machine that has the root key: fleet quorum replace %s OTHER --root-key FILE; "+
-		"if you have no spare host, remove it and a second voter (fleet quorum remove), then add both again (fleet quorum add); "+
-		"if no majority of the voters can work, run fleet quorum recover on a healthy one", name)
 }

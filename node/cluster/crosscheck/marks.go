@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/spec/warning"
@@ -46,11 +47,11 @@ const waitsWarning = 10 * time.Second
 func (c *Checker) storeWarnings() []fleet.Warning {
 	var ws []fleet.Warning
 	if why, since := c.host.Quorum().PendingAdmission(); why != "" && time.Since(since) > waitsWarning {
-		ws = append(ws, warning.QuorumWaits.With(c.host.Name(), why, ReplaceText(c.host.Name())))
+		ws = append(ws, warning.QuorumWaits.With(c.host.Name(), why, enrollment.ReplaceVoterHint(c.host.Name())))
 	}
 	for _, id := range c.host.Quorum().RolledBack() {
 		name := c.host.NameOf(id)
-		ws = append(ws, warning.VoterRolledBack.With(name, ReplaceText(name)))
+		ws = append(ws, warning.VoterRolledBack.With(name, enrollment.ReplaceVoterHint(name)))
 	}
 	return ws
 }

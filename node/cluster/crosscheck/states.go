@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
@@ -162,7 +163,7 @@ func (c *Checker) stateWarnings() []fleet.Warning {
 	var ws []fleet.Warning
 	for _, id := range last.differs {
 		name := c.host.NameOf(id)
-		ws = append(ws, warning.VoterStateDiffers.With(name, last.index, ReplaceText(name)))
+		ws = append(ws, warning.VoterStateDiffers.With(name, last.index, enrollment.ReplaceVoterHint(name)))
 	}
 	return ws
 }

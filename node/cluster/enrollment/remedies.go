@@ -2,7 +2,11 @@ package enrollment
 
 // What the rules in filerules.go tell the user to do about a file that cannot be repaired.
 
-import "fmt"
+import (
+	"fmt"
+
+	"fleet/node/identity"
+)
 
 const (
 	repairHint     = "run: fleet doctor --repair"
@@ -39,7 +43,7 @@ func replaceHost(in *inspection) string {
 
 	join := fmt.Sprintf("get a token from fleet activation create --replaces %s, and run here: fleet join --token-file FILE", in.info.Node)
 	if in.trust.HasVoter(in.info.Node) {
-		return replaceVoter(in) + "; then " + join
+		return replaceVoter(in) + "; as soon as this host is no longer a voter, " + join
 	}
 	return join
 }
@@ -60,9 +64,18 @@ func replaceStore(in *inspection) string {
 	return replaceVoter(in)
 }
 
-func replaceVoter(in *inspection) string {
-	return fmt.Sprintf("replace this voter, from the machine that has the root key: fleet quorum replace %s OTHER --root-key FILE",
-		in.info.NodeName)
+// ReplaceStoreHint returns the remedy that Examine gives for a voter's damaged log.
+func (d *Dir) ReplaceStoreHint(name string, trust *identity.Trust) string {
+	return replaceStore(&inspection{dir: d, info: &Fleet{Node: d.node, NodeName: name}, trust: trust})
+}
+
+func replaceVoter(in *inspection) string { return ReplaceVoterHint(in.info.NodeName) }
+
+// ReplaceVoterHint returns the remedy for one of several voters that cannot vote again as it is.
+func ReplaceVoterHint(name string) string {
+	return fmt.Sprintf("replace this voter, from the machine that has the root key: fleet quorum replace %s OTHER --root-key FILE; "+
+		"if you have no spare host, remove it and a second voter (fleet quorum remove), then add both again (fleet quorum add); "+
+		"if no majority of the voters can work, run fleet quorum recover on a healthy one", name)
 }
 
 func restoreWithKeys(in *inspection) string {
