@@ -390,6 +390,9 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *quorumReply, redir
 	defer cancel()
 	conn, err := transport.DialJoin(ctx, j.dial, addr, j.root, j.now)
 	switch {
+	case errors.Is(err, transport.ErrHandshakeStalled):
+		return nil, nil, fleet.Errorf(fleet.Unavailable, "%w", err).
+			WithHint("the port is open, so check the MTU between the hosts, and that the agent does not hang; for details, run: fleet doctor %s", addr)
 	case ctx.Err() == nil && fleet.HungUp(err): // too many connections, or too many from one address
 		return nil, nil, errBusy
 	case err != nil:

@@ -164,6 +164,7 @@ func TestJoin(t *testing.T) {
 	for name, off := range map[string]time.Duration{
 		"an hour behind": -time.Hour, "an hour ahead": time.Hour, "a minute behind": -time.Minute, "a day behind": -23 * time.Hour,
 		"forty days ahead": 40 * 24 * time.Hour, // by this clock, the new certificate has already expired
+		"two years ahead":  2 * 365 * 24 * time.Hour,
 	} {
 		simulate(t, "clock "+name, func(t *testing.T, w *world) {
 			w.quorumHost()
@@ -843,6 +844,28 @@ func TestJoinRetriesAcrossVoterRestart(t *testing.T) {
 			t.Errorf("%d dials, %d calls of Busy", dials, busyCalls)
 		}
 	})
+}
+
+// If large packets are dropped, the server gives up on the handshake and closes the connection.
+func TestJoinThroughMTUBlackHole(t *testing.T) {
+	simulate(t, "", func(t *testing.T, w *world) {
+		o := w.joinOptions(w.activation(1, time.Hour, "10.0.0.1:7790"))
+		o.Dial = dialBlackHole
+		_, err := Join(t.Context(), o)
+		testcheck.Error(t, err, fleet.Unavailable, "handshake stalled")
+		if hint := fleet.HintOf(err); !strings.Contains(hint, "MTU") {
+			t.Errorf("hint %q", hint)
+		}
+	})
+}
+
+func dialBlackHole(context.Context, string, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	go func() {
+		defer server.Close()
+		_, _ = io.Copy(io.Discard, server) // until the deadline
+	}()
+	return client, server.SetDeadline(time.Now().Add(5 * time.Second))
 }
 
 // Canceling during the backoff reports the cancellation, not unreachable hosts.
