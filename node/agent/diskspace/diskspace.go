@@ -65,6 +65,7 @@ func (s *Space) Run(ctx context.Context) error {
 		}
 		s.keepReserve()
 		s.keepInodes()
+		s.keepSpares()
 		if !sleep.For(ctx, trimEvery) {
 			return nil
 		}

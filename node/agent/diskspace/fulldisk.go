@@ -61,6 +61,16 @@ func (s *Space) keepInodes() {
 	}
 }
 
+// keepSpares brings back the copies of identity files that a full disk had no room for.
+func (s *Space) keepSpares() {
+	if s.cfg.Memory || s.Budget.Check() != nil {
+		return
+	}
+	if err := s.cfg.Dir.ReplenishSpares(); err != nil {
+		s.cfg.Logger.Warn("cannot copy this host's identity files", "err", err)
+	}
+}
+
 func createEmptyFiles(dir string, count int) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"fleet/node/command/journal"
@@ -49,6 +50,8 @@ type Dir struct {
 	path string
 	node fleet.NodeID // the host that OpenDir found
 	mu   sync.Mutex   // serializes file replacement
+
+	sparesComplete atomic.Bool // no spare was removed since ReplenishSpares last succeeded
 }
 
 // Fleet is the content of fleet.json.
@@ -310,7 +313,13 @@ func (d *Dir) Trust(root fleet.PublicKey) (*identity.Trust, error) {
 }
 
 // SaveTrust replaces trust.json.
-func (d *Dir) SaveTrust(t *identity.Trust) error { return d.write("trust.json", t.Raw(), 0o644) }
+func (d *Dir) SaveTrust(t *identity.Trust) error {
+	if err := d.write("trust.json", t.Raw(), 0o644); err != nil {
+		return err
+	}
+	_ = d.saveFloor(t.Floor()) // a host without spares must still follow the change
+	return nil
+}
 
 // Peers reads peers.json. It returns nil if the file does not exist.
 func (d *Dir) Peers() ([]Peer, error) {

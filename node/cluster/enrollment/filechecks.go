@@ -74,6 +74,10 @@ func checkFleet(in *inspection, path string) error {
 
 // checkTrust sets in.trust if the file is intact.
 func checkTrust(in *inspection, path string) error {
+	if path == in.dir.spare("trust.json") && in.sparesAreStale() {
+		return corrupt("it may be out of date")
+	}
+
 	content, err := os.ReadFile(path)
 	if err != nil {
 		return err

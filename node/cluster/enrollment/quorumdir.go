@@ -145,19 +145,29 @@ func (d *Dir) FinishRetiring() error {
 	if err := RemoveOwn(d.path, "facts", "once-runs"); err != nil {
 		return fmt.Errorf("remove inventory data: %w", err)
 	}
-	for _, name := range []string{Quorum, Issuer, NextIssuer} {
-		for _, ext := range []string{".crt", ".key"} {
-			if err := os.Remove(d.File("keys/" + name + ext)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("remove the voter keys: %w", err)
-			}
-			if err := d.removeSpare("keys/" + name + ext); err != nil {
-				return fmt.Errorf("remove the voter keys: %w", err)
-			}
-		}
+	if err := d.removeVoterKeys(); err != nil {
+		return fmt.Errorf("remove the voter keys: %w", err)
 	}
 
 	r.Done = true
 	return d.writeJSON(RetiredFile, r, 0o600)
+}
+
+func (d *Dir) removeVoterKeys() error {
+	d.mu.Lock() // or ReplenishSpares could leave a copy behind
+	defer d.mu.Unlock()
+
+	for _, name := range []string{Quorum, Issuer, NextIssuer} {
+		for _, ext := range []string{".crt", ".key"} {
+			if err := os.Remove(d.File("keys/" + name + ext)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+			if err := d.removeSpare("keys/" + name + ext); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // archiveLog moves the Raft log to RetiredDir.

@@ -100,7 +100,9 @@ func PrepareStart(ctx context.Context, o RepairOptions) ([]Damage, error) {
 		return in.found, fatal.Err()
 	}
 
-	_ = os.Mkdir(in.dir.File(spareDir), 0o700) // it usually exists; on a full disk, the agent runs without spares
+	// The directory usually exists. On a full disk, the agent runs without it and without a floor.
+	_ = os.Mkdir(in.dir.File(spareDir), 0o700)
+	_ = in.dir.saveFloor(in.trust.Floor())
 	return in.found, in.dir.updateSpares(in.intact...)
 }
 

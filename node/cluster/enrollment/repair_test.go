@@ -25,17 +25,22 @@ func overwrite(t *testing.T, path, content string) {
 	testcheck.NoError(t, os.WriteFile(path, []byte(content), 0o600))
 }
 
-func TestSpareHasTheNewestTrust(t *testing.T) {
-	w := newWorld(t, nil)
-	testcheck.NoError(t, w.startAgent())
-
+// nextTrust returns a later trust.json than the voter has.
+func (w *world) nextTrust(t *testing.T) *identity.Trust {
 	_, root, err := identity.OpenRootKeyFile(w.options.RootKeyPath, nil)
 	testcheck.NoError(t, err)
 	next := *w.fsm.Store().Trust()
 	next.Version++
 	next.FirstOperator = nil
 	signed := must[[]byte](t)(identity.SignTrust(root, next))
-	testcheck.NoError(t, w.dir.SaveTrust(must[*identity.Trust](t)(identity.ParseTrust(signed, w.result.Root))))
+	return must[*identity.Trust](t)(identity.ParseTrust(signed, w.result.Root))
+}
+
+func TestSpareHasTheNewestTrust(t *testing.T) {
+	w := newWorld(t, nil)
+	testcheck.NoError(t, w.startAgent())
+	next := w.nextTrust(t)
+	testcheck.NoError(t, w.dir.SaveTrust(next))
 
 	overwrite(t, w.dir.File("trust.json"), "evidence")
 	testcheck.NoError(t, w.startAgent())
@@ -69,7 +74,38 @@ func TestFetchedTrustMustReachTheFloor(t *testing.T) {
 		_, err := PrepareStart(t.Context(), o)
 		testcheck.Error(t, err, fleet.Corrupt, "trust.json is damaged")
 		testcheck.NoError(t, RepairWithToken(t.Context(), o, token))
+
+		// The host learns of a change that both the token and the voter predate.
+		must[[]Damage](t)(PrepareStart(t.Context(), o))
+		dir := &Dir{path: o.DataDir}
+		testcheck.NoError(t, dir.SaveTrust(w.nextTrust(t)))
+		overwrite(t, dir.File("trust.json"), "")
+		overwrite(t, dir.spare("trust.json"), "")
+		testcheck.Error(t, RepairWithToken(t.Context(), o, token), fleet.Invalid, "too old")
 	})
+}
+
+func TestSpareFromBeforeADowngradeIsNotTrusted(t *testing.T) {
+	w := newWorld(t, nil)
+	testcheck.NoError(t, w.startAgent())
+	overwrite(t, w.dir.File("peers.json"), `{"version": 1, "peers": []}`) // as release 0.4.0 writes it
+	overwrite(t, w.dir.File("trust.json"), "")
+	testcheck.Error(t, w.startAgent(), fleet.Corrupt, "trust.json is damaged")
+}
+
+func TestSparesReturnAfterAFailedWrite(t *testing.T) {
+	w := newWorld(t, nil)
+	testcheck.NoError(t, w.dir.ReplenishSpares())
+
+	// A directory in its place makes the next write of the spare fail.
+	testcheck.NoError(t, os.Remove(w.dir.spare("trust.json")))
+	testcheck.NoError(t, os.Mkdir(w.dir.spare("trust.json"), 0o700))
+	testcheck.NoError(t, w.dir.SaveTrust(w.nextTrust(t)))
+
+	overwrite(t, w.dir.File("keys/agent.key"), "") // this must not reach its spare
+	testcheck.NoError(t, w.dir.ReplenishSpares())
+	overwrite(t, w.dir.File("trust.json"), "")
+	testcheck.NoError(t, w.startAgent())
 }
 
 func TestLaterFormatsAreNotRepaired(t *testing.T) {

@@ -80,7 +80,11 @@ func (in *inspection) abandonIdentity() error {
 }
 
 func (in *inspection) fetchIdentity(ctx context.Context, key identity.PrivateKey, token identity.JoinToken) error {
-	if token.Floor().IsZero() {
+	saved, err := in.dir.savedFloor()
+	if err != nil {
+		return err
+	}
+	if token.Floor().IsZero() || saved.Above(token.Floor()) {
 		return fleet.Errorf(fleet.Invalid, "the join token is too old to show which trust.json is current").
 			WithHint("create a new one with this release: fleet activation create")
 	}

@@ -44,10 +44,35 @@ func (d *Dir) updateSpares(names ...string) error {
 		if err := d.copyToSpare(name); err == nil {
 			continue
 		}
+		d.sparesComplete.Store(false)
 		if err := d.removeSpare(name); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// ReplenishSpares creates the spares that did not fit on the disk earlier. It leaves existing ones
+// alone, because their originals may have been damaged since the agent checked them.
+func (d *Dir) ReplenishSpares() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.sparesComplete.Load() {
+		return nil
+	}
+	if err := os.Mkdir(d.File(spareDir), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+
+	for _, name := range sparedFiles {
+		if _, err := os.Lstat(d.spare(name)); err == nil || !d.exists(name) {
+			continue
+		}
+		if err := d.copyToSpare(name); err != nil {
+			return err
+		}
+	}
+	d.sparesComplete.Store(true)
 	return nil
 }
 
