@@ -75,7 +75,8 @@ func (s *step) choose(ctx context.Context) (*version, source, error) {
 // fetch downloads and unpacks the archive of a version, unless the host still has it.
 func (s *step) fetch(ctx context.Context, v *version, from source) error {
 	sameArchive := s.Good != nil && s.Good.SHA256 == v.SHA256
-	if sameArchive && s.has(script{Name: install, Of: v}) {
+	intact := sameArchive && !slices.ContainsFunc(scriptsOf(s.Good), s.isDamaged)
+	if intact && s.has(script{Name: install, Of: v}) {
 		return nil
 	}
 	if from.name == "" {
@@ -89,6 +90,9 @@ func (s *step) fetch(ctx context.Context, v *version, from source) error {
 	}
 	if err := s.download(ctx, v, from.file); err != nil {
 		return errors.Join(fmt.Errorf("cannot install %s of %s %s: %w", from.name, s.name, v.Version, err), s.prune())
+	}
+	if sameArchive {
+		s.noteDigests()
 	}
 	return nil
 }

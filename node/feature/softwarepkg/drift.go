@@ -23,6 +23,9 @@ func (s *step) drift(ctx context.Context, v *version) (string, error) {
 	if _, err := os.Stat(s.folder(v)); errors.Is(err, fs.ErrNotExist) {
 		return "its unpacked archive is missing", nil
 	}
+	if slices.ContainsFunc(scriptsOf(v), s.isDamaged) {
+		return "its scripts are damaged", nil
+	}
 
 	validation := script{Name: validate, Of: v}
 	if !s.has(validation) {

@@ -57,6 +57,21 @@ func TestDeletedFilesAreInstalledAgain(t *testing.T) {
 	h.expect(inputs{"version": "1"}, "", "install-1 80 validate-1", "1 installed")
 }
 
+// An empty script would succeed.
+func TestDamagedScriptsDoNotRun(t *testing.T) {
+	h := newHost(t)
+	folder := filepath.Join(h.part.dir("agent"), h.storeService())
+	h.expect(withPort("80"), "", "install-1 80 validate-1", "1 installed")
+
+	testcheck.NoError(t, os.Truncate(filepath.Join(folder, "validate.sh"), 0))
+	h.expect(withPort("80"), "", "install-1 80 validate-1", "1 installed")
+
+	testcheck.NoError(t, os.Truncate(filepath.Join(folder, "uninstall.sh"), 0))
+	h.expect(inputs{"action": "Uninstall"}, "is damaged", "", "1 installed")
+	h.expect(withPort("80"), "", "install-1 80 validate-1", "1 installed")
+	h.expect(inputs{"action": "Uninstall"}, "", "uninstall-1 80", "")
+}
+
 func TestCheckChangesNothing(t *testing.T) {
 	h := newHost(t)
 	h.storeService()

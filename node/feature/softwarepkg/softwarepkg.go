@@ -64,6 +64,8 @@ type record struct {
 	Change    *change   // unfinished
 	Rejected  *rejected // the last change since then that was rolled back
 
+	Digests map[string]string `json:",omitempty"` // of the scripts of Good, by file name
+
 	dir string
 }
 

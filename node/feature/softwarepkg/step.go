@@ -187,9 +187,13 @@ func (s *step) neededChange(ctx context.Context, v *version) (string, error) {
 	return fmt.Sprintf("reinstall %s %s: %s", s.name, v.Version, why), nil
 }
 
-// checkScripts fails if a required script is missing.
+// checkScripts fails if a required script is missing, or any is damaged.
 func (s *step) checkScripts(scripts []script) error {
 	for _, one := range scripts {
+		if s.has(one) && s.isDamaged(one) {
+			return fmt.Errorf("%s of %s %s is damaged: install that version again, or delete %s to let this host forget the package",
+				one.file(), s.name, one.Of.Version, s.record.dir)
+		}
 		if one.MayLack || s.has(one) {
 			continue
 		}
@@ -279,6 +283,7 @@ func (s *step) complete(c *change) (runcmd.Outcome, error) {
 		return s.finish(c.failed("rolled back to " + s.Good.Version))
 	}
 
+	s.noteDigests()
 	s.Arguments = arguments
 	s.Rejected = nil
 	o, err := s.finish(runcmd.Outcome{State: fleet.Success})
