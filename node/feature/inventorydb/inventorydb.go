@@ -147,22 +147,17 @@ func (f *Facts) open(ctx context.Context) error {
 	}
 
 	name := filepath.Join(f.dir, reportsFile)
-	var err error
-	if f.reports, err = openReports(name); err != nil {
+	err := f.loadReports(ctx, name)
+	if f.reports == nil || isCorrupt(err) {
 		// Hosts will resend their reports.
+		f.close()
+		f.held.Clear()
 		f.host.Log("facts").Warn("inventory reports database is corrupt; requesting the reports again", "err", err)
 		if err := remove(name); err != nil {
 			return err
 		}
-		if f.reports, err = openReports(name); err != nil {
-			return err
-		}
+		err = f.loadReports(ctx, name)
 	}
-
-	err = f.reports.each(ctx, func(list *inventory.Signed) error {
-		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
-		return nil
-	})
 	if err != nil {
 		return err
 	}
@@ -181,6 +176,18 @@ func (f *Facts) open(ctx context.Context) error {
 		}
 	}
 	return f.rebuild(ctx, err)
+}
+
+// loadReports opens the reports database, and notes which reports it holds.
+func (f *Facts) loadReports(ctx context.Context, name string) (err error) {
+	f.reports, err = openReports(name)
+	if err != nil {
+		return err
+	}
+	return f.reports.each(ctx, func(list *inventory.Signed) error {
+		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
+		return nil
+	})
 }
 
 const reportsFile = "reports.db"

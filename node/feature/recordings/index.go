@@ -181,6 +181,7 @@ func (x *index) scan(name, prefix string, visit func(*fleet.SessionSummary)) err
 	start := []byte(`{"CommandId":"` + prefix)
 	lines := bufio.NewScanner(f)
 	lines.Buffer(nil, maxLine)
+	lines.Split(scanShortLines)
 	for lines.Scan() {
 		if !bytes.HasPrefix(lines.Bytes(), start) {
 			continue
@@ -194,6 +195,15 @@ func (x *index) scan(name, prefix string, visit func(*fleet.SessionSummary)) err
 		return fmt.Errorf("read %s: %w", f.Name(), err)
 	}
 	return nil
+}
+
+// scanShortLines is like bufio.ScanLines, but skips what is too long for a summary, such as the NUL
+// bytes that a power cut leaves.
+func scanShortLines(data []byte, atEOF bool) (advance int, line []byte, err error) {
+	if len(data) >= maxLine && bytes.IndexByte(data, '\n') < 0 {
+		return len(data), nil, nil
+	}
+	return bufio.ScanLines(data, atEOF)
 }
 
 // list returns one page of this voter's summaries.
