@@ -3,6 +3,7 @@
 package lab_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -25,8 +26,8 @@ func TestMTUBlackHole(t *testing.T) {
 // Without an IPv4 default route, the first voter advertises IPv6. A host without IPv6 can still join.
 func TestTokenOfDualStackVoter(t *testing.T) {
 	t.Parallel()
-	l := lab.New(t, lab.Options{Hosts: 2})
-	first, web := l.Hosts()[0], l.Hosts()[1]
+	l := lab.New(t, lab.Options{Hosts: 3})
+	first, web, dualStack := l.Hosts()[0], l.Hosts()[1], l.Hosts()[2]
 	first.Sh("ip -4 route del default").OK()
 	web.Sh("ip -6 addr flush dev eth0").OK()
 	l.FoundOf([]*lab.Host{first}, 1)
@@ -37,5 +38,14 @@ func TestTokenOfDualStackVoter(t *testing.T) {
 	web.Fleet("join", "--token-file", "/root/t", "--enroll-only").OK()
 	web.StartAgent()
 	web.WaitReady()
+
+	first.Fleet("activation", "create", "--token-file", "/root/t2").OK()
+	first.CopyTo(dualStack, "/root/t2")
+	dualStack.Fleet("join", "--token-file", "/root/t2", "--enroll-only").OK()
+	agent := dualStack.StartAgent()
+	dualStack.WaitReady()
 	l.Wait("a command on every host", time.Minute, func() bool { return first.Fleet("run", "--all", "--", "true").Code == 0 })
+	if log := agent.Log(); strings.Contains(log, "address changed") || strings.Contains(log, "not joining gossip") {
+		t.Errorf("the dual-stack host did not keep the voter's address family:\n%s", log)
+	}
 }

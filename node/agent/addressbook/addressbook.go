@@ -366,20 +366,29 @@ func (b *Book) otherFamily() []string {
 
 // routesTo returns the destinations whose routes are used to detect this host's address.
 func (b *Book) routesTo() []string {
-	var to []string
+	var registered, remembered []string
 	for _, id := range b.cfg.Self.Voters() {
 		if id == b.cfg.Self.ID() {
 			continue
 		}
 		if row := b.cfg.View.RegisteredAddress(id); row != "" {
-			to = append(to, row)
+			registered = append(registered, row)
 		} else {
-			to = append(to, b.Places.Of(id)...)
+			remembered = append(remembered, b.Places.Of(id)...)
 		}
 	}
+	slices.SortStableFunc(registered, func(a, b string) int { return cmp.Compare(Family(a), Family(b)) })
 
-	slices.SortStableFunc(to, func(a, b string) int { return cmp.Compare(Family(a), Family(b)) })
-	return append(to, defaultRouteProbes...)
+	// A dual-stack voter is remembered with both families, which is no reason to change this host's.
+	var sameFamily, otherFamily []string
+	for _, addr := range remembered {
+		if Family(addr) == Family(b.Address()) {
+			sameFamily = append(sameFamily, addr)
+		} else {
+			otherFamily = append(otherFamily, addr)
+		}
+	}
+	return slices.Concat(registered, sameFamily, otherFamily, defaultRouteProbes)
 }
 
 // Family returns the IP version of addr, 4 or 6, or 0 for a hostname.
