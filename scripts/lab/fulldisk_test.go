@@ -82,3 +82,18 @@ func TestRecordedSessionOnFullDisk(t *testing.T) {
 	checkSession(voter, "first-on-voter")
 	checkSession(voter, "second-on-voter")
 }
+
+func TestOnlyVoterOnFullDisk(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t, lab.Options{Hosts: 1})
+	l.Found(1)
+	voter := l.Hosts()[0]
+
+	voter.FillDisk("/var/lib/fleet")
+	voter.Kill()
+	voter.StartAgent().WaitLog(`does not vote: its disk is full`)
+	voter.Fleet("exec", voter.Name(), "--", "true").Has("fleet shell ADDRESS --root-key FILE")
+
+	voter.Fleet("exec", voter.Address(), "--root-key", lab.RootKey, "--", "rm", "/var/lib/fleet/.lab-ballast").OK()
+	l.Wait("a quorum", time.Minute, func() bool { return voter.Fleet("run", "--all", "--", "true").Code == 0 })
+}

@@ -170,6 +170,7 @@ func quorumRecover(env *cmdenv.Env, c *cli.Context) error {
 // printRecovered prints the result of a recovery and the next steps.
 func printRecovered(env *cmdenv.Env, c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrollment.Recovered) error {
 	env.WarningLines(voters.NoteTrust(file, done.TrustVersion))
+	env.Say("if the other hosts stay offline, check that this is the newest root key: they reject one that was rotated or replaced as lost")
 
 	// Suggest --service only if the agent is likely to run as a service.
 	start := hostconfig.AgentHint(c, cfg)

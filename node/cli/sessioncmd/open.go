@@ -53,10 +53,25 @@ func openSession(env *cmdenv.Env, c *cli.Context, host string, o sessions.Option
 		o.Prepare(ctx, cred, opts, host, env.CredentialDir())
 	})
 	if err != nil {
-		return nil, err
+		return nil, withEmergencyHint(err)
 	}
 	defer api.Close()
-	return sessions.Open(c.Context, api, host, o)
+
+	session, err := sessions.Open(c.Context, api, host, o)
+	return session, withEmergencyHint(err)
+}
+
+// withEmergencyHint adds the way to get a shell without a quorum, if err is about the quorum.
+func withEmergencyHint(err error) error {
+	if fleet.KindOf(err) != fleet.NoQuorum {
+		return err
+	}
+
+	hint := "for a shell without a quorum, as on a voter whose disk is full, run: fleet shell ADDRESS --root-key FILE"
+	if earlier := fleet.HintOf(err); earlier != "" {
+		hint = earlier + "\n" + hint
+	}
+	return fleet.Errorf(fleet.NoQuorum, "%w", err).WithHint("%s", hint)
 }
 
 // shellFlags returns the flags that shell and exec share.
