@@ -84,7 +84,7 @@ func (v *Voter) newScheduler() (s *scheduler.Scheduler, t *triggers.Triggers) {
 	s.Platform = v.facts.Platform
 
 	t = triggers.New(v, triggers.Config{
-		Visible:  scope.VisibleEvents,
+		Visible:  scope.TriggerEvents,
 		Findings: v.newMonitor().Findings,
 		Reports:  v.facts.Watch,
 		Starter:  s.Starter,

@@ -33,18 +33,35 @@ func VisibleEvents(store *state.Store, by *fleet.Operator) func(line []byte) ([]
 	return New(store, by).Events
 }
 
+// TriggerEvents is VisibleEvents without the reasons why associations failed. An event can set a
+// runbook's parameters, so all voters must derive the same one, including those of release 0.4.0.
+func TriggerEvents(store *state.Store, by *fleet.Operator) func(line []byte) ([]events.Event, error) {
+	s := New(store, by)
+	return func(line []byte) ([]events.Event, error) {
+		l, err := events.Parse(s.Store.View, line)
+		if err != nil {
+			return nil, err
+		}
+		l.OmitCauses = true
+		return s.eventsOf(l), nil
+	}
+}
+
 // Events returns the events of an audit line that the caller may read.
 func (s *Scope) Events(line []byte) ([]events.Event, error) {
-	if s.All {
-		return events.Of(s.Store.View, line)
-	}
-
 	l, err := events.Parse(s.Store.View, line)
 	if err != nil {
 		return nil, err
 	}
+	return s.eventsOf(l), nil
+}
+
+func (s *Scope) eventsOf(l events.Line) []events.Event {
+	if s.All {
+		return l.All()
+	}
 	if !s.redact(l.Subject(), l.Record) {
-		return nil, nil
+		return nil
 	}
 
 	l.Sees = s.Sees // a sender still sees their command's result on a hidden host
@@ -53,9 +70,9 @@ func (s *Scope) Events(line []byte) ([]events.Event, error) {
 	}
 	all := l.Changes()
 	if l.Subject() == events.AboutHost || l.Subject() == events.AboutCompliance {
-		return slices.DeleteFunc(all, func(e events.Event) bool { return !s.Sees(e.Host) }), nil
+		return slices.DeleteFunc(all, func(e events.Event) bool { return !s.Sees(e.Host) })
 	}
-	return all, nil
+	return all
 }
 
 // redact reports whether the caller may read a record's events, and redacts the parts that

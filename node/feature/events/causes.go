@@ -1,20 +1,15 @@
 package events
 
 // Why an association failed. A host's reason can quote what a step printed, so it is shown only to
-// readers who may see the association's runs on that host.
+// readers who may see the association's runs on that host. It is never in the audit trail.
 
 import "fleet/node/fleet"
 
 func (l Line) showsCauseOn(host fleet.NodeID) bool {
-	return l.ReadsRuns == nil || l.ReadsRuns(l.Record.Target, uint32(l.number("Version")), host)
-}
-
-// hostCause returns the reason in a line about a host's association status, or "".
-func (l Line) hostCause(host fleet.NodeID) string {
-	if !l.showsCauseOn(host) {
-		return ""
+	if l.OmitCauses {
+		return false
 	}
-	return cut(l.Record.Detail["Reason"])
+	return l.ReadsRuns == nil || l.ReadsRuns(l.Record.Target, uint32(l.number("Version")), host)
 }
 
 // rolloutCause returns the first host that failed in a rollout, with its reason. It returns "" if

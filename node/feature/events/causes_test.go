@@ -6,7 +6,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
-	"fleet/node/spec/findingspec"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -22,26 +21,25 @@ func TestFailedAssociationHasACause(t *testing.T) {
 		}})
 	})
 
-	finding := findingspec.Finding{Rule: "state:ntp", Version: 4, Status: findingspec.Failed, Reason: cause}
 	rollout := fleet.Activity{
 		Action: fleet.ActionExecution, Outcome: "Failed", Target: "ntp",
 		Detail: map[string]string{"Type": fleet.AssociationType, "Execution": "run", "Version": "4", "Failed": "1"},
 	}
-	for _, record := range []fleet.AuditRecord{
-		{Activity: finding.Activity(findingspec.Compliant), Voter: findingHost.ID},
-		{Activity: rollout},
-	} {
-		record.Hosts = []fleet.AuditHost{findingHost}
-		line, err := Parse(store.View, entry.EncodeLine(&record))
-		testcheck.NoError(t, err)
+	line, err := Parse(store.View, entry.EncodeLine(&fleet.AuditRecord{Activity: rollout}))
+	testcheck.NoError(t, err)
 
-		for _, permitted := range []bool{true, false} {
-			line.ReadsRuns = func(name string, version uint32, _ fleet.NodeID) bool {
-				return permitted && name == "ntp" && version == 4
-			}
-			if text := jsonText(line.Changes()[0].Event); strings.Contains(text, cause) != permitted {
-				t.Errorf("%s, permitted %t: %s", record.Action, permitted, text)
-			}
+	for _, permitted := range []bool{true, false} {
+		line.ReadsRuns = func(name string, version uint32, _ fleet.NodeID) bool {
+			return permitted && name == "ntp" && version == 4
 		}
+		if text := jsonText(line.All()); strings.Contains(text, cause) != permitted {
+			t.Errorf("permitted %t: %s", permitted, text)
+		}
+	}
+
+	line.ReadsRuns = nil
+	line.OmitCauses = true
+	if text := jsonText(line.All()); strings.Contains(text, cause) {
+		t.Errorf("without causes: %s", text)
 	}
 }

@@ -30,8 +30,8 @@ func (l Line) compliance() (all []Event) {
 
 	for _, h := range l.Record.Hosts {
 		summary := f.Summary(h.Name)
-		if cause := l.hostCause(h.ID); cause != "" {
-			summary = sentence(strings.TrimSuffix(summary, "."), cause, "fleet state show "+l.Record.Target)
+		if f.Status == findingspec.Failed && !l.OmitCauses {
+			summary = sentence(strings.TrimSuffix(summary, "."), "", "fleet state show "+l.Record.Target)
 		}
 
 		if known && f.Status != previous && l.Record.Action == fleet.ActionAssociation {

@@ -24,7 +24,7 @@ func findingEvents(t *testing.T, f findingspec.Finding, previous findingspec.Sta
 	t.Helper()
 	r := &fleet.AuditRecord{Seq: 1, Time: "2026-11-30T02:00:00.000Z", Activity: f.Activity(previous), Voter: findingHost.ID}
 	r.Hosts = []fleet.AuditHost{findingHost}
-	list, err := Of(state.New().View, entry.EncodeLine(r))
+	list, err := parseAll(state.New().View, entry.EncodeLine(r))
 	testcheck.NoError(t, err)
 	byType := map[string]fleet.Event{}
 	for _, e := range list {

@@ -63,6 +63,9 @@ type Line struct {
 	// ReadsRuns, if set, decides whether events include the reason why an association failed on a host.
 	ReadsRuns func(association string, version uint32, host fleet.NodeID) bool
 
+	// OmitCauses leaves out that reason, and where to find it, for every reader.
+	OmitCauses bool
+
 	view state.View
 	hash fleet.Digest
 }
@@ -76,14 +79,8 @@ func Parse(v state.View, line []byte) (Line, error) {
 	return l, nil
 }
 
-// Of returns all events of a line.
-func Of(v state.View, line []byte) ([]Event, error) {
-	l, err := Parse(v, line)
-	if err != nil {
-		return nil, err
-	}
-	return append(l.Changes(), l.Audit()...), nil
-}
+// All returns the line's changes, followed by its audit record.
+func (l Line) All() []Event { return append(l.Changes(), l.Audit()...) }
 
 // Subject is what the events of a line are about. It decides who may read them.
 type Subject int

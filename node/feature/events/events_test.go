@@ -145,7 +145,7 @@ func sampleEvents(t *testing.T) (all []Event) {
 		txn.PutDefinition(&fleet.Definition{Type: fleet.AssociationType, Name: "sunday", Versions: []fleet.DefinitionVersion{{N: 1, Content: fleet.Sum(content), Stamp: 1}}})
 	})
 	for _, line := range sampleLines() {
-		events, err := Of(store.View, line)
+		events, err := parseAll(store.View, line)
 		testcheck.NoError(t, err)
 		all = append(all, events...)
 	}
@@ -239,7 +239,7 @@ func FuzzOf(f *testing.F) {
 	f.Add([]byte(`{"Action":"Execution","Detail":{"Type":"Window","Failed":"-1"}}`))
 	store := webFleet(3)
 	f.Fuzz(func(t *testing.T, line []byte) {
-		events, _ := Of(store.View, line)
+		events, _ := parseAll(store.View, line)
 		for _, e := range events {
 			if _, err := json.Marshal(e.Event); err != nil {
 				t.Errorf("%q: %v", e.Summary(), err)
@@ -253,9 +253,17 @@ func TestEndOfCommandHidesPasswords(t *testing.T) {
 	change(store, func(txn *state.Txn) {
 		txn.PutCommand(&fleet.Command{ID: sampleCommand, Ended: 1, Parameters: wire.MustMarshal(wire.StringMap{"dbPassword": {"hunter2"}, "user": {"app"}})})
 	})
-	all, err := Of(store.View, sampleLines()[2])
+	all, err := parseAll(store.View, sampleLines()[2])
 	testcheck.NoError(t, err)
 	if got := jsonText(all[0].Detail["parameters"]); got != `{"dbPassword":["(hidden)"],"user":["app"]}` {
 		t.Errorf("got %s", got)
 	}
+}
+
+func parseAll(v state.View, line []byte) ([]Event, error) {
+	l, err := Parse(v, line)
+	if err != nil {
+		return nil, err
+	}
+	return l.All(), nil
 }

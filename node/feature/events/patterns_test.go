@@ -17,7 +17,7 @@ import (
 )
 
 func eventsOf(t *testing.T, voter fleet.NodeID, a fleet.Activity) []Event {
-	all, err := Of(webFleet(3).View, entry.EncodeLine(&fleet.AuditRecord{Time: sampleTime, Voter: voter, Activity: a}))
+	all, err := parseAll(webFleet(3).View, entry.EncodeLine(&fleet.AuditRecord{Time: sampleTime, Voter: voter, Activity: a}))
 	testcheck.NoError(t, err)
 	return all
 }

@@ -62,7 +62,10 @@ func inWorld(t *testing.T, test func(w *world)) {
 		w.part = New(w, Config{
 			OpenSecret: func(_ string, sealed []byte) ([]byte, error) { return sealed, nil },
 			Visible: func(store *state.Store, _ *fleet.Operator) func([]byte) ([]events.Event, error) {
-				return func(line []byte) ([]events.Event, error) { return events.Of(store.View, line) }
+				return func(line []byte) ([]events.Event, error) {
+					l, err := events.Parse(store.View, line)
+					return l.All(), err
+				}
 			},
 			Outage:      w.outage.Load,
 			NewSink:     func(cfg sinks.Config) (sinks.Sink, error) { return sink{w, cfg}, nil },

@@ -251,14 +251,8 @@ func (t *Triggers) confirmFirstReport(
 // describes reports whether an audit record exactly matches the one that this voter would
 // write for a finding.
 func describes(r *fleet.AuditRecord, f *findingspec.Finding) bool {
-	// The reason for a failure is the host's own text, which can differ with every run.
-	seen := *f
-	if seen.Status == findingspec.Failed {
-		seen.Reason = r.Detail["Reason"]
-	}
-
 	own := *r
-	own.Activity = seen.Activity(findingspec.Status(r.Detail["Previous"]))
+	own.Activity = f.Activity(findingspec.Status(r.Detail["Previous"]))
 	own.Hosts = r.Hosts
 	return bytes.Equal(entry.EncodeLine(&own), entry.EncodeLine(r))
 }

@@ -41,14 +41,6 @@ func (s *Standing) finding(v *Verdict) *findingspec.Finding {
 	return f
 }
 
-// failureReason returns why an association failed on the host, or "" for any other verdict.
-func (v *Verdict) failureReason() string {
-	if v.Sync != fleet.SyncFailed || len(v.Rows) == 0 {
-		return ""
-	}
-	return operator.CellText(v.Rows[0]["Reason"])
-}
-
 // ASFF returns a finding for every rule and host, in the AWS Security Finding Format.
 func (r *Report) ASFF(account findingspec.Account, now time.Time) (all []map[string]any) {
 	for _, s := range r.Rules {

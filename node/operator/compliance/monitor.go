@@ -50,7 +50,6 @@ type Reports interface {
 // View is a consistent view of the committed state; see state.View.
 type View interface {
 	Definitions(typ, prefix, after string, limit int) []*fleet.Definition
-	Features() uint32
 	Nodes() []*fleet.Node
 	Node(id fleet.NodeID) *fleet.Node
 	NodeName(id fleet.NodeID) string
@@ -324,9 +323,6 @@ func (r *round) compare(s *Standing) (findingspec.RuleCount, *transitions) {
 			}
 		}
 		host := fleet.AuditHost{ID: verdict.ID, Name: verdict.Name}
-		if r.view.Features() >= entry.FailureReasonLevel { // older voters would not confirm the line for a trigger
-			finding.Reason = verdict.failureReason()
-		}
 		changes.add(host, finding, old.status, r.newRecord(host.ID, finding).String())
 	}
 

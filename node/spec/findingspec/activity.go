@@ -46,9 +46,6 @@ func (f *Finding) Activity(previous Status) fleet.Activity {
 		a.Outcome = outcomeArchived
 	}
 
-	if f.Reason != "" {
-		a.Detail["Reason"] = shorten.Text(f.Reason, 256)
-	}
 	if f.CVEs != "" {
 		a.Detail["CVEs"] = shorten.Text(f.CVEs, 1024)
 	}
@@ -74,7 +71,6 @@ func FromRecord(r *fleet.AuditRecord) (f Finding, previous Status) {
 		Severity: r.Detail["Severity"],
 		Document: r.Detail["Document"],
 		Status:   Status(r.Outcome),
-		Reason:   r.Detail["Reason"],
 		CVEs:     r.Detail["CVEs"],
 	}
 

@@ -53,8 +53,7 @@ const (
 // Violated reports whether the host is known to violate the rule.
 func (s Status) Violated() bool { return s == NonCompliant || s == Drifted || s == Failed }
 
-// Finding is the result of a rule, without the host. It holds no rows, and no output of a host
-// except what Reason quotes.
+// Finding is the result of a rule, without the host. It holds no rows and no output of a host.
 type Finding struct {
 	Rule     string
 	Version  uint32
@@ -62,8 +61,7 @@ type Finding struct {
 	Severity string
 	Document string // set for an association
 	Status   Status
-	Reason   string // why an association failed; only for the audit trail and events
-	Archived bool   // the rule no longer applies to the host; Status is the last one
+	Archived bool // the rule no longer applies to the host; Status is the last one
 	Patches  *PatchSummary
 	CVEs     string // comma-separated, for the rule about exploited vulnerabilities
 }
