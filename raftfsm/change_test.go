@@ -121,6 +121,9 @@ func TestChangeInFragments(t *testing.T) {
 
 	// A voter restarts between the fragments.
 	w.must(fragments[0])
+	if checkEnvelope(t, w.fsm, entry.ChangeLevel-1).Store().PartialChange() != nil {
+		t.Error("the view has a table that release 0.4.0 rejects")
+	}
 	restarted, err := restore(snapshotOf(t, w.fsm))
 	testcheck.NoError(t, err)
 	w.fsm = restarted

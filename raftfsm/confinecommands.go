@@ -21,6 +21,9 @@ import (
 // that it carries.
 func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) {
 	r := req.Permission()
+	if c.Features() < entry.PackageCheckLevel {
+		r.Parameters = req.Parameters // older voters do not exempt policy.PackageCheckParameter
+	}
 
 	// The hosts are checked later. Partial asks whether the command is permitted on any.
 	anywhere := r

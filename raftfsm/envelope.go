@@ -99,6 +99,8 @@ func requestLevel(row *state.Request) uint32 {
 	_, action, _ := strings.Cut(row.Object, "/")
 
 	switch {
+	case isCommand && entry.NeedsPackageCheckLevel(row.Request):
+		return entry.PackageCheckLevel
 	case isCommand && entry.NeedsPatchRunLevel(row.Request):
 		return entry.PatchRunLevel
 	case row.Kind == entry.KindScheduleBackup && entry.NeedsBackupKeysLevel(row.Request):

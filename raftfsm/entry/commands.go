@@ -2,6 +2,8 @@ package entry
 
 import (
 	"crypto/ed25519"
+	"encoding/json"
+	"maps"
 	"regexp"
 	"strings"
 	"sync"
@@ -490,5 +492,21 @@ func (r *SendCommandV1) Permission() policy.Request {
 		need.Operation = policy.StartSession
 		need.Tunnels = r.Parameters[policy.TunnelsParameter]
 	}
+	if r.checksPackage() {
+		need.Parameters = maps.Clone(r.Parameters)
+		delete(need.Parameters, policy.PackageCheckParameter)
+	}
 	return need
+}
+
+func (r *SendCommandV1) checksPackage() bool {
+	_, marked := r.Parameters[policy.PackageCheckParameter]
+	return marked
+}
+
+// NeedsPackageCheckLevel reports whether a SendCommandV1 has the parameter that, below
+// PackageCheckLevel, a role for specific documents denies.
+func NeedsPackageCheckLevel(request []byte) bool {
+	var r SendCommandV1
+	return json.Unmarshal(request, &r) == nil && r.checksPackage()
 }

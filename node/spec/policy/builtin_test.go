@@ -51,6 +51,9 @@ func TestCarriedNamesMatchDocuments(t *testing.T) {
 			t.Errorf("isCarried(%s) = %v", name, isCarried(name))
 		}
 	}
+	if PackageCheckParameter != document.PackageCheckNeedsUpgrade {
+		t.Errorf("a package check is marked with %s", document.PackageCheckNeedsUpgrade)
+	}
 	if mark := document.SecretMark("/a", 1); !strings.HasPrefix(mark, SecretMark+"/a:") {
 		t.Errorf("a secret is written as %s", mark)
 	}

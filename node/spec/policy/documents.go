@@ -17,14 +17,17 @@ const (
 	CarriedTypes      = "FleetStoredTypes"
 )
 
+// PackageCheckParameter is document.PackageCheckNeedsUpgrade. Rules need not list it, because it is
+// removed from a command's Request. It cannot join isCarried: Apply calls that at every feature level.
+const PackageCheckParameter = "FleetPackageCheckNeedsUpgrade"
+
 // SecretMark starts the text that a host replaces with a secret.
 const SecretMark = "{{fleet-secret:"
 
 // isCarried reports whether fleet itself adds a parameter to commands, so that rules need not list it.
 func isCarried(parameter string) bool {
 	switch parameter {
-	case CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetCheckNeedsUpgrade",
-		"FleetPackageCheckNeedsUpgrade", "FleetAssociation":
+	case CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetCheckNeedsUpgrade", "FleetAssociation":
 		return true
 	}
 	return false
