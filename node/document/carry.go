@@ -103,6 +103,17 @@ func IsCarried(parameter string) bool {
 	return false
 }
 
+// RefuseHostMarkers fails if the parameters of a task or step have a reserved name that changes how
+// a host runs d. The error is that of release 0.4.0, which does not know these names.
+func RefuseHostMarkers(d *Document, parameters map[string][]string) error {
+	for _, name := range []string{DryRunOnly, Hooks, PackageCheckNeedsUpgrade} {
+		if _, set := parameters[name]; set {
+			return d.unknownParameter(name)
+		}
+	}
+	return nil
+}
+
 // Find looks up a reference in a document. kind is Documents, Stored or StoredTypes. A name
 // may end in a version or label ("tidy:3").
 type Find func(kind, name string) ([]byte, error)
@@ -328,6 +339,9 @@ func validateNested(content []byte, parameters map[string][]string, find Find, d
 	}
 	d, err := Parse(content)
 	if err != nil {
+		return 0, err
+	}
+	if err := RefuseHostMarkers(d, parameters); err != nil {
 		return 0, err
 	}
 	return validateSteps(d, parameters, find, depth)

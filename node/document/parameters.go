@@ -417,12 +417,16 @@ func span(low, high int) string {
 	return fmt.Sprintf("%d to %d", low, high)
 }
 
+func (d *Document) unknownParameter(name string) error {
+	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "the document has no parameter %.64q", name).
+		WithHint("available parameters: %s", d.parameterNames())
+}
+
 // values validates the caller's parameters and fills in the defaults.
 func (d *Document) values(given map[string][]string, find Find) (map[string]any, error) {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if _, ok := d.Parameters[name]; !ok && !IsCarried(name) {
-			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the document has no parameter %.64q", name).
-				WithHint("available parameters: %s", d.parameterNames())
+			return nil, d.unknownParameter(name)
 		}
 	}
 

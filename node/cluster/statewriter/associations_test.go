@@ -48,6 +48,10 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 	testcheck.Error(t, put(item, wraps, empty), fleet.Conflict, "requires release 0.4.0")
 	testcheck.NoError(t, put(item, wraps, func(txn *state.Txn) { txn.SetFeatures(entry.ScheduleLevel, 1) }))
 
+	hooked := func(a *fleet.Association) { a.Before = "true" }
+	testcheck.Error(t, put(item, hooked, func(txn *state.Txn) { txn.SetFeatures(entry.DrainLevel-1, 1) }), fleet.Conflict, "feature level 7")
+	testcheck.NoError(t, put(item, hooked, func(txn *state.Txn) { txn.SetFeatures(entry.DrainLevel, 1) }))
+
 	full := func(txn *state.Txn) {
 		for i := range association.Max {
 			putDefinition(txn, fleet.AssociationType, fmt.Sprint("web-", i), []byte("{}"))

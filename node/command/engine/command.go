@@ -367,6 +367,9 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if err := r.bindDocument(b); err != nil {
 		return nil, err
 	}
+	if err := document.RefuseHostMarkers(b.document, task.Parameters); err != nil {
+		return nil, window.In("Parameters", err)
+	}
 
 	if err := r.checkTemplateReads(b); err != nil {
 		return nil, err

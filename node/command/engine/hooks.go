@@ -18,9 +18,6 @@ func (r *run) addHooks(req *ssm.SendCommandRequest) {
 	if r.association == nil {
 		return // hosts ignore the parameter in other commands
 	}
-
-	// Only the association's own fields are validated, so its parameters must not set this one.
-	delete(req.Parameters, document.Hooks)
 	if hooks := association.HooksOf(r.association); hooks.Any() {
 		req.Parameters[document.Hooks] = hooks.Values()
 	}

@@ -15,6 +15,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/node/system/process"
 )
 
@@ -40,6 +41,11 @@ type runResult struct {
 func (r *Runner) runDocument(ctx, running context.Context, e *journal.Entry, j *job, past *progress, hooks Hooks) runResult {
 	if hooks == nil {
 		return r.runAllSteps(running, e, j, past)
+	}
+
+	// Voters reject this too. Hooks run as root, but the run was authorized only for its own account.
+	if policy.Account(j.ticket.RunAs) != "root" {
+		return runResult{whole: failed("--before, --after and --health require an association that runs as root")}
 	}
 
 	var result runResult

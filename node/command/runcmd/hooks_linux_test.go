@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/trust/ticket"
 )
 
 // notedHooks records its calls, and fails as configured.
@@ -66,5 +67,14 @@ func TestHooksSurroundOnlyAChange(t *testing.T) {
 				t.Errorf("got the calls %q, want %q", c.hooks.calls, c.calls)
 			}
 		})
+	}
+}
+
+func TestHooksRequireRoot(t *testing.T) {
+	var hooks notedHooks
+	j := &job{ticket: &ticket.Ticket{RunAs: "app"}}
+	result := new(Runner).runDocument(t.Context(), t.Context(), nil, j, nil, &hooks)
+	if result.whole.State != fleet.Failed || hooks.calls != "" {
+		t.Errorf("got %+v, with the calls %q", result.whole, hooks.calls)
 	}
 }

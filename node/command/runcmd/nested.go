@@ -92,6 +92,9 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 	if err != nil {
 		return failed("%v", err)
 	}
+	if err := document.RefuseHostMarkers(d, parameters); err != nil { // voters cannot check a document in a file
+		return failed("%v", err)
+	}
 
 	resolve := document.ResolveOnHost
 	if t.Step.DryRun != document.RealRun {
