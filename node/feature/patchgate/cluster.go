@@ -40,6 +40,10 @@ type answer struct {
 
 // ask queries hosts in parallel for their patch state and that of their command, if any.
 func (g *Gate) ask(ctx context.Context, hosts []target) []answer {
+	return askEach(ctx, hosts, g.askOne)
+}
+
+func askEach(ctx context.Context, hosts []target, ask func(context.Context, target) answer) []answer {
 	answers := make([]answer, len(hosts))
 	slots := make(chan struct{}, maxAsked)
 	var all sync.WaitGroup
@@ -47,7 +51,7 @@ func (g *Gate) ask(ctx context.Context, hosts []target) []answer {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
-			answers[i] = g.askOne(ctx, t)
+			answers[i] = ask(ctx, t)
 		})
 	}
 	all.Wait()
@@ -136,10 +140,14 @@ func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 	}
 	s.mu.Unlock()
 
-	for i, a := range s.ask(ctx, hosts) {
-		id := hosts[i].node
-		s.answers[id] = s.withDrainState(ctx, s.v, id, a)
+	for i, a := range askEach(ctx, hosts, s.askMember) {
+		s.answers[hosts[i].node] = a
 	}
+}
+
+func (s *survey) askMember(ctx context.Context, t target) answer {
+	patching := s.askOne(ctx, t)
+	return s.withDrainState(ctx, s.v, t.node, patching)
 }
 
 // harm describes the problem that patching, a reboot or an association caused on a member, or returns "".

@@ -135,22 +135,34 @@ func (g *Gate) drainState(ctx context.Context, v state.View, id fleet.NodeID) (*
 	return reported, nil
 }
 
-// withDrainState adds the effects of associations to a host's answer about patching.
+// withDrainState adds the effects of associations to a host's answer about patching. It also asks
+// a host without the condition, because a restored backup can predate the host's failure.
 func (g *Gate) withDrainState(ctx context.Context, v state.View, id fleet.NodeID, a answer) answer {
-	if !a.up || !hasDrainTurn(v, id) {
+	hasTurn := hasDrainTurn(v, id)
+	mayBeDrained := hasTurn || hasAssociations(v)
+	if !a.up || !mayBeDrained {
 		return a
 	}
+
 	reported, err := g.drainState(ctx, v, id)
+	if fleet.KindOf(err) == fleet.NotFound && !hasTurn {
+		return a // its release has no hooks
+	}
 	if err != nil {
 		return answer{} // a host whose state is unknown counts as down
 	}
 
-	a.changing = reported.Changing
+	a.changing = hasTurn && reported.Changing // a host also reports that while it only asks for its turn
 	for _, failure := range reported.Failures {
 		a.Drained = a.Drained || failure.Drained
 		a.Trouble = fmt.Sprintf("association %s: %.300s", failure.Association, failure.Reason)
 	}
 	return a
+}
+
+func hasAssociations(v state.View) bool {
+	const anyPrefix, fromStart, limit = "", "", 1
+	return len(v.Definitions(fleet.AssociationType, anyPrefix, fromStart, limit)) > 0
 }
 
 // endDrainTurns ends the conditions of hosts that are back in service, or no longer in a cluster.

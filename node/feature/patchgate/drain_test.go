@@ -85,6 +85,13 @@ func TestDrainHoldsTheCluster(t *testing.T) {
 	}
 }
 
+// The restored state has no record of host b's turn.
+func TestDrainOutlastsARestore(t *testing.T) {
+	l := newDrainLeader()
+	l.b.Failures = []rpc.DrainFailure{{Association: "app", Reason: "dead", Drained: true}}
+	wantDrainResponse(t, New(l), "a", rpc.DrainBeginResponse{Wait: "b: still drained: association app: dead", Broken: true})
+}
+
 func TestDrainWaitsForPatching(t *testing.T) {
 	l := newDrainLeader()
 	g := New(l)
