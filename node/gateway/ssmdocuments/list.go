@@ -135,8 +135,9 @@ func listDocumentVersions(
 		return nil, err
 	}
 
+	expiry := newExpiry(ctx, c, k, byDefault)
 	versions := operator.Map(page, func(v fleet.DefinitionView) model.DocumentVersionInfo {
-		info := shapes.Convert[model.DocumentVersionInfo](describeDocumentVersion(k, &v, byDefault))
+		info := shapes.Convert[model.DocumentVersionInfo](expiry.describe(&v))
 		info.IsDefaultVersion = v.Version == byDefault
 		return info
 	})

@@ -172,13 +172,3 @@ func isPackageVersion(v *fleet.DefinitionView, version string) bool {
 	p, err := distributor.Parse(v.Bytes())
 	return err == nil && p.Spec.Version == version
 }
-
-// checkArchivesKept returns an error for a version of a package that hosts can no longer install.
-func checkArchivesKept(k *objects.Kind, v *fleet.DefinitionView, byDefault uint32) error {
-	if k != objects.Package || distributor.Kept(v.Version, v.Newest, v.Version == byDefault) {
-		return nil
-	}
-	return awsjson.Errorf(awserr.InvalidDocumentVersion,
-		"version %d of package %s has expired: the fleet keeps the archives of the last %d versions",
-		v.Version, v.Name, distributor.MaxVersions)
-}

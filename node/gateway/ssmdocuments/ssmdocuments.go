@@ -191,7 +191,7 @@ func selectDocument(
 	if err != nil {
 		return nil, nil, err
 	}
-	return v, describeDocumentVersion(k, v, byDefault), nil
+	return v, newExpiry(ctx, c, k, byDefault).describe(v), nil
 }
 
 // SelectVersion returns the version that a request selects, with its content, and the number of the default one.
@@ -316,9 +316,6 @@ func describeDocumentVersion(k *objects.Kind, v *fleet.DefinitionView, byDefault
 	}}
 
 	parameters, err := describeDocumentContent(&described.DocumentDescription, k, v.Bytes())
-	if err == nil {
-		err = checkArchivesKept(k, v, byDefault)
-	}
 	if err != nil {
 		described.Status = "Failed"
 		described.StatusInformation = err.Error()

@@ -313,7 +313,7 @@ func updateDocumentDefaultVersion(
 			return nil, noDocumentVersion(req.Name, req.DocumentVersion)
 		}
 		v := &all[i]
-		if err := checkArchivesKept(k, v, byDefault); err != nil {
+		if err := newExpiry(ctx, c, k, byDefault).check(v); err != nil {
 			return nil, err
 		}
 
