@@ -20,6 +20,7 @@ import (
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
 	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -29,6 +30,8 @@ type Part struct {
 	Reach    Reach
 	Secrets  []string  // that its hosts must be able to read
 	Packages []Package // that it installs or uninstalls
+
+	UnsafeCheck bool // it only checks a package, but an older host would change it
 }
 
 // A Package is a version of a software package. An empty Version is the default one.
@@ -63,6 +66,14 @@ func (b *bound) packages() (all []Package) {
 		}
 	}
 	return all
+}
+
+// isUnsafeCheck reports whether a command needs document.PackageCheckNeedsUpgrade, which voters cannot add yet.
+func (r *run) isUnsafeCheck(b *bound) bool {
+	if r.Features() >= entry.PackageCheckLevel || !b.document.MayRun(document.ActionConfigurePackage) {
+		return false
+	}
+	return document.Inspect(b.document, b.req.Parameters).ChecksPackage
 }
 
 // Parts are the parts of one definition.
@@ -165,6 +176,7 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 			need = b.need
 			part.Secrets = b.secrets
 			part.Packages = b.packages()
+			part.UnsafeCheck = r.isUnsafeCheck(b)
 			o.expose(r, b, r.reach(o.of, window.TargetsOf(r.window, task), need), task.FollowDocuments)
 		}
 	}
@@ -261,6 +273,7 @@ func (o *outlook) addStep(r *run, s *runbook.Step, start *runbook.Child, suffix 
 			need = command.need
 			part.Secrets = command.secrets
 			part.Packages = command.packages()
+			part.UnsafeCheck = r.isUnsafeCheck(command)
 		}
 	case s.Action == runbook.ActionRunbook:
 		part.Secrets = step.addChildRunbook(part.Name)

@@ -211,6 +211,9 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 		if !document.AsksForCheck(a.Parameters) {
 			w.elements = append(w.elements, "the correction of drift")
 		}
+		for _, hook := range association.HooksOf(a).Names() {
+			w.elements = append(w.elements, "the script "+hook)
+		}
 		s.checkCron(w, a.Schedule, a.ScheduleTimezone, version.Stamp)
 		s.checkInstalls(w, a, version)
 		s.checkPins(w, addPins(runbook.Pins{}, entry.DocumentType, a.Pinned))

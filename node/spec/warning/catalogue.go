@@ -144,6 +144,9 @@ var (
 		"{type} {name} will fail: {cause}", "store the package, or change {type} {name}")
 	PackageUnknown = PackageMissing.variant("{type} {name} uninstalls the package {package}, which the fleet does not know",
 		"check the name in {type} {name}")
+	PackageCheckUnsafe = define("PackageCheckUnsafe", Problem, "A check can change a software package",
+		"{type} {name} checks a software package, which hosts older than 0.5.0 install or uninstall instead",
+		"upgrade all voters: fleet upgrade --help")
 	PinOutdated = define("PinOutdated", Notice, "A pinned document has a newer default",
 		"{type} {name} still uses {versions}", "to use the current versions, put or apply {type} {name} again")
 	NestedPinOutdated = PinOutdated.variant("{type} {name} still uses {versions}, through runbook {runbook}",
