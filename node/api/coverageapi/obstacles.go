@@ -6,6 +6,7 @@ import (
 	"fleet/node/api/scope"
 	"fleet/node/feature/coverage"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
@@ -54,6 +55,36 @@ func removedInUse(sc *scope.Scope, before, after *state.Store) (inUse []fleet.De
 				inUse = append(inUse, fleet.DefinitionInUse{Type: d.Type, Name: d.Name, Association: association.Name})
 			}
 		}
+		for _, grant := range lostGrants(before, after, association.Name) {
+			inUse = append(inUse, fleet.DefinitionInUse{Type: fleet.GrantType, Name: grant, Association: association.Name})
+		}
 	})
 	return inUse
+}
+
+// lostGrants returns the removed grants that were the last for a secret of an association's active version.
+func lostGrants(before, after *state.Store, association string) (lost []string) {
+	active := after.Rollouts(association).Active
+	if active == nil || after.Newest(fleet.AssociationType, association) == nil {
+		return nil
+	}
+
+	for _, use := range active.Uses {
+		newest := after.Newest(use.Type, use.Name)
+		isSecret := newest != nil && newest.Attributes[definition.ParameterType] == definition.TypeSecureString
+		if isSecret && len(grantsOf(after, use.Name)) == 0 {
+			lost = append(lost, grantsOf(before, use.Name)...)
+		}
+	}
+	slices.Sort(lost)
+	return slices.Compact(lost)
+}
+
+func grantsOf(store *state.Store, secret string) (grants []string) {
+	store.EachDefinition(fleet.GrantType, "", func(grant *fleet.Definition, _ fleet.Digest) {
+		if !grant.Newest().Removed && fleet.Covers(grant.Name, secret) {
+			grants = append(grants, grant.Name)
+		}
+	})
+	return grants
 }

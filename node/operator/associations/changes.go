@@ -64,6 +64,9 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 	return impact
 }
 
+// ClusterNotes returns the notes of ImpactOf about hosts that would be drained together.
+func (d *Draft) ClusterNotes() []string { return clusterNotes(d.a, d.hosts()) }
+
 // clusterNotes warns if an association drains several hosts that do not take turns.
 func clusterNotes(a *fleet.Association, nodes []fleet.NodeView) []string {
 	unlabeled := 0

@@ -2,6 +2,8 @@ package folders
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 
 	"fleet/node/api/client"
@@ -14,6 +16,10 @@ import (
 // no host after the plan. It covers all work in the folder, and other work that the plan affects.
 func (r *Plan) BrokenWork(ctx context.Context, api *client.Client) (mistakes []fleet.Warning, _ error) {
 	preview, err := r.preview(ctx, api)
+	if errors.Is(err, errNoPreview) {
+		r.warnf("after applying, check with: fleet status", "--strict cannot check whether all work can run: %v", err)
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -37,23 +43,35 @@ func (r *Plan) BrokenWork(ctx context.Context, api *client.Client) (mistakes []f
 			mistakes = append(mistakes, fleet.Warning{Message: broken.Message, Remedy: broken.Remedy})
 		}
 	}
-	return mistakes, nil
+	return append(mistakes, r.brokenRollbacks(preview.InUse)...), nil
 }
 
-// preview asks a voter about the state after the plan. The result is empty if the voter is too old
-// or the plan too large for that. Commit warns in both cases.
+var errNoPreview = errors.New("the voters cannot preview the change")
+
+// preview asks a voter about the state after the plan. The error wraps errNoPreview if the voters
+// are too old or the plan too large for that.
 func (r *Plan) preview(ctx context.Context, api *client.Client) (*fleet.PreviewChangesResult, error) {
+	supported, err := supportsChanges(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	if !supported {
+		return nil, fmt.Errorf("%w before they all run 0.5.0", errNoPreview)
+	}
+
+	tooLarge := false
 	result := new(fleet.PreviewChangesResult)
 	ask := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
-		if proposedBytes(changes) > fleet.MaxChangeRequest {
+		tooLarge = proposedBytes(changes) > fleet.MaxChangeRequest
+		if tooLarge {
 			return nil
 		}
 		return ops.PreviewChanges.Call(ctx, api, fleet.PreviewChangesRequest{Changes: changes}, result)
 	}
 
-	_, err := api.Review(client.WithReviewer(ctx, ask), r.Rehearsal(api))
-	if fleet.UnknownOperation.In(err) || fleet.KindOf(err) == fleet.TooLarge {
-		return result, nil
+	_, err = api.Review(client.WithReviewer(ctx, ask), r.Rehearsal(api))
+	if tooLarge || fleet.KindOf(err) == fleet.TooLarge {
+		return nil, fmt.Errorf("%w, because it is too large", errNoPreview)
 	}
 	return result, err
 }

@@ -3,15 +3,22 @@ package folders
 // After a failed rollout, hosts return to the active version of the association, with the
 // documents and parameters that it was rolled out with. A removal deletes all versions of those,
 // so it is deferred until the folder's associations no longer use them.
+//
+// Two removals never wait, and are reported as mistakes instead. A grant must end when it is revoked.
+// And an association outside the folder must not let its author keep others from pruning.
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
 )
 
 // DeferredRemoval is a removal that waits for the rollout of an association.
@@ -22,30 +29,92 @@ type DeferredRemoval struct {
 
 // String explains the wait in one line.
 func (d *DeferredRemoval) String() string {
-	return fmt.Sprintf("%s %s is not pruned yet, because hosts still need it for association %s",
+	return fmt.Sprintf("%s %s is not pruned yet, because hosts may still need it for association %s",
 		definitions.TypeName(d.Type), d.Name, d.Association)
 }
 
-// DeferRemovals moves the removals that must wait from r.Changes to r.Deferred.
+// DeferRemovals moves the removals that must wait from r.Changes to r.Deferred. It adds those that
+// cannot wait to r.Mistakes.
 func (r *Plan) DeferRemovals(ctx context.Context, api *client.Client) error {
 	isRemoval := func(c Change) bool { return c.Change == Remove }
-	if len(r.Associations) == 0 || !slices.ContainsFunc(r.Changes, isRemoval) {
+	if !slices.ContainsFunc(r.Changes, isRemoval) {
 		return nil
 	}
-	preview, err := r.preview(ctx, api)
+	inUse, err := r.removalsInUse(ctx, api)
 	if err != nil {
 		return err
 	}
 
-	for _, used := range preview.InUse {
+	r.Mistakes = append(r.Mistakes, r.brokenRollbacks(inUse)...)
+	for _, used := range inUse {
 		i := slices.IndexFunc(r.Changes, func(c Change) bool { return c.Type == used.Type && c.Name == used.Name })
-		if i < 0 || !slices.Contains(r.Associations, used.Association) {
+		if i < 0 || !r.waitsFor(used) {
 			continue
 		}
 		r.Deferred = append(r.Deferred, DeferredRemoval{Change: r.Changes[i], Association: used.Association})
 		r.Changes = slices.Delete(r.Changes, i, i+1)
 	}
 	return nil
+}
+
+func (r *Plan) waitsFor(used fleet.DefinitionInUse) bool {
+	return used.Type != fleet.GrantType && slices.Contains(r.Associations, used.Association)
+}
+
+// brokenRollbacks warns about each use for which its removal does not wait.
+func (r *Plan) brokenRollbacks(inUse []fleet.DefinitionInUse) (mistakes []fleet.Warning) {
+	for _, used := range inUse {
+		if r.waitsFor(used) {
+			continue
+		}
+		mistakes = append(mistakes, fleet.Warning{
+			Message: fmt.Sprintf("pruning %s %s breaks the active version of association %s, which hosts keep until a rollout passes",
+				definitions.TypeName(used.Type), used.Name, used.Association),
+			Remedy: "keep it in the folder until " + used.Association + " has been rolled out without it",
+		})
+	}
+	return mistakes
+}
+
+// removalsInUse returns the definitions that the plan removes although hosts may need them.
+func (r *Plan) removalsInUse(ctx context.Context, api *client.Client) ([]fleet.DefinitionInUse, error) {
+	preview, err := r.preview(ctx, api)
+	if errors.Is(err, errNoPreview) {
+		return r.presumedInUse(ctx, api)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return preview.InUse, nil
+}
+
+// presumedInUse replaces the voters' preview. It presumes that each of the folder's associations
+// needs all documents and parameters, as long as it might go back to its active version.
+func (r *Plan) presumedInUse(ctx context.Context, api *client.Client) (inUse []fleet.DefinitionInUse, _ error) {
+	if len(r.Associations) == 0 {
+		return nil, nil
+	}
+	states, err := api.Associations(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+
+	mayRollOut := slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Change != Remove })
+	for _, v := range states {
+		activeInFolder := v.ActiveVersion != 0 && slices.Contains(r.Associations, v.Name)
+		settled := associations.Passed(&v) && !mayRollOut
+		if !activeInFolder || settled {
+			continue
+		}
+		for _, c := range r.Changes {
+			isInput := c.Type == folder.Document || c.Type == definition.Parameter
+			if isInput && c.Change == Remove {
+				inUse = append(inUse, fleet.DefinitionInUse{Type: c.Type, Name: c.Name, Association: v.Name})
+			}
+		}
+		break // one association is enough to defer them
+	}
+	return inUse, nil
 }
 
 // Remainder returns a plan with the deferred removals of a committed one. It is outdated if one of

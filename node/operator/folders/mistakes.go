@@ -75,6 +75,9 @@ func (r *Plan) lintAssociations(ctx context.Context, api *client.Client, linter 
 		if !grantsChange { // otherwise the plan may add the missing grants
 			r.Mistakes = append(r.Mistakes, drafts[name].MissingGrants()...)
 		}
+		for _, note := range drafts[name].ClusterNotes() {
+			r.warnings = append(r.warnings, fleet.Warning{Message: "association " + name + ": " + note})
+		}
 	}
 
 	// Apply starts no rollout for an unchanged association, so report one that failed earlier.
