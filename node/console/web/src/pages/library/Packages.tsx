@@ -46,7 +46,7 @@ export function Packages({ path: [name = ""] }: { path: string[] }) {
           command={["package", "default", operand(pkg.Name), operand(pkg.Version)]}
           onDone={query.reload}
         >
-          Hosts that install this package without naming a version get this one at their next run, without a canary.
+          Associations that install this package without naming a version will change their hosts to this one.
         </ActionButton>
       )}
       {may("InstallPackages") && (
