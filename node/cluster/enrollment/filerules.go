@@ -96,7 +96,7 @@ var featureRules = []featureRule{
 	{pattern: `account-notes/` + digestName, check: notBlank, loss: "an account's earlier expiry date or group"},
 
 	{pattern: `parameters\.sealed|associations/record`, check: notBlank, outcome: fetchedAgain},
-	{pattern: `associations/list`, check: validMsgpack, outcome: fetchedAgain},
+	{pattern: `associations/(list|recording-policies)`, check: validMsgpack, outcome: fetchedAgain},
 	{pattern: `associations/job-[0-9a-f]{32,64}`, check: matchesDigest, outcome: fetchedAgain},
 	{pattern: `(stored/(set-)?|hardening/)` + digestName, check: notZeroed, outcome: fetchedAgain},
 	{pattern: `(blob|quorum/history)/` + digestName, check: matchesDigest, outcome: otherCopies},

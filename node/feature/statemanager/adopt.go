@@ -131,7 +131,7 @@ func (k *Reconciler) follow(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-retry: // the adopted list is not on disk yet
-			err := k.files.write(listFile, k.list.Encode())
+			err := k.files.writeList(k.list)
 			k.unstored = err != nil
 			continue
 		case <-audit.C:
@@ -239,7 +239,7 @@ func (k *Reconciler) adopt(list, held *association.List) {
 	k.markLost(list)
 	k.trackDropped(list)
 
-	err := k.files.write(listFile, list.Encode())
+	err := k.files.writeList(list)
 	k.unstored = err != nil
 	if k.unstored { // delete the old list, so that it is not run after an agent restart
 		err = errors.Join(err, os.Remove(filepath.Join(k.files.dir, listFile)))

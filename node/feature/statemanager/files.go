@@ -128,7 +128,7 @@ func (f files) prune(keep []string) error {
 	entries, err := os.ReadDir(f.dir)
 	for _, e := range entries {
 		owner := strings.Replace(e.Name(), markerPrefix, recordPrefix, 1)
-		needed := e.Name() == listFile || e.Name() == ownFile || slices.Contains(keep, owner)
+		needed := e.Name() == listFile || e.Name() == policyFile || e.Name() == ownFile || slices.Contains(keep, owner)
 		isHook := slices.Contains([]string{".sh", ".ps1"}, filepath.Ext(e.Name())) // it may be about to run
 		if !needed && !isHook && enrollment.Owns(dirName+"/"+e.Name()) {
 			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))

@@ -131,6 +131,9 @@ func New(host Host, i Inventory) *Reconciler {
 		k.log.Warn("failed to check for lost run records", "err", err)
 	}
 
+	if err := k.recoverPolicies(list); err != nil {
+		k.log.Warn("cannot use the copy of the recording policies", "err", err)
+	}
 	k.records = records
 	for name, r := range records {
 		switch last := r.last(); {
