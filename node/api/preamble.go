@@ -239,7 +239,8 @@ func explainRejectedKey(store *state.Store, name fleet.OperatorName, key fleet.K
 		return fleet.Errorf(fleet.Unauthenticated, "the login of %q has ended", name).WithHint(sso.LoginHint)
 	}
 	return fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is not known to the fleet", name).
-		WithHint("the credential was revoked or has expired, or the fleet was re-created: use another with --credential FILE, or run fleet logout and then fleet login")
+		WithHint("the credential was revoked or has expired, or the fleet was re-created: use another with --credential FILE, or run fleet logout and then fleet login; " +
+			"after a restore, operators that are newer than the backup must be added again with fleet operator add")
 }
 
 // principal returns the caller with their current permissions.

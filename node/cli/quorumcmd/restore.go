@@ -1,6 +1,7 @@
 package quorumcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -174,7 +175,7 @@ func showRestorable(env *cmdenv.Env, r *enrollment.Recoverable, b *backup.Backup
 	fmt.Fprintf(env.Err, "backup        %s, signed by %s at %s\n", display.Count(len(b.State().Nodes()), "host"), display.EscapeCell(b.Signer()),
 		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
 	fmt.Fprintf(env.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), env.Now().Sub(r.Written).Round(time.Second))
-	fmt.Fprintf(env.Err, "other voters  %s\n", display.EscapeCell(voterStates(r.Voters)))
+	fmt.Fprintf(env.Err, "other voters  %s\n", display.EscapeCell(cmp.Or(voterStates(r.Voters), "none")))
 
 	env.WarningLines([]fleet.Warning{{
 		Message: "everything after the last change is lost: newer hosts must join again, and hosts and operators removed since then are restored",

@@ -159,15 +159,20 @@ func (w *world) agentCert() *tls.Certificate {
 // listen starts a host with the given identity, and returns its join listener.
 func (w *world) listen(ip string, quorum, agent *tls.Certificate) net.Listener {
 	w.t.Helper()
+	tr := w.newTransport(ip, quorum, agent)
+	l := tr.Listener(transport.Join)
+	w.run(tr.Run)
+	return l
+}
+
+func (w *world) newTransport(ip string, quorum, agent *tls.Certificate) *transport.Transport {
+	w.t.Helper()
 	h := w.net.Host(ip)
-	tr := must[*transport.Transport](w.t)(transport.New(transport.Config{
+	return must[*transport.Transport](w.t)(transport.New(transport.Config{
 		Fleet: w.result.Fleet, Listener: must[net.Listener](w.t)(h.Listen("tcp", 7790)), Packet: must[net.PacketConn](w.t)(h.ListenPacket(7790)),
 		Dial: h.DialContext, Now: time.Now, Logger: quiet(),
 		Quorum: func() *tls.Certificate { return quorum }, Agent: func() *tls.Certificate { return agent },
 	}))
-	l := tr.Listener(transport.Join)
-	w.run(tr.Run)
-	return l
 }
 
 // run runs f until the test ends.

@@ -155,7 +155,26 @@ func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
 	if err != nil {
 		return nil, nil, err
 	}
+	if target.emptyMachine && !o.Force {
+		if err := o.refuseRunningOriginal(ctx, target.info, node); err != nil {
+			return nil, nil, err
+		}
+	}
 	return trust, summary, nil
+}
+
+// refuseRunningOriginal returns an error if the voter that an empty machine would become is still
+// running. askOthers skips that voter, because it has this host's ID.
+func (o *RestoreOptions) refuseRunningOriginal(ctx context.Context, info *Fleet, node *fleet.Node) error {
+	original := []RecoverableVoter{{Node: node.ID, Address: node.Address}}
+	o.recovery().probeVoters(ctx, info.Root(), original, nil)
+	if !original[0].Answered {
+		return nil
+	}
+	return fleet.Errorf(fleet.Conflict, "voter %s is still running at %s: a restore would replace it, and lose its changes since the backup",
+		node.Name, node.Address).
+		WithHint("if it has no quorum, run fleet quorum recover there; to check the backup, use fleet backup inspect; " +
+			"to restore anyway, stop that voter or use --force")
 }
 
 // restore makes target the only voter of the confirmed epoch, and returns the new trust.json.
@@ -320,6 +339,8 @@ type restoreTarget struct {
 	held  *identity.Trust // the host's newest trust.json
 	peers []Peer
 
+	emptyMachine bool // it takes its identity from the backup
+
 	// open returns the data directory, creating it if necessary. Call finish last.
 	open func() (d *Dir, finish func() error, err error)
 }
@@ -333,7 +354,7 @@ func (o *RestoreOptions) target() (*restoreTarget, error) {
 		return o.targetFromBackup()
 	}
 	if err != nil {
-		return nil, err
+		return nil, o.explainDamage(err)
 	}
 
 	if info.Fleet != o.File.Fleet {
@@ -342,19 +363,36 @@ func (o *RestoreOptions) target() (*restoreTarget, error) {
 	}
 	if entries, err := os.ReadDir(dir.File("quorum")); err == nil && len(entries) > 0 {
 		return nil, fleet.Errorf(fleet.Conflict, "this host already has a quorum log in %s", dir.File("quorum")).
-			WithHint("recover from that log to lose less data: fleet quorum recover --root-key FILE; if it is unreadable, move it away and restore again")
+			WithHint("recover from that log to lose less data: fleet quorum recover --root-key FILE; " +
+				"if the log is unreadable or you want to discard its changes, stop the agent, then move it away and restore again")
 	}
 
 	held, err := dir.Trust(info.Root())
 	if err != nil {
-		return nil, err
+		return nil, o.explainDamage(err)
 	}
+	if _, err := dir.loadKey(Agent); err != nil { // checked here so that a dry run fails too
+		return nil, o.explainDamage(err)
+	}
+
 	peers, _ := dir.Peers() // the backup has addresses too
 	open := func() (*Dir, func() error, error) {
 		finish := func() error { return nil } // the host is already enrolled
 		return dir, finish, nil
 	}
 	return &restoreTarget{info: info, held: held, peers: peers, open: open}, nil
+}
+
+// explainDamage adds a remedy to the error for a damaged file. The usual last resort is a join
+// token, but no voter is left to create one.
+func (o *RestoreOptions) explainDamage(err error) error {
+	unparsable := fleet.KindOf(err) == fleet.Invalid
+	if !isDamage(err) && !unparsable {
+		return err
+	}
+	return fleet.Errorf(fleet.Corrupt, "%w", err).
+		WithHint("%s; if that does not help, restore on another host, or move everything out of %s and restore a backup created with --with-keys",
+			cmp.Or(fleet.HintOf(err), repairHint), o.DataDir)
 }
 
 func (o *RestoreOptions) targetFromBackup() (*restoreTarget, error) {
@@ -379,5 +417,5 @@ func (o *RestoreOptions) targetFromBackup() (*restoreTarget, error) {
 		origin := max(o.Now().UnixNano(), o.Backup.State().LastStamp())
 		return restoreHost(o.DataDir, info, o.Backup.Parts, origin)
 	}
-	return &restoreTarget{info: info, held: held, open: open}, nil
+	return &restoreTarget{info: info, held: held, emptyMachine: true, open: open}, nil
 }
