@@ -125,6 +125,10 @@ func StillMayBackUp(v state.View, row *fleet.BackupSchedule) error {
 	if row.Keys {
 		return mayBackUpKeys(op)
 	}
+	if row.Audit && !policy.Of(op).Has(policy.ReadFleet) {
+		return fleet.Errorf(fleet.Denied, "operator %q may no longer back up the audit trail: that requires Read without limits", op.Name).
+			WithHint("store the schedule again, as another operator or without --with-audit")
+	}
 	return mayBackUp(op)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 )
 
@@ -114,4 +115,18 @@ func TestScheduleWithKeys(t *testing.T) {
 	if err := StillMayBackUp(w.fsm.Store().View, row); fleet.KindOf(err) != fleet.Denied {
 		t.Errorf("after eve was demoted: %v", err)
 	}
+}
+
+func TestScheduleWithAuditPausesWithoutRead(t *testing.T) {
+	w := newWorld(t)
+	w.must(&entry.Features{Stamp: w.now, Level: entry.BackupKeysLevel})
+	w.must(w.appoint("bob", 2, "ScheduleBackup", "CreateBackup"))
+	req := entry.ScheduleBackupV1{Name: "b", Schedule: "rate(1 day)", Directory: "/b", Keep: 1, Recipients: []string{"age1bob"}, Audit: true}
+	row := w.must(&entry.ScheduleBackup{Authority: w.signs("bob", key('O', 2), "ScheduleBackup", "", req)}).(*fleet.BackupSchedule)
+	testcheck.NoError(t, StillMayBackUp(w.fsm.Store().View, row))
+
+	// Unlike a list of permissions, a role does not imply Read.
+	w.must(w.role("backups", rule("", "ScheduleBackup", "CreateBackup")))
+	w.must(w.putOperator("bob", entry.PutOperatorV1{Roles: []string{"backups"}}))
+	testcheck.Error(t, StillMayBackUp(w.fsm.Store().View, row), fleet.Denied, "audit trail")
 }
