@@ -254,8 +254,9 @@ func corruptStore(dir, format string, args ...any) error {
 }
 
 // replaceVoterHint is the hint for a missing or unusable store.
-const replaceVoterHint = "the other voters have the data, so replace this voter from the machine that has the root key: " +
-	"fleet quorum replace THIS-HOST OTHER-HOST --root-key FILE. Never restore an older copy of the store"
+const replaceVoterHint = "if other voters have the data, replace this voter from the machine that has the root key: " +
+	"fleet quorum replace THIS-HOST OTHER-HOST --root-key FILE; if this is the only voter, run fleet doctor. " +
+	"Never restore an older copy of the store"
 
 // checkMark checks that the store exists and belongs to this host.
 func checkMark(dir string, self fleet.NodeID) ([]byte, error) {

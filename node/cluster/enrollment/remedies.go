@@ -24,7 +24,7 @@ func initAgain(*inspection) string {
 }
 
 func joinAgain(in *inspection) string {
-	const join = "get a new token from fleet activation create, and run here: fleet join --token-file FILE"
+	const join = "get a new token from fleet activation create, stop the agent if it runs, and run here: fleet join --token-file FILE"
 	mayBeOnlyVoter := in.trust == nil && HasLog(in.dir.path)
 	if mayBeOnlyVoter {
 		return join + "; if this is the only voter, copy trust.json from another host, or " + restoreWithKeys(in)
@@ -41,7 +41,8 @@ func replaceHost(in *inspection) string {
 		return restoreWithKeys(in)
 	}
 
-	join := fmt.Sprintf("get a token from fleet activation create --replaces %s, and run here: fleet join --token-file FILE", in.info.Node)
+	join := fmt.Sprintf("get a token from fleet activation create --replaces %s, stop the agent if it runs, and run here: "+
+		"fleet join --token-file FILE", in.info.Node)
 	if in.trust.HasVoter(in.info.Node) {
 		return replaceVoter(in) + "; as soon as this host is no longer a voter, " + join
 	}

@@ -62,6 +62,7 @@ var (
 		"free some space; fleet status on {host} shows where")
 	DiskLow = DiskFull.variant("{free} of {total} are free on the file system of {directory}",
 		"free some space on that disk: new commands are refused below {minimum}")
+	InodesUsedUp  = DiskFull.variant(DiskFull.Text, "remove files from that disk, however small; no restart is needed")
 	VoterDiskFull = DiskFull.variant("the disk containing {directory} is full; this host does not vote", "free some space on that disk; no restart is needed")
 	DormantGrants = define("DormantGrants", Problem, "Grants have no effect",
 		"grant {name} gives hosts no access: {cause}",

@@ -139,6 +139,8 @@ func (b *Budget) Warnings() []fleet.Warning {
 	var all []fleet.Warning
 	if s, err := b.space(b.dir); err == nil {
 		switch full := b.Check(); {
+		case full != nil && s.Free >= Floor:
+			all = append(all, warning.InodesUsedUp.With(full))
 		case full != nil:
 			all = append(all, warning.DiskFull.With(full))
 		case s.Free < lowBytes || s.Free < s.Total/100*lowShare:

@@ -81,6 +81,13 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
+func TestRemedyForInodes(t *testing.T) {
+	ws := fakeBudget(1<<30, &Space{Free: 60 << 30, Total: 100 << 30, Files: 1e6}).Warnings()
+	if len(ws) != 1 || !strings.Contains(ws[0].Remedy, "remove files") {
+		t.Errorf("got %+v", ws)
+	}
+}
+
 // The error clears once space is freed, because nothing is cached.
 func TestSpaceComesBack(t *testing.T) {
 	s := Space{Free: 1, Total: 1 << 40}
