@@ -31,8 +31,8 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 		if err != nil {
 			return nil, err
 		}
-		if !policy.Of(by).Has(policy.ReadFleet) {
-			return nil, policy.Denied("operator %q may not back up the audit trail: that requires Read without limits", by.Name)
+		if err := checkAuditBackup(by, c.cfg.FSM.Store().Operator(fleet.OperatorName(req.Owner))); err != nil {
+			return nil, err
 		}
 	}
 
@@ -82,6 +82,21 @@ func sameSchedule(known *fleet.BackupSchedule, req *entry.ScheduleBackupV1) bool
 		string(known.Owner) == req.Owner &&
 		known.Audit == req.Audit &&
 		known.Keys == req.Keys
+}
+
+// checkAuditBackup decides whether an operator may schedule backups with the audit trail. owner is
+// the schedule's service account, or nil.
+func checkAuditBackup(by, owner *fleet.Operator) error {
+	if !policy.Of(by).Has(policy.ReadFleet) {
+		return policy.Denied("operator %q may not back up the audit trail: that requires Read without limits", by.Name)
+	}
+
+	// The schedule would keep delivering the trail after the operator's own access has ended.
+	isTemporary := by.Parent != "" || by.Expires != 0
+	if isTemporary && owner != nil && !policy.Of(owner).Has(policy.ReadFleet) {
+		return policy.Denied("your access is temporary, so service account %q needs Read without limits to back up the audit trail", owner.Name)
+	}
+	return nil
 }
 
 // resumeAutomation ends the pause after a restore.
