@@ -66,7 +66,8 @@ func addIterations(v state.View, view *fleet.ExecutionView, e *state.Execution) 
 // addOffline names the offline hosts that the current step of a run waits for, and the time at
 // which it stops waiting. Hosts that the caller may not read are only counted.
 func (h *Handlers) addOffline(ctx context.Context, sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
-	if e.Run == nil || len(e.Steps) == 0 {
+	oneStepAtATime := e.Run != nil || e.Type == fleet.AssociationType
+	if !oneStepAtATime || len(e.Steps) == 0 {
 		return
 	}
 

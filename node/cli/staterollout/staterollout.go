@@ -111,6 +111,10 @@ func progressOf(env *cmdenv.Env, version uint32) associations.Progress {
 			log.Report("waiting", cmdenv.FirstOf(v.Problem, "the rollout has not started yet"))
 		},
 		Rollout: func(r *fleet.ExecutionView, err error) {
+			if err == nil {
+				log.Report("offline", offlineText(r))
+			}
+
 			ofEarlierVersion := err == nil && r.Version != 0 && r.Version < version
 			if ofEarlierVersion {
 				log.Report("waiting", fmt.Sprintf("hosts are finishing their runs of version %d", r.Version))
@@ -119,6 +123,23 @@ func progressOf(env *cmdenv.Env, version uint32) associations.Progress {
 			log.Run(r, err, stepName)
 		},
 	}
+}
+
+// offlineText names the offline hosts that a rollout waits for, or returns "".
+func offlineText(r *fleet.ExecutionView) string {
+	if len(r.Steps) == 0 {
+		return ""
+	}
+	offline := r.Steps[len(r.Steps)-1].Offline
+	if offline == nil {
+		return ""
+	}
+
+	hosts := display.Count(offline.Count, "host")
+	if len(offline.Names) == offline.Count {
+		hosts = display.Cut(nodeset.Fold(offline.Names), display.MaxHostList)
+	}
+	return "the rollout waits for " + hosts + `; see "If a host goes offline" in docs/configure/desired-state.md`
 }
 
 func stepName(s *fleet.StepView) string {

@@ -17,10 +17,16 @@ import (
 func (r *run) advance() {
 	stopped := r.StoppedBy(r.e.ID)
 	cutOff := r.in.Time >= r.e.StartBy
-	if stopped != "" || r.broken != nil {
+	rejected := r.failsByRejection()
+
+	mode := awaitRunning
+	if r.e.Halted && r.awaitsOnlyLostHosts() {
+		mode = abandonRunning
+	}
+	if stopped != "" || r.broken != nil || (rejected && r.hasHostsToStart()) {
 		r.e.Halted = true
 	}
-	r.settle(awaitRunning)
+	r.settle(mode)
 
 	// A record carries at most one command. Tasks that send none can share it.
 	for !r.e.Halted && !cutOff && r.command == nil {
@@ -50,6 +56,8 @@ func (r *run) advance() {
 		r.finish(fleet.ExecutionCancelled, "stopped by "+string(stopped))
 	case r.window == nil:
 		r.finish(fleet.ExecutionCancelled, r.broken.Error())
+	case r.e.Halted && rejected && r.broken == nil:
+		r.finish(fleet.ExecutionFailed, reasonRejected)
 	case r.e.Halted && r.association != nil:
 		r.finish(fleet.ExecutionCancelled, cmp.Or(r.broken, errInterrupted).Error())
 	case r.e.Halted && !r.complete():

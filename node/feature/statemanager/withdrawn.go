@@ -33,7 +33,7 @@ func (a *Assigner) withdrawn(ctx context.Context, peer identity.Peer, req *rpc.W
 		resp.Reason = "a newer version replaced it"
 	case v.Paused(e.Type, e.Name):
 		resp.Reason = "the association was paused"
-	case v.StoppedBy(e.ID) != "":
+	case v.StoppedBy(e.ID) != "", !e.Open():
 		resp.Reason = "the rollout was stopped"
 	}
 	return resp, nil

@@ -1,0 +1,74 @@
+package engine
+
+// A halted rollout starts no more hosts, and never activates its revision. This file decides when
+// a rollout halts by itself, and when it stops waiting for the hosts that it has started.
+//
+// Patch installations are exempt from both rules: hosts do not undo them, and go offline to reboot.
+
+import (
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/raftfsm/entry"
+)
+
+const reasonRejected = "a host rejected it, and MaxErrors is 0"
+
+// lastRolloutCommand returns the command that the rules in this file apply to, or nil. A rollout
+// has one task, so only its last step can be open.
+func (r *run) lastRolloutCommand() *fleet.Command {
+	if r.e.Type != fleet.AssociationType || len(r.e.Steps) == 0 || r.Features() < entry.DrainLevel {
+		return nil
+	}
+	step := &r.e.Steps[len(r.e.Steps)-1]
+	if step.Installs {
+		return nil
+	}
+	return r.Command(step.Command)
+}
+
+// failsByRejection reports whether a host has rejected a rollout that tolerates no failure.
+//
+// As in SSM, a rejection does not count toward a command's MaxErrors, but it does fail the rollout.
+// The command would go on to change all other hosts, only for them to go back.
+func (r *run) failsByRejection() bool {
+	c := r.lastRolloutCommand()
+	if c == nil || c.Count(fleet.Undeliverable) == 0 || r.task(association.TaskName).MaxErrors != "0" {
+		return false
+	}
+
+	for _, row := range r.Invocations(c.ID) {
+		if row.State == fleet.Undeliverable && outcomeOf(&row) == failed {
+			return true
+		}
+	}
+	return false
+}
+
+// hasHostsToStart reports whether some hosts of a rollout's command still wait for their turn.
+func (r *run) hasHostsToStart() bool {
+	c := r.lastRolloutCommand()
+	return c != nil && c.Count(fleet.Pending, fleet.Staged) > 0
+}
+
+// awaitsOnlyLostHosts reports whether all unfinished hosts of a rollout went offline during their run.
+//
+// Their command can take hours to expire, and an association has one rollout at a time. Only the
+// leader vouches that a host is offline, so this may end only a rollout that has already halted.
+// The command stays open, because a host that is merely cut off should finish its run.
+func (r *run) awaitsOnlyLostHosts() bool {
+	c := r.lastRolloutCommand()
+	if c == nil || !c.Open() {
+		return false
+	}
+
+	for _, row := range r.Invocations(c.ID) {
+		if row.State.Final() {
+			continue
+		}
+		started := row.State == fleet.Released || row.State == fleet.InProgress || row.State == fleet.CancelInProgress
+		if !started || !r.in.Offline(c.Targets[row.Index]) {
+			return false
+		}
+	}
+	return true
+}
