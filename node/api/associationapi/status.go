@@ -12,6 +12,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"fleet/node/api/clusterview"
@@ -90,6 +91,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 	selects, severity, obstacle := e.expectation(d)
 	exclusionReason := e.exclusionReasons(d)
 	stale := e.staleReason(d.Name)
+	stranded := e.strandedHosts(d)
 	for _, n := range e.nodes {
 		// A host that matches the targets but is outside the owner's roles is listed with that reason.
 		exclusion := ""
@@ -121,10 +123,13 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 			},
 		}
 
-		// If active is nil, obstacle is set and the first case applies.
+		// If active is nil, obstacle is set and one of the first two cases applies.
 		active := e.active[d.Name]
 		succeeded := r.Status == fleet.SyncInSync || r.Status == fleet.SyncCorrected
 		switch {
+		case slices.Contains(stranded, n.ID) && exclusion == "" && e.unavailableReason(n.ID) == "":
+			h.Status = fleet.SyncFailed
+			h.Reason = "the last rollout failed on this host, and there is no active version to go back to"
 		case h.Reason != "":
 			// The status is unknown, whatever the host has reported.
 		case !reported:
@@ -143,6 +148,21 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 		each(&h)
 	}
 	return ctx.Err()
+}
+
+// strandedHosts returns the hosts that failed in the last rollout, if no version is active. They
+// stay as it left them, perhaps drained, and do not report on the association.
+func (e *evidence) strandedHosts(d *fleet.Definition) []fleet.NodeID {
+	rollouts := e.scope.Store.Rollouts(d.Name)
+	if e.active[d.Name] != nil || rollouts.Open != nil || rollouts.Last == nil {
+		return nil
+	}
+
+	last := rollouts.Last
+	if last.Status != fleet.ExecutionFailed || last.Source != d.Newest().Index {
+		return nil
+	}
+	return last.Hosts.Failed
 }
 
 // exclusionReasons returns a function that explains why an association skips a host that matches
