@@ -214,6 +214,15 @@ func checkPlan(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folder
 		mistakes = append(mistakes, fleet.Warning{Message: "apply would fail: " + limitErr.Error(), Remedy: cmdenv.HintOf(limitErr)})
 	}
 
+	if err := plan.CheckOwners(c.Context, api); err != nil {
+		if purpose == forApply {
+			return err
+		}
+		// This is no mistake in the folder, because someone else may apply it.
+		env.WarningLines([]fleet.Warning{{Message: "apply would fail: " + err.Error(), Remedy: cmdenv.HintOf(err)}})
+	}
+	env.WarningLines(plan.RenameWarnings())
+
 	// plan.Failed has a warning for each unchanged association whose last rollout failed.
 	switch {
 	case purpose == forApply && opt.Wait.Get(c):

@@ -49,6 +49,7 @@ const votersPatience = 5 * time.Minute
 type Planned struct {
 	Unstored   func(ssm.Use) bool // see run.DryRun
 	Parameters []string           // the names of those that would be stored or removed
+	Grants     []string           // the paths of those that would be stored
 }
 
 // Preview returns a result for each host of the added associations, and of the stored ones that use
@@ -96,6 +97,10 @@ func (d *Draft) preview(ctx context.Context, planned Planned) (previews []Previe
 		case answered && staleRead >= 0 && p.Status != CheckFailed:
 			p.Status = NotChecked
 			p.NotChecked = append(p.NotChecked, "the change of "+planned.Parameters[staleRead]+", which a template can read with param")
+		case answered && d.namesPlannedSecret(p.Error, planned.Grants):
+			p.Status = NotChecked
+			p.NotChecked = append(p.NotChecked, "the folder's grant is not stored yet: "+p.Error)
+			p.Error = ""
 		case answered:
 		case isOffline(host):
 			p = notChecked("the host is offline")
@@ -111,6 +116,18 @@ func (d *Draft) preview(ctx context.Context, planned Planned) (previews []Previe
 		previews = append(previews, p)
 	}
 	return previews
+}
+
+// namesPlannedSecret reports whether a host's error is about a secret below one of the planned
+// grants. Hosts have only the stored grants, so the step may succeed once the plan is applied.
+func (d *Draft) namesPlannedSecret(failure string, grants []string) bool {
+	for _, secret := range d.secrets {
+		planned := slices.ContainsFunc(grants, func(path string) bool { return fleet.Covers(path, secret) })
+		if planned && strings.Contains(failure, "no grant lets this host read "+secret) {
+			return true
+		}
+	}
+	return false
 }
 
 // mayRead reports whether one of the association's templates can pass a name to the function param.
@@ -184,6 +201,9 @@ func notChecked(reason string) Preview {
 func previewOf(i *fleet.InvocationEvent) (p Preview) {
 	if strings.Contains(i.Reason, document.DryRunOnly) { // an older host rejects that parameter
 		return notChecked("the host needs release 0.5.0")
+	}
+	if i.Code() == fleet.HostNotReached { // a host counts as online for a while after it has gone
+		return notChecked("the host did not answer")
 	}
 
 	for line := range strings.Lines(run.Text(i.Stdout)) {

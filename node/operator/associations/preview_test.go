@@ -16,6 +16,7 @@ func TestOnlyACompleteCheckMeansNoChange(t *testing.T) {
 		{fleet.InvocationEvent{Status: "Success", Stdout: fleet.OutputText{Truncated: true}}, NotChecked},
 		{fleet.InvocationEvent{Status: "Success", OutputError: "deleted"}, NotChecked},
 		{fleet.InvocationEvent{Status: "Failed", Reason: "the document has no parameter " + document.DryRunOnly}, NotChecked},
+		{fleet.InvocationEvent{Status: "TimedOut", Reason: fleet.ReasonNotDelivered}, NotChecked},
 		{fleet.InvocationEvent{Status: "TimedOut"}, CheckFailed},
 	} {
 		if got := previewOf(&c.answer); got.Status != c.want {

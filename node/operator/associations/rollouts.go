@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/executions"
@@ -209,13 +210,21 @@ func failed(host *fleet.InvocationEvent) bool {
 	return true
 }
 
+// explainOldHost rewords an older host's rejection of hooks, which names only a reserved parameter.
+func explainOldHost(reason string) string {
+	if strings.Contains(reason, document.Hooks) {
+		return "the host needs release 0.5.0 for the scripts Before, After and Health"
+	}
+	return reason
+}
+
 // reasonOf returns why a host failed, with the last line of its stderr if that adds anything.
 func reasonOf(host *fleet.InvocationEvent) string {
 	outcome := host.StatusDetails
 	if outcome == "Failed" {
 		outcome = fmt.Sprint("exit code ", host.ResponseCode)
 	}
-	reason := cmp.Or(host.Reason, outcome)
+	reason := cmp.Or(explainOldHost(host.Reason), outcome)
 
 	text := strings.TrimSpace(fileDiff.ReplaceAllString(run.Text(host.Stderr), ""))
 	last := text[strings.LastIndexByte(text, '\n')+1:]

@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/params"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/association"
 	"fleet/node/spec/nodeset"
 )
 
@@ -23,6 +24,7 @@ func (d *Draft) settingWarnings() (warnings []fleet.Warning) {
 	}
 	warnings = append(warnings, d.upgradeWarnings(d.steps.Recent, "0.4.0", targets.Before040)...)
 	warnings = append(warnings, d.upgradeWarnings(d.steps.Late, "0.5.0", targets.Before050)...)
+	warnings = append(warnings, d.hookWarnings()...)
 	if d.a.FollowDocuments && document.AsksForCheck(d.a.Parameters) {
 		warnings = append(warnings, d.warning("FollowDocuments", "remove --follow-documents, or FollowDocuments in a file",
 			"this check also runs later versions of its document, whose steps may ignore Check"))
@@ -41,6 +43,20 @@ func (d *Draft) upgradeWarnings(steps []string, release string, isOld func(fleet
 	}
 	return []fleet.Warning{d.warning("Document", "upgrade those hosts first: fleet upgrade --help",
 		"step %s needs release %s, and will fail on %s", steps[0], release, fleet.FewOf(targets.Names(old)))}
+}
+
+// hookWarnings names the hosts that are too old for the association's hooks.
+func (d *Draft) hookWarnings() []fleet.Warning {
+	hooks := association.HooksOf(d.a).Names()
+	if len(hooks) == 0 {
+		return nil
+	}
+	old := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool { return !targets.Before050(n) })
+	if len(old) == 0 {
+		return nil
+	}
+	return []fleet.Warning{d.warning(hooks[0], "upgrade those hosts first: fleet upgrade --help",
+		"the script %s needs release 0.5.0, so every run will fail on %s", hooks[0], fleet.FewOf(targets.Names(old)))}
 }
 
 // MissingGrants names the secrets that some hosts have no grant for. It returns nothing if

@@ -3,6 +3,7 @@ package folders
 import (
 	"context"
 
+	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/spec/definition"
 	"fleet/node/ssm"
@@ -15,6 +16,9 @@ func (r *Plan) PreviewHosts(ctx context.Context, starting func(association strin
 	for _, change := range r.Changes {
 		if change.Type == definition.Parameter {
 			planned.Parameters = append(planned.Parameters, change.Name)
+		}
+		if change.Type == fleet.GrantType && change.Change != Remove {
+			planned.Grants = append(planned.Grants, change.Name)
 		}
 	}
 	return r.linter.Preview(ctx, planned, starting)

@@ -50,7 +50,7 @@ func roleFile(name string, content []byte) ([]byte, error) {
 // changes. For a caller who may not change roles, it skips those that cannot be compared, and
 // keeps the others from being pruned.
 func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, documents []*folder.Item, have *stored) (pinned []*folder.Item, _ error) {
-	if len(items)+len(have.unreadable) == 0 { // the folder may have only unreadable roles
+	if len(items)+len(have.newest)+len(have.unreadable) == 0 {
 		return nil, nil
 	}
 	mayDefine, err := access.May(ctx, api, defineRole, "")
