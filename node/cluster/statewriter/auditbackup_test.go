@@ -10,7 +10,7 @@ import (
 
 func TestAuditBackupDoesNotOutliveTemporaryAccess(t *testing.T) {
 	permanent := &fleet.Operator{Name: "ada", May: []string{policy.All}}
-	temporary := &fleet.Operator{Name: "bob", May: []string{policy.All}, Expires: 1}
+	temporary := &fleet.Operator{Name: "bob", May: []string{policy.All}, Until: 1}
 	withoutRead := &fleet.Operator{Name: "robot", Roles: []string{"backups"}}
 
 	testcheck.NoError(t, checkAuditBackup(permanent, withoutRead))

@@ -31,7 +31,8 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 		if err != nil {
 			return nil, err
 		}
-		if err := checkAuditBackup(by, c.cfg.FSM.Store().Operator(fleet.OperatorName(req.Owner))); err != nil {
+		owner := c.cfg.FSM.Store().Owner(fleet.OperatorName(req.Owner), state.Present)
+		if err := checkAuditBackup(by, owner); err != nil {
 			return nil, err
 		}
 	}
@@ -92,7 +93,7 @@ func checkAuditBackup(by, owner *fleet.Operator) error {
 	}
 
 	// The schedule would keep delivering the trail after the operator's own access has ended.
-	isTemporary := by.Parent != "" || by.Expires != 0
+	isTemporary := by.Parent != "" || by.Until != 0
 	if isTemporary && owner != nil && !policy.Of(owner).Has(policy.ReadFleet) {
 		return policy.Denied("your access is temporary, so service account %q needs Read without limits to back up the audit trail", owner.Name)
 	}
