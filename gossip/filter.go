@@ -64,9 +64,9 @@ type messageFilter struct {
 	refuse func() // called for each claim that is dropped
 }
 
-// packet filters a decrypted packet and returns the messages to pass to memberlist, or nil if
+// sanitizePacket filters a decrypted packet and returns the messages to pass to memberlist, or nil if
 // none remain. It may modify b.
-func (f *messageFilter) packet(b []byte) ([]byte, error) {
+func (f *messageFilter) sanitizePacket(b []byte) ([]byte, error) {
 	if len(b) > crcHeaderSize && b[0] == msgCRC {
 		b = b[crcHeaderSize:] // the packet is already authenticated, so skip the checksum
 	}
@@ -74,7 +74,7 @@ func (f *messageFilter) packet(b []byte) ([]byte, error) {
 		return nil, errMalformed
 	}
 	if b[0] != msgCompound {
-		return f.message(b)
+		return f.sanitizeMessage(b)
 	}
 
 	parts, err := splitCompound(b)
@@ -83,7 +83,7 @@ func (f *messageFilter) packet(b []byte) ([]byte, error) {
 	}
 	kept := parts[:0]
 	for _, part := range parts {
-		message, err := f.message(part)
+		message, err := f.sanitizeMessage(part)
 		if err != nil {
 			f.refuse()
 			continue
@@ -131,8 +131,8 @@ func joinCompound(parts [][]byte) []byte {
 	return out
 }
 
-// message validates one non-compound message of a packet. It rewrites a dead message in place.
-func (f *messageFilter) message(b []byte) ([]byte, error) {
+// sanitizeMessage validates one non-compound message of a packet. It rewrites a dead message in place.
+func (f *messageFilter) sanitizeMessage(b []byte) ([]byte, error) {
 	if len(b) < 2 {
 		return nil, errMalformed
 	}
@@ -169,13 +169,13 @@ func (f *messageFilter) maxSuspectIncarnation(node []byte) uint64 {
 	return maxAccused
 }
 
-// stream filters a stream message and returns the bytes to pass to memberlist.
-func (f *messageFilter) stream(b []byte) ([]byte, error) {
+// sanitizeStream filters a stream message and returns the bytes to pass to memberlist.
+func (f *messageFilter) sanitizeStream(b []byte) ([]byte, error) {
 	if len(b) < 2 {
 		return nil, errMalformed
 	}
 	if b[0] == msgPushPull {
-		return f.pushPull(b[1:])
+		return f.sanitizePushPull(b[1:])
 	}
 
 	s, known := streamShapes[b[0]]
@@ -199,9 +199,9 @@ type pushPullHeader struct {
 	Join         bool
 }
 
-// pushPull filters a state exchange, keeping only valid members. It drops the trailing user
+// sanitizePushPull filters a state exchange, keeping only valid members. It drops the trailing user
 // state, which a later release may send but this one cannot interpret.
-func (f *messageFilter) pushPull(b []byte) ([]byte, error) {
+func (f *messageFilter) sanitizePushPull(b []byte) ([]byte, error) {
 	head, rest, err := headerShape.read(b)
 	if err != nil {
 		return nil, err

@@ -97,7 +97,7 @@ func TestFilterPacket(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			f, refused := testFilter()
-			got, err := f.packet(bytes.Clone(c.in))
+			got, err := f.sanitizePacket(bytes.Clone(c.in))
 			if (err != nil) != c.err || !bytes.Equal(got, c.want) || *refused != c.refused {
 				t.Errorf("got %x, %v, %d refused\nwant %x, error %v, %d refused", got, err, *refused, c.want, c.err, c.refused)
 			}
@@ -156,7 +156,7 @@ func TestFilterStream(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			f, refused := testFilter()
-			got, err := f.stream(bytes.Clone(c.in))
+			got, err := f.sanitizeStream(bytes.Clone(c.in))
 			if (err != nil) != c.err || !sameExchange(t, got, c.want) || *refused != c.refused {
 				t.Errorf("got %x, %v, %d refused\nwant %x, error %v, %d refused", got, err, *refused, c.want, c.err, c.refused)
 			}
@@ -206,7 +206,7 @@ func FuzzBelievePacket(f *testing.F) {
 	f.Add(append([]byte{msgCRC, 0, 0, 0, 0}, dead...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		fl, _ := testFilter()
-		out, err := fl.packet(b)
+		out, err := fl.sanitizePacket(b)
 		if err != nil || out == nil {
 			return
 		}
@@ -255,7 +255,7 @@ func FuzzBelieveStream(f *testing.F) {
 	f.Add(encode(f, msgError, struct{ Error string }{"no"}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		fl, _ := testFilter()
-		out, err := fl.stream(b)
+		out, err := fl.sanitizeStream(b)
 		if err != nil || out[0] != msgPushPull {
 			return
 		}

@@ -335,7 +335,7 @@ func (r *Ring) Join(ctx context.Context, seeds []Seed) (int, error) {
 
 	var failures []error
 	for i, s := range candidates {
-		list := r.running()
+		list := r.runningMemberlist()
 		if list == nil {
 			return 0, errNotRunning
 		}
@@ -372,8 +372,8 @@ func (r *Ring) joinOne(ctx context.Context, list *memberlist.Memberlist, s Seed,
 
 var errNotRunning = errors.New("gossip is not running")
 
-// running returns the memberlist, or nil before Start and after Leave or Close.
-func (r *Ring) running() *memberlist.Memberlist {
+// runningMemberlist returns the memberlist, or nil before Start and after Leave or Close.
+func (r *Ring) runningMemberlist() *memberlist.Memberlist {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ended {
@@ -444,7 +444,7 @@ func (r *Ring) SetKeys(keys [][]byte) error {
 // Stats returns the current counters.
 func (r *Ring) Stats() Stats {
 	s := r.counts.stats()
-	if list := r.running(); list != nil {
+	if list := r.runningMemberlist(); list != nil {
 		s.Health = list.GetHealthScore()
 	}
 	return s
@@ -466,7 +466,7 @@ func (r *Ring) Leave(ctx context.Context) error {
 	r.loop.Wait()
 	r.ending.Lock()
 	defer r.ending.Unlock()
-	list := r.end()
+	list := r.markEnded()
 	if list == nil {
 		return nil
 	}
@@ -489,8 +489,8 @@ func (r *Ring) Leave(ctx context.Context) error {
 	}
 }
 
-// end marks the ring as ended and returns its memberlist, if that was running.
-func (r *Ring) end() *memberlist.Memberlist {
+// markEnded marks the ring as ended and returns its memberlist, if that was running.
+func (r *Ring) markEnded() *memberlist.Memberlist {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ended {
@@ -508,7 +508,7 @@ func (r *Ring) Close() error {
 
 	r.ending.Lock()
 	defer r.ending.Unlock()
-	list := r.end()
+	list := r.markEnded()
 	if list == nil {
 		// Leave ends the ring but keeps memberlist running, for Close to shut it down.
 		list, r.left = r.left, nil

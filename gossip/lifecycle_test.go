@@ -548,7 +548,7 @@ func TestRejoinTiming(t *testing.T) {
 	p := rejoinBackoff{first: time.Second, steady: 30 * time.Second, next: time.Second}
 	got := []time.Duration{}
 	for _, complete := range []bool{false, false, false, false, false, false, false, true, false} {
-		got = append(got, p.after(complete, 0.5))
+		got = append(got, p.nextDelay(complete, 0.5))
 	}
 	want := []time.Duration{1, 2, 4, 8, 16, 30, 30, 30, 1}
 	for i := range want {
@@ -556,7 +556,7 @@ func TestRejoinTiming(t *testing.T) {
 			t.Fatalf("pauses %v, want %v seconds", got, want)
 		}
 	}
-	if low, high := p.after(true, 0), p.after(true, 1); low != 22500*time.Millisecond || high != 37500*time.Millisecond {
+	if low, high := p.nextDelay(true, 0), p.nextDelay(true, 1); low != 22500*time.Millisecond || high != 37500*time.Millisecond {
 		t.Errorf("jitter from %s to %s", low, high)
 	}
 	for _, c := range []struct {

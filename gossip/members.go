@@ -107,8 +107,8 @@ func (m *members) byAddr(addr netip.AddrPort) (fleet.NodeID, bool) {
 	return id, ok
 }
 
-// changes returns the number of state changes since the previous call.
-func (m *members) changes() int {
+// takeChangeCount returns the number of state changes since the previous call.
+func (m *members) takeChangeCount() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n := m.stateChanges
@@ -247,7 +247,7 @@ func (m *members) admit(n *memberlist.Node) error {
 	if err != nil {
 		return err
 	}
-	record, err := m.verified(id, n.Meta)
+	record, err := m.verifyRecordCached(id, n.Meta)
 	if err != nil {
 		return err
 	}
@@ -263,10 +263,10 @@ func (m *members) admit(n *memberlist.Node) error {
 	return m.store(id, n.Meta, record)
 }
 
-// verified returns the verified record in meta. Results are cached until the record expires or
+// verifyRecordCached returns the verified record in meta. Results are cached until the record expires or
 // Recheck drops it, because memberlist checks every member on every state exchange, with its
 // lock held.
-func (m *members) verified(id fleet.NodeID, meta []byte) (identity.NodeRecord, error) {
+func (m *members) verifyRecordCached(id fleet.NodeID, meta []byte) (identity.NodeRecord, error) {
 	m.mu.Lock()
 	r := m.rows[id]
 	known := r != nil && bytes.Equal(r.raw, meta) && time.Now().Unix() <= int64(r.expiry)

@@ -55,9 +55,9 @@ func newOutbox(self fleet.NodeID, members func() int) *outbox {
 	}
 }
 
-// packet queues the broadcasts in a packet from memberlist. It returns the packet to send
+// queueAndRepack queues the broadcasts in a packet from memberlist. It returns the packet to send
 // instead, with the other messages and as many broadcasts as fit, or nil if there are none.
-func (o *outbox) packet(b []byte, to fleet.NodeID) ([]byte, error) {
+func (o *outbox) queueAndRepack(b []byte, to fleet.NodeID) ([]byte, error) {
 	if b[0] == msgCRC {
 		b = b[crcHeaderSize:] // encryption makes the checksum redundant
 	}

@@ -116,7 +116,7 @@ func TestOutbox(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o := newOutbox(nodeID(self), func() int { return 9 })
 			send := func(batch [][]byte) [][]byte {
-				packet, err := o.packet(joinCompound(batch), nodeID(peer))
+				packet, err := o.queueAndRepack(joinCompound(batch), nodeID(peer))
 				testcheck.NoError(t, err)
 				if len(packet)+sealOverhead > PacketSize {
 					t.Errorf("a packet has %d bytes", len(packet)+sealOverhead)

@@ -66,8 +66,8 @@ type joinTarget struct {
 	err  error // the dial error
 }
 
-// opened binds the dialed connection to the join's context.
-func (t *joinTarget) opened(conn net.Conn, err error) (net.Conn, error) {
+// bindConn binds the dialed connection to the join's context.
+func (t *joinTarget) bindConn(conn net.Conn, err error) (net.Conn, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if cause := t.ctx.Err(); cause != nil {
@@ -197,7 +197,7 @@ func (p *port) filterPacket(plain []byte) (valid []byte, refused bool) {
 		refused = true
 	}}
 
-	valid, err := filter.packet(plain)
+	valid, err := filter.sanitizePacket(plain)
 	if err != nil {
 		p.filter.refuse()
 		return nil, true
@@ -246,7 +246,7 @@ func (p *port) track(conn net.Conn, inbound bool) *stream {
 		label: label(p.cfg.Fleet, p.cfg.Cell),
 		limit: bytesPerMember * p.cfg.MaxMembers,
 		filter: func(message []byte) ([]byte, error) {
-			message, err := p.filter.stream(message)
+			message, err := p.filter.sanitizeStream(message)
 			if err != nil {
 				p.counts.streamsRefused.Add(1)
 			}
@@ -313,7 +313,7 @@ func (p *port) WriteTo(b []byte, addr string) (time.Time, error) {
 // WriteToAddress passes a packet through the outbox and sends it. It drops packets for blocked
 // nodes, because a removed node may still have the gossip key.
 func (p *port) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, error) {
-	b, err := p.outbox.packet(b, fleet.NodeID(addr.Name))
+	b, err := p.outbox.queueAndRepack(b, fleet.NodeID(addr.Name))
 	if err != nil {
 		return time.Now(), err
 	}
@@ -348,7 +348,7 @@ func (p *port) DialAddressTimeout(addr memberlist.Address, timeout time.Duration
 
 	stop := context.AfterFunc(joining.ctx, cancel)
 	defer stop()
-	return joining.opened(p.dial(ctx, joining.seed))
+	return joining.bindConn(p.dial(ctx, joining.seed))
 }
 
 // dial opens a stream to a node and holds an outbound slot until the stream is closed.

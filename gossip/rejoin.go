@@ -34,10 +34,10 @@ type rejoinBackoff struct {
 	next          time.Duration
 }
 
-// after returns the delay before the next round: the steady interval if no host is missing,
+// nextDelay returns the delay before the next round: the steady interval if no host is missing,
 // and otherwise an exponential backoff. Jitter of ±25% keeps hosts that failed together from
 // retrying together.
-func (p *rejoinBackoff) after(complete bool, roll float64) time.Duration {
+func (p *rejoinBackoff) nextDelay(complete bool, roll float64) time.Duration {
 	pause := p.steady
 	if complete {
 		p.next = p.first
@@ -101,7 +101,7 @@ func (r *Ring) rejoin(ctx context.Context) {
 		}
 
 		missing, alive := r.missing(r.cfg.Seeds())
-		if r.members.changes() >= churnThreshold(alive) {
+		if r.members.takeChangeCount() >= churnThreshold(alive) {
 			unsettledAt = time.Now()
 		}
 		settled := time.Since(unsettledAt) >= settling
@@ -110,7 +110,7 @@ func (r *Ring) rejoin(ctx context.Context) {
 		// A host that is alone keeps retrying even if no seed is missing, because it may not have
 		// received the registry yet.
 		complete := len(missing) == 0 && alive > 1
-		due = time.Now().Add(backoff.after(complete, rand.Float64()))
+		due = time.Now().Add(backoff.nextDelay(complete, rand.Float64()))
 	}
 }
 
@@ -124,7 +124,7 @@ func (r *Ring) contactMissing(ctx context.Context, missing []Seed, alive int, se
 		return
 	}
 
-	err := r.call(ctx, missing)
+	err := r.exchangeWithSeed(ctx, missing)
 	if err == nil {
 		return
 	}
@@ -134,12 +134,12 @@ func (r *Ring) contactMissing(ctx context.Context, missing []Seed, alive int, se
 	if !settled {
 		// Those hosts seem to be offline. Sync with a live member, in case this host missed the gossip
 		// about one that came back.
-		_ = r.call(ctx, r.members.sample(seedsPerJoin)) // the next round retries soon
+		_ = r.exchangeWithSeed(ctx, r.members.sample(seedsPerJoin)) // the next round retries soon
 	}
 }
 
-// call exchanges states with one of the seeds.
-func (r *Ring) call(ctx context.Context, seeds []Seed) error {
+// exchangeWithSeed exchanges states with one of the seeds.
+func (r *Ring) exchangeWithSeed(ctx context.Context, seeds []Seed) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	_, err := r.Join(ctx, seeds)

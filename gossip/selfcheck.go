@@ -93,7 +93,7 @@ func (r *Ring) selfCheck(ctx context.Context) {
 			return
 		}
 		peers := r.members.sample(checkAsks)
-		yes, unlisted := r.ask(ctx, peers)
+		yes, unlisted := r.askIfListed(ctx, peers)
 		if ctx.Err() != nil {
 			return
 		}
@@ -119,9 +119,9 @@ func (r *Ring) selfCheck(ctx context.Context) {
 	}
 }
 
-// ask returns how many peers list this host, and the peers that do not. Each query costs a TLS
+// askIfListed returns how many peers list this host, and the peers that do not. Each query costs a TLS
 // handshake, so it stops after the first peer if that one lists this host.
-func (r *Ring) ask(ctx context.Context, peers []Seed) (yes int, unlisted []Seed) {
+func (r *Ring) askIfListed(ctx context.Context, peers []Seed) (yes int, unlisted []Seed) {
 	if len(peers) == 0 {
 		return 0, nil
 	}

@@ -171,7 +171,7 @@ func TestRoleExcludesEligibleHost(t *testing.T) {
 		}
 		wantTargets("n2", "n3")
 
-		b.mustChange(admin, b.sign(voterplan.Addition(b.trust(admin), [][]byte{b.candidate(admin, "n2", false)}, b.keyOf)))
+		b.mustChange(admin, b.sign(voterplan.PlanAddition(b.trust(admin), [][]byte{b.candidate(admin, "n2", false)}, b.keyOf)))
 		if role := b.nodes["n2"].fleetView.Role(); role != fleet.RoleNameEligible {
 			t.Fatalf("n2 is %s", role)
 		}

@@ -78,7 +78,7 @@ func TestQuorumRenew(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			candidates = append(candidates, b.candidate(c, name, false))
 		}
-		plan, err := voterplan.Renewal(b.trust(c), candidates, b.keyOf)
+		plan, err := voterplan.PlanRenewal(b.trust(c), candidates, b.keyOf)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,7 +125,7 @@ func TestCARotate(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			candidates = append(candidates, b.candidate(c, name, true))
 		}
-		b.mustChange(c, b.sign(voterplan.Rotation(b.trust(c), candidates, b.keyOf, time.Now())))
+		b.mustChange(c, b.sign(voterplan.PlanRotation(b.trust(c), candidates, b.keyOf, time.Now())))
 		trust := b.trust(c)
 		current := map[fleet.PublicKey]bool{}
 		for _, i := range trust.Issuers {

@@ -148,7 +148,7 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 					b.mustChange(c, b.replaceVoter(c, "n4", "n2", false))
 				} else {
 					b.wait(time.Minute, "n3 is an ordinary host", func() bool { return b.nodes["n3"].voter.Load() == nil })
-					b.mustChange(c, b.sign(voterplan.Addition(b.trust(c), [][]byte{b.candidate(c, "n2", false), b.candidate(c, "n3", false)}, b.keyOf)))
+					b.mustChange(c, b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, "n2", false), b.candidate(c, "n3", false)}, b.keyOf)))
 				}
 				b.wait(time.Minute, "n2 votes again", b.votes("n1", "n2", "n3"))
 			})

@@ -105,12 +105,12 @@ func (b *simulation) joinWithNewToken(ctx context.Context, c *client.Client, hos
 	}
 
 	o := enrollment.RepairOptions{DataDir: b.data(host), Now: b.clock(host), Dial: b.hosts[host].DialContext}
-	if damage := enrollment.FirstThat(enrollment.StopsAgent, enrollment.Repair(ctx, o)); damage != nil && damage.NeedsToken() {
+	if damage := enrollment.FirstWithImpact(enrollment.StopsAgent, enrollment.Repair(ctx, o)); damage != nil && damage.NeedsToken() {
 		if err := enrollment.RepairWithToken(ctx, o, token); err != nil {
 			return err
 		}
 	}
-	if enrolled, err := enrollment.Enrolled(o.DataDir); err != nil || enrolled != nil {
+	if enrolled, err := enrollment.ReadEnrolledFleet(o.DataDir); err != nil || enrolled != nil {
 		return err
 	}
 	_, err := enrollment.Join(ctx, enrollment.JoinOptions{

@@ -115,12 +115,12 @@ func (b *simulation) removeVoters(c *client.Client, names ...string) *fleet.Chan
 	for _, name := range names {
 		ids = append(ids, b.id(name))
 	}
-	return b.sign(voterplan.Removal(b.trust(c), ids, false, time.Now()))
+	return b.sign(voterplan.PlanRemoval(b.trust(c), ids, false, time.Now()))
 }
 
 func (b *simulation) replaceVoter(c *client.Client, old, by string, compromised bool) *fleet.ChangeQuorumRequest {
 	b.t.Helper()
-	return b.sign(voterplan.Replacement(b.trust(c), b.id(old), b.candidate(c, by, false), b.keyOf, compromised, time.Now()))
+	return b.sign(voterplan.PlanReplacement(b.trust(c), b.id(old), b.candidate(c, by, false), b.keyOf, compromised, time.Now()))
 }
 
 // wait waits for a condition in virtual time.
@@ -231,7 +231,7 @@ func TestQuorumRemove(t *testing.T) {
 			}
 		}
 		// Removed voters can be added again, with new keys and a new log.
-		b.mustChange(c, b.sign(voterplan.Addition(b.trust(c), [][]byte{b.candidate(c, leader, false), b.candidate(c, other, false)}, b.keyOf)))
+		b.mustChange(c, b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, leader, false), b.candidate(c, other, false)}, b.keyOf)))
 		if len(b.voting(b.leader())) != 5 {
 			t.Errorf("%v vote after the two came back", b.voting(b.leader()))
 		}
@@ -547,7 +547,7 @@ func TestQuorumRecover(t *testing.T) {
 				t.Errorf("round %d: %d requests were acknowledged", round, len(acknowledged))
 			}
 			c := b.client()
-			b.mustChange(c, b.sign(voterplan.Addition(b.trust(c), [][]byte{b.candidate(c, lost[0], false), b.candidate(c, lost[1], false)}, b.keyOf)))
+			b.mustChange(c, b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, lost[0], false), b.candidate(c, lost[1], false)}, b.keyOf)))
 			b.wait(time.Minute, "three vote again", b.votes(all...))
 			if ws := b.nodes[survivor].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
 				t.Errorf("the warning remains with three voters: %+v", ws)
@@ -723,7 +723,7 @@ func TestQuorumChanges(t *testing.T) {
 				req = b.removeVoters(c, voting[0], voting[1])
 			case rand.N(3) == 0:
 				what = "add " + strings.Join(others, " ")
-				req = b.sign(voterplan.Addition(b.trust(c), [][]byte{b.candidate(c, others[0], false), b.candidate(c, others[1], false)}, b.keyOf))
+				req = b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, others[0], false), b.candidate(c, others[1], false)}, b.keyOf))
 			default:
 				what = "replace " + voting[0] + " by " + others[0]
 				req = b.replaceVoter(c, voting[0], others[0], false)
@@ -927,7 +927,7 @@ func TestAddRightAfterRecovery(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		req := b.sign(voterplan.Addition(trust, [][]byte{candidate}, b.keyOf))
+		req := b.sign(voterplan.PlanAddition(trust, [][]byte{candidate}, b.keyOf))
 		if err := n.membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
 			QuorumCert: req.Candidates[0].QuorumCertificate, IssuerCert: req.Candidates[0].IssuerCertificate, Trust: trust.Raw(),
 		}); err != nil {
@@ -954,7 +954,7 @@ func TestNotOutsideYet(t *testing.T) {
 		c := b.client()
 		defer c.Close()
 		trust := b.trust(c)
-		req := b.sign(voterplan.Addition(trust, [][]byte{b.candidate(c, "n2", false)}, b.keyOf))
+		req := b.sign(voterplan.PlanAddition(trust, [][]byte{b.candidate(c, "n2", false)}, b.keyOf))
 		n := b.nodes["n2"]
 		if err := n.membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
 			QuorumCert: req.Candidates[0].QuorumCertificate, IssuerCert: req.Candidates[0].IssuerCertificate, Trust: trust.Raw(),

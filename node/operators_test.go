@@ -170,7 +170,7 @@ func TestEligibleHostProxiesOperators(t *testing.T) {
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
-		b.mustChange(c, b.sign(voterplan.Addition(b.trust(c), [][]byte{b.candidate(c, "n2", false)}, b.keyOf)))
+		b.mustChange(c, b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, "n2", false)}, b.keyOf)))
 		if role := b.nodes["n2"].fleetView.Role(); role != fleet.RoleNameEligible {
 			t.Fatalf("n2 is %s", role)
 		}

@@ -293,7 +293,7 @@ func TestNewVoterNeedsSecondOpinion(t *testing.T) {
 		}
 		c := f.client()
 		defer c.Close()
-		f.mustChange(c, f.sign(voterplan.Addition(f.trust(c), [][]byte{f.candidate(c, "n4", false)}, f.keyOf)))
+		f.mustChange(c, f.sign(voterplan.PlanAddition(f.trust(c), [][]byte{f.candidate(c, "n4", false)}, f.keyOf)))
 		signs := func() bool { return !f.nodes["n4"].voter.Load().QuorumKey().IsZero() }
 		for _, restarted := range []string{"n4", "n2"} { // restarting n2 discards its injected entry, so it can confirm n4's state
 			if time.Sleep(2 * crosscheck.MarkEvery); signs() {

@@ -18,5 +18,5 @@ func repairDataDir(cfg *Config) (*enrollment.Damage, error) {
 			cfg.Logger.Error("cannot repair a file", "detail", damage.Message, "next", damage.Remedy)
 		}
 	}
-	return enrollment.FirstThat(enrollment.StopsVoting, found), err
+	return enrollment.FirstWithImpact(enrollment.StopsVoting, found), err
 }

@@ -360,7 +360,7 @@ func (b *simulation) votersRequest(c *client.Client, voters int) *fleet.ChangeQu
 		candidates = append(candidates, got.Candidate)
 		b.cred.Addresses = append(b.cred.Addresses, n.Address())
 	}
-	plan, err := voterplan.Addition(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
+	plan, err := voterplan.PlanAddition(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ func createActivation(s *step, e *entry.CreateActivation, op *fleet.Operator) (s
 	s.request = req
 
 	if req.Replaces != "" {
-		if err := s.replaceable(op, fleet.NodeID(req.Replaces)); err != nil {
+		if err := s.checkReplaceable(op, fleet.NodeID(req.Replaces)); err != nil {
 			return "", err
 		}
 	}
@@ -83,7 +83,7 @@ func deleteActivation(s *step, e *entry.DeleteActivation, _ *fleet.Operator) (st
 	}
 	a := s.Activation(fleet.ActivationID(req.ActivationId))
 	if a == nil {
-		return "", noActivation("InvalidActivationId", fleet.ActivationID(req.ActivationId))
+		return "", errNoActivation("InvalidActivationId", fleet.ActivationID(req.ActivationId))
 	}
 
 	s.revokeActivation(a)
@@ -100,7 +100,7 @@ func (s *step) revokeActivation(a *fleet.Activation) {
 
 func answerActivationID(_ *step, id string) any { return fleet.ActivationID(id) }
 
-func noActivation(code string, id fleet.ActivationID) error {
+func errNoActivation(code string, id fleet.ActivationID) error {
 	return fleet.CodeErrorf(fleet.NotFound, code, "activation %s not found", id).
 		WithHint("it may have been revoked; list them with: fleet activation ls")
 }

@@ -15,8 +15,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// mayRequest checks that a principal may request approval from a role's approvers.
-func mayRequest(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
+// checkCanRequestApproval checks that a principal may request approval from a role's approvers.
+func checkCanRequestApproval(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 	holder := v.WithRules(&fleet.Operator{Roles: []string{req.Role}, Parent: by.Name}, state.Present)
 	role := holder.Held[0]
 	_, lacks := policy.Of(by).Lacks(policy.Of(holder))
@@ -131,8 +131,8 @@ func MayAnswer(v state.View, by *fleet.Operator, e *fleet.Execution, approvers *
 	return nil
 }
 
-// wasAsked reports whether a principal is an approver of an execution, now or at an earlier step.
-func wasAsked(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
+// isApprover reports whether a principal is an approver of an execution, now or at an earlier step.
+func isApprover(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	asked := func(a *fleet.Approvers) bool { return a != nil && MayAnswer(v, by, e, a, state.Present) == nil }
 	if e.Role != "" && asked(v.ApproversAt(e.Role, state.Present)) {
 		return true
@@ -150,8 +150,8 @@ func answerObject(v state.View, req *entry.SignalV1, proof []byte) string {
 	return AnswerPrefix(req.ExecutionId, req.Action, req.Step) + string(v.PersonOf(proof))
 }
 
-// answerExecution stores an approve, deny or resume signal. It is idempotent.
-func (s *step) answerExecution(req *entry.SignalV1, e *entry.Signal, by *fleet.Operator) error {
+// storeAnswerSignal stores an approve, deny or resume signal. It is idempotent.
+func (s *step) storeAnswerSignal(req *entry.SignalV1, e *entry.Signal, by *fleet.Operator) error {
 	row := s.Execution(req.ExecutionId)
 	if row == nil || !ReadsExecution(s.View, by, &row.Execution) {
 		return state.ExecutionNotFound(req.ExecutionId)

@@ -46,8 +46,8 @@ func (s *step) audit(body entry.Body, answer any, trail Trail) {
 		s.records = append([]fleet.AuditRecord{{Activity: start}}, s.records...)
 	}
 
-	s.describe(body, answer)
-	s.describeOrigins(body)
+	s.auditEntry(body, answer)
+	s.addAuditOrigins(body)
 	if len(s.records) == 0 {
 		return
 	}
@@ -100,8 +100,8 @@ func AuditHosts(v state.View, ids ...fleet.NodeID) []fleet.AuditHost {
 	return hosts
 }
 
-// describe records who asked for an entry, and what it did to commands and executions.
-func (s *step) describe(body entry.Body, answer any) {
+// auditEntry records who asked for an entry, and what it did to commands and executions.
+func (s *step) auditEntry(body entry.Body, answer any) {
 	changes := s.Changes()
 	asked := fleet.Activity{Kind: fleet.AuditChange, Outcome: fleet.OutcomeSuccess}
 	if s.by != nil {
@@ -111,20 +111,20 @@ func (s *step) describe(body entry.Body, answer any) {
 
 	if e, ok := body.(authority); ok && s.by != nil {
 		asked.Address = e.Signed().Source
-		s.describeSigned(body, answer, asked)
+		s.auditSignedEntry(body, answer, asked)
 	} else {
-		s.describeUnsigned(body, answer, asked)
+		s.auditUnsignedEntry(body, answer, asked)
 	}
-	s.describeChanges(changes, asked)
+	s.auditChanges(changes, asked)
 }
 
-// describeSigned records an entry that an operator signed.
-func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
+// auditSignedEntry records an entry that an operator signed.
+func (s *step) auditSignedEntry(body entry.Body, answer any, a fleet.Activity) {
 	switch e := body.(type) {
-	case *entry.SendCommand: // see describeCommand
+	case *entry.SendCommand: // see auditNewCommand
 		return
 	case *entry.Define:
-		s.describeDefine(e, a)
+		s.auditDefine(e, a)
 		return
 	case *entry.AppointOperator:
 		a.Operator = fleet.RootOperator
@@ -141,7 +141,7 @@ func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 	}
 
 	a.Detail = requestDetail(body.(authority))
-	s.describeRequest(a.Detail)
+	s.addRequestDetails(a.Detail)
 	if id := fleet.NodeID(s.object); s.Node(id) != nil || s.Removal(id) != nil {
 		a.Hosts = AuditHosts(s.View, id)
 	}
@@ -165,8 +165,8 @@ func requestDetail(body authority) detail {
 	return detail{"Request": string(body.Signed().Request)}
 }
 
-// describeDefine records one line for each definition that an entry changed.
-func (s *step) describeDefine(e *entry.Define, a fleet.Activity) {
+// auditDefine records one line for each definition that an entry changed.
+func (s *step) auditDefine(e *entry.Define, a fleet.Activity) {
 	for _, item := range s.request.(*entry.DefineV1).Items {
 		a.Action = e.Operation()
 		a.Target = item.Name
@@ -225,8 +225,8 @@ func (s *step) defineDetail(typ string, item *entry.DefineItemV1) detail {
 	return d
 }
 
-// describeUnsigned records an entry that came from the root key, a host or the leader.
-func (s *step) describeUnsigned(body entry.Body, answer any, a fleet.Activity) {
+// auditUnsignedEntry records an entry that came from the root key, a host or the leader.
+func (s *step) auditUnsignedEntry(body entry.Body, answer any, a fleet.Activity) {
 	switch e := body.(type) {
 	case *entry.Trust:
 		t := s.Trust()
@@ -283,7 +283,7 @@ func (s *step) describeUnsigned(body entry.Body, answer any, a fleet.Activity) {
 	s.record(a)
 }
 
-func auditRows(v state.View, emit func(table string, row any) error) error {
+func emitAuditRows(v state.View, emit func(table string, row any) error) error {
 	head := v.Audit()
 	if head.Seq == 0 {
 		return nil

@@ -13,34 +13,34 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// describeChanges records new commands, final results and the progress of executions. It
+// auditChanges records new commands, final results and the progress of executions. It
 // compares rows, so it sees them whichever kind of entry changed them.
-func (s *step) describeChanges(changes state.Changes, asked fleet.Activity) {
+func (s *step) auditChanges(changes state.Changes, asked fleet.Activity) {
 	// The lines nest: an execution starts before its commands, and ends after them.
 	for _, c := range changes.Executions {
 		if c.After.Open() {
-			s.describeExecution(c)
+			s.auditExecutionChange(c)
 		}
 	}
 	for _, c := range changes.Commands {
 		if c.Before == nil {
-			s.describeCommand(c.After, asked)
+			s.auditNewCommand(c.After, asked)
 		}
 	}
 
 	for _, c := range changes.Shards {
-		s.describeResults(c.After)
+		s.auditResults(c.After)
 	}
 
 	for _, c := range changes.Commands {
 		wasOpen := c.Before == nil || c.Before.Open()
 		if wasOpen && !c.After.Open() {
-			s.describeEnd(c.After)
+			s.auditCommandEnd(c.After)
 		}
 	}
 	for _, c := range changes.Executions {
 		if !c.After.Open() {
-			s.describeExecution(c)
+			s.auditExecutionChange(c)
 		}
 	}
 }
@@ -71,8 +71,8 @@ func commandActivity(c *fleet.Command, action string) fleet.Activity {
 	return fleet.Activity{Kind: fleet.AuditEvent, Action: action, Operator: c.Operator, Target: string(c.ID), Detail: d}
 }
 
-// describeCommand records a new command or session.
-func (s *step) describeCommand(c *fleet.Command, asked fleet.Activity) {
+// auditNewCommand records a new command or session.
+func (s *step) auditNewCommand(c *fleet.Command, asked fleet.Activity) {
 	a := commandActivity(c, entry.KindSendCommand.Operation())
 	a.Kind = fleet.AuditChange
 	a.Outcome = fleet.OutcomeSuccess
@@ -145,8 +145,8 @@ func HidePassword(name, value string) string {
 // referencePattern matches a value that only names a stored parameter.
 var referencePattern = lazyregexp.New(`^\s*\{\{\s*ssm(-secure)?:[^{}]*\}\}\s*$`)
 
-// describeResults records the invocations that this entry finished, grouped by result.
-func (s *step) describeResults(shard *state.Shard) {
+// auditResults records the invocations that this entry finished, grouped by result.
+func (s *step) auditResults(shard *state.Shard) {
 	type result struct {
 		state  fleet.InvocationState
 		code   int32
@@ -164,7 +164,7 @@ func (s *step) describeResults(shard *state.Shard) {
 		if c == nil {
 			c = s.Command(shard.Command)
 			if s.isSession(c) {
-				return // describeEnd records the result of a session
+				return // auditCommandEnd records the result of a session
 			}
 		}
 
@@ -188,8 +188,8 @@ func (s *step) describeResults(shard *state.Shard) {
 	}
 }
 
-// describeEnd records that a command finished, listing the hosts on which it did not succeed.
-func (s *step) describeEnd(c *fleet.Command) {
+// auditCommandEnd records that a command finished, listing the hosts on which it did not succeed.
+func (s *step) auditCommandEnd(c *fleet.Command) {
 	a := commandActivity(c, fleet.ActionEndCommand)
 	a.Outcome, a.Detail["StatusDetails"] = c.Status()
 
@@ -231,7 +231,7 @@ func (s *step) executionActivity(e *fleet.Execution, action string, status fleet
 		Target:   e.Name,
 		Detail:   detail{"Type": e.Type, "Execution": e.ID, "StartedBy": string(e.StartedBy), "Reason": reason},
 	}
-	s.describeRun(a.Detail, e, status)
+	s.addRunDetails(a.Detail, e, status)
 
 	setNonzero := func(key string, n int) {
 		if n != 0 {
@@ -266,8 +266,8 @@ func (s *step) recordExecution(e *fleet.Execution) {
 	s.record(a)
 }
 
-// describeExecution records each change of status of an execution and of its steps.
-func (s *step) describeExecution(change state.Change[state.Execution]) {
+// auditExecutionChange records each change of status of an execution and of its steps.
+func (s *step) auditExecutionChange(change state.Change[state.Execution]) {
 	e := &change.After.Execution
 	before := &fleet.Execution{}
 	if change.Before != nil {
@@ -307,8 +307,8 @@ func (s *step) describeExecution(change state.Change[state.Execution]) {
 	}
 }
 
-// describeRun adds the details of runbooks and approvals.
-func (s *step) describeRun(d detail, e *fleet.Execution, status fleet.ExecutionStatus) {
+// addRunDetails adds the details of runbooks and approvals.
+func (s *step) addRunDetails(d detail, e *fleet.Execution, status fleet.ExecutionStatus) {
 	if e.Run == nil && e.Role == "" {
 		return
 	}

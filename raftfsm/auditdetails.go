@@ -10,9 +10,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// describeRequest adds searchable details to an audit line: labels as KEY=VALUE, and the
+// addRequestDetails adds searchable details to an audit line: labels as KEY=VALUE, and the
 // former name of a renamed host.
-func (s *step) describeRequest(d detail) {
+func (s *step) addRequestDetails(d detail) {
 	var labels []string
 	addTags := func(tags []entry.Tag) {
 		for _, t := range tags {

@@ -5,8 +5,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// describeOrigins adds the person and the claimed address to the lines that an entry caused.
-func (s *step) describeOrigins(body entry.Body) {
+// addAuditOrigins adds the person and the claimed address to the lines that an entry caused.
+func (s *step) addAuditOrigins(body entry.Body) {
 	if s.Features() < entry.PersonLevel {
 		return
 	}

@@ -123,17 +123,17 @@ func checkOperation(op *fleet.Operator, operation string, level uint32, request 
 			"lease %q may not %s: a lease cannot change operators, roles or leases", op.Name, operation).
 			Because(fleet.MissingPermission.For(operation))
 	}
-	if !may(op, operation, level, request) {
+	if !isOperationAllowed(op, operation, level, request) {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s", op.Name, operation).
 			Because(fleet.MissingPermission.For(operation))
 	}
 	return nil
 }
 
-// may reports whether an operator's permissions allow an operation. Operators who can send
-// commands or open sessions can also cancel; mayCancel restricts that to their own commands.
-func may(op *fleet.Operator, operation string, level uint32, request []byte) bool {
-	if _, missing := lacks(op, []string{operation}); !missing {
+// isOperationAllowed reports whether an operator's permissions allow an operation. Operators who can send
+// commands or open sessions can also cancel; checkCanCancel restricts that to their own commands.
+func isOperationAllowed(op *fleet.Operator, operation string, level uint32, request []byte) bool {
+	if _, missing := firstMissingPermission(op, []string{operation}); !missing {
 		return true
 	}
 
@@ -152,7 +152,7 @@ func may(op *fleet.Operator, operation string, level uint32, request []byte) boo
 		return false
 
 	case operation == entry.KindCancelCommand.Operation() && level >= ownCancelLevel:
-		_, cannotSend := lacks(op, []string{entry.KindSendCommand.Operation()})
+		_, cannotSend := firstMissingPermission(op, []string{entry.KindSendCommand.Operation()})
 		return !cannotSend || slices.ContainsFunc(op.May, entry.IsSessionPermission)
 
 	case operation == entry.KindSendCommand.Operation() && level >= sessionLevel:
@@ -191,10 +191,10 @@ type authority interface {
 	Signed() *entry.Authority
 }
 
-// signed returns a handler for an operator-signed entry kind. do applies the change and
+// signedHandler returns a handler for an operator-signed entry kind. do applies the change and
 // returns the object's name, and answer builds the response from that name. Each proof is
 // applied once; a retry only gets the response.
-func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err error),
+func signedHandler[B authority](do func(*step, B, *fleet.Operator) (object string, err error),
 	answer func(*step, string) any) handler {
 	return func(s *step, body entry.Body) (any, error) {
 		kind := body.Kind()
@@ -229,7 +229,7 @@ func signed[B authority](do func(*step, B, *fleet.Operator) (object string, err 
 				op.Name, MaxNonces, identity.ProofLifetime).WithHint("wait a few minutes")
 		}
 
-		if err := confine(s.View, op, s.stamp).check(operation, a.Request); err != nil {
+		if err := newConfinement(s.View, op, s.stamp).check(operation, a.Request); err != nil {
 			return nil, err
 		}
 		object, err := do(s, body.(B), op)

@@ -15,7 +15,7 @@ const opCreateBackup = "CreateBackup"
 // mayBackUp requires CreateBackup as well as the permission to schedule, because a schedule
 // discloses all committed state to its recipients.
 func mayBackUp(op *fleet.Operator) error {
-	if missing, ok := lacks(op, []string{entry.KindScheduleBackup.Operation(), opCreateBackup}); ok {
+	if missing, ok := firstMissingPermission(op, []string{entry.KindScheduleBackup.Operation(), opCreateBackup}); ok {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
 			"operator %q may not %s, which scheduled backups require", op.Name, missing)
 	}
@@ -146,7 +146,7 @@ func (r *restorer) loadSchedule(row *fleet.BackupSchedule) error {
 	if err != nil {
 		return err
 	}
-	if err := same("schedule", string(row.Name), row, newSchedule(req, op, ev.Stamp)); err != nil {
+	if err := checkRowMatches("schedule", string(row.Name), row, newSchedule(req, op, ev.Stamp)); err != nil {
 		return err
 	}
 

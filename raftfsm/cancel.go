@@ -27,10 +27,10 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 
 	// Roles limit only the commands of others. One that they hide is reported as missing.
 	confined := by.Limited() && !s.SentBy(c, by)
-	if confined && !confine(s.View, by, s.stamp).reads(c) {
+	if confined && !newConfinement(s.View, by, s.stamp).canReadCommand(c) {
 		return "", state.CommandNotFound(c.ID)
 	}
-	if err := mayCancel(s.View, by, c); err != nil {
+	if err := checkCanCancel(s.View, by, c); err != nil {
 		return "", err
 	}
 
@@ -39,7 +39,7 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 		return "", err
 	}
 	if confined {
-		if err := confine(s.View, by, s.stamp).cancel(c, covered); err != nil {
+		if err := newConfinement(s.View, by, s.stamp).checkCancel(c, covered); err != nil {
 			return "", err
 		}
 	}
@@ -57,8 +57,8 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 	return string(c.ID), nil
 }
 
-// mayCancel checks that the operator sent the command or has the CancelCommand permission.
-func mayCancel(v state.View, by *fleet.Operator, c *fleet.Command) error {
+// checkCanCancel checks that the operator sent the command or has the CancelCommand permission.
+func checkCanCancel(v state.View, by *fleet.Operator, c *fleet.Command) error {
 	sameName := c.Operator == by.Name && !by.Limited() && by.Parent == "" // the rule that predates entry.RoleLevel
 	if !sameName && !v.SentBy(c, by) && !policy.Of(by).Has(policy.CancelCommand) {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
@@ -150,7 +150,7 @@ func (r *restorer) verifyCancel(stored *state.Request) (fleet.CommandID, func(ui
 	if err != nil {
 		return "", nil, err
 	}
-	if err := mayCancel(r.step.View, by, c); err != nil {
+	if err := checkCanCancel(r.step.View, by, c); err != nil {
 		return "", nil, err
 	}
 

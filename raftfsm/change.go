@@ -20,8 +20,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// changeFragment collects a fragment, and applies the change if it is the last one.
-func changeFragment(s *step, e *entry.Change) (any, error) {
+// applyChangeFragment collects a fragment, and applies the change if it is the last one.
+func applyChangeFragment(s *step, e *entry.Change) (any, error) {
 	if s.Features() < entry.ChangeLevel {
 		return nil, fleet.Errorf(fleet.Conflict, "a change requires feature level %d", entry.ChangeLevel)
 	}
@@ -137,7 +137,7 @@ func (s *step) applyPart(e *entry.Define) (written []definitionID, _ error) {
 	part := &step{Txn: s.Txn, fleet: s.fleet, index: s.index, draft: s.draft}
 	defer func() { *part = step{} }() // for the same reason as in evaluate
 
-	handle := signed(define, answerDefined)
+	handle := signedHandler(applyDefine, answerDefined)
 	if _, err := handle(part, e); err != nil {
 		return nil, err
 	}
@@ -149,14 +149,14 @@ func (s *step) applyPart(e *entry.Define) (written []definitionID, _ error) {
 	s.stamp = part.stamp
 	s.SetStamp(s.stamp)
 
-	part.describeDefine(e, fleet.Activity{
+	part.auditDefine(e, fleet.Activity{
 		Kind:     fleet.AuditChange,
 		Outcome:  fleet.OutcomeSuccess,
 		Operator: part.by.Name,
 		Parent:   part.by.Parent,
 		Address:  e.Source,
 	})
-	part.describeOrigins(e)
+	part.addAuditOrigins(e)
 	s.records = append(s.records, part.records...)
 
 	for _, item := range part.request.(*entry.DefineV1).Items {

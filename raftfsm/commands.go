@@ -39,7 +39,7 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Comma
 
 	var targets []fleet.NodeID
 	if op.Limited() { // check permissions first, because later errors reveal names and values
-		targets, err = confine(s.View, op, s.stamp).commandTargets(req)
+		targets, err = newConfinement(s.View, op, s.stamp).commandTargets(req)
 		if err != nil {
 			return nil, err
 		}
@@ -123,7 +123,7 @@ func newCommand(e *entry.SendCommand, req *entry.SendCommandV1, op fleet.Operato
 
 	c.NotAfter = stamp + int64(c.DeliverySeconds)*int64(time.Second)
 	if c.Staged() {
-		c.NotAfter = lastTurn(c)
+		c.NotAfter = lastStartDeadline(c)
 	}
 	c.Expires = c.NotAfter + int64(c.ExecutionSeconds)*int64(time.Second) + int64(entry.ExpiryGrace)
 
@@ -148,9 +148,9 @@ func (s *step) command(id fleet.CommandID, attempt uint32) (*fleet.Command, erro
 	return c, nil
 }
 
-// mint advances a command's mint, which authorizes voters to sign new tickets for targets that
+// applyMint advances a command's mint, which authorizes voters to sign new tickets for targets that
 // have not been reached.
-func mint(s *step, e *entry.Mint) (any, error) {
+func applyMint(s *step, e *entry.Mint) (any, error) {
 	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {
@@ -179,9 +179,9 @@ func mint(s *step, e *entry.Mint) (any, error) {
 	return &changed, nil
 }
 
-// results applies the results that hosts reported. Final rows never change: a late result is
+// applyResults applies the results that hosts reported. Final rows never change: a late result is
 // ignored, and the current row is returned so that the sender stops retrying.
-func results(s *step, e *entry.Results) (any, error) {
+func applyResults(s *step, e *entry.Results) (any, error) {
 	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {
@@ -196,7 +196,7 @@ func results(s *step, e *entry.Results) (any, error) {
 	}
 
 	rows := slices.Clone(s.Shard(c.ID, e.Shard()))
-	changed := s.changing(c)
+	changed := s.beginCommandChange(c)
 	current := make([]fleet.Invocation, 0, len(e.Rows))
 	for _, r := range e.Rows {
 		row := &rows[r.Index%fleet.ShardSize]
@@ -205,7 +205,7 @@ func results(s *step, e *entry.Results) (any, error) {
 			// A late or repeated result.
 		case r.State == fleet.Cancelled && row.State == fleet.Released && r.Started == 0 && c.Stopped():
 			// Not an operator's cancel: the command exceeded MaxErrors, and the host was told not to start.
-			changed.move(row, notReleased(c, row.Index))
+			changed.move(row, skippedInvocation(c, row.Index))
 		case r.State.Final():
 			changed.move(row, r)
 		case c.Hear(row.State, r.State) != row.State:
@@ -240,12 +240,12 @@ func unresponsive(row *fleet.Invocation) bool {
 	return row.Released != 0 && row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)
 }
 
-// expire times out invocations whose deadline, plus entry.Skew, has passed: the delivery
+// applyExpire times out invocations whose deadline, plus entry.Skew, has passed: the delivery
 // deadline for pending targets, the start deadline for staged ones, and the execution deadline
 // for the rest. A canceled invocation becomes Cancelled only if it was never delivered,
 // because a host that accepted the command and then went offline may have run it to
 // completion.
-func expire(s *step, e *entry.Expire) (any, error) {
+func applyExpire(s *step, e *entry.Expire) (any, error) {
 	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {
@@ -260,7 +260,7 @@ func expire(s *step, e *entry.Expire) (any, error) {
 		refusals[answer.Index] = answer.Text
 	}
 
-	changed := s.changing(c)
+	changed := s.beginCommandChange(c)
 	for n := range shardCount(c) {
 		rows := slices.Clone(s.Shard(c.ID, n))
 		for i := range rows {
@@ -328,8 +328,8 @@ type change struct {
 	any     bool // whether any shard was stored
 }
 
-// changing starts a change on a copy of c, because stored rows are immutable.
-func (s *step) changing(c *fleet.Command) *change {
+// beginCommandChange starts a change on a copy of c, because stored rows are immutable.
+func (s *step) beginCommandChange(c *fleet.Command) *change {
 	ch := &change{s: s, command: *c}
 	ch.command.Counts = slices.Clone(c.Counts)
 	return ch
@@ -338,7 +338,7 @@ func (s *step) changing(c *fleet.Command) *change {
 // moveRows gives each row of a command the state that next returns for it, and reports
 // whether any changed.
 func (s *step) moveRows(c *fleet.Command, next func(fleet.Invocation) fleet.Invocation) bool {
-	changed := s.changing(c)
+	changed := s.beginCommandChange(c)
 	for n := range shardCount(c) {
 		rows := slices.Clone(s.Shard(c.ID, n))
 		for i := range rows {
@@ -355,8 +355,8 @@ func (s *step) moveRows(c *fleet.Command, next func(fleet.Invocation) fleet.Invo
 // move replaces a row with next and updates the counts. It preserves the release time.
 func (ch *change) move(row *fleet.Invocation, next fleet.Invocation) {
 	next.Released = max(next.Released, row.Released)
-	count(&ch.command, row.State, -1)
-	count(&ch.command, next.State, +1)
+	adjustStateCount(&ch.command, row.State, -1)
+	adjustStateCount(&ch.command, next.State, +1)
 
 	*row = next
 	if row.State.Final() {
@@ -385,7 +385,7 @@ func (ch *change) finish() *fleet.Command {
 		return ch.s.Command(c.ID)
 	}
 
-	ch.stop()
+	ch.terminateUnreleased()
 	if c.Unfinished() == 0 {
 		c.Ended = ch.s.stamp
 	}
@@ -394,8 +394,8 @@ func (ch *change) finish() *fleet.Command {
 	return c
 }
 
-// count adjusts the number of a command's invocations that are in a state.
-func count(c *fleet.Command, s fleet.InvocationState, by int) {
+// adjustStateCount adjusts the number of a command's invocations that are in a state.
+func adjustStateCount(c *fleet.Command, s fleet.InvocationState, by int) {
 	for len(c.Counts) <= int(s) {
 		c.Counts = append(c.Counts, 0)
 	}

@@ -283,7 +283,7 @@ func TestResultsAgainstModel(t *testing.T) {
 
 func TestCountsGrow(t *testing.T) {
 	c := fleet.Command{Counts: make([]uint32, countedStates)}
-	count(&c, fleet.InvocationState(12), 1)
+	adjustStateCount(&c, fleet.InvocationState(12), 1)
 	if fmt.Sprint(c.Counts) != "[0 0 0 0 0 0 0 0 0 0 0 0 1]" {
 		t.Errorf("counts %v", c.Counts)
 	}

@@ -26,7 +26,7 @@ type confinement struct {
 	past func(fleet.NodeID) *policy.Host
 }
 
-func confine(v state.View, by *fleet.Operator, stamp int64) *confinement {
+func newConfinement(v state.View, by *fleet.Operator, stamp int64) *confinement {
 	return &confinement{View: v, by: by, may: policy.Of(by), stamp: stamp}
 }
 
@@ -42,9 +42,9 @@ func (c *confinement) check(operation string, request []byte) error {
 	// Definitions and backup schedules can have an owner, which is checked for every principal.
 	switch {
 	case strings.HasPrefix(operation, entry.DefineOperation):
-		return checked(entry.ParseDefine, request, func(req *entry.DefineV1) error { return c.define(operation, req) })
+		return parseAndCheck(entry.ParseDefine, request, func(req *entry.DefineV1) error { return c.checkDefine(operation, req) })
 	case operation == entry.KindScheduleBackup.Operation():
-		return checked(entry.ParseScheduleBackup, request, c.scheduleBackup)
+		return parseAndCheck(entry.ParseScheduleBackup, request, c.checkScheduleBackup)
 	case !c.by.Limited():
 		return nil
 	}
@@ -53,29 +53,29 @@ func (c *confinement) check(operation string, request []byte) error {
 	case policy.SendCommand, policy.CancelCommand: // see commandTargets and cancel
 		return nil
 	case policy.AddTags:
-		return checked(entry.ParseAddTags, request, func(req *entry.AddTagsToResourceV1) error {
-			return c.relabel(operation, req.ResourceId, slices.Sorted(maps.Keys(entry.Labels(req.Tags))))
+		return parseAndCheck(entry.ParseAddTags, request, func(req *entry.AddTagsToResourceV1) error {
+			return c.checkRelabel(operation, req.ResourceId, slices.Sorted(maps.Keys(entry.Labels(req.Tags))))
 		})
 	case policy.RemoveTags:
-		return checked(entry.ParseRemoveTags, request, func(req *entry.RemoveTagsFromResourceV1) error {
-			return c.relabel(operation, req.ResourceId, req.TagKeys)
+		return parseAndCheck(entry.ParseRemoveTags, request, func(req *entry.RemoveTagsFromResourceV1) error {
+			return c.checkRelabel(operation, req.ResourceId, req.TagKeys)
 		})
 	case entry.KindRenameNode.Operation():
-		return checked(entry.ParseRenameNode, request, c.rename)
+		return parseAndCheck(entry.ParseRenameNode, request, c.checkRename)
 	case entry.KindRemoveNode.Operation():
-		return checked(entry.ParseRemoveNode, request, func(req *entry.DeregisterManagedInstanceV1) error {
-			return c.onHost(policy.Request{Operation: operation}, fleet.NodeID(req.InstanceId))
+		return parseAndCheck(entry.ParseRemoveNode, request, func(req *entry.DeregisterManagedInstanceV1) error {
+			return c.checkOnHost(policy.Request{Operation: operation}, fleet.NodeID(req.InstanceId))
 		})
 	case entry.KindCreateActivation.Operation():
-		return checked(entry.ParseCreateActivation, request, c.createActivation)
+		return parseAndCheck(entry.ParseCreateActivation, request, c.checkCreateActivation)
 	case entry.KindDeleteActivation.Operation():
-		return checked(entry.ParseDeleteActivation, request, c.deleteActivation)
+		return parseAndCheck(entry.ParseDeleteActivation, request, c.checkDeleteActivation)
 	case entry.KindPutTarget.Operation():
-		return checked(entry.ParsePutTarget, request, func(req *entry.PutTargetV1) error {
+		return parseAndCheck(entry.ParsePutTarget, request, func(req *entry.PutTargetV1) error {
 			return c.may.Check(policy.Request{Operation: operation, Name: req.Name})
 		})
 	case entry.KindDeleteTarget.Operation():
-		return checked(entry.ParseDeleteTarget, request, func(req *entry.DeleteTargetV1) error {
+		return parseAndCheck(entry.ParseDeleteTarget, request, func(req *entry.DeleteTargetV1) error {
 			return c.may.Check(policy.Request{Operation: operation, Name: req.Name})
 		})
 	case entry.KindRevokeLease.Operation(), policy.SignalExecution: // see revokeLease and signal
@@ -84,8 +84,8 @@ func (c *confinement) check(operation string, request []byte) error {
 	return c.may.Check(policy.Request{Operation: operation})
 }
 
-// checked parses a request and passes it to check.
-func checked[Req any](parse func([]byte) (*Req, error), request []byte, check func(*Req) error) error {
+// parseAndCheck parses a request and passes it to check.
+func parseAndCheck[Req any](parse func([]byte) (*Req, error), request []byte, check func(*Req) error) error {
 	req, err := parse(request)
 	if err != nil {
 		return err
@@ -110,12 +110,12 @@ func (c *confinement) host(id fleet.NodeID) *policy.Host {
 	return h
 }
 
-func (c *confinement) onHost(r policy.Request, id fleet.NodeID) error {
+func (c *confinement) checkOnHost(r policy.Request, id fleet.NodeID) error {
 	r.Host = c.host(id)
 	return c.may.Check(r)
 }
 
-func (c *confinement) define(operation string, req *entry.DefineV1) error {
+func (c *confinement) checkDefine(operation string, req *entry.DefineV1) error {
 	for _, item := range req.Items {
 		if c.by.Limited() {
 			if err := c.may.Check(policy.Request{Operation: operation, Name: item.Name}); err != nil {
@@ -143,7 +143,7 @@ func definesOwnedType(operation string) bool {
 	return false
 }
 
-func (c *confinement) scheduleBackup(req *entry.ScheduleBackupV1) error {
+func (c *confinement) checkScheduleBackup(req *entry.ScheduleBackupV1) error {
 	if req.Remove {
 		return nil
 	}

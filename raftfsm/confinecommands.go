@@ -17,9 +17,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// command returns the permission that a command requires, after checking the stored parameters
+// requiredCommandPermission returns the permission that a command requires, after checking the stored parameters
 // that it carries.
-func (c *confinement) command(req *entry.SendCommandV1) (policy.Request, error) {
+func (c *confinement) requiredCommandPermission(req *entry.SendCommandV1) (policy.Request, error) {
 	r := req.Permission()
 	if c.Features() < entry.PackageCheckLevel {
 		r.Parameters = req.Parameters // older voters do not exempt policy.PackageCheckParameter
@@ -104,7 +104,7 @@ func (c *confinement) isTypeOf(u *entry.UseV1, reference, typ string) bool {
 // commandTargets resolves the targets of a command. Named hosts must be permitted;
 // selectors select only among the permitted hosts.
 func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, error) {
-	r, err := c.command(req)
+	r, err := c.requiredCommandPermission(req)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 	permitted := c.may.Hosts(r)
 	for _, id := range named {
 		if !permitted(*c.host(fleet.NodeID(id))) {
-			return nil, c.onHost(r, fleet.NodeID(id)) // repeats the check to get its error
+			return nil, c.checkOnHost(r, fleet.NodeID(id)) // repeats the check to get its error
 		}
 	}
 
@@ -135,13 +135,13 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 	// otherwise the error would reveal that hidden hosts match.
 	readable := c.may.Hosts(policy.Request{Operation: policy.ReadHosts})
 	if i := slices.IndexFunc(selected, func(id fleet.NodeID) bool { return readable(*c.Host(id)) }); i >= 0 {
-		return nil, c.onHost(r, selected[i])
+		return nil, c.checkOnHost(r, selected[i])
 	}
 	return nil, nil
 }
 
-// reads reports whether another operator's command is visible on any of its targets.
-func (c *confinement) reads(cmd *fleet.Command) bool {
+// canReadCommand reports whether another operator's command is visible on any of its targets.
+func (c *confinement) canReadCommand(cmd *fleet.Command) bool {
 	if c.may.Has(policy.ReadFleet) {
 		return true
 	}
@@ -151,9 +151,9 @@ func (c *confinement) reads(cmd *fleet.Command) bool {
 	return slices.ContainsFunc(cmd.Targets, func(id fleet.NodeID) bool { return permitted(*c.host(id)) })
 }
 
-// cancel checks that the principal may cancel another operator's command on every target for
+// checkCancel checks that the principal may cancel another operator's command on every target for
 // which covered returns true.
-func (c *confinement) cancel(cmd *fleet.Command, covered func(index uint32) bool) error {
+func (c *confinement) checkCancel(cmd *fleet.Command, covered func(index uint32) bool) error {
 	r := policy.Request{Operation: policy.CancelCommand, Account: policy.Account(cmd.RunAs), Document: cmd.DocumentName}
 	permitted := c.may.Hosts(r)
 	for i, id := range cmd.Targets {

@@ -12,9 +12,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// relabel checks a change to a host's labels. Keys that access rules use need an extra permission.
-func (c *confinement) relabel(operation, id string, keys []string) error {
-	if err := c.onHost(policy.Request{Operation: operation}, fleet.NodeID(id)); err != nil {
+// checkRelabel checks a change to a host's labels. Keys that access rules use need an extra permission.
+func (c *confinement) checkRelabel(operation, id string, keys []string) error {
+	if err := c.checkOnHost(policy.Request{Operation: operation}, fleet.NodeID(id)); err != nil {
 		return err
 	}
 	if c.may.Has(policy.ChangeAccessLabels) {
@@ -28,10 +28,10 @@ func (c *confinement) relabel(operation, id string, keys []string) error {
 	return nil
 }
 
-func (c *confinement) rename(req *entry.RenameNodeV1) error {
+func (c *confinement) checkRename(req *entry.RenameNodeV1) error {
 	operation := entry.KindRenameNode.Operation()
 	id := fleet.NodeID(req.InstanceId)
-	if err := c.onHost(policy.Request{Operation: operation}, id); err != nil {
+	if err := c.checkOnHost(policy.Request{Operation: operation}, id); err != nil {
 		return err
 	}
 	if c.past != nil {
@@ -48,19 +48,19 @@ func (c *confinement) checkName(operation string, id fleet.NodeID, name string) 
 		if n.ID == id || !clashes {
 			continue
 		}
-		if c.onHost(policy.Request{Operation: operation}, n.ID) != nil {
+		if c.checkOnHost(policy.Request{Operation: operation}, n.ID) != nil {
 			return policy.Denied("operator %q may not name a host %s: a host outside their roles has that name", c.by.Name, name)
 		}
 	}
 	return nil
 }
 
-func (c *confinement) createActivation(req *entry.CreateActivationV1) error {
+func (c *confinement) checkCreateActivation(req *entry.CreateActivationV1) error {
 	labels := entry.Labels(req.Tags)
 	if id := fleet.NodeID(req.Replaces); id != "" {
 		// The replacement removes the old host and inherits its labels.
 		for _, kind := range []entry.Kind{entry.KindCreateActivation, entry.KindRemoveNode} {
-			if err := c.onHost(policy.Request{Operation: kind.Operation()}, id); err != nil {
+			if err := c.checkOnHost(policy.Request{Operation: kind.Operation()}, id); err != nil {
 				return err
 			}
 		}
@@ -74,7 +74,7 @@ func (c *confinement) createActivation(req *entry.CreateActivationV1) error {
 	return c.may.NewHost(labels, func(key string) bool { return reserved[key] })
 }
 
-func (c *confinement) deleteActivation(req *entry.DeleteActivationV1) error {
+func (c *confinement) checkDeleteActivation(req *entry.DeleteActivationV1) error {
 	// The activation is checked like a host that would enroll with it.
 	host := &policy.Host{Name: "activation " + req.ActivationId}
 	if a := c.Activation(fleet.ActivationID(req.ActivationId)); a != nil {
@@ -119,7 +119,7 @@ func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 			WithHint("create another with: fleet activation create")
 	}
 
-	c := confine(s.View, by, s.stamp)
+	c := newConfinement(s.View, by, s.stamp)
 	if err := c.check(operation, row.Request); err != nil {
 		return err
 	}

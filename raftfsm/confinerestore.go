@@ -20,8 +20,8 @@ type confinedRequest struct {
 	row       *state.Request
 }
 
-// confineLater notes a request for checkConfined, unless this replica has applied it.
-func (r *restorer) confineLater(by *fleet.Operator, operation string, row *state.Request) {
+// queuePermissionCheck notes a request for checkConfined, unless this replica has applied it.
+func (r *restorer) queuePermissionCheck(by *fleet.Operator, operation string, row *state.Request) {
 	known := r.old.Request(row.Kind, row.Object)
 	if known == nil || known.Stamp != row.Stamp || !bytes.Equal(known.Proof, row.Proof) {
 		r.confined = append(r.confined, confinedRequest{by, operation, row})
@@ -49,7 +49,7 @@ func (r *restorer) checkConfined() error {
 	sameVoters := r.old.Trust() != nil && bytes.Equal(r.old.Trust().Raw(), trust.Raw())
 	for _, stored := range r.confined {
 		row := stored.row
-		c := confine(r.step.View, stored.by, row.Stamp)
+		c := newConfinement(r.step.View, stored.by, row.Stamp)
 		c.past = func(id fleet.NodeID) *policy.Host {
 			return &policy.Host{
 				Name:  string(id),
@@ -58,7 +58,7 @@ func (r *restorer) checkConfined() error {
 			}
 		}
 
-		if err := c.stored(stored.operation, row); err != nil {
+		if err := c.checkStoredRequest(stored.operation, row); err != nil {
 			return fmt.Errorf("%s %s: %w", row.Kind, row.Object, err)
 		}
 	}
@@ -77,8 +77,8 @@ func hadLabel(proofs, history *labelProofs, id fleet.NodeID, request *state.Requ
 	}
 }
 
-// stored checks a request in a snapshot.
-func (c *confinement) stored(operation string, row *state.Request) error {
+// checkStoredRequest checks a request in a snapshot.
+func (c *confinement) checkStoredRequest(operation string, row *state.Request) error {
 	if err := c.check(operation, row.Request); err != nil {
 		return err
 	}
@@ -88,17 +88,17 @@ func (c *confinement) stored(operation string, row *state.Request) error {
 
 	// check leaves commands and cancels to their handlers, which Restore does not run.
 	if row.Kind == entry.KindCancelCommand {
-		return checked(entry.ParseCancelCommand, row.Request, c.storedCancel)
+		return parseAndCheck(entry.ParseCancelCommand, row.Request, c.checkStoredCancel)
 	}
 	if cmd := c.Command(fleet.CommandID(row.Object)); cmd != nil && row.Kind == entry.KindSendCommand {
-		return checked(entry.ParseSendCommand, row.Request, func(req *entry.SendCommandV1) error { return c.storedCommand(cmd, req) })
+		return parseAndCheck(entry.ParseSendCommand, row.Request, func(req *entry.SendCommandV1) error { return c.checkStoredCommand(cmd, req) })
 	}
 	return nil
 }
 
-// storedCancel checks a cancellation in a snapshot. It skips removed hosts: nothing runs
+// checkStoredCancel checks a cancellation in a snapshot. It skips removed hosts: nothing runs
 // on them, and their labels may be older than entry.RoleLevel.
-func (c *confinement) storedCancel(req *entry.CancelCommandV1) error {
+func (c *confinement) checkStoredCancel(req *entry.CancelCommandV1) error {
 	cmd := c.Command(fleet.CommandID(req.CommandId))
 	if cmd == nil || c.SentBy(cmd, c.by) {
 		return nil // checkCancels rejects a missing command
@@ -107,14 +107,14 @@ func (c *confinement) storedCancel(req *entry.CancelCommandV1) error {
 	if err != nil {
 		return err
 	}
-	return c.cancel(cmd, func(index uint32) bool { return covered(index) && c.Node(cmd.Targets[index]) != nil })
+	return c.checkCancel(cmd, func(index uint32) bool { return covered(index) && c.Node(cmd.Targets[index]) != nil })
 }
 
-// storedCommand checks a command in a snapshot against its sender's roles. If a parameter has
+// checkStoredCommand checks a command in a snapshot against its sender's roles. If a parameter has
 // not changed since the command was sent, the value that the command used must match the
 // stored version.
-func (c *confinement) storedCommand(cmd *fleet.Command, req *entry.SendCommandV1) error {
-	r, err := c.command(req)
+func (c *confinement) checkStoredCommand(cmd *fleet.Command, req *entry.SendCommandV1) error {
+	r, err := c.requiredCommandPermission(req)
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (c *confinement) storedCommand(cmd *fleet.Command, req *entry.SendCommandV1
 	permitted := c.may.Hosts(r)
 	for _, id := range cmd.Targets {
 		if !permitted(*c.past(id)) {
-			return c.onHost(r, id)
+			return c.checkOnHost(r, id)
 		}
 	}
 

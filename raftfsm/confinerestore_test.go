@@ -123,7 +123,7 @@ func TestForgedAccess(t *testing.T) {
 		{"activation", nil, func(w *world) { force(w, "wes", w.activate(9, "role=db"), createActivation) }, outside, outside},
 		{"replacement", nil, func(w *world) { force(w, "wes", w.createReplacing(9, dbHost), createActivation) }, outside, outside},
 		{"saved target", nil, func(w *world) { force(w, "wes", w.target("db-all", nil), putTarget) }, "start with web-", "start with web-"},
-		{"parameter", nil, func(w *world) { force(w, "wes", w.defineAs("Parameter", "/db/a", []byte("x"), nil), define) }, "below /web", "below /web"},
+		{"parameter", nil, func(w *world) { force(w, "wes", w.defineAs("Parameter", "/db/a", []byte("x"), nil), applyDefine) }, "below /web", "below /web"},
 
 		{"role content", nil, func(w *world) {
 			w.tamper(func(s *step) {
@@ -133,7 +133,7 @@ func TestForgedAccess(t *testing.T) {
 			})
 		}, "do not match the signed request", "do not match the signed request"},
 		{"role beyond its signer", func(w *world) { w.grant("lea", rule("", "DefineRole")) },
-			func(w *world) { force(w, "lea", w.role("lea", rule("", "SendCommand")), define) }, "without having", "without having"},
+			func(w *world) { force(w, "lea", w.role("lea", rule("", "SendCommand")), applyDefine) }, "without having", "without having"},
 		{"feature level", nil, func(w *world) { w.tamper(func(s *step) { s.SetFeatures(4, 0) }) }, "below the committed level 7", "roles or leases, which feature level 4 does not support"},
 
 		{"lease content", leased, func(w *world) {
@@ -155,7 +155,7 @@ func TestForgedAccess(t *testing.T) {
 			e := w.as("wes", w.lease("dee#2", 60, "web")).Signed()
 			w.tamper(func(s *step) {
 				l := &state.Lease{Stamp: s.stamp, Created: s.stamp, Request: e.Request, Proof: e.Proof}
-				testcheck.NoError(w.tb, readLease(l))
+				testcheck.NoError(w.tb, populateLease(l))
 				s.putLease(l)
 			})
 		}, "name of an operator", "name of an operator"},

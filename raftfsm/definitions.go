@@ -14,10 +14,10 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// define atomically changes definitions of one type. It checks that versions are consecutive
+// applyDefine atomically changes definitions of one type. It checks that versions are consecutive
 // and that contents match the signed request. The signing client and the leader validate the
 // contents themselves.
-func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
+func applyDefine(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	req, err := entry.ParseDefine(e.Request)
 	if err != nil {
 		return "", err
@@ -52,7 +52,7 @@ func define(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	onlyRemoves := true
 	for i := range req.Items {
 		item := &req.Items[i]
-		d, err := s.defined(e.Type, item, op.Name)
+		d, err := s.buildDefinitionRow(e.Type, item, op.Name)
 		if err != nil {
 			return "", err
 		}
@@ -95,8 +95,8 @@ func checkContents(req *entry.DefineV1, contents [][]byte) error {
 	return nil
 }
 
-// defined returns the definition's row after applying item.
-func (s *step) defined(typ string, item *entry.DefineItemV1, op fleet.OperatorName) (*fleet.Definition, error) {
+// buildDefinitionRow returns the definition's row after applying item.
+func (s *step) buildDefinitionRow(typ string, item *entry.DefineItemV1, op fleet.OperatorName) (*fleet.Definition, error) {
 	noun := state.DefinitionNoun(typ)
 	old := s.Definition(typ, item.Name)
 	gone := old == nil || old.Newest().Removed
@@ -358,7 +358,7 @@ func (r *restorer) authorizeDefine(row *state.DefineRequest, operation string) e
 	if err != nil {
 		return err
 	}
-	r.confineLater(by, operation, &state.Request{
+	r.queuePermissionCheck(by, operation, &state.Request{
 		Kind:    entry.KindDefine,
 		Object:  fmt.Sprint(row.Index),
 		Stamp:   row.Stamp,

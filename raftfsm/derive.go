@@ -17,8 +17,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// derive applies the next record of an execution.
-func derive(s *step, e *entry.Derive) (any, error) {
+// applyDerive applies the next record of an execution.
+func applyDerive(s *step, e *entry.Derive) (any, error) {
 	s.setTime(e.Stamp)
 	if err := s.requireWindows(); err != nil {
 		return nil, err
@@ -262,7 +262,7 @@ func reservedID(id string) error {
 // MaySend checks that a principal may send a command to the hosts that it names.
 func MaySend(v state.View, by *fleet.Operator, req *entry.SendCommandV1, stamp int64) error {
 	if by.Limited() {
-		_, err := confine(v, by, stamp).commandTargets(req)
+		_, err := newConfinement(v, by, stamp).commandTargets(req)
 		return err
 	}
 	return policy.Of(by).Check(policy.Request{Operation: policy.SendCommand})

@@ -40,7 +40,7 @@ func CheckEffect(v state.View, owner *fleet.Operator, kind entry.Kind, request [
 	if err := policy.Of(owner).Check(policy.Request{Operation: kind.Operation(), Partial: true}); err != nil {
 		return err
 	}
-	if err := confine(v, owner, stamp).check(kind.Operation(), request); err != nil {
+	if err := newConfinement(v, owner, stamp).check(kind.Operation(), request); err != nil {
 		return err
 	}
 	return checkStillRecorded(v, owner, host, set, removed)
@@ -107,7 +107,7 @@ func (s *step) storeEffect(kind entry.Kind, sent *entry.DerivedEffect, owner *fl
 	switch kind { //nolint:exhaustive // no other kind is an effect
 	case entry.KindCreateLease:
 		l := &state.Lease{Stamp: s.stamp, Created: s.stamp, Request: sent.Request, Attestation: &sent.Attestation}
-		if err := readLease(l); err != nil {
+		if err := populateLease(l); err != nil {
 			return "", err
 		}
 		s.putLease(l)

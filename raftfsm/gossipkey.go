@@ -11,8 +11,8 @@ import (
 // rotateOperation is the operation name in the proof of a gossip key rotation.
 const rotateOperation = "RotateGossipKey"
 
-// gossipKey applies one step of a gossip key rotation.
-func gossipKey(s *step, e *entry.GossipKey) (any, error) {
+// applyGossipKey applies one step of a gossip key rotation.
+func applyGossipKey(s *step, e *entry.GossipKey) (any, error) {
 	s.setTime(e.Stamp)
 
 	// Only a step that an operator requested has a proof.

@@ -22,9 +22,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// keepLabels updates the stored proofs after a host's labels have changed. added is the request
+// updateLabelProofs updates the stored proofs after a host's labels have changed. added is the request
 // that set labels, or nil if labels were removed.
-func (s *step) keepLabels(id fleet.NodeID, added *entry.Authority) error {
+func (s *step) updateLabelProofs(id fleet.NodeID, added *entry.Authority) error {
 	if s.Features() < entry.RoleLevel {
 		return nil
 	}

@@ -31,8 +31,8 @@ import (
 // stored request.
 const leaseReview = 24 * time.Hour
 
-// readLease fills in the fields of a lease that follow from its request, and its proof or attestation.
-func readLease(l *state.Lease) error {
+// populateLease fills in the fields of a lease that follow from its request, and its proof or attestation.
+func populateLease(l *state.Lease) error {
 	if err := readLeaseRequest(l); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func createLease(s *step, e *entry.CreateLease, by *fleet.Operator) (string, err
 	}
 
 	l := &state.Lease{Stamp: s.stamp, Request: e.Request, Proof: e.Proof, Created: s.stamp}
-	if err := readLease(l); err != nil {
+	if err := populateLease(l); err != nil {
 		return "", err
 	}
 	if err := s.admitLease(l, by); err != nil {
@@ -134,7 +134,7 @@ func createLease(s *step, e *entry.CreateLease, by *fleet.Operator) (string, err
 // admitLease checks a new or renewed lease, without changing the state. For a renewal, it copies
 // the original creation time and creator to l.
 func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
-	if err := s.mayGrant(by, l.Holder()); err != nil {
+	if err := s.checkCanGrant(by, l.Holder()); err != nil {
 		return err
 	}
 	if err := s.checkService(l, by); err != nil {
@@ -157,7 +157,7 @@ func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
 
 	// The name of an active lease can be used only to renew that lease.
 	if sameName != nil {
-		if sameName != sameKey || !renews(l, sameKey) {
+		if sameName != sameKey || !isRenewalOf(l, sameKey) {
 			return fleet.Errorf(fleet.Conflict,
 				"lease %q already exists with a different key, issuer or permissions, until %s", l.Name, formatTime(sameName.Until)).
 				WithHint("choose another name, or revoke it first with: fleet revoke %s", l.Name)
@@ -180,9 +180,9 @@ func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
 	return s.checkNewKey(l.Key)
 }
 
-// renews reports whether l has the issuer and permissions of old. Leases that voters signed
+// isRenewalOf reports whether l has the issuer and permissions of old. Leases that voters signed
 // cannot be renewed.
-func renews(l, old *state.Lease) bool {
+func isRenewalOf(l, old *state.Lease) bool {
 	if l.Attestation != nil || old.Attestation != nil {
 		return false
 	}
@@ -199,7 +199,7 @@ func (s *step) checkService(l *state.Lease, by *fleet.Operator) error {
 	if err != nil {
 		return err
 	}
-	return s.mayGrant(account, l.Holder())
+	return s.checkCanGrant(account, l.Holder())
 }
 
 // checkDuration rejects a lease that is longer than one of its roles allows. It tolerates a
@@ -266,7 +266,7 @@ func revokeLease(s *step, e *entry.RevokeLease, by *fleet.Operator) (string, err
 	}
 	for _, l := range leases {
 		active := l.Revoked == 0 && s.stamp < l.Until
-		if err := s.mayRevoke(by, l); err != nil {
+		if err := s.checkCanRevoke(by, l); err != nil {
 			if active || l == named {
 				return "", err
 			}
@@ -277,7 +277,7 @@ func revokeLease(s *step, e *entry.RevokeLease, by *fleet.Operator) (string, err
 		if active {
 			ended.Revoked = s.stamp
 		}
-		if ended.Withdrawn == 0 && s.withdraws(by, &ended, req.Person) {
+		if ended.Withdrawn == 0 && s.shouldMarkWithdrawn(by, &ended, req.Person) {
 			ended.Withdrawn = s.stamp
 		}
 		s.putLease(&ended)
@@ -285,12 +285,12 @@ func revokeLease(s *step, e *entry.RevokeLease, by *fleet.Operator) (string, err
 	return named.Key.Text(), nil
 }
 
-// withdraws reports whether a revocation also sets the Withdrawn time of l, which has ended.
+// shouldMarkWithdrawn reports whether a revocation also sets the Withdrawn time of l, which has ended.
 // Some effects of a lease outlast a logout or its expiry, such as a person's approvals and the
 // cleanup of a run. Withdrawing the lease ends those too.
 //
 // wholePerson means that the request covers all logins of a person.
-func (s *step) withdraws(by *fleet.Operator, l *state.Lease, wholePerson bool) bool {
+func (s *step) shouldMarkWithdrawn(by *fleet.Operator, l *state.Lease, wholePerson bool) bool {
 	if l.Login != nil {
 		logsOut := !wholePerson && s.Holds(by, l.Key.ID())
 		return !logsOut
@@ -301,8 +301,8 @@ func (s *step) withdraws(by *fleet.Operator, l *state.Lease, wholePerson bool) b
 	return expired && s.Features() >= entry.AccessLevel
 }
 
-// mayRevoke checks that the signer, by, may revoke l.
-func (s *step) mayRevoke(by *fleet.Operator, l *state.Lease) error {
+// checkCanRevoke checks that the signer, by, may revoke l.
+func (s *step) checkCanRevoke(by *fleet.Operator, l *state.Lease) error {
 	if s.Holds(by, l.Key.ID()) || s.Holds(by, l.ParentKey) {
 		return nil
 	}
@@ -321,7 +321,7 @@ func (s *step) mayRevoke(by *fleet.Operator, l *state.Lease) error {
 	if err := policy.Of(by).Check(need); err != nil {
 		return err
 	}
-	if what, exceeds := s.exceeds(by, l.Holder()); exceeds {
+	if what, exceeds := s.findExcessPermission(by, l.Holder()); exceeds {
 		return policy.Denied("operator %q may not revoke lease %q without having %s", by.Name, l.Name, what)
 	}
 	return nil
@@ -351,7 +351,7 @@ func (r *restorer) loadLease(l *state.Lease) error {
 	if err := entry.CheckStamp(l.Stamp); err != nil {
 		return err
 	}
-	if err := readLease(l); err != nil {
+	if err := populateLease(l); err != nil {
 		return err
 	}
 	if r.step.Lease(l.Key.ID()) != nil {
@@ -375,7 +375,7 @@ func (r *restorer) loadLease(l *state.Lease) error {
 	if r.step.hadOperator(l.Name, l.Stamp) {
 		return fmt.Errorf("lease %s has the name of an operator", l.Name)
 	}
-	if r.confusesPersons(l) {
+	if r.hasPersonNameConflict(l) {
 		return fmt.Errorf("the login name %s is not unique to one person", l.Name)
 	}
 
@@ -408,8 +408,8 @@ func leaseTimesValid(l *state.Lease, last int64) bool {
 	return l.Review >= l.End()+int64(entry.KeptLease)
 }
 
-// confusesPersons reports whether loading l would give a person two names, or make them share one.
-func (r *restorer) confusesPersons(l *state.Lease) bool {
+// hasPersonNameConflict reports whether loading l would give a person two names, or make them share one.
+func (r *restorer) hasPersonNameConflict(l *state.Lease) bool {
 	nameOfPerson := r.step.IsPerson(l.Name)
 	if l.Login == nil {
 		return nameOfPerson

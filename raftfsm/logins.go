@@ -100,14 +100,14 @@ func (s *step) admitLogin(l *state.Lease) error {
 	return s.checkNewKey(l.Key)
 }
 
-// login applies a Login. Repeating the entry changes nothing.
-func login(s *step, e *entry.Login) (any, error) {
+// applyLogin applies a Login. Repeating the entry changes nothing.
+func applyLogin(s *step, e *entry.Login) (any, error) {
 	s.setTime(e.Stamp)
 	if err := s.requireRoles(); err != nil {
 		return nil, err
 	}
 	l := &state.Lease{Stamp: s.stamp, Created: s.stamp, Request: e.Request, Attestation: &e.Attestation}
-	if err := readLease(l); err != nil {
+	if err := populateLease(l); err != nil {
 		return nil, err
 	}
 

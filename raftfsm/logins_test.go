@@ -239,7 +239,7 @@ func TestRevokePerson(t *testing.T) {
 func TestSnapshotsProveLogins(t *testing.T) {
 	stored := func(w *world, e *entry.Login) *state.Lease {
 		l := &state.Lease{Stamp: w.now, Created: w.now, Request: e.Request, Attestation: &e.Attestation, Review: w.now + int64(24*time.Hour)}
-		testcheck.NoError(t, readLease(l))
+		testcheck.NoError(t, populateLease(l))
 		return l
 	}
 	for want, forge := range map[string]func(*world) *entry.Login{
@@ -273,7 +273,7 @@ func (w *world) approve(who, login string, seconds int64, role string) {
 		k := key('Q', n)
 		l.Attestation.Signatures = append(l.Attestation.Signatures, identity.KeySignature{Key: k.Public().ID(), Signature: k.Sign(identity.UseEffect, l.Attestation.Statement)})
 	}
-	testcheck.NoError(w.tb, readLease(l))
+	testcheck.NoError(w.tb, populateLease(l))
 	w.tamper(func(s *step) { s.putLease(l) })
 }
 

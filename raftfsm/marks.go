@@ -8,8 +8,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// features raises the feature level.
-func features(s *step, e *entry.Features) (any, error) {
+// applyFeatures raises the feature level.
+func applyFeatures(s *step, e *entry.Features) (any, error) {
 	s.setTime(e.Stamp)
 	if level := s.Features(); e.Level <= level {
 		return nil, fleet.Errorf(fleet.Conflict, "feature level %d cannot follow level %d", e.Level, level)
@@ -18,9 +18,9 @@ func features(s *step, e *entry.Features) (any, error) {
 	return e.Level, nil
 }
 
-// marks records each voter's log progress. Marks never decrease, although a new leader may
+// applyMarks records each voter's log progress. Marks never decrease, although a new leader may
 // report less than its predecessor. The marks of former voters are deleted.
-func marks(s *step, e *entry.Marks) (any, error) {
+func applyMarks(s *step, e *entry.Marks) (any, error) {
 	s.setTime(e.Stamp)
 	voter := map[fleet.NodeID]bool{}
 	for _, m := range e.Marks {

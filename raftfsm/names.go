@@ -25,8 +25,8 @@ func renameNode(s *step, e *entry.RenameNode, _ *fleet.Operator) (string, error)
 	return req.InstanceId, nil
 }
 
-// renamed returns the name from a node's latest rename request, or false if it was never renamed.
-func (r *restorer) renamed(id fleet.NodeID) (string, bool, error) {
+// latestRename returns the name from a node's latest rename request, or false if it was never renamed.
+func (r *restorer) latestRename(id fleet.NodeID) (string, bool, error) {
 	ev := r.step.Request(entry.KindRenameNode, string(id))
 	if ev == nil {
 		return "", false, nil

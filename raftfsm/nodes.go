@@ -15,9 +15,9 @@ import (
 // host with a fast clock could block its own later address changes.
 const maxEpochAhead = 10 * time.Minute
 
-// enrol adds a host. A retry with the same agent key returns the existing row, even if the
+// applyEnrol adds a host. A retry with the same agent key returns the existing row, even if the
 // activation is no longer valid, because the host may have missed the response.
-func enrol(s *step, e *entry.Enrol) (any, error) {
+func applyEnrol(s *step, e *entry.Enrol) (any, error) {
 	s.setTime(e.Stamp)
 	p, req, err := identity.ParseJoinRequest(e.Request)
 	if err != nil {
@@ -45,7 +45,7 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 
 	a := s.Activation(p.Activation)
 	if a == nil {
-		return nil, noActivation("InvalidActivation", p.Activation)
+		return nil, errNoActivation("InvalidActivation", p.Activation)
 	}
 	if err := req.Verify(a.Key); err != nil {
 		return nil, err
@@ -114,8 +114,8 @@ func newNode(p *identity.JoinPayload, defaultName string, stamp int64) *fleet.No
 	}
 }
 
-// address applies a host's signed address change.
-func address(s *step, e *entry.Address) (any, error) {
+// applyAddress applies a host's signed address change.
+func applyAddress(s *step, e *entry.Address) (any, error) {
 	s.setTime(e.Stamp)
 	c, err := identity.ParseAddressChange(e.Request)
 	if err != nil {
@@ -215,7 +215,7 @@ func (s *step) relabel(id string, added *entry.Authority, change func(labels map
 
 	changed.Index = s.index
 	s.PutNode(&changed)
-	return id, s.keepLabels(n.ID, added)
+	return id, s.updateLabelProofs(n.ID, added)
 }
 
 func answerNode(s *step, id string) any { return s.Node(fleet.NodeID(id)) }

@@ -18,8 +18,8 @@ const lateNote = int64(2 * time.Second)
 var errNoAudit = fleet.Errorf(fleet.Unavailable, "not all voters support the audit trail and notifications yet").
 	WithHint("upgrade them: fleet upgrade --help")
 
-// notes records a voter's observations in the audit trail, skipping duplicates.
-func notes(s *step, e *entry.Notes) (any, error) {
+// applyNotes records a voter's observations in the audit trail, skipping duplicates.
+func applyNotes(s *step, e *entry.Notes) (any, error) {
 	s.setTime(e.Stamp)
 	if s.Features() < entry.AuditLevel {
 		return nil, errNoAudit
@@ -138,8 +138,8 @@ func (s *step) trackDelivery(d *fleet.Definition) {
 	}
 }
 
-// delivered advances a notification's position in the audit trail.
-func delivered(s *step, e *entry.Delivered) (any, error) {
+// applyDelivered advances a notification's position in the audit trail.
+func applyDelivered(s *step, e *entry.Delivered) (any, error) {
 	s.setTime(e.Stamp)
 	d := &e.Delivery
 	switch old := s.Delivery(d.Name); {

@@ -37,7 +37,7 @@ func operatorOf(req *entry.CreateOperatorV1) *fleet.Operator {
 
 // newOperator creates an operator or service account.
 func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Authority) (string, error) {
-	if err := s.mayGrant(by, o); err != nil {
+	if err := s.checkCanGrant(by, o); err != nil {
 		return "", err
 	}
 
@@ -69,7 +69,7 @@ func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Auth
 
 	o.Created = s.stamp
 	s.PutOperator(o)
-	s.appoint(kind, a)
+	s.storeAppointment(kind, a)
 	return string(o.Name), nil
 }
 
@@ -93,15 +93,15 @@ func (s *step) checkNewKey(key fleet.PublicKey) error {
 	return nil
 }
 
-// mayGrant checks that the signer, by, holds all of o's permissions for at least as long as o would.
-func (s *step) mayGrant(by, o *fleet.Operator) error {
+// checkCanGrant checks that the signer, by, holds all of o's permissions for at least as long as o would.
+func (s *step) checkCanGrant(by, o *fleet.Operator) error {
 	for _, role := range o.Roles {
 		if s.RulesAt(role, state.Present) == nil {
 			return fleet.Errorf(fleet.NotFound, "role %q not found", role).WithHint("list them with: fleet role ls")
 		}
 	}
 
-	if what, exceeds := s.exceeds(by, o); exceeds {
+	if what, exceeds := s.findExcessPermission(by, o); exceeds {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
 			"operator %q may not grant %s without having that permission", by.Name, what)
 	}
@@ -152,12 +152,12 @@ func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, err
 
 	o := s.Operator(next.Name)
 	if o == nil {
-		return "", noOperator(s.View, next.Name)
+		return "", errNoOperator(s.View, next.Name)
 	}
-	if err := s.mayChange(by, o); err != nil {
+	if err := s.checkCanChangeOperator(by, o); err != nil {
 		return "", err
 	}
-	if err := s.mayGrant(by, next); err != nil {
+	if err := s.checkCanGrant(by, next); err != nil {
 		return "", err
 	}
 	if samePermissions(o, next) {
@@ -175,7 +175,7 @@ func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, err
 	}
 
 	s.PutOperator(next)
-	s.appoint(e.Kind(), &e.Authority)
+	s.storeAppointment(e.Kind(), &e.Authority)
 	return req.Name, nil
 }
 
@@ -183,9 +183,9 @@ func samePermissions(a, b *fleet.Operator) bool {
 	return sameSet(a.May, b.May) && sameSet(a.Roles, b.Roles) && a.Until == b.Until
 }
 
-// mayChange checks that the signer, by, holds all of o's permissions and so may change or remove o.
-func (s *step) mayChange(by, o *fleet.Operator) error {
-	if what, exceeds := s.exceeds(by, o); exceeds && o.Name != by.Name {
+// checkCanChangeOperator checks that the signer, by, holds all of o's permissions and so may change or remove o.
+func (s *step) checkCanChangeOperator(by, o *fleet.Operator) error {
+	if what, exceeds := s.findExcessPermission(by, o); exceeds && o.Name != by.Name {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
 			"operator %q may not change or revoke %q, who has a permission that they lack (%s)", by.Name, o.Name, what)
 	}
@@ -228,10 +228,10 @@ func deleteOperator(s *step, e *entry.DeleteOperator, by *fleet.Operator) (strin
 		if revoked && s.Features() >= idempotentOperatorLevel {
 			return req.Name, nil
 		}
-		return "", noOperator(s.View, fleet.OperatorName(req.Name))
+		return "", errNoOperator(s.View, fleet.OperatorName(req.Name))
 	}
 
-	if err := s.mayChange(by, o); err != nil {
+	if err := s.checkCanChangeOperator(by, o); err != nil {
 		return "", err
 	}
 	if err := s.checkNotLastAdmin(o); err != nil {
@@ -239,13 +239,13 @@ func deleteOperator(s *step, e *entry.DeleteOperator, by *fleet.Operator) (strin
 	}
 
 	s.RevokeOperator(&state.FormerOperator{Operator: *o, Ended: s.stamp, Index: s.index})
-	s.appoint(entry.KindDeleteOperator, &e.Authority)
+	s.storeAppointment(entry.KindDeleteOperator, &e.Authority)
 	return req.Name, nil
 }
 
 func answerOperatorName(_ *step, name string) any { return fleet.OperatorName(name) }
 
-func noOperator(v state.View, name fleet.OperatorName) error {
+func errNoOperator(v state.View, name fleet.OperatorName) error {
 	former := v.FormerOperators()
 	for _, o := range slices.Backward(former) {
 		if o.Name == name {
@@ -260,8 +260,8 @@ func sameSet(a, b []string) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(word string) bool { return !slices.Contains(b, word) })
 }
 
-// lacks returns the first permission in may that the operator does not have, if any.
-func lacks(o *fleet.Operator, may []string) (permission string, missing bool) {
+// firstMissingPermission returns the first permission in may that the operator does not have, if any.
+func firstMissingPermission(o *fleet.Operator, may []string) (permission string, missing bool) {
 	if slices.Contains(o.May, entry.AllOperations) {
 		return "", false
 	}
@@ -279,8 +279,8 @@ func lacks(o *fleet.Operator, may []string) (permission string, missing bool) {
 	return "", false
 }
 
-// appoint stores a signed operator or role change as an appointment.
-func (s *step) appoint(kind entry.Kind, a *entry.Authority) {
+// storeAppointment stores a signed operator or role change as an appointment.
+func (s *step) storeAppointment(kind entry.Kind, a *entry.Authority) {
 	s.PutAppointment(&state.Appointment{Index: s.index, Kind: kind, Stamp: s.stamp, Request: a.Request, Proof: a.Proof})
 }
 
@@ -373,7 +373,7 @@ func appointmentEntry(row *state.Appointment) (body authority, operation string,
 func (r *restorer) checkAppointments() error {
 	now := r.step.Appointments()
 	for i, known := range r.old.Appointments() {
-		if i >= len(now) || same("appointment", fmt.Sprint(known.Index), now[i], known) != nil {
+		if i >= len(now) || checkRowMatches("appointment", fmt.Sprint(known.Index), now[i], known) != nil {
 			return fmt.Errorf("the snapshot omits or alters the operator or role change in entry %d", known.Index)
 		}
 	}

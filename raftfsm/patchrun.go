@@ -26,7 +26,7 @@ func (s *step) checkPatchRun(req *entry.SendCommandV1, request []byte, sender *f
 	case req.PatchRun.Run != "":
 		return s.mayContinueRun(req.PatchRun.Run, sender)
 	case sender.Limited():
-		return confine(s.View, sender, s.stamp).patchRunHosts(req)
+		return newConfinement(s.View, sender, s.stamp).patchRunHosts(req)
 	}
 	return nil
 }
@@ -49,7 +49,7 @@ func (c *confinement) patchRunHosts(req *entry.SendCommandV1) error {
 	permitted := c.may.Hosts(need)
 	for _, id := range slices.Concat(req.PatchRun.Later, req.PatchRun.Offline) {
 		if !permitted(*c.host(id)) {
-			return c.onHost(need, id)
+			return c.checkOnHost(need, id)
 		}
 	}
 	return nil

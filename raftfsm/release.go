@@ -14,10 +14,10 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// lastTurn returns the start deadline for the last target of a staged command. It allows every
+// lastStartDeadline returns the start deadline for the last target of a staged command. It allows every
 // earlier batch the longest time that an unresponsive host can hold a concurrency slot, up to
 // entry.MaxDeliverySeconds in total.
-func lastTurn(c *fleet.Command) int64 {
+func lastStartDeadline(c *fleet.Command) int64 {
 	concurrency, _ := c.Limits()
 	batches := (len(c.Targets) + concurrency - 1) / concurrency
 	rampUp := bits.Len(uint(concurrency)) // extra batches, while the batch size doubles up to the limit
@@ -32,10 +32,10 @@ func lastTurn(c *fleet.Command) int64 {
 	return c.Created + min(limit, delivery+turns*longestTurn)
 }
 
-// release allows targets of a staged command to start. It enforces MaxConcurrency and
+// applyRelease allows targets of a staged command to start. It enforces MaxConcurrency and
 // MaxErrors regardless of what the leader proposes: a slot is freed only when its holder's
 // result is committed, and nothing is released after too many errors.
-func release(s *step, e *entry.Release) (any, error) {
+func applyRelease(s *step, e *entry.Release) (any, error) {
 	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {
@@ -67,7 +67,7 @@ func release(s *step, e *entry.Release) (any, error) {
 
 	// Invocations are stored in shards of ShardSize rows. Each pass of the outer loop copies one
 	// shard, releases the leading indexes that fall into it, and stores it.
-	changed := s.changing(c)
+	changed := s.beginCommandChange(c)
 	for rest := e.Indexes; len(rest) > 0; {
 		n := rest[0] / fleet.ShardSize
 		rows := slices.Clone(s.Shard(c.ID, n))
@@ -93,10 +93,10 @@ func finishDeadline(c *fleet.Command, row *fleet.Invocation) int64 {
 	return c.OverBy(row.Released)
 }
 
-// stop terminates the unreleased targets once MaxErrors is exceeded; none of them has been
+// terminateUnreleased terminates the unreleased targets once MaxErrors is exceeded; none of them has been
 // told to start. A released target may have started, so it keeps its slot until its host
 // reports, but is no longer sent the order to start.
-func (ch *change) stop() {
+func (ch *change) terminateUnreleased() {
 	c := &ch.command
 	if !c.Stopped() || c.Count(fleet.Pending, fleet.Staged) == 0 {
 		return
@@ -106,15 +106,15 @@ func (ch *change) stop() {
 		rows := slices.Clone(ch.s.Shard(c.ID, n))
 		for i := range rows {
 			if row := &rows[i]; row.State == fleet.Pending || row.State == fleet.Staged {
-				ch.move(row, notReleased(c, row.Index))
+				ch.move(row, skippedInvocation(c, row.Index))
 			}
 		}
 		ch.put(n, rows)
 	}
 }
 
-// notReleased returns the final row for a target that was skipped because MaxErrors was exceeded.
-func notReleased(c *fleet.Command, index uint32) fleet.Invocation {
+// skippedInvocation returns the final row for a target that was skipped because MaxErrors was exceeded.
+func skippedInvocation(c *fleet.Command, index uint32) fleet.Invocation {
 	reason := reasonNotReleased
 	if c.Silent > 0 {
 		reason = reasonNotReleased2

@@ -15,7 +15,7 @@ func removeNode(s *step, e *entry.RemoveNode, op *fleet.Operator) (string, error
 	if err != nil {
 		return "", err
 	}
-	n, err := s.removable(fleet.NodeID(req.InstanceId))
+	n, err := s.findRemovableNode(fleet.NodeID(req.InstanceId))
 	if err != nil {
 		return "", err
 	}
@@ -29,9 +29,9 @@ func removeNode(s *step, e *entry.RemoveNode, op *fleet.Operator) (string, error
 // request that failed to commit from being replayed much later.
 const maxLeaveAge = 10 * time.Minute
 
-// leave removes a host at its own request. It is idempotent, because the host may have missed
+// applyLeave removes a host at its own request. It is idempotent, because the host may have missed
 // the first response.
-func leave(s *step, e *entry.Leave) (any, error) {
+func applyLeave(s *step, e *entry.Leave) (any, error) {
 	s.setTime(e.Stamp)
 	l, err := identity.ParseLeave(e.Request)
 	if err != nil {
@@ -84,9 +84,9 @@ func checkLeaveAge(l *identity.SignedLeave, name string, stamp int64) error {
 
 func answerRemoval(s *step, id string) any { return s.Removal(fleet.NodeID(id)) }
 
-// removable returns a node's row, or an error if the node is a voter. Voters are listed in
+// findRemovableNode returns a node's row, or an error if the node is a voter. Voters are listed in
 // trust.json, which only the root key can change.
-func (s *step) removable(id fleet.NodeID) (*fleet.Node, error) {
+func (s *step) findRemovableNode(id fleet.NodeID) (*fleet.Node, error) {
 	n, err := s.FindNode(id)
 	if err != nil {
 		return nil, err
@@ -138,7 +138,7 @@ func (s *step) remove(r *fleet.Removal) {
 			continue
 		}
 
-		changed := s.changing(c)
+		changed := s.beginCommandChange(c)
 		changed.move(row, end)
 		changed.put(shard, rows)
 		changed.finish()

@@ -15,9 +15,9 @@ import (
 // This file implements host replacement. The new host enrolls with an activation that names
 // the old one, and a single entry atomically adds the new host and removes the old.
 
-// mayReplace requires the permission to remove hosts. Otherwise the permission to enroll hosts
+// checkReplacePermission requires the permission to remove hosts. Otherwise the permission to enroll hosts
 // would be enough to remove others.
-func mayReplace(op *fleet.Operator) error {
+func checkReplacePermission(op *fleet.Operator) error {
 	if operation := entry.KindRemoveNode.Operation(); !policy.Of(op).Has(operation) {
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
 			"operator %q may not %s, which is required for an activation that replaces a host", op.Name, operation)
@@ -25,12 +25,12 @@ func mayReplace(op *fleet.Operator) error {
 	return nil
 }
 
-// replaceable checks that op may replace the given node.
-func (s *step) replaceable(op *fleet.Operator, id fleet.NodeID) error {
-	if err := mayReplace(op); err != nil {
+// checkReplaceable checks that op may replace the given node.
+func (s *step) checkReplaceable(op *fleet.Operator, id fleet.NodeID) error {
+	if err := checkReplacePermission(op); err != nil {
 		return err
 	}
-	_, err := s.removable(id)
+	_, err := s.findRemovableNode(id)
 	return err
 }
 
@@ -43,7 +43,7 @@ func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 			"activation %s replaces a host that is no longer in the fleet: %s", a.ID, state.RemovedText(r)).
 			WithHint("join with a new activation: fleet activation create")
 	}
-	old, err := s.removable(a.Replaces)
+	old, err := s.findRemovableNode(a.Replaces)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 		return err
 	}
 
-	n.Name = inherited(old.Name, n.Name)
+	n.Name = replacementName(old.Name, n.Name)
 	n.Labels = maps.Clone(old.Labels)
 	n.Replaces = old.ID
 	s.remove(&fleet.Removal{Node: *old, At: s.stamp, Operator: a.Operator, ReplacedBy: n.ID, Index: s.index})
@@ -66,12 +66,12 @@ func (s *step) stillMayReplace(a *fleet.Activation) error {
 			"activation %s replaces a host, but its creator, operator %q, no longer has any permissions", a.ID, a.Operator).
 			WithHint("ask another operator to create one: fleet activation create --replaces %s", a.Replaces)
 	}
-	return mayReplace(op)
+	return checkReplacePermission(op)
 }
 
-// inherited returns the name of a replacement host: the old host's name, unless that is a node
+// replacementName returns the name of a replacement host: the old host's name, unless that is a node
 // ID, the default for an unnamed host, which no other host may use.
-func inherited(old, own string) string {
+func replacementName(old, own string) string {
 	if _, err := fleet.ParseNodeID(old); err == nil {
 		return own
 	}
@@ -91,13 +91,13 @@ func checkMayReplace(row *state.Request, op *fleet.Operator) error {
 	if req.Replaces == "" {
 		return nil
 	}
-	return mayReplace(op)
+	return checkReplacePermission(op)
 }
 
 // checkReplaced verifies that a removed host's replacement used a matching activation, whose
 // creator was still authorized at the time.
 func (r *restorer) checkReplaced(row *fleet.Removal) error {
-	n, err := r.enrolled(row.ReplacedBy)
+	n, err := r.verifyEnrollment(row.ReplacedBy)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (r *restorer) checkReplaced(row *fleet.Removal) error {
 	if err != nil {
 		return err
 	}
-	if err := mayReplace(op); err != nil {
+	if err := checkReplacePermission(op); err != nil {
 		return err
 	}
 	return r.rejectBackdated(r.step.Request(entry.KindEnrol, string(row.ReplacedBy)))
@@ -165,7 +165,7 @@ func (r *restorer) expectedName(n *fleet.Node) (string, error) {
 	}
 
 	r.names[n.ID] = nil // in progress
-	name, given, err := r.renamed(n.ID)
+	name, given, err := r.latestRename(n.ID)
 	if err != nil {
 		return "", err
 	}
@@ -190,11 +190,11 @@ func (r *restorer) initialName(n *fleet.Node) (string, error) {
 	old := &r.genesis.Node
 	if n.Replaces != old.ID {
 		var err error
-		if old, err = r.enrolled(n.Replaces); err != nil {
+		if old, err = r.verifyEnrollment(n.Replaces); err != nil {
 			return "", err
 		}
 	}
 
 	name, err := r.expectedName(old)
-	return inherited(name, n.Name), err
+	return replacementName(name, n.Name), err
 }

@@ -345,7 +345,7 @@ func TestReplacementCycle(t *testing.T) {
 		r.step.PutRequest(&state.Request{Kind: entry.KindCreateActivation, Object: uuid(1 + i), Stamp: w.now, Request: a.Request, Proof: a.Proof})
 		r.step.PutRequest(&state.Request{Kind: entry.KindEnrol, Object: string(nodeID(10 + i)), Stamp: w.now, Request: w.join(1+i, 10+i).Request})
 	}
-	n, err := r.enrolled(nodeID(10))
+	n, err := r.verifyEnrollment(nodeID(10))
 	testcheck.NoError(t, err)
 	if name, err := r.expectedName(n); err == nil || !strings.Contains(err.Error(), "form a cycle") {
 		t.Errorf("named = %q, %v", name, err)

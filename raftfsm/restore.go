@@ -160,7 +160,7 @@ func (r *restorer) run(from io.Reader) error {
 			return fmt.Errorf("read frame %d: %w", in.frames, err)
 		}
 		if fr.Table == tableEnd {
-			return r.end(in, fr.Row, digest)
+			return r.verifyTrailerAndState(in, fr.Row, digest)
 		}
 
 		// Search forward only, which enforces the order of the tables.
@@ -168,11 +168,11 @@ func (r *restorer) run(from io.Reader) error {
 			table++
 		}
 		if table == len(tables) {
-			return newerOr(in, fr, fmt.Errorf("frame %d: the table %.32q is unknown or out of order", in.frames, fr.Table))
+			return explainRejectedFrame(in, fr, fmt.Errorf("frame %d: the table %.32q is unknown or out of order", in.frames, fr.Table))
 		}
 
 		if err := tables[table].load(r, fr.Row); err != nil {
-			return newerOr(in, fr, fmt.Errorf("frame %d, table %s: %w", in.frames, fr.Table, err))
+			return explainRejectedFrame(in, fr, fmt.Errorf("frame %d, table %s: %w", in.frames, fr.Table, err))
 		}
 		in.frames++
 	}
@@ -184,10 +184,10 @@ type NewerError struct{ Detail string }
 // Error returns the detail.
 func (e *NewerError) Error() string { return e.Detail }
 
-// newerOr explains why fr was rejected: with a NewerError if the snapshot has a feature
+// explainRejectedFrame explains why fr was rejected: with a NewerError if the snapshot has a feature
 // level that this release does not know, otherwise with cause. New tables and fields
 // can precede the feature level, so it reads ahead.
-func newerOr(in *frameReader, fr frame, cause error) error {
+func explainRejectedFrame(in *frameReader, fr frame, cause error) error {
 	for fr.Table != tableFeatures {
 		var err error
 		fr, _, err = in.next()
@@ -203,8 +203,8 @@ func newerOr(in *frameReader, fr frame, cause error) error {
 	return &NewerError{fmt.Sprintf("it has feature level %d, this release supports %d", row.Level, entry.MaxLevel)}
 }
 
-// end verifies the trailer, then the invariants that span tables.
-func (r *restorer) end(in *frameReader, row []byte, digest fleet.Digest) error {
+// verifyTrailerAndState verifies the trailer, then the invariants that span tables.
+func (r *restorer) verifyTrailerAndState(in *frameReader, row []byte, digest fleet.Digest) error {
 	var t trailer
 	if err := wire.UnmarshalStrict(row, &t); err != nil {
 		return fmt.Errorf("read trailer: %w", err)
@@ -443,7 +443,7 @@ func (r *restorer) loadOperator(row *fleet.Operator) error {
 	if r.hasOperator {
 		return errDuplicateRow
 	}
-	if err := same("operator", string(row.Name), row, &r.genesis.Operator); err != nil {
+	if err := checkRowMatches("operator", string(row.Name), row, &r.genesis.Operator); err != nil {
 		return err
 	}
 	r.step.PutOperator(row)
@@ -538,7 +538,7 @@ func (r *restorer) verifyOperatorRequest(row *state.Request) error {
 	}
 
 	// Role limits depend on the hosts' labels, which are not loaded yet.
-	r.confineLater(op, operation, row)
+	r.queuePermissionCheck(op, operation, row)
 
 	if err := r.useProof(proofID{p.Key, p.Nonce}, objectID{row.Kind, row.Object}); err != nil {
 		return err
@@ -597,7 +597,7 @@ func (r *restorer) loadActivation(row *fleet.Activation) error {
 	}
 
 	want.Used = row.Used // not signed; see checkActivationUse
-	if err := same("activation", string(row.ID), row, want); err != nil {
+	if err := checkRowMatches("activation", string(row.ID), row, want); err != nil {
 		return err
 	}
 	if row.Used > row.Limit {
@@ -631,7 +631,7 @@ func (r *restorer) checkNode(row *fleet.Node) error {
 	if row.Activation == "" {
 		*want = r.genesis.Node // only the first host has no activation
 	} else {
-		want, err = r.enrolled(row.ID)
+		want, err = r.verifyEnrollment(row.ID)
 		if err != nil {
 			return err
 		}
@@ -646,7 +646,7 @@ func (r *restorer) checkNode(row *fleet.Node) error {
 	want.AddressEpoch = row.AddressEpoch
 	want.Labels = row.Labels
 	want.Index = row.Index
-	if err := same("node", string(row.ID), row, want); err != nil {
+	if err := checkRowMatches("node", string(row.ID), row, want); err != nil {
 		return err
 	}
 
@@ -734,8 +734,8 @@ func (r *restorer) checkLeave(row *fleet.Removal) error {
 	return nil
 }
 
-// enrolled verifies a host's join request and returns its row as of enrollment.
-func (r *restorer) enrolled(id fleet.NodeID) (*fleet.Node, error) {
+// verifyEnrollment verifies a host's join request and returns its row as of enrollment.
+func (r *restorer) verifyEnrollment(id fleet.NodeID) (*fleet.Node, error) {
 	stored := r.step.Request(entry.KindEnrol, string(id))
 	if stored == nil {
 		return nil, fmt.Errorf("node %s has no signed join request", id)
@@ -804,7 +804,7 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	want.Ended = row.Ended
 	want.Index = row.Index
 	want.History = row.History
-	if err := same("command", string(row.ID), row, want); err != nil {
+	if err := checkRowMatches("command", string(row.ID), row, want); err != nil {
 		return err
 	}
 
@@ -955,7 +955,7 @@ func (r *restorer) loadTarget(row *fleet.SavedTarget) error {
 	if err != nil {
 		return err
 	}
-	if err := same("target", string(row.Name), row, newTarget(req, op, stored.Stamp)); err != nil {
+	if err := checkRowMatches("target", string(row.Name), row, newTarget(req, op, stored.Stamp)); err != nil {
 		return err
 	}
 
@@ -971,8 +971,8 @@ var (
 	errNoGenesis    = errors.New("the row precedes the genesis record")
 )
 
-// same compares a snapshot row with the row rebuilt from its signed request.
-func same(what, id string, got, want any) error {
+// checkRowMatches compares a snapshot row with the row rebuilt from its signed request.
+func checkRowMatches(what, id string, got, want any) error {
 	if !bytes.Equal(wire.MustMarshal(got), wire.MustMarshal(want)) {
 		return fmt.Errorf("%s %s does not match its signed request", what, id)
 	}

@@ -8,10 +8,10 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// retire deletes finished commands and executions that are past retention, and returns their
+// applyRetire deletes finished commands and executions that are past retention, and returns their
 // number. It keeps open commands and those that finished within the last hour. Proofs expire after
 // ten minutes, so a deleted command cannot be replayed.
-func retire(s *step, e *entry.Retire) (any, error) {
+func applyRetire(s *step, e *entry.Retire) (any, error) {
 	s.setTime(e.Stamp)
 	executions, gone := s.retireExecutions()
 
@@ -25,7 +25,7 @@ func retire(s *step, e *entry.Retire) (any, error) {
 			derived = append(derived, c)
 		}
 	}
-	gone = slices.Concat(gone, retired(sent, s.stamp), retired(derived, s.stamp))
+	gone = slices.Concat(gone, commandsToRetire(sent, s.stamp), commandsToRetire(derived, s.stamp))
 
 	s.deleteCommands(gone)
 	return executions + len(gone), nil
@@ -65,8 +65,8 @@ func (s *step) deleteCommands(gone []*fleet.Command) {
 	}
 }
 
-// retired returns the commands to delete at stamp. all must be sorted newest first.
-func retired(all []*fleet.Command, stamp int64) (gone []*fleet.Command) {
+// commandsToRetire returns the commands to delete at stamp. all must be sorted newest first.
+func commandsToRetire(all []*fleet.Command, stamp int64) (gone []*fleet.Command) {
 	commands := len(all)
 	var targets, bytes int
 	for _, c := range all {

@@ -75,21 +75,21 @@ func TestRetiredBounds(t *testing.T) {
 	for i := range entry.KeptCommands + 500 {
 		all = append(all, &fleet.Command{ID: fleet.CommandID(fmt.Sprint(i)), Created: 1000 * hour, Ended: 1000*hour - int64(i), Targets: make([]fleet.NodeID, 1)})
 	}
-	if got := retired(all, 1000*hour); len(got) != 0 {
+	if got := commandsToRetire(all, 1000*hour); len(got) != 0 {
 		t.Errorf("%d commands that ended within the hour go", len(got))
 	}
-	got := retired(all, 1001*hour)
+	got := commandsToRetire(all, 1001*hour)
 	if len(got) != entry.MaxRetired || got[0] != all[len(all)-1] {
 		t.Errorf("%d commands go, want %d beginning with the oldest", len(got), entry.MaxRetired)
 	}
-	if got := retired(all[:entry.KeptCommands+3], 1001*hour); len(got) != 3 {
+	if got := commandsToRetire(all[:entry.KeptCommands+3], 1001*hour); len(got) != 3 {
 		t.Errorf("%d commands go of 3 too many", len(got))
 	}
 	many := all[:100]
 	for _, c := range many {
 		c.Targets = make([]fleet.NodeID, entry.KeptTargets/50)
 	}
-	if got := retired(many, 1001*hour); len(got) != 50 {
+	if got := commandsToRetire(many, 1001*hour); len(got) != 50 {
 		t.Errorf("%d commands go, want 50 for the others' targets to fit", len(got))
 	}
 }

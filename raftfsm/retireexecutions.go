@@ -19,11 +19,11 @@ func newestScheduled(runs []*state.Execution) (newest *state.Execution) {
 	return newest
 }
 
-// retiredExecutions returns up to entry.MaxRetired executions that can be deleted.
+// executionsToRetire returns up to entry.MaxRetired executions that can be deleted.
 //
 // An execution is retired once its retentionClass has enough newer ones. If it has no stored
 // definition, it is also retired by age. In both cases it is kept while something depends on it.
-func (s *step) retiredExecutions() (gone []*state.Execution) {
+func (s *step) executionsToRetire() (gone []*state.Execution) {
 	all := s.Executions()
 	newestFirst := func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) }
 	slices.SortFunc(all, newestFirst)
@@ -119,7 +119,7 @@ func (s *step) commandsOf(e *state.Execution) (commands []*fleet.Command) {
 
 // retireExecutions deletes old executions, and returns their number and their commands.
 func (s *step) retireExecutions() (n int, commands []*fleet.Command) {
-	gone := s.retiredExecutions()
+	gone := s.executionsToRetire()
 	for _, e := range gone {
 		commands = append(commands, s.commandsOf(e)...)
 		for _, signal := range s.RequestsBelow(entry.KindSignal, state.SignalObject(e.ID, "")) {

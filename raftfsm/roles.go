@@ -174,10 +174,10 @@ func mayOf(may, roles []string) []string {
 	return may
 }
 
-// exceeds describes a permission that o has and the signer, by, lacks.
-func (s *step) exceeds(by, o *fleet.Operator) (what string, exceeds bool) {
+// findExcessPermission describes a permission that o has and the signer, by, lacks.
+func (s *step) findExcessPermission(by, o *fleet.Operator) (what string, exceeds bool) {
 	if !by.Limited() && !o.Limited() && o.Parent == "" {
-		permission, exceeds := lacks(by, o.May) // the rule that predates entry.RoleLevel
+		permission, exceeds := firstMissingPermission(by, o.May) // the rule that predates entry.RoleLevel
 		return fmt.Sprintf("%q", permission), exceeds
 	}
 	return policy.Of(by).Lacks(policy.Of(s.WithRules(o, state.Present)))

@@ -8,10 +8,10 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// seal archives a finished command: it removes the invocation rows from the state if the
+// applySeal archives a finished command: it removes the invocation rows from the state if the
 // proposer's history digest matches them. The rows are final, so a repeated Seal or a late
 // result changes nothing.
-func seal(s *step, e *entry.Seal) (any, error) {
+func applySeal(s *step, e *entry.Seal) (any, error) {
 	s.setTime(e.Stamp)
 	c, err := s.command(e.Command, e.Attempt)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// secretKey installs the next key for encrypting secrets.
-func secretKey(s *step, e *entry.SecretKey) (any, error) {
+// applySecretKey installs the next key for encrypting secrets.
+func applySecretKey(s *step, e *entry.SecretKey) (any, error) {
 	s.setTime(e.Stamp)
 	if e.Root != s.Trust().Succession.Changes() {
 		return nil, fleet.Errorf(fleet.Conflict, "the secret key is not encrypted to the current root key")

@@ -47,6 +47,6 @@ func mayOpenSession(op *fleet.Operator, request []byte) bool {
 	if account == "" {
 		account = "root"
 	}
-	_, without := lacks(op, []string{entry.StartSession + ":" + account})
+	_, without := firstMissingPermission(op, []string{entry.StartSession + ":" + account})
 	return !without
 }

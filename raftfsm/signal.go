@@ -13,7 +13,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func signal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
+func applySignal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 	if err := s.requireWindows(); err != nil {
 		return "", err
 	}
@@ -34,7 +34,7 @@ func signal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 	case fleet.SignalStop, fleet.SignalForceStop:
 		return req.ExecutionId, s.stopExecution(req.ExecutionId, req.Action, e, by)
 	default:
-		return req.ExecutionId, s.answerExecution(req, e, by)
+		return req.ExecutionId, s.storeAnswerSignal(req, e, by)
 	}
 }
 
@@ -124,7 +124,7 @@ func pendingExecution(signal *state.Request) (*fleet.Execution, error) {
 // first step, because a snapshot does not show who owned a window in the past.
 func MayStart(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 	if req.Role != "" {
-		if err := mayRequest(v, by, req); err != nil {
+		if err := checkCanRequestApproval(v, by, req); err != nil {
 			return err
 		}
 		by = policy.Unlock(by, req.Role)
@@ -213,8 +213,8 @@ func (s *step) stopExecution(id, action string, e *entry.Signal, by *fleet.Opera
 	return nil
 }
 
-// started reports whether a principal, or a lease that it issued, started an execution.
-func started(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
+// isExecutionStarter reports whether a principal, or a lease that it issued, started an execution.
+func isExecutionStarter(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	object := state.SignalObject(e.ID, fleet.SignalStart)
 	if by.Login != nil {
 		return v.SignedByPerson(entry.KindSignal, object, by)
@@ -230,7 +230,7 @@ func started(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 
 // Controls reports whether a principal started or owns an execution, or manages its definition.
 func Controls(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
-	if started(v, by, e) {
+	if isExecutionStarter(v, by, e) {
 		return true
 	}
 	if parent := v.Execution(e.Parent()); parent != nil {
@@ -257,7 +257,7 @@ func Manages(v state.View, by *fleet.Operator, typ, name string) bool {
 
 // ReadsExecution reports whether an execution is visible to a principal.
 func ReadsExecution(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
-	return policy.Of(by).Has(policy.ReadFleet) || Controls(v, by, e) || wasAsked(v, by, e)
+	return policy.Of(by).Has(policy.ReadFleet) || Controls(v, by, e) || isApprover(v, by, e)
 }
 
 // ReadsValues reports whether a principal may read a run's parameters and outputs. A run that
@@ -267,7 +267,7 @@ func ReadsValues(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	if parent := v.Execution(e.Parent()); parent != nil {
 		return ReadsValues(v, by, &parent.Execution)
 	}
-	if policy.Of(by).Has(policy.ReadFleet) || started(v, by, e) {
+	if policy.Of(by).Has(policy.ReadFleet) || isExecutionStarter(v, by, e) {
 		return true
 	}
 	return !e.Personal() && Controls(v, by, e)

@@ -96,9 +96,9 @@ type trailer struct {
 	Digest fleet.Digest `msgpack:"d"`
 }
 
-// rows emits the whole state except definitions, in canonical order, so that equal states
+// emitStateRows emits the whole state except definitions, in canonical order, so that equal states
 // produce equal output.
-func rows(v state.View, emit func(table string, row any) error) error {
+func emitStateRows(v state.View, emit func(table string, row any) error) error {
 	f := v.Fleet()
 	if !f.Genesis {
 		return nil
@@ -147,7 +147,7 @@ func rows(v state.View, emit func(table string, row any) error) error {
 	if out.err != nil {
 		return out.err
 	}
-	return auditRows(v, emit)
+	return emitAuditRows(v, emit)
 }
 
 // rowEmitter passes rows to emit until that fails.
@@ -168,8 +168,8 @@ func addRows[T any](e *rowEmitter, table string, rows []*T) {
 	}
 }
 
-// definitionRows emits the definitions with their signed requests and contents.
-func definitionRows(v state.View, emit func(table string, row any) error) error {
+// emitDefinitionRows emits the definitions with their signed requests and contents.
+func emitDefinitionRows(v state.View, emit func(table string, row any) error) error {
 	if err := emitAll(emit, tableDefines, v.DefineRequests()); err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (f *FSM) Hash() fleet.Digest { return hashOf(f.Store().Snapshot().View) }
 
 func hashOf(v state.View) fleet.Digest {
 	sum := sha256.New()
-	err := rows(v, func(table string, row any) error {
+	err := emitStateRows(v, func(table string, row any) error {
 		body := frameBody(table, row)
 		sum.Write(binary.BigEndian.AppendUint32(nil, uint32(len(body))))
 		sum.Write(body)
@@ -311,10 +311,10 @@ func (s *snapshot) emit(emit func(table string, row any) error) error {
 	if err := emit(tableApplied, &appliedRow{s.applied}); err != nil {
 		return err
 	}
-	if err := rows(s.store.View, emit); err != nil {
+	if err := emitStateRows(s.store.View, emit); err != nil {
 		return err
 	}
-	return definitionRows(s.store.View, emit)
+	return emitDefinitionRows(s.store.View, emit)
 }
 
 // writeSnapshot writes the header, the rows that all emits, and the trailer.
@@ -324,10 +324,10 @@ func writeSnapshot(to io.Writer, all func(emit func(table string, row any) error
 	if err := w.write(append([]byte(magic), snapshotVersion)); err != nil {
 		return err
 	}
-	if err := all(w.frame); err != nil {
+	if err := all(w.writeFrame); err != nil {
 		return err
 	}
-	if err := w.frame(tableEnd, &trailer{w.frames, fleet.Digest(w.sum.Sum(nil))}); err != nil {
+	if err := w.writeFrame(tableEnd, &trailer{w.frames, fleet.Digest(w.sum.Sum(nil))}); err != nil {
 		return err
 	}
 	return buffered.Flush()
@@ -345,11 +345,11 @@ func (w *frameWriter) write(b []byte) error {
 	return err
 }
 
-func (w *frameWriter) frame(table string, row any) error {
-	return w.body(frameBody(table, row))
+func (w *frameWriter) writeFrame(table string, row any) error {
+	return w.writeBody(frameBody(table, row))
 }
 
-func (w *frameWriter) body(body []byte) error {
+func (w *frameWriter) writeBody(body []byte) error {
 	if len(body) > maxFrame {
 		return fmt.Errorf("a row of %d bytes is over the limit of %d", len(body), maxFrame)
 	}

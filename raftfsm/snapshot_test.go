@@ -349,10 +349,10 @@ func rewrite(tb testing.TB, b []byte, change func(table string, row []byte) [][]
 			break
 		}
 		for _, row := range change(f.Table, f.Row) {
-			testcheck.NoError(tb, w.body(wire.MustMarshal(&frame{f.Table, row})))
+			testcheck.NoError(tb, w.writeBody(wire.MustMarshal(&frame{f.Table, row})))
 		}
 	}
-	testcheck.NoError(tb, w.frame(tableEnd, &trailer{w.frames, fleet.Digest(w.sum.Sum(nil))}))
+	testcheck.NoError(tb, w.writeFrame(tableEnd, &trailer{w.frames, fleet.Digest(w.sum.Sum(nil))}))
 	return out.Bytes()
 }
 

@@ -9,8 +9,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// genesis initializes the fleet with trust.json version 1, the first operator and the first host.
-func genesis(s *step, e *entry.Genesis) (any, error) {
+// applyGenesis initializes the fleet with trust.json version 1, the first operator and the first host.
+func applyGenesis(s *step, e *entry.Genesis) (any, error) {
 	p, t, err := s.readGenesis(e.Payload)
 	if err != nil {
 		return nil, err
@@ -55,10 +55,10 @@ func (s *step) readGenesis(signed []byte) (*identity.GenesisPayload, *identity.T
 	return p, t, nil
 }
 
-// trust installs a newer trust.json. Skipping versions is safe: the root key never reuses a
+// applyTrust installs a newer trust.json. Skipping versions is safe: the root key never reuses a
 // version number for different content (see identity.RootKeyFile.SignTrust), and a skipped
 // version is rejected once a newer one is applied.
-func trust(s *step, e *entry.Trust) (any, error) {
+func applyTrust(s *step, e *entry.Trust) (any, error) {
 	s.setTime(e.Stamp)
 	t, err := identity.ParseTrust(e.Trust, s.Fleet().Root)
 	if err != nil {

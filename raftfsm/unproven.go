@@ -21,10 +21,10 @@ import (
 // not available. The result is sorted, and contains untrusted text.
 func Unproven(v state.View, current *identity.Trust) []string {
 	r := &review{state: v, current: current}
-	r.requests()
-	r.definitions()
-	r.labels()
-	r.commandTargets()
+	r.reportRequests()
+	r.reportDefinitions()
+	r.reportUnsignedLabels()
+	r.reportUnmatchedTargets()
 
 	slices.Sort(r.found)
 	return slices.Compact(r.found)
@@ -78,7 +78,7 @@ func (r *review) reportSigned(what string, proof *identity.SignedProof) {
 	r.reportf("%s: only one voter vouches for its author, %s", what, proof.Operator)
 }
 
-func (r *review) requests() {
+func (r *review) reportRequests() {
 	for _, row := range r.state.Requests() {
 		if r.forgeable(row.Attestation) {
 			r.reportf("%s: only one voter vouches for the run that set it", r.describe(row))
@@ -126,8 +126,8 @@ func (r *review) describe(row *state.Request) string {
 	}
 }
 
-// definitions also reports earlier versions, because windows and associations can pin them.
-func (r *review) definitions() {
+// reportDefinitions also reports earlier versions, because windows and associations can pin them.
+func (r *review) reportDefinitions() {
 	for _, row := range r.state.SingleDefineRequests() {
 		proof := r.forgeableProof(row.Proof)
 		if proof == nil {
@@ -145,9 +145,9 @@ func (r *review) definitions() {
 	}
 }
 
-// labels reports the labels without a signed request. Restore cannot reject them, because those
+// reportUnsignedLabels reports the labels without a signed request. Restore cannot reject them, because those
 // requests were not stored below entry.RoleLevel.
-func (r *review) labels() {
+func (r *review) reportUnsignedLabels() {
 	proofs := newLabelProofs(r.state, nil)
 	hosts := map[state.Label][]string{}
 	for _, n := range r.state.Nodes() {
@@ -164,9 +164,9 @@ func (r *review) labels() {
 	}
 }
 
-// commandTargets reports the hosts of an open command that its selectors do not match. An
+// reportUnmatchedTargets reports the hosts of an open command that its selectors do not match. An
 // operator signs only the selectors, and the labels at that time are not stored.
-func (r *review) commandTargets() {
+func (r *review) reportUnmatchedTargets() {
 	for _, c := range r.state.OpenCommands() {
 		// Voters sign no tickets for a run of an earlier epoch.
 		if len(c.Selectors) == 0 || c.Execution != "" {

@@ -47,7 +47,7 @@ func (s *Server) authenticate(ctx context.Context, conn *authConn) (err error) {
 
 	ctx, cancel := context.WithTimeout(ctx, preambleTimeout)
 	defer cancel()
-	who, store, rejection := s.check(ctx, conn.Conn, b)
+	who, store, rejection := s.identifyCaller(ctx, conn.Conn, b)
 	if rejection == nil {
 		rejection = s.admit(conn, who)
 	}
@@ -88,9 +88,9 @@ func (s *Server) welcome(who apicall.Caller, store *state.Store, rejection error
 	return w
 }
 
-// check verifies that an operator signed the proof for this connection, and identifies the caller.
+// identifyCaller verifies that an operator signed the proof for this connection, and identifies the caller.
 // It records a rejected proof in the audit trail.
-func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (apicall.Caller, *state.Store, error) {
+func (s *Server) identifyCaller(ctx context.Context, conn net.Conn, proof []byte) (apicall.Caller, *state.Store, error) {
 	t, ok := conn.(tlsConn)
 	if !ok {
 		return apicall.Caller{}, nil, fmt.Errorf("connection of type %T is not TLS", conn)
@@ -114,7 +114,7 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (apical
 
 // verifyProof returns the operator that signed a connection's binding, and the state that has them.
 func (s *Server) verifyProof(ctx context.Context, p *identity.SignedProof, binding fleet.Digest) (*state.Store, *fleet.Operator, error) {
-	store, operator, err := s.operator(ctx, p.Operator, p.Key)
+	store, operator, err := s.lookUpOperator(ctx, p.Operator, p.Key)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -185,9 +185,9 @@ func clockError(notAfter int64, now time.Time) error {
 		WithHint("run timedatectl set-ntp true on this machine; if its clock is correct, the voter's is wrong: fleet doctor ADDRESS compares them")
 }
 
-// operator looks up the operator or lease that has the key, first in the local state and then,
+// lookUpOperator looks up the operator or lease that has the key, first in the local state and then,
 // since that may be stale, with a consistent read.
-func (s *Server) operator(ctx context.Context, name fleet.OperatorName, key fleet.KeyID) (*state.Store, *fleet.Operator, error) {
+func (s *Server) lookUpOperator(ctx context.Context, name fleet.OperatorName, key fleet.KeyID) (*state.Store, *fleet.Operator, error) {
 	store, err := s.cfg.Control.Read(ctx, true)
 	if err != nil {
 		return nil, nil, err
@@ -223,7 +223,7 @@ func (s *Server) keyHolder(store *state.Store, name fleet.OperatorName, key flee
 // explainRejectedKey turns an error of keyHolder into one that tells the caller how to regain access.
 func explainRejectedKey(store *state.Store, name fleet.OperatorName, key fleet.KeyID, cause error) error {
 	if l := approvedLease(store, key); l != nil {
-		return askAgain(l.Roles[0], cause.Error())
+		return errRequestAgain(l.Roles[0], cause.Error())
 	}
 	if l := store.Lease(key); l != nil {
 		if l.Login != nil {
@@ -232,7 +232,7 @@ func explainRejectedKey(store *state.Store, name fleet.OperatorName, key fleet.K
 		return cause
 	}
 
-	if err := requestedKey(store, name, key); err != nil {
+	if err := explainMissingLease(store, name, key); err != nil {
 		return err
 	}
 	if store.EndsInProvider(string(name)) && store.Operator(name) == nil {
@@ -259,7 +259,7 @@ func (s *Server) principal(store *state.Store, c apicall.Caller) (*fleet.Operato
 	// The caller has expired. If they can regain access themselves, tell them how.
 	switch {
 	case approvedLease(store, c.Key) != nil:
-		return nil, askAgain(o.Roles[0], o.Expiry())
+		return nil, errRequestAgain(o.Roles[0], o.Expiry())
 	case c.Person:
 		return nil, fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry()).WithHint(sso.LoginHint)
 	}

@@ -19,19 +19,19 @@ func approvedLease(store *state.Store, key fleet.KeyID) *state.Lease {
 	return nil
 }
 
-func askAgain(role, problem string) error {
+func errRequestAgain(role, problem string) error {
 	return fleet.Errorf(fleet.Unauthenticated, "%s", problem).
 		WithHint("ask again with your own credential: fleet access request %s --until 1h --reason TEXT", role)
 }
 
-// requestedKey returns an error that explains why the key of an access request has no lease.
+// explainMissingLease returns an error that explains why the key of an access request has no lease.
 // It returns nil if no stored request has that key.
-func requestedKey(store *state.Store, name fleet.OperatorName, key fleet.KeyID) error {
+func explainMissingLease(store *state.Store, name fleet.OperatorName, key fleet.KeyID) error {
 	for _, e := range store.Executions() {
 		if e.Type != fleet.AccessType {
 			continue
 		}
-		req, err := engine.AccessOf(executionapi.StartOf(store.View, e))
+		req, err := engine.ParseAccessRequest(executionapi.StartOf(store.View, e))
 		if err != nil || req.Name != string(name) {
 			continue
 		}
@@ -46,9 +46,9 @@ func requestedKey(store *state.Store, name fleet.OperatorName, key fleet.KeyID) 
 			return fleet.Errorf(fleet.Unauthenticated, "request %.8s is not approved yet", e.ID).
 				WithHint("keep this credential; approvers answer with: fleet approve %.8s", e.ID)
 		case e.Status == fleet.ExecutionSuccess:
-			return askAgain(e.Role, fmt.Sprintf("the lease of request %.8s has ended", e.ID))
+			return errRequestAgain(e.Role, fmt.Sprintf("the lease of request %.8s has ended", e.ID))
 		default:
-			return askAgain(e.Role, fmt.Sprintf("request %.8s ended without a lease", e.ID))
+			return errRequestAgain(e.Role, fmt.Sprintf("request %.8s ended without a lease", e.ID))
 		}
 	}
 	return nil

@@ -21,75 +21,75 @@ import (
 func (s *Server) routes() []route {
 	h := s.handlers
 	return slices.Concat(s.signedRoutes(), []route{
-		read(ops.CheckAccess, h.access.CheckAccess),
-		read(ops.DescribeHostAccess, h.access.DescribeHostAccess),
-		read(ops.GetCallerIdentity, h.access.GetCallerIdentity),
-		read(ops.DescribeOperators, h.access.DescribeOperators),
-		read(ops.DescribeLeases, h.access.DescribeLeases),
-		read(ops.PlanLogin, h.access.PlanLogin),
+		readRoute(ops.CheckAccess, h.access.CheckAccess),
+		readRoute(ops.DescribeHostAccess, h.access.DescribeHostAccess),
+		readRoute(ops.GetCallerIdentity, h.access.GetCallerIdentity),
+		readRoute(ops.DescribeOperators, h.access.DescribeOperators),
+		readRoute(ops.DescribeLeases, h.access.DescribeLeases),
+		readRoute(ops.PlanLogin, h.access.PlanLogin),
 
-		read(ops.DescribeAssociations, h.associations.DescribeAssociations),
-		read(ops.DescribeAssociationHosts, h.associations.DescribeAssociationHosts),
-		read(ops.DescribeAssociationRuns, h.associations.DescribeAssociationRuns),
+		readRoute(ops.DescribeAssociations, h.associations.DescribeAssociations),
+		readRoute(ops.DescribeAssociationHosts, h.associations.DescribeAssociationHosts),
+		readRoute(ops.DescribeAssociationRuns, h.associations.DescribeAssociationRuns),
 
-		streamed(ops.ListAudit, h.audit.ListAudit),
-		streamed(ops.ExportAudit, h.audit.ExportAudit),
-		streamed(ops.VerifyAudit, h.audit.VerifyAudit),
-		streamed(ops.ListEvents, h.audit.ListEvents),
+		streamRoute(ops.ListAudit, h.audit.ListAudit),
+		streamRoute(ops.ExportAudit, h.audit.ExportAudit),
+		streamRoute(ops.VerifyAudit, h.audit.VerifyAudit),
+		streamRoute(ops.ListEvents, h.audit.ListEvents),
 
-		streamed(ops.CreateBackup, h.backups.CreateBackup),
-		read(ops.DescribeBackupSchedules, h.backups.DescribeBackupSchedules).requiring(ops.ScheduleBackup.Operation),
-		read(ops.PlanResume, h.backups.PlanResume).requiring(ops.ResumeAutomation.Operation),
+		streamRoute(ops.CreateBackup, h.backups.CreateBackup),
+		readRoute(ops.DescribeBackupSchedules, h.backups.DescribeBackupSchedules).requiring(ops.ScheduleBackup.Operation),
+		readRoute(ops.PlanResume, h.backups.PlanResume).requiring(ops.ResumeAutomation.Operation),
 
-		read(ops.ListCommands, h.commands.ListCommands),
-		read(ops.ListCommandInvocations, h.commands.ListCommandInvocations),
-		read(ops.GetCommandInvocation, h.commands.GetCommandInvocation),
-		streamed(ops.GetCommandOutput, h.commands.GetCommandOutput),
-		read(ops.DescribePatchRuns, h.commands.DescribePatchRuns),
-		streamed(ops.WatchCommand, h.commands.WatchCommand),
+		readRoute(ops.ListCommands, h.commands.ListCommands),
+		readRoute(ops.ListCommandInvocations, h.commands.ListCommandInvocations),
+		readRoute(ops.GetCommandInvocation, h.commands.GetCommandInvocation),
+		streamRoute(ops.GetCommandOutput, h.commands.GetCommandOutput),
+		readRoute(ops.DescribePatchRuns, h.commands.DescribePatchRuns),
+		streamRoute(ops.WatchCommand, h.commands.WatchCommand),
 
-		read(ops.DescribeCoverage, h.coverage.DescribeCoverage),
-		read(ops.PreviewChanges, h.coverage.PreviewChanges),
-		read(ops.DescribeDependents, h.coverage.DescribeDependents),
+		readRoute(ops.DescribeCoverage, h.coverage.DescribeCoverage),
+		readRoute(ops.PreviewChanges, h.coverage.PreviewChanges),
+		readRoute(ops.DescribeDependents, h.coverage.DescribeDependents),
 
-		read(ops.DescribeDefinitions, h.definitions.DescribeDefinitions),
-		read(ops.DescribeNotifications, h.definitions.DescribeNotifications),
-		read(ops.TestNotification, h.definitions.TestNotification).withTimeout(testTime),
-		read(ops.DescribeStores, h.definitions.DescribeStores),
-		streamed(ops.GetManifest, h.definitions.GetManifest),
+		readRoute(ops.DescribeDefinitions, h.definitions.DescribeDefinitions),
+		readRoute(ops.DescribeNotifications, h.definitions.DescribeNotifications),
+		readRoute(ops.TestNotification, h.definitions.TestNotification).withTimeout(testTime),
+		readRoute(ops.DescribeStores, h.definitions.DescribeStores),
+		streamRoute(ops.GetManifest, h.definitions.GetManifest),
 
-		read(ops.DescribeExecutions, h.executions.DescribeExecutions),
-		read(ops.DescribeRunbooks, h.executions.DescribeRunbooks),
-		read(ops.DescribeWindows, h.executions.DescribeWindows),
+		readRoute(ops.DescribeExecutions, h.executions.DescribeExecutions),
+		readRoute(ops.DescribeRunbooks, h.executions.DescribeRunbooks),
+		readRoute(ops.DescribeWindows, h.executions.DescribeWindows),
 
-		read(ops.DescribeActivations, h.hosts.DescribeActivations),
-		read(ops.DescribeInstanceInformation, h.hosts.DescribeInstanceInformation),
-		read(ops.ListTagsForResource, h.hosts.ListTagsForResource),
-		read(ops.DescribeNodes, h.hosts.DescribeNodes),
-		read(ops.DescribeTargets, h.hosts.DescribeTargets),
+		readRoute(ops.DescribeActivations, h.hosts.DescribeActivations),
+		readRoute(ops.DescribeInstanceInformation, h.hosts.DescribeInstanceInformation),
+		readRoute(ops.ListTagsForResource, h.hosts.ListTagsForResource),
+		readRoute(ops.DescribeNodes, h.hosts.DescribeNodes),
+		readRoute(ops.DescribeTargets, h.hosts.DescribeTargets),
 
-		streamed(ops.DescribeExposure, h.inventory.DescribeExposure),
-		read(ops.QueryInventory, h.inventory.QueryInventory),
-		read(ops.CollectInventory, h.inventory.CollectInventory),
+		streamRoute(ops.DescribeExposure, h.inventory.DescribeExposure),
+		readRoute(ops.QueryInventory, h.inventory.QueryInventory),
+		readRoute(ops.CollectInventory, h.inventory.CollectInventory),
 
-		read(ops.DescribeGossipKey, h.quorum.DescribeGossipKey).requiring(ops.RotateGossipKey.Operation),
-		route{name: ops.DescribeProgram.Name, time: apicall.ReadTime, serve: decoded(h.quorum.DescribeProgram)}.
+		readRoute(ops.DescribeGossipKey, h.quorum.DescribeGossipKey).requiring(ops.RotateGossipKey.Operation),
+		route{name: ops.DescribeProgram.Name, time: apicall.ReadTime, serve: withDecodedBody(h.quorum.DescribeProgram)}.
 			requiring(ops.PutProgram),
 		{name: ops.PutProgram.Name, time: upload, serve: h.quorum.PutProgram},
-		read(ops.DescribeQuorum, h.quorum.DescribeQuorum),
-		read(ops.GetTrust, h.quorum.GetTrust),
-		read(ops.GetCandidate, h.quorum.GetCandidate).requiring(ops.ChangeQuorum.Operation),
-		read(ops.DescribeRootKey, h.quorum.DescribeRootKey).requiring(ops.ChangeQuorum.Operation),
+		readRoute(ops.DescribeQuorum, h.quorum.DescribeQuorum),
+		readRoute(ops.GetTrust, h.quorum.GetTrust),
+		readRoute(ops.GetCandidate, h.quorum.GetCandidate).requiring(ops.ChangeQuorum.Operation),
+		readRoute(ops.DescribeRootKey, h.quorum.DescribeRootKey).requiring(ops.ChangeQuorum.Operation),
 
-		read(ops.DescribeSecretKey, h.secrets.DescribeSecretKey),
-		read(ops.GetSecrets, h.secrets.GetSecrets),
-		read(ops.CompareSecret, h.secrets.CompareSecret),
+		readRoute(ops.DescribeSecretKey, h.secrets.DescribeSecretKey),
+		readRoute(ops.GetSecrets, h.secrets.GetSecrets),
+		readRoute(ops.CompareSecret, h.secrets.CompareSecret),
 
 		{name: ops.StartSession.Name, time: stream, serve: h.sessions.StartSession},
-		streamed(ops.ReplaySession, h.sessions.ReplaySession),
-		read(ops.ListSessionSummaries, h.sessions.ListSessionSummaries),
+		streamRoute(ops.ReplaySession, h.sessions.ReplaySession),
+		readRoute(ops.ListSessionSummaries, h.sessions.ListSessionSummaries),
 
-		read(ops.GetStatus, h.status.GetStatus),
+		readRoute(ops.GetStatus, h.status.GetStatus),
 	})
 }
 
@@ -174,8 +174,8 @@ func (s *Server) mutate(ctx context.Context, c *apicall.Call) error {
 	return c.WriteEncoded(response)
 }
 
-// read returns a route for a handler that computes its response from the state and the request.
-func read[Req, Resp any](op ops.Op[Req, Resp], f func(context.Context, *apicall.Call, *state.Store, *Req) (*Resp, error)) route {
+// readRoute returns a route for a handler that computes its response from the state and the request.
+func readRoute[Req, Resp any](op ops.Op[Req, Resp], f func(context.Context, *apicall.Call, *state.Store, *Req) (*Resp, error)) route {
 	serve := func(ctx context.Context, c *apicall.Call, req *Req) error {
 		if err := c.ReadScope(ctx); err != nil {
 			return err
@@ -186,16 +186,16 @@ func read[Req, Resp any](op ops.Op[Req, Resp], f func(context.Context, *apicall.
 		}
 		return c.WriteJSON(resp)
 	}
-	return route{name: op.Name, time: apicall.ReadTime, serve: decoded(serve)}
+	return route{name: op.Name, time: apicall.ReadTime, serve: withDecodedBody(serve)}
 }
 
-// streamed returns a route for a handler that writes its own response and sets its own deadlines.
-func streamed[Req any](op ops.Stream[Req], f func(context.Context, *apicall.Call, *Req) error) route {
-	return route{name: op.Name, time: stream, serve: decoded(f)}
+// streamRoute returns a route for a handler that writes its own response and sets its own deadlines.
+func streamRoute[Req any](op ops.Stream[Req], f func(context.Context, *apicall.Call, *Req) error) route {
+	return route{name: op.Name, time: stream, serve: withDecodedBody(f)}
 }
 
-// decoded wraps f in a handler that first decodes the request body into a Req.
-func decoded[Req any](f func(context.Context, *apicall.Call, *Req) error) func(context.Context, *apicall.Call) error {
+// withDecodedBody wraps f in a handler that first decodes the request body into a Req.
+func withDecodedBody[Req any](f func(context.Context, *apicall.Call, *Req) error) func(context.Context, *apicall.Call) error {
 	return func(ctx context.Context, c *apicall.Call) error {
 		req, err := apicall.Decode[Req](c.Body)
 		if err != nil {

@@ -100,7 +100,7 @@ func (l *line) addArgs(tree []*cli.Command, args []string) ([]*cli.Command, erro
 			below = next
 
 		case l.path[0].Name == "run" && !runsDocument(l.flags, args[i:]):
-			consumed, err := l.runWord(args[i:])
+			consumed, err := l.consumeRunArgument(args[i:])
 			if err != nil {
 				return nil, err
 			}

@@ -37,7 +37,7 @@ func Main(args []string, version, commit string) int {
 
 func mainWith(args []string, version, commit string, manager func() (service.Manager, error)) int {
 	// The first signal starts a graceful shutdown; the second kills the process.
-	ctx, stop := cmdenv.UntilSignal(context.Background())
+	ctx, stop := cmdenv.CancelOnSignal(context.Background())
 	defer stop()
 
 	// Make a closed pipe (fleet node ls | head -1) fail the write instead of killing the process.
@@ -66,7 +66,7 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 		ReadyTimeout: setup.ReadyTimeout,
 		HasKeeper:    true,
 
-		NewSignalContext: func() (context.Context, context.CancelFunc) { return cmdenv.UntilSignal(context.Background()) },
+		NewSignalContext: func() (context.Context, context.CancelFunc) { return cmdenv.CancelOnSignal(context.Background()) },
 		OpenTerminal:     cmdenv.OpenTerminal,
 		Password: func() ([]byte, error) {
 			prompted = true

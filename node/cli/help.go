@@ -32,17 +32,17 @@ var firstCommands = []struct {
 func writeHelp(env *cmdenv.Env, tree []*cli.Command, l *line) {
 	switch {
 	case l.helpAll:
-		programHelp(env.Out, tree)
+		writeProgramHelp(env.Out, tree)
 	case len(l.path) == 0:
-		shortHelp(env.Out, tree)
+		writeShortHelp(env.Out, tree)
 	case len(l.leaf().Subcommands) > 0:
-		nounHelp(env.Out, l)
+		writeGroupHelp(env.Out, l)
 	default:
-		commandHelp(env.Out, l)
+		writeCommandHelp(env.Out, l)
 	}
 }
 
-func shortHelp(w io.Writer, tree []*cli.Command) {
+func writeShortHelp(w io.Writer, tree []*cli.Command) {
 	fmt.Fprint(w, programIntro)
 	for _, group := range firstCommands {
 		fmt.Fprintf(w, "\n%s\n", group.title)
@@ -57,8 +57,8 @@ Run "fleet help all" for all commands, and "fleet COMMAND --help" for examples.
 `)
 }
 
-// programHelp lists all commands.
-func programHelp(w io.Writer, tree []*cli.Command) {
+// writeProgramHelp lists all commands.
+func writeProgramHelp(w io.Writer, tree []*cli.Command) {
 	fmt.Fprint(w, programIntro)
 	for _, category := range []string{cmdenv.CategoryDaily, cmdenv.CategoryHost, cmdenv.CategoryMe, cmdenv.CategoryNouns} {
 		var rows [][2]string
@@ -79,7 +79,7 @@ func programHelp(w io.Writer, tree []*cli.Command) {
 	fmt.Fprint(w, "\nRun \"fleet COMMAND --help\" for details.\n")
 }
 
-func nounHelp(w io.Writer, l *line) {
+func writeGroupHelp(w io.Writer, l *line) {
 	noun := l.leaf()
 	fmt.Fprintf(w, "%s: %s\n", l.name(), noun.Usage)
 
@@ -110,7 +110,7 @@ func firstExamples(name string, c *cli.Command) (examples []string) {
 	return examples
 }
 
-func commandHelp(w io.Writer, l *line) {
+func writeCommandHelp(w io.Writer, l *line) {
 	c := l.leaf()
 	text := splitDescription(c.Description)
 
@@ -155,7 +155,7 @@ func splitDescription(text string) (d description) {
 		case "Exit codes":
 			part = &d.exitCodes
 		}
-		*part = display.JoinSet("\n\n", *part, paragraph)
+		*part = display.JoinNonEmpty("\n\n", *part, paragraph)
 	}
 	return d
 }
@@ -198,7 +198,7 @@ func wrapWords(text string, width int) (lines []string) {
 			lines = append(lines, current)
 			current = ""
 		}
-		current = display.JoinSet(" ", current, word)
+		current = display.JoinNonEmpty(" ", current, word)
 	}
 	return append(lines, current)
 }

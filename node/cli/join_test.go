@@ -33,7 +33,7 @@ func TestJoinAfterRemoval(t *testing.T) {
 			t.Fatalf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 	}
-	info, err := enrollment.Enrolled(old.DataDir)
+	info, err := enrollment.ReadEnrolledFleet(old.DataDir)
 	if err != nil || info == nil || info.Node == old.InstanceId || string(info.Node) != strings.TrimSpace(w.stdout.String()) {
 		t.Errorf("enrolled as %+v, %v; want the new host %s", info, err, w.stdout.String())
 	}

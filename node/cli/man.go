@@ -71,14 +71,14 @@ func manPages(tree []*cli.Command, version string) map[string][]byte {
 			}
 
 			name := "fleet-" + strings.Join(cmdenv.Names(here), "-")
-			all = append(all, ".BR "+roff(name)+" (1)")
+			all = append(all, ".BR "+escapeRoff(name)+" (1)")
 			pages[name+".1"] = manPage(here, version)
 		}
 	}
 	walk(tree, nil)
 
 	var help bytes.Buffer
-	programHelp(&help, tree)
+	writeProgramHelp(&help, tree)
 
 	var b bytes.Buffer
 	roffHead(&b, "fleet", version, "manage your hosts without a central server")
@@ -97,7 +97,7 @@ func manPage(path []*cli.Command, version string) []byte {
 
 	var b bytes.Buffer
 	roffHead(&b, "fleet-"+strings.Join(cmdenv.Names(path), "-"), version, c.Usage)
-	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n%s\n", roff(l.name()), roff(strings.TrimSpace("[FLAGS] "+c.ArgsUsage)))
+	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n%s\n", escapeRoff(l.name()), escapeRoff(strings.TrimSpace("[FLAGS] "+c.ArgsUsage)))
 	if c.Description != "" {
 		fmt.Fprintf(&b, ".SH DESCRIPTION\n.nf\n%s.fi\n", roffLines(strings.TrimSpace(c.Description)+"\n"))
 	}
@@ -106,7 +106,7 @@ func manPage(path []*cli.Command, version string) []byte {
 		fmt.Fprint(&b, ".SH OPTIONS\n")
 		for _, f := range c.Flags {
 			row := flagHelp(l.command(), f)
-			fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", roff(strings.TrimSpace(row[0])), roff(row[1]))
+			fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", escapeRoff(strings.TrimSpace(row[0])), escapeRoff(row[1]))
 		}
 	}
 
@@ -117,13 +117,13 @@ func manPage(path []*cli.Command, version string) []byte {
 // roffHead writes a page header. It omits the date to keep builds reproducible.
 func roffHead(b *bytes.Buffer, name, version, usage string) {
 	fmt.Fprintf(b, ".TH %s 1 \"\" \"fleet %s\" \"fleet\"\n.SH NAME\n%s \\- %s\n",
-		strings.ToUpper(roff(name)), roff(version), roff(name), roff(usage))
+		strings.ToUpper(escapeRoff(name)), escapeRoff(version), escapeRoff(name), escapeRoff(usage))
 }
 
-// roff escapes one line of text: backslashes, hyphens (which would render as typographic
+// escapeRoff escapes one line of text: backslashes, hyphens (which would render as typographic
 // hyphens and break copy and paste), and a leading dot or apostrophe (which would start a roff
 // request).
-func roff(s string) string {
+func escapeRoff(s string) string {
 	s = strings.NewReplacer("\\", "\\e", "-", "\\-", "\n", " ").Replace(s)
 	if strings.HasPrefix(s, ".") || strings.HasPrefix(s, "'") {
 		s = "\\&" + s
@@ -134,7 +134,7 @@ func roff(s string) string {
 func roffLines(text string) string {
 	var b strings.Builder
 	for l := range strings.Lines(text) {
-		b.WriteString(roff(strings.TrimSuffix(l, "\n")) + "\n")
+		b.WriteString(escapeRoff(strings.TrimSuffix(l, "\n")) + "\n")
 	}
 	return b.String()
 }

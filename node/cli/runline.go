@@ -30,7 +30,7 @@ func runsDocument(flags, rest []string) bool {
 	}
 
 	// If there is a remote command, a later -d may belong to it, as in: fleet run --all ls -d.
-	if slices.Contains(rest, "--") || slices.ContainsFunc(flags, cmdenv.Selects) {
+	if slices.Contains(rest, "--") || slices.ContainsFunc(flags, cmdenv.IsSelectionFlag) {
 		return false
 	}
 	return slices.ContainsFunc(rest, isDocumentFlag)
@@ -55,9 +55,9 @@ func (l *line) joinPaths(command []string) {
 	}
 }
 
-// runWord handles args[0], a positional argument of "fleet run". If no flag has selected
+// consumeRunArgument handles args[0], a positional argument of "fleet run". If no flag has selected
 // hosts, it is consumed as the value of --node. Otherwise it starts the remote command.
-func (l *line) runWord(args []string) (consumed bool, err error) {
+func (l *line) consumeRunArgument(args []string) (consumed bool, err error) {
 	word := args[0]
 	dashes := slices.Contains(args, "--")
 
@@ -71,7 +71,7 @@ func (l *line) runWord(args []string) (consumed bool, err error) {
 			hint += fmt.Sprintf("; to run the local file: fleet run %s --script %s", l.hosts, word)
 		}
 		return false, cmdenv.Usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
-	case !slices.ContainsFunc(l.flags, cmdenv.Selects): // fleet run web1
+	case !slices.ContainsFunc(l.flags, cmdenv.IsSelectionFlag): // fleet run web1
 		l.hosts = word
 		l.flags = append(l.flags, "--node="+word)
 		return true, nil

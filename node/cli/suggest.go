@@ -68,7 +68,7 @@ var synonyms = []struct{ typed, meant string }{
 
 func unknownCommand(l *line, below []*cli.Command, word string) error {
 	err := cmdenv.Usagef("%s has no command %q", l.name(), word)
-	if command := commandFor[display.JoinSet(" ", l.command(), word)]; command != "" {
+	if command := commandFor[display.JoinNonEmpty(" ", l.command(), word)]; command != "" {
 		return err.WithHint("did you mean fleet %s?", command)
 	}
 	if name := similarCommand(cmdenv.Names(below), word); name != "" {

@@ -12,7 +12,7 @@ import (
 	"fleet/node/operator/approvals"
 )
 
-var accessRoutes = personal(
+var accessRoutes = withoutLease(
 	read("access.list", listOwnAccess),
 	action("access.request", requestAccess),
 	action("access.withdraw", withdrawRequest),

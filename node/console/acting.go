@@ -38,12 +38,12 @@ func (a acting) resolve(ctx context.Context, own *user, route Route) (context.Co
 	if a.Lease == "" || route.personal {
 		return ctx, own, nil
 	}
-	u, err := own.holder(ctx, fleet.OperatorName(a.Lease))
+	u, err := own.userForLease(ctx, fleet.OperatorName(a.Lease))
 	return ctx, u, err
 }
 
-// holder returns the user that acts with one of u's approved leases.
-func (u *user) holder(ctx context.Context, lease fleet.OperatorName) (*user, error) {
+// userForLease returns the user that acts with one of u's approved leases.
+func (u *user) userForLease(ctx context.Context, lease fleet.OperatorName) (*user, error) {
 	if held, ok := u.holders.Load(lease); ok {
 		return held.(*user), nil
 	}

@@ -9,7 +9,7 @@ import (
 	"fleet/node/operator/approvals"
 )
 
-var approvalRoutes = personal(
+var approvalRoutes = withoutLease(
 	read("approvals.list", listApprovals),
 	read("approvals.count", countApprovals),
 	read("approvals.show", showApproval),

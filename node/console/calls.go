@@ -19,7 +19,7 @@ const (
 
 // reportIdle tells the page in how many seconds its session expires.
 func (s *Server) reportIdle(w http.ResponseWriter, in *session) {
-	w.Header().Set("Fleet-Idle", strconv.Itoa(int(s.logins.left(in).Seconds())))
+	w.Header().Set("Fleet-Idle", strconv.Itoa(int(s.logins.timeUntilExpiry(in).Seconds())))
 }
 
 func (s *Server) serveCall(route Route) func(http.ResponseWriter, *http.Request, *session) {

@@ -61,7 +61,7 @@ func complianceVerdictOf(v compliance.Verdict) complianceVerdict {
 
 // complianceCheckAccess fails if the caller cannot read any host.
 func complianceCheckAccess(ctx context.Context, c *caller) error {
-	if err := c.predict(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
+	if err := c.predictDenial(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
 		return err
 	}
 

@@ -179,7 +179,7 @@ func (s *Server) handler() http.Handler {
 
 	if s.shared != nil {
 		s.handleSignOn(mux)
-		return s.shared.guard(s.logins.onlyOwn(mux))
+		return s.shared.guard(s.logins.rejectForeignTokens(mux))
 	}
 	mux.HandleFunc("POST /api/login", s.login)
 	return guard(mux)

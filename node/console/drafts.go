@@ -25,7 +25,7 @@ var draftRoutes = slices.Concat([]Route{
 	read("documents.list", listDocuments),
 	read("notifications.list", listNotifications),
 	action("notifications.test", testNotification),
-}, previewed("drafts.remove", removeDefinition))
+}, actionWithPreview("drafts.remove", removeDefinition))
 
 type definitionRef struct{ Type, Name string }
 

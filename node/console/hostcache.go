@@ -64,7 +64,7 @@ func (h *hostCache) get(ctx context.Context, load func(context.Context) ([]fleet
 	overdue := time.Now().Round(0).Sub(h.until)
 	needsLoad := overdue > 0 || h.err != nil
 	if needsLoad && h.loading == nil {
-		h.startLocked(ctx, load)
+		h.startLoadLocked(ctx, load)
 	}
 
 	mustWait := overdue > hostGrace || h.err != nil
@@ -84,8 +84,8 @@ func (h *hostCache) get(ctx context.Context, load func(context.Context) ([]fleet
 	return h.nodes, h.err
 }
 
-// startLocked starts a load that outlives the request, because the next one needs it too.
-func (h *hostCache) startLocked(ctx context.Context, load func(context.Context) ([]fleet.NodeView, error)) {
+// startLoadLocked starts a load that outlives the request, because the next one needs it too.
+func (h *hostCache) startLoadLocked(ctx context.Context, load func(context.Context) ([]fleet.NodeView, error)) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan struct{})
 	h.loading = done

@@ -160,8 +160,8 @@ func (l *loginTable) touch(s *session) {
 	s.until = l.until
 }
 
-// left returns the time until a session expires.
-func (l *loginTable) left(s *session) time.Duration {
+// timeUntilExpiry returns the time until a session expires.
+func (l *loginTable) timeUntilExpiry(s *session) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return s.until.Sub(l.now())
@@ -215,9 +215,9 @@ func (s *Server) withSession(next func(http.ResponseWriter, *http.Request, *sess
 	}
 }
 
-// onlyOwn rejects the tokens of other consoles in such a way that the page tries again. Behind a
+// rejectForeignTokens rejects the tokens of other consoles in such a way that the page tries again. Behind a
 // load balancer, it thereby reaches the console that has its session.
-func (l *loginTable) onlyOwn(next http.Handler) http.Handler {
+func (l *loginTable) rejectForeignTokens(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token := tokenOf(r)
 		ofOtherConsole := strings.Contains(token, ".") && !strings.HasPrefix(token, l.prefix)

@@ -120,7 +120,7 @@ func (s *Server) logInWithPassword(ctx context.Context, source netip.Addr, req *
 	}
 	switch {
 	case fleet.KindOf(err) == fleet.Unauthenticated:
-		s.shared.logf("login failed: source %s, provider %s, %s", source, offer.Name, rejection(req.User, err))
+		s.shared.logf("login failed: source %s, provider %s, %s", source, offer.Name, formatLoginFailure(req.User, err))
 		return nil, errWrongPassword
 	case err != nil:
 		return nil, unavailable(err)
@@ -135,9 +135,9 @@ func (s *Server) logInWithPassword(ctx context.Context, source netip.Addr, req *
 	return lease, nil
 }
 
-// rejection formats a failed login for the log. It omits a user name that the directory has
+// formatLoginFailure formats a failed login for the log. It omits a user name that the directory has
 // not confirmed, because that may be a password typed into the wrong field.
-func rejection(user string, err error) string {
+func formatLoginFailure(user string, err error) string {
 	if !directory.UserExists(err) {
 		return "unconfirmed user: " + err.Error()
 	}

@@ -27,14 +27,14 @@ var peopleRoutes = slices.Concat(
 		action("people.remove", removeOperator),
 		action("people.remove.preview", previewRemoval),
 	},
-	previewed("people.setRoles", setOperatorRoles),
-	previewed("people.revoke", revokeLease),
+	actionWithPreview("people.setRoles", setOperatorRoles),
+	actionWithPreview("people.revoke", revokeLease),
 )
 
 // checkCanReadPeople checks the caller's permission locally. The voters record every request that
 // they deny, so a page that is merely open would otherwise fill the audit trail.
 func (c *caller) checkCanReadPeople(ctx context.Context) error {
-	return c.predict(ctx, policy.Request{Operation: policy.ReadFleet})
+	return c.predictDenial(ctx, policy.Request{Operation: policy.ReadFleet})
 }
 
 type textSearch struct {

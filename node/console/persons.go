@@ -105,7 +105,7 @@ func (s *Server) watch(in *session, lease *time.Ticker) {
 			in.person.user.hosts.dropOutdated()
 		}
 
-		sinceInput := s.logins.timeout - s.logins.left(in)
+		sinceInput := s.logins.timeout - s.logins.timeUntilExpiry(in)
 		if sinceInput > keepConnections {
 			in.person.user.closeIdle()
 		}

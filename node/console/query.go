@@ -32,7 +32,7 @@ type querySchema struct {
 }
 
 func getQuerySchema(ctx context.Context, c *caller, _ none) (querySchema, error) {
-	if err := c.predict(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
+	if err := c.predictDenial(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
 		return querySchema{}, err
 	}
 

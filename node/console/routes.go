@@ -65,8 +65,8 @@ func read[Req, Resp any](name string, f func(context.Context, *caller, Req) (Res
 	return r
 }
 
-// personal marks routes that never act with a lease.
-func personal(routes ...Route) []Route {
+// withoutLease marks routes that never act with a lease.
+func withoutLease(routes ...Route) []Route {
 	for i := range routes {
 		routes[i].personal = true
 	}
@@ -81,9 +81,9 @@ type outcome struct {
 
 func (o *outcome) note(text string) { o.Notes = append(o.Notes, text) }
 
-// previewed returns an action, and NAME.preview, which only reports what it would stop or narrow.
+// actionWithPreview returns an action, and NAME.preview, which only reports what it would stop or narrow.
 // f must change nothing except through signed requests.
-func previewed[Req any](name string, f func(context.Context, *caller, Req) (outcome, error)) []Route {
+func actionWithPreview[Req any](name string, f func(context.Context, *caller, Req) (outcome, error)) []Route {
 	preview := func(ctx context.Context, c *caller, req Req) (o outcome, _ error) {
 		consequences, err := standing.Rehearse(ctx, c.api, func(ctx context.Context) (err error) {
 			o, err = f(ctx, c, req)

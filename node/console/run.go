@@ -177,7 +177,7 @@ func (p *runPlan) buildDocument(ctx context.Context, c *caller, f runForm, optio
 type runPurpose int
 
 const (
-	forPreview runPurpose = iota // denials are predicted locally; see runPlan.predict
+	forPreview runPurpose = iota // denials are predicted locally; see runPlan.precheckPermissions
 	forSending
 )
 
@@ -209,7 +209,7 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, purpose runPur
 	}
 
 	if purpose == forPreview {
-		if err := p.predict(ctx, c, f.Hosts, need); err != nil {
+		if err := p.precheckPermissions(ctx, c, f.Hosts, need); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -234,9 +234,9 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, purpose runPur
 	return hosts.Nodes, append(notes, bindNotes...), nil
 }
 
-// predict checks the caller's permissions locally, so that previewing a form does not add a
+// precheckPermissions checks the caller's permissions locally, so that previewing a form does not add a
 // denial to the audit trail. On a denial, it sets p.Accounts to the accounts that are allowed.
-func (p *runPlan) predict(ctx context.Context, c *caller, s *selection, need policy.Request) error {
+func (p *runPlan) precheckPermissions(ctx context.Context, c *caller, s *selection, need policy.Request) error {
 	access, err := targets.AccessOf(ctx, c.api)
 	if err != nil {
 		return err
@@ -265,8 +265,8 @@ func (p *runPlan) predict(ctx context.Context, c *caller, s *selection, need pol
 	return nil
 }
 
-// bindAgain is bind for a form that reruns an earlier command.
-func (p *runPlan) bindAgain(ctx context.Context, c *caller, f runForm) (nodes []fleet.NodeView, notes []string, _ error) {
+// bindRerun is bind for a form that reruns an earlier command.
+func (p *runPlan) bindRerun(ctx context.Context, c *caller, f runForm) (nodes []fleet.NodeView, notes []string, _ error) {
 	d, err := run.Describe(ctx, c.api, f.Again)
 	if err != nil {
 		return nil, nil, err
@@ -283,7 +283,7 @@ func (p *runPlan) bindAgain(ctx context.Context, c *caller, f runForm) (nodes []
 func (p *runPlan) prepare(ctx context.Context, c *caller, f runForm, purpose runPurpose) ([]fleet.NodeView, []string, error) {
 	p.Fields = map[string]*problem{}
 	if f.Again != "" {
-		return p.bindAgain(ctx, c, f)
+		return p.bindRerun(ctx, c, f)
 	}
 	return p.bind(ctx, c, f, purpose)
 }

@@ -32,7 +32,7 @@ type exposureBasis struct {
 }
 
 func (c *caller) exposure(ctx context.Context, req fleet.DescribeExposureRequest) ([]fleet.Vulnerability, exposureBasis, error) {
-	if err := c.predict(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
+	if err := c.predictDenial(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
 		return nil, exposureBasis{}, err
 	}
 	r, err := cves.Exposure(ctx, c.api, req)
@@ -138,7 +138,7 @@ type hardeningPage struct {
 }
 
 func listHardeningScans(ctx context.Context, c *caller, req textSearch) (p hardeningPage, _ error) {
-	if err := c.predict(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
+	if err := c.predictDenial(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
 		return p, err
 	}
 

@@ -80,9 +80,9 @@ func (c *caller) noteTargetChange(t fleet.TargetView) {
 	}
 }
 
-// predict returns the denial that a request would get on every host, without recording it.
+// predictDenial returns the denial that a request would get on every host, without recording it.
 // That keeps a page that is merely open out of the audit trail.
-func (c *caller) predict(ctx context.Context, request policy.Request) error {
+func (c *caller) predictDenial(ctx context.Context, request policy.Request) error {
 	access, err := targets.AccessOf(ctx, c.api)
 	if err != nil {
 		return err

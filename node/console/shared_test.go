@@ -46,7 +46,7 @@ import (
 // TestMain also runs the shells of sessions, which a host starts through its own binary.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == shell.ChildCommand {
-		if err := shell.Child(os.Args[2]); err != nil {
+		if err := shell.RunHelper(os.Args[2]); err != nil {
 			log.Fatal(err)
 		}
 		return

@@ -39,20 +39,20 @@ var (
 )
 
 func (s *Server) handleSignOn(mux *http.ServeMux) {
-	mux.HandleFunc("POST /api/sso.providers", anonymous(s.shared.reads, writeProblem, s.listProviders))
-	mux.HandleFunc("POST /api/sso.start", anonymous(s.shared.starts, writeProblem, s.startAttempt))
-	mux.HandleFunc("POST /api/sso.finish", anonymous(s.shared.starts, writeProblem, s.finishAttempt))
-	mux.HandleFunc("POST /api/sso.password", anonymous(s.shared.starts, writeProblem, s.passwordOfPage))
-	mux.HandleFunc("POST "+logins.PasswordPath, anonymous(s.shared.starts, writeRefusal, s.passwordOfCLI))
+	mux.HandleFunc("POST /api/sso.providers", anonymousHandler(s.shared.reads, writeProblem, s.listProviders))
+	mux.HandleFunc("POST /api/sso.start", anonymousHandler(s.shared.starts, writeProblem, s.startAttempt))
+	mux.HandleFunc("POST /api/sso.finish", anonymousHandler(s.shared.starts, writeProblem, s.finishAttempt))
+	mux.HandleFunc("POST /api/sso.password", anonymousHandler(s.shared.starts, writeProblem, s.passwordOfPage))
+	mux.HandleFunc("POST "+logins.PasswordPath, anonymousHandler(s.shared.starts, writeRefusal, s.passwordOfCLI))
 }
 
 func writeProblem(w http.ResponseWriter, err error) {
 	writeError(w, http.StatusUnprocessableEntity, err)
 }
 
-// anonymous returns a handler for unauthenticated requests, with a per-source rate limit, a
+// anonymousHandler returns a handler for unauthenticated requests, with a per-source rate limit, a
 // size limit and a timeout.
-func anonymous[Req, Resp any](limit *quota.Limiter[netip.Prefix], refuse func(http.ResponseWriter, error),
+func anonymousHandler[Req, Resp any](limit *quota.Limiter[netip.Prefix], refuse func(http.ResponseWriter, error),
 	f func(context.Context, netip.Addr, Req) (Resp, error)) http.HandlerFunc {
 	serve := func(w http.ResponseWriter, r *http.Request) (resp Resp, _ error) {
 		source := inbound.Source(r)
@@ -126,10 +126,10 @@ func (s *Server) listProviders(ctx context.Context, _ netip.Addr, _ none) ([]log
 	return list, s.hideOutage(err)
 }
 
-// attempt reconstructs an OIDC login from its handle, "EXPIRY RANDOM PROVIDER". The login's
+// attemptFromHandle reconstructs an OIDC login from its handle, "EXPIRY RANDOM PROVIDER". The login's
 // secret is an HMAC of the handle, so a tampered handle yields a different OAuth state, which
 // Finish rejects.
-func (s *Server) attempt(ctx context.Context, handle string) (*logins.Attempt, error) {
+func (s *Server) attemptFromHandle(ctx context.Context, handle string) (*logins.Attempt, error) {
 	expiry, rest, _ := strings.Cut(handle, " ")
 	_, provider, _ := strings.Cut(rest, " ")
 	if until, err := strconv.ParseInt(expiry, 10, 64); err != nil || time.Now().Unix() > until {
@@ -165,7 +165,7 @@ func (s *Server) startAttempt(ctx context.Context, _ netip.Addr, req attemptRequ
 	started.Handle = fmt.Sprintf("%d %s %s", time.Now().Add(attemptLifetime).Unix(), rand.Text(), req.Provider)
 	started.Console = s.logins.prefix
 
-	attempt, err := s.attempt(ctx, started.Handle)
+	attempt, err := s.attemptFromHandle(ctx, started.Handle)
 	if err != nil {
 		return started, s.hideOutage(err)
 	}
@@ -177,7 +177,7 @@ func (s *Server) startAttempt(ctx context.Context, _ netip.Addr, req attemptRequ
 type sessionToken struct{ Token string }
 
 func (s *Server) finishAttempt(ctx context.Context, source netip.Addr, req struct{ Handle, Query string }) (in sessionToken, _ error) {
-	attempt, err := s.attempt(ctx, req.Handle)
+	attempt, err := s.attemptFromHandle(ctx, req.Handle)
 	if err != nil {
 		return in, err
 	}

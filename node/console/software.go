@@ -16,8 +16,8 @@ import (
 
 var softwareRoutes = slices.Concat(
 	[]Route{read("snapshots.list", listSnapshots), read("packages.list", listPackages)},
-	previewed("snapshots.label", labelSnapshot),
-	previewed("packages.setDefault", setDefaultPackage),
+	actionWithPreview("snapshots.label", labelSnapshot),
+	actionWithPreview("packages.setDefault", setDefaultPackage),
 )
 
 type snapshotRow struct {

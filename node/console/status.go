@@ -14,7 +14,7 @@ import (
 
 // status is an action rather than a read, because it must detect a lost quorum instead of
 // falling back to a stale read.
-var statusRoutes = personal(action("status", getStatus))
+var statusRoutes = withoutLease(action("status", getStatus))
 
 // status is what the frame around every view shows.
 type status struct {
@@ -83,7 +83,7 @@ func (c *caller) accessWith(ctx context.Context, lease fleet.OperatorName) (*sta
 	// The permissions of a lease in use replace the user's own.
 	api := c.api
 	if slices.ContainsFunc(a.Leases, func(l approvals.Lease) bool { return l.Name == lease }) {
-		held, err := c.holder(ctx, lease)
+		held, err := c.userForLease(ctx, lease)
 		if err != nil {
 			return nil, err
 		}

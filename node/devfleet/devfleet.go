@@ -125,7 +125,7 @@ func Start(ctx context.Context, o Options) (*Fleet, error) {
 func (f *Fleet) startNodes(ctx context.Context) error {
 	if f.opts.Nodes > fastNodes {
 		f.undo = reduceGC()
-		if err := f.checkFiles(); err != nil {
+		if err := f.raiseFileLimit(); err != nil {
 			return err
 		}
 	}
@@ -163,9 +163,9 @@ func reduceGC() (undo func()) {
 	return func() { debug.SetGCPercent(previous) }
 }
 
-// checkFiles raises the open file limit, and warns if the nodes may still exceed it. Most of
+// raiseFileLimit raises the open file limit, and warns if the nodes may still exceed it. Most of
 // their descriptors are connections to each other.
-func (f *Fleet) checkFiles() error {
+func (f *Fleet) raiseFileLimit() error {
 	need := uint64(f.opts.Nodes) * filesPerNode
 	limit, err := allowFiles(need)
 	if err != nil {
@@ -418,7 +418,7 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 	if err != nil {
 		return err
 	}
-	plan, err := voterplan.Addition(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
+	plan, err := voterplan.PlanAddition(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
 	if err != nil {
 		return err
 	}
@@ -461,15 +461,15 @@ func (f *Fleet) voterCandidates(ctx context.Context, c *client.Client) ([][]byte
 
 func (f *Fleet) voterAddresses() (addresses []string) {
 	for _, n := range f.Nodes() {
-		if index(n.Name()) <= f.opts.Quorum {
+		if parseNodeIndex(n.Name()) <= f.opts.Quorum {
 			addresses = append(addresses, n.Address())
 		}
 	}
 	return addresses
 }
 
-// index is the inverse of nodeName. It returns 0 for any other name.
-func index(name string) int {
+// parseNodeIndex is the inverse of nodeName. It returns 0 for any other name.
+func parseNodeIndex(name string) int {
 	i, err := strconv.Atoi(strings.TrimPrefix(name, "node"))
 	if err != nil {
 		return 0
@@ -488,7 +488,7 @@ func (f *Fleet) Nodes() []*node.Node {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.SortedFunc(slices.Values(f.nodes), func(a, b *node.Node) int {
-		return cmp.Compare(index(a.Name()), index(b.Name()))
+		return cmp.Compare(parseNodeIndex(a.Name()), parseNodeIndex(b.Name()))
 	})
 }
 

@@ -12,7 +12,7 @@ import (
 func TestOpenFiles(t *testing.T) {
 	var said []string
 	f := &Fleet{opts: Options{Nodes: 1 << 40, Progress: func(line string) { said = append(said, line) }}}
-	if err := f.checkFiles(); err != nil {
+	if err := f.raiseFileLimit(); err != nil {
 		t.Fatal(err)
 	}
 	if len(said) != 1 || !strings.Contains(said[0], "may need 70368744177664 open files") {

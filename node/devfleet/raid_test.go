@@ -48,7 +48,7 @@ func (r *raid) endpoints() []endpoint {
 		if n.ID() == r.info.Node || n.Name() == heldHost {
 			continue
 		}
-		p := endpoint{n.Name(), index(n.Name()) <= r.opts.Quorum, rpc.Agent(n.ID())}
+		p := endpoint{n.Name(), parseNodeIndex(n.Name()) <= r.opts.Quorum, rpc.Agent(n.ID())}
 		all = append(all, p)
 		if p.member {
 			p.to.Role = fleet.RoleQuorum

@@ -298,7 +298,7 @@ func (s *scene) restartVoters(t *testing.T) {
 	for _, n := range voters {
 		port, err := portAt(n.Address())
 		testcheck.NoError(t, err)
-		if _, err := s.start(t.Context(), index(n.Name()), port); err != nil {
+		if _, err := s.start(t.Context(), parseNodeIndex(n.Name()), port); err != nil {
 			t.Fatal(err)
 		}
 	}

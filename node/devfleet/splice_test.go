@@ -22,7 +22,7 @@ import (
 const nowhere = "127.0.0.1:1"
 
 func (f *Fleet) agentOf(name string) *client.Local {
-	return client.OpenLocal(filepath.Join(f.dataDir(index(name)), "fleet.sock"))
+	return client.OpenLocal(filepath.Join(f.dataDir(parseNodeIndex(name)), "fleet.sock"))
 }
 
 // TestThroughAnOrdinaryHost checks that the client connects through the local agent when no

@@ -180,7 +180,7 @@ func (s *scene) host(name string) *node.Node {
 }
 
 func (s *scene) voters() []*node.Node {
-	return slices.DeleteFunc(s.Nodes(), func(n *node.Node) bool { return index(n.Name()) > s.opts.Quorum })
+	return slices.DeleteFunc(s.Nodes(), func(n *node.Node) bool { return parseNodeIndex(n.Name()) > s.opts.Quorum })
 }
 
 // request is an operator's signed request in wire format.
@@ -420,7 +420,7 @@ type loot struct {
 
 func (s *scene) steal(t *testing.T, name string) loot {
 	t.Helper()
-	dir, info, err := enrollment.OpenDir(s.dataDir(index(name)))
+	dir, info, err := enrollment.OpenDir(s.dataDir(parseNodeIndex(name)))
 	testcheck.NoError(t, err)
 	l := loot{info: info}
 	if l.agent, err = dir.LoadIdentity(enrollment.Agent); err != nil {
@@ -429,7 +429,7 @@ func (s *scene) steal(t *testing.T, name string) loot {
 	if l.trust, err = dir.Trust(info.Root()); err != nil {
 		t.Fatal(err)
 	}
-	if index(name) > s.opts.Quorum {
+	if parseNodeIndex(name) > s.opts.Quorum {
 		return l
 	}
 	if l.quorum, err = dir.LoadIdentity(enrollment.Quorum); err != nil {

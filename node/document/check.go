@@ -15,7 +15,7 @@ func (p Parameter) Check(values []string) error {
 	if err != nil {
 		return err
 	}
-	return p.allows(v)
+	return p.checkLimits(v)
 }
 
 // DefaultValues returns the default as the values that a caller would pass.

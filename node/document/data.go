@@ -35,7 +35,7 @@ func CheckDataWith(d *Document, parameters map[string][]string, data []string, t
 	}
 
 	find := CarriedBy(parameters)
-	values, err := d.values(parameters, find)
+	values, err := d.resolveValues(parameters, find)
 	if err != nil {
 		return err
 	}
@@ -72,8 +72,8 @@ type dataCheck struct {
 	tracking Tracking
 }
 
-// firstIn returns the name of the first untrusted parameter (see c.data) that v refers to, or "".
-func (c *dataCheck) firstIn(v any) string {
+// firstUntrustedParameter returns the name of the first untrusted parameter (see c.data) that v refers to, or "".
+func (c *dataCheck) firstUntrustedParameter(v any) string {
 	var parts []any
 	switch v := v.(type) {
 	case string:
@@ -91,7 +91,7 @@ func (c *dataCheck) firstIn(v any) string {
 	}
 
 	for _, part := range parts {
-		if name := c.firstIn(part); name != "" {
+		if name := c.firstUntrustedParameter(part); name != "" {
 			return name
 		}
 	}
@@ -108,7 +108,7 @@ func (c *dataCheck) checkInput(s *Step, key string) error {
 		return c.checkScript(s, v, sh)
 	}
 
-	name := c.firstIn(v)
+	name := c.firstUntrustedParameter(v)
 	if name == "" {
 		return nil
 	}
@@ -152,7 +152,7 @@ func (c *dataCheck) checkSecrets(v any) error {
 func (c *dataCheck) environment(s *Step) (names []string, err error) {
 	entries, _ := Strings(s.Inputs["environment"])
 	for _, entry := range entries {
-		parameter := c.firstIn(entry)
+		parameter := c.firstUntrustedParameter(entry)
 		if parameter == "" {
 			continue
 		}
@@ -177,7 +177,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	}
 	for _, name := range c.data {
 		if c.doc.Parameters[name].Type != Integer {
-			variables = append(variables, variable(name))
+			variables = append(variables, envVariableName(name))
 		}
 	}
 
@@ -189,7 +189,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	marked := make([]any, len(lines))
 	for i, line := range lines {
 		if name := c.firstPasted(line); name != "" {
-			return untrustedAt("parameter "+name, "the text of a script")
+			return errUntrustedValue("parameter "+name, "the text of a script")
 		}
 		marked[i] = c.markUntrusted(line, tracker)
 	}
@@ -198,7 +198,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	}
 
 	// Substitute the trusted parameters too, because they can change the syntax around a placeholder.
-	resolved, err := c.script(s, marked, sh)
+	resolved, err := c.resolveScript(s, marked, sh)
 	if err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	// First check the position of each placeholder, and then follow the values through variables.
 	for i, unsafePlace := range sh.places(script, placeholders) {
 		if unsafePlace != "" {
-			return untrustedAt("{{ "+placeholders.names[i]+" }}", unsafePlace)
+			return errUntrustedValue("{{ "+placeholders.names[i]+" }}", unsafePlace)
 		}
 	}
 	return tracker.check(script, isPowerShell)
@@ -223,7 +223,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 // its value is, or "". Integers are safe as text.
 func (c *dataCheck) firstPasted(line string) string {
 	for _, ref := range reference.FindAllString(line, -1) {
-		name := c.firstIn(ref)
+		name := c.firstUntrustedParameter(ref)
 		p := c.doc.Parameters[name]
 		if name == "" || p.Type == Integer {
 			continue
@@ -241,7 +241,7 @@ func (c *dataCheck) firstPasted(line string) string {
 // other than an integer. It records the placeholders in d.
 func (c *dataCheck) markUntrusted(line string, d *scriptData) string {
 	return reference.ReplaceAllStringFunc(line, func(ref string) string {
-		name := c.firstIn(ref)
+		name := c.firstUntrustedParameter(ref)
 		if name == "" || c.doc.Parameters[name].Type == Integer {
 			return ref
 		}
@@ -255,7 +255,7 @@ func (c *dataCheck) markUntrusted(line string, d *scriptData) string {
 func (p Parameter) Accept(texts []string) (string, error) {
 	v, err := p.parseValues(texts)
 	if err == nil {
-		err = p.allows(v)
+		err = p.checkLimits(v)
 	}
 	return asJSON(v), err
 }

@@ -128,7 +128,7 @@ func TestUntrustedPlaces(t *testing.T) {
 		err := composeAt(c.script, false)
 		wantRefusal(t, "runbook "+c.script, err, c.want)
 		if at, ok := errors.AsType[*placeError](err); ok {
-			for _, err := range []error{untrustedAt("{{ checkService.Output }}", at.where), specialAt("{{ ServiceName }}", at.where)} {
+			for _, err := range []error{errUntrustedValue("{{ checkService.Output }}", at.where), errSpecialCharacters("{{ ServiceName }}", at.where)} {
 				if reason := "step restartService: Parameters: commands: " + err.Error(); len(reason) > 250 {
 					t.Errorf("a run would cut %q", reason)
 				}

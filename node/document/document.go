@@ -118,8 +118,8 @@ const (
 // controlKeys are the inputs that every plugin has.
 var controlKeys = []string{"onFailure", "onSuccess", "finallyStep"}
 
-// control sets the field of s that corresponds to one of controlKeys.
-func (s *Step) control(key string, v any) error {
+// setControlField sets the field of s that corresponds to one of controlKeys.
+func (s *Step) setControlField(key string, v any) error {
 	switch key {
 	case "onFailure":
 		text, _ := v.(string)
@@ -156,14 +156,14 @@ const (
 // value with the default. Here an invalid value from a caller is rejected, and Read warns
 // about one in the document.
 func (s *Step) Timeout() (time.Duration, error) {
-	d, err := timeout(s.Inputs["timeoutSeconds"])
+	d, err := parseTimeout(s.Inputs["timeoutSeconds"])
 	if err != nil {
 		return 0, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: timeoutSeconds: %v", s.Name, err)
 	}
 	return d, nil
 }
 
-func timeout(v any) (time.Duration, error) {
+func parseTimeout(v any) (time.Duration, error) {
 	if v == nil || v == "" {
 		return DefaultTimeout, nil
 	}

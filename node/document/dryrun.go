@@ -44,7 +44,7 @@ func ResolveOnHost(d *Document, parameters map[string][]string, find Find) ([]St
 	if err != nil {
 		return nil, nil, err
 	}
-	values, err := d.values(parameters, find)
+	values, err := d.resolveValues(parameters, find)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -111,7 +111,7 @@ var switchedOn = map[string]string{"False": "True", "false": "true", "FALSE": "T
 // resolveWithCheck resolves a document with its parameter Check switched on. ok is false if the
 // document has no such switch.
 func resolveWithCheck(d *Document, parameters map[string][]string, find Find) (steps []Step, env []string, ok bool) {
-	values, err := d.values(parameters, find)
+	values, err := d.resolveValues(parameters, find)
 	if err != nil {
 		return nil, nil, false
 	}

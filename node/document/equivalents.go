@@ -44,7 +44,7 @@ func Equivalent(name string) string {
 		name, _ = fleet.CutSelector(name)
 	}
 	for _, e := range equivalents {
-		if spelling(strings.Fields(e.names), name) != "" {
+		if canonicalSpelling(strings.Fields(e.names), name) != "" {
 			return e.advice
 		}
 	}

@@ -51,14 +51,14 @@ func (r *resolver) expand(text string, inList bool) ([]string, error) {
 		return nil, err
 	}
 
-	expanded := r.text(text)
+	expanded := r.resolveText(text)
 	if r.addsReference(text, expanded) {
 		return nil, ErrNestedReference()
 	}
 
-	// r.list may look up the stored parameter's type, and records a failure in r.findErr.
+	// r.storedListElements may look up the stored parameter's type, and records a failure in r.findErr.
 	const inScript = false
-	if elements, ok := r.list(text, inScript); ok && inList {
+	if elements, ok := r.storedListElements(text, inScript); ok && inList {
 		texts, _ := Strings(elements) // the elements of a StringList are strings
 		return texts, nil
 	}

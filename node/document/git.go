@@ -115,7 +115,7 @@ func (r *Repository) parseURL() error {
 	}
 
 	u, err := url.Parse(r.URL)
-	if err != nil || spelling([]string{"https", "http", "ssh", "git", "file"}, u.Scheme) == "" {
+	if err != nil || canonicalSpelling([]string{"https", "http", "ssh", "git", "file"}, u.Scheme) == "" {
 		return invalid
 	}
 	if u.Host == "" && u.Scheme != "file" {

@@ -81,7 +81,7 @@ type invocation struct {
 // walk inspects the steps of a document, and those of the documents that it runs.
 func (x *Inspection) walk(call invocation, find Find) {
 	steps, _, _ := ResolveOnHost(call.doc, call.parameters, find) // Bind has reported any error
-	values, _ := call.doc.values(call.parameters, find)           // the same
+	values, _ := call.doc.resolveValues(call.parameters, find)    // the same
 	checkValue, declaresCheck := values["Check"]
 	receivesCheck := declaresCheck && isTrue(asText(checkValue))
 

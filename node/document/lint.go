@@ -78,7 +78,7 @@ func (s *Step) lintPrecondition(warn warnFunc) {
 
 // lintAction warns about an action or input that fleet does not support.
 func (s *Step) lintAction(warn warnFunc) {
-	key, text := s.unsupported()
+	key, text := s.describeUnsupported()
 	switch {
 	case text == "": // not a missing SSM feature, but the action may be misspelled
 		if advice := s.actionAdvice(); advice != "" {

@@ -74,7 +74,7 @@ func (r *resolver) mapFromParameter(s *Step, input, ref, parameter string) (any,
 	}
 
 	// A default that is a single reference has no surrounding structure to protect.
-	isDefault := r.values[parameter] == storedOnly.text(defaultText)
+	isDefault := r.values[parameter] == storedOnly.resolveText(defaultText)
 	if !isDefault || wholeReference.MatchString(defaultText) {
 		return r.replace(ref), nil
 	}
@@ -98,7 +98,7 @@ func (r *resolver) mapFromText(s *Step, input, text string) (any, error) {
 	}
 
 	// Release 0.2.0 pastes the values first, and then parses the text.
-	pasted, err := mapInput(r.text(text))
+	pasted, err := mapInput(r.resolveText(text))
 	if err != nil || !strings.EqualFold(asText(pasted), asText(resolved)) {
 		s.needsUpgrade = true
 	}
@@ -250,7 +250,7 @@ func (t *template) scalar(n *datafile.Node, input string) (any, error) {
 	if t.mark.MatchString(n.Text) {
 		return t.fill(n.Text), nil
 	}
-	v, _, err := typed(n)
+	v, _, err := convertNode(n)
 	return v, err
 }
 

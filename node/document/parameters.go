@@ -85,7 +85,7 @@ func (r *reader) parameter(s spot, v any) Parameter {
 	if m == nil {
 		return Parameter{}
 	}
-	r.keys(s, m, parameterKeys, nil)
+	r.checkKeys(s, m, parameterKeys, nil)
 
 	p := Parameter{
 		Type:           Type(r.text(s, m, "type")),
@@ -93,10 +93,10 @@ func (r *reader) parameter(s spot, v any) Parameter {
 		AllowedPattern: r.text(s, m, "allowedPattern"),
 		DisplayType:    r.text(s, m, "displayType"),
 		Interpolation:  Interpolation(r.text(s, m, "interpolationType")),
-		MinItems:       r.count(s, m, "minItems", 0),
-		MaxItems:       r.count(s, m, "maxItems", -1),
-		MinChars:       r.count(s, m, "minChars", 0),
-		MaxChars:       r.count(s, m, "maxChars", -1),
+		MinItems:       r.readCount(s, m, "minItems", 0),
+		MaxItems:       r.readCount(s, m, "maxItems", -1),
+		MinChars:       r.readCount(s, m, "minChars", 0),
+		MaxChars:       r.readCount(s, m, "maxChars", -1),
 	}
 
 	if !slices.Contains(types, p.Type) {
@@ -179,12 +179,12 @@ func (r *reader) setDefault(s spot, p *Parameter, v any) {
 	if v == "" || len(storeReferences(v)) > 0 {
 		return
 	}
-	if err := p.allows(p.Default); err != nil {
+	if err := p.checkLimits(p.Default); err != nil {
 		r.warn(s, "the default is not an allowed value: %v", err)
 	}
 }
 
-func (r *reader) count(s spot, m map[string]any, key string, absent int) int {
+func (r *reader) readCount(s spot, m map[string]any, key string, absent int) int {
 	v, present := m[key]
 	if !present {
 		return absent
@@ -211,8 +211,8 @@ func scalarText(v any) (string, bool) {
 	return "", false
 }
 
-// typed converts a document value to the parameter's type.
-func (p *Parameter) typed(v any) (any, error) {
+// convertValue converts a document value to the parameter's type.
+func (p *Parameter) convertValue(v any) (any, error) {
 	switch p.Type {
 	case String:
 		if s, ok := scalarText(v); ok {
@@ -283,7 +283,7 @@ func (p *Parameter) typedDefault(v any) (any, error) {
 	text, ok := v.(string)
 	isCollection := p.Type == StringList || p.Type == StringMap || p.Type == MapList
 	if !ok || !isCollection {
-		return p.typed(v)
+		return p.convertValue(v)
 	}
 
 	blank := strings.TrimSpace(text) == ""
@@ -296,14 +296,14 @@ func (p *Parameter) typedDefault(v any) (any, error) {
 	case stored && p.Type == StringList:
 		return []any{text}, nil
 	case stored && p.Type == StringMap:
-		return text, nil // Parameter.stored parses the value
+		return text, nil // Parameter.expandDefault parses the value
 	}
 
 	tree, _, err := parseJSON([]byte(text))
 	if err != nil {
 		return nil, fmt.Errorf("a %s given as a string must be valid JSON: %w", p.Type, err)
 	}
-	return p.typed(tree)
+	return p.convertValue(tree)
 }
 
 // parseValues converts a caller's strings to a value of the parameter's type.
@@ -330,7 +330,7 @@ func (p *Parameter) parseValues(values []string) (any, error) {
 			}
 			list = append(list, v)
 		}
-		return p.typed(list)
+		return p.convertValue(list)
 	}
 
 	if len(values) != 1 {
@@ -341,10 +341,10 @@ func (p *Parameter) parseValues(values []string) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		return p.typed(v)
+		return p.convertValue(v)
 	}
 
-	v, err := p.typed(values[0])
+	v, err := p.convertValue(values[0])
 	switch {
 	case err != nil && p.Type == Boolean:
 		err = errors.New("expected a Boolean: true or false")
@@ -354,17 +354,17 @@ func (p *Parameter) parseValues(values []string) (any, error) {
 	return v, err
 }
 
-// allows checks a typed value against the declared limits. Its errors do not
+// checkLimits checks a typed value against the declared limits. Its errors do not
 // show the value: it may be a secret.
-func (p *Parameter) allows(v any) error {
+func (p *Parameter) checkLimits(v any) error {
 	switch v := v.(type) {
 	case string:
-		return p.allowsText(v)
+		return p.checkText(v)
 	case int64, bool:
 		s, _ := scalarText(v)
-		return p.allowsText(s)
+		return p.checkText(s)
 	case []any:
-		if err := p.allowsItems(len(v)); err != nil {
+		if err := p.checkItemCount(len(v)); err != nil {
 			return err
 		}
 		for i, e := range v {
@@ -372,26 +372,26 @@ func (p *Parameter) allows(v any) error {
 			if !ok {
 				continue // MapList elements are maps, so string limits do not apply
 			}
-			if err := p.allowsText(s); err != nil {
+			if err := p.checkText(s); err != nil {
 				return fmt.Errorf("element %d: %w", i+1, err)
 			}
 		}
 	case map[string]any:
-		return p.allowsItems(len(v))
+		return p.checkItemCount(len(v))
 	}
 	return nil
 }
 
-func (p *Parameter) allowsItems(n int) error {
+func (p *Parameter) checkItemCount(n int) error {
 	if !inSpan(n, p.MinItems, p.MaxItems) {
-		return fmt.Errorf("got %d items, expected %s", n, span(p.MinItems, p.MaxItems))
+		return fmt.Errorf("got %d items, expected %s", n, formatRange(p.MinItems, p.MaxItems))
 	}
 	return nil
 }
 
-func (p *Parameter) allowsText(s string) error {
+func (p *Parameter) checkText(s string) error {
 	if n := utf8.RuneCountInString(s); !inSpan(n, p.MinChars, p.MaxChars) {
-		return fmt.Errorf("got %d characters, expected %s", n, span(p.MinChars, p.MaxChars))
+		return fmt.Errorf("got %d characters, expected %s", n, formatRange(p.MinChars, p.MaxChars))
 	}
 	if len(p.AllowedValues) > 0 && !slices.Contains(p.AllowedValues, s) {
 		return fmt.Errorf("expected one of %s", shorten(strings.Join(p.AllowedValues, ", "), maxText))
@@ -410,7 +410,7 @@ func inSpan(n, low, high int) bool {
 	return n >= low && (high < 0 || n <= high)
 }
 
-func span(low, high int) string {
+func formatRange(low, high int) string {
 	if high < 0 {
 		return fmt.Sprintf("%d or more", low)
 	}
@@ -422,8 +422,8 @@ func (d *Document) unknownParameter(name string) error {
 		WithHint("available parameters: %s", d.parameterNames())
 }
 
-// values validates the caller's parameters and fills in the defaults.
-func (d *Document) values(given map[string][]string, find Find) (map[string]any, error) {
+// resolveValues validates the caller's parameters and fills in the defaults.
+func (d *Document) resolveValues(given map[string][]string, find Find) (map[string]any, error) {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if _, ok := d.Parameters[name]; !ok && !IsCarried(name) {
 			return nil, d.unknownParameter(name)
@@ -449,7 +449,7 @@ func (p *Parameter) value(name string, given map[string][]string, find Find) (an
 		if p.Default == nil {
 			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s is required", name)
 		}
-		return p.stored(name, find)
+		return p.expandDefault(name, find)
 	}
 
 	_, alreadyExpanded := given[fromStep]
@@ -474,12 +474,12 @@ func (p *Parameter) parseAllowed(texts []string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return v, p.allows(v)
+	return v, p.checkLimits(v)
 }
 
-// stored returns the default with its stored parameter references expanded. The result must
+// expandDefault returns the default with its stored parameter references expanded. The result must
 // satisfy the same constraints as a caller's value.
-func (p *Parameter) stored(name string, find Find) (any, error) {
+func (p *Parameter) expandDefault(name string, find Find) (any, error) {
 	if len(storeReferences(p.Default)) == 0 {
 		return p.Default, nil
 	}
@@ -497,7 +497,7 @@ func (p *Parameter) stored(name string, find Find) (any, error) {
 	if text, ok := v.(string); ok && p.Type == StringMap {
 		v, err = p.parseAllowed([]string{text})
 	} else {
-		err = p.allows(v)
+		err = p.checkLimits(v)
 	}
 	if err != nil {
 		references := strings.Join(storeReferences(p.Default), ", ")

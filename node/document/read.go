@@ -191,9 +191,9 @@ func (r *reader) object(s spot, v any) map[string]any {
 
 const unknownKey = "unknown key, ignored"
 
-// keys checks m for unknown keys. A likely misspelling of a known key is an error. Other keys,
+// checkKeys checks m for unknown keys. A likely misspelling of a known key is an error. Other keys,
 // including those in ignored (which SSM also ignores), produce a warning.
-func (r *reader) keys(s spot, m map[string]any, known, ignored []string) {
+func (r *reader) checkKeys(s spot, m map[string]any, known, ignored []string) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if slices.Contains(known, k) {
 			continue
@@ -264,7 +264,7 @@ func (r *reader) document(s spot, tree any) *Document {
 	}
 	d.sources = readSources(m[sourcesKey])
 	delete(m, sourcesKey)
-	r.keys(s, m, []string{"schemaVersion", "description", "parameters", steps, "idempotent"}, []string{other})
+	r.checkKeys(s, m, []string{"schemaVersion", "description", "parameters", steps, "idempotent"}, []string{other})
 	d.Description = r.text(s, m, "description")
 
 	if !slices.Contains(schemas, d.SchemaVersion) {
@@ -296,9 +296,9 @@ func (r *reader) document(s spot, tree any) *Document {
 	}
 
 	if d.SchemaVersion == "1.2" {
-		r.plugins(s.key("runtimeConfig"), d, m["runtimeConfig"])
+		r.readRuntimeConfig(s.key("runtimeConfig"), d, m["runtimeConfig"])
 	} else {
-		r.steps(s.key("mainSteps"), d, m["mainSteps"])
+		r.readSteps(s.key("mainSteps"), d, m["mainSteps"])
 	}
 	return d
 }
@@ -328,7 +328,7 @@ func (r *reader) declareParameters(s spot, d *Document, parameters map[string]an
 	}
 }
 
-func (r *reader) steps(s spot, d *Document, v any) {
+func (r *reader) readSteps(s spot, d *Document, v any) {
 	steps, ok := v.([]any)
 	if !ok || len(steps) == 0 || len(steps) > MaxSteps {
 		r.fail(s, "expected a list of 1 to %d steps", MaxSteps)
@@ -366,7 +366,7 @@ func (r *reader) step(s spot, v any) Step {
 		return Step{}
 	}
 	delete(m, "description") // allowed without a warning
-	r.keys(s, m, stepKeys, ignoredKeys)
+	r.checkKeys(s, m, stepKeys, ignoredKeys)
 
 	step := Step{Name: r.text(s, m, "name"), Action: r.text(s, m, "action"), Inputs: map[string]any{}}
 	if step.Name == "" || len(step.Name) > maxName || strings.ContainsFunc(step.Name, unprintable) {
@@ -377,7 +377,7 @@ func (r *reader) step(s spot, v any) Step {
 	}
 
 	if v, there := m["inputs"]; there {
-		step.Inputs = r.inputs(s.key("inputs"), step.Action, r.object(s.key("inputs"), v))
+		step.Inputs = r.normalizeInputs(s.key("inputs"), step.Action, r.object(s.key("inputs"), v))
 	} else if actions.All[step.Action].Required != "" {
 		r.fail(s, "missing inputs: %s requires %s", step.Action, actions.All[step.Action].Required)
 	}
@@ -389,9 +389,9 @@ func (r *reader) step(s spot, v any) Step {
 
 func unprintable(r rune) bool { return !strconv.IsPrint(r) }
 
-// plugins reads schema 1.2's runtimeConfig, which maps each plugin to a list of properties.
+// readRuntimeConfig reads schema 1.2's runtimeConfig, which maps each plugin to a list of properties.
 // Each list element becomes a step.
-func (r *reader) plugins(s spot, d *Document, v any) {
+func (r *reader) readRuntimeConfig(s spot, d *Document, v any) {
 	plugins, ok := v.(map[string]any)
 	if !ok || len(plugins) == 0 {
 		r.fail(s, "expected a map with at least one plugin, such as aws:runShellScript")
@@ -410,7 +410,7 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 			r.fail(pluginAt, "expected a plugin name such as aws:runShellScript")
 		}
 		plugin := r.object(pluginAt, plugins[action])
-		r.keys(pluginAt, plugin, []string{"properties"}, ignoredKeys)
+		r.checkKeys(pluginAt, plugin, []string{"properties"}, ignoredKeys)
 
 		listAt := pluginAt.key("properties")
 		list, isList := plugin["properties"].([]any)
@@ -450,19 +450,19 @@ func (r *reader) pluginStep(s spot, action string, properties any, nameByID bool
 	if id, _ := m["id"].(string); nameByID && id != "" {
 		step.Name = clip(id)
 	}
-	step.Inputs = r.inputs(s, action, m)
+	step.Inputs = r.normalizeInputs(s, action, m)
 	return step
 }
 
-// inputs checks the inputs of a step. It modifies and returns m: it corrects the case of keys,
+// normalizeInputs checks the inputs of a step. It modifies and returns m: it corrects the case of keys,
 // and removes the inputs that are ignored.
-func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any {
+func (r *reader) normalizeInputs(s spot, action string, m map[string]any) map[string]any {
 	if known := actions.All[action]; known.Required != "" {
 		all := slices.Concat(known.Inputs, controlKeys)
 		normalizeKeys(s, m, all)
 
 		delete(m, "id")
-		r.keys(s, m, all, []string{"maxAttempts"})
+		r.checkKeys(s, m, all, []string{"maxAttempts"})
 		maps.DeleteFunc(m, func(k string, _ any) bool { return !slices.Contains(all, k) })
 		if _, there := m[known.Required]; !there {
 			r.fail(s, "%s requires %s", action, known.Required)
@@ -472,13 +472,13 @@ func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any 
 	// Inputs without parameter references can be validated now.
 	for _, key := range controlKeys {
 		if v, there := m[key]; there && !isTemplate(v) {
-			if err := (&Step{}).control(key, v); err != nil {
+			if err := (&Step{}).setControlField(key, v); err != nil {
 				r.fail(s.key(key), "%v", err)
 			}
 		}
 	}
 	if v, there := m["timeoutSeconds"]; there && !isTemplate(v) {
-		if _, err := timeout(v); err != nil {
+		if _, err := parseTimeout(v); err != nil {
 			r.warn(s.key("timeoutSeconds"), "%v; using %d, as SSM does", err, DefaultTimeout/time.Second)
 			delete(m, "timeoutSeconds")
 		}
@@ -490,7 +490,7 @@ func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any 
 // matches input names case-insensitively, and AWS's own documents rely on that.
 func normalizeKeys(s spot, m map[string]any, known []string) {
 	for _, given := range slices.Sorted(maps.Keys(m)) {
-		name := spelling(known, given)
+		name := canonicalSpelling(known, given)
 		if name == "" || name == given || m[name] != nil {
 			continue
 		}

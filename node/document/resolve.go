@@ -57,7 +57,7 @@ func isTemplate(v any) bool {
 // that their scripts read. Stored parameters come from find. Errors have kind Invalid and an
 // SSM code, and never include a value.
 func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []string, error) {
-	values, err := d.values(parameters, find)
+	values, err := d.resolveValues(parameters, find)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -71,7 +71,7 @@ func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []
 
 	steps := make([]Step, 0, len(d.Steps))
 	for _, s := range d.Steps {
-		resolved, err := r.step(s)
+		resolved, err := r.resolveStep(s)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -98,26 +98,26 @@ type resolver struct {
 
 	escapeJSON bool // set while substituting into the text of a JSON object
 
-	findErr  error    // first lookup error in resolver.list
+	findErr  error    // first lookup error in resolver.storedListElements
 	warnings []string // about the current step
 	requoted error    // see Step.requoted
 }
 
 func (r *resolver) export(parameter string) {
-	r.env[variable(parameter)] = asText(r.values[parameter])
+	r.env[envVariableName(parameter)] = asText(r.values[parameter])
 }
 
 var noLetter = lazyregexp.New(`[^a-zA-Z0-9]`)
 
-// variable returns the name of a parameter's environment variable. Punctuation in a stored
+// envVariableName returns the name of a parameter's environment variable. Punctuation in a stored
 // parameter's name is hex-escaped, so that names cannot collide.
-func variable(parameter string) string {
+func envVariableName(parameter string) string {
 	return EnvPrefix + noLetter.ReplaceAllStringFunc(parameter, func(sign string) string { return fmt.Sprintf("_%x", sign) })
 }
 
-func (r *resolver) step(s Step) (Step, error) {
+func (r *resolver) resolveStep(s Step) (Step, error) {
 	out := Step{Name: s.Name, Action: s.Action, Inputs: make(map[string]any, len(s.Inputs)), Old: s.Old, spot: s.spot}
-	if err := r.fileStep(&s, &out); err != nil {
+	if err := r.attachSourceFiles(&s, &out); err != nil {
 		return out, fmt.Errorf("step %s: %w", s.Name, err)
 	}
 
@@ -128,7 +128,7 @@ func (r *resolver) step(s Step) (Step, error) {
 		}
 
 		if slices.Contains(controlKeys, key) {
-			if err := out.control(key, v); err != nil {
+			if err := out.setControlField(key, v); err != nil {
 				return out, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: %v", s.Name, key, err)
 			}
 			continue
@@ -161,11 +161,11 @@ func (r *resolver) resolveInput(s, out *Step, key string) (any, error) {
 	}
 
 	script, sh := s.scriptInput()
-	rendersTemplate := out.Parameters != nil // see fileStep
+	rendersTemplate := out.Parameters != nil // see attachSourceFiles
 	var err error
 	switch {
 	case script != "" && script == key:
-		v, err = r.script(s, v, sh)
+		v, err = r.resolveScript(s, v, sh)
 	case s.takesSecret(key) && rendersTemplate && isTemplate(v):
 		v, err = r.templateText(asText(v))
 	case s.takesSecret(key):
@@ -190,7 +190,7 @@ func (r *resolver) precondition(p Precondition) Precondition {
 	for operator, arguments := range p {
 		resolved := make([]Argument, 0, len(arguments))
 		for _, a := range arguments {
-			resolved = append(resolved, Argument{Initial: a.Initial, Resolved: r.text(a.Initial)})
+			resolved = append(resolved, Argument{Initial: a.Initial, Resolved: r.resolveText(a.Initial)})
 		}
 		out[operator] = resolved
 	}
@@ -250,10 +250,10 @@ func loadStored(v any, values map[string]any, find Find) error {
 	return nil
 }
 
-// list returns the elements of a stored StringList, if v is exactly one reference to it. It
+// storedListElements returns the elements of a stored StringList, if v is exactly one reference to it. It
 // skips values for which splitting makes no difference, so that their commands still run on
 // hosts that do not support StoredTypes.
-func (r *resolver) list(v any, inScript bool) (elements []any, ok bool) {
+func (r *resolver) storedListElements(v any, inScript bool) (elements []any, ok bool) {
 	text, _ := v.(string)
 	m := wholeReference.FindStringSubmatch(text)
 	if m == nil {
@@ -288,11 +288,11 @@ func (r *resolver) replace(v any) any {
 				return value
 			}
 		}
-		return r.text(v)
+		return r.resolveText(v)
 	case []any:
 		out := make([]any, 0, len(v))
 		for _, e := range v {
-			if elements, ok := r.list(e, false); ok {
+			if elements, ok := r.storedListElements(e, false); ok {
 				out = append(out, elements...)
 			} else {
 				out = append(out, r.replace(e))
@@ -309,9 +309,9 @@ func (r *resolver) replace(v any) any {
 	return v
 }
 
-// text returns s with its references substituted. References to undeclared names are kept,
+// resolveText returns s with its references substituted. References to undeclared names are kept,
 // because other tools use the same template syntax.
-func (r *resolver) text(s string) string {
+func (r *resolver) resolveText(s string) string {
 	if r.escapeJSON && reference.MatchString(s) {
 		t := r.template(s, nil)
 		return t.fill(t.text)
@@ -324,9 +324,9 @@ func (r *resolver) text(s string) string {
 	})
 }
 
-// script substitutes the references in a script of step s. A value is inserted as text if that
+// resolveScript substitutes the references in a script of step s. A value is inserted as text if that
 // is safe, and otherwise as a variable that the shell expands.
-func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
+func (r *resolver) resolveScript(s *Step, v any, sh shell) (any, error) {
 	lines, isList := v.([]any)
 	if !isList {
 		lines = []any{v}
@@ -344,7 +344,7 @@ func (r *resolver) script(s *Step, v any, sh shell) (any, error) {
 			out[i] = r.values[m[1]] // the list's elements are lines of the script
 			continue
 		}
-		if elements, ok := r.list(text, true); ok {
+		if elements, ok := r.storedListElements(text, true); ok {
 			out[i] = elements
 			continue
 		}
@@ -397,7 +397,7 @@ func (r *resolver) insertVariables(s *Step, lines []any, marks *marks, sh shell)
 		}
 
 		r.export(name)
-		variables = append(variables, marks.mark(i), sh.read(variable(name)))
+		variables = append(variables, marks.mark(i), sh.read(envVariableName(name)))
 	}
 
 	put := strings.NewReplacer(variables...)
@@ -457,7 +457,7 @@ func (r *resolver) isText(name string) bool {
 	return fromDocument || IsHarmless(text)
 }
 
-func harmful(c rune) bool {
+func isUnsafeRune(c rune) bool {
 	switch {
 	case unicode.IsLetter(c), unicode.IsMark(c), '0' <= c && c <= '9':
 		return false
@@ -470,5 +470,5 @@ func harmful(c rune) bool {
 // isWords reports whether a value has only safe characters and spaces, so that inserting it as
 // text is equivalent to word-splitting a variable.
 func isWords(value string) bool {
-	return !strings.ContainsFunc(value, func(c rune) bool { return c != ' ' && harmful(c) })
+	return !strings.ContainsFunc(value, func(c rune) bool { return c != ' ' && isUnsafeRune(c) })
 }

@@ -108,7 +108,7 @@ func TestValuesBecomeScriptVariables(t *testing.T) {
 				}
 				script, _ := Strings(steps[0].Inputs["runCommand"])
 				want := `echo "${SSM_p}" ${SSM_p} {{ q }}`
-				if !strings.ContainsFunc(value, harmful) {
+				if !strings.ContainsFunc(value, isUnsafeRune) {
 					want = fmt.Sprintf(`echo "%s" %s {{ q }}`, value, value)
 				}
 				if !slices.Equal(script, []string{want}) {
@@ -440,7 +440,7 @@ func FuzzResolve(f *testing.F) {
 			return
 		}
 		if script, _ := Strings(steps[0].Inputs["runCommand"]); len(script) != 1 ||
-			script[0] != `echo "${SSM_p}"` && (strings.ContainsFunc(value, harmful) || script[0] != `echo "`+value+`"`) {
+			script[0] != `echo "${SSM_p}"` && (strings.ContainsFunc(value, isUnsafeRune) || script[0] != `echo "`+value+`"`) {
 			t.Fatalf("script %q", script)
 		}
 		if len(env) != 1 || env[0] != "SSM_p="+value || steps[0].Inputs["workingDirectory"] != "<"+value+">" {

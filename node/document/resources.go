@@ -73,7 +73,7 @@ func (r *resolver) exactText(v any) (any, error) {
 	if _, err := expandStored([]string{text}, r.find); err != nil {
 		return nil, err
 	}
-	return r.text(text), nil
+	return r.resolveText(text), nil
 }
 
 // expandStored replaces the references to stored parameters in texts, in one pass. It rejects
@@ -86,7 +86,7 @@ func expandStored(texts []string, find Find) ([]string, error) {
 		if err := loadStored(text, r.values, find); err != nil {
 			return nil, err
 		}
-		expanded[i] = r.text(text)
+		expanded[i] = r.resolveText(text)
 
 		actualMarks := len(secretMark.FindAllString(expanded[i], -1))
 		if actualMarks != expectedSecretMarks(text, r.values) {
@@ -171,9 +171,9 @@ func showsCheckIsDryRun(s Step) bool {
 	return strings.Contains(asText(s.Inputs), fleet.WouldChangePrefix)
 }
 
-// fileStep adds the source files of s to out, its resolved copy. If they are
+// attachSourceFiles adds the source files of s to out, its resolved copy. If they are
 // templates, it also resolves the references in them, and adds the parameters that they can read.
-func (r *resolver) fileStep(s, out *Step) (err error) {
+func (r *resolver) attachSourceFiles(s, out *Step) (err error) {
 	if !actions.All[s.Action].ChangesFiles() {
 		return nil
 	}

@@ -35,7 +35,7 @@ type Script struct {
 }
 
 // IsHarmless reports whether a value has no character that a shell or language interprets.
-func IsHarmless(value string) bool { return !strings.ContainsFunc(value, harmful) }
+func IsHarmless(value string) bool { return !strings.ContainsFunc(value, isUnsafeRune) }
 
 // hereDocument matches the start of a here-document, such as <<-'EOF', and captures its delimiter.
 var hereDocument = lazyregexp.New(`<<-?[ \t]*["'\\]?([^\s"';&|<>()]+)`)
@@ -203,17 +203,17 @@ func (s *Script) checkValues(script string, sh shell, m *marks, values []*Script
 		switch {
 		case value.Untrusted:
 			if place != "" {
-				return nil, untrustedAt(ref, place)
+				return nil, errUntrustedValue(ref, place)
 			}
 			untrustedValues.untrusted = append(untrustedValues.untrusted, i)
 
 		case !allowsVariable(place, value.Text):
-			return nil, specialAt(ref, place)
+			return nil, errSpecialCharacters(ref, place)
 
 		case s.PowerShell:
 			// The full check would reject too many file paths, so this one is looser and allows backslashes.
 			if evaluator != "" && !isWords(strings.ReplaceAll(value.Text, `\`, "/")) {
-				return nil, specialAt(ref, usedInPowerShell(evaluator))
+				return nil, errSpecialCharacters(ref, usedInPowerShell(evaluator))
 			}
 
 		case !isWords(value.Text):
@@ -227,7 +227,7 @@ func (s *Script) checkValues(script string, sh shell, m *marks, values []*Script
 	if err := specialValues.check(script, s.PowerShell); err != nil {
 		// The error blames the value's origin, but here its characters are the cause.
 		if at, ok := errors.AsType[*placeError](err); ok {
-			err = specialAt(at.what, at.where)
+			err = errSpecialCharacters(at.what, at.where)
 		}
 		return nil, err
 	}

@@ -19,10 +19,10 @@ func (e *placeError) Error() string {
 	return fmt.Sprintf("%s comes from a host, an event or stored data, and cannot be %s", e.what, withAdvice(e.where))
 }
 
-func untrustedAt(what, where string) error { return &placeError{what, where} }
+func errUntrustedValue(what, where string) error { return &placeError{what, where} }
 
-// specialAt returns the error for a trusted value that is unsafe only because of its special characters.
-func specialAt(what, where string) error {
+// errSpecialCharacters returns the error for a trusted value that is unsafe only because of its special characters.
+func errSpecialCharacters(what, where string) error {
 	return fmt.Errorf("%s contains special characters, and it is %s; or use only letters, digits and %s",
 		what, withAdvice(where), strings.ReplaceAll(safePunctuation, " ", ""))
 }

@@ -61,7 +61,7 @@ func (d *scriptData) firstReference(text string) string {
 // accepted its placeholders.
 func (d *scriptData) check(script string, isPowerShell bool) error {
 	if i := slices.IndexFunc(d.variables, codeVariable.MatchString); i >= 0 {
-		return untrustedAt("the value", "in "+d.variables[i]+", which decides what runs")
+		return errUntrustedValue("the value", "in "+d.variables[i]+", which decides what runs")
 	}
 	if isPowerShell {
 		return d.checkPowerShell(script)
@@ -73,7 +73,7 @@ func (d *scriptData) check(script string, isPowerShell bool) error {
 func (d *scriptData) checkBourne(script string) error {
 	if line, _, _ := strings.Cut(script, "\n"); strings.HasPrefix(line, "#!") {
 		if what := d.firstReference(line); what != "" {
-			return untrustedAt(what, "in the #! line")
+			return errUntrustedValue(what, "in the #! line")
 		}
 	}
 
@@ -91,7 +91,7 @@ func (d *scriptData) checkBourne(script string) error {
 		return nil // a non-shell script gets values only through its environment
 	}
 	if where != "" {
-		return untrustedAt(cmp.Or(d.firstReference(script), "a variable"), where)
+		return errUntrustedValue(cmp.Or(d.firstReference(script), "a variable"), where)
 	}
 
 	file, err := syntax.NewParser(syntax.Variant(syntax.LangBash)).Parse(strings.NewReader(script), "")
@@ -116,9 +116,9 @@ func (d *scriptData) checkBourne(script string) error {
 		}
 	}
 	if len(d.variables) == 0 {
-		return untrustedAt(d.firstReference(script), "passed through so many functions")
+		return errUntrustedValue(d.firstReference(script), "passed through so many functions")
 	}
-	return untrustedAt("$"+d.variables[len(d.variables)-1], "copied through so many variables")
+	return errUntrustedValue("$"+d.variables[len(d.variables)-1], "copied through so many variables")
 }
 
 // maxAssignments limits the passes that track untrusted values through variables. Each pass
@@ -162,7 +162,7 @@ func (d *scriptData) walk(file *syntax.File) (err error) {
 // the path from the root of the syntax tree to lit.
 func (d *scriptData) checkLiteral(lit *syntax.Lit, nodes []syntax.Node) error {
 	if what := d.firstReference(lit.Value); what != "" {
-		return d.follow(what, lit, nodes)
+		return d.checkEnclosingNodes(what, lit, nodes)
 	}
 	if !d.isUntrusted(lit.Value) {
 		return nil
@@ -177,21 +177,21 @@ func (d *scriptData) checkLiteral(lit *syntax.Lit, nodes []syntax.Node) error {
 		transforms := parent.Exp != nil && parent.Exp.Op == syntax.OtherParamOps // such as ${name@P}
 		indirect := parent.Excl                                                  // ${!name}
 		if indirect || transforms {
-			return untrustedAt(what, "in an expansion that would evaluate it")
+			return errUntrustedValue(what, "in an expansion that would evaluate it")
 		}
-		return d.follow(what, lit, nodes)
+		return d.checkEnclosingNodes(what, lit, nodes)
 	case *syntax.Word: // in arithmetic, a bare name refers to a variable
 		grandparent := nodes[len(nodes)-3]
 		if isArithmetic(grandparent, parent) && syntax.ValidName(lit.Value) {
-			return untrustedAt(what, inArithmetic)
+			return errUntrustedValue(what, inArithmetic)
 		}
 	}
 	return nil
 }
 
-// follow checks each construct around an untrusted literal, from the innermost one outward, and
+// checkEnclosingNodes checks each construct around an untrusted literal, from the innermost one outward, and
 // records the variables that receive its value. what names the value in errors.
-func (d *scriptData) follow(what string, lit *syntax.Lit, nodes []syntax.Node) error {
+func (d *scriptData) checkEnclosingNodes(what string, lit *syntax.Lit, nodes []syntax.Node) error {
 	for i := len(nodes) - 2; i >= 0; i-- {
 		d.examined += examinationCost(nodes[:i+1])
 		if d.examined > maxExamined {
@@ -200,7 +200,7 @@ func (d *scriptData) follow(what string, lit *syntax.Lit, nodes []syntax.Node) e
 
 		child := nodes[i+1]
 		if where := codePlace(nodes[:i+1], child); where != "" {
-			return untrustedAt(what, where)
+			return errUntrustedValue(what, where)
 		}
 
 		switch n := nodes[i].(type) {
@@ -216,13 +216,13 @@ func (d *scriptData) follow(what string, lit *syntax.Lit, nodes []syntax.Node) e
 			}
 		case *syntax.Redirect:
 			if d.pasted && n.Hdoc == child && d.canEqual(lit.Value, n.Word.Lit()) {
-				return untrustedAt(what, "on a line that could end its here-document")
+				return errUntrustedValue(what, "on a line that could end its here-document")
 			}
 		}
 
-		d.assignReceivers(nodes[i], child)
+		d.taintReceivers(nodes[i], child)
 		if d.tracking == TrackIndirect {
-			if err := d.assignIndirect(what, nodes[i], child); err != nil {
+			if err := d.taintIndirect(what, nodes[i], child); err != nil {
 				return err
 			}
 		}
@@ -243,29 +243,29 @@ func examinationCost(nodes []syntax.Node) uint {
 	return 1
 }
 
-// assignReceivers marks as untrusted the variables that n sets from child, which holds an
+// taintReceivers marks as untrusted the variables that n sets from child, which holds an
 // untrusted value.
-func (d *scriptData) assignReceivers(n, child syntax.Node) {
+func (d *scriptData) taintReceivers(n, child syntax.Node) {
 	switch n := n.(type) {
 	case *syntax.BinaryCmd:
 		if pipesFrom(n, child) {
-			d.assignRead(n.Y)
+			d.taintReadVariables(n.Y)
 		}
 	case *syntax.Stmt:
 		if readsFrom(n, child) {
-			d.assignRead(n.Cmd)
+			d.taintReadVariables(n.Cmd)
 		}
 	case *syntax.CallExpr:
 		if len(n.Args) > 0 && n.Args[0].Lit() == "set" {
 			// The value can end up in any positional parameter.
 			for _, name := range "123456789*@" {
-				d.assign(&syntax.Lit{Value: string(name)})
+				d.taintVariable(&syntax.Lit{Value: string(name)})
 			}
 		}
 	case *syntax.Assign:
-		d.assign(n.Name)
+		d.taintVariable(n.Name)
 	case *syntax.WordIter:
-		d.assign(n.Name)
+		d.taintVariable(n.Name)
 	}
 }
 
@@ -281,15 +281,15 @@ func readsFrom(statement *syntax.Stmt, child syntax.Node) bool {
 	return ok && statement.Cmd != nil && slices.Contains(inputOperators, redirect.Op)
 }
 
-// assign marks a variable as untrusted.
-func (d *scriptData) assign(name *syntax.Lit) {
+// taintVariable marks a variable as untrusted.
+func (d *scriptData) taintVariable(name *syntax.Lit) {
 	if name != nil && !slices.Contains(d.variables, name.Value) {
 		d.variables = append(d.variables, name.Value)
 	}
 }
 
-// assignRead marks as untrusted the variables that commands in n read from standard input.
-func (d *scriptData) assignRead(n syntax.Node) {
+// taintReadVariables marks as untrusted the variables that commands in n read from standard input.
+func (d *scriptData) taintReadVariables(n syntax.Node) {
 	syntax.Walk(n, func(n syntax.Node) bool {
 		call, ok := n.(*syntax.CallExpr)
 		if !ok || len(call.Args) == 0 || !slices.Contains(readers, call.Args[0].Lit()) {
@@ -301,7 +301,7 @@ func (d *scriptData) assignRead(n syntax.Node) {
 		}
 		for _, word := range call.Args[1:] {
 			if name := word.Lit(); syntax.ValidName(name) && len(d.variables) <= maxScriptValues {
-				d.assign(&syntax.Lit{Value: name})
+				d.taintVariable(&syntax.Lit{Value: name})
 			}
 		}
 		return true
@@ -649,7 +649,7 @@ func (d *scriptData) checkPowerShell(script string) error {
 		}
 	}
 	if found := powerShellEvaluator.FindString(script); what != "" && found != "" {
-		return untrustedAt(what, usedInPowerShell(found))
+		return errUntrustedValue(what, usedInPowerShell(found))
 	}
 
 	for line := range strings.SplitSeq(script, "\n") {
@@ -673,7 +673,7 @@ func (d *scriptData) checkPowerShell(script string) error {
 			startsCommand := start == "" || strings.HasSuffix(start, "&") || strings.HasSuffix(start, ".")
 			pastedOutsideArgument := d.pasted && !powerShellArgument.MatchString(before)
 			if startsCommand || pastedOutsideArgument {
-				return untrustedAt(d.firstReference(d.marks.mark(i)), asCommand)
+				return errUntrustedValue(d.firstReference(d.marks.mark(i)), asCommand)
 			}
 		}
 	}

@@ -81,8 +81,8 @@ func (d *scriptData) isUntrusted(name string) bool {
 	return d.arguments[argument{function, name}]
 }
 
-// assignArgument marks a function's argument as untrusted. Positions count from 1.
-func (d *scriptData) assignArgument(function string, position int) {
+// taintArgument marks a function's argument as untrusted. Positions count from 1.
+func (d *scriptData) taintArgument(function string, position int) {
 	d.arguments[argument{function, strconv.Itoa(position)}] = true
 
 	// In a wrapper that runs "$@", only the first argument selects the program.
@@ -92,9 +92,9 @@ func (d *scriptData) assignArgument(function string, position int) {
 	}
 }
 
-// assignIndirect records the function or variable to which n passes child, which holds an
+// taintIndirect records the function or variable to which n passes child, which holds an
 // untrusted value. what names the value in errors.
-func (d *scriptData) assignIndirect(what string, n, child syntax.Node) error {
+func (d *scriptData) taintIndirect(what string, n, child syntax.Node) error {
 	var name string
 	switch n := n.(type) {
 	case *syntax.CallExpr:
@@ -104,7 +104,7 @@ func (d *scriptData) assignIndirect(what string, n, child syntax.Node) error {
 		}
 		words := wordTexts(n.Args)
 		if d.functions[words[0]] {
-			d.assignArgument(words[0], slices.Index(n.Args, word))
+			d.taintArgument(words[0], slices.Index(n.Args, word))
 		}
 		name = printfVariable(withoutLaunchers(words))
 
@@ -118,10 +118,10 @@ func (d *scriptData) assignIndirect(what string, n, child syntax.Node) error {
 	}
 
 	if codeVariable.MatchString(name) {
-		return untrustedAt(what, "in "+name+", which decides what runs")
+		return errUntrustedValue(what, "in "+name+", which decides what runs")
 	}
 	if syntax.ValidName(name) {
-		d.assign(&syntax.Lit{Value: name})
+		d.taintVariable(&syntax.Lit{Value: name})
 	}
 	return nil
 }
@@ -149,11 +149,11 @@ func (d *scriptData) assignFromArguments(n syntax.Node) {
 	switch n := n.(type) {
 	case *syntax.WordIter:
 		if !n.InPos.IsValid() && len(d.variables) <= maxScriptValues && d.isUntrusted("@") {
-			d.assign(n.Name)
+			d.taintVariable(n.Name)
 		}
 	case *syntax.CallExpr:
 		if len(n.Args) > 0 && n.Args[0].Lit() == "getopts" && d.isUntrusted("@") {
-			d.assign(&syntax.Lit{Value: "OPTARG"})
+			d.taintVariable(&syntax.Lit{Value: "OPTARG"})
 		}
 	}
 }
@@ -161,7 +161,7 @@ func (d *scriptData) assignFromArguments(n syntax.Node) {
 // assignDefaultOfReader marks as untrusted the variable that one of readers sets if it is given no name.
 func (d *scriptData) assignDefaultOfReader(words []string) {
 	if words[0] != "read" {
-		d.assign(&syntax.Lit{Value: "MAPFILE"}) // scripts have no other use for this name
+		d.taintVariable(&syntax.Lit{Value: "MAPFILE"}) // scripts have no other use for this name
 		return
 	}
 
@@ -170,5 +170,5 @@ func (d *scriptData) assignDefaultOfReader(words []string) {
 			return
 		}
 	}
-	d.assign(&syntax.Lit{Value: "REPLY"})
+	d.taintVariable(&syntax.Lit{Value: "REPLY"})
 }

@@ -82,7 +82,7 @@ func ParseSession(content []byte) (*Session, error) {
 	r := &sessionReader{reader: reader{problems}, unresolved: true}
 	d := &Session{Parameters: map[string]Parameter{}}
 	if problems == nil {
-		r.session(spot{at: at}, d, tree)
+		r.readDocument(spot{at: at}, d, tree)
 	}
 
 	for _, p := range r.problems {
@@ -98,14 +98,14 @@ func ParseSession(content []byte) (*Session, error) {
 // as text: the caller could run any command in a session anyway.
 func (d *Session) Resolve(given map[string][]string) (*SessionSettings, error) {
 	for name := range given {
-		if IsCarried(name) { // Document.values would ignore it
+		if IsCarried(name) { // Document.resolveValues would ignore it
 			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the document has no parameter %q", name)
 		}
 	}
 
 	// Validate as for a Command document. No Find is needed: ParseSession rejects stored parameters.
 	declared := &Document{Parameters: d.Parameters}
-	values, err := declared.values(given, nil)
+	values, err := declared.resolveValues(given, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -130,10 +130,10 @@ type sessionReader struct {
 	unresolved bool // values that refer to parameters cannot be checked yet
 }
 
-// session validates a whole document and fills in d.
-func (r *sessionReader) session(s spot, d *Session, tree any) {
+// readDocument validates a whole document and fills in d.
+func (r *sessionReader) readDocument(s spot, d *Session, tree any) {
 	m := r.object(s, tree)
-	r.keys(s, m, []string{"schemaVersion", "description", "sessionType", "parameters", "inputs", "properties"}, nil)
+	r.checkKeys(s, m, []string{"schemaVersion", "description", "sessionType", "parameters", "inputs", "properties"}, nil)
 	if version := asText(m["schemaVersion"]); version != SessionSchema && version != "1" { // unquoted, 1.0 is a number
 		r.fail(s.key("schemaVersion"), "expected %q", SessionSchema)
 	}
@@ -182,7 +182,7 @@ func (r *sessionReader) section(s spot, m map[string]any, key string, known []st
 
 	m = r.object(s, m[key])
 	if known != nil {
-		r.keys(s, m, known, nil)
+		r.checkKeys(s, m, known, nil)
 	}
 	return s, m
 }

@@ -78,7 +78,7 @@ func (r *Reader) Warn(s Spot, format string, args ...any) { r.warn(s.spot, forma
 func (r *Reader) Object(s Spot, v any) map[string]any { return r.object(s.spot, v) }
 
 // Keys rejects the keys that look like a typing error, and warns of other unknown keys.
-func (r *Reader) Keys(s Spot, m map[string]any, known []string) { r.keys(s.spot, m, known, nil) }
+func (r *Reader) Keys(s Spot, m map[string]any, known []string) { r.checkKeys(s.spot, m, known, nil) }
 
 // Text returns the string at a key, or "" if the key is absent.
 func (r *Reader) Text(s Spot, m map[string]any, key string) string { return r.text(s.spot, m, key) }

@@ -82,9 +82,9 @@ var (
 	commentSyntax  = regexp.MustCompile("\n")
 )
 
-// syntaxBelow returns a pattern for the characters that a Bourne shell interprets in a literal
+// metacharacterPattern returns a pattern for the characters that a Bourne shell interprets in a literal
 // with these ancestors.
-func syntaxBelow(above []syntax.Node) *regexp.Regexp {
+func metacharacterPattern(above []syntax.Node) *regexp.Regexp {
 	switch parent := above[len(above)-1].(type) {
 	case *syntax.DblQuoted:
 		return quotedSyntax
@@ -222,7 +222,7 @@ func parsedPlaces(file *syntax.File, m *marks) []string {
 		case *syntax.Lit:
 			m.each(n.Value, func(i int) {
 				places[i] = literalPlace(n, above, places[i])
-				m.syntax[i] = syntaxBelow(above)
+				m.syntax[i] = metacharacterPattern(above)
 
 				before, _, _ := strings.Cut(n.Value, m.mark(i))
 				backslashes := len(before) - len(strings.TrimRight(before, `\`))
@@ -352,7 +352,7 @@ func isWholeWord(w *syntax.Word, lit *syntax.Lit) bool {
 		return false
 	}
 	if q, ok := w.Parts[0].(*syntax.DblQuoted); ok {
-		return len(q.Parts) == 1 && q.Parts[0] == lit && !strings.ContainsFunc(lit.Value, harmful)
+		return len(q.Parts) == 1 && q.Parts[0] == lit && !strings.ContainsFunc(lit.Value, isUnsafeRune)
 	}
 	return w.Parts[0] == lit
 }

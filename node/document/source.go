@@ -59,7 +59,7 @@ var credentialKeys = []string{"username", "password", "privateSSHKey", "tokenInf
 // credentials with find.
 func (s *Step) Download(find Find) (Source, error) {
 	sourceType, _ := s.Inputs["sourceType"].(string)
-	source := Source{Type: spelling(sourceTypes, sourceType), Info: map[string]string{}}
+	source := Source{Type: canonicalSpelling(sourceTypes, sourceType), Info: map[string]string{}}
 	if source.Type == "" {
 		return source, s.inputError("sourceType", "expected one of %s", strings.Join(sourceTypes, ", "))
 	}
@@ -96,7 +96,7 @@ func (s *Step) readSourceInfo(source *Source, find Find) error {
 
 	validKeys := sourceKeys[source.Type]
 	for _, givenKey := range slices.Sorted(maps.Keys(info)) {
-		key := spelling(validKeys, givenKey)
+		key := canonicalSpelling(validKeys, givenKey)
 		if key == "" {
 			if source.Carried() {
 				continue // a stored document has no optional keys to misspell
@@ -158,8 +158,8 @@ func (s *Step) checkSourceInfo(source Source) error {
 	return nil
 }
 
-// spelling returns the entry of known that matches word case-insensitively, or "".
-func spelling(known []string, word string) string {
+// canonicalSpelling returns the entry of known that matches word case-insensitively, or "".
+func canonicalSpelling(known []string, word string) string {
 	if i := slices.IndexFunc(known, func(k string) bool { return strings.EqualFold(k, word) }); i >= 0 {
 		return known[i]
 	}

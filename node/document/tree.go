@@ -113,7 +113,7 @@ func parseAs(format datafile.Format, content []byte) (v any, at *place, err erro
 	case root.Line == 0:
 		err = errors.New("the content is empty")
 	default:
-		v, at, err = typed(root)
+		v, at, err = convertNode(root)
 	}
 
 	var e *datafile.Error
@@ -123,8 +123,8 @@ func parseAs(format datafile.Format, content []byte) (v any, at *place, err erro
 	return v, at, err
 }
 
-// typed converts a node to Go values.
-func typed(n *datafile.Node) (any, *place, error) {
+// convertNode converts a node to Go values.
+func convertNode(n *datafile.Node) (any, *place, error) {
 	at := &place{line: int(n.Line), column: int(n.Column)}
 	switch n.Kind {
 	case datafile.Null:
@@ -139,7 +139,7 @@ func typed(n *datafile.Node) (any, *place, error) {
 	case datafile.List:
 		list := make([]any, 0, len(n.Items))
 		for _, item := range n.Items {
-			v, inner, err := typed(item)
+			v, inner, err := convertNode(item)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -155,7 +155,7 @@ func typed(n *datafile.Node) (any, *place, error) {
 			if p.KeyKind != datafile.String {
 				return nil, nil, p.Errorf("a key must be a string: put it in quotes")
 			}
-			v, inner, err := typed(p.Value)
+			v, inner, err := convertNode(p.Value)
 			if err != nil {
 				return nil, nil, err
 			}

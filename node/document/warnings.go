@@ -16,7 +16,7 @@ func Warnings(d *Document, parameters map[string][]string) (all []string) {
 	for _, platform := range platforms {
 		steps, _ := StepsOf(d, parameters, platform, anyAction) // Bind has reported any error
 		for _, s := range steps {
-			if key, text := s.unsupported(); text != "" && key != "documentPath" {
+			if key, text := s.describeUnsupported(); text != "" && key != "documentPath" {
 				s.warnings = append(s.warnings, fmt.Sprintf("step %s: %s", s.Name, text))
 			}
 			for _, w := range s.warnings {
@@ -89,9 +89,9 @@ func dataWarning(s *Step, name string) string {
 	return text + fmt.Sprintf(". Declare interpolationType: %s for SSM's behavior, or %s to silence this note", AsText, EnvVar)
 }
 
-// unsupported describes what a step uses that fleet lacks, and returns the key that
+// describeUnsupported describes what a step uses that fleet lacks, and returns the key that
 // names it. Both are empty if there is nothing.
-func (s *Step) unsupported() (key, text string) {
+func (s *Step) describeUnsupported() (key, text string) {
 	name, _ := s.Inputs["documentPath"].(string)
 	switch {
 	case !actions.Implemented(s.Action) && strings.HasPrefix(s.Action, "aws:"):

@@ -99,7 +99,7 @@ func Errorf(kind Kind, format string, args ...any) *Error {
 	if _, several := wrapped.(interface{ Unwrap() []error }); several { // the format has more than one %w
 		detail = wrapped
 	}
-	return &Error{Kind: kind, Message: wrapped.Error(), Err: hide(detail)}
+	return &Error{Kind: kind, Message: wrapped.Error(), Err: withoutMessage(detail)}
 }
 
 // CodeErrorf is Errorf with SSM's name for the error.
@@ -158,9 +158,9 @@ func HintOf(err error) string {
 	return ""
 }
 
-// hide keeps a wrapped error reachable for errors.Is and As without printing it twice, since
+// withoutMessage keeps a wrapped error reachable for errors.Is and As without printing it twice, since
 // its text is already in the message.
-func hide(err error) error {
+func withoutMessage(err error) error {
 	if err == nil {
 		return nil
 	}

@@ -56,7 +56,7 @@ func TestErrors(t *testing.T) {
 		{"a hint in a wrapped join", Errorf(NotFound, "none: %w", errors.Join(plain, Errorf(Denied, "a"), hinted)), "none: plain\na\ninner",
 			NotFound, "do this", hinted},
 		{"detail by hand", &Error{Kind: Corrupt, Message: "damaged", Err: plain}, "damaged: plain", Corrupt, "", plain},
-		{"detail without text", &Error{Kind: Corrupt, Message: "damaged", Err: hide(plain)}, "damaged", Corrupt, "", plain},
+		{"detail without text", &Error{Kind: Corrupt, Message: "damaged", Err: withoutMessage(plain)}, "damaged", Corrupt, "", plain},
 		{"no message", &Error{Kind: Throttled}, "throttled", Throttled, "", nil},
 		{"not ours", plain, "plain", Other, "", plain},
 	} {

@@ -143,9 +143,9 @@ func NodeIDOf(agent PublicKey) NodeID {
 	return NodeID("mi-" + hex.EncodeToString(sum[:])[:17])
 }
 
-// lazy compiles a pattern on first use. Compiling all of them took a fifth of the startup
+// compileLazily compiles a pattern on first use. Compiling all of them took a fifth of the startup
 // time, which shell completion incurs on every keypress.
-func lazy(pattern string) lazyPattern {
+func compileLazily(pattern string) lazyPattern {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
 }
 
@@ -165,16 +165,16 @@ type bounded struct {
 func (b bounded) MatchString(s string) bool { return len(s) <= b.maxLen && b.pattern.MatchString(s) }
 
 var (
-	fleetIDPattern = lazy(`^[0-9a-f]{32}$`)
+	fleetIDPattern = compileLazily(`^[0-9a-f]{32}$`)
 
-	uuidPattern     = lazy(`^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
-	operatorPattern = bounded{64, lazy(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]*$`)}
-	targetPattern   = bounded{64, lazy(`^[a-zA-Z0-9]([a-zA-Z0-9.-]*[a-zA-Z0-9])?$`)}
-	schedulePattern = bounded{32, lazy(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)}
-	nodeNamePattern = bounded{253, lazy(`^[a-zA-Z0-9]([a-zA-Z0-9.-]*[a-zA-Z0-9])?$`)}
-	labelKeyPattern = bounded{128, lazy(`^[a-zA-Z0-9][a-zA-Z0-9_./-]*$`)}
-	labelValPattern = bounded{256, lazy(`^[a-zA-Z0-9_. :/=+@-]*$`)}
-	fleetNameRegexp = lazy(`^[a-z0-9][a-z0-9-]{0,62}$`)
+	uuidPattern     = compileLazily(`^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$`)
+	operatorPattern = bounded{64, compileLazily(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]*$`)}
+	targetPattern   = bounded{64, compileLazily(`^[a-zA-Z0-9]([a-zA-Z0-9.-]*[a-zA-Z0-9])?$`)}
+	schedulePattern = bounded{32, compileLazily(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)}
+	nodeNamePattern = bounded{253, compileLazily(`^[a-zA-Z0-9]([a-zA-Z0-9.-]*[a-zA-Z0-9])?$`)}
+	labelKeyPattern = bounded{128, compileLazily(`^[a-zA-Z0-9][a-zA-Z0-9_./-]*$`)}
+	labelValPattern = bounded{256, compileLazily(`^[a-zA-Z0-9_. :/=+@-]*$`)}
+	fleetNameRegexp = compileLazily(`^[a-z0-9][a-z0-9-]{0,62}$`)
 )
 
 // ParseID parses a fleet ID.

@@ -11,8 +11,8 @@ const Unlimited = "100%"
 
 // SSM's patterns of MaxConcurrency and MaxErrors.
 var (
-	concurrencyPattern = lazy(`^([1-9][0-9]{0,6}|[1-9][0-9]%|[1-9]%|100%)$`)
-	maxErrorsPattern   = lazy(`^(0|[1-9][0-9]{0,6}|[1-9][0-9]%|[0-9]%|100%)$`)
+	concurrencyPattern = compileLazily(`^([1-9][0-9]{0,6}|[1-9][0-9]%|[1-9]%|100%)$`)
+	maxErrorsPattern   = compileLazily(`^(0|[1-9][0-9]{0,6}|[1-9][0-9]%|[0-9]%|100%)$`)
 )
 
 // CheckConcurrency validates a MaxConcurrency.
@@ -33,8 +33,8 @@ func CheckMaxErrors(s string) error {
 		WithHint("for example 0, to stop at the first error, or 10%% of the targets")
 }
 
-// share converts a number or "N%" to a count out of n targets, rounded down.
-func share(s string, n int) int {
+// resolveCount converts a number or "N%" to a count out of n targets, rounded down.
+func resolveCount(s string, n int) int {
 	if digits, ok := strings.CutSuffix(s, "%"); ok {
 		percent, _ := strconv.Atoi(digits) // already validated
 		return n * percent / 100
@@ -48,7 +48,7 @@ func share(s string, n int) int {
 // errors targets have failed, no further target starts.
 func (c *Command) Limits() (concurrency, errors int) {
 	n := len(c.Targets)
-	return max(1, share(c.MaxConcurrency, n)), share(c.MaxErrors, n)
+	return max(1, resolveCount(c.MaxConcurrency, n)), resolveCount(c.MaxErrors, n)
 }
 
 // Staged reports whether hosts accept the command and then wait to be released. Hosts start

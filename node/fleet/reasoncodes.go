@@ -46,32 +46,32 @@ type matcher func(text string) bool
 
 var reasonForms = map[ReasonCode]matcher{
 	// Replicated code uses these four, so changing one requires a feature level.
-	HostOffline:    exactly(ReasonOffline),
-	HostNotReached: exactly(ReasonNotDelivered),
-	HostDeclined:   starting(ReasonNotTaken),
-	HostSilent:     exactly(ReasonNotReported, ReasonSilentReleased, ReasonSilentBegun),
+	HostOffline:    matchExact(ReasonOffline),
+	HostNotReached: matchExact(ReasonNotDelivered),
+	HostDeclined:   matchPrefix(ReasonNotTaken),
+	HostSilent:     matchExact(ReasonNotReported, ReasonSilentReleased, ReasonSilentBegun),
 
-	HostRemoved:       exactly(ReasonRemoved, ReasonReplaced),
-	HostRemovedBefore: exactly(ReasonRemovedBefore, ReasonReplacedBefore, ReasonLeftBefore),
+	HostRemoved:       matchExact(ReasonRemoved, ReasonReplaced),
+	HostRemovedBefore: matchExact(ReasonRemovedBefore, ReasonReplacedBefore, ReasonLeftBefore),
 	HostBusy:          isBusy,
-	HostDrained:       starting(ReasonDrained),
-	HostTooOld:        inClause(ending(ReasonUnsupported, "interpolationType: it must be ENV_VAR or text")), // 0.2.0 agents report the second string
-	StepsSkipped:      starting(ReasonSkipped),
-	OutputCut:         stepNote(ReasonOutputCut),
-	OutputLost:        starting(ReasonOutputLost),
-	RunFrozen:         starting(ReasonFreeze),
-	NoCanary:          starting(ReasonNoCanary),
+	HostDrained:       matchPrefix(ReasonDrained),
+	HostTooOld:        inClause(matchFirstLineSuffix(ReasonUnsupported, "interpolationType: it must be ENV_VAR or text")), // 0.2.0 agents report the second string
+	StepsSkipped:      matchPrefix(ReasonSkipped),
+	OutputCut:         matchStepWarning(ReasonOutputCut),
+	OutputLost:        matchPrefix(ReasonOutputLost),
+	RunFrozen:         matchPrefix(ReasonFreeze),
+	NoCanary:          matchPrefix(ReasonNoCanary),
 	PatchesUnmatched:  inClause(isUnmatched),
-	PatchRunMissed:    starting(ReasonUnreached),
-	SnapshotChanged:   starting(ReasonOtherSnapshot),
-	NewlyApproved:     starting(ReasonNewlyApproved, ReasonStale+ReasonNewlyApproved),
-	VoterFenced:       starting(ReasonRecovered),
-	LinesRemoved:      starting(ReasonLinesRemoved),
-	AgentLacksTable:   ending(ReasonUpgradeAgent), // in UnknownFacts.Problem
+	PatchRunMissed:    matchPrefix(ReasonUnreached),
+	SnapshotChanged:   matchPrefix(ReasonOtherSnapshot),
+	NewlyApproved:     matchPrefix(ReasonNewlyApproved, ReasonStale+ReasonNewlyApproved),
+	VoterFenced:       matchPrefix(ReasonRecovered),
+	LinesRemoved:      matchPrefix(ReasonLinesRemoved),
+	AgentLacksTable:   matchFirstLineSuffix(ReasonUpgradeAgent), // in UnknownFacts.Problem
 
 	// The errors with which 0.2.0 rejects a large binary: on a host, on the voter that receives it,
 	// and on the second voter.
-	BinaryTooLarge: inClause(ending("from 1 to 67108864 bytes", "at most 67108864", "where 67108864 are allowed")),
+	BinaryTooLarge: inClause(matchFirstLineSuffix("from 1 to 67108864 bytes", "at most 67108864", "where 67108864 are allowed")),
 }
 
 // In reports whether a reason has the code.
@@ -113,7 +113,7 @@ func OutputWasCut(reason string) bool { return OutputCut.In(reason) }
 // ParsePatchRemark is the inverse of PatchRemark.String. It ignores other text.
 func ParsePatchRemark(reason string) PatchRemark {
 	r := ParseLevel6PatchRemark(reason)
-	if !stepNote(remarkLeft)(reason) {
+	if !matchStepWarning(remarkLeft)(reason) {
 		r.Left = ""
 	}
 	return r
@@ -137,18 +137,18 @@ func ParseLevel6PatchRemark(reason string) (r PatchRemark) {
 // AwaitsReboot reports whether all packages are in place, and take effect after a reboot.
 func (r PatchRemark) AwaitsReboot() bool { return strings.HasPrefix(r.Left, ReasonNeedsReboot) }
 
-func exactly(tokens ...string) matcher {
+func matchExact(tokens ...string) matcher {
 	return func(text string) bool { return slices.Contains(tokens, text) }
 }
 
-func starting(tokens ...string) matcher {
+func matchPrefix(tokens ...string) matcher {
 	return func(text string) bool {
 		return slices.ContainsFunc(tokens, func(token string) bool { return strings.HasPrefix(text, token) })
 	}
 }
 
-// ending matches the end of the first line, because 0.2.0 lists further errors on other lines.
-func ending(tokens ...string) matcher {
+// matchFirstLineSuffix matches the end of the first line, because 0.2.0 lists further errors on other lines.
+func matchFirstLineSuffix(tokens ...string) matcher {
 	return func(text string) bool {
 		line, _, _ := strings.Cut(text, "\n")
 		return slices.ContainsFunc(tokens, func(token string) bool { return strings.HasSuffix(line, token) })
@@ -157,7 +157,7 @@ func ending(tokens ...string) matcher {
 
 // inClause applies a matcher to each part of a combined reason, such as "step a: x; step b: y".
 func inClause(matches matcher) matcher {
-	hasLabel := starting("step ", "task ")
+	hasLabel := matchPrefix("step ", "task ")
 	return func(reason string) bool {
 		for clause := range strings.SplitSeq(reason, "; ") {
 			for hasLabel(clause) {
@@ -171,9 +171,9 @@ func inClause(matches matcher) matcher {
 	}
 }
 
-// stepNote matches a warning at the start of a clause, or after a step's name. That name can contain
+// matchStepWarning matches a warning at the start of a clause, or after a step's name. That name can contain
 // any separator, and a missed warning would hide incomplete work, so any colon may end it.
-func stepNote(token string) matcher {
+func matchStepWarning(token string) matcher {
 	return func(reason string) bool {
 		clauses := "; " + reason
 		_, afterLabel, _ := strings.Cut(clauses, "; step ")
@@ -183,7 +183,7 @@ func stepNote(token string) matcher {
 
 // isBusy matches a host's own reason, and the leader's quotation of it.
 func isBusy(reason string) bool {
-	return inClause(starting(ReasonBusy))(strings.TrimPrefix(reason, ReasonNotTaken))
+	return inClause(matchPrefix(ReasonBusy))(strings.TrimPrefix(reason, ReasonNotTaken))
 }
 
 func isUnmatched(clause string) bool {

@@ -23,7 +23,7 @@ import (
 // TestMain lets the test binary act as the helper process that a host starts for a session.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == session.ChildCommand {
-		if err := session.Child(os.Args[2]); err != nil {
+		if err := session.RunHelper(os.Args[2]); err != nil {
 			log.Fatal(err)
 		}
 		return

@@ -136,7 +136,7 @@ func ParseJoinToken(s string) (JoinToken, error) {
 	}
 	body, ok := strings.CutPrefix(s, tokenPrefix)
 	if !ok {
-		return bad("%w", wrongKind([]byte(s), errors.New("it does not start with "+tokenPrefix)))
+		return bad("%w", explainWrongKind([]byte(s), errors.New("it does not start with "+tokenPrefix)))
 	}
 
 	// Accept only the canonical encoding. Strict rejects non-zero padding bits but ignores line

@@ -164,7 +164,7 @@ func certifyingFleet(parent *x509.Certificate, role fleet.Role) (fleet.ID, error
 	}
 
 	if role == fleet.RoleAgent {
-		name, err := nameOf(parent)
+		name, err := parseCertificateName(parent)
 		if err != nil || name.role != fleet.RoleIssuer {
 			return "", errors.New("the signing certificate does not have the issuer role")
 		}
@@ -194,11 +194,11 @@ func sign(template, parent *x509.Certificate, key fleet.PublicKey, by PrivateKey
 // The caller must check revocation, and membership in trust.json or the Raft configuration.
 func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Peer, error) {
 	if len(chain) != 2 && len(chain) != 3 {
-		return Peer{}, refuse("the chain has %d certificates, expected 2 or 3", len(chain))
+		return Peer{}, errRefused("the chain has %d certificates, expected 2 or 3", len(chain))
 	}
 	for _, c := range chain {
 		if c == nil {
-			return Peer{}, refuse("a certificate is missing")
+			return Peer{}, errRefused("a certificate is missing")
 		}
 	}
 
@@ -222,7 +222,7 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 			return Peer{}, err
 		}
 		if peer.Issuer == rootKey {
-			return Peer{}, refuse("the issuer uses the root key")
+			return Peer{}, errRefused("the issuer uses the root key")
 		}
 		parent, parentKey = chain[1], peer.Issuer
 	}
@@ -232,10 +232,10 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 		return Peer{}, err
 	}
 	if peer.Key == parentKey || peer.Key == rootKey {
-		return Peer{}, refuse("the %s uses the key of its issuer", peer.Role)
+		return Peer{}, errRefused("the %s uses the key of its issuer", peer.Role)
 	}
 	if peer.Role == fleet.RoleAgent && peer.Node != fleet.NodeIDOf(peer.Key) {
-		return Peer{}, refuse("%s is not the node ID of the agent's key", peer.Node)
+		return Peer{}, errRefused("%s is not the node ID of the agent's key", peer.Node)
 	}
 
 	// Check validity periods last, so that the clock hint appears only for otherwise valid chains.
@@ -259,7 +259,7 @@ var chainRoles = map[int][]string{2: {"quorum", "root"}, 3: {"agent", "issuer", 
 func VerifyRoot(der []byte, fleetID fleet.ID) (fleet.PublicKey, error) {
 	c, err := x509.ParseCertificate(der)
 	if err != nil {
-		return fleet.PublicKey{}, refuse("the root certificate: %w", err)
+		return fleet.PublicKey{}, errRefused("the root certificate: %w", err)
 	}
 	if key, err := verifyRoot(c, fleetID); err != nil {
 		return key, err
@@ -290,22 +290,22 @@ func verifyRoot(c *x509.Certificate, fleetID fleet.ID) (fleet.PublicKey, error) 
 	}
 	first, err := FirstRootKey(c)
 	if err != nil {
-		return key, refuse("%w", err)
+		return key, errRefused("%w", err)
 	}
 	if fleet.IDOf(first) != fleetID {
-		return key, refuse("the root key %s belongs to fleet %s, not %s", key.Fingerprint(), fleet.IDOf(first), fleetID).
+		return key, errRefused("the root key %s belongs to fleet %s, not %s", key.Fingerprint(), fleet.IDOf(first), fleetID).
 			WithHint("this host or file belongs to another fleet")
 	}
 
 	if !canSignCertificates(c) || !bytes.Equal(c.RawIssuer, c.RawSubject) {
-		return key, refuse("the root certificate is not a self-signed authority")
+		return key, errRefused("the root certificate is not a self-signed authority")
 	}
 	if err := checkSignature(c, key); err != nil {
 		return key, err
 	}
 
 	// So far, the first root key is only a claim. The history has to prove it.
-	_, err = successionOf(c)
+	_, err = verifySuccession(c)
 	return key, err
 }
 
@@ -316,29 +316,29 @@ func verifyLink(c, parent *x509.Certificate, parentKey fleet.PublicKey, fleetID 
 	if key, err = keyOf(c); err != nil {
 		return key, "", err
 	}
-	name, err := nameOf(c)
+	name, err := parseCertificateName(c)
 	if err != nil {
 		return key, "", err
 	}
 
 	if name.fleet != fleetID {
-		return key, "", refuse("the certificate belongs to fleet %s, not %s", name.fleet, fleetID)
+		return key, "", errRefused("the certificate belongs to fleet %s, not %s", name.fleet, fleetID)
 	}
 	if name.role != role {
-		return key, "", refuse("the certificate has role %s, expected %s", name.role, role)
+		return key, "", errRefused("the certificate has role %s, expected %s", name.role, role)
 	}
 
 	if role == fleet.RoleIssuer {
 		signsOnlyLeaves := c.MaxPathLen == 0 && c.MaxPathLenZero
 		if !canSignCertificates(c) || !signsOnlyLeaves {
-			return key, "", refuse("the issuer certificate must be a CA with path length 0")
+			return key, "", errRefused("the issuer certificate must be a CA with path length 0")
 		}
 	} else if !isLeaf(c) {
-		return key, "", refuse("the %s certificate has invalid constraints or key usage for a leaf", role)
+		return key, "", errRefused("the %s certificate has invalid constraints or key usage for a leaf", role)
 	}
 
 	if !bytes.Equal(c.RawIssuer, parent.RawSubject) {
-		return key, "", refuse("the issuer of the %s certificate does not match the next certificate in the chain", role)
+		return key, "", errRefused("the issuer of the %s certificate does not match the next certificate in the chain", role)
 	}
 	return key, name.node, checkSignature(c, parentKey)
 }
@@ -356,10 +356,10 @@ func canSignCertificates(c *x509.Certificate) bool {
 func keyOf(c *x509.Certificate) (fleet.PublicKey, error) {
 	key, ok := c.PublicKey.(ed25519.PublicKey)
 	if !ok || len(key) != ed25519.PublicKeySize || c.SignatureAlgorithm != x509.PureEd25519 {
-		return fleet.PublicKey{}, refuse("a certificate's key or signature is not Ed25519")
+		return fleet.PublicKey{}, errRefused("a certificate's key or signature is not Ed25519")
 	}
 	if len(c.UnhandledCriticalExtensions) != 0 {
-		return fleet.PublicKey{}, refuse("a certificate has an unknown critical extension")
+		return fleet.PublicKey{}, errRefused("a certificate has an unknown critical extension")
 	}
 	return fleet.PublicKey(key), nil
 }
@@ -370,7 +370,7 @@ func checkSignature(c *x509.Certificate, by fleet.PublicKey) error {
 		verify = signature.VerifyCached // every handshake presents the same few authorities
 	}
 	if !verify(by, c.RawTBSCertificate, c.Signature) {
-		return refuse("a certificate is not signed by the next certificate in the chain")
+		return errRefused("a certificate is not signed by the next certificate in the chain")
 	}
 	return nil
 }
@@ -414,10 +414,10 @@ type name struct {
 
 var subjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 
-// nameOf parses the single URI SAN from the raw extension. crypto/x509 drops unknown name
+// parseCertificateName parses the single URI SAN from the raw extension. crypto/x509 drops unknown name
 // types and normalizes URLs, so its parsed fields would allow several encodings of one
 // identity.
-func nameOf(c *x509.Certificate) (name, error) {
+func parseCertificateName(c *x509.Certificate) (name, error) {
 	var ext []byte
 	found := 0
 	for _, e := range c.Extensions {
@@ -429,7 +429,7 @@ func nameOf(c *x509.Certificate) (name, error) {
 
 	uri, ok := singleURI(ext)
 	if found != 1 || !ok {
-		return name{}, refuse("a certificate must have exactly one subject alternative name, of type URI")
+		return name{}, errRefused("a certificate must have exactly one subject alternative name, of type URI")
 	}
 	return parseName(uri)
 }
@@ -460,16 +460,16 @@ func parseName(uri string) (name, error) {
 	rest, ok := strings.CutPrefix(uri, "fleet://")
 	parts := strings.Split(rest, "/")
 	if !ok || len(parts) != 3 {
-		return name{}, refuse("the name %.100q is not fleet://FLEET/ROLE/NODE", uri)
+		return name{}, errRefused("the name %.100q is not fleet://FLEET/ROLE/NODE", uri)
 	}
 
 	var n name
 	var err error
 	if n.fleet, err = fleet.ParseID(parts[0]); err != nil {
-		return name{}, refuse("the name %.100q: %w", uri, err)
+		return name{}, errRefused("the name %.100q: %w", uri, err)
 	}
 	if n.node, err = fleet.ParseNodeID(parts[2]); err != nil {
-		return name{}, refuse("the name %.100q: %w", uri, err)
+		return name{}, errRefused("the name %.100q: %w", uri, err)
 	}
 
 	for _, role := range []fleet.Role{fleet.RoleAgent, fleet.RoleQuorum, fleet.RoleIssuer} {
@@ -478,10 +478,10 @@ func parseName(uri string) (name, error) {
 			return n, nil
 		}
 	}
-	return name{}, refuse("the name %.100q has no known role", uri)
+	return name{}, errRefused("the name %.100q has no known role", uri)
 }
 
-func refuse(format string, args ...any) *fleet.Error {
+func errRefused(format string, args ...any) *fleet.Error {
 	return fleet.Errorf(fleet.Unauthenticated, "certificate refused: "+format, args...)
 }
 

@@ -160,7 +160,7 @@ func LoadCredential(path string) (Credential, error) {
 func ParseCredential(b []byte, from string) (Credential, error) {
 	var file credentialFile
 	if err := wire.StrictJSON(b, &file); err != nil {
-		return Credential{}, fleet.Errorf(fleet.Corrupt, "%s is not a credential: %w", from, wrongKind(b, err))
+		return Credential{}, fleet.Errorf(fleet.Corrupt, "%s is not a credential: %w", from, explainWrongKind(b, err))
 	}
 	if file.Version != 1 && file.Version != protectedVersion {
 		return Credential{}, fleet.Errorf(fleet.Invalid, "credential %s has version %d; this release supports versions 1 and 2",

@@ -13,7 +13,7 @@ import (
 func CheckIssued(der, rootDER []byte, role fleet.Role, node fleet.NodeID, key fleet.PublicKey, now time.Time) error {
 	root, err := x509.ParseCertificate(rootDER)
 	if err != nil {
-		return refuse("the root certificate: %w", err)
+		return errRefused("the root certificate: %w", err)
 	}
 	first, err := FirstRootKey(root)
 	if err != nil {
@@ -27,14 +27,14 @@ func CheckIssued(der, rootDER []byte, role fleet.Role, node fleet.NodeID, key fl
 
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return refuse("the %s certificate: %w", role, err)
+		return errRefused("the %s certificate: %w", role, err)
 	}
 	gotKey, gotNode, err := verifyLink(cert, root, rootKey, id, role)
 	if err != nil {
 		return err
 	}
 	if gotNode != node || gotKey != key {
-		return refuse("the %s certificate is for another host or key", role)
+		return errRefused("the %s certificate is for another host or key", role)
 	}
 	return checkTime(cert, role.String(), now)
 }

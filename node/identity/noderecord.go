@@ -173,7 +173,7 @@ func (s *SignedRecords) signedUnder(r *NodeRecord, b []byte, t *Trust, now time.
 	body, signature := b[:signatureAt], b[signatureAt:]
 	for _, issuer := range t.Issuers {
 		id := issuer.Key.ID()
-		if !bytes.Equal(id[:4], r.Issuer[:]) || !issuer.counts(now) {
+		if !bytes.Equal(id[:4], r.Issuer[:]) || !issuer.isTrustedAt(now) {
 			continue
 		}
 

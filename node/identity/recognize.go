@@ -10,8 +10,8 @@ import (
 // IsJoinToken reports whether text starts like a join token.
 func IsJoinToken(text string) bool { return strings.HasPrefix(strings.TrimSpace(text), tokenPrefix) }
 
-// recognize names the kind of secret that a user passed in place of another, or returns "".
-func recognize(b []byte) string {
+// detectSecretKind names the kind of secret that a user passed in place of another, or returns "".
+func detectSecretKind(b []byte) string {
 	var credential credentialFile
 	var root rootKeyFile
 	switch text := string(b); {
@@ -31,9 +31,9 @@ func recognize(b []byte) string {
 	return ""
 }
 
-// wrongKind replaces a parser's error if the content is another kind of secret.
-func wrongKind(b []byte, err error) error {
-	if kind := recognize(b); kind != "" {
+// explainWrongKind replaces a parser's error if the content is another kind of secret.
+func explainWrongKind(b []byte, err error) error {
+	if kind := detectSecretKind(b); kind != "" {
 		return errors.New("it contains " + kind + " instead")
 	}
 	return err

@@ -184,7 +184,7 @@ func readRootKeyFile(path string) (*RootKeyFile, *rootKeyFile, error) {
 	}
 	var raw rootKeyFile
 	if err := wire.StrictJSON(b, &raw); err != nil {
-		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is not a root key file: %w", path, wrongKind(b, err)).
+		return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is not a root key file: %w", path, explainWrongKind(b, err)).
 			WithHint("specify the file that \"fleet init --root-key\" created")
 	}
 

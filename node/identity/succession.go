@@ -53,15 +53,15 @@ type rootChange struct {
 
 func (c rootChange) byVoters() bool { return len(c.ByVoters) > 0 }
 
-// approval returns the message that approves next as the root key, under the trust.json payload base.
-func approval(base []byte, next fleet.PublicKey) []byte {
+// approvalMessage returns the message that approves next as the root key, under the trust.json payload base.
+func approvalMessage(base []byte, next fleet.PublicKey) []byte {
 	return fmt.Appendf(nil, "%s %s", fleet.Sum(base), next.Text())
 }
 
 // ApproveRoot signs an approval for next to replace the root key. It is valid only while t is
 // the newest trust.json.
 func (t *Trust) ApproveRoot(by PrivateKey, next fleet.PublicKey) []byte {
-	return by.Sign(UseRootChange, approval(t.file().Payload, next))
+	return by.Sign(UseRootChange, approvalMessage(t.file().Payload, next))
 }
 
 // Approvals holds results of ApproveRoot: from the root key, or else from every voter, in the
@@ -98,12 +98,12 @@ func (t *Trust) Succeed(first fleet.PublicKey, name string, next PrivateKey, by 
 func ParseSuccession(der []byte, id fleet.ID) (*Succession, error) {
 	c, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, refuse("the root certificate: %w", err)
+		return nil, errRefused("the root certificate: %w", err)
 	}
 	if _, err := verifyRoot(c, id); err != nil {
 		return nil, err
 	}
-	return successionOf(c)
+	return verifySuccession(c)
 }
 
 // FirstRootKey returns the key that a root certificate claims to descend from, which may be its
@@ -138,8 +138,8 @@ func historyOf(c *x509.Certificate) (*rootHistory, error) {
 // handshake presents the same few.
 var successions [256]atomic.Pointer[Succession]
 
-// successionOf verifies that the history in a certificate leads to the certificate's key.
-func successionOf(c *x509.Certificate) (*Succession, error) {
+// verifySuccession verifies that the history in a certificate leads to the certificate's key.
+func verifySuccession(c *x509.Certificate) (*Succession, error) {
 	own, err := keyOf(c)
 	if err != nil {
 		return nil, err
@@ -167,17 +167,17 @@ func successionOf(c *x509.Certificate) (*Succession, error) {
 			return nil, err
 		}
 		if slices.Contains(keys, change.Key) {
-			return nil, refuse("root key %s was used before", change.Key.Fingerprint())
+			return nil, errRefused("root key %s was used before", change.Key.Fingerprint())
 		}
 		if !change.approved(previous, base) {
-			return nil, refuse("neither the previous root key nor all voters approved root key %s", change.Key.Fingerprint())
+			return nil, errRefused("neither the previous root key nor all voters approved root key %s", change.Key.Fingerprint())
 		}
 		s.bases = append(s.bases, base)
 		keys = append(keys, change.Key)
 	}
 
 	if len(history.Changes) == 0 || keys[len(keys)-1] != own {
-		return nil, refuse("the history of the root key does not end with %s", own.Fingerprint())
+		return nil, errRefused("the history of the root key does not end with %s", own.Fingerprint())
 	}
 	cache.Store(s)
 	return s, nil
@@ -185,7 +185,7 @@ func successionOf(c *x509.Certificate) (*Succession, error) {
 
 // approved reports whether the previous root key or every voter of base signed the change.
 func (c rootChange) approved(previous fleet.PublicKey, base *Trust) bool {
-	message := approval(c.Base, c.Key)
+	message := approvalMessage(c.Base, c.Key)
 	if !c.byVoters() {
 		return Verify(previous, UseRootChange, message, c.ByRoot)
 	}

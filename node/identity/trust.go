@@ -424,8 +424,10 @@ func (t *Trust) VoterIDs() []fleet.NodeID {
 
 // Issuer reports whether the issuing key is trusted at now.
 func (t *Trust) Issuer(key fleet.PublicKey, now time.Time) bool {
-	return slices.ContainsFunc(t.Issuers, func(i TrustIssuer) bool { return i.Key == key && i.counts(now) })
+	return slices.ContainsFunc(t.Issuers, func(i TrustIssuer) bool { return i.Key == key && i.isTrustedAt(now) })
 }
 
-// counts reports whether the key is still trusted at now.
-func (i TrustIssuer) counts(now time.Time) bool { return i.Until == 0 || now.UnixNano() <= i.Until }
+// isTrustedAt reports whether the key is still trusted at now.
+func (i TrustIssuer) isTrustedAt(now time.Time) bool {
+	return i.Until == 0 || now.UnixNano() <= i.Until
+}

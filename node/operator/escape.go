@@ -14,7 +14,7 @@ func Escape(s string) string {
 
 // EscapeExcept is Escape with a choice of the characters to keep.
 func EscapeExcept(s string, keep func(rune) bool) string {
-	if clean(s, keep) {
+	if needsNoEscaping(s, keep) {
 		return s
 	}
 	var b strings.Builder
@@ -43,7 +43,7 @@ func EscapeExcept(s string, keep func(rune) bool) string {
 	return b.String()
 }
 
-func clean(s string, keep func(rune) bool) bool {
+func needsNoEscaping(s string, keep func(rune) bool) bool {
 	for i, r := range s {
 		if r == utf8.RuneError {
 			if _, size := utf8.DecodeRuneInString(s[i:]); size == 1 {

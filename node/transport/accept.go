@@ -37,7 +37,7 @@ func (t *Transport) acceptLoop(ctx context.Context, handshakes *sync.WaitGroup) 
 		}
 		pause = firstPause
 
-		slot := t.limits.enter(raw.RemoteAddr())
+		slot := t.limits.reserveSlot(raw.RemoteAddr())
 		if slot == nil {
 			t.refused.Add(1)
 			_ = raw.Close() // nothing has been sent yet
@@ -50,7 +50,7 @@ func (t *Transport) acceptLoop(ctx context.Context, handshakes *sync.WaitGroup) 
 // Take serves an outbound connection as if it had been accepted on the port. The other host
 // uses it to proxy a client to this one. Take returns after the handshake.
 func (t *Transport) Take(ctx context.Context, raw net.Conn) error {
-	slot := t.limits.enter(raw.RemoteAddr())
+	slot := t.limits.reserveSlot(raw.RemoteAddr())
 	if slot == nil {
 		t.refused.Add(1)
 		return errors.Join(errOverLimit, raw.Close())
@@ -97,7 +97,7 @@ func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 		slot.leave()
 	}
 	t.track(c)
-	if !slot.identify(c.Proto, c.Peer) || !t.yield(c) {
+	if !slot.assignToPeer(c.Proto, c.Peer) || !t.deliverToListener(c) {
 		t.refused.Add(1)
 		t.refuse.Connection(t.cfg.Now(), raw.RemoteAddr(), h.proto, errOverLimit)
 		c.abort()
@@ -127,7 +127,7 @@ func (h *handshake) configure(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		h.hello.mute = true
 		return nil, errPassOn
 	}
-	h.hello.answer()
+	h.hello.stopBuffering()
 
 	if len(hello.SupportedProtos) != 1 {
 		return nil, errProtocols
@@ -135,7 +135,7 @@ func (h *handshake) configure(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	p := Proto(hello.SupportedProtos[0])
 	r, known := table[p]
 	var cert *tls.Certificate
-	if known && h.t.attached(p) {
+	if known && h.t.hasListener(p) {
 		cert = r.choose(hello.ServerName, h.t.cfg.Fleet, h.t.certificate)
 	}
 	if cert == nil {

@@ -243,7 +243,7 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 	began := time.Now()
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close() // return the handshake error instead
-		if stalled(err, time.Since(began)) {
+		if isHandshakeTimeout(err, time.Since(began)) {
 			return nil, fleet.Errorf(fleet.Unavailable, "host at %s: %w: %w", addr, ErrHandshakeStalled, err)
 		}
 		return nil, dialError(addr, err)
@@ -259,8 +259,8 @@ var ErrHandshakeStalled = errors.New("TLS handshake stalled")
 // stallTime separates a server that rejects a connection from one whose handshake timeout closes it.
 const stallTime = 3 * time.Second
 
-// stalled reports whether a handshake failed because either side stopped waiting.
-func stalled(err error, waited time.Duration) bool {
+// isHandshakeTimeout reports whether a handshake failed because either side stopped waiting.
+func isHandshakeTimeout(err error, waited time.Duration) bool {
 	gaveUp := fleet.HungUp(err) || errors.Is(err, context.DeadlineExceeded)
 	return gaveUp && waited >= stallTime
 }

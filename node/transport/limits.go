@@ -118,8 +118,8 @@ type slot struct {
 	left        bool
 }
 
-// enter reserves a slot for a newly accepted connection, or returns nil if a limit is reached.
-func (l *limiter) enter(from net.Addr) *slot {
+// reserveSlot reserves a slot for a newly accepted connection, or returns nil if a limit is reached.
+func (l *limiter) reserveSlot(from net.Addr) *slot {
 	source := SourceOf(from)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -133,10 +133,10 @@ func (l *limiter) enter(from net.Addr) *slot {
 	return &slot{l: l, source: source, anonymous: true, handshaking: true}
 }
 
-// identify moves a connection from the per-source count to the per-peer and per-protocol
+// assignToPeer moves a connection from the per-source count to the per-peer and per-protocol
 // counts after the handshake. It returns false if those are full. Either way, the slot is held
 // until leave.
-func (s *slot) identify(p Proto, peer identity.Peer) bool {
+func (s *slot) assignToPeer(p Proto, peer identity.Peer) bool {
 	s.l.mu.Lock()
 	defer s.l.mu.Unlock()
 	s.l.handshaking--
@@ -164,7 +164,7 @@ func (s *slot) identify(p Proto, peer identity.Peer) bool {
 		s.l.peers[here]++
 		s.peer = peer
 		s.anonymous = false
-		drop(s.l.sources, s.source)
+		decrementCount(s.l.sources, s.source)
 	}
 
 	s.l.protos[p]++
@@ -194,20 +194,20 @@ func (s *slot) leave() {
 		s.l.handshaking--
 	}
 	if s.anonymous {
-		drop(s.l.sources, s.source)
+		decrementCount(s.l.sources, s.source)
 	}
 	if s.proto != "" {
-		drop(s.l.protos, s.proto)
+		decrementCount(s.l.protos, s.proto)
 	}
 	if s.peer.Role != fleet.RoleNone {
 		all, here := peerKeys(s.proto, s.peer)
-		drop(s.l.peers, all)
-		drop(s.l.peers, here)
+		decrementCount(s.l.peers, all)
+		decrementCount(s.l.peers, here)
 	}
 }
 
-// drop decrements a count and deletes it at zero, so that the maps hold only open connections.
-func drop[K comparable](counts map[K]int, key K) {
+// decrementCount decrements a count and deletes it at zero, so that the maps hold only open connections.
+func decrementCount[K comparable](counts map[K]int, key K) {
 	counts[key]--
 	if counts[key] <= 0 {
 		delete(counts, key)

@@ -24,15 +24,15 @@ func (t *Transport) Listener(p Proto) net.Listener {
 	return l
 }
 
-func (t *Transport) attached(p Proto) bool {
+func (t *Transport) hasListener(p Proto) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.listeners[p] != nil
 }
 
-// yield passes a connection to its listener, and returns false if that is full or closed. It
+// deliverToListener passes a connection to its listener, and returns false if that is full or closed. It
 // sends under the lock so that no connection is queued after drain.
-func (t *Transport) yield(c *Conn) bool {
+func (t *Transport) deliverToListener(c *Conn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	select {

@@ -168,8 +168,8 @@ func (p *probedPacket) answer(probe []byte, from net.Addr) {
 	_, _ = conn.WriteTo(probe, from) // a send error is equivalent to packet loss
 }
 
-// openFresh opens a UDP socket on the same IP address as beside, with a new port.
-func openFresh(beside net.Addr) (net.PacketConn, error) {
+// listenOnNewUDPPort opens a UDP socket on the same IP address as beside, with a new port.
+func listenOnNewUDPPort(beside net.Addr) (net.PacketConn, error) {
 	host, _, err := net.SplitHostPort(beside.String())
 	if err != nil {
 		return nil, err

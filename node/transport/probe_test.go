@@ -24,7 +24,7 @@ func loopback(t testing.TB) net.PacketConn {
 func probed(t testing.TB) (net.PacketConn, <-chan []byte) {
 	t.Helper()
 	inner := loopback(t)
-	p := &probedPacket{PacketConn: inner, fresh: func() (net.PacketConn, error) { return openFresh(inner.LocalAddr()) }}
+	p := &probedPacket{PacketConn: inner, fresh: func() (net.PacketConn, error) { return listenOnNewUDPPort(inner.LocalAddr()) }}
 	rest := make(chan []byte, 16)
 	go func() {
 		buf := make([]byte, maxDatagram)

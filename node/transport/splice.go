@@ -54,8 +54,8 @@ func (c *helloConn) Write(b []byte) (int, error) {
 	return c.batch.write(c.Conn, b)
 }
 
-// answer stops buffering once the handshake decides to serve the client locally.
-func (c *helloConn) answer() {
+// stopBuffering stops buffering once the handshake decides to serve the client locally.
+func (c *helloConn) stopBuffering() {
 	c.chosen = true
 	c.kept = nil
 }
@@ -81,7 +81,7 @@ func (t *Transport) proxy(ctx context.Context, hello *helloConn, slot *slot) {
 		return
 	}
 	defer t.proxied.Release(slot.source)
-	if !slot.identify(API, identity.Peer{}) {
+	if !slot.assignToPeer(API, identity.Peer{}) {
 		refused(errOverLimit)
 		return
 	}

@@ -143,7 +143,7 @@ func New(cfg Config) (*Transport, error) {
 	}
 	cfg.Limits = cfg.Limits.withDefaults()
 
-	fresh := func() (net.PacketConn, error) { return openFresh(cfg.Packet.LocalAddr()) }
+	fresh := func() (net.PacketConn, error) { return listenOnNewUDPPort(cfg.Packet.LocalAddr()) }
 	return &Transport{
 		cfg:       cfg,
 		packet:    &probedPacket{PacketConn: cfg.Packet, fresh: fresh},
@@ -234,7 +234,7 @@ func (t *Transport) Recheck() {
 		if c.Peer.Role == fleet.RoleNone {
 			continue
 		}
-		if err := t.readmit(c); err != nil {
+		if err := t.recheckPeer(c); err != nil {
 			t.cfg.Logger.Info("connection closed: peer no longer admitted",
 				"peer", c.Peer.Node, "role", c.Peer.Role.String(), "proto", string(c.Proto), "err", err)
 			c.abort()
@@ -242,8 +242,8 @@ func (t *Transport) Recheck() {
 	}
 }
 
-// readmit returns an error if the peer of an open connection may no longer use it.
-func (t *Transport) readmit(c *Conn) error {
+// recheckPeer returns an error if the peer of an open connection may no longer use it.
+func (t *Transport) recheckPeer(c *Conn) error {
 	if err := t.admit(c.Proto, c.Peer); err != nil {
 		return err
 	}

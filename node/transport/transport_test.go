@@ -804,11 +804,11 @@ func TestSlotsAreReservedForVoters(t *testing.T) {
 	l := newLimiter(Limits{Total: 32}.withDefaults())
 	admitted := func(p Proto, role fleet.Role) (n int) {
 		for ; ; n++ {
-			s := l.enter(&net.TCPAddr{})
+			s := l.reserveSlot(&net.TCPAddr{})
 			if s == nil {
 				return n
 			}
-			if !s.identify(p, identity.Peer{Role: role, Node: fleet.NodeID(strconv.Itoa(n))}) {
+			if !s.assignToPeer(p, identity.Peer{Role: role, Node: fleet.NodeID(strconv.Itoa(n))}) {
 				s.leave()
 				return n
 			}

@@ -116,11 +116,11 @@ func checkBoltData(f io.ReaderAt, size int64) error {
 	}
 
 	r.seen = make([]bool, r.meta.pages)
-	return r.rootBucket()
+	return r.checkRootBucket()
 }
 
-// rootBucket validates the root bucket, which must hold exactly boltBuckets, and each of those.
-func (r *boltFileReader) rootBucket() error {
+// checkRootBucket validates the root bucket, which must hold exactly boltBuckets, and each of those.
+func (r *boltFileReader) checkRootBucket() error {
 	buckets := map[string][]byte{}
 	collect := func(flags uint32, key, value []byte) error {
 		if flags != bucketElement {
@@ -141,7 +141,7 @@ func (r *boltFileReader) rootBucket() error {
 		if !ok {
 			return fmt.Errorf("the bucket %s is missing", name)
 		}
-		if err := r.bucket(value); err != nil {
+		if err := r.checkBucket(value); err != nil {
 			return fmt.Errorf("bucket %s: %w", name, err)
 		}
 	}
@@ -187,8 +187,8 @@ func metaSum(b []byte) uint64 {
 	return sum.Sum64()
 }
 
-// bucket validates a bucket, given its value in the root bucket.
-func (r *boltFileReader) bucket(value []byte) error {
+// checkBucket validates a bucket, given its value in the root bucket.
+func (r *boltFileReader) checkBucket(value []byte) error {
 	if len(value) < bucketHeader {
 		return errors.New("the header is truncated")
 	}
@@ -207,7 +207,7 @@ func (r *boltFileReader) bucket(value []byte) error {
 		}
 		return r.walk(subtree{id: root}, plain)
 	}
-	return r.page(value[bucketHeader:], subtree{inline: true}, plain) // small buckets are stored inline
+	return r.checkPage(value[bucketHeader:], subtree{inline: true}, plain) // small buckets are stored inline
 }
 
 // onElement is called for each leaf element. It must not retain key or value.
@@ -256,7 +256,7 @@ func (r *boltFileReader) walk(tree subtree, leaf onElement) error {
 	if _, err := r.file.ReadAt(b, int64(id)*int64(r.meta.pageSize)); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
-	if err := r.page(b, tree, leaf); err != nil {
+	if err := r.checkPage(b, tree, leaf); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
 	return nil
@@ -308,9 +308,9 @@ func readPageHeader(b []byte, id uint64, inline bool) (isLeaf bool, count int, _
 	return isLeaf, count, nil
 }
 
-// page validates a page and its children. bbolt packs keys and values after the elements
+// checkPage validates a page and its children. bbolt packs keys and values after the elements
 // without gaps, which exposes a wrong count or position.
-func (r *boltFileReader) page(b []byte, tree subtree, leaf onElement) error {
+func (r *boltFileReader) checkPage(b []byte, tree subtree, leaf onElement) error {
 	isLeaf, count, err := readPageHeader(b, tree.id, tree.inline)
 	if err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 // CheckStore verifies the structure of the store in dir, without changing it. Only Open also
 // verifies each entry. The error kinds are those of Open, so Conflict means that the store is in use.
 func CheckStore(dir string, self fleet.NodeID) error {
-	if _, err := checkMark(dir, self); err != nil {
+	if _, err := checkStoreID(dir, self); err != nil {
 		return err
 	}
 
@@ -18,7 +18,7 @@ func CheckStore(dir string, self fleet.NodeID) error {
 		return err
 	}
 	if err := checkBolt(path); err != nil {
-		return corruptStore(dir, "%w", err)
+		return errCorruptStore(dir, "%w", err)
 	}
 	return nil
 }

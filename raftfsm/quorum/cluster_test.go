@@ -161,7 +161,7 @@ func newCluster(t *testing.T, n int) *cluster {
 	}
 	for _, m := range c.nodes {
 		config := raftConfig(Config{Self: m.id, Timing: DefaultTiming})
-		config.Logger = bridge(c.log)
+		config.Logger = newRaftLogger(c.log)
 		err := raft.BootstrapCluster(config, &logStore{m.mem, &guard{}}, &stableStore{StableStore: m.mem, guard: &guard{}}, m.snaps, nil,
 			raft.Configuration{Servers: servers})
 		testcheck.NoError(t, err)

@@ -34,9 +34,9 @@ var errFailed = errors.New("the store is disabled after an earlier failure")
 // errCorrupt is wrapped by every error about corrupt stored data.
 var errCorrupt = errors.New("the data failed its integrity check")
 
-// arm sets the callback for the first failure, and calls it now if one has already occurred.
+// setFailureHandler sets the callback for the first failure, and calls it now if one has already occurred.
 // Before arm, errors are only returned, for the code that opens the stores to report.
-func (g *guard) arm(die func(error)) {
+func (g *guard) setFailureHandler(die func(error)) {
 	g.mu.Lock()
 	g.die = die
 	failed := g.failed
@@ -76,7 +76,7 @@ func (g *guard) do(what string, op func() error) error {
 	}
 
 	if g.limit > 0 {
-		ended := g.watch(what)
+		ended := g.startWatchdog(what)
 		defer ended()
 	}
 	err := storeResult(op())
@@ -92,10 +92,10 @@ func (g *guard) do(what string, op func() error) error {
 // limitSteps is the number of timer ticks into which an operation's timeout is divided.
 const limitSteps = 10
 
-// watch fails the guard unless the returned function is called within the timeout. A pause of
+// startWatchdog fails the guard unless the returned function is called within the timeout. A pause of
 // the process or machine counts as a single tick, however long, so it is not mistaken for a
 // hung disk.
-func (g *guard) watch(what string) (ended func()) {
+func (g *guard) startWatchdog(what string) (ended func()) {
 	w := &watchdog{guard: g, what: what, ticksLeft: limitSteps}
 
 	// Hold the lock, so that the first tick cannot run before the timer is assigned.

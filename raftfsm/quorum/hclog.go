@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// bridge returns an hclog.Logger for Raft that forwards to log, preserving levels.
-func bridge(log *slog.Logger) hclog.Logger {
+// newRaftLogger returns an hclog.Logger for Raft that forwards to log, preserving levels.
+func newRaftLogger(log *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Debug, Output: io.Discard})
 	l.RegisterSink(&sink{log: log, lastLogged: map[string]time.Time{}})
 	return l

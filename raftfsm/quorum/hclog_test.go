@@ -14,7 +14,7 @@ import (
 func TestWarningsAreNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logged bytes.Buffer
-		l := bridge(slog.New(slog.NewTextHandler(&logged, nil)))
+		l := newRaftLogger(slog.New(slog.NewTextHandler(&logged, nil)))
 		for range 240 { // two minutes
 			l.Error("failed to heartbeat to", "peer", "mi-1", "error", errors.New("refused"))
 			l.Error("failed to heartbeat to", "peer", "mi-2", "error", errors.New("refused"))

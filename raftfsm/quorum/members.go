@@ -36,13 +36,13 @@ func (q *Quorum) Servers() ([]Server, error) {
 // AddNonvoter adds a host as a non-voter. It is a no-op if the host is already a voter or
 // non-voter. It returns the same errors as Propose.
 func (q *Quorum) AddNonvoter(ctx context.Context, id fleet.NodeID) error {
-	return q.change(ctx, id, false)
+	return q.addOrPromote(ctx, id, false)
 }
 
 // AddVoter makes a host a voter, unless it already is one. Call CaughtUp first, because adding
 // a lagging voter can cause a loss of quorum. It returns the same errors as Propose.
 func (q *Quorum) AddVoter(ctx context.Context, id fleet.NodeID) error {
-	return q.change(ctx, id, true)
+	return q.addOrPromote(ctx, id, true)
 }
 
 // RemoveServer removes a host from the Raft configuration, if present, without notifying it.
@@ -56,7 +56,7 @@ func (q *Quorum) RemoveServer(ctx context.Context, id fleet.NodeID) error {
 		return nil
 	}
 
-	err = q.await(ctx, func() raft.Future { return q.raft.RemoveServer(raft.ServerID(id), 0, enqueueTimeout) })
+	err = q.waitContext(ctx, func() raft.Future { return q.raft.RemoveServer(raft.ServerID(id), 0, enqueueTimeout) })
 	if err != nil {
 		return err
 	}
@@ -90,8 +90,8 @@ const (
 	outsidePoll  = 10 * time.Millisecond
 )
 
-// change adds a host to the Raft configuration, or promotes it. It never demotes a voter.
-func (q *Quorum) change(ctx context.Context, id fleet.NodeID, voter bool) error {
+// addOrPromote adds a host to the Raft configuration, or promotes it. It never demotes a voter.
+func (q *Quorum) addOrPromote(ctx context.Context, id fleet.NodeID, voter bool) error {
 	servers, err := q.Servers()
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ func (q *Quorum) change(ctx context.Context, id fleet.NodeID, voter bool) error 
 	}
 
 	server, address := raft.ServerID(id), raft.ServerAddress(id)
-	err = q.await(ctx, func() raft.Future {
+	err = q.waitContext(ctx, func() raft.Future {
 		if voter {
 			return q.raft.AddVoter(server, address, 0, enqueueTimeout)
 		}
@@ -116,8 +116,8 @@ func (q *Quorum) change(ctx context.Context, id fleet.NodeID, voter bool) error 
 	return nil
 }
 
-// await is like wait, but takes a context and translates errors with explain.
-func (q *Quorum) await(ctx context.Context, call func() raft.Future) error {
+// waitContext is like wait, but takes a context and translates errors with explain.
+func (q *Quorum) waitContext(ctx context.Context, call func() raft.Future) error {
 	if err := ctx.Err(); err != nil {
 		return fleet.Errorf(fleet.Unavailable, "not started: %w", err)
 	}
@@ -133,7 +133,7 @@ func (q *Quorum) await(ctx context.Context, call func() raft.Future) error {
 		if err != nil {
 			indexed, ok := f.(raft.IndexFuture)
 			inLog := ok && indexed.Index() != 0
-			err = q.explain(err, inLog)
+			err = q.translateRaftError(err, inLog)
 		}
 		done <- err
 	}()
@@ -208,5 +208,5 @@ func (q *Quorum) transfer(ctx context.Context, call func() raft.Future) error {
 	// During a transfer, followers may elect a new leader while still acknowledging our heartbeats.
 	q.doubt.raise(time.Now(), q.doubt.hold)
 	defer func() { q.doubt.raise(time.Now(), q.doubt.hold) }()
-	return q.await(ctx, call)
+	return q.waitContext(ctx, call)
 }

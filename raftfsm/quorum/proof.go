@@ -136,7 +136,7 @@ func (d *doubt) raiseLocked(now time.Time, lasts time.Duration) {
 func (d *doubt) tick(now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.pausedLocked(now)
+	d.detectPauseLocked(now)
 	d.last = now
 }
 
@@ -145,11 +145,11 @@ func (d *doubt) tick(now time.Time) {
 func (d *doubt) exists(now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.pausedLocked(now)
+	d.detectPauseLocked(now)
 	return now.Before(d.until)
 }
 
-func (d *doubt) pausedLocked(now time.Time) {
+func (d *doubt) detectPauseLocked(now time.Time) {
 	if !d.last.IsZero() && elapsed(d.last, now) > d.limit {
 		d.raiseLocked(now, d.hold)
 	}

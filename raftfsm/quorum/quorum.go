@@ -240,7 +240,7 @@ func open(cfg Config, s *stores, rc *raft.Config) (*Quorum, error) {
 	q.reads.verify = q.verify
 
 	q.stream = newStreamLayer(q.ctx, cfg)
-	logger := bridge(cfg.Logger)
+	logger := newRaftLogger(cfg.Logger)
 	rc.Logger = logger
 	q.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  q.stream,
@@ -268,7 +268,7 @@ func (q *Quorum) start(rc *raft.Config) (err error) {
 	cfg := q.cfg
 	defer func() {
 		if p := recover(); p != nil { // Raft panics if its log has a gap
-			err = corruptStore(cfg.Dir, "raft failed to start: %v", p)
+			err = errCorruptStore(cfg.Dir, "raft failed to start: %v", p)
 		}
 	}()
 
@@ -279,7 +279,7 @@ func (q *Quorum) start(rc *raft.Config) (err error) {
 	if err != nil {
 		return fmt.Errorf("read the store's term and last log index: %w", err)
 	}
-	q.marks.rows, err = logMarks(logs)
+	q.marks.rows, err = readMarksFromLog(logs)
 	if err != nil {
 		return fmt.Errorf("read the voters' log positions: %w", err)
 	}
@@ -306,8 +306,8 @@ func (q *Quorum) start(rc *raft.Config) (err error) {
 		return fmt.Errorf("start raft: %w", errors.Join(err, staged.startErr))
 	}
 
-	// Arm the guard only now, because q.die needs q.raft.
-	storeGuard.arm(q.die)
+	// Arm the guard only now, because q.stopOnStoreError needs q.raft.
+	storeGuard.setFailureHandler(q.stopOnStoreError)
 	staged.started.Store(true)
 	q.workers.Go(func() {
 		// Replay first, so that a leader cannot replace entries that were already applied.
@@ -344,7 +344,7 @@ func (q *Quorum) startMonitors(progress Standing, storeGuard *guard, applied *at
 // storeError wraps a failure of the store in dir, adding a hint if the user can act on it.
 func storeError(dir string, err error) error {
 	if errors.Is(err, errCorrupt) {
-		return corruptStore(dir, "%w", err)
+		return errCorruptStore(dir, "%w", err)
 	}
 	if errno.Is(err, syscall.ENOSPC) {
 		return fleet.Errorf(fleet.Unavailable, "quorum store: %w", err).
@@ -354,11 +354,11 @@ func storeError(dir string, err error) error {
 	return fmt.Errorf("quorum store: %w", err)
 }
 
-// die stops this Raft node after a store failure.
-func (q *Quorum) die(err error) { q.end(storeError(q.cfg.Dir, err)) }
+// stopOnStoreError stops this Raft node after a store failure.
+func (q *Quorum) stopOnStoreError(err error) { q.stopWithFatalError(storeError(q.cfg.Dir, err)) }
 
-// end stops this Raft node because its store is unusable, and calls Fatal.
-func (q *Quorum) end(err error) {
+// stopWithFatalError stops this Raft node because its store is unusable, and calls Fatal.
+func (q *Quorum) stopWithFatalError(err error) {
 	q.ending.Do(func() {
 		close(q.dead)
 		q.stepDown()
@@ -393,7 +393,7 @@ func (q *Quorum) Abandon(ctx context.Context) error {
 	q.closeOnce.Do(func() {
 		err := q.trans.Close()
 		q.trans.CloseStreams()
-		q.closeErr = errors.Join(err, q.finish(ctx))
+		q.closeErr = errors.Join(err, q.drainAndStop(ctx))
 	})
 	return q.closeErr
 }
@@ -404,11 +404,11 @@ func (q *Quorum) close(ctx context.Context) error {
 			q.log.Debug("leadership transfer failed", "err", err)
 		}
 	}
-	return q.finish(ctx)
+	return q.drainAndStop(ctx)
 }
 
-// finish drains pending calls and stops Raft.
-func (q *Quorum) finish(ctx context.Context) error {
+// drainAndStop drains pending calls and stops Raft.
+func (q *Quorum) drainAndStop(ctx context.Context) error {
 	// Drain first: Raft drops queued calls on shutdown, and their callers would block forever.
 	if err := q.calls.close(ctx, q.dead); err != nil {
 		return fmt.Errorf("close quorum: wait for pending calls: %w", err)
@@ -525,7 +525,7 @@ func (q *Quorum) awaitTurn(ctx context.Context, check func() error) (endTurn fun
 func (q *Quorum) apply(b []byte) (raftfsm.Answer, error) {
 	f := q.raft.ApplyLog(raft.Log{Data: b}, enqueueTimeout)
 	if err := f.Error(); err != nil {
-		return raftfsm.Answer{}, q.explain(err, f.Index() != 0)
+		return raftfsm.Answer{}, q.translateRaftError(err, f.Index() != 0)
 	}
 	answer, ok := f.Response().(raftfsm.Answer)
 	if !ok {
@@ -550,12 +550,12 @@ func (q *Quorum) unreserve(size int) {
 	q.proposalBytes.Add(-int64(size))
 }
 
-// explain translates a Raft error to a fleet error. inLog is true if the call's entry may
+// translateRaftError translates a Raft error to a fleet error. inLog is true if the call's entry may
 // already be in the log.
-func (q *Quorum) explain(err error, inLog bool) error {
+func (q *Quorum) translateRaftError(err error, inLog bool) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return q.notLeader()
+		return q.errNotLeader()
 	case inLog:
 		return fleet.Errorf(fleet.Unknown, "outcome unknown: %w", err)
 	case errors.Is(err, raft.ErrRaftShutdown):
@@ -576,7 +576,7 @@ type NotLeaderError struct {
 // Error names the leader.
 func (e *NotLeaderError) Error() string { return "the leader is " + string(e.Leader) }
 
-func (q *Quorum) notLeader() error {
+func (q *Quorum) errNotLeader() error {
 	leader := q.Leader()
 	if leader == "" || leader == q.cfg.Self {
 		return fleet.Errorf(fleet.NoQuorum, "no leader is elected").

@@ -17,7 +17,7 @@ import (
 // after their calls.
 func (q *Quorum) ReadIndex(ctx context.Context) (uint64, error) {
 	if q.readyTerm() == 0 {
-		return 0, q.notLeader()
+		return 0, q.errNotLeader()
 	}
 	b, ok := q.reads.join(&q.workers, &q.calls)
 	if !ok {
@@ -40,25 +40,25 @@ func (q *Quorum) ReadIndex(ctx context.Context) (uint64, error) {
 func (q *Quorum) verify() (uint64, error) {
 	term := q.readyTerm()
 	if term == 0 {
-		return 0, q.notLeader()
+		return 0, q.errNotLeader()
 	}
 
 	// Heartbeats are the cheap proof. If they cannot be trusted, commit a barrier; see proof.go.
 	strict := q.doubt.exists(time.Now()) || q.hasNonvoters()
 	if !strict {
 		if err := q.confirm(); err != nil {
-			return 0, q.notLeader()
+			return 0, q.errNotLeader()
 		}
 		strict = q.doubt.exists(time.Now()) // a late response may have raised doubt during the check
 	}
 	if strict {
 		if err := q.barrier(); err != nil {
-			return 0, q.notLeader()
+			return 0, q.errNotLeader()
 		}
 	}
 
 	if q.readyTerm() != term {
-		return 0, q.notLeader()
+		return 0, q.errNotLeader()
 	}
 	return q.cfg.FSM.Applied(), nil
 }

@@ -59,7 +59,7 @@ func TestReceivedSnapshot(t *testing.T) {
 				}}
 		}
 		sender := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: newStreamLayer(t.Context(), config(leader)), Timeout: time.Minute, Logger: bridge(log)})
+			Stream: newStreamLayer(t.Context(), config(leader)), Timeout: time.Minute, Logger: newRaftLogger(log)})
 		defer sender.Close()
 		send := func(index uint64, state string) error {
 			return sender.InstallSnapshot(raft.ServerID(self), raft.ServerAddress(self), &raft.InstallSnapshotRequest{

@@ -51,7 +51,7 @@ func OpenRecovery(dir string, self fleet.NodeID) (*Recovery, error) {
 func (r *Recovery) findLast() error {
 	metas, err := r.snaps.List()
 	if err != nil {
-		return corruptStore(r.dir, "%w", err)
+		return errCorruptStore(r.dir, "%w", err)
 	}
 	if len(metas) > 0 {
 		r.Index = metas[0].Index
@@ -60,7 +60,7 @@ func (r *Recovery) findLast() error {
 
 	last, err := r.logs.LastIndex()
 	if err != nil {
-		return corruptStore(r.dir, "%w", err)
+		return errCorruptStore(r.dir, "%w", err)
 	}
 	if last <= r.Index {
 		if r.Index == 0 {
@@ -72,7 +72,7 @@ func (r *Recovery) findLast() error {
 
 	var l raft.Log
 	if err := r.logs.GetLog(last, &l); err != nil {
-		return corruptStore(r.dir, "%w", err)
+		return errCorruptStore(r.dir, "%w", err)
 	}
 	r.Index = l.Index
 	r.Term = l.Term
@@ -85,7 +85,7 @@ func (r *Recovery) findLast() error {
 func (r *Recovery) Load(fsm raft.FSM) error {
 	metas, err := r.snaps.List()
 	if err != nil {
-		return corruptStore(r.dir, "%w", err)
+		return errCorruptStore(r.dir, "%w", err)
 	}
 
 	// Like Raft, fall back to an older snapshot if the newest cannot be restored.
@@ -101,17 +101,17 @@ func (r *Recovery) Load(fsm raft.FSM) error {
 		}
 	}
 	if len(metas) > 0 && covered == 0 {
-		return corruptStore(r.dir, "no readable snapshot")
+		return errCorruptStore(r.dir, "no readable snapshot")
 	}
 
 	last, err := r.logs.LastIndex()
 	if err != nil {
-		return corruptStore(r.dir, "%w", err)
+		return errCorruptStore(r.dir, "%w", err)
 	}
 	for i := covered + 1; i <= last; i++ {
 		var l raft.Log
 		if err := r.logs.GetLog(i, &l); err != nil {
-			return corruptStore(r.dir, "log entry %d: %w", i, err)
+			return errCorruptStore(r.dir, "log entry %d: %w", i, err)
 		}
 		if l.Type == raft.LogCommand {
 			fsm.Apply(&l)
@@ -132,7 +132,7 @@ func (r *Recovery) Run(fsm raft.FSM, body entry.Body, now time.Time) error {
 	logs := extendedLog{LogStore: r.logs, last: last}
 
 	config := raftConfig(Config{Self: r.self, Timing: DefaultTiming})
-	config.Logger = bridge(slog.New(slog.DiscardHandler))
+	config.Logger = newRaftLogger(slog.New(slog.DiscardHandler))
 	_, transport := raft.NewInmemTransport(raft.ServerAddress(r.self)) // only encodes this host's address
 	if err := raft.RecoverCluster(config, fsm, logs, r.stable, r.snaps, transport, soleVoter(r.self)); err != nil {
 		return fmt.Errorf("recover %s: %w", r.dir, err)

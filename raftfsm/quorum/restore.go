@@ -23,7 +23,7 @@ const Staged = ".new"
 func CreateFrom(dir string, self fleet.NodeID, index uint64, write func(io.Writer) error, fsm raft.FSM,
 	body entry.Body, now time.Time) error {
 	return create(dir, func(made string) error {
-		if err := fill(made, false, self); err != nil {
+		if err := createStoreFiles(made, false, self); err != nil {
 			return err
 		}
 		if err := addSnapshot(made, self, index, write); err != nil {

@@ -85,8 +85,8 @@ func (m *mark) recordVote(term uint64) {
 	m.voteTerm = max(m.voteTerm, term)
 }
 
-// missing describes how s falls short of the mark, or returns "".
-func (m *mark) missing(s Standing) string {
+// describeShortfall describes how s falls short of the mark, or returns "".
+func (m *mark) describeShortfall(s Standing) string {
 	switch {
 	case s.Term < m.term:
 		return fmt.Sprintf("it had reached Raft term %d, but its store is at term %d", m.term, s.Term)
@@ -157,8 +157,8 @@ func readStanding(logs raft.LogStore, stable raft.StableStore, snaps raft.Snapsh
 	return s, nil
 }
 
-// logMarks returns the marks from the newest Marks entry in the log.
-func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
+// readMarksFromLog returns the marks from the newest Marks entry in the log.
+func readMarksFromLog(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
 	newest, err := newestMarks(logs)
 	if err != nil {
 		return nil, err
@@ -235,7 +235,7 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (Verdict, error) {
 		}
 	}
 
-	verdict.Missing = m.missing(s)
+	verdict.Missing = m.describeShortfall(s)
 	if verdict.Missing != "" {
 		q.log.Warn("a voter restarted with data older than it had acknowledged", "peer", id, "missing", verdict.Missing)
 	}
@@ -324,8 +324,8 @@ func (a *admission) opened() bool {
 	}
 }
 
-// explain records why the check has not passed yet.
-func (a *admission) explain(why string) {
+// setPendingReason records why the check has not passed yet.
+func (a *admission) setPendingReason(why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.why = why
@@ -376,7 +376,7 @@ func (q *Quorum) tryAdmission(s Standing, began time.Time) (done bool) {
 
 	got := q.askOthers(others, voters, s)
 	if got.behind != "" {
-		q.admission.explain(got.behind)
+		q.admission.setPendingReason(got.behind)
 		if emptyStore {
 			// Keep waiting. Either a voter's store was wiped, or this host was removed and is being added
 			// again, and the peer has not seen the removal yet.
@@ -386,7 +386,7 @@ func (q *Quorum) tryAdmission(s Standing, began time.Time) (done bool) {
 		return true
 	}
 	if got.failure != nil {
-		q.admission.explain(fmt.Sprintf("%d of %d other quorum members responded: %v", got.members, len(others), got.failure))
+		q.admission.setPendingReason(fmt.Sprintf("%d of %d other quorum members responded: %v", got.members, len(others), got.failure))
 	}
 
 	need := len(voters) / 2 // a majority, counting this host
@@ -460,7 +460,7 @@ const fencedFile = "older-copy"
 // fence stops this Raft node and permanently marks its store, so that Open rejects it even if
 // no peer is reachable.
 func (q *Quorum) fence(behind string) {
-	err := corruptStore(q.cfg.Dir, "this voter's data was rolled back to an older copy: %s", behind)
+	err := errCorruptStore(q.cfg.Dir, "this voter's data was rolled back to an older copy: %s", behind)
 	if q.cfg.onDisk() {
 		path := filepath.Join(q.cfg.Dir, fencedFile)
 		writeErr := writeSynced(path, []byte(behind+"\n"))
@@ -469,7 +469,7 @@ func (q *Quorum) fence(behind string) {
 			err = errors.Join(err, markErr)
 		}
 	}
-	q.end(err)
+	q.stopWithFatalError(err)
 }
 
 // gatedTransport blocks Raft RPCs in both directions until this host is admitted, and records

@@ -34,7 +34,7 @@ func TestMissing(t *testing.T) {
 		{"it voted for another since", mark{term: 5, voteTerm: 5}, Standing{7, 10, 7}, ""},
 		{"an empty store", mark{term: 1, ackTerm: 1, ack: 1}, Standing{}, "it had reached Raft term 1"},
 	} {
-		got := test.mark.missing(test.store)
+		got := test.mark.describeShortfall(test.store)
 		if (got == "") != (test.lacks == "") || !strings.HasPrefix(got, test.lacks) {
 			t.Errorf("%s: lacks %q, want %q", test.name, got, test.lacks)
 		}

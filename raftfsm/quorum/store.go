@@ -66,7 +66,7 @@ func (s *stores) guarded(g *guard) (raft.LogStore, raft.StableStore, *snapshotSt
 // Create creates a host's quorum directory. With bootstrap, the host becomes the only voter of
 // a new fleet. It returns a Conflict error instead of overwriting an existing store.
 func Create(dir string, bootstrap bool, self fleet.NodeID) error {
-	return create(dir, func(made string) error { return fill(made, bootstrap, self) })
+	return create(dir, func(made string) error { return createStoreFiles(made, bootstrap, self) })
 }
 
 func create(dir string, fill func(made string) error) error {
@@ -95,15 +95,15 @@ func create(dir string, fill func(made string) error) error {
 	return nil
 }
 
-// fill creates the files of a new store in dir.
-func fill(dir string, bootstrap bool, self fleet.NodeID) (err error) {
+// createStoreFiles creates the files of a new store in dir.
+func createStoreFiles(dir string, bootstrap bool, self fleet.NodeID) (err error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
 
 	var id [16]byte
 	rand.Read(id[:])
-	mark := storeMark(id, self)
+	mark := storeIDContent(id, self)
 
 	s, err := openFiles(dir, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -130,7 +130,7 @@ func fill(dir string, bootstrap bool, self fleet.NodeID) (err error) {
 // bootstrapOne writes the first entry of a log: a configuration with one voter.
 func bootstrapOne(self fleet.NodeID, logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore) error {
 	config := raftConfig(Config{Self: self, Timing: DefaultTiming})
-	config.Logger = bridge(slog.New(slog.DiscardHandler))
+	config.Logger = newRaftLogger(slog.New(slog.DiscardHandler))
 	return raft.BootstrapCluster(config, logs, stable, snaps, nil, soleVoter(self))
 }
 
@@ -140,8 +140,8 @@ func soleVoter(self fleet.NodeID) raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{server}}
 }
 
-// storeMark returns the content of store.uuid, which identifies the store and its host.
-func storeMark(id [16]byte, self fleet.NodeID) []byte {
+// storeIDContent returns the content of store.uuid, which identifies the store and its host.
+func storeIDContent(id [16]byte, self fleet.NodeID) []byte {
 	return fmt.Appendf(nil, "fleet quorum store v2\n%s\n%s\n", hex.EncodeToString(id[:]), self)
 }
 
@@ -162,14 +162,14 @@ func memoryStores(self fleet.NodeID, bootstrap bool) (*stores, error) {
 // bbolt treats an empty file as a new store and crashes on a truncated one, and then checks
 // every entry.
 func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error) {
-	mark, err := checkMark(dir, self)
+	mark, err := checkStoreID(dir, self)
 	if err != nil {
 		return nil, err
 	}
 
 	how, err := os.ReadFile(filepath.Join(dir, fencedFile))
 	if err == nil {
-		return nil, corruptStore(dir, "this voter's data was rolled back to an older copy: %.300s", strings.TrimSpace(string(how)))
+		return nil, errCorruptStore(dir, "this voter's data was rolled back to an older copy: %.300s", strings.TrimSpace(string(how)))
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open quorum store: %w", err)
@@ -183,7 +183,7 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 		return openFiles(dir, log)
 	}
 	if err := checkBolt(path); err != nil {
-		return nil, corruptStore(dir, "%w", err)
+		return nil, errCorruptStore(dir, "%w", err)
 	}
 
 	s, err := openFiles(dir, log)
@@ -216,7 +216,7 @@ func openFiles(dir string, log *slog.Logger) (*stores, error) {
 	if err := removeUnfinished(snapshots); err != nil {
 		return nil, errors.Join(fmt.Errorf("open snapshots in %s: %w", dir, err), bolt.Close())
 	}
-	snaps, err := raft.NewFileSnapshotStoreWithLogger(dir, keptSnapshots, bridge(log))
+	snaps, err := raft.NewFileSnapshotStoreWithLogger(dir, keptSnapshots, newRaftLogger(log))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open snapshots in %s: %w", dir, err), bolt.Close())
 	}
@@ -246,8 +246,8 @@ func errInUse(dir string) error {
 		WithHint("stop the other process, or start this one with its own --data-dir")
 }
 
-// corruptStore returns the Corrupt error for an unusable store, with a recovery hint.
-func corruptStore(dir, format string, args ...any) error {
+// errCorruptStore returns the Corrupt error for an unusable store, with a recovery hint.
+func errCorruptStore(dir, format string, args ...any) error {
 	e := fleet.Errorf(fleet.Corrupt, format, args...)
 	e.Message = fmt.Sprintf("quorum store %s must not be used: %s", dir, e.Message)
 	return e.WithHint(replaceVoterHint)
@@ -258,26 +258,26 @@ const replaceVoterHint = "if other voters have the data, replace this voter from
 	"fleet quorum replace THIS-HOST OTHER-HOST --root-key FILE; if this is the only voter, run fleet doctor. " +
 	"Never restore an older copy of the store"
 
-// checkMark checks that the store exists and belongs to this host.
-func checkMark(dir string, self fleet.NodeID) ([]byte, error) {
+// checkStoreID checks that the store exists and belongs to this host.
+func checkStoreID(dir string, self fleet.NodeID) ([]byte, error) {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil, fleet.Errorf(fleet.NotFound, "there is no quorum store %s", dir).WithHint(replaceVoterHint)
 	}
 	mark, err := os.ReadFile(filepath.Join(dir, uuidFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, corruptStore(dir, "%s is missing", uuidFile)
+		return nil, errCorruptStore(dir, "%s is missing", uuidFile)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open quorum store: %w", err)
 	}
 
-	// See storeMark: a format line, the store's ID in hexadecimal, the host, and a final newline.
+	// See storeIDContent: a format line, the store's ID in hexadecimal, the host, and a final newline.
 	lines := strings.Split(string(mark), "\n")
 	if len(lines) != 4 || len(lines[1]) != 32 || lines[3] != "" || lines[0] != "fleet quorum store v2" {
-		return nil, corruptStore(dir, "%s is corrupt or has an unsupported format", uuidFile)
+		return nil, errCorruptStore(dir, "%s is corrupt or has an unsupported format", uuidFile)
 	}
 	if owner := lines[2]; owner != string(self) {
-		return nil, corruptStore(dir, "it belongs to host %.40q, but this host is %s", owner, self)
+		return nil, errCorruptStore(dir, "it belongs to host %.40q, but this host is %s", owner, self)
 	}
 	return mark, nil
 }
@@ -288,20 +288,20 @@ func checkContent(dir string, s *stores, mark []byte) error {
 	logs, stable, _ := s.guarded(&guard{})
 	inside, err := stable.Get(storeKey)
 	if err != nil && !isNotFound(err) {
-		return corruptStore(dir, "%w", err)
+		return errCorruptStore(dir, "%w", err)
 	}
 	if err != nil || !bytes.Equal(inside, mark) {
-		return corruptStore(dir, "%s and %s belong to different stores", boltFile, uuidFile)
+		return errCorruptStore(dir, "%s and %s belong to different stores", boltFile, uuidFile)
 	}
 
 	// Reading the term and the vote verifies their checksums.
 	for _, key := range []string{"CurrentTerm", "LastVoteTerm"} {
 		if _, err := stable.GetUint64([]byte(key)); err != nil && !isNotFound(err) {
-			return corruptStore(dir, "%w", err)
+			return errCorruptStore(dir, "%w", err)
 		}
 	}
 	if _, err := stable.Get([]byte("LastVoteCand")); err != nil && !isNotFound(err) {
-		return corruptStore(dir, "%w", err)
+		return errCorruptStore(dir, "%w", err)
 	}
 	return checkLog(dir, s, logs)
 }
@@ -310,23 +310,23 @@ func checkContent(dir string, s *stores, mark []byte) error {
 func checkLog(dir string, s *stores, logs raft.LogStore) error {
 	first, err := logs.FirstIndex()
 	if err != nil {
-		return corruptStore(dir, "%w", err)
+		return errCorruptStore(dir, "%w", err)
 	}
 	last, err := logs.LastIndex()
 	if err != nil {
-		return corruptStore(dir, "%w", err)
+		return errCorruptStore(dir, "%w", err)
 	}
 
 	covered, err := newestSnapshot(s.snaps)
 	if err != nil {
-		return corruptStore(dir, "%w", err)
+		return errCorruptStore(dir, "%w", err)
 	}
-	named, err := namedSnapshot(s.dir)
+	named, err := highestSnapshotDirIndex(s.dir)
 	if err != nil {
-		return corruptStore(dir, "%w", err)
+		return errCorruptStore(dir, "%w", err)
 	}
 	if named > max(covered, last) { // the unreadable snapshot came from the leader, and is ahead of the local log
-		return corruptStore(dir, "the snapshot up to entry %d cannot be read, and the log ends at entry %d", named, last)
+		return errCorruptStore(dir, "the snapshot up to entry %d cannot be read, and the log ends at entry %d", named, last)
 	}
 
 	if first == 0 {
@@ -339,11 +339,11 @@ func checkLog(dir string, s *stores, logs raft.LogStore) error {
 			continue // superseded by a snapshot from the leader
 		}
 		if err != nil {
-			return corruptStore(dir, "log entry %d (the log spans %d to %d): %w", i, first, last, err)
+			return errCorruptStore(dir, "log entry %d (the log spans %d to %d): %w", i, first, last, err)
 		}
 	}
 	if first > covered+1 {
-		return corruptStore(dir, "the log starts at entry %d, and no valid snapshot covers the earlier entries", first)
+		return errCorruptStore(dir, "the log starts at entry %d, and no valid snapshot covers the earlier entries", first)
 	}
 	return nil
 }
@@ -371,9 +371,9 @@ func newestSnapshot(snaps raft.SnapshotStore) (uint64, error) {
 	return 0, failures
 }
 
-// namedSnapshot returns the highest index in any snapshot's directory name, including the
+// highestSnapshotDirIndex returns the highest index in any snapshot's directory name, including the
 // unreadable snapshots that Raft skips.
-func namedSnapshot(dir string) (newest uint64, err error) {
+func highestSnapshotDirIndex(dir string) (newest uint64, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return 0, err

@@ -155,7 +155,7 @@ func TestCreate(t *testing.T) {
 
 // TestMark pins the format of store.uuid.
 func TestMark(t *testing.T) {
-	testcheck.Golden(t, "store.uuid.golden", storeMark([16]byte{1, 2, 3}, nodeID(1)))
+	testcheck.Golden(t, "store.uuid.golden", storeIDContent([16]byte{1, 2, 3}, nodeID(1)))
 }
 
 // A corrupt store is rejected with a clear error before bbolt can crash on it.

@@ -23,7 +23,7 @@ func shardKey(id fleet.CommandID, n uint32) string {
 	return string(id) + string(binary.BigEndian.AppendUint32(nil, n))
 }
 
-func createdKey(c *fleet.Command) string { return ordered(c.Created) + string(c.ID) }
+func createdKey(c *fleet.Command) string { return sortableKey(c.Created) + string(c.ID) }
 
 // Command returns the command with this ID, or nil.
 func (v View) Command(id fleet.CommandID) *fleet.Command {
@@ -47,7 +47,7 @@ func CommandNotFound(id fleet.CommandID) error {
 // Commands returns up to limit commands, newest first; 0 means no limit. If before is set, it
 // returns only older commands, or none if before does not exist.
 func (v View) Commands(limit int, before fleet.CommandID) []*fleet.Command {
-	from := ordered(math.MaxInt64)
+	from := sortableKey(math.MaxInt64)
 	if before != "" {
 		c := v.Command(before)
 		if c == nil {
@@ -243,7 +243,7 @@ func (t *Txn) DeleteContent(digest fleet.Digest) {
 // OR. Only labels and IDs are matched, never facts that hosts report.
 func (v View) Resolve(ids []string, selectors []fleet.Target) ([]fleet.NodeID, error) {
 	if len(ids) > 0 {
-		return v.named(ids)
+		return v.resolveNodeIDs(ids)
 	}
 	if len(selectors) == 0 {
 		return nil, nil
@@ -293,7 +293,7 @@ func satisfiesAll(n *fleet.Node, predicates []func(*fleet.Node) bool) bool {
 	return true
 }
 
-func (v View) named(ids []string) ([]fleet.NodeID, error) {
+func (v View) resolveNodeIDs(ids []string) ([]fleet.NodeID, error) {
 	out := make([]fleet.NodeID, 0, len(ids))
 	for _, id := range ids {
 		if _, err := v.FindNode(fleet.NodeID(id)); err != nil {

@@ -71,7 +71,7 @@ func leaseKey(l *Lease) string {
 }
 
 func leaseNameKey(name fleet.OperatorName, end int64) string {
-	return string(name) + "\x00" + ordered(end)
+	return string(name) + "\x00" + sortableKey(end)
 }
 
 // Lease returns the lease with a key, which may have ended, or nil.

@@ -57,4 +57,4 @@ func (t *Txn) RevokeOperator(f *FormerOperator) {
 	t.put("formeroperators", f)
 }
 
-func indexKey(n uint64) string { return ordered(int64(n)) + strconv.FormatUint(n, 10) }
+func indexKey(n uint64) string { return sortableKey(int64(n)) + strconv.FormatUint(n, 10) }

@@ -22,7 +22,7 @@ import (
 // Present is the stamp that selects the current state instead of a past one.
 const Present int64 = math.MaxInt64
 
-func unauthenticated(format string, args ...any) error {
+func errUnauthenticated(format string, args ...any) error {
 	return fleet.Errorf(fleet.Unauthenticated, format, args...)
 }
 
@@ -62,7 +62,7 @@ func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) 
 		for _, former := range v.FormerOperators() {
 			existed := former.Created <= stamp && stamp <= former.Ended
 			if former.Name == name && existed && former.HasKey(key) {
-				return v.WithRules(asOf(&former.Operator, stamp), stamp), nil
+				return v.WithRules(withPermissionsAt(&former.Operator, stamp), stamp), nil
 			}
 		}
 	}
@@ -72,16 +72,16 @@ func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) 
 	case err != nil:
 		return nil, err
 	case o.Created > stamp:
-		return nil, unauthenticated("operator %q had no permissions yet at %s", name, formatTime(stamp))
+		return nil, errUnauthenticated("operator %q had no permissions yet at %s", name, formatTime(stamp))
 	case !o.HasKey(key):
-		return nil, unauthenticated("key %s does not belong to operator %q", key, name)
+		return nil, errUnauthenticated("key %s does not belong to operator %q", key, name)
 	}
-	return v.WithRules(asOf(o, stamp), stamp), nil
+	return v.WithRules(withPermissionsAt(o, stamp), stamp), nil
 }
 
-// asOf returns an operator with the permissions that they had at stamp. Each element of o.Past
-// holds the permissions from before one change, so asOf undoes the later changes, newest first.
-func asOf(o *fleet.Operator, stamp int64) *fleet.Operator {
+// withPermissionsAt returns an operator with the permissions that they had at stamp. Each element of o.Past
+// holds the permissions from before one change, so withPermissionsAt undoes the later changes, newest first.
+func withPermissionsAt(o *fleet.Operator, stamp int64) *fleet.Operator {
 	was := *o
 	for _, old := range slices.Backward(o.Past) {
 		// Roles and service accounts exist only from entry.RoleLevel.
@@ -132,7 +132,7 @@ func (v View) HeldRole(name string, stamp int64) fleet.HeldRole {
 // brought forward to that of the parent, and to the maximum duration of its roles.
 func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 	if l.Revoked != 0 && l.Revoked < stamp {
-		return nil, unauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Revoked))
+		return nil, errUnauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Revoked))
 	}
 
 	o := v.WithRules(l.Holder(), stamp)
@@ -152,7 +152,7 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 	if l.isApprovedRequest() {
 		role := l.Roles[0]
 		if v.Role(role).VersionAt(stamp).Stamp > l.Stamp {
-			return nil, outdated("lease %q is suspended: role %s changed after it was approved", l.Name, role)
+			return nil, errOutdatedLease("lease %q is suspended: role %s changed after it was approved", l.Name, role)
 		}
 		o = policy.Unlock(o, role)
 	}
@@ -170,12 +170,12 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 func (v View) checkProviderAndVoters(l *Lease) error {
 	if l.Login != nil {
 		if problem := v.LoginProblem(l); problem != "" {
-			return unauthenticated("lease %q is suspended: %s", l.Name, problem)
+			return errUnauthenticated("lease %q is suspended: %s", l.Name, problem)
 		}
 	}
 	if l.Attestation != nil {
 		if l.Epoch != v.Trust().Epoch || !l.Attestation.Names(v.Trust()) {
-			return outdated("lease %q is suspended: the voters that issued it were replaced, or the fleet was restored", l.Name)
+			return errOutdatedLease("lease %q is suspended: the voters that issued it were replaced, or the fleet was restored", l.Name)
 		}
 	}
 	return nil
@@ -214,8 +214,8 @@ func (v View) leaseLimit(l *Lease, o *fleet.Operator, stamp int64) int64 {
 	return int64(limit)
 }
 
-// outdated returns the error for a lease whose role or signers have changed since it was issued.
-func outdated(format string, args ...any) error {
+// errOutdatedLease returns the error for a lease whose role or signers have changed since it was issued.
+func errOutdatedLease(format string, args ...any) error {
 	return fleet.Errorf(fleet.Unauthenticated, format, args...).Because(fleet.LeaseOutdated)
 }
 
@@ -232,7 +232,7 @@ func (v View) limitToParent(l *Lease, o *fleet.Operator, stamp int64) error {
 		o.EndsWithParent = true
 	}
 	if what, lacks := policy.Of(parent).Lacks(policy.Of(o)); lacks {
-		return unauthenticated("lease %q is suspended: operator %q, who issued it, no longer has %s", l.Name, l.Parent, what)
+		return errUnauthenticated("lease %q is suspended: operator %q, who issued it, no longer has %s", l.Name, l.Parent, what)
 	}
 	return nil
 }
@@ -242,7 +242,7 @@ func (v View) parentOf(l *Lease, stamp int64) (*fleet.Operator, error) {
 	if login := v.loginOf(l); login != nil {
 		person, err := v.leaseHolder(login, stamp)
 		if err != nil {
-			return nil, unauthenticated("lease %q is suspended: %w", l.Name, err)
+			return nil, errUnauthenticated("lease %q is suspended: %w", l.Name, err)
 		}
 		return person, nil
 	}
@@ -250,14 +250,14 @@ func (v View) parentOf(l *Lease, stamp int64) (*fleet.Operator, error) {
 	if l.hasServiceParent() {
 		account := v.serviceOf(l, stamp)
 		if account == nil {
-			return nil, unauthenticated("lease %q ended when its service account %q was removed", l.Name, l.Parent)
+			return nil, errUnauthenticated("lease %q ended when its service account %q was removed", l.Name, l.Parent)
 		}
 		return account, nil
 	}
 
 	issuer, err := v.operatorAt(l.Parent, l.ParentKey, stamp)
 	if err != nil {
-		return nil, unauthenticated("lease %q ended when operator %q, who issued it, was removed", l.Name, l.Parent)
+		return nil, errUnauthenticated("lease %q ended when operator %q, who issued it, was removed", l.Name, l.Parent)
 	}
 	return issuer, nil
 }
@@ -303,7 +303,7 @@ func (v View) Signer(kind entry.Kind, object string) (*fleet.Operator, error) {
 func (v View) proofOf(kind entry.Kind, object string) (*identity.SignedProof, error) {
 	r := v.Request(kind, object)
 	if r == nil {
-		return nil, unauthenticated("there is no signed request for %s %s", kind, object)
+		return nil, errUnauthenticated("there is no signed request for %s %s", kind, object)
 	}
 	return identity.ParseProof(r.Proof)
 }
@@ -354,7 +354,7 @@ func (v View) ServiceAccountAt(name fleet.OperatorName, stamp int64) *fleet.Oper
 	if o == nil || !o.Service() || o.Created > stamp {
 		return nil
 	}
-	return v.WithRules(asOf(o, stamp), stamp)
+	return v.WithRules(withPermissionsAt(o, stamp), stamp)
 }
 
 // Owner returns the operator or service account that owns an object stored at stamp, or nil if
@@ -381,7 +381,7 @@ func (v View) OriginalOwner(version *fleet.DefinitionVersion) *fleet.Operator {
 	if o == nil {
 		return nil
 	}
-	return v.WithRules(asOf(o, version.Stamp), version.Stamp)
+	return v.WithRules(withPermissionsAt(o, version.Stamp), version.Stamp)
 }
 
 // OwnerName returns the name of the owner of a definition's version.

@@ -73,9 +73,9 @@ func (v View) holderUntilEnd(l *Lease, now int64) (*fleet.Operator, error) {
 	origin := cmp.Or(v.loginOf(l), l)
 	switch {
 	case origin.Withdrawn != 0:
-		return nil, unauthenticated("lease %q was revoked at %s", origin.Name, formatTime(origin.Withdrawn))
+		return nil, errUnauthenticated("lease %q was revoked at %s", origin.Name, formatTime(origin.Withdrawn))
 	case l.Withdrawn != 0:
-		return nil, unauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Withdrawn))
+		return nil, errUnauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Withdrawn))
 	case l.Login == nil && l.Revoked != 0:
 		// Only a login can log out, so this is a revocation. leaseHolder returns the error for it.
 		return v.leaseHolder(l, Present)
@@ -90,11 +90,11 @@ func (v View) holderUntilEnd(l *Lease, now int64) (*fleet.Operator, error) {
 	// The lease has ended routinely, so it is looked up as it was then. That lookup would miss a later
 	// loss of its issuer or identity provider, so check those first.
 	if !v.hasIssuer(origin) {
-		return nil, unauthenticated("the issuer of lease %q was removed", origin.Name)
+		return nil, errUnauthenticated("the issuer of lease %q was removed", origin.Name)
 	}
 	if origin.Login != nil {
 		if problem := v.LoginProblem(origin); problem != "" {
-			return nil, unauthenticated("lease %q is suspended: %s", origin.Name, problem)
+			return nil, errUnauthenticated("lease %q is suspended: %s", origin.Name, problem)
 		}
 	}
 

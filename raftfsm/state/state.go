@@ -179,12 +179,12 @@ func (k multiKeyed[T]) FromObject(row any) (bool, [][]byte, error) {
 
 // id returns a table's primary index.
 func id[T any](key func(*T) string) *memdb.IndexSchema {
-	return &memdb.IndexSchema{Name: "id", Unique: true, Indexer: always(key)}
+	return &memdb.IndexSchema{Name: "id", Unique: true, Indexer: indexEveryRow(key)}
 }
 
 // indexBy returns a secondary index of all rows.
 func indexBy[T any](name string, key func(*T) string) *memdb.IndexSchema {
-	return &memdb.IndexSchema{Name: name, Indexer: always(key)}
+	return &memdb.IndexSchema{Name: name, Indexer: indexEveryRow(key)}
 }
 
 // partialIndex returns a secondary index of the rows for which key also returns true.
@@ -192,13 +192,13 @@ func partialIndex[T any](name string, key func(*T) (string, bool)) *memdb.IndexS
 	return &memdb.IndexSchema{Name: name, AllowMissing: true, Indexer: keyed[T]{key: key}}
 }
 
-// always returns an indexer that includes every row.
-func always[T any](key func(*T) string) keyed[T] {
+// indexEveryRow returns an indexer that includes every row.
+func indexEveryRow[T any](key func(*T) string) keyed[T] {
 	return keyed[T]{key: func(row *T) (string, bool) { return key(row), true }}
 }
 
-// ordered encodes a number so that strings sort in numeric order.
-func ordered(n int64) string {
+// sortableKey encodes a number so that strings sort in numeric order.
+func sortableKey(n int64) string {
 	const signBit = 1 << 63 // flipped, so that negative numbers sort first
 
 	var b [8]byte
@@ -206,8 +206,8 @@ func ordered(n int64) string {
 	return string(b[:])
 }
 
-// only is the key of a table that has a single row.
-func only[T any](*T) string { return "" }
+// singletonKey is the key of a table that has a single row.
+func singletonKey[T any](*T) string { return "" }
 
 func table(name string, indexes ...*memdb.IndexSchema) *memdb.TableSchema {
 	t := &memdb.TableSchema{Name: name, Indexes: map[string]*memdb.IndexSchema{}}
@@ -218,9 +218,9 @@ func table(name string, indexes ...*memdb.IndexSchema) *memdb.TableSchema {
 }
 
 var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
-	"fleet": table("fleet", id(only[Fleet])),
-	"trust": table("trust", id(only[trustRow])),
-	"clock": table("clock", id(only[clockRow])),
+	"fleet": table("fleet", id(singletonKey[Fleet])),
+	"trust": table("trust", id(singletonKey[trustRow])),
+	"clock": table("clock", id(singletonKey[clockRow])),
 
 	"operators": table("operators",
 		id(func(o *fleet.Operator) string { return string(o.Name) }),
@@ -232,10 +232,10 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		id(func(a *fleet.Activation) string { return string(a.ID) })),
 	"nodes": table("nodes",
 		id(func(n *fleet.Node) string { return string(n.ID) }),
-		&memdb.IndexSchema{Name: "key", Unique: true, Indexer: always(func(n *fleet.Node) string { return string(n.Key[:]) })},
+		&memdb.IndexSchema{Name: "key", Unique: true, Indexer: indexEveryRow(func(n *fleet.Node) string { return string(n.Key[:]) })},
 		indexBy("name", func(n *fleet.Node) string { return n.Name }),
 		partialIndex("activation", func(n *fleet.Node) (string, bool) { return string(n.Activation), n.Activation != "" })),
-	"nodecount": table("nodecount", id(only[nodeCount])),
+	"nodecount": table("nodecount", id(singletonKey[nodeCount])),
 	"removals": table("removals",
 		id(func(r *fleet.Removal) string { return string(r.Node.ID) }),
 		partialIndex("activation", func(r *fleet.Removal) (string, bool) {
@@ -244,7 +244,7 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 
 	"commands": table("commands",
 		id(func(c *fleet.Command) string { return string(c.ID) }),
-		&memdb.IndexSchema{Name: "created", Unique: true, Indexer: always(createdKey)},
+		&memdb.IndexSchema{Name: "created", Unique: true, Indexer: indexEveryRow(createdKey)},
 		&memdb.IndexSchema{Name: "open", Unique: true, AllowMissing: true, Indexer: keyed[fleet.Command]{
 			key: func(c *fleet.Command) (string, bool) { return createdKey(c), c.Open() },
 		}}),
@@ -255,8 +255,8 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		partialIndex("open", func(e *Execution) (string, bool) { return "open", e.Open() })),
 	"signingtrusts": table("signingtrusts", id(func(t *SigningTrust) string { return trustKey(t.Epoch, t.Version) })),
 
-	"gossipkeys": table("gossipkeys", id(only[GossipKeys])),
-	"secretkey":  table("secretkey", id(only[SecretKey])),
+	"gossipkeys": table("gossipkeys", id(singletonKey[GossipKeys])),
+	"secretkey":  table("secretkey", id(singletonKey[SecretKey])),
 	"targets":    table("targets", id(func(t *fleet.SavedTarget) string { return string(t.Name) })),
 	"shards":     table("shards", id(func(s *Shard) string { return shardKey(s.Command, s.N) })),
 	"contents":   table("contents", id(func(c *content) string { return string(c.digest[:]) })),
@@ -272,28 +272,28 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		indexBy("name", func(l *Lease) string { return leaseNameKey(l.Name, l.End()) }),
 		partialIndex("login", func(l *Lease) (string, bool) { return string(l.Name), l.Login != nil }),
 		partialIndex("person", personOf),
-		indexBy("review", func(l *Lease) string { return ordered(l.Review) })),
+		indexBy("review", func(l *Lease) string { return sortableKey(l.Review) })),
 	"leasecounts": table("leasecounts", id(func(c *leaseCount) string { return string(c.parent[:]) })),
 
 	"nonces": table("nonces",
 		id(func(n *Nonce) string { return nonceKey(n.Key, n.Nonce) }),
-		indexBy("expiry", func(n *Nonce) string { return ordered(n.NotAfter) })),
-	"features":  table("features", id(only[featuresRow])),
+		indexBy("expiry", func(n *Nonce) string { return sortableKey(n.NotAfter) })),
+	"features":  table("features", id(singletonKey[featuresRow])),
 	"marks":     table("marks", id(func(m *fleet.VoterMark) string { return string(m.Node) })),
 	"schedules": table("schedules", id(func(s *fleet.BackupSchedule) string { return string(s.Name) })),
 
 	"definitions": table("definitions",
 		id(func(d *definition) string { return definitionKey(d.Type, d.Name) }),
-		partialIndex("removed", func(d *definition) (string, bool) { return ordered(d.Newest().Stamp), d.Newest().Removed })),
+		partialIndex("removed", func(d *definition) (string, bool) { return sortableKey(d.Newest().Stamp), d.Newest().Removed })),
 	"definedcontents": table("definedcontents", id(func(c *defined[[]byte]) string { return c.key })),
 	"definedrequests": table("definedrequests",
 		id(func(r *defined[*DefineRequest]) string { return r.key }),
 		partialIndex("signer", func(r *defined[*DefineRequest]) (string, bool) { return signerKey(r.value.Proof) })),
-	"partialchange": table("partialchange", id(only[PartialChange])),
+	"partialchange": table("partialchange", id(singletonKey[PartialChange])),
 
-	"audit":        table("audit", id(only[Audit])),
+	"audit":        table("audit", id(singletonKey[Audit])),
 	"conditions":   table("conditions", id(func(c *Condition) string { return c.Key })),
 	"deliveries":   table("deliveries", id(func(d *fleet.Delivery) string { return d.Name })),
-	"definedbytes": table("definedbytes", id(only[definedBytes])),
+	"definedbytes": table("definedbytes", id(singletonKey[definedBytes])),
 	"noncecounts":  table("noncecounts", id(func(n *nonceCount) string { return string(n.key[:]) })),
 }}

@@ -118,7 +118,7 @@ func build(clocks bool) (string, error) {
 	name := "fleet"
 	if clocks {
 		name = "fleet-clocks"
-		overlay, err := clockOverlay(dir)
+		overlay, err := writeClockOverlay(dir)
 		if err != nil {
 			return "", err
 		}
@@ -132,8 +132,8 @@ func build(clocks bool) (string, error) {
 	return target, nil
 }
 
-// clockOverlay writes the patched package time and its build overlay file.
-func clockOverlay(dir string) (string, error) {
+// writeClockOverlay writes the patched package time and its build overlay file.
+func writeClockOverlay(dir string) (string, error) {
 	goroot, err := goOutput("", "env", "GOROOT")
 	if err != nil {
 		return "", err

@@ -59,7 +59,7 @@ func (l *Lab) Join(a, b *Host) {
 // Heal removes all partitions. It does not undo host firewalls, throttling or full disks.
 func (l *Lab) Heal() {
 	l.t.Helper()
-	l.inWorld("flush set bridge lab cut\n", "nft", "-f", "-")
+	l.runInOuterNamespaces("flush set bridge lab cut\n", "nft", "-f", "-")
 }
 
 func (l *Lab) cut(verb string, pairs ...[2]*Host) {
@@ -69,7 +69,7 @@ func (l *Lab) cut(verb string, pairs ...[2]*Host) {
 		list = append(list, fmt.Sprintf("%q . %q", p[0].name, p[1].name))
 	}
 	if len(list) > 0 {
-		l.inWorld(fmt.Sprintf("%s element bridge lab cut { %s }\n", verb, strings.Join(list, ", ")), "nft", "-f", "-")
+		l.runInOuterNamespaces(fmt.Sprintf("%s element bridge lab cut { %s }\n", verb, strings.Join(list, ", ")), "nft", "-f", "-")
 	}
 }
 
@@ -128,14 +128,14 @@ func (h *Host) Slow(rate Rate) {
 	if rate == 0 {
 		// Ignore errors, since there may be no limit to remove.
 		h.Run("tc", "qdisc", "del", "dev", "eth0", "root")
-		h.lab.inWorld("", "sh", "-c", `tc qdisc del dev "$1" root 2>/dev/null || true`, "sh", h.name)
+		h.lab.runInOuterNamespaces("", "sh", "-c", `tc qdisc del dev "$1" root 2>/dev/null || true`, "sh", h.name)
 		return
 	}
 
 	// The burst must exceed veth's 64 KiB segments, or they would never pass.
 	bucket := []string{"root", "tbf", "rate", fmt.Sprintf("%dbit", rate), "burst", "70k", "latency", "400ms"}
 	h.Run(append([]string{"tc", "qdisc", "replace", "dev", "eth0"}, bucket...)...).OK()
-	h.lab.inWorld("", append([]string{"tc", "qdisc", "replace", "dev", h.name}, bucket...)...)
+	h.lab.runInOuterNamespaces("", append([]string{"tc", "qdisc", "replace", "dev", h.name}, bucket...)...)
 }
 
 // ballast is the file with which FillDisk fills a disk.

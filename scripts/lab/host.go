@@ -76,9 +76,9 @@ func (h *Host) pid() int {
 
 	// Boot started nsenter, which starts host.sh, which starts unshare, which starts init. If any of
 	// them is missing, child returns 0 and the file below does not exist.
-	scriptPID := child(h.bootPID)
-	unsharePID := child(scriptPID)
-	initPID := child(unsharePID)
+	scriptPID := firstChildPID(h.bootPID)
+	unsharePID := firstChildPID(scriptPID)
+	initPID := firstChildPID(unsharePID)
 
 	// host.sh creates this file when it has set the host up.
 	if _, err := os.Stat(fmt.Sprintf("/proc/%d/root/run/lab/up", initPID)); err != nil {
@@ -112,7 +112,7 @@ func (h *Host) script(stage string) []string {
 // install creates the host's disk and cgroups, before its first boot.
 func (h *Host) install() {
 	h.lab.t.Helper()
-	h.lab.inWorld("", h.script("install")...)
+	h.lab.runInOuterNamespaces("", h.script("install")...)
 	for _, g := range h.lab.groups {
 		h.lab.check(os.Mkdir(filepath.Join(g, h.name), 0o755))
 	}
@@ -137,8 +137,8 @@ func (h *Host) Boot() {
 	}
 
 	args := append([]string{"unshare", "--net"}, h.script("wire")...)
-	cmd := h.lab.enterWorld(h.groups(), args...)
-	log := h.log("boot")
+	cmd := h.lab.outerNamespaceCommand(h.groups(), args...)
+	log := h.openLog("boot")
 	cmd.Stdout, cmd.Stderr = log, log
 	ended := h.lab.start(cmd)
 	log.Close()
@@ -199,12 +199,12 @@ func (h *Host) PowerOff() {
 	h.mu.Unlock()
 
 	// Delete the link explicitly, because traffic in flight can keep the namespace alive for minutes.
-	h.lab.inWorld("", "sh", "-c", `ip link del "$1" 2>/dev/null || true`, "sh", h.name)
+	h.lab.runInOuterNamespaces("", "sh", "-c", `ip link del "$1" 2>/dev/null || true`, "sh", h.name)
 }
 
-// enter returns a command that runs on the host as root, in /root, with a clean environment
+// commandOnHost returns a command that runs on the host as root, in /root, with a clean environment
 // and in the host's cgroups.
-func (h *Host) enter(env []string, args ...string) *exec.Cmd {
+func (h *Host) commandOnHost(env []string, args ...string) *exec.Cmd {
 	h.lab.t.Helper()
 	initPID := h.pid()
 	if initPID == 0 {
@@ -221,7 +221,7 @@ func (h *Host) enter(env []string, args ...string) *exec.Cmd {
 	all = append(all, "sh", "-c", `cd /root && exec "$@"`, "sh")
 
 	// Use a leaf cgroup: in v2, a group with processes cannot enable controllers for its children.
-	return h.lab.inGroups(h.loginGroups(), append(all, args...)...)
+	return h.lab.commandInCgroups(h.loginGroups(), append(all, args...)...)
 }
 
 // loginGroups returns the cgroups for the host's processes that are not services.
@@ -299,7 +299,7 @@ type Input struct {
 // RunIn is Run with an Input.
 func (h *Host) RunIn(in Input, args ...string) Result {
 	h.lab.t.Helper()
-	return h.run(h.enter(in.Env, args...), in, args)
+	return h.run(h.commandOnHost(in.Env, args...), in, args)
 }
 
 // RunOnNetwork runs a program of the machine, with the machine's files, in the host's
@@ -307,7 +307,7 @@ func (h *Host) RunIn(in Input, args ...string) Result {
 func (h *Host) RunOnNetwork(in Input, args ...string) Result {
 	h.lab.t.Helper()
 	enter := append([]string{"nsenter", "-t", strconv.Itoa(h.pid()), "-n", "--", "env"}, in.Env...)
-	return h.run(h.lab.inGroups(h.loginGroups(), append(enter, args...)...), in, args)
+	return h.run(h.lab.commandInCgroups(h.loginGroups(), append(enter, args...)...), in, args)
 }
 
 // run runs cmd, an nsenter command that wraps args, and kills it at the timeout. args is only for messages.
@@ -331,7 +331,7 @@ func (h *Host) run(cmd *exec.Cmd, in Input, args []string) Result {
 	case <-ended:
 	case <-timer.C:
 		// Killing nsenter alone would leave the command, which is its child, running.
-		if inner := child(cmd.Process.Pid); inner != 0 {
+		if inner := firstChildPID(cmd.Process.Pid); inner != 0 {
 			_ = syscall.Kill(inner, syscall.SIGKILL)
 		}
 		_ = cmd.Process.Kill()
@@ -396,21 +396,21 @@ type Proc struct {
 // to a log (Proc.Log).
 func (h *Host) Start(args ...string) *Proc {
 	h.lab.t.Helper()
-	cmd := h.enter(nil, args...)
-	log := h.log(filepath.Base(args[0]))
+	cmd := h.commandOnHost(nil, args...)
+	log := h.openLog(filepath.Base(args[0]))
 	cmd.Stdout, cmd.Stderr = log, log
 	ended := h.lab.start(cmd)
 	p := &Proc{host: h, args: args, cmd: cmd, log: log.Name(), ended: ended}
 	log.Close()
 
 	h.lab.waitFor(strings.Join(args, " ")+" to start", func() bool {
-		return child(cmd.Process.Pid) != 0 || !p.Running()
+		return firstChildPID(cmd.Process.Pid) != 0 || !p.Running()
 	})
 	return p
 }
 
-// log opens a new log of the host.
-func (h *Host) log(what string) *os.File {
+// openLog opens a new log of the host.
+func (h *Host) openLog(what string) *os.File {
 	h.lab.t.Helper()
 	h.mu.Lock()
 	h.count++
@@ -448,7 +448,7 @@ func (p *Proc) Running() bool {
 // Signal sends a signal to the process itself.
 func (p *Proc) Signal(sig syscall.Signal) {
 	p.host.lab.t.Helper()
-	inner := child(p.cmd.Process.Pid)
+	inner := firstChildPID(p.cmd.Process.Pid)
 	if inner == 0 {
 		p.host.lab.t.Fatalf("lab: %s: %s has ended:\n%s", p.host.name, strings.Join(p.args, " "), p.Log())
 	}

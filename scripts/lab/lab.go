@@ -155,14 +155,14 @@ func Missing(tools ...string) string {
 	}
 
 	for _, dir := range []string{"/etc", "/usr", "/var"} {
-		if mountPoint(dir) {
+		if isMountPoint(dir) {
 			return "the lab uses an overlay of /, but " + dir + " is a separate file system"
 		}
 	}
 	return ""
 }
 
-func mountPoint(dir string) bool {
+func isMountPoint(dir string) bool {
 	b, err := os.ReadFile("/proc/self/mounts")
 	return err == nil && bytes.Contains(b, []byte(" "+dir+" "))
 }
@@ -200,7 +200,7 @@ func New(t testing.TB, opts Options) *Lab {
 	// Register the cleanup first, because each of the next steps can end the test.
 	t.Cleanup(l.Close)
 	l.prepare(binary)
-	l.createWorld()
+	l.startOuterNamespaces()
 
 	for i := range opts.Hosts {
 		name := fmt.Sprintf("host%d", i+1)
@@ -360,10 +360,10 @@ func parseHierarchy(line string) (h hierarchy, controller string, ok bool) {
 	return h, controller, true
 }
 
-// createWorld starts the outer namespaces, and waits until they are ready.
-func (l *Lab) createWorld() {
+// startOuterNamespaces starts the outer namespaces, and waits until they are ready.
+func (l *Lab) startOuterNamespaces() {
 	l.t.Helper()
-	cmd := l.inGroups(l.groups, "unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--propagation", "private",
+	cmd := l.commandInCgroups(l.groups, "unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--propagation", "private",
 		"/bin/sh", l.path("world.sh"), l.dir)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
@@ -379,14 +379,14 @@ func (l *Lab) createWorld() {
 		return err == nil
 	})
 
-	l.world = child(cmd.Process.Pid)
+	l.world = firstChildPID(cmd.Process.Pid)
 	if l.world == 0 {
 		l.t.Fatal("lab: cannot find the process of world.sh")
 	}
 }
 
-// inGroups is a command that runs in the given control groups.
-func (l *Lab) inGroups(groups []string, args ...string) *exec.Cmd {
+// commandInCgroups is a command that runs in the given control groups.
+func (l *Lab) commandInCgroups(groups []string, args ...string) *exec.Cmd {
 	// When a host's systemd reloads, it removes empty groups, including the one for logins.
 	const join = `for g in $1; do
 	tries=0
@@ -419,8 +419,8 @@ func (l *Lab) start(cmd *exec.Cmd) <-chan struct{} {
 	return ended
 }
 
-// child is the first child of a process, or 0.
-func child(pid int) int {
+// firstChildPID is the first child of a process, or 0.
+func firstChildPID(pid int) int {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
 	if err != nil {
 		return 0
@@ -433,16 +433,16 @@ func child(pid int) int {
 	return 0
 }
 
-// enterWorld returns a command that runs in the outer namespaces and the given control groups.
-func (l *Lab) enterWorld(groups []string, args ...string) *exec.Cmd {
+// outerNamespaceCommand returns a command that runs in the outer namespaces and the given control groups.
+func (l *Lab) outerNamespaceCommand(groups []string, args ...string) *exec.Cmd {
 	enter := []string{"nsenter", "-t", strconv.Itoa(l.world), "-m", "-n", "-p", "--"}
-	return l.inGroups(groups, append(enter, args...)...)
+	return l.commandInCgroups(groups, append(enter, args...)...)
 }
 
-// inWorld runs a command in the outer namespaces, which contain the bridge.
-func (l *Lab) inWorld(stdin string, args ...string) {
+// runInOuterNamespaces runs a command in the outer namespaces, which contain the bridge.
+func (l *Lab) runInOuterNamespaces(stdin string, args ...string) {
 	l.t.Helper()
-	cmd := l.enterWorld(l.groups, args...)
+	cmd := l.outerNamespaceCommand(l.groups, args...)
 	cmd.Stdin = strings.NewReader(stdin)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		l.t.Fatalf("lab: %s: %v\n%s%s", strings.Join(args, " "), err, stdin, out)

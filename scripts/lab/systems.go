@@ -36,8 +36,8 @@ func Bed(t testing.TB, name string) string {
 // startInWorld starts a program beside the bridge, which runs until the lab is removed.
 func (l *Lab) startInWorld(h *Host, args ...string) {
 	l.t.Helper()
-	cmd := l.enterWorld(l.groups, args...)
-	log := h.log(args[0])
+	cmd := l.outerNamespaceCommand(l.groups, args...)
+	log := h.openLog(args[0])
 	defer log.Close()
 	cmd.Stdout, cmd.Stderr = log, log
 	l.start(cmd)
@@ -46,7 +46,7 @@ func (l *Lab) startInWorld(h *Host, args ...string) {
 // addTap adds a tap device to a bridge.
 func (l *Lab) addTap(name, bridge string) {
 	l.t.Helper()
-	l.inWorld("tuntap add "+name+" mode tap\nlink set "+name+" master "+bridge+" up\n", "ip", "-batch", "-")
+	l.runInOuterNamespaces("tuntap add "+name+" mode tap\nlink set "+name+" master "+bridge+" up\n", "ip", "-batch", "-")
 }
 
 var links atomic.Int64 // numbers the devices of Degrade
@@ -63,7 +63,7 @@ func (h *Host) Degrade(delay time.Duration, lossPercent float64) {
 	bridge := "slow" + n
 	near := "near" + n
 	far := "far" + n
-	l.inWorld("link add "+bridge+" up type bridge\n", "ip", "-batch", "-")
+	l.runInOuterNamespaces("link add "+bridge+" up type bridge\n", "ip", "-batch", "-")
 	l.addTap(near, bridge)
 	l.addTap(far, "lab0")
 
@@ -72,7 +72,7 @@ func (h *Host) Degrade(delay time.Duration, lossPercent float64) {
 		"vde_plug", "tap://"+near, "=",
 		"wirefilter", "-d", fmt.Sprintf("%d+%d", ms, ms/10), "-l", fmt.Sprint(lossPercent), "=",
 		"vde_plug", "tap://"+far)
-	l.inWorld("", "ip", "link", "set", h.name, "master", bridge)
+	l.runInOuterNamespaces("", "ip", "link", "set", h.name, "master", bridge)
 }
 
 // VMAddress is the address of the virtual machine, whose name is vm.

@@ -36,7 +36,7 @@ func Run(t *testing.T, body func(t *testing.T)) {
 	}
 
 	t.Parallel()
-	out, err := child(t)
+	out, err := rerunWithMemoryLimit(t)
 	passed := strings.Contains(out, "--- PASS: "+t.Name()+" ") // the exit code is also 0 if no test ran
 	if err != nil || !passed {
 		t.Fatalf("under a memory cap of 512 MB: %v\n%.20000s", err, out)
@@ -67,8 +67,8 @@ func enforced() bool {
 	return runtime.GOOS == "linux" && !race
 }
 
-// child runs the test again with RLIMIT_DATA, which counts all writable private memory.
-func child(t *testing.T) (string, error) {
+// rerunWithMemoryLimit runs the test again with RLIMIT_DATA, which counts all writable private memory.
+func rerunWithMemoryLimit(t *testing.T) (string, error) {
 	binary, err := os.Executable()
 	if err != nil {
 		return "", err

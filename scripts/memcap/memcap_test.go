@@ -16,7 +16,7 @@ func TestCapCanFail(t *testing.T) {
 		t.Skip("no cap on this platform")
 	}
 	// The garbage collector crashes without a message when it cannot allocate.
-	if out, err := child(t); err == nil || !strings.Contains(out, "memory") && !strings.Contains(out, "SIGSEGV") {
+	if out, err := rerunWithMemoryLimit(t); err == nil || !strings.Contains(out, "memory") && !strings.Contains(out, "SIGSEGV") {
 		t.Errorf("allocating 520 MB gave %v, want a failure for lack of memory:\n%.2000s", err, out)
 	}
 }

@@ -90,8 +90,8 @@ var groupadd = map[string][]string{"deb": {"passwd"}, "rpm": {"/usr/sbin/groupad
 // zshDirs are where each distribution's zsh looks.
 var zshDirs = map[string]string{"deb": "/usr/share/zsh/vendor-completions", "rpm": "/usr/share/zsh/site-functions"}
 
-// stage lists the staged files.
-func stage(o options, packager string) (files.Contents, error) {
+// listStagedFiles lists the staged files.
+func listStagedFiles(o options, packager string) (files.Contents, error) {
 	var contents files.Contents
 	err := filepath.WalkDir(o.stage, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

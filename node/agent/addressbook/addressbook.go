@@ -165,13 +165,13 @@ const MaxNeighbors = 8
 // SavePeers saves the addresses of the voters and a few other hosts if they have changed, so
 // that the agent can start while the quorum is unreachable.
 func (b *Book) SavePeers() error {
-	if !b.Places.Changed(b.toSave()) {
+	if !b.Places.Changed(b.peersToSave()) {
 		return nil
 	}
 
 	// Another process may have added addresses to the file. Merge them before overwriting it.
 	b.ReadPeers()
-	peers := b.toSave()
+	peers := b.peersToSave()
 	if err := b.cfg.Self.Dir().SavePeers(peers); err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func (b *Book) SavePeers() error {
 	return nil
 }
 
-func (b *Book) toSave() []enrollment.Peer {
+func (b *Book) peersToSave() []enrollment.Peer {
 	peers := b.QuorumPeers()
 	for _, id := range b.neighbours() {
 		if addrs := b.Of(id); len(addrs) > 0 {
@@ -314,7 +314,7 @@ func (b *Book) FindAddress(ctx context.Context) string {
 	source := b.routeSource(ctx)
 	if current, err := netip.ParseAddrPort(b.Address()); err == nil {
 		familyChanged := source.IsValid() && source.Is4() != current.Addr().Is4()
-		if !familyChanged && machineHas(ctx, current) {
+		if !familyChanged && isLocalAddress(ctx, current) {
 			source = current.Addr()
 		}
 	}
@@ -328,7 +328,7 @@ func (b *Book) FindAddress(ctx context.Context) string {
 // routeSource returns the source address of the route to a voter or else of the default route. It
 // returns the zero Addr if there is no route.
 func (b *Book) routeSource(ctx context.Context) netip.Addr {
-	for _, target := range b.routesTo() {
+	for _, target := range b.routeDestinations() {
 		if source, err := client.LocalAddress(ctx, target); err == nil {
 			return source
 		}
@@ -336,9 +336,9 @@ func (b *Book) routeSource(ctx context.Context) netip.Addr {
 	return netip.Addr{}
 }
 
-// machineHas reports whether addr belongs to this machine. If so, the route to it starts from
+// isLocalAddress reports whether addr belongs to this machine. If so, the route to it starts from
 // that same address.
-func machineHas(ctx context.Context, addr netip.AddrPort) bool {
+func isLocalAddress(ctx context.Context, addr netip.AddrPort) bool {
 	source, err := client.LocalAddress(ctx, addr.String())
 	return err == nil && source == addr.Addr()
 }
@@ -364,8 +364,8 @@ func (b *Book) otherFamily() []string {
 	return all
 }
 
-// routesTo returns the destinations whose routes are used to detect this host's address.
-func (b *Book) routesTo() []string {
+// routeDestinations returns the destinations whose routes are used to detect this host's address.
+func (b *Book) routeDestinations() []string {
 	var registered, remembered []string
 	for _, id := range b.cfg.Self.Voters() {
 		if id == b.cfg.Self.ID() {

@@ -77,8 +77,8 @@ const (
 	addressesOnly = false
 )
 
-// search prepares a search for the original at the given addresses.
-func (g *Guard) search(voters bool, addresses ...string) enrollment.Search {
+// newSearch prepares a search for the original at the given addresses.
+func (g *Guard) newSearch(voters bool, addresses ...string) enrollment.Search {
 	return enrollment.Search{
 		Rejoiner: enrollment.Rejoiner{
 			Dir:  g.cfg.Self.Dir(),
@@ -105,7 +105,7 @@ func (g *Guard) CheckMachine(ctx context.Context) error {
 	here := cmp.Or(g.cfg.Advertise, g.cfg.Addresses.FindAddress(ctx), was)
 	mayBeClone := last.Elsewhere() || last.Provisional(g.cfg.Now()) || here != was
 	if mayBeClone {
-		if err := g.search(askVoters, was, last.Original).Check(ctx); err != nil {
+		if err := g.newSearch(askVoters, was, last.Original).Check(ctx); err != nil {
 			return err
 		}
 	}
@@ -138,7 +138,7 @@ func (g *Guard) AwaitSearch(peer identity.Peer) error {
 	p.connected.Do(func() {
 		go func() {
 			defer close(p.checked)
-			if err := g.search(askVoters, p.Original).Check(g.cfg.Life.Context()); err != nil {
+			if err := g.newSearch(askVoters, p.Original).Check(g.cfg.Life.Context()); err != nil {
 				g.cfg.Life.Fatal(err)
 			}
 		}()
@@ -170,7 +170,7 @@ func (g *Guard) Run(ctx context.Context) error {
 
 // checkForOriginal returns an error if the original is running, at addr or elsewhere.
 func (g *Guard) checkForOriginal(ctx context.Context, addr string) error {
-	search := g.search(addressesOnly, addr)
+	search := g.newSearch(addressesOnly, addr)
 	if err := search.Check(ctx); err != nil {
 		return err
 	}

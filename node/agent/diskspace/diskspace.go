@@ -63,7 +63,7 @@ func (s *Space) Run(ctx context.Context) error {
 		if err := s.Blobs.Trim(); err != nil {
 			s.cfg.Logger.Warn("cannot evict outputs to free disk space", "err", err)
 		}
-		s.keepReserve()
+		s.createReserveFile()
 		s.keepInodes()
 		s.keepSpares()
 		if !sleep.For(ctx, trimEvery) {

@@ -30,9 +30,9 @@ func fill(path string, size int) error {
 	return os.WriteFile(path, b, 0o600)
 }
 
-// keepReserve creates the reserve file, unless disk space is already low. Deleting the file
+// createReserveFile creates the reserve file, unless disk space is already low. Deleting the file
 // later makes room for a session on a full disk.
-func (s *Space) keepReserve() {
+func (s *Space) createReserveFile() {
 	path := s.cfg.Dir.File(reserveFile)
 	if info, err := os.Stat(path); err == nil && info.Size() == reserveSize {
 		return
@@ -46,7 +46,7 @@ func (s *Space) keepReserve() {
 	}
 }
 
-// keepInodes is like keepReserve, for a file system that runs out of inodes.
+// keepInodes is like createReserveFile, for a file system that runs out of inodes.
 func (s *Space) keepInodes() {
 	dir := s.cfg.Dir.File(reserveDir)
 	if files, err := os.ReadDir(dir); err == nil && len(files) >= reserveInodes {

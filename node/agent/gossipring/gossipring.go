@@ -115,7 +115,7 @@ func (g *Ring) Current() *gossip.Ring { return g.ringRef.Load() }
 // nothing, because heartbeats carry all the state that it needs.
 func (g *Ring) Run(context.Context) error {
 	ctx := g.cfg.Self.InFleet() // also canceled when the host leaves the fleet
-	g.settle(ctx)
+	g.waitOutCrashLoop(ctx)
 
 	for ctx.Err() == nil {
 		dial, changed := g.Inbound.Get()
@@ -128,7 +128,7 @@ func (g *Ring) Run(context.Context) error {
 			continue
 		}
 
-		if err := g.inRing(ctx); err != nil && ctx.Err() == nil {
+		if err := g.runGossip(ctx); err != nil && ctx.Err() == nil {
 			// Gossip is only advisory, so a failure does not stop the host.
 			g.cfg.Logger.Warn("gossip failed, will retry", "err", err, "again", ringWait)
 			sleep.For(ctx, ringWait)
@@ -167,10 +167,10 @@ func (g *Ring) exclusionReason(dial presence.Dial) string {
 // settleTime is how long a starting host waits for a voter before it joins gossip.
 const settleTime = 5 * time.Second
 
-// settle keeps a crash-looping host out of gossip, where each restart would cause a broadcast.
+// waitOutCrashLoop keeps a crash-looping host out of gossip, where each restart would cause a broadcast.
 // It returns once the host has had fewer than fleet.UnstableStarts starts in the last ten
 // minutes, or if no voter reports a count.
-func (g *Ring) settle(ctx context.Context) {
+func (g *Ring) waitOutCrashLoop(ctx context.Context) {
 	timer := time.NewTimer(settleTime)
 	defer timer.Stop()
 	select {
@@ -190,10 +190,10 @@ func (g *Ring) settle(ctx context.Context) {
 	}
 }
 
-// inRing runs gossip until ctx is done or the leader cannot dial this host. It first waits for
+// runGossip runs gossip until ctx is done or the leader cannot dial this host. It first waits for
 // the host's signed node record.
-func (g *Ring) inRing(ctx context.Context) error {
-	if err := g.ownRecord(ctx); err != nil {
+func (g *Ring) runGossip(ctx context.Context) error {
+	if err := g.awaitOwnRecord(ctx); err != nil {
 		return nil // stopped before a record arrived
 	}
 	keys, err := g.cfg.GossipKeys.Load()
@@ -350,8 +350,8 @@ func (g *Ring) seeds() []gossip.Seed {
 	return seeds
 }
 
-// ownRecord waits until this host has a node record for its current address.
-func (g *Ring) ownRecord(ctx context.Context) error {
+// awaitOwnRecord waits until this host has a node record for its current address.
+func (g *Ring) awaitOwnRecord(ctx context.Context) error {
 	for !g.cfg.Credentials.RecordCurrent() {
 		if !sleep.For(ctx, recordWait) {
 			return ctx.Err()

@@ -10,7 +10,7 @@ import (
 func (r *Role) FenceForDamage(damage *enrollment.Damage) {
 	r.cfg.Self.SetQuorumCert(nil)
 	r.Fenced.Store(new(warning.QuorumStoreRefused.With(damage.Message, damage.Remedy)))
-	r.endFenced(r.cfg.Self.Trust())
+	r.retireFencedStore(r.cfg.Self.Trust())
 }
 
 // mayBeVoterBy is like IsVoterBy, but goes by the host's ID if it has lost its quorum key or

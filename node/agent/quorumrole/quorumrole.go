@@ -55,7 +55,7 @@ func (r *Role) Fence(err error) {
 	next := r.cfg.Self.Dir().ReplaceStoreHint(r.cfg.Self.Name(), r.cfg.Self.Trust())
 	r.Fenced.Store(new(warning.QuorumStoreRefused.With(err, next)))
 	r.cfg.Logger.Error("this host does not vote: its Raft store is unusable", "err", err, "next", next)
-	r.endFenced(r.cfg.Self.Trust())
+	r.retireFencedStore(r.cfg.Self.Trust())
 }
 
 // FollowTrust updates the quorum membership after trust.json changes; held is nil at startup.
@@ -65,7 +65,7 @@ func (r *Role) FollowTrust(held, next *identity.Trust) {
 
 	m := r.cfg.Member()
 	if m == nil {
-		r.endFenced(next)
+		r.retireFencedStore(next)
 		return
 	}
 
@@ -110,9 +110,9 @@ func (r *Role) HandleRaftRemoval(m *raftmember.Member, voter fleet.NodeID, resp 
 	r.EndMember(m, "an operator removed this host from the quorum")
 }
 
-// endFenced retires a rejected Raft store once trust.json omits this host, so that the host
+// retireFencedStore retires a rejected Raft store once trust.json omits this host, so that the host
 // can be given a new one.
-func (r *Role) endFenced(trust *identity.Trust) {
+func (r *Role) retireFencedStore(trust *identity.Trust) {
 	if r.Fenced.Load() != nil && !r.mayBeVoterBy(trust) {
 		r.askEnd("its Raft store was unusable, and trust.json no longer lists it as a voter")
 	}

@@ -52,7 +52,7 @@ func (v *Voter) openRaft() (*quorum.Quorum, error) {
 		Dial: func(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
 			return v.cfg.Addresses.Dial(ctx, transport.Raft, fleet.RoleQuorum, node, fleet.RoleQuorum)
 		},
-		Applied: v.applied,
+		Applied: v.fetchAppliedIndex,
 		Ask:     v.askVouch,
 		Voters:  v.Voters,
 		Mark: func(node fleet.NodeID) fleet.VoterMark {
@@ -296,8 +296,8 @@ func (v *Voter) raftTiming() quorum.Timing {
 	return quorum.DefaultTiming
 }
 
-// applied asks another quorum member for its applied index.
-func (v *Voter) applied(ctx context.Context, node fleet.NodeID) (uint64, error) {
+// fetchAppliedIndex asks another quorum member for its applied index.
+func (v *Voter) fetchAppliedIndex(ctx context.Context, node fleet.NodeID) (uint64, error) {
 	resp, err := rpc.MethodApplied.Call(ctx, v.Member.RPC, rpc.QuorumHost(node), &rpc.Empty{})
 	if err != nil {
 		return 0, err

@@ -48,7 +48,7 @@ func (h *Handlers) DescribeAssociations(ctx context.Context, c *apicall.Call, _ 
 		return result, nil
 	}
 
-	e, err := h.evidence(ctx, c.Scope, c.Scope.Nodes())
+	e, err := h.loadEvidence(ctx, c.Scope, c.Scope.Nodes())
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 		Owner:    state.OwnerName(version),
 		Modified: fleet.InstantOf(version.Stamp),
 		Paused:   v.Paused(d.Type, d.Name),
-		Pending:  engine.Outdated(v, d.Name),
+		Pending:  engine.NeedsRollout(v, d.Name),
 	}
 	if a, err := association.Parse(v.DefinedContent(version.Content)); err == nil {
 		view.Description = a.Description
@@ -152,7 +152,7 @@ func (h *Handlers) DescribeAssociationHosts(ctx context.Context, c *apicall.Call
 	if len(all) == 0 {
 		return &page.result, nil
 	}
-	e, err := h.evidence(ctx, c.Scope, nodes)
+	e, err := h.loadEvidence(ctx, c.Scope, nodes)
 	if err != nil {
 		return nil, err
 	}

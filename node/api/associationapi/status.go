@@ -38,7 +38,7 @@ type evidence struct {
 	gaps     map[fleet.NodeID]string   // why a host's reports may not be current, or ""
 }
 
-func (h *Handlers) evidence(ctx context.Context, sc *scope.Scope, nodes []*fleet.Node) (_ *evidence, err error) {
+func (h *Handlers) loadEvidence(ctx context.Context, sc *scope.Scope, nodes []*fleet.Node) (_ *evidence, err error) {
 	if h.Facts == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
@@ -202,7 +202,7 @@ func (h *Handlers) AssessAll(ctx context.Context, sc *scope.Scope, each func(*in
 		return nil
 	}
 
-	e, err := h.evidence(ctx, sc, sc.Nodes())
+	e, err := h.loadEvidence(ctx, sc, sc.Nodes())
 	if err != nil {
 		return err
 	}
@@ -240,11 +240,11 @@ func (e *evidence) expectation(d *fleet.Definition) (selects func(*fleet.Node) b
 	why := "the last rollout did not pass"
 	if v.Rollouts(d.Name).Open != nil {
 		why = "the rollout is in progress"
-	} else if engine.Outdated(v, d.Name) {
+	} else if engine.NeedsRollout(v, d.Name) {
 		why = "the rollout has not started"
 	}
 
 	owner := v.Owner(state.OwnerName(version), version.Stamp)
-	selects = engine.Intended(v, a, owner, e.eligible)
+	selects = engine.IntendedHostFilter(v, a, owner, e.eligible)
 	return selects, association.Severity(a), cmp.Or(obstacle, "no version is active: "+why)
 }

@@ -123,7 +123,7 @@ func (w *auditWriter) sendAll(ctx context.Context, store *state.Store, source li
 	ctx, cancel := context.WithCancelCause(ctx)
 	var beats sync.WaitGroup
 	beats.Go(func() {
-		err := w.beat(ctx, heartbeat)
+		err := w.sendHeartbeats(ctx, heartbeat)
 		cancel(err)
 	})
 	defer func() {
@@ -138,8 +138,8 @@ func (w *auditWriter) sendAll(ctx context.Context, store *state.Store, source li
 	return summary, err
 }
 
-// beat checks the caller's permission and sends a heartbeat, until either fails or ctx is done.
-func (w *auditWriter) beat(ctx context.Context, interval time.Duration) error {
+// sendHeartbeats checks the caller's permission and sends a heartbeat, until either fails or ctx is done.
+func (w *auditWriter) sendHeartbeats(ctx context.Context, interval time.Duration) error {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {

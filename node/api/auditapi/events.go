@@ -145,8 +145,8 @@ func (s *eventStream) keepCurrent(ctx context.Context) error {
 	return s.sendPosition()
 }
 
-// oldest returns the number of the first audit line that may have been written at or after since.
-func (s *eventStream) oldest(since fleet.Instant) uint64 {
+// firstLineSince returns the number of the first audit line that may have been written at or after since.
+func (s *eventStream) firstLineSince(since fleet.Instant) uint64 {
 	if since == 0 {
 		return max(s.trail.Start(), 1)
 	}
@@ -167,7 +167,7 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 		return err
 	}
 
-	oldest := s.oldest(req.Since)
+	oldest := s.firstLineSince(req.Since)
 	for s.next >= oldest {
 		first := max(oldest, audit.FirstLine(s.segment()))
 		if err := s.scan(ctx, first, s.next, newestFirst); err != nil {
@@ -189,7 +189,7 @@ func (s *eventStream) segment() uint64 {
 // has no such line, the position stays, because the lines that it lacks might be early enough.
 func (s *eventStream) skipLaterLines(ctx context.Context, until fleet.Instant) error {
 	found := errors.New("found") // stops the read
-	err := s.trail.ReadConfirmed(ctx, s.oldest(until), s.next, s.call.Scope.Store.Audit(), func(seq uint64, line []byte) error {
+	err := s.trail.ReadConfirmed(ctx, s.firstLineSince(until), s.next, s.call.Scope.Store.Audit(), func(seq uint64, line []byte) error {
 		if auditformat.TimeOf(line) < s.until {
 			return nil
 		}
@@ -208,7 +208,7 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 	pastEnd := !s.call.Stale && s.next > newest // a restore can shorten the trail
 	switch {
 	case s.next == noPosition && req.Since != 0:
-		s.next = s.oldest(req.Since)
+		s.next = s.firstLineSince(req.Since)
 	case s.next == noPosition || pastEnd:
 		s.next = newest + 1
 	}

@@ -108,7 +108,7 @@ func associationChanges(v state.View, catalog *engine.Catalog, n *fleet.Node, ra
 		if selects := a.Selector(v); !selects(n) {
 			continue
 		}
-		if engine.Outdated(v, a.Name) {
+		if engine.NeedsRollout(v, a.Name) {
 			continue // heldWork lists its rollout
 		}
 
@@ -184,7 +184,7 @@ func (w *workList) add(typ, name, format string, args ...any) {
 
 func (w *workList) addAssociations(v state.View, now time.Time) {
 	for _, d := range enabledDefinitions(v, fleet.AssociationType) {
-		if engine.Outdated(v, d.Name) {
+		if engine.NeedsRollout(v, d.Name) {
 			w.add("association", d.Name, "version %d is rolled out", d.Newest().N)
 			continue
 		}

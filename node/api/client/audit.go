@@ -23,23 +23,23 @@ type AuditEnd struct {
 func (c *Client) ListAudit(ctx context.Context, req fleet.ListAuditRequest,
 	each func(line []byte) error) (*fleet.ListAuditResult, error) {
 	result := new(fleet.ListAuditResult)
-	return result, c.auditStream(ctx, ops.ListAudit.Name, req, result, each)
+	return result, c.readAuditStream(ctx, ops.ListAudit.Name, req, result, each)
 }
 
 // ExportAudit calls each with the signed checkpoint, and then with the lines of a period.
 func (c *Client) ExportAudit(ctx context.Context, req fleet.ExportAuditRequest, each func(line []byte) error) error {
-	return c.auditStream(ctx, ops.ExportAudit.Name, req, nil, each)
+	return c.readAuditStream(ctx, ops.ExportAudit.Name, req, nil, each)
 }
 
 // VerifyAudit has every voter check its copy of the audit trail.
 func (c *Client) VerifyAudit(ctx context.Context) (*fleet.VerifyAuditResult, error) {
 	result := new(fleet.VerifyAuditResult)
-	return result, c.auditStream(ctx, ops.VerifyAudit.Name, fleet.VerifyAuditRequest{}, result, func([]byte) error { return nil })
+	return result, c.readAuditStream(ctx, ops.VerifyAudit.Name, fleet.VerifyAuditRequest{}, result, func([]byte) error { return nil })
 }
 
-// auditStream reads a stream of audit lines. It retries failures before the first line for up
+// readAuditStream reads a stream of audit lines. It retries failures before the first line for up
 // to Options.Timeout.
-func (c *Client) auditStream(ctx context.Context, operation string, req, result any, each func(line []byte) error) error {
+func (c *Client) readAuditStream(ctx context.Context, operation string, req, result any, each func(line []byte) error) error {
 	body, err := encode(req)
 	if err != nil {
 		return err

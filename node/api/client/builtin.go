@@ -34,7 +34,7 @@ func explainOldVoters(body []byte, err error) error {
 	// A request that an old release would run with wrong values carries this parameter on purpose,
 	// so that it is rejected instead.
 	if strings.Contains(rejected.Message, `the document has no parameter "`+document.NeedsUpgrade+`"`) {
-		return oldVoters("InvalidParameters",
+		return newOldVotersError("InvalidParameters",
 			"this request needs a stored StringList, a secret without a leading /, or a value escaped in JSON or YAML text")
 	}
 
@@ -57,7 +57,7 @@ func explainOldVoters(body []byte, err error) error {
 	if !lacksVersion(rejected.Message, &req, doc) {
 		return err
 	}
-	return oldVoters("InvalidDocumentVersion", "this request needs version "+version+" of "+req.DocumentName)
+	return newOldVotersError("InvalidDocumentVersion", "this request needs version "+version+" of "+req.DocumentName)
 }
 
 // lacksVersion reports whether a leader's message shows that it does not have doc, the requested
@@ -78,8 +78,8 @@ func lacksVersion(message string, req *ssm.SendCommandRequest, doc *document.Doc
 	return false
 }
 
-// oldVoters returns an error that wraps ErrOldVoters. need describes what the request requires.
-func oldVoters(code, need string) error {
+// newOldVotersError returns an error that wraps ErrOldVoters. need describes what the request requires.
+func newOldVotersError(code, need string) error {
 	e := fleet.CodeErrorf(fleet.Invalid, code, "%s, which the voters do not support", need)
 	e.Err = hiddenError{ErrOldVoters}
 	return e.WithHint("upgrade the voters first: fleet upgrade --help")

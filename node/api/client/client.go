@@ -632,7 +632,7 @@ func (c *Client) send(ctx context.Context, r request, resp any) error {
 		defer cancel()
 	}
 
-	answer, err := c.withRetries(ctx, func(ctx context.Context) ([]byte, error) { return c.once(ctx, r) })
+	answer, err := c.withRetries(ctx, func(ctx context.Context) ([]byte, error) { return c.sendOnce(ctx, r) })
 	if err != nil {
 		if r.operation == ops.SendCommand.Name {
 			return explainOldVoters(r.body, err)
@@ -792,8 +792,8 @@ type request struct {
 	stale     bool
 }
 
-// once makes a single attempt, and returns the body of the response.
-func (c *Client) once(ctx context.Context, r request) ([]byte, error) {
+// sendOnce makes a single attempt, and returns the body of the response.
+func (c *Client) sendOnce(ctx context.Context, r request) ([]byte, error) {
 	if answer := c.takePrefetched(r); answer != nil {
 		return answer, nil
 	}

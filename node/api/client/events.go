@@ -114,7 +114,7 @@ func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each f
 	}
 
 	for {
-		err := c.eventStream(ctx, r.req, r.receive)
+		err := c.readEventStream(ctx, r.req, r.receive)
 		switch {
 		case err == nil:
 			return nil
@@ -189,8 +189,8 @@ func (r *eventReader) receive(received *EventBatch) error {
 	return nil
 }
 
-// eventStream reads one response. It returns nil only if the list has ended.
-func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, each func(*EventBatch) error) error {
+// readEventStream reads one response. It returns nil only if the list has ended.
+func (c *Client) readEventStream(ctx context.Context, req fleet.ListEventsRequest, each func(*EventBatch) error) error {
 	body, err := encode(req)
 	if err != nil {
 		return err

@@ -56,7 +56,7 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 		}
 
 		used := c.currentLink()
-		events, err := c.stream(ctx, body, progress.receive)
+		events, err := c.readWatchStream(ctx, body, progress.receive)
 		switch {
 		case err == nil:
 			return nil
@@ -142,9 +142,9 @@ func cancelWhenIdle(cancel context.CancelCauseFunc) *time.Timer {
 	})
 }
 
-// stream reads one stream to its end and returns the number of events. A nil error means that
+// readWatchStream reads one stream to its end and returns the number of events. A nil error means that
 // the command ended.
-func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEvent) error) (events int, err error) {
+func (c *Client) readWatchStream(ctx context.Context, body []byte, f func(fleet.WatchEvent) error) (events int, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	idleTimer := cancelWhenIdle(cancel)

@@ -27,7 +27,7 @@ func TestIdleTimeoutExcludesCallback(t *testing.T) {
 		}))
 
 		start := time.Now()
-		_, err := c.stream(t.Context(), nil, func(fleet.WatchEvent) error {
+		_, err := c.readWatchStream(t.Context(), nil, func(fleet.WatchEvent) error {
 			time.Sleep(time.Minute)
 			return nil
 		})

@@ -42,7 +42,7 @@ func TestWholeRunes(t *testing.T) {
 	for _, tt := range []struct{ in, want string }{
 		{"", ""}, {"abc", "abc"}, {"ä", "ä"}, {"aä"[:2], "a"}, {"€"[:2], ""}, {"x😀"[:4], "x"}, {"\xff\xff", "\xff\xff"}, {"\x80\x80\x80\x80", "\x80\x80\x80\x80"},
 	} {
-		if got := string(wholeRunes([]byte(tt.in))); got != tt.want {
+		if got := string(trimPartialRune([]byte(tt.in))); got != tt.want {
 			t.Errorf("%q: got %q, want %q", tt.in, got, tt.want)
 		}
 	}

@@ -77,7 +77,7 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 		commands = slices.Values([]*fleet.Command{p.Command})
 	}
 
-	// h.reduced may have to read an archive, so apply the filters that need no counts first.
+	// h.commandForCaller may have to read an archive, so apply the filters that need no counts first.
 	needsCounts := func(f ssm.CommandFilter) bool { return f.Key == "Status" || f.Key == "ExecutionStage" }
 	cheapFilters := slices.DeleteFunc(req.Filters, needsCounts)
 	mayMatch, err := ssmview.CommandFilter(cheapFilters, withoutStages, store.CommandPeople)
@@ -89,7 +89,7 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 	listedTargets := 0
 	for p := range visibleCommands(c.Scope, commands, node, mayMatch) {
 		// One unreadable archive does not fail a list. That command is listed without a status.
-		cmd, archiveErr := h.reduced(ctx, c.Scope, p)
+		cmd, archiveErr := h.commandForCaller(ctx, c.Scope, p)
 		var status string
 		switch {
 		case archiveErr == nil:
@@ -190,9 +190,9 @@ func (h *Handlers) rows(ctx context.Context, store *state.Store, p *scope.Portio
 	return p.VisibleRows(archived), nil
 }
 
-// reduced returns the command as the caller sees it. If its archived invocations cannot
+// commandForCaller returns the command as the caller sees it. If its archived invocations cannot
 // be read, it returns the command without counts, and the error.
-func (h *Handlers) reduced(ctx context.Context, sc *scope.Scope, p *scope.Portion) (_ *fleet.Command, err error) {
+func (h *Handlers) commandForCaller(ctx context.Context, sc *scope.Scope, p *scope.Portion) (_ *fleet.Command, err error) {
 	if p.Whole {
 		return p.Command, nil
 	}
@@ -210,7 +210,7 @@ func (h *Handlers) OpenCommands(ctx context.Context, sc *scope.Scope) (n int) {
 		if p == nil {
 			continue
 		}
-		shown, _ := h.reduced(ctx, sc, p) // only ended commands are archived, so it cannot fail
+		shown, _ := h.commandForCaller(ctx, sc, p) // only ended commands are archived, so it cannot fail
 		if shown.Open() {
 			n++
 		}

@@ -70,7 +70,7 @@ func (h *Handlers) ListCommandInvocations(ctx context.Context, c *apicall.Call, 
 
 	var details []fetched
 	if req.Details {
-		details = h.details(ctx, kept)
+		details = h.fetchDetails(ctx, kept)
 	}
 	for i, r := range kept {
 		view := invocationView(c.Scope, store, r)
@@ -230,8 +230,8 @@ type fetched struct {
 	err    error
 }
 
-// details fetches the details of all rows with bounded concurrency.
-func (h *Handlers) details(ctx context.Context, rows []row) []fetched {
+// fetchDetails fetches the details of all rows with bounded concurrency.
+func (h *Handlers) fetchDetails(ctx context.Context, rows []row) []fetched {
 	all := make([]fetched, len(rows))
 	slots := make(chan struct{}, detailsAtATime)
 	var wg sync.WaitGroup

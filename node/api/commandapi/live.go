@@ -159,7 +159,7 @@ func (l *live) drain(ctx context.Context) error {
 		case <-done:
 			return context.Cause(ctx)
 		case <-l.w.tick.C:
-			if err := l.w.beat(ctx); err != nil {
+			if err := l.w.recheckAndHeartbeat(ctx); err != nil {
 				return err
 			}
 		}

@@ -49,8 +49,8 @@ func (h *Handlers) open(ctx context.Context, host fleet.NodeID, s *runcmd.Stream
 	return h.Control.Blob(ctx, host, s.Blob)
 }
 
-// head reads at most limit bytes of a stream.
-func (h *Handlers) head(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDetail, limit int) ([]byte, error) {
+// readStreamHead reads at most limit bytes of a stream.
+func (h *Handlers) readStreamHead(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDetail, limit int) ([]byte, error) {
 	r, err := h.open(ctx, host, s)
 	if err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func (h *Handlers) head(ctx context.Context, host fleet.NodeID, s *runcmd.Stream
 // streamText returns the first limit characters of a stream, and whether there are more.
 func (h *Handlers) streamText(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDetail,
 	limit int) (text string, more bool, err error) {
-	b, err := h.head(ctx, host, s, limit*utf8.UTFMax)
+	b, err := h.readStreamHead(ctx, host, s, limit*utf8.UTFMax)
 	if err != nil {
 		return "", false, err
 	}

@@ -149,15 +149,15 @@ func (w *watcher) awaitChange(ctx context.Context, store *state.Store, changed, 
 		case <-abandoned:
 			return w.handlers.consistentRead(ctx)
 		case <-w.tick.C:
-			if err := w.beat(ctx); err != nil {
+			if err := w.recheckAndHeartbeat(ctx); err != nil {
 				return nil, err
 			}
 		}
 	}
 }
 
-// beat rechecks the caller's permissions and the quorum, and then sends a heartbeat.
-func (w *watcher) beat(ctx context.Context) error {
+// recheckAndHeartbeat rechecks the caller's permissions and the quorum, and then sends a heartbeat.
+func (w *watcher) recheckAndHeartbeat(ctx context.Context) error {
 	if err := w.call.Authorize(ctx); err != nil {
 		return err
 	}
@@ -346,7 +346,7 @@ func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.De
 		if s.Total == 0 || len(b) == fleet.MaxEventOutput {
 			continue
 		}
-		part, err := w.handlers.head(ctx, host, s, fleet.MaxEventOutput-len(b))
+		part, err := w.handlers.readStreamHead(ctx, host, s, fleet.MaxEventOutput-len(b))
 		if err != nil {
 			return out, err
 		}
@@ -357,7 +357,7 @@ func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.De
 	text := b
 	if out.Truncated {
 		out.Digest = hex.EncodeToString(all.Sum(nil))
-		text = wholeRunes(b) // a cut inside a character must not make the output count as binary
+		text = trimPartialRune(b) // a cut inside a character must not make the output count as binary
 	}
 	if utf8.Valid(text) {
 		out.Text = string(text)
@@ -370,8 +370,8 @@ func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.De
 // endOf returns the end of a truncated stream as text.
 func endOf(s *runcmd.StreamDetail) string { return strings.ToValidUTF8(string(s.Tail), "\ufffd") }
 
-// wholeRunes removes an incomplete UTF-8 sequence from the end of b.
-func wholeRunes(b []byte) []byte {
+// trimPartialRune removes an incomplete UTF-8 sequence from the end of b.
+func trimPartialRune(b []byte) []byte {
 	for i := 1; i < utf8.UTFMax && i <= len(b); i++ {
 		if start := len(b) - i; utf8.RuneStart(b[start]) {
 			if !utf8.FullRune(b[start:]) {

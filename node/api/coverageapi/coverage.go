@@ -149,12 +149,12 @@ func revocationEffects(sc *scope.Scope, before, after *state.Store, changes []fl
 	if sc.All {
 		for _, change := range changes {
 			if name, ok := revokedPerson(change, after); ok {
-				created = append(created, review.Created(before.View, after.View, name, now)...)
+				created = append(created, review.ListLeftovers(before.View, after.View, name, now)...)
 			}
 		}
 	}
 
-	open := review.OpenWork(before.View, after.View, now, review.Visible{
+	open := review.OpenWorkConsequences(before.View, after.View, now, review.Visible{
 		Command:   func(cmd *fleet.Command) bool { return sc.PortionOf(cmd) != nil },
 		Execution: func(e *fleet.Execution) bool { return raftfsm.ReadsExecution(before.View, sc.By, e) },
 	})

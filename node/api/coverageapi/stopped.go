@@ -76,7 +76,7 @@ func (s *stoppedList) add(d fleet.Dependent, visible bool, owner fleet.OperatorN
 
 func (s *stoppedList) addGrants() {
 	for _, d := range s.store.Definitions(fleet.GrantType, "", "", 0) {
-		if d.Newest().Removed || !keyring.Dormant(s.store, d) {
+		if d.Newest().Removed || !keyring.IsGrantInactive(s.store, d) {
 			continue
 		}
 		owner := state.OwnerName(d.Newest())
@@ -92,7 +92,7 @@ func (s *stoppedList) addWindows() {
 		if v.Removed {
 			continue
 		}
-		if err := engine.Problem(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
+		if err := engine.WindowProblem(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
 			continue
 		}
 

@@ -148,7 +148,7 @@ func grantStatus(store *state.Store, d *fleet.Definition, v *fleet.DefinitionVer
 	switch {
 	case d.Type != fleet.GrantType || v.Removed || v.N != d.Newest().N:
 		return ""
-	case keyring.Dormant(store, d):
+	case keyring.IsGrantInactive(store, d):
 		return fleet.GrantDormant
 	}
 	return fleet.GrantActive

@@ -157,7 +157,7 @@ func addRequest(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) 
 	case e.Type == fleet.RunbookType:
 		view.Run = &fleet.RunView{}
 	case e.Type == fleet.AccessType:
-		if access, err := engine.AccessOf(StartOf(sc.Store.View, e)); err == nil {
+		if access, err := engine.ParseAccessRequest(StartOf(sc.Store.View, e)); err == nil {
 			view.Lease = access.Name
 		}
 	}
@@ -166,7 +166,7 @@ func addRequest(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) 
 // addValues adds the parameters, variables and outputs of a run.
 func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	if req := StartOf(sc.Store.View, e); req != nil {
-		view.Run.Input, _ = engine.InputOf(req) // invalid input has already failed the run
+		view.Run.Input, _ = engine.ParseRunbookInput(req) // invalid input has already failed the run
 	}
 	if e.Run == nil {
 		return
@@ -179,9 +179,9 @@ func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	asVariable := func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") }
 	asOutput := func(name string) (string, bool) { return name, slices.Contains(outputs, name) }
 
-	view.Run.Parameters = engine.Texts(e.Run, asParameter)
-	view.Run.Variables = engine.Texts(e.Run, asVariable)
-	view.Run.Outputs = engine.Texts(e.Run, asOutput)
+	view.Run.Parameters = engine.FormatRunValues(e.Run, asParameter)
+	view.Run.Variables = engine.FormatRunValues(e.Run, asVariable)
+	view.Run.Outputs = engine.FormatRunValues(e.Run, asOutput)
 
 	for _, v := range e.Run.Values {
 		if isList := strings.HasPrefix(v.JSON, "["); isList {
@@ -196,7 +196,7 @@ func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 		hasOutputs := step.Status.Final() || step.Action == runbook.ActionLoop
 		if hasOutputs && !seen[step.Task] {
 			seen[step.Task] = true
-			step.Outputs = engine.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") })
+			step.Outputs = engine.FormatRunValues(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") })
 		}
 	}
 }

@@ -51,7 +51,7 @@ func (h *Handlers) windowView(sc *scope.Scope, v state.View, d *fleet.Definition
 		last := slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(recency(a), recency(b)) })
 		view.Last = new(View(sc, last))
 	}
-	if err := engine.Problem(v, version, h.FleetTime().UnixNano()); err != nil {
+	if err := engine.WindowProblem(v, version, h.FleetTime().UnixNano()); err != nil {
 		view.Problem = err.Error()
 	}
 
@@ -68,12 +68,12 @@ func (h *Handlers) windowView(sc *scope.Scope, v state.View, d *fleet.Definition
 	if owner := v.Owner(view.Owner, version.Stamp); owner != nil {
 		view.OwnerUntil = fleet.InstantOf(owner.Until)
 		if countHosts {
-			view.Hosts = engine.Matching(v, w, owner)
+			view.Hosts = engine.CountTaskHosts(v, w, owner)
 		}
 	}
 	if next := calendar.Next(h.Now()); !next.IsZero() {
 		view.Next = fleet.InstantOf(next.UnixNano())
-		view.Frozen = engine.Frozen(v, d.Name, next)
+		view.Frozen = engine.BlockingFreeze(v, d.Name, next)
 	}
 	return view
 }

@@ -22,7 +22,7 @@ func (h *Handlers) Exposure(ctx context.Context, c *apicall.Call, store *state.S
 
 	ctx, cancel := context.WithTimeout(ctx, apicall.ReadTime)
 	defer cancel()
-	q, err := h.question(ctx, c, store, &fleet.QueryInventoryRequest{Only: req.Only})
+	q, err := h.buildQuestion(ctx, c, store, &fleet.QueryInventoryRequest{Only: req.Only})
 	if err != nil {
 		return nil, err
 	}

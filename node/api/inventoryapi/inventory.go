@@ -16,15 +16,15 @@ import (
 // QueryInventory runs a query against this host's inventory index.
 func (h *Handlers) QueryInventory(ctx context.Context, c *apicall.Call, store *state.Store,
 	req *fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
-	q, err := h.question(ctx, c, store, req)
+	q, err := h.buildQuestion(ctx, c, store, req)
 	if err != nil {
 		return nil, err
 	}
 	return h.Facts.Query(ctx, q)
 }
 
-// question adds to a query what the index does not have.
-func (h *Handlers) question(ctx context.Context, c *apicall.Call, store *state.Store,
+// buildQuestion adds to a query what the index does not have.
+func (h *Handlers) buildQuestion(ctx context.Context, c *apicall.Call, store *state.Store,
 	req *fleet.QueryInventoryRequest) (none inventorydb.Question, _ error) {
 	visible, err := c.Scope.Inventory(req.Query)
 	if err != nil {

@@ -88,11 +88,11 @@ var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) err
 	},
 }
 
-// serveDebug registers the debug endpoints on the local socket.
-func serveDebug(mux *http.ServeMux, d Debug) {
+// registerDebugRoutes registers the debug endpoints on the local socket.
+func registerDebugRoutes(mux *http.ServeMux, d Debug) {
 	for pattern, serve := range debugRoutes {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-			if err := onlyOwner(r.Context()); err != nil {
+			if err := requireRootOrOwner(r.Context()); err != nil {
 				respond.Error(w, err)
 				return
 			}
@@ -169,12 +169,12 @@ func runtimeFacts(d Debug) fleet.RuntimeFacts {
 		HeapBytes:  m.HeapInuse,
 		SysBytes:   m.Sys,
 		GCs:        m.NumGC,
-		OpenFiles:  openFiles(),
+		OpenFiles:  countOpenFiles(),
 	}
 }
 
-// openFiles counts this process's open files, or returns -1 if /proc is unavailable.
-func openFiles() int {
+// countOpenFiles counts this process's open files, or returns -1 if /proc is unavailable.
+func countOpenFiles() int {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		return -1

@@ -13,9 +13,9 @@ import (
 // may have to wait for a leader election.
 const leavingTime = 2 * time.Minute
 
-// serveLeave registers the Leave endpoint, for root and the agent's user. It flushes the
+// registerLeaveRoute registers the Leave endpoint, for root and the agent's user. It flushes the
 // response before stopping the agent.
-func serveLeave(mux *http.ServeMux, l Agent) {
+func registerLeaveRoute(mux *http.ServeMux, l Agent) {
 	mux.HandleFunc("POST "+pathOf("Leave"), func(w http.ResponseWriter, r *http.Request) {
 		done, err := leave(l, w, r)
 		if err != nil {
@@ -31,7 +31,7 @@ func serveLeave(mux *http.ServeMux, l Agent) {
 // leave handles a Leave request. Once the host has left, done is non-nil even if the response
 // failed, and the caller must call it to stop the agent.
 func leave(l Agent, w http.ResponseWriter, r *http.Request) (done func(), err error) {
-	if err := onlyOwner(r.Context()); err != nil {
+	if err := requireRootOrOwner(r.Context()); err != nil {
 		return nil, err
 	}
 

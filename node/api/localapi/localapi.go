@@ -83,8 +83,8 @@ func Serve(ctx context.Context, l net.Listener, local Agent, log *slog.Logger) e
 		mux.HandleFunc("GET "+pathOf(r.name), serve)
 		mux.HandleFunc("POST "+pathOf(r.name), serve)
 	}
-	serveDebug(mux, local)
-	serveLeave(mux, local)
+	registerDebugRoutes(mux, local)
+	registerLeaveRoute(mux, local)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		respond.Error(w, fleet.Errorf(fleet.NotFound, "the local socket has no %.80q", r.URL.Path).Because(fleet.UnknownOperation).
 			WithHint("fleet-wide operations require an operator credential"))

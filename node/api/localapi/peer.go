@@ -17,9 +17,9 @@ func withConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, localConnKey{}, c)
 }
 
-// onlyOwner uses the socket's peer credentials to reject everyone but root and the agent's
+// requireRootOrOwner uses the socket's peer credentials to reject everyone but root and the agent's
 // user. The socket's group may read the status, but not the agent's memory.
-func onlyOwner(ctx context.Context) error {
+func requireRootOrOwner(ctx context.Context) error {
 	conn, _ := ctx.Value(localConnKey{}).(net.Conn)
 	if limited, ok := conn.(*listeners.LimitedConn); ok {
 		conn = limited.Conn

@@ -60,8 +60,8 @@ func (s *Scope) VoterName(n *fleet.Node) string {
 	return string(n.ID)
 }
 
-// visible removes the hidden hosts from nodes.
-func (s *Scope) visible(nodes []*fleet.Node) []*fleet.Node {
+// filterVisibleNodes removes the hidden hosts from nodes.
+func (s *Scope) filterVisibleNodes(nodes []*fleet.Node) []*fleet.Node {
 	if s.SeesAllHosts() {
 		return nodes
 	}
@@ -69,7 +69,7 @@ func (s *Scope) visible(nodes []*fleet.Node) []*fleet.Node {
 }
 
 // Nodes returns the visible hosts, by ID.
-func (s *Scope) Nodes() []*fleet.Node { return s.visible(s.Store.Nodes()) }
+func (s *Scope) Nodes() []*fleet.Node { return s.filterVisibleNodes(s.Store.Nodes()) }
 
 // PageOfNodes returns a page of the visible hosts that keep accepts. It tests only as many
 // as the page needs, so that listing all pages tests each host once. nodes yields at least the

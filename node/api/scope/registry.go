@@ -27,7 +27,7 @@ func (s *Scope) Enrolled() Registry {
 		scope:   s,
 		list:    s.Nodes,
 		removal: s.Removal,
-		named:   func(name string) []*fleet.Node { return s.visible(s.Store.NodesByName(name)) },
+		named:   func(name string) []*fleet.Node { return s.filterVisibleNodes(s.Store.NodesByName(name)) },
 		node: func(id fleet.NodeID) *fleet.Node {
 			if !s.Sees(id) {
 				return nil
@@ -43,7 +43,7 @@ func (s *Scope) Removed() Registry {
 	for _, r := range s.Store.Removals() {
 		rows = append(rows, &r.Node)
 	}
-	rows = s.visible(rows)
+	rows = s.filterVisibleNodes(rows)
 
 	return Registry{
 		scope: s,
@@ -65,8 +65,8 @@ func (s *Scope) Removed() Registry {
 	}
 }
 
-// noNode returns a not-found error that suggests a similar name, if there is one.
-func noNode(in Registry, name string) error {
+// errNodeNotFound returns a not-found error that suggests a similar name, if there is one.
+func errNodeNotFound(in Registry, name string) error {
 	const hint = "list them with: fleet node ls"
 	e := fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "host %.80q not found", name)
 	if !in.scope.SeesAllHosts() {
@@ -132,7 +132,7 @@ func (in Registry) find(name string) ([]*fleet.Node, error) {
 		}
 	}
 	if len(matches) == 0 {
-		return nil, noNode(in, name)
+		return nil, errNodeNotFound(in, name)
 	}
 	return matches, nil
 }

@@ -95,7 +95,7 @@ func accessCheck(env *cmdenv.Env, c *cli.Context) error {
 			if a.Rule != nil {
 				pairs = append(pairs, "rule", a.Role+": "+accessterms.RuleSummary(a.Rule))
 			}
-			display.Properties(w, pairs...)
+			display.WriteProperties(w, pairs...)
 		}})
 		if err != nil {
 			return err

@@ -205,7 +205,7 @@ func accessLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		v := &all[i]
 		reason := ""
 		if v.Approval != nil {
-			reason = visible(v.Approval.Message)
+			reason = escapeInvisible(v.Approval.Message)
 		}
 		t.Add(display.ShortRunID(v), display.Date(v.Due), requestText(v),
 			requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason)
@@ -228,7 +228,7 @@ func requestStatus(v *fleet.ExecutionView, leases []fleet.LeaseView) string {
 	case v.Type == fleet.AccessType && v.Status == fleet.ExecutionSuccess: // ended leases are deleted
 		return "Approved, lease ended"
 	case v.Status == fleet.ExecutionFailed && v.Reason != "":
-		return "Failed: " + visible(v.Reason)
+		return "Failed: " + escapeInvisible(v.Reason)
 	}
 	return string(v.Status)
 }
@@ -249,7 +249,7 @@ func accessWithdraw(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return nil
 	}
 	if len(v.Steps) > 0 || approvals.Approved(v) {
-		return alreadyApproved(v)
+		return errAlreadyApproved(v)
 	}
 
 	if err := approvals.Withdraw(c.Context, api, v.ExecutionId); err != nil {
@@ -261,7 +261,7 @@ func accessWithdraw(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if approvals.Approved(v) {
-		return alreadyApproved(v)
+		return errAlreadyApproved(v)
 	}
 	env.Say("withdrew request " + display.ShortRunID(v))
 	return nil

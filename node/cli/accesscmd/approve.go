@@ -115,7 +115,7 @@ func approveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			can = "no: " + a.Obstacle
 		}
 		request := requestText(v) + targetText(v, hostName)
-		t.Add(display.ShortRunID(v), string(a.Requester), request, approvalCount(a), display.Date(a.Expires), can, visible(a.Message))
+		t.Add(display.ShortRunID(v), string(a.Requester), request, approvalCount(a), display.Date(a.Expires), can, escapeInvisible(a.Message))
 	}
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
@@ -149,7 +149,7 @@ func targetText(v *fleet.ExecutionView, hostName func(string) string) string {
 	if v.Run == nil || v.Run.Target == "" {
 		return ""
 	}
-	return " for " + visible(hostName(v.Run.Target))
+	return " for " + escapeInvisible(hostName(v.Run.Target))
 }
 
 // waitingChildren lists the child runs that await approval under the run named on the command
@@ -330,7 +330,7 @@ func review(env *cmdenv.Env, c *cli.Context, r *approvals.Request) error {
 		return cmdenv.Usagef("confirmation required, and stdin is not a terminal").
 			WithHint("to approve exactly this: fleet approve %s --digest %.16s", id, r.Digest)
 	}
-	return env.Confirm(fmt.Sprintf("Approve request %s by %s?", id, visible(string(r.Subject.Requester))))
+	return env.Confirm(fmt.Sprintf("Approve request %s by %s?", id, escapeInvisible(string(r.Subject.Requester))))
 }
 
 func missingText(missing int) string {
@@ -353,7 +353,7 @@ func deny(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return nil
 	}
 	if approvals.Approved(v) {
-		return alreadyApproved(v)
+		return errAlreadyApproved(v)
 	}
 
 	if err := approvals.Deny(c.Context, api, v.ExecutionId, a.Step, opt.Comment.Get(c)); err != nil {
@@ -363,8 +363,8 @@ func deny(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	return nil
 }
 
-// alreadyApproved returns the error for denying or withdrawing a request that is already approved.
-func alreadyApproved(v *fleet.ExecutionView) error {
+// errAlreadyApproved returns the error for denying or withdrawing a request that is already approved.
+func errAlreadyApproved(v *fleet.ExecutionView) error {
 	late := fleet.Errorf(fleet.Conflict, "request %s is already approved; its status is %s", display.ShortRunID(v), v.Status)
 	switch {
 	case v.Type == fleet.AccessType:
@@ -377,12 +377,12 @@ func alreadyApproved(v *fleet.ExecutionView) error {
 	return late.WithHint("stop it with: fleet window stop %s", display.ShortRunID(v))
 }
 
-var requestSource = cmdenv.Source{Key: "requests", Valid: cmdenv.Parses(fleet.ParseCommandID), Ask: requestCompletions}
+var requestSource = cmdenv.Source{Key: "requests", Valid: cmdenv.ValidatorFor(fleet.ParseCommandID), Ask: requestCompletions}
 
 func requestCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	waiting, err := approvals.Pending(ctx, api)
 	for i := range waiting {
-		all = append(all, cmdenv.Described(waiting[i].ExecutionId, requestText(&waiting[i])))
+		all = append(all, cmdenv.WithDescription(waiting[i].ExecutionId, requestText(&waiting[i])))
 	}
 	return all, err
 }

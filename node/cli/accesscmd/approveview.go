@@ -19,9 +19,9 @@ import (
 	"fleet/node/operator/approvals"
 )
 
-// visible returns text as one line, replacing invisible characters and lookalike spaces with
+// escapeInvisible returns text as one line, replacing invisible characters and lookalike spaces with
 // their code points.
-func visible(text string) string {
+func escapeInvisible(text string) string {
 	var b strings.Builder
 	for _, r := range text {
 		const blankBraille = 0x2800
@@ -35,15 +35,15 @@ func visible(text string) string {
 	return b.String()
 }
 
-func visibleProperties(w io.Writer, pairs ...string) {
-	display.Properties(w, operator.Map(pairs, visible)...)
+func writeEscapedProperties(w io.Writer, pairs ...string) {
+	display.WriteProperties(w, operator.Map(pairs, escapeInvisible)...)
 }
 
 // writeQuoted writes each line of a text after a margin. It keeps tabs.
 func writeQuoted(w io.Writer, indent, text string) {
 	for line := range strings.Lines(text) {
 		cells := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
-		fmt.Fprintf(w, "%s| %s\n", indent, strings.Join(operator.Map(cells, visible), "\t"))
+		fmt.Fprintf(w, "%s| %s\n", indent, strings.Join(operator.Map(cells, escapeInvisible), "\t"))
 	}
 }
 
@@ -52,10 +52,10 @@ func writeQuotedValues(w io.Writer, values map[string][]string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		items := values[name]
 		if len(items) == 0 {
-			fmt.Fprintf(w, "  %s is an empty list\n", visible(name))
+			fmt.Fprintf(w, "  %s is an empty list\n", escapeInvisible(name))
 		}
 		for i, item := range items {
-			label := visible(name)
+			label := escapeInvisible(name)
 			if len(items) > 1 {
 				label += fmt.Sprintf("[%d]", i)
 			}
@@ -66,7 +66,7 @@ func writeQuotedValues(w io.Writer, values map[string][]string) {
 				fmt.Fprintf(w, "  %s =\n", label)
 				writeQuoted(w, "    ", item)
 			default:
-				fmt.Fprintf(w, "  %s = %s\n", label, visible(item))
+				fmt.Fprintf(w, "  %s = %s\n", label, escapeInvisible(item))
 			}
 		}
 	}
@@ -83,7 +83,7 @@ func writeRequest(w io.Writer, r *approvals.Request) {
 		fmt.Fprintln(w)
 		pairs = []string{"expires", display.Date(a.Expires), "you cannot answer", a.Obstacle, "digest", r.Digest}
 	} else {
-		visibleProperties(w, "request", v.ExecutionId, "requester", string(a.Requester), "for", requestText(v), "message", a.Message)
+		writeEscapedProperties(w, "request", v.ExecutionId, "requester", string(a.Requester), "for", requestText(v), "message", a.Message)
 		fmt.Fprintln(w)
 		pairs = []string{"status", string(v.Status), "reason", v.Reason}
 	}
@@ -101,7 +101,7 @@ func writeRequest(w io.Writer, r *approvals.Request) {
 		}
 		answers = append(answers, label, strings.TrimSuffix(text+": "+answer.Comment, ": "))
 	}
-	visibleProperties(w, append(answers, pairs...)...)
+	writeEscapedProperties(w, append(answers, pairs...)...)
 }
 
 // subjectPairs returns the alternating labels and values that introduce a subject.
@@ -138,17 +138,17 @@ func subjectPairs(s *fleet.Subject) []string {
 }
 
 func writeSubject(w io.Writer, s *fleet.Subject) {
-	visibleProperties(w, subjectPairs(s)...)
+	writeEscapedProperties(w, subjectPairs(s)...)
 	if s.Message != "" {
 		fmt.Fprintln(w, "\nmessage")
 		writeQuoted(w, "  ", s.Message)
 	}
 
 	if s.Role != nil {
-		fmt.Fprintf(w, "\nrole %s\n", visible(s.Role.Name))
-		visibleProperties(w, termPairs(s.Role.RoleTerms)...)
+		fmt.Fprintf(w, "\nrole %s\n", escapeInvisible(s.Role.Name))
+		writeEscapedProperties(w, termPairs(s.Role.RoleTerms)...)
 		for i := range s.Role.Rules {
-			visibleProperties(w, rulePairs(i, &s.Role.Rules[i], "", "")...)
+			writeEscapedProperties(w, rulePairs(i, &s.Role.Rules[i], "", "")...)
 		}
 	}
 
@@ -158,14 +158,14 @@ func writeSubject(w io.Writer, s *fleet.Subject) {
 	}
 
 	for _, command := range s.Commands {
-		fmt.Fprintf(w, "\nstep %s\n", visible(command.Step))
+		fmt.Fprintf(w, "\nstep %s\n", escapeInvisible(command.Step))
 		hosts := ""
 		account := command.RunAs
 		if command.HostCount > 0 || command.HostsDigest != "" {
 			hosts = fmt.Sprintf("%s (%s)", command.Hosts, display.Count(command.HostCount, "host"))
 			account = cmdenv.FirstOf(account, "root")
 		}
-		visibleProperties(w,
+		writeEscapedProperties(w,
 			"  runs", command.Document,
 			"  on", strings.TrimSpace(hosts),
 			"  as", account,
@@ -177,7 +177,7 @@ func writeSubject(w io.Writer, s *fleet.Subject) {
 	}
 
 	for _, d := range s.Definitions {
-		fmt.Fprintf(w, "\n%s %s, version %d\n", visible(strings.ToLower(d.Type)), visible(d.Name), d.Version)
+		fmt.Fprintf(w, "\n%s %s, version %d\n", escapeInvisible(strings.ToLower(d.Type)), escapeInvisible(d.Name), d.Version)
 		writeQuoted(w, "  ", d.Content)
 	}
 }

@@ -97,8 +97,8 @@ Example:
 	}
 }
 
-// leaseRequest reads the arguments of "lease create".
-func leaseRequest(env *cmdenv.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
+// readLeaseRequest reads the arguments of "lease create".
+func readLeaseRequest(env *cmdenv.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
 	if req, err = accessterms.ReadLease(env, c); err != nil {
 		return req, err
 	}
@@ -110,7 +110,7 @@ func leaseRequest(env *cmdenv.Env, c *cli.Context) (req fleet.CreateLeaseRequest
 }
 
 func leaseCreate(env *cmdenv.Env, c *cli.Context) error {
-	req, err := leaseRequest(env, c)
+	req, err := readLeaseRequest(env, c)
 	if err != nil {
 		return err
 	}
@@ -199,7 +199,7 @@ func leaseShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			"since", display.Date(l.Created),
 			"until", display.Date(l.Until),
 			"key", l.Key)
-		display.Properties(w, pairs...)
+		display.WriteProperties(w, pairs...)
 	}})
 }
 

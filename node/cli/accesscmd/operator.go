@@ -106,7 +106,7 @@ Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 					opt.Service.Define("add a service account, which has no key"),
 				}, accessterms.PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
 					[]cli.Flag{cmdenv.RootKeyFlag()}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag(), cmdenv.SocketFlag()),
-			}, 1, 1, cmdenv.FormChecked(operatorAdd)),
+			}, 1, 1, cmdenv.WithFormatCheck(operatorAdd)),
 			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME", Usage: "change an operator's permissions or expiry",
 				Description: `--role, --may or --admin replaces all of the operator's roles and permissions. Without
@@ -124,7 +124,7 @@ Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 				Flags: cmdenv.Flags(accessterms.PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
 					cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, 1, cmdenv.FormChecked(operatorPut)),
+			}, 1, 1, cmdenv.WithFormatCheck(operatorPut)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove operators and revoke their keys",
 				Description: `Permanently revoke the operator's key and activations. Their connections close
@@ -220,8 +220,8 @@ func keyOption(c *cli.Context) ([]byte, error) {
 	return public[:], err
 }
 
-// operatorRequest reads the arguments of "operator add".
-func operatorRequest(env *cmdenv.Env, c *cli.Context) (req fleet.PutOperatorRequest, err error) {
+// readOperatorRequest reads the arguments of "operator add".
+func readOperatorRequest(env *cmdenv.Env, c *cli.Context) (req fleet.PutOperatorRequest, err error) {
 	req.Name = c.Args().First()
 	req.Service = opt.Service.Get(c)
 	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
@@ -255,7 +255,7 @@ func operatorRequest(env *cmdenv.Env, c *cli.Context) (req fleet.PutOperatorRequ
 			WithHint("for a CI credential, use: fleet lease create")
 	}
 
-	req.Until, err = cmdenv.UntilFlag(c, env.Now())
+	req.Until, err = cmdenv.ReadUntilFlag(c, env.Now())
 	if err != nil {
 		return req, err
 	}
@@ -266,7 +266,7 @@ func operatorRequest(env *cmdenv.Env, c *cli.Context) (req fleet.PutOperatorRequ
 }
 
 func operatorAdd(env *cmdenv.Env, c *cli.Context) error {
-	req, err := operatorRequest(env, c)
+	req, err := readOperatorRequest(env, c)
 	if err != nil {
 		return err
 	}
@@ -340,7 +340,7 @@ func operatorPut(env *cmdenv.Env, c *cli.Context) error {
 	}
 	never := strings.EqualFold(cmdenv.Opt.Until.Get(c), "never")
 	if !never {
-		if req.Until, err = cmdenv.UntilFlag(c, env.Now()); err != nil {
+		if req.Until, err = cmdenv.ReadUntilFlag(c, env.Now()); err != nil {
 			return err
 		}
 	}
@@ -470,7 +470,7 @@ func printDependents(env *cmdenv.Env, c *cli.Context, api *client.Client, names 
 	return err
 }
 
-var operatorSource = cmdenv.Source{Key: "operators", Valid: cmdenv.Parses(fleet.ParseOperatorName), Ask: operatorCompletions}
+var operatorSource = cmdenv.Source{Key: "operators", Valid: cmdenv.ValidatorFor(fleet.ParseOperatorName), Ask: operatorCompletions}
 
 func operatorCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	var r fleet.DescribeOperatorsResult

@@ -107,7 +107,7 @@ func roleShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return env.Print(c, cmdenv.Result{Value: role, Names: []string{role.Name}, Table: func(w io.Writer) {
-		display.Properties(w, "name", role.Name, "version", roleVersion(role), "description", role.Description)
+		display.WriteProperties(w, "name", role.Name, "version", roleVersion(role), "description", role.Description)
 		describeRole(c, api, w, role.Name, &role.AccessRole)
 	}})
 }
@@ -136,15 +136,15 @@ func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, 
 			excluded = nodeset.Fold(reaches[i].ExcludedVoters)
 		}
 		fmt.Fprintln(w)
-		display.Properties(w, rulePairs(i, &role.Rules[i], " ("+matches+")", excluded)...)
+		display.WriteProperties(w, rulePairs(i, &role.Rules[i], " ("+matches+")", excluded)...)
 	}
 
 	fmt.Fprintln(w)
-	display.Properties(w, append([]string{"approvers", approversText(role.Approvers)}, termPairs(role.RoleTerms)...)...)
+	display.WriteProperties(w, append([]string{"approvers", approversText(role.Approvers)}, termPairs(role.RoleTerms)...)...)
 	if holders, err := access.RoleHolders(c.Context, api); err != nil {
-		display.Properties(w, "held by", "unknown: "+err.Error())
+		display.WriteProperties(w, "held by", "unknown: "+err.Error())
 	} else {
-		display.Properties(w, "held by", cmdenv.FirstOf(strings.Join(holders[name], ", "), "nobody"+qualifier))
+		display.WriteProperties(w, "held by", cmdenv.FirstOf(strings.Join(holders[name], ", "), "nobody"+qualifier))
 	}
 }
 

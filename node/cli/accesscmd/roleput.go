@@ -146,8 +146,8 @@ func checkRoleFlags(c *cli.Context) error {
 	return nil
 }
 
-// limitRole applies the flags to a role and checks the result.
-func limitRole(c *cli.Context, role *fleet.AccessRole) error {
+// applyRoleFlags applies the flags to a role and checks the result.
+func applyRoleFlags(c *cli.Context, role *fleet.AccessRole) error {
 	if opt.Description.IsSet(c) {
 		role.Description = opt.Description.Get(c)
 	}
@@ -210,7 +210,7 @@ func localRole(env *cmdenv.Env, c *cli.Context) (role *fleet.AccessRole, err err
 	default:
 		return nil, nil
 	}
-	return role, limitRole(c, role)
+	return role, applyRoleFlags(c, role)
 }
 
 // copiedRole applies the flags to a stored or built-in role: that of --from, or else name itself.
@@ -231,7 +231,7 @@ func copiedRole(c *cli.Context, api *client.Client, name string) (role *fleet.Ac
 	} else if source.Name != name {
 		role.Description = "" // the source role's description would not reflect the new limits
 	}
-	return role, ifVersion, limitRole(c, role)
+	return role, ifVersion, applyRoleFlags(c, role)
 }
 
 func rolePut(env *cmdenv.Env, c *cli.Context) error {

@@ -95,7 +95,7 @@ func ReadLease(env *cmdenv.Env, c *cli.Context) (req fleet.CreateLeaseRequest, e
 		return req, cmdenv.Usagef("--until is required").WithHint("for example --until 1h")
 	}
 
-	req.Until, err = cmdenv.UntilFlag(c, env.Now())
+	req.Until, err = cmdenv.ReadUntilFlag(c, env.Now())
 	return req, err
 }
 

@@ -50,7 +50,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		if err := cmdenv.CheckForm(c); err != nil {
 			return err
 		}
-		levels, err := logLevels(env, c)
+		levels, err := applyLogLevel(env, c)
 		if err != nil {
 			return err
 		}
@@ -65,8 +65,8 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 	})
 }
 
-// logLevels sets the level, if one is given, and returns the levels in effect.
-func logLevels(env *cmdenv.Env, c *cli.Context) (*fleet.LogLevels, error) {
+// applyLogLevel sets the level, if one is given, and returns the levels in effect.
+func applyLogLevel(env *cmdenv.Env, c *cli.Context) (*fleet.LogLevels, error) {
 	if !c.Args().Present() {
 		if opt.For.IsSet(c) || opt.Component.IsSet(c) {
 			return nil, cmdenv.Usagef("--for and --component require a LEVEL").WithHint("use debug, info, warn or error")

@@ -31,8 +31,8 @@ func enrolFlags() []cli.Flag {
 	}
 }
 
-// checkService plans the service installation. It returns nil with --foreground or --enroll-only.
-func checkService(env *cmdenv.Env, c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
+// planServiceInstall plans the service installation. It returns nil with --foreground or --enroll-only.
+func planServiceInstall(env *cmdenv.Env, c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
 	foreground := opt.Foreground.Get(c)
 	enrollOnly := opt.EnrollOnly.Get(c)
 	switch {
@@ -44,9 +44,9 @@ func checkService(env *cmdenv.Env, c *cli.Context, cfg *config.Config) (*setup.P
 	return hostconfig.PlanService(env, c, cfg)
 }
 
-// resume completes init or join on a host that is already enrolled. An earlier run may have
+// resumeEnrollment completes init or join on a host that is already enrolled. An earlier run may have
 // been interrupted, or the same command may run at every start.
-func resume(env *cmdenv.Env, c *cli.Context, cfg *config.Config, f *enrollment.Fleet) error {
+func resumeEnrollment(env *cmdenv.Env, c *cli.Context, cfg *config.Config, f *enrollment.Fleet) error {
 	name := hostconfig.Opt.NodeName.Get(c)
 	nameDiffers := name != "" && name != f.NodeName
 	if nameDiffers && enrollment.Moved(cfg.DataDir, env.Now()) {
@@ -71,11 +71,11 @@ func resume(env *cmdenv.Env, c *cli.Context, cfg *config.Config, f *enrollment.F
 		return nil
 	}
 
-	plan, err := checkService(env, c, cfg)
+	plan, err := planServiceInstall(env, c, cfg)
 	if err != nil {
 		return err
 	}
-	startHint(env, c, cfg)
+	printStartHint(env, c, cfg)
 	return startAfterEnroll(env, c, cfg, plan)
 }
 
@@ -104,7 +104,7 @@ func printLocations(env *cmdenv.Env, cfg *config.Config, p *setup.Plan) {
 	fmt.Fprintf(env.Out, "config      %s   data %s   logs %s\n", p.Spec.Config, cfg.DataDir, logs)
 }
 
-func startHint(env *cmdenv.Env, c *cli.Context, cfg *config.Config) {
+func printStartHint(env *cmdenv.Env, c *cli.Context, cfg *config.Config) {
 	if opt.EnrollOnly.Get(c) {
 		fmt.Fprintf(env.Out, "start it    %s\n", hostconfig.AgentHint(c, cfg))
 	}

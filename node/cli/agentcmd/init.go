@@ -64,7 +64,7 @@ func initFleet(env *cmdenv.Env, c *cli.Context) error {
 	if err := checkCopy(c.Context, env, cfg); err != nil {
 		return err
 	}
-	if f, err := enrollment.Enrolled(cfg.DataDir); err == nil && f != nil {
+	if f, err := enrollment.ReadEnrolledFleet(cfg.DataDir); err == nil && f != nil {
 		return initAgain(env, c, cfg, opts, f)
 	}
 
@@ -79,7 +79,7 @@ func initFleet(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	plan, err := checkService(env, c, cfg)
+	plan, err := planServiceInstall(env, c, cfg)
 	if err != nil {
 		return err
 	}
@@ -98,9 +98,9 @@ func initFleet(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	env.Sent = true
-	describeInit(env, c, cfg, opts, r, plan)
+	printInitResult(env, c, cfg, opts, r, plan)
 	err = startAfterEnroll(env, c, cfg, plan)
-	if plan != nil { // otherwise describeInit has warned, because an agent in the foreground keeps running
+	if plan != nil { // otherwise printInitResult has warned, because an agent in the foreground keeps running
 		warnOneVoter(env, r.NodeName)
 	}
 	return err
@@ -117,7 +117,7 @@ func initAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enroll
 	case err != nil || key.Fleet != enrolled.Fleet:
 		return enrolled.AlreadyEnrolledError(cfg.DataDir)
 	}
-	return resume(env, c, cfg, enrolled)
+	return resumeEnrollment(env, c, cfg, enrolled)
 }
 
 func initOptions(env *cmdenv.Env, c *cli.Context) (*enrollment.InitOptions, error) {
@@ -151,10 +151,10 @@ func initOptions(env *cmdenv.Env, c *cli.Context) (*enrollment.InitOptions, erro
 	}, nil
 }
 
-func describeInit(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrollment.InitOptions, r *enrollment.InitResult, p *setup.Plan) {
+func printInitResult(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrollment.InitOptions, r *enrollment.InitResult, p *setup.Plan) {
 	fmt.Fprintf(env.Out, "fleet       %s  %s\n", r.Name, r.Fleet)
 	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
-	otherAddresses(env, cfg, opts.Advertise, p)
+	printAdvertiseHint(env, cfg, opts.Advertise, p)
 
 	fmt.Fprintf(env.Out, "root key    %s   store it offline; needed to add, remove or recover quorum hosts\n", r.RootKeyPath)
 	fmt.Fprintf(env.Out, env.Wording("credential  %s   yours: operator %q, may do everything\n",
@@ -164,15 +164,15 @@ func describeInit(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enr
 		env.Tilde(r.CredentialPath))
 
 	printLocations(env, cfg, p)
-	startHint(env, c, cfg)
+	printStartHint(env, c, cfg)
 	if p == nil {
 		warnOneVoter(env, r.NodeName)
 	}
 }
 
-// otherAddresses explains how to advertise another of this host's addresses. The detected one
+// printAdvertiseHint explains how to advertise another of this host's addresses. The detected one
 // is unreachable if NAT gives every machine the same address.
-func otherAddresses(env *cmdenv.Env, cfg *config.Config, taken string, p *setup.Plan) {
+func printAdvertiseHint(env *cmdenv.Env, cfg *config.Config, taken string, p *setup.Plan) {
 	others := setup.OtherAddresses(cfg, taken)
 	if len(others) == 0 {
 		return

@@ -33,8 +33,8 @@ func RunInternal(ctx context.Context, env *cmdenv.Env, name, arg string) (code i
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGPIPE)
 		return env.Fail(patch.Ensure(ctx, arg, env.Out, env.Err)), true
 	case session.ChildCommand:
-		signal.Reset(syscall.SIGTERM) // session.Child ignores ctx, so let SIGTERM kill the process
-		return env.Fail(session.Child(arg)), true
+		signal.Reset(syscall.SIGTERM) // session.RunHelper ignores ctx, so let SIGTERM kill the process
+		return env.Fail(session.RunHelper(arg)), true
 	}
 	return 0, false
 }

@@ -105,7 +105,7 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 		env.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
 	}
 
-	enrolled, err := enrollment.Enrolled(cfg.DataDir)
+	enrolled, err := enrollment.ReadEnrolledFleet(cfg.DataDir)
 	if err != nil || enrolled == nil {
 		return joinAsNew(env, c, cfg, readToken)
 	}
@@ -120,7 +120,7 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 			Remedy:  strings.ReplaceAll(hint, "\n", " "),
 		}})
 	}
-	return resume(env, c, cfg, enrolled)
+	return resumeEnrollment(env, c, cfg, enrolled)
 }
 
 // joinArgumentError explains what to use instead of the arguments that were passed to join.
@@ -153,7 +153,7 @@ func joinAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, enrolled *en
 	token, err := readToken()
 	if errors.Is(err, fs.ErrNotExist) {
 		// The token file may have been deleted after the first run.
-		return resume(env, c, cfg, enrolled)
+		return resumeEnrollment(env, c, cfg, enrolled)
 	}
 	if err != nil {
 		return fleet.Errorf(fleet.Conflict, "%v; %w", enrolled.AlreadyEnrolledError(cfg.DataDir), err)
@@ -170,12 +170,12 @@ func joinAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, enrolled *en
 	if root := enrolled.Root(); token.Root != fleet.Sum(root[:]) {
 		return enrolled.AlreadyEnrolledError(cfg.DataDir)
 	}
-	return resume(env, c, cfg, enrolled)
+	return resumeEnrollment(env, c, cfg, enrolled)
 }
 
 // joinAsNew enrolls this machine as a new host and starts its agent.
 func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken tokenReader) error {
-	plan, err := checkService(env, c, cfg)
+	plan, err := planServiceInstall(env, c, cfg)
 	if err != nil {
 		return err
 	}
@@ -218,13 +218,13 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 		return cmdenv.UnavailableAsNoQuorum(err)
 	}
 
-	describeJoin(env, cfg, opts, r, plan)
-	startHint(env, c, cfg)
+	printJoinResult(env, cfg, opts, r, plan)
+	printStartHint(env, c, cfg)
 	return startAfterEnroll(env, c, cfg, plan)
 }
 
-// describeJoin prints the new host's identity, where it keeps its files, and any warnings.
-func describeJoin(env *cmdenv.Env, cfg *config.Config, opts enrollment.JoinOptions, r *enrollment.JoinResult, plan *setup.Plan) {
+// printJoinResult prints the new host's identity, where it keeps its files, and any warnings.
+func printJoinResult(env *cmdenv.Env, cfg *config.Config, opts enrollment.JoinOptions, r *enrollment.JoinResult, plan *setup.Plan) {
 	fmt.Fprintf(env.Out, "fleet       %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
 	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", display.EscapeCell(r.NodeName), r.Node, opts.Advertise)
 
@@ -362,7 +362,7 @@ func rejoin(env *cmdenv.Env, c *cli.Context) error {
 		}
 		return err
 	}
-	describeRejoin(env, r)
+	printRejoinResult(env, r)
 
 	if opt.Foreground.Get(c) {
 		return runAgent(c.Context, env, cfg, service.NewNotifier(env.Getenv))
@@ -375,12 +375,12 @@ func rejoin(env *cmdenv.Env, c *cli.Context) error {
 
 // isOnlyVoter reports whether the data directory shows this host as its fleet's only voter.
 func isOnlyVoter(cfg *config.Config) bool {
-	enrolled, err := enrollment.Enrolled(cfg.DataDir)
+	enrolled, err := enrollment.ReadEnrolledFleet(cfg.DataDir)
 	return err == nil && enrolled != nil && enrolled.Alone(cfg.DataDir)
 }
 
-// describeRejoin prints the state of the host's certificate, and which addresses responded.
-func describeRejoin(env *cmdenv.Env, r *enrollment.Rejoined) {
+// printRejoinResult prints the state of the host's certificate, and which addresses responded.
+func printRejoinResult(env *cmdenv.Env, r *enrollment.Rejoined) {
 	fmt.Fprintf(env.Out, "fleet  %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
 	state := env.Wording("its certificate is renewed when the voters have found each other",
 		"its certificate will be renewed once there is a quorum")

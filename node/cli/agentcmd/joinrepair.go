@@ -19,7 +19,7 @@ func repairFiles(ctx context.Context, env *cmdenv.Env, cfg *config.Config) *enro
 			env.Say(damage.Message)
 		}
 	}
-	return enrollment.FirstThat(enrollment.StopsAgent, found)
+	return enrollment.FirstWithImpact(enrollment.StopsAgent, found)
 }
 
 // repairBeforeJoin keeps join from reporting a host as enrolled if its agent cannot start. It reads

@@ -43,14 +43,14 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 not root, 64 usage error
 			opt.Force.Define("cancel fleet commands that are running on this host"),
 			cmdenv.Opt.Yes.Define("skip the confirmation prompt", "y"),
 		}, cmdenv.OutputFlag(), cmdenv.SocketFlag()),
-	}, 0, 0, cmdenv.FormChecked(leave))
+	}, 0, 0, cmdenv.WithFormatCheck(leave))
 }
 
 func leave(env *cmdenv.Env, c *cli.Context) error {
 	local := env.Local(c)
 	status, err := local.Status(c.Context)
 	if err != nil {
-		dir, left := leftHere(env)
+		dir, left := checkNotLeft(env)
 		if left == nil {
 			return err
 		}
@@ -103,7 +103,7 @@ func finishLeave(env *cmdenv.Env, c *cli.Context, left *fleet.LeaveResult) error
 		if left.Cancelled > 0 {
 			cancelled = display.Count(left.Cancelled, "command")
 		}
-		display.Properties(w,
+		display.WriteProperties(w,
 			"left", fmt.Sprintf("fleet %s on %s", left.FleetName, display.Date(left.At)),
 			"host", left.Name+"  "+string(left.InstanceId),
 			"cancelled", cancelled,
@@ -131,10 +131,10 @@ func disableService(env *cmdenv.Env, c *cli.Context, dataDir string) (bool, erro
 	return setup.DisableService(c.Context, manager, dataDir)
 }
 
-// leftHere returns this host's data directory and, if the host has left its fleet, an error
+// checkNotLeft returns this host's data directory and, if the host has left its fleet, an error
 // that describes that. The error is nil if the host has not left or the directory is
 // unreadable.
-func leftHere(env *cmdenv.Env) (dir string, left error) {
+func checkNotLeft(env *cmdenv.Env) (dir string, left error) {
 	cfg, err := config.Load(config.Sources{File: cmdenv.FirstOf(env.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: env.Getenv})
 	if err != nil {
 		return "", nil

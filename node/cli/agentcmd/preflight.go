@@ -36,7 +36,7 @@ func checkCopy(ctx context.Context, env *cmdenv.Env, cfg *config.Config) error {
 // binary is newer than the running agent. agent is nil if none is running.
 func binaryWarnings(ctx context.Context, env *cmdenv.Env, agent *fleet.LocalStatus) (all []fleet.Warning) {
 	if manager, err := env.Manager(); err == nil {
-		all = service.Shadows(ctx, manager)
+		all = service.ShadowingWarnings(ctx, manager)
 	}
 	if agent == nil || len(all) > 0 {
 		return all

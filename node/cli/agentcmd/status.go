@@ -40,7 +40,7 @@ Examples:
 			opt.Check.Define("print one line and use monitoring exit codes"),
 			opt.Strict.Define("with --check, fail on any warning"),
 		}, cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.SocketFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, 0, cmdenv.FormChecked(status))
+	}, 0, 0, cmdenv.WithFormatCheck(status))
 }
 
 // statusResult is the JSON output of status. Unavailable parts are null.
@@ -51,7 +51,7 @@ type statusResult struct {
 
 func status(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Check.Get(c) {
-		return check(env, c)
+		return runHealthCheck(env, c)
 	}
 	if opt.Strict.Get(c) {
 		return cmdenv.Usagef("--strict requires --check")
@@ -84,7 +84,7 @@ func readHostState(env *cmdenv.Env, c *cli.Context) hostState {
 	if err == nil {
 		return hostState{status: status}
 	}
-	if _, left := leftHere(env); left != nil {
+	if _, left := checkNotLeft(env); left != nil {
 		return hostState{err: left, left: left}
 	}
 	agentDown := fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context)
@@ -154,7 +154,7 @@ func printStatus(env *cmdenv.Env, c *cli.Context, s statusResult) error {
 	}
 
 	return env.Print(c, cmdenv.Result{Value: s, Names: names, Table: func(w io.Writer) {
-		statusText(env, w, s)
+		writeStatusText(env, w, s)
 		if s.Fleet != nil {
 			printAdvice(env, s.Fleet)
 		}
@@ -193,8 +193,8 @@ const (
 	checkTimeout  = 8 * time.Second // below the usual 10s timeout of monitoring systems
 )
 
-// check prints one line that reports whether the fleet has a quorum.
-func check(env *cmdenv.Env, c *cli.Context) error {
+// runHealthCheck prints one line that reports whether the fleet has a quorum.
+func runHealthCheck(env *cmdenv.Env, c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, checkTimeout)
 	defer cancel()
 	c.Context = ctx
@@ -234,7 +234,7 @@ func readHealth(env *cmdenv.Env, c *cli.Context) *fleet.Health {
 	if !agentDown {
 		return remoteHealth(env, c, err)
 	}
-	if _, left := leftHere(env); enrollment.IsCopy(left) {
+	if _, left := checkNotLeft(env); enrollment.IsCopy(left) {
 		return &fleet.Health{Status: fleet.HealthCritical, Message: left.Error()}
 	}
 	return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
@@ -284,7 +284,7 @@ func remoteHealth(env *cmdenv.Env, c *cli.Context, reason error) *fleet.Health {
 	return &h
 }
 
-func statusText(env *cmdenv.Env, w io.Writer, s statusResult) {
+func writeStatusText(env *cmdenv.Env, w io.Writer, s statusResult) {
 	if s.Host != nil {
 		writeHostStatus(env, w, s.Host)
 		env.WarningLines(s.Host.Warnings)
@@ -321,7 +321,7 @@ func writeHostStatus(env *cmdenv.Env, w io.Writer, h *fleet.LocalStatus) {
 		quorum = env.Wording("reached, last answer ", "reachable, last response ") + lastContact
 	}
 
-	display.Properties(w,
+	display.WriteProperties(w,
 		"host", h.Name+"  "+string(h.InstanceId),
 		"fleet", h.FleetName+"  "+string(h.FleetId),
 		"role", h.Role,
@@ -351,7 +351,7 @@ func writeFleetStatus(env *cmdenv.Env, w io.Writer, f *fleet.GetStatusResult) {
 		nodes += ": " + nodeset.Fold(f.Unheard)
 	}
 
-	display.Properties(w,
+	display.WriteProperties(w,
 		"fleet", f.Name+"  "+string(f.FleetId),
 		"nodes", nodes,
 		"quorum", env.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),

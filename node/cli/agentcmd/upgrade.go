@@ -173,11 +173,11 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 	}
 
 	var err error
-	b.Order.Healthy, err = durationBetween(c, opt.HealthyWithin, 20*time.Second, time.Hour)
+	b.Order.Healthy, err = readBoundedDuration(c, opt.HealthyWithin, 20*time.Second, time.Hour)
 	if err != nil {
 		return nil, err
 	}
-	b.Order.Patience, err = durationBetween(c, opt.WaitForCommands, time.Second, time.Hour)
+	b.Order.Patience, err = readBoundedDuration(c, opt.WaitForCommands, time.Second, time.Hour)
 	if err != nil {
 		return nil, err
 	}
@@ -186,8 +186,8 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 	return b, err
 }
 
-// durationBetween reads a duration flag and checks its range. It returns 0 if the flag is not set.
-func durationBetween(c *cli.Context, flag flagdef.String, least, most time.Duration) (time.Duration, error) {
+// readBoundedDuration reads a duration flag and checks its range. It returns 0 if the flag is not set.
+func readBoundedDuration(c *cli.Context, flag flagdef.String, least, most time.Duration) (time.Duration, error) {
 	d, err := flag.Duration(c)
 	if err != nil {
 		return 0, err
@@ -215,7 +215,7 @@ func showUpgrade(env *cmdenv.Env, b *rollout.Binaries, p rollout.Plan) {
 		}
 	}
 
-	remoterun.Phases(env, p)
+	remoterun.PrintPhases(env, p)
 	if len(newer) > 0 {
 		fmt.Fprintf(env.Err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
 			env.Paint(env.ErrTTY, cmdenv.Red, "warning:"), display.EscapeCell(nodeset.Fold(newer)), b.Name())

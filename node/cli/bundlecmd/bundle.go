@@ -62,7 +62,7 @@ Exit codes: 0 success, 1 failure, 2 created without some invalid advisories, 64 
 					opt.Binary.Define("include the fleet binary `FILE`; repeatable"),
 					opt.Advisories.Define("include the vulnerability data in `FILE`, a folder or a URL, as for fleet cve import; repeatable"),
 				}, exportFlags(), cmdenv.OutputFlag()),
-			}, 1, 1, cmdenv.FormChecked(bundleCreate)),
+			}, 1, 1, cmdenv.WithFormatCheck(bundleCreate)),
 			env.Leaf(&cli.Command{
 				Name: "import", ArgsUsage: "DIR", Usage: "verify a bundle, and store it as a snapshot",
 				Description: `Checks the signer, every file and the free disk space, and then copies the files to the
@@ -223,7 +223,7 @@ func writeSummary(w io.Writer, dir string, s bundles.Summary) {
 	if len(s.Extras) > 0 {
 		pairs = append(pairs, "other files", fmt.Sprintf("%d; get them with: fleet bundle extract", len(s.Extras)))
 	}
-	display.Properties(w, pairs...)
+	display.WriteProperties(w, pairs...)
 }
 
 // maxNew is how many new packages an import lists, unless it is a dry run.

@@ -56,7 +56,7 @@ not compliant or unknown, 64 usage error`,
 				signer(), opt.Strict.Define("exit with 2 unless all hosts are compliant"),
 				cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o"),
 			},
-		}, 1, -1, cmdenv.FormChecked(bundleReport)),
+		}, 1, -1, cmdenv.WithFormatCheck(bundleReport)),
 	}
 }
 
@@ -86,7 +86,7 @@ func bundleEvidence(env *cmdenv.Env, c *cli.Context, api *client.Client) (err er
 
 func signers(c *cli.Context) (keys []string, _ error) {
 	for _, text := range opt.Signer.Get(c) {
-		key, err := publicKey(text)
+		key, err := parsePublicKey(text)
 		if err != nil {
 			return nil, err
 		}
@@ -169,7 +169,7 @@ func bundleReport(env *cmdenv.Env, c *cli.Context) error {
 		err = cmdenv.WriteRows(env.Out, reportRows(rooms))
 	} else {
 		names := operator.Map(rooms, func(r *bundles.Room) string { return r.Name })
-		table := func(w io.Writer) { reportTables(w, rooms) }
+		table := func(w io.Writer) { writeReportTables(w, rooms) }
 		err = env.Print(c, cmdenv.Result{Value: map[string]any{"Rooms": rooms}, Names: names, Table: table})
 	}
 	if err != nil {
@@ -209,7 +209,7 @@ func reportRows(rooms []*bundles.Room) [][]string {
 	return rows
 }
 
-func reportTables(w io.Writer, rooms []*bundles.Room) {
+func writeReportTables(w io.Writer, rooms []*bundles.Room) {
 	sums := display.NewTable("ROOM", "COLLECTED", "HOSTS", "COMPLIANT", "NON-COMPLIANT",
 		"UNKNOWN", "OLDEST SNAPSHOT", "CHANGES", "AUDIT LINES")
 	hosts := display.NewTable("ROOM", "HOST", "STATUS", "FINDINGS")
@@ -253,7 +253,7 @@ func findingsText(h bundles.RoomHost) string {
 		if h.Missing > 0 {
 			missing = fmt.Sprint(h.Missing, " missing")
 		}
-		findings = append(findings, "patches: "+display.JoinSet("; ", missing, h.Reason))
+		findings = append(findings, "patches: "+display.JoinNonEmpty("; ", missing, h.Reason))
 	}
 	for _, rule := range h.Broken {
 		findings = append(findings, "violates "+rule)

@@ -45,8 +45,8 @@ Example:
 	}
 }
 
-// publicKey never repeats its argument, which could be a private key.
-func publicKey(text string) (string, error) {
+// parsePublicKey never repeats its argument, which could be a private key.
+func parsePublicKey(text string) (string, error) {
 	key, err := fleet.ParsePublicKey(strings.TrimSpace(strings.TrimPrefix(text, "\ufeff")))
 	if err != nil {
 		return "", cmdenv.Usagef("invalid public key: expected ed25519: and 43 characters").WithHint("print it with: fleet bundle key FILE")
@@ -55,7 +55,7 @@ func publicKey(text string) (string, error) {
 }
 
 func signerPut(env *cmdenv.Env, c *cli.Context) error {
-	key, err := publicKey(c.Args().Get(1))
+	key, err := parsePublicKey(c.Args().Get(1))
 	if err != nil {
 		return err
 	}

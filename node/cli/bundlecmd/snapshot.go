@@ -105,9 +105,9 @@ var namesAndLabels = cmdenv.Source{Key: "snapshots", Valid: cmdenv.ValidName, As
 func listNamesAndLabels(ctx context.Context, api *client.Client) (values []string, _ error) {
 	all, err := snapshots.List(ctx, api)
 	for _, v := range all {
-		values = append(values, cmdenv.Described(v.Name, v.Time().Format(time.DateOnly)))
+		values = append(values, cmdenv.WithDescription(v.Name, v.Time().Format(time.DateOnly)))
 		for _, label := range v.Labels {
-			values = append(values, cmdenv.Described(label, "label of "+v.Name))
+			values = append(values, cmdenv.WithDescription(label, "label of "+v.Name))
 		}
 	}
 	return values, err
@@ -153,7 +153,7 @@ func snapshotShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
-		display.Properties(w,
+		display.WriteProperties(w,
 			"name", v.Name,
 			"labels", strings.Join(v.Labels, " "),
 			"created", v.Created,
@@ -274,7 +274,7 @@ func snapshotLabel(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	for _, line := range lines {
 		fmt.Fprintln(env.Out, line)
 	}
-	return defverbs.IfUnchanged(env, len(lines) > 0, nil)
+	return defverbs.NoteIfUnchanged(env, len(lines) > 0, nil)
 }
 
 func snapshotSet(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

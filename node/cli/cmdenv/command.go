@@ -101,13 +101,13 @@ func (e *Env) Leaf(c *cli.Command, minArgs, maxArgs int, action Action) *cli.Com
 		}
 
 		err := action(e, ctx)
-		return offerStale(ctx, err)
+		return addStaleHint(ctx, err)
 	}
 	return c
 }
 
-// offerStale adds a hint about --stale to a read that failed for lack of a quorum.
-func offerStale(ctx *cli.Context, err error) error {
+// addStaleHint adds a hint about --stale to a read that failed for lack of a quorum.
+func addStaleHint(ctx *cli.Context, err error) error {
 	if fleet.KindOf(err) != fleet.NoQuorum || FlagOf(ctx.Command, "stale") == nil || Opt.Stale.Get(ctx) {
 		return err
 	}

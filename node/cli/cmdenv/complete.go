@@ -259,13 +259,13 @@ func (e *Completer) completeFlag(at cursor, typed string) Completion {
 
 // expectsHosts reports whether the next argument is the SET of "fleet run SET".
 func (e *Completer) expectsHosts(at cursor) bool {
-	return at.inRun() && !at.onlyArguments && !e.selected()
+	return at.inRun() && !at.onlyArguments && !e.hasHostSelection()
 }
 
-// selected reports whether the "fleet run" command line already selects hosts.
-func (e *Completer) selected() bool {
+// hasHostSelection reports whether the "fleet run" command line already selects hosts.
+func (e *Completer) hasHostSelection() bool {
 	for name := range e.Given {
-		if Selects("--" + name) {
+		if IsSelectionFlag("--" + name) {
 			return true
 		}
 	}

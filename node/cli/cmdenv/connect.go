@@ -254,8 +254,8 @@ func RemoveEach[Name, Req, Resp any](parse func(string) (Name, error), op ops.Op
 	}
 }
 
-// FormChecked rejects an unknown output format before the action starts.
-func FormChecked(action Action) Action {
+// WithFormatCheck rejects an unknown output format before the action starts.
+func WithFormatCheck(action Action) Action {
 	return func(e *Env, c *cli.Context) error {
 		if err := CheckForm(c); err != nil {
 			return err

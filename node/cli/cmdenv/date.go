@@ -54,8 +54,8 @@ func parseEnd(text string, now time.Time) (end time.Time, ok bool) {
 	return time.Time{}, false
 }
 
-// UntilFlag reads --until, in Unix seconds; 0 when it was not given.
-func UntilFlag(c *cli.Context, now time.Time) (int64, error) {
+// ReadUntilFlag reads --until, in Unix seconds; 0 when it was not given.
+func ReadUntilFlag(c *cli.Context, now time.Time) (int64, error) {
 	text := Opt.Until.Get(c)
 	if !Opt.Until.IsSet(c) {
 		return 0, nil

@@ -53,11 +53,11 @@ var (
 	labelSource = Source{Key: dynamicLabels, Valid: validLabel, Ask: askNodes(dynamicLabels)}
 )
 
-// Described joins a candidate and its description.
-func Described(value, about string) string { return value + "\t" + oneLine.Replace(about) }
+// WithDescription joins a candidate and its description.
+func WithDescription(value, about string) string { return value + "\t" + oneLine.Replace(about) }
 
-// Parses returns a predicate that reports whether parse accepts a string.
-func Parses[T any](parse func(string) (T, error)) func(string) bool {
+// ValidatorFor returns a predicate that reports whether parse accepts a string.
+func ValidatorFor[T any](parse func(string) (T, error)) func(string) bool {
 	return func(value string) bool {
 		_, err := parse(value)
 		return err == nil
@@ -65,7 +65,7 @@ func Parses[T any](parse func(string) (T, error)) func(string) bool {
 }
 
 func validHost(value string) bool {
-	return Parses(fleet.ParseNodeID)(value) || fleet.CheckNodeName(value) == nil
+	return ValidatorFor(fleet.ParseNodeID)(value) || fleet.CheckNodeName(value) == nil
 }
 
 // ValidName reports whether value is a valid definition name, optionally followed by "=".

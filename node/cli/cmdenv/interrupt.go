@@ -57,9 +57,9 @@ func (i Interrupted) Error() string { return i.Signal.String() }
 
 func (Interrupted) Unwrap() error { return context.Canceled }
 
-// UntilSignal returns a context that the next Ctrl-C or SIGTERM cancels. A second signal kills
+// CancelOnSignal returns a context that the next Ctrl-C or SIGTERM cancels. A second signal kills
 // the process.
-func UntilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
+func CancelOnSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)

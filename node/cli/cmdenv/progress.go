@@ -15,7 +15,7 @@ func (e *Env) Progress() (show func(string), done func()) {
 		mu.Lock()
 		defer mu.Unlock()
 		if e.ErrTTY {
-			fmt.Fprint(e.Err, clearLine+display.Cut(display.EscapeCell(text), 79))
+			fmt.Fprint(e.Err, clearLine+display.Truncate(display.EscapeCell(text), 79))
 		}
 	}
 	return show, func() { show("") }

@@ -148,14 +148,14 @@ func (e *Env) checkLabels(c *cli.Context, api *client.Client) error {
 	return err
 }
 
-// Selects reports whether an argument looks like a flag that selects hosts.
-func Selects(arg string) bool {
+// IsSelectionFlag reports whether an argument looks like a flag that selects hosts.
+func IsSelectionFlag(arg string) bool {
 	name, _, _ := strings.Cut(arg, "=")
 	return slices.Contains([]string{"--all", "--node", "--target", "--label", "-l", "-w", "-g", "-a"}, name)
 }
 
-// NodesOf resolves names, IDs and node sets to hosts, without duplicates.
-func NodesOf(c *cli.Context, api *client.Client, args []string) ([]fleet.NodeView, error) {
+// ResolveNodes resolves names, IDs and node sets to hosts, without duplicates.
+func ResolveNodes(c *cli.Context, api *client.Client, args []string) ([]fleet.NodeView, error) {
 	isSet := func(arg string) bool { return nodeset.IsExpression(arg) || strings.Contains(arg, "\n") }
 	if slices.ContainsFunc(args, isSet) {
 		return ExpandSets(c, api, args)
@@ -194,10 +194,10 @@ func expandArguments(c *cli.Context, api *client.Client, args []string, requests
 	return s, origin.Explain(c.Context, api, err)
 }
 
-// NodesFor is like NodesOf, limited to the hosts on which the caller's roles allow all requests.
+// NodesFor is like ResolveNodes, limited to the hosts on which the caller's roles allow all requests.
 func (e *Env) NodesFor(c *cli.Context, api *client.Client, args []string, requests ...policy.Request) ([]fleet.NodeView, error) {
 	if !api.Limited() {
-		return NodesOf(c, api, args)
+		return ResolveNodes(c, api, args)
 	}
 	s, err := expandArguments(c, api, args, requests...)
 	if err != nil {

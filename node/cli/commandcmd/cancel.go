@@ -70,7 +70,7 @@ func commandCancel(env *cmdenv.Env, c *cli.Context) error {
 	}
 	defer end()
 
-	named, err := cmdenv.NodesOf(c, api, cmdenv.Opt.Node.Get(c))
+	named, err := cmdenv.ResolveNodes(c, api, cmdenv.Opt.Node.Get(c))
 	if err != nil {
 		return err
 	}

@@ -171,7 +171,7 @@ func commandLs(env *cmdenv.Env, c *cli.Context) error {
 			display.StatusText(cmd.Status, cmd.StatusDetails),
 			fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount),
 			strconv.Itoa(cmd.ErrorCount),
-			display.Cut(run.Summary(cmd), 60),
+			display.Truncate(run.Summary(cmd), 60),
 			cmd.Comment,
 			display.PersonCell(cmd.Person, cmd.Operator),
 		)
@@ -215,7 +215,7 @@ func commandShow(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	if sets := cmdenv.Opt.Node.Get(c); len(sets) > 0 {
-		nodes, err := cmdenv.NodesOf(c, api, sets)
+		nodes, err := cmdenv.ResolveNodes(c, api, sets)
 		if err != nil {
 			return err
 		}
@@ -225,16 +225,16 @@ func commandShow(env *cmdenv.Env, c *cli.Context) error {
 		}
 	}
 
-	return env.Print(c, cmdenv.Result{Value: d, Names: []string{d.Command.CommandId}, Table: func(w io.Writer) { commandText(env, w, d) }})
+	return env.Print(c, cmdenv.Result{Value: d, Names: []string{d.Command.CommandId}, Table: func(w io.Writer) { writeCommandDetail(env, w, d) }})
 }
 
-func commandText(env *cmdenv.Env, w io.Writer, d *run.Detail) {
+func writeCommandDetail(env *cmdenv.Env, w io.Writer, d *run.Detail) {
 	cmd := d.Command
 	countsFormat := env.Wording(
 		"%d, %d done, %d with errors, %d not heard of in time",
 		"%d, %d done, %d with errors, %d not delivered in time",
 	)
-	display.Properties(w,
+	display.WriteProperties(w,
 		"command", cmd.CommandId,
 		"document", cmd.DocumentName+" "+cmd.DocumentVersion,
 		"what", run.Summary(cmd),

@@ -35,7 +35,7 @@ func findCommand(env *cmdenv.Env, c *cli.Context, api *client.Client, text strin
 // commandLine identifies a command in a message. The caller must escape it.
 func commandLine(env *cmdenv.Env, cmd ssm.Command) string {
 	age := display.Ago(env.Now(), fleet.Instant(cmd.RequestedDateTime))
-	return fmt.Sprintf("%.8s (%s, %s, %s): %s", cmd.CommandId, cmd.Status, display.Count(cmd.TargetCount, "host"), age, display.Cut(run.Summary(cmd), 60))
+	return fmt.Sprintf("%.8s (%s, %s, %s): %s", cmd.CommandId, cmd.Status, display.Count(cmd.TargetCount, "host"), age, display.Truncate(run.Summary(cmd), 60))
 }
 
 // maxRunningShown is how many unfinished commands are suggested for cancellation.

@@ -87,7 +87,7 @@ func rerun(env *cmdenv.Env, c *cli.Context) error {
 
 	if !cmdenv.Opt.DryRun.Get(c) {
 		names := display.EscapeCell(cmdenv.FoldViews(command.Nodes))
-		summary := display.EscapeCell(display.Cut(run.Summary(d.Command), 100))
+		summary := display.EscapeCell(display.Truncate(run.Summary(d.Command), 100))
 		fmt.Fprintf(env.Err, "rerunning on %s (%d): %s\n", names, len(command.Nodes), summary)
 	}
 	return remoterun.Launch(env, c, api, command)

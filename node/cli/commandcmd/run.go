@@ -125,10 +125,10 @@ func runOnHosts(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	build := remoterun.ScriptToRun
+	build := remoterun.BuildScriptCommand
 	if remoterun.Opt.Document.IsSet(c) {
 		// This adds hosts to --node, so it precedes reading the selection.
-		if err := remoterun.DocumentWords(c); err != nil {
+		if err := remoterun.SplitDocumentArgs(c); err != nil {
 			return err
 		}
 		build = documentToRun

@@ -220,7 +220,7 @@ func definitionShow(env *cmdenv.Env, c *cli.Context, n *Noun) error {
 	}
 
 	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
-		display.Properties(w,
+		display.WriteProperties(w,
 			"name", v.Name,
 			"version", VersionText(v),
 			"labels", strings.Join(v.Labels, " "),
@@ -229,7 +229,7 @@ func definitionShow(env *cmdenv.Env, c *cli.Context, n *Noun) error {
 			"sha256", v.SHA256,
 		)
 		for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
-			display.Properties(w, k, v.Attributes[k])
+			display.WriteProperties(w, k, v.Attributes[k])
 		}
 		n.Show(w, v)
 	}})
@@ -294,7 +294,7 @@ func definitionLabel(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Nou
 		name, _ := fleet.CutSelector(c.Args().First())
 		NoteStaleRoles(env, c, api, []string{name}, nil)
 	}
-	return IfUnchanged(env, changed, err)
+	return NoteIfUnchanged(env, changed, err)
 }
 
 // DefinitionRm deletes the definitions that the arguments name. One that does not exist causes only a note.
@@ -361,8 +361,8 @@ func PutFiles(env *cmdenv.Env, c *cli.Context, n *Noun, checkName func(string) e
 	})
 }
 
-// IfUnchanged reports that a successful request had nothing to change.
-func IfUnchanged(env *cmdenv.Env, changed bool, err error) error {
+// NoteIfUnchanged reports that a successful request had nothing to change.
+func NoteIfUnchanged(env *cmdenv.Env, changed bool, err error) error {
 	if err == nil && !changed {
 		fmt.Fprintln(env.Err, "nothing to do: no change is needed")
 	}

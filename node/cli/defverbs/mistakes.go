@@ -30,8 +30,8 @@ func ReportMistakes(env *cmdenv.Env, mistakes []fleet.Warning, strict bool) erro
 		WithHint("fix the warnings above, or omit --strict")
 }
 
-// RuleWarnings prints a rule's problem and warnings to stderr.
-func RuleWarnings(env *cmdenv.Env, s *compliance.Standing) {
+// PrintRuleWarnings prints a rule's problem and warnings to stderr.
+func PrintRuleWarnings(env *cmdenv.Env, s *compliance.Standing) {
 	for _, text := range append([]string{s.Problem}, s.Warnings...) {
 		if text != "" {
 			env.QueryWarnings(s.Rule + ": " + text)

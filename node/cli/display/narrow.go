@@ -42,9 +42,9 @@ var narrowLayouts = []narrowLayout{
 	{leading: "COMMAND REQUESTED", keep: "WHAT", room: 20, optional: []string{"DONE", "BY", "REQUESTED"}},
 }
 
-// fitted returns the table as a terminal shows it, and the headings of the columns that it hides.
+// fitToWidth returns the table as a terminal shows it, and the headings of the columns that it hides.
 // Rows may still be too long.
-func (t *Table) fitted(terminalWidth int) (_ *Table, hidden []string) {
+func (t *Table) fitToWidth(terminalWidth int) (_ *Table, hidden []string) {
 	if len(t.Rows) == 0 || spanOf(t.columnWidths()) <= terminalWidth {
 		return t, nil
 	}

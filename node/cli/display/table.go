@@ -82,7 +82,7 @@ func (t *Table) Write(w io.Writer) {
 		return
 	}
 
-	narrow, hidden := t.fitted(terminal.Columns())
+	narrow, hidden := t.fitToWidth(terminal.Columns())
 	narrow.writeRows(w, terminal.Columns())
 	if len(hidden) > 0 {
 		fmt.Fprintf(w, "(hidden: %s; add \"| cat\" to see all columns)\n", strings.Join(hidden, ", "))
@@ -108,8 +108,8 @@ func (t *Table) writeRows(w io.Writer, maxWidth int) {
 	}
 }
 
-// Properties writes one name and value per line.
-func Properties(w io.Writer, pairs ...string) {
+// WriteProperties writes one name and value per line.
+func WriteProperties(w io.Writer, pairs ...string) {
 	width := 0
 	for i := 0; i < len(pairs); i += 2 {
 		width = max(width, len(pairs[i]))

@@ -15,8 +15,8 @@ import (
 // StatusText returns details, or status if details is empty.
 func StatusText(status, details string) string { return cmp.Or(details, status) }
 
-// Cut shortens s to at most n characters, including a final "...".
-func Cut(s string, n int) string {
+// Truncate shortens s to at most n characters, including a final "...".
+func Truncate(s string, n int) string {
 	r := []rune(s)
 	if len(r) <= n {
 		return s
@@ -61,8 +61,8 @@ func Until(now time.Time, at fleet.Instant) string {
 	return "in " + Short(d)
 }
 
-// JoinSet joins the parts that are not empty.
-func JoinSet(separator string, parts ...string) string {
+// JoinNonEmpty joins the parts that are not empty.
+func JoinNonEmpty(separator string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), separator)
 }
 
@@ -85,7 +85,7 @@ func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, healthy string)
 const MaxHostList = 60
 
 // ScriptCell shortens a script for a table, and hides the secrets in it.
-func ScriptCell(script string) string { return Cut(WithoutSecrets(script), MaxHostList) }
+func ScriptCell(script string) string { return Truncate(WithoutSecrets(script), MaxHostList) }
 
 // Ago formats the time since at, to about two significant digits.
 func Ago(now time.Time, at fleet.Instant) string {

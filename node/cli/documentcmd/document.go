@@ -108,12 +108,12 @@ func documentValidate(env *cmdenv.Env, c *cli.Context) error {
 func showDocument(w io.Writer, v *fleet.DefinitionView) {
 	d, err := document.Parse(v.Bytes())
 	if err != nil {
-		display.Properties(w, "unreadable", err.Error())
+		display.WriteProperties(w, "unreadable", err.Error())
 		return
 	}
 
 	t, needed := remoterun.ParameterTable(d.Parameters)
-	display.Properties(w,
+	display.WriteProperties(w,
 		"about", display.FirstLine(d.Description),
 		"steps", fmt.Sprint(len(d.Steps)),
 		"run it", "fleet run SET --document "+v.Name+needed)

@@ -332,7 +332,7 @@ func checkRulesAndBaselines(env *cmdenv.Env, c *cli.Context, api *client.Client,
 				errs = append(errs, fmt.Errorf("%s: %w", f.Item.File, err))
 				continue
 			}
-			defverbs.RuleWarnings(env, standing)
+			defverbs.PrintRuleWarnings(env, standing)
 		case folder.Baseline:
 			_, _ = defverbs.CheckBaseline(env, f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
 		}

@@ -91,7 +91,7 @@ func grantRm(env *cmdenv.Env, c *cli.Context) error {
 
 	return env.WithClient(c, func(api *client.Client) error {
 		changed, err := params.RemoveGrants(c.Context, api, c.Args().Slice(), reader)
-		return defverbs.IfUnchanged(env, changed, err)
+		return defverbs.NoteIfUnchanged(env, changed, err)
 	})
 }
 

@@ -65,8 +65,8 @@ func importFiles(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	importNotes(env, "skipped:", im.Left)
-	importNotes(env, env.Paint(env.ErrTTY, cmdenv.Yellow, "warning:"), im.Warnings)
+	printImportNotes(env, "skipped:", im.Left)
+	printImportNotes(env, env.Paint(env.ErrTTY, cmdenv.Yellow, "warning:"), im.Warnings)
 	if len(x.Items)+len(im.Secrets) == 0 {
 		return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))
 	}
@@ -85,8 +85,8 @@ func importFiles(env *cmdenv.Env, c *cli.Context) error {
 	return writeFolder(env, x)
 }
 
-// importNotes prints notes grouped by their next step.
-func importNotes(env *cmdenv.Env, label string, notes []folder.Note) {
+// printImportNotes prints notes grouped by their next step.
+func printImportNotes(env *cmdenv.Env, label string, notes []folder.Note) {
 	var steps []string
 	texts := map[string][]string{}
 	for _, n := range notes {

@@ -31,7 +31,7 @@ var parameters = &defverbs.Noun{
 	Type: "Parameter", Name: "param", Example: "/app/db/url", Paths: true,
 	Columns: []string{"VALUE"},
 	Cells:   func(v *fleet.DefinitionView) []string { return []string{shortValue(v)} },
-	Show:    func(w io.Writer, v *fleet.DefinitionView) { display.Properties(w, "value", shownValue(v)) },
+	Show:    func(w io.Writer, v *fleet.DefinitionView) { display.WriteProperties(w, "value", shownValue(v)) },
 	LsFlags: []cli.Flag{
 		opt.Search.Define("list only parameters whose name or description contains each word of `TEXT`"),
 		opt.Exposed.Define("list only secrets that a former voter could have read, which you should rotate"),
@@ -134,8 +134,8 @@ func valueInArguments(c *cli.Context) bool {
 	return c.NArg() > 1 || strings.Contains(c.Args().First(), "=")
 }
 
-// assignments reads the arguments of param put.
-func assignments(env *cmdenv.Env, c *cli.Context) ([]client.Change, error) {
+// readAssignments reads the arguments of param put.
+func readAssignments(env *cmdenv.Env, c *cli.Context) ([]client.Change, error) {
 	args := c.Args().Slice()
 	change := func(name, value string) client.Change { return definitions.NewVersion(name, []byte(value), nil) }
 
@@ -174,7 +174,7 @@ func assignments(env *cmdenv.Env, c *cli.Context) ([]client.Change, error) {
 }
 
 func paramPut(env *cmdenv.Env, c *cli.Context) error {
-	items, err := assignments(env, c)
+	items, err := readAssignments(env, c)
 	if err != nil {
 		return err
 	}
@@ -225,7 +225,7 @@ func paramGet(env *cmdenv.Env, c *cli.Context) error {
 	if remoterun.Opt.Raw.Get(c) && (c.NArg() > 1 || cmdenv.Opt.Output.Get(c) != cmdenv.FormTable) {
 		return cmdenv.Usagef("--raw requires a single name and cannot be used with --output")
 	}
-	all, err := values(env, c, paramQuery{names: c.Args().Slice(), decrypt: true})
+	all, err := fetchParameters(env, c, paramQuery{names: c.Args().Slice(), decrypt: true})
 	if err != nil {
 		return err
 	}
@@ -248,12 +248,12 @@ type paramQuery struct {
 	decrypt bool // return the values of secrets
 }
 
-// values returns the selected parameters, and fails if there are none.
+// fetchParameters returns the selected parameters, and fails if there are none.
 //
 // There are two ways to read them: from the voters with an operator's credential, or from the
 // local agent, which serves what is granted to this host. The commands that applications use
 // (get, env and exec, which are those that decrypt) fall back from the first to the second.
-func values(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, error) {
+func fetchParameters(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, error) {
 	all, err := readAsOperator(env, c, query)
 	if err != nil {
 		if !query.decrypt || !shouldUseGrants(env, c, err) {
@@ -289,18 +289,18 @@ func withSecretsHint(err error) error {
 		"run without a credential: FLEET_CREDENTIAL= FLEET_CONTEXT= XDG_CONFIG_HOME=/nonexistent fleet param ...")
 }
 
-// valuesUnder returns the parameters under query.path, and that path with a trailing slash.
-func valuesUnder(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, string, error) {
+// fetchParametersUnder returns the parameters under query.path, and that path with a trailing slash.
+func fetchParametersUnder(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, string, error) {
 	prefix := strings.TrimRight(query.path, "/") + "/"
 	if prefix[0] != '/' {
 		return nil, "", cmdenv.Usagef("invalid path %q: must begin with /", query.path)
 	}
-	all, err := values(env, c, paramQuery{path: prefix, decrypt: query.decrypt})
+	all, err := fetchParameters(env, c, paramQuery{path: prefix, decrypt: query.decrypt})
 	return all, prefix, err
 }
 
 func paramTree(env *cmdenv.Env, c *cli.Context) error {
-	all, path, err := valuesUnder(env, c, paramQuery{path: c.Args().First()})
+	all, path, err := fetchParametersUnder(env, c, paramQuery{path: c.Args().First()})
 	if err != nil {
 		return err
 	}
@@ -346,7 +346,7 @@ func commonPrefixLength(a, b []string) int {
 // shortValue returns as much of shownValue as a list shows.
 func shortValue(v *fleet.DefinitionView) string {
 	const columns = 60
-	return display.Cut(display.FirstLine(shownValue(v)), columns)
+	return display.Truncate(display.FirstLine(shownValue(v)), columns)
 }
 
 // shownValue returns a parameter's value for display, or a placeholder for a secret.

@@ -47,7 +47,7 @@ func paramExec(env *cmdenv.Env, c *cli.Context) error {
 
 func variablesBelow(env *cmdenv.Env, c *cli.Context, paths []string) ([]params.Variable, error) {
 	read := func(path string) ([]fleet.DefinitionView, string, error) {
-		return valuesUnder(env, c, paramQuery{path: path, decrypt: true})
+		return fetchParametersUnder(env, c, paramQuery{path: path, decrypt: true})
 	}
 	vars, warnings, err := params.Variables(paths, read)
 	env.WarningLines(warnings)

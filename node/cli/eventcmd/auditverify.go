@@ -50,10 +50,10 @@ func auditExport(env *cmdenv.Env, c *cli.Context) error {
 
 	env.Say(fmt.Sprintf("exported %s of fleet %s, from %s to %s",
 		display.Count(report.Lines, "line"), report.FleetId, audit.Date(report.From), audit.Date(report.To)))
-	return auditGaps(env, report)
+	return reportAuditGaps(env, report)
 }
 
-func auditGaps(env *cmdenv.Env, report *audit.Report) error {
+func reportAuditGaps(env *cmdenv.Env, report *audit.Report) error {
 	if len(report.Gaps) == 0 {
 		return nil
 	}
@@ -224,7 +224,7 @@ func writeAuditReport(w io.Writer, report *audit.Report, anchor auditAnchor) {
 		epoch = fmt.Sprint(report.Epoch)
 	}
 
-	display.Properties(w,
+	display.WriteProperties(w,
 		"status", status,
 		"fleet", fmt.Sprintf("%s (%s)", report.FleetId, origin),
 		"signed by", strings.Join(operator.Map(report.Signers, fleet.NodeID.String), ", "),
@@ -260,5 +260,5 @@ func auditFileVerdict(env *cmdenv.Env, path string, report *audit.Report, anchor
 			Remedy:  "pass --trust-floor with the floor that \"fleet context show\" printed when the export was made",
 		}})
 	}
-	return auditGaps(env, report)
+	return reportAuditGaps(env, report)
 }

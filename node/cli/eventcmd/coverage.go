@@ -59,7 +59,7 @@ func coverage(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			reasons = append(reasons, "it skips its runs "+w.Frozen[0])
 		}
 
-		why := display.JoinSet("; ", slices.Compact(reasons)...)
+		why := display.JoinNonEmpty("; ", slices.Compact(reasons)...)
 		t.Add(w.Type, w.Name, string(w.Owner), hosts, display.Date(w.Until), strings.Join(leftOut, "; "), why)
 		warnings = append(warnings, w.Warnings...)
 	}

@@ -181,7 +181,7 @@ func eachEvent(env *cmdenv.Env, c *cli.Context, follow bool, each func(*fleet.Ev
 	defer api.Close()
 
 	if opt.Host.IsSet(c) {
-		nodes, err := cmdenv.NodesOf(c, api, opt.Host.Get(c))
+		nodes, err := cmdenv.ResolveNodes(c, api, opt.Host.Get(c))
 		if err != nil {
 			return 0, err
 		}

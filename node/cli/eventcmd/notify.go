@@ -212,7 +212,7 @@ func writeNotification(w io.Writer, v *fleet.NotificationView) {
 	rows = append(rows, "proxy", v.Proxy, "status", status, "error", reason)
 	add(v.Backlog > 0, "waiting", display.Count(int(v.Backlog), "audit line")+", not all of which match")
 	add(v.Sent > 0, "sent", fmt.Sprintf("%s, most recently at %s", display.Count(int(v.Sent), "event"), display.Date(v.LastSent)))
-	display.Properties(w, rows...)
+	display.WriteProperties(w, rows...)
 	writeDeliveryFailures(w, v)
 }
 

@@ -92,7 +92,7 @@ func silence(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	until, err := cmdenv.UntilFlag(c, env.Now())
+	until, err := cmdenv.ReadUntilFlag(c, env.Now())
 	if err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func silence(env *cmdenv.Env, c *cli.Context) error {
 		switch {
 		case s.Until != 0:
 			fmt.Fprintf(env.Out, "silenced %s until %s\n",
-				display.EscapeCell(display.JoinSet(" for ", s.Code, s.Subject)), display.Date(s.Until))
+				display.EscapeCell(display.JoinNonEmpty(" for ", s.Code, s.Subject)), display.Date(s.Until))
 			if len(hidden) == 0 {
 				env.Notes([]string{"no warning has this code and subject now; compare them with: fleet warning ls"})
 			}

@@ -33,7 +33,7 @@ Example:
 
 Exit codes: 0 success, 1 failed, 64 usage error`,
 				Flags: cmdenv.OutputFlag(),
-			}, 0, 0, cmdenv.FormChecked(contextLs)),
+			}, 0, 0, cmdenv.WithFormatCheck(contextLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "[NAME]", Usage: "show a context, or the current one and why it is selected",
 				Description: `Show a context. The current one is selected by --credential or --context, then
@@ -45,7 +45,7 @@ Example:
 
 Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ContextFlags()),
-			}, 0, 1, cmdenv.FormChecked(contextShow)),
+			}, 0, 1, cmdenv.WithFormatCheck(contextShow)),
 			env.Leaf(&cli.Command{
 				Name: "use", ArgsUsage: "NAME", Usage: "set the current context",
 				Description: `Example:
@@ -153,7 +153,7 @@ func contextShow(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.Print(c, cmdenv.Result{Value: v, Names: []string{cmdenv.FirstOf(v.Name, v.File, v.FleetName)}, Table: func(w io.Writer) {
-		display.Properties(w,
+		display.WriteProperties(w,
 			"context", v.Name,
 			"used", v.Reason,
 			"fleet", v.FleetName+"  "+string(v.FleetId),

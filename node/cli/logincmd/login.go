@@ -89,7 +89,7 @@ Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission deni
 			cmdenv.Opt.Until.Define("end the login at `DATE`, such as 1h or 18:00, if that is before the provider's limit"),
 			opt.User.Define("LDAP: log in as `USER`, USER@DOMAIN or DOMAIN\\USER"),
 		}, signOnFlags(), cmdenv.SocketFlag()),
-	}, 0, 1, cmdenv.FormChecked(login))
+	}, 0, 1, cmdenv.WithFormatCheck(login))
 }
 
 func login(env *cmdenv.Env, c *cli.Context) error {
@@ -265,7 +265,7 @@ func finishLogin(env *cmdenv.Env, c *cli.Context, l credentials.Login, admitted 
 	}
 	warnOverride(env)
 	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.Context}, Table: func(w io.Writer) {
-		permissions := "may " + mayText(r.May)
+		permissions := "may " + formatPermissions(r.May)
 		if len(r.Roles) > 0 {
 			permissions = accessterms.HeldText(nil, r.Roles)
 		}
@@ -279,7 +279,7 @@ func finishLogin(env *cmdenv.Env, c *cli.Context, l credentials.Login, admitted 
 			"until", display.Date(r.Until),
 			"credential", env.Tilde(r.File),
 			"context", r.Context+", used from now on")
-		display.Properties(w, pairs...)
+		display.WriteProperties(w, pairs...)
 	}})
 }
 
@@ -312,8 +312,8 @@ func loginWithCredential(env *cmdenv.Env, c *cli.Context, l credentials.Login, p
 	return finishLogin(env, c, l, admitted, "")
 }
 
-// mayText formats an operator's permissions for display.
-func mayText(may []string) string {
+// formatPermissions formats an operator's permissions for display.
+func formatPermissions(may []string) string {
 	switch {
 	case slices.Contains(may, "*"):
 		return "do everything"
@@ -396,7 +396,7 @@ func whoami(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	return env.Print(c, cmdenv.Result{Value: who, Names: []string{string(who.Operator)}, Table: func(w io.Writer) {
 		pairs := []string{"operator", string(who.Operator), "key", who.KeyId, "fleet", who.FleetName + "  " + string(who.FleetId)}
 		if len(who.Roles) == 0 || len(who.May) > 0 {
-			pairs = append(pairs, "may", mayText(who.May))
+			pairs = append(pairs, "may", formatPermissions(who.May))
 		}
 		for _, role := range who.Roles {
 			for i := range role.Rules {
@@ -412,6 +412,6 @@ func whoami(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			"until", display.Date(who.Until),
 			"credential", env.Tilde(which.Path),
 			"used", which.Reason)
-		display.Properties(w, pairs...)
+		display.WriteProperties(w, pairs...)
 	}})
 }

@@ -52,7 +52,7 @@ func checkLoginFlags(c *cli.Context) error {
 // loginSSO logs in through an identity provider. wait limits the time that the user has for it.
 func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Duration) error {
 	now := env.Now()
-	until, err := cmdenv.UntilFlag(c, now)
+	until, err := cmdenv.ReadUntilFlag(c, now)
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Du
 		l.SSO.User = last.User
 	}
 
-	ctx, cancel := withinLogin(c.Context, wait)
+	ctx, cancel := withLoginTimeout(c.Context, wait)
 	defer cancel()
 	var lease *fleet.PlanLoginResult
 	cred := identity.Credential{Fleet: t.Fleet, Name: t.Name}
@@ -130,7 +130,7 @@ func awaitLease(ctx context.Context, l credentials.Login, cred identity.Credenti
 	return admitted, err
 }
 
-func withinLogin(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
+func withLoginTimeout(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
 	cause := fleet.Errorf(fleet.Other, "the login was not completed within %s", display.Short(wait)).
 		WithHint("start again, or allow more time with --timeout DURATION")
 	return context.WithTimeoutCause(ctx, wait, cause)
@@ -229,7 +229,7 @@ func loginWithPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, off
 	if _, err := logins.ProbeConsole(ctx, offer.ConsoleURL, offer.ConsoleCA); err != nil {
 		return nil, key, logins.Unreachable(offer, err)
 	}
-	req.Password, err = directoryPassword(ctx, env, c, fmt.Sprintf("%s (sent to %s)", req.User, offer.ConsoleURL))
+	req.Password, err = readDirectoryPassword(ctx, env, c, fmt.Sprintf("%s (sent to %s)", req.User, offer.ConsoleURL))
 	if err != nil {
 		return nil, key, err
 	}
@@ -243,8 +243,8 @@ func loginWithPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, off
 	return lease, key, err
 }
 
-// directoryPassword reads a password from stdin, or asks for it without echo.
-func directoryPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, whose string) (string, error) {
+// readDirectoryPassword reads a password from stdin, or asks for it without echo.
+func readDirectoryPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, whose string) (string, error) {
 	read := readLine
 	switch {
 	case env.InTTY:

@@ -131,7 +131,7 @@ func writeProvider(w io.Writer, v *providers.View) {
 		rows = append(rows, flagOfProviderField[f.Name], text)
 	}
 	rows = append(rows, "lifetime", sso.FormatLifetime(sso.Lifetime(p)), "logins", fmt.Sprint(v.ActiveLogins, " active"))
-	display.Properties(w, rows...)
+	display.WriteProperties(w, rows...)
 
 	t := display.NewTable("GROUP", "ROLES")
 	for _, g := range p.Groups {

@@ -53,7 +53,7 @@ func ssoTest(env *cmdenv.Env, c *cli.Context, api *client.Client, v *providers.V
 	if err != nil {
 		return err
 	}
-	ctx, cancel := withinLogin(c.Context, cmp.Or(wait, defaultLogin))
+	ctx, cancel := withLoginTimeout(c.Context, cmp.Or(wait, defaultLogin))
 	defer cancel()
 
 	test := testLDAP
@@ -118,7 +118,7 @@ func testLDAP(ctx context.Context, env *cmdenv.Env, c *cli.Context, api *client.
 		return providers.TestLDAP(ctx, api, v.Name, user, nil)
 	}
 
-	password, err := directoryPassword(ctx, env, c, user)
+	password, err := readDirectoryPassword(ctx, env, c, user)
 	if err != nil {
 		return nil, err
 	}
@@ -148,5 +148,5 @@ func writeLoginReport(w io.Writer, r *providers.Report, lifetime time.Duration) 
 	if l := r.Lease; l != nil {
 		rows = append(rows, "name", string(l.Name), "roles", strings.Join(l.Roles, " "), "lifetime", sso.FormatLifetime(lifetime))
 	}
-	display.Properties(w, rows...)
+	display.WriteProperties(w, rows...)
 }

@@ -54,7 +54,7 @@ Examples:
 					opt.Address.Define("`ADDRESS` (DNS name or IP, optional :PORT) for joining hosts to contact instead of the voters' addresses; may be repeated"),
 					opt.TokenFile.Define("write the token to a new `FILE` instead of stdout"),
 				}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, 0, cmdenv.FormChecked(activationCreate)),
+			}, 0, 0, cmdenv.WithFormatCheck(activationCreate)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list activations",
 				Description: `Example:
@@ -227,7 +227,7 @@ func activationShow(env *cmdenv.Env, c *cli.Context) error {
 		if a.ReplacesName != "" {
 			replaces = fmt.Sprintf("%s (%s)", a.ReplacesName, a.Replaces)
 		}
-		display.Properties(w,
+		display.WriteProperties(w,
 			"activation", a.ActivationId,
 			"used", usedText(a),
 			"created", display.Date(fleet.Instant(a.CreatedDate)),
@@ -299,13 +299,13 @@ func ActivationRm(env *cmdenv.Env, c *cli.Context) error {
 	return env.Print(c, cmdenv.Result{Value: revoked, Names: revoked.ActivationIds, Table: list})
 }
 
-var activationSource = cmdenv.Source{Key: "activations", Valid: cmdenv.Parses(fleet.ParseActivationID), Ask: activationCompletions}
+var activationSource = cmdenv.Source{Key: "activations", Valid: cmdenv.ValidatorFor(fleet.ParseActivationID), Ask: activationCompletions}
 
 func activationCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	var r ssm.DescribeActivationsResult
 	err := ops.DescribeActivations.Call(ctx, api, ssm.DescribeActivationsRequest{}, &r)
 	for _, v := range r.ActivationList {
-		all = append(all, cmdenv.Described(v.ActivationId, v.Description))
+		all = append(all, cmdenv.WithDescription(v.ActivationId, v.Description))
 	}
 	return all, err
 }

@@ -111,7 +111,7 @@ func nodeLs(env *cmdenv.Env, c *cli.Context) error {
 	selectsStatus := len(req.PingStatus) > 0 || req.Removed
 	api, err := env.Connect(c)
 	if cmdenv.IsNoCredential(err) && !selectsHosts && !selectsStatus {
-		return localNodes(env, c, err)
+		return printLocalNodes(env, c, err)
 	}
 	if err != nil {
 		return err
@@ -131,9 +131,9 @@ func nodeLs(env *cmdenv.Env, c *cli.Context) error {
 		Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes),
 		Table: func(w io.Writer) {
 			if req.Removed {
-				removedTable(w, nodes)
+				writeRemovedTable(w, nodes)
 			} else {
-				nodeTable(env, w, nodes)
+				writeNodeTable(env, w, nodes)
 			}
 		},
 	})
@@ -145,7 +145,7 @@ func findNodes(env *cmdenv.Env, c *cli.Context, api *client.Client, req fleet.De
 	var inSet map[fleet.NodeID]string
 	isNodeSet := func(arg string) bool { return nodeset.IsExpression(arg) || strings.Contains(arg, "\n") }
 	if slices.ContainsFunc(req.Nodes, isNodeSet) {
-		members, err := cmdenv.NodesOf(c, api, req.Nodes)
+		members, err := cmdenv.ResolveNodes(c, api, req.Nodes)
 		if err != nil {
 			return nil, err
 		}
@@ -175,7 +175,7 @@ func findNodes(env *cmdenv.Env, c *cli.Context, api *client.Client, req fleet.De
 	return nodes, nil
 }
 
-func nodeTable(env *cmdenv.Env, w io.Writer, nodes []fleet.NodeView) {
+func writeNodeTable(env *cmdenv.Env, w io.Writer, nodes []fleet.NodeView) {
 	slices.SortFunc(nodes, targets.ByName)
 	t := display.NewTable("NAME", "ID", "ROLE", "STATUS", "HEARD", "REACH", "ADDRESS", "VERSION", "LABELS")
 	byID := targets.NamesByID(nodes)
@@ -199,8 +199,8 @@ func nodeTable(env *cmdenv.Env, w io.Writer, nodes []fleet.NodeView) {
 	}
 }
 
-// localNodes lists the local agent's copy of the hosts, which needs no credential.
-func localNodes(env *cmdenv.Env, c *cli.Context, noCredential error) error {
+// printLocalNodes lists the local agent's copy of the hosts, which needs no credential.
+func printLocalNodes(env *cmdenv.Env, c *cli.Context, noCredential error) error {
 	if err := cmdenv.CheckForm(c); err != nil {
 		return err
 	}
@@ -237,7 +237,7 @@ func nodeShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId), query.Hostname(c.Context, api, n.InstanceId)}
 
 	return env.Print(c, cmdenv.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
-		display.Properties(w,
+		display.WriteProperties(w,
 			"name", n.Name,
 			"ID", string(n.InstanceId),
 			"role", display.RoleText(n.Role, n.Leader),

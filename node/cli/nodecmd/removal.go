@@ -89,8 +89,8 @@ func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
 	return fmt.Sprintf("Permanently remove %s from fleet %s: %s?", display.Count(len(nodes), "host"), fleetName, text)
 }
 
-// removedTable lists hosts that were removed from the fleet.
-func removedTable(w io.Writer, nodes []fleet.NodeView) {
+// writeRemovedTable lists hosts that were removed from the fleet.
+func writeRemovedTable(w io.Writer, nodes []fleet.NodeView) {
 	t := display.NewTable("NAME", "ID", "REMOVED", "BY", "ENROLLED", "LABELS")
 	for _, n := range nodes {
 		if n.Removed == nil {
@@ -115,7 +115,7 @@ func removedBy(r *fleet.RemovedView) string {
 // showRemoved prints a host that is no longer in the fleet.
 func showRemoved(env *cmdenv.Env, c *cli.Context, n *fleet.NodeView) error {
 	return env.Print(c, cmdenv.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
-		display.Properties(w,
+		display.WriteProperties(w,
 			"name", n.Name,
 			"ID", string(n.InstanceId),
 			"removed", display.Date(n.Removed.At)+" by "+removedBy(n.Removed),

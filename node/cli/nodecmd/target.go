@@ -79,7 +79,7 @@ func targetLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	names := operator.Map(all, func(t fleet.TargetView) string { return string(t.Name) })
 	t := display.NewTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
 	for _, s := range all {
-		t.Add(string(s.Name), display.Cut(s.NodeSet, 40), selectorText(s.Targets),
+		t.Add(string(s.Name), display.Truncate(s.NodeSet, 40), selectorText(s.Targets),
 			display.Date(s.Modified), string(s.Operator), s.Description)
 	}
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeTargetsResult{Targets: all}, Names: names, Table: t.Write})
@@ -111,7 +111,7 @@ func targetShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	env.Notes(d.Notes)
 	return env.Print(c, cmdenv.Result{Value: d, Names: targets.IDs(d.Nodes), Table: func(w io.Writer) {
 		t := d.Target
-		display.Properties(w,
+		display.WriteProperties(w,
 			"name", string(t.Name),
 			"description", t.Description,
 			"nodes", t.NodeSet,
@@ -172,13 +172,13 @@ func targetPut(env *cmdenv.Env, c *cli.Context) error {
 	}})
 }
 
-var targetSource = cmdenv.Source{Key: "targets", Valid: cmdenv.Parses(fleet.ParseTargetName), Ask: targetCompletions}
+var targetSource = cmdenv.Source{Key: "targets", Valid: cmdenv.ValidatorFor(fleet.ParseTargetName), Ask: targetCompletions}
 
 func targetCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	var r fleet.DescribeTargetsResult
 	err := ops.DescribeTargets.Call(ctx, api, fleet.DescribeTargetsRequest{}, &r)
 	for _, v := range r.Targets {
-		all = append(all, cmdenv.Described(string(v.Name), cmdenv.FirstOf(v.Description, v.NodeSet)))
+		all = append(all, cmdenv.WithDescription(string(v.Name), cmdenv.FirstOf(v.Description, v.NodeSet)))
 	}
 	return all, err
 }

@@ -73,7 +73,7 @@ Examples:
   fleet package default my-agent latest` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 2, 2, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				changed, err := packages.SetDefault(c.Context, api, c.Args().Get(0), c.Args().Get(1))
-				return defverbs.IfUnchanged(env, changed, err)
+				return defverbs.NoteIfUnchanged(env, changed, err)
 			})),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete packages and all their versions",
@@ -136,7 +136,7 @@ func put(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 	// Uploading archives that the voters lacked is a change, even if the version already existed.
 	changed := !stored.Unchanged || upload.Restored
-	return defverbs.IfUnchanged(env, changed, printErr)
+	return defverbs.NoteIfUnchanged(env, changed, printErr)
 }
 
 // putWithProgress calls packages.Put, and shows the progress of the upload.
@@ -188,7 +188,7 @@ func show(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			}
 			size := operator.Size(uint64(v.Size))
 			platforms := operator.Map(v.Manifest.Platforms(), distributor.Platform.String)
-			t.Add(v.Version, isDefault, size, v.Status, display.Date(v.Modified), string(v.Operator), display.JoinSet(" ", platforms...))
+			t.Add(v.Version, isDefault, size, v.Status, display.Date(v.Modified), string(v.Operator), display.JoinNonEmpty(" ", platforms...))
 		}
 		t.Write(w)
 	}})

@@ -170,25 +170,25 @@ type patchView struct {
 	c   *cli.Context
 	api *client.Client
 
-	notesToStderr bool // print host notes to stderr instead of stdout; see patchView.remarks
+	notesToStderr bool // print host notes to stderr instead of stdout; see patchView.writeRemarks
 }
 
-func viewPatches(env *cmdenv.Env, c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
+func newPatchView(env *cmdenv.Env, c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
 	p := &patchView{env: env, Set: patching.NewSet(nodes, env.Now()), c: c, api: api}
 	p.At = cmdenv.Opt.At.Get(c)
 	p.Delayed = func(host, why string) { env.Say("  " + host + "  " + why) }
 	return p
 }
 
-// Values for the all parameter of newPatching.
+// Values for the all parameter of connectPatchView.
 const (
 	defaultToAllHosts = true
 	requireSelection  = false
 )
 
-// newPatching connects and resolves the selected hosts. If all is set, an empty selection means
+// connectPatchView connects and resolves the selected hosts. If all is set, an empty selection means
 // all hosts. The caller must close the view's client.
-func newPatching(env *cmdenv.Env, c *cli.Context, all bool) (*patchView, error) {
+func connectPatchView(env *cmdenv.Env, c *cli.Context, all bool) (*patchView, error) {
 	if err := cmdenv.CheckForm(c); err != nil {
 		return nil, err
 	}
@@ -220,7 +220,7 @@ func newPatching(env *cmdenv.Env, c *cli.Context, all bool) (*patchView, error) 
 		return nil, err
 	}
 
-	p := viewPatches(env, c, api, s.Nodes)
+	p := newPatchView(env, c, api, s.Nodes)
 	p.Selection = s
 	return p, nil
 }
@@ -236,7 +236,7 @@ func resolveHosts(env *cmdenv.Env, c *cli.Context, api *client.Client, selector 
 }
 
 func patchScan(env *cmdenv.Env, c *cli.Context) error {
-	p, err := newPatching(env, c, defaultToAllHosts)
+	p, err := connectPatchView(env, c, defaultToAllHosts)
 	if err != nil {
 		return err
 	}
@@ -253,7 +253,7 @@ func patchScan(env *cmdenv.Env, c *cli.Context) error {
 }
 
 func patchPlan(env *cmdenv.Env, c *cli.Context) error {
-	p, err := newPatching(env, c, defaultToAllHosts)
+	p, err := connectPatchView(env, c, defaultToAllHosts)
 	if err != nil {
 		return err
 	}
@@ -302,7 +302,7 @@ func (p *patchView) scanExitStatus() error {
 
 // warnOfFailingPatches warns about patches that would fail to install, and reports whether there are any.
 func (p *patchView) warnOfFailingPatches() (some bool) {
-	p.hostLines(p.env.Err, func(h *patching.Host) []string {
+	p.writeHostLines(p.env.Err, func(h *patching.Host) []string {
 		if h.Report == nil || h.Report.Plan == nil || len(h.Report.Plan.Fails) == 0 {
 			return nil
 		}
@@ -342,7 +342,7 @@ func (p *patchView) load() error {
 }
 
 func patchStatus(env *cmdenv.Env, c *cli.Context) error {
-	p, err := newPatching(env, c, defaultToAllHosts)
+	p, err := connectPatchView(env, c, defaultToAllHosts)
 	if err != nil {
 		return err
 	}

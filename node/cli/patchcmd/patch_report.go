@@ -116,7 +116,7 @@ func printPatchReport(env *cmdenv.Env, c *cli.Context, report *patchreport.Repor
 				if leftToDo != "" {
 					leftToDo = "left to do: " + leftToDo
 				}
-				t.Add(name, outcome, display.JoinSet("; ", cause, changes, leftToDo))
+				t.Add(name, outcome, display.JoinNonEmpty("; ", cause, changes, leftToDo))
 			}
 			t.Write(w)
 		}

@@ -169,7 +169,7 @@ func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
 	fmt.Fprintf(w, "run %.8s changed packages on %d of the %s that answered\n",
 		u.Run.RunId, len(u.Changed.Hosts), display.Count(len(answered), "host"))
 
-	p.hostTable(w, []string{"ACTION", "PACKAGE", "NOW", "EARLIER", "REASON"}, undoRows)
+	p.writeHostTable(w, []string{"ACTION", "PACKAGE", "NOW", "EARLIER", "REASON"}, undoRows)
 
 	if len(u.Others) > 0 && len(u.Changed.Hosts) > 0 {
 		others := slices.Collect(maps.Values(targets.NamesByID(u.Others)))
@@ -237,7 +237,7 @@ func patchRelease(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	p, err := newPatching(env, c, requireSelection)
+	p, err := connectPatchView(env, c, requireSelection)
 	if err != nil {
 		return err
 	}
@@ -261,7 +261,7 @@ func (p *patchView) writeReleasedVersions(w io.Writer) {
 	})
 	fmt.Fprintln(w, "ended holds on", display.Count(len(released), "host"))
 
-	p.hostTable(w, []string{"RELEASED"}, func(r *patchspec.Report) [][]string {
+	p.writeHostTable(w, []string{"RELEASED"}, func(r *patchspec.Report) [][]string {
 		return operator.Map(r.Released, func(version string) []string { return []string{version} })
 	})
 }

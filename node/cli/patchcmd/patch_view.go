@@ -37,15 +37,15 @@ func (p *patchView) show(table func(io.Writer)) error {
 	}{p.Sums(), p.Sorted()}
 	return p.env.Print(p.c, cmdenv.Result{Value: value, Names: p.noncompliant(), Table: func(w io.Writer) {
 		table(w)
-		p.remarks(w)
+		p.writeRemarks(w)
 	}})
 }
 
 func (p *patchView) printStatus() error {
 	return p.show(func(w io.Writer) {
 		fmt.Fprintln(w, p.Sums())
-		p.patchTable(w, p.Outstanding())
-		p.changeTable(w)
+		p.writePatchTable(w, p.Outstanding())
+		p.writeChangeTable(w)
 	})
 }
 
@@ -64,7 +64,7 @@ func (p *patchView) noncompliant() []string {
 // below it.
 const reasonWidth = 60
 
-func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
+func (p *patchView) writePatchTable(w io.Writer, all []*patching.Missing) {
 	if len(all) == 0 {
 		return
 	}
@@ -74,7 +74,7 @@ func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 	for _, m := range all {
 		state := string(m.State)
 		if m.Reason != "" {
-			state += ": " + display.Cut(m.Reason, reasonWidth)
+			state += ": " + display.Truncate(m.Reason, reasonWidth)
 		}
 		severity := m.Severity
 		if m.Level == "CRITICAL" {
@@ -90,15 +90,15 @@ func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 	t.Write(w)
 }
 
-// remarks prints the findings and notes below a table. Scripts read the findings of "patch
+// writeRemarks prints the findings and notes below a table. Scripts read the findings of "patch
 // status" and "patch show" from stdout, so those commands print their notes to stderr.
-func (p *patchView) remarks(w io.Writer) {
+func (p *patchView) writeRemarks(w io.Writer) {
 	if !p.notesToStderr {
-		p.hostLines(w, func(h *patching.Host) []string { return append(h.Findings(), p.hostNotes(h)...) })
+		p.writeHostLines(w, func(h *patching.Host) []string { return append(h.Findings(), p.hostNotes(h)...) })
 		return
 	}
-	p.hostLines(w, (*patching.Host).Findings)
-	p.hostLines(p.env.Err, p.hostNotes)
+	p.writeHostLines(w, (*patching.Host).Findings)
+	p.writeHostLines(p.env.Err, p.hostNotes)
 }
 
 // hostNotes returns a host's advice, the age of its scan, and the reasons that the table shortened.
@@ -122,8 +122,8 @@ func (p *patchView) hostNotes(h *patching.Host) []string {
 	return all
 }
 
-// hostLines prints each distinct line once, after the hosts that have it.
-func (p *patchView) hostLines(w io.Writer, lines func(*patching.Host) []string) {
+// writeHostLines prints each distinct line once, after the hosts that have it.
+func (p *patchView) writeHostLines(w io.Writer, lines func(*patching.Host) []string) {
 	by := map[string][]string{}
 	for _, h := range p.Sorted() {
 		for _, text := range lines(h) {
@@ -145,7 +145,7 @@ func patchShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	p := viewPatches(env, c, api, []fleet.NodeView{*node})
+	p := newPatchView(env, c, api, []fleet.NodeView{*node})
 	p.notesToStderr = true
 	h := p.Hosts[node.InstanceId]
 	if err := p.load(); err != nil {
@@ -157,15 +157,15 @@ func patchShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 	return env.Print(c, cmdenv.Result{Value: h, Names: []string{h.Name}, Table: func(w io.Writer) {
 		r := h.Report
-		display.Properties(w,
+		display.WriteProperties(w,
 			"host", h.Name,
 			"system", r.Product,
 			"baseline", r.Baseline,
 			"state", r.Summary(),
 			"seen", display.Date(fleet.InstantOf(r.Ended.UnixNano())),
 			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patchspec.Installed], r.Counts[patchspec.InstalledOther]))
-		p.patchTable(w, p.Listed())
-		p.remarks(w)
+		p.writePatchTable(w, p.Listed())
+		p.writeRemarks(w)
 	}})
 }
 
@@ -184,8 +184,8 @@ func (p *patchView) age(r *patchspec.Report) string {
 	return display.Count(int(d.Hours()/24), "day") + " ago"
 }
 
-// hostTable prints the rows of all hosts, each distinct row once with its hosts.
-func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patchspec.Report) [][]string) {
+// writeHostTable prints the rows of all hosts, each distinct row once with its hosts.
+func (p *patchView) writeHostTable(w io.Writer, header []string, rows func(*patchspec.Report) [][]string) {
 	// A row's key is its cells joined by newlines, so no cell may contain one.
 	hosts := map[string][]string{}
 	for _, h := range p.Sorted() {
@@ -212,9 +212,9 @@ func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patchspec
 	t.Write(w)
 }
 
-// changeTable prints what an installation changed.
-func (p *patchView) changeTable(w io.Writer) {
-	p.hostTable(w, []string{"PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT"}, func(r *patchspec.Report) (rows [][]string) {
+// writeChangeTable prints what an installation changed.
+func (p *patchView) writeChangeTable(w io.Writer) {
+	p.writeHostTable(w, []string{"PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT"}, func(r *patchspec.Report) (rows [][]string) {
 		for _, c := range r.Changes {
 			rows = append(rows, []string{c.Name, c.Action, c.From, c.To, c.Result(), c.Reboot})
 		}

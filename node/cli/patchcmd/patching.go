@@ -35,7 +35,7 @@ func (p *patchView) planPhases() (plan rollout.Plan, limits rollout.Options, err
 		return plan, limits, err
 	}
 
-	remoterun.Phases(p.env, plan)
+	remoterun.PrintPhases(p.env, plan)
 	warnings, err := p.ClusterWarnings(p.c.Context, p.api)
 	p.env.Notes(warnings)
 	return plan, limits, err
@@ -49,7 +49,7 @@ func (p *patchView) printPlan() error {
 	return p.show(func(w io.Writer) {
 		p.writeWantedPatches(w)
 		p.writeAdditionalPackages(w)
-		p.hostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
+		p.writeHostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
 	})
 }
 
@@ -64,7 +64,7 @@ func (p *patchView) writeWantedPatches(w io.Writer) {
 	}
 
 	fmt.Fprintf(w, "%s would be brought up to date on %s\n", display.Count(len(wanted), "package"), display.Count(len(hosts), "host"))
-	p.patchTable(w, wanted)
+	p.writePatchTable(w, wanted)
 }
 
 // writeAdditionalPackages lists the packages that would be installed along with the patches.
@@ -93,7 +93,7 @@ func (p *patchView) planRows(r *patchspec.Report) [][]string {
 	return operator.Map(steps, func(s patchspec.Step) []string {
 		reason := cmdenv.FirstOf(s.Reason, "patch")
 		if s.Action == patching.Repair || s.Action == patching.Skip {
-			reason = display.Cut(s.Reason, reasonWidth)
+			reason = display.Truncate(s.Reason, reasonWidth)
 		}
 		return []string{s.Action, s.Name, s.From, s.To, reason}
 	})
@@ -128,7 +128,7 @@ func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	p, err := newPatching(env, c, requireSelection)
+	p, err := connectPatchView(env, c, requireSelection)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func showScanProgress(ctx context.Context, env *cmdenv.Env, set *patching.Set) (
 		}
 	}
 	total := len(p.pending)
-	set.Scanned = p.scanned
+	set.Scanned = p.recordScanned
 	fmt.Fprintf(env.Err, "scanning %s ...\n", display.Count(total, "host"))
 
 	ctx, cancel := context.WithCancel(ctx)
@@ -53,7 +53,7 @@ func showScanProgress(ctx context.Context, env *cmdenv.Env, set *patching.Set) (
 	}
 }
 
-func (p *scanProgress) scanned(h *patching.Host) {
+func (p *scanProgress) recordScanned(h *patching.Host) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.pending, h)

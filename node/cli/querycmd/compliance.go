@@ -98,7 +98,7 @@ func rulePut(env *cmdenv.Env, c *cli.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", i.Name, err)
 		}
-		defverbs.RuleWarnings(env, s)
+		defverbs.PrintRuleWarnings(env, s)
 		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", display.Count(len(s.NonCompliant), "host"), len(s.Unknown))
 	}
 
@@ -181,7 +181,7 @@ func showCompliance(env *cmdenv.Env, c *cli.Context, api *client.Client, account
 // printCompliance prints each rule's results and returns the exit status.
 func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standing, account findingspec.Account) (err error) {
 	for _, s := range list {
-		defverbs.RuleWarnings(env, s)
+		defverbs.PrintRuleWarnings(env, s)
 	}
 
 	r := compliance.NewReport(list)
@@ -192,11 +192,11 @@ func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standin
 		err = evidenceCSV(env.Out, r.Evidence(cmdenv.Opt.At.Get(c), env.Now()))
 	case opt.Evidence.Get(c):
 		x := r.Evidence(cmdenv.Opt.At.Get(c), env.Now())
-		err = env.Print(c, cmdenv.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { evidenceTable(w, x) }})
+		err = env.Print(c, cmdenv.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { writeEvidenceTable(w, x) }})
 	case asCSV:
 		err = complianceCSV(env.Out, r)
 	default:
-		err = env.Print(c, cmdenv.Result{Value: r, Names: r.Hosts, Table: func(w io.Writer) { complianceTable(w, r) }})
+		err = env.Print(c, cmdenv.Result{Value: r, Names: r.Hosts, Table: func(w io.Writer) { writeComplianceTable(w, r) }})
 	}
 	if err != nil {
 		return err
@@ -227,7 +227,7 @@ func complianceCSV(w io.Writer, r *compliance.Report) error {
 	return cmdenv.WriteRows(w, rows)
 }
 
-func complianceTable(w io.Writer, r *compliance.Report) {
+func writeComplianceTable(w io.Writer, r *compliance.Report) {
 	t := display.NewTable("RULE", "SEVERITY", "COMPLIANT", "NOT", "UNKNOWN", "TITLE")
 	for _, s := range r.Rules {
 		severity := strings.ToLower(s.Severity)
@@ -290,7 +290,7 @@ func evidenceCSV(w io.Writer, x compliance.Evidence) error {
 	return cmdenv.WriteRows(w, records)
 }
 
-func evidenceTable(w io.Writer, x compliance.Evidence) {
+func writeEvidenceTable(w io.Writer, x compliance.Evidence) {
 	fmt.Fprintf(w, "Evidence as of %s, generated %s\n\n", x.AsOf, x.Generated)
 	t := display.NewTable("RULE", "VERSION", "HOST", "ID", "STATUS", "CAPTURED", "ROWS", "REASON")
 	for _, r := range x.Rules {

@@ -112,7 +112,7 @@ func typeFlag() cli.Flag {
 
 // findHost resolves a name or ID to exactly one host.
 func findHost(c *cli.Context, api *client.Client, word string) (*fleet.NodeView, error) {
-	nodes, err := cmdenv.NodesOf(c, api, []string{word})
+	nodes, err := cmdenv.ResolveNodes(c, api, []string{word})
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +168,7 @@ func writeInventoryRows(w io.Writer, attributes []string, rows []map[string]stri
 		for _, name := range attributes {
 			pairs = append(pairs, "  "+name, rows[0][name])
 		}
-		display.Properties(w, pairs...)
+		display.WriteProperties(w, pairs...)
 		return
 	}
 

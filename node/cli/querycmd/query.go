@@ -38,12 +38,12 @@ Examples:
 			cmdenv.AtFlag(env),
 			opt.Limit.Define("print at most `N` rows (default 10000)"),
 		}, cmdenv.RowsFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, -1, cmdenv.FormChecked(runQuery))
+	}, 0, -1, cmdenv.WithFormatCheck(runQuery))
 }
 
 func runQuery(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Schema.Get(c) {
-		return schema(env, c)
+		return printSchema(env, c)
 	}
 
 	sql := strings.Join(c.Args().Slice(), " ")
@@ -119,8 +119,8 @@ func printRows(env *cmdenv.Env, c *cli.Context, a *fleet.QueryInventoryResult) e
 	return nil
 }
 
-// schema prints the tables, or the columns of the tables that the arguments name.
-func schema(env *cmdenv.Env, c *cli.Context) error {
+// printSchema prints the tables, or the columns of the tables that the arguments name.
+func printSchema(env *cmdenv.Env, c *cli.Context) error {
 	if c.NArg() == 0 {
 		return listTables(env, c)
 	}

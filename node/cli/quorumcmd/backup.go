@@ -54,7 +54,7 @@ Examples:
 					opt.WithKeys.Define("include this voter's private keys; requires a recipient"),
 					withAuditFlag(),
 				}, dataDirFlags(), cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-			}, 1, 1, cmdenv.FormChecked(backupCreate)),
+			}, 1, 1, cmdenv.WithFormatCheck(backupCreate)),
 			env.Leaf(&cli.Command{
 				Name: "keygen", ArgsUsage: "FILE", Usage: "generate a key for backups or recordings and print its public key",
 				Description: `Write an age private key to FILE, in "age-keygen" format, and print its public key
@@ -85,7 +85,7 @@ Examples:
 Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
 4 wrong key or passphrase, 64 usage error`,
 				Flags: cmdenv.Flags(identityFlag(), cmdenv.OutputFlag()),
-			}, 1, 1, cmdenv.FormChecked(backupInspect)),
+			}, 1, 1, cmdenv.WithFormatCheck(backupInspect)),
 			backupRestoreCommand(env),
 			backupResumeCommand(env),
 			backupScheduleCommand(env),
@@ -151,7 +151,7 @@ func backupPrint(env *cmdenv.Env, c *cli.Context, info *backups.Info) error {
 			trail = "included"
 		}
 
-		display.Properties(w,
+		display.WriteProperties(w,
 			"backup", info.File,
 			"size", display.Size(uint64(info.Size)),
 			"fleet", info.FleetName+"  "+string(info.FleetId),
@@ -314,7 +314,7 @@ func backupInspect(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	slices.Sort(info.Voters)
-	warnUnproven(env, enrollment.Unproven(b, b.State().Trust()))
+	warnUnproven(env, enrollment.DescribeUnproven(b, b.State().Trust()))
 	if err := backupPrint(env, c, info); err != nil {
 		return err
 	}

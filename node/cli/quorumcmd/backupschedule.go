@@ -120,7 +120,7 @@ func backupScheduleLs(env *cmdenv.Env, c *cli.Context) error {
 		t.Write(w)
 
 		for _, s := range all.Schedules {
-			backupProblems(env, s)
+			warnBackupProblems(env, s)
 		}
 	}})
 }
@@ -129,8 +129,8 @@ func scheduleText(s fleet.BackupScheduleView) string {
 	return strings.TrimSpace(s.Schedule + " " + s.Timezone)
 }
 
-// backupProblems prints a warning for each voter that has a problem with the schedule.
-func backupProblems(env *cmdenv.Env, s fleet.BackupScheduleView) {
+// warnBackupProblems prints a warning for each voter that has a problem with the schedule.
+func warnBackupProblems(env *cmdenv.Env, s fleet.BackupScheduleView) {
 	for _, v := range s.Voters {
 		if v.Problem != "" {
 			env.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%s on %s: %s", s.Name, v.Name, v.Problem), Remedy: v.Remedy}})
@@ -161,7 +161,7 @@ func backupScheduleShow(env *cmdenv.Env, c *cli.Context) error {
 		if s.Keys {
 			keys = "included"
 		}
-		display.Properties(w,
+		display.WriteProperties(w,
 			"name", string(s.Name),
 			"schedule", scheduleText(s),
 			"next", display.Date(s.Next),
@@ -184,7 +184,7 @@ func backupScheduleShow(env *cmdenv.Env, c *cli.Context) error {
 			t.Add(v.Name, display.Date(v.Last), bytes, v.File)
 		}
 		t.Write(w)
-		backupProblems(env, s)
+		warnBackupProblems(env, s)
 	}})
 }
 

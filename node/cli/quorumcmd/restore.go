@@ -63,7 +63,7 @@ Example:
 Exit codes: 0 success, 1 failed and the fleet is unchanged,
 4 wrong key or passphrase, 64 usage error`,
 		Flags: cmdenv.Flags(identityFlag(), recoveryFlags("restore even if voters are reachable, the clock is implausible, or an unknown key signed the backup")),
-	}, 1, 1, cmdenv.FormChecked(backupRestore))
+	}, 1, 1, cmdenv.WithFormatCheck(backupRestore))
 }
 
 func backupRestore(env *cmdenv.Env, c *cli.Context) error {
@@ -98,7 +98,7 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 		if o.File == nil {
-			warnUnproven(env, enrollment.Unproven(b, b.State().Trust()))
+			warnUnproven(env, enrollment.DescribeUnproven(b, b.State().Trust()))
 			env.Say("not checked: whether the voters changed after this backup; to check that, stop fleet and add --root-key")
 			return nil
 		}

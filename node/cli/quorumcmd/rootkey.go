@@ -90,7 +90,7 @@ Examples:
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 				Flags: cmdenv.Flags([]cli.Flag{opt.Withdraw.Define("withdraw this voter's confirmation")},
 					cmdenv.SocketFlag(), cmdenv.OutputFlag()),
-			}, 0, 1, cmdenv.FormChecked(rootKeyConfirm)),
+			}, 0, 1, cmdenv.WithFormatCheck(rootKeyConfirm)),
 			env.Leaf(&cli.Command{
 				Name: "veto", Usage: "stop the replacement of a root key that is not lost",
 				Description: `Cancel the confirmations of all voters. Someone had root on the voters that confirmed:
@@ -115,7 +115,7 @@ func rootKeyStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 	slices.SortFunc(status.Voters, func(a, b fleet.RootKeyVoter) int { return nodeset.Compare(a.Name, b.Name) })
 	return env.Print(c, cmdenv.Result{Value: status, Names: []string{status.Fingerprint}, Table: func(w io.Writer) {
-		display.Properties(w, "root key", status.Fingerprint, "former keys", strings.Join(status.Former, ", "))
+		display.WriteProperties(w, "root key", status.Fingerprint, "former keys", strings.Join(status.Former, ", "))
 		if !slices.ContainsFunc(status.Voters, func(v fleet.RootKeyVoter) bool { return v.Key != "" }) {
 			return
 		}

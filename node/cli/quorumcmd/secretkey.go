@@ -65,12 +65,12 @@ func secretKeyStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error 
 	key := exposure.Key
 	known := exposure.Versions
 	return env.Print(c, cmdenv.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
-		display.Properties(w,
+		display.WriteProperties(w,
 			"key", fmt.Sprintf("%d, made %s", key.Number, display.Date(key.Made)),
 			"opened by", strings.Join(key.Voters, " "),
 			"secrets", fmt.Sprint(sealed))
 		if len(known) > 0 {
-			display.Properties(w, "to change", fmt.Sprintf("%d, which a former voter could read: fleet param ls --exposed", len(known)))
+			display.WriteProperties(w, "to change", fmt.Sprintf("%d, which a former voter could read: fleet param ls --exposed", len(known)))
 		}
 	}})
 }

@@ -84,7 +84,7 @@ func writeHead(env *cmdenv.Env, w io.Writer, f run.Group, more string) {
 
 // writeFold writes the heading of a group, and the output that its hosts share.
 func writeFold(env *cmdenv.Env, w io.Writer, a *Answers, f run.Group, raw bool) {
-	i := a.full(f.Example)
+	i := a.withFullOutput(f.Example)
 	writeHead(env, w, f, "")
 	if i.OutputError != "" {
 		fmt.Fprintf(env.Err, "%s: %s\n", display.EscapeCell(nodeset.Fold(f.Hosts)), display.EscapeCell(i.OutputError))
@@ -97,8 +97,8 @@ func writeFold(env *cmdenv.Env, w io.Writer, a *Answers, f run.Group, raw bool) 
 	}
 }
 
-// full returns i with its full output, if it is truncated and fetchFull is set.
-func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
+// withFullOutput returns i with its full output, if it is truncated and fetchFull is set.
+func (a *Answers) withFullOutput(i fleet.InvocationEvent) fleet.InvocationEvent {
 	truncated := i.Stdout.Truncated || i.Stderr.Truncated
 	if !a.needsFullOutput() || !truncated {
 		return i
@@ -110,7 +110,7 @@ func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
 // pipe or file. onlyCommand is false if another command's output goes there too.
 func writePlain(env *cmdenv.Env, a *Answers, raw, onlyCommand bool) {
 	for _, i := range a.Final {
-		i = a.full(i)
+		i = a.withFullOutput(i)
 
 		// Binary data that has a file to itself is saved unescaped, even without --raw.
 		stdout := run.Text(i.Stdout)
@@ -170,7 +170,7 @@ func writeOutputDiff(env *cmdenv.Env, w io.Writer, a *Answers, base, other fleet
 			if s.name == "stderr" {
 				fmt.Fprintln(w, "  stderr:")
 			}
-			a.altered.check(nameOf(other), run.Text(s.new))
+			a.altered.recordAltered(nameOf(other), run.Text(s.new))
 			writeDiffLines(env, w, &a.altered, lines, raw)
 		}
 		if s.old.Truncated || s.new.Truncated {

@@ -68,22 +68,22 @@ func (a *Alterations) Verbatim(host, output string, raw bool) string {
 	if raw {
 		return output
 	}
-	a.check(host, output)
+	a.recordAltered(host, output)
 	return a.escape(output)
 }
 
 // Prefixed returns output as whole lines that start with prefix, so that a host cannot spoof
 // another's output. That alters binary data even if raw is set.
 func (a *Alterations) Prefixed(host, prefix, output string, raw bool) string {
-	a.check(host, output)
+	a.recordAltered(host, output)
 	if !raw {
 		output = a.escape(output)
 	}
 	return prefixLines(prefix, output)
 }
 
-// check records that a host's output is about to be altered.
-func (a *Alterations) check(host, output string) {
+// recordAltered records that a host's output is about to be altered.
+func (a *Alterations) recordAltered(host, output string) {
 	if a.binaryHost == "" && IsBinary(output) {
 		a.binaryHost = host
 	}

@@ -20,11 +20,11 @@ func RecentCommands(key string, filters []ssm.CommandFilter) cmdenv.CompleteFunc
 		var r ssm.ListCommandsResult
 		err := ops.ListCommands.Call(ctx, api, ssm.ListCommandsRequest{MaxResults: 50, Filters: filters}, &r)
 		for _, v := range r.Commands {
-			all = append(all, cmdenv.Described(v.CommandId, v.Status+" "+run.Summary(v)))
+			all = append(all, cmdenv.WithDescription(v.CommandId, v.Status+" "+run.Summary(v)))
 		}
 		return all, err
 	}
-	return cmdenv.Source{Key: key, Valid: cmdenv.Parses(fleet.ParseCommandID), Ask: ask}.Complete
+	return cmdenv.Source{Key: key, Valid: cmdenv.ValidatorFor(fleet.ParseCommandID), Ask: ask}.Complete
 }
 
 // AwaitCancelled waits until the command has finished on nodes, or on all targets if nodes is empty.

@@ -30,18 +30,18 @@ type Exporter struct {
 	Incomplete bool // some output could not be read, or is binary and was not exported exactly
 }
 
-// full returns an invocation with its full output, and reports unreadable streams on stderr.
-func (x *Exporter) full(ctx context.Context, i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
+// fetchFullOutput returns an invocation with its full output, and reports unreadable streams on stderr.
+func (x *Exporter) fetchFullOutput(ctx context.Context, i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
 	return run.Whole(ctx, x.API, x.Answers.Command, i, func(stream string, err error) {
 		x.Incomplete = true
 		fmt.Fprintf(x.Env.Err, "%s: cannot read %s: %s\n", display.EscapeCell(nameOf(i)), stream, display.EscapeCell(err.Error()))
 	})
 }
 
-// exported is like full, but also reports truncation. Part of a text is still useful, so only
+// fetchForExport is like withFullOutput, but also reports truncation. Part of a text is still useful, so only
 // binary output makes the export incomplete.
-func (x *Exporter) exported(i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
-	i, err := x.full(x.C.Context, i)
+func (x *Exporter) fetchForExport(i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
+	i, err := x.fetchFullOutput(x.C.Context, i)
 	if err != nil {
 		return i, err
 	}
@@ -77,9 +77,9 @@ func (x *Exporter) checkCells(i fleet.InvocationEvent) {
 
 // File writes JSON or CSV one host at a time, because the total output may not fit in memory.
 func (x *Exporter) File(path, form string) error {
-	write := x.json
+	write := x.writeJSON
 	if form == cmdenv.FormCSV {
-		write = x.csv
+		write = x.writeCSV
 	}
 	if path == "-" {
 		return write(x.Env.Out)
@@ -97,7 +97,7 @@ func (x *Exporter) File(path, form string) error {
 	return nil
 }
 
-func (x *Exporter) json(w io.Writer) error {
+func (x *Exporter) writeJSON(w io.Writer) error {
 	cmd, err := json.Marshal(x.Detail.Command)
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
@@ -108,7 +108,7 @@ func (x *Exporter) json(w io.Writer) error {
 
 	separator := "\n"
 	for _, i := range x.Answers.Sorted() {
-		i, err := x.exported(i)
+		i, err := x.fetchForExport(i)
 		if err != nil {
 			return err
 		}
@@ -126,10 +126,10 @@ func (x *Exporter) json(w io.Writer) error {
 	return err
 }
 
-func (x *Exporter) csv(w io.Writer) error {
+func (x *Exporter) writeCSV(w io.Writer) error {
 	rows := [][]string{{"command", "node", "id", "status", "details", "exit_code", "reason", "started", "ended", "stdout", "stderr"}}
 	for _, i := range x.Answers.Sorted() {
-		i, err := x.exported(i)
+		i, err := x.fetchForExport(i)
 		if err != nil {
 			return err
 		}
@@ -177,7 +177,7 @@ func (x *Exporter) Directory(path string) error {
 		}
 		taken[strings.ToLower(name)] = true
 
-		i, err := x.exported(i)
+		i, err := x.fetchForExport(i)
 		if err != nil {
 			return err
 		}

@@ -232,7 +232,7 @@ func (v *viewer) finish(began time.Time, waitErr error) error {
 // some output is still missing.
 func (a *Answers) fetchAllOutput() {
 	for id, i := range a.Final {
-		full := a.full(i)
+		full := a.withFullOutput(i)
 		a.Final[id] = full
 		if full.Stdout.Truncated || full.Stderr.Truncated {
 			a.incomplete = true
@@ -266,8 +266,8 @@ func (v *viewer) reportMissing() {
 	fmt.Fprintf(v.env.Err, "no result yet: %s\n", display.EscapeCell(text))
 }
 
-// event handles one watch event.
-func (v *viewer) event(ev fleet.WatchEvent) error {
+// handleEvent handles one watch event.
+func (v *viewer) handleEvent(ev fleet.WatchEvent) error {
 	v.screen.Lock()
 	defer v.screen.Unlock()
 
@@ -358,7 +358,7 @@ func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 	}
 
 	x := &Exporter{Env: v.env, C: v.c, API: v.api, Answers: v.a.Answers}
-	full, err := x.full(ctx, i)
+	full, err := x.fetchFullOutput(ctx, i)
 	if x.Incomplete {
 		v.a.incomplete = true
 	}
@@ -509,7 +509,7 @@ func reportDetached(env *cmdenv.Env, a *Answers, err error) error {
 
 // writeStreamed writes one result, prefixing each line with the host name.
 func writeStreamed(env *cmdenv.Env, a *Answers, i fleet.InvocationEvent, raw bool) {
-	i = a.full(i)
+	i = a.withFullOutput(i)
 	name := display.EscapeCell(nameOf(i))
 	writeStream(env, env.Out, name+": ", a, i, fleet.StreamStdout, raw)
 	writeStream(env, env.Out, name+"! ", a, i, fleet.StreamStderr, raw)

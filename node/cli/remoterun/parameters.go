@@ -44,9 +44,9 @@ func DocumentFlags() []cli.Flag {
 	}
 }
 
-// DocumentWords splits the positional arguments of a document run into parameters and node
+// SplitDocumentArgs splits the positional arguments of a document run into parameters and node
 // sets, and adds the node sets to --node.
-func DocumentWords(c *cli.Context) error {
+func SplitDocumentArgs(c *cli.Context) error {
 	for _, word := range c.Args().Slice() {
 		if !strings.Contains(word, "=") && word != "--" {
 			if err := c.Set(cmdenv.Opt.Node.Name, word); err != nil {

@@ -51,13 +51,13 @@ func (p *Progress) Show(a *Answers, now time.Time) {
 	for i, line := range lines {
 		lines[i] = display.CutWidth(display.EscapeCell(line), cmp.Or(p.width, progressWidth))
 	}
-	_, _ = io.WriteString(p.W, p.wipe()+strings.Join(lines, "\n"))
+	_, _ = io.WriteString(p.W, p.eraseSequence()+strings.Join(lines, "\n"))
 	p.last = now
 	p.rows = len(lines)
 }
 
-// wipe returns the escape sequences that erase the display.
-func (p *Progress) wipe() string {
+// eraseSequence returns the escape sequences that erase the display.
+func (p *Progress) eraseSequence() string {
 	const eraseLine, cursorUp = "\x1b[K", "\x1b[A"
 	return "\r" + eraseLine + strings.Repeat(cursorUp+eraseLine, max(0, p.rows-1))
 }
@@ -106,7 +106,7 @@ func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 // Clear erases the display, so that other output can take its place.
 func (p *Progress) Clear() {
 	if p.rows > 0 {
-		_, _ = io.WriteString(p.W, p.wipe())
+		_, _ = io.WriteString(p.W, p.eraseSequence())
 		p.rows = 0
 	}
 }

@@ -24,7 +24,7 @@ func confirm(env *cmdenv.Env, c *cli.Context, command *run.Command) error {
 	if command.RebootKind() != run.ManagedReboot {
 		return env.ConfirmMany(c, len(command.Nodes))
 	}
-	names := display.Cut(cmdenv.FoldViews(command.Nodes), 200)
+	names := display.Truncate(cmdenv.FoldViews(command.Nodes), 200)
 	return env.ConfirmUnlessYes(c, fmt.Sprintf("Reboot %s (%s)?", display.Count(len(command.Nodes), "host"), names))
 }
 
@@ -54,7 +54,7 @@ func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest, older
 			}
 			finished[i.InstanceId] = i.Final
 		}
-		return v.event(ev)
+		return v.handleEvent(ev)
 	}
 
 	for {

@@ -183,8 +183,8 @@ func RolloutOptions(c *cli.Context) (o rollout.Options, err error) {
 	return o, err
 }
 
-// Phases prints the hosts of each rollout phase to stderr.
-func Phases(env *cmdenv.Env, p rollout.Plan) {
+// PrintPhases prints the hosts of each rollout phase to stderr.
+func PrintPhases(env *cmdenv.Env, p rollout.Plan) {
 	for _, phase := range p.Phases {
 		fmt.Fprintf(env.Err, "%-9s %s, %d at a time: %s\n",
 			phase.Name, display.Count(len(phase.Hosts), "host"), phase.AtOnce, display.EscapeCell(planNames(phase)))

@@ -25,16 +25,16 @@ import (
 // FollowRunbook reports the steps of a run on stderr, then prints its outputs and returns its exit code.
 func FollowRunbook(env *cmdenv.Env, c *cli.Context, api *client.Client, id string) error {
 	log := newStepLog(env, c, api)
-	r, err := executions.Wait(c.Context, api, id, log.progress)
+	r, err := executions.Wait(c.Context, api, id, log.handleUpdate)
 	if err != nil {
 		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", display.EscapeCell(id))
 		return err
 	}
-	log.progress(r, nil) // the final state
+	log.handleUpdate(r, nil) // the final state
 
 	err = env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		if r.Run != nil {
-			display.Properties(w, valuePairs(r.Run, "", "", r.Run.Outputs)...)
+			display.WriteProperties(w, valuePairs(r.Run, "", "", r.Run.Outputs)...)
 		}
 	}})
 	if err != nil {
@@ -42,14 +42,14 @@ func FollowRunbook(env *cmdenv.Env, c *cli.Context, api *client.Client, id strin
 	}
 
 	if r.Status == fleet.ExecutionSuccess {
-		env.Say(display.JoinSet(" in ", "run "+display.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended)))
+		env.Say(display.JoinNonEmpty(" in ", "run "+display.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended)))
 		if r.LeftOutCount > 0 {
 			env.Notes([]string{windows.Summary(r)})
 		}
 		return nil
 	}
 
-	failure := fleet.Errorf(fleet.Other, "the run ended as %s", display.JoinSet(": ", string(r.Status), r.Reason)).
+	failure := fleet.Errorf(fleet.Other, "the run ended as %s", display.JoinNonEmpty(": ", string(r.Status), r.Reason)).
 		WithHint("see its steps with: fleet runbook show %s", display.ShortRunID(r))
 	hostsFailed := r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts)
 	if r.Status == fleet.ExecutionIncomplete || hostsFailed {
@@ -107,9 +107,9 @@ func HostNamer(c *cli.Context, api *client.Client) func(text string) string {
 	}
 }
 
-// progress handles one update from executions.Wait: the state of the run, or why it cannot be read.
-func (l *stepLog) progress(r *fleet.ExecutionView, err error) {
-	if l.reachable(err) {
+// handleUpdate handles one update from executions.Wait: the state of the run, or why it cannot be read.
+func (l *stepLog) handleUpdate(r *fleet.ExecutionView, err error) {
+	if l.checkReachable(err) {
 		l.reportSteps("", r)
 	}
 }
@@ -213,7 +213,7 @@ func (l *stepLog) reportChild(prefix string, r *fleet.ExecutionView) {
 
 	l.ended[r.ExecutionId] = r.Status.Final()
 	if r.Status.Final() {
-		l.Env.Say(fmt.Sprintf("%s: run %s: %s", name, display.ShortRunID(r), display.JoinSet(": ", string(r.Status), r.Reason)))
+		l.Env.Say(fmt.Sprintf("%s: run %s: %s", name, display.ShortRunID(r), display.JoinNonEmpty(": ", string(r.Status), r.Reason)))
 	}
 }
 
@@ -264,9 +264,9 @@ func hiddenOutputText(s *fleet.StepView) string {
 func stepProgress(r *fleet.ExecutionView, index int) string {
 	summary := runbooks.StepSummary(r, index)
 	if status := r.Steps[index].Status; status.Final() {
-		return display.JoinSet(": ", string(status), summary)
+		return display.JoinNonEmpty(": ", string(status), summary)
 	}
-	return display.JoinSet("; ", cmdenv.FirstOf(summary, "running"), nextAction(r, index+1))
+	return display.JoinNonEmpty("; ", cmdenv.FirstOf(summary, "running"), nextAction(r, index+1))
 }
 
 // roleWaitText describes the wait for the approvers of a role, before any step.

@@ -41,8 +41,8 @@ func (p ProgressLog) reportAs(key, subject, text string) {
 	p.Last[key] = text
 }
 
-// reachable reports whether err is nil. Otherwise it prints the error; the caller retries the read.
-func (p ProgressLog) reachable(err error) bool {
+// checkReachable reports whether err is nil. Otherwise it prints the error; the caller retries the read.
+func (p ProgressLog) checkReachable(err error) bool {
 	text := ""
 	if err != nil {
 		text = err.Error()
@@ -53,7 +53,7 @@ func (p ProgressLog) reachable(err error) bool {
 
 // Run reports the steps of a run, or why they cannot be read.
 func (p ProgressLog) Run(r *fleet.ExecutionView, err error, name func(*fleet.StepView) string) {
-	if !p.reachable(err) {
+	if !p.checkReachable(err) {
 		return
 	}
 	p.Report("role "+r.Role, roleWaitText(r))

@@ -80,7 +80,7 @@ func PrintRunbookRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fle
 		pairs = append(pairs, valuePairs(details, "parameter ", "", details.Parameters)...)
 		pairs = append(pairs, valuePairs(details, "variable ", "variable:", details.Variables)...)
 		pairs = append(pairs, valuePairs(details, "output ", "", details.Outputs)...)
-		display.Properties(w, pairs...)
+		display.WriteProperties(w, pairs...)
 
 		display.WriteTables(w, stepsTable(r), stepOutputsTable(r, details), childRuns(env, c, api, r), answersTable(r.Approval))
 		noteOutput(env, r)
@@ -205,7 +205,7 @@ func PrintRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.Exec
 			trigger = "a change"
 		}
 
-		display.Properties(w,
+		display.WriteProperties(w,
 			"run", r.ExecutionId,
 			kind, source,
 			"owner", string(r.Owner),

@@ -19,10 +19,10 @@ const (
 	MaxInput  = 96 << 10
 )
 
-// script reads the text, shell, arguments and input of a script: from the words of the
+// readScript reads the text, shell, arguments and input of a script: from the words of the
 // command line, a file, or what is piped in.
-func script(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
-	s, err := scriptWithoutInput(env, c)
+func readScript(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
+	s, err := readFromChosenSource(env, c)
 	if err != nil {
 		return run.Script{}, err
 	}
@@ -31,13 +31,13 @@ func script(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
 		return run.Script{}, cmdenv.Usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
 	}
 	if Opt.Stdin.Get(c) {
-		s.Input, err = readScriptInput(env, "-", "--stdin", MaxInput)
+		s.Input, err = readLimited(env, "-", "--stdin", MaxInput)
 	}
 	return s, err
 }
 
-// scriptWithoutInput chooses the source of the script, and reads it.
-func scriptWithoutInput(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
+// readFromChosenSource chooses the source of the script, and reads it.
+func readFromChosenSource(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
 	mode, err := env.ArgsMode(c)
 	if err != nil {
 		return run.Script{}, err
@@ -75,7 +75,7 @@ func scriptFromFile(env *cmdenv.Env, c *cli.Context, path, source string, args [
 	if namesStdin(path) && Opt.Stdin.Get(c) {
 		return run.Script{}, cmdenv.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
 	}
-	text, err := scriptFile(env, path, source)
+	text, err := readNonEmptyScript(env, path, source)
 	if err != nil {
 		return run.Script{}, err
 	}
@@ -93,8 +93,8 @@ func namesStdin(path string) bool {
 	return path == "-" || path == "/dev/stdin" || path == "/dev/fd/0"
 }
 
-// readScriptInput reads a script or its standard input.
-func readScriptInput(env *cmdenv.Env, path, what string, limit int64) ([]byte, error) {
+// readLimited reads a script or its standard input.
+func readLimited(env *cmdenv.Env, path, what string, limit int64) ([]byte, error) {
 	b, err := env.ReadBytes(path, limit)
 	switch {
 	case fleet.KindOf(err) == fleet.TooLarge:
@@ -105,8 +105,8 @@ func readScriptInput(env *cmdenv.Env, path, what string, limit int64) ([]byte, e
 	return b, nil
 }
 
-func scriptFile(env *cmdenv.Env, path, what string) (string, error) {
-	b, err := readScriptInput(env, path, what, MaxScript)
+func readNonEmptyScript(env *cmdenv.Env, path, what string) (string, error) {
+	b, err := readLimited(env, path, what, MaxScript)
 	if err != nil {
 		return "", err
 	}
@@ -126,8 +126,8 @@ func scriptFile(env *cmdenv.Env, path, what string) (string, error) {
 // Shells are the valid values of --shell.
 var Shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
 
-// ScriptToRun returns the command for a script and its flags.
-func ScriptToRun(env *cmdenv.Env, c *cli.Context, options run.Options) (*run.Command, error) {
+// BuildScriptCommand returns the command for a script and its flags.
+func BuildScriptCommand(env *cmdenv.Env, c *cli.Context, options run.Options) (*run.Command, error) {
 	timeout, err := run.ParseTimeout(cmdenv.Opt.Timeout.Get(c))
 	if err != nil {
 		return nil, err
@@ -141,7 +141,7 @@ func ScriptToRun(env *cmdenv.Env, c *cli.Context, options run.Options) (*run.Com
 	if err != nil {
 		return nil, err
 	}
-	s, err := script(env, c)
+	s, err := readScript(env, c)
 	if err != nil {
 		return nil, err
 	}

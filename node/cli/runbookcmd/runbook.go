@@ -178,7 +178,7 @@ func runbookPause(env *cmdenv.Env, c *cli.Context, api *client.Client, paused bo
 			env.Notes([]string{"runbook " + name + " has no triggers; pausing affects neither its runs nor its windows"})
 		}
 	}
-	return defverbs.IfUnchanged(env, changed, nil)
+	return defverbs.NoteIfUnchanged(env, changed, nil)
 }
 
 func runbookRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -220,7 +220,7 @@ func abandonedRunWarning(r fleet.ExecutionView) fleet.Warning {
 
 func reportStop(env *cmdenv.Env, r *fleet.ExecutionView) {
 	if r.Status.Final() {
-		env.Say(display.JoinSet(": ", "run "+display.ShortRunID(r), string(r.Status), r.Reason))
+		env.Say(display.JoinNonEmpty(": ", "run "+display.ShortRunID(r), string(r.Status), r.Reason))
 	} else {
 		env.Say(fmt.Sprintf("waiting for run %[1]s of %[2]s to stop; to skip its cleanup: fleet runbook stop --force %[1]s", display.ShortRunID(r), r.Name))
 	}
@@ -232,7 +232,7 @@ func listUnfinishedRuns(ctx context.Context, api *client.Client) (all []string, 
 	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType}, 50)
 	for i := range runs {
 		if r := &runs[i]; !r.Status.Final() {
-			all = append(all, cmdenv.Described(r.ExecutionId, string(r.Status)+" "+r.Name))
+			all = append(all, cmdenv.WithDescription(r.ExecutionId, string(r.Status)+" "+r.Name))
 		}
 	}
 	return all, err

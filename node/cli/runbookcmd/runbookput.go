@@ -64,7 +64,7 @@ func runbookPut(env *cmdenv.Env, c *cli.Context) error {
 		if v, err := runbooks.State(c.Context, api, d.Name); err != nil {
 			env.Notes([]string{"the runbook is stored, but cannot be read back: " + err.Error()})
 		} else {
-			summary = display.JoinSet(", ", summary, runsAsText(v))
+			summary = display.JoinNonEmpty(", ", summary, runsAsText(v))
 			warnings = slices.Concat(runbooks.Problems(v), pausedWarnings(v), delegationWarnings(c, api, v))
 		}
 

@@ -76,7 +76,7 @@ func showDefinition(env *cmdenv.Env, c *cli.Context, api *client.Client, referen
 		}
 
 		hostName := remoterun.HostNamer(c, api)
-		display.Properties(w,
+		display.WriteProperties(w,
 			"name", v.Name,
 			"description", display.FirstLine(rb.Description),
 			"version", defverbs.VersionText(v),

@@ -64,18 +64,18 @@ func serveConsole(env *cmdenv.Env, c *cli.Context) error {
 		return uninstallConsole(env, c)
 	}
 	if opt.Listen.IsSet(c) {
-		return sharedConsole(env, c)
+		return serveSharedConsole(env, c)
 	}
 	for _, flag := range sharedConsoleFlags() {
 		if name := flag.Names()[0]; c.IsSet(name) {
 			return cmdenv.Usagef("--%s requires --listen", name).WithHint("for example --listen :8443")
 		}
 	}
-	return personalConsole(env, c)
+	return servePersonalConsole(env, c)
 }
 
-// personalConsole serves the console on loopback with the user's own credential.
-func personalConsole(env *cmdenv.Env, c *cli.Context) error {
+// servePersonalConsole serves the console on loopback with the user's own credential.
+func servePersonalConsole(env *cmdenv.Env, c *cli.Context) error {
 	cfg, err := consoleConfig(env, c)
 	if err != nil {
 		return err

@@ -48,9 +48,9 @@ type consoleFleet struct {
 	path       string // credential file
 }
 
-// sharedConsole serves a console for a team, or with --install sets it up as a service. Both load
+// serveSharedConsole serves a console for a team, or with --install sets it up as a service. Both load
 // all files first, so that a service that cannot start is not installed.
-func sharedConsole(env *cmdenv.Env, c *cli.Context) error {
+func serveSharedConsole(env *cmdenv.Env, c *cli.Context) error {
 	warnings := log.New(env.Err, "warning: ", 0)
 	shared, err := sharedConsoleAddress(c)
 	if err != nil {

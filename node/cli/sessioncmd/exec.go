@@ -28,7 +28,7 @@ Exit codes: 0 success, otherwise the shell's exit code;
 255 connection failed or lost, 64 usage error`,
 		Flags: shellFlags(),
 	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
-		return inSession(env, c, remoteProgram{terminal: env.InTTY && env.OutTTY})
+		return runInSession(env, c, remoteProgram{terminal: env.InTTY && env.OutTTY})
 	})
 }
 
@@ -80,5 +80,5 @@ func exec(env *cmdenv.Env, c *cli.Context) error {
 	if strings.TrimSpace(command) == "" { // an empty command would open a shell
 		return cmdenv.Usagef("the command is empty").WithHint("for an interactive shell, use fleet shell")
 	}
-	return inSession(env, c, remoteProgram{command: command, terminal: opt.Tty.Get(c)})
+	return runInSession(env, c, remoteProgram{command: command, terminal: opt.Tty.Get(c)})
 }

@@ -227,7 +227,7 @@ func recordingShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 	return env.Print(c, cmdenv.Result{Value: p, Names: []string{p.Name}, Table: func(w io.Writer) {
 		hosts, statusErr := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{}, p.Name)
-		display.Properties(w,
+		display.WriteProperties(w,
 			"name", p.Name,
 			"version", fmt.Sprint(p.Version),
 			"hosts", recordedHosts(&p.RecordingPolicy),

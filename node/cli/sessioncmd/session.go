@@ -191,7 +191,7 @@ func sessionShow(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.Print(c, cmdenv.Result{Value: s, Names: []string{s.CommandId}, Table: func(w io.Writer) {
-		display.Properties(w,
+		display.WriteProperties(w,
 			"ID", s.CommandId,
 			"host", s.Name,
 			"user", s.User,

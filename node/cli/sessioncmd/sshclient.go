@@ -28,9 +28,9 @@ type remoteProgram struct {
 	modes    ssh.TerminalModes // local terminal modes, from before raw mode was set
 }
 
-// inSession runs a program on the host that the first argument names, and returns its
+// runInSession runs a program on the host that the first argument names, and returns its
 // exit code as a cmdenv.ExitError.
-func inSession(env *cmdenv.Env, c *cli.Context, p remoteProgram) error {
+func runInSession(env *cmdenv.Env, c *cli.Context, p remoteProgram) error {
 	host, o, err := sessionOptions(env, c)
 	if err != nil {
 		return err
@@ -49,11 +49,11 @@ func inSession(env *cmdenv.Env, c *cli.Context, p remoteProgram) error {
 	if err == nil {
 		err = runRemote(c.Context, env, v, p)
 	}
-	return sessionExit(c.Context, env, err)
+	return reportSessionExit(c.Context, env, err)
 }
 
-// sessionExit reports how a session ended and converts that to an exit code.
-func sessionExit(ctx context.Context, env *cmdenv.Env, err error) error {
+// reportSessionExit reports how a session ended and converts that to an exit code.
+func reportSessionExit(ctx context.Context, env *cmdenv.Env, err error) error {
 	var ended *ssh.ExitError
 	switch {
 	case err == nil:
@@ -84,7 +84,7 @@ func runRemote(ctx context.Context, env *cmdenv.Env, v *sessions.Session, p remo
 	in := env.In
 	if p.terminal && env.InTTY {
 		p.modes = termmodes.Get(os.Stdin)
-		restore, err := rawTerminal(ctx, abort)
+		restore, err := enterRawMode(ctx, abort)
 		if err != nil {
 			return err
 		}

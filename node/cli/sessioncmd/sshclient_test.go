@@ -59,7 +59,7 @@ func runAgainst(t *testing.T, stdin io.Reader, serve func(ssh.NewChannel, *lossy
 	var out bytes.Buffer
 	env := &cmdenv.Env{In: stdin, Out: io.Discard, Err: &out, Getenv: func(string) string { return "" }}
 	err = runRemote(t.Context(), env, &sessions.Session{Host: "web1", Conn: local, HostKey: signer.PublicKey()}, remoteProgram{})
-	return env.Fail(sessionExit(t.Context(), env, err)), out.String()
+	return env.Fail(reportSessionExit(t.Context(), env, err)), out.String()
 }
 
 func TestRejectedLogin(t *testing.T) {

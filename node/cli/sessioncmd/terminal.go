@@ -47,9 +47,9 @@ func terminalSize() (width, height int) {
 	return 80, 24
 }
 
-// rawTerminal puts stdin into raw mode until restore is called. Meanwhile, signals that
+// enterRawMode puts stdin into raw mode until restore is called. Meanwhile, signals that
 // would kill the process call abort instead. Main handles SIGINT and SIGTERM.
-func rawTerminal(ctx context.Context, abort func(error)) (restore func(), err error) {
+func enterRawMode(ctx context.Context, abort func(error)) (restore func(), err error) {
 	signalled, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGQUIT)
 	context.AfterFunc(signalled, func() { abort(cmdenv.ExitError(cmdenv.ExitSession)) })
 

@@ -311,7 +311,7 @@ func statePause(env *cmdenv.Env, c *cli.Context, api *client.Client, paused bool
 	if changed && paused {
 		env.Notes([]string{"offline hosts continue until they reconnect"})
 	}
-	return defverbs.IfUnchanged(env, changed, nil)
+	return defverbs.NoteIfUnchanged(env, changed, nil)
 }
 
 // noteResumed explains whether an inactive version will be rolled out. A failed rollout does

@@ -113,7 +113,7 @@ func readAssociation(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[flee
 		return in, nil
 	}
 
-	in.Explain = taskflags.ByFlag
+	in.Explain = taskflags.AttributeToFlag
 	in.Content, err = associationOfFlags(env, c, line)
 	return in, err
 }
@@ -248,7 +248,7 @@ func statePut(env *cmdenv.Env, c *cli.Context) error {
 		if err != nil {
 			return in.Explain(err)
 		}
-		return afterPut(env, c, api, a, done)
+		return reportPutAndFollow(env, c, api, a, done)
 	})
 }
 
@@ -256,7 +256,7 @@ func statePut(env *cmdenv.Env, c *cli.Context) error {
 func confirmImpact(env *cmdenv.Env, c *cli.Context, name string, impact associations.Impact, pause bool) error {
 	env.Notes(impact.Notes)
 	if n := len(impact.Dropped); n > 0 {
-		dropped := display.Cut(nodeset.Fold(impact.Dropped), display.MaxHostList)
+		dropped := display.Truncate(nodeset.Fold(impact.Dropped), display.MaxHostList)
 		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("this change removes %s from %s: %s", name, display.Count(n, "host"), dropped),
 			Remedy:  "if that is not intended, correct the labels or host names and put it again",
@@ -293,8 +293,8 @@ func resolveAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	return in.Content, associations.ChooseShell(c.Context, api, in.Content, old)
 }
 
-// afterPut reports a put, and follows or repeats its rollout.
-func afterPut(env *cmdenv.Env, c *cli.Context, api *client.Client, a *fleet.Association, done definitions.PutResult) error {
+// reportPutAndFollow reports a put, and follows or repeats its rollout.
+func reportPutAndFollow(env *cmdenv.Env, c *cli.Context, api *client.Client, a *fleet.Association, done definitions.PutResult) error {
 	v, err := associations.State(c.Context, api, done.Name)
 	if err != nil {
 		return fmt.Errorf("version %d is stored, but cannot be read back: %w", done.Version, err)

@@ -40,7 +40,7 @@ func parametersText(values map[string][]string) string {
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		pair := display.WithoutSecrets(name + "=" + strings.Join(values[name], ","))
-		pairs = append(pairs, display.Cut(pair, display.MaxHostList))
+		pairs = append(pairs, display.Truncate(pair, display.MaxHostList))
 	}
 	return strings.Join(pairs, " ")
 }
@@ -50,10 +50,10 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 	task := &association.Rollout(a).Tasks[0]
 	var last string
 	if r := d.Rollout; r != nil {
-		last = display.JoinSet(": ", display.Date(r.Due)+" "+string(r.Status), windows.Summary(r))
+		last = display.JoinNonEmpty(": ", display.Date(r.Due)+" "+string(r.Status), windows.Summary(r))
 	}
 
-	display.Properties(w,
+	display.WriteProperties(w,
 		"name", d.Name,
 		"description", d.Description,
 		"version", fmt.Sprint(d.Version),
@@ -73,8 +73,8 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 
 	statuses := display.NewTable("STATUS", "COUNT", "HOSTS", "DETAILS")
 	for _, g := range associations.Groups(d.HostStatus) {
-		hosts := display.Cut(nodeset.Fold(g.Hosts), display.MaxHostList)
-		statuses.Add(syncWords[g.Status], fmt.Sprint(len(g.Hosts)), hosts, display.JoinSet("; ", g.Reason, g.Changes))
+		hosts := display.Truncate(nodeset.Fold(g.Hosts), display.MaxHostList)
+		statuses.Add(syncWords[g.Status], fmt.Sprint(len(g.Hosts)), hosts, display.JoinNonEmpty("; ", g.Reason, g.Changes))
 	}
 
 	drift := display.NewTable("RECURRING DRIFT", "CORRECTIONS IN 7 DAYS", "LAST", "CHANGES")
@@ -126,7 +126,7 @@ func writeHostRuns(w io.Writer, runs []fleet.AssociationRun, next fleet.Instant)
 		if r.Rollout {
 			by = "a rollout"
 		}
-		details := display.JoinSet("; ", r.Reason, strings.Join(r.Changes, "; "))
+		details := display.JoinNonEmpty("; ", r.Reason, strings.Join(r.Changes, "; "))
 		t.Add(display.Date(r.Started), took, versionNumber(r.Version), by, status, details)
 	}
 	t.Write(w)

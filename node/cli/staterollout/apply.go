@@ -187,8 +187,8 @@ func (a *Applied) checkHosts(v *fleet.AssociationView) error {
 		if g.Status == fleet.SyncFailed {
 			outcome = "it failed on "
 		}
-		hosts := display.Cut(nodeset.Fold(g.Hosts), display.MaxHostList)
-		a.warn(v.Name, display.JoinSet(": ", outcome+hosts, g.Reason), remedy)
+		hosts := display.Truncate(nodeset.Fold(g.Hosts), display.MaxHostList)
+		a.warn(v.Name, display.JoinNonEmpty(": ", outcome+hosts, g.Reason), remedy)
 	}
 
 	if a.Strict || associations.AnyFailed(behind) {

@@ -137,7 +137,7 @@ func offlineText(r *fleet.ExecutionView) string {
 
 	hosts := display.Count(offline.Count, "host")
 	if len(offline.Names) == offline.Count {
-		hosts = display.Cut(nodeset.Fold(offline.Names), display.MaxHostList)
+		hosts = display.Truncate(nodeset.Fold(offline.Names), display.MaxHostList)
 	}
 	return "the rollout waits for " + hosts + `; see "If a host goes offline" in docs/configure/desired-state.md`
 }
@@ -149,8 +149,8 @@ func stepName(s *fleet.StepView) string {
 	return windows.StepName(&fleet.StepView{Task: "hosts", Round: s.Round})
 }
 
-// inEffect describes which version hosts apply after an unsuccessful rollout.
-func inEffect(v *fleet.AssociationView) string {
+// effectiveVersionText describes which version hosts apply after an unsuccessful rollout.
+func effectiveVersionText(v *fleet.AssociationView) string {
 	switch {
 	case v.Paused:
 		return "the association is paused"
@@ -162,7 +162,7 @@ func inEffect(v *fleet.AssociationView) string {
 
 // reportNotStarted prints why a rollout has not started, and returns its exit code.
 func reportNotStarted(env *cmdenv.Env, c *cli.Context, r Result) error {
-	line := fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, inEffect(r.AssociationView))
+	line := fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, effectiveVersionText(r.AssociationView))
 	if err := Print(env, c, r, line); err != nil {
 		return err
 	}
@@ -181,9 +181,9 @@ func summaryLines(rollout *fleet.ExecutionView, failures []associations.Failure)
 		ending = associations.RolloutEnding(rollout)
 	}
 
-	lines := []string{display.JoinSet(": ", "rollout "+ending, windows.Summary(rollout))}
+	lines := []string{display.JoinNonEmpty(": ", "rollout "+ending, windows.Summary(rollout))}
 	for _, f := range failures[:min(len(failures), maxFailures)] {
-		hosts := display.Cut(nodeset.Fold(f.Hosts), display.MaxHostList)
+		hosts := display.Truncate(nodeset.Fold(f.Hosts), display.MaxHostList)
 		lines = append(lines, fmt.Sprintf("  %s: %s", hosts, f.Reason))
 	}
 	return lines
@@ -201,7 +201,7 @@ func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (e
 	lines := summaryLines(rollout, r.Failures)
 	switch {
 	case !rollout.Activated:
-		lines = append(lines, inEffect(r.AssociationView)+fallbackText(c, api, r.AssociationView))
+		lines = append(lines, effectiveVersionText(r.AssociationView)+fallbackText(c, api, r.AssociationView))
 	case len(rollout.Steps) == 0: // the rollout had nothing to run
 		if rollout.Status == fleet.ExecutionSkipped {
 			env.Notes([]string{"no patches were installed: " + rollout.Reason})
@@ -269,7 +269,7 @@ func printDiffs(env *cmdenv.Env, c *cli.Context, api *client.Client, rollout *fl
 	// Diffs that were read before an error are printed too.
 	diffs, commandWithMore, err := associations.Diffs(c.Context, api, rollout)
 	for _, d := range diffs {
-		env.Say(display.Cut(nodeset.Fold(d.Hosts), display.MaxHostList) + ":")
+		env.Say(display.Truncate(nodeset.Fold(d.Hosts), display.MaxHostList) + ":")
 		for line := range strings.Lines(d.Text) {
 			fmt.Fprintln(env.Err, "  "+display.Escape(strings.TrimSuffix(line, "\n")))
 		}

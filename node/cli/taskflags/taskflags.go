@@ -179,7 +179,7 @@ func orderedTasks(env *cmdenv.Env, c *cli.Context, parameters, command []string)
 	}
 
 	if len(command) > 0 || remoterun.Opt.Script.IsSet(c) {
-		script, err := remoterun.ScriptToRun(env, cmdenv.WithArgs(c, command), run.Options{})
+		script, err := remoterun.BuildScriptCommand(env, cmdenv.WithArgs(c, command), run.Options{})
 		if err != nil {
 			return nil, err
 		}
@@ -296,10 +296,10 @@ var flagOfField = map[string]string{
 	"Health":                  "health",
 }
 
-// ByFlag attributes an error about a field to the flag that sets it. Such an error starts with
+// AttributeToFlag attributes an error about a field to the flag that sets it. Such an error starts with
 // the path to the field: "task patch: Baseline: ..." becomes "--baseline: ...". Other errors are
 // returned unchanged.
-func ByFlag(err error) error {
+func AttributeToFlag(err error) error {
 	for field, rest := range window.Fields(err) {
 		if field == "Targets" || strings.HasPrefix(field, "task ") {
 			continue // these only contain the field that has a flag

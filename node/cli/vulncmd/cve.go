@@ -60,7 +60,7 @@ Example:
 // ratings are the values of --severity: critical, high, medium and low.
 var ratings = advisory.Severities[:4]
 
-func exposure(env *cmdenv.Env, c *cli.Context, api *client.Client,
+func fetchExposure(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
 	if req.Only, err = selectedHosts(env, c, api); err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func noteUnknown(env *cmdenv.Env, unknown []fleet.UnknownFacts) {
 	}
 
 	for _, why := range reasons[:min(len(reasons), maxReasons)] {
-		env.Say("unknown: " + display.Cut(nodeset.Fold(hosts[why]), 200) + ": " + why)
+		env.Say("unknown: " + display.Truncate(nodeset.Fold(hosts[why]), 200) + ": " + why)
 	}
 	if len(reasons) > maxReasons {
 		env.Say(fmt.Sprintf("%d hosts are unknown; -o json lists all", len(unknown)))
@@ -126,7 +126,7 @@ func cveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return operator.UnknownValue("severity", opt.Severity.Get(c), ratings...)
 	}
 
-	r, err := exposure(env, c, api, fleet.DescribeExposureRequest{Exploited: opt.Kev.Get(c)})
+	r, err := fetchExposure(env, c, api, fleet.DescribeExposureRequest{Exploited: opt.Kev.Get(c)})
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func printVulnerabilities(env *cmdenv.Env, c *cli.Context, r *fleet.DescribeExpo
 	for _, v := range r.Vulnerabilities {
 		status := fleet.ExposureCounts(v.ByStatus)
 		if v.Accepted > 0 {
-			status = display.JoinSet(", ", status, fmt.Sprint(v.Accepted, " accepted"))
+			status = display.JoinNonEmpty(", ", status, fmt.Sprint(v.Accepted, " accepted"))
 		}
 		packages := strings.Join(v.Packages, " ")
 		t = append(t, []string{v.CVE, yes(v.Exploited), v.Severity, strconv.Itoa(v.Hosts), status, packages, v.Summary})
@@ -172,8 +172,8 @@ func printVulnerabilities(env *cmdenv.Env, c *cli.Context, r *fleet.DescribeExpo
 	return printWithCSV(env, c, withUnknown, cmdenv.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		const packagesColumn, summaryColumn = 5, 6
 		for _, row := range t[1:] {
-			row[packagesColumn] = display.Cut(row[packagesColumn], 30)
-			row[summaryColumn] = display.Cut(row[summaryColumn], 60)
+			row[packagesColumn] = display.Truncate(row[packagesColumn], 30)
+			row[summaryColumn] = display.Truncate(row[summaryColumn], 60)
 		}
 		t.write(w)
 	}})
@@ -184,7 +184,7 @@ func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	r, err := exposure(env, c, api, fleet.DescribeExposureRequest{CVE: id})
+	r, err := fetchExposure(env, c, api, fleet.DescribeExposureRequest{CVE: id})
 	if err != nil {
 		return err
 	}
@@ -200,7 +200,7 @@ func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 	slices.SortFunc(affected, nodeset.Compare)
 	err = printWithCSV(env, c, perHost, cmdenv.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
-		display.Properties(w,
+		display.WriteProperties(w,
 			"cve", v.CVE,
 			"summary", v.Summary,
 			"severity", v.Severity,

@@ -93,7 +93,7 @@ func printData(env *cmdenv.Env, c *cli.Context, all []*cves.Data) error {
 			newest = d.Newest.UTC().Format(time.DateOnly)
 			maxAge = fmt.Sprintf("%dd", d.MaxAgeDays)
 		}
-		status := cmdenv.FirstOf(display.JoinSet(", ", d.Result, d.Problem), "current")
+		status := cmdenv.FirstOf(display.JoinNonEmpty(", ", d.Result, d.Problem), "current")
 		t.Add(string(d.Release), hosts, records, newest, maxAge, status)
 	}
 
@@ -155,7 +155,7 @@ func riskAccept(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	until, err := cmdenv.UntilFlag(c, env.Now())
+	until, err := cmdenv.ReadUntilFlag(c, env.Now())
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func riskAccept(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		if slices.Contains(l.Values, "") {
 			return cmdenv.Usagef("--label %s has an empty value", l.Key)
 		}
-		a.Labels = append(a.Labels, display.JoinSet("=", l.Key, strings.Join(l.Values, ",")))
+		a.Labels = append(a.Labels, display.JoinNonEmpty("=", l.Key, strings.Join(l.Values, ",")))
 	}
 
 	before, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id})
@@ -199,7 +199,7 @@ func riskAccept(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			env.Say("warning: the acceptance covers no affected host; check the CVE and the labels")
 		}
 	}
-	return defverbs.IfUnchanged(env, changed, nil)
+	return defverbs.NoteIfUnchanged(env, changed, nil)
 }
 
 func riskLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

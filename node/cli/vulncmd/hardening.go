@@ -267,7 +267,7 @@ func contentPut(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	env.QueryWarnings(notes...)
 
 	printErr := printContents(env, c, []hardening.Content{*content})
-	err = defverbs.IfUnchanged(env, changed, nil)
+	err = defverbs.NoteIfUnchanged(env, changed, nil)
 	return cmp.Or(printErr, err)
 }
 

@@ -259,7 +259,7 @@ func writeStoredFreeze(w io.Writer, done definitions.PutResult, f *fleet.Freeze,
 		unchanged = ", unchanged"
 	}
 	fmt.Fprintf(w, "%s version %d%s\n", done.Name, done.Version, unchanged)
-	display.Properties(w, "windows", frozenWindows(f), "state", freezes.State(f, now))
+	display.WriteProperties(w, "windows", frozenWindows(f), "state", freezes.State(f, now))
 
 	writePeriods(w, f.Periods[:min(len(f.Periods), periodsAfterPut)])
 	if more := len(f.Periods) - periodsAfterPut; more > 0 {
@@ -295,7 +295,7 @@ func freezeShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return env.Print(c, cmdenv.Result{Value: f, Names: []string{f.Name}, Table: func(w io.Writer) {
-		display.Properties(w,
+		display.WriteProperties(w,
 			"name", f.Name,
 			"version", fmt.Sprint(f.Version),
 			"description", f.Description,
@@ -340,7 +340,7 @@ func writeSkipped(w io.Writer, effect *freezes.Effect, effectErr error) {
 	fmt.Fprintln(w)
 	switch {
 	case effectErr != nil:
-		display.Properties(w, "skipped runs", "unknown: "+effectErr.Error())
+		display.WriteProperties(w, "skipped runs", "unknown: "+effectErr.Error())
 	case len(effect.Skipped) == 0:
 		fmt.Fprintln(w, "No scheduled runs will be skipped.")
 	default:

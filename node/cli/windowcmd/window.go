@@ -233,7 +233,7 @@ func windowPause(env *cmdenv.Env, c *cli.Context, api *client.Client, paused boo
 			env.Notes([]string{fmt.Sprintf("run %s continues; stop it with: fleet window stop %s", display.ShortRunID(before.Last), name)})
 		}
 	}
-	return defverbs.IfUnchanged(env, changed, nil)
+	return defverbs.NoteIfUnchanged(env, changed, nil)
 }
 
 func windowRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

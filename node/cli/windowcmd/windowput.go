@@ -129,7 +129,7 @@ func readWindow(env *cmdenv.Env, c *cli.Context) (windowInput, error) {
 	if err != nil {
 		return windowInput{}, err
 	}
-	return windowInput{Name: line.Name, Content: content, Explain: taskflags.ByFlag}, nil
+	return windowInput{Name: line.Name, Content: content, Explain: taskflags.AttributeToFlag}, nil
 }
 
 func windowOfFile(content []byte) (windowInput, error) {

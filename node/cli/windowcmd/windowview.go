@@ -47,7 +47,7 @@ func writeWindow(w io.Writer, d *windows.Detail) {
 		zone = remoterun.WindowZone(&d.WindowView).String()
 	}
 
-	display.Properties(w,
+	display.WriteProperties(w,
 		"name", d.Name,
 		"description", d.Description,
 		"version", fmt.Sprint(d.Version),
@@ -77,7 +77,7 @@ func writePlan(w io.Writer, d *windows.Detail) {
 			hosts, selected = "", ""
 		}
 		action := windows.TaskAction(&task, display.ScriptCell)
-		t.Add(task.Name, fmt.Sprint(task.Priority), hosts, display.Cut(selected, display.MaxHostList), windows.TaskLimits(&task), action)
+		t.Add(task.Name, fmt.Sprint(task.Priority), hosts, display.Truncate(selected, display.MaxHostList), windows.TaskLimits(&task), action)
 	}
 	fmt.Fprintln(w)
 	t.Write(w)

@@ -38,7 +38,7 @@ func (m *Maintainer) CheckOn(ctx context.Context, voter fleet.NodeID, key identi
 
 	head := func() state.Audit { return m.host.Store().Audit() }
 	if req.Export == (fleet.AuditRange{}) {
-		return m.CheckFiles(ctx, req.Head, head, m.copiesOf)
+		return m.CheckFiles(ctx, req.Head, head, m.fetchSegmentCopies)
 	}
 
 	point, err := m.Checkpoint(ctx, m.host.Store().Fleet().ID, head(), req.Export, req.Gaps)
@@ -71,9 +71,9 @@ func (m *Maintainer) awaitLine(ctx context.Context, seq uint64) error {
 	}
 }
 
-// copiesOf fetches segment n from each of the other voters and passes it to the callback,
+// fetchSegmentCopies fetches segment n from each of the other voters and passes it to the callback,
 // until the callback returns true.
-func (m *Maintainer) copiesOf(ctx context.Context, n uint64, enough func(text []byte) bool) {
+func (m *Maintainer) fetchSegmentCopies(ctx context.Context, n uint64, enough func(text []byte) bool) {
 	for _, voter := range m.host.OtherVoters() {
 		resp, err := rpc.MethodAuditLines.Call(ctx, m.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
 		if err == nil && enough(resp.Lines) {
@@ -126,7 +126,7 @@ func (s *Store) checkFiles(ctx context.Context, o checkOptions) (*rpc.CheckAudit
 	}
 
 	allowTorn := o.repair != nil // a partial last line is no reason to replace a file
-	for _, k := range s.checkOrder(o.head.Seq, c.headSegment) {
+	for _, k := range s.segmentsToCheck(o.head.Seq, c.headSegment) {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -184,7 +184,7 @@ func (c *trailCheck) checkSegment(ctx context.Context, k uint64, f checkedFile) 
 		if FirstLine(k+1) <= c.store.Start() && k < c.headSegment {
 			return true
 		}
-		lines, repairable = c.store.original(ctx, k, expected, lines, c.copies)
+		lines, repairable = c.store.findOriginalLines(ctx, k, expected, lines, c.copies)
 		result = f.diagnose(result, expected, lines)
 		if c.repair != nil {
 			c.repair(k, f, result.problems, lines)
@@ -205,9 +205,9 @@ func (c *trailCheck) checkSegment(ctx context.Context, k uint64, f checkedFile) 
 	return false
 }
 
-// checkOrder returns the segments to check, newest first: those after headSegment, which are new
+// segmentsToCheck returns the segments to check, newest first: those after headSegment, which are new
 // or forged, and then all that this voter retains, whether or not their files exist.
-func (s *Store) checkOrder(head, headSegment uint64) []uint64 {
+func (s *Store) segmentsToCheck(head, headSegment uint64) []uint64 {
 	order := slices.DeleteFunc(s.Segments(), func(k uint64) bool { return k <= headSegment })
 	slices.Reverse(order)
 	if head == 0 {
@@ -348,9 +348,9 @@ func (f checkedFile) diagnose(result fileCheck, expected auditformat.Span, origi
 	return result
 }
 
-// original returns the lines that a damaged file should hold, or nil. repairable is true if
+// findOriginalLines returns the lines that a damaged file should hold, or nil. repairable is true if
 // they all came from memory or from other voters, and none from the damaged file.
-func (s *Store) original(ctx context.Context, k uint64, expected auditformat.Span, own *segment,
+func (s *Store) findOriginalLines(ctx context.Context, k uint64, expected auditformat.Span, own *segment,
 	copies copySource) (_ *segment, repairable bool) {
 	if !expected.Known {
 		return nil, false // there is no trusted hash to verify copies against

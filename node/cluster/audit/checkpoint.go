@@ -45,7 +45,7 @@ func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r
 		}
 		if links.damaged != 0 {
 			k, _ := locate(links.damaged)
-			s.suspect(k)
+			s.scheduleDamageCheck(k)
 			return fleet.Errorf(fleet.Conflict, "the audit trail is damaged near Seq %d", links.damaged).
 				WithHint("locate the damage with: fleet audit verify")
 		}

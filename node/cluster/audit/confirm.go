@@ -44,7 +44,7 @@ func (s *Store) confirmedLines(k uint64, head state.Audit) *segment {
 		case line == nil:
 			known = false
 			if s.file(k).compressed { // only complete segments are compressed
-				s.suspect(k)
+				s.scheduleDamageCheck(k)
 			}
 		case !known && sawMismatch:
 			// This line cannot be confirmed, and the hash in it cannot be trusted.
@@ -57,7 +57,7 @@ func (s *Store) confirmedLines(k uint64, head state.Audit) *segment {
 		default:
 			known = false
 			sawMismatch = true
-			s.suspect(k)
+			s.scheduleDamageCheck(k)
 		}
 	}
 	return lines

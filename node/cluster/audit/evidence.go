@@ -24,9 +24,9 @@ const (
 	maxEvidence  = 16          // limit on copies; further damage is only recorded in the trail
 )
 
-// overwritten returns the damage that replacing a file's text with lines would hide. logged
+// damageHiddenByOverwrite returns the damage that replacing a file's text with lines would hide. logged
 // has the lines that came from the Raft log. A torn write at the end does not count as damage.
-func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditProblem {
+func damageHiddenByOverwrite(k uint64, text []byte, lines, logged *segment) []fleet.AuditProblem {
 	var problems []fleet.AuditProblem
 	number := 0
 	report := func(format string, args ...any) {

@@ -108,7 +108,7 @@ func (m *Maintainer) shouldFill(n, head uint64) bool {
 
 // atRetentionLimit reports whether the segments before n are too old or would not fit.
 func (m *Maintainer) atRetentionLimit(n uint64) bool {
-	return m.expired(n) || m.Used() > m.room()
+	return m.expired(n) || m.Used() > m.diskAllowance()
 }
 
 // advanceStart is like StartAt, but only logs a failure.

@@ -41,14 +41,14 @@ func newFilter(req *fleet.ListAuditRequest, hostIDs func(name string) []fleet.No
 	}
 
 	f := new(filter)
-	f.anyOf(req.Operators, matchesOperator)
-	f.anyOf(req.Actions, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(r.Action, v) })
-	f.anyOf(req.Kinds, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(string(r.Kind), v) })
-	f.anyOf(req.Outcomes, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(r.Outcome, v) })
-	f.anyOf(req.Targets, matchesTarget)
-	f.anyOf(hosts, matchesHost)
+	f.requireAnyOf(req.Operators, matchesOperator)
+	f.requireAnyOf(req.Actions, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(r.Action, v) })
+	f.requireAnyOf(req.Kinds, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(string(r.Kind), v) })
+	f.requireAnyOf(req.Outcomes, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(r.Outcome, v) })
+	f.requireAnyOf(req.Targets, matchesTarget)
+	f.requireAnyOf(hosts, matchesHost)
 	if req.Text != "" {
-		f.anyOf([]string{strings.ToLower(req.Text)}, hasText)
+		f.requireAnyOf([]string{strings.ToLower(req.Text)}, hasText)
 	}
 	if req.Brief {
 		f.tests = append(f.tests, func(r *fleet.AuditRecord) bool {
@@ -86,9 +86,9 @@ func matchesHost(r *fleet.AuditRecord, host string) bool {
 	return r.Kind == fleet.AuditDenial && auditformat.HasTarget(r.Target, host)
 }
 
-// anyOf adds the condition that at least one of the values matches. Only lines that contain a
+// requireAnyOf adds the condition that at least one of the values matches. Only lines that contain a
 // value as a substring are tested.
-func (f *filter) anyOf(values []string, matches func(r *fleet.AuditRecord, value string) bool) {
+func (f *filter) requireAnyOf(values []string, matches func(r *fleet.AuditRecord, value string) bool) {
 	if len(values) == 0 {
 		return
 	}

@@ -77,14 +77,14 @@ func (m *Maintainer) Run(ctx context.Context) error {
 	wg.Go(func() { m.Notes.run(ctx) })
 	wg.Go(func() { m.maintain(ctx) })
 	wg.Go(func() { m.watch(ctx) })
-	m.write(ctx)
+	m.flushLoop(ctx)
 	wg.Wait()
 	m.Sync()
 	return nil
 }
 
-// write flushes lines as they arrive.
-func (m *Maintainer) write(ctx context.Context) {
+// flushLoop flushes lines as they arrive.
+func (m *Maintainer) flushLoop(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -162,9 +162,9 @@ func (m *Maintainer) Complete(ctx context.Context) (missed []fleet.NodeID) {
 	return missed
 }
 
-// room is the trail's share of the disk budget. It does not shrink with the free space: filling
+// diskAllowance is the trail's share of the disk budget. It does not shrink with the free space: filling
 // the disk must not erase the trail.
-func (m *Maintainer) room() int64 { return m.host.Disk().Quarter() / 2 }
+func (m *Maintainer) diskAllowance() int64 { return m.host.Disk().Quarter() / 2 }
 
 // expired reports whether a segment's first line is older than the retention. It uses the time
 // of the log, so that one wrong clock cannot erase the trail.
@@ -182,7 +182,7 @@ func (m *Maintainer) trim() error {
 	keep := 0 // index of the oldest segment to keep; the newest is always kept
 	for keep < len(segments)-1 {
 		// All lines of a segment have expired if the first line of the next one has.
-		if used <= m.room() && !m.expired(segments[keep+1]) {
+		if used <= m.diskAllowance() && !m.expired(segments[keep+1]) {
 			break
 		}
 		used -= m.file(segments[keep]).size
@@ -197,7 +197,7 @@ func (m *Maintainer) trim() error {
 	// Warn if the disk budget, rather than the retention, limits the trail.
 	var oldestKept *string
 	trimmed := m.Start() > 1 && len(segments) > 0 && m.Start() == FirstLine(segments[keep])
-	if trimmed && used > m.room()/2 {
+	if trimmed && used > m.diskAllowance()/2 {
 		if began := m.startTime(segments[keep]); began != "" && !m.expired(segments[keep]) {
 			oldestKept = &began
 		}

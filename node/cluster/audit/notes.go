@@ -86,7 +86,7 @@ func openNotes(h Host, dir string, log *slog.Logger) *Notes {
 			n.lost++
 			continue
 		}
-		n.waiting = append(n.waiting, clipped(note))
+		n.waiting = append(n.waiting, truncateNote(note))
 		n.size += len(line)
 		n.last = max(n.last, note.At)
 	}
@@ -107,8 +107,8 @@ func parseQueuedNote(line []byte) (note entry.Note, ok bool) {
 	return note, validTime && !isCondition
 }
 
-// clipped applies the size limits of an audit line to a note, by encoding it as one and decoding that.
-func clipped(note entry.Note) entry.Note {
+// truncateNote applies the size limits of an audit line to a note, by encoding it as one and decoding that.
+func truncateNote(note entry.Note) entry.Note {
 	var r fleet.AuditRecord
 	if err := json.Unmarshal(entry.EncodeLine(&fleet.AuditRecord{Activity: note.Activity}), &r); err != nil {
 		panic(err) // a line is valid JSON
@@ -122,7 +122,7 @@ func clipped(note entry.Note) entry.Note {
 // Activities without an operator share one rate limit, and anyone can cause them. Leave
 // Operator empty unless it was authenticated.
 func (n *Notes) Add(a fleet.Activity) {
-	note := clipped(entry.Note{Activity: a, At: n.host.Stamp().UnixNano()})
+	note := truncateNote(entry.Note{Activity: a, At: n.host.Stamp().UnixNano()})
 	who := n.rateKey(a)
 
 	n.mu.Lock()
@@ -178,14 +178,14 @@ func (n *Notes) aggregate(key countKey, note entry.Note) {
 
 // mergeNote widens the target, addresses and hosts of total to cover note.
 func mergeNote(total, note *entry.Note) {
-	claimed := hostOf(total.Detail[fleet.DetailClaimedAddress], note.Detail[fleet.DetailClaimedAddress])
+	claimed := commonIP(total.Detail[fleet.DetailClaimedAddress], note.Detail[fleet.DetailClaimedAddress])
 	if total.Target != note.Target {
 		total.Target = "(several)"
 		total.Detail = nil
 	}
 	total.SetDetail(fleet.DetailClaimedAddress, claimed)
 	if total.Address != note.Address {
-		total.Address = hostOf(total.Address, note.Address)
+		total.Address = commonIP(total.Address, note.Address)
 	}
 
 	for _, h := range note.Hosts {
@@ -195,8 +195,8 @@ func mergeNote(total, note *entry.Note) {
 	}
 }
 
-// hostOf returns the IP address that two addresses share, without a port, or else "(several)".
-func hostOf(a, b string) string {
+// commonIP returns the IP address that two addresses share, without a port, or else "(several)".
+func commonIP(a, b string) string {
 	host := func(address string) string {
 		if ip, _, err := net.SplitHostPort(address); err == nil {
 			return ip
@@ -274,9 +274,9 @@ func (n *Notes) replaceFile(text []byte) error {
 	return os.Rename(n.path+".new", n.path)
 }
 
-// release queues the aggregated notes for commit, plus a note that reports how many activities
+// enqueueAggregated queues the aggregated notes for commit, plus a note that reports how many activities
 // were dropped.
-func (n *Notes) release() {
+func (n *Notes) enqueueAggregated() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
@@ -317,7 +317,7 @@ func (n *Notes) Wait(ctx context.Context) {
 
 // run commits the waiting notes in batches until ctx is done.
 func (n *Notes) run(ctx context.Context) {
-	defer n.release() // saves the aggregated notes in the file, for the next start
+	defer n.enqueueAggregated() // saves the aggregated notes in the file, for the next start
 	counting := time.NewTicker(countEvery)
 	defer counting.Stop()
 
@@ -332,7 +332,7 @@ func (n *Notes) run(ctx context.Context) {
 				n.log.Debug("cannot commit audit notes yet", "err", err)
 				sleep.For(ctx, noteRetry)
 			} else {
-				n.confirm(len(batch))
+				n.dropCommitted(len(batch))
 			}
 			// Continue through the select, so that a busy queue does not starve the ticker.
 			again = time.After(0)
@@ -342,15 +342,15 @@ func (n *Notes) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-counting.C:
-			n.release()
+			n.enqueueAggregated()
 		case <-n.wake:
 		case <-again:
 		}
 	}
 }
 
-// confirm removes the first count notes from the queue, once they are committed.
-func (n *Notes) confirm(count int) {
+// dropCommitted removes the first count notes from the queue, once they are committed.
+func (n *Notes) dropCommitted(count int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.waiting = slices.Clone(n.waiting[count:])
@@ -407,10 +407,10 @@ func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
 		case old == nil && note.Value != "":
 			room-- // below zero, it counts the conditions that do not fit
 			if room >= 0 {
-				changes = append(changes, clipped(note))
+				changes = append(changes, truncateNote(note))
 			}
 		case old != nil && old.Value != note.Value:
-			changes = append(changes, clipped(note))
+			changes = append(changes, truncateNote(note))
 		}
 	}
 

@@ -26,9 +26,9 @@ const (
 	checkPause = 10 * time.Second // limits the checks that readers cause
 )
 
-// suspect schedules a check of the files because segment k looks damaged, unless k is known to
+// scheduleDamageCheck schedules a check of the files because segment k looks damaged, unless k is known to
 // be beyond repair.
-func (s *Store) suspect(k uint64) {
+func (s *Store) scheduleDamageCheck(k uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !slices.Contains(s.unrepaired, k) {
@@ -97,7 +97,7 @@ func (m *Maintainer) repairFiles(ctx context.Context) error {
 	// After a restart, the files have lines that the log's replay has not reached yet. Claim that
 	// every line is applied, so that the check skips those instead of reporting them.
 	allApplied := func() state.Audit { return state.Audit{Seq: math.MaxInt64} }
-	options := checkOptions{head: m.host.Store().Audit(), current: allApplied, copies: m.copiesOf, repair: repair}
+	options := checkOptions{head: m.host.Store().Audit(), current: allApplied, copies: m.fetchSegmentCopies, repair: repair}
 	if _, err := m.checkFiles(ctx, options); err != nil {
 		return err
 	}

@@ -21,14 +21,14 @@ var errStopRead = errors.New("stop reading")
 func (s *Store) Between(ctx context.Context, p fleet.AuditPeriod, head uint64) (fleet.AuditRange, error) {
 	r := fleet.AuditRange{First: s.Start(), Last: head}
 	if !p.Since.IsZero() {
-		before, _, err := s.around(ctx, p.Since, head)
+		before, _, err := s.findLinesAround(ctx, p.Since, head)
 		if err != nil {
 			return fleet.AuditRange{}, err
 		}
 		r.First = max(r.First, before+1)
 	}
 	if !p.Until.IsZero() {
-		_, after, err := s.around(ctx, p.Until, head)
+		_, after, err := s.findLinesAround(ctx, p.Until, head)
 		if err != nil {
 			return fleet.AuditRange{}, err
 		}
@@ -37,8 +37,8 @@ func (s *Store) Between(ctx context.Context, p fleet.AuditPeriod, head uint64) (
 	return r, nil
 }
 
-// around returns the last line before a time, or 0, and the first line from then on, or head+1.
-func (s *Store) around(ctx context.Context, t time.Time, head uint64) (before, from uint64, err error) {
+// findLinesAround returns the last line before a time, or 0, and the first line from then on, or head+1.
+func (s *Store) findLinesAround(ctx context.Context, t time.Time, head uint64) (before, from uint64, err error) {
 	want := t.UTC().Format(fleet.AuditTimeLayout)
 	from = head + 1
 	err = s.Read(ctx, s.Seek(t), head, func(seq uint64, line []byte) error {
@@ -111,7 +111,7 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 
 	result := new(fleet.ListAuditResult)
 	if req.Limit > 0 {
-		r.First, result.More, err = s.newest(ctx, r, f, req.Limit)
+		r.First, result.More, err = s.findLastMatches(ctx, r, f, req.Limit)
 		if err != nil {
 			return nil, err
 		}
@@ -148,13 +148,13 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 	result.Damaged = links.damaged
 	if links.damaged != 0 {
 		k, _ := locate(links.damaged)
-		s.suspect(k)
+		s.scheduleDamageCheck(k)
 	}
 	return result, err
 }
 
-// newest returns where the last limit matches of a range start, and whether there are more.
-func (s *Store) newest(ctx context.Context, r fleet.AuditRange, f *filter, limit int) (first uint64, more bool, err error) {
+// findLastMatches returns where the last limit matches of a range start, and whether there are more.
+func (s *Store) findLastMatches(ctx context.Context, r fleet.AuditRange, f *filter, limit int) (first uint64, more bool, err error) {
 	for _, k := range slices.Backward(s.Segments()) {
 		var found []uint64
 		err := s.Read(ctx, max(r.First, FirstLine(k)), min(r.Last, FirstLine(k+1)-1), func(seq uint64, line []byte) error {

@@ -65,8 +65,8 @@ func (s *segment) text() []byte {
 	return text
 }
 
-// whole reports whether the first n lines are present and chained.
-func (s *segment) whole(n int) bool { return s.chained(0, n) }
+// isCompleteUpTo reports whether the first n lines are present and chained.
+func (s *segment) isCompleteUpTo(n int) bool { return s.chained(0, n) }
 
 // chained reports whether the lines in [from, to) are present and linked by their hashes.
 func (s *segment) chained(from, to int) bool {

@@ -245,7 +245,7 @@ func (s *Store) appendFile(k uint64, text []byte) error {
 // the old file as evidence.
 func (s *Store) save(k uint64, lines *segment) error {
 	path, old, _ := s.readFile(k) // the caller has already read the file
-	return s.replace(k, lines, path, overwritten(k, old, lines, s.inMemory(k)))
+	return s.replace(k, lines, path, damageHiddenByOverwrite(k, old, lines, s.inMemory(k)))
 }
 
 // replace writes segment k, compressed if it is complete. If problems is not empty, it first
@@ -258,7 +258,7 @@ func (s *Store) replace(k uint64, lines *segment, old string, problems []fleet.A
 	}
 
 	text := lines.text()
-	compressed := lines.whole(auditformat.SegmentLines)
+	compressed := lines.isCompleteUpTo(auditformat.SegmentLines)
 	if compressed {
 		text = compress(text)
 	}

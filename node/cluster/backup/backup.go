@@ -107,9 +107,9 @@ func (w *Writer) write(b []byte) error {
 	return err
 }
 
-// frame writes one frame. The first call also writes the file's header, which is held back until
+// writeFrame writes one frame. The first call also writes the file's header, which is held back until
 // State has chosen the version.
-func (w *Writer) frame(kind byte, body []byte) error {
+func (w *Writer) writeFrame(kind byte, body []byte) error {
 	head := append(w.header, kind)
 	head = binary.BigEndian.AppendUint32(head, uint32(len(body)))
 	w.header = nil
@@ -163,7 +163,7 @@ func (w *Writer) Part(name string, from io.Reader) error {
 
 func (w *Writer) part(name string, from io.Reader) error {
 	w.parts++
-	if err := w.frame(framePart, []byte(name)); err != nil {
+	if err := w.writeFrame(framePart, []byte(name)); err != nil {
 		return err
 	}
 
@@ -171,7 +171,7 @@ func (w *Writer) part(name string, from io.Reader) error {
 	for {
 		n, err := io.ReadFull(from, buf)
 		if n > 0 {
-			if err := w.frame(frameData, buf[:n]); err != nil {
+			if err := w.writeFrame(frameData, buf[:n]); err != nil {
 				return err
 			}
 		}
@@ -194,7 +194,7 @@ func (w *Writer) Close(key identity.PrivateKey, s identity.FileSignature) error 
 		return err
 	}
 
-	writeErr := w.frame(frameSignature, signature)
+	writeErr := w.writeFrame(frameSignature, signature)
 	flushErr := w.out.Flush()
 	closeErr := w.encryptor.Close()
 	return errors.Join(writeErr, flushErr, closeErr)
@@ -290,8 +290,8 @@ func (r *reader) addToSum(b []byte) {
 	r.size += int64(len(b))
 }
 
-// frame reads one frame, and adds it to the hash.
-func (r *reader) frame() (kind byte, body []byte, err error) {
+// readFrame reads one frame, and adds it to the hash.
+func (r *reader) readFrame() (kind byte, body []byte, err error) {
 	head, err := r.take(frameHeaderLen)
 	if err != nil {
 		return 0, nil, err
@@ -312,8 +312,8 @@ func (r *reader) frame() (kind byte, body []byte, err error) {
 	return kind, body, nil
 }
 
-// header reads the start of the plaintext, and returns the fleet that it names.
-func (r *reader) header() (fleet.ID, error) {
+// readHeader reads the start of the plaintext, and returns the fleet that it names.
+func (r *reader) readHeader() (fleet.ID, error) {
 	head, err := r.take(len(magic) + 1 + fleetLen)
 	if err != nil {
 		return "", err
@@ -335,7 +335,7 @@ func (r *reader) header() (fleet.ID, error) {
 
 // read parses the whole backup.
 func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
-	id, err := r.header()
+	id, err := r.readHeader()
 	if err != nil {
 		return nil, err
 	}
@@ -353,7 +353,7 @@ func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
 		// If the next frame is the signature, it covers the bytes up to here.
 		signed := fleet.Digest(r.sum.Sum(nil))
 		size := r.size
-		kind, body, err := r.frame()
+		kind, body, err := r.readFrame()
 		if err != nil {
 			return nil, err
 		}

@@ -211,7 +211,7 @@ func (f *testFleet) inner(t testing.TB, steps ...func(*Writer) error) []byte {
 }
 
 func frame(kind byte, body string) func(*Writer) error {
-	return func(w *Writer) error { return w.frame(kind, []byte(body)) }
+	return func(w *Writer) error { return w.writeFrame(kind, []byte(body)) }
 }
 
 func (f *testFleet) stateStep(t testing.TB) func(*Writer) error {
@@ -237,7 +237,7 @@ func TestMalformedBackups(t *testing.T) {
 		if err := f.end(w); err != nil {
 			return err
 		}
-		return errors.Join(w.frame(framePart, []byte("keys/late")), w.out.Flush())
+		return errors.Join(w.writeFrame(framePart, []byte("keys/late")), w.out.Flush())
 	}
 	unsigned := func(w *Writer) error {
 		w.sum.Write([]byte{1})

@@ -354,7 +354,7 @@ func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
 	if signed.After(now) && signed.Sub(now) <= entry.Skew {
 		now = signed // despite clock skew, a backup must not predate its schedule
 	}
-	all, err := s.files(dir, spec.Name, now)
+	all, err := s.listBackupFiles(dir, spec.Name, now)
 	if err != nil {
 		return status, false, err
 	}
@@ -510,9 +510,9 @@ func (s *Scheduler) file(name fleet.ScheduleName, at time.Time, size int64) file
 	}
 }
 
-// files lists a schedule's backups in pruning order: first those with a wrong size or a future
+// listBackupFiles lists a schedule's backups in pruning order: first those with a wrong size or a future
 // date, then the oldest.
-func (s *Scheduler) files(dir *os.Root, name fleet.ScheduleName, now time.Time) ([]file, error) {
+func (s *Scheduler) listBackupFiles(dir *os.Root, name fleet.ScheduleName, now time.Time) ([]file, error) {
 	listed, err := fs.ReadDir(dir.FS(), ".")
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
@@ -572,7 +572,7 @@ func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupS
 	}()
 
 	out := &output{ctx: ctx, to: f, sum: sha256.New(), checkSpace: checkSpace}
-	err = s.fill(ctx, out, spec, to, now)
+	err = s.writeContents(ctx, out, spec, to, now)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -585,7 +585,7 @@ func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupS
 		return file{}, fmt.Errorf("write a backup: %w", err)
 	}
 
-	if err := reread(dir, partial, out.sum.Sum(nil)); err != nil {
+	if err := verifyWrittenFile(dir, partial, out.sum.Sum(nil)); err != nil {
 		return file{}, err
 	}
 	made = s.file(spec.Name, now, out.size)
@@ -601,8 +601,8 @@ func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupS
 	return made, nil
 }
 
-// fill verifies the state and writes the backup's contents to out.
-func (s *Scheduler) fill(ctx context.Context, out io.Writer, spec *fleet.BackupSchedule, to []age.Recipient, now time.Time) error {
+// writeContents verifies the state and writes the backup's contents to out.
+func (s *Scheduler) writeContents(ctx context.Context, out io.Writer, spec *fleet.BackupSchedule, to []age.Recipient, now time.Time) error {
 	key, votes := s.cfg.Key()
 	if !votes {
 		return fleet.Errorf(fleet.Unavailable, "this host is no longer a voter")
@@ -683,8 +683,8 @@ func (o *output) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// reread compares a file with what was written.
-func reread(dir *os.Root, name string, want []byte) error {
+// verifyWrittenFile compares a file with what was written.
+func verifyWrittenFile(dir *os.Root, name string, want []byte) error {
 	f, err := dir.Open(name)
 	if err != nil {
 		return fmt.Errorf("read back the backup: %w", err)

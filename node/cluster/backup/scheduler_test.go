@@ -494,9 +494,9 @@ func TestReread(t *testing.T) {
 	defer dir.Close()
 	testcheck.NoError(t, dir.WriteFile("a", []byte("what"), 0o600))
 	sum := fleet.Sum([]byte("what"))
-	testcheck.NoError(t, reread(dir, "a", sum[:]))
+	testcheck.NoError(t, verifyWrittenFile(dir, "a", sum[:]))
 	testcheck.NoError(t, dir.WriteFile("a", bytes.Repeat([]byte{0}, 4), 0o600))
-	if err := reread(dir, "a", sum[:]); fleet.KindOf(err) != fleet.Corrupt {
+	if err := verifyWrittenFile(dir, "a", sum[:]); fleet.KindOf(err) != fleet.Corrupt {
 		t.Errorf("zeroed file: %v", err)
 	}
 }

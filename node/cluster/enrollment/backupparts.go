@@ -115,7 +115,7 @@ func BackupHost(parts map[string][]byte) (*Fleet, error) {
 }
 
 // restoreHost creates a data directory for the host whose keys are in a backup, with a journal
-// that starts at origin. Call finish once the directory is fully populated.
+// that starts at origin. Call markEnrolled once the directory is fully populated.
 func restoreHost(path string, f *Fleet, parts map[string][]byte, origin int64) (d *Dir, finish func() error, err error) {
 	for _, name := range hostFiles {
 		if _, ok := parts[hostPartPrefix+name]; !ok {
@@ -142,5 +142,5 @@ func restoreHost(path string, f *Fleet, parts map[string][]byte, origin int64) (
 	if err := d.createJournal(origin); err != nil {
 		return nil, nil, err
 	}
-	return d, func() error { return d.finish(f) }, nil
+	return d, func() error { return d.markEnrolled(f) }, nil
 }

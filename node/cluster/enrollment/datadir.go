@@ -110,7 +110,7 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 	}
 	if got := strings.TrimSpace(string(format)); got != Format {
 		e := fleet.Errorf(fleet.Corrupt, "the data directory %s has format %.20q; this release supports format %s", path, got, Format)
-		if isDamage(notBlank(d.File("FORMAT"))) {
+		if isDamage(checkNotBlank(d.File("FORMAT"))) {
 			return nil, nil, e.WithHint(repairHint)
 		}
 		return nil, nil, e.WithHint("run the release of fleet that wrote it")
@@ -167,9 +167,9 @@ func (f *Fleet) validate(path string) error {
 	return nil
 }
 
-// Enrolled returns the fleet that a data directory's host belongs to, or nil if the host is
+// ReadEnrolledFleet returns the fleet that a data directory's host belongs to, or nil if the host is
 // not, or no longer, a member.
-func Enrolled(path string) (*Fleet, error) {
+func ReadEnrolledFleet(path string) (*Fleet, error) {
 	d, f, err := OpenDir(path)
 	if errors.Is(err, ErrNotEnrolled) || errors.Is(err, ErrLeft) {
 		return nil, nil
@@ -191,7 +191,7 @@ func Enrolled(path string) (*Fleet, error) {
 
 // refuseEnrolled returns an error if the directory belongs to a current fleet member.
 func refuseEnrolled(path string) error {
-	f, err := Enrolled(path)
+	f, err := ReadEnrolledFleet(path)
 	if err != nil {
 		return err
 	}
@@ -252,7 +252,7 @@ func createDir(path string) (*Dir, error) {
 	}
 
 	d := &Dir{path: path}
-	if err := d.forgetGone(); err != nil {
+	if err := d.clearFormerMember(); err != nil {
 		return nil, err
 	}
 
@@ -276,9 +276,9 @@ func createDir(path string) (*Dir, error) {
 	return d, nil
 }
 
-// finish writes FORMAT last. A directory without it is not enrolled, so an interrupted
+// markEnrolled writes FORMAT last. A directory without it is not enrolled, so an interrupted
 // enrollment can be retried.
-func (d *Dir) finish(f *Fleet) error {
+func (d *Dir) markEnrolled(f *Fleet) error {
 	f.Version = 1
 	if err := d.writeJSON("fleet.json", f, 0o600); err != nil {
 		return err

@@ -61,7 +61,7 @@ func enrolled(t testing.TB) *Dir {
 		d.SavePeers(testPeers),
 		d.SaveGossipKeys([][]byte{bytes.Repeat([]byte{7}, 32), bytes.Repeat([]byte{8}, 32)}),
 		d.SaveNodeRecord([]byte("record")),
-		d.finish(&Fleet{Fleet: testFleet, Name: "acme", Node: testNode, NodeName: "web01", RootCertificate: rootDER(t), RootKey: root[:]}),
+		d.markEnrolled(&Fleet{Fleet: testFleet, Name: "acme", Node: testNode, NodeName: "web01", RootCertificate: rootDER(t), RootKey: root[:]}),
 	} {
 		testcheck.NoError(t, err)
 	}

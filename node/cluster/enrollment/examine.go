@@ -44,7 +44,7 @@ func (in *inspection) checkStore() {
 
 	err := quorum.CheckStore(in.dir.File("quorum"), in.info.Node)
 	if kind := fleet.KindOf(err); kind == fleet.Corrupt || kind == fleet.NotFound {
-		in.found = append(in.found, Damage{Name: "quorum", Message: err.Error(), Remedy: replaceStore(in), Stops: StopsVoting})
+		in.found = append(in.found, Damage{Name: "quorum", Message: err.Error(), Remedy: replaceStoreHint(in), Stops: StopsVoting})
 	}
 }
 

@@ -38,7 +38,7 @@ func inQuorum(in *inspection) bool {
 }
 
 func checkFormat(_ *inspection, path string) error {
-	if err := notBlank(path); err != nil {
+	if err := checkNotBlank(path); err != nil {
 		return err
 	}
 	content, err := os.ReadFile(path)
@@ -219,7 +219,7 @@ func validJSON(path string) error {
 	return nil
 }
 
-func validMsgpack(path string) error {
+func checkMsgpack(path string) error {
 	content, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -243,8 +243,8 @@ func validPortRules(path string) error {
 	return nil
 }
 
-// matchesDigest verifies a file whose name ends in its SHA-256.
-func matchesDigest(path string) error {
+// checkDigestName verifies a file whose name ends in its SHA-256.
+func checkDigestName(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -261,8 +261,8 @@ func matchesDigest(path string) error {
 	return nil
 }
 
-// notZeroed detects a file whose size reached the disk before a power cut, but whose data did not.
-func notZeroed(path string) error {
+// checkNotZeroed detects a file whose size reached the disk before a power cut, but whose data did not.
+func checkNotZeroed(path string) error {
 	const sampleSize = 64 << 10 // an ISO image starts with 32 KiB of zeros
 
 	f, err := os.Open(path)
@@ -281,8 +281,8 @@ func notZeroed(path string) error {
 	return nil
 }
 
-// notBlank is like notZeroed, for a file that is never empty.
-func notBlank(path string) error {
+// checkNotBlank is like checkNotZeroed, for a file that is never empty.
+func checkNotBlank(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -290,5 +290,5 @@ func notBlank(path string) error {
 	if info.Size() == 0 {
 		return corrupt("it is empty")
 	}
-	return notZeroed(path)
+	return checkNotZeroed(path)
 }

@@ -30,38 +30,38 @@ type startupRule struct {
 
 // startupRules are applied in order, because later files are checked against earlier ones.
 var startupRules = []startupRule{
-	{name: "FORMAT", check: checkFormat, required: always, rebuild: rewriteFormat, remedy: repairAgain, stops: StopsAgent},
-	{name: "fleet.json", check: checkFleet, required: always, rebuild: deriveFleet, remedy: joinAgain, stops: StopsAgent},
+	{name: "FORMAT", check: checkFormat, required: always, rebuild: rewriteFormat, remedy: retryRepairHint, stops: StopsAgent},
+	{name: "fleet.json", check: checkFleet, required: always, rebuild: deriveFleet, remedy: joinAgainHint, stops: StopsAgent},
 
 	// Only a join token can vouch for a new trust.json. Without its floor, a former voter could
 	// supply an old version that still lists it.
-	{name: "trust.json", check: checkTrust, required: always, remedy: joinAgain, stops: StopsAgent},
-	{name: "keys/agent.key", check: checkAgentKey, required: always, remedy: replaceHost, stops: StopsAgent},
-	{name: "peers.json", check: checkJSON, required: always, rebuild: forgetPeers, remedy: repairAgain},
+	{name: "trust.json", check: checkTrust, required: always, remedy: joinAgainHint, stops: StopsAgent},
+	{name: "keys/agent.key", check: checkAgentKey, required: always, remedy: replaceHostHint, stops: StopsAgent},
+	{name: "peers.json", check: checkJSON, required: always, rebuild: forgetPeers, remedy: retryRepairHint},
 
 	// The voters tell the host again that it was removed from the fleet, or from the quorum.
-	{name: GoneFile, check: checkJSON, rebuild: discard, remedy: repairAgain},
-	{name: RetiredFile, check: checkJSON, rebuild: discard, remedy: repairAgain},
+	{name: GoneFile, check: checkJSON, rebuild: discard, remedy: retryRepairHint},
+	{name: RetiredFile, check: checkJSON, rebuild: discard, remedy: retryRepairHint},
 
 	// Only the root key can certify a voter's keys.
-	{name: "keys/quorum.key", check: checkKey, required: inQuorum, rebuild: newVoterKey, remedy: recertify, stops: StopsVoting},
-	{name: "keys/issuer.key", check: checkKey, required: inQuorum, rebuild: newVoterKey, remedy: recertify, stops: StopsVoting},
-	{name: "keys/quorum.crt", check: checkQuorumChain, required: inQuorum, remedy: recertify, stops: StopsVoting},
-	{name: "keys/issuer.crt", check: checkIssuerChain, required: inQuorum, remedy: recertify, stops: StopsVoting},
-	{name: "keys/issuer-next.key", check: checkKey, rebuild: discard, remedy: repairAgain},
-	{name: "keys/issuer-next.crt", check: checkChain, rebuild: discard, remedy: repairAgain},
-	{name: GenesisFile, check: checkGenesis, remedy: initAgain, stops: StopsAgent},
+	{name: "keys/quorum.key", check: checkKey, required: inQuorum, rebuild: newVoterKey, remedy: recertifyHint, stops: StopsVoting},
+	{name: "keys/issuer.key", check: checkKey, required: inQuorum, rebuild: newVoterKey, remedy: recertifyHint, stops: StopsVoting},
+	{name: "keys/quorum.crt", check: checkQuorumChain, required: inQuorum, remedy: recertifyHint, stops: StopsVoting},
+	{name: "keys/issuer.crt", check: checkIssuerChain, required: inQuorum, remedy: recertifyHint, stops: StopsVoting},
+	{name: "keys/issuer-next.key", check: checkKey, rebuild: discard, remedy: retryRepairHint},
+	{name: "keys/issuer-next.crt", check: checkChain, rebuild: discard, remedy: retryRepairHint},
+	{name: GenesisFile, check: checkGenesis, remedy: initAgainHint, stops: StopsAgent},
 
-	{name: "keys/agent.crt", check: checkAgentChain, required: always, rebuild: renewAgent, remedy: joinAgain, stops: StopsAgent},
-	{name: "journal", check: checkJournal, rebuild: discardJournal, remedy: restartAgent, stops: StopsAgent},
+	{name: "keys/agent.crt", check: checkAgentChain, required: always, rebuild: renewAgent, remedy: joinAgainHint, stops: StopsAgent},
+	{name: "journal", check: checkJournal, rebuild: discardJournal, remedy: restartAgentHint, stops: StopsAgent},
 
 	// The agent fetches or writes these again, or works without them.
-	{name: "keys/node.record", check: checkNodeRecord, rebuild: discard, remedy: repairAgain},
-	{name: "gossip.keys", check: checkGossipKeys, rebuild: discard, remedy: repairAgain},
-	{name: MachineFile, check: checkJSON, rebuild: discard, remedy: repairAgain},
-	{name: "next-root.json", check: checkJSON, rebuild: discard, remedy: repairAgain},
-	{name: "replaced.json", check: checkJSON, rebuild: discard, remedy: repairAgain},
-	{name: "upgrade.json", check: checkJSON, rebuild: discard, remedy: repairAgain},
+	{name: "keys/node.record", check: checkNodeRecord, rebuild: discard, remedy: retryRepairHint},
+	{name: "gossip.keys", check: checkGossipKeys, rebuild: discard, remedy: retryRepairHint},
+	{name: MachineFile, check: checkJSON, rebuild: discard, remedy: retryRepairHint},
+	{name: "next-root.json", check: checkJSON, rebuild: discard, remedy: retryRepairHint},
+	{name: "replaced.json", check: checkJSON, rebuild: discard, remedy: retryRepairHint},
+	{name: "upgrade.json", check: checkJSON, rebuild: discard, remedy: retryRepairHint},
 }
 
 // A featureRule covers files that a feature reads when it needs them. There can be many, so only
@@ -93,27 +93,27 @@ var featureRules = []featureRule{
 	{pattern: `patch/state\.json`, check: validJSON, loss: "its patch history, its holds and any unfinished installation"},
 	{pattern: `patch/published\.json`, check: validJSON, loss: "the dates of the package indexes from its peers"},
 	{pattern: `packages/[0-9a-f]{16}/state\.json`, check: validJSON, loss: "that it installed this software package"},
-	{pattern: `account-notes/` + digestName, check: notBlank, loss: "an account's earlier expiry date or group"},
+	{pattern: `account-notes/` + digestName, check: checkNotBlank, loss: "an account's earlier expiry date or group"},
 
-	{pattern: `parameters\.sealed|associations/record`, check: notBlank, outcome: fetchedAgain},
-	{pattern: `associations/(list|recording-policies)`, check: validMsgpack, outcome: fetchedAgain},
-	{pattern: `associations/job-[0-9a-f]{32,64}`, check: matchesDigest, outcome: fetchedAgain},
-	{pattern: `(stored/(set-)?|hardening/)` + digestName, check: notZeroed, outcome: fetchedAgain},
-	{pattern: `(blob|quorum/history)/` + digestName, check: matchesDigest, outcome: otherCopies},
-	{pattern: `(blob|quorum/history)/pack-` + digestName, check: notBlank, outcome: otherCopies},
-	{pattern: `once-runs/mi-[0-9a-f]{17}`, check: validMsgpack, outcome: otherCopies},
-	{pattern: `session-index/\d{4}-\d\d-\d\d\..+`, check: notZeroed, outcome: "this voter no longer lists the sessions in it"},
-	{pattern: `(recordings|session-spool)/` + uuidName + `(\.summary)?`, check: notZeroed, outcome: "this copy of the session is lost"},
-	{pattern: `associations/runs-[0-9a-f]{32,64}`, check: validMsgpack, outcome: `the association runs again; a "once" association uses its receipt, or waits for fleet state run`},
-	{pattern: `facts/(reports|index|index-\d{6})\.db`, check: notZeroed, outcome: "the voter rebuilds it from the hosts' reports, but may lose inventory history"},
+	{pattern: `parameters\.sealed|associations/record`, check: checkNotBlank, outcome: fetchedAgain},
+	{pattern: `associations/(list|recording-policies)`, check: checkMsgpack, outcome: fetchedAgain},
+	{pattern: `associations/job-[0-9a-f]{32,64}`, check: checkDigestName, outcome: fetchedAgain},
+	{pattern: `(stored/(set-)?|hardening/)` + digestName, check: checkNotZeroed, outcome: fetchedAgain},
+	{pattern: `(blob|quorum/history)/` + digestName, check: checkDigestName, outcome: otherCopies},
+	{pattern: `(blob|quorum/history)/pack-` + digestName, check: checkNotBlank, outcome: otherCopies},
+	{pattern: `once-runs/mi-[0-9a-f]{17}`, check: checkMsgpack, outcome: otherCopies},
+	{pattern: `session-index/\d{4}-\d\d-\d\d\..+`, check: checkNotZeroed, outcome: "this voter no longer lists the sessions in it"},
+	{pattern: `(recordings|session-spool)/` + uuidName + `(\.summary)?`, check: checkNotZeroed, outcome: "this copy of the session is lost"},
+	{pattern: `associations/runs-[0-9a-f]{32,64}`, check: checkMsgpack, outcome: `the association runs again; a "once" association uses its receipt, or waits for fleet state run`},
+	{pattern: `facts/(reports|index|index-\d{6})\.db`, check: checkNotZeroed, outcome: "the voter rebuilds it from the hosts' reports, but may lose inventory history"},
 	{pattern: `hardening/[\w.-]+\.json`, check: validJSON, outcome: "the host is unknown until the next scan"},
-	{pattern: `hardening/[\w.-]+\.xml`, check: notBlank, outcome: "the next scan replaces it"},
-	{pattern: `secret-files/` + digestName, check: notZeroed, outcome: "checks of other files may print its secrets until its file step runs again"},
-	{pattern: `loaded-files/` + digestName, check: notBlank, outcome: "its file step reloads or restarts the service once more"},
+	{pattern: `hardening/[\w.-]+\.xml`, check: checkNotBlank, outcome: "the next scan replaces it"},
+	{pattern: `secret-files/` + digestName, check: checkNotZeroed, outcome: "checks of other files may print its secrets until its file step runs again"},
+	{pattern: `loaded-files/` + digestName, check: checkNotBlank, outcome: "its file step reloads or restarts the service once more"},
 	{pattern: spareDir + `/` + floorPrefix + `.+|associations/ran-[0-9a-f]{32}`, outcome: "only its name matters"},
-	{pattern: spareDir + `/`, check: notBlank, outcome: "the agent copies the original again when it starts"},
-	{pattern: `quorum/audit/`, check: notZeroed, outcome: "the voter repairs its audit trail from the other voters"},
-	{pattern: `quorum/snapshots/`, check: notZeroed, outcome: "the voter uses an earlier snapshot, or reports that it cannot vote"},
+	{pattern: spareDir + `/`, check: checkNotBlank, outcome: "the agent copies the original again when it starts"},
+	{pattern: `quorum/audit/`, check: checkNotZeroed, outcome: "the voter repairs its audit trail from the other voters"},
+	{pattern: `quorum/snapshots/`, check: checkNotZeroed, outcome: "the voter uses an earlier snapshot, or reports that it cannot vote"},
 
 	// See inspection.checkStore. A voter with a repaired log could forget what it acknowledged.
 	{pattern: storeName + `/(raft\.db|store\.uuid|probe|fenced|older-copy|(audit|history|snapshots)/)`, outcome: "it is never repaired"},

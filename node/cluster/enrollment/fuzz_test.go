@@ -107,7 +107,7 @@ func FuzzServerDecide(f *testing.F) {
 			Now: func() time.Time { return testStart }, Logger: quiet(),
 		})
 		c := &pipe{in: bytes.NewReader(b)}
-		s.answer(t.Context(), c)
+		s.serveConn(t.Context(), c)
 		if c.out.Len() == 0 {
 			if enrolled != nil {
 				t.Error("enrolled without an answer")

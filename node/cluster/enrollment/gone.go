@@ -63,9 +63,9 @@ func (d *Dir) SaveGone(g Gone) error {
 	return d.writeJSON(GoneFile, &g, 0o600)
 }
 
-// forgetGone clears a former member's data, so that the directory can be enrolled again with
+// clearFormerMember clears a former member's data, so that the directory can be enrolled again with
 // new keys. It removes FORMAT first, so that an interruption leaves an unenrolled directory.
-func (d *Dir) forgetGone() error {
+func (d *Dir) clearFormerMember() error {
 	gone, err := d.Gone()
 	if err != nil {
 		return err

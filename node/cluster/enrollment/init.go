@@ -63,7 +63,7 @@ func Init(_ context.Context, o InitOptions) (*InitResult, error) {
 	}
 
 	// Clean up after an interrupted Init first, so that its files do not count as conflicts.
-	if err := forgetUnfinished(&o); err != nil {
+	if err := removeUnfinishedInit(&o); err != nil {
 		return nil, err
 	}
 	if err := o.refuseExisting("root key file", o.RootKeyPath); err != nil {
@@ -128,7 +128,7 @@ func (o *InitOptions) createFleet(created *rollback) (*InitResult, error) {
 		RootCertificate: keys.rootDER,
 		RootKey:         rootPublic[:],
 	}
-	if err := dir.finish(info); err != nil {
+	if err := dir.markEnrolled(info); err != nil {
 		return nil, err
 	}
 
@@ -353,9 +353,9 @@ func (o *InitOptions) refuseExisting(what, path string) error {
 		WithHint("specify another path, or move the existing file")
 }
 
-// forgetUnfinished removes the root key and credential left by an interrupted Init. That is
+// removeUnfinishedInit removes the root key and credential left by an interrupted Init. That is
 // safe because the fleet never had a member.
-func forgetUnfinished(o *InitOptions) error {
+func removeUnfinishedInit(o *InitOptions) error {
 	dir := &Dir{path: o.DataDir}
 	if _, err := os.Lstat(dir.File("FORMAT")); !errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -199,7 +199,7 @@ func (j *joiner) askWithRetry(ctx context.Context, addresses []string, busy func
 		}
 		jittered := time.Duration(float64(wait) * (0.5 + rand.Float64()))
 		if !sleep.For(ctx, min(left, jittered)) {
-			return &quorumReply{}, interrupted(ctx)
+			return &quorumReply{}, errInterrupted(ctx)
 		}
 
 		j.mu.Lock()
@@ -218,7 +218,7 @@ func isTransient(reply *quorumReply, err error) bool {
 	return kind == fleet.Unavailable || kind == fleet.NoQuorum
 }
 
-func interrupted(ctx context.Context) error {
+func errInterrupted(ctx context.Context) error {
 	return fmt.Errorf("contact the voters: %w", context.Cause(ctx))
 }
 
@@ -231,12 +231,12 @@ func (j *joiner) ask(ctx context.Context, addresses []string) (*quorumReply, err
 	case reply != nil:
 		return reply, reply.refusal
 	case ctx.Err() != nil:
-		return &quorumReply{}, interrupted(ctx)
+		return &quorumReply{}, errInterrupted(ctx)
 	}
 
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return &quorumReply{}, noAnswer(j.failures)
+	return &quorumReply{}, combineJoinFailures(j.failures)
 }
 
 // askAny returns the first reply obtained through any of the addresses, or nil.
@@ -301,7 +301,7 @@ func (j *joiner) noteRedirect(addr string, redirect []string) []string {
 	return redirect
 }
 
-// noteFailure records why an address did not work, for noAnswer.
+// noteFailure records why an address did not work, for combineJoinFailures.
 func (j *joiner) noteFailure(addr string, err error) {
 	if !strings.Contains(err.Error(), addr) {
 		err = fmt.Errorf("%s: %w", addr, err)
@@ -358,10 +358,10 @@ func (j *joiner) reportSlow(addr string) {
 	}
 }
 
-// noAnswer combines the failures of all addresses. The kind and hint come from the most
+// combineJoinFailures combines the failures of all addresses. The kind and hint come from the most
 // informative one: an untrusted host, then no quorum, then an unreachable host. If every
 // address was this host's own, the kind remains Conflict.
-func noAnswer(failures []error) error {
+func combineJoinFailures(failures []error) error {
 	all := errors.Join(failures...)
 	e := fleet.Errorf(fleet.Unavailable, "no voter responded: %w", all)
 	hint := fleet.HintOf(all)
@@ -634,7 +634,7 @@ func (d *Dir) saveJoin(a *answer, checked *verifiedReply) error {
 		return err
 	}
 
-	return d.finish(&Fleet{
+	return d.markEnrolled(&Fleet{
 		Fleet:           checked.trust.Fleet,
 		Name:            a.FleetName,
 		Node:            checked.peer.Node,

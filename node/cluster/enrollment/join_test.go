@@ -265,8 +265,8 @@ func TestUnreachableHostsBarelyDelayJoin(t *testing.T) {
 // address did not respond.
 func TestSentToItself(t *testing.T) {
 	itself, unreachable := errItself("10.0.2.15:7790"), errors.New("10.0.0.1:7790: no answer")
-	testcheck.Error(t, noAnswer([]error{itself}), fleet.Conflict, "10.0.2.15:7790 is this host's own address")
-	testcheck.Error(t, noAnswer([]error{itself, unreachable}), fleet.Unavailable, "10.0.2.15:7790 is this host's own address")
+	testcheck.Error(t, combineJoinFailures([]error{itself}), fleet.Conflict, "10.0.2.15:7790 is this host's own address")
+	testcheck.Error(t, combineJoinFailures([]error{itself, unreachable}), fleet.Unavailable, "10.0.2.15:7790 is this host's own address")
 }
 
 // A full disk is reported as such, with a remedy.

@@ -81,6 +81,6 @@ func TestSaveGoneAfterAnotherJoin(t *testing.T) {
 	old, info, err := OpenDir(enrolled(t).Path())
 	testcheck.NoError(t, err)
 	info.Node = fleet.NodeIDOf(testKey('A', 9).Public())
-	testcheck.NoError(t, old.finish(info))
+	testcheck.NoError(t, old.markEnrolled(info))
 	testcheck.Error(t, old.SaveGone(Gone{How: GoneRemoved}), fleet.Conflict, "now contains host")
 }

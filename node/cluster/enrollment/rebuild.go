@@ -76,7 +76,7 @@ func deriveFleet(_ context.Context, in *inspection, name string) error {
 	if err := in.dir.setAside(name); err != nil {
 		return err
 	}
-	return in.dir.finish(in.info)
+	return in.dir.markEnrolled(in.info)
 }
 
 // newVoterKey replaces a voter's key, so that "fleet quorum recover" has one to certify. Until

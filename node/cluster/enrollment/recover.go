@@ -108,7 +108,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 
-	trust, summary, err := o.survey(ctx, dir, info, state, keys[Quorum].Public())
+	trust, summary, err := o.checkRecoverable(ctx, dir, info, state, keys[Quorum].Public())
 	if err != nil {
 		return nil, err
 	}
@@ -169,17 +169,17 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 func (o *RecoverOptions) planVoters(trust *identity.Trust, epoch uint32, self fleet.NodeID,
 	keys map[string]identity.PrivateKey) (*voterplan.Plan, error) {
 	if trust.IsVoter(self, keys[Quorum].Public()) {
-		return voterplan.Recovery(trust, epoch, self, keys[Issuer].Public(), o.Now())
+		return voterplan.PlanRecovery(trust, epoch, self, keys[Issuer].Public(), o.Now())
 	}
 
 	// A newer trust.json has dropped this voter, which survey allows only with Force. The host is
 	// added back, as in a restore.
-	return voterplan.Restore(trust, epoch, self, keys[Quorum].Public(), keys[Issuer].Public(), o.Now()), nil
+	return voterplan.PlanRestore(trust, epoch, self, keys[Quorum].Public(), keys[Issuer].Public(), o.Now()), nil
 }
 
-// survey checks that it is safe to recover from this host, and changes nothing on it. It returns
+// checkRecoverable checks that it is safe to recover from this host, and changes nothing on it. It returns
 // the trust.json to build on, and the description to confirm.
-func (o *RecoverOptions) survey(ctx context.Context, dir *Dir, info *Fleet, state *raftfsm.FSM,
+func (o *RecoverOptions) checkRecoverable(ctx context.Context, dir *Dir, info *Fleet, state *raftfsm.FSM,
 	quorumKey fleet.PublicKey) (*identity.Trust, *Recoverable, error) {
 	own, err := newestTrust(dir, info, state)
 	if err != nil {
@@ -213,7 +213,7 @@ func (o *RecoverOptions) survey(ctx context.Context, dir *Dir, info *Fleet, stat
 
 	// Build on the newest file. An older one would bring back the issuing keys of compromised
 	// voters, and lack those of new voters.
-	trust := newestOf(elsewhere, o.File)
+	trust := raiseToKeyFileVersion(elsewhere, o.File)
 	trust.Version = max(trust.Version, own.Version)
 
 	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
@@ -293,9 +293,9 @@ func openStopped(dir *Dir, info *Fleet) (*quorum.Recovery, error) {
 	return store, err
 }
 
-// newestOf returns trust with its version and epoch raised to those in the root key file, so
+// raiseToKeyFileVersion returns trust with its version and epoch raised to those in the root key file, so
 // that the next trust.json supersedes every one that this copy has signed, whatever the clock shows.
-func newestOf(trust *identity.Trust, file *identity.RootKeyFile) *identity.Trust {
+func raiseToKeyFileVersion(trust *identity.Trust, file *identity.RootKeyFile) *identity.Trust {
 	next := *trust
 	next.Version = max(trust.Version, file.TrustShown)
 	next.Epoch = max(trust.Epoch, file.Epoch)

@@ -32,7 +32,7 @@ func TestRefusedJoinIsNoted(t *testing.T) {
 		})
 		var in bytes.Buffer
 		testcheck.NoError(t, wire.WriteFrame(&in, wire.MustMarshal(&hello{Version: 1, Request: request})))
-		s.answer(t.Context(), &pipe{in: bytes.NewReader(in.Bytes())})
+		s.serveConn(t.Context(), &pipe{in: bytes.NewReader(in.Bytes())})
 		if len(notes) != want {
 			t.Fatalf("%v: %+v", why, notes)
 		}

@@ -13,30 +13,30 @@ const (
 	restoreCommand = "fleet backup restore BACKUP --identity KEY --root-key FILE"
 )
 
-func repairAgain(*inspection) string {
+func retryRepairHint(*inspection) string {
 	return "check that the disk is writable and has free space, then " + repairHint
 }
 
-func restartAgent(*inspection) string { return "restart the agent: fleet agent --service" }
+func restartAgentHint(*inspection) string { return "restart the agent: fleet agent --service" }
 
-func initAgain(*inspection) string {
+func initAgainHint(*inspection) string {
 	return "the fleet has never run, so run fleet uninstall --purge --force, and create it again with fleet init"
 }
 
-func joinAgain(in *inspection) string {
+func joinAgainHint(in *inspection) string {
 	const join = "get a new token from fleet activation create, stop the agent if it runs, and run here: fleet join --token-file FILE"
 	mayBeOnlyVoter := in.trust == nil && HasLog(in.dir.path)
 	if mayBeOnlyVoter {
 		return join + "; if this is the only voter, copy trust.json from another host, or " + restoreWithKeys(in)
 	}
 	if in.isOnlyVoter() {
-		return recertify(in)
+		return recertifyHint(in)
 	}
 	return join
 }
 
-// replaceHost is the remedy for a lost agent key, from which the host's ID is derived.
-func replaceHost(in *inspection) string {
+// replaceHostHint is the remedy for a lost agent key, from which the host's ID is derived.
+func replaceHostHint(in *inspection) string {
 	if in.isOnlyVoter() {
 		return restoreWithKeys(in)
 	}
@@ -44,33 +44,33 @@ func replaceHost(in *inspection) string {
 	join := fmt.Sprintf("get a token from fleet activation create --replaces %s, stop the agent if it runs, and run here: "+
 		"fleet join --token-file FILE", in.info.Node)
 	if in.trust.HasVoter(in.info.Node) {
-		return replaceVoter(in) + "; as soon as this host is no longer a voter, " + join
+		return replaceVoterHint(in) + "; as soon as this host is no longer a voter, " + join
 	}
 	return join
 }
 
-// recertify is the remedy for a voter that has its log, but has lost a key or certificate.
-func recertify(in *inspection) string {
+// recertifyHint is the remedy for a voter that has its log, but has lost a key or certificate.
+func recertifyHint(in *inspection) string {
 	if in.isOnlyVoter() {
 		return "stop the agent, and run here: fleet quorum recover --root-key FILE --force"
 	}
-	return replaceVoter(in)
+	return replaceVoterHint(in)
 }
 
-// replaceStore is the remedy for a voter that has lost its log.
-func replaceStore(in *inspection) string {
+// replaceStoreHint is the remedy for a voter that has lost its log.
+func replaceStoreHint(in *inspection) string {
 	if in.isOnlyVoter() {
 		return fmt.Sprintf("stop the agent, move %s away, and run here: %s", in.dir.File("quorum"), restoreCommand)
 	}
-	return replaceVoter(in)
+	return replaceVoterHint(in)
 }
 
 // ReplaceStoreHint returns the remedy that Examine gives for a voter's damaged log.
 func (d *Dir) ReplaceStoreHint(name string, trust *identity.Trust) string {
-	return replaceStore(&inspection{dir: d, info: &Fleet{Node: d.node, NodeName: name}, trust: trust})
+	return replaceStoreHint(&inspection{dir: d, info: &Fleet{Node: d.node, NodeName: name}, trust: trust})
 }
 
-func replaceVoter(in *inspection) string { return ReplaceVoterHint(in.info.NodeName) }
+func replaceVoterHint(in *inspection) string { return ReplaceVoterHint(in.info.NodeName) }
 
 // ReplaceVoterHint returns the remedy for one of several voters that cannot vote again as it is.
 func ReplaceVoterHint(name string) string {

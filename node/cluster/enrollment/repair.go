@@ -42,8 +42,8 @@ func (d *Damage) Err() error {
 	return fleet.Errorf(fleet.Corrupt, "%s", d.Message).WithHint("%s", d.Remedy)
 }
 
-// FirstThat returns the first damage with the given impact, or nil.
-func FirstThat(stops Impact, found []Damage) *Damage {
+// FirstWithImpact returns the first damage with the given impact, or nil.
+func FirstWithImpact(stops Impact, found []Damage) *Damage {
 	for i := range found {
 		if found[i].Stops == stops {
 			return &found[i]
@@ -96,7 +96,7 @@ func PrepareStart(ctx context.Context, o RepairOptions) ([]Damage, error) {
 	}
 
 	in.applyStartupRules(ctx)
-	if fatal := FirstThat(StopsAgent, in.found); fatal != nil {
+	if fatal := FirstWithImpact(StopsAgent, in.found); fatal != nil {
 		return in.found, fatal.Err()
 	}
 
@@ -109,7 +109,7 @@ func PrepareStart(ctx context.Context, o RepairOptions) ([]Damage, error) {
 // inspectable reports whether the directory holds an enrolled host, and only its owner can have
 // written the files. If not, OpenDir explains why.
 func (d *Dir) inspectable() bool {
-	// forgetGone removes FORMAT on purpose, and a purge by release 0.4.0 leaves only the spares.
+	// clearFormerMember removes FORMAT on purpose, and a purge by release 0.4.0 leaves only the spares.
 	lostFormat := d.exists(spareDir+"/FORMAT") && d.exists("fleet.json") && !d.exists(GoneFile)
 	if !d.exists("FORMAT") && !lostFormat {
 		return false
@@ -165,7 +165,7 @@ func (in *inspection) handle(ctx context.Context, rule startupRule, cause error)
 		return damage, spareIntact
 	case spareIntact:
 		err = in.dir.useSpare(rule.name)
-		damage.Remedy = repairAgain(in)
+		damage.Remedy = retryRepairHint(in)
 	default:
 		err = rule.rebuild(ctx, in, rule.name)
 		damage.Remedy = rule.remedy(in)
@@ -193,7 +193,7 @@ func (d *Dir) describe(name string, cause error) string {
 		return fmt.Sprintf("cannot use %s: %v", path, cause)
 	}
 
-	if blank := notBlank(path); blank != nil {
+	if blank := checkNotBlank(path); blank != nil {
 		cause = blank // clearer than a parser's error
 	}
 	return fmt.Sprintf("%s is damaged: %v", path, cause)

@@ -134,7 +134,7 @@ func (in *inspection) saveIdentity(a *answer, checked *verifiedReply) error {
 	if err := in.dir.SaveChain(Agent, a.Certificate, a.Issuer, a.Root); err != nil {
 		return err
 	}
-	return in.dir.finish(in.info)
+	return in.dir.markEnrolled(in.info)
 }
 
 // restoreTrust saves a fetched trust.json, unless the host still has one. The agent updates that by

@@ -79,7 +79,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 			WithHint("run this on a host that was enrolled when the backup was created")
 	}
 
-	trust, summary, err := o.survey(ctx, target, node)
+	trust, summary, err := o.checkRestorable(ctx, target, node)
 	if err != nil {
 		return nil, err
 	}
@@ -106,9 +106,9 @@ func (o *RestoreOptions) recovery() *RecoverOptions {
 	}
 }
 
-// survey checks that it is safe to restore on target, and changes nothing on it. It returns the
+// checkRestorable checks that it is safe to restore on target, and changes nothing on it. It returns the
 // trust.json to build on, and the description to confirm.
-func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
+func (o *RestoreOptions) checkRestorable(ctx context.Context, target *restoreTarget,
 	node *fleet.Node) (*identity.Trust, *Recoverable, error) {
 	store := o.Backup.State()
 	recovery := o.recovery()
@@ -126,8 +126,8 @@ func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
 	if err != nil {
 		return nil, nil, err
 	}
-	unproven := Unproven(o.Backup, currentTrust(trust, o.File))
-	trust = newestOf(trust, o.File)
+	unproven := DescribeUnproven(o.Backup, currentTrust(trust, o.File))
+	trust = raiseToKeyFileVersion(trust, o.File)
 
 	// Try to decrypt the secrets now, to fail before using up an epoch.
 	if _, err := recovery.secretKeyFor(store, trust); err != nil {
@@ -190,7 +190,7 @@ func (o *RestoreOptions) restore(target *restoreTarget, node *fleet.Node, trust 
 		return nil, err
 	}
 
-	plan := voterplan.Restore(trust, confirmed.Epoch, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
+	plan := voterplan.PlanRestore(trust, confirmed.Epoch, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
 	req, err := plan.Sign(o.Root, o.File, o.Now())
 	if err != nil {
 		return nil, err
@@ -341,7 +341,7 @@ type restoreTarget struct {
 
 	emptyMachine bool // it takes its identity from the backup
 
-	// open returns the data directory, creating it if necessary. Call finish last.
+	// open returns the data directory, creating it if necessary. Call markEnrolled last.
 	open func() (d *Dir, finish func() error, err error)
 }
 

@@ -157,13 +157,13 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		wg.Go(func() {
 			defer s.enrolling.Release(source)
 			defer conn.Close() //nolint:errcheck // the answer was written or its error logged
-			s.answer(ctx, conn)
+			s.serveConn(ctx, conn)
 		})
 	}
 }
 
-// answer reads the one request of a connection, and sends the response.
-func (s *Server) answer(ctx context.Context, conn net.Conn) {
+// serveConn reads the one request of a connection, and sends the response.
+func (s *Server) serveConn(ctx context.Context, conn net.Conn) {
 	ctx, cancel := context.WithTimeout(ctx, serverDeadline)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { conn.Close() }) //nolint:errcheck // ends the reads below

@@ -25,9 +25,9 @@ func currentTrust(newest *identity.Trust, file *identity.RootKeyFile) *identity.
 	return newest
 }
 
-// Unproven describes what the writer of a backup could have invented. current is the fleet's
+// DescribeUnproven describes what the writer of a backup could have invented. current is the fleet's
 // newest trust.json, or nil if that is not available.
-func Unproven(b *backup.Backup, current *identity.Trust) []string {
+func DescribeUnproven(b *backup.Backup, current *identity.Trust) []string {
 	var found []string
 	if problem := b.SignerProblem(current); problem != "" {
 		found = append(found, fmt.Sprintf("the backup and its dates, signed by %s: %s", b.Signer(), problem))

@@ -73,7 +73,7 @@ func TestPlanVoters(t *testing.T) {
 			for _, n := range tc.candidates {
 				requests = append(requests, candidate(t, n))
 			}
-			plan := must[*voterplan.Plan](t)(voterplan.Addition(trust, requests, agentKey))
+			plan := must[*voterplan.Plan](t)(voterplan.PlanAddition(trust, requests, agentKey))
 			wantVotes := hosts(tc.votes...)
 			slices.Sort(wantVotes)
 			gotVotes := slices.Sorted(slices.Values(plan.Voters))
@@ -179,7 +179,7 @@ func TestPlanVotersRefuses(t *testing.T) {
 		{"not a candidate", []int{1}, func(*testing.T) [][]byte { return [][]byte{[]byte("x")} }, agentKey, fleet.Invalid, "candidate"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			plan, err := voterplan.Addition(trustOf(t, tc.voters...), tc.candidates(t), tc.keys)
+			plan, err := voterplan.PlanAddition(trustOf(t, tc.voters...), tc.candidates(t), tc.keys)
 			testcheck.Error(t, err, tc.kind, tc.part)
 			if plan != nil {
 				t.Error("a plan beside the error")
@@ -195,7 +195,7 @@ func TestTwoCandidatesWithOneKey(t *testing.T) {
 			Fleet: testFleet, Node: host(n), Quorum: testKey('Q', 2).Public(), Issuer: testKey('I', n).Public(),
 		}, testKey('A', n), testKey('Q', 2), testKey('I', n)))
 	}
-	plan := must[*voterplan.Plan](t)(voterplan.Addition(trustOf(t, 1), [][]byte{same(2), same(3)}, agentKey))
+	plan := must[*voterplan.Plan](t)(voterplan.PlanAddition(trustOf(t, 1), [][]byte{same(2), same(3)}, agentKey))
 	file := rootKeyFile(t)
 	if _, err := plan.Sign(testRoot, file, testStart); err == nil || file.LastTrust != 0 {
 		t.Errorf("signed as version %d, %v; want it refused", file.LastTrust, err)
@@ -204,7 +204,7 @@ func TestTwoCandidatesWithOneKey(t *testing.T) {
 
 func TestSignRefuses(t *testing.T) {
 	plan := func(t *testing.T) *voterplan.Plan {
-		return must[*voterplan.Plan](t)(voterplan.Addition(trustOf(t, 1), [][]byte{candidate(t, 2), candidate(t, 3)}, agentKey))
+		return must[*voterplan.Plan](t)(voterplan.PlanAddition(trustOf(t, 1), [][]byte{candidate(t, 2), candidate(t, 3)}, agentKey))
 	}
 	t.Run("another root key", func(t *testing.T) {
 		if req, err := plan(t).Sign(testKey('R', 2), rootKeyFile(t), testStart); err == nil || req != nil {

@@ -58,9 +58,9 @@ type series struct {
 
 var _ gometrics.MetricSink = (*Sink)(nil)
 
-// collect creates a sink and installs it globally, because raft and memberlist emit to the
+// installGlobalSink creates a sink and installs it globally, because raft and memberlist emit to the
 // global sink.
-func collect() (*Sink, error) {
+func installGlobalSink() (*Sink, error) {
 	s := &Sink{families: map[string]*family{}}
 	cfg := gometrics.DefaultConfig("")
 	cfg.EnableHostname = false
@@ -76,18 +76,18 @@ func (s *Sink) add(kind string, key []string, labels []Label, change func(*serie
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	name := nameOf(strings.Join(key, "_"))
+	name := sanitizeMetricName(strings.Join(key, "_"))
 	f := s.families[name]
 	if f == nil {
 		f = &family{kind: kind, series: map[string]*series{}}
 		s.families[name] = f
 	}
 	if f.kind == kind {
-		change(f.at(labels))
+		change(f.seriesFor(labels))
 	}
 }
 
-func (f *family) at(labels []Label) *series {
+func (f *family) seriesFor(labels []Label) *series {
 	key := labelsText(labels)
 	if f.series[key] == nil {
 		f.series[key] = &series{}
@@ -137,7 +137,7 @@ func (s *Sink) write(w io.Writer, own []Gauge) error {
 			}
 			families[g.Name] = f
 		}
-		f.at(g.Labels).value = g.Value
+		f.seriesFor(g.Labels).value = g.Value
 	}
 
 	// Format into a buffer, so that a slow client does not hold the lock that raft's updates need.
@@ -171,8 +171,8 @@ func writeFamilies(out *bytes.Buffer, families map[string]*family) {
 	}
 }
 
-// nameOf replaces characters that are invalid in a metric name with underscores.
-func nameOf(s string) string {
+// sanitizeMetricName replaces characters that are invalid in a metric name with underscores.
+func sanitizeMetricName(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case '0' <= r && r <= '9', 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z':
@@ -192,7 +192,7 @@ func labelsText(labels []Label) string {
 	all := make([]string, 0, len(labels))
 	for _, l := range labels {
 		value := labelEscapes.Replace(strings.ToValidUTF8(l.Value, "?"))
-		all = append(all, nameOf(l.Name)+`="`+value+`"`)
+		all = append(all, sanitizeMetricName(l.Name)+`="`+value+`"`)
 	}
 	return "{" + strings.Join(all, ",") + "}"
 }

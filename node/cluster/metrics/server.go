@@ -63,7 +63,7 @@ const (
 // Run serves until ctx is done. It retries errors such as a port in use, rather than stopping
 // the agent.
 func (s *Server) Run(ctx context.Context) error {
-	sink, err := collect()
+	sink, err := installGlobalSink()
 	if err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@ func (p *page) last() uint64 { return p.indexes[len(p.indexes)-1] }
 // Answer adds the next changes to a heartbeat's response, and reports whether they are the last.
 func (c *Changes) Answer(store *state.Store, req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse) (complete bool) {
 	resp.ViewIndex = req.ViewIndex
-	pages := c.current(store)
+	pages := c.refreshPages(store)
 	for i, p := range pages {
 		if p.last() <= req.ViewIndex {
 			continue
@@ -75,14 +75,14 @@ func (c *Changes) Answer(store *state.Store, req *rpc.HeartbeatRequest, resp *rp
 
 // LastRemoval returns the index of the newest removal that Answer reports, or 0.
 func (c *Changes) LastRemoval(store *state.Store) (index uint64) {
-	for _, p := range c.current(store) {
+	for _, p := range c.refreshPages(store) {
 		index = max(index, p.removal)
 	}
 	return index
 }
 
-// current returns the pages, after rebuilding them if that is needed and allowed.
-func (c *Changes) current(store *state.Store) []*page {
+// refreshPages returns the pages, after rebuilding them if that is needed and allowed.
+func (c *Changes) refreshPages(store *state.Store) []*page {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.staleLocked() || time.Now().Before(c.keep) {

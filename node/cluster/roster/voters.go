@@ -61,8 +61,8 @@ func (t *Voters) RecordVersion(voter fleet.NodeID, version string, now time.Time
 	}
 }
 
-// current drops former voters and returns a copy of the remaining rows.
-func (t *Voters) current(voters []fleet.NodeID) map[fleet.NodeID]voterStatus {
+// pruneAndCopy drops former voters and returns a copy of the remaining rows.
+func (t *Voters) pruneAndCopy(voters []fleet.NodeID) map[fleet.NodeID]voterStatus {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.rows, func(id fleet.NodeID, _ voterStatus) bool { return !slices.Contains(voters, id) })
@@ -71,7 +71,7 @@ func (t *Voters) current(voters []fleet.NodeID) map[fleet.NodeID]voterStatus {
 
 // Answering returns how many of the voters responded to their last heartbeat.
 func (t *Voters) Answering(voters []fleet.NodeID) (n int) {
-	for _, row := range t.current(voters) {
+	for _, row := range t.pruneAndCopy(voters) {
 		if !row.at.IsZero() && row.failed.IsZero() {
 			n++
 		}
@@ -98,7 +98,7 @@ const failureTTLBeats = 4
 // name and address.
 func (t *Voters) Warnings(voters []fleet.NodeID, restored bool, name, addressOf func(fleet.NodeID) string,
 	mine string, now time.Time, interval time.Duration) []fleet.Warning {
-	rows := t.current(voters)
+	rows := t.pruneAndCopy(voters)
 
 	// Only versions from the latest round of heartbeats count. A round asks two voters,
 	// so the others may have been upgraded since they last answered.

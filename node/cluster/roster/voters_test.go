@@ -51,12 +51,12 @@ func TestVoterReachability(t *testing.T) {
 	a, b := fleet.NodeID("mi-00000000000000001"), fleet.NodeID("mi-00000000000000002")
 	now := time.Unix(100, 0)
 	const interval = 10 * time.Second
-	down := func(at time.Time) bool { return tc.current([]fleet.NodeID{a, b})[a].unreached(at, interval) }
+	down := func(at time.Time) bool { return tc.pruneAndCopy([]fleet.NodeID{a, b})[a].unreached(at, interval) }
 	no := errors.New("no")
 	tc.Note(a, now, no)
 	tc.RecordVersion(b, "1.2.3", now)
 	tc.Note(b, now, nil)
-	if rows := tc.current([]fleet.NodeID{a, b}); rows[b].version != "1.2.3" || rows[b].unreached(now, interval) {
+	if rows := tc.pruneAndCopy([]fleet.NodeID{a, b}); rows[b].version != "1.2.3" || rows[b].unreached(now, interval) {
 		t.Errorf("%+v", rows)
 	}
 	if down(now) {
@@ -79,7 +79,7 @@ func TestVoterReachability(t *testing.T) {
 		t.Error("failures from before the last success still count")
 	}
 	// Former voters are dropped.
-	if rows := tc.current([]fleet.NodeID{a}); len(rows) != 1 {
+	if rows := tc.pruneAndCopy([]fleet.NodeID{a}); len(rows) != 1 {
 		t.Errorf("%+v", rows)
 	}
 }

@@ -37,7 +37,7 @@ func (o *outdatedAssociations) refresh(store *state.Store, now time.Time) {
 		due := engine.NextInstall(store.View, d.Name, now)
 		scheduled := !due.IsZero()
 		switch {
-		case engine.Outdated(store.View, d.Name), scheduled && !due.After(now):
+		case engine.NeedsRollout(store.View, d.Name), scheduled && !due.After(now):
 			o.found = append(o.found, job{association: d.Name})
 		case scheduled && due.Before(o.until):
 			o.until = due
@@ -56,7 +56,7 @@ func associationWarnings(v state.View, stamp int64) (all warnings) {
 		if v.SourceOf(&last.Execution) == nil || v.Paused(d.Type, d.Name) {
 			continue
 		}
-		if engine.Outdated(v, d.Name) {
+		if engine.NeedsRollout(v, d.Name) {
 			continue // a new rollout is due
 		}
 

@@ -55,7 +55,7 @@ func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.Deriv
 // justPatched reports whether an installation on any of the hosts ended within reportDelay.
 func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
 	for _, c := range v.Commands(0, "") {
-		if c.Ended <= stamp-int64(reportDelay) || !engine.Installs(v, c) {
+		if c.Ended <= stamp-int64(reportDelay) || !engine.IsPatchInstall(v, c) {
 			continue
 		}
 		for _, n := range hosts {

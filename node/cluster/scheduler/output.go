@@ -17,8 +17,8 @@ const (
 	outputPatience = 2 * time.Minute // the step fails if the output is unavailable for this long
 )
 
-// stdout returns the standard output of all steps of an invocation, whole or not at all.
-func stdout(ctx context.Context, host Host, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
+// readStdout returns the standard output of all steps of an invocation, whole or not at all.
+func readStdout(ctx context.Context, host Host, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, outputTimeout)
 	defer cancel()
 	detail, err := host.Detail(ctx, c, row)

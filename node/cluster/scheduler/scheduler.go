@@ -89,9 +89,9 @@ type obstacle struct {
 	err          error
 }
 
-// lasting reports whether an obstacle has persisted longer than an election or a lost message
+// isPersistent reports whether an obstacle has persisted longer than an election or a lost message
 // would explain.
-func (o obstacle) lasting() bool { return o.err != nil && time.Since(o.since) >= maxRetry }
+func (o obstacle) isPersistent() bool { return o.err != nil && time.Since(o.since) >= maxRetry }
 
 // outlastsPatience reports whether the job should stop waiting for output or inventory.
 func (o obstacle) outlastsPatience() bool {
@@ -228,7 +228,7 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	store := s.host.FSM().Store().Snapshot()
 	req.Time = s.host.Now().UnixNano()
 	req.Stamp = s.host.Stamp().UnixNano()
-	if o.lasting() {
+	if o.isPersistent() {
 		text := o.err.Error()
 		req.Obstacle = text[:min(len(text), rpc.MaxObstacle)]
 	}
@@ -261,7 +261,7 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 		return errSettling
 	}
 
-	if err := s.collect(ctx, store.Trust(), e, req); err != nil {
+	if err := s.collectSignatures(ctx, store.Trust(), e, req); err != nil {
 		return err
 	}
 	return s.commit(ctx, e)
@@ -334,7 +334,7 @@ func (f *hostFindings) isDoubtful(key uint32, c *fleet.Command, row *fleet.Invoc
 // output implements engine.Input.Output. If the output is unavailable and the job has been failing
 // for outputPatience, it declares the output lost, so that the run does not wait forever.
 func (f *hostFindings) output(ctx context.Context, key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
-	output, err := stdout(ctx, f.hosts.host, c, row)
+	output, err := readStdout(ctx, f.hosts.host, c, row)
 	if fleet.KindOf(err) == fleet.Unavailable && f.obstacle.outlastsPatience() {
 		f.req.Doubtful = append(f.req.Doubtful, key)
 		return nil, engine.ErrOutputLost

@@ -252,7 +252,7 @@ func TestLeaderNeedsASecondSignatureOfTheSameRecord(t *testing.T) {
 		s := New(&voter{fsm: raftfsm.New(""), client: network.Client(t, identity.Peer{Node: self, Role: fleet.RoleQuorum})}, nil)
 		trust := &identity.Trust{K: 2, Voters: []identity.TrustVoter{{Node: self, Key: key("quorum").Public()}, {Node: "b", Key: key("b").Public()}, {Node: "offline"}}}
 		e := &entry.Derive{Record: []byte("same")}
-		if err := s.collect(t.Context(), trust, e, &rpc.DeriveRequest{Window: "x"}); (err == nil) != want || (len(e.Signatures) == 2) != want {
+		if err := s.collectSignatures(t.Context(), trust, e, &rpc.DeriveRequest{Window: "x"}); (err == nil) != want || (len(e.Signatures) == 2) != want {
 			t.Errorf("%s record: got %d signatures, %v; want success %t", record, len(e.Signatures), err, want)
 		}
 	}

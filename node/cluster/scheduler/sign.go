@@ -78,7 +78,7 @@ func (s *Scheduler) voterInput(ctx context.Context, req *rpc.DeriveRequest) engi
 			if doubtful[key] {
 				return nil, engine.ErrOutputLost
 			}
-			return stdout(ctx, s.host, c, row)
+			return readStdout(ctx, s.host, c, row)
 		},
 	}
 }
@@ -91,8 +91,8 @@ func sign(key identity.PrivateKey, e *entry.Derive) *rpc.DeriveResponse {
 	return resp
 }
 
-// add adds a voter's signatures to an entry.
-func add(e *entry.Derive, voter fleet.PublicKey, resp *rpc.DeriveResponse) {
+// addSignatures adds a voter's signatures to an entry.
+func addSignatures(e *entry.Derive, voter fleet.PublicKey, resp *rpc.DeriveResponse) {
 	e.Signatures = append(e.Signatures, identity.KeySignature{Key: voter.ID(), Signature: resp.Signature})
 	if e.Effect != nil {
 		a := &e.Effect.Attestation
@@ -107,10 +107,10 @@ type vote struct {
 	err   error
 }
 
-// collect adds the signatures of k voters to an entry that this voter derived.
-func (s *Scheduler) collect(ctx context.Context, trust *identity.Trust, e *entry.Derive, req *rpc.DeriveRequest) error {
+// collectSignatures adds the signatures of k voters to an entry that this voter derived.
+func (s *Scheduler) collectSignatures(ctx context.Context, trust *identity.Trust, e *entry.Derive, req *rpc.DeriveRequest) error {
 	key := s.host.QuorumKey()
-	add(e, key.Public(), sign(key, e))
+	addSignatures(e, key.Public(), sign(key, e))
 	signed := &state.Execution{Record: e.Record, Signatures: e.Signatures}
 	if trust.K <= 1 && signed.SignedBy(trust) {
 		return nil
@@ -174,7 +174,7 @@ func awaitVotes(e *entry.Derive, votes <-chan vote, asked, k int) error {
 				continue
 			}
 
-			add(e, v.voter, v.resp)
+			addSignatures(e, v.voter, v.resp)
 			if len(e.Signatures) > k || !mayWaitLong(e) {
 				return nil
 			}

@@ -80,7 +80,7 @@ func windowWarnings(v state.View, now time.Time) (all warnings) {
 		if version.Removed {
 			continue
 		}
-		if reason := keepsSkipping(v, d, now); reason != "" {
+		if reason := repeatedSkipReason(v, d, now); reason != "" {
 			all.add(warning.WindowSkipped.With(name, reason))
 		}
 		if v.Paused(d.Type, name) {
@@ -96,7 +96,7 @@ func windowWarnings(v state.View, now time.Time) (all warnings) {
 		}
 
 		started := slices.DeleteFunc(runs, func(e *state.Execution) bool { return e.Started == 0 })
-		if hosts := missing(v, started); len(hosts) > 0 {
+		if hosts := hostsMissedTwice(v, started); len(hosts) > 0 {
 			all.add(warning.HostsMissWindow.With(fleet.FewOf(hosts), name))
 		}
 	}
@@ -105,8 +105,8 @@ func windowWarnings(v state.View, now time.Time) (all warnings) {
 
 func newestFirst(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) }
 
-// keepsSkipping returns why a window skipped its last two scheduled runs, unless that has ended.
-func keepsSkipping(v state.View, d *fleet.Definition, now time.Time) string {
+// repeatedSkipReason returns why a window skipped its last two scheduled runs, unless that has ended.
+func repeatedSkipReason(v state.View, d *fleet.Definition, now time.Time) string {
 	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool {
 		return !e.Scheduled() || v.SourceOf(&e.Execution) == nil
 	})
@@ -129,7 +129,7 @@ func blocksNextRun(v state.View, d *fleet.Definition, now time.Time) bool {
 	if v.Paused(d.Type, d.Name) || len(window.Tasks) == 0 {
 		return true
 	}
-	if engine.Frozen(v, d.Name, calendar.Next(now)) != "" {
+	if engine.BlockingFreeze(v, d.Name, calendar.Next(now)) != "" {
 		return true
 	}
 
@@ -210,9 +210,9 @@ func stuckWarning(j job, reason error) fleet.Warning {
 	return warning.WindowStuck.With(what, reason)
 }
 
-// missing returns the names of the hosts that were offline or did not start a task in both of the
+// hostsMissedTwice returns the names of the hosts that were offline or did not start a task in both of the
 // newest two runs.
-func missing(v state.View, runs []*state.Execution) (names []string) {
+func hostsMissedTwice(v state.View, runs []*state.Execution) (names []string) {
 	if len(runs) < 2 {
 		return nil
 	}

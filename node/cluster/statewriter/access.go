@@ -26,7 +26,7 @@ func (c *Control) createLease(ctx context.Context, body, proof []byte) ([]byte, 
 		return nil, err
 	}
 
-	l, err := proposeAs[*state.Lease](ctx, c, &entry.CreateLease{Authority: c.authority(body, proof)})
+	l, err := proposeAs[*state.Lease](ctx, c, &entry.CreateLease{Authority: c.newAuthority(body, proof)})
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func (c *Control) createLease(ctx context.Context, body, proof []byte) ([]byte, 
 }
 
 func (c *Control) revokeLease(ctx context.Context, body, proof []byte) ([]byte, error) {
-	if _, err := c.propose(ctx, &entry.RevokeLease{Authority: c.authority(body, proof)}); err != nil {
+	if _, err := c.propose(ctx, &entry.RevokeLease{Authority: c.newAuthority(body, proof)}); err != nil {
 		return nil, err
 	}
 	return json.Marshal(fleet.RevokeLeaseResult{})

@@ -127,7 +127,7 @@ func TestLabelDenialDoesNotRevealGrants(t *testing.T) {
 	for path, want := range map[string]string{"/web/app": "may read /web/app", "/db/billing": "may read parameters outside your roles"} {
 		c, proof := withRule(fleet.AccessRule{Operations: []string{"AddTagsToResource"}, Paths: []string{"/web"}},
 			func(txn *state.Txn) { putDefinition(txn, fleet.GrantType, path, grant) })
-		testcheck.Error(t, c.mayLabel(proof, []entry.Tag{{Key: "tier", Value: "1"}}, false), fleet.Denied, want)
+		testcheck.Error(t, c.authorizeLabels(proof, []entry.Tag{{Key: "tier", Value: "1"}}, false), fleet.Denied, want)
 	}
 }
 
@@ -139,7 +139,7 @@ func TestRootOnReadersMayLabel(t *testing.T) {
 	join := func(rule fleet.AccessRule, reader map[string]string) error {
 		grant := (&fleet.ReadGrant{Readers: []fleet.Reader{{Labels: reader}}}).Encode()
 		c, proof := withRule(rule, func(txn *state.Txn) { putDefinition(txn, fleet.GrantType, "/db", grant) })
-		return c.mayLabel(proof, []entry.Tag{{Key: "role", Value: "web"}, {Key: "tier", Value: "1"}}, true)
+		return c.authorizeLabels(proof, []entry.Tag{{Key: "role", Value: "web"}, {Key: "tier", Value: "1"}}, true)
 	}
 	testcheck.NoError(t, join(root, web))
 	testcheck.NoError(t, join(root, nil))

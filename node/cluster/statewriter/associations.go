@@ -70,8 +70,8 @@ func checkHandover(v state.View, item *entry.DefineItemV1, a *fleet.Association,
 		return nil
 	}
 
-	selectedBefore := engine.Intended(v, a, previous, nil)
-	selectedAfter := engine.Intended(v, a, owner, nil)
+	selectedBefore := engine.IntendedHostFilter(v, a, previous, nil)
+	selectedAfter := engine.IntendedHostFilter(v, a, owner, nil)
 	parts, _, _ := engine.Outlook(v, v.Definition(fleet.AssociationType, item.Name), old, engine.Input{})
 	added := 0
 	for _, n := range v.Nodes() {

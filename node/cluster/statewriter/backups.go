@@ -37,7 +37,7 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 		}
 	}
 
-	e := &entry.ScheduleBackup{Authority: c.authority(body, proof)}
+	e := &entry.ScheduleBackup{Authority: c.newAuthority(body, proof)}
 	if !req.Remove { // Apply checks only the syntax
 		schedule := &fleet.BackupSchedule{
 			Schedule:   req.Schedule,

@@ -36,14 +36,14 @@ func (c *Control) probe(ctx context.Context, n *fleet.Node) (time.Duration, erro
 		return offset, nil
 	}
 	c.cfg.Logger.Warn("cannot connect to a voter candidate", "peer", n.ID, "err", err)
-	return 0, cannotConnect(c.cfg.FSM.Store().NodeName(c.cfg.Self), n, err)
+	return 0, errCannotConnect(c.cfg.FSM.Store().NodeName(c.cfg.Self), n, err)
 }
 
 // errNoDialBack is the cause of a failed probe by another host, which reports no details.
 var errNoDialBack = errors.New("its test connection failed")
 
-// cannotConnect returns the error for a current or future voter that the host named from cannot reach.
-func cannotConnect(from string, n *fleet.Node, cause error) error {
+// errCannotConnect returns the error for a current or future voter that the host named from cannot reach.
+func errCannotConnect(from string, n *fleet.Node, cause error) error {
 	oneLine := strings.ReplaceAll(cause.Error(), "\n", "; ") // each address of the host has a line
 	return fleet.Errorf(fleet.Conflict, "%s cannot connect to %s at %s, and a voter must accept connections: %s",
 		from, n.Name, n.Address, oneLine).
@@ -95,7 +95,7 @@ func (c *Control) probeBack(ctx context.Context, id fleet.NodeID) error {
 	if err != nil || resp.TCP || self == nil {
 		return nil // older releases do not support this probe
 	}
-	return cannotConnect(store.NodeName(id), self, errNoDialBack)
+	return errCannotConnect(store.NodeName(id), self, errNoDialBack)
 }
 
 // awaitCandidate waits until a host has replicated the log. If that is slow, it checks that

@@ -25,7 +25,7 @@ func TestHintFollowsProbeError(t *testing.T) {
 		{transport.ErrHandshakeStalled, "the port is open, so check the MTU"},
 		{errors.New("it belongs to another fleet"), "for details, run on ctl1: fleet doctor 10.0.0.2:7790"},
 	} {
-		err := cannotConnect("ctl1", candidate, tt.cause)
+		err := errCannotConnect("ctl1", candidate, tt.cause)
 		testcheck.Error(t, err, fleet.Conflict, tt.cause.Error())
 		if hint := fleet.HintOf(err); !strings.HasPrefix(hint, tt.hint) {
 			t.Errorf("%v: got hint %q, want %q", tt.cause, hint, tt.hint)

@@ -25,7 +25,7 @@ func (c *Control) applyChange(ctx context.Context, body, proof []byte) ([]byte, 
 
 	change := &entry.ChangeV1{Parts: req.Parts, Basis: req.Basis, Source: sourceOf(ctx), Claimed: clientaddr.From(ctx)}
 	whole := entry.NewChange(c.cfg.Now().UnixNano(), change)
-	if err := c.mayStamp(whole); err != nil {
+	if err := c.checkLeaderClock(whole); err != nil {
 		return nil, err
 	}
 	if err := c.checkChange(ctx, change, whole, proof); err != nil {

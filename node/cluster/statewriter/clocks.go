@@ -19,8 +19,8 @@ func clocksDisagree(err error) bool {
 	return ok && e.Code == fleet.WarnClocksDisagree
 }
 
-// mayStamp returns an error unless this leader's clock can be trusted to timestamp the entry.
-func (c *Control) mayStamp(body entry.Body) error {
+// checkLeaderClock returns an error unless this leader's clock can be trusted to timestamp the entry.
+func (c *Control) checkLeaderClock(body entry.Body) error {
 	err := c.cfg.Clock()
 	if err == nil {
 		return nil

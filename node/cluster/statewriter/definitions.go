@@ -59,7 +59,7 @@ func (c *Control) defineSigned(ctx context.Context, t definition.Type, sent flee
 		return nil, err
 	}
 
-	e := &entry.Define{Authority: c.authority(sent.Request, proof), Type: t.Name, Contents: sent.Contents}
+	e := &entry.Define{Authority: c.newAuthority(sent.Request, proof), Type: t.Name, Contents: sent.Contents}
 	if _, err := c.propose(ctx, e); err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (c *Control) checkAgainstState(ctx context.Context, t definition.Type, item
 	v := c.cfg.FSM.Store().View
 	switch t.Name {
 	case fleet.GrantType:
-		return c.mayGrant(item, content, proof)
+		return c.authorizeGrant(item, content, proof)
 	case fleet.RoleType:
 		roleErr := checkRole(item.Name, content)
 		levelErr := c.requireAccessLevel(ctx, content)

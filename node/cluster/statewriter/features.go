@@ -64,7 +64,7 @@ func (c *Control) requireLevel(ctx context.Context, need uint32) error {
 		return err
 	}
 
-	err = c.raise(ctx, need)
+	err = c.raiseFeatureLevel(ctx, need)
 	c.raising.mu.Lock()
 	c.raising.at = c.cfg.Now()
 	c.raising.err = err
@@ -81,10 +81,10 @@ func (c *Control) requireLevelIf(ctx context.Context, level uint32, needs func(b
 	return c.requireLevel(ctx, level)
 }
 
-// raise raises the level to the highest that all quorum members support. It fails if that is
+// raiseFeatureLevel raises the level to the highest that all quorum members support. It fails if that is
 // below need.
-func (c *Control) raise(ctx context.Context, need uint32) error {
-	levels, err := c.levels(ctx)
+func (c *Control) raiseFeatureLevel(ctx context.Context, need uint32) error {
+	levels, err := c.fetchFeatureLevels(ctx)
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (c *Control) checkForwardable(ctx context.Context, operation string, body [
 	if c.cfg.FSM.Store().Features() >= entry.RoleLevel || !needsRoleLevel(operation, body) {
 		return nil
 	}
-	levels, err := c.levels(ctx)
+	levels, err := c.fetchFeatureLevels(ctx)
 	if err != nil {
 		return err
 	}
@@ -177,9 +177,9 @@ func needsRoleLevel(operation string, body []byte) bool {
 	return t.Level > 0 || req.NeedsRoleLevel()
 }
 
-// levels returns the feature level supported by each host in trust.json or the Raft
+// fetchFeatureLevels returns the feature level supported by each host in trust.json or the Raft
 // configuration, or 0 for an unreachable host.
-func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
+func (c *Control) fetchFeatureLevels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
 		return nil, err
@@ -224,7 +224,7 @@ func (c *Control) tryRaise(ctx context.Context) error {
 		return nil
 	}
 
-	levels, err := c.levels(ctx)
+	levels, err := c.fetchFeatureLevels(ctx)
 	if err != nil {
 		return err
 	}
@@ -234,5 +234,5 @@ func (c *Control) tryRaise(ctx context.Context) error {
 	if lowest <= committed {
 		return nil
 	}
-	return c.raise(ctx, lowest)
+	return c.raiseFeatureLevel(ctx, lowest)
 }

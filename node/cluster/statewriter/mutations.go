@@ -42,15 +42,15 @@ var mutations = map[string]func(c *Control, ctx context.Context, body, proof []b
 	ops.ApplyChange.Name:               (*Control).applyChange,
 }
 
-// authority timestamps a request. The proposer chooses all nondeterministic values and stores
+// newAuthority timestamps a request. The proposer chooses all nondeterministic values and stores
 // them in the entry.
-func (c *Control) authority(body, proof []byte) entry.Authority {
+func (c *Control) newAuthority(body, proof []byte) entry.Authority {
 	return entry.Authority{Stamp: c.cfg.Now().UnixNano(), Request: body, Proof: proof}
 }
 
-// creation is like authority, but also generates an ID for the new object.
-func (c *Control) creation(body, proof []byte) entry.Authority {
-	a := c.authority(body, proof)
+// newAuthorityWithID is like newAuthority, but also generates an ID for the new object.
+func (c *Control) newAuthorityWithID(body, proof []byte) entry.Authority {
+	a := c.newAuthority(body, proof)
 	a.ID = fleet.RandomID()
 	return a
 }
@@ -81,7 +81,7 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 		}
 	}
 	const joins = true // the labels go to new hosts
-	if err := c.mayLabel(proof, tags, joins); err != nil {
+	if err := c.authorizeLabels(proof, tags, joins); err != nil {
 		return nil, err
 	}
 
@@ -91,7 +91,7 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 	}
 	defer done()
 
-	activation, err := proposeAs[*fleet.Activation](ctx, c, &entry.CreateActivation{Authority: c.creation(body, proof)})
+	activation, err := proposeAs[*fleet.Activation](ctx, c, &entry.CreateActivation{Authority: c.newAuthorityWithID(body, proof)})
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (c *Control) deleteActivation(ctx context.Context, body, proof []byte) ([]b
 	if _, err := entry.ParseDeleteActivation(body); err != nil {
 		return nil, err
 	}
-	if _, err := c.propose(ctx, &entry.DeleteActivation{Authority: c.authority(body, proof)}); err != nil {
+	if _, err := c.propose(ctx, &entry.DeleteActivation{Authority: c.newAuthority(body, proof)}); err != nil {
 		return nil, err
 	}
 	return json.Marshal(ssm.DeleteActivationResult{})
@@ -114,10 +114,10 @@ func (c *Control) addTags(ctx context.Context, body, proof []byte) ([]byte, erro
 		return nil, err
 	}
 	const joins = false // the labels go to an enrolled host
-	if err := c.mayLabel(proof, req.Tags, joins); err != nil {
+	if err := c.authorizeLabels(proof, req.Tags, joins); err != nil {
 		return nil, err
 	}
-	if _, err := c.propose(ctx, &entry.AddTags{Authority: c.authority(body, proof)}); err != nil {
+	if _, err := c.propose(ctx, &entry.AddTags{Authority: c.newAuthority(body, proof)}); err != nil {
 		return nil, err
 	}
 	return json.Marshal(ssm.AddTagsToResourceResult{})
@@ -127,7 +127,7 @@ func (c *Control) removeTags(ctx context.Context, body, proof []byte) ([]byte, e
 	if _, err := entry.ParseRemoveTags(body); err != nil {
 		return nil, err
 	}
-	if _, err := c.propose(ctx, &entry.RemoveTags{Authority: c.authority(body, proof)}); err != nil {
+	if _, err := c.propose(ctx, &entry.RemoveTags{Authority: c.newAuthority(body, proof)}); err != nil {
 		return nil, err
 	}
 	return json.Marshal(ssm.RemoveTagsFromResourceResult{})
@@ -170,7 +170,7 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	}
 
 	e := &entry.SendCommand{
-		Authority:        c.authority(body, proof),
+		Authority:        c.newAuthority(body, proof),
 		Document:         content,
 		Version:          version,
 		ExecutionSeconds: uint32(seconds),
@@ -210,7 +210,7 @@ func (c *Control) cancelCommand(ctx context.Context, body, proof []byte) ([]byte
 	if _, err := entry.ParseCancelCommand(body); err != nil {
 		return nil, err
 	}
-	cmd, err := proposeAs[*fleet.Command](ctx, c, &entry.CancelCommand{Authority: c.authority(body, proof)})
+	cmd, err := proposeAs[*fleet.Command](ctx, c, &entry.CancelCommand{Authority: c.newAuthority(body, proof)})
 	if err != nil {
 		return nil, err
 	}

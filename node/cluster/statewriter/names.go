@@ -12,7 +12,7 @@ func (c *Control) renameNode(ctx context.Context, body, proof []byte) ([]byte, e
 	if _, err := entry.ParseRenameNode(body); err != nil {
 		return nil, err
 	}
-	if _, err := c.propose(ctx, &entry.RenameNode{Authority: c.authority(body, proof)}); err != nil {
+	if _, err := c.propose(ctx, &entry.RenameNode{Authority: c.newAuthority(body, proof)}); err != nil {
 		return nil, err
 	}
 	return json.Marshal(fleet.RenameNodeResult{})

@@ -14,7 +14,7 @@ func (c *Control) createOperator(ctx context.Context, body, proof []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	return c.proposeOperator(ctx, req.May, &entry.CreateOperator{Authority: c.authority(body, proof)})
+	return c.proposeOperator(ctx, req.May, &entry.CreateOperator{Authority: c.newAuthority(body, proof)})
 }
 
 // Appoint commits an operator appointment signed by the root key, through the leader.
@@ -27,7 +27,7 @@ func (c *Control) appointOperator(ctx context.Context, body, proof []byte) ([]by
 	if err != nil {
 		return nil, err
 	}
-	return c.proposeOperator(ctx, req.May, &entry.AppointOperator{Authority: c.authority(body, proof)})
+	return c.proposeOperator(ctx, req.May, &entry.AppointOperator{Authority: c.newAuthority(body, proof)})
 }
 
 func (c *Control) putOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
@@ -38,7 +38,7 @@ func (c *Control) putOperator(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.requireLevelIf(ctx, entry.RoleLevel, entry.NeedsRoleLevel, body); err != nil {
 		return nil, err
 	}
-	return c.proposeOperator(ctx, req.May, &entry.PutOperator{Authority: c.authority(body, proof)})
+	return c.proposeOperator(ctx, req.May, &entry.PutOperator{Authority: c.newAuthority(body, proof)})
 }
 
 // proposeOperator proposes an entry that sets an operator's permissions.
@@ -58,7 +58,7 @@ func (c *Control) deleteOperator(ctx context.Context, body, proof []byte) ([]byt
 	if _, err := entry.ParseDeleteOperator(body); err != nil {
 		return nil, err
 	}
-	name, err := proposeAs[fleet.OperatorName](ctx, c, &entry.DeleteOperator{Authority: c.authority(body, proof)})
+	name, err := proposeAs[fleet.OperatorName](ctx, c, &entry.DeleteOperator{Authority: c.newAuthority(body, proof)})
 	if err != nil {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ func (c *Control) Detail(ctx context.Context, cmd *fleet.Command, inv *fleet.Inv
 }
 
 func (c *Control) read(ctx context.Context, host fleet.NodeID, d fleet.Digest) ([]byte, error) {
-	r, err := c.find(ctx, host, d, (*blob.Store).CreateCached)
+	r, err := c.openOrFetchBlob(ctx, host, d, (*blob.Store).CreateCached)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (c *Control) read(ctx context.Context, host fleet.NodeID, d fleet.Digest) (
 // Blob opens a blob from this host, another quorum member, or the host that produced it.
 // Fetched blobs are cached while there is space.
 func (c *Control) Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
-	return c.find(ctx, host, d, (*blob.Store).Create)
+	return c.openOrFetchBlob(ctx, host, d, (*blob.Store).Create)
 }
 
 // creator starts writing a blob to a store.
@@ -65,8 +65,8 @@ func (c *Control) ReadOutput(ctx context.Context, host fleet.NodeID, req *rpc.Re
 	return rpc.MethodReadOutput.Call(ctx, c.cfg.RPC, rpc.Agent(host), req)
 }
 
-// find opens a blob, after fetching it if this host does not have it.
-func (c *Control) find(ctx context.Context, host fleet.NodeID, d fleet.Digest, create creator) (io.ReadCloser, error) {
+// openOrFetchBlob opens a blob, after fetching it if this host does not have it.
+func (c *Control) openOrFetchBlob(ctx context.Context, host fleet.NodeID, d fleet.Digest, create creator) (io.ReadCloser, error) {
 	if r, err := c.cfg.Blobs.Get(d); err == nil {
 		return r, nil
 	}

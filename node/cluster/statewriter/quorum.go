@@ -259,7 +259,7 @@ func (c *Control) checkMajority(ctx context.Context, next *identity.Trust, candi
 		reachable[cand.InstanceId] = true
 	}
 
-	_, err = steps(current, next, reachable)
+	_, err = orderVoterChanges(current, next, reachable)
 	if err != nil && force {
 		c.cfg.Logger.Warn("forcing a quorum change that may leave no quorum", "err", err)
 		return nil
@@ -289,10 +289,10 @@ type change struct {
 	add  bool
 }
 
-// steps orders a voter change: additions first, then removals, starting with unreachable
+// orderVoterChanges orders a voter change: additions first, then removals, starting with unreachable
 // voters because they only make a majority harder to reach. If a step would leave no reachable
 // majority, it returns an error along with the steps.
-func steps(current []fleet.NodeID, next *identity.Trust, reachable map[fleet.NodeID]bool) (all []change, err error) {
+func orderVoterChanges(current []fleet.NodeID, next *identity.Trust, reachable map[fleet.NodeID]bool) (all []change, err error) {
 	for _, v := range next.Voters {
 		if !slices.Contains(current, v.Node) {
 			all = append(all, change{node: v.Node, add: true})
@@ -412,7 +412,7 @@ func (c *Control) promote(ctx context.Context, store *state.Store, next *identit
 
 	// On a retry, trust.json may already be committed.
 	if next.Version != store.Trust().Version {
-		if err := c.secureFiles(ctx, store.Trust(), next); err != nil {
+		if err := c.copyLeavingVoterFiles(ctx, store.Trust(), next); err != nil {
 			return err
 		}
 		// Once this is committed, Reconcile finishes the change even if the caller disconnects or this
@@ -433,7 +433,7 @@ func (c *Control) syncVoters(ctx context.Context, trust *identity.Trust) error {
 	}
 
 	// Usually nothing has changed, and no host needs to be contacted.
-	if todo, _ := steps(current, trust, nil); len(todo) == 0 {
+	if todo, _ := orderVoterChanges(current, trust, nil); len(todo) == 0 {
 		return nil
 	}
 
@@ -445,7 +445,7 @@ func (c *Control) syncVoters(ctx context.Context, trust *identity.Trust) error {
 	}
 
 	// trust.json is already committed, so the change continues despite any risk.
-	todo, risk := steps(current, trust, c.Reachability(ctx, involved))
+	todo, risk := orderVoterChanges(current, trust, c.Reachability(ctx, involved))
 	if risk != nil {
 		c.cfg.Logger.Warn("changing the quorum while voters are unreachable", "err", risk)
 	}

@@ -46,7 +46,7 @@ func TestSteps(t *testing.T) {
 			for _, r := range tc.next {
 				next.Voters = append(next.Voters, identity.TrustVoter{Node: fleet.NodeID(r)})
 			}
-			all, err := steps(now, next, reachable)
+			all, err := orderVoterChanges(now, next, reachable)
 			var got []string
 			for _, s := range all {
 				got = append(got, fmt.Sprintf("%c%s", map[bool]rune{true: '+', false: '-'}[s.add], s.node))

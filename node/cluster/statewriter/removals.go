@@ -25,7 +25,7 @@ func (c *Control) removeNode(ctx context.Context, body, proof []byte) ([]byte, e
 	}
 	defer done()
 
-	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.RemoveNode{Authority: c.authority(body, proof)})
+	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.RemoveNode{Authority: c.newAuthority(body, proof)})
 	if err != nil {
 		return nil, err
 	}

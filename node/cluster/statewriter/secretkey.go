@@ -52,10 +52,10 @@ func (c *Control) checkEncryptionKey(name string, attributes map[string]string) 
 	return nil
 }
 
-// mayLabel rejects labels that a grant selects unless the operator may read the grant's
+// authorizeLabels rejects labels that a grant selects unless the operator may read the grant's
 // secrets, since they could otherwise label a host they control. If joins is set, grants to
 // all hosts count too.
-func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
+func (c *Control) authorizeLabels(proof []byte, tags []entry.Tag, joins bool) error {
 	operator, err := c.signer(proof)
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func (c *Control) mayLabel(proof []byte, tags []entry.Tag, joins bool) error {
 			if operator.Limited() && hasRoot(may, reader, tags) {
 				continue
 			}
-			return labelDenied(operator, hosts, d.Name)
+			return errLabelDenied(operator, hosts, d.Name)
 		}
 	}
 	return nil
@@ -100,8 +100,8 @@ func selectedBy(reader fleet.Reader, tags []entry.Tag, joins bool) (hosts string
 	return hosts
 }
 
-// labelDenied returns the error for a label that would let hosts read the secrets below path.
-func labelDenied(operator *fleet.Operator, hosts, path string) error {
+// errLabelDenied returns the error for a label that would let hosts read the secrets below path.
+func errLabelDenied(operator *fleet.Operator, hosts, path string) error {
 	// Do not reveal the names of parameters that the operator cannot list.
 	if !policy.Of(operator).Allows(policy.Request{Operation: policy.ReadParameters, Name: path}) {
 		path = "parameters outside your roles"
@@ -127,9 +127,9 @@ func hasRoot(may *policy.Permissions, r fleet.Reader, tags []entry.Tag) bool {
 	return may.Allows(policy.Request{Operation: policy.SendCommand, Host: host, Account: "root"})
 }
 
-// mayGrant rejects a grant unless its signer and its owner may read the secrets below
+// authorizeGrant rejects a grant unless its signer and its owner may read the secrets below
 // its path. It would be dormant otherwise. Each reader must be within the signer's labels.
-func (c *Control) mayGrant(item *entry.DefineItemV1, content, proof []byte) error {
+func (c *Control) authorizeGrant(item *entry.DefineItemV1, content, proof []byte) error {
 	operator, err := c.signer(proof)
 	if err != nil {
 		return err

@@ -194,7 +194,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 			// Not NoQuorum, after which a client gives the other voters only a few seconds.
 			return nil, fleet.Errorf(fleet.Unavailable, "this voter stopped waiting for a leader: %w", context.Cause(ctx))
 		}
-		return nil, c.noQuorum(deadline, err)
+		return nil, c.noQuorumError(deadline, err)
 	}
 }
 
@@ -244,7 +244,7 @@ func (c *Control) cancelOnQuorumLoss(ctx context.Context) (context.Context, func
 			return
 		}
 		if voters, reachable, unreachable := c.countVoters(view); reachable < voters/2+1 {
-			abort(noMajority(voters, reachable, unreachable))
+			abort(errNoMajority(voters, reachable, unreachable))
 		}
 	})
 
@@ -341,7 +341,7 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 		return err
 	}
 	if operator.Over(now.UnixNano()) {
-		return expiredAccess(operator)
+		return errAccessExpired(operator)
 	}
 
 	switch {
@@ -356,20 +356,20 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 	left := time.Unix(0, p.NotAfter).Sub(now)
 	if left < 0 {
 		return fleet.Errorf(fleet.Expired, "the signed request expired %s ago in fleet time (%s)",
-			(-left).Round(time.Second), clock(now)).
+			(-left).Round(time.Second), formatUTC(now)).
 			WithHint("set the clock on the signing machine, then try again")
 	}
 	if left > identity.ProofLifetime {
 		return fleet.Errorf(fleet.Expired,
 			"the signed request is dated in the future: the signer's clock is at least %s ahead of fleet time (%s)",
-			(left - identity.ProofLifetime).Round(time.Second), clock(now)).
+			(left - identity.ProofLifetime).Round(time.Second), formatUTC(now)).
 			WithHint("set the clock on the signing machine, then try again")
 	}
 	return nil
 }
 
-// expiredAccess returns the error for an expired login, lease or operator.
-func expiredAccess(operator *fleet.Operator) error {
+// errAccessExpired returns the error for an expired login, lease or operator.
+func errAccessExpired(operator *fleet.Operator) error {
 	err := fleet.Errorf(fleet.Unauthenticated, "%s", operator.Expiry())
 	switch {
 	case operator.Login != nil:
@@ -380,7 +380,7 @@ func expiredAccess(operator *fleet.Operator) error {
 	return err.WithHint("an authorized operator can extend them with: fleet operator put %s --until DATE", operator.Name)
 }
 
-func clock(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
+func formatUTC(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
 
 // propose commits a signed entry and returns Apply's result. It first does a dry run, so that
 // rejected requests do not use a log entry.
@@ -394,7 +394,7 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 		return c.cfg.FSM.ApplyDraft(body)
 	}
 
-	if err := c.mayStamp(body); err != nil {
+	if err := c.checkLeaderClock(body); err != nil {
 		return nil, err
 	}
 	if err := c.requireLevel(ctx, body.Kind().Level()); err != nil {
@@ -530,7 +530,7 @@ func (c *Control) Read(ctx context.Context, stale bool) (*state.Store, error) {
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
-			return nil, c.noQuorum(deadline, err)
+			return nil, c.noQuorumError(deadline, err)
 		case <-time.After(leaderPoll):
 		}
 	}
@@ -555,9 +555,9 @@ func (c *Control) readIndex(ctx context.Context) (uint64, error) {
 	return resp.Index, nil
 }
 
-// noQuorum returns an error that names the unreachable voters, so that the operator knows what
+// noQuorumError returns an error that names the unreachable voters, so that the operator knows what
 // to fix. ctx is the expired context of the wait for a leader.
-func (c *Control) noQuorum(ctx context.Context, cause error) error {
+func (c *Control) noQuorumError(ctx context.Context, cause error) error {
 	if known, ok := errors.AsType[*fleet.Error](context.Cause(ctx)); ok && known.Kind == fleet.NoQuorum {
 		return known
 	}
@@ -573,7 +573,7 @@ func (c *Control) noQuorum(ctx context.Context, cause error) error {
 	if len(unreachable) == 0 {
 		return fleet.Errorf(fleet.NoQuorum, "the voters have not elected a leader: %w", cause).WithHint("try again in a moment")
 	}
-	return noMajority(voters, reachable, unreachable)
+	return errNoMajority(voters, reachable, unreachable)
 }
 
 // countVoters counts all and reachable voters, and names the unreachable ones.
@@ -594,7 +594,7 @@ func (c *Control) countVoters(view QuorumView) (voters, reachable int, unreachab
 	return voters, reachable, unreachable
 }
 
-func noMajority(voters, reachable int, unreachable []string) error {
+func errNoMajority(voters, reachable int, unreachable []string) error {
 	names := strings.Join(unreachable, ", ")
 	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters are reachable from here; no response from %s",
 		reachable, voters, names).

@@ -15,9 +15,9 @@ func (c *Control) CopyHistory(ctx context.Context, cmd *fleet.Command, from flee
 	return c.fetch(ctx, c.cfg.Histories, (*blob.Store).Create, rpc.QuorumHost(from), cmd.History.Digest, func() {})
 }
 
-// secureFiles has a future voter copy the files that only a leaving voter may have. New voters
+// copyLeavingVoterFiles has a future voter copy the files that only a leaving voter may have. New voters
 // otherwise do that in the background, which a second change can overtake.
-func (c *Control) secureFiles(ctx context.Context, current, next *identity.Trust) error {
+func (c *Control) copyLeavingVoterFiles(ctx context.Context, current, next *identity.Trust) error {
 	leaving := slices.DeleteFunc(current.VoterIDs(), next.HasVoter)
 	reachable := c.Reachability(ctx, leaving)
 	if !slices.ContainsFunc(leaving, func(id fleet.NodeID) bool { return reachable[id] }) {

@@ -12,7 +12,7 @@ func (c *Control) putTarget(ctx context.Context, body, proof []byte) ([]byte, er
 	if _, err := entry.ParsePutTarget(body); err != nil {
 		return nil, err
 	}
-	t, err := proposeAs[*fleet.SavedTarget](ctx, c, &entry.PutTarget{Authority: c.authority(body, proof)})
+	t, err := proposeAs[*fleet.SavedTarget](ctx, c, &entry.PutTarget{Authority: c.newAuthority(body, proof)})
 	if err != nil {
 		return nil, err
 	}
@@ -23,7 +23,7 @@ func (c *Control) deleteTarget(ctx context.Context, body, proof []byte) ([]byte,
 	if _, err := entry.ParseDeleteTarget(body); err != nil {
 		return nil, err
 	}
-	if _, err := c.propose(ctx, &entry.DeleteTarget{Authority: c.authority(body, proof)}); err != nil {
+	if _, err := c.propose(ctx, &entry.DeleteTarget{Authority: c.newAuthority(body, proof)}); err != nil {
 		return nil, err
 	}
 	return json.Marshal(fleet.DeleteTargetResult{})

@@ -97,7 +97,7 @@ func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]by
 		return nil, err
 	}
 
-	id, err := proposeAs[string](ctx, c, &entry.Signal{Authority: c.authority(body, proof)})
+	id, err := proposeAs[string](ctx, c, &entry.Signal{Authority: c.newAuthority(body, proof)})
 	if err != nil {
 		return nil, err
 	}

@@ -65,13 +65,13 @@ func New(host Host) *Archivist { return &Archivist{host} }
 // Lead archives finished commands and removes old ones while this host is the leader.
 func (a *Archivist) Lead(ctx context.Context) {
 	var wg sync.WaitGroup
-	wg.Go(func() { a.seal(ctx) })
-	wg.Go(func() { a.retire(ctx) })
+	wg.Go(func() { a.archiveLoop(ctx) })
+	wg.Go(func() { a.pruneLoop(ctx) })
 	wg.Wait()
 }
 
-// seal periodically moves the rows of finished commands from the state to the archive.
-func (a *Archivist) seal(ctx context.Context) {
+// archiveLoop periodically moves the rows of finished commands from the state to the archive.
+func (a *Archivist) archiveLoop(ctx context.Context) {
 	tooLarge := map[fleet.CommandID]bool{} // commands too large to archive
 	for sleep.For(ctx, Every) {
 		store := a.host.FSM().Store().Snapshot()
@@ -80,11 +80,11 @@ func (a *Archivist) seal(ctx context.Context) {
 		}
 
 		for _, c := range slices.Backward(store.Commands(0, "")) {
-			if tooLarge[c.ID] || !a.sealable(store, c) {
+			if tooLarge[c.ID] || !a.isReadyToArchive(store, c) {
 				continue
 			}
 
-			err := a.sealCommand(ctx, store, c)
+			err := a.archiveCommand(ctx, store, c)
 			if fleet.KindOf(err) == fleet.TooLarge {
 				tooLarge[c.ID] = true
 				continue
@@ -97,8 +97,8 @@ func (a *Archivist) seal(ctx context.Context) {
 	}
 }
 
-// sealable reports whether a command has rows in the state that are ready to be archived.
-func (a *Archivist) sealable(store *state.Store, c *fleet.Command) bool {
+// isReadyToArchive reports whether a command has rows in the state that are ready to be archived.
+func (a *Archivist) isReadyToArchive(store *state.Store, c *fleet.Command) bool {
 	hasRows := c.History == nil && len(c.Targets) > 0
 	if c.Open() || !hasRows {
 		return false
@@ -107,7 +107,7 @@ func (a *Archivist) sealable(store *state.Store, c *fleet.Command) bool {
 	return old && !store.Running(c.Execution)
 }
 
-func (a *Archivist) sealCommand(ctx context.Context, store *state.Store, c *fleet.Command) error {
+func (a *Archivist) archiveCommand(ctx context.Context, store *state.Store, c *fleet.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, sealTime)
 	defer cancel()
 

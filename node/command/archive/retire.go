@@ -16,9 +16,9 @@ const (
 	retireFirst = time.Minute
 )
 
-// retire removes commands past their retention while this host is the leader, which bounds the
+// pruneLoop removes commands past their retention while this host is the leader, which bounds the
 // size of the state and its snapshots. Hosts keep command output under a separate size budget.
-func (a *Archivist) retire(ctx context.Context) {
+func (a *Archivist) pruneLoop(ctx context.Context) {
 	for wait := retireFirst; sleep.For(ctx, wait); wait = retireEvery {
 		if a.host.FSM().Store().Features() < entry.KindRetire.Level() {
 			continue

@@ -95,7 +95,7 @@ func (s *Signer) sign(c *fleet.Command) ([]byte, ticket.Signature, *identity.Tru
 	if trust == nil {
 		return nil, none, nil, fleet.Errorf(fleet.Unavailable, "the fleet is not initialized yet")
 	}
-	if err := Signable(c, s.cfg.Now()); err != nil {
+	if err := CheckSignable(c, s.cfg.Now()); err != nil {
 		return nil, none, nil, err
 	}
 	if c.Execution != "" {
@@ -110,8 +110,8 @@ func (s *Signer) sign(c *fleet.Command) ([]byte, ticket.Signature, *identity.Tru
 	return b, ticket.Sign(s.cfg.Key(), b), trust, nil
 }
 
-// Signable returns an error if a voter must not sign the newest mint of c at time now.
-func Signable(c *fleet.Command, now time.Time) error {
+// CheckSignable returns an error if a voter must not sign the newest mint of c at time now.
+func CheckSignable(c *fleet.Command, now time.Time) error {
 	if !c.Open() {
 		return fleet.Errorf(fleet.Conflict, "command %s has ended", c.ID)
 	}

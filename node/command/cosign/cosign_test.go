@@ -139,7 +139,7 @@ func TestSignable(t *testing.T) {
 			if tc.change != nil {
 				tc.change(c)
 			}
-			err := Signable(c, start.Add(tc.now))
+			err := CheckSignable(c, start.Add(tc.now))
 			if (err == nil) != (tc.kind == fleet.Other) || fleet.KindOf(err) != tc.kind || errors.Is(err, ErrStaleMint) != tc.stale {
 				t.Errorf("got %v; want kind %s, stale %v", err, tc.kind, tc.stale)
 			}

@@ -34,7 +34,7 @@ func (s *Signer) Release(c *fleet.Command, released int64, indexes []uint32) ([]
 		}
 	}
 
-	b := ticket.SignRelease(key, ticket.ReleaseOf(c, s.roots.of(c), trust.Fleet, trust.Epoch, released, indexes))
+	b := ticket.SignRelease(key, ticket.ReleaseOf(c, s.roots.rootFor(c), trust.Fleet, trust.Epoch, released, indexes))
 	if b == nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot encode the start order for command %s", c.ID)
 	}
@@ -56,7 +56,7 @@ type rootKey struct {
 	created int64
 }
 
-func (r *rootCache) of(c *fleet.Command) [32]byte {
+func (r *rootCache) rootFor(c *fleet.Command) [32]byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 

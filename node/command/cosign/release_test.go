@@ -81,8 +81,8 @@ func TestEachCommandHasItsOwnRoot(t *testing.T) {
 	var roots rootCache
 	for i := range 2 * maxRoots {
 		c := &fleet.Command{ID: command, Created: int64(i), Targets: []fleet.NodeID{node(3), node(4), node(5)}[i%3:]}
-		if want := ticket.Root(c.Targets); roots.of(c) != want || roots.of(c) != want || len(roots.roots) > maxRoots {
-			t.Fatalf("command %d has the root %x, want %x; %d roots are cached", i, roots.of(c), want, len(roots.roots))
+		if want := ticket.Root(c.Targets); roots.rootFor(c) != want || roots.rootFor(c) != want || len(roots.roots) > maxRoots {
+			t.Fatalf("command %d has the root %x, want %x; %d roots are cached", i, roots.rootFor(c), want, len(roots.roots))
 		}
 	}
 }

@@ -36,8 +36,8 @@ type Blame struct {
 	unfitUntil time.Time
 }
 
-// blame records a relay failure.
-func (d *Dispatcher) blame(f relay.Failure, command fleet.CommandID) {
+// recordRelayFailure records a relay failure.
+func (d *Dispatcher) recordRelayFailure(f relay.Failure, command fleet.CommandID) {
 	now := d.cfg.Now()
 	d.blameMu.Lock()
 	defer d.blameMu.Unlock()
@@ -80,8 +80,8 @@ const persistentFailures = 3
 // NeedsAttention reports whether an operator should investigate the relay.
 func (b *Blame) NeedsAttention() bool { return b.Invalid > 0 || b.Times >= persistentFailures }
 
-// unfit reports whether a host recently failed as a relay.
-func (d *Dispatcher) unfit(node fleet.NodeID) bool {
+// hasFailedAsRelay reports whether a host recently failed as a relay.
+func (d *Dispatcher) hasFailedAsRelay(node fleet.NodeID) bool {
 	d.blameMu.Lock()
 	defer d.blameMu.Unlock()
 	b := d.blamed[node]

@@ -67,9 +67,9 @@ func (c *collector) add(ctx context.Context, it item) error {
 	}
 }
 
-// mark queues a non-final state that a host reported. The update may be dropped; the host is
+// queueStateUpdate queues a non-final state that a host reported. The update may be dropped; the host is
 // then asked again and gives the same answer.
-func (c *collector) mark(cmd *fleet.Command, index uint32, reported fleet.InvocationState, why string) {
+func (c *collector) queueStateUpdate(cmd *fleet.Command, index uint32, reported fleet.InvocationState, why string) {
 	delay := markDelay
 	if cmd.Staged() {
 		delay = turnBatch // releasing other targets depends on this update
@@ -246,7 +246,7 @@ func (g group) urgent() bool {
 // details. Later proposals do not wait for that copy.
 func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch map[shard]group) {
 	var copied, wg sync.WaitGroup
-	if details := c.keepBatch(batch); len(details) > 0 {
+	if details := c.storeBatchDetails(batch); len(details) > 0 {
 		copied.Go(func() { c.cfg.Copy(ctx, details) })
 		replies.Go(copied.Wait) // run must wait for the copy even if every proposal fails
 	}
@@ -284,16 +284,16 @@ func (c *collector) commitGroup(ctx context.Context, key shard, g group) (uint64
 	return a.Index, a.Err
 }
 
-func (c *collector) keep(details [][]byte) error {
+func (c *collector) storeDetails(details [][]byte) error {
 	if err := c.cfg.Keep(details); err != nil {
 		return fleet.Errorf(fleet.Unavailable, "failed to store result details: %w", err)
 	}
 	return nil
 }
 
-// keepBatch stores a batch's details and returns them. If that fails, it removes
+// storeBatchDetails stores a batch's details and returns them. If that fails, it removes
 // their rows from the batch, and their hosts report again.
-func (c *collector) keepBatch(batch map[shard]group) (details [][]byte) {
+func (c *collector) storeBatchDetails(batch map[shard]group) (details [][]byte) {
 	for _, g := range batch {
 		for _, w := range g {
 			if len(w.detail) > 0 {
@@ -305,7 +305,7 @@ func (c *collector) keepBatch(batch map[shard]group) (details [][]byte) {
 		return nil
 	}
 
-	err := c.keep(details)
+	err := c.storeDetails(details)
 	if err == nil {
 		return details
 	}

@@ -9,7 +9,7 @@
 // and nothing else, if the leader appears not to (DeliverCancels).
 //
 // A staged command is delivered to all of its hosts, which then wait. The next hosts to start
-// are chosen from committed state (nextTurns), and the choice is committed before they are
+// are chosen from committed state (nextTargetsToRelease), and the choice is committed before they are
 // notified. Each is then sent a voter-signed Release, with retries until its row shows that it
 // started or finished. Cancels and releases follow the command's route through relays, and are
 // sent directly to hosts that did not act on them.
@@ -235,7 +235,7 @@ func (d *Dispatcher) submit(
 	}
 	if committedAt != 0 {
 		if keepDetail {
-			if err := d.coll.keep([][]byte{detail}); err != nil {
+			if err := d.coll.storeDetails([][]byte{detail}); err != nil {
 				return err
 			}
 			d.cfg.Copy(ctx, [][]byte{detail})

@@ -193,7 +193,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	trust := store.Trust().Version
 	f.rows = store.AppendInvocations(f.rows[:0], c.ID)
 	f.restored = store.PredatesRestore(c.Created)
-	todo := f.survey(c, trust, now)
+	todo := f.refreshOrders(c, trust, now)
 
 	wait := cleanupTime
 	if c.Open() {
@@ -245,7 +245,7 @@ func (f *follower) deliverDue(lead, ctx context.Context, store *state.Store, c *
 	}
 	f.backoff = firstRetry
 
-	direct := f.carry(lead, ctx, store, c, ready, waiting)
+	direct := f.deliverViaRelays(lead, ctx, store, c, ready, waiting)
 	for _, index := range f.withinLimit(direct) {
 		f.deliver(ctx, store, c, index)
 	}
@@ -275,15 +275,15 @@ func (a *agenda) expireBy(stamp int64) {
 	a.anyOpen = true
 }
 
-// survey updates each host's order from its row, and returns what is due. trust is the current
+// refreshOrders updates each host's order from its row, and returns what is due. trust is the current
 // version of trust.json.
-func (f *follower) survey(c *fleet.Command, trust uint32, now time.Time) agenda {
+func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) agenda {
 	apart := func(fleet.NodeID) bool { return false }
 	if !c.Staged() { // staged commands check this when targets are released
-		apart = f.apart(c)
+		apart = f.mustWaitPredicate(c)
 	}
 	mustWait := func(row *fleet.Invocation) bool {
-		if f.holds(c, row.Index) {
+		if f.isDeliverySuspended(c, row.Index) {
 			return true
 		}
 		return row.State == fleet.Pending && apart(c.Targets[row.Index])
@@ -358,11 +358,11 @@ func (f *follower) expiryTime(c *fleet.Command, giveUp int64) time.Time {
 // cancelAndRelease sends cancellations and releases through the relay tree, and directly to the
 // targets that the tree does not cover.
 func (f *follower) cancelAndRelease(ctx context.Context, store *state.Store, c *fleet.Command, cancels, releases []uint32) error {
-	directCancels, err := f.carryCancel(c, cancels)
+	directCancels, err := f.cancelViaRelays(c, cancels)
 	if err != nil {
 		return err
 	}
-	directReleases, err := f.carryRelease(store, c, releases)
+	directReleases, err := f.releaseViaRelays(store, c, releases)
 	if err != nil {
 		return err
 	}
@@ -530,9 +530,9 @@ func (f *follower) mintAgain(ctx context.Context, c *fleet.Command, now time.Tim
 	return updated, nil
 }
 
-// trustUpdate returns the trust.json to attach to an order, and records that it was sent. It
+// takeTrustUpdate returns the trust.json to attach to an order, and records that it was sent. It
 // returns nil unless the host may need a newer one.
-func (h *host) trustUpdate(store *state.Store) []byte {
+func (h *host) takeTrustUpdate(store *state.Store) []byte {
 	if !h.stale {
 		return nil
 	}
@@ -541,8 +541,8 @@ func (h *host) trustUpdate(store *state.Store) []byte {
 	return trust.Raw()
 }
 
-// paths returns the Merkle tree of the targets, building it on first use.
-func (f *follower) paths(c *fleet.Command) *ticket.Tree {
+// merkleTree returns the Merkle tree of the targets, building it on first use.
+func (f *follower) merkleTree(c *fleet.Command) *ticket.Tree {
 	if f.tree == nil {
 		f.tree = ticket.NewTree(c.Targets)
 	}
@@ -554,13 +554,13 @@ func (f *follower) deliver(ctx context.Context, store *state.Store, c *fleet.Com
 	req := &rpc.DeliverRequest{
 		Ticket:       f.ticket,
 		Index:        index,
-		Path:         f.paths(c).Path(int(index)),
+		Path:         f.merkleTree(c).Path(int(index)),
 		Document:     store.Content(c.Document),
 		DocumentName: c.DocumentName,
 		Parameters:   c.Parameters,
 		Operator:     c.Operator,
 	}
-	req.Trust = f.host(index).trustUpdate(store)
+	req.Trust = f.host(index).takeTrustUpdate(store)
 
 	pending := outcome{index: index, kind: orderDeliver, stopped: c.Stopped()}
 	f.send(ctx, pending, func(ctx context.Context) (*rpc.DeliverResponse, error) {
@@ -587,8 +587,8 @@ func (f *follower) cancel(ctx context.Context, store *state.Store, c *fleet.Comm
 	}
 
 	for _, index := range indexes {
-		req := &rpc.CancelRequest{Cancel: signed, Index: index, Path: f.paths(c).Path(int(index))}
-		req.Trust = f.host(index).trustUpdate(store)
+		req := &rpc.CancelRequest{Cancel: signed, Index: index, Path: f.merkleTree(c).Path(int(index))}
+		req.Trust = f.host(index).takeTrustUpdate(store)
 		f.send(ctx, outcome{index: index, kind: orderCancel}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
 			return f.d.cfg.Cancel(ctx, c.Targets[index], req)
 		})
@@ -650,7 +650,7 @@ func (f *follower) trackRelayMiss(c *fleet.Command, h *host, o outcome, answered
 	case o.failedRelay != "":
 		h.failedRelay = o.failedRelay
 	case answered && h.failedRelay != "": // the relay reported this host as unreachable
-		f.d.blame(relay.Failure{Child: h.failedRelay, Reason: missedHosts, Reassigned: 1}, c.ID)
+		f.d.recordRelayFailure(relay.Failure{Child: h.failedRelay, Reason: missedHosts, Reassigned: 1}, c.ID)
 		h.failedRelay = ""
 		f.missed++
 		if f.missed <= maxMissed && f.d.cfg.Tree.Missed != nil {
@@ -732,7 +732,7 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 // unless its row already shows this.
 func (d *Dispatcher) recordAccepted(c *fleet.Command, index uint32, reported fleet.InvocationState, why string) {
 	if row := d.cfg.Store().Invocation(c.ID, index); row != nil && c.Hear(row.State, reported) != row.State {
-		d.coll.mark(c, index, reported, why)
+		d.coll.queueStateUpdate(c, index, reported, why)
 	}
 }
 

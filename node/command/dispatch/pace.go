@@ -29,7 +29,7 @@ const (
 	cleanupTime = 30 * time.Second
 )
 
-// nextTurns returns the indexes, ascending, of the targets of a staged command to release
+// nextTargetsToRelease returns the indexes, ascending, of the targets of a staged command to release
 // next. It uses committed state, so a new leader resumes where the last one stopped.
 //
 // At most MaxConcurrency targets run at once. One starts first, and two more for each that
@@ -41,7 +41,7 @@ const (
 //
 // held reports whether a target must not start yet. held and now are the only uncommitted
 // inputs, and neither can raise concurrency above the limit.
-func nextTurns(c *fleet.Command, rows []fleet.Invocation, now int64, held func(index uint32) bool) []uint32 {
+func nextTargetsToRelease(c *fleet.Command, rows []fleet.Invocation, now int64, held func(index uint32) bool) []uint32 {
 	if !c.Staged() || c.Stopped() {
 		return nil
 	}
@@ -115,9 +115,9 @@ func (f *follower) releaseNext(
 		return maxRetry, nil
 	}
 
-	apart := f.apart(c)
-	held := func(index uint32) bool { return f.holds(c, index) || apart(c.Targets[index]) }
-	next := nextTurns(c, rows, now.UnixNano(), held)
+	apart := f.mustWaitPredicate(c)
+	held := func(index uint32) bool { return f.isDeliverySuspended(c, index) || apart(c.Targets[index]) }
+	next := nextTargetsToRelease(c, rows, now.UnixNano(), held)
 
 	if len(next) == 0 || now.UnixNano() >= c.NotAfter {
 		f.turnAt = time.Time{}
@@ -156,14 +156,14 @@ func sourceRemoved(store *state.Store, c *fleet.Command) bool {
 	return store.SourceOf(&run.Execution) == nil
 }
 
-// holds reports whether deliveries to a target are suspended.
-func (f *follower) holds(c *fleet.Command, index uint32) bool {
+// isDeliverySuspended reports whether deliveries to a target are suspended.
+func (f *follower) isDeliverySuspended(c *fleet.Command, index uint32) bool {
 	return f.d.cfg.Hold != nil && f.d.cfg.Hold(c.Targets[index])
 }
 
-// apart returns a predicate, valid for one scheduling pass, for the targets that must wait for
+// mustWaitPredicate returns a predicate, valid for one scheduling pass, for the targets that must wait for
 // other hosts to finish; see Config.Apart. It never returns nil.
-func (f *follower) apart(c *fleet.Command) func(fleet.NodeID) bool {
+func (f *follower) mustWaitPredicate(c *fleet.Command) func(fleet.NodeID) bool {
 	if f.d.cfg.Apart != nil {
 		if apart := f.d.cfg.Apart(c); apart != nil {
 			return apart
@@ -172,9 +172,9 @@ func (f *follower) apart(c *fleet.Command) func(fleet.NodeID) bool {
 	return func(fleet.NodeID) bool { return false }
 }
 
-// carryRelease sends releases through the relay tree and returns the targets to contact directly.
-func (f *follower) carryRelease(store *state.Store, c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
-	for released, all := range byTurn(store, c, indexes) {
+// releaseViaRelays sends releases through the relay tree and returns the targets to contact directly.
+func (f *follower) releaseViaRelays(store *state.Store, c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
+	for released, all := range groupByReleaseStamp(store, c, indexes) {
 		rest, err := f.sendViaTree(all, ticket.MaxReleased, func(some []uint32) (*rpc.CarryDown, error) {
 			signed, err := f.d.cfg.SignRelease(c, released, some)
 			return &rpc.CarryDown{Release: signed}, err
@@ -196,8 +196,8 @@ func releaseError(err error) error {
 	return fmt.Errorf("release: %w", err)
 }
 
-// byTurn groups targets by the stamp at which they were released.
-func byTurn(store *state.Store, c *fleet.Command, indexes []uint32) map[int64][]uint32 {
+// groupByReleaseStamp groups targets by the stamp at which they were released.
+func groupByReleaseStamp(store *state.Store, c *fleet.Command, indexes []uint32) map[int64][]uint32 {
 	turns := map[int64][]uint32{}
 	for _, index := range indexes {
 		released := store.Invocation(c.ID, index).Released
@@ -208,7 +208,7 @@ func byTurn(store *state.Store, c *fleet.Command, indexes []uint32) map[int64][]
 
 // release sends a signed release directly to the targets at indexes. The outcomes go to handleOutcome.
 func (f *follower) release(ctx context.Context, store *state.Store, c *fleet.Command, indexes []uint32) error {
-	for released, all := range byTurn(store, c, indexes) {
+	for released, all := range groupByReleaseStamp(store, c, indexes) {
 		for some := range slices.Chunk(all, ticket.MaxReleased) {
 			signed, err := f.d.cfg.SignRelease(c, released, some)
 			if err != nil {
@@ -216,7 +216,7 @@ func (f *follower) release(ctx context.Context, store *state.Store, c *fleet.Com
 			}
 			for _, index := range some {
 				req := &rpc.ReleaseRequest{Release: signed}
-				req.Trust = f.host(index).trustUpdate(store)
+				req.Trust = f.host(index).takeTrustUpdate(store)
 				f.send(ctx, outcome{index: index, kind: orderRelease}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
 					return f.d.cfg.Release(ctx, c.Targets[index], req)
 				})

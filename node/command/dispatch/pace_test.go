@@ -69,11 +69,11 @@ func TestNextTurns(t *testing.T) {
 			}
 			c.Counts[s]++
 		}
-		if got := nextTurns(c, rows, 0, func(uint32) bool { return false }); !slices.Equal(got, tc.want) {
+		if got := nextTargetsToRelease(c, rows, 0, func(uint32) bool { return false }); !slices.Equal(got, tc.want) {
 			t.Errorf("%s: %v, want %v", tc.name, got, tc.want)
 		}
 		// Held targets are skipped without delaying the others.
-		for _, index := range nextTurns(c, rows, 0, func(i uint32) bool { return i%2 == 1 }) {
+		for _, index := range nextTargetsToRelease(c, rows, 0, func(i uint32) bool { return i%2 == 1 }) {
 			if index%2 == 1 {
 				t.Errorf("%s: %d is held and released", tc.name, index)
 			}
@@ -93,10 +93,10 @@ func TestFirstTargetUnresponsive(t *testing.T) {
 	}
 	late := 5 + int64(time.Minute) + int64(Skew)
 	nobody := func(uint32) bool { return false }
-	if got := nextTurns(c, rows, late, nobody); got != nil {
+	if got := nextTargetsToRelease(c, rows, late, nobody); got != nil {
 		t.Errorf("at the last moment: %v", got)
 	}
-	if got := nextTurns(c, rows, late+1, nobody); !slices.Equal(got, []uint32{1, 2}) {
+	if got := nextTargetsToRelease(c, rows, late+1, nobody); !slices.Equal(got, []uint32{1, 2}) {
 		t.Errorf("after that: %v", got)
 	}
 }
@@ -271,7 +271,7 @@ func (m *model) check() {
 	}
 }
 
-// TestPaceAgainstModel runs nextTurns on possibly stale state, with zero, one or two leaders.
+// TestPaceAgainstModel runs nextTargetsToRelease on possibly stale state, with zero, one or two leaders.
 // Messages are lost, delayed, duplicated and reordered, and hosts go offline, crash and
 // return. At most MaxConcurrency hosts may run at once, none twice or without a release, and
 // every row must end.
@@ -342,7 +342,7 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 		h := m.hosts[i]
 		switch r.IntN(12) {
 		case 0, 1, 2: // a leader releases targets
-			if next := nextTurns(row, store.Invocations(c.ID), time.Now().UnixNano(), func(uint32) bool { return r.IntN(10) == 0 }); len(next) > 0 {
+			if next := nextTargetsToRelease(row, store.Invocations(c.ID), time.Now().UnixNano(), func(uint32) bool { return r.IntN(10) == 0 }); len(next) > 0 {
 				decide(&entry.Release{Stamp: time.Now().UnixNano(), Command: c.ID, Attempt: 1, Indexes: next})
 			}
 		case 3, 4, 5: // a leader sends orders

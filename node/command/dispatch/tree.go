@@ -116,10 +116,10 @@ func (f *follower) stagedTargets(c *fleet.Command, rows []fleet.Invocation) (ind
 	return indexes
 }
 
-// carry builds a relay tree for the ready and waiting targets, if there are enough, and
+// deliverViaRelays builds a relay tree for the ready and waiting targets, if there are enough, and
 // returns the targets that need direct delivery. A follower builds at most one tree; targets
 // that it misses are contacted directly.
-func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready, waiting []uint32) (direct []uint32) {
+func (f *follower) deliverViaRelays(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready, waiting []uint32) (direct []uint32) {
 	cfg := f.d.cfg.Tree
 	f.redelivered = f.redelivered || len(waiting) > 0
 	if cfg == nil || f.fanout != nil || len(ready)+len(waiting) <= cfg.directLimit() {
@@ -133,8 +133,8 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 		h := f.host(index)
 		node := c.Targets[index]
 		needsCommand := i < len(ready) // a waiting target already has it
-		if !h.stale && !f.d.unfit(node) && fit(node) {
-			items = append(items, rpc.CarryItem{Node: node, Index: index, Path: f.paths(c).Path(int(index))})
+		if !h.stale && !f.d.hasFailedAsRelay(node) && fit(node) {
+			items = append(items, rpc.CarryItem{Node: node, Index: index, Path: f.merkleTree(c).Path(int(index))})
 		} else if needsCommand {
 			direct = append(direct, index)
 		}
@@ -191,7 +191,7 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 			k.passFirstOutcome(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "delivery through relays failed: %s", why)})
 		},
 		OnDetached: k.detachAll,
-		Failed:     func(failure relay.Failure) { k.d.blame(failure, c.ID) },
+		Failed:     func(failure relay.Failure) { k.d.recordRelayFailure(failure, c.ID) },
 		Pace:       &f.d.pace,
 		Targets:    len(c.Targets),
 	}
@@ -454,8 +454,8 @@ func (f *follower) sendViaTree(indexes []uint32, limit int, sign func(some []uin
 	return direct, nil
 }
 
-// carryCancel sends cancellations through the relay tree and returns the targets to contact directly.
-func (f *follower) carryCancel(c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
+// cancelViaRelays sends cancellations through the relay tree and returns the targets to contact directly.
+func (f *follower) cancelViaRelays(c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
 	limit := ticket.MaxCancelled
 	if c.Cancelled() {
 		limit = len(c.Targets) // one cancellation covers every target
@@ -513,7 +513,7 @@ func (k *fanout) blameWithholders() {
 	k.mu.Unlock()
 
 	for via, n := range withheld {
-		k.d.blame(relay.Failure{Child: via, Reason: "did not forward results", Reassigned: n}, k.cmd.ID)
+		k.d.recordRelayFailure(relay.Failure{Child: via, Reason: "did not forward results", Reassigned: n}, k.cmd.ID)
 	}
 }
 
@@ -541,6 +541,6 @@ func (k *fanout) noteLateRelease(index uint32) {
 	k.mu.Unlock()
 
 	if n == maxLate {
-		k.d.blame(relay.Failure{Child: via, Reason: "did not forward start orders", Reassigned: n}, k.cmd.ID)
+		k.d.recordRelayFailure(relay.Failure{Child: via, Reason: "did not forward start orders", Reassigned: n}, k.cmd.ID)
 	}
 }

@@ -823,7 +823,7 @@ func TestEvilRelays(t *testing.T) {
 				}
 				return true
 			}}
-		}, 0, 2 * relay.Quiet(time.Second)},
+		}, 0, 2 * relay.ProgressTimeout(time.Second)},
 		{"swallows results", func(*forest) *evil {
 			return &evil{up: func(up *rpc.CarryUp) []*rpc.CarryUp {
 				lie := *up
@@ -890,7 +890,7 @@ func TestEvilRelays(t *testing.T) {
 				<-done
 				return true
 			}}
-		}, 0, 3*relay.Quiet(time.Second) + time.Second},
+		}, 0, 3*relay.ProgressTimeout(time.Second) + time.Second},
 		{"talks without end", func(f *forest) *evil {
 			return &evil{serve: func(order *rpc.CarryOrder, send func(*rpc.CarryUp) error, done <-chan struct{}) bool {
 				words := 0

@@ -80,8 +80,8 @@ type cancelAnswer struct {
 
 // sendDue sends the cancellations that are due, in the background.
 func (s *cancelSender) sendDue(ctx context.Context) {
-	for id, indexes := range s.d.withheld(s.retries, maxWithheld-s.inFlight) {
-		for node, req := range s.d.cancels(id, indexes) {
+	for id, indexes := range s.d.collectDueCancels(s.retries, maxWithheld-s.inFlight) {
+		for node, req := range s.d.buildCancelRequests(id, indexes) {
 			target := cancelTarget{command: id, index: req.Index}
 			s.retries[target].busy = true
 			s.inFlight++
@@ -126,9 +126,9 @@ func (d *Dispatcher) sendCancel(ctx context.Context, node fleet.NodeID, req *rpc
 	return resp.State == rpc.DeliverAccepted || len(resp.Result) > 0
 }
 
-// withheld syncs retries with the state and returns up to limit targets that are due, grouped
+// collectDueCancels syncs retries with the state and returns up to limit targets that are due, grouped
 // by command.
-func (d *Dispatcher) withheld(retries map[cancelTarget]*cancelRetry, limit int) map[fleet.CommandID][]uint32 {
+func (d *Dispatcher) collectDueCancels(retries map[cancelTarget]*cancelRetry, limit int) map[fleet.CommandID][]uint32 {
 	store := d.cfg.Store()
 	now := d.cfg.Now()
 
@@ -166,8 +166,8 @@ func (d *Dispatcher) withheld(retries map[cancelTarget]*cancelRetry, limit int) 
 	return some
 }
 
-// cancels builds the signed cancel requests for the targets at indexes.
-func (d *Dispatcher) cancels(id fleet.CommandID, indexes []uint32) map[fleet.NodeID]*rpc.CancelRequest {
+// buildCancelRequests builds the signed cancel requests for the targets at indexes.
+func (d *Dispatcher) buildCancelRequests(id fleet.CommandID, indexes []uint32) map[fleet.NodeID]*rpc.CancelRequest {
 	slices.Sort(indexes)
 	c := d.cfg.Store().Command(id)
 	if c == nil {

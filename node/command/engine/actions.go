@@ -15,8 +15,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// act starts step i. Unless it returns an error, the step has ended or has something to poll.
-func (r *run) act(i int, s *runbook.Step) error {
+// startAction starts step i. Unless it returns an error, the step has ended or has something to poll.
+func (r *run) startAction(i int, s *runbook.Step) error {
 	step := &r.e.Steps[i]
 	switch s.Action {
 	case runbook.ActionCommand, runbook.ActionScript, runbook.ActionWebhook:
@@ -28,7 +28,7 @@ func (r *run) act(i int, s *runbook.Step) error {
 	case runbook.ActionLoop:
 		return r.startLoop(i, s)
 	case runbook.ActionAPI, runbook.ActionAssert:
-		return r.call(i, s)
+		return r.callOperation(i, s)
 	case runbook.ActionBranch:
 		return r.takeBranch(i, s)
 	case runbook.ActionVariable:
@@ -84,7 +84,7 @@ func (r *run) startSleep(step *fleet.ExecutionStep, s *runbook.Step) error {
 		return err
 	}
 
-	limit := time.Unix(0, cmp.Or(step.Deadline, r.limit()))
+	limit := time.Unix(0, cmp.Or(step.Deadline, r.runDeadline()))
 	if wake.After(limit) {
 		return fleet.Errorf(fleet.Invalid, "it would sleep until %s, beyond its time limit", wake.UTC().Format(time.RFC3339))
 	}
@@ -109,7 +109,7 @@ func (r *run) startWaiting(step *fleet.ExecutionStep, s *runbook.Step) error {
 		if err := policy.CheckApprovers(approvers); err != nil {
 			return err
 		}
-		if err := r.checkQuorum(approvers); err != nil {
+		if err := r.checkEnoughApprovers(approvers); err != nil {
 			return err
 		}
 		step.Approvers = approvers
@@ -117,7 +117,7 @@ func (r *run) startWaiting(step *fleet.ExecutionStep, s *runbook.Step) error {
 	}
 
 	step.Status = fleet.ExecutionWaiting
-	step.Deadline = cmp.Or(step.Deadline, r.limit())
+	step.Deadline = cmp.Or(step.Deadline, r.runDeadline())
 	return nil
 }
 
@@ -167,11 +167,11 @@ func (r *run) pollAction(i int, late bool) {
 		r.pollApproval(i, s)
 	case runbook.ActionPause:
 		resumed := r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, fleet.SignalResume, i+1))
-		if len(resumed) > 0 && r.resumes(resumed[0]) {
+		if len(resumed) > 0 && r.isResumeAuthorized(resumed[0]) {
 			r.endStep(i, fleet.ExecutionSuccess, fmt.Errorf("resumed by %s", r.PersonOf(resumed[0].Proof)))
 		}
 	case runbook.ActionWait:
-		waiting = r.call(i, s)
+		waiting = r.callOperation(i, s)
 		// The awaited resource may not exist yet.
 		temporary := errors.Is(waiting, errDiffers) || fleet.KindOf(waiting) == fleet.NotFound
 		if waiting != nil && !temporary {
@@ -180,7 +180,7 @@ func (r *run) pollAction(i int, late bool) {
 	}
 
 	if late && !step.Status.Final() {
-		err := timedOut(step)
+		err := errStepTimedOut(step)
 		if waiting != nil {
 			err = fmt.Errorf("%w: %w", err, waiting)
 		}
@@ -190,8 +190,8 @@ func (r *run) pollAction(i int, late bool) {
 
 var errDiffers = errors.New("the condition does not hold")
 
-// call ends step i if its SSM operation succeeds, and the response is as desired.
-func (r *run) call(i int, s *runbook.Step) error {
+// callOperation ends step i if its SSM operation succeeds, and the response is as desired.
+func (r *run) callOperation(i int, s *runbook.Step) error {
 	api, request, err := s.Call(r.scope)
 	if err != nil {
 		return err

@@ -30,8 +30,8 @@ const RequestLife = 24 * time.Hour
 // 1, so step n is Steps[n-1].
 const roleStep = 0
 
-// checkQuorum returns an error if too few approvers are eligible to reach the required count.
-func (r *run) checkQuorum(approvers *fleet.Approvers) error {
+// checkEnoughApprovers returns an error if too few approvers are eligible to reach the required count.
+func (r *run) checkEnoughApprovers(approvers *fleet.Approvers) error {
 	requester := raftfsm.Requester(r.View, &r.e)
 	if r.starter != nil {
 		requester = r.starter.Person()
@@ -65,9 +65,9 @@ func (r *run) signer(signal *state.Request) (*fleet.Operator, error) {
 	return r.PrincipalAt(p.Operator, p.Key, signal.Stamp)
 }
 
-// resumes reports whether the signer of a stored resume signal controls the run. The check is
+// isResumeAuthorized reports whether the signer of a stored resume signal controls the run. The check is
 // repeated here because snapshot verification cannot establish who owned the run.
-func (r *run) resumes(signal *state.Request) bool {
+func (r *run) isResumeAuthorized(signal *state.Request) bool {
 	by, err := r.signer(signal)
 	return err == nil && raftfsm.Controls(r.View, by, &r.e)
 }
@@ -186,9 +186,9 @@ func (r *run) wasApproverAt(by *fleet.Operator, approvers *fleet.Approvers, stam
 	return err == nil && !person.Over(stamp) && policy.IsApprover(approvers, person)
 }
 
-// decide counts the answers to a step. It returns what was approved, or the denial, or neither if
+// tallyApprovals counts the answers to a step. It returns what was approved, or the denial, or neither if
 // more approvals are needed.
-func (r *run) decide(step int, approvers *fleet.Approvers) (approved *plan, counted []fleet.AnswerView, denial error) {
+func (r *run) tallyApprovals(step int, approvers *fleet.Approvers) (approved *plan, counted []fleet.AnswerView, denial error) {
 	// The subject is derived only if there is an approval to compare it with, so p is set by the
 	// time that any approval counts.
 	var p *plan
@@ -250,7 +250,7 @@ func decisionText(approved bool) string {
 
 // pollApproval ends the approval step at index i once it is approved or denied.
 func (r *run) pollApproval(i int, s *runbook.Step) {
-	approved, counted, denial := r.decide(i+1, r.e.Steps[i].Approvers)
+	approved, counted, denial := r.tallyApprovals(i+1, r.e.Steps[i].Approvers)
 	if approved == nil && denial == nil {
 		return // more approvals are needed
 	}
@@ -276,10 +276,10 @@ func (r *run) pollApproval(i int, s *runbook.Step) {
 	r.endStep(i, fleet.ExecutionSuccess, reason)
 }
 
-// recordAsked stores the digest of a waiting step's original subject, so that an approver who
+// recordSubjectDigest stores the digest of a waiting step's original subject, so that an approver who
 // names no digest can be warned if it has changed. If this update of the execution has an effect,
 // such as a label change, that may alter the subject, so the next update stores the digest instead.
-func (r *run) recordAsked() {
+func (r *run) recordSubjectDigest() {
 	if r.effect != nil || r.Features() < entry.GuardLevel {
 		return
 	}
@@ -295,18 +295,18 @@ func (r *run) recordAsked() {
 	r.e.Steps[step-1].Asked = stored.planOf(step).digest
 }
 
-// awaitRole reports whether the approvers of a pending execution's role have agreed. If not,
+// pollRoleApproval reports whether the approvers of a pending execution's role have agreed. If not,
 // the execution has ended or stays pending.
-func (r *run) awaitRole() bool {
-	approved, _, err := r.decide(roleStep, r.ApproversAt(r.e.Role, state.Present))
+func (r *run) pollRoleApproval() bool {
+	approved, _, err := r.tallyApprovals(roleStep, r.ApproversAt(r.e.Role, state.Present))
 	switch {
 	case err != nil:
-		r.decline(fleet.ExecutionFailed, err.Error())
+		r.setFinalStatus(fleet.ExecutionFailed, err.Error())
 	case approved != nil:
 		r.e.Approved = r.approvedWith(approved, r.in.Index)
 		return true
 	case r.in.Stamp >= r.e.Due+int64(RequestLife):
-		r.decline(fleet.ExecutionCutOff, fmt.Sprintf("it was not approved within %.0f hours", RequestLife.Hours()))
+		r.setFinalStatus(fleet.ExecutionCutOff, fmt.Sprintf("it was not approved within %.0f hours", RequestLife.Hours()))
 	}
 	return false
 }
@@ -406,7 +406,7 @@ func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input)
 		return err
 	}
 	if req.Role != "" {
-		if err := r.checkQuorum(v.ApproversAt(req.Role, state.Present)); err != nil {
+		if err := r.checkEnoughApprovers(v.ApproversAt(req.Role, state.Present)); err != nil {
 			return err
 		}
 	}

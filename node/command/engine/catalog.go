@@ -116,7 +116,7 @@ func awaitsRolloutAfterPause(v state.View, d *fleet.Definition, rollouts state.R
 	if lastActivity > v.ResumedAt() {
 		return false
 	}
-	return rollouts.Open != nil || Outdated(v, d.Name)
+	return rollouts.Open != nil || NeedsRollout(v, d.Name)
 }
 
 func (c *Catalog) addRecordingPolicy(v state.View, d *fleet.Definition) {
@@ -161,7 +161,7 @@ func (r *run) bindActive(settled int64) *Active {
 	// Use only the versions that the rollout read. Nil pins would allow any version, which is right
 	// only for patch installations: each of those reads the current baseline.
 	r.pins = append([]fleet.ExecutionUse{}, r.e.Uses...)
-	if r.installs() {
+	if r.isAssociationInstall() {
 		r.pins = nil
 	}
 
@@ -173,18 +173,18 @@ func (r *run) bindActive(settled int64) *Active {
 	}
 	if err != nil {
 		a.Err = err
-		a.Problem = short(err.Error())
+		a.Problem = truncateReason(err.Error())
 
 		// The association stays assigned to the owner's hosts, so that they report the problem.
 		need := partialPermission(task)
 		if r.owner != nil && policy.Of(r.owner).Allows(need) {
-			a.permitted = r.permitted(need)
+			a.permitted = r.permittedHostFilter(need)
 		}
 		return a
 	}
 
 	a.bound = b
-	a.permitted = r.permitted(a.bound.need)
+	a.permitted = r.permittedHostFilter(a.bound.need)
 	if !commandbuild.NeedsBaselines(a.bound.req) {
 		a.job = association.Job{Document: a.bound.content, Parameters: a.bound.req.Parameters, RunAs: content.RunAs, Groups: a.groups}.Encode()
 		a.Job = fleet.Sum(a.job)
@@ -268,7 +268,7 @@ func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignm
 	// The job includes the patch baselines, which depend on the host's labels.
 	req := *a.bound.req
 	if err := commandbuild.Baselines(&req, c.baselines, []fleet.NodeView{{InstanceId: n.ID, Labels: n.Labels}}); err != nil {
-		assigned.Problem = short(err.Error())
+		assigned.Problem = truncateReason(err.Error())
 		return assigned, nil
 	}
 	job = association.Job{Document: a.bound.content, Parameters: req.Parameters, RunAs: req.RunAs, Groups: a.groups}.Encode()

@@ -31,9 +31,9 @@ func (r *run) childRunbook(reference string) (name string, _ *fleet.DefinitionVe
 	return name, version, err
 }
 
-// children describes the child runs to start: one per host if there are hosts, otherwise one
+// describeChildRuns describes the child runs to start: one per host if there are hosts, otherwise one
 // per item of c.Each, otherwise a single run.
-func (r *run) children(c *runbook.Child, hosts []*fleet.Node) (*fleet.Children, error) {
+func (r *run) describeChildRuns(c *runbook.Child, hosts []*fleet.Node) (*fleet.Children, error) {
 	name, version, err := r.childRunbook(c.Runbook)
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func (r *run) children(c *runbook.Child, hosts []*fleet.Node) (*fleet.Children, 
 	if all.Count > runbook.MaxTargets {
 		return nil, fleet.Errorf(fleet.TooLarge, "%d targets exceed the limit of %d", all.Count, runbook.MaxTargets)
 	}
-	all.Parameters, err = store(c.Parameters)
+	all.Parameters, err = encodeRunValues(c.Parameters)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func (r *run) children(c *runbook.Child, hosts []*fleet.Node) (*fleet.Children, 
 		all.Hosts = append(all.Hosts, n.ID)
 	}
 	for _, each := range c.Each {
-		values, err := store(each)
+		values, err := encodeRunValues(each)
 		if err != nil {
 			return nil, err
 		}
@@ -79,7 +79,7 @@ func (r *run) children(c *runbook.Child, hosts []*fleet.Node) (*fleet.Children, 
 	all.Parallel = min(all.Parallel, runbook.MaxParallel)
 
 	// Try the first run now, so that wrong parameters fail once and not for each target.
-	first := r.child(len(r.e.Steps), all, 0)
+	first := r.newChildRun(len(r.e.Steps), all, 0)
 	return all, first.broken
 }
 
@@ -101,13 +101,13 @@ func (r *run) startChildren(step *fleet.ExecutionStep, s *runbook.Step) error {
 	if target != nil {
 		targets := []fleet.WindowTarget{*target}
 		r.noteLeftOut(targets, anyCommand)
-		hosts = r.selected(targets, anyCommand)
+		hosts = r.selectHosts(targets, anyCommand)
 		if err := cmp.Or(r.checkApprovedHosts(s.Name, targets), r.checkSelected(target, hosts)); err != nil {
 			return err
 		}
 	}
 
-	all, err := r.children(c, hosts)
+	all, err := r.describeChildRuns(c, hosts)
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (r *run) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo m
 		}
 	}
 
-	all, err := r.children(c, hosts)
+	all, err := r.describeChildRuns(c, hosts)
 	return all, window.In("Runbook", err)
 }
 
@@ -156,9 +156,9 @@ func (r *run) checkRunbookTask(task *fleet.WindowTask) error {
 	return err
 }
 
-// child returns the derivation of run n of step i, with its inputs. If the inputs are invalid,
+// newChildRun returns the derivation of run n of step i, with its inputs. If the inputs are invalid,
 // the error is in the broken field.
-func (r *run) child(i int, all *fleet.Children, n int) *run {
+func (r *run) newChildRun(i int, all *fleet.Children, n int) *run {
 	c := &run{View: r.View, in: r.in, owner: r.owner}
 	c.e = fleet.Execution{
 		ID:      fleet.ChildID(r.e.ID, i, n),
@@ -229,7 +229,7 @@ func childInputs(all *fleet.Children, n int) (given map[string]runbook.Value, ta
 			given[v.Name] = runbook.Load(v)
 			texts = append(texts, given[v.Name].Texts()...)
 		}
-		target = short(strings.Join(texts, ","))
+		target = truncateReason(strings.Join(texts, ","))
 	}
 	return given, target
 }
@@ -303,7 +303,7 @@ func (r *run) nextChild(row *state.Execution) *run {
 			continue
 		}
 
-		child := r.child(i, all, all.Count-n.NotStarted)
+		child := r.newChildRun(i, all, all.Count-n.NotStarted)
 		child.beginRun(child.broken)
 		return child
 	}
@@ -372,7 +372,7 @@ func (r *run) pollChildren(i int, stopped, late bool) {
 	case stopped:
 		status, err = fleet.ExecutionCancelled, nil
 	case late:
-		status, err = fleet.ExecutionCutOff, timedOut(step)
+		status, err = fleet.ExecutionCutOff, errStepTimedOut(step)
 	case failuresTolerated && n.Succeeded == 0 && n.Failed > 0:
 		err = fmt.Errorf("%w; %w", err, errNoneSucceeded)
 	}

@@ -40,10 +40,10 @@ type bound struct {
 	secrets  []string
 }
 
-// start adds the next step of a task. If it cannot be sent, the step has failed.
-func (r *run) start(task *fleet.WindowTask) {
+// startTaskStep adds the next step of a task. If it cannot be sent, the step has failed.
+func (r *run) startTaskStep(task *fleet.WindowTask) {
 	step := fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionInProgress, Started: r.in.Time}
-	err := r.send(task, &step)
+	err := r.buildTaskStep(task, &step)
 	r.e.Steps = append(r.e.Steps, step)
 
 	if err == nil {
@@ -53,7 +53,7 @@ func (r *run) start(task *fleet.WindowTask) {
 		r.e.Steps[len(r.e.Steps)-1] = fleet.ExecutionStep{
 			Task:    task.Name,
 			Status:  fleet.ExecutionFailed,
-			Reason:  short(err.Error()),
+			Reason:  truncateReason(err.Error()),
 			Started: r.in.Time,
 		}
 		r.command = nil
@@ -61,9 +61,9 @@ func (r *run) start(task *fleet.WindowTask) {
 	}
 }
 
-// send fills in the next step of a task, and sets its command as that of the record. A task has
+// buildTaskStep fills in the next step of a task, and sets its command as that of the record. A task has
 // several steps if it has canaries, or more hosts than fit in one command.
-func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
+func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	first := r.lastStep(task.Name) == nil
 	earlier := r.tally(task.Name)
 
@@ -133,7 +133,7 @@ func (r *run) pendingHosts(task *fleet.WindowTask, b *bound, first bool) ([]*fle
 		return nil, err
 	}
 	r.noteLeftOut(targets, b.need)
-	hosts := r.remaining(task, b.need)
+	hosts := r.untargetedHosts(task, b.need)
 
 	// Without rounds, the hosts must fit in one command. An association can omit the excess, because
 	// hosts apply it by themselves later. They never do that for a patch installation.
@@ -165,7 +165,7 @@ func (r *run) attachCommand(
 		}
 	}
 
-	step.Turns = r.takesTurns(b, hosts)
+	step.Turns = r.needsLeaderRelease(b, hosts)
 	step.Digest = command.Digest()
 	step.Installs = b.installs
 	step.NotAfter = r.in.Stamp + r.e.StartBy - r.in.Time // the cutoff, in fleet time
@@ -174,7 +174,7 @@ func (r *run) attachCommand(
 
 // startRunbookTask fills in the step of a task that starts child runs instead of a command.
 func (r *run) startRunbookTask(task *fleet.WindowTask, step *fleet.ExecutionStep, pseudo map[string]string) error {
-	hosts := r.remaining(task, anyCommand)
+	hosts := r.untargetedHosts(task, anyCommand)
 	if task.TargetParameter != "" {
 		r.noteLeftOut(window.TargetsOf(r.window, task), anyCommand)
 		if len(hosts) == 0 {
@@ -215,7 +215,7 @@ func (r *run) nextCommand(
 
 	earlier := r.tally(task.Name)
 	b.req.Comment = r.comment(step)
-	limit(&limits, b, canaries != nil, earlier.hosts+len(hosts))
+	setRateControl(&limits, b, canaries != nil, earlier.hosts+len(hosts))
 
 	if canaries != nil || r.Features() < entry.RoundLevel {
 		command, err = r.commandFor(b, hosts)
@@ -255,9 +255,9 @@ func (r *run) comment(step *fleet.ExecutionStep) string {
 	return text[:min(len(text), maxComment)] // names are ASCII
 }
 
-// limit sets the rate control and the delivery time in b's request, from task or the defaults.
+// setRateControl sets the rate control and the delivery time in b's request, from task or the defaults.
 // Canaries tolerate no failure.
-func limit(task *fleet.WindowTask, b *bound, canaries bool, hosts int) {
+func setRateControl(task *fleet.WindowTask, b *bound, canaries bool, hosts int) {
 	concurrency := fleet.Unlimited
 	maxErrors := fleet.Unlimited
 	within := delivery
@@ -288,8 +288,8 @@ func limit(task *fleet.WindowTask, b *bound, canaries bool, hosts int) {
 	}
 }
 
-// find reads a definition that the owner may read.
-func (r *run) find(typ, reference string) (*fleet.DefinitionView, error) {
+// findReadableDefinition reads a definition that the owner may read.
+func (r *run) findReadableDefinition(typ, reference string) (*fleet.DefinitionView, error) {
 	name, selector := fleet.CutSelector(reference)
 	d := r.Definition(typ, name)
 	missing := d == nil || d.Newest().Removed
@@ -340,7 +340,7 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if err != nil {
 		return nil, err
 	}
-	req, err := commandbuild.Task(commandbuild.StoreFunc(r.find), task, pseudo)
+	req, err := commandbuild.Task(commandbuild.StoreFunc(r.findReadableDefinition), task, pseudo)
 	if err != nil {
 		return nil, err
 	}
@@ -434,7 +434,7 @@ func (r *run) bindDocument(b *bound) (err error) {
 
 // checkHosts denies a named host on which the owner may not run a command.
 func (r *run) checkHosts(b *bound, hosts []*fleet.Node) error {
-	permitted := r.permitted(b.need)
+	permitted := r.permittedHostFilter(b.need)
 	for _, n := range hosts {
 		if !permitted(n) {
 			return policy.Denied("operator %q may not run this on host %s", r.owner.Name, n.ID)
@@ -523,7 +523,7 @@ func (r *run) checkTask(task *fleet.WindowTask) error {
 	}
 
 	if r.owner.Limited() {
-		if err := r.checkHosts(b, r.remaining(task, b.need)); err != nil {
+		if err := r.checkHosts(b, r.untargetedHosts(task, b.need)); err != nil {
 			return window.In("Targets", err)
 		}
 	}
@@ -538,8 +538,8 @@ func (r *run) checkTask(task *fleet.WindowTask) error {
 	return window.In("RunAs", entry.CheckRunAs(task.RunAs))
 }
 
-// Problem is Check for a stored window. It also reports an owner who no longer exists.
-func Problem(v state.View, version *fleet.DefinitionVersion, stamp int64) error {
+// WindowProblem is Check for a stored window. It also reports an owner who no longer exists.
+func WindowProblem(v state.View, version *fleet.DefinitionVersion, stamp int64) error {
 	w, err := window.Parse(v.DefinedContent(version.Content))
 	if err != nil {
 		return err
@@ -551,13 +551,13 @@ func Problem(v state.View, version *fleet.DefinitionVersion, stamp int64) error 
 	return Check(v, w, owner)
 }
 
-// Matching returns how many hosts each task of a valid window selects for its owner.
-func Matching(v state.View, w *fleet.Window, owner *fleet.Operator) map[string]int {
+// CountTaskHosts returns how many hosts each task of a valid window selects for its owner.
+func CountTaskHosts(v state.View, w *fleet.Window, owner *fleet.Operator) map[string]int {
 	r := &run{View: v, window: w, owner: owner}
 	counts := map[string]int{}
 	for i := range w.Tasks {
 		task := &w.Tasks[i]
-		counts[task.Name] = len(r.remaining(task, partialPermission(task)))
+		counts[task.Name] = len(r.untargetedHosts(task, partialPermission(task)))
 	}
 	return counts
 }

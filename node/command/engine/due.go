@@ -46,19 +46,19 @@ func NextDue(v state.View, name string, calendar *window.Calendar, now time.Time
 	}
 
 	due := calendar.Next(time.Unix(0, last))
-	for !due.IsZero() && recorded(v, name, due) {
+	for !due.IsZero() && hasRunRecord(v, name, due) {
 		due = calendar.Next(due)
 	}
 	return due
 }
 
-func recorded(v state.View, name string, due time.Time) bool {
+func hasRunRecord(v state.View, name string, due time.Time) bool {
 	return v.Execution(fleet.ScheduledID(v.Fleet().ID, name, due.UnixNano())) != nil
 }
 
-// Frozen returns the name of a freeze that keeps a window from starting at t, or "". A
+// BlockingFreeze returns the name of a freeze that keeps a window from starting at t, or "". A
 // freeze that this release cannot read covers everything.
-func Frozen(v state.View, name string, t time.Time) string {
+func BlockingFreeze(v state.View, name string, t time.Time) string {
 	for _, d := range v.Definitions(fleet.FreezeType, "", "", 0) {
 		if d.Newest().Removed {
 			continue

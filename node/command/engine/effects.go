@@ -140,7 +140,7 @@ func (r *run) relabel(api string, request any, hostIndex int) (last bool, _ erro
 		remove := entry.RemoveTagsFromResourceV1{ResourceType: req.ResourceType, ResourceId: string(n.ID), TagKeys: req.TagKeys}
 		err = r.setEffect(entry.KindRemoveTags, remove)
 	} else {
-		held, err = r.hold(held, n, req.Tags, req.Temporary)
+		held, err = r.holdLabels(held, n, req.Tags, req.Temporary)
 		if err != nil {
 			return false, err
 		}
@@ -155,9 +155,9 @@ func (r *run) relabel(api string, request any, hostIndex int) (last bool, _ erro
 	return hostIndex == len(hosts)-1, nil
 }
 
-// hold checks that n has room for tags and, if they are temporary, appends them to held. A label
+// holdLabels checks that n has room for tags and, if they are temporary, appends them to held. A label
 // that the host already has permanently is not held, so that it stays after the run.
-func (r *run) hold(held []fleet.HeldLabel, n *fleet.Node, tags []entry.Tag, temporary bool) ([]fleet.HeldLabel, error) {
+func (r *run) holdLabels(held []fleet.HeldLabel, n *fleet.Node, tags []entry.Tag, temporary bool) ([]fleet.HeldLabel, error) {
 	count := len(n.Labels)
 	for _, t := range tags {
 		l := fleet.HeldLabel{Host: n.ID, Key: t.Key, Value: t.Value}
@@ -185,8 +185,8 @@ func (r *run) hold(held []fleet.HeldLabel, n *fleet.Node, tags []entry.Tag, temp
 	return held, nil
 }
 
-// AccessOf parses and validates the access request in a signal.
-func AccessOf(req *entry.SignalV1) (*fleet.AccessRequest, error) {
+// ParseAccessRequest parses and validates the access request in a signal.
+func ParseAccessRequest(req *entry.SignalV1) (*fleet.AccessRequest, error) {
 	access := new(fleet.AccessRequest)
 	if err := wire.StrictJSON([]byte(req.Content), access); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid request for access: %v", err)
@@ -199,7 +199,7 @@ func AccessOf(req *entry.SignalV1) (*fleet.AccessRequest, error) {
 
 // issueLease creates the lease for an access request, starting now.
 func (r *run) issueLease(req *entry.SignalV1) error {
-	access, err := AccessOf(req)
+	access, err := ParseAccessRequest(req)
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 			return nil, nil
 		}
 		var before []byte // stays nil if the run must be signed again even without a change
-		if !r.needsSpare(row) {
+		if !r.needsSpareSignature(row) {
 			before = wire.MustMarshal(&row.Execution)
 		}
 		r.resume(row)
@@ -102,7 +102,7 @@ func (r *run) startIfDue() (due bool, _ error) {
 	case r.in.Trigger != nil:
 		return r.startTriggered()
 	case r.in.Association != "":
-		return r.changed()
+		return r.startRolloutIfDue()
 	default:
 		return r.startScheduled()
 	}
@@ -117,7 +117,7 @@ func (r *run) nextEntry(before []byte) (*entry.Derive, error) {
 
 	if r.e.Open() && r.e.Run != nil {
 		r.advanceRunbook()
-		r.recordAsked()
+		r.recordSubjectDigest()
 	} else if r.e.Open() {
 		r.advance()
 	}
@@ -148,9 +148,9 @@ func (r *run) nextEntry(before []byte) (*entry.Derive, error) {
 // resignAfter is how often a run that lacks a spare signature is signed again.
 const resignAfter = 5 * time.Minute
 
-// needsSpare reports whether a waiting run should be signed again. Its record is valid only while
+// needsSpareSignature reports whether a waiting run should be signed again. Its record is valid only while
 // K current voters have signed it, so without a spare signature, replacing one could end the run.
-func (r *run) needsSpare(row *state.Execution) bool {
+func (r *run) needsSpareSignature(row *state.Execution) bool {
 	if row.Run == nil || r.in.Stamp < row.Stamp+int64(resignAfter) {
 		return false
 	}
@@ -249,7 +249,7 @@ func (r *run) resume(row *state.Execution) {
 	default: // the same for an execution with tasks
 		r.load()
 		r.e.Halted = true
-		r.settle(abandonRunning)
+		r.recordEndedSteps(abandonRunning)
 		r.finish(fleet.ExecutionFailed, notEndorsed)
 	}
 }
@@ -303,8 +303,8 @@ func (r *run) startSignal() *entry.SignalV1 {
 	return req
 }
 
-// use binds an execution to the newest version of its window or association.
-func (r *run) use(version *fleet.DefinitionVersion) {
+// bindVersion binds an execution to the newest version of its window or association.
+func (r *run) bindVersion(version *fleet.DefinitionVersion) {
 	r.e.Version = version.N
 	r.e.Source = version.Index
 	r.e.Owner = state.OwnerName(version)
@@ -315,7 +315,7 @@ func (r *run) prepare() error {
 	req := r.startSignal()
 	r.e.Owner = r.e.StartedBy
 	if version := r.Newest(req.Type, req.Name); version != nil && req.Type != fleet.RunbookType {
-		r.use(version)
+		r.bindVersion(version)
 	}
 
 	by, err := r.authorizeStart(req)
@@ -352,10 +352,10 @@ func (r *run) startRequested() {
 	err := r.prepare()
 	switch {
 	case r.StoppedBy(r.e.ID) != "":
-		r.decline(fleet.ExecutionCancelled, "stopped by "+string(r.StoppedBy(r.e.ID)))
+		r.setFinalStatus(fleet.ExecutionCancelled, "stopped by "+string(r.StoppedBy(r.e.ID)))
 	case err != nil:
-		r.decline(fleet.ExecutionFailed, err.Error())
-	case req.Role != "" && r.awaitRole():
+		r.setFinalStatus(fleet.ExecutionFailed, err.Error())
+	case req.Role != "" && r.pollRoleApproval():
 		r.e.Due = r.in.Stamp // the run is due from its approval
 	}
 	r.e.Due += r.in.Time - r.in.Stamp // convert from fleet time to wall clock time
@@ -371,16 +371,16 @@ func (r *run) startRequested() {
 		r.beginRun(nil)
 	case req.Type == fleet.AccessType:
 		// An access request has no steps. It ends in the record that issues its lease.
-		r.decline(fleet.ExecutionSuccess, "")
+		r.setFinalStatus(fleet.ExecutionSuccess, "")
 		if err := r.issueLease(req); err != nil {
-			r.decline(fleet.ExecutionFailed, err.Error())
+			r.setFinalStatus(fleet.ExecutionFailed, err.Error())
 		}
 	case req.Type == fleet.AssociationType:
 		if err := r.beginRollout(); err != nil {
-			r.decline(fleet.ExecutionFailed, err.Error())
+			r.setFinalStatus(fleet.ExecutionFailed, err.Error())
 		}
 	case frozen != "" && req.Type == fleet.WindowType && !req.IgnoreFreeze:
-		r.decline(fleet.ExecutionSkipped, frozen)
+		r.setFinalStatus(fleet.ExecutionSkipped, frozen)
 	default:
 		r.begin()
 	}
@@ -419,23 +419,23 @@ func (r *run) startScheduled() (bool, error) {
 		Name: r.in.Window,
 		Due:  due.UnixNano(),
 	}
-	r.use(version)
+	r.bindVersion(version)
 	r.load()
 
 	// A freeze excuses a missed run only if it already applied when the run was due.
 	frozen := r.freezeReason()
 	skippedByFreeze := frozen != "" && runs == 1
 	if skippedByFreeze && missed {
-		skippedByFreeze = Frozen(r.View, r.e.Name, due) != ""
+		skippedByFreeze = BlockingFreeze(r.View, r.e.Name, due) != ""
 	}
 
 	switch {
 	case r.Paused(fleet.WindowType, r.e.Name):
-		r.decline(fleet.ExecutionSkipped, "the window is paused"+earlier(runs))
+		r.setFinalStatus(fleet.ExecutionSkipped, "the window is paused"+earlierRunsSuffix(runs))
 	case skippedByFreeze:
-		r.decline(fleet.ExecutionSkipped, frozen)
+		r.setFinalStatus(fleet.ExecutionSkipped, frozen)
 	case missed:
-		r.miss(runs)
+		r.endAsMissed(runs)
 	default:
 		r.begin()
 	}
@@ -460,7 +460,7 @@ func (r *run) lastMissed(w *fleet.Window, calendar *window.Calendar, first, now 
 	last = first
 	for runs = 1; runs < maxMissed; runs++ {
 		next := calendar.Next(last)
-		if !tooLate(w, calendar, next, now) || recorded(r.View, r.in.Window, next) {
+		if !tooLate(w, calendar, next, now) || hasRunRecord(r.View, r.in.Window, next) {
 			break
 		}
 		last = next
@@ -468,8 +468,8 @@ func (r *run) lastMissed(w *fleet.Window, calendar *window.Calendar, first, now 
 	return last, runs
 }
 
-// earlier returns the suffix for the reason of a record that covers this many scheduled runs.
-func earlier(runs int) string {
+// earlierRunsSuffix returns the suffix for the reason of a record that covers this many scheduled runs.
+func earlierRunsSuffix(runs int) string {
 	switch runs {
 	case 1:
 		return ""
@@ -479,21 +479,21 @@ func earlier(runs int) string {
 	return fmt.Sprintf("; this also covers the %d runs before it", runs-1)
 }
 
-// miss ends the execution as missed. runs is how many scheduled runs its record covers.
-func (r *run) miss(runs int) {
+// endAsMissed ends the execution as missed. runs is how many scheduled runs its record covers.
+func (r *run) endAsMissed(runs int) {
 	obstacle := cmp.Or(r.in.Obstacle, "the fleet had no quorum, or the clocks were changed")
-	reason := "it could not start in time" + earlier(runs) + ": " + obstacle
+	reason := "it could not start in time" + earlierRunsSuffix(runs) + ": " + obstacle
 	if r.PredatesRestore(r.e.Due) {
-		reason = "the fleet was restored, so it may have run without a record" + earlier(runs) +
+		reason = "the fleet was restored, so it may have run without a record" + earlierRunsSuffix(runs) +
 			"; check the hosts before you repeat it"
 	}
-	r.decline(fleet.ExecutionMissed, reason)
+	r.setFinalStatus(fleet.ExecutionMissed, reason)
 }
 
 // begin starts an execution, unless something prevents it.
 func (r *run) begin() {
 	if r.broken != nil {
-		r.decline(fleet.ExecutionFailed, r.broken.Error())
+		r.setFinalStatus(fleet.ExecutionFailed, r.broken.Error())
 		return
 	}
 
@@ -501,28 +501,28 @@ func (r *run) begin() {
 	other := raftfsm.OtherOpen(r.View, &r.e)
 	switch {
 	case r.in.Time >= r.e.StartBy:
-		r.miss(1)
+		r.endAsMissed(1)
 	case other != nil && r.e.Type == fleet.WindowType:
-		r.decline(fleet.ExecutionSkipped, "it overlaps run "+other.ID[:8]+", which had not finished")
+		r.setFinalStatus(fleet.ExecutionSkipped, "it overlaps run "+other.ID[:8]+", which had not finished")
 	case len(r.window.Tasks) == 0:
-		r.decline(fleet.ExecutionSkipped, "the window has no tasks")
+		r.setFinalStatus(fleet.ExecutionSkipped, "the window has no tasks")
 	default:
 		r.e.Status = fleet.ExecutionInProgress
 		r.e.Started = r.in.Time
 	}
 }
 
-// decline gives an execution its final status, whether or not it has started.
-func (r *run) decline(status fleet.ExecutionStatus, reason string) {
+// setFinalStatus gives an execution its final status, whether or not it has started.
+func (r *run) setFinalStatus(status fleet.ExecutionStatus, reason string) {
 	r.e.Status = status
-	r.e.Reason = short(reason)
+	r.e.Reason = truncateReason(reason)
 	r.e.Ended = r.in.Time
 }
 
 // freezeReason describes the change freeze, if any, that covers the due time or the current time.
 func (r *run) freezeReason() string {
-	whenDue := Frozen(r.View, r.e.Name, time.Unix(0, r.e.Due))
-	current := Frozen(r.View, r.e.Name, time.Unix(0, r.in.Time))
+	whenDue := BlockingFreeze(r.View, r.e.Name, time.Unix(0, r.e.Due))
+	current := BlockingFreeze(r.View, r.e.Name, time.Unix(0, r.in.Time))
 	if name := cmp.Or(whenDue, current); name != "" {
 		return fleet.ReasonFreeze + name
 	}
@@ -532,8 +532,8 @@ func (r *run) freezeReason() string {
 // maxReason is SSM's limit for StatusDetails.
 const maxReason = 250
 
-// short truncates a reason to maxReason bytes of valid UTF-8.
-func short(reason string) string {
+// truncateReason truncates a reason to maxReason bytes of valid UTF-8.
+func truncateReason(reason string) string {
 	if len(reason) > maxReason {
 		reason = reason[:maxReason-3] + "..."
 	}

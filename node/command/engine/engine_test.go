@@ -34,7 +34,7 @@ func (w *world) documents() task {
 	w.define("ada", "Parameter", "/web/port", "8080", definition.ParameterType, "String")
 	w.define("ada", "Parameter", "/db/password", "ciphertext", definition.ParameterType, definition.TypeSecureString)
 	t := task{Document: "outer", Parameters: map[string][]string{"Name": {"shop"}}}
-	testcheck.NoError(w.t, commandbuild.Pin(commandbuild.StoreFunc((&run{View: w.view(), owner: w.view().Operator("ada")}).find), &t))
+	testcheck.NoError(w.t, commandbuild.Pin(commandbuild.StoreFunc((&run{View: w.view(), owner: w.view().Operator("ada")}).findReadableDefinition), &t))
 	return t
 }
 
@@ -522,9 +522,9 @@ func TestRunsHaveTheOwnersPermissions(t *testing.T) {
 		},
 		"changed role": func(w *world) {
 			w.put("wes", task{}, task{Targets: targets{named("a")}})
-			testcheck.NoError(w.t, Problem(w.view(), w.view().Window("w"), w.stamp()))
+			testcheck.NoError(w.t, WindowProblem(w.view(), w.view().Window("w"), w.stamp()))
 			web(w, "db")
-			testcheck.Error(w.t, Problem(w.view(), w.view().Window("w"), w.stamp()), fleet.Denied, "task t2: Targets")
+			testcheck.Error(w.t, WindowProblem(w.view(), w.view().Window("w"), w.stamp()), fleet.Denied, "task t2: Targets")
 			w.tick(time.Hour)
 			w.want("InProgress: t1[c] InProgress, t2[] Failed")
 		},
@@ -609,7 +609,7 @@ func TestLargestExecutionFits(t *testing.T) {
 	testcheck.NoError(t, err)
 	e, name, many := &d.Execution, strings.Repeat("n", 128), entry.MaxTargetNodes
 	step, hosts := e.Steps[0], w.execution().Hosts.Offline
-	e.Name, e.Owner, e.StartedBy, e.Reason, e.Steps = name, fleet.OperatorName(name), fleet.OperatorName(name), short(strings.Repeat("r", 999)), nil
+	e.Name, e.Owner, e.StartedBy, e.Reason, e.Steps = name, fleet.OperatorName(name), fleet.OperatorName(name), truncateReason(strings.Repeat("r", 999)), nil
 	e.Hosts = fleet.HostOutcomes{Failed: hosts, Offline: hosts, NotStarted: hosts, Partial: hosts}
 	step.Task, step.Reason, step.Canaries, step.Installs, step.Cancelled = name, e.Reason, true, true, true
 	step.Counts = fleet.HostCounts{Succeeded: many, Failed: many, Offline: many, NotStarted: many, Partial: many}

@@ -96,7 +96,7 @@ func (r *run) runsAnyDocument() bool {
 }
 
 func (r *run) ownersHosts() Reach {
-	permitted := r.permitted(anyCommand)
+	permitted := r.permittedHostFilter(anyCommand)
 	return func(n *fleet.Node) Standing {
 		if permitted(n) {
 			return Covered

@@ -62,8 +62,8 @@ func (r *run) storesLog(n *fleet.Node) bool {
 	return r.Trust().HasVoter(n.ID) || slices.Contains(r.in.Eligible, n.ID)
 }
 
-// permitted returns a predicate for the hosts on which the owner has a permission.
-func (r *run) permitted(need policy.Request) func(*fleet.Node) bool {
+// permittedHostFilter returns a predicate for the hosts on which the owner has a permission.
+func (r *run) permittedHostFilter(need policy.Request) func(*fleet.Node) bool {
 	test := policy.Of(r.owner).Hosts(need)
 	return func(n *fleet.Node) bool { return test(policy.Host{Labels: n.Labels, Voter: r.storesLog(n)}) }
 }
@@ -71,16 +71,16 @@ func (r *run) permitted(need policy.Request) func(*fleet.Node) bool {
 // anyCommand is the minimum permission that a step needs on its hosts.
 var anyCommand = policy.Request{Operation: policy.SendCommand, Partial: true}
 
-// selected returns the hosts that targets select, sorted by ID. As in a command, labels select
+// selectHosts returns the hosts that targets select, sorted by ID. As in a command, labels select
 // only among the permitted hosts; an explicitly named host is always included and may be
 // denied later.
-func (r *run) selected(targets []fleet.WindowTarget, need policy.Request) []*fleet.Node {
+func (r *run) selectHosts(targets []fleet.WindowTarget, need policy.Request) []*fleet.Node {
 	if r.owner == nil {
 		return nil
 	}
 
 	found := map[fleet.NodeID]*fleet.Node{}
-	permitted := r.permitted(need)
+	permitted := r.permittedHostFilter(need)
 	for _, t := range targets {
 		var nodes []*fleet.Node
 		for id := range currentIDs(r.View, t.InstanceIds) {
@@ -103,8 +103,8 @@ func (r *run) selected(targets []fleet.WindowTarget, need policy.Request) []*fle
 	return slices.SortedFunc(maps.Values(found), func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// remaining returns the hosts of a task that none of its commands has targeted yet, sorted by ID.
-func (r *run) remaining(task *fleet.WindowTask, need policy.Request) []*fleet.Node {
+// untargetedHosts returns the hosts of a task that none of its commands has targeted yet, sorted by ID.
+func (r *run) untargetedHosts(task *fleet.WindowTask, need policy.Request) []*fleet.Node {
 	if task.Runbook != "" && task.TargetParameter == "" {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (r *run) remaining(task *fleet.WindowTask, need policy.Request) []*fleet.No
 		}
 	}
 
-	hosts := r.selected(window.TargetsOf(r.window, task), need)
+	hosts := r.selectHosts(window.TargetsOf(r.window, task), need)
 	return slices.DeleteFunc(hosts, func(n *fleet.Node) bool { return done[n.ID] })
 }
 
@@ -157,7 +157,7 @@ func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, 
 
 // canaries returns the hosts that run first, sorted by ID, or nil if the task has none. The
 // leader reports which hosts are offline and must not be able to make itself the canary, so a
-// voter is a canary only if it is named, if the task has no other hosts, or as in standIns.
+// voter is a canary only if it is named, if the task has no other hosts, or as in fallbackCanaries.
 func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs bool) ([]*fleet.Node, error) {
 	candidates := slices.DeleteFunc(slices.Clone(hosts), r.storesLog)
 	want := task.Canary
@@ -189,7 +189,7 @@ func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs boo
 		}
 	}
 	if len(chosen) == 0 && task.CanaryHosts == nil && !installs {
-		chosen = r.standIns(hosts)
+		chosen = r.fallbackCanaries(hosts)
 	}
 	if len(chosen) == 0 {
 		return nil, errNoCanary
@@ -199,10 +199,10 @@ func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs boo
 	return chosen, nil
 }
 
-// standIns returns the voters that are an association's canaries while all of its other hosts are
+// fallbackCanaries returns the voters that are an association's canaries while all of its other hosts are
 // offline, or nil if too few are online. Only the leader vouches for that situation, and it could
 // fake its own success. There are therefore two, so that one of them is honest.
-func (r *run) standIns(hosts []*fleet.Node) []*fleet.Node {
+func (r *run) fallbackCanaries(hosts []*fleet.Node) []*fleet.Node {
 	if r.association == nil || r.Features() < entry.DrainLevel {
 		return nil
 	}
@@ -222,7 +222,7 @@ func (r *run) standIns(hosts []*fleet.Node) []*fleet.Node {
 	return online[:want]
 }
 
-// areStandIns reports whether the canaries of a task with these hosts come from standIns.
+// areStandIns reports whether the canaries of a task with these hosts come from fallbackCanaries.
 func (r *run) areStandIns(task *fleet.WindowTask, canaries, hosts []*fleet.Node) bool {
 	hasOtherHosts := slices.ContainsFunc(hosts, func(n *fleet.Node) bool { return !r.storesLog(n) })
 	return task.CanaryHosts == nil && hasOtherHosts && r.storesLog(canaries[0])

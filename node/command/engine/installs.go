@@ -51,15 +51,17 @@ func NextInstall(v state.View, name string, now time.Time) time.Time {
 	return due
 }
 
-// installs reports whether the run is an installation by an association.
-func (r *run) installs() bool { return r.association != nil && association.Installs(r.association) }
+// isAssociationInstall reports whether the run is an installation by an association.
+func (r *run) isAssociationInstall() bool {
+	return r.association != nil && association.Installs(r.association)
+}
 
 // checkInstalls rejects an association whose document installs patches, unless the voters start it.
 func (r *run) checkInstalls() error {
 	switch {
 	case r.Features() < entry.PatchLevel:
 		return association.ErrInstalls
-	case !r.installs():
+	case !r.isAssociationInstall():
 		return association.ErrNestedInstall
 	}
 	return nil
@@ -68,7 +70,7 @@ func (r *run) checkInstalls() error {
 // installObstacle returns the status and reason of an installation that must not start, or "".
 func (r *run) installObstacle() (fleet.ExecutionStatus, string) {
 	switch {
-	case !r.installs():
+	case !r.isAssociationInstall():
 		return "", ""
 	case r.freezeReason() != "":
 		return fleet.ExecutionSkipped, r.freezeReason()

@@ -39,13 +39,13 @@ func (r *run) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
 		return nil, nil
 	}
 
-	hosts := r.selected([]fleet.WindowTarget{*target}, anyCommand)
+	hosts := r.selectHosts([]fleet.WindowTarget{*target}, anyCommand)
 	if len(hosts) > runbook.MaxTargets {
 		return nil, fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for a lock", len(hosts), runbook.MaxTargets).
 			WithHint("use only a Name")
 	}
 
-	permitted := r.permitted(anyCommand)
+	permitted := r.permittedHostFilter(anyCommand)
 	for _, n := range hosts {
 		if !permitted(n) {
 			return nil, policy.Denied("operator %q may not lock %s: that requires %s", r.owner.Name, n.Name, policy.SendCommand)

@@ -41,10 +41,10 @@ func (o outcomes) set(id fleet.NodeID, to outcome) {
 	o[id] = max(was, to)
 }
 
-// verify adds the host outcomes of step i's command to o. Two kinds of success count as
+// addVerifiedOutcomes adds the host outcomes of step i's command to o. Two kinds of success count as
 // failures: a result without the host's signature, which the leader could have forged, and a
 // patch result that Input.Doubtful flags.
-func (r *run) verify(o outcomes, i int, c *fleet.Command) (forged, doubtful int) {
+func (r *run) addVerifiedOutcomes(o outcomes, i int, c *fleet.Command) (forged, doubtful int) {
 	patches := r.e.Steps[i].Installs || c.DocumentName == definition.PatchDocument
 	for _, row := range r.Invocations(c.ID) {
 		result := outcomeOf(&row)
@@ -69,13 +69,13 @@ func doubtfulKey(step int, target uint32) uint32 {
 	return uint32(step)<<targetBits | target
 }
 
-// recall is like verify, but avoids repeating its work when the execution ends. A step's counts
+// addSettledOutcomes is like addVerifiedOutcomes, but avoids repeating its work when the execution ends. A step's counts
 // come from verify, so if they include every success of the command, all signatures were valid.
 // For a large window, verifying them again would take longer than the leader waits for this voter.
-func (r *run) recall(o outcomes, i int, c *fleet.Command) {
+func (r *run) addSettledOutcomes(o outcomes, i int, c *fleet.Command) {
 	verified := !c.Open() && r.e.Steps[i].Counts.Succeeded == c.Count(fleet.Success)
 	if !verified || r.Features() < entry.RoundLevel {
-		r.verify(o, i, c)
+		r.addVerifiedOutcomes(o, i, c)
 		return
 	}
 	for _, row := range r.Invocations(c.ID) {

@@ -134,7 +134,7 @@ func (o *outlook) examine(v state.View, version *fleet.DefinitionVersion, in Inp
 	// Parse errors are ignored below, because o.problem already has them.
 	switch d.Type {
 	case fleet.WindowType:
-		o.problem = Problem(v, version, in.Stamp)
+		o.problem = WindowProblem(v, version, in.Stamp)
 		r.window, _ = window.Parse(content)
 		if r.window != nil && r.window.Schedule != "" {
 			o.author = authorOf(v, version)
@@ -312,7 +312,7 @@ type stepOutlook struct {
 // noteProblem keeps err if it is the outlook's first problem and the run would get it too. That
 // depends on the values read since the last call, so call it after each evaluation, even with nil.
 func (s *stepOutlook) noteProblem(err error) {
-	if err != nil && s.outlook.problem == nil && s.inputs.certain(err) {
+	if err != nil && s.outlook.problem == nil && s.inputs.isCertainError(err) {
 		s.outlook.problem = StepError{fmt.Errorf("step %s of runbook %s: %w", s.step.Name, s.run.e.Name, err)}
 	}
 	s.inputs.reset()
@@ -370,9 +370,9 @@ func (in *expectedInputs) scope(name string) (runbook.Value, error) {
 	return value, err
 }
 
-// certain reports whether to expect err in the run too. Other errors may be due to a value that
+// isCertainError reports whether to expect err in the run too. Other errors may be due to a value that
 // the run gets later.
-func (in *expectedInputs) certain(err error) bool {
+func (in *expectedInputs) isCertainError(err error) bool {
 	switch fleet.KindOf(err) {
 	case fleet.Denied:
 		return true
@@ -420,7 +420,7 @@ func ApproversProblem(v state.View, approvers *fleet.Approvers, requester fleet.
 func RequestProblem(v state.View, row *state.Execution, in Input) error {
 	if _, approvers := raftfsm.Awaited(v, &row.Execution); approvers != nil {
 		r := &run{View: v, in: in, e: row.Execution}
-		return r.checkQuorum(approvers)
+		return r.checkEnoughApprovers(approvers)
 	}
 	return nil
 }

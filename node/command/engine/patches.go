@@ -26,17 +26,17 @@ const maxPeers = 8
 // ErrPostponed wraps the errors of Input.Like that delay a task instead of failing it.
 var ErrPostponed = errors.New("waiting for the reference hosts")
 
-// takesTurns reports whether a step's hosts wait, at most until the cutoff, for the leader to
+// needsLeaderRelease reports whether a step's hosts wait, at most until the cutoff, for the leader to
 // release them. They do if the step installs patches or one of its hosts has an installation
 // pending.
-func (r *run) takesTurns(b *bound, hosts []*fleet.Node) bool {
+func (r *run) needsLeaderRelease(b *bound, hosts []*fleet.Node) bool {
 	return r.Features() >= entry.PatchLevel && (b.installs || BeingPatched(r.View, hosts))
 }
 
 // BeingPatched reports whether any of hosts has an unfinished patch installation.
 func BeingPatched(v state.View, hosts []*fleet.Node) bool {
 	for _, c := range v.OpenCommands() {
-		if !Installs(v, c) {
+		if !IsPatchInstall(v, c) {
 			continue
 		}
 		for _, n := range hosts {
@@ -49,8 +49,8 @@ func BeingPatched(v state.View, hosts []*fleet.Node) bool {
 	return false
 }
 
-// Installs reports whether a command is an installation by the patch document, or by any step of an execution.
-func Installs(v state.View, c *fleet.Command) bool {
+// IsPatchInstall reports whether a command is an installation by the patch document, or by any step of an execution.
+func IsPatchInstall(v state.View, c *fleet.Command) bool {
 	if e := v.Execution(c.Execution); e != nil && e.Step(c.ID) != nil {
 		return e.Step(c.ID).Installs
 	}
@@ -69,8 +69,8 @@ func Parameter(c *fleet.Command, name string) []string {
 // sources returns the hosts that a task's Like or Via field selects, sorted by name.
 func (r *run) sources(field string, t *fleet.WindowTarget) ([]*fleet.Node, error) {
 	read := policy.Request{Operation: policy.ReadHosts}
-	readable := r.permitted(read)
-	hosts := r.selected([]fleet.WindowTarget{*t}, read)
+	readable := r.permittedHostFilter(read)
+	hosts := r.selectHosts([]fleet.WindowTarget{*t}, read)
 
 	switch {
 	case r.Features() < entry.PatchLevel:
@@ -143,7 +143,7 @@ func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
 		return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
 	}
 
-	hosts := r.remaining(task, b.need)
+	hosts := r.untargetedHosts(task, b.need)
 	values := b.req.Parameters
 	only := strings.Join(values["InstallOverrideList"], "")
 
@@ -182,9 +182,9 @@ func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
 	return nil
 }
 
-// qualify updates the last step of a patch installation with any work that its successful
+// noteIncompletePatching updates the last step of a patch installation with any work that its successful
 // hosts left incomplete.
-func (r *run) qualify(last *fleet.ExecutionStep) {
+func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
 	if r.Features() < entry.PatchLevel || !last.Installs || last.Canaries || last.More {
 		return
 	}
@@ -202,7 +202,7 @@ func (r *run) qualify(last *fleet.ExecutionStep) {
 	if n := gaps.risks; n > 0 {
 		reasons = append(reasons, fmt.Sprintf("warning: %d patched while another cluster member was down", n))
 	}
-	last.Reason = short(strings.TrimPrefix(strings.Join(reasons, "; "), "; "))
+	last.Reason = truncateReason(strings.TrimPrefix(strings.Join(reasons, "; "), "; "))
 }
 
 // patchGaps sums up the caveats of all steps of a patch installation.
@@ -264,7 +264,7 @@ func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, u
 	r.load()
 	tasks = slices.DeleteFunc(r.tasks(), func(t fleet.WindowTask) bool {
 		last := r.lastStep(t.Name)
-		declared := t.Patch == fleet.PatchInstall || r.installs()
+		declared := t.Patch == fleet.PatchInstall || r.isAssociationInstall()
 		recorded := last != nil && last.Installs
 		return !declared && !recorded
 	})
@@ -275,7 +275,7 @@ func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, u
 			return nil
 		}
 		joinedAfterRun := func(n *fleet.Node) bool { return !e.Open() && n.Enrolled > e.Stamp }
-		return slices.DeleteFunc(r.remaining(t, partialPermission(t)), joinedAfterRun)
+		return slices.DeleteFunc(r.untargetedHosts(t, partialPermission(t)), joinedAfterRun)
 	}
 }
 

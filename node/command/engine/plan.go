@@ -64,12 +64,12 @@ func (r *run) plan(step int) *plan {
 
 	switch r.e.Type {
 	case fleet.AccessType:
-		p.Lease, p.err = AccessOf(r.startSignal())
+		p.Lease, p.err = ParseAccessRequest(r.startSignal())
 		p.EndsWithLogin = r.IsPerson(p.Requester)
 	case fleet.RunbookType:
 		keepEveryName := func(name string) (string, bool) { return name, true }
-		p.Values = Texts(r.e.Run, keepEveryName)
-		p.define(r, fleet.RunbookType, r.e.Name, r.source)
+		p.Values = FormatRunValues(r.e.Run, keepEveryName)
+		p.addDefinition(r, fleet.RunbookType, r.e.Name, r.source)
 		r.planRunbook(p, "")
 	default:
 		for _, task := range r.tasks() {
@@ -103,19 +103,19 @@ func (r *run) exceedsApprovalLimits(p *plan) bool {
 // lastCommand returns the command that planCommand added last.
 func (p *plan) lastCommand() *fleet.PlannedCommand { return &p.Commands[len(p.Commands)-1] }
 
-// define adds a definition to the subject. It omits the content of a parameter.
-func (p *plan) define(r *run, typ, name string, v *fleet.DefinitionVersion) {
+// addDefinition adds a definition to the subject. It omits the content of a parameter.
+func (p *plan) addDefinition(r *run, typ, name string, v *fleet.DefinitionVersion) {
 	d := fleet.PlannedDefinition{Type: typ, Name: name, Version: v.N}
 	if typ != definition.Parameter {
-		d.Content = strings.ToValidUTF8(string(decoded(r.DefinedContent(v.Content))), "\uFFFD")
+		d.Content = strings.ToValidUTF8(string(decodeToUTF8(r.DefinedContent(v.Content))), "\uFFFD")
 	}
 	if !slices.Contains(p.Definitions, d) {
 		p.Definitions = append(p.Definitions, d)
 	}
 }
 
-// decoded converts stored text from its original encoding to UTF-8.
-func decoded(content []byte) []byte {
+// decodeToUTF8 converts stored text from its original encoding to UTF-8.
+func decodeToUTF8(content []byte) []byte {
 	if text, err := savedtext.Decode(content); err == nil {
 		return text
 	}
@@ -127,7 +127,7 @@ func (p *plan) addUses(r *run) {
 	for _, u := range r.uses {
 		if !slices.Contains(p.uses, u) {
 			p.uses = append(p.uses, u)
-			p.define(r, u.Type, u.Name, r.Definition(u.Type, u.Name).Version(u.Version))
+			p.addDefinition(r, u.Type, u.Name, r.Definition(u.Type, u.Name).Version(u.Version))
 		}
 	}
 	r.uses = nil
@@ -144,7 +144,7 @@ func (r *run) planCommand(p *plan, step string, task *fleet.WindowTask, targets 
 	}
 
 	if targets != nil {
-		hosts := r.selected(targets, anyCommand)
+		hosts := r.selectHosts(targets, anyCommand)
 		names := make([]string, len(hosts))
 		for i, n := range hosts {
 			names[i] = n.Name
@@ -187,7 +187,7 @@ func (r *run) planRate(c *fleet.PlannedCommand, task *fleet.WindowTask, b *bound
 	c.MaxConcurrency, c.MaxErrors = task.MaxConcurrency, task.MaxErrors
 	if b != nil && b.req != nil {
 		const forCanaries = false
-		limit(task, b, forCanaries, c.HostCount) // fills in b.req, with the defaults
+		setRateControl(task, b, forCanaries, c.HostCount) // fills in b.req, with the defaults
 		c.MaxConcurrency, c.MaxErrors = b.req.MaxConcurrency, b.req.MaxErrors
 	}
 
@@ -195,7 +195,7 @@ func (r *run) planRate(c *fleet.PlannedCommand, task *fleet.WindowTask, b *bound
 	case task.CanaryHosts != nil:
 		var names []string
 		matches := matcher(r.View, task.CanaryHosts)
-		for _, n := range r.selected(window.TargetsOf(r.window, task), anyCommand) {
+		for _, n := range r.selectHosts(window.TargetsOf(r.window, task), anyCommand) {
 			if matches(n) {
 				names = append(names, n.Name)
 			}
@@ -221,7 +221,7 @@ func (r *run) checkApprovedHosts(step string, targets []fleet.WindowTarget) erro
 		return nil
 	}
 	for _, approved := range r.e.Approved.Hosts {
-		if approved.Step == step && approved.Digest != hostsDigest(r.selected(targets, anyCommand)) {
+		if approved.Step == step && approved.Digest != hostsDigest(r.selectHosts(targets, anyCommand)) {
 			return errFinal{fleet.Errorf(fleet.Conflict, "its hosts changed after the approval")}
 		}
 	}
@@ -264,8 +264,8 @@ func (r *run) mayChange(name string, reachable []*runbook.Step) bool {
 	return !found && !hasNamespace
 }
 
-// reachable returns the steps that can still start, in the order of the file.
-func (r *run) reachable() []*runbook.Step {
+// reachableSteps returns the steps that can still start, in the order of the file.
+func (r *run) reachableSteps() []*runbook.Step {
 	from := r.book.Steps[0]
 	if n := len(r.e.Steps); n > 0 {
 		from = r.book.Step(r.e.Steps[n-1].Task)
@@ -317,7 +317,7 @@ func mentions(tree any, text string) bool {
 // planRunbook adds the commands and definitions of a run and its children. prefix is empty for the
 // top-level run, and "deploy/" for a child that its step deploy starts.
 func (r *run) planRunbook(p *plan, prefix string) {
-	reachable := r.reachable()
+	reachable := r.reachableSteps()
 	scope := r.fixedScope(reachable)
 	for _, s := range reachable {
 		if s.Action == runbook.ActionAPI || s.Action == runbook.ActionTags {
@@ -369,7 +369,7 @@ func (r *run) planReference(p *plan, ref runbook.Reference) {
 	// recursion between runbooks that refer to each other.
 	p.addUses(r)
 	usesBefore := len(p.uses)
-	version, err := r.reference(ref)
+	version, err := r.resolveReference(ref)
 	p.addUses(r)
 	alreadyPlanned := len(p.uses) == usesBefore
 	if err != nil || ref.Type != fleet.RunbookType || alreadyPlanned {
@@ -417,8 +417,8 @@ func (r *run) planLabels(p *plan, step string, s *runbook.Step, scope runbook.Sc
 	r.planCommand(p, step, task, []fleet.WindowTarget{{InstanceIds: hosts}}, nil)
 }
 
-// reference resolves a document or runbook that a step names. It returns nil for a built-in one.
-func (r *run) reference(ref runbook.Reference) (*fleet.DefinitionVersion, error) {
+// resolveReference resolves a document or runbook that a step names. It returns nil for a built-in one.
+func (r *run) resolveReference(ref runbook.Reference) (*fleet.DefinitionVersion, error) {
 	if ref.Type == fleet.RunbookType {
 		_, version, err := r.childRunbook(ref.Name)
 		return version, err
@@ -427,7 +427,7 @@ func (r *run) reference(ref runbook.Reference) (*fleet.DefinitionVersion, error)
 	if definition.BuiltIn(name) {
 		return nil, nil
 	}
-	view, err := r.find(entry.DocumentType, name)
+	view, err := r.findReadableDefinition(entry.DocumentType, name)
 	if err != nil {
 		return nil, err
 	}
@@ -455,9 +455,9 @@ func (r *run) planChild(
 
 	var hosts []*fleet.Node
 	if targets != nil {
-		hosts = r.selected(targets, anyCommand)
+		hosts = r.selectHosts(targets, anyCommand)
 	}
-	all, err := r.children(c, hosts)
+	all, err := r.describeChildRuns(c, hosts)
 	r.planCommand(p, prefix+s.Name, task, targets, cmp.Or(targetErr, err))
 	if err != nil {
 		return
@@ -473,7 +473,7 @@ func (r *run) planChild(
 	}
 
 	// The first child run represents all of them, so it keeps only the values that they share.
-	child := r.child(len(r.e.Steps), all, 0)
+	child := r.newChildRun(len(r.e.Steps), all, 0)
 	child.sample = true
 	child.e.Approved = r.e.Approved
 	child.e.Run.Values = slices.DeleteFunc(child.e.Run.Values, func(v fleet.RunValue) bool {

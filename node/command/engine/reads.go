@@ -27,17 +27,17 @@ type readOperation struct {
 // readOperations maps operation names to handlers. Responses that include host names,
 // addresses or results are host-controlled.
 var readOperations = map[string]readOperation{
-	describeHosts:            {serving((*run).describeInstances), fleet.FromHost},
-	runbook.DescribeEC2:      {serving((*run).describeEC2), fleet.FromHost},
-	"GetAutomationExecution": {serving((*run).getAutomation), fleet.FromFleet},
-	"GetCalendarState":       {serving((*run).getCalendarState), fleet.FromFleet},
-	"GetCommandInvocation":   {serving((*run).getInvocation), fleet.FromHost},
-	"GetParameter":           {serving((*run).getParameter), fleet.FromFleet},
-	"GetParameters":          {serving((*run).getParameters), fleet.FromFleet},
-	"GetParametersByPath":    {serving((*run).getParametersByPath), fleet.FromFleet},
-	"ListCommandInvocations": {serving((*run).listInvocations), fleet.FromHost},
-	"ListCommands":           {serving((*run).listCommands), fleet.FromHost},
-	"ListTagsForResource":    {serving((*run).listTags), fleet.FromFleet},
+	describeHosts:            {withDecodedRequest((*run).describeInstances), fleet.FromHost},
+	runbook.DescribeEC2:      {withDecodedRequest((*run).describeEC2), fleet.FromHost},
+	"GetAutomationExecution": {withDecodedRequest((*run).getAutomation), fleet.FromFleet},
+	"GetCalendarState":       {withDecodedRequest((*run).getCalendarState), fleet.FromFleet},
+	"GetCommandInvocation":   {withDecodedRequest((*run).getInvocation), fleet.FromHost},
+	"GetParameter":           {withDecodedRequest((*run).getParameter), fleet.FromFleet},
+	"GetParameters":          {withDecodedRequest((*run).getParameters), fleet.FromFleet},
+	"GetParametersByPath":    {withDecodedRequest((*run).getParametersByPath), fleet.FromFleet},
+	"ListCommandInvocations": {withDecodedRequest((*run).listInvocations), fleet.FromHost},
+	"ListCommands":           {withDecodedRequest((*run).listCommands), fleet.FromHost},
+	"ListTagsForResource":    {withDecodedRequest((*run).listTags), fleet.FromFleet},
 }
 
 // read answers one of runbook.Reads with the permissions of the owner.
@@ -64,8 +64,8 @@ func (r *run) read(api string, request any) (runbook.Value, error) {
 	return value, nil
 }
 
-// serving wraps a typed handler in one that first decodes the request.
-func serving[Request any](serve func(*run, *Request) (any, error)) func(*run, any) (any, error) {
+// withDecodedRequest wraps a typed handler in one that first decodes the request.
+func withDecodedRequest[Request any](serve func(*run, *Request) (any, error)) func(*run, any) (any, error) {
 	return func(r *run, request any) (any, error) {
 		req, err := decodeRequest[Request](request)
 		if err != nil {
@@ -171,9 +171,9 @@ func formatTimes(v any) {
 // readsAll reports whether the owner may read everything.
 func (r *run) readsAll() bool { return policy.Of(r.owner).Has(policy.ReadFleet) }
 
-// reading returns a predicate for the hosts on which the owner has a read permission. Unlike
+// readableHostFilter returns a predicate for the hosts on which the owner has a read permission. Unlike
 // in permitted, eligible hosts do not count as voters.
-func (r *run) reading(need policy.Request) func(*fleet.Node) bool {
+func (r *run) readableHostFilter(need policy.Request) func(*fleet.Node) bool {
 	if r.readsAll() {
 		return func(*fleet.Node) bool { return true }
 	}

@@ -50,7 +50,7 @@ func (r *run) readableCommand(command, host string) (*readCommand, error) {
 
 	c.whole = r.readsAll() || r.SentBy(c.Command, r.owner)
 	need := policy.Request{Operation: policy.ReadCommands, Document: c.DocumentName, Account: policy.Account(c.RunAs)}
-	readable := r.reading(need)
+	readable := r.readableHostFilter(need)
 	sees := func(id fleet.NodeID) bool { return c.whole || readable(r.knownHost(id)) }
 
 	switch {

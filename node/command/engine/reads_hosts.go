@@ -34,7 +34,7 @@ func (r *run) labelKey(key string) string {
 
 // readableHosts returns the hosts with the given IDs or names that the owner may read, sorted by ID.
 func (r *run) readableHosts(names ...string) []*fleet.Node {
-	readable := r.reading(policy.Request{Operation: policy.ReadHosts})
+	readable := r.readableHostFilter(policy.Request{Operation: policy.ReadHosts})
 	var found []*fleet.Node
 	add := func(nodes ...*fleet.Node) bool {
 		before := len(found)
@@ -125,7 +125,7 @@ func (q *hostQuery) add(key string, values []string, activations *ssmview.Activa
 // candidates returns the readable hosts that all InstanceIds filters name, by ID.
 func (q *hostQuery) candidates(r *run) []*fleet.Node {
 	if len(q.names) == 0 {
-		readable := r.reading(policy.Request{Operation: policy.ReadHosts})
+		readable := r.readableHostFilter(policy.Request{Operation: policy.ReadHosts})
 		return slices.DeleteFunc(r.Nodes(), func(n *fleet.Node) bool { return !readable(n) })
 	}
 

@@ -36,8 +36,8 @@ const maxUses = 16 << 10 // bytes
 // maxAttempts limits the rollouts of one revision whose canaries are unreachable.
 const maxAttempts = 3
 
-// Outdated reports whether an association needs a rollout that has not started.
-func Outdated(v state.View, name string) bool {
+// NeedsRollout reports whether an association needs a rollout that has not started.
+func NeedsRollout(v state.View, name string) bool {
 	version := v.Newest(fleet.AssociationType, name)
 	rollouts := v.Rollouts(name)
 	if version == nil || rollouts.Open != nil || v.Paused(fleet.AssociationType, name) {
@@ -142,13 +142,13 @@ func (r *run) loadAssociation(content []byte) {
 	}
 }
 
-// changed starts the rollout of an association, and reports whether one is due.
-func (r *run) changed() (bool, error) {
+// startRolloutIfDue starts the rollout of an association, and reports whether one is due.
+func (r *run) startRolloutIfDue() (bool, error) {
 	name := r.in.Association
 	due := time.Unix(0, r.in.Time)
 
 	// Without a change, only a scheduled installation can be due.
-	r.onSchedule = !Outdated(r.View, name)
+	r.onSchedule = !NeedsRollout(r.View, name)
 	if r.onSchedule {
 		due = NextInstall(r.View, name, due)
 		if due.IsZero() || due.UnixNano() > r.in.Time {
@@ -157,7 +157,7 @@ func (r *run) changed() (bool, error) {
 	}
 
 	r.e = fleet.Execution{Type: fleet.AssociationType, Name: name, Due: due.UnixNano()}
-	r.use(r.Newest(r.e.Type, name))
+	r.bindVersion(r.Newest(r.e.Type, name))
 	r.load()
 
 	// The ID depends on the revision, which beginRollout computes.
@@ -217,7 +217,7 @@ func (r *run) beginRollout() error {
 
 	if skipReason != "" {
 		r.noteLeftOut(r.association.Targets, b.need)
-		r.decline(r.withLeftOut(status, skipReason))
+		r.setFinalStatus(r.withLeftOut(status, skipReason))
 		frozenOnSchedule := status == fleet.ExecutionSkipped && r.e.Scheduled()
 		r.e.Activated = status == fleet.ExecutionSuccess || frozenOnSchedule
 	}
@@ -227,7 +227,7 @@ func (r *run) beginRollout() error {
 // rolloutSkipped returns the status and reason of a rollout that ends without a command. The reason
 // is empty if it can start, and an error means that it must not be recorded as started.
 func (r *run) rolloutSkipped(task *fleet.WindowTask, b *bound) (_ fleet.ExecutionStatus, reason string, _ error) {
-	hosts := r.remaining(task, b.need)
+	hosts := r.untargetedHosts(task, b.need)
 	obstacle, why := r.installObstacle()
 	canaries, canaryErr := r.canaries(task, hosts, b.installs) // matters only if the rollout is not skipped
 	isOffline := func(n *fleet.Node) bool { return r.in.Offline(n.ID) }
@@ -320,8 +320,8 @@ func (r *run) activateIfTolerated(hasCanaries bool) {
 		r.e.Reason = "its command was cancelled"
 	case onlyCanaries:
 		r.e.Reason = "a canary did not succeed"
-	case rounds.failed > rounds.allowed(rounds.hosts):
-		r.e.Reason = rounds.exceeded()
+	case rounds.failed > rounds.allowedFailures(rounds.hosts):
+		r.e.Reason = rounds.exceededReason()
 	case !rounds.unstarted:
 		r.e.Activated = true
 		r.e.Reason = "the failures are within MaxErrors " + rounds.maxErrors
@@ -337,7 +337,7 @@ func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator)
 		owner:       owner,
 		in:          Input{Offline: func(fleet.NodeID) bool { return false }},
 	}
-	if r.installs() && v.Features() < entry.PatchLevel {
+	if r.isAssociationInstall() && v.Features() < entry.PatchLevel {
 		return window.In("Patch", entry.ErrPatchLevel)
 	}
 	if err := r.check(); err != nil {
@@ -345,8 +345,8 @@ func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator)
 	}
 
 	task := &r.window.Tasks[0]
-	if hosts := r.remaining(task, partialPermission(task)); len(hosts) > 0 {
-		if _, err := r.canaries(task, hosts, r.installs()); err != nil {
+	if hosts := r.untargetedHosts(task, partialPermission(task)); len(hosts) > 0 {
+		if _, err := r.canaries(task, hosts, r.isAssociationInstall()); err != nil {
 			return window.In("CanaryHosts", err)
 		}
 	}

@@ -108,14 +108,14 @@ func absoluteLimits(maxConcurrency, maxErrors string, hosts int) (concurrency, f
 	return placeholder.Limits()
 }
 
-// allowed returns how many failures MaxErrors allows among this many hosts.
-func (t tally) allowed(hosts int) int {
+// allowedFailures returns how many failures MaxErrors allows among this many hosts.
+func (t tally) allowedFailures(hosts int) int {
 	_, allowed := absoluteLimits("", t.maxErrors, hosts)
 	return allowed
 }
 
-// exceeded returns the reason to show for a task that had too many failures.
-func (t tally) exceeded() string {
+// exceededReason returns the reason to show for a task that had too many failures.
+func (t tally) exceededReason() string {
 	return "more hosts failed than MaxErrors " + t.maxErrors + " allows"
 }
 
@@ -123,9 +123,9 @@ func (t tally) exceeded() string {
 // failures, and reports whether it did.
 func stopRounds(step *fleet.ExecutionStep, earlier tally, remaining int) bool {
 	switch {
-	case earlier.failures > earlier.allowed(earlier.hosts+remaining):
+	case earlier.failures > earlier.allowedFailures(earlier.hosts+remaining):
 		step.Status = fleet.ExecutionFailed
-		step.Reason = earlier.exceeded()
+		step.Reason = earlier.exceededReason()
 	case earlier.cancelled > 0:
 		step.Status = fleet.ExecutionCancelled
 		step.Reason = "an earlier round was cancelled"

@@ -67,7 +67,7 @@ func (r *run) startsStopping() bool {
 	if r.e.Run.Stopping != 0 {
 		return false
 	}
-	mustStop := stopReason(r.View, &r.e) != "" || r.mustLeave()
+	mustStop := stopReason(r.View, &r.e) != "" || r.mustStopForStarter()
 	return mustStop && !r.atCleanupStep()
 }
 
@@ -112,12 +112,12 @@ func stopsWithParent(v state.View, child *fleet.Execution, parent *state.Executi
 	if parent.Run == nil || stopReason(v, &parent.Execution) == "" {
 		return false
 	}
-	return !parent.Steps[child.Run.Step].SurvivesStop() || forced(v, child)
+	return !parent.Steps[child.Run.Step].SurvivesStop() || isForceStopped(v, child)
 }
 
-// mustLeave reports whether a run stops because its starter has expired or logged out. Unlike a
+// mustStopForStarter reports whether a run stops because its starter has expired or logged out. Unlike a
 // stop by an operator, it lets a command or child run finish first.
-func (r *run) mustLeave() bool {
+func (r *run) mustStopForStarter() bool {
 	if !r.outlivedStarter() {
 		return false
 	}
@@ -142,8 +142,8 @@ func (r *run) outlivedStarter() bool {
 	return true
 }
 
-// forced reports whether a run or one of its ancestors was stopped without cleanup.
-func forced(v state.View, e *fleet.Execution) bool {
+// isForceStopped reports whether a run or one of its ancestors was stopped without cleanup.
+func isForceStopped(v state.View, e *fleet.Execution) bool {
 	for run := range v.Lineage(e) {
 		if v.ForceStopped(run.ID) {
 			return true
@@ -158,12 +158,12 @@ func (r *run) atCleanupStep() bool {
 		return false
 	}
 	s := r.book.Step(r.e.Run.Next)
-	return s != nil && s.Cleanup && !forced(r.View, &r.e)
+	return s != nil && s.Cleanup && !isForceStopped(r.View, &r.e)
 }
 
 // survivesStop reports whether a step continues if its execution is stopped.
 func (r *run) survivesStop(step *fleet.ExecutionStep) bool {
-	return step.SurvivesStop() && !forced(r.View, &r.e)
+	return step.SurvivesStop() && !isForceStopped(r.View, &r.e)
 }
 
 // haltReason explains why a halted execution fails.
@@ -189,9 +189,9 @@ func (r *run) startNext() bool {
 	}
 
 	s := r.book.Step(progress.Next)
-	outOfTime := r.in.Time >= r.limit()
+	outOfTime := r.in.Time >= r.runDeadline()
 	switch {
-	case cleaning && (s == nil || outOfTime || forced(r.View, &r.e)):
+	case cleaning && (s == nil || outOfTime || isForceStopped(r.View, &r.e)):
 		r.endStoppedRun()
 	case s == nil:
 		r.endRun(cmp.Or(progress.Failure, fleet.ExecutionSuccess), r.e.Reason)
@@ -222,15 +222,15 @@ func (r *run) goToOnCancel() {
 func (r *run) endStoppedRun() {
 	status := fleet.ExecutionCancelled
 	reason := stopReason(r.View, &r.e)
-	if reason == "" && r.Features() >= entry.AccessLevel { // see mustLeave
+	if reason == "" && r.Features() >= entry.AccessLevel { // see mustStopForStarter
 		status = fleet.ExecutionFailed
 		reason = "it stopped early, because the operator who started it expired or logged out"
 	}
 	r.endRun(status, strings.TrimSuffix(reason+"; "+r.e.Reason, "; "))
 }
 
-// limit returns the time after which no step starts or waits.
-func (r *run) limit() int64 {
+// runDeadline returns the time after which no step starts or waits.
+func (r *run) runDeadline() int64 {
 	if stopping := r.e.Run.Stopping; stopping != 0 && !r.atCleanupStep() {
 		return stopping + int64(cleanupTime)
 	}
@@ -252,7 +252,7 @@ func (r *run) startStep(s *runbook.Step) {
 	limitedByStop := step.Cleanup && !step.Protected
 	if s.Timeout > 0 || limitedByStop {
 		timeout := cmp.Or(s.Timeout, cleanupTime)
-		step.Deadline = min(r.in.Time+int64(timeout), r.limit())
+		step.Deadline = min(r.in.Time+int64(timeout), r.runDeadline())
 	}
 
 	i := len(r.e.Steps)
@@ -260,7 +260,7 @@ func (r *run) startStep(s *runbook.Step) {
 	r.dropOutputs(s) // a failed step must not keep outputs from an earlier attempt or iteration
 
 	before := *progress
-	if err := r.act(i, s); err != nil {
+	if err := r.startAction(i, s); err != nil {
 		r.failToStart(i, s, err)
 	}
 
@@ -294,7 +294,7 @@ func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
 	step.Ended = r.in.Time
 	step.Message = ""
 	if err != nil {
-		step.Reason = short(explain(err))
+		step.Reason = truncateReason(errorWithHint(err))
 	}
 	if status != fleet.ExecutionSuccess {
 		step.Lock = nil
@@ -337,7 +337,7 @@ func (r *run) noteFailure(s *runbook.Step, step *fleet.ExecutionStep) {
 	progress := r.e.Run
 	if progress.Failure != "" {
 		if s.Cleanup {
-			r.e.Reason = short("cleanup step " + s.Name + " failed, after " + r.e.Reason)
+			r.e.Reason = truncateReason("cleanup step " + s.Name + " failed, after " + r.e.Reason)
 		}
 		return
 	}
@@ -351,14 +351,14 @@ func (r *run) noteFailure(s *runbook.Step, step *fleet.ExecutionStep) {
 	if step.Status == fleet.ExecutionCutOff {
 		progress.Failure = fleet.ExecutionCutOff
 	}
-	r.e.Reason = short("step " + s.Name + ": " + step.Reason)
+	r.e.Reason = truncateReason("step " + s.Name + ": " + step.Reason)
 	if progress.Spreads { // a rate-controlled run has only a generated step, so omit its name
 		r.e.Reason = step.Reason
 	}
 }
 
-// explain returns an error's text with its hint appended, for storing as a step's reason.
-func explain(err error) string {
+// errorWithHint returns an error's text with its hint appended, for storing as a step's reason.
+func errorWithHint(err error) string {
 	if e, ok := errors.AsType[*fleet.Error](err); ok && e.Hint != "" {
 		return err.Error() + "; " + e.Hint
 	}
@@ -448,7 +448,7 @@ func (r *run) iterate(i int, s *runbook.Step) error {
 		return nil
 	}
 	if deadline := r.e.Steps[i].Deadline; deadline != 0 && r.in.Time >= deadline {
-		r.endStep(i, fleet.ExecutionCutOff, timedOut(&r.e.Steps[i]))
+		r.endStep(i, fleet.ExecutionCutOff, errStepTimedOut(&r.e.Steps[i]))
 		return nil
 	}
 
@@ -477,7 +477,7 @@ func (r *run) nextIteration(s *runbook.Step, done int) (values map[string]runboo
 	return values, more, err
 }
 
-func timedOut(step *fleet.ExecutionStep) error {
+func errStepTimedOut(step *fleet.ExecutionStep) error {
 	return fmt.Errorf("it timed out after %s", time.Duration(step.Deadline-step.Started).Round(time.Second))
 }
 
@@ -498,5 +498,5 @@ func (r *run) endRun(status fleet.ExecutionStatus, reason string) {
 	hosts.addRun(r.View, &r.e)
 	r.e.Hosts = hosts.sum()
 	r.goTo(nil)
-	r.decline(r.withLeftOut(status, reason))
+	r.setFinalStatus(r.withLeftOut(status, reason))
 }

@@ -36,7 +36,7 @@ func (r *run) hostNamed(name string) (*fleet.Node, error) {
 		found = []*fleet.Node{r.Node(r.Successor(fleet.NodeID(name)))}
 	}
 
-	visible := r.permitted(policy.Request{Operation: policy.ReadHosts})
+	visible := r.permittedHostFilter(policy.Request{Operation: policy.ReadHosts})
 	found = slices.DeleteFunc(found, func(n *fleet.Node) bool { return n == nil || !visible(n) })
 
 	switch len(found) {
@@ -165,7 +165,7 @@ func (r *run) sendStep(i int, s *runbook.Step) error {
 
 	targets := []fleet.WindowTarget{*target}
 	r.noteLeftOut(targets, b.need)
-	hosts := r.selected(targets, b.need)
+	hosts := r.selectHosts(targets, b.need)
 	if err := r.checkApprovedHosts(s.Name, targets); err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (r *run) sendStep(i int, s *runbook.Step) error {
 
 	text := cmp.Or(c.Comment, "runbook "+r.e.Name+": "+s.Name)
 	b.req.Comment = strings.ToValidUTF8(text[:min(len(text), maxComment)], "")
-	limit(&c.Task, b, false, len(hosts))
+	setRateControl(&c.Task, b, false, len(hosts))
 	command, err := r.commandFor(b, hosts)
 	if err != nil {
 		return err
@@ -190,7 +190,7 @@ func (r *run) sendStep(i int, s *runbook.Step) error {
 	step.Command = fleet.CommandID(fleet.DerivedID(r.e.ID, strconv.Itoa(i), s.Name))
 	step.Digest = command.Digest()
 	step.Installs = b.installs
-	step.NotAfter = r.in.Stamp + r.limit() - r.in.Time // in fleet time
+	step.NotAfter = r.in.Stamp + r.runDeadline() - r.in.Time // in fleet time
 	r.command = command
 	return nil
 }
@@ -205,12 +205,12 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 		r.broken = errors.New("the result of step " + step.Task + " is unknown")
 		r.endStep(i, fleet.ExecutionFailed, r.broken)
 		return
-	case c.Open() && !r.abandons(step, stopped, late):
+	case c.Open() && !r.shouldAbandonCommand(step, stopped, late):
 		return
 	}
 
 	hosts := outcomes{}
-	forged, doubtful := r.verify(hosts, i, c)
+	forged, doubtful := r.addVerifiedOutcomes(hosts, i, c)
 	sum := hosts.sum()
 
 	status := fleet.ExecutionFailed
@@ -246,11 +246,11 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 // abandonedStatus returns how a step ends although its command is still open. The error is final,
 // because another attempt could run concurrently with that command.
 func (r *run) abandonedStatus(step *fleet.ExecutionStep, c *fleet.Command, stopped bool) (fleet.ExecutionStatus, error) {
-	err := fmt.Errorf("%s did not confirm the cancellation, so the result is unknown", r.unfinished(c))
+	err := fmt.Errorf("%s did not confirm the cancellation, so the result is unknown", r.unfinishedHostsText(c))
 	if stopped {
 		return fleet.ExecutionCancelled, errFinal{err}
 	}
-	return fleet.ExecutionCutOff, errFinal{fmt.Errorf("%w; %w", timedOut(step), err)}
+	return fleet.ExecutionCutOff, errFinal{fmt.Errorf("%w; %w", errStepTimedOut(step), err)}
 }
 
 // commandStatus returns how a step ends, given the verified outcomes of its finished command. With
@@ -269,7 +269,7 @@ func (r *run) commandStatus(
 	cancelled := c.Count(fleet.Cancelled) > 0
 	ranToEnd := n.NotStarted == 0 && !cancelled
 	onlyTimeouts := n.Failed > 0 && c.Count(fleet.ExecutionTimedOut) == failures
-	err := r.failure(c, hosts)
+	err := r.failedHostsError(c, hosts)
 
 	switch {
 	case ranToEnd && n.Succeeded > 0 && failures <= tolerated:
@@ -277,7 +277,7 @@ func (r *run) commandStatus(
 	case stopped:
 		return fleet.ExecutionCancelled, nil
 	case late && step.Cancelled:
-		return fleet.ExecutionCutOff, timedOut(step)
+		return fleet.ExecutionCutOff, errStepTimedOut(step)
 	case cancelled:
 		return fleet.ExecutionCancelled, errFinal{errors.New("its command was cancelled")}
 	case onlyTimeouts && r.Features() >= entry.RunbookLevel:
@@ -293,9 +293,9 @@ var errNoneSucceeded = errors.New("MaxErrors applies only if at least one succee
 // cancelTime is how long a step waits for its hosts to confirm a cancellation.
 const cancelTime = 30 * time.Second
 
-// abandons reports whether a step has waited long enough for a cancelled command. A dead host
+// shouldAbandonCommand reports whether a step has waited long enough for a cancelled command. A dead host
 // would otherwise hold up onFailure, onCancel and the end of the run until the command expires.
-func (r *run) abandons(step *fleet.ExecutionStep, stopped, late bool) bool {
+func (r *run) shouldAbandonCommand(step *fleet.ExecutionStep, stopped, late bool) bool {
 	// The hosts cannot have received a cancellation that is not committed yet.
 	stored := r.Execution(r.e.ID)
 	if !stored.Steps[len(r.e.Steps)-1].Cancelled {
@@ -309,7 +309,7 @@ func (r *run) abandons(step *fleet.ExecutionStep, stopped, late bool) bool {
 	return late && over(step.Deadline)
 }
 
-func (r *run) unfinished(c *fleet.Command) string {
+func (r *run) unfinishedHostsText(c *fleet.Command) string {
 	var names []string
 	for _, row := range r.Invocations(c.ID) {
 		if !row.State.Final() {
@@ -320,8 +320,8 @@ func (r *run) unfinished(c *fleet.Command) string {
 	return fleet.FewOf(names)
 }
 
-// failure names the hosts that did not succeed; it is nil if there are none.
-func (r *run) failure(c *fleet.Command, h *fleet.HostOutcomes) error {
+// failedHostsError names the hosts that did not succeed; it is nil if there are none.
+func (r *run) failedHostsError(c *fleet.Command, h *fleet.HostOutcomes) error {
 	groups := []struct {
 		ids  []fleet.NodeID
 		n    int

@@ -45,8 +45,8 @@ func Runbook(v state.View, version *fleet.DefinitionVersion) (*runbook.Runbook, 
 	return book, nil
 }
 
-// InputOf parses the runbook input in a start signal.
-func InputOf(req *entry.SignalV1) (*fleet.RunbookInput, error) {
+// ParseRunbookInput parses the runbook input in a start signal.
+func ParseRunbookInput(req *entry.SignalV1) (*fleet.RunbookInput, error) {
 	in := new(fleet.RunbookInput)
 	if err := wire.StrictJSON([]byte(req.Content), in); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid input of the runbook: %v", err)
@@ -69,7 +69,7 @@ func (r *run) loadRunbook() (err error) {
 	}
 
 	// A rate-controlled run follows a generated runbook, which starts the stored one for each target.
-	in, err := InputOf(r.startSignal())
+	in, err := ParseRunbookInput(r.startSignal())
 	if err != nil {
 		return err
 	}
@@ -80,12 +80,12 @@ func (r *run) loadRunbook() (err error) {
 // prepareRun fills in a run that an operator asked for.
 func (r *run) prepareRun(req *entry.SignalV1, by *fleet.Operator) error {
 	version := r.Definition(req.Type, req.Name).Version(req.Version) // MayStart found it
-	in, err := InputOf(req)
+	in, err := ParseRunbookInput(req)
 	if err != nil {
 		return err
 	}
 
-	r.use(version)
+	r.bindVersion(version)
 	r.e.Run = &fleet.Run{
 		Requester: by.Person(),
 		Delegated: raftfsm.Delegates(r.View, req.Name, req.Version),
@@ -122,7 +122,7 @@ func (r *run) setInputs(given map[string]runbook.Value) error {
 // beginRun starts a run whose inputs are set, or fails it if problem is not nil.
 func (r *run) beginRun(problem error) {
 	if problem != nil {
-		r.decline(fleet.ExecutionFailed, explain(problem))
+		r.setFinalStatus(fleet.ExecutionFailed, errorWithHint(problem))
 		return
 	}
 	r.e.Status = fleet.ExecutionInProgress
@@ -267,7 +267,7 @@ func RunbookProblem(v state.View, name string, version *fleet.DefinitionVersion,
 	r.e = fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}}
 
 	for _, ref := range book.References() {
-		if _, err := r.reference(ref); err != nil {
+		if _, err := r.resolveReference(ref); err != nil {
 			return err
 		}
 	}

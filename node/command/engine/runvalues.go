@@ -44,8 +44,8 @@ func (r *run) integer(name string) int {
 	return n
 }
 
-// store returns values by name in their stored form.
-func store(values map[string]runbook.Value) (stored []fleet.RunValue, _ error) {
+// encodeRunValues returns values by name in their stored form.
+func encodeRunValues(values map[string]runbook.Value) (stored []fleet.RunValue, _ error) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		v, err := values[name].Stored(name)
 		if err != nil {
@@ -58,7 +58,7 @@ func store(values map[string]runbook.Value) (stored []fleet.RunValue, _ error) {
 
 // set adds or replaces values, or none if they exceed a limit.
 func (r *run) set(values map[string]runbook.Value) error {
-	all, err := store(values)
+	all, err := encodeRunValues(values)
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (r *run) storedValue(reference string) (runbook.Value, error) {
 		}
 	}
 
-	v, err := r.find(definition.Parameter, reference)
+	v, err := r.findReadableDefinition(definition.Parameter, reference)
 	if err != nil {
 		return runbook.Value{}, err
 	}
@@ -158,8 +158,8 @@ func (r *run) storedValue(reference string) (runbook.Value, error) {
 	return valueOf(string(v.Bytes()), fleet.FromFleet), nil
 }
 
-// Texts returns the values of a run whose names keep accepts, formatted for the API.
-func Texts(progress *fleet.Run, keep func(name string) (as string, ok bool)) map[string][]string {
+// FormatRunValues returns the values of a run whose names keep accepts, formatted for the API.
+func FormatRunValues(progress *fleet.Run, keep func(name string) (as string, ok bool)) map[string][]string {
 	texts := map[string][]string{}
 	for _, v := range progress.Values {
 		if name, ok := keep(v.Name); ok {

@@ -26,7 +26,7 @@ func (r *run) advance() {
 	if stopped != "" || r.broken != nil || (rejected && r.hasHostsToStart()) {
 		r.e.Halted = true
 	}
-	r.settle(mode)
+	r.recordEndedSteps(mode)
 
 	// A record carries at most one command. Tasks that send none can share it.
 	for !r.e.Halted && !cutOff && r.command == nil {
@@ -34,7 +34,7 @@ func (r *run) advance() {
 		if task == nil {
 			break
 		}
-		r.start(task)
+		r.startTaskStep(task)
 	}
 
 	running := false
@@ -60,7 +60,7 @@ func (r *run) advance() {
 		r.finish(fleet.ExecutionFailed, reasonRejected)
 	case r.e.Halted && r.association != nil:
 		r.finish(fleet.ExecutionCancelled, cmp.Or(r.broken, errInterrupted).Error())
-	case r.e.Halted && !r.complete():
+	case r.e.Halted && !r.isComplete():
 		r.finish(fleet.ExecutionFailed, r.haltReason())
 	default:
 		r.finish("", "") // the steps determine the status and the reason
@@ -99,8 +99,8 @@ func (r *run) lastStep(task string) *fleet.ExecutionStep {
 	return nil
 }
 
-// waits reports whether a task has a step left to start.
-func (r *run) waits(task string) bool {
+// hasStepToStart reports whether a task has a step left to start.
+func (r *run) hasStepToStart(task string) bool {
 	last := r.lastStep(task)
 	if last == nil {
 		return true
@@ -121,16 +121,16 @@ func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
 		if !last.Status.Final() {
 			return &t
 		}
-		if t.StopOnFailure && !r.passed(last) {
+		if t.StopOnFailure && !r.hasTaskPassed(last) {
 			return &t
 		}
 	}
 	return nil
 }
 
-// passed reports whether the task that ended with a step succeeded on all hosts that were
+// hasTaskPassed reports whether the task that ended with a step succeeded on all hosts that were
 // online, and on at least one.
-func (r *run) passed(last *fleet.ExecutionStep) bool {
+func (r *run) hasTaskPassed(last *fleet.ExecutionStep) bool {
 	ran := slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool {
 		return s.Task == last.Task && s.Counts.Succeeded > 0
 	})
@@ -138,17 +138,17 @@ func (r *run) passed(last *fleet.ExecutionStep) bool {
 	return ran && (status == fleet.ExecutionSuccess || status == fleet.ExecutionIncomplete)
 }
 
-// complete reports whether no task is left to start, and none was cancelled.
-func (r *run) complete() bool {
+// isComplete reports whether no task is left to start, and none was cancelled.
+func (r *run) isComplete() bool {
 	return !slices.ContainsFunc(r.tasks(), func(t fleet.WindowTask) bool {
-		return r.waits(t.Name) || r.lastStep(t.Name).Status == fleet.ExecutionCancelled
+		return r.hasStepToStart(t.Name) || r.lastStep(t.Name).Status == fleet.ExecutionCancelled
 	})
 }
 
 // nextTask returns a task whose next step may start, or nil.
 func (r *run) nextTask() *fleet.WindowTask {
 	for _, t := range r.tasks() {
-		if r.waits(t.Name) && r.blockedBy(&t) == nil {
+		if r.hasStepToStart(t.Name) && r.blockedBy(&t) == nil {
 			return &t
 		}
 	}
@@ -186,12 +186,12 @@ func (r *run) settleRunbookTask(i int, mode settleMode) {
 		step.Reason = "the cutoff passed before all runs had finished or started"
 	default:
 		step.Status = fleet.ExecutionFailed
-		step.Reason = short(err.Error())
+		step.Reason = truncateReason(err.Error())
 	}
 }
 
-// settle records the results of the steps whose commands or child runs have ended.
-func (r *run) settle(mode settleMode) {
+// recordEndedSteps records the results of the steps whose commands or child runs have ended.
+func (r *run) recordEndedSteps(mode settleMode) {
 	for i := range r.e.Steps {
 		step := &r.e.Steps[i]
 		if step.Status.Final() {
@@ -220,7 +220,7 @@ func (r *run) settle(mode settleMode) {
 func (r *run) settleCommand(i int, c *fleet.Command) {
 	step := &r.e.Steps[i]
 	hosts := outcomes{}
-	forged, doubtful := r.verify(hosts, i, c)
+	forged, doubtful := r.addVerifiedOutcomes(hosts, i, c)
 	n := hosts.sum().Counts
 	step.Counts = n
 
@@ -239,7 +239,7 @@ func (r *run) settleCommand(i int, c *fleet.Command) {
 	case anyFailed:
 		step.Status = fleet.ExecutionFailed
 		if c.Count(fleet.Terminated) > 0 {
-			step.Reason = r.tally(step.Task).exceeded()
+			step.Reason = r.tally(step.Task).exceededReason()
 		}
 	case cancelled > 0 && !step.Cancelled: // the cutoff was not the cause
 		step.Status = fleet.ExecutionCancelled
@@ -255,7 +255,7 @@ func (r *run) settleCommand(i int, c *fleet.Command) {
 	}
 
 	step.Counts.NotStarted += step.Withheld
-	r.qualify(step)
+	r.noteIncompletePatching(step)
 	if step.Canaries && step.Status == fleet.ExecutionFailed && forged+doubtful == 0 {
 		step.Reason = "a canary did not succeed, so the other hosts were not started"
 	}
@@ -275,7 +275,7 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 	hosts := outcomes{}
 	for i := range r.e.Steps {
 		if c := r.Command(r.e.Steps[i].Command); c != nil {
-			r.recall(hosts, i, c)
+			r.addSettledOutcomes(hosts, i, c)
 		}
 		hosts.addChildren(r.View, &r.e, i)
 	}
@@ -287,7 +287,7 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 
 	for _, task := range r.tasks() {
 		r.markNotStarted(hosts, &task)
-		if r.waits(task.Name) {
+		if r.hasStepToStart(task.Name) {
 			r.e.Steps = append(r.e.Steps, r.unstartedStep(&task))
 		}
 	}
@@ -297,25 +297,25 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 			return cmp.Compare(slices.Index(severity, a.Status), slices.Index(severity, b.Status))
 		})
 		status = worst.Status
-		reason = r.explain(status)
+		reason = r.reasonForStatus(status)
 	}
 
 	r.e.Hosts = hosts.sum()
-	r.decline(r.withLeftOut(status, reason))
+	r.setFinalStatus(r.withLeftOut(status, reason))
 }
 
 // markNotStarted adds the hosts that a task selects, but that none of its steps included.
 func (r *run) markNotStarted(hosts outcomes, task *fleet.WindowTask) {
 	last := r.lastStep(task.Name)
 	if last == nil || leavesHosts(last) {
-		for _, n := range r.remaining(task, partialPermission(task)) {
+		for _, n := range r.untargetedHosts(task, partialPermission(task)) {
 			hosts.set(n.ID, notStarted)
 		}
 	}
 
-	// r.remaining includes the targets of child runs that did start, which already have an outcome.
+	// r.untargetedHosts includes the targets of child runs that did start, which already have an outcome.
 	if last != nil && last.Children != nil && last.Counts.NotStarted > 0 {
-		for _, n := range r.remaining(task, anyCommand) {
+		for _, n := range r.untargetedHosts(task, anyCommand) {
 			if _, ran := hosts[n.ID]; !ran {
 				hosts.set(n.ID, notStarted)
 			}
@@ -350,8 +350,8 @@ func (r *run) unstartedStep(task *fleet.WindowTask) fleet.ExecutionStep {
 	return step
 }
 
-// explain returns the reason of the first step with a status, and names the other tasks that failed.
-func (r *run) explain(status fleet.ExecutionStatus) string {
+// reasonForStatus returns the reason of the first step with a status, and names the other tasks that failed.
+func (r *run) reasonForStatus(status fleet.ExecutionStatus) string {
 	var parts []string
 	for _, step := range r.e.Steps {
 		if step.Status != status {

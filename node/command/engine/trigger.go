@@ -68,7 +68,7 @@ func (r *run) startTriggered() (due bool, err error) {
 	}
 
 	r.e = fleet.Execution{ID: id, Type: fleet.RunbookType, Name: t.Runbook, Due: r.in.Time}
-	r.use(version)
+	r.bindVersion(version)
 	r.e.Run = &fleet.Run{Requester: raftfsm.Requester(r.View, &r.e), Delegated: true, Event: t.Event, Trigger: t.Number}
 	inputErr := r.setInputs(t.Parameters) // also loads the run
 	problem := cmp.Or(t.Problem, inputErr)
@@ -88,7 +88,7 @@ func (r *run) startTriggered() (due bool, err error) {
 	if started >= limit {
 		r.e.Run.Values = nil
 		reason := fmt.Sprintf("trigger %d reached its limit (perHour: %d); it skips further events without a record", t.Number, limit)
-		r.decline(fleet.ExecutionSkipped, reason)
+		r.setFinalStatus(fleet.ExecutionSkipped, reason)
 		return true, nil
 	}
 	r.beginRun(problem)
@@ -142,9 +142,9 @@ func (r *run) covers(other *state.Execution) bool {
 	return true
 }
 
-// RateLimited returns the newest run in the last hour that was skipped because its trigger hit
+// LastRateLimitedRun returns the newest run in the last hour that was skipped because its trigger hit
 // the rate limit, or nil.
-func RateLimited(v state.View, name string, now int64) (newest *state.Execution) {
+func LastRateLimitedRun(v state.View, name string, now int64) (newest *state.Execution) {
 	for _, e := range v.ExecutionsOf(fleet.RunbookType, name) {
 		limited := e.Status == fleet.ExecutionSkipped && e.Run != nil && e.Run.Trigger != 0
 		if !limited || e.Due <= now-int64(time.Hour) {

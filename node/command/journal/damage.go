@@ -85,7 +85,7 @@ func Check(path string) error {
 		return err
 	}
 	if durable := j.notedSize(note); good < durable {
-		return damaged("only %d of its %d bytes are left", good, durable)
+		return errCorrupt("only %d of its %d bytes are left", good, durable)
 	}
 	return nil
 }

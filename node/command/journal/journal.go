@@ -168,7 +168,7 @@ func OpenHooked(path string, hooks Hooks) (*Journal, error) {
 
 func open(path string, hooks Hooks) (*Journal, error) {
 	// A crash in createFile may have left its temporary file behind.
-	if err := os.Remove(newName(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(tempPath(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 
@@ -292,19 +292,19 @@ func stampText(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3
 
 // Accept records that a command will be run, and syncs.
 func (j *Journal) Accept(k Key, a Accepted) error {
-	return j.append(record{Kind: kindAccepted, Accepted: acceptedRecord(a), At: a.At}.of(k))
+	return j.append(record{Kind: kindAccepted, Accepted: acceptedRecord(a), At: a.At}.withKey(k))
 }
 
 // Refuse records the result of a command that will not run, and syncs.
 func (j *Journal) Refuse(k Key, a Accepted, f Finished) error {
 	a.Document, a.Parameters = nil, nil
-	return j.append(record{Kind: kindRefused, Accepted: acceptedRecord(a), Finished: finishedRecord(f), At: f.At}.of(k))
+	return j.append(record{Kind: kindRefused, Accepted: acceptedRecord(a), Finished: finishedRecord(f), At: f.At}.withKey(k))
 }
 
 // Cancel records the cancellation of an accepted, unfinished command, and syncs. Start and
 // Spawn then fail for that command, even after a crash.
 func (j *Journal) Cancel(k Key, signed []byte) error {
-	return j.append(record{Kind: kindCancelled, Cancel: signed}.of(k))
+	return j.append(record{Kind: kindCancelled, Cancel: signed}.withKey(k))
 }
 
 // Tombstones returns the number of entries for commands that the given voter canceled before
@@ -325,22 +325,22 @@ func (j *Journal) Tombstones(by fleet.NodeID) int {
 // command runs. startBy is the deadline for restarting after a crash; 0 means the ticket's
 // deadline.
 func (j *Journal) Start(k Key, at, startBy int64) error {
-	return j.append(record{Kind: kindStarted, At: at, StartBy: startBy}.of(k))
+	return j.append(record{Kind: kindStarted, At: at, StartBy: startBy}.withKey(k))
 }
 
 // Spawn records a child process of a started command.
 func (j *Journal) Spawn(k Key, s Spawned) error {
-	return j.append(record{Kind: kindSpawned, Spawned: &s}.of(k))
+	return j.append(record{Kind: kindSpawned, Spawned: &s}.withKey(k))
 }
 
 // Finish records the result, and syncs. It must return before the result is sent.
 func (j *Journal) Finish(k Key, f Finished) error {
-	return j.append(record{Kind: kindFinished, Finished: finishedRecord(f), At: f.At}.of(k))
+	return j.append(record{Kind: kindFinished, Finished: finishedRecord(f), At: f.At}.withKey(k))
 }
 
 // Acknowledge records that the result was committed at index, which must be positive.
 func (j *Journal) Acknowledge(k Key, index uint64) error {
-	return j.append(record{Kind: kindAcknowledged, Index: index}.of(k))
+	return j.append(record{Kind: kindAcknowledged, Index: index}.withKey(k))
 }
 
 // Lookup finds an entry.
@@ -502,13 +502,13 @@ func droppable(e *Entry, now int64) bool {
 	}
 }
 
-func newName(path string) string { return path + ".new" }
+func tempPath(path string) string { return path + ".new" }
 
 // createFile atomically writes a journal's header and frames, and returns the file open and
 // locked. It replaces an existing file only if replace is set. The caller must sync the
 // directory to make the name durable.
 func createFile(path string, frames []byte, replace bool) (_ *os.File, err error) {
-	tmp := newName(path)
+	tmp := tempPath(path)
 	f, err := openFile(tmp, true)
 	if err != nil {
 		return nil, err

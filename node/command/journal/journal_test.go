@@ -367,8 +367,8 @@ func TestABadRecordBeforeAGoodOneThatWasNotSyncedIsTorn(t *testing.T) {
 
 func TestOpenRefuses(t *testing.T) {
 	good, frames := written(t)
-	contradiction := append(bytes.Clone(good), encode(record{Kind: kindStarted, Durable: int64(len(good))}.of(key(1)))...)
-	unknown := append(bytes.Clone(good), encode(record{Kind: 99}.of(key(1)))...)
+	contradiction := append(bytes.Clone(good), encode(record{Kind: kindStarted, Durable: int64(len(good))}.withKey(key(1)))...)
+	unknown := append(bytes.Clone(good), encode(record{Kind: 99}.withKey(key(1)))...)
 	for name, b := range map[string][]byte{
 		"empty":             {},
 		"header only":       []byte(header),
@@ -539,12 +539,12 @@ func TestACrashInACompactionLeavesTheOldFile(t *testing.T) {
 	j, path := create(t)
 	testcheck.NoError(t, j.Accept(key(1), acceptedOf(1)))
 	_ = j.Close()
-	testcheck.NoError(t, os.WriteFile(newName(path), []byte("half"), 0o600))
+	testcheck.NoError(t, os.WriteFile(tempPath(path), []byte("half"), 0o600))
 	j = reopen(t, path)
 	if _, ok := j.Lookup(key(1)); !ok {
 		t.Error("the entry is lost")
 	}
-	if _, err := os.Stat(newName(path)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(tempPath(path)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the partial file still exists: %v", err)
 	}
 }
@@ -667,7 +667,7 @@ func FuzzRecord(f *testing.F) {
 		{Kind: kindAccepted, Accepted: &accepted{}}, {Kind: kindRefused, Accepted: &accepted{}, Finished: &finished{}},
 		{Kind: kindCancelled, Cancel: []byte("cancel")},
 	} {
-		f.Add(encode(r.of(key(1)))[frameHead:])
+		f.Add(encode(r.withKey(key(1)))[frameHead:])
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		if len(body) == 0 || len(body) > maxFrame-frameHead {

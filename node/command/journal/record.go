@@ -99,8 +99,8 @@ func finishedRecord(f Finished) *finished {
 	return &finished{Result: f.Result, Detail: f.Detail, Blobs: f.Blobs}
 }
 
-// of returns a copy of r with its key set to k.
-func (r record) of(k Key) record {
+// withKey returns a copy of r with its key set to k.
+func (r record) withKey(k Key) record {
 	r.Command, r.Attempt = k.Command, k.Attempt
 	return r
 }
@@ -164,14 +164,14 @@ func looksLikeFrame(b []byte) bool {
 // is a torn write, it returns an error of kind Corrupt.
 func (j *Journal) replay(b []byte) (good int, err error) {
 	if len(b) < len(header) || string(b[:len(header)]) != header {
-		return 0, damaged("missing header %q: the file is damaged or from another version", header[:len(header)-1])
+		return 0, errCorrupt("missing header %q: the file is damaged or from another version", header[:len(header)-1])
 	}
 
 	good = len(header)
 	for good < len(b) {
 		r, n, err := decode(b[good:])
 		if err != nil {
-			return good, j.tornAt(b, good, err)
+			return good, j.checkTornWrite(b, good, err)
 		}
 
 		err = j.check(r)
@@ -179,7 +179,7 @@ func (j *Journal) replay(b []byte) (good int, err error) {
 			err = fmt.Errorf("its durable size %d exceeds its offset", r.Durable)
 		}
 		if err != nil {
-			return good, damaged("the record at byte %d contradicts earlier records: %w", good, err)
+			return good, errCorrupt("the record at byte %d contradicts earlier records: %w", good, err)
 		}
 
 		j.apply(r)
@@ -187,22 +187,22 @@ func (j *Journal) replay(b []byte) (good int, err error) {
 	}
 
 	if good == len(header) {
-		return good, damaged("the file is empty")
+		return good, errCorrupt("the file is empty")
 	}
 	return good, nil
 }
 
-func damaged(format string, args ...any) error {
+func errCorrupt(format string, args ...any) error {
 	return fleet.Errorf(fleet.Corrupt, format, args...).
 		WithHint("move the file away: the host then starts a new journal and refuses older commands")
 }
 
-// tornAt returns nil if the invalid bytes at offset are a torn write. They are corruption if a
+// checkTornWrite returns nil if the invalid bytes at offset are a torn write. They are corruption if a
 // later frame shows that they were durable.
-func (j *Journal) tornAt(b []byte, offset int, cause error) error {
+func (j *Journal) checkTornWrite(b []byte, offset int, cause error) error {
 	if offset == len(header) {
 		// The first frame is synced before the file is renamed into place, so it cannot be torn.
-		return damaged("the first record is damaged: %w", cause)
+		return errCorrupt("the first record is damaged: %w", cause)
 	}
 
 	// The length of the bad frame cannot be trusted, so try every later offset.
@@ -211,7 +211,7 @@ func (j *Journal) tornAt(b []byte, offset int, cause error) error {
 			continue
 		}
 		if r, _, err := decode(b[at:]); err == nil && r.Durable > int64(offset) {
-			return damaged("damaged at byte %d (a valid record follows at byte %d): %w", offset, at, cause)
+			return errCorrupt("damaged at byte %d (a valid record follows at byte %d): %w", offset, at, cause)
 		}
 	}
 	return nil
@@ -341,21 +341,21 @@ func (j *Journal) snapshot(expired int64, without map[Key]bool) []byte {
 			continue
 		}
 		e := j.entries[k]
-		add(record{Kind: kindAccepted, At: e.At, Accepted: acceptedRecord(e.Accepted)}.of(k))
+		add(record{Kind: kindAccepted, At: e.At, Accepted: acceptedRecord(e.Accepted)}.withKey(k))
 		for range e.Starts {
-			add(record{Kind: kindStarted, At: e.Started, StartBy: e.StartBy}.of(k))
+			add(record{Kind: kindStarted, At: e.Started, StartBy: e.StartBy}.withKey(k))
 		}
 		for _, s := range e.Spawned {
-			add(record{Kind: kindSpawned, Spawned: &s}.of(k))
+			add(record{Kind: kindSpawned, Spawned: &s}.withKey(k))
 		}
 		if e.Cancel != nil {
-			add(record{Kind: kindCancelled, Cancel: e.Cancel}.of(k))
+			add(record{Kind: kindCancelled, Cancel: e.Cancel}.withKey(k))
 		}
 		if e.Finished != nil {
-			add(record{Kind: kindFinished, At: e.Finished.At, Finished: finishedRecord(*e.Finished)}.of(k))
+			add(record{Kind: kindFinished, At: e.Finished.At, Finished: finishedRecord(*e.Finished)}.withKey(k))
 		}
 		if e.Acknowledged != 0 {
-			add(record{Kind: kindAcknowledged, Index: e.Acknowledged}.of(k))
+			add(record{Kind: kindAcknowledged, Index: e.Acknowledged}.withKey(k))
 		}
 	}
 	add(record{Kind: kindMarks, Origin: j.origin, Expired: expired})

@@ -68,7 +68,7 @@ func (k *Replicator) Prefetch(ctx context.Context, leader fleet.NodeID, digests 
 	}
 }
 
-func (k *Replicator) answerDetails(s *rpc.Server) {
+func (k *Replicator) registerDetailHandlers(s *rpc.Server) {
 	rpc.MethodCopyDetails.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.Keep(req.Details)
 	}))

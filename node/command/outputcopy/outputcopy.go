@@ -106,7 +106,7 @@ func (k *Replicator) Answer(s *rpc.Server) {
 		_, err := k.receive(head, body, fleet.MaxBinary)
 		return err
 	})
-	k.answerDetails(s)
+	k.registerDetailHandlers(s)
 	rpc.MethodMissingBlobs.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.MissingBlobs) (*rpc.MissingBlobs, error) {
 		return &rpc.MissingBlobs{Digests: slices.DeleteFunc(req.Digests, k.host.Blobs().Has)}, nil
 	})
@@ -272,7 +272,7 @@ func (k *Replicator) Run(ctx context.Context) error {
 				}
 			}
 			if now := k.host.Now(); !now.Before(sweep) {
-				if err := k.sweep(ctx); err != nil {
+				if err := k.copyUnreplicated(ctx); err != nil {
 					k.host.Log("copies").Debug("failed to compare stored output with other voters", "err", err)
 				}
 				sweep = now.Add(sweepEvery)
@@ -305,10 +305,10 @@ func (k *Replicator) retryPending(ctx context.Context) {
 	k.lastErr = nil
 }
 
-// sweep copies blobs that no other voter has. It uses only spare capacity: full voters evict
+// copyUnreplicated copies blobs that no other voter has. It uses only spare capacity: full voters evict
 // their oldest output and must not keep copying it back to each other. An unreachable voter
 // aborts the sweep, because it may have every blob.
-func (k *Replicator) sweep(ctx context.Context) error {
+func (k *Replicator) copyUnreplicated(ctx context.Context) error {
 	others := k.host.OtherVoters()
 	if len(others) == 0 || !slices.Contains(k.host.Voters(), k.host.ID()) {
 		return nil

@@ -167,7 +167,7 @@ func TestSweepSkipsOversizedOutput(t *testing.T) {
 		for i := range byte(20) {
 			small = append(small, v.output(1000, i))
 		}
-		if err := v.sweep(t.Context()); err != nil {
+		if err := v.copyUnreplicated(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		for i, d := range small {

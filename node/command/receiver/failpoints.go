@@ -33,8 +33,8 @@ func (o *Orders) AtResult(p failpoint.Point, result []byte) {
 	}
 }
 
-// starter wraps start to trigger the process failpoints if a hook is set.
-func (o *Orders) starter(start process.Starter) process.Starter {
+// withFailpoints wraps start to trigger the process failpoints if a hook is set.
+func (o *Orders) withFailpoints(start process.Starter) process.Starter {
 	if o.at == nil {
 		return start
 	}

@@ -68,7 +68,7 @@ func New(host Host, cfg runcmd.Config, hooks journal.Hooks) (*Orders, error) {
 	o := &Orders{Journal: j, host: host, cfg: cfg, at: hooks.At}
 
 	cfg.Report = o.report
-	cfg.Starter = o.starter(cfg.Starter)
+	cfg.Starter = o.withFailpoints(cfg.Starter)
 	o.Runner, err = runcmd.New(cfg)
 	if err != nil {
 		return nil, errors.Join(err, j.Close())
@@ -161,18 +161,18 @@ func (o *Orders) release(ctx context.Context, req *rpc.ReleaseRequest) (*rpc.Del
 // handle adopts the trust.json sent with an order and then executes the order.
 func (o *Orders) handle(trust []byte, order func() (runcmd.Answer, error)) (*rpc.DeliverResponse, error) {
 	if err := o.host.SyncTrust(trust); err != nil {
-		return notReady(err)
+		return notReadyResponse(err)
 	}
 	a, err := order()
 	if err != nil {
-		return notReady(err)
+		return notReadyResponse(err)
 	}
 	return response(a), nil
 }
 
-// notReady converts a local failure, such as a full disk, into a not-ready response that gives
+// notReadyResponse converts a local failure, such as a full disk, into a not-ready response that gives
 // the reason. Errors in the order itself are returned unchanged.
-func notReady(err error) (*rpc.DeliverResponse, error) {
+func notReadyResponse(err error) (*rpc.DeliverResponse, error) {
 	kind := fleet.KindOf(err)
 	local := kind == fleet.Other || kind == fleet.Unavailable || kind == fleet.Unknown
 	if !local {

@@ -25,7 +25,7 @@ func TestNotReady(t *testing.T) {
 		{fleet.Errorf(fleet.Invalid, "no trust.json"), ""},
 		{fleet.Errorf(fleet.Denied, "signed by another root"), ""},
 	} {
-		resp, err := notReady(tt.err)
+		resp, err := notReadyResponse(tt.err)
 		switch {
 		case tt.want == "":
 			if err == nil || resp != nil {

@@ -140,13 +140,13 @@ const maxDown = 64
 func (p *Parent) Carry(ctx context.Context, branches [][]rpc.CarryItem) {
 	var wg sync.WaitGroup
 	for _, items := range branches {
-		wg.Go(func() { p.carryBranch(ctx, items) })
+		wg.Go(func() { p.forwardToSubtree(ctx, items) })
 	}
 	wg.Wait()
 }
 
-// carryBranch forwards the order to one subtree, failing over to other children as needed.
-func (p *Parent) carryBranch(ctx context.Context, items []rpc.CarryItem) {
+// forwardToSubtree forwards the order to one subtree, failing over to other children as needed.
+func (p *Parent) forwardToSubtree(ctx context.Context, items []rpc.CarryItem) {
 	for {
 		unanswered, failure := p.runChild(ctx, items)
 		failure.explainBadReports()
@@ -263,7 +263,7 @@ func (p *Parent) monitor(ctx context.Context, c *child, w *watch, onAccept func(
 	timer := time.NewTimer(w.accept)
 	defer timer.Stop()
 	for {
-		due, why := w.due()
+		due, why := w.nextDeadline()
 		timer.Reset(time.Until(due))
 
 		select {
@@ -274,13 +274,13 @@ func (p *Parent) monitor(ctx context.Context, c *child, w *watch, onAccept func(
 			}
 			received := time.Now()
 			fresh := p.handleReports(c, up.Said, failure)
-			w.got(received, fresh)
+			w.recordMessage(received, fresh)
 			if failure.Invalid > maxInvalid*len(c.items) {
 				return
 			}
 
 		case err := <-c.ended:
-			failure.Reason = "connection lost: " + cut(err.Error())
+			failure.Reason = "connection lost: " + truncateReason(err.Error())
 			return
 
 		case <-timer.C:
@@ -323,7 +323,7 @@ func (p *Parent) open(ctx context.Context, cancel func(), items []rpc.CarryItem,
 		if o.err == nil {
 			return o.stream, true
 		}
-		failure.Reason = "did not receive the command: " + cut(o.err.Error())
+		failure.Reason = "did not receive the command: " + truncateReason(o.err.Error())
 		failure.Busy = fleet.KindOf(o.err) == fleet.Throttled
 
 	case <-timer.C:
@@ -332,7 +332,7 @@ func (p *Parent) open(ctx context.Context, cancel func(), items []rpc.CarryItem,
 		if o := <-opened; o.err == nil {
 			_ = o.stream.Close() // opened after the timeout; another child takes over
 		}
-		_, failure.Reason = w.due()
+		_, failure.Reason = w.nextDeadline()
 
 	case <-ctx.Done():
 		if o := <-opened; o.err == nil {

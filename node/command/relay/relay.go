@@ -161,8 +161,8 @@ func (r *Relay) check(o *rpc.CarryOrder) (*ticket.Ticket, error) {
 	return t, nil
 }
 
-// left returns the time until the command expires, allowing for clock skew.
-func (r *Relay) left(t *ticket.Ticket) time.Duration {
+// timeUntilExpiry returns the time until the command expires, allowing for clock skew.
+func (r *Relay) timeUntilExpiry(t *ticket.Ticket) time.Duration {
 	now, _ := r.cfg.Time()
 	return time.Unix(0, t.Expires).Add(runcmd.Skew).Sub(now)
 }
@@ -210,7 +210,7 @@ func (r *Relay) serveAccepted(
 	recv func() (*rpc.CarryDown, error), send func(*rpc.CarryUp) error,
 ) error {
 	// The stream ends when the command expires, the parent closes it or this host stops.
-	ctx, expire := context.WithTimeout(ctx, r.left(t))
+	ctx, expire := context.WithTimeout(ctx, r.timeUntilExpiry(t))
 	defer expire()
 	ctx, cancel := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
@@ -256,7 +256,7 @@ func (r *Relay) serveAccepted(
 // parentConfig configures this host as the parent of its children, whose reports go to up.
 func (r *Relay) parentConfig(ctx context.Context, t *ticket.Ticket, up *upward) ParentConfig {
 	unreached := func(item rpc.CarryItem, why string) {
-		up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: cut(why)})
+		up.add(ctx, rpc.CarrySaid{Index: item.Index, State: rpc.CarryUnreached, Reason: truncateReason(why)})
 	}
 	return ParentConfig{
 		Open: r.cfg.Open,
@@ -351,7 +351,7 @@ func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 		o.decline(ctx, rpc.DeliverNotReady, err.Error())
 		return
 	}
-	if o.answer(ctx, resp) {
+	if o.sendResponse(ctx, resp) {
 		return
 	}
 
@@ -364,18 +364,18 @@ func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	for {
 		select {
 		case s := <-job.Result():
-			o.result(ctx, s.Result, s.Detail)
+			o.sendResult(ctx, s.Result, s.Detail)
 			return
 		case <-timer.C:
-			o.receipt(ctx, resp.State)
+			o.sendReceipt(ctx, resp.State)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// receipt sends a signed receipt for the command to the parent.
-func (o *localTarget) receipt(ctx context.Context, state rpc.DeliverState) {
+// sendReceipt sends a signed receipt for the command to the parent.
+func (o *localTarget) sendReceipt(ctx context.Context, state rpc.DeliverState) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.sent.Load() != nil || rank(state) <= rank(o.held) {
@@ -393,8 +393,8 @@ func (o *localTarget) receipt(ctx context.Context, state rpc.DeliverState) {
 	o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: state, Receipt: receipt})
 }
 
-// answer sends resp to the parent and returns true, unless resp only means that a result will follow.
-func (o *localTarget) answer(ctx context.Context, resp *rpc.DeliverResponse) (sent bool) {
+// sendResponse sends resp to the parent and returns true, unless resp only means that a result will follow.
+func (o *localTarget) sendResponse(ctx context.Context, resp *rpc.DeliverResponse) (sent bool) {
 	switch {
 	case resp.State == rpc.DeliverAccepted || resp.State == rpc.DeliverStaged:
 		return false
@@ -403,7 +403,7 @@ func (o *localTarget) answer(ctx context.Context, resp *rpc.DeliverResponse) (se
 		if len(detail) > rpc.MaxCarriedDetail {
 			detail = nil // the host sends large details directly to a voter
 		}
-		o.result(ctx, resp.Result, detail)
+		o.sendResult(ctx, resp.Result, detail)
 	default:
 		o.decline(ctx, resp.State, resp.Reason)
 	}
@@ -417,11 +417,11 @@ func (o *localTarget) decline(ctx context.Context, state rpc.DeliverState, reaso
 	defer o.mu.Unlock()
 	if rank(state) > rank(o.held) && o.sent.Load() == nil {
 		o.held = state
-		o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: state, Reason: cut(reason)})
+		o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: state, Reason: truncateReason(reason)})
 	}
 }
 
-func (o *localTarget) result(ctx context.Context, result, detail []byte) {
+func (o *localTarget) sendResult(ctx context.Context, result, detail []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.sent.Load() != nil || rank(o.held) == rankLast {
@@ -480,9 +480,9 @@ func (o *localTarget) handle(ctx context.Context, job Job, w *voterMessage) {
 	case err != nil:
 		o.r.cfg.Logger.Warn("failed to apply relayed cancel or start order", "command", o.t.Command, "err", err)
 	case len(resp.Result) > 0:
-		o.answer(ctx, resp)
+		o.sendResponse(ctx, resp)
 	case w.release != nil && resp.State == rpc.DeliverAccepted:
-		o.receipt(ctx, rpc.DeliverAccepted)
+		o.sendReceipt(ctx, rpc.DeliverAccepted)
 	}
 }
 
@@ -536,7 +536,7 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 
 			batch.add(s)
 			nothingToWaitFor := len(batch.finished) == u.total || u.total == 1
-			sendNow = batch.full() || nothingToWaitFor || failed(&s)
+			sendNow = batch.full() || nothingToWaitFor || isFailure(&s)
 		}
 
 		if sendNow {
@@ -584,9 +584,9 @@ func (b *reportBatch) take() *rpc.CarryUp {
 	return up
 }
 
-// failed reports whether s is a failure. Failures are sent without delay, because they can
+// isFailure reports whether s is a failure. Failures are sent without delay, because they can
 // stop the command.
-func failed(s *rpc.CarrySaid) bool {
+func isFailure(s *rpc.CarrySaid) bool {
 	switch s.State {
 	case rpc.DeliverAccepted, rpc.DeliverStaged:
 		return false
@@ -601,4 +601,4 @@ func failed(s *rpc.CarrySaid) bool {
 // maxReason is the maximum length in bytes of a relayed error.
 const maxReason = 200
 
-func cut(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxReason)], "") }
+func truncateReason(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxReason)], "") }

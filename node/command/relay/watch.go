@@ -69,9 +69,9 @@ func (p *Pace) Missed(since, now time.Time) {
 
 func (p *Pace) getLocked() time.Duration { return cmp.Or(p.estimate, firstEstimate) }
 
-// Quiet returns how long a child that accepted may go without reporting a new target. It
+// ProgressTimeout returns how long a child that accepted may go without reporting a new target. It
 // allows time for the child's own children to time out.
-func Quiet(accept time.Duration) time.Duration { return 2*accept + reportSlack }
+func ProgressTimeout(accept time.Duration) time.Duration { return 2*accept + reportSlack }
 
 // maxQuietPeriods limits the total time for a child to report all of its targets, as a
 // multiple of Quiet. Otherwise a child could trickle deliveries until the last targets miss
@@ -89,8 +89,8 @@ type watch struct {
 	missing  int       // targets not yet reported
 }
 
-// got records a message from the child, in which fresh targets were reported for the first time.
-func (w *watch) got(now time.Time, fresh int) {
+// recordMessage records a message from the child, in which fresh targets were reported for the first time.
+func (w *watch) recordMessage(now time.Time, fresh int) {
 	if w.accepted.IsZero() {
 		w.accepted = now
 		w.progress = now
@@ -102,15 +102,15 @@ func (w *watch) got(now time.Time, fresh int) {
 	}
 }
 
-// due returns the child's next deadline and the failure reason if it is missed.
-func (w *watch) due() (time.Time, string) {
+// nextDeadline returns the child's next deadline and the failure reason if it is missed.
+func (w *watch) nextDeadline() (time.Time, string) {
 	if w.accepted.IsZero() {
 		return w.opened.Add(w.accept), "did not accept the command in time"
 	}
 
 	silent := w.message.Add(missedBeats*Beat + Beat/2 + w.slack)
-	quiet := w.progress.Add(Quiet(w.accept))
-	if last := w.accepted.Add(maxQuietPeriods * Quiet(w.accept)); last.Before(quiet) {
+	quiet := w.progress.Add(ProgressTimeout(w.accept))
+	if last := w.accepted.Add(maxQuietPeriods * ProgressTimeout(w.accept)); last.Before(quiet) {
 		quiet = last
 	}
 

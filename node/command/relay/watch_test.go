@@ -29,9 +29,9 @@ func TestWatch(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			w := &watch{accept: accept, opened: start, missing: tc.missing}
 			for _, m := range tc.got {
-				w.got(at(m.at), m.fresh)
+				w.recordMessage(at(m.at), m.fresh)
 			}
-			due, why := w.due()
+			due, why := w.nextDeadline()
 			if !due.Equal(at(tc.due)) || why != tc.why {
 				t.Errorf("given up after %s because it %s, want after %d ms because it %s", due.Sub(start), why, tc.due, tc.why)
 			}

@@ -4,7 +4,7 @@ import "context"
 
 // onlyAttended reports whether a job consists of one attended step, as a session does.
 func (r *Runner) onlyAttended(j *job) bool {
-	return len(j.steps) == 1 && r.attended(&j.steps[0])
+	return len(j.steps) == 1 && r.isAttendedStep(&j.steps[0])
 }
 
 // runSession is runSteps for such a job. It creates no directories, so that a session also starts
@@ -18,7 +18,7 @@ func (r *Runner) runSession(ctx context.Context, seq *sequence) (_ []StepDetail,
 	step := &seq.job.steps[onlyStep]
 	began := r.cfg.Now()
 
-	notRun := before(seq.job.steps, seq.outcomes, r.cfg.Plugins.status(step.Action), platform())
+	notRun := outcomeWithoutRunning(seq.job.steps, seq.outcomes, r.cfg.Plugins.status(step.Action), platform())
 	if notRun == nil && ctx.Err() != nil {
 		notRun = new(StoppedOutcome(ctx, noExitCode))
 	}

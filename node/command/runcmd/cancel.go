@@ -62,7 +62,7 @@ func (r *Runner) Cancel(ctx context.Context, c Cancellation) (Answer, error) {
 		// Journal the cancellation before acting on it, so that a crash cannot undo it.
 		if err := r.cfg.Journal.Cancel(k, c.Cancel); err != nil {
 			if e, ok := r.cfg.Journal.Lookup(k); !ok || e.Finished == nil {
-				return r.notWritten(err)
+				return r.journalFailureAnswer(err)
 			}
 			break // the command just finished, so its result stands
 		}
@@ -116,7 +116,7 @@ func (r *Runner) cancelUndelivered(s *ticket.SignedCancel, c Cancellation) (Answ
 	now, known := r.cfg.Clock.FleetTime()
 	rule := judgeCancel(s, now, known, r.cfg.Journal.Admits(s.Created, s.Expires), r.cfg.Journal.Tombstones(by))
 	if rule.state != Refused {
-		return Answer{State: rule.state, Reason: cut(rule.reason, maxReason)}, nil
+		return Answer{State: rule.state, Reason: truncateText(rule.reason, maxReason)}, nil
 	}
 
 	k := journal.Key{Command: s.Command, Attempt: s.Attempt}
@@ -124,12 +124,12 @@ func (r *Runner) cancelUndelivered(s *ticket.SignedCancel, c Cancellation) (Answ
 	result := r.sign(k, c.Index, Outcome{State: rule.result, Code: -1, Reason: rule.reason}, nil, 0, at)
 	r.cfg.Logger.Info("command cancelled before delivery", "command", k.Command, "state", rule.result.Details())
 	if rule.forget {
-		return Answer{State: Refused, Result: result, Reason: cut(rule.reason, maxReason)}, nil
+		return Answer{State: Refused, Result: result, Reason: truncateText(rule.reason, maxReason)}, nil
 	}
 
 	accepted := journal.Accepted{Index: c.Index, Created: s.Created, Expires: s.Expires, At: at.UnixNano(), By: by}
 	if err := r.cfg.Journal.Refuse(k, accepted, journal.Finished{Result: result, At: at.UnixNano()}); err != nil {
-		return r.notWritten(err)
+		return r.journalFailureAnswer(err)
 	}
 	return Answer{State: Done, Result: result}, nil
 }

@@ -155,8 +155,8 @@ func (c *capture) readAt(b []byte, off int64) (n int, ended bool) {
 	return n, c.done != nil
 }
 
-// kept returns the number of bytes that can be read now.
-func (c *capture) kept() int64 {
+// readableBytes returns the number of bytes that can be read now.
+func (c *capture) readableBytes() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {

@@ -158,8 +158,8 @@ func (s *StreamDetail) check() error {
 	return nil
 }
 
-// cut truncates s to at most n bytes without splitting a character, and replaces invalid UTF-8.
-func cut(s string, n int) string {
+// truncateText truncates s to at most n bytes without splitting a character, and replaces invalid UTF-8.
+func truncateText(s string, n int) string {
 	s = strings.ToValidUTF8(s, string(utf8.RuneError))
 	if len(s) <= n {
 		return s

@@ -142,7 +142,7 @@ func FuzzParseDetail(f *testing.F) {
 
 func TestCut(t *testing.T) {
 	for _, s := range []string{"", "short", strings.Repeat("x", 256), strings.Repeat("x", 257), strings.Repeat("ä", 300), "\xff\xfe", strings.Repeat("𝄞\xff", 200)} {
-		got := cut(s, 256)
+		got := truncateText(s, 256)
 		if len(got) > 256 || !utf8.ValidString(got) || len(s) <= 256 && utf8.ValidString(s) && got != s {
 			t.Errorf("%.20q: %.300q", s, got)
 		}

@@ -131,7 +131,7 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 	spec.Args = []string{"/bin/sh", "-c", script, "sh", from, to, name} // "sh" becomes $0
 	exit, err := t.Start(ctx, spec)
 	if err != nil {
-		return notStarted(ctx, err)
+		return startFailureOutcome(ctx, err)
 	}
 	return shellOutcome(ctx, exit, timeout, t.Limits)
 }

@@ -17,8 +17,8 @@ import (
 //
 // r.exclusiveWake is set from the start of the wait until the access is released.
 
-// attended reports whether a step serves a connected client.
-func (r *Runner) attended(s *document.Step) bool {
+// isAttendedStep reports whether a step serves a connected client.
+func (r *Runner) isAttendedStep(s *document.Step) bool {
 	_, attended := r.cfg.Plugins[s.Action].(Attended)
 	return attended
 }
@@ -30,9 +30,9 @@ func (r *Runner) dismissal() <-chan struct{} {
 	return r.dismissed
 }
 
-// exclusive implements Task.Exclusive. It waits until the calling command is the only one
+// acquireExclusive implements Task.Exclusive. It waits until the calling command is the only one
 // running. Once only attended steps remain, it dismisses them.
-func (r *Runner) exclusive(ctx context.Context) (release func(), err error) {
+func (r *Runner) acquireExclusive(ctx context.Context) (release func(), err error) {
 	r.mu.Lock()
 	if r.exclusiveWake != nil {
 		r.mu.Unlock()
@@ -45,7 +45,7 @@ func (r *Runner) exclusive(ctx context.Context) (release func(), err error) {
 	for {
 		r.mu.Lock()
 		others := r.countOthersLocked()
-		onlyAttendedRemain := others == r.attendedLocked()
+		onlyAttendedRemain := others == r.countAttendedLocked()
 		if onlyAttendedRemain && !r.attendedBlocked {
 			r.attendedBlocked = true
 			close(r.dismissed)
@@ -68,7 +68,7 @@ func (r *Runner) exclusive(ctx context.Context) (release func(), err error) {
 // omits a patch installation that is itself waiting for running work, which would be a deadlock.
 func (r *Runner) countOthersLocked() int {
 	const self = 1
-	return len(r.running) - self - r.yieldingLocked()
+	return len(r.running) - self - r.countYieldingLocked()
 }
 
 // releaseExclusive ends exclusive access, or the wait for it.

@@ -46,7 +46,7 @@ func (r *Runner) work(ctx context.Context) {
 				workers.Add(1)
 				wg.Go(func() {
 					r.execute(ctx, running, k)
-					r.leave(k)
+					r.removeRunning(k)
 					workers.Add(-1)
 					signal(r.wake)
 				})
@@ -62,7 +62,7 @@ func (r *Runner) work(ctx context.Context) {
 }
 
 // dequeue takes a command from the queue and returns the context to run it in, which stop can cancel
-// from now on. The caller must call leave.
+// from now on. The caller must call removeRunning.
 func (r *Runner) dequeue(ctx context.Context) (journal.Key, context.Context, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -79,8 +79,8 @@ func (r *Runner) dequeue(ctx context.Context) (journal.Key, context.Context, boo
 	return k, ctx, true
 }
 
-// leave removes a command from the running ones, and wakes a step that is waiting to run alone.
-func (r *Runner) leave(k journal.Key) {
+// removeRunning removes a command from the running ones, and wakes a step that is waiting to run alone.
+func (r *Runner) removeRunning(k journal.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	cancel := r.running[k]
@@ -151,7 +151,7 @@ func (r *Runner) canWait(e *journal.Entry) bool {
 
 	deadline := latestStart(e, t)
 	if e.Starts > 0 {
-		resumesFrom := []string{restartName(e.Key), r.keepName(e.Key), yieldingName(e.Key)}
+		resumesFrom := []string{restartName(e.Key), r.progressDirName(e.Key), yieldingName(e.Key)}
 		if !slices.ContainsFunc(resumesFrom, r.exists) {
 			return false // its leftover processes must be killed now
 		}
@@ -230,8 +230,8 @@ func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j
 
 	for {
 		now, known := r.cfg.Clock.FleetTime()
-		next := steer(e, j.ticket, j.doc.Idempotent, now, known)
-		if next == courseInterrupt && r.completes(e, j.ticket, j, now) {
+		next := chooseCourse(e, j.ticket, j.doc.Idempotent, now, known)
+		if next == courseInterrupt && r.mayFinishTransaction(e, j.ticket, j, now) {
 			next = courseRun // a half-done transaction is completed by running it again
 		}
 
@@ -244,7 +244,7 @@ func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j
 			r.finish(ctx, e, cancelledOutcome(leftover), nil)
 			return
 		case courseLate:
-			reason := tooLate(latestStart(e, j.ticket), now)
+			reason := missedDeadlineReason(latestStart(e, j.ticket), now)
 			r.finish(ctx, e, Outcome{State: fleet.DeliveryTimedOut, Code: noExitCode, Reason: reason}, nil)
 			return
 		case courseInterrupt:
@@ -256,11 +256,11 @@ func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j
 			err := r.cfg.Journal.Start(e.Key, started.UnixNano(), e.StartBy)
 			if err == nil {
 				e.Started = started.UnixNano()
-				r.begun(e.Key)
+				r.notifyStarted(e.Key)
 				r.run(ctx, running, e, j, nil)
 				return
 			}
-			if r.fatal(err) {
+			if r.stopIfJournalFailed(err) {
 				return
 			}
 			r.cfg.Logger.Warn("failed to start command", "command", e.Command, "err", err)
@@ -345,7 +345,7 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 	}
 
 	whole := result.whole
-	r.show(observer, result.steps, whole)
+	r.notifyObserver(observer, result.steps, whole)
 
 	if whole.State == fleet.Cancelled || whole.State == fleet.Interrupted {
 		resumed := past != nil
@@ -400,7 +400,7 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 		if err == nil {
 			break
 		}
-		if r.fatal(err) {
+		if r.stopIfJournalFailed(err) {
 			return
 		}
 		r.cfg.Logger.Warn("failed to write result to journal", "command", e.Command, "err", err)
@@ -414,6 +414,6 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 		took = time.Duration(f.At - e.Started)
 	}
 	r.cfg.Logger.Info("command finished", "command", e.Command, "state", o.State.Details(), "code", o.Code, "dur", took,
-		"reason", cut(o.Reason, maxReason))
-	r.finished(e.Key)
+		"reason", truncateText(o.Reason, maxReason))
+	r.queueReport(e.Key)
 }

@@ -67,9 +67,9 @@ const (
 	pluginAvailable
 )
 
-// before returns nil if the next step should run, given the past outcomes, or else its outcome
+// outcomeWithoutRunning returns nil if the next step should run, given the past outcomes, or else its outcome
 // without running. The checks are in the same order as in SSM Agent for schema 2.2.
-func before(steps []document.Step, past []Outcome, plugin pluginStatus, platform string) *Outcome {
+func outcomeWithoutRunning(steps []document.Step, past []Outcome, plugin pluginStatus, platform string) *Outcome {
 	i := len(past)
 	s := &steps[i]
 
@@ -103,10 +103,10 @@ func before(steps []document.Step, past []Outcome, plugin pluginStatus, platform
 	return nil
 }
 
-// after applies special exit codes, onFailure and onSuccess to the outcome of a step that ran.
+// applyExitRules applies special exit codes, onFailure and onSuccess to the outcome of a step that ran.
 // Unlike in SSM Agent, a timeout triggers onFailure, because an author who wrote "exit" would
 // not want the next step to run.
-func after(s *document.Step, o Outcome) Outcome {
+func applyExitRules(s *document.Step, o Outcome) Outcome {
 	if o.State == fleet.Failed && o.Code == 0 {
 		o.Code = 1 // a failure must not report the exit code of a success
 	}
@@ -154,10 +154,10 @@ func after(s *document.Step, o Outcome) Outcome {
 // follows SSM, with Interrupted added.
 var precedence = []fleet.InvocationState{fleet.Interrupted, fleet.Failed, fleet.ExecutionTimedOut, fleet.Cancelled}
 
-// overall returns the outcome of the whole document: that of the first step with the
+// documentOutcome returns the outcome of the whole document: that of the first step with the
 // highest-precedence state, or else success with the last executed step's exit code and any
 // remarks. The reason lists other failed and skipped steps.
-func overall(steps []document.Step, outcomes []Outcome) Outcome {
+func documentOutcome(steps []document.Step, outcomes []Outcome) Outcome {
 	for _, state := range precedence {
 		for i, o := range outcomes {
 			if o.State == state {
@@ -228,9 +228,9 @@ func noteOutputCut(whole Outcome, outcomes []Outcome) Outcome {
 		if !fleet.OutputCut.In(o.Reason) {
 			continue
 		}
-		signedPart := cut(whole.Reason, maxReason) // the rest does not fit in the result
+		signedPart := truncateText(whole.Reason, maxReason) // the rest does not fit in the result
 		if !fleet.OutputCut.In(signedPart) {
-			whole.Reason = cut(whole.Reason, maxReason-len(note)) + note
+			whole.Reason = truncateText(whole.Reason, maxReason-len(note)) + note
 		}
 	}
 	return whole

@@ -93,11 +93,11 @@ func TestFlow(t *testing.T) {
 			var outcomes []Outcome
 			ran := ""
 			for i, s := range test.steps {
-				o := before(steps, outcomes, s.plugin, document.PlatformLinux)
+				o := outcomeWithoutRunning(steps, outcomes, s.plugin, document.PlatformLinux)
 				switch {
 				case o == nil:
 					ran += "r"
-					end := after(&steps[i], s.end)
+					end := applyExitRules(&steps[i], s.end)
 					o = &end
 				case o.Skipped:
 					ran += "s"
@@ -106,7 +106,7 @@ func TestFlow(t *testing.T) {
 				}
 				outcomes = append(outcomes, *o)
 			}
-			whole := overall(steps, outcomes)
+			whole := documentOutcome(steps, outcomes)
 			if ran != test.ran || whole.State != test.state || whole.Code != test.code || !strings.Contains(whole.Reason, test.words) {
 				t.Errorf("ran %s, %+v, want %s, %v, code %d, %q", ran, whole, test.ran, test.state, test.code, test.words)
 			}
@@ -142,7 +142,7 @@ func TestJudge(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			got := judge(tk, base.Add(test.now), test.known, test.admits)
+			got := decideDelivery(tk, base.Add(test.now), test.known, test.admits)
 			if got.state != test.state || got.result != test.result || got.forget != test.forget || (got.reason == "") != (test.state == Accepted) {
 				t.Errorf("got %+v", got)
 			}
@@ -177,7 +177,7 @@ func TestSteer(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			if got := steer(&journal.Entry{Starts: test.starts}, tk, test.idempotent, base.Add(test.now), test.known); got != test.want {
+			if got := chooseCourse(&journal.Entry{Starts: test.starts}, tk, test.idempotent, base.Add(test.now), test.known); got != test.want {
 				t.Errorf("got %d, want %d", got, test.want)
 			}
 		})
@@ -198,7 +198,7 @@ func TestSteerWithinTheTicket(t *testing.T) {
 		{2 * time.Hour, time.Hour + 1, courseLate},
 	} {
 		e := &journal.Entry{StartBy: base.Add(test.startBy).UnixNano()}
-		if got := steer(e, tk, false, base.Add(test.now), true); got != test.want {
+		if got := chooseCourse(e, tk, false, base.Add(test.now), true); got != test.want {
 			t.Errorf("until %s, at %s: got %d, want %d", test.startBy, test.now, got, test.want)
 		}
 	}
@@ -223,10 +223,10 @@ func TestBackoff(t *testing.T) {
 
 func TestOverallReportsCutOutput(t *testing.T) {
 	for _, state := range []fleet.InvocationState{fleet.Success, fleet.Failed} {
-		whole := overall(make([]document.Step, 2), []Outcome{
+		whole := documentOutcome(make([]document.Step, 2), []Outcome{
 			{State: state, Reason: strings.Repeat("x", maxReason)}, {State: fleet.Success, Reason: fleet.ReasonOutputCut},
 		})
-		if !fleet.OutputWasCut(cut(whole.Reason, maxReason)) {
+		if !fleet.OutputWasCut(truncateText(whole.Reason, maxReason)) {
 			t.Errorf("%s: %q", state, whole.Reason)
 		}
 	}

@@ -77,7 +77,7 @@ func (r *Runner) runAllSteps(ctx context.Context, e *journal.Entry, j *job, past
 	if detached {
 		return runResult{detached: true}
 	}
-	return runResult{steps: steps, whole: overall(j.steps, outcomes)}
+	return runResult{steps: steps, whole: documentOutcome(j.steps, outcomes)}
 }
 
 func (r *Runner) changeIfNeeded(ctx context.Context, e *journal.Entry, j *job, hooks Hooks) runResult {
@@ -131,7 +131,7 @@ func (r *Runner) dryRun(ctx context.Context, e *journal.Entry, actual *job, stdo
 			return StoppedOutcome(ctx, noExitCode)
 		}
 		s := &steps[i]
-		if notRun := before(steps, outcomes, r.cfg.Plugins.status(s.Action), platform()); notRun != nil {
+		if notRun := outcomeWithoutRunning(steps, outcomes, r.cfg.Plugins.status(s.Action), platform()); notRun != nil {
 			outcomes = append(outcomes, *notRun)
 			continue
 		}
@@ -140,9 +140,9 @@ func (r *Runner) dryRun(ctx context.Context, e *journal.Entry, actual *job, stdo
 		task := r.newTask(seq, i, noKeeper, new(bool))
 		task.Stdout = stdout
 		task.Stderr = io.Discard
-		outcomes = append(outcomes, after(s, r.callPlugin(ctx, task)))
+		outcomes = append(outcomes, applyExitRules(s, r.callPlugin(ctx, task)))
 	}
-	return overall(steps, outcomes)
+	return documentOutcome(steps, outcomes)
 }
 
 // changeReport searches the output of a dry run for a step that would change something, or that

@@ -35,9 +35,9 @@ type ruling struct {
 	forget bool
 }
 
-// judge decides whether a command that is not in the journal may run, given fleet time and the
+// decideDelivery decides whether a command that is not in the journal may run, given fleet time and the
 // result of Journal.Admits.
-func judge(t *ticket.Ticket, now time.Time, known bool, admits error) ruling {
+func decideDelivery(t *ticket.Ticket, now time.Time, known bool, admits error) ruling {
 	if rule, settled := judgeAdmission(known, admits); settled {
 		return rule
 	}
@@ -46,7 +46,7 @@ func judge(t *ticket.Ticket, now time.Time, known bool, admits error) ruling {
 		reason := fmt.Sprintf("the command is not valid until %s (now %s)", stamp(t.NotBefore), stamp(now.UnixNano()))
 		return ruling{state: NotReady, reason: reason}
 	case now.UnixNano() > t.NotAfter:
-		return ruling{state: Refused, result: fleet.DeliveryTimedOut, reason: tooLate(t.NotAfter, now)}
+		return ruling{state: Refused, result: fleet.DeliveryTimedOut, reason: missedDeadlineReason(t.NotAfter, now)}
 	}
 	return ruling{state: Accepted}
 }
@@ -66,7 +66,7 @@ func judgeAdmission(known bool, admits error) (_ ruling, settled bool) {
 	return ruling{}, false
 }
 
-func tooLate(by int64, now time.Time) string {
+func missedDeadlineReason(by int64, now time.Time) string {
 	return fmt.Sprintf("missed the start deadline of %s (now %s)", stamp(by), stamp(now.UnixNano()))
 }
 
@@ -83,9 +83,9 @@ const (
 	courseCancelled               // canceled; must not continue
 )
 
-// steer chooses the course of a dequeued command, including after a restart. A started command
+// chooseCourse chooses the course of a dequeued command, including after a restart. A started command
 // is restarted only if its document is idempotent, and no command starts after its deadline.
-func steer(e *journal.Entry, t *ticket.Ticket, idempotent bool, now time.Time, known bool) course {
+func chooseCourse(e *journal.Entry, t *ticket.Ticket, idempotent bool, now time.Time, known bool) course {
 	started := e.Starts > 0
 	switch {
 	case e.Cancel != nil:

@@ -55,9 +55,9 @@ func (p *progress) outcomes() []Outcome {
 	return all
 }
 
-// keepName returns the name of a command's progress directory, or "" if commands cannot
+// progressDirName returns the name of a command's progress directory, or "" if commands cannot
 // outlive the agent.
-func (r *Runner) keepName(k journal.Key) string {
+func (r *Runner) progressDirName(k journal.Key) string {
 	boot, err := r.cfg.Boot()
 	if !r.cfg.Outlive || err != nil || boot == "" {
 		return ""
@@ -90,7 +90,7 @@ func (r *Runner) loadProgress(k journal.Key) (*progress, bool) {
 		return p, true
 	}
 
-	name := r.keepName(k)
+	name := r.progressDirName(k)
 	if name == "" {
 		return nil, false
 	}
@@ -147,7 +147,7 @@ func (r *Runner) pinOutput(steps ...StepDetail) {
 // directory for the step's keepers and the original start time.
 func (r *Runner) beginStep(k journal.Key, i int) (dir string, at time.Time, err error) {
 	at = r.cfg.Now()
-	name := r.keepName(k)
+	name := r.progressDirName(k)
 	if name == "" {
 		return "", at, nil
 	}
@@ -165,7 +165,7 @@ func (r *Runner) beginStep(k journal.Key, i int) (dir string, at time.Time, err 
 
 // endStep saves the results of the steps so far.
 func (r *Runner) endStep(k journal.Key, details []StepDetail, outcomes []Outcome) error {
-	name := r.keepName(k)
+	name := r.progressDirName(k)
 	if name == "" {
 		return nil
 	}
@@ -182,18 +182,18 @@ func (r *Runner) endStep(k journal.Key, details []StepDetail, outcomes []Outcome
 	return rmtree.In(r.dir, filepath.Join(name, strconv.Itoa(len(details)-1)))
 }
 
-// leaves reports whether ctx was canceled by an agent shutdown that leaves commands running.
-func (r *Runner) leaves(ctx context.Context) bool {
+// isDetaching reports whether ctx was canceled by an agent shutdown that leaves commands running.
+func (r *Runner) isDetaching(ctx context.Context) bool {
 	return r.cfg.Outlive && errors.Is(context.Cause(ctx), process.ErrDetached)
 }
 
-// keptDirs returns the directories of commands that this agent may resume.
-func (r *Runner) keptDirs() (names []string) {
+// resumableDirs returns the directories of commands that this agent may resume.
+func (r *Runner) resumableDirs() (names []string) {
 	for _, e := range r.cfg.Journal.Entries() {
 		if e.Finished != nil {
 			continue
 		}
-		if name := r.keepName(e.Key); name != "" && e.Starts > 0 {
+		if name := r.progressDirName(e.Key); name != "" && e.Starts > 0 {
 			names = append(names, name, dirName(e.Key))
 		}
 		if e.Cancel == nil && r.exists(restartName(e.Key)) {

@@ -138,7 +138,7 @@ func (p *Piece) fillFrom(step *streams, limit int, newest bool) (exhausted bool)
 
 // readFrom reads up to limit bytes at *off and advances it. It reports whether the stream has ended there.
 func readFrom(c *capture, off *int64, limit int, newest bool) ([]byte, bool) {
-	kept := c.kept()
+	kept := c.readableBytes()
 	if newest {
 		*off = max(*off, kept-tail)
 	}
@@ -147,5 +147,5 @@ func readFrom(c *capture, off *int64, limit int, newest bool) ([]byte, bool) {
 	b := make([]byte, max(0, size)) // the reader's offset may be past the end
 	n, ended := c.readAt(b, *off)
 	*off += int64(n)
-	return b[:n], ended && *off >= c.kept() // more output may have arrived during the read
+	return b[:n], ended && *off >= c.readableBytes() // more output may have arrived during the read
 }

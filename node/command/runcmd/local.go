@@ -81,7 +81,7 @@ func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 		return ErrBusy
 	}
 	defer r.locals.Done()
-	defer r.leaveQueue(k)
+	defer r.releaseLocalSlot(k)
 	unwatch := context.AfterFunc(ctx, func() { r.stopLocal(k) })
 	defer unwatch()
 
@@ -208,10 +208,10 @@ func (r *Runner) enterLocal(ctx context.Context, k journal.Key, resumed bool) (c
 	return running, true
 }
 
-// leaveQueue frees the concurrency slot of a local run, and wakes the queue so that a waiting
+// releaseLocalSlot frees the concurrency slot of a local run, and wakes the queue so that a waiting
 // command can use the slot.
-func (r *Runner) leaveQueue(k journal.Key) {
-	r.leave(k)
+func (r *Runner) releaseLocalSlot(k journal.Key) {
+	r.removeRunning(k)
 	signal(r.wake)
 }
 
@@ -229,8 +229,8 @@ func (r *Runner) serveLocal() {
 	r.serving = true
 }
 
-// leaveLocal detaches from all local runs, so that they can resume after an agent restart.
-func (r *Runner) leaveLocal() {
+// detachLocalRuns detaches from all local runs, so that they can resume after an agent restart.
+func (r *Runner) detachLocalRuns() {
 	r.mu.Lock()
 	r.serving = false
 	for k, stop := range r.running {
@@ -272,8 +272,8 @@ func (r *Runner) removeLocalDirs(which func(name string) bool) {
 	}
 }
 
-// spawned records a process before it runs.
-func (r *Runner) spawned(k journal.Key, j *job, s journal.Spawned) error {
+// recordProcess records a process before it runs.
+func (r *Runner) recordProcess(k journal.Key, j *job, s journal.Spawned) error {
 	if j.local != nil {
 		return j.local.Spawned(s)
 	}
@@ -290,8 +290,8 @@ func (r *Runner) observerOf(ctx context.Context, j *job) *Observer {
 	return r.cfg.Rollout(ctx, j.ticket, mark, j.parameters)
 }
 
-// show gives an observer, which may be nil, the output and outcome of a command.
-func (r *Runner) show(o *Observer, steps []StepDetail, whole Outcome) {
+// notifyObserver gives an observer, which may be nil, the output and outcome of a command.
+func (r *Runner) notifyObserver(o *Observer, steps []StepDetail, whole Outcome) {
 	if o == nil {
 		return
 	}

@@ -148,7 +148,7 @@ func TestLocalRunRestartsTheHost(t *testing.T) {
 		return l.agent(t, w, func(cfg *Config) {
 			cfg.Restart, cfg.Boot = true, func() (string, error) { return boot, nil }
 			cfg.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-				if spec.Args[0] != restartCommand()[0] {
+				if spec.Args[0] != rebootCommand()[0] {
 					return process.Run(ctx, spec)
 				}
 				asked.Store(true)

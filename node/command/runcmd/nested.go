@@ -114,7 +114,7 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 	siblings := NewSiblings(steps)
 	for i := range steps {
 		s := &steps[i]
-		if notRun := before(steps, outcomes, p.plugins.status(s.Action), platform()); notRun != nil {
+		if notRun := outcomeWithoutRunning(steps, outcomes, p.plugins.status(s.Action), platform()); notRun != nil {
 			outcomes = append(outcomes, *notRun)
 			continue
 		}
@@ -130,14 +130,14 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 		inner.Env = mergeEnv(t.Env, env, runtime.GOOS)
 		inner.depth = t.depth + 1
 
-		o := after(s, p.plugins.run(ctx, &inner))
+		o := applyExitRules(s, p.plugins.run(ctx, &inner))
 		if o.restart || o.State == fleet.Interrupted || o.State == fleet.Cancelled {
 			return o // the whole step runs again after a reboot
 		}
 		outcomes = append(outcomes, o)
 	}
 
-	whole := overall(steps, outcomes)
+	whole := documentOutcome(steps, outcomes)
 	if whole.EndsDocument() {
 		whole.Code = 0 // these exit codes end the nested document, not its parent
 	}

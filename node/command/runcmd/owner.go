@@ -187,8 +187,8 @@ func (r *Runner) blockerOfLocked(owner journal.Key) string {
 	return ""
 }
 
-// yieldingLocked returns the number of installations that cannot begin before other running work ends.
-func (r *Runner) yieldingLocked() (n int) {
+// countYieldingLocked returns the number of installations that cannot begin before other running work ends.
+func (r *Runner) countYieldingLocked() (n int) {
 	for k := range r.running {
 		if r.known[k].yielding && r.blockerOfLocked(k) != "" {
 			n++

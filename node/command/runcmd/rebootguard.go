@@ -86,7 +86,7 @@ func (r *Runner) drain(ctx context.Context) (release func()) {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 
-	release, err := r.exclusive(ctx)
+	release, err := r.acquireExclusive(ctx)
 	if err != nil {
 		return func() {}
 	}
@@ -112,9 +112,9 @@ func (r *Runner) rebootObstacle(ctx context.Context, k journal.Key, began time.T
 	return r.cfg.Guard.Check(ctx, time.Since(began))
 }
 
-// rebootBy returns the latest fleet time at which a command may reboot the host: the voters stop
+// rebootDeadline returns the latest fleet time at which a command may reboot the host: the voters stop
 // waiting for its result soon afterwards. They do not wait for a run that the host started by itself.
-func rebootBy(e *journal.Entry, j *job) int64 {
+func rebootDeadline(e *journal.Entry, j *job) int64 {
 	if j.local != nil {
 		return noRebootDeadline
 	}

@@ -32,9 +32,9 @@ type turn struct {
 	over     bool          // true once the begun channel is closed
 }
 
-// waits reports whether a journal entry is waiting for a Release, and until when. An entry
+// releaseDeadline reports whether a journal entry is waiting for a Release, and until when. An entry
 // with an unparsable ticket is queued normally, and a worker reports the error.
-func waits(e *journal.Entry) (until int64, ok bool) {
+func releaseDeadline(e *journal.Entry) (until int64, ok bool) {
 	if e.Starts > 0 || e.Cancel != nil || !ticket.IsStaged(e.Ticket) {
 		return 0, false
 	}
@@ -56,7 +56,7 @@ func (r *Runner) Release(ctx context.Context, release []byte) (Answer, error) {
 		return refusal(err.Error()), nil
 	}
 
-	answer, begun := r.takeTurn(ctx, order)
+	answer, begun := r.queueReleased(ctx, order)
 	if begun == nil {
 		return answer, nil
 	}
@@ -84,9 +84,9 @@ func (r *Runner) verifyRelease(release []byte) (*ticket.SignedRelease, error) {
 	return order, nil
 }
 
-// takeTurn queues a released command. The returned channel is closed when the command starts
+// queueReleased queues a released command. The returned channel is closed when the command starts
 // or ends, and is nil if there is nothing to wait for.
-func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ Answer, begun <-chan struct{}) {
+func (r *Runner) queueReleased(ctx context.Context, order *ticket.SignedRelease) (_ Answer, begun <-chan struct{}) {
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()
 
@@ -112,7 +112,7 @@ func (r *Runner) takeTurn(ctx context.Context, order *ticket.SignedRelease) (_ A
 		return NotReadyAnswer(reason), nil
 	case now.UnixNano() > order.StartBy:
 		// A target is released only once, so the command can never start.
-		r.expireLocked(ctx, k, tooLate(order.StartBy, now))
+		r.expireLocked(ctx, k, missedDeadlineReason(order.StartBy, now))
 		answer, _ := r.Query(k.Command, k.Attempt)
 		return answer, nil
 	}
@@ -161,14 +161,14 @@ func (r *Runner) startBy(k journal.Key) int64 {
 	return 0
 }
 
-// begun notifies waiters that a released command has started.
-func (r *Runner) begun(k journal.Key) {
+// notifyStarted notifies waiters that a released command has started.
+func (r *Runner) notifyStarted(k journal.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.begunLocked(k)
+	r.notifyStartedLocked(k)
 }
 
-func (r *Runner) begunLocked(k journal.Key) {
+func (r *Runner) notifyStartedLocked(k journal.Key) {
 	if t := r.turns[k]; t != nil && !t.over {
 		t.over = true
 		close(t.begun)
@@ -259,17 +259,17 @@ func (r *Runner) expireLate(ctx context.Context, now time.Time) time.Duration {
 			wait = min(wait, left+time.Millisecond)
 		}
 	}
-	noSlot, next := r.lateLocked(now.UnixNano())
+	noSlot, next := r.overdueCommandsLocked(now.UnixNano())
 	r.mu.Unlock()
 	if next != 0 {
 		wait = min(wait, time.Unix(0, next).Sub(now)+time.Millisecond)
 	}
 
 	for k, deadline := range noSlot {
-		r.expireQueued(ctx, k, tooLate(deadline, now))
+		r.expireQueued(ctx, k, missedDeadlineReason(deadline, now))
 	}
 	for k, until := range unreleased {
-		r.expire(ctx, k, "still waiting under rate control: "+tooLate(until, now))
+		r.expire(ctx, k, "still waiting under rate control: "+missedDeadlineReason(until, now))
 	}
 	return wait
 }

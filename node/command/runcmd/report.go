@@ -144,7 +144,7 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reportAnswer {
 	// A missing blob must not block the result.
 	blobs := slices.DeleteFunc(slices.Clone(e.Finished.Blobs), func(d fleet.Digest) bool { return !r.cfg.Blobs.Has(d) })
 	index, err := r.cfg.Report(ctx, e.Finished.Result, e.Finished.Detail, blobs)
-	if r.orphaned(&e, err) {
+	if r.isReportAbandoned(&e, err) {
 		r.cfg.Logger.Warn("result will not be reported: the host was removed or the fleet was restored",
 			"command", k.Command, "err", err)
 		return reportAnswer{key: k, gone: true}
@@ -163,9 +163,9 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reportAnswer {
 	return reportAnswer{key: k, index: index, err: err}
 }
 
-// orphaned reports whether a report has failed permanently. The result stays in the journal,
+// isReportAbandoned reports whether a report has failed permanently. The result stays in the journal,
 // so it is retried once after an agent restart.
-func (r *Runner) orphaned(e *journal.Entry, failure error) bool {
+func (r *Runner) isReportAbandoned(e *journal.Entry, failure error) bool {
 	if fleet.KindOf(failure) != fleet.NotFound {
 		return errors.Is(failure, ErrLeftFleet)
 	}
@@ -183,7 +183,7 @@ func (r *Runner) handleAnswer(waiting map[journal.Key]*pending, a reportAnswer) 
 	p.busy = false
 	if a.err == nil && !a.gone {
 		a.err = r.cfg.Journal.Acknowledge(a.key, a.index)
-		if r.fatal(a.err) {
+		if r.stopIfJournalFailed(a.err) {
 			return
 		}
 	}
@@ -218,7 +218,7 @@ func (r *Runner) maintainJournal(ctx context.Context) {
 		if r.cfg.Journal.Origin() == 0 {
 			wait = retryDelay // retry soon: the host accepts no commands until this succeeds
 			if known {
-				if err := r.cfg.Journal.Begin(now.UnixNano()); err != nil && !r.fatal(err) {
+				if err := r.cfg.Journal.Begin(now.UnixNano()); err != nil && !r.stopIfJournalFailed(err) {
 					r.cfg.Logger.Warn("failed to start new journal", "err", err)
 				}
 			}
@@ -228,7 +228,7 @@ func (r *Runner) maintainJournal(ctx context.Context) {
 		outgrown := size > compactAbove && size > 2*compactedSize
 		due := outgrown || time.Since(compactedAt) >= compactEvery
 		if known && due {
-			if err := r.cfg.Journal.Compact(now.UnixNano()); err != nil && !r.fatal(err) {
+			if err := r.cfg.Journal.Compact(now.UnixNano()); err != nil && !r.stopIfJournalFailed(err) {
 				r.cfg.Logger.Warn("failed to compact journal", "err", err)
 			}
 			compactedAt = time.Now()

@@ -42,9 +42,9 @@ const (
 
 func restartName(k journal.Key) string { return dirName(k) + ".restart" }
 
-// restart saves the progress p and reboots the host. detached reports that the agent is shutting
+// saveAndReboot saves the progress p and reboots the host. detached reports that the agent is shutting
 // down; otherwise the outcome explains why the host did not reboot.
-func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progress, code int32) (o Outcome, detached bool) {
+func (r *Runner) saveAndReboot(ctx context.Context, e *journal.Entry, j *job, p *progress, code int32) (o Outcome, detached bool) {
 	k := e.Key
 	p.Restarts++
 	if p.Restarts > maxRestarts {
@@ -59,7 +59,7 @@ func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progr
 
 	step := j.steps[len(p.Steps)].Name // the first unfinished one
 	r.cfg.Logger.Warn("rebooting host as requested by command", "command", k.Command, "step", step)
-	o, detached = r.rebootWhenPermitted(ctx, k, rebootBy(e, j), code)
+	o, detached = r.rebootWhenPermitted(ctx, k, rebootDeadline(e, j), code)
 	if detached {
 		return o, true
 	}
@@ -103,7 +103,7 @@ func stoppedDuringReboot(ctx context.Context, code int32) (o Outcome, detached b
 
 // reboot asks the operating system to reboot, and waits for the shutdown to end ctx.
 func (r *Runner) reboot(ctx context.Context) error {
-	args := restartCommand()
+	args := rebootCommand()
 	exit, err := r.cfg.Starter(ctx, process.Spec{
 		Args:    args,
 		Dir:     filepath.VolumeName(r.cfg.Dir) + string(filepath.Separator),
@@ -129,8 +129,8 @@ func (r *Runner) reboot(ctx context.Context) error {
 	return nil
 }
 
-// restartCommand returns the command line that reboots the host.
-func restartCommand() []string {
+// rebootCommand returns the command line that reboots the host.
+func rebootCommand() []string {
 	if runtime.GOOS == "windows" {
 		// Without /f, an open application can block the reboot. The delay lets shutdown.exe
 		// exit first. The reason is "Application: Maintenance (Planned)".
@@ -224,7 +224,7 @@ func (r *Runner) continueAfterRestart(k journal.Key, p *progress) bool {
 
 // saveForThisBoot writes p to the command's ordinary progress directory, which is tied to the boot ID.
 func (r *Runner) saveForThisBoot(k journal.Key, p *progress) error {
-	name := r.keepName(k)
+	name := r.progressDirName(k)
 	if name == "" {
 		return nil // commands cannot outlive this agent
 	}

@@ -19,7 +19,7 @@ import (
 // intercepts the reboot command and restarts the host with a new boot ID.
 func TestRestart(t *testing.T) {
 	const counted = "echo %[1]s >>'%[2]s'; n=$(grep -c %[1]s '%[2]s'); echo %[1]s$n"
-	if o := after(&document.Step{Action: ActionScript}, Outcome{State: fleet.Failed, Code: exitReboot}); o.restart || !o.exits {
+	if o := applyExitRules(&document.Step{Action: ActionScript}, Outcome{State: fleet.Failed, Code: exitReboot}); o.restart || !o.exits {
 		t.Errorf("a script of fleet run: %+v", o)
 	}
 	tests := []struct {
@@ -57,7 +57,7 @@ func TestRestart(t *testing.T) {
 					cfg.Restart = true
 					cfg.Boot = func() (string, error) { return fmt.Sprint("boot ", boots.Load()), nil }
 					cfg.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-						if spec.Args[0] != restartCommand()[0] {
+						if spec.Args[0] != rebootCommand()[0] {
 							return process.Run(ctx, spec)
 						}
 						asked <- struct{}{}

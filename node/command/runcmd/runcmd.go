@@ -297,7 +297,7 @@ func (r *Runner) loadJournal() {
 			q := queuedOf(&e)
 			q.claim = r.claimOf(e.Command, e.Document, e.Parameters)
 			r.known[e.Key] = q
-			if until, ok := waits(&e); ok {
+			if until, ok := releaseDeadline(&e); ok {
 				r.staged[e.Key] = until
 			} else {
 				r.queue = append(r.queue, e.Key)
@@ -373,7 +373,7 @@ func (r *Runner) Run(stop context.Context) error {
 	// This cause tells commands to detach. ctx does not inherit the cancellation of stop, whose
 	// cause would come first.
 	cancel(process.ErrDetached)
-	r.leaveLocal()
+	r.detachLocalRuns()
 	wg.Wait()
 	if err == nil {
 		select { // the journal may have failed during shutdown
@@ -420,24 +420,26 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 	}
 
 	now, known := r.cfg.Clock.FleetTime()
-	rule := judge(t, now, known, r.cfg.Journal.Admits(t.Created, t.Expires))
+	rule := decideDelivery(t, now, known, r.cfg.Journal.Admits(t.Created, t.Expires))
 	if rule.state == Accepted {
-		rule = r.capable(t, j, d.Operator, prepareErr)
+		rule = r.decideRunnable(t, j, d.Operator, prepareErr)
 	}
 
 	switch rule.state {
 	case Accepted:
-		unattended := slices.ContainsFunc(j.steps, func(s document.Step) bool { return !r.attended(&s) })
+		unattended := slices.ContainsFunc(j.steps, func(s document.Step) bool { return !r.isAttendedStep(&s) })
 		return r.accept(t, d, !unattended)
 	case Refused:
 		return r.refuse(t, d, rule)
 	default:
-		return Answer{State: rule.state, Reason: cut(rule.reason, maxReason)}, nil
+		return Answer{State: rule.state, Reason: truncateText(rule.reason, maxReason)}, nil
 	}
 }
 
 // refusal returns an unsigned refusal.
-func refusal(reason string) Answer { return Answer{State: Refused, Reason: cut(reason, maxReason)} }
+func refusal(reason string) Answer {
+	return Answer{State: Refused, Reason: truncateText(reason, maxReason)}
+}
 
 // verifyDelivery checks that the voters signed exactly this command for this host.
 func (r *Runner) verifyDelivery(signed *ticket.Signed, d Delivery) error {
@@ -461,8 +463,8 @@ func (r *Runner) verifyDelivery(signed *ticket.Signed, d Delivery) error {
 	return nil
 }
 
-// capable decides whether this host can run a verified command. prepareErr is the error from prepare.
-func (r *Runner) capable(t *ticket.Ticket, j *job, operator fleet.OperatorName, prepareErr error) ruling {
+// decideRunnable decides whether this host can run a verified command. prepareErr is the error from prepare.
+func (r *Runner) decideRunnable(t *ticket.Ticket, j *job, operator fleet.OperatorName, prepareErr error) ruling {
 	if slices.ContainsFunc(t.Nested, func(d fleet.Digest) bool { return d != t.Document }) {
 		const reason = "the command requires a newer version of fleet: upgrade this host"
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason}
@@ -487,7 +489,7 @@ func (r *Runner) capable(t *ticket.Ticket, j *job, operator fleet.OperatorName, 
 	}
 
 	// A full queue still admits one command of each operator, so that no operator can lock out the others.
-	if waiting >= r.cfg.MaxQueue && (operator == "" || r.hasLocked(operator)) {
+	if waiting >= r.cfg.MaxQueue && (operator == "" || r.hasCommandFromLocked(operator)) {
 		return ruling{state: NotReady, reason: fmt.Sprintf("the queue on this host is full (%d commands)", waiting)}
 	}
 	if r.unreported >= maxUnreported {
@@ -519,7 +521,7 @@ func acceptedOf(t *ticket.Ticket, d Delivery, now time.Time) journal.Accepted {
 	return journal.Accepted{
 		Ticket:       d.Ticket,
 		Index:        d.Index,
-		DocumentName: cut(d.DocumentName, maxDocumentName),
+		DocumentName: truncateText(d.DocumentName, maxDocumentName),
 		Document:     d.Document,
 		Parameters:   d.Parameters,
 		Created:      t.Created,
@@ -533,7 +535,7 @@ func keyOf(t *ticket.Ticket) journal.Key { return journal.Key{Command: t.Command
 // accept journals a command, and then stages or queues it.
 func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, error) {
 	if err := r.cfg.Journal.Accept(keyOf(t), acceptedOf(t, d, r.cfg.Now())); err != nil {
-		return r.notWritten(err)
+		return r.journalFailureAnswer(err)
 	}
 	r.cfg.Logger.Info("command accepted", "command", t.Command, "document", d.DocumentName, "staged", t.Staged())
 
@@ -551,7 +553,7 @@ func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, er
 	r.queue = append(r.queue, keyOf(t))
 	answer := Answer{State: Accepted}
 	if r.nextLocked() < 0 { // nothing can start now, so the command may miss its deadline
-		answer.Reason = cut(r.busyLocked(), maxReason)
+		answer.Reason = truncateText(r.describeSlotsLocked(), maxReason)
 		signal(r.wakeExpiry)
 	}
 	signal(r.wake)
@@ -563,7 +565,7 @@ func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, er
 func (r *Runner) refuse(t *ticket.Ticket, d Delivery, rule ruling) (Answer, error) {
 	now := r.cfg.Now()
 	result := r.sign(keyOf(t), d.Index, Outcome{State: rule.result, Code: -1, Reason: rule.reason}, nil, 0, now)
-	a := Answer{State: Refused, Result: result, Reason: cut(rule.reason, maxReason)}
+	a := Answer{State: Refused, Result: result, Reason: truncateText(rule.reason, maxReason)}
 	r.cfg.Logger.Warn("command refused", "command", t.Command, "document", d.DocumentName, "state", rule.result.Details(),
 		"reason", a.Reason)
 	if rule.forget {
@@ -572,19 +574,19 @@ func (r *Runner) refuse(t *ticket.Ticket, d Delivery, rule ruling) (Answer, erro
 
 	finished := journal.Finished{Result: result, At: now.UnixNano()}
 	if err := r.cfg.Journal.Refuse(keyOf(t), acceptedOf(t, d, now), finished); err != nil {
-		return r.notWritten(err)
+		return r.journalFailureAnswer(err)
 	}
 
 	r.mu.Lock()
 	r.open++ // finished decrements it
 	r.mu.Unlock()
-	r.finished(keyOf(t))
+	r.queueReport(keyOf(t))
 	return a, nil
 }
 
-// notWritten returns the answer for a failed journal write.
-func (r *Runner) notWritten(err error) (Answer, error) {
-	if r.fatal(err) {
+// journalFailureAnswer returns the answer for a failed journal write.
+func (r *Runner) journalFailureAnswer(err error) (Answer, error) {
+	if r.stopIfJournalFailed(err) {
 		return Answer{}, err
 	}
 	return NotReadyAnswer(err.Error()), nil
@@ -592,7 +594,7 @@ func (r *Runner) notWritten(err error) (Answer, error) {
 
 // NotReadyAnswer returns the answer of a host that cannot accept a command now.
 func NotReadyAnswer(reason string) Answer {
-	return Answer{State: NotReady, Reason: cut(reason, maxReason)}
+	return Answer{State: NotReady, Reason: truncateText(reason, maxReason)}
 }
 
 // Query returns the status of a command, or false if this host never accepted it.
@@ -647,7 +649,7 @@ func (r *Runner) sign(k journal.Key, index uint32, o Outcome, detail []byte, sta
 		Code:    o.Code,
 		Started: started,
 		Ended:   ended.UnixNano(),
-		Reason:  cut(o.Reason, maxReason),
+		Reason:  truncateText(o.Reason, maxReason),
 	}
 	if detail != nil {
 		result.Detail = fleet.Sum(detail)
@@ -704,9 +706,9 @@ func (r *Runner) prepare(content, parameters []byte, t *ticket.Ticket) (*job, er
 	return j, process.CheckEnv(j.env)
 }
 
-// fatal reports whether an error means that the journal failed, and ends Run
+// stopIfJournalFailed reports whether an error means that the journal failed, and ends Run
 // if so.
-func (r *Runner) fatal(err error) bool {
+func (r *Runner) stopIfJournalFailed(err error) bool {
 	if !errors.Is(err, journal.ErrFailed) {
 		return false
 	}
@@ -717,13 +719,13 @@ func (r *Runner) fatal(err error) bool {
 	return true
 }
 
-// finished hands a command's result to the reporter.
-func (r *Runner) finished(k journal.Key) {
+// queueReport hands a command's result to the reporter.
+func (r *Runner) queueReport(k journal.Key) {
 	r.mu.Lock()
 	r.fresh = append(r.fresh, k)
 	r.open--
 	r.unreported++
-	r.begunLocked(k)
+	r.notifyStartedLocked(k)
 	delete(r.turns, k)
 	delete(r.known, k)
 	r.mu.Unlock()

@@ -557,7 +557,7 @@ func TestAFailedJournalEndsRun(t *testing.T) {
 	if a := h.deliver(t, w.delivery(w.shell(1, "true"))); a.State != NotReady {
 		t.Errorf("a closed journal: %+v", a)
 	}
-	h.fatal(fmt.Errorf("sync: %w", journal.ErrFailed))
+	h.stopIfJournalFailed(fmt.Errorf("sync: %w", journal.ErrFailed))
 	if err := <-h.ended; !errors.Is(err, journal.ErrFailed) {
 		t.Errorf("run ended with %v", err)
 	}

@@ -203,7 +203,7 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 		Kept:       in.keeper,
 	})
 	if err != nil {
-		return notStarted(ctx, err)
+		return startFailureOutcome(ctx, err)
 	}
 
 	o := shellOutcome(ctx, exit, in.timeout, t.Limits)
@@ -211,8 +211,8 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	return o
 }
 
-// notStarted returns the outcome of a step whose process did not start or was lost.
-func notStarted(ctx context.Context, err error) Outcome {
+// startFailureOutcome returns the outcome of a step whose process did not start or was lost.
+func startFailureOutcome(ctx context.Context, err error) Outcome {
 	switch {
 	case ctx.Err() != nil:
 		return StoppedOutcome(ctx, -1)

@@ -22,7 +22,7 @@ func exitingHost(t *testing.T, w *world, dir, boot string, code int32) (*host, <
 	h := w.newHost(t, dir, func(cfg *Config) {
 		cfg.Restart, cfg.Boot = true, func() (string, error) { return boot, nil }
 		cfg.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-			if spec.Args[0] == restartCommand()[0] {
+			if spec.Args[0] == rebootCommand()[0] {
 				reboots <- struct{}{}
 				return process.Exit{}, nil
 			}

@@ -79,7 +79,7 @@ func exitNotes(exit process.Exit, limits process.Limits) (notes []string) {
 		notes = append(notes, fleet.ReasonOutputCut)
 	}
 	if exit.MemoryKills > 0 {
-		note := fmt.Sprintf("killed: memory limit of %s reached by %d of its processes", size(limits.Memory), exit.MemoryKills)
+		note := fmt.Sprintf("killed: memory limit of %s reached by %d of its processes", formatMemory(limits.Memory), exit.MemoryKills)
 		notes = append(notes, note)
 	}
 	if exit.TasksRefused > 0 {
@@ -103,8 +103,8 @@ func exitNotes(exit process.Exit, limits process.Limits) (notes []string) {
 	return notes
 }
 
-// size formats an amount of memory for display.
-func size(n uint64) string {
+// formatMemory formats an amount of memory for display.
+func formatMemory(n uint64) string {
 	if n < 1<<30 {
 		return fmt.Sprintf("%d MiB", n>>20)
 	}

@@ -20,7 +20,7 @@ type Result struct {
 func NewSiblings(steps []document.Step) Siblings {
 	s := Siblings{Results: map[*document.Step]Result{}, Secrets: map[*document.Step][]string{}}
 	for i := range steps {
-		if before(steps[i:], nil, pluginAvailable, platform()) == nil {
+		if outcomeWithoutRunning(steps[i:], nil, pluginAvailable, platform()) == nil {
 			s.Steps = append(s.Steps, &steps[i])
 		}
 	}

@@ -49,7 +49,7 @@ func queuedOf(e *journal.Entry) queued {
 
 // nextLocked returns the queue index of the next command that may start, or -1.
 func (r *Runner) nextLocked() int {
-	attended := r.attendedLocked()
+	attended := r.countAttendedLocked()
 	running := map[fleet.OperatorName]int{}
 	for k := range r.running {
 		if q := r.known[k]; !q.attended {
@@ -97,8 +97,8 @@ func (r *Runner) waitsForExclusiveLocked(q queued) bool {
 	return !q.attended || r.attendedBlocked
 }
 
-// attendedLocked returns the number of running attended commands.
-func (r *Runner) attendedLocked() (n int) {
+// countAttendedLocked returns the number of running attended commands.
+func (r *Runner) countAttendedLocked() (n int) {
 	for k := range r.running {
 		if r.known[k].attended {
 			n++
@@ -107,8 +107,8 @@ func (r *Runner) attendedLocked() (n int) {
 	return n
 }
 
-// hasLocked reports whether an operator has an unfinished command on this host.
-func (r *Runner) hasLocked(operator fleet.OperatorName) bool {
+// hasCommandFromLocked reports whether an operator has an unfinished command on this host.
+func (r *Runner) hasCommandFromLocked(operator fleet.OperatorName) bool {
 	for _, q := range r.known {
 		if q.operator == operator {
 			return true
@@ -117,8 +117,8 @@ func (r *Runner) hasLocked(operator fleet.OperatorName) bool {
 	return false
 }
 
-// busyLocked returns a human-readable description of what occupies the concurrency slots.
-func (r *Runner) busyLocked() string {
+// describeSlotsLocked returns a human-readable description of what occupies the concurrency slots.
+func (r *Runner) describeSlotsLocked() string {
 	if owner := r.ownerLocked(); owner != "" {
 		return fmt.Sprintf("command %s is installing patches on this host", owner)
 	}
@@ -136,9 +136,9 @@ func (r *Runner) busyLocked() string {
 	return fleet.ReasonBusy + ": " + strings.Join(all, ", ")
 }
 
-// lateLocked returns the queued commands whose start deadline has passed, and the earliest
+// overdueCommandsLocked returns the queued commands whose start deadline has passed, and the earliest
 // deadline of the rest.
-func (r *Runner) lateLocked(now int64) (late map[journal.Key]int64, next int64) {
+func (r *Runner) overdueCommandsLocked(now int64) (late map[journal.Key]int64, next int64) {
 	late = map[journal.Key]int64{}
 	for _, k := range r.queue {
 		deadline := r.known[k].deadline
@@ -159,7 +159,7 @@ func (r *Runner) lateLocked(now int64) (late map[journal.Key]int64, next int64) 
 // expireQueued fails a command that did not get a concurrency slot in time.
 func (r *Runner) expireQueued(ctx context.Context, k journal.Key, reason string) {
 	r.mu.Lock()
-	why := r.busyLocked()
+	why := r.describeSlotsLocked()
 	r.mu.Unlock()
 	r.expire(ctx, k, reason+"; "+why)
 }

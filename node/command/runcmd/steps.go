@@ -88,7 +88,7 @@ func (r *Runner) runSteps(
 	defer seq.dir.Close() //nolint:errcheck // a directory handle has nothing to flush
 
 	for i := len(seq.details); i < len(j.steps); i++ {
-		detail, o, detached := r.nextStep(ctx, seq, i)
+		detail, o, detached := r.runOrSkipStep(ctx, seq, i)
 		if detached {
 			return nil, nil, true
 		}
@@ -105,19 +105,19 @@ func (r *Runner) runSteps(
 	return seq.details, seq.outcomes, false
 }
 
-// nextStep runs step i, unless it is skipped or the command was stopped. detached is as in runSteps.
-func (r *Runner) nextStep(ctx context.Context, seq *sequence, i int) (_ StepDetail, _ Outcome, detached bool) {
+// runOrSkipStep runs step i, unless it is skipped or the command was stopped. detached is as in runSteps.
+func (r *Runner) runOrSkipStep(ctx context.Context, seq *sequence, i int) (_ StepDetail, _ Outcome, detached bool) {
 	s := &seq.job.steps[i]
 	reached := r.cfg.Now()
 	notRun := func(o Outcome) (StepDetail, Outcome, bool) {
 		return r.detail(s, o, reached, StreamDetail{}, StreamDetail{}), o, false
 	}
 
-	if end := before(seq.job.steps, seq.outcomes, r.cfg.Plugins.status(s.Action), platform()); end != nil {
+	if end := outcomeWithoutRunning(seq.job.steps, seq.outcomes, r.cfg.Plugins.status(s.Action), platform()); end != nil {
 		return notRun(*end)
 	}
 	if ctx.Err() != nil {
-		if r.leaves(ctx) {
+		if r.isDetaching(ctx) {
 			return StepDetail{}, Outcome{}, true
 		}
 		return notRun(StoppedOutcome(ctx, noExitCode))
@@ -146,11 +146,11 @@ func (r *Runner) performStep(
 	switch local := seq.job.local; {
 	case seq.beforeReboot != nil && seq.past.rebootPending(r.cfg.Boot):
 		// Only the agent has restarted. Repeat the request for a reboot without running the step.
-		o = after(s, Outcome{State: fleet.Failed, Code: seq.beforeReboot.Code})
+		o = applyExitRules(s, Outcome{State: fleet.Failed, Code: seq.beforeReboot.Code})
 		stdout, stderr = seq.beforeReboot.Stdout, seq.beforeReboot.Stderr
 	case local != nil: // a run that the host started by itself has its own output streams
 		task.Stdout, task.Stderr = local.Stdout, local.Stderr
-		o = after(s, r.callPlugin(ctx, task))
+		o = applyExitRules(s, r.callPlugin(ctx, task))
 		if !detached { // a resumed step prints its output again
 			local.StepEnded()
 		}
@@ -160,7 +160,7 @@ func (r *Runner) performStep(
 
 	if o.restart && r.cfg.Restart {
 		soFar := r.detail(s, o, began, stdout, stderr)
-		o, detached = r.restart(ctx, seq.entry, seq.job, seq.progressForReboot(&soFar), o.Code)
+		o, detached = r.saveAndReboot(ctx, seq.entry, seq.job, seq.progressForReboot(&soFar), o.Code)
 
 		// Unless the agent is now stopping, the host did not reboot, and o has the reason.
 		// A transaction must not stay half done, so its step runs again even without the reboot.
@@ -195,7 +195,7 @@ func (seq *sequence) progressForReboot(soFar *StepDetail) *progress {
 func (r *Runner) newTask(seq *sequence, i int, keeperDir string, detached *bool) *Task {
 	key := seq.entry.Key
 	j := seq.job
-	attended := r.attended(&j.steps[i])
+	attended := r.isAttendedStep(&j.steps[i])
 	if attended {
 		keeperDir = "" // the step ends with the agent, so it needs no keeper
 	}
@@ -221,7 +221,7 @@ func (r *Runner) newTask(seq *sequence, i int, keeperDir string, detached *bool)
 		Carried:   j.carried,
 		Tunnels:   j.parameters[document.Tunnels],
 		Space:     r.cfg.Space,
-		Exclusive: r.exclusive,
+		Exclusive: r.acquireExclusive,
 		Dismissed: r.dismissal(),
 		Start:     r.starter(key, j, keeperDir, attended, detached),
 		secret:    r.secret,
@@ -235,7 +235,7 @@ func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, st
 		State:   o.State,
 		Skipped: o.Skipped,
 		Code:    o.Code,
-		Reason:  cut(o.Reason, maxReason),
+		Reason:  truncateText(o.Reason, maxReason),
 		Stdout:  stdout,
 		Stderr:  stderr,
 	}
@@ -270,7 +270,7 @@ func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail,
 		stdout.Tail = out.unstoredTail(&stdout, room-len(stderr.Tail))
 	}
 
-	o = after(t.Step, o)
+	o = applyExitRules(t.Step, o)
 	for _, note := range []string{outNote, errNote} {
 		if note != "" {
 			r.cfg.Logger.Warn("failed to store output", "command", t.Command, "err", note)
@@ -366,12 +366,12 @@ func (r *Runner) starter(k journal.Key, j *job, keeperDir string, attended bool,
 // which may be nil.
 func (r *Runner) spawnHook(k journal.Key, j *job, plugin func(process.Identity) error) func(process.Identity) error {
 	return func(id process.Identity) error {
-		err := r.spawned(k, j, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
+		err := r.recordProcess(k, j, journal.Spawned{PID: id.PID, Start: id.Start, Boot: id.Boot, Mark: id.Mark})
 		if err != nil {
 			if r.cancelOf(k) != nil {
 				r.stop(k) // cancel now, so that the step is reported as canceled rather than failed
 			}
-			r.fatal(err)
+			r.stopIfJournalFailed(err)
 			return err
 		}
 

@@ -29,11 +29,11 @@ func (r *Runner) awaitTransactions(ctx context.Context, command fleet.CommandID)
 	return true
 }
 
-// completes reports whether an interrupted command may rerun after its start deadline, to
+// mayFinishTransaction reports whether an interrupted command may rerun after its start deadline, to
 // finish a transaction. That is allowed while the voters still wait for its result, and so
 // still reserve its concurrency slot. The command must have a single step, because other steps
 // would rerun too.
-func (r *Runner) completes(e *journal.Entry, t *ticket.Ticket, j *job, now time.Time) bool {
+func (r *Runner) mayFinishTransaction(e *journal.Entry, t *ticket.Ticket, j *job, now time.Time) bool {
 	resultDeadline := latestStart(e, t) + t.Expires - t.NotAfter
 	if !j.doc.Idempotent || len(j.steps) != 1 || now.UnixNano() > resultDeadline {
 		return false

@@ -79,7 +79,7 @@ func TestNoStartAfterNotAfter(t *testing.T) {
 	now := time.Now()
 	for late, want := range map[int64]bool{0: true, 1: false} {
 		order := &ticket.Ticket{Kind: ticket.KindCommand, NotAfter: now.UnixNano() - late}
-		accepted, started := judge(order, now, true, nil).state == Accepted, steer(&journal.Entry{}, order, true, now, true) == courseRun
+		accepted, started := decideDelivery(order, now, true, nil).state == Accepted, chooseCourse(&journal.Entry{}, order, true, now, true) == courseRun
 		if accepted != want || started != want {
 			t.Errorf("%d ns late: accepted %v, started from the queue %v", late, accepted, started)
 		}

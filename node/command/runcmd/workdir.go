@@ -44,7 +44,7 @@ func (r *Runner) makeDir(k journal.Key, owner process.Account, resuming bool) (d
 	name := dirName(k)
 	if !resuming {
 		r.removeDirs(k) // left over from a run that crashed
-		if kept := r.keepName(k); kept != "" {
+		if kept := r.progressDirName(k); kept != "" {
 			if err := r.dir.Mkdir(kept, 0o700); err != nil {
 				return nil, "", err
 			}
@@ -64,7 +64,7 @@ func (r *Runner) makeDir(k journal.Key, owner process.Account, resuming bool) (d
 
 // removeDirs removes a command's files from the work directory.
 func (r *Runner) removeDirs(k journal.Key) {
-	for _, name := range []string{dirName(k), r.keepName(k), restartName(k), yieldingName(k)} {
+	for _, name := range []string{dirName(k), r.progressDirName(k), restartName(k), yieldingName(k)} {
 		if name == "" {
 			continue
 		}
@@ -92,7 +92,7 @@ func (r *Runner) sweep() {
 		return
 	}
 
-	kept := r.keptDirs()
+	kept := r.resumableDirs()
 	for _, e := range entries {
 		if !isCommandEntry(e) || strings.HasPrefix(e.Name(), localPrefix) || slices.Contains(kept, e.Name()) {
 			continue // not ours, left to SweepLocal, or its command is still running

@@ -50,18 +50,18 @@ func (*Part) Run(ctx context.Context) error {
 func (p *Part) FleetWarnings() []fleet.Warning {
 	store := p.host.Store().Snapshot()
 	now := p.host.Stamp()
-	return slices.Concat(limited(gaps(store, now)), limited(changes(store, now)))
+	return slices.Concat(limitWarnings(unservedDestinationWarnings(store, now)), limitWarnings(storedWarnings(store, now)))
 }
 
-func limited(all []fleet.Warning) []fleet.Warning {
+func limitWarnings(all []fleet.Warning) []fleet.Warning {
 	if len(all) <= maxWarnings {
 		return all
 	}
 	return append(all[:maxWarnings], warning.MoreWork(all[0].Code, len(all)-maxWarnings))
 }
 
-// gaps returns a warning for each destination that is not served, with what names it.
-func gaps(store *state.Store, now time.Time) (all []fleet.Warning) {
+// unservedDestinationWarnings returns a warning for each destination that is not served, with what names it.
+func unservedDestinationWarnings(store *state.Store, now time.Time) (all []fleet.Warning) {
 	working := workingNotifications(store, now)
 	users := map[notification.Gap][]string{}
 	add := func(user, stored string, recurs bool) {
@@ -125,9 +125,9 @@ func workingNotifications(store *state.Store, now time.Time) map[string]*fleet.N
 	return all
 }
 
-// changes returns the warnings that the AWS API stored with recent versions. Those about fields
+// storedWarnings returns the warnings that the AWS API stored with recent versions. Those about fields
 // that never have an effect do not expire.
-func changes(store *state.Store, now time.Time) (all []fleet.Warning) {
+func storedWarnings(store *state.Store, now time.Time) (all []fleet.Warning) {
 	for _, t := range definition.Types {
 		for _, d := range store.Definitions(t.Name, "", "", 0) {
 			if d.Annotation(fleet.PoliciesAnnotation) != "" {

@@ -55,7 +55,7 @@ func Compare(ctx context.Context, before, after *Survey, sees Sees, found func(*
 				noHosts := one.Code == warning.NoHosts.Code
 				ungranted := one.Code == warning.SecretNotGranted.Code && w.Type.Name == fleet.AssociationType
 				if !noHosts && !ungranted {
-					found(w, warns(w, one))
+					found(w, warningConsequence(w, one))
 				}
 			}
 		}
@@ -63,7 +63,7 @@ func Compare(ctx context.Context, before, after *Survey, sees Sees, found func(*
 	return nil
 }
 
-func warns(w *Work, one fleet.Warning) fleet.Consequence {
+func warningConsequence(w *Work, one fleet.Warning) fleet.Consequence {
 	return fleet.Consequence{Type: w.Noun, Name: w.Name, Effect: fleet.EffectWarns, Message: one.Message, Remedy: one.Remedy}
 }
 
@@ -135,7 +135,7 @@ func (c *comparison) compareRunning() {
 	known := c.before.Warnings(old, c.sees)
 	for _, one := range c.after.Warnings(w, c.sees) {
 		if !slices.Contains(known, one) && !slices.Contains(reported, one.Code) {
-			c.found(w, warns(w, one))
+			c.found(w, warningConsequence(w, one))
 		}
 	}
 }
@@ -149,7 +149,7 @@ func (c *comparison) compareHosts() bool {
 
 	hosts := c.hostChanges()
 	notifies := c.old.Type.Name == fleet.NotificationType
-	c.reportLost(hosts.outside, c.changed.remedy, c.after.outside(c.changed, hosts.outside))
+	c.reportLost(hosts.outside, c.changed.remedy, c.after.outsideRolesReason(c.changed, hosts.outside))
 	c.reportLost(hosts.unmatched, "", "no longer among its targets")
 	if !notifies {
 		c.reportLost(hosts.removed, "", "removed from the fleet")

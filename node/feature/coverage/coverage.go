@@ -119,8 +119,8 @@ func (s *Survey) add(typ, name string) *Work {
 
 func (w *Work) warn(one fleet.Warning) { w.warnings = append(w.warnings, one) }
 
-// stop marks work as stopped if err is not nil, unless it already is.
-func (w *Work) stop(err error) {
+// markStopped marks work as stopped if err is not nil, unless it already is.
+func (w *Work) markStopped(err error) {
 	if err == nil || w.Stopped != "" {
 		return
 	}
@@ -216,8 +216,8 @@ func OutsideRoles(owner fleet.OperatorName) string {
 	return "outside the roles of its owner " + string(owner)
 }
 
-// outside is OutsideRoles, with a hint if all hosts are voters.
-func (s *Survey) outside(w *Work, hosts []*fleet.Node) string {
+// outsideRolesReason is OutsideRoles, with a hint if all hosts are voters.
+func (s *Survey) outsideRolesReason(w *Work, hosts []*fleet.Node) string {
 	if slices.ContainsFunc(hosts, func(n *fleet.Node) bool { return !s.store.Trust().HasVoter(n.ID) }) {
 		return OutsideRoles(w.Owner)
 	}
@@ -231,10 +231,10 @@ func (s *Survey) Warnings(w *Work, sees Sees) []fleet.Warning {
 		return all
 	}
 	if hosts := w.leftOut[engine.Dropped]; hosts != nil {
-		all = append(all, warning.HostsDropped.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outside(w, hosts)))
+		all = append(all, warning.HostsDropped.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outsideRolesReason(w, hosts)))
 	}
 	if hosts := w.leftOut[engine.LeftOut]; hosts != nil {
-		all = append(all, warning.HostsLeftOut.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outside(w, hosts)))
+		all = append(all, warning.HostsLeftOut.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outsideRolesReason(w, hosts)))
 	}
 	if secrets := slices.Sorted(maps.Keys(w.ungranted)); secrets != nil {
 		all = append(all, warning.SecretNotGranted.With(w.Noun, w.Name, secrets[0], sees.describe(w.ungranted[secrets[0]], maxNames)))

@@ -3,7 +3,7 @@ package coverage
 // Standing work is whatever keeps acting without an operator's request, such as a maintenance window
 // or a notification. This file turns each such definition into a Work, which records:
 //
-//   - Stopped: why it does nothing. Work.stop keeps the first reason, and ignores a nil error.
+//   - Stopped: why it does nothing. Work.markStopped keeps the first reason, and ignores a nil error.
 //   - Parts: the hosts that it covers.
 //   - elements: phrases for its pieces, such as "task restart". The preview of an edit compares
 //     these lists, and names the pieces that disappear.
@@ -65,7 +65,7 @@ func (s *Survey) addOwned(d *fleet.Definition, version *fleet.DefinitionVersion)
 	s.notePause(w, d)
 
 	owner, err := s.store.ActiveOwner(version, s.in.Stamp)
-	w.stop(err)
+	w.markStopped(err)
 	if err == nil {
 		w.Until = owner.Until
 	}
@@ -98,7 +98,7 @@ func (w *Work) setOwner(name fleet.OperatorName) {
 func (s *Survey) addWindow(d *fleet.Definition) {
 	w, _ := s.addOwned(d, d.Newest())
 	parts, called, problem := engine.Outlook(s.store.View, d, d.Newest(), s.in)
-	w.stop(problem)
+	w.markStopped(problem)
 
 	if content, calendar, err := engine.Calendar(s.store.View, d.Newest()); err == nil {
 		s.addWindowSchedule(w, content, calendar)
@@ -191,16 +191,16 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 	version := d.Newest()
 	w, _ := s.addOwned(d, version)
 	parts, _, problem := engine.Outlook(s.store.View, d, version, s.in)
-	w.stop(problem)
+	w.markStopped(problem)
 
 	// After a failed rollout, hosts keep an earlier version, which has its own owner.
 	rollouts := s.store.Rollouts(d.Name)
 	keepsEarlier := rollouts.Active != nil && rollouts.Active.Source != version.Index && rollouts.Open == nil
-	if keepsEarlier && !engine.Outdated(s.store.View, d.Name) {
+	if keepsEarlier && !engine.NeedsRollout(s.store.View, d.Name) {
 		earlier := s.store.SourceOf(&rollouts.Active.Execution)
 		parts, _, problem = engine.Outlook(s.store.View, d, earlier, s.in)
 		if fleet.KindOf(problem) == fleet.Denied {
-			w.stop(problem)
+			w.markStopped(problem)
 		}
 	}
 
@@ -215,7 +215,7 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 			w.elements = append(w.elements, "the script "+hook)
 		}
 		s.checkCron(w, a.Schedule, a.ScheduleTimezone, version.Stamp)
-		s.checkInstalls(w, a, version)
+		s.recordPatchInstalls(w, a, version)
 		s.checkPins(w, addPins(runbook.Pins{}, entry.DocumentType, a.Pinned))
 	}
 
@@ -223,9 +223,9 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 	s.setParts(w, parts...)
 }
 
-// checkInstalls records, for an association that installs patches, whether it is doing so now, and
+// recordPatchInstalls records, for an association that installs patches, whether it is doing so now, and
 // which of its runs a freeze will skip.
-func (s *Survey) checkInstalls(w *Work, a *fleet.Association, version *fleet.DefinitionVersion) {
+func (s *Survey) recordPatchInstalls(w *Work, a *fleet.Association, version *fleet.DefinitionVersion) {
 	rollouts := s.store.Rollouts(w.Name)
 	if rollouts.Open != nil && association.Installs(a) {
 		w.patching = version.N
@@ -252,7 +252,7 @@ func (s *Survey) addRunbook(d *fleet.Definition) {
 
 	w, owner := s.addOwned(d, version)
 	parts, called, problem := engine.Outlook(s.store.View, d, version, s.in)
-	w.stop(problem)
+	w.markStopped(problem)
 
 	if triggered {
 		s.addTriggers(w, owner, version, book.Triggers)
@@ -316,7 +316,7 @@ func (s *Survey) addNotification(d *fleet.Definition) {
 	w, owner := s.addOwned(d, d.Newest())
 	n, err := statewriter.PermitNotification(s.store.View, d.Newest(), s.in.Stamp)
 	if err != nil {
-		w.stop(err)
+		w.markStopped(err)
 		return
 	}
 	s.checkOwner(w, time.Time{})
@@ -383,13 +383,13 @@ func byLabels(matches func(labels map[string]string) bool) engine.Reach {
 func (s *Survey) addGrant(d *fleet.Definition) {
 	w, owner := s.addOwned(d, d.Newest())
 	if owner != nil && !policy.Of(owner).Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: d.Name}) {
-		w.stop(fmt.Errorf("its owner %s may not read its secrets", w.Owner))
+		w.markStopped(fmt.Errorf("its owner %s may not read its secrets", w.Owner))
 	}
 	s.checkOwner(w, time.Time{})
 
 	g, err := definition.ParseGrant(s.store.DefinedContent(d.Newest().Content))
 	if err != nil {
-		w.stop(err)
+		w.markStopped(err)
 		return
 	}
 	var parts engine.Parts
@@ -406,7 +406,7 @@ func (s *Survey) addRecording(d *fleet.Definition) {
 	w := s.add(d.Type, d.Name)
 	p, err := recording.Parse(s.store.DefinedContent(d.Newest().Content))
 	if err != nil {
-		w.stop(err)
+		w.markStopped(err)
 		return
 	}
 	s.setParts(w, engine.Part{Reach: byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) })})
@@ -423,7 +423,7 @@ func (s *Survey) addSnapshot(d *fleet.Definition) {
 	w := s.add(d.Type, d.Name)
 	w.remedy = "first move it with: fleet snapshot set " + d.Name + " --store SET"
 	if !slices.ContainsFunc(content.Stores, func(id fleet.NodeID) bool { return s.store.Node(id) != nil }) {
-		w.stop(fleet.Errorf(fleet.Conflict, "none of its store hosts is in the fleet, so its files are lost"))
+		w.markStopped(fleet.Errorf(fleet.Conflict, "none of its store hosts is in the fleet, so its files are lost"))
 	}
 	w.Parts = engine.Parts{{Reach: func(n *fleet.Node) engine.Standing {
 		if slices.Contains(content.Stores, n.ID) {
@@ -444,7 +444,7 @@ func (s *Survey) addFreeze(d *fleet.Definition) {
 		for _, p := range f.Periods {
 			w.Until = max(w.Until, p.Until.UnixNano())
 		}
-		if soon(s.in.Time, d.Newest().Stamp, w.Until) {
+		if expiresSoon(s.in.Time, d.Newest().Stamp, w.Until) {
 			w.warn(warning.CalendarEnding.With(w.Name, timeText(w.Until)))
 		}
 	}
@@ -455,10 +455,10 @@ func (s *Survey) addProvider(d *fleet.Definition) {
 	w.remedy = "change the provider; then check it with: fleet sso test " + d.Name
 	p, _, err := s.store.Provider(d.Name)
 	if err != nil {
-		w.stop(err)
+		w.markStopped(err)
 		return
 	}
-	w.stop(statewriter.ProviderProblem(s.store.View, p, s.in.Stamp))
+	w.markStopped(statewriter.ProviderProblem(s.store.View, p, s.in.Stamp))
 	s.checkCA(w, p.CA)
 	if p.LDAP != nil && p.LDAP.ConsoleCA != p.CA {
 		s.checkCA(w, p.LDAP.ConsoleCA)
@@ -470,6 +470,6 @@ func (s *Survey) addRole(d *fleet.Definition) {
 	if approvers := s.store.ApproversAt(d.Name, state.Present); approvers != nil {
 		w := s.add(d.Type, d.Name)
 		w.remedy = fmt.Sprintf("name other approvers: fleet role put %s --from %[1]s --approver NAMES", d.Name)
-		w.stop(engine.ApproversProblem(s.store.View, approvers, "", s.in.Stamp))
+		w.markStopped(engine.ApproversProblem(s.store.View, approvers, "", s.in.Stamp))
 	}
 }

@@ -25,9 +25,9 @@ const (
 
 func (s *Survey) now() time.Time { return time.Unix(0, s.in.Time) }
 
-// soon reports whether it is time to warn about something that is valid from start until end.
+// expiresSoon reports whether it is time to warn about something that is valid from start until end.
 // start is 0 if it is unknown.
-func soon(now, start, end int64) bool {
+func expiresSoon(now, start, end int64) bool {
 	if life := end - start; life < int64(minLifeForLead) {
 		return now >= end-life/2
 	}
@@ -47,7 +47,7 @@ func (s *Survey) checkExpiry(w *Work, start int64) {
 	switch {
 	case w.Stopped != "":
 		w.warn(warning.Expired.With(w.Noun, w.Name, timeText(w.Until), w.remedy))
-	case soon(s.in.Stamp, start, w.Until):
+	case expiresSoon(s.in.Stamp, start, w.Until):
 		w.warn(warning.Expiring.With(w.Noun, w.Name, timeText(w.Until), w.remedy))
 	}
 }
@@ -57,7 +57,7 @@ func (s *Survey) checkOwner(w *Work, next time.Time) {
 	if w.Stopped != "" || w.Until == 0 {
 		return
 	}
-	if soon(s.in.Stamp, 0, w.Until) || next.After(time.Unix(0, w.Until)) {
+	if expiresSoon(s.in.Stamp, 0, w.Until) || next.After(time.Unix(0, w.Until)) {
 		w.warn(warning.OwnerExpiring.With(w.Noun, w.Name, timeText(w.Until), w.Owner, w.remedy))
 	}
 }

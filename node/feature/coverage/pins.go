@@ -30,20 +30,20 @@ func (s *Survey) checkPins(w *Work, pins runbook.Pins, called ...engine.Called) 
 	if w.Stopped != "" {
 		return
 	}
-	if found := s.outdated(pins); found != nil {
+	if found := s.describeOutdatedPins(pins); found != nil {
 		w.warn(warning.PinOutdated.With(w.Noun, w.Name, fleet.FewOf(found)))
 		return
 	}
 	for _, book := range called {
-		if found := s.outdated(pinsOf(book.Version)); found != nil {
+		if found := s.describeOutdatedPins(pinsOf(book.Version)); found != nil {
 			w.warn(warning.NestedPinOutdated.With(w.Noun, w.Name, fleet.FewOf(found), book.Name))
 			return
 		}
 	}
 }
 
-// outdated describes the references that now resolve to other content than they are pinned to.
-func (s *Survey) outdated(pins runbook.Pins) (found []string) {
+// describeOutdatedPins describes the references that now resolve to other content than they are pinned to.
+func (s *Survey) describeOutdatedPins(pins runbook.Pins) (found []string) {
 	for _, key := range slices.Sorted(maps.Keys(pins)) {
 		typ, reference, _ := strings.Cut(key, "/")
 		name, selector := fleet.CutSelector(reference)

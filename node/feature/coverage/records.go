@@ -18,7 +18,7 @@ func (s *Survey) addRecords() {
 		w := s.add(BackupSchedule, string(b.Name))
 		w.Noun, w.Command = "backup schedule", "backup schedule"
 		w.setOwner(cmp.Or(b.Owner, b.Operator))
-		w.stop(raftfsm.StillMayBackUp(s.store.View, b))
+		w.markStopped(raftfsm.StillMayBackUp(s.store.View, b))
 		if owner := s.store.Owner(w.Owner, b.Modified); owner != nil {
 			w.Until = owner.Until
 		}
@@ -84,7 +84,7 @@ func (s *Survey) addLease(l *state.Lease) {
 	}
 
 	if view.Status == fleet.LeaseSuspended {
-		w.stop(errors.New(view.Reason))
+		w.markStopped(errors.New(view.Reason))
 	} else if holder, err := s.store.Principal(l.Name, l.Key.ID()); err == nil && typ == Lease {
 		w.Until = holder.Until // its issuer may expire first
 		w.may = policy.Of(holder)

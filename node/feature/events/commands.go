@@ -22,10 +22,10 @@ const (
 
 const actionSend = "SendCommand"
 
-func (l Line) command() []Event {
+func (l Line) commandEvents() []Event {
 	r := l.Record
 	if r.Action == fleet.ActionHostResult {
-		return l.invocations()
+		return l.invocationEvents()
 	}
 
 	d := l.commandDetail()
@@ -37,7 +37,7 @@ func (l Line) command() []Event {
 	}
 
 	total, succeeded := l.number("HostCount"), l.number("Succeeded")
-	hosts, named := folded(r.Hosts)
+	hosts, named := formatNodeSet(r.Hosts)
 	var what, reason string
 	if r.Action == actionSend {
 		d["status"] = "InProgress"
@@ -49,10 +49,10 @@ func (l Line) command() []Event {
 		what = name + " was sent to " + cmp.Or(hosts, "no hosts")
 	} else {
 		d["parameters"] = l.storedParameters()
-		what = name + " " + verb(r.Outcome)
+		what = name + " " + describeStatus(r.Outcome)
 		switch {
 		case total > 0:
-			reason = join(", ", counted(succeeded, "succeeded", nil), counted(total-succeeded, "did not succeed", r.Hosts))
+			reason = join(", ", formatHostCount(succeeded, "succeeded", nil), formatHostCount(total-succeeded, "did not succeed", r.Hosts))
 		case named > 0: // the counts may be hidden from this reader
 			reason = "it did not succeed on " + hosts
 		case r.Detail["StatusDetails"] == "NoInstancesInTag":
@@ -63,7 +63,7 @@ func (l Line) command() []Event {
 	// An execution reports its own failure, so its commands do not.
 	failed := r.Outcome == "Failed" || r.Outcome == "TimedOut"
 	failure := failed && r.Detail["Execution"] == ""
-	summary := sentence(what, reason, "fleet command show "+r.Target)
+	summary := formatSummary(what, reason, "fleet command show "+r.Target)
 	return []Event{l.event(SourceSSM, TypeCommand, summary, failure, hostARNs(r.Hosts), d)}
 }
 
@@ -114,7 +114,7 @@ func (l Line) storedParameters() map[string][]string {
 	return parameters
 }
 
-func (l Line) invocations() (all []Event) {
+func (l Line) invocationEvents() (all []Event) {
 	r := l.Record
 	code := l.number("ExitCode")
 	reason := cut(r.Detail["Reason"])
@@ -126,14 +126,14 @@ func (l Line) invocations() (all []Event) {
 		d := l.commandDetail()
 		d["instance-id"] = string(h.ID)
 		d["exit-code"] = code
-		what := fmt.Sprintf("Command %s by %s %s on %s", r.Detail["Document"], r.Operator, verb(r.Outcome), h.Name)
-		summary := sentence(what, reason, "fleet command output "+r.Target+" "+h.Name)
+		what := fmt.Sprintf("Command %s by %s %s on %s", r.Detail["Document"], r.Operator, describeStatus(r.Outcome), h.Name)
+		summary := formatSummary(what, reason, "fleet command output "+r.Target+" "+h.Name)
 		all = append(all, l.hostEvent(h, SourceSSM, TypeInvocation, summary, false, []string{hostARN(h.ID)}, d))
 	}
 	return all
 }
 
-func (l Line) session() (all []Event) {
+func (l Line) sessionEvents() (all []Event) {
 	r := l.Record
 	status, reason := "Started", r.Detail["Comment"]
 	if r.Action == fleet.ActionEndSession {
@@ -149,7 +149,7 @@ func (l Line) session() (all []Event) {
 
 	for _, h := range r.Hosts {
 		what := fmt.Sprintf("%s of %s as %s on %s %s", name, r.Operator, user, h.Name, strings.ToLower(status))
-		summary := sentence(what, cut(reason), "fleet session show "+r.Target)
+		summary := formatSummary(what, cut(reason), "fleet session show "+r.Target)
 		all = append(all, l.hostEvent(h, SourceFleet, TypeSession, summary, false, []string{hostARN(h.ID)}, detail{
 			"session-id":  r.Target,
 			"instance-id": string(h.ID),

@@ -22,8 +22,8 @@ const (
 	TypeFindings        = "Security Hub Findings - Imported"
 )
 
-// compliance returns the events of a line about a host's compliance or association status.
-func (l Line) compliance() (all []Event) {
+// complianceEvents returns the events of a line about a host's compliance or association status.
+func (l Line) complianceEvents() (all []Event) {
 	f, previous := findingspec.FromRecord(l.Record)
 	at, _ := time.Parse(fleet.AuditTimeLayout, l.Record.Time) // the state machine formatted it
 	known := f.Status == findingspec.Compliant || f.Status.Violated()
@@ -31,7 +31,7 @@ func (l Line) compliance() (all []Event) {
 	for _, h := range l.Record.Hosts {
 		summary := f.Summary(h.Name)
 		if f.Status == findingspec.Failed && !l.OmitCauses {
-			summary = sentence(strings.TrimSuffix(summary, "."), "", "fleet state show "+l.Record.Target)
+			summary = formatSummary(strings.TrimSuffix(summary, "."), "", "fleet state show "+l.Record.Target)
 		}
 
 		if known && f.Status != previous && l.Record.Action == fleet.ActionAssociation {

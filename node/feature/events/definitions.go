@@ -14,8 +14,8 @@ const (
 	typeParameter = "Parameter Store Change"
 )
 
-// window reports that a window starts or stops running on its schedule. Other edits have no event.
-func (l Line) window() []Event {
+// windowEvents reports that a window starts or stops running on its schedule. Other edits have no event.
+func (l Line) windowEvents() []Event {
 	r := l.Record
 
 	// The record lists the changed labels as NAME=VERSION, separated by commas. A window is paused by
@@ -41,7 +41,7 @@ func (l Line) window() []Event {
 		return nil
 	}
 
-	summary := sentence(fmt.Sprintf("Window %s was %s by %s", r.Target, done, r.Operator), "", command)
+	summary := formatSummary(fmt.Sprintf("Window %s was %s by %s", r.Target, done, r.Operator), "", command)
 	return []Event{l.event(SourceSSM, typeWindow, summary, false, windowARN(r.Target), detail{
 		"window-id":   window.ID(r.Target),
 		"window-name": r.Target,
@@ -50,8 +50,8 @@ func (l Line) window() []Event {
 	})}
 }
 
-// parameter reports a change to a parameter, as SSM's Parameter Store does.
-func (l Line) parameter() []Event {
+// parameterEvents reports a change to a parameter, as SSM's Parameter Store does.
+func (l Line) parameterEvents() []Event {
 	r := l.Record
 	operation := r.Detail["Operation"]
 	typ := cmp.Or(r.Detail["Type"], "String")
@@ -67,7 +67,7 @@ func (l Line) parameter() []Event {
 		command = ""
 	}
 
-	summary := sentence(fmt.Sprintf("Parameter %s was %s by %s", r.Target, done, r.Operator), "", command)
+	summary := formatSummary(fmt.Sprintf("Parameter %s was %s by %s", r.Target, done, r.Operator), "", command)
 	resources := []string{arn("parameter/" + strings.TrimPrefix(r.Target, "/"))}
 	return []Event{l.event(SourceSSM, typeParameter, summary, false, resources, detail{
 		"operation":   operation,

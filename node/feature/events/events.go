@@ -147,25 +147,25 @@ func (l Line) Subject() Subject {
 func (l Line) Changes() []Event {
 	switch l.Subject() {
 	case AboutCommand:
-		return l.command()
+		return l.commandEvents()
 	case AboutSession:
-		return l.session()
+		return l.sessionEvents()
 	case AboutExecution:
-		return append(l.execution(), l.approval()...)
+		return append(l.executionEvents(), l.approvalEvents()...)
 	case AboutWindow:
-		return l.window()
+		return l.windowEvents()
 	case AboutParameter:
-		return l.parameter()
+		return l.parameterEvents()
 	case AboutHost:
-		return l.host()
+		return l.hostEvents()
 	case AboutCompliance:
-		return l.compliance()
+		return l.complianceEvents()
 	case AboutWarning:
-		return l.warning()
+		return l.warningEvents()
 	case AboutPatchRun:
-		return l.patchReport()
+		return l.patchReportEvents()
 	case AboutUpcoming:
-		return l.upcoming()
+		return l.upcomingEvents()
 	}
 	return nil
 }
@@ -185,7 +185,7 @@ func (l Line) Audit() []Event {
 	if r.Count > 1 {
 		summary += fmt.Sprintf(", %d times", r.Count)
 	}
-	summary = sentence(summary, r.Outcome, "")
+	summary = formatSummary(summary, r.Outcome, "")
 
 	d := detail{"record": r}
 	host, _, _ := net.SplitHostPort(r.Address) // a line that counts several requests can lack the port

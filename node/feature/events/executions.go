@@ -19,21 +19,21 @@ const (
 	typeAssociation = "EC2 State Manager Association State Change"
 )
 
-func (l Line) execution() []Event {
+func (l Line) executionEvents() []Event {
 	typ := l.Record.Detail["Type"]
 	step := l.Record.Action == fleet.ActionStep
 	switch {
 	case typ == fleet.WindowType:
-		return []Event{l.windowRun(step)}
+		return []Event{l.windowRunEvent(step)}
 	case typ == fleet.RunbookType:
-		return []Event{l.runbook(step)}
+		return []Event{l.runbookEvent(step)}
 	case step: // the step's command produces its own events
 	case typ == fleet.AccessType && l.status().Final():
-		return []Event{l.access()}
+		return []Event{l.accessEvent()}
 	case typ == fleet.RolloutType:
-		return []Event{l.rollout()}
+		return []Event{l.rolloutEvent()}
 	case typ == fleet.AssociationType && l.status() != fleet.ExecutionPending:
-		return []Event{l.associationRollout()}
+		return []Event{l.associationRolloutEvent()}
 	}
 	return nil
 }
@@ -46,22 +46,22 @@ func (l Line) runFailed() bool {
 	return s == fleet.ExecutionFailed || s == fleet.ExecutionCutOff || s == fleet.ExecutionMissed || s == fleet.ExecutionIncomplete
 }
 
-// outcomes summarizes the hosts of an execution or step, and adds its reason.
-func (l Line) outcomes() string {
+// summarizeOutcomes summarizes the hosts of an execution or step, and adds its reason.
+func (l Line) summarizeOutcomes() string {
 	hosts := l.Record.Hosts // the failed ones, then the offline ones
 	failed := min(max(l.number("Failed"), 0), len(hosts))
 	counts := join(", ",
-		counted(l.number("Succeeded"), "succeeded", nil),
-		counted(l.number("Failed"), "failed", hosts[:failed]),
-		counted(l.number("Offline"), "offline", hosts[failed:]),
-		counted(l.number("Partial"), "partly done", nil),
-		counted(l.number("NotStarted"), "not started", nil),
+		formatHostCount(l.number("Succeeded"), "succeeded", nil),
+		formatHostCount(l.number("Failed"), "failed", hosts[:failed]),
+		formatHostCount(l.number("Offline"), "offline", hosts[failed:]),
+		formatHostCount(l.number("Partial"), "partly done", nil),
+		formatHostCount(l.number("NotStarted"), "not started", nil),
 	)
 	return join("; ", counts, l.Record.Detail["Reason"])
 }
 
-// times adds the start and end time of an execution or step to d, omitting those not reached yet.
-func (l Line) times(d detail) detail {
+// addTimes adds the start and end time of an execution or step to d, omitting those not reached yet.
+func (l Line) addTimes(d detail) detail {
 	if l.status() != fleet.ExecutionPending {
 		d["start-time"] = cmp.Or(l.Record.Detail["Started"], l.Record.Time)
 	}
@@ -73,10 +73,10 @@ func (l Line) times(d detail) detail {
 
 func windowARN(name string) []string { return []string{arn("maintenancewindow/" + window.ID(name))} }
 
-func (l Line) windowRun(step bool) Event {
+func (l Line) windowRunEvent(step bool) Event {
 	r := l.Record
 	id := r.Detail["Execution"]
-	d := l.times(detail{
+	d := l.addTimes(detail{
 		"window-id":           window.ID(r.Target),
 		"window-name":         r.Target,
 		"window-execution-id": id,
@@ -99,17 +99,17 @@ func (l Line) windowRun(step bool) Event {
 		}
 	}
 
-	summary := sentence(what+" "+verb(r.Outcome), l.outcomes(), fmt.Sprintf("fleet window show %.8s", id))
+	summary := formatSummary(what+" "+describeStatus(r.Outcome), l.summarizeOutcomes(), fmt.Sprintf("fleet window show %.8s", id))
 	return l.event(SourceSSM, detailType, summary, !step && l.runFailed(), windowARN(r.Target), d)
 }
 
-func (l Line) rollout() Event {
+func (l Line) rolloutEvent() Event {
 	r := l.Record
 	id := r.Detail["Execution"]
-	d := l.times(detail{"execution-id": id, "operator": r.Target, "status": r.Outcome})
+	d := l.addTimes(detail{"execution-id": id, "operator": r.Target, "status": r.Outcome})
 
-	what := fmt.Sprintf("Rollout by %s %s", r.Target, verb(r.Outcome))
-	summary := sentence(what, l.outcomes(), fmt.Sprintf("fleet window show %.8s", id))
+	what := fmt.Sprintf("Rollout by %s %s", r.Target, describeStatus(r.Outcome))
+	summary := formatSummary(what, l.summarizeOutcomes(), fmt.Sprintf("fleet window show %.8s", id))
 	return l.event(SourceFleet, TypeRollout, summary, l.runFailed(), nil, d)
 }
 
@@ -122,7 +122,7 @@ var aggregatedStatuses = map[string]string{
 	"Partial":    "Pending",
 }
 
-func (l Line) associationRollout() Event {
+func (l Line) associationRolloutEvent() Event {
 	r := l.Record
 	status, failure := "Failed", false
 	switch l.status() {
@@ -166,8 +166,8 @@ func (l Line) associationRollout() Event {
 	}
 	resources = append(resources, associationARN(r.Target))
 
-	what := fmt.Sprintf("Rollout of association %s %s", r.Target, verb(r.Outcome))
-	summary := sentence(what, join("; ", l.outcomes(), l.rolloutCause()), "fleet state history "+r.Target)
+	what := fmt.Sprintf("Rollout of association %s %s", r.Target, describeStatus(r.Outcome))
+	summary := formatSummary(what, join("; ", l.summarizeOutcomes(), l.rolloutCause()), "fleet state history "+r.Target)
 	return l.event(SourceSSM, typeAssociation, summary, failure, resources, d)
 }
 

@@ -13,14 +13,14 @@ const actionRemove = "DeregisterManagedInstance"
 // flappingText is appended to the summary of a problem that recurred soon after it was resolved.
 const flappingText = "it keeps returning, so its end is reported only once that lasts"
 
-func (l Line) host() (all []Event) {
+func (l Line) hostEvents() (all []Event) {
 	r := l.Record
 	add := func(h fleet.AuditHost, status, what, reason, command string) {
 		d := detail{"instance-id": string(h.ID), "status": status}
 		if seen := r.Detail["LastSeen"]; seen != "" {
 			d["last-seen"] = seen
 		}
-		summary := sentence("Host "+h.Name+" "+what, reason, command)
+		summary := formatSummary("Host "+h.Name+" "+what, reason, command)
 		all = append(all, l.hostEvent(h, SourceFleet, TypeHost, summary, status == "Lost", []string{hostARN(h.ID)}, d))
 	}
 
@@ -56,18 +56,18 @@ func (l Line) withFlapping(reason string) string {
 	return reason + " (" + flappingText + ")"
 }
 
-func (l Line) warning() []Event {
+func (l Line) warningEvents() []Event {
 	r := l.Record
 	d := detail{"code": r.Target, "status": "Raised", "message": r.Detail["Message"], "remedy": r.Detail["Remedy"]}
 	kind, _ := warning.Of(r.Target)
 	d["severity"] = string(kind.Severity)
 
 	failure := r.Detail["Secondary"] == ""
-	summary := sentence("Warning", join("; ", l.withFlapping(r.Detail["Message"]), r.Detail["Remedy"]), "")
+	summary := formatSummary("Warning", join("; ", l.withFlapping(r.Detail["Message"]), r.Detail["Remedy"]), "")
 	if r.Action == fleet.ActionWarningCleared {
 		d["status"] = "Cleared"
 		failure = false
-		summary = sentence("Warning cleared", r.Detail["Message"], "")
+		summary = formatSummary("Warning cleared", r.Detail["Message"], "")
 	}
 
 	if len(r.Hosts) == 1 {

@@ -11,7 +11,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func (l Line) patchReport() []Event {
+func (l Line) patchReportEvents() []Event {
 	r := l.Record
 	d := detail{"run-id": r.Target}
 	if name := r.Detail["Window"]; name != "" {
@@ -24,14 +24,14 @@ func (l Line) patchReport() []Event {
 	}
 	what := join(" of window ", title, r.Detail["Window"])
 	outcome := join("; ", patchwire.Tally(l.number), r.Detail["Reason"])
-	summary := sentence(what, outcome, fmt.Sprintf("fleet patch report %.8s", r.Target))
+	summary := formatSummary(what, outcome, fmt.Sprintf("fleet patch report %.8s", r.Target))
 	return []Event{l.event(SourceFleet, TypePatchReport, summary, false, nil, d)} // the run's own event reports any failure
 }
 
-func (l Line) upcoming() []Event {
+func (l Line) upcomingEvents() []Event {
 	r := l.Record
 	what := fmt.Sprintf("Window %s opens on %s", r.Target, r.Detail["Local"])
-	summary := sentence(what, cut(r.Detail["Plan"]), "fleet window show "+r.Target)
+	summary := formatSummary(what, cut(r.Detail["Plan"]), "fleet window show "+r.Target)
 	return []Event{l.event(SourceFleet, TypeUpcoming, summary, false, windowARN(r.Target), detail{
 		"window-id":   window.ID(r.Target),
 		"window-name": r.Target,
@@ -54,7 +54,7 @@ func PatchRunOf(v state.View, e *fleet.Event) string {
 			return run.ID
 		}
 	case TypeCommand:
-		if c := v.Command(fleet.CommandID(e.Text("command-id"))); c != nil && e.Failure() && engine.Installs(v, c) {
+		if c := v.Command(fleet.CommandID(e.Text("command-id"))); c != nil && e.Failure() && engine.IsPatchInstall(v, c) {
 			return string(c.ID)
 		}
 	}

@@ -21,9 +21,9 @@ const (
 // automationTime is the layout of times in SSM's Automation events, which are in UTC.
 const automationTime = "Jan 2, 2006 3:04:05 PM"
 
-// runbook returns the event of a run, or of one of its steps. Steps and child runs are never
+// runbookEvent returns the event of a run, or of one of its steps. Steps and child runs are never
 // a failure, because their parent reports it.
-func (l Line) runbook(step bool) Event {
+func (l Line) runbookEvent(step bool) Event {
 	r := l.Record
 	id := r.Detail["Execution"]
 	d := detail{
@@ -55,7 +55,7 @@ func (l Line) runbook(step bool) Event {
 
 	detailType := TypeRunbook
 	what := "Runbook " + r.Target
-	outcome := l.outcomes()
+	outcome := l.summarizeOutcomes()
 	if step {
 		detailType = TypeRunbookStep
 		what = fmt.Sprintf("Step %s of runbook %s", r.Detail["Task"], r.Target)
@@ -72,14 +72,14 @@ func (l Line) runbook(step bool) Event {
 		arn("automation-execution/" + id),
 		arn(fmt.Sprintf("automation-definition/%s:%d", r.Target, l.number("Version"))),
 	}
-	summary := sentence(what+" "+verb(r.Outcome), outcome, fmt.Sprintf("fleet runbook show %.8s", id))
+	summary := formatSummary(what+" "+describeStatus(r.Outcome), outcome, fmt.Sprintf("fleet runbook show %.8s", id))
 	failure := !step && r.Detail["Parent"] == "" && l.runFailed()
 	return l.event(SourceSSM, detailType, summary, failure, resources, d)
 }
 
-// approval returns the event that notifies approvers, if the line records that an execution is
+// approvalEvents returns the event that notifies approvers, if the line records that an execution is
 // now waiting for approval.
-func (l Line) approval() []Event {
+func (l Line) approvalEvents() []Event {
 	r := l.Record
 	if r.Action != fleet.ActionExecution || l.status() != fleet.ExecutionWaiting || r.Detail["Approvers"] == "" {
 		return nil
@@ -121,12 +121,12 @@ func (l Line) approval() []Event {
 		message = strings.TrimSuffix(message, `"`) + `"`
 	}
 	from := shorten.Text(strings.ReplaceAll(r.Detail["Approvers"], ",", ", "), 80)
-	summary := sentence(what, join("; ", message, fmt.Sprintf("%d of %s must approve", l.number("Required"), from)), command)
+	summary := formatSummary(what, join("; ", message, fmt.Sprintf("%d of %s must approve", l.number("Required"), from)), command)
 	return []Event{l.event(SourceFleet, TypeApproval, summary, false, nil, d)}
 }
 
-// access returns the event for the end of a request for a lease. A denial is not a failure.
-func (l Line) access() Event {
+// accessEvent returns the event for the end of a request for a lease. A denial is not a failure.
+func (l Line) accessEvent() Event {
 	r := l.Record
 	id := r.Detail["Execution"]
 	outcome := "was not granted"
@@ -135,7 +135,7 @@ func (l Line) access() Event {
 	}
 
 	what := fmt.Sprintf("The request of %s for role %s %s", r.Target, r.Detail["Role"], outcome)
-	summary := sentence(what, cut(r.Detail["Reason"]), fmt.Sprintf("fleet approve %.8s --show", id))
+	summary := formatSummary(what, cut(r.Detail["Reason"]), fmt.Sprintf("fleet approve %.8s --show", id))
 	return l.event(SourceFleet, TypeAccess, summary, false, nil, detail{
 		"execution-id": id,
 		"requester":    r.Target,

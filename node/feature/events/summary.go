@@ -13,8 +13,8 @@ import (
 // maxPhrase limits, in bytes, each part of a summary that comes from a host or an operator.
 const maxPhrase = 200
 
-// sentence returns "WHAT: REASON; see: COMMAND" on one line, without the empty parts.
-func sentence(what, reason, command string) string {
+// formatSummary returns "WHAT: REASON; see: COMMAND" on one line, without the empty parts.
+func formatSummary(what, reason, command string) string {
 	return strings.Join(strings.Fields(join("; see: ", join(": ", what, reason), command)), " ")
 }
 
@@ -32,8 +32,8 @@ func prefixed(prefix, text string) string {
 
 func cut(text string) string { return shorten.Text(text, maxPhrase) }
 
-// folded returns the names of hosts as a node set. It skips those without an ID, which are hidden.
-func folded(hosts []fleet.AuditHost) (set string, named int) {
+// formatNodeSet returns the names of hosts as a node set. It skips those without an ID, which are hidden.
+func formatNodeSet(hosts []fleet.AuditHost) (set string, named int) {
 	var names []string
 	for _, h := range hosts {
 		if h.ID != "" {
@@ -43,9 +43,9 @@ func folded(hosts []fleet.AuditHost) (set string, named int) {
 	return cut(nodeset.Fold(names)), len(names)
 }
 
-// counted returns text such as "2 failed (web[1-2])", or "" for a count of 0.
-func counted(count int, outcome string, hosts []fleet.AuditHost) string {
-	switch set, named := folded(hosts); {
+// formatHostCount returns text such as "2 failed (web[1-2])", or "" for a count of 0.
+func formatHostCount(count int, outcome string, hosts []fleet.AuditHost) string {
+	switch set, named := formatNodeSet(hosts); {
 	case count == 0:
 		return ""
 	case named == 0:
@@ -57,8 +57,8 @@ func counted(count int, outcome string, hosts []fleet.AuditHost) string {
 	}
 }
 
-// verb describes the status of a command, an invocation or an execution.
-func verb(status string) string {
+// describeStatus describes the status of a command, an invocation or an execution.
+func describeStatus(status string) string {
 	switch status {
 	case "Pending":
 		return "is waiting to start"

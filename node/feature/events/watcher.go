@@ -119,7 +119,7 @@ func (w *Watcher) Lead(ctx context.Context) {
 
 	pause := t.units(idlePoll)
 	for sleep.For(ctx, pause) {
-		if err := t.look(ctx); err != nil && ctx.Err() == nil {
+		if err := t.observeAndCommit(ctx); err != nil && ctx.Err() == nil {
 			w.Log.Warn("cannot report lost hosts and warnings", "err", err)
 		}
 
@@ -152,8 +152,8 @@ func (t *term) notBefore(age, wait int) time.Duration {
 	return max(t.units(wait), t.units(age)-time.Since(t.began))
 }
 
-// look observes the fleet once, and commits the changes that are due.
-func (t *term) look(ctx context.Context) error {
+// observeAndCommit observes the fleet once, and commits the changes that are due.
+func (t *term) observeAndCommit(ctx context.Context) error {
 	store := t.Store().Snapshot()
 	if store.Features() < entry.AuditLevel {
 		return nil
@@ -167,12 +167,12 @@ func (t *term) look(ctx context.Context) error {
 	return t.Commit(ctx, append(t.hostNotes(store.View, seen), t.warningNotes(store.View, seen)...))
 }
 
-// lostWaits returns how long each unreported offline host must stay offline to be reported, by
+// offlineReportDelays returns how long each unreported offline host must stay offline to be reported, by
 // condition key.
-func (t *term) lostWaits(v state.View, seen Observation) map[string]time.Duration {
+func (t *term) offlineReportDelays(v state.View, seen Observation) map[string]time.Duration {
 	var maintenance []*fleet.Command
 	if len(seen.Offline) > 0 {
-		maintenance = mayReboot(v)
+		maintenance = commandsExpectingReboot(v)
 	}
 
 	lost := map[string]time.Duration{}
@@ -199,7 +199,7 @@ func forgetCondition(key string) entry.Note { return entry.Note{Condition: key} 
 
 // hostNotes returns the notes that report lost and returned hosts.
 func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
-	lost := t.lostWaits(v, seen)
+	lost := t.offlineReportDelays(v, seen)
 
 	back := map[string]time.Duration{}
 	for _, c := range v.Conditions(lostPrefix) {
@@ -207,7 +207,7 @@ func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 		if v.Node(id) == nil {
 			notes = append(notes, forgetCondition(c.Key))
 		} else if _, offline := seen.Offline[id]; !offline {
-			back[c.Key] = t.endsAfter(c, t.units(settle))
+			back[c.Key] = t.clearDelay(c, t.units(settle))
 		}
 	}
 
@@ -219,19 +219,19 @@ func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 			d["LastSeen"] = last.UTC().Format(time.RFC3339)
 		}
 		a := fleet.Activity{Action: fleet.ActionHostLost, Target: string(id), Hosts: raftfsm.AuditHosts(v, id), Detail: d}
-		notes = append(notes, t.begin(key, a))
+		notes = append(notes, t.beginConditionNote(key, a))
 	}
 	for _, key := range t.back.step(now, back) {
 		id := fleet.NodeID(strings.TrimPrefix(key, lostPrefix))
 		a := fleet.Activity{Action: fleet.ActionHostBack, Target: string(id), Hosts: raftfsm.AuditHosts(v, id)}
-		notes = append(notes, t.end(v.Condition(key), a))
+		notes = append(notes, t.endConditionNote(v.Condition(key), a))
 	}
 	return notes
 }
 
-// mayReboot returns the open commands during which a reboot is expected: patch commands, and those of
+// commandsExpectingReboot returns the open commands during which a reboot is expected: patch commands, and those of
 // an execution such as a window's run. In a runbook, only the steps that install patches count.
-func mayReboot(v state.View) (commands []*fleet.Command) {
+func commandsExpectingReboot(v state.View) (commands []*fleet.Command) {
 	for _, c := range v.OpenCommands() {
 		expected := c.Execution != ""
 		if e := v.Execution(c.Execution); e != nil && e.Type == fleet.RunbookType {
@@ -293,11 +293,11 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 	now := time.Now()
 	due := slices.Concat(t.raised.step(now, raised), t.lingering.step(now, lingering))
 	for _, key := range due {
-		notes = append(notes, t.raise(v, key, present[key]))
+		notes = append(notes, t.raiseWarningNote(v, key, present[key]))
 	}
 	for _, key := range t.cleared.step(now, cleared) {
 		activity := warningActivity(v, fleet.ActionWarningCleared, key)
-		notes = append(notes, t.end(v.Condition(key), activity))
+		notes = append(notes, t.endConditionNote(v.Condition(key), activity))
 	}
 	return notes
 }
@@ -323,19 +323,19 @@ func (t *term) clearWaits(v state.View, seen Observation, present map[string]*Wa
 			// It may still apply: nothing is known about an offline host.
 		case host != "", strings.HasPrefix(c.Value, markStanding):
 			// Any leader would see these warnings, so their absence is reliable.
-			cleared[c.Key] = t.endsAfter(c, t.units(clearAfter))
+			cleared[c.Key] = t.clearDelay(c, t.units(clearAfter))
 		case fromOlderRelease(c.Key) && codes[code]:
 			// The same warning may be present under a new key.
 		default:
 			// Give a new leader time to rediscover the previous leader's warnings.
-			cleared[c.Key] = t.endsAfter(c, t.notBefore(gracePeriod, clearAfter))
+			cleared[c.Key] = t.clearDelay(c, t.notBefore(gracePeriod, clearAfter))
 		}
 	}
 	return cleared, obsolete
 }
 
-// raise returns the note that reports a warning.
-func (t *term) raise(v state.View, key string, w *Warning) entry.Note {
+// raiseWarningNote returns the note that reports a warning.
+func (t *term) raiseWarningNote(v state.View, key string, w *Warning) entry.Note {
 	a := warningActivity(v, fleet.ActionWarning, key)
 	if len(w.Others) > 0 {
 		a.Hosts = raftfsm.AuditHosts(v, w.Others[:min(len(w.Others), entry.MaxLineHosts)]...)
@@ -345,7 +345,7 @@ func (t *term) raise(v state.View, key string, w *Warning) entry.Note {
 		a.Detail["Secondary"] = "true"
 	}
 
-	note := t.begin(key, a) // shares a.Detail
+	note := t.beginConditionNote(key, a) // shares a.Detail
 	if w.Standing {
 		delete(a.Detail, "Flapping") // it returns only when someone changes the fleet
 		a.Detail["Owner"] = string(w.Owner)
@@ -373,17 +373,17 @@ func parseWarningKey(key string) (code string, host fleet.NodeID) {
 	return code, ""
 }
 
-// endsAfter returns how long a condition must be absent before it is cleared.
-func (t *term) endsAfter(c *state.Condition, usual time.Duration) time.Duration {
+// clearDelay returns how long a condition must be absent before it is cleared.
+func (t *term) clearDelay(c *state.Condition, usual time.Duration) time.Duration {
 	if strings.HasPrefix(c.Value, markFlapping) {
 		return t.units(flapping)
 	}
 	return usual
 }
 
-// begin returns the note that reports a and sets a condition. If that condition ended recently,
+// beginConditionNote returns the note that reports a and sets a condition. If that condition ended recently,
 // it marks the condition and a.Detail as flapping.
-func (t *term) begin(key string, a fleet.Activity) entry.Note {
+func (t *term) beginConditionNote(key string, a fleet.Activity) entry.Note {
 	mark := markRaised
 	if !t.ended[key].IsZero() {
 		mark = markFlapping
@@ -393,9 +393,9 @@ func (t *term) begin(key string, a fleet.Activity) entry.Note {
 	return entry.Note{Activity: a, Condition: key, Value: shorten.Text(mark+a.Detail["Message"], entry.MaxConditionValue)}
 }
 
-// end returns the note that reports a and deletes a condition. It records the time, so that begin
+// endConditionNote returns the note that reports a and deletes a condition. It records the time, so that begin
 // can detect flapping.
-func (t *term) end(c *state.Condition, a fleet.Activity) entry.Note {
+func (t *term) endConditionNote(c *state.Condition, a fleet.Activity) entry.Note {
 	t.ended[c.Key] = time.Now()
 	_, message, _ := strings.Cut(c.Value, ":")
 	a.Kind = fleet.AuditEvent

@@ -185,10 +185,10 @@ func (f *Fetcher) Single(ctx context.Context, manifest string) (fileset.File, er
 
 // Download stores a file at path.
 func (f *Fetcher) Download(ctx context.Context, file fileset.File, path string) error {
-	return f.file(ctx, file, func(r io.Reader) error { return digestfile.Save(file, r, path) })
+	return f.fetchFile(ctx, file, func(r io.Reader) error { return digestfile.Save(file, r, path) })
 }
 
-func (f *Fetcher) file(ctx context.Context, file fileset.File, read func(io.Reader) error) error {
+func (f *Fetcher) fetchFile(ctx context.Context, file fileset.File, read func(io.Reader) error) error {
 	digest, err := fleet.ParseDigest(file.SHA256)
 	if err != nil {
 		return err

@@ -76,15 +76,15 @@ func (s *Store) Save(f fileset.File, r io.Reader) error {
 	if err := os.MkdirAll(s.path(""), 0o700); err != nil {
 		return err
 	}
-	if f.Size > s.spare() {
+	if f.Size > s.availableBytes() {
 		return fleet.Errorf(fleet.TooLarge,
 			"not enough disk space in %s; a store leaves 5%% of its disk and at least 256 MiB free", s.path(""))
 	}
 	return digestfile.Save(f, r, s.path(f.SHA256))
 }
 
-// spare returns how much the store can grow.
-func (s *Store) spare() int64 {
+// availableBytes returns how much the store can grow.
+func (s *Store) availableBytes() int64 {
 	space, err := disk.Free(s.path(""))
 	if err != nil { // there is no folder yet
 		space, _ = disk.Free(s.host.File("")) //nolint:errcheck // unknown space counts as none
@@ -94,7 +94,7 @@ func (s *Store) spare() int64 {
 
 // Answer serves files and the store's state.
 func (s *Store) Answer(server *rpc.Server) {
-	rpc.MethodStoreState.Handle(server, s.state)
+	rpc.MethodStoreState.Handle(server, s.handleState)
 	rpc.MethodFetchStored.Handle(server, func(_ context.Context, peer identity.Peer, b []byte, _ io.Reader, w io.Writer) error {
 		var head rpc.BlobHead
 		if err := wire.Unmarshal(b, &head); err != nil {
@@ -140,8 +140,8 @@ func (s *Store) awaken() {
 	}
 }
 
-func (s *Store) state(_ context.Context, peer identity.Peer, req *rpc.StoreStateRequest) (*rpc.StoreStateResponse, error) {
-	resp := &rpc.StoreStateResponse{Spare: s.spare()}
+func (s *Store) handleState(_ context.Context, peer identity.Peer, req *rpc.StoreStateRequest) (*rpc.StoreStateResponse, error) {
+	resp := &rpc.StoreStateResponse{Spare: s.availableBytes()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -176,8 +176,8 @@ func (s *Store) formerStores() []fleet.NodeID {
 	return s.former
 }
 
-// exclusive runs f while no other call changes which files are needed.
-func (s *Store) exclusive(ctx context.Context, f func() error) error {
+// runExclusive runs f while no other call changes which files are needed.
+func (s *Store) runExclusive(ctx context.Context, f func() error) error {
 	select {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()

@@ -103,7 +103,7 @@ func TestKeepFiles(t *testing.T) {
 	testcheck.NoError(t, os.WriteFile(source.path(fileOf("b").SHA256), []byte("x"), 0o600))
 	testcheck.Error(t, h.keep(set, string(faulty), string(source.id)), fleet.NotFound, "1 of 3 files are missing; b:")
 	h.expect("ac")
-	if state, _ := h.state(t.Context(), identity.Peer{}, &rpc.StoreStateRequest{Manifests: []fleet.Digest{set, {1}}}); !slices.Equal(state.Missing, []int{1, fleet.UnknownFiles}) {
+	if state, _ := h.handleState(t.Context(), identity.Peer{}, &rpc.StoreStateRequest{Manifests: []fleet.Digest{set, {1}}}); !slices.Equal(state.Missing, []int{1, fleet.UnknownFiles}) {
 		t.Errorf("the store reports %v missing files", state.Missing)
 	}
 	if _, err := os.Stat(source.path(fileOf("b").SHA256)); err == nil {
@@ -111,7 +111,7 @@ func TestKeepFiles(t *testing.T) {
 	}
 
 	source.upload("b")
-	testcheck.NoError(t, h.complete(t.Context(), set, h.From([]fleet.NodeID{offline, faulty}, []fleet.NodeID{source.id}), h.Has))
+	testcheck.NoError(t, h.fetchMissing(t.Context(), set, h.From([]fleet.NodeID{offline, faulty}, []fleet.NodeID{source.id}), h.Has))
 	h.expect("abc")
 }
 
@@ -195,7 +195,7 @@ func TestSweep(t *testing.T) {
 			newHost(t, &net, 3)
 			set := h.upload("a", "b")
 			testcheck.NoError(t, complete.keep(set, string(h.id)))
-			testcheck.NoError(t, h.mark(set, tt.marker))
+			testcheck.NoError(t, h.writeMarker(set, tt.marker))
 			testcheck.NoError(t, h.Save(fileOf("c"), strings.NewReader("c")))
 			all := &rpc.StoredSetsResponse{Epoch: 2, Sets: []rpc.StoredSet{{Manifest: h.upload("b"), Stores: []fleet.NodeID{h.id}}}}
 			if tt.store != 0 {

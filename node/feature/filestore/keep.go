@@ -32,11 +32,11 @@ func (s *Store) keepStep(ctx context.Context, t *runcmd.Task) error {
 		from = append(from, fleet.NodeID(id))
 	}
 
-	return s.exclusive(ctx, func() error {
-		if err := s.mark(digest, pending); err != nil {
+	return s.runExclusive(ctx, func() error {
+		if err := s.writeMarker(digest, pending); err != nil {
 			return err
 		}
-		return s.complete(ctx, digest, s.From(from), s.Has)
+		return s.fetchMissing(ctx, digest, s.From(from), s.Has)
 	})
 }
 
@@ -50,7 +50,7 @@ func (s *Store) Keep(m *fileset.Manifest) (fleet.Digest, error) {
 
 	digest := fleet.Sum(b)
 	saveErr := s.saveBytes(b)
-	markErr := s.mark(digest, pending)
+	markErr := s.writeMarker(digest, pending)
 	return digest, cmp.Or(saveErr, markErr)
 }
 
@@ -69,15 +69,15 @@ const (
 	pending      = "pending"
 )
 
-func (s *Store) mark(manifest fleet.Digest, content string) error {
+func (s *Store) writeMarker(manifest fleet.Digest, content string) error {
 	if err := os.MkdirAll(s.path(""), 0o700); err != nil {
 		return err
 	}
 	return private.Replace(s.path(markerPrefix+manifest.String()), []byte(content), 0o600)
 }
 
-// complete fetches the files of a set for which has is false, and records how many remain missing.
-func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher, has func(fileset.File) bool) error {
+// fetchMissing fetches the files of a set for which has is false, and records how many remain missing.
+func (s *Store) fetchMissing(ctx context.Context, digest fleet.Digest, from *Fetcher, has func(fileset.File) bool) error {
 	record := func(missing int) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -106,7 +106,7 @@ func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher
 
 	var failure error // the first one
 	for _, e := range absent {
-		err := from.file(ctx, e.File, func(r io.Reader) error { return s.Save(e.File, r) })
+		err := from.fetchFile(ctx, e.File, func(r io.Reader) error { return s.Save(e.File, r) })
 		if err == nil {
 			missing--
 			record(missing)

@@ -106,7 +106,7 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 		return nil
 	}
 
-	return r.exclusive(ctx, func() error {
+	return r.runExclusive(ctx, func() error {
 		r.settled = ""
 		r.checked = time.Now()
 
@@ -139,9 +139,9 @@ func (r *reconciler) repair(ctx context.Context, all *rpc.StoredSetsResponse) (f
 		if !slices.Contains(set.Stores, r.host.ID()) {
 			continue
 		}
-		markErr := r.mark(set.Manifest, fmt.Sprint(all.Epoch))
+		markErr := r.writeMarker(set.Manifest, fmt.Sprint(all.Epoch))
 		sources := r.From(set.Stores, set.Former, r.formerStores())
-		completeErr := r.complete(ctx, set.Manifest, sources, has)
+		completeErr := r.fetchMissing(ctx, set.Manifest, sources, has)
 		if err := cmp.Or(markErr, completeErr); err != nil && failure == nil {
 			failure = fmt.Errorf("%s: %w", set.Name, err)
 		}

@@ -73,7 +73,7 @@ func (p *Part) Run(ctx context.Context) error {
 
 // Plugins returns the action that scans.
 func (p *Part) Plugins() runcmd.Plugins {
-	return runcmd.Plugins{document.ActionHardeningScan: runcmd.RootAction(p.step)}
+	return runcmd.Plugins{document.ActionHardeningScan: runcmd.RootAction(p.runStep)}
 }
 
 func (p *Part) path(name string) string { return filepath.Join(p.host.File(DirName), name) }

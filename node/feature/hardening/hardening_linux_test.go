@@ -77,7 +77,7 @@ func (h *testHost) run(ctx context.Context, in inputs, want string) {
 	h.t.Helper()
 	all := inputs{"content": "ds", "profile": "base"}
 	maps.Copy(all, in)
-	err := h.step(ctx, &runcmd.Task{Step: &document.Step{Inputs: all}, DirPath: h.dir, Stdout: io.Discard})
+	err := h.runStep(ctx, &runcmd.Task{Step: &document.Step{Inputs: all}, DirPath: h.dir, Stdout: io.Discard})
 	if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
 		h.t.Fatalf("%v: got %v, want %q", in, err, want)
 	}
@@ -238,7 +238,7 @@ func TestInconclusiveResults(t *testing.T) {
 		for result := range strings.FieldsSeq(results) {
 			rules = append(rules, scap.Result{Result: result})
 		}
-		s.count(rules)
+		s.recordResults(rules)
 		if got, _, _ := strings.Cut(s.Summary.Unknown, ":"); got != want {
 			t.Errorf("%s: got %q, want %q", results, got, want)
 		}

@@ -53,7 +53,7 @@ func parseOrder(inputs map[string]any) (o order, _ error) {
 	return o, scap.CheckName(o.profile)
 }
 
-func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
+func (p *Part) runStep(ctx context.Context, t *runcmd.Task) error {
 	o, err := parseOrder(t.Step.Inputs)
 	if err != nil {
 		return err
@@ -198,12 +198,12 @@ func (p *Part) keepResults(results, profile string, s *state) error {
 	s.Summary.ContentVersion = version
 	s.Summary.ResultFile = kept
 	s.Summary.ResultSHA256 = file.SHA256
-	s.count(rules)
+	s.recordResults(rules)
 	return nil
 }
 
-// count stores the results, and decides whether they show anything.
-func (s *state) count(rules []scap.Result) {
+// recordResults stores the results, and decides whether they show anything.
+func (s *state) recordResults(rules []scap.Result) {
 	counts := map[string]int{}
 	for _, r := range rules {
 		counts[r.Result]++

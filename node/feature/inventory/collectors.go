@@ -44,22 +44,22 @@ func (i *Inventory) collectors(h host) []*collector {
 
 	i.replaced = &replacedWatch{host: h, previous: i.previousPackages}
 	all := []*collector{
-		{typ: "AWS:InstanceInformation", collect: of(i.instanceSource(h))},
-		{typ: "AWS:Network", collect: of(withContext(h.network))},
-		{typ: "AWS:File", collect: of(func(ctx context.Context) ([]inventoryspec.File, error) { return h.files(ctx, i.folder) })},
-		linux(&collector{typ: "AWS:Application", packages: true, collect: of(h.applicationSource())}),
+		{typ: "AWS:InstanceInformation", collect: collectRows(i.instanceSource(h))},
+		{typ: "AWS:Network", collect: collectRows(withContext(h.network))},
+		{typ: "AWS:File", collect: collectRows(func(ctx context.Context) ([]inventoryspec.File, error) { return h.files(ctx, i.folder) })},
+		linux(&collector{typ: "AWS:Application", packages: true, collect: collectRows(h.applicationSource())}),
 		// After the packages: see replaced.go.
-		linux(&collector{typ: inventoryspec.ReplacedType, packages: true, collect: sorted(i.replaced.collect)}),
-		linux(&collector{typ: inventoryspec.RepositoryType, collect: sorted(withContext(h.repositories))}),
-		linux(&collector{typ: "AWS:InstanceDetailedInformation", collect: of(withContext(h.system))}),
-		linux(&collector{typ: "AWS:Service", collect: of(h.services)}),
-		linux(&collector{typ: "Fleet:Kernel", packages: true, collect: of(withContext(h.kernels))}),
-		linux(&collector{typ: "Fleet:Disk", collect: of(withContext(h.disks))}),
-		linux(&collector{typ: "Fleet:Mount", collect: of(withContext(h.mounts))}),
-		linux(&collector{typ: "Fleet:Port", collect: of(h.ports)}),
-		linux(&collector{typ: "Fleet:User", collect: of(withContext(h.users))}),
-		linux(&collector{typ: "Fleet:Certificate", collect: of(h.certificates)}),
-		linux(&collector{typ: "Fleet:Timer", collect: of(withContext(h.timers))}),
+		linux(&collector{typ: inventoryspec.ReplacedType, packages: true, collect: collectSortedRows(i.replaced.collect)}),
+		linux(&collector{typ: inventoryspec.RepositoryType, collect: collectSortedRows(withContext(h.repositories))}),
+		linux(&collector{typ: "AWS:InstanceDetailedInformation", collect: collectRows(withContext(h.system))}),
+		linux(&collector{typ: "AWS:Service", collect: collectRows(h.services)}),
+		linux(&collector{typ: "Fleet:Kernel", packages: true, collect: collectRows(withContext(h.kernels))}),
+		linux(&collector{typ: "Fleet:Disk", collect: collectRows(withContext(h.disks))}),
+		linux(&collector{typ: "Fleet:Mount", collect: collectRows(withContext(h.mounts))}),
+		linux(&collector{typ: "Fleet:Port", collect: collectRows(h.ports)}),
+		linux(&collector{typ: "Fleet:User", collect: collectRows(withContext(h.users))}),
+		linux(&collector{typ: "Fleet:Certificate", collect: collectRows(h.certificates)}),
+		linux(&collector{typ: "Fleet:Timer", collect: collectRows(withContext(h.timers))}),
 	}
 
 	for typ, collect := range h.native() {
@@ -116,8 +116,8 @@ func withContext[T any](f func() ([]T, error)) func(context.Context) ([]T, error
 	return func(context.Context) ([]T, error) { return f() }
 }
 
-// of adapts a function that returns structs to a collect function.
-func of[T any](f func(context.Context) ([]T, error)) func(context.Context) (inventoryspec.Content, error) {
+// collectRows adapts a function that returns structs to a collect function.
+func collectRows[T any](f func(context.Context) ([]T, error)) func(context.Context) (inventoryspec.Content, error) {
 	return func(ctx context.Context) (inventoryspec.Content, error) {
 		list, err := f(ctx)
 		if err != nil {
@@ -127,11 +127,11 @@ func of[T any](f func(context.Context) ([]T, error)) func(context.Context) (inve
 	}
 }
 
-// sorted is like of, for sources that have no stable order or repeat rows. Equal
+// collectSortedRows is like of, for sources that have no stable order or repeat rows. Equal
 // inventories must have equal digests, or the host would send them again.
-func sorted[T any](f func(context.Context) ([]T, error)) func(context.Context) (inventoryspec.Content, error) {
+func collectSortedRows[T any](f func(context.Context) ([]T, error)) func(context.Context) (inventoryspec.Content, error) {
 	return func(ctx context.Context) (inventoryspec.Content, error) {
-		c, err := of(f)(ctx)
+		c, err := collectRows(f)(ctx)
 		slices.SortFunc(c.Rows, slices.Compare)
 		c.Rows = slices.CompactFunc(c.Rows, slices.Equal)
 		return c, err

@@ -23,13 +23,13 @@ type found struct {
 	err     error
 }
 
-// custom reads the JSON files in the inventory directory, which have the AWS format:
+// readCustomTypes reads the JSON files in the inventory directory, which have the AWS format:
 //
 //	{"SchemaVersion": "1.0", "TypeName": "Custom:Rack", "Content": {"Room": "B12", "Unit": "7"}}
 //
 // Content may be a list of such rows. An unreadable file is reported as a failed type named
 // after the file, so that users see the error.
-func (h host) custom(folder string) []found {
+func (h host) readCustomTypes(folder string) []found {
 	entries, err := os.ReadDir(folder)
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {

@@ -115,7 +115,7 @@ func (s *fileSearch) visitFile(at, name string, p pattern) error {
 		Path:             name,
 		Size:             inventoryspec.N(info.Size()),
 		ModificationTime: info.ModTime(),
-		Mode:             fmt.Sprintf("%04o", info.Mode().Perm()|special(info.Mode())),
+		Mode:             fmt.Sprintf("%04o", info.Mode().Perm()|specialModeBits(info.Mode())),
 	}
 	f.Owner, f.OwnerGroup = owner(info, s.owners, s.groups)
 	if info.Size() <= min(maxHashed, s.hashBudget) {
@@ -129,8 +129,8 @@ func (s *fileSearch) visitFile(at, name string, p pattern) error {
 	return nil
 }
 
-// special returns the setuid, setgid and sticky bits in chmod's numbering.
-func special(m fs.FileMode) (bits fs.FileMode) {
+// specialModeBits returns the setuid, setgid and sticky bits in chmod's numbering.
+func specialModeBits(m fs.FileMode) (bits fs.FileMode) {
 	for i, bit := range []fs.FileMode{fs.ModeSticky, fs.ModeSetgid, fs.ModeSetuid} {
 		if m&bit != 0 {
 			bits |= 0o1000 << i

@@ -93,8 +93,8 @@ func eachLine(r io.Reader, f func(line []byte)) error {
 	}
 }
 
-// linked reports whether a path exists, even as a dangling symlink.
-func (h host) linked(name string) bool {
+// existsNoFollow reports whether a path exists, even as a dangling symlink.
+func (h host) existsNoFollow(name string) bool {
 	_, err := os.Lstat(h.path(name))
 	return err == nil
 }

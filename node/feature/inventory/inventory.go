@@ -109,10 +109,10 @@ func (i *Inventory) Keep(types ...string) {
 func (i *Inventory) Refresh(types ...string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.want(types...)
+	i.requestCollection(types...)
 }
 
-func (i *Inventory) want(types ...string) {
+func (i *Inventory) requestCollection(types ...string) {
 	if len(types) == 0 {
 		types = []string{everything}
 	}
@@ -134,7 +134,7 @@ func (i *Inventory) Collect(ctx context.Context) error {
 	done := make(chan struct{})
 	i.mu.Lock()
 	i.waits = append(i.waits, done)
-	i.want()
+	i.requestCollection()
 	i.mu.Unlock()
 
 	select {
@@ -245,7 +245,7 @@ func (i *Inventory) collect(ctx context.Context) {
 		}
 	}
 	if all {
-		results = append(results, host{"/"}.custom(i.folder)...)
+		results = append(results, host{"/"}.readCustomTypes(i.folder)...)
 	}
 	if ctx.Err() != nil {
 		return

@@ -19,9 +19,9 @@ type mac struct {
 
 func (m mac) collectors() nativeCollectors {
 	return nativeCollectors{
-		"AWS:Application":                 sorted(m.applications),
-		"AWS:Service":                     sorted(m.services),
-		"AWS:InstanceDetailedInformation": of(m.system),
+		"AWS:Application":                 collectSortedRows(m.applications),
+		"AWS:Service":                     collectSortedRows(m.services),
+		"AWS:InstanceDetailedInformation": collectRows(m.system),
 	}
 }
 
@@ -55,8 +55,8 @@ type profileItem struct {
 
 var errEmptyProfile = errors.New("system_profiler listed nothing")
 
-// profile runs system_profiler for one data type. An empty result is an error.
-func (m mac) profile(ctx context.Context, dataType string) ([]profileItem, error) {
+// runSystemProfiler runs system_profiler for one data type. An empty result is an error.
+func (m mac) runSystemProfiler(ctx context.Context, dataType string) ([]profileItem, error) {
 	out, err := m.run(ctx, []string{"/usr/sbin/system_profiler", "-json", dataType})
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (m mac) describe(ctx context.Context, i *inventoryspec.Instance) error {
 }
 
 func (m mac) system(ctx context.Context) ([]inventoryspec.System, error) {
-	hardware, err := m.profile(ctx, "SPHardwareDataType")
+	hardware, err := m.runSystemProfiler(ctx, "SPHardwareDataType")
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func (m mac) system(ctx context.Context) ([]inventoryspec.System, error) {
 
 // applications lists application bundles and the receipts of installer packages.
 func (m mac) applications(ctx context.Context) ([]inventoryspec.Application, error) {
-	bundles, err := m.profile(ctx, "SPApplicationsDataType")
+	bundles, err := m.runSystemProfiler(ctx, "SPApplicationsDataType")
 	if errors.Is(err, errEmptyProfile) { // every Mac has applications
 		return nil, fmt.Errorf("%w: check that Spotlight indexing is enabled", err)
 	} else if err != nil {

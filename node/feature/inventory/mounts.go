@@ -8,9 +8,9 @@ import (
 	"fleet/node/system/sysfile"
 )
 
-// remote reports whether a file system depends on a server. Querying its size can block
+// isRemoteMount reports whether a file system depends on a server. Querying its size can block
 // forever if the server is down.
-func remote(m sysfile.Mount) bool {
+func isRemoteMount(m sysfile.Mount) bool {
 	networkTypes := []string{"nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "glusterfs"}
 	return slices.Contains(networkTypes, m.Type) || strings.HasPrefix(m.Type, "fuse")
 }
@@ -30,7 +30,7 @@ func (h host) mounts() ([]inventoryspec.Mount, error) {
 		if !ok {
 			continue
 		}
-		if virtualTypes[m.Type] && !remote(m) { // the kernel also marks network file systems nodev
+		if virtualTypes[m.Type] && !isRemoteMount(m) { // the kernel also marks network file systems nodev
 			continue
 		}
 
@@ -52,7 +52,7 @@ func (h host) mounts() ([]inventoryspec.Mount, error) {
 	var list []inventoryspec.Mount
 	for _, m := range kept {
 		row := inventoryspec.Mount{Path: m.Path, Device: m.Source, FileSystem: m.Type, Options: m.Options}
-		if !remote(m) {
+		if !isRemoteMount(m) {
 			h.measure(&row)
 		}
 		list = append(list, row)

@@ -11,16 +11,16 @@ import (
 func (host) native() nativeCollectors {
 	query := wmi(queryWMI)
 	return nativeCollectors{
-		"AWS:Application":                 sorted(windowsApplications),
-		"AWS:InstanceDetailedInformation": of(query.system),
-		"AWS:Network":                     sorted(windowsNetwork),
-		"AWS:Service":                     sorted(windowsServices),
-		inventoryspec.WindowsUpdateType:   sorted(query.updates),
-		"Fleet:Disk":                      sorted(query.disks),
-		"Fleet:Kernel":                    of(windowsKernel),
-		"Fleet:Mount":                     of(windowsMounts),
-		"Fleet:Port":                      sorted(windowsPorts),
-		"Fleet:User":                      sorted(windowsUsers),
+		"AWS:Application":                 collectSortedRows(windowsApplications),
+		"AWS:InstanceDetailedInformation": collectRows(query.system),
+		"AWS:Network":                     collectSortedRows(windowsNetwork),
+		"AWS:Service":                     collectSortedRows(windowsServices),
+		inventoryspec.WindowsUpdateType:   collectSortedRows(query.updates),
+		"Fleet:Disk":                      collectSortedRows(query.disks),
+		"Fleet:Kernel":                    collectRows(windowsKernel),
+		"Fleet:Mount":                     collectRows(windowsMounts),
+		"Fleet:Port":                      collectSortedRows(windowsPorts),
+		"Fleet:User":                      collectSortedRows(windowsUsers),
 	}
 }
 

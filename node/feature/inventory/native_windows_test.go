@@ -154,5 +154,5 @@ func TestWindowsInventoryDirectory(t *testing.T) {
 		testcheck.NoError(t, err)
 		equal(t, lines(list, func(f inventoryspec.File) string { return f.Path }), []string{filepath.ToSlash(dir) + "/app/Web.CONFIG"})
 	}
-	equal(t, host{"/"}.custom(dir)[0].content.Rows, [][]string{{"7"}})
+	equal(t, host{"/"}.readCustomTypes(dir)[0].content.Rows, [][]string{{"7"}})
 }

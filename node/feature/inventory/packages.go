@@ -111,7 +111,7 @@ func parseDpkg(r io.Reader) ([]inventoryspec.Application, error) {
 	var a inventoryspec.Application
 	installed := false
 
-	err := stanzas(r, func(name string, value []byte) {
+	err := parseStanzas(r, func(name string, value []byte) {
 		switch name {
 		case "Package":
 			a.Name = inventoryspec.Sanitize(value)
@@ -164,9 +164,9 @@ func splitVersion(a *inventoryspec.Application, release string) {
 	}
 }
 
-// stanzas parses groups of "Name: value" lines separated by blank lines. It skips continuation
+// parseStanzas parses groups of "Name: value" lines separated by blank lines. It skips continuation
 // lines, since callers need only a value's first line.
-func stanzas(r io.Reader, field func(name string, value []byte), end func()) error {
+func parseStanzas(r io.Reader, field func(name string, value []byte), end func()) error {
 	open := false
 	err := eachLine(r, func(line []byte) {
 		if len(bytes.TrimSpace(line)) == 0 {
@@ -202,7 +202,7 @@ func parseApk(r io.Reader) ([]inventoryspec.Application, error) {
 	var list []inventoryspec.Application
 	var a inventoryspec.Application
 
-	err := stanzas(r, func(name string, value []byte) {
+	err := parseStanzas(r, func(name string, value []byte) {
 		switch name {
 		case "P":
 			a.Name = inventoryspec.Sanitize(value)

@@ -246,7 +246,7 @@ func TestCustom(t *testing.T) {
 		testcheck.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
 	}
 	var got []string
-	for _, f := range (host{"/"}).custom(folder) {
+	for _, f := range (host{"/"}).readCustomTypes(folder) {
 		line := f.typ
 		for _, row := range f.content.Rows {
 			line += " " + strings.Join(row, ",")

@@ -20,7 +20,7 @@ func TestGatherSoftwareInventory(t *testing.T) {
 	folder := t.TempDir()
 	i := New(&fakeHost{key: identity.KeyFromSeed([32]byte{1})}, folder)
 	runs := 0
-	i.own = []*collector{{typ: "AWS:Application", collect: of(func(context.Context) ([]inventoryspec.Application, error) {
+	i.own = []*collector{{typ: "AWS:Application", collect: collectRows(func(context.Context) ([]inventoryspec.Application, error) {
 		runs++
 		return []inventoryspec.Application{{Name: strings.Repeat("x", runs)}}, nil
 	})}}

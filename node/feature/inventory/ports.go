@@ -34,7 +34,7 @@ func (h host) ports(ctx context.Context) ([]inventoryspec.Port, error) {
 		}
 	}
 
-	holders, err := h.holders(ctx, sockets)
+	holders, err := h.findSocketProcesses(ctx, sockets)
 	if err != nil {
 		return nil, err
 	}
@@ -68,9 +68,9 @@ func (h host) ports(ctx context.Context) ([]inventoryspec.Port, error) {
 	return slices.Compact(list), nil // several sockets can share a port
 }
 
-// holders searches /proc for a process that has each socket open. It stops once every socket
+// findSocketProcesses searches /proc for a process that has each socket open. It stops once every socket
 // is matched.
-func (h host) holders(ctx context.Context, sockets []sysfile.Socket) (map[string]string, error) {
+func (h host) findSocketProcesses(ctx context.Context, sockets []sysfile.Socket) (map[string]string, error) {
 	wanted := map[string]bool{}
 	for _, s := range sockets {
 		wanted[s.Inode] = true

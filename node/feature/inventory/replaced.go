@@ -174,11 +174,11 @@ var (
 	libraryVersion = lazyregexp.New(`(-[0-9.]+)?\.so(\.[0-9][^/]*)?$`)
 )
 
-// stem is what the paths of a file have in common in all versions of its package. An update can
+// versionlessPath is what the paths of a file have in common in all versions of its package. An update can
 // rename /usr/lib/libz.so.1.2.13 to libz.so.1.3, and both have the stem /lib/libz.so.
 //
 // Here and below, a leading /usr is dropped, because /lib and /bin can be links into /usr.
-func stem(file string) string {
+func versionlessPath(file string) string {
 	return libraryVersion.ReplaceAllString(strings.TrimPrefix(file, "/usr"), ".so")
 }
 
@@ -238,8 +238,8 @@ type fileOwners struct {
 func (o fileOwners) add(file, name string) {
 	// libz.so has the same stem as the library, but is usually a link in the development package.
 	mayBeLink := strings.HasSuffix(file, ".so")
-	if !mayBeLink || o.byStem[stem(file)] == "" {
-		o.byStem[stem(file)] = name
+	if !mayBeLink || o.byStem[versionlessPath(file)] == "" {
+		o.byStem[versionlessPath(file)] = name
 	}
 	o.byPath[strings.TrimPrefix(file, "/usr")] = name
 }
@@ -248,7 +248,7 @@ func (o fileOwners) add(file, name string) {
 // system file without a package is reported under its own path, and a local one is not reported.
 func (o fileOwners) packageOf(file string, packages []inventoryspec.Replaced) (owner inventoryspec.Replaced) {
 	exactOwner := o.byPath[strings.TrimPrefix(file, "/usr")]
-	for _, name := range []string{exactOwner, o.byStem[stem(file)]} {
+	for _, name := range []string{exactOwner, o.byStem[versionlessPath(file)]} {
 		i := slices.IndexFunc(packages, func(p inventoryspec.Replaced) bool { return p.Name == name })
 		if i >= 0 && owner.Name == "" {
 			owner = packages[i]
@@ -267,7 +267,7 @@ func (h host) owners(ctx context.Context, files []string) (fileOwners, error) {
 	wanted := map[string]bool{} // stems
 	dirs := map[string]bool{}
 	for _, file := range files {
-		wanted[stem(file)] = true
+		wanted[versionlessPath(file)] = true
 		dirs[strings.TrimPrefix(path.Dir(file), "/usr")] = true
 	}
 
@@ -306,7 +306,7 @@ func (h host) addDpkgOwners(owners fileOwners, dirs, wanted map[string]bool) err
 		for line := range bytes.Lines(b) {
 			file := bytes.TrimPrefix(bytes.TrimSpace(line), []byte("/usr"))
 			dir := file[:max(bytes.LastIndexByte(file, '/'), 0)]
-			if dirs[string(dir)] && wanted[stem(string(file))] {
+			if dirs[string(dir)] && wanted[versionlessPath(string(file))] {
 				owners.add(string(file), name)
 			}
 		}
@@ -318,7 +318,7 @@ func (h host) addRPMOwners(ctx context.Context, owners fileOwners, dir string, w
 	entries, _ := h.list(dir) //nolint:errcheck // then its files have no package
 	for _, e := range entries {
 		file := dir + "/" + e.Name()
-		if !e.Type().IsRegular() || !wanted[stem(file)] {
+		if !e.Type().IsRegular() || !wanted[versionlessPath(file)] {
 			continue
 		}
 

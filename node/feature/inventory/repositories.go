@@ -62,7 +62,7 @@ func parseSourcesList(content string) (suites []string) {
 // parseSources reads apt's deb822 format.
 func parseSources(content string) (suites []string) {
 	fields := map[string]string{}
-	_ = stanzas(strings.NewReader(content), func(name string, value []byte) { //nolint:errcheck // reading a string cannot fail
+	_ = parseStanzas(strings.NewReader(content), func(name string, value []byte) { //nolint:errcheck // reading a string cannot fail
 		fields[strings.ToLower(name)] = string(value)
 	}, func() {
 		if slices.Contains(strings.Fields(fields["types"]), "deb") && !isOff(fields["enabled"]) {

@@ -147,12 +147,12 @@ func (h host) openrc() ([]inventoryspec.Service, error) {
 
 		row := inventoryspec.Service{Name: name, Status: "Stopped", StartType: "Manual"}
 		for _, state := range openrcStates {
-			if h.linked("/run/openrc/" + state.folder + "/" + name) {
+			if h.existsNoFollow("/run/openrc/" + state.folder + "/" + name) {
 				row.Status = state.status
 			}
 		}
 		for _, level := range levels {
-			if h.linked("/etc/runlevels/" + level.Name() + "/" + name) {
+			if h.existsNoFollow("/etc/runlevels/" + level.Name() + "/" + name) {
 				row.StartType = "Automatic"
 			}
 		}

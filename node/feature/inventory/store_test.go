@@ -35,7 +35,7 @@ func TestStoreCustomTypes(t *testing.T) {
 	} {
 		o := storePlugin{&Inventory{folder: folder}}.Run(t.Context(), tt.task)
 		var after []string
-		for _, f := range (host{"/"}).custom(folder) {
+		for _, f := range (host{"/"}).readCustomTypes(folder) {
 			after = append(after, fmt.Sprint(f.typ, f.content.Rows))
 		}
 		if (o.State == fleet.Success) != (tt.reason == "") || !strings.Contains(o.Reason, tt.reason) || strings.Join(after, " ") != tt.after {
@@ -50,7 +50,7 @@ func FuzzStoreCustomTypes(f *testing.F) {
 	f.Fuzz(func(t *testing.T, items, where string) {
 		folder := t.TempDir()
 		o := storePlugin{&Inventory{folder: folder}}.Run(t.Context(), storeTask(true, items, where, ""))
-		for _, stored := range (host{"/"}).custom(folder) {
+		for _, stored := range (host{"/"}).readCustomTypes(folder) {
 			if stored.err != nil || o.State != fleet.Success {
 				t.Errorf("after %+v: %+v", o, stored)
 			}

@@ -30,7 +30,7 @@ func (h host) instance() inventoryspec.Instance {
 		PlatformVersion: release["VERSION_ID"],
 		PlatformType:    platformTypes[runtime.GOOS],
 		TimeZone:        h.timeZone(),
-		StartTime:       h.started(),
+		StartTime:       h.bootTime(),
 	}
 	i.PlatformName = cmp.Or(i.PlatformName, i.PlatformType)
 
@@ -63,8 +63,8 @@ func (h host) timeZone() string {
 	return h.line("/etc/timezone")
 }
 
-// started returns the boot time, rounded to the minute.
-func (h host) started() time.Time {
+// bootTime returns the boot time, rounded to the minute.
+func (h host) bootTime() time.Time {
 	b, err := h.read("/proc/stat")
 	if err != nil {
 		return time.Time{}
@@ -96,7 +96,7 @@ func (h host) system() ([]inventoryspec.System, error) {
 		s.Product = h.line("/proc/device-tree/model")
 	}
 	s.CPUModel = cpuModel(info)
-	h.processors(&s)
+	h.countProcessors(&s)
 
 	memory, err := h.read("/proc/meminfo")
 	if err != nil {
@@ -151,8 +151,8 @@ func cpuModel(info []byte) string {
 	return ""
 }
 
-// processors counts processors, cores and sockets as lscpu does.
-func (h host) processors(s *inventoryspec.System) {
+// countProcessors counts processors, cores and sockets as lscpu does.
+func (h host) countProcessors(s *inventoryspec.System) {
 	entries, err := h.list("/sys/devices/system/cpu")
 	if err != nil {
 		return // leave the counts unknown

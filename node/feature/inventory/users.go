@@ -56,16 +56,16 @@ func (h host) users() ([]inventoryspec.User, error) {
 		secret := f[1]
 		if s := shadow[f[0]]; s != nil && secret == "x" {
 			secret = s[1]
-			u.PasswordChanged, u.Expires = day(s[2]), day(s[7])
+			u.PasswordChanged, u.Expires = parseShadowDate(s[2]), parseShadowDate(s[7])
 		}
-		u.Password = password(secret)
+		u.Password = passwordStatus(secret)
 		list = append(list, u)
 	}
 	return list, nil
 }
 
-// password classifies a password field without revealing the hash.
-func password(field string) string {
+// passwordStatus classifies a password field without revealing the hash.
+func passwordStatus(field string) string {
 	switch {
 	case field == "x":
 		return "" // the hash is in /etc/shadow, which this process cannot read
@@ -77,8 +77,8 @@ func password(field string) string {
 	return "set"
 }
 
-// day parses a date from /etc/shadow, in days since 1970.
-func day(days string) time.Time {
+// parseShadowDate parses a date from /etc/shadow, in days since 1970.
+func parseShadowDate(days string) time.Time {
 	n, err := strconv.ParseInt(days, 10, 32)
 	if err != nil || n <= 0 {
 		return time.Time{}

@@ -53,7 +53,7 @@ func TestWMIRows(t *testing.T) {
 		}
 		return classes[class], nil
 	})
-	all := nativeCollectors{"1": of(query.system), "2": of(query.disks), "3": sorted(query.updates)}
+	all := nativeCollectors{"1": collectRows(query.system), "2": collectRows(query.disks), "3": collectSortedRows(query.updates)}
 	rows, err := collectAll(t, all)
 	testcheck.NoError(t, err)
 	equal(t, rows, []string{

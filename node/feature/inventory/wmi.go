@@ -17,8 +17,8 @@ type record map[string]string
 // wmi returns the given properties of each instance of a class in root\cimv2.
 type wmi func(class string, properties ...string) ([]record, error)
 
-// required queries a class that has an instance on every working host.
-func (query wmi) required(class string, properties ...string) ([]record, error) {
+// queryRequired queries a class that has an instance on every working host.
+func (query wmi) queryRequired(class string, properties ...string) ([]record, error) {
 	list, err := query(class, properties...)
 	if err == nil && len(list) == 0 {
 		err = fmt.Errorf("WMI returned no %s", class)
@@ -27,11 +27,11 @@ func (query wmi) required(class string, properties ...string) ([]record, error) 
 }
 
 func (query wmi) system(context.Context) ([]inventoryspec.System, error) {
-	cpus, err := query.required("Win32_Processor", "Name", "MaxClockSpeed", "NumberOfCores", "NumberOfLogicalProcessors")
+	cpus, err := query.queryRequired("Win32_Processor", "Name", "MaxClockSpeed", "NumberOfCores", "NumberOfLogicalProcessors")
 	if err != nil {
 		return nil, err
 	}
-	computers, err := query.required("Win32_ComputerSystem", "Manufacturer", "Model", "TotalPhysicalMemory")
+	computers, err := query.queryRequired("Win32_ComputerSystem", "Manufacturer", "Model", "TotalPhysicalMemory")
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (query wmi) system(context.Context) ([]inventoryspec.System, error) {
 var removableMedia = map[string]inventoryspec.Number{"Fixed": "0", "Removable": "1", "External": "1"}
 
 func (query wmi) disks(context.Context) (list []inventoryspec.Disk, _ error) {
-	drives, err := query.required("Win32_DiskDrive", "DeviceID", "Size", "Model", "SerialNumber", "MediaType")
+	drives, err := query.queryRequired("Win32_DiskDrive", "DeviceID", "Size", "Model", "SerialNumber", "MediaType")
 	for _, d := range drives {
 		if decimal(d["Size"]) == 0 {
 			continue // a card reader without a card

@@ -76,7 +76,7 @@ WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`
 
 // read runs a statement on the index, and rebuilds the index first if it is damaged.
 func (f *Facts) read(ctx context.Context, sql string, row func(*sqlite3.Stmt), args ...any) error {
-	return f.use(ctx, func() error {
+	return f.withOpenIndex(ctx, func() error {
 		each := func(s *sqlite3.Stmt) error {
 			row(s)
 			return nil

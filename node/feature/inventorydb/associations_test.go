@@ -43,7 +43,7 @@ func TestAssociationsAfterUpgrade(t *testing.T) {
 	f, stop := h.start(t)
 	h.enrol(t, "web1", nil)
 	h.associations(t, f, "web1", inventoryspec.Association{Name: "ntp", Status: "Failed", Corrections: "-5", Reason: strings.Repeat("é", 400)})
-	testcheck.NoError(t, f.use(t.Context(), func() error {
+	testcheck.NoError(t, f.withOpenIndex(t.Context(), func() error {
 		return f.index.db.Exec(`DROP TABLE row_association; DROP TABLE has_association; DELETE FROM type WHERE "table" = 'association'`)
 	}))
 	stop()

@@ -30,8 +30,8 @@ type AssociationState struct {
 	Severity string
 }
 
-// assesses reports whether a table's rows come from Question.Associations.
-func (a *queryRun) assesses(t *table) bool {
+// usesAssociationRows reports whether a table's rows come from Question.Associations.
+func (a *queryRun) usesAssociationRows(t *table) bool {
 	return t.Table == AssociationTable && a.q.Associations != nil && a.at == nil && a.q.Rewind == 0
 }
 
@@ -43,7 +43,7 @@ func (a *queryRun) createAssessed(t *table) error {
 			fmt.Fprintf(&declared, ", %s INTEGER", attribute.Name)
 			fmt.Fprintf(&selected, ", datetime(r.%[1]s, 'unixepoch') AS %[1]s", attribute.Name)
 		} else {
-			fmt.Fprintf(&declared, ", %s %s", attribute.Name, declare(attribute))
+			fmt.Fprintf(&declared, ", %s %s", attribute.Name, sqlColumnType(attribute))
 			fmt.Fprintf(&selected, ", r.%[1]s AS %[1]s", attribute.Name)
 		}
 	}

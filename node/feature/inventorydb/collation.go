@@ -224,7 +224,7 @@ func (a *queryRun) readManagers(o *packageOrder) error {
 	// A host can have a few packages of a foreign format, so take the majority of a sample.
 	return a.db.run(`SELECT node, (SELECT Manager FROM
 	(SELECT Manager FROM has_application JOIN row_application USING ("row id") WHERE "host id" = id LIMIT 31)
-GROUP BY 1 ORDER BY count(*) DESC) FROM host WHERE `+a.requested(), func(s *sqlite3.Stmt) error {
+GROUP BY 1 ORDER BY count(*) DESC) FROM host WHERE `+a.onlyHostsCondition(), func(s *sqlite3.Stmt) error {
 		o.ofHost[s.ColumnText(0)] = s.ColumnText(1)
 		return nil
 	})

@@ -90,8 +90,8 @@ func FuzzOperands(f *testing.F) {
 		all, end := tokenize(sql), 0
 		all.unquotedVersion()
 		for _, o := range all.operands() {
-			all.compared(o)
-			all.sorted(o)
+			all.isOnlyCompared(o)
+			all.isOrderByTerm(o)
 			if all[o.first].start < end {
 				t.Errorf("operands overlap in %q", sql)
 			}

@@ -36,7 +36,7 @@ func (f *Facts) handleInventories(ctx context.Context, _ identity.Peer, req *rpc
 
 	switch {
 	case req.Before != 0:
-		return resp, f.use(ctx, func() error { return f.readCopyChunk(day(req.Before), req.Offset, resp) })
+		return resp, f.withOpenIndex(ctx, func() error { return f.readCopyChunk(day(req.Before), req.Offset, resp) })
 	case len(req.Contents) > 0:
 		return resp, f.addContents(ctx, req.Contents, resp)
 	default:
@@ -46,7 +46,7 @@ func (f *Facts) handleInventories(ctx context.Context, _ identity.Peer, req *rpc
 
 // addContents adds those of the requested contents to resp that are stored and fit.
 func (f *Facts) addContents(ctx context.Context, digests []fleet.Digest, resp *rpc.InventoriesResponse) error {
-	return f.use(ctx, func() error {
+	return f.withOpenIndex(ctx, func() error {
 		room := rpc.MaxInventory
 		for _, d := range digests {
 			if packed, err := f.reports.content(d); err == nil && len(packed) <= room {
@@ -66,7 +66,7 @@ func (f *Facts) awaitReports(ctx context.Context, resp *rpc.InventoriesResponse)
 		// Watch before reading, so that a report that arrives in between is not missed.
 		changed := f.watch()
 		before := resp.Last
-		if err := f.listsAfter(ctx, resp); err != nil {
+		if err := f.appendNewerReports(ctx, resp); err != nil {
 			return resp, err
 		}
 		if resp.Last != before {
@@ -83,14 +83,14 @@ func (f *Facts) awaitReports(ctx context.Context, resp *rpc.InventoriesResponse)
 	}
 }
 
-// listsAfter adds as many reports after resp.Last as fit, and advances resp.Last.
-func (f *Facts) listsAfter(ctx context.Context, resp *rpc.InventoriesResponse) error {
+// appendNewerReports adds as many reports after resp.Last as fit, and advances resp.Last.
+func (f *Facts) appendNewerReports(ctx context.Context, resp *rpc.InventoriesResponse) error {
 	if !f.exists() {
 		return nil
 	}
-	return f.use(ctx, func() error {
+	return f.withOpenIndex(ctx, func() error {
 		room := rpc.MaxInventory
-		return f.reports.after(resp.Last, copyList, func(n int64, node fleet.NodeID, raw []byte) {
+		return f.reports.forEachAfter(resp.Last, copyList, func(n int64, node fleet.NodeID, raw []byte) {
 			room -= len(raw)
 			if room >= 0 {
 				resp.Last = n
@@ -121,7 +121,7 @@ func (f *Facts) replicate(ctx context.Context) {
 
 		var historyErr error
 		if today := dayOf(f.host.Stamp()); asked != today {
-			historyErr = f.inherit(ctx, leader)
+			historyErr = f.importLeaderHistory(ctx, leader)
 			if historyErr == nil {
 				asked = today
 			}

@@ -33,8 +33,8 @@ func (f *Facts) copies() []string {
 	return all
 }
 
-// daily prunes and copies the index, once a day. The caller holds mu.
-func (f *Facts) daily(ctx context.Context) error {
+// runDailyMaintenance prunes and copies the index, once a day. The caller holds mu.
+func (f *Facts) runDailyMaintenance(ctx context.Context) error {
 	today := dayOf(f.host.Stamp())
 	if f.tidied == today {
 		return nil
@@ -59,7 +59,7 @@ func (f *Facts) daily(ctx context.Context) error {
 		since = max(since, today-(today-first)/2)
 		f.host.Log("facts").Warn("inventory exceeds its disk budget; dropping the older half of its history", "bytes", used, "days", int64(today-since))
 	}
-	if err := errors.Join(f.reports.forget(gone), f.index.tidy(gone, today, since)); err != nil {
+	if err := errors.Join(f.reports.forget(gone), f.index.pruneHistory(gone, today, since)); err != nil {
 		return err
 	}
 
@@ -150,8 +150,8 @@ func (r *reports) forget(gone func(fleet.NodeID) bool) error {
 	})
 }
 
-// tidy sets the end day on the rows of removed hosts, and deletes the history before since.
-func (x *index) tidy(gone func(fleet.NodeID) bool, today, since day) error {
+// pruneHistory sets the end day on the rows of removed hosts, and deletes the history before since.
+func (x *index) pruneHistory(gone func(fleet.NodeID) bool, today, since day) error {
 	var hosts []int64
 	err := x.db.run("SELECT id, node FROM host WHERE id IN (SELECT host FROM part)", func(s *sqlite3.Stmt) error {
 		if gone(fleet.NodeID(s.ColumnText(1))) {

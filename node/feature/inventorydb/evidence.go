@@ -99,8 +99,8 @@ func (a *queryRun) historyStart() (rows, seen day, err error) {
 	return rows, seen, err
 }
 
-// assess adds to a result which hosts it covers and which of them are unknown.
-func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) error {
+// addHostCoverage adds to a result which hosts it covers and which of them are unknown.
+func (a *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time) error {
 	nodes := a.nodes()
 	slices.SortStableFunc(nodes, func(a, b *fleet.Node) int { return strings.Compare(a.Name, b.Name) })
 	r.Hosts = len(nodes)
@@ -284,7 +284,7 @@ func (a *queryRun) customRows() (map[hostType]bool, error) {
 		if !a.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
 			continue
 		}
-		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + a.when() + ")"
+		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + a.dayCondition() + ")"
 		if err := a.db.run(query, func(s *sqlite3.Stmt) error {
 			hadRows[hostType{node: s.ColumnText(0), typ: typ}] = true
 			return nil
@@ -308,7 +308,7 @@ func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hos
 	query := `SELECT node, host.made, seen.made, day, gaps,
 	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
 FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1)
-WHERE first <= ?1 AND ` + a.requested()
+WHERE first <= ?1 AND ` + a.onlyHostsCondition()
 	err = a.db.run(query, func(s *sqlite3.Stmt) error {
 		var (
 			node        = s.ColumnText(0)
@@ -394,7 +394,7 @@ func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
 	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount,
 	Snapshot, SnapshotTime, SnapshotRequested
-FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE ` + a.when() + " AND " + a.requested()
+FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE ` + a.dayCondition() + " AND " + a.onlyHostsCondition()
 	snapshots := &currentSnapshots{store: a.q.Store, byName: map[string]snapshotID{}}
 	err := a.db.run(query, func(s *sqlite3.Stmt) error {
 		id := fleet.NodeID(s.ColumnText(0))

@@ -155,14 +155,14 @@ type acceptance struct {
 
 func (x *exposure) newSet() hostSet { return make(hostSet, (len(x.hosts)+63)/64) }
 
-// expose finds the affected packages, and the hosts that cannot be assessed. cve is "" for all CVEs.
-func (a *queryRun) expose(cve string, onlyExploited bool, now time.Time) (*exposure, error) {
+// computeExposure finds the affected packages, and the hosts that cannot be assessed. cve is "" for all CVEs.
+func (a *queryRun) computeExposure(cve string, onlyExploited bool, now time.Time) (*exposure, error) {
 	if a.q.Advisories == nil || a.q.Rewind != 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the table cve is not available for a past time of day")
 	}
 
 	x := &exposure{queryRun: a, cve: cve, index: map[int64]int{}}
-	x.asks = a.named("cve")
+	x.asks = a.comparedLiterals("cve")
 	if cve != "" {
 		x.asks = []string{cve}
 	}
@@ -206,7 +206,7 @@ const allRows = "1"
 // columns start at index 1.
 func (x *exposure) eachRow(table, columns, where string, take func(*exposedHost, *sqlite3.Stmt)) error {
 	sql := fmt.Sprintf(`SELECT n.host, %s FROM "all hosts" n CROSS JOIN main.has_%s h ON h."host id" = n.host JOIN main.row_%[2]s USING ("row id") WHERE %s AND %s`,
-		columns, table, x.when(), where)
+		columns, table, x.dayCondition(), where)
 	return x.db.run(sql, func(s *sqlite3.Stmt) error {
 		take(x.hosts[x.index[s.ColumnInt64(0)]], s)
 		return nil
@@ -307,7 +307,7 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 	return data, ""
 }
 
-func (x *exposure) doubt(hosts hostSet, why string) {
+func (x *exposure) markUnknown(hosts hostSet, why string) {
 	for i := range hosts.all() {
 		x.hosts[i].doubt = cmp.Or(x.hosts[i].doubt, why)
 	}
@@ -315,7 +315,7 @@ func (x *exposure) doubt(hosts hostSet, why string) {
 
 // requirePackages makes hosts unknown that list no package of their release's format.
 func (x *exposure) requirePackages() error {
-	sql := `SELECT 1 FROM main.has_application h CROSS JOIN main.row_application USING ("row id") WHERE "host id" = ? AND Manager = ? AND ` + x.when() + " LIMIT 1"
+	sql := `SELECT 1 FROM main.has_application h CROSS JOIN main.row_application USING ("row id") WHERE "host id" = ? AND Manager = ? AND ` + x.dayCondition() + " LIMIT 1"
 	for _, h := range x.hosts {
 		if h.class == nil {
 			continue
@@ -375,16 +375,16 @@ const fewHosts = 100
 // installedQueries returns the SQL that lists the distinct installed packages, and the SQL that
 // lists the hosts of one of them, given its row ID.
 func (x *exposure) installedQueries() (packages, hostsOf string) {
-	isInstalled := `EXISTS (SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND ` + x.when() + ")"
-	hostsOf = `SELECT "host id" FROM main.has_application h WHERE "row id" = ? AND ` + x.when()
+	isInstalled := `EXISTS (SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND ` + x.dayCondition() + ")"
+	hostsOf = `SELECT "host id" FROM main.has_application h WHERE "row id" = ? AND ` + x.dayCondition()
 	if len(x.hosts) <= fewHosts {
 		const onQueriedHosts = ` AND "host id" IN (SELECT host FROM "all hosts")`
-		isInstalled = `"row id" IN (SELECT "row id" FROM main.has_application h WHERE ` + x.when() + onQueriedHosts + ")"
+		isInstalled = `"row id" IN (SELECT "row id" FROM main.has_application h WHERE ` + x.dayCondition() + onQueriedHosts + ")"
 		hostsOf += onQueriedHosts
 	}
 
 	// The OFFSET finds out whether there are more than rareHosts, without counting all.
-	isCommon := fmt.Sprintf(`(SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND %s LIMIT 1 OFFSET %d)`, x.when(), rareHosts)
+	isCommon := fmt.Sprintf(`(SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND %s LIMIT 1 OFFSET %d)`, x.dayCondition(), rareHosts)
 
 	// Older agents report no SourceVersion, and the binary's version would give wrong results.
 	packages = `SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, "row id", ` + isCommon + ` FROM main.row_application r
@@ -468,7 +468,7 @@ func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
 	// common one is exempt, and is matched first: most are not affected, and then their many hosts
 	// need not be listed.
 	var findings []advisory.Finding
-	exempt := p.common && overlong(p.Package) == ""
+	exempt := p.common && tooLongReason(p.Package) == ""
 	if exempt {
 		findings = x.match(c, p.Package)
 		if len(findings) == 0 && !slices.ContainsFunc(x.asks, onlyOtherStreams) {
@@ -488,7 +488,7 @@ func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
 	}
 
 	if i := slices.IndexFunc(x.asks, onlyOtherStreams); i >= 0 {
-		x.doubt(hosts, fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", x.asks[i], p.Name))
+		x.markUnknown(hosts, fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", x.asks[i], p.Name))
 	}
 	x.add(c, p.Package, "", findings, hosts)
 	return nil
@@ -564,7 +564,7 @@ func (x *exposure) matchKernel(c *hostClass, hosts hostSet) {
 		images = append(images, x.images[i])
 	}
 	running, newest, problem := c.data.Release.RunningKernel(sample.uname, sample.build, images)
-	problem = cmp.Or(problem, overlong(running), overlong(newest)) // two matches for each host need no quota
+	problem = cmp.Or(problem, tooLongReason(running), tooLongReason(newest)) // two matches for each host need no quota
 
 	// Every kernel of a distribution has advisories.
 	anyCVE := func(string) bool { return true }
@@ -572,7 +572,7 @@ func (x *exposure) matchKernel(c *hostClass, hosts hostSet) {
 		problem = "the advisory data has nothing about the running kernel " + sample.uname + ", which may be from another vendor"
 	}
 	if problem != "" {
-		x.doubt(hosts, problem)
+		x.markUnknown(hosts, problem)
 		return
 	}
 
@@ -639,7 +639,7 @@ func (x *exposure) matchReplaced() error {
 				return err
 			}
 			findings := x.matchWithinQuota(r.class, r.Package, all.hosts[r])
-			for _, e := range stillRunning(findings, all.hosts[r], unfixed) {
+			for _, e := range groupByFixedHosts(findings, all.hosts[r], unfixed) {
 				x.add(r.class, r.Package, r.programs, e.findings, e.hosts)
 			}
 		}
@@ -678,8 +678,8 @@ func (x *exposure) hostsByCVE(packages []exposed) map[string]hostSet {
 	return hosts
 }
 
-// stillRunning groups the findings of a replaced package by the hosts that have installed their fix.
-func stillRunning(findings []advisory.Finding, hosts hostSet, unfixed map[string]hostSet) (parts []exposed) {
+// groupByFixedHosts groups the findings of a replaced package by the hosts that have installed their fix.
+func groupByFixedHosts(findings []advisory.Finding, hosts hostSet, unfixed map[string]hostSet) (parts []exposed) {
 	for _, f := range findings {
 		_, fixed := hosts.split(unfixed[f.CVE])
 		i := slices.IndexFunc(parts, func(e exposed) bool { return slices.Equal(e.hosts, fixed) })

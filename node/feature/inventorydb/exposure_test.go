@@ -294,7 +294,7 @@ func BenchmarkExposure(b *testing.B) {
 		}
 		h.debian(b, f, fmt.Sprint("web", i), d)
 	}
-	testcheck.NoError(b, f.use(b.Context(), func() error { // much faster than 10,000 full reports
+	testcheck.NoError(b, f.withOpenIndex(b.Context(), func() error { // much faster than 10,000 full reports
 		return f.index.db.Exec(fmt.Sprintf(`DROP INDEX has_application_row; CREATE TEMP TABLE first AS SELECT * FROM has_application;
 CREATE INDEX temp.first_host ON first("host id", "row id");
 INSERT INTO has_application SELECT id, "row id", "from day", NULL, 1 FROM host CROSS JOIN first ON "host id" = (id - 1) %% %d + 1 WHERE id > %[1]d;

@@ -54,8 +54,8 @@ func (x *exposure) charge(hosts hostSet, cost matchCost) {
 // hosts from the set that become unknown instead. Each pays in full, even for a cached result,
 // so that the charge does not depend on other hosts.
 func (x *exposure) matchWithinQuota(c *hostClass, p advisory.Package, hosts hostSet) []advisory.Finding {
-	if problem := overlong(p); problem != "" {
-		x.doubt(hosts, problem)
+	if problem := tooLongReason(p); problem != "" {
+		x.markUnknown(hosts, problem)
 		clear(hosts)
 		return nil
 	}
@@ -70,8 +70,8 @@ func (x *exposure) matchWithinQuota(c *hostClass, p advisory.Package, hosts host
 	return findings
 }
 
-// overlong returns why a package is too long to match, or "".
-func overlong(p advisory.Package) string {
+// tooLongReason returns why a package is too long to match, or "".
+func tooLongReason(p advisory.Package) string {
 	source, version := p.Upstream()
 	if max(len(p.Name), len(p.Version), len(p.Module), len(source), len(version)) <= maxPackageText {
 		return ""

@@ -52,7 +52,7 @@ func (a *queryRun) createCVEView(now time.Time) (err error) {
 		return nil
 	}
 	const anyCVE, onlyExploited = "", false
-	a.exposure, err = a.expose(anyCVE, onlyExploited, now)
+	a.exposure, err = a.computeExposure(anyCVE, onlyExploited, now)
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExp
 	q.Query = "SELECT 1"
 	q.Only = req.Only
 	q.before = func(a *queryRun) error {
-		x, err := a.expose(req.CVE, req.Exploited, f.host.Stamp())
+		x, err := a.computeExposure(req.CVE, req.Exploited, f.host.Stamp())
 		if err != nil {
 			return err
 		}

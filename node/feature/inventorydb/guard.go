@@ -27,9 +27,9 @@ type noExtension struct{}
 
 func (noExtension) Xsqlite3_extension_init(_, _, _ int32) int32 { return 0 } //nolint:staticcheck // the driver's name
 
-// guard calls use and then closes the connection. It returns soon after ctx ends, whatever
+// runAndClose calls use and then closes the connection. It returns soon after ctx ends, whatever
 // SQLite is doing, and turns the driver's panics into errors. use must not defer calls to SQLite.
-func (d *database) guard(ctx context.Context, use func() error) (err error) {
+func (d *database) runAndClose(ctx context.Context, use func() error) (err error) {
 	var instance *sqlite3.ExtEnv
 	err = sqlite3.ExtensionInit(d.Conn, //nolint:staticcheck // its replacement needs Go 1.27
 		func(env *sqlite3.ExtEnv) noExtension { instance = env; return noExtension{} },

@@ -30,7 +30,7 @@ func (a *queryRun) assessHardening(nodes []*fleet.Node) error {
 	a.asked[inventoryspec.ScapSummaryType] = true
 
 	// These are the values in conditions such as Profile = 'cis'.
-	profiles := a.named("profile")
+	profiles := a.comparedLiterals("profile")
 	for i := range profiles {
 		profiles[i] = strings.ToLower(profiles[i])
 	}
@@ -39,7 +39,7 @@ func (a *queryRun) assessHardening(nodes []*fleet.Node) error {
 	if a.asked[inventoryspec.ScapResultType] {
 		a.requireValidResults(nodes)
 	}
-	for _, rule := range a.named("rule") {
+	for _, rule := range a.comparedLiterals("rule") {
 		err := a.requireRule(nodes, rule, profiles)
 		firstErr = cmp.Or(firstErr, err)
 	}
@@ -54,7 +54,7 @@ func (a *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
 	byHost := map[fleet.NodeID]scanProblems{}
 	query := `SELECT node_id, lower(Profile), coalesce("Unknown", Stale, ''), Content, ContentSHA256
 FROM "all hosts" n CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
-JOIN main.row_scap_summary USING ("row id") WHERE ` + a.when()
+JOIN main.row_scap_summary USING ("row id") WHERE ` + a.dayCondition()
 	err := a.db.run(query, func(s *sqlite3.Stmt) error {
 		id, profile, problem := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1), s.ColumnText(2)
 		if problem == "" && a.at == nil {
@@ -119,7 +119,7 @@ var scapResults = []string{"pass", "fail", "manual", "notapplicable", "informati
 // requireValidResults records a doubt about every host if the query has a misspelled result, such
 // as Result = 'failed'. That matches no rows, which would look like a pass.
 func (a *queryRun) requireValidResults(nodes []*fleet.Node) {
-	for _, result := range a.named("result") {
+	for _, result := range a.comparedLiterals("result") {
 		if slices.Contains(scapResults, strings.ToLower(result)) {
 			continue
 		}
@@ -134,7 +134,7 @@ func (a *queryRun) requireValidResults(nodes []*fleet.Node) {
 func (a *queryRun) requireRule(nodes []*fleet.Node, rule string, profiles []string) error {
 	checked := map[fleet.NodeID]bool{}
 	query := `SELECT node_id, lower(Profile) FROM main.row_scap_result CROSS JOIN main.has_scap_result h USING ("row id") CROSS JOIN "all hosts" n ON n.host = h."host id"
-WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND ` + a.when()
+WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND ` + a.dayCondition()
 	err := a.db.run(query, func(s *sqlite3.Stmt) error {
 		id, profile := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1)
 		if profiles == nil || slices.Contains(profiles, profile) {

@@ -65,11 +65,11 @@ func (f *Facts) readCopyChunk(before day, offset int64, resp *rpc.InventoriesRes
 	return err
 }
 
-// inherit imports the leader's history, if it goes back further than this host's.
-func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
+// importLeaderHistory imports the leader's history, if it goes back further than this host's.
+func (f *Facts) importLeaderHistory(ctx context.Context, leader fleet.NodeID) error {
 	var first day
 	var name string
-	err := f.use(ctx, func() (err error) {
+	err := f.withOpenIndex(ctx, func() (err error) {
 		name = filepath.Join(f.dir, "other.db")
 		first, err = f.firstDay()
 		return errors.Join(err, remove(name)) // an interrupted download may have left the file
@@ -89,7 +89,7 @@ func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 	size, err := f.fetchCopy(ctx, leader, first, file)
 	err = errors.Join(err, file.Close())
 	if err == nil && size > 0 {
-		err = f.use(ctx, func() error { return f.importHistory(ctx, name) })
+		err = f.withOpenIndex(ctx, func() error { return f.importHistory(ctx, name) })
 	}
 	return errors.Join(err, remove(name))
 }
@@ -178,8 +178,8 @@ func (x *index) importRows(other *index) error {
 				}
 			}
 			columnsOf := map[string]string{
-				"row_" + t.Table: `"row id", "row hash"` + names(t.shared),
-				"has_" + t.Table: `"host id", "row id", "from day", "end day"` + names(t.own),
+				"row_" + t.Table: `"row id", "row hash"` + formatColumns(t.shared),
+				"has_" + t.Table: `"host id", "row id", "from day", "end day"` + formatColumns(t.own),
 			}
 			for table, columns := range columnsOf {
 				if err := x.db.Exec(fmt.Sprintf(`INSERT INTO main."%[1]s"(%[2]s) SELECT %[2]s FROM other."%[1]s"`, table, columns)); err != nil {

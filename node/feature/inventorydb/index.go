@@ -234,7 +234,7 @@ func (x *index) addTable(t inventoryspec.Type) error {
 		if a.Kind == inventoryspec.Moment {
 			fmt.Fprintf(&own, "%s INTEGER, ", sqlite3.QuoteIdentifier(a.Name))
 		} else {
-			fmt.Fprintf(&shared, ", %s %s", sqlite3.QuoteIdentifier(a.Name), declare(a))
+			fmt.Fprintf(&shared, ", %s %s", sqlite3.QuoteIdentifier(a.Name), sqlColumnType(a))
 		}
 	}
 
@@ -253,9 +253,9 @@ CREATE INDEX "has_%[1]s_row" ON "has_%[1]s"("row id", "end day");`, n.Table, sha
 	return x.db.run("INSERT INTO type VALUES(?, ?, ?)", nil, t.Name, t.Table, attributesOf(t))
 }
 
-// declare returns the SQL type of a column. Text is case-insensitive, and versions use version
+// sqlColumnType returns the SQL type of a column. Text is case-insensitive, and versions use version
 // ordering.
-func declare(a inventoryspec.Attribute) string {
+func sqlColumnType(a inventoryspec.Attribute) string {
 	switch {
 	case a.Kind == inventoryspec.Digits:
 		return "INTEGER"
@@ -279,7 +279,7 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 	}
 
 	return x.db.atomically(func() error {
-		host, err := x.host(list, today)
+		host, err := x.upsertHost(list, today)
 		if err != nil {
 			return err
 		}
@@ -395,7 +395,7 @@ func (x intake) update(typ string, c inventoryspec.Content) (err error) {
 	return x.replace(typ, c)
 }
 
-func (x *index) host(list *inventory.Signed, today day) (id int64, err error) {
+func (x *index) upsertHost(list *inventory.Signed, today day) (id int64, err error) {
 	err = x.db.run(`INSERT INTO host(node, made, first) VALUES(?, ?, ?) ON CONFLICT(node) DO UPDATE SET made = excluded.made RETURNING id`,
 		func(s *sqlite3.Stmt) error {
 			id = s.ColumnInt64(0)
@@ -435,7 +435,7 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 
 	for _, r := range c.Rows {
 		shared, own := t.split(c.Attributes, r)
-		id, err := x.row(t, shared)
+		id, err := x.findOrInsertRow(t, shared)
 		if err != nil {
 			return err
 		}
@@ -451,7 +451,7 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 		case !has:
 			inserted[id] = true
 			sql := fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`,
-				t.Table, names(t.own), placeholders(len(own)))
+				t.Table, formatColumns(t.own), placeholders(len(own)))
 			err = x.db.run(sql, nil, append([]any{host, id, today}, own...)...)
 		}
 		if err != nil {
@@ -494,7 +494,7 @@ func (x *index) extendSchema(p inventoryspec.Part, c inventoryspec.Content) erro
 			Table: customTable(p.Type),
 			Help:  "custom table, from a file in the hosts' inventory directory",
 		}
-		for x.taken(n.Table) {
+		for x.isNameTaken(n.Table) {
 			n.Table += "_"
 		}
 		if err := x.addTable(n); err != nil {
@@ -527,7 +527,7 @@ func (x *index) extendSchema(p inventoryspec.Part, c inventoryspec.Content) erro
 	return nil
 }
 
-func (x *index) taken(name string) bool {
+func (x *index) isNameTaken(name string) bool {
 	for _, t := range x.tables {
 		if t.Table == name {
 			return true
@@ -547,7 +547,7 @@ func (x *index) rowsOf(t *table, host int64, today day) (map[string]rowRef, erro
 	rows := map[string]rowRef{}
 	own := make([]any, len(t.own))
 	sql := fmt.Sprintf(`SELECT "row id", "from day", "end day"%s FROM "has_%s" WHERE "host id" = ? AND ("end day" IS NULL OR "end day" = ?)`,
-		names(t.own), t.Table)
+		formatColumns(t.own), t.Table)
 	const firstOwn = 3 // the column of the first timestamp
 	err := x.db.run(sql, func(s *sqlite3.Stmt) error {
 		for i := range own {
@@ -563,8 +563,8 @@ func (x *index) rowsOf(t *table, host int64, today day) (map[string]rowRef, erro
 	return rows, err
 }
 
-// names formats columns as `, "A", "B"`.
-func names(columns []string) string {
+// formatColumns formats columns as `, "A", "B"`.
+func formatColumns(columns []string) string {
 	var b strings.Builder
 	for _, c := range columns {
 		b.WriteString(", " + sqlite3.QuoteIdentifier(c))
@@ -600,8 +600,8 @@ func (t *table) split(attributes, row []string) (shared, own []any) {
 	return shared, own
 }
 
-// row returns the ID of a shared row, and inserts the row if necessary.
-func (x *index) row(t *table, values []any) (id int64, err error) {
+// findOrInsertRow returns the ID of a shared row, and inserts the row if necessary.
+func (x *index) findOrInsertRow(t *table, values []any) (id int64, err error) {
 	// NULLs are left out of the hash, so it stays the same when a custom type gains a column.
 	h := sha256.New()
 	for i, v := range values {
@@ -627,7 +627,7 @@ func (x *index) row(t *table, values []any) (id int64, err error) {
 		return id, nil
 	}
 
-	insert := fmt.Sprintf(`INSERT INTO "row_%s"("row hash"%s) VALUES(?%s) RETURNING "row id"`, t.Table, names(t.shared), placeholders(len(values)))
+	insert := fmt.Sprintf(`INSERT INTO "row_%s"("row hash"%s) VALUES(?%s) RETURNING "row id"`, t.Table, formatColumns(t.shared), placeholders(len(values)))
 	err = x.db.run(insert, take, append([]any{hash}, values...)...)
 	return id, err
 }

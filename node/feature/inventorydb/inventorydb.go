@@ -242,8 +242,8 @@ func remove(name string) error {
 	return nil
 }
 
-// use opens the files if necessary, and runs fn with mu held.
-func (f *Facts) use(ctx context.Context, fn func() error) error {
+// withOpenIndex opens the files if necessary, and runs fn with mu held.
+func (f *Facts) withOpenIndex(ctx context.Context, fn func() error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.ended {
@@ -274,7 +274,7 @@ func (f *Facts) Holds(node fleet.NodeID) fleet.Digest {
 
 // Has reports whether the content with this digest is stored.
 func (f *Facts) Has(content fleet.Digest) bool {
-	return f.use(context.Background(), func() error {
+	return f.withOpenIndex(context.Background(), func() error {
 		if !f.reports.has(content) {
 			return fleet.Errorf(fleet.NotFound, "inventory content %s not found", content)
 		}
@@ -290,7 +290,7 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 		}
 	}
 
-	return f.use(ctx, func() error {
+	return f.withOpenIndex(ctx, func() error {
 		if err := f.reports.put(list, contents); err != nil {
 			return err
 		}
@@ -308,7 +308,7 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 
 // indexReport adds a stored report to the index, after the daily copy. The caller holds mu.
 func (f *Facts) indexReport(ctx context.Context, list *inventory.Signed) error {
-	if err := f.daily(ctx); err != nil {
+	if err := f.runDailyMaintenance(ctx); err != nil {
 		// There is no index if daily failed while rebuilding it.
 		if isCorrupt(err) || f.index == nil {
 			return err

@@ -14,9 +14,9 @@ var (
 	quotedText = lazyregexp.New(`'([^']*)'`)
 )
 
-// named returns the texts that a query compares a column with, by = or IN. A host that was never
+// comparedLiterals returns the texts that a query compares a column with, by = or IN. A host that was never
 // checked for one of them must not pass.
-func (a *queryRun) named(column string) (values []string) {
+func (a *queryRun) comparedLiterals(column string) (values []string) {
 	for _, m := range equalsText.FindAllStringSubmatch(a.q.Query, -1) {
 		if strings.EqualFold(m[1], column) {
 			for _, text := range quotedText.FindAllStringSubmatch(m[2]+m[3], -1) {

@@ -100,10 +100,10 @@ func (t tokens) operands() (all []operand) {
 	return all
 }
 
-// compared reports whether the operand is used only in a comparison, so that the prefix from
+// isOnlyCompared reports whether the operand is used only in a comparison, so that the prefix from
 // tagVersions cannot appear in the query's result. It returns false for equality joins, where
 // a prefix would prevent the use of an index.
-func (t tokens) compared(o operand) bool {
+func (t tokens) isOnlyCompared(o operand) bool {
 	// The range covers both sides of the comparison, up to the end of "BETWEEN a AND b".
 	for i := o.before - 2; i <= o.after+4; i++ {
 		if t.is(i, "collate") {
@@ -119,8 +119,8 @@ func (t tokens) compared(o operand) bool {
 	return ordered || notBetween || stringOnLeft || stringOnRight
 }
 
-// sorted reports whether the operand is a term of an ORDER BY.
-func (t tokens) sorted(o operand) bool {
+// isOrderByTerm reports whether the operand is a term of an ORDER BY.
+func (t tokens) isOrderByTerm(o operand) bool {
 	// Search backward for the start of the list of terms.
 	const maxDistance = 32 // tokens
 	i := o.before
@@ -217,8 +217,8 @@ func (a *queryRun) operandsToTag() map[string][]operand {
 		if !needsTag || len(spellings) >= maxSpellings {
 			continue
 		}
-		if t.compared(o) || t.sorted(o) {
-			key := fmt.Sprint(a.qualifier(o), o.column, t.sorted(o))
+		if t.isOnlyCompared(o) || t.isOrderByTerm(o) {
+			key := fmt.Sprint(a.qualifier(o), o.column, t.isOrderByTerm(o))
 			spellings[key] = append(spellings[key], o)
 		}
 	}

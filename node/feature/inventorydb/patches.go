@@ -133,7 +133,7 @@ func (x intake) loggedChanges() (logged map[changeKey]rowRef, operators map[stri
 	logged = map[changeKey]rowRef{}
 	operators = map[string]string{}
 	const firstIdentity = 4 // the column at which changeIdentity starts
-	err = x.db.run(`SELECT "row id", "from day", Time, Operator`+names(changeIdentity[:])+`
+	err = x.db.run(`SELECT "row id", "from day", Time, Operator`+formatColumns(changeIdentity[:])+`
 FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?`, func(s *sqlite3.Stmt) error {
 		key := changeKey{time: s.ColumnInt64(2)}
 		for i := range key.values {
@@ -181,7 +181,7 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 			key.values[i] = cell(c, row, name)
 		}
 
-		rowID, err := x.row(t, shared)
+		rowID, err := x.findOrInsertRow(t, shared)
 		if err != nil {
 			return err
 		}
@@ -207,7 +207,7 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 
 // insertChange adds an entry to the host's change log.
 func (x intake) insertChange(t *table, ref rowRef, timestamps []any) error {
-	insert := `INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"` + names(t.own) +
+	insert := `INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"` + formatColumns(t.own) +
 		") VALUES(?, ?, ?" + placeholders(len(timestamps)) + ")"
 	args := append([]any{x.hostID, ref.row, ref.since}, timestamps...)
 	return x.db.run(insert, nil, args...)

@@ -88,7 +88,7 @@ func TestChangeLog(t *testing.T) {
 	net.Serve(t, leader, f.Answer)
 	voter.store, voter.now, voter.rpc = h.store, h.now, net.Client(t, identity.Peer{Role: fleet.RoleQuorum, Node: "mi-00000000000000002"})
 	g, _ := voter.start(t)
-	testcheck.NoError(t, g.inherit(t.Context(), leader))
+	testcheck.NoError(t, g.importLeaderHistory(t.Context(), leader))
 	voter.want(t, g, log, "", both)
 
 	days(2)

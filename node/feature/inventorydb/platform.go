@@ -22,7 +22,7 @@ func (f *Facts) OtherPlatform(node fleet.NodeID) string {
 // Platform returns the PlatformType that a host last reported, or "".
 func (f *Facts) Platform(ctx context.Context, node fleet.NodeID) string {
 	if f.heldPlatform(node) == "" && f.exists() {
-		_ = f.use(ctx, func() error { return nil }) // loads the reports after a restart, and logs a failure
+		_ = f.withOpenIndex(ctx, func() error { return nil }) // loads the reports after a restart, and logs a failure
 	}
 	return f.heldPlatform(node)
 }

@@ -84,7 +84,7 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 	defer release()
 
 	var tables []*table
-	if err := f.use(ctx, func() error {
+	if err := f.withOpenIndex(ctx, func() error {
 		tables = slices.Collect(maps.Values(f.index.tables))
 		return nil
 	}); err != nil {
@@ -94,7 +94,7 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 	result, err := f.answer(ctx, q, at, tables)
 	if isCorrupt(err) {
 		f.host.Log("facts").Warn("inventory index is corrupt; rebuilding it", "err", err)
-		if err := f.use(ctx, func() error { return f.rebuild(context.WithoutCancel(ctx), err) }); err != nil {
+		if err := f.withOpenIndex(ctx, func() error { return f.rebuild(context.WithoutCancel(ctx), err) }); err != nil {
 			return nil, err
 		}
 		return f.answer(ctx, q, at, tables)
@@ -130,7 +130,7 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
-	err = db.guard(ctx, func() (err error) {
+	err = db.runAndClose(ctx, func() (err error) {
 		result, err = f.evaluate(ctx, db, q, at, tables)
 		return err
 	})
@@ -176,7 +176,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 	if err := db.SetAuthorizer(nil); err != nil {
 		return nil, err
 	}
-	if err := a.assess(result, f.host.Stamp()); err != nil {
+	if err := a.addHostCoverage(result, f.host.Stamp()); err != nil {
 		return nil, err
 	}
 	result.Warnings = append(result.Warnings, a.versionWarnings(result)...)
@@ -229,7 +229,7 @@ func (a *queryRun) prepareSchema(tables []*table, now func() time.Time) error {
 // a.tagged. Tagging comes last because it needs the authorizer to count column references.
 func (a *queryRun) restrictAndTag(ctx context.Context, tables []*table) error {
 	if a.q.Scope != nil {
-		if err := a.describeViews(tables); err != nil {
+		if err := a.prepareStubViews(tables); err != nil {
 			return err
 		}
 		if err := a.checkNames(ctx, a.q.Query); err != nil {
@@ -243,7 +243,7 @@ func (a *queryRun) restrictAndTag(ctx context.Context, tables []*table) error {
 	for _, t := range tables {
 		a.types["has_"+t.Table] = t.Name
 	}
-	if err := a.db.SetAuthorizer(a.allow(a.types)); err != nil {
+	if err := a.db.SetAuthorizer(a.readOnlyAuthorizer(a.types)); err != nil {
 		return err
 	}
 
@@ -283,12 +283,12 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 	for _, t := range tables {
 		switch {
 		case !strings.Contains(query, t.Table): // skip unused views, which are slow to create
-		case a.assesses(t):
+		case a.usesAssociationRows(t):
 			if err := a.createAssessed(t); err != nil {
 				return err
 			}
 		default:
-			views.WriteString(a.view(t))
+			views.WriteString(a.createViewSQL(t))
 		}
 	}
 	return a.db.Exec(views.String())
@@ -298,7 +298,7 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 func (a *queryRun) insertHosts(query string, usesLabels bool) error {
 	type known struct{ id, made int64 }
 	hosts := map[string]known{}
-	err := a.db.run("SELECT id, node, made FROM host WHERE "+a.requested(), func(s *sqlite3.Stmt) error {
+	err := a.db.run("SELECT id, node, made FROM host WHERE "+a.onlyHostsCondition(), func(s *sqlite3.Stmt) error {
 		hosts[s.ColumnText(1)] = known{s.ColumnInt64(0), s.ColumnInt64(2)}
 		return nil
 	})
@@ -316,7 +316,7 @@ func (a *queryRun) insertHosts(query string, usesLabels bool) error {
 		}
 	}
 
-	for i, n := range a.included(a.narrow(nodes)) {
+	for i, n := range a.filterVisible(a.filterByOnly(nodes)) {
 		into := `"all hosts"`
 		if i >= members {
 			into = `"log hosts"`
@@ -344,17 +344,17 @@ func (a *queryRun) insertHosts(query string, usesLabels bool) error {
 	return nil
 }
 
-// when returns the SQL condition that selects the rows of a has_ table, aliased as h, that
+// dayCondition returns the SQL condition that selects the rows of a has_ table, aliased as h, that
 // were current on the queried day.
-func (a *queryRun) when() string {
+func (a *queryRun) dayCondition() string {
 	if a.at == nil {
 		return `h."end day" IS NULL`
 	}
 	return fmt.Sprintf(`h."from day" <= %[1]d AND (h."end day" IS NULL OR h."end day" > %[1]d)`, *a.at)
 }
 
-// view returns the statement that creates the user's view of a table.
-func (a *queryRun) view(t *table) string {
+// createViewSQL returns the statement that creates the user's view of a table.
+func (a *queryRun) createViewSQL(t *table) string {
 	var leading, trailing strings.Builder
 	for _, attribute := range t.Attributes {
 		name := sqlite3.QuoteIdentifier(attribute.Name)
@@ -363,10 +363,10 @@ func (a *queryRun) view(t *table) string {
 			columns = &trailing
 		}
 		if attribute.Kind == inventoryspec.Moment {
-			fmt.Fprintf(columns, ", %s AS %s", a.masked(t, attribute, "datetime(h."+name+", 'unixepoch')"), name)
+			fmt.Fprintf(columns, ", %s AS %s", a.maskedColumnSQL(t, attribute, "datetime(h."+name+", 'unixepoch')"), name)
 		} else {
 			alias := sqlite3.QuoteIdentifier(inventoryspec.ColumnName(attribute.Name))
-			fmt.Fprintf(columns, ", %s%s AS %s", a.masked(t, attribute, "r."+name), collation(t.Table, attribute.Name), alias)
+			fmt.Fprintf(columns, ", %s%s AS %s", a.maskedColumnSQL(t, attribute, "r."+name), collation(t.Table, attribute.Name), alias)
 		}
 	}
 
@@ -374,11 +374,11 @@ func (a *queryRun) view(t *table) string {
 	if t.Table == changeTable {
 		hosts = "log hosts"
 	} else if a.q.Rewind != 0 {
-		has = rewound(t, time.Unix(0, a.q.Rewind.Nanos()))
+		has = rewindSubquery(t, time.Unix(0, a.q.Rewind.Nanos()))
 	}
 	return fmt.Sprintf(`CREATE TEMP VIEW "%s" AS SELECT n.node%s, n.node_id, n.labels%[6]s
 FROM %[3]s h JOIN "row_%[1]s" r ON r."row id" = h."row id" JOIN "%[4]s" n ON n.host = h."host id" WHERE %[5]s;
-`, t.Table, leading.String(), has, hosts, a.when(), trailing.String())
+`, t.Table, leading.String(), has, hosts, a.dayCondition(), trailing.String())
 }
 
 // nodes returns the fleet's hosts on the queried day. For a past day, it also sets a.hostsOfDay.
@@ -390,12 +390,12 @@ func (a *queryRun) nodes() []*fleet.Node {
 				some = append(some, n)
 			}
 		}
-		return a.included(some)
+		return a.filterVisible(some)
 	}
 
 	all := a.q.Store.Nodes()
 	if a.at == nil {
-		return a.included(all)
+		return a.filterVisible(all)
 	}
 
 	for _, r := range a.q.Store.Removals() {
@@ -403,13 +403,13 @@ func (a *queryRun) nodes() []*fleet.Node {
 			all = append(all, &r.Node)
 		}
 	}
-	all = slices.DeleteFunc(a.included(all), func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at })
+	all = slices.DeleteFunc(a.filterVisible(all), func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at })
 	a.hostsOfDay = len(all)
-	return a.narrow(all)
+	return a.filterByOnly(all)
 }
 
-// narrow drops the hosts that Only leaves out.
-func (a *queryRun) narrow(nodes []*fleet.Node) []*fleet.Node {
+// filterByOnly drops the hosts that Only leaves out.
+func (a *queryRun) filterByOnly(nodes []*fleet.Node) []*fleet.Node {
 	only := map[fleet.NodeID]bool{}
 	for _, id := range a.q.Only {
 		only[id] = true
@@ -417,8 +417,8 @@ func (a *queryRun) narrow(nodes []*fleet.Node) []*fleet.Node {
 	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return len(only) > 0 && !only[n.ID] })
 }
 
-// included drops the hosts that the request excludes or the scope hides.
-func (a *queryRun) included(nodes []*fleet.Node) []*fleet.Node {
+// filterVisible drops the hosts that the request excludes or the scope hides.
+func (a *queryRun) filterVisible(nodes []*fleet.Node) []*fleet.Node {
 	excluded := map[fleet.NodeID]bool{}
 	for _, id := range a.q.Exclude {
 		excluded[id] = true
@@ -431,8 +431,8 @@ func (a *queryRun) included(nodes []*fleet.Node) []*fleet.Node {
 	})
 }
 
-// requested is the SQL condition that selects the rows of the table "host" that Only names.
-func (a *queryRun) requested() string {
+// onlyHostsCondition is the SQL condition that selects the rows of the table "host" that Only names.
+func (a *queryRun) onlyHostsCondition() string {
 	if len(a.q.Only) == 0 {
 		return "1"
 	}
@@ -440,9 +440,9 @@ func (a *queryRun) requested() string {
 	return "host.node IN (SELECT value FROM json_each(" + sqlite3.Quote(string(list)) + "))"
 }
 
-// allow returns an authorizer that permits only reads and function calls. It records the reads
+// readOnlyAuthorizer returns an authorizer that permits only reads and function calls. It records the reads
 // in a.reads and a.asked.
-func (a *queryRun) allow(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
+func (a *queryRun) readOnlyAuthorizer(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
 	return func(action sqlite3.AuthorizerActionCode, tableName, columnName, _, _ string) sqlite3.AuthorizerReturnCode {
 		switch action {
 		case sqlite3.AUTH_READ:
@@ -490,7 +490,7 @@ func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 		}
 	}
 	err = a.collect(s, result)
-	_ = s.Close() // not deferred: see guard. It repeats the error of Step
+	_ = s.Close() // not deferred: see runAndClose. It repeats the error of Step
 	if err != nil {
 		return nil, explain(err)
 	}
@@ -511,7 +511,7 @@ func (a *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) 
 			row[i] = columnValue(s, i)
 			text, _ := row[i].(string)
 			size += 8 + len(text)
-			escapes += escapeBytes(text)
+			escapes += jsonEscapeOverhead(text)
 			if size+escapes <= maxEncoded {
 				continue
 			}
@@ -528,8 +528,8 @@ func (a *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) 
 	return s.Err()
 }
 
-// escapeBytes returns how much longer the control characters of text become in JSON.
-func escapeBytes(text string) (n int) {
+// jsonEscapeOverhead returns how much longer the control characters of text become in JSON.
+func jsonEscapeOverhead(text string) (n int) {
 	for _, c := range []byte(text) {
 		if c < ' ' && strings.IndexByte("\b\f\n\r\t", c) < 0 {
 			n += len(`\u0000`) - 1

@@ -118,8 +118,8 @@ func (r *reports) content(digest fleet.Digest) (packed []byte, err error) {
 	return packed, err
 }
 
-// after calls fn for the reports after sequence number n, in order of arrival.
-func (r *reports) after(n int64, limit int, fn func(n int64, node fleet.NodeID, raw []byte)) error {
+// forEachAfter calls fn for the reports after sequence number n, in order of arrival.
+func (r *reports) forEachAfter(n int64, limit int, fn func(n int64, node fleet.NodeID, raw []byte)) error {
 	return r.db.run("SELECT n, node, raw FROM list WHERE n > ? ORDER BY n LIMIT ?", func(s *sqlite3.Stmt) error {
 		fn(s.ColumnInt64(0), fleet.NodeID(s.ColumnText(1)), s.ColumnBlob(2, nil))
 		return nil

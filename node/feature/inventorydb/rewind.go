@@ -67,10 +67,10 @@ func (a *queryRun) checkRewind(now time.Time) error {
 	return nil
 }
 
-// rewound returns a subquery that replaces a table's references with those of an earlier time.
+// rewindSubquery returns a subquery that replaces a table's references with those of an earlier time.
 // It selects the current rows that have not changed since then, and the rows whose first change
 // since then was a loss. The type's timestamps are NULL, because the undo log does not keep them.
-func rewound(t *table, to time.Time) string {
+func rewindSubquery(t *table, to time.Time) string {
 	var times strings.Builder
 	for _, name := range t.own {
 		times.WriteString(", NULL AS " + sqlite3.QuoteIdentifier(name))

@@ -85,7 +85,7 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 	// Copying is expensive, so only the tables that the query may read are shadowed.
 	query := strings.ToLower(a.q.Query)
 	readsReport := strings.Contains(query, "report")
-	requested := "(SELECT id FROM temp.host WHERE " + a.requested() + ")"
+	requested := "(SELECT id FROM temp.host WHERE " + a.onlyHostsCondition() + ")"
 	for _, t := range tables {
 		custom := strings.HasPrefix(t.Name, customPrefix)
 		needed := mayReadTable(query, t) || (custom && readsReport) // the view "report" lists the custom types
@@ -219,10 +219,10 @@ func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
 	return visible, err
 }
 
-// masked returns the expression for a view's column, which is NULL where the scope hides it.
+// maskedColumnSQL returns the expression for a view's column, which is NULL where the scope hides it.
 // In the view, h is the has_ table, r the row_ table and n the host. Timestamps (kind Moment) need a
 // mask because they come from h, which is not shadowed.
-func (a *queryRun) masked(t *table, attribute inventoryspec.Attribute, value string) string {
+func (a *queryRun) maskedColumnSQL(t *table, attribute inventoryspec.Attribute, value string) string {
 	switch {
 	case a.q.Scope == nil:
 		return value
@@ -238,8 +238,8 @@ func (a *queryRun) masked(t *table, attribute inventoryspec.Attribute, value str
 	return value
 }
 
-// describeViews prepares empty stand-ins for the views that a scoped query may name.
-func (a *queryRun) describeViews(tables []*table) error {
+// prepareStubViews prepares empty stand-ins for the views that a scoped query may name.
+func (a *queryRun) prepareStubViews(tables []*table) error {
 	views := []string{"node", "report"}
 	query := strings.ToLower(a.q.Query)
 	for _, t := range tables {
@@ -284,9 +284,9 @@ func (a *queryRun) checkNames(ctx context.Context, sql string) error {
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	return db.guard(ctx, func() error {
+	return db.runAndClose(ctx, func() error {
 		empty := &queryRun{db: db, reads: map[string]int{}}
-		if err := errors.Join(empty.addCollations(), db.Exec(a.emptyViews), db.SetAuthorizer(empty.allow(nil))); err != nil {
+		if err := errors.Join(empty.addCollations(), db.Exec(a.emptyViews), db.SetAuthorizer(empty.readOnlyAuthorizer(nil))); err != nil {
 			return err
 		}
 

@@ -150,7 +150,7 @@ func TestScopeRevealsNothing(t *testing.T) {
 
 	t.Run("schema", func(t *testing.T) {
 		var tables, modules []string
-		testcheck.NoError(t, fBoth.use(t.Context(), func() error {
+		testcheck.NoError(t, fBoth.withOpenIndex(t.Context(), func() error {
 			db := fBoth.index.db
 			testcheck.NoError(t, db.Exec("CREATE TABLE added_later(name); INSERT INTO added_later VALUES('secret'); ANALYZE"))
 			testcheck.NoError(t, db.run("SELECT name FROM pragma_module_list", func(s *sqlite3.Stmt) error {
@@ -209,7 +209,7 @@ func TestScopeRevealsNothing(t *testing.T) {
 // The operator of a package change belongs to its command.
 func TestScopeHidesOperator(t *testing.T) {
 	h, _, f, _ := twins(t, 1)
-	testcheck.NoError(t, f.use(t.Context(), func() error { return f.index.db.Exec("UPDATE row_patch_change SET Operator = 'alice'") }))
+	testcheck.NoError(t, f.withOpenIndex(t.Context(), func() error { return f.index.db.Exec("UPDATE row_patch_change SET Operator = 'alice'") }))
 	h.scope = h.scopeOf("")
 	h.scope.Command = func(id fleet.NodeID, _ fleet.CommandID) bool { return h.store.Node(id).Name == "web1" }
 	h.want(t, f, "SELECT DISTINCT node, Operator FROM patch_change ORDER BY 1", "", "db0 <nil>; web1 alice ?db1 ?web-silent")

@@ -10,10 +10,10 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// noteGranted records in the audit trail which secrets a host receives, unless this voter sent
+// auditGrantedSecrets records in the audit trail which secrets a host receives, unless this voter sent
 // it the same secrets last time. Commands and associations read their secrets from the host's
 // copy.
-func (k *Keyring) noteGranted(node *fleet.Node, address string, parameters []rpc.GrantedParameter) {
+func (k *Keyring) auditGrantedSecrets(node *fleet.Node, address string, parameters []rpc.GrantedParameter) {
 	var secrets []string
 	var contents []byte // hashed too, because a recreated secret can reuse a name and version
 	for _, p := range parameters {

@@ -21,7 +21,7 @@ func TestGrantedSecretsAreNotedOnChange(t *testing.T) {
 		return p
 	}
 	send := func(host string, all ...rpc.GrantedParameter) {
-		k.noteGranted(&fleet.Node{ID: fleet.NodeID(host), Name: host}, "192.0.2.1", all)
+		k.auditGrantedSecrets(&fleet.Node{ID: fleet.NodeID(host), Name: host}, "192.0.2.1", all)
 	}
 	secret := parameter("/db/password", definition.TypeSecureString, 1)
 	send("web1", parameter("/db/port", "String", 1))

@@ -65,7 +65,7 @@ func (k *Keyring) answerGranted(ctx context.Context, peer identity.Peer, req *rp
 		}
 		resp.Parameters = append(resp.Parameters, p)
 	}
-	k.noteGranted(node, peer.Source, resp.Parameters)
+	k.auditGrantedSecrets(node, peer.Source, resp.Parameters)
 	return resp, nil
 }
 
@@ -216,7 +216,7 @@ func allGrants(store *state.Store) []*fleet.Definition {
 func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
 	var all []rpc.GrantedPath
 	for _, d := range allGrants(store) {
-		if Dormant(store, d) {
+		if IsGrantInactive(store, d) {
 			continue
 		}
 		g, err := definition.ParseGrant(store.DefinedContent(d.Newest().Content))
@@ -240,9 +240,9 @@ func GrantsFor(store *state.Store, labels map[string]string) []rpc.GrantedPath {
 	return all
 }
 
-// Dormant reports whether a grant has no effect: it was removed, or its owner may no longer
+// IsGrantInactive reports whether a grant has no effect: it was removed, or its owner may no longer
 // read the secrets below its path.
-func Dormant(store *state.Store, d *fleet.Definition) bool {
+func IsGrantInactive(store *state.Store, d *fleet.Definition) bool {
 	v := d.Newest()
 	if v.Removed {
 		return true

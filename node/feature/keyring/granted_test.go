@@ -34,7 +34,7 @@ func TestDormantFollowsOwner(t *testing.T) {
 		d := &fleet.Definition{Name: c.path, Versions: []fleet.DefinitionVersion{
 			{N: 1, Stamp: signed, Operator: fleet.OperatorName(c.signer), Attributes: map[string]string{fleet.OwnerAttribute: c.owner}},
 		}}
-		if Dormant(store, d) != c.dormant {
+		if IsGrantInactive(store, d) != c.dormant {
 			t.Errorf("%+v: got the opposite", c)
 		}
 	}

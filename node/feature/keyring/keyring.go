@@ -162,8 +162,8 @@ func (k *Keyring) generate() (*identity.SignedSecretKey, error) {
 	return identity.SignSecretKey(next, k.host.QuorumKey()), nil
 }
 
-// vouch validates and signs a key that another voter generated.
-func (k *Keyring) vouch(made *identity.SignedSecretKey) (*identity.SignedSecretKey, error) {
+// cosignKey validates and signs a key that another voter generated.
+func (k *Keyring) cosignKey(made *identity.SignedSecretKey) (*identity.SignedSecretKey, error) {
 	// A new voter cannot open the current key. That error is ignored, because it must still sign the next one.
 	last, have, err := k.current()
 	if last == nil {
@@ -205,7 +205,7 @@ func (k *Keyring) answer(made []byte) (*identity.SignedSecretKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return k.vouch(asked)
+	return k.cosignKey(asked)
 }
 
 // Next generates and commits the next key. It runs on the leader.
@@ -222,7 +222,7 @@ func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 		return nil, err
 	}
 
-	k.collect(asking, made)
+	k.collectSignatures(asking, made)
 	answer, err := k.host.Propose(ctx, &entry.SecretKey{Stamp: k.host.Stamp().UnixNano(), Key: made.Encode(), Root: root})
 	if err = errors.Join(err, answer.Err); err != nil {
 		return nil, err
@@ -237,7 +237,7 @@ func (k *Keyring) generateOnPeer(ctx context.Context, why error) (*identity.Sign
 	for _, voter := range k.host.OtherVoters() {
 		made, err := k.ask(ctx, voter, nil)
 		if err == nil {
-			_, err = k.vouch(made)
+			_, err = k.cosignKey(made)
 		}
 		if err == nil {
 			made.Sign(k.host.QuorumKey())
@@ -248,8 +248,8 @@ func (k *Keyring) generateOnPeer(ctx context.Context, why error) (*identity.Sign
 	return nil, fleet.Errorf(fleet.Unavailable, "no voter provided the older secret keys: %w", errors.Join(failures...))
 }
 
-// collect adds the signatures of the voters that answer in time.
-func (k *Keyring) collect(ctx context.Context, made *identity.SignedSecretKey) {
+// collectSignatures adds the signatures of the voters that answer in time.
+func (k *Keyring) collectSignatures(ctx context.Context, made *identity.SignedSecretKey) {
 	trust := k.host.Store().Trust()
 	proposed := made.Encode()
 

@@ -108,7 +108,7 @@ func TestForgedKeyIsRejected(t *testing.T) {
 		"for itself alone":             next(ring, 2, trustOf(t, 3, 0)),
 		"the number of the one before": next(ring, 1, trust),
 	} {
-		if _, err := honest.vouch(lie); err == nil {
+		if _, err := honest.cosignKey(lie); err == nil {
 			t.Errorf("%s: another voter signed the key", name)
 		}
 		if err := lie.Verify(trust, root.Public()); fleet.KindOf(err) != fleet.Unauthenticated {
@@ -116,7 +116,7 @@ func TestForgedKeyIsRejected(t *testing.T) {
 		}
 	}
 	good := next(ring, 2, trust)
-	word, err := honest.vouch(good)
+	word, err := honest.cosignKey(good)
 	if err != nil {
 		t.Fatal(err)
 	}

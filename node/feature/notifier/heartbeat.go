@@ -13,13 +13,13 @@ import (
 
 const heartbeatEvery = time.Minute
 
-func (w *worker) beats() bool {
+func (w *worker) hasHeartbeat() bool {
 	return w.route != nil && slices.Contains(w.route.config.On, notification.Heartbeat)
 }
 
-// beat sends a heartbeat if one is due, and the fleet works. Heartbeats are never queued.
-func (w *worker) beat(ctx context.Context) error {
-	if !w.beats() || time.Now().Before(w.nextBeat) {
+// sendHeartbeatIfDue sends a heartbeat if one is due, and the fleet works. Heartbeats are never queued.
+func (w *worker) sendHeartbeatIfDue(ctx context.Context) error {
+	if !w.hasHeartbeat() || time.Now().Before(w.nextBeat) {
 		return nil
 	}
 

@@ -43,7 +43,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 		outage, end := context.WithCancel(ctx)
 		since := n.host.Stamp().Add(-outageAfter)
 		for _, d := range n.host.Store().Deliveries() {
-			wg.Go(func() { n.report(ctx, outage.Done(), d.Name, *w, since) })
+			wg.Go(func() { n.reportOutage(ctx, outage.Done(), d.Name, *w, since) })
 		}
 
 		n.awaitStable(ctx, fleetUp)
@@ -66,8 +66,8 @@ func (n *Notifier) awaitStable(ctx context.Context, want outageState) (w *fleet.
 	return w
 }
 
-// report sends an outage to one notification, and its end once over is closed.
-func (n *Notifier) report(ctx context.Context, over <-chan struct{}, name string, w fleet.Warning, since time.Time) {
+// reportOutage sends an outage to one notification, and its end once over is closed.
+func (n *Notifier) reportOutage(ctx context.Context, over <-chan struct{}, name string, w fleet.Warning, since time.Time) {
 	const ongoing, resolved = false, true
 	voter := n.host.Store().NodeName(n.host.ID())
 	sender := &outageSender{

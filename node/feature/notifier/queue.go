@@ -65,9 +65,9 @@ func (g *gap) Error() string {
 
 var errStop = errors.New("stop reading")
 
-// fill reads up to the end of the trail, or until the queue is full. It stops before missing
+// fillQueue reads up to the end of the trail, or until the queue is full. It stops before missing
 // lines, and reports them once nothing else is waiting.
-func (w *worker) fill(ctx context.Context) error {
+func (w *worker) fillQueue(ctx context.Context) error {
 	q := &w.queue
 	r := w.route
 	head := r.store.Audit().Seq
@@ -78,7 +78,7 @@ func (w *worker) fill(ctx context.Context) error {
 	resumeAt := head + 1
 	err := w.host.Trail().ReadConfirmed(ctx, q.end+1, head, r.store.Audit(), func(seq uint64, line []byte) error {
 		afterGap := seq > q.end+1
-		full := len(q.items) >= sinks.MaxBatch && !r.digests() // a digest counts the excess instead
+		full := len(q.items) >= sinks.MaxBatch && !r.batchesEvents() // a digest counts the excess instead
 		if afterGap || full {
 			resumeAt = seq
 			return errStop
@@ -91,7 +91,7 @@ func (w *worker) fill(ctx context.Context) error {
 		}
 		for _, it := range r.items(all) {
 			if !w.handled[it.id()] {
-				q.add(it, r.digests())
+				q.add(it, r.batchesEvents())
 			}
 		}
 		q.end = seq
@@ -112,7 +112,7 @@ func (w *worker) next() []item {
 	items := w.queue.items
 	most := sinks.MaxBatch
 	switch {
-	case w.route.digests():
+	case w.route.batchesEvents():
 		return items
 	case w.route.config.Webhook != nil:
 		most = 1

@@ -95,8 +95,8 @@ func (r *route) close() {
 	}
 }
 
-// digests reports whether the sink is chat or mail, which batch events into digests.
-func (r *route) digests() bool {
+// batchesEvents reports whether the sink is chat or mail, which batch events into digests.
+func (r *route) batchesEvents() bool {
 	return r.config.Slack != nil || r.config.Teams != nil || r.config.Mail != nil
 }
 

@@ -109,7 +109,7 @@ func (w *worker) run(ctx context.Context) {
 			pause = w.handleFailure(err)
 		}
 		commitIn := w.commit(ctx)
-		if w.beats() { // wake up in time for the next heartbeat
+		if w.hasHeartbeat() { // wake up in time for the next heartbeat
 			pause = min(pause, heartbeatEvery)
 			commitIn = min(commitIn, time.Until(w.nextBeat))
 		}
@@ -171,22 +171,22 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 		return false, err
 	}
 
-	if len(w.queue.items) == 0 || w.route.digests() {
-		err := w.fill(ctx)
+	if len(w.queue.items) == 0 || w.route.batchesEvents() {
+		err := w.fillQueue(ctx)
 		w.remove(nil) // advance past the lines that had nothing to send, even if a later one failed
 		if err != nil {
 			return false, err
 		}
 	}
 	if len(w.queue.items) == 0 {
-		if err := w.beat(ctx); err != nil {
+		if err := w.sendHeartbeatIfDue(ctx); err != nil {
 			return false, err
 		}
 		w.noteRecovery(w.progress.Seq)
 		return true, nil
 	}
 
-	if err := w.gather(ctx); err != nil {
+	if err := w.awaitBatch(ctx); err != nil {
 		return false, err
 	}
 	if len(w.queue.items) == 0 {
@@ -218,15 +218,15 @@ func (w *worker) noteDelivery(items []item, refused string) {
 	w.remove(items)
 
 	switch {
-	case w.route.digests():
+	case w.route.batchesEvents():
 		w.due = time.Now().Add(digestGap)
 	case w.route.uploader != nil && !items[0].upload && len(items) < sinks.MaxBatch:
 		w.due = time.Now().Add(objectGap)
 	}
 }
 
-// gather waits for more events, for sinks that batch them.
-func (w *worker) gather(ctx context.Context) error {
+// awaitBatch waits for more events, for sinks that batch them.
+func (w *worker) awaitBatch(ctx context.Context) error {
 	began := time.Now()
 	size := 0
 
@@ -234,7 +234,7 @@ func (w *worker) gather(ctx context.Context) error {
 	for w.attempts == 0 && len(w.queue.items) > 0 && !w.next()[0].upload {
 		pause := time.Until(w.due)
 		growing := w.queue.size() != size
-		if w.route.digests() && growing && time.Since(began) < digestWait {
+		if w.route.batchesEvents() && growing && time.Since(began) < digestWait {
 			pause = max(pause, digestQuiet)
 		}
 		size = w.queue.size()
@@ -254,7 +254,7 @@ func (w *worker) gather(ctx context.Context) error {
 		if err := w.refresh(); err != nil {
 			return err
 		}
-		if err := w.fill(ctx); err != nil {
+		if err := w.fillQueue(ctx); err != nil {
 			return err
 		}
 	}

@@ -105,15 +105,15 @@ func identify(config *fleet.IdentityProvider, subject string, own, info claims) 
 	omittedFromUserinfo := len(groups) == 0 && info.omits(groupsClaim(c))
 	switch {
 	case subject == "":
-		return nil, rejected("the ID token has no subject")
+		return nil, errRejected("the ID token has no subject")
 	case own.omits(groupsClaim(c)) || omittedFromUserinfo:
-		return nil, rejected("the provider left out the claim %q, as Entra ID does for a user with too many groups", groupsClaim(c)).
+		return nil, errRejected("the provider left out the claim %q, as Entra ID does for a user with too many groups", groupsClaim(c)).
 			WithHint("configure the provider to send only the groups assigned to the application, or use app roles and set the groups claim to \"roles\"")
 	case !isList:
-		return nil, rejected("the claim %q is neither a string nor a list of strings", groupsClaim(c)).
+		return nil, errRejected("the claim %q is neither a string nor a list of strings", groupsClaim(c)).
 			WithHint("select a nested claim with dots, as in realm_access.roles")
 	case unverified && (c.UserClaim == "email" || c.GroupsClaim == "email"):
-		return nil, rejected("the provider has not verified the email address (email_verified is false)").
+		return nil, errRejected("the provider has not verified the email address (email_verified is false)").
 			WithHint("verify the address at the identity provider, or use another claim")
 	}
 
@@ -129,17 +129,17 @@ func identify(config *fleet.IdentityProvider, subject string, own, info claims) 
 	if person.User == "" && c.UserClaim != "" {
 		names := slices.AppendSeq(slices.Collect(maps.Keys(own)), maps.Keys(info))
 		slices.Sort(names)
-		return nil, rejected("the provider sent no text in the user claim %q", c.UserClaim).
+		return nil, errRejected("the provider sent no text in the user claim %q", c.UserClaim).
 			WithHint("check the scopes, or choose one of %.400q", strings.Join(slices.Compact(names), " "))
 	}
 
 	person.Subject = subject
 	person.User = cmp.Or(person.User, subject)
 	if err := notification.CheckText(person.Subject, sso.MaxField); err != nil {
-		return nil, rejected("invalid subject: %v", err)
+		return nil, errRejected("invalid subject: %v", err)
 	}
 	if err := notification.CheckText(person.User, sso.MaxField); err != nil {
-		return nil, rejected("invalid user name: %v", err)
+		return nil, errRejected("invalid user name: %v", err)
 	}
 
 	for _, g := range config.Groups {
@@ -147,12 +147,12 @@ func identify(config *fleet.IdentityProvider, subject string, own, info claims) 
 			person.Matched = append(person.Matched, g.Group)
 		}
 	}
-	person.Groups = shown(groups)
+	person.Groups = sanitizeGroups(groups)
 	return person, nil
 }
 
-// shown returns groups in a form that is safe to display.
-func shown(groups []string) (all []string) {
+// sanitizeGroups returns groups in a form that is safe to display.
+func sanitizeGroups(groups []string) (all []string) {
 	slices.Sort(groups)
 	groups = slices.Compact(groups)
 	size := 0

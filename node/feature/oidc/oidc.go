@@ -56,11 +56,11 @@ func Discover(ctx context.Context, config *fleet.IdentityProvider) (*Provider, e
 	}
 	issuer := config.OIDC.Issuer
 	if !isHTTPS(issuer) {
-		return nil, broken("the issuer is not an https URL")
+		return nil, errProviderFailure("the issuer is not an https URL")
 	}
 	web, err := outbound.Route{CA: config.CA, Proxy: config.OIDC.Proxy}.HTTPClient()
 	if err != nil {
-		return nil, broken("%v", err)
+		return nil, errProviderFailure("%v", err)
 	}
 
 	p := &Provider{config: config, web: web}
@@ -86,14 +86,14 @@ func (d *discovery) check(issuer string) error {
 	switch {
 	case d.Issuer == issuer:
 	case d.Issuer == "":
-		return broken("the discovery document of %s names no issuer", issuer)
+		return errProviderFailure("the discovery document of %s names no issuer", issuer)
 	case strings.TrimSuffix(d.Issuer, "/") == strings.TrimSuffix(issuer, "/"):
-		return broken("the provider's issuer is %q, which differs from %q by a trailing slash", d.Issuer, issuer).
+		return errProviderFailure("the provider's issuer is %q, which differs from %q by a trailing slash", d.Issuer, issuer).
 			WithHint("set the issuer exactly as the provider spells it")
 	case strings.Contains(d.Issuer, "{tenantid}"):
-		return broken("%s is shared by all tenants of Entra ID", issuer).WithHint("put the ID of your tenant into the issuer")
+		return errProviderFailure("%s is shared by all tenants of Entra ID", issuer).WithHint("put the ID of your tenant into the issuer")
 	default:
-		return broken("the provider's issuer is %.200q, not %q", d.Issuer, issuer).
+		return errProviderFailure("the provider's issuer is %.200q, not %q", d.Issuer, issuer).
 			WithHint("set the issuer exactly as the provider spells it, or correct the provider's public URL")
 	}
 
@@ -105,10 +105,10 @@ func (d *discovery) check(issuer string) error {
 	}
 	for _, e := range endpoints {
 		if e.url == "" {
-			return broken("the discovery document of %s has no %s", issuer, e.name)
+			return errProviderFailure("the discovery document of %s has no %s", issuer, e.name)
 		}
 		if !isHTTPS(e.url) {
-			return broken("the provider's %s is not a valid https URL", e.name).
+			return errProviderFailure("the provider's %s is not a valid https URL", e.name).
 				WithHint("if it is behind a reverse proxy, correct its public URL")
 		}
 	}
@@ -150,7 +150,7 @@ func (p *Provider) Exchange(ctx context.Context, login *fleet.FinishLoginRequest
 		return Tokens{}, err
 	}
 	if answer.ID == "" {
-		return Tokens{}, rejected("the provider returned no ID token").WithHint("allow the scope openid for client %s", p.config.OIDC.ClientID)
+		return Tokens{}, errRejected("the provider returned no ID token").WithHint("allow the scope openid for client %s", p.config.OIDC.ClientID)
 	}
 	signed, err := parseToken("ID token", answer.ID)
 	if err != nil {
@@ -202,7 +202,7 @@ func (p *Provider) redeem(ctx context.Context, login *fleet.FinishLoginRequest, 
 	inHeader := p.discovery.supportsAuth("client_secret_basic")
 	inForm := p.discovery.supportsAuth("client_secret_post")
 	if !inHeader && !inForm {
-		return answer, broken("the provider supports neither client_secret_basic nor client_secret_post").
+		return answer, errProviderFailure("the provider supports neither client_secret_basic nor client_secret_post").
 			WithHint("register a public client, and remove the client secret")
 	}
 
@@ -220,7 +220,7 @@ func (p *Provider) redeem(ctx context.Context, login *fleet.FinishLoginRequest, 
 	r.form.Set("client_secret", secret)
 	err = p.fetch(ctx, r, &answer)
 	if inHeader && fleet.KindOf(err) == fleet.Unauthenticated { // the first request may have used up the code
-		err = broken("%v, after it rejected client_secret_basic", err).
+		err = errProviderFailure("%v, after it rejected client_secret_basic", err).
 			WithHint("log in again; if that fails, check the client ID and the client secret")
 	}
 	return answer, err
@@ -232,12 +232,12 @@ func (d *discovery) supportsAuth(method string) bool {
 	return len(d.AuthMethods) == 0 || slices.Contains(d.AuthMethods, method)
 }
 
-// broken returns the error for a provider that is unreachable or misconfigured.
-func broken(format string, args ...any) *fleet.Error {
+// errProviderFailure returns the error for a provider that is unreachable or misconfigured.
+func errProviderFailure(format string, args ...any) *fleet.Error {
 	return fleet.Errorf(fleet.Unavailable, format, args...)
 }
 
-// rejected returns the error for a bad code or token.
-func rejected(format string, args ...any) *fleet.Error {
+// errRejected returns the error for a bad code or token.
+func errRejected(format string, args ...any) *fleet.Error {
 	return fleet.Errorf(fleet.Unauthenticated, format, args...)
 }

@@ -51,7 +51,7 @@ func (p *Provider) send(ctx context.Context, r request) (body []byte, contentTyp
 
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.url, strings.NewReader(r.form.Encode()))
 	if err != nil {
-		return nil, "", r.unreachable(err)
+		return nil, "", r.errUnreachable(err)
 	}
 	req.Header = http.Header{"User-Agent": {"fleet"}, "Accept": {"application/json, */*;q=0.5"}, "Cache-Control": {"no-cache"}}
 	if r.form != nil {
@@ -64,35 +64,35 @@ func (p *Provider) send(ctx context.Context, r request) (body []byte, contentTyp
 
 	res, err := p.web.Do(req)
 	if err != nil {
-		return nil, "", r.unreachable(err)
+		return nil, "", r.errUnreachable(err)
 	}
 	defer res.Body.Close()
 	if body, err = io.ReadAll(res.Body); err != nil {
-		return nil, "", r.unreachable(err)
+		return nil, "", r.errUnreachable(err)
 	}
 
 	body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\ufeff")))
-	if err := r.refusal(res.StatusCode, body); err != nil {
+	if err := r.responseError(res.StatusCode, body); err != nil {
 		return nil, "", err
 	}
 	return body, strings.ToLower(res.Header.Get("Content-Type")), nil
 }
 
-func (r request) unreachable(err error) error {
+func (r request) errUnreachable(err error) error {
 	if outer, ok := errors.AsType[*url.Error](err); ok {
 		err = outer.Err
 	}
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return broken("the certificate of %s is from an unknown CA", r).WithHint("add the CA's certificate to the provider's definition")
+		return errProviderFailure("the certificate of %s is from an unknown CA", r).WithHint("add the CA's certificate to the provider's definition")
 	case errors.As(err, new(*http.MaxBytesError)):
-		return broken("the response of %s exceeds %d bytes", r, outbound.MaxResponse)
+		return errProviderFailure("the response of %s exceeds %d bytes", r, outbound.MaxResponse)
 	case errors.Is(err, context.DeadlineExceeded):
-		return broken("%s did not answer in time", r).WithHint("voters must be able to reach the provider: check the firewall and the proxy")
+		return errProviderFailure("%s did not answer in time", r).WithHint("voters must be able to reach the provider: check the firewall and the proxy")
 	case strings.Contains(err.Error(), "malformed"): // net/http quotes the response
-		return broken("%s sent no valid HTTP response", r)
+		return errProviderFailure("%s sent no valid HTTP response", r)
 	}
-	return broken("cannot reach %s: %s", r, strings.Trim(fmt.Sprintf("%.300q", err), `"`))
+	return errProviderFailure("cannot reach %s: %s", r, strings.Trim(fmt.Sprintf("%.300q", err), `"`))
 }
 
 // clientRejected marks an error with which the provider refused the client's credentials.
@@ -100,8 +100,8 @@ type clientRejected struct{ error }
 
 func (e clientRejected) Unwrap() error { return e.error }
 
-// refusal returns the error that a response reports, or nil.
-func (r request) refusal(status int, body []byte) error {
+// responseError returns the error that a response reports, or nil.
+func (r request) responseError(status int, body []byte) error {
 	var oauth struct {
 		Code        string `json:"error"`
 		Description string `json:"error_description"`
@@ -119,21 +119,21 @@ func (r request) refusal(status int, body []byte) error {
 
 	switch {
 	case status/100 == 3:
-		return broken("%s", message).
+		return errProviderFailure("%s", message).
 			WithHint("redirects are not followed: check the issuer, and that no login page is in front of the provider")
 	case status == http.StatusNotFound && !authenticated:
-		return broken("%s", message).WithHint("check the issuer, including its path")
+		return errProviderFailure("%s", message).WithHint("check the issuer, including its path")
 	case status >= 500 || status == http.StatusTooManyRequests || !authenticated:
-		return broken("%s", message) // the credentials and the code are not the cause
+		return errProviderFailure("%s", message) // the credentials and the code are not the cause
 	case oauth.Code == "invalid_client" || oauth.Code == "unauthorized_client":
-		return clientRejected{broken("%s", message).WithHint("check the client ID and the client secret; a public client has no secret")}
+		return clientRejected{errProviderFailure("%s", message).WithHint("check the client ID and the client secret; a public client has no secret")}
 	case r.form != nil && oauth.Code != "":
-		return rejected("%s", message).WithHint("a code works once and expires quickly: log in again")
+		return errRejected("%s", message).WithHint("a code works once and expires quickly: log in again")
 	case r.form == nil && (status == http.StatusUnauthorized || status == http.StatusForbidden):
-		return rejected("%s", message).
+		return errRejected("%s", message).
 			WithHint("userinfo is not needed if the ID token has the user claim and the groups claim; AD FS requires that")
 	}
-	return broken("%s", message)
+	return errProviderFailure("%s", message)
 }
 
 func (r request) redact(text string) string {
@@ -150,5 +150,5 @@ func (r request) notJSON(body []byte) error {
 	if bytes.HasPrefix(body, []byte("<")) {
 		content = "HTML instead of JSON"
 	}
-	return broken("%s returned %s", r, content).WithHint("check the issuer, and that no login page is in front of the provider")
+	return errProviderFailure("%s returned %s", r, content).WithHint("check the issuer, and that no login page is in front of the provider")
 }

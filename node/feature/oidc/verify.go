@@ -34,7 +34,7 @@ func (p *Provider) Verify(ctx context.Context, tokens Tokens, nonce string, now 
 	if _, err := parseToken("ID token", tokens.ID); err != nil {
 		return nil, err
 	}
-	keys, err := p.keys(ctx)
+	keys, err := p.fetchKeys(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (p *Provider) Verify(ctx context.Context, tokens Tokens, nonce string, now 
 
 	var info claims
 	if p.needsUserinfo(own) {
-		if info, err = p.userinfo(ctx, keys, token, tokens.Access); err != nil {
+		if info, err = p.fetchUserinfo(ctx, keys, token, tokens.Access); err != nil {
 			return nil, err
 		}
 	}
@@ -54,7 +54,7 @@ func (p *Provider) Verify(ctx context.Context, tokens Tokens, nonce string, now 
 
 func checkSize(what, token string) error {
 	if len(token) > MaxToken {
-		return rejected("the %s has %d bytes, and the limit is %d", what, len(token), MaxToken).WithHint("have the provider send fewer groups")
+		return errRejected("the %s has %d bytes, and the limit is %d", what, len(token), MaxToken).WithHint("have the provider send fewer groups")
 	}
 	return nil
 }
@@ -66,20 +66,20 @@ func parseToken(what, token string) (*jose.JSONWebSignature, error) {
 	}
 	signed, err := jose.ParseSignedCompact(token, algorithms)
 	if other, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
-		return nil, rejected("the %s is signed with the unsupported algorithm %.16q", what, string(other.Got)).
+		return nil, errRejected("the %s is signed with the unsupported algorithm %.16q", what, string(other.Got)).
 			WithHint("give the provider an RSA, ECDSA or Ed25519 signing key for this client")
 	}
 	switch {
 	case err == nil:
 		return signed, nil
 	case strings.Count(token, ".") == 4: // a JWE has five parts
-		return nil, rejected("the %s is encrypted", what).WithHint("turn off token encryption for this client")
+		return nil, errRejected("the %s is encrypted", what).WithHint("turn off token encryption for this client")
 	}
-	return nil, rejected("the %s is not a signed JWT", what)
+	return nil, errRejected("the %s is not a signed JWT", what)
 }
 
-// keys reads the provider's public signing keys, and skips those that it cannot use.
-func (p *Provider) keys(ctx context.Context) (*gooidc.StaticKeySet, error) {
+// fetchKeys reads the provider's public signing keys, and skips those that it cannot use.
+func (p *Provider) fetchKeys(ctx context.Context) (*gooidc.StaticKeySet, error) {
 	var set struct {
 		Keys []map[string]any `json:"keys"`
 	}
@@ -104,7 +104,7 @@ func (p *Provider) keys(ctx context.Context) (*gooidc.StaticKeySet, error) {
 		}
 	}
 	if len(keys.PublicKeys) == 0 {
-		return nil, broken("%s has no RSA, ECDSA or Ed25519 signing key", r)
+		return nil, errProviderFailure("%s has no RSA, ECDSA or Ed25519 signing key", r)
 	}
 	return keys, nil
 }
@@ -122,26 +122,26 @@ func (p *Provider) verifyID(ctx context.Context, keys gooidc.KeySet, raw, nonce 
 		err = token.Claims(&payload)
 	}
 	if err != nil {
-		return nil, nil, rejected("invalid ID token: %.300s", strings.TrimPrefix(err.Error(), "oidc: "))
+		return nil, nil, errRejected("invalid ID token: %.300s", strings.TrimPrefix(err.Error(), "oidc: "))
 	}
 
 	own := parseClaims(payload)
 	switch party := own["azp"]; {
 	case party != nil && party != client:
-		return nil, nil, rejected("the ID token was issued to another client than %s (azp)", client)
+		return nil, nil, errRejected("the ID token was issued to another client than %s (azp)", client)
 	case party == nil && slices.ContainsFunc(token.Audience, func(a string) bool { return a != client }):
-		return nil, nil, rejected("the ID token has several audiences, and does not name its client (azp)")
+		return nil, nil, errRejected("the ID token has several audiences, and does not name its client (azp)")
 	case token.Nonce == "":
-		return nil, nil, rejected("the ID token has no nonce").WithHint("the provider must copy it from the login request")
+		return nil, nil, errRejected("the ID token has no nonce").WithHint("the provider must copy it from the login request")
 	case token.Nonce != nonce:
-		return nil, nil, rejected("the ID token belongs to another login: its nonce differs")
+		return nil, nil, errRejected("the ID token belongs to another login: its nonce differs")
 	}
 	return token, own, checkTimes(token, own, now)
 }
 
 func checkTimes(token *gooidc.IDToken, own claims, now time.Time) error {
 	clock := func(problem string, at time.Time) error {
-		return rejected("the ID token %s %s, and the voter's clock shows %s",
+		return errRejected("the ID token %s %s, and the voter's clock shows %s",
 			problem, at.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)).
 			WithHint("log in again; if that fails, check the clocks of the voters and the provider")
 	}
@@ -150,7 +150,7 @@ func checkTimes(token *gooidc.IDToken, own claims, now time.Time) error {
 	notBefore, _ := json.Number(text).Float64() // 0 if absent; the verifier has checked its type
 	switch {
 	case own["exp"] == nil || own["iat"] == nil:
-		return rejected("the ID token lacks the claim exp or iat")
+		return errRejected("the ID token lacks the claim exp or iat")
 	case !now.Before(token.Expiry):
 		return clock("expired at", token.Expiry)
 	case token.IssuedAt.After(now.Add(clockSkew)):
@@ -174,16 +174,16 @@ func (p *Provider) needsUserinfo(own claims) bool {
 	return !hasUser || !hasGroups
 }
 
-// userinfo fetches claims from the userinfo endpoint. The access token may come from another
+// fetchUserinfo fetches claims from the userinfo endpoint. The access token may come from another
 // voter, so it is treated as untrusted input.
-func (p *Provider) userinfo(ctx context.Context, keys gooidc.KeySet, token *gooidc.IDToken, access string) (claims, error) {
+func (p *Provider) fetchUserinfo(ctx context.Context, keys gooidc.KeySet, token *gooidc.IDToken, access string) (claims, error) {
 	switch {
 	case access == "":
-		return nil, rejected("the ID token lacks the user or the groups, and there is no access token for userinfo")
+		return nil, errRejected("the ID token lacks the user or the groups, and there is no access token for userinfo")
 	case len(access) > MaxToken || strings.ContainsFunc(access, func(r rune) bool { return r < ' ' || r > '~' }):
-		return nil, rejected("the access token is malformed")
+		return nil, errRejected("the access token is malformed")
 	case token.AccessTokenHash != "" && token.VerifyAccessToken(access) != nil:
-		return nil, rejected("the access token does not belong to the ID token (at_hash)")
+		return nil, errRejected("the access token does not belong to the ID token (at_hash)")
 	}
 
 	r := request{what: "userinfo endpoint", url: p.discovery.UserinfoURL, authorization: "Bearer " + access, private: []string{access}}
@@ -198,7 +198,7 @@ func (p *Provider) userinfo(ctx context.Context, keys gooidc.KeySet, token *gooi
 			return nil, err
 		}
 		if body, err = keys.VerifySignature(ctx, string(body)); err != nil {
-			return nil, rejected("the userinfo response is not signed by a key of the provider")
+			return nil, errRejected("the userinfo response is not signed by a key of the provider")
 		}
 	}
 
@@ -210,9 +210,9 @@ func (p *Provider) userinfo(ctx context.Context, keys gooidc.KeySet, token *gooi
 	case info == nil:
 		return nil, r.notJSON(body)
 	case info["sub"] != token.Subject:
-		return nil, rejected("userinfo describes another subject than the ID token")
+		return nil, errRejected("userinfo describes another subject than the ID token")
 	case signed && (otherIssuer || otherAudience):
-		return nil, rejected("the signed userinfo response has another issuer or audience")
+		return nil, errRejected("the signed userinfo response has another issuer or audience")
 	}
 	return info, nil
 }

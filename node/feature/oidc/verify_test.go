@@ -212,7 +212,7 @@ func TestUserinfoResponses(t *testing.T) {
 func FuzzToken(f *testing.F) {
 	s := oidctest.Start(f)
 	p := discover(f, s.Provider())
-	keys, err := p.keys(f.Context())
+	keys, err := p.fetchKeys(f.Context())
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -255,7 +255,7 @@ func (c *paramCache) updateLocked(resp *rpc.GrantedResponse, began time.Time) er
 	if same {
 		resp = &c.current.Granted // the voter does not send unchanged parameters again
 	} else if resp.Paused {
-		resp = merged(cmp.Or(c.current, new(cacheEntry)).Granted, resp)
+		resp = mergeRestored(cmp.Or(c.current, new(cacheEntry)).Granted, resp)
 	}
 	c.current = &cacheEntry{Version: 1, At: began.UnixNano(), Granted: *resp}
 
@@ -324,7 +324,7 @@ func (d *Apps) parameter(ctx context.Context, name, selector string, force bool)
 	if err != nil {
 		return nil, err
 	}
-	entry, err = d.cache.unpaused(ctx, entry)
+	entry, err = d.cache.refetchIfPaused(ctx, entry)
 	if err != nil {
 		return nil, err
 	}
@@ -334,7 +334,7 @@ func (d *Apps) parameter(ctx context.Context, name, selector string, force bool)
 			WithHint("to create a grant: fleet param grant put %s --label KEY=VALUE", name)
 	}
 
-	if v := selected(entry.find(name), selector); v != nil {
+	if v := selectVersion(entry.find(name), selector); v != nil {
 		return v, nil
 	}
 	if selector == "" {

@@ -103,10 +103,10 @@ func (d *Apps) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	if d.socket != "" {
-		wg.Go(func() { d.keepOpen(ctx, "unix", d.socket+SocketSuffix) })
+		wg.Go(func() { d.serveWithRetry(ctx, "unix", d.socket+SocketSuffix) })
 	}
 	if d.address != "" {
-		wg.Go(func() { d.keepOpen(ctx, "tcp", d.address) })
+		wg.Go(func() { d.serveWithRetry(ctx, "tcp", d.address) })
 	}
 
 	for waited := time.Duration(0); ; waited += retryEvery {
@@ -152,8 +152,8 @@ func (d *Apps) Warnings() []fleet.Warning {
 	return []fleet.Warning{warning.ParametersNotServed.With(d.address, d.listenErr)}
 }
 
-// keepOpen serves on address, and retries whenever listening fails.
-func (d *Apps) keepOpen(ctx context.Context, network, address string) {
+// serveWithRetry serves on address, and retries whenever listening fails.
+func (d *Apps) serveWithRetry(ctx context.Context, network, address string) {
 	for ctx.Err() == nil {
 		l, err := listen(network, address)
 		if network == "tcp" {

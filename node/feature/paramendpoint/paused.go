@@ -12,9 +12,9 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// merged combines the restored grants and parameters with the cached ones, which the restore
+// mergeRestored combines the restored grants and parameters with the cached ones, which the restore
 // may have lost. If both have a parameter, the more recently modified one wins.
-func merged(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rpc.GrantedResponse {
+func mergeRestored(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rpc.GrantedResponse {
 	grants := slices.DeleteFunc(slices.Clone(cache.Grants), func(g rpc.GrantedPath) bool {
 		return slices.Contains(restored.ChangedGrants, fleet.Sum([]byte(g.Path)))
 	})
@@ -54,10 +54,10 @@ func (d *Apps) Held() (all []rpc.HeldVersion) {
 	return all
 }
 
-// unpaused returns the given cache entry, unless automation is paused after a restore. In that
+// refetchIfPaused returns the given cache entry, unless automation is paused after a restore. In that
 // case it fetches the restored parameters from the voters, because commands refer to the
 // version numbers of the restored fleet, and the cache may predate the restore.
-func (c *paramCache) unpaused(ctx context.Context, has *cacheEntry) (*cacheEntry, error) {
+func (c *paramCache) refetchIfPaused(ctx context.Context, has *cacheEntry) (*cacheEntry, error) {
 	c.mu.Lock()
 	paused := c.paused
 	c.mu.Unlock()

@@ -12,7 +12,7 @@ func TestPauseKeepsOnlyWhatTheRestoreLost(t *testing.T) {
 	at := func(name string, stamp int64) rpc.GrantedParameter {
 		return rpc.GrantedParameter{Name: name, Versions: []rpc.GrantedVersion{{Stamp: stamp}}}
 	}
-	got := merged(rpc.GrantedResponse{
+	got := mergeRestored(rpc.GrantedResponse{
 		Grants:     []rpc.GrantedPath{{Path: "/a"}, {Path: "/lost"}, {Path: "/revoked"}},
 		Parameters: []rpc.GrantedParameter{at("/a/lost", 5), at("/a/stale", 1), at("/lost/x", 5), at("/revoked/x", 1)},
 	}, &rpc.GrantedResponse{

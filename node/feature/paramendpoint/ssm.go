@@ -76,8 +76,8 @@ func (v *view) Allow(name string) error {
 	return nil
 }
 
-// readable returns a parameter, or nil. Only a grant for its stored name gives access to it.
-func (v *view) readable(name string) *rpc.GrantedParameter {
+// findReadable returns a parameter, or nil. Only a grant for its stored name gives access to it.
+func (v *view) findReadable(name string) *rpc.GrantedParameter {
 	if !v.allows(name, v.isCaller) {
 		return nil
 	}
@@ -97,9 +97,9 @@ func versionOf(p *rpc.GrantedParameter, v *rpc.GrantedVersion) paramstore.Versio
 	}
 }
 
-// selected returns the version with the number or label in selector, or the default version if
+// selectVersion returns the version with the number or label in selector, or the default version if
 // selector is empty.
-func selected(p *rpc.GrantedParameter, selector string) *paramstore.Version {
+func selectVersion(p *rpc.GrantedParameter, selector string) *paramstore.Version {
 	if p == nil {
 		return nil
 	}
@@ -120,7 +120,7 @@ func (v *view) Find(_ context.Context, references []string) (map[string]*paramst
 	found := map[string]*paramstore.Version{}
 	for _, r := range references {
 		name, selector := fleet.CutSelector(r)
-		found[r] = selected(v.readable(name), selector)
+		found[r] = selectVersion(v.findReadable(name), selector)
 	}
 	return found, nil
 }
@@ -128,7 +128,7 @@ func (v *view) Find(_ context.Context, references []string) (map[string]*paramst
 // History returns the cached versions of those named parameters that the account may read.
 func (v *view) History(_ context.Context, names []string) (all []paramstore.Version, _ error) {
 	for _, name := range names {
-		if p := v.readable(name); p != nil {
+		if p := v.findReadable(name); p != nil {
 			for i := range p.Versions {
 				all = append(all, versionOf(p, &p.Versions[i]))
 			}
@@ -147,7 +147,7 @@ func (v *view) List(_ context.Context, r paramstore.Range) (all []paramstore.Ver
 		if len(all) == r.Limit {
 			return all, true, nil
 		}
-		if found := selected(p, ""); found != nil {
+		if found := selectVersion(p, ""); found != nil {
 			all = append(all, *found)
 		}
 	}

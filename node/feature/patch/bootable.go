@@ -55,8 +55,8 @@ func (p *Part) CheckBootable(ctx context.Context) error {
 	return checkBootable(packages)
 }
 
-// unbootable returns why this installation must not reboot the host.
-func (w *worker) unbootable() error {
+// checkSafeToReboot returns why this installation must not reboot the host.
+func (w *worker) checkSafeToReboot() error {
 	if len(w.saved.Unfinished) > 0 { // it may be a kernel without its initramfs
 		return errors.New("the scripts of a package have not run")
 	}

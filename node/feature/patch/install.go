@@ -16,9 +16,9 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// begin plans an installation, downloads its packages while the host is still in service,
+// beginInstall plans an installation, downloads its packages while the host is still in service,
 // and stores it as the open run. It returns nil if there is nothing to do.
-func (w *worker) begin(ctx context.Context) (*Run, error) {
+func (w *worker) beginInstall(ctx context.Context) (*Run, error) {
 	if err := checkDiskSpace(); err != nil {
 		return nil, err
 	}
@@ -30,7 +30,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 		}
 	}
 
-	patches, err := w.prepare(ctx)
+	patches, err := w.scanAndPlan(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	}
 
 	patches = w.fetchPatches(ctx, patches)
-	if len(patches) == 0 && !w.reboots() {
+	if len(patches) == 0 && !w.shouldReboot() {
 		w.applyFailures()
 		return nil, cmp.Or(context.Cause(ctx), w.undoProblem())
 	}
@@ -48,7 +48,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	// this order has its own.
 	afterFrom := ""
 	if old := w.saved.Open; old != nil && len(w.o.After) == 0 {
-		if err := w.checkAfter(old); err != nil {
+		if err := w.checkAfterScriptRetry(old); err != nil {
 			return nil, fmt.Errorf("nothing was installed: an earlier --after script failed: %w", err)
 		}
 		w.o.After = old.Order.After
@@ -83,7 +83,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 // interrupted transaction.
 func (w *worker) checkAndRepair(ctx context.Context) error {
 	if err := w.checkHealth(ctx, hookscript.Before, 3*hookscript.HealthRetry); err != nil {
-		_, scanErr := w.prepare(ctx) // the status must show what stays missing
+		_, scanErr := w.scanAndPlan(ctx) // the status must show what stays missing
 		return errors.Join(err, scanErr)
 	}
 
@@ -100,12 +100,12 @@ func (w *worker) checkAndRepair(ctx context.Context) error {
 // fetchPatches downloads as many of the patches as it can, and returns those.
 func (w *worker) fetchPatches(ctx context.Context, patches []patchspec.Patch) []patchspec.Patch {
 	var fetchErr error
-	return w.feasible(ctx, patches, func(subset []patchspec.Patch) error {
+	return w.selectFeasible(ctx, patches, func(subset []patchspec.Patch) error {
 		req, _, err := w.resolve(ctx, subset)
 		if err != nil {
 			// After a failed download, patches that need each other are tried separately and do not
 			// resolve. Report the download as the cause.
-			if fetchErr != nil && !pkgtool.Locked(err) {
+			if fetchErr != nil && !pkgtool.IsLockError(err) {
 				return fetchErr
 			}
 			return err
@@ -119,13 +119,13 @@ func (w *worker) fetchPatches(ctx context.Context, patches []patchspec.Patch) []
 	})
 }
 
-// reboots reports whether a reboot is needed, allowed and planned. A run started by an older
+// shouldReboot reports whether a reboot is needed, allowed and planned. A run started by an older
 // release has no plan, and skips that last check.
-func (w *worker) reboots() bool {
+func (w *worker) shouldReboot() bool {
 	if len(w.r.Reboot) == 0 || !w.o.mayReboot() {
 		return false
 	}
-	if w.unbootable() != nil {
+	if w.checkSafeToReboot() != nil {
 		return false
 	}
 	return w.r.Plan == nil || len(w.r.Plan.Reboot) > 0
@@ -135,7 +135,7 @@ func (w *worker) reboots() bool {
 func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	open := w.saved.Open
 	if !w.resumed {
-		open, err = w.begin(ctx)
+		open, err = w.beginInstall(ctx)
 		if err != nil {
 			return false, err
 		}
@@ -153,29 +153,29 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	// The host may be out of service from here on, so failures go through finish. A run that has
 	// asked for its reboot has already made its changes.
 	if !open.Restarts {
-		if err := w.change(ctx, open); err != nil {
-			return false, w.finish(ctx, err)
+		if err := w.drainAndInstall(ctx, open); err != nil {
+			return false, w.finishInstall(ctx, err)
 		}
 	}
 	if err := w.scan(ctx); err != nil {
-		return false, w.finish(ctx, err)
+		return false, w.finishInstall(ctx, err)
 	}
 	if w.wu != nil {
 		w.verifyUpdates(open)
 	}
 
 	if !open.Restarts && len(w.r.Reboot) > 0 {
-		if w.reboots() {
+		if w.shouldReboot() {
 			open.Restarts = true
 			if err := w.saved.save(w.o.Dir); err != nil {
 				// The resumed run would not know that it has rebooted, and could do so again.
 				open.Restarts = false
-				return false, w.finish(ctx, fmt.Errorf("not rebooted, because the state cannot be saved: %w", err))
+				return false, w.finishInstall(ctx, fmt.Errorf("not rebooted, because the state cannot be saved: %w", err))
 			}
 			return true, nil
 		}
 
-		if err := w.unbootable(); err != nil {
+		if err := w.checkSafeToReboot(); err != nil {
 			w.note("not rebooted, because %v", err)
 		} else if w.o.mayReboot() {
 			w.note("not rebooted, because the plan had no reboot; install again to reboot")
@@ -194,7 +194,7 @@ func (w *worker) verifyAndFinish(ctx context.Context, open *Run) error {
 	w.r.Stopped = stopped
 
 	cause := errors.Join(watchErr, w.rebootProblem(open), w.undoProblem())
-	if err := w.finish(ctx, cause); err != nil {
+	if err := w.finishInstall(ctx, cause); err != nil {
 		return err
 	}
 	if w.r.Problem() != "" {
@@ -219,10 +219,10 @@ func (w *worker) rebootProblem(open *Run) error {
 	return nil
 }
 
-// change takes the host out of service, installs what is left of a run, and records it.
-func (w *worker) change(ctx context.Context, open *Run) error {
+// drainAndInstall takes the host out of service, installs what is left of a run, and records it.
+func (w *worker) drainAndInstall(ctx context.Context, open *Run) error {
 	if !open.Ready {
-		if err := w.script(ctx, hookscript.Before, w.o.Before); err != nil {
+		if err := w.runScript(ctx, hookscript.Before, w.o.Before); err != nil {
 			return fmt.Errorf("nothing was installed: the --before script failed: %w", err)
 		}
 	}
@@ -246,7 +246,7 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 		if err := w.scan(ctx); err != nil {
 			return err
 		}
-		patches = remaining(patches, w.found.Packages)
+		patches = patchesLeftToInstall(patches, w.found.Packages)
 	}
 
 	w.installAll(ctx, patches)
@@ -262,14 +262,14 @@ func (w *worker) repairDatabase(ctx context.Context) {
 	}
 
 	ctx = context.WithoutCancel(ctx)
-	w.interrupted(ctx)
-	if err := w.track(func() error { return w.m.RepairDatabase(ctx, w.repairs) }); err != nil {
+	w.recordAllUnfinished(ctx)
+	if err := w.runWithProgress(func() error { return w.m.RepairDatabase(ctx, w.checkRepairSteps) }); err != nil {
 		w.note("the package database needs repair: %v", err)
 	}
 }
 
-// repairs rejects the steps of a repair that the open run did not plan. Without one, it rejects all.
-func (w *worker) repairs(steps []patchspec.Step) error {
+// checkRepairSteps rejects the steps of a repair that the open run did not plan. Without one, it rejects all.
+func (w *worker) checkRepairSteps(steps []patchspec.Step) error {
 	if w.saved.Open == nil {
 		return new(patchspec.Plan).Allows(steps)
 	}
@@ -292,13 +292,13 @@ func (w *worker) installAll(ctx context.Context, patches []patchspec.Patch) {
 	}
 
 	var repairErr error
-	if err != nil && !pkgtool.Locked(err) {
-		repairErr = w.track(func() error { return w.m.RepairDatabase(context.WithoutCancel(ctx), w.repairs) })
+	if err != nil && !pkgtool.IsLockError(err) {
+		repairErr = w.runWithProgress(func() error { return w.m.RepairDatabase(context.WithoutCancel(ctx), w.checkRepairSteps) })
 	}
 
 	// The package database decides what was installed, not the exit code.
 	packages, listErr := w.m.Installed(ctx)
-	unresolvable := err != nil && !resolved && !pkgtool.Locked(err)
+	unresolvable := err != nil && !resolved && !pkgtool.IsLockError(err)
 	for _, p := range patches {
 		switch {
 		case patchspec.HasInstalled(packages, p.Target()):
@@ -317,12 +317,12 @@ func (w *worker) installAll(ctx context.Context, patches []patchspec.Patch) {
 	if err == nil || len(patches) == 1 {
 		return
 	}
-	if listErr != nil || pkgtool.Locked(err) {
+	if listErr != nil || pkgtool.IsLockError(err) {
 		return // a smaller transaction would not help
 	}
 
 	// Retry while that makes progress. Otherwise bisect, to isolate the patches that fail.
-	rest := remaining(patches, packages)
+	rest := patchesLeftToInstall(patches, packages)
 	if len(rest) < len(patches) {
 		w.installAll(ctx, rest)
 		return
@@ -341,14 +341,14 @@ func (w *worker) installTogether(ctx context.Context, patches []patchspec.Patch)
 		if err != nil {
 			return err
 		}
-		return w.track(func() error { return w.transact(ctx, req) })
+		return w.runWithProgress(func() error { return w.transact(ctx, req) })
 	})
 	return resolved, err
 }
 
-// remaining returns the patches that are not installed. One that failed during configuration
+// patchesLeftToInstall returns the patches that are not installed. One that failed during configuration
 // is not retried.
-func remaining(patches []patchspec.Patch, packages []patchspec.Package) []patchspec.Patch {
+func patchesLeftToInstall(patches []patchspec.Patch, packages []patchspec.Package) []patchspec.Patch {
 	return slices.DeleteFunc(slices.Clone(patches), func(p patchspec.Patch) bool {
 		unpacked := func(q patchspec.Package) bool { return q.SameVersion(p.Target()) && q.Broken != patchspec.CutOff }
 		return slices.ContainsFunc(packages, unpacked)
@@ -372,9 +372,9 @@ func (w *worker) applyFailures() {
 	}
 }
 
-// finish returns the host to service, even if the run was canceled. cause is why the
+// finishInstall returns the host to service, even if the run was canceled. cause is why the
 // installation failed, if it did; finish joins its own error to it.
-func (w *worker) finish(ctx context.Context, cause error) error {
+func (w *worker) finishInstall(ctx context.Context, cause error) error {
 	if ctx.Err() != nil { // the run may have been cancelled before it repaired the package database
 		last, cancel := w.cleanupContext(ctx)
 		w.repairDatabase(last)
@@ -412,9 +412,9 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 // runAfterScript closes the open run if its after script succeeds. Otherwise it reports the host
 // as drained.
 func (w *worker) runAfterScript(ctx context.Context, open *Run) {
-	w.afterErr = w.checkAfter(open)
+	w.afterErr = w.checkAfterScriptRetry(open)
 	if w.afterErr == nil {
-		w.afterErr = w.scripts().RunAfter(ctx, strings.Join(open.Order.After, "\n"), open.Problem)
+		w.afterErr = w.scriptRunner().RunAfter(ctx, strings.Join(open.Order.After, "\n"), open.Problem)
 	}
 	if w.afterErr != nil {
 		// The run stays open, so that the script is tried again.
@@ -445,10 +445,10 @@ func (w *worker) finishOpen(ctx context.Context) error {
 
 	open := w.saved.Open
 	if !open.Failed {
-		if _, err := awaitServices(ctx, w.tools, open.Services, 0); err != nil { // they may be starting; settleServices checks them
+		if _, err := awaitServices(ctx, w.tools, open.Services, 0); err != nil { // they may be starting; reportServicesStillDown checks them
 			w.note("%v", err)
 		}
-		return w.finish(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))
+		return w.finishInstall(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))
 	}
 
 	// A corrected after script replaces the one that failed, but only if the before script is the
@@ -466,7 +466,7 @@ func (w *worker) finishOpen(ctx context.Context) error {
 	if servicesUp && packagesIntact {
 		open.Problem = ""
 	}
-	return w.finish(ctx, nil)
+	return w.finishInstall(ctx, nil)
 }
 
 // packageError returns the part of errs that mentions a package, or else the first error.

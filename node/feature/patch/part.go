@@ -84,8 +84,8 @@ func (p *Part) Answer(s *rpc.Server) {
 	rpc.MethodPatchState.Handle(s, rpc.IgnorePeer(p.answerState))
 }
 
-// installing returns the command whose installation is open and will continue, or "".
-func (p *Part) installing() fleet.CommandID {
+// openInstallCommand returns the command whose installation is open and will continue, or "".
+func (p *Part) openInstallCommand() fleet.CommandID {
 	s, err := Load(p.dir())
 	if err != nil || s.Open == nil {
 		return ""
@@ -121,7 +121,7 @@ func (p *Part) Run(ctx context.Context) error {
 			continue
 		}
 		recent := time.Since(info.ModTime()) < pause
-		if recent || lockHeld(p.dir()) || p.installing() != "" {
+		if recent || lockHeld(p.dir()) || p.openInstallCommand() != "" {
 			continue // its command may still finish it
 		}
 
@@ -171,7 +171,7 @@ func (p *Part) finish(ctx context.Context) error {
 	}
 
 	_, err = process.Run(ctx, spec)
-	p.changed()
+	p.refreshInventory()
 	return err
 }
 
@@ -180,8 +180,8 @@ func ownBinary() (string, error) {
 	return strings.TrimSuffix(program, " (deleted)"), err // an upgrade may have replaced the binary
 }
 
-// changed refreshes the inventory types that patching affects.
-func (p *Part) changed() {
+// refreshInventory refreshes the inventory types that patching affects.
+func (p *Part) refreshInventory() {
 	// The packages are reported with the result, because --like reads both.
 	p.inventory.Refresh("AWS:Application", summary{}.Type(), compliance{}.Type(), changes{}.Type())
 }

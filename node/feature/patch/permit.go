@@ -28,9 +28,9 @@ const (
 	permitCallTimeout = 10 * time.Second
 )
 
-// permitter returns the function with which the worker asks for the leader's permission, by
+// newPermitRequester returns the function with which the worker asks for the leader's permission, by
 // exchanging files with the agent in dir.
-func permitter(dir string) func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error) {
+func newPermitRequester(dir string) func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error) {
 	return func(ctx context.Context, req rpc.PatchBeginRequest) (resp rpc.PatchBeginResponse, _ error) {
 		// The agent forwards the question only while there is no answer.
 		answer := filepath.Join(dir, answerFile)

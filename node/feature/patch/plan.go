@@ -24,9 +24,9 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// prepare refreshes the sources, scans and plans. It is all that a scan does and the first
+// scanAndPlan refreshes the sources, scans and plans. It is all that a scan does and the first
 // thing that an installation does. It returns the patches in the plan.
-func (w *worker) prepare(ctx context.Context) ([]patchspec.Patch, error) {
+func (w *worker) scanAndPlan(ctx context.Context) ([]patchspec.Patch, error) {
 	// A failed refresh does not stop the scan, which reports it as a reason for an unknown result.
 	w.saved.Refresh = ""
 	if err := w.refresh(ctx); err != nil {
@@ -71,7 +71,7 @@ func (w *worker) prepare(ctx context.Context) ([]patchspec.Patch, error) {
 	needsChanges := w.r.Unknown != "" || len(w.r.Unmatched) > 0 || len(w.o.Undo) > 0
 	skipReboot := needsChanges && len(patches) == 0
 	if w.o.mayReboot() && !skipReboot {
-		expected, err := w.expectReboot(ctx, plan.Steps)
+		expected, err := w.predictRebootReasons(ctx, plan.Steps)
 		if err != nil {
 			return nil, err
 		}
@@ -107,7 +107,7 @@ func (w *worker) checkOverrideList() error {
 func (w *worker) planPatches(ctx context.Context) (*patchspec.Plan, []patchspec.Patch) {
 	plan := &patchspec.Plan{Steps: []patchspec.Step{}}
 	wanted := slices.DeleteFunc(slices.Clone(w.r.Patches), func(p patchspec.Patch) bool { return !p.Wanted })
-	patches := w.feasible(ctx, wanted, w.planner(ctx, plan))
+	patches := w.selectFeasible(ctx, wanted, w.planner(ctx, plan))
 
 	for i := range w.r.Patches {
 		p := &w.r.Patches[i]
@@ -140,12 +140,12 @@ func (w *worker) matchesNothing() bool {
 	return len(w.o.Only) > 0 && len(w.found.Unmatched(w.o.Only)) == len(w.o.Only)
 }
 
-// feasible returns as many patches as try accepts together, and records why the others
+// selectFeasible returns as many patches as try accepts together, and records why the others
 // fail. The last successful call of try is for exactly the returned patches.
 //
 // It tries all patches at once. A group that fails is split in half, and each half is tried together
 // with the patches accepted so far, until the ones that fail are isolated.
-func (w *worker) feasible(
+func (w *worker) selectFeasible(
 	ctx context.Context, patches []patchspec.Patch, try func([]patchspec.Patch) error,
 ) []patchspec.Patch {
 	return w.appendFeasible(ctx, nil, patches, try)
@@ -177,7 +177,7 @@ func (w *worker) appendFeasible(
 	}
 
 	// While another process has locked the package manager, a smaller group would fail too.
-	if len(candidates) == 1 || pkgtool.Locked(err) {
+	if len(candidates) == 1 || pkgtool.IsLockError(err) {
 		for _, p := range candidates {
 			w.failures[p.Name] = err.Error()
 		}
@@ -207,7 +207,7 @@ func (w *worker) resolve(
 		steps, err = w.m.Resolve(ctx, req)
 		if err != nil {
 			lastErr = err
-			if req.Remove || pkgtool.Locked(err) {
+			if req.Remove || pkgtool.IsLockError(err) {
 				break
 			}
 			req.Remove = true // retry with removals allowed, to find out which package conflicts
@@ -278,7 +278,7 @@ func (w *worker) requestFor(patches []patchspec.Patch) (req pkgmanager.InstallRe
 // checkStep checks one step against the baseline, the order, the reference hosts and the plan.
 // Like permit, it can set s.Reason.
 func (w *worker) checkStep(s *patchspec.Step, asked bool) error {
-	if err := w.permit(s, asked); err != nil {
+	if err := w.checkStepPolicy(s, asked); err != nil {
 		return err
 	}
 	if err := w.like.Permits(s); err != nil {
@@ -304,15 +304,15 @@ func (w *worker) checkNoneSkipped(ctx context.Context, req pkgmanager.InstallReq
 			continue
 		}
 		if req.Downgrade && listErr == nil { // dnf skips what it cannot find
-			return pkgmanager.NotOffered(t)
+			return pkgmanager.NewAbsentError(t)
 		}
 		return errors.Join(listErr, fmt.Errorf("the package manager would not install %s %s", t.ID(), t.Version))
 	}
 	return nil
 }
 
-// permit checks one step against the baseline and the order, and explains it in Reason.
-func (w *worker) permit(s *patchspec.Step, asked bool) error {
+// checkStepPolicy checks one step against the baseline and the order, and explains it in Reason.
+func (w *worker) checkStepPolicy(s *patchspec.Step, asked bool) error {
 	if asked {
 		return nil
 	}
@@ -337,7 +337,7 @@ func (w *worker) permit(s *patchspec.Step, asked bool) error {
 	case s.To != "" && w.saved.onHold(t, w.found.Compare):
 		return fmt.Errorf("it would %s, which was %s", s, patchspec.UndoneReason)
 	case s.Action == patchspec.Remove:
-		return w.permitRemoval(s)
+		return w.checkRemovalPolicy(s)
 	case rejected:
 		s.Reason = "dependency (rejected, but not blocked)"
 	default:
@@ -346,10 +346,10 @@ func (w *worker) permit(s *patchspec.Step, asked bool) error {
 	return nil
 }
 
-// permitRemoval is the part of permit for a step that removes a package.
-func (w *worker) permitRemoval(s *patchspec.Step) error {
+// checkRemovalPolicy is the part of permit for a step that removes a package.
+func (w *worker) checkRemovalPolicy(s *patchspec.Step) error {
 	t := s.Target()
-	addedByUndoneRun := slices.ContainsFunc(w.undone(), func(c patchspec.Change) bool { return c.From == "" && c.Name == s.Name })
+	addedByUndoneRun := slices.ContainsFunc(w.changesToUndo(), func(c patchspec.Change) bool { return c.From == "" && c.Name == s.Name })
 	switch {
 	case addedByUndoneRun && !bootCritical(t.Name):
 		s.Reason = "the run added it"

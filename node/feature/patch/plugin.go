@@ -128,7 +128,7 @@ func (p plugin) orderOf(t *runcmd.Task) (Order, error) {
 	}
 
 	// The runner cannot detect patch steps in downloaded documents, so check for a conflict here.
-	if other := p.installing(); other != "" && other != t.Command {
+	if other := p.openInstallCommand(); other != "" && other != t.Command {
 		return Order{}, fleet.Errorf(fleet.Conflict, "command %s is installing patches on this host", other)
 	}
 	return o, nil
@@ -170,7 +170,7 @@ func (p plugin) runWorker(ctx context.Context, t *runcmd.Task, program string, o
 			fmt.Fprintln(t.Stderr, "cannot store the result:", err)
 		}
 	}
-	p.changed()
+	p.refreshInventory()
 
 	reason, _ := t.Dir.ReadFile(reasonFile) //nolint:errcheck // absent if the worker gave no reason
 	switch {

@@ -93,8 +93,8 @@ var (
 	toolPackage = lazyregexp.New(`-(headers|devel|tools|doc|macros|server)($|-)`)
 )
 
-// expectReboot predicts what rebootReasons will find after some steps.
-func (w *worker) expectReboot(ctx context.Context, steps []patchspec.Step) (why []string, err error) {
+// predictRebootReasons predicts what rebootReasons will find after some steps.
+func (w *worker) predictRebootReasons(ctx context.Context, steps []patchspec.Step) (why []string, err error) {
 	if w.wu != nil {
 		return w.wu.ExpectReboot(steps), nil
 	}

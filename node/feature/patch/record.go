@@ -56,7 +56,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	}
 
 	// The plan does not explain the remaining differences. A run of an older release has no plan.
-	for _, s := range patchspec.StepsBetween(gone, added, w.compare()) {
+	for _, s := range patchspec.StepsBetween(gone, added, w.versionComparator()) {
 		if open.Plan != nil {
 			s.Reason = "not in the plan"
 			w.note("changed during the installation, but not in the plan: %s", s)

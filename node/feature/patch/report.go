@@ -27,8 +27,8 @@ func (summary) Type() string    { return "AWS:PatchSummary" }
 func (changes) Type() string    { return "Fleet:PatchChange" }
 func (compliance) Type() string { return "AWS:PatchCompliance" }
 
-// last returns the saved state, or nil if the host has never been scanned.
-func (p *Part) last() (*Saved, error) {
+// loadSaved returns the saved state, or nil if the host has never been scanned.
+func (p *Part) loadSaved() (*Saved, error) {
 	s, err := Load(p.dir())
 	if err != nil {
 		return nil, err
@@ -40,13 +40,13 @@ func (p *Part) last() (*Saved, error) {
 }
 
 func (p summary) Collect(ctx context.Context) (inventoryspec.Content, error) {
-	s, err := p.last()
+	s, err := p.loadSaved()
 	if err != nil || s == nil {
 		return inventoryspec.Rows([]inventoryspec.PatchSummary{}), err
 	}
 
 	p.watch.tools.Windows = pkgtool.ThisWindows()
-	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(p.watch.tools.Path("/")), time.Now())
+	s.Last.Stale = p.watch.staleReason(ctx, s, inventory.PackagesStamp(p.watch.tools.Path("/")), time.Now())
 	return inventoryspec.Rows([]inventoryspec.PatchSummary{s.summary()}), nil
 }
 
@@ -128,7 +128,7 @@ func countNonCompliant(r *patchspec.Report, row *inventoryspec.PatchSummary) {
 }
 
 func (p compliance) Collect(context.Context) (inventoryspec.Content, error) {
-	s, err := p.last()
+	s, err := p.loadSaved()
 	if err != nil || s == nil {
 		return inventoryspec.Rows([]inventoryspec.Patch{}), err
 	}

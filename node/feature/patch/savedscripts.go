@@ -73,9 +73,9 @@ func (p *Part) whyWithdrawn(ctx context.Context, command string) string {
 	return "cannot check its author's permissions: " + err.Error()
 }
 
-// checkAfter returns an error if a run's after script must not be repeated. The first attempt
+// checkAfterScriptRetry returns an error if a run's after script must not be repeated. The first attempt
 // always runs, because it belongs to the installation that drained the host.
-func (w *worker) checkAfter(open *Run) error {
+func (w *worker) checkAfterScriptRetry(open *Run) error {
 	why := w.o.Withdrawn[open.afterCommand()]
 	if !open.Failed || why == "" {
 		return nil

@@ -36,9 +36,9 @@ func (s *Saved) markUnfinished(packages []patchspec.Package) {
 	}
 }
 
-// distrust records in Saved.Unfinished each package that the open run installed and for which
+// recordUnfinished records in Saved.Unfinished each package that the open run installed and for which
 // match returns true.
-func (w *worker) distrust(ctx context.Context, reason string, match func(patchspec.Target) bool) {
+func (w *worker) recordUnfinished(ctx context.Context, reason string, match func(patchspec.Target) bool) {
 	open := w.saved.Open
 	if open == nil || open.Before == nil {
 		return
@@ -62,9 +62,9 @@ func (w *worker) distrust(ctx context.Context, reason string, match func(patchsp
 	}
 }
 
-// interrupted marks as unfinished all packages that the open run has installed and not yet recorded.
-func (w *worker) interrupted(ctx context.Context) {
-	w.distrust(ctx, "the transaction was interrupted, so its scripts may not have run", func(patchspec.Target) bool { return true })
+// recordAllUnfinished marks as unfinished all packages that the open run has installed and not yet recorded.
+func (w *worker) recordAllUnfinished(ctx context.Context) {
+	w.recordUnfinished(ctx, "the transaction was interrupted, so its scripts may not have run", func(patchspec.Target) bool { return true })
 }
 
 // transact runs a request and watches its output for failed scripts. Once it has started,
@@ -77,11 +77,11 @@ func (w *worker) transact(ctx context.Context, req pkgmanager.InstallRequest) er
 	ctx = context.WithoutCancel(ctx)
 	output, err := w.tools.Capture(func() error { return w.m.Install(ctx, req) })
 	if t, ok := errors.AsType[*pkgtool.ExitError](err); ok && (t.Code < 0 || t.Code > 128) { // killed
-		w.interrupted(ctx)
+		w.recordAllUnfinished(ctx)
 	}
 	for _, label := range pkgmanager.FailedScriptlets(output) {
 		hasLabel := func(t patchspec.Target) bool { return strings.HasPrefix(pkgmanager.RPMLabel(t), label) }
-		w.distrust(ctx, "its installation script failed", hasLabel)
+		w.recordUnfinished(ctx, "its installation script failed", hasLabel)
 	}
 	return err
 }

@@ -11,17 +11,19 @@ import (
 
 // The operator's scripts around an installation.
 
-func (w *worker) scripts() hookscript.Runner { return hookscript.Runner{Tools: w.tools, Dir: w.o.Dir} }
+func (w *worker) scriptRunner() hookscript.Runner {
+	return hookscript.Runner{Tools: w.tools, Dir: w.o.Dir}
+}
 
-// script runs lines that came with the command.
-func (w *worker) script(ctx context.Context, name string, lines []string) error {
-	return w.scripts().Run(ctx, name, strings.Join(lines, "\n"))
+// runScript runs lines that came with the command.
+func (w *worker) runScript(ctx context.Context, name string, lines []string) error {
+	return w.scriptRunner().Run(ctx, name, strings.Join(lines, "\n"))
 }
 
 // checkHealth retries the health script until it passes or timeout elapses. The host saves a
 // script that failed, so that a later scan can detect recovery.
 func (w *worker) checkHealth(ctx context.Context, when string, timeout time.Duration) error {
-	if err := w.scripts().AwaitHealth(ctx, strings.Join(w.o.Health, "\n"), when, timeout); err != nil {
+	if err := w.scriptRunner().AwaitHealth(ctx, strings.Join(w.o.Health, "\n"), when, timeout); err != nil {
 		w.saved.keepHealth(&w.o)
 		w.touched = true
 		return fmt.Errorf("the health check failed %s the installation: %w", when, err)

@@ -24,7 +24,7 @@ func TestSnapshotAgeLimit(t *testing.T) {
 	if why := saved.Last.Snapshot.Expired(limit); why != "" {
 		t.Errorf("at the limit: %s", why)
 	}
-	if why := new(packageWatch).stale(t.Context(), saved, "", limit.Add(time.Second)); !strings.Contains(why, "snapshot dec passed its age limit on 2026-12-11") {
+	if why := new(packageWatch).staleReason(t.Context(), saved, "", limit.Add(time.Second)); !strings.Contains(why, "snapshot dec passed its age limit on 2026-12-11") {
 		t.Errorf("after the limit: %q", why)
 	}
 }

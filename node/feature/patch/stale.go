@@ -17,9 +17,9 @@ type packageWatch struct {
 	stamp, digest string // identify the package database when it was last read
 }
 
-// stale is why the last report is out of date, or "". The packages are listed again only
+// staleReason is why the last report is out of date, or "". The packages are listed again only
 // if stamp has changed.
-func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now time.Time) string {
+func (p *packageWatch) staleReason(ctx context.Context, s *Saved, stamp string, now time.Time) string {
 	const remedy = "; run fleet patch scan"
 	approved := "" // returned only if no other reason applies
 	if !s.Due.IsZero() && now.After(s.Due) {

@@ -31,7 +31,7 @@ type Saved struct {
 
 	Unfinished map[string]unfinished `json:"Unfinished,omitempty"` // by "name.arch version"
 
-	Trouble string            `json:"Trouble,omitempty"` // see settleTrouble
+	Trouble string            `json:"Trouble,omitempty"` // see updateTroubleState
 	Health  []string          `json:"Health,omitempty"`  // the health script, until it passes
 	Undone  map[string]string `json:"Undone,omitempty"`  // the newest version on hold, by name.arch
 

@@ -34,8 +34,8 @@ const progressFile = "progress"
 // progressTail is how many bytes from the end of the output are searched for that line.
 const progressTail = 4 << 10
 
-// track runs a transaction and keeps progressFile up to date.
-func (w *worker) track(f func() error) error {
+// runWithProgress runs a transaction and keeps progressFile up to date.
+func (w *worker) runWithProgress(f func() error) error {
 	path := filepath.Join(w.o.Dir, progressFile)
 	tail := &process.Buffer{Limit: progressTail, Tail: true}
 	step := "the start of the transaction"
@@ -63,8 +63,8 @@ func (w *worker) track(f func() error) error {
 	return f()
 }
 
-// stalled returns where a transaction has stopped, or "".
-func stalled(dir string, limit time.Duration) string {
+// describeStall returns where a transaction has stopped, or "".
+func describeStall(dir string, limit time.Duration) string {
 	path := filepath.Join(dir, progressFile)
 	info, err := os.Stat(path)
 	if err != nil || time.Since(info.ModTime()) < limit {
@@ -106,7 +106,7 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 	}
 
 	if runtime.GOOS != "windows" { // Windows Update is silent for hours
-		resp.Stalled = stalled(p.dir(), limit)
+		resp.Stalled = describeStall(p.dir(), limit)
 	}
 	resp.Trouble = fmt.Sprintf("%.300s", resp.Trouble)
 	return resp, nil
@@ -133,9 +133,9 @@ func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
 	return textlist.Union(down, stillFailing(ctx, w.tools, reported)), err
 }
 
-// settleServices adds the services that earlier installations left down to the report.
+// reportServicesStillDown adds the services that earlier installations left down to the report.
 // Otherwise a canary would pass on its second run, with nothing to install.
-func (w *worker) settleServices(ctx context.Context) {
+func (w *worker) reportServicesStillDown(ctx context.Context) {
 	last, cancel := w.cleanupContext(ctx)
 	defer cancel()
 
@@ -149,9 +149,9 @@ func (w *worker) settleServices(ctx context.Context) {
 	}
 }
 
-// settleTrouble records whether patching has left the host unfit for service. Only an
+// updateTroubleState records whether patching has left the host unfit for service. Only an
 // installation sets that state. A later scan or installation clears it if the host is healthy.
-func (w *worker) settleTrouble(ctx context.Context) {
+func (w *worker) updateTroubleState(ctx context.Context) {
 	s := w.saved
 	if w.o.Operation == patchspec.Scan && s.Health != nil {
 		if trouble := w.repeatHealthCheck(ctx); trouble != "" {
@@ -181,7 +181,7 @@ func (w *worker) repeatHealthCheck(ctx context.Context) string {
 		// The remedy comes first, because "fleet status" shows only the start.
 		return "run fleet patch install again, because the last health check cannot be repeated: " + why
 	}
-	if err := w.script(ctx, hookscript.Health, w.saved.Health); err != nil {
+	if err := w.runScript(ctx, hookscript.Health, w.saved.Health); err != nil {
 		return "the health check of the last installation still fails: " + err.Error()
 	}
 	return ""

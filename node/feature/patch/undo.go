@@ -33,7 +33,7 @@ func (w *worker) hold(t patchspec.Target) {
 	if w.saved.Undone == nil {
 		w.saved.Undone = map[string]string{}
 	}
-	if !w.saved.onHold(t, w.compare()) {
+	if !w.saved.onHold(t, w.versionComparator()) {
 		w.saved.Undone[t.ID()] = t.Version
 	}
 }
@@ -62,8 +62,8 @@ func (w *worker) markHolds(f *patchscan.Found) {
 	}
 }
 
-// undone lists the changes of the commands in Order.Undo.
-func (w *worker) undone() []patchspec.Change {
+// changesToUndo lists the changes of the commands in Order.Undo.
+func (w *worker) changesToUndo() []patchspec.Change {
 	return slices.DeleteFunc(slices.Clone(w.saved.Changes), func(c patchspec.Change) bool {
 		return !slices.Contains(w.o.Undo, c.Command) || c.Action == patchspec.Repair
 	})
@@ -71,7 +71,7 @@ func (w *worker) undone() []patchspec.Change {
 
 // earlierVersions lists the versions that an undo may install.
 func (w *worker) earlierVersions() (all []patchspec.Target) {
-	for _, c := range w.undone() {
+	for _, c := range w.changesToUndo() {
 		if c.From != "" && c.To != "" {
 			all = append(all, patchspec.Step{Name: c.Name, To: c.From}.Target())
 		}
@@ -89,7 +89,7 @@ func keepInPlan(plan *patchspec.Plan, s patchspec.Step, why string) {
 // selectDowngrades returns the changes that a downgrade can revert, and lists the others in plan.
 // It also puts the versions that the undone commands installed on hold.
 func (w *worker) selectDowngrades(plan *patchspec.Plan) (wanted []patchspec.Patch) {
-	for _, c := range w.undone() {
+	for _, c := range w.changesToUndo() {
 		old := patchspec.Step{Name: c.Name, To: c.From}.Target()
 		added := patchspec.Step{Name: c.Name, To: c.To}.Target()
 		if c.To != "" {
@@ -128,14 +128,14 @@ func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Pat
 		keepInPlan(plan, patchspec.Step{Name: "older changes"}, fmt.Sprintf("the host remembers only its last %d", maxChanges))
 	}
 	wanted := w.selectDowngrades(plan)
-	patches := w.feasible(ctx, wanted, w.planner(ctx, plan))
+	patches := w.selectFeasible(ctx, wanted, w.planner(ctx, plan))
 
 	// Plan again without the downgrades that would not restore all their files.
-	if taken := w.takenOver(ctx, plan); len(taken) > 0 {
+	if taken := w.findFileTakeovers(ctx, plan); len(taken) > 0 {
 		maps.Copy(w.failures, taken)
 		plan.Steps = []patchspec.Step{}
 		patches = slices.DeleteFunc(patches, func(p patchspec.Patch) bool { return taken[p.Name] != "" })
-		patches = w.feasible(ctx, patches, w.planner(ctx, plan))
+		patches = w.selectFeasible(ctx, patches, w.planner(ctx, plan))
 	}
 
 	// A downgrade that cannot be planned is reported as kept, not as a failed patch.
@@ -155,12 +155,12 @@ func (w *worker) mayHaveForgottenChanges() bool {
 	if len(w.saved.Changes) < maxChanges {
 		return false
 	}
-	return len(w.undone()) == 0 || slices.Contains(w.o.Undo, w.saved.Changes[0].Command)
+	return len(w.changesToUndo()) == 0 || slices.Contains(w.o.Undo, w.saved.Changes[0].Command)
 }
 
-// takenOver explains, by package, the downgrades that dpkg would report as done without restoring
+// findFileTakeovers explains, by package, the downgrades that dpkg would report as done without restoring
 // all files, because an added package that stays has taken them over.
-func (w *worker) takenOver(ctx context.Context, plan *patchspec.Plan) map[string]string {
+func (w *worker) findFileTakeovers(ctx context.Context, plan *patchspec.Plan) map[string]string {
 	taken := map[string]string{}
 	if !definition.UsesApt(w.baseline.OperatingSystem) {
 		return taken

@@ -61,9 +61,9 @@ func TestAbsentVersionIsNotBisected(t *testing.T) {
 	for i := range 100 {
 		patches = append(patches, patchspec.Patch{Name: fmt.Sprintf("p%d.all", i), Offered: "2"})
 	}
-	accepted := w.feasible(t.Context(), patches, func(some []patchspec.Patch) error {
+	accepted := w.selectFeasible(t.Context(), patches, func(some []patchspec.Patch) error {
 		if tries++; slices.ContainsFunc(some, func(p patchspec.Patch) bool { return p.Name == "p7.all" }) {
-			return pkgmanager.NotOffered(patches[7].Target())
+			return pkgmanager.NewAbsentError(patches[7].Target())
 		}
 		return nil
 	})

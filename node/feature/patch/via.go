@@ -91,9 +91,9 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 	}, nil
 }
 
-// anyPeer calls try for each peer in order, until it succeeds. The failures, each with the peer's
+// tryEachPeer calls try for each peer in order, until it succeeds. The failures, each with the peer's
 // name, then become notes in the report. If all peers fail, they form the error.
-func (v *viaPeers) anyPeer(try func(patchwire.Peer) error) error {
+func (v *viaPeers) tryEachPeer(try func(patchwire.Peer) error) error {
 	var failures []string
 	for _, peer := range v.peers {
 		err := v.down[peer]
@@ -121,7 +121,7 @@ func (v *viaPeers) anyPeer(try func(patchwire.Peer) error) error {
 	return errors.New(strings.Join(failures, "; "))
 }
 
-// errNoOldIndex is not a failure of the peer, so anyPeer returns it only if there is no other error.
+// errNoOldIndex is not a failure of the peer, so tryEachPeer returns it only if there is no other error.
 var errNoOldIndex = errors.New("no peer has downloaded this version")
 
 // UpdateLists replaces the view with the indexes of the first peer that supplies valid ones.
@@ -130,7 +130,7 @@ func (v *viaPeers) UpdateLists(ctx context.Context) error {
 		return errors.Join(errors.New(s.Problem), v.removeView())
 	}
 
-	err := v.anyPeer(func(peer patchwire.Peer) error { return v.importFrom(ctx, peer) })
+	err := v.tryEachPeer(func(peer patchwire.Peer) error { return v.importFrom(ctx, peer) })
 	needsOldVersions := v.w.like != nil || len(v.w.o.Undo) > 0
 	if err == nil && needsOldVersions {
 		err = v.addOldVersions(ctx)
@@ -223,7 +223,7 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 		}
 
 		// A failure is only noted, because it affects only the patches that need this version.
-		err := v.anyPeer(func(peer patchwire.Peer) error { return v.importOldIndex(ctx, peer, t, imported, missing) })
+		err := v.tryEachPeer(func(peer patchwire.Peer) error { return v.importOldIndex(ctx, peer, t, imported, missing) })
 		if err != nil && missing[t] && !errors.Is(err, errNoOldIndex) {
 			v.w.note("cannot use an earlier index %v", err)
 		}
@@ -375,7 +375,7 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade
 
 	failures := map[patchspec.Target]error{}
 	for _, l := range locations { // several repositories can have a version
-		failures[l.Target] = v.anyPeer(func(peer patchwire.Peer) error { return v.receivePackage(ctx, peer, l) })
+		failures[l.Target] = v.tryEachPeer(func(peer patchwire.Peer) error { return v.receivePackage(ctx, peer, l) })
 		if failures[l.Target] == nil {
 			v.stored[l.Target] = append(v.stored[l.Target], l.Path)
 		}

@@ -274,9 +274,9 @@ func TestUpdateInstallation(t *testing.T) {
 		h.run(Order{}, "")
 		s, _ := Load(h.dir)
 		watch := packageWatch{tools: h.Tools}
-		same(t, "fresh", watch.stale(t.Context(), s, "", now()), "")
+		same(t, "fresh", watch.staleReason(t.Context(), s, "", now()), "")
 		h.Windows.Build = "20348.2"
-		same(t, "stale", watch.stale(t.Context(), s, "", now()), "the Windows build has changed since the scan; run fleet patch scan")
+		same(t, "stale", watch.staleReason(t.Context(), s, "", now()), "the Windows build has changed since the scan; run fleet patch scan")
 		for _, preview := range []bool{true, false} {
 			same(t, "error", markKilled(&Order{Dir: h.dir, Preview: preview}), nil)
 			s, _ = Load(h.dir)

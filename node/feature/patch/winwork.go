@@ -76,7 +76,7 @@ func (w *worker) installUpdates(ctx context.Context, patches []patchspec.Patch) 
 
 	var err error
 	for _, p := range patches {
-		if !pkgtool.Locked(err) { // wait for another installer only once
+		if !pkgtool.IsLockError(err) { // wait for another installer only once
 			fmt.Fprintln(w.tools.Log, "installing", p.Name, p.Offered)
 			req := pkgmanager.InstallRequest{Install: []patchspec.Target{p.Target()}}
 			err = pkgtool.RetryWhileLocked(ctx, func() error { return w.transact(ctx, req) })

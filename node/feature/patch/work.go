@@ -101,7 +101,7 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	t := &pkgtool.Tools{Log: log, Root: o.Root, Windows: pkgtool.ThisWindows()}
 	agent := agentLink{peers: pkgshare.Dial(filepath.Join(dir, socketFile))}
 	if o.Timeout != 0 { // an older agent does not relay permit requests
-		agent.permitted = permitter(dir)
+		agent.permitted = newPermitRequester(dir)
 	}
 
 	working, stop := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -165,21 +165,21 @@ func work(ctx context.Context, t *pkgtool.Tools, agent agentLink, o Order) (r *p
 	}
 	release, err := awaitLock(ctx, o.Dir, o.Command, wait)
 	if err != nil {
-		w.conclude(ctx, err)
+		w.finishReport(ctx, err)
 		return r, false
 	}
 	defer release()
 
 	restart, err = w.run(ctx)
 	if !restart {
-		w.conclude(ctx, err)
+		w.finishReport(ctx, err)
 	}
 	return r, restart
 }
 
-// conclude completes the report, and stores it unless the order is a preview. failure is why the
+// finishReport completes the report, and stores it unless the order is a preview. failure is why the
 // order failed, or nil.
-func (w *worker) conclude(ctx context.Context, failure error) {
+func (w *worker) finishReport(ctx context.Context, failure error) {
 	r := w.r
 	if failure != nil {
 		r.Error = failure.Error()
@@ -190,10 +190,10 @@ func (w *worker) conclude(ctx context.Context, failure error) {
 		return // the lock or the state was unavailable, so nothing can be stored
 	}
 
-	w.settleServices(ctx)
+	w.reportServicesStillDown(ctx)
 	if !w.o.Preview {
 		// This precedes the next step, so that a failing source does not take the host out of service.
-		w.settleTrouble(ctx)
+		w.updateTroubleState(ctx)
 	}
 	if failure == nil && w.needsEvidence() {
 		r.Error = cmp.Or(r.Unknown, r.Error)
@@ -241,8 +241,8 @@ func (w *worker) needsEvidence() bool {
 	return w.saved.Refresh != "" || searchIncomplete
 }
 
-// compare orders the versions of this host's packages.
-func (w *worker) compare() func(a, b string) int {
+// versionComparator orders the versions of this host's packages.
+func (w *worker) versionComparator() func(a, b string) int {
 	if definition.UsesApt(w.baseline.OperatingSystem) {
 		return pkgversion.Deb
 	}
@@ -346,7 +346,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	if w.o.Operation == patchspec.Finish {
 		return false, w.scan(ctx)
 	}
-	_, err = w.prepare(ctx)
+	_, err = w.scanAndPlan(ctx)
 	return false, err
 }
 
@@ -460,7 +460,7 @@ func (w *worker) scan(ctx context.Context) error {
 
 	w.r.Reboot, w.r.Restart = rebootReasons(w.tools.Path("/"), f)
 	w.markPending()
-	w.r.Merge = toMerge(w.tools.Path("/etc"))
+	w.r.Merge = unmergedConfigFiles(w.tools.Path("/etc"))
 	w.markDrained()
 	return nil
 }
@@ -507,8 +507,8 @@ func (w *worker) markPending() {
 	}
 }
 
-// toMerge returns the new configuration files that packages installed next to locally modified ones.
-func toMerge(dir string) (files []string) {
+// unmergedConfigFiles returns the new configuration files that packages installed next to locally modified ones.
+func unmergedConfigFiles(dir string) (files []string) {
 	extensions := []string{".dpkg-dist", ".dpkg-new", ".ucf-dist", ".rpmnew"}
 	_ = filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error { //nolint:errcheck // what cannot be read is not listed
 		if err == nil && !d.IsDir() && slices.Contains(extensions, filepath.Ext(path)) {

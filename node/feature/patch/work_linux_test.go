@@ -71,10 +71,10 @@ func TestPreviewAndStaleness(t *testing.T) {
 		t.Fatal(err)
 	}
 	watch, due := &packageWatch{tools: h.Tools}, s.Seen["web.all 1.1"].AddDate(0, 0, 3)
-	same(t, "unchanged", watch.stale(t.Context(), s, "a", time.Now()), "")
-	same(t, "later", watch.stale(t.Context(), s, "a", due.Add(time.Minute)), "a waiting update became approved on "+due.Format(time.DateOnly)+"; run fleet patch scan")
+	same(t, "unchanged", watch.staleReason(t.Context(), s, "a", time.Now()), "")
+	same(t, "later", watch.staleReason(t.Context(), s, "a", due.Add(time.Minute)), "a waiting update became approved on "+due.Format(time.DateOnly)+"; run fleet patch scan")
 	h.sh("apt-get install -y --allow-downgrades ssl=1.0")
-	same(t, "downgraded", watch.stale(t.Context(), s, "b", time.Now()), "packages have changed since the scan; run fleet patch scan")
+	same(t, "downgraded", watch.staleReason(t.Context(), s, "b", time.Now()), "packages have changed since the scan; run fleet patch scan")
 }
 
 func TestRebootsOnlyAsPlanned(t *testing.T) {

@@ -58,15 +58,15 @@ func (g *Gate) announceEndedRuns(ctx context.Context, v state.View) (notes []ent
 		for _, h := range r.Hosts(v, rows) {
 			counts[h.Outcome]++
 			if newlyUnreached(v, r, h) {
-				notes = append(notes, note(state.PatchUnreachedPrefix+string(h.InstanceId), fmt.Sprint(r.Started, " ", r.ID)))
+				notes = append(notes, conditionNote(state.PatchUnreachedPrefix+string(h.InstanceId), fmt.Sprint(r.Started, " ", r.ID)))
 			}
 		}
 		if r.Ended < now.Add(-reportDelay).UnixNano() {
-			notes = append(notes, report(r, counts))
+			notes = append(notes, runEndNote(r, counts))
 		}
 	}
 
-	more = len(runs) > 0 || slices.ContainsFunc(v.OpenCommands(), func(c *fleet.Command) bool { return g.installs(v, c) })
+	more = len(runs) > 0 || slices.ContainsFunc(v.OpenCommands(), func(c *fleet.Command) bool { return g.isInstallCommand(v, c) })
 	return notes, more
 }
 
@@ -79,9 +79,9 @@ func newlyUnreached(v state.View, r *patchrun.Run, h fleet.PatchRunHost) bool {
 	return recorded < r.Started && v.Node(h.InstanceId) != nil
 }
 
-// report returns the event for the end of a run. counts has the number of hosts by outcome.
-func report(r *patchrun.Run, counts map[string]int) entry.Note {
-	n := note(reportedKey, fmt.Sprint(r.Ended, " ", r.ID))
+// runEndNote returns the event for the end of a run. counts has the number of hosts by outcome.
+func runEndNote(r *patchrun.Run, counts map[string]int) entry.Note {
+	n := conditionNote(reportedKey, fmt.Sprint(r.Ended, " ", r.ID))
 	n.Activity = fleet.Activity{
 		Kind:   fleet.AuditEvent,
 		Action: fleet.ActionPatchReport,
@@ -136,9 +136,9 @@ func announceWindows(v state.View, now time.Time) (notes []entry.Note) {
 			if start.IsZero() || start.Sub(now) > lead {
 				continue
 			}
-			n := note(key, start.UTC().Format(time.RFC3339))
+			n := conditionNote(key, start.UTC().Format(time.RFC3339))
 			announced := v.ConditionValue(key) == n.Value
-			if announced || engine.Frozen(v, d.Name, start) != "" {
+			if announced || engine.BlockingFreeze(v, d.Name, start) != "" {
 				continue
 			}
 
@@ -150,7 +150,7 @@ func announceWindows(v state.View, now time.Time) (notes []entry.Note) {
 					"Start": n.Value,
 					"Local": start.Format(window.TimeLayout),
 					"Lead":  lead.String(),
-					"Plan":  outline(v, d.Newest(), w, now),
+					"Plan":  describeWindow(v, d.Newest(), w, now),
 				},
 			}
 			notes = append(notes, n)
@@ -160,14 +160,14 @@ func announceWindows(v state.View, now time.Time) (notes []entry.Note) {
 	// End the conditions of windows and lead times that no longer exist.
 	for _, c := range v.Conditions(upcomingPrefix) {
 		if !current[c.Key] {
-			notes = append(notes, note(c.Key, ""))
+			notes = append(notes, conditionNote(c.Key, ""))
 		}
 	}
 	return notes
 }
 
-// outline says what a window will do, or why it cannot run.
-func outline(v state.View, version *fleet.DefinitionVersion, w *fleet.Window, now time.Time) string {
+// describeWindow says what a window will do, or why it cannot run.
+func describeWindow(v state.View, version *fleet.DefinitionVersion, w *fleet.Window, now time.Time) string {
 	owner, err := v.ActiveOwner(version, now.UnixNano())
 	if err == nil {
 		err = engine.Check(v, w, owner)
@@ -177,7 +177,7 @@ func outline(v state.View, version *fleet.DefinitionVersion, w *fleet.Window, no
 	}
 
 	var tasks []string
-	hosts := engine.Matching(v, w, owner)
+	hosts := engine.CountTaskHosts(v, w, owner)
 	for _, t := range w.Tasks {
 		text := fmt.Sprintf("task %s (hosts: %d)", t.Name, hosts[t.Name])
 		if t.Patch == fleet.PatchInstall && !slices.Contains(t.Parameters["RebootOption"], "NoReboot") {

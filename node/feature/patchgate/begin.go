@@ -13,8 +13,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// begin decides whether a host may leave service and install its plan.
-func (g *Gate) begin(ctx context.Context, peer identity.Peer, req *rpc.PatchBeginRequest) (*rpc.PatchBeginResponse, error) {
+// handlePatchBegin decides whether a host may leave service and install its plan.
+func (g *Gate) handlePatchBegin(ctx context.Context, peer identity.Peer, req *rpc.PatchBeginRequest) (*rpc.PatchBeginResponse, error) {
 	if !g.host.Leads() {
 		return nil, fleet.Errorf(fleet.Unavailable, "this voter is not the leader")
 	}
@@ -38,7 +38,7 @@ func (g *Gate) begin(ctx context.Context, peer identity.Peer, req *rpc.PatchBegi
 	verdict := g.survey(v, c).judge(ctx, t.node)
 	resp := &rpc.PatchBeginResponse{Wait: verdict.wait}
 	if resp.Wait == "" {
-		resp = g.tryOut(v, t, req)
+		resp = g.decideCanary(v, t, req)
 	}
 	g.setWait(t, resp.Wait)
 
@@ -55,18 +55,18 @@ func beginNotes(v state.View, t target, drains bool, risk string) []entry.Note {
 	if recorded := v.PatchHost(t.node); recorded.Kind == state.PatchInstalling && recorded.Drained {
 		status.Drained = true
 	}
-	notes := []entry.Note{note(state.PatchHostPrefix+string(t.node), status.Value())}
+	notes := []entry.Note{conditionNote(state.PatchHostPrefix+string(t.node), status.Value())}
 
 	riskKey := state.InvocationKey(state.PatchRiskPrefix, t.command, t.node)
 	if risk != "" && v.ConditionValue(riskKey) == "" {
-		notes = append(notes, note(riskKey, risk))
+		notes = append(notes, conditionNote(riskKey, risk))
 	}
 	return notes
 }
 
-// scriptsWithdrawn tells a host whether it may repeat the scripts of an earlier command. Every voter
+// handleScriptsWithdrawn tells a host whether it may repeat the scripts of an earlier command. Every voter
 // answers. The host compares their reasons, so do not reword them.
-func (g *Gate) scriptsWithdrawn(ctx context.Context, peer identity.Peer, req *rpc.WithdrawnRequest) (*rpc.WithdrawnResponse, error) {
+func (g *Gate) handleScriptsWithdrawn(ctx context.Context, peer identity.Peer, req *rpc.WithdrawnRequest) (*rpc.WithdrawnResponse, error) {
 	store, err := g.host.Read(ctx)
 	if err != nil {
 		return nil, err

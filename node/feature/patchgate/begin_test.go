@@ -62,7 +62,7 @@ func TestWhichCommandsInstall(t *testing.T) {
 		if got := g.Apart(t.Context(), l.store.Command("rest")) != nil; got != c.takesTurns {
 			t.Errorf("%s: takes turns: %v", name, got)
 		}
-		_, err := g.begin(t.Context(), identity.Peer{Node: "a"}, &rpc.PatchBeginRequest{Command: "rest"})
+		_, err := g.handlePatchBegin(t.Context(), identity.Peer{Node: "a"}, &rpc.PatchBeginRequest{Command: "rest"})
 		if (err == nil) != c.begins {
 			t.Errorf("%s: PatchBegin returned %v", name, err)
 		}
@@ -72,7 +72,7 @@ func TestWhichCommandsInstall(t *testing.T) {
 // wantAnswer has a host ask for some versions.
 func wantAnswer(t *testing.T, g *Gate, id fleet.NodeID, want rpc.PatchBeginResponse, versions ...string) {
 	t.Helper()
-	got, err := g.begin(t.Context(), identity.Peer{Node: id}, &rpc.PatchBeginRequest{Command: "rest", Packages: versions})
+	got, err := g.handlePatchBegin(t.Context(), identity.Peer{Node: id}, &rpc.PatchBeginRequest{Command: "rest", Packages: versions})
 	if err != nil || *got != want {
 		t.Errorf("%s: got %+v, %v; want %+v", id, got, err, want)
 	}
@@ -97,7 +97,7 @@ func TestRepeatedBeginCommitsNothing(t *testing.T) {
 	l.rows(fleet.InProgress, fleet.Staged, fleet.Staged)
 	g := New(l)
 	for i := range 50 {
-		_, err := g.begin(t.Context(), identity.Peer{Node: "a"}, &rpc.PatchBeginRequest{Command: "rest", Drains: i%2 == 0})
+		_, err := g.handlePatchBegin(t.Context(), identity.Peer{Node: "a"}, &rpc.PatchBeginRequest{Command: "rest", Drains: i%2 == 0})
 		testcheck.NoError(t, err)
 	}
 	if l.commits != 1 {

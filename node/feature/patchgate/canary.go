@@ -71,7 +71,7 @@ func readCanaryRun(v state.View, c *fleet.Command) canaryRun {
 				watchParameter = t.Parameters["WatchServices"]
 			}
 		}
-	} else if first := patchrun.First(v, c); patchwire.PositionOf(first).Canaries {
+	} else if first := patchrun.FirstCommand(v, c); patchwire.PositionOf(first).Canaries {
 		run.key = string(first.ID)
 		run.initial = first.ID == c.ID
 		watchParameter = engine.Parameter(first, "WatchServices")
@@ -99,10 +99,10 @@ func (g *Gate) canaryRunOf(v state.View, id fleet.CommandID) canaryRun {
 	return run
 }
 
-// tryOut decides whether a host may install the package versions in req. The response tells it to
+// decideCanary decides whether a host may install the package versions in req. The response tells it to
 // Wait for a canary, to Stop because one has failed, or to install them as a canary and Watch its
 // services. An empty response lets it install them as an ordinary host.
-func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.PatchBeginResponse {
+func (g *Gate) decideCanary(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.PatchBeginResponse {
 	run := g.canaryRunOf(v, t.command)
 	if run.key == "" {
 		return new(rpc.PatchBeginResponse)
@@ -148,7 +148,7 @@ func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.P
 	}
 
 	if resp.Wait == "" && (extraCanary || len(untested) > 0) {
-		all.appoint(t, untested)
+		all.assignCanary(t, untested)
 		resp.Watch = run.watchSeconds
 	}
 	return resp
@@ -164,8 +164,8 @@ func (g *Gate) trialsOf(run string) *trials {
 	return g.trials[run]
 }
 
-// appoint makes a host the canary for some versions.
-func (all *trials) appoint(t target, versions []string) {
+// assignCanary makes a host the canary for some versions.
+func (all *trials) assignCanary(t target, versions []string) {
 	all.byHost[t] = true
 	for _, name := range versions[:min(len(versions), maxVersions)] {
 		previous := all.byPackage[name]

@@ -150,9 +150,9 @@ func (s *survey) askMember(ctx context.Context, t target) answer {
 	return s.withDrainState(ctx, s.v, t.node, patching)
 }
 
-// harm describes the problem that patching, a reboot or an association caused on a member, or returns "".
+// describeProblem describes the problem that patching, a reboot or an association caused on a member, or returns "".
 // It prefers the member's own answer, and falls back to what the voters have recorded.
-func (s *survey) harm(id fleet.NodeID) string {
+func (s *survey) describeProblem(id fleet.NodeID) string {
 	a := s.answers[id]
 	conclusive := !a.legacy || a.Trouble != "" // an older agent's inventory may lag behind a failure
 	recorded := s.v.PatchHost(id)
@@ -160,7 +160,7 @@ func (s *survey) harm(id fleet.NodeID) string {
 	failed := row != nil && engine.PatchOutcome(row) == fleet.PatchFailed
 
 	switch {
-	case failed && reboots(s.c): // the host's patch state does not record this
+	case failed && isRebootCommand(s.c): // the host's patch state does not record this
 		return "its reboot failed"
 	case a.up && conclusive:
 		return state.PatchHost{Drained: a.Drained, Text: a.Trouble}.Problem()
@@ -191,7 +191,7 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) verdict {
 	members := s.members()[cluster]
 	s.askMembers(ctx, members)
 
-	needsRepair := s.harm(id) != ""
+	needsRepair := s.describeProblem(id) != ""
 	if needsRepair && s.outOfService(id) {
 		return verdict{} // patching it takes nothing more from the cluster
 	}
@@ -209,7 +209,7 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) verdict {
 		// Two running members that both need repair must not wait for each other.
 		up := s.answers[n.ID].up
 		wouldDeadlock := needsRepair && up
-		if harm := s.harm(n.ID); harm != "" && !wouldDeadlock {
+		if harm := s.describeProblem(n.ID); harm != "" && !wouldDeadlock {
 			return verdict{wait: fmt.Sprintf("%s: %s", n.ID, harm)}
 		}
 		if !up {

@@ -63,7 +63,7 @@ func (g *Gate) beginDrain(ctx context.Context, peer identity.Peer, req *rpc.Drai
 func (g *Gate) judgeDrain(ctx context.Context, v state.View, id fleet.NodeID) verdict {
 	d := g.newDecision(v, &fleet.Command{Turns: true}) // the change waits like the target of a staged command
 	d.voters = nil                                     // draining an application does not affect the quorum
-	if held, blocker := d.behindMember(id); held {
+	if held, blocker := d.isBlockedByMember(id); held {
 		return verdict{wait: blocker, inProgress: true}
 	}
 	return d.judge(ctx, id)
@@ -89,7 +89,7 @@ func (g *Gate) giveDrainTurn(ctx context.Context, id fleet.NodeID) (wait string,
 		}
 	}
 
-	if err := g.host.SetConditions(ctx, []entry.Note{note(drainPrefix+string(id), "true")}); err != nil {
+	if err := g.host.SetConditions(ctx, []entry.Note{conditionNote(drainPrefix+string(id), "true")}); err != nil {
 		return "", err
 	}
 	g.wakeMonitor()
@@ -194,7 +194,7 @@ func (g *Gate) endDrainTurn(ctx context.Context, id fleet.NodeID) error {
 	if over, _ := g.drainProgress(ctx, g.host.Store().View, id); !over {
 		return nil
 	}
-	return g.host.SetConditions(ctx, []entry.Note{note(drainPrefix+string(id), "")})
+	return g.host.SetConditions(ctx, []entry.Note{conditionNote(drainPrefix+string(id), "")})
 }
 
 // drainProgress queries a host that has the condition. Both results are false if it has failed or is down.

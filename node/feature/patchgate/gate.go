@@ -106,8 +106,8 @@ func (*Gate) Run(context.Context) error { return nil }
 
 // Answer serves the hosts that are about to install, to drain, or to repeat a script.
 func (g *Gate) Answer(s *rpc.Server) {
-	rpc.MethodPatchBegin.Handle(s, g.begin)
-	rpc.MethodPatchScripts.Handle(s, g.scriptsWithdrawn)
+	rpc.MethodPatchBegin.Handle(s, g.handlePatchBegin)
+	rpc.MethodPatchScripts.Handle(s, g.handleScriptsWithdrawn)
 	rpc.MethodDrainBegin.Handle(s, g.beginDrain)
 }
 
@@ -133,8 +133,8 @@ func withNames(v state.View, text string) string {
 	return patchrun.WithNames(v, text, func(fleet.NodeID) bool { return true })
 }
 
-// note sets a condition, or ends it if the value is empty.
-func note(key, value string) entry.Note {
+// conditionNote sets a condition, or ends it if the value is empty.
+func conditionNote(key, value string) entry.Note {
 	if len(value) > entry.MaxConditionValue {
 		value = value[:entry.MaxConditionValue-3] + "..."
 	}

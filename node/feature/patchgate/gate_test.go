@@ -119,7 +119,7 @@ func TestClusterGate(t *testing.T) {
 		l, req := newLeader(labels), &rpc.PatchBeginRequest{Command: "rest"}
 		if c.patching {
 			l.rows(fleet.Staged, fleet.InProgress, fleet.Staged)
-			_, err := New(l).begin(t.Context(), identity.Peer{Node: "b"}, req)
+			_, err := New(l).handlePatchBegin(t.Context(), identity.Peer{Node: "b"}, req)
 			testcheck.NoError(t, err)
 		}
 		l.rows(fleet.Staged, fleet.Staged, fleet.Staged)
@@ -127,7 +127,7 @@ func TestClusterGate(t *testing.T) {
 		g := New(l)
 		held := g.Apart(t.Context(), l.store.Command("rest"))("a")
 		l.rows(fleet.InProgress, fleet.Staged, fleet.Staged)
-		resp, err := g.begin(t.Context(), identity.Peer{Node: "a"}, req)
+		resp, err := g.handlePatchBegin(t.Context(), identity.Peer{Node: "a"}, req)
 		testcheck.NoError(t, err)
 		if risk := len(g.FleetWarnings()) > 0; held != (c.wait != "") || resp.Wait != c.wait || risk != c.risk {
 			t.Errorf("%s: held %v, answer %+v, warning %v", name, held, resp, risk)
@@ -160,7 +160,7 @@ func TestCanaryForEachVersion(t *testing.T) {
 	g := New(l)
 	ask := func(id fleet.NodeID, want rpc.PatchBeginResponse, packages ...string) {
 		t.Helper()
-		if got, err := g.begin(t.Context(), identity.Peer{Node: id}, &rpc.PatchBeginRequest{Command: "rest", Packages: packages}); err != nil || *got != want {
+		if got, err := g.handlePatchBegin(t.Context(), identity.Peer{Node: id}, &rpc.PatchBeginRequest{Command: "rest", Packages: packages}); err != nil || *got != want {
 			t.Errorf("%s with %v: %+v, %v; want %+v", id, packages, got, err, want)
 		}
 	}
@@ -182,7 +182,7 @@ func TestAlarms(t *testing.T) {
 			t.Helper()
 			l.responses["a"] = responses
 			for range 2 {
-				testcheck.NoError(t, l.SetConditions(t.Context(), m.follow(t.Context(), l.store.View)))
+				testcheck.NoError(t, l.SetConditions(t.Context(), m.collectConditions(t.Context(), l.store.View)))
 				time.Sleep(d)
 			}
 			if got := append(m.FleetWarnings(), fleet.Warning{})[0].Message; got != want {

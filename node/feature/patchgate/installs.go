@@ -26,8 +26,8 @@ const (
 // maxParsed bounds Gate.parsed and Gate.canaryRuns, which are emptied when they are full.
 const maxParsed = 4096
 
-// installs reports whether a command's hosts take turns with other installations.
-func (g *Gate) installs(v state.View, c *fleet.Command) bool {
+// isInstallCommand reports whether a command's hosts take turns with other installations.
+func (g *Gate) isInstallCommand(v state.View, c *fleet.Command) bool {
 	return g.effectOf(v, c) == installsPatches
 }
 

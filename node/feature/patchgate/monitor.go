@@ -54,7 +54,7 @@ func (g *Gate) Lead(ctx context.Context) {
 		began := time.Now()
 		store := g.host.Store().Snapshot()
 
-		notes := m.follow(ctx, store.View)
+		notes := m.collectConditions(ctx, store.View)
 		notes = append(notes, endObsoleteConditions(store.View)...)
 		notes = append(notes, announceWindows(store.View, g.host.Now())...)
 		if busy {
@@ -97,8 +97,8 @@ func (g *Gate) waitForRun(ctx context.Context, executionsChanged <-chan struct{}
 // noCommand is the command of a followed host that is not installing anything.
 const noCommand fleet.CommandID = ""
 
-// follow returns the conditions of all hosts that wait, install, or were left out of service.
-func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note) {
+// collectConditions returns the conditions of all hosts that wait, install, or were left out of service.
+func (m *monitor) collectConditions(ctx context.Context, v state.View) (notes []entry.Note) {
 	followed := map[fleet.NodeID]fleet.CommandID{} // the hosts to query, with their running command, if any
 	harmed := map[string]string{}                  // by cluster, a member's problem
 
@@ -119,7 +119,7 @@ func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note)
 	}
 
 	for _, c := range v.OpenCommands() {
-		if reboots(c) {
+		if isRebootCommand(c) {
 			notes = append(notes, m.rebootDelays(ctx, v, c, waits)...)
 			continue
 		}
@@ -151,7 +151,7 @@ func (m *monitor) rebootDelays(ctx context.Context, v state.View, c *fleet.Comma
 func (m *monitor) turnDelays(
 	v state.View, c *fleet.Command, waits map[target]string, harmed map[string]string,
 ) (notes []entry.Note, installing []fleet.NodeID) {
-	installs := m.installs(v, c)
+	installs := m.isInstallCommand(v, c)
 	if !installs && !c.Turns {
 		return nil, nil
 	}
@@ -215,8 +215,8 @@ func (m *monitor) poll(
 	for i, a := range m.ask(ctx, hosts) {
 		t := hosts[i]
 		status := m.assess(v, t, a)
-		if status != v.PatchHost(t.node) { // rewriting an unchanged value could overwrite a newer one from Gate.begin
-			notes = append(notes, note(state.PatchHostPrefix+string(t.node), status.Value()))
+		if status != v.PatchHost(t.node) { // rewriting an unchanged value could overwrite a newer one from Gate.handlePatchBegin
+			notes = append(notes, conditionNote(state.PatchHostPrefix+string(t.node), status.Value()))
 		}
 		if t.command != noCommand {
 			notes = append(notes, delayNote(t, cmp.Or(status.Text, a.Waiting), waits[t]))
@@ -230,7 +230,7 @@ func delayNote(t target, text, blocker string) entry.Note {
 	if text == "" && blocker != "" {
 		text = "waiting for " + blocker
 	}
-	return note(state.InvocationKey(state.PatchDelayPrefix, t.command, t.node), text)
+	return conditionNote(state.InvocationKey(state.PatchDelayPrefix, t.command, t.node), text)
 }
 
 // assess returns the condition of a host. t has no command unless the host is running one.
@@ -244,7 +244,7 @@ func (m *monitor) assess(v state.View, t target, a answer) state.PatchHost {
 	case a.Stalled != "":
 		return state.PatchHost{Kind: state.PatchStalled, Drained: a.Drained, Text: "the installation hangs at: " + a.Stalled}
 	case t.command != noCommand:
-		// Gate.begin records the drain before the host itself does.
+		// Gate.handlePatchBegin records the drain before the host itself does.
 		return state.PatchHost{Kind: state.PatchInstalling, Drained: a.Drained || v.PatchHost(t.node).Drained}
 	case a.Trouble != "":
 		return state.PatchHost{Kind: state.PatchHostFailed, Drained: a.Drained, Text: a.Trouble}
@@ -278,7 +278,7 @@ func (m *monitor) assessOffline(v state.View, t target) state.PatchHost {
 func endObsoleteConditions(v state.View) (notes []entry.Note) {
 	for _, c := range slices.Concat(v.Conditions(state.PatchHostPrefix), v.Conditions(state.PatchUnreachedPrefix)) {
 		if v.Node(fleet.NodeID(path.Base(c.Key))) == nil {
-			notes = append(notes, note(c.Key, ""))
+			notes = append(notes, conditionNote(c.Key, ""))
 		}
 	}
 
@@ -287,7 +287,7 @@ func endObsoleteConditions(v state.View) (notes []entry.Note) {
 		row := t.row(v)
 		delayOver := strings.HasPrefix(c.Key, state.PatchDelayPrefix) && row != nil && !patchrun.Delayed(row)
 		if delayOver || v.Command(t.command) == nil {
-			notes = append(notes, note(c.Key, ""))
+			notes = append(notes, conditionNote(c.Key, ""))
 		}
 	}
 	return notes

@@ -10,11 +10,11 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func reboots(c *fleet.Command) bool { return c != nil && c.DocumentName == document.Reboot }
+func isRebootCommand(c *fleet.Command) bool { return c != nil && c.DocumentName == document.Reboot }
 
 // disrupts reports whether a command takes its hosts out of service.
 func (g *Gate) disrupts(v state.View, c *fleet.Command) bool {
-	return reboots(c) || g.installs(v, c)
+	return isRebootCommand(c) || g.isInstallCommand(v, c)
 }
 
 // rebootObstacles returns every unfinished target of a reboot with what the host itself is waiting

@@ -114,7 +114,7 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 		blocker := ""
 		if other := d.installing[id]; other != "" && other != c.ID {
 			activity := "installing patches"
-			if reboots(v.Command(other)) {
+			if isRebootCommand(v.Command(other)) {
 				activity = "rebooting this host"
 			}
 			held = true
@@ -202,7 +202,7 @@ func (d *decision) clusters(id fleet.NodeID) (all []string) {
 // requestTurn gives a host its turn, or reports that it is held back. blocker is the reason, or ""
 // if the wait is part of the command's normal order.
 func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool, blocker string) {
-	if held, blocker := d.behindMember(id); held {
+	if held, blocker := d.isBlockedByMember(id); held {
 		return true, blocker
 	}
 	if d.free <= 0 {
@@ -219,7 +219,7 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 
 	// These checks query other hosts, so they come last, and run without the lock.
 	blocker = d.judge(ctx, id).wait
-	if !reboots(d.c) && d.ignoresSnapshot(ctx, id) {
+	if !isRebootCommand(d.c) && d.ignoresSnapshot(ctx, id) {
 		blocker = "an upgrade of its agent, which would ignore the label " + snapshot.HostLabel
 	}
 
@@ -247,9 +247,9 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 	return !given, ""
 }
 
-// behindMember reports whether another member of one of the host's clusters has started, or may
+// isBlockedByMember reports whether another member of one of the host's clusters has started, or may
 // have. Its results are those of requestTurn.
-func (d *decision) behindMember(id fleet.NodeID) (held bool, blocker string) {
+func (d *decision) isBlockedByMember(id fleet.NodeID) (held bool, blocker string) {
 	for _, cluster := range d.clusters(id) {
 		first := d.first[cluster]
 		member := cmp.Or(d.busy[cluster], first.node)
@@ -266,7 +266,7 @@ func (d *decision) behindMember(id fleet.NodeID) (held bool, blocker string) {
 			return true, fmt.Sprintf("%s: it has not confirmed the cancellation of command %s", member, command)
 		case d.installing[member] == "":
 			return true, fmt.Sprintf("%s: command %s is pending there", member, command)
-		case reboots(d.v.Command(command)):
+		case isRebootCommand(d.v.Command(command)):
 			return true, fmt.Sprintf("%s: command %s is rebooting it", member, command)
 		default:
 			return true, fmt.Sprintf("%s: command %s is patching it", member, command)

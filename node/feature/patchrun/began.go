@@ -13,13 +13,13 @@ import (
 // maxContinued is how long a client can add commands that share the start of their run.
 const maxContinued = 24 * time.Hour
 
-// Began returns the stamp at which the run of an operator's command began for one of its hosts.
+// StartStamp returns the stamp at which the run of an operator's command began for one of its hosts.
 //
 // Snapshot labels are resolved at that time, and a role can be limited to a label. So a role holder
 // shares the start of an earlier command only for work that it announced. Otherwise they could name
 // their own run to get a snapshot that has since lost its label.
-func Began(v state.View, c *fleet.Command, host fleet.NodeID) int64 {
-	first := First(v, c)
+func StartStamp(v state.View, c *fleet.Command, host fleet.NodeID) int64 {
+	first := FirstCommand(v, c)
 	if first.ID == c.ID || time.Duration(c.Created-first.Created) > maxContinued {
 		return c.Created
 	}

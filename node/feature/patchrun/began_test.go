@@ -29,7 +29,7 @@ func TestRoleHolderContinuesOnlyAnnouncedWork(t *testing.T) {
 		{"a host that the run did not announce", "web4", 30},
 	}
 	for _, c := range cases {
-		if got := Began(txn.View, third, c.host); got != c.want {
+		if got := StartStamp(txn.View, third, c.host); got != c.want {
 			t.Errorf("%s: the run began at %d, want %d", c.name, got, c.want)
 		}
 	}
@@ -39,7 +39,7 @@ func TestRoleHolderContinuesOnlyAnnouncedWork(t *testing.T) {
 	admin.Roles = nil
 	admin.May = []string{entry.AllOperations}
 	txn.PutOperator(&admin)
-	if got := Began(txn.View, third, "web4"); got != 10 {
+	if got := StartStamp(txn.View, third, "web4"); got != 10 {
 		t.Errorf("an administrator's run began at %d, want 10", got)
 	}
 }

@@ -15,9 +15,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// First returns the first command of the run of an operator's command. A command that claims a
+// FirstCommand returns the first command of the run of an operator's command. A command that claims a
 // run which it cannot continue is a run of its own.
-func First(v state.View, c *fleet.Command) *fleet.Command {
+func FirstCommand(v state.View, c *fleet.Command) *fleet.Command {
 	first := v.Command(patchwire.PositionOf(c).Run)
 	switch {
 	case first == nil:
@@ -28,15 +28,15 @@ func First(v state.View, c *fleet.Command) *fleet.Command {
 		return c // the run does not begin there
 	case first.PatchRun != nil && c.PatchRun == nil:
 		return c // the comment is a copy, as in a rerun by an older client
-	case !engine.Installs(v, first) || !engine.Installs(v, c):
+	case !engine.IsPatchInstall(v, first) || !engine.IsPatchInstall(v, c):
 		return c
 	}
 	return first
 }
 
-// unsent returns the hosts of a client's rollout that have no command. Their patch status becomes
+// hostsWithoutCommand returns the hosts of a client's rollout that have no command. Their patch status becomes
 // unknown, so a host counts only if the sender was permitted to patch it.
-func (r *Run) unsent(v state.View, outcome string) (all []fleet.PatchRunHost) {
+func (r *Run) hostsWithoutCommand(v state.View, outcome string) (all []fleet.PatchRunHost) {
 	first := r.Commands[0]
 	sender, err := originalSender(v, first)
 	if err != nil {
@@ -108,10 +108,10 @@ func Since(v state.View, stamp int64) []*Run {
 
 	// Oldest first, so that a client's rollout starts with its first command and ends with its last.
 	for _, c := range slices.Backward(v.Commands(0, "")) {
-		if c.Execution != "" || !engine.Installs(v, c) {
+		if c.Execution != "" || !engine.IsPatchInstall(v, c) {
 			continue
 		}
-		id := string(First(v, c).ID)
+		id := string(FirstCommand(v, c).ID)
 		r := runs[id]
 		if r == nil {
 			r = &Run{ID: id, Started: c.Created}
@@ -175,7 +175,7 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 		outcome = fleet.PatchWaiting
 	}
 	if r.Execution == nil {
-		return append(all, r.unsent(v, outcome)...)
+		return append(all, r.hostsWithoutCommand(v, outcome)...)
 	}
 
 	// Once commands are deleted, it is unknown which hosts got one.

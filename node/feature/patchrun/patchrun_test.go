@@ -79,7 +79,7 @@ func TestWhichCommandContinuesARun(t *testing.T) {
 	} {
 		first, second := installation("first", 10, ""), installation("second", 20, "patch (run first)")
 		c.change(first, second)
-		if got := First(newTeams(t, first).View, second).ID; got != c.want {
+		if got := FirstCommand(newTeams(t, first).View, second).ID; got != c.want {
 			t.Errorf("%s: got run %s, want %s", name, got, c.want)
 		}
 	}

@@ -89,8 +89,8 @@ func (a *Agent) admit(ctx context.Context, caller fleet.NodeID, b []byte) (fleet
 	return t.Command, nil
 }
 
-// patchTarget handles, on a voter, the RPC that admit sends to confirm a target.
-func (a *Agent) patchTarget(_ context.Context, peer identity.Peer, req *rpc.PatchTargetRequest) (*rpc.PatchTargetResponse, error) {
+// handlePatchTarget handles, on a voter, the RPC that admit sends to confirm a target.
+func (a *Agent) handlePatchTarget(_ context.Context, peer identity.Peer, req *rpc.PatchTargetRequest) (*rpc.PatchTargetResponse, error) {
 	if err := a.host.CheckPeer(peer); err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func NewAgent(h Host, s *Server) *Agent { return &Agent{host: h, server: s} }
 
 // Answer registers the methods of this package.
 func (a *Agent) Answer(s *rpc.Server) {
-	rpc.MethodPatchTarget.Handle(s, a.patchTarget)
+	rpc.MethodPatchTarget.Handle(s, a.handlePatchTarget)
 	rpc.MethodFetchPackage.Handle(s, func(ctx context.Context, peer identity.Peer, b []byte, _ io.Reader, w io.Writer) error {
 		var head rpc.PackageHead
 		if err := wire.Unmarshal(b, &head); err != nil {

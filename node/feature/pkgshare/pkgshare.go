@@ -114,7 +114,7 @@ func (s *Server) Serve(ctx context.Context, command fleet.CommandID, req Request
 	// A cached file is served without waiting for other downloads.
 	f, err := s.cache.open(req.Digest.String())
 	if err != nil && req.Package != "" {
-		err = s.exclusive(ctx, func() (err error) {
+		err = s.runExclusive(ctx, func() (err error) {
 			f, err = s.download(ctx, command, req)
 			return err
 		})
@@ -134,7 +134,7 @@ func (s *Server) indexFor(ctx context.Context, command fleet.CommandID, pkg stri
 	if pkg != "" {
 		return s.cache.index(pkg)
 	}
-	err = s.exclusive(ctx, func() error {
+	err = s.runExclusive(ctx, func() error {
 		err := s.refresh(ctx, command)
 		index = s.index
 		return err
@@ -146,8 +146,8 @@ func (s *Server) indexFor(ctx context.Context, command fleet.CommandID, pkg stri
 // query can all contain credentials.
 var urlSecrets = lazyregexp.New(`(://)(?:\S*@)?([^\s/?]*)\S*`)
 
-// exclusive runs f while holding s.turn, and redacts its error for other hosts.
-func (s *Server) exclusive(ctx context.Context, f func() error) error {
+// runExclusive runs f while holding s.turn, and redacts its error for other hosts.
+func (s *Server) runExclusive(ctx context.Context, f func() error) error {
 	select {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()

@@ -250,7 +250,7 @@ func TestUnknownSessionIsHungUp(t *testing.T) {
 		v := laggingVoter{voter{dir: dir, budget: disk.New(dir, 1<<20, time.Now), store: state.New()}, func() error { return behind }}
 		net.Serve(t, id, NewStore(v).Answer)
 		_, err := rpc.MethodRecord.Call(t.Context(), net.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: host}), rpc.QuorumHost(id), &rpc.RecordRequest{Command: session})
-		if Expired(err) != (behind == nil) || Revoked(err) {
+		if IsExpired(err) != (behind == nil) || IsRevoked(err) {
 			t.Errorf("catching up gave %v, and the answer is %v; want a hangup only from a voter that has caught up", behind, err)
 		}
 	}

@@ -98,10 +98,10 @@ func OpenSpool(dir string, send func(context.Context, *rpc.SessionReport) error,
 	}
 
 	files, err := os.ReadDir(dir)
-	s.check(err)
+	s.logDiskError(err)
 	for _, f := range files {
 		if strings.HasSuffix(f.Name(), summarySuffix) {
-			s.check(s.load(f.Name()))
+			s.logDiskError(s.load(f.Name()))
 		} else if info, err := f.Info(); err == nil {
 			s.used.Add(info.Size())
 		}
@@ -117,7 +117,7 @@ func (s *Spool) load(name string) error {
 	e, err := parseSpooled(f)
 	if err = errors.Join(err, f.Close()); err != nil {
 		if e.Version <= spoolVersion && enrollment.Owns("session-spool/"+name) { // damaged, not written by a later release
-			s.check(os.Remove(f.Name()))
+			s.logDiskError(os.Remove(f.Name()))
 		}
 		return fmt.Errorf("%s: %w", name, err)
 	}
@@ -134,8 +134,8 @@ func (s *Spool) load(name string) error {
 	return nil
 }
 
-// check logs a disk error. Such errors never prevent a session.
-func (s *Spool) check(err error) {
+// logDiskError logs a disk error. Such errors never prevent a session.
+func (s *Spool) logDiskError(err error) {
 	if ignoreMissing(err) != nil {
 		s.log.Warn("cannot access the session spool", "err", err)
 	}
@@ -165,7 +165,7 @@ func (s *Spool) saveLocked(e spooled) {
 	writeErr := write(s.path(e.Report.Summary.CommandId)+summarySuffix, wire.MustMarshal(e), 0o600)
 	err := cmp.Or(mkdirErr, writeErr)
 	if !e.unsaved { // log only the first of a series of failures
-		s.check(err)
+		s.logDiskError(err)
 	}
 	e.unsaved = err != nil
 	s.setLocked(e)
@@ -178,12 +178,12 @@ func (s *Spool) removeRecording(id fleet.CommandID) {
 			s.used.Add(-info.Size())
 		}
 	}
-	s.check(err)
+	s.logDiskError(err)
 }
 
 func (s *Spool) removeLocked(id fleet.CommandID) {
 	s.removeRecording(id)
-	s.check(os.Remove(s.path(id) + summarySuffix))
+	s.logDiskError(os.Remove(s.path(id) + summarySuffix))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.entries, id)
@@ -310,7 +310,7 @@ func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 		// It was removed, so there is no progress to record.
 	case current.Reported != 0:
 		// This emergency session was delivered earlier, and is kept only for its warning.
-		if !current.warns(s.now()) {
+		if !current.needsWarning(s.now()) {
 			s.removeLocked(id)
 		}
 	case done && summary.Emergency:
@@ -390,7 +390,7 @@ func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 	}
 }
 
-func (e *spooled) warns(now time.Time) bool {
+func (e *spooled) needsWarning(now time.Time) bool {
 	return e.Report.Summary.Emergency && (e.Reported == 0 || now.Sub(time.Unix(e.Reported, 0)) < warnFor)
 }
 
@@ -398,7 +398,7 @@ func (e *spooled) warns(now time.Time) bool {
 func (s *Spool) Warnings() []fleet.Warning {
 	total, pending := 0, 0
 	for _, e := range s.snapshot() {
-		if e.warns(s.now()) {
+		if e.needsWarning(s.now()) {
 			total++
 			if e.Reported == 0 {
 				pending++

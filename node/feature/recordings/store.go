@@ -130,7 +130,7 @@ func (k *Store) sweep() error {
 
 // Answer registers the RPC handlers that store, replicate and read recordings.
 func (k *Store) Answer(s *rpc.Server) {
-	k.answerSummaries(s)
+	k.registerSummaryHandlers(s)
 	rpc.MethodRecord.Handle(s, k.handleRecord)
 	rpc.MethodCopyRecord.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.appendChunk(req)
@@ -164,7 +164,7 @@ func (k *Store) handleRecord(ctx context.Context, peer identity.Peer, req *rpc.R
 	command, err := k.sessionOf(peer.Node, req.Command)
 	upToDate := isPoll && behind == nil
 	if upToDate && fleet.KindOf(err) == fleet.NotFound {
-		return nil, unknownSession()
+		return nil, errUnknownSession()
 	}
 	if err != nil {
 		return nil, err
@@ -179,7 +179,7 @@ func (k *Store) handleRecord(ctx context.Context, peer identity.Peer, req *rpc.R
 
 	store := k.host.Store().Snapshot()
 	terms, err := SessionTerms(store.View, command, k.host.Now().UnixNano())
-	if isPoll && !Revoked(err) && wasKilled(store, command) { // the host may have missed the Cancel
+	if isPoll && !IsRevoked(err) && wasKilled(store, command) { // the host may have missed the Cancel
 		return nil, fleet.Errorf(fleet.Denied, killNotice).Because(fleet.SessionKilled)
 	}
 	return terms, cmp.Or(err, behind)
@@ -240,7 +240,7 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 	defer k.mu.Unlock()
 	have, known := k.last[req.Command]
 	if !known {
-		if have, err = count(path); err != nil {
+		if have, err = recoverChunkCount(path); err != nil {
 			return err
 		}
 	}
@@ -311,9 +311,9 @@ func (k *Store) writeChunk(path string, req *rpc.RecordRequest) error {
 	return nil
 }
 
-// count returns the next chunk number for a file, and truncates a partial chunk left by a
+// recoverChunkCount returns the next chunk number for a file, and truncates a partial chunk left by a
 // power failure.
-func count(path string) (uint32, error) {
+func recoverChunkCount(path string) (uint32, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil

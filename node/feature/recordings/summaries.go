@@ -25,7 +25,7 @@ const listTimeout = 2 * time.Second
 // IndexUsed returns the disk space that session summaries use, in bytes.
 func (k *Store) IndexUsed() int64 { return k.index.used.Load() }
 
-func (k *Store) answerSummaries(s *rpc.Server) {
+func (k *Store) registerSummaryHandlers(s *rpc.Server) {
 	rpc.MethodReportSession.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.SessionReport) (*rpc.Empty, error) {
 		req.Summary.InstanceId = peer.Node
 		if err := k.acceptFromHost(ctx, req); err != nil {

@@ -43,7 +43,7 @@ func SessionTerms(v state.View, c *fleet.Command, now int64) (*rpc.RecordRespons
 	}
 
 	operator, problem := sessionOperator(v, c, now)
-	if reason, cause := lostAccess(operator, problem, need, now); cause != "" {
+	if reason, cause := accessLossReason(operator, problem, need, now); cause != "" {
 		return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s: %s", c.Operator, revocation, need.Account, reason).Because(cause)
 	}
 
@@ -82,9 +82,9 @@ func sessionOperator(v state.View, c *fleet.Command, now int64) (operator *fleet
 
 var errLoggedOut = errors.New("they logged out")
 
-// unknownSession hangs up a session that nobody could list or revoke, such as one that started
+// errUnknownSession hangs up a session that nobody could list or revoke, such as one that started
 // after the backup from which the fleet was restored.
-func unknownSession() error {
+func errUnknownSession() error {
 	const text = "the voters have no record of this session; the fleet may have been restored from a backup"
 	return fleet.Errorf(fleet.NotFound, text).Because(fleet.SessionExpired)
 }
@@ -99,9 +99,9 @@ func leaseOf(v state.View, c *fleet.Command) *state.Lease {
 	return nil
 }
 
-// lostAccess returns why a session's operator is no longer authorized, or no cause if they still
+// accessLossReason returns why a session's operator is no longer authorized, or no cause if they still
 // are. o is nil if they were revoked, and problem is why their key no longer works.
-func lostAccess(o *fleet.Operator, problem error, need policy.Request, now int64) (string, fleet.Cause) {
+func accessLossReason(o *fleet.Operator, problem error, need policy.Request, now int64) (string, fleet.Cause) {
 	if o == nil {
 		return problem.Error(), fleet.SessionRevoked
 	}
@@ -123,12 +123,12 @@ func lostAccess(o *fleet.Operator, problem error, need policy.Request, now int64
 	return "", ""
 }
 
-// Revoked reports whether err is a voter's answer that a session must be killed, because its
+// IsRevoked reports whether err is a voter's answer that a session must be killed, because its
 // operator has lost the permission for it.
-func Revoked(err error) bool {
+func IsRevoked(err error) bool {
 	return fleet.KindOf(err) == fleet.Denied && fleet.SessionRevoked.In(err)
 }
 
-// Expired reports whether err is a voter's answer that a session must be hung up, because its
+// IsExpired reports whether err is a voter's answer that a session must be hung up, because its
 // operator's access has ended without a revocation.
-func Expired(err error) bool { return fleet.SessionExpired.In(err) }
+func IsExpired(err error) bool { return fleet.SessionExpired.In(err) }

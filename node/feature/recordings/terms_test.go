@@ -36,7 +36,7 @@ func TestLostAccess(t *testing.T) {
 		},
 	} {
 		need := policy.Request{Operation: policy.StartSession, Host: &policy.Host{}, Account: "root"}
-		if reason, cause := lostAccess(c.o, c.problem, need, 2); reason != c.reason || cause != c.cause {
+		if reason, cause := accessLossReason(c.o, c.problem, need, 2); reason != c.reason || cause != c.cause {
 			t.Errorf("got %q, %s; want %q, %s", reason, cause, c.reason, c.cause)
 		}
 	}

@@ -66,7 +66,7 @@ func (w *Writer) Write(b []byte) (int, error) {
 
 	w.buf = append(w.buf, b...)
 	if len(w.buf) >= sessioncast.MaxPlain {
-		w.nudge()
+		w.requestFlush()
 	}
 	return len(b), nil
 }
@@ -77,7 +77,7 @@ func (w *Writer) Close() error {
 	w.last = true
 	w.mu.Unlock()
 
-	w.nudge()
+	w.requestFlush()
 	<-w.done
 
 	w.mu.Lock()
@@ -85,7 +85,7 @@ func (w *Writer) Close() error {
 	return w.err
 }
 
-func (w *Writer) nudge() {
+func (w *Writer) requestFlush() {
 	select {
 	case w.wake <- struct{}{}:
 	default:

@@ -3,7 +3,7 @@ package review
 // What happens to someone's work when their access is revoked.
 //
 // The functions here compare the state before and after a change, and only describe its effects.
-// OpenWork covers what is running, and Created covers what the person leaves behind.
+// OpenWorkConsequences covers what is running, and Created covers what the person leaves behind.
 //
 // A run depends on two principals: its starter, who asked for it, and its owner, whose permissions
 // it uses. The sponsor of a request is the operator who signed it.
@@ -30,8 +30,8 @@ type Visible struct {
 	Execution func(*fleet.Execution) bool
 }
 
-// OpenWork returns what a change does to the sessions, runs and commands that lose their permission.
-func OpenWork(before, after state.View, now int64, sees Visible) (all []fleet.Consequence) {
+// OpenWorkConsequences returns what a change does to the sessions, runs and commands that lose their permission.
+func OpenWorkConsequences(before, after state.View, now int64, sees Visible) (all []fleet.Consequence) {
 	change := accessChange{before: before, after: after, now: now}
 	for _, e := range before.OpenExecutions() {
 		if work := change.effectOnRun(&e.Execution); work != nil {
@@ -176,7 +176,7 @@ func (a accessChange) effectOnSession(c *fleet.Command) *affectedWork {
 
 	host := a.before.Host(c.Targets[0])
 	details := fmt.Sprintf(" of %s as %s on %s", c.Operator, policy.Account(c.RunAs), host.Name)
-	if recordings.Revoked(errAfter) {
+	if recordings.IsRevoked(errAfter) {
 		details += ", and kills what it started"
 	}
 	return &affectedWork{
@@ -215,8 +215,8 @@ func (a accessChange) narrows(e *fleet.Execution) bool {
 	})
 }
 
-// Created returns what a person has set up that still exists in after, and that does not depend on them.
-func Created(before, after state.View, person fleet.OperatorName, now int64) []fleet.Consequence {
+// ListLeftovers returns what a person has set up that still exists in after, and that does not depend on them.
+func ListLeftovers(before, after state.View, person fleet.OperatorName, now int64) []fleet.Consequence {
 	change := accessChange{before: before, after: after, now: now}
 	all := change.remainingOperators(person)
 	all = append(all, change.remainingLeases(person)...)

@@ -180,7 +180,7 @@ func (a *Access) addGrants(h *holder) {
 		row := h.row
 		row.Role = g.Role
 		row.Accounts = g.Accounts
-		row.Allows = allows(&g)
+		row.Allows = describeAllowed(&g)
 
 		source := "role " + g.Role
 		switch {
@@ -234,7 +234,7 @@ func asksForRoles(h *holder, g *policy.Grant) bool {
 	return h.Parent == "" || h.Login != nil || g.Operation == policy.SendCommand
 }
 
-func allows(g *policy.Grant) string {
+func describeAllowed(g *policy.Grant) string {
 	switch {
 	case len(g.Tunnels) > 0:
 		return "tunnel to " + strings.Join(g.Tunnels, ", ")

@@ -90,7 +90,7 @@ func (w storedWork) waysThroughDefinitions(h *holder, command engine.Exposure) (
 		edit := policy.Request{Operation: entry.DefineOperation + used.Type, Name: used.Name, Partial: true}
 		if h.may.Allows(edit) {
 			what := state.DefinitionNoun(used.Type) + " " + cmp.Or(used.Name, "(any)")
-			ways = append(ways, w.newWay(h, command, editAllows(used.Type, what), "can edit "+what+", used by "))
+			ways = append(ways, w.newWay(h, command, describeEditAccess(used.Type, what), "can edit "+what+", used by "))
 		}
 	}
 	return ways
@@ -132,8 +132,8 @@ func (a *Access) keepsOwner(h *holder, owner *fleet.Operator) bool {
 	return err == nil || h.Name == owner.Name
 }
 
-// editAllows describes what the editor of a definition gains. Documents and runbooks contain code.
-func editAllows(typ, what string) string {
+// describeEditAccess describes what the editor of a definition gains. Documents and runbooks contain code.
+func describeEditAccess(typ, what string) string {
 	if typ == entry.DocumentType || typ == fleet.RunbookType {
 		return fleet.AllowsAnything
 	}

@@ -32,9 +32,9 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 	if c == nil {
 		return rejectf("cannot upload the output of command %s: the command was pruned", id)
 	}
-	detail, err := u.detail(ctx, c, host)
+	detail, err := u.fetchDetail(ctx, c, host)
 	if err != nil {
-		return unreadable(err)
+		return wrapUnreadable(err)
 	}
 	if detail == nil { // the host reported no steps
 		return nil
@@ -69,8 +69,8 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 	return lost
 }
 
-// detail returns the steps of an invocation, or nil if the host reported none.
-func (u *Uploader) detail(ctx context.Context, c *fleet.Command, host fleet.NodeID) (*runcmd.Detail, error) {
+// fetchDetail returns the steps of an invocation, or nil if the host reported none.
+func (u *Uploader) fetchDetail(ctx context.Context, c *fleet.Command, host fleet.NodeID) (*runcmd.Detail, error) {
 	index, ok := slices.BinarySearch(c.Targets, host)
 	if !ok {
 		return nil, rejectf("%s is not a target of command %s", host, c.ID)
@@ -79,7 +79,7 @@ func (u *Uploader) detail(ctx context.Context, c *fleet.Command, host fleet.Node
 	row := u.host.Store().Invocation(c.ID, uint32(index))
 	if c.History != nil {
 		rows, err := u.host.History(ctx, c)
-		if err != nil && ctx.Err() == nil && allNotFound(answers(err)) {
+		if err != nil && ctx.Err() == nil && allNotFound(perHostErrors(err)) {
 			return nil, rejectf("cannot upload the output of command %s: no voter has its results", c.ID)
 		}
 		if err != nil {
@@ -113,12 +113,12 @@ func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID,
 
 		r, err := u.host.Blob(ctx, host, s.Blob)
 		if err != nil {
-			return unreadable(u.classify(ctx, err, host, key))
+			return wrapUnreadable(u.classify(ctx, err, host, key))
 		}
 		defer r.Close()
 		_, err = io.Copy(w, r)
 		closeErr := w.Close()
-		return cmp.Or(unreadable(err), closeErr)
+		return cmp.Or(wrapUnreadable(err), closeErr)
 	}
 
 	object := outbound.S3Object{Key: key, ContentType: "text/plain; charset=utf-8", Write: write}
@@ -135,7 +135,7 @@ func (u *Uploader) classify(ctx context.Context, err error, host fleet.NodeID, w
 		return err
 	}
 
-	all := answers(err)
+	all := perHostErrors(err)
 	if len(all) > 0 && u.host.Store().Node(host) == nil {
 		all[len(all)-1] = fleet.Errorf(fleet.NotFound, "the host was removed") // the last error is from the host that ran the command
 	}
@@ -145,8 +145,8 @@ func (u *Uploader) classify(ctx context.Context, err error, host fleet.NodeID, w
 	return fmt.Errorf("cannot read %s: %w", what, err)
 }
 
-// answers returns the error of each host that was asked for a blob.
-func answers(err error) []error {
+// perHostErrors returns the error of each host that was asked for a blob.
+func perHostErrors(err error) []error {
 	var joined interface{ Unwrap() []error }
 	if !errors.As(err, &joined) {
 		return nil

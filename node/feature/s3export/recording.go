@@ -19,7 +19,7 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 	}
 	found, err := u.host.Sessions(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1})
 	if err != nil {
-		return unreadable(err)
+		return wrapUnreadable(err)
 	}
 
 	recorded := ""
@@ -38,7 +38,7 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 		ContentType: "application/octet-stream",
 		Write: func(w io.Writer) error {
 			if err := u.host.CompleteRecording(ctx, id, w); err != nil {
-				return unreadable(err)
+				return wrapUnreadable(err)
 			}
 			if !complete {
 				return nil // without the end marker, readers report that the end may be missing
@@ -52,7 +52,7 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 	case recorded == "": // the session never opened
 		return nil
 	case len(found.Unanswered) > 0:
-		return unreadable(fmt.Errorf("cannot read the recording of session %s: a voter is unreachable", id))
+		return wrapUnreadable(fmt.Errorf("cannot read the recording of session %s: a voter is unreachable", id))
 	}
 	return rejectf("cannot upload the recording of session %s: no voter has it", id)
 }

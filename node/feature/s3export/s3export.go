@@ -50,9 +50,9 @@ func rejectf(format string, args ...any) error {
 	return &sinks.Error{Err: fmt.Errorf(format, args...), Rejected: true}
 }
 
-// unreadable wraps a failure to read the content in a *sinks.Error with Unreadable set. It
+// wrapUnreadable wraps a failure to read the content in a *sinks.Error with Unreadable set. It
 // returns nil and existing *sinks.Error values unchanged.
-func unreadable(err error) error {
+func wrapUnreadable(err error) error {
 	if _, marked := errors.AsType[*sinks.Error](err); marked || err == nil {
 		return err
 	}

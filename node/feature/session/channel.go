@@ -109,7 +109,7 @@ func (s *session) serveChannel(n ssh.NewChannel) error {
 
 	for r := range requests {
 		started := c.command != nil
-		ok := c.request(r)
+		ok := c.handleRequest(r)
 		_ = r.Reply(ok, nil) // the client may have left
 
 		// A framed client does not wait for replies. Its command is already on its way, and must
@@ -127,8 +127,8 @@ func (s *session) serveChannel(n ssh.NewChannel) error {
 	return nil
 }
 
-// request handles a channel request, and reports whether it succeeded.
-func (c *channel) request(r *ssh.Request) bool {
+// handleRequest handles a channel request, and reports whether it succeeded.
+func (c *channel) handleRequest(r *ssh.Request) bool {
 	switch r.Type {
 	case "env":
 		var e envRequest
@@ -168,14 +168,14 @@ func (c *channel) request(r *ssh.Request) bool {
 		return true
 
 	case "shell":
-		return c.choose(&command{event: "shell", Command: c.shellCommand("")})
+		return c.trySetCommand(&command{event: "shell", Command: c.shellCommand("")})
 
 	case "exec":
 		var e execRequest
 		if ssh.Unmarshal(r.Payload, &e) != nil {
 			return false
 		}
-		return c.choose(&command{event: "exec " + e.Command, Command: c.shellCommand(e.Command)})
+		return c.trySetCommand(&command{event: "exec " + e.Command, Command: c.shellCommand(e.Command)})
 
 	case "subsystem":
 		var n nameRequest
@@ -188,8 +188,8 @@ func (c *channel) request(r *ssh.Request) bool {
 			c.notify(err.Error())
 			return false
 		}
-		audit := &files{event: c.s.event, asked: map[uint32]asked{}, open: map[string]*file{}}
-		return c.choose(&command{event: "sftp", Command: server, files: audit})
+		audit := &files{event: c.s.recordEvent, asked: map[uint32]asked{}, open: map[string]*file{}}
+		return c.trySetCommand(&command{event: "sftp", Command: server, files: audit})
 
 	case "signal":
 		var n nameRequest
@@ -222,8 +222,8 @@ func (c *channel) request(r *ssh.Request) bool {
 	return false
 }
 
-// choose sets the command of a channel that has none.
-func (c *channel) choose(cmd *command) bool {
+// trySetCommand sets the command of a channel that has none.
+func (c *channel) trySetCommand(cmd *command) bool {
 	if c.command != nil {
 		return false
 	}
@@ -243,7 +243,7 @@ func (c *channel) open(r terminalRequest) (err error) {
 	}
 
 	shown := &stream{r: &c.s.record, text: true}
-	shown.code, t.resize, err = c.s.record.terminal(c.number, t.term, s)
+	shown.code, t.resize, err = c.s.record.startTerminal(c.number, t.term, s)
 	if err != nil {
 		t.close()
 		return err
@@ -265,9 +265,9 @@ type output struct {
 }
 
 func (o *output) Write(b []byte) (int, error) {
-	o.s.active()
+	o.s.resetIdleTimer()
 	if err := o.record.write(b); err != nil {
-		o.s.unrecorded(err)
+		o.s.failRecording(err)
 		return 0, err
 	}
 	return o.to.Write(b)
@@ -282,10 +282,10 @@ type input struct {
 
 func (i *input) Read(b []byte) (int, error) {
 	n, err := i.from.Read(b)
-	i.s.active()
+	i.s.resetIdleTimer()
 	if i.record != nil && n > 0 {
 		if err := i.record.write(b[:n]); err != nil {
-			i.s.unrecorded(err)
+			i.s.failRecording(err)
 			return 0, err
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"fleet/node/system/login"
 )
 
-// ChildCommand is the hidden subcommand that runs a session's helper process; see Child.
+// ChildCommand is the hidden subcommand that runs a session's helper process; see RunHelper.
 const ChildCommand = "__session"
 
 const (
@@ -20,8 +20,8 @@ const (
 	childLogin = "login" // see package login
 )
 
-// Child runs the helper process of the given kind.
-func Child(kind string) error {
+// RunHelper runs the helper process of the given kind.
+func RunHelper(kind string) error {
 	switch kind {
 	case childFiles:
 		return serveFiles()

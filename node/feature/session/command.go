@@ -59,8 +59,8 @@ func (c *channel) start() {
 	c.s.channels[c] = struct{}{}
 	c.s.mu.Unlock()
 
-	c.s.busy.Go(c.feed)
-	c.s.busy.Go(c.await)
+	c.s.busy.Go(c.copyInput)
+	c.s.busy.Go(c.closeAfterExit)
 }
 
 // abandon closes a channel whose command cannot start.
@@ -73,7 +73,7 @@ func (c *channel) abandon() {
 // spawn starts the command's process, and the copying of its output.
 func (c *channel) spawn() error {
 	cmd := c.command
-	if err := c.s.event(cmd.event); err != nil {
+	if err := c.s.recordEvent(cmd.event); err != nil {
 		return err
 	}
 
@@ -114,7 +114,7 @@ func (c *channel) spawnOnPipes() (err error) {
 		}
 		// Make the account own the pipe, so that the command can open /dev/stderr. The error is
 		// ignored because only Linux supports this.
-		_ = own(ours[i], c.s.Account)
+		_ = chownTerminal(ours[i], c.s.Account)
 	}
 
 	// Stdin flows the other way: the agent has the writing end.
@@ -131,22 +131,22 @@ func (c *channel) spawnOnPipes() (err error) {
 	cmd.stdin = ours[0]
 	stdout := &output{c.s, c.stream("stdout"), c.stdout}
 	if cmd.files != nil {
-		stdout.record = &packets{see: cmd.files.answer}
+		stdout.record = &packets{see: cmd.files.handleServerPacket}
 	}
 	cmd.outputs.copy(stdout, ours[1])
 	cmd.outputs.copy(&output{c.s, c.stream("stderr"), c.stderr}, ours[2])
 	return nil
 }
 
-// feed passes the client's input to the command.
-func (c *channel) feed() {
+// copyInput passes the client's input to the command.
+func (c *channel) copyInput() {
 	cmd := c.command
 	from := &input{s: c.s, from: c}
 	if c.terminal == nil { // a terminal has no end of input, and keystrokes are not recorded
 		defer cmd.stdin.Close()
 		from.record = c.stream("stdin")
 		if cmd.files != nil {
-			from.record = &packets{see: cmd.files.request}
+			from.record = &packets{see: cmd.files.handleClientPacket}
 		}
 	}
 
@@ -165,8 +165,8 @@ func (c *channel) isOpen() bool {
 	return err == nil
 }
 
-// await closes the channel once the command has exited and its output has been sent.
-func (c *channel) await() {
+// closeAfterExit closes the channel once the command has exited and its output has been sent.
+func (c *channel) closeAfterExit() {
 	cmd := c.command
 	drained := make(chan struct{})
 	go func() {
@@ -174,7 +174,7 @@ func (c *channel) await() {
 		if cmd.outputs.wait() && c.terminal == nil {
 			const cut = "output may be incomplete: the command has exited, but a background process still has its output open"
 			c.notify(cut)
-			_ = c.s.event(cut) // a failure ends the session
+			_ = c.s.recordEvent(cut) // a failure ends the session
 		}
 	}()
 
@@ -189,7 +189,7 @@ func (c *channel) await() {
 
 	<-drained
 	if cmd.files != nil {
-		err = errors.Join(err, cmd.files.end())
+		err = errors.Join(err, cmd.files.reportUnfinished())
 	}
 
 	c.s.mu.Lock()

@@ -20,7 +20,7 @@ func writeCorpus(t *testing.T, dir string) {
 	var b bytes.Buffer
 	r := &recorder{title: "kim on web1", w: &b}
 	for channel := 1; channel <= 2; channel++ {
-		shown, resize, err := r.terminal(channel, "xterm", size{Columns: 100, Rows: 30})
+		shown, resize, err := r.startTerminal(channel, "xterm", size{Columns: 100, Rows: 30})
 		time.Sleep(1500 * time.Millisecond)
 		testcheck.NoError(t, errors.Join(err, (&stream{r: r, code: shown, text: true}).write([]byte("\x1b[1mé\r\n")), r.write(resize, "120x40")))
 	}

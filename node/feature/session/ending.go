@@ -16,12 +16,12 @@ type Result struct {
 	Signal string // such as "TERM", or empty
 }
 
-// Kill wraps a cancellation cause for Serve's context, so that the session kills all of its
+// KillCause wraps a cancellation cause for Serve's context, so that the session kills all of its
 // processes. Any other cause only hangs up the session.
-func Kill(cause error) error { return endError{cause, sessionwire.Killed} }
+func KillCause(cause error) error { return endError{cause, sessionwire.Killed} }
 
-// Expire is like Kill, but for a hangup with the ending Expired.
-func Expire(cause error) error { return endError{cause, sessionwire.Expired} }
+// ExpiryCause is like KillCause, but for a hangup with the ending Expired.
+func ExpiryCause(cause error) error { return endError{cause, sessionwire.Expired} }
 
 // endError is a cause that determines the Ending.
 type endError struct {

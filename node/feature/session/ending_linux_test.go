@@ -61,7 +61,7 @@ func TestEndings(t *testing.T) {
 			}
 			switch ending {
 			case sessionwire.Killed:
-				h.kill(Kill(errors.New("revoked")))
+				h.kill(KillCause(errors.New("revoked")))
 			case sessionwire.AgentStopped:
 				h.kill(errors.New("stopping"))
 			case sessionwire.RecordingFailed:

@@ -60,14 +60,14 @@ func (f *file) String() string {
 	return fmt.Sprintf("get %s (%d bytes)", f.name, f.read)
 }
 
-// request processes a packet from the client.
-func (f *files) request(p packet) error {
+// handleClientPacket processes a packet from the client.
+func (f *files) handleClientPacket(p packet) error {
 	if p.kind == sftpInit {
 		return nil
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r := p.request()
+	r := p.decodeRequest()
 	f.asked[r.id] = append(f.asked[r.id], r)
 	return f.track(r.extension, r.name, r.to)
 }
@@ -105,15 +105,15 @@ func (f *files) takeRequest(id uint32) (sftpRequest, bool) {
 	return r, true
 }
 
-// answer processes a packet from the SFTP server.
-func (f *files) answer(p packet) error {
+// handleServerPacket processes a packet from the SFTP server.
+func (f *files) handleServerPacket(p packet) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	if p.kind == sftpVersion { // the reply to sftpInit has no request ID
 		return nil
 	}
-	id := p.number()
+	id := p.readUint32()
 	r, ok := f.takeRequest(id)
 	if !ok {
 		return nil
@@ -121,15 +121,15 @@ func (f *files) answer(p packet) error {
 
 	switch {
 	case p.kind == sftpHandle && r.kind == sftpOpen:
-		handle := p.text()
+		handle := p.readString()
 		f.forget(handle)
 		f.open[handle] = &file{name: r.name, writes: r.writes()}
 		return f.track(handle, r.name)
 	case p.kind == sftpData && f.open[r.name] != nil:
-		length := p.number()
+		length := p.readUint32()
 		f.open[r.name].read += int64(length)
 	case p.kind == sftpStatus:
-		return f.handleStatus(r, sftpCode(p.number()))
+		return f.handleStatus(r, sftpCode(p.readUint32()))
 	}
 	return nil
 }
@@ -240,8 +240,8 @@ func (a fileAttrs) describe(path string) string {
 	return strings.Join(changes, ", ") + " " + path
 }
 
-// end reports the files still open and the requests still pending when the server exited.
-func (f *files) end() error {
+// reportUnfinished reports the files still open and the requests still pending when the server exited.
+func (f *files) reportUnfinished() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 

@@ -99,7 +99,7 @@ func watchFiles(requests, replies []byte) (events []string, f *files, err error)
 		events = append(events, line)
 		return nil
 	}}
-	err = errors.Join((&packets{see: f.request}).write(requests), (&packets{see: f.answer}).write(replies), f.end())
+	err = errors.Join((&packets{see: f.handleClientPacket}).write(requests), (&packets{see: f.handleServerPacket}).write(replies), f.reportUnfinished())
 	return events, f, err
 }
 

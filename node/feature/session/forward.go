@@ -38,8 +38,8 @@ type (
 	}
 )
 
-// address returns the destination of a forwarding request.
-func address(n ssh.NewChannel) (network, to string, err error) {
+// parseForwardTarget returns the destination of a forwarding request.
+func parseForwardTarget(n ssh.NewChannel) (network, to string, err error) {
 	if n.ChannelType() == "direct-tcpip" {
 		var f forwardTCP
 		err := ssh.Unmarshal(n.ExtraData(), &f)
@@ -53,14 +53,14 @@ func address(n ssh.NewChannel) (network, to string, err error) {
 // serveForward serves a local port forward. It dials as the session's account, so that the
 // file permissions of Unix sockets apply.
 func (s *session) serveForward(n ssh.NewChannel) error {
-	network, to, err := address(n)
+	network, to, err := parseForwardTarget(n)
 	if err != nil {
 		return n.Reject(ssh.ConnectionFailed, err.Error())
 	}
 
 	if len(s.Tunnels) > 0 && !slices.Contains(s.Tunnels, policy.CanonicalTunnel(to)) {
 		recordErr := s.recordForward(to + " (denied)")
-		return errors.Join(recordErr, n.Reject(ssh.Prohibited, s.onlyTunnels()))
+		return errors.Join(recordErr, n.Reject(ssh.Prohibited, s.tunnelsOnlyMessage()))
 	}
 	if err := s.recordForward(to); err != nil {
 		return n.Reject(ssh.ConnectionFailed, err.Error())
@@ -82,14 +82,14 @@ func (s *session) serveForward(n ssh.NewChannel) error {
 	return nil
 }
 
-func (s *session) onlyTunnels() string {
+func (s *session) tunnelsOnlyMessage() string {
 	return "as " + s.Account.Name + ", your roles allow only tunnels to " + strings.Join(s.Tunnels, " or ")
 }
 
 // rejectShell answers a request for a shell, command or file transfer in a session for tunnels.
 func (s *session) rejectShell(n ssh.NewChannel) error {
-	recordErr := s.event("shell or command (denied)")
-	reason := fmt.Sprintf("%s; use: ssh -N -L PORT:%s HOST", s.onlyTunnels(), s.Tunnels[0])
+	recordErr := s.recordEvent("shell or command (denied)")
+	reason := fmt.Sprintf("%s; use: ssh -N -L PORT:%s HOST", s.tunnelsOnlyMessage(), s.Tunnels[0])
 	return errors.Join(recordErr, n.Reject(ssh.Prohibited, reason))
 }
 
@@ -136,5 +136,5 @@ func (s *session) recordForward(to string) error {
 	if reported {
 		return nil
 	}
-	return s.event("forward " + to)
+	return s.recordEvent("forward " + to)
 }

@@ -25,7 +25,7 @@ var actAsShell = func() {}
 func TestMain(m *testing.M) {
 	actAsShell()
 	if len(os.Args) == 3 && os.Args[1] == ChildCommand {
-		if err := Child(os.Args[2]); err != nil {
+		if err := RunHelper(os.Args[2]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

@@ -22,12 +22,12 @@ const (
 	keepaliveEvery, keepaliveTimeout = 30 * time.Second, time.Minute
 )
 
-// active resets the idle timer.
-func (s *session) active() { s.last.Store(int64(time.Since(s.began))) }
+// resetIdleTimer resets the idle timer.
+func (s *session) resetIdleTimer() { s.last.Store(int64(time.Since(s.began))) }
 
-// watch warns the user before a limit, and returns the cause when the limit is reached. It
+// watchLimits warns the user before a limit, and returns the cause when the limit is reached. It
 // returns nil if ctx or the session ends first.
-func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
+func (s *session) watchLimits(ctx context.Context, ended <-chan struct{}) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 
@@ -49,7 +49,7 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 		case <-timer.C:
 		}
 
-		end, before, why := s.end()
+		end, before, why := s.currentDeadline()
 		switch left := time.Until(end); {
 		case end.IsZero():
 			continue // no limit
@@ -68,9 +68,9 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 	}
 }
 
-// end returns the session's current deadline, how long before it to warn, and its cause. A
+// currentDeadline returns the session's current deadline, how long before it to warn, and its cause. A
 // zero time means no deadline.
-func (s *session) end() (end time.Time, before time.Duration, why error) {
+func (s *session) currentDeadline() (end time.Time, before time.Duration, why error) {
 	isEarliest := func(t time.Time) bool { return end.IsZero() || t.Before(end) }
 
 	if s.Idle > 0 {
@@ -80,13 +80,13 @@ func (s *session) end() (end time.Time, before time.Duration, why error) {
 		}
 		end = last.Add(s.Idle)
 		before = min(warning, s.Idle/4)
-		why = endError{errors.New("the idle timeout is " + short(s.Idle)), sessionwire.IdleTimeout}
+		why = endError{errors.New("the idle timeout is " + formatShortDuration(s.Idle)), sessionwire.IdleTimeout}
 	}
 
 	if limit := s.began.Add(s.MaxDuration); s.MaxDuration > 0 && isEarliest(limit) {
 		end = limit
 		before = min(warning, s.MaxDuration/4)
-		why = endError{errors.New("the time limit is " + short(s.MaxDuration)), sessionwire.TimeLimit}
+		why = endError{errors.New("the time limit is " + formatShortDuration(s.MaxDuration)), sessionwire.TimeLimit}
 	}
 
 	if limit := s.dismissedAt.Add(dismissGrace); !s.dismissedAt.IsZero() && isEarliest(limit) {
@@ -97,8 +97,8 @@ func (s *session) end() (end time.Time, before time.Duration, why error) {
 	return end, before, why
 }
 
-// short formats a duration without trailing zero units: 30m instead of 30m0s.
-func short(d time.Duration) string {
+// formatShortDuration formats a duration without trailing zero units: 30m instead of 30m0s.
+func formatShortDuration(d time.Duration) string {
 	s := d.String()
 	if strings.HasSuffix(s, "m0s") {
 		s = s[:len(s)-2]

@@ -50,7 +50,7 @@ func (p *plainText) write(b []byte, emit func(line string)) {
 			p.state = noEscape
 			p.line = append(p.line, c)
 			if len(p.line) >= maxTranscriptLine {
-				p.flush(wholeText(p.line), emit)
+				p.flush(completeUTF8Len(p.line), emit)
 			}
 		}
 	}

@@ -30,7 +30,7 @@ type recorder struct {
 // write records an event, and blocks until the writer accepts it.
 func (r *recorder) write(code, data string) error {
 	if code == sessioncast.CodeMark {
-		r.transcript.event(data)
+		r.transcript.writeEvent(data)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -42,22 +42,22 @@ func (r *recorder) writeLocked(code, data string) error {
 		return nil
 	}
 	if r.began.IsZero() {
-		r.headLocked(sessioncast.Header{Width: 80, Height: 24})
+		r.writeHeaderLocked(sessioncast.Header{Width: 80, Height: 24})
 	}
 	at := json.RawMessage(strconv.FormatFloat(time.Since(r.began).Seconds(), 'f', 6, 64))
-	r.lineLocked([]any{at, code, data})
+	r.writeLineLocked([]any{at, code, data})
 	return r.err
 }
 
-func (r *recorder) headLocked(h sessioncast.Header) {
+func (r *recorder) writeHeaderLocked(h sessioncast.Header) {
 	r.began = time.Now()
 	h.Version = 2
 	h.Timestamp = r.began.Unix()
 	h.Title = r.title
-	r.lineLocked(h)
+	r.writeLineLocked(h)
 }
 
-func (r *recorder) lineLocked(v any) {
+func (r *recorder) writeLineLocked(v any) {
 	if r.err != nil {
 		return
 	}
@@ -71,8 +71,8 @@ func (r *recorder) lineLocked(v any) {
 	}
 }
 
-// terminal starts recording a terminal, and returns its event codes.
-func (r *recorder) terminal(channel int, term string, s size) (shown, resize string, err error) {
+// startTerminal starts recording a terminal, and returns its event codes.
+func (r *recorder) startTerminal(channel int, term string, s size) (shown, resize string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -85,7 +85,7 @@ func (r *recorder) terminal(channel int, term string, s size) (shown, resize str
 
 	// The size goes into the header, unless that has been written already.
 	if r.w != nil && r.began.IsZero() {
-		r.headLocked(sessioncast.Header{Width: s.Columns, Height: s.Rows, Env: map[string]string{"TERM": term}})
+		r.writeHeaderLocked(sessioncast.Header{Width: s.Columns, Height: s.Rows, Env: map[string]string{"TERM": term}})
 		return shown, resize, r.err
 	}
 	return shown, resize, r.writeLocked(resize, s.String())
@@ -117,7 +117,7 @@ func (s *stream) writeText(b []byte) error {
 		b = append(s.part, b...)
 		s.part = nil
 	}
-	if n := wholeText(b); n < len(b) {
+	if n := completeUTF8Len(b); n < len(b) {
 		s.part = bytes.Clone(b[n:])
 		b = b[:n]
 	}
@@ -150,14 +150,14 @@ func (s *stream) writeBinary(b []byte) error {
 func (s *stream) transcribe(b []byte) {
 	switch {
 	case s.code == sessioncast.CodeShown:
-		s.r.transcript.output("terminal", b)
+		s.r.transcript.writeOutput("terminal", b)
 	case !strings.HasPrefix(s.code, "stdin."):
-		s.r.transcript.output(s.code, b)
+		s.r.transcript.writeOutput(s.code, b)
 	}
 }
 
-// wholeText returns the length of b without a trailing incomplete UTF-8 sequence.
-func wholeText(b []byte) int {
+// completeUTF8Len returns the length of b without a trailing incomplete UTF-8 sequence.
+func completeUTF8Len(b []byte) int {
 	for i := 1; i < utf8.UTFMax && i <= len(b); i++ {
 		if start := len(b) - i; utf8.RuneStart(b[start]) {
 			if !utf8.FullRune(b[start:]) {

@@ -39,12 +39,12 @@ func TestReplay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		recording := recorded(t, func(r *recorder) {
 			_ = r.write(sessioncast.CodeMark, "shell")
-			code, _, _ := r.terminal(1, "xterm", size{Columns: 80, Rows: 24})
+			code, _, _ := r.startTerminal(1, "xterm", size{Columns: 80, Rows: 24})
 			s := stream{r: r, code: code, text: true}
 			_ = s.write([]byte("gr\xc3")) // a character in two writes
 			time.Sleep(time.Hour)
 			_ = s.write([]byte("\xbc\xc3\x9fe"))
-			code, _, _ = r.terminal(2, "xterm", size{Columns: 80, Rows: 24})
+			code, _, _ = r.startTerminal(2, "xterm", size{Columns: 80, Rows: 24})
 			_ = (&stream{r: r, code: code, text: true}).write([]byte("second"))
 		})
 		for want, c := range map[time.Duration]playback.Player{

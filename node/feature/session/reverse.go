@@ -38,8 +38,8 @@ func (f remoteForwards) cancel(key any) bool {
 	return ok
 }
 
-// answer serves the requests that concern the whole connection.
-func (s *session) answer(requests <-chan *ssh.Request) {
+// serveGlobalRequests serves the requests that concern the whole connection.
+func (s *session) serveGlobalRequests(requests <-chan *ssh.Request) {
 	forwards := remoteForwards{}
 	for r := range requests {
 		var tcp listenTCP
@@ -51,7 +51,7 @@ func (s *session) answer(requests <-chan *ssh.Request) {
 			if err == nil {
 				continue // listen has replied
 			}
-			s.notice(err.Error())
+			s.queueNotice(err.Error())
 		case "cancel-tcpip-forward":
 			ok = ssh.Unmarshal(r.Payload, &tcp) == nil && forwards.cancel(tcp)
 		case "cancel-streamlocal-forward@openssh.com":
@@ -71,7 +71,7 @@ func (s *session) listen(forwards remoteForwards, r *ssh.Request) error {
 	var socket listenSocket
 	switch {
 	case len(s.Tunnels) > 0:
-		return errors.New(s.onlyTunnels())
+		return errors.New(s.tunnelsOnlyMessage())
 	case !s.RemoteForwarding:
 		return errors.New("remote forwarding is off on this host; to allow it, set sessions.remote-forwarding in its fleet.yaml")
 	case len(forwards) >= maxListeners:
@@ -88,7 +88,7 @@ func (s *session) listen(forwards remoteForwards, r *ssh.Request) error {
 	}
 	forwards.cancel(socket) // close any old listener: Listen succeeded, so its socket file was removed
 	forwards[socket] = []net.Listener{l}
-	if err := s.event("listen " + socket.Path); err != nil {
+	if err := s.recordEvent("listen " + socket.Path); err != nil {
 		return err
 	}
 
@@ -125,7 +125,7 @@ func (s *session) listenTCP(forwards remoteForwards, r *ssh.Request, want listen
 	}
 
 	forwards[want] = listeners
-	if err := s.event("listen " + listeners[0].Addr().String()); err != nil {
+	if err := s.recordEvent("listen " + listeners[0].Addr().String()); err != nil {
 		return err
 	}
 
@@ -151,7 +151,7 @@ func (s *session) forwardAgent() (string, error) {
 	if !s.AgentForwarding {
 		return "", errors.New("agent forwarding is off on this host; to allow it, set sessions.agent-forwarding in its fleet.yaml")
 	}
-	if err := s.event("agent forwarding"); err != nil {
+	if err := s.recordEvent("agent forwarding"); err != nil {
 		return "", err
 	}
 

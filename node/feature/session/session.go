@@ -127,7 +127,7 @@ type session struct {
 }
 
 // Serve serves a session until its client leaves, a limit is reached or ctx ends. The
-// user is shown the cause of ctx; see Kill. Serve closes conn.
+// user is shown the cause of ctx; see KillCause. Serve closes conn.
 func Serve(ctx context.Context, conn net.Conn, c Config) error {
 	defer conn.Close()
 	s := &session{
@@ -167,11 +167,11 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 	s.agentSocket = sync.OnceValues(s.forwardAgent)
 	if warning := s.login.Warning; warning != "" {
 		s.Logger.Warn("login policy not fully applied", "command", s.ID, "err", warning)
-		s.notice(warning)
+		s.queueNotice(warning)
 	}
 
-	s.active()
-	s.busy.Go(func() { s.answer(requests) })
+	s.resetIdleTimer()
+	s.busy.Go(func() { s.serveGlobalRequests(requests) })
 	s.busy.Go(s.keepAlive)
 	s.busy.Go(func() {
 		defer disconnected()
@@ -180,7 +180,7 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 		}
 	})
 
-	if limit := s.watch(s.over, s.ctx.Done()); limit != nil {
+	if limit := s.watchLimits(s.over, s.ctx.Done()); limit != nil {
 		s.fail(limit)
 	}
 	cause := cmp.Or(context.Cause(ctx), context.Cause(s.over))
@@ -241,8 +241,8 @@ func waitAtMost(group *sync.WaitGroup, d time.Duration) {
 	}
 }
 
-// notice keeps a message for the next command: the connection itself has no stderr.
-func (s *session) notice(text string) {
+// queueNotice keeps a message for the next command: the connection itself has no stderr.
+func (s *session) queueNotice(text string) {
 	const maxNotices = 8
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -269,11 +269,11 @@ func (s *session) setResult(r Result) {
 // speed matters most.
 var ciphers = []string{"aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes128-ctr", "aes256-ctr"}
 
-// event writes an audit event to the recording and to Config.Event.
-func (s *session) event(line string) error {
+// recordEvent writes an audit event to the recording and to Config.Event.
+func (s *session) recordEvent(line string) error {
 	line = oneLine.Replace(line)
 	if err := s.record.write(sessioncast.CodeMark, line); err != nil {
-		s.unrecorded(err)
+		s.failRecording(err)
 		return err
 	}
 
@@ -286,8 +286,8 @@ func (s *session) event(line string) error {
 
 var oneLine = strings.NewReplacer("\n", `\n`, "\r", `\r`)
 
-// unrecorded ends the session because its recording has failed.
-func (s *session) unrecorded(err error) { s.fail(endError{err, sessionwire.RecordingFailed}) }
+// failRecording ends the session because its recording has failed.
+func (s *session) failRecording(err error) { s.fail(endError{err, sessionwire.RecordingFailed}) }
 
 // accept starts serving a new channel.
 func (s *session) accept(n ssh.NewChannel) {

@@ -225,7 +225,7 @@ func TestWindowsProcessTree(t *testing.T) {
 					io.WriteString(r.in, "\r")
 					testcheck.NoError(t, r.Wait())
 				case sessionwire.Killed:
-					h.kill(Kill(errors.New("killed")))
+					h.kill(KillCause(errors.New("killed")))
 					if r.Wait() == nil {
 						t.Error("a killed command succeeded")
 					}

@@ -61,8 +61,8 @@ func (s *sftpServer) close(handle string) error {
 	return unix.EBADF
 }
 
-// onFile executes a request that names an open file.
-func (s *sftpServer) onFile(r sftpRequest, data []byte) (status sftpReply, err error) {
+// executeOnFile executes a request that names an open file.
+func (s *sftpServer) executeOnFile(r sftpRequest, data []byte) (status sftpReply, err error) {
 	f := s.files[r.name]
 	if f == nil {
 		return status, errHandle

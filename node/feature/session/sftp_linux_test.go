@@ -120,16 +120,16 @@ func (s *sftpProbe) call(kind byte, fields ...any) (handle []byte) {
 	var reply any = p.rest
 	switch p.kind {
 	case sftpHandle:
-		handle, reply = []byte(p.text()), ""
+		handle, reply = []byte(p.readString()), ""
 	case sftpAttrs:
-		a := p.attrs()
+		a := p.readAttrs()
 		a.atime, a.mtime = pastTime(a.atime), pastTime(a.mtime)
 		reply = fmt.Sprint(a)
 	case sftpName:
 		var names []string
 		for ; p.kind == sftpName; p = s.exchange(kind, fields...) {
-			for range p.number() {
-				names = append(names, fmt.Sprint(p.text(), "|", p.text(), "|", p.attrs().mode))
+			for range p.readUint32() {
+				names = append(names, fmt.Sprint(p.readString(), "|", p.readString(), "|", p.readAttrs().mode))
 			}
 			if kind != sftpReaddir {
 				break

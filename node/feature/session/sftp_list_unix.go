@@ -139,7 +139,7 @@ func localName(database, id string) string {
 func (n idNames) list(database, ids string) (names []byte) {
 	p := packet{rest: []byte(ids)}
 	for len(p.rest) >= 4 {
-		names = appendFields(names, n.lookup(database, p.number()))
+		names = appendFields(names, n.lookup(database, p.readUint32()))
 	}
 	return names
 }

@@ -102,16 +102,16 @@ func (p *packet) take(n uint32) []byte {
 	return b
 }
 
-func (p *packet) number() uint32 {
+func (p *packet) readUint32() uint32 {
 	if b := p.take(4); len(b) == 4 {
 		return binary.BigEndian.Uint32(b)
 	}
 	return 0
 }
 
-func (p *packet) number64() int64 { return int64(p.number())<<32 | int64(p.number()) }
+func (p *packet) readInt64() int64 { return int64(p.readUint32())<<32 | int64(p.readUint32()) }
 
-func (p *packet) text() string { return string(p.take(p.number())) }
+func (p *packet) readString() string { return string(p.take(p.readUint32())) }
 
 // Flags that say which fields of fileAttrs are present.
 const (
@@ -127,21 +127,21 @@ type fileAttrs struct {
 	uid, gid, mode, atime, mtime uint32
 }
 
-func (p *packet) attrs() fileAttrs {
-	a := fileAttrs{flags: p.number()}
+func (p *packet) readAttrs() fileAttrs {
+	a := fileAttrs{flags: p.readUint32()}
 	if a.flags&attrSize != 0 {
-		a.size = p.number64()
+		a.size = p.readInt64()
 	}
 	if a.flags&attrOwner != 0 {
-		a.uid = p.number()
-		a.gid = p.number()
+		a.uid = p.readUint32()
+		a.gid = p.readUint32()
 	}
 	if a.flags&attrMode != 0 {
-		a.mode = p.number() & 0o7777
+		a.mode = p.readUint32() & 0o7777
 	}
 	if a.flags&attrTimes != 0 {
-		a.atime = p.number()
-		a.mtime = p.number()
+		a.atime = p.readUint32()
+		a.mtime = p.readUint32()
 	}
 	return a
 }
@@ -159,43 +159,43 @@ type sftpRequest struct {
 	offset, length, toOffset int64
 }
 
-// request decodes a request. The data of a write remains in p.
-func (p *packet) request() sftpRequest {
-	r := sftpRequest{kind: p.kind, id: p.number()}
+// decodeRequest decodes a request. The data of a write remains in p.
+func (p *packet) decodeRequest() sftpRequest {
+	r := sftpRequest{kind: p.kind, id: p.readUint32()}
 	switch r.kind {
 	case sftpOpen:
-		r.name = p.text()
-		r.flags = p.number()
-		r.attrs = p.attrs()
+		r.name = p.readString()
+		r.flags = p.readUint32()
+		r.attrs = p.readAttrs()
 	case sftpRead, sftpWrite:
-		r.name = p.text()
-		r.offset = p.number64()
-		r.length = int64(p.number())
+		r.name = p.readString()
+		r.offset = p.readInt64()
+		r.length = int64(p.readUint32())
 	case sftpSetstat, sftpFsetstat, sftpMkdir:
-		r.name = p.text()
-		r.attrs = p.attrs()
+		r.name = p.readString()
+		r.attrs = p.readAttrs()
 	case sftpRename, sftpSymlink:
-		r.name = p.text()
-		r.to = p.text()
+		r.name = p.readString()
+		r.to = p.readString()
 	case sftpClose, sftpLstat, sftpFstat, sftpOpendir, sftpReaddir, sftpRemove, sftpRmdir, sftpRealpath, sftpStat, sftpReadlink:
-		r.name = p.text()
+		r.name = p.readString()
 	case sftpExtend:
-		r.extension = p.text()
+		r.extension = p.readString()
 		switch r.extension {
 		case extRename, extHardlink, extNames:
-			r.name = p.text()
-			r.to = p.text()
+			r.name = p.readString()
+			r.to = p.readString()
 		case extLsetstat:
-			r.name = p.text()
-			r.attrs = p.attrs()
+			r.name = p.readString()
+			r.attrs = p.readAttrs()
 		case extCopy:
-			r.name = p.text()
-			r.offset = p.number64()
-			r.length = p.number64()
-			r.to = p.text()
-			r.toOffset = p.number64()
+			r.name = p.readString()
+			r.offset = p.readInt64()
+			r.length = p.readInt64()
+			r.to = p.readString()
+			r.toOffset = p.readInt64()
 		case extFsync, extStatvfs, extFstatvfs, extExpand, extHome:
-			r.name = p.text()
+			r.name = p.readString()
 		}
 	}
 	return r
@@ -234,12 +234,12 @@ func (p *packets) write(b []byte) error {
 		// The length and kind come first, because they determine how much more is needed.
 		want := packetHead
 		if len(p.head) >= packetHead {
-			want = p.wanted()
+			want = p.bytesToInspect()
 		}
 		n := min(want-len(p.head), len(b))
 		p.head = append(p.head, b[:n]...)
 		b = b[n:]
-		if len(p.head) < packetHead || len(p.head) < p.wanted() {
+		if len(p.head) < packetHead || len(p.head) < p.bytesToInspect() {
 			continue
 		}
 
@@ -253,8 +253,8 @@ func (p *packets) write(b []byte) error {
 	return nil
 }
 
-// wanted returns how many bytes of the current packet to inspect, including its length and type.
-func (p *packets) wanted() int {
+// bytesToInspect returns how many bytes of the current packet to inspect, including its length and type.
+func (p *packets) bytesToInspect() int {
 	limit := int64(maxSeen)
 	switch p.kind() {
 	case sftpData:

@@ -71,7 +71,7 @@ func readSFTPRequest(in io.Reader, buffer []byte) (r sftpRequest, data []byte, e
 	}
 
 	p := packet{kind: buffer[0], rest: buffer[1:size]}
-	r = p.request()
+	r = p.decodeRequest()
 	if r.kind == sftpWrite {
 		data = p.take(uint32(r.length))
 	}
@@ -186,7 +186,7 @@ func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err 
 	case sftpClose:
 		return status, s.close(r.name)
 	case sftpRead, sftpWrite, sftpFstat, sftpFsetstat:
-		return s.onFile(r, data)
+		return s.executeOnFile(r, data)
 	case sftpReaddir:
 		return s.readDir(r.name)
 
@@ -214,10 +214,10 @@ func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err 
 	case sftpSymlink:
 		return status, unix.Symlink(r.name, r.to)
 	}
-	return s.extension(r)
+	return s.executeExtension(r)
 }
 
-func (s *sftpServer) extension(r sftpRequest) (status sftpReply, err error) {
+func (s *sftpServer) executeExtension(r sftpRequest) (status sftpReply, err error) {
 	switch r.extension {
 	case extRename:
 		return status, unix.Rename(r.name, r.to)
@@ -234,7 +234,7 @@ func (s *sftpServer) extension(r sftpRequest) (status sftpReply, err error) {
 		}
 		return status, unix.EBADF
 	case extFstatvfs, extCopy:
-		return s.onFile(r, nil)
+		return s.executeOnFile(r, nil)
 	case extStatvfs:
 		var fs unix.Statfs_t
 		err := unix.Statfs(r.name, &fs)

@@ -50,7 +50,7 @@ func TestLateOutput(t *testing.T) {
 			if err != nil || strings.TrimSpace(string(out)) != "result" || strings.Contains(stderr.String(), "incomplete") != c.cut {
 				t.Errorf("stdout %q, stderr %q, %v", out, &stderr, err)
 			}
-			h.kill(Kill(io.EOF))
+			h.kill(KillCause(io.EOF))
 		})
 	}
 }
@@ -68,7 +68,7 @@ func TestKilledCommandDoesNotSucceed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.kill(Kill(io.EOF))
+	h.kill(KillCause(io.EOF))
 	if err := s.Wait(); err == nil {
 		t.Error("the client received exit status 0")
 	}

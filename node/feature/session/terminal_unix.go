@@ -56,7 +56,7 @@ func openTerminal(a process.Account, s size, modes string) (child, screen *os.Fi
 		return nil, nil, fmt.Errorf("open a terminal: %w", err)
 	}
 	defer blocking.Close()
-	if screen, err = interruptible(blocking); err != nil {
+	if screen, err = dupNonblocking(blocking); err != nil {
 		_ = child.Close()
 		return nil, nil, fmt.Errorf("open a terminal: %w", err)
 	}
@@ -70,7 +70,7 @@ func openTerminal(a process.Account, s size, modes string) (child, screen *os.Fi
 
 func setUpTerminal(child, screen *os.File, a process.Account, s size, modes string) error {
 	selinux.LabelTerminal(child)
-	if err := own(child, a); err != nil {
+	if err := chownTerminal(child, a); err != nil {
 		return err
 	}
 	if err := setModes(child, modes); err != nil {
@@ -79,9 +79,9 @@ func setUpTerminal(child, screen *os.File, a process.Account, s size, modes stri
 	return resize(screen, s)
 }
 
-// own sets a terminal's owner to the user, so that tmux and gpg can open it by name, and its
+// chownTerminal sets a terminal's owner to the user, so that tmux and gpg can open it by name, and its
 // group to tty, for write and wall.
-func own(f *os.File, a process.Account) error {
+func chownTerminal(f *os.File, a process.Account) error {
 	if a.Own {
 		return nil
 	}
@@ -100,8 +100,8 @@ func own(f *os.File, a process.Account) error {
 	return f.Chown(uid, gid)
 }
 
-// interruptible returns a non-blocking duplicate of f, so that Close interrupts a read.
-func interruptible(f *os.File) (*os.File, error) {
+// dupNonblocking returns a non-blocking duplicate of f, so that Close interrupts a read.
+func dupNonblocking(f *os.File) (*os.File, error) {
 	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, err

@@ -44,6 +44,6 @@ func (d device) drain(o *outputs, drained <-chan struct{}) {
 	o.limit(drained, execSilence, execDrain)
 }
 
-func own(*os.File, process.Account) error { return errors.ErrUnsupported }
+func chownTerminal(*os.File, process.Account) error { return errors.ErrUnsupported }
 
 func readBuffered(*os.File, []byte) (int, error) { return 0, errors.ErrUnsupported }

@@ -57,12 +57,12 @@ func NewTranscript(socket string, id fleet.CommandID, operator, account string) 
 		streams: map[string]*plainText{},
 	}
 	go t.run()
-	t.event("session opened")
+	t.writeEvent("session opened")
 	return t
 }
 
-// output takes the next bytes of a stream.
-func (t *Transcript) output(stream string, b []byte) {
+// writeOutput takes the next bytes of a stream.
+func (t *Transcript) writeOutput(stream string, b []byte) {
 	if t == nil {
 		return
 	}
@@ -77,8 +77,8 @@ func (t *Transcript) output(stream string, b []byte) {
 	t.streams[stream].write(b, t.emitter(stream))
 }
 
-// event adds a line from the agent, after any unfinished lines of output.
-func (t *Transcript) event(text string) {
+// writeEvent adds a line from the agent, after any unfinished lines of output.
+func (t *Transcript) writeEvent(text string) {
 	if t == nil {
 		return
 	}

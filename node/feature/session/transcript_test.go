@@ -138,11 +138,11 @@ func TestTranscriptDropsLines(t *testing.T) {
 	listenSyslog(t, stalled)
 	for path, least := range map[string]int{stalled: maxQueued, socketPath(t): lines + 2, "": lines + 2} {
 		transcript := NewTranscript(path, "id", "kim", "root")
-		transcript.output("terminal", bytes.Repeat([]byte("line\n"), lines))
+		transcript.writeOutput("terminal", bytes.Repeat([]byte("line\n"), lines))
 		if dropped, err := transcript.Close(); dropped < least || dropped > lines+2 || err == nil {
 			t.Errorf("%q: %d lines dropped: %v", path, dropped, err)
 		}
-		transcript.event("too late") // must not panic
+		transcript.writeEvent("too late") // must not panic
 	}
 }
 
@@ -153,7 +153,7 @@ func TestTranscriptSurvivesSyslogRestart(t *testing.T) {
 	testcheck.NoError(t, first.Close())
 	testcheck.NoError(t, os.Remove(path))
 	second := listenSyslog(t, path)
-	transcript.event("one\ntwo")
+	transcript.writeEvent("one\ntwo")
 	got = append(got, nextLine(second))
 	if dropped, err := transcript.Close(); dropped > 0 || !slices.Equal(got, []string{"event: session opened", `event: one\ntwo`}) {
 		t.Errorf("got %q, with %d lines dropped: %v", got, dropped, err)

@@ -131,11 +131,11 @@ func (p *Part) serveEmergency(
 	stop := context.AfterFunc(p.host.InFleet(), func() { end(errStopping) })
 	defer stop()
 
-	policy := p.policy.with(p.host.RecordingPolicies())
-	r := p.begin(conn, policy, report)
+	policy := p.policy.mergedWith(p.host.RecordingPolicies())
+	r := p.recordLogin(conn, policy, report)
 	c := r.config()
 	c.Account = account
-	c.Event = r.event
+	c.Event = r.addEvent
 	c.Idle = emergencyIdle
 	c.MaxDuration = emergencyMaxDuration
 	c.Start = func(ctx context.Context, spec process.Spec) (process.Exit, error) {

@@ -179,9 +179,9 @@ func TestSourceAndEventLimit(t *testing.T) {
 	p := NewPart(&testHost{dir: t.TempDir()}, Policy{})
 	toVoter, _ := net.Pipe()
 	for source, want := range map[string]string{"192.0.2.7:5": "192.0.2.7:5", "[fe80::1%a b]:5": "[fe80::1]:5", "": "via pipe"} {
-		r := p.begin(relayed{toVoter, source}, Policy{}, rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: identity.Emergency{}.ID()}})
+		r := p.recordLogin(relayed{toVoter, source}, Policy{}, rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: identity.Emergency{}.ID()}})
 		for range 20 {
-			r.event(strings.Repeat("x", 2000))
+			r.addEvent(strings.Repeat("x", 2000))
 		}
 		if s := r.report.Summary; s.Source != want || s.Validate() != nil || strings.Count(s.Events, "omitted") != 1 {
 			t.Errorf("source %q, %d bytes of events; want %q and one note about omitted events", s.Source, len(s.Events), want)

@@ -154,7 +154,7 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) error {
 	if err != nil {
 		return err
 	}
-	policy := p.policy.with(policies)
+	policy := p.policy.mergedWith(policies)
 	if policy.Required && len(policy.Auditors) == 0 {
 		return fleet.Errorf(fleet.Denied, "this host requires session recording, but no auditor key is configured").
 			WithHint("set sessions.auditors in the host's fleet.yaml, or use: fleet session recording put")
@@ -171,7 +171,7 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) error {
 	warnings := make(chan string)
 	go p.watchAccess(ctx, t.Command, warnings, end)
 
-	r := p.begin(conn, policy, rpc.SessionReport{Summary: fleet.SessionSummary{
+	r := p.recordLogin(conn, policy, rpc.SessionReport{Summary: fleet.SessionSummary{
 		CommandId: t.Command,
 		User:      t.Account.Name,
 		Operator:  cmp.Or(string(t.Operator), "(unknown)"),
@@ -207,7 +207,7 @@ func (p *Part) serveRecorded(
 ) (err error) {
 	recorded := fleet.RecordedNo
 	defer func() {
-		r.finish(recordings.Revoked(context.Cause(ctx)), recorded)
+		r.finish(recordings.IsRevoked(context.Cause(ctx)), recorded)
 		p.flushSummary(ctx, c.ID)
 	}()
 
@@ -247,14 +247,14 @@ var (
 const leaveGrace = 5 * time.Second
 
 // sessionContext returns a context that is cancelled when the step's context is. The cause is
-// session.Kill if an operator cancelled the command, and otherwise errStopping, which only
+// session.KillCause if an operator cancelled the command, and otherwise errStopping, which only
 // hangs up the session. It also ends when the host is removed, because voters can then no longer
 // revoke the session.
 func (p *Part) sessionContext(step context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, end := context.WithCancelCause(context.WithoutCancel(step))
 	stop := context.AfterFunc(step, func() {
 		if runcmd.Cancelled(step) {
-			end(session.Kill(context.Cause(step)))
+			end(session.KillCause(context.Cause(step)))
 		}
 		end(errStopping) // has no effect after a kill: the first cause wins
 	})

@@ -32,9 +32,9 @@ type Policy struct {
 	RemoteForwarding, AgentForwarding bool
 }
 
-// with returns p merged with the fleet's recording policies, which can enable settings but
+// mergedWith returns p merged with the fleet's recording policies, which can enable settings but
 // never disable them.
-func (p Policy) with(policies []association.Recording) Policy {
+func (p Policy) mergedWith(policies []association.Recording) Policy {
 	p.Auditors = slices.Clone(p.Auditors)
 	for _, r := range policies {
 		auditors, _ := recording.Recipients(r.Auditors) // association.ParseList has checked them
@@ -60,7 +60,7 @@ func (c collector) Collect(ctx context.Context) (inventoryspec.Content, error) {
 		names = append(names, r.String())
 	}
 
-	p := c.policy.with(policies)
+	p := c.policy.mergedWith(policies)
 	return inventoryspec.SessionPolicy{
 		Recording:         inventoryspec.Yes(len(p.Auditors) > 0),
 		RecordingRequired: inventoryspec.Yes(p.Required),

@@ -30,8 +30,8 @@ type record struct {
 	report rpc.SessionReport
 }
 
-// begin records a login.
-func (p *Part) begin(conn net.Conn, policy Policy, report rpc.SessionReport) *record {
+// recordLogin records a login.
+func (p *Part) recordLogin(conn net.Conn, policy Policy, report rpc.SessionReport) *record {
 	s := &report.Summary
 	s.Began = fleet.InstantOf(p.host.Now().UnixNano())
 	s.Source = conn.RemoteAddr().String()
@@ -72,7 +72,7 @@ func (r *record) config() session.Config {
 		ID:      s.CommandId,
 		HostKey: p.key(),
 		Logger:  p.host.Log("sessions"),
-		Ended:   r.ended,
+		Ended:   r.setResult,
 		Title:   strings.TrimSuffix(fmt.Sprintf("%s as %s: %s", p.host.Name(), s.User, s.Reason), ": "),
 
 		RemoteForwarding: p.policy.RemoteForwarding,
@@ -84,8 +84,8 @@ func (p *Part) eventLine(text string) string {
 	return p.host.Now().UTC().Format(time.RFC3339) + " " + text + "\n"
 }
 
-// event adds a line to the summary of an emergency session, which has no command output.
-func (r *record) event(text string) {
+// addEvent adds a line to the summary of an emergency session, which has no command output.
+func (r *record) addEvent(text string) {
 	const omitted = "(further events omitted)\n"
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -102,7 +102,7 @@ func (r *record) event(text string) {
 	r.part.spool().Put(r.report)
 }
 
-func (r *record) ended(result session.Result) {
+func (r *record) setResult(result session.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := &r.report.Summary

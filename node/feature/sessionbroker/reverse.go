@@ -138,10 +138,10 @@ func (w *ReverseDialer) forget(want dialKey, arrived chan net.Conn) {
 }
 
 // Answer registers the RPC handler through which quorum members request a reverse connection.
-func (p *Part) Answer(s *rpc.Server) { rpc.MethodMeet.Handle(s, p.meet) }
+func (p *Part) Answer(s *rpc.Server) { rpc.MethodMeet.Handle(s, p.dialBackVoter) }
 
-// meet dials a voter, and serves the connection as if it were inbound.
-func (p *Part) meet(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) (*rpc.Empty, error) {
+// dialBackVoter dials a voter, and serves the connection as if it were inbound.
+func (p *Part) dialBackVoter(ctx context.Context, _ identity.Peer, req *rpc.MeetRequest) (*rpc.Empty, error) {
 	if !slices.Contains(p.host.Voters(), req.At) {
 		return nil, fleet.Errorf(fleet.Denied, "%s is not a voter", req.At)
 	}

@@ -23,12 +23,12 @@ var _ runcmd.Revocable = plugin{}
 
 // Revoked asks a voter whether a finished session was killed or its operator revoked.
 func (p plugin) Revoked(ctx context.Context, session fleet.CommandID) (bool, error) {
-	isVerdict := func(err error) bool { return endOfAccess(err) != nil || recordings.Killed(err) }
+	isVerdict := func(err error) bool { return endOfAccess(err) != nil || recordings.IsKilled(err) }
 	req := &rpc.RecordRequest{Command: session}
 	_, err := rpc.CallAnyVoterUntil(ctx, rpc.MethodRecord, p.host.RPC(), p.host.Voters(), voterHedgeDelay, req, isVerdict)
 	switch {
 	case isVerdict(err):
-		return !recordings.Expired(err), nil // an ordinary expiry is not a revocation
+		return !recordings.IsExpired(err), nil // an ordinary expiry is not a revocation
 	case fleet.KindOf(err) == fleet.NotFound: // the voters no longer have the command
 		return false, nil
 	}
@@ -38,10 +38,10 @@ func (p plugin) Revoked(ctx context.Context, session fleet.CommandID) (bool, err
 // endOfAccess returns the cause with which a voter's error ends a session, or nil.
 func endOfAccess(err error) error {
 	switch {
-	case recordings.Revoked(err):
-		return session.Kill(err)
-	case recordings.Expired(err):
-		return session.Expire(err)
+	case recordings.IsRevoked(err):
+		return session.KillCause(err)
+	case recordings.IsExpired(err):
+		return session.ExpiryCause(err)
 	}
 	return nil
 }

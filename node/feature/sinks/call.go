@@ -50,13 +50,13 @@ func Call(ctx context.Context, address string, header http.Header, body []byte, 
 	}
 
 	// Redact before clipping, or the start of a secret could remain.
-	redacted := strings.ToValidUTF8(e.hide(string(text), header), "\uFFFD")
+	redacted := strings.ToValidUTF8(e.redactRequest(string(text), header), "\uFFFD")
 	return answer.StatusCode, clip(redacted, limit), nil
 }
 
-// hide redacts the request's URL and header values from a response. Values shorter than 4
+// redactRequest redacts the request's URL and header values from a response. Values shorter than 4
 // bytes are kept, because they would match unrelated text.
-func (e *endpoint) hide(text string, header http.Header) string {
+func (e *endpoint) redactRequest(text string, header http.Header) string {
 	whole := []string{e.url.String(), e.url.RequestURI(), e.url.Host, e.url.Hostname()}
 	credentials := []string{e.url.User.Username()}
 	for name, values := range header {
@@ -79,7 +79,7 @@ func (e *endpoint) hide(text string, header http.Header) string {
 
 	// The response can also contain parts of the secrets, or encoded forms.
 	parts := fleet.Notification{Webhook: &fleet.WebhookSink{URL: e.url.String(), Authorization: strings.Join(credentials, " ")}}
-	return secretsOf(Config{Notification: parts}).Replace(text)
+	return newRedactor(Config{Notification: parts}).Replace(text)
 }
 
 // causeOf describes why a request got no response. It quotes nothing, because the errors of

@@ -225,7 +225,7 @@ func (m *mail) failure(step string, err error) error {
 	if reply, ok := errors.AsType[*textproto.Error](err); ok {
 		text = fmt.Sprint(reply.Code, " ", reply.Msg)
 	}
-	return fmt.Errorf("%s: %s: %s", m.address, step, clip(oneLine(secretsOf(m.cfg).Replace(text)), 200))
+	return fmt.Errorf("%s: %s: %s", m.address, step, clip(oneLine(newRedactor(m.cfg).Replace(text)), 200))
 }
 
 // messageID depends only on the notification and the events, so a retry has the same ID.

@@ -79,12 +79,12 @@ func (e *endpoint) post(ctx context.Context, header http.Header, body []byte, re
 	return &Error{
 		Err:        errors.New(text),
 		Rejected:   rejects(status, code),
-		RetryAfter: pauseOf(response.Header.Get("Retry-After")),
+		RetryAfter: parseRetryAfter(response.Header.Get("Retry-After")),
 	}
 }
 
-// pauseOf parses Retry-After, and limits it to an hour.
-func pauseOf(header string) time.Duration {
+// parseRetryAfter parses Retry-After, and limits it to an hour.
+func parseRetryAfter(header string) time.Duration {
 	var pause time.Duration
 	if seconds, err := strconv.ParseUint(header, 10, 32); err == nil {
 		pause = time.Duration(seconds) * time.Second

@@ -76,9 +76,9 @@ func (l *secretList) addURL(text string) {
 	l.addTokens(u.Path) // without percent-encoding
 }
 
-// secretsOf returns a replacer that hides the credentials of a notification.
+// newRedactor returns a replacer that hides the credentials of a notification.
 // It is the second defense: sinks quote as little of a server's answer as they can.
-func secretsOf(cfg Config) *strings.Replacer {
+func newRedactor(cfg Config) *strings.Replacer {
 	var all secretList
 	all.addURL(cfg.Proxy)
 	if !strings.Contains(cfg.Proxy, "://") {

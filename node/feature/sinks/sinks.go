@@ -92,7 +92,7 @@ func New(cfg Config) (Sink, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &guarded{Sink: sink, secrets: secretsOf(cfg)}, nil
+	return &guarded{Sink: sink, secrets: newRedactor(cfg)}, nil
 }
 
 func (c Config) route() outbound.Route {

@@ -83,7 +83,7 @@ func runStart(store *state.Store, id fleet.CommandID, host fleet.NodeID) int64 {
 	if e := store.Execution(c.Execution); e != nil && e.Started != 0 {
 		return e.Started
 	}
-	return patchrun.Began(store.View, c, host)
+	return patchrun.StartStamp(store.View, c, host)
 }
 
 // resolve returns the name of the snapshot that a label named at a time. Other names are unchanged.

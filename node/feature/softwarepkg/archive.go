@@ -126,7 +126,7 @@ func (s *step) checkRejected(v *version) error {
 		return nil
 	}
 
-	if r := s.Rejected; r != nil && r.Attempt == s.attempt(v) {
+	if r := s.Rejected; r != nil && r.Attempt == s.attemptDigest(v) {
 		return fmt.Errorf("%s; %s stays installed, and scheduled runs do not try again: store another version, or use fleet state run", r.Failure, old.Version)
 	}
 	return nil

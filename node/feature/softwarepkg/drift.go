@@ -15,8 +15,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// drift returns why v, the installed version, is not as the step requires, or "".
-func (s *step) drift(ctx context.Context, v *version) (string, error) {
+// detectDrift returns why v, the installed version, is not as the step requires, or "".
+func (s *step) detectDrift(ctx context.Context, v *version) (string, error) {
 	if s.changesArguments(v) {
 		return "additionalArguments changed", nil
 	}
@@ -45,9 +45,9 @@ func (s *step) drift(ctx context.Context, v *version) (string, error) {
 	return "", fmt.Errorf("%s of %s %s: %s", validation.file(), s.name, v.Version, o.Reason)
 }
 
-// argumentsFor returns the variables with which the step installs v. A step without arguments keeps
+// installArguments returns the variables with which the step installs v. A step without arguments keeps
 // those of the version that the host already has.
-func (s *step) argumentsFor(v *version) []string {
+func (s *step) installArguments(v *version) []string {
 	if len(s.env) == 0 && v.is(s.Good) {
 		return s.Arguments
 	}
@@ -56,5 +56,5 @@ func (s *step) argumentsFor(v *version) []string {
 
 // changesArguments reports whether v is the last good version, and the step gives it other arguments.
 func (s *step) changesArguments(v *version) bool {
-	return v.is(s.Good) && !slices.Equal(s.argumentsFor(v), s.Arguments)
+	return v.is(s.Good) && !slices.Equal(s.installArguments(v), s.Arguments)
 }

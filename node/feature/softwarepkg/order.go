@@ -32,9 +32,9 @@ type order struct {
 	env                []string // additionalArguments, as NAME=VALUE
 }
 
-// attempt returns a digest of everything that determines how v is installed. The host stores it
+// attemptDigest returns a digest of everything that determines how v is installed. The host stores it
 // after a rollback, so that scheduled runs do not repeat the installation that failed.
-func (o order) attempt(v *version) string {
+func (o order) attemptDigest(v *version) string {
 	return fleet.Sum(fmt.Appendf(nil, "%q %q %t %q", v.Version, v.SHA256, o.inPlace, o.env)).String()
 }
 

@@ -54,11 +54,11 @@ func (r *record) has(s script) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// installation returns the scripts that install v. For example, to replace version 1 with 2:
+// installScripts returns the scripts that install v. For example, to replace version 1 with 2:
 //
 //	in place:   update of 2, validate of 2
 //	otherwise:  uninstall of 1, install of 2, validate of 2
-func (r *record) installation(v *version, inPlace bool) []script {
+func (r *record) installScripts(v *version, inPlace bool) []script {
 	scripts := []script{{Name: install, Of: v}, {Name: validate, Of: v, MayLack: true}}
 	if inPlace {
 		if r.Good != nil && !r.Good.is(v) {
@@ -74,10 +74,10 @@ func (r *record) installation(v *version, inPlace bool) []script {
 	return scripts
 }
 
-// reconfiguration returns the scripts that give the installed version other arguments. They are
+// reconfigureScripts returns the scripts that give the installed version other arguments. They are
 // those that would replace it with another version. A first version often has no update script, so
 // an in-place update falls back on the install script.
-func (r *record) reconfiguration(inPlace bool) []script {
+func (r *record) reconfigureScripts(inPlace bool) []script {
 	scripts := []script{{Name: install, Of: r.Good}, {Name: validate, Of: r.Good, MayLack: true}}
 	if !inPlace {
 		removal := script{Name: uninstall, Of: r.Good, MayLack: true, MayFail: r.Partial != nil}
@@ -90,14 +90,14 @@ func (r *record) reconfiguration(inPlace bool) []script {
 	return scripts
 }
 
-// rollback returns the scripts that restore the last good version after a failure, if there is one.
-func (s *step) rollback() []script {
+// rollbackScripts returns the scripts that restore the last good version after a failure, if there is one.
+func (s *step) rollbackScripts() []script {
 	const inPlace = false
 	switch {
 	case s.changesArguments(s.Change.Result):
-		return s.reconfiguration(inPlace)
+		return s.reconfigureScripts(inPlace)
 	case s.Good == nil || s.Good.is(s.Change.Result):
 		return nil
 	}
-	return s.installation(s.Good, inPlace)
+	return s.installScripts(s.Good, inPlace)
 }

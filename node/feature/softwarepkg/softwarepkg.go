@@ -71,7 +71,7 @@ type record struct {
 
 // rejected is an installation that failed. Repeating it would interrupt the working version again.
 type rejected struct {
-	Attempt string // see order.attempt
+	Attempt string // see order.attemptDigest
 	Failure string
 }
 

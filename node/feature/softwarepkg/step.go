@@ -109,15 +109,15 @@ func (s *step) prepare(ctx context.Context) (err error) {
 func (s *step) prepareUninstall(c *change) error {
 	v := s.present()
 	if v == nil {
-		s.say("%s is not installed", strings.TrimSpace(s.name+" "+s.version))
+		s.printLine("%s is not installed", strings.TrimSpace(s.name+" "+s.version))
 		return nil
 	}
 	if s.version != "" && s.version != v.Version {
-		s.say("%s %s is not installed; %s remains", s.name, s.version, v.Version)
+		s.printLine("%s %s is not installed; %s remains", s.name, s.version, v.Version)
 		return nil
 	}
 	if s.check {
-		s.say("%suninstall %s %s", fleet.WouldChangePrefix, s.name, v.Version)
+		s.printLine("%suninstall %s %s", fleet.WouldChangePrefix, s.name, v.Version)
 		return nil
 	}
 
@@ -140,11 +140,11 @@ func (s *step) prepareInstall(ctx context.Context, c *change) error {
 		return err
 	}
 	if needed == "" {
-		s.say("%s %s is already installed", s.name, v.Version)
+		s.printLine("%s %s is already installed", s.name, v.Version)
 		return nil
 	}
 	if s.check {
-		s.say("%s%s", fleet.WouldChangePrefix, needed)
+		s.printLine("%s%s", fleet.WouldChangePrefix, needed)
 		return nil
 	}
 
@@ -156,11 +156,11 @@ func (s *step) prepareInstall(ctx context.Context, c *change) error {
 	}
 
 	c.Result = v
-	c.Scripts = s.installation(v, s.inPlace)
+	c.Scripts = s.installScripts(v, s.inPlace)
 	if v.is(s.installed()) {
-		s.say("need to %s", needed)
+		s.printLine("need to %s", needed)
 		if s.changesArguments(v) {
-			c.Scripts = s.reconfiguration(s.inPlace)
+			c.Scripts = s.reconfigureScripts(s.inPlace)
 		}
 	}
 	if err := s.checkScripts(c.Scripts); err != nil {
@@ -180,7 +180,7 @@ func (s *step) neededChange(ctx context.Context, v *version) (string, error) {
 		return fmt.Sprintf("install %s %s, replacing %s", s.name, v.Version, old.Version), nil
 	}
 
-	why, err := s.drift(ctx, v)
+	why, err := s.detectDrift(ctx, v)
 	if err != nil || why == "" {
 		return "", err
 	}
@@ -210,7 +210,9 @@ func (s *step) checkScripts(scripts []script) error {
 	return nil
 }
 
-func (s *step) say(format string, args ...any) { fmt.Fprintf(s.task.Stdout, format+"\n", args...) }
+func (s *step) printLine(format string, args ...any) {
+	fmt.Fprintf(s.task.Stdout, format+"\n", args...)
+}
 
 // apply runs the remaining scripts. An error means that the record is not saved.
 func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
@@ -245,10 +247,10 @@ func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
 			fmt.Fprintf(s.task.Stderr, "%s; continuing\n", failure)
 			c.Scripts = c.Scripts[1:]
 		case c.Failure != "": // this script is part of the rollback
-			return s.finish(c.failed("the rollback failed too, and the package is incomplete: " + failure))
+			return s.finish(c.failureOutcome("the rollback failed too, and the package is incomplete: " + failure))
 		default:
 			if !s.beginRollback(failure, o) {
-				return s.finish(c.failed("the package is incomplete"))
+				return s.finish(c.failureOutcome("the package is incomplete"))
 			}
 		}
 	}
@@ -263,11 +265,11 @@ func (s *step) beginRollback(failure string, o runcmd.Outcome) bool {
 	c.Code = o.Code
 	c.TimedOut = o.State == fleet.ExecutionTimedOut
 
-	c.Scripts = s.rollback()
+	c.Scripts = s.rollbackScripts()
 	if c.Scripts == nil {
 		return false
 	}
-	s.Rejected = &rejected{Attempt: s.attempt(c.Result), Failure: failure}
+	s.Rejected = &rejected{Attempt: s.attemptDigest(c.Result), Failure: failure}
 	c.Result = s.Good
 	return true
 }
@@ -275,12 +277,12 @@ func (s *step) beginRollback(failure string, o runcmd.Outcome) bool {
 // complete records the result after the last script of a change, or of its rollback.
 func (s *step) complete(c *change) (runcmd.Outcome, error) {
 	lastRun := s.Partial // names the version after an uninstallation, which has no Result
-	arguments := s.argumentsFor(c.Result)
+	arguments := s.installArguments(c.Result)
 	s.Good = c.Result
 	s.Partial = nil
 	s.Since = time.Now().Truncate(time.Second)
 	if c.Failure != "" {
-		return s.finish(c.failed("rolled back to " + s.Good.Version))
+		return s.finish(c.failureOutcome("rolled back to " + s.Good.Version))
 	}
 
 	s.noteDigests()
@@ -295,12 +297,12 @@ func (s *step) complete(c *change) (runcmd.Outcome, error) {
 	if s.uninstall {
 		verb = "uninstalled"
 	}
-	s.say("%s%s %s %s", fleet.ChangedPrefix, verb, s.name, cmp.Or(c.Result, lastRun).Version)
+	s.printLine("%s%s %s %s", fleet.ChangedPrefix, verb, s.name, cmp.Or(c.Result, lastRun).Version)
 	return o, nil
 }
 
-// failed returns the outcome for the script that failed, with its consequence for the package.
-func (c *change) failed(consequence string) runcmd.Outcome {
+// failureOutcome returns the outcome for the script that failed, with its consequence for the package.
+func (c *change) failureOutcome(consequence string) runcmd.Outcome {
 	o := runcmd.Outcome{State: fleet.Failed, Code: c.Code, Reason: c.Failure + "; " + consequence}
 	if c.TimedOut {
 		o.State = fleet.ExecutionTimedOut
@@ -334,7 +336,7 @@ func (s *step) run(ctx context.Context, one script) runcmd.Outcome {
 	}
 
 	id := fmt.Sprint(s.Change.ID, "-", s.Change.Started)
-	return s.runScript(ctx, id, one, s.argumentsOf(one), limit)
+	return s.runScript(ctx, id, one, s.scriptArguments(one), limit)
 }
 
 func (s *step) timeLeft() time.Duration {
@@ -347,13 +349,13 @@ func (s *step) runScript(ctx context.Context, id string, one script, env []strin
 	if runtime.GOOS == "windows" {
 		line = `try { & .\` + one.file() + ` } catch { Write-Error $_; exit 1 }; exit $LASTEXITCODE`
 	}
-	s.say("running %s of %s %s", one.file(), s.name, one.Of.Version)
+	s.printLine("running %s of %s %s", one.file(), s.name, one.Of.Version)
 	return s.task.RunScript(ctx, id, line, s.folder(one.Of), env, limit)
 }
 
-// argumentsOf returns the variables of a script. s.env has those of this step, and s.Arguments those
+// scriptArguments returns the variables of a script. s.env has those of this step, and s.Arguments those
 // with which the earlier version, s.Good, was installed. In mergeEnv, the first list wins.
-func (s *step) argumentsOf(one script) []string {
+func (s *step) scriptArguments(one script) []string {
 	switch {
 	case s.uninstall:
 		return mergeEnv(s.env, s.Arguments)
@@ -366,5 +368,5 @@ func (s *step) argumentsOf(one script) []string {
 	case one.Name == uninstall: // an upgrade removes the earlier version
 		return mergeEnv(s.Arguments, s.env)
 	}
-	return s.argumentsFor(one.Of)
+	return s.installArguments(one.Of)
 }

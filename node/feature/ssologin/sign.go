@@ -68,16 +68,16 @@ func (s *Service) signLogin(ctx context.Context, req *rpc.LoginRequest) (*rpc.Si
 	defer provider.Close()
 
 	var unused fleet.FinishLoginResult // only the voter that answers the client needs it
-	login, err := s.derive(ctx, v, config, provider, req, &unused)
+	login, err := s.buildLeaseEntry(ctx, v, config, provider, req, &unused)
 	if err != nil {
 		return nil, err
 	}
 	return &rpc.SignatureResponse{Signature: s.QuorumKey().Sign(identity.UseEffect, login.Attestation.Statement)}, nil
 }
 
-// derive verifies the tokens in req, and returns the log entry that creates their lease, without
+// buildLeaseEntry verifies the tokens in req, and returns the log entry that creates their lease, without
 // signatures. It fills in result even if a later check fails, so that a refusal can name the person.
-func (s *Service) derive(
+func (s *Service) buildLeaseEntry(
 	ctx context.Context, v state.View, config *fleet.IdentityProvider, provider *oidc.Provider,
 	req *rpc.LoginRequest, result *fleet.FinishLoginResult,
 ) (*entry.Login, error) {
@@ -120,9 +120,9 @@ func (s *Service) derive(
 	return &entry.Login{Request: request, Attestation: entry.Attestation{Statement: effect.Encode()}}, nil
 }
 
-// collect signs a message, and calls method on the other voters until it has k signatures or, with
+// collectSignatures signs a message, and calls method on the other voters until it has k signatures or, with
 // waitForAll, until all have answered. declined lists the reasons of voters that did not sign.
-func collect[Req any](
+func collectSignatures[Req any](
 	ctx context.Context, s *Service, trust *identity.Trust, use identity.Use, message []byte,
 	method rpc.Op[Req, rpc.SignatureResponse], req *Req, waitForAll bool,
 ) (signatures []identity.KeySignature, declined []string, _ error) {

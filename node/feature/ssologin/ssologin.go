@@ -55,15 +55,15 @@ func (s *Service) Providers(ctx context.Context, challenge []byte, discover stri
 
 	offers, err := offersOf(ctx, store.Snapshot().View, discover)
 	if err != nil {
-		return nil, nil, s.at(store, err)
+		return nil, nil, s.wrapWithVoterName(store, err)
 	}
 	statement := identity.ProvidersStatement(store.Fleet().ID, challenge, offers)
-	signatures, _, err := collect(ctx, s, store.Trust(), identity.UseProviders, statement, rpc.MethodProviders, req, false)
+	signatures, _, err := collectSignatures(ctx, s, store.Trust(), identity.UseProviders, statement, rpc.MethodProviders, req, false)
 	return offers, signatures, err
 }
 
-// at adds this voter's name to an error about reaching the provider.
-func (s *Service) at(store *state.Store, err error) error {
+// wrapWithVoterName adds this voter's name to an error about reaching the provider.
+func (s *Service) wrapWithVoterName(store *state.Store, err error) error {
 	for _, voter := range store.Trust().Voters {
 		if fleet.KindOf(err) == fleet.Unavailable && voter.Key == s.QuorumKey().Public() {
 			return fleet.Errorf(fleet.Unavailable, "voter %s: %v", store.NodeName(voter.Node), err).WithHint("%s", fleet.HintOf(err))
@@ -109,7 +109,7 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	v := store.Snapshot().View
 	p, provider, err := discover(ctx, v, req.Provider)
 	if err != nil {
-		return nil, s.at(store, err)
+		return nil, s.wrapWithVoterName(store, err)
 	}
 	defer provider.Close()
 
@@ -119,24 +119,24 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	defer func() { s.noteRefusal(ctx, req, &result.Person, source, err) }()
 	tokens, err := s.redeem(ctx, v, p, provider, req)
 	if err != nil {
-		return nil, s.at(store, err)
+		return nil, s.wrapWithVoterName(store, err)
 	}
 
 	ask.IDToken = tokens.ID
 	ask.AccessToken = tokens.Access
 	ask.Stamp = s.Stamp().UnixNano()
-	e, err := s.derive(ctx, v, p, provider, ask, result)
+	e, err := s.buildLeaseEntry(ctx, v, p, provider, ask, result)
 	if err != nil {
 		// For a verified person, a test reports the refusal as its result.
 		if req.Test && result.Person.Subject != "" {
 			result.Denied = err.Error()
 			return result, nil
 		}
-		return nil, s.at(store, err)
+		return nil, s.wrapWithVoterName(store, err)
 	}
 
 	// A test waits for every voter, to report each one that cannot verify the login.
-	signatures, declined, err := collect(ctx, s, v.Trust(), identity.UseEffect, e.Attestation.Statement,
+	signatures, declined, err := collectSignatures(ctx, s, v.Trust(), identity.UseEffect, e.Attestation.Statement,
 		rpc.MethodLogin, ask, req.Test)
 	if req.Test {
 		result.Warnings = declined

@@ -87,13 +87,13 @@ func (k *Reconciler) settleDisputeLocked() {
 	if k.disputed.IsZero() || len(k.dissent) > 0 {
 		return
 	}
-	if k.confirmedLocked().After(k.disputed) {
+	if k.confirmedAtLocked().After(k.disputed) {
 		k.disputed, k.dispute = time.Time{}, nil
 	}
 }
 
-// confirmedLocked returns the latest time since which k voters have confirmed the list, or zero.
-func (k *Reconciler) confirmedLocked() time.Time {
+// confirmedAtLocked returns the latest time since which k voters have confirmed the list, or zero.
+func (k *Reconciler) confirmedAtLocked() time.Time {
 	var times []time.Time
 	for _, voter := range k.host.Voters() {
 		times = append(times, k.confirmed[voter])
@@ -179,7 +179,7 @@ func (k *Reconciler) auditUnpolledVoter() bool {
 	defer k.mu.Unlock()
 
 	now := k.host.Now()
-	confirmed := k.confirmedLocked()
+	confirmed := k.confirmedAtLocked()
 	if k.digest == association.Unused { // the fleet does not use associations
 		return false
 	}
@@ -248,7 +248,7 @@ func (k *Reconciler) adopt(list, held *association.List) {
 	groups := k.files.fingerprints(list)
 	k.mu.Lock()
 	clear(k.confirmed)
-	k.useLocked(list)
+	k.setListLocked(list)
 	k.groups = groups
 	keep := k.forgetLocked(held)
 	k.mu.Unlock()
@@ -377,8 +377,8 @@ func (k *Reconciler) storeJobs(jobs [][]byte, missing []fleet.Digest) []fleet.Di
 	return missing
 }
 
-// useLocked makes list the current list.
-func (k *Reconciler) useLocked(list *association.List) {
+// setListLocked makes list the current list.
+func (k *Reconciler) setListLocked(list *association.List) {
 	known := k.timetables
 	now := k.host.Now()
 	k.list = list
@@ -412,7 +412,7 @@ func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 		awaited := mayPrecedeList && previous.Find(name) == nil && k.mayBeRecent(last.Sent, last.Inherited)
 
 		switch {
-		case last != nil && last.open(): // the run is in progress
+		case last != nil && last.isOpen(): // the run is in progress
 			keep = append(keep, recordFile(name), jobFile(last.Job))
 		case r.Lost != nil && k.mayBeRecent(r.Lost.At): // the association may come back; see lost.go
 			keep = append(keep, recordFile(name), jobFile(r.Lost.Job))

@@ -197,7 +197,7 @@ func (a *Assigner) Answer(s *rpc.Server) {
 
 	rpc.MethodOwnRecord.Handle(s, a.ownRecord)
 	rpc.MethodHostGroups.Handle(s, a.hostGroups)
-	rpc.MethodWithdrawn.Handle(s, a.withdrawn)
+	rpc.MethodWithdrawn.Handle(s, a.serveWithdrawn)
 
 	rpc.MethodJobs.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		_, jobs, err := a.list(ctx, a.host.Store(), peer.Node)
@@ -230,7 +230,7 @@ func (a *Assigner) Lead(ctx context.Context) {
 		nodes := store.WatchNodes()
 		operators := store.WatchOperators()
 
-		outdated := a.outdated(ctx, store)
+		outdated := a.unnotifiedHosts(ctx, store)
 		cost := time.Since(began)
 		a.notify(ctx, outdated)
 
@@ -249,8 +249,8 @@ func (a *Assigner) Lead(ctx context.Context) {
 	}
 }
 
-// outdated returns the online hosts that have not been notified of their current list.
-func (a *Assigner) outdated(ctx context.Context, store *state.Store) (hosts []fleet.NodeID) {
+// unnotifiedHosts returns the online hosts that have not been notified of their current list.
+func (a *Assigner) unnotifiedHosts(ctx context.Context, store *state.Store) (hosts []fleet.NodeID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.refreshLocked(ctx, 0) != nil || a.catalog.Unused() {

@@ -68,7 +68,7 @@ func (k *Reconciler) drainState(context.Context, *rpc.Empty) (*rpc.DrainStateRes
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	resp := &rpc.DrainStateResponse{Changing: k.changingLocked() != ""}
+	resp := &rpc.DrainStateResponse{Changing: k.turnHolderLocked() != ""}
 	for _, name := range slices.Sorted(maps.Keys(k.records)) {
 		if d := k.records[name].Drain; d != nil && d.Failure != "" {
 			resp.Failures = append(resp.Failures, rpc.DrainFailure{Association: name, Reason: d.Failure, Drained: d.Drained})
@@ -98,7 +98,7 @@ func (k *Reconciler) settleWithoutHooks(name string, o runcmd.Outcome) runcmd.Ou
 // continues. It returns once no change is in progress, so an agent calls it only at startup.
 func (k *Reconciler) finishAbandoned(ctx context.Context) {
 	k.mu.Lock()
-	name := k.changingLocked()
+	name := k.turnHolderLocked()
 	k.mu.Unlock()
 	interrupted := k.drainOf(name)
 	if !interrupted.inProgress() {

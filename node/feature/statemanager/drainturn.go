@@ -90,7 +90,7 @@ func (k *Reconciler) askLeader(ctx context.Context, name string) (*rpc.DrainBegi
 // whyObsolete returns why a run that has been waiting must no longer start, or "".
 func (k *Reconciler) whyObsolete(ctx context.Context, name string, r run) string {
 	if r.Rollout {
-		return k.withdrawn(ctx, r.CommandId)
+		return k.fetchWithdrawalReason(ctx, r.CommandId)
 	}
 
 	k.mu.Lock()
@@ -106,7 +106,7 @@ func (k *Reconciler) whyObsolete(ctx context.Context, name string, r run) string
 func (k *Reconciler) reserveHost(name string) (other string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if holder := k.changingLocked(); holder != "" && holder != name {
+	if holder := k.turnHolderLocked(); holder != "" && holder != name {
 		return holder
 	}
 	k.turn = name
@@ -133,9 +133,9 @@ func (k *Reconciler) releaseTurn(name string) {
 	}
 }
 
-// changingLocked returns the association that has the turn on this host, or "". A stored drain
+// turnHolderLocked returns the association that has the turn on this host, or "". A stored drain
 // keeps the turn across agent restarts and reboots.
-func (k *Reconciler) changingLocked() string {
+func (k *Reconciler) turnHolderLocked() string {
 	for name, r := range k.records {
 		if r.Drain.inProgress() {
 			return name

@@ -83,7 +83,7 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	ranOtherRevision := last != nil && last.Revision != s.Revision
 	switch {
 	case s.Schedule.OnlyAtCron:
-		return s.atCron(own)
+		return s.planNextScheduled(own)
 	case needsResult && checkFailed && s.record.forgotten():
 		return s.timetable.checkFailed.Add(recheckAfter), reasonForgotten
 	case needsResult && checkFailed:
@@ -108,11 +108,11 @@ func (s *situation) plan() (next time.Time, unknown string) {
 // that comes first.
 func (s *situation) planAfter(own *run) (next time.Time, unknown string) {
 	if s.Schedule.Recurs() {
-		next = s.timetable.Next(s.host, s.Name, own.ended())
+		next = s.timetable.Next(s.host, s.Name, own.endTime())
 	}
 
 	if own.Retry {
-		retry := own.ended().Add(retryAfter)
+		retry := own.endTime().Add(retryAfter)
 		if next.IsZero() || retry.Before(next) {
 			next = retry
 		}
@@ -125,7 +125,7 @@ func (s *situation) planAfter(own *run) (next time.Time, unknown string) {
 }
 
 // inFuture reports whether the clock was set back after a run.
-func (s *situation) inFuture(r *run) bool { return r.ended().After(s.now.Add(lateAfter)) }
+func (s *situation) inFuture(r *run) bool { return r.endTime().After(s.now.Add(lateAfter)) }
 
 // afterClockChange plans from the last run that is not in the future.
 func (s *situation) afterClockChange(own *run) time.Time {
@@ -133,8 +133,8 @@ func (s *situation) afterClockChange(own *run) time.Time {
 		return s.now
 	}
 	for _, r := range slices.Backward(s.record.Runs) {
-		if r.Revision == s.Revision && !r.open() && !s.inFuture(&r) {
-			return s.timetable.Next(s.host, s.Name, r.ended())
+		if r.Revision == s.Revision && !r.isOpen() && !s.inFuture(&r) {
+			return s.timetable.Next(s.host, s.Name, r.endTime())
 		}
 	}
 	return s.now
@@ -146,8 +146,8 @@ func (s *situation) missedInstall(own *run) string {
 	if own == nil {
 		return "this version has not installed patches on this host yet"
 	}
-	if s.Schedule.Recurs() && !own.open() {
-		if due := s.timetable.Due(own.ended()); !due.IsZero() && s.now.Sub(due) > lateAfter {
+	if s.Schedule.Recurs() && !own.isOpen() {
+		if due := s.timetable.Due(own.endTime()); !due.IsZero() && s.now.Sub(due) > lateAfter {
 			return "the host has not run the last scheduled installation"
 		}
 	}
@@ -169,18 +169,18 @@ func (s *situation) suspendedUntil(last *run) time.Time {
 	}
 
 	// Each confirmation of the unchanged list extends the wait, for as long as a rollout can take.
-	until := last.ended()
+	until := last.endTime()
 	if s.confirmed.After(until) {
 		until = s.confirmed
 	}
-	if limit := last.ended().Add(association.RolloutTime); until.After(limit) {
+	if limit := last.endTime().Add(association.RolloutTime); until.After(limit) {
 		until = limit
 	}
 	return until.Add(suspendOffline)
 }
 
-// atCron plans the next scheduled run, without catching up on missed ones.
-func (s *situation) atCron(own *run) (next time.Time, unknown string) {
+// planNextScheduled plans the next scheduled run, without catching up on missed ones.
+func (s *situation) planNextScheduled(own *run) (next time.Time, unknown string) {
 	// Search from when the host learned of the revision, but skip the times that count as missed.
 	from := s.timetable.since
 	earliest, latest := s.now.Add(-lateAfter), s.now.Add(lateAfter)
@@ -192,7 +192,7 @@ func (s *situation) atCron(own *run) (next time.Time, unknown string) {
 		return s.timetable.Next(s.host, s.Name, from), "its first scheduled time has not come"
 	}
 
-	lastEnd := own.ended()
+	lastEnd := own.endTime()
 	due := s.timetable.Next(s.host, s.Name, lastEnd)
 	switch {
 	case !due.IsZero() && !due.After(from):
@@ -213,6 +213,6 @@ func (k *Reconciler) situationLocked(a *association.Assignment) *situation {
 		boot:       k.boot,
 		groups:     k.groups[a.Name],
 		now:        k.host.Now().Round(0), // compare by the wall clock only
-		confirmed:  k.confirmedLocked(),
+		confirmed:  k.confirmedAtLocked(),
 	}
 }

@@ -94,15 +94,15 @@ func (k *Reconciler) findRun(id fleet.CommandID) (name string, _ run) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name, r := range k.records {
-		if last := r.last(); last != nil && last.open() && last.CommandId == id {
+		if last := r.last(); last != nil && last.isOpen() && last.CommandId == id {
 			return name, *last
 		}
 	}
 	return "", run{}
 }
 
-// groupsSeen returns the fingerprint of the hosts that the running rollout of an association has listed.
-func (k *Reconciler) groupsSeen(name string) string {
+// rolloutFingerprint returns the fingerprint of the hosts that the running rollout of an association has listed.
+func (k *Reconciler) rolloutFingerprint(name string) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.busy[name].groups

@@ -78,7 +78,7 @@ func (k *Reconciler) receipts() (all []receipt) {
 		}
 
 		for _, r := range slices.Compact(runs) {
-			if r != nil && !r.open() && !r.Retry {
+			if r != nil && !r.isOpen() && !r.Retry {
 				summary := r.AssociationRun
 				summary.Changes, summary.Output = nil, ""
 				all = append(all, receipt{Format: receiptFormat, Name: name, Revision: r.Revision, Run: summary})

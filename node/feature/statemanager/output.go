@@ -59,7 +59,7 @@ func newOutput(parameters map[string][]string) *output {
 }
 
 func (o *output) observer(done func(runcmd.Outcome)) runcmd.Observer {
-	return runcmd.Observer{Stdout: writerFunc(o.stdout), Stderr: writerFunc(o.keep), StepEnded: o.endLine, Done: done}
+	return runcmd.Observer{Stdout: writerFunc(o.writeStdout), Stderr: writerFunc(o.keep), StepEnded: o.endLine, Done: done}
 }
 
 func (o *output) keep(b []byte) {
@@ -69,7 +69,7 @@ func (o *output) keep(b []byte) {
 	o.tail = slices.Delete(o.tail, 0, max(0, len(o.tail)-maxTail))
 }
 
-func (o *output) stdout(b []byte) {
+func (o *output) writeStdout(b []byte) {
 	o.keep(b)
 
 	o.mu.Lock()

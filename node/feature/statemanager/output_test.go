@@ -65,9 +65,9 @@ func FuzzOutput(f *testing.F) {
 	f.Add([]byte("changed: "+strings.Repeat("é", maxTail)+"\nwould change: \x1b\xff\nh : ok=1 changed=1 x"), uint8(2))
 	f.Fuzz(func(t *testing.T, b []byte, size uint8) {
 		var whole, pieces output
-		whole.stdout(b)
+		whole.writeStdout(b)
 		for piece := range slices.Chunk(b, int(size)+1) {
-			pieces.stdout(piece)
+			pieces.writeStdout(piece)
 		}
 		changes, tail := whole.result()
 		if other, otherTail := pieces.result(); !slices.Equal(changes, other) || tail != otherTail {

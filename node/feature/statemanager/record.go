@@ -60,8 +60,8 @@ type run struct {
 	Corrected   []string        `msgpack:"cc,omitempty"` // the changes made by the last correction
 }
 
-func (r *run) open() bool       { return r.Ended == 0 }
-func (r *run) ended() time.Time { return time.Unix(0, max(r.Started, r.Ended).Nanos()) }
+func (r *run) isOpen() bool       { return r.Ended == 0 }
+func (r *run) endTime() time.Time { return time.Unix(0, max(r.Started, r.Ended).Nanos()) }
 
 // corrections returns the corrections of drift within driftSpan.
 func (r *run) corrections(now time.Time) []fleet.Instant {
@@ -84,7 +84,7 @@ func (r *record) lastOf(revision string) *run {
 		return nil
 	}
 	for i := range slices.Backward(r.Runs) {
-		if r.Runs[i].Revision == revision && !r.Runs[i].open() {
+		if r.Runs[i].Revision == revision && !r.Runs[i].isOpen() {
 			return &r.Runs[i]
 		}
 	}
@@ -96,7 +96,7 @@ func (r *record) put(latest run, assignedRevision string) {
 	r.Lost = nil
 	r.Runs = slices.DeleteFunc(r.Runs, func(old run) bool { return old.CommandId == latest.CommandId })
 
-	if !latest.open() {
+	if !latest.isOpen() {
 		undoes := r.last() != nil && r.last().Revision != latest.Revision
 		latest.accumulate(r.lastOf(latest.Revision), undoes)
 	}
@@ -133,7 +133,7 @@ func (r *run) accumulate(before *run, undoes bool) {
 	r.Since = r.Ended
 	if before != nil {
 		r.Applied = before.Applied
-		r.Corrections = before.corrections(r.ended())
+		r.Corrections = before.corrections(r.endTime())
 		r.Corrected = before.Corrected
 		if before.Status == r.Status {
 			r.Since = before.Since

@@ -30,7 +30,7 @@ func TestRecurringDrift(t *testing.T) {
 			}
 			r.put(next, "own")
 		}
-		s := &situation{Assignment: &association.Assignment{Revision: "own", Schedule: association.Schedule{Expression: once}}, record: r, now: r.last().ended()}
+		s := &situation{Assignment: &association.Assignment{Revision: "own", Schedule: association.Schedule{Expression: once}}, record: r, now: r.last().endTime()}
 		if row := s.row(); string(row.Corrections+" "+row.RecurringDrift) != want {
 			t.Errorf("%s: got %+v, want corrections and recurrence %s", days, row, want)
 		}

@@ -65,7 +65,7 @@ func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began tim
 	if len(k.list.Assignments) == 0 {
 		return 0
 	}
-	if left := startWait - time.Since(began); left > 0 && k.confirmedLocked().IsZero() {
+	if left := startWait - time.Since(began); left > 0 && k.confirmedAtLocked().IsZero() {
 		return left
 	}
 	if k.host.Halted() {
@@ -130,7 +130,7 @@ func (k *Reconciler) resume(ctx context.Context, wg *sync.WaitGroup) {
 	open := map[string]run{}
 	var ids []fleet.CommandID
 	for name, r := range k.records {
-		if last := r.last(); last != nil && last.open() && !last.Rollout {
+		if last := r.last(); last != nil && last.isOpen() && !last.Rollout {
 			open[name] = *last
 			ids = append(ids, last.CommandId)
 		}
@@ -220,7 +220,7 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 			r.Retry = true
 		}
 		r.Boot = k.boot // the run may have rebooted the host
-		k.conclude(name, r, o, out)
+		k.storeOutcome(name, r, o, out)
 	})
 
 	observer.Hooks = k.hooksFor(name, r, job.Parameters, out)
@@ -264,7 +264,7 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 		return nil
 	}
 	if waited {
-		if reason := k.withdrawn(ctx, t.Command); reason != "" {
+		if reason := k.fetchWithdrawalReason(ctx, t.Command); reason != "" {
 			k.release(mark.Name)
 			return &runcmd.Observer{Skip: runcmd.Outcome{State: fleet.Cancelled, Reason: "not started: " + reason}}
 		}
@@ -292,8 +292,8 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 
 	out := newOutput(parameters)
 	observer := out.observer(func(o runcmd.Outcome) {
-		r.Groups = k.groupsSeen(mark.Name)
-		k.conclude(mark.Name, r, o, out)
+		r.Groups = k.rolloutFingerprint(mark.Name)
+		k.storeOutcome(mark.Name, r, o, out)
 		k.release(mark.Name)
 	})
 	observer.Hooks = k.hooksFor(mark.Name, r, parameters, out)
@@ -332,8 +332,8 @@ func (k *Reconciler) begin(name string, r run) error {
 	return nil
 }
 
-// conclude stores the result of a run.
-func (k *Reconciler) conclude(name string, r run, o runcmd.Outcome, out *output) {
+// storeOutcome stores the result of a run.
+func (k *Reconciler) storeOutcome(name string, r run, o runcmd.Outcome, out *output) {
 	o = k.settleWithoutHooks(name, o)
 	r.Changes, r.Output = out.result()
 	status, reason := out.status(o)

@@ -137,7 +137,7 @@ func New(host Host, i Inventory) *Reconciler {
 	k.records = records
 	for name, r := range records {
 		switch last := r.last(); {
-		case last == nil || !last.open():
+		case last == nil || !last.isOpen():
 		case last.Rollout: // if the command resumes, Reconciler.Rollout overwrites this result
 			last.Ended = last.Started
 			last.Since = last.Started
@@ -147,7 +147,7 @@ func New(host Host, i Inventory) *Reconciler {
 		}
 	}
 
-	k.useLocked(list)
+	k.setListLocked(list)
 	k.groups = k.files.fingerprints(list)
 	i.Add(collector{k})
 	return k

@@ -12,7 +12,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-func (a *Assigner) withdrawn(ctx context.Context, peer identity.Peer, req *rpc.WithdrawnRequest) (*rpc.WithdrawnResponse, error) {
+func (a *Assigner) serveWithdrawn(ctx context.Context, peer identity.Peer, req *rpc.WithdrawnRequest) (*rpc.WithdrawnResponse, error) {
 	store, err := a.host.Read(ctx)
 	if err != nil {
 		return nil, err
@@ -39,8 +39,8 @@ func (a *Assigner) withdrawn(ctx context.Context, peer identity.Peer, req *rpc.W
 	return resp, nil
 }
 
-// withdrawn returns why a rollout's command must not start, or "". Without an answer, it starts.
-func (k *Reconciler) withdrawn(ctx context.Context, command fleet.CommandID) string {
+// fetchWithdrawalReason returns why a rollout's command must not start, or "". Without an answer, it starts.
+func (k *Reconciler) fetchWithdrawalReason(ctx context.Context, command fleet.CommandID) string {
 	for _, voter := range k.host.Voters() {
 		resp, err := rpc.MethodWithdrawn.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.WithdrawnRequest{Command: command})
 		if err == nil {

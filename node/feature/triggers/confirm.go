@@ -29,8 +29,8 @@ import (
 // errNever marks a permanent rejection of an event, which is not retried.
 var errNever = errors.New("the event cannot start a run")
 
-// never returns a permanent rejection with a reason.
-func never(format string, args ...any) error {
+// errPermanent returns a permanent rejection with a reason.
+func errPermanent(format string, args ...any) error {
 	return fleet.Errorf(fleet.Denied, "%w: %s", errNever, fmt.Sprintf(format, args...))
 }
 
@@ -38,7 +38,7 @@ func never(format string, args ...any) error {
 func (t *Triggers) confirm(ctx context.Context, v state.View, e *events.Event) error {
 	r := e.Record
 	if t.host.Stamp().Sub(timeOf(r)) > maxAge {
-		return never("it is older than %s", maxAge)
+		return errPermanent("it is older than %s", maxAge)
 	}
 	if r.Voter != "" {
 		return t.confirmNote(ctx, v, e)
@@ -48,9 +48,9 @@ func (t *Triggers) confirm(ctx context.Context, v state.View, e *events.Event) e
 	execution := v.Execution(executionID)
 	switch {
 	case executionID != "" && execution == nil:
-		return never("its execution is no longer stored")
+		return errPermanent("its execution is no longer stored")
 	case execution != nil && execution.Run != nil && execution.Run.Event != "": // triggers could otherwise loop
-		return never("it was caused by a run that a trigger started")
+		return errPermanent("it was caused by a run that a trigger started")
 	}
 
 	switch r.Action {
@@ -66,7 +66,7 @@ func (t *Triggers) confirm(ctx context.Context, v state.View, e *events.Event) e
 func (t *Triggers) confirmCommand(v state.View, id fleet.CommandID, e *events.Event) error {
 	c := v.Command(id)
 	if c == nil || c.History != nil {
-		return never("the results of command %s are no longer stored", id)
+		return errPermanent("the results of command %s are no longer stored", id)
 	}
 	if index, ok := state.TargetIndex(c, e.Host); ok {
 		return t.confirmResult(v, c, v.Invocation(id, index))
@@ -118,14 +118,14 @@ func (t *Triggers) confirmStep(v state.View, step *fleet.ExecutionStep) error {
 	}
 	c := v.Command(step.Command)
 	if c == nil || c.History != nil { // History is set once the results are archived
-		return never("the results of command %s are no longer stored", step.Command)
+		return errPermanent("the results of command %s are no longer stored", step.Command)
 	}
 
 	// A step can fail although its host succeeded, for example if the output cannot be fetched.
 	// No host has signed such a failure.
 	unsuccessful := len(c.Targets) - c.Count(fleet.Success)
 	if step.Counts.Failed > unsuccessful || fleet.OutputLost.In(step.Reason) {
-		return never("only the leader disputes a successful result of command %s", c.ID)
+		return errPermanent("only the leader disputes a successful result of command %s", c.ID)
 	}
 
 	for _, row := range v.Invocations(c.ID) {
@@ -145,7 +145,7 @@ func (t *Triggers) confirmResult(v state.View, c *fleet.Command, row *fleet.Invo
 	switch engine.EvidenceOf(v, c, row) {
 	case engine.Signed:
 		if row.State == fleet.Cancelled && !cancelRequested(v, c) { // a single compromised voter can make a host cancel
-			return never("command %s was cancelled without a cancel request", c.ID)
+			return errPermanent("command %s was cancelled without a cancel request", c.ID)
 		}
 		return nil
 	case engine.Unreachable:
@@ -156,7 +156,7 @@ func (t *Triggers) confirmResult(v state.View, c *fleet.Command, row *fleet.Invo
 		}
 		return fleet.Errorf(fleet.Conflict, "this voter has not seen %s offline", v.NodeName(host))
 	}
-	return never("%s did not sign its result of command %s", v.NodeName(host), c.ID)
+	return errPermanent("%s did not sign its result of command %s", v.NodeName(host), c.ID)
 }
 
 // cancelRequested reports whether an operator, or the execution that sent a command, cancelled it.
@@ -190,7 +190,7 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 		status = r.Action
 		for _, key := range []string{"LastSeen", "Since"} {
 			if _, err := time.Parse(time.RFC3339, r.Detail[key]); err != nil && r.Detail[key] != "" {
-				return never("its %s is not a time", key)
+				return errPermanent("its %s is not a time", key)
 			}
 		}
 	case fleet.ActionCompliance:
@@ -201,7 +201,7 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 		status = r.Outcome
 	}
 	if status == "" || r.Kind != fleet.AuditEvent || v.Node(e.Host) == nil {
-		return never("only one voter reports it")
+		return errPermanent("only one voter reports it")
 	}
 
 	// The report must be close in time to seen.since, when this voter saw the change. A report from
@@ -216,10 +216,10 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 	host := raftfsm.AuditHosts(v, e.Host)[0]
 	switch {
 	case e.Text(fleet.EventHostName) != host.Name:
-		return never("it uses a different name for host %s", host.Name)
+		return errPermanent("it uses a different name for host %s", host.Name)
 	case seen.status != status || !timely:
 		return fleet.Errorf(fleet.Conflict, "this voter has not seen that change on %s", host.Name)
-	case seen.finding != nil && !describes(r, seen.finding):
+	case seen.finding != nil && !recordMatchesFinding(r, seen.finding):
 		return fleet.Errorf(fleet.Conflict, "this voter has a different finding for %s", host.Name)
 	}
 
@@ -242,15 +242,15 @@ func (t *Triggers) confirmFirstReport(
 			same = same && earlier.Target == r.Target && earlier.Outcome == r.Outcome
 		}
 		if same && !timeOf(earlier).Before(from) && slices.ContainsFunc(earlier.Hosts, isHost) {
-			return never("audit line %d has already reported that change", earlier.Seq)
+			return errPermanent("audit line %d has already reported that change", earlier.Seq)
 		}
 		return nil
 	})
 }
 
-// describes reports whether an audit record exactly matches the one that this voter would
+// recordMatchesFinding reports whether an audit record exactly matches the one that this voter would
 // write for a finding.
-func describes(r *fleet.AuditRecord, f *findingspec.Finding) bool {
+func recordMatchesFinding(r *fleet.AuditRecord, f *findingspec.Finding) bool {
 	own := *r
 	own.Activity = f.Activity(findingspec.Status(r.Detail["Previous"]))
 	own.Hosts = r.Hosts

@@ -59,7 +59,7 @@ type follower struct {
 func (t *Triggers) Lead(ctx context.Context) {
 	f := &follower{Triggers: t, start: t.cfg.Starter(ctx)}
 	anyRunbook := func(*armed) bool { return true }
-	t.while(ctx, anyRunbook, f.follow)
+	t.runWhileNeeded(ctx, anyRunbook, f.follow)
 }
 
 func (f *follower) follow(ctx context.Context) {
@@ -154,7 +154,7 @@ type reader struct {
 }
 
 func (f *follower) readers(store *state.Store) (all []*reader) {
-	for _, a := range f.armed(store.View) {
+	for _, a := range f.armedRunbooks(store.View) {
 		owner, err := store.ActiveOwner(a.version, f.host.Stamp().UnixNano())
 		if err != nil {
 			continue // package coverage warns about it

@@ -22,17 +22,17 @@ import (
 
 // Observe returns the run that an event asks for, if this voter can confirm the event.
 func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.EventKey) (*engine.Triggered, error) {
-	runbooks := t.armed(store.View)
+	runbooks := t.armedRunbooks(store.View)
 	head := store.Audit()
 	i := slices.IndexFunc(runbooks, func(a *armed) bool { return a.name == key.Runbook })
 	if i < 0 {
-		return nil, never("runbook %.140q is paused or has no triggers", key.Runbook)
+		return nil, errPermanent("runbook %.140q is paused or has no triggers", key.Runbook)
 	}
 	target := runbooks[i]
 
 	// Lines before DerivedFrom may be copies, which only the voter that sent them vouches for.
 	if key.Line < t.host.Trail().DerivedFrom(head.Seq) || key.Line > head.Seq {
-		return nil, never("this voter did not derive audit line %d from the log", key.Line)
+		return nil, errPermanent("this voter did not derive audit line %d from the log", key.Line)
 	}
 
 	owner, err := store.ActiveOwner(target.version, t.host.Stamp().UnixNano())
@@ -49,7 +49,7 @@ func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.Even
 		run = target.match(event)
 	}
 	if run == nil {
-		return nil, never("event %d of audit line %d matches no trigger of runbook %s", key.Index, key.Line, key.Runbook)
+		return nil, errPermanent("event %d of audit line %d matches no trigger of runbook %s", key.Index, key.Line, key.Runbook)
 	}
 
 	if err := t.confirm(ctx, store.View, &event.Event); err != nil {
@@ -62,7 +62,7 @@ func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.Even
 		return nil, err
 	}
 	if changedAt[key.Runbook] != 0 {
-		return nil, never("runbook %s was resumed, or got its default version, after the event", key.Runbook)
+		return nil, errPermanent("runbook %s was resumed, or got its default version, after the event", key.Runbook)
 	}
 	return run, nil
 }

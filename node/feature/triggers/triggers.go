@@ -87,8 +87,8 @@ func New(h Host, cfg Config) *Triggers {
 	return &Triggers{host: h, cfg: cfg, log: h.Log("triggers"), abandoned: map[string]failure{}}
 }
 
-// armed returns the runbooks whose triggers are in effect, by name.
-func (t *Triggers) armed(v state.View) (all []*armed) {
+// armedRunbooks returns the runbooks whose triggers are in effect, by name.
+func (t *Triggers) armedRunbooks(v state.View) (all []*armed) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

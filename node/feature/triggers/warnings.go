@@ -46,8 +46,8 @@ func (t *Triggers) Warnings() (all []fleet.Warning) {
 // FleetWarnings names the runbooks that have reached a rate limit.
 func (t *Triggers) FleetWarnings() (all []fleet.Warning) {
 	v := t.host.Store().Snapshot().View
-	for _, a := range t.armed(v) {
-		if skipped := engine.RateLimited(v, a.name, t.host.Now().UnixNano()); skipped != nil && len(all) < maxWarnings {
+	for _, a := range t.armedRunbooks(v) {
+		if skipped := engine.LastRateLimitedRun(v, a.name, t.host.Now().UnixNano()); skipped != nil && len(all) < maxWarnings {
 			all = append(all, warning.TriggerRateLimited.With(a.name, skipped.Reason))
 		}
 	}

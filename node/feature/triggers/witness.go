@@ -62,8 +62,8 @@ func (w *witness) get(about topic) change {
 	return w.changes[about]
 }
 
-// see records the current status of a topic. f is nil if the topic is whether a host is online.
-func (w *witness) see(about topic, status string, healthy bool, f *findingspec.Finding, now time.Time) {
+// recordStatus records the current status of a topic. f is nil if the topic is whether a host is online.
+func (w *witness) recordStatus(about topic, status string, healthy bool, f *findingspec.Finding, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -91,17 +91,17 @@ func (w *witness) forget(which func(topic) bool) {
 // Run watches hosts and findings while a trigger needs them.
 func (t *Triggers) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { t.while(ctx, func(*armed) bool { return true }, t.watchHosts) })
-	wg.Go(func() { t.while(ctx, (*armed).needsFindings, t.watchFindings) })
+	wg.Go(func() { t.runWhileNeeded(ctx, func(*armed) bool { return true }, t.watchHosts) })
+	wg.Go(func() { t.runWhileNeeded(ctx, (*armed).needsFindings, t.watchFindings) })
 	wg.Wait()
 	return nil
 }
 
-// while runs work for as long as this host is a voter and needs returns true for some armed runbook.
-func (t *Triggers) while(ctx context.Context, needs func(*armed) bool, work func(context.Context)) {
+// runWhileNeeded runs work for as long as this host is a voter and needs returns true for some armed runbook.
+func (t *Triggers) runWhileNeeded(ctx context.Context, needs func(*armed) bool, work func(context.Context)) {
 	isNeeded := func(store *state.Store) bool {
 		votes := store.Trust() != nil && store.Trust().HasVoter(t.host.ID())
-		return votes && slices.ContainsFunc(t.armed(store.Snapshot().View), needs)
+		return votes && slices.ContainsFunc(t.armedRunbooks(store.Snapshot().View), needs)
 	}
 
 	for {
@@ -173,7 +173,7 @@ func (t *Triggers) watchHosts(ctx context.Context) {
 			if online {
 				status = back
 			}
-			t.hosts.see(topic{host: n.ID}, status, online, nil, stamp)
+			t.hosts.recordStatus(topic{host: n.ID}, status, online, nil, stamp)
 		}
 
 		maps.DeleteFunc(connected, func(id fleet.NodeID, _ time.Time) bool { return v.Node(id) == nil })
@@ -224,7 +224,7 @@ func (t *Triggers) evaluate(ctx context.Context) error {
 	err := t.cfg.Findings(ctx, func(host fleet.NodeID, f *findingspec.Finding) {
 		about := topic{host, f.Rule}
 		if f.Status != findingspec.Unknown {
-			t.findings.see(about, string(f.Status), !f.Status.Violated(), f, stamp)
+			t.findings.recordStatus(about, string(f.Status), !f.Status.Violated(), f, stamp)
 		}
 		if t.findings.get(about).status != "" {
 			applies[about] = true

@@ -62,7 +62,7 @@ func (g *Guard) watch(ctx context.Context, began time.Time, restarts *restartCou
 			return errors.Join(err, g.Manager.Unguard(ctx))
 		}
 
-		over, rollbackReason := judge(observation{
+		over, rollbackReason := decideRollback(observation{
 			stage:   r.Stage,
 			exits:   restarts.poll(ctx),
 			elapsed: g.Now().Sub(began),

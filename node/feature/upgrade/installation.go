@@ -27,8 +27,8 @@ const (
 // installation manages the files at the path of the service's binary.
 type installation struct{ program string }
 
-func (p installation) previous() string { return p.program + service.PreviousSuffix }
-func (p installation) next() string     { return p.program + newSuffix }
+func (p installation) previousPath() string { return p.program + service.PreviousSuffix }
+func (p installation) downloadPath() string { return p.program + newSuffix }
 
 // diskError is a local failure, which downloading from another source cannot fix.
 type diskError struct{ error }
@@ -67,7 +67,7 @@ func (p installation) explain(what string, err error) error {
 
 // write stores the new binary next to the old one, and removes it if its size or digest is wrong.
 func (p installation) write(want upgradeorder.Program, from io.Reader) (err error) {
-	f, err := os.OpenFile(p.next(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := os.OpenFile(p.downloadPath(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return p.wrapDiskError("create the new binary", err)
 	}
@@ -118,25 +118,25 @@ func (h *hashed) Write(b []byte) (int, error) {
 
 // discard removes the downloaded binary.
 func (p installation) discard() error {
-	if err := os.Remove(p.next()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(p.downloadPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return p.wrapDiskError("remove the new binary", err)
 	}
 	return nil
 }
 
 // backUp saves the installed binary as the previous one.
-func (p installation) backUp() error { return p.linkOrCopy(p.program, p.previous()) }
+func (p installation) backUp() error { return p.linkOrCopy(p.program, p.previousPath()) }
 
-// exchange renames the new binary over the installed one.
-func (p installation) exchange() error {
-	if err := os.Rename(p.next(), p.program); err != nil {
+// replaceBinary renames the new binary over the installed one.
+func (p installation) replaceBinary() error {
+	if err := os.Rename(p.downloadPath(), p.program); err != nil {
 		return p.wrapDiskError("install the new binary", err)
 	}
 	return p.wrapDiskError("fsync the directory", private.SyncDir(filepath.Dir(p.program)))
 }
 
 // rollBack reinstalls the previous binary.
-func (p installation) rollBack() error { return p.linkOrCopy(p.previous(), p.program) }
+func (p installation) rollBack() error { return p.linkOrCopy(p.previousPath(), p.program) }
 
 // linkOrCopy atomically replaces to with a hard link to from, or with a copy if linking fails.
 func (p installation) linkOrCopy(from, to string) error {

@@ -24,8 +24,8 @@ const (
 	RecordRollback                      // the new binary is not the one running, but the record is still pending
 )
 
-// OnStartup returns the action for the binary with digest self, and the reason for any rollback.
-func OnStartup(r *Record, self fleet.Digest) (StartupAction, string) {
+// DecideStartup returns the action for the binary with digest self, and the reason for any rollback.
+func DecideStartup(r *Record, self fleet.Digest) (StartupAction, string) {
 	switch {
 	case r == nil || r.Stage != Pending:
 		return Nothing, ""
@@ -48,9 +48,9 @@ type observation struct {
 // orderlyStop is the extra time allowed for the old binary to shut down.
 const orderlyStop = 30 * time.Second
 
-// judge returns the guard's decision: either the upgrade is over, or there is a reason to roll
+// decideRollback returns the guard's decision: either the upgrade is over, or there is a reason to roll
 // back. With neither, the guard keeps waiting.
-func judge(s observation) (over bool, reason string) {
+func decideRollback(s observation) (over bool, reason string) {
 	switch {
 	case s.stage != Pending:
 		return true, ""

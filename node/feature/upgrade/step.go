@@ -158,19 +158,19 @@ func (s *Step) replace(ctx context.Context, o upgradeorder.Order, want upgradeor
 		return errors.Join(err, p.discard())
 	}
 	defer release()
-	return s.exchange(ctx, mgr, p, o, want, facts)
+	return s.installGuarded(ctx, mgr, p, o, want, facts)
 }
 
 // check runs the new binary's version command. It rejects a binary that does not start, hangs,
 // is for another platform, or cannot read this host's data.
 func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installation, o upgradeorder.Order) (upgradeorder.Facts, error) {
-	if err := mgr.Relabel(ctx, p.next()); err != nil {
+	if err := mgr.Relabel(ctx, p.downloadPath()); err != nil {
 		return upgradeorder.Facts{}, err
 	}
 
 	asking, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	out, err := versionOutput(asking, mgr, p.next())
+	out, err := versionOutput(asking, mgr, p.downloadPath())
 
 	bad := func(format string, args ...any) (upgradeorder.Facts, error) {
 		return upgradeorder.Facts{}, fleet.Errorf(fleet.Invalid, "rejected the new binary: "+format, args...)
@@ -223,14 +223,14 @@ func failedWith(err error, errno syscall.Errno) bool {
 	return err != nil && strings.Contains(strings.ToLower(err.Error()), errno.Error())
 }
 
-// exchange installs the new binary. The order matters: first the guard must be running, and
+// installGuarded installs the new binary. The order matters: first the guard must be running, and
 // set to start again after a power failure.
-func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p installation,
+func (s *Step) installGuarded(ctx context.Context, mgr service.UpgradeManager, p installation,
 	o upgradeorder.Order, want upgradeorder.Program, facts upgradeorder.Facts) error {
 	if err := p.backUp(); err != nil {
 		return errors.Join(err, p.discard())
 	}
-	if err := mgr.Relabel(ctx, p.previous()); err != nil {
+	if err := mgr.Relabel(ctx, p.previousPath()); err != nil {
 		return errors.Join(err, p.discard())
 	}
 
@@ -240,7 +240,7 @@ func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p insta
 		From:     Build{s.Version, s.Self.String()},
 		To:       Build{facts.Version, want.Digest.String()},
 		Program:  p.program,
-		Previous: p.previous(),
+		Previous: p.previousPath(),
 		Stage:    Pending,
 		Began:    s.Now().Unix(),
 		Healthy:  int(o.Healthy / time.Second),
@@ -250,10 +250,10 @@ func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p insta
 		return s.undo(p, err) // the record may have been written despite the error
 	}
 
-	if err := mgr.Guard(ctx, []string{p.previous(), GuardCommand, s.DataDir}); err != nil {
+	if err := mgr.Guard(ctx, []string{p.previousPath(), GuardCommand, s.DataDir}); err != nil {
 		return s.undo(p, err)
 	}
-	if err := p.exchange(); err != nil {
+	if err := p.replaceBinary(); err != nil {
 		return s.undo(p, err)
 	}
 	if err := mgr.Relabel(ctx, p.program); err != nil {
@@ -292,7 +292,7 @@ var ErrRolledBack = errors.New("the upgrade was rolled back")
 func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err error) {
 	var rollbackErr error
 	err = update(dir, func(r *Record) (*Record, bool, error) {
-		action, why := OnStartup(r, self)
+		action, why := DecideStartup(r, self)
 		needsConfirm = action == AwaitConfirm
 		switch action {
 		case AwaitConfirm:

@@ -42,6 +42,6 @@ func TestBusyBinaryIsRetried(t *testing.T) {
 
 func TestDeniedBinaryIsExplained(t *testing.T) {
 	p := installation{program: filepath.Join(t.TempDir(), "fleet")}
-	_, err := new(Step).check(t.Context(), writeProgram(t, p.next(), 0o600), p, upgradeorder.Order{})
+	_, err := new(Step).check(t.Context(), writeProgram(t, p.downloadPath(), 0o600), p, upgradeorder.Order{})
 	testcheck.Error(t, err, fleet.Invalid, "may be mounted noexec")
 }

@@ -581,10 +581,10 @@ func TestOrder(t *testing.T) {
 	if err != nil || fmt.Sprint(back) != fmt.Sprint(o) {
 		t.Errorf("got %+v, %v, want %+v", back, err, o)
 	}
-	if size, named := upgradeorder.Names(o.Parameters(), fleet.Sum(newText)); !named || size != int64(len(newText)) {
+	if size, named := upgradeorder.FindProgramSize(o.Parameters(), fleet.Sum(newText)); !named || size != int64(len(newText)) {
 		t.Error("the order does not name its binary")
 	}
-	if _, named := upgradeorder.Names(o.Parameters(), fleet.Sum(oldText)); named {
+	if _, named := upgradeorder.FindProgramSize(o.Parameters(), fleet.Sum(oldText)); named {
 		t.Error("the order names another binary")
 	}
 	digest := fleet.Sum(newText).String()

@@ -449,7 +449,7 @@ func (p *Program) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (i
 		return os.Open(path)
 	}
 
-	if store == nil || !ordered(store, peer, d) {
+	if store == nil || !hasFetchOrder(store, peer, d) {
 		return nil, fleet.Errorf(fleet.NotFound, "%s has no binary %s for %s", p.host.ID(), d, peer)
 	}
 	r, err := p.host.Blobs().Get(d)
@@ -459,8 +459,8 @@ func (p *Program) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (i
 	return r, nil
 }
 
-// ordered reports whether an open command tells host to fetch the binary with digest d.
-func ordered(store *state.Store, host fleet.NodeID, d fleet.Digest) bool {
+// hasFetchOrder reports whether an open command tells host to fetch the binary with digest d.
+func hasFetchOrder(store *state.Store, host fleet.NodeID, d fleet.Digest) bool {
 	for _, c := range store.OpenCommands() {
 		if c.DocumentName != upgradeorder.Document || !slices.Contains(c.Targets, host) {
 			continue
@@ -469,7 +469,7 @@ func ordered(store *state.Store, host fleet.NodeID, d fleet.Digest) bool {
 		if err := wire.Unmarshal(c.Parameters, &params); err != nil {
 			continue
 		}
-		if _, named := upgradeorder.Names(params, d); named {
+		if _, named := upgradeorder.FindProgramSize(params, d); named {
 			return true
 		}
 	}

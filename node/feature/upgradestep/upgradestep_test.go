@@ -103,10 +103,10 @@ func TestVoterServesOnlyTargetsOfAnOpenUpgrade(t *testing.T) {
 		txn := store.Write()
 		txn.PutCommand(c)
 		txn.Commit()
-		if got, want := ordered(store, "a", digest), name == "valid"; got != want {
+		if got, want := hasFetchOrder(store, "a", digest), name == "valid"; got != want {
 			t.Errorf("%s: got %t, want %t", name, got, want)
 		}
-		if ordered(store, "a", fleet.Sum(nil)) {
+		if hasFetchOrder(store, "a", fleet.Sum(nil)) {
 			t.Errorf("%s: serves a blob that the command does not name", name)
 		}
 	}

@@ -61,10 +61,10 @@ func (t *SurveyTable) keep(page string, s *surveys) {
 	})
 }
 
-// Survey returns the result of run, or the one that the previous page passed on. A first page
+// CacheAcrossPages returns the result of run, or the one that the previous page passed on. A first page
 // always calls run. The result must not be modified, and can name hosts that the caller may no
 // longer read, so use it only for hosts that a new request returns.
-func Survey[T any](c *Call, name string, run func() (T, error)) (T, error) {
+func CacheAcrossPages[T any](c *Call, name string, run func() (T, error)) (T, error) {
 	if c.surveys == nil {
 		c.surveys = c.KeptSurveys.take(c.pageName(c.PageToken()))
 	}

@@ -15,7 +15,7 @@ func TestOnlyTheNextPageReusesASurvey(t *testing.T) {
 		table, runs := new(SurveyTable), 0
 		read := func(key, filter, token, next string) int {
 			c := &Call{KeptSurveys: table, Key: &accesskey.Key{ID: key}, Op: &Operation{Name: "List"}, Fields: map[string]any{"Filter": filter, "NextToken": token}}
-			n, err := Survey(c, "count", func() (int, error) { runs++; return runs, nil })
+			n, err := CacheAcrossPages(c, "count", func() (int, error) { runs++; return runs, nil })
 			testcheck.NoError(t, err)
 			c.PassSurveys(next)
 			return n

@@ -29,8 +29,8 @@ func FilteredPage[T, F any](
 	return PageOfRepeats(c, all, key)
 }
 
-// FilterTime reads a filter's time or date. The default zone is UTC.
-func FilterTime(key, value, code string) (at time.Time, err error) {
+// ParseFilterTime reads a filter's time or date. The default zone is UTC.
+func ParseFilterTime(key, value, code string) (at time.Time, err error) {
 	if at, err = time.Parse(time.RFC3339, value); err == nil { // it keeps fractions of a second
 		return at, nil
 	}

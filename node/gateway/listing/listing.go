@@ -20,8 +20,8 @@ func Page[T any](c *call.Call, all []T, key func(*T) string) (_ []T, nextToken s
 	return items, nextToken, err
 }
 
-// NewestFirst returns a key for Page that orders by descending time.
-func NewestFirst(at ssm.Time, id string) string {
+// NewestFirstKey returns a key for Page that orders by descending time.
+func NewestFirstKey(at ssm.Time, id string) string {
 	return fmt.Sprintf("%019d%s", math.MaxInt64-max(at.Nanos(), 0), id)
 }
 

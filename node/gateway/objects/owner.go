@@ -16,10 +16,10 @@ import (
 
 const takeoverHint = "to take it over, put it with the fleet CLI, or use --owner SERVICE-ACCOUNT"
 
-// SettleOwner sets the owner of a new version. A service account that owns the old version
+// AssignOwner sets the owner of a new version. A service account that owns the old version
 // remains the owner. Otherwise the owner is the access key's service account or, if it has
 // none, the caller.
-func SettleOwner(ctx context.Context, c *call.Call, old *fleet.DefinitionView, ch *Change) error {
+func AssignOwner(ctx context.Context, c *call.Call, old *fleet.DefinitionView, ch *Change) error {
 	if owner := cmp.Or(ch.Attributes[fleet.OwnerAttribute], c.Key.Owner); owner != "" {
 		ch.Attributes[fleet.OwnerAttribute] = owner
 	}

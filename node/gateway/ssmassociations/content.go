@@ -227,7 +227,7 @@ func writeAssociation(
 	ch.Rename(req.AssociationName)
 	ch.Annotate(extrasAnnotation, next.extras)
 	ch.Attributes = definitions.OwnerAttributes(old.view, "")
-	return objects.SettleOwner(ctx, c, old.view, ch)
+	return objects.AssignOwner(ctx, c, old.view, ch)
 }
 
 // resolve sets the targets that a client sent, and pins the documents. pins are those of old that remain valid.
@@ -257,7 +257,7 @@ func (a *storedVersion) resolve(
 		a.Targets = old.Targets
 		a.extras.Targets = old.extras.Targets
 	} else {
-		a.extras.Targets = targeting.Spell(sent, a.targets())
+		a.extras.Targets = targeting.NewSpelling(sent, a.targets())
 	}
 	c.Warn(notes...)
 	runspec.WarnOfPins(c, old.Pinned, a.Pinned, a.FollowDocuments)

@@ -136,8 +136,8 @@ func executionOf(id string, r *fleet.ExecutionView) model.AssociationExecution {
 	return e
 }
 
-func filterTime(key, value string) (ssm.Time, error) {
-	at, err := listing.FilterTime(key, value, awsjson.Validation)
+func parseFilterTime(key, value string) (ssm.Time, error) {
+	at, err := listing.ParseFilterTime(key, value, awsjson.Validation)
 	return ssm.Time(float64(at.UnixMicro()) / 1e6), err
 }
 
@@ -158,7 +158,9 @@ func describeAssociationExecutions(
 		}
 	}
 
-	sortKey := func(e *model.AssociationExecution) string { return listing.NewestFirst(e.CreatedTime, e.ExecutionId) }
+	sortKey := func(e *model.AssociationExecution) string {
+		return listing.NewestFirstKey(e.CreatedTime, e.ExecutionId)
+	}
 	all, next, err := listing.Page(c, all, sortKey)
 	return &model.DescribeAssociationExecutionsResult{AssociationExecutions: all, NextToken: next}, err
 }
@@ -166,7 +168,7 @@ func describeAssociationExecutions(
 // filterExecutions removes the executions that do not match a filter.
 func filterExecutions(all []model.AssociationExecution, f model.AssociationExecutionFilter) ([]model.AssociationExecution, error) {
 	if f.Key == "CreatedTime" {
-		at, err := filterTime(f.Key, f.Value)
+		at, err := parseFilterTime(f.Key, f.Value)
 		if err != nil {
 			return nil, err
 		}

@@ -104,7 +104,7 @@ func createAssociation(
 		if len(req.Targets) > 0 {
 			return nil, awsjson.Errorf(invalidTarget, "specify either InstanceId or Targets")
 		}
-		if _, err := targeting.Node(ctx, c, req.InstanceId, true); err != nil {
+		if _, err := targeting.FindNode(ctx, c, req.InstanceId, true); err != nil {
 			return nil, err
 		}
 		req.Targets = []ssm.Target{{Key: targeting.IDsKey, Values: []string{req.InstanceId}}}
@@ -134,7 +134,7 @@ func createAssociation(
 		return nil, associationError(err)
 	}
 
-	d, err := changedAssociation(v, "Creating")
+	d, err := describeNewVersion(v, "Creating")
 	return &model.CreateAssociationResult{AssociationDescription: d}, err
 }
 
@@ -164,7 +164,7 @@ func updateAssociation(
 		return nil, associationError(err)
 	}
 
-	d, err := changedAssociation(v, "Updating")
+	d, err := describeNewVersion(v, "Updating")
 	return &model.UpdateAssociationResult{AssociationDescription: d}, err
 }
 
@@ -178,8 +178,8 @@ func warnOfInstallation(ctx context.Context, c *call.Call, old *fleet.Definition
 	}
 }
 
-// changedAssociation describes a version that was just stored, and so has no results.
-func changedAssociation(v *fleet.DefinitionView, detail string) (*model.AssociationDescription, error) {
+// describeNewVersion describes a version that was just stored, and so has no results.
+func describeNewVersion(v *fleet.DefinitionView, detail string) (*model.AssociationDescription, error) {
 	d, err := descriptionOf(v)
 	if err == nil {
 		d.Overview = &model.AssociationOverview{Status: Pending, DetailedStatus: detail}
@@ -355,7 +355,7 @@ func associationFilter(
 ) (matches func(*model.AssociationDescription) bool, err error) {
 	switch f.Key {
 	case "LastExecutedBefore", "LastExecutedAfter":
-		at, err := filterTime(f.Key, f.Value)
+		at, err := parseFilterTime(f.Key, f.Value)
 		if err != nil {
 			return nil, err
 		}

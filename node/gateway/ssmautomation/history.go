@@ -164,7 +164,7 @@ func filterAutomations[T any](all []T, filters []ssm.Target, fields listing.Filt
 		if len(f.Values) != 1 {
 			return nil, awsjson.Errorf(badFilterValue, "the filter %s takes one value", f.Key)
 		}
-		bound, err := listing.FilterTime(f.Key, f.Values[0], badFilterValue)
+		bound, err := listing.ParseFilterTime(f.Key, f.Values[0], badFilterValue)
 		if err != nil {
 			return nil, err
 		}
@@ -229,7 +229,7 @@ func describeAutomations(
 	result := new(model.DescribeAutomationExecutionsResult)
 	// Sort by request time, because a run's start time can change between pages.
 	all, result.NextToken, err = listing.Page(c, all, func(r *fleet.ExecutionView) string {
-		return listing.NewestFirst(shapes.TimeOf(r.Due), r.ExecutionId)
+		return listing.NewestFirstKey(shapes.TimeOf(r.Due), r.ExecutionId)
 	})
 	if err != nil {
 		return nil, err

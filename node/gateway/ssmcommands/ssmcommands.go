@@ -62,7 +62,7 @@ func sendCommand(ctx context.Context, c *call.Call, req *model.SendCommandReques
 	if err != nil {
 		return nil, err
 	}
-	hosts, err := commandHosts(ctx, c, req, cmd)
+	hosts, err := selectCommandHosts(ctx, c, req, cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func missingFromCommand(ctx context.Context, c *call.Call, name, reference strin
 	return "InvalidParameters"
 }
 
-func commandHosts(ctx context.Context, c *call.Call, req *model.SendCommandRequest, cmd *run.Command) (*targets.Selection, error) {
+func selectCommandHosts(ctx context.Context, c *call.Call, req *model.SendCommandRequest, cmd *run.Command) (*targets.Selection, error) {
 	hasIDs := len(req.InstanceIds) > 0
 	hasTargets := len(req.Targets) > 0
 	if hasIDs == hasTargets {

@@ -63,7 +63,7 @@ func parseFilters(
 			return nil, awsjson.Errorf(awserr.InvalidFilter, "fleet supports %s only for times, not for %s", filter.Type, filter.Key)
 		case isTime && filter.Type != "BEGIN_WITH":
 			for i, value := range filter.Values {
-				if filter.Values[i], err = ssminventory.FilterTime(filter.Key, value); err != nil {
+				if filter.Values[i], err = ssminventory.NormalizeFilterTime(filter.Key, value); err != nil {
 					return nil, err
 				}
 			}
@@ -144,7 +144,7 @@ func complianceValue(item *model.ComplianceItem, key string) string {
 		if item.ExecutionSummary == nil {
 			return ""
 		}
-		return complianceTime(execution.ExecutionTime)
+		return formatComplianceTime(execution.ExecutionTime)
 	}
 	return item.Details[key]
 }

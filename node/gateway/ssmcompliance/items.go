@@ -95,14 +95,14 @@ func eachCompliance(
 		return nil
 	}
 
-	// These cover all hosts, so call.Survey reads them once and keeps them for the listing's later pages.
-	standings, err := call.Survey(c, "standings", func() ([]*compliance.Standing, error) { return complianceStandings(ctx, c, f) })
+	// These cover all hosts, so call.CacheAcrossPages reads them once and keeps them for the listing's later pages.
+	standings, err := call.CacheAcrossPages(c, "standings", func() ([]*compliance.Standing, error) { return complianceStandings(ctx, c, f) })
 	if err != nil {
 		return err
 	}
 	var custom []inventoryspec.Type
 	if f.mayWantCustom() {
-		custom, err = call.Survey(c, "custom", func() ([]inventoryspec.Type, error) { return query.CustomTables(ctx, c.API, f.host) })
+		custom, err = call.CacheAcrossPages(c, "custom", func() ([]inventoryspec.Type, error) { return query.CustomTables(ctx, c.API, f.host) })
 		if err != nil {
 			return err
 		}
@@ -206,7 +206,7 @@ func complianceHosts(ctx context.Context, c *call.Call, f *complianceFilters, id
 	// the caller's roles cover no hosts.
 	if f.host != "" {
 		const brief = true
-		_, err := targeting.Node(ctx, c, string(f.host), brief)
+		_, err := targeting.FindNode(ctx, c, string(f.host), brief)
 		return nil, awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
 	}
 	return nil, compliance.RequireHosts(ctx, c.API)
@@ -400,7 +400,7 @@ func customComplianceRows(req *model.PutComplianceItemsRequest) []map[string]str
 			"Status":         item.Status,
 			"ExecutionId":    req.ExecutionSummary.ExecutionId,
 			"ExecutionType":  req.ExecutionSummary.ExecutionType,
-			"ExecutionTime":  complianceTime(req.ExecutionSummary.ExecutionTime),
+			"ExecutionTime":  formatComplianceTime(req.ExecutionSummary.ExecutionTime),
 		}
 		if len(item.Details) > 0 {
 			row["Details"] = shapes.Encode(item.Details)
@@ -409,4 +409,6 @@ func customComplianceRows(req *model.PutComplianceItemsRequest) []map[string]str
 	})
 }
 
-func complianceTime(at ssm.Time) string { return time.Unix(0, at.Nanos()).UTC().Format(time.RFC3339) }
+func formatComplianceTime(at ssm.Time) string {
+	return time.Unix(0, at.Nanos()).UTC().Format(time.RFC3339)
+}

@@ -82,7 +82,7 @@ func compliancePage[T any](
 	ctx context.Context, c *call.Call, f *complianceFilters, token string, pick func([]model.ComplianceItem) []T, key func(*T) string,
 ) ([]T, string, error) {
 	var all []T
-	from := ssminventory.Position(token)
+	from := ssminventory.LastHostInToken(token)
 	beyond := 0 // results of the hosts after from
 	err := eachCompliance(ctx, c, f, from, func(items []model.ComplianceItem) bool {
 		// The previous page ended at this host, and may have had all its items, so do not count them.

@@ -97,9 +97,9 @@ func kindOfMissingDocument(ctx context.Context, c *call.Call, readable []*object
 	return objects.Document, nil
 }
 
-// settleRunbook sets the attributes of a new version of a runbook: the versions of the documents that
+// setRunbookAttributes sets the attributes of a new version of a runbook: the versions of the documents that
 // it uses, and the owner and host, which carry over from the old version.
-func settleRunbook(ctx context.Context, c *call.Call, old *fleet.DefinitionView, ch *objects.Change) (err error) {
+func setRunbookAttributes(ctx context.Context, c *call.Call, old *fleet.DefinitionView, ch *objects.Change) (err error) {
 	ch.Attributes, err = runbooks.Attributes(ctx, c.API, runbooks.Draft{Name: ch.Name, Content: ch.Content}, old)
 	if err != nil {
 		return awserr.Recode(err, fleet.Invalid, badDocumentContent)
@@ -117,7 +117,7 @@ func settleRunbook(ctx context.Context, c *call.Call, old *fleet.DefinitionView,
 	if len(rb.Triggers) == 0 {
 		previous = new(fleet.DefinitionView)
 	}
-	if err := objects.SettleOwner(ctx, c, previous, ch); err != nil {
+	if err := objects.AssignOwner(ctx, c, previous, ch); err != nil {
 		return err
 	}
 

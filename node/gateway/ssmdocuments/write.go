@@ -84,8 +84,8 @@ func checkContent(k *objects.Kind, name string, content []byte) ([]string, error
 	return notes, err
 }
 
-// writtenDocument returns the response to a retry, whose first attempt has already stored version.
-func writtenDocument(ctx context.Context, c *call.Call, k *objects.Kind, name string, version uint32) (*documentResult, error) {
+// describeEarlierWrite returns the response to a retry, whose first attempt has already stored version.
+func describeEarlierWrite(ctx context.Context, c *call.Call, k *objects.Kind, name string, version uint32) (*documentResult, error) {
 	v, byDefault, err := SelectVersion(ctx, c, k, name, objects.VersionText(version), "")
 	if err != nil {
 		return nil, err
@@ -99,15 +99,15 @@ func setDocumentContent(
 	objects.MarkWrite(c, ch)
 	ch.Content = content
 	if k == objects.Runbook {
-		return settleRunbook(ctx, c, old, ch)
+		return setRunbookAttributes(ctx, c, old, ch)
 	}
 	return nil
 }
 
-// unusedDocument checks that no document of any type has the name. It returns the "previous version"
+// requireUnusedName checks that no document of any type has the name. It returns the "previous version"
 // that objects.Define requires: a placeholder with the last version number of a deleted document, if any.
 // If an earlier attempt at this request has created the document, it returns that instead.
-func unusedDocument(ctx context.Context, c *call.Call, k *objects.Kind, name string) (*fleet.DefinitionView, error) {
+func requireUnusedName(ctx context.Context, c *call.Call, k *objects.Kind, name string) (*fleet.DefinitionView, error) {
 	_, exists, err := KindOf(ctx, c, name)
 	if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func (s *Service) createDocument(ctx context.Context, c *call.Call, req *model.C
 	}
 
 	if k == objects.Package { // fail before the upload, which is too slow to hold the lock
-		if _, err := unusedDocument(ctx, c, k, req.Name); err != nil {
+		if _, err := requireUnusedName(ctx, c, k, req.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -150,12 +150,12 @@ func (s *Service) createDocument(ctx context.Context, c *call.Call, req *model.C
 
 	defer c.Objects.Lock(req.Name)()
 	return objects.RetryOnConflict(ctx, func() (*documentResult, error) {
-		old, err := unusedDocument(ctx, c, k, req.Name)
+		old, err := requireUnusedName(ctx, c, k, req.Name)
 		if err != nil {
 			return nil, err
 		}
 		if version := objects.EarlierWrite(c, old); version != 0 {
-			return writtenDocument(ctx, c, k, req.Name, version)
+			return describeEarlierWrite(ctx, c, k, req.Name, version)
 		}
 
 		v, err := objects.Define(ctx, c, k, old, func(old *fleet.DefinitionView, ch *objects.Change) error {
@@ -200,7 +200,7 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 		}
 		old := &all[len(all)-1]
 		if version := objects.EarlierWrite(c, old); version != 0 {
-			return writtenDocument(ctx, c, k, req.Name, version)
+			return describeEarlierWrite(ctx, c, k, req.Name, version)
 		}
 
 		next := newVersion{

@@ -129,17 +129,17 @@ func valueCountsQuery(s *inventorySelection, fields []inventoryField) string {
 	id := s.types.alias(first) + ".node_id"
 
 	var columns, tables []string
-	conditions := []string{id + " IN (SELECT node_id FROM node WHERE " + s.ofHosts() + ")"}
+	conditions := []string{id + " IN (SELECT node_id FROM node WHERE " + s.hostConditionSQL() + ")"}
 	for _, f := range fields {
 		alias := s.types.alias(f.typ)
 		columns = append(columns, f.sql(alias+"."))
 
 		// Join each table once, so that the fields of one type come from the same row.
-		if slices.Contains(tables, s.from(f.typ)) {
+		if slices.Contains(tables, s.aliasedTable(f.typ)) {
 			continue
 		}
-		tables = append(tables, s.from(f.typ))
-		conditions = append(conditions, s.ofRows(f.typ))
+		tables = append(tables, s.aliasedTable(f.typ))
+		conditions = append(conditions, s.rowConditionSQL(f.typ))
 		if f.typ != first {
 			conditions = append(conditions, alias+".node_id = "+id)
 		}
@@ -195,10 +195,10 @@ func countInventoryGroups(
 		}
 		queries = append(queries, "SELECT "+query.Literal(g.Name)+
 			", count(*) FILTER (WHERE NOT member), count(*) FILTER (WHERE member) FROM (SELECT "+
-			members.ofHosts()+" AS member FROM chosen)")
+			members.hostConditionSQL()+" AS member FROM chosen)")
 	}
 
-	chosen := "WITH chosen AS MATERIALIZED (SELECT node_id FROM node WHERE " + s.ofHosts() + ") "
+	chosen := "WITH chosen AS MATERIALIZED (SELECT node_id FROM node WHERE " + s.hostConditionSQL() + ") "
 	rows, err := countInventory(ctx, c, chosen+strings.Join(queries, " UNION ALL "))
 	if err != nil {
 		return nil, err

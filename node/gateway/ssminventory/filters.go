@@ -68,7 +68,7 @@ func surveyTypes(ctx context.Context, c *call.Call) (inventoryTypes, error) {
 		allHosts     = ""
 		alwaysCustom = false
 	)
-	return call.Survey(c, "types", func() (inventoryTypes, error) { return readTypes(ctx, c, allHosts, alwaysCustom) })
+	return call.CacheAcrossPages(c, "types", func() (inventoryTypes, error) { return readTypes(ctx, c, allHosts, alwaysCustom) })
 }
 
 func (all inventoryTypes) has(name string) bool {
@@ -140,9 +140,9 @@ func (f inventoryField) sql(table string) string {
 
 func sqlTime(column string) string { return "strftime('%Y-%m-%dT%H:%M:%SZ', " + column + ")" }
 
-// FilterTime returns a filter's time or date in the form that compares as text.
-func FilterTime(key, value string) (string, error) {
-	at, err := listing.FilterTime(key, value, awserr.InvalidFilter)
+// NormalizeFilterTime returns a filter's time or date in the form that compares as text.
+func NormalizeFilterTime(key, value string) (string, error) {
+	at, err := listing.ParseFilterTime(key, value, awserr.InvalidFilter)
 	return at.UTC().Format(time.RFC3339), err
 }
 
@@ -191,7 +191,7 @@ func (f inventoryField) compare(column, filterType, value string) (_ string, err
 
 	switch f.Kind {
 	case inventoryspec.Moment:
-		if value, err = FilterTime(f.Name, value); err != nil {
+		if value, err = NormalizeFilterTime(f.Name, value); err != nil {
 			return "", err
 		}
 	case inventoryspec.Digits:
@@ -259,19 +259,19 @@ func (s *inventorySelection) requireAnyType(names []string) error {
 	return nil
 }
 
-// from returns a type's table with its alias.
-func (s *inventorySelection) from(t *inventoryspec.Type) string {
+// aliasedTable returns a type's table with its alias.
+func (s *inventorySelection) aliasedTable(t *inventoryspec.Type) string {
 	return t.Table + " " + s.types.alias(t)
 }
 
-// ofRows returns the condition on the rows of one type.
-func (s *inventorySelection) ofRows(t *inventoryspec.Type) string { return sqlAnd(s.rows[t]) }
+// rowConditionSQL returns the condition on the rows of one type.
+func (s *inventorySelection) rowConditionSQL(t *inventoryspec.Type) string { return sqlAnd(s.rows[t]) }
 
-// ofHosts returns the SQL condition on the "node" table.
-func (s *inventorySelection) ofHosts() string {
+// hostConditionSQL returns the SQL condition on the "node" table.
+func (s *inventorySelection) hostConditionSQL() string {
 	all := slices.Clone(s.hosts)
 	for t := range s.rows {
-		all = append(all, "node_id IN (SELECT node_id FROM "+s.from(t)+" WHERE "+s.ofRows(t)+")")
+		all = append(all, "node_id IN (SELECT node_id FROM "+s.aliasedTable(t)+" WHERE "+s.rowConditionSQL(t)+")")
 	}
 	return sqlAnd(all)
 }
@@ -303,5 +303,5 @@ func HostCondition(ctx context.Context, c *call.Call, filters []model.InventoryF
 	if err != nil {
 		return "", awserr.Recode(err, fleet.Invalid, awserr.InvalidFilter)
 	}
-	return selection.ofHosts(), nil
+	return selection.hostConditionSQL(), nil
 }

@@ -197,7 +197,7 @@ func getInventory(ctx context.Context, c *call.Call, req *model.GetInventoryRequ
 	if err != nil {
 		return nil, err
 	}
-	hosts, err := inventoryPage(ctx, c, t, selection.ofHosts(), Position(req.NextToken))
+	hosts, err := inventoryPage(ctx, c, t, selection.hostConditionSQL(), LastHostInToken(req.NextToken))
 	if err != nil {
 		return nil, err
 	}
@@ -254,7 +254,7 @@ func inventoryPage(
 
 // SurveyHosts returns the sorted IDs of the hosts that meet an SQL condition.
 func SurveyHosts(ctx context.Context, c *call.Call, where string) ([]fleet.NodeID, error) {
-	return call.Survey(c, "hosts", func() (ids []fleet.NodeID, err error) {
+	return call.CacheAcrossPages(c, "hosts", func() (ids []fleet.NodeID, err error) {
 		_, err = query.EachRow(ctx, c.API, "SELECT node_id FROM node WHERE "+where+" ORDER BY 1", "", func(row patchspec.Row) {
 			ids = append(ids, fleet.NodeID(row["node_id"]))
 		})
@@ -262,9 +262,9 @@ func SurveyHosts(ctx context.Context, c *call.Call, where string) ([]fleet.NodeI
 	})
 }
 
-// Position extracts from a pagination token the ID of the last host on the previous
+// LastHostInToken extracts from a pagination token the ID of the last host on the previous
 // page. The listing's sort keys must start with a host ID.
-func Position(token string) fleet.NodeID {
+func LastHostInToken(token string) fleet.NodeID {
 	text, _, _ := strings.Cut(awsjson.Position(token), "\x00")
 	if id, err := fleet.ParseNodeID(text); err == nil {
 		return id
@@ -287,7 +287,7 @@ func listInventoryEntries(
 	result := &model.ListInventoryEntriesResult{InstanceId: req.InstanceId, TypeName: req.TypeName}
 	if strings.HasPrefix(req.TypeName, CustomPrefix) && !types.has(req.TypeName) {
 		// A custom type that the host lacks has no entries. Only an unknown host is an error.
-		_, err := targeting.Node(ctx, c, req.InstanceId, true)
+		_, err := targeting.FindNode(ctx, c, req.InstanceId, true)
 		return result, err
 	}
 	t, err := types.find(req.TypeName)
@@ -315,7 +315,7 @@ func listInventoryEntries(
 		return nil, err
 	}
 	if len(hosts) == 0 {
-		_, err := targeting.Node(ctx, c, req.InstanceId, true) // get the exact error: the host may be outside the caller's roles
+		_, err := targeting.FindNode(ctx, c, req.InstanceId, true) // get the exact error: the host may be outside the caller's roles
 		return nil, cmp.Or(err, targeting.NoSuchNode(ssm.InvalidInstanceId, req.InstanceId))
 	}
 

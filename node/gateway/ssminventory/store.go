@@ -113,7 +113,7 @@ func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.I
 	}
 
 	const brief = false // the ping status is needed
-	n, err := targeting.Node(ctx, c, id, brief)
+	n, err := targeting.FindNode(ctx, c, id, brief)
 	if err != nil {
 		return awserr.Recode(err, fleet.NotFound, badHost)
 	}

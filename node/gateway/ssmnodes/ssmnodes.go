@@ -170,7 +170,7 @@ func getConnectionStatus(
 	ctx context.Context, c *call.Call, req *model.GetConnectionStatusRequest,
 ) (*model.GetConnectionStatusResponse, error) {
 	const brief = false // a brief description lacks the ping status
-	n, err := targeting.Node(ctx, c, req.Target, brief)
+	n, err := targeting.FindNode(ctx, c, req.Target, brief)
 	if err != nil && awserr.KindOf(err) != fleet.NotFound { // SSM has no error for an unknown node
 		return nil, err
 	}

@@ -76,7 +76,7 @@ func catalogPatchOf(product string, p *patchspec.Patch) model.Patch {
 	// A version has the form [EPOCH:]VERSION[-RELEASE].
 	if epoch, rest, ok := strings.Cut(d.Version, ":"); ok {
 		_, _ = fmt.Sscan(epoch, &d.Epoch) // package managers report only numbers here
-		d.Epoch = patchNumber(d.Epoch)
+		d.Epoch = clampNumber(d.Epoch)
 		d.Version = rest
 	}
 	if i := strings.LastIndexByte(d.Version, '-'); i >= 0 {
@@ -179,7 +179,7 @@ func describeEffectivePatches(
 		status, from := p.Approval(&b.Baseline)
 		return model.EffectivePatch{
 			Patch:       &p.shown,
-			PatchStatus: &model.PatchStatus{DeploymentStatus: status, ComplianceLevel: p.Level, ApprovalDate: patchTime(from)},
+			PatchStatus: &model.PatchStatus{DeploymentStatus: status, ComplianceLevel: p.Level, ApprovalDate: clampTime(from)},
 		}
 	})
 	return &model.DescribeEffectivePatchesForPatchBaselineResult{NextToken: next, EffectivePatches: effective}, nil

@@ -110,7 +110,7 @@ func deregisterPatchGroup(
 func moveDefaultBaseline(ctx context.Context, c *call.Call, all baselineList, chosen *baseline) (changed bool, err error) {
 	var changes []client.Change
 	for _, b := range all {
-		if b.fallback() || b.OperatingSystem != chosen.OperatingSystem {
+		if b.isFallback() || b.OperatingSystem != chosen.OperatingSystem {
 			continue
 		}
 		isDefault := b.name == chosen.name
@@ -215,7 +215,7 @@ func describePatchGroups(
 func (s *Service) getPatchSnapshot(
 	ctx context.Context, c *call.Call, req *model.GetDeployablePatchSnapshotForInstanceRequest,
 ) (*model.GetDeployablePatchSnapshotForInstanceResult, error) {
-	n, err := targeting.Node(ctx, c, req.InstanceId, true)
+	n, err := targeting.FindNode(ctx, c, req.InstanceId, true)
 	if err != nil {
 		return nil, awserr.Recode(err, fleet.NotFound, awsjson.Validation)
 	}

@@ -53,18 +53,18 @@ var patchCounts = map[string]func(*model.InstancePatchState) int{
 	"UnreportedNotApplicableCount": func(s *model.InstancePatchState) int { return *s.UnreportedNotApplicableCount },
 }
 
-// patchTime and patchNumber limit what a host reported to the range of SSM's types. An SDK can
+// clampTime and clampNumber limit what a host reported to the range of SSM's types. An SDK can
 // reject a whole response for one value, and one host would then hide the state of the others.
-func patchTime(t time.Time) ssm.Time { return ssm.Time(min(max(t.Unix(), 0), math.MaxUint32)) }
-func patchNumber(n int) int          { return min(max(n, 0), math.MaxInt32) }
+func clampTime(t time.Time) ssm.Time { return ssm.Time(min(max(t.Unix(), 0), math.MaxUint32)) }
+func clampNumber(n int) int          { return min(max(n, 0), math.MaxInt32) }
 
 // patchStateOf converts the state of a host that has a report.
 func patchStateOf(h *patching.Host) model.InstancePatchState {
 	r := h.Report
-	count := func(state patchspec.State) int { return patchNumber(r.Counts[state]) }
+	count := func(state patchspec.State) int { return clampNumber(r.Counts[state]) }
 	reported := func(column string) *int {
 		if n, err := strconv.Atoi(h.Summary[column]); err == nil {
-			return new(patchNumber(n))
+			return new(clampNumber(n))
 		}
 		return nil
 	}
@@ -73,8 +73,8 @@ func patchStateOf(h *patching.Host) model.InstancePatchState {
 		InstanceId:         string(h.InstanceId),
 		PatchGroup:         h.PatchGroup,
 		Operation:          patchspec.Scan,
-		OperationStartTime: patchTime(r.Started),
-		OperationEndTime:   patchTime(r.Ended),
+		OperationStartTime: clampTime(r.Started),
+		OperationEndTime:   clampTime(r.Ended),
 		RebootOption:       r.RebootOption,
 
 		InstalledCount:               count(patchspec.Installed),
@@ -96,7 +96,7 @@ func patchStateOf(h *patching.Host) model.InstancePatchState {
 		s.BaselineId = definition.BaselineID(name)
 	}
 	if at, err := time.Parse(time.DateTime, h.Summary["LastNoRebootInstallOperationTime"]); err == nil {
-		s.LastNoRebootInstallOperationTime = patchTime(at)
+		s.LastNoRebootInstallOperationTime = clampTime(at)
 	}
 
 	problems := s.MissingCount + s.FailedCount + *s.InstalledPendingRebootCount + *s.InstalledRejectedCount
@@ -314,7 +314,7 @@ func patchDataOf(p patchspec.Patch) model.PatchComplianceData {
 		d.CVEIds = CVEs(&p)
 	} else if p.Version != "" { // report the installed version, not an available but unapproved update
 		d.Title = p.Name + ":" + p.Version
-		d.InstalledTime = patchTime(p.InstalledTime)
+		d.InstalledTime = clampTime(p.InstalledTime)
 	}
 	return d
 }
@@ -345,7 +345,7 @@ func describeInstancePatches(
 		}
 	}
 
-	n, err := targeting.Node(ctx, c, req.InstanceId, true)
+	n, err := targeting.FindNode(ctx, c, req.InstanceId, true)
 	if err != nil {
 		return nil, err
 	}

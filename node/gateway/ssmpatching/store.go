@@ -41,8 +41,8 @@ type baseline struct {
 func (b *baseline) id() string       { return definition.BaselineID(b.name) }
 func (b *baseline) predefined() bool { return definition.BuiltIn(b.name) }
 
-// fallback reports whether hosts use b when no stored baseline applies to them.
-func (b *baseline) fallback() bool { return b.predefined() && !definition.OptionalBaseline(b.name) }
+// isFallback reports whether hosts use b when no stored baseline applies to them.
+func (b *baseline) isFallback() bool { return b.predefined() && !definition.OptionalBaseline(b.name) }
 
 // rewrite stores next in ch as the baseline's new content, unless the content is unchanged.
 func (b *baseline) rewrite(ch *objects.Change, next definition.Baseline) {
@@ -162,7 +162,7 @@ func (all baselineList) isDefault(b *baseline) bool {
 		return true
 	}
 	replacesFallback := func(other *baseline) bool { return other.Default && other.OperatingSystem == b.OperatingSystem }
-	return b.fallback() && all.first(replacesFallback) == nil
+	return b.isFallback() && all.first(replacesFallback) == nil
 }
 
 // effective returns the baseline that a patch command gives to a host of a system and group.

@@ -148,7 +148,7 @@ func sessionPlatform(ctx context.Context, c *call.Call, target string) (string, 
 		return "", err
 	}
 	const brief = true // without the ping status
-	n, err := targeting.Node(ctx, c, host, brief)
+	n, err := targeting.FindNode(ctx, c, host, brief)
 	if err != nil {
 		return "", awserr.Recode(err, fleet.NotFound, awserr.TargetNotConnected)
 	}

@@ -84,7 +84,7 @@ func changeTags(ctx context.Context, c *call.Call, resourceType, id string, set 
 		if _, err := LabelsOf(set); err != nil {
 			return err
 		}
-		n, err := targeting.Node(ctx, c, id, true)
+		n, err := targeting.FindNode(ctx, c, id, true)
 		if err == nil {
 			_, err = targets.ChangeLabels(ctx, c.API, *n, MapKeys(set, tagkey.Label), operator.Map(remove, tagkey.Label))
 		}
@@ -117,7 +117,7 @@ func removeTags(
 func listTags(ctx context.Context, c *call.Call, req *model.ListTagsForResourceRequest) (*model.ListTagsForResourceResult, error) {
 	result := new(model.ListTagsForResourceResult)
 	if req.ResourceType == ssm.ResourceManagedInstance {
-		n, err := targeting.Node(ctx, c, req.ResourceId, true)
+		n, err := targeting.FindNode(ctx, c, req.ResourceId, true)
 		if err != nil {
 			return nil, awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
 		}

@@ -111,7 +111,7 @@ func describeWindowRuns(
 		return d.WindowId != req.WindowId || tooEarly || tooLate
 	})
 	sortKey := func(d *model.MaintenanceWindowExecution) string {
-		return listing.NewestFirst(d.StartTime, d.WindowExecutionId)
+		return listing.NewestFirstKey(d.StartTime, d.WindowExecutionId)
 	}
 	all, next, err := listing.Page(c, all, sortKey)
 	return &model.DescribeMaintenanceWindowExecutionsResult{WindowExecutions: all, NextToken: next}, err

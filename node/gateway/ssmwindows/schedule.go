@@ -52,7 +52,7 @@ func timeRange(filters []model.MaintenanceWindowFilter, prefix string) (after, b
 		case len(f.Values) != 1 || !bound.IsZero():
 			return after, before, awsjson.Invalidf("the filter %s takes one value", f.Key)
 		}
-		if *bound, err = listing.FilterTime(f.Key, f.Values[0], awsjson.Validation); err != nil {
+		if *bound, err = listing.ParseFilterTime(f.Key, f.Values[0], awsjson.Validation); err != nil {
 			return after, before, err
 		}
 	}

@@ -112,7 +112,7 @@ func storeWindow(ctx context.Context, c *call.Call, ch *objects.Change, old *fle
 
 	now := time.Now()
 	ch.Attributes = windows.Attributes(old, w, "", now)
-	if err := objects.SettleOwner(ctx, c, old, ch); err != nil {
+	if err := objects.AssignOwner(ctx, c, old, ch); err != nil {
 		return err
 	}
 	if _, err := window.CalendarOf(w, window.Since(ch.Attributes, now.UnixNano())); err != nil {
@@ -162,10 +162,10 @@ type windowPart struct {
 	objects.Origin
 }
 
-// registered detects a retry: it returns the name of the target or task that an earlier
+// findEarlierRegistration detects a retry: it returns the name of the target or task that an earlier
 // attempt at this request registered. Otherwise it returns "", with an error if the window has
 // reached its limit.
-func (w *storedWindow) registered(prefix string, names []string, from objects.Origin, limit int) (string, error) {
+func (w *storedWindow) findEarlierRegistration(prefix string, names []string, from objects.Origin, limit int) (string, error) {
 	for _, name := range names {
 		if old := objects.Annotation[windowPart](w.stored, prefix+name); old.Origin == from {
 			return name, nil
@@ -179,6 +179,6 @@ func (w *storedWindow) registered(prefix string, names []string, from objects.Or
 	return "", nil
 }
 
-func (w *storedWindow) lacks(noun, id string) error {
+func (w *storedWindow) errNoSuch(noun, id string) error {
 	return fleet.CodeErrorf(fleet.NotFound, objects.Window.Missing, "window %s has no %s %s", w.id(), noun, id)
 }

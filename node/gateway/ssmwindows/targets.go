@@ -130,7 +130,7 @@ func annotateWindowTarget(ch *objects.Change, t fleet.WindowTarget, to model.Mai
 		windowPart:       part,
 		OwnerInformation: to.OwnerInformation,
 		ResourceType:     to.ResourceType,
-		Targets:          targeting.Spell(to.Targets, targeting.ToSSM(t)),
+		Targets:          targeting.NewSpelling(to.Targets, targeting.ToSSM(t)),
 	})
 }
 
@@ -145,7 +145,7 @@ func registerWindowTarget(
 	result := new(model.RegisterTargetWithMaintenanceWindowResult)
 	from := objects.OriginOf(c, req.ClientToken)
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) (err error) {
-		t.Name, err = w.registered(targetPrefix, w.targetNames(), from, window.MaxTargets)
+		t.Name, err = w.findEarlierRegistration(targetPrefix, w.targetNames(), from, window.MaxTargets)
 		switch {
 		case err != nil:
 			return err
@@ -170,7 +170,7 @@ func updateWindowTarget(
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		i := w.targetIndex(req.WindowTargetId)
 		if i < 0 {
-			return w.lacks("target", req.WindowTargetId)
+			return w.errNoSuch("target", req.WindowTargetId)
 		}
 		old, note := w.describeTarget(w.Targets[i])
 		to, err := updatedWindowFields[model.MaintenanceWindowTarget](c, old, "Targets")
@@ -201,7 +201,7 @@ func deregisterWindowTarget(
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, _ *objects.Change) error {
 		i := w.targetIndex(req.WindowTargetId)
 		if i < 0 {
-			return w.lacks("target", req.WindowTargetId)
+			return w.errNoSuch("target", req.WindowTargetId)
 		}
 
 		w.fixTaskTargets()

@@ -210,7 +210,7 @@ func setWindowTask(
 	note.Name = to.Name
 	note.Description = to.Description
 	note.ServiceRoleArn = to.ServiceRoleArn
-	note.Targets = targeting.Spell(to.Targets, w.taskTargets(t))
+	note.Targets = targeting.NewSpelling(to.Targets, w.taskTargets(t))
 	note.LoggingInfo = to.LoggingInfo
 	key := taskPrefix + t.Name
 	ch.Annotations[key] = ch.EncodeAnnotation(key, note)
@@ -271,7 +271,7 @@ func registerWindowTask(
 	from := objects.OriginOf(c, req.ClientToken)
 	err := editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		names := operator.Map(w.Tasks, func(t fleet.WindowTask) string { return t.Name })
-		existing, err := w.registered(taskPrefix, names, from, window.MaxTasks)
+		existing, err := w.findEarlierRegistration(taskPrefix, names, from, window.MaxTasks)
 		if err != nil {
 			return err
 		}
@@ -307,7 +307,7 @@ func updateWindowTask(
 	err := editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		i := w.taskIndex(req.WindowTaskId)
 		if i < 0 {
-			return w.lacks("task", req.WindowTaskId)
+			return w.errNoSuch("task", req.WindowTaskId)
 		}
 
 		old, note := w.describeTask(&w.Tasks[i])
@@ -346,7 +346,7 @@ func deregisterWindowTask(
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, _ *objects.Change) error {
 		i := w.taskIndex(req.WindowTaskId)
 		if i < 0 {
-			return w.lacks("task", req.WindowTaskId)
+			return w.errNoSuch("task", req.WindowTaskId)
 		}
 		w.Tasks = slices.Delete(w.Tasks, i, i+1)
 		return nil
@@ -360,7 +360,7 @@ func getWindowTask(ctx context.Context, c *call.Call, req *model.GetMaintenanceW
 	}
 	i := w.taskIndex(req.WindowTaskId)
 	if i < 0 {
-		return nil, w.lacks("task", req.WindowTaskId)
+		return nil, w.errNoSuch("task", req.WindowTaskId)
 	}
 	d, _ := w.describeTask(&w.Tasks[i])
 	return d, nil

@@ -27,7 +27,7 @@ func TestTargetSpellingMustAgreeWithContent(t *testing.T) {
 		{[]ssm.Target{web}, []ssm.Target{web, target("fleet:or", "*"), all}, false},
 		{[]ssm.Target{target(targeting.WindowTargetsKey, "a")}, []ssm.Target{target(targeting.WindowTargetsKey, "a", "b")}, false},
 	} {
-		if got := targeting.Spell(tt.sent, tt.plain).Or(tt.plain); (shapes.Encode(got) == shapes.Encode(tt.sent)) != tt.agree {
+		if got := targeting.NewSpelling(tt.sent, tt.plain).Or(tt.plain); (shapes.Encode(got) == shapes.Encode(tt.sent)) != tt.agree {
 			t.Errorf("%v for %v: got %v", tt.sent, tt.plain, got)
 		}
 	}
@@ -57,7 +57,7 @@ func TestTaskAnnotationMustAgreeWithContent(t *testing.T) {
 }
 
 func TestAnnotationCannotAddTargetsToATask(t *testing.T) {
-	forged := taskNote{Targets: targeting.Spell([]ssm.Target{{Key: targeting.GroupKey, Values: []string{"production"}}}, nil)}
+	forged := taskNote{Targets: targeting.NewSpelling([]ssm.Target{{Key: targeting.GroupKey, Values: []string{"production"}}}, nil)}
 	w := &storedWindow{new(fleet.Window), &fleet.DefinitionView{Annotations: map[string]string{taskPrefix + "task": shapes.Encode(forged)}}}
 
 	if d, _ := w.describeTask(&fleet.WindowTask{Name: "task", Runbook: "restart"}); len(d.Targets) > 0 {

@@ -33,8 +33,8 @@ const (
 // InstanceID matches text that has the form of an instance ID in SSM or EC2.
 var InstanceID = lazyregexp.New(`^m?i-\w+$`)
 
-// Node returns the host with an ID or ARN. Unless brief is set, it includes the ping status.
-func Node(ctx context.Context, c *call.Call, id string, brief bool) (*fleet.NodeView, error) {
+// FindNode returns the host with an ID or ARN. Unless brief is set, it includes the ping status.
+func FindNode(ctx context.Context, c *call.Call, id string, brief bool) (*fleet.NodeView, error) {
 	id = objects.Node.WithoutARN(id)
 	n, err := targets.One(ctx, c.API, id, brief)
 	matchedByName := err == nil && string(n.InstanceId) != id // a name is not an ID
@@ -170,8 +170,8 @@ type Spelling struct {
 	For  string // the digest of the plain form
 }
 
-// Spell records the targets that a client sent. The result is empty if they equal the plain form.
-func Spell(sent, plain []ssm.Target) Spelling {
+// NewSpelling records the targets that a client sent. The result is empty if they equal the plain form.
+func NewSpelling(sent, plain []ssm.Target) Spelling {
 	if shapes.Encode(sent) == shapes.Encode(plain) {
 		return Spelling{}
 	}

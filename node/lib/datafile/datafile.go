@@ -116,7 +116,7 @@ func (p Position) Errorf(format string, args ...any) error {
 	return &Error{Position: p, Text: fmt.Sprintf(format, args...)}
 }
 
-func (p Position) overLimit(format string, args ...any) error {
+func (p Position) errOverLimit(format string, args ...any) error {
 	return &Error{Position: p, Text: fmt.Sprintf(format, args...), limit: true}
 }
 
@@ -189,9 +189,9 @@ func (b *budget) take(at Position, depth int) error {
 	b.used++
 	switch {
 	case depth > MaxDepth:
-		return at.overLimit("nested more than %d levels deep", MaxDepth)
+		return at.errOverLimit("nested more than %d levels deep", MaxDepth)
 	case b.used > b.max:
-		return at.overLimit("more than %d values", b.max)
+		return at.errOverLimit("more than %d values", b.max)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ type jsonParser struct {
 }
 
 func parseJSON(text []byte, o Options) (*Node, error) {
-	return newJSONParser(text, o.MaxValues).root()
+	return newJSONParser(text, o.MaxValues).parseRoot()
 }
 
 func newJSONParser(text []byte, maxValues int) *jsonParser {
@@ -32,8 +32,8 @@ func newJSONParser(text []byte, maxValues int) *jsonParser {
 	return p
 }
 
-func (p *jsonParser) root() (*Node, error) {
-	root, err := p.value(0)
+func (p *jsonParser) parseRoot() (*Node, error) {
+	root, err := p.parseValue(0)
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +55,7 @@ func (p *jsonParser) position() Position {
 	return p.at
 }
 
-func (p *jsonParser) token() (json.Token, Position, error) {
+func (p *jsonParser) readToken() (json.Token, Position, error) {
 	at := p.position()
 	t, err := p.dec.Token()
 	switch {
@@ -67,8 +67,8 @@ func (p *jsonParser) token() (json.Token, Position, error) {
 	return t, at, err
 }
 
-func (p *jsonParser) value(depth int) (*Node, error) {
-	t, at, err := p.token()
+func (p *jsonParser) parseValue(depth int) (*Node, error) {
+	t, at, err := p.readToken()
 	if err == nil {
 		err = p.take(at, depth)
 	}
@@ -90,24 +90,24 @@ func (p *jsonParser) value(depth int) (*Node, error) {
 			n.Kind = List
 		}
 		for p.dec.More() {
-			if err := p.entry(n, depth+1); err != nil {
+			if err := p.parseEntry(n, depth+1); err != nil {
 				return nil, err
 			}
 		}
-		_, _, err = p.token() // the closing bracket
+		_, _, err = p.readToken() // the closing bracket
 	}
 	return n, err
 }
 
-// entry adds the next item or pair to n.
-func (p *jsonParser) entry(n *Node, depth int) error {
+// parseEntry adds the next item or pair to n.
+func (p *jsonParser) parseEntry(n *Node, depth int) error {
 	if n.Kind == List {
-		item, err := p.value(depth)
+		item, err := p.parseValue(depth)
 		n.Items = append(n.Items, item)
 		return err
 	}
 
-	t, at, err := p.token()
+	t, at, err := p.readToken()
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (p *jsonParser) entry(n *Node, depth int) error {
 	if !ok {
 		return at.Errorf("JSON: a key must be a string")
 	}
-	value, err := p.value(depth)
+	value, err := p.parseValue(depth)
 	n.Pairs = append(n.Pairs, Pair{at, key, String, value})
 	return err
 }

@@ -28,7 +28,7 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 		at = r.via.Position
 		r.aliased++
 		if r.aliased > maxAliased {
-			return nil, at.overLimit("aliases expand to more than %d values", maxAliased)
+			return nil, at.errOverLimit("aliases expand to more than %d values", maxAliased)
 		}
 	}
 	if err := r.take(at, depth); err != nil {
@@ -36,7 +36,7 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 	}
 	r.bytes -= path + len(n.Text)
 	if r.bytes < 0 {
-		return nil, at.overLimit("aliases and nested keys expand to more than %d MiB", maxGrowth>>20)
+		return nil, at.errOverLimit("aliases and nested keys expand to more than %d MiB", maxGrowth>>20)
 	}
 
 	switch n.Kind {

@@ -106,7 +106,7 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	return nil, 0, Position{1, 1}.overLimit("YAML: one entry is longer than %d MiB", maxWindow>>20)
+	return nil, 0, Position{1, 1}.errOverLimit("YAML: one entry is longer than %d MiB", maxWindow>>20)
 }
 
 // isUnclosedQuote recognizes the scanner's message for text that ends inside a quoted string.
@@ -237,7 +237,7 @@ func checkScanCost(text []byte) error {
 				copied += int64(min(len(text), maxWindow))
 			}
 			if copied > maxCopied {
-				return at.overLimit("YAML: too many consecutive blank lines")
+				return at.errOverLimit("YAML: too many consecutive blank lines")
 			}
 			at.Line++
 			tabs = 0
@@ -253,7 +253,7 @@ func checkScanCost(text []byte) error {
 			}
 		}
 		if reread > maxReread {
-			return at.overLimit("YAML: too many tabs or < characters on long lines")
+			return at.errOverLimit("YAML: too many tabs or < characters on long lines")
 		}
 	}
 	return nil

@@ -108,7 +108,7 @@ func (z *symbolizer) add(t *token.Token) error {
 	case isTagToken(previous) && !isScalar:
 		return at.Errorf("YAML: !!str is not followed by text")
 	case t.Type == token.MappingValueType:
-		return z.colon(at, previous)
+		return z.markMapKey(at, previous)
 	case t.Type == token.TagType && t.Value == "!!str" && !z.Frozen:
 		return nil // the next token sees the tag as its previous one
 	case t.Type == token.TagType:
@@ -116,7 +116,7 @@ func (z *symbolizer) add(t *token.Token) error {
 	case !known && marks[t.Type] == 0:
 		return at.Errorf("YAML: %.20q is not accepted here", t.Value)
 	case len(z.symbols) > 2*z.MaxValues+window: // a rough bound on memory; the parser counts the values exactly
-		return at.overLimit("more than %d values", z.MaxValues)
+		return at.errOverLimit("more than %d values", z.MaxValues)
 	}
 	return z.startSymbol(t, previous)
 }
@@ -205,9 +205,9 @@ func unquoteSingle(t *token.Token) string {
 	return strings.ReplaceAll(folded, "''", "'")
 }
 
-// colon handles a colon by marking the preceding symbol as a map key. The key argument is that
+// markMapKey handles a colon by marking the preceding symbol as a map key. The key argument is that
 // symbol's token.
-func (z *symbolizer) colon(at Position, key *token.Token) error {
+func (z *symbolizer) markMapKey(at Position, key *token.Token) error {
 	if len(z.symbols) == 0 {
 		return at.Errorf("YAML: a key is missing before the colon")
 	}

@@ -14,41 +14,41 @@ import (
 // ToYAML converts JSON that the program produced to YAML. Readers of YAML 1.1 and 1.2
 // get the same values back. Characters that a terminal would act on are escaped.
 func ToYAML(text []byte) (string, error) {
-	root, err := newJSONParser(text, math.MaxInt).root()
+	root, err := newJSONParser(text, math.MaxInt).parseRoot()
 	if err != nil {
 		return "", err
 	}
 	var w writer
-	w.value(root, "")
+	w.writeValue(root, "")
 	return w.String(), nil
 }
 
 type writer struct{ strings.Builder }
 
-// value writes n and a newline. The caller has indented the first line; indent is for the others.
-func (w *writer) value(n *Node, indent string) {
+// writeValue writes n and a newline. The caller has indented the first line; indent is for the others.
+func (w *writer) writeValue(n *Node, indent string) {
 	switch {
 	case len(n.Items) > 0:
-		w.list(n.Items, indent)
+		w.writeList(n.Items, indent)
 	case len(n.Pairs) > 0:
-		w.mapping(n.Pairs, indent)
+		w.writeMap(n.Pairs, indent)
 	default:
-		w.WriteString(leaf(n, indent) + "\n")
+		w.WriteString(formatLeaf(n, indent) + "\n")
 	}
 }
 
-func (w *writer) list(items []*Node, indent string) {
+func (w *writer) writeList(items []*Node, indent string) {
 	inner := indent + "  "
 	for i, item := range items {
 		if i > 0 {
 			w.WriteString(indent)
 		}
 		w.WriteString("- ")
-		w.value(item, inner)
+		w.writeValue(item, inner)
 	}
 }
 
-func (w *writer) mapping(pairs []Pair, indent string) {
+func (w *writer) writeMap(pairs []Pair, indent string) {
 	inner := indent + "  "
 	for i, p := range pairs {
 		if i > 0 {
@@ -59,19 +59,19 @@ func (w *writer) mapping(pairs []Pair, indent string) {
 		switch {
 		case len(p.Value.Items) > 0: // a list's dashes line up with its key
 			w.WriteString("\n" + indent)
-			w.value(p.Value, indent)
+			w.writeValue(p.Value, indent)
 		case len(p.Value.Pairs) > 0:
 			w.WriteString("\n" + inner)
-			w.value(p.Value, inner)
+			w.writeValue(p.Value, inner)
 		default:
 			w.WriteString(" ")
-			w.value(p.Value, inner)
+			w.writeValue(p.Value, inner)
 		}
 	}
 }
 
-// leaf formats a scalar, or an empty list or map. indent is empty only for the document's root.
-func leaf(n *Node, indent string) string {
+// formatLeaf formats a scalar, or an empty list or map. indent is empty only for the document's root.
+func formatLeaf(n *Node, indent string) string {
 	switch n.Kind {
 	case Null:
 		return "null"

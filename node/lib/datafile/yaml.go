@@ -34,12 +34,12 @@ func parseYAML(text []byte, o Options) (*Node, error) {
 	var documents []*Node
 	for symbols := range splitDocuments(z.symbols) {
 		p.rest = symbols
-		root, err := p.value(0)
+		root, err := p.parseValue(0)
 		if err != nil {
 			return nil, err
 		}
 		if len(p.rest) > 0 {
-			return nil, p.unexpected()
+			return nil, p.errUnexpected()
 		}
 		documents = append(documents, root)
 	}
@@ -108,7 +108,7 @@ func (p *yamlParser) next() symbol {
 	return s
 }
 
-func (p *yamlParser) unexpected() error {
+func (p *yamlParser) errUnexpected() error {
 	s := p.peek(0)
 	what := "value"
 	switch {
@@ -120,8 +120,8 @@ func (p *yamlParser) unexpected() error {
 	return s.Errorf("YAML: unexpected %s: check the indentation and quotes", what)
 }
 
-// inline reports whether the next symbols are a scalar on the given line, with or without an anchor.
-func (p *yamlParser) inline(line int32) bool {
+// hasScalarOnLine reports whether the next symbols are a scalar on the given line, with or without an anchor.
+func (p *yamlParser) hasScalarOnLine(line int32) bool {
 	s := p.peek(0)
 	if s.kind == anchor && s.Line == line {
 		s = p.peek(1)
@@ -129,8 +129,8 @@ func (p *yamlParser) inline(line int32) bool {
 	return s.Line == line && s.scalar()
 }
 
-// value parses the next value. There must be a symbol left.
-func (p *yamlParser) value(depth int) (*Node, error) {
+// parseValue parses the next value. There must be a symbol left.
+func (p *yamlParser) parseValue(depth int) (*Node, error) {
 	s := p.peek(0)
 	if err := p.take(s.Position, depth); err != nil {
 		return nil, err
@@ -139,13 +139,13 @@ func (p *yamlParser) value(depth int) (*Node, error) {
 	n := &Node{Position: s.Position, Kind: s.kind}
 	switch {
 	case s.is(isKey):
-		return n, p.blockMap(n, depth+1)
+		return n, p.parseBlockMap(n, depth+1)
 	case s.mark == '-':
-		return n, p.blockList(n, depth+1)
+		return n, p.parseBlockList(n, depth+1)
 	case s.mark == '[', s.mark == '{':
-		return n, p.brackets(n, depth+1)
+		return n, p.parseFlowCollection(n, depth+1)
 	case s.mark != 0, s.kind == mergeKey:
-		return nil, p.unexpected()
+		return nil, p.errUnexpected()
 	}
 
 	n.Text = p.next().text
@@ -162,7 +162,7 @@ func (p *yamlParser) value(depth int) (*Node, error) {
 		if next.mark == endOfInput || next.kind == anchor || blockOnSameLine {
 			return nil, s.Errorf("YAML: an anchor must be followed by a value; start a map or list on the next line")
 		}
-		v, err := p.value(depth)
+		v, err := p.parseValue(depth)
 		n.Items = []*Node{v}
 		p.anchors[s.text] = v // defined only now, so no value contains itself
 		return n, err
@@ -170,9 +170,9 @@ func (p *yamlParser) value(depth int) (*Node, error) {
 	return n, nil
 }
 
-// blockValue parses the value that follows owner, which is a key or a dash. It returns Null if
+// parseBlockValue parses the value that follows owner, which is a key or a dash. It returns Null if
 // the next symbol is indented less than owner, or is a sibling of owner.
-func (p *yamlParser) blockValue(owner symbol, depth int) (*Node, error) {
+func (p *yamlParser) parseBlockValue(owner symbol, depth int) (*Node, error) {
 	ends := func(s symbol) bool {
 		if s.Column != owner.Column {
 			return s.Column < owner.Column
@@ -188,7 +188,7 @@ func (p *yamlParser) blockValue(owner symbol, depth int) (*Node, error) {
 		return &Node{Position: owner.Position, Kind: Null}, p.take(owner.Position, depth)
 	}
 
-	anchorWithoutValue := s.kind == anchor && s.Line == owner.Line && !p.inline(s.Line) && ends(p.peek(1))
+	anchorWithoutValue := s.kind == anchor && s.Line == owner.Line && !p.hasScalarOnLine(s.Line) && ends(p.peek(1))
 	if anchorWithoutValue {
 		p.next()
 		null := &Node{Position: s.Position, Kind: Null}
@@ -196,13 +196,13 @@ func (p *yamlParser) blockValue(owner symbol, depth int) (*Node, error) {
 		anchored := &Node{Position: s.Position, Kind: anchor, Text: s.text, Items: []*Node{null}}
 		return anchored, p.take(s.Position, depth)
 	}
-	return p.value(depth)
+	return p.parseValue(depth)
 }
 
-func (p *yamlParser) blockList(n *Node, depth int) error {
+func (p *yamlParser) parseBlockList(n *Node, depth int) error {
 	n.Kind = List
 	for s := p.peek(0); s.mark == '-' && s.Column == n.Column; s = p.peek(0) {
-		item, err := p.blockValue(p.next(), depth)
+		item, err := p.parseBlockValue(p.next(), depth)
 		if err != nil {
 			return err
 		}
@@ -211,7 +211,7 @@ func (p *yamlParser) blockList(n *Node, depth int) error {
 	return nil
 }
 
-func (p *yamlParser) blockMap(n *Node, depth int) error {
+func (p *yamlParser) parseBlockMap(n *Node, depth int) error {
 	n.Kind = Map
 	for {
 		s := p.peek(0)
@@ -223,11 +223,11 @@ func (p *yamlParser) blockMap(n *Node, depth int) error {
 		if !s.is(isKey) {
 			return s.Errorf(`YAML: expected "key: value"`)
 		}
-		key, err := p.key()
+		key, err := p.parseKey()
 		if err != nil {
 			return err
 		}
-		value, err := p.mapValue(key, depth)
+		value, err := p.parseMapValue(key, depth)
 		if err != nil {
 			return err
 		}
@@ -235,10 +235,10 @@ func (p *yamlParser) blockMap(n *Node, depth int) error {
 	}
 }
 
-// mapValue parses the value that follows a key of a block map.
-func (p *yamlParser) mapValue(key symbol, depth int) (*Node, error) {
-	if p.inline(key.Line) {
-		value, err := p.value(depth)
+// parseMapValue parses the value that follows a key of a block map.
+func (p *yamlParser) parseMapValue(key symbol, depth int) (*Node, error) {
+	if p.hasScalarOnLine(key.Line) {
+		value, err := p.parseValue(depth)
 		if err != nil {
 			return nil, err
 		}
@@ -247,7 +247,7 @@ func (p *yamlParser) mapValue(key symbol, depth int) (*Node, error) {
 		after := p.peek(0)
 		endsFlowItem := p.flow && (after.mark == ',' || after.mark == ']')
 		if after.Column > key.Column && !endsFlowItem {
-			return nil, p.unexpected()
+			return nil, p.errUnexpected()
 		}
 		return value, nil
 	}
@@ -258,11 +258,11 @@ func (p *yamlParser) mapValue(key symbol, depth int) (*Node, error) {
 	if next.Line == key.Line && (startsMap || startsList) {
 		return nil, next.Errorf(`YAML: a map or list cannot start on the line of its key; put a value that contains ": " in quotes`)
 	}
-	return p.blockValue(key, depth)
+	return p.parseBlockValue(key, depth)
 }
 
-// key consumes a key. Inside brackets, it may span lines if its colon is on the last of them.
-func (p *yamlParser) key() (symbol, error) {
+// parseKey consumes a key. Inside brackets, it may span lines if its colon is on the last of them.
+func (p *yamlParser) parseKey() (symbol, error) {
 	key := p.next()
 	spansLines := key.is(multiline)
 	if p.flow {
@@ -274,8 +274,8 @@ func (p *yamlParser) key() (symbol, error) {
 	return key, nil
 }
 
-// brackets parses [a, b] or {a: b}.
-func (p *yamlParser) brackets(n *Node, depth int) error {
+// parseFlowCollection parses [a, b] or {a: b}.
+func (p *yamlParser) parseFlowCollection(n *Node, depth int) error {
 	// Brackets nest, so only the outermost closing one ends the flow style.
 	outer := p.flow
 	p.flow = true
@@ -304,16 +304,16 @@ func (p *yamlParser) brackets(n *Node, depth int) error {
 		case endOfInput:
 			return n.Errorf(`YAML: the closing "%c" is missing`, closing)
 		}
-		if err := p.flowEntry(n, depth); err != nil {
+		if err := p.parseFlowEntry(n, depth); err != nil {
 			return err
 		}
 	}
 }
 
-// flowEntry adds the next item or pair to n.
-func (p *yamlParser) flowEntry(n *Node, depth int) error {
+// parseFlowEntry adds the next item or pair to n.
+func (p *yamlParser) parseFlowEntry(n *Node, depth int) error {
 	if n.Kind == List {
-		item, err := p.value(depth)
+		item, err := p.parseValue(depth)
 		n.Items = append(n.Items, item)
 		return err
 	}
@@ -324,7 +324,7 @@ func (p *yamlParser) flowEntry(n *Node, depth int) error {
 	if !s.is(isKey) && !bareKey {
 		return s.Errorf(`YAML: expected "key: value" inside { }; put a value that starts with { in quotes`)
 	}
-	key, err := p.key()
+	key, err := p.parseKey()
 	if err != nil {
 		return err
 	}
@@ -333,7 +333,7 @@ func (p *yamlParser) flowEntry(n *Node, depth int) error {
 	if empty {
 		err = p.take(key.Position, depth)
 	} else {
-		value, err = p.value(depth)
+		value, err = p.parseValue(depth)
 	}
 	n.Pairs = append(n.Pairs, Pair{key.Position, key.text, key.kind, value})
 	return err

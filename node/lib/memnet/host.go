@@ -116,7 +116,7 @@ func takePortLocked(h *Host, port uint16, used func(uint16) bool) (uint16, error
 		return port, nil
 	}
 	for range 1 << 15 {
-		p := h.portLocked()
+		p := h.allocatePortLocked()
 		if !used(p) {
 			return p, nil
 		}
@@ -124,9 +124,9 @@ func takePortLocked(h *Host, port uint16, used func(uint16) bool) (uint16, error
 	return 0, syscall.EADDRINUSE
 }
 
-// portLocked returns the next ephemeral port. Two outgoing streams may get the same port,
+// allocatePortLocked returns the next ephemeral port. Two outgoing streams may get the same port,
 // which is harmless because streams are never looked up by port.
-func (h *Host) portLocked() uint16 {
+func (h *Host) allocatePortLocked() uint16 {
 	p := h.nextPort
 	h.nextPort++
 	if h.nextPort < ephemeral {
@@ -169,7 +169,7 @@ func (h *Host) dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
 
 		var wake time.Time
 		target := n.hosts[to.Addr()]
-		reachable := n.openLocked(h.addr, to.Addr()) && n.openLocked(to.Addr(), h.addr)
+		reachable := n.canReachLocked(h.addr, to.Addr()) && n.canReachLocked(to.Addr(), h.addr)
 		switch {
 		case !reachable: // wait for the network to change
 		case target.firewall && target != h: // the SYN is dropped
@@ -192,7 +192,7 @@ func (n *Network) connectLocked(from *Host, l *listener) *conn {
 		return nil
 	}
 
-	clientAddr := netip.AddrPortFrom(from.addr, from.portLocked())
+	clientAddr := netip.AddrPortFrom(from.addr, from.allocatePortLocked())
 	client := &conn{net: n, host: from, local: clientAddr, remote: l.addr, changed: make(chan struct{})}
 	server := &conn{net: n, host: l.host, local: l.addr, remote: client.local, changed: make(chan struct{})}
 	client.peer, server.peer = server, client

@@ -215,8 +215,8 @@ func (n *Network) cutLocked(from, to netip.Addr) {
 	}
 }
 
-// openLocked reports whether one address can currently reach another.
-func (n *Network) openLocked(from, to netip.Addr) bool {
+// canReachLocked reports whether one address can currently reach another.
+func (n *Network) canReachLocked(from, to netip.Addr) bool {
 	if _, cut := n.cuts[path{from, to}]; cut {
 		return false
 	}

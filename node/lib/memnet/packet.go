@@ -86,7 +86,7 @@ func (s *socket) WriteTo(b []byte, addr net.Addr) (int, error) {
 }
 
 func (n *Network) deliverLocked(from, to netip.AddrPort, b []byte) bool {
-	if !n.openLocked(from.Addr(), to.Addr()) {
+	if !n.canReachLocked(from.Addr(), to.Addr()) {
 		return false
 	}
 	if n.loss > 0 && n.rng.Float64() < n.loss {

@@ -162,7 +162,7 @@ func (c *conn) Silence() (time.Duration, bool) {
 
 func (c *conn) pathOpenLocked() bool {
 	from, to := c.local.Addr(), c.remote.Addr()
-	return c.net.openLocked(from, to) && c.net.openLocked(to, from)
+	return c.net.canReachLocked(from, to) && c.net.canReachLocked(to, from)
 }
 
 func (c *conn) sendLocked(s segment) {

@@ -22,7 +22,7 @@ import (
 // -1, 0 or 1. Invalid versions are ordered too, consistently.
 func Deb(a, b string) int {
 	x, y := split(a), split(b)
-	return slices.CompareFunc(x[:], y[:], debPart)
+	return slices.CompareFunc(x[:], y[:], compareDebPart)
 }
 
 // RPM compares two [epoch:]version[-release] strings as rpm does and returns
@@ -36,7 +36,7 @@ func RPM(a, b string) int {
 		}
 		return p[:]
 	}
-	return slices.CompareFunc(parts(a), parts(b), rpmPart)
+	return slices.CompareFunc(parts(a), parts(b), compareRPMPart)
 }
 
 // split returns the epoch, version and release. Both tools split at the last
@@ -66,7 +66,7 @@ func byLeadingNumbers(a, b string) int {
 
 		numberA := strings.TrimLeft(a[:len(a)-len(restA)], "0")
 		numberB := strings.TrimLeft(b[:len(b)-len(restB)], "0")
-		c := byValue(numberA, numberB)
+		c := compareNumbers(numberA, numberB)
 		if c != 0 || !strings.HasPrefix(restA, ".") || !strings.HasPrefix(restB, ".") {
 			return c
 		}
@@ -74,10 +74,10 @@ func byLeadingNumbers(a, b string) int {
 	}
 }
 
-// byValue compares numbers of any length that have no leading zeros.
-func byValue(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
+// compareNumbers compares numbers of any length that have no leading zeros.
+func compareNumbers(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
-func rpmPart(a, b string) int {
+func compareRPMPart(a, b string) int {
 	if c := byLeadingNumbers(a, b); c != 0 || a == b {
 		return c
 	}
@@ -91,7 +91,7 @@ var (
 	debInvalid = lazyregexp.New(`[^0-9A-Za-z.+~:-]`)
 )
 
-func debPart(a, b string) int {
+func compareDebPart(a, b string) int {
 	if c := byLeadingNumbers(a, b); c != 0 || a == b {
 		return c
 	}
@@ -111,9 +111,9 @@ func debPart(a, b string) int {
 // of any length, but go-deb-version treats all that overflow an int as equal.
 func rankNumbers(a, b string) (string, string) {
 	all := number.FindAllString(a+" "+b, -1)
-	slices.SortFunc(all, byValue)
+	slices.SortFunc(all, compareNumbers)
 	rank := func(n string) string {
-		i, _ := slices.BinarySearchFunc(all, n, byValue)
+		i, _ := slices.BinarySearchFunc(all, n, compareNumbers)
 		return strconv.Itoa(i + 1)
 	}
 	return number.ReplaceAllStringFunc(a, rank), number.ReplaceAllStringFunc(b, rank)

@@ -31,9 +31,9 @@ func Check(b []byte) error {
 	return nil
 }
 
-// header parses the type code at the start of b. It returns the value's kind and its payload
+// parseHeader parses the type code at the start of b. It returns the value's kind and its payload
 // length or element count.
-func header(b []byte) (kind byte, n uint64, rest []byte, err error) {
+func parseHeader(b []byte) (kind byte, n uint64, rest []byte, err error) {
 	if len(b) == 0 {
 		return 0, 0, nil, ErrTruncated
 	}
@@ -118,7 +118,7 @@ const (
 )
 
 func checkValue(b []byte, depth int) ([]byte, error) {
-	kind, n, rest, err := header(b)
+	kind, n, rest, err := parseHeader(b)
 	if err != nil {
 		return nil, err
 	}
@@ -193,7 +193,7 @@ func (s *keySet) add(key string) bool {
 func checkMap(b []byte, n uint64, depth int) ([]byte, error) {
 	keys := keySet{pairs: n}
 	for range n {
-		kind, length, body, err := header(b)
+		kind, length, body, err := parseHeader(b)
 		if err != nil {
 			return nil, err
 		}

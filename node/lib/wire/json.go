@@ -23,7 +23,7 @@ func StrictJSON(b []byte, v any) error {
 	}
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.UseNumber()
-	if err := strictValue(dec, reflect.TypeOf(v).Elem(), nil, 0); err != nil {
+	if err := validateJSONValue(dec, reflect.TypeOf(v).Elem(), nil, 0); err != nil {
 		return err
 	}
 	if _, err := dec.Token(); err != io.EOF {
@@ -58,8 +58,8 @@ func (p *jsonPath) String() string {
 	return path[max(0, len(path)-200):]
 }
 
-// strictValue validates the next value in dec against type t. t is nil inside an any.
-func strictValue(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) error {
+// validateJSONValue validates the next value in dec against type t. t is nil inside an any.
+func validateJSONValue(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) error {
 	tok, err := dec.Token()
 	if err != nil {
 		if err == io.EOF {
@@ -79,9 +79,9 @@ func strictValue(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) err
 	}
 
 	if delim == '[' {
-		err = strictItems(dec, t, at, depth+1)
+		err = validateJSONItems(dec, t, at, depth+1)
 	} else {
-		err = strictMembers(dec, t, at, depth+1)
+		err = validateJSONMembers(dec, t, at, depth+1)
 	}
 	if err != nil {
 		return err
@@ -93,22 +93,22 @@ func strictValue(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) err
 	return nil
 }
 
-// strictItems validates the items of an array, up to its closing bracket.
-func strictItems(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) error {
+// validateJSONItems validates the items of an array, up to its closing bracket.
+func validateJSONItems(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) error {
 	var elem reflect.Type
 	if t != nil && (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) {
 		elem = t.Elem()
 	}
 	for i := 0; dec.More(); i++ {
-		if err := strictValue(dec, elem, &jsonPath{above: at, index: i}, depth); err != nil {
+		if err := validateJSONValue(dec, elem, &jsonPath{above: at, index: i}, depth); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// strictMembers validates the keys and values of an object, up to its closing bracket.
-func strictMembers(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) error {
+// validateJSONMembers validates the keys and values of an object, up to its closing bracket.
+func validateJSONMembers(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) error {
 	seen := map[string]bool{}
 	for dec.More() {
 		tok, err := dec.Token()
@@ -130,7 +130,7 @@ func strictMembers(dec *json.Decoder, t reflect.Type, at *jsonPath, depth int) e
 		if !known {
 			return fmt.Errorf("JSON: unknown key %q", here)
 		}
-		if err := strictValue(dec, elem, here, depth); err != nil {
+		if err := validateJSONValue(dec, elem, here, depth); err != nil {
 			return err
 		}
 	}

@@ -78,7 +78,7 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 	if fleet.KindOf(err) == fleet.NotFound { // unknown operator, or voters too old for this operation
 		keep = "to take it over afterwards"
 		owner = string(api.Operator())
-		found.Dependents, err = signedBy(ctx, api, name)
+		found.Dependents, err = listSignedObjects(ctx, api, name)
 	}
 	if err != nil {
 		return nil, err
@@ -139,9 +139,9 @@ func ProviderProblem(ctx context.Context, api *client.Client, name string) (stri
 	return "", err
 }
 
-// signedBy lists the objects that an operator signed. It is the fallback for older voters that
+// listSignedObjects lists the objects that an operator signed. It is the fallback for older voters that
 // lack DescribeDependents; there, an object's signer is always its owner.
-func signedBy(ctx context.Context, api *client.Client, name fleet.OperatorName) (all []fleet.Dependent, _ error) {
+func listSignedObjects(ctx context.Context, api *client.Client, name fleet.OperatorName) (all []fleet.Dependent, _ error) {
 	if _, err := findOperator(ctx, api, string(name)); err != nil {
 		return nil, explainLease(ctx, api, name, err)
 	}

@@ -183,7 +183,7 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 	unused := l
 	for _, r := range role.Rules {
 		r.Operations = canonicalList(r.Operations, canonicalOperation)
-		own := l.forRule(&r, &unused)
+		own := l.takeForRule(&r, &unused)
 		rules, err := own.narrow(r)
 		if err != nil {
 			return operator.Usagef("%v", err)
@@ -218,8 +218,8 @@ func (l Limits) forceOnto(r fleet.AccessRule) ([]fleet.AccessRule, error) {
 	return rules, nil
 }
 
-// forRule returns the limits that apply to a rule, and clears them in unused.
-func (l Limits) forRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
+// takeForRule returns the limits that apply to a rule, and clears them in unused.
+func (l Limits) takeForRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
 	has := func(operations ...string) bool {
 		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })
 	}

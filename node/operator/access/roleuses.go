@@ -96,14 +96,14 @@ func (u *uses) initialValues(d *document.Document, allowed map[string][]string) 
 		}
 		given[name] = []string{freeMark + name + "_"}
 		if parameter := d.Parameters[name]; parameter.Default != nil {
-			given[name] = append(given[name], u.withoutStored(parameter.DefaultText()))
+			given[name] = append(given[name], u.extractStoredReferences(parameter.DefaultText()))
 		}
 	}
 	return given
 }
 
-// withoutStored records the stored parameter references in text, and replaces them with a placeholder.
-func (u *uses) withoutStored(text string) string {
+// extractStoredReferences records the stored parameter references in text, and replaces them with a placeholder.
+func (u *uses) extractStoredReferences(text string) string {
 	return placeholder().ReplaceAllStringFunc(text, func(match string) string {
 		name := placeholder().FindStringSubmatch(match)[storedGroup]
 		if name == "" {
@@ -118,7 +118,7 @@ func (u *uses) withoutStored(text string) string {
 // given. If given is empty, it returns the default.
 func (u *uses) possibleValues(p *document.Parameter, given []string) (values []string) {
 	if len(given) == 0 {
-		return []string{u.withoutStored(p.DefaultText())}
+		return []string{u.extractStoredReferences(p.DefaultText())}
 	}
 
 	for _, value := range given {
@@ -127,7 +127,7 @@ func (u *uses) possibleValues(p *document.Parameter, given []string) (values []s
 			values = append(values, value)
 		case len(p.AllowedValues) > 0:
 			values = append(values, p.AllowedValues...)
-		case p.Type == document.Boolean || p.Type == document.Integer || restricts(p.AllowedPattern):
+		case p.Type == document.Boolean || p.Type == document.Integer || rejectsShellSyntax(p.AllowedPattern):
 			// The value is unknown, but the document restricts it, so it loses its freeMark.
 			values = append(values, unknownMark)
 		default:
@@ -138,8 +138,8 @@ func (u *uses) possibleValues(p *document.Parameter, given []string) (values []s
 	return slices.Compact(values)
 }
 
-// restricts reports whether a pattern rejects shell syntax, which ".*" does not.
-func restricts(pattern string) bool {
+// rejectsShellSyntax reports whether a pattern rejects shell syntax, which ".*" does not.
+func rejectsShellSyntax(pattern string) bool {
 	const shellInjection = "a; $(b)"
 	matches, _ := regexp.MatchString(`^(?:`+pattern+`)$`, shellInjection) // the document's parser has checked the pattern
 	return pattern != "" && !matches
@@ -158,7 +158,7 @@ func (u *uses) walk(d *document.Document, given map[string][]string, depth int) 
 
 	for _, s := range d.Steps {
 		u.actions[s.Action] = true
-		s.Inputs, _ = mapStrings(s.Inputs, u.withoutStored).(map[string]any)
+		s.Inputs, _ = mapStrings(s.Inputs, u.extractStoredReferences).(map[string]any)
 
 		switch s.Action {
 		case document.ActionDocument, document.ActionRemoteDocument, document.ActionDownload, document.ActionDownloadScripts:
@@ -353,7 +353,7 @@ func (u *uses) locate(s *document.Step) (name string, parameters map[string][]st
 
 // recordCredential records a step's credential as a stored parameter instead of reading it.
 func (u *uses) recordCredential(_, name string) ([]byte, error) {
-	return []byte(u.withoutStored("{{ssm:" + name + "}}")), nil
+	return []byte(u.extractStoredReferences("{{ssm:" + name + "}}")), nil
 }
 
 // locateNested is locate for a step that runs a document.

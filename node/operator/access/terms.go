@@ -33,14 +33,14 @@ func Uncapped(ctx context.Context, api *client.Client, role string, name fleet.O
 
 		// A role with approvers gives a key no standing access.
 		if r.MaxDuration != "" && r.Approvers == nil {
-			warnings = append(warnings, uncappedHolders(ctx, api, r, name)...)
+			warnings = append(warnings, uncappedHolderWarnings(ctx, api, r, name)...)
 		}
 	}
 	return warnings
 }
 
-// uncappedHolders is Uncapped for one role that has a MaxDuration.
-func uncappedHolders(ctx context.Context, api *client.Client, role *Role, name fleet.OperatorName) (warnings []fleet.Warning) {
+// uncappedHolderWarnings is Uncapped for one role that has a MaxDuration.
+func uncappedHolderWarnings(ctx context.Context, api *client.Client, role *Role, name fleet.OperatorName) (warnings []fleet.Warning) {
 	all, _ := Operators(ctx, api) // never nil, even after an error
 	for _, o := range all.Operators {
 		if name != "" && o.Name != name {

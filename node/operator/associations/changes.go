@@ -59,7 +59,7 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 	if keepsHosts && !found[0].Paused {
 		runsOnce := !association.ScheduleOf(a).Recurs()
 		installsNow := association.Installs(a) && !a.ApplyOnlyAtCronInterval
-		impact.Repeats = (runsOnce || installsNow) && differs(ctx, api, &found[0], a, owner)
+		impact.Repeats = (runsOnce || installsNow) && wouldStoreVersion(ctx, api, &found[0], a, owner)
 	}
 	return impact
 }
@@ -82,8 +82,8 @@ func clusterNotes(a *fleet.Association, nodes []fleet.NodeView) []string {
 		"to prevent that, run: fleet node label HOSTS cluster=NAME", unlabeled)}
 }
 
-// differs reports whether Put would store a version.
-func differs(ctx context.Context, api *client.Client, v *fleet.AssociationView, a *fleet.Association, owner fleet.OperatorName) bool {
+// wouldStoreVersion reports whether Put would store a version.
+func wouldStoreVersion(ctx context.Context, api *client.Client, v *fleet.AssociationView, a *fleet.Association, owner fleet.OperatorName) bool {
 	content, err := association.Encode(a)
 	if err != nil {
 		return false

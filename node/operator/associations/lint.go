@@ -260,14 +260,14 @@ func (l *Linter) Labels(what string, w *fleet.Window, file definitions.File) (wa
 	}
 
 	for _, t := range all {
-		warnings = append(warnings, unmatchedLabels(what, t.Labels, nodes, file)...)
+		warnings = append(warnings, unmatchedLabelWarnings(what, t.Labels, nodes, file)...)
 	}
 	return warnings
 }
 
-// unmatchedLabels warns about each label of a target that no host has. If each one exists, it warns
+// unmatchedLabelWarnings warns about each label of a target that no host has. If each one exists, it warns
 // if no host has them all.
-func unmatchedLabels(what string, labels []fleet.LabelFilter, nodes []fleet.NodeView, file definitions.File) (warnings []fleet.Warning) {
+func unmatchedLabelWarnings(what string, labels []fleet.LabelFilter, nodes []fleet.NodeView, file definitions.File) (warnings []fleet.Warning) {
 	const list = "list hosts and their labels with: fleet node ls"
 	matches := func(filters ...fleet.LabelFilter) bool {
 		return slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, filters) })

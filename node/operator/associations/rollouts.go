@@ -104,7 +104,7 @@ func awaitRollout(ctx context.Context, api *client.Client, name string, version 
 func AwaitReports(ctx context.Context, api *client.Client, r *fleet.ExecutionView) {
 	ctx, cancel := context.WithTimeout(ctx, maxReportDelay)
 	defer cancel()
-	for !reported(ctx, api, r) {
+	for !statusesReflectRollout(ctx, api, r) {
 		if !sleep.For(ctx, poll) {
 			return
 		}
@@ -118,9 +118,9 @@ func ReportsMayLag(v *fleet.AssociationView, now time.Time) bool {
 	return r != nil && r.Hosts.Failed > v.Hosts.Failed && now.Sub(time.Unix(0, r.Ended.Nanos())) < maxReportDelay
 }
 
-// reported reports whether the hosts' statuses reflect a rollout. The wait is only a convenience,
+// statusesReflectRollout reports whether the hosts' statuses reflect a rollout. The wait is only a convenience,
 // so a status that cannot be read counts as current.
-func reported(ctx context.Context, api *client.Client, r *fleet.ExecutionView) bool {
+func statusesReflectRollout(ctx context.Context, api *client.Client, r *fleet.ExecutionView) bool {
 	hosts, err := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: r.Name})
 	if err != nil {
 		return true

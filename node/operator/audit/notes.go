@@ -15,7 +15,7 @@ import (
 
 // Misspellings explains an empty result: it names an action or a host that does not exist.
 func Misspellings(ctx context.Context, api *client.Client, req *fleet.ListAuditRequest) []string {
-	notes := misspelled("action", req.Actions, Actions())
+	notes := misspellingNotes("action", req.Actions, Actions())
 	if len(req.Hosts) == 0 {
 		return notes
 	}
@@ -25,11 +25,11 @@ func Misspellings(ctx context.Context, api *client.Client, req *fleet.ListAuditR
 		return notes // the lookup only serves a hint
 	}
 	known := append(targets.Names(nodes), targets.IDs(nodes)...)
-	return append(notes, misspelled("current host", req.Hosts, known)...)
+	return append(notes, misspellingNotes("current host", req.Hosts, known)...)
 }
 
-// misspelled returns a note about the first value of a filter that is not known, with the nearest one that is.
-func misspelled(what string, typed, known []string) []string {
+// misspellingNotes returns a note about the first value of a filter that is not known, with the nearest one that is.
+func misspellingNotes(what string, typed, known []string) []string {
 	lower := operator.Map(known, strings.ToLower)
 	for _, value := range typed {
 		if slices.Contains(lower, strings.ToLower(value)) {

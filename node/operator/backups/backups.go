@@ -151,7 +151,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 // countDefinitions sets the number of definitions of each type.
 func (info *Info) countDefinitions(s *state.Store) {
 	counts := map[string]int{}
-	for _, item := range definitions(s) {
+	for _, item := range definitionItems(s) {
 		counts[item.Type]++
 	}
 	count := func(typ string) int { return counts[state.DefinitionNoun(typ)] }

@@ -32,7 +32,7 @@ type Item struct {
 // from current.
 func Preview(b *backup.Backup, current []fleet.LocalNode, now time.Time) []Item {
 	s := b.State()
-	all := hosts(s, current)
+	all := hostItems(s, current)
 
 	person := func(typ string, o *fleet.Operator) {
 		if !o.Over(now.UnixNano()) {
@@ -55,18 +55,18 @@ func Preview(b *backup.Backup, current []fleet.LocalNode, now time.Time) []Item 
 		}
 	}
 	for _, t := range s.SavedTargets() {
-		all = append(all, Item{"saved target", string(t.Name), "as of " + date(t.Modified)})
+		all = append(all, Item{"saved target", string(t.Name), "as of " + formatStamp(t.Modified)})
 	}
 	for _, schedule := range s.BackupSchedules() {
-		all = append(all, Item{"backup schedule", string(schedule.Name), "as of " + date(schedule.Modified)})
+		all = append(all, Item{"backup schedule", string(schedule.Name), "as of " + formatStamp(schedule.Modified)})
 	}
-	return append(all, definitions(s)...)
+	return append(all, definitionItems(s)...)
 }
 
-func date(stamp int64) string { return time.Unix(0, stamp).UTC().Format(time.RFC3339) }
+func formatStamp(stamp int64) string { return time.Unix(0, stamp).UTC().Format(time.RFC3339) }
 
-// hosts returns one item for each set of hosts that a restore leaves in the same state.
-func hosts(s *state.Store, current []fleet.LocalNode) (all []Item) {
+// hostItems returns one item for each set of hosts that a restore leaves in the same state.
+func hostItems(s *state.Store, current []fleet.LocalNode) (all []Item) {
 	names := map[string][]string{} // by state
 	add := func(name, state string) { names[state] = append(names[state], name) }
 
@@ -99,7 +99,7 @@ func hosts(s *state.Store, current []fleet.LocalNode) (all []Item) {
 	return all
 }
 
-func definitions(s *state.Store) (all []Item) {
+func definitionItems(s *state.Store) (all []Item) {
 	for _, t := range definition.Types {
 		for _, d := range s.Definitions(t.Name, "", "", 0) {
 			v := d.Newest()
@@ -110,7 +110,7 @@ func definitions(s *state.Store) (all []Item) {
 			item := Item{
 				Type:  state.DefinitionNoun(t.Name),
 				Name:  d.Name,
-				State: fmt.Sprintf("version %d, stored by %s at %s", v.N, v.Operator, date(v.Stamp)),
+				State: fmt.Sprintf("version %d, stored by %s at %s", v.N, v.Operator, formatStamp(v.Stamp)),
 			}
 			if t.Name == definition.Parameter && v.Attributes[definition.ParameterType] == definition.TypeSecureString {
 				item.Type = secretType

@@ -223,8 +223,8 @@ func (f *Folder) CheckSigner(keys []string, hint string) error {
 	return fleet.Errorf(fleet.Conflict, "%s is signed by %s, which is not a trusted key", f.Dir, f.Signer.Text()).WithHint("%s", hint)
 }
 
-// carried returns the files that are in the folder, each content once.
-func (f *Folder) carried() (entries []fileset.Entry, size int64) {
+// includedFiles returns the files that are in the folder, each content once.
+func (f *Folder) includedFiles() (entries []fileset.Entry, size int64) {
 	seen := map[string]bool{}
 	for i := range f.Files {
 		e := &f.Files[i].Entry
@@ -240,7 +240,7 @@ func (f *Folder) carried() (entries []fileset.Entry, size int64) {
 
 // Verify reads every file in the folder, and names those that differ from the manifest.
 func (f *Folder) Verify(ctx context.Context, progress func(string)) error {
-	entries, total := f.carried()
+	entries, total := f.includedFiles()
 	var bad []string
 	read := int64(0)
 	for i := range entries {

@@ -63,7 +63,7 @@ func (f *Folder) HasSnapshot() bool {
 // Summary describes a bundle.
 func (f *Folder) Summary() Summary {
 	s := Summary{Created: f.Created, Signer: f.Signer.Text(), Needs: []string{}, Extras: []string{}, Advisories: []string{}}
-	_, s.Size = f.carried()
+	_, s.Size = f.includedFiles()
 	for _, item := range f.Files {
 		if strings.HasPrefix(item.Name, exportspec.PackagePrefix) {
 			s.Packages++
@@ -306,7 +306,7 @@ func (f *Folder) addPackages(ctx context.Context, r *exportspec.Request, o *Crea
 
 // prune removes the files of earlier bundles and attempts.
 func (f *Folder) prune() error {
-	entries, _ := f.carried()
+	entries, _ := f.includedFiles()
 	needed := map[string]bool{}
 	for i := range entries {
 		needed[f.path(&entries[i])] = true

@@ -107,7 +107,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	}
 
 	inFleet := &exportspec.Request{Have: im.Held(ctx)}
-	missingErr := im.compare(inFleet.Held())
+	missingErr := im.collectNewPackages(inFleet.Held())
 	spaceErr := im.CheckSpace(im.manifest)
 	if err := cmp.Or(missingErr, spaceErr); err != nil {
 		return im, err
@@ -125,8 +125,8 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	return im, f.Verify(ctx, o.Progress)
 }
 
-// compare adds the new packages to im.New, and fails if the bundle omits files that the fleet lacks.
-func (im *Import) compare(held map[fileset.File]string) error {
+// collectNewPackages adds the new packages to im.New, and fails if the bundle omits files that the fleet lacks.
+func (im *Import) collectNewPackages(held map[fileset.File]string) error {
 	lacking := map[string]bool{}
 	count := 0
 	for _, item := range im.Bundle.Files {

@@ -241,7 +241,7 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 	}
 
 	hosts, named := f.initialVerdicts()
-	if err := separateNamesakes(ctx, api, at, sql, named); err != nil {
+	if err := resolveDuplicateNames(ctx, api, at, sql, named); err != nil {
 		return nil, nil, err
 	}
 	others := f.markViolations(named)
@@ -279,7 +279,7 @@ func (f *findings) markViolations(named map[string][]*Verdict) (others []Verdict
 			others = append(others, Verdict{ID: fleet.NodeID(found.id), Name: found.name, Status: patching.NonCompliant, Rows: rows})
 		}
 		if len(matches) > 1 && slices.ContainsFunc(matches, func(h *Verdict) bool { return h.Rows != nil }) {
-			continue // separateNamesakes has already judged these hosts
+			continue // resolveDuplicateNames has already judged these hosts
 		}
 		for _, h := range matches {
 			h.Status, h.Rows = patching.NonCompliant, rows
@@ -291,14 +291,14 @@ func (f *findings) markViolations(named map[string][]*Verdict) (others []Verdict
 	return others
 }
 
-// maxNamesakes bounds the extra queries of separateNamesakes.
+// maxNamesakes bounds the extra queries of resolveDuplicateNames.
 const maxNamesakes = 16
 
-// separateNamesakes finds out which of the hosts that share a name break a rule. Most
+// resolveDuplicateNames finds out which of the hosts that share a name break a rule. Most
 // rules select, group or join by name, so it runs the rule with one such host at a time.
 // Round N keeps the Nth host of each name and excludes its namesakes. The verdicts in named
 // are updated in place.
-func separateNamesakes(ctx context.Context, api *client.Client, at, sql string, named map[string][]*Verdict) error {
+func resolveDuplicateNames(ctx context.Context, api *client.Client, at, sql string, named map[string][]*Verdict) error {
 	for round := range maxNamesakes {
 		req := fleet.QueryInventoryRequest{Query: sql}
 		var kept []*Verdict
@@ -339,14 +339,14 @@ func separateNamesakes(ctx context.Context, api *client.Client, at, sql string, 
 // name no stored rule can have. As with any rule, a finding counts even if the data is stale
 // or incomplete.
 func Patches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge) (*Standing, error) {
-	return patches(ctx, api, at, now, maxAge, true)
+	return evaluatePatches(ctx, api, at, now, maxAge, true)
 }
 
 // patchHosts is the number of hosts whose patch lists are loaded in one batch. It bounds
 // memory use, unless keepRows is set.
 const patchHosts = 1000
 
-func patches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge, keepRows bool) (*Standing, error) {
+func evaluatePatches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge, keepRows bool) (*Standing, error) {
 	p := patching.NewSet(nil, now)
 	p.At = at
 	if err := p.HostsOfTheDay(ctx, api, true); err != nil {

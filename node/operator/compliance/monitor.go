@@ -148,12 +148,12 @@ func (m *Monitor) Lead(ctx context.Context) {
 	}
 }
 
-// standings passes the standing of each rule to take, one at a time to bound memory. It runs no
+// forEachStanding passes the standing of each rule to take, one at a time to bound memory. It runs no
 // query in a fleet without rules, associations, advisories and scans.
 //
 // hadPatches is set if patch findings are recorded. The patch rule is then evaluated even without
 // scans, because the findings of a rule that is left out are archived.
-func (m *Monitor) standings(ctx context.Context, v View, hadPatches bool, take func(*Standing) error) error {
+func (m *Monitor) forEachStanding(ctx context.Context, v View, hadPatches bool, take func(*Standing) error) error {
 	defined := func(typ string) bool {
 		return slices.ContainsFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return !d.Newest().Removed })
 	}
@@ -172,7 +172,7 @@ func (m *Monitor) standings(ctx context.Context, v View, hadPatches bool, take f
 	}
 	if scanned || hadPatches {
 		const keepRows = false // findings need only the summary of a scan
-		s, err := patches(ctx, m.API, "", m.Now(), patching.MaxAge{}, keepRows)
+		s, err := evaluatePatches(ctx, m.API, "", m.Now(), patching.MaxAge{}, keepRows)
 		if err != nil {
 			return err
 		}
@@ -238,7 +238,7 @@ func (m *Monitor) evaluate(ctx context.Context) error {
 	r := m.newRound()
 	result := &findingspec.Evaluation{Time: m.Now()}
 	hadPatches := len(r.recorded[findingspec.PatchRule]) > 0
-	err := m.standings(ctx, r.view, hadPatches, func(s *Standing) error {
+	err := m.forEachStanding(ctx, r.view, hadPatches, func(s *Standing) error {
 		count, changes := r.compare(s)
 		result.Rules = append(result.Rules, count)
 		return m.commit(ctx, changes)

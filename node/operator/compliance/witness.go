@@ -11,7 +11,7 @@ import (
 // can call it to check what the leader reports.
 func (m *Monitor) Findings(ctx context.Context, each func(fleet.NodeID, *findingspec.Finding)) error {
 	v := m.View()
-	return m.standings(ctx, v, false, func(s *Standing) error {
+	return m.forEachStanding(ctx, v, false, func(s *Standing) error {
 		for i := range s.Hosts {
 			h := &s.Hosts[i]
 			if v.Node(h.ID) == nil {

@@ -121,7 +121,7 @@ func (a *attempt) cancelCommand(ctx context.Context) {
 	defer cancel()
 
 	if err := run.Cancel(ctx, a.api, a.id, nil); err != nil {
-		a.locked(func() {
+		a.withLock(func() {
 			a.result.Notes = append(a.result.Notes, fmt.Sprintf("cannot cancel command %s: %v", a.id, err))
 		})
 	}
@@ -184,14 +184,14 @@ func (a *attempt) connect(ctx context.Context, handshake sessionwire.Handshake, 
 			}
 			stillOpen := stopWatching()
 			if stillOpen && err == nil {
-				a.locked(func() { h.dialErr = nil })
+				a.withLock(func() { h.dialErr = nil })
 				return conn
 			}
 			_ = conn.Close() // nothing was sent
 		}
 
 		if ctx.Err() == nil {
-			a.locked(func() { h.dialErr = err })
+			a.withLock(func() { h.dialErr = err })
 		}
 		if !sleep.For(ctx, time.Second) {
 			return nil
@@ -250,7 +250,7 @@ func (a *attempt) abandonLostHosts(ctx context.Context, end context.CancelCauseF
 	answered := began
 	for sleep.For(ctx, offlineEvery) {
 		names := map[fleet.NodeID]string{}
-		a.locked(func() {
+		a.withLock(func() {
 			for id := range a.running {
 				names[id] = a.byID[id].Name
 			}

@@ -45,14 +45,14 @@ func (c *Copy) collectBatch(ctx context.Context, batch []*Host, dir *os.Root, fo
 	a.finished = func(h *Host, result *fleet.InvocationEvent) { results[h] = result }
 	a.connected = func(ctx context.Context, h *Host, conn net.Conn) {
 		err := c.receive(ctx, h, conn, dir, folders[h])
-		c.locked(func() { localErrs[h] = err })
+		c.withLock(func() { localErrs[h] = err })
 	}
 	err := a.run(ctx)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for h, result := range results {
-		h.settleCollection(result, localErrs[h])
+		h.recordCollectionResult(result, localErrs[h])
 	}
 	return err
 }
@@ -60,7 +60,7 @@ func (c *Copy) collectBatch(ctx context.Context, batch []*Host, dir *os.Root, fo
 // receive stores a host's files in a folder of dir. It records what has arrived, even if it fails.
 func (c *Copy) receive(ctx context.Context, h *Host, conn net.Conn, dir *os.Root, folder string) error {
 	got, err := filecopy.Collect(ctx, conn, dir, folder, func(present, total int64) {
-		c.locked(func() { h.present, h.total = present, total })
+		c.withLock(func() { h.present, h.total = present, total })
 	})
 
 	c.mu.Lock()
@@ -83,8 +83,8 @@ func (c *Copy) receive(ctx context.Context, h *Host, conn net.Conn, dir *os.Root
 	return err
 }
 
-// settleCollection records why collecting from h failed, if it did. local is the client's own error.
-func (h *Host) settleCollection(result *fleet.InvocationEvent, local error) {
+// recordCollectionResult records why collecting from h failed, if it did. local is the client's own error.
+func (h *Host) recordCollectionResult(result *fleet.InvocationEvent, local error) {
 	if h.Status != "" {
 		return
 	}

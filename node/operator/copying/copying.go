@@ -180,7 +180,7 @@ func (c *Copy) Progress() Progress {
 	return p
 }
 
-func (c *Copy) locked(change func()) {
+func (c *Copy) withLock(change func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change()
@@ -198,7 +198,7 @@ func (c *Copy) Run(ctx context.Context, api *client.Client, nodes []fleet.NodeVi
 	}
 	err := work(ctx, nodes)
 
-	c.locked(func() {
+	c.withLock(func() {
 		for _, h := range c.pending() {
 			h.fail(cmp.Or(h.Reason, "the copy stopped before this host reported a result"), giveUp)
 		}
@@ -259,7 +259,7 @@ func (c *Copy) repeat(attempt func(pending []*Host) ([]*Host, error)) error {
 		if stalls == maxStalls {
 			stalls = 0
 			for _, h := range tried {
-				c.locked(func() { h.Status = cmp.Or(h.Status, Failed) })
+				c.withLock(func() { h.Status = cmp.Or(h.Status, Failed) })
 			}
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // distribute copies local files to the hosts.
 func (c *Copy) distribute(ctx context.Context, nodes []fleet.NodeView) error {
 	source, err := filecopy.Scan(ctx, c.Sources, c.Rules, func(read, total int64) {
-		c.locked(func() { c.reading = Progress{Reading: true, Present: read, Total: total} })
+		c.withLock(func() { c.reading = Progress{Reading: true, Present: read, Total: total} })
 	})
 	if err != nil {
 		return err
@@ -45,7 +45,7 @@ func (c *Copy) distributeOnce(ctx context.Context, source *filecopy.Source, upli
 			h.present = min(max(present, 0), source.Size)
 			h.total = source.Size
 		})
-		c.locked(func() { sourceErr = cmp.Or(sourceErr, err) })
+		c.withLock(func() { sourceErr = cmp.Or(sourceErr, err) })
 	}
 
 	a := &attempt{Copy: c, order: c.order(), finished: c.record, connected: serve}
@@ -58,7 +58,7 @@ func (c *Copy) distributeOnce(ctx context.Context, source *filecopy.Source, upli
 	if sourceErr != nil {
 		// The client cannot read its own files, so no host is retried.
 		for _, h := range c.pending() {
-			c.locked(func() { h.fail(sourceErr.Error(), giveUp) })
+			c.withLock(func() { h.fail(sourceErr.Error(), giveUp) })
 		}
 	}
 	return a.hosts, runErr

@@ -111,7 +111,7 @@ func plan(all []*Host, fanout func(hosts int) int) (route filecopy.Route, hosts,
 		sites = [][]*Host{outbound[:min(len(outbound), maxAttached)]}
 	}
 
-	attached = attach(sites)
+	attached = chooseAttachedHosts(sites)
 	for _, members := range sites {
 		site := filecopy.Site{Fanout: fanout(len(members))}
 		for _, h := range members {
@@ -123,10 +123,10 @@ func plan(all []*Host, fanout func(hosts int) int) (route filecopy.Route, hosts,
 	return route, slices.Concat(sites...), attached
 }
 
-// attach chooses up to maxAttached hosts for the client to connect to, taking two from each
+// chooseAttachedHosts chooses up to maxAttached hosts for the client to connect to, taking two from each
 // site in round-robin order. A site's first two hosts always include a pending one, so an
 // attempt makes progress even if the hosts cannot reach each other.
-func attach(sites [][]*Host) (attached []*Host) {
+func chooseAttachedHosts(sites [][]*Host) (attached []*Host) {
 	const perRound = 2
 	for start := 0; start < maxAttached; start += perRound {
 		for _, members := range sites {

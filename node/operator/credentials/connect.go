@@ -42,7 +42,7 @@ func Open(ctx context.Context, cred identity.Credential, path string, opts clien
 	PinTrust(&opts, path, note)
 
 	// Another single sign-on login can replace the file's key while this client is open.
-	if dir, name := filepath.Split(path); path != "" && Dir(dir).record(name) != nil {
+	if dir, name := filepath.Split(path); path != "" && Dir(dir).loadLoginRecord(name) != nil {
 		opts.Renewed = func() (identity.PrivateKey, bool) {
 			latest, err := identity.LoadCredential(path)
 			sameOperator := err == nil && latest.Fleet == cred.Fleet && latest.Operator == cred.Operator
@@ -59,7 +59,7 @@ func Open(ctx context.Context, cred identity.Credential, path string, opts clien
 	if at := api.Address(); len(opts.Addresses) > 0 && !slices.Contains(quorum, at) {
 		quorum = append(quorum, at) // the advertised addresses may be unreachable from here
 	}
-	refresh(path, cred, quorum, api.TrustFloor(), note)
+	saveVoterAddresses(path, cred, quorum, api.TrustFloor(), note)
 	return api, nil
 }
 
@@ -88,7 +88,7 @@ func PinTrust(opts *client.Options, credential string, note func(string)) {
 	opts.KeepTrust = func(root fleet.PublicKey, t *identity.Trust) {
 		err := identity.SaveSeenTrust(file, root, t)
 		if err == nil || isReadOnly(err) || errors.Is(err, fs.ErrNotExist) {
-			return // best effort, as in refresh; the credential may also be a path like /dev/fd/3
+			return // best effort, as in saveVoterAddresses; the credential may also be a path like /dev/fd/3
 		}
 		note("cannot save the fleet's trusted voters: " + err.Error())
 	}
@@ -101,12 +101,12 @@ func isReadOnly(err error) bool {
 // maxSavedAddresses is how many addresses a credential keeps: two quorums of five.
 const maxSavedAddresses = 10
 
-// refresh stores the voters' current addresses in the credential, so that it keeps working
+// saveVoterAddresses stores the voters' current addresses in the credential, so that it keeps working
 // after the original voters are replaced. The old addresses are kept after the new ones, so that
 // a host that lies about the quorum cannot make itself the only contact.
 //
 // It also raises the trust floor, which then protects a copy of the file on another machine.
-func refresh(path string, cred identity.Credential, quorum []string, floor identity.TrustFloor, note func(string)) {
+func saveVoterAddresses(path string, cred identity.Credential, quorum []string, floor identity.TrustFloor, note func(string)) {
 	// Ignore the order of the voters, which varies between responses.
 	sameVoters := len(quorum) <= len(cred.Addresses) &&
 		slices.Equal(slices.Sorted(slices.Values(quorum)), slices.Sorted(slices.Values(cred.Addresses[:len(quorum)])))

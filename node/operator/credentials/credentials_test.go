@@ -89,7 +89,7 @@ func TestSaveAddresses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		refresh(path, cred, tt.quorum, cred.TrustFloor, func(note string) { t.Error(note) })
+		saveVoterAddresses(path, cred, tt.quorum, cred.TrustFloor, func(note string) { t.Error(note) })
 		if cred, err = identity.LoadCredential(path); err != nil || strings.Join(cred.Addresses, " ") != tt.want {
 			t.Errorf("%v: got %v, %v, want %s", tt.quorum, cred.Addresses, err, tt.want)
 		}
@@ -110,7 +110,7 @@ func TestRefreshRaisesFloorThroughLink(t *testing.T) {
 	testcheck.NoError(t, os.Symlink(file, link))
 
 	floor := identity.TrustFloor{Epoch: 1, Version: 3}
-	refresh(link, cred, cred.Addresses, floor, func(note string) { t.Error(note) })
+	saveVoterAddresses(link, cred, cred.Addresses, floor, func(note string) { t.Error(note) })
 
 	saved, err := identity.LoadCredential(file)
 	testcheck.NoError(t, err)

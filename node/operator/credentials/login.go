@@ -93,7 +93,7 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 		return nil, err
 	}
 
-	seen, address, err := l.peek(ctx, t.Addresses)
+	seen, address, err := l.probeFleetIdentity(ctx, t.Addresses)
 	if err != nil {
 		return nil, err
 	}
@@ -164,8 +164,8 @@ func fingerprintOf(id fleet.ID) string {
 	return strings.Join(groups, "-")
 }
 
-// peek returns the fleet identity presented by the first address that responds.
-func (l Login) peek(ctx context.Context, addresses []string) (seen transport.Seen, address string, _ error) {
+// probeFleetIdentity returns the fleet identity presented by the first address that responds.
+func (l Login) probeFleetIdentity(ctx context.Context, addresses []string) (seen transport.Seen, address string, _ error) {
 	var failures []error
 	for _, addr := range addresses {
 		seen, err := transport.Peek(ctx, l.Dial, addr, l.Now)

@@ -79,9 +79,9 @@ func parseRecord(b []byte) (*loginRecord, error) {
 
 func (d Dir) recordPath(name string) string { return d.Path("." + name + recordSuffix) }
 
-// record returns the login record of a context, or nil if it is missing or invalid. A context
+// loadLoginRecord returns the login record of a context, or nil if it is missing or invalid. A context
 // without a record is treated as an operator's credential, not a login.
-func (d Dir) record(name string) *loginRecord {
+func (d Dir) loadLoginRecord(name string) *loginRecord {
 	b, _ := bounded.ReadFile(d.recordPath(name), maxRecord) // after a read error, parsing fails too
 	if r, err := parseRecord(b); err == nil {
 		return r
@@ -92,7 +92,7 @@ func (d Dir) record(name string) *loginRecord {
 // IsLogin reports whether a context holds a login from single sign-on.
 func (d Dir) IsLogin(name string) bool {
 	cred, err := identity.LoadCredential(d.Path(name))
-	r := d.record(name)
+	r := d.loadLoginRecord(name)
 	return err == nil && r != nil && slices.Contains(r.Keys, cred.Key.Public().Text())
 }
 
@@ -111,7 +111,7 @@ func (d Dir) logins() (names []string) {
 			continue
 		}
 		info, err := entry.Info()
-		if err != nil || d.record(name) == nil {
+		if err != nil || d.loadLoginRecord(name) == nil {
 			continue
 		}
 		if d.exists(name) && !d.IsLogin(name) {
@@ -138,7 +138,7 @@ func (d Dir) target(name string) *Target {
 	if cred, err := identity.LoadCredential(d.Path(name)); err == nil {
 		return targetOf(cred)
 	}
-	if r := d.record(name); r != nil {
+	if r := d.loadLoginRecord(name); r != nil {
 		return &Target{Fleet: r.Fleet, Name: r.Name, Addresses: r.Addresses}
 	}
 	return nil
@@ -199,7 +199,7 @@ func (l *Login) Guest(t *Target) (_ *client.Guest, last Account, _ error) {
 		return nil, last, err
 	}
 
-	if r := l.Dir.record(l.Context); r != nil && r.Fleet == t.Fleet {
+	if r := l.Dir.loadLoginRecord(l.Context); r != nil && r.Fleet == t.Fleet {
 		last = r.Account
 		l.trusted = "" // the context has its own pinned trust
 	}
@@ -239,7 +239,7 @@ func (l Login) save(name string, cred identity.Credential, until fleet.Instant) 
 	replace := err == nil && l.Dir.IsLogin(name)
 	if replace {
 		r.Keys = append(r.Keys, old.Key.Public().Text())
-		r.Logins = l.Dir.unexpired(name, l.Now())
+		r.Logins = l.Dir.unexpiredLogins(name, l.Now())
 	}
 	r.Logins = append(r.Logins, recordedLogin{Name: cred.Operator, Key: key, Until: until})
 	if len(r.Logins) > maxLogins {
@@ -266,9 +266,9 @@ func (l Login) save(name string, cred identity.Credential, until fleet.Instant) 
 	return private.Replace(path, append(b, '\n'), 0o600)
 }
 
-// unexpired returns the logins of a context that may still work.
-func (d Dir) unexpired(name string, now time.Time) []recordedLogin {
-	r := d.record(name)
+// unexpiredLogins returns the logins of a context that may still work.
+func (d Dir) unexpiredLogins(name string, now time.Time) []recordedLogin {
+	r := d.loadLoginRecord(name)
 	if r == nil {
 		return nil
 	}
@@ -305,7 +305,7 @@ func (d Dir) Revoke(ctx context.Context, name string, opts client.Options) (warn
 
 	own := cred.Key.Public().Text()
 	failed := map[fleet.OperatorName]bool{}
-	for _, l := range d.unexpired(name, opts.Now()) {
+	for _, l := range d.unexpiredLogins(name, opts.Now()) {
 		if l.Key == own || failed[l.Name] {
 			continue
 		}

@@ -40,10 +40,10 @@ func TestOnlyLoginsAreReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if kept := dir.unexpired("acme", time.Unix(99, 0)); len(kept) != maxLogins || kept[0].Key != identity.KeyFromSeed([32]byte{10}).Public().Text() {
+	if kept := dir.unexpiredLogins("acme", time.Unix(99, 0)); len(kept) != maxLogins || kept[0].Key != identity.KeyFromSeed([32]byte{10}).Public().Text() {
 		t.Errorf("kept %v", kept)
 	}
-	if kept := dir.unexpired("acme", time.Unix(100, 0)); len(kept) > 0 {
+	if kept := dir.unexpiredLogins("acme", time.Unix(100, 0)); len(kept) > 0 {
 		t.Errorf("after their expiry: kept %v", kept)
 	}
 	if err := errors.Join(finish(corp, 2), dir.Delete("acme")); err != nil {

@@ -116,7 +116,7 @@ func TestTruncatedDownloads(t *testing.T) {
 		for n := len(whole) - 1; n >= 0; n-- {
 			testcheck.NoError(t, os.Truncate(file, int64(n)))
 			r := &Reducer{Keep: func(advisory.Release) bool { return false }, Skipped: map[advisory.Release]bool{}}
-			if err := inside(name, r.readFile(t.Context(), file)); err == nil {
+			if err := wrapMemberError(name, r.readFile(t.Context(), file)); err == nil {
 				t.Errorf("%s: no error for %d of %d bytes", name, n, len(whole))
 			}
 		}

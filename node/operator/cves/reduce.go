@@ -220,12 +220,12 @@ func (r *Reducer) readPath(ctx context.Context, root string) error {
 		case d.IsDir(), !isInput(name):
 			return nil
 		}
-		return inside(relative, r.readFile(ctx, name))
+		return wrapMemberError(relative, r.readFile(ctx, name))
 	})
 }
 
-// inside names the member of a folder or archive that has failed. Other JSON files there are skipped.
-func inside(name string, err error) error {
+// wrapMemberError names the member of a folder or archive that has failed. Other JSON files there are skipped.
+func wrapMemberError(name string, err error) error {
 	if err == nil || errors.Is(err, advisory.ErrNoAdvisories) {
 		return nil
 	}
@@ -261,7 +261,7 @@ func (r *Reducer) readFile(ctx context.Context, name string) error {
 			in.Reset(content)
 			err = errors.Join(r.readStream(ctx, in, 1), content.Close())
 		}
-		if err := inside(member.Name, err); err != nil {
+		if err := wrapMemberError(member.Name, err); err != nil {
 			return err
 		}
 	}
@@ -326,7 +326,7 @@ func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (
 	case isTarHeader(start):
 		return r.readTar(ctx, in, depth)
 	case has(reducedStart):
-		return advisory.ReadReduced(in, r.take)
+		return advisory.ReadReduced(in, r.appendRecord)
 	case len(text) > 0 && (text[0] == '{' || text[0] == '['):
 		_, _ = in.Discard(len(start) - len(text)) //nolint:errcheck // they are buffered
 		isArray := text[0] == '['
@@ -347,7 +347,7 @@ func (r *Reducer) readJSON(ctx context.Context, in io.Reader, isArray bool) erro
 		if err := context.Cause(ctx); err != nil {
 			return err
 		}
-		return r.take(release, record)
+		return r.appendRecord(release, record)
 	})
 
 	if invalid, ok := errors.AsType[*advisory.InvalidRecordsError](err); ok {
@@ -392,14 +392,14 @@ func (r *Reducer) readTar(ctx context.Context, in io.Reader, depth int) error {
 
 		r.reading = member.Name
 		err = r.readStream(ctx, bufio.NewReader(archive), depth+1)
-		if err := inside(member.Name, err); err != nil {
+		if err := wrapMemberError(member.Name, err); err != nil {
 			return err
 		}
 	}
 }
 
-// take appends a record to the file of its release, which it creates on first use.
-func (r *Reducer) take(release advisory.Release, record *advisory.Record) (err error) {
+// appendRecord appends a record to the file of its release, which it creates on first use.
+func (r *Reducer) appendRecord(release advisory.Release, record *advisory.Record) (err error) {
 	r.seen++
 	if r.seen%1000 == 0 {
 		r.Progress(fmt.Sprintf("reading: %d records", r.seen))

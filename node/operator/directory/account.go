@@ -71,7 +71,7 @@ func (c *conn) authenticate(n name, password string) (*account, error) {
 		return nil, err
 	}
 	if own.DN != a.DN {
-		return nil, rejected("the user name matches several entries: %.200q and %.200q", a.DN, own.DN)
+		return nil, errLoginRejected("the user name matches several entries: %.200q and %.200q", a.DN, own.DN)
 	}
 	return own, nil
 }
@@ -94,7 +94,7 @@ func (c *conn) authenticateFirst(n name, password string) (*account, error) {
 		return a, err
 	}
 	if !slices.Contains(sids, a.value("objectSid")) {
-		return nil, rejected("cannot confirm that the password belongs to %.200q", a.DN)
+		return nil, errLoginRejected("cannot confirm that the password belongs to %.200q", a.DN)
 	}
 	return a, nil
 }
@@ -111,9 +111,9 @@ func (c *conn) lookUp(n name) (*account, error) {
 	case err != nil:
 		return nil, err
 	case a.timedLock() != "":
-		return nil, rejected("%s", a.timedLock())
+		return nil, errLoginRejected("%s", a.timedLock())
 	case strings.EqualFold(a.value("pwdReset"), "true"):
-		return nil, rejected(passwordReset)
+		return nil, errLoginRejected(passwordReset)
 	case c.domain != "" && a.value("userAccountControl") == "":
 		return nil, fleet.Errorf(fleet.Unavailable, "the bind account cannot read the userAccountControl of %.200q", a.DN)
 	}
@@ -134,7 +134,7 @@ func (c *conn) find(n name) (*account, error) {
 		return nil, err
 	}
 	if !ownDomain {
-		return nil, rejected("the user name has a domain other than %s", c.domain)
+		return nil, errLoginRejected("the user name has a domain other than %s", c.domain)
 	}
 
 	attributes := slices.Concat(c.idAttributes, accountAttributes)
@@ -146,11 +146,11 @@ func (c *conn) find(n name) (*account, error) {
 	case err != nil:
 		return nil, err
 	case len(entries) == 0 && c.userFilter != "":
-		return nil, rejected("no entry under %s has that user name and matches %s", c.userBase, c.userFilter)
+		return nil, errLoginRejected("no entry under %s has that user name and matches %s", c.userBase, c.userFilter)
 	case len(entries) == 0:
-		return nil, rejected("no entry under %s has that user name", c.userBase)
+		return nil, errLoginRejected("no entry under %s has that user name", c.userBase)
 	case len(entries) > 1:
-		return nil, rejected("the user name matches several entries: %.200q and %.200q", entries[0].DN, entries[1].DN)
+		return nil, errLoginRejected("the user name matches several entries: %.200q and %.200q", entries[0].DN, entries[1].DN)
 	}
 	a := &account{entries[0]}
 	c.found = true
@@ -162,11 +162,11 @@ func (c *conn) find(n name) (*account, error) {
 	names = append(names, a.GetEqualFoldAttributeValues(c.userAttribute)...)
 	isTyped := func(known string) bool { return known != "" && accountKey(known) == accountKey(n.text) }
 	if !slices.ContainsFunc(names, isTyped) {
-		return nil, rejected("the user name is not spelled like the %s of %.200q", c.userAttribute, a.DN)
+		return nil, errLoginRejected("the user name is not spelled like the %s of %.200q", c.userAttribute, a.DN)
 	}
 
-	if reason := a.obstacle(time.Now()); reason != "" {
-		return nil, rejected("%s", reason)
+	if reason := a.loginDenialReason(time.Now()); reason != "" {
+		return nil, errLoginRejected("%s", reason)
 	}
 	return a, nil
 }
@@ -200,8 +200,8 @@ func (r *attributeReader) expired(attribute string, now time.Time) bool {
 	return at.Unix() != 0 && !at.After(now)
 }
 
-// obstacle returns why the account cannot log in even if a bind succeeds, or "".
-func (a *account) obstacle(now time.Time) string {
+// loginDenialReason returns why the account cannot log in even if a bind succeeds, or "".
+func (a *account) loginDenialReason(now time.Time) string {
 	read := attributeReader{account: a}
 
 	// FreeIPA lets an expired password bind, and expires a password that an administrator sets.
@@ -246,8 +246,8 @@ func (a *account) timedLock() string {
 
 func (a *account) value(attribute string) string { return a.GetEqualFoldAttributeValue(attribute) }
 
-// spelling picks a stable value of a multi-valued attribute: the one in the DN, or else the lowest.
-func spelling(e *ldap.Entry, attribute string) string {
+// stableAttributeValue picks a stable value of a multi-valued attribute: the one in the DN, or else the lowest.
+func stableAttributeValue(e *ldap.Entry, attribute string) string {
 	values := e.GetEqualFoldAttributeValues(attribute)
 	if first := firstValue(e.DN); slices.Contains(values, first) {
 		return first
@@ -277,7 +277,7 @@ func (s *schema) stableID(e *ldap.Entry) string {
 func (c *conn) person(a *account) (*fleet.Person, error) {
 	p := &fleet.Person{
 		Subject: c.stableID(a.Entry),
-		User:    cmp.Or(spelling(a.Entry, c.userAttribute), a.value("sAMAccountName")),
+		User:    cmp.Or(stableAttributeValue(a.Entry, c.userAttribute), a.value("sAMAccountName")),
 	}
 	switch {
 	case p.Subject == "":
@@ -296,7 +296,7 @@ func (c *conn) person(a *account) (*fleet.Person, error) {
 		if isCompatCopy(c.walkBase, g) { // it still counts for a mapping that names its DN
 			continue
 		}
-		name := spelling(g, c.groupAttribute)
+		name := stableAttributeValue(g, c.groupAttribute)
 		if name == "" || c.showDNs {
 			name = g.DN
 		}

@@ -27,7 +27,7 @@ func (d Directory) Check(ctx context.Context) (servers []ServerCheck, warnings [
 	var check checker
 	for _, server := range s.servers {
 		result := ServerCheck{Server: server}
-		if err := s.connect(ctx, server, check.server); err != nil {
+		if err := s.connect(ctx, server, check.checkServer); err != nil {
 			result.Problem = describe(err)
 		}
 		servers = append(servers, result)
@@ -42,7 +42,7 @@ type checker struct {
 	warnings      []string
 }
 
-func (k *checker) server(c *conn) error {
+func (k *checker) checkServer(c *conn) error {
 	if k.bindRefused {
 		return errors.New("the bind account was not tried here, to avoid a lockout")
 	}

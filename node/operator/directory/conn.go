@@ -132,7 +132,7 @@ func (c *conn) startTLS(ctx context.Context, config *tls.Config, implicit bool) 
 		if err != nil && strings.Contains(err.Error(), "unable to read LDAP response") { // the client does not wrap errors
 			return fmt.Errorf("StartTLS: %w; if the port expects TLS at once, try ldaps://HOST:PORT", err)
 		}
-		return during("StartTLS", err)
+		return wrapStepError("StartTLS", err)
 	}
 
 	secure := tls.Client(c.socket, config)
@@ -140,7 +140,7 @@ func (c *conn) startTLS(ctx context.Context, config *tls.Config, implicit bool) 
 	case errors.Is(err, io.EOF), errno.Is(err, syscall.ECONNRESET), errors.As(err, new(tls.RecordHeaderError)):
 		return fmt.Errorf("TLS: %w; if the port expects StartTLS, try ldap://HOST:PORT", err)
 	case err != nil:
-		return during("TLS", err)
+		return wrapStepError("TLS", err)
 	}
 	c.client = ldap.NewConn(secure, true)
 	c.client.Start()
@@ -162,7 +162,7 @@ func (c *conn) search(base string, scope int, filter string, limit int, attribut
 	if result == nil {
 		result = new(ldap.SearchResult)
 	}
-	return result.Entries, during(fmt.Sprintf("search %q", base), err)
+	return result.Entries, wrapStepError(fmt.Sprintf("search %q", base), err)
 }
 
 // searchTwo returns at most two matching entries, which is enough to detect an ambiguous name.
@@ -212,7 +212,7 @@ func (c *conn) isOwnDomain(domain string) (bool, error) {
 			return false, errors.New("the server is not a domain controller")
 		}
 
-		filter := "(&(nETBIOSName=*)" + equal("dnsRoot", c.domain) + ")"
+		filter := "(&(nETBIOSName=*)" + equalityFilter("dnsRoot", c.domain) + ")"
 		entries, err := c.search("CN=Partitions,"+contexts[0], ldap.ScopeSingleLevel, filter, 1, "nETBIOSName")
 		if err != nil {
 			return false, err
@@ -258,7 +258,7 @@ func (c *conn) bind(who, password string) (reason string, _ error) {
 			// Do not retry: the LDAP client discarded the result, which may have been a rejection.
 			return "", fleet.Errorf(fleet.Unavailable, "the directory answered a bind with a malformed control")
 		}
-		return "", during("bind", err)
+		return "", wrapStepError("bind", err)
 	}
 
 	// A bind may succeed even though the user is only allowed to change the password.
@@ -325,12 +325,12 @@ func (c *conn) bindUser(who, password, locked string) error {
 		reason = cmp.Or(locked, reason) // OpenLDAP reports a lockout like a wrong password
 	}
 	if reason != "" {
-		return rejected("%s", reason)
+		return errLoginRejected("%s", reason)
 	}
 	return err
 }
 
-func during(step string, err error) error {
+func wrapStepError(step string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -28,11 +28,11 @@ type Directory struct {
 func (d Directory) Authenticate(ctx context.Context, user, password string) (*fleet.Person, error) {
 	switch {
 	case password == "": // a server would accept it as an unauthenticated bind
-		return nil, rejected("the password is empty")
+		return nil, errLoginRejected("the password is empty")
 	case strings.ContainsRune(password, 0): // a server may ignore the rest
-		return nil, rejected("the password contains a NUL character")
+		return nil, errLoginRejected("the password contains a NUL character")
 	case len(password) > maxPassword:
-		return nil, rejected("the password is longer than %d bytes", maxPassword)
+		return nil, errLoginRejected("the password is longer than %d bytes", maxPassword)
 	}
 	return d.identify(ctx, user, func(c *conn, n name) (*account, error) { return c.authenticate(n, password) })
 }
@@ -121,8 +121,8 @@ func Untried(err error) bool { return errors.As(err, new(untried)) }
 // errors have a kind other than fleet.Other.
 func isFinal(err error) bool { return fleet.KindOf(err) != fleet.Other }
 
-// rejected returns an authentication error. Never pass it the typed user name, because people
+// errLoginRejected returns an authentication error. Never pass it the typed user name, because people
 // enter passwords there by mistake.
-func rejected(format string, args ...any) error {
+func errLoginRejected(format string, args ...any) error {
 	return fleet.Errorf(fleet.Unauthenticated, format, args...)
 }

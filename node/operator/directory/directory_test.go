@@ -148,7 +148,7 @@ func TestObstacle(t *testing.T) {
 	} {
 		key, value, _ := strings.Cut(attribute, "=")
 		a := account{ldap.NewEntry("", map[string][]string{key: {value}})}
-		expect(t, attribute+": "+a.obstacle(now), attribute+": "+want)
+		expect(t, attribute+": "+a.loginDenialReason(now), attribute+": "+want)
 	}
 }
 

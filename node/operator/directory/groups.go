@@ -46,7 +46,7 @@ func (c *conn) groupsOf(a *account) (map[string]*ldap.Entry, error) {
 			return nil, fleet.Errorf(fleet.Unavailable, "%.200q is in more than %d groups", a.DN, maxGroups)
 		}
 		if err != nil {
-			return nil, during("list the groups", err)
+			return nil, wrapStepError("list the groups", err)
 		}
 
 		n := min(len(pending), batchSize)
@@ -61,8 +61,8 @@ func (c *conn) groupsOf(a *account) (map[string]*ldap.Entry, error) {
 func (s *settings) directGroupTerms(a *account) (string, error) {
 	terms := s.memberTerms(a.DN)
 	if s.domain == "" { // not Active Directory
-		if uid := spelling(a.Entry, "uid"); uid != "" {
-			terms += equal("memberUid", uid) // a POSIX group lists names instead of DNs
+		if uid := stableAttributeValue(a.Entry, "uid"); uid != "" {
+			terms += equalityFilter("memberUid", uid) // a POSIX group lists names instead of DNs
 		}
 		return terms, nil
 	}
@@ -76,15 +76,15 @@ func (s *settings) directGroupTerms(a *account) (string, error) {
 		return "", fleet.Errorf(fleet.Unavailable, "cannot read the objectSid and primaryGroupID of %.200q", a.DN)
 	}
 	primaryGroup := binary.LittleEndian.AppendUint32(sid[:len(sid)-ridSize], uint32(rid))
-	return terms + equal("objectSid", string(primaryGroup)), nil
+	return terms + equalityFilter("objectSid", string(primaryGroup)), nil
 }
 
 // memberTerms returns the filter terms for the groups that list a DN as a member.
 func (s *settings) memberTerms(dn string) string {
 	if s.domain != "" {
-		return equal("member", dn)
+		return equalityFilter("member", dn)
 	}
-	return equal("member", dn) + equal("uniqueMember", dn)
+	return equalityFilter("member", dn) + equalityFilter("uniqueMember", dn)
 }
 
 func (s *settings) groupAttributes() []string {
@@ -142,6 +142,6 @@ func (c *conn) resolve(m mapping) ([]*ldap.Entry, error) {
 		return nil, nil
 	}
 
-	filter := "(&" + c.groupClass + equal(c.groupAttribute, m.name.text) + ")"
+	filter := "(&" + c.groupClass + equalityFilter(c.groupAttribute, m.name.text) + ")"
 	return c.searchTwo(c.groupBase, ldap.ScopeWholeSubtree, filter, c.groupAttributes()...)
 }

@@ -32,37 +32,37 @@ func parseName(user string, qualified bool) (name, error) {
 
 	switch {
 	case len(user) > maxName:
-		return n, rejected("the user name is longer than %d bytes", maxName)
+		return n, errLoginRejected("the user name is longer than %d bytes", maxName)
 	case n.text == "":
-		return n, rejected("the user name is empty")
+		return n, errLoginRejected("the user name is empty")
 	case !utf8.ValidString(user) || strings.ContainsFunc(all, unicode.IsControl):
-		return n, rejected("the user name contains a control character or is not UTF-8")
+		return n, errLoginRejected("the user name contains a control character or is not UTF-8")
 	case qualified && (strings.ContainsAny(all, `\/=`) || domains > 1):
 		// Reject DNs and canonical names. Active Directory would accept them in a bind, but Limiter
 		// would count them as a different account.
-		return n, rejected(`expected a user name in the form USER, USER@DOMAIN or DOMAIN\USER`)
+		return n, errLoginRejected(`expected a user name in the form USER, USER@DOMAIN or DOMAIN\USER`)
 	}
 	return n, nil
 }
 
 // filter matches the entries that have a user's name. It does not check n.domain.
 func (s *settings) filter(n name) string {
-	terms := equal(s.userAttribute, n.text)
+	terms := equalityFilter(s.userAttribute, n.text)
 	user, suffix, hasSuffix := strings.Cut(n.text, "@")
 	switch {
 	case s.domain == "":
 		if hasSuffix && user != "" && strings.EqualFold(suffix, dnsName(s.userBase)) {
-			terms += equal(s.userAttribute, user)
+			terms += equalityFilter(s.userAttribute, user)
 		}
 	case n.domain != "":
-		terms = equal("sAMAccountName", n.text)
+		terms = equalityFilter("sAMAccountName", n.text)
 	case hasSuffix:
-		terms += equal("userPrincipalName", n.text)
+		terms += equalityFilter("userPrincipalName", n.text)
 		if user != "" && strings.EqualFold(suffix, s.domain) { // every account has this implicit UPN
-			terms += equal("sAMAccountName", user)
+			terms += equalityFilter("sAMAccountName", user)
 		}
 	case !strings.EqualFold(s.userAttribute, "sAMAccountName"):
-		terms += equal("sAMAccountName", n.text)
+		terms += equalityFilter("sAMAccountName", n.text)
 	}
 	return "(&" + s.userClass + s.userFilter + "(|" + terms + "))"
 }
@@ -78,7 +78,7 @@ func (s *settings) logonName(n name) string {
 	return n.domain + `\` + n.text
 }
 
-func equal(attribute, value string) string {
+func equalityFilter(attribute, value string) string {
 	return "(" + attribute + "=" + ldap.EscapeFilter(value) + ")"
 }
 

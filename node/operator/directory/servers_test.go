@@ -183,7 +183,7 @@ func TestSambaUsers(t *testing.T) {
 		}
 		terms := ""
 		for _, sid := range ldapsearch(t, d, "tokenGroups", "-s", "base", "-b", "cn="+cn+",ou=people,"+sambaBase) {
-			terms += equal("objectSid", sid)
+			terms += equalityFilter("objectSid", sid)
 		}
 		expect(t, fmt.Sprint(p.Groups), fmt.Sprint(ldapsearch(t, d, "sAMAccountName", "-b", sambaBase, "(|"+terms+")")))
 		expect(t, ldapsearch(t, d, "sAMAccountName", "-s", "base", "-b", "<GUID="+p.Subject+">")[0], user)

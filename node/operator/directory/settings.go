@@ -140,7 +140,7 @@ func (s *settings) setBases(baseDN, groupBaseDN string) (err error) {
 func parseDN(field, text string) (*ldap.DN, error) {
 	dn, err := ldap.ParseDN(text)
 	if err != nil || len(dn.RDNs) == 0 {
-		return nil, invalid(field, `%.200q is not a DN: expected a form such as cn=Doe\, Jane,dc=example,dc=com`, text)
+		return nil, errInvalidField(field, `%.200q is not a DN: expected a form such as cn=Doe\, Jane,dc=example,dc=com`, text)
 	}
 	return dn, nil
 }
@@ -154,7 +154,7 @@ func parseBindName(text, domain string) (string, error) {
 	case text == "":
 		return "", nil
 	case domain == "" && !isDN && hasDomain:
-		return "", invalid("BindDN", "%.200q is not a DN: that form requires the Domain (--domain) of an Active Directory", text)
+		return "", errInvalidField("BindDN", "%.200q is not a DN: that form requires the Domain (--domain) of an Active Directory", text)
 	case domain == "" || isDN:
 		_, err := parseDN("BindDN", text)
 		return text, err
@@ -175,10 +175,10 @@ func parseUserFilter(text string) (string, error) {
 	}
 
 	if placeholder.MatchString(filter) {
-		return "", invalid("UserFilter", "remove the placeholder: the user's name is compared with the user attribute")
+		return "", errInvalidField("UserFilter", "remove the placeholder: the user's name is compared with the user attribute")
 	}
 	if !isFilter(filter) {
-		return "", invalid("UserFilter", "%.200q is not an LDAP filter: expected a form such as (&(objectClass=person)(ou=ops))", text)
+		return "", errInvalidField("UserFilter", "%.200q is not an LDAP filter: expected a form such as (&(objectClass=person)(ou=ops))", text)
 	}
 	return filter, nil
 }
@@ -207,6 +207,6 @@ func isFilter(text string) bool {
 	return err == nil && depth == 0
 }
 
-func invalid(field, format string, args ...any) error {
+func errInvalidField(field, format string, args ...any) error {
 	return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
 }

@@ -84,11 +84,11 @@ func Collect(ctx context.Context, o BundleOptions) *Bundle {
 // add redacts and adds one file. If err is set, it records the file as missing instead.
 func (b *Bundle) add(name string, content []byte, err error) {
 	if err != nil {
-		b.Missing = append(b.Missing, b.redactor.text(name+": "+err.Error()))
+		b.Missing = append(b.Missing, b.redactor.redactText(name+": "+err.Error()))
 		return
 	}
 	content = content[:min(len(content), maxMember)]
-	b.files = append(b.files, bundleFile{name, b.redactor.text(string(content))})
+	b.files = append(b.files, bundleFile{name, b.redactor.redactText(string(content))})
 }
 
 func (b *Bundle) addJSON(name string, v any, err error) {
@@ -346,7 +346,7 @@ var secretAssignments = []*regexp.Regexp{
 	regexp.MustCompile(`(?i)(` + nameStart + `authorization` + nameEnd + `).+`),
 }
 
-func (r *redactor) text(s string) string {
+func (r *redactor) redactText(s string) string {
 	for _, word := range r.words {
 		s = strings.ReplaceAll(s, word, Redacted)
 	}

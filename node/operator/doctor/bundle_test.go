@@ -18,7 +18,7 @@ func TestRedactsWholeValue(t *testing.T) {
 		{"authorization failed: no role", "authorization failed: no role"},
 	} {
 		want := strings.ReplaceAll(test.want, "*", Redacted)
-		if got := new(redactor).text(test.text); got != want {
+		if got := new(redactor).redactText(test.text); got != want {
 			t.Errorf("text(%q) = %q, want %q", test.text, got, want)
 		}
 	}

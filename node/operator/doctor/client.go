@@ -12,7 +12,7 @@ import (
 // UDP nor an open port. It uses only Addresses, Fleet, Dial and Now, which must be set.
 func ExamineVoters(ctx context.Context, o Options) []Finding {
 	e := &examination{Options: o, client: true}
-	e.remotes(ctx)
+	e.checkRemotes(ctx)
 	return e.found
 }
 

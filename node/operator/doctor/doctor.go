@@ -173,7 +173,7 @@ func Examine(ctx context.Context, o Options) []Finding {
 	e := &examination{Options: o}
 	defer e.close()
 
-	e.name()
+	e.checkName()
 	if e.Gone != "" {
 		e.add("fleet", Problem, e.Gone+": this host no longer runs commands",
 			"to join as a new node, create an activation and run: fleet join --token-file FILE")
@@ -189,16 +189,16 @@ func Examine(ctx context.Context, o Options) []Finding {
 		e.add("binary", Warning, w.Message, w.Remedy)
 	}
 
-	e.dataDir()
-	e.files(ctx)
-	e.port()
-	e.system()
-	e.remotes(ctx) // after port, which opens the listener that remote hosts connect back to
+	e.checkDataDir()
+	e.checkDataFiles(ctx)
+	e.checkPort()
+	e.checkSystem()
+	e.checkRemotes(ctx) // after port, which opens the listener that remote hosts connect back to
 	return e.found
 }
 
-// remotes checks all of Addresses at once.
-func (e *examination) remotes(ctx context.Context) {
+// checkRemotes checks all of Addresses at once.
+func (e *examination) checkRemotes(ctx context.Context) {
 	peers := make([]*remote, len(e.Addresses))
 	var wg sync.WaitGroup
 	for i, addr := range e.Addresses {
@@ -243,7 +243,7 @@ func (e *examination) close() {
 	}
 }
 
-func (e *examination) name() {
+func (e *examination) checkName() {
 	if e.Name == "" {
 		e.add("name", Problem, "this system's hostname is not a valid node name",
 			"set a name with --node-name NAME, FLEET_NAME, or name: in "+config.DefaultFile)
@@ -252,8 +252,8 @@ func (e *examination) name() {
 	e.add("name", OK, e.Name, "")
 }
 
-// dataDir checks the data directory, using the agent's free space thresholds (node/system/disk).
-func (e *examination) dataDir() {
+// checkDataDir checks the data directory, using the agent's free space thresholds (node/system/disk).
+func (e *examination) checkDataDir() {
 	dir := e.Config.DataDir
 	if e.denied {
 		e.add("data", Problem, "this user cannot read "+dir+", so some checks are skipped", "run it as an administrator: sudo fleet doctor")
@@ -265,7 +265,7 @@ func (e *examination) dataDir() {
 	}
 
 	at := nearestExistingDir(dir)
-	state, text, remedy := mounted(at)
+	state, text, remedy := checkMount(at)
 	if state == Problem {
 		e.add("data", state, text, remedy)
 		return
@@ -316,9 +316,9 @@ func (e *examination) listenPort() uint16 {
 	return uint16(n)
 }
 
-// port checks which process is using the port. If the port is free, it listens on it until the
+// checkPort checks which process is using the port. If the port is free, it listens on it until the
 // checks finish.
-func (e *examination) port() {
+func (e *examination) checkPort() {
 	port := e.listenPort()
 	if e.Running {
 		e.add("port", OK, fmt.Sprintf("%d is in use by this host's agent", port), "")
@@ -358,16 +358,16 @@ func accept(l net.Listener) {
 	}
 }
 
-// system checks operating system settings that can affect fleet.
-func (e *examination) system() {
-	e.clock()
-	e.proxy()
-	e.commands()
+// checkSystem checks operating system settings that can affect fleet.
+func (e *examination) checkSystem() {
+	e.checkClock()
+	e.checkProxy()
+	e.checkContainment()
 	e.found = append(e.found, platformFindings(e.Options)...)
 }
 
-// commands reports how the agent contains command processes.
-func (e *examination) commands() {
+// checkContainment reports how the agent contains command processes.
+func (e *examination) checkContainment() {
 	switch {
 	case !e.Running && e.denied:
 		e.add("commands", Skipped, "this user has no permission to query the agent", "")
@@ -382,9 +382,9 @@ func (e *examination) commands() {
 	}
 }
 
-// proxy reports proxy variables, because users may not expect connections between hosts to
+// checkProxy reports proxy variables, because users may not expect connections between hosts to
 // bypass the proxy.
-func (e *examination) proxy() {
+func (e *examination) checkProxy() {
 	for _, name := range []string{"HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"} {
 		if e.Getenv != nil && e.Getenv(name) != "" {
 			e.add("proxy", OK, name+" is set; only downloads in documents use the proxy, and connections between hosts are direct", "")

@@ -18,8 +18,8 @@ func (o *Options) RepairFiles(ctx context.Context) {
 	o.repairs = enrollment.Repair(ctx, enrollment.RepairOptions{DataDir: o.Config.DataDir, Now: o.Now, Dial: o.Dial})
 }
 
-// files checks every file in the data directory. It adds no finding if all are intact.
-func (e *examination) files(ctx context.Context) {
+// checkDataFiles checks every file in the data directory. It adds no finding if all are intact.
+func (e *examination) checkDataFiles(ctx context.Context) {
 	if e.denied {
 		return // dataDir reports this
 	}
@@ -43,7 +43,7 @@ func (e *examination) files(ctx context.Context) {
 	}
 
 	// Only the agent verifies each entry of a voter's log.
-	if e.refusedStore != nil && enrollment.FirstThat(enrollment.StopsVoting, found) == nil {
+	if e.refusedStore != nil && enrollment.FirstWithImpact(enrollment.StopsVoting, found) == nil {
 		e.add("files", Problem, e.refusedStore.Message, e.refusedStore.Remedy)
 	}
 

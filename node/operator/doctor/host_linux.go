@@ -15,8 +15,8 @@ import (
 	"fleet/node/system/sysfile"
 )
 
-// mounted checks the mount options of dir's file system, and whether this user can write to dir.
-func mounted(dir string) (state State, text, remedy string) {
+// checkMount checks the mount options of dir's file system, and whether this user can write to dir.
+func checkMount(dir string) (state State, text, remedy string) {
 	var fsys unix.Statfs_t
 	err := unix.Statfs(dir, &fsys)
 	switch {
@@ -34,8 +34,8 @@ func mounted(dir string) (state State, text, remedy string) {
 	return OK, "", ""
 }
 
-// clock checks whether the kernel reports the system clock as synchronized.
-func (e *examination) clock() {
+// checkClock checks whether the kernel reports the system clock as synchronized.
+func (e *examination) checkClock() {
 	var t unix.Timex
 	state, err := unix.Adjtimex(&t)
 	switch {
@@ -138,14 +138,14 @@ func portOwner(port uint16) string {
 			}
 			inode, ok := strings.CutPrefix(link, "socket:[")
 			if ok && inodes[strings.TrimSuffix(inode, "]")] {
-				return process(dir)
+				return describeProcess(dir)
 			}
 		}
 	}
 	return ""
 }
 
-func process(dir string) string {
+func describeProcess(dir string) string {
 	name, err := os.ReadFile(filepath.Join(dir, "comm"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		name = []byte("?")

@@ -7,10 +7,10 @@ import (
 	"runtime"
 )
 
-// mounted performs no checks on this platform.
-func mounted(string) (state State, text, remedy string) { return OK, "", "" }
+// checkMount performs no checks on this platform.
+func checkMount(string) (state State, text, remedy string) { return OK, "", "" }
 
-func (e *examination) clock() {
+func (e *examination) checkClock() {
 	e.add("clock", Skipped, "clock synchronization is not checked on "+runtime.GOOS, "")
 }
 

@@ -26,12 +26,12 @@ func Preflight(o Options, starts bool) (warnings []fleet.Warning, _ error) {
 
 	e := &examination{Options: o}
 	defer e.close()
-	e.dataDir()
-	e.otherFiles()
-	e.advertised()
-	e.port()
+	e.checkDataDir()
+	e.checkForeignFiles()
+	e.checkAdvertisedAddress()
+	e.checkPort()
 	if starts {
-		e.clock()
+		e.checkClock()
 	}
 
 	for _, f := range e.found {
@@ -62,8 +62,8 @@ func tryWrite(dataDir string) error {
 	return nil // ignore other errors: enrollment reports them if they also affect the data directory
 }
 
-// otherFiles warns if the data directory contains files that do not belong to fleet.
-func (e *examination) otherFiles() {
+// checkForeignFiles warns if the data directory contains files that do not belong to fleet.
+func (e *examination) checkForeignFiles() {
 	dir := e.Config.DataDir
 	_, others, _ := enrollment.Contents(dir) // the dataDir check already reports an unusable directory
 	others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "fleet.yaml" })
@@ -74,7 +74,7 @@ func (e *examination) otherFiles() {
 	}
 }
 
-func (e *examination) advertised() {
+func (e *examination) checkAdvertisedAddress() {
 	if ip, _, err := net.SplitHostPort(e.Config.Advertise); err == nil && !isOwn(ip) {
 		e.add("address", Warning, "the advertised address "+ip+" does not belong to this host",
 			"unless NAT forwards it here, correct --advertise, or advertise in the configuration file")

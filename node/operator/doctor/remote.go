@@ -65,7 +65,7 @@ func (r *remote) examine(ctx context.Context) {
 	callBack := r.e.Running || r.e.listener != nil
 	answer, ip, err := r.probeAddresses(ctx, ips, port, callBack)
 	if err != nil {
-		r.unreachable(err, port)
+		r.reportUnreachable(err, port)
 	} else {
 		r.answer = answer
 		r.reportProbe(answer)
@@ -79,7 +79,7 @@ func (r *remote) examine(ctx context.Context) {
 	if tcpOK {
 		r.reportCallBack(answer, callBack)
 	}
-	r.udp(ctx, net.JoinHostPort(ip, port), tcpOK)
+	r.checkUDP(ctx, net.JoinHostPort(ip, port), tcpOK)
 }
 
 // probeAddresses probes the addresses of a name until one answers. It warns about the others, which
@@ -124,8 +124,8 @@ func isOwn(ip string) bool {
 	return want.IsLoopback()
 }
 
-// unreachable adds a finding that explains a failed TCP probe.
-func (r *remote) unreachable(err error, port string) {
+// reportUnreachable adds a finding that explains a failed TCP probe.
+func (r *remote) reportUnreachable(err error, port string) {
 	var timeout net.Error
 	switch {
 	case errno.Is(err, syscall.ECONNREFUSED):
@@ -142,7 +142,7 @@ func (r *remote) unreachable(err error, port string) {
 			mtuRemedy+"; if the MTU is correct, restart fleet on that host")
 	case errors.As(err, &timeout) && timeout.Timeout(), errors.Is(err, context.DeadlineExceeded):
 		r.add("tcp", Problem, "connection timed out: the host is down, or a firewall drops TCP to port "+port+", outbound on this host or inbound on that one",
-			bothFirewalls(port))
+			firewallAdvice(port))
 	case fleet.KindOf(err) == fleet.Expired:
 		r.add("tcp", OK, "port "+port+" is open", "")
 		r.add("clock", Problem, reason(err), fleet.HintOf(err))
@@ -155,7 +155,7 @@ func (r *remote) unreachable(err error, port string) {
 
 const mtuRemedy = `check the MTU of the VPN or tunnel, or allow ICMP "fragmentation needed" messages`
 
-func bothFirewalls(port string) string {
+func firewallAdvice(port string) string {
 	return "on this host, allow outbound traffic to port " + port + "; on that host: " + firewallRule(port)
 }
 
@@ -219,8 +219,8 @@ func (r *remote) reportCallBack(a *enrollment.ProbeResult, tried bool) {
 	}
 }
 
-// udp checks a UDP round trip, unsolicited inbound packets, and full-size packets.
-func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
+// checkUDP checks a UDP round trip, unsolicited inbound packets, and full-size packets.
+func (r *remote) checkUDP(ctx context.Context, addr string, tcpOK bool) {
 	to, err := net.ResolveUDPAddr("udp", addr)
 	if err != nil {
 		r.add("udp", Skipped, err.Error(), "")
@@ -254,10 +254,10 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 			r.add("udp", Skipped, "no reply, but a host may not gossip until its certificate is valid", "")
 		case tcpOK:
 			r.add("udp", Warning, "packets to port "+port+" get no reply: a firewall drops them, or that host is not a gossip member",
-				bothFirewalls(port)+"; fleet node ls shows whether other hosts can reach it")
+				firewallAdvice(port)+"; fleet node ls shows whether other hosts can reach it")
 		default:
 			r.add("udp", Problem, "packets to port "+port+" get no reply: a firewall drops them, or the agent is not running on that host",
-				bothFirewalls(port))
+				firewallAdvice(port))
 		}
 		return
 	}

@@ -33,7 +33,7 @@ func (r *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 		return err
 	}
 	if !supported {
-		warn(notAtomic("a voter runs a release before 0.5.0", "upgrade the voters: fleet upgrade --help"))
+		warn(nonAtomicWarnings("a voter runs a release before 0.5.0", "upgrade the voters: fleet upgrade --help"))
 		return r.Apply(ctx, api)
 	}
 
@@ -43,7 +43,7 @@ func (r *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 	}
 	err = api.ApplyChange(ctx, groups, r.basis)
 	if errors.Is(err, client.ErrChangeTooLarge) {
-		warn(notAtomic(err.Error(), "change at most 4 MiB and 100 roles in one commit"))
+		warn(nonAtomicWarnings(err.Error(), "change at most 4 MiB and 100 roles in one commit"))
 		return r.Apply(ctx, api)
 	}
 	if err != nil && r.causedByRival(ctx, api, err) {
@@ -60,7 +60,7 @@ func supportsChanges(ctx context.Context, api *client.Client) (bool, error) {
 	return who.FeatureLevel >= entry.ChangeLevel, nil
 }
 
-func notAtomic(cause, remedy string) []fleet.Warning {
+func nonAtomicWarnings(cause, remedy string) []fleet.Warning {
 	message := cause + ", so definitions are stored in several steps, and hosts can run a mix of old and new ones"
 	return []fleet.Warning{{Message: message, Remedy: remedy}}
 }

@@ -26,8 +26,8 @@ import (
 func isConverted(typ string) bool { return forms[typ].export != nil }
 func isOwned(typ string) bool     { return definition.Of(typ).Owned }
 
-// unsupported reports whether listing a type failed because the voters are too old for it.
-func unsupported(typ string, err error) bool {
+// isUnsupportedType reports whether listing a type failed because the voters are too old for it.
+func isUnsupportedType(typ string, err error) bool {
 	return definition.Of(typ).Level > 0 && fleet.KindOf(err) == fleet.NotFound
 }
 
@@ -43,8 +43,8 @@ func check(item *folder.Item) error {
 	return nil
 }
 
-// definer returns a function that reports whether the caller may change a definition of a type.
-func definer(ctx context.Context, api *client.Client, typ string) (func(name string) bool, error) {
+// loadDefinePermission returns a function that reports whether the caller may change a definition of a type.
+func loadDefinePermission(ctx context.Context, api *client.Client, typ string) (func(name string) bool, error) {
 	if definition.Of(typ).AdminOnly {
 		may, err := providers.MayDefine(ctx, api)
 		return func(string) bool { return may }, err
@@ -111,7 +111,7 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 	if len(all) == 0 {
 		return nil
 	}
-	mayDefine, err := definer(ctx, api, typ)
+	mayDefine, err := loadDefinePermission(ctx, api, typ)
 	if err != nil {
 		return err
 	}

@@ -95,8 +95,8 @@ func (d *Draft) File() (string, error) {
 	return datafile.ToYAML([]byte(d.Fields))
 }
 
-// unfiled removes the name of the draft's file from a message, because the user has not seen it.
-func (d *Draft) unfiled(text string) string {
+// stripFileName removes the name of the draft's file from a message, because the user has not seen it.
+func (d *Draft) stripFileName(text string) string {
 	file := d.Name + ".yaml"
 	if d.Fields != "" {
 		// A form has no lines, so remove all of "FILE:LINE:COLUMN: ".
@@ -111,8 +111,8 @@ func (d *Draft) unfiled(text string) string {
 	).Replace(text)
 }
 
-// mayDefine fails for a definition that Compare would skip.
-func mayDefine(ctx context.Context, api *client.Client, typ, name string) error {
+// checkCanDefine fails for a definition that Compare would skip.
+func checkCanDefine(ctx context.Context, api *client.Client, typ, name string) error {
 	if !definition.Of(typ).AdminOnly {
 		return access.Require(ctx, api, definition.Of(typ).Operation(), name)
 	}
@@ -144,7 +144,7 @@ func (d *Draft) plan(ctx context.Context, api *client.Client) (*Plan, error) {
 		return nil, operator.Usagef("%s", err)
 	}
 	invalid := check(item)
-	denied := mayDefine(ctx, api, d.Type, d.Name)
+	denied := checkCanDefine(ctx, api, d.Type, d.Name)
 	if err := cmp.Or(invalid, denied); err != nil {
 		return nil, err
 	}
@@ -152,8 +152,8 @@ func (d *Draft) plan(ctx context.Context, api *client.Client) (*Plan, error) {
 	const withContents = true
 	r, err := Compare(ctx, api, "", []*folder.Item{item}, Scope{}, withContents)
 	if err != nil {
-		if text := d.unfiled(err.Error()); text != err.Error() {
-			err = fleet.Errorf(fleet.KindOf(err), "%s", text).WithHint("%s", d.unfiled(fleet.HintOf(err)))
+		if text := d.stripFileName(err.Error()); text != err.Error() {
+			err = fleet.Errorf(fleet.KindOf(err), "%s", text).WithHint("%s", d.stripFileName(fleet.HintOf(err)))
 		}
 		return nil, err
 	}
@@ -216,7 +216,7 @@ func (d *Draft) Preview(ctx context.Context, api *client.Client, now time.Time) 
 		}
 	}
 
-	err = o.foresee(ctx, api, d, content, now)
+	err = o.addEffects(ctx, api, d, content, now)
 	o.Warnings = d.editorWarnings(o.Warnings)
 	return o, err
 }
@@ -224,7 +224,7 @@ func (d *Draft) Preview(ctx context.Context, api *client.Client, now time.Time) 
 // editorWarnings returns warnings without the name of the draft's file, and without duplicates.
 func (d *Draft) editorWarnings(warnings []fleet.Warning) []fleet.Warning {
 	warnings = operator.Map(warnings, func(w fleet.Warning) fleet.Warning {
-		return fleet.Warning{Message: d.unfiled(w.Message), Remedy: d.unfiled(w.Remedy)}
+		return fleet.Warning{Message: d.stripFileName(w.Message), Remedy: d.stripFileName(w.Remedy)}
 	})
 
 	seen := map[string]bool{}
@@ -239,8 +239,8 @@ func (o *Outlook) warnf(format string, args ...any) {
 	o.Warnings = append(o.Warnings, fleet.Warning{Message: fmt.Sprintf(format, args...)})
 }
 
-// foresee adds the hosts and runs of the content that would be stored.
-func (o *Outlook) foresee(ctx context.Context, api *client.Client, d *Draft, content []byte, now time.Time) error {
+// addEffects adds the hosts and runs of the content that would be stored.
+func (o *Outlook) addEffects(ctx context.Context, api *client.Client, d *Draft, content []byte, now time.Time) error {
 	switch d.Type {
 	case fleet.WindowType:
 		detail, err := windows.DescribeDraft(ctx, api, d.Name, content, now)
@@ -255,12 +255,12 @@ func (o *Outlook) foresee(ctx context.Context, api *client.Client, d *Draft, con
 		if err != nil {
 			return err
 		}
-		o.foreseeAssociation(associations.ImpactOf(ctx, api, d.Name, a, ""), a)
+		o.addAssociationEffects(associations.ImpactOf(ctx, api, d.Name, a, ""), a)
 		o.Runs = operator.Map(associations.NextTimes(a, now), func(at time.Time) windows.Occurrence {
 			return windows.Occurrence{Window: d.Name, Start: at}
 		})
 	case fleet.RoleType:
-		return o.foreseeRole(ctx, api, roleOf(content).Rules)
+		return o.addRoleEffects(ctx, api, roleOf(content).Rules)
 	case fleet.FreezeType:
 		f, err := window.ParseFreeze(content)
 		if err != nil {
@@ -270,7 +270,7 @@ func (o *Outlook) foresee(ctx context.Context, api *client.Client, d *Draft, con
 		if err != nil {
 			return err
 		}
-		o.foreseeFreeze(effect, d.Name)
+		o.addFreezeEffects(effect, d.Name)
 		if freezes.State(f, now) == "ended" {
 			o.warnf("all periods are in the past")
 		}
@@ -278,7 +278,7 @@ func (o *Outlook) foresee(ctx context.Context, api *client.Client, d *Draft, con
 	return nil
 }
 
-func (o *Outlook) foreseeAssociation(impact associations.Impact, a *fleet.Association) {
+func (o *Outlook) addAssociationEffects(impact associations.Impact, a *fleet.Association) {
 	o.Tasks = association.Rollout(a)
 	for _, note := range impact.Notes {
 		o.warnf("%s", note)
@@ -293,7 +293,7 @@ func (o *Outlook) foreseeAssociation(impact associations.Impact, a *fleet.Associ
 	}
 }
 
-func (o *Outlook) foreseeRole(ctx context.Context, api *client.Client, rules []fleet.AccessRule) error {
+func (o *Outlook) addRoleEffects(ctx context.Context, api *client.Client, rules []fleet.AccessRule) error {
 	reaches, err := access.Reaches(ctx, api, rules)
 	if fleet.KindOf(err) == fleet.Denied {
 		return nil
@@ -319,7 +319,7 @@ func (o *Outlook) foreseeRole(ctx context.Context, api *client.Client, rules []f
 	return err
 }
 
-func (o *Outlook) foreseeFreeze(effect *freezes.Effect, name string) {
+func (o *Outlook) addFreezeEffects(effect *freezes.Effect, name string) {
 	for _, s := range effect.Skipped {
 		for _, at := range s.Runs {
 			o.Runs = append(o.Runs, windows.Occurrence{Window: s.Window, Start: at, Frozen: name})

@@ -85,8 +85,8 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 // exportType adds the stored definitions of a type to x.Items. It adds the keys of unreadable ones
 // to inFleet, so that their files are not pruned.
 func (x *Edit) exportType(ctx context.Context, api *client.Client, typ string, inFleet map[string]bool) error {
-	have, err := storedOf(ctx, api, typ, true)
-	if unsupported(typ, err) {
+	have, err := loadStored(ctx, api, typ, true)
+	if isUnsupportedType(typ, err) {
 		return nil
 	}
 	if err != nil {
@@ -168,8 +168,8 @@ func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 		items = nil
 	}
 
-	x.Items = storable(im, items, entry.MaxDocument)
-	im.Secrets = storable(im, im.Secrets, secrets.MaxValue)
+	x.Items = filterStorable(im, items, entry.MaxDocument)
+	im.Secrets = filterStorable(im, im.Secrets, secrets.MaxValue)
 	if err := x.checkReplacedFiles(); err != nil {
 		return nil, err
 	}
@@ -198,9 +198,9 @@ func (x *Edit) removePlaintextSecrets(im *folder.Import) {
 	}
 }
 
-// storable leaves out the items that the fleet would refuse: a single one would keep
+// filterStorable leaves out the items that the fleet would refuse: a single one would keep
 // the whole folder from being applied. It adds a note about each to im.Left.
-func storable(im *folder.Import, items []*folder.Item, maxSize int) []*folder.Item {
+func filterStorable(im *folder.Import, items []*folder.Item, maxSize int) []*folder.Item {
 	return slices.DeleteFunc(items, func(item *folder.Item) bool {
 		err := checkStorable(item, maxSize)
 		if err == nil {

@@ -134,11 +134,11 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 
 		// Newer fields show in the content, except for parameters.
 		needsContents := contents || t.Name != definition.Parameter
-		have, err := storedOf(ctx, api, t.Name, needsContents && managed)
+		have, err := loadStored(ctx, api, t.Name, needsContents && managed)
 		switch {
-		case unsupported(t.Name, err) && !managed:
+		case isUnsupportedType(t.Name, err) && !managed:
 			continue
-		case unsupported(t.Name, err):
+		case isUnsupportedType(t.Name, err):
 			return nil, fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).
 				WithHint("upgrade them: fleet upgrade --help")
 		case err != nil:
@@ -412,7 +412,7 @@ type stored struct {
 	unreadable    map[string]definition.Unreadable // these are not in newest
 }
 
-func storedOf(ctx context.Context, api *client.Client, typ string, contents bool) (*stored, error) {
+func loadStored(ctx context.Context, api *client.Client, typ string, contents bool) (*stored, error) {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
 	if err != nil {
 		return nil, err

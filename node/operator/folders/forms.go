@@ -62,28 +62,28 @@ var forms = map[string]form{
 	fleet.RunbookType: {
 		convert:  convertRunbook,
 		export:   exportRunbook,
-		statuses: listedBy((*client.Client).Runbooks, runbooks.StatusOf, func(v *fleet.RunbookView) string { return v.Name }),
+		statuses: statusesFuncFor((*client.Client).Runbooks, runbooks.StatusOf, func(v *fleet.RunbookView) string { return v.Name }),
 	},
 	fleet.WindowType: {
-		check:    parsedBy(folder.ParseWindowFile),
+		check:    checkFuncFor(folder.ParseWindowFile),
 		convert:  planOwned,
 		export:   exportWindow,
 		text:     windowText,
-		statuses: listedBy((*client.Client).Windows, windows.StatusOf, func(v *fleet.WindowView) string { return v.Name }),
+		statuses: statusesFuncFor((*client.Client).Windows, windows.StatusOf, func(v *fleet.WindowView) string { return v.Name }),
 	},
 	fleet.AssociationType: {
-		check:    parsedBy(folder.ParseAssociationFile),
+		check:    checkFuncFor(folder.ParseAssociationFile),
 		convert:  planOwned,
 		export:   exportAssociation,
 		text:     associationText,
-		statuses: listedBy((*client.Client).Associations, associations.StatusOf, func(v *fleet.AssociationView) string { return v.Name }),
+		statuses: statusesFuncFor((*client.Client).Associations, associations.StatusOf, func(v *fleet.AssociationView) string { return v.Name }),
 	},
 	fleet.NotificationType: {
-		check:    parsedBy(folder.ParseNotificationFile),
+		check:    checkFuncFor(folder.ParseNotificationFile),
 		convert:  convertNotification,
 		export:   exportNotification,
 		text:     notificationText,
-		statuses: listedBy((*client.Client).Notifications, notifications.StatusOf, func(v *fleet.NotificationView) string { return v.Name }),
+		statuses: statusesFuncFor((*client.Client).Notifications, notifications.StatusOf, func(v *fleet.NotificationView) string { return v.Name }),
 	},
 }
 
@@ -115,16 +115,16 @@ func plainForm(parse, format func([]byte) ([]byte, error)) form {
 	}
 }
 
-// parsedBy returns a form's check function for a file parser.
-func parsedBy[File any](parse func([]byte) (File, error)) func(*folder.Item) error {
+// checkFuncFor returns a form's check function for a file parser.
+func checkFuncFor[File any](parse func([]byte) (File, error)) func(*folder.Item) error {
 	return func(item *folder.Item) error {
 		_, err := parse(item.Content)
 		return cmp.Or(err, window.CheckName(item.Name))
 	}
 }
 
-// listedBy returns a form's statuses function for an API call that lists definitions.
-func listedBy[View any](list func(*client.Client, context.Context, string) ([]View, error), status func(*View) definitions.Status,
+// statusesFuncFor returns a form's statuses function for an API call that lists definitions.
+func statusesFuncFor[View any](list func(*client.Client, context.Context, string) ([]View, error), status func(*View) definitions.Status,
 	name func(*View) string) func(context.Context, *client.Client) (statuses, error) {
 	return func(ctx context.Context, api *client.Client) (statuses, error) {
 		all, err := list(api, ctx, "")

@@ -20,7 +20,7 @@ import (
 // lint sets r.Mistakes, and pauses each changed check that could change hosts. items are the
 // files in dir, and converted has them by type as they would be stored.
 func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items []*folder.Item, converted map[string][]*folder.Item) {
-	linter := associations.NewLinter(ctx, api, storeAfter(ctx, api, r.Changes))
+	linter := associations.NewLinter(ctx, api, newPlannedStore(ctx, api, r.Changes))
 	r.linter = linter
 
 	files := map[string]definitions.File{}

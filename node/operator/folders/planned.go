@@ -12,8 +12,8 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// storeAfter finds definitions as they will be after the changes.
-func storeAfter(ctx context.Context, api *client.Client, changes []Change) commandbuild.Store {
+// newPlannedStore finds definitions as they will be after the changes.
+func newPlannedStore(ctx context.Context, api *client.Client, changes []Change) commandbuild.Store {
 	return commandbuild.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
 		current, findErr := definitions.Find(ctx, api, typ, reference)
 		if findErr != nil && fleet.KindOf(findErr) != fleet.NotFound {

@@ -58,7 +58,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		return nil, err
 	}
 
-	pinner := access.NewPinner(storeAfter(ctx, api, r.Changes))
+	pinner := access.NewPinner(newPlannedStore(ctx, api, r.Changes))
 	var skipped []string
 	r.RoleFiles = map[string]string{}
 	for _, item := range items {
@@ -81,7 +81,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 			r.warnings = slices.Concat(
 				r.warnings,
 				warnings,
-				outsideEdits(&old, role, documents),
+				outsideEditWarnings(&old, role, documents),
 				access.ReviewRoleApprovers(ctx, api, item.Name, before.Approvers, after.Approvers),
 				access.DroppedLimits(item.Name, before, after),
 			)
@@ -99,9 +99,9 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 	return pinned, nil
 }
 
-// outsideEdits warns if a role starts to allow another version of a document that is not
+// outsideEditWarnings warns if a role starts to allow another version of a document that is not
 // in the folder, and so was not reviewed with it.
-func outsideEdits(old *fleet.DefinitionView, role *folder.Item, documents []*folder.Item) (warnings []fleet.Warning) {
+func outsideEditWarnings(old *fleet.DefinitionView, role *folder.Item, documents []*folder.Item) (warnings []fleet.Warning) {
 	before, after := digestsOf(old.Bytes()), digestsOf(role.Content)
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		added := slices.ContainsFunc(after[name], func(digest string) bool { return !slices.Contains(before[name], digest) })

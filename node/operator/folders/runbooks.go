@@ -63,7 +63,7 @@ func childrenFirst(items []*folder.Item) (ordered []*folder.Item) {
 func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err error) {
 	converted := *keepLineEnds(d.item, d.stored)
 	draft := runbooks.Draft{Name: d.item.Name, Content: converted.Content, Path: d.item.File}
-	store := storeAfter(ctx, d.api, *d.planned)
+	store := newPlannedStore(ctx, d.api, *d.planned)
 	converted.Attributes, err = runbooks.AttributesWith(ctx, d.api, store, draft, d.stored)
 	if err != nil {
 		return nil, err

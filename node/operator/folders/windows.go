@@ -36,7 +36,7 @@ func (r *Plan) planConversions(ctx context.Context, api *client.Client, typ stri
 		return nil, nil
 	}
 
-	mayDefine, err := definer(ctx, api, typ)
+	mayDefine, err := loadDefinePermission(ctx, api, typ)
 	if err != nil {
 		return nil, err
 	}
@@ -200,7 +200,7 @@ func (d pair) title() string { return definitions.TypeName(d.item.Type) + " " + 
 
 // resolveOwned resolves the file of a window or association as if the planned changes were made.
 func resolveOwned(ctx context.Context, d pair) (*resolved, error) {
-	store := storeAfter(ctx, d.api, *d.planned)
+	store := newPlannedStore(ctx, d.api, *d.planned)
 	resolve := resolveWindow
 	if d.item.Type == fleet.AssociationType {
 		resolve = resolveAssociation

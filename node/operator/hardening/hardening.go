@@ -293,8 +293,8 @@ type Summary struct {
 	command fleet.CommandID
 }
 
-// where returns the condition for a profile, which is empty for all.
-func where(profile string) string {
+// profileCondition returns the condition for a profile, which is empty for all.
+func profileCondition(profile string) string {
 	if profile == "" {
 		return "1"
 	}
@@ -344,7 +344,7 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 	all := []Summary{}
 	scanned := map[fleet.NodeID]bool{}
 	explained := map[fleet.NodeID]bool{} // one of the host's rows has a reason
-	sql := "SELECT *, unixepoch(EndTime) AS ended FROM scap_summary WHERE " + where(profile) + " ORDER BY node_id, Profile"
+	sql := "SELECT *, unixepoch(EndTime) AS ended FROM scap_summary WHERE " + profileCondition(profile) + " ORDER BY node_id, Profile"
 	last, err := query.EachRow(ctx, api, sql, "", func(row patchspec.Row) {
 		s := summaryOf(row)
 		all = append(all, s)
@@ -388,7 +388,7 @@ func Rules(ctx context.Context, api *client.Client, profile string, all bool, ho
 		return nil, err
 	}
 
-	condition := where(profile)
+	condition := profileCondition(profile)
 	if !all {
 		condition += " AND Result NOT IN ('pass', 'notapplicable')"
 	}

@@ -172,7 +172,7 @@ func RemoveGrants(ctx context.Context, api *client.Client, paths []string, reade
 			continue
 		}
 
-		change, err := removal(&v, reader)
+		change, err := buildRemoval(&v, reader)
 		if err != nil {
 			return false, err
 		}
@@ -183,8 +183,8 @@ func RemoveGrants(ctx context.Context, api *client.Client, paths []string, reade
 	return len(changes) > 0, err
 }
 
-// removal removes a reader from a grant, or the grant if reader is nil or its only one.
-func removal(v *fleet.DefinitionView, reader *fleet.Reader) (client.Change, error) {
+// buildRemoval removes a reader from a grant, or the grant if reader is nil or its only one.
+func buildRemoval(v *fleet.DefinitionView, reader *fleet.Reader) (client.Change, error) {
 	change := client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Version, Remove: true}}
 	if reader == nil {
 		return change, nil

@@ -87,7 +87,7 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 	for try := 1; ; try++ {
 		sealed := slices.Clone(items) // items keeps the plaintext
 		for n := range sealed {
-			if err := seal(ctx, api, &sealed[n]); err != nil {
+			if err := encryptIfSecret(ctx, api, &sealed[n]); err != nil {
 				return nil, err
 			}
 		}

@@ -21,10 +21,10 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// seal replaces the content of a change with its ciphertext, if it is a secret. Encrypting the
+// encryptIfSecret replaces the content of a change with its ciphertext, if it is a secret. Encrypting the
 // same value twice gives different ciphertexts, which would look like a change. So an unchanged
 // value keeps its stored ciphertext, provided that this operator may compare the two.
-func seal(ctx context.Context, api *client.Client, change *client.Change) error {
+func encryptIfSecret(ctx context.Context, api *client.Client, change *client.Change) error {
 	if !definitions.IsSecret(change.Attributes) {
 		delete(change.Attributes, definition.ParameterKey)
 		return nil

@@ -57,9 +57,9 @@ var parameterFlags = map[string]string{
 	"Health":              "--health",
 }
 
-// parameters converts options to parameters of the patch document. It also records o.Baseline
+// prepareParameters converts options to parameters of the patch document. It also records o.Baseline
 // in p, so that checkBaselines can later report the hosts that used another one.
-func (p *Set) parameters(ctx context.Context, api *client.Client, operation string, o Options) (map[string][]string, error) {
+func (p *Set) prepareParameters(ctx context.Context, api *client.Client, operation string, o Options) (map[string][]string, error) {
 	params := map[string][]string{"Operation": {operation}, "Format": {"json"}}
 	maps.Copy(params, o.extra)
 	if o.Timeout != 0 {
@@ -82,13 +82,13 @@ func (p *Set) parameters(ctx context.Context, api *client.Client, operation stri
 		return nil, err
 	}
 	if len(o.Like) > 0 {
-		params["Like"], err = p.like(ctx, api, o.Like)
+		params["Like"], err = p.buildLikeParameter(ctx, api, o.Like)
 		if err != nil {
 			return nil, fmt.Errorf("--like: %w", err)
 		}
 	}
 	if len(o.Via) > 0 {
-		params["Via"], err = p.via(ctx, api, o.Via)
+		params["Via"], err = p.buildViaParameter(ctx, api, o.Via)
 		if err != nil {
 			return nil, fmt.Errorf("--via: %w", err)
 		}
@@ -144,7 +144,7 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 // Scan scans the online hosts. A preview leaves their stored status as it is. started
 // receives the number of hosts.
 func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview bool, started func(hosts int)) error {
-	params, err := p.parameters(ctx, api, patchspec.Scan, o)
+	params, err := p.prepareParameters(ctx, api, patchspec.Scan, o)
 	if err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (p *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.No
 
 	// Scan 50 hosts at a time to limit the load on mirrors. One host's failure does not stop the others.
 	options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited}
-	if p.beingPatched(ctx, api) {
+	if p.reportActiveInstalls(ctx, api) {
 		options.DeliverWithin = run.PatchDelivery
 	}
 
@@ -231,7 +231,7 @@ type Installation struct {
 
 // Prepare resolves the options of an installation.
 func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Installation) (*Installation, error) {
-	params, err := p.parameters(ctx, api, patchspec.Install, o)
+	params, err := p.prepareParameters(ctx, api, patchspec.Install, o)
 	if err != nil {
 		return nil, err
 	}
@@ -258,7 +258,7 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 }
 
 // Run patches the canaries with one command and all other hosts with a second. A command that
-// is too large is split (see inHalves). The leader orders the hosts within each command (see
+// is too large is split (see sendInHalves). The leader orders the hosts within each command (see
 // package patchgate). If a canary fails, the error is *rollout.Stopped.
 func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options,
 	progress rollout.Progress[Host]) error {
@@ -400,7 +400,7 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 	}
 	notes, err := command.Bind(ctx, api, targets.Named(nodes))
 	if fleet.KindOf(err) == fleet.TooLarge && len(nodes) >= minSplit {
-		return p.inHalves(nodes, o, done, func(half []fleet.NodeView, o run.Options) error {
+		return p.sendInHalves(nodes, o, done, func(half []fleet.NodeView, o run.Options) error {
 			return p.run(ctx, api, half, params, o, part, sent, done)
 		})
 	}

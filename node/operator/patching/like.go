@@ -36,8 +36,8 @@ func (p *Set) resolve(ctx context.Context, api *client.Client, sets []string) ([
 	return s.Nodes, s.Require()
 }
 
-// like returns the value of the patch document's Like parameter for the reference hosts in sets.
-func (p *Set) like(ctx context.Context, api *client.Client, sets []string) ([]string, error) {
+// buildLikeParameter returns the value of the patch document's Like parameter for the reference hosts in sets.
+func (p *Set) buildLikeParameter(ctx context.Context, api *client.Client, sets []string) ([]string, error) {
 	nodes, err := p.resolve(ctx, api, sets)
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (p *Set) Versions(ctx context.Context, api *client.Client) ([]string, error
 		}
 		hosts = append(hosts, referenceHost{h.Name, h.Report.Product, versions})
 	}
-	return carryVersions(hosts)
+	return mergeReferenceVersions(hosts)
 }
 
 // installedVersions returns the newest installed version of each package, by name.arch.
@@ -127,8 +127,8 @@ func versionLines(versions map[string]string) []string {
 	return operator.Map(slices.Collect(maps.Keys(versions)), func(id string) string { return id + " " + versions[id] })
 }
 
-// carryVersions merges the hosts of each platform. They must agree on the packages they share.
-func carryVersions(hosts []referenceHost) (entries []string, err error) {
+// mergeReferenceVersions merges the hosts of each platform. They must agree on the packages they share.
+func mergeReferenceVersions(hosts []referenceHost) (entries []string, err error) {
 	platforms := map[string][]referenceHost{}
 	for _, h := range hosts {
 		platform := patchspec.PlatformOf(h.product, versionLines(h.versions))

@@ -17,11 +17,11 @@ func TestCarryVersions(t *testing.T) {
 		{"next", "Debian13", map[string]string{"libc6.amd64": "3"}},
 	}
 	merged, _ := patchspec.CarryVersions("Debian12/amd64", "web[1-2]", []string{"libc6.amd64 1", "nginx.amd64 1", "tzdata.all 1"})
-	if entries, err := carryVersions(hosts); err != nil || len(entries) != 3 || !slices.Contains(entries, merged) {
+	if entries, err := mergeReferenceVersions(hosts); err != nil || len(entries) != 3 || !slices.Contains(entries, merged) {
 		t.Errorf("got %q, %v; want three platforms, including %q", entries, err, merged)
 	}
 	hosts[1].versions["libc6.amd64"] = "2"
-	if _, err := carryVersions(hosts); !strings.Contains(fmt.Sprint(err), "libc6.amd64 is 1 on web1 and 2 on web2") {
+	if _, err := mergeReferenceVersions(hosts); !strings.Contains(fmt.Sprint(err), "libc6.amd64 is 1 on web1 and 2 on web2") {
 		t.Errorf("hosts that disagree: %v", err)
 	}
 }

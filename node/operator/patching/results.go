@@ -31,15 +31,15 @@ func Steps(r *patchspec.Report, mayReboot bool) []patchspec.Step {
 	for _, one := range r.Of(patchspec.Missing, patchspec.Failed) {
 		if slices.Contains(r.Plan.Repair, one.Name) {
 			steps = append(steps, patchspec.Step{Action: Repair, Name: one.Name, From: one.Version, Reason: one.Reason})
-		} else if one.Reason != "" && one.Reason != patchspec.Unlisted && !planned(r, one) {
+		} else if one.Reason != "" && one.Reason != patchspec.Unlisted && !isPlanned(r, one) {
 			steps = append(steps, patchspec.Step{Action: Skip, Name: one.Name, From: one.Version, To: one.Offered, Reason: one.Reason})
 		}
 	}
 	return steps
 }
 
-// planned reports whether a host's plan installs a patch.
-func planned(r *patchspec.Report, one patchspec.Patch) bool {
+// isPlanned reports whether a host's plan installs a patch.
+func isPlanned(r *patchspec.Report, one patchspec.Patch) bool {
 	if r == nil || r.Plan == nil {
 		return false
 	}
@@ -53,7 +53,7 @@ func (p *Set) Wanted() []*Missing {
 	// Include a partly installed package if the plan upgrades it to a newer version.
 	hosts := p.Sorted()
 	for _, m := range p.Patches(patchspec.Failed) {
-		if slices.ContainsFunc(hosts, func(h *Host) bool { return h.Name == m.Hosts[0] && planned(h.Report, m.Patch) }) {
+		if slices.ContainsFunc(hosts, func(h *Host) bool { return h.Name == m.Hosts[0] && isPlanned(h.Report, m.Patch) }) {
 			wanted = append(wanted, m)
 		}
 	}

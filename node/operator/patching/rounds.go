@@ -13,10 +13,10 @@ import (
 // hosts, their IDs are not what makes the request too large.
 const minSplit = 200
 
-// inHalves runs a command that is too large for one request, because the baselines of
+// sendInHalves runs a command that is too large for one request, because the baselines of
 // patch groups list their hosts. It calls send for each half of the hosts in turn. The
 // limits in o apply to all hosts together.
-func (p *Set) inHalves(nodes []fleet.NodeView, o run.Options, done func(*Host), send func([]fleet.NodeView, run.Options) error) error {
+func (p *Set) sendInHalves(nodes []fleet.NodeView, o run.Options, done func(*Host), send func([]fleet.NodeView, run.Options) error) error {
 	// Resolve percentages now, or they would refer to half of the hosts.
 	whole := fleet.Command{MaxConcurrency: o.Concurrency, MaxErrors: o.MaxErrors, Targets: make([]fleet.NodeID, len(nodes))}
 	concurrency, allowed := whole.Limits()

@@ -31,7 +31,7 @@ func TestRoundsShareLimits(t *testing.T) {
 		var send func([]fleet.NodeView, run.Options) error
 		send = func(to []fleet.NodeView, o run.Options) error {
 			if len(to) > 25 {
-				return p.inHalves(to, o, func(*Host) { skipped++ }, send)
+				return p.sendInHalves(to, o, func(*Host) { skipped++ }, send)
 			}
 			rounds = append(rounds, fmt.Sprintf("%s/%s/%s", to[0].InstanceId, o.Concurrency, o.MaxErrors))
 			h := p.Hosts[to[0].InstanceId]

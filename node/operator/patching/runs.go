@@ -157,9 +157,9 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 	return warnings, err
 }
 
-// beingPatched reports whether a scan will have to wait for an installation on one of the hosts.
+// reportActiveInstalls reports whether a scan will have to wait for an installation on one of the hosts.
 // It also passes each such host to p.Delayed.
-func (p *Set) beingPatched(ctx context.Context, api *client.Client) (waits bool) {
+func (p *Set) reportActiveInstalls(ctx context.Context, api *client.Client) (waits bool) {
 	req := fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(p.Now.UnixNano())}
 	runs, _ := api.PatchRuns(ctx, req, allRuns) //nolint:errcheck // older voters lack this operation
 	for _, run := range runs {

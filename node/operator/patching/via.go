@@ -9,9 +9,9 @@ import (
 	"fleet/node/protocol/patchwire"
 )
 
-// via returns the value of the patch document's Via parameter for the peers in sets. All hosts
+// buildViaParameter returns the value of the patch document's Via parameter for the peers in sets. All hosts
 // try the peers in the same order, so that only one peer downloads each package.
-func (p *Set) via(ctx context.Context, api *client.Client, sets []string) ([]string, error) {
+func (p *Set) buildViaParameter(ctx context.Context, api *client.Client, sets []string) ([]string, error) {
 	nodes, err := p.resolve(ctx, api, sets)
 	if err != nil {
 		return nil, err

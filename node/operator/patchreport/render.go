@@ -37,15 +37,15 @@ func join(separator string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), separator)
 }
 
-func when(condition bool, text string) string {
+func textIf(condition bool, text string) string {
 	if condition {
 		return text
 	}
 	return ""
 }
 
-// counted returns a text such as "3 upgraded (a, b, ...)" that names at most limit items.
-func counted(what string, items []string, limit int) string {
+// formatCountedList returns a text such as "3 upgraded (a, b, ...)" that names at most limit items.
+func formatCountedList(what string, items []string, limit int) string {
 	if len(items) == 0 {
 		return ""
 	}
@@ -82,7 +82,7 @@ func (h *Host) changeText(limit int) string {
 	}
 
 	for _, what := range order {
-		parts = append(parts, counted(what, groups[what], limit))
+		parts = append(parts, formatCountedList(what, groups[what], limit))
 	}
 	return join("; ", parts...)
 }
@@ -92,7 +92,7 @@ var Columns = []string{"Host", "Outcome", "Cause", "Changes", "Left to do"}
 
 // Cells describes a host. Each list names at most limit items.
 func (h *Host) Cells(limit int) []string {
-	cause := join("; ", h.Cause, when(h.Warning != "", "warning: "+h.Warning))
+	cause := join("; ", h.Cause, textIf(h.Warning != "", "warning: "+h.Warning))
 	return []string{h.Name, h.outcomeText(), cause, h.changeText(limit), h.leftToDoText(limit)}
 }
 
@@ -101,7 +101,7 @@ func (h *Host) outcomeText() string {
 	if h.Outcome == fleet.PatchRunning {
 		drained = "drained"
 	}
-	return join(", ", h.Outcome, when(h.Drained, drained), when(h.Rebooted, "rebooted"), when(h.Canary, "canary"))
+	return join(", ", h.Outcome, textIf(h.Drained, drained), textIf(h.Rebooted, "rebooted"), textIf(h.Canary, "canary"))
 }
 
 func (h *Host) leftToDoText(limit int) string {
@@ -112,10 +112,10 @@ func (h *Host) leftToDoText(limit int) string {
 	}
 
 	return join("; ",
-		counted("missing", h.Missing, limit),
-		when(h.NeedsReboot, "reboot"),
-		counted("to merge", h.ToMerge, limit),
-		when(h.Unknown != "", unknown),
+		formatCountedList("missing", h.Missing, limit),
+		textIf(h.NeedsReboot, "reboot"),
+		formatCountedList("to merge", h.ToMerge, limit),
+		textIf(h.Unknown != "", unknown),
 		h.exposureText(limit),
 	)
 }
@@ -123,11 +123,11 @@ func (h *Host) leftToDoText(limit int) string {
 func (h *Host) exposureText(limit int) string {
 	e := cmp.Or(h.Exposure, new(fleet.HostExposure))
 	text := join(", ",
-		counted("known exploited", e.Exploited, limit),
+		formatCountedList("known exploited", e.Exploited, limit),
 		fleet.ExposureCounts(e.ByStatus),
-		when(h.ExposureUnknown != "", "not all known ("+h.ExposureUnknown+")"),
+		textIf(h.ExposureUnknown != "", "not all known ("+h.ExposureUnknown+")"),
 	)
-	return when(text != "", "CVEs: "+text)
+	return textIf(text != "", "CVEs: "+text)
 }
 
 const (
@@ -253,7 +253,7 @@ func (r *Report) HTML() string {
 		b.WriteString("<table>\n<tr>\n")
 		element("th", Columns...)
 		for _, h := range run.Hosts {
-			b.WriteString("</tr>\n<tr" + when(h.Problem(), ` class="problem"`) + ">\n")
+			b.WriteString("</tr>\n<tr" + textIf(h.Problem(), ` class="problem"`) + ">\n")
 			element("td", h.Cells(math.MaxInt)...)
 		}
 		b.WriteString("</tr>\n</table>\n")

@@ -68,11 +68,11 @@ func (s *Screen) Show(e sessioncast.Event) error {
 		return s.safe.write(e.Text)
 	case s.terminal: // other events would garble the terminal's screen
 	case e.Kind == "note":
-		return s.safe.annotate("[" + visible(e.Text) + "]\n")
+		return s.safe.annotate("[" + escapeControls(e.Text) + "]\n")
 	case e.Kind == "stdin":
 		var lines strings.Builder
 		for line := range strings.Lines(e.Text) {
-			lines.WriteString("[stdin] " + visible(strings.TrimSuffix(line, "\n")) + "\n")
+			lines.WriteString("[stdin] " + escapeControls(strings.TrimSuffix(line, "\n")) + "\n")
 		}
 		return s.safe.annotate(lines.String())
 	case e.Kind == "stdout" || e.Kind == "stderr":

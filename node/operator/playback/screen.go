@@ -55,7 +55,7 @@ const ResetTerminal = "\x0f\x1b(B\x1b[0m\x1b[4l\x1b[?5l\x1b[?6l\x1b[?7h\x1b[?25h
 func (s *safeScreen) write(text string) error {
 	var out strings.Builder
 	for _, r := range text {
-		s.next(&out, r)
+		s.filterRune(&out, r)
 	}
 	s.used = s.used || out.Len() > 0
 	_, err := io.WriteString(s.to, out.String())
@@ -69,8 +69,8 @@ func (s *safeScreen) annotate(text string) error {
 	return s.write(text)
 }
 
-// visible replaces control characters and invalid UTF-8 with escapes such as \x1b.
-func visible(text string) string {
+// escapeControls replaces control characters and invalid UTF-8 with escapes such as \x1b.
+func escapeControls(text string) string {
 	quoted := strconv.QuoteToGraphic(text)
 	return keepPrintable.Replace(quoted[1 : len(quoted)-1])
 }
@@ -91,8 +91,8 @@ func isText(r rune) bool {
 	return printableASCII || aboveControls || strings.ContainsRune("\b\t\n\v\f\r\x0e\x0f", r)
 }
 
-// next advances the state machine by one character, and writes to out whatever may pass.
-func (s *safeScreen) next(out *strings.Builder, r rune) {
+// filterRune advances the state machine by one character, and writes to out whatever may pass.
+func (s *safeScreen) filterRune(out *strings.Builder, r rune) {
 	if r == cancelChar || r == substitute { // these abort any sequence
 		s.state = inText
 		return

@@ -45,7 +45,7 @@ func (b BrowserLogin) Run(ctx context.Context) (result *fleet.FinishLoginResult,
 		redirected = callback.Query
 
 		// The browser waits for its last page, which shows the results that Run returns.
-		defer func() { callback.Close(outcome(result, err, b.Test)) }()
+		defer func() { callback.Close(resultPage(result, err, b.Test)) }()
 	}
 
 	b.Say("open this link to log in with " + b.Offer.Name + ":")
@@ -74,7 +74,7 @@ func (b BrowserLogin) await(ctx context.Context, link, state string, redirected 
 		go func() { opened <- browser.Open(ctx, b.Getenv, link, nil) }()
 	}
 
-	pasted := lines(ctx, b.Pasted)
+	pasted := streamLines(ctx, b.Pasted)
 	for {
 		select {
 		case query := <-redirected:
@@ -106,8 +106,8 @@ func (b BrowserLogin) await(ctx context.Context, link, state string, redirected 
 	}
 }
 
-// lines sends the lines of r, and closes the channel at its end or at a line of more than 64 KiB.
-func lines(ctx context.Context, r io.Reader) <-chan string {
+// streamLines sends the lines of r, and closes the channel at its end or at a line of more than 64 KiB.
+func streamLines(ctx context.Context, r io.Reader) <-chan string {
 	all := make(chan string)
 	go func() {
 		defer close(all)
@@ -140,8 +140,8 @@ func parsePasted(line string) url.Values {
 	return query
 }
 
-// outcome is the page that the browser shows.
-func outcome(result *fleet.FinishLoginResult, err error, test bool) string {
+// resultPage is the page that the browser shows.
+func resultPage(result *fleet.FinishLoginResult, err error, test bool) string {
 	switch {
 	case err != nil:
 		return "The login to fleet failed: " + err.Error()

@@ -27,8 +27,8 @@ type View struct {
 	Stopped      string   `json:"Stopped,omitempty"` // why logins fail; only Find sets it
 }
 
-// explain converts the NotFound error from voters without identity providers into an upgrade hint.
-func explain(err error) error {
+// withUpgradeHint converts the NotFound error from voters without identity providers into an upgrade hint.
+func withUpgradeHint(err error) error {
 	if fleet.KindOf(err) == fleet.NotFound {
 		return fleet.Errorf(fleet.Unavailable, "the voters do not support identity providers yet").
 			WithHint("upgrade them: fleet upgrade --help")
@@ -40,7 +40,7 @@ func explain(err error) error {
 func List(ctx context.Context, api *client.Client, names ...string) ([]View, error) {
 	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.ProviderType, Names: names, Contents: true})
 	if err != nil {
-		return nil, explain(err)
+		return nil, withUpgradeHint(err)
 	}
 
 	all := []View{}

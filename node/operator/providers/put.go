@@ -66,7 +66,7 @@ func Put(ctx context.Context, api *client.Client, name string,
 	}
 	newest, err := definitions.Newest(ctx, api, fleet.ProviderType, true, name)
 	if err != nil {
-		return none, nil, explain(err)
+		return none, nil, withUpgradeHint(err)
 	}
 	if err := CheckSecret(ctx, api, p); err != nil {
 		return none, nil, err

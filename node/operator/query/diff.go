@@ -78,7 +78,7 @@ func Diff(ctx context.Context, api *client.Client, tables []inventoryspec.Type, 
 		out.Hosts = 1
 	}
 
-	// These requests only select the time. rowsBy adds the query.
+	// These requests only select the time. fetchKeyedRows adds the query.
 	now := fleet.QueryInventoryRequest{}
 	then := fleet.QueryInventoryRequest{Rewind: past.Time}
 	if past.Time == 0 {
@@ -92,11 +92,11 @@ func Diff(ctx context.Context, api *client.Client, tables []inventoryspec.Type, 
 			return nil, operator.Usagef("cannot compare hosts by %s", t.Table)
 		}
 
-		left, err := rowsBy(ctx, api, t.Table, by, a.InstanceId, then, out)
+		left, err := fetchKeyedRows(ctx, api, t.Table, by, a.InstanceId, then, out)
 		if err != nil {
 			return nil, err
 		}
-		right, err := rowsBy(ctx, api, t.Table, by, b.InstanceId, now, out)
+		right, err := fetchKeyedRows(ctx, api, t.Table, by, b.InstanceId, now, out)
 		if err != nil {
 			return nil, err
 		}
@@ -129,9 +129,9 @@ func differingRows(table string, left, right map[string]string) (rows [][]any) {
 	return rows
 }
 
-// rowsBy returns a host's rows in a table as a map from the key columns to the value columns.
+// fetchKeyedRows returns a host's rows in a table as a map from the key columns to the value columns.
 // If the host's data is not current, it also adds the host to all.Unknown, once.
-func rowsBy(ctx context.Context, api *client.Client, table string, by comparedColumns, host fleet.NodeID,
+func fetchKeyedRows(ctx context.Context, api *client.Client, table string, by comparedColumns, host fleet.NodeID,
 	req fleet.QueryInventoryRequest, all *fleet.QueryInventoryResult) (map[string]string, error) {
 	req.MaxRows = 100_000
 	columns := strings.Join(slices.Concat(by.keys, by.values), ", ")

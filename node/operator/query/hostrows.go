@@ -52,7 +52,7 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 	if len(hosts) <= maxListed {
 		listed := strings.Join(operator.Map(hosts, idLiteral), ", ")
 		req.Query = fmt.Sprintf("SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %s", q.Table, listed, q.orderThen("node_id"))
-		return eachRow(ctx, api, req, infallible(takeWanted))
+		return eachRow(ctx, api, req, withNilError(takeWanted))
 	}
 
 	own, shared, err := q.splitColumns(ctx, api, hosts[0])

@@ -45,10 +45,10 @@ func WriteCSV(w io.Writer, a *fleet.QueryInventoryResult) error {
 // at is a past day, or empty for now. only is as for Ask.
 func EachRow(ctx context.Context, api *client.Client, sql, at string, take func(patchspec.Row),
 	only ...fleet.NodeID) (*fleet.QueryInventoryResult, error) {
-	return eachRow(ctx, api, fleet.QueryInventoryRequest{Query: sql, At: at, Only: only}, infallible(take))
+	return eachRow(ctx, api, fleet.QueryInventoryRequest{Query: sql, At: at, Only: only}, withNilError(take))
 }
 
-func infallible(take func(patchspec.Row)) func(patchspec.Row) error {
+func withNilError(take func(patchspec.Row)) func(patchspec.Row) error {
 	return func(row patchspec.Row) error {
 		take(row)
 		return nil

@@ -244,13 +244,13 @@ func (p Phase) Next(done, failed int) []Host {
 	if failed > p.MaxErrors || done >= len(p.Hosts) {
 		return nil
 	}
-	if p.voters() {
+	if p.hasVoters() {
 		return p.Hosts[done : done+1]
 	}
 	return p.Hosts[done:]
 }
 
-func (p Phase) voters() bool {
+func (p Phase) hasVoters() bool {
 	return slices.ContainsFunc(p.Hosts, func(h Host) bool { return h.Voter })
 }
 

@@ -71,7 +71,7 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 		o.installed[p.Digest] = true
 	}
 
-	nodes, err := u.selected(ctx, api, &o)
+	nodes, err := u.selectHosts(ctx, api, &o)
 	if err != nil {
 		return nil, err
 	}
@@ -98,9 +98,9 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	return u, nil
 }
 
-// selected returns the hosts of o.Selector that the caller's roles allow upgrading, or nil for all.
+// selectHosts returns the hosts of o.Selector that the caller's roles allow upgrading, or nil for all.
 // It adds the upgrade's permission to o.For, so that named canaries are checked for it too.
-func (u *Upgrade) selected(ctx context.Context, api *client.Client, o *Options) ([]fleet.NodeView, error) {
+func (u *Upgrade) selectHosts(ctx context.Context, api *client.Client, o *Options) ([]fleet.NodeView, error) {
 	selector := targets.Selector{All: true}
 	if o.Selector != nil {
 		selector = *o.Selector

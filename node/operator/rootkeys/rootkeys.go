@@ -127,8 +127,8 @@ func (c *Change) create() error {
 	return err
 }
 
-// impact checks that the root key can change, and returns what that affects.
-func (c *Change) impact(ctx context.Context) (*Impact, error) {
+// assessImpact checks that the root key can change, and returns what that affects.
+func (c *Change) assessImpact(ctx context.Context) (*Impact, error) {
 	nodes, err := targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{})
 	if err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func (c *Change) impact(ctx context.Context) (*Impact, error) {
 }
 
 func (c *Change) confirm(ctx context.Context) error {
-	impact, err := c.impact(ctx)
+	impact, err := c.assessImpact(ctx)
 	if err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func (c *Change) commit(ctx context.Context, by identity.Approvals, inherited []
 	}
 
 	change := &voters.Change{API: c.API, File: c.file, Root: c.key, Now: c.Now, Warn: c.Warn}
-	if _, err := change.Commit(ctx, voterplan.Unchanged(c.trust), withoutForce); err != nil {
+	if _, err := change.Commit(ctx, voterplan.PlanSameVoters(c.trust), withoutForce); err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "%w", err).
 			WithHint("keep %s, and repeat this command: the change may have been committed", c.Path)
 	}
@@ -236,14 +236,14 @@ func (c *Change) Replace(ctx context.Context) (changed bool, _ error) {
 		return false, c.inheritSecrets(ctx, c.trust.Succession)
 	}
 
-	if _, err := c.impact(ctx); err != nil { // fail before the waiting period starts
+	if _, err := c.assessImpact(ctx); err != nil { // fail before the waiting period starts
 		return false, err
 	}
 	if err := c.create(); err != nil {
 		return false, err
 	}
 
-	approvals, err := c.approvals(ctx)
+	approvals, err := c.collectApprovals(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -257,8 +257,8 @@ func (c *Change) Replace(ctx context.Context) (changed bool, _ error) {
 	return true, c.inheritSecrets(ctx, c.file.Succession)
 }
 
-// approvals returns every voter's approval of the new key, or an error that lists what is missing.
-func (c *Change) approvals(ctx context.Context) (all identity.Approvals, _ error) {
+// collectApprovals returns every voter's approval of the new key, or an error that lists what is missing.
+func (c *Change) collectApprovals(ctx context.Context) (all identity.Approvals, _ error) {
 	status, err := Describe(ctx, c.API)
 	if err != nil {
 		return all, err
@@ -320,6 +320,6 @@ func (c *Change) storeSecretKeys(ctx context.Context, s *identity.Succession) er
 
 // Veto cancels all confirmations of a replacement, by signing the next trust.json.
 func Veto(ctx context.Context, r *voters.Change) error {
-	_, err := r.Commit(ctx, voterplan.Unchanged(r.Trust), withoutForce)
+	_, err := r.Commit(ctx, voterplan.PlanSameVoters(r.Trust), withoutForce)
 	return err
 }

@@ -32,7 +32,7 @@ func TestEveryVoterMustApprove(t *testing.T) {
 		"other key": {fleet.RootKeyConfirmation{Key: "other", Approval: []byte{1}}, ErrNotApproved},
 	} {
 		api := client.InProcess(answer{Voters: []fleet.RootKeyVoter{{RootKeyConfirmation: approved}, {RootKeyConfirmation: approved}, {RootKeyConfirmation: c.last}}})
-		if _, err := (&Change{API: api, key: key}).approvals(t.Context()); !errors.Is(err, c.want) {
+		if _, err := (&Change{API: api, key: key}).collectApprovals(t.Context()); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}

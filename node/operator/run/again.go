@@ -77,7 +77,7 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 		return nil, nil, err
 	}
 
-	hosts, err := r.hosts(ctx, api, old, invocations, c.Permission())
+	hosts, err := r.selectHosts(ctx, api, old, invocations, c.Permission())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -95,8 +95,8 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 	return c, notes, nil
 }
 
-// hosts selects the hosts on which to repeat old.
-func (r Rerun) hosts(ctx context.Context, api *client.Client, old ssm.Command, invocations []ssm.CommandInvocation,
+// selectHosts selects the hosts on which to repeat old.
+func (r Rerun) selectHosts(ctx context.Context, api *client.Client, old ssm.Command, invocations []ssm.CommandInvocation,
 	need policy.Request) (*targets.Selection, error) {
 	access, err := targets.AccessOf(ctx, api)
 	if err != nil {

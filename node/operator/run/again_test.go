@@ -29,7 +29,7 @@ func TestRerunExplainsEmptySelection(t *testing.T) {
 		"the command has not failed on any of these hosts": {succeeded, failedElsewhere},
 		"the command was not sent to any of these hosts":   {failedElsewhere},
 	} {
-		_, err := r.hosts(t.Context(), client.InProcess(onlyWeb1{}), ssm.Command{}, invocations, policy.Request{})
+		_, err := r.selectHosts(t.Context(), client.InProcess(onlyWeb1{}), ssm.Command{}, invocations, policy.Request{})
 		if err == nil || err.Error() != want {
 			t.Errorf("got %v, want %q", err, want)
 		}

@@ -218,11 +218,11 @@ func (a *Answers) RecordOutput(p *fleet.OutputPiece) {
 
 // Present returns a command's results so far, without waiting for more.
 func Present(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answers, error) {
-	return present(ctx, api, id, func(*fleet.InvocationEvent) {})
+	return fetchResultsSoFar(ctx, api, id, func(*fleet.InvocationEvent) {})
 }
 
-// present is Present with a function that reduces each result before it is kept.
-func present(ctx context.Context, api *client.Client, id fleet.CommandID, reduce func(*fleet.InvocationEvent)) (*Answers, error) {
+// fetchResultsSoFar is Present with a function that reduces each result before it is kept.
+func fetchResultsSoFar(ctx context.Context, api *client.Client, id fleet.CommandID, reduce func(*fleet.InvocationEvent)) (*Answers, error) {
 	a := NewAnswers(id)
 	// The present state of each target comes first, and then the counters.
 	err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id, Output: true}, func(ev fleet.WatchEvent) error {

@@ -68,7 +68,7 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 	case "": // an empty prefix would match all
 		return "", operator.Usagef("the %s ID is empty", of.noun).WithHint("list them with: fleet %s ls", of.noun)
 	case Last:
-		return ownNewest(ctx, api, of)
+		return findOwnNewest(ctx, api, of)
 	}
 
 	newest, err := Newest(ctx, api, ssm.ListCommandsRequest{Filters: of.Filters}, prefixSearchLimit)
@@ -102,9 +102,9 @@ func Find(ctx context.Context, api *client.Client, text string, of Kind) (fleet.
 		WithHint("%s", strings.Join(found[:min(len(found), maxShown)], ", "))
 }
 
-// ownNewest resolves "last". When searching commands it skips sessions: an operator who opens
+// findOwnNewest resolves "last". When searching commands it skips sessions: an operator who opens
 // a shell to inspect a host and then cancels "last" means the earlier command.
-func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandID, error) {
+func findOwnNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandID, error) {
 	own := ssm.CommandFilter{Key: "Operator", Value: string(api.Operator())}
 	req := ssm.ListCommandsRequest{MaxResults: 10, Filters: append(slices.Clip(of.Filters), own)}
 	for {

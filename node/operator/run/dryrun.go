@@ -26,7 +26,7 @@ func DryRun(store commandbuild.Store, task *fleet.WindowTask, unstored func(ssm.
 
 	// Unless the document is built in, it is the first use.
 	if !definition.BuiltIn(req.DocumentName) && unstored(req.Uses[0]) {
-		if err := carryDocument(store, req); err != nil {
+		if err := wrapInRunDocument(store, req); err != nil {
 			return nil, err
 		}
 	}
@@ -40,9 +40,9 @@ func DryRun(store commandbuild.Store, task *fleet.WindowTask, unstored func(ssm.
 	return &Command{request: *req}, nil
 }
 
-// carryDocument makes a bound request run its document through AWS-RunDocument, because only a
+// wrapInRunDocument makes a bound request run its document through AWS-RunDocument, because only a
 // nested document can be carried.
-func carryDocument(store commandbuild.Store, req *ssm.SendCommandRequest) error {
+func wrapInRunDocument(store commandbuild.Store, req *ssm.SendCommandRequest) error {
 	const runner = "AWS-RunDocument"
 
 	reference := req.DocumentName + ":" + req.DocumentVersion

@@ -32,10 +32,10 @@ func Able(ctx context.Context, api *client.Client, hosts []fleet.NodeView, featu
 		}
 		skipped[why] = append(skipped[why], n.Name)
 	}
-	return able, byReason(skipped), err
+	return able, formatHostsByReason(skipped), err
 }
 
-func byReason(hosts map[string][]string) (lines []string) {
+func formatHostsByReason(hosts map[string][]string) (lines []string) {
 	for why, names := range hosts {
 		lines = append(lines, fleet.FewOf(names)+": "+why)
 	}
@@ -67,7 +67,7 @@ func Each(ctx context.Context, api *client.Client, hosts []fleet.NodeView, name 
 		why := ""
 		switch {
 		case i.StatusDetails != fleet.Success.Details():
-			why = lastLine(ctx, api, id, i)
+			why = readFailureReason(ctx, api, id, i)
 		case each != nil:
 			if err := each(id, i); err != nil {
 				why = err.Error()
@@ -84,11 +84,11 @@ func Each(ctx context.Context, api *client.Client, hosts []fleet.NodeView, name 
 		defer stop()
 		_ = Cancel(cancelling, api, id, nil) //nolint:errcheck // it ends by itself otherwise
 	}
-	return id, byReason(failed), err
+	return id, formatHostsByReason(failed), err
 }
 
-// lastLine returns why a step failed. Its reason may be truncated.
-func lastLine(ctx context.Context, api *client.Client, id fleet.CommandID, i *fleet.InvocationEvent) string {
+// readFailureReason returns why a step failed. Its reason may be truncated.
+func readFailureReason(ctx context.Context, api *client.Client, id fleet.CommandID, i *fleet.InvocationEvent) string {
 	whole, _ := Whole(ctx, api, id, *i, func(string, error) {}) //nolint:errcheck // then the reason must do
 	text := strings.TrimSpace(Text(whole.Stderr))
 	line := text[strings.LastIndexByte(text, '\n')+1:]

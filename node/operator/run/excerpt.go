@@ -22,7 +22,7 @@ const briefOutput = 4 << 10
 
 // EndOf returns the end of a stream whose stored part is incomplete, or "" if it is unknown.
 func EndOf(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest) (string, error) {
-	a, err := present(ctx, api, req.CommandId, func(i *fleet.InvocationEvent) {
+	a, err := fetchResultsSoFar(ctx, api, req.CommandId, func(i *fleet.InvocationEvent) {
 		// Hold only the requested host's ends in memory.
 		Shorten(i, 0)
 		if i.InstanceId != req.InstanceId {
@@ -90,15 +90,15 @@ func ReadExcerpt(ctx context.Context, api *client.Client, req fleet.GetCommandOu
 	return excerpt, nil
 }
 
-// presentGroups returns the results so far.
-func presentGroups(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answers, []Group, error) {
-	a, err := present(ctx, api, id, func(i *fleet.InvocationEvent) { Shorten(i, briefOutput) })
+// fetchGroupsSoFar returns the results so far.
+func fetchGroupsSoFar(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answers, []Group, error) {
+	a, err := fetchResultsSoFar(ctx, api, id, func(i *fleet.InvocationEvent) { Shorten(i, briefOutput) })
 	return a, a.Groups(nil, true), err
 }
 
 // WriteResults writes the output of the hosts that have finished, once for each distinct result.
 func WriteResults(ctx context.Context, api *client.Client, id fleet.CommandID, w io.Writer) error {
-	a, groups, err := presentGroups(ctx, api, id)
+	a, groups, err := fetchGroupsSoFar(ctx, api, id)
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func FindText(ctx context.Context, api *client.Client, id fleet.CommandID, text 
 		return f, operator.Usagef("enter a text to search for")
 	}
 
-	_, groups, err := presentGroups(ctx, api, id)
+	_, groups, err := fetchGroupsSoFar(ctx, api, id)
 	if err != nil {
 		return f, err
 	}

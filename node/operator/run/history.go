@@ -90,9 +90,9 @@ func (l Listing) Read(ctx context.Context, api *client.Client) (all *ssm.ListCom
 		req.InstanceId = string(n.InstanceId)
 	}
 
-	all, hidden, err = l.pages(ctx, api, req)
+	all, hidden, err = l.fetchPages(ctx, api, req)
 	if UseOperatorFilter(&req, err) {
-		return l.pages(ctx, api, req)
+		return l.fetchPages(ctx, api, req)
 	}
 	return all, hidden, err
 }
@@ -103,7 +103,7 @@ var internalDocuments = []string{entry.SessionDocument, document.StoreFiles, doc
 // Ansible open thousands of sessions.
 const MaxHidden = 1000
 
-func (l Listing) pages(ctx context.Context, api *client.Client, req ssm.ListCommandsRequest) (all *ssm.ListCommandsResult, hidden int, err error) {
+func (l Listing) fetchPages(ctx context.Context, api *client.Client, req ssm.ListCommandsRequest) (all *ssm.ListCommandsResult, hidden int, err error) {
 	if !l.HideInternal {
 		all, err = Newest(ctx, api, req, l.Limit)
 		return all, 0, err

@@ -98,7 +98,7 @@ func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, aske
 				"to make it wait, set the label "+fleet.MaxDownLabel+"=1")
 		}
 	}
-	return byReason(hosts)
+	return formatHostsByReason(hosts)
 }
 
 // A RebootKind is how a command reboots its hosts.

@@ -149,7 +149,7 @@ func AttributesWith(ctx context.Context, api *client.Client, store commandbuild.
 	if host != "" {
 		attributes[runbook.HostAttribute] = host
 	} else {
-		problems = append(problems, hostless(rb, path)...)
+		problems = append(problems, missingHostProblems(rb, path)...)
 	}
 
 	slices.SortStableFunc(problems, func(a, b document.Problem) int { return cmp.Compare(a.Line, b.Line) })
@@ -190,8 +190,8 @@ func hostOf(ctx context.Context, api *client.Client, name string, old *fleet.Def
 	return string(found[0].InstanceId), nil
 }
 
-// hostless reports the steps that need the runbook's host.
-func hostless(rb *runbook.Runbook, path string) (problems []document.Problem) {
+// missingHostProblems reports the steps that need the runbook's host.
+func missingHostProblems(rb *runbook.Runbook, path string) (problems []document.Problem) {
 	for _, s := range rb.Steps {
 		needsHost := s.Action == runbook.ActionScript || s.Action == runbook.ActionWebhook
 		if needsHost && s.Inputs["InstanceId"] == nil {

@@ -65,9 +65,9 @@ func Find(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionV
 }
 
 // Runs finds and lists runbook runs. The history without a name omits child runs.
-var Runs = executions.Kind[fleet.RunbookView]{Type: fleet.RunbookType, State: State, Find: Find, All: topLevel}
+var Runs = executions.Kind[fleet.RunbookView]{Type: fleet.RunbookType, State: State, Find: Find, All: listTopLevelRuns}
 
-func topLevel(ctx context.Context, api *client.Client, limit int) ([]fleet.ExecutionView, error) {
+func listTopLevelRuns(ctx context.Context, api *client.Client, limit int) ([]fleet.ExecutionView, error) {
 	return api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType, TopLevel: true}, limit)
 }
 
@@ -235,7 +235,7 @@ func StopAll(ctx context.Context, api *client.Client, names []string, report fun
 // stopAndWait stops the runs of some runbooks until none is unfinished, and returns their IDs.
 func stopAndWait(ctx context.Context, api *client.Client, names []string, report func(*fleet.ExecutionView)) (stopped []string, _ error) {
 	for {
-		open, err := unfinishedOf(ctx, api, names)
+		open, err := listUnfinishedRuns(ctx, api, names)
 		switch {
 		case err != nil && len(stopped) > 0 && executions.Transient(err):
 			// Once a run has been stopped, wait out an outage to learn how it ended.
@@ -262,7 +262,7 @@ func stopAndWait(ctx context.Context, api *client.Client, names []string, report
 	}
 }
 
-func unfinishedOf(ctx context.Context, api *client.Client, names []string) (open []fleet.ExecutionView, _ error) {
+func listUnfinishedRuns(ctx context.Context, api *client.Client, names []string) (open []fleet.ExecutionView, _ error) {
 	for _, name := range names {
 		if err := window.CheckName(name); err != nil { // an empty name would match all
 			return nil, err

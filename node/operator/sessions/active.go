@@ -16,7 +16,7 @@ var stillOpen = ssm.CommandFilter{Key: "ExecutionStage", Value: "Executing"}
 // emergency sessions include their summaries. The arguments are as for List, but q.Host is an ID.
 func (r Reader) Active(ctx context.Context, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter) ([]View, error) {
 	req := ssm.ListCommandsRequest{InstanceId: q.Host, Filters: append(slices.Clip(filters), stillOpen)}
-	all, err := r.commands(ctx, req, q.User, math.MaxInt)
+	all, err := r.listCommandSessions(ctx, req, q.User, math.MaxInt)
 	if err != nil {
 		return nil, err
 	}

@@ -85,7 +85,7 @@ func viewOfSummary(m fleet.SessionSummary) View {
 		Reason:         m.Reason,
 		Began:          m.Began,
 		Status:         sessionArchived,
-		Did:            events(m.Events),
+		Did:            splitEvents(m.Events),
 		Emergency:      m.Emergency,
 		Person:         m.Person,
 		ClaimedAddress: m.ClaimedAddress,
@@ -141,8 +141,8 @@ type Reader struct {
 	Incomplete func(voters []string)
 }
 
-// commands reads the newest sessions that still have a command. user may be empty.
-func (r Reader) commands(ctx context.Context, of ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
+// listCommandSessions reads the newest sessions that still have a command. user may be empty.
+func (r Reader) listCommandSessions(ctx context.Context, of ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
 	asked := of // for a retry, without the filters and the page token that are added below
 	of.Filters = slices.Concat(run.Sessions.Filters, of.Filters)
 
@@ -164,7 +164,7 @@ func (r Reader) commands(ctx context.Context, of ssm.ListCommandsRequest, user s
 	}
 	all, err := operator.List(ctx, r.API, ops.ListCommands, &of, &of.NextToken, readPage)
 	if run.UseOperatorFilter(&asked, err) {
-		return r.commands(ctx, asked, user, limit)
+		return r.listCommandSessions(ctx, asked, user, limit)
 	}
 	if err != nil {
 		return nil, err
@@ -210,7 +210,7 @@ func (r Reader) addInvocations(ctx context.Context, of ssm.ListCommandsRequest, 
 				finished := step.ResponseFinishDateTime.Nanos()
 				s.Ended = max(s.Ended, fleet.InstantOf(finished))
 				s.Seconds = max(0, time.Duration(finished-started).Seconds())
-				s.Did = events(step.Output)
+				s.Did = splitEvents(step.Output)
 			}
 		}
 
@@ -279,7 +279,7 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 
 	// The root key opens only emergency sessions, which have no commands.
 	if noHost == nil && q.Operator != fleet.RootOperator {
-		all, err = r.commands(ctx, ssm.ListCommandsRequest{InstanceId: q.Host, Filters: filters}, q.User, limit)
+		all, err = r.listCommandSessions(ctx, ssm.ListCommandsRequest{InstanceId: q.Host, Filters: filters}, q.User, limit)
 		if err != nil {
 			return nil, err
 		}
@@ -333,7 +333,7 @@ func (r Reader) joinSummaries(ctx context.Context, views []View, summaries map[s
 
 // commandWithID reads one session from its command. It returns nil if the command is not a session.
 func (r Reader) commandWithID(ctx context.Context, id string) (*View, error) {
-	views, err := r.commands(ctx, ssm.ListCommandsRequest{CommandId: id}, "", 1)
+	views, err := r.listCommandSessions(ctx, ssm.ListCommandsRequest{CommandId: id}, "", 1)
 	if err != nil {
 		return nil, err
 	}
@@ -408,8 +408,8 @@ func (r Reader) Find(ctx context.Context, text string, details bool) (*View, err
 	return nil, fleet.Errorf(fleet.NotFound, "session %s not found", id).WithHint("list them with: fleet session ls")
 }
 
-// events splits a session's output into its event lines.
-func events(output string) []string {
+// splitEvents splits a session's output into its event lines.
+func splitEvents(output string) []string {
 	return slices.DeleteFunc(strings.Split(output, "\n"), func(line string) bool { return line == "" })
 }
 
@@ -442,7 +442,7 @@ func (r Reader) Describe(ctx context.Context, text string) (*View, error) {
 	switch {
 	case s.Emergency || s.Status == sessionArchived: // no command output
 	case s.Ended == 0:
-		s.Did = events(liveEvents(ctx, r.API, fleet.CommandID(s.CommandId)))
+		s.Did = splitEvents(liveEvents(ctx, r.API, fleet.CommandID(s.CommandId)))
 		if s.Status == "Pending" && len(s.Did) > 0 { // the voters learn of a start a moment later
 			s.Status = "InProgress"
 		}
@@ -461,7 +461,7 @@ func (r Reader) Describe(ctx context.Context, text string) (*View, error) {
 		if err := errors.Join(readErr, out.Close()); err != nil {
 			return nil, err
 		}
-		s.Did = events(string(b))
+		s.Did = splitEvents(string(b))
 	}
 	return s, nil
 }

@@ -36,7 +36,7 @@ func (o *Options) Prepare(ctx context.Context, cred identity.Credential, opts *c
 	if o.Qualified {
 		host = withoutFleet(host, cred.Name)
 	}
-	opts.Prefetch = new(lookup(host))
+	opts.Prefetch = new(nodeLookupRequest(host))
 	if dir == "" {
 		return
 	}

@@ -56,7 +56,7 @@ func readReplay(from io.Reader, limit int) (*Replay, error) {
 		return nil, err
 	}
 
-	r := &Replay{Frames: []Frame{sizeFrame(0, recording.Size)}}
+	r := &Replay{Frames: []Frame{parseSizeFrame(0, recording.Size)}}
 	var text strings.Builder
 	screen := playback.NewScreen(&text, 0)
 	at := 0.0
@@ -77,7 +77,7 @@ func readReplay(from io.Reader, limit int) (*Replay, error) {
 		frame := Frame{At: at, Text: text.String()}
 		switch {
 		case e.Kind == "resize" && e.Channel == 0:
-			frame = sizeFrame(at, e.Text)
+			frame = parseSizeFrame(at, e.Text)
 		case frame.Text == "":
 			if e.Kind == "shown" && e.Channel != 0 {
 				r.OtherTerminals = true
@@ -96,8 +96,8 @@ func readReplay(from io.Reader, limit int) (*Replay, error) {
 	}
 }
 
-// sizeFrame reads a size such as "80x24", which is also the default.
-func sizeFrame(at float64, size string) Frame {
+// parseSizeFrame reads a size such as "80x24", which is also the default.
+func parseSizeFrame(at float64, size string) Frame {
 	read := func(text string, fallback, most int) int {
 		if n, err := strconv.Atoi(text); err == nil && n > 0 {
 			return min(n, most)

@@ -227,7 +227,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 		return nil, err
 	}
 
-	welcome, err := enter(ctx, api, id, handshake, conn)
+	welcome, err := awaitWelcome(ctx, api, id, handshake, conn)
 	if err != nil {
 		_ = conn.Close() // already returning an error
 		return nil, err
@@ -299,14 +299,14 @@ func (o *Options) watchHost(ctx context.Context, api *client.Client, node *fleet
 	}
 }
 
-func lookup(name string) fleet.DescribeNodesRequest {
+func nodeLookupRequest(name string) fleet.DescribeNodesRequest {
 	return fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}
 }
 
 // hostNamed finds one host by name or ID, using a stale read.
 func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.NodeView, error) {
 	var found fleet.DescribeNodesResult
-	if err := ops.DescribeNodes.CallStale(ctx, api, lookup(name), &found); err != nil {
+	if err := ops.DescribeNodes.CallStale(ctx, api, nodeLookupRequest(name), &found); err != nil {
 		return nil, err
 	}
 	return targets.Only(found.Nodes, name)
@@ -365,9 +365,9 @@ func dialAnyRoute[T any](ctx context.Context, routes int, dial func(ctx context.
 	}
 }
 
-// enter waits for the host's welcome message. If that is delayed, it watches the session's
+// awaitWelcome waits for the host's welcome message. If that is delayed, it watches the session's
 // command to find out whether it failed.
-func enter(ctx context.Context, api *client.Client, id fleet.CommandID, handshake *sessionwire.Handshake,
+func awaitWelcome(ctx context.Context, api *client.Client, id fleet.CommandID, handshake *sessionwire.Handshake,
 	conn *transport.Conn) (*sessionwire.Welcome, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var listening sync.WaitGroup

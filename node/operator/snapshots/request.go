@@ -50,7 +50,7 @@ func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, no
 	}
 
 	addDescription := func(id fleet.CommandID, i *fleet.InvocationEvent) error {
-		text, err := stdout(ctx, api, id, i)
+		text, err := readStdout(ctx, api, id, i)
 		if err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, no
 	return c, err
 }
 
-func stdout(ctx context.Context, api *client.Client, id fleet.CommandID, i *fleet.InvocationEvent) (*bytes.Buffer, error) {
+func readStdout(ctx context.Context, api *client.Client, id fleet.CommandID, i *fleet.InvocationEvent) (*bytes.Buffer, error) {
 	if !i.Stdout.Truncated {
 		return bytes.NewBufferString(run.Text(i.Stdout)), nil
 	}
@@ -147,7 +147,7 @@ func (c *Collected) addStoredFiles(ctx context.Context, api *client.Client) erro
 		}
 		complete = append(complete, v)
 	}
-	c.Have, _, c.Warnings = heldBy(ctx, api, complete, c.Warnings)
+	c.Have, _, c.Warnings = indexStoredFiles(ctx, api, complete, c.Warnings)
 	return nil
 }
 
@@ -166,7 +166,7 @@ func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *expo
 	s.Progress("downloading on " + peer.Name + "; to watch it, run: fleet command attach last")
 	var created exportspec.SnapshotCreated
 	readResult := func(id fleet.CommandID, i *fleet.InvocationEvent) error {
-		text, err := stdout(ctx, s.api, id, i)
+		text, err := readStdout(ctx, s.api, id, i)
 		if err != nil {
 			return err
 		}

@@ -188,13 +188,13 @@ func (s *Storing) Describe(manifest string, size int64, created time.Time, skip 
 // Held returns the files of the earlier snapshots. It keeps their manifests for CheckSpace, and
 // adds a note for each one that it cannot read.
 func (s *Storing) Held(ctx context.Context) (held []exportspec.Held) {
-	held, s.manifests, s.Notes = heldBy(ctx, s.api, s.Earlier, s.Notes)
+	held, s.manifests, s.Notes = indexStoredFiles(ctx, s.api, s.Earlier, s.Notes)
 	return held
 }
 
-// heldBy lists each file under the first snapshot that has it. It also returns the manifests,
+// indexStoredFiles lists each file under the first snapshot that has it. It also returns the manifests,
 // and notes with an added entry for each manifest that it cannot read.
-func heldBy(ctx context.Context, api *client.Client, all []*View,
+func indexStoredFiles(ctx context.Context, api *client.Client, all []*View,
 	notes []string) (held []exportspec.Held, _ map[*View]*fileset.Manifest, _ []string) {
 	// A file can have several names, and an export looks for each of them.
 	type namedFile struct {

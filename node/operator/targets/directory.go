@@ -61,7 +61,7 @@ func newDirectory(ctx context.Context, api *client.Client, access *Access, opera
 	}
 	d.confirm = func(names []string) {
 		req := fleet.DescribeNodesRequest{Nodes: names[:min(len(names), entry.MaxLineHosts)], Brief: true}
-		_, _ = Describe(ctx, api, req) // Directory.unknown returns a more helpful error
+		_, _ = Describe(ctx, api, req) // Directory.errUnknownHosts returns a more helpful error
 	}
 	d.index()
 	return d, nil
@@ -97,12 +97,12 @@ func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, erro
 	var nodes []fleet.NodeView
 	seen := map[fleet.NodeID]bool{}
 	for _, text := range sets {
-		ids, missing, err := d.ids(text, nil)
+		ids, missing, err := d.resolveNodeSet(text, nil)
 		switch {
 		case err != nil:
 			return nil, err
 		case len(missing) > 0:
-			return nil, d.unknown(missing)
+			return nil, d.errUnknownHosts(missing)
 		case len(ids) == 0:
 			// An empty set must not fall back to other selectors.
 			empty := fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.rolesSuffix())
@@ -145,7 +145,7 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 	ids := IDs(d.all)
 	if t.NodeSet != "" {
 		var missing []string
-		if ids, missing, err = d.ids(t.NodeSet, path); err != nil {
+		if ids, missing, err = d.resolveNodeSet(t.NodeSet, path); err != nil {
 			return nil, err
 		}
 		if len(missing) > 0 {
@@ -159,11 +159,11 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 	return slices.Clone(ids), nil
 }
 
-// ids returns the node IDs in a node set, and all names in it that match no node, including
+// resolveNodeSet returns the node IDs in a node set, and all names in it that match no node, including
 // those in exclusions. within lists the saved targets that enclose the set.
-func (d *Directory) ids(text string, within []string) (ids, missing []string, err error) {
+func (d *Directory) resolveNodeSet(text string, within []string) (ids, missing []string, err error) {
 	e := &expansion{dir: d, text: text, within: within}
-	lookups := nodeset.Fleet{Group: e.group, Match: d.matching, Name: e.resolve}
+	lookups := nodeset.Fleet{Group: e.group, Match: d.idsMatchingGlob, Name: e.resolve}
 	words, err := nodeset.Expand(text, max(maxNamed, d.limit), lookups)
 	if err != nil {
 		return nil, nil, err
@@ -183,8 +183,8 @@ func (d *Directory) ids(text string, within []string) (ids, missing []string, er
 	return ids, missing, nil
 }
 
-// matching returns the IDs of the nodes whose names match a glob pattern, ignoring case.
-func (d *Directory) matching(pattern string) (ids []string) {
+// idsMatchingGlob returns the IDs of the nodes whose names match a glob pattern, ignoring case.
+func (d *Directory) idsMatchingGlob(pattern string) (ids []string) {
 	for _, n := range d.all {
 		if ok, err := path.Match(strings.ToLower(pattern), strings.ToLower(n.Name)); ok && err == nil {
 			ids = append(ids, string(n.InstanceId))
@@ -214,14 +214,14 @@ func (e *expansion) group(name string) ([]string, error) {
 // resolve returns the ID of the one node that word names, or else word itself. It also fills
 // Directory.explicit.
 func (e *expansion) resolve(word string) string {
-	nodes := e.dir.named(word)
+	nodes := e.dir.nodesNamed(word)
 	if len(nodes) == 0 {
 		e.missing = append(e.missing, word)
 		return word
 	}
 	if len(nodes) > 1 {
 		if e.ambiguous == nil {
-			e.ambiguous = sameName(nodes, word)
+			e.ambiguous = errAmbiguousName(nodes, word)
 		}
 		return word
 	}
@@ -238,7 +238,7 @@ func (e *expansion) resolve(word string) string {
 	return string(id)
 }
 
-func sameName(nodes []*fleet.NodeView, name string) error {
+func errAmbiguousName(nodes []*fleet.NodeView, name string) error {
 	views := operator.Map(nodes, func(n *fleet.NodeView) fleet.NodeView { return *n })
 	_, err := Only(views, name)
 	return err
@@ -252,8 +252,8 @@ func (d *Directory) rolesSuffix() string {
 	return " " + d.access.Extent(d.operation)
 }
 
-// unknown returns one error for all names that match no host.
-func (d *Directory) unknown(missing []string) error {
+// errUnknownHosts returns one error for all names that match no host.
+func (d *Directory) errUnknownHosts(missing []string) error {
 	const hint = "list them with: fleet node ls"
 	if d.access.HidesHosts() {
 		d.confirm(missing)
@@ -284,9 +284,9 @@ func (d *Directory) unknown(missing []string) error {
 	return e.WithHint(hint)
 }
 
-// named returns the nodes with the given name or ID. An exact match takes precedence over a
+// nodesNamed returns the nodes with the given name or ID. An exact match takes precedence over a
 // case-insensitive one.
-func (d *Directory) named(word string) []*fleet.NodeView {
+func (d *Directory) nodesNamed(word string) []*fleet.NodeView {
 	if found := d.byNameOrID[word]; len(found) > 0 {
 		return found
 	}

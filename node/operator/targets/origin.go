@@ -55,7 +55,7 @@ func (o Origin) Explain(ctx context.Context, api *client.Client, err error) erro
 // faultyLines quotes the first lines that have an unknown or ambiguous name.
 func (d *Directory) faultyLines(lines []FileLine) (faulty []string) {
 	for _, line := range lines {
-		_, missing, err := d.ids(line.Set, nil)
+		_, missing, err := d.resolveNodeSet(line.Set, nil)
 		unresolved := len(missing) > 0 || fleet.KindOf(err) == fleet.NotFound || fleet.KindOf(err) == fleet.Conflict
 		if !unresolved {
 			continue

@@ -9,7 +9,7 @@ import (
 // Resembles reports whether a word matches hosts, or may be a typo for a host or for *.DOMAIN.
 func (d *Directory) Resembles(word string) bool {
 	for _, set := range []string{word, strings.ReplaceAll(word, "_", "-")} {
-		if ids, _, _ := d.ids(set, nil); len(ids) > 0 {
+		if ids, _, _ := d.resolveNodeSet(set, nil); len(ids) > 0 {
 			return true
 		}
 	}

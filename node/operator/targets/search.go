@@ -158,7 +158,7 @@ func (d *Directory) nodeSetMatcher(set string) (func(fleet.NodeView) bool, error
 	if set != "," {
 		set = strings.TrimSuffix(set, ",")
 	}
-	ids, missing, err := d.ids(set, nil)
+	ids, missing, err := d.resolveNodeSet(set, nil)
 	if err != nil {
 		return nil, err
 	}

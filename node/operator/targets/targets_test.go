@@ -86,7 +86,7 @@ func TestNodeSets(t *testing.T) {
 	if len(d.notes) != 1 || d.notes[0] != "target old names hosts that are not in the fleet: web[07-09]" {
 		t.Errorf("notes %q", d.notes)
 	}
-	if err := d.unknown([]string{"wbe01"}); !strings.Contains(fleet.HintOf(err), "did you mean web01?") {
+	if err := d.errUnknownHosts([]string{"wbe01"}); !strings.Contains(fleet.HintOf(err), "did you mean web01?") {
 		t.Errorf("hint %q", fleet.HintOf(err))
 	}
 }

@@ -57,11 +57,11 @@ func issuersOf(trust *identity.Trust, names map[fleet.NodeID]string) []Issuer {
 // RotateIssuers gives every voter a new issuing key, if confirm returns nil, and
 // returns all issuing keys.
 func (r *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Issuer, error) {
-	candidates, err := r.candidates(ctx, r.voters(), newIssuingKey)
+	candidates, err := r.fetchCandidates(ctx, r.voters(), newIssuingKey)
 	if err != nil {
 		return nil, err
 	}
-	plan, err := voterplan.Rotation(r.Trust, candidates, r.keys(r.voters()), r.Now())
+	plan, err := voterplan.PlanRotation(r.Trust, candidates, r.keys(r.voters()), r.Now())
 	if err != nil {
 		return nil, err
 	}

@@ -80,7 +80,7 @@ func (r *Change) voters() []fleet.NodeID {
 	return operator.Map(r.Trust.Voters, func(v identity.TrustVoter) fleet.NodeID { return v.Node })
 }
 
-func (r *Change) votes(id fleet.NodeID) bool {
+func (r *Change) isVoter(id fleet.NodeID) bool {
 	return slices.Contains(r.voters(), id)
 }
 
@@ -90,8 +90,8 @@ const (
 	newIssuingKey  = true
 )
 
-// candidates fetches the hosts' certificate requests, and reports each host's warnings once.
-func (r *Change) candidates(ctx context.Context, ids []fleet.NodeID, newIssuer bool) ([][]byte, error) {
+// fetchCandidates fetches the hosts' certificate requests, and reports each host's warnings once.
+func (r *Change) fetchCandidates(ctx context.Context, ids []fleet.NodeID, newIssuer bool) ([][]byte, error) {
 	var all [][]byte
 	for _, id := range ids {
 		var candidate fleet.GetCandidateResult
@@ -133,7 +133,7 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, 
 	// so that the error can name an unreachable one. Other errors recur when all are asked below.
 	ids := slices.Clone(r.eligible)
 	for _, id := range ids {
-		if _, err := r.candidates(ctx, []fleet.NodeID{id}, keepIssuingKey); fleet.KindOf(err) == fleet.Unavailable {
+		if _, err := r.fetchCandidates(ctx, []fleet.NodeID{id}, keepIssuingKey); fleet.KindOf(err) == fleet.Unavailable {
 			name := cmp.Or(r.Names[id], string(id))
 			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible and would also become a voter, but is unreachable", name).
 				WithHint("start its agent, or if the host is gone, remove it first: fleet quorum remove %s", name)
@@ -146,7 +146,7 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, 
 		if err != nil {
 			return nil, err
 		}
-		if r.votes(n.InstanceId) {
+		if r.isVoter(n.InstanceId) {
 			r.Note(name + " is already a voter")
 			voting++
 		} else if !slices.Contains(ids, n.InstanceId) {
@@ -160,11 +160,11 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, 
 		return nil, nil
 	}
 
-	candidates, err := r.candidates(ctx, ids, keepIssuingKey)
+	candidates, err := r.fetchCandidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
 	}
-	return voterplan.Addition(r.Trust, candidates, r.keys(ids))
+	return voterplan.PlanAddition(r.Trust, candidates, r.keys(ids))
 }
 
 // PlanRemove plans to remove voters and, if they are compromised, to revoke what
@@ -182,11 +182,11 @@ func (r *Change) PlanRemove(ctx context.Context, names []string, compromised boo
 			return nil, fleet.Errorf(fleet.Invalid, "%s is eligible, not a voter", name).
 				WithHint("remove it separately: fleet quorum remove %s", name)
 		}
-		if !r.votes(id) {
+		if !r.isVoter(id) {
 			r.Note(name + " is not in the quorum")
 
 			// A former voter stays in the plan if its certificates must be revoked.
-			if !compromised || !voterplan.Certifies(r.Trust, id) {
+			if !compromised || !voterplan.HasIssuerKey(r.Trust, id) {
 				continue
 			}
 		}
@@ -196,7 +196,7 @@ func (r *Change) PlanRemove(ctx context.Context, names []string, compromised boo
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	return voterplan.Removal(r.Trust, ids, compromised, r.Now())
+	return voterplan.PlanRemoval(r.Trust, ids, compromised, r.Now())
 }
 
 // PlanReplace plans to replace one voter with another host. The plan is nil if that
@@ -210,17 +210,17 @@ func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compr
 	if err != nil {
 		return nil, err
 	}
-	if r.votes(by.InstanceId) && !r.votes(old.InstanceId) {
+	if r.isVoter(by.InstanceId) && !r.isVoter(old.InstanceId) {
 		r.Note(newName + " is already a voter")
 		return nil, nil
 	}
 
 	ids := []fleet.NodeID{by.InstanceId}
-	candidates, err := r.candidates(ctx, ids, keepIssuingKey)
+	candidates, err := r.fetchCandidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
 	}
-	return voterplan.Replacement(r.Trust, old.InstanceId, candidates[0], r.keys(ids), compromised, r.Now())
+	return voterplan.PlanReplacement(r.Trust, old.InstanceId, candidates[0], r.keys(ids), compromised, r.Now())
 }
 
 // Commit signs a plan with the root key and submits it. force allows a change
@@ -275,7 +275,7 @@ func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorum
 		if err != nil {
 			return nil, err
 		}
-		if !r.votes(n.InstanceId) {
+		if !r.isVoter(n.InstanceId) {
 			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", name)
 		}
 		ids = append(ids, n.InstanceId)
@@ -284,11 +284,11 @@ func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorum
 		ids = r.voters()
 	}
 
-	candidates, err := r.candidates(ctx, ids, keepIssuingKey)
+	candidates, err := r.fetchCandidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
 	}
-	plan, err := voterplan.Renewal(r.Trust, candidates, r.keys(ids))
+	plan, err := voterplan.PlanRenewal(r.Trust, candidates, r.keys(ids))
 	if err != nil {
 		return nil, err
 	}

@@ -78,8 +78,8 @@ func (b *Beats) Run(ctx context.Context) error {
 			timer.Stop()
 			return nil
 		case <-timer.C:
-			if failures == 0 && b.excused() {
-				b.heard()
+			if failures == 0 && b.canSkipRound() {
+				b.recordResponse()
 				wait = jitter(b.cfg.Interval)
 				continue
 			}
@@ -87,7 +87,7 @@ func (b *Beats) Run(ctx context.Context) error {
 			timer.Stop()
 		}
 
-		if b.round(ctx) {
+		if b.sendRound(ctx) {
 			failures = 0
 			wait = jitter(b.cfg.Interval)
 			continue
@@ -110,10 +110,10 @@ const (
 	answeredLate         // follows unanswered for the same voter
 )
 
-// round sends heartbeats to two voters, falling back to others on failure or timeout. If clock
+// sendRound sends heartbeats to two voters, falling back to others on failure or timeout. If clock
 // skew keeps the responses from establishing fleet time, it tries the remaining voters, since
 // any k that agree are enough. It reports whether enough voters responded and agreed.
-func (b *Beats) round(ctx context.Context) bool {
+func (b *Beats) sendRound(ctx context.Context) bool {
 	order := b.order()
 	wanted := min(Wanted, len(order))
 	if wanted == 0 {
@@ -156,20 +156,20 @@ func (b *Beats) round(ctx context.Context) bool {
 	}
 
 	// If the voters' times do not agree yet, ask the remaining voters one at a time.
-	for !b.cfg.Clock.lasting() && len(untried) > 0 {
+	for !b.cfg.Clock.hasFreshSamples() && len(untried) > 0 {
 		askNext()
 		if <-outcomes != unanswered {
 			answers++
 		}
 	}
-	return answers >= wanted && b.cfg.Clock.lasting()
+	return answers >= wanted && b.cfg.Clock.hasFreshSamples()
 }
 
 // askAndReport sends one heartbeat, and reports its outcome within answerTimeout. If the voter
 // answers after that, it reports a second outcome, answeredLate.
 func (b *Beats) askAndReport(ctx context.Context, voter fleet.NodeID, outcomes chan<- outcome) {
 	timeout := time.AfterFunc(answerTimeout, func() { outcomes <- unanswered })
-	good := b.ask(ctx, voter)
+	good := b.sendHeartbeat(ctx, voter)
 	inTime := timeout.Stop()
 	switch {
 	case good && inTime:
@@ -181,8 +181,8 @@ func (b *Beats) askAndReport(ctx context.Context, voter fleet.NodeID, outcomes c
 	}
 }
 
-// ask sends one heartbeat and reports whether the voter answered it.
-func (b *Beats) ask(ctx context.Context, voter fleet.NodeID) bool {
+// sendHeartbeat sends one heartbeat and reports whether the voter answered it.
+func (b *Beats) sendHeartbeat(ctx context.Context, voter fleet.NodeID) bool {
 	sent := b.cfg.Now()
 	voterTime, err := b.cfg.Send(ctx, voter)
 	if err != nil {
@@ -190,19 +190,19 @@ func (b *Beats) ask(ctx context.Context, voter fleet.NodeID) bool {
 		return false
 	}
 	b.cfg.Clock.Heard(voter, voterTime, sent)
-	b.heard()
+	b.recordResponse()
 	return true
 }
 
-func (b *Beats) heard() {
+func (b *Beats) recordResponse() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.last = b.cfg.Now()
 }
 
-// excused reports whether a round can be omitted.
-func (b *Beats) excused() bool {
-	if b.cfg.Excused == nil || !b.cfg.Clock.lasting() {
+// canSkipRound reports whether a round can be omitted.
+func (b *Beats) canSkipRound() bool {
+	if b.cfg.Excused == nil || !b.cfg.Clock.hasFreshSamples() {
 		return false
 	}
 	for _, voter := range b.Regular() {

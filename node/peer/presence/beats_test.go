@@ -31,7 +31,7 @@ func TestLateAnswerCountsOnce(t *testing.T) {
 		delays[order[0]] = answerTimeout + time.Second
 		delays[order[1]] = time.Hour
 		delays[order[2]] = 2 * time.Second
-		if !b.round(t.Context()) {
+		if !b.sendRound(t.Context()) {
 			t.Error("the round failed, although two voters answer")
 		}
 	})

@@ -66,8 +66,8 @@ func (c *Clock) Heard(voter fleet.NodeID, voterTime, sent time.Time) {
 // false if fewer than k agreeing voters responded within MaxAge.
 func (c *Clock) FleetTime() (time.Time, bool) { return c.fleetTime(MaxAge) }
 
-// lasting reports whether fleet time will stay available for at least MaxAge/2 without new samples.
-func (c *Clock) lasting() bool {
+// hasFreshSamples reports whether fleet time will stay available for at least MaxAge/2 without new samples.
+func (c *Clock) hasFreshSamples() bool {
 	_, ok := c.fleetTime(MaxAge / 2)
 	return ok
 }

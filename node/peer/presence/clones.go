@@ -43,9 +43,9 @@ const (
 	maxStarts  = 64 // upper bound of the count
 )
 
-// start counts a new instance as an agent start. The first instance that this voter sees after
+// recordStart counts a new instance as an agent start. The first instance that this voter sees after
 // its own start is not counted.
-func (t *instanceHistory) start(boot string, now time.Time) {
+func (t *instanceHistory) recordStart(boot string, now time.Time) {
 	if boot == t.boot || slices.ContainsFunc(t.known, func(i instance) bool { return i.boot == boot }) {
 		return
 	}
@@ -108,7 +108,7 @@ func (t *Table) RecordInstance(node fleet.NodeID, boot, source string, now time.
 		h = &instanceHistory{}
 		t.instances[node] = h
 	}
-	h.start(boot, now)
+	h.recordStart(boot, now)
 	h.observe(boot, source, now, t.window)
 }
 

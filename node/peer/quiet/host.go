@@ -26,8 +26,8 @@ type excuse struct {
 	until  time.Time
 }
 
-// reportOf returns a digest of a heartbeat, without the fields that change even if the host has no news.
-func reportOf(req *rpc.HeartbeatRequest) fleet.Digest {
+// heartbeatDigest returns a digest of a heartbeat, without the fields that change even if the host has no news.
+func heartbeatDigest(req *rpc.HeartbeatRequest) fleet.Digest {
 	same := *req
 	same.Nonce, same.ViewIndex = [16]byte{}, 0
 	return fleet.Sum(wire.MustMarshal(&same))
@@ -54,7 +54,7 @@ func (s *Sender) Send(ctx context.Context, c *rpc.Client, voter fleet.NodeID, re
 		if s.excuses == nil {
 			s.excuses = map[fleet.NodeID]excuse{}
 		}
-		s.excuses[voter] = excuse{link: link, wakes: wakes, report: reportOf(req), until: sent.Add(period)}
+		s.excuses[voter] = excuse{link: link, wakes: wakes, report: heartbeatDigest(req), until: sent.Add(period)}
 	}
 	return resp, nil
 }
@@ -74,5 +74,5 @@ func (s *Sender) Excused(c *rpc.Client, voter fleet.NodeID, request func(fleet.N
 	}
 
 	_, reachable := e.link.Check()
-	return reachable && reportOf(request(voter)) == e.report
+	return reachable && heartbeatDigest(request(voter)) == e.report
 }

@@ -124,7 +124,7 @@ func (v *Voter) Run(ctx context.Context) error {
 	for sleep.For(ctx, newsEvery) {
 		if news := v.news(); news != lastNews {
 			lastNews = news
-			wakeInBatches(ctx, v.recall())
+			wakeInBatches(ctx, v.endAllExcuses())
 		}
 
 		if time.Since(lastCheck) >= checkEvery {
@@ -152,8 +152,8 @@ func (v *Voter) news() any {
 	return v.cfg.News()
 }
 
-// recall ends all excuses at the hosts' next heartbeat, and returns the connections to wake.
-func (v *Voter) recall() (links []rpc.Link) {
+// endAllExcuses ends all excuses at the hosts' next heartbeat, and returns the connections to wake.
+func (v *Voter) endAllExcuses() (links []rpc.Link) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.era++

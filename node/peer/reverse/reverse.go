@@ -73,7 +73,7 @@ func (k *Connections) Run(ctx context.Context) error {
 	servers, ctx := errgroup.WithContext(ctx)
 	servers.Go(func() error { return k.host.RPCServer().ServeUplinks(ctx, opened[transport.Duplex]) })
 	servers.Go(func() error { return k.host.RPCServer().ServeReverse(ctx, opened[transport.Reverse]) })
-	k.keep(ctx, opened)
+	k.maintainAll(ctx, opened)
 	return servers.Wait()
 }
 
@@ -81,8 +81,8 @@ func (k *Connections) Run(ctx context.Context) error {
 // if from a listener. Each protocol has its own queue.
 type queues map[transport.Proto]*listeners.Queue
 
-// keep runs keepTo for each voter in trust.json.
-func (k *Connections) keep(ctx context.Context, opened queues) {
+// maintainAll runs maintainConnection for each voter in trust.json.
+func (k *Connections) maintainAll(ctx context.Context, opened queues) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	running := map[fleet.NodeID]context.CancelFunc{}
@@ -102,7 +102,7 @@ func (k *Connections) keep(ctx context.Context, opened queues) {
 			}
 			voterCtx, stop := context.WithCancel(ctx)
 			running[id] = stop
-			wg.Go(func() { k.keepTo(voterCtx, id, opened) })
+			wg.Go(func() { k.maintainConnection(voterCtx, id, opened) })
 		}
 
 		select {
@@ -116,8 +116,8 @@ func (k *Connections) keep(ctx context.Context, opened queues) {
 	}
 }
 
-// keepTo maintains the connection to one voter.
-func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, opened queues) {
+// maintainConnection maintains the connection to one voter.
+func (k *Connections) maintainConnection(ctx context.Context, voter fleet.NodeID, opened queues) {
 	pause := time.Duration(0)
 	for {
 		timer := time.NewTimer(pause/2 + rand.N(pause/2+1)) // 50% to 100% of pause
@@ -132,7 +132,7 @@ func (k *Connections) keepTo(ctx context.Context, voter fleet.NodeID, opened que
 		}
 
 		began := time.Now() // for measuring a duration, so not fleet time
-		if err := k.open(ctx, voter, opened); err != nil && ctx.Err() == nil {
+		if err := k.dialAndServe(ctx, voter, opened); err != nil && ctx.Err() == nil {
 			k.host.Log("reverse").Debug("reverse connection failed", "peer", voter, "err", err)
 		}
 
@@ -161,8 +161,8 @@ func (k *Connections) dial(ctx context.Context, voter fleet.NodeID) (conn *trans
 	return conn, conn, nil
 }
 
-// open opens one connection and returns when it has ended.
-func (k *Connections) open(ctx context.Context, voter fleet.NodeID, opened queues) error {
+// dialAndServe opens one connection and returns when it has ended.
+func (k *Connections) dialAndServe(ctx context.Context, voter fleet.NodeID, opened queues) error {
 	conn, serverConn, err := k.dial(ctx, voter)
 
 	// Signal AwaitFirst even after a failure. After a success, the first heartbeat uses this connection.

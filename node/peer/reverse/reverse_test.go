@@ -25,7 +25,7 @@ func (h *host) Dial(_ context.Context, p transport.Proto, _ fleet.Role, _ fleet.
 func TestFallbackOnlyForOlderVoters(t *testing.T) {
 	for failure, want := range map[error][]transport.Proto{transport.ErrOtherProtocol: {transport.Duplex, transport.Reverse}, net.ErrClosed: {transport.Duplex}} {
 		h := &host{err: failure}
-		if err := New(h).open(t.Context(), "voter", nil); !errors.Is(err, failure) || !slices.Equal(h.tried, want) {
+		if err := New(h).dialAndServe(t.Context(), "voter", nil); !errors.Is(err, failure) || !slices.Equal(h.tried, want) {
 			t.Errorf("%v: tried %v, %v; want %v", failure, h.tried, err, want)
 		}
 	}

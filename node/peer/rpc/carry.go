@@ -260,9 +260,9 @@ func (s *CarryStream) Close() error {
 // not be called concurrently.
 type CarryHandler func(ctx context.Context, peer identity.Peer, order *CarryOrder, recv func() (*CarryDown, error), send func(*CarryUp) error) error
 
-// after calls f after d. stop reports whether it prevented the call. If f has already started,
+// afterFunc calls f after d. stop reports whether it prevented the call. If f has already started,
 // stop waits for it, because f uses a ResponseWriter that is invalid once the handler returns.
-func after(d time.Duration, f func()) (stop func() bool) {
+func afterFunc(d time.Duration, f func()) (stop func() bool) {
 	done := make(chan struct{})
 	timer := time.AfterFunc(d, func() {
 		defer close(done)
@@ -285,7 +285,7 @@ func HandleCarry(s *Server, f CarryHandler) {
 
 		// Set deadlines only when the parent is late, because each call goes through the connection's
 		// single serve loop.
-		stopOrderTimer := after(orderTime, func() { _ = control.SetReadDeadline(time.Now()) })
+		stopOrderTimer := afterFunc(orderTime, func() { _ = control.SetReadDeadline(time.Now()) })
 		order := new(CarryOrder)
 		err := recvFrame(body, maxCarryOrder, order)
 		inTime := stopOrderTimer()
@@ -304,7 +304,7 @@ func HandleCarry(s *Server, f CarryHandler) {
 			return m, nil
 		}
 		send := func(up *CarryUp) error {
-			stopReportTimer := after(reportTime, func() { _ = control.SetWriteDeadline(time.Now()) })
+			stopReportTimer := afterFunc(reportTime, func() { _ = control.SetWriteDeadline(time.Now()) })
 			defer stopReportTimer()
 			if err := sendFrame(answer, up, maxCarryUp); err != nil {
 				return err

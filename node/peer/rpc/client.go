@@ -202,9 +202,9 @@ func (c *Client) call(ctx context.Context, to Target, name string, req, resp any
 	defer cancel()
 	var answer []byte
 	if to.Role == fleet.RoleAgent {
-		answer, err = c.toHost(ctx, to, m, frame)
+		answer, err = c.callHost(ctx, to, m, frame)
 	} else {
-		answer, err = c.toVoter(ctx, to, m, frame)
+		answer, err = c.callVoter(ctx, to, m, frame)
 	}
 	if err != nil {
 		return err
@@ -221,7 +221,7 @@ func (c *Client) call(ctx context.Context, to Target, name string, req, resp any
 // answered is true if the result or error came from the peer.
 func (c *Client) callDirect(ctx context.Context, to Target, m Method, frame []byte) (answer []byte, answered bool, err error) {
 	for again := true; ; again = false {
-		pc, kept, err := c.conn(ctx, to)
+		pc, kept, err := c.acquireConn(ctx, to)
 		if err != nil {
 			return nil, false, err
 		}
@@ -231,7 +231,7 @@ func (c *Client) callDirect(ctx context.Context, to Target, m Method, frame []by
 		}
 		stale := kept && !pc.takesCalls()
 		if !again || !stale || ctx.Err() != nil {
-			return nil, false, noAnswer(to, m.Name, err)
+			return nil, false, errNoResponse(to, m.Name, err)
 		}
 	}
 }
@@ -304,7 +304,7 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 	resp, err := roundTrip(ctx, pc, m, length, content)
 	if err != nil {
 		end()
-		return nil, noAnswer(to, name, err)
+		return nil, errNoResponse(to, name, err)
 	}
 	if resp.StatusCode != http.StatusOK {
 		err := readError(resp.StatusCode, resp.Body)
@@ -317,7 +317,7 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 		body:  resp.Body,
 		limit: bodyReader{r: resp.Body, left: m.MaxResponse},
 		end:   end,
-		fail:  func(err error) error { return noAnswer(to, name, err) },
+		fail:  func(err error) error { return errNoResponse(to, name, err) },
 	}, nil
 }
 
@@ -371,13 +371,13 @@ func readError(status int, r io.Reader) error {
 	return b.toError()
 }
 
-func noAnswer(to Target, name string, err error) error {
+func errNoResponse(to Target, name string, err error) error {
 	return fleet.Errorf(fleet.Unknown, "no response from %s to %s: %w", to, name, err)
 }
 
-// conn returns a connection to a target, and whether it was already in the pool. The caller must
+// acquireConn returns a connection to a target, and whether it was already in the pool. The caller must
 // call release.
-func (c *Client) conn(ctx context.Context, to Target) (pc *peerConn, kept bool, err error) {
+func (c *Client) acquireConn(ctx context.Context, to Target) (pc *peerConn, kept bool, err error) {
 	c.mu.Lock()
 	if c.ctx.Err() != nil {
 		c.mu.Unlock()

@@ -78,9 +78,9 @@ func (u *uplink) sendPing() {
 	}
 }
 
-// toVoter calls a quorum member over the duplex connection. It falls back to dialing if there
+// callVoter calls a quorum member over the duplex connection. It falls back to dialing if there
 // is no usable duplex connection, or if the connection closes during the call.
-func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
+func (c *Client) callVoter(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
 	var duplexErr error // set if the duplex connection was tried, and gave no reply
 	if u := c.uplinkFor(to, m, len(frame)); u != nil {
 		p, err := u.call(ctx, m, frame)
@@ -90,7 +90,7 @@ func (c *Client) toVoter(ctx context.Context, to Target, m Method, frame []byte)
 		case err == nil:
 			return readFrame(bytes.NewBuffer(p.frame), m.MaxResponse)
 		}
-		duplexErr = noAnswer(to, m.Name, err)
+		duplexErr = errNoResponse(to, m.Name, err)
 		if ctx.Err() != nil {
 			return nil, duplexErr
 		}

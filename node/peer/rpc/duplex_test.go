@@ -107,7 +107,7 @@ func TestDuplex(t *testing.T) {
 	runSimulated(t, "the method table applies", func(t *testing.T) {
 		p := newDuplexPair(t)
 		check := func(m Method, size int, want fleet.Kind) {
-			if _, err := p.host.toVoter(t.Context(), atVoter, m, frameBytes(make([]byte, size))); fleet.KindOf(err) != want {
+			if _, err := p.host.callVoter(t.Context(), atVoter, m, frameBytes(make([]byte, size))); fleet.KindOf(err) != want {
 				t.Errorf("%s: %v, want %s", m.Name, err, want)
 			}
 		}

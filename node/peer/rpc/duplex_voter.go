@@ -122,7 +122,7 @@ func (d *downlink) answer(ctx context.Context, id uint32, payload []byte) {
 	reply := &replyWriter{to: d.duplex, call: id}
 	err := d.work.call(ctx, d.peer, name, bytes.NewBuffer(request), func(m Method) (io.Writer, error) {
 		if m.Stream {
-			return nil, notServed(name)
+			return nil, errNotServed(name)
 		}
 		return reply, nil
 	})

@@ -127,9 +127,9 @@ const (
 	evenIfSuspect = true
 )
 
-// reverseTo acquires the connection that a host opened, or returns nil if there is none. A
+// acquireReverseConn acquires the connection that a host opened, or returns nil if there is none. A
 // suspect connection is returned only if allowSuspect is set.
-func (c *Client) reverseTo(node fleet.NodeID, allowSuspect bool) *peerConn {
+func (c *Client) acquireReverseConn(node fleet.NodeID, allowSuspect bool) *peerConn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	pc := c.reverse[node]
@@ -208,9 +208,9 @@ type hostCall struct {
 	sent, unsent error // the last errors of routes that failed after and before sending the request
 }
 
-// toHost calls a host over any route that works. If all fail, it prefers the error of a route
+// callHost calls a host over any route that works. If all fail, it prefers the error of a route
 // that sent the request, because the host may have executed it.
-func (c *Client) toHost(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
+func (c *Client) callHost(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
 	t := &hostCall{c: c, ctx: ctx, to: to, m: m, frame: frame}
 	switch {
 	case t.tryRoutes(c.routeTo(to.Node)):
@@ -225,25 +225,25 @@ func (c *Client) toHost(ctx context.Context, to Target, m Method, frame []byte) 
 
 // tryRoutes tries each route in turn, and reports whether the host responded on one.
 func (t *hostCall) tryRoutes(known routeState) bool {
-	if t.overReverse(unlessSuspect) {
+	if t.tryReverse(unlessSuspect) {
 		return true
 	}
 
 	// If a dial is likely to hang, try the other voters first; they respond immediately if they
 	// cannot reach the host either.
 	dialLast := t.reversed || known.dialFails()
-	if !dialLast && t.dial() {
+	if !dialLast && t.tryDial() {
 		return true
 	}
-	if t.relay(known.via) {
+	if t.tryRelay(known.via) {
 		return true
 	}
 
 	// A suspect connection was skipped above, but may still work.
-	if t.overReverse(evenIfSuspect) {
+	if t.tryReverse(evenIfSuspect) {
 		return true
 	}
-	return dialLast && t.dial()
+	return dialLast && t.tryDial()
 }
 
 // record stores the outcome of one route and reports whether the host responded.
@@ -259,20 +259,20 @@ func (t *hostCall) record(answer []byte, answered bool, err error) bool {
 	return answered
 }
 
-func (t *hostCall) dial() bool {
+func (t *hostCall) tryDial() bool {
 	if t.ctx.Err() != nil {
 		return false
 	}
 	return t.record(t.c.callDirect(t.ctx, t.to, t.m, t.frame))
 }
 
-// overReverse tries the connection that the host opened, for half of the time
+// tryReverse tries the connection that the host opened, for half of the time
 // that is left.
-func (t *hostCall) overReverse(allowSuspect bool) bool {
+func (t *hostCall) tryReverse(allowSuspect bool) bool {
 	if t.reversed || t.ctx.Err() != nil {
 		return false
 	}
-	pc := t.c.reverseTo(t.to.Node, allowSuspect)
+	pc := t.c.acquireReverseConn(t.to.Node, allowSuspect)
 	if pc == nil {
 		return false
 	}
@@ -283,7 +283,7 @@ func (t *hostCall) overReverse(allowSuspect bool) bool {
 	answer, answered, err := t.c.attempt(ctx, pc, t.m, t.frame)
 	t.c.noteOutcome(t.ctx, pc, answered)
 	if !answered {
-		err = noAnswer(t.to, t.m.Name, err)
+		err = errNoResponse(t.to, t.m.Name, err)
 	}
 	return t.record(answer, answered, err)
 }
@@ -297,9 +297,9 @@ func partOfTime(ctx context.Context, n int) (context.Context, context.CancelFunc
 	return context.WithTimeout(ctx, time.Until(deadline)/time.Duration(n))
 }
 
-// relay asks the other quorum members to call the host, starting with the one that last
+// tryRelay asks the other quorum members to call the host, starting with the one that last
 // succeeded. A member with no connection to the host responds immediately.
-func (t *hostCall) relay(first fleet.NodeID) bool {
+func (t *hostCall) tryRelay(first fleet.NodeID) bool {
 	if t.c.relays == nil || !relayable(t.m) {
 		return false
 	}
@@ -368,7 +368,7 @@ func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, 
 		return nil, fleet.Errorf(fleet.TooLarge, "%s request has %d bytes, expected at most %d", m.Name, len(req.Body), m.MaxRequest)
 	}
 
-	pc := c.reverseTo(req.Node, evenIfSuspect)
+	pc := c.acquireReverseConn(req.Node, evenIfSuspect)
 	if pc == nil {
 		return &RelayResponse{}, nil
 	}
@@ -378,7 +378,7 @@ func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, 
 	c.noteOutcome(ctx, pc, answered)
 	switch {
 	case !answered:
-		return nil, noAnswer(pc.target, m.Name, err)
+		return nil, errNoResponse(pc.target, m.Name, err)
 	case err != nil:
 		errBody := toBody(err)
 		return &RelayResponse{Found: true, Error: &errBody}, nil
@@ -390,11 +390,11 @@ func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, 
 func (c *Client) streamConn(ctx context.Context, to Target) (*peerConn, error) {
 	if to.Role == fleet.RoleAgent {
 		allowSuspect := c.routeTo(to.Node).dialFails()
-		if pc := c.reverseTo(to.Node, allowSuspect); pc != nil {
+		if pc := c.acquireReverseConn(to.Node, allowSuspect); pc != nil {
 			return pc, nil
 		}
 	}
-	pc, _, err := c.conn(ctx, to)
+	pc, _, err := c.acquireConn(ctx, to)
 	return pc, err
 }
 

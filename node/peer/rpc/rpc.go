@@ -46,16 +46,16 @@ func encodeFrame(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return withHeader(frame), nil
+	return fillHeader(frame), nil
 }
 
 // frameBytes puts the header before an encoded body.
 func frameBytes(body []byte) []byte {
-	return withHeader(append(make([]byte, frameHeader, frameHeader+len(body)), body...))
+	return fillHeader(append(make([]byte, frameHeader, frameHeader+len(body)), body...))
 }
 
-// withHeader fills in the first bytes of a frame.
-func withHeader(frame []byte) []byte {
+// fillHeader fills in the first bytes of a frame.
+func fillHeader(frame []byte) []byte {
 	frame[0] = Version
 	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-frameHeader))
 	return frame

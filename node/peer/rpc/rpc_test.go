@@ -430,11 +430,11 @@ func TestCallWhileThePeerEnds(t *testing.T) {
 }
 
 func TestAfter(t *testing.T) {
-	if stop := after(time.Hour, func() { t.Error("called") }); !stop() {
+	if stop := afterFunc(time.Hour, func() { t.Error("called") }); !stop() {
 		t.Error("stop returned false although it was called in time")
 	}
 	begun, ended := make(chan struct{}), false
-	stop := after(0, func() {
+	stop := afterFunc(0, func() {
 		close(begun)
 		time.Sleep(10 * time.Millisecond)
 		ended = true

@@ -159,13 +159,13 @@ func (s *Server) handler(name string) streamHandler {
 			return err
 		}
 		if o.handlers[name] == nil {
-			return notServed(name)
+			return errNotServed(name)
 		}
 		return o.handlers[name](ctx, peer, head, body, w)
 	}
 }
 
-func notServed(name string) error {
+func errNotServed(name string) error {
 	return fleet.Errorf(fleet.NotFound, "this host does not serve %s", name)
 }
 
@@ -336,7 +336,7 @@ func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, pathPrefix) {
 		err = s.call(r.Context(), peer, name, r.Body, answer.open)
 	} else {
-		err = noMethod(name)
+		err = errNoMethod(name)
 	}
 	if err == nil {
 		if !answer.begun {
@@ -357,7 +357,7 @@ func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
 
 func errorFrame(err error) []byte { return frameBytes(wire.MustMarshal(toBody(err))) }
 
-func noMethod(name string) error {
+func errNoMethod(name string) error {
 	return fleet.Errorf(fleet.NotFound, "no method %.64q", name).Because(fleet.UnknownMethod)
 }
 
@@ -366,20 +366,20 @@ func noMethod(name string) error {
 func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body io.Reader, open func(Method) (io.Writer, error)) (err error) {
 	m, ok := s.table[name]
 	if !ok {
-		return noMethod(name)
+		return errNoMethod(name)
 	}
 	if !allowed(m, peer.Role) {
 		return fleet.Errorf(fleet.Denied, "%s cannot be called by a peer with the role %s", name, peer.Role)
 	}
 	handler := s.handler(name)
 	if handler == nil {
-		return notServed(name)
+		return errNotServed(name)
 	}
 
 	if err := s.quotas.take(m, peer, time.Now()); err != nil {
 		return err
 	}
-	leave, err := s.enter(m, peer)
+	leave, err := s.acquireCallSlot(m, peer)
 	if err != nil {
 		return err
 	}
@@ -430,8 +430,8 @@ func allowed(m Method, role fleet.Role) bool {
 	return slices.Contains(m.Roles, role)
 }
 
-// enter counts a call against the peer's in-flight limit, or rejects it.
-func (s *Server) enter(m Method, peer identity.Peer) (leave func(), err error) {
+// acquireCallSlot counts a call against the peer's in-flight limit, or rejects it.
+func (s *Server) acquireCallSlot(m Method, peer identity.Peer) (leave func(), err error) {
 	key := callerKey{peer.Role, peer.Node, m.Name}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -54,7 +54,7 @@ type verifiedAddr struct {
 // New returns a Splicer for host.
 func New(host Host) *Splicer { return &Splicer{host: host, at: map[fleet.NodeID]verifiedAddr{}} }
 
-func (s *Splicer) verified(voter fleet.NodeID) (addr string, ok bool) {
+func (s *Splicer) verifiedAddress(voter fleet.NodeID) (addr string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	last := s.at[voter]
@@ -94,7 +94,7 @@ func (s *Splicer) Open(ctx context.Context) (net.Conn, error) {
 }
 
 func (s *Splicer) dialVoter(ctx context.Context, voter fleet.NodeID) (net.Conn, error) {
-	if addr, ok := s.verified(voter); ok {
+	if addr, ok := s.verifiedAddress(voter); ok {
 		if conn, err := s.host.DialPlain(ctx, addr); err == nil {
 			return conn, nil
 		}

@@ -176,7 +176,7 @@ func (c *Chain) Finish() (before fleet.Digest, known bool) {
 	position := len(c.pieces)
 	for _, span := range slices.Backward(c.Spans) {
 		var preceding expectedLine
-		preceding, position = c.follow(span, position)
+		preceding, position = c.verifySpan(span, position)
 		before = preceding.hash
 		known = preceding.known && preceding.proven
 	}
@@ -195,10 +195,10 @@ func (c *Chain) Finish() (before fleet.Digest, known bool) {
 	return before, known
 }
 
-// follow walks a span backward, and reports its problems. position is the index of the piece that
+// verifySpan walks a span backward, and reports its problems. position is the index of the piece that
 // was visited last; in an intact file, the next one to visit is right before it. follow returns what
 // the file claims about the line before the span, and the position that it has reached.
-func (c *Chain) follow(s Span, position int) (preceding expectedLine, reached int) {
+func (c *Chain) verifySpan(s Span, position int) (preceding expectedLine, reached int) {
 	want := expectedLine{seq: s.Last, hash: s.Hash, known: s.Known, proven: true}
 	for want.seq >= s.First {
 		i := c.find(s, want, position)

@@ -209,7 +209,7 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string,
 		return c, err
 	}
 
-	_ = ask(conn, &request{Done: true}) // the files are stored either way
+	_ = sendRequest(conn, &request{Done: true}) // the files are stored either way
 	return c, d.omitted.err(m)
 }
 
@@ -235,13 +235,13 @@ func sanitizeCollection(m *Manifest) (Collected, error) {
 // collectFrom gets the missing chunks from a host, and puts the files in place. It returns the
 // number of bytes received, even with an error.
 func (d *destination) collectFrom(ctx context.Context, conn net.Conn) (received int64, err error) {
-	if err := d.survey(ctx, nil); err != nil {
+	if err := d.planReplacements(ctx, nil); err != nil {
 		return 0, err
 	}
 	if err := d.prepare(ctx); err != nil {
 		return 0, err
 	}
-	if d.missing() != nil {
+	if d.missingChunkBitmap() != nil {
 		received, err = d.fetch(ctx, conn, noCommand)
 		if err != nil {
 			return received, err

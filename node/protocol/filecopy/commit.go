@@ -100,7 +100,7 @@ func (d *destination) syncFolders(ctx context.Context) error {
 func (d *destination) swapAll() error {
 	for i := range d.m.entries {
 		e := &d.m.entries[i]
-		if !d.swaps(e) {
+		if !d.replacesNonFolder(e) {
 			continue
 		}
 		if err := d.swap(e); err != nil {
@@ -112,7 +112,7 @@ func (d *destination) swapAll() error {
 
 // swap replaces a file or link with its staged folder.
 func (d *destination) swap(e *entry) error {
-	dir, name, err := d.folders.at(e.Path)
+	dir, name, err := d.folders.openParent(e.Path)
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 		return err
 	}
 
-	want := d.want.of(e, info)
+	want := d.want.withDefaultsFrom(e, info)
 	want.mode &= 0o777 // new content must not inherit the old file's setuid and setgid bits
 	return want.apply(f)
 }
@@ -162,7 +162,7 @@ func (d *destination) replace(ctx context.Context, e *entry, dir *os.Root, name 
 	// A file or link cannot be renamed over a folder.
 	if e.Kind != kindFolder && isFolder(dir, name) {
 		if d.deletion != nil {
-			_, err = d.deletion.empty(ctx, dir, name, e.Path)
+			_, err = d.deletion.removeContents(ctx, dir, name, e.Path)
 		}
 		removeErr := dir.Remove(name)
 		if err := cmp.Or(err, removeErr); err != nil {
@@ -199,7 +199,7 @@ func (d *destination) updatePermissions(e *entry, dir *os.Root, name string) (ch
 	}
 	defer f.Close()
 
-	want := d.want.of(e, info)
+	want := d.want.withDefaultsFrom(e, info)
 	if !hasPermissions || want == permissionsOf(info) {
 		return false, nil
 	}

@@ -124,7 +124,7 @@ func (x deletion) remove(ctx context.Context, dir *os.Root, name, at string) (go
 	case x.exclude.match(at, info.IsDir()):
 		return false, nil
 	case info.IsDir():
-		emptied, err := x.empty(ctx, dir, name, at)
+		emptied, err := x.removeContents(ctx, dir, name, at)
 		if err != nil {
 			return false, err
 		}
@@ -143,8 +143,8 @@ func (x deletion) remove(ctx context.Context, dir *os.Root, name, at string) (go
 	return true, nil
 }
 
-// empty removes the contents of a folder, and reports whether nothing is left.
-func (x deletion) empty(ctx context.Context, parent *os.Root, name, at string) (emptied bool, _ error) {
+// removeContents removes the contents of a folder, and reports whether nothing is left.
+func (x deletion) removeContents(ctx context.Context, parent *os.Root, name, at string) (emptied bool, _ error) {
 	dir, err := openChild(parent, name)
 	if err != nil {
 		return false, pathError(parent, name, err)

@@ -95,15 +95,15 @@ func (d *destination) cleanUp(keepFiles bool) {
 	for i := range d.m.entries {
 		e := &d.m.entries[i]
 		removesFile := e.Kind == kindFile && !keepFiles
-		if !d.swaps(e) && !removesFile {
+		if !d.replacesNonFolder(e) && !removesFile {
 			continue
 		}
 
-		dir, name, err := d.folders.at(d.pathOf(e))
+		dir, name, err := d.folders.openParent(d.pathOf(e))
 		if err != nil {
 			continue
 		}
-		if d.swaps(e) {
+		if d.replacesNonFolder(e) {
 			_ = rmtree.In(dir, name) // on failure, the next attempt or sweep removes it
 		} else {
 			_ = dir.Remove(d.partialName(name)) // it may not exist
@@ -121,9 +121,9 @@ func (d *destination) pathOf(e *entry) string {
 	return cmp.Or(d.rename, d.staged[e.Path], e.Path)
 }
 
-// swaps reports whether an entry is a folder that replaces a file or link. That is the top of a
+// replacesNonFolder reports whether an entry is a folder that replaces a file or link. That is the top of a
 // staged tree, whose own parent is not staged.
-func (d *destination) swaps(e *entry) bool {
+func (d *destination) replacesNonFolder(e *entry) bool {
 	return d.staged[e.Path] != "" && d.staged[path.Dir(e.Path)] == ""
 }
 
@@ -145,7 +145,7 @@ func (d *destination) paths(e *entry) (final, partial string) {
 func (d *destination) each(ctx context.Context, do func(e *entry, dir *os.Root, name string) error) error {
 	for i := range d.m.entries {
 		e := &d.m.entries[i]
-		dir, name, err := d.folders.at(d.pathOf(e))
+		dir, name, err := d.folders.openParent(d.pathOf(e))
 		if err != nil {
 			return err
 		}
@@ -178,7 +178,7 @@ func (d *destination) prepare(ctx context.Context) error {
 		}
 
 		// A staged folder that a crash left behind may have the files of another copy, so start over.
-		if d.swaps(e) {
+		if d.replacesNonFolder(e) {
 			if err := rmtree.In(dir, name); err != nil {
 				return err
 			}
@@ -234,7 +234,7 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 func (d *destination) canKeep(ctx context.Context, e *entry, old *os.File, info fs.FileInfo) bool {
 	// Changing the permissions of a file in place would also change those of its other hard links.
 	hasOtherLinks := idOf(info).links != 1
-	if hasOtherLinks && d.want.of(e, info) != permissionsOf(info) {
+	if hasOtherLinks && d.want.withDefaultsFrom(e, info) != permissionsOf(info) {
 		return false
 	}
 	return info.Size() == e.Size && d.verify(ctx, e, old) == nil

@@ -67,7 +67,7 @@ func compileGlob(glob string) (*regexp.Regexp, error) {
 	}
 
 	parts := []string{"(?s)", start} // with (?s), a dot also matches a newline in a name
-	for _, token := range globToken.FindAllString(bytewise(glob), -1) {
+	for _, token := range globToken.FindAllString(bytesToRunes(glob), -1) {
 		switch {
 		case token == "?":
 			token = "[^/]"
@@ -114,8 +114,8 @@ func translateClass(token string) string {
 	return "[" + string(members) + "]"
 }
 
-// bytewise turns each byte into a character, because file names need not be UTF-8.
-func bytewise(s string) string {
+// bytesToRunes turns each byte into a character, because file names need not be UTF-8.
+func bytesToRunes(s string) string {
 	runes := make([]rune, len(s))
 	for i := range runes {
 		runes[i] = rune(s[i])
@@ -124,7 +124,7 @@ func bytewise(s string) string {
 }
 
 func (all exclusions) match(path string, folder bool) bool {
-	path = "/" + bytewise(path)
+	path = "/" + bytesToRunes(path)
 	return slices.ContainsFunc(all, func(x exclusion) bool {
 		if folder && x.withFolder {
 			return x.path.MatchString(path + "/")

@@ -14,7 +14,7 @@ import (
 	"fleet/node/lib/wire"
 )
 
-func ask(conn net.Conn, req *request) error {
+func sendRequest(conn net.Conn, req *request) error {
 	conn.SetWriteDeadline(time.Now().Add(readTimeout))
 	if wire.WriteFrame(conn, wire.MustMarshal(req)) != nil {
 		return sourceError{errDisconnected}
@@ -24,7 +24,7 @@ func ask(conn net.Conn, req *request) error {
 
 // fetchManifest gets the manifest, which must have the digest unless that is zero.
 func fetchManifest(conn net.Conn, command fleet.CommandID, digest fleet.Digest) (*Manifest, error) {
-	if err := ask(conn, &request{Command: command, Manifest: true}); err != nil {
+	if err := sendRequest(conn, &request{Command: command, Manifest: true}); err != nil {
 		return nil, err
 	}
 
@@ -47,8 +47,8 @@ func fetchManifest(conn net.Conn, command fleet.CommandID, digest fleet.Digest) 
 	return m, m.checkNames(runtime.GOOS)
 }
 
-// missing returns a bit for each chunk that is still needed, or nil if none is.
-func (d *destination) missing() []byte {
+// missingChunkBitmap returns a bit for each chunk that is still needed, or nil if none is.
+func (d *destination) missingChunkBitmap() []byte {
 	bits := make([]byte, (len(d.have)+7)/8)
 	for i := range d.have {
 		if !d.has(i) {
@@ -63,7 +63,7 @@ func (d *destination) missing() []byte {
 
 // fetch gets the missing chunks from one sender.
 func (d *destination) fetch(ctx context.Context, conn net.Conn, command fleet.CommandID) (received int64, err error) {
-	if err := ask(conn, &request{Command: command, Chunks: d.missing()}); err != nil {
+	if err := sendRequest(conn, &request{Command: command, Chunks: d.missingChunkBitmap()}); err != nil {
 		return 0, err
 	}
 

@@ -187,7 +187,7 @@ func TestEditAfterACopyIsNoCorruption(t *testing.T) {
 	n.copy("f")
 	writeTree(t, n.hosts[0].dir, tree{"f": "edited"})
 	conn, _ := n.hosts[1].Dial(t.Context(), "", 0, nodeID(0), 0)
-	testcheck.NoError(t, ask(conn, &request{Command: "1", Chunks: []byte{1}}))
+	testcheck.NoError(t, sendRequest(conn, &request{Command: "1", Chunks: []byte{1}}))
 	_, err := readData(conn, minChunk)
 	wantError(t, err, "f: the file has changed since")
 }

@@ -158,7 +158,7 @@ func descend(path string, mkdir folderMaker) (dir *os.Root, name, redirect strin
 		rest = rest[1:]
 		last := len(rest) == 0
 
-		target, err := examine(dir, name)
+		target, err := readSafeLink(dir, name)
 		if errors.Is(err, fs.ErrNotExist) && mkdir != nil {
 			err = mkdir(dir, name, last)
 		}
@@ -182,8 +182,8 @@ func descend(path string, mkdir folderMaker) (dir *os.Root, name, redirect strin
 	}
 }
 
-// examine returns the absolute target of a link that is safe to follow, or "" for anything but a link.
-func examine(dir *os.Root, name string) (target string, err error) {
+// readSafeLink returns the absolute target of a link that is safe to follow, or "" for anything but a link.
+func readSafeLink(dir *os.Root, name string) (target string, err error) {
 	info, err := dir.Lstat(name)
 	if err != nil {
 		return "", err
@@ -228,8 +228,8 @@ type cursor struct {
 
 func (c *cursor) base() *os.Root { return c.open[0] }
 
-// at returns the folder that contains a path of the manifest, and the name in it.
-func (c *cursor) at(path string) (*os.Root, string, error) {
+// openParent returns the folder that contains a path of the manifest, and the name in it.
+func (c *cursor) openParent(path string) (*os.Root, string, error) {
 	names := strings.Split(path, "/")
 	depth := len(names) - 1
 

@@ -49,7 +49,7 @@ func (d *destination) temporaryPaths() (paths []string) {
 		case e.Kind != kindFolder:
 			_, partial := d.paths(e)
 			paths = append(paths, partial)
-		case d.swaps(e): // a folder that replaces a file or link has a temporary name too
+		case d.replacesNonFolder(e): // a folder that replaces a file or link has a temporary name too
 			paths = append(paths, filepath.Join(d.base, d.pathOf(e)))
 		}
 	}

@@ -75,9 +75,9 @@ func permissionsOf(info fs.FileInfo) permissions {
 	return p
 }
 
-// of returns p with its unspecified fields filled in from the existing file, or from the
+// withDefaultsFrom returns p with its unspecified fields filled in from the existing file, or from the
 // source entry if old is nil.
-func (p permissions) of(e *entry, old fs.FileInfo) permissions {
+func (p permissions) withDefaultsFrom(e *entry, old fs.FileInfo) permissions {
 	has := permissions{unset, unset, int(e.Mode)}
 	if old != nil {
 		has = permissionsOf(old)

@@ -80,7 +80,7 @@ func (r *receiver) attach(ctx context.Context, ticket []byte) {
 
 		context.AfterFunc(ctx, func() { conn.Close() })
 		for sleep.For(ctx, progressEvery) {
-			if ask(conn, &request{Present: r.present.Load()}) != nil {
+			if sendRequest(conn, &request{Present: r.present.Load()}) != nil {
 				return
 			}
 		}
@@ -160,7 +160,7 @@ func (r *receiver) install(ctx context.Context, d *destination) error {
 	if err := d.prepare(ctx); err != nil {
 		return err
 	}
-	if d.missing() != nil {
+	if d.missingChunkBitmap() != nil {
 		err := r.fromAnySource(ctx, func(conn net.Conn, from fleet.NodeID) error {
 			n, err := d.fetch(ctx, conn, r.command)
 			if n > 0 {
@@ -196,14 +196,14 @@ func (r *receiver) inspect(ctx context.Context, d *destination) error {
 	}
 
 	if !r.DryRun {
-		return d.survey(ctx, nil)
+		return d.planReplacements(ctx, nil)
 	}
 	if r.Delete { // list deletions first, because the output may be truncated
 		if err := d.deletion.run(ctx, d.m, d.folders.base()); err != nil {
 			return err
 		}
 	}
-	return d.survey(ctx, &r.report)
+	return d.planReplacements(ctx, &r.report)
 }
 
 // openDestination creates the folder that the manifest's paths are relative to. If a dry run
@@ -256,7 +256,7 @@ func (r *receiver) fromAnySource(ctx context.Context, fetch func(conn net.Conn, 
 		conn, err := r.dial(ctx, peer)
 		if err != nil {
 			r.report.Unreachable = append(r.report.Unreachable, peer)
-			r.sources = r.reachable(ctx, r.sources[1:])
+			r.sources = r.filterReachable(ctx, r.sources[1:])
 		} else {
 			stop := context.AfterFunc(ctx, func() { conn.Close() })
 			err = fetch(conn, peer)
@@ -296,9 +296,9 @@ func (r *receiver) dial(ctx context.Context, peer fleet.NodeID) (net.Conn, error
 	return r.host.Dial(ctx, transport.Copy, fleet.RoleAgent, peer, fleet.RoleAgent)
 }
 
-// reachable tests all peers at once, because a firewall that drops packets costs a timeout for each.
+// filterReachable tests all peers at once, because a firewall that drops packets costs a timeout for each.
 // It filters peers in place.
-func (r *receiver) reachable(ctx context.Context, peers []fleet.NodeID) []fleet.NodeID {
+func (r *receiver) filterReachable(ctx context.Context, peers []fleet.NodeID) []fleet.NodeID {
 	var dialling sync.WaitGroup
 	for i, peer := range peers {
 		dialling.Go(func() {

@@ -25,10 +25,10 @@ const (
 	changeReplace = "replace" // a folder takes the place of a file or link, or the reverse
 )
 
-// survey rejects what a copy cannot replace, and sets d.staged to the temporary paths of the staged
+// planReplacements rejects what a copy cannot replace, and sets d.staged to the temporary paths of the staged
 // entries. preview is nil except in a dry run, where it gets the changes that the copy would make.
 // It relies on the manifest to list each folder before its contents.
-func (d *destination) survey(ctx context.Context, preview *Report) error {
+func (d *destination) planReplacements(ctx context.Context, preview *Report) error {
 	newFolders := map[string]bool{}
 	staged := map[string]string{}
 	for i := range d.m.entries {
@@ -40,7 +40,7 @@ func (d *destination) survey(ctx context.Context, preview *Report) error {
 		if staged[parent] != "" {
 			staged[e.Path] = path.Join(staged[parent], path.Base(e.Path))
 		} else if !newFolders[parent] {
-			dir, name, err := d.folders.at(d.pathOf(e))
+			dir, name, err := d.folders.openParent(d.pathOf(e))
 			if err != nil {
 				return err
 			}
@@ -98,7 +98,7 @@ func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name 
 
 // previewUpdate returns changeUpdate if an entry differs from the existing one, or else changeNone.
 func (d *destination) previewUpdate(ctx context.Context, e *entry, dir *os.Root, name string, old fs.FileInfo) (string, error) {
-	same := !hasPermissions || d.want.of(e, old) == permissionsOf(old)
+	same := !hasPermissions || d.want.withDefaultsFrom(e, old) == permissionsOf(old)
 	switch e.Kind {
 	case kindLink:
 		target, _ := dir.Readlink(name) // "" for a file
@@ -141,7 +141,7 @@ func (d *destination) checkFolderCanGo(ctx context.Context, e *entry, dir *os.Ro
 		problem = "is not empty, so remove it, or copy to hosts with --delete"
 	}
 
-	emptied, err := trial.empty(ctx, dir, name, e.Path)
+	emptied, err := trial.removeContents(ctx, dir, name, e.Path)
 	if err != nil {
 		return err
 	}

@@ -43,7 +43,7 @@ func (p Position) Comment(description string) string {
 	return comment
 }
 
-// PositionOf decodes a command's position. Use patchrun.First to find the run that it really belongs to.
+// PositionOf decodes a command's position. Use patchrun.FirstCommand to find the run that it really belongs to.
 func PositionOf(c *fleet.Command) Position {
 	if part := c.PatchRun; part != nil {
 		return Position{Run: part.Run, Canaries: part.Canaries}

@@ -162,11 +162,11 @@ func (c *framedConn) receive() error {
 		case frameClose:
 			c.closeChannel()
 		case frameOpen:
-			offer(c.opened, string(b))
+			trySend(c.opened, string(b))
 		case framePing:
-			offer(c.pings, struct{}{})
+			trySend(c.pings, struct{}{})
 		case framePong:
-			offer(c.pongs, struct{}{})
+			trySend(c.pongs, struct{}{})
 		default:
 			if !c.receiveData(kind, b) {
 				return errFrame
@@ -175,8 +175,8 @@ func (c *framedConn) receive() error {
 	}
 }
 
-// offer sends v without blocking, and drops it if the channel is full.
-func offer[T any](to chan<- T, v T) {
+// trySend sends v without blocking, and drops it if the channel is full.
+func trySend[T any](to chan<- T, v T) {
 	select {
 	case to <- v:
 	default:

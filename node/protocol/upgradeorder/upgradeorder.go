@@ -192,18 +192,18 @@ func ParseOrder(values map[string][]string) (Order, error) {
 	}
 
 	var err error
-	o.Healthy, err = seconds(one("healthyWithin"), DefaultHealthy, minHealthy, maxHealthy)
+	o.Healthy, err = parseSeconds(one("healthyWithin"), DefaultHealthy, minHealthy, maxHealthy)
 	if err != nil {
 		return o, fmt.Errorf("healthyWithin: %w", err)
 	}
-	o.Patience, err = seconds(one("waitForCommands"), DefaultPatience, 0, maxPatience)
+	o.Patience, err = parseSeconds(one("waitForCommands"), DefaultPatience, 0, maxPatience)
 	if err != nil {
 		return o, fmt.Errorf("waitForCommands: %w", err)
 	}
 	return o, nil
 }
 
-func seconds(text string, absent, least, most time.Duration) (time.Duration, error) {
+func parseSeconds(text string, absent, least, most time.Duration) (time.Duration, error) {
 	if text == "" {
 		return absent, nil
 	}
@@ -226,9 +226,9 @@ func (o Order) For(platform string) (Program, bool) {
 	return Program{}, false
 }
 
-// Names reports whether a command's parameters name the binary with digest d. It ignores
+// FindProgramSize reports whether a command's parameters name the binary with digest d. It ignores
 // malformed entries, since the command may have been written by hand.
-func Names(parameters map[string][]string, d fleet.Digest) (size int64, named bool) {
+func FindProgramSize(parameters map[string][]string, d fleet.Digest) (size int64, named bool) {
 	for _, s := range parameters["programs"] {
 		if p, err := ParseProgram(s); err == nil && p.Digest == d {
 			return p.Size, true

@@ -30,10 +30,10 @@ const IssuerOverlap = 7 * 24 * time.Hour
 // KeyOf returns a node's agent key, for verifying its request.
 type KeyOf func(fleet.NodeID) (fleet.PublicKey, error)
 
-// Addition plans the addition of candidates to the quorum. A fleet has 1, 3 or 5 voters, so
+// PlanAddition plans the addition of candidates to the quorum. A fleet has 1, 3 or 5 voters, so
 // if the total is even, the last candidate stays an eligible non-voter. Hosts that an earlier
 // call left eligible are passed as candidates again, with fresh requests.
-func Addition(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Plan, error) {
+func PlanAddition(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Plan, error) {
 	plan := &Plan{}
 	for _, b := range candidates {
 		c, err := plan.addCandidate(trust, b, keys)
@@ -72,18 +72,18 @@ func Addition(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Plan, er
 	return plan, nil
 }
 
-// Removal plans the removal of voters. Certificates that they issued remain valid for
+// PlanRemoval plans the removal of voters. Certificates that they issued remain valid for
 // IssuerOverlap, or are revoked immediately if compromised is set, in which case remove may
 // also list former voters.
 //
 // Exactly 1, 3 or 5 voters must remain. An even number adds no fault tolerance, and shrinking
 // to one voter lowers tickets to a single signature, so the count is never adjusted
 // automatically.
-func Removal(trust *identity.Trust, remove []fleet.NodeID, compromised bool, now time.Time) (*Plan, error) {
+func PlanRemoval(trust *identity.Trust, remove []fleet.NodeID, compromised bool, now time.Time) (*Plan, error) {
 	plan := &Plan{}
 	plan.startFrom(trust)
 	for _, id := range remove {
-		revokesIssuer := compromised && Certifies(trust, id)
+		revokesIssuer := compromised && HasIssuerKey(trust, id)
 		if !trust.HasVoter(id) && !revokesIssuer {
 			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", id)
 		}
@@ -106,14 +106,14 @@ func Removal(trust *identity.Trust, remove []fleet.NodeID, compromised bool, now
 	return plan, nil
 }
 
-// Certifies reports whether trust.json lists an issuing key of the host, as it does for a
+// HasIssuerKey reports whether trust.json lists an issuing key of the host, as it does for a
 // while after a voter is removed.
-func Certifies(trust *identity.Trust, id fleet.NodeID) bool {
+func HasIssuerKey(trust *identity.Trust, id fleet.NodeID) bool {
 	return slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool { return i.Node == id })
 }
 
-// Replacement plans replacing a voter with a candidate, in a single version of trust.json.
-func Replacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, keys KeyOf, compromised bool,
+// PlanReplacement plans replacing a voter with a candidate, in a single version of trust.json.
+func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, keys KeyOf, compromised bool,
 	now time.Time) (*Plan, error) {
 	plan := &Plan{}
 	c, err := plan.addCandidate(trust, candidate, keys)
@@ -135,8 +135,8 @@ func Replacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, keys
 	return plan, nil
 }
 
-// Renewal plans new certificates for the voters' existing keys.
-func Renewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Plan, error) {
+// PlanRenewal plans new certificates for the voters' existing keys.
+func PlanRenewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Plan, error) {
 	plan := &Plan{}
 	for _, b := range candidates {
 		c, err := plan.addCandidate(trust, b, keys)
@@ -154,9 +154,9 @@ func Renewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Plan, err
 	return plan, nil
 }
 
-// Rotation plans new issuing keys for voters. Signatures by the old keys remain valid for
+// PlanRotation plans new issuing keys for voters. Signatures by the old keys remain valid for
 // IssuerOverlap.
-func Rotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now time.Time) (*Plan, error) {
+func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now time.Time) (*Plan, error) {
 	plan := &Plan{}
 	plan.startFrom(trust)
 	for _, b := range candidates {
@@ -178,9 +178,9 @@ func Rotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now time.T
 	return plan, nil
 }
 
-// Recovery plans a new epoch with self as the only voter. Anything that the former
+// PlanRecovery plans a new epoch with self as the only voter. Anything that the former
 // voters commit or sign afterward is invalid.
-func Recovery(trust *identity.Trust, epoch uint32, self fleet.NodeID, issuer fleet.PublicKey, now time.Time) (*Plan, error) {
+func PlanRecovery(trust *identity.Trust, epoch uint32, self fleet.NodeID, issuer fleet.PublicKey, now time.Time) (*Plan, error) {
 	if !trust.HasVoter(self) {
 		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter: only voters have the complete log", self).
 			WithHint("run this on a voter")
@@ -204,8 +204,8 @@ func Recovery(trust *identity.Trust, epoch uint32, self fleet.NodeID, issuer fle
 	return plan, nil
 }
 
-// Unchanged signs the same voters again, as the next version.
-func Unchanged(trust *identity.Trust) *Plan {
+// PlanSameVoters signs the same voters again, as the next version.
+func PlanSameVoters(trust *identity.Trust) *Plan {
 	plan := &Plan{Voters: trust.VoterIDs()}
 	plan.startFrom(trust)
 	return plan
@@ -345,8 +345,8 @@ func pruneIssuers(issuers []identity.TrustIssuer, now time.Time) []identity.Trus
 	return issuers
 }
 
-// Restore plans a new epoch with self as the only voter, whether or not it was a voter before.
-func Restore(trust *identity.Trust, epoch uint32, self fleet.NodeID, quorumKey, issuerKey fleet.PublicKey, now time.Time) *Plan {
+// PlanRestore plans a new epoch with self as the only voter, whether or not it was a voter before.
+func PlanRestore(trust *identity.Trust, epoch uint32, self fleet.NodeID, quorumKey, issuerKey fleet.PublicKey, now time.Time) *Plan {
 	plan := &Plan{Voters: []fleet.NodeID{self}}
 	plan.startFrom(trust)
 	plan.next.Epoch = epoch

@@ -60,7 +60,7 @@ func (r Release) RunningKernel(uname, build string, images []Package) (running, 
 	images = slices.SortedFunc(slices.Values(images), func(a, b Package) int {
 		return cmp.Or(len(a.Name)-len(b.Name), strings.Compare(a.Name, b.Name))
 	})
-	if i := slices.IndexFunc(images, func(p Package) bool { return boots(p, uname) }); i >= 0 {
+	if i := slices.IndexFunc(images, func(p Package) bool { return imageMatchesUname(p, uname) }); i >= 0 {
 		running = images[i]
 	}
 
@@ -100,8 +100,8 @@ func (r Release) newestKernel(running Package, uname string, images []Package) P
 	return newest
 }
 
-// boots reports whether an image has a kernel with this uname -r.
-func boots(p Package, uname string) bool {
+// imageMatchesUname reports whether an image has a kernel with this uname -r.
+func imageMatchesUname(p Package, uname string) bool {
 	if m := debImage.FindStringSubmatch(p.Name); m != nil {
 		return m[1] == uname
 	}

@@ -124,7 +124,7 @@ func (d *Data) Match(p Package, channels []string, wanted func(cve string) bool)
 	noEpoch := !deb && version != p.Version
 	m := matcher{release: d.Release, installed: p, channels: channels, compare: d.Release.comparer(version, noEpoch)}
 	for cve, entries := range candidates {
-		a, status := m.decide(entries)
+		a, status := m.findAffectingEntry(entries)
 		if a == nil {
 			continue
 		}
@@ -251,8 +251,8 @@ func inChannels(entries []*Affected, channels ...string) (some []*Affected) {
 	return some
 }
 
-// forHost returns the entries that apply to the host, and those that a subscription would add.
-func (m *matcher) forHost(entries []*Affected) (applying, paid []*Affected) {
+// applicableEntries returns the entries that apply to the host, and those that a subscription would add.
+func (m *matcher) applicableEntries(entries []*Affected) (applying, paid []*Affected) {
 	general := inChannels(entries, "") // the release's own entries have no channel
 	own := inChannels(entries, m.channels...)
 	if len(own) == 0 {
@@ -266,17 +266,17 @@ func (m *matcher) forHost(entries []*Affected) (applying, paid []*Affected) {
 	return append(own, general...), nil
 }
 
-// decide returns the entry by which one CVE affects the package, or nil.
-func (m *matcher) decide(entries []*Affected) (*Affected, fleet.ExposureStatus) {
-	applying, paid := m.forHost(entries)
+// findAffectingEntry returns the entry by which one CVE affects the package, or nil.
+func (m *matcher) findAffectingEntry(entries []*Affected) (*Affected, fleet.ExposureStatus) {
+	applying, paid := m.applicableEntries(entries)
 
-	entry := m.worst(applying)
+	entry := m.entryWithHighestFix(applying)
 
 	// Look at a subscription's entries only if the host's own offer no fix.
 	unfixed := entry != nil && entry.Fixed == ""
 	noFreeFix := len(applying) == 0 || unfixed
 	if len(paid) > 0 && noFreeFix {
-		entry = m.worst(paid)
+		entry = m.entryWithHighestFix(paid)
 		if entry != nil && entry.Fixed != "" {
 			return entry, fleet.NeedsSubscription
 		}
@@ -309,8 +309,8 @@ func (m *matcher) clearedByTracker(entries []*Affected) bool {
 	return tracked
 }
 
-// worst returns the entry that contains the package and has the highest fixed version, or nil.
-func (m *matcher) worst(entries []*Affected) (worst *Affected) {
+// entryWithHighestFix returns the entry that contains the package and has the highest fixed version, or nil.
+func (m *matcher) entryWithHighestFix(entries []*Affected) (worst *Affected) {
 	// The notice of an update can list CVEs that concern only its other packages. The tracker has a
 	// record for each CVE, so it overrules the notice.
 	if m.clearedByTracker(entries) {
@@ -368,7 +368,7 @@ func (d *Data) Fixes(wanted func(id string) bool, limit int) (all []Fix) {
 		}
 
 		for _, id := range slices.Sorted(maps.Keys(entries)) {
-			if a, _ := anyVersion.decide(entries[id]); a != nil {
+			if a, _ := anyVersion.findAffectingEntry(entries[id]); a != nil {
 				all = append(all, Fix{ID: id, Source: name, Fixed: a.Fixed})
 			}
 			if len(all) == limit {

@@ -95,7 +95,7 @@ func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) erro
 			invalid.add(fmt.Sprintf("invalid record %.64q before byte %d: %s", d.ID, in.InputOffset(), problem))
 			continue
 		}
-		if err := d.reduce(take, invalid); err != nil {
+		if err := d.emitRecords(take, invalid); err != nil {
 			return err
 		}
 	}
@@ -173,19 +173,19 @@ func parseTime(text string) int64 {
 	return 0
 }
 
-// reduce passes on the records of a document that has no problem.
-func (d *document) reduce(take func(Release, *Record) error, invalid *InvalidRecordsError) error {
+// emitRecords passes on the records of a document that has no problem.
+func (d *document) emitRecords(take func(Release, *Record) error, invalid *InvalidRecordsError) error {
 	switch {
 	case len(d.Vulnerabilities) > 0:
-		return d.reduceCatalog(take, invalid)
+		return d.emitCatalogRecords(take, invalid)
 	case strings.HasPrefix(d.ID, "LSN-"): // live patches do not change a package
 		return nil
 	}
 	return d.reduceOSV(take)
 }
 
-// reduceCatalog passes on one Record for each vulnerability in CISA's catalog, or adds it to invalid.
-func (d *document) reduceCatalog(take func(Release, *Record) error, invalid *InvalidRecordsError) error {
+// emitCatalogRecords passes on one Record for each vulnerability in CISA's catalog, or adds it to invalid.
+func (d *document) emitCatalogRecords(take func(Release, *Record) error, invalid *InvalidRecordsError) error {
 	for _, v := range d.Vulnerabilities {
 		if !IsCVE(v.CVEID) {
 			invalid.add(fmt.Sprintf("invalid record %.64q in the catalog: expected a CVE", v.CVEID))
@@ -234,7 +234,7 @@ func (d *document) reduceOSV(take func(Release, *Record) error) error {
 		}
 
 		// A record has the highest severity of its packages.
-		severity := cmp.Or(rating(a.Ecosystem.Urgency), common.Severity)
+		severity := cmp.Or(normalizeSeverity(a.Ecosystem.Urgency), common.Severity)
 		if record.Affected == nil || slices.Index(Severities, severity) < slices.Index(Severities, record.Severity) {
 			record.Severity = severity
 		}
@@ -294,8 +294,8 @@ var Severities = []string{"critical", "high", "medium", "low", "", "negligible"}
 // before those that are known to matter less.
 var ByUrgency = []string{"critical", "high", "", "medium", "low", "negligible"}
 
-// rating converts a vendor's word to one of Severities.
-func rating(word string) string {
+// normalizeSeverity converts a vendor's word to one of Severities.
+func normalizeSeverity(word string) string {
 	word = strings.ToLower(word)
 	switch word {
 	case "important":
@@ -320,7 +320,7 @@ func (d *document) severity() string {
 // the summary, or in a link.
 func (d *document) vendorSeverity() string {
 	for _, s := range d.Severity {
-		if severity := rating(s.Score); severity != "" {
+		if severity := normalizeSeverity(s.Score); severity != "" {
 			return severity
 		}
 	}
@@ -335,7 +335,7 @@ func (d *document) vendorSeverity() string {
 			continue
 		}
 		inSummary, inURL := m[1], m[2]
-		if severity := rating(cmp.Or(inSummary, inURL)); severity != "" {
+		if severity := normalizeSeverity(cmp.Or(inSummary, inURL)); severity != "" {
 			return severity
 		}
 	}
@@ -353,7 +353,7 @@ func (d *document) cvss3Severity() string {
 		}
 
 		word, _ := cvss31.Rating(score) //nolint:errcheck // a base score is in range
-		if severity := rating(word); severity != "" {
+		if severity := normalizeSeverity(word); severity != "" {
 			return severity
 		}
 	}
@@ -365,7 +365,7 @@ func (d *document) cvss4Severity() string {
 	for _, s := range d.Severity {
 		if v, err := cvss40.ParseVector(s.Score); err == nil {
 			word, _ := cvss40.Rating(v.Score()) //nolint:errcheck // a computed score is in range
-			return rating(word)
+			return normalizeSeverity(word)
 		}
 	}
 	return ""

@@ -66,7 +66,7 @@ func Task(store Store, t *fleet.WindowTask, pseudo map[string]string) (*ssm.Send
 			return nil, window.In("Baseline", err)
 		}
 	default:
-		return req, window.In("Document", pinnedDocument(store, t, req))
+		return req, window.In("Document", bindPinnedDocument(store, t, req))
 	}
 	return req, BuiltIn(req)
 }
@@ -105,9 +105,9 @@ func (f StoreFunc) Find(typ, reference string) (*fleet.DefinitionView, error) {
 	return f(typ, reference)
 }
 
-// pinnedDocument binds a task's document to req. Unless the task follows documents, it reads each
+// bindPinnedDocument binds a task's document to req. Unless the task follows documents, it reads each
 // stored document at its pinned version.
-func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandRequest) error {
+func bindPinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandRequest) error {
 	findPinned := func(typ, reference string) (*fleet.DefinitionView, error) {
 		if typ != documentType || t.FollowDocuments {
 			return store.Find(typ, reference)

@@ -116,7 +116,7 @@ func (r *baselineReader) parse(content []byte) (*Baseline, error) {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", err)
 	}
 
-	b := r.baseline(r.table("the content", tree))
+	b := r.readBaseline(r.readMap("the content", tree))
 	if len(r.problems) > 0 {
 		problems := errors.New(strings.Join(r.problems, "; "))
 		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", datafile.ExplainSpace(content, problems))
@@ -135,8 +135,8 @@ func (r *baselineReader) errorf(format string, args ...any) {
 	r.problems = append(r.problems, fmt.Sprintf(format, args...))
 }
 
-// table returns v as a map with normalized keys. Callers remove each key as they read it.
-func (r *baselineReader) table(what string, v any) map[string]any {
+// readMap returns v as a map with normalized keys. Callers remove each key as they read it.
+func (r *baselineReader) readMap(what string, v any) map[string]any {
 	m, ok := v.(map[string]any)
 	if !ok {
 		if v != nil {
@@ -185,8 +185,8 @@ func (r *baselineReader) rejectUnknown(where string, m map[string]any, known str
 	}
 }
 
-// texts reads a list of strings, or a single string.
-func (r *baselineReader) texts(what string, v any, limit int) []string {
+// readStrings reads a list of strings, or a single string.
+func (r *baselineReader) readStrings(what string, v any, limit int) []string {
 	list, isList := v.([]any)
 	if !isList && v != nil {
 		list = []any{v}
@@ -213,7 +213,7 @@ func (r *baselineReader) texts(what string, v any, limit int) []string {
 	return all
 }
 
-func (r *baselineReader) boolean(what string, v any) bool {
+func (r *baselineReader) readBool(what string, v any) bool {
 	b, ok := v.(bool)
 	if !ok && v != nil {
 		r.errorf("%s must be true or false", what)
@@ -221,8 +221,8 @@ func (r *baselineReader) boolean(what string, v any) bool {
 	return b
 }
 
-// enum reads one of the allowed words. It ignores case, and accepts a space or hyphen for an underscore.
-func (r *baselineReader) enum(what string, v any, allowed []string) string {
+// readEnum reads one of the allowed words. It ignores case, and accepts a space or hyphen for an underscore.
+func (r *baselineReader) readEnum(what string, v any, allowed []string) string {
 	if v == nil {
 		return ""
 	}
@@ -235,16 +235,16 @@ func (r *baselineReader) enum(what string, v any, allowed []string) string {
 	return word
 }
 
-func (r *baselineReader) baseline(m map[string]any) *Baseline {
+func (r *baselineReader) readBaseline(m map[string]any) *Baseline {
 	b := &Baseline{
-		OperatingSystem: r.enum("OperatingSystem", take(m, "operatingsystem"), patchSystems),
-		PatchGroups:     r.texts("PatchGroups", take(m, "patchgroups"), 1000),
-		Default:         r.boolean("DefaultBaseline", take(m, "defaultbaseline")),
-		Approved:        r.texts("ApprovedPatches", take(m, "approvedpatches"), maxPatches),
-		Rejected:        r.texts("RejectedPatches", take(m, "rejectedpatches"), maxPatches),
-		Level:           r.enum("ApprovedPatchesComplianceLevel", take(m, "approvedpatchescompliancelevel"), Levels),
+		OperatingSystem: r.readEnum("OperatingSystem", take(m, "operatingsystem"), patchSystems),
+		PatchGroups:     r.readStrings("PatchGroups", take(m, "patchgroups"), 1000),
+		Default:         r.readBool("DefaultBaseline", take(m, "defaultbaseline")),
+		Approved:        r.readStrings("ApprovedPatches", take(m, "approvedpatches"), maxPatches),
+		Rejected:        r.readStrings("RejectedPatches", take(m, "rejectedpatches"), maxPatches),
+		Level:           r.readEnum("ApprovedPatchesComplianceLevel", take(m, "approvedpatchescompliancelevel"), Levels),
 	}
-	action := r.enum("RejectedPatchesAction", take(m, "rejectedpatchesaction"), []string{"ALLOW_AS_DEPENDENCY", "BLOCK"})
+	action := r.readEnum("RejectedPatchesAction", take(m, "rejectedpatchesaction"), []string{"ALLOW_AS_DEPENDENCY", "BLOCK"})
 	b.Block = action == "BLOCK"
 
 	if b.OperatingSystem == "" {
@@ -264,8 +264,8 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 		r.errorf("Sources is not supported: hosts get patches from their configured repositories")
 	}
 
-	b.Global = r.filters("GlobalFilters", take(m, "globalfilters"))
-	b.Rules = r.approvalRules(take(m, "approvalrules"))
+	b.Global = r.readFilters("GlobalFilters", take(m, "globalfilters"))
+	b.Rules = r.readApprovalRules(take(m, "approvalrules"))
 
 	for _, k := range ignoredBaselineKeys {
 		delete(m, k)
@@ -274,10 +274,10 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 	return b
 }
 
-// approvalRules reads a list of rules, or SSM's {PatchRules: [...]}.
-func (r *baselineReader) approvalRules(v any) (rules []Rule) {
+// readApprovalRules reads a list of rules, or SSM's {PatchRules: [...]}.
+func (r *baselineReader) readApprovalRules(v any) (rules []Rule) {
 	if wrapped, ok := v.(map[string]any); ok {
-		m := r.table("ApprovalRules", wrapped)
+		m := r.readMap("ApprovalRules", wrapped)
 		v = take(m, "patchrules")
 		r.rejectUnknown("ApprovalRules: ", m, "PatchRules")
 	}
@@ -291,22 +291,22 @@ func (r *baselineReader) approvalRules(v any) (rules []Rule) {
 	}
 
 	for i, item := range list {
-		rules = append(rules, r.rule(fmt.Sprintf("rule %d: ", i+1), item))
+		rules = append(rules, r.readRule(fmt.Sprintf("rule %d: ", i+1), item))
 	}
 	return rules
 }
 
-func (r *baselineReader) rule(where string, v any) Rule {
-	m := r.table(where+"the rule", v)
+func (r *baselineReader) readRule(where string, v any) Rule {
+	m := r.readMap(where+"the rule", v)
 	rule := Rule{
-		Level:       r.enum(where+"ComplianceLevel", take(m, "compliancelevel"), Levels),
-		NonSecurity: r.boolean(where+"EnableNonSecurity", take(m, "enablenonsecurity")),
-		Filters:     r.filters(where+"PatchFilterGroup", take(m, "patchfiltergroup")),
+		Level:       r.readEnum(where+"ComplianceLevel", take(m, "compliancelevel"), Levels),
+		NonSecurity: r.readBool(where+"EnableNonSecurity", take(m, "enablenonsecurity")),
+		Filters:     r.readFilters(where+"PatchFilterGroup", take(m, "patchfiltergroup")),
 	}
 
 	days := take(m, "approveafterdays")
 	if days != nil {
-		rule.AfterDays = r.afterDays(where, days)
+		rule.AfterDays = r.readApproveAfterDays(where, days)
 	}
 
 	if until := take(m, "approveuntildate"); until != nil {
@@ -324,7 +324,7 @@ func (r *baselineReader) rule(where string, v any) Rule {
 	for _, key := range r.keys {
 		_, present := m[plainKey(key)]
 		if v := take(m, plainKey(key)); v != nil {
-			rule.Filters = append(rule.Filters, Filter{key, r.texts(where+key, v, maxValues)})
+			rule.Filters = append(rule.Filters, Filter{key, r.readStrings(where+key, v, maxValues)})
 		} else if r.strict && present {
 			r.errorf("%s%s has no values", where, key)
 		}
@@ -333,8 +333,8 @@ func (r *baselineReader) rule(where string, v any) Rule {
 	return rule
 }
 
-// afterDays reads the value of ApproveAfterDays.
-func (r *baselineReader) afterDays(where string, v any) (days int) {
+// readApproveAfterDays reads the value of ApproveAfterDays.
+func (r *baselineReader) readApproveAfterDays(where string, v any) (days int) {
 	text := fmt.Sprint(v)
 	_, err := fmt.Sscan(text, &days)
 	valid := err == nil && days >= 0 && days <= maxDays
@@ -348,9 +348,9 @@ func (r *baselineReader) afterDays(where string, v any) (days int) {
 	return days
 }
 
-// filters reads {PatchFilters: [{Key, Values}]}.
-func (r *baselineReader) filters(where string, v any) (all []Filter) {
-	m := r.table(where, v)
+// readFilters reads {PatchFilters: [{Key, Values}]}.
+func (r *baselineReader) readFilters(where string, v any) (all []Filter) {
+	m := r.readMap(where, v)
 	filters := take(m, "patchfilters")
 	list, isList := filters.([]any)
 	switch {
@@ -366,10 +366,10 @@ func (r *baselineReader) filters(where string, v any) (all []Filter) {
 	}
 
 	for _, item := range list {
-		fields := r.table(where, item)
+		fields := r.readMap(where, item)
 		all = append(all, Filter{
-			Key:    r.enum(where+": Key", take(fields, "key"), r.keys),
-			Values: r.texts(where+": Values", take(fields, "values"), maxValues),
+			Key:    r.readEnum(where+": Key", take(fields, "key"), r.keys),
+			Values: r.readStrings(where+": Values", take(fields, "values"), maxValues),
 		})
 		r.rejectUnknown(where+": ", fields, "Key and Values")
 	}

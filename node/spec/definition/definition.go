@@ -102,41 +102,41 @@ var Types = []Type{
 	},
 	{
 		Name: fleet.BundleSignerType, Noun: "bundle signer", Command: "bundle signer",
-		Check: parsedBy(snapshot.ParseSigner, snapshot.CheckName),
+		Check: newTypeCheck(snapshot.ParseSigner, snapshot.CheckName),
 		Level: 6, Max: snapshot.Max,
 		Kind: "bundle-signer", Dir: "bundle-signers", Stage: 1,
 	},
 	{
 		Name: fleet.SnapshotType, Noun: "snapshot", Command: "snapshot",
-		Check: parsedBy(snapshot.Parse, snapshot.CheckName),
+		Check: newTypeCheck(snapshot.Parse, snapshot.CheckName),
 		Level: 6, Max: snapshot.Max, HasFiles: true,
 		Kind: "snapshot", Dir: "snapshots", Stage: 1,
 	},
 	{
 		Name: fleet.SnapshotLabelType, Noun: "snapshot label", Command: "snapshot label",
-		Check: parsedBy(snapshot.ParseLabel, snapshot.CheckName),
+		Check: newTypeCheck(snapshot.ParseLabel, snapshot.CheckName),
 		Level: 6, Max: snapshot.Max,
 		Kind: "snapshot-label", Dir: "snapshot-labels", Stage: 2,
 	},
 	{
 		Name: fleet.AdvisoriesType, Noun: "advisory set", Command: "cve data",
-		Check: parsedBy(advisory.ParseSet, advisory.CheckRelease),
+		Check: newTypeCheck(advisory.ParseSet, advisory.CheckRelease),
 		Level: 6, Max: advisory.MaxReleases, HasFiles: true,
 	},
 	{
 		Name: fleet.RiskAcceptanceType, Noun: "accepted risk", Command: "cve risk",
-		Check: parsedBy(advisory.ParseAcceptance, advisory.CheckID),
+		Check: newTypeCheck(advisory.ParseAcceptance, advisory.CheckID),
 		Level: 6, Max: advisory.MaxAcceptances,
 		Kind: "accepted-risk", Dir: "accepted-risks", Stage: 2,
 	},
 	{
 		Name: fleet.HardeningContentType, Noun: "hardening content file", Command: "hardening content",
-		Check: parsedBy(scap.ParseContent, scap.CheckName),
+		Check: newTypeCheck(scap.ParseContent, scap.CheckName),
 		Level: 6, Max: scap.MaxContents, HasFiles: true,
 	},
 	{
 		Name: fleet.PackageType, Noun: "package", Command: "package",
-		Check: parsedBy(distributor.Parse, CheckPackageName),
+		Check: newTypeCheck(distributor.Parse, CheckPackageName),
 		Level: 6, Max: distributor.MaxPackages, Labels: AnyLabels, HasFiles: true,
 	},
 	{
@@ -147,50 +147,50 @@ var Types = []Type{
 	},
 	{
 		Name: fleet.RunbookType, Noun: "runbook", Command: "runbook",
-		Check: parsedBy(runbook.Parse, window.CheckName),
+		Check: newTypeCheck(runbook.Parse, window.CheckName),
 		Level: 5, Max: runbook.MaxRunbooks, Labels: AnyLabels, Owned: true,
 		Dir: "runbooks", Stage: 3,
 	},
 	{
 		Name: fleet.WindowType, Noun: "window", Command: "window",
-		Check: parsedBy(window.Parse, window.CheckName),
+		Check: newTypeCheck(window.Parse, window.CheckName),
 		Level: 5, Max: window.MaxWindows, Labels: OnlyPaused, Owned: true,
 		Kind: "window", Dir: "windows", Stage: 4,
 	},
 	{
 		Name: fleet.FreezeType, Noun: "freeze", Command: "freeze",
-		Check: parsedBy(window.ParseFreeze, window.CheckName),
+		Check: newTypeCheck(window.ParseFreeze, window.CheckName),
 		Level: 5,
 		Kind:  "freeze", Dir: "freezes", Stage: 2,
 	},
 	{
 		Name: fleet.AssociationType, Noun: "association", Command: "state",
-		Check: parsedBy(association.Parse, window.CheckName),
+		Check: newTypeCheck(association.Parse, window.CheckName),
 		Level: 5, Max: association.Max, Labels: OnlyPaused, Owned: true,
 		Kind: "association", Dir: "associations", Stage: 4,
 	},
 	{
 		Name: fleet.NotificationType, Noun: "notification", Command: "notify",
-		Check: parsedBy(notification.Parse, window.CheckName),
+		Check: newTypeCheck(notification.Parse, window.CheckName),
 		Level: 5, Max: 50, Owned: true,
 		Kind: "notification", Dir: "notifications", Stage: 4,
 	},
 	{
 		Name: fleet.RecordingPolicyType, Noun: "recording policy", Command: "session recording",
-		Check: parsedBy(recording.Parse, window.CheckName),
+		Check: newTypeCheck(recording.Parse, window.CheckName),
 		Level: 5, Max: 50,
 		Kind: "recording", Dir: "recording-policies", Stage: 2,
 	},
 	{
 		// It has no Command or Dir, because only the AWS API uses it.
 		Name: SessionDocument, Noun: "session document",
-		Check: parsedBy(document.ParseSession, CheckDocumentName),
+		Check: newTypeCheck(document.ParseSession, CheckDocumentName),
 		Level: 6, Max: 500, Labels: AnyLabels,
 	},
 	{
 		// It is AdminOnly because a provider can give any role to anyone.
 		Name: fleet.ProviderType, Noun: "identity provider", Command: "sso",
-		Check: parsedBy(sso.Parse, sso.CheckName),
+		Check: newTypeCheck(sso.Parse, sso.CheckName),
 		Level: 5, Max: sso.MaxProviders, GrantsAccess: true, AdminOnly: true,
 		Kind: "sso", Dir: "sso", Stage: 4,
 	},
@@ -246,9 +246,9 @@ func checkRole(name string, content []byte, _ map[string]string) error {
 	return err
 }
 
-// parsedBy builds a Type.Check function from a content parser and a name validator. Attributes
+// newTypeCheck builds a Type.Check function from a content parser and a name validator. Attributes
 // are not checked.
-func parsedBy[T any](parse func([]byte) (T, error), checkName func(string) error) func(string, []byte, map[string]string) error {
+func newTypeCheck[T any](parse func([]byte) (T, error), checkName func(string) error) func(string, []byte, map[string]string) error {
 	return func(name string, content []byte, _ map[string]string) error {
 		_, err := parse(content)
 		return cmp.Or(checkName(name), err)

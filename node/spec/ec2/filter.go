@@ -38,8 +38,8 @@ type field struct {
 	values func(*Instance) []string
 }
 
-// single returns a field with one value. An empty value is absent, so not even * matches it.
-func single(source Source, value func(*Instance) string) field {
+// singleValueField returns a field with one value. An empty value is absent, so not even * matches it.
+func singleValueField(source Source, value func(*Instance) string) field {
 	return field{source, func(i *Instance) []string {
 		if v := value(i); v != "" {
 			return []string{v}
@@ -48,8 +48,8 @@ func single(source Source, value func(*Instance) string) field {
 	}}
 }
 
-// ofTags returns a field with a value for each tag for which value returns true.
-func ofTags(value func(Tag) (string, bool)) field {
+// tagField returns a field with a value for each tag for which value returns true.
+func tagField(value func(Tag) (string, bool)) field {
 	return field{Committed, func(i *Instance) (all []string) {
 		for _, t := range i.Tags {
 			if v, ok := value(t); ok {
@@ -61,18 +61,18 @@ func ofTags(value func(Tag) (string, bool)) field {
 }
 
 var fields = map[string]field{
-	"architecture":        single(Inventory, func(i *Instance) string { return i.Architecture }),
-	"availability-zone":   single(Committed, func(i *Instance) string { return i.Placement.AvailabilityZone }),
-	"instance-id":         single(Committed, func(i *Instance) string { return i.InstanceId }),
-	"instance-state-code": single(Heartbeats, func(i *Instance) string { return strconv.Itoa(i.State.Code) }),
-	"instance-state-name": single(Heartbeats, func(i *Instance) string { return i.State.Name }),
-	"launch-time":         single(Committed, func(i *Instance) string { return i.LaunchTime }),
-	"platform":            single(Inventory, func(i *Instance) string { return i.Platform }),
-	"platform-details":    single(Inventory, func(i *Instance) string { return i.PlatformDetails }),
-	"private-dns-name":    single(Enrollment, func(i *Instance) string { return i.PrivateDnsName }),
-	"private-ip-address":  single(Enrollment, func(i *Instance) string { return i.PrivateIpAddress }),
-	"tag-key":             ofTags(func(t Tag) (string, bool) { return t.Key, true }),
-	"tag-value":           ofTags(func(t Tag) (string, bool) { return t.Value, true }),
+	"architecture":        singleValueField(Inventory, func(i *Instance) string { return i.Architecture }),
+	"availability-zone":   singleValueField(Committed, func(i *Instance) string { return i.Placement.AvailabilityZone }),
+	"instance-id":         singleValueField(Committed, func(i *Instance) string { return i.InstanceId }),
+	"instance-state-code": singleValueField(Heartbeats, func(i *Instance) string { return strconv.Itoa(i.State.Code) }),
+	"instance-state-name": singleValueField(Heartbeats, func(i *Instance) string { return i.State.Name }),
+	"launch-time":         singleValueField(Committed, func(i *Instance) string { return i.LaunchTime }),
+	"platform":            singleValueField(Inventory, func(i *Instance) string { return i.Platform }),
+	"platform-details":    singleValueField(Inventory, func(i *Instance) string { return i.PlatformDetails }),
+	"private-dns-name":    singleValueField(Enrollment, func(i *Instance) string { return i.PrivateDnsName }),
+	"private-ip-address":  singleValueField(Enrollment, func(i *Instance) string { return i.PrivateIpAddress }),
+	"tag-key":             tagField(func(t Tag) (string, bool) { return t.Key, true }),
+	"tag-value":           tagField(func(t Tag) (string, bool) { return t.Value, true }),
 }
 
 type condition struct {
@@ -90,7 +90,7 @@ func Compile(filters []Filter) (q Query, _ error) {
 		field, known := fields[f.Name]
 		if key, isTag := strings.CutPrefix(f.Name, "tag:"); isTag {
 			key = tagkey.Tag(tagkey.Label(key)) // PatchGroup is shown as Patch Group
-			field = ofTags(func(t Tag) (string, bool) { return t.Value, t.Key == key })
+			field = tagField(func(t Tag) (string, bool) { return t.Value, t.Key == key })
 			known = true
 		}
 
@@ -110,7 +110,7 @@ func Compile(filters []Filter) (q Query, _ error) {
 			if f.Name == "tag-key" {
 				v = tagkey.Tag(tagkey.Label(v))
 			}
-			options = append(options, expression(v))
+			options = append(options, wildcardToRegexp(v))
 		}
 		pattern, err := regexp.Compile(`^(?s:` + strings.Join(options, "|") + `)$`)
 		if err != nil {
@@ -121,9 +121,9 @@ func Compile(filters []Filter) (q Query, _ error) {
 	return q, nil
 }
 
-// expression converts a value to a regular expression. As in EC2, ? also matches nothing, and a
+// wildcardToRegexp converts a value to a regular expression. As in EC2, ? also matches nothing, and a
 // backslash escapes the next character.
-func expression(value string) string {
+func wildcardToRegexp(value string) string {
 	var out strings.Builder
 	escaped := false
 	for i, r := range value {

@@ -81,18 +81,18 @@ func (f *AssociationFile) read(tree *value) error {
 
 	own := fieldTable{
 		{"kind", ignored},
-		{"Name", into(&f.Name, stringOf)},
-		{"Description", into(&a.Description, stringOf)},
-		{"Owner", into(&f.Owner, stringOf)},
-		{"Paused", into(&f.Paused, boolOf)},
-		{"Schedule|ScheduleExpression", rejectEmpty(into(&a.Schedule, stringOf))}, // an empty schedule could be meant as "never"
-		{"ScheduleTimezone|Timezone", into(&a.ScheduleTimezone, stringOf)},
-		{"ScheduleOffset|Offset", into(&a.ScheduleOffset, countOf)},
-		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", into(&a.ApplyOnlyAtCronInterval, boolOf)},
-		{"ComplianceSeverity|Severity", into(&a.ComplianceSeverity, stringOf)},
-		{"Before", into(&a.Before, hookOf)},
-		{"After", into(&a.After, hookOf)},
-		{"Health", into(&a.Health, hookOf)},
+		{"Name", parseInto(&f.Name, stringOf)},
+		{"Description", parseInto(&a.Description, stringOf)},
+		{"Owner", parseInto(&f.Owner, stringOf)},
+		{"Paused", parseInto(&f.Paused, boolOf)},
+		{"Schedule|ScheduleExpression", rejectEmpty(parseInto(&a.Schedule, stringOf))}, // an empty schedule could be meant as "never"
+		{"ScheduleTimezone|Timezone", parseInto(&a.ScheduleTimezone, stringOf)},
+		{"ScheduleOffset|Offset", parseInto(&a.ScheduleOffset, countOf)},
+		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", parseInto(&a.ApplyOnlyAtCronInterval, boolOf)},
+		{"ComplianceSeverity|Severity", parseInto(&a.ComplianceSeverity, stringOf)},
+		{"Before", parseInto(&a.Before, hookOf)},
+		{"After", parseInto(&a.After, hookOf)},
+		{"Health", parseInto(&a.Health, hookOf)},
 	}
 	fields := append(shared, own...).wrap(f.recordLine)
 

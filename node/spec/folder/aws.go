@@ -42,8 +42,8 @@ func elements(v *value, key string) []*value {
 	return nil
 }
 
-// aws imports a tree if it is output of the AWS CLI, and reports whether it was.
-func (im *Import) aws(source string, tree *value) bool {
+// importAWSOutput imports a tree if it is output of the AWS CLI, and reports whether it was.
+func (im *Import) importAWSOutput(source string, tree *value) bool {
 	content := get(tree, "Content")
 	described := get(tree, "Document")
 	single := get(tree, "Parameter")
@@ -53,14 +53,14 @@ func (im *Import) aws(source string, tree *value) bool {
 
 	switch {
 	case hasName(tree) && content != nil && isText(content): // get-document
-		im.awsDocument(source, tree)
+		im.importAWSDocument(source, tree)
 	case hasName(described): // describe-document
 		name := field(described, "Name")
 		im.skip(`import the output of "aws ssm get-document --name NAME"`, "%s: describe-document has no content for %.140s", source, name)
 	case hasName(single): // get-parameter
-		im.awsParameters(source, []*value{single})
+		im.importAWSParameters(source, []*value{single})
 	case isAWSList(list) || emptyExport:
-		im.awsParameters(source, list.Items)
+		im.importAWSParameters(source, list.Items)
 		for _, key := range foreignKeys(tree, "Parameters") {
 			im.skip("move it to a file of its own and import that", "%s: the key %.100q next to Parameters", source, key)
 		}
@@ -68,11 +68,11 @@ func (im *Import) aws(source string, tree *value) bool {
 			im.skip("check the name, account and region", "%s: AWS did not find %.140s", source, textOf(name))
 		}
 	case isAWSList(tree): // --query Parameters
-		im.awsParameters(source, tree.Items)
+		im.importAWSParameters(source, tree.Items)
 	case hasName(tree) && slices.Contains([]string{"String", stringList, secureString}, field(tree, "Type")): // --query Parameter
-		im.awsParameters(source, []*value{tree})
+		im.importAWSParameters(source, []*value{tree})
 	default:
-		if !im.awsListing(source, tree) {
+		if !im.skipAWSListing(source, tree) {
 			return false
 		}
 	}
@@ -106,8 +106,8 @@ func foreignKeys(tree *value, list string) (keys []string) {
 	return keys
 }
 
-// awsListing reports whether a tree is one of awsListings. If so, it notes each element as not imported.
-func (im *Import) awsListing(source string, tree *value) bool {
+// skipAWSListing reports whether a tree is one of awsListings. If so, it notes each element as not imported.
+func (im *Import) skipAWSListing(source string, tree *value) bool {
 	for _, l := range awsListings {
 		list := get(tree, l.key)
 		if list == nil || list.Kind != datafile.List || len(foreignKeys(tree, l.key)) > 0 {
@@ -125,11 +125,11 @@ func (im *Import) awsListing(source string, tree *value) bool {
 	return false
 }
 
-func (im *Import) awsParameters(source string, list []*value) {
+func (im *Import) importAWSParameters(source string, list []*value) {
 	for _, p := range list {
 		name, typ := field(p, "Name"), field(p, "Type")
 		if name == "" {
-			im.skip(nextFixInput, "%s: %sa parameter has no name", source, at(p))
+			im.skip(nextFixInput, "%s: %sa parameter has no name", source, linePrefix(p))
 			continue
 		}
 		name = withoutParameterARN(name)
@@ -138,7 +138,7 @@ func (im *Import) awsParameters(source string, list []*value) {
 		}
 
 		im.linkScalars(source, name, p)
-		im.awsExtras(source, name, p)
+		im.reportIgnoredProperties(source, name, p)
 		im.add(source, awsParameter(name, p))
 	}
 }
@@ -188,8 +188,8 @@ func awsParameter(name string, p *value) *imported {
 	return n
 }
 
-// awsExtras reports the properties of a parameter that fleet does not import.
-func (im *Import) awsExtras(source, name string, p *value) {
+// reportIgnoredProperties reports the properties of a parameter that fleet does not import.
+func (im *Import) reportIgnoredProperties(source, name string, p *value) {
 	for _, policy := range elements(p, "Policies") {
 		im.skip("parameters do not expire or notify; schedule \"fleet param rm\" or a reminder yourself",
 			"%s: the %.40s policy of %.140s", source, cmp.Or(field(policy, "PolicyType"), "parameter"), name)
@@ -210,7 +210,7 @@ func (im *Import) awsExtras(source, name string, p *value) {
 	}
 }
 
-func (im *Import) awsDocument(source string, d *value) {
+func (im *Import) importAWSDocument(source string, d *value) {
 	name := field(d, "Name")
 	if t := field(d, "DocumentType"); t != "" && t != "Command" && t != "Automation" {
 		im.skip("fleet runs only Command and Automation documents; rewrite it as one of those, or as a script",
@@ -244,7 +244,7 @@ func isAWSWindow(tree *value) bool {
 	return get(tree, "kind") == nil && strings.HasPrefix(field(tree, "WindowId"), "mw-") && get(tree, "Duration") != nil
 }
 
-func (im *Import) awsWindow(source string, text []byte) error {
+func (im *Import) importAWSWindow(source string, text []byte) error {
 	f, err := ParseWindowFile(text)
 	if err != nil {
 		return err
@@ -268,8 +268,8 @@ func hasTasks(item *Item) bool {
 	return err != nil || len(f.Window.Tasks)+len(f.Window.Targets) > 0
 }
 
-// awsSummary reports what applies to an export as a whole.
-func (im *Import) awsSummary() {
+// reportAWSSummary reports what applies to an export as a whole.
+func (im *Import) reportAWSSummary() {
 	var renumbered, untyped []string
 	parameters, described := false, false
 	for _, key := range slices.Sorted(maps.Keys(im.items)) {

@@ -71,7 +71,7 @@ func (f *AssociationFile) readAWS(v *value) error {
 	return err
 }
 
-func (im *Import) awsAssociation(source string, text []byte, v *value) error {
+func (im *Import) importAWSAssociation(source string, text []byte, v *value) error {
 	f, err := ParseAssociationFile(text)
 	if err != nil {
 		return err

@@ -28,9 +28,9 @@ type scalarID struct {
 	position datafile.Position
 }
 
-// link records that the value "to" contains a copy of the value "from", and also the reverse
+// recordCopy records that the value "to" contains a copy of the value "from", and also the reverse
 // if equal is set. Each is identified by a parameter name or a scalarID.
-func (im *Import) link(from, to any, equal bool) {
+func (im *Import) recordCopy(from, to any, equal bool) {
 	if im.copies == nil {
 		im.copies = map[any][]any{}
 	}
@@ -47,10 +47,10 @@ func (im *Import) linkScalars(source, name string, v *value) {
 		return
 	}
 	if isText(v) {
-		im.link(scalarID{source, v.Position}, name, wholeValue)
+		im.recordCopy(scalarID{source, v.Position}, name, wholeValue)
 	}
 	for _, element := range v.Items {
-		im.link(scalarID{source, element.Position}, name, partOfValue)
+		im.recordCopy(scalarID{source, element.Position}, name, partOfValue)
 	}
 	im.linkScalars(source, name, get(v, "value")) // the long form, {value: ..., description: ...}
 }

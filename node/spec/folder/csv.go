@@ -106,10 +106,10 @@ func parseHeader(line []byte, comma rune) *header {
 
 func looksLikeTable(text []byte) bool { return csvHeader(text) != nil }
 
-// csv imports a table that has at least the columns "name" and "value". It ignores empty rows
+// importCSV imports a table that has at least the columns "name" and "value". It ignores empty rows
 // and title rows above the header. exact is the same content as text, with its original line
 // endings.
-func (im *Import) csv(source string, text, exact []byte) error {
+func (im *Import) importCSV(source string, text, exact []byte) error {
 	h := csvHeader(text)
 	if h == nil {
 		return errors.New("no header row with the columns name and value")
@@ -148,7 +148,7 @@ func (im *Import) csv(source string, text, exact []byte) error {
 		if rows == maxEntries {
 			return fmt.Errorf("more than %d rows", maxEntries)
 		}
-		im.csvRow(source, h, r, lines, row)
+		im.importCSVRow(source, h, r, lines, row)
 	}
 }
 
@@ -166,15 +166,15 @@ func (im *Import) rowValue(source string, h *header, r *csv.Reader, lines *lineC
 		}
 		if warning != "" {
 			im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`,
-				"%s: %s%s", source, at(v), warning)
+				"%s: %s%s", source, linePrefix(v), warning)
 		}
 		v.Pairs = append(v.Pairs, datafile.Pair{Key: column, Value: &value{Kind: datafile.String, Text: text}})
 	}
 	return v
 }
 
-// csvRow imports the row that r has just returned.
-func (im *Import) csvRow(source string, h *header, r *csv.Reader, lines *lineCursor, row []string) {
+// importCSVRow imports the row that r has just returned.
+func (im *Import) importCSVRow(source string, h *header, r *csv.Reader, lines *lineCursor, row []string) {
 	v := im.rowValue(source, h, r, lines, row)
 	name, typ := get(v, "name"), get(v, "type")
 	hasExtraCells := len(row) > h.width && strings.TrimSpace(strings.Join(row[h.width:], "")) != ""
@@ -182,10 +182,10 @@ func (im *Import) csvRow(source string, h *header, r *csv.Reader, lines *lineCur
 	switch {
 	case len(v.Pairs) == 0: // an empty row
 	case name == nil:
-		im.skip(nextFixInput, "%s: %sthe row has no name", source, at(v))
+		im.skip(nextFixInput, "%s: %sthe row has no name", source, linePrefix(v))
 	case hasExtraCells:
 		im.skip("put double quotes around values that contain the separator, and import again",
-			"%s: %s%.100s: the row has more cells than the header", source, at(v), textOf(name))
+			"%s: %s%.100s: the row has more cells than the header", source, linePrefix(v), textOf(name))
 	default:
 		// define reads the syntax of a parameter file, which has neither a name key nor SecureString.
 		secret := typ != nil && strings.EqualFold(textOf(typ), secureString)
@@ -193,7 +193,7 @@ func (im *Import) csvRow(source string, h *header, r *csv.Reader, lines *lineCur
 			marksSecret := p.Key == "type" && secret
 			return p.Key == "name" || marksSecret
 		})
-		im.define(source, textOf(name), v, secret)
+		im.importParameter(source, textOf(name), v, secret)
 	}
 }
 

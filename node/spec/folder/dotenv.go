@@ -85,7 +85,7 @@ func parseEnv(text string) ([]envEntry, error) {
 
 		p.warnings = nil
 		p.uses = map[string]string{}
-		value, err := p.value()
+		value, err := p.readValue()
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", line, err)
 		}
@@ -109,10 +109,10 @@ func (p *envParser) warn(text string) {
 	}
 }
 
-func (p *envParser) value() (string, error) {
+func (p *envParser) readValue() (string, error) {
 	if trimmed := strings.TrimLeft(p.rest, envBlanks); strings.HasPrefix(trimmed, `'`) || strings.HasPrefix(trimmed, `"`) {
 		p.rest = trimmed
-		return p.quoted()
+		return p.readQuoted()
 	}
 
 	text := p.restOfLine()
@@ -132,9 +132,9 @@ func (p *envParser) value() (string, error) {
 	return p.expand(strings.Trim(text, envBlanks), nil) // only double quotes have escapes
 }
 
-// quoted reads a quoted value, and any comment after it.
-func (p *envParser) quoted() (string, error) {
-	value, lastQuote, err := p.quotedParts()
+// readQuoted reads a quoted value, and any comment after it.
+func (p *envParser) readQuoted() (string, error) {
+	value, lastQuote, err := p.readQuotedParts()
 	if err != nil {
 		return "", err
 	}
@@ -158,9 +158,9 @@ func (p *envParser) quoted() (string, error) {
 	return value, nil
 }
 
-// quotedParts joins adjacent quoted parts as a shell does, which is how "fleet param env" writes a
+// readQuotedParts joins adjacent quoted parts as a shell does, which is how "fleet param env" writes a
 // single quote. last is the quote character of the last part, or 0 if that part is \'.
-func (p *envParser) quotedParts() (value string, last byte, err error) {
+func (p *envParser) readQuotedParts() (value string, last byte, err error) {
 	var b strings.Builder
 	for p.rest != "" {
 		if strings.HasPrefix(p.rest, `\'`) {
@@ -216,8 +216,8 @@ func closingQuote(text string) int {
 // envEscapes are the backslash escapes in double quotes.
 var envEscapes = map[byte]string{'n': "\n", 'r': "\r", 't': "\t", '"': `"`, '\'': `'`, '\\': `\`, '`': "`", '\n': ""}
 
-// backslash reads the escape at the start of text, and returns its value and length in bytes.
-func (p *envParser) backslash(text string, escapes map[byte]string) (string, int) {
+// readEscape reads the escape at the start of text, and returns its value and length in bytes.
+func (p *envParser) readEscape(text string, escapes map[byte]string) (string, int) {
 	if len(text) > 1 {
 		if escaped, ok := escapes[text[1]]; ok {
 			return escaped, 2
@@ -236,14 +236,14 @@ func (p *envParser) expand(text string, escapes map[byte]string) (string, error)
 		case strings.HasPrefix(text, `\$`):
 			part, size = "$", 2
 		case text[0] == '\\':
-			part, size = p.backslash(text, escapes)
+			part, size = p.readEscape(text, escapes)
 		case text[0] == '`' || strings.HasPrefix(text, "$("):
 			p.warn("a command substitution was kept as written")
 		case strings.HasPrefix(text, "$$"):
 			part, size = "$$", 2
 			p.warn("$$ was kept as written")
 		case text[0] == '$' && len(text) > 1:
-			part, size = p.reference(text)
+			part, size = p.expandReference(text)
 			p.expanded += len(part)
 			if p.expanded > maxExpansion {
 				return "", fmt.Errorf("variables expand to more than %d MiB", maxExpansion>>20)
@@ -258,8 +258,8 @@ func (p *envParser) expand(text string, escapes map[byte]string) (string, error)
 // maxExpansion limits the bytes that variable expansion can add to a file.
 const maxExpansion = 16 << 20
 
-// reference expands the $ reference at the start of text, and returns its value and length in bytes.
-func (p *envParser) reference(text string) (string, int) {
+// expandReference expands the $ reference at the start of text, and returns its value and length in bytes.
+func (p *envParser) expandReference(text string) (string, int) {
 	m := envReference.FindStringSubmatch(text)
 	if m == nil {
 		if text[1] == '{' {
@@ -286,8 +286,8 @@ func (p *envParser) reference(text string) (string, int) {
 	return "$", 1
 }
 
-// env imports the assignments of a .env file. The last one of a name wins.
-func (im *Import) env(source string, entries []envEntry) {
+// importEnv imports the assignments of a .env file. The last one of a name wins.
+func (im *Import) importEnv(source string, entries []envEntry) {
 	last := map[string]envEntry{}
 	for _, e := range entries {
 		last[e.name] = e
@@ -297,7 +297,7 @@ func (im *Import) env(source string, entries []envEntry) {
 		for _, name := range slices.Sorted(maps.Keys(e.uses)) {
 			if used := e.uses[name]; used != "" {
 				equal := used == e.value
-				im.link(im.prefixed(name), im.prefixed(e.name), equal)
+				im.recordCopy(im.prefixed(name), im.prefixed(e.name), equal)
 			}
 		}
 		for _, doubt := range e.warnings {
@@ -307,7 +307,7 @@ func (im *Import) env(source string, entries []envEntry) {
 		switch winner := last[e.name]; {
 		case winner.line == e.line && winner.value == e.value:
 			v := &value{Kind: datafile.String, Text: e.value, Position: datafile.Position{Line: int32(e.line)}}
-			im.define(source, e.name, v, notSecret)
+			im.importParameter(source, e.name, v, notSecret)
 		case winner.value != e.value:
 			im.warn("remove the line that you do not want", "%s: line %d: %.100s is overridden on line %d", source, e.line, e.name, winner.line)
 		}

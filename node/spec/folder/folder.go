@@ -177,9 +177,9 @@ func parseFile(path, rel string, text []byte) ([]*Item, error) {
 	case isBaseline(tree):
 		return []*Item{{Type: Baseline, Name: name, Content: text, File: rel}}, nil
 	case get(tree, "schemaVersion") == nil:
-		read := parameters
+		read := parseParameters
 		if kind := get(tree, "kind"); kind != nil && strings.EqualFold(textOf(kind), kindGrants) {
-			read = grants
+			read = parseGrants
 		}
 		items, err := read(tree)
 		for _, item := range items {

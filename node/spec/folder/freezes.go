@@ -64,11 +64,11 @@ func readFreeze(f *fleet.Freeze, tree *value) error {
 			list = v
 			return nil
 		}},
-		{"Windows|Window", into(&f.Windows, namesOf)},
-		{"Timezone", into(&zone, zoneOf)},
+		{"Windows|Window", parseInto(&f.Windows, namesOf)},
+		{"Timezone", parseInto(&zone, zoneOf)},
 		{"kind", ignored},
 		{"Name", ignored},
-		{"Description", into(&f.Description, stringOf)},
+		{"Description", parseInto(&f.Description, stringOf)},
 	}
 	fields = append(fields, single.fields()...)
 	if err := fields.read(tree); err != nil {
@@ -86,7 +86,7 @@ func readFreeze(f *fleet.Freeze, tree *value) error {
 		return err
 	}
 
-	return each(listOf(list), func(item *value) error {
+	return collectErrors(listOf(list), func(item *value) error {
 		texts := periodTexts{}
 		if err := texts.fields().read(item); err != nil {
 			return err
@@ -102,7 +102,7 @@ func namesOf(key string, v *value) ([]string, error) {
 	texts, err := textsOf(key, v)
 	names := strings.Fields(strings.ReplaceAll(strings.Join(texts, " "), ",", " "))
 	if err == nil && len(names) == 0 {
-		err = emptySelector(key, v)
+		err = errEmptySelector(key, v)
 	}
 	return names, err
 }

@@ -28,8 +28,8 @@ import (
 //	      - label: [role=db]
 const kindGrants = "grants"
 
-// grants parses a grants file.
-func grants(tree *value) ([]*Item, error) {
+// parseGrants parses a grants file.
+func parseGrants(tree *value) ([]*Item, error) {
 	list := get(tree, kindGrants)
 	if list == nil || len(list.Pairs) == 0 {
 		return nil, errors.New("no grants defined: expected a map of paths under grants")
@@ -40,11 +40,11 @@ func grants(tree *value) ([]*Item, error) {
 	for _, p := range list.Pairs {
 		readers, attributes, err := cutOwner(p.Value)
 		if err != nil {
-			problems = append(problems, fmt.Errorf("%s%s: %w", at(p.Value), p.Key, err))
+			problems = append(problems, fmt.Errorf("%s%s: %w", linePrefix(p.Value), p.Key, err))
 			continue
 		}
 		if strings.Trim(p.Key, "/") == "" {
-			problems = append(problems, fmt.Errorf("%scannot grant %q: specify a path below /, or a parameter name", at(p.Value), p.Key))
+			problems = append(problems, fmt.Errorf("%scannot grant %q: specify a path below /, or a parameter name", linePrefix(p.Value), p.Key))
 			continue
 		}
 
@@ -52,7 +52,7 @@ func grants(tree *value) ([]*Item, error) {
 		for _, r := range readers {
 			reader, err := readerOf(r)
 			if err != nil {
-				problems = append(problems, fmt.Errorf("%s%s: %w", at(r), p.Key, err))
+				problems = append(problems, fmt.Errorf("%s%s: %w", linePrefix(r), p.Key, err))
 			}
 			g.Readers = append(g.Readers, reader)
 		}

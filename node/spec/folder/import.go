@@ -41,7 +41,7 @@ type Import struct {
 	Failed   []error
 
 	items          map[string]*imported
-	copies         map[any][]any // for each value, the values that contain a copy of it; see link
+	copies         map[any][]any // for each value, the values that contain a copy of it; see recordCopy
 	mayHaveAliases bool          // the current file may contain YAML aliases
 }
 
@@ -173,7 +173,7 @@ func newer(a, b string) bool {
 func (im *Import) Items() []*Item {
 	im.markSecrets()
 	im.markCopies()
-	im.awsSummary()
+	im.reportAWSSummary()
 
 	existing := map[string]*Item{}
 	for _, item := range im.Existing {
@@ -304,12 +304,12 @@ func (im *Import) WarnOfCredentials(items []*Item) {
 
 // File imports a file. The format is detected from its name and content.
 func (im *Import) File(name string, b []byte) {
-	if err := im.file(name, b); err != nil {
+	if err := im.importFile(name, b); err != nil {
 		im.Failed = append(im.Failed, fmt.Errorf("%s: %w", name, err))
 	}
 }
 
-func (im *Import) file(name string, b []byte) error {
+func (im *Import) importFile(name string, b []byte) error {
 	text, err := savedtext.Decode(b)
 	if err != nil {
 		return err
@@ -331,15 +331,15 @@ func (im *Import) file(name string, b []byte) error {
 		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n")) // some Mac programs use CR line endings
 		exact = text
 	}
-	return im.byFormat(name, text, exact)
+	return im.detectFormatAndImport(name, text, exact)
 }
 
-// byFormat detects the format of a file and imports it. exact is text with its original line endings.
-func (im *Import) byFormat(name string, text, exact []byte) error {
+// detectFormatAndImport detects the format of a file and imports it. exact is text with its original line endings.
+func (im *Import) detectFormatAndImport(name string, text, exact []byte) error {
 	base := strings.ToLower(filepath.Base(name))
 	extension := path.Ext(base)
 	if extension == ".csv" || extension == ".tsv" {
-		return im.csv(name, text, exact)
+		return im.importCSV(name, text, exact)
 	}
 
 	// Also check the content, because standard input has no file name. Try .env first, because
@@ -348,7 +348,7 @@ func (im *Import) byFormat(name string, text, exact []byte) error {
 	if namedEnv || envFile.Match(text) {
 		entries, err := parseEnv(string(exact))
 		if err == nil {
-			im.env(name, entries)
+			im.importEnv(name, entries)
 			return nil
 		}
 
@@ -358,18 +358,18 @@ func (im *Import) byFormat(name string, text, exact []byte) error {
 		}
 	}
 	if extension == ".txt" && looksLikeTable(text) {
-		return im.csv(name, text, exact)
+		return im.importCSV(name, text, exact)
 	}
 
 	// YAML reads most plain text as one scalar, so only another result shows that the file is YAML.
 	tree, err := parseTree(text)
 	if err == nil && !isText(tree) {
 		im.mayHaveAliases = bytes.Contains(text, []byte("&")) && !json.Valid(text)
-		return im.tree(name, text, tree)
+		return im.importTree(name, text, tree)
 	}
 
 	if looksLikeTable(text) {
-		return im.csv(name, text, exact)
+		return im.importCSV(name, text, exact)
 	}
 	if err != nil {
 		return err
@@ -382,8 +382,8 @@ func isListFile(tree *value, kind string) bool {
 	return strings.EqualFold(field(tree, "kind"), kind) && get(tree, kind) != nil
 }
 
-// listFile imports such a file. It keeps the items that read returns beside an error.
-func (im *Import) listFile(source string, tree *value, kind string, read func(*value) ([]*Item, error)) error {
+// importListFile imports such a file. It keeps the items that read returns beside an error.
+func (im *Import) importListFile(source string, tree *value, kind string, read func(*value) ([]*Item, error)) error {
 	items, err := read(tree)
 	for _, item := range items {
 		im.add(source, &imported{Item: *item, known: true, typed: true})
@@ -394,8 +394,8 @@ func (im *Import) listFile(source string, tree *value, kind string, read func(*v
 	return err
 }
 
-// tree imports JSON or YAML.
-func (im *Import) tree(source string, text []byte, tree *value) error {
+// importTree imports JSON or YAML.
+func (im *Import) importTree(source string, text []byte, tree *value) error {
 	fileName := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
 	statedName := cmp.Or(field(tree, "Name"), fileName)
 	addWholeFile := func(typ, name string) {
@@ -404,28 +404,28 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 
 	switch {
 	case isListFile(tree, kindParameters):
-		return im.listFile(source, tree, kindParameters, parameters)
+		return im.importListFile(source, tree, kindParameters, parseParameters)
 	case isListFile(tree, kindGrants):
-		return im.listFile(source, tree, kindGrants, grants)
+		return im.importListFile(source, tree, kindGrants, parseGrants)
 	case get(tree, "schemaVersion") != nil:
 		addWholeFile(DocumentType(text), fileName)
 	case isAWSWindow(tree):
-		return im.awsWindow(source, text)
+		return im.importAWSWindow(source, text)
 	case awsAssociation(tree) != nil:
-		return im.awsAssociation(source, text, awsAssociation(tree))
+		return im.importAWSAssociation(source, text, awsAssociation(tree))
 	case typeOf(tree) != "":
 		addWholeFile(typeOf(tree), statedName)
 	case isBaseline(tree) && (hasName(tree) || get(tree, "kind") != nil):
 		addWholeFile(Baseline, statedName)
 	default:
-		return im.otherTree(source, tree)
+		return im.importOtherTree(source, tree)
 	}
 	return nil
 }
 
-// otherTree imports the remaining outputs of the AWS CLI, or else a map of plain values.
-func (im *Import) otherTree(source string, tree *value) error {
-	if recognized := im.aws(source, tree); recognized {
+// importOtherTree imports the remaining outputs of the AWS CLI, or else a map of plain values.
+func (im *Import) importOtherTree(source string, tree *value) error {
+	if recognized := im.importAWSOutput(source, tree); recognized {
 		return nil
 	}
 	if tree.Kind == datafile.List && len(tree.Items) > 0 {
@@ -433,19 +433,19 @@ func (im *Import) otherTree(source string, tree *value) error {
 	}
 
 	for _, p := range tree.Pairs {
-		im.plain(source, p.Key, p.Value)
+		im.importNestedValues(source, p.Key, p.Value)
 	}
 	return nil
 }
 
-// plain imports nested values, naming each by its key path: {db: {url: x}} defines db/url.
-func (im *Import) plain(source, name string, v *value) {
+// importNestedValues imports nested values, naming each by its key path: {db: {url: x}} defines db/url.
+func (im *Import) importNestedValues(source, name string, v *value) {
 	if v.Kind != datafile.Map || len(name) > maxName {
-		im.define(source, name, v, notSecret)
+		im.importParameter(source, name, v, notSecret)
 		return
 	}
 	for _, p := range v.Pairs {
-		im.plain(source, name+"/"+p.Key, p.Value)
+		im.importNestedValues(source, name+"/"+p.Key, p.Value)
 	}
 }
 
@@ -464,26 +464,26 @@ func (im *Import) prefixed(name string) string {
 // notSecret is the last argument of define for a format that cannot mark secrets.
 const notSecret = false
 
-// define imports a parameter from a source other than AWS.
-func (im *Import) define(source, name string, v *value, secret bool) {
+// importParameter imports a parameter from a source other than AWS.
+func (im *Import) importParameter(source, name string, v *value, secret bool) {
 	name = im.prefixed(name)
 	if len(name) > maxName || !validName.MatchString(name) {
 		im.skip(fmt.Sprintf("rename it: a name can have up to %d letters, digits and _.- with single slashes between its parts", maxName),
-			"%s: %s%.100q is not a valid name", source, at(v), name)
+			"%s: %s%.100q is not a valid name", source, linePrefix(v), name)
 		return
 	}
 
 	im.linkScalars(source, name, v)
-	item, err := parameter(name, v)
+	item, err := parseParameter(name, v)
 	if err == nil && len(item.Content) == 0 {
 		err = errNoValue
 	}
 	switch {
 	case errors.Is(err, errNoValue):
 		im.skip("parameters cannot be empty; give it a value, or let the application use its default. An earlier value stays in the folder until you delete it there",
-			"%s: %s%s: %v", source, at(v), name, err)
+			"%s: %s%s: %v", source, linePrefix(v), name, err)
 	case err != nil:
-		im.skip(nextFixInput, "%s: %s%s: %v", source, at(v), name, err)
+		im.skip(nextFixInput, "%s: %s%s: %v", source, linePrefix(v), name, err)
 	default:
 		typed := v.Kind == datafile.List || get(v, "type") != nil
 		im.add(source, &imported{Item: *item, known: true, typed: typed, secret: secret})

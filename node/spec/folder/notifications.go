@@ -31,28 +31,28 @@ func ParseNotificationFile(content []byte) (*NotificationFile, error) {
 	f := new(NotificationFile)
 	n := &f.Notification
 	err := parseKind(content, kindNotification, fieldTable{
-		{"On", skipEmpty(into(&n.On, textsOf))},
-		{"Pattern|EventPattern", into(&n.Pattern, func(_ string, v *value) (string, error) {
+		{"On", skipEmpty(parseInto(&n.On, textsOf))},
+		{"Pattern|EventPattern", parseInto(&n.Pattern, func(_ string, v *value) (string, error) {
 			if isText(v) {
 				return ParsePattern([]byte(v.Text))
 			}
 			return patternOf(v)
 		})},
-		{"Webhook", into(&n.Webhook, webhookOf)},
-		{"Slack", into(&n.Slack, slackOf)},
-		{"Teams", into(&n.Teams, teamsOf)},
-		{"Mail|Email", into(&n.Mail, mailOf)},
-		{"Syslog", into(&n.Syslog, syslogOf)},
-		{"S3", into(&n.S3, s3Of)},
+		{"Webhook", parseInto(&n.Webhook, webhookOf)},
+		{"Slack", parseInto(&n.Slack, slackOf)},
+		{"Teams", parseInto(&n.Teams, teamsOf)},
+		{"Mail|Email", parseInto(&n.Mail, mailOf)},
+		{"Syslog", parseInto(&n.Syslog, syslogOf)},
+		{"S3", parseInto(&n.S3, s3Of)},
 		{"kind", ignored},
-		{"Name", into(&f.Name, stringOf)},
-		{"Owner", into(&f.Owner, stringOf)},
-		{"Description", into(&n.Description, stringOf)},
-		{"CA", into(&n.CA, stringOf)},
-		{"ClientCert", into(&n.ClientCert, stringOf)},
-		{"ClientKey", into(&n.ClientKey, stringOf)},
-		{"Proxy", into(&n.Proxy, stringOf)},
-		{"Lead", into(&n.Lead, stringOf)},
+		{"Name", parseInto(&f.Name, stringOf)},
+		{"Owner", parseInto(&f.Owner, stringOf)},
+		{"Description", parseInto(&n.Description, stringOf)},
+		{"CA", parseInto(&n.CA, stringOf)},
+		{"ClientCert", parseInto(&n.ClientCert, stringOf)},
+		{"ClientKey", parseInto(&n.ClientKey, stringOf)},
+		{"Proxy", parseInto(&n.Proxy, stringOf)},
+		{"Lead", parseInto(&n.Lead, stringOf)},
 	}.read)
 	if err != nil {
 		return nil, err
@@ -67,48 +67,48 @@ func ParseNotificationFile(content []byte) (*NotificationFile, error) {
 func webhookOf(_ string, v *value) (*fleet.WebhookSink, error) {
 	s := new(fleet.WebhookSink)
 	return s, readSink(v, &s.URL, fieldTable{
-		{"Authorization", into(&s.Authorization, stringOf)},
-		{"SigningKey", into(&s.SigningKey, stringOf)},
-		{"URL", into(&s.URL, stringOf)},
+		{"Authorization", parseInto(&s.Authorization, stringOf)},
+		{"SigningKey", parseInto(&s.SigningKey, stringOf)},
+		{"URL", parseInto(&s.URL, stringOf)},
 	})
 }
 
 func slackOf(_ string, v *value) (*fleet.SlackSink, error) {
 	s := new(fleet.SlackSink)
-	return s, readSink(v, &s.URL, fieldTable{{"URL", into(&s.URL, stringOf)}})
+	return s, readSink(v, &s.URL, fieldTable{{"URL", parseInto(&s.URL, stringOf)}})
 }
 
 func teamsOf(_ string, v *value) (*fleet.TeamsSink, error) {
 	s := new(fleet.TeamsSink)
-	return s, readSink(v, &s.URL, fieldTable{{"URL", into(&s.URL, stringOf)}})
+	return s, readSink(v, &s.URL, fieldTable{{"URL", parseInto(&s.URL, stringOf)}})
 }
 
 func mailOf(_ string, v *value) (*fleet.MailSink, error) {
 	s := new(fleet.MailSink)
 	return s, fieldTable{
-		{"From", into(&s.From, stringOf)},
-		{"Password", into(&s.Password, stringOf)},
-		{"Server", into(&s.Server, stringOf)},
-		{"To", into(&s.To, textsOf)},
-		{"User", into(&s.User, stringOf)},
+		{"From", parseInto(&s.From, stringOf)},
+		{"Password", parseInto(&s.Password, stringOf)},
+		{"Server", parseInto(&s.Server, stringOf)},
+		{"To", parseInto(&s.To, textsOf)},
+		{"User", parseInto(&s.User, stringOf)},
 	}.read(v)
 }
 
 func syslogOf(_ string, v *value) (*fleet.SyslogSink, error) {
 	s := new(fleet.SyslogSink)
-	return s, readSink(v, &s.Server, fieldTable{{"Framing", into(&s.Framing, stringOf)}, {"Server", into(&s.Server, stringOf)}})
+	return s, readSink(v, &s.Server, fieldTable{{"Framing", parseInto(&s.Framing, stringOf)}, {"Server", parseInto(&s.Server, stringOf)}})
 }
 
 func s3Of(_ string, v *value) (*fleet.S3Sink, error) {
 	s := new(fleet.S3Sink)
 	return s, fieldTable{
-		{"AccessKey", into(&s.AccessKey, stringOf)},
-		{"Endpoint", into(&s.Endpoint, stringOf)},
-		{"Location", into(&s.Location, stringOf)},
-		{"Output", into(&s.Output, boolOf)},
-		{"Recordings", into(&s.Recordings, boolOf)},
-		{"Region", into(&s.Region, stringOf)},
-		{"SecretKey", into(&s.SecretKey, stringOf)},
+		{"AccessKey", parseInto(&s.AccessKey, stringOf)},
+		{"Endpoint", parseInto(&s.Endpoint, stringOf)},
+		{"Location", parseInto(&s.Location, stringOf)},
+		{"Output", parseInto(&s.Output, boolOf)},
+		{"Recordings", parseInto(&s.Recordings, boolOf)},
+		{"Region", parseInto(&s.Region, stringOf)},
+		{"SecretKey", parseInto(&s.SecretKey, stringOf)},
 	}.read(v)
 }
 
@@ -135,7 +135,7 @@ func ParsePattern(text []byte) (string, error) {
 
 func patternOf(v *value) (string, error) {
 	if v.Kind != datafile.Map {
-		return "", fleet.Errorf(fleet.Invalid, `%sa pattern must be an object such as {"source": ["aws.ssm"]}`, at(v))
+		return "", fleet.Errorf(fleet.Invalid, `%sa pattern must be an object such as {"source": ["aws.ssm"]}`, linePrefix(v))
 	}
 	return string(v.JSON()), nil
 }

@@ -29,20 +29,20 @@ func (e *UnknownKindError) Error() string {
 	return fmt.Sprintf("%sunknown kind %.40q: expected %s", e.position, e.Kind, kinds())
 }
 
-// parameters reads a file with parameters.
-func parameters(tree *value) ([]*Item, error) {
+// parseParameters reads a file with parameters.
+func parseParameters(tree *value) ([]*Item, error) {
 	kind := get(tree, "kind")
 	if kind == nil {
 		return nil, errors.New("unrecognized file: expected schemaVersion (for a document) or kind: " + kinds())
 	}
 	if !strings.EqualFold(textOf(kind), kindParameters) && !strings.EqualFold(textOf(kind), Parameter) {
-		return nil, &UnknownKindError{Kind: textOf(kind), position: at(kind)}
+		return nil, &UnknownKindError{Kind: textOf(kind), position: linePrefix(kind)}
 	}
 
 	var problems []error
 	for _, p := range tree.Pairs {
 		if !strings.EqualFold(p.Key, "kind") && !strings.EqualFold(p.Key, kindParameters) {
-			problems = append(problems, fmt.Errorf("%sunknown key %.64q: expected kind or parameters", at(p.Value), p.Key))
+			problems = append(problems, fmt.Errorf("%sunknown key %.64q: expected kind or parameters", linePrefix(p.Value), p.Key))
 		}
 	}
 
@@ -51,14 +51,14 @@ func parameters(tree *value) ([]*Item, error) {
 		return nil, errors.Join(append(problems, errors.New("no parameters defined"))...) // probably a mistake, such as wrong indentation
 	}
 	if list.Kind != datafile.Map {
-		return nil, fmt.Errorf("%sparameters must be NAME: VALUE pairs, one per line", at(list))
+		return nil, fmt.Errorf("%sparameters must be NAME: VALUE pairs, one per line", linePrefix(list))
 	}
 
 	var items []*Item
 	for _, p := range list.Pairs {
-		item, err := parameter(p.Key, p.Value)
+		item, err := parseParameter(p.Key, p.Value)
 		if err != nil {
-			problems = append(problems, fmt.Errorf("%s%s: %w", at(p.Value), p.Key, err))
+			problems = append(problems, fmt.Errorf("%s%s: %w", linePrefix(p.Value), p.Key, err))
 			continue
 		}
 		items = append(items, item)
@@ -66,8 +66,8 @@ func parameters(tree *value) ([]*Item, error) {
 	return items, errors.Join(problems...)
 }
 
-// parameter parses one parameter: a scalar, a list, or a map with the value and its attributes.
-func parameter(name string, v *value) (*Item, error) {
+// parseParameter parses one parameter: a scalar, a list, or a map with the value and its attributes.
+func parseParameter(name string, v *value) (*Item, error) {
 	item := &Item{Type: Parameter, Name: name, Line: int(v.Line)}
 	content := v
 	if v.Kind == datafile.Map {

@@ -29,15 +29,15 @@ const kindProvider = "sso"
 func ParseProvider(content []byte) (name string, p *fleet.IdentityProvider, err error) {
 	p = new(fleet.IdentityProvider)
 	err = parseKind(content, kindProvider, fieldTable{
-		{"OIDC", with(p, readProtocol)},
-		{"LDAP", with(p, readProtocol)},
-		{"Groups|Group", skipEmpty(into(&p.Groups, groupsOf))},
-		{"Lifetime", with(p, readLifetime)},
-		{"LifetimeSeconds", with(p, readLifetime)},
+		{"OIDC", bindReader(p, readProtocol)},
+		{"LDAP", bindReader(p, readProtocol)},
+		{"Groups|Group", skipEmpty(parseInto(&p.Groups, groupsOf))},
+		{"Lifetime", bindReader(p, readLifetime)},
+		{"LifetimeSeconds", bindReader(p, readLifetime)},
 		{"kind", ignored},
-		{"Name", into(&name, stringOf)},
-		{"Description", into(&p.Description, stringOf)},
-		{"CA", into(&p.CA, stringOf)},
+		{"Name", parseInto(&name, stringOf)},
+		{"Description", parseInto(&p.Description, stringOf)},
+		{"CA", parseInto(&p.CA, stringOf)},
 	}.read)
 	if err == nil && p.OIDC == nil && p.LDAP == nil {
 		err = errors.New("specify OIDC or LDAP")
@@ -80,10 +80,10 @@ func readProtocol(p *fleet.IdentityProvider, protocol string, v *value) error {
 	var fields fieldTable
 	for _, f := range sso.Fields(p) {
 		if f.Text != nil {
-			fields = append(fields, tableField{f.Name, into(f.Text, stringOf)})
+			fields = append(fields, tableField{f.Name, parseInto(f.Text, stringOf)})
 		} else {
 			singular := strings.TrimSuffix(f.Name, "s")
-			fields = append(fields, tableField{f.Name + "|" + singular, skipEmpty(into(f.List, textsOf))})
+			fields = append(fields, tableField{f.Name + "|" + singular, skipEmpty(parseInto(f.List, textsOf))})
 		}
 	}
 	return fields.read(v)
@@ -92,7 +92,7 @@ func readProtocol(p *fleet.IdentityProvider, protocol string, v *value) error {
 // groupsOf reads a map from groups to roles, or a list of such maps, of GROUP=ROLE, or of maps
 // with the keys Group and Roles.
 func groupsOf(_ string, v *value) (groups []fleet.GroupRoles, _ error) {
-	err := each(listOf(v), func(item *value) error {
+	err := collectErrors(listOf(v), func(item *value) error {
 		some, err := groupsOfItem(item)
 		groups = append(groups, some...)
 		return err
@@ -113,13 +113,13 @@ func groupsOfItem(item *value) (groups []fleet.GroupRoles, _ error) {
 	// {Group: GROUP, Roles: [ROLE]}
 	if slices.ContainsFunc(item.Pairs, func(p datafile.Pair) bool { return sameWord(p.Key, "Group") }) {
 		var g fleet.GroupRoles
-		fields := fieldTable{{"Group", into(&g.Group, stringOf)}, {"Roles|Role", into(&g.Roles, textsOf)}}
+		fields := fieldTable{{"Group", parseInto(&g.Group, stringOf)}, {"Roles|Role", parseInto(&g.Roles, textsOf)}}
 		err := fields.read(item)
 		return []fleet.GroupRoles{g}, err
 	}
 
 	// {GROUP: [ROLE], ...}
-	err := each(item.Pairs, func(p datafile.Pair) error {
+	err := collectErrors(item.Pairs, func(p datafile.Pair) error {
 		roles, err := textsOf("the roles of "+p.Key, p.Value)
 		groups = append(groups, fleet.GroupRoles{Group: p.Key, Roles: roles})
 		return err

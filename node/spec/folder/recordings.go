@@ -19,8 +19,8 @@ func ParseRecordingPolicy(content []byte) ([]byte, error) {
 	var hosts fleet.WindowTarget
 	fields := selectorFields(&hosts).pick("All", "Labels", "Without")
 	fields = append(fields, fieldTable{
-		{"Auditors|Auditor", into(&p.Auditors, namesOf)},
-		{"Syslog", into(&p.Syslog, boolOf)},
+		{"Auditors|Auditor", parseInto(&p.Auditors, namesOf)},
+		{"Syslog", parseInto(&p.Syslog, boolOf)},
 		{"kind", ignored},
 		{"Name", ignored},
 	}...)

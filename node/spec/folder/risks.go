@@ -17,9 +17,9 @@ const kindAcceptedRisk = "accepted-risk"
 func ParseAcceptedRisk(content []byte) ([]byte, error) {
 	var a advisory.Acceptance
 	err := parseKind(content, kindAcceptedRisk, fieldTable{
-		{"Reason", into(&a.Reason, stringOf)},
-		{"Until", into(&a.Until, stringOf)},
-		{"Labels", into(&a.Labels, textsOf)},
+		{"Reason", parseInto(&a.Reason, stringOf)},
+		{"Until", parseInto(&a.Until, stringOf)},
+		{"Labels", parseInto(&a.Labels, textsOf)},
 		{"kind", ignored},
 		{"Name", ignored},
 	}.read)

@@ -53,11 +53,11 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 			}
 			return nil
 		}},
-		{"Description", into(&role.Description, stringOf)},
-		{"Rules", into(&role.Rules, ruleListOf)},
-		{"Approvers", into(&role.Approvers, approversOf)},
-		{"MaxDuration", into(&role.MaxDuration, maxDurationOf)},
-		{"KillAtExpiry", into(&role.KillAtExpiry, boolOf)},
+		{"Description", parseInto(&role.Description, stringOf)},
+		{"Rules", parseInto(&role.Rules, ruleListOf)},
+		{"Approvers", parseInto(&role.Approvers, approversOf)},
+		{"MaxDuration", parseInto(&role.MaxDuration, maxDurationOf)},
+		{"KillAtExpiry", parseInto(&role.KillAtExpiry, boolOf)},
 		{"Name", ignored}, {"Version", ignored}, {"BuiltIn", ignored}, // printed by "fleet role show"
 	}
 	if err := fields.read(tree); err != nil {
@@ -99,7 +99,7 @@ func maxDurationOf(key string, v *value) (string, error) {
 func approversOf(key string, v *value) (a *fleet.Approvers, err error) {
 	a = &fleet.Approvers{Required: 1}
 	if v.Kind == datafile.Map {
-		fields := fieldTable{{"From", into(&a.From, approverNamesOf)}, {"Required", into(&a.Required, countOf)}}
+		fields := fieldTable{{"From", parseInto(&a.From, approverNamesOf)}, {"Required", parseInto(&a.Required, countOf)}}
 		err = fields.read(v)
 	} else {
 		a.From, err = approverNamesOf(key, v)
@@ -151,14 +151,14 @@ func rulesOf(v *value) ([]fleet.AccessRule, error) {
 	var r fleet.AccessRule
 	var labels []string
 	err := fieldTable{
-		{"Operations", into(&r.Operations, textsOf)},
-		{"Labels", into(&labels, labelsOf)},
-		{"Documents", into(&r.Documents, documentRulesOf)},
-		{"Voters", into(&r.Voters, boolOf)},
-		{"Accounts", into(&r.Accounts, textsOf)},
-		{"Paths", into(&r.Paths, textsOf)},
-		{"Prefixes", into(&r.Prefixes, textsOf)},
-		{"Tunnels", into(&r.Tunnels, textsOf)},
+		{"Operations", parseInto(&r.Operations, textsOf)},
+		{"Labels", parseInto(&labels, labelsOf)},
+		{"Documents", parseInto(&r.Documents, documentRulesOf)},
+		{"Voters", parseInto(&r.Voters, boolOf)},
+		{"Accounts", parseInto(&r.Accounts, textsOf)},
+		{"Paths", parseInto(&r.Paths, textsOf)},
+		{"Prefixes", parseInto(&r.Prefixes, textsOf)},
+		{"Tunnels", parseInto(&r.Tunnels, textsOf)},
 	}.wrap(rejectNull).read(v) // an empty list looks as if it allows nothing, but would be stored as no restriction
 	if err != nil {
 		return nil, err
@@ -274,9 +274,9 @@ func documentRuleOf(v *value) (d fleet.DocumentRule, err error) {
 			d.Name = textOf(v)
 			return nil
 		}},
-		{"Parameters", requireMap(into(&d.Parameters, allowedValuesOf))},
-		{"SHA256", into(&d.SHA256, digestsOf)},
-		{"Includes", requireMap(into(&d.Includes, includesOf))},
+		{"Parameters", requireMap(parseInto(&d.Parameters, allowedValuesOf))},
+		{"SHA256", parseInto(&d.SHA256, digestsOf)},
+		{"Includes", requireMap(parseInto(&d.Includes, includesOf))},
 	}
 	if err := fields.read(v); err != nil {
 		return d, err

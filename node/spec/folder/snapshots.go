@@ -22,13 +22,13 @@ func ParseSnapshot(content []byte) ([]byte, error) {
 	var s snapshot.Snapshot
 	var stores []string
 	err := parseKind(content, kindSnapshot, fieldTable{
-		{"Manifest", into(&s.Manifest, stringOf)},
-		{"Stores", into(&stores, namesOf)},
-		{"Created", into(&s.Created, stringOf)},
-		{"Size", into(&s.Size, sizeOf)},
-		{"MaxAgeDays", into(&s.MaxAgeDays, countOf)},
-		{"Skip", into(&s.Skip, textsOf)},
-		{"Origin", into(&s.Origin, stringOf)},
+		{"Manifest", parseInto(&s.Manifest, stringOf)},
+		{"Stores", parseInto(&stores, namesOf)},
+		{"Created", parseInto(&s.Created, stringOf)},
+		{"Size", parseInto(&s.Size, sizeOf)},
+		{"MaxAgeDays", parseInto(&s.MaxAgeDays, countOf)},
+		{"Skip", parseInto(&s.Skip, textsOf)},
+		{"Origin", parseInto(&s.Origin, stringOf)},
 		{"kind", ignored},
 		{"Name", ignored},
 	}.read)
@@ -58,7 +58,7 @@ func FormatSnapshot(stored []byte) ([]byte, error) {
 // ParseSnapshotLabel reads the file of a snapshot label, and returns its stored form.
 func ParseSnapshotLabel(content []byte) ([]byte, error) {
 	var l snapshot.Label
-	fields := fieldTable{{"Snapshot", into(&l.Snapshot, stringOf)}, {"kind", ignored}, {"Name", ignored}}
+	fields := fieldTable{{"Snapshot", parseInto(&l.Snapshot, stringOf)}, {"kind", ignored}, {"Name", ignored}}
 	err := parseKind(content, kindSnapshotLabel, fields.read)
 	return snapshot.Encode(&l), err
 }
@@ -75,7 +75,7 @@ func FormatSnapshotLabel(stored []byte) ([]byte, error) {
 // ParseBundleSigner reads the file of a bundle signer, and returns its stored form.
 func ParseBundleSigner(content []byte) ([]byte, error) {
 	var s snapshot.Signer
-	fields := fieldTable{{"Key", into(&s.Key, stringOf)}, {"kind", ignored}, {"Name", ignored}}
+	fields := fieldTable{{"Key", parseInto(&s.Key, stringOf)}, {"kind", ignored}, {"Name", ignored}}
 	err := parseKind(content, kindBundleSigner, fields.read)
 	return snapshot.Encode(&s), err
 }

@@ -23,21 +23,21 @@ func selectorFields(t *fleet.WindowTarget) fieldTable {
 			return err
 		}
 	}
-	readNodes := preferNames(into(&t.Nodes, textsOf))
+	readNodes := preferNames(parseInto(&t.Nodes, textsOf))
 
 	return fieldTable{
-		{"Labels|Label", with(t, readLabels)},
+		{"Labels|Label", bindReader(t, readLabels)},
 		{"Nodes|Node|Hosts", func(key string, v *value) error {
 			if len(t.Nodes) > 0 {
 				return v.Errorf("the target names hosts twice: list them in one place")
 			}
 			return readNodes(key, v)
 		}},
-		{"All", into(&t.All, boolOf)},
-		{"Without", with(t, readLabels)},
-		{"Exclude", preferNames(into(&t.Exclude, textsOf))},
-		{"InstanceIds", preferNames(into(&t.InstanceIds, nodeIDsOf))},
-		{"ExcludeIds", preferNames(into(&t.ExcludeIds, nodeIDsOf))},
+		{"All", parseInto(&t.All, boolOf)},
+		{"Without", bindReader(t, readLabels)},
+		{"Exclude", preferNames(parseInto(&t.Exclude, textsOf))},
+		{"InstanceIds", preferNames(parseInto(&t.InstanceIds, nodeIDsOf))},
+		{"ExcludeIds", preferNames(parseInto(&t.ExcludeIds, nodeIDsOf))},
 	}.wrap(rejectEmpty)
 }
 
@@ -46,7 +46,7 @@ func targetFields(targets *[]fleet.WindowTarget) fieldTable {
 	// Keys such as Labels fill only[0]. It becomes *targets when the first key is read, so that
 	// *targets stays empty in a file without any. The key Targets then replaces it with its own list.
 	only := make([]fleet.WindowTarget, 1)
-	fields := fieldTable{{"Targets|Target", rejectEmpty(into(targets, targetsOf))}}
+	fields := fieldTable{{"Targets|Target", rejectEmpty(parseInto(targets, targetsOf))}}
 	fields = append(fields, selectorFields(&only[0])...)
 
 	first := "" // the key that was read first
@@ -73,7 +73,7 @@ func targetsOf(_ string, v *value) (targets []fleet.WindowTarget, err error) {
 		return []fleet.WindowTarget{t}, err
 	}
 
-	err = each(items, func(item *value) error {
+	err = collectErrors(items, func(item *value) error {
 		t, err := targetOf(item)
 		targets = append(targets, t)
 		return err
@@ -91,16 +91,16 @@ func targetOf(v *value) (t fleet.WindowTarget, err error) {
 	}
 
 	fields := append(selectorFields(&t), fieldTable{
-		{"Name", into(&t.Name, stringOf)},
+		{"Name", parseInto(&t.Name, stringOf)},
 		{"Targets", func(_ string, v *value) error { return readConditions(&t, v) }}, // as SSM registers a named target
 	}...)
 	err = fields.read(v)
 	return t, err
 }
 
-// emptySelector returns the error for an empty selector, which looks like "no hosts" but would
+// errEmptySelector returns the error for an empty selector, which looks like "no hosts" but would
 // widen the selection.
-func emptySelector(key string, v *value) error {
+func errEmptySelector(key string, v *value) error {
 	return v.Errorf("%s is empty: give it a value, or remove the key", key)
 }
 
@@ -124,13 +124,13 @@ func forgetIDs(t *fleet.WindowTarget) {
 
 // filterOf reads a map with Key and Values.
 func filterOf(v *value) (f fleet.LabelFilter, err error) {
-	err = fieldTable{{"Key", into(&f.Key, stringOf)}, {"Values|Value", into(&f.Values, textsOf)}}.wrap(rejectNull).read(v)
+	err = fieldTable{{"Key", parseInto(&f.Key, stringOf)}, {"Values|Value", parseInto(&f.Values, textsOf)}}.wrap(rejectNull).read(v)
 	return f, err
 }
 
 // readConditions adds targets in SSM's form to t.
 func readConditions(t *fleet.WindowTarget, v *value) error {
-	return each(listOf(v), func(item *value) error {
+	return collectErrors(listOf(v), func(item *value) error {
 		f, err := filterOf(item)
 		if err != nil {
 			return err
@@ -161,7 +161,7 @@ func readConditions(t *fleet.WindowTarget, v *value) error {
 // readLabels adds the filters under Labels or Without to t.
 func readLabels(t *fleet.WindowTarget, key string, v *value) error {
 	previous := new(value)
-	return each(listOf(v), func(item *value) error {
+	return collectErrors(listOf(v), func(item *value) error {
 		if splitAtComma(previous, item) {
 			return item.Errorf(`ambiguous label: write "%.140s,%.140s" in quotes, or put a space after the comma for two labels`, previous.Text, item.Text)
 		}
@@ -189,7 +189,7 @@ func splitAtComma(previous, item *value) bool {
 // readShortLabels adds the filters of an item such as role=web, role!=db or {role: web} to t.
 func readShortLabels(t *fleet.WindowTarget, key string, item *value) error {
 	if isEmpty(item) {
-		return emptySelector(key, item)
+		return errEmptySelector(key, item)
 	}
 	labels, err := labelsOf("Labels", item)
 	if err != nil {

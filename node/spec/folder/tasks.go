@@ -47,28 +47,28 @@ func (r *taskReader) option(parameter, requires string, read func(string, *value
 // fields returns the keys of a task, except for targetFields.
 func (r *taskReader) fields(t *fleet.WindowTask) fieldTable {
 	// An empty value would default to root, or to no limit.
-	text := func(to *string) keyReader { return rejectEmpty(into(to, stringOf)) }
+	text := func(to *string) keyReader { return rejectEmpty(parseInto(to, stringOf)) }
 
 	return fieldTable{
-		{"Script|Command|Commands", into(&t.Script, scriptOf)},
+		{"Script|Command|Commands", parseInto(&t.Script, scriptOf)},
 		{"Document", text(&t.Document)},
-		{"Patch", into(&t.Patch, oneOf(fleet.PatchScan, fleet.PatchInstall))},
+		{"Patch", parseInto(&t.Patch, oneOf(fleet.PatchScan, fleet.PatchInstall))},
 		{"Runbook", text(&t.Runbook)},
 		{"TargetParameter|Each", text(&t.TargetParameter)},
 		{"Name", text(&t.Name)},
-		{"Priority", into(&t.Priority, countOf)},
-		{"Parameters", skipEmpty(into(&t.Parameters, parameterValuesOf))},
-		{"FollowDocuments", into(&t.FollowDocuments, boolOf)},
+		{"Priority", parseInto(&t.Priority, countOf)},
+		{"Parameters", skipEmpty(parseInto(&t.Parameters, parameterValuesOf))},
+		{"FollowDocuments", parseInto(&t.FollowDocuments, boolOf)},
 		{"Pinned", ignored}, // documents are pinned again
 		{"Baseline", text(&t.Baseline)},
 		{"RunAs|User", text(&t.RunAs)},
 		{"MaxConcurrency|Concurrency", text(&t.MaxConcurrency)},
 		{"MaxErrors", text(&t.MaxErrors)},
-		{"Canary", with(t, r.readCanary)},
-		{"CanaryHosts", with(t, r.readCanary)},
+		{"Canary", bindReader(t, r.readCanary)},
+		{"CanaryHosts", bindReader(t, r.readCanary)},
 		{"DeliverWithin", text(&t.DeliverWithin)},
-		{"CutoffBehavior", into(&t.CutoffBehavior, oneOf(fleet.ContinueTask+"|continue", fleet.CancelTask+"|cancel"))},
-		{"StopOnFailure", into(&t.StopOnFailure, boolOf)},
+		{"CutoffBehavior", parseInto(&t.CutoffBehavior, oneOf(fleet.ContinueTask+"|continue", fleet.CancelTask+"|cancel"))},
+		{"StopOnFailure", parseInto(&t.StopOnFailure, boolOf)},
 		{"Timeout", r.option("executionTimeout", "Script or Patch", secondsOf)},
 		{"Shell", r.option("shell", "Script", textsOf)},
 		{"Env|Environment", r.option("environment", "Script", variablesOf)},
@@ -80,8 +80,8 @@ func (r *taskReader) fields(t *fleet.WindowTask) fieldTable {
 		{"After", r.option("After", "Patch", textsOf)},
 		{"Watch", r.option("WatchServices", "Patch", secondsOf)},
 		{"Health", r.option("Health", "Patch", textsOf)},
-		{"Like", into(&t.Like, otherHostsOf)},
-		{"Via", into(&t.Via, otherHostsOf)},
+		{"Like", parseInto(&t.Like, otherHostsOf)},
+		{"Via", parseInto(&t.Via, otherHostsOf)},
 	}
 }
 
@@ -93,7 +93,7 @@ func tasksOf(_ string, v *value) (tasks []fleet.WindowTask, err error) {
 	}
 
 	prioritized := slices.ContainsFunc(items, func(item *value) bool { return get(item, "Priority") != nil })
-	err = each(items, func(item *value) error {
+	err = collectErrors(items, func(item *value) error {
 		t := fleet.WindowTask{Priority: len(tasks) + 1}
 		err := readTask(&t, item)
 		tasks = append(tasks, t)
@@ -138,7 +138,7 @@ func readTask(t *fleet.WindowTask, v *value) error {
 	var r taskReader
 	fields := append(r.fields(t), targetFields(&t.Targets)...)
 	err := fields.read(v)
-	if !r.canaryStated && installs(t) {
+	if !r.canaryStated && isPatchInstall(t) {
 		t.Canary = 1
 	}
 
@@ -147,12 +147,12 @@ func readTask(t *fleet.WindowTask, v *value) error {
 	if err != nil && !hasKind {
 		return err
 	}
-	optionsErr := each(r.options, func(o taskOption) error { return o.set(t) })
+	optionsErr := collectErrors(r.options, func(o taskOption) error { return o.set(t) })
 	return errors.Join(err, optionsErr)
 }
 
-// installs reports whether a task is a patch installation, which has a canary by default.
-func installs(t *fleet.WindowTask) bool {
+// isPatchInstall reports whether a task is a patch installation, which has a canary by default.
+func isPatchInstall(t *fleet.WindowTask) bool {
 	if t.Patch == fleet.PatchInstall {
 		return true
 	}
@@ -188,7 +188,7 @@ func otherHostsOf(key string, v *value) (_ *fleet.WindowTarget, err error) {
 	var hosts fleet.WindowTarget
 	switch {
 	case isEmpty(v):
-		return nil, emptySelector(key, v)
+		return nil, errEmptySelector(key, v)
 	case v.Kind == datafile.Map:
 		hosts, err = targetOf(v)
 	default:
@@ -209,7 +209,7 @@ func (o taskOption) set(t *fleet.WindowTask) error {
 		return v.Errorf("%s and the parameter %s set the same value: remove one", key, o.parameter)
 	}
 	if isEmpty(v) { // an empty Only would install everything
-		return emptySelector(key, v)
+		return errEmptySelector(key, v)
 	}
 
 	if t.Parameters == nil {
@@ -266,7 +266,7 @@ func variablesOf(key string, v *value) (variables []string, err error) {
 	if v.Kind != datafile.Map {
 		return textsOf(key, v)
 	}
-	err = each(v.Pairs, func(p datafile.Pair) error {
+	err = collectErrors(v.Pairs, func(p datafile.Pair) error {
 		text, err := stringOf(fmt.Sprintf("variable %.140s", p.Key), p.Value)
 		variables = append(variables, p.Key+"="+text)
 		return err
@@ -317,7 +317,7 @@ func writtenTaskOf(t *fleet.WindowTask) writtenTask {
 	w.Via = others["Via"]
 
 	// Write even a zero if readTask would otherwise default to one canary.
-	canaryByDefault := installs(t) && t.CanaryHosts == nil
+	canaryByDefault := isPatchInstall(t) && t.CanaryHosts == nil
 	if t.Canary != 0 || canaryByDefault {
 		w.Canary = &t.Canary
 	}

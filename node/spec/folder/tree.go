@@ -41,8 +41,8 @@ func get(v *value, key string) *value {
 	return nil
 }
 
-// at returns a value's line number as a message prefix.
-func at(v *value) string {
+// linePrefix returns a value's line number as a message prefix.
+func linePrefix(v *value) string {
 	if v.Line == 0 {
 		return ""
 	}
@@ -70,23 +70,23 @@ type tableField struct {
 	read keyReader
 }
 
-// into returns a keyReader that parses a value and stores the result in *to.
-func into[T any](to *T, parse func(key string, v *value) (T, error)) keyReader {
+// parseInto returns a keyReader that parses a value and stores the result in *to.
+func parseInto[T any](to *T, parse func(key string, v *value) (T, error)) keyReader {
 	return func(key string, v *value) (err error) {
 		*to, err = parse(key, v)
 		return err
 	}
 }
 
-// with binds the first argument of read.
-func with[T any](to T, read func(to T, key string, v *value) error) keyReader {
+// bindReader binds the first argument of read.
+func bindReader[T any](to T, read func(to T, key string, v *value) error) keyReader {
 	return func(key string, v *value) error { return read(to, key, v) }
 }
 
 func ignored(string, *value) error { return nil }
 
-// when uses one reader for the values that pass a test, and another for the rest.
-func when(test func(*value) bool, then, otherwise keyReader) keyReader {
+// chooseReader uses one reader for the values that pass a test, and another for the rest.
+func chooseReader(test func(*value) bool, then, otherwise keyReader) keyReader {
 	return func(key string, v *value) error {
 		if test(v) {
 			return then(key, v)
@@ -95,11 +95,11 @@ func when(test func(*value) bool, then, otherwise keyReader) keyReader {
 	}
 }
 
-func skipEmpty(read keyReader) keyReader   { return when(isEmpty, ignored, read) }
-func rejectEmpty(read keyReader) keyReader { return when(isEmpty, emptySelector, read) }
+func skipEmpty(read keyReader) keyReader   { return chooseReader(isEmpty, ignored, read) }
+func rejectEmpty(read keyReader) keyReader { return chooseReader(isEmpty, errEmptySelector, read) }
 
 // rejectNull rejects null, [] and {}, but accepts an empty string.
-func rejectNull(read keyReader) keyReader { return when(isText, read, rejectEmpty(read)) }
+func rejectNull(read keyReader) keyReader { return chooseReader(isText, read, rejectEmpty(read)) }
 
 // wrap returns a copy of the table with every reader wrapped by outer.
 func (t fieldTable) wrap(outer func(keyReader) keyReader) (wrapped fieldTable) {
@@ -137,7 +137,7 @@ func (t fieldTable) read(v *value) error {
 	}
 
 	seen := map[int]bool{}
-	return each(v.Pairs, func(p datafile.Pair) error {
+	return collectErrors(v.Pairs, func(p datafile.Pair) error {
 		i := t.index(p.Key)
 		if i < 0 {
 			if near := nodeset.Nearest(spellings, fmt.Sprintf("%.64s", p.Key)); near != "" {
@@ -154,8 +154,8 @@ func (t fieldTable) read(v *value) error {
 	})
 }
 
-// each visits items until maxProblems have failed, and returns their errors.
-func each[T any](items []T, visit func(T) error) error {
+// collectErrors visits items until maxProblems have failed, and returns their errors.
+func collectErrors[T any](items []T, visit func(T) error) error {
 	var problems []error
 	for _, item := range items {
 		if err := visit(item); err != nil {

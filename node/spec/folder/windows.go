@@ -58,20 +58,20 @@ func ParseWindowFile(content []byte) (*WindowFile, error) {
 		})
 
 		fields := fieldTable{
-			{"Schedule", into(&w.Schedule, stringOf)},
-			{"Duration", into(&w.Duration, stringOf)},
-			{"Tasks|Task", skipEmpty(into(&w.Tasks, tasksOf))},
+			{"Schedule", parseInto(&w.Schedule, stringOf)},
+			{"Duration", parseInto(&w.Duration, stringOf)},
+			{"Tasks|Task", skipEmpty(parseInto(&w.Tasks, tasksOf))},
 			{"kind", ignored},
-			{"Name", into(&f.Name, stringOf)},
-			{"Description", into(&w.Description, stringOf)},
-			{"Owner", into(&f.Owner, stringOf)},
-			{"Paused", into(&paused, boolOf)},
-			{"Enabled", into(&enabled, boolOf)},
-			{"ScheduleTimezone|Timezone", into(&w.ScheduleTimezone, stringOf)},
-			{"ScheduleOffset|Offset", into(&w.ScheduleOffset, countOf)},
-			{"StartDate", into(&w.StartDate, stringOf)},
-			{"EndDate", into(&w.EndDate, stringOf)},
-			{"Cutoff", into(&w.Cutoff, stringOf)},
+			{"Name", parseInto(&f.Name, stringOf)},
+			{"Description", parseInto(&w.Description, stringOf)},
+			{"Owner", parseInto(&f.Owner, stringOf)},
+			{"Paused", parseInto(&paused, boolOf)},
+			{"Enabled", parseInto(&enabled, boolOf)},
+			{"ScheduleTimezone|Timezone", parseInto(&w.ScheduleTimezone, stringOf)},
+			{"ScheduleOffset|Offset", parseInto(&w.ScheduleOffset, countOf)},
+			{"StartDate", parseInto(&w.StartDate, stringOf)},
+			{"EndDate", parseInto(&w.EndDate, stringOf)},
+			{"Cutoff", parseInto(&w.Cutoff, stringOf)},
 		}
 		fields = append(fields, targetFields(&w.Targets)...)
 		return fields.read(tree)

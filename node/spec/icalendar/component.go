@@ -54,8 +54,8 @@ func (c *component) changesRange() bool {
 	return c.text("RECURRENCE-ID") != "" && c.properties["RECURRENCE-ID"][0].params["RANGE"] != ""
 }
 
-// fail returns err as a problem with the component.
-func (c *component) fail(err error) error {
+// wrapError returns err as a problem with the component.
+func (c *component) wrapError(err error) error {
 	if c.name != "VEVENT" {
 		return fmt.Errorf("%.40s at line %d: %w", c.name, c.line, err)
 	}
@@ -177,7 +177,7 @@ func buildComponents(lines []line) ([]*component, error) {
 		// An invalid property of an event is judged later, because the event may be in the past.
 		isEventProperty := c.name == "VEVENT" && !begins && !ends
 		if err != nil && !isEventProperty {
-			return nil, c.fail(err)
+			return nil, c.wrapError(err)
 		}
 
 		nestedCalendar := name == "VCALENDAR" && c != file
@@ -185,7 +185,7 @@ func buildComponents(lines []line) ([]*component, error) {
 		canBegin := len(open) <= maxDepth && !nestedCalendar && !nestedEvent
 		switch {
 		case begins && !canBegin, ends && name != c.name:
-			return nil, c.fail(fmt.Errorf("expected END:%.40s at line %d", c.name, l.number))
+			return nil, c.wrapError(fmt.Errorf("expected END:%.40s at line %d", c.name, l.number))
 		case begins:
 			child := &component{name: name, line: l.number, properties: map[string][]property{}}
 			c.children = append(c.children, child)
@@ -199,7 +199,7 @@ func buildComponents(lines []line) ([]*component, error) {
 	}
 
 	if c := open[len(open)-1]; c != file {
-		return nil, c.fail(fmt.Errorf("the file is truncated: END:%.40s is missing", c.name))
+		return nil, c.wrapError(fmt.Errorf("the file is truncated: END:%.40s is missing", c.name))
 	}
 	return file.children, nil
 }

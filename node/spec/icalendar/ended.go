@@ -70,7 +70,7 @@ func (r *reader) ruleStopsBefore(rule string, start moment, limit time.Time) boo
 	}
 
 	discard := func(moment) error { return nil }
-	more, err := r.repeat(rule, start, limit, discard)
+	more, err := r.forEachOccurrence(rule, start, limit, discard)
 	return err == nil && !more
 }
 

@@ -69,7 +69,7 @@ func (r *reader) newEvent(c *component) (e *event, err error) {
 
 	summary := fmt.Sprintf("%.*s", maxSummary, strings.Join(strings.Fields(c.text("SUMMARY")), " "))
 	e = &event{reader: r, summary: summary, withoutTimes: map[int64]bool{}, withoutDays: map[int64]bool{}}
-	e.start, err = r.moment(c.properties["DTSTART"][0], c.text("DTSTART"), r.floating)
+	e.start, err = r.parsePropertyTime(c.properties["DTSTART"][0], c.text("DTSTART"), r.floating)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (r *reader) newEvent(c *component) (e *event, err error) {
 
 // lengthUntil returns the length from start to the time in text, which is a value of p.
 func (e *event) lengthUntil(start moment, p property, text string) (length, error) {
-	end, err := e.reader.moment(p, text, e.defaultZone())
+	end, err := e.reader.parsePropertyTime(p, text, e.defaultZone())
 	if err != nil {
 		return length{}, err
 	}
@@ -141,7 +141,7 @@ func (e *event) addSeries(c *component, changes []*component) error {
 		if rule.value == "" {
 			continue
 		}
-		passesHorizon, err := e.reader.repeat(rule.value, e.start, e.reader.Horizon, addRepetition)
+		passesHorizon, err := e.reader.forEachOccurrence(rule.value, e.start, e.reader.Horizon, addRepetition)
 		if err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func (e *event) visitValues(p property, visit func(moment, length) error) error 
 			continue
 		}
 		// Each value counts against the limit on the work that one file can cause.
-		if err := e.reader.spend(); err != nil {
+		if err := e.reader.countStep(); err != nil {
 			return err
 		}
 
@@ -183,7 +183,7 @@ func (e *event) visitValues(p property, visit func(moment, length) error) error 
 //	20270102T090000/PT1H              a period with a duration, which always contains a P
 func (e *event) parseOccurrence(p property, text string) (moment, length, error) {
 	startText, endText, isPeriod := strings.Cut(text, "/")
-	start, err := e.reader.moment(p, startText, e.defaultZone())
+	start, err := e.reader.parsePropertyTime(p, startText, e.defaultZone())
 	if err != nil {
 		return moment{}, length{}, err
 	}
@@ -223,7 +223,7 @@ func (e *event) exclude(m moment, _ length) error {
 
 // add records one occurrence, unless it was excluded or has ended.
 func (e *event) add(start moment, l length) error {
-	from, until := start.instant(), l.after(start)
+	from, until := start.instant(), l.endTime(start)
 	switch {
 	case e.withoutTimes[from.Unix()] || e.withoutDays[start.wall.Truncate(day).Unix()]:
 		return nil

@@ -88,7 +88,7 @@ func (r *reader) read(b []byte) error {
 	for _, c := range calendars {
 		events, err := r.open(c)
 		if err != nil {
-			return c.fail(err)
+			return c.wrapError(err)
 		}
 		total += len(events)
 		if c.is("METHOD", "CANCEL") {
@@ -185,7 +185,7 @@ func (r *reader) readEvents(events []*component) error {
 		// Skipping an event that has not ended would let a window run during a freeze.
 		shiftsCurrentSeries := c.changesRange() && shifted[c.text("UID")]
 		if shiftsCurrentSeries || fleet.KindOf(err) == fleet.TooLarge || !r.endedBefore(c, r.Now) {
-			return c.fail(err)
+			return c.wrapError(err)
 		}
 		r.skip(c, err)
 	}
@@ -211,11 +211,11 @@ func (r *reader) readEvent(c *component, index eventIndex) error {
 }
 
 func (r *reader) skip(c *component, why error) {
-	r.result.Skipped = append(r.result.Skipped, c.fail(why).Error())
+	r.result.Skipped = append(r.result.Skipped, c.wrapError(why).Error())
 }
 
-// spend counts one occurrence against maxSteps, which limits the work that a file can cause.
-func (r *reader) spend() error {
+// countStep counts one occurrence against maxSteps, which limits the work that a file can cause.
+func (r *reader) countStep() error {
 	r.steps++
 	if r.steps > maxSteps {
 		return fleet.Errorf(fleet.TooLarge, "the calendar has more than %d occurrences, past ones included", maxSteps)

@@ -58,9 +58,9 @@ func parseMoment(text string, z *zone) (moment, error) {
 	return moment{}, fmt.Errorf("invalid date %.40q: expected a form such as 20271220 or 20271220T180000", text)
 }
 
-// moment parses one date or time value of property p. floating is the time zone for a value
+// parsePropertyTime parses one date or time value of property p. floating is the time zone for a value
 // that specifies none.
-func (r *reader) moment(p property, text string, floating *zone) (m moment, err error) {
+func (r *reader) parsePropertyTime(p property, text string, floating *zone) (m moment, err error) {
 	m, err = parseMoment(text, floating)
 	if err != nil {
 		return m, fmt.Errorf("%s: %w", p.name, err)
@@ -88,7 +88,7 @@ func between(start, end moment) length {
 	return length{exact: end.instant().Sub(start.instant())}
 }
 
-func (l length) after(start moment) time.Time {
+func (l length) endTime(start moment) time.Time {
 	end := start.zone.instant(start.wall.Add(l.wall)).Add(l.exact)
 	if from := start.instant(); !end.After(from) { // a start in a DST gap has moved past the end
 		return from.Add(l.wall).Add(l.exact)
@@ -164,8 +164,8 @@ func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ erro
 	return rule, until, err
 }
 
-// repeat calls visit with each occurrence of a rule before limit, and reports whether more follow.
-func (r *reader) repeat(text string, start moment, limit time.Time, visit func(moment) error) (more bool, _ error) {
+// forEachOccurrence calls visit with each occurrence of a rule before limit, and reports whether more follow.
+func (r *reader) forEachOccurrence(text string, start moment, limit time.Time, visit func(moment) error) (more bool, _ error) {
 	rule, until, err := parseRule(text, start)
 	if err != nil {
 		return false, fmt.Errorf("RRULE %.80q: %w", text, err)
@@ -186,7 +186,7 @@ func (r *reader) repeat(text string, start moment, limit time.Time, visit func(m
 		case nearLimit && !m.instant().Before(limit):
 			return true, nil
 		}
-		if err := r.spend(); err != nil {
+		if err := r.countStep(); err != nil {
 			return false, err
 		}
 		if err := visit(m); err != nil {

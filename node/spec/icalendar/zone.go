@@ -132,7 +132,7 @@ func (r *reader) zone(id string) (z *zone, err error) {
 	case definition == nil:
 		return nil, fmt.Errorf("unknown time zone %.80q: it is not an IANA or Windows name, and the file does not define it", id)
 	default:
-		if z, err = r.define(definition); err != nil {
+		if z, err = r.parseTimezone(definition); err != nil {
 			return nil, fmt.Errorf("time zone %.80q: %w", id, err)
 		}
 	}
@@ -146,13 +146,13 @@ type transition struct {
 	from, to time.Duration
 }
 
-// define returns the zone that a VTIMEZONE describes.
-func (r *reader) define(c *component) (*zone, error) {
+// parseTimezone returns the zone that a VTIMEZONE describes.
+func (r *reader) parseTimezone(c *component) (*zone, error) {
 	var all []transition
 	for _, observance := range c.children {
 		found, err := r.transitions(observance)
 		if err != nil {
-			return nil, observance.fail(err)
+			return nil, observance.wrapError(err)
 		}
 		all = append(all, found...)
 	}
@@ -202,7 +202,7 @@ func (r *reader) transitions(c *component) (all []transition, _ error) {
 		}
 	}
 	for _, p := range c.properties["RRULE"] {
-		if _, err := r.repeat(p.value, start, endOfRules, add); err != nil {
+		if _, err := r.forEachOccurrence(p.value, start, endOfRules, add); err != nil {
 			return nil, err
 		}
 	}

@@ -20,7 +20,7 @@ func Fold(names []string) string {
 			out = append(out, g.prefix+g.suffix)
 			continue
 		}
-		out = append(out, g.prefix+ranges(g.numbers, g.width)+g.suffix)
+		out = append(out, g.prefix+formatRanges(g.numbers, g.width)+g.suffix)
 	}
 	return strings.Join(out, ",")
 }
@@ -71,8 +71,8 @@ func groupNames(names []string) (groups []*nameGroup) {
 	return groups
 }
 
-// ranges formats ascending numbers. Brackets are used only if there are several.
-func ranges(numbers []uint64, width int) string {
+// formatRanges formats ascending numbers. Brackets are used only if there are several.
+func formatRanges(numbers []uint64, width int) string {
 	text := func(n uint64) string { return fmt.Sprintf("%0*d", width, n) }
 	var parts []string
 	for i := 0; i < len(numbers); {

@@ -66,13 +66,13 @@ func Expand(expr string, max int, f Fleet) ([]string, error) {
 	set := map[string]struct{}{}
 	op := byte(first)
 	for {
-		names, err := p.operand(op)
+		names, err := p.parseOperand(op)
 		if err != nil {
 			return nil, err
 		}
 		set = apply(set, op, names)
 		if len(set) > max {
-			return nil, p.tooMany(p.pos)
+			return nil, p.errTooManyNames(p.pos)
 		}
 
 		if p.pos == len(expr) {
@@ -130,7 +130,7 @@ func (p *parser) fail(pos int, format string, args ...any) *fleet.Error {
 	return fleet.Errorf(fleet.Invalid, "node set %s, character %d: "+format, append(at, args...)...)
 }
 
-func (p *parser) tooMany(pos int) *fleet.Error {
+func (p *parser) errTooManyNames(pos int) *fleet.Error {
 	return p.fail(pos, "more than %d names", p.max).WithHint("use a smaller range, or select the hosts by label")
 }
 
@@ -150,9 +150,9 @@ type part struct {
 	ranges  string // the text between the brackets
 }
 
-// operand parses and expands the text up to the next operator or the end. The result has no
+// parseOperand parses and expands the text up to the next operator or the end. The result has no
 // duplicates.
-func (p *parser) operand(op byte) ([]string, error) {
+func (p *parser) parseOperand(op byte) ([]string, error) {
 	for p.pos < len(p.expr) && strings.IndexByte(space, p.expr[p.pos]) >= 0 {
 		p.pos++
 	}
@@ -160,12 +160,12 @@ func (p *parser) operand(op byte) ([]string, error) {
 	start := p.pos
 	if p.pos < len(p.expr) && p.expr[p.pos] == '@' && p.fleet.Group != nil {
 		p.pos++
-		return p.group(start)
+		return p.parseGroup(start)
 	}
 	if end := p.operandEnd(); p.fleet.Match != nil && strings.ContainsAny(p.expr[start:end], "*?") {
 		return p.match(start, end)
 	}
-	names, err := p.names(op, start)
+	names, err := p.parseNames(op, start)
 	if err != nil {
 		return nil, err
 	}
@@ -189,8 +189,8 @@ func (p *parser) operandEnd() int {
 	return len(p.expr)
 }
 
-// group parses the text after an @ and returns its nodes: "@db", "@rack[1-3]".
-func (p *parser) group(start int) ([]string, error) {
+// parseGroup parses the text after an @ and returns its nodes: "@db", "@rack[1-3]".
+func (p *parser) parseGroup(start int) ([]string, error) {
 	var groups []string
 	end := p.operandEnd()
 	switch strings.Trim(p.expr[p.pos:end], space) {
@@ -201,7 +201,7 @@ func (p *parser) group(start int) ([]string, error) {
 		return nil, p.fail(start, "missing saved target name after @").WithHint("list them with: fleet target ls")
 	default:
 		var err error
-		if groups, err = p.names(first, p.pos); err != nil {
+		if groups, err = p.parseNames(first, p.pos); err != nil {
 			return nil, err
 		}
 	}
@@ -238,11 +238,11 @@ func (p *parser) limitNames(start int, names []string) ([]string, error) {
 	slices.Sort(names)
 	names = slices.Compact(names)
 	if len(names) > p.max {
-		return nil, p.tooMany(start)
+		return nil, p.errTooManyNames(start)
 	}
 	p.budget -= len(names)
 	if p.budget < 0 {
-		return nil, p.overBudget(start)
+		return nil, p.errOverBudget(start)
 	}
 	return names, nil
 }
@@ -259,17 +259,17 @@ func (p *parser) canonical(names []string) []string {
 	return slices.Compact(out)
 }
 
-func (p *parser) overBudget(pos int) *fleet.Error {
+func (p *parser) errOverBudget(pos int) *fleet.Error {
 	return p.fail(pos, "the operands expand to more than %d names in total", p.max*repeats).WithHint("list each host only once")
 }
 
-// names parses an operand made of literal text and ranges. op is the preceding operator.
-func (p *parser) names(op byte, start int) ([]string, error) {
+// parseNames parses an operand made of literal text and ranges. op is the preceding operator.
+func (p *parser) parseNames(op byte, start int) ([]string, error) {
 	var parts []part
 	for p.pos < len(p.expr) && strings.IndexByte(operators, p.expr[p.pos]) < 0 {
 		from := p.pos
 		if p.expr[from] != '[' {
-			text, err := p.literal()
+			text, err := p.readLiteral()
 			if err != nil {
 				return nil, err
 			}
@@ -298,8 +298,8 @@ func (p *parser) names(op byte, start int) ([]string, error) {
 	return p.expand(parts)
 }
 
-// literal reads the text up to the next range or operator. Spaces can follow it only at the end of an operand.
-func (p *parser) literal() (string, error) {
+// readLiteral reads the text up to the next range or operator. Spaces can follow it only at the end of an operand.
+func (p *parser) readLiteral() (string, error) {
 	from := p.pos
 	n := strings.IndexAny(p.expr[from:], "["+operators)
 	if n < 0 {
@@ -350,11 +350,11 @@ func (p *parser) expand(parts []part) ([]string, error) {
 	}
 
 	if count > p.max {
-		return nil, p.tooMany(parts[0].pos)
+		return nil, p.errTooManyNames(parts[0].pos)
 	}
 	p.budget -= count
 	if p.budget < 0 {
-		return nil, p.overBudget(parts[0].pos)
+		return nil, p.errOverBudget(parts[0].pos)
 	}
 	return productOf(parts), nil
 }
@@ -370,7 +370,7 @@ func (p *parser) fillNumbers(parts []part) (count int, _ error) {
 			return 0, err
 		}
 
-		numbers, err := p.numbers(parts, i, p.max/count)
+		numbers, err := p.expandNumbers(parts, i, p.max/count)
 		if err != nil {
 			return 0, err
 		}
@@ -445,8 +445,8 @@ func (p *parser) checkNeighbours(parts []part, i int) error {
 	return nil
 }
 
-// numbers expands the bracketed list parts[i] to at most room numbers, counting duplicates.
-func (p *parser) numbers(parts []part, i, room int) ([]string, error) {
+// expandNumbers expands the bracketed list parts[i] to at most room numbers, counting duplicates.
+func (p *parser) expandNumbers(parts []part, i, room int) ([]string, error) {
 	// Digits next to the brackets become part of each number.
 	digitsBefore := i > 0 && endsInDigit(parts[i-1].text)
 	digitsAfter := i+1 < len(parts) && parts[i+1].text != "" && isDigit(parts[i+1].text[0])
@@ -455,14 +455,14 @@ func (p *parser) numbers(parts []part, i, room int) ([]string, error) {
 	seen := map[string]bool{}
 	pos := parts[i].pos + len("[")
 	for item := range strings.SplitSeq(parts[i].ranges, ",") {
-		s, err := p.span(item, pos, digitsAfter)
+		s, err := p.parseSpan(item, pos, digitsAfter)
 		if err != nil {
 			return nil, err
 		}
 
 		count := s.count()
 		if count > uint64(max(room, 0)) {
-			return nil, p.tooMany(pos)
+			return nil, p.errTooManyNames(pos)
 		}
 		room -= int(count)
 
@@ -515,8 +515,8 @@ func (s span) number(k uint64) string {
 	return pad(strconv.FormatUint(s.low+k*s.step, 10), len(s.begin))
 }
 
-// span parses an item. digitsAfter means that digits follow the closing bracket.
-func (p *parser) span(item string, pos int, digitsAfter bool) (span, error) {
+// parseSpan parses an item. digitsAfter means that digits follow the closing bracket.
+func (p *parser) parseSpan(item string, pos int, digitsAfter bool) (span, error) {
 	const how = "use numbers and ranges: web[1,3-5], web[01-20], web[1-9/2]"
 	bounds, step, err := p.cutStep(item, pos, digitsAfter)
 	if err != nil {

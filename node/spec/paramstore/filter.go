@@ -163,10 +163,10 @@ func normalizedValues(f ssm.ParameterStringFilter, option string) ([]string, err
 	return values, nil
 }
 
-// narrow reduces the parameters to scan for a set of valid filters. It returns either all
+// candidateNamesOrPrefix reduces the parameters to scan for a set of valid filters. It returns either all
 // candidate names or a prefix that they share. A top-level name yields no prefix, because it
 // can be stored as "name" or "/name".
-func narrow(filters []ssm.ParameterStringFilter) (names []string, prefix string) {
+func candidateNamesOrPrefix(filters []ssm.ParameterStringFilter) (names []string, prefix string) {
 	// All filters must match, so the prefix of any one is safe. Of two nested prefixes, max picks
 	// the longer.
 	for _, f := range filters {

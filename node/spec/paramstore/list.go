@@ -71,9 +71,9 @@ func (f filter) keep(all []Version) []Version {
 	return slices.DeleteFunc(all, func(v Version) bool { return !f(&v) })
 }
 
-// labelled returns the labeled version of each parameter. If a parameter has several of the
+// fetchLabeledVersions returns the labeled version of each parameter. If a parameter has several of the
 // labels, the first one in labels wins.
-func (s Store) labelled(ctx context.Context, parameters []Version, labels []string) (all []Version, _ error) {
+func (s Store) fetchLabeledVersions(ctx context.Context, parameters []Version, labels []string) (all []Version, _ error) {
 	var wanted []string
 	for i := range parameters {
 		for _, label := range labels {
@@ -98,9 +98,9 @@ func (s Store) labelled(ctx context.Context, parameters []Version, labels []stri
 	return all, nil
 }
 
-// allowedPath validates a path, and checks that the caller may read it. It returns the path without
+// authorizePath validates a path, and checks that the caller may read it. It returns the path without
 // trailing slashes, so the root is "".
-func (s Store) allowedPath(asked string) (string, error) {
+func (s Store) authorizePath(asked string) (string, error) {
 	path, err := trimName(asked)
 	if err != nil {
 		return "", err
@@ -128,7 +128,7 @@ func labelSelector(v *Version, labels []string) string {
 
 // GetParametersByPath returns a page of the parameters below a path.
 func (s Store) GetParametersByPath(ctx context.Context, req *ssm.GetParametersByPathRequest) (*ssm.GetParametersByPathResult, error) {
-	path, err := s.allowedPath(req.Path)
+	path, err := s.authorizePath(req.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +145,7 @@ func (s Store) GetParametersByPath(ctx context.Context, req *ssm.GetParametersBy
 	choose := func(batch []Version) (_ []Version, err error) {
 		batch = below.keep(batch)
 		if len(labels) > 0 {
-			batch, err = s.labelled(ctx, batch, labels)
+			batch, err = s.fetchLabeledVersions(ctx, batch, labels)
 			if err != nil {
 				return nil, err
 			}
@@ -237,21 +237,21 @@ func (s Store) DescribeParameters(ctx context.Context, req *ssm.DescribeParamete
 // compiled form. If the filters list exact names, it looks those up instead of scanning.
 func (s Store) matchingPage(ctx context.Context, filters []ssm.ParameterStringFilter, matches filter,
 	p paging) (page []Version, next string, _ error) {
-	names, prefix := narrow(filters)
+	names, prefix := candidateNamesOrPrefix(filters)
 	if names == nil {
 		choose := func(batch []Version) ([]Version, error) { return matches.keep(batch), nil }
 		return s.scan(ctx, Range{Prefix: prefix}, p, choose)
 	}
 
-	all, err := s.named(ctx, names)
+	all, err := s.fetchByName(ctx, names)
 	if err != nil {
 		return nil, "", err
 	}
 	return p.cut(matches.keep(all))
 }
 
-// named returns the default version of each name that exists.
-func (s Store) named(ctx context.Context, names []string) (all []Version, _ error) {
+// fetchByName returns the default version of each name that exists.
+func (s Store) fetchByName(ctx context.Context, names []string) (all []Version, _ error) {
 	found, err := s.Find(ctx, names)
 	if err != nil {
 		return nil, err

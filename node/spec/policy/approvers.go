@@ -67,9 +67,9 @@ func Unlock(o *fleet.Operator, role string) *fleet.Operator {
 	return &unlocked
 }
 
-// lock marks the permissions starting at index from as requiring approval. The reads needed to
+// requireApprovalFrom marks the permissions starting at index from as requiring approval. The reads needed to
 // make a request stay available.
-func (p *Permissions) lock(from int) {
+func (p *Permissions) requireApprovalFrom(from int) {
 	added := slices.Clone(p.list[from:])
 	p.list = p.list[:from]
 	for _, one := range added {
@@ -113,14 +113,16 @@ func (p *Permissions) Requestable(r Request) string {
 	return ""
 }
 
-// needsApproval returns the denial of something that a role allows only after an approval.
-func (p *Permissions) needsApproval(what, role string) *fleet.Error {
+// errNeedsApproval returns the denial of something that a role allows only after an approval.
+func (p *Permissions) errNeedsApproval(what, role string) *fleet.Error {
 	hint := fmt.Sprintf("ask for the role with: fleet access request %s --until 1h --reason TEXT", role)
 	if strings.HasPrefix(what, SendCommand) {
 		hint += fmt.Sprintf("; or for one command or runbook, add: --request %s --reason TEXT", role)
 	}
-	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s: %s", p.operator, what, afterApproval(role)).
+	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "operator %q may not %s: %s", p.operator, what, approvalRequiredText(role)).
 		WithHint("%s", hint)
 }
 
-func afterApproval(role string) string { return "role " + role + " allows it only after an approval" }
+func approvalRequiredText(role string) string {
+	return "role " + role + " allows it only after an approval"
+}

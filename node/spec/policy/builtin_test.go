@@ -47,8 +47,8 @@ func TestCarriedNamesMatchDocuments(t *testing.T) {
 		t.Errorf("the carried parameters are %s and %s", document.Documents, document.Stored)
 	}
 	for _, name := range []string{document.Documents, document.Stored, document.StoredTypes, document.NeedsUpgrade, "FleetOther", "commands"} {
-		if isCarried(name) != document.IsCarried(name) {
-			t.Errorf("isCarried(%s) = %v", name, isCarried(name))
+		if isAddedByFleet(name) != document.IsCarried(name) {
+			t.Errorf("isCarried(%s) = %v", name, isAddedByFleet(name))
 		}
 	}
 	if PackageCheckParameter != document.PackageCheckNeedsUpgrade {

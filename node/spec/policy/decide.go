@@ -113,7 +113,7 @@ func (p *Permissions) Decide(r Request) Decision {
 	}
 
 	if role := p.Requestable(r); role != "" {
-		return Decision{Reason: afterApproval(role), Role: role}
+		return Decision{Reason: approvalRequiredText(role), Role: role}
 	}
 	return closest
 }
@@ -171,7 +171,7 @@ func (p *Permissions) Check(r Request) error {
 
 	cause := fleet.MissingPermission.For(r.Operation)
 	if role := p.Requestable(r); role != "" {
-		return p.needsApproval(what, role).Because(cause)
+		return p.errNeedsApproval(what, role).Because(cause)
 	}
 	return Denied("operator %q may not %s: %s", p.operator, what, d.Reason).Because(cause)
 }
@@ -272,21 +272,21 @@ func (one *permission) check(r *Request) (passed int, problem string) {
 	return one.checkContent(r)
 }
 
-// checks reports whether limits apply to a field of r, given its value.
-func (r *Request) checks(field string) bool {
+// limitsApplyTo reports whether limits apply to a field of r, given its value.
+func (r *Request) limitsApplyTo(field string) bool {
 	return field != "" || !r.Partial
 }
 
 // checkContent is like check, but ignores the host.
 func (one *permission) checkContent(r *Request) (passed int, problem string) {
 	switch {
-	case len(one.names) > 0 && r.checks(r.Name) && !one.coversName(r.Name):
+	case len(one.names) > 0 && r.limitsApplyTo(r.Name) && !one.coversName(r.Name):
 		return rankName, "allows it only for " + one.nameLimit()
-	case len(one.accounts) > 0 && r.checks(r.Account) && !slices.Contains(one.accounts, r.Account):
+	case len(one.accounts) > 0 && r.limitsApplyTo(r.Account) && !slices.Contains(one.accounts, r.Account):
 		return rankAccount, "allows it only as " + strings.Join(one.accounts, " or ")
 	case !one.coversTunnels(r.Tunnels):
 		return rankDetails, "allows only tunnels to " + strings.Join(one.tunnels, " or ")
-	case len(one.documents) > 0 && r.checks(r.Document):
+	case len(one.documents) > 0 && r.limitsApplyTo(r.Document):
 		return one.checkDocuments(r)
 	}
 	return 0, ""

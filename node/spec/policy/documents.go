@@ -24,8 +24,8 @@ const PackageCheckParameter = "FleetPackageCheckNeedsUpgrade"
 // SecretMark starts the text that a host replaces with a secret.
 const SecretMark = "{{fleet-secret:"
 
-// isCarried reports whether fleet itself adds a parameter to commands, so that rules need not list it.
-func isCarried(parameter string) bool {
+// isAddedByFleet reports whether fleet itself adds a parameter to commands, so that rules need not list it.
+func isAddedByFleet(parameter string) bool {
 	switch parameter {
 	case CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetCheckNeedsUpgrade", "FleetAssociation":
 		return true
@@ -69,7 +69,7 @@ func includes(d *fleet.DocumentRule, document string) bool {
 // checkDocument returns why a rule for the request's document does not allow the request.
 // The caller must compare carried parameter values with the stored ones.
 func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem string) {
-	if r.checks(r.SHA256) && !slices.Contains(d.SHA256, r.SHA256) {
+	if r.limitsApplyTo(r.SHA256) && !slices.Contains(d.SHA256, r.SHA256) {
 		// Clients pick a newer version of the patch document only when a parameter needs it. Report
 		// that parameter, which is the real cause, instead of the version mismatch.
 		newerPatchDocument := d.Name == patchDocument.Name && !slices.Contains(patchDocument.SHA256, r.SHA256)
@@ -94,7 +94,7 @@ func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem stri
 		return ""
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Parameters)) {
-		if !isCarried(name) && slices.ContainsFunc(r.Parameters[name], mentionsSecret) {
+		if !isAddedByFleet(name) && slices.ContainsFunc(r.Parameters[name], mentionsSecret) {
 			return fmt.Sprintf("does not allow a secret in the %s%s", parameterOf(name), d.Name)
 		}
 	}
@@ -105,7 +105,7 @@ func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem stri
 // Values are not quoted, because they may be confidential.
 func checkParameters(d *fleet.DocumentRule, parameters map[string][]string) (problem string) {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		if _, listed := d.Parameters[name]; !listed && !isCarried(name) {
+		if _, listed := d.Parameters[name]; !listed && !isAddedByFleet(name) {
 			return fmt.Sprintf("does not allow the %s%s", parameterOf(name), d.Name)
 		}
 	}

@@ -143,7 +143,7 @@ func Of(o *fleet.Operator) *Permissions {
 			p.add(role.Name, &role.Rules[i])
 		}
 		if role.Approvers != nil {
-			p.lock(from)
+			p.requireApprovalFrom(from)
 		}
 	}
 	return p
@@ -419,13 +419,13 @@ func (one *permission) coversLimits(want *permission) bool {
 	return withinValues(want.accounts, one.accounts) &&
 		one.coversTunnels(want.tunnels) &&
 		selected.hasAll(one.labels) &&
-		within(want.names, one.names, one.coversName) &&
-		within(want.documents, one.documents, one.coversDocument)
+		isAllowlistSubset(want.names, one.names, one.coversName) &&
+		isAllowlistSubset(want.documents, one.documents, one.coversDocument)
 }
 
-// within reports whether the allowlist want is a subset of the allowlist have. An empty list
+// isAllowlistSubset reports whether the allowlist want is a subset of the allowlist have. An empty list
 // allows everything.
-func within[T any](want, have []T, covered func(T) bool) bool {
+func isAllowlistSubset[T any](want, have []T, covered func(T) bool) bool {
 	if len(have) == 0 {
 		return true
 	}
@@ -441,9 +441,9 @@ func within[T any](want, have []T, covered func(T) bool) bool {
 	return true
 }
 
-// withinValues is like within, for lists whose items match by equality.
+// withinValues is like isAllowlistSubset, for lists whose items match by equality.
 func withinValues(want, have []string) bool {
-	return within(want, have, func(value string) bool { return slices.Contains(have, value) })
+	return isAllowlistSubset(want, have, func(value string) bool { return slices.Contains(have, value) })
 }
 
 func (one *permission) coversName(name string) bool {

@@ -43,7 +43,7 @@ func (r *reader) bypassesApproval(handler, approval *Step) bool {
 	}
 
 	isGuard := func(s *Step) bool { return s.Action == ActionApprove || branchesOnAnswer(s, approval) }
-	unguarded := r.after(handler, isGuard)
+	unguarded := r.stepsReachableFrom(handler, isGuard)
 	return unguarded[approval.Next]
 }
 

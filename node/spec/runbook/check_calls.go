@@ -108,7 +108,7 @@ func changesLabels(s *Step) bool {
 // PropertySelector gets its leading "$.", and a fixed Temporary becomes a boolean.
 func (r *reader) checkCall(at document.Spot, s *Step) {
 	if v := s.Inputs["PropertySelector"]; v != nil && len(referencesIn(v)) == 0 {
-		s.Inputs["PropertySelector"] = r.selector(at.Key("PropertySelector"), toText(v))
+		s.Inputs["PropertySelector"] = r.normalizeSelector(at.Key("PropertySelector"), toText(v))
 	}
 	if list, ok := s.Inputs["DesiredValues"].([]any); ok && len(list) == 0 {
 		r.Fail(at.Key("DesiredValues"), "expected at least one value")
@@ -126,7 +126,7 @@ func (r *reader) checkLabelChange(at document.Spot, s *Step) {
 		r.Fail(at.Key("ResourceType"), "expected ManagedInstance: runbooks change only the labels of hosts")
 	}
 	if v := s.Inputs["Temporary"]; v != nil && !isReference(v) {
-		s.Inputs["Temporary"] = r.flag(at, s.Inputs, "Temporary", false)
+		s.Inputs["Temporary"] = r.readBool(at, s.Inputs, "Temporary", false)
 	}
 
 	for i, item := range r.literalItems(at.Key("TagKeys"), s.Inputs["TagKeys"]) {
@@ -138,7 +138,7 @@ func (r *reader) checkLabelChange(at document.Spot, s *Step) {
 		}
 		at := at.Key("Tags").Item(i)
 		if m := r.Object(at, item); m != nil {
-			r.only(at, m, []string{"Key", "Value"})
+			r.rejectUnknownKeys(at, m, []string{"Key", "Value"})
 			r.require(at, m, "Key", "Value")
 			r.checkLabel(at, m["Key"], m["Value"])
 		}

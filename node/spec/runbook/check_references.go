@@ -12,8 +12,8 @@ import (
 // braced matches a reference, and also what is probably meant as one.
 var braced = lazyregexp.New(`\{\{\s*(\w[\w.:/\[\]-]*)\s*\}\}`)
 
-// evaluates reports whether {{name}} is treated as a reference at run time.
-func evaluates(name string) bool { return placeholder.MatchString("{{" + name + "}}") }
+// isRuntimeReference reports whether {{name}} is treated as a reference at run time.
+func isRuntimeReference(name string) bool { return placeholder.MatchString("{{" + name + "}}") }
 
 // isTemplateWord reports whether name is a Go template keyword. Such a name is a reference
 // only if the runbook declares it.
@@ -40,7 +40,7 @@ func eachReference(at document.Spot, v any, visit func(at document.Spot, name st
 // referencesIn returns the names that a value refers to.
 func referencesIn(v any) (names []string) {
 	eachReference(document.Spot{}, v, func(_ document.Spot, name string) {
-		if evaluates(name) {
+		if isRuntimeReference(name) {
 			names = append(names, name)
 		}
 	})
@@ -69,7 +69,7 @@ func (r *reader) checkReference(at document.Spot, in *Step, name string) {
 
 	kind, rest, hasKind := strings.Cut(name, ":")
 	switch {
-	case hasKind && kind == "ssm" && evaluates(name), slices.Contains(systemVariables, name):
+	case hasKind && kind == "ssm" && isRuntimeReference(name), slices.Contains(systemVariables, name):
 		// These need no declaration.
 	case hasKind && (kind == "ssm-secure" || kind == "fleet-secret"):
 		r.Fail(at, "a runbook cannot read secrets: put {{ssm-secure:%.64s}} in a document, and run that with %s", rest, ActionCommand)
@@ -79,10 +79,10 @@ func (r *reader) checkReference(at document.Spot, in *Step, name string) {
 		}
 	case hasKind:
 		r.Fail(at, "unknown reference %.64q: %s", name, suggest(name, slices.Concat([]string{"variable:NAME", "ssm:NAME"}, systemVariables)))
-	case !evaluates(name):
+	case !isRuntimeReference(name):
 		r.checkNotMeant(at, name)
 	case strings.Contains(name, "."):
-		if from := r.use(at, name); from != nil && !r.canPrecede(from, in) {
+		if from := r.markOutputUsed(at, name); from != nil && !r.canPrecede(from, in) {
 			r.Fail(at, "%.64s has no value here, because that step cannot run before this one", name)
 		}
 	default:
@@ -128,17 +128,17 @@ func (r *reader) checkNotMeant(at document.Spot, name string) {
 // canPrecede reports whether the step earlier can run before the step later. It also returns
 // true if later is unreachable.
 func (r *reader) canPrecede(earlier, later *Step) bool {
-	if r.after(earlier, nil)[later] {
+	if r.stepsReachableFrom(earlier, nil)[later] {
 		return true
 	}
 
 	first := r.rb.Steps[0]
-	reachable := later == first || r.after(first, nil)[later]
+	reachable := later == first || r.stepsReachableFrom(first, nil)[later]
 	return !reachable
 }
 
-// use records that STEP.OUTPUT is used. It returns the step, or nil if there is no such output.
-func (r *reader) use(at document.Spot, reference string) *Step {
+// markOutputUsed records that STEP.OUTPUT is used. It returns the step, or nil if there is no such output.
+func (r *reader) markOutputUsed(at document.Spot, reference string) *Step {
 	name, output, _ := strings.Cut(reference, ".")
 	s := r.rb.Step(name)
 	if _, isParameter := r.rb.Parameters[name]; s == nil && isParameter {
@@ -173,8 +173,8 @@ func (r *reader) use(at document.Spot, reference string) *Step {
 	return nil
 }
 
-// outputs reads the outputs of the runbook.
-func (r *reader) outputs(list document.Spot, v any) {
+// readOutputs reads the outputs of the runbook.
+func (r *reader) readOutputs(list document.Spot, v any) {
 	for i, item := range r.list(list, v) {
 		if r.tooManyFailures() {
 			return
@@ -184,7 +184,7 @@ func (r *reader) outputs(list document.Spot, v any) {
 		text = strings.Trim(text, "{} ")
 		if !strings.Contains(text, ".") {
 			r.Fail(list.Item(i), "expected STEP.OUTPUT")
-		} else if r.use(list.Item(i), text) != nil && !slices.Contains(r.rb.Outputs, text) {
+		} else if r.markOutputUsed(list.Item(i), text) != nil && !slices.Contains(r.rb.Outputs, text) {
 			r.rb.Outputs = append(r.rb.Outputs, text)
 		}
 	}

@@ -17,8 +17,8 @@ import (
 
 var errNotYetKnown = errors.New("not known before a run")
 
-// beforeRun is the Scope for validation, in which no reference has a value yet.
-func beforeRun(string) (Value, error) { return Value{}, errNotYetKnown }
+// validationScope is the Scope for validation, in which no reference has a value yet.
+func validationScope(string) (Value, error) { return Value{}, errNotYetKnown }
 
 // endOfTime is the start time used to validate sleep steps, so that no Timestamp is rejected
 // as too far in the future.
@@ -27,7 +27,7 @@ var endOfTime = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 // errorBeforeRun adapts a method of Step for reportInputErrors.
 func errorBeforeRun[T any](evaluate func(*Step, Scope) (T, error)) func(*Step) error {
 	return func(s *Step) error {
-		_, err := evaluate(s, beforeRun)
+		_, err := evaluate(s, validationScope)
 		return err
 	}
 }
@@ -47,17 +47,17 @@ func (r *reader) checkValues(s *Step) {
 		r.checkLock(at, s)
 	case ActionSleep:
 		r.reportInputErrors(s, func(s *Step) error {
-			_, err := s.Wake(beforeRun, endOfTime)
+			_, err := s.Wake(validationScope, endOfTime)
 			return err
 		})
 	case ActionApprove:
 		r.reportInputErrors(s, func(s *Step) error {
-			_, _, err := s.Approval(beforeRun)
+			_, _, err := s.Approval(validationScope)
 			return err
 		})
 	case ActionVariable:
 		r.reportInputErrors(s, func(s *Step) error {
-			_, _, err := s.Assign(r.rb, beforeRun)
+			_, _, err := s.Assign(r.rb, validationScope)
 			return err
 		})
 	case ActionLoop:
@@ -108,7 +108,7 @@ func (r *reader) reportInputErrors(s *Step, evaluate func(*Step) error) {
 			return // the error is about the stand-in, which the author did not write
 		}
 
-		// inputKeys has already reported the required inputs that are missing.
+		// filterInputKeys has already reported the required inputs that are missing.
 		required := slices.Contains(rule.required, input) || slices.Contains(rule.oneOf, input)
 		missing := required && s.Inputs[input] == nil
 		if !missing && !errors.Is(err, errNotYetKnown) {
@@ -238,7 +238,7 @@ func (r *reader) checkLoop(at document.Spot, s *Step) {
 
 	r.reportInputErrors(s, func(s *Step) error {
 		const iterationsDone = 0
-		_, err := s.Repeats(beforeRun, iterationsDone)
+		_, err := s.Repeats(validationScope, iterationsDone)
 		return err
 	})
 }
@@ -265,8 +265,8 @@ func (r *reader) checkCondition(at document.Spot, condition any) {
 
 var relativeSelector = lazyregexp.New(`^[A-Za-z_]`)
 
-// selector checks a selector, and returns it with the "$." that SSM lets a runbook omit.
-func (r *reader) selector(at document.Spot, text string) string {
+// normalizeSelector checks a selector, and returns it with the "$." that SSM lets a runbook omit.
+func (r *reader) normalizeSelector(at document.Spot, text string) string {
 	if relativeSelector.MatchString(text) {
 		text = "$." + text
 	}

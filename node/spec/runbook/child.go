@@ -24,9 +24,9 @@ type Child struct {
 func (s *Step) Child(scope Scope) (*Child, error) {
 	e := &evaluator{scope: scope}
 	c := &Child{Runbook: e.documentName(s)}
-	c.Parameters = e.parameters(e.at(s.Inputs, "RuntimeParameters"))
-	c.TargetParameter = e.trusted(e.at(s.Inputs, "TargetParameterName"))
-	for _, item := range e.items(e.at(s.Inputs, "TargetMaps")) {
+	c.Parameters = e.parameters(e.selectInput(s.Inputs, "RuntimeParameters"))
+	c.TargetParameter = e.evalTrustedScalar(e.selectInput(s.Inputs, "TargetParameterName"))
+	for _, item := range e.items(e.selectInput(s.Inputs, "TargetMaps")) {
 		c.Each = append(c.Each, e.parameters(item))
 	}
 
@@ -41,7 +41,7 @@ func (s *Step) Child(scope Scope) (*Child, error) {
 	case noTargets && wantsRateControl:
 		e.fail("rate control requires at least one target")
 	case noTargets:
-		return evaluated(e, c)
+		return resultOrError(e, c)
 	case slices.ContainsFunc(targets, target.isValues):
 		if len(targets) > 1 || len(targets[0].values) == 0 {
 			e.fail("ParameterValues must be the only target, and have at least one value")
@@ -57,7 +57,7 @@ func (s *Step) Child(scope Scope) (*Child, error) {
 	concurrency, maxErrors := e.rateControl(s)
 	c.MaxConcurrency = cmp.Or(concurrency, "10")
 	c.MaxErrors = cmp.Or(maxErrors, "0")
-	return evaluated(e, c)
+	return resultOrError(e, c)
 }
 
 func (e *evaluator) parameters(input any) map[string]Value {

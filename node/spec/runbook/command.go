@@ -35,16 +35,16 @@ type Command struct {
 func (s *Step) Command(scope Scope, tracking document.Tracking) (*Command, error) {
 	e := &evaluator{scope: scope, tracking: tracking}
 	c := &Command{}
-	c.Task.RunAs = e.trusted(e.at(s.Inputs, "RunAs"))
+	c.Task.RunAs = e.evalTrustedScalar(e.selectInput(s.Inputs, "RunAs"))
 	switch s.Action {
 	case ActionScript:
-		e.handlerCommand(s, &c.Task)
+		e.buildHandlerCommand(s, &c.Task)
 	case ActionWebhook:
-		e.webhookCommand(s, &c.Task)
+		e.buildWebhookCommand(s, &c.Task)
 	default:
-		e.runCommand(s, c)
+		e.buildRunCommand(s, c)
 	}
-	return evaluated(e, c)
+	return resultOrError(e, c)
 }
 
 // releasedCommand is Command with the checks of release 0.4.0, whose stored runbooks must still parse.
@@ -55,23 +55,23 @@ func (s *Step) releasedCommand(scope Scope) (*Command, error) {
 // maxCommentLength is SSM's limit, in characters.
 const maxCommentLength = 100
 
-func (e *evaluator) runCommand(s *Step, c *Command) {
+func (e *evaluator) buildRunCommand(s *Step, c *Command) {
 	c.Task.Document = e.documentName(s)
 	c.Task.Parameters = map[string][]string{}
 	c.Task.MaxConcurrency, c.Task.MaxErrors = e.rateControl(s)
-	seconds := e.integer(e.at(s.Inputs, "TimeoutSeconds"), 0, 30, int(MaxWait.Seconds()))
+	seconds := e.integer(e.selectInput(s.Inputs, "TimeoutSeconds"), 0, 30, int(MaxWait.Seconds()))
 	if seconds > 0 {
 		c.Task.DeliverWithin = strconv.Itoa(seconds) + "s"
 	}
 
-	comment := []rune(strings.Join(strings.Fields(e.jsonText(e.at(s.Inputs, "Comment"))), " "))
+	comment := []rune(strings.Join(strings.Fields(e.jsonText(e.selectInput(s.Inputs, "Comment"))), " "))
 	c.Comment = string(comment[:min(len(comment), maxCommentLength)])
 
-	parameters, origin := e.fields(e.at(s.Inputs, "Parameters"))
+	parameters, origin := e.fields(e.selectInput(s.Inputs, "Parameters"))
 	e.requirePerson(origin)
 	isScript := isScriptDocument(c.Task.Document) && parameters["commands"] != nil
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		partOfScript := isScript && (name == "commands" || name == "environment") // shellCommand sets these
+		partOfScript := isScript && (name == "commands" || name == "environment") // buildShellCommand sets these
 		if parameters[name] == nil || partOfScript {
 			continue
 		}
@@ -85,22 +85,22 @@ func (e *evaluator) runCommand(s *Step, c *Command) {
 
 	if isScript {
 		e.input = "Parameters: shell"
-		e.trusted(parameters["shell"]) // the shell determines how the script is parsed
-		e.shellCommand(parameters, &c.Task)
+		e.evalTrustedScalar(parameters["shell"]) // the shell determines how the script is parsed
+		e.buildShellCommand(parameters, &c.Task)
 	}
-	if strict, _ := e.at(s.Inputs, "Strict").(bool); strict {
+	if strict, _ := e.selectInput(s.Inputs, "Strict").(bool); strict {
 		e.makeStrict(&c.Task)
 	}
 }
 
 // documentName returns NAME or NAME:VERSION of a document or runbook.
 func (e *evaluator) documentName(s *Step) string {
-	name := document.NameOf(e.trusted(e.at(s.Inputs, "DocumentName")))
+	name := document.NameOf(e.evalTrustedScalar(e.selectInput(s.Inputs, "DocumentName")))
 	if name == "" {
 		e.fail("a name is required")
 	}
 
-	version := e.trusted(e.at(s.Inputs, "DocumentVersion"))
+	version := e.evalTrustedScalar(e.selectInput(s.Inputs, "DocumentVersion"))
 	if version == "" || version == "$DEFAULT" {
 		return name
 	}
@@ -111,10 +111,10 @@ func (e *evaluator) documentName(s *Step) string {
 }
 
 func (e *evaluator) rateControl(s *Step) (concurrency, maxErrors string) {
-	if concurrency = e.trusted(e.at(s.Inputs, "MaxConcurrency")); concurrency != "" {
+	if concurrency = e.evalTrustedScalar(e.selectInput(s.Inputs, "MaxConcurrency")); concurrency != "" {
 		e.check(fleet.CheckConcurrency(concurrency))
 	}
-	if maxErrors = e.trusted(e.at(s.Inputs, "MaxErrors")); maxErrors != "" {
+	if maxErrors = e.evalTrustedScalar(e.selectInput(s.Inputs, "MaxErrors")); maxErrors != "" {
 		e.check(fleet.CheckMaxErrors(maxErrors))
 	}
 	return concurrency, maxErrors
@@ -122,8 +122,8 @@ func (e *evaluator) rateControl(s *Step) (concurrency, maxErrors string) {
 
 var integrationName = lazyregexp.New(`^[\w./-]{1,1000}$`)
 
-func (e *evaluator) webhookCommand(s *Step, task *fleet.WindowTask) {
-	name := e.trusted(e.at(s.Inputs, "IntegrationName"))
+func (e *evaluator) buildWebhookCommand(s *Step, task *fleet.WindowTask) {
+	name := e.evalTrustedScalar(e.selectInput(s.Inputs, "IntegrationName"))
 	if !integrationName.MatchString(name) {
 		e.fail("invalid name %.80q: use letters, digits and _./-", name)
 	} else if name[0] != '/' {
@@ -131,7 +131,7 @@ func (e *evaluator) webhookCommand(s *Step, task *fleet.WindowTask) {
 	}
 
 	task.Document = fleetWebhook
-	body := e.jsonText(e.at(s.Inputs, "Body"))
+	body := e.jsonText(e.selectInput(s.Inputs, "Body"))
 	task.Parameters = map[string][]string{
 		"integration": {"{{ssm:" + name + "}}"},
 		"bodyBase64":  {toBase64(body)},

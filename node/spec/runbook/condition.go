@@ -37,12 +37,12 @@ var (
 // CheckCondition checks a Choice without its NextStep, or a LoopCondition. It resolves no reference.
 func CheckCondition(condition any) error {
 	e := &evaluator{input: "condition"}
-	e.holds(condition)
+	e.evalCondition(condition)
 	return e.err
 }
 
-// holds evaluates a condition. If e.scope is nil, it only validates the condition.
-func (e *evaluator) holds(condition any) bool {
+// evalCondition evaluates a condition. If e.scope is nil, it only validates the condition.
+func (e *evaluator) evalCondition(condition any) bool {
 	fields, ok := condition.(map[string]any)
 	if !ok {
 		e.fail("expected a map with Variable and an operator, got %s", describeData(condition))
@@ -61,7 +61,7 @@ func (e *evaluator) holds(condition any) bool {
 	case isLogical && hasVariable:
 		e.fail("Variable belongs inside of %s", operator)
 	case operator == "Not":
-		return !e.holds(fields[operator])
+		return !e.evalCondition(fields[operator])
 	case isLogical:
 		return e.combine(operator, fields[operator])
 	case stringOperators[operator] == nil && numericOperators[operator] == nil && operator != "BooleanEquals":
@@ -85,7 +85,7 @@ func (e *evaluator) combine(operator string, input any) bool {
 	decisive := operator == "Or"
 	for _, c := range conditions {
 		// Validation has no scope, and must visit every condition.
-		if e.holds(c) == decisive && e.scope != nil {
+		if e.evalCondition(c) == decisive && e.scope != nil {
 			return decisive
 		}
 	}
@@ -151,18 +151,18 @@ func compareNumbers(a, b string) (order int, ok bool) {
 // Branch returns the name of the step that an ActionBranch step chooses, or "" for its Next.
 func (s *Step) Branch(scope Scope) (string, error) {
 	e := &evaluator{scope: scope}
-	choices, _ := e.at(s.Inputs, "Choices").([]any)
+	choices, _ := e.selectInput(s.Inputs, "Choices").([]any)
 	for _, choice := range choices {
 		condition, _ := choice.(map[string]any)
 		next, _ := condition["NextStep"].(string)
 		condition = maps.Clone(condition)
 		delete(condition, "NextStep")
-		if e.holds(condition) {
-			return evaluated(e, next)
+		if e.evalCondition(condition) {
+			return resultOrError(e, next)
 		}
 	}
 	next, _ := s.Inputs["Default"].(string)
-	return evaluated(e, next)
+	return resultOrError(e, next)
 }
 
 // Holds returns nil if the value that PropertySelector selects from response is one of
@@ -170,8 +170,8 @@ func (s *Step) Branch(scope Scope) (string, error) {
 // item must match.
 func (s *Step) Holds(scope Scope, response any) error {
 	e := &evaluator{scope: scope}
-	selector := e.trusted(e.at(s.Inputs, "PropertySelector"))
-	desired := e.value(e.at(s.Inputs, "DesiredValues")).Texts()
+	selector := e.evalTrustedScalar(e.selectInput(s.Inputs, "PropertySelector"))
+	desired := e.value(e.selectInput(s.Inputs, "DesiredValues")).Texts()
 	if len(desired) > maxDesired {
 		e.fail("%d values exceed the limit of %d", len(desired), maxDesired)
 	}

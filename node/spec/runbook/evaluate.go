@@ -49,8 +49,8 @@ type evaluator struct {
 	err           error
 }
 
-// at returns inputs[name], and records name as the context for subsequent errors.
-func (e *evaluator) at(inputs map[string]any, name string) any {
+// selectInput returns inputs[name], and records name as the context for subsequent errors.
+func (e *evaluator) selectInput(inputs map[string]any, name string) any {
 	e.input = name
 	return inputs[name]
 }
@@ -67,8 +67,8 @@ func (e *evaluator) check(err error) {
 	}
 }
 
-// evaluated returns v unless there was an error.
-func evaluated[T any](e *evaluator, v T) (T, error) {
+// resultOrError returns v unless there was an error.
+func resultOrError[T any](e *evaluator, v T) (T, error) {
 	if e.err != nil {
 		var zero T
 		return zero, e.err
@@ -253,16 +253,16 @@ func (e *evaluator) requirePerson(origin Origin) {
 	}
 }
 
-// trusted is like scalar, but rejects values whose origin is not fleet.FromPerson.
-func (e *evaluator) trusted(input any) string {
+// evalTrustedScalar is like scalar, but rejects values whose origin is not fleet.FromPerson.
+func (e *evaluator) evalTrustedScalar(input any) string {
 	text, origin := e.scalar(input)
 	e.requirePerson(origin)
 	return strings.TrimSpace(text)
 }
 
-// integer is like trusted, but parses an integer from low to high.
+// integer is like evalTrustedScalar, but parses an integer from low to high.
 func (e *evaluator) integer(input any, absent, low, high int) int {
-	text := e.trusted(input)
+	text := e.evalTrustedScalar(input)
 	if text == "" {
 		return absent
 	}

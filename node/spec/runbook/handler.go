@@ -26,17 +26,17 @@ var (
 
 var handlerName = lazyregexp.New(`^[A-Za-z_]\w{0,127}$`)
 
-func (e *evaluator) handlerCommand(s *Step, task *fleet.WindowTask) {
-	payload := cmp.Or(strings.TrimSpace(e.jsonText(e.at(s.Inputs, "InputPayload"))), "{}")
+func (e *evaluator) buildHandlerCommand(s *Step, task *fleet.WindowTask) {
+	payload := cmp.Or(strings.TrimSpace(e.jsonText(e.selectInput(s.Inputs, "InputPayload"))), "{}")
 	if _, err := fromJSON(payload); err != nil {
 		e.fail("expected a map or JSON text: %w", err)
 	}
 	environment := []string{"RUNBOOK_SCRIPT=" + toBase64(e.handlerSource(s)), "RUNBOOK_PAYLOAD=" + toBase64(payload)}
 
 	wrapper, shell := powerShellWrapper, "powershell"
-	switch runtime := e.trusted(e.at(s.Inputs, "Runtime")); {
+	switch runtime := e.evalTrustedScalar(e.selectInput(s.Inputs, "Runtime")); {
 	case strings.HasPrefix(runtime, "python3"):
-		handler := e.trusted(e.at(s.Inputs, "Handler"))
+		handler := e.evalTrustedScalar(e.selectInput(s.Inputs, "Handler"))
 		if !handlerName.MatchString(handler) {
 			e.fail("expected the name of a function in Script, got %.80q", handler)
 		}
@@ -73,7 +73,7 @@ func (e *evaluator) handlerContext() string {
 // handlerSource returns the Script input. Its references must resolve to trusted values
 // without special characters.
 func (e *evaluator) handlerSource(s *Step) string {
-	text, _ := e.at(s.Inputs, "Script").(string)
+	text, _ := e.selectInput(s.Inputs, "Script").(string)
 	segments := e.split(text)
 	if v, whole := wholeValue(segments); whole && v.Origin == fleet.FromPerson {
 		return toText(v.Data)

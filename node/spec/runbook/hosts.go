@@ -54,12 +54,12 @@ func (s *Step) hosts(e *evaluator) (*Hosts, error) {
 	default:
 		hosts = e.singleHost(s)
 	}
-	return evaluated(e, hosts)
+	return resultOrError(e, hosts)
 }
 
 // singleHost evaluates the InstanceId of a script or webhook. It returns nil if a person left it empty.
 func (e *evaluator) singleHost(s *Step) *Hosts {
-	text, origin := e.scalar(e.at(s.Inputs, "InstanceId"))
+	text, origin := e.scalar(e.selectInput(s.Inputs, "InstanceId"))
 	if text == "" && origin == fleet.FromPerson {
 		return nil
 	}
@@ -74,7 +74,7 @@ func (e *evaluator) singleHost(s *Step) *Hosts {
 // listedHosts evaluates whichever of InstanceIds and Targets a step has.
 func (e *evaluator) listedHosts(s *Step) *Hosts {
 	targets := e.targets(s)
-	ids := e.items(e.at(s.Inputs, "InstanceIds"))
+	ids := e.items(e.selectInput(s.Inputs, "InstanceIds"))
 	switch {
 	case len(ids) > 0 && len(targets) > 0:
 		e.fail("specify either InstanceIds or Targets")
@@ -96,12 +96,12 @@ type target struct {
 func (t target) isValues() bool { return t.key == "ParameterValues" }
 
 func (e *evaluator) targets(s *Step) (targets []target) {
-	for _, item := range e.items(e.at(s.Inputs, "Targets")) {
+	for _, item := range e.items(e.selectInput(s.Inputs, "Targets")) {
 		fields, _ := e.fields(item)
 		if len(fields) != 2 || fields["Key"] == nil || fields["Values"] == nil {
 			e.fail("a target must have exactly Key and Values")
 		}
-		targets = append(targets, target{key: e.trusted(fields["Key"]), values: e.items(fields["Values"])})
+		targets = append(targets, target{key: e.evalTrustedScalar(fields["Key"]), values: e.items(fields["Values"])})
 	}
 	return targets
 }
@@ -145,11 +145,11 @@ func (e *evaluator) addTarget(h *Hosts, t target) {
 	case isLabel:
 		filter := fleet.LabelFilter{Key: label}
 		for _, v := range t.values {
-			filter.Values = append(filter.Values, e.trusted(v))
+			filter.Values = append(filter.Values, e.evalTrustedScalar(v))
 		}
 		h.Labels = append(h.Labels, filter)
 	case t.key == "tag-key" && len(t.values) == 1:
-		h.Labels = append(h.Labels, fleet.LabelFilter{Key: e.trusted(t.values[0])})
+		h.Labels = append(h.Labels, fleet.LabelFilter{Key: e.evalTrustedScalar(t.values[0])})
 	case isGroup && !e.legacyTargets:
 		e.addResourceGroup(h, t)
 	case t.key == "InstanceIds":
@@ -180,7 +180,7 @@ func (e *evaluator) labelKey(tag string) string {
 // addResourceGroup evaluates a target that names a resource group, or the types of its resources.
 // fleet's equivalent of a resource group is a saved target.
 func (e *evaluator) addResourceGroup(h *Hosts, t target) {
-	isHosts := func(v any) bool { return slices.Contains(HostResourceTypes, e.trusted(v)) }
+	isHosts := func(v any) bool { return slices.Contains(HostResourceTypes, e.evalTrustedScalar(v)) }
 	namesGroup := t.key == "resource-groups:Name" || t.key == "ResourceGroup"
 	switch {
 	case t.key == "resource-groups:ResourceTypeFilters":
@@ -191,7 +191,7 @@ func (e *evaluator) addResourceGroup(h *Hosts, t target) {
 		e.fail("expected one target with the key resource-groups:Name and one value")
 	default:
 		var err error
-		h.Group, err = fleet.ParseTargetName(e.trusted(t.values[0]))
+		h.Group, err = fleet.ParseTargetName(e.evalTrustedScalar(t.values[0]))
 		e.check(err)
 	}
 }

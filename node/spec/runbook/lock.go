@@ -15,13 +15,13 @@ var lockName = lazyregexp.New(`^[\w./:-]{1,100}$`)
 // LockName returns the Name of an ActionLock step, or "" if it has none.
 func (s *Step) LockName(scope Scope) (string, error) {
 	e := &evaluator{scope: scope}
-	name, origin := e.scalar(e.at(s.Inputs, "Name"))
+	name, origin := e.scalar(e.selectInput(s.Inputs, "Name"))
 	if origin >= fleet.FromHost {
 		e.fail("a value from a host cannot name a lock: use a parameter, or InstanceIds")
 	} else if s.Inputs["Name"] != nil && !lockName.MatchString(name) {
 		e.fail("expected 1 to 100 letters, digits and _./:-, got %.80q", name)
 	}
-	return evaluated(e, name)
+	return resultOrError(e, name)
 }
 
 // WaitsForLock reports whether an ActionLock step waits for another run instead of failing.

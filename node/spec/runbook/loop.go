@@ -3,7 +3,7 @@ package runbook
 import "fleet/node/document"
 
 func (e *evaluator) maxIterations(s *Step) int {
-	return e.integer(e.at(s.Inputs, "MaxIterations"), MaxIterations, 1, MaxIterations)
+	return e.integer(e.selectInput(s.Inputs, "MaxIterations"), MaxIterations, 1, MaxIterations)
 }
 
 // Items returns the list over which a loop iterates, or nil if it has a LoopCondition.
@@ -14,8 +14,8 @@ func (s *Step) Items(scope Scope) (*Value, error) {
 
 	e := &evaluator{scope: scope}
 	limit := e.maxIterations(s)
-	itemType := document.Type(e.trusted(e.at(s.Inputs, "IteratorDataType")))
-	v := e.value(e.at(s.Inputs, "Iterators"))
+	itemType := document.Type(e.evalTrustedScalar(e.selectInput(s.Inputs, "IteratorDataType")))
+	v := e.value(e.selectInput(s.Inputs, "Iterators"))
 
 	data := v.Data
 	if text, ok := data.(string); ok { // the list may be JSON text, such as a command's Output
@@ -40,7 +40,7 @@ func (s *Step) Items(scope Scope) (*Value, error) {
 		}
 		items[i] = converted.Data
 	}
-	return evaluated(e, &Value{items, v.Origin})
+	return resultOrError(e, &Value{items, v.Origin})
 }
 
 // Repeats reports whether a loop with a LoopCondition should run again after done iterations.
@@ -48,10 +48,10 @@ func (s *Step) Items(scope Scope) (*Value, error) {
 func (s *Step) Repeats(scope Scope, done int) (bool, error) {
 	e := &evaluator{scope: scope}
 	if done >= e.maxIterations(s) {
-		return evaluated(e, false)
+		return resultOrError(e, false)
 	}
-	again := done == 0 || e.holds(e.at(s.Inputs, "LoopCondition"))
-	return evaluated(e, again)
+	again := done == 0 || e.evalCondition(e.selectInput(s.Inputs, "LoopCondition"))
+	return resultOrError(e, again)
 }
 
 // Unfinished reports whether a loop has a LoopCondition that holds.
@@ -60,6 +60,6 @@ func (s *Step) Unfinished(scope Scope) bool {
 		return false
 	}
 	e := &evaluator{scope: scope}
-	holds := e.holds(e.at(s.Inputs, "LoopCondition"))
+	holds := e.evalCondition(e.selectInput(s.Inputs, "LoopCondition"))
 	return holds && e.err == nil
 }

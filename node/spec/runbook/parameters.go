@@ -110,14 +110,14 @@ func convert(p document.Parameter, v Value) (Value, error) {
 // Assign returns "variable:NAME" and the new value of an ActionVariable step.
 func (s *Step) Assign(rb *Runbook, scope Scope) (string, Value, error) {
 	e := &evaluator{scope: scope}
-	written, _ := e.at(s.Inputs, "Name").(string)
+	written, _ := e.selectInput(s.Inputs, "Name").(string)
 	name := strings.TrimPrefix(strings.Trim(written, "{} "), "variable:")
 	p, ok := rb.Variables[name]
 	if !ok {
 		e.fail("the runbook has no variable %.64q", name)
 	}
 
-	v, err := convert(p, e.value(e.at(s.Inputs, "Value")))
+	v, err := convert(p, e.value(e.selectInput(s.Inputs, "Value")))
 	e.check(err)
 	if e.err != nil {
 		return "", Value{}, e.err

@@ -24,7 +24,7 @@ func Read(content []byte) (*Runbook, []document.Problem) {
 			needed:   map[string]bool{},
 			builtins: map[string]*document.Document{},
 		}
-		r.runbook(root, tree)
+		r.readRunbook(root, tree)
 	})
 	if !valid {
 		return nil, problems
@@ -89,7 +89,7 @@ func (r *reader) Fail(at document.Spot, format string, args ...any) {
 
 func (r *reader) tooManyFailures() bool { return r.failures > maxFailures }
 
-func (r *reader) runbook(at document.Spot, tree any) {
+func (r *reader) readRunbook(at document.Spot, tree any) {
 	m := r.Object(at, tree)
 	if m == nil {
 		return
@@ -98,7 +98,7 @@ func (r *reader) runbook(at document.Spot, tree any) {
 		"schemaVersion", "description", "assumeRole", "parameters", "variables", "mainSteps", "outputs", "files",
 		"triggers", "followDocuments",
 	})
-	if !r.schema(at.Key("schemaVersion"), document.SchemaOf(tree)) {
+	if !r.checkSchemaVersion(at.Key("schemaVersion"), document.SchemaOf(tree)) {
 		return
 	}
 	if expandedSize(tree) > maxExpanded {
@@ -108,7 +108,7 @@ func (r *reader) runbook(at document.Spot, tree any) {
 
 	r.rb.Description = r.Text(at, m, "description")
 	r.rb.AssumeRole = r.Text(at, m, "assumeRole")
-	r.rb.FollowDocuments = r.flag(at, m, "followDocuments", false)
+	r.rb.FollowDocuments = r.readBool(at, m, "followDocuments", false)
 	if m["files"] != nil {
 		r.Fail(at.Key("files"), "attachments need AWS: put the code in the step's Script, or run it with the document AWS-RunRemoteScript")
 	}
@@ -122,19 +122,19 @@ func (r *reader) runbook(at document.Spot, tree any) {
 		r.rb.Variables[name] = document.Parameter{}
 	}
 
-	r.steps(at.Key("mainSteps"), m["mainSteps"], nil)
+	r.readSteps(at.Key("mainSteps"), m["mainSteps"], nil)
 	if len(r.rb.Steps) > MaxSteps {
 		return
 	}
 	r.link()
 	r.checkReferences()
-	r.outputs(at.Key("outputs"), m["outputs"])
+	r.readOutputs(at.Key("outputs"), m["outputs"])
 
 	// How a parameter is read depends on whether a step or variable uses it. Triggers then need
 	// the parameters' types and defaults.
-	r.variables(at.Key("variables"), variables)
-	r.parameters(at.Key("parameters"), parameters)
-	r.triggers(at.Key("triggers"), m["triggers"])
+	r.readVariables(at.Key("variables"), variables)
+	r.readParameters(at.Key("parameters"), parameters)
+	r.readTriggers(at.Key("triggers"), m["triggers"])
 
 	for _, s := range r.rb.Steps {
 		if !r.sources[s].rejected {
@@ -164,7 +164,7 @@ func expandedSize(v any) (size int) {
 	return size
 }
 
-func (r *reader) schema(at document.Spot, version string) bool {
+func (r *reader) checkSchemaVersion(at document.Spot, version string) bool {
 	switch {
 	case version == document.RunbookSchema:
 		return true
@@ -191,8 +191,8 @@ func (r *reader) checkName(at document.Spot, name string) {
 	}
 }
 
-// only rejects every key of a map that is not known.
-func (r *reader) only(at document.Spot, m map[string]any, known []string) {
+// rejectUnknownKeys rejects every key of a map that is not known.
+func (r *reader) rejectUnknownKeys(at document.Spot, m map[string]any, known []string) {
 	for _, key := range slices.Sorted(maps.Keys(m)) {
 		if !slices.Contains(known, key) {
 			r.Fail(at.Key(key), "unknown key: %s", suggest(key, known))
@@ -249,7 +249,7 @@ func (r *reader) list(at document.Spot, v any) []any {
 	return items
 }
 
-func (r *reader) flag(at document.Spot, m map[string]any, key string, absent bool) bool {
+func (r *reader) readBool(at document.Spot, m map[string]any, key string, absent bool) bool {
 	if m[key] == nil {
 		return absent
 	}
@@ -261,9 +261,9 @@ func (r *reader) flag(at document.Spot, m map[string]any, key string, absent boo
 	return text == "true"
 }
 
-// count parses m[key] as an integer in the range [1, most]. If the key is missing or invalid,
+// readPositiveInt parses m[key] as an integer in the range [1, most]. If the key is missing or invalid,
 // it returns the default value absent.
-func (r *reader) count(at document.Spot, m map[string]any, key string, absent, most int) int {
+func (r *reader) readPositiveInt(at document.Spot, m map[string]any, key string, absent, most int) int {
 	if m[key] == nil {
 		return absent
 	}

@@ -122,8 +122,8 @@ func (r *reader) ruleOf(s *Step) (rule actionRule, known bool) {
 	return rule, known
 }
 
-// action reads a step's inputs, and reports whether its action can run here.
-func (r *reader) action(s *Step) bool {
+// readActionInputs reads a step's inputs, and reports whether its action can run here.
+func (r *reader) readActionInputs(s *Step) bool {
 	rule, known := r.ruleOf(s)
 	if !known {
 		return false
@@ -149,16 +149,16 @@ func (r *reader) action(s *Step) bool {
 		rule.required = slices.Concat(rule.required, strings.Fields(requestFields[api].required))
 		rule.optional = strings.Fields(requestFields[api].optional)
 	}
-	r.inputKeys(at, s, rule, m)
+	r.filterInputKeys(at, s, rule, m)
 
 	if s.Action == ActionLoop && m["Steps"] != nil {
-		r.body(at.Key("Steps"), s, m["Steps"])
+		r.readLoopSteps(at.Key("Steps"), s, m["Steps"])
 		delete(m, "Steps")
 	}
 	s.Inputs = document.Decoded(m).(map[string]any)
 	for _, key := range rule.flags {
 		if m[key] != nil {
-			s.Inputs[key] = r.flag(at, m, key, false)
+			s.Inputs[key] = r.readBool(at, m, key, false)
 		}
 	}
 	if s.Action == ActionScript {
@@ -167,8 +167,8 @@ func (r *reader) action(s *Step) bool {
 	return true
 }
 
-// inputKeys checks which inputs a step has, and removes those that it cannot use.
-func (r *reader) inputKeys(at document.Spot, s *Step, rule actionRule, m map[string]any) {
+// filterInputKeys checks which inputs a step has, and removes those that it cannot use.
+func (r *reader) filterInputKeys(at document.Spot, s *Step, rule actionRule, m map[string]any) {
 	known := slices.Concat(rule.required, rule.oneOf, rule.optional, rule.flags)
 	required := rule.required
 	if m["Attachment"] != nil || m["EnhancedApprovals"] != nil {

@@ -54,9 +54,9 @@ func (r *reader) declaration(at document.Spot, v any) map[string]any {
 	return m
 }
 
-// parameters reads the parameter declarations. Call it after reading everything that can refer
+// readParameters reads the parameter declarations. Call it after reading everything that can refer
 // to a parameter.
-func (r *reader) parameters(at document.Spot, declared map[string]any) {
+func (r *reader) readParameters(at document.Spot, declared map[string]any) {
 	// Fields such as assumeRole are accepted, but have no effect outside AWS.
 	inIgnoredFields := referencesIn(r.rb.AssumeRole)
 	for _, s := range r.rb.Steps {
@@ -82,7 +82,7 @@ func (r *reader) parameters(at document.Spot, declared map[string]any) {
 	}
 }
 
-func (r *reader) variables(at document.Spot, declared map[string]any) {
+func (r *reader) readVariables(at document.Spot, declared map[string]any) {
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		m := r.declaration(at.Key(name), declared[name])
 		if m == nil {

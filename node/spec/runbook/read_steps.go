@@ -29,8 +29,8 @@ var stepKeys = []string{
 	"onFailure", "onCancel", "nextStep", "isEnd", "isCritical", "isCleanup",
 }
 
-// steps reads the steps of the runbook or of a loop, and returns the first one.
-func (r *reader) steps(at document.Spot, v any, loop *Step) (first *Step) {
+// readSteps reads the steps of the runbook or of a loop, and returns the first one.
+func (r *reader) readSteps(at document.Spot, v any, loop *Step) (first *Step) {
 	items, _ := v.([]any)
 	if len(items) == 0 {
 		r.Fail(at, "expected a list of 1 to %d steps", MaxSteps)
@@ -41,7 +41,7 @@ func (r *reader) steps(at document.Spot, v any, loop *Step) (first *Step) {
 		if len(r.rb.Steps) > MaxSteps {
 			break
 		}
-		s := r.step(at.Item(i), item, loop)
+		s := r.readStep(at.Item(i), item, loop)
 		if s == nil {
 			continue
 		}
@@ -56,8 +56,8 @@ func (r *reader) steps(at document.Spot, v any, loop *Step) (first *Step) {
 	return first
 }
 
-// step reads one step and adds it to the runbook. loop is the step that contains it, or nil.
-func (r *reader) step(at document.Spot, v any, loop *Step) *Step {
+// readStep reads one step and adds it to the runbook. loop is the step that contains it, or nil.
+func (r *reader) readStep(at document.Spot, v any, loop *Step) *Step {
 	m := r.Object(at, v)
 	if m == nil {
 		return nil
@@ -79,25 +79,25 @@ func (r *reader) step(at document.Spot, v any, loop *Step) *Step {
 		return nil
 	}
 	r.sources[s] = &stepSource{at: at, keys: m}
-	r.only(at, m, stepKeys)
+	r.rejectUnknownKeys(at, m, stepKeys)
 	r.require(at, m, "name", "action")
 
 	s.Action = r.Text(at, m, "action")
 	s.Description = r.Text(at, m, "description")
-	s.MaxAttempts = r.count(at, m, "maxAttempts", 1, MaxAttempts)
+	s.MaxAttempts = r.readPositiveInt(at, m, "maxAttempts", 1, MaxAttempts)
 	defaultSeconds := int(actionRules[s.Action].timeout / time.Second)
-	seconds := r.count(at, m, "timeoutSeconds", defaultSeconds, int(MaxWait/time.Second))
+	seconds := r.readPositiveInt(at, m, "timeoutSeconds", defaultSeconds, int(MaxWait/time.Second))
 	s.Timeout = time.Duration(seconds) * time.Second
 
 	onFailure, _ := m["onFailure"].(string)
 	s.Continue = strings.EqualFold(strings.TrimSpace(onFailure), "Continue")
-	s.Critical = r.flag(at, m, "isCritical", !s.Continue)
-	s.Ends = r.flag(at, m, "isEnd", false)
-	r.cleanup(at, m, s)
+	s.Critical = r.readBool(at, m, "isCritical", !s.Continue)
+	s.Ends = r.readBool(at, m, "isEnd", false)
+	r.readIsCleanup(at, m, s)
 
-	supported := r.action(s) // also reads s.Inputs
+	supported := r.readActionInputs(s) // also reads s.Inputs
 	r.sources[s].rejected = !supported
-	r.stepOutputs(s)
+	r.readStepOutputs(s)
 
 	r.rb.Extended = r.rb.Extended || s.usesNewerFeature(m)
 	return s
@@ -111,10 +111,10 @@ func (s *Step) usesNewerFeature(keys map[string]any) bool {
 	return newerKey || newerAction || s.extendsTargets()
 }
 
-// cleanup reads isCleanup, which the steps of a loop inherit.
-func (r *reader) cleanup(at document.Spot, m map[string]any, s *Step) {
+// readIsCleanup reads isCleanup, which the steps of a loop inherit.
+func (r *reader) readIsCleanup(at document.Spot, m map[string]any, s *Step) {
 	inherited := s.Loop != nil && s.Loop.Cleanup
-	s.Cleanup = r.flag(at, m, "isCleanup", inherited)
+	s.Cleanup = r.readBool(at, m, "isCleanup", inherited)
 	switch {
 	case inherited && !s.Cleanup:
 		r.Fail(at.Key("isCleanup"), "cannot be false inside a loop that has isCleanup")
@@ -123,8 +123,8 @@ func (r *reader) cleanup(at document.Spot, m map[string]any, s *Step) {
 	}
 }
 
-// body reads the steps of a loop.
-func (r *reader) body(at document.Spot, loop *Step, v any) {
+// readLoopSteps reads the steps of a loop.
+func (r *reader) readLoopSteps(at document.Spot, loop *Step, v any) {
 	depth := 1
 	for outer := loop.Loop; outer != nil; outer = outer.Loop {
 		depth++
@@ -132,12 +132,12 @@ func (r *reader) body(at document.Spot, loop *Step, v any) {
 	if depth == MaxLoopDepth+1 { // report only the outermost loop that is too deep
 		r.Fail(r.sources[loop].at, "loops are nested too deeply: the limit is %d", MaxLoopDepth)
 	}
-	loop.Body = r.steps(at, v, loop)
+	loop.Body = r.readSteps(at, v, loop)
 }
 
 var outputTypes = []string{"String", "StringList", "Integer", "Boolean", "StringMap", "MapList"}
 
-func (r *reader) stepOutputs(s *Step) {
+func (r *reader) readStepOutputs(s *Step) {
 	source := r.sources[s]
 	list := source.at.Key("outputs")
 	items := r.list(list, source.keys["outputs"])
@@ -151,7 +151,7 @@ func (r *reader) stepOutputs(s *Step) {
 		if m == nil {
 			continue
 		}
-		r.only(at, m, []string{"Name", "Selector", "Type"})
+		r.rejectUnknownKeys(at, m, []string{"Name", "Selector", "Type"})
 		r.require(at, m, "Name", "Selector", "Type")
 
 		out := Output{Name: r.Text(at, m, "Name"), Selector: r.Text(at, m, "Selector"), Type: document.Type(r.Text(at, m, "Type"))}
@@ -165,7 +165,7 @@ func (r *reader) stepOutputs(s *Step) {
 			r.Fail(at.Key("Type"), "unknown type %.64q: %s", out.Type, suggest(string(out.Type), outputTypes))
 		}
 		if m["Selector"] != nil && !source.rejected {
-			out.Selector = r.selector(at.Key("Selector"), out.Selector)
+			out.Selector = r.normalizeSelector(at.Key("Selector"), out.Selector)
 		}
 		s.Outputs = append(s.Outputs, out)
 	}
@@ -197,8 +197,8 @@ func (r *reader) linkStep(s *Step) {
 		s.Ends = s.Loop == nil
 	}
 
-	s.OnFailure = r.handler(s, "onFailure", "Abort", "Continue")
-	s.OnCancel = r.handler(s, "onCancel", "Abort")
+	s.OnFailure = r.parseHandler(s, "onFailure", "Abort", "Continue")
+	s.OnCancel = r.parseHandler(s, "onCancel", "Abort")
 	waitingActions := []string{ActionApprove, ActionPause, ActionSleep, ActionLoop}
 	if s.OnCancel != nil && s.Action == ActionLoop {
 		r.Fail(at.Key("onCancel"), "a loop cannot have onCancel: set it on the loop's steps")
@@ -230,7 +230,7 @@ func (r *reader) markUnreachable() {
 	if len(r.rb.Steps) == 0 {
 		return
 	}
-	reached := r.after(r.rb.Steps[0], nil)
+	reached := r.stepsReachableFrom(r.rb.Steps[0], nil)
 	for _, s := range r.rb.Steps[1:] {
 		loopReached := s.Loop == nil || reached[s.Loop]
 		if !reached[s] && loopReached {
@@ -249,9 +249,9 @@ func (r *reader) checkLoopFailure(at document.Spot, s *Step) {
 	}
 }
 
-// handler parses onFailure or onCancel. It returns the target of "step:NAME", or nil if the
+// parseHandler parses onFailure or onCancel. It returns the target of "step:NAME", or nil if the
 // value is empty or one of the keywords in words.
-func (r *reader) handler(s *Step, key string, words ...string) *Step {
+func (r *reader) parseHandler(s *Step, key string, words ...string) *Step {
 	source := r.sources[s]
 	text := strings.TrimSpace(r.Text(source.at, source.keys, key))
 	if text == "" || slices.ContainsFunc(words, func(word string) bool { return strings.EqualFold(word, text) }) {
@@ -306,9 +306,9 @@ func (r *reader) stepNames() (names []string) {
 	return names
 }
 
-// after returns the steps that can run after first. A path ends at a step for which ends is true.
+// stepsReachableFrom returns the steps that can run after first. A path ends at a step for which ends is true.
 // If ends is nil, every path is followed to its end.
-func (r *reader) after(first *Step, ends func(*Step) bool) map[*Step]bool {
+func (r *reader) stepsReachableFrom(first *Step, ends func(*Step) bool) map[*Step]bool {
 	reached := map[*Step]bool{}
 	queue := []*Step{first}
 	for len(queue) > 0 {

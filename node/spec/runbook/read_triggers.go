@@ -16,7 +16,7 @@ const (
 	maxPerHour     = 100
 )
 
-func (r *reader) triggers(list document.Spot, v any) {
+func (r *reader) readTriggers(list document.Spot, v any) {
 	items := r.list(list, v)
 	if len(items) > MaxTriggers {
 		r.Fail(list, "too many triggers: %d, the limit is %d", len(items), MaxTriggers)
@@ -29,11 +29,11 @@ func (r *reader) triggers(list document.Spot, v any) {
 		if m == nil {
 			continue
 		}
-		r.only(at, m, []string{"on", "pattern", "parameters", "perHour"})
+		r.rejectUnknownKeys(at, m, []string{"on", "pattern", "parameters", "perHour"})
 		r.rb.Triggers = append(r.rb.Triggers, Trigger{
 			Pattern:    r.triggerPattern(at, m),
 			Parameters: r.triggerParameters(at.Key("parameters"), m["parameters"]),
-			PerHour:    r.count(at, m, "perHour", defaultPerHour, maxPerHour),
+			PerHour:    r.readPositiveInt(at, m, "perHour", defaultPerHour, maxPerHour),
 		})
 	}
 }
@@ -131,7 +131,7 @@ func (r *reader) checkEventSelectors(at document.Spot, values []string) {
 		if !selectsFromEvent(text) {
 			continue
 		}
-		path := eventPath(r.selector(at, text))
+		path := eventPath(r.normalizeSelector(at, text))
 		if warning := notification.PathMistake(path); warning != "" {
 			r.Warn(at, "%s", warning)
 		}

@@ -9,7 +9,7 @@ import (
 // For ActionTags, that is AddTags with ResourceIds in place of ResourceId.
 func (s *Step) Call(scope Scope) (api string, request Value, err error) {
 	e := &evaluator{scope: scope}
-	api = e.trusted(e.at(s.Inputs, "Api"))
+	api = e.evalTrustedScalar(e.selectInput(s.Inputs, "Api"))
 	if s.Action == ActionTags {
 		api = AddTags
 	}
@@ -21,7 +21,7 @@ func (s *Step) Call(scope Scope) (api string, request Value, err error) {
 			continue
 		}
 
-		v := e.value(e.at(s.Inputs, key))
+		v := e.value(e.selectInput(s.Inputs, key))
 		switch {
 		case changes && key == "ResourceId":
 			v.Data = e.host(verbatim(v))

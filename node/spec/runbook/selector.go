@@ -153,8 +153,8 @@ func Select(selector string, in any) (any, error) { return new(selection).find(s
 // A selection counts the work of the selectors that share one maxVisits budget.
 type selection struct{ visits int }
 
-// weigh adds the size of data to the visit count. Shared parts count each time they occur.
-func (s *selection) weigh(data any) {
+// addSizeToVisits adds the size of data to the visit count. Shared parts count each time they occur.
+func (s *selection) addSizeToVisits(data any) {
 	s.visits++
 	if s.visits > maxVisits {
 		return
@@ -167,12 +167,12 @@ func (s *selection) weigh(data any) {
 		s.visits += len(data) / bytesPerVisit
 	case []any:
 		for _, item := range data {
-			s.weigh(item)
+			s.addSizeToVisits(item)
 		}
 	case map[string]any:
 		for key, field := range data { // map order is harmless here: only the total is compared with the limit
-			s.weigh(key)
-			s.weigh(field)
+			s.addSizeToVisits(key)
+			s.addSizeToVisits(field)
 		}
 	}
 }
@@ -210,7 +210,7 @@ func (s *selection) find(selector string, in any) (any, error) {
 		current = s.appendMatches(nil, &step, current)
 	}
 	if several {
-		s.weigh(current)
+		s.addSizeToVisits(current)
 	}
 
 	switch {

@@ -21,10 +21,10 @@ func isScriptDocument(reference string) bool {
 	return name == awsShellScript || name == awsPowerShell || name == fleetShellScript
 }
 
-// shellCommand sets the task's "commands" and "environment" parameters. The other parameters
+// buildShellCommand sets the task's "commands" and "environment" parameters. The other parameters
 // must already be set. If a value must be passed in an environment variable, it switches the
 // task to fleetShellScript, which supports that.
-func (e *evaluator) shellCommand(parameters map[string]any, task *fleet.WindowTask) {
+func (e *evaluator) buildShellCommand(parameters map[string]any, task *fleet.WindowTask) {
 	name, _ := fleet.CutSelector(task.Document)
 	isPowerShell := name == awsPowerShell || slices.Equal(task.Parameters["shell"], []string{"powershell"})
 	script := document.Script{PowerShell: isPowerShell, Tracking: e.tracking}
@@ -161,7 +161,7 @@ func (s *Step) checkScript(scope Scope) error {
 
 	// The shell determines how the script is parsed, so it must be known.
 	if runsScript && !placeholder.MatchString(toJSON(shell)) {
-		e.shellCommand(parameters, &fleet.WindowTask{Document: name, Parameters: map[string][]string{"shell": shell}})
+		e.buildShellCommand(parameters, &fleet.WindowTask{Document: name, Parameters: map[string][]string{"shell": shell}})
 	}
 	return e.err
 }

@@ -22,7 +22,7 @@ func TestStrictScripts(t *testing.T) {
 			t.Skip(err)
 		}
 		s := &Step{Action: ActionCommand, Inputs: map[string]any{"DocumentName": awsShellScript, "Strict": true, "Parameters": map[string]any{"commands": c.script}}}
-		command, err := s.Command(beforeRun, document.TrackIndirect)
+		command, err := s.Command(validationScope, document.TrackIndirect)
 		testcheck.NoError(t, err)
 		shell := exec.Command(c.shell)
 		shell.Stdin = strings.NewReader(strings.Join(command.Task.Parameters["commands"], "\n"))

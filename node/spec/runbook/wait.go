@@ -21,10 +21,10 @@ func (s *Step) Wake(scope Scope, started time.Time) (time.Time, error) {
 	e := &evaluator{scope: scope}
 	var wake time.Time
 	if s.Inputs["Timestamp"] == nil {
-		text, _ := e.scalar(e.at(s.Inputs, "Duration"))
-		wake = started.Add(e.period(text))
+		text, _ := e.scalar(e.selectInput(s.Inputs, "Duration"))
+		wake = started.Add(e.parseISODuration(text))
 	} else {
-		text, _ := e.scalar(e.at(s.Inputs, "Timestamp"))
+		text, _ := e.scalar(e.selectInput(s.Inputs, "Timestamp"))
 		var err error
 		if wake, err = time.Parse(time.RFC3339, strings.TrimSpace(text)); err != nil {
 			e.fail("expected a time with a zone, such as 2030-01-31T22:00:00Z, got %.40q", text)
@@ -36,11 +36,11 @@ func (s *Step) Wake(scope Scope, started time.Time) (time.Time, error) {
 	} else if wake.Before(started) {
 		wake = started
 	}
-	return evaluated(e, wake)
+	return resultOrError(e, wake)
 }
 
-// period parses an ISO 8601 duration. Months and years have no fixed length.
-func (e *evaluator) period(text string) (total time.Duration) {
+// parseISODuration parses an ISO 8601 duration. Months and years have no fixed length.
+func (e *evaluator) parseISODuration(text string) (total time.Duration) {
 	upper := strings.ToUpper(strings.TrimSpace(text))
 	m := isoPeriod.FindStringSubmatch(upper)
 	if m == nil || upper == "P" || strings.HasSuffix(upper, "T") {
@@ -68,8 +68,8 @@ var iamPrincipal = lazyregexp.New(`^arn:[a-z-]+:iam::[^:]*:(user|role)/(?:.*/)?(
 func (s *Step) Approval(scope Scope) (*fleet.Approvers, string, error) {
 	e := &evaluator{scope: scope}
 	a := &fleet.Approvers{}
-	for _, item := range e.items(e.at(s.Inputs, "Approvers")) {
-		for text := range strings.SplitSeq(e.trusted(item), ",") {
+	for _, item := range e.items(e.selectInput(s.Inputs, "Approvers")) {
+		for text := range strings.SplitSeq(e.evalTrustedScalar(item), ",") {
 			name := e.approver(strings.TrimSpace(text))
 			if !slices.Contains(a.From, name) && len(a.From) <= approverLimit {
 				a.From = append(a.From, name)
@@ -80,13 +80,13 @@ func (s *Step) Approval(scope Scope) (*fleet.Approvers, string, error) {
 		e.fail("expected 1 to %d approvers", approverLimit)
 	}
 
-	a.Required = e.integer(e.at(s.Inputs, "MinRequiredApprovals"), 1, 1, approverLimit)
+	a.Required = e.integer(e.selectInput(s.Inputs, "MinRequiredApprovals"), 1, 1, approverLimit)
 	hasRole := slices.ContainsFunc(a.From, func(name string) bool { return strings.HasPrefix(name, fleet.RolePrefix) })
 	if a.Required > len(a.From) && !hasRole { // a role can stand for several people
 		e.fail("%d approvals are required, but Approvers names only %d", a.Required, len(a.From))
 	}
 
-	message := fmt.Sprintf("%.*s", messageLimit, e.jsonText(e.at(s.Inputs, "Message")))
+	message := fmt.Sprintf("%.*s", messageLimit, e.jsonText(e.selectInput(s.Inputs, "Message")))
 	if e.err != nil {
 		return nil, "", e.err
 	}

@@ -170,7 +170,7 @@ func (s *Schedule) cronFields(text string) ([]string, error) {
 	if len(f) == 7 {
 		second, ok := secondField.value(f[0])
 		if !ok {
-			return nil, secondField.refuse(f[0])
+			return nil, secondField.errInvalidItem(f[0])
 		}
 		s.second = second
 		if f[0] != "0" {
@@ -255,7 +255,7 @@ func (s *Schedule) checkRate(text string) error {
 	return nil
 }
 
-func (f *field) refuse(item string) error {
+func (f *field) errInvalidItem(item string) error {
 	if f.names != nil {
 		first, last := f.names[0], f.names[len(f.names)-1]
 		return fleet.Errorf(fleet.Invalid, "invalid %s %.40q: expected %d to %d, or %s to %s", f.name, item, f.lo, f.hi, first, last).
@@ -274,7 +274,7 @@ func (s *Schedule) add(f field, item string, to *set) error {
 	}
 	first, last, ok := f.bounds(span, stepped)
 	if !ok {
-		return f.refuse(item)
+		return f.errInvalidItem(item)
 	}
 
 	// A range that wraps is counted past the end of the field: the hours 22-2 become 22-26.
@@ -291,7 +291,7 @@ func (s *Schedule) add(f field, item string, to *set) error {
 	if stepped {
 		n, err := strconv.ParseUint(step, 10, 16)
 		if err != nil || n == 0 {
-			return f.refuse(item)
+			return f.errInvalidItem(item)
 		}
 		by = int(n)
 	}
@@ -348,7 +348,7 @@ func (d movableDay) fallsOn(day time.Time) bool {
 	}
 	due := time.Date(day.Year(), month, d.n, 0, 0, 0, 0, time.UTC)
 	if d.near {
-		due = workday(due)
+		due = nearestWeekday(due)
 	}
 	return day.Equal(due)
 }
@@ -384,8 +384,8 @@ func (s *Schedule) parseMonthDays(text string) (func(time.Time) bool, error) {
 	}, nil
 }
 
-// workday returns the weekday (Monday to Friday) nearest to day within the same month.
-func workday(day time.Time) time.Time {
+// nearestWeekday returns the weekday (Monday to Friday) nearest to day within the same month.
+func nearestWeekday(day time.Time) time.Time {
 	by := 0
 	switch day.Weekday() {
 	case time.Saturday:
@@ -415,7 +415,7 @@ func (s *Schedule) parseWeekdays(text string) (func(time.Time) bool, error) {
 		if name, digit, isNth := strings.Cut(item, "#"); isNth {
 			weekday, ok := weekdayField.value(name)
 			if !ok || len(digit) != 1 || digit < "1" || digit > "5" {
-				return nil, weekdayField.refuse(item)
+				return nil, weekdayField.errInvalidItem(item)
 			}
 			occurrence := digit[0] - '0'
 			nth[occurrence][weekday] = true
@@ -424,7 +424,7 @@ func (s *Schedule) parseWeekdays(text string) (func(time.Time) bool, error) {
 		if name, isLast := strings.CutSuffix(item, "L"); isLast {
 			weekday, ok := weekdayField.value(name)
 			if !ok {
-				return nil, weekdayField.refuse(item)
+				return nil, weekdayField.errInvalidItem(item)
 			}
 			last[weekday] = true
 			continue

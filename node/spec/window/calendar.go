@@ -100,7 +100,7 @@ func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
 	} else if w.Schedule != "" {
 		err := fleet.Errorf(fleet.Invalid, "invalid schedule %.80q: expected cron(...), rate(...) or at(...)", w.Schedule).
 			WithHint("for example: cron(0 2 ? * SUN *), rate(12 hours) or at(2027-03-01T02:00:00)")
-		return In("Schedule", suggest(text, err))
+		return In("Schedule", errWithCronSuggestion(text, err))
 	}
 
 	switch {
@@ -114,7 +114,7 @@ func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
 	case "cron":
 		s, err := schedule.Cron(strings.ToUpper(body), c.zone, w.ScheduleOffset)
 		if err != nil {
-			return In("Schedule", suggest(body, err))
+			return In("Schedule", errWithCronSuggestion(body, err))
 		}
 		c.next = s.Next
 	case "rate":

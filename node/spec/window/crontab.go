@@ -27,12 +27,12 @@ var (
 	crontabDay = lazyregexp.New(`[/#]?[0-9]+`)
 )
 
-// suggest returns an error that shows the cron expression that text stands for, or err if
+// errWithCronSuggestion returns an error that shows the cron expression that text stands for, or err if
 // there is none. A crontab line is not accepted as it is, because its days of the week
 // count from 0 and those of cron(...) from 1.
 //
 // For example, it suggests cron(0 2 ? * MON *) for "0 2 * * 1".
-func suggest(text string, err error) error {
+func errWithCronSuggestion(text string, err error) error {
 	line := strings.ToUpper(text)
 	if macro, ok := crontabMacros[line]; ok {
 		line = macro

@@ -48,7 +48,7 @@ func (c *Config) Limits(memory uint64) (l Limits, err error) {
 	return l, nil
 }
 
-func checked[T any](parse func(string) (T, error)) func(string) error {
+func validatorFromParser[T any](parse func(string) (T, error)) func(string) error {
 	return func(v string) error {
 		_, err := parse(v)
 		return err

@@ -68,7 +68,7 @@ func (c *Config) applyEntry(e entry) {
 		c.addProblem(e.line, "%s is a section: indent its keys below it: %s", e.key, strings.Join(keysBelow(e.key), ", "))
 	case set == nil:
 		hint := "valid keys: " + strings.Join(keys(), ", ")
-		if s := similar(e.key); s != "" {
+		if s := closestKey(e.key); s != "" {
 			hint = "did you mean " + s + "?"
 		}
 		c.addProblem(e.line, "unknown key %.60q; %s", e.key, hint)
@@ -175,8 +175,8 @@ func keysBelow(group string) []string {
 
 func isGroup(key string) bool { return len(keysBelow(key)) > 0 }
 
-// similar returns the closest valid key, or "".
-func similar(typed string) string {
+// closestKey returns the closest valid key, or "".
+func closestKey(typed string) string {
 	best := ""
 	distance := 3 // suggest only keys that are closer than this
 	for _, k := range keys() {

@@ -124,7 +124,7 @@ func (b *Budget) Check() error {
 		return nil // the next write will report the problem
 	case s.Free < Floor:
 		return fleet.Errorf(fleet.Unavailable, "DiskFull: %s are free on the file system of %s, at least %s are needed",
-			size(s.Free), b.dir, size(Floor)).
+			formatSize(s.Free), b.dir, formatSize(Floor)).
 			WithHint("free some space on that file system")
 	case s.Files > 0 && s.FreeFiles < floorFiles:
 		return fleet.Errorf(fleet.Unavailable, "DiskFull: %d inodes are free on the file system of %s, at least %d are needed",
@@ -144,7 +144,7 @@ func (b *Budget) Warnings() []fleet.Warning {
 		case full != nil:
 			all = append(all, warning.DiskFull.With(full))
 		case s.Free < lowBytes || s.Free < s.Total/100*lowShare:
-			all = append(all, warning.DiskLow.With(size(s.Free), size(s.Total), b.dir, size(Floor)))
+			all = append(all, warning.DiskLow.With(formatSize(s.Free), formatSize(s.Total), b.dir, formatSize(Floor)))
 		}
 	}
 
@@ -153,7 +153,7 @@ func (b *Budget) Warnings() []fleet.Warning {
 	b.mu.Unlock()
 	if d.Number > 0 {
 		last := time.Unix(0, d.Last.Nanos()).UTC().Format(time.RFC3339)
-		all = append(all, warning.DiskBudget.With(d.Number, size(d.Bytes), last, size(b.limit)))
+		all = append(all, warning.DiskBudget.With(d.Number, formatSize(d.Bytes), last, formatSize(b.limit)))
 	}
 	return all
 }
@@ -176,8 +176,8 @@ func (b *Budget) State() fleet.DiskState {
 	return st
 }
 
-// size formats a byte count for messages.
-func size(n int64) string {
+// formatSize formats a byte count for messages.
+func formatSize(n int64) string {
 	units := []struct {
 		name string
 		size int64

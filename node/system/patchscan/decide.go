@@ -98,9 +98,9 @@ func (v verdict) approved() bool { return v.level != "" }
 // installable reports whether nothing on the host prevents installing the offer.
 func (v verdict) installable() bool { return v.Hold == "" }
 
-// approve judges an offer by a baseline. Its list of rejected patches takes precedence over its
+// evaluateOffer judges an offer by a baseline. Its list of rejected patches takes precedence over its
 // list of approved ones, and both take precedence over its rules.
-func (f *Found) approve(b *definition.Baseline, p *patchspec.Package, o *offer, now time.Time) verdict {
+func (f *Found) evaluateOffer(b *definition.Baseline, p *patchspec.Package, o *offer, now time.Time) verdict {
 	if o.namedIn(b.Rejected, p) {
 		return verdict{offer: o, reason: patchspec.RejectedReason}
 	}
@@ -177,7 +177,7 @@ func (f *Found) Decide(r *patchspec.Report, b *definition.Baseline, only []strin
 		}
 		var verdicts []verdict
 		for _, o := range f.offers(p, firstSeen) {
-			verdicts = append(verdicts, f.approve(b, p, o, now))
+			verdicts = append(verdicts, f.evaluateOffer(b, p, o, now))
 		}
 
 		if len(verdicts) > 0 {
@@ -216,7 +216,7 @@ func (f *Found) decidePackage(
 ) (patch patchspec.Patch, due time.Time) {
 	patch = patchspec.Patch{Name: p.ID(), Version: p.Version, State: patchspec.Installed, InstalledTime: p.InstalledTime}
 	if len(verdicts) > 0 {
-		choose(&patch, p, verdicts, only, f.Like)
+		selectOffer(&patch, p, verdicts, only, f.Like)
 	} else if !f.covers(b, p) {
 		patch.State = patchspec.InstalledOther
 	}
@@ -267,10 +267,10 @@ func (v verdict) rank(listed bool) int {
 	return rankOther
 }
 
-// choose picks the offer to install or, if there is none, the most relevant one to report. As
+// selectOffer picks the offer to install or, if there is none, the most relevant one to report. As
 // in SSM, a non-empty override list (only) determines what is installed, and other approved
 // patches stay missing.
-func choose(patch *patchspec.Patch, p *patchspec.Package, all []verdict, only []string, like *patchspec.Reference) {
+func selectOffer(patch *patchspec.Patch, p *patchspec.Package, all []verdict, only []string, like *patchspec.Reference) {
 	isListed := func(v verdict) bool {
 		if like != nil && referenceSelects(like, p, v) {
 			return true

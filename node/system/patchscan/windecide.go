@@ -126,7 +126,7 @@ func (s *WindowsScan) judge(u *wua.Update) verdict {
 	case u.Classification == "Upgrades": // they need IUpdateInstaller4::Commit and several reboots
 		o.Hold = patchspec.UpgradeReason
 	}
-	return s.approve(s.baseline, &patchspec.Package{Target: o.Target}, o, s.now)
+	return s.evaluateOffer(s.baseline, &patchspec.Package{Target: o.Target}, o, s.now)
 }
 
 // Decide is Found.Decide for Windows.
@@ -187,7 +187,7 @@ func (a *assessed) setState(only []string, block bool) {
 	switch {
 	case !UpdatePresent(a.Update):
 		p.Version = ""
-		choose(p, &patchspec.Package{Target: a.Target}, []verdict{a.verdict}, only, nil)
+		selectOffer(p, &patchspec.Package{Target: a.Target}, []verdict{a.verdict}, only, nil)
 	case a.reason == patchspec.RejectedReason && block:
 		p.State = patchspec.InstalledRejects
 		p.Reason = "rejected, and installed"

@@ -27,7 +27,7 @@ var downloadable = lazyregexp.New(`^(https?://|ftp://|file:/)\S+$`)
 // aptURL returns where to download a list: from the mirror that the user chose, else from the
 // first entry in the host's mirror list, else from the list's own URL.
 func (x *Export) aptURL(l exportspec.AptList) string {
-	url, chosen := x.mirrored("", l.URL)
+	url, chosen := x.downloadURL("", l.URL)
 	if !chosen {
 		url = cmp.Or(l.Mirror, url)
 	}
@@ -52,7 +52,7 @@ func (x *Export) aptSourcesList(s *exportspec.Sources) (string, error) {
 
 		url := x.aptURL(l)
 		if !downloadable.MatchString(url) {
-			return "", unreachable(fmt.Errorf("%s is not an HTTP, FTP or file URL", url))
+			return "", withRepositoryHint(fmt.Errorf("%s is not an HTTP, FTP or file URL", url))
 		}
 		option := "[arch=" + l.Architecture + " target=Packages]"
 		if l.Architecture == "" { // a flat repository
@@ -116,10 +116,10 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 	if err := im.UpdateLists(ctx); err != nil {
 		for _, l := range all.Lists {
 			if l.Mirror != "" && pkgtool.FailedWith(err, strings.TrimRight(l.Mirror, "/")) {
-				return unreachable(fmt.Errorf("%w; that is the first mirror of the repository %s", err, l.URL))
+				return withRepositoryHint(fmt.Errorf("%w; that is the first mirror of the repository %s", err, l.URL))
 			}
 		}
-		return unreachable(err)
+		return withRepositoryHint(err)
 	}
 	return x.noteExpired()
 }
@@ -159,7 +159,7 @@ func (x *Export) imitateApt(ctx context.Context, s *exportspec.Sources, root str
 		url := x.aptURL(l)
 		paths, ok := lists.Files(l, url)
 		if !ok {
-			return nil, unreachable(fmt.Errorf("apt does not accept the source %s %s", url, l.Suite))
+			return nil, withRepositoryHint(fmt.Errorf("apt does not accept the source %s %s", url, l.Suite))
 		}
 
 		for name, path := range paths {

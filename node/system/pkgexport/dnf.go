@@ -43,7 +43,7 @@ func (x *Export) rpmRepositories(s *exportspec.Sources) (all []exportspec.RPMRep
 		}
 
 		repo.Settings = maps.Clone(repo.Settings)
-		if mirror, chosen := x.mirrored(repo.ID, repo.URL()); chosen {
+		if mirror, chosen := x.downloadURL(repo.ID, repo.URL()); chosen {
 			repo.Settings["baseurl"] = mirror
 			delete(repo.Settings, "metalink")
 			delete(repo.Settings, "mirrorlist")
@@ -147,7 +147,7 @@ func (x *Export) imitateDnf(ctx context.Context, s *exportspec.Sources, root str
 
 	x.Progress(s.Product() + ": downloading dnf's indexes")
 	if err := im.UpdateLists(ctx); err != nil {
-		return nil, unreachable(err)
+		return nil, withRepositoryHint(err)
 	}
 
 	for _, repo := range s.Repositories {

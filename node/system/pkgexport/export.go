@@ -100,7 +100,7 @@ func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
 	// Choose for all systems first, so that a bad request fails before any package is downloaded.
 	chosen := make([]*choice, len(x.Request.Systems))
 	for i, s := range x.Request.Systems {
-		chosen[i], err = x.chooseFor(ctx, s, filepath.Join(x.dir, fmt.Sprint(i)))
+		chosen[i], err = x.selectSystemPackages(ctx, s, filepath.Join(x.dir, fmt.Sprint(i)))
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", s.Product(), err)
 		}
@@ -154,10 +154,10 @@ func (x *Export) readOptions() error {
 	return nil
 }
 
-// mirrored returns where to download a repository, and whether the user chose that. The keys of
+// downloadURL returns where to download a repository, and whether the user chose that. The keys of
 // x.Mirrors are repository IDs or URL prefixes: with http://a=http://b, http://a/debian becomes
 // http://b/debian.
-func (x *Export) mirrored(id, url string) (string, bool) {
+func (x *Export) downloadURL(id, url string) (string, bool) {
 	if to := x.Mirrors[id]; to != "" {
 		return to, true
 	}
@@ -176,8 +176,8 @@ func (x *Export) note(format string, args ...any) {
 	}
 }
 
-// unreachable adds the remedies to an error about a repository.
-func unreachable(err error) error {
+// withRepositoryHint adds the remedies to an error about a repository.
+func withRepositoryHint(err error) error {
 	if pkgtool.FailedWith(err, "401  Unauthorized") {
 		err = fmt.Errorf("%w; put the password in /etc/apt/auth.conf.d on this machine, because one in a source's URL is not used", err)
 	}
@@ -192,8 +192,8 @@ type choice struct {
 	wanted, optional map[patchspec.Target]bool
 }
 
-// chooseFor scans each kind of host of a system, in an imitation below root.
-func (x *Export) chooseFor(ctx context.Context, s *exportspec.HostSystem, root string) (_ *choice, err error) {
+// selectSystemPackages scans each kind of host of a system, in an imitation below root.
+func (x *Export) selectSystemPackages(ctx context.Context, s *exportspec.HostSystem, root string) (_ *choice, err error) {
 	var im imitation
 	if len(s.Lists) > 0 {
 		im, err = x.imitateApt(ctx, &s.Sources, root)
@@ -224,7 +224,7 @@ func (x *Export) chooseFor(ctx context.Context, s *exportspec.HostSystem, root s
 		}
 
 		f.Product = s.Product()
-		if err := x.choose(ctx, im, f, baselines, wanted); err != nil {
+		if err := x.addWantedVersions(ctx, im, f, baselines, wanted); err != nil {
 			return nil, err
 		}
 		for _, p := range f.Packages {
@@ -260,9 +260,9 @@ func (x *Export) baselines(s *exportspec.Sources) (all []*definition.Baseline, _
 // lookAhead is for how many days an export predicts the choices of a baseline with a delay.
 const lookAhead = 100
 
-// choices returns the sets of versions that a host may install: the newest, and those that each
+// installableVersionSets returns the sets of versions that a host may install: the newest, and those that each
 // baseline approves today and on later days.
-func choices(f *patchscan.Found, baselines []*definition.Baseline, today time.Time) (all [][]patchspec.Target) {
+func installableVersionSets(f *patchscan.Found, baselines []*definition.Baseline, today time.Time) (all [][]patchspec.Target) {
 	addDistinct := func(versions []patchspec.Target) {
 		known := slices.ContainsFunc(all, func(other []patchspec.Target) bool { return slices.Equal(other, versions) })
 		if len(versions) > 0 && !known {
@@ -341,15 +341,15 @@ func (r *resolver) addOrBisect(ctx context.Context, versions []patchspec.Target)
 	r.addOrBisect(ctx, versions[half:])
 }
 
-// choose adds to wanted what one host may install.
-func (x *Export) choose(
+// addWantedVersions adds to wanted what one host may install.
+func (x *Export) addWantedVersions(
 	ctx context.Context, im imitation, f *patchscan.Found, baselines []*definition.Baseline, wanted map[patchspec.Target]bool,
 ) error {
 	dependencies := &resolver{manager: im, host: f, wanted: wanted, note: x.note}
 
 	// The sets overlap, so run the package manager only for a set that has a new version.
 	resolved := map[patchspec.Target]bool{}
-	for _, versions := range choices(f, baselines, now()) {
+	for _, versions := range installableVersionSets(f, baselines, now()) {
 		if slices.ContainsFunc(versions, func(t patchspec.Target) bool { return !resolved[t] }) {
 			dependencies.addOrBisect(ctx, versions)
 		}

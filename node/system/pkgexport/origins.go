@@ -146,9 +146,9 @@ func (o *ownRepositories) hasRPMRepository(url string, variables map[string]stri
 
 func sameURL(a, b string) bool { return strings.TrimRight(a, "/") == strings.TrimRight(b, "/") }
 
-// unfamiliar returns the sorted URLs that the export would read, although this machine does not
+// unfamiliarURLs returns the sorted URLs that the export would read, although this machine does not
 // have them and the user has not named them.
-func (x *Export) unfamiliar() (urls []string) {
+func (x *Export) unfamiliarURLs() (urls []string) {
 	allowed := slices.Concat(x.Allow, slices.Collect(maps.Values(x.Mirrors)))
 	for _, s := range x.Request.Systems {
 		urls = append(urls, x.unfamiliarAptURLs(&s.Sources, allowed)...)
@@ -196,7 +196,7 @@ func (x *Export) unfamiliarRPMURLs(s *exportspec.Sources, allowed []string) (url
 
 // checkOrigins fails, or warns, if the request has unfamiliar repositories.
 func (x *Export) checkOrigins() error {
-	urls := x.unfamiliar()
+	urls := x.unfamiliarURLs()
 	switch {
 	case len(urls) == 0 || x.AllowAll:
 		return nil

@@ -24,12 +24,12 @@ func WhyAbsent(err error, t patchspec.Target) string {
 
 	const aptNotFound = "Version '%s' for '%s' was not found"
 	if pkgtool.FailedWith(err, fmt.Sprintf(aptNotFound, t.Version, t.Name), fmt.Sprintf(aptNotFound, t.Version, aptName(t))) {
-		return NotOffered(t).Error()
+		return NewAbsentError(t).Error()
 	}
 	return ""
 }
 
-// NotOffered returns the AbsentError for a version that no source has.
-func NotOffered(t patchspec.Target) error {
+// NewAbsentError returns the AbsentError for a version that no source has.
+func NewAbsentError(t patchspec.Target) error {
 	return AbsentError{Target: t, Err: fmt.Errorf("no cache, peer or repository has version %s", t.Version)}
 }

@@ -51,8 +51,8 @@ func (a *apt) Installed(ctx context.Context) ([]patchspec.Package, error) {
 	return parseDpkg(out)
 }
 
-// info is the path of a file that dpkg keeps for a package.
-func (a *apt) info(t patchspec.Target, extension string) string {
+// dpkgInfoPath is the path of a file that dpkg keeps for a package.
+func (a *apt) dpkgInfoPath(t patchspec.Target, extension string) string {
 	base := a.Path("/var/lib/dpkg/info/" + t.Name)
 	if _, err := os.Stat(base + ":" + t.Arch + ".list"); err == nil {
 		base += ":" + t.Arch
@@ -62,11 +62,11 @@ func (a *apt) info(t patchspec.Target, extension string) string {
 
 func (a *apt) Files(_ context.Context, packages []patchspec.Target) (paths []string, err error) {
 	for _, t := range packages {
-		list := string(pkgtool.ReadSmall(a.info(t, ".list")))
+		list := string(pkgtool.ReadSmall(a.dpkgInfoPath(t, ".list")))
 		paths = append(paths, strings.Split(list, "\n")...)
 
 		// The package does not own this file. Listing it tells the caller that a script may create it.
-		if strings.Contains(string(pkgtool.ReadSmall(a.info(t, ".postinst"))), "reboot-required") {
+		if strings.Contains(string(pkgtool.ReadSmall(a.dpkgInfoPath(t, ".postinst"))), "reboot-required") {
 			paths = append(paths, RebootRequired)
 		}
 	}
@@ -88,7 +88,7 @@ func (a *apt) Inspect(ctx context.Context) (*patchscan.Found, error) {
 
 	// dpkg records no installation time, but rewrites a package's file list when it unpacks it.
 	for i := range packages {
-		if info, err := os.Stat(a.info(packages[i].Target, ".list")); err == nil {
+		if info, err := os.Stat(a.dpkgInfoPath(packages[i].Target, ".list")); err == nil {
 			packages[i].InstalledTime = info.ModTime().UTC().Truncate(time.Second)
 		}
 	}
@@ -112,7 +112,7 @@ func (a *apt) Inspect(ctx context.Context) (*patchscan.Found, error) {
 			return nil, err
 		}
 		for i := range batch {
-			answers[i].offer(f, &batch[i], lists)
+			answers[i].addUpdatesAndFixes(f, &batch[i], lists)
 		}
 	}
 

@@ -33,7 +33,7 @@ func FuzzApt(f *testing.F) {
 			Fixes:    map[string][]patchscan.Fix{},
 		}
 		for _, p := range parsePolicy(text) {
-			p.offer(host, &host.Packages[0], lists)
+			p.addUpdatesAndFixes(host, &host.Packages[0], lists)
 		}
 		for _, u := range host.Updates["ssl.all"] {
 			if host.Compare(u.Version, "1.0") <= 0 {

@@ -126,7 +126,7 @@ func (im *AptImitation) Closure(
 	e := &Ensurer{Tools: im.Tools, m: im.apt, apt: im.apt}
 	tx := &transaction{Ensurer: e, action: patchspec.Add, removes: true}
 	for _, n := range names {
-		specs, err := tx.aptVersion(ctx, patchspec.Named{Name: strings.ToLower(n.Name), Version: n.Version}, nil)
+		specs, err := tx.aptPackageSpecs(ctx, patchspec.Named{Name: strings.ToLower(n.Name), Version: n.Version}, nil)
 		if err != nil {
 			return nil, err
 		}

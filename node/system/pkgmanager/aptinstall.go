@@ -96,7 +96,7 @@ func (a *apt) simulate(ctx context.Context, req InstallRequest, options ...strin
 		return err
 	}
 	if err := a.runInstall(ctx, req, read, append(options, "-s")...); err != nil {
-		if why := unmet(out, err); why != "" {
+		if why := unmetDependencies(out, err); why != "" {
 			err = errors.New(why)
 		}
 		return nil, err
@@ -154,9 +154,9 @@ func parseSimulation(out, native string, packages []patchspec.Package) (steps []
 	return steps, nil
 }
 
-// unmet extracts the unmet dependencies from the output of a failed apt-get. It returns "" if err
+// unmetDependencies extracts the unmet dependencies from the output of a failed apt-get. It returns "" if err
 // has the explanation of solver 3.0, whose output also lists dependencies that could be met.
-func unmet(out string, err error) string {
+func unmetDependencies(out string, err error) string {
 	_, text, ok := strings.Cut(out, "The following packages have unmet dependencies:\n")
 	if !ok || pkgtool.FailedWith(err, pkgtool.AptUnsatisfiable) {
 		return ""

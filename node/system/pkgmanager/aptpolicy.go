@@ -108,12 +108,12 @@ func (p *policy) excludesUpdates(f *patchscan.Found, installed *patchspec.Packag
 	return excluded
 }
 
-// offer adds the updates and fixes of a package. Versions that apt would not take are
+// addUpdatesAndFixes adds the updates and fixes of a package. Versions that apt would not take are
 // listed as pinned, except those of lists that the host uses only on request, such as
 // backports. Like apt-get upgrade, it leaves out a deferred version unless that has a security fix.
 //
 // It also records the package in each list that has it, which addSources needs.
-func (p *policy) offer(f *patchscan.Found, installed *patchspec.Package, lists map[string]*aptList) {
+func (p *policy) addUpdatesAndFixes(f *patchscan.Found, installed *patchspec.Package, lists map[string]*aptList) {
 	id := installed.ID()
 	var candidate policyVersion
 	if i := slices.IndexFunc(p.versions, func(v policyVersion) bool { return v.version == p.candidate }); i >= 0 {

@@ -101,9 +101,9 @@ func (s *aptSharer) leavesOut(uri string) bool {
 	return isInstallationMedium(uri) || s.Snapshot.Skips("", uri)
 }
 
-// targets lists the package lists of the sources. It configures apt to download nothing
+// configureAndListTargets lists the package lists of the sources. It configures apt to download nothing
 // else, to store them uncompressed, to insist on signatures and to run no update hooks.
-func (s *aptSharer) targets(ctx context.Context) (lists []aptTarget, err error) {
+func (s *aptSharer) configureAndListTargets(ctx context.Context) (lists []aptTarget, err error) {
 	err = errors.Join(os.MkdirAll(s.dir+"/lists/partial", 0o755), os.MkdirAll(s.dir+"/archives/partial", 0o755))
 	if err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (s *aptSharer) update(ctx context.Context) error {
 }
 
 func (s *aptSharer) Refresh(ctx context.Context) (map[string]string, error) {
-	if _, err := s.targets(ctx); err != nil {
+	if _, err := s.configureAndListTargets(ctx); err != nil {
 		return nil, err
 	}
 	err := s.update(ctx)
@@ -238,7 +238,7 @@ const (
 // verify has apt verify a peer's index files, and calls keep for each accepted file with its
 // name in the host's lists directory.
 func (s *aptSharer) verify(ctx context.Context, get IndexGetter, age indexAge, keep func(name, path string) error) error {
-	own, err := s.targets(ctx)
+	own, err := s.configureAndListTargets(ctx)
 	if err != nil {
 		return err
 	}
@@ -247,7 +247,7 @@ func (s *aptSharer) verify(ctx context.Context, get IndexGetter, age indexAge, k
 		return err
 	}
 	defer rmtree.All(v.dir) //nolint:errcheck // the next refresh removes it
-	copies, err := v.targets(ctx)
+	copies, err := v.configureAndListTargets(ctx)
 	if err != nil {
 		return err
 	}
@@ -442,7 +442,7 @@ func parsePackages(r io.Reader, wanted map[patchspec.Target]bool, each func(l Lo
 			size, sizeErr := strconv.ParseInt(v["Size"], 10, 64)
 			_, nameErr := patchspec.ParseTarget(t.Line()) // it becomes a file name
 			if sizeErr != nil || nameErr != nil {
-				return unparsed("a package list", string(stanza))
+				return errUnparsableOutput("a package list", string(stanza))
 			}
 			digest := cmp.Or(v["SHA256"], v["SHA512"]) // apt accepts no others
 			each(newLocation(t, digest, size, debFile(t)), string(stanza))

@@ -25,9 +25,9 @@ import (
 
 const zyppAutomatic = "/var/lib/zypp/AutoInstalled"
 
-// automatic returns the named packages that are marked as automatically installed, and the
+// findAutoInstalled returns the named packages that are marked as automatically installed, and the
 // change that each needs.
-func (e *Ensurer) automatic(
+func (e *Ensurer) findAutoInstalled(
 	ctx context.Context, packages []patchspec.Package,
 ) (found []patchspec.Target, texts []string, err error) {
 	if e.State == patchspec.Absent {
@@ -167,7 +167,7 @@ func (e *Ensurer) MarkManual(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	found, texts, err := e.automatic(ctx, packages)
+	found, texts, err := e.findAutoInstalled(ctx, packages)
 	if err != nil {
 		return nil, err
 	}
@@ -176,13 +176,13 @@ func (e *Ensurer) MarkManual(ctx context.Context) ([]string, error) {
 	}
 
 	for i, t := range found {
-		if err := e.mark(ctx, t); err != nil {
+		if err := e.markManuallyInstalled(ctx, t); err != nil {
 			return texts[:i], err // the changes that were made
 		}
 	}
 
 	// Read the marks again to confirm the changes.
-	_, left, err := e.automatic(ctx, packages)
+	_, left, err := e.findAutoInstalled(ctx, packages)
 	if err != nil {
 		return texts, err
 	}
@@ -192,8 +192,8 @@ func (e *Ensurer) MarkManual(ctx context.Context) ([]string, error) {
 	return texts, nil
 }
 
-// mark marks one package as manually installed.
-func (e *Ensurer) mark(ctx context.Context, t patchspec.Target) error {
+// markManuallyInstalled marks one package as manually installed.
+func (e *Ensurer) markManuallyInstalled(ctx context.Context, t patchspec.Target) error {
 	switch f := e.frontend().(type) {
 	case *dnf:
 		reason := "install"

@@ -53,8 +53,8 @@ func (d *dnf) variable(name string) string {
 	return pkgtool.ReadLine(d.Path("/etc/yum/vars/" + name))
 }
 
-// ownRelease returns why an Amazon Linux host is not compared with the latest release, or "".
-func (d *dnf) ownRelease() string {
+// releasePinReason returns why an Amazon Linux host is not compared with the latest release, or "".
+func (d *dnf) releasePinReason() string {
 	if pin := d.variable("releasever"); pin != "" && pin != "latest" {
 		return "releasever is pinned to " + pin
 	}
@@ -66,7 +66,7 @@ func (d *dnf) command(args ...string) []string {
 	if d.five {
 		base = []string{"dnf5", "--setopt=system_cachedir=" + d.cacheDir(), "--setopt=optional_metadata_types=updateinfo"}
 	}
-	if d.amazon && d.ownRelease() == "" {
+	if d.amazon && d.releasePinReason() == "" {
 		base = append(base, "--releasever=latest")
 	}
 	base = append(base, "--setopt=cachedir="+d.cacheDir(), "--setopt=zchunk=False", "--setopt=*.skip_if_unavailable=False")
@@ -104,8 +104,8 @@ func (d *dnf) repoquery(ctx context.Context, excludes excludeMode, args ...strin
 	return parseRepoquery(out)
 }
 
-// cached lists the repomd.xml files of a repository: one for every URL that it has had.
-func (d *dnf) cached(id string) []string {
+// cachedRepomdFiles lists the repomd.xml files of a repository: one for every URL that it has had.
+func (d *dnf) cachedRepomdFiles(id string) []string {
 	return pkgtool.MatchingFiles(d.cacheDir() + "/" + id + "-" + strings.Repeat("[0-9a-f]", 16) + "/repodata/repomd.xml")
 }
 
@@ -158,7 +158,7 @@ func (d *dnf) makeCacheWithFallback(ctx context.Context) error {
 		return nil
 	}
 	notFound := pkgtool.FailedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)")
-	lacksLatest := notFound && d.amazon && d.ownRelease() == ""
+	lacksLatest := notFound && d.amazon && d.releasePinReason() == ""
 	if !lacksLatest {
 		return err
 	}
@@ -174,7 +174,7 @@ func (d *dnf) makeCacheWithFallback(ctx context.Context) error {
 // because dnf does not show which is current.
 func (d *dnf) removeAmbiguousCaches() (removed bool, err error) {
 	for _, id := range d.ids {
-		if paths := d.cached(id); len(paths) > 1 {
+		if paths := d.cachedRepomdFiles(id); len(paths) > 1 {
 			removed = true
 			for _, path := range paths {
 				dir := filepath.Dir(filepath.Dir(path))
@@ -193,13 +193,13 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 	if len(d.ids) == 0 {
 		return c, nil
 	}
-	if why := d.ownRelease(); d.amazon && why != "" {
+	if why := d.releasePinReason(); d.amazon && why != "" {
 		c.notes = append(c.notes, "later Amazon Linux releases are not assessed, because "+why)
 	}
 
 	config := pkgtool.ReadSections(d.Path("/etc/yum.repos.d/*.repo"))
 	for _, id := range d.ids {
-		paths := d.cached(id)
+		paths := d.cachedRepomdFiles(id)
 		if len(paths) != 1 {
 			return nil, fmt.Errorf("repository %s has no current metadata; scan again, and if that does not help, repair or disable it", id)
 		}
@@ -284,9 +284,9 @@ func buildSet(builds []build) func(*build) bool {
 	return func(b *build) bool { return slices.Contains(set[b.Target], b.repo) }
 }
 
-// upgrade returns the dnf command line for req. "dnf upgrade" also installs kernels and
+// upgradeCommand returns the dnf command line for req. "dnf upgrade" also installs kernels and
 // obsoleting packages and, unlike "dnf install", preserves each package's install reason.
-func (d *dnf) upgrade(req InstallRequest, options ...string) []string {
+func (d *dnf) upgradeCommand(req InstallRequest, options ...string) []string {
 	args := slices.Concat(options, nevras("--exclude=", req.Exclude))
 	args = append(args, "--best", "--setopt=clean_requirements_on_remove=False")
 	if d.five {
@@ -318,7 +318,7 @@ func (d *dnf) upgrade(req InstallRequest, options ...string) []string {
 }
 
 func (d *dnf) simulate(ctx context.Context, req InstallRequest, installed []patchspec.Package) ([]patchspec.Step, error) {
-	out, stderr, err := d.ReadBoth(ctx, d.upgrade(req, "-C", "--assumeno")...)
+	out, stderr, err := d.ReadBoth(ctx, d.upgradeCommand(req, "-C", "--assumeno")...)
 	if req.Downgrade && pkgtool.FailedWith(err, "No packages marked for downgrade") {
 		return nil, nil
 	}
@@ -330,16 +330,16 @@ func (d *dnf) simulate(ctx context.Context, req InstallRequest, installed []patc
 }
 
 func (d *dnf) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {
-	args := d.upgrade(req, "-y")
+	args := d.upgradeCommand(req, "-y")
 	if downloadOnly {
 		args = append(args, "--downloadonly")
 	}
 	return d.Once(ctx, args...)
 }
 
-// leftBehind returns the old versions that an interrupted upgrade, or a failed %preun script,
+// findLeftoverVersions returns the old versions that an interrupted upgrade, or a failed %preun script,
 // left beside the new ones.
-func (d *dnf) leftBehind(ctx context.Context, installed []patchspec.Package) (old []patchspec.Target, _ error) {
+func (d *dnf) findLeftoverVersions(ctx context.Context, installed []patchspec.Package) (old []patchspec.Target, _ error) {
 	for _, p := range installed {
 		supersedes := func(q patchspec.Package) bool {
 			if q.Name != p.Name || q.Arch != p.Arch {
@@ -364,7 +364,7 @@ func (d *dnf) leftBehind(ctx context.Context, installed []patchspec.Package) (ol
 
 // markDuplicates marks the packages whose upgrade has left the old version installed.
 func (d *dnf) markDuplicates(ctx context.Context, installed []patchspec.Package) error {
-	old, err := d.leftBehind(ctx, installed)
+	old, err := d.findLeftoverVersions(ctx, installed)
 	for _, t := range old {
 		for i, p := range installed {
 			if p.SamePackage(t) {
@@ -376,10 +376,10 @@ func (d *dnf) markDuplicates(ctx context.Context, installed []patchspec.Package)
 	return err
 }
 
-// repair removes what leftBehind returns. rpm does it, because "dnf remove --duplicates" may
+// repair removes what findLeftoverVersions returns. rpm does it, because "dnf remove --duplicates" may
 // also change other packages.
 func (d *dnf) repair(ctx context.Context, installed []patchspec.Package) error {
-	old, err := d.leftBehind(ctx, installed)
+	old, err := d.findLeftoverVersions(ctx, installed)
 	if err != nil {
 		return err
 	}

@@ -32,12 +32,12 @@ func copyBase(dir string) string {
 	return filepath.Join(dir, copyRoot, copyNesting)
 }
 
-// inCopy returns the path of a package in the copy in dir, and rejects one that leads out of it.
-func (l rpmLocation) inCopy(dir string) (string, error) {
+// pathInCopy returns the path of a package in the copy in dir, and rejects one that leads out of it.
+func (l rpmLocation) pathInCopy(dir string) (string, error) {
 	if isFlatCopy(dir) {
-		return l.below(dir, ".")
+		return l.pathUnderRoot(dir, ".")
 	}
-	return l.below(filepath.Join(dir, copyRoot), copyNesting)
+	return l.pathUnderRoot(filepath.Join(dir, copyRoot), copyNesting)
 }
 
 // lacksProductID reports whether the copy in dir lists a Red Hat product certificate, but does not

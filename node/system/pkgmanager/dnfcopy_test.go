@@ -18,7 +18,7 @@ func TestPackagesStayInCopy(t *testing.T) {
 		"%2e%2e/a.rpm":                     false,
 		"":                                 false,
 	} {
-		path, err := rpmLocation{Href: href}.inCopy(dir)
+		path, err := rpmLocation{Href: href}.pathInCopy(dir)
 		same(t, href+" is allowed", err == nil, allowed)
 		if allowed {
 			same(t, "where dnf looks", path, filepath.Join(copyBase(dir), href))
@@ -31,7 +31,7 @@ func TestFlatCopyRemainsUsable(t *testing.T) {
 	pkgtest.WriteFile(t, dir+repomdPath, "<repomd/>")
 	same(t, "base", copyBase(dir), dir)
 
-	if path, err := (rpmLocation{Href: "../a.rpm"}).inCopy(dir); err == nil {
+	if path, err := (rpmLocation{Href: "../a.rpm"}).pathInCopy(dir); err == nil {
 		t.Errorf("%s is outside the copy", path)
 	}
 }

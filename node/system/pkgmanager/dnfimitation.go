@@ -187,7 +187,7 @@ func (im *DnfImitation) planInstall(ctx context.Context, specs []string, options
 // Locate finds versions in the downloaded metadata.
 func (im *DnfImitation) Locate(ctx context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
 	for _, id := range im.ids {
-		for _, repomd := range im.cached(id) {
+		for _, repomd := range im.cachedRepomdFiles(id) {
 			some, err := locateRPMs(ctx, im.Root, repomd, wanted)
 			if err != nil {
 				return nil, fmt.Errorf("repository %s: %w; copy it with dnf reposync and createrepo_c, add its updateinfo with modifyrepo_c, "+
@@ -217,7 +217,7 @@ func (im *DnfImitation) Download(ctx context.Context, versions []patchspec.Targe
 
 // IndexFiles returns the paths of a repository's downloaded metadata.
 func (im *DnfImitation) IndexFiles(id string) (paths []string) {
-	for _, repomd := range im.cached(id) {
+	for _, repomd := range im.cachedRepomdFiles(id) {
 		paths = append(paths, pkgtool.MatchingFiles(filepath.Dir(repomd)+"/*")...)
 	}
 	return paths

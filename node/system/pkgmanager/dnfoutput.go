@@ -23,7 +23,7 @@ var rpmVersion = lazyregexp.New(`^([0-9]+:)?[^-:\s]+-[^-:\s]+$`)
 func parseRepolist(out string) (ids []string, err error) {
 	_, table, ok := strings.Cut("\n"+out, "\nrepo id ")
 	if !ok && strings.TrimSpace(out) != "" {
-		return nil, unparsed("the repository list", out)
+		return nil, errUnparsableOutput("the repository list", out)
 	}
 
 	_, rows, _ := strings.Cut(table, "\n") // skip the rest of the header
@@ -46,7 +46,7 @@ func parseRepoquery(out string) (all []build, err error) {
 		words := strings.Fields(rest)
 		if startsPackage {
 			if len(words) != 4 || !rpmVersion.MatchString(words[2]) {
-				return nil, unparsed("the output of repoquery", line)
+				return nil, errUnparsableOutput("the output of repoquery", line)
 			}
 			all = append(all, build{Target: rpmTarget(words[0], words[1], words[2]), repo: words[3]})
 			continue
@@ -59,7 +59,7 @@ func parseRepoquery(out string) (all []build, err error) {
 		versioned := len(words) == 3 && strings.Trim(words[1], "<=>") == ""
 		isRelation := len(words) == 1 || versioned
 		if !isRelation || len(all) == 0 {
-			return nil, unparsed("the output of repoquery", line)
+			return nil, errUnparsableOutput("the output of repoquery", line)
 		}
 		b := &all[len(all)-1]
 		b.obsoletes = append(b.obsoletes, strings.Join(words, " "))
@@ -90,7 +90,7 @@ func parseListing(out string) (all []build, err error) {
 		indented := row[0] == ' '
 		switch {
 		case malformed, indented && len(all) == 0:
-			return nil, unparsed("the package list", row)
+			return nil, errUnparsableOutput("the package list", row)
 		case indented:
 			b := &all[len(all)-1]
 			b.obsoletes = append(b.obsoletes, name+" = "+version)
@@ -101,7 +101,7 @@ func parseListing(out string) (all []build, err error) {
 	}
 
 	if row != "" {
-		return nil, unparsed("the package list", row)
+		return nil, errUnparsableOutput("the package list", row)
 	}
 	return all, nil
 }
@@ -153,7 +153,7 @@ func parseTransaction(out string, installed []patchspec.Package) ([]patchspec.St
 		return nil, nil
 	}
 	if !hasSummary || header == nil {
-		return nil, unparsed("the transaction", out)
+		return nil, errUnparsableOutput("the transaction", out)
 	}
 	headerEnd := header[1]
 	rows, err := parseTable(table[headerEnd:])
@@ -167,7 +167,7 @@ func parseTransaction(out string, installed []patchspec.Package) ([]patchspec.St
 		listed[r.action]++
 	}
 	if !maps.Equal(listed, summaryCounts(summary)) {
-		return nil, unparsed("the transaction, whose table differs from its summary", summary)
+		return nil, errUnparsableOutput("the transaction, whose table differs from its summary", summary)
 	}
 	return tableSteps(rows, installed)
 }
@@ -250,7 +250,7 @@ func parseTable(table string) (rows []tableRow, err error) {
 			above := &rows[len(rows)-1]
 			above.replaces = append(above.replaces, target)
 		default:
-			return nil, unparsed("the transaction", heading+":"+strings.Join(words, " "))
+			return nil, errUnparsableOutput("the transaction", heading+":"+strings.Join(words, " "))
 		}
 	}
 	return rows, nil

@@ -90,7 +90,7 @@ func (s *dnfSharer) inheritedSettings(id string) (settings []string) {
 	// If dnf checks the signature of the current index, it must check that of an earlier one too.
 	// The files do not show whether it does, because plugins and dnf5's overrides can also set
 	// repo_gpgcheck. The cache does: dnf stores the signature only if it has checked it.
-	for _, repomd := range s.cached(id) {
+	for _, repomd := range s.cachedRepomdFiles(id) {
 		if _, err := os.Stat(repomd + ".asc"); err == nil {
 			values["repo_gpgcheck"] = "1"
 		}
@@ -157,7 +157,7 @@ func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
 
 	paths := map[string]string{}
 	for id, name := range names {
-		for _, repomd := range s.cached(id) {
+		for _, repomd := range s.cachedRepomdFiles(id) {
 			for _, path := range pkgtool.MatchingFiles(filepath.Dir(repomd) + "/*") {
 				paths[name+filepath.Base(path)] = path
 			}
@@ -213,9 +213,9 @@ func (l *rpmLocation) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error
 	return d.Skip()
 }
 
-// below returns the file's path in the repository at root/base, and rejects a location that could
+// pathUnderRoot returns the file's path in the repository at root/base, and rejects a location that could
 // lead out of root.
-func (l rpmLocation) below(root, base string) (string, error) {
+func (l rpmLocation) pathUnderRoot(root, base string) (string, error) {
 	if l.Base != "" {
 		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q, with the xml:base %.100q",
 			l.Href, exportspec.WithoutUser(l.Base))
@@ -250,7 +250,7 @@ func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date tim
 	newest := 0.0
 	err = readElements(ctx, dir+repomdPath, "data", func(d *data) error {
 		newest = max(newest, d.Timestamp)
-		path, err := d.Location.below(dir, ".")
+		path, err := d.Location.pathUnderRoot(dir, ".")
 		if err != nil {
 			return err
 		}
@@ -332,7 +332,7 @@ func (s *dnfSharer) importOldRepo(
 // Locate reads dnf's own copy of the metadata, which it has verified.
 func (s *dnfSharer) Locate(ctx context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
 	for _, dir := range pkgtool.MatchingFiles(s.dir + "/repos/*") {
-		for _, repomd := range s.cached(filepath.Base(dir)) {
+		for _, repomd := range s.cachedRepomdFiles(filepath.Base(dir)) {
 			some, err := locateRPMs(ctx, dir, repomd, wanted)
 			if err != nil {
 				return nil, err
@@ -368,7 +368,7 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[patchspec.Ta
 		if !wanted[t] {
 			return nil
 		}
-		path, err := e.Location.inCopy(dir)
+		path, err := e.Location.pathInCopy(dir)
 		if err != nil {
 			return err
 		}

@@ -89,7 +89,7 @@ func Differences(ctx context.Context, t *pkgtool.Tools, goal Goal) ([]string, er
 	}
 
 	_, texts := e.Unmet(packages)
-	_, marks, err := e.automatic(ctx, packages)
+	_, marks, err := e.findAutoInstalled(ctx, packages)
 	return append(texts, marks...), err
 }
 
@@ -123,8 +123,8 @@ func (e *Ensurer) Query(ctx context.Context) ([]patchspec.Package, error) {
 
 var rpmNotInstalled = lazyregexp.New(`(?m)^package \S+ is not installed\n`)
 
-// names reports whether n names a package, in any version.
-func (e *Ensurer) names(n patchspec.Named, t patchspec.Target) bool {
+// matchesName reports whether n names a package, in any version.
+func (e *Ensurer) matchesName(n patchspec.Named, t patchspec.Target) bool {
 	if e.apt == nil {
 		return n.Name == t.Name || n.Name == t.ID()
 	}
@@ -145,7 +145,7 @@ func (e *Ensurer) names(n patchspec.Named, t patchspec.Target) bool {
 // satisfies also compares the version. An rpm's epoch and release are optional.
 func (e *Ensurer) satisfies(n patchspec.Named, t patchspec.Target) bool {
 	switch {
-	case !e.names(n, t):
+	case !e.matchesName(n, t):
 		return false
 	case n.Version == "":
 		return true
@@ -160,7 +160,7 @@ func (e *Ensurer) satisfies(n patchspec.Named, t patchspec.Target) bool {
 
 func (e *Ensurer) matching(n patchspec.Named, packages []patchspec.Package) (all []patchspec.Package) {
 	for _, p := range packages {
-		if e.names(n, p.Target) {
+		if e.matchesName(n, p.Target) {
 			all = append(all, p)
 		}
 	}
@@ -293,7 +293,7 @@ func (c *packageChange) attempt(ctx context.Context) (err error) {
 	if e.Check {
 		return nil
 	}
-	if len(c.plan) == 0 && !tx.repairs(c.plan) {
+	if len(c.plan) == 0 && !tx.needsDpkgRepair(c.plan) {
 		return nil
 	}
 	c.started = true

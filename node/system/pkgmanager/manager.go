@@ -34,7 +34,7 @@ type Manager interface {
 	Fetch(ctx context.Context, req InstallRequest) error
 
 	// Install runs a request and keeps "automatically installed" marks. It must not wait
-	// for a lock (see pkgtool.Locked): the caller resolves again before it retries.
+	// for a lock (see pkgtool.IsLockError): the caller resolves again before it retries.
 	Install(ctx context.Context, req InstallRequest) error
 
 	// RepairDatabase finishes an interrupted transaction. It calls allow before it adds a package

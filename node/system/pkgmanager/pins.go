@@ -10,6 +10,6 @@ import (
 // with another, or -1. The replacement is zero for a removal.
 func (e *Ensurer) Forbids(current, replacement patchspec.Target) int {
 	return slices.IndexFunc(e.Packages, func(n patchspec.Named) bool {
-		return e.names(n, current) && !e.satisfies(n, replacement)
+		return e.matchesName(n, current) && !e.satisfies(n, replacement)
 	})
 }

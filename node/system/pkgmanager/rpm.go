@@ -102,17 +102,17 @@ func rpmLabels(targets []patchspec.Target) (labels []string) {
 	return labels
 }
 
-func unparsed(what, text string) error {
+func errUnparsableOutput(what, text string) error {
 	return fmt.Errorf("cannot parse %s: %.200q", what, strings.TrimSpace(text))
 }
 
 func (m *rpm) Installed(ctx context.Context) ([]patchspec.Package, error) {
-	packages, _, err := m.database(ctx)
+	packages, _, err := m.queryInstalled(ctx)
 	return packages, err
 }
 
-// database lists the installed packages and their vendors.
-func (m *rpm) database(ctx context.Context) ([]patchspec.Package, map[patchspec.Target]string, error) {
+// queryInstalled lists the installed packages and their vendors.
+func (m *rpm) queryInstalled(ctx context.Context) ([]patchspec.Package, map[patchspec.Target]string, error) {
 	if m.Foreign {
 		return parseRPM(m.described)
 	}
@@ -132,7 +132,7 @@ func parseRPM(out string) (all []patchspec.Package, vendors map[patchspec.Target
 	for line := range strings.Lines(out) {
 		columns := strings.SplitN(strings.TrimSuffix(line, "\n"), "\t", 5) // see rpmFormat
 		if len(columns) != 5 {
-			return nil, nil, unparsed("rpm's package list", line)
+			return nil, nil, errUnparsableOutput("rpm's package list", line)
 		}
 		name, arch, version, installTime, vendor := columns[0], columns[1], columns[2], columns[3], columns[4]
 		if name == "gpg-pubkey" {

@@ -42,7 +42,7 @@ type catalog struct {
 // Inspect compares the rpm database with the repositories. It returns the installed packages,
 // their updates, and the fixes that the repositories' errata list for them.
 func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
-	packages, vendors, err := m.database(ctx)
+	packages, vendors, err := m.queryInstalled(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +107,7 @@ func (m *rpm) addUpdates(
 
 	for i := range c.builds {
 		b := &c.builds[i]
-		for _, p := range c.replaced(b, installed) {
+		for _, p := range c.packagesReplacedBy(b, installed) {
 			if holdReason == nil {
 				var err error
 				holdReason, err = m.holds(ctx, c)
@@ -170,8 +170,8 @@ func mergeUpdate(all []patchscan.Update, u patchscan.Update) []patchscan.Update 
 	return all
 }
 
-// succeeds reports whether a package of one architecture can be upgraded to another.
-func (c *catalog) succeeds(from, to string) bool {
+// canUpgradeArch reports whether a package of one architecture can be upgraded to another.
+func (c *catalog) canUpgradeArch(from, to string) bool {
 	if from == to || to == patchspec.NoArch {
 		return true
 	}
@@ -179,10 +179,10 @@ func (c *catalog) succeeds(from, to string) bool {
 	return from == patchspec.NoArch && native
 }
 
-// replaced lists the installed packages that a build upgrades or obsoletes.
-func (c *catalog) replaced(b *build, installed map[string][]*patchspec.Package) (all []*patchspec.Package) {
+// packagesReplacedBy lists the installed packages that a build upgrades or obsoletes.
+func (c *catalog) packagesReplacedBy(b *build, installed map[string][]*patchspec.Package) (all []*patchspec.Package) {
 	for _, p := range installed[b.Name] {
-		if c.succeeds(p.Arch, b.Arch) {
+		if c.canUpgradeArch(p.Arch, b.Arch) {
 			if pkgversion.RPM(b.Version, p.Version) <= 0 {
 				return nil // this build, or a later one, is installed
 			}
@@ -205,7 +205,7 @@ func (c *catalog) obsoletedBy(b *build, installed map[string][]*patchspec.Packag
 			// Use the native build if the successor has none for p's architecture.
 			sameArch := func(other *build) bool { return other.Arch == p.Arch }
 			standsIn := b.Arch == c.native && !slices.ContainsFunc(c.byName[b.Name], sameArch)
-			if standsIn || c.succeeds(p.Arch, b.Arch) {
+			if standsIn || c.canUpgradeArch(p.Arch, b.Arch) {
 				all = append(all, p)
 			}
 		}

@@ -101,14 +101,14 @@ func (tx *transaction) checkPlanned(ctx context.Context, n patchspec.Named, step
 
 	satisfies := func(p patchspec.Package) bool { return tx.satisfies(n, p.Target) }
 	if tx.action == patchspec.Add && !slices.ContainsFunc(tx.installed, satisfies) {
-		hint := tx.providers(ctx, n, steps)
+		hint := tx.providersHint(ctx, n, steps)
 		return fmt.Errorf("no package %s can be installed; if it is a virtual package, name its provider%s", n, hint)
 	}
 	return nil
 }
 
-// providers returns a hint that names the packages to which an rpm manager resolved a name.
-func (tx *transaction) providers(ctx context.Context, n patchspec.Named, steps []patchspec.Step) string {
+// providersHint returns a hint that names the packages to which an rpm manager resolved a name.
+func (tx *transaction) providersHint(ctx context.Context, n patchspec.Named, steps []patchspec.Step) string {
 	out, err := tx.Read(ctx, "rpm", "-q", "--qf", `%{NAME}\n`, "--whatprovides", "--", n.Name)
 	names := strings.Fields(out)
 	if err != nil { // no installed package provides the name, so list those of the plan
@@ -145,7 +145,7 @@ func (tx *transaction) checkSteps(steps []patchspec.Step) error {
 			return patchspec.ErrOwnPackage
 		}
 
-		named := slices.ContainsFunc(tx.Packages, func(n patchspec.Named) bool { return tx.names(n, t) })
+		named := slices.ContainsFunc(tx.Packages, func(n patchspec.Named) bool { return tx.matchesName(n, t) })
 		if named && tx.action == patchspec.Remove {
 			continue
 		}
@@ -183,17 +183,17 @@ func (tx *transaction) packageSpecs(ctx context.Context, n patchspec.Named) (spe
 		}
 		return specs, nil
 	case tx.apt != nil:
-		return tx.aptVersion(ctx, n, have)
+		return tx.aptPackageSpecs(ctx, n, have)
 	case zypp || n.Version == "":
 		return []string{n.String()}, nil
 	}
 	return []string{n.Name + "-" + n.Version}, nil
 }
 
-// aptVersion is packageSpecs for an installation or upgrade with apt. It first checks that the
+// aptPackageSpecs is packageSpecs for an installation or upgrade with apt. It first checks that the
 // exact name exists, because apt-get would read an unknown one as a regular expression, or a final
 // "+" or "-" as "install" or "remove". have lists the installed packages that n names.
-func (tx *transaction) aptVersion(ctx context.Context, n patchspec.Named, have []patchspec.Package) ([]string, error) {
+func (tx *transaction) aptPackageSpecs(ctx context.Context, n patchspec.Named, have []patchspec.Package) ([]string, error) {
 	out, err := tx.Read(ctx, "apt-cache", "-o", "APT::Cmd::Pattern-Only=true", "policy", "--", n.Name)
 	if err != nil {
 		return nil, err
@@ -212,7 +212,7 @@ func (tx *transaction) aptVersion(ctx context.Context, n patchspec.Named, have [
 	case tx.State == patchspec.Present && len(have) > 0: // it only needs a repair
 		return nil, nil
 	case answers[i].candidate == "(none)":
-		return nil, tx.noCandidate(ctx, n.Name)
+		return nil, tx.errNoCandidate(ctx, n.Name)
 	default:
 		version = answers[i].candidate
 	}
@@ -223,8 +223,8 @@ func (tx *transaction) aptVersion(ctx context.Context, n patchspec.Named, have [
 	return []string{n.Name + "=" + version}, nil
 }
 
-// noCandidate explains why apt knows a package name but cannot install it.
-func (tx *transaction) noCandidate(ctx context.Context, name string) error {
+// errNoCandidate explains why apt knows a package name but cannot install it.
+func (tx *transaction) errNoCandidate(ctx context.Context, name string) error {
 	out, _ := tx.Read(ctx, "apt-cache", "showpkg", "--", name) //nolint:errcheck // only for the hint
 
 	// The last section has a line such as "postfix 3.7.6-0 (= )" for each provider.
@@ -360,7 +360,7 @@ func (tx *transaction) simulate(ctx context.Context) ([]patchspec.Step, error) {
 	aborted := strings.Contains(stderr, "Operation aborted") || strings.Contains(out, "Exiting on user command")
 	declined := aborted && pkgtool.ExitedWith(err, 1)
 	if err != nil {
-		if dependencies := unmet(out, err); dependencies != "" {
+		if dependencies := unmetDependencies(out, err); dependencies != "" {
 			return nil, fmt.Errorf("unmet dependencies: %s", dependencies)
 		}
 		if !declined {
@@ -393,9 +393,9 @@ func (tx *transaction) simulateZypper(ctx context.Context, z *zypper) ([]patchsp
 	return tableSteps(rows, tx.installed)
 }
 
-// repairs reports whether dpkg has to finish installing a named package that the plan
+// needsDpkgRepair reports whether dpkg has to finish installing a named package that the plan
 // does not replace.
-func (tx *transaction) repairs(plan []patchspec.Step) bool {
+func (tx *transaction) needsDpkgRepair(plan []patchspec.Step) bool {
 	if tx.action != patchspec.Add {
 		return false
 	}
@@ -440,7 +440,7 @@ func (tx *transaction) commit(ctx context.Context, plan []patchspec.Step) error 
 		return context.Cause(ctx)
 	}
 	ctx = context.WithoutCancel(ctx)
-	if tx.repairs(plan) {
+	if tx.needsDpkgRepair(plan) {
 		if err := repair(ctx, tx.checkSteps); err != nil {
 			return err
 		}

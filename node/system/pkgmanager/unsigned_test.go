@@ -40,7 +40,7 @@ func TestAmbiguousRPMLocations(t *testing.T) {
 		}
 		err := xml.Unmarshal([]byte("<package>"+location+"</package>"), &entry)
 		if err == nil {
-			_, err = entry.Location.below("/repo", ".")
+			_, err = entry.Location.pathUnderRoot("/repo", ".")
 		}
 		if (err == nil) != accepted {
 			t.Errorf("%s: got %v, want accepted = %t", location, err, accepted)

@@ -183,7 +183,7 @@ func (e *errata) assign(f *patchscan.Found, c *catalog, installed map[string][]*
 			if p.Arch == entry.Arch {
 				isInstalled = true
 			}
-			if c.succeeds(p.Arch, entry.Arch) && e.applies(&entry, p, f) {
+			if c.canUpgradeArch(p.Arch, entry.Arch) && e.applies(&entry, p, f) {
 				f.Fixes[p.ID()] = append(f.Fixes[p.ID()], fix)
 			}
 		}

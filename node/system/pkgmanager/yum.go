@@ -108,8 +108,8 @@ func (y *yum) holds(ctx context.Context, _ *catalog) (func(*patchspec.Package, *
 	}, err
 }
 
-// update ignores req.Remove: yum never resolves a conflict by removing a package.
-func (y *yum) update(req InstallRequest, options ...string) []string {
+// updateCommand ignores req.Remove: yum never resolves a conflict by removing a package.
+func (y *yum) updateCommand(req InstallRequest, options ...string) []string {
 	verb := "update-to"
 	if req.Downgrade {
 		verb = "downgrade"
@@ -123,7 +123,7 @@ func (y *yum) update(req InstallRequest, options ...string) []string {
 }
 
 func (y *yum) simulate(ctx context.Context, req InstallRequest, installed []patchspec.Package) ([]patchspec.Step, error) {
-	out, err := y.Read(ctx, y.update(req, "--assumeno")...)
+	out, err := y.Read(ctx, y.updateCommand(req, "--assumeno")...)
 	declined := pkgtool.ExitedWith(err, 1) && strings.Contains(out, "Exiting on user command") // by --assumeno
 	if err != nil && !declined {
 		return nil, err
@@ -133,9 +133,9 @@ func (y *yum) simulate(ctx context.Context, req InstallRequest, installed []patc
 
 func (y *yum) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {
 	if downloadOnly {
-		return y.Once(ctx, y.update(req, "-y", "--downloadonly")...)
+		return y.Once(ctx, y.updateCommand(req, "-y", "--downloadonly")...)
 	}
-	return y.Once(ctx, y.update(req, "-y")...)
+	return y.Once(ctx, y.updateCommand(req, "-y")...)
 }
 
 // repair leaves the work to an operator, because it may change packages outside the plan.

@@ -79,7 +79,7 @@ func (o *zypperOutput) transaction() (rows []tableRow, err error) {
 				continue
 			}
 			if action == "" || !rpmVersion.MatchString(s.Edition) {
-				return nil, unparsed("zypper's transaction", group.XMLName.Local+" "+s.Name+" "+s.Edition)
+				return nil, errUnparsableOutput("zypper's transaction", group.XMLName.Local+" "+s.Name+" "+s.Edition)
 			}
 			seen[s.target()] = true
 			rows = append(rows, tableRow{Target: s.target(), action: action})
@@ -96,14 +96,14 @@ func (o *zypperOutput) transaction() (rows []tableRow, err error) {
 func parseZypperLocks(out string) (map[patchspec.Target]bool, error) {
 	_, table, ok := strings.Cut(out, "--\n")
 	if !ok {
-		return nil, unparsed("zypper's package list", out)
+		return nil, errUnparsableOutput("zypper's package list", out)
 	}
 
 	locks := map[patchspec.Target]bool{}
 	for line := range strings.Lines(strings.TrimRight(table, "\n")) {
 		columns := strings.Split(strings.ReplaceAll(line, " ", ""), "|")
 		if len(columns) < 6 || !rpmVersion.MatchString(columns[3]) {
-			return nil, unparsed("zypper's package list", line)
+			return nil, errUnparsableOutput("zypper's package list", line)
 		}
 		status, name, version, arch := columns[0], columns[1], columns[3], columns[4]
 		if strings.Contains(status, "l") {

@@ -22,8 +22,8 @@ var rpmLocked = []string{"Failed to obtain", "exit_on_lock", "already locked", "
 // LockTime is how long to wait for another process to unlock the package database.
 const LockTime = 5 * time.Minute
 
-// Locked reports whether err means that another program holds the package database lock.
-func Locked(err error) bool {
+// IsLockError reports whether err means that another program holds the package database lock.
+func IsLockError(err error) bool {
 	return FailedWith(err, slices.Concat(aptLocked, rpmLocked)...) || errors.Is(err, wua.ErrBusy)
 }
 
@@ -32,7 +32,7 @@ func RetryWhileLocked(ctx context.Context, f func() error) error {
 	deadline := time.Now().Add(LockTime)
 	for {
 		err := f()
-		if !Locked(err) || time.Now().After(deadline) {
+		if !IsLockError(err) || time.Now().After(deadline) {
 			return err
 		}
 		if !sleep.For(ctx, 2*time.Second) {

@@ -97,7 +97,7 @@ func (t *Tools) Read(ctx context.Context, args ...string) (string, error) {
 // and still exit with 0.
 func (t *Tools) ReadBoth(ctx context.Context, args ...string) (stdout, stderr string, err error) {
 	err = RetryWhileLocked(ctx, func() error {
-		stdout, stderr, err = t.start(ctx, MaxRead, nil, args...)
+		stdout, stderr, err = t.runAndCapture(ctx, MaxRead, nil, args...)
 		return err
 	})
 	return stdout, stderr, err
@@ -110,7 +110,7 @@ func (t *Tools) Do(ctx context.Context, args ...string) error {
 
 // Once is like Do, but does not wait for package manager locks.
 func (t *Tools) Once(ctx context.Context, args ...string) error {
-	_, _, err := t.start(ctx, 0, t.Log, args...)
+	_, _, err := t.runAndCapture(ctx, 0, t.Log, args...)
 	return err
 }
 
@@ -120,8 +120,8 @@ type WriterFunc func([]byte) (int, error)
 // Write calls f.
 func (f WriterFunc) Write(b []byte) (int, error) { return f(b) }
 
-// start runs a program. It returns up to limit bytes of stdout (0 for none) and the end of stderr. log may be nil.
-func (t *Tools) start(ctx context.Context, limit int, log io.Writer, args ...string) (stdout, stderr string, _ error) {
+// runAndCapture runs a program. It returns up to limit bytes of stdout (0 for none) and the end of stderr. log may be nil.
+func (t *Tools) runAndCapture(ctx context.Context, limit int, log io.Writer, args ...string) (stdout, stderr string, _ error) {
 	program := args[0]
 	if !filepath.IsAbs(program) {
 		program = t.Find(args[0])

@@ -197,7 +197,7 @@ func (c *Cgroups) addHierarchy(m mount, ownDir, delegated string) {
 		h, err = c.prepare(m, delegatedDir)
 	}
 	if err != nil {
-		if m.tracks() { // systemd will count the children as part of the service
+		if m.isTrackedBySystemd() { // systemd will count the children as part of the service
 			c.inService = true
 		}
 		c.problems = append(c.problems, err.Error())
@@ -205,7 +205,7 @@ func (c *Cgroups) addHierarchy(m mount, ownDir, delegated string) {
 	}
 
 	// If this process is the systemd service, its children get a scope; see scope_linux.go.
-	if slice := sliceOf(ownDir); slice != "" && m.tracks() && c.files.managed() {
+	if slice := sliceOf(ownDir); slice != "" && m.isTrackedBySystemd() && c.files.managed() {
 		h.slice = slice
 		c.scope = &scope{start: c.startScope}
 	}
@@ -217,7 +217,7 @@ func (c *Cgroups) addHierarchy(m mount, ownDir, delegated string) {
 func delegatedGroup(f files, mounts []mount, ours map[string]string) string {
 	for _, m := range mounts {
 		// The delegation attribute is set only in the hierarchy that systemd uses for tracking.
-		if !m.tracks() {
+		if !m.isTrackedBySystemd() {
 			continue
 		}
 		dir := m.dirOf(ours[m.key()])
@@ -339,7 +339,7 @@ func (c *Cgroups) procs(dir string) (pids []int) {
 // String describes how child processes are contained: "cgroup v2 (limits: processes, memory,
 // CPU)", or "process group only: " and the reason.
 func (c *Cgroups) String() string {
-	if !c.any() {
+	if !c.hasHierarchies() {
 		why := "not asked for"
 		if c != nil && len(c.problems) > 0 {
 			why = strings.Join(c.problems, "; ")
@@ -378,9 +378,9 @@ func (c *Cgroups) String() string {
 }
 
 // Outlive reports whether processes in the groups can outlive this process.
-func (c *Cgroups) Outlive() bool { return c.any() && !c.inService && os.Getpid() != 1 }
+func (c *Cgroups) Outlive() bool { return c.hasHierarchies() && !c.inService && os.Getpid() != 1 }
 
-func (c *Cgroups) any() bool { return c != nil && len(c.hierarchies) > 0 }
+func (c *Cgroups) hasHierarchies() bool { return c != nil && len(c.hierarchies) > 0 }
 
 // hasController reports whether any hierarchy provides the controller.
 func (c *Cgroups) hasController(controller string) bool {
@@ -396,7 +396,7 @@ func (c *Cgroups) sweepAll() {
 			continue // best effort
 		}
 		for _, name := range names {
-			if len(found) < maxStale && ourName(name) {
+			if len(found) < maxStale && isFleetGroupName(name) {
 				found[name] = true
 			}
 		}
@@ -479,8 +479,8 @@ func groupName(mark string) string {
 	return groupPrefix + hex.EncodeToString(sum[:16])
 }
 
-// ourName reports whether name has the form that groupName returns.
-func ourName(name string) bool {
+// isFleetGroupName reports whether name has the form that groupName returns.
+func isFleetGroupName(name string) bool {
 	rest, ok := strings.CutPrefix(name, groupPrefix)
 	_, err := hex.DecodeString(rest)
 	return ok && len(rest) == 32 && err == nil
@@ -515,12 +515,14 @@ func (m mount) dirOf(group string) string {
 	return path.Join(m.point, rest)
 }
 
-// tracks reports whether systemd uses this hierarchy to track a service's processes.
-func (m mount) tracks() bool { return m.v2 || slices.Contains(m.controllers, "name=systemd") }
+// isTrackedBySystemd reports whether systemd uses this hierarchy to track a service's processes.
+func (m mount) isTrackedBySystemd() bool {
+	return m.v2 || slices.Contains(m.controllers, "name=systemd")
+}
 
 // wanted reports whether fleet needs a group in this hierarchy.
 func (m mount) wanted() bool {
-	return m.tracks() || slices.ContainsFunc(m.controllers, func(s string) bool {
+	return m.isTrackedBySystemd() || slices.ContainsFunc(m.controllers, func(s string) bool {
 		return s == "pids" || s == "memory" || s == "cpu" || s == "freezer"
 	})
 }

@@ -36,7 +36,7 @@ func realGroups(t testing.TB) map[string]*Cgroups {
 	}
 	all := map[string]*Cgroups{}
 	for name, mounts := range map[string][]byte{"all": mounts, "v1": v1, "v2": v2} {
-		if c := openCgroups(osFiles{}, own, mounts); c.any() {
+		if c := openCgroups(osFiles{}, own, mounts); c.hasHierarchies() {
 			all[name] = c
 		}
 	}
@@ -79,7 +79,7 @@ func TestCgroupContainsDetachedProcesses(t *testing.T) {
 				all := pids(t, file, test.count)
 				// Verify that only the cgroup identifies these processes.
 				for _, pid := range all[1:] {
-					waitFor(t, "the environment is cleared", func() bool { return !marked(pid, spec.Mark) })
+					waitFor(t, "the environment is cleared", func() bool { return !hasEnvironmentMark(pid, spec.Mark) })
 					for _, s := range (tree{id: p.Identity(), ours: true}).members() {
 						if s.pid == pid {
 							t.Fatalf("process %d is found without its group", pid)
@@ -121,7 +121,7 @@ func TestKillLeftoverFindsItsGroupByTheMark(t *testing.T) {
 			if dead(daemon) {
 				t.Fatal("a daemon that the script left was killed at its end")
 			}
-			waitFor(t, "the environment is cleared", func() bool { return !marked(daemon, spec.Mark) })
+			waitFor(t, "the environment is cleared", func() bool { return !hasEnvironmentMark(daemon, spec.Mark) })
 			// The intermediate shell may not have exited yet.
 			waitFor(t, "the daemon is alone in its group", func() bool { return alone(c, groupName(spec.Mark), daemon) })
 			if n, err := noGroups.KillLeftover(t.Context(), p.Identity()); n != 0 || err != nil || dead(daemon) {

@@ -40,7 +40,7 @@ type pressure struct{ kills, refusals uint64 }
 // join creates or reuses the group for a mark, and sets its limits. The caller must call
 // leave. It returns nil if cgroups are unavailable.
 func (c *Cgroups) join(mark string, l Limits) (*group, error) {
-	if !c.any() {
+	if !c.hasHierarchies() {
 		return nil, nil
 	}
 	c = c.current()
@@ -70,7 +70,7 @@ func (c *Cgroups) join(mark string, l Limits) (*group, error) {
 
 // find returns a handle to a mark's group without creating it. The caller must call leave.
 func (c *Cgroups) find(mark string) *group {
-	if !c.any() || mark == "" {
+	if !c.hasHierarchies() || mark == "" {
 		return nil
 	}
 	c = c.withScopes(groupName(mark))
@@ -85,7 +85,7 @@ func (c *Cgroups) find(mark string) *group {
 // agent on this host may sweep them before they are locked.
 func (g *group) make(l Limits) (err error) {
 	for range makeRetries {
-		if err = g.makeOnce(l); !swept(err) {
+		if err = g.makeOnce(l); !isGroupRemovedError(err) {
 			break
 		}
 		<-time.After(time.Millisecond)
@@ -93,8 +93,8 @@ func (g *group) make(l Limits) (err error) {
 	return err
 }
 
-// swept reports whether err may be caused by another agent removing the group as stale.
-func swept(err error) bool {
+// isGroupRemovedError reports whether err may be caused by another agent removing the group as stale.
+func isGroupRemovedError(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENODEV) || errors.Is(err, syscall.EWOULDBLOCK)
 }
 
@@ -148,7 +148,7 @@ func (g *group) writeSettings(dir string, all []setting) error {
 		switch {
 		case errors.Is(err, syscall.EBUSY):
 			// Processes left by an earlier step already exceed the new limit. Keep the old one.
-		case swept(err) && g.gone(dir):
+		case isGroupRemovedError(err) && g.gone(dir):
 			return err
 		case s.wanted:
 			// The limit is unsupported or exceeds the parent's. Keep the group and apply the other limits.
@@ -255,7 +255,7 @@ func (g *group) directory() *os.File {
 // created there, because each move blocks all forks on the machine for some milliseconds.
 func (g *group) place(pid int, createdInGroup bool, l Limits) (err error) {
 	for range makeRetries {
-		if err = g.placeOnce(pid, createdInGroup); !swept(err) {
+		if err = g.placeOnce(pid, createdInGroup); !isGroupRemovedError(err) {
 			return err
 		}
 

@@ -126,7 +126,7 @@ func (b exitNotifier) Write(p []byte) (int, error) {
 // because the keeper must be able to outlive this process. A keeper that exits first is
 // reaped.
 func (k kept) start(spec Spec, exited exitNotifier) error {
-	spec, err := spec.checked()
+	spec, err := spec.validateWithDefaults()
 	if err != nil {
 		return err
 	}
@@ -346,7 +346,7 @@ func (t *tail) close() {
 func Keep(ctx context.Context, dir string) error {
 	_ = os.WriteFile("/proc/self/comm", []byte("fleet-keeper"), 0) // name shown by ps
 	if dir == anchorArgument {
-		anchor(ctx)
+		runScopeAnchor(ctx)
 		return nil
 	}
 	if dir == forkerArgument {

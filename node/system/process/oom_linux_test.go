@@ -11,7 +11,7 @@ import (
 
 func TestOOMReset(t *testing.T) {
 	for _, own := range []string{"0", "300", "", "x"} {
-		if s := oomReset(own); s != "" {
+		if s := oomResetCommand(own); s != "" {
 			t.Errorf("%q: got %q", own, s)
 		}
 	}
@@ -24,7 +24,7 @@ func TestOOMReset(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = os.WriteFile("/proc/self/oom_score_adj", []byte("0"), 0) })
 	var out bytes.Buffer
-	cmd := exec.Command("/bin/sh", "-c", oomReset("-500")+"cat /proc/self/oom_score_adj")
+	cmd := exec.Command("/bin/sh", "-c", oomResetCommand("-500")+"cat /proc/self/oom_score_adj")
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Run(); err != nil || strings.TrimSpace(out.String()) != "0" {
 		t.Errorf("got %q, %v", out.String(), err)

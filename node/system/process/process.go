@@ -268,7 +268,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("start: %w", context.Cause(ctx))
 	}
-	spec, err := spec.checked()
+	spec, err := spec.validateWithDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -330,8 +330,8 @@ func (p *Process) Wait() Exit {
 	return p.exit
 }
 
-// checked validates the spec and returns it with defaults applied.
-func (s Spec) checked() (Spec, error) {
+// validateWithDefaults validates the spec and returns it with defaults applied.
+func (s Spec) validateWithDefaults() (Spec, error) {
 	if len(s.Args) == 0 || !filepath.IsAbs(s.Args[0]) {
 		return s, fleet.Errorf(fleet.Invalid, "start: the program must be an absolute path")
 	}

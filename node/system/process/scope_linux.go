@@ -226,8 +226,8 @@ func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
 	return nil
 }
 
-// anchor waits until the agent exits or the scope is stopped.
-func anchor(ctx context.Context) {
+// runScopeAnchor waits until the agent exits or the scope is stopped.
+func runScopeAnchor(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()

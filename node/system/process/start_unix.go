@@ -42,18 +42,18 @@ func gateScript(l Limits) string {
 }
 
 // ownOOM returns the shell command that resets the oom_score_adj that children inherit from
-// this process. See oomReset.
+// this process. See oomResetCommand.
 var ownOOM = sync.OnceValue(func() string {
 	b, err := os.ReadFile("/proc/self/oom_score_adj")
 	if err != nil {
 		return "" // not Linux
 	}
-	return oomReset(strings.TrimSpace(string(b)))
+	return oomResetCommand(strings.TrimSpace(string(b)))
 })
 
-// oomReset returns a command that resets an inherited negative oom_score_adj, so that the OOM
+// oomResetCommand returns a command that resets an inherited negative oom_score_adj, so that the OOM
 // killer chooses the command before the agent. Raising the score requires no privileges.
-func oomReset(own string) string {
+func oomResetCommand(own string) string {
 	if n, err := strconv.Atoi(own); err != nil || n >= 0 {
 		return ""
 	}

@@ -176,7 +176,7 @@ func (t tree) scan() (living []stat, inTree map[int]bool) {
 
 		relatedByID := pid == t.id.PID || s.group == t.id.PID || s.session == t.id.PID
 		related := ours && relatedByID
-		inTree[pid] = inCgroup[pid] || related || marked(pid, t.id.Mark)
+		inTree[pid] = inCgroup[pid] || related || hasEnvironmentMark(pid, t.id.Mark)
 		if start, ok := t.seen[pid]; ok && start == s.start {
 			inTree[pid] = true
 		}
@@ -250,8 +250,8 @@ func (t tree) ownsPID() bool {
 	return false
 }
 
-// marked reports whether a process carries the mark in its environment.
-func marked(pid int, mark string) bool {
+// hasEnvironmentMark reports whether a process carries the mark in its environment.
+func hasEnvironmentMark(pid int, mark string) bool {
 	if mark == "" {
 		return false
 	}

@@ -179,13 +179,13 @@ func (s *systemd) installConsole(ctx context.Context, c Console, group bool) err
 		}
 	}
 	if _, err := s.ctl(ctx, "restart", consoleUnitName); err != nil {
-		return s.consoleFailed(ctx, err)
+		return s.disableFailedConsole(ctx, err)
 	}
 	return nil
 }
 
-// consoleFailed disables a console that did not start, and returns cause with the end of its log.
-func (s *systemd) consoleFailed(ctx context.Context, cause error) error {
+// disableFailedConsole disables a console that did not start, and returns cause with the end of its log.
+func (s *systemd) disableFailedConsole(ctx context.Context, cause error) error {
 	// This is best effort: the hint points to the log.
 	lines, _ := s.run(ctx, s.path(journalctl), "--unit="+consoleUnitName, "--lines=10", "--no-pager", "--output=cat", "--quiet")
 	details := strings.TrimSpace(fmt.Sprintf("%s\n%s", cause, lines))
@@ -208,7 +208,7 @@ func (s *systemd) installConsoleBinary(ctx context.Context, spec Spec) error {
 		if same {
 			return nil
 		}
-		if s.exists(ownUnit) || s.packaged() != "" {
+		if s.exists(ownUnit) || s.packagedUnitPath() != "" {
 			return fleet.Errorf(fleet.Conflict, "the service runs %s, which is the agent's binary and differs from this one", ProgramPath).
 				WithHint("run this command with %s, or upgrade this host first", ProgramPath)
 		}

@@ -88,7 +88,7 @@ func (l *launchd) Check(ctx context.Context, spec Spec) error {
 		return fleet.Errorf(fleet.Conflict, "a service file exists that was not created by fleet: %s", launchdPlist).
 			WithHint("remove it, or use --force to replace it")
 	}
-	if _, err := plist(spec, config.DefaultFile, false); err != nil {
+	if _, err := renderPlist(spec, config.DefaultFile, false); err != nil {
 		return err
 	}
 	_, err = l.program().mustCopy(ctx, spec)
@@ -114,7 +114,7 @@ func (l *launchd) Install(ctx context.Context, spec Spec) error {
 		copied = true
 	}
 
-	text, err := plist(spec, config.DefaultFile, copied)
+	text, err := renderPlist(spec, config.DefaultFile, copied)
 	if err != nil {
 		return err
 	}

@@ -110,7 +110,7 @@ func TestPlist(t *testing.T) {
 		"config":  {Config: `/srv/a b/<&"--$.yaml`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			text, err := plist(spec, "/etc/fleet/fleet.yaml", true)
+			text, err := renderPlist(spec, "/etc/fleet/fleet.yaml", true)
 			testcheck.NoError(t, err)
 			testcheck.Golden(t, name+".plist", []byte(text))
 			if facts := parsePlist([]byte(text)); !facts.ours || !facts.copied || facts.config != spec.Config {
@@ -119,7 +119,7 @@ func TestPlist(t *testing.T) {
 		})
 	}
 	for _, path := range []string{"/a\nb", "/a\xff"} {
-		if _, err := plist(Spec{Config: path}, "", false); fleet.KindOf(err) != fleet.Invalid {
+		if _, err := renderPlist(Spec{Config: path}, "", false); fleet.KindOf(err) != fleet.Invalid {
 			t.Errorf("%q: %v", path, err)
 		}
 	}

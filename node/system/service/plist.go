@@ -49,8 +49,8 @@ const (
 	plistCopied = "FleetCopied"
 )
 
-// plist is the service file for a spec.
-func plist(spec Spec, defaultConfig string, copied bool) (string, error) {
+// renderPlist is the service file for a spec.
+func renderPlist(spec Spec, defaultConfig string, copied bool) (string, error) {
 	file, err := plistText(spec.Config)
 	if err != nil {
 		return "", err

@@ -84,8 +84,8 @@ func (p program) installedVersion(ctx context.Context) string {
 // NewerVersion reports whether version a ("1.2.3" or "v1.2.3-rc.1") is newer than b. known is
 // false if either cannot be parsed.
 func NewerVersion(a, b string) (newer, known bool) {
-	x, okA := release(a)
-	y, okB := release(b)
+	x, okA := parseVersion(a)
+	y, okB := parseVersion(b)
 	if !okA || !okB {
 		return false, false
 	}
@@ -103,9 +103,9 @@ var described = lazyregexp.New(`-([0-9]{1,9})-g[0-9a-f]+$`)
 // earlyReleases report their commit instead of their number.
 var earlyReleases = map[string]string{"98d06d4": "0.1.0", "143d6b2": "0.2.0", "4abf8fc": "0.3.0"}
 
-// release parses a version into numbers that are compared in order: major, minor, patch, a flag
+// parseVersion parses a version into numbers that are compared in order: major, minor, patch, a flag
 // that is 0 for a prerelease, and the number of commits since the tag.
-func release(v string) (r [5]int, ok bool) {
+func parseVersion(v string) (r [5]int, ok bool) {
 	const finalAt, commitsAt = 3, 4 // indexes in r
 	const shortCommitLen = 7
 

@@ -12,9 +12,9 @@ import (
 // localBinaries are the paths that precede ProgramPath on PATH.
 var localBinaries = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
 
-// Shadows returns warnings if a different fleet binary precedes the service's binary on PATH,
+// ShadowingWarnings returns warnings if a different fleet binary precedes the service's binary on PATH,
 // or if a service file that fleet wrote overrides the packaged one.
-func Shadows(ctx context.Context, m Manager) (all []fleet.Warning) {
+func ShadowingWarnings(ctx context.Context, m Manager) (all []fleet.Warning) {
 	s, ok := m.(*systemd)
 	if !ok || !s.exists(ProgramPath) {
 		return nil
@@ -34,7 +34,7 @@ func Shadows(ctx context.Context, m Manager) (all []fleet.Warning) {
 			Remedy: "to use the service's binary: rm " + path + " && hash -r",
 		}
 		serviceIsNewer, _ := NewerVersion(serviceVersion, shellVersion)
-		if !serviceIsNewer && s.packaged() == "" {
+		if !serviceIsNewer && s.packagedUnitPath() == "" {
 			w.Remedy = "to upgrade the service: " + path + " agent --service; " + w.Remedy
 		}
 		all = append(all, w)
@@ -42,7 +42,7 @@ func Shadows(ctx context.Context, m Manager) (all []fleet.Warning) {
 
 	own, found, _ := s.readUnit()
 	hasDefaultUnit := found && own.ours && own.config == config.DefaultFile
-	if hasDefaultUnit && s.packaged() != "" {
+	if hasDefaultUnit && s.packagedUnitPath() != "" {
 		all = append(all, fleet.Warning{
 			Message: ownUnit + " is from an earlier installation, and overrides the package's service file",
 			Remedy:  "rm " + ownUnit + " && systemctl reenable fleet",

@@ -42,13 +42,13 @@ type systemd struct {
 func openSystemd(root string, run Run) (*systemd, error) {
 	s := &systemd{machine{root, run}}
 	if !s.exists("/run/systemd/system") { // as sd_booted(3)
-		return nil, s.noSystemd()
+		return nil, s.errNoSystemd()
 	}
 	return s, nil
 }
 
-// noSystemd returns an error that names the host's init system.
-func (s *systemd) noSystemd() error {
+// errNoSystemd returns an error that names the host's init system.
+func (s *systemd) errNoSystemd() error {
 	what := "systemd is not running on this host, which looks like a container"
 	switch {
 	case s.exists("/run/openrc"):
@@ -77,8 +77,8 @@ func (s *systemd) ctl(ctx context.Context, args ...string) ([]byte, error) {
 	return out, nil
 }
 
-// packaged is the path of a package's service file, "" if there is none.
-func (s *systemd) packaged() string {
+// packagedUnitPath is the path of a package's service file, "" if there is none.
+func (s *systemd) packagedUnitPath() string {
 	for _, p := range packageUnits {
 		if s.exists(p) {
 			return p
@@ -140,9 +140,9 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 	}
 
 	// A package's unit is enough for the default configuration file, unless one in /etc overrides it.
-	needsOwnUnit := s.packaged() == "" || spec.Config != config.DefaultFile || found
+	needsOwnUnit := s.packagedUnitPath() == "" || spec.Config != config.DefaultFile || found
 	if needsOwnUnit {
-		text, err := unit(spec, config.DefaultFile, copied)
+		text, err := renderUnit(spec, config.DefaultFile, copied)
 		if err != nil {
 			return err
 		}
@@ -224,7 +224,7 @@ func (s *systemd) Status(ctx context.Context) (Status, error) {
 		return Status{}, err
 	}
 
-	pkg := s.packaged()
+	pkg := s.packagedUnitPath()
 	st := Status{Installed: found || pkg != "", Config: config.DefaultFile}
 	switch {
 	case found:

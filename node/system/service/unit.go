@@ -22,9 +22,9 @@ var unitTemplate string
 // unitSection holds fleet's metadata. systemd ignores sections that start with "X-".
 const unitSection = "[X-Fleet]"
 
-// unit returns the service file for a spec: the template, --config if it is not the default,
+// renderUnit returns the service file for a spec: the template, --config if it is not the default,
 // and the installation metadata.
-func unit(spec Spec, defaultConfig string, copied bool) (string, error) {
+func renderUnit(spec Spec, defaultConfig string, copied bool) (string, error) {
 	text := unitTemplate
 	if spec.Config != defaultConfig {
 		word, err := unitWord(spec.Config)

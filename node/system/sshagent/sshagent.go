@@ -89,7 +89,7 @@ func (a Agent) Sign(ctx context.Context, key fleet.PublicKey, msg []byte) (signa
 			return nil
 		}
 		// The protocol has one failure message for every cause.
-		if err := holds(client, key); err != nil {
+		if err := requireKey(client, key); err != nil {
 			return err
 		}
 		return fleet.Errorf(fleet.Denied, "ssh-agent refused to sign with key %s", Fingerprint(key)).
@@ -100,11 +100,11 @@ func (a Agent) Sign(ctx context.Context, key fleet.PublicKey, msg []byte) (signa
 
 // Check returns an error unless the agent offers the key. It requests no signature.
 func (a Agent) Check(ctx context.Context, key fleet.PublicKey) error {
-	return a.call(ctx, func(client agent.Agent) error { return holds(client, key) })
+	return a.call(ctx, func(client agent.Agent) error { return requireKey(client, key) })
 }
 
-// holds returns an error unless the agent lists the key.
-func holds(client agent.Agent, key fleet.PublicKey) error {
+// requireKey returns an error unless the agent lists the key.
+func requireKey(client agent.Agent, key fleet.PublicKey) error {
 	keys, err := list(client)
 	if err != nil {
 		return err

@@ -93,14 +93,14 @@ func (c *Cancel) check() error {
 
 	ordered := 0 <= c.Created && c.Created <= c.NotAfter && c.NotAfter <= c.Expires
 	if !ordered || c.Expires-c.Created > maxCancelSpan {
-		return cancelCodec.bad("timestamps are negative, out of order or too far apart")
+		return cancelCodec.errMalformed("timestamps are negative, out of order or too far apart")
 	}
 
 	if len(c.Indexes) > MaxCancelled {
-		return cancelCodec.bad("more than %d targets", MaxCancelled)
+		return cancelCodec.errMalformed("more than %d targets", MaxCancelled)
 	}
 	if !validIndexes(c.Indexes, c.Targets) {
-		return cancelCodec.bad("target indexes are out of order or out of range")
+		return cancelCodec.errMalformed("target indexes are out of order or out of range")
 	}
 	return nil
 }

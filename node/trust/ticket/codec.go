@@ -20,8 +20,8 @@ type codec struct {
 	maxSize int // maximum size in bytes, including the signature
 }
 
-// bad returns the error for a malformed message.
-func (w codec) bad(format string, args ...any) error {
+// errMalformed returns the error for a malformed message.
+func (w codec) errMalformed(format string, args ...any) error {
 	return fleet.Errorf(fleet.Invalid, w.name+": "+format, args...)
 }
 
@@ -36,17 +36,17 @@ func (w codec) checkHeader(version byte, id fleet.ID, command fleet.CommandID) e
 // checkIDs validates the format of a fleet ID and a command ID.
 func (w codec) checkIDs(id fleet.ID, command fleet.CommandID) error {
 	if _, err := fleet.ParseID(string(id)); err != nil {
-		return w.bad("%w", err)
+		return w.errMalformed("%w", err)
 	}
 	if _, err := fleet.ParseCommandID(string(command)); err != nil {
-		return w.bad("%w", err)
+		return w.errMalformed("%w", err)
 	}
 	return nil
 }
 
 func (w codec) checkVersion(version byte) error {
 	if version != w.version {
-		return w.bad("unsupported version %d: this release supports version %d", version, w.version)
+		return w.errMalformed("unsupported version %d: this release supports version %d", version, w.version)
 	}
 	return nil
 }
@@ -78,7 +78,7 @@ func (w codec) read(b []byte, fields func(r *reader)) (rest []byte, err error) {
 
 	fields(r)
 	if r.short {
-		return nil, w.bad("message is truncated")
+		return nil, w.errMalformed("message is truncated")
 	}
 	return r.b, nil
 }
@@ -87,7 +87,7 @@ func (w codec) read(b []byte, fields func(r *reader)) (rest []byte, err error) {
 // verify the signature. Errors are of kind Invalid.
 func (w codec) parse(b []byte, fields func(r *reader), check func() error) (payload []byte, s Signature, err error) {
 	if len(b) > w.maxSize {
-		return nil, s, w.bad("%d bytes are over the limit of %d", len(b), w.maxSize)
+		return nil, s, w.errMalformed("%d bytes are over the limit of %d", len(b), w.maxSize)
 	}
 
 	rest, err := w.read(b, func(r *reader) {
@@ -98,14 +98,14 @@ func (w codec) parse(b []byte, fields func(r *reader), check func() error) (payl
 		return nil, s, err
 	}
 	if len(rest) != 0 {
-		return nil, s, w.bad("%d trailing bytes", len(rest))
+		return nil, s, w.errMalformed("%d trailing bytes", len(rest))
 	}
 	return slices.Clone(b[:len(b)-signatureSize]), s, check()
 }
 
-// signers counts the distinct voters of t that signed payload. A message for another fleet or
+// countSigners counts the distinct voters of t that signed payload. A message for another fleet or
 // epoch is an error of kind Denied.
-func (w codec) signers(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, signatures ...Signature) (int, error) {
+func (w codec) countSigners(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, signatures ...Signature) (int, error) {
 	if t == nil {
 		return 0, fleet.Errorf(fleet.Denied, "%s refused: this host knows no voters", w.name)
 	}
@@ -114,7 +114,7 @@ func (w codec) signers(t *identity.Trust, id fleet.ID, epoch uint32, payload []b
 			w.name, id, epoch, t.Fleet, t.Epoch)
 	}
 	if len(signatures) > maxSignatures {
-		return 0, w.bad("%d signatures are over the limit of %d", len(signatures), maxSignatures)
+		return 0, w.errMalformed("%d signatures are over the limit of %d", len(signatures), maxSignatures)
 	}
 
 	// Count voters instead of signatures, so that repeating a signature gains nothing.
@@ -134,7 +134,7 @@ func (w codec) signers(t *identity.Trust, id fleet.ID, epoch uint32, payload []b
 // verify checks that a message matches the fleet and epoch of t and is signed by one of its
 // voters. Errors are of kind Denied.
 func (w codec) verify(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, s Signature) error {
-	n, err := w.signers(t, id, epoch, payload, s)
+	n, err := w.countSigners(t, id, epoch, payload, s)
 	if err == nil && n == 0 {
 		return fleet.Errorf(fleet.Denied, "%s refused: no voter signed it (trust version %d)", w.name, t.Version)
 	}

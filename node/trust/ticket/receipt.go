@@ -97,10 +97,10 @@ func (a *Ack) Bytes() []byte {
 
 func (a *Ack) check() error {
 	if _, err := fleet.ParseID(string(a.Fleet)); err != nil {
-		return ackCodec.bad("%w", err)
+		return ackCodec.errMalformed("%w", err)
 	}
 	if a.Index == 0 || len(a.Results) == 0 || len(a.Results) > MaxAcked {
-		return ackCodec.bad("must have a log index and 1 to %d results", MaxAcked)
+		return ackCodec.errMalformed("must have a log index and 1 to %d results", MaxAcked)
 	}
 	return nil
 }

@@ -83,13 +83,13 @@ func (r *Release) check() error {
 		return err
 	}
 	if r.Released < 0 || r.StartBy < r.Released {
-		return releaseCodec.bad("timestamps are negative or out of order")
+		return releaseCodec.errMalformed("timestamps are negative or out of order")
 	}
 	if len(r.Indexes) < 1 || len(r.Indexes) > MaxReleased {
-		return releaseCodec.bad("must list 1 to %d targets", MaxReleased)
+		return releaseCodec.errMalformed("must list 1 to %d targets", MaxReleased)
 	}
 	if !validIndexes(r.Indexes, r.Targets) {
-		return releaseCodec.bad("target indexes are out of order or out of range")
+		return releaseCodec.errMalformed("target indexes are out of order or out of range")
 	}
 	return nil
 }

@@ -83,16 +83,16 @@ func ParseResult(b []byte) (*SignedResult, error) {
 		return nil, err
 	}
 	if _, err := fleet.ParseNodeID(string(r.Node)); err != nil {
-		return nil, resultCodec.bad("%w", err)
+		return nil, resultCodec.errMalformed("%w", err)
 	}
 	if !r.State.Valid() || !r.State.Final() {
-		return nil, resultCodec.bad("state %d is not final", r.State)
+		return nil, resultCodec.errMalformed("state %d is not final", r.State)
 	}
 	if len(r.Reason) > MaxReason || !utf8.ValidString(r.Reason) {
-		return nil, resultCodec.bad("the reason must be valid UTF-8 of at most %d bytes", MaxReason)
+		return nil, resultCodec.errMalformed("the reason must be valid UTF-8 of at most %d bytes", MaxReason)
 	}
 	if r.Started < 0 || r.Ended < 0 {
-		return nil, resultCodec.bad("a time is negative")
+		return nil, resultCodec.errMalformed("a time is negative")
 	}
 	return &SignedResult{r.Result, payload, signature}, nil
 }

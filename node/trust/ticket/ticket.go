@@ -145,7 +145,7 @@ func Parse(b []byte) (*Ticket, error) {
 		return nil, err
 	}
 	if len(rest) != 0 {
-		return nil, ticketCodec.bad("%d trailing bytes", len(rest))
+		return nil, ticketCodec.errMalformed("%d trailing bytes", len(rest))
 	}
 	return t, nil
 }
@@ -191,19 +191,19 @@ func (t *Ticket) readFields(r *reader) {
 func (t *Ticket) check() error {
 	knownKind := t.Kind == KindCommand || t.Kind == KindStaged
 	if t.Version != Version || !knownKind {
-		return ticketCodec.bad("version %d and kind %d are not known", t.Version, t.Kind)
+		return ticketCodec.errMalformed("version %d and kind %d are not known", t.Version, t.Kind)
 	}
 	if err := ticketCodec.checkIDs(t.Fleet, t.Command); err != nil {
 		return err
 	}
 	if len(t.Nested) > maxNested {
-		return ticketCodec.bad("more than %d nested documents", maxNested)
+		return ticketCodec.errMalformed("more than %d nested documents", maxNested)
 	}
 	if len(t.RunAs) > maxRunAs || !utf8.ValidString(t.RunAs) || strings.ContainsFunc(t.RunAs, isControl) {
-		return ticketCodec.bad("the user to run as must be plain text of at most %d bytes", maxRunAs)
+		return ticketCodec.errMalformed("the user to run as must be plain text of at most %d bytes", maxRunAs)
 	}
 	if t.Created < 0 || t.NotBefore < 0 || t.NotAfter < 0 || t.Expires < t.NotAfter {
-		return ticketCodec.bad("timestamps are negative or out of order")
+		return ticketCodec.errMalformed("timestamps are negative or out of order")
 	}
 	return nil
 }
@@ -278,7 +278,7 @@ func ParseSigned(b []byte) (*Signed, error) {
 	}
 	count := len(rest) / signatureSize
 	if len(rest)%signatureSize != 0 || count < 1 || count > maxSignatures {
-		return nil, ticketCodec.bad("invalid signature block of %d bytes: expected 1 to %d signatures", len(rest), maxSignatures)
+		return nil, ticketCodec.errMalformed("invalid signature block of %d bytes: expected 1 to %d signatures", len(rest), maxSignatures)
 	}
 
 	s := &Signed{Ticket: slices.Clone(b[:len(b)-len(rest)])}
@@ -306,7 +306,7 @@ func (s *Signed) Verify(t *identity.Trust) (*Ticket, error) {
 		return nil, err
 	}
 
-	valid, err := ticketCodec.signers(t, ticket.Fleet, ticket.Epoch, s.Ticket, s.Signatures...)
+	valid, err := ticketCodec.countSigners(t, ticket.Fleet, ticket.Epoch, s.Ticket, s.Signatures...)
 	if err != nil {
 		return nil, err
 	}

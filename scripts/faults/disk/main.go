@@ -149,8 +149,8 @@ func (d *disk) heal() {
 	}
 }
 
-// command executes one input line.
-func (r *room) command(words []string) (string, error) {
+// runCommand executes one input line.
+func (r *room) runCommand(words []string) (string, error) {
 	if len(words) < 2 {
 		return "", errors.New("expected a command and a disk number")
 	}
@@ -271,8 +271,8 @@ func (d *disk) wait() {
 	}
 }
 
-// grow applies a change that needs free space.
-func (d *disk) grow(do func() syscall.Errno) syscall.Errno {
+// changeIfSpaceLeft applies a change that needs free space.
+func (d *disk) changeIfSpaceLeft(do func() syscall.Errno) syscall.Errno {
 	return d.change(func() syscall.Errno {
 		if d.full {
 			return syscall.ENOSPC
@@ -309,9 +309,9 @@ func (d *disk) sync(f *file) syscall.Errno {
 	})
 }
 
-// stepped counts one write step before do and one after it, so that the power can fail on either
+// runBetweenWriteSteps counts one write step before do and one after it, so that the power can fail on either
 // side of a change. The caller must hold the room's mutex.
-func (d *disk) stepped(do func() syscall.Errno) syscall.Errno {
+func (d *disk) runBetweenWriteSteps(do func() syscall.Errno) syscall.Errno {
 	d.room.stepLocked(d)
 	if d.off {
 		return syscall.EIO

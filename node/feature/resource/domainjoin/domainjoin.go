@@ -99,7 +99,7 @@ func (a *Action) ensureWithoutCredentials(ctx context.Context, s *converge.Step)
 	}
 
 	s.Subject = "domain " + d.name
-	return d.keepMember(ctx)
+	return d.ensureMembership(ctx)
 }
 
 // joinedRealms returns the realms that the host is a member of. Without realmd, there are none.
@@ -129,13 +129,13 @@ func (d *domain) ensureLinuxMember(ctx context.Context) error {
 	case realms[i].client != "sssd":
 		return fmt.Errorf("%s: the host joined with %s, and only SSSD is supported", s.Subject, realms[i].client)
 	}
-	return d.keepMember(ctx)
+	return d.ensureMembership(ctx)
 }
 
 const replicationTries = 12
 
-// keepMember verifies the machine account and SSSD of a host that has joined.
-func (d *domain) keepMember(ctx context.Context) error {
+// ensureMembership verifies the machine account and SSSD of a host that has joined.
+func (d *domain) ensureMembership(ctx context.Context) error {
 	rejected, err := d.testAccount(ctx)
 	// If this run has just joined, the account may not have replicated to all domain controllers.
 	// Retry the test instead of rejoining, so that a run sends the password at most once.
@@ -186,7 +186,7 @@ func (d *domain) testAccount(ctx context.Context) (*rejection, error) {
 		return nil, err
 	}
 
-	_, err := d.step.Read(ctx, "adcli", d.adcli("testjoin")...)
+	_, err := d.step.Read(ctx, "adcli", d.adcliArgs("testjoin")...)
 	exit, ok := errors.AsType[*converge.ExitError](err)
 	if !ok {
 		return nil, err
@@ -270,7 +270,7 @@ func (d *domain) rejoin(ctx context.Context, account string) error {
 	if err != nil {
 		return err
 	}
-	args := append(d.adcli("join"), "--login-type=user", "--login-user="+user, "--stdin-password", "--computer-name="+account)
+	args := append(d.adcliArgs("join"), "--login-type=user", "--login-user="+user, "--stdin-password", "--computer-name="+account)
 	if d.ou != "" {
 		args = append(args, "--domain-ou="+d.ou)
 	}

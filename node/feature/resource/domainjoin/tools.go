@@ -54,8 +54,8 @@ func (d *domain) realms(ctx context.Context, args ...string) ([]realm, error) {
 	return realms, nil
 }
 
-// adcli returns the first arguments of an adcli command.
-func (d *domain) adcli(command string) []string {
+// adcliArgs returns the first arguments of an adcli command.
+func (d *domain) adcliArgs(command string) []string {
 	args := []string{command, "--domain=" + d.name}
 	if d.server != "" {
 		args = append(args, "--domain-controller="+d.server)
@@ -73,7 +73,7 @@ func (d *domain) principal(ctx context.Context) (string, error) {
 		return d.user, nil
 	}
 
-	info, err := d.step.Read(ctx, "adcli", d.adcli("info")...)
+	info, err := d.step.Read(ctx, "adcli", d.adcliArgs("info")...)
 	if err != nil {
 		return "", d.explain(err)
 	}
@@ -115,7 +115,7 @@ func (d *domain) runWithPassword(ctx context.Context, program string, args []str
 	return d.explain(err)
 }
 
-func missingPackages(names []string) error {
+func errMissingPackages(names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
@@ -130,7 +130,7 @@ func (d *domain) needPrograms(programs ...string) error {
 			missing = append(missing, strings.Replace(program, "realm", "realmd", 1))
 		}
 	}
-	return missingPackages(missing)
+	return errMissingPackages(missing)
 }
 
 // needPackages fails if realm join would install a package, which it does without asking.
@@ -149,7 +149,7 @@ func (d *domain) needPackages(ctx context.Context, required []string) error {
 			missing = append(missing, name)
 		}
 	}
-	return missingPackages(missing)
+	return errMissingPackages(missing)
 }
 
 const noController = "cannot find or reach a domain controller: check that it is up and that the host's DNS servers resolve the domain"

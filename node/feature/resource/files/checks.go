@@ -49,7 +49,7 @@ func (tx *transaction) runChecks(ctx context.Context, input string, commandOf fu
 
 		stdout, err := s.step.Read(ctx, "sh", "-ec", command)
 		if e, ok := errors.AsType[*converge.ExitError](err); ok {
-			return s.rejection(ctx, input, e.Code, stdout+e.Stderr)
+			return s.reportFailedCheck(ctx, input, e.Code, stdout+e.Stderr)
 		} else if err != nil {
 			return fmt.Errorf("the %s command did not finish: %w", input, err)
 		}
@@ -62,9 +62,9 @@ var (
 	word      = lazyregexp.New(`[\pL\pN]{4,}`)
 )
 
-// rejection prints the output of a check that failed, and returns an error with its most
+// reportFailedCheck prints the output of a check that failed, and returns an error with its most
 // informative line.
-func (s *fileStep) rejection(ctx context.Context, input string, code int, output string) error {
+func (s *fileStep) reportFailedCheck(ctx context.Context, input string, code int, output string) error {
 	output = s.tx.mask(ctx, strings.TrimSpace(output))
 	if output != "" {
 		fmt.Fprintln(s.step.Stderr, output)

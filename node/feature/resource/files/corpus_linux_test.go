@@ -32,10 +32,10 @@ func TestCorpus(t *testing.T) {
 
 	for _, dir := range testcheck.Corpora(t) {
 		s := corpusStep(dir, "app.service")
-		if s.isUnloaded() {
+		if s.hasMissedReload() {
 			t.Errorf("%s: the service that loaded the file would be reloaded again", dir)
 		}
-		if !corpusStep(dir, "other.service").isUnloaded() {
+		if !corpusStep(dir, "other.service").hasMissedReload() {
 			t.Errorf("%s: a service that has not loaded the file would not be reloaded", dir)
 		}
 	}

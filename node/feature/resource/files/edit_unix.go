@@ -69,8 +69,8 @@ func ensureEdit(ctx context.Context, s *fileStep, input string, edit func(*lines
 	return f.ensure(ctx, s)
 }
 
-// edited returns the result of applying edit to the entry's content.
-func edited(e *safefile.Entry, edit func(old []byte) ([]byte, error)) ([]byte, error) {
+// applyEdit returns the result of applying edit to the entry's content.
+func applyEdit(e *safefile.Entry, edit func(old []byte) ([]byte, error)) ([]byte, error) {
 	old, err := editableText(e)
 	if err != nil {
 		return nil, fmt.Errorf("file %s: %w", e.Path, err)
@@ -118,11 +118,11 @@ func splitLines(text string) *lines {
 
 func (t *lines) String() string { return t.bom + strings.Join(t.all, "") }
 
-func bare(line string) string { return strings.TrimRight(line, "\r\n") }
+func trimLineEnding(line string) string { return strings.TrimRight(line, "\r\n") }
 
 func (t *lines) find(matches func(string) bool) (found []int) {
 	for i, line := range t.all {
-		if matches(bare(line)) {
+		if matches(trimLineEnding(line)) {
 			found = append(found, i)
 		}
 	}
@@ -133,7 +133,7 @@ func equalTo(want string) func(string) bool { return func(line string) bool { re
 
 // replace replaces the lines [from, to), unless they differ only in their endings.
 func (t *lines) replace(from, to int, with ...string) {
-	if slices.EqualFunc(t.all[from:to], with, func(a, b string) bool { return bare(a) == bare(b) }) {
+	if slices.EqualFunc(t.all[from:to], with, func(a, b string) bool { return trimLineEnding(a) == trimLineEnding(b) }) {
 		return
 	}
 
@@ -142,7 +142,7 @@ func (t *lines) replace(from, to int, with ...string) {
 	}
 	t.all = slices.Replace(t.all, from, to, with...)
 	for i := range with {
-		t.all[from+i] = bare(with[i]) + t.ending
+		t.all[from+i] = trimLineEnding(with[i]) + t.ending
 	}
 }
 
@@ -152,7 +152,7 @@ func (t *lines) lastMatch(anchor *regexp.Regexp) int {
 		return -1
 	}
 	for i, line := range slices.Backward(t.all) {
-		if anchor.MatchString(bare(line)) {
+		if anchor.MatchString(trimLineEnding(line)) {
 			return i
 		}
 	}
@@ -182,7 +182,7 @@ func (t *lines) setLine(in document.Edit, line string) {
 
 	switch found := t.find(matches); {
 	case in.Absent:
-		t.all = slices.DeleteFunc(t.all, func(l string) bool { return matches(bare(l)) })
+		t.all = slices.DeleteFunc(t.all, func(l string) bool { return matches(trimLineEnding(l)) })
 	case len(found) > 0:
 		// If the new line matches too, only the last match is replaced. If it does not, all
 		// are, because otherwise each run would replace one more.

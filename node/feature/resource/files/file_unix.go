@@ -97,7 +97,7 @@ func (f *fileSpec) ensure(ctx context.Context, s *fileStep) error {
 	// An edit replaces f.bytes with the whole file. Masking needs the part that the step inserts.
 	own := f.content
 	if f.edit != nil {
-		f.bytes, err = edited(e, f.edit)
+		f.bytes, err = applyEdit(e, f.edit)
 		if err != nil {
 			return err
 		}
@@ -326,5 +326,5 @@ func (f *fileSpec) runValidation(ctx context.Context, s *fileStep, path string) 
 		return fmt.Errorf("not changed: the validate command exited with code %d; its output is hidden because the content has a secret", e.Code)
 	}
 	output := strings.ReplaceAll(stdout+e.Stderr, path, f.path) // name the real file, not its copy
-	return fmt.Errorf("not changed: %w", s.rejection(ctx, "validate", e.Code, output))
+	return fmt.Errorf("not changed: %w", s.reportFailedCheck(ctx, "validate", e.Code, output))
 }

@@ -61,7 +61,7 @@ func (a *Actions) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	tx := &transaction{actions: a}
 
 	var starterReport strings.Builder // stays empty unless the transaction runs the starter
-	if next := starterOf(t, group); next != nil {
+	if next := serviceStartStep(t, group); next != nil {
 		task := *t
 		task.Step = next
 		task.Stdout = &starterReport
@@ -195,8 +195,8 @@ func inputsOf(d *document.Step) *converge.InputReader {
 	return s.InputReader()
 }
 
-// starterOf returns the step directly after a group if it starts the group's service, or nil.
-func starterOf(t *runcmd.Task, group []*document.Step) *document.Step {
+// serviceStartStep returns the step directly after a group if it starts the group's service, or nil.
+func serviceStartStep(t *runcmd.Task, group []*document.Step) *document.Step {
 	last := group[len(group)-1]
 	rest := t.Siblings.Steps[slices.Index(t.Siblings.Steps, last)+1:]
 	serviceFollows := len(rest) > 0 && rest[0].Action == document.ActionService

@@ -28,8 +28,8 @@ func (s *fileStep) loadedRecord() string {
 	return filepath.Join(s.step.Host.File(loadedDir), fleet.Sum([]byte(id)).String())
 }
 
-// isUnloaded reports whether the step's service has missed its last change.
-func (s *fileStep) isUnloaded() bool {
+// hasMissedReload reports whether the step's service has missed its last change.
+func (s *fileStep) hasMissedReload() bool {
 	v := s.service
 	record, err := os.ReadFile(s.loadedRecord())
 	if err != nil || v.unit == "" {

@@ -88,14 +88,14 @@ func (v fileService) isPending(s *fileStep, path string) (bool, error) {
 	return err == nil, err
 }
 
-// due reports whether the service needs a reload or restart. A stopped service stays stopped,
+// isReloadDue reports whether the service needs a reload or restart. A stopped service stays stopped,
 // and reads the file when it starts. A failed one is started, since the previous content may
 // have caused the failure. A restart runs an existing oneshot unit that never stays active.
 //
 // It also sets the transaction's fields job and orphaned from the unit's state.
-func (v fileService) due(ctx context.Context, s *fileStep) (due, running bool, err error) {
+func (v fileService) isReloadDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
 	if runtime.GOOS != "linux" {
-		return v.daemonDue(ctx, s)
+		return v.isDaemonReloadDue(ctx, s)
 	}
 
 	u, err := services.ShowUnit(ctx, s.step, v.unit)
@@ -164,7 +164,7 @@ func (v fileService) apply(ctx context.Context, s *fileStep) (interrupted bool, 
 	case !interrupted:
 		err = checkReloaded()
 	case !services.IsJob(before): // a job is expected to exit
-		err = services.StaysUp(ctx, s.step, after)
+		err = services.CheckStaysUp(ctx, s.step, after)
 	}
 	if err != nil {
 		cause := s.tx.journalCause(ctx, s, began)
@@ -220,9 +220,9 @@ func (v fileService) undoAfterCrash() guard.Undo {
 	return guard.Undo{Commands: [][]string{daemonReload, {"sh", "-c", script, "sh", v.command(), v.unit}}}
 }
 
-// daemonDue is due for Windows and macOS. With a pending reload, the daemon may be one that
+// isDaemonReloadDue is isReloadDue for Windows and macOS. With a pending reload, the daemon may be one that
 // fleet stopped but failed to start.
-func (v fileService) daemonDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
+func (v fileService) isDaemonReloadDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
 	st, err := s.tx.actions.Services.DaemonStatus(ctx, s.step, v.unit)
 	if err != nil {
 		return false, false, v.wrap(s, err)

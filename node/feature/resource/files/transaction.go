@@ -54,11 +54,11 @@ type transaction struct {
 func (tx *transaction) run(ctx context.Context) (err error) {
 	for _, s := range tx.steps {
 		if err := s.step.Admit(); err != nil {
-			return tx.blame(s, err)
+			return tx.wrapStepError(s, err)
 		}
 		s.fileInputs, err = readFileInputs(s)
 		if err != nil {
-			return tx.blame(s, err)
+			return tx.wrapStepError(s, err)
 		}
 	}
 
@@ -101,13 +101,13 @@ func (tx *transaction) runUnderGuard(ctx context.Context) error {
 		}
 		return nil
 	case lead.step.Check:
-		return tx.check(ctx)
+		return tx.reportDryRun(ctx)
 	}
 	return tx.apply(ctx)
 }
 
-// blame adds the name of the step that caused an error, if there are several steps.
-func (tx *transaction) blame(s *fileStep, err error) error {
+// wrapStepError adds the name of the step that caused an error, if there are several steps.
+func (tx *transaction) wrapStepError(s *fileStep, err error) error {
 	if len(tx.steps) == 1 {
 		return err
 	}
@@ -123,13 +123,13 @@ func (tx *transaction) compare(ctx context.Context) (differs bool, err error) {
 
 		// An error is final only if no earlier step has work to do. Such work could remove its cause.
 		if failure != nil && !differs {
-			return false, tx.blame(s, failure)
+			return false, tx.wrapStepError(s, failure)
 		}
 
 		if s.pending, err = s.service.isPending(s, s.key()); err != nil {
 			return false, err
 		}
-		s.unloaded = s.isUnloaded()
+		s.unloaded = s.hasMissedReload()
 
 		mayChange := failure != nil || len(s.step.Differences) > 0
 		if mayChange || s.pending || s.unloaded {
@@ -143,7 +143,7 @@ func (tx *transaction) compare(ctx context.Context) (differs bool, err error) {
 func (tx *transaction) write(ctx context.Context) error {
 	for _, s := range tx.steps {
 		if err := s.step.Converge(ctx, s.ensure); err != nil {
-			return tx.blame(s, err)
+			return tx.wrapStepError(s, err)
 		}
 	}
 	return nil
@@ -164,9 +164,9 @@ func (tx *transaction) stepToReload() (found *fileStep) {
 	return found
 }
 
-// check reports the changes and the reload that a real run would make. The steps are in check
+// reportDryRun reports the changes and the reload that a real run would make. The steps are in check
 // mode, so write changes nothing.
-func (tx *transaction) check(ctx context.Context) error {
+func (tx *transaction) reportDryRun(ctx context.Context) error {
 	if err := tx.write(ctx); err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func (tx *transaction) check(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
-	due, _, err := s.service.due(ctx, s)
+	due, _, err := s.service.isReloadDue(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (tx *transaction) apply(ctx context.Context) error {
 	change := tx.guardedChange()
 	if v := lead.service; v.unit != "" {
 		// The files may be about to create the unit. If the error persists, prepare reports it.
-		_, running, err := v.due(ctx, lead)
+		_, running, err := v.isReloadDue(ctx, lead)
 		tx.newUnit = err != nil
 
 		// After a rollback, the guard delays further attempts, to avoid repeated outages. That is
@@ -343,7 +343,7 @@ func (tx *transaction) prepare(ctx context.Context) (s *fileStep, running bool, 
 	if s == nil {
 		return nil, false, nil
 	}
-	due, running, err := s.service.due(ctx, s)
+	due, running, err := s.service.isReloadDue(ctx, s)
 	if err != nil {
 		return s, running, err
 	}
@@ -358,8 +358,8 @@ func (tx *transaction) prepare(ctx context.Context) (s *fileStep, running bool, 
 
 var errCannotSave = fmt.Errorf("cannot prepare a rollback of a special file or of more than %d MiB", maxSavedFile>>20)
 
-// save adds a path to the undo record. The caller must call flush before it changes the path.
-func (tx *transaction) save(s *fileStep, path string, current func() (guard.SavedFile, error)) error {
+// saveForUndo adds a path to the undo record. The caller must call flush before it changes the path.
+func (tx *transaction) saveForUndo(s *fileStep, path string, current func() (guard.SavedFile, error)) error {
 	tx.changed = append(tx.changed, path)
 	if !tx.protected {
 		return nil
@@ -405,7 +405,7 @@ func (tx *transaction) flush() error {
 
 // commitFile calls commit once the undo record has the current state of the path.
 func (s *fileStep) commitFile(path string, current func() (guard.SavedFile, error), commit func() error) error {
-	if err := s.tx.save(s, path, current); err != nil {
+	if err := s.tx.saveForUndo(s, path, current); err != nil {
 		return err
 	}
 	if err := s.tx.flush(); err != nil {

@@ -322,7 +322,7 @@ func (p *purger) saveForRollback(file string) error {
 	defer e.Close()
 
 	withContent := func() (guard.SavedFile, error) { return saveEntry(e, false) }
-	return p.file.tx.save(p.file, file, withContent)
+	return p.file.tx.saveForUndo(p.file, file, withContent)
 }
 
 func removePath(file string) error {

@@ -137,8 +137,8 @@ const (
 	extendBackoff = 1 // the change cut the host off, or disrupted a service
 )
 
-// remember records why the pending change is rolled back, and adds cuts to its count.
-func (st *guardState) remember(reason string, cuts int) {
+// recordRollback records why the pending change is rolled back, and adds cuts to its count.
+func (st *guardState) recordRollback(reason string, cuts int) {
 	r := st.take(st.Pending.Change)
 	r.Reason = reason
 	r.At = time.Now()
@@ -258,7 +258,7 @@ func (g *Guard) rollBackUnverified(ctx context.Context) error {
 	}
 	if st.Pending != nil {
 		cause := errors.New("the agent stopped before it verified the change")
-		st.remember(cause.Error(), keepBackoff)
+		st.recordRollback(cause.Error(), keepBackoff)
 		_ = g.rollBack(ctx, st, cause, recoveryAttempts) // rollBack logs errors
 	}
 	return nil
@@ -297,7 +297,7 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 	if g.member != nil && !c.Local {
 		w = g.member.Witnesses()
 	}
-	before := baseline(ctx, w, scheduled)
+	before := probeBaseline(ctx, w, scheduled)
 	unreachable := w.Offline(before) && len(w.Hosts) > 0
 	switch {
 	case ctx.Err() != nil:
@@ -319,7 +319,7 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 
 	if err := apply(); err != nil {
 		if errors.As(err, &disruption{}) {
-			st.remember(err.Error(), extendBackoff)
+			st.recordRollback(err.Error(), extendBackoff)
 		}
 		return g.rollBack(ctx, st, err, failedApplyAttempts)
 	}
@@ -328,7 +328,7 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 
 // keepOrRollBack keeps the pending change if the links that worked before it still work.
 func (g *Guard) keepOrRollBack(ctx context.Context, st *guardState, w netcheck.Witnesses, before netcheck.Report) error {
-	lost := verify(ctx, w, before)
+	lost := awaitLinksRestored(ctx, w, before)
 	switch {
 	case lost == nil:
 		// Store a copy, because a rollback needs st unchanged if storing fails.
@@ -340,13 +340,13 @@ func (g *Guard) keepOrRollBack(ctx context.Context, st *guardState, w netcheck.W
 		return nil
 	case ctx.Err() != nil:
 		lost = errors.New("the step was stopped before it verified the change")
-		st.remember(lost.Error(), keepBackoff)
+		st.recordRollback(lost.Error(), keepBackoff)
 		return g.rollBack(ctx, st, lost, undoAttempts)
 	}
 
-	st.remember(lost.Error(), extendBackoff)
+	st.recordRollback(lost.Error(), extendBackoff)
 	err := g.rollBack(ctx, st, lost, undoAttempts)
-	if verify(ctx, w, before) != nil && ctx.Err() == nil {
+	if awaitLinksRestored(ctx, w, before) != nil && ctx.Err() == nil {
 		return fmt.Errorf("%w; connectivity has not returned", err)
 	}
 	return err
@@ -390,11 +390,11 @@ func (g *Guard) rollBack(ctx context.Context, st *guardState, cause error, attem
 	return fmt.Errorf("rolled back: %w", cause)
 }
 
-// baseline returns the links that work before a change. A link that it misses is not
+// probeBaseline returns the links that work before a change. A link that it misses is not
 // protected, so it tries twice. If the step came in a command, the fleet was reachable a moment
 // ago. The witnesses may then have cut themselves off with a change of their own, so baseline waits
 // long enough for them to roll it back.
-func baseline(ctx context.Context, w netcheck.Witnesses, scheduled bool) netcheck.Report {
+func probeBaseline(ctx context.Context, w netcheck.Witnesses, scheduled bool) netcheck.Report {
 	r := netcheck.Report{}
 	start := time.Now()
 	complete := func() bool { return w.Complete(r) }
@@ -411,8 +411,8 @@ func baseline(ctx context.Context, w netcheck.Witnesses, scheduled bool) netchec
 	}
 }
 
-// verify returns nil once the links that worked before the change work again.
-func verify(ctx context.Context, w netcheck.Witnesses, before netcheck.Report) error {
+// awaitLinksRestored returns nil once the links that worked before the change work again.
+func awaitLinksRestored(ctx context.Context, w netcheck.Witnesses, before netcheck.Report) error {
 	if w.Offline(before) {
 		return nil
 	}

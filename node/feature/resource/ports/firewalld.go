@@ -111,7 +111,7 @@ func (a *Action) ensureFirewalld(ctx context.Context, s *converge.Step, r portRu
 		return nil
 	}
 
-	plan := &firewalldPlan{rule: r, defaultZone: cmp.Or(setting(firewalldConfig, "DefaultZone"), "public")}
+	plan := &firewalldPlan{rule: r, defaultZone: cmp.Or(readConfigValue(firewalldConfig, "DefaultZone"), "public")}
 	// The runtime configuration comes first, so that its active zones also change permanently.
 	if err := plan.addConfiguration(ctx, s); err != nil {
 		return err
@@ -177,7 +177,7 @@ func (p *firewalldPlan) addZone(z zone, flags []string) {
 		return slices.Concat([]string{"firewall-cmd"}, flags, []string{"--zone=" + z.name, option + richRule(r)})
 	}
 
-	wanted := sortRules(append(p.rule.without(z.rules), p.rule))
+	wanted := sortRules(append(p.rule.subtractFromOpposing(z.rules), p.rule))
 	for _, r := range wanted {
 		if !slices.Contains(z.rules, r) {
 			p.commands = append(p.commands, command(add, r))

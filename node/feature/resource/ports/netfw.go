@@ -166,8 +166,8 @@ func (r portRule) splitAt(exceptions []portRule) (parts []portRule) {
 	return parts
 }
 
-// own returns fleet's firewall rules, and the port rule that each one implements.
-func (p FirewallPolicy) own() (rules []guard.FirewallRule, origins []portRule) {
+// fleetRules returns fleet's firewall rules, and the port rule that each one implements.
+func (p FirewallPolicy) fleetRules() (rules []guard.FirewallRule, origins []portRule) {
 	for _, f := range p.Rules {
 		if r, own := originOf(f); own {
 			rules = append(rules, f)
@@ -177,8 +177,8 @@ func (p FirewallPolicy) own() (rules []guard.FirewallRule, origins []portRule) {
 	return rules, origins
 }
 
-// admits fails if a local rule for r would have no effect.
-func (p FirewallPolicy) admits(r portRule) error {
+// checkRuleEffective fails if a local rule for r would have no effect.
+func (p FirewallPolicy) checkRuleEffective(r portRule) error {
 	switch {
 	case p.Off && !r.open:
 		return errors.New("the firewall is off for an active network profile, and fleet does not enable it")
@@ -196,8 +196,8 @@ func (p FirewallPolicy) admits(r portRule) error {
 	return nil
 }
 
-// lacking returns the rules that are not in other.
-func lacking(rules, other []guard.FirewallRule) []guard.FirewallRule {
+// rulesNotIn returns the rules that are not in other.
+func rulesNotIn(rules, other []guard.FirewallRule) []guard.FirewallRule {
 	return slices.DeleteFunc(slices.Clone(rules), func(f guard.FirewallRule) bool {
 		return slices.ContainsFunc(other, func(o guard.FirewallRule) bool { return sameRule(f, o) })
 	})
@@ -208,13 +208,13 @@ func (a *Action) ensureWindowsFirewall(ctx context.Context, s *converge.Step, r 
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.Subject, err)
 	}
-	if err := p.admits(r); err != nil {
+	if err := p.checkRuleEffective(r); err != nil {
 		return fmt.Errorf("%s: %w", s.Subject, err)
 	}
 
-	has, origins := p.own()
-	wanted := firewallRules(sortRules(append(r.without(origins), r)))
-	if len(lacking(wanted, has))+len(lacking(has, wanted)) == 0 {
+	has, origins := p.fleetRules()
+	wanted := firewallRules(sortRules(append(r.subtractFromOpposing(origins), r)))
+	if len(rulesNotIn(wanted, has))+len(rulesNotIn(has, wanted)) == 0 {
 		return nil
 	}
 
@@ -235,8 +235,8 @@ func (a *Action) SetWindowsRules(saved guard.SavedFirewall) error {
 		return err
 	}
 
-	has, _ := p.own()
-	stale := lacking(has, saved.Rules)
+	has, _ := p.fleetRules()
+	stale := rulesNotIn(has, saved.Rules)
 	var kept []guard.FirewallRule
 	for _, f := range has {
 		named := func(o guard.FirewallRule) bool { return o.Name == f.Name }
@@ -247,10 +247,10 @@ func (a *Action) SetWindowsRules(saved guard.SavedFirewall) error {
 		}
 	}
 
-	for _, f := range lacking(saved.Rules, kept) {
+	for _, f := range rulesNotIn(saved.Rules, kept) {
 		err = errors.Join(err, a.Windows.Add(f))
 	}
-	for _, f := range lacking(kept, saved.Rules) { // even after an error, because a rollback must remove the blocking rule
+	for _, f := range rulesNotIn(kept, saved.Rules) { // even after an error, because a rollback must remove the blocking rule
 		err = errors.Join(err, a.Windows.Remove(f.Name))
 	}
 	return err

@@ -83,7 +83,7 @@ func (a *Action) ensureNftables(ctx context.Context, s *converge.Step, r portRul
 	}
 
 	stored := parseNftScript(string(script))
-	wanted := r.without(stored)
+	wanted := r.subtractFromOpposing(stored)
 	if !r.open || r.source.IsValid() { // the chain's policy accepts the rest
 		wanted = sortRules(append(wanted, r))
 	}
@@ -94,7 +94,7 @@ func (a *Action) ensureNftables(ctx context.Context, s *converge.Step, r portRul
 	}
 	sameRules := slices.Equal(wanted, stored) && slices.Equal(wanted, loaded)
 	// The loaded rules are known only by their comments, so their effect is checked too.
-	if sameRules && kernel.only(ownChain).check(r, targets) == nil {
+	if sameRules && kernel.withBaseChain(ownChain).check(r, targets) == nil {
 		return nil
 	}
 

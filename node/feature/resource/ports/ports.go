@@ -163,8 +163,8 @@ func checkEffect(ctx context.Context, s *converge.Step, r portRule, backend stri
 	return nil
 }
 
-// setting returns the value of NAME=value in a configuration file, or "".
-func setting(path, name string) string {
+// readConfigValue returns the value of NAME=value in a configuration file, or "".
+func readConfigValue(path, name string) string {
 	b, _ := os.ReadFile(path) // an unreadable file has no settings
 	value := ""
 	for line := range strings.Lines(string(b)) {

@@ -69,9 +69,9 @@ func (r portRule) sharesPorts(o portRule) bool {
 	return r.protocol == o.protocol && r.first <= o.last && o.first <= r.last
 }
 
-// without removes r's ports from the rules that have the same source and the opposite action,
+// subtractFromOpposing removes r's ports from the rules that have the same source and the opposite action,
 // splitting port ranges as needed.
-func (r portRule) without(rules []portRule) (rest []portRule) {
+func (r portRule) subtractFromOpposing(rules []portRule) (rest []portRule) {
 	for _, o := range rules {
 		if o.open == r.open || o.source != r.source || !o.sharesPorts(r) {
 			rest = append(rest, o)

@@ -124,8 +124,8 @@ func (rs *ruleset) has(backend string) bool {
 	return false
 }
 
-// only returns the ruleset with one base chain.
-func (rs *ruleset) only(chain nftName) *ruleset {
+// withBaseChain returns the ruleset with one base chain.
+func (rs *ruleset) withBaseChain(chain nftName) *ruleset {
 	one := *rs
 	one.bases = slices.DeleteFunc(slices.Clone(rs.bases), func(o nftObject) bool { return nftName{o.Family, o.Table, o.Name} != chain })
 	return &one

@@ -194,7 +194,7 @@ var ufwFamilies = []struct {
 }
 
 func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) error {
-	if s.Host.LookPath("ufw") == "" || !strings.EqualFold(setting("/etc/ufw/ufw.conf", "ENABLED"), "yes") {
+	if s.Host.LookPath("ufw") == "" || !strings.EqualFold(readConfigValue("/etc/ufw/ufw.conf", "ENABLED"), "yes") {
 		return errInactive
 	}
 	// This is how ufw itself determines whether it is active.
@@ -204,7 +204,7 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 		return err
 	}
 
-	ipv6 := strings.EqualFold(setting("/etc/default/ufw", "IPV6"), "yes")
+	ipv6 := strings.EqualFold(readConfigValue("/etc/default/ufw", "IPV6"), "yes")
 	if r.source.Addr().Is6() && !ipv6 {
 		return fmt.Errorf("%s: IPv6 is disabled in /etc/default/ufw", s.Subject)
 	}

@@ -52,7 +52,7 @@ type opening struct {
 
 const shareAll = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
 
-func existing(access uint32) opening {
+func openingForExisting(access uint32) opening {
 	return opening{access: access, share: shareAll, disposition: windows.FILE_OPEN}
 }
 
@@ -127,7 +127,7 @@ func (e *Entry) loadDirectory(create bool) error {
 func (e *Entry) load(access uint32) (err error) {
 	_ = e.File.Close() // read-only, or nil
 	e.Kind = KindAbsent
-	e.File, err = e.open(e.name, existing(access))
+	e.File, err = e.open(e.name, openingForExisting(access))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
@@ -198,7 +198,7 @@ func (e *Entry) Remove() error { return e.remove(e.name) }
 // remove removes a name from the directory, if it is there.
 func (e *Entry) remove(name string) error {
 	_ = e.File.Close() // an open file can be neither removed nor replaced
-	f, err := e.open(name, existing(windows.DELETE))
+	f, err := e.open(name, openingForExisting(windows.DELETE))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {

@@ -52,7 +52,7 @@ var errBarred = errors.New("the service is disabled, so it cannot be started; en
 // EnsureDaemon makes one pass over a daemon.
 func (m *Manager) EnsureDaemon(ctx context.Context, s *converge.Step, name string, want Goal) error {
 	d := m.daemon(s, name)
-	st, err := settledStatus(ctx, d)
+	st, err := awaitSettledStatus(ctx, d)
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.Subject, err)
 	}
@@ -112,11 +112,11 @@ func awaitDaemon(ctx context.Context, d daemon, done func(DaemonStatus) bool) (D
 
 // DaemonStatus returns the status of a daemon, once it is neither starting nor stopping.
 func (m *Manager) DaemonStatus(ctx context.Context, s *converge.Step, name string) (DaemonStatus, error) {
-	return settledStatus(ctx, m.daemon(s, name))
+	return awaitSettledStatus(ctx, m.daemon(s, name))
 }
 
-// settledStatus waits for a start or stop that is in progress.
-func settledStatus(ctx context.Context, d daemon) (DaemonStatus, error) {
+// awaitSettledStatus waits for a start or stop that is in progress.
+func awaitSettledStatus(ctx context.Context, d daemon) (DaemonStatus, error) {
 	return awaitDaemon(ctx, d, func(st DaemonStatus) bool { return st.State != daemonPending })
 }
 
@@ -125,7 +125,7 @@ func (m *Manager) startDaemon(ctx context.Context, d daemon) error {
 		return fmt.Errorf("the service failed to start: %w", err)
 	}
 
-	first, err := settledStatus(ctx, d)
+	first, err := awaitSettledStatus(ctx, d)
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func stopDaemon(ctx context.Context, d daemon) error {
 // started again.
 func (m *Manager) RestartDaemon(ctx context.Context, s *converge.Step, name string) error {
 	d := m.daemon(s, name)
-	st, err := settledStatus(ctx, d)
+	st, err := awaitSettledStatus(ctx, d)
 	switch {
 	case err != nil:
 		return err

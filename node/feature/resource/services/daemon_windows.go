@@ -21,9 +21,9 @@ type windowsService string
 
 func (*Manager) daemon(_ *converge.Step, name string) daemon { return windowsService(name) }
 
-// with opens the service with the given access rights and calls use. It avoids
+// withHandle opens the service with the given access rights and calls use. It avoids
 // mgr.OpenService, which requests full access, because many services deny that even to SYSTEM.
-func (w windowsService) with(access uint32, use func(*mgr.Service) error) error {
+func (w windowsService) withHandle(access uint32, use func(*mgr.Service) error) error {
 	name, err := windows.UTF16PtrFromString(string(w))
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ var startTypeNames = map[uint32]string{
 }
 
 func (w windowsService) status(context.Context) (st DaemonStatus, err error) {
-	err = w.with(windows.SERVICE_QUERY_STATUS|windows.SERVICE_QUERY_CONFIG, func(s *mgr.Service) error {
+	err = w.withHandle(windows.SERVICE_QUERY_STATUS|windows.SERVICE_QUERY_CONFIG, func(s *mgr.Service) error {
 		// Avoid Service.Config, which also reads the description and fails if the description's
 		// resource file is missing.
 		var c struct {
@@ -109,7 +109,7 @@ func (w windowsService) setEnabled(_ context.Context, on bool) error {
 	if on {
 		startType = mgr.StartAutomatic
 	}
-	return w.with(windows.SERVICE_CHANGE_CONFIG, func(s *mgr.Service) error {
+	return w.withHandle(windows.SERVICE_CHANGE_CONFIG, func(s *mgr.Service) error {
 		return windows.ChangeServiceConfig(s.Handle, windows.SERVICE_NO_CHANGE, startType, windows.SERVICE_NO_CHANGE,
 			nil, nil, nil, nil, nil, nil, nil)
 	})
@@ -117,13 +117,13 @@ func (w windowsService) setEnabled(_ context.Context, on bool) error {
 
 func (w windowsService) start(ctx context.Context) error {
 	if st, err := w.status(ctx); err == nil && st.State == "paused" {
-		return w.with(windows.SERVICE_PAUSE_CONTINUE, func(s *mgr.Service) error {
+		return w.withHandle(windows.SERVICE_PAUSE_CONTINUE, func(s *mgr.Service) error {
 			_, err := s.Control(svc.Continue)
 			return err
 		})
 	}
 
-	err := w.with(windows.SERVICE_START, func(s *mgr.Service) error { return s.Start() })
+	err := w.withHandle(windows.SERVICE_START, func(s *mgr.Service) error { return s.Start() })
 	if errors.Is(err, windows.ERROR_SERVICE_ALREADY_RUNNING) {
 		return nil
 	}
@@ -131,7 +131,7 @@ func (w windowsService) start(ctx context.Context) error {
 }
 
 func (w windowsService) stop(context.Context) error {
-	return w.with(windows.SERVICE_STOP|windows.SERVICE_ENUMERATE_DEPENDENTS, func(s *mgr.Service) error {
+	return w.withHandle(windows.SERVICE_STOP|windows.SERVICE_ENUMERATE_DEPENDENTS, func(s *mgr.Service) error {
 		_, err := s.Control(svc.Stop)
 		switch {
 		case errors.Is(err, windows.ERROR_SERVICE_NOT_ACTIVE):

@@ -70,7 +70,7 @@ func (m *Manager) ensureUnit(ctx context.Context, s *converge.Step, name string,
 		return v.wrap(errOwnService)
 	}
 
-	if v.awaited(goal.Enable, goal.Start) {
+	if v.isMissingInCheckMode(goal.Enable, goal.Start) {
 		return v.step.Change("the unit does not exist yet", nil)
 	}
 
@@ -88,10 +88,10 @@ func (m *Manager) ensureUnit(ctx context.Context, s *converge.Step, name string,
 	return nil
 }
 
-// awaited reports whether, in check mode, the unit to enable or start does not exist. That
+// isMissingInCheckMode reports whether, in check mode, the unit to enable or start does not exist. That
 // counts as drift rather than an error, because an earlier step might install the unit in a
 // real run.
-func (v *unitStep) awaited(enable, start bool) bool {
+func (v *unitStep) isMissingInCheckMode(enable, start bool) bool {
 	if !v.step.Check || v.unit["LoadState"] != "not-found" {
 		return false
 	}
@@ -249,7 +249,7 @@ func (v *unitStep) stop(ctx context.Context) error {
 
 	was := v.unit.String()
 	if v.unit.Stopped() {
-		if !v.queued(ctx, "start") {
+		if !v.hasQueuedJob(ctx, "start") {
 			return nil
 		}
 		was = "waiting to start"
@@ -257,9 +257,9 @@ func (v *unitStep) stop(ctx context.Context) error {
 	return v.step.Change(fmt.Sprintf("stop (was %s)", was), func() error { return v.systemctl(ctx, "stop", "--", v.unit["Id"]) })
 }
 
-// queued reports whether systemd has a job of a type for the unit, which waits for other units.
+// hasQueuedJob reports whether systemd has a job of a type for the unit, which waits for other units.
 // If the jobs cannot be listed, it assumes that the unit's job is of that type.
-func (v *unitStep) queued(ctx context.Context, typ string) bool {
+func (v *unitStep) hasQueuedJob(ctx context.Context, typ string) bool {
 	if v.unit["Job"] == "" {
 		return false
 	}
@@ -283,9 +283,9 @@ func (v *unitStep) start(ctx context.Context) error {
 		}
 	}
 
-	if v.unit.Running() && !v.queued(ctx, "stop") {
+	if v.unit.Running() && !v.hasQueuedJob(ctx, "stop") {
 		if n := v.unit["NRestarts"]; n != "" && n != "0" { // it may be between two crashes
-			return v.wrap(v.staysUp(ctx))
+			return v.wrap(v.checkStaysUp(ctx))
 		}
 		return nil
 	}
@@ -311,7 +311,7 @@ func (v *unitStep) start(ctx context.Context) error {
 		if err := v.load(ctx, id); err != nil {
 			return err
 		}
-		return v.staysUp(ctx)
+		return v.checkStaysUp(ctx)
 	})
 }
 
@@ -322,8 +322,8 @@ func (v *unitStep) loadAfter(ctx context.Context, delay time.Duration) error {
 	return v.load(ctx, v.unit["Id"])
 }
 
-// staysUp fails unless the unit runs now, and still does without a restart after serviceSettle.
-func (v *unitStep) staysUp(ctx context.Context) error {
+// checkStaysUp fails unless the unit runs now, and still does without a restart after serviceSettle.
+func (v *unitStep) checkStaysUp(ctx context.Context) error {
 	first := v.unit
 	if first.Running() {
 		if err := v.loadAfter(ctx, serviceSettle); err != nil {
@@ -346,8 +346,8 @@ func (v *unitStep) staysUp(ctx context.Context) error {
 // IsJob reports whether u is a oneshot unit that never stays active.
 func IsJob(u service.Unit) bool { return u["Type"] == "oneshot" && u["RemainAfterExit"] != "yes" }
 
-// StaysUp fails unless u is running, and keeps running for a few seconds without a restart.
-func StaysUp(ctx context.Context, s *converge.Step, u service.Unit) error {
+// CheckStaysUp fails unless u is running, and keeps running for a few seconds without a restart.
+func CheckStaysUp(ctx context.Context, s *converge.Step, u service.Unit) error {
 	v := &unitStep{step: s, unit: u}
-	return v.staysUp(ctx)
+	return v.checkStaysUp(ctx)
 }

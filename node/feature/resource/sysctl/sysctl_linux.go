@@ -94,7 +94,7 @@ func (a *Action) Ensure(ctx context.Context, s *converge.Step) error {
 	if err := a.checkOverrides(c); err != nil {
 		return fmt.Errorf("%s: %w", s.Subject, err)
 	}
-	switch was, err := c.running(); {
+	switch was, err := c.readRunningValue(); {
 	case errors.Is(err, fs.ErrNotExist): // in a check, an earlier step might load its module
 		return s.Change("the parameter does not exist yet", func() error {
 			return errors.New("the kernel has no such parameter; check the name, or load its module")
@@ -142,7 +142,7 @@ func sameFields(a, b string) bool { return slices.Equal(strings.Fields(a), strin
 
 func (c parameter) kernelFile() string { return filepath.Join(c.paths.Kernel, sysctlPath(c.name)) }
 
-func (c parameter) running() (string, error) {
+func (c parameter) readRunningValue() (string, error) {
 	b, err := os.ReadFile(c.kernelFile())
 	return strings.TrimSpace(string(b)), err
 }
@@ -152,15 +152,15 @@ func (c parameter) set() error {
 	if err := os.WriteFile(c.kernelFile(), []byte(c.value+"\n"), 0o600); err != nil {
 		return fmt.Errorf("the kernel rejected %q: %w", c.value, err)
 	}
-	now, err := c.running()
+	now, err := c.readRunningValue()
 	if err == nil && !sameFields(now, c.value) {
 		return fmt.Errorf("the kernel reports %q instead of %q; specify the value as the kernel reports it", now, c.value)
 	}
 	return err
 }
 
-// assigned reports whether a line of a file sets the parameter, and to what.
-func (c parameter) assigned(line string) (value string, ok bool) {
+// parseAssignment reports whether a line of a file sets the parameter, and to what.
+func (c parameter) parseAssignment(line string) (value string, ok bool) {
 	name, value, ok := strings.Cut(line, "=")
 	name = strings.TrimPrefix(strings.TrimSpace(name), "-") // the prefix only suppresses errors
 	return value, ok && sysctlPath(name) == sysctlPath(c.name)
@@ -173,7 +173,7 @@ func (c parameter) edit(old string) string {
 	wanted := c.name + " = " + c.value + "\n"
 	done := c.absent // no line remains to be added
 	for line := range strings.Lines(old) {
-		value, ok := c.assigned(line)
+		value, ok := c.parseAssignment(line)
 		if !ok {
 			b.WriteString(line)
 			continue
@@ -224,7 +224,7 @@ func (a *Action) checkOverrides(c parameter) error {
 		text, _ := os.ReadFile(file) // an unreadable file sets nothing
 		last := c.value
 		for line := range strings.Lines(string(text)) {
-			if value, ok := c.assigned(line); ok {
+			if value, ok := c.parseAssignment(line); ok {
 				last = value
 			}
 		}
