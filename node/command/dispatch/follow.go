@@ -71,7 +71,7 @@ const (
 	orderDeliver order = iota
 	orderRelease
 	orderCancel
-	orderQuery // asks for a result that a restore may have lost; the host does not send it twice
+	orderQuery // finds a command that the host lost (lost.go), or a result that a restore lost
 )
 
 var orderNames = [...]string{
@@ -307,7 +307,8 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 		}
 
 		// A newer trust.json may change the answer, so retry immediately, once per version.
-		if h.stale && h.sentTrust < trust {
+		// A query carries no trust.json.
+		if kind != orderQuery && h.stale && h.sentTrust < trust {
 			h.next = time.Time{}
 		}
 
@@ -340,8 +341,15 @@ func (f *follower) assignOrder(c *fleet.Command, index uint32, kind order, now t
 	if wasReleased && kind == orderDeliver && c.Stopped() {
 		h.next = now.Add(releaseGrace) // the release may still be on its way
 	}
+	if f.isRoutineQuery(kind) {
+		h.next = now.Add(queryInterval)
+	}
 	return h
 }
+
+// isRoutineQuery reports whether an order is a query that can wait. After a restore it cannot: the
+// host may have reported its result already, and does not send it twice.
+func (f *follower) isRoutineQuery(kind order) bool { return kind == orderQuery && !f.restored }
 
 // expiryTime returns when to propose an Expire entry for a row whose deadline is giveUp.
 func (f *follower) expiryTime(c *fleet.Command, giveUp int64) time.Time {
@@ -404,7 +412,7 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (kind order, w
 		}
 		return orderRelease, true
 	case fleet.InProgress:
-		return orderQuery, f.restored
+		return orderQuery, true
 	case fleet.CancelPending, fleet.CancelInProgress:
 		return orderCancel, true
 	case fleet.Terminated, fleet.DeliveryTimedOut:
@@ -662,6 +670,8 @@ func (f *follower) trackRelayMiss(c *fleet.Command, h *host, o outcome, answered
 // scheduleNext records the effect of a host's current order, and sets when to contact it again.
 func (f *follower) scheduleNext(h *host, o outcome, answered bool, now time.Time) {
 	switch {
+	case f.isRoutineQuery(o.kind):
+		h.next = now.Add(queryInterval)
 	case h.missing && o.kind == orderRelease:
 		h.next = time.Time{} // deliver without delay
 	case h.missing && o.kind == orderDeliver && answered:
@@ -689,6 +699,13 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 		return true
 	}
 	log := f.d.cfg.Logger.With("command", c.ID, "node", c.Targets[o.index])
+	if o.reportsLost(c) {
+		log.Warn("host lost a command that it had accepted")
+		if err := f.d.recordLost(ctx, c, o.index); err != nil {
+			log.Warn("failed to record the lost command", "err", err)
+		}
+		return false
+	}
 	if o.err != nil {
 		log.Debug("host did not answer", "order", o.kind, "err", o.err)
 		return false

@@ -54,6 +54,7 @@ type world struct {
 	host    func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) // a host's answer to a delivery
 	stop    func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error)  // a host's answer to a cancel
 	turn    func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) // a host's answer to a release
+	query   func(n int) (*rpc.DeliverResponse, error)                          // a host's answer to a query
 	propose func(entry.Body) error                                             // injects proposal errors; may be nil
 	keep    func([]byte) error                                                 // injects errors storing details; may be nil
 
@@ -63,6 +64,7 @@ type world struct {
 	entries    []proposed
 	deliveries []delivery
 	cancels    []cancelled
+	queries    map[int]int // how many each host received
 	kept       [][]byte
 	copied     []fleet.Digest
 }
@@ -103,6 +105,10 @@ func newWorld(t testing.TB, n int) *world {
 	w.turn = func(int, *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 		return nil, errors.New("nobody there")
 	}
+	w.query = func(int) (*rpc.DeliverResponse, error) {
+		return nil, errors.New("nobody there")
+	}
+	w.queries = map[int]int{}
 	now := time.Now()
 	cert, err := identity.NewRootCertificate(rootKey, "test", now)
 	if err != nil {
@@ -253,6 +259,14 @@ func (w *world) config() Config {
 			host := w.host
 			w.mu.Unlock()
 			return host(n, req)
+		},
+		Query: func(_ context.Context, to fleet.NodeID, _ *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error) {
+			n := w.hosts[to]
+			w.mu.Lock()
+			w.queries[n]++
+			query := w.query
+			w.mu.Unlock()
+			return query(n)
 		},
 		SignCancel: func(c *fleet.Command, indexes []uint32) ([]byte, error) {
 			trust := w.store().Trust()

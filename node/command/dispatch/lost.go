@@ -1,0 +1,44 @@
+package dispatch
+
+// A host reports a result from its journal, so a host that loses its journal never reports. To
+// notice that before the command expires, the leader occasionally queries each target that is in
+// progress. A host journals a command before it confirms it. If it no longer knows the command, no
+// result will come, and the leader ends the invocation as Interrupted. Silence proves nothing.
+//
+// The leader must not deliver the command again instead: a host that was reverted to a snapshot has
+// a valid journal without the command, and would run it a second time.
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+// queryInterval is the time between queries to a target that is in progress.
+const queryInterval = 10 * time.Minute
+
+const reasonLost = "the host accepted the command but lost its record of it, so the result is unknown; the command may have run"
+
+// reportsLost reports whether a host answered a query by saying that it does not know c.
+func (o outcome) reportsLost(c *fleet.Command) bool {
+	if o.kind != orderQuery || fleet.KindOf(o.err) != fleet.NotFound {
+		return false
+	}
+
+	// A host that does not serve queries also returns NotFound, but without naming the command.
+	// Only the text tells the two apart on 0.4.0 hosts.
+	return strings.Contains(o.err.Error(), string(c.ID))
+}
+
+// recordLost queues the end of an invocation that its host no longer knows. A result that is
+// committed first stands.
+func (d *Dispatcher) recordLost(ctx context.Context, c *fleet.Command, index uint32) error {
+	return d.coll.add(ctx, item{
+		command: c.ID,
+		attempt: c.Attempt,
+		row:     fleet.Invocation{Index: index, State: fleet.Interrupted, Code: -1, Reason: reasonLost},
+		urgent:  c.Staged(), // commit failures before more targets start
+	})
+}
