@@ -25,6 +25,7 @@ const (
 	HostRemovedBefore ReasonCode = "HostRemovedBefore"
 	HostBusy          ReasonCode = "HostBusy"
 	HostDrained       ReasonCode = "HostDrained"
+	HostForgot        ReasonCode = "HostForgot" // its journal does not reach back to the command
 	HostTooOld        ReasonCode = "HostTooOld"
 	StepsSkipped      ReasonCode = "StepsSkipped"
 	OutputCut         ReasonCode = "OutputCut"
@@ -55,6 +56,7 @@ var reasonForms = map[ReasonCode]matcher{
 	HostRemovedBefore: matchExact(ReasonRemovedBefore, ReasonReplacedBefore, ReasonLeftBefore),
 	HostBusy:          isBusy,
 	HostDrained:       matchPrefix(ReasonDrained),
+	HostForgot:        matchFirstLineSuffix(ReasonMayHaveRun),
 	HostTooOld:        inClause(matchFirstLineSuffix(ReasonUnsupported, "interpolationType: it must be ENV_VAR or text")), // 0.2.0 agents report the second string
 	StepsSkipped:      matchPrefix(ReasonSkipped),
 	OutputCut:         matchStepWarning(ReasonOutputCut),
@@ -92,6 +94,8 @@ func resultCode(statusDetails, reason string) ReasonCode {
 		return "" // the command ran, and may have chosen the text
 	case statusDetails == Undeliverable.Details() && HostTooOld.In(reason):
 		return HostTooOld
+	case statusDetails == Undeliverable.Details() && HostForgot.In(reason):
+		return HostForgot
 	case statusDetails == DeliveryTimedOut.Details() && HostBusy.In(reason):
 		return HostBusy
 	}

@@ -54,6 +54,9 @@ const ReasonUnmatched = " matches nothing on any host"
 // patch run did not reach the host.
 const ReasonUnreached = "not reached by patch run "
 
+// ReasonMayHaveRun ends the rejection of a command that is older than the host's journal.
+const ReasonMayHaveRun = ", so it may have run here already"
+
 // ReasonOtherSnapshot is the prefix of the explanation for a patch scan that is stale because its
 // snapshot is no longer the current one.
 const ReasonOtherSnapshot = "scanned with snapshot "

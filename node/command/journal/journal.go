@@ -278,11 +278,11 @@ func (j *Journal) Admits(created, expires int64) error {
 		return fleet.Errorf(fleet.Unavailable, "this host lost its command journal and needs the current time from the voters to start a new one")
 	case created < j.origin:
 		return fleet.Errorf(fleet.Denied,
-			"the command was created at %s, before this host's journal started (%s), so it may have run here already",
+			"the command was created at %s, before this host's journal started (%s)"+fleet.ReasonMayHaveRun,
 			stampText(created), stampText(j.origin))
 	case expires <= j.expired:
 		return fleet.Errorf(fleet.Denied,
-			"the command expired at %s and this host no longer has journal entries that old, so it may have run here already",
+			"the command expired at %s and this host no longer has journal entries that old"+fleet.ReasonMayHaveRun,
 			stampText(expires))
 	}
 	return nil

@@ -140,7 +140,7 @@ func (a *Answers) remedy(i fleet.InvocationEvent) string {
 	switch code := i.Code(); {
 	case code == fleet.HostOffline:
 		state = skippedOffline
-	case code == fleet.HostSilent:
+	case code == fleet.HostSilent, code == fleet.HostForgot:
 		state = lostContact
 	case code == fleet.HostRemoved:
 		state = removedWithin
