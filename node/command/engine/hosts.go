@@ -140,7 +140,8 @@ func (r *run) checkCount(hosts []*fleet.Node) error {
 func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, hosts []*fleet.Node, installs bool) []*fleet.Node {
 	trust := r.Trust()
 	isOnlineVoter := func(n *fleet.Node) bool { return trust.HasVoter(n.ID) && !r.in.Offline(n.ID) }
-	if !installs || window.Delivery(task) > 0 || !slices.ContainsFunc(hosts, isOnlineVoter) {
+	waitsForOfflineHosts := window.Delivery(task) > 0 // then the voter may still return in time
+	if !installs || waitsForOfflineHosts || !slices.ContainsFunc(hosts, isOnlineVoter) {
 		return hosts
 	}
 
@@ -159,42 +160,68 @@ func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, 
 // leader reports which hosts are offline and must not be able to make itself the canary, so a
 // voter is a canary only if it is named, if the task has no other hosts, or as in fallbackCanaries.
 func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs bool) ([]*fleet.Node, error) {
-	candidates := slices.DeleteFunc(slices.Clone(hosts), r.storesLog)
-	want := task.Canary
-	isOffline := func(n *fleet.Node) bool { return r.in.Offline(n.ID) }
-
-	switch {
-	case task.CanaryHosts != nil:
-		matches := matcher(r.View, task.CanaryHosts)
-		candidates = slices.DeleteFunc(slices.Clone(hosts), func(n *fleet.Node) bool { return !matches(n) })
-		want = len(hosts)
-		if len(candidates) == 0 {
-			return nil, fleet.Errorf(fleet.NotFound, "none of the canaries is among the hosts of the task")
-		}
-	case want == 0:
+	if task.CanaryHosts != nil {
+		return r.namedCanaries(task, hosts)
+	}
+	if task.Canary == 0 {
 		return nil, nil
-	case len(candidates) == 0 && installs:
-		return nil, nil // voters are patched one at a time anyway
-	case len(candidates) == 0:
-		// Among voters, the leader's report of offline hosts must not influence the choice.
-		candidates = slices.Clone(hosts)
-		isOffline = func(*fleet.Node) bool { return false }
 	}
 
-	slices.SortStableFunc(candidates, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
+	ordinaryHosts := slices.DeleteFunc(slices.Clone(hosts), r.storesLog)
+	if len(ordinaryHosts) == 0 && installs {
+		return nil, nil // voters are patched one at a time anyway
+	}
+
 	var chosen []*fleet.Node
-	for _, n := range candidates {
-		if len(chosen) < want && !isOffline(n) {
+	if len(ordinaryHosts) == 0 {
+		// Among voters, the leader's report of offline hosts must not influence the choice.
+		neverOffline := func(fleet.NodeID) bool { return false }
+		chosen = firstOnlineByName(hosts, task.Canary, neverOffline)
+	} else {
+		chosen = firstOnlineByName(ordinaryHosts, task.Canary, r.in.Offline)
+	}
+
+	// An untested patch could take a voter down for good, so an installation has no fallback.
+	if len(chosen) == 0 && !installs {
+		chosen = r.fallbackCanaries(hosts)
+	}
+	return requireCanaries(chosen)
+}
+
+// namedCanaries returns all online hosts that the task names as its canaries.
+func (r *run) namedCanaries(task *fleet.WindowTask, hosts []*fleet.Node) ([]*fleet.Node, error) {
+	isNamed := matcher(r.View, task.CanaryHosts)
+	var named []*fleet.Node
+	for _, n := range hosts {
+		if isNamed(n) {
+			named = append(named, n)
+		}
+	}
+	if len(named) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "none of the canaries is among the hosts of the task")
+	}
+
+	online := firstOnlineByName(named, len(named), r.in.Offline)
+	return requireCanaries(online)
+}
+
+// firstOnlineByName returns up to limit hosts that are not offline, in the order of their names.
+func firstOnlineByName(hosts []*fleet.Node, limit int, isOffline func(fleet.NodeID) bool) (chosen []*fleet.Node) {
+	byName := slices.Clone(hosts)
+	slices.SortStableFunc(byName, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
+	for _, n := range byName {
+		if len(chosen) < limit && !isOffline(n.ID) {
 			chosen = append(chosen, n)
 		}
 	}
-	if len(chosen) == 0 && task.CanaryHosts == nil && !installs {
-		chosen = r.fallbackCanaries(hosts)
-	}
+	return chosen
+}
+
+// requireCanaries sorts the chosen hosts by ID, or fails if there are none.
+func requireCanaries(chosen []*fleet.Node) ([]*fleet.Node, error) {
 	if len(chosen) == 0 {
 		return nil, errNoCanary
 	}
-
 	slices.SortFunc(chosen, func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
 	return chosen, nil
 }

@@ -37,11 +37,18 @@ func (c claims) get(name string) any {
 	if value := c[name]; value != nil && value != "" {
 		return value
 	}
+
+	// Try each dot as the separator: "a.b.c" can be "b.c" within "a", or "c" within "a.b".
 	for i, r := range name {
-		if inner, ok := c[name[:i]].(map[string]any); ok && r == '.' {
-			if value := claims(inner).get(name[i+1:]); value != nil {
-				return value
-			}
+		if r != '.' {
+			continue
+		}
+		inner, isObject := c[name[:i]].(map[string]any)
+		if !isObject {
+			continue
+		}
+		if value := claims(inner).get(name[i+1:]); value != nil {
+			return value
 		}
 	}
 	return nil
@@ -65,16 +72,19 @@ func scalar(value any) (string, bool) {
 	return text, ok
 }
 
-// list also accepts a single value, which is how AD FS sends one group.
-func list(value any) (texts []string, ok bool) {
-	values, ok := value.([]any)
-	if !ok {
-		values = []any{value}
+// list returns the non-empty texts of a claim. It also accepts a single value, which is how AD FS
+// sends one group. valid is false if an item is not a string, a number or null.
+func list(value any) (texts []string, valid bool) {
+	items, isArray := value.([]any)
+	if !isArray {
+		items = []any{value}
 	}
-	for _, v := range values {
-		if text, ok := scalar(v); !ok && v != nil {
+	for _, item := range items {
+		text, isScalar := scalar(item)
+		if !isScalar && item != nil {
 			return nil, false
-		} else if text != "" {
+		}
+		if text != "" {
 			texts = append(texts, text)
 		}
 	}
@@ -90,51 +100,81 @@ func userClaims(c *fleet.OIDCProvider) []string {
 	return []string{"preferred_username", "email"}
 }
 
-// identify combines the claims of an ID token and of userinfo. The token's take precedence.
-func identify(config *fleet.IdentityProvider, subject string, own, info claims) (*fleet.Person, error) {
-	c := config.OIDC
-	find := func(name string) any {
-		if value := own.get(name); value != nil {
-			return value
+// loginClaims has both sources of a login's claims. Those of the ID token take precedence.
+type loginClaims struct{ token, userinfo claims }
+
+func (l loginClaims) get(name string) any {
+	if value := l.token.get(name); value != nil {
+		return value
+	}
+	return l.userinfo.get(name)
+}
+
+func (l loginClaims) emailIsUnverified() bool {
+	return l.token.is("email_verified", "false") || l.userinfo.is("email_verified", "false")
+}
+
+// groups returns the groups in a claim. It fails if the provider has withheld them.
+func (l loginClaims) groups(claim string) ([]string, error) {
+	groups, valid := list(l.get(claim))
+	omittedFromUserinfo := len(groups) == 0 && l.userinfo.omits(claim)
+	if l.token.omits(claim) || omittedFromUserinfo {
+		return nil, errRejected("the provider left out the claim %q, as Entra ID does for a user with too many groups", claim).
+			WithHint("configure the provider to send only the groups assigned to the application, or use app roles and set the groups claim to \"roles\"")
+	}
+	if !valid {
+		return nil, errRejected("the claim %q is neither a string nor a list of strings", claim).
+			WithHint("select a nested claim with dots, as in realm_access.roles")
+	}
+	return groups, nil
+}
+
+// userName returns the first user claim that has text, or "". A configured claim is required.
+func (l loginClaims) userName(c *fleet.OIDCProvider) (string, error) {
+	for _, claim := range userClaims(c) {
+		if claim == "email" && l.emailIsUnverified() {
+			continue
 		}
-		return info.get(name)
+		if name, isScalar := scalar(l.get(claim)); isScalar && name != "" {
+			return name, nil
+		}
+	}
+	if c.UserClaim == "" {
+		return "", nil
 	}
 
-	unverified := own.is("email_verified", "false") || info.is("email_verified", "false")
-	groups, isList := list(find(groupsClaim(c)))
-	omittedFromUserinfo := len(groups) == 0 && info.omits(groupsClaim(c))
-	switch {
-	case subject == "":
+	available := slices.Collect(maps.Keys(l.token))
+	available = slices.AppendSeq(available, maps.Keys(l.userinfo))
+	slices.Sort(available)
+	return "", errRejected("the provider sent no text in the user claim %q", c.UserClaim).
+		WithHint("check the scopes, or choose one of %.400q", strings.Join(slices.Compact(available), " "))
+}
+
+// identify returns the person that the claims of an ID token and of userinfo describe.
+func identify(config *fleet.IdentityProvider, subject string, token, userinfo claims) (*fleet.Person, error) {
+	if subject == "" {
 		return nil, errRejected("the ID token has no subject")
-	case own.omits(groupsClaim(c)) || omittedFromUserinfo:
-		return nil, errRejected("the provider left out the claim %q, as Entra ID does for a user with too many groups", groupsClaim(c)).
-			WithHint("configure the provider to send only the groups assigned to the application, or use app roles and set the groups claim to \"roles\"")
-	case !isList:
-		return nil, errRejected("the claim %q is neither a string nor a list of strings", groupsClaim(c)).
-			WithHint("select a nested claim with dots, as in realm_access.roles")
-	case unverified && (c.UserClaim == "email" || c.GroupsClaim == "email"):
+	}
+	c := config.OIDC
+	login := loginClaims{token: token, userinfo: userinfo}
+
+	groups, err := login.groups(groupsClaim(c))
+	if err != nil {
+		return nil, err
+	}
+	reliesOnEmail := c.UserClaim == "email" || c.GroupsClaim == "email"
+	if reliesOnEmail && login.emailIsUnverified() {
 		return nil, errRejected("the provider has not verified the email address (email_verified is false)").
 			WithHint("verify the address at the identity provider, or use another claim")
 	}
+	user, err := login.userName(c)
+	if err != nil {
+		return nil, err
+	}
 
 	person := new(fleet.Person)
-	for _, name := range userClaims(c) {
-		if name == "email" && unverified {
-			continue
-		}
-		if person.User == "" {
-			person.User, _ = scalar(find(name))
-		}
-	}
-	if person.User == "" && c.UserClaim != "" {
-		names := slices.AppendSeq(slices.Collect(maps.Keys(own)), maps.Keys(info))
-		slices.Sort(names)
-		return nil, errRejected("the provider sent no text in the user claim %q", c.UserClaim).
-			WithHint("check the scopes, or choose one of %.400q", strings.Join(slices.Compact(names), " "))
-	}
-
 	person.Subject = subject
-	person.User = cmp.Or(person.User, subject)
+	person.User = cmp.Or(user, subject)
 	if err := notification.CheckText(person.Subject, sso.MaxField); err != nil {
 		return nil, errRejected("invalid subject: %v", err)
 	}

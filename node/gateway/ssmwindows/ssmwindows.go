@@ -4,7 +4,6 @@
 package ssmwindows
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -55,12 +54,14 @@ func createWindow(
 	ctx context.Context, c *call.Call, req *model.CreateMaintenanceWindowRequest,
 ) (*model.CreateMaintenanceWindowResult, error) {
 	v, err := objects.Create(ctx, c, objects.Window, req.Name, req.ClientToken, func(ch *objects.Change) error {
+		// The result of an update has all fields of a window, so it serves as their common form.
 		w := new(fleet.Window)
 		setWindowFields(w, shapes.Convert[model.UpdateMaintenanceWindowResult](req))
 		ch.Annotate(windowRegisteredOnly, !req.AllowUnassociatedTargets)
-		tagErr := ch.Tag(nil, req.Tags)
-		storeErr := storeWindow(ctx, c, ch, new(fleet.DefinitionView), w)
-		return cmp.Or(tagErr, storeErr)
+		if err := ch.Tag(nil, req.Tags); err != nil {
+			return err
+		}
+		return storeWindow(ctx, c, ch, new(fleet.DefinitionView), w)
 	})
 	if fleet.KindOf(err) == fleet.TooLarge {
 		return nil, awserr.Recode(err, fleet.TooLarge, awserr.LimitExceeded)
@@ -116,7 +117,9 @@ func (w *storedWindow) describe(state *fleet.WindowView) *model.GetMaintenanceWi
 		d.ScheduleOffset = new(w.ScheduleOffset)
 	}
 
-	if zone, err := schedule.Zone(strings.TrimSpace(w.ScheduleTimezone)); err == nil && d.Enabled && state.Next.Nanos() != 0 {
+	runsAgain := d.Enabled && state.Next.Nanos() != 0
+	zone, err := schedule.Zone(strings.TrimSpace(w.ScheduleTimezone))
+	if runsAgain && err == nil { // the field is optional, so an unknown zone only omits it
 		d.NextExecutionTime = windowTime(time.Unix(0, state.Next.Nanos()).In(zone))
 	}
 	return d
@@ -136,8 +139,11 @@ func getWindow(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindo
 		return nil, err
 	}
 	states, err := c.API.Windows(ctx, w.stored.Name)
+	if err != nil {
+		return nil, err
+	}
 	if len(states) == 0 {
-		return nil, cmp.Or(err, objects.Window.NotFound(w.id()))
+		return nil, objects.Window.NotFound(w.id())
 	}
 	return w.describe(&states[0]), nil
 }
@@ -145,30 +151,42 @@ func getWindow(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindo
 func updateWindow(
 	ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowRequest,
 ) (*model.UpdateMaintenanceWindowResult, error) {
-	to := new(model.UpdateMaintenanceWindowResult)
-	return to, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
-		toggle, err := w.pauseToggle(ctx, c)
-		if err != nil {
-			return err
-		}
-		paused := toggle.From != 0
-
-		old := w.describe(&fleet.WindowView{Paused: paused})
-		const required = "Name Schedule Duration Cutoff AllowUnassociatedTargets"
-		*to, err = updatedWindowFields[model.UpdateMaintenanceWindowResult](c, old, required)
-		if err != nil {
-			return err
-		}
-		to.Enabled = shapes.ValueOr(req.Enabled, old.Enabled)
-		if to.Enabled != old.Enabled {
-			ch.Labels = []fleet.LabelMove{toggle}
-		}
-
-		setWindowFields(w.Window, *to)
-		ch.Rename(to.Name)
-		ch.Annotate(windowRegisteredOnly, !to.AllowUnassociatedTargets)
-		return nil
+	var result *model.UpdateMaintenanceWindowResult
+	err := editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) (err error) {
+		result, err = w.applyUpdate(ctx, c, req, ch)
+		return err
 	})
+	if err != nil {
+		return nil, err
+	}
+	return result, nil
+}
+
+// applyUpdate edits w and ch as a request asks, and returns the window's new fields.
+func (w *storedWindow) applyUpdate(
+	ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowRequest, ch *objects.Change,
+) (*model.UpdateMaintenanceWindowResult, error) {
+	toggle, err := w.pauseToggle(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	paused := toggle.From != 0 // only a paused window has a version to take the label from
+
+	old := w.describe(&fleet.WindowView{Paused: paused})
+	const required = "Name Schedule Duration Cutoff AllowUnassociatedTargets"
+	updated, err := updatedWindowFields[model.UpdateMaintenanceWindowResult](c, old, required)
+	if err != nil {
+		return nil, err
+	}
+	updated.Enabled = shapes.ValueOr(req.Enabled, old.Enabled)
+	if updated.Enabled != old.Enabled {
+		ch.Labels = []fleet.LabelMove{toggle}
+	}
+
+	setWindowFields(w.Window, updated)
+	ch.Rename(updated.Name)
+	ch.Annotate(windowRegisteredOnly, !updated.AllowUnassociatedTargets)
+	return &updated, nil
 }
 
 // pauseToggle returns the label move that pauses an enabled window, or resumes a paused one.

@@ -21,7 +21,7 @@ func (o *Options) RepairFiles(ctx context.Context) {
 // checkDataFiles checks every file in the data directory. It adds no finding if all are intact.
 func (e *examination) checkDataFiles(ctx context.Context) {
 	if e.denied {
-		return // dataDir reports this
+		return // checkDataDir reports this
 	}
 
 	for _, repair := range e.repairs {

@@ -65,7 +65,7 @@ func tryWrite(dataDir string) error {
 // checkForeignFiles warns if the data directory contains files that do not belong to fleet.
 func (e *examination) checkForeignFiles() {
 	dir := e.Config.DataDir
-	_, others, _ := enrollment.Contents(dir) // the dataDir check already reports an unusable directory
+	_, others, _ := enrollment.Contents(dir) // checkDataDir already reports an unusable directory
 	others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "fleet.yaml" })
 	if len(others) > 0 {
 		text := fmt.Sprintf("%s has other files (%s); fleet keeps them, but makes the directory traversable for all users",

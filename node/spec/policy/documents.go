@@ -17,8 +17,9 @@ const (
 	CarriedTypes      = "FleetStoredTypes"
 )
 
-// PackageCheckParameter is document.PackageCheckNeedsUpgrade. Rules need not list it, because it is
-// removed from a command's Request. It cannot join isCarried: Apply calls that at every feature level.
+// PackageCheckParameter marks a command that only checks a software package. fleet adds it, but
+// isAddedByFleet must not list it: voters of release 0.4.0 do not, and all voters must reach the same
+// decision. From feature level 7, it is instead removed from a Request before the check.
 const PackageCheckParameter = "FleetPackageCheckNeedsUpgrade"
 
 // SecretMark starts the text that a host replaces with a secret.
@@ -95,7 +96,7 @@ func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem stri
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Parameters)) {
 		if !isAddedByFleet(name) && slices.ContainsFunc(r.Parameters[name], mentionsSecret) {
-			return fmt.Sprintf("does not allow a secret in the %s%s", parameterOf(name), d.Name)
+			return fmt.Sprintf("does not allow a secret in the %s", describeParameter(name, d.Name))
 		}
 	}
 	return checkParameters(d, r.Parameters)
@@ -106,7 +107,7 @@ func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem stri
 func checkParameters(d *fleet.DocumentRule, parameters map[string][]string) (problem string) {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		if _, listed := d.Parameters[name]; !listed && !isAddedByFleet(name) {
-			return fmt.Sprintf("does not allow the %s%s", parameterOf(name), d.Name)
+			return fmt.Sprintf("does not allow the %s", describeParameter(name, d.Name))
 		}
 	}
 
@@ -114,15 +115,19 @@ func checkParameters(d *fleet.DocumentRule, parameters map[string][]string) (pro
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		allowed := d.Parameters[name]
 		if !withinValues(parameters[name], allowed) {
-			return fmt.Sprintf("requires the %s%s to be %s", parameterOf(name), d.Name, strings.Join(allowed, " or "))
+			return fmt.Sprintf("requires the %s to be %s", describeParameter(name, d.Name), strings.Join(allowed, " or "))
 		}
 	}
 	return ""
 }
 
-func parameterOf(name string) string { return "parameter " + name + " of " }
+// describeParameter names a parameter in a denial. DeniesParameter looks for the same words.
+func describeParameter(name, document string) string {
+	return "parameter " + name + " of " + document
+}
 
 // DeniesParameter reports whether a denial from Check is about a parameter of the document.
 func DeniesParameter(err error, name string) bool {
-	return strings.Contains(err.Error(), parameterOf(name))
+	const anyDocument = ""
+	return strings.Contains(err.Error(), describeParameter(name, anyDocument))
 }
