@@ -1,6 +1,6 @@
 package engine
 
-// A halted rollout starts no more hosts, and never activates its revision. This file decides when
+// A halted rollout starts no further hosts, and never activates its revision. This file decides when
 // a rollout halts by itself, and when it stops waiting for the hosts that it has started.
 //
 // Patch installations are exempt from both rules: hosts do not undo them, and go offline to reboot.

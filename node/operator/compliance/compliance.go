@@ -294,7 +294,7 @@ func (f *findings) markViolations(named map[string][]*Verdict) (others []Verdict
 // maxNamesakes bounds the extra queries of resolveDuplicateNames.
 const maxNamesakes = 16
 
-// resolveDuplicateNames finds out which of the hosts that share a name break a rule. Most
+// resolveDuplicateNames determines which of the hosts that share a name break a rule. Most
 // rules select, group or join by name, so it runs the rule with one such host at a time.
 // Round N keeps the Nth host of each name and excludes its namesakes. The verdicts in named
 // are updated in place.

@@ -1,6 +1,6 @@
 package actions
 
-// A CheckRule is how a host finds out what a step would change, without changing it.
+// A CheckRule is how a host determines what a step would change, without changing it.
 type CheckRule int
 
 // Values of CheckRule. An action without a rule gets the first, so it never runs during a check.
