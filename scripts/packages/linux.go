@@ -51,7 +51,7 @@ func write(o options, name string, packager nfpm.Packager) (err error) {
 
 // describe is the package's metadata and contents.
 func describe(o options, name string) (*nfpm.Info, error) {
-	contents, err := stage(o, name)
+	contents, err := listStagedFiles(o, name)
 	if err != nil {
 		return nil, err
 	}

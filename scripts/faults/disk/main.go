@@ -60,7 +60,7 @@ func run(seed uint64, dirs []string) (err error) {
 
 	lines := bufio.NewScanner(os.Stdin)
 	for lines.Scan() {
-		answer, err := r.command(strings.Fields(lines.Text()))
+		answer, err := r.runCommand(strings.Fields(lines.Text()))
 		if err != nil {
 			answer = err.Error()
 		}
@@ -286,7 +286,7 @@ func (d *disk) change(do func() syscall.Errno) syscall.Errno {
 	d.wait()
 	d.room.mu.Lock()
 	defer d.room.mu.Unlock()
-	return d.stepped(do)
+	return d.runBetweenWriteSteps(do)
 }
 
 // sync makes a file durable.
@@ -303,7 +303,7 @@ func (d *disk) sync(f *file) syscall.Errno {
 	if d.broken {
 		return syscall.EIO
 	}
-	return d.stepped(func() syscall.Errno {
+	return d.runBetweenWriteSteps(func() syscall.Errno {
 		f.sync()
 		return 0
 	})

@@ -111,7 +111,7 @@ func (n *node) Setattr(_ context.Context, _ fs.FileHandle, in *fuse.SetAttrIn, o
 
 // add links a file into this directory.
 func (n *node) add(ctx context.Context, name string, f *file, out *fuse.EntryOut) (made *fs.Inode, errno syscall.Errno) {
-	errno = n.disk.grow(func() syscall.Errno {
+	errno = n.disk.changeIfSpaceLeft(func() syscall.Errno {
 		if n.file.names[name] != nil {
 			return syscall.EEXIST
 		}
@@ -209,7 +209,7 @@ func (n *node) Read(_ context.Context, _ fs.FileHandle, dest []byte, at int64) (
 }
 
 func (n *node) Write(_ context.Context, _ fs.FileHandle, b []byte, at int64) (uint32, syscall.Errno) {
-	errno := n.disk.grow(func() syscall.Errno {
+	errno := n.disk.changeIfSpaceLeft(func() syscall.Errno {
 		n.file.write(b, int(at))
 		return 0
 	})
