@@ -35,7 +35,6 @@ type trip struct {
 }
 
 func newTrip(t *testing.T, osRelease string, programs ...string) *trip {
-	testcheck.Long(t)
 	pkgtest.NeedPrograms(t, append(programs, "gpg")...)
 	if os.Geteuid() != 0 {
 		t.Skip("the package managers require root")
@@ -139,6 +138,7 @@ func (r *trip) fetch(s pkgmanager.Sharer, update patchspec.Target) {
 }
 
 func TestAptWithCDROMAndSHA512(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	r := newTrip(t, "ID=debian\nVERSION_ID=12\n", "apt-get", "dpkg-deb", "gpgv")
 	for _, name := range []string{"apt-get", "apt-config", "apt-cache"} {
@@ -230,6 +230,7 @@ func (r *trip) exportRPM(update patchspec.Target) {
 
 // dnf is slow to start, so one repository has the traits of all vendors.
 func TestDnfWithVendorTraits(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	r := newDnfTrip(t, "ID=rocky\nVERSION_ID=10.2\n")
 
@@ -272,6 +273,7 @@ gpgkey=VENDOR/key.asc
 
 // The repository of an installed release of Amazon Linux never gets updates.
 func TestAmazonLinuxRequestsLatest(t *testing.T) {
+	testcheck.Long(t)
 	t.Parallel()
 	r := newDnfTrip(t, "ID=amzn\nVERSION_ID=2023\n")
 	r.write("/etc/yum.repos.d/vendor.repo", "[vendor]\nname=vendor\nmirrorlist=VENDOR/mirrors/$releasever/mirror.list\n")
