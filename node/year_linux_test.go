@@ -205,6 +205,16 @@ func TestYearTour(t *testing.T) {
 	}
 }
 
+// Host n4 joins an association whose script reboots, just as a new version is rolled out to it.
+func TestYearRolloutBehindReboot(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	steps := parseSteps(`label n4 a; associate s1 tester b reboot; settle; audit; label n4 b; associate s1 tester all ok; audit`)
+	if output, passed := play(t, steps); !passed || strings.Contains(output, "NOT DONE") {
+		t.Fatal(output)
+	}
+}
+
 func TestShorten(t *testing.T) {
 	t.Parallel()
 	needed := parseSteps("crash n1; wait 5s; boot")

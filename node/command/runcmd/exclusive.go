@@ -64,11 +64,11 @@ func (r *Runner) acquireExclusive(ctx context.Context) (release func(), err erro
 	}
 }
 
-// countOthersLocked returns how many running commands the caller of exclusive must wait for. It
-// omits a patch installation that is itself waiting for running work, which would be a deadlock.
+// countOthersLocked returns how many running commands the caller of acquireExclusive must wait for. It
+// omits installations and rollouts that are themselves waiting for running work, which would be a deadlock.
 func (r *Runner) countOthersLocked() int {
 	const self = 1
-	return len(r.running) - self - r.countYieldingLocked()
+	return len(r.running) - self - r.countYieldingLocked() - r.countBehindRebootLocked()
 }
 
 // releaseExclusive ends exclusive access, or the wait for it.

@@ -327,7 +327,7 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 // run runs a started command, resuming from past if it is not nil, and journals the result.
 func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, past *progress) {
 	// Only the command of an association's rollout has an observer, which can decide to skip it.
-	observer := r.observerOf(running, j)
+	observer := r.observerOf(running, e.Key, j)
 	if observer != nil && observer.Skip.Reason != "" {
 		r.finish(ctx, e, observer.Skip, &Detail{})
 		r.removeDirs(e.Key)

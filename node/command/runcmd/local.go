@@ -17,6 +17,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
+	"fleet/node/spec/association"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
 )
@@ -47,10 +48,11 @@ type Observer struct {
 
 // Local is a local run. It is not journaled, so the caller must persist its state.
 type Local struct {
-	ID         fleet.CommandID
-	Document   []byte
-	Parameters []byte // as in a Delivery
-	RunAs      string
+	Association string
+	ID          fleet.CommandID
+	Document    []byte
+	Parameters  []byte // as in a Delivery
+	RunAs       string
 
 	// Resume continues a run that started before an agent restart. If that is impossible, the
 	// run's last process, Leftover, is killed and the outcome is Interrupted.
@@ -282,10 +284,15 @@ func (r *Runner) recordProcess(k journal.Key, j *job, s journal.Spawned) error {
 
 // observerOf returns the observer of a rollout's command, or nil. Only voters can send a
 // command with a derived ID.
-func (r *Runner) observerOf(ctx context.Context, j *job) *Observer {
+func (r *Runner) observerOf(ctx context.Context, k journal.Key, j *job) *Observer {
 	mark := j.parameters[document.Association]
 	if mark == nil || r.cfg.Rollout == nil || !fleet.IsDerivedID(string(j.ticket.Command)) {
 		return nil
+	}
+
+	if parsed, ok := association.MarkOf(mark); ok {
+		r.setAwaitedAssociation(k, parsed.Name)
+		defer r.setAwaitedAssociation(k, "")
 	}
 	return r.cfg.Rollout(ctx, j.ticket, mark, j.parameters)
 }

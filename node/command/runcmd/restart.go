@@ -59,6 +59,10 @@ func (r *Runner) saveAndReboot(ctx context.Context, e *journal.Entry, j *job, p 
 
 	step := j.steps[len(p.Steps)].Name // the first unfinished one
 	r.cfg.Logger.Warn("rebooting host as requested by command", "command", k.Command, "step", step)
+	if j.local != nil {
+		unmark := r.markRebooting(j.local.Association)
+		defer unmark()
+	}
 	o, detached = r.rebootWhenPermitted(ctx, k, rebootDeadline(e, j), code)
 	if detached {
 		return o, true
@@ -73,7 +77,7 @@ func (r *Runner) saveAndReboot(ctx context.Context, e *journal.Entry, j *job, p 
 }
 
 // rebootWhenPermitted waits until the host may reboot, and reboots it. until is as in awaitReboot,
-// and the results are those of restart.
+// and the results are those of saveAndReboot.
 func (r *Runner) rebootWhenPermitted(ctx context.Context, k journal.Key, until int64, code int32) (o Outcome, detached bool) {
 	release, err := r.awaitReboot(ctx, k, until)
 	if err != nil {
@@ -92,7 +96,7 @@ func (r *Runner) rebootWhenPermitted(ctx context.Context, k journal.Key, until i
 	return stoppedDuringReboot(ctx, code)
 }
 
-// stoppedDuringReboot returns the results of restart once ctx is done, because the command was
+// stoppedDuringReboot returns the results of saveAndReboot once ctx is done, because the command was
 // canceled or the agent is stopping.
 func stoppedDuringReboot(ctx context.Context, code int32) (o Outcome, detached bool) {
 	if errors.Is(context.Cause(ctx), errCancelled) {

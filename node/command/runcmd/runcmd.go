@@ -220,6 +220,7 @@ type Runner struct {
 	open            int                                     // accepted, without a result
 	fresh           []journal.Key                           // finished, the reporter has not seen them yet
 	unreported      int                                     // finished and not acknowledged
+	rebooting       map[string]bool                         // the associations whose local runs have requested a reboot
 	exclusiveWake   chan struct{}                           // set while a step holds or awaits exclusive access; signaled when a command ends
 	attendedBlocked bool                                    // the exclusive step now also blocks attended commands
 	dismissed       chan struct{}                           // Task.Dismissed

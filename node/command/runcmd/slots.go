@@ -33,6 +33,8 @@ type queued struct {
 	claim    claim
 	yielding bool   // see awaitUnattended
 	waiting  string // see Pending
+
+	awaitedAssociation string // see rebootwait.go
 }
 
 // queuedOf returns the scheduling state for a journal entry. If the ticket cannot be parsed, a

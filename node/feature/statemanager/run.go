@@ -237,13 +237,14 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 	}
 
 	return k.host.Runner().RunLocal(ctx, runcmd.Local{
-		ID:         r.CommandId,
-		Document:   job.Document,
-		Parameters: wire.MustMarshal(job.Parameters),
-		RunAs:      job.RunAs,
-		Resume:     resume,
-		Leftover:   r.Spawned,
-		Starting:   func() error { return k.begin(name, r) },
+		Association: name,
+		ID:          r.CommandId,
+		Document:    job.Document,
+		Parameters:  wire.MustMarshal(job.Parameters),
+		RunAs:       job.RunAs,
+		Resume:      resume,
+		Leftover:    r.Spawned,
+		Starting:    func() error { return k.begin(name, r) },
 		Spawned: func(s journal.Spawned) error {
 			r.Spawned = &s
 			return k.begin(name, r)
