@@ -81,7 +81,7 @@ func TestVerbs(t *testing.T) {
 		code     int
 		out, err string // regular expressions for stdout and stderr
 	}{
-		{"status", 0, `(?s)host +node01.*quorum +reached.*nodes +3  3 Online`, `^WARNING  this fleet has one voter.*\n +add two more voters: fleet quorum add.*\nadvice   dev is the only administrator.*\n$`},
+		{"status", 0, `(?s)host +node01.*quorum +reached.*nodes +3  3 Online`, `^WARNING  this fleet has one voter.*\n +add two more voters: fleet quorum add.*\nadvice   dev is the only administrator.*\nadvice   no scheduled backup.*\n$`},
 		{"status -o name", 0, `^dev\n$`, ``},
 		{"status -o json", 0, `"LeaderName": "node01"`, ``},
 		{"node ls", 0, `(?s)NAME +ID +ROLE.*node01 .* leader +Online.*node02 .*env=dev`, ``},

@@ -36,7 +36,7 @@ func (c cutConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// Repeating an interrupted apply makes the fleet match the folder. An export then reproduces
+// An interrupted apply stores nothing, and repeating it makes the fleet match. An export then reproduces
 // the folder byte for byte.
 func TestApplyResumesAfterDisconnect(t *testing.T) {
 	testcheck.Long(t)
@@ -70,8 +70,8 @@ func TestApplyResumesAfterDisconnect(t *testing.T) {
 	}
 	w.Dial = nil
 	_, names, _ := w.runOutput(t, "document", "ls", "-o", "name")
-	if n := strings.Count(names, "\n"); n == 0 || n == files {
-		t.Fatalf("%d of %d documents exist after the disconnect; want a partial apply", n, files)
+	if n := strings.Count(names, "\n"); n != 0 {
+		t.Fatalf("%d of %d documents exist after the disconnect; want none", n, files)
 	}
 	if code, out, stderr := w.runOutput(t, "apply", dir); code != cmdenv.ExitDone {
 		t.Fatalf("apply again: %d\n%s%s", code, out, stderr)
