@@ -129,7 +129,7 @@ func (r *Responder) Respond(
 		resp.Trust = trust.Raw()
 	}
 
-	// A member that was removed from the quorum gets no more Raft traffic, so the heartbeat reply tells it.
+	// Raft does not contact a member after its removal from the quorum, so the heartbeat reply tells it.
 	resp.Outside = req.Quorum && r.cfg.Member.Raft.Outside(peer.Node)
 	hostListComplete := r.changes.Answer(store, req, resp) // adds the host list's changes to resp
 

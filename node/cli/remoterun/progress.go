@@ -51,7 +51,7 @@ func (p *Progress) Show(a *Answers, now time.Time) {
 	for i, line := range lines {
 		lines[i] = display.CutWidth(display.EscapeCell(line), cmp.Or(p.width, progressWidth))
 	}
-	_, _ = io.WriteString(p.W, p.eraseSequence()+strings.Join(lines, "\n"))
+	_, _ = io.WriteString(p.W, p.eraseSequence()+strings.Join(lines, "\n")) // progress is optional; a failed write must not end the command
 	p.last = now
 	p.rows = len(lines)
 }
@@ -106,7 +106,7 @@ func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 // Clear erases the display, so that other output can take its place.
 func (p *Progress) Clear() {
 	if p.rows > 0 {
-		_, _ = io.WriteString(p.W, p.eraseSequence())
+		_, _ = io.WriteString(p.W, p.eraseSequence()) // at worst, the progress lines stay on the screen
 		p.rows = 0
 	}
 }

@@ -189,6 +189,7 @@ func notReadyResponse(err error) (*rpc.DeliverResponse, error) {
 func (o *Orders) query(_ context.Context, req *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error) {
 	a, ok := o.Query(req.Command, req.Attempt)
 	if !ok {
+		// The leader recognizes a lost command by its ID in this error; see dispatch/lost.go.
 		return nil, fleet.Errorf(fleet.NotFound, "command %s attempt %d not found on this host", req.Command, req.Attempt)
 	}
 	return response(a), nil

@@ -37,12 +37,22 @@ func (d *Draft) upgradeWarnings(steps []string, release string, isOld func(fleet
 	if len(steps) == 0 {
 		return nil
 	}
-	old := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool { return !isOld(n) })
+	old := d.hostsWhere(isOld)
 	if len(old) == 0 {
 		return nil
 	}
 	return []fleet.Warning{d.warning("Document", "upgrade those hosts first: fleet upgrade --help",
 		"step %s needs release %s, and will fail on %s", steps[0], release, fleet.FewOf(targets.Names(old)))}
+}
+
+// hostsWhere returns those of the association's hosts that meet a condition.
+func (d *Draft) hostsWhere(matches func(fleet.NodeView) bool) (hosts []fleet.NodeView) {
+	for _, n := range d.hosts() {
+		if matches(n) {
+			hosts = append(hosts, n)
+		}
+	}
+	return hosts
 }
 
 // hookWarnings names the hosts that are too old for the association's hooks.
@@ -51,7 +61,7 @@ func (d *Draft) hookWarnings() []fleet.Warning {
 	if len(hooks) == 0 {
 		return nil
 	}
-	old := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool { return !targets.Before050(n) })
+	old := d.hostsWhere(targets.Before050)
 	if len(old) == 0 {
 		return nil
 	}

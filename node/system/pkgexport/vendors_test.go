@@ -208,6 +208,9 @@ func dnfPlugin(name, line string) string {
 // of the connected machine in /outside.
 func (r *trip) exportRPM(update patchspec.Target) {
 	plugins := pkgtool.MatchingFiles(os.Getenv("DNF_PLUGINS_ROOT") + "/usr/lib/python3*/*-packages/dnf-plugins")
+	if len(plugins) == 0 && os.Getenv("FLEET_REQUIRE_TOOLS") != "" {
+		r.t.Fatal("DNF_PLUGINS_ROOT has no dnf plugins")
+	}
 	if len(plugins) == 0 {
 		r.t.Skip("set DNF_PLUGINS_ROOT to an unpacked dnf-plugins-core")
 	}
