@@ -38,6 +38,9 @@ type SnapshotCreated struct {
 	Size     int64    `json:"Size"`
 	Notes    []string `json:"Notes,omitempty"`
 
+	// Incomplete is set if some hosts cannot get all of their updates. Notes has the reasons.
+	Incomplete bool `json:"Incomplete,omitempty"`
+
 	// OriginsChecked is false on a peer before release 0.5.0, which ignores KnownOnly.
 	OriginsChecked bool `json:"OriginsChecked,omitempty"`
 

@@ -68,6 +68,10 @@ type Sources struct {
 	Repositories []RPMRepository   `json:"Repositories,omitempty"`
 	Variables    map[string]string `json:"Variables,omitempty"`
 	Modules      map[string]string `json:"Modules,omitempty"` // the files of modules.d
+
+	// KeyIDs identifies the keys that dnf can use, including those in the rpm database. It is nil for a
+	// host before release 0.5.0.
+	KeyIDs []string `json:"KeyIDs,omitzero"`
 }
 
 // AptList is one package list of an apt source.

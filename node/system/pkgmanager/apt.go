@@ -24,18 +24,19 @@ type apt struct {
 
 // UpdateLists fails if any package list could not be read, even where apt only warns.
 func (a *apt) UpdateLists(ctx context.Context) error {
-	_, warnings, err := a.ReadBoth(ctx, "apt-get", "update", "-q", "-o", "APT::Update::Error-Mode=any")
+	progress, warnings, err := a.ReadBoth(ctx, "apt-get", "update", "-q", "-o", "APT::Update::Error-Mode=any")
 	if pkgtool.FailedWith(err, "changed its '") {
 		return fmt.Errorf("%w (to accept this: apt-get update --allow-releaseinfo-change)", err)
 	}
 	if err != nil {
-		return err
+		return newAptUpdateError(err, progress)
 	}
 
 	for line := range strings.Lines(warnings) {
 		skippedList := strings.HasPrefix(line, "W: Skipping acquire") && strings.Contains(line, "Packages'")
 		if skippedList || strings.HasPrefix(line, "W: Failed to fetch") {
-			return fmt.Errorf("apt-get: %s", strings.TrimSpace(strings.TrimPrefix(line, "W: ")))
+			warning := strings.TrimSpace(strings.TrimPrefix(line, "W: "))
+			return newAptUpdateError(fmt.Errorf("apt-get: %s", warning), progress)
 		}
 	}
 	return nil

@@ -49,7 +49,7 @@ func aptConfig(s *exportspec.Sources, root, listsDir string) string {
 APT { Architecture %q; Architectures { "%s"; }; Install-Recommends "true"; Install-Suggests "false"; Get::Always-Include-Phased-Updates "true"; };
 Acquire { GzipIndexes "false"; IndexTargets::deb::Packages::KeepCompressed "false"; Retries "3"; Retries::Delay "false"; Check-Valid-Until "true"; };
 Acquire { AllowInsecureRepositories "false"; AllowWeakRepositories "false"; };
-APT::Sandbox::User "root"; Debug::NoLocking "true";
+APT::Sandbox::User "root"; Debug::NoLocking "true"; APT::Get::List-Cleanup "false";
 `, s.Architectures[0], strings.Join(s.Architectures, `"; "`))
 
 	for key, path := range aptImitationPaths {

@@ -276,10 +276,7 @@ func (s *aptSharer) updateFromCopies(ctx context.Context, age indexAge) error {
 	if age == oldIndexes {
 		s.addOptions("-o", "Acquire::Check-Valid-Until=false")
 	} else if s.Snapshot != nil {
-		// A snapshot's indexes need only have been valid when it was created, which checkAge
-		// verifies. Keep apt from comparing their expiry with the current time.
-		const twentyYears = 20 * 365 * 24 * 60 * 60
-		s.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", twentyYears))
+		s.ignoreExpirySinceSnapshot()
 	}
 
 	if err := s.update(ctx); err != nil {
@@ -289,19 +286,40 @@ func (s *aptSharer) updateFromCopies(ctx context.Context, age indexAge) error {
 	return nil
 }
 
+// ignoreExpirySinceSnapshot keeps apt from comparing the expiry of indexes with the current time. Those
+// of a snapshot need only have been valid when it was created, which checkAge verifies.
+func (s *aptSharer) ignoreExpirySinceSnapshot() {
+	const twentyYears = 20 * 365 * 24 * 60 * 60
+	s.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", twentyYears))
+}
+
+// findCopy returns the verifier's target for one of the host's own.
+func findCopy(own aptTarget, copies []aptTarget) (aptTarget, error) {
+	// apt names a list after its URL, so the copy's name ends with the original's.
+	suffix := "_verify_mirror_" + strings.TrimPrefix(filepath.Base(own["Filename"]), "_")
+	i := slices.IndexFunc(copies, func(c aptTarget) bool { return strings.HasSuffix(c["Filename"], suffix) })
+	if i < 0 {
+		return nil, fmt.Errorf("the source at %s cannot be read from a peer or snapshot", own["Sourcesentry"])
+	}
+	return copies[i], nil
+}
+
+// copyPath returns the path from which a verifier reads the list of its target.
+func (t aptTarget) copyPath() (string, error) {
+	return url.PathUnescape(strings.TrimPrefix(t["URI"], "copy:"))
+}
+
 // placeLists gets the peer's files for each of the host's own targets. It returns where the verifier
 // will store them if it accepts them, by their names in the host's lists directory.
 func (s *aptSharer) placeLists(get IndexGetter, own, copies []aptTarget, age indexAge) (map[string]string, error) {
 	paths := map[string]string{}
 	for _, t := range own {
-		// apt names a list after its URL, so the copy's name ends with the original's.
-		suffix := "_verify_mirror_" + strings.TrimPrefix(filepath.Base(t["Filename"]), "_")
-		i := slices.IndexFunc(copies, func(c aptTarget) bool { return strings.HasSuffix(c["Filename"], suffix) })
-		if i < 0 {
-			return nil, fmt.Errorf("the source at %s cannot be read from a peer", t["Sourcesentry"])
+		local, err := findCopy(t, copies)
+		if err != nil {
+			return nil, err
 		}
 
-		found, err := placeList(get, t, copies[i], paths)
+		found, err := placeList(get, t, local, paths)
 		if err != nil {
 			return nil, err
 		}
@@ -315,7 +333,7 @@ func (s *aptSharer) placeLists(get IndexGetter, own, copies []aptTarget, age ind
 // placeList puts the files of a target where its local copy reads them, and adds to paths
 // where apt will store them. It reports whether the peer has the target's Release.
 func placeList(get IndexGetter, own, local aptTarget, paths map[string]string) (found bool, err error) {
-	listPath, err := url.PathUnescape(strings.TrimPrefix(local["URI"], "copy:"))
+	listPath, err := local.copyPath()
 	if err != nil {
 		return false, err
 	}
@@ -347,12 +365,18 @@ func (s *aptSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[str
 		}
 		return pkgtool.Link(path, s.dir+"/lists/"+name)
 	})
+	if err != nil && s.Snapshot != nil {
+		return nil, s.importUsableLists(ctx, get, err)
+	}
 	return dates, err
 }
 
-// releaseFields returns the fields in the signed part of a Release file. Anyone can add more as
-// headers of the signature's armor.
-func releaseFields(text string) map[string]string {
+// releaseFields returns the fields in the signed part of a Release file.
+func releaseFields(text string) map[string]string { return pkgtool.ParseFields(signedText(text)) }
+
+// signedText returns the signed part of a Release file. Anyone can add more lines as headers of the
+// signature's armor.
+func signedText(text string) string {
 	text, _, _ = strings.Cut(text, "\n-----BEGIN PGP SIGNATURE")
 
 	// The headers of the message's own armor end at a blank line. The signature covers neither
@@ -366,7 +390,7 @@ func releaseFields(text string) map[string]string {
 		}
 		signed.WriteString(strings.TrimPrefix(line, "- "))
 	}
-	return pkgtool.ParseFields(signed.String())
+	return signed.String()
 }
 
 // releaseDate reads the date in the signed part of a Release file; it is zero if there is none.
@@ -407,6 +431,9 @@ func (s *aptSharer) Locate(_ context.Context, wanted map[patchspec.Target]bool) 
 
 // Check is a no-op for apt, because the package's digest comes from a signed index.
 func (*aptSharer) Check(context.Context, Location) error { return nil }
+
+// MissingPackageKey returns "", because debs are not signed.
+func (*aptSharer) MissingPackageKey(context.Context, string) string { return "" }
 
 func readPackages(path string, wanted map[patchspec.Target]bool, each func(l Location, stanza string)) error {
 	if len(wanted) == 0 {

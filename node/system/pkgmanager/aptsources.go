@@ -87,6 +87,14 @@ func (l *aptList) securedBy(other *aptList) bool {
 	return sameOrigin || mostlyShared || other.suite == l.suite+"-security"
 }
 
+// readRelease returns a suite's stored InRelease or Release file, or "". prefix is its path without that name.
+func readRelease(prefix string) string {
+	if content := pkgtool.ReadSmall(prefix + "InRelease"); len(content) > 0 {
+		return string(content)
+	}
+	return string(pkgtool.ReadSmall(prefix + "Release"))
+}
+
 // oldSource is the age at which a source of security fixes is reported as outdated.
 const oldSource = 30 * 24 * time.Hour
 
@@ -94,11 +102,7 @@ const oldSource = 30 * 24 * time.Hour
 // only when the file has changed, which on an abandoned mirror it never does. A list that has
 // security fixes also gets a note if it is older than oldSource.
 func (l *aptList) checkAge(f *patchscan.Found, at time.Time, enforceExpiry, hasFixes bool) {
-	content := pkgtool.ReadSmall(l.prefix + "InRelease")
-	if len(content) == 0 {
-		content = pkgtool.ReadSmall(l.prefix + "Release")
-	}
-	release := releaseFields(string(content))
+	release := releaseFields(readRelease(l.prefix))
 
 	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && at.After(until) {
 		text := fmt.Sprintf("the Release file of %s expired on %s", l.Names[0], until.UTC().Format(time.DateOnly))

@@ -28,6 +28,7 @@ type Checksum string
 var hashes = map[int]func() hash.Hash{
 	sha1.Size:      sha1.New,
 	sha256.Size224: sha256.New224,
+	sha256.Size:    sha256.New,
 	sha512.Size384: sha512.New384,
 	sha512.Size:    sha512.New,
 }

@@ -227,6 +227,12 @@ func (s *dnfSharer) describe(ctx context.Context, d *exportspec.Description) err
 	s.describeRepositories(d, names)
 	d.Variables = usedVariables(s.variables(ctx, d.Release["VERSION_ID"]), d.Repositories)
 
+	keyIDs, err := s.keyIDs(ctx)
+	if err != nil {
+		return err
+	}
+	d.KeyIDs = append([]string{}, keyIDs...) // nil would mean that they are unknown
+
 	d.Modules = map[string]string{}
 	for _, path := range pkgtool.MatchingFiles(s.Path("/etc/dnf/modules.d/*.module")) {
 		d.Modules[filepath.Base(path)] = string(pkgtool.ReadSmall(path))

@@ -184,20 +184,42 @@ func (im *DnfImitation) planInstall(ctx context.Context, specs []string, options
 	return parseTransaction(out, nil)
 }
 
-// Locate finds versions in the downloaded metadata.
-func (im *DnfImitation) Locate(ctx context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
+// Locate finds versions in the downloaded metadata. If the metadata of some repositories is unusable,
+// it returns a LeftOutError with what it found in the others.
+func (im *DnfImitation) Locate(ctx context.Context, wanted map[patchspec.Target]bool) (all []Location, _ error) {
+	leftOut := new(LeftOutError)
 	for _, id := range im.ids {
-		for _, repomd := range im.cachedRepomdFiles(id) {
-			some, err := locateRPMs(ctx, im.Root, repomd, wanted)
-			if err != nil {
-				return nil, fmt.Errorf("repository %s: %w; copy it with dnf reposync and createrepo_c, add its updateinfo with modifyrepo_c, "+
-					"and add --mirror %[1]s=URL, or leave it out with --skip %[1]s", id, err)
-			}
-			all = append(all, some...)
+		some, err := im.locateIn(ctx, id, wanted)
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
 		}
+		if err != nil {
+			leftOut.add(fmt.Errorf("repository %s: %w; copy it with dnf reposync and createrepo_c, add its updateinfo with modifyrepo_c, "+
+				"and add --mirror %[1]s=URL, or leave it out with --skip %[1]s", id, err))
+		}
+		all = append(all, some...)
+	}
+
+	if !leftOut.isEmpty() {
+		return all, leftOut
 	}
 	return all, nil
 }
+
+// locateIn finds versions in one repository.
+func (im *DnfImitation) locateIn(ctx context.Context, id string, wanted map[patchspec.Target]bool) (all []Location, _ error) {
+	for _, repomd := range im.cachedRepomdFiles(id) {
+		some, err := locateRPMs(ctx, im.Root, repomd, wanted)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, some...)
+	}
+	return all, nil
+}
+
+// ErrNoDownloadCommand means that no package can be downloaded on this machine.
+var ErrNoDownloadCommand = errors.New("dnf has no download command; install dnf-plugins-core")
 
 // failedDownload matches the cause that dnf prints, on stdout only.
 var failedDownload = lazyregexp.New(`(?m)^\[(MIRROR|FAILED)\] .*\S`)
@@ -210,7 +232,7 @@ func (im *DnfImitation) Download(ctx context.Context, versions []patchspec.Targe
 		return errors.New(cause)
 	}
 	if pkgtool.FailedWith(err, "No such command") {
-		return errors.New("dnf has no download command; install dnf-plugins-core")
+		return ErrNoDownloadCommand
 	}
 	return err
 }

@@ -16,7 +16,6 @@ import (
 	"strings"
 
 	"fleet/node/spec/exportspec"
-	"fleet/node/system/pkgtool"
 )
 
 // verify has dnf load the local copies into its cache, which checks them.
@@ -46,7 +45,7 @@ func (s *dnfSharer) verify(ctx context.Context) error {
 // copiesWithRemoteKeys returns the IDs of the copies for whose metadata dnf would download a key.
 func (s *dnfSharer) copiesWithRemoteKeys() (ids []string) {
 	config := s.allSections()
-	for _, dir := range pkgtool.MatchingFiles(s.dir + "/repos/*") {
+	for _, dir := range s.copies() {
 		id := filepath.Base(dir)
 		original, _, _ := strings.Cut(id, oldRepo)
 
@@ -70,7 +69,7 @@ func isRemote(url string) bool { return !strings.HasPrefix(url, "file:") }
 // verifyWithImportedKeys loads the copies with rpm's keys in place of the remote keys of some. Later
 // runs of dnf find the keys in its cache.
 func (s *dnfSharer) verifyWithImportedKeys(ctx context.Context, ids []string) error {
-	keys, err := s.Read(ctx, "rpm", "-qa", "--qf", `%{DESCRIPTION}\n`, "gpg-pubkey")
+	keys, err := s.importedKeys(ctx)
 	if err != nil {
 		return err
 	}

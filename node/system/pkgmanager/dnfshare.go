@@ -57,9 +57,12 @@ func (s *dnfSharer) rebuildOptions() {
 			options = append(options, option)
 		}
 	}
+	for _, id := range s.leftOutIDs() {
+		options = append(options, "--setopt="+id+".enabled=0")
+	}
 
 	// Redirect each repository to its copy, and define a new one for each earlier copy.
-	copies := pkgtool.MatchingFiles(s.dir + "/repos/*")
+	copies := s.copies()
 	for _, dir := range copies {
 		id := filepath.Base(dir)
 		settings := []string{"baseurl=file://" + copyBase(dir), "metalink=", "mirrorlist="}
@@ -261,12 +264,24 @@ func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date tim
 }
 
 func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
-	s.rebuildOptions() // drops the repositories of the previous import
+	// This also drops the repositories of the previous import from dnf's options.
+	if err := s.setLeftOut(nil); err != nil {
+		return nil, err
+	}
 	names, err := s.names(ctx)
 	if err != nil {
 		return nil, err
 	}
 
+	dates, err := s.importAllRepos(ctx, get, names)
+	if err != nil && s.Snapshot != nil {
+		return nil, s.importUsableRepos(ctx, get, names)
+	}
+	return dates, err
+}
+
+// importAllRepos copies and verifies all repositories at once, and returns their dates by name.
+func (s *dnfSharer) importAllRepos(ctx context.Context, get IndexGetter, names map[string]string) (map[string]time.Time, error) {
 	dates := map[string]time.Time{}
 	for id, name := range names {
 		date, found, err := placeRepo(ctx, get, name, copyBase(s.dir+"/repos/"+id))
@@ -331,7 +346,7 @@ func (s *dnfSharer) importOldRepo(
 
 // Locate reads dnf's own copy of the metadata, which it has verified.
 func (s *dnfSharer) Locate(ctx context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
-	for _, dir := range pkgtool.MatchingFiles(s.dir + "/repos/*") {
+	for _, dir := range s.copies() {
 		for _, repomd := range s.cachedRepomdFiles(filepath.Base(dir)) {
 			some, err := locateRPMs(ctx, dir, repomd, wanted)
 			if err != nil {
@@ -357,6 +372,9 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[patchspec.Ta
 		Size     struct {
 			Package int64 `xml:"package,attr"`
 		} `xml:"size"`
+		Time struct {
+			Build float64 `xml:"build,attr"`
+		} `xml:"time"`
 		Location rpmLocation `xml:"location"`
 	}
 	if len(wanted) == 0 {
@@ -379,7 +397,10 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[patchspec.Ta
 		if pathTaken || len(all) > maxEntries*len(wanted) {
 			return fmt.Errorf("the metadata has conflicting entries for %s", t.Line())
 		}
-		all = append(all, newLocation(t, e.Checksum, e.Size.Package, path))
+
+		location := newLocation(t, e.Checksum, e.Size.Package, path)
+		location.built = int64(e.Time.Build)
+		all = append(all, location)
 		return nil
 	})
 	return all, err

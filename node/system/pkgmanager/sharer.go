@@ -32,7 +32,7 @@ type Sharer interface {
 	View() Manager
 
 	// ImportCurrent has the package manager verify a peer's indexes, and returns when each
-	// was published.
+	// was published. For a snapshot, the dates can be missing, and the error can be a LeftOutError.
 	ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error)
 
 	// ImportOld verifies earlier indexes, and adds the wanted versions in them to the view.
@@ -43,6 +43,9 @@ type Sharer interface {
 
 	// Check inspects a package whose digest matches the index.
 	Check(ctx context.Context, l Location) error
+
+	// MissingPackageKey returns the ID of the key that signed a package file if the host lacks it, or "".
+	MissingPackageKey(ctx context.Context, path string) string
 
 	// describe adds the host's sources and packages to its part of a request.
 	describe(ctx context.Context, d *exportspec.Description) error
@@ -61,6 +64,8 @@ type Location struct {
 	Path string
 
 	Checksum Checksum // set instead of File.SHA256 if the index has only another algorithm
+
+	built int64 // Unix time; rpm only
 }
 
 // OpenSharer returns the sharer for the host's package manager, working in dir.
@@ -89,7 +94,7 @@ func OpenSharer(host *pkgtool.Tools, dir string) (Sharer, error) {
 
 func notOnPeer(t *pkgtool.Tools, repository string) error {
 	if t.Snapshot != nil {
-		return fmt.Errorf("it does not have the repository %s; include this host in the next bundle or snapshot", repository)
+		return notInSnapshotError{repository}
 	}
 	return fmt.Errorf("it does not have the repository %s; configure it there as on this host", repository)
 }
