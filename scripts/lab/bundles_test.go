@@ -126,7 +126,7 @@ func TestBundleApt(t *testing.T) {
 	}
 	r.out(1, "create /media/a --request room.req --key carrier.key --add lab-nowhere").Has("cannot add lab-nowhere for any host")
 	r.outside.Sh("mv /srv/vendor/pool/lab-kernel_2.deb /root").OK()
-	r.out(1, "create /media/a --request room.req --key carrier.key").Has("lab-kernel_2.deb +404")
+	r.out(2, "create /media/a --request room.req --key carrier.key").Has("lab-kernel_2.deb +404")
 	r.outside.Sh("mv /root/lab-kernel_2.deb /srv/vendor/pool").OK()
 	r.disk("/media/a", "--add lab-extra").Has(`packages +5\n`)
 	if n := strings.Count(r.mirror.Log(), `.deb HTTP/1.1" 200`); n != 5 {
@@ -277,9 +277,9 @@ func TestBundleDnf(t *testing.T) {
 	if strings.Contains(r.request(0), "hunter2") {
 		t.Error("the request has a password")
 	}
-	r.out(1, "create /media/a --request room.req --key carrier.key").Has("inside").Has("--skip")
+	r.out(2, "create /media/a --request room.req --key carrier.key").Has("inside").Has("--skip")
 	r.outside.Sh(`find /srv -name 'lab-extra-lib*.rpm' -exec mv {} {}.gone ';'`).OK()
-	r.out(1, "create /media/a --request room.req --key carrier.key --skip inside --add lab-extra").Has("lab-extra-lib.*404")
+	r.out(2, "create /media/a --request room.req --key carrier.key --skip inside --add lab-extra").Has("lab-extra-lib.*404")
 	r.outside.Sh(`for f in $(find /srv -name '*.gone'); do mv $f ${f%.gone}; done`).OK()
 	r.disk("/media/a", "--skip inside --add lab-extra")
 	r.fleet(0, "bundle import /media/a --name dec")
@@ -305,7 +305,7 @@ func TestSnapshotFromPeer(t *testing.T) {
 	t.Parallel()
 	p := newPeerPackages(t, 2, func(o *lab.Options) { o.Disk = 400 << 20 })
 	p.hosts[1].Sh("echo 'deb http://127.0.0.1:8001 inside main' >>/etc/apt/sources.list").OK()
-	p.fleet(1, "snapshot create dec --from host1").Has("127.0.0.1:8001.*--skip")
+	p.fleet(2, "snapshot create partial --from host1 --store host2").Has("127.0.0.1:8001.*--skip")
 	p.fleet(0, "snapshot create dec --from host1 --store host2 --skip http://127.0.0.1:8001").Has("only host2 stores").Has("created: .* on host2")
 	p.mirror.Stop()
 	p.fleet(0, "patch install --all --snapshot dec --watch 1s --reboot never --yes").Has("2 compliant")

@@ -294,6 +294,7 @@ func (f *Folder) addPackages(ctx context.Context, r *exportspec.Request, o *Crea
 	x := &pkgexport.Export{ExportOptions: o.ExportOptions, Request: r, Save: f.save, Progress: o.Progress}
 	x.Has = func(file fileset.File) bool { return held[file] != "" || f.has(file) }
 	entries, err := x.Run(ctx)
+	f.Incomplete = x.Incomplete
 	for _, e := range entries {
 		f.Files = append(f.Files, Item{Entry: e, In: held[e.File]})
 	}

@@ -6,6 +6,7 @@ package pkgexport
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/mail"
 	"os"
@@ -34,9 +35,16 @@ func (x *Export) aptURL(l exportspec.AptList) string {
 	return strings.TrimRight(url, "/") + "/"
 }
 
-// aptLists returns a system's lists, except those that the user chose to skip.
+// aptLists returns a system's lists, except those that the user chose to skip, or that cannot be downloaded.
 func (x *Export) aptLists(s *exportspec.Sources) []exportspec.AptList {
-	return slices.DeleteFunc(slices.Clone(s.Lists), func(l exportspec.AptList) bool { return snapshot.Skips(x.Skip, "", l.URL) })
+	usable := slices.DeleteFunc(slices.Clone(s.Lists), func(l exportspec.AptList) bool {
+		return snapshot.Skips(x.Skip, "", l.URL) || slices.Contains(x.badLists, l)
+	})
+
+	// An implied list goes with the last list that implies it.
+	return slices.DeleteFunc(slices.Clone(usable), func(l exportspec.AptList) bool {
+		return isImplied(l, s.Lists) && !isImplied(l, usable)
+	})
 }
 
 // aptSourcesList returns the sources.list of an imitation.
@@ -44,15 +52,13 @@ func (x *Export) aptSourcesList(s *exportspec.Sources) (string, error) {
 	var entries []string
 	lists := x.aptLists(s)
 	for _, l := range lists {
-		// apt adds the list for "all" to any other architecture if the repository has it, but fails
-		// if that list is named and absent.
-		if l.Architecture == "all" && hasSpecificArchitecture(lists, l) {
+		if isImplied(l, lists) {
 			continue
 		}
 
 		url := x.aptURL(l)
 		if !downloadable.MatchString(url) {
-			return "", withRepositoryHint(fmt.Errorf("%s is not an HTTP, FTP or file URL", url))
+			return "", fmt.Errorf("%s is not an HTTP, FTP or file URL", url)
 		}
 		option := "[arch=" + l.Architecture + " target=Packages]"
 		if l.Architecture == "" { // a flat repository
@@ -65,8 +71,12 @@ func (x *Export) aptSourcesList(s *exportspec.Sources) (string, error) {
 	return strings.Join(slices.Compact(entries), ""), nil
 }
 
-// hasSpecificArchitecture reports whether lists has l's source for an architecture other than "all".
-func hasSpecificArchitecture(lists []exportspec.AptList, l exportspec.AptList) bool {
+// isImplied reports whether l is the list for "all" of a source that has another architecture in lists.
+// apt adds such a list if the repository has it, but fails if it is named and absent.
+func isImplied(l exportspec.AptList, lists []exportspec.AptList) bool {
+	if l.Architecture != "all" {
+		return false
+	}
 	return slices.ContainsFunc(lists, func(other exportspec.AptList) bool {
 		sameSource := other.URL == l.URL && other.Suite == l.Suite && other.Component == l.Component
 		return sameSource && other.Architecture != "all"
@@ -83,7 +93,8 @@ func (x *Export) newAptImitation(s *exportspec.Sources, root string) (*pkgmanage
 
 // mergeAptSources returns the lists, architectures and keys of all systems that use apt.
 func (x *Export) mergeAptSources() exportspec.Sources {
-	all := exportspec.Sources{Settings: map[string]string{}}
+	// This machine's keys come first, because of two copies of a key, apt uses the first, even if it has expired.
+	all := exportspec.Sources{Settings: map[string]string{}, Keys: x.vendorKeys()}
 	for _, s := range x.Request.Systems {
 		if len(s.Lists) == 0 {
 			continue
@@ -107,21 +118,30 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 		return nil
 	}
 
-	im, err := x.newAptImitation(&all, x.dir+"/apt")
-	if err != nil {
+	x.Progress("downloading apt's indexes")
+	if err := x.downloadAptLists(ctx, all, all.Lists...); err == nil {
+		return x.noteExpired()
+	}
+
+	if err := x.leaveOutBadAptLists(ctx, all); err != nil {
 		return err
 	}
 
-	x.Progress("downloading apt's indexes")
-	if err := im.UpdateLists(ctx); err != nil {
-		for _, l := range all.Lists {
-			if l.Mirror != "" && pkgtool.FailedWith(err, strings.TrimRight(l.Mirror, "/")) {
-				return withRepositoryHint(fmt.Errorf("%w; that is the first mirror of the repository %s", err, l.URL))
-			}
-		}
+	// Update the remaining lists together, in case a suite was published again in the meantime.
+	if err := x.downloadAptLists(ctx, all, all.Lists...); err != nil {
 		return withRepositoryHint(err)
 	}
 	return x.noteExpired()
+}
+
+// downloadAptLists downloads some lists, with the keys and settings of s.
+func (x *Export) downloadAptLists(ctx context.Context, s exportspec.Sources, lists ...exportspec.AptList) error {
+	s.Lists = lists
+	im, err := x.newAptImitation(&s, x.dir+"/apt")
+	if err != nil {
+		return err
+	}
+	return im.UpdateLists(ctx)
 }
 
 // noteExpired reports expired indexes, which apt accepts if any of the hosts has turned its check off.
@@ -159,13 +179,16 @@ func (x *Export) imitateApt(ctx context.Context, s *exportspec.Sources, root str
 		url := x.aptURL(l)
 		paths, ok := lists.Files(l, url)
 		if !ok {
-			return nil, withRepositoryHint(fmt.Errorf("apt does not accept the source %s %s", url, l.Suite))
+			x.noteLeftOut(suiteName(l), errors.New("apt does not accept the source"))
+			continue
 		}
 
 		for name, path := range paths {
 			if _, statErr := os.Stat(path); statErr != nil {
 				continue // apt stores either InRelease, or Release and its signature
 			}
+			x.checkIndexSigners(s, suiteName(l), path)
+
 			compress := name == l.Name // the package list, but not its Release files
 			addErr := x.addIndex(name, path, compress)
 			firstErr = cmp.Or(firstErr, addErr)

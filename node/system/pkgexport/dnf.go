@@ -105,7 +105,7 @@ func (x *Export) dnfFiles(s *exportspec.Sources, root string) map[string]string 
 	files := map[string]string{"/etc/dnf/dnf.conf": iniSection("main", main)}
 
 	var keyURLs []string
-	for i, key := range s.Keys {
+	for i, key := range slices.Concat(x.vendorKeys(), s.Keys) {
 		path := fmt.Sprint("/keys/", i)
 		files[path] = string(key)
 		keyURLs = append(keyURLs, "file://"+root+path)
@@ -146,12 +146,18 @@ func (x *Export) imitateDnf(ctx context.Context, s *exportspec.Sources, root str
 	}
 
 	x.Progress(s.Product() + ": downloading dnf's indexes")
-	if err := im.UpdateLists(ctx); err != nil {
+	failures, err := im.UpdateUsableLists(ctx)
+	if err != nil {
 		return nil, withRepositoryHint(err)
 	}
 
-	for _, repo := range s.Repositories {
+	for _, repo := range x.rpmRepositories(s) {
+		if failure := failures[repo.ID]; failure != nil {
+			x.noteLeftOut(repo.ID, x.explainDnfFailure(ctx, s, repo, failure))
+			continue
+		}
 		for _, path := range im.IndexFiles(repo.ID) {
+			x.checkIndexSigners(s, repo.ID, path)
 			addErr := x.addIndex(repo.Name+filepath.Base(path), path, false)
 			err = cmp.Or(err, addErr)
 		}

@@ -22,7 +22,6 @@ import (
 	"fleet/node/spec/snapshot"
 	"fleet/node/system/patchscan"
 	"fleet/node/system/pkgmanager"
-	"fleet/node/system/pkgtool"
 )
 
 // Export is one run of an export, which downloads a snapshot of the updates that other hosts need.
@@ -41,6 +40,9 @@ type Export struct {
 	Progress func(text string)
 	Notes    []string // warnings for the user
 
+	// Incomplete is set if some hosts cannot get all of their updates from the snapshot. Notes has the reasons.
+	Incomplete bool
+
 	Root string // of this machine's configuration; empty for "/"
 
 	own     *ownRepositories
@@ -49,6 +51,10 @@ type Export struct {
 	indexes map[string]fileset.File          // the content of each index, by name
 
 	byChecksum map[pkgmanager.Checksum]fileset.File // the packages so far whose index has no SHA-256
+
+	// These could not be downloaded, and are left out.
+	badLists    []exportspec.AptList
+	badPackages []patchspec.Target
 
 	// added has the extra packages that the user named in Add. The value is why the package cannot
 	// be installed, or nil once some host can install it.
@@ -105,15 +111,21 @@ func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
 			return nil, fmt.Errorf("%s: %w", s.Product(), err)
 		}
 	}
+	if x.Incomplete && len(x.indexes) == 0 {
+		return nil, withRepositoryHint(errors.New("no repository could be read"))
+	}
 	for n, err := range x.added {
 		if err != nil {
 			return nil, fleet.Errorf(fleet.NotFound, "cannot add %s for any host: %v", n, err)
 		}
 	}
 
-	for _, c := range chosen {
+	for i, c := range chosen {
 		if err := x.fetch(ctx, c.imitation, c.product, c.wanted, c.optional); err != nil {
 			return nil, fmt.Errorf("%s: %w", c.product, err)
+		}
+		if err := x.checkPackageSigners(ctx, &x.Request.Systems[i].Sources, c.imitation, c.wanted); err != nil {
+			return nil, err
 		}
 	}
 	for _, entries := range x.entries {
@@ -178,9 +190,6 @@ func (x *Export) note(format string, args ...any) {
 
 // withRepositoryHint adds the remedies to an error about a repository.
 func withRepositoryHint(err error) error {
-	if pkgtool.FailedWith(err, "401  Unauthorized") {
-		err = fmt.Errorf("%w; put the password in /etc/apt/auth.conf.d on this machine, because one in a source's URL is not used", err)
-	}
 	return fleet.Errorf(fleet.Conflict, "cannot download the indexes: %s", exportspec.WithoutUser(err.Error())).
 		WithHint("for a repository that this machine cannot use, add --mirror URL=OTHER_URL, or leave it out with --skip URL")
 }

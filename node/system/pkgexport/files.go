@@ -5,6 +5,7 @@ package pkgexport
 // saved only if x.Has reports that it is not available yet.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,7 @@ type downloads struct {
 	listed map[int64][]pkgmanager.Location // the files that the indexes list, by size
 	absent map[patchspec.Target]int64      // the sizes of the versions to download
 	done   map[patchspec.Target]bool       // the versions that are in the snapshot
+	failed map[patchspec.Target]error      // the error of the last download that included a version
 }
 
 // planDownloads records the versions whose files are already available, and returns what is left
@@ -52,7 +54,9 @@ func (x *Export) planDownloads(ctx context.Context, im imitation, wanted, option
 		}
 	}
 	locations, err := im.Locate(ctx, all)
-	if err != nil {
+	if leftOut, ok := errors.AsType[*pkgmanager.LeftOutError](err); ok {
+		x.noteIncomplete("%v", leftOut)
+	} else if err != nil {
 		return nil, err
 	}
 	x.fillKnownDigests(locations)
@@ -61,6 +65,7 @@ func (x *Export) planDownloads(ctx context.Context, im imitation, wanted, option
 		listed: map[int64][]pkgmanager.Location{},
 		absent: map[patchspec.Target]int64{},
 		done:   map[patchspec.Target]bool{},
+		failed: map[patchspec.Target]error{},
 	}
 	for _, l := range locations {
 		d.listed[l.File.Size] = append(d.listed[l.File.Size], l)
@@ -100,11 +105,14 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 		return err
 	}
 
-	for t := range wanted {
+	for _, t := range slices.SortedFunc(maps.Keys(wanted), compareTargets) {
 		if !d.done[t] {
-			return fmt.Errorf("cannot get %s with the checksum that its index lists", t.Line())
+			cause := cmp.Or(d.failed[t], errors.New("cannot get it with the checksum that its index lists"))
+			x.noteIncomplete("%s: left out %s: %v", product, t.Line(), cause)
+			x.badPackages = append(x.badPackages, t)
 		}
 	}
+
 	dropped := 0
 	for t := range optional {
 		if !d.done[t] {
@@ -118,6 +126,8 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 	return nil
 }
 
+func compareTargets(a, b patchspec.Target) int { return strings.Compare(a.Line(), b.Line()) }
+
 // downloadAll downloads the absent versions in batches.
 func (x *Export) downloadAll(ctx context.Context, im imitation, product string, d *downloads) error {
 	var total, received int64
@@ -125,13 +135,13 @@ func (x *Export) downloadAll(ctx context.Context, im imitation, product string, 
 		total += size
 	}
 
-	versions := slices.SortedFunc(maps.Keys(d.absent), func(a, b patchspec.Target) int { return strings.Compare(a.Line(), b.Line()) })
+	versions := slices.SortedFunc(maps.Keys(d.absent), compareTargets)
 	for count := 0; count < len(versions); {
 		x.Progress(fmt.Sprintf("%s: downloaded %d of %d packages, %d of %d MiB",
 			product, count, len(versions), received>>20, total>>20))
 
 		batch, size := d.nextBatch(versions[count:])
-		if err := x.download(ctx, im, batch, d); err != nil {
+		if err := x.downloadBatch(ctx, im, batch, d); err != nil {
 			return err
 		}
 		count += len(batch)
@@ -152,15 +162,49 @@ func (d *downloads) nextBatch(versions []patchspec.Target) (batch []patchspec.Ta
 	return batch, size
 }
 
-// download gets one batch. It identifies the files by their digests, and ignores any that no index lists.
-func (x *Export) download(ctx context.Context, im imitation, versions []patchspec.Target, d *downloads) error {
-	dir := filepath.Join(x.dir, "download")
-	if err := errors.Join(rmtree.All(dir), os.Mkdir(dir, 0o755)); err != nil {
+// downloadBatch downloads some versions together, and then tries each missing one alone, because dnf
+// abandons a batch at its first failure.
+func (x *Export) downloadBatch(ctx context.Context, im imitation, batch []patchspec.Target, d *downloads) error {
+	if err := x.download(ctx, im, batch, d); err != nil {
 		return err
 	}
 
-	// Save the complete files even if the download failed, and report its error afterward.
+	for _, t := range batch {
+		if d.done[t] {
+			continue
+		}
+		if err := x.download(ctx, im, []patchspec.Target{t}, d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (x *Export) emptyDownloadDir() (string, error) {
+	dir := filepath.Join(x.dir, "download")
+	if err := rmtree.All(dir); err != nil {
+		return "", err
+	}
+	return dir, os.Mkdir(dir, 0o755)
+}
+
+// download runs the package manager once, and records the outcome in d. It identifies the files by their
+// digests, and ignores any that no index lists. It returns an error only if the export cannot continue.
+func (x *Export) download(ctx context.Context, im imitation, versions []patchspec.Target, d *downloads) error {
+	dir, err := x.emptyDownloadDir()
+	if err != nil {
+		return err
+	}
+
 	downloadErr := im.Download(ctx, versions, dir)
+	if errors.Is(downloadErr, pkgmanager.ErrNoDownloadCommand) {
+		return downloadErr
+	}
+	for _, t := range versions {
+		d.failed[t] = downloadErr
+	}
+
+	// Save the complete files even if the download failed.
 	for _, path := range pkgtool.MatchingFiles(dir + "/*") {
 		file, err := digestfile.Identify(path)
 		if err != nil {
@@ -182,11 +226,7 @@ func (x *Export) download(ctx context.Context, im imitation, versions []patchspe
 		}
 		d.done[l.Target] = true
 	}
-
-	if downloadErr != nil {
-		return fmt.Errorf("cannot download packages: %s", exportspec.WithoutUser(downloadErr.Error()))
-	}
-	return nil
+	return context.Cause(ctx)
 }
 
 // record lists a file in the snapshot, once for each of its names.

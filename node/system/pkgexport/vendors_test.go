@@ -41,7 +41,7 @@ func newTrip(t *testing.T, osRelease string, programs ...string) *trip {
 	}
 
 	r := &trip{t: t, host: &pkgtool.Tools{Root: t.TempDir(), Log: io.Discard}, disk: t.TempDir()}
-	r.vendor = httptest.NewServer(http.FileServer(http.Dir(r.host.Path("/srv"))))
+	r.vendor = httptest.NewServer(http.HandlerFunc(r.serve))
 	t.Cleanup(r.vendor.Close)
 	r.export = &Export{Request: new(exportspec.Request), Root: t.TempDir(), Has: r.has, Save: r.save, Progress: func(string) {}}
 
@@ -53,6 +53,15 @@ func newTrip(t *testing.T, osRelease string, programs ...string) *trip {
 	t.Cleanup(func() { r.sh(`gpgconf --kill gpg-agent; rm -rf "$GNUPGHOME"`) })
 	r.sh("mkdir srv; gpg --batch --passphrase '' --quick-gen-key test@example.com ed25519 sign never; gpg -a --export >srv/key.asc")
 	return r
+}
+
+// serve refuses the files that have "forbidden" in their name.
+func (r *trip) serve(w http.ResponseWriter, req *http.Request) {
+	if strings.Contains(req.URL.Path, "forbidden") {
+		w.WriteHeader(http.StatusForbidden)
+		return
+	}
+	http.FileServer(http.Dir(r.host.Path("/srv"))).ServeHTTP(w, req)
 }
 
 func (r *trip) has(f fileset.File) bool {
@@ -137,22 +146,29 @@ func (r *trip) fetch(s pkgmanager.Sharer, update patchspec.Target) {
 	testcheck.NoError(r.t, view.Fetch(r.t.Context(), request))
 }
 
-func TestAptWithCDROMAndSHA512(t *testing.T) {
-	testcheck.Long(t)
-	t.Parallel()
+// newAptTrip returns a host without sources or packages.
+func newAptTrip(t *testing.T) *trip {
 	r := newTrip(t, "ID=debian\nVERSION_ID=12\n", "apt-get", "dpkg-deb", "gpgv")
 	for _, name := range []string{"apt-get", "apt-config", "apt-cache"} {
 		r.program(name, "")
 	}
 	r.program("dpkg-query", "--admindir=ROOT/var/lib/dpkg")
 	r.write("/apt.conf", `Dir "ROOT"; Dir::State::status "ROOT/var/lib/dpkg/status"; APT::Sandbox::User "root";`+"\n")
+	r.sh("mkdir -p var/lib/dpkg var/lib/apt/lists/partial var/cache/apt var/log/apt")
+	return r
+}
+
+func TestAptWithCDROMAndSHA512(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	r := newAptTrip(t)
 	r.write("/etc/apt/sources.list", "deb cdrom:[Example 12.5 - Official amd64 DVD Binary-1 20260101-11:28]/ stable main\n"+
 		"deb [signed-by=ROOT/srv/key.asc] VENDOR/ /\n")
 
 	const app = "Package: app\nArchitecture: all\nMaintainer: m\nDescription: d\n"
 	r.write("/var/lib/dpkg/status", app+"Version: 1\nStatus: install ok installed\n")
 	r.write("/app/DEBIAN/control", app+"Version: 2\n")
-	r.sh(`mkdir -p var/lib/apt/lists/partial var/cache/apt var/log/apt; cd srv; dpkg-deb -b ../app app.deb
+	r.sh(`cd srv; dpkg-deb -b ../app app.deb
 		sum() { sha512sum $1 | cut -c-128; }
 		cp ../app/DEBIAN/control Packages
 		printf 'Filename: app.deb\nSize: %s\nSHA512: %s\n' $(wc -c <app.deb) $(sum app.deb) >>Packages
@@ -204,9 +220,9 @@ func dnfPlugin(name, line string) string {
 	return fmt.Sprintf("import dnf\nclass P(dnf.Plugin):\n  name = %q\n  def config(self):\n    %s\n", name, line)
 }
 
-// exportRPM runs the steps of Export.Run for one package. Unlike Run, it lets dnf find the plugins
+// exportRPM runs the steps of Export.Run for some packages. Unlike Run, it lets dnf find the plugins
 // of the connected machine in /outside.
-func (r *trip) exportRPM(update patchspec.Target) {
+func (r *trip) exportRPM(updates ...patchspec.Target) {
 	plugins := pkgtool.MatchingFiles(os.Getenv("DNF_PLUGINS_ROOT") + "/usr/lib/python3*/*-packages/dnf-plugins")
 	if len(plugins) == 0 && os.Getenv("FLEET_REQUIRE_TOOLS") != "" {
 		r.t.Fatal("DNF_PLUGINS_ROOT has no dnf plugins")
@@ -222,13 +238,20 @@ func (r *trip) exportRPM(update patchspec.Target) {
 	x.entries = map[fileset.File][]fileset.Entry{}
 	x.indexes = map[string]fileset.File{}
 	x.byChecksum = map[pkgmanager.Checksum]fileset.File{}
-	im, err := x.imitateDnf(r.t.Context(), &r.describe().Sources, r.t.TempDir())
+	sources := &r.describe().Sources
+	im, err := x.imitateDnf(r.t.Context(), sources, r.t.TempDir())
 	testcheck.NoError(r.t, err)
 
 	dnf := im.(*pkgmanager.DnfImitation)
 	dnf.Env = append(dnf.Env, "PYTHONPATH="+filepath.Dir(plugins[0]))
 	dnf.Options["dnf"] = append(dnf.Options["dnf"], "--setopt=pluginpath="+r.host.Path("/outside"))
-	testcheck.NoError(r.t, x.fetch(r.t.Context(), im, "product", map[patchspec.Target]bool{update: true}, map[patchspec.Target]bool{}))
+
+	wanted := map[patchspec.Target]bool{}
+	for _, update := range updates {
+		wanted[update] = true
+	}
+	testcheck.NoError(r.t, x.fetch(r.t.Context(), im, "product", wanted, map[patchspec.Target]bool{}))
+	testcheck.NoError(r.t, x.checkPackageSigners(r.t.Context(), sources, im, wanted))
 }
 
 // dnf is slow to start, so one repository has the traits of all vendors.
