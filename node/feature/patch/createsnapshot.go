@@ -53,11 +53,8 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	if unfamiliar, ok := errors.AsType[*exportspec.UnfamiliarError](err); ok {
 		return json.NewEncoder(t.Stdout).Encode(exportspec.SnapshotCreated{OriginsChecked: true, Unfamiliar: unfamiliar.URLs})
 	}
-	if hint := fleet.HintOf(err); hint != "" {
-		return fmt.Errorf("%w; %s", err, hint)
-	}
 	if err != nil {
-		return err
+		return withNotesAndHint(err, x.Notes)
 	}
 
 	manifest := fileset.NewManifest(files)
@@ -65,8 +62,25 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	if err != nil {
 		return err
 	}
-	created := exportspec.SnapshotCreated{Manifest: kept.String(), Size: manifest.Size(), Notes: x.Notes, OriginsChecked: true}
+	created := exportspec.SnapshotCreated{
+		Manifest:       kept.String(),
+		Size:           manifest.Size(),
+		Notes:          x.Notes,
+		Incomplete:     x.Incomplete,
+		OriginsChecked: true,
+	}
 	return json.NewEncoder(t.Stdout).Encode(created)
+}
+
+// withNotesAndHint completes the error of an export, since only its text reaches the client.
+func withNotesAndHint(err error, notes []string) error {
+	for _, note := range notes {
+		err = fmt.Errorf("%w; %s", err, note)
+	}
+	if hint := fleet.HintOf(err); hint != "" {
+		return fmt.Errorf("%w; %s", err, hint)
+	}
+	return err
 }
 
 // storeFile copies the file at path into this host's store.

@@ -133,13 +133,15 @@ func (w *worker) converge(ctx context.Context, e *pkgmanager.Ensurer) (changes [
 
 	via, _ := w.m.(*viaPeers)
 	refreshErr := w.refresh(ctx)
-	switch {
-	case via != nil && refreshErr != nil:
-		return nil, fmt.Errorf("cannot read the snapshot: %w", refreshErr)
-	case via != nil:
+	if via != nil {
+		_, partlyUsable := errors.AsType[*pkgmanager.LeftOutError](refreshErr)
+		if refreshErr != nil && !partlyUsable {
+			return nil, fmt.Errorf("cannot read the snapshot: %w", refreshErr)
+		}
 		e.UseSnapshot(via.sharer.ViewTools(), via.Manager, via)
 		fmt.Fprintln(w.tools.Log, "source:", w.o.Snapshot.Describe(now()))
-	case refreshErr != nil:
+	}
+	if refreshErr != nil {
 		refreshErr = fmt.Errorf("cannot refresh the package sources: %w", refreshErr)
 		if e.State == patchspec.Latest {
 			return nil, refreshErr

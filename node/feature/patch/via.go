@@ -46,6 +46,9 @@ type viaPeers struct {
 	stored  map[patchspec.Target][]string // paths of the packages that were received
 	failed  map[patchspec.Target]error    // peers are not asked twice: a failing download can take minutes
 	carried map[patchspec.Target]bool     // whether a snapshot has a version
+
+	// leftOut is set if the view is usable, but the last refresh left some repositories out of it.
+	leftOut *pkgmanager.LeftOutError
 }
 
 const (
@@ -91,6 +94,14 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 	}, nil
 }
 
+// origin returns the words with which a message names a peer, or the snapshot.
+func (v *viaPeers) origin(peer string) string {
+	if v.w.o.Snapshot != nil {
+		return "from " + peer
+	}
+	return "via " + peer
+}
+
 // tryEachPeer calls try for each peer in order, until it succeeds. The failures, each with the peer's
 // name, then become notes in the report. If all peers fail, they form the error.
 func (v *viaPeers) tryEachPeer(try func(patchwire.Peer) error) error {
@@ -111,7 +122,7 @@ func (v *viaPeers) tryEachPeer(try func(patchwire.Peer) error) error {
 			v.down[peer] = err // do not ask it again
 		}
 		if !errors.Is(err, errNoOldIndex) {
-			failures = append(failures, fmt.Sprintf("via %s: %v", peer, err))
+			failures = append(failures, fmt.Sprintf("%s: %v", v.origin(peer.String()), err))
 		}
 	}
 
@@ -124,8 +135,10 @@ func (v *viaPeers) tryEachPeer(try func(patchwire.Peer) error) error {
 // errNoOldIndex is not a failure of the peer, so tryEachPeer returns it only if there is no other error.
 var errNoOldIndex = errors.New("no peer has downloaded this version")
 
-// UpdateLists replaces the view with the indexes of the first peer that supplies valid ones.
+// UpdateLists replaces the view with the indexes of the first peer that supplies valid ones. If only a
+// part of a snapshot is usable, it keeps that part, and returns a pkgmanager.LeftOutError.
 func (v *viaPeers) UpdateLists(ctx context.Context) error {
+	v.leftOut = nil
 	if s := v.w.o.Snapshot; s != nil && s.Problem != "" {
 		return errors.Join(errors.New(s.Problem), v.removeView())
 	}
@@ -142,6 +155,9 @@ func (v *viaPeers) UpdateLists(ctx context.Context) error {
 			err = errors.Join(err, os.Remove(path))
 		}
 	}
+	if err == nil && v.leftOut != nil {
+		return fmt.Errorf("%s: %w", v.peers[0], v.leftOut)
+	}
 	return err
 }
 
@@ -155,6 +171,10 @@ func (v *viaPeers) importFrom(ctx context.Context, peer patchwire.Peer) error {
 		return err
 	}
 	dates, err := v.sharer.ImportCurrent(ctx, v.getter(ctx, peer, index))
+	if leftOut, ok := errors.AsType[*pkgmanager.LeftOutError](err); ok {
+		v.leftOut = leftOut
+		return nil
+	}
 	if err != nil {
 		return errors.Join(err, v.removeView())
 	}
@@ -320,9 +340,23 @@ func (v *viaPeers) Fetch(ctx context.Context, req pkgmanager.InstallRequest) err
 	}
 
 	if err := v.Manager.Fetch(ctx, req); err != nil { // dnf checks the signatures here
-		return fmt.Errorf("via %s: %w", cmp.Or(v.w.r.Via, v.peers[0].String()), err)
+		peer := cmp.Or(v.w.r.Via, v.peers[0].String())
+		return fmt.Errorf("%s: %w", v.origin(peer), v.withMissingKey(ctx, steps, err))
 	}
 	return nil
+}
+
+// withMissingKey adds a KeyError to a failure if the host lacks the key of a step's package. dnf does
+// not name that key.
+func (v *viaPeers) withMissingKey(ctx context.Context, steps []patchspec.Step, failure error) error {
+	for _, s := range steps {
+		for _, path := range v.stored[s.Target()] {
+			if id := v.sharer.MissingPackageKey(ctx, path); id != "" {
+				return fmt.Errorf("%w: %w", &pkgmanager.KeyError{Subject: s.Target().Line(), ID: id}, failure)
+			}
+		}
+	}
+	return failure
 }
 
 // RepairDatabase wraps the package manager's repair. Once its steps are allowed, and before they
@@ -385,8 +419,8 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade
 	var absent error
 	for _, s := range steps {
 		if t := s.Target(); wanted[t] && v.stored[t] == nil {
-			// The cause continues the sentence "cannot get PACKAGE". A failure starts with "via PEER:".
-			cause := cmp.Or(failures[t], errors.New("from the peer's indexes"))
+			// The cause continues the sentence "cannot get PACKAGE". A failure starts with its origin.
+			cause := cmp.Or(failures[t], errors.New("because no index lists it"))
 			absent = pkgmanager.AbsentError{Target: t, Err: fmt.Errorf("cannot get %s %w", t.Line(), cause)}
 			v.failed[t] = absent
 			fmt.Fprintln(v.w.tools.Log, absent)

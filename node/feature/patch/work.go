@@ -414,7 +414,7 @@ func (w *worker) scan(ctx context.Context) error {
 
 	var doubts []string
 	if w.saved.Refresh != "" && w.o.Snapshot != nil {
-		doubts = append(doubts, "cannot read the snapshot: "+w.saved.Refresh)
+		doubts = append(doubts, "cannot read all package sources: "+w.saved.Refresh)
 	} else if w.saved.Refresh != "" {
 		doubts = append(doubts, "cannot refresh the package sources; fix or disable the failing source, then scan again: "+w.saved.Refresh)
 	}
