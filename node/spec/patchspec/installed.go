@@ -19,6 +19,10 @@ type Package struct {
 // CutOff describes a package whose unpacking was interrupted.
 const CutOff = "the package is partly installed and must be reinstalled"
 
+// Unpacked is the Broken of a deb that dpkg has not tried to configure, usually because a
+// dependency has failed.
+const Unpacked = "the package is unpacked but not configured"
+
 // HasInstalled reports whether a version is completely installed.
 func HasInstalled(packages []Package, t Target) bool {
 	return slices.ContainsFunc(packages, func(p Package) bool { return p.SameVersion(t) && p.Broken == "" })

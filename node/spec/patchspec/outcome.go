@@ -17,16 +17,35 @@ const ServicesDown = "services that ran before do not run: "
 
 // Problem is why an operation did not succeed, or "". Missing patches do not fail a scan.
 func (r *Report) Problem() string {
+	// An unknown compliance status matters less than what an installation has broken.
+	onlyUnknown := r.Error != "" && r.Error == r.Unknown
+	if onlyUnknown && r.harmedHost() {
+		return r.worstFailure() + "; " + r.Error
+	}
+	return cmp.Or(r.Error, r.worstFailure())
+}
+
+// harmedHost reports whether an installation has left the host drained, a service down or a package broken.
+func (r *Report) harmedHost() bool {
+	if r.Operation != Install {
+		return false
+	}
+	hasDamage := slices.ContainsFunc(r.Patches, func(p Patch) bool { return p.Damage != Undamaged })
+	return hasDamage || r.Drained != "" || len(r.Stopped) > 0
+}
+
+// worstFailure describes the most serious failure other than r.Error, or returns "".
+func (r *Report) worstFailure() string {
 	failed := r.Of(Failed)
 	switch {
-	case r.Error != "":
-		return r.Error
 	case r.Drained != "":
 		return r.Drained
 	case r.Operation == Install && len(r.Stopped) > 0:
 		return ServicesDown + strings.Join(r.Stopped, ", ")
 	case r.Operation == Install && len(failed) > 0:
-		return fmt.Sprintf("%s: %s%s", failed[0].Name, failed[0].Reason, andMore(len(failed)-1))
+		// Of equals, MaxFunc returns the first, which Sort has made the most urgent patch.
+		worst := slices.MaxFunc(failed, func(a, b Patch) int { return cmp.Compare(a.Damage, b.Damage) })
+		return fmt.Sprintf("%s: %s%s", worst.Name, worst.Reason, andMore(len(failed)-1))
 	}
 	return ""
 }

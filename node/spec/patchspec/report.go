@@ -49,7 +49,20 @@ type Patch struct {
 
 	Selected bool `json:"-"` // the baseline or the order selects this patch
 	Wanted   bool `json:"-"` // an installation should install the offered version
+
+	Damage Damage `json:"-"` // set by an installation, if State is Failed
 }
+
+// Damage is what a failed patch has done to its host.
+type Damage int
+
+// Degrees of damage, from the least to the most serious.
+const (
+	Undamaged        Damage = iota // the earlier version is intact
+	LeftUnconfigured               // a consequence of another package's failure
+	LeftBroken                     // the package's own installation failed halfway
+	LeftBootAtRisk                 // likewise, and the host needs the package to boot
+)
 
 // Critical reports whether the patch's compliance level or severity is critical.
 func (p *Patch) Critical() bool {
