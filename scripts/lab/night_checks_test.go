@@ -132,7 +132,7 @@ func TestNightUndoDnf(t *testing.T) {
 	const install, versions = "fleet patch install host2 --only lab-secure,lab-critical --watch 1s --yes", "rpm -q --qf '%{VERSION} ' lab-secure lab-critical"
 	p.typed(0, install)
 	h.Sh("rm /srv/rpms/lab-critical-1.0.rpm; createrepo_c -q /srv/rpms").OK()
-	p.typed(2, "fleet patch undo $(fleet patch report -o name) host2 --watch 1s --yes").Has("lab-critical.noarch.*no cache, peer or repository has version 1.0-1")
+	p.typed(2, "fleet patch undo $(fleet patch report -o name) host2 --watch 1s --yes").Has("lab-critical.noarch.*no cache, snapshot, peer or repository has version 1.0-1")
 	p.typed(0, install).Has("lab-secure.noarch is missing .undone")
 	h.Sh(versions).Has("^1.0 1.1 $")
 	p.typed(0, "fleet patch release host2 && "+install)

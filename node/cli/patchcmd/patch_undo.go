@@ -6,6 +6,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -23,12 +24,15 @@ import (
 )
 
 func patchUndoCommand(env *cmdenv.Env) *cli.Command {
-	rateControl := remoterun.PhaseFlags("undo")[1:] // without --canary
+	rateControl := []cli.Flag{
+		remoterun.Opt.Concurrency.Default("10%").Define("undo `N` or N% of the hosts at a time (default 10%)"),
+		remoterun.Opt.MaxErrors.Default("0").Define("stop once more than `N` or N% of the hosts have failed (default: as many as in the run)"),
+	}
 	return env.Leaf(&cli.Command{
 		Name: "undo", ArgsUsage: "RUN [SET]", Usage: "return hosts to the package versions from before a run",
 		Description: `Shows a plan, asks for confirmation, and downgrades the packages that the run upgraded.
-The earlier versions come from the host's package cache, a peer or a repository. The plan
-names what cannot be undone; the exit code is then 2. Data and configuration are not restored.
+The earlier versions come from the host's package cache, a snapshot, a peer or a repository.
+The plan names what cannot be undone; the exit code is then 2. Data and configuration are not restored.
 
 Without a SET, it works on all hosts of the run. The selected hosts, even those that the run
 did not reach, do not install the undone versions again until "fleet patch release".
@@ -36,8 +40,10 @@ The run's --before, --after, --health, --via, --reboot and --timeout apply unles
 
 Examples:
   fleet patch undo 3f2a91c4 --dry-run
+  fleet patch undo 3f2a91c4 --only nginx
   fleet patch undo 3f2a91c4 web1` + patchExits,
 		Flags: cmdenv.Flags(cmdenv.SelectFlags(), rateControl, installFlags(), []cli.Flag{
+			patchflags.Opt.Only.Define("undo only packages that match `PATTERN`; comma-separated"),
 			patchflags.Opt.Reboot.Define("reboot hosts `WHEN`: if-needed or never"),
 			cmdenv.Opt.DryRun.Define("only show the plan"),
 			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
@@ -102,11 +108,8 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	// A host without a plan, or a change that cannot be undone, sets the exit code. The rest is still undone.
-	exitStatus := p.reportFailedHosts("cannot plan the undo")
-	if slices.ContainsFunc(p.Sorted(), hasIrreversibleChanges) {
-		exitStatus = cmdenv.ExitError(cmdenv.ExitSome)
-	}
+	// What cannot be undone sets the exit code. The rest is still undone.
+	exitStatus := p.reportUndoProblems()
 
 	// If nothing will run, the plan is the command's result, so it goes to stdout.
 	if cmdenv.Opt.DryRun.Get(c) || len(undo.Changed.Hosts) == 0 {
@@ -120,6 +123,47 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return exitStatus
+}
+
+// reportUndoProblems prints where the plan falls short of what the user asked for. It returns the
+// exit status for that, or nil.
+func (p *patchView) reportUndoProblems() (exitStatus error) {
+	exitStatus = p.reportFailedHosts("cannot plan the undo")
+	if patchflags.Opt.Only.IsSet(p.c) && slices.ContainsFunc(p.Sorted(), rejectedCommand) {
+		p.env.Say("hosts that run release 0.4.0 reject --only and stay unchanged; upgrade them first")
+	}
+
+	for _, pattern := range p.Unmatched() {
+		p.env.Say("--only " + pattern + " matches no package that the run changed")
+		exitStatus = cmdenv.ExitError(cmdenv.ExitSome)
+	}
+
+	for _, h := range p.Sorted() {
+		if !hasIrreversibleChanges(h) {
+			continue
+		}
+		exitStatus = cmdenv.ExitError(cmdenv.ExitSome)
+		p.warnOfUnrepairedPackages(h)
+	}
+	return exitStatus
+}
+
+// rejectedCommand reports whether a host failed before it could start a report.
+func rejectedCommand(h *patching.Host) bool {
+	return h.Status == "Failed" && h.Report == nil
+}
+
+// warnOfUnrepairedPackages warns if an undo would revert working updates and leave a broken one.
+func (p *patchView) warnOfUnrepairedPackages(h *patching.Host) {
+	plan := h.Report.Plan
+	if len(plan.Steps) == 0 {
+		return
+	}
+	for _, broken := range h.Report.Of(patchspec.Failed) {
+		if !plan.Changes(broken.Name) {
+			p.env.Say(h.Name + ": " + broken.Name + " stays broken; this undo reverts only other updates, which may be security fixes")
+		}
+	}
 }
 
 func hasIrreversibleChanges(h *patching.Host) bool {
@@ -142,6 +186,13 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 		return err
 	}
 
+	// One host that stays broken must not keep the others from being repaired.
+	if maxErrors := remoterun.Opt.MaxErrors; !maxErrors.IsSet(p.c) {
+		if err := p.c.Set(maxErrors.Name, strconv.Itoa(u.AlreadyFailed())); err != nil {
+			return err
+		}
+	}
+
 	plan, limits, err := changed.planPhases()
 	if err != nil {
 		return err
@@ -160,6 +211,9 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 
 	// The changed hosts are downgraded even if a hold has failed on another host.
 	downgradeErr := changed.install(prepared, plan, limits)
+	if counts := changed.countHosts(plan); counts.failed > 0 && counts.notStarted > 0 {
+		p.env.Say("to continue after a host fails, add --max-errors 100%")
+	}
 	p.env.Say("undone versions stay on hold until: fleet patch release SET")
 	return cmp.Or(downgradeErr, holdErr)
 }

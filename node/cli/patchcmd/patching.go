@@ -46,11 +46,30 @@ func (p *patchView) printPlan() error {
 	if _, _, err := p.planPhases(); err != nil { // called only to print the phases
 		return err
 	}
-	return p.show(func(w io.Writer) {
+
+	err := p.show(func(w io.Writer) {
 		p.writeWantedPatches(w)
 		p.writeAdditionalPackages(w)
 		p.writeHostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
 	})
+	if err != nil {
+		return err
+	}
+
+	// This table is a warning, so it goes to stderr.
+	p.writeHostTable(p.env.Err, []string{"CANNOT BE UNDONE", "REASON"}, irreversibleRows)
+	return nil
+}
+
+// irreversibleRows returns a table row for each planned step that "fleet patch undo" could not revert.
+func irreversibleRows(r *patchspec.Report) (rows [][]string) {
+	if r.Plan == nil {
+		return nil
+	}
+	for _, s := range r.Plan.Irreversible {
+		rows = append(rows, []string{s.String(), s.Reason})
+	}
+	return rows
 }
 
 // writeWantedPatches counts and lists the patches that an installation would install.

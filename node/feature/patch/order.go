@@ -51,6 +51,9 @@ type Order struct {
 	Hold    []string `json:"Hold,omitempty"`    // "name.arch version" to put on hold, as an undo does
 	Release []string `json:"Release,omitempty"` // patterns of the packages whose hold ends
 
+	// UndoOnly limits Undo to the packages that match these patterns.
+	UndoOnly []string `json:"UndoOnly,omitempty"`
+
 	// Withdrawn has the earlier commands whose saved scripts must not run, each with the reason.
 	Withdrawn map[string]string `json:"Withdrawn,omitempty"`
 
@@ -137,8 +140,8 @@ func parseOrder(s *document.Step) (o Order, err error) {
 			return o, fleet.Errorf(fleet.Invalid, "Hold: %w", err)
 		}
 	}
-	if len(o.Undo) > 0 && len(o.Like)+len(o.Only) > 0 {
-		return o, fleet.Errorf(fleet.Invalid, "Undo cannot be used with Like or InstallOverrideList")
+	if len(o.Undo) > 0 && len(o.Like) > 0 {
+		return o, fleet.Errorf(fleet.Invalid, "Undo cannot be used with Like")
 	}
 
 	for _, entry := range in.list("via") {
@@ -171,6 +174,13 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		if strings.Contains(name, "://") {
 			return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList must be a comma-separated list of patch names; URLs are not supported")
 		}
+	}
+
+	// In an undo, InstallOverrideList selects what to revert instead of what to install. Release
+	// 0.4.0 rejects that combination, so it cannot revert everything by mistake.
+	if len(o.Undo) > 0 {
+		o.UndoOnly = o.Only
+		o.Only = nil
 	}
 
 	o.Watch, err = strconv.Atoi(cmp.Or(in.text("watchServices"), "10"))

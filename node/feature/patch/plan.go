@@ -120,6 +120,14 @@ func (w *worker) planPatches(ctx context.Context) (*patchspec.Plan, []patchspec.
 			plan.Fails = append(plan.Fails, p.Name)
 		}
 	}
+
+	// The prediction can take a request to a peer for each package, so it is made only for a
+	// client that may show the plan.
+	forClient := w.o.Operation == patchspec.Scan && w.o.JSON
+	supportsUndo := w.wu == nil
+	if forClient && supportsUndo {
+		plan.Irreversible = w.findIrreversible(ctx, plan.Steps)
+	}
 	return plan, patches
 }
 
@@ -330,6 +338,8 @@ func (w *worker) checkStepPolicy(s *patchspec.Step, asked bool) error {
 	}
 
 	switch {
+	case w.keepsUpgradeOf(s.Name):
+		return fmt.Errorf("it would %s; to undo both, add %s to --only", s, t.Name)
 	case s.Action == patchspec.Downgrade && slices.ContainsFunc(w.earlierVersions(), t.SameVersion):
 		s.Reason = "dependency"
 	case s.Action == patchspec.Downgrade:

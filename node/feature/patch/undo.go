@@ -16,6 +16,9 @@ import (
 
 // An undo is an installation that restores the package versions from before earlier patch
 // commands. The versions that it reverts stay on hold until they are released.
+//
+// Order.UndoOnly limits an undo to some packages. The other upgrades may be security fixes, so they
+// are never reverted, not even as dependencies.
 
 // releaseHolds ends the holds that the order names.
 func (w *worker) releaseHolds() {
@@ -69,6 +72,36 @@ func (w *worker) changesToUndo() []patchspec.Change {
 	})
 }
 
+// matchesChange reports whether a pattern names the package of a change, or an advisory that it fixed.
+func matchesChange(patterns []string, c patchspec.Change) bool {
+	step := patchspec.Step{Name: c.Name, From: c.From, To: c.To}
+	return patchspec.MatchesList(patterns, step.Target(), c.IDs)
+}
+
+// isSelected reports whether Order.UndoOnly allows a change to be reverted.
+func (w *worker) isSelected(c patchspec.Change) bool {
+	return len(w.o.UndoOnly) == 0 || matchesChange(w.o.UndoOnly, c)
+}
+
+// keepsUpgradeOf reports whether the run upgraded a package that Order.UndoOnly leaves out.
+func (w *worker) keepsUpgradeOf(id string) bool {
+	return slices.ContainsFunc(w.changesToUndo(), func(c patchspec.Change) bool {
+		return c.Name == id && c.Action == patchspec.Upgrade && !w.isSelected(c)
+	})
+}
+
+// unmatchedUndoPatterns returns the patterns of Order.UndoOnly that match none of the run's changes.
+func (w *worker) unmatchedUndoPatterns() (unmatched []string) {
+	changes := w.changesToUndo()
+	for _, pattern := range w.o.UndoOnly {
+		matches := func(c patchspec.Change) bool { return matchesChange([]string{pattern}, c) }
+		if !slices.ContainsFunc(changes, matches) {
+			unmatched = append(unmatched, pattern)
+		}
+	}
+	return unmatched
+}
+
 // earlierVersions lists the versions that an undo may install.
 func (w *worker) earlierVersions() (all []patchspec.Target) {
 	for _, c := range w.changesToUndo() {
@@ -92,7 +125,8 @@ func (w *worker) selectDowngrades(plan *patchspec.Plan) (wanted []patchspec.Patc
 	for _, c := range w.changesToUndo() {
 		old := patchspec.Step{Name: c.Name, To: c.From}.Target()
 		added := patchspec.Step{Name: c.Name, To: c.To}.Target()
-		if c.To != "" {
+		selected := w.isSelected(c)
+		if selected && c.To != "" {
 			w.hold(added)
 			w.r.Held = append(w.r.Held, added.Line())
 		}
@@ -101,17 +135,20 @@ func (w *worker) selectDowngrades(plan *patchspec.Plan) (wanted []patchspec.Patc
 		switch {
 		case patchspec.HasInstalled(w.found.Packages, old), c.From == "" && !present:
 			// The package is already as it was before the run.
-		case c.To == "":
-			keepInPlan(plan, patchspec.Step{Name: c.Name, To: c.From}, "the run removed it; install it again by hand")
-		case c.From == "" && bootCritical(added.Name):
-			keepInPlan(plan, patchspec.Step{Name: c.Name, From: c.To}, "a new kernel or boot package is not removed; boot the earlier one")
-		case c.From == "":
+		case c.From == "" && !bootCritical(added.Name):
+			// It is listed even if it is not selected, because findFileTakeovers must check it.
 			plan.Added = append(plan.Added, patchspec.Step{
 				Action: patchspec.Keep,
 				Name:   c.Name,
 				From:   c.To,
 				Reason: "the run added it",
 			})
+		case !selected:
+			// The change stays.
+		case c.To == "":
+			keepInPlan(plan, patchspec.Step{Name: c.Name, To: c.From}, "the run removed it; install it again by hand")
+		case c.From == "":
+			keepInPlan(plan, patchspec.Step{Name: c.Name, From: c.To}, "a new kernel or boot package is not removed; boot the earlier one")
 		case !present:
 			keepInPlan(plan, patchspec.Step{Name: c.Name, From: c.To, To: c.From}, "it has changed since the run")
 		default:
@@ -127,6 +164,12 @@ func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Pat
 	if w.mayHaveForgottenChanges() {
 		keepInPlan(plan, patchspec.Step{Name: "older changes"}, fmt.Sprintf("the host remembers only its last %d", maxChanges))
 	}
+
+	// The client looks for mistyped patterns in the previews, which it has from all hosts.
+	if w.o.Preview {
+		w.r.Unmatched = w.unmatchedUndoPatterns()
+	}
+
 	wanted := w.selectDowngrades(plan)
 	patches := w.selectFeasible(ctx, wanted, w.planner(ctx, plan))
 

@@ -95,8 +95,58 @@ func TestUndoOfMovedFiles(t *testing.T) {
 		"split 2; Depends: split-bin", "split-bin 2; File: /usr/bin/split; Replaces: split (<< 2); Breaks: split (<< 2)",
 		"plain 2; Depends: plain-bin", "plain-bin 2; Replaces: plain (<< 1)")
 	h.run(Order{Operation: patchspec.Install, Command: "bad"}, "")
+	only, _ := h.run(Order{Operation: patchspec.Scan, Preview: true, Undo: []string{"bad"}, UndoOnly: []string{"tool", "split"}}, "")
+	same(t, "plan for some packages", planned(only), "remove split-bin.all 2, downgrade split.all 2 -> 1")
+
 	plan, done := h.patch(debList, Order{Undo: []string{"bad"}}, "")
 	same(t, "plan", planned(plan), "downgrade plain.all 2 -> 1, remove split-bin.all 2, downgrade split.all 2 -> 1")
 	same(t, "result", done.Problem()+done.Remark(true).Left, "tool.all was not undone")
 	wantPart(t, plan.Plan.Kept[0].Reason, "tool-bin.all, which the run added, has taken over")
+}
+
+func TestUndoOnlyApt(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	h := newAptHost(t, "app 1; Depends: lib (= 1)", "lib 1", "broken 1", "gone 1")
+	h.publish("main", "", "app 1; Depends: lib (= 1)", "lib 1", "broken 1")
+	h.security("app 2; Depends: lib (= 2)", "lib 2", "broken 2; Postinst: exit 1", "gone 2")
+
+	preview, _ := h.run(Order{Operation: patchspec.Scan, JSON: true}, "")
+	same(t, "irreversible", fmt.Sprint(preview.Plan.Irreversible), "[upgrade gone.all 1 -> 2]")
+	h.run(Order{Operation: patchspec.Install, Command: "bad"}, "")
+
+	plan, done := h.patch(debList, Order{Undo: []string{"bad"}, UndoOnly: []string{"broken", "typo"}}, "")
+	same(t, "plan", planned(plan), "downgrade broken.all 2 -> 1")
+	same(t, "unmatched", fmt.Sprint(plan.Unmatched), "[typo]")
+	same(t, "on hold", fmt.Sprint(done.Held), "[broken.all 2]")
+	same(t, "kept", len(done.Plan.Kept), 0)
+	same(t, "problem", done.Problem(), "")
+
+	plan, _ = h.run(Order{Operation: patchspec.Scan, Preview: true, Undo: []string{"bad"}, UndoOnly: []string{"lib"}}, "")
+	same(t, "plan for half of a pair", planned(plan), "")
+	wantPart(t, plan.Plan.Kept[0].Reason, "add app to --only")
+}
+
+func TestUndoOnlyDnf(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	h := newRPMHost(t, rockyLinux, `
+		host,updates app 1-1; Requires: lib = 1
+		host,updates lib 1-1
+		host,updates tool 1-1
+		host gone 1-1
+		updates app 2-1; Requires: lib = 2; fix Low CVE-2020-1
+		updates lib 2-1
+		updates tool 2-1; fix Low CVE-2020-2
+		updates gone 2-1; fix Low CVE-2020-3`)
+
+	preview, _ := h.run(Order{Operation: patchspec.Scan, JSON: true}, anySecurity)
+	same(t, "irreversible", fmt.Sprint(preview.Plan.Irreversible), "[upgrade gone.noarch 1-1 -> 2-1]")
+	h.run(Order{Operation: patchspec.Install, Command: "bad"}, anySecurity)
+
+	// By itself, dnf would downgrade lib along with app.
+	done, _ := h.run(Order{Operation: patchspec.Install, Undo: []string{"bad"}, UndoOnly: []string{"tool", "app"}}, anySecurity)
+	same(t, "plan", planned(done), "downgrade tool.noarch 2-1 -> 1-1")
+	same(t, "problem", done.Problem(), "")
+	wantPart(t, done.Plan.Kept[0].Reason, "add lib to --only")
 }

@@ -141,7 +141,7 @@ func (u *Undo) inheritFrom(tasks []*ssm.Command) error {
 	return nil
 }
 
-// Options returns the options of the undo's installation.
+// Options returns the options of the undo's installation. o.Only limits it to some packages.
 func (u *Undo) Options(o Options) Options {
 	o.extra = maps.Clone(u.Inherited)
 	u.inheritSource(&o)
@@ -195,6 +195,17 @@ func (u *Undo) Plan(ctx context.Context, api *client.Client, o Options) (*Set, e
 	return planned, nil
 }
 
+// AlreadyFailed counts the hosts of u.Changed on which the run itself failed. An undo that cannot
+// repair such a host fails too, which is no sign that it would harm the others.
+func (u *Undo) AlreadyFailed() (count int) {
+	for _, h := range u.Run.Hosts {
+		if h.Outcome == fleet.PatchFailed && u.Changed.Hosts[h.InstanceId] != nil {
+			count++
+		}
+	}
+	return count
+}
+
 // HoldOthers keeps the other hosts from installing the versions of a plan.
 func (u *Undo) HoldOthers(ctx context.Context, api *client.Client, o Options, planned *Set) (*Set, error) {
 	var versions []string
@@ -206,6 +217,7 @@ func (u *Undo) HoldOthers(ctx context.Context, api *client.Client, o Options, pl
 	slices.Sort(versions)
 
 	o.extra = map[string][]string{"Hold": slices.Compact(versions)}
+	o.Only = "" // the plan has already applied it
 	u.inheritSource(&o)
 	others := NewSet(u.Others, planned.Now)
 	return others, others.Scan(ctx, api, o, storeStatus, ignoreStart)

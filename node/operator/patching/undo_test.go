@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"fleet/node/fleet"
 	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
@@ -31,5 +32,17 @@ func TestUndoInheritsInAnyOrder(t *testing.T) {
 		if err == nil && !slices.Equal(u.Inherited["Before"], []string{"drain"}) {
 			t.Errorf("%s: inherited %v", tt.name, u.Inherited)
 		}
+	}
+}
+
+func TestUndoCountsFailedHosts(t *testing.T) {
+	u := &Undo{Changed: &Set{Hosts: map[fleet.NodeID]*Host{"broken": {}, "running": {}}}}
+	u.Run.Hosts = []fleet.PatchRunHost{
+		{InstanceId: "broken", Outcome: fleet.PatchFailed},
+		{InstanceId: "running", Outcome: fleet.PatchRunning},
+		{InstanceId: "unchanged", Outcome: fleet.PatchFailed},
+	}
+	if got := u.AlreadyFailed(); got != 1 {
+		t.Errorf("got %d hosts, want 1", got)
 	}
 }

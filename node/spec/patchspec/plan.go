@@ -14,6 +14,9 @@ type Plan struct {
 	Fails  []string `json:"Fails,omitempty"`  // patches that the installation would fail
 	Kept   []Step   `json:"Kept,omitempty"`   // changes that an undo cannot take back
 	Added  []Step   `json:"Added,omitempty"`  // new dependencies that an undo leaves installed
+
+	// Irreversible has the steps that a later undo could not revert, and why. Only a scan sets it.
+	Irreversible []Step `json:"Irreversible,omitempty"`
 }
 
 // Step is one change to the package database.

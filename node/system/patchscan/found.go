@@ -45,6 +45,8 @@ type Found struct {
 	Notes    []string
 	Like     *patchspec.Reference // selects the updates, if set; set by the caller
 
+	Listed []patchspec.Target // the installed versions that a repository still has
+
 	Updates map[string][]Update // by package ID, including those that the host forbids
 
 	// Fixes maps package ID to the fixes of that package, whether or not they are installed or

@@ -31,5 +31,5 @@ func WhyAbsent(err error, t patchspec.Target) string {
 
 // NewAbsentError returns the AbsentError for a version that no source has.
 func NewAbsentError(t patchspec.Target) error {
-	return AbsentError{Target: t, Err: fmt.Errorf("no cache, peer or repository has version %s", t.Version)}
+	return AbsentError{Target: t, Err: fmt.Errorf("no cache, snapshot, peer or repository has version %s", t.Version)}
 }

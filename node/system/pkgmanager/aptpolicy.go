@@ -152,6 +152,9 @@ func (p *policy) addUpdatesAndFixes(f *patchscan.Found, installed *patchspec.Pac
 			})
 		}
 
+		if v.version == installed.Version && len(u.Sources) > 0 {
+			f.Listed = append(f.Listed, installed.Target)
+		}
 		if f.Compare(v.version, installed.Version) <= 0 {
 			continue // not an update
 		}

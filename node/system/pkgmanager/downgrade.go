@@ -2,6 +2,7 @@ package pkgmanager
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"fleet/node/lib/lazyregexp"
@@ -29,6 +30,16 @@ func CachedFile(t *pkgtool.Tools, v patchspec.Target) string {
 		}
 	}
 	return ""
+}
+
+// listedVersions returns the installed versions that a repository still has.
+func (c *catalog) listedVersions(installed []patchspec.Package) (listed []patchspec.Target) {
+	for _, p := range installed {
+		if slices.ContainsFunc(c.byName[p.Name], func(b *build) bool { return b.Target == p.Target }) {
+			listed = append(listed, p.Target)
+		}
+	}
+	return listed
 }
 
 // debFile is apt's name for a downloaded package.
