@@ -71,6 +71,9 @@ type imitation interface {
 		ctx context.Context, installed []patchspec.Package, versions []patchspec.Target, names []patchspec.Named,
 	) ([]patchspec.Step, error)
 
+	// NamedVersions returns the versions that n stands for, even if the host has them or later ones.
+	NamedVersions(ctx context.Context, installed []patchspec.Package, n patchspec.Named) ([]patchspec.Target, error)
+
 	Locate(ctx context.Context, wanted map[patchspec.Target]bool) ([]pkgmanager.Location, error)
 	Download(ctx context.Context, versions []patchspec.Target, dir string) error
 }
@@ -236,10 +239,8 @@ func (x *Export) selectSystemPackages(ctx context.Context, s *exportspec.HostSys
 		if err := x.addWantedVersions(ctx, im, f, baselines, wanted); err != nil {
 			return nil, err
 		}
-		for _, p := range f.Packages {
-			if x.Undo && len(f.Updates[p.ID()]) > 0 {
-				optional[p.Target] = true
-			}
+		for _, t := range replacedVersions(f, wanted) {
+			optional[t] = true
 		}
 	}
 	return &choice{imitation: im, product: s.Product(), wanted: wanted, optional: optional}, nil
@@ -371,7 +372,7 @@ func (x *Export) addWantedVersions(
 	// An added package is an error only if no host can install it.
 	for n, failure := range x.added {
 		installableElsewhere := failure == nil
-		err := dependencies.add(ctx, nil, n)
+		err := dependencies.addNamed(ctx, n, slices.Collect(maps.Keys(x.added)))
 		if ctx.Err() != nil {
 			break
 		}

@@ -113,16 +113,7 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 		}
 	}
 
-	dropped := 0
-	for t := range optional {
-		if !d.done[t] {
-			dropped++
-		}
-	}
-	if dropped > 0 {
-		x.note("%s: the repositories no longer have %d of the installed versions; an undo needs them from an earlier snapshot",
-			product, dropped)
-	}
+	x.noteIrreversible(product, optional, d.done)
 	return nil
 }
 

@@ -133,3 +133,13 @@ func TestDnfLeavesOutBadParts(t *testing.T) {
 		"left out the repository unreachable: .*connect",
 		"app.noarch 2-1 .* the key "+newKey+", which some hosts do not have")
 }
+
+func TestReplacedVersionMayBeUnavailable(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	r := newAptTripWith(t, []string{"app 1"}, []string{"app 1", "app 2"})
+	r.sh("rm srv/0.deb") // app 1
+
+	same(t, "packages", r.exportedVersions(), "app.all 2")
+	same(t, "incomplete", r.export.Incomplete, false)
+}

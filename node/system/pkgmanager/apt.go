@@ -198,7 +198,7 @@ func parseDpkg(out string) (all []patchspec.Package, err error) {
 		case 'F':
 			p.Broken = "the package is not configured because its installation failed"
 		case 'U':
-			p.Broken = "the package is unpacked but not configured"
+			p.Broken = patchspec.Unpacked
 		default:
 			p.Broken = "the package is partly installed"
 		}

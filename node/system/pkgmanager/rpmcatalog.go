@@ -68,6 +68,7 @@ func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
 	f := &patchscan.Found{
 		Compare:  pkgversion.RPM,
 		Packages: packages,
+		Listed:   c.listedVersions(packages),
 		Problems: c.problems,
 		Notes:    c.notes,
 		Updates:  map[string][]patchscan.Update{},
