@@ -7,7 +7,7 @@ package pgpid
 
 import (
 	"bytes"
-	"crypto/sha1" //nolint:gosec // it defines the ID of a key
+	"crypto/sha1"
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
@@ -47,7 +47,7 @@ func Keys(files ...[]byte) (ids []string) {
 func keyID(key []byte) string {
 	const fingerprintPrefix = 0x99
 	header := binary.BigEndian.AppendUint16([]byte{fingerprintPrefix}, uint16(len(key)))
-	fingerprint := sha1.Sum(slices.Concat(header, key)) //nolint:gosec // the format requires it
+	fingerprint := sha1.Sum(slices.Concat(header, key))
 	return formatID(fingerprint[:])
 }
 
