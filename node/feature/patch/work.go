@@ -453,7 +453,12 @@ func (w *worker) scan(ctx context.Context) error {
 			w.r.Patches[i].Reason = patchspec.SourcesUnreadReason
 		}
 	}
+
+	w.ageSnapshot(f.Stale)
 	if why := w.r.Snapshot.Expired(now()); why != "" {
+		if f.Stale != nil {
+			doubts = append(doubts, f.Stale.String())
+		}
 		doubts = append(doubts, why)
 	}
 	w.r.Unknown = strings.Join(doubts, "; ")

@@ -235,6 +235,10 @@ func (x *Export) selectSystemPackages(ctx context.Context, s *exportspec.HostSys
 			return nil, err
 		}
 
+		if f.Stale != nil {
+			x.note("%s: %v; the snapshot's age limit counts from that date", s.Product(), f.Stale)
+		}
+
 		f.Product = s.Product()
 		if err := x.addWantedVersions(ctx, im, f, baselines, wanted); err != nil {
 			return nil, err

@@ -1,6 +1,7 @@
 package pkgexport
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -142,4 +143,17 @@ func TestReplacedVersionMayBeUnavailable(t *testing.T) {
 
 	same(t, "packages", r.exportedVersions(), "app.all 2")
 	same(t, "incomplete", r.export.Incomplete, false)
+}
+
+func TestStaleMirrorIsNamed(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	r := newAptTripWith(t, []string{"app 1"}, []string{"app 1"})
+	r.sh(`cd srv; gpg -d InRelease | sed "s/^Date:.*/Suite: stable-security\nDate: $(date -uR -d '15 days ago')/" >text
+		gpg --clearsign <text >InRelease`)
+
+	r.exportedVersions()
+	if notes := fmt.Sprint(r.export.Notes); !strings.Contains(notes, "looks stale") {
+		t.Errorf("the warnings are: %s", notes)
+	}
 }

@@ -47,12 +47,9 @@ func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList
 	distribution := slices.MaxFunc(all, func(a, b *aptList) int { return len(a.packages) - len(b.packages) })
 	hasSecuritySuite := slices.ContainsFunc(all, distribution.securedBy)
 
-	// A snapshot has an age limit of its own, so its Release files are judged as of its creation.
-	at := time.Now()
-	if a.Snapshot != nil {
-		at = a.Snapshot.Created
-	}
+	a.checkStale(f, distribution, all)
 
+	at := indexTime(a.Tools)
 	enforceExpiry := checkValidUntil != "false"
 	checked := map[string]bool{} // the lists of a suite share one Release file
 	for _, l := range all {
@@ -60,8 +57,11 @@ func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList
 		f.Sources = append(f.Sources, &l.Source)
 		if !checked[l.prefix] {
 			checked[l.prefix] = true
-			hasFixes := l.security || !hasSecuritySuite // without that suite, any list may have them
-			l.checkAge(f, at, enforceExpiry, hasFixes)
+
+			// Without a security suite, any list of the distribution may have the fixes.
+			hasFixes := l.security || (!hasSecuritySuite && l.Origin == distribution.Origin)
+			noteIfOld := hasFixes && f.Stale == nil // a stale source has its note already
+			l.checkAge(f, at, enforceExpiry, noteIfOld)
 		}
 	}
 	return nil
@@ -99,9 +99,9 @@ func readRelease(prefix string) string {
 const oldSource = 30 * 24 * time.Hour
 
 // checkAge adds a problem or a note to f if the list's Release file has expired. apt checks that
-// only when the file has changed, which on an abandoned mirror it never does. A list that has
-// security fixes also gets a note if it is older than oldSource.
-func (l *aptList) checkAge(f *patchscan.Found, at time.Time, enforceExpiry, hasFixes bool) {
+// only when the file has changed, which on an abandoned mirror it never does. With noteIfOld, the
+// list also gets a note if it is older than oldSource.
+func (l *aptList) checkAge(f *patchscan.Found, at time.Time, enforceExpiry, noteIfOld bool) {
 	release := releaseFields(readRelease(l.prefix))
 
 	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && at.After(until) {
@@ -115,7 +115,7 @@ func (l *aptList) checkAge(f *patchscan.Found, at time.Time, enforceExpiry, hasF
 	}
 
 	date, err := mail.ParseDate(release["Date"])
-	if err == nil && hasFixes && at.Sub(date) > oldSource {
+	if err == nil && noteIfOld && at.Sub(date) > oldSource {
 		day := date.UTC().Format(time.DateOnly)
 		f.Notes = append(f.Notes, fmt.Sprintf("%s was last published on %s; later fixes are not known", l.Names[0], day))
 	}

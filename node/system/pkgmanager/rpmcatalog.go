@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/lib/pkgversion"
 	"fleet/node/spec/patchspec"
@@ -17,6 +18,8 @@ type rpmRepo struct {
 	patchscan.Source
 	repomd   string // path of its cached repomd.xml
 	priority int    // the lowest number wins
+
+	lastAdvisory time.Time // zero if it has none with a date
 }
 
 // build is a package version in one repository.
@@ -88,6 +91,7 @@ func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
 			f.Sources = append(f.Sources, &r.Source)
 		}
 	}
+	m.checkStale(f, c)
 
 	// Updates come before fixes, because they decide which fixes apply.
 	if err := m.addUpdates(ctx, f, c, installed, errata.retracted); err != nil {

@@ -115,13 +115,16 @@ type errata struct {
 // maxErrata limits the length of errata.all.
 const maxErrata = 4 << 20
 
-// readErrata reads the advisories of all repositories, and sets Classifies on those that have any.
+// readErrata reads the advisories of all repositories, and sets Classifies and lastAdvisory on those that have any.
 func (c *catalog) readErrata(ctx context.Context, installed map[string][]*patchspec.Package) (*errata, error) {
 	e := &errata{retracted: map[patchspec.Target]bool{}, contexts: map[moduleStream]bool{}}
 	for _, id := range slices.Sorted(maps.Keys(c.repos)) {
 		err := readMetadata(ctx, c.repos[id].repomd, "updateinfo", "update", func(a *advisory) error {
 			if len(a.Collections) > 0 {
 				c.repos[id].Classifies = true
+			}
+			if released := a.fix().Released; released.After(c.repos[id].lastAdvisory) {
+				c.repos[id].lastAdvisory = released
 			}
 			e.add(a, c, installed)
 			if len(e.all) > maxErrata {
