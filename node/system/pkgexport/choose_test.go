@@ -21,6 +21,10 @@ func (c fixedClosure) Closure(context.Context, []patchspec.Package, []patchspec.
 	return nil, c.err
 }
 
+func (fixedClosure) NamedVersions(_ context.Context, _ []patchspec.Package, n patchspec.Named) ([]patchspec.Target, error) {
+	return []patchspec.Target{{Name: n.Name, Arch: "all", Version: "1"}}, nil
+}
+
 func TestAddedPackageWarnsInAnyHostOrder(t *testing.T) {
 	conflict := errors.New("conflict")
 	jq := patchspec.Named{Name: "jq"}
@@ -31,7 +35,7 @@ func TestAddedPackageWarnsInAnyHostOrder(t *testing.T) {
 	for _, results := range [][]error{{nil, conflict}, {conflict, nil}} {
 		x := &Export{added: map[patchspec.Named]error{jq: errors.New("not tried")}}
 		for _, err := range results {
-			testcheck.NoError(t, x.addWantedVersions(t.Context(), fixedClosure{err: err}, host, nil, nil))
+			testcheck.NoError(t, x.addWantedVersions(t.Context(), fixedClosure{err: err}, host, nil, map[patchspec.Target]bool{}))
 		}
 		if x.added[jq] != nil || !slices.Equal(x.Notes, want) {
 			t.Errorf("results %v: error %v, notes %q; want only %q", results, x.added[jq], x.Notes, want)
