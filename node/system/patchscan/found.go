@@ -47,6 +47,8 @@ type Found struct {
 
 	Listed []patchspec.Target // the installed versions that a repository still has
 
+	Stale *StaleSource // nil unless the source of security fixes looks abandoned
+
 	Updates map[string][]Update // by package ID, including those that the host forbids
 
 	// Fixes maps package ID to the fixes of that package, whether or not they are installed or
