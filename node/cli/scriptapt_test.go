@@ -168,6 +168,7 @@ func (h aptHost) create() {
 		h.ts.Check(os.MkdirAll(h.path(dir), 0o755))
 	}
 	h.write("etc/os-release", "ID=debian\nVERSION_ID=12\nVERSION_CODENAME=bookworm\n")
+	h.write("etc/fleet/support-end", "* * none\n") // results must not depend on today's date
 	h.write("var/lib/dpkg/status", "")
 	h.write("apt.conf", fmt.Sprintf(aptConfig, h.root))
 

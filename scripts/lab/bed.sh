@@ -86,6 +86,8 @@ selinux() {
 image() {
 	rm -f "$root/usr/sbin/policy-rc.d" "$root".{img,key}
 	echo vm >"$root/etc/hostname"
+	mkdir -p "$root/etc/fleet"
+	echo '* * none' >"$root/etc/fleet/support-end" # results must not depend on today's date
 	echo '/dev/vda / ext4 defaults 0 0' >"$root/etc/fstab"
 	printf '%s\n' '[Match]' Type=ether '[Network]' Address=10.77.0.201/24 Gateway=10.77.0.254 >"$root/etc/systemd/network/lab.network"
 	inside systemctl enable systemd-networkd

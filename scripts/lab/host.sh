@@ -91,6 +91,7 @@ personalise() {
 		cp "$DIR/hosts" etc/hosts
 		: >etc/resolv.conf
 		: >etc/fstab
+		echo '* * none' >etc/fleet/support-end # results must not depend on today's date
 		# Do not expose the machine's password hashes.
 		sed -i -E 's/^([^:]+):[^:]*/\1:*/' etc/shadow
 		cp "$DIR/fleet" usr/local/bin/fleet

@@ -13,6 +13,7 @@ import (
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/pkgmanager/pkgtest"
 	"fleet/node/system/pkgtool"
+	"fleet/node/system/supportend"
 )
 
 // testHost is a folder in which a real package manager works as if it were a host.
@@ -29,6 +30,7 @@ func newTestHost(t *testing.T, osRelease string, needs ...string) *testHost {
 	pkgtest.NeedPrograms(t, needs...)
 	h := &testHost{Tools: &pkgtool.Tools{Log: io.Discard, Root: t.TempDir()}, t: t}
 	h.write("/etc/os-release", osRelease)
+	h.write(supportend.OverrideFile, "* * none\n") // results must not depend on today's date
 	h.write("/state/lock", "")
 	return h
 }

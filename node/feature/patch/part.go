@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"fleet/node/command/runcmd"
@@ -48,6 +49,8 @@ type Part struct {
 	inventory *inventory.Inventory
 	share     *pkgshare.Agent
 	files     *filestore.Store
+
+	supportWarnings atomic.Pointer[[]fleet.Warning]
 }
 
 // New returns the Part for h. restarts allows a step to reboot the host. root is empty, except in
@@ -101,7 +104,8 @@ func (p *Part) openInstallCommand() fleet.CommandID {
 // ownTime is how long Windows Update may continue after its command was stopped.
 const ownTime = 5 * time.Minute
 
-// Run returns the host to service if the command that drained it ended without doing so.
+// Run returns the host to service if the command that drained it ended without doing so. It
+// also keeps the warning about the end of support current.
 func (p *Part) Run(ctx context.Context) error {
 	if !supported {
 		<-ctx.Done()
@@ -114,8 +118,12 @@ func (p *Part) Run(ctx context.Context) error {
 		pause = ownTime
 	}
 
+	p.updateSupportWarnings()
+
 	var closed time.Time // the mtime of a state file with nothing to finish
 	for sleep.For(ctx, pause) {
+		p.updateSupportWarnings()
+
 		info, err := os.Stat(statePath(p.dir()))
 		if err != nil || info.ModTime().Equal(closed) {
 			continue
@@ -180,8 +188,10 @@ func ownBinary() (string, error) {
 	return strings.TrimSuffix(program, " (deleted)"), err // an upgrade may have replaced the binary
 }
 
-// refreshInventory refreshes the inventory types that patching affects.
+// refreshInventory refreshes the inventory types and the warnings that patching affects.
 func (p *Part) refreshInventory() {
+	p.updateSupportWarnings()
+
 	// The packages are reported with the result, because --like reads both.
 	p.inventory.Refresh("AWS:Application", summary{}.Type(), compliance{}.Type(), changes{}.Type())
 }

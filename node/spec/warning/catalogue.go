@@ -217,7 +217,7 @@ var (
 	SnapshotExpiring = define("SnapshotExpiring", Notice, "A package snapshot is nearly too old",
 		"the hosts that use snapshot {name} become unknown on {date}", "import a newer bundle, and move the label: fleet snapshot label --help")
 	SnapshotIgnored = define("SnapshotIgnored", Problem, "Hosts ignore their package snapshot",
-		"the label patch-snapshot has no effect on {hosts}: the agent needs an upgrade, and uses its own repositories", "upgrade the agent: fleet upgrade --help")
+		"the default snapshot or the label patch-snapshot has no effect on {hosts}: the agent needs an upgrade, and uses its own repositories", "upgrade the agent: fleet upgrade --help")
 	SnapshotMissing = define("SnapshotMissing", Problem, "Hosts name a package snapshot that does not exist",
 		"{hosts} cannot be patched: there is no snapshot or snapshot label {name}", "correct the hosts' label patch-snapshot; see: fleet snapshot ls")
 	Stopped = define("Stopped", Problem, "A lease, role or identity provider does not work",
@@ -227,6 +227,13 @@ var (
 		"repair the host, or move a snapshot: fleet snapshot set NAME --store SET; if no store has a file, import or put it again")
 	StoredOnce = define("StoredOnce", Notice, "Stored files have only one copy",
 		"only one host stores {definitions}", "name two or more: fleet snapshot set NAME --store SET")
+	SupportEnded = define("SupportEnded", Problem, "The host's operating system is no longer supported",
+		"support for {release} ended on {date}, so new vulnerabilities get no updates",
+		"upgrade the operating system; if you have extended support, put its end in /etc/fleet/support-end")
+	SupportEnding = define("SupportEnding", Notice, "Support for the host's operating system ends soon",
+		"support for {release} ends on {date}", SupportEnded.Remedy)
+	SupportUnknown = define("SupportUnknown", Problem, "The host's end-of-support dates cannot be read",
+		"cannot determine when support for the operating system ends: {cause}", "fix or remove /etc/fleet/support-end")
 	TimeAhead = define(fleet.WarnTimeAhead, Notice, "Fleet time is ahead of the clocks",
 		"fleet time is {duration} ahead of the clock of {host}: a voter's clock was once ahead, and fleet time never moves backward",
 		"if that host's clock is wrong, set it (chronyc makestep); "+
