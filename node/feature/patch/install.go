@@ -188,6 +188,7 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 
 // verifyAndFinish watches the services, returns the host to service, and runs the health check.
 func (w *worker) verifyAndFinish(ctx context.Context, open *Run) error {
+	w.noteEndOfSupport() // after a reboot, the report no longer has the notes of scanAndPlan
 	w.applyFailures()
 	watch := time.Duration(max(w.o.Watch, open.Watch)) * time.Second
 	stopped, watchErr := awaitServices(ctx, w.tools, open.Services, watch)
@@ -314,7 +315,12 @@ func (w *worker) installAll(ctx context.Context, patches []patchspec.Patch) {
 		}
 	}
 
-	if err == nil || len(patches) == 1 {
+	if err == nil {
+		return
+	}
+	w.explainBrokenDependencies(packages, err, repairErr)
+
+	if len(patches) == 1 {
 		return
 	}
 	if listErr != nil || pkgtool.IsLockError(err) {
@@ -356,9 +362,12 @@ func patchesLeftToInstall(patches []patchspec.Patch, packages []patchspec.Packag
 }
 
 // applyFailures marks patches that were attempted but are still missing as Failed, as SSM does.
+// It also ranks the failures, so that the report's Problem names the worst.
 func (w *worker) applyFailures() {
 	for i := range w.r.Patches {
 		p := &w.r.Patches[i]
+		p.Damage = assessDamage(w.found.Packages, p.Name)
+
 		why := w.failures[p.Name]
 		outstanding := p.State == patchspec.Missing || p.State == patchspec.Failed
 		if why == "" || !outstanding {
@@ -370,6 +379,7 @@ func (w *worker) applyFailures() {
 		p.State = patchspec.Failed
 		p.Reason = why
 	}
+	w.r.Sort()
 }
 
 // finishInstall returns the host to service, even if the run was canceled. cause is why the
@@ -478,7 +488,7 @@ func packageError(name string, errs ...error) string {
 		}
 		for part := range strings.FieldsFuncSeq(err.Error(), func(r rune) bool { return r == ';' || r == '\n' }) {
 			if strings.Contains(part+" ", " "+name+" ") {
-				return strings.TrimSpace(part)
+				return pkgtool.MentionFullDisk(strings.TrimSpace(part), err.Error())
 			}
 		}
 	}

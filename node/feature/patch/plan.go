@@ -37,6 +37,7 @@ func (w *worker) scanAndPlan(ctx context.Context) ([]patchspec.Patch, error) {
 	if err := w.scan(ctx); err != nil {
 		return nil, err
 	}
+	w.noteEndOfSupport()
 	if w.unlike != nil { // the host cannot copy the versions in Order.Like, but still reports its scan
 		return nil, w.unlike
 	}
@@ -118,6 +119,13 @@ func (w *worker) planPatches(ctx context.Context) (*patchspec.Plan, []patchspec.
 		if w.failures[p.Name] != "" {
 			p.Reason = w.failures[p.Name]
 			plan.Fails = append(plan.Fails, p.Name)
+		}
+	}
+
+	// Any package may rebuild the initramfs, so warn of a full /boot even without a new kernel.
+	if len(wanted) > 0 && w.wu == nil {
+		if err := w.checkBootSpace(); err != nil {
+			w.note("%v", err)
 		}
 	}
 
@@ -224,6 +232,9 @@ func (w *worker) resolve(
 
 		review := w.reviewSteps(steps, req.Install)
 		if review.problem == nil {
+			if err := w.checkKernelFits(steps); err != nil {
+				return req, nil, err
+			}
 			return req, steps, w.checkNoneSkipped(ctx, req, steps)
 		}
 		lastErr = review.problem

@@ -79,9 +79,11 @@ func (w *worker) transact(ctx context.Context, req pkgmanager.InstallRequest) er
 	if t, ok := errors.AsType[*pkgtool.ExitError](err); ok && (t.Code < 0 || t.Code > 128) { // killed
 		w.recordAllUnfinished(ctx)
 	}
+
+	reason := pkgtool.MentionFullDisk("its installation script failed", output)
 	for _, label := range pkgmanager.FailedScriptlets(output) {
 		hasLabel := func(t patchspec.Target) bool { return strings.HasPrefix(pkgmanager.RPMLabel(t), label) }
-		w.recordUnfinished(ctx, "its installation script failed", hasLabel)
+		w.recordUnfinished(ctx, reason, hasLabel)
 	}
 	return err
 }

@@ -82,3 +82,15 @@ func ErrorSummary(text string) string {
 	}
 	return text
 }
+
+// noSpace is how programs report ENOSPC in the locale of batchEnv.
+const noSpace = "No space left on device"
+
+// MentionFullDisk puts a full disk before a summary, if the summarized output reports one. When a
+// package's script runs out of space, the package manager's own error has only an exit code.
+func MentionFullDisk(summary, output string) string {
+	if !strings.Contains(output, noSpace) || strings.Contains(summary, noSpace) {
+		return summary
+	}
+	return noSpace + ": " + summary
+}

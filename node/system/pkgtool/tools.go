@@ -154,7 +154,8 @@ func (t *Tools) runAndCapture(ctx context.Context, limit int, log io.Writer, arg
 		err = fmt.Errorf("%s: %w", what, context.Cause(ctx))
 	case exit.Code != 0:
 		tail := errs.String()[max(0, len(errs.Bytes)-maxError):]
-		err = &ExitError{what: what, Message: ErrorSummary(tail), Code: exit.Code}
+		message := MentionFullDisk(ErrorSummary(tail), errs.String())
+		err = &ExitError{what: what, Message: message, Code: exit.Code}
 	case limit > 0 && out.Truncated:
 		err = fmt.Errorf("%s: output exceeds the size limit", what)
 	case exit.Output != nil:
