@@ -74,7 +74,7 @@ func TestNightDeadService(t *testing.T) {
 	n.typed(0, "fleet run --label cluster=db -- 'cat /root/log; true'").Has("undrain Failed")
 	n.hosts[0].Fleet("status").Has("patching host.: services that ran before")
 
-	n.typed(0, "fleet patch undo $(fleet patch report -o name) --dry-run").Has("uses the run's --before script")
+	n.typed(0, "fleet patch undo $(fleet patch report -o name) --only lab-db --dry-run").Has("uses the run's --before script")
 	n.typed(0, "fleet patch undo $(fleet patch report -o name) --watch 2s --yes").Has(`downgrade +lab-db.all +1.1 +1.0`).Has("2 hosts undone")
 	n.typed(0, "fleet window run night").Has("4 not fully patched")
 	n.each(n.db, func(h *lab.Host) { wantVersion(h, "lab-db", "1.0") })
