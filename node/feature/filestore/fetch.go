@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -62,7 +63,7 @@ func (s *Store) From(lists ...[]fleet.NodeID) *Fetcher {
 // Fetch passes the file of each host to read, until it returns nil. read must verify the content.
 // The error is of kind Unavailable if a host that may have the file did not answer.
 func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.Reader) error) error {
-	var failures []string
+	failures := map[fleet.NodeID]error{}
 	for i, id := range f.from {
 		remote, local := f.tryThrottled(ctx, id, digest, read)
 		switch {
@@ -79,15 +80,30 @@ func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.R
 			// The failure is on this host, so another store would not help.
 			return fleet.Errorf(fleet.Conflict, "%v", local)
 		case remote != nil && fleet.KindOf(remote) != fleet.NotFound:
-			failures = append(failures, fmt.Sprintf("%s: %v", id, remote))
+			failures[id] = remote
 		}
 	}
 
 	if len(failures) > 0 {
-		return fleet.Errorf(fleet.Unavailable, "no store host has sent the file: %s", strings.Join(failures, "; "))
+		return f.unavailableError(failures)
 	}
 	return fleet.Errorf(fleet.NotFound,
 		"the file is missing or damaged on every store host; import the bundle that carried it again, or a new one with --full")
+}
+
+// unavailableError names the store hosts that failed. It quotes only one cause, because they are
+// long and usually alike. The same failures give the same text, so that reports can group hosts.
+func (f *Fetcher) unavailableError(failures map[fleet.NodeID]error) error {
+	ids := slices.Sorted(maps.Keys(failures))
+	var names []string
+	for _, id := range ids {
+		names = append(names, f.store.NameOf(id))
+	}
+	slices.Sort(names)
+
+	first := ids[0]
+	cause := strings.ReplaceAll(failures[first].Error(), string(first), f.store.NameOf(first))
+	return fleet.Errorf(fleet.Unavailable, "no store host has sent the file (tried %s): %s", fleet.FewOf(names), cause)
 }
 
 // tryThrottled is like try, but waits for the store's rate limit, up to maxWaits times.

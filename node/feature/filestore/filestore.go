@@ -47,6 +47,9 @@ type Host interface {
 
 // Store is a host's stored files, and its access to those of other hosts.
 type Store struct {
+	// NameOf names a host in errors. By default, it returns the ID. Set it before the Store is used.
+	NameOf func(fleet.NodeID) string
+
 	host Host
 	wake chan struct{}
 	turn chan struct{} // held while a set is completed or files are removed
@@ -60,7 +63,13 @@ type Store struct {
 
 // New returns the Store of h. It creates its folder when it first stores a file.
 func New(h Host) *Store {
-	return &Store{host: h, wake: make(chan struct{}, 1), turn: make(chan struct{}, 1), missing: map[fleet.Digest]int{}}
+	return &Store{
+		NameOf:  func(id fleet.NodeID) string { return string(id) },
+		host:    h,
+		wake:    make(chan struct{}, 1),
+		turn:    make(chan struct{}, 1),
+		missing: map[fleet.Digest]int{},
+	}
 }
 
 func (s *Store) path(name string) string { return filepath.Join(s.host.File(DirName), name) }

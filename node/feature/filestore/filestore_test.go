@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -82,6 +83,21 @@ func (h *testHost) expect(want string) {
 	partial, _ := filepath.Glob(h.path("*.partial"))
 	if strings.Join(got, "") != want || len(partial) > 0 {
 		h.t.Errorf("the store has %q and %q, want %q", got, partial, want)
+	}
+}
+
+func TestErrorNamesOfflineStoresBriefly(t *testing.T) {
+	t.Parallel()
+	var net rpctest.Net
+	h := newHost(t, &net, 1)
+	names := map[fleet.NodeID]string{nodeID(2): "db1", nodeID(3): "db2", nodeID(4): "db3", nodeID(5): "db4"}
+	h.NameOf = func(id fleet.NodeID) string { return names[id] }
+
+	stores := slices.Collect(maps.Keys(names))
+	_, err := h.From(stores).Manifest(t.Context(), fleet.Sum(nil))
+	testcheck.Error(t, err, fleet.Unavailable, "tried db1, db2, db3 and 1 more")
+	if text := err.Error(); strings.Contains(text, "mi-") || len(text) > 250 {
+		t.Errorf("the error has a host ID, or is too long: %s", text)
 	}
 }
 

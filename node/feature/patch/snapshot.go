@@ -297,7 +297,7 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []patchspec.Step, dow
 
 		index, err := v.index(ctx, v.peers[0], t.Line())
 		if err != nil {
-			return fmt.Errorf("via %s: %w", v.peers[0], err)
+			return fmt.Errorf("cannot read %s: %w", v.peers[0], err)
 		}
 		if len(index.Files) == 0 {
 			const remedy = "include this host or --add the package in the next bundle or snapshot"
