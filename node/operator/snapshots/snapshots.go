@@ -231,13 +231,7 @@ func moveLabels(ctx context.Context, api *client.Client, all []*View, to *View, 
 		return nil, nil, nil
 	}
 
-	if now.After(to.Expires()) {
-		warnings = append(warnings, fmt.Sprintf("snapshot %s is more than %d days old, so the hosts that use it are unknown",
-			to.Name, to.MaxAgeDays))
-	}
-	if len(to.Complete()) == 0 {
-		warnings = append(warnings, "no host is known to have a complete copy; see: fleet snapshot show "+to.Name)
-	}
+	warnings = append(warnings, promotionWarnings(ctx, api, to, now)...)
 	_, err = definitions.Put(ctx, api, fleet.SnapshotLabelType, changes, nil)
 	return lines, warnings, err
 }
