@@ -50,7 +50,7 @@ func readProbes() map[string][]object {
 	for _, t := range definition.Types {
 		name, ok := map[string]string{"Document": "hush-document", "Parameter": "/hush-path/hush-name", "Grant": "/web-hush", "Role": "hush-role", "Window": "hush-window", "Association": "hush-state",
 			"Notification": "hush-notification", "RecordingPolicy": "hush-recording", "Runbook": "hush-runbook", fleet.ProviderType: "hush-provider"}[t.Name]
-		if !ok && slices.Contains([]string{"Baseline", definition.RuleType, definition.SessionDocument, fleet.FreezeType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
+		if !ok && slices.Contains([]string{"Baseline", definition.RuleType, definition.SessionDocument, fleet.FreezeType, fleet.SnapshotType, fleet.SnapshotLabelType, fleet.SnapshotDefaultType, fleet.BundleSignerType,
 			fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType}, t.Name) {
 			continue // readable by anyone who may send commands
 		}
@@ -303,6 +303,7 @@ func TestEveryChangeIsScoped(t *testing.T) {
 		"DefineIdentityProvider": define("web-provider", []byte("{}")),
 		"DefineSnapshot":         define("web-snapshot", []byte("{}")),
 		"DefineSnapshotLabel":    define("web-label", []byte("{}")),
+		"DefineSnapshotDefault":  define("default", []byte("{}")),
 		"DefineBundleSigner":     define("web-signer", []byte("{}")),
 		"DefineAdvisories":       define("debian-12", []byte("{}")),
 		"DefineRiskAcceptance":   define("CVE-2024-6387", []byte("{}")),

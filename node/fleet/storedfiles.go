@@ -2,9 +2,10 @@ package fleet
 
 // Definition types for package snapshots and bundles.
 const (
-	SnapshotType      = "Snapshot"
-	SnapshotLabelType = "SnapshotLabel"
-	BundleSignerType  = "BundleSigner"
+	SnapshotType        = "Snapshot"
+	SnapshotLabelType   = "SnapshotLabel"
+	SnapshotDefaultType = "SnapshotDefault"
+	BundleSignerType    = "BundleSigner"
 )
 
 // PackageType is the definition type of a software package, as in SSM Distributor.

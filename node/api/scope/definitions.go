@@ -38,7 +38,7 @@ func (s *Scope) SeesDefinition(typ, name string) bool {
 	case fleet.FreezeType:
 		return raftfsm.ReadsFreeze(s.By, name)
 	case "Baseline", definition.RuleType, definition.SessionDocument,
-		fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
+		fleet.SnapshotType, fleet.SnapshotLabelType, fleet.SnapshotDefaultType, fleet.BundleSignerType,
 		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType:
 		// Patching, compliance reports, installations and sessions need these.
 		if s.May.Has(policy.ReadHosts) {

@@ -34,7 +34,7 @@ func SnapshotCommand(env *cmdenv.Env) *cli.Command {
 		r := namesAndLabels.Complete(c, typed)
 		r.Values = append(r.Values, cmdenv.Choices(snapshot.None).Values...)
 		return r
-	}, "--snapshot")
+	}, "--snapshot", "snapshot default SNAPSHOT")
 
 	return &cli.Command{
 		Name: "snapshot", Aliases: []string{"snapshots"}, Category: cmdenv.CategoryNouns, Usage: "manage point-in-time copies of package repositories",
@@ -65,14 +65,15 @@ Example:
 			env.Leaf(&cli.Command{
 				Name: "label", ArgsUsage: "SNAPSHOT LABEL...", Usage: "add, move or remove snapshot labels",
 				Description: `SNAPSHOT is a name or a label. A label that is on another snapshot is moved, which does
-not affect runs in progress. To patch from a label, pass --snapshot LABEL, or give the
-hosts the label patch-snapshot=LABEL.
+not affect runs in progress. To patch from a label, pass --snapshot LABEL, or make it
+the default with "fleet snapshot default".
 
 Examples:
   fleet snapshot label dec staging
   fleet snapshot label staging production` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{opt.Remove.Define("remove the labels")}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 2, -1, cmdenv.Connected(snapshotLabel)),
+			defaultCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "set", ArgsUsage: "SNAPSHOT", Usage: "change the store hosts or the age limit of a snapshot",
 				Description: `The files are copied to the new store hosts before they are removed from the old ones.

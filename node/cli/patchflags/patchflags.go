@@ -28,7 +28,7 @@ var Opt = flagdef.Bind[struct {
 
 // SnapshotFlag defines --snapshot.
 func SnapshotFlag() cli.Flag {
-	return Opt.Snapshot.Define("get packages from `SNAPSHOT`, a name or label; \"none\" selects the repositories (default: the host label patch-snapshot)")
+	return Opt.Snapshot.Define("get packages from `SNAPSHOT`, a name or label; \"none\" selects the repositories (default: the host label patch-snapshot, or else fleet snapshot default)")
 }
 
 // HealthFlag defines --health.

@@ -115,6 +115,8 @@ func (c *Control) checkAgainstState(ctx context.Context, t definition.Type, item
 		return checkSnapshot(v, item.Name, content)
 	case fleet.SnapshotLabelType:
 		return checkSnapshotLabel(v, item.Name, content)
+	case fleet.SnapshotDefaultType:
+		return checkSnapshotDefault(v, content)
 	case fleet.RunbookType:
 		return window.In(item.Name, c.checkRunbook(ctx, content))
 	case fleet.WindowType:

@@ -51,6 +51,22 @@ func checkSnapshotLabel(v state.View, name string, content []byte) error {
 	return nil
 }
 
+// checkSnapshotDefault requires the fleet's default to be an existing snapshot or label.
+func checkSnapshotDefault(v state.View, content []byte) error {
+	target, err := snapshot.ParseLabel(content)
+	if err != nil {
+		return err
+	}
+
+	isSnapshot := currentContent(v, fleet.SnapshotType, target.Snapshot) != nil
+	isLabel := currentContent(v, fleet.SnapshotLabelType, target.Snapshot) != nil
+	if !isSnapshot && !isLabel {
+		return fleet.Errorf(fleet.NotFound, "there is no snapshot or snapshot label %q", target.Snapshot).
+			WithHint("list them with: fleet snapshot ls")
+	}
+	return nil
+}
+
 // checkSnapshotRemoval protects a snapshot that has a label, or that a host, window or association uses.
 func checkSnapshotRemoval(v state.View, name string) error {
 	for _, d := range v.Definitions(fleet.SnapshotLabelType, "", "", 0) {
@@ -64,6 +80,10 @@ func checkSnapshotRemoval(v state.View, name string) error {
 
 // checkUnused returns an error if a host, window or association uses a snapshot or snapshot label.
 func checkUnused(v state.View, noun, name string) error {
+	if v.DefaultSnapshot(state.Present) == name {
+		return fleet.Errorf(fleet.Conflict, "the %s %s is the fleet's default", noun, name).
+			WithHint("choose another default first, or remove it: fleet snapshot default none")
+	}
 	if slices.ContainsFunc(v.Nodes(), func(n *fleet.Node) bool { return n.Labels[snapshot.HostLabel] == name }) {
 		return fleet.Errorf(fleet.Conflict, "hosts use the %s %s by default", noun, name).
 			WithHint("change their label first; list them with: fleet node ls --label %s=%s", snapshot.HostLabel, name)

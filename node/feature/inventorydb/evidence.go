@@ -395,7 +395,7 @@ func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount,
 	Snapshot, SnapshotTime, SnapshotRequested
 FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE ` + a.dayCondition() + " AND " + a.onlyHostsCondition()
-	snapshots := &currentSnapshots{store: a.q.Store, byName: map[string]snapshotID{}}
+	snapshots := newCurrentSnapshots(a.q.Store)
 	err := a.db.run(query, func(s *sqlite3.Stmt) error {
 		id := fleet.NodeID(s.ColumnText(0))
 		scan := partState{Captured: s.ColumnInt64(1) * int64(time.Second), Problem: s.ColumnText(2)}

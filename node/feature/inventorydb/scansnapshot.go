@@ -27,8 +27,13 @@ func (id snapshotID) String() string {
 
 // currentSnapshots resolves the names of snapshots and labels, each once for all hosts of a query.
 type currentSnapshots struct {
-	store  *state.Store
-	byName map[string]snapshotID
+	store        *state.Store
+	fleetDefault string
+	byName       map[string]snapshotID
+}
+
+func newCurrentSnapshots(store *state.Store) *currentSnapshots {
+	return &currentSnapshots{store: store, fleetDefault: store.DefaultSnapshot(state.Present), byName: map[string]snapshotID{}}
 }
 
 // whyStale returns why a host's scan no longer counts, or "". requested is the snapshot or label
@@ -46,7 +51,7 @@ func (c *currentSnapshots) whyStale(host fleet.NodeID, used snapshotID, requeste
 
 	// A scan can override the host's default, for example to try next month's snapshot. It must not
 	// hide the fixes of a newer default.
-	if name := snapshot.DefaultOf(n.Labels); name != "" && name != requested {
+	if name := snapshot.DefaultOf(n.Labels, c.fleetDefault); name != "" && name != requested {
 		current := c.resolve(name)
 		if requested == "" || current.created > used.created {
 			inputs = append(inputs, verdict.Input{Name: "the host's snapshot", Used: used.String(), Current: current.String()})

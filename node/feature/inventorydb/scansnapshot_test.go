@@ -59,4 +59,8 @@ func TestScanCountsWhileItsSnapshotIsCurrent(t *testing.T) {
 	h.want(t, f, query, "", "5")
 	moveLabel("jan")
 	h.want(t, f, query, "", "5 ?behind ?default ?window")
+
+	// The fleet's default applies to the hosts without the label.
+	h.putOnlyVersion(fleet.SnapshotDefaultType, snapshot.DefaultName, snapshot.Encode(&snapshot.Label{Snapshot: "production"}))
+	h.want(t, f, query, "", "5 ?behind ?default ?fixed ?window")
 }

@@ -7,6 +7,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/snapshot"
+	"fleet/raftfsm/state"
 )
 
 // releasesKnown is how long the gate reuses the agents' releases, which it gets from all voters.
@@ -15,7 +16,8 @@ const releasesKnown = 30 * time.Second
 // ignoresSnapshot reports whether a host has a default snapshot, but an agent that would install
 // from its repositories instead.
 func (d *decision) ignoresSnapshot(ctx context.Context, id fleet.NodeID) bool {
-	if n := d.v.Node(id); n == nil || snapshot.DefaultOf(n.Labels) == "" {
+	fleetDefault := d.v.DefaultSnapshot(state.Present)
+	if n := d.v.Node(id); n == nil || snapshot.DefaultOf(n.Labels, fleetDefault) == "" {
 		return false
 	}
 	var params wire.StringMap

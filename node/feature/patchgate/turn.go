@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/spec/snapshot"
 	"fleet/raftfsm/state"
 )
 
@@ -220,7 +219,7 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 	// These checks query other hosts, so they come last, and run without the lock.
 	blocker = d.judge(ctx, id).wait
 	if !isRebootCommand(d.c) && d.ignoresSnapshot(ctx, id) {
-		blocker = "an upgrade of its agent, which would ignore the label " + snapshot.HostLabel
+		blocker = "an upgrade of its agent, which would ignore its default snapshot"
 	}
 
 	// Other hosts may overtake one that waits for those reasons, but not one that waits for a voter.

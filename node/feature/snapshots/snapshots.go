@@ -1,5 +1,5 @@
 // Package snapshots decides on the voters which package snapshot a host uses, and warns about
-// snapshots that cannot do their job. Hosts ask when a step starts, so a host's label applies to
+// snapshots that cannot do their job. Hosts ask when a step starts, so a default applies to
 // every way of patching. node/feature/patch reads the snapshot.
 package snapshots
 
@@ -38,16 +38,18 @@ type Part struct {
 	Voter Voter
 	Every time.Duration // how often to check the releases of hosts
 
-	ignoring atomic.Value // []string; the hosts whose agent ignores their label
+	ignoring atomic.Value // []string; the hosts whose agent ignores their default
 }
 
-// Run periodically finds the hosts whose agent is too old to honor their snapshot label.
+// Run periodically finds the hosts whose agent is too old to honor their default snapshot.
 func (p *Part) Run(ctx context.Context) error {
 	for sleep.For(ctx, p.Every) {
 		var old []string
 		seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return p.Voter.Presence(ctx) })
-		for _, n := range p.Voter.Store().Nodes() {
-			if snapshot.DefaultOf(n.Labels) != "" && snapshot.Ignores(seen()[n.ID].Version) {
+		store := p.Voter.Store()
+		fleetDefault := store.DefaultSnapshot(state.Present)
+		for _, n := range store.Nodes() {
+			if snapshot.DefaultOf(n.Labels, fleetDefault) != "" && snapshot.Ignores(seen()[n.ID].Version) {
 				old = append(old, n.Name)
 			}
 		}
@@ -68,8 +70,10 @@ func (p *Part) Answer(s *rpc.Server) {
 			return nil, fleet.Errorf(fleet.Unavailable, "this voter does not know host %s", peer.Node)
 		}
 
-		asked := cmp.Or(req.Name, n.Labels[snapshot.HostLabel])
-		return choose(store, asked, runStart(store, req.Command, peer.Node)), nil
+		started := runStart(store, req.Command, peer.Node)
+		hostDefault := snapshot.DefaultOf(n.Labels, store.DefaultSnapshot(started))
+		asked := cmp.Or(req.Name, hostDefault)
+		return choose(store, asked, started), nil
 	})
 }
 
@@ -160,8 +164,10 @@ func namesInUse(store *state.Store) map[string][]string {
 			users[d.Name] = nil
 		}
 	}
+
+	fleetDefault := store.DefaultSnapshot(state.Present)
 	for _, n := range store.Nodes() {
-		if name := snapshot.DefaultOf(n.Labels); name != "" {
+		if name := snapshot.DefaultOf(n.Labels, fleetDefault); name != "" {
 			users[name] = append(users[name], n.Name)
 		}
 	}

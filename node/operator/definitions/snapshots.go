@@ -2,6 +2,7 @@ package definitions
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"fleet/node/api/client"
@@ -31,6 +32,26 @@ func CheckSnapshot(ctx context.Context, api *client.Client, name string) error {
 		return nil
 	}
 	return NoSnapshot(name, names)
+}
+
+// DefaultSnapshot returns the snapshot or label that is the fleet's default, or "".
+func DefaultSnapshot(ctx context.Context, api *client.Client) (string, error) {
+	stored, err := AllReadable(ctx, api, fleet.SnapshotDefaultType)
+	if errors.Is(err, ErrOldVoters) {
+		return "", nil // they cannot store a default
+	}
+	if err != nil {
+		return "", err
+	}
+	if len(stored) == 0 {
+		return "", nil
+	}
+
+	target, err := snapshot.ParseLabel(stored[0].Bytes())
+	if err != nil {
+		return "", err
+	}
+	return target.Snapshot, nil
 }
 
 // NoSnapshot returns the error for a name that is not among those of the snapshots and their labels.

@@ -365,9 +365,12 @@ func (r *Plan) Warnings() []fleet.Warning {
 		}
 
 		remedy := fmt.Sprintf("to remove them: %s rm %s", definitions.Command(typ), strings.Join(names, " "))
-		if typ == fleet.SnapshotLabelType {
+		switch {
+		case typ == fleet.SnapshotLabelType:
 			remedy = "to remove one: fleet snapshot label SNAPSHOT LABEL --remove"
-		} else if len(names) > 10 {
+		case typ == fleet.SnapshotDefaultType:
+			remedy = "to remove it: fleet snapshot default none"
+		case len(names) > 10:
 			remedy = fmt.Sprintf("list them with \"%[1]s ls\" and remove them with \"%[1]s rm NAME...\"", definitions.Command(typ))
 		}
 		warnings = append(warnings, fleet.Warning{

@@ -56,6 +56,7 @@ var forms = map[string]form{
 	fleet.RecordingPolicyType: plainForm(folder.ParseRecordingPolicy, folder.FormatRecordingPolicy),
 	fleet.SnapshotType:        plainForm(folder.ParseSnapshot, folder.FormatSnapshot),
 	fleet.SnapshotLabelType:   plainForm(folder.ParseSnapshotLabel, folder.FormatSnapshotLabel),
+	fleet.SnapshotDefaultType: plainForm(folder.ParseSnapshotDefault, folder.FormatSnapshotDefault),
 	fleet.BundleSignerType:    plainForm(folder.ParseBundleSigner, folder.FormatBundleSigner),
 	fleet.RiskAcceptanceType:  plainForm(folder.ParseAcceptedRisk, folder.FormatAcceptedRisk),
 	fleet.ProviderType:        {check: checkProvider, convert: convertProvider, export: exportProvider, text: providerText},

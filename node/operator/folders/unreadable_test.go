@@ -154,6 +154,7 @@ func typeSamples() map[string]typeSample {
 		fleet.BundleSignerType:     {content: `{"Key":"` + fleet.PublicKey{1}.Text() + `"}`},
 		fleet.SnapshotType:         {content: `{` + files + `,"Created":"2026-12-01T09:00:00Z","Size":1,"MaxAgeDays":7,"Origin":"peer"}`, list: listWith(snapshots.List)},
 		fleet.SnapshotLabelType:    {content: `{"Snapshot":"december"}`},
+		fleet.SnapshotDefaultType:  {names: [2]string{"default", "newer"}, content: `{"Snapshot":"production"}`},
 		fleet.RiskAcceptanceType:   {names: [2]string{"CVE-2026-1000", "CVE-2026-2000"}, content: `{"Reason":"unused","Until":"2099-01-01T00:00:00Z"}`},
 		fleet.HardeningContentType: {content: `{` + files + `,"SHA256":"` + digest + `"}`, list: listWith(hardening.Contents)},
 		fleet.PackageType: {

@@ -119,6 +119,12 @@ var Types = []Type{
 		Kind: "snapshot-label", Dir: "snapshot-labels", Stage: 2,
 	},
 	{
+		Name: fleet.SnapshotDefaultType, Noun: "snapshot default", Command: "snapshot default",
+		Check: newTypeCheck(snapshot.ParseLabel, snapshot.CheckDefaultName),
+		Level: 7,
+		Kind:  "snapshot-default", Dir: "snapshot-defaults", Stage: 3,
+	},
+	{
 		Name: fleet.AdvisoriesType, Noun: "advisory set", Command: "cve data",
 		Check: newTypeCheck(advisory.ParseSet, advisory.CheckRelease),
 		Level: 6, Max: advisory.MaxReleases, HasFiles: true,

@@ -12,9 +12,10 @@ import (
 //	kind: snapshot-label
 //	Snapshot: dec
 const (
-	kindSnapshot      = "snapshot"
-	kindSnapshotLabel = "snapshot-label"
-	kindBundleSigner  = "bundle-signer"
+	kindSnapshot        = "snapshot"
+	kindSnapshotLabel   = "snapshot-label"
+	kindSnapshotDefault = "snapshot-default"
+	kindBundleSigner    = "bundle-signer"
 )
 
 // ParseSnapshot reads a snapshot file, and returns its stored form.
@@ -57,19 +58,37 @@ func FormatSnapshot(stored []byte) ([]byte, error) {
 
 // ParseSnapshotLabel reads the file of a snapshot label, and returns its stored form.
 func ParseSnapshotLabel(content []byte) ([]byte, error) {
+	return parseSnapshotReference(content, kindSnapshotLabel)
+}
+
+// ParseSnapshotDefault reads the file of the fleet's default snapshot, and returns its stored form.
+func ParseSnapshotDefault(content []byte) ([]byte, error) {
+	return parseSnapshotReference(content, kindSnapshotDefault)
+}
+
+func parseSnapshotReference(content []byte, kind string) ([]byte, error) {
 	var l snapshot.Label
 	fields := fieldTable{{"Snapshot", parseInto(&l.Snapshot, stringOf)}, {"kind", ignored}, {"Name", ignored}}
-	err := parseKind(content, kindSnapshotLabel, fields.read)
+	err := parseKind(content, kind, fields.read)
 	return snapshot.Encode(&l), err
 }
 
 // FormatSnapshotLabel returns the stored form of a snapshot label as a file.
 func FormatSnapshotLabel(stored []byte) ([]byte, error) {
+	return formatSnapshotReference(stored, kindSnapshotLabel)
+}
+
+// FormatSnapshotDefault returns the stored form of the fleet's default snapshot as a file.
+func FormatSnapshotDefault(stored []byte) ([]byte, error) {
+	return formatSnapshotReference(stored, kindSnapshotDefault)
+}
+
+func formatSnapshotReference(stored []byte, kind string) ([]byte, error) {
 	l, err := snapshot.ParseLabel(stored)
 	return toYAML(struct {
 		Kind string `json:"kind"`
 		*snapshot.Label
-	}{kindSnapshotLabel, l}), err
+	}{kind, l}), err
 }
 
 // ParseBundleSigner reads the file of a bundle signer, and returns its stored form.

@@ -1,8 +1,9 @@
 // Package snapshot validates the definitions for patching without repositories: snapshots, their
-// labels, and the signers of bundles.
+// labels, the fleet's default, and the signers of bundles.
 package snapshot
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -13,23 +14,37 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// HostLabel is the host label that names the snapshot that a host uses by default.
+// HostLabel is the host label that names the snapshot that a host uses by default. It overrides
+// the fleet's default.
 const HostLabel = "patch-snapshot"
 
-// None is the name that selects the host's own repositories, despite its HostLabel.
+// None is the name that selects the host's own repositories, despite any default.
 const None = "none"
 
-// DefaultOf returns the snapshot or snapshot label that a host uses by default, or "".
-func DefaultOf(hostLabels map[string]string) string {
-	if name := hostLabels[HostLabel]; name != None {
-		return name
+// DefaultName is the name of the definition that holds the fleet's default. Its content is a Label,
+// which can also name another label.
+const DefaultName = "default"
+
+// CheckDefaultName accepts only DefaultName, so that a fleet cannot have two defaults.
+func CheckDefaultName(name string) error {
+	if name != DefaultName {
+		return fleet.Errorf(fleet.Invalid, "invalid name %.80q: a fleet has one snapshot default, named %q", name, DefaultName)
 	}
-	return ""
+	return nil
+}
+
+// DefaultOf returns the snapshot or snapshot label that a host uses by default, or "".
+func DefaultOf(hostLabels map[string]string, fleetDefault string) string {
+	name := cmp.Or(hostLabels[HostLabel], fleetDefault)
+	if name == None {
+		return ""
+	}
+	return name
 }
 
 var beforeSnapshots = lazyregexp.New(`^v?0\.[0-3]\.`)
 
-// Ignores reports whether a release of the agent ignores HostLabel.
+// Ignores reports whether a release of the agent ignores its default snapshot.
 func Ignores(release string) bool { return beforeSnapshots.MatchString(release) }
 
 // Limits and defaults.
