@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/digestfile"
@@ -29,6 +31,7 @@ const (
 	patchesFile    = "patches.json"    // []*patching.Host
 	changesFile    = "patch-changes.json"
 	auditFile      = "audit.jsonl"
+	cvesFile       = "cves.json" // fleet.DescribeExposureResult; absent before release 0.5.0
 )
 
 // EvidenceOptions describe new evidence.
@@ -70,6 +73,13 @@ func WriteEvidence(ctx context.Context, api *client.Client, dir string, o Eviden
 		return nil, nil, errors.Join(err, rmtree.All(f.Dir))
 	}
 	return f, f.Notes, nil
+}
+
+// SaveRequest writes a fleet's request to dir, and returns its path. It replaces that fleet's earlier
+// request, so the path is the same every month, and several rooms can share a disk.
+func SaveRequest(dir, fleetName string, request *exportspec.Request) (string, error) {
+	path := filepath.Join(dir, "request-"+filepath.Base(fleetName)+".json")
+	return path, saveFile(path, request.Encode())
 }
 
 func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *EvidenceOptions) (notes []string, _ error) {
@@ -115,6 +125,15 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 		complianceFile: compliance.NewReport(rules).Evidence("", o.Now),
 		changesFile:    changes,
 	}
+
+	// The other records are still evidence without the vulnerabilities. The signed note explains the gap.
+	exposure, err := collectExposure(ctx, api)
+	if err != nil {
+		notes = append(notes, "the evidence lacks the CVEs: "+err.Error())
+	} else {
+		records[cvesFile] = exposure
+	}
+
 	for name, value := range records {
 		b, err := json.MarshalIndent(value, "", " ")
 		if err != nil {
@@ -125,7 +144,8 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 		}
 	}
 
-	for _, name := range []string{auditFile, complianceFile, changesFile, patchesFile} {
+	names := append([]string{auditFile}, slices.Sorted(maps.Keys(records))...)
+	for _, name := range names {
 		file, err := digestfile.Identify(filepath.Join(f.Dir, name))
 		if err != nil {
 			return nil, err

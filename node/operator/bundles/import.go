@@ -66,6 +66,7 @@ type Import struct {
 	New    []string // the packages that no earlier snapshot has, as "name.arch version"
 
 	manifest *fileset.Manifest
+	unlisted []Item // the files that the bundle omits, and that no snapshot of the fleet lists
 }
 
 // maxClockError is how far ahead of the room's clock a bundle's date can be.
@@ -107,12 +108,15 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	}
 
 	inFleet := &exportspec.Request{Have: im.Held(ctx)}
-	missingErr := im.collectNewPackages(inFleet.Held())
-	spaceErr := im.CheckSpace(im.manifest)
-	if err := cmp.Or(missingErr, spaceErr); err != nil {
+	im.compareFiles(inFleet.Held())
+	if err := im.checkUnlisted(wasRestored(api)); err != nil {
+		return im, err
+	}
+	if err := im.CheckSpace(im.withoutUnlisted()); err != nil {
 		return im, err
 	}
 
+	im.noteOldDisk()
 	for _, v := range im.Earlier {
 		if len(v.Complete()) == 0 && len(f.Summary().Needs) > 0 {
 			im.Notes = append(im.Notes, "no host is known to have a complete copy of snapshot "+v.Name+
@@ -125,29 +129,35 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	return im, f.Verify(ctx, o.Progress)
 }
 
-// collectNewPackages adds the new packages to im.New, and fails if the bundle omits files that the fleet lacks.
-func (im *Import) collectNewPackages(held map[fileset.File]string) error {
-	lacking := map[string]bool{}
-	count := 0
+// compareFiles sets im.New and im.unlisted. held has the files of the fleet's snapshots.
+func (im *Import) compareFiles(held map[fileset.File]string) {
 	for _, item := range im.Bundle.Files {
 		if held[item.File] != "" {
 			continue
 		}
 		if item.In != "" {
-			lacking[item.In] = true
-			count++
+			im.unlisted = append(im.unlisted, item)
 		} else if line, ok := strings.CutPrefix(item.Name, exportspec.PackagePrefix); ok {
 			im.New = append(im.New, line)
 		}
 	}
-	if count == 0 {
-		return nil
+}
+
+// noteOldDisk warns if the bundle is nothing new, as when last month's disk is mounted by mistake.
+// That is no error, because an earlier disk can repair a snapshot.
+func (im *Import) noteOldDisk() {
+	if len(im.Earlier) == 0 {
+		return
 	}
 
-	sources := strings.Join(slices.Sorted(maps.Keys(lacking)), " and ")
-	return fleet.Errorf(fleet.Conflict, "this bundle continues %s, which the fleet does not have (files needed from there: %d)",
-		sources, count).
-		WithHint("import that first, or create this bundle again with --full")
+	newest := im.Earlier[0]
+	date := im.Time().Format(time.DateOnly)
+	switch {
+	case im.Time().Before(newest.Time()):
+		im.Notes = append(im.Notes, "this bundle of "+date+" is older than snapshot "+newest.Name+"; check that this is the right disk")
+	case im.SameFiles(&newest.Snapshot):
+		im.Notes = append(im.Notes, "this bundle of "+date+" was already imported as snapshot "+newest.Name)
+	}
 }
 
 // Run stores the snapshot, and reports whether its definition has changed. It also replaces
@@ -165,7 +175,12 @@ func (im *Import) Run(ctx context.Context) (changed bool, _ error) {
 	if err := im.Upload(ctx, im.manifest, paths); err != nil {
 		return false, err
 	}
-	return im.Finish(ctx)
+
+	changed, err := im.Finish(ctx)
+	if err != nil && len(im.unlisted) > 0 {
+		return false, errors.Join(im.unlistedError(), err)
+	}
+	return changed, err
 }
 
 // Extract writes the definitions and binaries of a bundle to a folder that has no other files.

@@ -29,6 +29,7 @@ type Room struct {
 	AuditLines int        `json:"AuditLines"`
 	Changes    int        `json:"Changes"` // of packages
 	Hosts      []RoomHost `json:"Hosts"`
+	CVEs       *CVECounts `json:"CVEs,omitempty"` // nil if the evidence lacks them
 	Notes      []string   `json:"Notes,omitempty"`
 }
 
@@ -38,11 +39,15 @@ type RoomHost struct {
 	Name       string                  `json:"Name"`
 	Status     string                  `json:"Status"`  // of its patches and all rules together
 	Patches    string                  `json:"Patches"` // see patching.Host.Verdict
-	Missing    int                     `json:"Missing"` // patches that make it non-compliant
+	Missing    int                     `json:"Missing"` // approved patches that are not installed
 	Snapshot   *patchspec.SnapshotUsed `json:"Snapshot,omitempty"`
 	Broken     []string                `json:"Broken,omitempty"`  // rules
 	Unknown    []string                `json:"Unknown,omitempty"` // rules
 	Reason     string                  `json:"Reason,omitempty"`
+
+	// Installed patches that make the host non-compliant.
+	PendingReboot int `json:"PendingReboot,omitempty"`
+	Rejected      int `json:"Rejected,omitempty"`
 }
 
 // Count returns the number of hosts with a status.
@@ -110,9 +115,12 @@ func ReadEvidence(ctx context.Context, dir string, signers []string) (*Room, err
 		changesFile:    decoder(&changes),
 		auditFile:      room.readAudit,
 	}
+	if f.lists(cvesFile) {
+		readers[cvesFile] = room.readExposure
+	}
 	for name, read := range readers {
 		// Verify has checked only the files that the manifest lists.
-		if !slices.ContainsFunc(f.Files, func(i Item) bool { return i.Name == name }) {
+		if !f.lists(name) {
 			return nil, fleet.Errorf(fleet.Corrupt, "the manifest of %s does not list %s", f.Dir, name)
 		}
 		file, err := os.Open(filepath.Join(f.Dir, name))
@@ -127,6 +135,11 @@ func ReadEvidence(ctx context.Context, dir string, signers []string) (*Room, err
 	room.Changes = len(changes.Changes)
 	room.addHosts(hosts, rules.Rules)
 	return room, nil
+}
+
+// lists reports whether the manifest has a file.
+func (f *Folder) lists(name string) bool {
+	return slices.ContainsFunc(f.Files, func(i Item) bool { return i.Name == name })
 }
 
 func (r *Room) readAudit(file *os.File) error {
@@ -169,7 +182,9 @@ func (r *Room) addHosts(hosts []patching.Host, rules []compliance.RuleEvidence) 
 			Unknown:    slices.Concat(unknown[p.InstanceId], failed),
 		}
 		if p.Report != nil {
-			h.Missing = len(patching.Offending(p.Report))
+			h.Missing = len(p.Report.Of(patchspec.Missing, patchspec.Failed))
+			h.PendingReboot = len(p.Report.Of(patchspec.PendingReboot))
+			h.Rejected = len(p.Report.Of(patchspec.InstalledRejects))
 			h.Snapshot = p.Report.Snapshot
 		}
 

@@ -24,6 +24,7 @@ import (
 	"fleet/node/operator/patching"
 	"fleet/node/operator/snapshots"
 	"fleet/node/operator/stores"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/snapshot"
 	"fleet/node/system/digestfile"
 )
@@ -69,6 +70,22 @@ func TestImport(t *testing.T) {
 	testcheck.Error(t, err, fleet.Conflict, "has the label prod")
 }
 
+func TestOldDiskIsNoted(t *testing.T) {
+	newest := &snapshots.View{Name: "dec", Snapshot: snapshot.Snapshot{Created: "2026-12-01T09:00:00Z"}}
+	for created, want := range map[string]string{
+		"2026-11-01T09:00:00Z": "this bundle of 2026-11-01 is older than snapshot dec; check that this is the right disk",
+		"2026-12-01T09:00:00Z": "this bundle of 2026-12-01 was already imported as snapshot dec",
+		"2027-01-01T09:00:00Z": "",
+	} {
+		im := &Import{Storing: &snapshots.Storing{Earlier: []*snapshots.View{newest}}}
+		im.Created = created
+		im.noteOldDisk()
+		if got := strings.Join(im.Notes, "\n"); got != want {
+			t.Errorf("a bundle of %s: got %q, want %q", created, got, want)
+		}
+	}
+}
+
 func TestEvidence(t *testing.T) {
 	t.Parallel()
 	east, west, dir, now := startRoom(t, "east", 2), startRoom(t, "west", 1), t.TempDir(), time.Now()
@@ -92,13 +109,21 @@ func TestEvidence(t *testing.T) {
 	}
 
 	read := func() error { _, err := ReadEvidence(t.Context(), f.Dir, signers); return err }
-	for _, name := range []string{complianceFile, patchesFile, changesFile, auditFile} {
+	for _, name := range []string{complianceFile, patchesFile, changesFile, auditFile, cvesFile} {
 		path := filepath.Join(f.Dir, name)
 		b, _ := os.ReadFile(path)
 		testcheck.NoError(t, os.WriteFile(path, bytes.Replace(b, []byte("\n"), []byte(" "), 1), 0o600))
 		testcheck.Error(t, read(), fleet.Corrupt, name+" has changed")
 		testcheck.NoError(t, os.WriteFile(path, b, 0o600))
 	}
+
+	// Evidence from release 0.4.0 has no CVEs. A file that the manifest does not list is not signed.
+	f.Files = slices.DeleteFunc(f.Files, func(i Item) bool { return i.Name == cvesFile })
+	testcheck.NoError(t, f.sign(testKey))
+	if room, err := ReadEvidence(t.Context(), f.Dir, signers); err != nil || room.CVEs != nil {
+		t.Errorf("the report has %+v, %v; want no CVEs", room, err)
+	}
+
 	f.Notes = []string{"changes may be missing"}
 	testcheck.NoError(t, f.sign(testKey))
 	if room, err := ReadEvidence(t.Context(), f.Dir, signers); err != nil || !slices.Equal(room.Notes, f.Notes) {
@@ -137,6 +162,17 @@ func TestHostStatus(t *testing.T) {
 		if r.addHosts([]patching.Host{{InstanceId: "a", Compliance: tt.patches}}, []compliance.RuleEvidence{rule}); r.Count(tt.want) != 1 {
 			t.Errorf("%+v: got %+v", tt, r.Hosts)
 		}
+	}
+}
+
+func TestInstalledPatchesAreNotMissing(t *testing.T) {
+	report := &patchspec.Report{Patches: []patchspec.Patch{
+		{State: patchspec.Missing}, {State: patchspec.Failed}, {State: patchspec.PendingReboot}, {State: patchspec.InstalledRejects},
+	}}
+	var r Room
+	r.addHosts([]patching.Host{{Report: report}}, nil)
+	if h := r.Hosts[0]; h.Missing != 2 || h.PendingReboot != 1 || h.Rejected != 1 {
+		t.Errorf("got %+v; want 2 missing, 1 that awaits a reboot and 1 rejected", h)
 	}
 }
 
