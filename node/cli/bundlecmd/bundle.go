@@ -15,6 +15,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
+	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/bundles"
 	"fleet/node/operator/cves"
@@ -26,6 +27,8 @@ const localExits = "\n\nExit codes: 0 success, 1 failure, 64 usage error"
 
 // BundleCommand returns "fleet bundle".
 func BundleCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(fleet.SnapshotLabelType), "bundle import LABEL")
+
 	return &cli.Command{
 		Name: "bundle", Aliases: []string{"bundles"}, Category: cmdenv.CategoryNouns, Usage: "move updates and evidence across an air gap",
 		Subcommands: append([]*cli.Command{
@@ -73,9 +76,10 @@ The fleet must trust the bundle's key: see "fleet bundle signer put". By default
 and --max-age are those of the newest snapshot, or else the voters and 35d.
 
 Example:
-  fleet bundle import /media/disk --name dec` + cmdenv.RequestExits,
+  fleet bundle import /media/disk --label staging` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Name.Define("name the snapshot `NAME` (default: the bundle's date)"),
+					opt.Label.Define("move the snapshot label `LABEL` to it; comma-separated"),
 					cmdenv.Opt.DryRun.Define("verify and show what is new, but store nothing"),
 				}, storeFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, 1, 1, cmdenv.Connected(bundleImport)),
@@ -110,10 +114,15 @@ Example:
 
 func keyFlag() cli.Flag { return opt.Key.Define("sign with the key in `FILE`; see fleet bundle key") }
 
-func signingKey(c *cli.Context) (key identity.PrivateKey, err error) {
+// signingKey reads --key. It warns if the key is in the folder that the command writes to.
+func signingKey(env *cmdenv.Env, c *cli.Context) (key identity.PrivateKey, err error) {
 	if opt.Key.Get(c) == "" {
 		return key, cmdenv.Usagef("--key is required").WithHint("create one with: fleet bundle key FILE")
 	}
+	if dir := c.Args().First(); bundles.KeyIsInside(dir, opt.Key.Get(c)) {
+		env.Say("warning: the signing key is inside " + dir + ", so anyone who handles the disk can sign with it; keep it elsewhere")
+	}
+
 	key, _, err = bundles.Key(opt.Key.Get(c), false)
 	return key, err
 }
@@ -129,7 +138,12 @@ func bundleRequest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if _, err := env.Out.Write(request.Encode()); err != nil {
 		return err
 	}
+	describeRequest(env, request)
+	return exitFor(request)
+}
 
+// describeRequest shows what a request reveals, so that the user can review it before it leaves the room.
+func describeRequest(env *cmdenv.Env, request *snapshots.Collected) {
 	env.Say("the request describes " + display.Count(request.Hosts, "host") + ", and names these repositories:")
 	seen := map[string]bool{}
 	for _, s := range request.Systems {
@@ -144,7 +158,6 @@ func bundleRequest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	for _, server := range request.ServersWithTokens() {
 		env.Say("warning: a URL on " + server + " seems to contain a token; if it does, protect the request and its bundles like a password")
 	}
-	return exitFor(request)
 }
 
 func bundleCreate(env *cmdenv.Env, c *cli.Context) (err error) {
@@ -172,7 +185,7 @@ func bundleCreate(env *cmdenv.Env, c *cli.Context) (err error) {
 	case o.Full && len(o.After) > 0:
 		return cmdenv.Usagef("--full cannot be used with --after")
 	}
-	if o.Key, err = signingKey(c); err != nil {
+	if o.Key, err = signingKey(env, c); err != nil {
 		return err
 	}
 
@@ -239,12 +252,19 @@ func bundleImport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			return err
 		}
 	}
+	if err := checkNames(opt.Label.Get(c)...); err != nil {
+		return err
+	}
 
 	// If the bundle cannot be opened, importSnapshot tries again and reports the error.
 	f, err := bundles.OpenTrusted(c.Context, api, c.Args().First())
 	onlyAdvisories := err == nil && !f.HasSnapshot() && len(f.Summary().Advisories) > 0
 	if !onlyAdvisories {
 		return importSnapshot(env, c, api, o, done)
+	}
+	if opt.Label.IsSet(c) {
+		return fleet.Errorf(fleet.Invalid, "%s has no packages, so there is no snapshot to label", f.Dir).
+			WithHint("create the bundle with --request, or omit --label to import only its advisories")
 	}
 
 	releases, importErr := importAdvisories(env, c, api, f, o)
@@ -269,12 +289,14 @@ type importResult struct {
 	Changed  bool            `json:"Changed"`
 
 	Advisories []*cves.Data `json:"Advisories"`
+
+	movedLabels []string // a line for each, for the table
 }
 
-// importSnapshot imports a bundle's packages, and then any advisories. If only the advisories fail,
-// it prints the result before it returns their error.
+// importSnapshot imports a bundle's packages, moves the labels, and imports any advisories. If only
+// the advisories fail, it prints the result before it returns their error.
 func importSnapshot(env *cmdenv.Env, c *cli.Context, api *client.Client, o snapshots.Options, endProgress func()) error {
-	im, changed, err := importPackages(c, api, o)
+	im, result, err := importPackages(c, api, o)
 	if err != nil {
 		endProgress()
 		if im != nil {
@@ -283,10 +305,9 @@ func importSnapshot(env *cmdenv.Env, c *cli.Context, api *client.Client, o snaps
 		return err
 	}
 
-	releases := []*cves.Data{}
 	var advisoriesErr error
 	if len(im.Bundle.Summary().Advisories) > 0 {
-		releases, advisoriesErr = importAdvisories(env, c, api, im.Bundle, o)
+		result.Advisories, advisoriesErr = importAdvisories(env, c, api, im.Bundle, o)
 		// Older advisories are not an error, because an earlier disk can repair a snapshot.
 		if errors.Is(advisoriesErr, cves.ErrOlder) {
 			im.Notes = append(im.Notes, advisoriesErr.Error())
@@ -296,31 +317,45 @@ func importSnapshot(env *cmdenv.Env, c *cli.Context, api *client.Client, o snaps
 	endProgress()
 	warn(env, im.Notes)
 
-	if err := printImport(env, c, im, changed, releases); err != nil {
+	if err := printImport(env, c, im, result); err != nil {
 		return err
 	}
 	return advisoriesErr
 }
 
-// importPackages checks a bundle and, unless this is a dry run, stores its packages. Along with an
-// error, it may return the import for its notes.
-func importPackages(c *cli.Context, api *client.Client, o snapshots.Options) (im *bundles.Import, changed bool, err error) {
-	im, err = bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
+// importPackages checks a bundle and, unless this is a dry run, stores and labels its snapshot.
+// Along with an error, it may return the import for its notes.
+func importPackages(c *cli.Context, api *client.Client, o snapshots.Options) (*bundles.Import, *importResult, error) {
+	im, err := bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
 	if err != nil {
-		return im, false, err
+		return im, nil, err
 	}
+	labels := opt.Label.Get(c)
+	if err := im.CheckLabels(labels); err != nil {
+		return im, nil, err
+	}
+
+	result := &importResult{Snapshot: im.View, Bundle: im.Bundle.Summary(), New: im.New, Advisories: []*cves.Data{}}
 	if cmdenv.Opt.DryRun.Get(c) {
-		return im, false, nil
+		return im, result, nil
 	}
-	changed, err = im.Run(c.Context)
-	return im, changed, err
+
+	result.Changed, err = im.Run(c.Context)
+	if err != nil {
+		return im, nil, err
+	}
+	result.movedLabels, err = im.MoveLabels(c.Context, labels)
+	if err != nil {
+		return im, nil, err
+	}
+	result.Snapshot = im.View // now with its copies and labels
+	return im, result, nil
 }
 
-func printImport(env *cmdenv.Env, c *cli.Context, im *bundles.Import, changed bool, releases []*cves.Data) error {
+func printImport(env *cmdenv.Env, c *cli.Context, im *bundles.Import, result *importResult) error {
 	dryRun := cmdenv.Opt.DryRun.Get(c)
-	value := importResult{Snapshot: im.View, Bundle: im.Bundle.Summary(), New: im.New, Changed: changed, Advisories: releases}
-	return env.Print(c, cmdenv.Result{Value: value, Names: []string{im.Name}, Table: func(w io.Writer) {
-		writeSummary(w, im.Bundle.Dir, value.Bundle)
+	return env.Print(c, cmdenv.Result{Value: result, Names: []string{im.Name}, Table: func(w io.Writer) {
+		writeSummary(w, im.Bundle.Dir, result.Bundle)
 		fmt.Fprintf(w, "\nnew packages: %d\n", len(im.New))
 		for i, line := range im.New {
 			if i == maxNew && !dryRun {
@@ -333,12 +368,15 @@ func printImport(env *cmdenv.Env, c *cli.Context, im *bundles.Import, changed bo
 		switch {
 		case dryRun:
 			fmt.Fprintln(w, "\nthe bundle is intact; nothing was stored")
-		case changed:
+		case result.Changed:
 			fmt.Fprintln(w, "\n"+storedText(im.Storing, "imported"))
 		default:
 			fmt.Fprintln(w, "\n"+storedText(im.Storing, "unchanged"))
 		}
-		writeAdvisories(w, releases)
+		for _, line := range result.movedLabels {
+			fmt.Fprintln(w, line)
+		}
+		writeAdvisories(w, result.Advisories)
 	}})
 }
 

@@ -21,9 +21,9 @@ import (
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Full, KnownOnly, Packages, Remove, Strict, WithUndo flagdef.Bool
+	Full, KnownOnly, NoRequest, Packages, Remove, Strict, WithUndo flagdef.Bool
 
-	Add, Store                                             flagdef.List
+	Add, Label, Store                                      flagdef.List
 	Advisories, After, Allow, Binary, Mirror, Signer, Skip flagdef.Raw
 
 	Folder, From, Key, MaxAge, Name, Request, Since flagdef.String
@@ -164,9 +164,16 @@ func collect(env *cmdenv.Env, c *cli.Context, api *client.Client) (*snapshots.Co
 	if err != nil {
 		return nil, err
 	}
-	if selector.For, err = snapshots.Permission(); err != nil {
+	return collectFrom(env, c, api, selector)
+}
+
+// collectFrom asks some hosts to describe their packages, and prints the warnings.
+func collectFrom(env *cmdenv.Env, c *cli.Context, api *client.Client, selector targets.Selector) (*snapshots.Collected, error) {
+	permission, err := snapshots.Permission()
+	if err != nil {
 		return nil, err
 	}
+	selector.For = permission
 
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if err != nil {

@@ -18,22 +18,27 @@ import (
 	"fleet/node/operator/audit"
 	"fleet/node/operator/bundles"
 	"fleet/node/operator/patching"
+	"fleet/node/operator/targets"
 )
 
 func evidenceCommands(env *cmdenv.Env) []*cli.Command {
 	signer := func() cli.Flag { return opt.Signer.Define("trust signatures by `PUBLICKEY`; repeatable") }
 	return []*cli.Command{
 		env.Leaf(&cli.Command{
-			Name: "evidence", ArgsUsage: "DIR", Usage: "write signed compliance, patch and audit records",
+			Name: "evidence", ArgsUsage: "DIR", Usage: "write signed patch, CVE and audit records, and the next request",
 			Description: `Writes the records to a new folder in DIR, and prints its path. Unlike a request, evidence
 contains the names of hosts and operators. It requires the Read permission for the whole
 fleet. To read it, use "fleet bundle report".
+
+It also writes a request for all hosts to DIR/request-FLEET.json, for the next "fleet bundle
+create". If that fails or leaves out hosts, it only warns; see "fleet bundle request".
 
 Example:
   fleet bundle evidence /media/disk --key room.key --since 30d` + cmdenv.RequestExits,
 			Flags: cmdenv.Flags([]cli.Flag{
 				keyFlag(), opt.Since.Define("include audit lines and package changes since `WHEN`: 2026-11-30 or 30d (default: all)"),
 				opt.MaxAge.Define("treat a patch scan that is older than `DURATION` as unknown"),
+				opt.NoRequest.Define("do not write the next request, which runs a command on every host"),
 			}, cmdenv.ClientFlags()),
 		}, 1, 1, cmdenv.Connected(bundleEvidence)),
 		env.Leaf(&cli.Command{
@@ -70,7 +75,7 @@ func bundleEvidence(env *cmdenv.Env, c *cli.Context, api *client.Client) (err er
 	if err != nil {
 		return err
 	}
-	o.Key, err = signingKey(c)
+	o.Key, err = signingKey(env, c)
 	if err != nil {
 		return err
 	}
@@ -80,8 +85,34 @@ func bundleEvidence(env *cmdenv.Env, c *cli.Context, api *client.Client) (err er
 		return err
 	}
 	warn(env, notes)
-	_, err = fmt.Fprintln(env.Out, display.EscapeCell(f.Dir))
-	return err
+	if _, err := fmt.Fprintln(env.Out, display.EscapeCell(f.Dir)); err != nil {
+		return err
+	}
+	if opt.NoRequest.Get(c) {
+		return nil
+	}
+
+	// The exit code is that of the evidence, which an auditor can write without running any command.
+	if err := writeNextRequest(env, c, api); err != nil {
+		env.Say("warning: cannot write the next request: " + err.Error())
+		env.Say("any request on the disk is outdated; write a new one with: fleet bundle request")
+	}
+	return nil
+}
+
+func writeNextRequest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	request, err := collectFrom(env, c, api, targets.Selector{All: true})
+	if err != nil {
+		return err
+	}
+	path, err := bundles.SaveRequest(c.Args().First(), api.FleetName(), request.Request)
+	if err != nil {
+		return err
+	}
+
+	env.Say("wrote the next request to " + path)
+	describeRequest(env, request)
+	return nil
 }
 
 func signers(c *cli.Context) (keys []string, _ error) {
@@ -176,11 +207,31 @@ func bundleReport(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
+	// Scripts parse the tables' columns, so this summary goes to stderr.
+	for _, room := range rooms {
+		env.Say(room.Name + ": " + cveText(room.CVEs))
+	}
+
 	hasFindings := func(r *bundles.Room) bool { return r.Count(patching.Compliant) < len(r.Hosts) }
 	if opt.Strict.Get(c) && slices.ContainsFunc(rooms, hasFindings) {
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
+}
+
+// cveText summarizes a room's vulnerabilities. counts can be nil.
+func cveText(counts *bundles.CVECounts) string {
+	if counts == nil {
+		return "CVEs are unknown, because the evidence lacks them"
+	}
+
+	parts := []string{fmt.Sprintf("found %s (%d fixable, %d known to be exploited)",
+		display.Count(counts.Open, "CVE"), counts.Fixable, counts.Exploited)}
+	if counts.UnknownHosts > 0 {
+		parts = append(parts, "CVEs are unknown for "+display.Count(counts.UnknownHosts, "host"))
+	}
+	parts = append(parts, counts.Warnings...)
+	return strings.Join(parts, "; ")
 }
 
 func reportRows(rooms []*bundles.Room) [][]string {
@@ -245,15 +296,25 @@ func oldestSnapshot(r *bundles.Room) string {
 	return oldest
 }
 
+func patchCountsText(h bundles.RoomHost) string {
+	var counts []string
+	if h.Missing > 0 {
+		counts = append(counts, fmt.Sprint(h.Missing, " missing"))
+	}
+	if h.PendingReboot > 0 {
+		counts = append(counts, fmt.Sprint(h.PendingReboot, " awaiting a reboot"))
+	}
+	if h.Rejected > 0 {
+		counts = append(counts, fmt.Sprint(h.Rejected, " installed but rejected"))
+	}
+	return strings.Join(counts, ", ")
+}
+
 // findingsText lists the reasons why a host is not compliant.
 func findingsText(h bundles.RoomHost) string {
 	var findings []string
 	if h.Patches != patching.Compliant {
-		var missing string
-		if h.Missing > 0 {
-			missing = fmt.Sprint(h.Missing, " missing")
-		}
-		findings = append(findings, "patches: "+display.JoinNonEmpty("; ", missing, h.Reason))
+		findings = append(findings, "patches: "+display.JoinNonEmpty("; ", patchCountsText(h), h.Reason))
 	}
 	for _, rule := range h.Broken {
 		findings = append(findings, "violates "+rule)
