@@ -249,6 +249,9 @@ func checkFolder(t *testing.T, api *client.Client, typ definition.Type, sample t
 		t.Fatalf("export: got %v, want only %s", x.Items, known)
 	}
 	checkPlanSpares(t, api, dir, newer)
+	if typ.Name == fleet.SnapshotDefaultType {
+		return // a folder cannot have a second file of this type
+	}
 
 	file := *x.Items[0]
 	file.Name = newer
