@@ -56,7 +56,8 @@ Examples:
   fleet bundle create /media/disk --request room.req --key carrier.key --add nginx
   fleet bundle create /media/disk --key carrier.key --folder config --binary ./fleet
 
-Exit codes: 0 success, 1 failure, 2 created without some invalid advisories, 64 usage error`,
+Exit codes: 0 success, 1 failure, 2 created, but some repositories, packages, keys or
+advisories need attention, 64 usage error`,
 				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Request.Define("download the updates for the request in `FILE`"), keyFlag(),
 					opt.After.Define("omit the files of the bundle in `DIR`, which must be imported first; repeatable"),

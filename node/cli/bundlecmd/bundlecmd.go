@@ -36,12 +36,12 @@ Exit codes: 0 success, 1 request failed, 2 some hosts were skipped, 3 no quorum,
 
 func exportFlags() []cli.Flag {
 	return []cli.Flag{
-		opt.Add.Define("also download `PACKAGE` and its dependencies; comma-separated"),
+		opt.Add.Define("also download `PACKAGE` or PACKAGE=VERSION, and its dependencies; comma-separated"),
 		opt.Mirror.Define("download a repository from a mirror: `URL=OTHER_URL`, or ID=URL for dnf; repeatable"),
 		opt.Skip.Define("omit the repository with this `URL` or dnf ID; repeatable"),
 		opt.Allow.Define("read repositories below `URL` although the downloading machine does not have them; repeatable"),
 		opt.KnownOnly.Define("fail if hosts name any other repository; the default is to ask on a terminal, and otherwise to warn"),
-		opt.WithUndo.Define("also download the installed versions that updates replace, for fleet patch undo"),
+		opt.WithUndo.Define("has no effect: replaced versions are always included"),
 	}
 }
 
@@ -49,7 +49,7 @@ func exportOptions(c *cli.Context) (o exportspec.ExportOptions, err error) {
 	o = exportspec.ExportOptions{
 		Add:       opt.Add.Get(c),
 		Skip:      opt.Skip.Get(c),
-		Undo:      opt.WithUndo.Get(c),
+		Undo:      true, // a 0.4.0 host carries the replaced versions only on request
 		Mirrors:   map[string]string{},
 		Allow:     opt.Allow.Get(c),
 		KnownOnly: opt.KnownOnly.Get(c),

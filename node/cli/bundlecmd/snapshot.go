@@ -57,7 +57,10 @@ By default, --store and --max-age are those of the newest snapshot, or else the 
 and 35d.
 
 Example:
-  fleet snapshot create dec --from gateway1 --add nginx` + someExits,
+  fleet snapshot create dec --from gateway1 --add nginx
+
+Exit codes: 0 success, 1 request failed, 2 created, but some hosts, repositories, packages
+or keys need attention, 3 no quorum, 4 permission denied, 64 usage error`,
 				Flags: cmdenv.Flags([]cli.Flag{
 					opt.From.Define("download on `HOST`"),
 				}, cmdenv.SelectFlags(), exportFlags(), storeFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
@@ -242,6 +245,9 @@ func snapshotCreate(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 	if err := printStored(env, c, s, "created"); err != nil {
 		return err
+	}
+	if s.Incomplete {
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return exitFor(request)
 }

@@ -175,6 +175,7 @@ func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *expo
 	parameters := map[string][]string{"order": {fleet.Sum(order).String()}}
 	err = stores.Run(ctx, s.api, peers, "snapshot "+s.Name, document.CreateSnapshot, parameters, readResult)
 	s.Notes = append(s.Notes, created.Notes...)
+	s.Incomplete = created.Incomplete
 	if err != nil {
 		return err
 	}

@@ -41,6 +41,8 @@ type Storing struct {
 	View           // the caller sets Manifest, Created, Size, Skip and Origin of a new snapshot
 	Notes []string // warnings for the user
 
+	Incomplete bool // Create has found bad repositories, packages or keys, which Notes name
+
 	Earlier []*View // all snapshots, newest first
 
 	api       *client.Client
