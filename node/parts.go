@@ -34,6 +34,7 @@ func (n *Node) hostParts() []part.Named {
 	n.assignments = statemanager.New(n, n.inventory)
 	sessions := sessionbroker.NewPart(n, n.cfg.Sessions)
 	n.files = filestore.New(n)
+	n.files.NameOf = n.fleetView.DisplayName
 	n.patches = patch.New(n, n.inventory, n.files, n.cfg.Restart, n.cfg.PatchRoot)
 	n.patches.Pins = n.assignments.Pins
 	values := files.Values{
