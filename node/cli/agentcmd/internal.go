@@ -10,6 +10,7 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/feature/session"
 	"fleet/node/feature/upgrade"
+	"fleet/node/protocol/bootstrap"
 	"fleet/node/system/process"
 )
 
@@ -19,6 +20,8 @@ func RunInternal(ctx context.Context, env *cmdenv.Env, name, arg string) (code i
 	switch name {
 	case upgrade.GuardCommand:
 		return env.Fail(guardUpgrade(ctx, env, arg)), true
+	case bootstrap.Command:
+		return env.Fail(runEnrollStep(ctx, env, arg)), true
 	case process.KeeperCommand:
 		return env.Fail(process.Keep(ctx, arg)), true
 	case patch.WorkCommand:

@@ -2,7 +2,6 @@ package enrollment
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/rmtree"
+	"fleet/node/protocol/bootstrap"
 )
 
 // InitOptions configures Init.
@@ -84,17 +84,31 @@ func Init(_ context.Context, o InitOptions) (*InitResult, error) {
 // createFleet writes the files of a new fleet, and lists them in created.
 func (o *InitOptions) createFleet(created *rollback) (*InitResult, error) {
 	created.addDataDir(o.DataDir)
-	dir, err := createDir(o.DataDir)
+	voter, err := PrepareFirstVoter(o.DataDir)
 	if err != nil {
 		return nil, err
 	}
 
 	now := o.Now()
-	keys, err := createInitKeys(dir, o.Name, now)
+	keys, err := createInitKeys(o.Name, now)
 	if err != nil {
 		return nil, err
 	}
-	if err := o.writeGenesis(dir, keys, now); err != nil {
+	newFleet := bootstrap.NewFleet{
+		Name:            o.Name,
+		RootCertificate: keys.rootDER,
+		HostName:        o.NodeName,
+		HostAddress:     o.Advertise,
+		HostKeys:        voter.Keys,
+		Operator:        o.Operator,
+		OperatorKey:     keys.operator.Public(),
+	}
+	charter, err := newFleet.Sign(keys.root, now)
+	if err != nil {
+		return nil, err
+	}
+	info, err := voter.save(charter)
+	if err != nil {
 		return nil, err
 	}
 
@@ -106,7 +120,7 @@ func (o *InitOptions) createFleet(created *rollback) (*InitResult, error) {
 	created.add(o.RootKeyPath)
 
 	credential := identity.Credential{
-		Fleet:      keys.fleet,
+		Fleet:      info.Fleet,
 		Name:       o.Name,
 		Operator:   o.Operator,
 		Key:        keys.operator,
@@ -119,26 +133,17 @@ func (o *InitOptions) createFleet(created *rollback) (*InitResult, error) {
 	}
 	created.add(o.CredentialPath)
 
-	rootPublic := keys.root.Public()
-	info := &Fleet{
-		Fleet:           keys.fleet,
-		Name:            o.Name,
-		Node:            keys.node,
-		NodeName:        o.NodeName,
-		RootCertificate: keys.rootDER,
-		RootKey:         rootPublic[:],
-	}
-	if err := dir.markEnrolled(info); err != nil {
+	if err := voter.dir.markEnrolled(info); err != nil {
 		return nil, err
 	}
 
 	return &InitResult{
-		Fleet:          keys.fleet,
+		Fleet:          info.Fleet,
 		Name:           o.Name,
-		Node:           keys.node,
+		Node:           info.Node,
 		NodeName:       o.NodeName,
 		RootKeyPath:    o.RootKeyPath,
-		Root:           rootPublic,
+		Root:           keys.root.Public(),
 		CredentialPath: o.CredentialPath,
 		Credential:     credential,
 	}, nil
@@ -185,19 +190,14 @@ func (r *rollback) undo(err error) error {
 	return err
 }
 
-// initKeys holds the keys of a new fleet, and the IDs derived from them.
+// initKeys holds the keys of a new fleet that are stored outside the data directory.
 type initKeys struct {
-	fleet fleet.ID
-	node  fleet.NodeID
-
 	root     identity.PrivateKey
-	rootDER  []byte                         // the root certificate
-	host     map[string]identity.PrivateKey // by identity name
+	rootDER  []byte // the root certificate
 	operator identity.PrivateKey
 }
 
-// createInitKeys generates the keys of a new fleet. It saves only the host's, with their certificates.
-func createInitKeys(dir *Dir, fleetName string, now time.Time) (*initKeys, error) {
+func createInitKeys(fleetName string, now time.Time) (*initKeys, error) {
 	root, err := identity.GenerateKey()
 	if err != nil {
 		return nil, err
@@ -207,91 +207,11 @@ func createInitKeys(dir *Dir, fleetName string, now time.Time) (*initKeys, error
 		return nil, err
 	}
 
-	host := map[string]identity.PrivateKey{}
-	for _, name := range []string{Agent, Quorum, Issuer} {
-		host[name], err = dir.LoadOrCreateKey(name)
-		if err != nil {
-			return nil, err
-		}
-	}
-	node := fleet.NodeIDOf(host[Agent].Public())
-	if err := certify(dir, root, rootDER, host, node, now); err != nil {
-		return nil, err
-	}
-
 	operator, err := identity.GenerateKey()
 	if err != nil {
 		return nil, err
 	}
-	return &initKeys{
-		fleet:    fleet.IDOf(root.Public()),
-		node:     node,
-		root:     root,
-		rootDER:  rootDER,
-		host:     host,
-		operator: operator,
-	}, nil
-}
-
-// writeGenesis signs the first trust.json and the first log entry, and saves them with the other
-// files that the host needs to start.
-func (o *InitOptions) writeGenesis(dir *Dir, keys *initKeys, now time.Time) error {
-	signedTrust, err := identity.SignTrust(keys.root, identity.Trust{
-		Fleet:         keys.fleet,
-		Epoch:         1,
-		Version:       1,
-		K:             1,
-		Issuers:       []identity.TrustIssuer{{Node: keys.node, Key: keys.host[Issuer].Public()}},
-		Voters:        []identity.TrustVoter{{Node: keys.node, Key: keys.host[Quorum].Public()}},
-		FirstOperator: &identity.TrustOperator{Name: o.Operator, Key: keys.operator.Public()},
-	})
-	if err != nil {
-		return err
-	}
-	trust, err := identity.ParseTrust(signedTrust, keys.root.Public())
-	if err != nil {
-		return err
-	}
-
-	gossipKey := make([]byte, gossipKeySize)
-	rand.Read(gossipKey)
-	genesis := identity.SignGenesis(keys.root, identity.GenesisPayload{
-		Trust:           signedTrust,
-		RootCertificate: keys.rootDER,
-		FleetName:       o.Name,
-		GossipKey:       gossipKey,
-		Operator: fleet.Operator{
-			Name:    o.Operator,
-			Keys:    []fleet.PublicKey{keys.operator.Public()},
-			May:     []string{"*"},
-			Created: now.UnixNano(),
-		},
-		Node: fleet.Node{
-			ID:           keys.node,
-			Name:         o.NodeName,
-			Key:          keys.host[Agent].Public(),
-			Address:      o.Advertise,
-			AddressEpoch: uint32(now.Unix()),
-			Enrolled:     now.UnixNano(),
-		},
-	})
-
-	if err := dir.claim(o.Advertise); err != nil {
-		return err
-	}
-	if err := dir.SaveTrust(trust); err != nil {
-		return err
-	}
-	if err := dir.SaveGossipKeys([][]byte{gossipKey}); err != nil {
-		return err
-	}
-	if err := dir.SavePeers([]Peer{{Node: keys.node, Address: o.Advertise}}); err != nil {
-		return err
-	}
-	if err := dir.write(GenesisFile, genesis, 0o600); err != nil {
-		return err
-	}
-	return dir.createJournal(now.UnixNano())
+	return &initKeys{root: root, rootDER: rootDER, operator: operator}, nil
 }
 
 func saveFirstCredential(path string, credential identity.Credential) error {
@@ -448,26 +368,4 @@ func checkAdvertise(addr string) error {
 			WithHint("use --advertise IP:PORT, for example --advertise 10.0.0.5:7790")
 	}
 	return nil
-}
-
-// certify signs the three identities of a first host and saves their chains.
-func certify(dir *Dir, root identity.PrivateKey, rootDER []byte, keys map[string]identity.PrivateKey,
-	node fleet.NodeID, now time.Time) error {
-	quorum, err := identity.IssueQuorum(root, rootDER, node, keys[Quorum].Public(), now)
-	if err != nil {
-		return err
-	}
-	issuer, err := identity.IssueIssuer(root, rootDER, node, keys[Issuer].Public(), now)
-	if err != nil {
-		return err
-	}
-	agent, err := identity.IssueAgent(keys[Issuer], issuer, node, keys[Agent].Public(), now)
-	if err != nil {
-		return err
-	}
-
-	return errors.Join(
-		dir.SaveChain(Quorum, quorum, rootDER),
-		dir.SaveChain(Issuer, issuer, rootDER),
-		dir.SaveChain(Agent, agent, issuer, rootDER))
 }
