@@ -1,0 +1,85 @@
+// Package openssh reaches hosts with the system's ssh client, so that the user's configuration,
+// jump hosts, agent and known hosts apply.
+package openssh
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os/exec"
+	"slices"
+	"time"
+)
+
+// outputDelay is how long to keep reading after ssh has exited. A ProxyCommand or a shared
+// connection can hold its output open for much longer.
+const outputDelay = time.Second
+
+// ssh uses the first value that it gets for an option. A Destination's arguments go between these
+// two lists, so they can override only the second.
+var (
+	requiredArgs = []string{"-T", "-oRemoteCommand=none", "-oClearAllForwardings=yes", "-oLogLevel=ERROR"}
+
+	// BatchMode is set because many ssh processes cannot share one terminal for their prompts.
+	defaultArgs = []string{"-oBatchMode=yes", "-oConnectTimeout=20", "-oServerAliveInterval=15"}
+)
+
+// A Destination describes how to log in to a host.
+type Destination struct {
+	Host    string   // a name, an address, or an alias from the ssh configuration
+	Args    []string // options for ssh
+	Program string   // the client; empty selects the ssh in PATH
+}
+
+// command returns an ssh process that is killed when ctx ends.
+func (d Destination) command(ctx context.Context, remoteCommand ...string) *exec.Cmd {
+	program := d.Program
+	if program == "" {
+		program = "ssh"
+	}
+
+	args := slices.Concat(requiredArgs, d.Args, defaultArgs, []string{"--", d.Host}, remoteCommand)
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.WaitDelay = outputDelay
+	return cmd
+}
+
+// Dial connects from the host to a TCP address. It does not wait for ssh, so a failure to
+// connect appears as the end of the stream.
+func (d Destination) Dial(ctx context.Context, _, address string) (net.Conn, error) {
+	// As with net.Dialer, the connection outlives ctx.
+	ctx, kill := context.WithCancel(context.WithoutCancel(ctx))
+
+	d.Args = slices.Concat(d.Args, []string{"-W", address})
+	cmd := d.command(ctx)
+	callerEnd, sshEnd := net.Pipe()
+	cmd.Stdout = sshEnd
+	stdin, err := start(cmd)
+	if err != nil {
+		kill()
+		return nil, err
+	}
+
+	go func() {
+		_, _ = io.Copy(stdin, sshEnd) // an error means that one side has closed
+		kill()
+	}()
+	go func() {
+		_ = cmd.Wait() // the caller sees the end of the stream
+		sshEnd.Close()
+	}()
+	return callerEnd, nil
+}
+
+// start starts ssh, and returns its stdin.
+func start(cmd *exec.Cmd) (io.WriteCloser, error) {
+	stdin, err := cmd.StdinPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("start the ssh client: %w", err)
+	}
+	return stdin, nil
+}
