@@ -9,6 +9,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/commandcmd"
 	"fleet/node/cli/documentcmd"
+	"fleet/node/cli/enrollcmd"
 	"fleet/node/cli/eventcmd"
 	"fleet/node/cli/logincmd"
 	"fleet/node/cli/nodecmd"
@@ -53,6 +54,7 @@ func topCommands() []topCommand {
 		{"export", interruptible(documentcmd.ExportFolderCommand)},
 		{"import", interruptible(documentcmd.ImportCommand)},
 
+		{"enroll", enrollcmd.EnrollCommand},
 		{"init", agentcmd.InitCommand},
 		{"join", agentcmd.JoinCommand},
 		{"agent", agentcmd.AgentCommand},

@@ -24,7 +24,7 @@ var firstCommands = []struct {
 	title string
 	names []string
 }{
-	{"Get started:", []string{"init", "join", "login", "status"}},
+	{"Get started:", []string{"enroll", "init", "join", "login", "status"}},
 	{"Work with hosts:", []string{"node", "run", "shell", "cp", "patch", "console"}},
 }
 

@@ -1,0 +1,184 @@
+// Package enroll installs fleet on hosts that the operator reaches with ssh, and joins them to an
+// existing fleet or a new one.
+//
+// A run checks all hosts before it changes any. A host that fails a step is left out of the later
+// ones, and the others continue. Each run finds out what is left to do from the hosts and the
+// fleet, so it can be interrupted and repeated. Only a new fleet needs a record of its own; see
+// pendingFleet.
+package enroll
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/operator"
+	"fleet/node/system/openssh"
+)
+
+const (
+	// MaxHosts limits one run, which keeps an ssh process for each host.
+	MaxHosts = 500
+
+	// DefaultConcurrency is below 10, the number of unfinished logins from which a jump host's sshd
+	// drops connections by default (MaxStartups).
+	DefaultConcurrency = 8
+)
+
+// A Target is a host to enroll.
+type Target struct {
+	Name         string // as the operator wrote it
+	SSH          openssh.Destination
+	SudoPassword string
+	Labels       map[string]string
+	Err          error // if set, the host fails with this error, and is not contacted
+}
+
+// Options describes a run.
+type Options struct {
+	Targets      []Target
+	Binaries     Binaries
+	Concurrency  int
+	OpenFirewall bool
+	DryRun       bool // stop after the checks
+
+	// New describes the fleet to create. If it is nil, the hosts join the fleet of Credential.
+	New            *NewFleet
+	Credential     identity.Credential
+	CredentialPath string
+	Client         client.Options
+
+	Now      func() time.Time
+	Observer Observer
+}
+
+// An Observer follows a run.
+type Observer interface {
+	// Progress reports that a step has finished on some of its hosts. It starts with done = 0.
+	Progress(step string, done, total int)
+	Note(text string)
+	Warn([]fleet.Warning)
+}
+
+// An enrollment is the state of one run.
+type enrollment struct {
+	Options
+	hosts []*host
+
+	creation *creation      // nil without Options.New
+	api      *client.Client // nil until the fleet exists
+}
+
+// Run enrolls the targets. The failures of single hosts are in the result. An error means that
+// the run stopped early; the result then shows how far it got, unless it contacted no host.
+func Run(ctx context.Context, o Options) (*Result, error) {
+	if len(o.Targets) > MaxHosts {
+		return nil, operator.Usagef("%d hosts exceed the limit of %d for one run", len(o.Targets), MaxHosts).
+			WithHint("enroll them in parts, each named by a node set")
+	}
+
+	e := &enrollment{Options: o}
+	for _, target := range o.Targets {
+		e.hosts = append(e.hosts, &host{Target: target})
+	}
+	if o.New != nil {
+		if err := e.loadCreation(ctx); err != nil {
+			return nil, err
+		}
+	}
+	defer e.close()
+
+	err := e.run(ctx)
+	return e.result(), err
+}
+
+func (e *enrollment) run(ctx context.Context) error {
+	if err := e.check(ctx); err != nil {
+		return err
+	}
+	if e.DryRun || len(e.remaining()) == 0 {
+		return nil
+	}
+
+	if e.OpenFirewall {
+		if err := e.forEach(ctx, "opening the firewall of", e.where((*host).hasFirewall), openFirewall); err != nil {
+			return err
+		}
+	}
+	if !e.fleetExists() {
+		if err := e.createFleet(ctx); err != nil {
+			return err
+		}
+	}
+	if err := e.joinAll(ctx); err != nil {
+		return err
+	}
+	if e.New != nil {
+		if err := e.addVoters(ctx); err != nil {
+			return err
+		}
+	}
+	return e.runTestCommand(ctx)
+}
+
+func (e *enrollment) fleetExists() bool { return e.creation == nil || e.creation.finished }
+
+// remaining returns the hosts that have not failed.
+func (e *enrollment) remaining() []*host {
+	return slices.DeleteFunc(slices.Clone(e.hosts), (*host).failed)
+}
+
+// where returns the remaining hosts that meet a condition.
+func (e *enrollment) where(condition func(*host) bool) []*host {
+	return slices.DeleteFunc(e.remaining(), func(h *host) bool { return !condition(h) })
+}
+
+// A hostStep does something on one host.
+type hostStep func(context.Context, *host) error
+
+// forEach runs a step on several hosts at once, and records each failure in its host. It returns
+// an error only if ctx ends.
+func (e *enrollment) forEach(ctx context.Context, name string, hosts []*host, step hostStep) error {
+	if len(hosts) == 0 {
+		return nil
+	}
+	e.Observer.Progress(name, 0, len(hosts))
+
+	slots := make(chan struct{}, e.Concurrency)
+	finished := make(chan struct{})
+	for _, h := range hosts {
+		go func() {
+			slots <- struct{}{}
+			err := step(ctx, h)
+			if ctx.Err() == nil { // an interruption is not the host's fault
+				h.Err = err
+			}
+			<-slots
+			finished <- struct{}{}
+		}()
+	}
+
+	for done := 1; done <= len(hosts); done++ {
+		<-finished
+		e.Observer.Progress(name, done, len(hosts))
+	}
+	return context.Cause(ctx)
+}
+
+func (e *enrollment) close() {
+	if e.api != nil {
+		e.api.Close()
+	}
+
+	var wg sync.WaitGroup
+	for _, h := range e.hosts {
+		if h.shell != nil {
+			wg.Go(h.shell.Close)
+		}
+	}
+	wg.Wait()
+}

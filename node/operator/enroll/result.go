@@ -1,0 +1,80 @@
+package enroll
+
+import "fleet/node/fleet"
+
+// A State is how far a host got.
+type State string
+
+// The states. Except in a dry run, Joined and Member mean that the test command succeeded.
+const (
+	Joined     State = "Joined"     // joined in this run
+	Member     State = "Member"     // was a member before
+	Ready      State = "Ready"      // passed the checks of a dry run
+	Unfinished State = "Unfinished" // the run stopped first
+	Failed     State = "Failed"
+)
+
+// Result is the outcome of a run.
+type Result struct {
+	Hosts  []HostResult `json:"Hosts"`
+	Voters int          `json:"Voters,omitempty"` // only for a new fleet
+}
+
+// HostResult is the outcome for one target.
+type HostResult struct {
+	Host       string       `json:"Host"`           // as the operator wrote it
+	Name       string       `json:"Name,omitempty"` // in the fleet
+	InstanceId fleet.NodeID `json:"InstanceId,omitempty"`
+	State      State        `json:"State"`
+	Error      string       `json:"Error,omitempty"`
+	Hint       string       `json:"Hint,omitempty"`
+}
+
+// In returns the hosts that are in a state.
+func (r *Result) In(state State) (hosts []string) {
+	for _, h := range r.Hosts {
+		if h.State == state {
+			hosts = append(hosts, h.Host)
+		}
+	}
+	return hosts
+}
+
+func (e *enrollment) result() *Result {
+	result := &Result{}
+	if e.creation != nil {
+		result.Voters = e.creation.voterCount
+	}
+
+	for _, h := range e.hosts {
+		row := HostResult{Host: h.Name, Name: h.nodeName, State: e.stateOf(h)}
+		if h.enrolled() {
+			row.InstanceId = h.facts.Node
+		}
+		if h.failed() {
+			row.Error = h.Err.Error()
+			row.Hint = fleet.HintOf(h.Err)
+		}
+		result.Hosts = append(result.Hosts, row)
+	}
+	return result
+}
+
+func (e *enrollment) stateOf(h *host) State {
+	finished := h.tested
+	if e.DryRun {
+		finished = h.checked
+	}
+
+	switch {
+	case h.failed():
+		return Failed
+	case !finished:
+		return Unfinished
+	case h.wasMember:
+		return Member
+	case e.DryRun:
+		return Ready
+	}
+	return Joined
+}
