@@ -20,8 +20,8 @@ func TestFirstHelpFitsOneScreen(t *testing.T) {
 	// Two of the 24 lines hold the typed command and the next prompt.
 	tooLong := strings.Count(help, "\n") > 22
 	tooWide := regexp.MustCompile(`.{81}`).MatchString(help)
-	if tooLong || tooWide || strings.Count(help, "\n  ") != 10 {
-		t.Errorf("want ten commands within 24x80, got\n%s", help)
+	if tooLong || tooWide || strings.Count(help, "\n  ") != 11 {
+		t.Errorf("want eleven commands within 24x80, got\n%s", help)
 	}
 
 	w.run(t, "help", "all")

@@ -17,6 +17,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
 	"fleet/node/system/openssh"
 )
 
@@ -102,6 +103,9 @@ func (e *enrollment) run(ctx context.Context) error {
 	}
 	if e.DryRun || len(e.remaining()) == 0 {
 		return nil
+	}
+	if failed := e.result().In(Failed); len(failed) > 0 {
+		e.Observer.Note("continuing without " + nodeset.Fold(failed) + ", which failed the checks")
 	}
 
 	if e.OpenFirewall {
