@@ -269,7 +269,7 @@ test-systems: ## one scenario on each of Debian 13, dnf5, SELinux in a virtual m
 
 # TestManual uses every feature on real hosts. It takes longest, so it has its own process
 # and starts at once. The others cover what needs such a host and is not in the manual.
-LAB_CI_TESTS := SystemDebian13|Readme|InstallMistakes|Repositories|Patches|Teams|Auditor|LoginPolicy|EmergencyAccess|SessionClient|KillWhileCutOff|Copy|OneLiners|Resources|RecoveryEmptyMachine|NightUndoRestore
+LAB_CI_TESTS := SystemDebian13|Readme|Enroll|InstallMistakes|Repositories|Patches|Teams|Auditor|LoginPolicy|EmergencyAccess|SessionClient|KillWhileCutOff|Copy|OneLiners|Resources|RecoveryEmptyMachine|NightUndoRestore
 LAB_CI_RUN    = LAB_HOSTS=8 $(LAB_TEST) -timeout 30m $(TESTFLAGS) ./scripts/lab
 
 .PHONY: test-lab-ci
@@ -305,6 +305,10 @@ bench-console: $(WEB_MODULES) build ## measure the web console with a large flee
 .PHONY: bench-copy
 bench-copy: ## compare fleet cp with clush --copy on 30 hosts, and measure agent memory (root; 10 GB of memory, about five minutes)
 	LAB=1 $(GO) test -vet=off -tags lab -run '^$$' -bench '^BenchmarkCopy' -benchtime 1x ./scripts/lab
+
+.PHONY: bench-enroll
+bench-enroll: ## compare fleet enroll with an Ansible playbook, then enroll with faults (root; HOSTS=30)
+	LAB=1 $(GO) test -vet=off -tags lab -run '^$$' -bench '^BenchmarkEnroll$$' -benchtime 1x -timeout 60m -v ./scripts/lab -enroll-hosts $(or $(HOSTS),30)
 
 .PHONY: bench-bundle
 bench-bundle: ## import and install a bundle of 10 GB, and measure memory (root; 50 GB of disk, about 30 minutes)
