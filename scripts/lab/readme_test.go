@@ -17,8 +17,8 @@ import (
 
 var (
 	readmeBlock = regexp.MustCompile("(?s)<!-- run by: TestReadme -->\n```console\n(.*?)```")
-	// The prompt is "$" in a clone, "host1#" on a host, or that of a session.
-	readmeCommand  = regexp.MustCompile(`^(\$|host\d#|root@host\d:~#) (.+?)(?: {2,}#.*)?$`)
+	// The prompt is "$" in a clone, "laptop$" on the operator's machine, or that of a session.
+	readmeCommand  = regexp.MustCompile(`^(\$|laptop\$|root@host\d:~#) (.+?)(?: {2,}#.*)?$`)
 	readmeDuration = regexp.MustCompile(`\b\d+\.\ds\b`)
 )
 
@@ -68,12 +68,12 @@ func (s readmeStep) check(t *testing.T, got string) {
 }
 
 // TestReadme follows the README as a new user would. It runs the demo in a clean clone,
-// then installs the binary built there on three hosts and types the remaining commands.
+// then installs the binary built there on a laptop and types the remaining commands.
 func TestReadme(t *testing.T) {
 	t.Parallel()
-	lab.Require(t, "tmux", "git", "make", "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
+	lab.Require(t, "tmux", "ssh", "/usr/sbin/sshd", "git", "make", "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
 	steps := readmeSteps(t)
-	for _, want := range []string{"make demo", "fleet init", "fleet join", "fleet quorum add", "fleet run", "fleet shell", "fleet patch scan"} {
+	for _, want := range []string{"make demo", "fleet enroll", "fleet run", "fleet shell", "fleet patch scan"} {
 		if !slices.ContainsFunc(steps, func(s readmeStep) bool { return strings.HasPrefix(s.command, want) }) {
 			t.Fatalf("no block of the README that this test runs has %q", want)
 		}
@@ -105,11 +105,23 @@ func TestReadme(t *testing.T) {
 		demo = string(out)
 	}
 
-	l := lab.New(t, lab.Options{Hosts: 3, Systemd: true, Disk: 256 << 20, Binary: filepath.Join(clone, "bin", "fleet")})
-	// What a user's hosts already have: a place for the root key, and a mirror with a security update.
-	mirror := l.Hosts()[0]
-	mirror.Sh("mkdir -p /media/usb").OK()
-	for _, h := range l.Hosts() {
+	followInstallation(t, filepath.Join(clone, "bin", "fleet"), steps)
+}
+
+// followInstallation types the steps on a laptop that has the binary, beside three hosts that do not.
+func followInstallation(t *testing.T, binary string, steps []readmeStep) {
+	names := []string{"host1", "host2", "host3", "laptop"}
+	l := lab.New(t, lab.Options{Hosts: len(names), Names: names, Systemd: true, Disk: 256 << 20, Binary: binary})
+	hosts := l.Hosts()[:3]
+	laptop := l.Host("laptop")
+
+	// What a user's hosts already have: ssh, and a mirror with a security update.
+	mirror := hosts[0]
+	for _, h := range hosts {
+		h.Sh("rm /usr/local/bin/fleet").OK()
+		startSSHD(l, laptop, h)
+		laptop.Run("ssh", "-o", "StrictHostKeyChecking=accept-new", h.Name(), "true").OK()
+
 		h.WriteFile("/root/patches.sh", patchesScript)
 		if h == mirror {
 			h.Sh("sh /root/patches.sh mirror").OK()
@@ -119,11 +131,10 @@ func TestReadme(t *testing.T) {
 	mirror.Sh("sh /root/patches.sh updates").OK()
 
 	const limit = 3 * time.Minute
-	var token string
 	for len(steps) > 0 {
 		s := steps[0]
 		steps = steps[1:]
-		term := l.Host(strings.TrimSuffix(s.prompt, "#")).Terminal()
+		term := laptop.Terminal()
 		term.Type(s.command + "; echo code=$?")
 		for ; len(steps) > 0 && strings.HasPrefix(steps[0].prompt, "root@"); steps = steps[1:] {
 			inner := steps[0]
@@ -133,27 +144,17 @@ func TestReadme(t *testing.T) {
 			screen := term.Wait(prompt+" "+regexp.QuoteMeta(inner.command)+`\n(?s:.*)(`+prompt+`$|code=\d)`, limit)
 			inner.check(t, strings.TrimPrefix(screen, before))
 		}
-		switch screen := term.Wait(`Token:|\[y/N\]|code=\d`, limit); {
-		case strings.HasSuffix(screen, "Token:"):
-			term.Type(token)
-		case strings.HasSuffix(screen, "[y/N]"):
-			term.Type("y")
-		}
 		screen := term.Wait(`code=\d`, limit)
 		term.Close()
-		if found := regexp.MustCompile(`fleet1_\S+`).FindString(screen); found != "" {
-			token = found
-			screen = strings.ReplaceAll(screen, token, "fleet1_...")
-		}
 		t.Logf("%s", screen)
 		if !strings.Contains(screen, "code=0") {
 			t.Fatalf("%s %s failed", s.prompt, s.command)
 		}
 		s.check(t, screen)
 	}
-	p := &patches{t: t, lab: l, desk: mirror}
+	p := &patches{t: t, lab: l, desk: laptop}
 	l.Wait("the scan to report the update on every host", time.Minute, func() bool {
 		status := p.do(0, "status")
-		return !slices.ContainsFunc(l.Hosts(), func(h *lab.Host) bool { return status.states(h.Name())["secure"] == "" })
+		return !slices.ContainsFunc(hosts, func(h *lab.Host) bool { return status.states(h.Name())["secure"] == "" })
 	})
 }
