@@ -105,7 +105,7 @@ func readOptions(env *cmdenv.Env, c *cli.Context) (_ *enroll.Options, err error)
 		return nil, cmdenv.Usagef("invalid --concurrency %d: expected at least 1", options.Concurrency)
 	}
 
-	options.Targets, err = readTargets(c)
+	options.Targets, err = readTargets(env, c)
 	if err != nil {
 		return nil, err
 	}

@@ -19,13 +19,15 @@ import (
 // sudoPasswordFile is the variable that names a file with the sudo password.
 const sudoPasswordFile = "FLEET_SUDO_PASSWORD_FILE"
 
+const maxHostFile = 1 << 20
+
 // readTargets returns the hosts that the command line names, with their labels and ssh options.
-func readTargets(c *cli.Context) ([]enroll.Target, error) {
+func readTargets(env *cmdenv.Env, c *cli.Context) ([]enroll.Target, error) {
 	labels, err := readLabels(c)
 	if err != nil {
 		return nil, err
 	}
-	sets, err := cmdenv.HostSets(c.Args().Slice())
+	sets, err := readDestinations(env, c.Args().Slice())
 	if err != nil {
 		return nil, err
 	}
@@ -66,11 +68,11 @@ func readLabels(c *cli.Context) (map[string]string, error) {
 }
 
 // namedTargets expands arguments of the form [USER@]SET. A host that is named twice counts once.
-func namedTargets(sets []string) ([]enroll.Target, error) {
+func namedTargets(destinations []string) ([]enroll.Target, error) {
 	var targets []enroll.Target
 	seen := map[string]bool{}
 
-	for _, destination := range splitDestinations(sets) {
+	for _, destination := range destinations {
 		var sshArgs []string
 		set := destination
 		if at := strings.LastIndexByte(destination, '@'); at > 0 {
@@ -98,20 +100,33 @@ func namedTargets(sets []string) ([]enroll.Target, error) {
 	return targets, nil
 }
 
-// splitDestinations splits lists such as "ann@web[1,3],db1" at the commas outside brackets, so that
-// a user applies to one item. A set with other operators than the comma must stay whole.
-func splitDestinations(sets []string) (destinations []string) {
-	for _, set := range sets {
-		if strings.ContainsAny(set, "!&^") {
-			destinations = append(destinations, set)
-		} else {
-			destinations = append(destinations, listItem().FindAllString(set, -1)...)
+// readDestinations returns the arguments, with each @./FILE replaced by its lines. Unlike the host
+// files of other commands, these can have users and IPv6 addresses.
+func readDestinations(env *cmdenv.Env, args []string) (destinations []string, _ error) {
+	for _, text := range args {
+		path, isReference := strings.CutPrefix(text, "@")
+		if isReference && strings.ContainsAny(path, `/\`) {
+			content, err := env.ReadInput(path, maxHostFile)
+			if err != nil {
+				return nil, err
+			}
+			text = string(content)
+		}
+
+		for line := range strings.Lines(text) {
+			withoutComment, _, _ := strings.Cut(line, "#")
+			if destination := strings.Trim(withoutComment, ", \t\r\n"); destination != "" {
+				destinations = append(destinations, destination)
+			}
 		}
 	}
-	return destinations
-}
 
-var listItem = cmdenv.OnFirstUse(`(\[[^]]*\]|[^,\s])+`)
+	// An empty file or variable must not select a whole inventory.
+	if len(args) > 0 && len(destinations) == 0 {
+		return nil, cmdenv.Usagef("the arguments name no host")
+	}
+	return destinations, nil
+}
 
 // expandHosts expands a node set. It also accepts an IPv6 address, which a node set cannot contain.
 func expandHosts(set string) ([]string, error) {
