@@ -25,6 +25,26 @@ func TestEnroll(t *testing.T) {
 	s.addFromInventory()
 }
 
+func TestEnrollGuide(t *testing.T) {
+	t.Parallel()
+	steps := pageSteps(t, "../../docs/start/enroll.md")
+	if len(steps) == 0 {
+		t.Fatal("the guide has no commands for this test")
+	}
+
+	s := newSSHSite(t, 5)
+	s.lab.Heal() // "fleet run" needs a route to the voters
+	s.laptop.WriteFile("/root/hosts.txt", "host4\nhost5\n")
+	s.laptop.WriteFile("/root/hosts.ini", "[db]\nhost4\n[web]\nhost5\n")
+
+	input := lab.Input{Env: []string{"FLEET_SUDO_PASSWORD_FILE=/root/password"}, Limit: 10 * time.Minute}
+	for _, step := range steps {
+		result := s.laptop.RunIn(input, "sh", "-c", "cd /root; "+step.command+" 2>&1")
+		result.OK()
+		step.check(t, result.Stdout)
+	}
+}
+
 // enrollDespiteFaults creates a fleet with three faulty hosts and three interruptions. It needs five hosts.
 func (s *sshSite) enrollDespiteFaults() {
 	first, second := s.hosts[0], s.hosts[1]

@@ -16,7 +16,6 @@ import (
 )
 
 var (
-	readmeBlock = regexp.MustCompile("(?s)<!-- run by: TestReadme -->\n```console\n(.*?)```")
 	// The prompt is "$" in a clone, "laptop$" on the operator's machine, or that of a session.
 	readmeCommand  = regexp.MustCompile(`^(\$|laptop\$|root@host\d:~#) (.+?)(?: {2,}#.*)?$`)
 	readmeDuration = regexp.MustCompile(`\b\d+\.\ds\b`)
@@ -28,19 +27,22 @@ type readmeStep struct {
 	output          []string
 }
 
-func readmeSteps(t *testing.T) (steps []readmeStep) {
+// pageSteps returns the commands of the blocks that a page marks as run by this test.
+func pageSteps(t *testing.T, path string) (steps []readmeStep) {
 	t.Helper()
-	text, err := os.ReadFile("../../README.md")
+	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, block := range readmeBlock.FindAllStringSubmatch(string(text), -1) {
+
+	markedBlock := regexp.MustCompile("(?s)<!-- run by: " + t.Name() + " -->\n```console\n(.*?)```")
+	for _, block := range markedBlock.FindAllStringSubmatch(string(text), -1) {
 		for i, line := range strings.Split(strings.TrimSpace(block[1]), "\n") {
 			switch m := readmeCommand.FindStringSubmatch(line); {
 			case m != nil:
 				steps = append(steps, readmeStep{prompt: m[1], command: m[2]})
 			case i == 0:
-				t.Fatalf("a block of the README starts without a command: %s", line)
+				t.Fatalf("a block of %s starts without a command: %s", path, line)
 			default:
 				last := &steps[len(steps)-1]
 				last.output = append(last.output, line)
@@ -63,7 +65,7 @@ func (s readmeStep) check(t *testing.T, got string) {
 		}
 	}
 	if len(want) > 0 {
-		t.Errorf("%s: the README shows %q, but the output is:\n%s", s.command, want[0], got)
+		t.Errorf("%s: the page shows %q, but the output is:\n%s", s.command, want[0], got)
 	}
 }
 
@@ -72,7 +74,7 @@ func (s readmeStep) check(t *testing.T, got string) {
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "tmux", "ssh", "/usr/sbin/sshd", "git", "make", "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
-	steps := readmeSteps(t)
+	steps := pageSteps(t, "../../README.md")
 	for _, want := range []string{"make demo", "fleet enroll", "fleet run", "fleet shell", "fleet patch scan"} {
 		if !slices.ContainsFunc(steps, func(s readmeStep) bool { return strings.HasPrefix(s.command, want) }) {
 			t.Fatalf("no block of the README that this test runs has %q", want)
