@@ -49,6 +49,11 @@ func NeedsClient(name string) bool {
 	return slices.Contains([]string{"Fleet-Session", "Fleet-Upgrade", Copy, Collect, StoreFiles, KeepFiles, DescribePackages, CreateSnapshot}, name)
 }
 
+// WrapsPatching reports whether a built-in document runs AWS-RunPatchBaseline in its steps.
+func WrapsPatching(name string) bool {
+	return name == "AWS-RunPatchBaselineWithHooks" || name == "AWS-RunPatchBaselineAssociation"
+}
+
 //go:embed builtin/*.json
 var builtinFiles embed.FS
 

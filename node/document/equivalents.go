@@ -9,15 +9,11 @@ import (
 // equivalents tell users what replaces the AWS documents and actions that fleet lacks.
 var equivalents = []struct{ names, advice string }{
 	{"AWS-UpdateEC2Config", "upgrade agents with: fleet upgrade"},
-	{
-		"AWS-RunPatchBaselineAssociation AWS-RunPatchBaselineWithHooks AWS-ApplyPatchBaseline AWS-PatchInstanceWithRollback",
-		"use the document AWS-RunPatchBaseline, or: fleet patch install",
-	},
+	{"AWS-ApplyPatchBaseline AWS-PatchInstanceWithRollback", "use the document AWS-RunPatchBaseline, or: fleet patch install"},
 	{
 		"AWS-InstallWindowsUpdates AWS-InstallMissingWindowsUpdates AWS-InstallSpecificWindowsUpdates AWS-FindWindowsUpdates AWS-ConfigureWindowsUpdate",
 		"fleet patch supports Linux only; script Windows Update with AWS-RunPowerShellScript",
 	},
-	{"AWS-RunAnsiblePlaybook", "use the document AWS-ApplyAnsiblePlaybooks"},
 	{"AWS-RunSaltState AWS-ApplyChefRecipes AWS-ApplyDSCMofs", "download the files and run the tool with AWS-RunRemoteScript"},
 	{"AWS-RunInspecChecks", "run InSpec with AWS-RunRemoteScript, or check the inventory with: fleet rule put"},
 	{

@@ -16,7 +16,8 @@ import (
 // checkPatchSteps rejects a command that would scan or install by the wrong
 // baselines. The leader cannot add the right ones, because the request is signed.
 func (c *Control) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1, doc *document.Document, e *entry.SendCommand) error {
-	if definition.BuiltIn(req.DocumentName) && req.DocumentName != definition.PatchDocument {
+	patches := req.DocumentName == definition.PatchDocument || document.WrapsPatching(req.DocumentName)
+	if definition.BuiltIn(req.DocumentName) && !patches {
 		return nil
 	}
 	steps, err := definition.PatchSteps(doc, req.Parameters)

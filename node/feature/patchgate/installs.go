@@ -39,7 +39,9 @@ func (g *Gate) effectOf(v state.View, c *fleet.Command) effect {
 		if slices.Contains(engine.Parameter(c, "Operation"), fleet.PatchInstall) {
 			return installsPatches
 		}
-	case definition.BuiltIn(c.DocumentName) && c.DocumentName != "AWS-RunDocument":
+	case c.DocumentName == "AWS-RunDocument", document.WrapsPatching(c.DocumentName):
+		// Their parameters select the steps, so they must be parsed.
+	case definition.BuiltIn(c.DocumentName):
 		return installsNothing
 	}
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/spec/commandbuild"
@@ -55,8 +56,10 @@ func (c *Command) Parameters() map[string][]string { return c.request.Parameters
 
 // PatchWarning returns a warning if a bound command installs patches, and otherwise "".
 func (c *Command) PatchWarning() string {
-	switch req := &c.request; {
-	case req.DocumentName != patchspec.Document || slices.Contains(req.Parameters["Operation"], patchspec.Scan):
+	req := &c.request
+	patches := req.DocumentName == patchspec.Document || document.WrapsPatching(req.DocumentName)
+	switch {
+	case !patches || slices.Contains(req.Parameters["Operation"], patchspec.Scan):
 		return ""
 	case slices.Contains(req.Parameters["RebootOption"], "NoReboot"):
 		return "This command installs patches. It does not reboot the hosts."

@@ -175,6 +175,8 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 		if err != nil {
 			return notes, err
 		}
+	} else if document.WrapsPatching(req.DocumentName) {
+		commandbuild.PatchOrder(req, len(c.Nodes))
 	} else {
 		req.MaxConcurrency = cmp.Or(req.MaxConcurrency, fleet.Unlimited)
 		req.MaxErrors = cmp.Or(req.MaxErrors, fleet.Unlimited)
