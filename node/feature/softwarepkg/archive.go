@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	"fleet/node/feature/filestore"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
 	"fleet/node/peer/rpc"
@@ -48,11 +47,7 @@ func (s *step) choose(ctx context.Context) (*version, source, error) {
 		return nil, source{}, err
 	}
 
-	instance, err := inventory.ThisInstance(ctx)
-	if err != nil {
-		return nil, source{}, err
-	}
-	host := platformOf(instance, runtime.GOOS, runtime.GOARCH)
+	host := platformOf(s.instance, runtime.GOOS, runtime.GOARCH)
 	name := p.Spec.Select(host)
 	if name == "" {
 		return nil, source{}, fmt.Errorf(

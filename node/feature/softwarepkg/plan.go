@@ -5,9 +5,11 @@ package softwarepkg
 // scripts have run since without completing.
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 )
 
 // The scripts of a package, without their extension.
@@ -24,6 +26,9 @@ type script struct {
 	Of      *version // the version whose archive has the script
 	MayLack bool     // the package need not have it
 	MayFail bool     // it cleans up after an incomplete installation
+
+	// Rebooted marks a validation that runs early, because the script after it has rebooted the host.
+	Rebooted bool `json:",omitempty"`
 }
 
 // file returns the script's name in the archive.
@@ -88,6 +93,25 @@ func (r *record) reconfigureScripts(inPlace bool) []script {
 		scripts[0].Name = update
 	}
 	return scripts
+}
+
+// planAfterReboot plans how to continue after the first of the remaining scripts has asked for a reboot.
+//
+// Many installers ask for a reboot whenever they run. As in SSM, the validate script therefore decides
+// whether an installation is complete, and the installer runs again only if it is not. Without a
+// validate script, nothing shows that the installer has finished, so it always runs again.
+func (s *step) planAfterReboot() {
+	current := s.Change.Scripts[0]
+	if current.Name != install && current.Name != update {
+		return
+	}
+
+	validation := script{Name: validate, Of: current.Of, Rebooted: true}
+	if !s.has(validation) {
+		fmt.Fprintf(s.task.Stderr, "%s runs again after the reboot, because the package has no %s\n", current.file(), validation.file())
+		return
+	}
+	s.Change.Scripts = slices.Insert(s.Change.Scripts, 0, validation)
 }
 
 // rollbackScripts returns the scripts that restore the last good version after a failure, if there is one.

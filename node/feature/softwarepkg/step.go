@@ -11,12 +11,15 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/spec/inventoryspec"
 )
@@ -34,6 +37,7 @@ type step struct {
 	check    bool // the input check: only report what would change
 	task     *runcmd.Task
 	deadline time.Time
+	instance inventoryspec.Instance // describes this host
 }
 
 // Run implements runcmd.Plugin.
@@ -86,6 +90,11 @@ func (s *step) prepare(ctx context.Context) (err error) {
 		return err
 	}
 	if s.record, err = load(s.Part.dir(s.name)); err != nil {
+		return err
+	}
+
+	s.instance, err = inventory.ThisInstance(ctx)
+	if err != nil {
 		return err
 	}
 
@@ -239,8 +248,13 @@ func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
 		c.Started++ // gives the next script a new ID
 		failure := fmt.Sprintf("%s of %s %s: %s", next.file(), s.name, next.Of.Version, o.Reason)
 		switch {
-		case o.AsksForReboot(): // the same script then runs again
+		case o.AsksForReboot():
+			s.planAfterReboot()
 			return o, s.save()
+		case next.Rebooted && o.State == fleet.Success:
+			c.Scripts = nil // only the installer and its regular validation remained
+		case next.Rebooted:
+			c.Scripts = c.Scripts[1:] // the installer has more to do
 		case o.State == fleet.Success:
 			c.Scripts = c.Scripts[1:]
 		case next.MayFail:
@@ -345,6 +359,9 @@ func (s *step) timeLeft() time.Duration {
 
 // runScript runs a script in its folder. As in SSM, its #! line has no effect.
 func (s *step) runScript(ctx context.Context, id string, one script, env []string, limit time.Duration) runcmd.Outcome {
+	host := platformOf(s.instance, runtime.GOOS, runtime.GOARCH)
+	env = slices.Concat(distributorEnv(one.Name, s.host.ID(), host), proxyEnv(os.Getenv), env)
+
 	line := "exec /bin/sh " + one.file()
 	if runtime.GOOS == "windows" {
 		line = `try { & .\` + one.file() + ` } catch { Write-Error $_; exit 1 }; exit $LASTEXITCODE`
