@@ -109,7 +109,7 @@ def test_default_version(admin, ssm, name):
 
 def test_invalid_requests(ssm, name):
     for code, text, request in [
-        ("ValidationException", "fleet freeze put", {"DocumentType": "ChangeCalendar"}),
+        ("InvalidDocumentContent", "DocumentFormat TEXT", {"DocumentType": "ChangeCalendar"}),
         ("ValidationException", "TEXT", {"DocumentFormat": "TEXT"}),
         ("ValidationException", "Requires", {"Requires": [{"Name": "other"}]}),
         ("ValidationException", "reserved", {"Name": "AWS-Mine"}),

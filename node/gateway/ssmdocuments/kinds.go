@@ -24,12 +24,13 @@ import (
 )
 
 var (
-	documentKinds = []*objects.Kind{objects.Document, objects.Runbook, objects.SessionDocument, objects.Package}
+	documentKinds = []*objects.Kind{objects.Document, objects.Runbook, objects.SessionDocument, objects.Package, objects.Freeze}
 	documentTypes = map[*objects.Kind]string{
 		objects.Document:        documentTypeCommand,
 		objects.Runbook:         documentTypeAutomation,
 		objects.SessionDocument: "Session",
 		objects.Package:         "Package",
+		objects.Freeze:          "ChangeCalendar",
 	}
 )
 
@@ -39,11 +40,7 @@ func kindOfDocumentType(documentType string) (*objects.Kind, error) {
 	}
 
 	supported := strings.Join(slices.Sorted(maps.Values(documentTypes)), ", ")
-	err := awserr.Unsupported("the DocumentType %s: use one of %s", documentType, supported)
-	if documentType == "ChangeCalendar" {
-		err = err.WithHint("import it as a change freeze, which GetCalendarState reads: fleet freeze put NAME --calendar FILE")
-	}
-	return nil, err
+	return nil, awserr.Unsupported("the DocumentType %s: use one of %s", documentType, supported)
 }
 
 // KindOf returns the kind of the stored document that a name or ARN refers to.
@@ -66,10 +63,13 @@ func KindOf(ctx context.Context, c *call.Call, name string) (_ *objects.Kind, ex
 			return nil, false, err
 		}
 
-		if v, known := newest[name]; known && !v.Removed {
+		v, known := newest[name]
+		switch {
+		case !known || v.Removed:
+			readable = append(readable, k)
+		case isDocument(k, &v):
 			return k, true, nil
 		}
-		readable = append(readable, k)
 	}
 
 	k, err := kindOfMissingDocument(ctx, c, readable)

@@ -72,7 +72,7 @@ func allDocuments(ctx context.Context, c *call.Call) ([]listedDocument, error) {
 		}
 
 		for _, v := range stored {
-			if !taken[v.Name] { // an earlier kind hides a later one with the same name
+			if isDocument(k, &v) && !taken[v.Name] { // an earlier kind hides a later one with the same name
 				taken[v.Name] = true
 				all = append(all, listedDocument{&v, k})
 			}

@@ -32,10 +32,12 @@ import (
 func (s *Service) storedContent(
 	ctx context.Context, c *call.Call, k *objects.Kind, name, content, versionName string, attachments []model.AttachmentsSource,
 ) ([]byte, error) {
-	if k != objects.Package {
-		if len(attachments) > 0 {
-			return nil, awserr.Unsupported("Attachments in a %s document", documentTypes[k])
-		}
+	switch {
+	case k != objects.Package && len(attachments) > 0:
+		return nil, awserr.Unsupported("Attachments in a %s document", documentTypes[k])
+	case k == objects.Freeze:
+		return calendarContent(ctx, c, name, content)
+	case k != objects.Package:
 		return []byte(content), nil
 	}
 

@@ -66,7 +66,8 @@ func (s *Service) Operations() []call.Operation {
 		{
 			Name: "CreateDocument", Serve: call.Handle(s.createDocument),
 			Uses: "Name Content DocumentType DocumentFormat VersionName Tags Attachments", Inert: "DisplayName TargetType",
-			Note: "The types are `Command`, `Automation`, [`Session`](../automate/aws-documents.md#session-documents) and " +
+			Note: "The types are `Command`, `Automation`, [`ChangeCalendar`](../automate/aws-documents.md#change-calendars), " +
+				"[`Session`](../automate/aws-documents.md#session-documents) and " +
 				"[`Package`](../automate/aws-documents.md#package-documents), which alone can have `Attachments`. " +
 				"`Automation` documents are [runbooks](../automate/runbooks.md), and the documents that they use must exist. " +
 				"Version numbers continue after a deletion.",
@@ -345,6 +346,9 @@ func describeDocumentContent(
 	described *model.DocumentDescription, k *objects.Kind, content []byte,
 ) (map[string]document.Parameter, error) {
 	switch k {
+	case objects.Freeze:
+		described.DocumentFormat = documentText
+		return nil, nil
 	case objects.Package:
 		return nil, describePackage(described, content)
 	case objects.SessionDocument:
@@ -389,11 +393,15 @@ func getDocument(ctx context.Context, c *call.Call, req *model.GetDocumentReques
 
 	result := shapes.Convert[model.GetDocumentResult](described)
 	content := v.Bytes()
-	if result.DocumentType == documentTypes[objects.Package] {
+	switch result.DocumentType {
+	case documentTypes[objects.Package]:
 		content, result.AttachmentsContent, err = packageContent(content)
-		if err != nil {
-			return nil, err
-		}
+	case documentTypes[objects.Freeze]:
+		content, err = calendarText(v)
+		req.DocumentFormat = documentText // a calendar has no other format
+	}
+	if err != nil {
+		return nil, err
 	}
 
 	switch req.DocumentFormat {

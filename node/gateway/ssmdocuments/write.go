@@ -38,6 +38,10 @@ func checkOwnDocument(name string) error {
 
 // checkDocument validates a new version, logs its warnings and returns what to store about it.
 func checkDocument(c *call.Call, k *objects.Kind, name, content, format, versionName string) (info documentVersionInfo, _ error) {
+	if k == objects.Freeze { // calendarContent validates the text while converting it
+		return documentVersionInfo{Name: versionName}, checkCalendarFormat(name, format)
+	}
+
 	format = cmp.Or(format, documentJSON)
 	if format != documentJSON && format != documentYAML {
 		return info, unsupportedDocumentFormat(format)
@@ -162,6 +166,7 @@ func (s *Service) createDocument(ctx context.Context, c *call.Call, req *model.C
 			if err := setDocumentContent(ctx, c, k, old, ch, content); err != nil {
 				return err
 			}
+			keepCalendarSource(k, old, ch, req.Content)
 			ch.Annotate(documentDisplayName, req.DisplayName)
 			ch.Annotate(documentTargetType, req.TargetType)
 			ch.Annotate(documentVersionKey+objects.VersionText(old.Version+1), info)
@@ -220,8 +225,10 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 			if err := setDocumentContent(ctx, c, k, old, ch, content); err != nil {
 				return err
 			}
+			keepCalendarSource(k, old, ch, req.Content)
+
 			// Pin the current default, or the new version would replace it.
-			if objects.LabelledVersion(all, fleet.DefaultLabel) == 0 {
+			if k != objects.Freeze && objects.LabelledVersion(all, fleet.DefaultLabel) == 0 {
 				ch.Labels = []fleet.LabelMove{{Label: fleet.DefaultLabel, To: byDefault}}
 			}
 			forgetDocumentVersions(all, ch)
@@ -232,6 +239,9 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 		})
 		if err != nil {
 			return nil, err
+		}
+		if k == objects.Freeze { // the newest version of a freeze always applies
+			byDefault = v.Version
 		}
 		return &documentResult{describeDocumentVersion(k, v, byDefault)}, nil
 	})
@@ -313,6 +323,9 @@ func updateDocumentDefaultVersion(
 			return nil, noDocumentVersion(req.Name, req.DocumentVersion)
 		}
 		v := &all[i]
+		if k == objects.Freeze && v.Version != byDefault {
+			return nil, awserr.Unsupported("an older version of a calendar as its default: update the calendar instead")
+		}
 		if err := newExpiry(ctx, c, k, byDefault).check(v); err != nil {
 			return nil, err
 		}

@@ -24,6 +24,9 @@ const (
 	maxSteps = 500_000 // occurrences that are examined, past ones included
 )
 
+// ErrNoEvents is the error for a valid calendar that is empty.
+var ErrNoEvents = errors.New("the file has no events")
+
 // Options say which periods to return.
 type Options struct {
 	Now     time.Time // periods that have ended are left out
@@ -98,7 +101,7 @@ func (r *reader) read(b []byte) error {
 		}
 	}
 	if total == 0 {
-		return errors.New("the file has no events")
+		return ErrNoEvents
 	}
 	return nil
 }
