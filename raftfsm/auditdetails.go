@@ -91,6 +91,9 @@ func describeNotification(content []byte, level uint32) string {
 	if level >= entry.SinkLevel {
 		fields = sinkLevelFields
 	}
+	if level >= entry.DataSyncLevel {
+		fields = slices.Concat(fields, []auditedField{{"S3.Inventory", verbatim}})
+	}
 
 	var parts []string
 	for _, f := range fields {

@@ -34,7 +34,7 @@ var flagTopics = []flagTopic{
 	{"OIDC", usageStartsWith("OIDC:")},
 	{"LDAP", usageStartsWith("LDAP:")},
 	{"Mail", flagsNamed("mail-to mail-from smtp smtp-user smtp-password")},
-	{"S3", flagsNamed("s3 s3-endpoint s3-region s3-access-key s3-secret-key s3-output s3-recordings")},
+	{"S3", flagsNamed("s3 s3-endpoint s3-region s3-access-key s3-secret-key s3-output s3-recordings s3-inventory")},
 	{"Host configuration", flagsNamed("config data-dir listen advertise disk-budget log-level log-format")},
 	{"Output", flagsNamed("output quiet raw live diff no-fold")},
 	{"Connection", configuresConnection},

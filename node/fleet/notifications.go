@@ -77,6 +77,7 @@ type S3Sink struct {
 
 	Output     bool `json:"Output,omitempty"`     // upload the output of all commands, not only those that name the notification
 	Recordings bool `json:"Recordings,omitempty"` // upload session recordings, which stay encrypted to the auditors
+	Inventory  bool `json:"Inventory,omitempty"`  // keep a copy of the inventory, as SSM's resource data sync does
 }
 
 // Delivery is the committed progress of a notification. Times are Unix nanoseconds.

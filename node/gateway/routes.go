@@ -9,6 +9,7 @@ import (
 	"fleet/node/gateway/ssmautomation"
 	"fleet/node/gateway/ssmcommands"
 	"fleet/node/gateway/ssmcompliance"
+	"fleet/node/gateway/ssmdatasync"
 	"fleet/node/gateway/ssmdocuments"
 	"fleet/node/gateway/ssminventory"
 	"fleet/node/gateway/ssmnodes"
@@ -47,6 +48,7 @@ func (s *Server) areas() []area {
 		{"Commands", ssmcommands.Operations()},
 		{"Parameters", ssmparameters.Operations()},
 		{"Inventory and compliance", slices.Concat(ssminventory.Operations(), ssmcompliance.Operations())},
+		{"Resource data sync", ssmdatasync.Operations()},
 		{"Patching", s.patching.Operations()},
 		{"Associations", ssmassociations.Operations()},
 		{"Maintenance windows", ssmwindows.Operations()},

@@ -5,7 +5,7 @@ import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	S3Output, S3Recordings flagdef.Bool
+	S3Inventory, S3Output, S3Recordings flagdef.Bool
 
 	Limit flagdef.Int
 

@@ -204,6 +204,7 @@ func writeNotification(w io.Writer, v *fleet.NotificationView) {
 		rows = append(rows, "endpoint", v.S3.Endpoint, "region", v.S3.Region, "access key", v.S3.AccessKey, "secret key", v.S3.SecretKey)
 		add(v.S3.Output, "output", "of all commands")
 		add(v.S3.Recordings, "recordings", "of all recorded sessions")
+		add(v.S3.Inventory, "inventory", "of the hosts that its owner can read")
 	}
 
 	add(v.CA != "", "CA", display.Count(strings.Count(v.CA, "-----BEGIN"), "certificate"))

@@ -86,6 +86,7 @@ func notificationFlags() []cli.Flag {
 		opt.S3SecretKey.Define("use the secret access key in `SECRET`"),
 		opt.S3Output.Define(`store the output of all commands, not only of "fleet run --notify"`),
 		opt.S3Recordings.Define("store encrypted session recordings"),
+		opt.S3Inventory.Define("keep a copy of each host's inventory"),
 		opt.CA.Define("trust the PEM certificates in `FILE` instead of the system's"),
 		opt.ClientCert.Define("present the PEM certificate in `FILE` to the webhook or syslog server"),
 		opt.ClientKey.Define("use the client certificate's private key in `SECRET`"),
@@ -199,7 +200,7 @@ func checkNotificationFlags(c *cli.Context) error {
 		defverbs.Require("--mail-to", opt.MailTo.IsSet(c), opt.MailFrom, opt.SMTP, opt.SMTPUser, opt.SMTPPassword),
 		defverbs.Require("--syslog", opt.Syslog.IsSet(c), opt.SyslogFraming),
 		defverbs.Require("--s3", opt.S3.IsSet(c),
-			opt.S3Endpoint, opt.S3Region, opt.S3AccessKey, opt.S3SecretKey, opt.S3Output, opt.S3Recordings),
+			opt.S3Endpoint, opt.S3Region, opt.S3AccessKey, opt.S3SecretKey, opt.S3Output, opt.S3Recordings, opt.S3Inventory),
 	})
 }
 
@@ -235,6 +236,7 @@ func setSink(c *cli.Context, n *fleet.Notification) {
 			SecretKey:  opt.S3SecretKey.Get(c),
 			Output:     opt.S3Output.Get(c),
 			Recordings: opt.S3Recordings.Get(c),
+			Inventory:  opt.S3Inventory.Get(c),
 		}
 	}
 }

@@ -97,6 +97,10 @@ func checkNotificationLevel(level uint32, n *fleet.Notification, content []byte)
 	if level < entry.CoverageLevel && slices.Contains(n.On, notification.Heartbeat) {
 		return window.In("On", entry.ErrPatchLevel)
 	}
+	if level < entry.DataSyncLevel && entry.NeedsDataSyncLevel(content) {
+		return fleet.Errorf(fleet.Conflict, "copying the inventory requires release 0.5.0 on all voters").
+			WithHint("upgrade them: fleet upgrade --help")
+	}
 	if level < entry.SinkLevel && entry.NeedsSinkLevel(content) {
 		return entry.ErrPatchLevel
 	}

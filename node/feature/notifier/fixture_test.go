@@ -67,9 +67,10 @@ func inWorld(t *testing.T, test func(w *world)) {
 					return l.All(), err
 				}
 			},
-			Outage:      w.outage.Load,
-			NewSink:     func(cfg sinks.Config) (sinks.Sink, error) { return sink{w, cfg}, nil },
-			NewUploader: func(cfg sinks.Config) (Uploader, error) { return sink{w, cfg}, nil },
+			NewInventorySync: func(bucket Uploader) InventorySync { return oneObject{bucket} },
+			Outage:           w.outage.Load,
+			NewSink:          func(cfg sinks.Config) (sinks.Sink, error) { return sink{w, cfg}, nil },
+			NewUploader:      func(cfg sinks.Config) (Uploader, error) { return sink{w, cfg}, nil },
 		})
 		w.lead()
 		defer func() { w.resign() }()

@@ -53,14 +53,16 @@ type Config struct {
 	// Outage returns why nothing can be committed, as far as this voter knows, or nil.
 	Outage func() *fleet.Warning
 
-	NewSink     func(sinks.Config) (sinks.Sink, error)
-	NewUploader func(sinks.Config) (Uploader, error)
+	NewSink          func(sinks.Config) (sinks.Sink, error)
+	NewUploader      func(sinks.Config) (Uploader, error)
+	NewInventorySync func(Uploader) InventorySync
 }
 
-// Uploader copies output and recordings to a bucket.
+// Uploader copies output, recordings and inventory to a bucket.
 type Uploader interface {
 	Output(ctx context.Context, id fleet.CommandID, host fleet.NodeID, prefix string) error
 	Recording(ctx context.Context, r *fleet.AuditRecord) error
+	Inventory(ctx context.Context, key string, lines []byte) error
 	Close()
 }
 

@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/cluster/statewriter"
 	"fleet/node/feature/events"
@@ -26,6 +27,9 @@ type route struct {
 
 	sink     sinks.Sink
 	uploader Uploader // nil unless the sink is a bucket
+
+	inventory    InventorySync // nil unless the bucket gets the inventory
+	inventoryDue time.Time
 
 	// The state snapshot and the notification's owner, as of the last call to resolve.
 	store *state.Store
@@ -80,6 +84,9 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 		if r.uploader, err = n.cfg.NewUploader(cfg); err != nil {
 			r.sink.Close()
 			return nil, err
+		}
+		if r.config.S3.Inventory {
+			r.inventory = n.cfg.NewInventorySync(r.uploader)
 		}
 	}
 	return r, nil

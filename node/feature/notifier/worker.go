@@ -113,6 +113,9 @@ func (w *worker) run(ctx context.Context) {
 			pause = min(pause, heartbeatEvery)
 			commitIn = min(commitIn, time.Until(w.nextBeat))
 		}
+		if w.syncsInventory() {
+			commitIn = min(commitIn, time.Until(w.route.inventoryDue))
+		}
 
 		switch {
 		case pause > 0:
@@ -181,6 +184,9 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 	if len(w.queue.items) == 0 {
 		if err := w.sendHeartbeatIfDue(ctx); err != nil {
 			return false, err
+		}
+		if w.isInventoryDue() {
+			return false, w.stepInventory(ctx)
 		}
 		w.noteRecovery(w.progress.Seq)
 		return true, nil

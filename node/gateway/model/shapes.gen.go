@@ -511,6 +511,15 @@ type CreatePatchBaselineResult struct {
 	BaselineId string `json:"BaselineId,omitzero"`
 }
 
+type CreateResourceDataSyncRequest struct {
+	S3Destination *ResourceDataSyncS3Destination `json:"S3Destination,omitzero"`
+	SyncName      string                         `json:"SyncName"`
+	SyncSource    *ResourceDataSyncSource        `json:"SyncSource,omitzero"`
+	SyncType      string                         `json:"SyncType,omitzero"`
+}
+
+type CreateResourceDataSyncResult struct{}
+
 type DeleteActivationRequest struct {
 	ActivationId string `json:"ActivationId"`
 }
@@ -577,6 +586,13 @@ type DeletePatchBaselineRequest struct {
 type DeletePatchBaselineResult struct {
 	BaselineId string `json:"BaselineId,omitzero"`
 }
+
+type DeleteResourceDataSyncRequest struct {
+	SyncName string `json:"SyncName"`
+	SyncType string `json:"SyncType,omitzero"`
+}
+
+type DeleteResourceDataSyncResult struct{}
 
 type DeregisterManagedInstanceRequest struct {
 	InstanceId string `json:"InstanceId"`
@@ -1690,6 +1706,17 @@ type ListResourceComplianceSummariesResult struct {
 	ResourceComplianceSummaryItems []ResourceComplianceSummaryItem `json:"ResourceComplianceSummaryItems,omitzero"`
 }
 
+type ListResourceDataSyncRequest struct {
+	MaxResults *int   `json:"MaxResults,omitzero"`
+	NextToken  string `json:"NextToken,omitzero"`
+	SyncType   string `json:"SyncType,omitzero"`
+}
+
+type ListResourceDataSyncResult struct {
+	NextToken             string                 `json:"NextToken,omitzero"`
+	ResourceDataSyncItems []ResourceDataSyncItem `json:"ResourceDataSyncItems,omitzero"`
+}
+
 type ListTagsForResourceRequest struct {
 	ResourceId   string `json:"ResourceId"`
 	ResourceType string `json:"ResourceType"`
@@ -2155,6 +2182,58 @@ type ResourceComplianceSummaryItem struct {
 	ResourceId          string                      `json:"ResourceId,omitzero"`
 	ResourceType        string                      `json:"ResourceType,omitzero"`
 	Status              string                      `json:"Status,omitzero"`
+}
+
+type ResourceDataSyncAwsOrganizationsSource struct {
+	OrganizationSourceType string                               `json:"OrganizationSourceType"`
+	OrganizationalUnits    []ResourceDataSyncOrganizationalUnit `json:"OrganizationalUnits,omitzero"`
+}
+
+type ResourceDataSyncDestinationDataSharing struct {
+	DestinationDataSharingType string `json:"DestinationDataSharingType,omitzero"`
+}
+
+type ResourceDataSyncItem struct {
+	LastStatus             string                           `json:"LastStatus,omitzero"`
+	LastSuccessfulSyncTime ssm.Time                         `json:"LastSuccessfulSyncTime,omitzero"`
+	LastSyncStatusMessage  string                           `json:"LastSyncStatusMessage,omitzero"`
+	LastSyncTime           ssm.Time                         `json:"LastSyncTime,omitzero"`
+	S3Destination          *ResourceDataSyncS3Destination   `json:"S3Destination,omitzero"`
+	SyncCreatedTime        ssm.Time                         `json:"SyncCreatedTime,omitzero"`
+	SyncLastModifiedTime   ssm.Time                         `json:"SyncLastModifiedTime,omitzero"`
+	SyncName               string                           `json:"SyncName,omitzero"`
+	SyncSource             *ResourceDataSyncSourceWithState `json:"SyncSource,omitzero"`
+	SyncType               string                           `json:"SyncType,omitzero"`
+}
+
+type ResourceDataSyncOrganizationalUnit struct {
+	OrganizationalUnitId string `json:"OrganizationalUnitId,omitzero"`
+}
+
+type ResourceDataSyncS3Destination struct {
+	AWSKMSKeyARN           string                                  `json:"AWSKMSKeyARN,omitzero"`
+	BucketName             string                                  `json:"BucketName"`
+	DestinationDataSharing *ResourceDataSyncDestinationDataSharing `json:"DestinationDataSharing,omitzero"`
+	Prefix                 string                                  `json:"Prefix,omitzero"`
+	Region                 string                                  `json:"Region"`
+	SyncFormat             string                                  `json:"SyncFormat"`
+}
+
+type ResourceDataSyncSource struct {
+	AwsOrganizationsSource  *ResourceDataSyncAwsOrganizationsSource `json:"AwsOrganizationsSource,omitzero"`
+	EnableAllOpsDataSources bool                                    `json:"EnableAllOpsDataSources"`
+	IncludeFutureRegions    bool                                    `json:"IncludeFutureRegions"`
+	SourceRegions           []string                                `json:"SourceRegions"`
+	SourceType              string                                  `json:"SourceType"`
+}
+
+type ResourceDataSyncSourceWithState struct {
+	AwsOrganizationsSource  *ResourceDataSyncAwsOrganizationsSource `json:"AwsOrganizationsSource,omitzero"`
+	EnableAllOpsDataSources bool                                    `json:"EnableAllOpsDataSources"`
+	IncludeFutureRegions    bool                                    `json:"IncludeFutureRegions"`
+	SourceRegions           []string                                `json:"SourceRegions,omitzero"`
+	SourceType              string                                  `json:"SourceType,omitzero"`
+	State                   string                                  `json:"State,omitzero"`
 }
 
 type ResultAttribute struct {

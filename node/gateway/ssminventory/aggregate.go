@@ -165,7 +165,7 @@ func countInventoryValues(
 	first := fields[0].typ // the result is named after the outermost aggregator's type
 	item := model.InventoryResultItem{
 		TypeName:      first.Name,
-		SchemaVersion: schemaVersion(first.Name),
+		SchemaVersion: inventoryspec.SchemaVersionOf(first.Name),
 		Content:       []map[string]string{},
 	}
 	for _, row := range rows {

@@ -58,13 +58,6 @@ func Operations() []call.Operation {
 	}
 }
 
-func schemaVersion(typeName string) string {
-	if typeName == "AWS:Application" {
-		return "1.1"
-	}
-	return defaultSchemaVersion
-}
-
 func getInventorySchema(
 	ctx context.Context, c *call.Call, req *model.GetInventorySchemaRequest,
 ) (_ *model.GetInventorySchemaResult, err error) {
@@ -91,7 +84,7 @@ func getInventorySchema(
 	for _, t := range types {
 		schema := model.InventoryItemSchema{
 			TypeName:   t.Name,
-			Version:    schemaVersion(t.Name),
+			Version:    inventoryspec.SchemaVersionOf(t.Name),
 			Attributes: []model.InventoryItemAttribute{},
 		}
 		for _, a := range t.Attributes {
@@ -143,7 +136,7 @@ func readInventory(
 		if len(all) == 0 || all[len(all)-1].id != row["node_id"] {
 			all = append(all, hostInventory{row["node_id"], model.InventoryResultItem{
 				TypeName:      t.Name,
-				SchemaVersion: schemaVersion(t.Name),
+				SchemaVersion: inventoryspec.SchemaVersionOf(t.Name),
 				CaptureTime:   row["captured"],
 				Content:       []map[string]string{},
 			}})

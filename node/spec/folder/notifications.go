@@ -107,6 +107,7 @@ func s3Of(_ string, v *value) (*fleet.S3Sink, error) {
 		{"Location", parseInto(&s.Location, stringOf)},
 		{"Output", parseInto(&s.Output, boolOf)},
 		{"Recordings", parseInto(&s.Recordings, boolOf)},
+		{"Inventory", parseInto(&s.Inventory, boolOf)},
 		{"Region", parseInto(&s.Region, stringOf)},
 		{"SecretKey", parseInto(&s.SecretKey, stringOf)},
 	}.read(v)

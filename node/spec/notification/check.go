@@ -348,6 +348,8 @@ func noEventsNote(n *fleet.Notification) string {
 	switch {
 	case n.S3 == nil:
 		return `it selects no events, so it reports only the results of "fleet run --notify"`
+	case n.S3.Inventory:
+		return `it selects no events, so it stores the inventory, but no events other than the results of "fleet run --notify"`
 	case n.S3.Output || n.S3.Recordings:
 		return `it selects no events, so it stores only output, recordings and the results of "fleet run --notify"`
 	}

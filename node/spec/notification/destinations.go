@@ -44,9 +44,19 @@ func ParseDestinations(text string) (d Destinations) {
 	return d
 }
 
+// IsDataSync reports whether a notification stores the inventory and nothing else, as SSM's resource
+// data sync does.
+func IsDataSync(n *fleet.Notification) bool {
+	if n.S3 == nil || !n.S3.Inventory {
+		return false
+	}
+	selectsEvents := len(n.On) > 0 || n.Pattern != ""
+	return !selectsEvents && !n.S3.Output && !n.S3.Recordings
+}
+
 // Uploads reports whether a notification uploads to the bucket.
 func (d *Destinations) Uploads(n *fleet.Notification) bool {
-	if n.S3 == nil || d.OutputS3BucketName == "" {
+	if n.S3 == nil || d.OutputS3BucketName == "" || IsDataSync(n) {
 		return false
 	}
 	bucket, _, _ := strings.Cut(strings.TrimPrefix(n.S3.Location, "s3://"), "/")
