@@ -1,6 +1,6 @@
 package raftfsm
 
-// This file applies effects: the labels and leases that executions create.
+// This file applies effects: the labels, leases and parameters that executions create.
 
 import (
 	"bytes"
@@ -35,6 +35,8 @@ func CheckEffect(v state.View, owner *fleet.Operator, kind entry.Kind, request [
 		removed = req.TagKeys
 	case entry.KindCreateLease:
 		return checkLeaseEffect(v, owner, request, stamp)
+	case entry.KindDefine:
+		return checkParameterEffect(v, owner, request, stamp)
 	}
 
 	if err := policy.Of(owner).Check(policy.Request{Operation: kind.Operation(), Partial: true}); err != nil {
@@ -64,7 +66,7 @@ func checkLeaseEffect(v state.View, owner *fleet.Operator, request []byte, stamp
 	return readOnly.admitLease(l, owner)
 }
 
-// applyEffect applies the label or lease change in a signed execution record.
+// applyEffect applies the change in a signed execution record.
 func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 	e := &d.Execution
 	if sent == nil && d.Effect == nil {
@@ -93,6 +95,9 @@ func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 		return err
 	}
 
+	if effect.Kind == entry.KindDefine {
+		return s.storeParameter(effect, sent)
+	}
 	target, err := s.storeEffect(effect.Kind, sent, owner)
 	if err != nil {
 		return err

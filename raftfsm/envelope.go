@@ -69,6 +69,10 @@ func rowLevel(row any) uint32 {
 		return executionLevel(row)
 	case *fleet.Command:
 		return commandLevel(row)
+	case *state.DefineRequest:
+		if row.Attestation != nil {
+			return entry.RunbookCallsLevel
+		}
 	}
 	return entry.BaseLevel
 }

@@ -386,6 +386,9 @@ func (r *restorer) reserveKnownProofs() error {
 		r.objects[proofID{p.Key, p.Nonce}] = objectID{stored.Kind, stored.Object}
 	}
 	for _, stored := range r.old.SingleDefineRequests() {
+		if stored.Attestation != nil {
+			continue // it has no proof
+		}
 		p, err := identity.ParseProof(stored.Proof)
 		if err != nil {
 			return err

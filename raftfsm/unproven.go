@@ -129,6 +129,12 @@ func (r *review) describe(row *state.Request) string {
 // reportDefinitions also reports earlier versions, because windows and associations can pin them.
 func (r *review) reportDefinitions() {
 	for _, row := range r.state.SingleDefineRequests() {
+		if r.forgeable(row.Attestation) {
+			if item, err := parseParameterEffect(row.Request); err == nil {
+				r.reportf("parameter %s: only one voter vouches for the run that set it", item.Name)
+			}
+		}
+
 		proof := r.forgeableProof(row.Proof)
 		if proof == nil {
 			continue

@@ -1,7 +1,7 @@
 package entry
 
-// An effect is a label or lease change that an execution makes. Voters sign it separately from
-// the execution record, because it can outlive the execution and must stay verifiable.
+// An effect is a label, lease or parameter change that an execution makes. Voters sign it separately
+// from the execution record, because it can outlive the execution and must stay verifiable.
 
 import (
 	"slices"
@@ -23,10 +23,11 @@ type Effect struct {
 	Signers
 
 	Execution string       `msgpack:"e"` // empty for a Login
-	Kind      Kind         `msgpack:"k"` // KindAddTags, KindRemoveTags or KindCreateLease
+	Kind      Kind         `msgpack:"k"` // KindAddTags, KindRemoveTags, KindCreateLease or KindDefine
 	Body      fleet.Digest `msgpack:"b"` // digest of the request
 
 	// Operator and Key identify the parent operator if the effect creates a lease for an execution.
+	// If it stores a parameter, Operator is the author of the version.
 	Operator fleet.OperatorName `msgpack:"o,omitempty"`
 	Key      fleet.KeyID        `msgpack:"p"`
 }
@@ -105,4 +106,7 @@ func (a *Attestation) Names(t *identity.Trust) bool {
 type DerivedEffect struct {
 	Request     []byte      `msgpack:"q"`
 	Attestation Attestation `msgpack:"a"`
+
+	// Content is the parameter value whose digest is in the Request. It needs RunbookCallsLevel.
+	Content []byte `msgpack:"c,omitempty"`
 }

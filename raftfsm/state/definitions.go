@@ -18,6 +18,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
+	"fleet/raftfsm/entry"
 )
 
 // DefineRequest is a signed Define request, keyed by log index. It is kept while any version,
@@ -31,6 +32,9 @@ type DefineRequest struct {
 	// More has the other requests of a Change entry. They share the index and the signer, and are
 	// kept together.
 	More []DefinePart `msgpack:"m,omitempty"`
+
+	// Attestation replaces Proof for a parameter that a runbook stored.
+	Attestation *entry.Attestation `msgpack:"a,omitempty"`
 }
 
 // DefinePart is a further request in the log entry of a DefineRequest.
@@ -42,7 +46,7 @@ type DefinePart struct {
 
 // Parts returns each request of the log entry on its own.
 func (r *DefineRequest) Parts() []*DefineRequest {
-	parts := []*DefineRequest{{Index: r.Index, Stamp: r.Stamp, Request: r.Request, Proof: r.Proof}}
+	parts := []*DefineRequest{{Index: r.Index, Stamp: r.Stamp, Request: r.Request, Proof: r.Proof, Attestation: r.Attestation}}
 	for _, p := range r.More {
 		parts = append(parts, &DefineRequest{Index: r.Index, Stamp: p.Stamp, Request: p.Request, Proof: p.Proof})
 	}

@@ -299,8 +299,9 @@ func (v View) inheritedOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, 
 	}
 	parent := &v.Execution(e.Parent()).Execution
 
-	// A run that has started may finish even if its window is removed.
-	if parent.Type == fleet.WindowType && v.SourceOf(parent) == nil {
+	// A run that has started may finish even if its window or association is removed.
+	startedByTask := parent.Type == fleet.WindowType || parent.Type == fleet.AssociationType
+	if startedByTask && v.SourceOf(parent) == nil {
 		if o := v.Owner(parent.Owner, parent.Started); o != nil && !o.Over(stamp) {
 			return o, nil
 		}

@@ -1,0 +1,8 @@
+package entry
+
+// Feature levels of associations and runbooks that were written for SSM.
+const (
+	AssociationModeLevel uint32 = 7 // an association can follow SSM, and run a runbook
+	RunbookCallsLevel    uint32 = 7 // runbooks store parameters and read patch states
+	StepDestinationLevel uint32 = 7 // the command of a runbook's step has the step's bucket and topic
+)
