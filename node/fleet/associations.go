@@ -10,8 +10,12 @@ const (
 	ScheduleBoot = "boot"
 )
 
+// ModeSSM is the Association.Mode that follows SSM: a new version becomes active even if it fails,
+// a failure is tried again at the next interval, and rate control also applies to scheduled runs.
+const ModeSSM = "ssm"
+
 // Association is a document that hosts apply on their own schedule. It has exactly one of
-// Script, Document and Patch. Fields that WindowTask also has mean the same.
+// Script, Document, Patch and Runbook. Fields that WindowTask also has mean the same.
 type Association struct {
 	Description string `json:"Description,omitempty"`
 
@@ -49,6 +53,12 @@ type Association struct {
 	Before string `json:"Before,omitempty"`
 	After  string `json:"After,omitempty"`
 	Health string `json:"Health,omitempty"`
+
+	Mode string `json:"Mode,omitempty"` // ModeSSM, or empty to activate a change only if its rollout passes
+
+	// A Runbook requires ModeSSM. It runs for each host in Targets, or once if there is no TargetParameter.
+	Runbook         string `json:"Runbook,omitempty"`
+	TargetParameter string `json:"TargetParameter,omitempty"`
 }
 
 // SyncStatus is the result of an association on one host.
@@ -113,6 +123,10 @@ type AssociationView struct {
 
 	ScheduleTimezone string `json:"ScheduleTimezone,omitempty"`
 	ScheduleOffset   int    `json:"ScheduleOffset,omitempty"`
+
+	Mode        string `json:"Mode,omitempty"`
+	IsRunbook   bool   `json:"IsRunbook,omitempty"`   // Document names a runbook
+	RunByVoters bool   `json:"RunByVoters,omitempty"` // scheduled runs are rollouts too
 
 	Hosts SyncCounts `json:"Hosts"` // counts only hosts that the caller may read
 

@@ -20,6 +20,7 @@ const (
 	TooManyOfType     Cause = "TooManyOfType"
 	VersionInUse      Cause = "VersionInUse"
 	NoSuchVersion     Cause = "NoSuchVersion"
+	NoSuchHosts       Cause = "NoSuchHosts"
 	QueryFailed       Cause = "QueryFailed"
 	QuerySyntax       Cause = "QuerySyntax"
 	SessionRevoked    Cause = "SessionRevoked"

@@ -56,14 +56,14 @@ func invalid(field, format string, args ...any) error {
 // Check validates an association, except for its schedule.
 func Check(a *fleet.Association) error {
 	switch {
-	case len(a.Targets) == 0:
+	case len(a.Targets) == 0 && !IsTargetless(a):
 		return invalid("Targets", "no hosts are selected")
 	case !slices.Contains(Severities, Severity(a)):
 		return invalid("ComplianceSeverity", "invalid value %.40q: expected one of %s", a.ComplianceSeverity, strings.Join(Severities, ", "))
 	case a.Canary != nil && a.CanaryHosts != nil:
 		return invalid("Canary", "specify either a number or CanaryHosts")
 	}
-	return cmp.Or(CheckInstallSchedule(a), checkHooks(a), WithoutTask(window.Check(Rollout(a))))
+	return cmp.Or(checkMode(a), CheckInstallSchedule(a), checkHooks(a), WithoutTask(window.Check(Rollout(a))))
 }
 
 // WithoutTask strips the task name from a validation error. A rollout has only one task, so
@@ -80,26 +80,33 @@ func Severity(a *fleet.Association) string { return cmp.Or(a.ComplianceSeverity,
 
 // Rollout returns an association's rollout, expressed as a maintenance window with a single task.
 func Rollout(a *fleet.Association) *fleet.Window {
+	defaultLimit := defaultShare
+	if FollowsSSM(a) && !Installs(a) { // without a limit, an installation would reboot all hosts at once
+		defaultLimit = fleet.Unlimited
+	}
+
 	task := fleet.WindowTask{
 		Name:            TaskName,
 		Script:          a.Script,
 		Document:        a.Document,
 		Patch:           a.Patch,
+		Runbook:         a.Runbook,
+		TargetParameter: a.TargetParameter,
 		Parameters:      a.Parameters,
 		Pinned:          a.Pinned,
 		FollowDocuments: a.FollowDocuments,
 		Baseline:        a.Baseline,
 		RunAs:           a.RunAs,
 		CanaryHosts:     a.CanaryHosts,
-		MaxConcurrency:  cmp.Or(a.MaxConcurrency, defaultShare),
-		MaxErrors:       cmp.Or(a.MaxErrors, defaultShare),
+		MaxConcurrency:  cmp.Or(a.MaxConcurrency, defaultLimit),
+		MaxErrors:       cmp.Or(a.MaxErrors, defaultLimit),
 	}
 	if Installs(a) || HooksOf(a).Any() {
 		task.MaxErrors = cmp.Or(a.MaxErrors, "0") // as in a window's patch task
 	}
 	if a.Canary != nil {
 		task.Canary = *a.Canary
-	} else if a.CanaryHosts == nil {
+	} else if a.CanaryHosts == nil && !FollowsSSM(a) {
 		task.Canary = defaultCanary
 	}
 

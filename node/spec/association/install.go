@@ -15,8 +15,9 @@ import (
 // InstallTime is how long after its due time an installation may start on a host.
 const InstallTime = 4 * time.Hour
 
-// VotersInstall is the Problem of every assignment that installs patches, which keeps hosts of
-// every release from running it. Hosts match this text, and older ones report it.
+// VotersInstall is the Problem of every assignment that only the voters may start, such as an
+// installation. It keeps hosts of every release from running it. Hosts match this text, and
+// older ones report it.
 const VotersInstall = "the agent needs an upgrade to report this association's installations"
 
 // Errors for a document that installs patches in one of its steps. Below feature level 6,
@@ -40,7 +41,9 @@ func Installs(a *fleet.Association) bool {
 }
 
 // RunsOnHosts reports whether hosts start runs of an association on their own schedule.
-func RunsOnHosts(a *fleet.Association) bool { return a.Schedule != fleet.ScheduleOnce && !Installs(a) }
+func RunsOnHosts(a *fleet.Association) bool {
+	return a.Schedule != fleet.ScheduleOnce && !RunByVoters(a)
+}
 
 // CheckInstallSchedule rejects an installation whose schedule only hosts could keep.
 func CheckInstallSchedule(a *fleet.Association) error {
@@ -50,10 +53,10 @@ func CheckInstallSchedule(a *fleet.Association) error {
 	return nil
 }
 
-// InstallCalendar returns the times of the installations that follow one that was due at last, or
-// nil if the association has no recurring installations.
+// InstallCalendar returns the times of the runs that follow one that was due at last, or
+// nil unless the association recurs and obeys freezes.
 func InstallCalendar(a *fleet.Association, last time.Time) *window.Calendar {
-	if tt, err := TimetableOf(ScheduleOf(a), last); err == nil && tt != nil && Installs(a) {
+	if tt, err := TimetableOf(ScheduleOf(a), last); err == nil && tt != nil && ObeysFreezes(a) {
 		return tt.calendar
 	}
 	return nil

@@ -7,8 +7,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// Normalize fills in an association's default schedule, and canonicalizes the spelling of its
-// schedule and severity. An installation of patches has no default schedule.
+// Normalize fills in an association's default schedule and mode, and canonicalizes their spelling and
+// that of its severity. An installation of patches has no default schedule.
 func Normalize(a *fleet.Association) {
 	a.Schedule = strings.TrimSpace(a.Schedule)
 	if a.Schedule == "" && !Installs(a) {
@@ -18,6 +18,11 @@ func Normalize(a *fleet.Association) {
 		a.Schedule = word
 	}
 	a.ComplianceSeverity = strings.ToUpper(strings.TrimSpace(a.ComplianceSeverity))
+
+	a.Mode = strings.ToLower(strings.TrimSpace(a.Mode))
+	if a.Mode == "" && a.Runbook != "" {
+		a.Mode = fleet.ModeSSM
+	}
 }
 
 // Encode returns the stored form of an association.
@@ -29,6 +34,8 @@ func SetTask(a *fleet.Association, t *fleet.WindowTask, canary bool) {
 	a.Script = t.Script
 	a.Document = t.Document
 	a.Patch = t.Patch
+	a.Runbook = t.Runbook
+	a.TargetParameter = t.TargetParameter
 	a.Parameters = t.Parameters
 	a.FollowDocuments = t.FollowDocuments
 	a.Baseline = t.Baseline

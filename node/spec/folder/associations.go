@@ -54,6 +54,7 @@ func collectTaskFields(task *value) fieldTable {
 	shared := new(taskReader).fields(&unused).pick(
 		"Document", "Script", "Patch", "Parameters", "FollowDocuments", "Pinned", "Baseline", "RunAs",
 		"MaxConcurrency", "MaxErrors", "Canary", "CanaryHosts", "Timeout", "Shell", "Env", "Workdir",
+		"Runbook", "TargetParameter",
 	)
 	shared = append(shared, targetFields(&unused.Targets)...)
 
@@ -90,6 +91,7 @@ func (f *AssociationFile) read(tree *value) error {
 		{"ScheduleOffset|Offset", parseInto(&a.ScheduleOffset, countOf)},
 		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", parseInto(&a.ApplyOnlyAtCronInterval, boolOf)},
 		{"ComplianceSeverity|Severity", parseInto(&a.ComplianceSeverity, stringOf)},
+		{"Mode", parseInto(&a.Mode, stringOf)},
 		{"Before", parseInto(&a.Before, hookOf)},
 		{"After", parseInto(&a.After, hookOf)},
 		{"Health", parseInto(&a.Health, hookOf)},

@@ -12,9 +12,10 @@ import (
 	"fleet/node/spec/tagkey"
 )
 
-// requestFields has the fields of the requests of Reads, AddTags and RemoveTags.
+// requestFields has the fields of the requests of Reads, AddTags, RemoveTags and PutParameter.
 var requestFields = map[string]struct{ required, optional string }{
 	"DescribeInstanceInformation": {"", "Filters InstanceInformationFilterList MaxResults NextToken"},
+	DescribePatchStates:           {"InstanceIds", "MaxResults NextToken"},
 	DescribeEC2:                   {"", "InstanceIds Filters MaxResults NextToken"},
 	"GetAutomationExecution":      {"AutomationExecutionId", ""},
 	"GetCalendarState":            {"CalendarNames", "AtTime"},
@@ -27,6 +28,7 @@ var requestFields = map[string]struct{ required, optional string }{
 	"ListTagsForResource":         {"ResourceType ResourceId", ""},
 	AddTags:                       {"ResourceType ResourceId Tags", "Temporary"},
 	RemoveTags:                    {"ResourceType ResourceId TagKeys", ""},
+	PutParameter:                  {"Name Value", "Type Overwrite Description AllowedPattern Tier DataType"},
 }
 
 // operation returns the operation that the inputs Service and Api name, or "" if the step
@@ -81,7 +83,7 @@ func (r *reader) ec2Operation(at document.Spot, api string) string {
 
 // ssmOperation is like ec2Operation, for the service ssm.
 func (r *reader) ssmOperation(at document.Spot, s *Step, api string) string {
-	known := slices.Concat(Reads, []string{AddTags, RemoveTags})
+	known := slices.Concat(Reads, []string{AddTags, RemoveTags, PutParameter})
 	known = slices.DeleteFunc(known, func(name string) bool { return name == DescribeEC2 })
 	i := slices.IndexFunc(known, func(name string) bool { return spellsOperation(api, name) })
 
@@ -92,6 +94,8 @@ func (r *reader) ssmOperation(at document.Spot, s *Step, api string) string {
 		r.Fail(at, "runbooks cannot call StartAutomationExecution: use %s", ActionRunbook)
 	case i < 0:
 		r.Fail(at, "runbooks cannot call %.64q: the operations are %s", api, strings.Join(known, ", "))
+	case known[i] == PutParameter && s.Action != ActionAPI:
+		r.Fail(at, "%s changes a parameter: call it with %s", PutParameter, ActionAPI)
 	case !slices.Contains(Reads, known[i]) && s.Action != ActionAPI:
 		r.Fail(at, "%s changes labels: call it with %s", known[i], ActionAPI)
 	default:
@@ -104,6 +108,9 @@ func changesLabels(s *Step) bool {
 	return s.Inputs["Api"] == AddTags || s.Inputs["Api"] == RemoveTags || s.Action == ActionTags
 }
 
+// ErrStoresSecret rejects PutParameter for a SecureString.
+var ErrStoresSecret error = fleet.Errorf(fleet.Invalid, "a runbook cannot store a SecureString, because the values of a run are not encrypted")
+
 // checkCall checks a step that calls an operation. It also normalizes the step's inputs: a fixed
 // PropertySelector gets its leading "$.", and a fixed Temporary becomes a boolean.
 func (r *reader) checkCall(at document.Spot, s *Step) {
@@ -115,6 +122,9 @@ func (r *reader) checkCall(at document.Spot, s *Step) {
 	}
 	if changesLabels(s) {
 		r.checkLabelChange(at, s)
+	}
+	if s.Inputs["Api"] == PutParameter && s.Inputs["Type"] == "SecureString" {
+		r.Fail(at.Key("Type"), "%v", ErrStoresSecret)
 	}
 }
 

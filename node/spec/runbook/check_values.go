@@ -261,6 +261,30 @@ func (r *reader) checkCondition(at document.Spot, condition any) {
 	if err := CheckCondition(condition); err != nil {
 		r.Fail(at, "%s", strings.TrimPrefix(err.Error(), "condition: "))
 	}
+	if expectsFinalNewline(condition) {
+		r.Warn(at, "unlike in SSM, a command's Output does not end with a newline: remove it from the comparison")
+	}
+}
+
+// expectsFinalNewline reports whether any part of a condition compares a step's output with a text
+// that ends with a newline.
+func expectsFinalNewline(condition any) bool {
+	if list, isList := condition.([]any); isList {
+		return slices.ContainsFunc(list, expectsFinalNewline)
+	}
+
+	fields, _ := condition.(map[string]any) // nil for a single value
+	isOutput := func(reference string) bool { return strings.Contains(reference, ".") }
+	readsOutput := slices.ContainsFunc(referencesIn(fields["Variable"]), isOutput)
+	for operator, operand := range fields {
+		if stringOperators[operator] != nil {
+			return readsOutput && strings.HasSuffix(toText(operand), "\n")
+		}
+		if expectsFinalNewline(operand) { // the operand of And, Or or Not
+			return true
+		}
+	}
+	return false
 }
 
 var relativeSelector = lazyregexp.New(`^[A-Za-z_]`)

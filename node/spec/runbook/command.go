@@ -29,6 +29,9 @@ type Command struct {
 	// Data names the parameters that contain untrusted values. The caller must pass them to
 	// document.CheckData once the document is bound.
 	Data []string
+
+	// Script is the source of the parameter "commands" of a built-in script document, or nil.
+	Script *document.Script
 }
 
 // Command evaluates the step's inputs and returns the command to send. s.SendsCommand must be true.
@@ -87,6 +90,7 @@ func (e *evaluator) buildRunCommand(s *Step, c *Command) {
 		e.input = "Parameters: shell"
 		e.evalTrustedScalar(parameters["shell"]) // the shell determines how the script is parsed
 		e.buildShellCommand(parameters, &c.Task)
+		c.Script = e.script
 	}
 	if strict, _ := e.selectInput(s.Inputs, "Strict").(bool); strict {
 		e.makeStrict(&c.Task)

@@ -47,6 +47,8 @@ type evaluator struct {
 	legacyTargets bool   // accept only the targets that release 0.3.0 accepts
 	tracking      document.Tracking
 	err           error
+
+	script *document.Script // the script that buildShellCommand composed, if any
 }
 
 // selectInput returns inputs[name], and records name as the context for subsequent errors.

@@ -30,12 +30,9 @@ var actionRules = map[string]actionRule{
 		oneOf:    []string{"InstanceIds", "Targets"},
 		optional: []string{"DocumentVersion", "Parameters", "Comment", "TimeoutSeconds", "MaxConcurrency", "MaxErrors", "RunAs"},
 		flags:    []string{"Strict"},
-		ignored: []string{
-			"ServiceRoleArn", "NotificationConfig", "CloudWatchOutputConfig", "OutputS3BucketName", "OutputS3KeyPrefix", "OutputS3Region",
-			"DocumentHashType",
-		},
-		outputs: []string{"CommandId", "Status", "ResponseCode", "Output"},
-		selects: true,
+		ignored:  []string{"ServiceRoleArn", "CloudWatchOutputConfig", "OutputS3Region", "DocumentHashType"},
+		outputs:  []string{"CommandId", "Status", "ResponseCode", "Output"},
+		selects:  true,
 	},
 	ActionScript: {
 		required: []string{"Runtime", "Script"},
@@ -193,6 +190,8 @@ func (r *reader) filterInputKeys(at document.Spot, s *Step, rule actionRule, m m
 			continue
 		case refusal != "":
 			r.Fail(at.Key(key), "%s", refusal)
+		case s.Action == ActionCommand && slices.Contains(destinationInputs, key):
+			r.keepDestination(s, key, m[key])
 		case slices.Contains(rule.ignored, key):
 			r.Warn(at.Key(key), "no effect outside AWS")
 			r.sources[s].ignoredRefs = append(r.sources[s].ignoredRefs, referencesIn(m[key])...)

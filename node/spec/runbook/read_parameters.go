@@ -73,8 +73,9 @@ func (r *reader) readParameters(at document.Spot, declared map[string]any) {
 			continue
 		}
 		if !r.needed[name] && slices.Contains(inIgnoredFields, name) {
-			// This parameter's value has no effect, so make it optional and drop its constraints and its
+			// No step depends on this parameter, so make it optional and drop its constraints and its
 			// original default.
+			r.keepDeclaration(at.Key(name), name, m)
 			maps.DeleteFunc(m, func(key string, _ any) bool { return key != "type" && key != "description" })
 			m["default"] = emptyValue(m["type"])
 		}

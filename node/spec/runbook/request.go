@@ -3,6 +3,8 @@ package runbook
 import (
 	"maps"
 	"slices"
+
+	"fleet/node/fleet"
 )
 
 // Call returns the operation of an ActionAPI, ActionAssert or ActionWait step, and its request.
@@ -27,6 +29,8 @@ func (s *Step) Call(scope Scope) (api string, request Value, err error) {
 			v.Data = e.host(verbatim(v))
 		case key == "ResourceIds":
 			v.Data = e.resourceIDs(s)
+		case api == PutParameter && key != "Value":
+			e.rejectFromHost(v.Origin)
 		case changes:
 			e.requirePerson(v.Origin)
 		}
@@ -42,6 +46,13 @@ func (s *Step) Call(scope Scope) (api string, request Value, err error) {
 	}
 	request.Data = fields
 	return api, request, nil
+}
+
+// rejectFromHost fails if a host could have chosen the current input.
+func (e *evaluator) rejectFromHost(origin Origin) {
+	if origin == fleet.FromHost {
+		e.fail("a value from a host cannot be used here")
+	}
 }
 
 func (e *evaluator) resourceIDs(s *Step) (hosts []any) {

@@ -80,6 +80,9 @@ type Runbook struct {
 	FollowDocuments bool // use current instead of pinned documents and runbooks, even when running as the owner
 
 	Extended bool // a step has something that release 0.3.0 rejects, such as ActionLock or isCleanup
+
+	// relaxed has the original declarations of the Parameters that lost their default and constraints.
+	relaxed map[string]document.Parameter
 }
 
 // Step is one step. Its inputs are as written.
@@ -106,6 +109,8 @@ type Step struct {
 
 	// Used names the outputs that a step or the runbook's Outputs refer to, sorted.
 	Used []string
+
+	destinations map[string]any // the destinationInputs, which are not among Inputs
 }
 
 // Output selects a value from the result of a step.

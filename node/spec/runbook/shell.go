@@ -49,6 +49,7 @@ func (e *evaluator) buildShellCommand(parameters map[string]any, task *fleet.Win
 		e.check(err)
 		return
 	}
+	e.script = &script
 
 	// A value such as "{{ssm:/db/password}}" would be resolved later, when the command is sent or run.
 	if slices.ContainsFunc(variables, storedReference.MatchString) {
