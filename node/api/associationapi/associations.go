@@ -82,6 +82,9 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 		view.Schedule = a.Schedule
 		view.ScheduleTimezone = a.ScheduleTimezone
 		view.ScheduleOffset = a.ScheduleOffset
+		view.Mode = a.Mode
+		view.IsRunbook = a.Runbook != ""
+		view.RunByVoters = association.RunByVoters(a)
 	}
 
 	rollouts := v.Rollouts(d.Name)

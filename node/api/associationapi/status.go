@@ -83,7 +83,7 @@ func (e *evidence) unavailableReason(id fleet.NodeID) string {
 // assess calls each for every host that an association targets, in ID order. If no version is
 // active, it uses the targets of the newest one.
 func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*inventorydb.AssociationState)) error {
-	reports, err := e.facts.AssociationReports(ctx, d.Name)
+	reports, err := e.reports(ctx, d.Name)
 	if err != nil {
 		return err
 	}
@@ -132,12 +132,17 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 			h.Reason = "the last rollout failed on this host, and there is no active version to go back to"
 		case h.Reason != "":
 			// The status is unknown, whatever the host has reported.
+		case !reported && active.Association.Runbook != "":
+			h.Reason = "the last rollout has no run of the runbook for this host"
 		case !reported:
 			h.Reason = "the host has not reported it yet"
 		case r.Version != active.Version:
 			h.Reason = fmt.Sprintf("the host reports version %d, but version %d is active", r.Version, active.Version)
 		case r.Revision != active.Revision:
 			h.Reason = "the host reports other parameter values or documents than the active ones"
+		case r.Status == fleet.SyncUnknown && onlyUpdatesSSMAgent(active.Association):
+			h.Status = fleet.SyncInSync
+			h.Reason = "there is no SSM Agent to update; upgrade fleet with: fleet upgrade"
 		case r.Status == fleet.SyncUnknown:
 			h.Reason = cmp.Or(r.Reason, "the host reports no result")
 		case succeeded && stale != "":

@@ -102,8 +102,8 @@ func associationChanges(v state.View, catalog *engine.Catalog, n *fleet.Node, ra
 		if a.Problem != "" || v.Paused(fleet.AssociationType, a.Name) {
 			continue
 		}
-		if association.Installs(a.Association) {
-			continue // heldWork lists installations
+		if association.RunByVoters(a.Association) {
+			continue // heldWork lists its next run
 		}
 		if selects := a.Selector(v); !selects(n) {
 			continue
@@ -189,12 +189,21 @@ func (w *workList) addAssociations(v state.View, now time.Time) {
 			continue
 		}
 
-		// An overdue installation still starts, for up to InstallTime.
-		due := engine.NextInstall(v, d.Name, now)
+		// An overdue run still starts, for up to InstallTime.
+		due := engine.NextRollout(v, d.Name, now)
 		if !due.IsZero() && now.Sub(due) < association.InstallTime {
-			w.add("association", d.Name, "installs patches; the next run is due at %s", due.UTC().Format(time.RFC3339))
+			w.add("association", d.Name, "%s; the next run is due at %s", scheduledAction(v, d), due.UTC().Format(time.RFC3339))
 		}
 	}
+}
+
+// scheduledAction describes an association whose runs the voters start.
+func scheduledAction(v state.View, d *fleet.Definition) string {
+	a, err := association.Parse(v.DefinedContent(d.Newest().Content))
+	if err == nil && association.Installs(a) {
+		return "installs patches"
+	}
+	return "runs on its schedule"
 }
 
 func (w *workList) addWindows(v state.View, now time.Time) {

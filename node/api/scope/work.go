@@ -80,6 +80,8 @@ func AssociationDocument(a *fleet.Association) string {
 		return "Fleet-RunShellScript"
 	case a.Patch != "":
 		return definition.PatchDocument
+	case a.Runbook != "":
+		return a.Runbook
 	}
 	return a.Document
 }

@@ -34,7 +34,7 @@ func (o *outdatedAssociations) refresh(store *state.Store, now time.Time) {
 	o.until = now.Add(maxCacheAge)
 
 	for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
-		due := engine.NextInstall(store.View, d.Name, now)
+		due := engine.NextRollout(store.View, d.Name, now)
 		scheduled := !due.IsZero()
 		switch {
 		case engine.NeedsRollout(store.View, d.Name), scheduled && !due.After(now):
@@ -61,6 +61,9 @@ func associationWarnings(v state.View, stamp int64) (all warnings) {
 		}
 
 		passed := rollouts.Active != nil && rollouts.Active.Revision == last.Revision
+		if last.Status == fleet.ExecutionFailed && engine.IsTargetless(v, last) {
+			passed = false // it is active regardless, and no host's status shows the failure
+		}
 		if !passed && !cannotRun(v, d.Name, stamp) {
 			all.add(warning.RolloutStopped.With(d.Name, last.Reason))
 		}

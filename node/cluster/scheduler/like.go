@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"fleet/node/command/engine"
 	"fleet/node/fleet"
@@ -23,9 +22,6 @@ type Versions func(ctx context.Context, hosts []*fleet.Node) ([]string, error)
 
 // likeFunc is the type of engine.Input.Like.
 type likeFunc = func(task string, hosts []*fleet.Node) ([]string, error)
-
-// reportDelay is how long the inventory may lag behind an installation.
-const reportDelay = 20 * time.Second
 
 // leaderLike returns engine.Input.Like for the leader, when it proposes a record.
 func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.DeriveRequest, view *hostView, o obstacle) likeFunc {
@@ -52,10 +48,10 @@ func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.Deriv
 	}
 }
 
-// justPatched reports whether an installation on any of the hosts ended within reportDelay.
+// justPatched reports whether an installation on any of the hosts ended within engine.ReportDelay.
 func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
 	for _, c := range v.Commands(0, "") {
-		if c.Ended <= stamp-int64(reportDelay) || !engine.IsPatchInstall(v, c) {
+		if c.Ended <= stamp-int64(engine.ReportDelay) || !engine.IsPatchInstall(v, c) {
 			continue
 		}
 		for _, n := range hosts {

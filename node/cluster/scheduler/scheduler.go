@@ -22,6 +22,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/patchspec"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -65,8 +66,9 @@ var errSettling = fleet.Errorf(fleet.Unavailable, "the leader was waiting for of
 // Scheduler signs execution records on a quorum member, and proposes them on the leader.
 type Scheduler struct {
 	// Set these before Run. Each voter reads its own inventory.
-	Versions Versions
-	Platform func(context.Context, fleet.NodeID) string
+	Versions    Versions
+	Platform    func(context.Context, fleet.NodeID) string
+	PatchStates func(context.Context, *fleet.Operator, []*fleet.Node) (map[fleet.NodeID]patchspec.InstanceState, error)
 
 	host    Host
 	observe Observer
@@ -355,6 +357,9 @@ func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.Der
 	in.Index = req.Index
 	in.Obstacle = req.Obstacle
 	in.Platform = func(id fleet.NodeID) string { return s.Platform(ctx, id) }
+	in.PatchStates = func(owner *fleet.Operator, hosts []*fleet.Node) (map[fleet.NodeID]patchspec.InstanceState, error) {
+		return s.PatchStates(ctx, owner, hosts)
+	}
 
 	in.Eligible, err = s.host.Eligible(ctx)
 	if err != nil {

@@ -34,6 +34,10 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 		return fleet.Errorf(fleet.Conflict, "--before, --after and --health require feature level %d for an association", entry.DrainLevel).
 			WithHint("upgrade all voters: fleet upgrade --help")
 	}
+	if hasModeFields(content) && store.Features() < entry.AssociationModeLevel {
+		return fleet.Errorf(fleet.Conflict, "a mode or runbook requires feature level %d for an association", entry.AssociationModeLevel).
+			WithHint("upgrade all voters: fleet upgrade --help")
+	}
 
 	active := store.Rollouts(item.Name).Active
 	if active != nil && item.Next()-active.Version >= entry.KeptVersions {
@@ -56,6 +60,15 @@ func hasHookFields(content []byte) bool {
 		return false
 	}
 	return fields.Before != nil || fields.After != nil || fields.Health != nil
+}
+
+// hasModeFields is like hasHookFields, for entry.AssociationModeLevel.
+func hasModeFields(content []byte) bool {
+	var fields struct{ Mode, Runbook, TargetParameter json.RawMessage }
+	if json.Unmarshal(content, &fields) != nil {
+		return false
+	}
+	return fields.Mode != nil || fields.Runbook != nil || fields.TargetParameter != nil
 }
 
 // checkHandover rejects a new owner who would add hosts to an unchanged association. Labels

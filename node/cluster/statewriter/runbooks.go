@@ -17,6 +17,9 @@ func (c *Control) checkRunbook(ctx context.Context, content []byte) error {
 	if err != nil {
 		return err
 	}
+	if book.HasNewCalls() {
+		return c.requireLevel(ctx, entry.RunbookCallsLevel)
+	}
 	if !book.Extended {
 		return nil
 	}

@@ -198,9 +198,12 @@ func (r *run) callOperation(i int, s *runbook.Step) error {
 	}
 
 	response := runbook.Value{Data: map[string]any{}}
-	if api == runbook.AddTags || api == runbook.RemoveTags {
+	switch api {
+	case runbook.AddTags, runbook.RemoveTags:
 		_, err = r.relabel(api, request.Data, 0)
-	} else {
+	case runbook.PutParameter:
+		response, err = r.putParameter(request)
+	default:
 		response, err = r.read(api, request.Data)
 	}
 	if err != nil {

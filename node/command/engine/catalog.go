@@ -47,11 +47,12 @@ type Active struct {
 	Owner       fleet.OperatorName
 	Err         error // reported to hosts as Problem
 
-	bound      *bound                 // the resolved document and parameters; nil if Err is set
+	bound      *bound                 // the resolved document and parameters; nil if Err is set, and for a runbook
 	groups     []hosttemplate.Group   // the hosts that its templates list
 	listsHosts bool                   // also set if they cannot be listed
 	permitted  func(*fleet.Node) bool // nil if the owner has no permission on any host
 	job        []byte                 // nil if it depends on the host
+	votersOnly bool                   // hosts must not start a run themselves
 }
 
 // NewCatalog binds the associations. eligible is as in Input.
@@ -90,6 +91,7 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 		return
 	}
 
+	a.votersOnly = association.RunByVoters(a.Association) || holdsHosts(v, rollouts)
 	if c.PausedSince != 0 || awaitsRolloutAfterPause(v, d, rollouts) {
 		a.Paused = true
 	}
@@ -167,6 +169,10 @@ func (r *run) bindActive(settled int64) *Active {
 
 	task := &r.window.Tasks[0]
 	b, err := r.bindAsOwner(version, task)
+	if err == nil && task.Runbook != "" { // hosts get no job
+		a.permitted = r.permittedHostFilter(b.need)
+		return a
+	}
 	if err == nil {
 		a.groups, err = HostGroups(r.View, r.owner, b.document, b.req.Parameters)
 		a.listsHosts = a.groups != nil || err != nil
@@ -198,7 +204,7 @@ func (r *run) bindAsOwner(version *fleet.DefinitionVersion, task *fleet.WindowTa
 	if err != nil {
 		return nil, err
 	}
-	return r.bind(task, nil)
+	return r.bindAssociation(task)
 }
 
 // Selector returns a predicate that matches an association's hosts. An association with a
@@ -239,7 +245,8 @@ func (c *Catalog) List(v state.View, n *fleet.Node) (*association.List, map[flee
 
 	jobs := map[fleet.Digest][]byte{}
 	for _, a := range c.Active {
-		if !a.Selector(v)(n) {
+		// A host knows nothing of a runbook's run, so it could not report on it.
+		if a.Association.Runbook != "" || !a.Selector(v)(n) {
 			continue
 		}
 		assigned, job := c.assign(a, n)
@@ -257,7 +264,7 @@ func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignm
 	switch {
 	case a.bound == nil: // Problem has the reason
 		return assigned, nil
-	case a.bound.installs: // the voters start patch installations, not the host
+	case a.votersOnly:
 		assigned.Problem = association.VotersInstall
 		assigned.Job = fleet.Digest{}
 		return assigned, nil

@@ -120,6 +120,9 @@ func (r *run) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo m
 	if r.e.Type == fleet.RolloutType { // a rollout's approvers would not see the runbook's steps
 		return nil, fleet.Errorf(fleet.Invalid, "a rollout cannot start a runbook")
 	}
+	if r.association != nil {
+		pseudo = nil // only windows have pseudo parameters
+	}
 
 	c := &runbook.Child{
 		Runbook:         task.Runbook,

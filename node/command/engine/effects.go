@@ -1,8 +1,8 @@
 package engine
 
-// Besides sending commands, an execution can change a host's labels or issue a lease (temporary
-// access). Such a change is an effect: a request that the voters sign in place of an operator, and
-// that is committed with the execution's next record. A record has at most one.
+// Besides sending commands, an execution can change a host's labels, store a parameter or issue a
+// lease (temporary access). Such a change is an effect: a request that the voters sign in place of an
+// operator, and that is committed with the execution's next record. A record has at most one.
 //
 // A temporary label is held by its run, and is removed when the run ends.
 
@@ -39,6 +39,9 @@ func (r *run) setEffect(kind entry.Kind, request any) error {
 		Execution: r.e.ID,
 		Kind:      kind,
 		Body:      fleet.Sum(b),
+	}
+	if kind == entry.KindDefine {
+		effect.Operator = r.owner.Name
 	}
 	if kind == entry.KindCreateLease {
 		effect.Operator = r.owner.Name

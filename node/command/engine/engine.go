@@ -21,6 +21,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
@@ -34,7 +35,7 @@ import (
 type Input struct {
 	Execution   string // the open execution to advance
 	Window      string // the window whose next scheduled run to record
-	Association string // the association whose change to roll out, or whose installation to start
+	Association string // the association whose change to roll out, or whose scheduled run to start
 	Parent      string // the execution whose next child run to start
 	Trigger     *Triggered
 
@@ -59,6 +60,9 @@ type Input struct {
 	Like func(task string, hosts []*fleet.Node) ([]string, error)
 	// Platform returns the PlatformType that a host signed in its inventory, or "".
 	Platform func(fleet.NodeID) string
+	// PatchStates returns the hosts' current patch states, as far as owner may read them. It omits a host
+	// whose state is unknown. An error postpones the derivation, unless its kind is Denied.
+	PatchStates func(owner *fleet.Operator, hosts []*fleet.Node) (map[fleet.NodeID]patchspec.InstanceState, error)
 }
 
 // Next returns the next entry without signatures and stamp, or nil if there is nothing to do.
@@ -205,7 +209,7 @@ type run struct {
 	broken error           // why no further task can start
 
 	association *fleet.Association   // in an association's rollout, the association that window was built from
-	onSchedule  bool                 // the rollout is a scheduled installation, not that of a change
+	onSchedule  bool                 // the rollout is a scheduled run, not that of a change
 	uses        []fleet.ExecutionUse // definitions read by the last call to bind
 	pins        []fleet.ExecutionUse // if not nil, bind reads only these
 
@@ -221,7 +225,7 @@ type run struct {
 
 	command *entry.DerivedCommand // command sent by a newly added step
 	offline []uint32              // indexes of the targets of command that the leader reports offline
-	effect  *entry.DerivedEffect  // the label change or lease that the record carries
+	effect  *entry.DerivedEffect  // the label change, lease or parameter that the record carries
 	retry   error                 // why nothing can be derived yet
 
 	coveredBy string // see TriggerDue

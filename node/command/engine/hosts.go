@@ -122,7 +122,7 @@ func (r *run) untargetedHosts(task *fleet.WindowTask, need policy.Request) []*fl
 	return slices.DeleteFunc(hosts, func(n *fleet.Node) bool { return done[n.ID] })
 }
 
-var errNoHosts = fleet.Errorf(fleet.NotFound, "no hosts match")
+var errNoHosts = fleet.Errorf(fleet.NotFound, "no hosts match").Because(fleet.NoSuchHosts)
 
 func (r *run) checkCount(hosts []*fleet.Node) error {
 	switch {

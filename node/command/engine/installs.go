@@ -1,7 +1,7 @@
 package engine
 
-// The installations of an association that installs patches. Each is a rollout of the newest
-// version, which starts on a change or when its schedule is due.
+// The runs of an association that the voters start, such as patch installations. Each is a rollout
+// of the newest version, which starts on a change or when its schedule is due.
 
 import (
 	"cmp"
@@ -13,15 +13,15 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// NextInstall returns when the next scheduled installation of an association is due, or zero.
+// NextRollout returns when the next scheduled rollout of an association is due, or zero.
 // Of several times that are not after now, it returns the last.
-func NextInstall(v state.View, name string, now time.Time) time.Time {
+func NextRollout(v state.View, name string, now time.Time) time.Time {
 	version := v.Newest(fleet.AssociationType, name)
 	if version == nil || v.Features() < entry.PatchLevel || v.Paused(fleet.AssociationType, name) {
 		return time.Time{}
 	}
 	a, err := association.Parse(v.DefinedContent(version.Content))
-	if err != nil || !association.Installs(a) {
+	if err != nil {
 		return time.Time{}
 	}
 
@@ -31,13 +31,19 @@ func NextInstall(v state.View, name string, now time.Time) time.Time {
 		return time.Time{}
 	}
 
+	// Hosts keep the schedule of other associations, but only once the revision is active.
+	awaitsRetry := association.FollowsSSM(a) && !isLastActive(rollouts)
+	if !association.RunByVoters(a) && !awaitsRetry {
+		return time.Time{}
+	}
+
 	last := time.Unix(0, rollouts.Last.Due)
 	timetable, err := association.TimetableOf(association.ScheduleOf(a), last)
 	if err != nil || timetable == nil { // the schedule has ended, or does not recur
 		return time.Time{}
 	}
 
-	// Skip the times that passed during the last installation, and all but the last overdue one.
+	// Skip the times that passed during the last run, and all but the last overdue one.
 	due := timetable.Due(last)
 	for i := 0; i < maxMissed && !due.IsZero(); i++ {
 		next := timetable.Due(due)
@@ -48,7 +54,19 @@ func NextInstall(v state.View, name string, now time.Time) time.Time {
 		}
 		due = next
 	}
+
+	// After a long outage, make up for all missed times with one run.
+	longOverdue := !due.IsZero() && now.Sub(due) >= association.InstallTime
+	if longOverdue && !mustStartInTime(a) {
+		return now
+	}
 	return due
+}
+
+// mustStartInTime reports whether a run that is association.InstallTime late is missed, not made up.
+func mustStartInTime(a *fleet.Association) bool {
+	onlyOnSchedule := association.FollowsSSM(a) && a.ApplyOnlyAtCronInterval
+	return association.Installs(a) || onlyOnSchedule
 }
 
 // isAssociationInstall reports whether the run is an installation by an association.
@@ -67,14 +85,12 @@ func (r *run) checkInstalls() error {
 	return nil
 }
 
-// installObstacle returns the status and reason of an installation that must not start, or "".
-func (r *run) installObstacle() (fleet.ExecutionStatus, string) {
+// startObstacle returns the status and reason of a rollout that must not start, or "".
+func (r *run) startObstacle() (fleet.ExecutionStatus, string) {
 	switch {
-	case !r.isAssociationInstall():
-		return "", ""
-	case r.freezeReason() != "":
+	case association.ObeysFreezes(r.association) && r.freezeReason() != "":
 		return fleet.ExecutionSkipped, r.freezeReason()
-	case r.in.Time >= r.e.Due+int64(association.InstallTime):
+	case mustStartInTime(r.association) && r.in.Time >= r.e.Due+int64(association.InstallTime):
 		obstacle := cmp.Or(r.in.Obstacle, "it was paused, the fleet had no quorum, or the clocks were changed")
 		return fleet.ExecutionMissed, "it could not start in time: " + obstacle
 	}

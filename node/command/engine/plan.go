@@ -323,6 +323,9 @@ func (r *run) planRunbook(p *plan, prefix string) {
 		if s.Action == runbook.ActionAPI || s.Action == runbook.ActionTags {
 			r.planLabels(p, prefix+s.Name, s, scope)
 		}
+		if s.Inputs["Api"] == runbook.PutParameter {
+			r.planParameter(p, prefix+s.Name, s, scope)
+		}
 		startsWork := s.SendsCommand() || s.Action == runbook.ActionRunbook
 		if startsWork && len(p.Commands) <= maxPlanned {
 			r.planStep(p, prefix, s, scope)

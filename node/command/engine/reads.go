@@ -27,17 +27,18 @@ type readOperation struct {
 // readOperations maps operation names to handlers. Responses that include host names,
 // addresses or results are host-controlled.
 var readOperations = map[string]readOperation{
-	describeHosts:            {withDecodedRequest((*run).describeInstances), fleet.FromHost},
-	runbook.DescribeEC2:      {withDecodedRequest((*run).describeEC2), fleet.FromHost},
-	"GetAutomationExecution": {withDecodedRequest((*run).getAutomation), fleet.FromFleet},
-	"GetCalendarState":       {withDecodedRequest((*run).getCalendarState), fleet.FromFleet},
-	"GetCommandInvocation":   {withDecodedRequest((*run).getInvocation), fleet.FromHost},
-	"GetParameter":           {withDecodedRequest((*run).getParameter), fleet.FromFleet},
-	"GetParameters":          {withDecodedRequest((*run).getParameters), fleet.FromFleet},
-	"GetParametersByPath":    {withDecodedRequest((*run).getParametersByPath), fleet.FromFleet},
-	"ListCommandInvocations": {withDecodedRequest((*run).listInvocations), fleet.FromHost},
-	"ListCommands":           {withDecodedRequest((*run).listCommands), fleet.FromHost},
-	"ListTagsForResource":    {withDecodedRequest((*run).listTags), fleet.FromFleet},
+	describeHosts:               {withDecodedRequest((*run).describeInstances), fleet.FromHost},
+	runbook.DescribeEC2:         {withDecodedRequest((*run).describeEC2), fleet.FromHost},
+	runbook.DescribePatchStates: {withDecodedRequest((*run).describePatchStates), fleet.FromHost},
+	"GetAutomationExecution":    {withDecodedRequest((*run).getAutomation), fleet.FromFleet},
+	"GetCalendarState":          {withDecodedRequest((*run).getCalendarState), fleet.FromFleet},
+	"GetCommandInvocation":      {withDecodedRequest((*run).getInvocation), fleet.FromHost},
+	"GetParameter":              {withDecodedRequest((*run).getParameter), fleet.FromFleet},
+	"GetParameters":             {withDecodedRequest((*run).getParameters), fleet.FromFleet},
+	"GetParametersByPath":       {withDecodedRequest((*run).getParametersByPath), fleet.FromFleet},
+	"ListCommandInvocations":    {withDecodedRequest((*run).listInvocations), fleet.FromHost},
+	"ListCommands":              {withDecodedRequest((*run).listCommands), fleet.FromHost},
+	"ListTagsForResource":       {withDecodedRequest((*run).listTags), fleet.FromFleet},
 }
 
 // read answers one of runbook.Reads with the permissions of the owner.
@@ -146,7 +147,10 @@ func coerce(v any, t reflect.Type) any {
 }
 
 // timeFields are the fields of responses that have the type ssm.Time.
-var timeFields = []string{"ExpiresAfter", "LastModifiedDate", "RegistrationDate", "RequestedDateTime"}
+var timeFields = []string{
+	"ExpiresAfter", "LastModifiedDate", "RegistrationDate", "RequestedDateTime",
+	"OperationStartTime", "OperationEndTime", "LastNoRebootInstallOperationTime",
+}
 
 // formatTimes replaces the epoch seconds in a response with ISO 8601.
 func formatTimes(v any) {

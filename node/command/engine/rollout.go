@@ -3,7 +3,7 @@ package engine
 // An association is a document that hosts apply by themselves, on a schedule. Whenever it or a
 // definition that it uses changes, the voters first try the new revision in a rollout, which runs
 // like a maintenance window with one task. If the rollout passes, the revision is activated.
-// Otherwise hosts keep applying the previous one.
+// Otherwise hosts keep applying the previous one. ssmmode.go has the exceptions for fleet.ModeSSM.
 
 import (
 	"cmp"
@@ -147,10 +147,10 @@ func (r *run) startRolloutIfDue() (bool, error) {
 	name := r.in.Association
 	due := time.Unix(0, r.in.Time)
 
-	// Without a change, only a scheduled installation can be due.
+	// Without a change, only a scheduled run can be due.
 	r.onSchedule = !NeedsRollout(r.View, name)
 	if r.onSchedule {
-		due = NextInstall(r.View, name, due)
+		due = NextRollout(r.View, name, due)
 		if due.IsZero() || due.UnixNano() > r.in.Time {
 			return false, nil
 		}
@@ -174,11 +174,13 @@ func (r *run) beginRollout() error {
 	}
 
 	task := &r.window.Tasks[0]
-	b, err := r.bind(task, nil)
+	b, err := r.bindAssociation(task)
 	if err != nil {
 		return err
 	}
-	r.usePackages(b)
+	if task.Runbook == "" {
+		r.usePackages(b)
+	}
 
 	// Changing a recorded use starts a rollout. Editing a baseline must not start a patch
 	// installation, so that records no uses, and reads the current baseline each time.
@@ -228,12 +230,12 @@ func (r *run) beginRollout() error {
 // is empty if it can start, and an error means that it must not be recorded as started.
 func (r *run) rolloutSkipped(task *fleet.WindowTask, b *bound) (_ fleet.ExecutionStatus, reason string, _ error) {
 	hosts := r.untargetedHosts(task, b.need)
-	obstacle, why := r.installObstacle()
+	obstacle, why := r.startObstacle()
 	canaries, canaryErr := r.canaries(task, hosts, b.installs) // matters only if the rollout is not skipped
 	isOffline := func(n *fleet.Node) bool { return r.in.Offline(n.ID) }
 
 	switch {
-	case len(hosts) == 0:
+	case len(hosts) == 0 && !association.IsTargetless(r.association):
 		return fleet.ExecutionSuccess, "no hosts match yet", nil
 	case r.association.ApplyOnlyAtCronInterval && r.e.Scheduled() && !r.onSchedule:
 		return fleet.ExecutionSuccess, "hosts apply it at the next scheduled time", nil
@@ -290,6 +292,8 @@ func (r *run) activate() {
 	hasCanaries := task.Canary > 0 || task.CanaryHosts != nil
 
 	switch {
+	case r.followsSSM():
+		r.e.Activated = true
 	case r.e.Status == fleet.ExecutionIncomplete && r.e.Steps[0].Counts.Offline > 0 && hasCanaries:
 		// All hosts were canaries, and one is reported unreachable. Only the leader vouches for that
 		// report, so it must not let the revision pass.

@@ -31,6 +31,10 @@ func (r *run) lastRolloutCommand() *fleet.Command {
 // As in SSM, a rejection does not count toward a command's MaxErrors, but it does fail the rollout.
 // The command would go on to change all other hosts, only for them to go back.
 func (r *run) failsByRejection() bool {
+	if r.followsSSM() {
+		return false // no host goes back
+	}
+
 	c := r.lastRolloutCommand()
 	if c == nil || c.Count(fleet.Undeliverable) == 0 || r.task(association.TaskName).MaxErrors != "0" {
 		return false

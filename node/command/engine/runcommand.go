@@ -41,7 +41,8 @@ func (r *run) hostNamed(name string) (*fleet.Node, error) {
 
 	switch len(found) {
 	case 0:
-		return nil, fleet.Errorf(fleet.NotFound, "host %.80q does not exist, or is outside the roles of %s", name, r.owner.Name)
+		return nil, fleet.Errorf(fleet.NotFound, "host %.80q does not exist, or is outside the roles of %s", name, r.owner.Name).
+			Because(fleet.NoSuchHosts)
 	case 1:
 		return found[0], nil
 	}
@@ -179,6 +180,10 @@ func (r *run) sendStep(i int, s *runbook.Step) error {
 	text := cmp.Or(c.Comment, "runbook "+r.e.Name+": "+s.Name)
 	b.req.Comment = strings.ToValidUTF8(text[:min(len(text), maxComment)], "")
 	setRateControl(&c.Task, b, false, len(hosts))
+	b.req.Destinations, err = r.stepDestinations(s)
+	if err != nil { // the command still runs, as it did when destinations had no effect
+		r.e.Steps[i].Reason = truncateReason("its bucket and topic get nothing: " + err.Error())
+	}
 	command, err := r.commandFor(b, hosts)
 	if err != nil {
 		return err

@@ -216,7 +216,12 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 		}
 		s.checkCron(w, a.Schedule, a.ScheduleTimezone, version.Stamp)
 		s.recordPatchInstalls(w, a, version)
-		s.checkPins(w, addPins(runbook.Pins{}, entry.DocumentType, a.Pinned))
+
+		pinnedType := entry.DocumentType
+		if a.Runbook != "" {
+			pinnedType = fleet.RunbookType
+		}
+		s.checkPins(w, addPins(runbook.Pins{}, pinnedType, a.Pinned))
 	}
 
 	s.checkOwner(w, time.Time{})

@@ -198,7 +198,7 @@ func (l Line) associationDefinition() detail {
 		return d
 	}
 
-	name, selector, _ := strings.Cut(a.Document, ":")
+	name, selector, _ := strings.Cut(cmp.Or(a.Document, a.Runbook), ":")
 	if a.Script != "" {
 		name = "Fleet-RunShellScript"
 	} else if a.Patch != "" {

@@ -61,8 +61,8 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	last := s.record.last()            // of any revision, and perhaps still in progress
 	own := s.record.lastOf(s.Revision) // the last finished run of the assigned revision
 
-	// In these cases, the host starts no run itself. VotersInstall is not a fault: it marks a patch
-	// installation, which only the voters start.
+	// In these cases, the host starts no run itself. VotersInstall is not a fault: it marks an
+	// association that only the voters start, such as a patch installation.
 	switch {
 	case s.Problem != "" && s.Problem != association.VotersInstall:
 		return time.Time{}, s.Problem
@@ -71,7 +71,7 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	case s.Paused:
 		return time.Time{}, "the association is paused"
 	case s.Problem == association.VotersInstall:
-		return time.Time{}, s.missedInstall(own)
+		return time.Time{}, s.missedRollout(own)
 	}
 
 	if until := s.suspendedUntil(last); until.After(s.now) {
@@ -140,15 +140,15 @@ func (s *situation) afterClockChange(own *run) time.Time {
 	return s.now
 }
 
-// missedInstall returns why the last installation that the voters started on this host is not
+// missedRollout returns why the last run that the voters started on this host is not
 // current, or "".
-func (s *situation) missedInstall(own *run) string {
+func (s *situation) missedRollout(own *run) string {
 	if own == nil {
-		return "this version has not installed patches on this host yet"
+		return "the voters have not started this version on this host yet"
 	}
 	if s.Schedule.Recurs() && !own.isOpen() {
 		if due := s.timetable.Due(own.endTime()); !due.IsZero() && s.now.Sub(due) > lateAfter {
-			return "the host has not run the last scheduled installation"
+			return "the host has no result of the last scheduled run"
 		}
 	}
 	return ""

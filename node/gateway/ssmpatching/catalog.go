@@ -14,6 +14,7 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
+	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
@@ -76,7 +77,7 @@ func catalogPatchOf(product string, p *patchspec.Patch) model.Patch {
 	// A version has the form [EPOCH:]VERSION[-RELEASE].
 	if epoch, rest, ok := strings.Cut(d.Version, ":"); ok {
 		_, _ = fmt.Sscan(epoch, &d.Epoch) // package managers report only numbers here
-		d.Epoch = clampNumber(d.Epoch)
+		d.Epoch = patching.ClampNumber(d.Epoch)
 		d.Version = rest
 	}
 	if i := strings.LastIndexByte(d.Version, '-'); i >= 0 {
@@ -179,7 +180,7 @@ func describeEffectivePatches(
 		status, from := p.Approval(&b.Baseline)
 		return model.EffectivePatch{
 			Patch:       &p.shown,
-			PatchStatus: &model.PatchStatus{DeploymentStatus: status, ComplianceLevel: p.Level, ApprovalDate: clampTime(from)},
+			PatchStatus: &model.PatchStatus{DeploymentStatus: status, ComplianceLevel: p.Level, ApprovalDate: patching.ClampTime(from)},
 		}
 	})
 	return &model.DescribeEffectivePatchesForPatchBaselineResult{NextToken: next, EffectivePatches: effective}, nil

@@ -8,11 +8,9 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/gateway/awserr"
@@ -53,65 +51,6 @@ var patchCounts = map[string]func(*model.InstancePatchState) int{
 	"UnreportedNotApplicableCount": func(s *model.InstancePatchState) int { return *s.UnreportedNotApplicableCount },
 }
 
-// clampTime and clampNumber limit what a host reported to the range of SSM's types. An SDK can
-// reject a whole response for one value, and one host would then hide the state of the others.
-func clampTime(t time.Time) ssm.Time { return ssm.Time(min(max(t.Unix(), 0), math.MaxUint32)) }
-func clampNumber(n int) int          { return min(max(n, 0), math.MaxInt32) }
-
-// patchStateOf converts the state of a host that has a report.
-func patchStateOf(h *patching.Host) model.InstancePatchState {
-	r := h.Report
-	count := func(state patchspec.State) int { return clampNumber(r.Counts[state]) }
-	reported := func(column string) *int {
-		if n, err := strconv.Atoi(h.Summary[column]); err == nil {
-			return new(clampNumber(n))
-		}
-		return nil
-	}
-
-	s := model.InstancePatchState{
-		InstanceId:         string(h.InstanceId),
-		PatchGroup:         h.PatchGroup,
-		Operation:          patchspec.Scan,
-		OperationStartTime: clampTime(r.Started),
-		OperationEndTime:   clampTime(r.Ended),
-		RebootOption:       r.RebootOption,
-
-		InstalledCount:               count(patchspec.Installed),
-		InstalledOtherCount:          count(patchspec.InstalledOther),
-		InstalledPendingRebootCount:  new(count(patchspec.PendingReboot)),
-		InstalledRejectedCount:       new(count(patchspec.InstalledRejects)),
-		MissingCount:                 count(patchspec.Missing),
-		FailedCount:                  count(patchspec.Failed),
-		NotApplicableCount:           count(patchspec.NotApplicable),
-		UnreportedNotApplicableCount: new(0),
-		CriticalNonCompliantCount:    reported("CriticalNonCompliantCount"),
-		SecurityNonCompliantCount:    reported("SecurityNonCompliantCount"),
-		OtherNonCompliantCount:       reported("OtherNonCompliantCount"),
-	}
-	if r.Operation != patchspec.Scan {
-		s.Operation = patchspec.Install
-	}
-	if name, version := fleet.CutSelector(r.Baseline); version != "" || definition.BuiltIn(name) { // a BaselineOverride has no ID
-		s.BaselineId = definition.BaselineID(name)
-	}
-	if at, err := time.Parse(time.DateTime, h.Summary["LastNoRebootInstallOperationTime"]); err == nil {
-		s.LastNoRebootInstallOperationTime = clampTime(at)
-	}
-
-	problems := s.MissingCount + s.FailedCount + *s.InstalledPendingRebootCount + *s.InstalledRejectedCount
-	if h.Verdict() != patching.Compliant && problems == 0 {
-		s.OtherNonCompliantCount = new(1) // the host is non-compliant although no package is, and a count must show that
-		if r.Error != "" || h.Verdict() == patching.Unknown {
-			s.FailedCount = 1
-		}
-		if len(r.Reboot)+len(r.Restart) > 0 {
-			s.InstalledPendingRebootCount = new(1)
-		}
-	}
-	return s
-}
-
 // patchStates returns the states of the hosts that have a report, in the order of nodes.
 func patchStates(ctx context.Context, c *call.Call, nodes []fleet.NodeView) (states []model.InstancePatchState, _ error) {
 	if len(nodes) == 0 {
@@ -126,7 +65,7 @@ func patchStates(ctx context.Context, c *call.Call, nodes []fleet.NodeView) (sta
 
 	for _, n := range nodes {
 		if h := set.Hosts[n.InstanceId]; h.Report != nil {
-			states = append(states, patchStateOf(h))
+			states = append(states, model.InstancePatchState(h.InstanceState()))
 		}
 	}
 	if unknown := set.Sums().Unknown; unknown > 0 {
@@ -314,7 +253,7 @@ func patchDataOf(p patchspec.Patch) model.PatchComplianceData {
 		d.CVEIds = CVEs(&p)
 	} else if p.Version != "" { // report the installed version, not an available but unapproved update
 		d.Title = p.Name + ":" + p.Version
-		d.InstalledTime = clampTime(p.InstalledTime)
+		d.InstalledTime = patching.ClampTime(p.InstalledTime)
 	}
 	return d
 }

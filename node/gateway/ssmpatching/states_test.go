@@ -21,7 +21,8 @@ func TestPatchStateOfOfflineHost(t *testing.T) {
 	} {
 		tt.report.Product = "Debian12"
 		for offline, want := range map[bool][3]int{false: tt.online, true: tt.offline} {
-			s := patchStateOf(&patching.Host{Report: &tt.report, Silent: offline})
+			host := patching.Host{Report: &tt.report, Silent: offline}
+			s := host.InstanceState()
 			if got := [3]int{s.MissingCount, *s.InstalledPendingRebootCount, s.FailedCount}; got != want {
 				t.Errorf("%s, offline %v: got %v, want %v", name, offline, got, want)
 			}
@@ -30,12 +31,13 @@ func TestPatchStateOfOfflineHost(t *testing.T) {
 }
 
 func TestHostsCannotReportValuesOutOfRange(t *testing.T) {
-	s := patchStateOf(&patching.Host{
+	host := patching.Host{
 		Report: &patchspec.Report{
 			Ended:  time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
 			Counts: map[patchspec.State]int{patchspec.Missing: math.MaxInt, patchspec.Failed: -1},
 		},
-	})
+	}
+	s := host.InstanceState()
 	if s.OperationEndTime != math.MaxUint32 || s.MissingCount != math.MaxInt32 || s.FailedCount != 0 {
 		t.Errorf("got the time %v, %d missing and %d failed", s.OperationEndTime, s.MissingCount, s.FailedCount)
 	}

@@ -1,0 +1,41 @@
+package engine
+
+import (
+	"encoding/json"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/runbook"
+	"fleet/raftfsm/entry"
+)
+
+// maxStepDestinations is below the limit for a command, and above what SSM's limits add up to.
+const maxStepDestinations = 2048 // bytes
+
+// stepDestinations returns the bucket and topic of a runbook's step as a command stores them, or "".
+func (r *run) stepDestinations(s *runbook.Step) (string, error) {
+	if r.Features() < entry.StepDestinationLevel {
+		return "", nil
+	}
+	fields, err := r.book.Destinations(s, r.scope)
+	if err != nil {
+		return "", err
+	}
+	if len(fields) == 0 {
+		return "", nil
+	}
+
+	// Decoding rejects what the notifier could not read.
+	destinations, err := decodeRequest[notification.Destinations](fields)
+	if err != nil {
+		return "", err
+	}
+	encoded, err := json.Marshal(destinations)
+	if err != nil {
+		return "", err
+	}
+	if len(encoded) > maxStepDestinations {
+		return "", fleet.Errorf(fleet.TooLarge, "they exceed the limit of %d bytes", maxStepDestinations)
+	}
+	return string(encoded), nil
+}
