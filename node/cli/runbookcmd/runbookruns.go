@@ -151,6 +151,7 @@ func runbookRun(env *cmdenv.Env, c *cli.Context) error {
 			req.Input.Targets = hostTargets
 		}
 		env.Notes(platforms.OfFleet(c.Context, api))
+		env.Notes(runbooks.ValueNotes(c.Context, api, req.Runbook, req.Input.Parameters))
 		warnIfOutlived(env, c, api, req.Runbook)
 
 		id, err := runbooks.Start(c.Context, api, req)

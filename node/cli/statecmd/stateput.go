@@ -45,6 +45,10 @@ patterns, saved targets and document versions are resolved now.
 --before, --after and --health run as root, only on a host that needs a change. With any of
 them, hosts with the same "cluster" label change one at a time, and --max-errors defaults to 0.
 
+With --mode ssm, a change has no canary, and becomes active even if it fails. A failure is
+tried again at the next scheduled time. --concurrency and --max-errors default to 100%, and
+also limit scheduled runs, which then need a quorum. --runbook implies this mode.
+
 An association that installs patches needs --schedule. The voters start each installation,
 with the safeguards of a maintenance window.
 
@@ -58,6 +62,7 @@ Examples:
   fleet state put patch --all --schedule 'cron(0 2 ? * SUN *)' --only-at-schedule --document AWS-RunPatchBaseline Operation=Install
   fleet state put warm-cache --label role=web --schedule boot -- /opt/app/warm-cache
   fleet state put shop --label role=app --document shop --before drain.sh --after undrain.sh --health check.sh
+  fleet state put rotate --label role=db --schedule 'rate(7 days)' --runbook rotate-keys --each InstanceId
   fleet state put --file no-telnet.yaml` + rolloutExits,
 		Flags: cmdenv.Flags(stateFlags(), []cli.Flag{
 			taskflags.Opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
@@ -75,10 +80,13 @@ func stateFlags() []cli.Flag {
 		opt.Timezone.Define("IANA time `ZONE` of a cron() schedule, such as Europe/Berlin (default UTC)"),
 		opt.Offset.Define("run `N` days after each cron() date, 1 to 6"),
 		opt.OnlyAtSchedule.Define("run only at the cron() times: a change has no rollout or canary, and missed runs are skipped"),
+		opt.Mode.Define("set `MODE` to ssm to keep a failed version active, and to limit scheduled runs too"),
 		opt.Severity.Define("compliance `SEVERITY`: critical, high, medium, low, informational or unspecified"),
 		opt.Description.Define("`TEXT` to store with the association"),
 	}, cmdenv.SelectFlags(), []cli.Flag{
 		remoterun.Opt.Document.Define("apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
+		defverbs.Opt.Runbook.Define("run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
+		defverbs.Opt.Each.Define("run the runbook once for each host, with the host's ID as `PARAMETER`"),
 	}, parameterFlags, []cli.Flag{
 		opt.Check.Define("report drift without correcting it; short for Check=True"),
 		taskflags.Opt.FollowDocuments.Define("roll out each new default version of the document; its editors can then act as the owner"),
@@ -148,6 +156,7 @@ func associationOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) 
 		ScheduleOffset:          opt.Offset.Get(c),
 		ApplyOnlyAtCronInterval: opt.OnlyAtSchedule.Get(c),
 		ComplianceSeverity:      opt.Severity.Get(c),
+		Mode:                    opt.Mode.Get(c),
 	}
 	t := &tasks[0] // checkStateFlags allows exactly one
 	t.Targets = hosts
@@ -192,8 +201,12 @@ func readHooks(c *cli.Context, a *fleet.Association) error {
 func checkStateFlags(c *cli.Context, command bool) error {
 	scan := taskflags.Opt.Scan.Get(c)
 	document := remoterun.Opt.Document.IsSet(c)
+	runbook := defverbs.Opt.Runbook.IsSet(c)
+	runsOnHosts := scan || document || command
 	switch {
-	case !scan && !document && !command:
+	case runbook && runsOnHosts:
+		return cmdenv.Usagef("--runbook cannot be combined with --document, --patch-scan or a command")
+	case !runbook && !runsOnHosts:
 		return cmdenv.Usagef("the association has nothing to apply").WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; put replaces the whole association")
 	case scan && document, scan && command, document && command:
 		return cmdenv.Usagef("specify only one of --document, --patch-scan and a command").WithHint("to apply several steps, put them in a document")
@@ -201,8 +214,14 @@ func checkStateFlags(c *cli.Context, command bool) error {
 
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
 		defverbs.Require("--patch-scan", scan, patchflags.Opt.Baseline),
-		defverbs.Require("--document", document,
-			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments, opt.Check),
+		defverbs.Require("--document", document || runbook,
+			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments),
+		defverbs.Require("--document", document, opt.Check),
+		defverbs.Require("--runbook", runbook, defverbs.Opt.Each),
+		defverbs.Require("--each with --runbook", runsOnHosts || defverbs.Opt.Each.IsSet(c),
+			cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude,
+			cmdenv.Opt.Label, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
+		defverbs.Require("--document, --patch-scan or a command", runsOnHosts, remoterun.Opt.Canary),
 		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, cmdenv.Opt.Args),
 		defverbs.Require("--document or a command", document || command,
 			taskflags.Opt.User, patchflags.Opt.Before, patchflags.Opt.After, patchflags.Opt.Health),

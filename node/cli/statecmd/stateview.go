@@ -64,6 +64,7 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 		"parameters", parametersText(a.Parameters),
 		"targets", strings.Join(operator.Map(a.Targets, windows.TargetText), "; "),
 		"schedule", associations.ScheduleText(a),
+		"mode", a.Mode,
 		"severity", strings.ToLower(d.Severity),
 		"rollout limits", windows.TaskLimits(task),
 		"scripts", strings.ToLower(strings.Join(association.HooksOf(a).Names(), ", ")),

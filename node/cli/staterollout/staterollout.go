@@ -175,9 +175,10 @@ func reportNotStarted(env *cmdenv.Env, c *cli.Context, r Result) error {
 }
 
 // summaryLines describes how a rollout ended, and why hosts failed.
-func summaryLines(rollout *fleet.ExecutionView, failures []associations.Failure) []string {
+func summaryLines(v *fleet.AssociationView, failures []associations.Failure) []string {
+	rollout := v.Rollout
 	ending := "passed"
-	if !rollout.Activated {
+	if !rollout.Activated || associations.FailedButActivated(v) {
 		ending = associations.RolloutEnding(rollout)
 	}
 
@@ -198,12 +199,12 @@ func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (e
 	}
 	printDiffs(env, c, api, rollout)
 
-	lines := summaryLines(rollout, r.Failures)
+	lines := summaryLines(r.AssociationView, r.Failures)
 	switch {
 	case !rollout.Activated:
 		lines = append(lines, effectiveVersionText(r.AssociationView)+fallbackText(c, api, r.AssociationView))
 	case len(rollout.Steps) == 0: // the rollout had nothing to run
-		if rollout.Status == fleet.ExecutionSkipped {
+		if rollout.Status == fleet.ExecutionSkipped && !r.IsRunbook {
 			env.Notes([]string{"no patches were installed: " + rollout.Reason})
 		} else {
 			env.Notes([]string{rollout.Reason})
@@ -224,32 +225,33 @@ func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (e
 	if len(r.Failures) > 0 {
 		env.Notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
 	}
-	if rollout.Activated && rollout.Hosts.Offline > 0 && !installsPatches(c, api, r.AssociationView) {
+	if rollout.Activated && rollout.Hosts.Offline > 0 && !runByVoters(c, api, r.AssociationView) {
 		env.Notes([]string{
 			"offline hosts that have not applied this version do so when they reconnect; the others keep their schedule",
 			"older agents count as offline until you upgrade them",
 		})
 	}
-	return rolloutExit(rollout)
+	return rolloutExit(r.AssociationView)
 }
 
 // rolloutExit returns the exit code for a rollout that has ended; see rolloutExits in statecmd.
-func rolloutExit(rollout *fleet.ExecutionView) error {
+func rolloutExit(v *fleet.AssociationView) error {
+	rollout := v.Rollout
 	n := rollout.Hosts
 	incomplete := n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || rollout.HostsDropped
 	switch {
 	case incomplete && rollout.Status != fleet.ExecutionCancelled:
 		return cmdenv.ExitError(cmdenv.ExitSome)
-	case !rollout.Activated:
+	case !rollout.Activated, associations.FailedButActivated(v):
 		return cmdenv.ExitError(cmdenv.ExitFailed)
 	}
 	return nil
 }
 
-// installsPatches reports whether the active version installs patches, which hosts never do on their own.
-func installsPatches(c *cli.Context, api *client.Client, v *fleet.AssociationView) bool {
+// runByVoters reports whether hosts never run the active version on their own.
+func runByVoters(c *cli.Context, api *client.Client, v *fleet.AssociationView) bool {
 	a, err := associations.Active(c.Context, api, v)
-	return err == nil && association.Installs(a)
+	return err == nil && association.RunByVoters(a)
 }
 
 // fallbackText describes what happens to hosts that ran a version whose rollout failed.

@@ -289,6 +289,7 @@ var flagOfField = map[string]string{
 	"DeliverWithin":           "deliver-within",
 	"ApplyOnlyAtCronInterval": "only-at-schedule",
 	"ComplianceSeverity":      "severity",
+	"Mode":                    "mode",
 	"Like":                    "like",
 	"Via":                     "via",
 	"Before":                  "before",

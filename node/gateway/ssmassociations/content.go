@@ -98,7 +98,7 @@ func descriptionOf(v *fleet.DefinitionView) (*model.AssociationDescription, erro
 // task returns the document and parameters that SSM would need for the same effect.
 // The version is empty if the association follows a version label.
 func (a *storedVersion) task() (name, version string, parameters map[string][]string) {
-	task := &fleet.WindowTask{Script: a.Script, Patch: a.Patch, Document: a.Document, Parameters: a.Parameters}
+	task := &fleet.WindowTask{Script: a.Script, Patch: a.Patch, Document: a.Document, Runbook: a.Runbook, Parameters: a.Parameters}
 	reference, parameters := runspec.CommandOf(task)
 	name, version = fleet.CutSelector(reference)
 	switch pin, pinned := a.Pinned[reference]; {
@@ -156,6 +156,7 @@ func (a *storedVersion) describe() *model.AssociationDescription {
 		SyncCompliance:                x.SyncCompliance,
 		AssociationDispatchAssumeRole: x.Role,
 		OutputLocation:                x.Output,
+		AutomationTargetParameterName: a.TargetParameter,
 	}
 
 	d.Name, d.DocumentVersion, d.Parameters = a.task()
@@ -201,6 +202,12 @@ func writeAssociation(
 	if err != nil {
 		return err
 	}
+	if err := next.setRunbook(ctx, c, req); err != nil {
+		return err
+	}
+	if err := next.setMode(ctx, c, old); err != nil {
+		return err
+	}
 	if association.Installs(&next.Association) { // SSM's defaults would reboot all hosts at once
 		next.MaxConcurrency, next.MaxErrors = req.MaxConcurrency, req.MaxErrors
 	}
@@ -237,14 +244,21 @@ func (a *storedVersion) resolve(
 	// Hosts that the request does not change are not resolved again: a name may mean another host by now.
 	// So Resolve gets no canary hosts, and a placeholder for unchanged targets, because it requires one.
 	sameTargets := len(sent) == 0 || reflect.DeepEqual(sent, old.extras.Targets.Or(old.targets()))
-	keepTargets := len(old.Targets) > 0 && sameTargets && !targeting.UsesResourceGroup(sent)
-	target := fleet.WindowTarget{All: true}
-	if !keepTargets {
-		if target, err = targeting.FromSSM(sent); err != nil {
+	targetless := association.IsTargetless(&a.Association)
+	keepTargets := !targetless && len(old.Targets) > 0 && sameTargets && !targeting.UsesResourceGroup(sent)
+	switch {
+	case targetless:
+		a.Targets = nil
+	case keepTargets:
+		a.Targets = []fleet.WindowTarget{{All: true}}
+	default:
+		target, err := targeting.FromSSM(a.withHostIDs(sent))
+		if err != nil {
 			return awserr.Recode(err, fleet.Invalid, invalidTarget)
 		}
+		a.Targets = []fleet.WindowTarget{target}
 	}
-	a.Targets = []fleet.WindowTarget{target}
+
 	a.CanaryHosts = nil
 	notes, err := associations.Resolve(ctx, c.API, pinnedStore(ctx, c, pins), &a.Association, c.API.Time())
 	if err != nil {
@@ -267,7 +281,8 @@ func (a *storedVersion) resolve(
 // pinnedStore reads pinned documents at their pinned versions.
 func pinnedStore(ctx context.Context, c *call.Call, pins map[string]fleet.DocumentPin) commandbuild.Store {
 	return commandbuild.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
-		if pin, pinned := pins[reference]; pinned && typ == objects.Document.Type {
+		canBePinned := typ == objects.Document.Type || typ == objects.Runbook.Type
+		if pin, pinned := pins[reference]; pinned && canBePinned {
 			name, _ := fleet.CutSelector(reference)
 			reference = fmt.Sprintf("%s:%d", name, pin.Version)
 		}
@@ -351,7 +366,7 @@ func (a *storedVersion) setTask(old *storedVersion, req *model.AssociationDescri
 	case name == oldName && version == oldVersion:
 		// The client sent back what it was shown. That omits a version label and shows a pin as a
 		// number, so keep the stored reference.
-		a.Document = old.Document
+		a.Document = cmp.Or(old.Document, old.Runbook) // setRunbook tells them apart
 		a.FollowDocuments = old.FollowDocuments
 		pins = old.Pinned
 	default:
@@ -409,7 +424,7 @@ func associationError(err error) error {
 		code = "InvalidSchedule"
 	case field == "Targets":
 		code = invalidTarget
-	case field != "Document":
+	case field != "Document" && field != "Runbook" && field != "TargetParameter":
 		return err
 	case kind == fleet.Invalid:
 		code = invalidParameters

@@ -199,6 +199,9 @@ func describeAssociationTargets(
 		return nil, awsjson.Errorf(noExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)
 	}
 	rollout := &rollouts[0]
+	if len(rollout.Steps) > 0 && rollout.Steps[0].Runbook != "" {
+		return describeRunbookTargets(ctx, c, req, rollout)
+	}
 	steps := slices.DeleteFunc(rollout.Steps, func(s fleet.StepView) bool { return s.CommandId == "" })
 
 	step, token, err := parseTargetsToken(req.NextToken, len(steps))

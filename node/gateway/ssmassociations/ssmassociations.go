@@ -31,7 +31,7 @@ import (
 func Operations() []call.Operation {
 	const (
 		settings = "Name DocumentVersion Parameters Targets AssociationName ScheduleExpression ScheduleOffset ApplyOnlyAtCronInterval " +
-			"MaxConcurrency MaxErrors ComplianceSeverity SyncCompliance OutputLocation"
+			"MaxConcurrency MaxErrors ComplianceSeverity SyncCompliance OutputLocation AutomationTargetParameterName"
 		inert = "AssociationDispatchAssumeRole"
 	)
 
@@ -45,7 +45,7 @@ func Operations() []call.Operation {
 			Name: "UpdateAssociation", Serve: call.Handle(updateAssociation),
 			Uses: settings + " AssociationId AssociationVersion", Inert: inert,
 			Note: "Omitted fields are cleared, except `Name`, `Targets`, `SyncCompliance` and what only fleet has, such as canaries. " +
-				"If the rollout exceeds `MaxErrors`, hosts keep the previous version.",
+				"The association keeps its [mode](association-modes.md).",
 		},
 		{Name: "DeleteAssociation", Serve: call.Handle(deleteAssociation), Uses: "AssociationId Name InstanceId"},
 		{
@@ -55,7 +55,7 @@ func Operations() []call.Operation {
 		},
 		{
 			Name: "ListAssociations", Serve: call.Handle(listAssociations), Uses: "AssociationFilterList",
-			Note: "`LastExecutionDate` and its filters refer to the last rollout, not to scheduled runs.",
+			Note: "`LastExecutionDate` and its filters refer to the last rollout, not to runs that hosts start.",
 		},
 		{
 			Name: "ListAssociationVersions", Serve: call.Handle(listAssociationVersions), Uses: "AssociationId",
@@ -68,8 +68,8 @@ func Operations() []call.Operation {
 		},
 		{
 			Name: "DescribeAssociationExecutions", Serve: call.Handle(describeAssociationExecutions), Uses: "AssociationId Filters",
-			Note: "Lists the rollouts of changes and of `StartAssociationsOnce`. " +
-				"Hosts record their scheduled runs themselves: see `fleet state history NAME HOST`.",
+			Note: "Lists the rollouts of changes and of `StartAssociationsOnce`, and scheduled runs with rate control or a runbook. " +
+				"Hosts record other scheduled runs themselves: see `fleet state history NAME HOST`.",
 		},
 		{
 			Name: "DescribeAssociationExecutionTargets", Serve: call.Handle(describeAssociationTargets),

@@ -98,7 +98,7 @@ func associationOverview(v *fleet.AssociationView, now time.Time) *model.Associa
 	case rollout != nil && rollout.Status == fleet.ExecutionSkipped:
 		detail = "skipped: " + rollout.Reason
 	case !associations.Passed(v):
-		// The rollout ended without activating the version.
+		// The rollout failed, and no later run on a host can have changed that.
 		status = Failed
 		counts = rolloutCounts(rollout)
 
@@ -107,6 +107,9 @@ func associationOverview(v *fleet.AssociationView, now time.Time) *model.Associa
 		status, detail = Failed, "failed on "+operator.Count(hosts.Failed, "host")
 	case hosts.Unknown > 0:
 		detail = "no current result from " + operator.Count(hosts.Unknown, "host")
+	case v.IsRunbook && rollout != nil && len(rollout.Steps) > 0:
+		// The runbook succeeded, perhaps without any host.
+		status, detail = Success, Success
 	case succeeded == 0:
 		detail = "no hosts match"
 	case associations.ReportsMayLag(v, now):
@@ -252,6 +255,10 @@ func describeEffectiveAssociations(
 
 // documentContent returns the content of the document that a version runs.
 func documentContent(ctx context.Context, c *call.Call, a *storedVersion) ([]byte, error) {
+	if a.Runbook != "" {
+		return nil, nil // the host does not run it
+	}
+
 	name, _, parameters := a.task()
 	reference := cmp.Or(document.NameOf(a.Document), name)
 	if content, _, found := document.BuiltinFor(reference, parameters); found {

@@ -118,10 +118,13 @@ func startAutomation(
 	if req.ClientToken != "" { // the run ID is derived from the credential and this token
 		once = client.WithRequestID(ctx, "ClientToken "+strings.ToLower(req.ClientToken))
 	}
-	id, err := runbooks.Start(once, c.API, runbooks.Request{Runbook: v.Name + ":" + objects.VersionText(v.Version), Input: input})
+	reference := v.Name + ":" + objects.VersionText(v.Version)
+	id, err := runbooks.Start(once, c.API, runbooks.Request{Runbook: reference, Input: input})
 	if err != nil {
 		return nil, startError(err, req.ClientToken)
 	}
+
+	c.Warn(runbooks.ValueNotes(ctx, c.API, reference, input.Parameters)...)
 	return &model.StartAutomationExecutionResult{AutomationExecutionId: id}, nil
 }
 
@@ -131,10 +134,13 @@ func startError(err error, clientToken string) error {
 	case kind == fleet.Conflict && clientToken != "":
 		return awsjson.Errorf(awserr.TokenMismatch,
 			"the client token was already used with other parameters or another version, or more than 5 minutes ago")
-	case kind == fleet.Invalid, kind == fleet.TooLarge:
+	case fleet.NoSuchHosts.In(err):
+		return awserr.Recode(err, kind, badTarget)
+	case kind == fleet.Invalid, kind == fleet.TooLarge, kind == fleet.NotFound:
+		// The runbook has just been read, so what is missing is something that a parameter names.
 		return awserr.Recode(err, kind, badAutomationArgs)
 	}
-	return awserr.Recode(err, fleet.NotFound, noRunbook)
+	return err
 }
 
 // automationTargets converts the targets of rate control. A resource group is a saved target.

@@ -26,7 +26,8 @@ func Resolve(ctx context.Context, api *client.Client, store commandbuild.Store, 
 	if _, err := association.TimetableOf(association.ScheduleOf(a), now); err != nil {
 		return nil, err
 	}
-	if len(a.Targets) == 0 { // invalid: fail here, because the errors from ResolveWith are worded for windows
+	if len(a.Targets) == 0 && !association.IsTargetless(a) {
+		// Fail here, because the errors from ResolveWith are worded for windows.
 		return nil, association.Check(a)
 	}
 

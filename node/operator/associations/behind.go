@@ -29,7 +29,7 @@ func Behind(ctx context.Context, api *client.Client, v *fleet.AssociationView) (
 	if err != nil {
 		return nil, err
 	}
-	runsAtOnce := !active.ApplyOnlyAtCronInterval && !association.Installs(active)
+	runsAtOnce := !active.ApplyOnlyAtCronInterval && !association.RunByVoters(active)
 
 	hosts, err := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: v.Name})
 	if err != nil {

@@ -34,9 +34,30 @@ func Rolling(v *fleet.AssociationView) bool { return v.Rollout != nil && !v.Roll
 // Busy reports whether a rollout is in progress or about to start.
 func Busy(v *fleet.AssociationView) bool { return v.Pending || Rolling(v) }
 
-// Passed reports whether the last rollout activated the association's newest version.
+// Passed reports whether the last rollout passed, and activated the association's newest version.
 func Passed(v *fleet.AssociationView) bool {
-	return !Busy(v) && v.ActiveVersion == v.Version && (v.Rollout == nil || v.Rollout.Activated)
+	return !Busy(v) && v.ActiveVersion == v.Version && !LastRolloutFailed(v)
+}
+
+// LastRolloutFailed reports whether an association's last rollout did not pass. A rollout that
+// FailedButActivated counts only if hosts do not run the association, and so cannot have recovered since.
+func LastRolloutFailed(v *fleet.AssociationView) bool {
+	if v.Rollout == nil || Rolling(v) {
+		return false
+	}
+	if FailedButActivated(v) {
+		return v.RunByVoters || v.Schedule == fleet.ScheduleOnce
+	}
+	return !v.Rollout.Activated
+}
+
+// FailedButActivated reports whether the last rollout activated its version only because of fleet.ModeSSM.
+func FailedButActivated(v *fleet.AssociationView) bool {
+	if v.Mode != fleet.ModeSSM || v.Rollout == nil || !v.Rollout.Activated {
+		return false
+	}
+	status := v.Rollout.Status
+	return status == fleet.ExecutionFailed || status == fleet.ExecutionCancelled || status == fleet.ExecutionCutOff
 }
 
 // Start rolls out the newest version again, and returns the ID of the rollout.
@@ -149,7 +170,7 @@ func statusesReflectRollout(ctx context.Context, api *client.Client, r *fleet.Ex
 // Reapplies reports whether hosts run the active version again after a rollout that failed.
 func Reapplies(ctx context.Context, api *client.Client, v *fleet.AssociationView) bool {
 	a, err := Active(ctx, api, v)
-	return err == nil && association.ScheduleOf(a).Recurs() && !association.Installs(a)
+	return err == nil && association.ScheduleOf(a).Recurs() && !association.RunByVoters(a) && v.Mode != fleet.ModeSSM
 }
 
 // Failure is why some hosts failed in a rollout.

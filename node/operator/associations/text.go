@@ -23,7 +23,21 @@ func usesText(uses []string) string { return windows.Abbreviate(strings.Join(use
 
 // StartedBy returns the operator or change that started rollouts[0]. rollouts is sorted newest first.
 func StartedBy(rollouts []fleet.ExecutionView) string {
-	return cmp.Or(string(rollouts[0].StartedBy), usesText(Triggers(rollouts)), "a change")
+	cause := "a change"
+	if repeatsActiveVersion(rollouts) {
+		cause = "the schedule"
+	}
+	return cmp.Or(string(rollouts[0].StartedBy), usesText(Triggers(rollouts)), cause)
+}
+
+// repeatsActiveVersion reports whether the rollout before rollouts[0] had already activated its version.
+func repeatsActiveVersion(rollouts []fleet.ExecutionView) bool {
+	for _, earlier := range rollouts[1:] {
+		if earlier.Name == rollouts[0].Name {
+			return earlier.Activated && earlier.Version == rollouts[0].Version
+		}
+	}
+	return false
 }
 
 // HostDetails explains the status of an association on a host.
@@ -49,7 +63,7 @@ func Notes(v *fleet.AssociationView, unapplied []string) string {
 		note = fmt.Sprintf("version %d is waiting for its rollout", v.Version)
 	case len(unapplied) > 0:
 		note = fmt.Sprintf("rollout of %s %s; hosts keep the previous values", usesText(unapplied), RolloutEnding(v.Rollout))
-	case v.Rollout != nil && !v.Rollout.Activated:
+	case LastRolloutFailed(v):
 		note = fmt.Sprintf("rollout of version %d %s", v.Version, RolloutEnding(v.Rollout))
 	}
 	if n := v.Hosts.RecurringDrift; n > 0 {

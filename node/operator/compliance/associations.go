@@ -93,7 +93,7 @@ func describeActive(ctx context.Context, api *client.Client, v *fleet.Associatio
 
 	v.Description = a.Description
 	v.Severity = association.Severity(a)
-	v.Document = cmp.Or(a.Document, "Fleet-RunShellScript")
+	v.Document = cmp.Or(a.Document, a.Runbook, "Fleet-RunShellScript")
 	if a.Patch != "" {
 		v.Document = definition.PatchDocument
 	}
@@ -122,12 +122,12 @@ func associationStanding(v *fleet.AssociationView, hosts []fleet.AssociationHost
 
 // obstacles explains why hosts are not applying the newest version of an association.
 func obstacles(v *fleet.AssociationView) []string {
-	switch r := v.Rollout; {
+	switch {
 	case v.Problem != "":
 		return []string{v.Problem}
 	case v.Paused:
 		return []string{"the association is paused"}
-	case r != nil && r.Status.Final() && !r.Activated && !v.Pending:
+	case associations.LastRolloutFailed(v) && !v.Pending:
 		return []string{"the last rollout did not pass; see: fleet state history " + v.Name}
 	}
 	return nil

@@ -94,7 +94,7 @@ func eachInstallation(ctx context.Context, api *client.Client, f *fleet.Freeze, 
 
 		definitions.NoteUnreadable(ctx, fleet.AssociationType, v)
 		a, err := association.Parse(v.Bytes())
-		if err != nil || !association.Installs(a) {
+		if err != nil || !association.ObeysFreezes(a) {
 			continue
 		}
 

@@ -28,7 +28,7 @@ type Draft struct {
 	Owner fleet.OperatorName
 
 	// Host is the name or ID of the host for scripts and webhooks that name none. If it is empty,
-	// the runbook keeps its host.
+	// the runbook keeps its host, or else gets that of DefaultHostTarget.
 	Host string
 
 	Force bool // Put creates a version even if nothing has changed
@@ -140,6 +140,12 @@ func AttributesWith(ctx context.Context, api *client.Client, store commandbuild.
 	if err != nil {
 		return nil, err
 	}
+	if host == "" && slices.ContainsFunc(rb.Steps, needsHost) {
+		host, err = defaultHost(ctx, api)
+		if err != nil {
+			return nil, err
+		}
+	}
 	pins, problems, err := pin(store, d.Name, rb)
 	if err != nil {
 		return nil, err
@@ -190,15 +196,37 @@ func hostOf(ctx context.Context, api *client.Client, name string, old *fleet.Def
 	return string(found[0].InstanceId), nil
 }
 
+// DefaultHostTarget is the saved target that names the fleet's default host for scripts and webhooks.
+// It is resolved when a runbook is stored, so whoever can edit it cannot move the scripts of stored ones.
+const DefaultHostTarget = "script-host"
+
+// defaultHost returns the ID of the host in DefaultHostTarget, or "" if there is no such target.
+func defaultHost(ctx context.Context, api *client.Client) (string, error) {
+	_, err := targets.FindSaved(ctx, api, DefaultHostTarget)
+	if fleet.KindOf(err) == fleet.NotFound || fleet.KindOf(err) == fleet.Denied {
+		return "", nil // the caller reports the steps that need a host
+	}
+	if err != nil {
+		return "", err
+	}
+	return hostOf(ctx, api, "@"+DefaultHostTarget, nil)
+}
+
+// needsHost reports whether a step runs on the runbook's host.
+func needsHost(s *runbook.Step) bool {
+	runsAnywhere := s.Action == runbook.ActionScript || s.Action == runbook.ActionWebhook
+	return runsAnywhere && s.Inputs["InstanceId"] == nil
+}
+
 // missingHostProblems reports the steps that need the runbook's host.
 func missingHostProblems(rb *runbook.Runbook, path string) (problems []document.Problem) {
 	for _, s := range rb.Steps {
-		needsHost := s.Action == runbook.ActionScript || s.Action == runbook.ActionWebhook
-		if needsHost && s.Inputs["InstanceId"] == nil {
+		if needsHost(s) {
 			problems = append(problems, document.Problem{
 				Line:  s.Line,
 				Where: "step " + s.Name,
-				Text:  s.Action + " needs a host: add the input InstanceId, or set it once with: fleet runbook put " + path + " --host HOST",
+				Text: s.Action + " needs a host: add the input InstanceId, set a default with: fleet target put " + DefaultHostTarget +
+					" HOST, or set it once with: fleet runbook put " + path + " --host HOST",
 			})
 		}
 	}

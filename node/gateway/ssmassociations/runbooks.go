@@ -1,0 +1,124 @@
+package ssmassociations
+
+// In SSM, documents and runbooks share their names, and an association can name either.
+
+import (
+	"context"
+	"fmt"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/runbooks"
+	"fleet/node/spec/definition"
+	"fleet/node/ssm"
+)
+
+// setRunbook moves the reference that setTask has put in a.Document to a.Runbook, if it names one.
+func (a *storedVersion) setRunbook(ctx context.Context, c *call.Call, req *model.AssociationDescription) error {
+	isRunbook, err := a.namesRunbook(ctx, c)
+	if err != nil {
+		return err
+	}
+
+	a.Runbook = ""
+	a.TargetParameter = req.AutomationTargetParameterName
+	switch {
+	case !isRunbook && a.TargetParameter != "":
+		return awsjson.Errorf(objects.Document.Missing, "AutomationTargetParameterName requires a runbook, and there is none named %s", req.Name)
+	case !isRunbook:
+		return nil
+	case a.TargetParameter == "" && len(req.Targets) > 0:
+		return awsjson.Errorf(invalidTarget, "a runbook with Targets requires AutomationTargetParameterName")
+	}
+
+	if req.OutputLocation != nil {
+		c.Warn("OutputLocation has no effect on a runbook: set OutputS3BucketName in its aws:runCommand steps")
+	}
+	a.Runbook = a.Document
+	a.Document = ""
+	c.Warn(runbooks.ValueNotes(ctx, c.API, a.Runbook, a.Parameters)...)
+	return nil
+}
+
+// namesRunbook reports whether a.Document is the name of a runbook. fleet allows a document of the same
+// name, which takes precedence unless the association already runs the runbook.
+func (a *storedVersion) namesRunbook(ctx context.Context, c *call.Call) (bool, error) {
+	name, _ := fleet.CutSelector(a.Document)
+	if name == "" || definition.BuiltIn(name) {
+		return false, nil
+	}
+	if current, _ := fleet.CutSelector(a.Runbook); current == name {
+		return true, nil
+	}
+
+	for _, kind := range []*objects.Kind{objects.Document, objects.Runbook} {
+		_, err := definitions.Find(ctx, c.API, kind.Type, name)
+		if err == nil {
+			return kind == objects.Runbook, nil
+		}
+		if awserr.KindOf(err) != fleet.NotFound && awserr.KindOf(err) != fleet.Denied {
+			return false, err
+		}
+	}
+	return false, nil // resolve reports the missing document
+}
+
+// withHostIDs converts the key ParameterValues, with which SSM lists the hosts of a runbook.
+func (a *storedVersion) withHostIDs(sent []ssm.Target) []ssm.Target {
+	if a.Runbook != "" && len(sent) == 1 && sent[0].Key == "ParameterValues" {
+		return []ssm.Target{{Key: targeting.IDsKey, Values: sent[0].Values}}
+	}
+	return sent
+}
+
+// describeRunbookTargets is DescribeAssociationExecutionTargets for a rollout that started a runbook.
+func describeRunbookTargets(
+	ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionTargetsRequest, rollout *fleet.ExecutionView,
+) (*model.DescribeAssociationExecutionTargetsResult, error) {
+	runs, err := runbooks.Children(ctx, c.API, rollout.ExecutionId)
+	if err != nil {
+		return nil, err
+	}
+
+	var all []model.AssociationExecutionTarget
+	for i := range runs {
+		if t := runbookTargetOf(req.AssociationId, rollout, &runs[i]); targetMatches(&t, req.Filters) {
+			all = append(all, t)
+		}
+	}
+	page, next, err := listing.Page(c, all, func(t *model.AssociationExecutionTarget) string { return t.OutputSource.OutputSourceId })
+	return &model.DescribeAssociationExecutionTargetsResult{AssociationExecutionTargets: page, NextToken: next}, err
+}
+
+func runbookTargetOf(id string, rollout, run *fleet.ExecutionView) model.AssociationExecutionTarget {
+	t := model.AssociationExecutionTarget{
+		AssociationId:      id,
+		AssociationVersion: fmt.Sprint(rollout.Version),
+		ExecutionId:        rollout.ExecutionId,
+		DetailedStatus:     string(run.Status),
+		LastExecutionDate:  shapes.TimeOf(run.Started),
+		OutputSource:       &model.OutputSource{OutputSourceId: run.ExecutionId, OutputSourceType: "Automation"},
+	}
+	if run.Run != nil && run.Run.Target != "" {
+		t.ResourceId = run.Run.Target
+		t.ResourceType = ssm.ResourceManagedInstance
+	}
+
+	switch {
+	case !run.Status.Final():
+		t.Status = Pending
+	case run.Status == fleet.ExecutionSuccess:
+		t.Status = Success
+	default:
+		t.Status = Failed
+	}
+	return t
+}
