@@ -11,6 +11,7 @@ import (
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
+	"fleet/node/gateway/ssmimport"
 	"fleet/node/operator/folders"
 	"fleet/node/operator/params"
 	"fleet/node/spec/definition"
@@ -27,11 +28,16 @@ columns name and value. Use - for stdin. Anything that is not imported is listed
 stderr, with the next step to take. See docs/start/migrating.md.
 
 SecureStrings are never written to the folder. --secrets encrypts them locally and
-stores them in the fleet immediately. Without it, the fleet is not contacted.
+stores them in the fleet immediately.
+
+--account joins the files of an AWS account's export, which adds default baselines,
+patch groups, the tasks of windows, and calendars. It stores Session documents in the
+fleet immediately. Without either flag, the fleet is not contacted.
 
 Examples:
   aws ssm get-parameters-by-path --path / --recursive --with-decryption |
     fleet import - --to infra --secrets
+  fleet import --account ssm/*.json --to infra
   fleet import prod.env --prefix /app/prod --to infra
   fleet import prod.env --prefix /app/prod --to infra --secrets --as-secret '*PASSWORD'
 
@@ -39,6 +45,7 @@ Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.To.Define("write to the folder `DIR`, creating it if necessary"),
+			opt.Account.Define("convert the files as one AWS account, and store its Session documents in the fleet"),
 			opt.Prefix.Define("prepend `PATH` to names without a path, such as those in .env files"),
 			opt.Secrets.Define("encrypt SecureStrings and store them in the fleet"),
 			opt.AsSecret.Define("treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"),
@@ -53,21 +60,26 @@ func importFiles(env *cmdenv.Env, c *cli.Context) error {
 			WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
 	}
 
-	for _, name := range c.Args().Slice() {
-		b, err := env.ReadBytes(name, folder.MaxImport)
-		if err != nil {
-			return fleet.Errorf(fleet.Invalid, "%w", err)
-		}
-		im.File(name, b)
+	var sessionDocuments []*folder.Item
+	var err error
+	if opt.Account.Get(c) {
+		sessionDocuments, err = readAccount(env, c, im)
+	} else {
+		err = readImportFiles(env, c, im)
+	}
+	if err != nil {
+		return err
 	}
 
 	x, err := folders.PlanImport(im, opt.To.Get(c))
 	if err != nil {
 		return err
 	}
-	printImportNotes(env, "skipped:", im.Left)
+
+	// What was left out comes last, where a long list of files cannot hide it.
+	defer printImportNotes(env, "skipped:", im.Left)
 	printImportNotes(env, env.Paint(env.ErrTTY, cmdenv.Yellow, "warning:"), im.Warnings)
-	if len(x.Items)+len(im.Secrets) == 0 {
+	if len(x.Items)+len(im.Secrets)+len(sessionDocuments) == 0 {
 		return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))
 	}
 
@@ -78,11 +90,55 @@ func importFiles(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 	}
+	if len(sessionDocuments) > 0 {
+		err := env.WithClient(c, func(api *client.Client) error { return importSessionDocuments(env, c, api, sessionDocuments) })
+		if err != nil {
+			return err
+		}
+	}
+
 	if x.Folder == nil {
 		return nil
 	}
 	env.WarningLines(x.Warnings)
 	return writeFolder(env, x)
+}
+
+func readImportFiles(env *cmdenv.Env, c *cli.Context, im *folder.Import) error {
+	for _, name := range c.Args().Slice() {
+		b, err := env.ReadBytes(name, folder.MaxImport)
+		if err != nil {
+			return fleet.Errorf(fleet.Invalid, "%w", err)
+		}
+		im.File(name, b)
+	}
+	return nil
+}
+
+// readAccount reads the files as the export of an AWS account, and returns its Session documents.
+func readAccount(env *cmdenv.Env, c *cli.Context, im *folder.Import) ([]*folder.Item, error) {
+	account := ssmimport.New(im)
+	if err := readImportFiles(env, c, im); err != nil {
+		return nil, err
+	}
+	if err := account.Convert(env.Now()); err != nil {
+		return nil, err
+	}
+	return account.SessionDocuments, nil
+}
+
+func importSessionDocuments(env *cmdenv.Env, c *cli.Context, api *client.Client, items []*folder.Item) error {
+	done, err := folders.PutSessionDocuments(c.Context, api, items)
+	if err != nil {
+		return fmt.Errorf("cannot store the Session documents: %w", err)
+	}
+	for _, d := range done {
+		if !d.Unchanged {
+			fmt.Fprintf(env.Out, "%s version %d\n", d.Name, d.Version)
+		}
+	}
+	defverbs.WarnOfPinnedPuts(env, c, api, definition.SessionDocument, done)
+	return nil
 }
 
 // printImportNotes prints notes grouped by their next step.

@@ -156,12 +156,20 @@ func withoutParameterARN(name string) string {
 	return path
 }
 
+// regionOf returns REGION:ACCOUNT from the ARN of a parameter, or "" for other text.
+func regionOf(arn string) string {
+	_, rest, _ := strings.Cut(arn, ":ssm:")
+	region, _, _ := strings.Cut(rest, ":parameter")
+	return region
+}
+
 // awsParameter converts one parameter of an export, which may lack its type or its value.
 func awsParameter(name string, p *value) *imported {
 	typ := field(p, "Type")
 	n := &imported{
 		Item:    Item{Type: Parameter, Name: name},
 		version: field(p, "Version"),
+		region:  regionOf(field(p, "ARN")),
 		fromAWS: true,
 		typed:   typ != "",
 		secret:  strings.EqualFold(typ, secureString),
@@ -191,7 +199,7 @@ func awsParameter(name string, p *value) *imported {
 // reportIgnoredProperties reports the properties of a parameter that fleet does not import.
 func (im *Import) reportIgnoredProperties(source, name string, p *value) {
 	for _, policy := range elements(p, "Policies") {
-		im.skip("parameters do not expire or notify; schedule \"fleet param rm\" or a reminder yourself",
+		im.skip("folders hold no policies; set it again with: fleet aws ssm put-parameter --policies",
 			"%s: the %.40s policy of %.140s", source, cmp.Or(field(policy, "PolicyType"), "parameter"), name)
 	}
 	for _, label := range elements(p, "Labels") {
@@ -213,8 +221,11 @@ func (im *Import) reportIgnoredProperties(source, name string, p *value) {
 func (im *Import) importAWSDocument(source string, d *value) {
 	name := field(d, "Name")
 	if t := field(d, "DocumentType"); t != "" && t != "Command" && t != "Automation" {
-		im.skip("fleet runs only Command and Automation documents; rewrite it as one of those, or as a script",
-			"%s: %.140s has the document type %.40s", source, name, t)
+		next := "rewrite it as a Command or Automation document, or as a script"
+		if t == "Session" || t == "ChangeCalendar" {
+			next = nextAccount
+		}
+		im.skip(next, "%s: %.140s has the document type %.40s", source, name, t)
 		return
 	}
 
@@ -252,20 +263,24 @@ func (im *Import) importAWSWindow(source string, text []byte) error {
 	name := f.Name
 	f.Name = ""
 	if len(f.Window.Tasks) == 0 {
-		im.warn("add Targets and Tasks to its file (docs/automate/maintenance-windows.md)",
+		im.warn("add Targets and Tasks to its file, or "+nextAccount,
 			"%s: the export has no targets or tasks for the window %.140s", source, name)
 	}
 	im.add(source, &imported{Item: Item{Type: fleet.WindowType, Name: name, Content: f.Format()}, known: true, fromAWS: true})
 	return nil
 }
 
-// hasTasks reports whether a window's file, if there is one, has targets or tasks.
-func hasTasks(item *Item) bool {
-	if item == nil {
+// losesTasks reports whether an imported window has fewer targets or tasks than its existing file, if any.
+func losesTasks(existing, incoming *Item) bool {
+	if existing == nil {
 		return false
 	}
-	f, err := ParseWindowFile(item.Content)
-	return err != nil || len(f.Window.Tasks)+len(f.Window.Targets) > 0
+	before, beforeErr := ParseWindowFile(existing.Content)
+	after, afterErr := ParseWindowFile(incoming.Content)
+	if beforeErr != nil || afterErr != nil {
+		return true // they cannot be compared, so keep the file
+	}
+	return len(after.Window.Tasks) < len(before.Window.Tasks) || len(after.Window.Targets) < len(before.Window.Targets)
 }
 
 // reportAWSSummary reports what applies to an export as a whole.

@@ -36,6 +36,10 @@ type Import struct {
 	WithSecrets bool
 	Secrets     []*Item // in plaintext and without a type: never write them to a folder
 
+	// Claim, if set, is offered each file that holds one JSON or YAML object, as JSON. If it claims
+	// a file, it converts the file itself, and passes the results to AddConverted.
+	Claim func(source string, text []byte) (claimed bool, _ error)
+
 	Left     []Note // what is not imported
 	Warnings []Note
 	Failed   []error
@@ -53,6 +57,8 @@ type Note struct {
 
 const nextFixInput = "correct it in the input and import again"
 
+const nextAccount = "export the whole account, and import it with --account (docs/start/migrating.md)"
+
 const nextDecrypt = `decrypt it with "sops decrypt" or Ansible, and import the result with --secrets --as-secret GLOB`
 
 // maxEntries limits the variables of a .env file and the rows of a table.
@@ -64,6 +70,7 @@ const maxEntries = 100_000
 type imported struct {
 	Item
 	source    string // the file that it came from
+	region    string // REGION:ACCOUNT, if the export has its ARN
 	version   string // its version number in SSM, or "" for other formats
 	described string // the version that the metadata belongs to, or "" if no AWS export had metadata
 	known     bool   // Content is set; describe-parameters, for example, omits it
@@ -90,6 +97,11 @@ func (im *Import) warn(next, format string, args ...any) {
 	im.Warnings = append(im.Warnings, Note{fmt.Sprintf(format, args...), next})
 }
 
+// AddConverted adds a definition that was converted from claimed files.
+func (im *Import) AddConverted(typ, name string, content []byte) {
+	im.add("the account", &imported{Item: Item{Type: typ, Name: name, Content: content}, known: true, fromAWS: true})
+}
+
 // add merges what a file says about a definition with what earlier files said.
 func (im *Import) add(source string, incoming *imported) {
 	if im.items == nil {
@@ -109,12 +121,17 @@ func (im *Import) add(source string, incoming *imported) {
 	}
 
 	differs := older.known && latest.known && !bytes.Equal(older.Content, latest.Content)
+	fromTwoRegions := older.region != "" && latest.region != "" && older.region != latest.region
 	switch {
 	case differs && latest.version == older.version:
 		im.Failed = append(im.Failed, fmt.Errorf("%s: %s has a different value in %s", latest.source, latest.Name, older.source))
 	case differs && older.version == "":
 		im.skip("remove it from one of the files", "%s: the value of %s, because %s has a different one",
 			older.source, latest.Name, latest.source)
+	case differs && fromTwoRegions:
+		im.warn("a fleet has no regions: rename one of the two, or import each region into its own fleet",
+			"%s differs between %s and %s; the value from %s is used, because its version is higher",
+			latest.Name, older.region, latest.region, latest.source)
 	}
 
 	latest.inherit(older)
@@ -129,6 +146,7 @@ func (n *imported) inherit(older *imported) {
 		n.known = true
 		n.version = older.version
 		n.source = older.source
+		n.region = older.region
 	}
 	if !n.typed {
 		n.set(AttributeType, older.Attributes[AttributeType])
@@ -193,8 +211,8 @@ func (im *Import) Items() []*Item {
 		}
 
 		switch {
-		case n.Type == fleet.WindowType && n.fromAWS && hasTasks(existing[key]):
-			im.skip("to change its schedule, edit that file",
+		case n.Type == fleet.WindowType && n.fromAWS && losesTasks(existing[key], &n.Item):
+			im.skip("edit that file, or delete it and import again",
 				"%s: the window %s, which would lose its tasks in %s", n.source, n.Name, existing[key].File)
 		case n.Type == Parameter && !n.fromAWS && encryptedValue().Match(n.Content):
 			im.skip(nextDecrypt, "%s: the value of %s is still encrypted by sops or Ansible Vault", n.source, n.Name)
@@ -396,6 +414,16 @@ func (im *Import) importListFile(source string, tree *value, kind string, read f
 
 // importTree imports JSON or YAML.
 func (im *Import) importTree(source string, text []byte, tree *value) error {
+	if im.Claim != nil && tree.Kind == datafile.Map {
+		claimed, err := im.Claim(source, tree.JSON())
+		if err != nil {
+			return err
+		}
+		if claimed {
+			return nil
+		}
+	}
+
 	fileName := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
 	statedName := cmp.Or(field(tree, "Name"), fileName)
 	addWholeFile := func(typ, name string) {
@@ -416,6 +444,9 @@ func (im *Import) importTree(source string, text []byte, tree *value) error {
 	case typeOf(tree) != "":
 		addWholeFile(typeOf(tree), statedName)
 	case isBaseline(tree) && (hasName(tree) || get(tree, "kind") != nil):
+		if hasValue(tree, "BaselineId") && get(tree, "DefaultBaseline") == nil {
+			im.warn(nextAccount, "%s: the baseline %.140s is not imported as a default, even if it is one in AWS", source, statedName)
+		}
 		addWholeFile(Baseline, statedName)
 	default:
 		return im.importOtherTree(source, tree)
