@@ -27,7 +27,7 @@ def test_data_sync_copies_the_inventory(admin, ssm, ids, s3, limited):
     ssm.put_inventory(InstanceId=host, Items=[{"TypeName": "Custom:Synced", "SchemaVersion": "1.0", "CaptureTime": captured, "Content": [{"Room": "B12"}]}])
 
     # Creating a sync does not lend the bucket's key to someone who cannot read it.
-    fails("AccessDeniedException", limited("--may DefineNotification,ReadHosts").create_resource_data_sync, **request("all"))
+    fails("AccessDeniedException", limited("--may DefineNotification,Read").create_resource_data_sync, **request("all"))
 
     ssm.create_resource_data_sync(**request("all"))
     fails("ResourceDataSyncAlreadyExistsException", ssm.create_resource_data_sync, **request("all"))

@@ -142,7 +142,8 @@ def test_built_in_documents(ssm):
     versions = ssm.list_document_versions(Name="AWS-RunPatchBaseline")["DocumentVersions"]
     assert [(v["DocumentVersion"], v["IsDefaultVersion"]) for v in versions] == [("4", False), ("3", False), ("2", False), ("1", True)]
     assert ssm.get_document(Name="AWS-RunPatchBaseline", DocumentVersion="$LATEST")["DocumentVersion"] == "4"
-    assert listed(ssm, "AWS-RunP", {"Key": "Owner", "Values": ["Amazon"]}) == ["AWS-RunPatchBaseline", "AWS-RunPowerShellScript"]
+    assert listed(ssm, "AWS-RunP", {"Key": "Owner", "Values": ["Amazon"]}) == [
+        "AWS-RunPatchBaseline", "AWS-RunPatchBaselineAssociation", "AWS-RunPatchBaselineWithHooks", "AWS-RunPowerShellScript"]
     assert listed(ssm, "AWS-", {"Key": "Owner", "Values": ["Self"]}) == []
     fails("InvalidDocument", ssm.get_document, Name="AWS-ConfigureDocker")
     fails("ValidationException", ssm.delete_document, Name="AWS-RunShellScript")

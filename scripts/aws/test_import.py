@@ -115,6 +115,11 @@ def test_import_from_moto(moto, tmp_path):
         "AWS_DEFAULT_REGION": "eu-north-1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"})
     source = boto3.client("ssm", endpoint_url=moto, region_name="eu-north-1", aws_access_key_id="test", aws_secret_access_key="test")
     populate(aws, "basic.tf")
+
+    # OpenTofu cannot read these two back from moto.
+    [window] = source.describe_maintenance_windows()["WindowIdentities"]
+    source.register_target_with_maintenance_window(
+        WindowId=window["WindowId"], Name="web", ResourceType="INSTANCE", Targets=[{"Key": "tag:Patch Group", "Values": ["web"]}])
     source.create_patch_baseline(Name="unreadable", OperatingSystem="DEBIAN")
 
     with empty_fleet(tmp_path / "to") as (admin, gateway):

@@ -109,6 +109,7 @@ func (a *Account) readListing(out *output) bool {
 		for _, listed := range out.DocumentIdentifiers {
 			entry(a.documents, document.NameOf(listed.Name))
 		}
+
 	case out.BaselineIdentities != nil:
 		a.defaultsKnown = true
 		for _, listed := range out.BaselineIdentities {
@@ -121,6 +122,7 @@ func (a *Account) readListing(out *output) bool {
 				b.groups = append(b.groups, mapping.PatchGroup)
 			}
 		}
+
 	case out.WindowIdentities != nil:
 		for _, listed := range out.WindowIdentities {
 			a.window(listed.WindowId).name = listed.Name
@@ -134,10 +136,12 @@ func (a *Account) readListing(out *output) bool {
 		for _, listed := range out.Tasks {
 			a.window(listed.WindowId).task(listed.WindowTaskId).Name = listed.Name
 		}
+
 	case out.Associations != nil:
 		for _, listed := range out.Associations {
 			entry(a.associations, listed.AssociationId).AssociationName = listed.AssociationName
 		}
+
 	case out.ResourceDataSyncItems != nil:
 		for _, listed := range out.ResourceDataSyncItems {
 			a.skip("create it with: fleet notify put NAME --s3 URL --s3-inventory",

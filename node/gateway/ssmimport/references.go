@@ -66,8 +66,7 @@ func (a *Account) skipFields(what string, exported any, paths []string) {
 	fields := shapes.Convert[map[string]any](exported)
 	for _, path := range paths {
 		if shapes.IsSet(fields, path) {
-			a.skip("for output and events, create a notification: fleet notify put",
-				"%s of %s: its file has no such setting", path, what)
+			a.skip("see docs/start/migrating.md", "%s of %s: its file has no such setting", path, what)
 		}
 	}
 }

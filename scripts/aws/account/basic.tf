@@ -40,13 +40,3 @@ resource "aws_ssm_maintenance_window" "nightly" {
   duration          = 3
   cutoff            = 1
 }
-
-resource "aws_ssm_maintenance_window_target" "web" {
-  window_id     = aws_ssm_maintenance_window.nightly.id
-  name          = "web"
-  resource_type = "INSTANCE"
-  targets {
-    key    = "tag:Patch Group"
-    values = ["web"]
-  }
-}

@@ -16,6 +16,16 @@ resource "aws_ssm_patch_group" "web" {
   patch_group = "web"
 }
 
+resource "aws_ssm_maintenance_window_target" "web" {
+  window_id     = aws_ssm_maintenance_window.nightly.id
+  name          = "web"
+  resource_type = "INSTANCE"
+  targets {
+    key    = "tag:Patch Group"
+    values = ["web"]
+  }
+}
+
 resource "aws_ssm_maintenance_window_task" "patch" {
   window_id       = aws_ssm_maintenance_window.nightly.id
   name            = "patch"
