@@ -37,6 +37,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
+	"fleet/node/operator/datasync"
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 	"fleet/raftfsm/entry"
@@ -176,6 +177,9 @@ func (v *Voter) buildFeatures() {
 		PatchReport: v.patchReport,
 		Outage:      v.outage,
 		NewUploader: func(cfg sinks.Config) (notifier.Uploader, error) { return s3export.New(v, cfg) },
+		NewInventorySync: func(bucket notifier.Uploader) notifier.InventorySync {
+			return datasync.New(v.API.Reader, bucket.Inventory)
+		},
 	})
 
 	v.facts = inventorydb.New(v)
