@@ -1,8 +1,8 @@
 package raftfsm
 
-// A change is several Define requests in one transaction, so no reader ever sees only some of
-// them. Each request is signed, authorized and audited as it would be on its own. A change holds
-// no locks: it names the versions that it relies on, and the later of two rivals is rejected.
+// A change is several requests for definitions and labels in one transaction, so no reader ever sees
+// only some of them. Each request is signed, authorized and audited as it would be on its own. A change
+// holds no locks: it names the versions that it relies on, and the later of two rivals is rejected.
 //
 // The leader has the whole change before it proposes anything, so the client's fate does not
 // matter. It splits a large change into fragments, which the state collects until the last one
@@ -61,11 +61,23 @@ func (s *step) joinFragment(e *entry.Change) ([]byte, error) {
 	return slices.Concat(start.Data, e.Data), nil
 }
 
-// definitionID identifies a definition.
-type definitionID struct{ typ, name string }
+// writtenID identifies what a part writes: a definition by its type and name, or labels by the
+// operation and the host.
+type writtenID struct{ typ, name string }
+
+// partHandlers has the rows of handlers for the entries that a change can contain.
+var partHandlers = map[entry.Kind]handler{
+	entry.KindDefine:     signedHandler(applyDefine, answerDefined),
+	entry.KindAddTags:    signedHandler(addTags, answerNode),
+	entry.KindRemoveTags: signedHandler(removeTags, answerNode),
+}
 
 func (s *step) applyChange(change *entry.ChangeV1) error {
 	proof, err := change.FirstProof()
+	if err != nil {
+		return err
+	}
+	parts, err := change.Entries(s.stamp)
 	if err != nil {
 		return err
 	}
@@ -78,8 +90,8 @@ func (s *step) applyChange(change *entry.ChangeV1) error {
 		}
 	}
 
-	var written []definitionID
-	for _, part := range change.Defines(s.stamp) {
+	var written []writtenID
+	for _, part := range parts {
 		ids, err := s.applyPart(part)
 		if err != nil {
 			return err
@@ -127,9 +139,9 @@ func (s *step) countDefinitions(typ string) (n int) {
 	return n
 }
 
-// applyPart applies one request within the transaction of s, and returns the definitions that it
+// applyPart applies one request within the transaction of s, and returns the objects that it
 // wrote. It returns none if the request was applied before.
-func (s *step) applyPart(e *entry.Define) (written []definitionID, _ error) {
+func (s *step) applyPart(e entry.Body) (written []writtenID, _ error) {
 	if err := e.Check(); err != nil {
 		return nil, err
 	}
@@ -137,8 +149,9 @@ func (s *step) applyPart(e *entry.Define) (written []definitionID, _ error) {
 	part := &step{Txn: s.Txn, fleet: s.fleet, index: s.index, draft: s.draft}
 	defer func() { *part = step{} }() // for the same reason as in evaluate
 
-	handle := signedHandler(applyDefine, answerDefined)
-	if _, err := handle(part, e); err != nil {
+	handle := partHandlers[e.Kind()]
+	answer, err := handle(part, e)
+	if err != nil {
 		return nil, err
 	}
 	if part.by == nil {
@@ -149,25 +162,30 @@ func (s *step) applyPart(e *entry.Define) (written []definitionID, _ error) {
 	s.stamp = part.stamp
 	s.SetStamp(s.stamp)
 
-	part.auditDefine(e, fleet.Activity{
+	part.auditSignedEntry(e, answer, fleet.Activity{
 		Kind:     fleet.AuditChange,
 		Outcome:  fleet.OutcomeSuccess,
 		Operator: part.by.Name,
 		Parent:   part.by.Parent,
-		Address:  e.Source,
+		Address:  e.(authority).Signed().Source,
 	})
 	part.addAuditOrigins(e)
 	s.records = append(s.records, part.records...)
 
+	define, isDefine := e.(*entry.Define)
+	if !isDefine {
+		return []writtenID{{e.Kind().Operation(), part.object}}, nil
+	}
 	for _, item := range part.request.(*entry.DefineV1).Items {
-		written = append(written, definitionID{e.Type, item.Name})
+		written = append(written, writtenID{define.Type, item.Name})
 	}
 	return written, nil
 }
 
-// checkWrittenOnce rejects two parts for one definition, because a log index must identify a version.
-func checkWrittenOnce(written []definitionID) error {
-	seen := map[definitionID]bool{}
+// checkWrittenOnce rejects two parts for one object, because a log index must identify the version
+// of a definition, and the request that proves a label.
+func checkWrittenOnce(written []writtenID) error {
+	seen := map[writtenID]bool{}
 	for _, id := range written {
 		if seen[id] {
 			return fleet.Errorf(fleet.Invalid, "the change names %s %s twice", state.DefinitionNoun(id.typ), id.name)
@@ -180,10 +198,10 @@ func checkWrittenOnce(written []definitionID) error {
 // checkRollbacks rejects a change that has removed what hosts need after a failed rollout. Only
 // the associations that the change names count. Otherwise anyone who can read a parameter could
 // keep its owner from pruning it.
-func (s *step) checkRollbacks(written []definitionID, basis fleet.ChangeBasis) error {
+func (s *step) checkRollbacks(written []writtenID, basis fleet.ChangeBasis) error {
 	named := slices.Clone(written)
 	for _, seen := range basis.Unchanged {
-		named = append(named, definitionID{seen.Type, seen.Name})
+		named = append(named, writtenID{seen.Type, seen.Name})
 	}
 
 	checked := map[string]bool{}

@@ -6,7 +6,7 @@ const MaxChangeRequest = 6 << 20
 // CodeChangeOutdated is the code of a Conflict after which the client should plan its change again.
 const CodeChangeOutdated = "ChangeOutdated"
 
-// ApplyChangeRequest changes definitions of several types, all at once or not at all.
+// ApplyChangeRequest changes definitions of several types and labels of hosts, all at once or not at all.
 type ApplyChangeRequest struct {
 	Parts []ChangePart `json:"Parts"` // applied in order
 	Basis ChangeBasis  `json:"Basis"`
@@ -19,6 +19,10 @@ type ChangePart struct {
 	Request  []byte   `json:"Request" msgpack:"q"`
 	Proof    []byte   `json:"Proof" msgpack:"p"`
 	Contents [][]byte `json:"Contents,omitempty" msgpack:"c,omitempty"` // as in SignedDefine
+
+	// Operation replaces Type in a part that changes labels instead. It is AddTagsToResource or
+	// RemoveTagsFromResource, and a change can have one of each for a host.
+	Operation string `json:"Operation,omitempty" msgpack:"o,omitempty"`
 }
 
 // ChangeBasis is what a change relies on without writing it. The change is rejected if that no

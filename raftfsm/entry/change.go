@@ -121,11 +121,20 @@ func (c *ChangeV1) FirstProof() (*identity.SignedProof, error) {
 	return first, nil
 }
 
-// Defines returns each part as the entry that it would be on its own.
-func (c *ChangeV1) Defines(stamp int64) (all []*Define) {
+// Entries returns each part as the entry that it would be on its own.
+func (c *ChangeV1) Entries(stamp int64) (all []Body, _ error) {
 	for _, part := range c.Parts {
 		signed := Authority{Stamp: stamp, Request: part.Request, Proof: part.Proof, Source: c.Source, Claimed: c.Claimed}
-		all = append(all, &Define{Authority: signed, Type: part.Type, Contents: part.Contents})
+		switch part.Operation {
+		case "":
+			all = append(all, &Define{Authority: signed, Type: part.Type, Contents: part.Contents})
+		case KindAddTags.Operation():
+			all = append(all, &AddTags{Authority: signed})
+		case KindRemoveTags.Operation():
+			all = append(all, &RemoveTags{Authority: signed})
+		default:
+			return nil, fleet.Errorf(fleet.Invalid, "the operation %.64q cannot be part of a change", part.Operation)
+		}
 	}
-	return all
+	return all, nil
 }

@@ -12,10 +12,12 @@ import (
 // ErrChangeTooLarge is the error of ApplyChange for more than one transaction can hold.
 var ErrChangeTooLarge = errors.New("the change is too large for one transaction")
 
-// ChangeGroup is changes to definitions of one type.
+// ChangeGroup is changes to definitions of one type, or to labels.
 type ChangeGroup struct {
 	Type    string
 	Changes []Change
+
+	Labels []LabelRequest // instead of Type and Changes
 }
 
 // ApplyChange is like a call of Define for each group, but makes all changes at once or none. It
@@ -24,9 +26,6 @@ type ChangeGroup struct {
 func (c *Client) ApplyChange(ctx context.Context, groups []ChangeGroup, basis fleet.ChangeBasis) error {
 	req := fleet.ApplyChangeRequest{Basis: basis}
 	for _, group := range groups {
-		if err := c.checkReplaced(ctx, group.Type, group.Changes); err != nil {
-			return err
-		}
 		parts, err := c.signParts(ctx, group)
 		if err != nil {
 			return err
@@ -47,6 +46,13 @@ func (c *Client) ApplyChange(ctx context.Context, groups []ChangeGroup, basis fl
 
 // signParts splits a group into requests as Define does, and signs each.
 func (c *Client) signParts(ctx context.Context, group ChangeGroup) (parts []fleet.ChangePart, _ error) {
+	if len(group.Labels) > 0 {
+		return c.signLabelParts(ctx, group.Labels)
+	}
+	if err := c.checkReplaced(ctx, group.Type, group.Changes); err != nil {
+		return nil, err
+	}
+
 	for rest := group.Changes; len(rest) > 0; {
 		batch := nextBatch(rest)
 		rest = rest[len(batch.Items):]

@@ -10,10 +10,11 @@ import (
 	"fleet/node/lib/clientaddr"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
-// applyChange commits several Define requests as one transaction; see raftfsm/change.go.
+// applyChange commits several requests as one transaction; see raftfsm/change.go.
 func (c *Control) applyChange(ctx context.Context, body, proof []byte) ([]byte, error) {
 	var req fleet.ApplyChangeRequest
 	if err := wire.StrictJSON(body, &req); err != nil {
@@ -76,17 +77,43 @@ func (c *Control) checkParts(ctx context.Context, parts []fleet.ChangePart) erro
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-
-		t, err := definition.ByName(part.Type)
-		if err != nil {
-			return err
-		}
-		sent := fleet.SignedDefine{Request: part.Request, Contents: part.Contents}
-		if _, err := draft.defineSigned(ctx, t, sent, part.Proof); err != nil {
+		if err := draft.draftPart(ctx, part); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// draftPart runs the handler that a part would have on its own. c must have a draft state.
+func (c *Control) draftPart(ctx context.Context, part fleet.ChangePart) error {
+	if part.Operation != "" {
+		return c.draftLabels(ctx, part)
+	}
+
+	t, err := definition.ByName(part.Type)
+	if err != nil {
+		return err
+	}
+	sent := fleet.SignedDefine{Request: part.Request, Contents: part.Contents}
+	_, err = c.defineSigned(ctx, t, sent, part.Proof)
+	return err
+}
+
+func (c *Control) draftLabels(ctx context.Context, part fleet.ChangePart) error {
+	err := c.authenticate(part.Operation, part.Request, part.Proof)
+	if err != nil {
+		return err
+	}
+
+	switch part.Operation {
+	case ops.AddTagsToResource.Name:
+		_, err = c.addTags(ctx, part.Request, part.Proof)
+	case ops.RemoveTagsFromResource.Name:
+		_, err = c.removeTags(ctx, part.Request, part.Proof)
+	default:
+		err = fleet.Errorf(fleet.Invalid, "the operation %.64q cannot be part of a change", part.Operation)
+	}
+	return err
 }
 
 // proposeFragments commits a change. The state collects the fragments of only one at a time.
