@@ -42,6 +42,9 @@ a window, you become its owner, unless a service account owns it. A file can pau
 window, but only "fleet window resume" resumes it. The same applies to associations.
 A runbook is pinned again too, and keeps its service account and host.
 
+A file with "kind: labels" sets labels on the hosts that it names. --prune removes
+their other labels.
+
 With --wait, the command follows the rollouts of associations, and retries a version that
 failed. With --strict too, exit code 0 means that they are in effect on every online host.
 
@@ -415,7 +418,7 @@ func printChanges(env *cmdenv.Env, c *cli.Context, plan *folders.Plan, show func
 func diff(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan) error {
 	err := printChanges(env, c, plan, func(w io.Writer, f *folders.Change) {
 		fmt.Fprintln(w, display.EscapeCell(f.String()))
-		if f.Change != folders.Update {
+		if f.Change != folders.Update || f.Type == folder.Labels {
 			return
 		}
 		for _, line := range textdiff.Unified(f.Texts()) {
@@ -494,6 +497,9 @@ stays in the file that already contains it. Files that match the fleet are not
 rewritten, so they keep their comments. Roles, runbooks, windows, freezes, associations,
 notifications, recording policies and identity providers are added only if you may
 define them. Definitions that you cannot read are never pruned.
+
+Labels are exported only to an existing file with "kind: labels". If it names no hosts,
+it gets all of them.
 
 Examples:
   fleet export infra/

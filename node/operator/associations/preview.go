@@ -50,6 +50,7 @@ type Planned struct {
 	Unstored   func(ssm.Use) bool // see run.DryRun
 	Parameters []string           // the names of those that would be stored or removed
 	Grants     []string           // the paths of those that would be stored
+	Relabels   bool               // labels of hosts change, which can affect any association
 }
 
 // Preview returns a result for each host of the added associations, and of the stored ones that use
@@ -71,7 +72,7 @@ func (l *Linter) Preview(ctx context.Context, planned Planned, starting func(nam
 		}
 		inFolder := d.file.Path != ""
 		mayBeAffected := d.err != nil || slices.ContainsFunc(d.uses, planned.Unstored) || slices.ContainsFunc(planned.Parameters, d.mayRead)
-		if !inFolder && !mayBeAffected {
+		if !inFolder && !mayBeAffected && !planned.Relabels {
 			continue
 		}
 
@@ -101,6 +102,9 @@ func (d *Draft) preview(ctx context.Context, planned Planned) (previews []Previe
 			p.Status = NotChecked
 			p.NotChecked = append(p.NotChecked, "the folder's grant is not stored yet: "+p.Error)
 			p.Error = ""
+		case answered && planned.Relabels && p.Status != CheckFailed:
+			p.Status = NotChecked
+			p.NotChecked = append(p.NotChecked, "the change of labels, which a template can read")
 		case answered:
 		case isOffline(host):
 			p = notChecked("the host is offline")

@@ -13,7 +13,9 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/definitions"
+	"fleet/node/spec/folder"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
@@ -43,7 +45,7 @@ func (r *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 	}
 	err = api.ApplyChange(ctx, groups, r.basis)
 	if errors.Is(err, client.ErrChangeTooLarge) {
-		warn(nonAtomicWarnings(err.Error(), "change at most 4 MiB and 100 roles in one commit"))
+		warn(nonAtomicWarnings(err.Error(), "change at most 4 MiB, 100 roles and the labels of 200 hosts in one commit"))
 		return r.Apply(ctx, api)
 	}
 	if err != nil && r.causedByRival(ctx, api, err) {
@@ -91,6 +93,10 @@ func (r *Plan) changeGroups(ctx context.Context, api *client.Client) (groups []c
 // groupOf returns the requests for a result of firstBatch.
 func groupOf(ctx context.Context, api *client.Client, batch []Change) (client.ChangeGroup, error) {
 	typ := batch[0].Type
+	if typ == folder.Labels {
+		requests := operator.Map(batch, func(c Change) client.LabelRequest { return c.Labels.request() })
+		return client.ChangeGroup{Labels: requests}, nil
+	}
 	if batch[0].Change == Remove {
 		return client.ChangeGroup{Type: typ, Changes: removalRequests(batch)}, nil
 	}
@@ -111,7 +117,9 @@ func (r *Plan) causedByRival(ctx context.Context, api *client.Client, rejection 
 	// The conflict of a single definition has no code.
 	var compared []fleet.NewestVersion
 	for _, c := range r.Changes {
-		compared = append(compared, fleet.NewestVersion{Type: c.Type, Name: c.Name, Version: c.From})
+		if c.Type != folder.Labels {
+			compared = append(compared, fleet.NewestVersion{Type: c.Type, Name: c.Name, Version: c.From})
+		}
 	}
 	replaced, err := firstReplaced(ctx, api, compared)
 	return err == nil && replaced != nil // if the read fails, the rejection is the better error
@@ -119,13 +127,14 @@ func (r *Plan) causedByRival(ctx context.Context, api *client.Client, rejection 
 
 // CheckCurrent fails if someone has changed one of the folder's definitions since Commit. Versions
 // only increase, so its success also vouches for everything that the caller has read in between.
+// Labels have no versions, so only their present values are checked.
 func (r *Plan) CheckCurrent(ctx context.Context, api *client.Client) error {
 	replaced, err := firstReplaced(ctx, api, r.committedVersions())
 	if err != nil {
 		return err
 	}
 	if replaced == nil {
-		return nil
+		return r.checkLabelsCurrent(ctx, api)
 	}
 	return fleet.Errorf(fleet.Conflict, "this folder is no longer in effect: another change replaced version %d of %s %s",
 		replaced.Version, definitions.TypeName(replaced.Type), replaced.Name).
@@ -136,7 +145,7 @@ func (r *Plan) CheckCurrent(ctx context.Context, api *client.Client) error {
 func (r *Plan) committedVersions() []fleet.NewestVersion {
 	versions := slices.Clone(r.basis.Unchanged)
 	for _, c := range r.Changes {
-		if c.Change != Remove {
+		if c.Change != Remove && c.Type != folder.Labels {
 			version := cmp.Or(c.To, c.From) // a pause creates no version
 			versions = append(versions, fleet.NewestVersion{Type: c.Type, Name: c.Name, Version: version})
 		}

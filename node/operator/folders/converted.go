@@ -33,6 +33,11 @@ func isUnsupportedType(typ string, err error) bool {
 
 // check returns the reason why an item cannot be applied, if it is known without the fleet.
 func check(item *folder.Item) error {
+	if item.Type == folder.Labels {
+		_, err := folder.ParseLabels(item.Content)
+		return err
+	}
+
 	check := forms[item.Type].check
 	if check == nil {
 		return definitions.Check(item.Type, item.Name, item.Content, item.Attributes)

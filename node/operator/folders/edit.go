@@ -70,6 +70,9 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 			return nil, err
 		}
 	}
+	if err := x.exportLabels(ctx, api, prune); err != nil {
+		return nil, err
+	}
 	for _, item := range x.Items {
 		inFleet[item.Key()] = true
 	}

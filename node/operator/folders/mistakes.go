@@ -21,6 +21,7 @@ import (
 // files in dir, and converted has them by type as they would be stored.
 func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items []*folder.Item, converted map[string][]*folder.Item) {
 	linter := associations.NewLinter(ctx, api, newPlannedStore(ctx, api, r.Changes))
+	linter.AssumeLabels(r.relabeledHosts())
 	r.linter = linter
 
 	files := map[string]definitions.File{}

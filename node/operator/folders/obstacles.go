@@ -29,7 +29,7 @@ func (r *Plan) Obstacles(ctx context.Context, api *client.Client) (warnings []fl
 
 	for _, f := range r.Changes {
 		fails := fmt.Sprintf("apply would fail on %s %s: ", definitions.TypeName(f.Type), f.Name)
-		if err := caller.Check(policy.Request{Operation: "Define" + f.Type, Name: f.Name}, nil); err != nil {
+		if err := checkPermitted(caller, f); err != nil {
 			warnings = append(warnings, fleet.Warning{Message: fails + err.Error(), Remedy: "see what your roles allow with: fleet whoami"})
 		} else if held := holders[f.Name]; removesRole(f) && len(held) > 0 {
 			warnings = append(warnings, fleet.Warning{
@@ -39,4 +39,16 @@ func (r *Plan) Obstacles(ctx context.Context, api *client.Client) (warnings []fl
 		}
 	}
 	return warnings
+}
+
+// checkPermitted fails if a change is outside the caller's roles.
+func checkPermitted(caller *targets.Access, change Change) error {
+	switch {
+	case change.Type != folder.Labels:
+		return caller.Check(policy.Request{Operation: "Define" + change.Type, Name: change.Name}, nil)
+	case change.Change == Remove:
+		return caller.Check(policy.Request{Operation: policy.RemoveTags}, &change.Labels.host)
+	default:
+		return caller.Check(policy.Request{Operation: policy.AddTags}, &change.Labels.host)
+	}
 }

@@ -12,7 +12,7 @@ import (
 // PreviewHosts asks hosts what applying the plan would change on them. It stores no definition.
 // starting is called before the hosts of each association are asked.
 func (r *Plan) PreviewHosts(ctx context.Context, starting func(association string, hosts int)) ([]associations.Preview, error) {
-	planned := associations.Planned{Unstored: r.wouldStore}
+	planned := associations.Planned{Unstored: r.wouldStore, Relabels: len(r.relabeledHosts()) > 0}
 	for _, change := range r.Changes {
 		if change.Type == definition.Parameter {
 			planned.Parameters = append(planned.Parameters, change.Name)

@@ -174,6 +174,8 @@ func parseFile(path, rel string, text []byte) ([]*Item, error) {
 				strings.ToLower(typeOf(tree)), name, stated)
 		}
 		return []*Item{{Type: typeOf(tree), Name: name, Content: text, File: rel}}, nil
+	case strings.EqualFold(field(tree, "kind"), kindLabels):
+		return []*Item{{Type: Labels, Name: LabelsName, Content: text, File: rel}}, nil
 	case isBaseline(tree):
 		return []*Item{{Type: Baseline, Name: name, Content: text, File: rel}}, nil
 	case get(tree, "schemaVersion") == nil:
@@ -210,7 +212,7 @@ func typeOf(tree *value) string {
 
 // kinds lists the values of "kind:" for a message.
 func kinds() string {
-	all := []string{kindParameters, kindGrants, "baseline"}
+	all := []string{kindParameters, kindGrants, "baseline", kindLabels}
 	for _, t := range definition.InFolders() {
 		if t.Kind != "" {
 			all = append(all, t.Kind)
