@@ -212,6 +212,7 @@ func (n *Node) openVoter(fresh bool) (*voter.Voter, error) {
 		NextRoot:       n.nextRoot,
 		Orders:         n.orders,
 		Files:          n.files,
+		Program:        n.program,
 		HostParts:      n.parts,
 		Rebooting:      n.rebootGuard.Rebooting,
 		Version:        n.cfg.Version,

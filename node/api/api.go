@@ -124,6 +124,9 @@ type Config struct {
 	Control Control
 	RPC     *rpc.Client // calls hosts with this host's quorum identity
 
+	// Binary returns the digest of the running binary. It may be nil.
+	Binary func() fleet.Digest
+
 	// Address returns the current address of this host. It may be nil.
 	Address func() string
 

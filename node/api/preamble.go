@@ -18,6 +18,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/sso"
 	"fleet/raftfsm/state"
 )
@@ -84,6 +85,9 @@ func (s *Server) welcome(who apicall.Caller, store *state.Store, rejection error
 	}
 	if t := store.Trust(); t != nil {
 		w.TrustEpoch, w.TrustVersion = t.Epoch, t.Version
+	}
+	if s.cfg.Binary != nil {
+		w.Binary = &client.Binary{Platform: upgradeorder.ThisPlatform(), Digest: s.cfg.Binary()}
 	}
 	return w
 }

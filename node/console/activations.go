@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
+	"fleet/node/operator/joinscript"
 	"fleet/node/ssm"
 )
 
@@ -42,6 +43,10 @@ type activationForm struct {
 type joinToken struct {
 	ID    fleet.ActivationID
 	Token string
+
+	Script        string   // installs fleet and joins
+	Platforms     []string // on which Script can install fleet
+	ScriptProblem string   // why Script is empty
 }
 
 func createActivation(ctx context.Context, c *caller, f activationForm) (t joinToken, err error) {
@@ -62,7 +67,16 @@ func createActivation(ctx context.Context, c *caller, f activationForm) (t joinT
 	if err != nil {
 		return t, err
 	}
-	return joinToken{made.Token.Activation, made.Token.Encode()}, nil
+	t = joinToken{ID: made.Token.Activation, Token: made.Token.Encode()}
+
+	binaries, err := joinscript.ChooseBinaries(ctx, c.api, nil)
+	if err != nil {
+		t.ScriptProblem = err.Error()
+		return t, nil // the token still works on a host that has the binary
+	}
+	t.Platforms = binaries.Platforms()
+	t.Script, err = joinscript.Render(made.Token, c.api.Time().Add(o.Lifetime), binaries)
+	return t, err
 }
 
 type activationRef struct{ ID fleet.ActivationID }

@@ -26,6 +26,7 @@ const (
 	Emergency Proto = "fleet-emergency" // a session that the root key authorizes
 	Duplex    Proto = "fleet-duplex"    // Reverse, and also the host's own calls (node/peer/rpc)
 	Copy      Proto = "fleet-copy"      // chunks of files between hosts (node/feature/transfer)
+	Download  Proto = "http/1.1"        // curl in a join script (node/feature/joindownload)
 )
 
 // Server names that name no particular host.
@@ -33,6 +34,8 @@ const (
 	nameJoin   = "join"   // any identity of the host, preferring the quorum one
 	nameQuorum = "quorum" // any quorum host; for API only
 	nameAgent  = "agent"  // any host; for Emergency only
+
+	nameDownload = "download" // any quorum host; for Download only
 )
 
 // rule specifies the identities that may connect over a protocol.
@@ -78,6 +81,10 @@ var table = map[Proto]rule{
 	Join: {
 		servers: []fleet.Role{fleet.RoleQuorum, fleet.RoleAgent},
 		names:   []string{nameJoin},
+	},
+	Download: {
+		servers: []fleet.Role{fleet.RoleQuorum},
+		names:   []string{nameDownload},
 	},
 	Session: {
 		servers: []fleet.Role{fleet.RoleAgent},

@@ -201,6 +201,7 @@ func (v *Voter) buildServers() {
 		Control:    v.Control,
 		Self:       v.ID(),
 		Version:    v.cfg.Version,
+		Binary:     v.cfg.Program.Digest,
 		Warnings:   v.FleetWarnings,
 		Backups:    v.Backups.VoterStatuses,
 		Facts:      v.facts,

@@ -53,6 +53,7 @@ import (
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/sessionbroker"
 	"fleet/node/feature/statemanager"
+	"fleet/node/feature/upgradestep"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/lifecycle"
@@ -86,6 +87,7 @@ type Config struct {
 	NextRoot  *rootrecovery.Replacement
 	Orders    *receiver.Orders
 	Files     *filestore.Store
+	Program   *upgradestep.Program
 	HostParts []part.Named
 	Rebooting func() bool
 

@@ -165,6 +165,7 @@ type Client struct {
 	trust     *identity.Trust                // newest trust.json seen; initially nil
 	root      fleet.PublicKey                // the fleet's first root key
 	ahead     map[fleet.NodeID]time.Duration // fleet time minus the local clock, as reported by each voter
+	binaries  map[fleet.NodeID]*Binary       // as each voter reported it
 	askFrom   int
 	limited   bool
 }
@@ -415,6 +416,7 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 	}
 
 	c.recordTime(conn.Peer.Node, welcome.Time)
+	c.recordBinary(conn.Peer.Node, welcome.Binary)
 	c.mu.Lock()
 	c.askFrom = welcome.AskFrom
 	c.limited = welcome.Limited

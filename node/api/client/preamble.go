@@ -52,6 +52,9 @@ type Welcome struct {
 
 	// Limited is set if the operator's permissions come only from roles.
 	Limited bool `msgpack:"l,omitempty"`
+
+	// Binary is what the host runs, and serves to join scripts. It is nil before 0.5.0.
+	Binary *Binary `msgpack:"b,omitempty"`
 }
 
 // Binding returns the channel binding of a TLS connection. Both ends compute it and no third

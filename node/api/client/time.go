@@ -62,7 +62,7 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 		}
 	}
 
-	c.collectTimes(ctx)
+	c.greetAll(ctx)
 	if ahead, ok := c.agreedOffset(); ok {
 		return now.Add(ahead), nil
 	}
@@ -72,8 +72,8 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 		WithHint("compare the clocks (date -u); if they are correct, run the command on a host in the fleet, or on a machine that can reach two voters")
 }
 
-// collectTimes connects to every known address, to record the time of each voter that responds.
-func (c *Client) collectTimes(ctx context.Context) {
+// greetAll connects to every known address, to record the time and binary of each voter that responds.
+func (c *Client) greetAll(ctx context.Context) {
 	c.mu.Lock()
 	addresses := slices.Concat(c.quorum, c.addresses)
 	c.mu.Unlock()
@@ -83,7 +83,7 @@ func (c *Client) collectTimes(ctx context.Context) {
 	for _, addr := range slices.Compact(addresses) {
 		wg.Go(func() {
 			if conn, _, err := c.dialOne(ctx, addr); err == nil {
-				_ = conn.Close() // dialOne has recorded the voter's time
+				_ = conn.Close() // dialOne has recorded the voter's answer
 			}
 		})
 	}

@@ -35,6 +35,9 @@ func ActivationCommand(env *cmdenv.Env) *cli.Command {
 				Description: `Create an activation and print its join token, once. Anyone with the token can enroll
 up to --limit hosts until it expires. The hosts get the activation's labels.
 
+With --script, print a shell script instead. It downloads fleet from a voter, verifies
+its SHA-256 and joins, and retries while the voters are unreachable.
+
 With --replaces, the one host that joins takes over the name and labels of NODE.
 NODE is removed at that moment, as by "fleet node rm", and its history stays under
 its old ID. Voters cannot be replaced this way. --replaces also requires the
@@ -43,6 +46,7 @@ DeregisterManagedInstance permission.
 Examples:
   fleet activation create --limit 2 --label env=prod --token-file t
   fleet activation create --expires 2h --name web3
+  fleet activation create --script | ssh web3 sudo sh
   fleet activation create --replaces web7 --token-file t` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Limit.Default(1).Define("allow `N` hosts to join, 1 to 1000 (default 1)"),
@@ -53,6 +57,8 @@ Examples:
 					opt.Description.Define("description `TEXT` for the activation"),
 					opt.Address.Define("`ADDRESS` (DNS name or IP, optional :PORT) for joining hosts to contact instead of the voters' addresses; may be repeated"),
 					opt.TokenFile.Define("write the token to a new `FILE` instead of stdout"),
+					opt.Script.Define("print a script that installs fleet and joins, for example for cloud-init"),
+					opt.Binary.Define("let the script install this `FILE` on its architecture; a host must already run it; may be repeated"),
 				}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 0, 0, cmdenv.WithFormatCheck(activationCreate)),
 			env.Leaf(&cli.Command{
@@ -83,6 +89,9 @@ func activationCreate(env *cmdenv.Env, c *cli.Context) error {
 		return cmdenv.Usagef("-o name requires --token-file: it prints only the activation ID, so the token would be lost").
 			WithHint("save the token with --token-file FILE, or print both with -o json")
 	}
+	if err := checkScriptFlags(c); err != nil {
+		return err
+	}
 	o, err := activationOptions(c)
 	if err != nil {
 		return err
@@ -93,17 +102,25 @@ func activationCreate(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+
+	if opt.Script.Get(c) {
+		return createJoinScript(env, c, api, *o)
+	}
 	made, err := access.CreateActivation(c.Context, api, *o)
 	if err != nil {
 		return err
 	}
 
+	noteActivation(env, made)
+	return printActivation(env, c, made.Token, o.TokenFile)
+}
+
+func noteActivation(env *cmdenv.Env, made *access.Activation) {
 	if made.Existed {
 		env.Say("nothing to do: the activation already exists")
 	} else if n := made.Replaces; n != nil {
 		env.Say(fmt.Sprintf("the host that joins with this token replaces %s (%s), which is then removed from the fleet", n.Name, n.InstanceId))
 	}
-	return printActivation(env, c, made.Token, o.TokenFile)
 }
 
 func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {

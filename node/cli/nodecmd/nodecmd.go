@@ -5,11 +5,11 @@ import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Removed flagdef.Bool
+	Removed, Script flagdef.Bool
 
 	Limit flagdef.Int
 
-	Address flagdef.List
+	Address, Binary flagdef.List
 
 	Description, Expires, Name, Replaces, Search, Status, TokenFile flagdef.String
 }]()

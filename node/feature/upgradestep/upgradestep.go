@@ -439,14 +439,7 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 
 func (p *Program) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
 	if d == p.Digest() {
-		path := p.cfg.Path
-		if path == "" {
-			var err error
-			if path, err = ownBinaryPath(); err != nil {
-				return nil, err
-			}
-		}
-		return os.Open(path)
+		return p.openRunning()
 	}
 
 	if store == nil || !hasFetchOrder(store, peer, d) {

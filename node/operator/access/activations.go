@@ -186,22 +186,9 @@ func matchesRequest(a ssm.Activation, req *ssm.CreateActivationRequest) bool {
 // newToken builds a join token, without the activation ID, from the root of trust and the
 // addresses to contact.
 func newToken(ctx context.Context, api *client.Client, addresses []string) (token identity.JoinToken, _ error) {
-	var trust fleet.GetTrustResult
-	if err := ops.GetTrust.Call(ctx, api, fleet.GetTrustRequest{}, &trust); err != nil {
-		return token, err
-	}
-	root, err := identity.VerifyRoot(trust.RootCertificate, api.Fleet())
+	current, root, err := CurrentTrust(ctx, api)
 	if err != nil {
 		return token, err
-	}
-	current, err := identity.ParseTrust(trust.Trust, root)
-	if err != nil {
-		return token, err
-	}
-
-	// The voter's answer must not lower the floor below what this client has already seen.
-	if seen := api.Trust(); seen != nil && !current.Replaces(seen) {
-		current = seen
 	}
 
 	if len(addresses) == 0 {
@@ -219,6 +206,28 @@ func newToken(ctx context.Context, api *client.Client, addresses []string) (toke
 		Addresses: addresses,
 		RootPin:   floor.RootPin,
 	}, nil
+}
+
+// CurrentTrust returns the newest trust.json, and the fleet's first root key.
+func CurrentTrust(ctx context.Context, api *client.Client) (_ *identity.Trust, root fleet.PublicKey, err error) {
+	var trust fleet.GetTrustResult
+	if err := ops.GetTrust.Call(ctx, api, fleet.GetTrustRequest{}, &trust); err != nil {
+		return nil, root, err
+	}
+	root, err = identity.VerifyRoot(trust.RootCertificate, api.Fleet())
+	if err != nil {
+		return nil, root, err
+	}
+	current, err := identity.ParseTrust(trust.Trust, root)
+	if err != nil {
+		return nil, root, err
+	}
+
+	// The voter's answer must not be older than what this client has already seen.
+	if seen := api.Trust(); seen != nil && !current.Replaces(seen) {
+		current = seen
+	}
+	return current, root, nil
 }
 
 // tokenAddresses returns the voters' addresses for a join token. A dual-stack voter that advertises

@@ -4,7 +4,7 @@ import { useMay } from "../../api/access";
 import { useAction, useQuery } from "../../api/hooks";
 import { Field } from "../../ui/forms";
 import { splitLabels } from "../../ui/HostPicker";
-import { Card, CommandLine, Page } from "../../ui/Page";
+import { Card, CommandLine, CopyButton, Page } from "../../ui/Page";
 import { Cut, Empty, Failure, Load } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { count, flag } from "../../ui/text";
@@ -40,7 +40,7 @@ export function Join(_: { path: string[] }) {
 
   const flags = [["--limit", form.limit], ["--expires", form.Lifetime], flag("--label", Labels), flag("--name", Name)];
   return (
-    <Page title="Add a host" parent={{ title: "Hosts", href: "/hosts" }} command={["activation", "create", flags]}>
+    <Page title="Add a host" parent={{ title: "Hosts", href: "/hosts" }} command={["activation", "create", "--script", flags]}>
       {made ? (
         <Arrivals token={made} onAgain={() => setMade(undefined)} />
       ) : (
@@ -86,6 +86,24 @@ const hostColumns: Column<FleetNodeView>[] = [
   { title: "Address", class: "wide mono", cell: (n) => n.Address },
 ];
 
+function JoinScript({ token }: { token: JoinToken }) {
+  if (!token.Script) return <p class="muted">No installation script is available: {token.ScriptProblem}.</p>;
+
+  const platforms = token.Platforms?.join(" and ");
+  return (
+    <>
+      <p>This script installs fleet on {platforms}, and joins. It also works as cloud-init user data.</p>
+      <p>
+        Run <code>cat | sh</code>, paste the script and press Ctrl-D.
+      </p>
+      <figure class="command script" aria-label="Join script">
+        <code tabIndex={0}>{token.Script}</code>
+        <CopyButton text={token.Script} label="Copy the script" />
+      </figure>
+    </>
+  );
+}
+
 function Arrivals({ token, onAgain }: { token: JoinToken & { limit: number }; onAgain(): void }) {
   const query = useQuery("activations.hosts", { ID: token.ID }, { every: 2 });
   return (
@@ -97,10 +115,12 @@ function Arrivals({ token, onAgain }: { token: JoinToken & { limit: number }; on
         </button>
       }
     >
+      <JoinScript token={token} />
+      <p>If the host already has fleet, this is enough:</p>
       <CommandLine label="Join command" line={`echo ${token.Token} | fleet join --token-file -`} />
       <p class="muted">
-        The host needs the fleet binary or package, and a route to the voters. Anyone who has the token can add a host with these
-        labels. It is not shown again after you leave this page.
+        The host needs a route to the voters. Anyone who has the script or the token can add a host with these labels. They are not
+        shown again after you leave this page.
       </p>
       <Load query={query}>
         {(hosts) => (
