@@ -101,7 +101,13 @@ func readText(path string) ([]byte, error) {
 	if bytes.HasPrefix(saved, []byte(vaultHeader)) {
 		return nil, needsAnsible("Ansible Vault")
 	}
-	return savedtext.Decode(saved)
+	text, err := savedtext.Decode(saved)
+	if err != nil {
+		return nil, err
+	}
+
+	// For Ansible, a carriage return alone also ends a line.
+	return bytes.ReplaceAll(text, []byte("\r"), []byte("\n")), nil
 }
 
 var (

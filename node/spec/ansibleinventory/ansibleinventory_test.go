@@ -30,6 +30,7 @@ var validInventories = []struct{ name, text, want string }{
 	{"ports", "a:22\n[fd00::1]:23\nfd00::2", "[{a [] map[port:22]} {fd00::1 [] map[port:23]} {fd00::2 [] map[]}]"},
 	{"ancestors", "[eu:children]\nprod\n[prod:children]\nweb # note\n[web]\na", "[{a [eu prod web] map[]}]"},
 	{"saved on Windows", "\ufeff; note\r\n[web]\r\na\r\n", "[{a [web] map[]}]"},
+	{"carriage returns", "# note\r[web]\ra", "[{a [web] map[]}]"},
 	{"quoted on a host", `a ansible_x='-o "b #c"' ansible_y=d\ e other=1 # note`, `[{a [] map[x:-o "b #c" y:d e]}]`},
 	{"quoted in a group", "a\n[all:vars]\nansible_x = 'b' # note\nansible_y=c#d", "[{a [] map[x:b y:c#d]}]"},
 	{"child over parent", "[c]\na\n[p:children]\nc\n[c:vars]\nansible_x=c\n[p:vars]\nansible_x=p", "[{a [c p] map[x:c]}]"},
