@@ -122,6 +122,7 @@ test("a join token is created and revoked", async ({ page, admin }) => {
   await field(page, "Labels").fill(label);
   await inspect(page, "join");
   await button(page, "Create token").click();
+  await expect(page.getByRole("figure", { name: "Join script" })).toContainText("#!/bin/sh");
   await expect(page.getByRole("figure", { name: "Join command" })).toContainText(/^echo \S+ \| fleet join --token-file -/);
   await rows(page, "Tokens").filter({ hasText: label }).getByRole("button").click();
   await button(page.getByRole("dialog"), "Revoke").click();
