@@ -12,6 +12,7 @@ import (
 	"fleet/node/feature/awswarnings"
 	"fleet/node/feature/events"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/joindownload"
 	"fleet/node/feature/snapshots"
 	"fleet/node/feature/softwarepkg"
 	"fleet/node/feature/statemanager"
@@ -44,6 +45,7 @@ func (v *Voter) quorumParts() []part.Named {
 		{Name: "assigner", Part: v.assigner},
 		{Name: "run receipts", Part: statemanager.NewReceiptStore(v, v.File("once-runs"))},
 		{Name: "copies", Part: v.copies},
+		{Name: "join downloads", Part: joindownload.New(v, v.cfg.Program)},
 		{Name: "keyring", Part: v.keyring},
 		{Name: "gossip keys", Part: v.gossipKeys},
 		{Name: "reach", Part: v.reach},

@@ -34,6 +34,8 @@ type Change struct {
 
 	Pause bool `json:"Pause,omitempty"` // the change pauses a window or association
 
+	Labels *LabelChange `json:"Labels,omitempty"` // for the type folder.Labels, which has neither Item nor Have
+
 	Item *folder.Item          `json:"-"` // nil for a removal
 	Have *fleet.DefinitionView `json:"-"` // nil for a creation
 }
@@ -51,6 +53,8 @@ var changeSigns = map[string]string{Create: "+", Update: "~", Remove: "-"}
 func (f *Change) String() string {
 	text := fmt.Sprintf("%s %-9s  %s", changeSigns[f.Change], definitions.TypeName(f.Type), f.Name)
 	switch {
+	case f.Type == folder.Labels:
+		text += "  " + f.Labels.String()
 	case f.From > 0 && f.To > 0:
 		text += fmt.Sprintf("  version %d -> %d", f.From, f.To)
 	case f.To > 0:
@@ -109,6 +113,8 @@ type Plan struct {
 
 	pausedInFile []string             // the associations whose files ask for that
 	linter       *associations.Linter // has the associations as they will be
+
+	labels map[fleet.NodeID]map[string]string // what the folder gives each host
 }
 
 // PausedInFile reports whether the file of an association pauses it.
@@ -176,6 +182,9 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 	}
 
 	if err := r.checkBaselines(dir, byType[folder.Baseline]); err != nil {
+		return nil, err
+	}
+	if err := r.planLabels(ctx, api, dir, items, prune); err != nil {
 		return nil, err
 	}
 
@@ -292,6 +301,8 @@ func (r *Plan) Apply(ctx context.Context, api *client.Client) error {
 
 		var err error
 		switch typ := batch[0].Type; {
+		case typ == folder.Labels:
+			err = sendLabels(ctx, api, batch)
 		case batch[0].Change == Remove:
 			_, err = api.Define(ctx, typ, removalRequests(batch))
 		case isOwned(typ):
