@@ -71,6 +71,8 @@ var unauditedKinds = map[entry.Kind]string{
 	entry.KindMarks:     "it records the progress of voters",
 	entry.KindDelivered: "its line would need a delivery itself",
 	entry.KindChange:    "a fragment has no effect; TestChangeIsAuditedOnce covers a whole change",
+
+	entry.KindExpireParameter: "it needs a higher level; TestExpireParameter covers its line",
 }
 
 // TestAuditGolden applies every kind of entry at the audit level, each twice. Voters of

@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/association"
+	"fleet/node/spec/parampolicy"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -37,6 +38,8 @@ func goldenWorld(tb testing.TB) *world {
 	w.must(&entry.Features{Stamp: w.now, Level: entry.ChangeLevel})
 	basis := unchanged(fleet.WindowType, "nightly", 1)
 	w.must(w.changeOn(basis, w.value("/new", "1"), w.role("new", rule("", policy.SendCommand))))
+	w.must(w.expiring(parampolicy.Pending, w.now))
+	w.must(w.expire())
 
 	start := w.changeOf(w.value("/new", "2"))
 	start.Data = start.Data[:len(start.Data)/2]

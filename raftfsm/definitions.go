@@ -383,7 +383,8 @@ func (r *restorer) loadDefinition(row *fleet.Definition) error {
 		return errDuplicateRow
 	}
 
-	if !r.annotationsSigned(row) || !r.versionsSigned(row) || !r.labelsSigned(row) {
+	versionsSigned := r.versionsSigned(row) || r.expirySigned(row)
+	if !r.annotationsSigned(row) || !versionsSigned || !r.labelsSigned(row) {
 		return fmt.Errorf("%s %s does not match its signed request", row.Type, row.Name)
 	}
 	r.step.PutDefinition(row)
@@ -482,6 +483,6 @@ func (r *restorer) checkDefinitions() error {
 				return fmt.Errorf("the label %s of %s %s would be rolled back to version %d", l.Label, known.Type, known.Name, l.Version)
 			}
 		}
-		return nil
+		return r.checkPolicies(known, d)
 	})
 }

@@ -238,6 +238,7 @@ var handlers = map[entry.Kind]handler{
 	entry.KindDelivered:        typedHandler(applyDelivered),
 	entry.KindLogin:            typedHandler(applyLogin),
 	entry.KindChange:           typedHandler(applyChangeFragment),
+	entry.KindExpireParameter:  typedHandler(applyExpireParameter),
 }
 
 // typedHandler adapts a typed function to a handler.

@@ -37,13 +37,15 @@ const (
 
 	ActionPatchReport    = "PatchReport"
 	ActionWindowUpcoming = "WindowUpcoming"
-	ActionEventCovered   = "EventCovered" // an event started no run, because another run covered it
-	ActionHostLost       = "HostLost"
-	ActionHostBack       = "HostBack"
-	ActionWarning        = "Warning"
-	ActionWarningCleared = "WarningCleared"
-	ActionCompliance     = "Compliance"
-	ActionAssociation    = "AssociationStatus"
+
+	ActionParameterPolicy = "ParameterPolicy" // a notification policy is due
+	ActionEventCovered    = "EventCovered"    // an event started no run, because another run covered it
+	ActionHostLost        = "HostLost"
+	ActionHostBack        = "HostBack"
+	ActionWarning         = "Warning"
+	ActionWarningCleared  = "WarningCleared"
+	ActionCompliance      = "Compliance"
+	ActionAssociation     = "AssociationStatus"
 
 	ActionCopyAudit   = "CopyAuditLines"  // a voter copied missing lines from others
 	ActionRepairAudit = "RepairAuditFile" // a voter replaced a damaged file

@@ -43,7 +43,7 @@ func (d *Definition) Annotation(key string) string {
 // Annotations of the AWS API that "fleet status" reports. Their values are JSON.
 const (
 	WarningsAnnotation = "Warnings" // StoredWarnings
-	PoliciesAnnotation = "Policies" // SSM's policies of a parameter, which have no effect
+	PoliciesAnnotation = "Policies" // SSM's policies of a parameter; see package parampolicy
 )
 
 // StoredWarnings are the warnings about a version that the AWS API could not show to its client.

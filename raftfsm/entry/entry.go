@@ -102,6 +102,7 @@ const (
 	KindDelivered        Kind = 42
 	KindLogin            Kind = 43
 	KindChange           Kind = 44
+	KindExpireParameter  Kind = 49
 )
 
 // Body is the decoded body of an entry: a pointer to one of the types below.
@@ -161,6 +162,7 @@ var kinds = map[Kind]kindInfo{
 	KindDelivered:        {"Delivered", "", decode[Delivered]},
 	KindLogin:            {"Login", "", decode[Login]},
 	KindChange:           {"Change", "", decode[Change]},
+	KindExpireParameter:  {"ExpireParameter", "", decode[ExpireParameter]},
 }
 
 // String returns the name of the kind, or its number if it is unknown.

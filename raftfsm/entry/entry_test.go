@@ -95,6 +95,7 @@ func samples() []Body {
 			Source:  "192.0.2.9:50000",
 			Claimed: "192.0.2.10",
 		}),
+		&ExpireParameter{Stamp: testStamp, Name: "/a"},
 	}
 }
 

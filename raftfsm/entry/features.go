@@ -78,6 +78,8 @@ var levels = map[Kind]uint32{
 	KindNotes:       AuditLevel,
 	KindDelivered:   AuditLevel,
 	KindChange:      ChangeLevel,
+
+	KindExpireParameter: ParameterPolicyLevel,
 }
 
 // Level returns the feature level that must be committed before an entry of this kind is

@@ -13,6 +13,7 @@ import (
 	"fleet/node/feature/events"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/joindownload"
+	"fleet/node/feature/paramexpiry"
 	"fleet/node/feature/snapshots"
 	"fleet/node/feature/softwarepkg"
 	"fleet/node/feature/statemanager"
@@ -61,6 +62,7 @@ func (v *Voter) quorumParts() []part.Named {
 		{Name: "snapshots", Part: &snapshots.Part{Voter: v, Every: 2 * v.cfg.View.HeartbeatInterval()}},
 		{Name: "notifier", Part: v.notifier},
 		{Name: "AWS notes", Part: awswarnings.New(v)},
+		{Name: "parameter policies", Part: &paramexpiry.Part{Host: v, Every: v.cfg.View.HeartbeatInterval(), Log: v.Log("parameters")}},
 		{Name: "triggers", Part: triggers},
 	}, v.auditCheckParts(), v.eventParts(), v.findingParts())
 }

@@ -16,9 +16,10 @@ func Definition(store state.View, d *fleet.Definition, v *fleet.DefinitionVersio
 		Operator:   v.Operator,
 		Modified:   fleet.InstantOf(v.Stamp),
 	}
-	if !v.Removed {
-		view.SHA256 = v.Content.String()
+	if v.Removed {
+		return view // an expired parameter still has its policies, but only as proof
 	}
+	view.SHA256 = v.Content.String()
 
 	for _, l := range d.Labels {
 		if l.Version == v.N {
@@ -33,7 +34,7 @@ func Definition(store state.View, d *fleet.Definition, v *fleet.DefinitionVersio
 		view.Annotations[a.Key] = a.Value
 	}
 
-	if content && !v.Removed {
+	if content {
 		view.SetBytes(store.DefinedContent(v.Content))
 	}
 	return view

@@ -16,6 +16,7 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/notification"
+	"fleet/node/spec/parampolicy"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/warning"
 	"fleet/node/spec/window"
@@ -130,7 +131,7 @@ func workingNotifications(store *state.Store, now time.Time) map[string]*fleet.N
 func storedWarnings(store *state.Store, now time.Time) (all []fleet.Warning) {
 	for _, t := range definition.Types {
 		for _, d := range store.Definitions(t.Name, "", "", 0) {
-			if d.Annotation(fleet.PoliciesAnnotation) != "" {
+			if d.Annotation(fleet.PoliciesAnnotation) != "" && len(parampolicy.Of(d)) == 0 {
 				all = append(all, warning.StoredWithWarning.With(t.Noun, d.Name, "its policies have no effect, so it does not expire"))
 			}
 

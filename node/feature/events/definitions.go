@@ -6,12 +6,14 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/parampolicy"
 	"fleet/node/spec/window"
 )
 
 const (
 	typeWindow    = "Maintenance Window State-change Notification"
 	typeParameter = "Parameter Store Change"
+	typePolicy    = "Parameter Store Policy Action"
 )
 
 // windowEvents reports that a window starts or stops running on its schedule. Other edits have no event.
@@ -50,9 +52,41 @@ func (l Line) windowEvents() []Event {
 	})}
 }
 
+func parameterARN(name string) []string {
+	return []string{arn("parameter/" + strings.TrimPrefix(name, "/"))}
+}
+
+// policyEvents reports that a policy has deleted a parameter, or that its notification is due.
+func (l Line) policyEvents() []Event {
+	r := l.Record
+
+	var news string
+	switch r.Detail["Policy"] {
+	case parampolicy.Expiration:
+		news = "has expired"
+	case parampolicy.ExpirationNotification:
+		news = "expires at " + r.Detail["Expires"]
+	case parampolicy.NoChangeNotification:
+		news = "has not changed since " + r.Detail["Modified"]
+	default:
+		return nil
+	}
+
+	const failure = false
+	summary := formatSummary(fmt.Sprintf("Parameter %s %s", r.Target, news), "", "")
+	return []Event{l.event(SourceSSM, typePolicy, summary, failure, parameterARN(r.Target), detail{
+		"parameter-name": r.Target,
+		"policy-type":    r.Detail["Policy"],
+	})}
+}
+
 // parameterEvents reports a change to a parameter, as SSM's Parameter Store does.
 func (l Line) parameterEvents() []Event {
 	r := l.Record
+	if r.Action == fleet.ActionParameterPolicy {
+		return nil // a notification changes nothing
+	}
+
 	operation := r.Detail["Operation"]
 	typ := cmp.Or(r.Detail["Type"], "String")
 	command := "fleet param versions " + r.Target
@@ -68,8 +102,7 @@ func (l Line) parameterEvents() []Event {
 	}
 
 	summary := formatSummary(fmt.Sprintf("Parameter %s was %s by %s", r.Target, done, r.Operator), "", command)
-	resources := []string{arn("parameter/" + strings.TrimPrefix(r.Target, "/"))}
-	return []Event{l.event(SourceSSM, typeParameter, summary, false, resources, detail{
+	return []Event{l.event(SourceSSM, typeParameter, summary, false, parameterARN(r.Target), detail{
 		"operation":   operation,
 		"name":        r.Target,
 		"type":        typ,

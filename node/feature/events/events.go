@@ -128,6 +128,8 @@ var observed = map[string]Subject{
 	fleet.ActionAssociation:    AboutCompliance,
 	fleet.ActionPatchReport:    AboutPatchRun,
 	fleet.ActionWindowUpcoming: AboutUpcoming,
+
+	fleet.ActionParameterPolicy: AboutParameter,
 }
 
 // Subject returns what the line is about.
@@ -155,7 +157,7 @@ func (l Line) Changes() []Event {
 	case AboutWindow:
 		return l.windowEvents()
 	case AboutParameter:
-		return l.parameterEvents()
+		return append(l.parameterEvents(), l.policyEvents()...)
 	case AboutHost:
 		return l.hostEvents()
 	case AboutCompliance:

@@ -131,6 +131,9 @@ func sampleLines() (lines [][]byte) {
 	add(voter, fleet.AuditEvent, fleet.ActionPatchReport, "", sampleRun, nil, text{"Window": "sunday", "Failed": "1", "Success": "2"})
 	add(voter, fleet.AuditEvent, fleet.ActionPatchReport, "", sampleCommand, nil, text{"Undo": "true", "Success": "1"})
 	add(voter, fleet.AuditEvent, fleet.ActionWindowUpcoming, "", "sunday", nil, text{"Start": sampleTime, "Local": "Sun 2027-01-03 02:00 UTC", "Lead": "24h0m0s", "Plan": "for 3h"})
+	add(voter, fleet.AuditEvent, fleet.ActionParameterPolicy, "", "/token", nil, text{"Policy": "NoChangeNotification", "Modified": sampleTime})
+	add(voter, fleet.AuditEvent, fleet.ActionParameterPolicy, "", "/token", nil, text{"Policy": "ExpirationNotification", "Expires": sampleTime})
+	add("", fleet.AuditChange, "DefineParameter", "Success", "/token", nil, text{"Operation": "Delete", "Policy": "Expiration"})
 	return lines
 }
 

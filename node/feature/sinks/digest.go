@@ -101,6 +101,7 @@ var typeNames = map[string]string{
 	"Configuration Compliance State Change":                       "compliance",
 	"Security Hub Findings - Imported":                            "finding",
 	"Parameter Store Change":                                      "parameter",
+	"Parameter Store Policy Action":                               "parameter policy",
 	"Host State Change":                                           "host",
 	"Status Warning":                                              "warning",
 	"Session State Change":                                        "session",

@@ -31,7 +31,7 @@ func Actions() []string {
 		fleet.ActionChangeTrust, fleet.ActionRaiseLevel, fleet.ActionGossipKey, fleet.ActionSecretKey, fleet.ActionEndSession,
 		fleet.ActionHostResult, fleet.ActionEndCommand, fleet.ActionExecution, fleet.ActionStep,
 		fleet.ActionHostLost, fleet.ActionHostBack,
-		fleet.ActionPatchReport, fleet.ActionWindowUpcoming, fleet.ActionEventCovered,
+		fleet.ActionPatchReport, fleet.ActionWindowUpcoming, fleet.ActionEventCovered, fleet.ActionParameterPolicy,
 		fleet.ActionWarning, fleet.ActionWarningCleared, fleet.ActionCompliance, fleet.ActionAssociation,
 		fleet.ActionCopyAudit, fleet.ActionLoseAudit, fleet.ActionRepairAudit)
 }

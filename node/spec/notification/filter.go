@@ -56,7 +56,7 @@ var Presets = []Preset{
 	{"step", `{"detail-type": ["EC2 Automation Step Status-change Notification"]}`},
 	{"approval", `{"detail-type": ["Approval Request", "Access Request State Change"]}`},
 	{"association", `{"detail-type": [{"prefix": "EC2 State Manager "}]}`},
-	{"parameter", `{"detail-type": ["Parameter Store Change"]}`},
+	{"parameter", `{"detail-type": ["Parameter Store Change", "Parameter Store Policy Action"]}`},
 	{"compliance", `{"detail-type": ["Configuration Compliance State Change"]}`},
 	{"findings", `{"detail-type": ["Security Hub Findings - Imported"]}`},
 	{"host", `{"detail-type": ["Host State Change"]}`},

@@ -36,6 +36,7 @@ var EventTypes = []EventType{
 	{"EC2 State Manager Instance Association State Change", "aws.ssm", "status", "Success Failed"},
 	{"Configuration Compliance State Change", "aws.ssm", "compliance-status", "compliant non_compliant"},
 	{"Parameter Store Change", "aws.ssm", "operation", "Create Update Delete LabelParameterVersion"},
+	{"Parameter Store Policy Action", "aws.ssm", "policy-type", "Expiration ExpirationNotification NoChangeNotification"},
 	{"Security Hub Findings - Imported", "aws.securityhub", "", ""},
 	{"Host State Change", "fleet", "status", "Lost Back Joined Left Removed"},
 	{"Status Warning", "fleet", "status", "Raised Cleared"},
