@@ -3,12 +3,13 @@ package gateway
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
 
 	"fleet/node/gateway/awserr"
-	"fleet/node/gateway/call"
+	"fleet/node/gateway/fields"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/testcheck"
 )
@@ -22,21 +23,6 @@ func TestTableMatchesModel(t *testing.T) {
 			t.Fatalf("%s: served is %v; scripts/ssmmodel/operations.txt must list exactly the served operations", name, served)
 		}
 	}
-	for _, op := range idle.operations() {
-		for path := range strings.FieldsSeq(op.Uses + " " + op.Inert + " " + op.Rejects) {
-			shape := op.Input()
-			for name := range strings.SplitSeq(path, ".") {
-				if shape = shape.Member(name); shape == nil {
-					t.Fatalf("%s has no field %s", op.Name, path)
-				}
-			}
-		}
-		for _, name := range op.Input().Required {
-			if slices.Contains(op.Rejected(), name) {
-				t.Errorf("%s rejects its required field %s", op.Name, name)
-			}
-		}
-	}
 }
 
 // TestSupportTable generates the part of the manual that lists the operations (-update).
@@ -45,28 +31,45 @@ func TestSupportTable(t *testing.T) {
 }
 
 func supportTable() string {
-	fields := func(label string, names []string) string {
-		if len(names) == 0 {
-			return ""
-		}
-		return " " + label + ": `" + strings.Join(names, "`, `") + "`."
-	}
 	var out strings.Builder
+	warnings := map[string]fields.Warning{}
 	for _, a := range idle.areas() {
 		fmt.Fprintf(&out, "\n## %s\n\n| Operation | Differences from SSM |\n|---|---|\n", a.title)
 		for _, op := range a.operations {
-			note := op.Note + fields("Inert", strings.Fields(op.Inert)) + fields("Rejected", op.Rejected())
+			support := fields.Of(op.Name)
+			maps.Copy(warnings, support.Warned)
+
+			warned := slices.Sorted(maps.Keys(support.Warned))
+			note := op.Note + codeList("No effect", warned) + codeList("Rejected", support.Rejected)
 			fmt.Fprintf(&out, "| `%s` | %s |\n", op.Name, strings.TrimSpace(note))
 		}
+	}
+
+	out.WriteString("\n## Fields without effect\n\n")
+	for _, path := range slices.Sorted(maps.Keys(warnings)) {
+		warning := warnings[path]
+		fmt.Fprintf(&out, "- `%s`: %s.%s\n", path, warning.Reason, codeList("No warning for", warning.Except))
 	}
 	return out.String()
 }
 
+// codeList returns a sentence that lists names in Markdown, or "" if there are none.
+func codeList(label string, names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return " " + label + ": `" + strings.Join(names, "`, `") + "`."
+}
+
+func TestRejectedField(t *testing.T) {
+	_, err := idle.operations()["DeleteDocument"].Validate([]byte(`{"Name":"abc","DocumentVersion":"1"}`))
+	wantText(t, fmt.Sprint(err), "fleet does not support the field DocumentVersion of DeleteDocument")
+}
+
 func TestValidate(t *testing.T) {
-	declared := call.Operation{Name: "PutParameter", Uses: "Name Value Tags Overwrite Type", Rejects: "Tags.Value"}
-	op := call.ByName([]call.Operation{declared})[declared.Name]
+	op := idle.operations()["PutParameter"]
 	const must = " failed to satisfy constraint: Member must "
-	for fields, want := range map[string]string{
+	for members, want := range map[string]string{
 		`"Value":"secret"`: "",
 		`"Value":"secret","Policies":null,"Description":"","Tags":[{"Key":"é","Value":""}]`: "",
 		`"Value":null`:                     "ValidationException 1 validation error detected: Value at 'value'" + must + "not be null",
@@ -75,19 +78,17 @@ func TestValidate(t *testing.T) {
 			"not be null; Value at 'tags.2.member.key'" + must + "have length greater than or equal to 1",
 		`"Value":"secret","Tags":[{"Key":"a\nb","Value":""}]`: "ValidationException 1 validation error detected: Value at 'tags.1.member.key'" + must +
 			`satisfy regular expression pattern: ^([\p{L}\p{Z}\p{N}_.:/=+\-@]*)$`,
-		`"Value":"secret","value":"x"`:                      `ValidationException fleet does not support the field "value"`,
-		`"Value":"secret","Tier":"Advanced"`:                "ValidationException fleet does not support the field Tier of PutParameter",
-		`"Value":"secret","Tags":[{"Key":"a","Value":"b"}]`: "ValidationException fleet does not support the field Tags.Value of PutParameter",
-		`"Value":"secret","Overwrite":"true"`:               "SerializationException the value at 'overwrite' is not a valid boolean",
-		`"Value":secret`:                                    "SerializationException the request is not a JSON object",
+		`"Value":"secret","value":"x"`:        `ValidationException fleet does not support the field "value"`,
+		`"Value":"secret","Overwrite":"true"`: "SerializationException the value at 'overwrite' is not a valid boolean",
+		`"Value":secret`:                      "SerializationException the request is not a JSON object",
 	} {
 		got := ""
-		if _, err := op.Validate([]byte(`{"Name":"a",` + fields + `}`)); err != nil {
+		if _, err := op.Validate([]byte(`{"Name":"a",` + members + `}`)); err != nil {
 			code, message := awserr.Describe(err)
 			got = code + " " + message
 		}
 		if got != want {
-			t.Errorf("%s:\n got %s\nwant %s", fields, got, want)
+			t.Errorf("%s:\n got %s\nwant %s", members, got, want)
 		}
 	}
 }

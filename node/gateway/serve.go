@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/subtle"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -14,7 +15,6 @@ import (
 	"fleet/node/gateway/accesskey"
 	"fleet/node/gateway/awserr"
 	"fleet/node/gateway/call"
-	"fleet/node/gateway/model"
 	"fleet/node/inbound"
 	"fleet/node/lib/awsjson"
 	"fleet/node/lib/clientaddr"
@@ -64,14 +64,6 @@ func (s *Server) serveSSM(w http.ResponseWriter, r *http.Request, target string)
 		return nil, unknownOperation(target)
 	}
 	return s.serveOperation(w.Header(), r, key, op, body)
-}
-
-func unknownOperation(target string) error {
-	name := strings.TrimPrefix(target, awsjson.TargetPrefix)
-	if _, ofSSM := model.SSM().Operations[name]; ofSSM {
-		return awsjson.Errorf(awsjson.UnknownOperation, "fleet does not support the operation %s", name)
-	}
-	return awsjson.Errorf(awsjson.UnknownOperation, "unknown operation %.100q", target)
 }
 
 func (s *Server) isAPIPath(r *http.Request) bool {
@@ -135,7 +127,14 @@ func (s *Server) newCall(key *accesskey.Key, op *call.Operation, header http.Hea
 func (s *Server) serveOperation(
 	header http.Header, r *http.Request, key *accesskey.Key, op *call.Operation, body []byte,
 ) (_ []byte, err error) {
+	signature, err := sigv4.Parse(r, time.Now())
+	if err != nil {
+		return nil, err
+	}
+
 	c := s.newCall(key, op, header)
+	c.Region = fmt.Sprintf("%.64s", signature.Region) // it is stored, and the client chooses it freely
+	c.UserAgent = r.UserAgent()
 	c.Origin = "http://" + r.Host
 	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" {
 		c.Origin = "https://" + r.Host
@@ -150,7 +149,7 @@ func (s *Server) serveOperation(
 		if err != nil {
 			return nil, err
 		}
-		return op.Serve(ctx, c, body)
+		return op.Run(ctx, c, body)
 	}
 	if op.Reads() {
 		return run(r.Context())

@@ -61,7 +61,8 @@ def test_mapped_destinations_get_the_data(admin, logged, ids, s3, webhook):
     request = {**fields("../../commands", "Command", ["Success", "Failed"]), "OutputS3Region": "eu-north-1"}
     sent = ssm.send_command(DocumentName="AWS-RunShellScript", Targets=targets, **request)["Command"]["CommandId"]
     assert request.items() <= ssm.list_commands(CommandId=sent)["Commands"][0].items()
-    assert warnings() == ""
+    [warning] = warnings().splitlines()
+    assert "OutputS3Region has no effect" in warning
     until(lambda: uploaded("commands") == ["Command\n"] and len(events) > 1, "the command's output and event")
     assert [(e.get("instance-id"), e["status"]) for e in events] == [(host, "Success"), (None, "Success")]
 

@@ -57,7 +57,7 @@ def test_limits(gateway, ssm):
 
 
 def test_what_is_unsupported_is_named(gateway, ssm, ids):
-    assert fails("UnknownOperationException", ssm.get_ops_summary) == "fleet does not support the operation GetOpsSummary"
+    assert fails("UnknownOperationException", ssm.get_ops_summary).startswith("fleet does not support the operation GetOpsSummary (hint: ")
     assert fails("ValidationException", ssm.send_command, DocumentName="AWS-RunShellScript", InstanceIds=[ids["node01"]], Parameters={"commands": ["true"]},
                  AlarmConfiguration={"Alarms": [{"Name": "cpu"}]}) == "fleet does not support the field AlarmConfiguration of SendCommand"
     assert post(gateway, "GetParameter", b'{"Name":"a"}') == (400, "UnknownOperationException")

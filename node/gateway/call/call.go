@@ -1,5 +1,5 @@
-// Package call defines what the gateway passes to SSM's features: an Operation declares which request
-// fields it supports, and its handler gets a Call that is already authenticated and validated.
+// Package call defines what the gateway passes to SSM's features: the handler of an Operation gets a
+// Call that is already authenticated and validated.
 package call
 
 import (
@@ -37,7 +37,9 @@ type Call struct {
 
 	Fields    map[string]any // decoded request body
 	Origin    string         // the gateway as the client reached it, such as https://host:port
-	RequestID string         // identifies a change across retries
+	Region    string         // that the request was signed for
+	UserAgent string
+	RequestID string // identifies a change across retries
 
 	// Warnings go to both of these.
 	Header http.Header // of the response

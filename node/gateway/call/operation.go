@@ -3,38 +3,32 @@ package call
 import (
 	"context"
 	"encoding/json"
-	"maps"
 	"reflect"
-	"slices"
 	"strings"
 
 	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/fields"
 	"fleet/node/gateway/model"
-	"fleet/node/gateway/shapes"
 	"fleet/node/lib/awsjson"
 	"fleet/node/lib/wire"
 )
 
-// An Operation is one of SSM's. Its lists are names of request fields, separated by spaces.
-// A field that is in neither Uses nor Inert is rejected, unless its value is empty or false.
-// The table in docs/reference/aws-operations.md is generated from these.
+// An Operation is one of SSM's. Package fields says which fields of its request are supported.
 type Operation struct {
 	Name  string
 	Serve Handler
+	Note  string // what differs from SSM, in Markdown, for docs/reference/aws-operations.md
 
-	Uses    string // fields that take effect; MaxResults and NextToken need not be listed
-	Inert   string // fields that are stored and returned but have no effect; A.B is nested in a used field
-	Rejects string // unsupported fields that are nested in a field of Uses, written as A.B
-	Note    string // what differs from SSM, in Markdown
+	Uses, Inert, Rejects string // unused
 
-	mustBeEmpty []string // cached result of Rejected
+	support *fields.Support
 }
 
 // ByName indexes operations, and prepares them for Validate.
 func ByName(operations []Operation) map[string]*Operation {
 	all := map[string]*Operation{}
 	for _, op := range operations {
-		op.mustBeEmpty = op.Rejected()
+		op.support = fields.Of(op.Name)
 		all[op.Name] = &op
 	}
 	return all
@@ -74,27 +68,32 @@ func (op *Operation) Reads() bool {
 	return strings.HasPrefix(op.Name, "Get") || strings.HasPrefix(op.Name, "List") || strings.HasPrefix(op.Name, "Describe")
 }
 
-// Rejected returns the fields that must be absent or empty.
-func (op *Operation) Rejected() []string {
-	accepted := strings.Fields(op.Uses + " " + op.Inert + " MaxResults NextToken")
-	all := slices.Sorted(maps.Keys(op.Input().Members))
-	all = slices.DeleteFunc(all, func(name string) bool { return slices.Contains(accepted, name) })
-	return append(all, strings.Fields(op.Rejects)...)
-}
-
-// Validate checks a request against the model and the table, and returns its fields.
+// Validate checks a request against the model and the table of fields, and returns it decoded.
 // The operation must come from ByName.
-func (op *Operation) Validate(body []byte) (fields map[string]any, _ error) {
-	if err := json.Unmarshal(body, &fields); err != nil || fields == nil {
+func (op *Operation) Validate(body []byte) (request map[string]any, _ error) {
+	if err := json.Unmarshal(body, &request); err != nil || request == nil {
 		return nil, awsjson.Errorf(awserr.Serialization, "the request is not a JSON object") // the decoder's error could quote a secret
 	}
-	if err := op.Input().Validate(fields); err != nil {
+	if err := op.Input().Validate(request); err != nil {
 		return nil, err
 	}
-	for _, path := range op.mustBeEmpty {
-		if shapes.IsSet(fields, path) {
-			return nil, awserr.Unsupported("the field %s of %s", path, op.Name)
-		}
+	if path := op.support.FirstRejected(request); path != "" {
+		return nil, awserr.Unsupported("the field %s of %s", path, op.Name)
 	}
-	return fields, nil
+	return request, nil
+}
+
+// Run serves a valid request, and warns of its fields that have no effect.
+// The operation must come from ByName.
+func (op *Operation) Run(ctx context.Context, c *Call, body []byte) ([]byte, error) {
+	response, err := op.Serve(ctx, c, body)
+	if err != nil {
+		return nil, err
+	}
+
+	// These come last, because a response has room for few warnings, and the handler's matter more.
+	for _, text := range op.support.Warnings(c.Fields) {
+		c.Report(text)
+	}
+	return response, nil
 }
