@@ -39,7 +39,7 @@ def test_service_settings(ssm):
 def test_parameter_policies(admin, logged):
     (ssm, warnings), name = logged, unique("policies")
     policies = [
-        {"Type": "Expiration", "Version": "1.0", "Attributes": {"Timestamp": "2020-12-02T21:34:33.000Z"}},
+        {"Type": "Expiration", "Version": "1.0", "Attributes": {"Timestamp": "2099-12-02T21:34:33.000Z"}},
         {"Type": "NoChangeNotification", "Version": "1.0", "Attributes": {"After": "20", "Unit": "Days"}},
     ]
 
@@ -53,9 +53,9 @@ def test_parameter_policies(admin, logged):
 
     for request in {"Policies": json.dumps(policies), "Tier": "Intelligent-Tiering"}, {}:
         assert put(**request)["Tier"] == "Advanced"
-        assert "does not expire" in warnings()
-        assert stored() == [(p["Type"], "Failed", p) for p in policies]
-    assert f"parameter {name} was stored with a warning: its policies have no effect" in admin.run("fleet status 2>&1")
+        assert warnings() == ""
+        assert stored() == [(p["Type"], "Pending", p) for p in policies]
+    assert f"parameter {name} was stored with a warning: its policies have no effect" not in admin.run("fleet status 2>&1")
     for code, bad in [
         ("ValidationException", policies[0]), ("PoliciesLimitExceededException", policies * 6), ("InvalidPolicyTypeException", [{"Type": "Rotation"}]),
         ("InvalidPolicyAttributeException", [{**policies[1], "Type": "ExpirationNotification"}]),

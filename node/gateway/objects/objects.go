@@ -46,6 +46,9 @@ const (
 	MaxName = 128
 )
 
+// SessionPreferences is the name of the session document that has the settings for all sessions.
+const SessionPreferences = "SSM-SessionManagerRunShell"
+
 // List returns the default version of each definition that the caller may read.
 func List(ctx context.Context, c *call.Call, k *Kind, contents bool) ([]fleet.DefinitionView, error) {
 	found, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: k.Type, Contents: contents})
@@ -152,7 +155,7 @@ func (ch *Change) Annotate(key string, value any) {
 // dropOptional removes the annotations if the client asked for none of them, and reports whether it did.
 func (ch *Change) dropOptional() bool {
 	for key := range ch.Annotations {
-		if key != writeAnnotation && key != fleet.WarningsAnnotation {
+		if key != writeAnnotation && key != regionAnnotation && key != fleet.WarningsAnnotation {
 			return false
 		}
 	}
@@ -315,6 +318,7 @@ func Define(
 	if err := ch.commit(ctx, c.API, k, old); err != nil {
 		return nil, err
 	}
+	WarnOfOtherRegion(c, old)
 	return ch.appliedTo(*old, c.API), nil
 }
 

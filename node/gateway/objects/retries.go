@@ -15,9 +15,10 @@ type write struct {
 	Version uint32
 }
 
-// MarkWrite records that this request stores the version after ch.Expect.
+// MarkWrite records that this request stores the version after ch.Expect, and in which region.
 func MarkWrite(c *call.Call, ch *Change) {
 	ch.Annotate(writeAnnotation, write{shapes.ShortDigest(c.RequestID), ch.Expect + 1})
+	ch.Annotate(regionAnnotation, c.Region)
 }
 
 // EarlierWrite returns the version that an earlier attempt at this request stored, or 0.

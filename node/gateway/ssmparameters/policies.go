@@ -1,21 +1,24 @@
 package ssmparameters
 
-// fleet stores parameter policies and does not apply them. Their status and a warning say so.
+// This file stores and describes parameter policies. The leader enforces them: see package parampolicy.
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"strconv"
-	"strings"
+	"slices"
 
 	"fleet/node/fleet"
-	"fleet/node/gateway/model"
+	"fleet/node/gateway/call"
 	"fleet/node/gateway/objects"
 	"fleet/node/gateway/shapes"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
+	"fleet/node/spec/parampolicy"
 	"fleet/node/spec/paramstore"
 	"fleet/node/ssm"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
 )
 
 const (
@@ -23,12 +26,8 @@ const (
 	policyNotApplied     = "Failed" // "Pending" would promise that it is applied later
 )
 
-// policyPeriods has the attribute that holds the period of each type of notification policy.
-var policyPeriods = map[string]string{"ExpirationNotification": "Before", "NoChangeNotification": "After"}
-
 // parseParameterPolicies reads the field Policies. As in SSM, [] and [{}] have none.
-func parseParameterPolicies(text string) (all []model.ParameterInlinePolicy, _ error) {
-	const badAttribute = "InvalidPolicyAttributeException"
+func parseParameterPolicies(text string) (all parampolicy.List, _ error) {
 	var list []map[string]any
 	if json.Unmarshal([]byte(text), &list) != nil || list == nil {
 		return nil, awsjson.Invalidf("Policies must be a JSON array of objects")
@@ -42,48 +41,99 @@ func parseParameterPolicies(text string) (all []model.ParameterInlinePolicy, _ e
 			continue
 		}
 
-		typ, _ := policy["Type"].(string)
-		attributes, _ := policy["Attributes"].(map[string]any)
-		switch period := policyPeriods[typ]; {
-		case typ == "Expiration":
-			timestamp, _ := attributes["Timestamp"].(string)
-			if _, err := ssm.ParseISO(timestamp); err != nil {
-				return nil, awsjson.Errorf(badAttribute, "an Expiration policy requires a Timestamp such as 2030-07-07T00:00:00Z")
-			}
-		case period == "":
-			return nil, awsjson.Errorf("InvalidPolicyTypeException",
-				"invalid policy type %.40q: expected Expiration, ExpirationNotification or NoChangeNotification", typ)
-		default:
-			number := strings.Trim(shapes.Encode(attributes[period]), `"`) // either a JSON number or a string
-			_, err := strconv.ParseUint(number, 10, 32)
-			validUnit := attributes["Unit"] == "Days" || attributes["Unit"] == "Hours"
-			if err != nil || !validUnit {
-				return nil, awsjson.Errorf(badAttribute,
-					"a policy of type %s requires a number in %s, and the Unit Days or Hours", typ, period)
-			}
+		typ, _ := policy["Type"].(string) // checkPolicy rejects an empty one
+		p := parampolicy.Policy{Type: typ, Text: shapes.Encode(policy)}
+		if err := checkPolicy(p); err != nil {
+			return nil, err
 		}
-		all = append(all, model.ParameterInlinePolicy{PolicyType: typ, PolicyText: shapes.Encode(policy)})
+		all = append(all, p)
 	}
 	return all, nil
 }
 
-func policiesOf(v *fleet.DefinitionView) []model.ParameterInlinePolicy {
-	all := objects.Annotation[[]model.ParameterInlinePolicy](v, fleet.PoliciesAnnotation)
-	for i := range all {
-		all[i].PolicyStatus = policyNotApplied
+func checkPolicy(p parampolicy.Policy) error {
+	const badAttribute = "InvalidPolicyAttributeException"
+
+	switch p.Type {
+	case parampolicy.Expiration:
+		if _, valid := p.Timestamp(); !valid {
+			return awsjson.Errorf(badAttribute, "an Expiration policy requires a Timestamp such as 2030-07-07T00:00:00Z")
+		}
+	case parampolicy.ExpirationNotification, parampolicy.NoChangeNotification:
+		if _, valid := p.Period(); !valid {
+			return awsjson.Errorf(badAttribute,
+				"a policy of type %s requires a number in %s, and the Unit Days or Hours", p.Type, p.PeriodAttribute())
+		}
+	default:
+		return awsjson.Errorf("InvalidPolicyTypeException",
+			"invalid policy type %.40q: expected Expiration, ExpirationNotification or NoChangeNotification", p.Type)
 	}
-	return append([]model.ParameterInlinePolicy{}, all...)
+	return nil
+}
+
+// annotatePolicies replaces a parameter's policies with those in a request's field, unless it is empty.
+func annotatePolicies(ctx context.Context, c *call.Call, text string, ch *objects.Change) error {
+	if text == "" {
+		return nil
+	}
+	policies, err := parseParameterPolicies(text)
+	if err != nil {
+		return err
+	}
+
+	var who fleet.GetCallerIdentityResult
+	if err := ops.GetCallerIdentity.Call(ctx, c.API, fleet.GetCallerIdentityRequest{}, &who); err != nil {
+		return err
+	}
+
+	// Older voters enforce nothing. Without the status, their upgrade will not delete the parameter either.
+	if who.FeatureLevel >= entry.ParameterPolicyLevel {
+		for i := range policies {
+			policies[i].Status = parampolicy.Pending
+		}
+	}
+	ch.Annotate(fleet.PoliciesAnnotation, policies)
+	return nil
+}
+
+// warnOfPolicies warns of a parameter's policies that do nothing, or that delete it at once.
+func warnOfPolicies(c *call.Call, v *fleet.DefinitionView) {
+	stored := v.Annotations[fleet.PoliciesAnnotation]
+	enforced := parampolicy.Enforced(stored)
+	_, expires := enforced.Expiry()
+	announcesExpiry := slices.ContainsFunc(enforced, func(p parampolicy.Policy) bool {
+		return p.Type == parampolicy.ExpirationNotification
+	})
+
+	switch {
+	case stored != "" && len(enforced) == 0:
+		c.Warn("the policies of parameter " + v.Name + " have no effect: it does not expire, and no notification is sent; " +
+			"to enforce them, send them again once all voters are upgraded")
+	case enforced.Expired(c.API.Time()):
+		c.Warn("the Expiration of parameter " + v.Name + " is in the past, so it is about to be deleted")
+	case announcesExpiry && !expires:
+		c.Warn("the ExpirationNotification of parameter " + v.Name + " has no effect without an Expiration policy")
+	}
+}
+
+func policiesOf(v *fleet.DefinitionView) parampolicy.List {
+	all := parampolicy.List{}
+	for _, p := range objects.Annotation[parampolicy.List](v, fleet.PoliciesAnnotation) {
+		p.Status = cmp.Or(p.Status, policyNotApplied)
+		all = append(all, p)
+	}
+	return all
 }
 
 // These override the fields of package ssm, whose Policies cannot hold objects.
 type (
 	parameterMetadata struct {
 		ssm.ParameterMetadata
-		Policies []model.ParameterInlinePolicy
+		Policies parampolicy.List
 	}
 	parameterHistory struct {
 		ssm.ParameterHistory
-		Policies []model.ParameterInlinePolicy
+		Policies parampolicy.List
 	}
 	parameterPage[T any] struct {
 		Parameters []T
@@ -92,8 +142,8 @@ type (
 )
 
 // withPolicies returns a store that saves, by name, the policies of the parameters that it describes.
-func withPolicies(s paramstore.Store) (paramstore.Store, map[string][]model.ParameterInlinePolicy) {
-	policies := map[string][]model.ParameterInlinePolicy{}
+func withPolicies(s paramstore.Store) (paramstore.Store, map[string]parampolicy.List) {
+	policies := map[string]parampolicy.List{}
 	s.Described = func(name string, v *paramstore.Version) { policies[name] = policiesOf(v) }
 	return s, policies
 }

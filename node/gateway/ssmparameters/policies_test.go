@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/gateway/model"
 	"fleet/node/operator"
+	"fleet/node/spec/parampolicy"
 )
 
 func FuzzParseParameterPolicies(f *testing.F) {
@@ -17,7 +17,7 @@ func FuzzParseParameterPolicies(f *testing.F) {
 		if err != nil {
 			return
 		}
-		texts := operator.Map(all, func(p model.ParameterInlinePolicy) string { return p.PolicyText })
+		texts := operator.Map(all, func(p parampolicy.Policy) string { return p.Text })
 		if again, err := parseParameterPolicies("[" + strings.Join(texts, ",") + "]"); err != nil || !slices.Equal(again, all) {
 			t.Errorf("the returned policies read as %v, %v", again, err)
 		}

@@ -26,8 +26,7 @@ func Operations() []call.Operation {
 			Uses: "Name Value Type Description AllowedPattern Overwrite Tags", Inert: "KeyId Tier DataType Policies",
 			Note: "Values can have 64 KiB in any tier, and secrets are encrypted with the fleet's key. " +
 				"Version numbers continue after a deletion. " +
-				"**Policies are not applied**: a parameter does not expire, and no notification is sent. " +
-				"Their `PolicyStatus` is always `Failed`.",
+				"See [policies](../configure/parameters.md#expire-a-parameter).",
 		},
 		{
 			Name: "GetParameter", Serve: readParameters(paramstore.Store.GetParameter), Uses: "Name WithDecryption",

@@ -89,7 +89,8 @@ func tryPutParameter(
 	}
 
 	if inUse != nil && !shapes.ValueOr(req.Overwrite, false) {
-		return nil, awsjson.Errorf("ParameterAlreadyExists", "parameter %s already exists: set Overwrite to replace its value", name)
+		return nil, awsjson.Errorf("ParameterAlreadyExists", "parameter %s already exists: set Overwrite to replace its value", name).
+			WithHint("%s", objects.OtherRegionNote(c, newest))
 	}
 	if inUse == nil && req.Type == "" {
 		return nil, awsjson.Invalidf("Type is required for a new parameter")
@@ -151,6 +152,9 @@ func newParameterVersion(
 	if err := checkParameterValue(ch); err != nil {
 		return err
 	}
+	if err := annotatePolicies(ctx, c, req.Policies, ch); err != nil {
+		return err
+	}
 	if err := annotateParameter(req, ch); err != nil {
 		return err
 	}
@@ -188,7 +192,7 @@ func checkParameterValue(ch *objects.Change) error {
 
 // annotateParameter stores as annotations the request fields that have no effect in fleet,
 // unless they have their default values.
-func annotateParameter(req *model.PutParameterRequest, ch *objects.Change) (err error) {
+func annotateParameter(req *model.PutParameterRequest, ch *objects.Change) error {
 	set := func(key, value, byDefault string) {
 		switch value {
 		case "": // the request omits the field, so the stored value stays
@@ -199,20 +203,12 @@ func annotateParameter(req *model.PutParameterRequest, ch *objects.Change) (err 
 		}
 	}
 
-	var policies []model.ParameterInlinePolicy
-	if req.Policies != "" {
-		if policies, err = parseParameterPolicies(req.Policies); err != nil {
-			return err
-		}
-		ch.Annotate(fleet.PoliciesAnnotation, policies)
-	}
-
 	set(paramstore.DataTypeAnnotation, req.DataType, paramstore.DefaultDataType)
 
 	// Intelligent tiering is not a tier itself. It selects the advanced tier if the parameter needs that.
 	if req.Tier != paramstore.TierIntelligent {
 		set(paramstore.TierAnnotation, req.Tier, paramstore.TierStandard)
-	} else if len(req.Value) > maxStandardParameter || len(policies) > 0 {
+	} else if len(req.Value) > maxStandardParameter || ch.Annotations[fleet.PoliciesAnnotation] != "" {
 		ch.Annotate(paramstore.TierAnnotation, paramstore.TierAdvanced)
 	}
 
@@ -229,9 +225,7 @@ func annotateParameter(req *model.PutParameterRequest, ch *objects.Change) (err 
 
 // warnOfParameter logs the warnings of "fleet param put". inUse was the default version before v, if any.
 func warnOfParameter(ctx context.Context, c *call.Call, inUse, v *fleet.DefinitionView) {
-	if len(policiesOf(v)) > 0 {
-		c.Warn("the policies of parameter " + v.Name + " have no effect: it does not expire, and no notification is sent")
-	}
+	warnOfPolicies(c, v)
 	if inUse == nil {
 		return
 	}
@@ -287,8 +281,15 @@ func deleteParameters(ctx context.Context, c *call.Call, req *model.DeleteParame
 
 		_, err = c.API.Define(ctx, definition.Parameter, slices.Collect(maps.Values(removals)))
 		if fleet.KindOf(err) == fleet.Conflict {
-			err = fmt.Errorf("%w: %w", objects.ErrEditConflict, err)
+			return nil, fmt.Errorf("%w: %w", objects.ErrEditConflict, err)
 		}
-		return result, err
+		if err != nil {
+			return nil, err
+		}
+
+		for name := range removals {
+			objects.WarnOfOtherRegion(c, found[name])
+		}
+		return result, nil
 	})
 }
