@@ -21,6 +21,8 @@ import (
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/commandbuild"
+	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -87,6 +89,11 @@ func commandOf(ctx context.Context, c *call.Call, req *model.SendCommandRequest)
 	if req.DocumentHashType == "Sha1" {
 		return nil, awserr.Unsupported("the DocumentHashType Sha1: use Sha256")
 	}
+	if name == definition.PatchDocument {
+		if err := commandbuild.CheckPatchOverrides(req.Parameters); err != nil {
+			return nil, awserr.Recode(err, fleet.Invalid, "InvalidParameters")
+		}
+	}
 
 	version := req.DocumentVersion
 	if document.BuiltinVersions(name) != nil && (version == "" || version[0] == '$') {
@@ -98,7 +105,11 @@ func commandOf(ctx context.Context, c *call.Call, req *model.SendCommandRequest)
 	if err != nil {
 		return nil, err
 	}
-	cmd := run.Document(reference, req.Parameters, run.Options{
+
+	parameters := runspec.WithPatchTimeout(name, req.Parameters)
+	runspec.WarnOfPatchDefaults(c, name, parameters)
+
+	cmd := run.Document(reference, parameters, run.Options{
 		Comment:       req.Comment,
 		ServiceRole:   req.ServiceRoleArn,
 		Destinations:  destinations,

@@ -231,6 +231,7 @@ func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *
 	if err := runspec.CheckParameterReferences(name, parameters, oldParameters); err != nil {
 		return taskAction{}, err
 	}
+	runspec.WarnOfPatchDefaults(c, name, parameters)
 	t.Parameters = parameters
 
 	// A pinned task stays pinned unless the request selects another document or version.

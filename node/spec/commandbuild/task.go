@@ -146,6 +146,9 @@ func Pin(store Store, t *fleet.WindowTask) error {
 	if t.Script != "" && strings.TrimSpace(t.Script) == "" {
 		return window.In("Script", fleet.Errorf(fleet.Invalid, "the script is blank; remove it"))
 	}
+	if err := checkTaskOverrides(t); err != nil {
+		return window.In("Parameters", err)
+	}
 
 	t.Pinned = nil
 	if t.Runbook != "" {
