@@ -67,7 +67,8 @@ type Activation struct {
 	Tags                []Tag  `json:"Tags,omitempty"`
 	IamRole             string `json:"IamRole,omitempty"`
 
-	LiteralTags bool `json:"LiteralTags,omitempty"` // fleet extension; see CreateActivationRequest
+	LiteralTags  bool `json:"LiteralTags,omitempty"`  // fleet extension; see CreateActivationRequest
+	DefaultLimit bool `json:"DefaultLimit,omitempty"` // fleet extension: the request had no RegistrationLimit
 
 	// Fleet extensions: the ID and name of the node that the enrolling host replaces.
 	Replaces     string `json:"Replaces,omitempty"`

@@ -135,6 +135,8 @@ var debianPackages = map[string]string{
 	"tc":                   "iproute2",
 	"tmux":                 "tmux",
 	"unshare":              "util-linux",
+	"prometheus":           "prometheus",
+	"promtool":             "prometheus",
 	"wirefilter":           "vde-wirefilter",
 }
 

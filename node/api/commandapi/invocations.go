@@ -264,7 +264,7 @@ func (h *Handlers) addPlugins(ctx context.Context, v *ssm.CommandInvocation, r r
 		// Read one more than the limit, so that joinOutput sees that stdout was cut.
 		stdout, _, stdoutErr := h.streamText(ctx, r.node(), &step.Stdout, ssm.MaxPluginOutput+1)
 		stderr, _, stderrErr := h.streamText(ctx, r.node(), &step.Stderr, ssm.MaxPluginOutput)
-		output := joinOutput(stdout, stderr)
+		output := joinOutput(stdout, cmp.Or(stderr, startFailure(step)))
 		if err := cmp.Or(stdoutErr, stderrErr); err != nil {
 			output = outputError(err)
 		}
@@ -321,11 +321,17 @@ func (h *Handlers) GetCommandInvocation(ctx context.Context, c *apicall.Call, st
 		return nil, err
 	}
 
-	failedToStart := step.State == fleet.Failed && step.Code == -1
-	if failedToStart && result.StandardErrorContent == "" {
-		result.StandardErrorContent = step.Reason
-	}
+	result.StandardErrorContent = cmp.Or(result.StandardErrorContent, startFailure(step))
 	return result, nil
+}
+
+// startFailure returns why a step could not start, or "". SSM's clients expect that in place of its stderr.
+func startFailure(step *runcmd.StepDetail) string {
+	const noExitCode = -1
+	if step.State == fleet.Failed && step.Code == noExitCode {
+		return step.Reason
+	}
+	return ""
 }
 
 // findInvocation looks up one invocation. Every not-found case returns SSM's

@@ -2,6 +2,7 @@ package hostapi
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 
 	"fleet/node/api/apicall"
@@ -10,6 +11,7 @@ import (
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -68,7 +70,21 @@ func (h *Handlers) DescribeActivations(_ context.Context, c *apicall.Call, store
 			Operator:            string(a.Operator),
 			IamRole:             request.IamRole,
 			LiteralTags:         request.LiteralTags,
+			DefaultLimit:        hasDefaultLimit(store, a.ID),
 		})
 	}
 	return result, nil
+}
+
+// hasDefaultLimit reports whether an activation was requested without a RegistrationLimit.
+func hasDefaultLimit(store *state.Store, id fleet.ActivationID) bool {
+	row := store.Request(entry.KindCreateActivation, string(id))
+	if row == nil {
+		return false
+	}
+
+	// The usual parser would fill in the default.
+	var sent entry.CreateActivationV1
+	err := json.Unmarshal(row.Request, &sent)
+	return err == nil && sent.RegistrationLimit == 0
 }

@@ -3,6 +3,7 @@ package ssmnodes
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/gateway/awserr"
@@ -25,7 +26,10 @@ func activationOperations() []call.Operation {
 			Uses: "DefaultInstanceName RegistrationLimit ExpirationDate Tags", Inert: "IamRole Description",
 			Note: "Hosts join with `fleet join --activation-id`, not with SSM Agent. Tags become their labels.",
 		},
-		{Name: "DescribeActivations", Serve: call.Handle(describeActivations), Uses: "Filters"},
+		{
+			Name: "DescribeActivations", Serve: call.Handle(describeActivations),
+			Note: "For Terraform, a `RegistrationLimit` that you omitted is 0 instead of 1, so that it does not replace the activation.",
+		},
 		{Name: "DeleteActivation", Serve: call.Handle(deleteActivation), Uses: "ActivationId"},
 	}
 }
@@ -37,7 +41,7 @@ func createActivation(ctx context.Context, c *call.Call, req *model.CreateActiva
 	}
 
 	o := access.ActivationOptions{
-		Limit:       shapes.ValueOr(req.RegistrationLimit, 1),
+		Limit:       shapes.ValueOr(req.RegistrationLimit, 0), // the voters apply the default
 		Expires:     &req.ExpirationDate,
 		Name:        req.DefaultInstanceName,
 		Description: req.Description,
@@ -70,6 +74,12 @@ func describeActivations(
 			toTag = tagkey.Unescape
 		}
 		found.ActivationList[i].Tags = ssmtags.MapKeys(a.Tags, toTag)
+
+		// Terraform knows no default for the limit. It would take 1 for a change, and replace the activation
+		// at every run. To Terraform, 0 means unset.
+		if a.DefaultLimit && strings.Contains(c.UserAgent, "terraform-provider-aws/") {
+			found.ActivationList[i].RegistrationLimit = 0
+		}
 	}
 	return shapes.Convert[*model.DescribeActivationsResult](found), nil
 }

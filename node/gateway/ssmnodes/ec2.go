@@ -34,6 +34,15 @@ type regionsResponse struct {
 	OptIn   string   `xml:"regionInfo>item>optInStatus"`
 }
 
+// zonesResponse has the one zone that all hosts are in.
+type zonesResponse struct {
+	XMLName xml.Name `xml:"http://ec2.amazonaws.com/doc/2016-11-15/ DescribeAvailabilityZonesResponse"`
+	Name    string   `xml:"availabilityZoneInfo>item>zoneName"`
+	ID      string   `xml:"availabilityZoneInfo>item>zoneId"`
+	State   string   `xml:"availabilityZoneInfo>item>zoneState"`
+	Region  string   `xml:"availabilityZoneInfo>item>regionName"`
+}
+
 // ServeEC2 answers an EC2 request, whose form no longer has Action and Version. The response is for
 // encoding as XML.
 func ServeEC2(ctx context.Context, c *call.Call, region string, form url.Values) (response any, err error) {
@@ -52,9 +61,16 @@ func ServeEC2(ctx context.Context, c *call.Call, region string, form url.Values)
 		}
 		response = regionsResponse{Name: region, OptIn: "opt-in-not-required"}
 		err = c.Key.Check(ctx)
+	case "DescribeAvailabilityZones":
+		form.Del("AllAvailabilityZones")
+		if len(form) > 0 {
+			return nil, awserr.Unsupported("filters or names in DescribeAvailabilityZones")
+		}
+		response = zonesResponse{Name: ec2.Zone(region), ID: region + "-az1", State: "available", Region: region}
+		err = c.Key.Check(ctx)
 	default:
 		return nil, awsjson.Errorf("InvalidAction",
-			"fleet does not support the EC2 operation %.64q, only DescribeInstances and DescribeRegions", c.Op.Name)
+			"fleet does not support the EC2 operation %.64q, only DescribeInstances, DescribeRegions and DescribeAvailabilityZones", c.Op.Name)
 	}
 
 	if err == nil && dryRun {

@@ -3,6 +3,7 @@
 package ssmnodes
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -32,7 +33,7 @@ func Operations() []call.Operation {
 		{
 			Name: "DescribeInstanceInformation", Serve: call.Handle(describeInstanceInformation),
 			Uses: "Filters InstanceInformationFilterList",
-			Note: "The platform is absent until a host has reported its inventory. " +
+			Note: "Until a host has reported its inventory, the platform is absent and `ComputerName` is its `Name`. " +
 				"`AssociationStatus` is a filter only, and `IsLatestVersion` is absent.",
 		},
 		{Name: "GetConnectionStatus", Serve: call.Handle(getConnectionStatus), Uses: "Target"},
@@ -132,20 +133,21 @@ func addPlatformAndSource(ctx context.Context, c *call.Call, hosts []model.Insta
 		host.PlatformType = platform.Type
 		host.PlatformName = platform.Name
 		host.PlatformVersion = platform.Version
+		host.ComputerName = cmp.Or(platform.Hostname, host.Name)
 		host.SourceId = host.InstanceId
 		host.SourceType = nodeSourceType
 	}
 	return nil
 }
 
-// A Platform is a host's operating system, as it last reported it.
-type Platform struct{ Type, Name, Version, Architecture string }
+// A Platform is a host's operating system and hostname, as it last reported them.
+type Platform struct{ Type, Name, Version, Architecture, Hostname string }
 
 // Platforms returns the platforms of the hosts with these IDs, or of all if there are none.
 func Platforms(ctx context.Context, c *call.Call, ids []string) (map[string]Platform, error) {
 	var found fleet.QueryInventoryResult
 	ask := fleet.QueryInventoryRequest{
-		Query:   "SELECT node_id, PlatformType, PlatformName, PlatformVersion, Architecture FROM instance",
+		Query:   "SELECT node_id, PlatformType, PlatformName, PlatformVersion, Architecture, ComputerName FROM instance",
 		MaxRows: maxNodeRows,
 		Only:    operator.Map(ids, func(id string) fleet.NodeID { return fleet.NodeID(id) }),
 	}
@@ -159,8 +161,8 @@ func Platforms(ctx context.Context, c *call.Call, ids []string) (map[string]Plat
 			s, _ := cell.(string) // NULL becomes ""
 			return s
 		})
-		if len(text) == 5 {
-			platforms[text[0]] = Platform{Type: text[1], Name: text[2], Version: text[3], Architecture: text[4]}
+		if len(text) == 6 {
+			platforms[text[0]] = Platform{Type: text[1], Name: text[2], Version: text[3], Architecture: text[4], Hostname: text[5]}
 		}
 	}
 	return platforms, nil

@@ -42,7 +42,7 @@ type Reservation struct {
 	Instances     []Instance `json:"Instances" xml:"instancesSet>item"`
 }
 
-// Instance omits the fields that fleet has no value for.
+// Instance omits most fields that fleet has no value for.
 type Instance struct {
 	InstanceId       string    `json:"InstanceId" xml:"instanceId"`
 	State            State     `json:"State" xml:"instanceState"`
@@ -55,6 +55,11 @@ type Instance struct {
 	Platform         string    `json:"Platform,omitempty" xml:"platform,omitempty"`
 	PlatformDetails  string    `json:"PlatformDetails,omitempty" xml:"platformDetails,omitempty"`
 	Architecture     string    `json:"Architecture,omitempty" xml:"architecture,omitempty"`
+
+	// These are placeholders, because clients such as Prometheus crash without them. Runbooks do not get
+	// them: voters of all releases must derive the same JSON.
+	ImageId      string `json:"-" xml:"imageId"`
+	InstanceType string `json:"-" xml:"instanceType"`
 }
 
 // ReportedFields are the fields of Instance whose values the host chooses.
@@ -74,6 +79,9 @@ var running, pending = State{16, "running"}, State{0, "pending"}
 type Placement struct {
 	AvailabilityZone string `json:"AvailabilityZone" xml:"availabilityZone"`
 }
+
+// Zone returns the availability zone of all hosts.
+func Zone(region string) string { return region + "a" }
 
 // Tag is a label.
 type Tag struct {
@@ -95,10 +103,12 @@ func (q Query) Describe(h Host, region string) (_ Reservation, matches bool) {
 	i := Instance{
 		InstanceId:     string(h.ID),
 		LaunchTime:     ssm.ISO(h.Enrolled),
-		Placement:      Placement{region + "a"},
+		Placement:      Placement{Zone(region)},
 		Tags:           []Tag{},
 		PrivateDnsName: h.Name,
 		Architecture:   architectures[h.Architecture],
+		ImageId:        "ami-00000000000000000",
+		InstanceType:   "unknown",
 	}
 	for _, key := range slices.Sorted(maps.Keys(h.Labels)) {
 		i.Tags = append(i.Tags, Tag{tagkey.Tag(key), h.Labels[key]})

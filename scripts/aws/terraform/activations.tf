@@ -8,9 +8,8 @@ resource "aws_ssm_activation" "web" {
 }
 
 resource "aws_ssm_activation" "db" {
-  iam_role           = "SSMServiceRole"
-  registration_limit = 1
-  tags               = { PatchGroup = "db" }
+  iam_role = "SSMServiceRole"
+  tags     = { PatchGroup = "db" }
 }
 
 resource "aws_ssm_parameter" "activation_id" {
