@@ -211,6 +211,25 @@ func splitAction(d *ssmTask) (taskAction, map[string][]string, error) {
 // setAction changes what t runs from the description old to the description to, and pins its
 // documents. It returns the action to store in the task's annotation.
 func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *ssmTask) (taskAction, error) {
+	action, err := translateAction(t, old, to)
+	if err != nil {
+		return taskAction{}, err
+	}
+
+	oldPins := t.Pinned
+	if err := commandbuild.Pin(definitions.Store(ctx, c.API), t); err != nil {
+		return taskAction{}, err
+	}
+	runspec.WarnOfPins(c, oldPins, t.Pinned, t.FollowDocuments)
+
+	name, _, _ := action.target()
+	_, parameters := runspec.CommandOf(t)
+	runspec.WarnOfPatchDefaults(c, name, parameters)
+	return action, checkDocumentHash(t, name, runCommandOf(action.Invocation))
+}
+
+// translateAction is the part of setAction that needs no fleet.
+func translateAction(t *fleet.WindowTask, old, to *ssmTask) (taskAction, error) {
 	// Move a runbook's options to the field RunCommand, so that both task types take the same path.
 	current, err := asRunCommand(old)
 	if err != nil {
@@ -231,7 +250,6 @@ func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *
 	if err := runspec.CheckParameterReferences(name, parameters, oldParameters); err != nil {
 		return taskAction{}, err
 	}
-	runspec.WarnOfPatchDefaults(c, name, parameters)
 	t.Parameters = parameters
 
 	// A pinned task stays pinned unless the request selects another document or version.
@@ -257,13 +275,7 @@ func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *
 	} else if seconds != oldSeconds {
 		t.DeliverWithin = strconv.Itoa(seconds) + "s"
 	}
-
-	oldPins := t.Pinned
-	if err := commandbuild.Pin(definitions.Store(ctx, c.API), t); err != nil {
-		return taskAction{}, err
-	}
-	runspec.WarnOfPins(c, oldPins, t.Pinned, t.FollowDocuments)
-	return action, checkDocumentHash(t, name, runCommandOf(wanted.TaskInvocationParameters))
+	return action, nil
 }
 
 // sameDocumentVersion reports whether two results of asRunCommand have the same document, by name or
