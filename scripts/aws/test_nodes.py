@@ -1,4 +1,5 @@
 import datetime
+import socket
 
 from conftest import fails, paginate, unique, until
 
@@ -25,7 +26,7 @@ def test_platforms_and_filters(admin, ssm, ids):
     node = describe(ssm, ids["node04"])
     [[name, version]] = admin.json("fleet query \"SELECT PlatformName, PlatformVersion FROM instance WHERE node = 'node04'\"")["Rows"]
     assert (node["PlatformType"], node["PlatformName"], node["PlatformVersion"]) == ("Linux", name, version)
-    assert (node["ResourceType"], node["SourceId"], node["ComputerName"]) == ("ManagedInstance", ids["node04"], "node04")
+    assert (node["ResourceType"], node["SourceId"], node["ComputerName"]) == ("ManagedInstance", ids["node04"], socket.gethostname())
 
     assert names(ssm, **{"tag:role": ["web"]}) == names(ssm, PlatformType=["Linux"], **{"tag:role": ["web"]}) == ["node02", "node03"]
     assert names(ssm, **{"tag-key": ["role"]}) == ["node02", "node03", "node04"]

@@ -14,7 +14,7 @@ type Warning struct {
 
 var (
 	noIAM       = Warning{Reason: "permissions come from fleet's roles, not from IAM"}
-	noS3Region  = Warning{Reason: "the notification that serves the bucket sets its region"}
+	noS3Region  = Warning{Reason: "uploads use the region that fleet has for the bucket's endpoint"}
 	noSnapshot  = Warning{Reason: "the URL serves the host's current baseline"}
 	notInEvents = Warning{Reason: "it is stored, but events do not include it"}
 	ownComment  = Warning{Reason: "it is stored, but the task's commands do not get it"}

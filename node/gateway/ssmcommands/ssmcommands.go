@@ -33,23 +33,20 @@ func Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "SendCommand", Serve: call.Handle(sendCommand),
-			Uses: "InstanceIds Targets DocumentName DocumentVersion DocumentHash DocumentHashType Parameters TimeoutSeconds " +
-				"MaxConcurrency MaxErrors OutputS3BucketName OutputS3KeyPrefix NotificationConfig",
-			Inert: "Comment ServiceRoleArn OutputS3Region CloudWatchOutputConfig",
 			Note: "`{{ssm:NAME}}` in a value is resolved with your permissions when you send the command, and the command's `Parameters` " +
 				"show the result. " + runspec.DestinationsNote,
 		},
-		{Name: "CancelCommand", Serve: call.Handle(cancelCommand), Uses: "CommandId InstanceIds"},
+		{Name: "CancelCommand", Serve: call.Handle(cancelCommand)},
 		{
-			Name: "ListCommands", Serve: call.Handle(listCommands), Uses: "CommandId InstanceId Filters",
+			Name: "ListCommands", Serve: call.Handle(listCommands),
 			Note: "A resource group is a saved target, and is shown as the labels or IDs that it stood for.",
 		},
 		{
-			Name: "ListCommandInvocations", Serve: call.Handle(listCommandInvocations), Uses: "CommandId InstanceId Filters Details",
+			Name: "ListCommandInvocations", Serve: call.Handle(listCommandInvocations),
 			Note: "`CommandPlugins` is empty until the invocation has ended.",
 		},
 		{
-			Name: "GetCommandInvocation", Serve: call.Handle(getCommandInvocation), Uses: "CommandId InstanceId PluginName",
+			Name: "GetCommandInvocation", Serve: call.Handle(getCommandInvocation),
 			Note: "Output is returned once the invocation has ended. " +
 				"As in SSM, a document with several steps requires `PluginName`. " +
 				"For more than SSM's limits, use `fleet command output`.",

@@ -26,21 +26,20 @@ import (
 func Operations() []call.Operation {
 	return []call.Operation{
 		{
-			Name: "ListComplianceItems", Serve: call.Handle(listComplianceItems), Uses: "ResourceIds ResourceTypes Filters",
+			Name: "ListComplianceItems", Serve: call.Handle(listComplianceItems),
 			Note: "Each [rule](../observe/inventory.md#compliance) is an item of the type `Custom:Rule`. " +
 				"An [unknown](../observe/inventory.md#unknown-hosts) result is `NON_COMPLIANT`, with the detail `FleetStatus` set to `UNKNOWN`.",
 		},
 		{
-			Name: "ListResourceComplianceSummaries", Serve: call.Handle(listResourceComplianceSummaries), Uses: "Filters",
+			Name: "ListResourceComplianceSummaries", Serve: call.Handle(listResourceComplianceSummaries),
 			Note: "Unknown results count as `NON_COMPLIANT`, so a host that was never scanned is non-compliant for `Patch`.",
 		},
 		{
-			Name: "ListComplianceSummaries", Serve: call.Handle(listComplianceSummaries), Uses: "Filters",
+			Name: "ListComplianceSummaries", Serve: call.Handle(listComplianceSummaries),
 			Note: "Counts hosts by their overall severity. Unknown results count as non-compliant.",
 		},
 		{
 			Name: "PutComplianceItems", Serve: call.Handle(putComplianceItems),
-			Uses: "ResourceId ResourceType ComplianceType ExecutionSummary Items UploadType",
 			Note: "Accepts only `Custom:` types, with the requirements and limits of `PutInventory`. " +
 				"`fleet query` shows the items in the table `custom_complianceitem`.",
 		},

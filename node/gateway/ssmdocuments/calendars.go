@@ -17,7 +17,7 @@ const unsupportedCalendar = "UnsupportedCalendarException"
 
 func calendarOperations() []call.Operation {
 	return []call.Operation{{
-		Name: "GetCalendarState", Serve: call.Handle(getCalendarState), Uses: "CalendarNames AtTime",
+		Name: "GetCalendarState", Serve: call.Handle(getCalendarState),
 		Note: "A calendar is a change freeze. " +
 			"It is `CLOSED` during its periods, whichever windows it covers; recurring events count up to the `--horizon` of their " +
 			"import. " +

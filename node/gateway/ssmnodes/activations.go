@@ -23,14 +23,13 @@ func activationOperations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "CreateActivation", Serve: call.Handle(createActivation),
-			Uses: "DefaultInstanceName RegistrationLimit ExpirationDate Tags", Inert: "IamRole Description",
 			Note: "Hosts join with `fleet join --activation-id`, not with SSM Agent. Tags become their labels.",
 		},
 		{
 			Name: "DescribeActivations", Serve: call.Handle(describeActivations),
 			Note: "For Terraform, a `RegistrationLimit` that you omitted is 0 instead of 1, so that it does not replace the activation.",
 		},
-		{Name: "DeleteActivation", Serve: call.Handle(deleteActivation), Uses: "ActivationId"},
+		{Name: "DeleteActivation", Serve: call.Handle(deleteActivation)},
 	}
 }
 

@@ -32,13 +32,12 @@ func Operations() []call.Operation {
 	own := []call.Operation{
 		{
 			Name: "DescribeInstanceInformation", Serve: call.Handle(describeInstanceInformation),
-			Uses: "Filters InstanceInformationFilterList",
 			Note: "Until a host has reported its inventory, the platform is absent and `ComputerName` is its `Name`. " +
 				"`AssociationStatus` is a filter only, and `IsLatestVersion` is absent.",
 		},
-		{Name: "GetConnectionStatus", Serve: call.Handle(getConnectionStatus), Uses: "Target"},
+		{Name: "GetConnectionStatus", Serve: call.Handle(getConnectionStatus)},
 		{
-			Name: "DeregisterManagedInstance", Serve: call.Handle(deregisterManagedInstance), Uses: "InstanceId",
+			Name: "DeregisterManagedInstance", Serve: call.Handle(deregisterManagedInstance),
 			Note: "A voter must first be removed from the quorum.",
 		},
 	}

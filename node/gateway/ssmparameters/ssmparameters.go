@@ -23,36 +23,32 @@ func Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "PutParameter", Serve: call.Handle(putParameter),
-			Uses: "Name Value Type Description AllowedPattern Overwrite Tags", Inert: "KeyId Tier DataType Policies",
 			Note: "Values can have 64 KiB in any tier, and secrets are encrypted with the fleet's key. " +
 				"Version numbers continue after a deletion. " +
 				"See [policies](../configure/parameters.md#expire-a-parameter).",
 		},
 		{
-			Name: "GetParameter", Serve: readParameters(paramstore.Store.GetParameter), Uses: "Name WithDecryption",
+			Name: "GetParameter", Serve: readParameters(paramstore.Store.GetParameter),
 			Note: "A name alone selects the version that `fleet param label` has labeled `default`, if there is one. " +
 				"Decryption requires `GetSecrets`.",
 		},
-		{Name: "GetParameters", Serve: readParameters(paramstore.Store.GetParameters), Uses: "Names WithDecryption"},
+		{Name: "GetParameters", Serve: readParameters(paramstore.Store.GetParameters)},
+		{Name: "GetParametersByPath", Serve: readParameters(paramstore.Store.GetParametersByPath)},
 		{
-			Name: "GetParametersByPath", Serve: readParameters(paramstore.Store.GetParametersByPath),
-			Uses: "Path Recursive ParameterFilters WithDecryption",
-		},
-		{
-			Name: "GetParameterHistory", Serve: readParameters(getParameterHistory), Uses: "Name WithDecryption",
+			Name: "GetParameterHistory", Serve: readParameters(getParameterHistory),
 			Note: "All versions show the current `KeyId`, `Tier`, `DataType` and `Policies`.",
 		},
 		{
-			Name: "DescribeParameters", Serve: readParameters(describeParameters), Uses: "Filters ParameterFilters Shared",
+			Name: "DescribeParameters", Serve: readParameters(describeParameters),
 			Note: "No parameter is shared.",
 		},
-		{Name: "DeleteParameter", Serve: call.Handle(deleteParameter), Uses: "Name"},
-		{Name: "DeleteParameters", Serve: call.Handle(deleteParameters), Uses: "Names"},
+		{Name: "DeleteParameter", Serve: call.Handle(deleteParameter)},
+		{Name: "DeleteParameters", Serve: call.Handle(deleteParameters)},
 		{
-			Name: "LabelParameterVersion", Serve: call.Handle(labelParameterVersion), Uses: "Name ParameterVersion Labels",
+			Name: "LabelParameterVersion", Serve: call.Handle(labelParameterVersion),
 			Note: "The label `default` is rejected, because in fleet it would stop later versions from being used.",
 		},
-		{Name: "UnlabelParameterVersion", Serve: call.Handle(unlabelParameterVersion), Uses: "Name ParameterVersion Labels"},
+		{Name: "UnlabelParameterVersion", Serve: call.Handle(unlabelParameterVersion)},
 	}
 }
 

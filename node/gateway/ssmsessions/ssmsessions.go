@@ -58,7 +58,7 @@ func (s *Service) Wait() { s.background.Wait() }
 func (s *Service) Operations() []call.Operation {
 	return []call.Operation{
 		{
-			Name: "StartSession", Serve: call.Handle(s.startSession), Uses: "Target DocumentName Parameters Reason",
+			Name: "StartSession", Serve: call.Handle(s.startSession),
 			Note: "Sessions run as root, or as USER if `Target` is `USER@ID`. " +
 				"If you cannot use root on the host and can use exactly one other account, that is the default. " +
 				"The shell is the account's login shell, not `sh`. " +
@@ -66,15 +66,15 @@ func (s *Service) Operations() []call.Operation {
 				"`" + strings.Join(sessionDocumentNames(), "`, `") + "`.",
 		},
 		{
-			Name: "ResumeSession", Serve: call.Handle(s.resumeSession), Uses: "SessionId",
+			Name: "ResumeSession", Serve: call.Handle(s.resumeSession),
 			Note: "Requires the gateway and access key that started the session, within 30 seconds of the disconnection.",
 		},
 		{
-			Name: "TerminateSession", Serve: call.Handle(s.terminateSession), Uses: "SessionId",
+			Name: "TerminateSession", Serve: call.Handle(s.terminateSession),
 			Note: "Like `fleet session kill`, it also kills the session's detached processes.",
 		},
 		{
-			Name: "DescribeSessions", Serve: call.Handle(s.describeSessions), Uses: "State Filters",
+			Name: "DescribeSessions", Serve: call.Handle(s.describeSessions),
 			Note: "Includes the sessions of `fleet shell`. " +
 				"The filter `Owner` also finds the sessions of that operator's leases and access keys. " +
 				"`DocumentName` and the status `Disconnected` are known only for this gateway's open sessions.",

@@ -34,16 +34,16 @@ var serviceSettings = map[string]string{
 func Operations() []call.Operation {
 	return []call.Operation{
 		{
-			Name: "GetServiceSetting", Serve: call.Handle(getServiceSetting), Uses: "SettingId",
+			Name: "GetServiceSetting", Serve: call.Handle(getServiceSetting),
 			Note: "The values are fixed: public sharing is `Disable`, the activation tier `advanced`, the default parameter tier " +
 				"`Standard`, and high throughput `true`. " +
 				"The other features are off.",
 		},
 		{
-			Name: "UpdateServiceSetting", Serve: call.Handle(updateServiceSetting), Uses: "SettingId SettingValue",
+			Name: "UpdateServiceSetting", Serve: call.Handle(updateServiceSetting),
 			Note: "Accepts only the fixed value.",
 		},
-		{Name: "ResetServiceSetting", Serve: call.Handle(resetServiceSetting), Uses: "SettingId"},
+		{Name: "ResetServiceSetting", Serve: call.Handle(resetServiceSetting)},
 	}
 }
 

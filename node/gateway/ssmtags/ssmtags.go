@@ -34,12 +34,12 @@ var taggedKinds = map[string]*objects.Kind{
 func Operations() []call.Operation {
 	return []call.Operation{
 		{
-			Name: "AddTagsToResource", Serve: call.Handle(addTags), Uses: "ResourceType ResourceId Tags",
+			Name: "AddTagsToResource", Serve: call.Handle(addTags),
 			Note: "A node's tags are its labels, so values are ASCII. " +
 				"A key such as `Cost Center` is the label `tag/Cost_20Center`, which can have 128 characters.",
 		},
-		{Name: "RemoveTagsFromResource", Serve: call.Handle(removeTags), Uses: "ResourceType ResourceId TagKeys"},
-		{Name: "ListTagsForResource", Serve: call.Handle(listTags), Uses: "ResourceType ResourceId"},
+		{Name: "RemoveTagsFromResource", Serve: call.Handle(removeTags)},
+		{Name: "ListTagsForResource", Serve: call.Handle(listTags)},
 	}
 }
 

@@ -29,29 +29,25 @@ const maxStatusDetails = 250
 func runOperations() []call.Operation {
 	return []call.Operation{
 		{
-			Name: "DescribeMaintenanceWindowExecutions", Serve: call.Handle(describeWindowRuns), Uses: "WindowId Filters",
+			Name: "DescribeMaintenanceWindowExecutions", Serve: call.Handle(describeWindowRuns),
 			Note: "A run with offline hosts is `FAILED`, a missed one `TIMED_OUT`, and a paused, frozen or empty one `SKIPPED_OVERLAPPING`." +
 				" " +
 				"`StatusDetails` has fleet's status and reason.",
 		},
-		{Name: "GetMaintenanceWindowExecution", Serve: call.Handle(getWindowRun), Uses: "WindowExecutionId"},
-		{Name: "CancelMaintenanceWindowExecution", Serve: call.Handle(cancelWindowRun), Uses: "WindowExecutionId"},
+		{Name: "GetMaintenanceWindowExecution", Serve: call.Handle(getWindowRun)},
+		{Name: "CancelMaintenanceWindowExecution", Serve: call.Handle(cancelWindowRun)},
 		{
-			Name: "DescribeMaintenanceWindowExecutionTasks", Serve: call.Handle(describeWindowRunTasks), Uses: "WindowExecutionId Filters",
+			Name: "DescribeMaintenanceWindowExecutionTasks", Serve: call.Handle(describeWindowRunTasks),
 			Note: "Tasks and the invocations of commands have no `EndTime`.",
 		},
-		{Name: "GetMaintenanceWindowExecutionTask", Serve: call.Handle(getWindowRunTask), Uses: "WindowExecutionId TaskId"},
+		{Name: "GetMaintenanceWindowExecutionTask", Serve: call.Handle(getWindowRunTask)},
 		{
 			Name: "DescribeMaintenanceWindowExecutionTaskInvocations", Serve: call.Handle(describeWindowInvocations),
-			Uses: "WindowExecutionId TaskId Filters",
 			Note: "A task has one invocation for all its targets, and another if it has canaries. " +
 				"`ExecutionId` is the command ID. " +
 				"An `AUTOMATION` task has one for each automation execution.",
 		},
-		{
-			Name: "GetMaintenanceWindowExecutionTaskInvocation", Serve: call.Handle(getWindowInvocation),
-			Uses: "WindowExecutionId TaskId InvocationId",
-		},
+		{Name: "GetMaintenanceWindowExecutionTaskInvocation", Serve: call.Handle(getWindowInvocation)},
 	}
 }
 

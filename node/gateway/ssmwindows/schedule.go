@@ -30,11 +30,10 @@ func scheduleOperations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "DescribeMaintenanceWindowSchedule", Serve: call.Handle(describeWindowSchedule),
-			Uses: "WindowId Targets ResourceType Filters",
 			Note: "Covers the next 50 times of each window, from now or from `ScheduledAfter`. Times in a change freeze are left out.",
 		},
 		{
-			Name: "DescribeMaintenanceWindowsForTarget", Serve: call.Handle(describeWindowsForTarget), Uses: "Targets ResourceType",
+			Name: "DescribeMaintenanceWindowsForTarget", Serve: call.Handle(describeWindowsForTarget),
 			Note: "Returns the windows that have these targets, or that select one of their hosts now. " +
 				"The keys of `Targets` imply the `ResourceType`.",
 		},

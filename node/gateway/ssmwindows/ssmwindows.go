@@ -29,24 +29,23 @@ const windowRegisteredOnly = "RegisteredTargetsOnly"
 
 // Operations returns the operations that this package serves.
 func Operations() []call.Operation {
-	const fields = "Name Description Schedule ScheduleTimezone ScheduleOffset StartDate EndDate Duration Cutoff AllowUnassociatedTargets"
 	return slices.Concat([]call.Operation{
 		{
-			Name: "CreateMaintenanceWindow", Serve: call.Handle(createWindow), Uses: fields + " ClientToken Tags",
+			Name: "CreateMaintenanceWindow", Serve: call.Handle(createWindow),
 			Note: "The schedule must have a future time. `AllowUnassociatedTargets` restricts only this API, not the fleet CLI.",
 		},
 		{
-			Name: "UpdateMaintenanceWindow", Serve: call.Handle(updateWindow), Uses: fields + " WindowId Enabled Replace",
+			Name: "UpdateMaintenanceWindow", Serve: call.Handle(updateWindow),
 			Note: "`Enabled` pauses or resumes the window. After a rename, the fleet CLI keeps showing the first name.",
 		},
 		{
-			Name: "GetMaintenanceWindow", Serve: call.Handle(getWindow), Uses: "WindowId",
+			Name: "GetMaintenanceWindow", Serve: call.Handle(getWindow),
 			Note: "`Duration` is rounded up to whole hours, and `Cutoff` down. " +
 				"Sending the same number back keeps the exact value. " +
 				"`NextExecutionTime` ignores change freezes.",
 		},
-		{Name: "DescribeMaintenanceWindows", Serve: call.Handle(describeWindows), Uses: "Filters"},
-		{Name: "DeleteMaintenanceWindow", Serve: call.Handle(deleteWindow), Uses: "WindowId"},
+		{Name: "DescribeMaintenanceWindows", Serve: call.Handle(describeWindows)},
+		{Name: "DeleteMaintenanceWindow", Serve: call.Handle(deleteWindow)},
 	}, scheduleOperations(), targetOperations(), taskOperations(), runOperations())
 }
 

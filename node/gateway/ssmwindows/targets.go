@@ -28,17 +28,12 @@ func targetOperations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "RegisterTargetWithMaintenanceWindow", Serve: call.Handle(registerWindowTarget),
-			Uses: "WindowId Targets Name ClientToken", Inert: "Description OwnerInformation ResourceType",
 			Note: "A resource group is a saved target. It is copied, so update the window's target to apply later changes to it.",
 		},
-		{
-			Name: "UpdateMaintenanceWindowTarget", Serve: call.Handle(updateWindowTarget),
-			Uses: "WindowId WindowTargetId Targets Name Replace", Inert: "Description OwnerInformation",
-		},
-		{Name: "DescribeMaintenanceWindowTargets", Serve: call.Handle(describeWindowTargets), Uses: "WindowId Filters"},
+		{Name: "UpdateMaintenanceWindowTarget", Serve: call.Handle(updateWindowTarget)},
+		{Name: "DescribeMaintenanceWindowTargets", Serve: call.Handle(describeWindowTargets)},
 		{
 			Name: "DeregisterTargetFromMaintenanceWindow", Serve: call.Handle(deregisterWindowTarget),
-			Uses: "WindowId WindowTargetId Safe",
 			Note: "Tasks keep the ID, which then selects no hosts. A task without hosts fails.",
 		},
 	}

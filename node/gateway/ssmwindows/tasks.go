@@ -36,19 +36,9 @@ const (
 )
 
 func taskOperations() []call.Operation {
-	// These are space-separated lists of request fields: those that take effect, those that are only
-	// stored, and those that are rejected.
-	const (
-		run  = " TaskInvocationParameters.RunCommand."
-		uses = "WindowId Name Targets TaskArn TaskParameters TaskInvocationParameters " +
-			"Priority MaxConcurrency MaxErrors CutoffBehavior LoggingInfo"
-		inert   = "Description ServiceRoleArn" + run + "Comment" + run + "ServiceRoleArn" + run + "CloudWatchOutputConfig"
-		rejects = "TaskInvocationParameters.Lambda TaskInvocationParameters.StepFunctions"
-	)
 	return []call.Operation{
 		{
 			Name: "RegisterTaskWithMaintenanceWindow", Serve: call.Handle(registerWindowTask),
-			Uses: uses + " TaskType ClientToken", Inert: inert, Rejects: rejects,
 			Note: "Only `RUN_COMMAND` and `AUTOMATION`, without `{{ssm:...}}` in most parameter values, and without `CANCEL_TASK` for " +
 				"patch installations. " +
 				"Offline hosts are skipped unless you set `TimeoutSeconds`. " +
@@ -56,16 +46,15 @@ func taskOperations() []call.Operation {
 		},
 		{
 			Name: "UpdateMaintenanceWindowTask", Serve: call.Handle(updateWindowTask),
-			Uses: uses + " WindowTaskId Replace", Inert: inert, Rejects: rejects,
 			Note: "If the task's document is pinned, sending `TaskArn` or parameters pins it again. " +
 				"Canaries, `RunAs` and fleet's other settings remain.",
 		},
 		{
-			Name: "GetMaintenanceWindowTask", Serve: call.Handle(getWindowTask), Uses: "WindowId WindowTaskId",
+			Name: "GetMaintenanceWindowTask", Serve: call.Handle(getWindowTask),
 			Note: "A script is shown as `Fleet-RunShellScript`, and a patch task as `AWS-RunPatchBaseline`.",
 		},
-		{Name: "DescribeMaintenanceWindowTasks", Serve: call.Handle(describeWindowTasks), Uses: "WindowId Filters"},
-		{Name: "DeregisterTaskFromMaintenanceWindow", Serve: call.Handle(deregisterWindowTask), Uses: "WindowId WindowTaskId"},
+		{Name: "DescribeMaintenanceWindowTasks", Serve: call.Handle(describeWindowTasks)},
+		{Name: "DeregisterTaskFromMaintenanceWindow", Serve: call.Handle(deregisterWindowTask)},
 	}
 }
 
