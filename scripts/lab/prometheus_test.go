@@ -51,13 +51,15 @@ query up
 // TestPrometheusDiscovery has Prometheus find hosts by label with ec2_sd_configs, and scrape their agents.
 func TestPrometheusDiscovery(t *testing.T) {
 	lab.Require(t, "prometheus", "promtool")
-	l := lab.New(t, lab.Options{Hosts: 3, Systemd: true})
+	l := lab.New(t, lab.Options{Hosts: 3})
+	for _, host := range l.Hosts() {
+		host.Sh(`mkdir -p /etc/fleet && echo 'metrics: 0.0.0.0:7791' >/etc/fleet/fleet.yaml`).OK()
+	}
 	l.Found(1)
 
 	monitor := l.Hosts()[0]
 	for _, web := range l.Hosts()[1:] {
 		monitor.Fleet("node", "label", web.Name(), "role=web").OK()
-		web.Sh(`echo 'metrics: "[::]:7791"' >>/etc/fleet/fleet.yaml && systemctl restart fleet`).OK()
 	}
 
 	created := monitor.Fleet("gateway", "key", "create", "prometheus", "--role", "viewer", "--until", "1d").OK()
