@@ -208,6 +208,7 @@ func writeAssociation(
 	if err := next.setMode(ctx, c, old); err != nil {
 		return err
 	}
+	runspec.WarnOfPatchDefaults(c, documentToRun(req.Name), req.Parameters)
 	if association.Installs(&next.Association) { // SSM's defaults would reboot all hosts at once
 		next.MaxConcurrency, next.MaxErrors = req.MaxConcurrency, req.MaxErrors
 	}

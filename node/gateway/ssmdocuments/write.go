@@ -330,6 +330,10 @@ func updateDocumentDefaultVersion(
 			return nil, err
 		}
 
+		if v.Name == objects.SessionPreferences && v.Version != v.Newest {
+			c.Warn("sessions use the latest version of " + v.Name + ", not the default; to go back, store the earlier content again")
+		}
+
 		_, err = objects.Define(ctx, c, k, &all[len(all)-1], func(newest *fleet.DefinitionView, ch *objects.Change) error {
 			move := fleet.LabelMove{Label: fleet.DefaultLabel, From: objects.LabelledVersion(all, fleet.DefaultLabel)}
 			// Without To, the label is removed, which makes the newest version the default.
