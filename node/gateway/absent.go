@@ -25,10 +25,7 @@ var alternatives = []struct {
 	{"StartChangeRequestExecution", "use StartAutomationExecution, with an aws:approve step in the runbook"},
 	{"StartExecutionPreview GetExecutionPreview", "read the runbook's steps with GetDocument"},
 	{"ListDocumentMetadataHistory UpdateDocumentMetadata", "documents have no reviews; for their history, use ListDocumentVersions"},
-	{
-		"CreateResourceDataSync UpdateResourceDataSync DeleteResourceDataSync ListResourceDataSync",
-		"export inventory with: fleet query",
-	},
+	{"UpdateResourceDataSync", "delete the sync, and create it again"},
 	{
 		"CreateOpsItem UpdateOpsItem DeleteOpsItem GetOpsItem DescribeOpsItems ListOpsItemEvents " +
 			"AssociateOpsItemRelatedItem DisassociateOpsItemRelatedItem ListOpsItemRelatedItems",

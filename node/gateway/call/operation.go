@@ -19,8 +19,6 @@ type Operation struct {
 	Serve Handler
 	Note  string // what differs from SSM, in Markdown, for docs/reference/aws-operations.md
 
-	Uses, Inert, Rejects string // unused
-
 	support *fields.Support
 }
 

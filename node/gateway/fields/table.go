@@ -92,6 +92,14 @@ var table = map[string]row{
 		Rejected: "ItemContentHash",
 	},
 
+	// Resource data sync.
+	"DeleteResourceDataSync": {Honored: "SyncName SyncType"},
+	"ListResourceDataSync":   {Honored: "SyncType" + paging},
+	"CreateResourceDataSync": {
+		Honored:  "S3Destination SyncName SyncType",
+		Rejected: "SyncSource",
+	},
+
 	// Patching.
 	"DeletePatchBaseline":                      {Honored: "BaselineId"},
 	"DeregisterPatchBaselineForPatchGroup":     {Honored: "BaselineId PatchGroup"},
@@ -144,16 +152,18 @@ var table = map[string]row{
 	"StartAssociationsOnce":                 {Honored: "AssociationIds"},
 	"CreateAssociation": {
 		Honored: "ApplyOnlyAtCronInterval AssociationName ComplianceSeverity DocumentVersion InstanceId MaxConcurrency " +
-			"MaxErrors Name OutputLocation Parameters ScheduleExpression ScheduleOffset SyncCompliance Tags Targets",
+			"MaxErrors Name OutputLocation Parameters ScheduleExpression ScheduleOffset SyncCompliance Tags Targets " +
+			"AutomationTargetParameterName",
 		Warned:   warned{"AssociationDispatchAssumeRole": noIAM},
-		Rejected: "AlarmConfiguration AutomationTargetParameterName CalendarNames Duration TargetLocations TargetMaps",
+		Rejected: "AlarmConfiguration CalendarNames Duration TargetLocations TargetMaps",
 	},
 	"UpdateAssociation": {
 		Honored: "ApplyOnlyAtCronInterval AssociationId AssociationName AssociationVersion ComplianceSeverity " +
 			"DocumentVersion MaxConcurrency MaxErrors Name OutputLocation Parameters ScheduleExpression ScheduleOffset " +
-			"SyncCompliance Targets",
+			"SyncCompliance Targets " +
+			"AutomationTargetParameterName",
 		Warned:   warned{"AssociationDispatchAssumeRole": noIAM},
-		Rejected: "AlarmConfiguration AutomationTargetParameterName CalendarNames Duration TargetLocations TargetMaps",
+		Rejected: "AlarmConfiguration CalendarNames Duration TargetLocations TargetMaps",
 	},
 
 	// Maintenance windows.
@@ -286,6 +296,11 @@ var table = map[string]row{
 	},
 	"PatchRule": {
 		Honored: "ApproveAfterDays ApproveUntilDate ComplianceLevel EnableNonSecurity PatchFilterGroup",
+	},
+	"ResourceDataSyncS3Destination": {
+		Honored:  "BucketName Prefix SyncFormat",
+		Warned:   warned{"Region": noS3Region},
+		Rejected: "AWSKMSKeyARN DestinationDataSharing",
 	},
 	"S3OutputLocation": {
 		Honored: "OutputS3BucketName OutputS3KeyPrefix",

@@ -29,60 +29,52 @@ import (
 
 // Operations returns the operations that this package serves.
 func Operations() []call.Operation {
-	const (
-		settings = "Name DocumentVersion Parameters Targets AssociationName ScheduleExpression ScheduleOffset ApplyOnlyAtCronInterval " +
-			"MaxConcurrency MaxErrors ComplianceSeverity SyncCompliance OutputLocation AutomationTargetParameterName"
-		inert = "AssociationDispatchAssumeRole"
-	)
-
 	return []call.Operation{
 		{
-			Name: "CreateAssociation", Serve: call.Handle(createAssociation), Uses: settings + " InstanceId Tags", Inert: inert,
+			Name: "CreateAssociation", Serve: call.Handle(createAssociation),
 			Note: "`at()`, `{{ssm:...}}` in most parameter values and `SyncCompliance=MANUAL` are rejected, " +
 				"and hosts collect inventory types that are `Disabled`. " + runspec.DestinationsNote,
 		},
 		{
 			Name: "UpdateAssociation", Serve: call.Handle(updateAssociation),
-			Uses: settings + " AssociationId AssociationVersion", Inert: inert,
 			Note: "Omitted fields are cleared, except `Name`, `Targets`, `SyncCompliance` and what only fleet has, such as canaries. " +
 				"The association keeps its [mode](association-modes.md).",
 		},
-		{Name: "DeleteAssociation", Serve: call.Handle(deleteAssociation), Uses: "AssociationId Name InstanceId"},
+		{Name: "DeleteAssociation", Serve: call.Handle(deleteAssociation)},
 		{
-			Name: "DescribeAssociation", Serve: call.Handle(describeAssociation), Uses: "AssociationId AssociationVersion Name InstanceId",
+			Name: "DescribeAssociation", Serve: call.Handle(describeAssociation),
 			Note: "The status is `Pending` while a host is offline or has no result, or if no host matches. " +
 				"Execution dates are those of the last rollout.",
 		},
 		{
-			Name: "ListAssociations", Serve: call.Handle(listAssociations), Uses: "AssociationFilterList",
+			Name: "ListAssociations", Serve: call.Handle(listAssociations),
 			Note: "`LastExecutionDate` and its filters refer to the last rollout, not to runs that hosts start.",
 		},
 		{
-			Name: "ListAssociationVersions", Serve: call.Handle(listAssociationVersions), Uses: "AssociationId",
+			Name: "ListAssociationVersions", Serve: call.Handle(listAssociationVersions),
 			Note: "The last 100 versions are kept. All show the current `AssociationName`.",
 		},
 
 		{
-			Name: "StartAssociationsOnce", Serve: call.Handle(startAssociations), Uses: "AssociationIds",
+			Name: "StartAssociationsOnce", Serve: call.Handle(startAssociations),
 			Note: "It fails if an association is paused, or if its running rollout does not end within 20 seconds.",
 		},
 		{
-			Name: "DescribeAssociationExecutions", Serve: call.Handle(describeAssociationExecutions), Uses: "AssociationId Filters",
+			Name: "DescribeAssociationExecutions", Serve: call.Handle(describeAssociationExecutions),
 			Note: "Lists the rollouts of changes and of `StartAssociationsOnce`, and scheduled runs with rate control or a runbook. " +
 				"Hosts record other scheduled runs themselves: see `fleet state history NAME HOST`.",
 		},
 		{
 			Name: "DescribeAssociationExecutionTargets", Serve: call.Handle(describeAssociationTargets),
-			Uses: "AssociationId ExecutionId Filters",
 			Note: "`OutputSourceId` is a command ID. Hosts that a failed canary held back are not listed.",
 		},
 
 		{
-			Name: "DescribeInstanceAssociationsStatus", Serve: call.Handle(describeInstanceAssociations), Uses: "InstanceId",
+			Name: "DescribeInstanceAssociationsStatus", Serve: call.Handle(describeInstanceAssociations),
 			Note: "Includes scheduled runs. `ExecutionDate` is that of the first run with the current result.",
 		},
 		{
-			Name: "DescribeEffectiveInstanceAssociations", Serve: call.Handle(describeEffectiveAssociations), Uses: "InstanceId",
+			Name: "DescribeEffectiveInstanceAssociations", Serve: call.Handle(describeEffectiveAssociations),
 			Note: "`Content` is omitted if you cannot read the document.",
 		},
 	}

@@ -45,18 +45,17 @@ func (s *Service) Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "StartAutomationExecution", Serve: call.Handle(startAutomation),
-			Uses: "DocumentName DocumentVersion Parameters ClientToken Mode TargetParameterName Targets TargetMaps MaxConcurrency MaxErrors",
 			Note: "The run continues after `fleet aws` exits. " +
 				"Unless a service account owns the runbook, it has your permissions, and fails if your lease or access key ends first. " +
 				"A repeated `ClientToken` returns the same run for 5 minutes, and later an error. " +
 				"`Mode=Interactive` is rejected, and there are no built-in runbooks.",
 		},
 		{
-			Name: "StopAutomationExecution", Serve: call.Handle(stopAutomation), Uses: "AutomationExecutionId Type",
+			Name: "StopAutomationExecution", Serve: call.Handle(stopAutomation),
 			Note: "`Type=Complete` is rejected.",
 		},
 		{
-			Name: "SendAutomationSignal", Serve: call.Handle(s.signalAutomation), Uses: "AutomationExecutionId SignalType Payload",
+			Name: "SendAutomationSignal", Serve: call.Handle(s.signalAutomation),
 			Note: "Only `Approve`, `Reject` and `Resume`. " +
 				"To approve only what you reviewed, pass the step's `ApprovalDigest` as `Digest` in the `Payload`. " +
 				"Without it, `Approve` is rejected if what would run has changed since the step started, or with `--require-digest`. " +
@@ -66,18 +65,17 @@ func (s *Service) Operations() []call.Operation {
 		},
 
 		{
-			Name: "GetAutomationExecution", Serve: call.Handle(getAutomation), Uses: "AutomationExecutionId",
+			Name: "GetAutomationExecution", Serve: call.Handle(getAutomation),
 			Note: "A run that waits for the approvers of a role is `PendingApproval`, and a skipped one is `Cancelled`. " +
 				"A waiting `aws:approve` step has the outputs `ApprovalSubject` and `ApprovalDigest`.",
 		},
 		{
-			Name: "DescribeAutomationExecutions", Serve: call.Handle(describeAutomations), Uses: "Filters",
+			Name: "DescribeAutomationExecutions", Serve: call.Handle(describeAutomations),
 			Note: "The filters `TagKey`, `TargetResourceGroup`, `AutomationSubtype` and `OpsItemId` are rejected. " +
 				"`ResolvedTargets` is only in `GetAutomationExecution`.",
 		},
 		{
 			Name: "DescribeAutomationStepExecutions", Serve: call.Handle(describeStepExecutions),
-			Uses: "AutomationExecutionId Filters ReverseOrder",
 			Note: "Only the latest `aws:approve` step has `Inputs`, with its message and approvers. " +
 				"Of a loop's iterations, only the last has declared `Outputs`, and none has a number or iterator value.",
 		},

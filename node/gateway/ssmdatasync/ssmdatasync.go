@@ -40,12 +40,10 @@ func Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "CreateResourceDataSync", Serve: call.Handle(createSync),
-			Uses: "SyncName SyncType S3Destination", Inert: "S3Destination.Region",
-			Rejects: "S3Destination.AWSKMSKeyARN S3Destination.DestinationDataSharing",
-			Note:    "Only `SyncToDestination`. The bucket needs a [notification](../observe/notifications.md#inventory).",
+			Note: "Only `SyncToDestination`. The bucket needs a [notification](../observe/notifications.md#inventory).",
 		},
-		{Name: "ListResourceDataSync", Serve: call.Handle(listSyncs), Uses: "SyncType"},
-		{Name: "DeleteResourceDataSync", Serve: call.Handle(deleteSync), Uses: "SyncName SyncType"},
+		{Name: "ListResourceDataSync", Serve: call.Handle(listSyncs)},
+		{Name: "DeleteResourceDataSync", Serve: call.Handle(deleteSync)},
 	}
 }
 

@@ -65,7 +65,6 @@ func (s *Service) Operations() []call.Operation {
 	own := []call.Operation{
 		{
 			Name: "CreateDocument", Serve: call.Handle(s.createDocument),
-			Uses: "Name Content DocumentType DocumentFormat VersionName Tags Attachments", Inert: "DisplayName TargetType",
 			Note: "The types are `Command`, `Automation`, [`ChangeCalendar`](../automate/aws-documents.md#change-calendars), " +
 				"[`Session`](../automate/aws-documents.md#session-documents) and " +
 				"[`Package`](../automate/aws-documents.md#package-documents), which alone can have `Attachments`. " +
@@ -74,44 +73,40 @@ func (s *Service) Operations() []call.Operation {
 		},
 		{
 			Name: "UpdateDocument", Serve: call.Handle(s.updateDocument),
-			Uses: "Name Content DocumentFormat DocumentVersion VersionName Attachments", Inert: "DisplayName TargetType",
 			Note: "The default version stays, because it gets the label `default`. " +
 				"`DisplayName` and `TargetType` apply to all versions. " +
 				"A runbook keeps its host and service account.",
 		},
 		{
-			Name: "UpdateDocumentDefaultVersion", Serve: call.Handle(updateDocumentDefaultVersion), Uses: "Name DocumentVersion",
+			Name: "UpdateDocumentDefaultVersion", Serve: call.Handle(updateDocumentDefaultVersion),
 			Note: "Moving the default to the latest version removes the label `default`, so a later `fleet document put` takes effect.",
 		},
 		{
-			Name: "DeleteDocument", Serve: call.Handle(deleteDocument), Uses: "Name Force",
+			Name: "DeleteDocument", Serve: call.Handle(deleteDocument),
 			Note: "Deletes all versions, even if an association or window uses the document.",
 		},
 
 		{
-			Name: "GetDocument", Serve: call.Handle(getDocument), Uses: "Name DocumentVersion VersionName DocumentFormat",
+			Name: "GetDocument", Serve: call.Handle(getDocument),
 			Note: "Without `DocumentFormat`, the content is returned as it was stored. Attachments have no `Url`.",
 		},
 		{
-			Name: "DescribeDocument", Serve: call.Handle(describeDocument), Uses: "Name DocumentVersion VersionName",
+			Name: "DescribeDocument", Serve: call.Handle(describeDocument),
 			Note: "A parameter's type is `StringList` if you pass it as a list, and otherwise `String`. " +
 				"Only `Command` documents have `PlatformTypes`.",
 		},
 		{
-			Name: "ListDocuments", Serve: call.Handle(listDocuments), Uses: "Filters DocumentFilterList",
+			Name: "ListDocuments", Serve: call.Handle(listDocuments),
 			Note: "All built-in documents have the owner `Amazon`, and no creation date. " +
 				"A `Command` document hides one of another type with the same name.",
 		},
-		{Name: "ListDocumentVersions", Serve: call.Handle(listDocumentVersions), Uses: "Name"},
+		{Name: "ListDocumentVersions", Serve: call.Handle(listDocumentVersions)},
 
 		{
-			Name: "DescribeDocumentPermission", Serve: call.Handle(describeDocumentPermission), Uses: "Name PermissionType",
+			Name: "DescribeDocumentPermission", Serve: call.Handle(describeDocumentPermission),
 			Note: "No document is shared.",
 		},
-		{
-			Name: "ModifyDocumentPermission", Serve: call.Handle(modifyDocumentPermission),
-			Uses: "Name PermissionType AccountIdsToRemove SharedDocumentVersion",
-		},
+		{Name: "ModifyDocumentPermission", Serve: call.Handle(modifyDocumentPermission)},
 	}
 	return slices.Concat(own, calendarOperations())
 }

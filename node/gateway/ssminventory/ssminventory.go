@@ -30,27 +30,27 @@ const defaultSchemaVersion = "1.0"
 func Operations() []call.Operation {
 	return []call.Operation{
 		{
-			Name: "GetInventory", Serve: call.Handle(getInventory), Uses: "Filters Aggregators ResultAttributes",
+			Name: "GetInventory", Serve: call.Handle(getInventory),
 			Note: "Filters on one type apply to the same entry, " +
 				"and compare as [`fleet query`](../observe/inventory.md#compare-versions) does. " +
 				"Filters and aggregators can also name the `Fleet:` types. " +
 				"`InstanceStatus` is `Active` or `ConnectionLost`, and is returned only if the request names it.",
 		},
 		{
-			Name: "GetInventorySchema", Serve: call.Handle(getInventorySchema), Uses: "TypeName Aggregator",
+			Name: "GetInventorySchema", Serve: call.Handle(getInventorySchema),
 			Note: "Every attribute supports aggregation. A custom type exists for as long as a host has it.",
 		},
 		{
-			Name: "ListInventoryEntries", Serve: call.Handle(listInventoryEntries), Uses: "InstanceId TypeName Filters",
+			Name: "ListInventoryEntries", Serve: call.Handle(listInventoryEntries),
 			Note: "Empty values are left out, and identical entries appear once. Without `CaptureTime`, the host has not reported the type.",
 		},
 		{
-			Name: "PutInventory", Serve: call.Handle(putInventory), Uses: "InstanceId Items", Rejects: "Items.ContentHash Items.Context",
+			Name: "PutInventory", Serve: call.Handle(putInventory),
 			Note: "Stores up to 128 KiB of `Custom:` types with schema version 1.0 on the host itself. " +
 				"The host must be online, and you need `SendCommand` for the document `" + inventoryspec.StoreDocument + "`.",
 		},
 		{
-			Name: "DeleteInventory", Serve: call.Handle(deleteInventory), Uses: "TypeName SchemaDeleteOption DryRun ClientToken",
+			Name: "DeleteInventory", Serve: call.Handle(deleteInventory),
 			Note: "Deletes the type's file on every host that you can read, " +
 				"with the same requirements as `PutInventory`, and waits for that. " +
 				"The schema goes with the last data; `DisableSchema` is rejected.",
