@@ -258,14 +258,20 @@ func (c *Catalog) List(v state.View, n *fleet.Node) (*association.List, map[flee
 	return list, jobs
 }
 
-// assign returns an association as one host receives it. job is nil if the host must not run it.
+// assign returns an association as one host receives it. job is nil if the host has no use for it.
 func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignment, job []byte) {
 	assigned = a.Assignment
-	switch {
-	case a.bound == nil: // Problem has the reason
+	if a.bound == nil { // Problem has the reason
 		return assigned, nil
-	case a.votersOnly:
+	}
+
+	// The host still gets the job, from which patching learns the packages that it must not upgrade.
+	if a.votersOnly {
 		assigned.Problem = association.VotersInstall
+	}
+
+	switch {
+	case a.bound.installs: // its job would be of no use
 		assigned.Job = fleet.Digest{}
 		return assigned, nil
 	case a.job != nil: // all hosts have the same job

@@ -25,17 +25,17 @@ func (r *run) stepDestinations(s *runbook.Step) (string, error) {
 		return "", nil
 	}
 
-	// Decoding rejects what the notifier could not read.
-	destinations, err := decodeRequest[notification.Destinations](fields)
-	if err != nil {
-		return "", err
-	}
-	encoded, err := json.Marshal(destinations)
+	encoded, err := json.Marshal(fields)
 	if err != nil {
 		return "", err
 	}
 	if len(encoded) > maxStepDestinations {
 		return "", fleet.Errorf(fleet.TooLarge, "they exceed the limit of %d bytes", maxStepDestinations)
+	}
+
+	// The decoder's own message could differ between releases, and would become part of the record.
+	if json.Unmarshal(encoded, new(notification.Destinations)) != nil {
+		return "", fleet.Errorf(fleet.Invalid, "one of their inputs has the wrong type")
 	}
 	return string(encoded), nil
 }

@@ -40,7 +40,7 @@ func TestRunbookPutsParameter(t *testing.T) {
 			w.parameter("/other", "1")
 			w.define("ada", definition.Parameter, "/app/secret", "x", definition.ParameterType, definition.TypeSecureString)
 			w.role("app", fleet.AccessRole{Rules: []fleet.AccessRule{
-				{Operations: []string{policy.SendCommand, policy.ReadDocuments}},
+				{Operations: []string{policy.SendCommand, policy.Read}},
 				{Operations: []string{"DefineParameter"}, Paths: []string{"/app"}},
 			}})
 			w.operator("bob", "app")

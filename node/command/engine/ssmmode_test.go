@@ -14,7 +14,7 @@ func (w *world) raiseLevel() { w.must(&entry.Features{Stamp: w.stamp(), Level: e
 // SSM's user guide, "About State Manager" (sysman-state-about): an association runs at once when it is
 // created or edited, and its concurrency and error threshold apply to each interval separately.
 func TestAssociationFollowsSSM(t *testing.T) {
-	const running, noJobs = "InProgress: apply[abcv] InProgress", "a! b! c! v!"
+	const running, waiting = "InProgress: apply[abcv] InProgress", "aw bw cw vw"
 	limited := desired{Mode: fleet.ModeSSM, Schedule: "rate(1 minute)", MaxConcurrency: "1", MaxErrors: "0"}
 	scenarios(t, map[string]func(*world){
 		"a failure is tried again, with rate control": func(w *world) {
@@ -23,7 +23,7 @@ func TestAssociationFollowsSSM(t *testing.T) {
 			w.report(fleet.Failed, "a")
 			w.tick(59 * time.Second)
 			w.want("Failed: apply[abcv] Failed")
-			w.wantKept(noJobs)
+			w.wantKept(waiting)
 
 			w.tick(time.Second)
 			w.want(running)
@@ -61,7 +61,7 @@ func TestAssociationFollowsSSM(t *testing.T) {
 			w.associate("ada", desired{Mode: fleet.ModeSSM, Script: "new script"})
 			w.stop()
 			w.succeed()
-			w.wantKept(noJobs)
+			w.wantKept(waiting)
 
 			w.tick(30 * time.Minute)
 			w.succeed()
@@ -73,7 +73,7 @@ func TestAssociationFollowsSSM(t *testing.T) {
 			once.Schedule = fleet.ScheduleOnce
 			w.associate("ada", once)
 			w.report(fleet.Failed, "a")
-			w.wantKept(noJobs)
+			w.wantKept(waiting)
 			w.wantIdle()
 
 			w.rerun("ada")
@@ -131,7 +131,7 @@ func TestAssociationRunsRunbook(t *testing.T) {
 		},
 		"within the owner's role": func(w *world) {
 			w.role("web", onLabel("web", policy.SendCommand))
-			w.role("reader", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.ReadDocuments}}}})
+			w.role("reader", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.Read}}}})
 			w.operator("bob", "web", "reader")
 			associate(w, "bob", perHost)
 			w.succeed()

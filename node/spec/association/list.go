@@ -57,7 +57,7 @@ type Assignment struct {
 	Schedule Schedule `msgpack:"t"`
 	Severity string   `msgpack:"y"`
 
-	Job     fleet.Digest `msgpack:"j"` // zero if there is a Problem
+	Job     fleet.Digest `msgpack:"j"` // can be zero if there is a Problem
 	Paused  bool         `msgpack:"p,omitempty"`
 	Problem string       `msgpack:"x,omitempty"` // why the host must not run the association, or ""
 
