@@ -76,6 +76,19 @@ def test_default_host_for_scripts(admin, ssm):
 
 def test_patch_states_stay_within_the_role(ssm, limited):
     name = runbook(ssm, "aws:executeAwsApi", {"Service": "ssm", "Api": "DescribeInstancePatchStates", "InstanceIds": ["{{ InstanceId }}"]})
-    team = limited("--may SendCommand,ReadDocuments --label role=db")
+    team = limited("--may SendCommand --label role=db")
     assert "outside the roles" in run(team, name)["FailureMessage"]
     assert "is unknown" in run(team, name, Parameters={"InstanceId": ["node04"]})["FailureMessage"]
+
+
+def test_step_uploads_its_output(admin, ssm, s3):
+    """SSM's Automation actions reference: aws:runCommand has the input OutputS3BucketName."""
+    endpoint, folder = s3
+    name = runbook(ssm, inputs={**ECHO, "OutputS3BucketName": "logs", "OutputS3KeyPrefix": "steps"})
+    admin.run(f"""printf secret | fleet param put /{name} --secret
+        fleet notify put {name} --s3 s3://logs --s3-endpoint {endpoint} --s3-access-key own --s3-secret-key /{name}""")
+    try:
+        run(ssm, name)
+        until(lambda: [f.read_text() for f in (folder / "logs/steps").rglob("stdout")] == ["from-step\n"], "the upload")
+    finally:
+        admin.run(f"fleet notify rm {name}; fleet param rm /{name}")

@@ -61,11 +61,13 @@ func associationWarnings(v state.View, stamp int64) (all warnings) {
 		}
 
 		passed := rollouts.Active != nil && rollouts.Active.Revision == last.Revision
-		if last.Status == fleet.ExecutionFailed && engine.IsTargetless(v, last) {
-			passed = false // it is active regardless, and no host's status shows the failure
-		}
 		if !passed && !cannotRun(v, d.Name, stamp) {
 			all.add(warning.RolloutStopped.With(d.Name, last.Reason))
+		}
+
+		// A runbook is active even if it fails. Without targets, no host's status shows that.
+		if passed && last.Status == fleet.ExecutionFailed && engine.IsTargetless(v, last) {
+			all.add(warning.RolloutOfRunbookFailed.With(d.Name, last.Reason))
 		}
 	}
 	return all

@@ -59,6 +59,8 @@ type associationExtras struct {
 	SyncCompliance     string             `json:",omitzero"`
 	Role               string             `json:",omitzero"`
 
+	ParameterValues bool `json:",omitzero"` // the client listed the hosts under parameterValuesKey
+
 	Output *model.InstanceAssociationOutputLocation `json:",omitzero"`
 
 	Request string // digest of the last change's request ID, to detect retries
@@ -169,6 +171,9 @@ func (a *storedVersion) describe() *model.AssociationDescription {
 	if reflect.DeepEqual(d.Targets, []ssm.Target{{Key: targeting.IDsKey, Values: []string{x.InstanceId}}}) {
 		d.InstanceId = x.InstanceId
 	}
+	if x.ParameterValues && hasOnlyKey(d.Targets, targeting.IDsKey) {
+		d.Targets = []ssm.Target{{Key: parameterValuesKey, Values: d.Targets[0].Values}}
+	}
 	return d
 }
 
@@ -242,6 +247,13 @@ func writeAssociation(
 func (a *storedVersion) resolve(
 	ctx context.Context, c *call.Call, old *storedVersion, sent []ssm.Target, pins map[string]fleet.DocumentPin,
 ) (err error) {
+	if len(sent) == 0 {
+		a.extras.ParameterValues = old.extras.ParameterValues
+	} else if a.Runbook != "" && hasOnlyKey(sent, parameterValuesKey) {
+		a.extras.ParameterValues = true
+		sent = []ssm.Target{{Key: targeting.IDsKey, Values: sent[0].Values}}
+	}
+
 	// Hosts that the request does not change are not resolved again: a name may mean another host by now.
 	// So Resolve gets no canary hosts, and a placeholder for unchanged targets, because it requires one.
 	sameTargets := len(sent) == 0 || reflect.DeepEqual(sent, old.extras.Targets.Or(old.targets()))
@@ -253,7 +265,7 @@ func (a *storedVersion) resolve(
 	case keepTargets:
 		a.Targets = []fleet.WindowTarget{{All: true}}
 	default:
-		target, err := targeting.FromSSM(a.withHostIDs(sent))
+		target, err := targeting.FromSSM(sent)
 		if err != nil {
 			return awserr.Recode(err, fleet.Invalid, invalidTarget)
 		}

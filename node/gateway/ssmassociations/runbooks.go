@@ -13,7 +13,6 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/objects"
 	"fleet/node/gateway/shapes"
-	"fleet/node/gateway/targeting"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/runbooks"
@@ -71,12 +70,11 @@ func (a *storedVersion) namesRunbook(ctx context.Context, c *call.Call) (bool, e
 	return false, nil // resolve reports the missing document
 }
 
-// withHostIDs converts the key ParameterValues, with which SSM lists the hosts of a runbook.
-func (a *storedVersion) withHostIDs(sent []ssm.Target) []ssm.Target {
-	if a.Runbook != "" && len(sent) == 1 && sent[0].Key == "ParameterValues" {
-		return []ssm.Target{{Key: targeting.IDsKey, Values: sent[0].Values}}
-	}
-	return sent
+// parameterValuesKey is the target key with which SSM lists the hosts of a runbook.
+const parameterValuesKey = "ParameterValues"
+
+func hasOnlyKey(targets []ssm.Target, key string) bool {
+	return len(targets) == 1 && targets[0].Key == key
 }
 
 // describeRunbookTargets is DescribeAssociationExecutionTargets for a rollout that started a runbook.

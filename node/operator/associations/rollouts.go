@@ -46,7 +46,8 @@ func LastRolloutFailed(v *fleet.AssociationView) bool {
 		return false
 	}
 	if FailedButActivated(v) {
-		return v.RunByVoters || v.Schedule == fleet.ScheduleOnce
+		hostsHeldBack := v.Schedule == fleet.ScheduleOnce && v.Rollout.Hosts.NotStarted > 0
+		return v.RunByVoters || hostsHeldBack
 	}
 	return !v.Rollout.Activated
 }

@@ -190,6 +190,8 @@ var (
 		"to join as a new node, create an activation and run: fleet join --token-file FILE; if the agent does not run as a service, stop it first")
 	RolloutStopped = define("RolloutStopped", Problem, "An association's rollout stopped",
 		"the last change of association {name} is not in effect: {cause}", "fleet state history {name}")
+	RolloutOfRunbookFailed = RolloutStopped.variant("the last run of association {name} failed: {cause}",
+		RolloutStopped.Remedy)
 	RolloutWaiting = define("RolloutWaiting", Problem, "An association's rollout cannot start",
 		"the rollout of association {name} cannot start: {cause}", AssociationCannotRun.Remedy)
 	RolloutLacksCanary = RolloutWaiting.variant(RolloutWaiting.Text, "bring a canary host online, or update the association to use other canaries")
