@@ -274,6 +274,9 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	if len(row.More) > 0 && r.step.Features() < entry.ChangeLevel {
 		return errors.New("the feature level does not support several requests in one entry")
 	}
+	if row.Attestation != nil && (len(row.More) > 0 || len(row.Proof) > 0) {
+		return errors.New("a request that voters signed cannot also have an operator's proof")
+	}
 
 	for _, part := range row.Parts() {
 		if err := r.loadDefinePart(part); err != nil {
@@ -290,6 +293,10 @@ func (r *restorer) loadDefinePart(row *state.DefineRequest) error {
 	}
 	if row.Stamp > r.step.LastStamp() {
 		return errors.New("the request is newer than the snapshot's last entry")
+	}
+
+	if row.Attestation != nil {
+		return r.loadParameterEffect(row)
 	}
 
 	p, err := identity.ParseProof(row.Proof)

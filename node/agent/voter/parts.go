@@ -86,6 +86,7 @@ func (v *Voter) newScheduler() (s *scheduler.Scheduler, t *triggers.Triggers) {
 	})
 	s.Versions = v.referenceVersions
 	s.Platform = v.facts.Platform
+	s.PatchStates = v.patchStates
 
 	t = triggers.New(v, triggers.Config{
 		Visible:  scope.TriggerEvents,

@@ -186,7 +186,7 @@ func (r *route) destinations(c *fleet.Command) (none notification.Destinations) 
 		return none
 	}
 	e := r.store.Execution(c.Execution)
-	if e == nil {
+	if e == nil || e.Type == fleet.RunbookType { // a runbook's step puts its own in the command
 		return notification.ParseDestinations(c.Destinations)
 	}
 

@@ -152,6 +152,8 @@ func (d *Draft) dryRun(ctx context.Context, unstored func(ssm.Use) bool) (map[fl
 	switch {
 	case d.a.Script != "":
 		return nil, errors.New("the script has no check mode")
+	case d.a.Runbook != "":
+		return nil, errors.New("a runbook has no check mode")
 	case d.a.Patch != "" || d.patches:
 		// Voters would treat the command as a patch run.
 		return nil, errors.New("patching has its own preview: fleet patch scan")
