@@ -153,17 +153,14 @@ func (p *port) readPackets() {
 		}
 
 		source := sourceOf(from)
-		sender, member := p.memberAt(source)
-		blame := func() {
-			if member {
-				p.offenders.note(sender, time.Now())
-			}
-		}
+		sender, isMember := p.memberAt(source)
 
 		// Apply the rate limit first, so that excess packets are not decrypted.
-		if !sources.take(source, member, time.Now()) {
+		if !sources.take(source, isMember, time.Now()) {
 			p.counts.packetsOver.Add(1)
-			blame()
+			if isMember {
+				p.offenders.note(sender, time.Now())
+			}
 			continue
 		}
 		plain, err := p.keys.Load().open(buf[:n])
@@ -174,8 +171,8 @@ func (p *port) readPackets() {
 		p.counts.packetsOpened.Add(1)
 
 		plain, refused := p.filterPacket(plain)
-		if refused {
-			blame()
+		if refused && isMember {
+			p.offenders.note(sender, time.Now())
 		}
 		if plain == nil {
 			continue
@@ -192,6 +189,8 @@ func (p *port) readPackets() {
 // filterPacket returns the valid messages of a decrypted packet, or nil if there are none. It also
 // reports whether the filter rejected the packet or any message in it.
 func (p *port) filterPacket(plain []byte) (valid []byte, refused bool) {
+	// The filter reports each message that it drops only through its callback. p.filter is shared
+	// with the streams, so this packet gets a filter of its own.
 	filter := messageFilter{self: p.filter.self, refuse: func() {
 		p.filter.refuse()
 		refused = true
@@ -220,7 +219,7 @@ func (p *port) acceptStreams() {
 			continue
 		}
 
-		s := p.track(conn, true)
+		s := p.track(conn, inboundStream)
 		if s == nil {
 			p.counts.streamsRefused.Add(1)
 			_ = conn.Close() // over the limit
@@ -238,8 +237,17 @@ func (p *port) pause() {
 	sleep.For(p.ctx, readPause)
 }
 
+// Values for the inbound parameter of track.
+const (
+	inboundStream  = true
+	outboundStream = false
+)
+
 // track wraps and registers a connection. It returns nil if the stream limit is reached or the
 // port has stopped.
+//
+// An inbound stream is counted here. For an outbound one, the caller must already hold one of
+// p.slots, which the stream releases when it is closed.
 func (p *port) track(conn net.Conn, inbound bool) *stream {
 	s := &stream{
 		Conn:  conn,
@@ -340,10 +348,13 @@ func (p *port) DialTimeout(addr string, _ time.Duration) (net.Conn, error) {
 func (p *port) DialAddressTimeout(addr memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, timeout)
 	defer cancel()
-	seed := Seed{Node: fleet.NodeID(addr.Name), Address: addr.Addr}
+
+	// memberlist also dials members during a join. Only the placeholder stands for the seed.
+	node := fleet.NodeID(addr.Name)
 	joining := p.join.Load()
-	if addr.Addr != placeholder || joining == nil || joining.seed.Node != seed.Node {
-		return p.dial(ctx, seed)
+	forJoin := addr.Addr == placeholder && joining != nil && joining.seed.Node == node
+	if !forJoin {
+		return p.dial(ctx, Seed{Node: node, Address: addr.Addr})
 	}
 
 	stop := context.AfterFunc(joining.ctx, cancel)
@@ -367,7 +378,7 @@ func (p *port) dial(ctx context.Context, to Seed) (net.Conn, error) {
 		<-p.slots
 		return nil, err
 	}
-	s := p.track(conn, false)
+	s := p.track(conn, outboundStream)
 	if s == nil {
 		<-p.slots
 		_ = conn.Close() // the port has stopped

@@ -209,18 +209,20 @@ func (b *Book) neighbours() []fleet.NodeID {
 		return last.ids
 	}
 
-	type drawn struct {
+	// Rank the hosts by a hash of both IDs, and take the lowest. Unlike a random choice, that gives
+	// the same hosts each time, so the saved addresses do not have to be rewritten.
+	type rankedHost struct {
 		id   fleet.NodeID
 		rank fleet.Digest
 	}
-	var all []drawn
+	var all []rankedHost
 	voters := b.cfg.Self.Voters()
 	for _, id := range b.Others() {
 		if !slices.Contains(voters, id) {
-			all = append(all, drawn{id, fleet.Sum([]byte(b.cfg.Self.ID() + id))})
+			all = append(all, rankedHost{id: id, rank: fleet.Sum([]byte(b.cfg.Self.ID() + id))})
 		}
 	}
-	slices.SortFunc(all, func(a, b drawn) int { return bytes.Compare(a.rank[:], b.rank[:]) })
+	slices.SortFunc(all, func(a, b rankedHost) int { return bytes.Compare(a.rank[:], b.rank[:]) })
 
 	var ids []fleet.NodeID
 	for _, d := range all[:min(MaxNeighbors, len(all))] {
@@ -277,8 +279,11 @@ func (b *Book) NoteSourceAddress(peer identity.Peer) {
 	var port uint16
 	for _, addr := range b.Of(peer.Node) {
 		known, err := netip.ParseAddrPort(addr)
-		if err == nil && known.Addr() == from.Unmap() {
-			return
+		if err != nil {
+			continue // a hostname
+		}
+		if known.Addr() == from.Unmap() {
+			return // the source is already a candidate
 		}
 		port = max(port, known.Port())
 	}
@@ -365,6 +370,11 @@ func (b *Book) otherFamily() []string {
 }
 
 // routeDestinations returns the destinations whose routes are used to detect this host's address.
+// The first one with a route decides, so they are in order of preference:
+//
+//  1. The other voters' addresses in the registry, IPv4 before IPv6.
+//  2. For voters without one, the addresses that this host remembers.
+//  3. The default route.
 func (b *Book) routeDestinations() []string {
 	var registered, remembered []string
 	for _, id := range b.cfg.Self.Voters() {

@@ -1,5 +1,10 @@
 // Package addresswatch detects changes of this host's address, announces them if the host is a
 // voter, and asks the quorum to update the registry.
+//
+// The address is kept in two places: in the registry, which only the quorum can change, and in the
+// host's node record, a signed statement that the host passes to its peers. An ordinary host gets
+// a new record when the quorum commits its address. A voter signs its own, because there may be no
+// quorum until the other voters have found it again.
 package addresswatch
 
 import (
@@ -78,19 +83,21 @@ func (w *Watcher) DetectMove(ctx context.Context) {
 
 // Run polls this host's address and publishes changes.
 func (w *Watcher) Run(ctx context.Context) error {
-	var last string
+	var previousReading string
 	var retryAt time.Time // earliest time of the next commit attempt
 	for {
 		if w.cfg.Advertise == "" {
 			at := w.cfg.Addresses.FindAddress(ctx)
 			changed := at != "" && at != w.cfg.Addresses.Address()
 			// Require two equal readings, to ignore the gap between DHCP leases.
-			if changed && at == last {
+			if changed && at == previousReading {
 				w.move(at)
 			}
-			last = at
+			previousReading = at
 		}
 
+		// Peers accept a voter's announcement only if it signed the record itself. So also replace a
+		// current record that the leader signed, such as the one that comes with a new certificate.
 		if m := w.cfg.Member(); m != nil && w.cfg.Self.Votes() {
 			usable := w.cfg.Credentials.RecordCurrent() && w.cfg.Credentials.SignedRecord()
 			if !usable {
@@ -155,7 +162,7 @@ func (w *Watcher) commitAddress(ctx context.Context) error {
 		Fleet:   w.cfg.Self.Fleet(),
 		Node:    w.cfg.Self.ID(),
 		Address: w.cfg.Addresses.Address(),
-		Epoch:   uint32(w.cfg.View.FleetNow().Unix()),
+		Epoch:   uint32(w.cfg.View.FleetNow().Unix()), // must exceed that of the previous change
 	}, w.cfg.Self.Key())
 	if err != nil {
 		return err
@@ -164,14 +171,18 @@ func (w *Watcher) commitAddress(ctx context.Context) error {
 	var failures []error
 	for _, voter := range w.cfg.Self.Voters() {
 		resp, err := rpc.MethodChangeAddress.Call(ctx, w.cfg.RPC, rpc.QuorumHost(voter), &rpc.ChangeAddressRequest{Change: change})
-		if err == nil {
-			if !w.cfg.Self.Votes() || !w.cfg.Credentials.RecordCurrent() { // peers accept only a self-signed record from a voter
-				w.cfg.Credentials.SetRecord(resp.NodeRecord)
-			}
-			w.cfg.Logger.Info("address change committed", "addr", w.cfg.Addresses.Address())
-			return nil
+		if err != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", w.cfg.View.DisplayName(voter), err))
+			continue
 		}
-		failures = append(failures, fmt.Errorf("%s: %w", w.cfg.View.DisplayName(voter), err))
+
+		// The leader signed the record in the response, so a voter prefers its own; see Run.
+		keepsOwnRecord := w.cfg.Self.Votes() && w.cfg.Credentials.RecordCurrent()
+		if !keepsOwnRecord {
+			w.cfg.Credentials.SetRecord(resp.NodeRecord)
+		}
+		w.cfg.Logger.Info("address change committed", "addr", w.cfg.Addresses.Address())
+		return nil
 	}
 	return errors.Join(failures...)
 }

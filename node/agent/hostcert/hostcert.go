@@ -1,4 +1,8 @@
 // Package hostcert renews the certificate and the node record of this host.
+//
+// The certificate authenticates the host's connections. The node record is a signed statement of its
+// ID and address, for gossip. Both are signed by a voter's issuing key, and trust.json lists the
+// issuing keys that hosts accept.
 package hostcert
 
 import (
@@ -73,9 +77,11 @@ func (c *Credentials) Run(ctx context.Context) error {
 	case <-c.cfg.Life.Ready():
 	}
 
-	wait := time.Duration(0)
+	wait := time.Duration(0) // the first check is immediate
 	for {
 		changed := c.cfg.Trust.TrustChanged()
+
+		// A new trust.json restarts the wait. Shorten it if necessary, unless it is short already.
 		renewsSoon := wait <= renewRetry
 		if !renewsSoon && !c.cfg.Self.Trust().Issuer(c.IssuedBy(), c.cfg.Now()) {
 			// The certificate's issuer is no longer trusted. Voters accept it for a short grace period;
@@ -272,7 +278,8 @@ func (c *Credentials) SignOwnRecord(m *raftmember.Member) error {
 		return fleet.Errorf(fleet.Unavailable, "the issuing key of this host is not in trust.json")
 	}
 
-	// Peers keep the record with the higher epoch, and reject epochs far in the future.
+	// The signing time in seconds becomes the record's epoch. Peers keep the record with the higher
+	// epoch, so move past the previous one, but by only a second: they reject epochs far in the future.
 	if held := c.record.Load(); held != nil {
 		previous, err := c.records.Verify(*held, c.cfg.Self.Trust(), at)
 		if err == nil && int64(previous.Epoch) >= at.Unix() {
@@ -319,6 +326,8 @@ func (c *Credentials) Verify(record []byte) (identity.NodeRecord, error) {
 // SignedRecord reports whether this voter's node record is signed by its own issuing key.
 // Peers accept only such a record from an unauthenticated sender. The record that comes with a
 // new certificate or a committed address is signed by the leader's key.
+//
+// The host must have a record: check RecordCurrent first.
 func (c *Credentials) SignedRecord() bool {
 	r, err := c.Verify(*c.record.Load())
 	return err == nil && SignedItself(c.cfg.Self.Trust(), &r)

@@ -9,6 +9,9 @@
 // Forced recovery is different. The new epoch has no change to complete, and two former voters that
 // come back would form a majority according to their own logs. So a host leaves the quorum as soon
 // as it learns of a newer epoch that omits it, and checks with other hosts at startup.
+//
+// A host is fenced while it has a voter's keys and log but must not use them, because its Raft store
+// was rejected or its disk is full. It then runs as a plain agent, and Role.Fenced has the reason.
 package membership
 
 import (
@@ -104,10 +107,11 @@ func (ms *Manager) leaveQuorum(why string) error {
 		return nil
 	}
 
-	// If this host's log still lists it as the only voter, a competing restore replaced it.
-	own := m.Store().Trust()
-	wasRestored := own != nil && own.Epoch > quorumrole.FirstEpoch
-	if wasRestored && slices.Equal(own.VoterIDs(), []fleet.NodeID{ms.cfg.Self.ID()}) {
+	// A restore starts a new epoch with the restoring host as the only voter. If this host's own log
+	// still shows that state, nobody demoted it: a competing restore on another host replaced it.
+	trustInLog := m.Store().Trust()
+	wasRestored := trustInLog != nil && trustInLog.Epoch > quorumrole.FirstEpoch
+	if wasRestored && slices.Equal(trustInLog.VoterIDs(), []fleet.NodeID{ms.cfg.Self.ID()}) {
 		why = quorumrole.FencedText(ms.cfg.Self.Trust())
 	}
 
@@ -153,27 +157,28 @@ func (ms *Manager) RecoveredWithout() bool {
 
 // refreshTrustAtStartup asks other hosts for a trust.json that replaces before, for up to fenceTime.
 func (ms *Manager) refreshTrustAtStartup(before *identity.Trust) {
-	others := ms.cfg.Self.Voters()
-	if len(others) == 1 {
+	voters := ms.cfg.Self.Voters()
+	if len(voters) == 1 {
 		// A sole voter asks the former voters, whose issuing keys trust.json still lists.
-		for _, i := range before.Issuers {
-			others = append(others, i.Node)
+		for _, issuer := range before.Issuers {
+			voters = append(voters, issuer.Node)
 		}
 	}
-	slices.Sort(others)
+	slices.Sort(voters)
+	voters = slices.Compact(voters)
 
 	ctx, cancel := context.WithTimeout(ms.cfg.Life.Context(), fenceTime)
 	defer cancel()
 
 	var wg sync.WaitGroup
-	hosts := slices.DeleteFunc(ms.cfg.Addresses.Others(), before.HasVoter)
+	nonVoters := slices.DeleteFunc(ms.cfg.Addresses.Others(), before.HasVoter)
 	wg.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, fenceTime/3) // do not wait long: some hosts are usually offline
 		defer cancel()
-		ms.cfg.Exchange.SwapWithSome(ctx, hosts)
+		ms.cfg.Exchange.SwapWithSome(ctx, nonVoters)
 	})
 
-	for _, id := range slices.Compact(others) {
+	for _, id := range voters {
 		if id == ms.cfg.Self.ID() {
 			continue
 		}
@@ -252,15 +257,19 @@ func (ms *Manager) InstallQuorum(_ context.Context, req *rpc.InstallQuorumReques
 	}
 
 	ms.cfg.Logger.Info("quorum certificate renewed", "until", cert.Leaf.NotAfter)
-	if issuer == enrollment.Issuer {
-		renewed, err := ms.cfg.Self.Dir().LoadIssuer()
-		if err != nil {
-			return err
-		}
-		m.Member.SetIssuer(renewed)
-		return nil
+	if issuer == enrollment.NextIssuer {
+		// The issuing key is being rotated, and the member switches once trust.json lists the new
+		// key. If this request is a retry, that may be the case already.
+		return m.Member.FollowIssuer(ms.cfg.Self.Trust())
 	}
-	return m.Member.FollowIssuer(ms.cfg.Self.Trust()) // on a retry, trust.json may already list the new key
+
+	// The issuing key is unchanged, so its new certificate can be used at once.
+	renewed, err := ms.cfg.Self.Dir().LoadIssuer()
+	if err != nil {
+		return err
+	}
+	m.Member.SetIssuer(renewed)
+	return nil
 }
 
 // checkCertificates verifies that the root key issued both certificates for keys on this host, and
@@ -298,6 +307,7 @@ func (ms *Manager) installCertificates(req *rpc.InstallQuorumRequest, issuer str
 
 // prepareNewMember creates the files that a host needs before it joins the quorum.
 func (ms *Manager) prepareNewMember() error {
+	// A new member gets its state from the leader alone, so the other voters have to confirm it.
 	if !ms.cfg.Role.IsVoterBy(ms.cfg.Self.Trust()) {
 		if err := crosscheck.BeginUnconfirmed(ms.cfg.Self.File(crosscheck.UnconfirmedFile), ms.cfg.Self.Trust()); err != nil {
 			return err
@@ -322,7 +332,8 @@ func (ms *Manager) startNewMember() error {
 	}
 	ms.cfg.Role.Retired.Store(nil)
 
-	if err := ms.startMember(true); err != nil {
+	const fresh = true
+	if err := ms.startMember(fresh); err != nil {
 		// A host that remains fenced must not present a quorum certificate.
 		if ms.cfg.Role.Fenced.Load() != nil {
 			ms.cfg.Self.SetQuorumCert(nil)
@@ -388,7 +399,8 @@ func (ms *Manager) VoteWhenThereIsSpace() {
 // ResumeMember starts the quorum services from the Raft store, or fences the host if the store
 // cannot be trusted.
 func (ms *Manager) ResumeMember() error {
-	err := ms.startMember(false)
+	const fresh = false
+	err := ms.startMember(fresh)
 	if refused, ok := errors.AsType[*voter.RefusedStoreError](err); ok {
 		ms.cfg.Role.Fence(refused.Err)
 		return nil
