@@ -59,21 +59,31 @@ func (s *Server) logResult(c *apicall.Call, began time.Time, err error) {
 		line = append(line, "parent", c.Caller.Parent)
 	}
 
+	// Changes and guarded reads need an explicit permission, and are worth an info line. So is a
+	// denial, or a signed change that was rejected for any reason. The rest is only for debugging.
+	privileged := c.Op.Class.Granted()
 	kind := fleet.KindOf(err)
 	refused := c.Op.Class == ops.Signed || kind == fleet.Denied || kind == fleet.Unauthenticated
+
 	switch {
-	case err == nil && c.Op.Class.Granted():
+	case err == nil && privileged:
 		s.cfg.Logger.Info("operation done", line...)
 	case err == nil:
 		s.cfg.Logger.Debug("operation", line...)
 	case kind == fleet.Other && c.Request.Context().Err() == nil:
 		// The client gets only "internal error", so this line is the one record of the cause.
 		s.cfg.Logger.Error("operation failed", append(line, "err", err)...)
-	case refused && s.refusalLogRate.Take(c.Caller.QuotaKey, began) == 0:
+	case refused && s.takeRefusalLogToken(c, began):
 		s.cfg.Logger.Info("operation refused", append(line, "err", err)...)
 	default:
 		s.cfg.Logger.Debug("operation", append(line, "err", err)...)
 	}
+}
+
+// takeRefusalLogToken counts a refusal against the caller's refusalRate, and reports whether to log it.
+func (s *Server) takeRefusalLogToken(c *apicall.Call, now time.Time) bool {
+	wait := s.refusalLogRate.Take(c.Caller.QuotaKey, now)
+	return wait == 0
 }
 
 // run authorizes a request and calls its handler. It converts a handler panic to an error.
@@ -84,17 +94,24 @@ func (s *Server) run(c *apicall.Call, r route) (err error) {
 		}
 	}()
 
-	// The body of an upload has no names, so its digest is its target in the audit trail.
-	if r.time == upload {
+	// r.time is the operation's timeout, or a marker for a handler that sets its own deadlines
+	// because it streams its response or its request body.
+	isUpload := r.time == upload
+	hasTimeout := !isUpload && r.time != stream
+
+	// The audit trail normally takes a request's target from the names in its body. An upload has
+	// none, so its digest is used.
+	if isUpload {
 		if d, err := fleet.ParseDigest(c.Header.Get(client.DigestHeader)); err == nil {
 			c.SetTarget(d.String())
 		}
 	}
 
 	if err := c.Authorize(c.Request.Context()); err != nil {
-		// A denial counts against the rate too, but stays a denial for the audit trail.
+		// A denied request counts against the rate limit too. Even over the limit, return the
+		// denial, so that the audit trail records it as one.
 		withinRate := s.checkRate(c.Caller) == nil
-		if withinRate && r.time != upload {
+		if withinRate && !isUpload {
 			// Read the body only to log the request's target.
 			c.Body, _ = io.ReadAll(http.MaxBytesReader(c.Writer.ResponseWriter, c.Request.Body, maxBody))
 		}
@@ -104,7 +121,7 @@ func (s *Server) run(c *apicall.Call, r route) (err error) {
 	if err := s.checkRate(c.Caller); err != nil {
 		return err
 	}
-	if r.time != upload {
+	if !isUpload {
 		if err := readBody(c); err != nil {
 			return err
 		}
@@ -117,7 +134,7 @@ func (s *Server) run(c *apicall.Call, r route) (err error) {
 	}
 	defer c.ReleaseSlot()
 
-	if r.time != stream && r.time != upload {
+	if hasTimeout {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, r.time)
 		defer cancel()

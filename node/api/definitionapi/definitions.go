@@ -98,14 +98,17 @@ func definitionPage(c *apicall.Call, store *state.Store, req *fleet.DescribeDefi
 	}
 
 	result := &fleet.DescribeDefinitionsResult{Definitions: []fleet.DefinitionView{}}
+
+	// On the first page, tell an older client about the definitions that it cannot ask for.
 	if level, known := c.DeclaredLevel(); known && req.NextToken == "" {
 		result.Unsupported = unsupportedDefinitions(store, c.Scope, level)
 	}
 
+	const noLimit = 0 // some are skipped below, so the store cannot tell how many fill a page
 	bytes := 0
-	for _, d := range store.Definitions(req.Type, req.Path, after, 0) {
-		v := d.Select("")
-		if v == nil || !c.Scope.SeesDefinition(d.Type, d.Name) || cannotList(c, store, d, v) {
+	for _, d := range store.Definitions(req.Type, req.Path, after, noLimit) {
+		v := d.Select("") // the default version
+		if v == nil || !c.Scope.SeesDefinition(d.Type, d.Name) || breaksOldClient(c, store, d, v) {
 			continue
 		}
 
@@ -133,17 +136,18 @@ func viewOfDefinition(store *state.Store, d *fleet.Definition, v *fleet.Definiti
 	return view
 }
 
-// cannotList reports whether a version is a baseline that no host uses, and the caller is older than
-// release 0.4.0. It would fail to parse the baseline, and could then not patch any host.
-func cannotList(c *apicall.Call, store *state.Store, d *fleet.Definition, v *fleet.DefinitionVersion) bool {
-	if d.Type != "Baseline" || c.Header.Get(client.LevelHeader) != "" {
+// breaksOldClient reports whether a version must be left out of a list for a client before release
+// 0.4.0. Such a client cannot parse a baseline for an operating system that fleet does not patch,
+// and would then fail to patch any host. No host uses that baseline, so it is safe to omit.
+func breaksOldClient(c *apicall.Call, store *state.Store, d *fleet.Definition, v *fleet.DefinitionVersion) bool {
+	if d.Type != "Baseline" || c.Header.Get(client.LevelHeader) != "" { // only newer clients send the header
 		return false
 	}
 	b, err := definition.ParseBaseline(store.DefinedContent(v.Content))
 	return err == nil && !definition.Patchable(b.OperatingSystem)
 }
 
-// grantStatus returns DefinitionView.GrantStatus.
+// grantStatus returns whether a grant is active or dormant, or "" unless v is the newest version of one.
 func grantStatus(store *state.Store, d *fleet.Definition, v *fleet.DefinitionVersion) string {
 	switch {
 	case d.Type != fleet.GrantType || v.Removed || v.N != d.Newest().N:
@@ -159,7 +163,9 @@ func grantStatus(store *state.Store, d *fleet.Definition, v *fleet.DefinitionVer
 // this list its export would look complete.
 func unsupportedDefinitions(store *state.Store, s *scope.Scope, level uint32) (all []fleet.UnsupportedDefinition) {
 	for _, t := range definition.Types {
-		if t.Level <= level || t.Dir == "" {
+		knownToClient := t.Level <= level
+		exportable := t.Dir != ""
+		if knownToClient || !exportable {
 			continue
 		}
 

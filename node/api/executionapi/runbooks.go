@@ -94,6 +94,8 @@ func (h *Handlers) addRunbookContent(sc *scope.Scope, v state.View, view *fleet.
 	view.Steps = len(book.Steps)
 	view.Triggers = len(book.Triggers)
 
+	// A run normally has the permissions of the operator who starts it. It has those of the runbook's
+	// owner if a trigger starts it, or if the runbook is delegated: owned by a service account.
 	now := h.FleetTime().UnixNano()
 	runsAsOwner := view.Delegated || view.Triggers > 0
 	if runsAsOwner {
@@ -102,6 +104,7 @@ func (h *Handlers) addRunbookContent(sc *scope.Scope, v state.View, view *fleet.
 		}
 	}
 	if view.Triggers > 0 {
+		// Point out the triggers whose events the owner may not read.
 		if owner, err := v.ActiveOwner(version, now); err == nil {
 			view.Notes = scope.New(sc.Store, owner).UnreadableTriggers(book.Triggers)
 		}
@@ -183,21 +186,30 @@ func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	view.Run.Variables = engine.FormatRunValues(e.Run, asVariable)
 	view.Run.Outputs = engine.FormatRunValues(e.Run, asOutput)
 
+	// Once formatted, a list with one item looks like a string, so tell the client which are lists.
 	for _, v := range e.Run.Values {
 		if isList := strings.HasPrefix(v.JSON, "["); isList {
 			view.Run.Lists = append(view.Run.Lists, v.Name)
 		}
 	}
 
+	addStepOutputs(view, e)
+}
+
+// addStepOutputs gives each step of a run the values that are stored as STEP.NAME.
+func addStepOutputs(view *fleet.ExecutionView, e *state.Execution) {
 	// A step can run several times. The stored outputs belong to its latest run.
 	seen := map[string]bool{}
 	for i := range slices.Backward(view.Steps) {
 		step := &view.Steps[i]
 		hasOutputs := step.Status.Final() || step.Action == runbook.ActionLoop
-		if hasOutputs && !seen[step.Task] {
-			seen[step.Task] = true
-			step.Outputs = engine.FormatRunValues(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") })
+		if !hasOutputs || seen[step.Task] {
+			continue
 		}
+		seen[step.Task] = true
+
+		asStepOutput := func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") }
+		step.Outputs = engine.FormatRunValues(e.Run, asStepOutput)
 	}
 }
 
@@ -214,7 +226,7 @@ func approvalView(sc *scope.Scope, e *state.Execution, in engine.Input, detailed
 		return view
 	}
 	view.Obstacle = err.Error()
-	if sc.All {
+	if sc.All { // the caller may read everything
 		return view
 	}
 

@@ -17,6 +17,13 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// The fleet's warnings have four sources: this voter itself, the quorum's members, the hosts'
+// heartbeats, and standing work. Standing work is whatever acts or grants access unattended, such
+// as maintenance windows, grants and backup schedules.
+//
+// An operator can silence a warning, which moves it to a separate list. A caller whose roles have
+// limits (scope.Scope.All is false) gets only the warnings about what they may read.
+
 // Warnings returns the warnings that GetStatus gives an administrator, from a snapshot of this voter's state.
 func (h *Handlers) Warnings(ctx context.Context, store *state.Store) (fleet.WarningList, error) {
 	sc := scope.Unlimited(store)
@@ -92,6 +99,8 @@ func (h *Handlers) standingWarnings(ctx context.Context, sc *scope.Scope) (all [
 			if !sc.SeesWork(work, h.Now().UnixNano()) {
 				break
 			}
+
+			// Silenced warnings do not count toward the limit, or they would crowd out the others.
 			silenced := silences.Hide(w)
 			if !silenced {
 				counts[w.Code]++
@@ -133,27 +142,27 @@ func memberWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning 
 	servers := slices.DeleteFunc(slices.Clone(cluster.Quorum.Servers), hidden)
 
 	for _, server := range servers {
-		if server.Reachable {
+		switch {
+		case server.Reachable:
 			left := server.Expires.Sub(cluster.Now)
 			if !server.Expires.IsZero() && left < statewriter.CertificateWarning {
 				all = append(all, statewriter.CertificateExpiryWarning(clusterview.HostName(store, server.ID), left))
 			}
-			continue
+		case slices.Contains(cluster.Seen[server.ID].Warnings, fleet.WarnQuorumStore):
+			// Its agent has reported why it does not vote: its Raft store is unusable.
+			all = append(all, warning.OtherStoreRefused.With(store.NodeName(server.ID)))
+		default:
+			all = append(all, warning.VoterUnreachable.With(store.NodeName(server.ID)))
 		}
-		name := store.NodeName(server.ID)
-		if slices.Contains(cluster.Seen[server.ID].Warnings, fleet.WarnQuorumStore) {
-			all = append(all, warning.OtherStoreRefused.With(name))
-			continue
-		}
-		all = append(all, warning.VoterUnreachable.With(name))
 	}
 
 	newest := uint32(0)
 	for _, server := range cluster.Quorum.Servers {
 		newest = max(newest, server.Level)
 	}
+	const unknownLevel = 0 // of an unreachable member
 	for _, server := range servers {
-		if server.Level == 0 || server.Level == newest {
+		if server.Level == unknownLevel || server.Level == newest {
 			continue
 		}
 		name := store.NodeName(server.ID)
@@ -193,8 +202,8 @@ func cloneWarning(cluster *clusterview.View, n *fleet.Node, clones []string) fle
 	return warning.OtherCloned.With(n.Name, n.ID, addresses)
 }
 
-// hostWarnings returns the warnings that hosts reported in heartbeats. It skips codes that are
-// already in the list own. A host with a silence of its own is listed apart from the others.
+// hostWarnings returns the warnings that hosts reported in heartbeats. It skips the codes in own,
+// which has this voter's warnings.
 func hostWarnings(cluster *clusterview.View, nodes []*fleet.Node, own []fleet.Warning, silences warning.Silences) []fleet.Warning {
 	var all []fleet.Warning
 	for _, n := range nodes {
@@ -204,15 +213,18 @@ func hostWarnings(cluster *clusterview.View, nodes []*fleet.Node, own []fleet.Wa
 	}
 	all = append(all, unstableWarnings(cluster, nodes)...)
 
-	known := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true} // codes that are already reported
+	// Clones are reported above, and unusable Raft stores by memberWarnings.
+	alreadyReported := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true}
 	for _, w := range own {
-		known[w.Code] = true
+		alreadyReported[w.Code] = true
 	}
 
-	hosts := map[string][]string{}
+	// Hosts with the same code share one warning. A host with a silence of its own gets a separate
+	// one, so that the silence hides only that host.
+	hosts := map[string][]string{} // names by code
 	for _, n := range nodes {
 		for _, code := range cluster.Seen[n.ID].Warnings {
-			if known[code] {
+			if alreadyReported[code] {
 				continue
 			}
 			silencesHost := func(s fleet.Silence) bool { return s.Code == code && s.Subject == n.Name }
