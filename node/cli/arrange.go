@@ -19,9 +19,9 @@ import (
 type line struct {
 	warnings []string // see checkSeparateValue
 
-	path  []*cli.Command
-	flags []string
-	rest  []string
+	path  []*cli.Command // the command and its subcommands, such as node and ls
+	flags []string       // each as --name or --name=value, with its long name
+	rest  []string       // the arguments
 	help  bool
 
 	helpAll bool   // "fleet help all"
@@ -39,6 +39,11 @@ func (l *line) args() []string {
 // double dash is an argument. For run, once flags have selected the hosts, so is everything
 // from the first word of the remote command, because later flags belong to that command.
 // Unknown commands and flags are reported here, with suggestions.
+//
+// urfave/cli needs this, because it stops reading flags at the first argument. For example:
+//
+//	typed:    fleet node show web1 -o json
+//	arranged: fleet node show --output=json -- web1
 func arrange(tree []*cli.Command, args []string) (*line, error) {
 	l := &line{}
 	below, err := l.addArgs(tree, args)
@@ -92,7 +97,7 @@ func (l *line) addArgs(tree []*cli.Command, args []string) ([]*cli.Command, erro
 				i++
 			}
 
-		case below != nil:
+		case below != nil: // the command is not complete yet
 			next, err := l.addCommandWord(below, arg)
 			if err != nil {
 				return nil, err
@@ -241,6 +246,7 @@ func (l *line) checkFlags() error {
 	return nil
 }
 
+// unknownFlag returns the error for arg, whose flag is name, with a hint about the likely mistake.
 func unknownFlag(l *line, arg, name string) error {
 	typed, _, _ := strings.Cut(arg, "=") // the value may be a secret
 	err := cmdenv.Usagef("%s has no flag %q", l.name(), typed)
@@ -252,15 +258,16 @@ func unknownFlag(l *line, arg, name string) error {
 			known = append(known, f.Names()[0])
 		}
 
-		if c.Name == "exec" && len(l.rest) > 1 {
+		if c.Name == "exec" && len(l.rest) > 1 { // fleet exec web1 ls -l
 			return err.WithHint("put -- before the program: fleet exec %s -- %s %s ...",
 				cmdenv.ShellWord(l.rest[0]), cmdenv.ShellWord(l.rest[1]), typed)
 		}
 		isNumber := strings.Trim(name, "0123456789.") == ""
-		if isNumber && c.Name != "run" {
+		if isNumber && c.Name != "run" { // fleet param put /app/offset -5
 			return err.WithHint("put -- before an argument that starts with a dash")
 		}
-		if c.Name == "run" && len(l.path) == 1 && nodeset.Nearest(known, name) == "" {
+		isFleetRun := c.Name == "run" && len(l.path) == 1 // not "fleet runbook run"
+		if isFleetRun && nodeset.Nearest(known, name) == "" {
 			return err.WithHint("put the remote command after --: fleet run --all -- uname -r")
 		}
 	}
@@ -277,7 +284,9 @@ func dashNotes(args []string) (notes []string) {
 		if arg == "--" {
 			break
 		}
-		if name, _, _ := strings.Cut(arg, "="); strings.IndexAny(name, "\u2013\u2014") == 0 {
+		const enDash, emDash = "\u2013", "\u2014"
+		name, _, _ := strings.Cut(arg, "=")
+		if strings.HasPrefix(name, enDash) || strings.HasPrefix(name, emDash) {
 			notes = append(notes, fmt.Sprintf("%.40q starts with an en or em dash and is not read as a flag; retype it with hyphens (--)", name))
 		}
 	}

@@ -167,14 +167,14 @@ func operatorLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 // writeOperators writes the table of operators. UNTIL and ROLES appear only if some operator has them.
 func writeOperators(env *cmdenv.Env, w io.Writer, list []fleet.OperatorView, former bool) {
-	ends := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })
+	anyExpires := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })
 	showRoles := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return len(o.Roles) > 0 })
 
 	head := []string{"NAME", "MAY", "SINCE"}
 	switch {
 	case former:
 		head = append(head, "ENDED")
-	case ends:
+	case anyExpires:
 		head = append(head, "UNTIL")
 	}
 	head = append(head, "KEY")
@@ -188,9 +188,9 @@ func writeOperators(env *cmdenv.Env, w io.Writer, list []fleet.OperatorView, for
 		switch {
 		case former:
 			row = append(row, display.Date(o.Ended))
-		case ends && o.Until != 0 && o.Until.Nanos() <= env.Now().UnixNano():
+		case o.Until != 0 && o.Until.Nanos() <= env.Now().UnixNano():
 			row = append(row, "ended "+display.Date(o.Until))
-		case ends:
+		case anyExpires:
 			row = append(row, display.Date(o.Until))
 		}
 
@@ -209,11 +209,13 @@ func writeOperators(env *cmdenv.Env, w io.Writer, list []fleet.OperatorView, for
 
 // keyOption reads --key. The result is nil if --new was given instead.
 func keyOption(c *cli.Context) ([]byte, error) {
-	if (opt.New.Get(c) == "") == (opt.Key.Get(c) == "") {
+	generatesKey := opt.New.Get(c) != ""
+	suppliesKey := opt.Key.Get(c) != ""
+	if generatesKey == suppliesKey {
 		return nil, cmdenv.Usagef("specify exactly one of --key PUBLICKEY and --new FILE").
 			WithHint("run \"fleet login\" on the operator's machine to generate and print a key")
 	}
-	if opt.Key.Get(c) == "" {
+	if generatesKey {
 		return nil, nil
 	}
 	public, err := credentials.ParsePublicKey(opt.Key.Get(c))
@@ -279,10 +281,17 @@ func operatorAdd(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 		if len(req.Roles) > 0 {
-			env.WarningLines(access.Uncapped(c.Context, api, "", fleet.OperatorName(req.Name)))
+			warnOfUncappedRoles(env, c, api, fleet.OperatorName(req.Name))
 		}
 		return nil
 	})
+}
+
+// warnOfUncappedRoles warns if an operator keeps a role for longer than its maximum duration, which
+// limits only leases and logins.
+func warnOfUncappedRoles(env *cmdenv.Env, c *cli.Context, api *client.Client, name fleet.OperatorName) {
+	const anyRole = ""
+	env.WarningLines(access.Uncapped(c.Context, api, anyRole, name))
 }
 
 // addWithRootKey adds an operator through the local agent, without a credential.
@@ -296,7 +305,7 @@ func addWithRootKey(env *cmdenv.Env, c *cli.Context, req fleet.PutOperatorReques
 	if err != nil {
 		return err
 	}
-	env.Sent = true
+	env.Sent = true // later errors are not usage errors
 	return addAndPrint(env, c, by, req)
 }
 
@@ -359,7 +368,7 @@ func operatorPut(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	if len(made.Operator.Roles) > 0 {
-		env.WarningLines(access.Uncapped(c.Context, api, "", name))
+		warnOfUncappedRoles(env, c, api, name)
 	}
 	if len(revoked) > 0 {
 		what := "permissions revoked from %s: %s\n"
@@ -393,7 +402,8 @@ func OperatorRm(env *cmdenv.Env, c *cli.Context) error {
 		return printDependents(env, c, api, names)
 	}
 
-	// The warnings below replace the usual review: they include the standing work, and more.
+	// The client normally previews each change, and warns about the work that it stops. Turn that
+	// off, because warnOfDependents reports the same and more.
 	c.Context = client.WithReviewer(c.Context, nil)
 	if err := warnOfDependents(env, c, api, names); err != nil {
 		return err
@@ -405,9 +415,10 @@ func OperatorRm(env *cmdenv.Env, c *cli.Context) error {
 		}
 	}
 
-	return access.Remove(c.Context, api, names, env.Say, func(name fleet.OperatorName) {
+	warnOfOpenCommands := func(name fleet.OperatorName) {
 		env.WarningLines(access.OpenCommands(c.Context, api, name))
-	})
+	}
+	return access.Remove(c.Context, api, names, env.Say, warnOfOpenCommands)
 }
 
 // warnOfDependents warns about what removing the operators stops. It fails only without a quorum.
@@ -419,7 +430,7 @@ func warnOfDependents(env *cmdenv.Env, c *cli.Context, api *client.Client, names
 		case kind == fleet.NoQuorum:
 			return err
 		case kind == fleet.NotFound || kind == fleet.Denied:
-		// The removal request reports these itself.
+			// The removal request reports these itself.
 		case err != nil:
 			env.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("cannot list what depends on %s: %v", name, err)}})
 		}

@@ -104,27 +104,35 @@ var (
 	}
 )
 
-// asRoleFlags rewrites an error about a rule's fields in terms of the flags.
+// asRoleFlags rewrites an error about a rule's fields in terms of the flags. For example, it turns
+// Labels into --label. It also drops the prefix "rule 1: ", because the flags define only one rule.
 func asRoleFlags(err error) error {
 	usage, ok := errors.AsType[*operator.UsageError](err)
 	if !ok {
 		return err
 	}
-	message := roleField().ReplaceAllStringFunc(strings.TrimPrefix(usage.Message, "rule 1: "), func(field string) string {
+
+	message := strings.TrimPrefix(usage.Message, "rule 1: ")
+	message = roleField().ReplaceAllStringFunc(message, func(field string) string {
 		return cmdenv.FirstOf(roleFieldFlags[field], field)
 	})
 	return &operator.UsageError{Message: message, Hint: usage.Hint}
 }
 
+// givenFlags returns the names of those flags that are set.
+func givenFlags(c *cli.Context, flags ...flagdef.Flag) []string {
+	return slices.DeleteFunc(flagdef.Names(flags...), func(name string) bool { return !c.IsSet(name) })
+}
+
+// checkRoleFlags rejects flags that contradict each other. A role's rules come from exactly one
+// source, which other flags then limit. Only --refresh alone needs none: it uses the stored role.
 func checkRoleFlags(c *cli.Context) error {
-	set := func(flags ...flagdef.Flag) []string {
-		return slices.DeleteFunc(flagdef.Names(flags...), func(name string) bool { return !c.IsSet(name) })
-	}
-	sources := set(opt.May, opt.From, opt.File)
-	limits := set(cmdenv.Opt.Label, opt.Voters, remoterun.Opt.Document, opt.Account, opt.Path, opt.Prefix,
+	sources := givenFlags(c, opt.May, opt.From, opt.File)
+	limits := givenFlags(c, cmdenv.Opt.Label, opt.Voters, remoterun.Opt.Document, opt.Account, opt.Path, opt.Prefix,
 		opt.Approver, opt.Approvals, opt.NoApprovers, opt.Tunnel, opt.MaxDuration, opt.KillAtExpiry)
-	approverSources := set(opt.File, opt.Approver, opt.Approvals)
+	approverSources := givenFlags(c, opt.File, opt.Approver, opt.Approvals)
 	onlyRefresh := opt.Refresh.Get(c) && len(limits) == 0
+	limitsCommands := flagdef.AnySet(c, remoterun.Opt.Document, opt.Account)
 
 	switch {
 	case len(sources) > 1:
@@ -140,7 +148,7 @@ func checkRoleFlags(c *cli.Context) error {
 		return cmdenv.Usagef("--max-duration is empty").WithHint("use a duration such as 2h, or none")
 	case opt.May.IsSet(c) && opt.Refresh.Get(c):
 		return cmdenv.Usagef("--refresh cannot be used with --may, which always pins the current versions")
-	case opt.May.IsSet(c) && opt.Parameter.IsSet(c) && len(set(remoterun.Opt.Document, opt.Account)) == 0:
+	case opt.May.IsSet(c) && opt.Parameter.IsSet(c) && !limitsCommands:
 		return cmdenv.Usagef("--parameter requires --document").WithHint("for stored parameters, use --path")
 	}
 	return nil
@@ -225,6 +233,7 @@ func copiedRole(c *cli.Context, api *client.Client, name string) (role *fleet.Ac
 		return nil, nil, err
 	}
 
+	// from can differ from name and still be the same role, as in --from NAME:VERSION.
 	role = &source.AccessRole
 	if from == name {
 		ifVersion = &source.Version
@@ -277,7 +286,8 @@ func storeRole(env *cmdenv.Env, c *cli.Context, api *client.Client, name string,
 		access.ReviewRoleApprovers(c.Context, api, name, old.Approvers, role.Approvers),
 		access.DroppedLimits(name, old, role))
 
-	// A dry run ends at the change in PutRole (see Env.Previewed), so its warnings cannot wait.
+	// Warnings normally follow the role. In a dry run, PutRole only previews the change and returns an
+	// error that ends the command (see Env.Previewed), so print them now.
 	if cmdenv.Opt.DryRun.Get(c) {
 		env.WarningLines(warnings)
 		warnings = nil
@@ -288,7 +298,8 @@ func storeRole(env *cmdenv.Env, c *cli.Context, api *client.Client, name string,
 		return err
 	}
 	if role.MaxDuration != "" {
-		warnings = append(warnings, access.Uncapped(c.Context, api, name, "")...)
+		const anyOperator = ""
+		warnings = append(warnings, access.Uncapped(c.Context, api, name, anyOperator)...)
 	}
 
 	err = env.Print(c, cmdenv.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {

@@ -74,6 +74,8 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage erro
 	}, 0, -1, join)
 }
 
+// join enrolls this machine. It is safe to repeat: what it does depends on whether the data directory
+// is new, damaged, a clone of another host's, or already enrolled.
 func join(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Rejoin.Get(c) {
 		return rejoin(env, c)
@@ -99,7 +101,8 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 	// A clone can join as a new host, unless it has a copy of the fleet's state.
 	if err := checkCopy(c.Context, env, cfg); err != nil {
 		canReadToken := hasToken || env.InTTY
-		if !enrollment.IsCopy(err) || !canReadToken || enrollment.HasLog(cfg.DataDir) {
+		canJoinAsNew := enrollment.IsCopy(err) && canReadToken && !enrollment.HasLog(cfg.DataDir)
+		if !canJoinAsNew {
 			return err
 		}
 		env.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
@@ -167,6 +170,7 @@ func joinAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, enrolled *en
 		return joinAsNew(env, c, cfg, readToken)
 	}
 
+	// A token identifies its fleet by the hash of the root key.
 	if root := enrolled.Root(); token.Root != fleet.Sum(root[:]) {
 		return enrolled.AlreadyEnrolledError(cfg.DataDir)
 	}
@@ -204,10 +208,14 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 			fmt.Fprintln(env.Err, "the fleet is busy, possibly with other joining hosts; retrying for two minutes")
 		},
 	}
-	env.Sent = true
+	env.Sent = true // later errors are not usage errors
 	r, err := enrollment.Join(c.Context, opts)
-	if refused, ok := errors.AsType[*fleet.Error](err); ok && refused.Code == fleet.CodeNoNodeName && opts.NodeName == "" {
-		// The system's host name is only a fallback, for an activation that has no name.
+
+	// A name in the activation takes precedence over the system's host name. So send that only in a
+	// second attempt, once the voters have reported that the activation has none.
+	refusal, isRefusal := errors.AsType[*fleet.Error](err)
+	needsName := isRefusal && refusal.Code == fleet.CodeNoNodeName
+	if needsName && opts.NodeName == "" {
 		if opts.NodeName, err = setup.NodeName(cfg, env.Hostname); err != nil {
 			return err
 		}
@@ -258,7 +266,7 @@ func wasRemoved(ctx context.Context, env *cmdenv.Env, cfg *config.Config, token 
 		return false, err
 	}
 	if gone == nil {
-		return false, context.Cause(ctx)
+		return false, context.Cause(ctx) // nil, unless the question was interrupted
 	}
 	return true, recordRemoval(ctx, env, cfg, dir, info, gone)
 }
@@ -380,6 +388,7 @@ func isOnlyVoter(cfg *config.Config) bool {
 }
 
 // printRejoinResult prints the state of the host's certificate, and which addresses responded.
+// env.Wording keeps the text of earlier releases for scripts, and gives a terminal the second one.
 func printRejoinResult(env *cmdenv.Env, r *enrollment.Rejoined) {
 	fmt.Fprintf(env.Out, "fleet  %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
 	state := env.Wording("its certificate is renewed when the voters have found each other",

@@ -57,9 +57,10 @@ func status(env *cmdenv.Env, c *cli.Context) error {
 		return cmdenv.Usagef("--strict requires --check")
 	}
 
+	// The files of a cloned machine describe the original, so there is no status to show.
 	host := readHostState(env, c)
-	if enrollment.IsCopy(host.left) {
-		return host.left
+	if enrollment.IsCopy(host.notMemberErr) {
+		return host.notMemberErr
 	}
 
 	var versionWarnings []fleet.Warning
@@ -73,10 +74,10 @@ func status(env *cmdenv.Env, c *cli.Context) error {
 
 // hostState is what "fleet status" knows about the agent on this machine.
 type hostState struct {
-	status    *fleet.LocalStatus // nil if no agent responded
-	err       error              // why status is nil
-	left      error              // why no agent runs, if the data directory explains it
-	agentDown bool               // this machine should be running an agent, but is not
+	status       *fleet.LocalStatus // nil if no agent responded
+	err          error              // why status is nil
+	notMemberErr error              // set if no agent runs because the host has left its fleet, or is a clone
+	agentDown    bool               // this machine should be running an agent, but is not
 }
 
 func readHostState(env *cmdenv.Env, c *cli.Context) hostState {
@@ -85,7 +86,7 @@ func readHostState(env *cmdenv.Env, c *cli.Context) hostState {
 		return hostState{status: status}
 	}
 	if _, left := checkNotLeft(env); left != nil {
-		return hostState{err: left, left: left}
+		return hostState{err: left, notMemberErr: left}
 	}
 	agentDown := fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context)
 	return hostState{err: err, agentDown: agentDown}
@@ -113,8 +114,8 @@ func reportStatus(env *cmdenv.Env, c *cli.Context, host hostState) error {
 
 	s.adjustHostWarnings()
 	printErr := printStatus(env, c, s)
-	if host.left != nil {
-		env.WarningLines([]fleet.Warning{warning.Left.With(host.left, fleet.HintOf(host.left))})
+	if host.notMemberErr != nil {
+		env.WarningLines([]fleet.Warning{warning.Left.With(host.notMemberErr, fleet.HintOf(host.notMemberErr))})
 	}
 
 	switch {
@@ -243,6 +244,8 @@ func readHealth(env *cmdenv.Env, c *cli.Context) *fleet.Health {
 // allWarnings returns the warnings of this host, and those of the fleet if the host is a voter
 // or there is a credential.
 func allWarnings(env *cmdenv.Env, c *cli.Context) ([]fleet.Warning, error) {
+	// If the agent does not respond, local is an empty list. Its error matters only if the voters
+	// cannot be asked either.
 	local, localErr := env.Local(c).Warnings(c.Context)
 	if local.FleetWide {
 		return local.Warnings, localErr
@@ -311,6 +314,8 @@ func writeStatusText(env *cmdenv.Env, w io.Writer, s statusResult) {
 	}
 }
 
+// writeHostStatus writes the local agent's status. Here and below, env.Wording chooses between the
+// text of earlier releases, which scripts may match, and a clearer one for terminals.
 func writeHostStatus(env *cmdenv.Env, w io.Writer, h *fleet.LocalStatus) {
 	lastContact := "never"
 	if h.HeartbeatAge >= 0 {
@@ -337,29 +342,35 @@ func writeHostStatus(env *cmdenv.Env, w io.Writer, h *fleet.LocalStatus) {
 }
 
 func writeFleetStatus(env *cmdenv.Env, w io.Writer, f *fleet.GetStatusResult) {
-	var by []string
+	var countsByState []string
 	for _, state := range []string{fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown} {
 		if n := f.PingStatus[state]; n > 0 {
-			by = append(by, fmt.Sprintf("%d %s", n, state))
+			countsByState = append(countsByState, fmt.Sprintf("%d %s", n, state))
 		}
 	}
 	nodes := fmt.Sprint(f.Nodes)
-	if len(by) > 0 {
-		nodes += "  " + strings.Join(by, ", ")
+	if len(countsByState) > 0 {
+		nodes += "  " + strings.Join(countsByState, ", ")
 	}
 	if len(f.Unheard) > 0 {
 		nodes += ": " + nodeset.Fold(f.Unheard)
 	}
 
+	quorum := env.Wording(
+		fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
+		fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, display.Count(f.Threshold, "signature")))
+	trustLabel := env.Wording("trust", "voters")
+	trustFormat := env.Wording("version %d", "revision %d of the signed list")
+	featuresFormat := env.Wording("level %d", "level %d; it rises once all voters support newer features")
+
 	display.WriteProperties(w,
 		"fleet", f.Name+"  "+string(f.FleetId),
 		"nodes", nodes,
-		"quorum", env.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
-			fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, display.Count(f.Threshold, "signature"))),
+		"quorum", quorum,
 		"leader", cmdenv.FirstOf(f.LeaderName, string(f.Leader), "none"),
 		"commands", fmt.Sprintf("%d running", f.OpenCommands),
-		env.Wording("trust", "voters"), fmt.Sprintf(env.Wording("version %d", "revision %d of the signed list"), f.TrustVersion),
-		"features", fmt.Sprintf(env.Wording("level %d", "level %d; it rises once all voters support newer features"), f.FeatureLevel),
+		trustLabel, fmt.Sprintf(trustFormat, f.TrustVersion),
+		"features", fmt.Sprintf(featuresFormat, f.FeatureLevel),
 		"backups", lastBackups(env, f.Backups))
 }
 

@@ -98,7 +98,8 @@ Example:
 				Name: "key", ArgsUsage: "FILE", Usage: "create a signing key if needed, and print its public key",
 				Description: "FILE contains the private key. Do not store it on the same disk as a bundle.\n\nExample:\n  fleet bundle key carrier.key" + localExits,
 			}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
-				key, created, err := bundles.Key(c.Args().First(), true)
+				const createIfMissing = true
+				key, created, err := bundles.Key(c.Args().First(), createIfMissing)
 				if err != nil {
 					return err
 				}
@@ -124,7 +125,8 @@ func signingKey(env *cmdenv.Env, c *cli.Context) (key identity.PrivateKey, err e
 		env.Say("warning: the signing key is inside " + dir + ", so anyone who handles the disk can sign with it; keep it elsewhere")
 	}
 
-	key, _, err = bundles.Key(opt.Key.Get(c), false)
+	const createIfMissing = false
+	key, _, err = bundles.Key(opt.Key.Get(c), createIfMissing)
 	return key, err
 }
 
@@ -143,7 +145,7 @@ func bundleRequest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	return exitFor(request)
 }
 
-// describeRequest shows what a request reveals, so that the user can review it before it leaves the room.
+// describeRequest shows what a request reveals, so that the user can review it before it crosses the air gap.
 func describeRequest(env *cmdenv.Env, request *snapshots.Collected) {
 	env.Say("the request describes " + display.Count(request.Hosts, "host") + ", and names these repositories:")
 	seen := map[string]bool{}
@@ -190,16 +192,7 @@ func bundleCreate(env *cmdenv.Env, c *cli.Context) (err error) {
 		return err
 	}
 
-	var done func()
-	o.Progress, done = env.Progress()
-	var f *bundles.Folder
-	var notes []string
-	err = exportAfterAsking(env, o.ExportOptions, done, func(export exportspec.ExportOptions) (err error) {
-		o.ExportOptions = export
-		f, notes, err = bundles.Create(c.Context, c.Args().First(), o)
-		return err
-	})
-	done()
+	f, notes, err := createWithProgress(env, c, o)
 	warn(env, notes)
 	if err != nil {
 		return err
@@ -214,21 +207,42 @@ func bundleCreate(env *cmdenv.Env, c *cli.Context) (err error) {
 	return nil
 }
 
+// createWithProgress creates a bundle. If the user has to approve unfamiliar repositories, that takes
+// a second attempt. It returns the notes of the last attempt, even with an error.
+func createWithProgress(env *cmdenv.Env, c *cli.Context, o bundles.CreateOptions) (f *bundles.Folder, notes []string, err error) {
+	progress, endProgress := env.Progress()
+	defer endProgress()
+	o.Progress = progress
+
+	attempt := func(export exportspec.ExportOptions) (createErr error) {
+		o.ExportOptions = export
+		f, notes, createErr = bundles.Create(c.Context, c.Args().First(), o)
+		return createErr
+	}
+	err = exportAfterAsking(env, o.ExportOptions, endProgress, attempt)
+	return f, notes, err
+}
+
 func printBundle(env *cmdenv.Env, c *cli.Context, f *bundles.Folder) error {
 	s := f.Summary()
 	return env.Print(c, cmdenv.Result{Value: s, Names: []string{f.Dir}, Table: func(w io.Writer) { writeSummary(w, f.Dir, s) }})
 }
 
 func writeSummary(w io.Writer, dir string, s bundles.Summary) {
+	packages := fmt.Sprint(s.Packages)
+	continuesEarlier := len(s.Needs) > 0
+	if continuesEarlier {
+		packages += fmt.Sprintf(", of which %d are on this disk", s.Carried)
+	}
+
 	pairs := []string{
 		"bundle", dir,
 		"created", s.Created.Format(time.RFC3339),
 		"signer", s.Signer,
 		"size", size(s.Size),
-		"packages", fmt.Sprint(s.Packages),
+		"packages", packages,
 	}
-	if len(s.Needs) > 0 {
-		pairs[len(pairs)-1] += fmt.Sprintf(", of which %d are on this disk", s.Carried)
+	if continuesEarlier {
 		pairs = append(pairs, "continues", strings.Join(s.Needs, ", "))
 	}
 	if len(s.Advisories) > 0 {
@@ -244,7 +258,7 @@ func writeSummary(w io.Writer, dir string, s bundles.Summary) {
 const maxNew = 20
 
 func bundleImport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	o, done, err := storeOptions(env, c)
+	o, endProgress, err := storeOptions(env, c)
 	if err != nil {
 		return err
 	}
@@ -260,26 +274,33 @@ func bundleImport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	// If the bundle cannot be opened, importSnapshot tries again and reports the error.
 	f, err := bundles.OpenTrusted(c.Context, api, c.Args().First())
 	onlyAdvisories := err == nil && !f.HasSnapshot() && len(f.Summary().Advisories) > 0
-	if !onlyAdvisories {
-		return importSnapshot(env, c, api, o, done)
+	if onlyAdvisories {
+		return importAdvisoryBundle(env, c, api, f, o, endProgress)
 	}
+	return importSnapshot(env, c, api, o, endProgress)
+}
+
+// importAdvisoryBundle imports a bundle that has vulnerability data but no packages. If only some of
+// the data fails, it prints what was imported before it returns the error.
+func importAdvisoryBundle(env *cmdenv.Env, c *cli.Context, api *client.Client,
+	f *bundles.Folder, o snapshots.Options, endProgress func()) error {
 	if opt.Label.IsSet(c) {
 		return fleet.Errorf(fleet.Invalid, "%s has no packages, so there is no snapshot to label", f.Dir).
 			WithHint("create the bundle with --request, or omit --label to import only its advisories")
 	}
 
 	releases, importErr := importAdvisories(env, c, api, f, o)
-	done()
+	endProgress()
 	if len(releases) == 0 {
 		return importErr
 	}
 
 	value := map[string]any{"Bundle": f.Summary(), "Advisories": releases}
-	err = env.Print(c, cmdenv.Result{Value: value, Table: func(w io.Writer) {
+	printErr := env.Print(c, cmdenv.Result{Value: value, Table: func(w io.Writer) {
 		writeSummary(w, f.Dir, f.Summary())
 		writeAdvisories(w, releases)
 	}})
-	return cmp.Or(err, importErr)
+	return cmp.Or(printErr, importErr)
 }
 
 // importResult is the JSON output of "bundle import" for a bundle with packages.
@@ -309,7 +330,8 @@ func importSnapshot(env *cmdenv.Env, c *cli.Context, api *client.Client, o snaps
 	var advisoriesErr error
 	if len(im.Bundle.Summary().Advisories) > 0 {
 		result.Advisories, advisoriesErr = importAdvisories(env, c, api, im.Bundle, o)
-		// Older advisories are not an error, because an earlier disk can repair a snapshot.
+		// Users import an earlier bundle again to replace a snapshot's lost files. The fleet may have
+		// newer advisories by then, which is not an error.
 		if errors.Is(advisoriesErr, cves.ErrOlder) {
 			im.Notes = append(im.Notes, advisoriesErr.Error())
 			advisoriesErr = nil
@@ -411,9 +433,13 @@ func bundleExtract(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	paths, err := f.Extract(filepath.Clean(c.Args().Get(1)))
+	if err != nil {
+		return err
+	}
 	for _, path := range paths {
 		fmt.Fprintln(env.Out, display.EscapeCell(path))
 	}
-	return err
+	return nil
 }

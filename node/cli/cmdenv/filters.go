@@ -1,7 +1,15 @@
 package cmdenv
 
-// This file describes the arguments of common programs, far enough to tell whether they read stdin.
-// The value of an unlisted option counts as a file, so the command is allowed to run.
+// "fleet run" does not forward stdin by default, so "sort >file" would empty the file on each host.
+// To catch that mistake, this file describes the arguments of common programs, far enough to tell
+// whether they read stdin. Most do unless they are given a file:
+//
+//	grep -m 1 error        reads stdin: 1 is the value of -m, and "error" is the leading operand
+//	grep -m 1 error log    does not: log is a file
+//	grep -e error log      does not: -e replaces the leading operand, so log is still a file
+//
+// The lists need not be complete. The value of an unlisted option counts as a file, so the command
+// is allowed to run.
 
 import (
 	"slices"
@@ -81,8 +89,9 @@ var inputWrappers = map[string]programUsage{
 	"timeout": {leading: 1, valued: "-k -s"},
 }
 
+// hasOnlyBeginRule reports whether an awk script may finish without input, as 'BEGIN { print 1 }'
+// does. Any rule after the BEGIN block reads input.
 func hasOnlyBeginRule(script string) bool {
-	// A rule after the BEGIN block reads input.
 	return strings.Contains(script, "BEGIN") && !awkLaterRule().MatchString(script)
 }
 
@@ -94,11 +103,12 @@ func listsAny(list string, options ...string) bool {
 	return slices.ContainsFunc(strings.Fields(list), func(option string) bool { return slices.Contains(options, option) })
 }
 
-// cutOptions returns the options in args[0], and the arguments after their values.
+// cutOptions returns the options in args[0], and the arguments after their values. For grep, it
+// splits "-im 1 error" into the options -i and -m, and the rest "error".
 func (u programUsage) cutOptions(args []string) (options, rest []string) {
 	valued := u.valued + " " + u.script + " " + u.output
 	word := args[0]
-	used := 1
+	used := 1 // arguments consumed: the word itself, and any separate values
 
 	if strings.HasPrefix(word, "--") {
 		name, _, attached := strings.Cut(word, "=")
@@ -125,10 +135,8 @@ func (u programUsage) cutOptions(args []string) (options, rest []string) {
 	return options, args[min(used, len(args)):]
 }
 
-// consumes reports whether a filter reads stdin, and its result is stored or run. kept is set if
-// that is true of its stdout. An empty argument stands for an expansion; see argumentText.
-func (u programUsage) consumes(args []string, kept bool) bool {
-	var options, operands []string
+// splitArguments separates the names of options from operands, and drops the options' values.
+func (u programUsage) splitArguments(args []string) (options, operands []string) {
 	for len(args) > 0 {
 		if args[0] == "-" || !strings.HasPrefix(args[0], "-") {
 			operands = append(operands, args[0])
@@ -139,9 +147,16 @@ func (u programUsage) consumes(args []string, kept bool) bool {
 		options = append(options, found...)
 		args = rest
 	}
+	return options, operands
+}
+
+// consumes reports whether a filter reads stdin, and its result is stored or run. stdoutKept is set if
+// its stdout is stored or run. An empty argument stands for an expansion such as $FILE; see argumentText.
+func (u programUsage) consumes(args []string, stdoutKept bool) bool {
+	options, operands := u.splitArguments(args)
 
 	switch {
-	case !kept && !listsAny(u.output, options...):
+	case !stdoutKept && !listsAny(u.output, options...): // the result is only printed
 		return false
 	case listsAny(u.noInput+" --help --version --files0-from", options...):
 		return false
@@ -173,9 +188,18 @@ func (u programUsage) wrappedCommand(args []string) []string {
 	return args[min(u.leading, len(args)):]
 }
 
+// opensslReadsInput reports whether openssl acts as a filter, as in "openssl x509 -text". Its
+// options are words with one dash, which programUsage cannot describe.
 func opensslReadsInput(args []string) bool {
-	if len(args) == 0 || slices.Contains(args, "") || listsAny("-in -new -help -list -ciphers -P", args...) {
+	const (
+		noInputOptions = "-in -new -help -list -ciphers -P"
+		filterCommands = "base64 crl ec enc pkcs8 pkey rsa x509"
+	)
+
+	hasExpansion := slices.Contains(args, "")
+	if len(args) == 0 || hasExpansion || listsAny(noInputOptions, args...) {
 		return false
 	}
-	return listsAny("base64 crl ec enc pkcs8 pkey rsa x509", args[0]) || strings.HasPrefix(args[0], "aes")
+	isCipher := strings.HasPrefix(args[0], "aes") // such as aes-256-cbc
+	return listsAny(filterCommands, args[0]) || isCipher
 }

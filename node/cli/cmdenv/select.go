@@ -116,9 +116,10 @@ func checkSelector(c *cli.Context, s *targets.Selector) error {
 // ActsOnLabels reports whether a command changes the hosts that its --label selects. The
 // commands listed here do not: they are read-only, or their --label has a different syntax.
 func ActsOnLabels(command string) bool {
-	return !slices.Contains([]string{
+	exempt := []string{
 		"node ls", "inventory outliers", "patch status", "activation create", "role put", "param grant put", "param grant rm",
-	}, command)
+	}
+	return !slices.Contains(exempt, command)
 }
 
 // checkLabels stops a command whose --label is evidently a mistake.
@@ -136,7 +137,11 @@ func (e *Env) checkLabels(c *cli.Context, api *client.Client) error {
 	}
 
 	notes, err := targets.CheckLabels(c.Context, api, with, without)
-	if c.Command.Name == "put" && err == nil && len(notes) == 0 { // only warn: a stored label may be meant for future hosts
+	passedCheck := err == nil && len(notes) == 0
+
+	// A "put" command stores its labels. One that matches no host may be a typo, but it may also be
+	// meant for future hosts, so it gets only a note.
+	if c.Command.Name == "put" && passedCheck {
 		if suggestion := targets.SuggestLabel(c.Context, api, with); suggestion != "" {
 			notes = []string{"a label matches no host; " + suggestion}
 		}
@@ -161,9 +166,10 @@ func ResolveNodes(c *cli.Context, api *client.Client, args []string) ([]fleet.No
 		return ExpandSets(c, api, args)
 	}
 
+	const brief = true
 	var nodes []fleet.NodeView
 	for _, name := range args {
-		n, err := targets.One(c.Context, api, strings.TrimSpace(name), true)
+		n, err := targets.One(c.Context, api, strings.TrimSpace(name), brief)
 		if err != nil {
 			return nil, err
 		}
@@ -183,6 +189,7 @@ func ExpandSets(c *cli.Context, api *client.Client, args []string) ([]fleet.Node
 	return s.Nodes, nil
 }
 
+// expandArguments resolves node sets to the hosts on which the caller's roles allow all requests.
 func expandArguments(c *cli.Context, api *client.Client, args []string, requests ...policy.Request) (*targets.Selection, error) {
 	var origin targets.Origin
 	sets, err := readHostSets(args, &origin)
@@ -220,20 +227,21 @@ func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) er
 		return nil
 	}
 	if api.Limited() && len(s.Nodes) == 0 {
-		return s.Require()
+		return s.Require() // fails, and explains which hosts the caller's roles cover
 	}
 
-	a, err := s.Where(c.Context, api, Opt.Where.Get(c))
+	answer, err := s.Where(c.Context, api, Opt.Where.Get(c))
 	if err != nil {
 		return err
 	}
-	e.QueryWarnings(a.Warnings...)
-	e.UnknownHosts(a)
+	e.QueryWarnings(answer.Warnings...)
+	e.UnknownHosts(answer)
 
+	queried := display.Count(answer.Hosts, "host")
 	if len(s.Nodes) == 0 {
-		return fleet.Errorf(fleet.NotFound, "--where matches none of %s", display.Count(a.Hosts, "host"))
+		return fleet.Errorf(fleet.NotFound, "--where matches none of %s", queried)
 	}
-	e.Notes([]string{fmt.Sprintf("--where matches %d of %s: %s", len(s.Nodes), display.Count(a.Hosts, "host"), FoldViews(s.Nodes))})
+	e.Notes([]string{fmt.Sprintf("--where matches %d of %s: %s", len(s.Nodes), queried, FoldViews(s.Nodes))})
 	return nil
 }
 

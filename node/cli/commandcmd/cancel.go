@@ -98,18 +98,28 @@ func commandCancel(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	open := slices.DeleteFunc(slices.Clone(results), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
-	if len(open) == 0 {
-		anyCancelled := slices.ContainsFunc(results, func(i ssm.CommandInvocation) bool { return i.Status == "Cancelled" })
+	unconfirmed := 0
+	anyCancelled := false
+	for _, result := range results {
+		if !run.IsFinal(result.Status) {
+			unconfirmed++
+		}
+		if result.Status == "Cancelled" {
+			anyCancelled = true
+		}
+	}
+	if unconfirmed == 0 {
+		// If the command had already finished, any cancelled hosts are from an earlier request.
 		if hadFinished || !anyCancelled {
 			reportNothingCancelled(env, c, api, id)
 		}
 		return nil
 	}
 
-	fmt.Fprintf(env.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(len(open)), id)
+	fmt.Fprintf(env.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(unconfirmed), id)
+	interrupted := errors.Is(untilSignal.Err(), context.Canceled) // by a signal, and not by --timeout
 	switch {
-	case errors.Is(untilSignal.Err(), context.Canceled):
+	case interrupted:
 		return cmdenv.ExitError(cmdenv.ExitFailed)
 	case remoterun.Opt.Detach.Get(c):
 		return nil

@@ -130,7 +130,7 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		all = append(all, name+"=\t"+display.FirstLine(parameters[name].Description))
+		all = append(all, name+"=\t"+display.FirstLine(parameters[name].Description)) // a tab precedes the description
 	}
 	return all
 }
@@ -155,20 +155,28 @@ func parameterAssignments(c *cmdenv.Completer, typed string) cmdenv.Completion {
 		typ, name = fleet.RunbookType, c.Given["runbook"]
 	}
 
-	s := cmdenv.Source{Key: typ + " " + name, Valid: cmdenv.ValidName, Ask: func(ctx context.Context, api *client.Client) ([]string, error) {
+	askFleet := func(ctx context.Context, api *client.Client) ([]string, error) {
 		found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}, Contents: true})
 		if err != nil || len(found.Definitions) == 0 {
 			return nil, err
 		}
 		return parametersOf(&found.Definitions[0]), nil
-	}}
-
-	if v, err := commandbuild.BuiltInDocument(name); err == nil && typ == documents.Type { // the fleet does not store it
-		return cmdenv.Completion{Mode: cmdenv.ModeNoSpace, Values: s.Filter(parametersOf(v), typed).Values}
 	}
-	return cmdenv.Completion{Mode: cmdenv.ModeNoSpace, Values: s.Complete(c, typed).Values}
+	source := cmdenv.Source{Key: typ + " " + name, Valid: cmdenv.ValidName, Ask: askFleet}
+
+	// A built-in document is part of this binary. The fleet does not store it.
+	var completion cmdenv.Completion
+	builtIn, err := commandbuild.BuiltInDocument(name)
+	if err == nil && typ == documents.Type {
+		completion = source.Filter(parametersOf(builtIn), typed)
+	} else {
+		completion = source.Complete(c, typed)
+	}
+	completion.Mode = cmdenv.ModeNoSpace // the value follows the "="
+	return completion
 }
 
+// parameterNames is like parameterAssignments, but without the "=".
 func parameterNames(c *cmdenv.Completer, typed string) cmdenv.Completion {
 	r := cmdenv.Completion{Mode: cmdenv.ModeValues, Values: parameterAssignments(c, typed).Values}
 	for i, v := range r.Values {

@@ -70,20 +70,21 @@ Examples:
 	}
 }
 
-// eventLs prints tables and names as they arrive, because the list can be long.
+// eventLs prints tables and names as they arrive, because the list can be long. JSON and YAML are
+// one document, which is printed at the end.
 func eventLs(env *cmdenv.Env, c *cli.Context) error {
 	form := cmdenv.Opt.Output.Get(c)
-	whole := form == cmdenv.FormJSON || form == cmdenv.FormYAML // one document, printed at the end
+	printAtEnd := form == cmdenv.FormJSON || form == cmdenv.FormYAML
 
-	n := 0
+	count := 0
 	all := []fleet.Event{}
 	missing, err := eachEvent(env, c, listEvents, func(event *fleet.Event) error {
-		n++
-		if whole {
+		count++
+		if printAtEnd {
 			all = append(all, *event)
 			return nil
 		}
-		if n == 1 && form == cmdenv.FormTable {
+		if count == 1 && form == cmdenv.FormTable {
 			fmt.Fprintf(env.Out, eventRow, "TIME", "", "SUMMARY")
 		}
 		return printEvent(env, c, event)
@@ -92,13 +93,14 @@ func eventLs(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	if n == 0 {
+	reachedDefaultLimit := count == opt.Limit.Get(c) && !opt.Limit.IsSet(c)
+	if count == 0 {
 		env.Say("no events match")
-	} else if n == opt.Limit.Get(c) && !opt.Limit.IsSet(c) {
-		env.Say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", n))
+	} else if reachedDefaultLimit {
+		env.Say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", count))
 	}
 
-	if whole {
+	if printAtEnd {
 		if err := env.Print(c, cmdenv.Result{Value: fleet.ListEventsResult{Events: all}}); err != nil {
 			return err
 		}
@@ -168,7 +170,8 @@ const (
 // errEnoughEvents ends the stream of events once --limit is reached. It is not a failure.
 var errEnoughEvents = errors.New("event limit reached")
 
-// eachEvent calls each for the events that the flags select, and counts the missing audit lines.
+// eachEvent calls each for the events that the flags select. The voters derive events from the lines
+// of the audit trail; missing counts the lines that they lack.
 func eachEvent(env *cmdenv.Env, c *cli.Context, follow bool, each func(*fleet.Event) error) (missing uint64, _ error) {
 	req, err := eventRequest(env, c)
 	if err != nil {
@@ -221,11 +224,13 @@ func eventTime(env *cmdenv.Env, c *cli.Context, flag string) (fleet.Instant, err
 	if !c.IsSet(flag) {
 		return 0, nil
 	}
-	t, err := cmdenv.ParseWhen(flag, c.String(flag), env.Now(), flag == "until")
+	endOfDay := flag == "until" // --until DATE includes that day
+	t, err := cmdenv.ParseWhen(flag, c.String(flag), env.Now(), endOfDay)
 	if err != nil {
 		return 0, err
 	}
 
+	// Clamp the time to the range of an Instant, in Unix seconds.
 	const (
 		earliest = 1   // 0 means that the flag is not set
 		latest   = 9e9 // still fits in int64 nanoseconds
@@ -258,19 +263,29 @@ func eventRequest(env *cmdenv.Env, c *cli.Context) (req fleet.ListEventsRequest,
 		return req, cmdenv.Usagef("--on is empty")
 	}
 	if opt.Pattern.IsSet(c) {
-		text := []byte(opt.Pattern.Get(c))
-		if path, ok := strings.CutPrefix(opt.Pattern.Get(c), "@"); ok {
-			if text, err = env.ReadInput(path, folder.MaxWindowFile); err != nil {
-				return req, err
-			}
-		}
-		if filter.Pattern, err = folder.ParsePattern(text); err != nil {
+		filter.Pattern, err = readPatternFlag(env, c)
+		if err != nil {
 			return req, err
 		}
 	}
 
 	req.On = filter.On
 	req.Pattern = filter.Pattern
-	_, err = notification.NewFilter(filter)
+	_, err = notification.NewFilter(filter) // only to validate it; the voter applies the filter
 	return req, err
+}
+
+// readPatternFlag parses --pattern, which is either the pattern itself or @FILE.
+func readPatternFlag(env *cmdenv.Env, c *cli.Context) (string, error) {
+	value := opt.Pattern.Get(c)
+	path, isFile := strings.CutPrefix(value, "@")
+	if !isFile {
+		return folder.ParsePattern([]byte(value))
+	}
+
+	text, err := env.ReadInput(path, folder.MaxWindowFile)
+	if err != nil {
+		return "", err
+	}
+	return folder.ParsePattern(text)
 }

@@ -79,13 +79,14 @@ func contextLs(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	which, chooseErr := env.Choose(c)
+	// The list is useful even if no context is current, so chooseErr is not returned.
+	current, chooseErr := env.Choose(c)
 	r := contextsResult{Contexts: []credentials.View{}}
 	for _, name := range names {
 		v := credentials.Choice{Name: name, Path: env.Store().Path(name)}.View()
-		if chooseErr == nil && which.Path == v.File {
+		if chooseErr == nil && current.Path == v.File {
 			v.Current = true
-			v.Reason = which.Reason
+			v.Reason = current.Reason
 		}
 		r.Contexts = append(r.Contexts, v)
 	}
@@ -94,8 +95,8 @@ func contextLs(env *cmdenv.Env, c *cli.Context) error {
 		dir := cmdenv.FirstOf(env.Tilde(env.CredentialDir()), "~/.config/fleet")
 		fmt.Fprintf(env.Err, "no credentials in %s; create one with: fleet login HOST\n", dir)
 	}
-	if chooseErr == nil && which.Name == "" {
-		fmt.Fprintf(env.Err, "using %s, selected by %s\n", display.EscapeCell(cmdenv.FirstOf(which.Path, "an inline key")), which.Reason)
+	if chooseErr == nil && current.Name == "" { // the credential in use is not a stored context
+		fmt.Fprintf(env.Err, "using %s, selected by %s\n", display.EscapeCell(cmdenv.FirstOf(current.Path, "an inline key")), current.Reason)
 	}
 
 	return env.Print(c, cmdenv.Result{Value: r, Names: names, Table: func(w io.Writer) {
@@ -191,9 +192,11 @@ func contextRm(env *cmdenv.Env, c *cli.Context) error {
 	return nil
 }
 
-// deleteCredentials deletes the credentials of the named contexts from this machine.
+// deleteCredentials deletes the credentials of the named contexts from this machine. There are two
+// kinds: an operator's key, which the fleet still accepts afterwards, and a login from single
+// sign-on, which is also revoked. All names are checked before anything is deleted.
 func deleteCredentials(env *cmdenv.Env, c *cli.Context, args ...string) error {
-	var names, logins []string
+	var keys, logins []string
 	for _, name := range args {
 		switch err := env.Store().Check(name); {
 		case fleet.KindOf(err) == fleet.NotFound && env.Store().Deleted(name):
@@ -202,15 +205,16 @@ func deleteCredentials(env *cmdenv.Env, c *cli.Context, args ...string) error {
 			return err
 		case env.Store().IsLogin(name):
 			logins = append(logins, name)
-		case !slices.Contains(names, name):
-			names = append(names, name)
+		case !slices.Contains(keys, name):
+			keys = append(keys, name)
 		}
 	}
 
-	if err := deleteKeys(env, c, names); err != nil {
+	if err := deleteKeys(env, c, keys); err != nil {
 		return err
 	}
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(logins))) {
+	slices.Sort(logins)
+	for _, name := range slices.Compact(logins) {
 		if err := endLogin(env, c, name); err != nil {
 			return err
 		}
@@ -229,6 +233,7 @@ func deleteKeys(env *cmdenv.Env, c *cli.Context, names []string) error {
 	}
 
 	for _, name := range names {
+		// The credential is read only for the message. A damaged one must still be deleted.
 		path := env.Store().Path(name)
 		cred, loadErr := identity.LoadCredential(path)
 		if err := env.Store().Delete(name); err != nil {

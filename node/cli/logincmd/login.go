@@ -152,7 +152,13 @@ func loginWithKey(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait tim
 		}
 		own = key
 	}
+	return requestAdmission(env, c, l, own, wait)
+}
 
+// requestAdmission shows the command with which an administrator adds a key to the fleet, and
+// finishes the login once they have. If own is nil, a key is generated. Until then, the credential is
+// kept in a pending file, so that a repeated login continues with the same key.
+func requestAdmission(env *cmdenv.Env, c *cli.Context, l credentials.Login, own *identity.PrivateKey, wait time.Duration) error {
 	t, err := loginTarget(env, c, l)
 	if err != nil {
 		return err
@@ -161,20 +167,22 @@ func loginWithKey(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait tim
 	if err != nil {
 		host = "unknown"
 	}
-	cred, pending, err := l.Begin(t, opt.Operator.Get(c), string(cmdenv.OperatorName(host)), own)
+	defaultName := string(cmdenv.OperatorName(host))
+	cred, pendingFile, err := l.Begin(t, opt.Operator.Get(c), defaultName, own)
 	if err != nil {
 		return err
 	}
 
 	request := credentials.LoginResult{FleetId: t.Fleet, FleetName: t.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text()}
 	request.Command = fmt.Sprintf("fleet operator add %s --key %s --may SendCommand,CancelCommand", request.Operator, request.PublicKey)
+
 	env.Sent = true // later errors are not usage errors
 	if !opt.NoWait.Get(c) {
 		admitted, err := awaitAdmission(env, c, l, cred, t, request.Command, wait)
 		if err != nil {
 			return err
 		}
-		return finishLogin(env, c, l, admitted, pending)
+		return finishLogin(env, c, l, admitted, pendingFile)
 	}
 
 	// Try once, because an administrator may have added the key since an earlier run.
@@ -185,7 +193,7 @@ func loginWithKey(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait tim
 	if err != nil {
 		return printAdmissionRequest(env, c, l, t, request)
 	}
-	return finishLogin(env, c, l, admitted, pending)
+	return finishLogin(env, c, l, admitted, pendingFile)
 }
 
 // printAdmissionRequest prints the command with which an administrator adds the key, and the one
@@ -208,13 +216,14 @@ func printAdmissionRequest(env *cmdenv.Env, c *cli.Context, l credentials.Login,
 
 func usesAgent(c *cli.Context) bool { return opt.SSHAgent.Get(c) || opt.SSHKey.IsSet(c) }
 
+// loginTarget finds the fleet to log in to. The user may have to confirm its ID, unless --fleet gives it.
 func loginTarget(env *cmdenv.Env, c *cli.Context, l credentials.Login) (*credentials.Target, error) {
 	pinned, err := credentials.ParseFleetID(opt.Fleet.Get(c))
 	if err != nil {
 		return nil, err
 	}
 
-	t, err := l.Find(c.Context, env.Local(c), c.Args().First(), pinned, func(address string, seen transport.Seen) error {
+	confirmFleet := func(address string, seen transport.Seen) error {
 		id := fleet.IDOf(seen.Root)
 		fmt.Fprintf(env.Err, "%s belongs to fleet %s\n  root key  %s\n  fleet ID  %s\n", address, cmdenv.FirstOf(seen.Name, "(unnamed)"),
 			seen.Root.Fingerprint(), id)
@@ -223,7 +232,8 @@ func loginTarget(env *cmdenv.Env, c *cli.Context, l credentials.Login) (*credent
 				WithHint("if this is the right fleet, pass --fleet %s", id)
 		}
 		return env.Confirm("Compare the fleet ID with the one that another operator sees. Is this the right fleet?")
-	})
+	}
+	t, err := l.Find(c.Context, env.Local(c), c.Args().First(), pinned, confirmFleet)
 	return t, cmdenv.UnavailableAsNoQuorum(err)
 }
 
@@ -248,6 +258,7 @@ func awaitAdmission(env *cmdenv.Env, c *cli.Context, l credentials.Login,
 		return nil, err
 	}
 
+	// The wait has timed out or was interrupted.
 	what := fmt.Sprintf("operator %s was not added within %s", cred.Operator, display.Short(wait))
 	if c.Context.Err() != nil {
 		what = "interrupted before operator " + string(cred.Operator) + " was added"
@@ -257,9 +268,10 @@ func awaitAdmission(env *cmdenv.Env, c *cli.Context, l credentials.Login,
 			command, cmdenv.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
 }
 
-// finishLogin finishes a login and prints the result.
-func finishLogin(env *cmdenv.Env, c *cli.Context, l credentials.Login, admitted *credentials.Admission, pending string) error {
-	r, err := l.Finish(admitted, pending)
+// finishLogin saves the credential as the current context, deletes pendingFile unless it is "", and
+// prints the result.
+func finishLogin(env *cmdenv.Env, c *cli.Context, l credentials.Login, admitted *credentials.Admission, pendingFile string) error {
+	r, err := l.Finish(admitted, pendingFile)
 	if err != nil {
 		return err
 	}
@@ -349,8 +361,11 @@ func logout(env *cmdenv.Env, c *cli.Context) error {
 		return deleteCredentials(env, c, name)
 	}
 
+	// Logging out twice is not an error. This does not hide a mistyped --context, which fails with
+	// a different error than having no credential at all.
+	const anyContext = "*"
 	which, err := env.Choose(c)
-	if cmdenv.IsNoCredential(err) && env.Store().Deleted("*") { // a named context gives another error
+	if cmdenv.IsNoCredential(err) && env.Store().Deleted(anyContext) {
 		env.Say("nothing to do: the credential was already deleted")
 		return nil
 	}

@@ -106,7 +106,8 @@ func nodeLs(env *cmdenv.Env, c *cli.Context) error {
 		}
 	}
 
-	// The local copy is always listed in full, so it cannot stand in for a filtered list.
+	// Without a credential, fall back to the local agent's copy of the hosts. That copy is always
+	// listed in full, so it cannot stand in for a filtered list.
 	selectsHosts := len(req.Nodes) > 0 || len(cmdenv.Opt.Label.Get(c)) > 0 || opt.Search.IsSet(c)
 	selectsStatus := len(req.PingStatus) > 0 || req.Removed
 	api, err := env.Connect(c)
@@ -141,8 +142,9 @@ func nodeLs(env *cmdenv.Env, c *cli.Context) error {
 
 // findNodes returns the hosts that match req and --search. req.Nodes may contain node sets.
 func findNodes(env *cmdenv.Env, c *cli.Context, api *client.Client, req fleet.DescribeNodesRequest) ([]fleet.NodeView, error) {
-	// Node sets are resolved by the client, which then filters the voters' list.
-	var inSet map[fleet.NodeID]string
+	// The request takes only names and IDs. For a node set such as web[01-20], ask for all hosts, and
+	// keep the members of the set at the end.
+	var inSet map[fleet.NodeID]string // names by ID; nil without a node set
 	isNodeSet := func(arg string) bool { return nodeset.IsExpression(arg) || strings.Contains(arg, "\n") }
 	if slices.ContainsFunc(req.Nodes, isNodeSet) {
 		members, err := cmdenv.ResolveNodes(c, api, req.Nodes)
@@ -222,7 +224,8 @@ func printLocalNodes(env *cmdenv.Env, c *cli.Context, noCredential error) error 
 }
 
 func nodeShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	n, err := targets.OneOrRemoved(c.Context, api, c.Args().First(), false)
+	const brief = false
+	n, err := targets.OneOrRemoved(c.Context, api, c.Args().First(), brief)
 	if err != nil {
 		return err
 	}
@@ -234,7 +237,11 @@ func nodeShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		*fleet.NodeView
 		SessionPolicy *sessions.Policy `json:"SessionPolicy"`      // null if unknown
 		Hostname      string           `json:"Hostname,omitempty"` // absent if unknown
-	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId), query.Hostname(c.Context, api, n.InstanceId)}
+	}{
+		NodeView:      n,
+		SessionPolicy: sessions.PolicyOf(c.Context, api, n.InstanceId),
+		Hostname:      query.Hostname(c.Context, api, n.InstanceId),
+	}
 
 	return env.Print(c, cmdenv.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
 		display.WriteProperties(w,
@@ -308,29 +315,33 @@ func nodeLabel(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
+	// Each host is changed separately below, so preview the effect of all changes together first.
 	propose := func(ctx context.Context) error { return targets.ProposeLabels(ctx, api, nodes, set, remove) }
 	if err := cmdenv.Rehearse(c, api, propose); err != nil {
 		return err
 	}
 
-	var tags ssm.ListTagsForResourceResult
+	var lastResponse ssm.ListTagsForResourceResult
 	for i := range nodes {
-		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i], set, remove); err != nil {
+		lastResponse, err = targets.ChangeLabels(c.Context, api, nodes[i], set, remove)
+		if err != nil {
 			if i > 0 { // report partial progress
 				fmt.Fprintf(env.Err, "%s labeled before the error\n", display.Count(i, "host"))
 			}
 			return err
 		}
-		nodes[i].Labels = labelsOf(tags.TagList)
+		nodes[i].Labels = labelsOf(lastResponse.TagList)
 	}
 
-	value := any(tags) // a single host uses SSM's response format
+	// The JSON output is SSM's response for a single host, and a list of hosts for a node set.
+	var value any = lastResponse
 	if nodeset.IsExpression(c.Args().First()) {
 		value = fleet.DescribeNodesResult{Nodes: nodes}
 	}
 	return env.Print(c, cmdenv.Result{Value: value, Names: targets.IDs(nodes), Table: func(w io.Writer) {
 		for _, n := range nodes {
-			fmt.Fprintf(w, "%s  %s\n", display.EscapeCell(n.Name), cmdenv.FirstOf(display.EscapeCell(display.LabelText(n.Labels)), "no labels"))
+			labels := display.EscapeCell(display.LabelText(n.Labels))
+			fmt.Fprintf(w, "%s  %s\n", display.EscapeCell(n.Name), cmdenv.FirstOf(labels, "no labels"))
 		}
 	}})
 }

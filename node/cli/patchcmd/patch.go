@@ -48,10 +48,10 @@ func installFlags() []cli.Flag {
 
 // PatchCommand returns "fleet patch".
 func PatchCommand(env *cmdenv.Env) *cli.Command {
-	with := func(groups ...[]cli.Flag) []cli.Flag {
+	withCommonFlags := func(groups ...[]cli.Flag) []cli.Flag {
 		return cmdenv.Flags(cmdenv.SelectFlags(), cmdenv.Flags(groups...), cmdenv.OutputFlag(), cmdenv.ClientFlags())
 	}
-	what := func() []cli.Flag {
+	planFlags := func() []cli.Flag {
 		return []cli.Flag{
 			patchflags.Opt.Only.Define("select only packages, advisories or CVEs that match `PATTERN`, regardless of the baseline; comma-separated"),
 			patchflags.Opt.Like.Define("select the package versions that the hosts in `SET` have; nothing is downgraded"),
@@ -90,7 +90,7 @@ Examples:
   fleet patch scan
   fleet patch scan 'web[01-20]'
   fleet patch scan --label zone=isolated --via gateway1` + patchExits,
-				Flags: with(patchSourceFlags()),
+				Flags: withCommonFlags(patchSourceFlags()),
 			}, 0, 1, patchScan),
 			env.Leaf(&cli.Command{
 				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
@@ -100,7 +100,7 @@ With --baseline, --only, --like or --allow-remove, their patch status is not upd
 Examples:
   fleet patch plan --label env=prod
   fleet patch plan --all --only openssl` + patchExits,
-				Flags: with(what(), remoterun.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
+				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
 					opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 				}),
 			}, 0, 1, patchPlan),
@@ -134,7 +134,7 @@ Examples:
   fleet patch install web1 --only openssl --reboot never
   fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes
   fleet patch install --label env=prod --detach` + patchExits,
-				Flags: with(what(), remoterun.PhaseFlags("patch"), installFlags(), []cli.Flag{
+				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), installFlags(), []cli.Flag{
 					remoterun.Opt.Detach.Define("let the voters run the rollout; print its ID and exit"),
 					cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
 				}, remoterun.RequestRoleFlags(), patchSourceFlags()),
@@ -199,7 +199,7 @@ func connectPatchView(env *cmdenv.Env, c *cli.Context, all bool) (*patchView, er
 			return nil, err
 		}
 	}
-	if all && !flagdef.AnySet(c, cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude, cmdenv.Opt.Label) {
+	if all && !cmdenv.SelectsHosts(c) {
 		if err := c.Set(cmdenv.Opt.All.Name, "true"); err != nil {
 			return nil, err
 		}
@@ -259,6 +259,8 @@ func patchPlan(env *cmdenv.Env, c *cli.Context) error {
 	}
 	defer p.api.Close()
 
+	// These flags ask what would happen under other rules than the hosts' own, so the result must
+	// not replace their patch status.
 	preview := flagdef.AnySet(c, patchflags.Opt.Only, patchflags.Opt.Like, patchflags.Opt.Baseline,
 		patchflags.Opt.AllowRemove, patchflags.Opt.Snapshot)
 	if err := p.scanHosts(preview); err != nil {
@@ -301,15 +303,18 @@ func (p *patchView) scanExitStatus() error {
 }
 
 // warnOfFailingPatches warns about patches that would fail to install, and reports whether there are any.
-func (p *patchView) warnOfFailingPatches() (some bool) {
+func (p *patchView) warnOfFailingPatches() bool {
+	wouldFail := func(h *patching.Host) bool {
+		return h.Report != nil && h.Report.Plan != nil && len(h.Report.Plan.Fails) > 0
+	}
+
 	p.writeHostLines(p.env.Err, func(h *patching.Host) []string {
-		if h.Report == nil || h.Report.Plan == nil || len(h.Report.Plan.Fails) == 0 {
+		if !wouldFail(h) {
 			return nil
 		}
-		some = true
 		return []string{"warning: the installation would fail for " + fleet.FewOf(h.Report.Plan.Fails) + "; with --strict, the exit code is 2"}
 	})
-	return some
+	return slices.ContainsFunc(p.Sorted(), wouldFail)
 }
 
 // report prints the notes of a scan or installation that ended with err.
@@ -395,20 +400,27 @@ func reportCells(r *patchspec.Report, asOf time.Time) []string {
 		}
 	}
 
-	cells := []string{r.Product, r.Baseline, r.Ended.Format(time.RFC3339)}
-	addNumbers := func(all ...int) {
-		for _, n := range all {
-			cells = append(cells, strconv.Itoa(n))
-		}
-	}
 	ageHours := max(0, int(asOf.Sub(r.Ended).Hours()))
-	addNumbers(ageHours, r.Counts[patchspec.Missing], r.Counts[patchspec.Failed], critical)
-	cells = append(cells, strings.Join(names, " "))
-	if r.Legacy() {
+	cells := []string{
+		r.Product,
+		r.Baseline,
+		r.Ended.Format(time.RFC3339),
+		strconv.Itoa(ageHours),
+		strconv.Itoa(r.Counts[patchspec.Missing]),
+		strconv.Itoa(r.Counts[patchspec.Failed]),
+		strconv.Itoa(critical),
+		strings.Join(names, " "),
+	}
+	if r.Legacy() { // an older agent does not report the remaining columns
 		return cells
 	}
 
-	addNumbers(r.Pending, r.Security.Waiting, r.Security.Rejected, r.Security.Pinned, r.Security.Unapproved)
+	cells = append(cells,
+		strconv.Itoa(r.Pending),
+		strconv.Itoa(r.Security.Waiting),
+		strconv.Itoa(r.Security.Rejected),
+		strconv.Itoa(r.Security.Pinned),
+		strconv.Itoa(r.Security.Unapproved))
 	if r.Snapshot != nil {
 		cells = append(cells, r.Snapshot.Name, r.Snapshot.Created.Format(time.RFC3339))
 	}

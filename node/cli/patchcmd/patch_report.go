@@ -40,15 +40,47 @@ Examples:
 	}, 0, 1, cmdenv.Connected(patchReport))
 }
 
-// patchRunArgument returns the ID of a run as it was typed.
+// patchRunArgument returns the ID of a run, or the start of one, in lower case. It is "" without an argument.
 func patchRunArgument(c *cli.Context) (string, error) {
-	id := strings.ToLower(strings.TrimSpace(c.Args().First()))
+	if c.NArg() == 0 {
+		return "", nil
+	}
+
 	const longestPrefix = 35 // run.IDPrefix does not match a complete ID, which has one more character
-	if c.NArg() > 0 && !run.IDPrefix.MatchString(id[:min(len(id), longestPrefix)]) {
+	id := strings.ToLower(strings.TrimSpace(c.Args().First()))
+	prefix := id[:min(len(id), longestPrefix)]
+	if !run.IDPrefix.MatchString(prefix) {
 		return "", cmdenv.Usagef("invalid RUN %.64q: expected an ID, or at least its first 4 characters", c.Args().First()).
 			WithHint("find it with: fleet patch report --window NAME, or --since 7d")
 	}
 	return id, nil
+}
+
+// readReportStart reads --since, and prints a note if results that old are no longer kept.
+func readReportStart(env *cmdenv.Env, c *cli.Context) (fleet.Instant, error) {
+	const endOfDay = false // a date means the start of that day
+	since, err := cmdenv.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), endOfDay)
+	if err != nil {
+		return 0, err
+	}
+
+	const noteAfter = 31 * 24 * time.Hour // a day more than is kept, so that "--since 30d" gets no note
+	if env.Now().Sub(since) > noteAfter {
+		env.Notes([]string{"results are kept for at most 30 days; for earlier changes, see: fleet patch history --packages"})
+	}
+
+	const earliest = int64(time.Second) // in the request, 0 would mean that --since is not set
+	return fleet.InstantOf(max(since.UnixNano(), earliest)), nil
+}
+
+// checkWindowKnown reads one run of a window, only for the error: it suggests a similar name.
+func checkWindowKnown(c *cli.Context, api *client.Client, name string) error {
+	if err := window.CheckName(name); err != nil {
+		return err
+	}
+	const limit = 1
+	_, err := windows.Runs.History(c.Context, api, name, limit)
+	return err
 }
 
 func patchReport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -62,20 +94,13 @@ func patchReport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return cmdenv.Usagef("RUN cannot be used with --since or --window")
 	}
 	if opt.Since.IsSet(c) {
-		since, err := cmdenv.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), false)
+		req.Since, err = readReportStart(env, c)
 		if err != nil {
 			return err
 		}
-		req.Since = fleet.InstantOf(max(since.UnixNano(), int64(time.Second)))
-		if env.Now().Sub(since) > 31*24*time.Hour {
-			env.Notes([]string{"results are kept for at most 30 days; for earlier changes, see: fleet patch history --packages"})
-		}
 	}
 	if opt.Window.IsSet(c) {
-		if err := window.CheckName(req.Window); err != nil {
-			return err
-		}
-		if _, err := windows.Runs.History(c.Context, api, req.Window, 1); err != nil { // its error suggests a similar name
+		if err := checkWindowKnown(c, api, req.Window); err != nil {
 			return err
 		}
 	}

@@ -155,23 +155,27 @@ func showCompliance(env *cmdenv.Env, c *cli.Context, api *client.Client, account
 		env.NoteHidden(c, api)
 	}
 
+	if cmdenv.Opt.MaxAge.IsSet(c) && !opt.Patches.Get(c) {
+		return cmdenv.Usagef("--max-age requires --patches")
+	}
+
+	// A Standing is the result of one rule on all hosts. The patch status counts as one more rule.
+	day := cmdenv.Opt.At.Get(c)
 	var list []*compliance.Standing
 	if opt.Patches.Get(c) {
 		age, err := cmdenv.Opt.MaxAge.Duration(c)
 		if err != nil {
 			return err
 		}
-		s, err := compliance.Patches(c.Context, api, cmdenv.Opt.At.Get(c), env.Now(),
-			patching.MaxAge{Duration: age, Text: cmdenv.Opt.MaxAge.Get(c)})
+		maxAge := patching.MaxAge{Duration: age, Text: cmdenv.Opt.MaxAge.Get(c)}
+		patches, err := compliance.Patches(c.Context, api, day, env.Now(), maxAge)
 		if err != nil {
 			return err
 		}
-		list = append(list, s)
-	} else if cmdenv.Opt.MaxAge.IsSet(c) {
-		return cmdenv.Usagef("--max-age requires --patches")
+		list = append(list, patches)
 	}
 
-	stored, err := compliance.Evaluate(c.Context, api, cmdenv.Opt.At.Get(c))
+	stored, err := compliance.Evaluate(c.Context, api, day)
 	if err != nil {
 		return err
 	}
@@ -202,12 +206,14 @@ func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standin
 		return err
 	}
 
+	anyViolation := len(r.Hosts) > 0
+	unknownFails := r.Unknown && opt.Strict.Get(c)
 	switch {
 	case len(list) == 0:
 		env.Notes([]string{"no rules are defined; to add one, see: fleet rule put --help"})
-	case r.Failed:
+	case r.Failed: // a rule could not be evaluated
 		return cmdenv.ExitError(cmdenv.ExitFailed)
-	case len(r.Hosts) > 0, r.Unknown && opt.Strict.Get(c):
+	case anyViolation || unknownFails:
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
@@ -238,25 +244,28 @@ func writeComplianceTable(w io.Writer, r *compliance.Report) {
 		t.Add(s.Rule, severity, fmt.Sprint(s.Compliant), fmt.Sprint(len(s.NonCompliant)), fmt.Sprint(len(s.Unknown)), s.Title)
 	}
 	t.Write(w)
-	if len(r.Hosts) == 0 {
-		return
-	}
 
-	// Group hosts that violate the same rules on one line.
-	fmt.Fprintln(w)
-	var order []string
-	same := map[string][]string{}
+	if len(r.Hosts) > 0 {
+		fmt.Fprintln(w)
+		writeViolations(w, r)
+	}
+}
+
+// writeViolations lists the non-compliant hosts. Those that violate the same rules share a line.
+func writeViolations(w io.Writer, r *compliance.Report) {
+	var ruleLists []string // in the order of their first hosts
+	hostsByRules := map[string][]string{}
 	for _, host := range r.Hosts {
-		key := strings.Join(r.Broken[host], " ")
-		if same[key] == nil {
-			order = append(order, key)
+		violated := strings.Join(r.Broken[host], " ")
+		if hostsByRules[violated] == nil {
+			ruleLists = append(ruleLists, violated)
 		}
-		same[key] = append(same[key], host)
+		hostsByRules[violated] = append(hostsByRules[violated], host)
 	}
 
-	t = display.NewTable("HOSTS", "DO NOT COMPLY WITH")
-	for _, key := range order {
-		t.Add(nodeset.Fold(same[key]), key)
+	t := display.NewTable("HOSTS", "DO NOT COMPLY WITH")
+	for _, violated := range ruleLists {
+		t.Add(nodeset.Fold(hostsByRules[violated]), violated)
 	}
 	t.Write(w)
 }

@@ -179,6 +179,7 @@ func showQuorum(env *cmdenv.Env, c *cli.Context, q *fleet.DescribeQuorumResult) 
 }
 
 // writeMembers writes the table of quorum members. A brief one omits their logs and keys.
+// env.Wording keeps the text of earlier releases for scripts, and gives a terminal the second one.
 func writeMembers(env *cmdenv.Env, w io.Writer, members []fleet.QuorumMember, brief bool) {
 	var newest uint64
 	for _, m := range members {
@@ -263,9 +264,11 @@ func commitQuorum(env *cmdenv.Env, c *cli.Context, r *voters.Change, plan *voter
 		return err
 	}
 
+	// The number of voters must be odd, so a surplus host stays eligible until it has a partner.
 	if len(plan.Removed) == 0 && len(plan.Eligible) > 0 {
+		nextOddSize := len(plan.Voters) + 2
 		fmt.Fprintf(env.Err, "eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
-			display.EscapeCell(nameList(plan.Eligible, r.Names)), len(plan.Voters)+2, r.File.Path)
+			display.EscapeCell(nameList(plan.Eligible, r.Names)), nextOddSize, r.File.Path)
 	}
 	return printCommitted(env, c, r.API, done)
 }
@@ -275,7 +278,7 @@ func quorumAdd(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 	if err != nil {
 		return err
 	}
-	if plan == nil {
+	if plan == nil { // all of the hosts already vote
 		return printQuorum(env, c, r.API)
 	}
 	showPlan(env, plan, r.Names)
@@ -283,11 +286,11 @@ func quorumAdd(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 }
 
 func quorumRemove(env *cmdenv.Env, c *cli.Context) error {
-	signed := withRootKey(func(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
+	removeWithRootKey := withRootKey(func(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 		return demote(env, c, r, c.Args().Slice())
 	})
 	if cmdenv.Opt.RootKey.Get(c) != "" {
-		return signed(env, c)
+		return removeWithRootKey(env, c)
 	}
 
 	// Hosts that are only eligible can be removed without the root key.
@@ -295,10 +298,10 @@ func quorumRemove(env *cmdenv.Env, c *cli.Context) error {
 		done, err := voters.RemoveEligible(c.Context, api, c.Args().Slice(), env.Say)
 		switch {
 		case errors.Is(err, voters.ErrNeedsRootKey):
-			return signed(env, c) // fails with "--root-key is required"
+			return removeWithRootKey(env, c) // fails with "--root-key is required"
 		case err != nil:
 			return err
-		case done == nil:
+		case done == nil: // nothing had to change
 			return printQuorum(env, c, api)
 		}
 		return printCommitted(env, c, api, done)
@@ -348,13 +351,14 @@ func quorumRenew(env *cmdenv.Env, c *cli.Context) error {
 		return cmdenv.Usagef("--data-dir and --config require --here")
 	}
 
-	return withRootKey(func(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
+	renew := withRootKey(func(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 		done, err := r.Renew(c.Context, c.Args().Slice())
 		if err != nil {
 			return err
 		}
 		return printCommitted(env, c, r.API, done)
-	})(env, c)
+	})
+	return renew(env, c)
 }
 
 // renewHere renews the certificates in a data directory.

@@ -82,7 +82,8 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	// The root key is optional for a dry run, which then shows only the preview.
-	if !cmdenv.Opt.DryRun.Get(c) || cmdenv.Opt.RootKey.IsSet(c) {
+	usesRootKey := !cmdenv.Opt.DryRun.Get(c) || cmdenv.Opt.RootKey.IsSet(c)
+	if usesRootKey {
 		o.File, o.Root, err = env.OpenRootKeyWith(c, env.RootPassphrase)
 		if err != nil {
 			return err
@@ -97,13 +98,15 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 		if err := previewRestore(env, c, cfg, b); err != nil {
 			return err
 		}
-		if o.File == nil {
+		if !usesRootKey {
 			warnUnproven(env, enrollment.DescribeUnproven(b, b.State().Trust()))
 			env.Say("not checked: whether the voters changed after this backup; to check that, stop fleet and add --root-key")
 			return nil
 		}
 	}
 
+	// A dry run with the root key continues, to make the checks of a real restore. confirmRecovery
+	// then stops it with an error, which unlessDryRun turns into success.
 	o.Backup = b
 	o.Audit = func(to io.Writer) error { return copyAuditTrail(to, b, o.Path, identities) }
 	o.Confirm = func(r *enrollment.Recoverable) error {
@@ -146,14 +149,22 @@ func warnOfBrokenSchedules(env *cmdenv.Env, cfg *config.Config, b *backup.Backup
 	}
 }
 
-func previewRestore(env *cmdenv.Env, c *cli.Context, cfg *config.Config, b *backup.Backup) error {
-	var current []fleet.LocalNode
+// hostsKnownLocally returns the local agent's list of hosts, or nil if no agent of that fleet responds.
+func hostsKnownLocally(c *cli.Context, cfg *config.Config, id fleet.ID) []fleet.LocalNode {
 	local := client.OpenLocal(cfg.Socket)
-	if status, err := local.Status(c.Context); err == nil && status.FleetId == b.State().Fleet().ID {
-		if list, err := local.Nodes(c.Context); err == nil {
-			current = list.Nodes
-		}
+	status, err := local.Status(c.Context)
+	if err != nil || status.FleetId != id {
+		return nil
 	}
+	list, err := local.Nodes(c.Context)
+	if err != nil {
+		return nil
+	}
+	return list.Nodes
+}
+
+func previewRestore(env *cmdenv.Env, c *cli.Context, cfg *config.Config, b *backup.Backup) error {
+	current := hostsKnownLocally(c, cfg, b.State().Fleet().ID)
 
 	lastChange := display.Date(fleet.InstantOf(b.State().LastStamp()))
 	env.Say(fmt.Sprintf("fleet %s would go back to %s; whatever is not listed would be lost", b.State().Fleet().Name, lastChange))
@@ -172,9 +183,11 @@ func previewRestore(env *cmdenv.Env, c *cli.Context, cfg *config.Config, b *back
 
 // showRestorable summarizes a backup, and warns about what a restore loses.
 func showRestorable(env *cmdenv.Env, r *enrollment.Recoverable, b *backup.Backup) {
-	fmt.Fprintf(env.Err, "backup        %s, signed by %s at %s\n", display.Count(len(b.State().Nodes()), "host"), display.EscapeCell(b.Signer()),
-		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
-	fmt.Fprintf(env.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), env.Now().Sub(r.Written).Round(time.Second))
+	hosts := display.Count(len(b.State().Nodes()), "host")
+	signedAt := time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339)
+	sinceLastChange := env.Now().Sub(r.Written).Round(time.Second)
+	fmt.Fprintf(env.Err, "backup        %s, signed by %s at %s\n", hosts, display.EscapeCell(b.Signer()), signedAt)
+	fmt.Fprintf(env.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), sinceLastChange)
 	fmt.Fprintf(env.Err, "other voters  %s\n", display.EscapeCell(cmp.Or(voterStates(r.Voters), "none")))
 
 	env.WarningLines([]fleet.Warning{{
@@ -188,7 +201,8 @@ func showRestorable(env *cmdenv.Env, r *enrollment.Recoverable, b *backup.Backup
 	}
 }
 
-// warnUnproven lists what one voter could have added to the state.
+// warnUnproven lists the parts of the state whose origin cannot be verified, so that a single
+// compromised voter could have added them.
 func warnUnproven(env *cmdenv.Env, unproven []string) {
 	if len(unproven) == 0 {
 		return
@@ -224,15 +238,16 @@ func backupResume(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	paused := plan.PausedSince != 0
 
 	t := display.NewTable("TYPE", "NAME", "HOSTS", "CHANGE")
 	for _, change := range plan.Changes {
 		t.Add(change.Type, change.Name, change.Hosts, change.Change)
 	}
 	names := operator.Map(plan.Changes, func(change fleet.ResumeChange) string { return change.Name })
-	err = env.Print(c, cmdenv.Result{Value: plan, Names: names, Table: func(w io.Writer) {
+	printErr := env.Print(c, cmdenv.Result{Value: plan, Names: names, Table: func(w io.Writer) {
 		switch {
-		case plan.PausedSince == 0:
+		case !paused:
 			fmt.Fprintln(w, "automation is not paused")
 		case len(plan.Changes) == 0:
 			fmt.Fprintln(w, "no association or parameter changes on the hosts that answered")
@@ -244,10 +259,10 @@ func backupResume(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		message := "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts are offline, or run a release before 0.4.0"
 		env.WarningLines([]fleet.Warning{{Message: message}})
 	}
-	if err != nil {
-		return err
+	if printErr != nil {
+		return printErr
 	}
-	if plan.PausedSince == 0 || cmdenv.Opt.DryRun.Get(c) {
+	if !paused || cmdenv.Opt.DryRun.Get(c) {
 		return nil
 	}
 

@@ -61,7 +61,7 @@ Examples:
 
 ` + rootKeyHelp,
 				Flags: changeFlags(cmdenv.RootKeyFlag(), cmdenv.Opt.DryRun.Define("only show what the rotation affects")),
-			}, 0, 0, changingRootKey(rootKeyRotate)),
+			}, 0, 0, withNewRootKey(rootKeyRotate)),
 			env.Leaf(&cli.Command{
 				Name: "replace", Usage: "replace a lost root key, with the approval of all voters",
 				Description: `Replace a lost root key in three steps:
@@ -76,7 +76,7 @@ with "fleet root-key veto".
 Example:
   fleet root-key replace --new-root-key /media/usb/acme-2.key` + cmdenv.RequestExits,
 				Flags: changeFlags(),
-			}, 0, 0, changingRootKey(rootKeyReplace)),
+			}, 0, 0, withNewRootKey(rootKeyReplace)),
 			env.Leaf(&cli.Command{
 				Name: "confirm", ArgsUsage: "[PUBLICKEY]", Usage: "confirm the replacement of a lost root key on this voter",
 				Description: `Start this voter's waiting period of 72 hours for the public key that
@@ -116,7 +116,8 @@ func rootKeyStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	slices.SortFunc(status.Voters, func(a, b fleet.RootKeyVoter) int { return nodeset.Compare(a.Name, b.Name) })
 	return env.Print(c, cmdenv.Result{Value: status, Names: []string{status.Fingerprint}, Table: func(w io.Writer) {
 		display.WriteProperties(w, "root key", status.Fingerprint, "former keys", strings.Join(status.Former, ", "))
-		if !slices.ContainsFunc(status.Voters, func(v fleet.RootKeyVoter) bool { return v.Key != "" }) {
+		hasConfirmed := func(v fleet.RootKeyVoter) bool { return v.Key != "" }
+		if !slices.ContainsFunc(status.Voters, hasConfirmed) { // no replacement is in progress
 			return
 		}
 
@@ -132,8 +133,12 @@ func rootKeyStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-// changingRootKey is an action that makes --new-root-key the root key.
-func changingRootKey(action func(*cmdenv.Env, *cli.Context, *rootkeys.Change) (changed bool, _ error)) cmdenv.Action {
+// A rootKeyAction makes the key in --new-root-key the root key. changed is false if it already was.
+type rootKeyAction func(*cmdenv.Env, *cli.Context, *rootkeys.Change) (changed bool, _ error)
+
+// withNewRootKey adds the steps that rotate and replace share: it checks the new key's path,
+// connects, runs action, and prints the outcome.
+func withNewRootKey(action rootKeyAction) cmdenv.Action {
 	return func(env *cmdenv.Env, c *cli.Context) error {
 		path := opt.NewRootKey.Get(c)
 		if path == "" {
@@ -148,14 +153,16 @@ func changingRootKey(action func(*cmdenv.Env, *cli.Context, *rootkeys.Change) (c
 		}
 
 		return env.WithClient(c, func(api *client.Client) error {
-			changed, err := action(env, c, &rootkeys.Change{
+			change := &rootkeys.Change{
 				API:        api,
 				Now:        env.Now,
 				Warn:       env.WarningLines,
 				Path:       path,
 				Passphrase: newRootPassphrase(env, opt.Passphrase.Get(c)),
 				Confirm:    func(impact *rootkeys.Impact) error { return confirmRootChange(env, c, api, impact) },
-			})
+			}
+
+			changed, err := action(env, c, change)
 			switch {
 			case err != nil:
 				return unlessDryRun(err)
@@ -224,6 +231,8 @@ func rootKeyRotate(env *cmdenv.Env, c *cli.Context, change *rootkeys.Change) (bo
 	if err != nil {
 		return false, err
 	}
+
+	// If the old key has a passphrase, the new one gets one even without --passphrase.
 	change.Passphrase = newRootPassphrase(env, file.Sealed || opt.Passphrase.Get(c))
 	return change.Rotate(c.Context, file, root)
 }
@@ -246,11 +255,14 @@ func rootKeyReplace(env *cmdenv.Env, c *cli.Context, change *rootkeys.Change) (b
 
 func rootKeyConfirm(env *cmdenv.Env, c *cli.Context) error {
 	key := c.Args().First()
-	if opt.Withdraw.Get(c) == (key != "") {
+	hasKey := key != "" // a request without a key withdraws the confirmation
+	if hasKey == opt.Withdraw.Get(c) {
 		return cmdenv.Usagef("specify either a public key or --withdraw")
 	}
-	if _, err := fleet.ParsePublicKey(key); key != "" && err != nil {
-		return cmdenv.Usagef("%s", err).WithHint("copy the entire key that \"fleet root-key replace\" printed")
+	if hasKey {
+		if _, err := fleet.ParsePublicKey(key); err != nil {
+			return cmdenv.Usagef("%s", err).WithHint("copy the entire key that \"fleet root-key replace\" printed")
+		}
 	}
 
 	done, err := env.Local(c).ConfirmRootKey(c.Context, fleet.ConfirmRootKeyRequest{Key: key})

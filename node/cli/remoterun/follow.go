@@ -182,6 +182,10 @@ func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 // finish prints the remaining results and returns the exit status. waitErr is why the wait ended early.
 func (v *viewer) finish(began time.Time, waitErr error) error {
 	a := v.a
+
+	// There are two ways to end early. If only offline hosts were left at the delivery deadline, the
+	// outcome is known. After anything else, such as Ctrl-C or a lost connection, the client has
+	// detached from a command that continues.
 	notReached := errors.Is(waitErr, errNotReached)
 	detached := waitErr != nil && !notReached
 
@@ -276,17 +280,18 @@ func (v *viewer) handleEvent(ev fleet.WatchEvent) error {
 		v.lastEvent = v.env.Now()
 	}
 
-	switch i := ev.Invocation; {
+	host := ev.Invocation
+	switch {
 	case ev.Output != nil:
 		v.showOutput(ev.Output)
-	case i == nil:
-	// Only the progress display changes.
-	case i.Final:
-		v.showResult(i)
-	case i.Reason != "" && !v.waitReported:
+	case host == nil:
+		// Only the progress display changes.
+	case host.Final:
+		v.showResult(host)
+	case host.Reason != "" && !v.waitReported:
 		v.waitReported = true // report only the first waiting host
 		v.progress.Clear()
-		fmt.Fprintf(v.env.Err, "%s is waiting: %s\n", display.EscapeCell(i.Name), display.EscapeCell(i.Reason))
+		fmt.Fprintf(v.env.Err, "%s is waiting: %s\n", display.EscapeCell(host.Name), display.EscapeCell(host.Reason))
 	}
 
 	v.progress.Show(v.a, v.env.Now())
@@ -338,6 +343,7 @@ func (v *viewer) write() {
 	case Opt.Diff.Get(v.c):
 		writeDiff(v.env, v.env.Out, v.a, v.raw)
 	case !v.env.OutTTY && !linesArePrefixed && v.a.Counts.TargetCount == 1:
+		// One host's output goes to a pipe or file, so write it without a heading, as ssh would.
 		onlyCommand := Opt.Canary.Get(v.c) == "" // --canary sends two commands
 		writePlain(v.env, v.a, v.raw, onlyCommand)
 	default:
@@ -415,20 +421,25 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 				}
 			}
 
-			nextInterrupt := v.prompt(context.Cause(interrupt))
-			if nextInterrupt == nil { // the user detaches
-				stop(context.Cause(interrupt))
+			cause := context.Cause(interrupt)
+			newSignalContext := v.prompt(cause)
+			if newSignalContext == nil { // the user detaches
+				stop(cause)
 				return <-ended
 			}
-			var done context.CancelFunc
-			interrupt, done = nextInterrupt()
-			defer done() // at most one per Ctrl-C, so deferring in a loop is safe
+
+			nextInterrupt, stopSignals := newSignalContext()
+			defer stopSignals() // at most one per Ctrl-C, so deferring in a loop is safe
+			interrupt = nextInterrupt
 		}
 	}
 }
 
+// A signalContextFunc returns a context that the next signal cancels.
+type signalContextFunc = func() (context.Context, context.CancelFunc)
+
 // prompt calls PromptOnInterrupt. It holds the screen lock, so that nothing overwrites the prompt.
-func (v *viewer) prompt(cause error) func() (context.Context, context.CancelFunc) {
+func (v *viewer) prompt(cause error) signalContextFunc {
 	v.screen.Lock()
 	defer v.screen.Unlock()
 
@@ -439,8 +450,7 @@ func (v *viewer) prompt(cause error) func() (context.Context, context.CancelFunc
 // PromptOnInterrupt asks the user whether to detach, cancel or keep waiting after Ctrl-C. It
 // returns a function that creates the context for further waiting, or nil to detach. After a
 // cancellation, the wait continues until all hosts have confirmed.
-func PromptOnInterrupt(env *cmdenv.Env, a *Answers, cause error, p *Progress,
-	cancel func(context.Context) error) func() (context.Context, context.CancelFunc) {
+func PromptOnInterrupt(env *cmdenv.Env, a *Answers, cause error, p *Progress, cancel func(context.Context) error) signalContextFunc {
 	var interrupted cmdenv.Interrupted
 	ctrlC := errors.As(cause, &interrupted) && interrupted.Signal == os.Interrupt
 	canPrompt := env.InTTY && env.ErrTTY && env.NewSignalContext != nil
@@ -449,7 +459,7 @@ func PromptOnInterrupt(env *cmdenv.Env, a *Answers, cause error, p *Progress,
 	}
 
 	// Another Ctrl-C detaches. Uncaught, it would kill the process before any result is printed.
-	prompt, stop := env.NewSignalContext()
+	promptCtx, stop := env.NewSignalContext()
 	defer stop()
 
 	p.Clear()
@@ -458,7 +468,7 @@ func PromptOnInterrupt(env *cmdenv.Env, a *Answers, cause error, p *Progress,
 		summary = a.Totals()
 	}
 	fmt.Fprintf(env.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", summary, a.Command)
-	answer, answered := readAnswer(prompt, env)
+	answer, answered := readAnswer(promptCtx, env)
 
 	switch {
 	case !answered:
@@ -467,7 +477,7 @@ func PromptOnInterrupt(env *cmdenv.Env, a *Answers, cause error, p *Progress,
 	case strings.HasPrefix(answer, "d"):
 		return nil
 	case strings.HasPrefix(answer, "c"):
-		if err := cancel(prompt); err != nil {
+		if err := cancel(promptCtx); err != nil {
 			fmt.Fprintf(env.Err, "cannot cancel the command: %s\n", display.EscapeCell(err.Error()))
 		} else {
 			fmt.Fprintln(env.Err, "cancelled; waiting for the hosts to confirm")

@@ -33,7 +33,7 @@ func newProgress(env *cmdenv.Env, wanted bool, began time.Time) *Progress {
 
 	width := 0
 	if env.OutTTY && env.Width > 1 {
-		width = env.Width - 1
+		width = env.Width - 1 // some terminals wrap a line that fills the last column
 	}
 	return &Progress{W: env.Err, width: width, Began: began}
 }
@@ -69,7 +69,9 @@ const explainAfter = 5 * time.Second
 const minDoneForEstimate = 5
 
 // progressText returns the counts and the elapsed time and, once a few hosts have finished,
-// the rate and the estimated time left.
+// the rate and the estimated time left. For example:
+//
+//	8 of 10 done, 1 failed, 2 running, 40s (0.2/s, about 10s left), waiting for web[09-10]
 func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 	done, all := a.Counts.CompletedCount, a.Counts.TargetCount
 	text := fmt.Sprintf("%d of %d done", done, all)
@@ -95,10 +97,13 @@ func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 		text += fmt.Sprintf(", %d not reached, giving up in %s", pending, display.Short(untilDeadline))
 	}
 
-	// A host can be counted as done before its result arrives. Name the remaining hosts only if
-	// the list agrees with the counts.
-	if missing := a.Busy(); len(missing) > 0 && len(missing) <= all-done && len(a.Active) == 0 {
-		text += ", waiting for " + nodeset.Fold(missing)
+	// Name the remaining hosts, unless the lines below this one show their output. A host can be
+	// counted as done before its result arrives, so the list must also agree with the counts.
+	busy := a.Busy()
+	showsHostOutput := len(a.Active) > 0
+	agreesWithCounts := len(busy) <= all-done
+	if len(busy) > 0 && agreesWithCounts && !showsHostOutput {
+		text += ", waiting for " + nodeset.Fold(busy)
 	}
 	return text
 }

@@ -1,6 +1,8 @@
 package remoterun
 
-// What differs when a command reboots its hosts, which may include the voter that serves this client.
+// This file handles commands that reboot their hosts. Those hosts may include the voter that serves
+// this client, or enough voters to lose the quorum. A broken watch is then expected, so the client
+// reconnects for as long as a reboot may take (Answers.patience). For other commands, that time is 0.
 
 import (
 	"context"
@@ -24,7 +26,8 @@ func confirm(env *cmdenv.Env, c *cli.Context, command *run.Command) error {
 	if command.RebootKind() != run.ManagedReboot {
 		return env.ConfirmMany(c, len(command.Nodes))
 	}
-	names := display.Truncate(cmdenv.FoldViews(command.Nodes), 200)
+	const maxNamesWidth = 200
+	names := display.Truncate(cmdenv.FoldViews(command.Nodes), maxNamesWidth)
 	return env.ConfirmUnlessYes(c, fmt.Sprintf("Reboot %s (%s)?", display.Count(len(command.Nodes), "host"), names))
 }
 
@@ -40,14 +43,14 @@ func (a *Answers) expectReboot(documentName string, parameters map[string][]stri
 var outageKinds = []fleet.Kind{fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader}
 
 // watch displays the command's events until it ends. It survives an outage of up to v.a.patience.
-// older is called if the voter's release is too old for live output.
-func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest, older func()) error {
-	var outageBegan time.Time
+// onOlderVoter is called if the voter's release is too old for live output.
+func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest, onOlderVoter func()) error {
+	var outageBegan time.Time // zero while there is no outage
 	finished := map[fleet.NodeID]bool{}
 	handle := func(ev fleet.WatchEvent) error {
-		outageBegan = time.Time{}
+		outageBegan = time.Time{} // any event ends an outage, so the next one gets the full time again
 
-		// A new watch repeats the results so far.
+		// After a reconnect, the voter repeats the results so far. Do not print them twice.
 		if i := ev.Invocation; i != nil {
 			if finished[i.InstanceId] {
 				return nil
@@ -58,7 +61,7 @@ func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest, older
 	}
 
 	for {
-		err := run.Watch(ctx, v.api, req, older, handle)
+		err := run.Watch(ctx, v.api, req, onOlderVoter, handle)
 		outage := err != nil && ctx.Err() == nil && slices.Contains(outageKinds, fleet.KindOf(err))
 		if !outage || v.a.patience == 0 {
 			return err
@@ -94,7 +97,7 @@ const reasonInterval = 10 * time.Second
 // explainReboot reports why hosts wait, until ctx ends. It polls, because a watch has no event for
 // a new reason, and none for a pending host.
 func (v *viewer) explainReboot(ctx context.Context) {
-	reported := map[string]string{} // by host ID
+	reported := map[string]string{} // the last reason printed, by host ID
 	for sleep.For(ctx, reasonInterval) {
 		v.screen.Lock()
 		idle := v.env.Now().Sub(v.lastEvent) >= explainAfter
@@ -103,13 +106,13 @@ func (v *viewer) explainReboot(ctx context.Context) {
 			continue
 		}
 
-		now, err := run.Describe(ctx, v.api, v.a.Command)
+		detail, err := run.Describe(ctx, v.api, v.a.Command)
 		if err != nil {
 			continue // the watch reports a lasting failure
 		}
 
 		hosts := map[string][]string{} // by new reason
-		for _, i := range now.CommandInvocations {
+		for _, i := range detail.CommandInvocations {
 			reason := i.TraceOutput
 			if run.IsFinal(i.Status) || reason == "" || reason == reported[i.InstanceId] {
 				continue
