@@ -1,5 +1,15 @@
 package audit
 
+// This file detects changes to a voter's audit files. The lines of the trail are numbered from 1,
+// and stored in segments of auditformat.SegmentLines lines, one file each. k is a segment's number.
+//
+// Each line contains the hash of the line before it. That alone proves nothing, because an intruder
+// who edits a line can recompute all later hashes. But the hash of the newest line, the head, is in
+// the replicated state. A check therefore starts there and works backwards.
+//
+// A recomputed chain shows only that a file ends with the wrong hash. To name the line that was
+// edited, the check needs the original lines, which it gets from memory or from other voters.
+
 import (
 	"bytes"
 	"context"
@@ -37,7 +47,8 @@ func (m *Maintainer) CheckOn(ctx context.Context, voter fleet.NodeID, key identi
 	}
 
 	head := func() state.Audit { return m.host.Store().Audit() }
-	if req.Export == (fleet.AuditRange{}) {
+	wantsCheckpoint := req.Export != (fleet.AuditRange{})
+	if !wantsCheckpoint {
 		return m.CheckFiles(ctx, req.Head, head, m.fetchSegmentCopies)
 	}
 
@@ -93,8 +104,9 @@ func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() 
 		return nil, err
 	}
 
+	// A repair must not hide tampering, so it keeps the damaged file as evidence, which is reported too.
 	evidence, unrepaired := s.damage()
-	if len(resp.Problems)+unrepaired > 0 {
+	if len(resp.Problems) > 0 || unrepaired > 0 {
 		s.checkSoon()
 	}
 	for _, path := range evidence {
@@ -181,7 +193,8 @@ func (c *trailCheck) checkSegment(ctx context.Context, k uint64, f checkedFile) 
 	// For a damaged file, continue with the original lines, so that older files can be verified.
 	repairable := false
 	if len(result.problems) > 0 || f.err != nil {
-		if FirstLine(k+1) <= c.store.Start() && k < c.headSegment {
+		noLongerRetained := FirstLine(k+1) <= c.store.Start()
+		if noLongerRetained && k < c.headSegment {
 			return true
 		}
 		lines, repairable = c.store.findOriginalLines(ctx, k, expected, lines, c.copies)
@@ -229,7 +242,8 @@ type missingFiles struct {
 // report adds a missing file to resp. Files must be reported newest first.
 func (m *missingFiles) report(resp *rpc.CheckAuditResponse, path string, lines fleet.AuditRange, repairable bool) {
 	// Once resp is full, its last problem may not be that of the run.
-	if m.run.First == lines.Last+1 && resp.More == 0 {
+	adjoinsRun := m.run.First == lines.Last+1
+	if adjoinsRun && resp.More == 0 {
 		last := &resp.Problems[len(resp.Problems)-1]
 		if last.Repairable == repairable {
 			m.run.First = lines.First
@@ -265,6 +279,8 @@ type checkedFile struct {
 }
 
 // readForCheck reads the file of segment k, and drops the lines that were appended after head.
+// The trail grows during a check, and the hash of head cannot verify later lines. If allowTorn is
+// set, it also drops a partial last line.
 func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTorn bool) (f checkedFile) {
 	f.path, f.text, f.err = s.File(k)
 
@@ -276,24 +292,32 @@ func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTo
 	}
 	applied := current().Seq
 
-	// Drop lines from the end. Anything unexpected stays, so that the check reports it.
+	f.text = trimAfterHead(f.text, k, head, applied, inMemory)
+	return f
+}
+
+// trimAfterHead removes the lines after head from the end of the text of segment k. applied is the
+// newest line in the replicated state. Anything unexpected stays, so that the check reports it.
+func trimAfterHead(text []byte, k, head, applied uint64, inMemory *segment) []byte {
 	following := applied + auditformat.SegmentLines // each dropped line must precede this one
-	for bytes.HasSuffix(f.text, []byte("\n")) {
-		start := bytes.LastIndexByte(f.text[:len(f.text)-1], '\n') + 1
-		line := f.text[start : len(f.text)-1]
+	for bytes.HasSuffix(text, []byte("\n")) {
+		end := len(text) - 1
+		start := bytes.LastIndexByte(text[:end], '\n') + 1
+		line := text[start:end]
+
 		seq := auditformat.SeqOf(line)
-		in, at := locate(seq)
-		if seq <= head || seq >= following || in != k {
+		lineSegment, position := locate(seq)
+		if seq <= head || seq >= following || lineSegment != k {
 			break // not new, out of order, or in the wrong file
 		}
-		if seq > applied && !bytes.Equal(line, inMemory[at]) {
+		if seq > applied && !bytes.Equal(line, inMemory[position]) {
 			break // the log has not produced this line
 		}
 
-		f.text = f.text[:start]
+		text = text[:start]
 		following = seq
 	}
-	return f
+	return text
 }
 
 // inMemory returns the lines of a segment that are in memory.
@@ -311,7 +335,7 @@ func (s *Store) inMemory(k uint64) *segment {
 type fileCheck struct {
 	problems []fleet.AuditProblem
 	before   fleet.Digest // the hash of the line before the file
-	known    bool
+	known    bool         // false if damage has made before unknown
 }
 
 // check verifies that the file holds exactly the expected lines. original may be nil.
@@ -327,7 +351,8 @@ func (f checkedFile) check(expected []auditformat.Span, original *segment) (resu
 	}
 
 	for line := range bytes.Lines(f.text) {
-		c.Add(bytes.CutSuffix(line, []byte("\n")))
+		content, complete := bytes.CutSuffix(line, []byte("\n"))
+		c.Add(content, complete)
 	}
 	result.before, result.known = c.Finish()
 	result.problems = c.Problems

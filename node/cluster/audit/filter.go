@@ -21,7 +21,7 @@ type filter struct {
 	// needles is a fast prefilter: a line is decoded only if its lowercase text contains at least
 	// one substring from each list.
 	needles [][][]byte
-	lower   []byte
+	lower   []byte // buffer for the lowercase text of the current line
 }
 
 func newFilter(req *fleet.ListAuditRequest, hostIDs func(name string) []fleet.NodeID) (*filter, error) {
@@ -103,7 +103,8 @@ func (f *filter) requireAnyOf(values []string, matches func(r *fleet.AuditRecord
 	f.needles = append(f.needles, needles)
 }
 
-// needleOf returns the longest part of a value that JSON does not escape, in lowercase.
+// needleOf returns the longest part of a value that JSON does not escape, in lowercase. A line is
+// JSON, so only such a part is sure to appear in it as is. For `CORP\Alice`, it returns "alice".
 func needleOf(value string) (needle []byte) {
 	mayBeEscaped := func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }
 	for part := range strings.FieldsFuncSeq(value, mayBeEscaped) {
@@ -114,6 +115,7 @@ func needleOf(value string) (needle []byte) {
 	return needle
 }
 
+// addAddresses adds the condition that a line's address is in one of the ranges in texts.
 func (f *filter) addAddresses(texts []string) (err error) {
 	ranges := make([]netip.Prefix, len(texts))
 	for i, text := range texts {
@@ -153,19 +155,33 @@ func hasText(r *fleet.AuditRecord, lower string) bool {
 	return slices.ContainsFunc(values, func(v string) bool { return strings.Contains(strings.ToLower(v), lower) })
 }
 
-func (f *filter) match(line []byte) (bool, error) {
-	if len(f.needles) > 0 {
-		f.lower = append(f.lower[:0], line...)
-		for i, b := range f.lower {
-			if 'A' <= b && b <= 'Z' {
-				f.lower[i] = b + 'a' - 'A'
-			}
+// hasNeedles reports whether a line passes the prefilter.
+func (f *filter) hasNeedles(line []byte) bool {
+	if len(f.needles) == 0 {
+		return true
+	}
+
+	// Needles are ASCII, so this does the job of bytes.ToLower without an allocation for each line.
+	f.lower = append(f.lower[:0], line...)
+	for i, b := range f.lower {
+		if 'A' <= b && b <= 'Z' {
+			f.lower[i] = b + 'a' - 'A'
 		}
 	}
-	for _, list := range f.needles {
-		if !slices.ContainsFunc(list, func(needle []byte) bool { return bytes.Contains(f.lower, needle) }) {
-			return false, nil
+
+	inLine := func(needle []byte) bool { return bytes.Contains(f.lower, needle) }
+	for _, alternatives := range f.needles {
+		if !slices.ContainsFunc(alternatives, inLine) {
+			return false
 		}
+	}
+	return true
+}
+
+// match reports whether a line meets all conditions.
+func (f *filter) match(line []byte) (bool, error) {
+	if !f.hasNeedles(line) {
+		return false, nil
 	}
 
 	var r fleet.AuditRecord

@@ -1,5 +1,9 @@
 package audit
 
+// The audit trail is a sequence of lines, numbered from 1, each of which contains the hash of the
+// one before it. It is stored in segments of auditformat.SegmentLines lines, one file each. Segments
+// and the positions in them are numbered from 0, so line 1025 is at position 0 of segment 1.
+
 import (
 	"bytes"
 	"io"
@@ -50,7 +54,7 @@ func (s *segment) line(seq uint64) []byte {
 }
 
 func (s *segment) text() []byte {
-	size := len(s)
+	size := len(s) // a line feed for each line
 	for _, line := range s {
 		size += len(line)
 	}
@@ -85,24 +89,26 @@ func (s *segment) chained(from, to int) bool {
 // merge takes lines from another voter's copy, from position last backwards, and returns how
 // many. want is the hash of the last line, if known. A line is taken only if
 // its hash is known from the line after it, so the other voter is never trusted.
+//
+// At a line of which neither copy is intact, the chain breaks. It resumes at the next older line
+// that s has, because nothing contradicts that one.
 func (s *segment) merge(theirs *segment, last int, want fleet.Digest, known bool) (taken int) {
 	for at := last; at >= 0; at-- {
-		switch {
-		case s[at] != nil && !known:
-		// Nothing contradicts this voter's own line, so the chain resumes from it.
-		case s[at] != nil && fleet.Sum(s[at]) == want:
-			// This voter's line is intact.
-		case known && theirs[at] != nil && fleet.Sum(theirs[at]) == want:
+		keepOwn := s[at] != nil && (!known || hasHash(s[at], want))
+		if !keepOwn {
+			if !known || !hasHash(theirs[at], want) {
+				known = false
+				continue
+			}
 			s[at] = theirs[at]
 			taken++
-		default:
-			known = false
-			continue
 		}
 		want, known = auditformat.PrevOf(s[at])
 	}
 	return taken
 }
+
+func hasHash(line []byte, want fleet.Digest) bool { return line != nil && fleet.Sum(line) == want }
 
 // end returns the position after the last line.
 func (s *segment) end() int {

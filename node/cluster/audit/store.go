@@ -33,9 +33,13 @@ const Dir = "quorum/audit"
 const maxUnwritten = 32 << 20
 
 // Store holds the lines in one file per segment. It is safe for concurrent use.
+//
+// A segment is a block of auditformat.SegmentLines consecutive lines. k is the number of a segment,
+// and a position is the index of a line in it. A file is plain text while it grows, and is replaced
+// by a compressed one once it is complete.
 type Store struct {
 	dir       string
-	wake      chan struct{}
+	wake      chan struct{} // lines are waiting to be flushed
 	suspected chan struct{} // a reader found damage
 
 	disk sync.RWMutex // held to read or change files; taken before mu
@@ -86,7 +90,8 @@ func (s *Store) Append(seq uint64, line []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.derived.First == 0 || seq != s.derived.Last+1 {
+	continuesRun := s.derived.First != 0 && seq == s.derived.Last+1
+	if !continuesRun {
 		s.derived.First = seq
 	}
 	s.derived.Last = seq
@@ -225,7 +230,7 @@ func (s *Store) appendFile(k uint64, text []byte) error {
 	known := s.files[k]
 	s.mu.Unlock()
 
-	f, err := os.OpenFile(s.path(k, false), os.O_WRONLY|os.O_APPEND, 0)
+	f, err := os.OpenFile(s.path(k, plainFile), os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		return err
 	}
@@ -245,7 +250,8 @@ func (s *Store) appendFile(k uint64, text []byte) error {
 // the old file as evidence.
 func (s *Store) save(k uint64, lines *segment) error {
 	path, old, _ := s.readFile(k) // the caller has already read the file
-	return s.replace(k, lines, path, damageHiddenByOverwrite(k, old, lines, s.inMemory(k)))
+	problems := damageHiddenByOverwrite(k, old, lines, s.inMemory(k))
+	return s.replace(k, lines, path, problems)
 }
 
 // replace writes segment k, compressed if it is complete. If problems is not empty, it first
@@ -297,7 +303,7 @@ func (s *Store) Sync() {
 	defer s.disk.Unlock()
 	for _, k := range s.Segments() {
 		if s.file(k).unsynced {
-			syncErr := syncFile(s.path(k, false))
+			syncErr := syncFile(s.path(k, plainFile))
 			err = cmp.Or(err, syncErr)
 		}
 	}
@@ -359,7 +365,14 @@ func (s *Store) file(k uint64) file {
 	return s.files[k]
 }
 
+// startFile holds Store.start as a decimal number. Without it, the trail starts at line 1.
 const startFile = "start"
+
+// The formats of a segment's file, for path.
+const (
+	plainFile      = false
+	compressedFile = true
+)
 
 // path names a file after its first line.
 func (s *Store) path(k uint64, compressed bool) string {
@@ -384,8 +397,8 @@ func (s *Store) scan() {
 			continue
 		}
 		k, _ := locate(first)
-		compressed := e.Name() == filepath.Base(s.path(k, true))
-		plain := e.Name() == filepath.Base(s.path(k, false))
+		compressed := e.Name() == filepath.Base(s.path(k, compressedFile))
+		plain := e.Name() == filepath.Base(s.path(k, plainFile))
 		if !compressed && !plain {
 			continue
 		}
@@ -424,8 +437,8 @@ func (s *Store) StartAt(start uint64) error {
 		if FirstLine(k+1) > start {
 			break
 		}
-		compressedErr := remove(s.path(k, true))
-		plainErr := remove(s.path(k, false))
+		compressedErr := remove(s.path(k, compressedFile))
+		plainErr := remove(s.path(k, plainFile))
 		if err := cmp.Or(compressedErr, plainErr); err != nil {
 			return err
 		}

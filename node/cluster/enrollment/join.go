@@ -1,5 +1,11 @@
 package enrollment
 
+// A new host has only a join token, with the hash of the fleet's root key and the addresses of some
+// hosts. It contacts them in random order, with overlapping attempts. A quorum member responds with
+// a certificate, or with a refusal that ends the join. Any other host responds with the addresses
+// of quorum members (a redirect), which are tried in the same way. The host verifies the
+// certificate against the token before it saves it.
+
 import (
 	"cmp"
 	"context"
@@ -152,8 +158,8 @@ func (o *JoinOptions) joinHello(fleetID fleet.ID, key identity.PrivateKey) (hell
 type joiner struct {
 	dial   transport.DialFunc // nil uses the default dialer
 	now    func() time.Time
-	root   fleet.Digest // hash of the fleet's root key
-	floor  identity.TrustFloor
+	root   fleet.Digest        // hash of the fleet's root key
+	floor  identity.TrustFloor // the oldest trust.json that the join token accepts
 	key    identity.PrivateKey
 	hello  func(peer identity.Peer) (hello, error) // builds the request for a quorum member
 	onSlow func(addr string)                       // optional; see JoinOptions.OnSlow
@@ -169,8 +175,8 @@ type quorumReply struct {
 	addr    string // the address that responded
 	peer    identity.Peer
 	answer  *answer
-	refusal error // a final rejection; only answer.Trust is valid then
-	offset  time.Duration
+	refusal error         // a final rejection; only answer.Trust is valid then
+	offset  time.Duration // the fleet's clock minus this host's
 }
 
 // errBusy means that a host closed the connection, as it does at its connection limit.
@@ -202,11 +208,16 @@ func (j *joiner) askWithRetry(ctx context.Context, addresses []string, busy func
 			return &quorumReply{}, errInterrupted(ctx)
 		}
 
-		j.mu.Lock()
-		j.tried = nil
-		j.failures = nil
-		j.mu.Unlock()
+		j.forgetAttempts()
 	}
+}
+
+// forgetAttempts lets the next call of ask try every address again.
+func (j *joiner) forgetAttempts() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.tried = nil
+	j.failures = nil
 }
 
 // isTransient reports whether a retry could succeed.
@@ -240,6 +251,7 @@ func (j *joiner) ask(ctx context.Context, addresses []string) (*quorumReply, err
 }
 
 // askAny returns the first reply obtained through any of the addresses, or nil.
+// Each level of redirects uses up one of the rounds.
 func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *quorumReply {
 	if rounds == 0 {
 		return nil
@@ -250,7 +262,7 @@ func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *qu
 
 	// The error is not needed, because askAt records each failure in j.failures.
 	reply, _ := hedge.First(ctx, len(addrs), joinStagger, func(ctx context.Context, i int, _ func()) (*quorumReply, error) {
-		if i > 0 {
+		if i > 0 { // the previous address has failed, or has not responded within joinStagger
 			j.reportSlow(addrs[i-1])
 		}
 		if reply := j.askAt(ctx, addrs[i], rounds); reply != nil {
@@ -440,7 +452,7 @@ func (j *joiner) interpret(reply *quorumReply, sent time.Time) (_ *quorumReply, 
 
 	// Only a quorum member can reject the request for good. After any other error, the remaining
 	// hosts are still asked.
-	if a.Message != "" {
+	if isError := a.Message != ""; isError {
 		err := &fleet.Error{Kind: fleet.Kind(a.Kind), Code: a.Code, Message: a.Message, Hint: a.Hint}
 		if isMember && isFinal(err) {
 			reply.refusal = err

@@ -1,5 +1,10 @@
 package enrollment
 
+// trust.json lists a fleet's voters, and is signed with the root key. Its version grows with every
+// change, and its epoch with every recovery or restore. A recovery replaces the voters without
+// their agreement, so it would split the fleet if they still had a quorum, or if another host had
+// been recovered already. Most of this file checks for those two cases.
+
 import (
 	"context"
 	"errors"
@@ -172,7 +177,7 @@ func (o *RecoverOptions) planVoters(trust *identity.Trust, epoch uint32, self fl
 		return voterplan.PlanRecovery(trust, epoch, self, keys[Issuer].Public(), o.Now())
 	}
 
-	// A newer trust.json has dropped this voter, which survey allows only with Force. The host is
+	// A newer trust.json has dropped this voter, which is allowed only with Force. The host is
 	// added back, as in a restore.
 	return voterplan.PlanRestore(trust, epoch, self, keys[Quorum].Public(), keys[Issuer].Public(), o.Now()), nil
 }
@@ -185,7 +190,9 @@ func (o *RecoverOptions) checkRecoverable(ctx context.Context, dir *Dir, info *F
 	if err != nil {
 		return nil, nil, err
 	}
-	replacesLostKey := o.Force && own.HasVoter(info.Node) && !dir.HasQuorumIdentity() // see newVoterKey
+
+	// A voter whose quorum key was damaged has a new one from newVoterKey, which trust.json cannot list yet.
+	replacesLostKey := o.Force && own.HasVoter(info.Node) && !dir.HasQuorumIdentity()
 	if !own.IsVoter(info.Node, quorumKey) && !replacesLostKey {
 		return nil, nil, fleet.Errorf(fleet.Conflict, "this host is not a voter in trust.json version %d", own.Version).
 			WithHint("run this on a voter")
@@ -198,6 +205,7 @@ func (o *RecoverOptions) checkRecoverable(ctx context.Context, dir *Dir, info *F
 				"if no other voter is left, use --force to recover from this one")
 	}
 
+	// The hosts that are still running may know of a change that this one has missed.
 	peers, err := dir.Peers()
 	if err != nil {
 		return nil, nil, err
@@ -399,7 +407,8 @@ func refuseSplit(trust *identity.Trust, self fleet.NodeID, others []RecoverableV
 		}
 	}
 	majority := len(trust.Voters)/2 + 1
-	if len(running) == 0 || len(running)+1 < majority {
+	runningWithSelf := len(running) + 1
+	if len(running) == 0 || runningWithSelf < majority {
 		return nil
 	}
 

@@ -57,21 +57,23 @@ func (p *AddressBook) putLocked(node fleet.NodeID, addr string) bool {
 	if node == UnknownHost {
 		limit = maxNamed
 	}
+	isNew := !slices.Contains(known, addr)
 	others := slices.DeleteFunc(slices.Clone(known), func(a string) bool { return a == addr })
-	p.at[node] = append([]string{addr}, others[:min(len(others), limit-1)]...)
+	kept := others[:min(len(others), limit-1)] // the oldest makes room if necessary
+	p.at[node] = append([]string{addr}, kept...)
 
 	// The address's host is now known.
 	if node != UnknownHost {
 		p.at[UnknownHost] = slices.DeleteFunc(p.at[UnknownHost], func(a string) bool { return a == addr })
 	}
-	return len(others) == len(known)
+	return isNew
 }
 
 // Merge adds the saved peers that are not already known.
 func (p *AddressBook) Merge(peers []enrollment.Peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, peer := range slices.Backward(peers) {
+	for _, peer := range slices.Backward(peers) { // each goes to the front, so this keeps their order
 		if !slices.Contains(p.at[peer.Node], peer.Address) && identity.CheckAddress(peer.Address) == nil {
 			p.putLocked(peer.Node, peer.Address)
 		}

@@ -1,6 +1,14 @@
 package scheduler
 
-// A voter signs only bytes that it derived itself.
+// Scheduled work has no operator to sign it, and the leader alone must not be able to start
+// commands. So each change to a run is a record that k voters must sign (identity.Trust.K).
+//
+// The leader computes (derives) the record from the replicated state, but does not send it to the
+// other voters. It sends only the inputs that are not in the state, such as its time and the hosts
+// that it finds offline. Each voter derives the record again, and signs its own result. Thus a
+// signature fits the leader's record only if both got the same bytes.
+//
+// A record can come with an effect, such as a label change, which has its own signatures.
 
 import (
 	"context"
@@ -31,6 +39,8 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 		return nil, fleet.Errorf(fleet.Unavailable, "it has not caught up with the log: %w", err)
 	}
 
+	// There are two clocks: the wall clock drives schedules, and fleet time (the stamp) drives
+	// commands and permissions.
 	clockOffset := s.host.Now().Sub(time.Unix(0, req.Time))
 	stampOffset := s.host.Stamp().Sub(time.Unix(0, req.Stamp))
 	if off := max(clockOffset.Abs(), stampOffset.Abs()); off > cosign.Freshness {
@@ -157,35 +167,40 @@ func validSignatures(e *entry.Derive, voter fleet.PublicKey, resp *rpc.DeriveRes
 // leader has already signed. If the record needs a spare signature (see mayWaitLong), it waits up
 // to spareWait for a second one, but succeeds without it.
 func awaitVotes(e *entry.Derive, votes <-chan vote, asked, k int) error {
-	// This error remains only if there was no other voter to ask, in which case collect has found
-	// that this host's own signature is not enough.
-	err := errors.New("this host is not a voter")
-	var spareTimeout <-chan time.Time // set once there are enough signatures
-	for i := range asked {
+	var firstErr error
+	enough := false
+	var spareTimeout <-chan time.Time // starts once there are enough signatures
+	for range asked {
 		select {
 		case <-spareTimeout:
 			return nil
 		case v := <-votes:
 			if v.err != nil {
-				// Keep the first error: a rejection arrives before a timeout, and is more informative.
-				if i == 0 {
-					err = v.err
+				// A rejection arrives before a timeout, and is more informative.
+				if firstErr == nil {
+					firstErr = v.err
 				}
 				continue
 			}
 
 			addSignatures(e, v.voter, v.resp)
-			if len(e.Signatures) > k || !mayWaitLong(e) {
+			hasSpare := len(e.Signatures) > k
+			if hasSpare || !mayWaitLong(e) {
 				return nil
 			}
+			enough = true
 			spareTimeout = time.After(spareWait)
 		}
 	}
 
-	if spareTimeout != nil {
+	switch {
+	case enough:
 		return nil
+	case firstErr != nil:
+		return firstErr
 	}
-	return err
+	// There was no other voter to ask, and this host's own signature was not enough.
+	return errors.New("this host is not a voter")
 }
 
 // spareWait is how long the leader waits for one more signature than it needs.

@@ -29,8 +29,8 @@ type checkedWindows struct {
 	due dueTimes
 
 	warnings warnings
-	stale    watches
-	until    int64 // a stamp; freezes also end with time
+	stale    watches // fire when the state behind the cached warnings changes
+	until    int64   // fleet time at which the cache expires anyway, since a freeze can end without a change
 }
 
 // warnings holds at most maxWarnings of each code.
@@ -48,8 +48,9 @@ func (all *warnings) add(next fleet.Warning) {
 	}
 }
 
-// check returns the warnings that follow from the state, and the jobs that were due well before now.
-func (c *checkedWindows) check(fsm *raftfsm.FSM, now time.Time, stamp int64) (warnings, []job) {
+// current returns the warnings that follow from the state, and the jobs that were due well before now.
+// It refreshes the cache if necessary.
+func (c *checkedWindows) current(fsm *raftfsm.FSM, now time.Time, stamp int64) (warnings, []job) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -66,7 +67,7 @@ func (c *checkedWindows) check(fsm *raftfsm.FSM, now time.Time, stamp int64) (wa
 		c.until = stamp + int64(time.Minute)
 	}
 
-	if store.PausedSince() != 0 {
+	if store.PausedSince() != 0 { // nothing is overdue while automation is paused
 		return slices.Clone(c.warnings), nil
 	}
 	overdue, _ := c.due.jobs(store, now.Add(-overdueAfter))
@@ -87,12 +88,13 @@ func windowWarnings(v state.View, now time.Time) (all warnings) {
 			continue
 		}
 
-		runs := slices.DeleteFunc(v.ExecutionsOf(fleet.WindowType, name), func(e *state.Execution) bool {
-			return e.Open() || e.Status == fleet.ExecutionSkipped || e.Status == fleet.ExecutionCancelled
-		})
-		slices.SortFunc(runs, newestFirst)
-		if len(runs) > 0 && runs[0].Status == fleet.ExecutionMissed && runs[0].Source == version.Index {
-			all.add(warning.WindowMissed.With(name, runs[0].Reason))
+		runs := attemptedRuns(v, name)
+		if len(runs) > 0 {
+			last := runs[0]
+			editedSince := last.Source != version.Index
+			if last.Status == fleet.ExecutionMissed && !editedSince {
+				all.add(warning.WindowMissed.With(name, last.Reason))
+			}
 		}
 
 		started := slices.DeleteFunc(runs, func(e *state.Execution) bool { return e.Started == 0 })
@@ -101,6 +103,16 @@ func windowWarnings(v state.View, now time.Time) (all warnings) {
 		}
 	}
 	return all
+}
+
+// attemptedRuns returns the runs of a window that have ended and were neither skipped nor
+// cancelled, newest first.
+func attemptedRuns(v state.View, window string) []*state.Execution {
+	runs := slices.DeleteFunc(v.ExecutionsOf(fleet.WindowType, window), func(e *state.Execution) bool {
+		return e.Open() || e.Status == fleet.ExecutionSkipped || e.Status == fleet.ExecutionCancelled
+	})
+	slices.SortFunc(runs, newestFirst)
+	return runs
 }
 
 func newestFirst(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) }
@@ -151,7 +163,8 @@ func (s *Scheduler) approvalWarnings() (all warnings) {
 		}
 
 		in.Eligible, _ = s.host.Eligible(context.Background()) // fails only while this voter stops
-		for _, a := range engine.Approval(v, e, in, false).Answers {
+		const detailed = false
+		for _, a := range engine.Approval(v, e, in, detailed).Answers {
 			if a.Approved && a.Lapsed != "" {
 				all.add(warning.ApprovalLapsed.With(e.ID[:8], a.Person, a.Lapsed))
 			}
@@ -162,15 +175,21 @@ func (s *Scheduler) approvalWarnings() (all warnings) {
 
 // FleetWarnings reports runs that were missed, were skipped or cannot continue.
 func (s *Scheduler) FleetWarnings() []fleet.Warning {
-	all, overdue := s.checked.check(s.host.FSM(), s.host.Now(), s.host.Stamp().UnixNano())
+	all, overdue := s.checked.current(s.host.FSM(), s.host.Now(), s.host.Stamp().UnixNano())
 	stuck := s.stuckJobs(overdue)
 
+	// A job sets at most one of these fields, depending on its kind.
 	name := func(j job) string { return j.window + j.execution + j.association + j.parent }
 	byName := func(a, b job) int { return cmp.Compare(name(a), name(b)) }
 	for _, j := range slices.SortedFunc(maps.Keys(stuck), byName) {
 		if j.association == "" {
 			all.add(stuckWarning(j, stuck[j]))
-		} else if !cannotRun(s.host.FSM().Store().Snapshot().View, j.association, s.host.Stamp().UnixNano()) {
+			continue
+		}
+
+		// An association that cannot run at all has its own warning, which names the cause.
+		view := s.host.FSM().Store().Snapshot().View
+		if !cannotRun(view, j.association, s.host.Stamp().UnixNano()) {
 			all.addWaiting(j.association, stuck[j])
 		}
 	}
@@ -189,7 +208,8 @@ func (s *Scheduler) stuckJobs(overdue []job) map[job]error {
 		}
 	}
 
-	// Only the leader has obstacles. A follower can still see that a window has not started.
+	// Only the leader attempts jobs, so only it knows their obstacles. A follower can still see that
+	// a window has not started.
 	for _, j := range overdue {
 		if j.window != "" && s.obstacles[j].err == nil {
 			stuck[j] = errors.New("its scheduled time has passed; run fleet status on the leader for the reason")
@@ -217,12 +237,16 @@ func hostsMissedTwice(v state.View, runs []*state.Execution) (names []string) {
 		return nil
 	}
 
-	before := slices.Concat(runs[1].Hosts.Offline, runs[1].Hosts.NotStarted, runs[1].Hosts.Partial)
-	for _, id := range slices.Concat(runs[0].Hosts.Offline, runs[0].Hosts.NotStarted, runs[0].Hosts.Partial) {
+	before := hostsMissedBy(runs[1])
+	for _, id := range hostsMissedBy(runs[0]) {
 		if n := v.Node(id); n != nil && slices.Contains(before, id) {
 			names = append(names, v.NodeName(id))
 		}
 	}
 	slices.Sort(names)
 	return names
+}
+
+func hostsMissedBy(run *state.Execution) []fleet.NodeID {
+	return slices.Concat(run.Hosts.Offline, run.Hosts.NotStarted, run.Hosts.Partial)
 }

@@ -122,8 +122,8 @@ func (c *Control) awaitCandidate(ctx context.Context, id fleet.NodeID) error {
 	if err == nil {
 		return nil
 	}
-	if closed := context.Cause(ctx); fleet.KindOf(closed) == fleet.Conflict {
-		return closed
+	if probeErr := context.Cause(ctx); fleet.KindOf(probeErr) == fleet.Conflict {
+		return probeErr // the timer above ended the wait, with the error of probeBack
 	}
 	name := c.cfg.FSM.Store().NodeName(id)
 	return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", name, err).
