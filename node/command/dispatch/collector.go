@@ -1,5 +1,13 @@
 package dispatch
 
+// The replicated state has one row for each target of a command, with its state and result. A log
+// entry for every change of a row would be too slow for a large command, so the leader collects them.
+// One entry holds rows of one shard: a block of fleet.ShardSize consecutive targets.
+//
+// A result's details, such as its output, stay outside the log, and the row has only their digest.
+// They are stored before the row is committed, and copied to a second voter before the host gets
+// its acknowledgement.
+
 import (
 	"cmp"
 	"context"
@@ -96,6 +104,7 @@ type shard struct {
 // group holds the queued rows of one shard, by target index.
 type group map[uint32]*waiting
 
+// waiting is the merged form of all items that are queued for one target.
 type waiting struct {
 	row     fleet.Invocation
 	due     time.Time
@@ -111,6 +120,8 @@ func supersedes(reported, queued fleet.InvocationState) bool {
 	return finished || started
 }
 
+// put merges an item into the queued row of its target. A target can report several times before a
+// flush. Only its most advanced state is committed, but every sender gets a reply.
 func (g group) put(it item) {
 	w := g[it.row.Index]
 	if w == nil {
@@ -151,14 +162,15 @@ func (b *backlog) put(it item) {
 		b.bytes -= len(old.detail)
 	}
 
-	if it.expected > 0 && b.rows+1 >= it.expected {
-		it.due = time.Time{}
+	isLastExpected := it.expected > 0 && b.rows+1 >= it.expected
+	if isLastExpected {
+		it.due = time.Time{} // there is nothing left to wait for
 	}
 	g.put(it)
-	b.count(g[it.row.Index])
+	b.addToTotals(g[it.row.Index])
 }
 
-func (b *backlog) count(w *waiting) {
+func (b *backlog) addToTotals(w *waiting) {
 	if b.rows == 0 || w.due.Before(b.due) {
 		b.due = w.due
 	}
@@ -178,7 +190,7 @@ func (b *backlog) take(which func(group) bool) map[shard]group {
 			continue
 		}
 		for _, w := range g {
-			b.count(w)
+			b.addToTotals(w)
 		}
 	}
 	return batch
@@ -188,7 +200,7 @@ func (b *backlog) take(which func(group) bool) map[shard]group {
 // batch are in flight. Rows that are still in the backlog at the end fail with NotLeader.
 func (c *collector) run(ctx context.Context) {
 	b := backlog{groups: map[shard]group{}}
-	var flushed, rushed chan struct{} // open while normal and urgent proposals, respectively, are in flight
+	var normalDone, urgentDone chan struct{} // nil unless a batch of that kind is in flight
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
@@ -197,11 +209,11 @@ func (c *collector) run(ctx context.Context) {
 		if b.rows >= maxWaiting || b.bytes >= maxWaitingBytes {
 			in = nil // apply backpressure
 		}
-		if rushed == nil && b.urgent {
-			rushed = c.flush(ctx, &wg, b.take(group.urgent))
+		if urgentDone == nil && b.urgent {
+			urgentDone = c.flush(ctx, &wg, b.take(group.urgent))
 		}
 		var timer <-chan time.Time
-		if flushed == nil && b.rows > 0 {
+		if normalDone == nil && b.rows > 0 {
 			timer = time.After(max(0, b.due.Sub(c.cfg.Now())))
 		}
 
@@ -213,12 +225,13 @@ func (c *collector) run(ctx context.Context) {
 			return
 		case it := <-in:
 			b.put(it)
-		case <-flushed:
-			flushed = nil
-		case <-rushed:
-			rushed = nil
+		case <-normalDone:
+			normalDone = nil
+		case <-urgentDone:
+			urgentDone = nil
 		case <-timer:
-			flushed = c.flush(ctx, &wg, b.take(func(group) bool { return true }))
+			anyGroup := func(group) bool { return true }
+			normalDone = c.flush(ctx, &wg, b.take(anyGroup))
 		}
 	}
 }
@@ -243,16 +256,18 @@ func (g group) urgent() bool {
 }
 
 // propose commits one entry per shard, and replies to the waiters once a second voter has the
-// details. Later proposals do not wait for that copy.
-func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch map[shard]group) {
-	var copied, wg sync.WaitGroup
+// details. Later proposals must not wait for that copy, so propose returns after the commits, and
+// leaves the copy and the replies to goroutines in background.
+func (c *collector) propose(ctx context.Context, background *sync.WaitGroup, batch map[shard]group) {
+	var copied sync.WaitGroup
 	if details := c.storeBatchDetails(batch); len(details) > 0 {
 		copied.Go(func() { c.cfg.Copy(ctx, details) })
-		replies.Go(copied.Wait) // run must wait for the copy even if every proposal fails
+		background.Go(copied.Wait) // run must wait for the copy even if every proposal fails
 	}
 
+	var commits sync.WaitGroup
 	for key, g := range batch {
-		wg.Go(func() {
+		commits.Go(func() {
 			index, err := c.commitGroup(ctx, key, g)
 			if err != nil {
 				c.cfg.Logger.Warn("failed to commit results", "command", key.command, "err", err)
@@ -260,13 +275,13 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 				return
 			}
 
-			replies.Go(func() {
+			background.Go(func() {
 				copied.Wait()
 				g.answer(commitResult{index: index})
 			})
 		})
 	}
-	wg.Wait()
+	commits.Wait()
 }
 
 // commitGroup commits the rows of one shard, and returns the index of their log entry.

@@ -225,16 +225,8 @@ func (d *Dispatcher) submit(
 
 	// Acknowledge an already final result again. The host missed the first acknowledgement, and
 	// the previous leader may have died with the only copy of the details.
-	var committedAt uint64
-	keepDetail := len(detail) > 0
-	if c.History != nil {
-		committedAt = c.Index // the row is archived, so use the index of the Seal entry
-	} else if old := store.Invocation(c.ID, row.Index); old != nil && old.State.Final() {
-		committedAt = old.Decided
-		keepDetail = keepDetail && old.Detail == row.Detail
-	}
-	if committedAt != 0 {
-		if keepDetail {
+	if committedAt, detailMatches := findCommitted(store, c, &row); committedAt != 0 {
+		if len(detail) > 0 && detailMatches {
 			if err := d.coll.storeDetails([][]byte{detail}); err != nil {
 				return err
 			}
@@ -262,6 +254,19 @@ func (d *Dispatcher) submit(
 		it.due = d.cfg.Now().Add(min(time.Duration(it.expected)*gatherEach, gatherMost))
 	}
 	return d.coll.add(ctx, it)
+}
+
+// findCommitted returns the log index by which the target of row had a final result, or 0 if it has
+// none yet. detailMatches is false if that result is known to have other details than row.
+func findCommitted(store *state.Store, c *fleet.Command, row *fleet.Invocation) (index uint64, detailMatches bool) {
+	if c.History != nil {
+		return c.Index, true // the rows are archived, so use the index of the Seal entry
+	}
+	old := store.Invocation(c.ID, row.Index)
+	if old == nil || !old.State.Final() {
+		return 0, false
+	}
+	return old.Decided, old.Detail == row.Detail
 }
 
 // Accept verifies that result is signed by node and is for node's own invocation of c, and

@@ -1,5 +1,15 @@
 package dispatch
 
+// This file is the leader's delivery loop for one command. It uses these terms:
+//   - A row is the committed state of the command on one target.
+//   - A ticket is the voters' signed permission to run the command. They sign only shortly after a
+//     signing round, a mint, is committed, so a late ticket needs a new mint.
+//   - trust.json lists the voters. A host with an old version may reject a valid ticket.
+//   - A staged command is rate-controlled: its hosts accept it, and then wait for a release. It is
+//     stopped once too many have failed. Those that have started then finish, and no others start.
+//   - Relays are targets that forward orders to other targets (tree.go). If that fails, the leader
+//     sends the order directly.
+
 import (
 	"cmp"
 	"context"
@@ -31,9 +41,9 @@ type follower struct {
 
 	restored bool // the command predates a restore
 
-	backoff time.Duration // delay between attempts to get a ticket
-	next    time.Time     // time of the next attempt
-	turnAt  time.Time     // when to release the next targets; zero if none are ready
+	ticketBackoff time.Duration // delay between attempts to get a ticket
+	ticketRetryAt time.Time     // time of the next attempt
+	turnAt        time.Time     // when to release the next targets; zero if none are ready
 
 	fanout      *fanout // nil if all deliveries are direct
 	redelivered bool    // redelivery to the staged hosts has been attempted
@@ -99,7 +109,7 @@ type outcome struct {
 func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 	lead := ctx // for the relay tree, which outlives the follower
 	ctx, cancel := context.WithCancel(ctx)
-	f := &follower{d: d, hosts: map[uint32]*host{}, backoff: firstRetry, outcomes: make(chan outcome, maxPerCommand)}
+	f := &follower{d: d, hosts: map[uint32]*host{}, ticketBackoff: firstRetry, outcomes: make(chan outcome, maxPerCommand)}
 	defer f.wg.Wait()
 	defer f.endFanout(id)
 	defer cancel()
@@ -122,6 +132,7 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 				d.cfg.Logger.Info("command finished", "command", id, "document", c.DocumentName)
 				ended = d.cfg.Now()
 			}
+			// Hosts may still be waiting for a release, so keep sending them cancellations for a while.
 			if f.allNotified(store, c) || d.cfg.Now().Sub(ended) >= cleanupTime {
 				return nil
 			}
@@ -133,8 +144,8 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 			d.cfg.Logger.Warn("command delivery delayed", "command", id, "err", err)
 		}
 
-		due := time.After(wait)
-		if f.throttle(ctx, c) {
+		due := time.After(wait) // started first, so that the pause in throttle counts toward it
+		if handled := f.throttle(ctx, c); handled {
 			continue
 		}
 		select {
@@ -235,15 +246,15 @@ func (f *follower) deliverDue(lead, ctx context.Context, store *state.Store, c *
 		return wait, nil
 	}
 
-	if now.Before(f.next) {
-		return min(wait, f.next.Sub(now)), nil
+	if now.Before(f.ticketRetryAt) {
+		return min(wait, f.ticketRetryAt.Sub(now)), nil
 	}
 	if err := f.ensureTicket(ctx, c, now); err != nil {
-		f.next = now.Add(f.backoff)
-		f.backoff = min(2*f.backoff, maxCollectRetry)
-		return min(wait, f.next.Sub(now)), err
+		f.ticketRetryAt = now.Add(f.ticketBackoff)
+		f.ticketBackoff = min(2*f.ticketBackoff, maxCollectRetry)
+		return min(wait, f.ticketRetryAt.Sub(now)), err
 	}
-	f.backoff = firstRetry
+	f.ticketBackoff = firstRetry
 
 	direct := f.deliverViaRelays(lead, ctx, store, c, ready, waiting)
 	for _, index := range f.withinLimit(direct) {
@@ -278,22 +289,22 @@ func (a *agenda) expireBy(stamp int64) {
 // refreshOrders updates each host's order from its row, and returns what is due. trust is the current
 // version of trust.json.
 func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) agenda {
-	apart := func(fleet.NodeID) bool { return false }
+	waitsForOtherHosts := func(fleet.NodeID) bool { return false }
 	if !c.Staged() { // staged commands check this when targets are released
-		apart = f.mustWaitPredicate(c)
+		waitsForOtherHosts = f.mustWaitPredicate(c)
 	}
 	mustWait := func(row *fleet.Invocation) bool {
 		if f.isDeliverySuspended(c, row.Index) {
 			return true
 		}
-		return row.State == fleet.Pending && apart(c.Targets[row.Index])
+		return row.State == fleet.Pending && waitsForOtherHosts(c.Targets[row.Index])
 	}
 
 	todo := agenda{giveUp: c.Created}
 	for i := range f.rows {
 		row := &f.rows[i]
 		kind, wanted := f.order(c, row)
-		h := f.hosts[row.Index]
+		h := f.hosts[row.Index] // nil if this leader has had no order for the target
 		if wanted {
 			h = f.assignOrder(c, row.Index, kind, now)
 		}
@@ -315,9 +326,9 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 		undelivered := kind == orderDeliver && row.State == fleet.Pending && !h.accepted
 		switch {
 		case h.busy:
-		// The outcome starts another step.
+			// The outcome starts another step.
 		case undelivered && now.UnixNano() >= c.ReachBy():
-		// It is too late to deliver, and the row will expire.
+			// It is too late to deliver, and the row will expire.
 		case kind != orderCancel && mustWait(row):
 			todo.wakeBy(now.Add(maxRetry)) // poll, because a lifted hold does not wake the follower
 		case now.Before(h.next):
@@ -355,6 +366,7 @@ func (f *follower) isRoutineQuery(kind order) bool { return kind == orderQuery &
 func (f *follower) expiryTime(c *fleet.Command, giveUp int64) time.Time {
 	at := time.Unix(0, giveUp).Add(Skew + 1) // Apply requires the deadline to have passed
 
+	// Hosts could not report while there was no leader, so a new leader gives them time to retry.
 	inherited := c.Created < f.d.since.UnixNano()
 	afterTakeover := f.d.since.Add(takeover)
 	if inherited && at.Before(afterTakeover) {
@@ -607,8 +619,7 @@ func (f *follower) cancel(ctx context.Context, store *state.Store, c *fleet.Comm
 // send calls one host in the background as soon as a delivery slot is free.
 func (f *follower) send(ctx context.Context, o outcome, call func(context.Context) (*rpc.DeliverResponse, error)) {
 	h := f.host(o.index)
-	following := ctx
-	ctx, stop := context.WithCancel(ctx)
+	orderCtx, stop := context.WithCancel(ctx) // also ends when another order replaces this one
 	h.busy = true
 	h.stop = stop
 	f.busy++
@@ -617,17 +628,17 @@ func (f *follower) send(ctx context.Context, o outcome, call func(context.Contex
 		defer stop()
 		select {
 		case f.d.slots <- struct{}{}:
-			ctx, cancel := context.WithTimeout(ctx, deliverTimeout)
-			o.resp, o.err = call(ctx)
+			callCtx, cancel := context.WithTimeout(orderCtx, deliverTimeout)
+			o.resp, o.err = call(callCtx)
 			cancel()
 			<-f.d.slots
-		case <-ctx.Done():
-			o.err = ctx.Err()
+		case <-orderCtx.Done():
+			o.err = orderCtx.Err()
 		}
 
 		select {
 		case f.outcomes <- o:
-		case <-following.Done(): // the follower has exited, and relayed outcomes may have filled the channel
+		case <-ctx.Done(): // the follower has exited, and relayed outcomes may have filled the channel
 		}
 	})
 }
@@ -679,7 +690,9 @@ func (f *follower) scheduleNext(h *host, o outcome, answered bool, now time.Time
 		h.next = time.Time{} // release without delay
 	case answered:
 		h.cancelAcked = o.kind == orderCancel
-		if h.relayed && !h.queued && o.kind == orderRelease {
+		// The release had to be resent directly, although the host was free to start.
+		relayWasLate := o.kind == orderRelease && h.relayed && !h.queued
+		if relayWasLate {
 			f.fanout.noteLateRelease(o.index)
 		}
 		h.next = now.Add(redeliver)
@@ -716,6 +729,8 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 		f.d.recordAccepted(c, o.index, fleet.InProgress, o.resp.Reason)
 		return true
 	case rpc.DeliverStaged:
+		// The host has the command, but has not started it. As the response to a delivery after a stop,
+		// that makes it safe to cancel. As the response to a release, it means that the host is busy.
 		f.d.recordAccepted(c, o.index, fleet.Staged, "")
 		h.notStarted = o.kind == orderDeliver && o.stopped
 		h.queued = o.kind == orderRelease
@@ -748,7 +763,11 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 // recordAccepted records that a host has the command, and any reason for a delayed start,
 // unless its row already shows this.
 func (d *Dispatcher) recordAccepted(c *fleet.Command, index uint32, reported fleet.InvocationState, why string) {
-	if row := d.cfg.Store().Invocation(c.ID, index); row != nil && c.Hear(row.State, reported) != row.State {
+	row := d.cfg.Store().Invocation(c.ID, index)
+	if row == nil {
+		return
+	}
+	if nextState := c.Hear(row.State, reported); nextState != row.State {
 		d.coll.queueStateUpdate(c, index, reported, why)
 	}
 }

@@ -83,28 +83,37 @@ const (
 func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string) (all []fleet.AnswerView) {
 	for _, action := range []string{fleet.SignalApprove, fleet.SignalDeny} {
 		for _, signal := range r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, action, step)) {
-			req, _ := entry.ParseSignal(signal.Request) // cannot fail: Apply or Restore has already parsed the request
-			a := fleet.AnswerView{
-				Person:   r.PersonOf(signal.Proof),
-				Approved: action == fleet.SignalApprove,
-				Comment:  req.Comment,
-				Time:     fleet.InstantOf(signal.Stamp),
-			}
-
-			if digest != nil {
-				a.Lapsed = r.lapsedWhileWaiting(approvers, signal, a.Approved)
-				if a.Lapsed == "" && a.Approved && req.SHA256 != digest() {
-					a.Lapsed = lapsedSubject
-				}
-			} else if a.Approved {
-				a.Lapsed = r.lapsedAtEnd(step, approvers, signal)
-			}
-			all = append(all, a)
+			all = append(all, r.answerOf(signal, action, step, approvers, digest))
 		}
 	}
 
 	slices.SortStableFunc(all, func(a, b fleet.AnswerView) int { return cmp.Compare(a.Time, b.Time) })
 	return all
+}
+
+// answerOf describes one signal for answers. Lapsed is empty if the answer counts.
+func (r *run) answerOf(signal *state.Request, action string, step int, approvers *fleet.Approvers, digest func() string) fleet.AnswerView {
+	req, _ := entry.ParseSignal(signal.Request) // cannot fail: Apply or Restore has already parsed the request
+	answer := fleet.AnswerView{
+		Person:   r.PersonOf(signal.Proof),
+		Approved: action == fleet.SignalApprove,
+		Comment:  req.Comment,
+		Time:     fleet.InstantOf(signal.Stamp),
+	}
+
+	if stepEnded := digest == nil; stepEnded {
+		if answer.Approved {
+			answer.Lapsed = r.lapsedAtEnd(step, approvers, signal)
+		}
+		return answer
+	}
+
+	answer.Lapsed = r.lapsedWhileWaiting(approvers, signal, answer.Approved)
+	validApproval := answer.Approved && answer.Lapsed == ""
+	if validApproval && req.SHA256 != digest() {
+		answer.Lapsed = lapsedSubject
+	}
+	return answer
 }
 
 // lapsedWhileWaiting returns lapsedApprover if an answer does not count because of its author, or "".
@@ -126,7 +135,7 @@ func (r *run) lapsedWhileWaiting(approvers *fleet.Approvers, signal *state.Reque
 
 // stillApproves reports whether the person who answered at stamp is still an approver.
 func (r *run) stillApproves(by *fleet.Operator, approvers *fleet.Approvers, stamp int64) bool {
-	if by.Login != nil {
+	if by.Login != nil { // single sign-on, for which a temporary key (a lease) represents the person
 		return r.ApprovalsValid(r.Lease(by.Keys[0].ID()), state.Present)
 	}
 	person := r.Owner(by.Person(), stamp)
@@ -189,14 +198,14 @@ func (r *run) wasApproverAt(by *fleet.Operator, approvers *fleet.Approvers, stam
 // tallyApprovals counts the answers to a step. It returns what was approved, or the denial, or neither if
 // more approvals are needed.
 func (r *run) tallyApprovals(step int, approvers *fleet.Approvers) (approved *plan, counted []fleet.AnswerView, denial error) {
-	// The subject is derived only if there is an approval to compare it with, so p is set by the
+	// The subject is derived only if there is an approval to compare it with, so it is set by the
 	// time that any approval counts.
-	var p *plan
+	var subject *plan
 	digest := func() string {
-		if p == nil {
-			p = r.plan(step)
+		if subject == nil {
+			subject = r.plan(step)
 		}
-		return p.digest
+		return subject.digest
 	}
 	answers := r.answers(step, approvers, digest)
 	counted = slices.DeleteFunc(answers, func(a fleet.AnswerView) bool { return a.Lapsed != "" })
@@ -211,7 +220,7 @@ func (r *run) tallyApprovals(step int, approvers *fleet.Approvers) (approved *pl
 	if len(counted) < approvers.Required {
 		return nil, counted, nil
 	}
-	return p, counted, p.err
+	return subject, counted, subject.err
 }
 
 // approvedWith returns the versions and hosts that an approval pins. A later approval adds to
@@ -342,7 +351,8 @@ func Approval(v state.View, row *state.Execution, in Input, detailed bool) *flee
 			r.describeSubject(view, subject())
 		}
 	}
-	view.Answers = append([]fleet.AnswerView{}, r.answers(step, approvers, digest)...)
+	answers := r.answers(step, approvers, digest)
+	view.Answers = append([]fleet.AnswerView{}, answers...) // not nil, even if there are none
 	return view
 }
 

@@ -2,6 +2,9 @@ package engine
 
 // An outlook predicts what a stored window, association or runbook would do if it ran now: which
 // hosts it would reach, which secrets and packages it would use, and why it would fail.
+// It uses the code of a real run, on a run value that is then discarded. To bind a task or step is
+// to build the command that it would send. A Reach reports whether the targets select a host, and
+// whether the roles of the definition's owner permit the command there.
 //
 // Some inputs are known only during a run, such as the outputs of earlier steps. An error that
 // they could explain is not reported. No signed record depends on this file.
@@ -32,6 +35,13 @@ type Part struct {
 	Packages []Package // that it installs or uninstalls
 
 	UnsafeCheck bool // it only checks a package, but an older host would change it
+}
+
+// describeCommand sets the fields that follow from the part's command.
+func (p *Part) describeCommand(r *run, command *bound) {
+	p.Secrets = command.secrets
+	p.Packages = command.packages()
+	p.UnsafeCheck = r.isUnsafeCheck(command)
 }
 
 // A Package is a version of a software package. An empty Version is the default one.
@@ -145,7 +155,7 @@ func (o *outlook) examine(v state.View, version *fleet.DefinitionVersion, in Inp
 		if r.association != nil {
 			r.window = association.Rollout(r.association)
 		}
-	default:
+	default: // a runbook, which no task or step starts here
 		o.problem = RunbookProblem(v, d.Name, version, in.Stamp)
 		o.addRunbook(r, d.Name, version, nil, "")
 	}
@@ -174,10 +184,9 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 		// and for Exposures. If it cannot be built, examine has already recorded a problem.
 		if b, err := r.bind(task, commandbuild.SamplePseudoParameters(task.Name)); err == nil {
 			need = b.need
-			part.Secrets = b.secrets
-			part.Packages = b.packages()
-			part.UnsafeCheck = r.isUnsafeCheck(b)
-			o.expose(r, b, r.reach(o.of, window.TargetsOf(r.window, task), need), task.FollowDocuments)
+			part.describeCommand(r, b)
+			reach := r.reach(o.of, window.TargetsOf(r.window, task), need)
+			o.expose(r, b, reach, task.FollowDocuments)
 		}
 	}
 
@@ -202,7 +211,7 @@ func (o *outlook) addRunbookTask(r *run, task *fleet.WindowTask, partName string
 	}
 	version, err := r.FindVersion(fleet.RunbookType, name, selector)
 	if err != nil {
-		return nil // Problem reports the error
+		return nil // examine has already recorded a problem
 	}
 
 	start := &runbook.Child{Parameters: runbook.Given(task.Parameters, fleet.FromPerson), TargetParameter: task.TargetParameter}
@@ -257,6 +266,7 @@ func (o *outlook) addStep(r *run, s *runbook.Step, start *runbook.Child, suffix 
 		inputs:  expectedInputs{book: r.book, start: start, inWindow: o.of.Type == fleet.WindowType},
 	}
 
+	// An approval step has no hosts, but needs enough approvers.
 	approvers := s.Approvers(func(name string) (runbook.Value, error) { return expectedValue(r.book, start, name) })
 	if approvers != nil {
 		step.noteProblem(ApproversProblem(r.View, approvers, o.author, r.in.Stamp))
@@ -271,9 +281,7 @@ func (o *outlook) addStep(r *run, s *runbook.Step, start *runbook.Child, suffix 
 		command = step.bindCommand()
 		if command != nil {
 			need = command.need
-			part.Secrets = command.secrets
-			part.Packages = command.packages()
-			part.UnsafeCheck = r.isUnsafeCheck(command)
+			part.describeCommand(r, command)
 		}
 	case s.Action == runbook.ActionRunbook:
 		part.Secrets = step.addChildRunbook(part.Name)
@@ -371,7 +379,8 @@ func (in *expectedInputs) scope(name string) (runbook.Value, error) {
 }
 
 // isCertainError reports whether to expect err in the run too. Other errors may be due to a value that
-// the run gets later.
+// the run gets later. A denial is always reported. A missing host or document is reported unless its
+// name was a guess, and any other error only if the step read no values at all.
 func (in *expectedInputs) isCertainError(err error) bool {
 	switch fleet.KindOf(err) {
 	case fleet.Denied:

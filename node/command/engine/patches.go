@@ -17,8 +17,16 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// This file holds the logic specific to patch tasks. Anything here that changes a derivation
-// requires entry.PatchLevel.
+// This file holds the logic specific to patch tasks. Besides its targets, such a task can select two
+// kinds of source hosts:
+//   - Like selects reference hosts, whose package versions the targets install.
+//   - Via selects peers, from which the targets fetch the packages.
+//
+// The patch document has parameters with the same names, but they hold the resolved values: package
+// versions, and node IDs.
+//
+// Voters of different releases must compute identical records. So anything here that changes a
+// record applies only once the fleet's feature level has reached entry.PatchLevel.
 
 // maxPeers is the limit of the patch document's parameter Via.
 const maxPeers = 8
@@ -139,53 +147,68 @@ func (r *run) likeVersions(task string, references []*fleet.Node) ([]string, err
 
 // checkRunnable rejects a window task that is certain to fail when it runs.
 func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
-	invalid := func(field, format string, args ...any) error {
-		return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
-	}
-
 	hosts := r.untargetedHosts(task, b.need)
-	values := b.req.Parameters
-	only := strings.Join(values["InstallOverrideList"], "")
-
-	// An entry of Like has four lines: its format version, platform, hosts and packages.
-	lacksVersions := func(entry string) bool { return strings.Count(entry, "\n") < 3 }
-
-	switch {
-	case task.CanaryHosts != nil && len(hosts) > 0 && !slices.ContainsFunc(hosts, matcher(r.View, task.CanaryHosts)):
-		return invalid("CanaryHosts", "none of the canaries is among the hosts of the task")
-	case b.req.DocumentName != definition.PatchDocument:
-		return nil
-	case task.RunAs != "" && task.RunAs != "root":
-		return invalid("RunAs", "patching requires root")
-	case slices.ContainsFunc(task.Parameters["Like"], lacksVersions):
-		return invalid("Parameters",
-			"Like holds package versions here; to name reference hosts, give the task the key Like, or use --like")
-	case len(values["Like"]) > 0 && only != "":
-		return invalid("Like", "it cannot be used with Only")
-	case strings.Contains(only, "://"):
-		return invalid("Parameters", "InstallOverrideList takes names of patches, not a URL")
+	if task.CanaryHosts != nil && len(hosts) > 0 {
+		isCanary := matcher(r.View, task.CanaryHosts)
+		if !slices.ContainsFunc(hosts, isCanary) {
+			return errInvalidField("CanaryHosts", "none of the canaries is among the hosts of the task")
+		}
 	}
 
-	for _, peer := range task.Parameters["Via"] {
-		id := peer[strings.IndexByte(peer, '=')+1:] // peer is ID or NAME=ID
-		if _, err := fleet.ParseNodeID(id); err != nil {
-			return invalid("Parameters", "Via holds node IDs here; to name peers, give the task the key Via, or use --via")
-		}
+	if b.req.DocumentName != definition.PatchDocument {
+		return nil
+	}
+	if err := checkPatchInputs(task, b.req.Parameters); err != nil {
+		return err
 	}
 
 	if task.Like != nil && len(hosts) > 0 {
 		others := slices.DeleteFunc(hosts, matcher(r.View, task.Like))
 		if len(others) == 0 {
-			return invalid("Like", "all hosts of the task are reference hosts, so nothing would be installed")
+			return errInvalidField("Like", "all hosts of the task are reference hosts, so nothing would be installed")
 		}
 	}
 	return nil
 }
 
+// checkPatchInputs checks the account and the parameters of a patch task. task.Parameters has those
+// that the user wrote, and resolved has those of the resulting command.
+func checkPatchInputs(task *fleet.WindowTask, resolved map[string][]string) error {
+	only := strings.Join(resolved["InstallOverrideList"], "")
+
+	// An entry of Like has four lines: its format version, platform, hosts and packages.
+	lacksVersions := func(entry string) bool { return strings.Count(entry, "\n") < 3 }
+
+	switch {
+	case task.RunAs != "" && task.RunAs != "root":
+		return errInvalidField("RunAs", "patching requires root")
+	case slices.ContainsFunc(task.Parameters["Like"], lacksVersions):
+		return errInvalidField("Parameters",
+			"Like holds package versions here; to name reference hosts, give the task the key Like, or use --like")
+	case len(resolved["Like"]) > 0 && only != "":
+		return errInvalidField("Like", "it cannot be used with Only")
+	case strings.Contains(only, "://"):
+		return errInvalidField("Parameters", "InstallOverrideList takes names of patches, not a URL")
+	}
+
+	for _, peer := range task.Parameters["Via"] {
+		id := peer[strings.IndexByte(peer, '=')+1:] // peer is ID or NAME=ID
+		if _, err := fleet.ParseNodeID(id); err != nil {
+			return errInvalidField("Parameters", "Via holds node IDs here; to name peers, give the task the key Via, or use --via")
+		}
+	}
+	return nil
+}
+
+func errInvalidField(field, format string, args ...any) error {
+	return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
+}
+
 // noteIncompletePatching updates the last step of a patch installation with any work that its successful
 // hosts left incomplete.
 func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
-	if r.Features() < entry.PatchLevel || !last.Installs || last.Canaries || last.More {
+	stepsFollow := last.Canaries || last.More
+	if r.Features() < entry.PatchLevel || !last.Installs || stepsFollow {
 		return
 	}
 	gaps := r.patchGapsOf(last.Task)
@@ -202,7 +225,8 @@ func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
 	if n := gaps.risks; n > 0 {
 		reasons = append(reasons, fmt.Sprintf("warning: %d patched while another cluster member was down", n))
 	}
-	last.Reason = truncateReason(strings.TrimPrefix(strings.Join(reasons, "; "), "; "))
+	joined := strings.TrimPrefix(strings.Join(reasons, "; "), "; ") // the first reason may be empty
+	last.Reason = truncateReason(joined)
 }
 
 // patchGaps sums up the caveats of all steps of a patch installation.
@@ -249,14 +273,25 @@ func (r *run) remarkOf(reason string) fleet.PatchRemark {
 	return fleet.ParsePatchRemark(reason)
 }
 
+// mayInstallPatches reports whether an execution can have tasks that install patches.
+func mayInstallPatches(e *state.Execution) bool {
+	switch e.Type {
+	case fleet.WindowType, fleet.RolloutType:
+		return true
+	case fleet.AssociationType:
+		// An association's rollout can pass (be activated) without a command, as when it waits for its
+		// schedule. It then was not meant to install anything.
+		sentInstall := len(e.Steps) > 0 && e.Steps[0].Installs
+		return sentInstall || !e.Activated
+	}
+	return false
+}
+
 // InstallTasks returns the tasks of a window run or rollout that install patches, and a
 // function that lists a task's hosts that were not sent a command. The function uses the
 // current labels.
 func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, unsent func(*fleet.WindowTask) []*fleet.Node) {
-	// An association's rollout can pass without a command, as when it waits for its schedule.
-	sentInstall := len(e.Steps) > 0 && e.Steps[0].Installs
-	mayInstall := e.Type == fleet.AssociationType && (!e.Activated || sentInstall)
-	if e.Type != fleet.WindowType && e.Type != fleet.RolloutType && !mayInstall {
+	if !mayInstallPatches(e) {
 		return nil, nil
 	}
 
@@ -271,7 +306,8 @@ func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, u
 
 	return tasks, func(t *fleet.WindowTask) []*fleet.Node {
 		last := r.lastStep(t.Name)
-		if last != nil && last.Command != "" && !leavesHosts(last) {
+		sentToAll := last != nil && last.Command != "" && !leavesHosts(last)
+		if sentToAll {
 			return nil
 		}
 		joinedAfterRun := func(n *fleet.Node) bool { return !e.Open() && n.Enrolled > e.Stamp }

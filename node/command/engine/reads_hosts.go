@@ -1,6 +1,10 @@
 package engine
 
-// Reads of hosts and their labels.
+// This file answers a runbook's calls of the SSM operations DescribeInstanceInformation and
+// ListTagsForResource. A run sees only the hosts that its owner may read.
+//
+// Several voters compute each response, and must get the same one even if their releases differ.
+// Newer behavior therefore depends on the fleet's feature level, r.Features.
 
 import (
 	"cmp"
@@ -35,29 +39,31 @@ func (r *run) labelKey(key string) string {
 // readableHosts returns the hosts with the given IDs or names that the owner may read, sorted by ID.
 func (r *run) readableHosts(names ...string) []*fleet.Node {
 	readable := r.readableHostFilter(policy.Request{Operation: policy.ReadHosts})
-	var found []*fleet.Node
-	add := func(nodes ...*fleet.Node) bool {
-		before := len(found)
-		found = append(found, slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return n == nil || !readable(n) })...)
-		return len(found) > before
-	}
+	hidden := func(n *fleet.Node) bool { return n == nil || !readable(n) }
 
-	// A name without an exact match is compared again, ignoring case.
-	otherCase := map[string]bool{}
+	var found []*fleet.Node
+	unmatched := map[string]bool{} // in lowercase
 	for _, name := range names {
 		name = strings.TrimSpace(name)
 		if id, err := fleet.ParseNodeID(name); err == nil {
-			add(r.Node(id))
+			if n := r.Node(id); !hidden(n) {
+				found = append(found, n)
+			}
 			continue
 		}
-		if matched := add(r.NodesByName(name)...); !matched {
-			otherCase[strings.ToLower(name)] = true
+
+		matches := slices.DeleteFunc(r.NodesByName(name), hidden)
+		if len(matches) == 0 {
+			unmatched[strings.ToLower(name)] = true
 		}
+		found = append(found, matches...)
 	}
-	if len(otherCase) > 0 {
+
+	// A name without an exact match is compared again, ignoring case.
+	if len(unmatched) > 0 {
 		for _, n := range r.Nodes() {
-			if otherCase[strings.ToLower(n.Name)] {
-				add(n)
+			if unmatched[strings.ToLower(n.Name)] && !hidden(n) {
+				found = append(found, n)
 			}
 		}
 	}
@@ -80,6 +86,7 @@ func (r *run) readableHost(field, name string) (*fleet.Node, error) {
 }
 
 // A hostQuery is the filters of DescribeInstanceInformation, divided by how they are applied.
+// A host must match every filter, and matches one if it has any of its values.
 type hostQuery struct {
 	names   [][]string // looked up by index
 	filters []ssm.InstanceInformationStringFilter
@@ -147,6 +154,16 @@ func (q *hostQuery) passesFilters(n *fleet.Node, activations *ssmview.Activation
 	return true
 }
 
+// allowsPing reports whether all PingStatus filters list a status.
+func (q *hostQuery) allowsPing(status string) bool {
+	for _, wanted := range q.pings {
+		if !slices.Contains(wanted, status) {
+			return false
+		}
+	}
+	return true
+}
+
 // parseHostQuery combines both filter lists of a request.
 func (r *run) parseHostQuery(req *ssm.DescribeInstanceInformationRequest, activations *ssmview.Activations) (*hostQuery, error) {
 	filters := req.Filters
@@ -191,7 +208,7 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 		if r.in.Offline(n.ID) {
 			ping = ssm.PingConnectionLost
 		}
-		if slices.ContainsFunc(q.pings, func(wanted []string) bool { return !slices.Contains(wanted, ping) }) {
+		if !q.allowsPing(ping) {
 			continue
 		}
 		if len(list) == runbook.MaxListed {
@@ -210,6 +227,10 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 
 // trustCommitted marks outputs of describeHosts as not host-controlled if they do not depend
 // on host-chosen names, addresses or platforms. Later steps can then use the returned IDs as targets.
+//
+// A value that a host controls must never select hosts, and a response mixes both kinds of values.
+// To tell them apart, the outputs are computed again from a copy in which the host-chosen fields
+// are blank. A list of InstanceId values comes out the same, and a list of Name values does not.
 func trustCommitted(outputs map[string]runbook.Value, s *runbook.Step, response any, request runbook.Origin) {
 	fields, _ := response.(map[string]any)
 	hosts, _ := fields["InstanceInformationList"].([]any)
@@ -230,7 +251,9 @@ func trustCommitted(outputs map[string]runbook.Value, s *runbook.Step, response 
 
 // trustUnchanged trusts the outputs that are the same in a response without host-chosen values.
 func trustUnchanged(outputs map[string]runbook.Value, s *runbook.Step, blanked any, request runbook.Origin) {
-	committed, err := s.Results(valueOf(blanked, max(fleet.FromFleet, request)))
+	// A higher origin is less trusted, and a response is never more trusted than its request.
+	origin := max(fleet.FromFleet, request)
+	committed, err := s.Results(valueOf(blanked, origin))
 	if err != nil { // a selector depends on a name or an address
 		return
 	}

@@ -1,8 +1,12 @@
 package engine
 
-// The order of a runbook's steps. One step runs at a time, inside any number of open loops.
-// A record sends at most one command or makes one change; all other steps that can end at
-// once are part of the same record.
+// This file decides the order of a runbook's steps. One step runs at a time, inside any number of
+// open loops. r.book has the steps as they were written, and r.e.Steps has one element for each
+// attempt so far.
+//
+// A run advances in records: new versions of r.e that the voters sign. A record sends at most one
+// command or makes one change (an effect); all other steps that can end at once are part of the
+// same record.
 //
 // Stopping a run interrupts its current step, and continues at that step's onCancel, if any. Two
 // kinds of step survive a stop, unless it is forced:
@@ -39,7 +43,7 @@ func (e errFinal) Unwrap() error { return e.error }
 
 // advanceRunbook ends and starts steps until one has to wait, or the record has its command or change.
 func (r *run) advanceRunbook() {
-	for r.e.Open() && r.command == nil && r.effect == nil && r.retry == nil {
+	for r.e.Open() && r.recordHasRoom() {
 		if r.broken != nil {
 			r.e.Halted = true
 		}
@@ -61,6 +65,10 @@ func (r *run) advanceRunbook() {
 		}
 	}
 }
+
+// recordHasRoom reports whether another step can be part of the current record. It cannot once the
+// record has its command or effect, or must be derived again later.
+func (r *run) recordHasRoom() bool { return r.command == nil && r.effect == nil && r.retry == nil }
 
 // startsStopping reports whether a stop takes effect now.
 func (r *run) startsStopping() bool {
@@ -109,7 +117,8 @@ func stopsWithParent(v state.View, child *fleet.Execution, parent *state.Executi
 	if child.Run.Step >= len(parent.Steps) {
 		return true // possible only in a forged snapshot
 	}
-	if parent.Run == nil || stopReason(v, &parent.Execution) == "" {
+	parentIsRunbook := parent.Run != nil
+	if !parentIsRunbook || stopReason(v, &parent.Execution) == "" {
 		return false
 	}
 	return !parent.Steps[child.Run.Step].SurvivesStop() || isForceStopped(v, child)
@@ -124,7 +133,7 @@ func (r *run) mustStopForStarter() bool {
 	if i, open := r.openStep(); open {
 		return r.e.Steps[i].Command == "" && r.e.Steps[i].Children == nil
 	}
-	return r.e.Run.Next != ""
+	return r.e.Run.Next != "" // a run without another step ends normally
 }
 
 // outlivedStarter reports whether the run's operator has expired or logged out, so that it may
@@ -222,7 +231,8 @@ func (r *run) goToOnCancel() {
 func (r *run) endStoppedRun() {
 	status := fleet.ExecutionCancelled
 	reason := stopReason(r.View, &r.e)
-	if reason == "" && r.Features() >= entry.AccessLevel { // see mustStopForStarter
+	stoppedForStarter := reason == "" // no operator or parent stopped it, so mustStopForStarter did
+	if stoppedForStarter && r.Features() >= entry.AccessLevel {
 		status = fleet.ExecutionFailed
 		reason = "it stopped early, because the operator who started it expired or logged out"
 	}
@@ -377,7 +387,8 @@ func (r *run) goTo(s *runbook.Step) {
 
 // proceed chooses the step after s, or the next iteration of its loop.
 func (r *run) proceed(s *runbook.Step) {
-	if s.Next != nil || s.Loop == nil {
+	endsIteration := s.Next == nil && s.Loop != nil
+	if !endsIteration {
 		r.closeLoops(s.Next, fleet.ExecutionSuccess)
 		r.goTo(s.Next)
 		return

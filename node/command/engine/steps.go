@@ -3,6 +3,10 @@ package engine
 // This file runs the tasks of a maintenance window or rollout, in order of priority. A task has one
 // step, or several if it tries canary hosts first or needs several rounds. Each step sends a command
 // or starts child runs. No step starts after the cutoff, Execution.StartBy.
+//
+// Each call of advance computes the next record of an execution, r.e, which the voters then sign.
+// An execution halts, and starts no more hosts, if an operator stops it, if it is broken (for example,
+// its owner was removed), or if a host rejects the command of a rollout that tolerates no failure.
 
 import (
 	"cmp"
@@ -19,11 +23,14 @@ func (r *run) advance() {
 	cutOff := r.in.Time >= r.e.StartBy
 	rejected := r.failsByRejection()
 
+	// Only the leader vouches that a host is offline, so that may end only an execution that has
+	// halted in an earlier record.
 	mode := awaitRunning
 	if r.e.Halted && r.awaitsOnlyLostHosts() {
 		mode = abandonRunning
 	}
-	if stopped != "" || r.broken != nil || (rejected && r.hasHostsToStart()) {
+	haltsForRejection := rejected && r.hasHostsToStart()
+	if stopped != "" || r.broken != nil || haltsForRejection {
 		r.e.Halted = true
 	}
 	r.recordEndedSteps(mode)
@@ -44,6 +51,8 @@ func (r *run) advance() {
 			continue
 		}
 		running = true
+
+		// A package manager must not be interrupted, so an installation continues past the cutoff.
 		if cutOff && !step.Installs && r.task(step.Task).CutoffBehavior == fleet.CancelTask {
 			step.Cancelled = true
 		}
@@ -54,7 +63,7 @@ func (r *run) advance() {
 		// Even a halted execution waits for the steps that it has started.
 	case stopped != "":
 		r.finish(fleet.ExecutionCancelled, "stopped by "+string(stopped))
-	case r.window == nil:
+	case r.window == nil: // it was deleted
 		r.finish(fleet.ExecutionCancelled, r.broken.Error())
 	case r.e.Halted && rejected && r.broken == nil:
 		r.finish(fleet.ExecutionFailed, reasonRejected)
@@ -134,15 +143,18 @@ func (r *run) hasTaskPassed(last *fleet.ExecutionStep) bool {
 	ran := slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool {
 		return s.Task == last.Task && s.Counts.Succeeded > 0
 	})
-	status := cmp.Or(r.tally(last.Task).status, last.Status)
+	status := cmp.Or(r.tally(last.Task).status, last.Status) // the tally is empty if only canaries ran
 	return ran && (status == fleet.ExecutionSuccess || status == fleet.ExecutionIncomplete)
 }
 
 // isComplete reports whether no task is left to start, and none was cancelled.
 func (r *run) isComplete() bool {
-	return !slices.ContainsFunc(r.tasks(), func(t fleet.WindowTask) bool {
-		return r.hasStepToStart(t.Name) || r.lastStep(t.Name).Status == fleet.ExecutionCancelled
-	})
+	for _, t := range r.tasks() {
+		if r.hasStepToStart(t.Name) || r.lastStep(t.Name).Status == fleet.ExecutionCancelled {
+			return false
+		}
+	}
+	return true
 }
 
 // nextTask returns a task whose next step may start, or nil.
@@ -220,9 +232,12 @@ func (r *run) recordEndedSteps(mode settleMode) {
 func (r *run) settleCommand(i int, c *fleet.Command) {
 	step := &r.e.Steps[i]
 	hosts := outcomes{}
+
+	// A success counts as a failure if it lacks the host's signature (forged), or if it is a patch
+	// result that may be wrong, for example because of stale package lists (doubtful).
 	forged, doubtful := r.addVerifiedOutcomes(hosts, i, c)
-	n := hosts.sum().Counts
-	step.Counts = n
+	counts := hosts.sum().Counts
+	step.Counts = counts
 
 	cancelled := c.Count(fleet.Cancelled)
 	anyFailed := slices.ContainsFunc(r.Invocations(c.ID), func(row fleet.Invocation) bool {
@@ -238,17 +253,17 @@ func (r *run) settleCommand(i int, c *fleet.Command) {
 		step.Reason = errDoubtful.Error()
 	case anyFailed:
 		step.Status = fleet.ExecutionFailed
-		if c.Count(fleet.Terminated) > 0 {
+		if c.Count(fleet.Terminated) > 0 { // MaxErrors kept these hosts from starting
 			step.Reason = r.tally(step.Task).exceededReason()
 		}
 	case cancelled > 0 && !step.Cancelled: // the cutoff was not the cause
 		step.Status = fleet.ExecutionCancelled
-	case cancelled+n.NotStarted > 0:
+	case cancelled > 0 || counts.NotStarted > 0:
 		step.Status = fleet.ExecutionCutOff
 		step.Reason = "the cutoff passed before all hosts had finished or started"
-	case n.Offline > 0 && step.Canaries:
+	case counts.Offline > 0 && step.Canaries:
 		step.Status = fleet.ExecutionFailed
-	case n.Offline+step.Withheld > 0:
+	case counts.Offline > 0 || step.Withheld > 0: // voters are withheld while another voter is offline
 		step.Status = fleet.ExecutionIncomplete
 	default:
 		step.Status = fleet.ExecutionSuccess
@@ -351,6 +366,7 @@ func (r *run) unstartedStep(task *fleet.WindowTask) fleet.ExecutionStep {
 }
 
 // reasonForStatus returns the reason of the first step with a status, and names the other tasks that failed.
+// For example: "task backup: its result is unknown; task restart failed".
 func (r *run) reasonForStatus(status fleet.ExecutionStatus) string {
 	var parts []string
 	for _, step := range r.e.Steps {
@@ -362,9 +378,9 @@ func (r *run) reasonForStatus(status fleet.ExecutionStatus) string {
 		}
 
 		switch {
-		case r.association != nil:
+		case r.association != nil: // it has only one task, which needs no name
 			return step.Reason
-		case step.Reason != "" && (parts == nil || status == fleet.ExecutionFailed):
+		case step.Reason != "" && (len(parts) == 0 || status == fleet.ExecutionFailed):
 			parts = append(parts, "task "+step.Task+": "+step.Reason)
 		case status == fleet.ExecutionFailed && len(r.tasks()) > 1:
 			parts = append(parts, "task "+step.Task+" failed")

@@ -132,7 +132,7 @@ func (k *Replicator) receive(head []byte, body io.Reader, limit int64) (fleet.Di
 	if err != nil {
 		return h.Digest, err
 	}
-	if _, err := io.Copy(w, io.LimitReader(body, h.Size+1)); err != nil {
+	if _, err := io.Copy(w, io.LimitReader(body, h.Size+1)); err != nil { // one more, so that a longer body fails
 		return h.Digest, errors.Join(err, w.Abort())
 	}
 	if got := w.Digest(); got != h.Digest {
@@ -244,7 +244,7 @@ func (k *Replicator) addPending(digests []fleet.Digest, cause error) {
 		k.lastErr = cause
 	}
 	for _, d := range digests {
-		if len(k.pending) < maxPending { // sweep finds any beyond the limit
+		if len(k.pending) < maxPending { // copyUnreplicated finds any beyond the limit
 			k.pending[d] = true
 		}
 	}
@@ -314,7 +314,7 @@ func (k *Replicator) copyUnreplicated(ctx context.Context) error {
 		return nil
 	}
 
-	room := int64(math.MaxInt64) // smallest blob size that no voter had space for
+	tooLarge := int64(math.MaxInt64) // smallest blob size that no voter had space for
 	for batch := range slices.Chunk(k.host.Blobs().List(), rpc.MaxAskedBlobs) {
 		missing, err := k.missingOnAll(ctx, others, batch)
 		if err != nil {
@@ -322,15 +322,23 @@ func (k *Replicator) copyUnreplicated(ctx context.Context) error {
 		}
 
 		for _, ref := range batch {
-			if ref.Size >= room || !slices.Contains(missing, ref.Digest) || !k.host.Blobs().Has(ref.Digest) {
+			if ref.Size >= tooLarge || !slices.Contains(missing, ref.Digest) {
 				continue
 			}
+			if !k.host.Blobs().Has(ref.Digest) {
+				continue // evicted since it was listed
+			}
+
 			timeout := retryTimeout + fleet.BinaryTime(ref.Size)
 			_, err := k.sendToAny(ctx, timeout, k.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
+			if err == nil {
+				continue
+			}
 			switch {
-			case err == nil, !k.host.Blobs().Has(ref.Digest): // copied, or evicted or found corrupt in the meantime
+			case !k.host.Blobs().Has(ref.Digest):
+				// It was evicted or found corrupt during the copy, so the other voters did not fail.
 			case fleet.KindOf(err) == fleet.TooLarge:
-				room = ref.Size
+				tooLarge = ref.Size
 			default:
 				return err
 			}

@@ -391,29 +391,36 @@ func (p *Parent) detach(ctx context.Context, c *child) (left []rpc.CarryItem) {
 	return left
 }
 
+// newReports returns the reports of one message that advance the state of one of the child's
+// targets. It counts the others in failure. repeats has, by target, how many of those repeat a
+// report of the same message.
+func (c *child) newReports(reports []rpc.CarrySaid, failure *Failure) (news []rpc.CarrySaid, repeats map[uint32]int) {
+	inMessage := map[uint32]rpc.DeliverState{} // not in c.known until OnReports has accepted them
+	for _, report := range reports {
+		before, isOwnTarget := c.known[report.Index]
+		switch {
+		case !isOwnTarget:
+			failure.Invalid++
+		case rank(report.State) <= rank(before):
+			failure.Duplicates++
+		case rank(report.State) <= rank(inMessage[report.Index]):
+			failure.Duplicates++
+			if repeats == nil {
+				repeats = map[uint32]int{}
+			}
+			repeats[report.Index]++
+		default:
+			inMessage[report.Index] = report.State
+			news = append(news, report)
+		}
+	}
+	return news, repeats
+}
+
 // handleReports passes on a child's new reports and returns how many targets reported for the
 // first time.
 func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failure) (fresh int) {
-	var news []rpc.CarrySaid
-	inMessage := map[uint32]rpc.DeliverState{} // not in c.known until OnReports has accepted them
-	repeats := map[uint32]int{}                // by target, the reports that repeat one of this message
-	for _, s := range reports {
-		before, mine := c.known[s.Index]
-		switch {
-		case !mine:
-			failure.Invalid++
-			continue
-		case rank(s.State) <= rank(before):
-			failure.Duplicates++
-			continue
-		case rank(s.State) <= rank(inMessage[s.Index]):
-			failure.Duplicates++
-			repeats[s.Index]++
-			continue
-		}
-		inMessage[s.Index] = s.State
-		news = append(news, s)
-	}
+	news, repeats := c.newReports(reports, failure)
 	if len(news) == 0 {
 		return 0
 	}
@@ -426,8 +433,7 @@ func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failu
 	p.cfg.OnReports(c.node, news)
 
 	for _, s := range news {
-		switch {
-		case s.State == noState: // rejected by OnReports
+		if s.State == noState { // OnReports has cleared it, to reject the report
 			// Its repeats are invalid too, so that a child that floods the parent is dropped at once.
 			failure.Invalid += 1 + repeats[s.Index]
 			delete(repeats, s.Index)
@@ -435,7 +441,9 @@ func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failu
 			i := slices.IndexFunc(c.items, func(item rpc.CarryItem) bool { return item.Index == s.Index })
 			failure.About = c.items[i].Node
 			continue
-		case c.known[s.Index] == noState:
+		}
+
+		if c.known[s.Index] == noState {
 			fresh++
 		}
 		c.known[s.Index] = s.State

@@ -183,20 +183,20 @@ func (r *Relay) Serve(
 	if err != nil {
 		return err
 	}
-	carries := len(order.Items) > 1
-	if carries && peer.Role != fleet.RoleQuorum {
+	hasChildren := len(order.Items) > 1 // the first item is this host
+	if hasChildren && peer.Role != fleet.RoleQuorum {
 		if wait := r.asked.Take(peer.Node, time.Now()); wait > 0 {
 			return fleet.Errorf(fleet.Throttled, "%s exceeded the rate limit for relay requests", peer.Node)
 		}
 	}
 
-	if carries {
+	if hasChildren {
 		r.cfg.At.Reach(failpoint.Relay, t.Command)
 	}
 	if err := send(&rpc.CarryUp{Accepted: uint32(len(order.Items))}); err != nil {
 		return err
 	}
-	if carries {
+	if hasChildren {
 		r.cfg.At.Reach(failpoint.Relayed, t.Command)
 	}
 	r.carried.Add(1)
@@ -231,7 +231,7 @@ func (r *Relay) serveAccepted(
 	}
 	job := r.cfg.Job(t.Command, t.Attempt)
 
-	var parent *Parent // nil on a leaf
+	var parent *Parent // this host's role toward its children; nil on a leaf
 	if len(order.Items) > 1 {
 		parent = NewParent(r.parentConfig(ctx, t, local.up), order)
 		wg.Go(func() { parent.Carry(ctx, Children(order.Items)) })
@@ -310,7 +310,8 @@ func (r *Relay) receive(peer fleet.NodeID, recv func() (*rpc.CarryDown, error), 
 	}
 }
 
-// Children returns the subtrees directly below items[0].
+// Children returns the subtrees directly below items[0]. items lists a tree depth first, and Below
+// counts an item's descendants. For A(3) B(1) C(0) D(0), it returns [B C] and [D].
 func Children(items []rpc.CarryItem) (branches [][]rpc.CarryItem) {
 	for i := 1; i < len(items); {
 		end := i + 1 + int(items[i].Below)
@@ -321,6 +322,9 @@ func Children(items []rpc.CarryItem) (branches [][]rpc.CarryItem) {
 }
 
 // localTarget handles the order for this host itself, on relays and leaves alike.
+//
+// Its reports must advance in rank: staged, accepted, and then either a result or a refusal. They
+// come from two goroutines, run and listen, so a report that has been overtaken is dropped.
 type localTarget struct {
 	r    *Relay
 	t    *ticket.Ticket
@@ -330,8 +334,8 @@ type localTarget struct {
 
 	sent atomic.Pointer[ticket.ResultID] // ID of the result sent, or nil; written with mu held
 
-	mu   sync.Mutex       // guards held, and is locked while queueing a report to preserve ordering
-	held rpc.DeliverState // last state reported before the result
+	mu        sync.Mutex       // guards lastState, and is locked while queueing a report to preserve ordering
+	lastState rpc.DeliverState // last state reported before the result
 }
 
 // run delivers the command locally and reports its result, preceded by a receipt if the result
@@ -351,7 +355,7 @@ func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 		o.decline(ctx, rpc.DeliverNotReady, err.Error())
 		return
 	}
-	if o.sendResponse(ctx, resp) {
+	if sent := o.sendResponse(ctx, resp); sent {
 		return
 	}
 
@@ -378,10 +382,10 @@ func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 func (o *localTarget) sendReceipt(ctx context.Context, state rpc.DeliverState) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.sent.Load() != nil || rank(state) <= rank(o.held) {
+	if o.sent.Load() != nil || rank(state) <= rank(o.lastState) {
 		return
 	}
-	o.held = state
+	o.lastState = state
 
 	receipt := ticket.SignReceipt(o.r.cfg.Key, ticket.Receipt{
 		Fleet:   o.t.Fleet,
@@ -415,8 +419,8 @@ func (o *localTarget) sendResponse(ctx context.Context, resp *rpc.DeliverRespons
 func (o *localTarget) decline(ctx context.Context, state rpc.DeliverState, reason string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if rank(state) > rank(o.held) && o.sent.Load() == nil {
-		o.held = state
+	if rank(state) > rank(o.lastState) && o.sent.Load() == nil {
+		o.lastState = state
 		o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: state, Reason: truncateReason(reason)})
 	}
 }
@@ -424,7 +428,7 @@ func (o *localTarget) decline(ctx context.Context, state rpc.DeliverState, reaso
 func (o *localTarget) sendResult(ctx context.Context, result, detail []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.sent.Load() != nil || rank(o.held) == rankLast {
+	if o.sent.Load() != nil || rank(o.lastState) == rankLast {
 		return
 	}
 
@@ -468,7 +472,7 @@ func (o *localTarget) handle(ctx context.Context, job Job, w *voterMessage) {
 	var err error
 	switch {
 	case w.ack != nil:
-		job.Acknowledged(*o.sent.Load(), w.ack.Index)
+		job.Acknowledged(*o.sent.Load(), w.ack.Index) // enqueue passes an acknowledgement only once sent is set
 		return
 	case w.cancel != nil:
 		resp, err = o.r.cfg.Cancel(ctx, &rpc.CancelRequest{Cancel: w.message.Cancel, Index: o.item.Index, Path: o.item.Path})
@@ -489,8 +493,8 @@ func (o *localTarget) handle(ctx context.Context, job Job, w *voterMessage) {
 // upward queues and batches reports for the parent.
 type upward struct {
 	in    chan rpc.CarrySaid
-	total int
-	delay time.Duration
+	total int           // targets in this host's subtree, including itself
+	delay time.Duration // how long the first report of a batch waits for others
 }
 
 func newUpward(total int) *upward {
@@ -529,9 +533,11 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 			if len(batch.reports) == 0 {
 				flush.Reset(u.delay)
 			}
+
+			// The leader starts further relays as answers come in, so do not hold back the last one.
 			lastToReport := !batch.reported[s.Index] && len(batch.reported) == u.total-1
 			if lastToReport && u.delay > flushAfter {
-				flush.Reset(flushAfter) // the next relay may be waiting for this one
+				flush.Reset(flushAfter)
 			}
 
 			batch.add(s)

@@ -9,8 +9,9 @@ import (
 	"fleet/node/fleet"
 )
 
-// This file decides how a document proceeds, without any I/O. For each step, before decides whether
-// it runs, and after interprets its result. overall then combines the steps' outcomes into one.
+// This file decides how a document proceeds, without any I/O. For each step, outcomeWithoutRunning
+// decides whether it runs, and applyExitRules interprets its result. documentOutcome then combines
+// the steps' outcomes into one.
 
 // noExitCode is the Code of an Outcome for which no process has exited.
 const noExitCode = -1
@@ -224,14 +225,14 @@ func overallSuccess(steps []document.Step, outcomes []Outcome) Outcome {
 // step determines the reason or the reason is too long.
 func noteOutputCut(whole Outcome, outcomes []Outcome) Outcome {
 	const note = "; " + fleet.ReasonOutputCut
-	for _, o := range outcomes {
-		if !fleet.OutputCut.In(o.Reason) {
-			continue
-		}
-		signedPart := truncateText(whole.Reason, maxReason) // the rest does not fit in the result
-		if !fleet.OutputCut.In(signedPart) {
-			whole.Reason = truncateText(whole.Reason, maxReason-len(note)) + note
-		}
+	anyCut := slices.ContainsFunc(outcomes, func(o Outcome) bool { return fleet.OutputCut.In(o.Reason) })
+	if !anyCut {
+		return whole
+	}
+
+	signedPart := truncateText(whole.Reason, maxReason) // the rest does not fit in the result
+	if !fleet.OutputCut.In(signedPart) {
+		whole.Reason = truncateText(whole.Reason, maxReason-len(note)) + note
 	}
 	return whole
 }

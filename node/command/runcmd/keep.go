@@ -17,10 +17,18 @@ import (
 	"fleet/node/system/process"
 )
 
-// This file lets a command outlive the agent. Step results are saved as they finish, next to
-// the files of the command's keepers (node/system/process), and the next agent resumes from
-// them. The directory is named after the command and the boot ID, because no process survives
-// a reboot.
+// This file lets a command outlive the agent. Each process of a step runs under a keeper: a separate
+// process that saves its output and exit status to files (node/system/process). The next agent
+// skips the steps that have finished, and reattaches to the keepers of the current one.
+//
+// The directory is named after the command and the boot ID, because no process survives a reboot.
+// During the third step, it can contain:
+//
+//	progress    the results of steps 0 and 1
+//	2/          shows that step 2 has started
+//	2/0/        the keeper of the step's first process
+//	2/s0/       the keeper of its first process that uses secrets
+//	2/n-NAME/   the keeper of a named script
 
 const progressVersion = 1
 
@@ -75,6 +83,7 @@ const namedPrefix = "n-"
 
 // keptPrefix returns the prefix of the directory for a process with this environment.
 func keptPrefix(env []string) string {
+	// Only the presence of secrets matters, so none is fetched.
 	blank := func(string, uint32) (string, error) { return "", nil }
 	if _, usesSecrets, _ := document.OpenSecrets(env, blank); usesSecrets {
 		return secretPrefix
@@ -91,10 +100,7 @@ func (r *Runner) loadProgress(k journal.Key) (*progress, bool) {
 	}
 
 	name := r.progressDirName(k)
-	if name == "" {
-		return nil, false
-	}
-	if _, err := r.dir.Lstat(name); err != nil {
+	if name == "" || !r.exists(name) {
 		return nil, false
 	}
 
@@ -111,8 +117,9 @@ func (r *Runner) loadProgress(k journal.Key) (*progress, bool) {
 		return nil, false
 	}
 
-	step := filepath.Join(name, strconv.Itoa(len(p.Steps)))
-	if r.exists(step) && !r.hasKeeper(step) {
+	// Without a keeper, it is unknown how far a started step got, and it must not run twice.
+	currentStep := filepath.Join(name, strconv.Itoa(len(p.Steps)))
+	if r.exists(currentStep) && !r.hasKeeper(currentStep) {
 		return nil, false
 	}
 
@@ -152,15 +159,18 @@ func (r *Runner) beginStep(k journal.Key, i int) (dir string, at time.Time, err 
 		return "", at, nil
 	}
 
-	dir = filepath.Join(name, strconv.Itoa(i))
-	err = r.dir.Mkdir(dir, 0o700)
-	if errors.Is(err, fs.ErrExist) { // an earlier agent began the step
-		var info fs.FileInfo
-		if info, err = r.dir.Stat(dir); err == nil {
-			at = info.ModTime()
-		}
+	step := filepath.Join(name, strconv.Itoa(i))
+	dir = filepath.Join(r.cfg.Dir, step)
+	if err := r.dir.Mkdir(step, 0o700); !errors.Is(err, fs.ErrExist) {
+		return dir, at, err
 	}
-	return filepath.Join(r.cfg.Dir, dir), at, err
+
+	// An earlier agent began the step.
+	info, err := r.dir.Stat(step)
+	if err != nil {
+		return dir, at, err
+	}
+	return dir, info.ModTime(), nil
 }
 
 // endStep saves the results of the steps so far.
@@ -193,6 +203,9 @@ func (r *Runner) resumableDirs() (names []string) {
 		if e.Finished != nil {
 			continue
 		}
+
+		// A command can be resumed if it was running, has requested a reboot, or is a patch installation
+		// that was waiting for other work (yielding). The first two need their own directory too.
 		if name := r.progressDirName(e.Key); name != "" && e.Starts > 0 {
 			names = append(names, name, dirName(e.Key))
 		}

@@ -428,8 +428,10 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 
 	switch rule.state {
 	case Accepted:
-		unattended := slices.ContainsFunc(j.steps, func(s document.Step) bool { return !r.isAttendedStep(&s) })
-		return r.accept(t, d, !unattended)
+		// An attended command, such as a shell session, serves a connected client in all its steps.
+		isUnattended := func(s document.Step) bool { return !r.isAttendedStep(&s) }
+		attended := !slices.ContainsFunc(j.steps, isUnattended)
+		return r.accept(t, d, attended)
 	case Refused:
 		return r.refuse(t, d, rule)
 	default:
@@ -466,6 +468,7 @@ func (r *Runner) verifyDelivery(signed *ticket.Signed, d Delivery) error {
 
 // decideRunnable decides whether this host can run a verified command. prepareErr is the error from prepare.
 func (r *Runner) decideRunnable(t *ticket.Ticket, j *job, operator fleet.OperatorName, prepareErr error) ruling {
+	// This release understands only the document's own digest in Nested; see ticket.ForCommand.
 	if slices.ContainsFunc(t.Nested, func(d fleet.Digest) bool { return d != t.Document }) {
 		const reason = "the command requires a newer version of fleet: upgrade this host"
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason}
@@ -565,7 +568,9 @@ func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, er
 // it journals the refusal, so that a redelivery cannot run the command.
 func (r *Runner) refuse(t *ticket.Ticket, d Delivery, rule ruling) (Answer, error) {
 	now := r.cfg.Now()
-	result := r.sign(keyOf(t), d.Index, Outcome{State: rule.result, Code: -1, Reason: rule.reason}, nil, 0, now)
+	outcome := Outcome{State: rule.result, Code: noExitCode, Reason: rule.reason}
+	const neverStarted = 0
+	result := r.sign(keyOf(t), d.Index, outcome, nil, neverStarted, now)
 	a := Answer{State: Refused, Result: result, Reason: truncateText(rule.reason, maxReason)}
 	r.cfg.Logger.Warn("command refused", "command", t.Command, "document", d.DocumentName, "state", rule.result.Details(),
 		"reason", a.Reason)
@@ -579,7 +584,7 @@ func (r *Runner) refuse(t *ticket.Ticket, d Delivery, rule ruling) (Answer, erro
 	}
 
 	r.mu.Lock()
-	r.open++ // finished decrements it
+	r.open++ // queueReport decrements it, as for a command that was accepted
 	r.mu.Unlock()
 	r.queueReport(keyOf(t))
 	return a, nil

@@ -19,6 +19,9 @@ import (
 // no longer knows who sent each command.
 //
 // Attended commands, which serve a connected client, use no concurrency slot, so open shells
+//
+// Two things can hold back a command even if a slot is free: a step that needs exclusive access to
+// the host, and a patch installation, which is said to own the host while it runs.
 // block neither commands nor other shells.
 
 // maxAttended limits the concurrent attended commands.
@@ -30,9 +33,9 @@ type queued struct {
 	deadline int64              // start deadline in fleet time; 0 if none applies
 	runs     bool               // started by an earlier agent, so it needs no slot
 	attended bool               // serves a connected client
-	claim    claim
-	yielding bool   // see awaitUnattended
-	waiting  string // see Pending
+	claim    claim              // whether it is a patch installation, waits for one, or ignores them
+	yielding bool               // see awaitUnattended
+	waiting  string             // see Pending
 
 	awaitedAssociation string // see rebootwait.go
 }
@@ -58,19 +61,21 @@ func (r *Runner) nextLocked() int {
 			running[q.operator]++
 		}
 	}
-	owned := r.ownerLocked() != ""
+	installing := r.ownerLocked() != ""
 	slotsFull := len(r.running)-attended >= r.cfg.MaxParallel
 
 	next := -1
 	fewest := 0 // running commands of the operator of next
 	for i, k := range r.queue {
 		q := r.known[k]
+
+		// These cases do not depend on the slots.
 		switch {
 		case r.waitsForExclusiveLocked(q):
 			continue
 		case q.runs:
 			return i
-		case owned && q.claim != claimNone:
+		case installing && q.claim != claimNone:
 			continue // it waits for the patch installation
 		case q.attended && attended < maxAttended:
 			return i
@@ -144,8 +149,8 @@ func (r *Runner) overdueCommandsLocked(now int64) (late map[journal.Key]int64, n
 	late = map[journal.Key]int64{}
 	for _, k := range r.queue {
 		deadline := r.known[k].deadline
-		if t := r.turns[k]; t != nil {
-			deadline = min(deadline, t.deadline)
+		if release := r.turns[k]; release != nil { // a staged command's order to start has its own deadline
+			deadline = min(deadline, release.deadline)
 		}
 		switch {
 		case deadline == 0: // it has already started, or a worker will report its invalid ticket
