@@ -1,5 +1,10 @@
 package console
 
+// This file streams the progress of a command to the browser. Three goroutines feed a
+// commandWatcher: with the command's events, with the hosts that are offline, and with the output of
+// running hosts. The page gets no individual events, but periodic snapshots, in which hosts with the
+// same result and output form one group.
+
 import (
 	"cmp"
 	"context"
@@ -112,7 +117,8 @@ func commandWatch(ctx context.Context, c *caller, req commandWatchRequest, send 
 	ended := make(chan error, 1)
 	tasks.Go(func() {
 		watch := fleet.WatchCommandRequest{CommandId: req.ID, Output: true}
-		ended <- run.Watch(ctx, c.api, watch, func() {}, w.add)
+		onOldVoter := func() {} // called only if live output is requested
+		ended <- run.Watch(ctx, c.api, watch, onOldVoter, w.add)
 	})
 	tasks.Go(func() { w.findOffline(ctx, c, req.ID) })
 	tasks.Go(func() { w.followOutput(ctx, c, req.Host) })
@@ -171,13 +177,9 @@ func isRunning(i fleet.InvocationEvent) bool {
 // that have not accepted the command, because those produce no events.
 func (w *commandWatcher) findOffline(ctx context.Context, c *caller, id fleet.CommandID) {
 	for pause := time.Second; sleep.For(ctx, pause); pause = commandOfflineInterval {
-		w.mu.Lock()
-		a := w.answers
-		unnamed := a.Counts.TargetCount > len(a.Final)+len(a.Open)+len(a.Undelivered())
-		w.mu.Unlock()
-		if unnamed {
+		if w.hasUnnamedTargets() {
 			pending := run.Pending(ctx, c.api, id)
-			w.update(func() { a.Expected = pending })
+			w.update(func() { w.answers.Expected = pending })
 		}
 
 		offline, err := c.offlineHosts(ctx)
@@ -188,6 +190,14 @@ func (w *commandWatcher) findOffline(ctx context.Context, c *caller, id fleet.Co
 			w.update(func() { w.offline = offline })
 		}
 	}
+}
+
+// hasUnnamedTargets reports whether the names of some targets are not known yet.
+func (w *commandWatcher) hasUnnamedTargets() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	named := len(w.answers.Final) + len(w.answers.Open) + len(w.answers.Undelivered())
+	return w.answers.Counts.TargetCount > named
 }
 
 // offlineHosts returns the IDs of the hosts that are not online. It uses the cached list of
@@ -205,7 +215,8 @@ func (u *user) offlineHosts(ctx context.Context) (map[fleet.NodeID]bool, error) 
 		return none{}, err
 	})
 
-	// Serving it as a read route provides the fallback to one voter's copy.
+	// Without a quorum, a read route falls back to one voter's copy of the state. collect is served
+	// as such a route, with an empty request, only to get that fallback.
 	_, err := u.serve(ctx, collect, []byte("{}"))
 	return offline, err
 }
@@ -290,7 +301,8 @@ func commandWarningsOf(answers *run.Answers) (shown []commandFailure) {
 // without output, which a snapshot lists only in Failures.
 func outputGroups(answers *run.Answers) []run.Group {
 	var failed, succeeded []run.Group
-	for _, group := range answers.Groups(nil, true) {
+	const exact = true // truncated outputs do not share a group merely because they begin alike
+	for _, group := range answers.Groups(nil, exact) {
 		example := group.Example
 		switch {
 		case example.Status == "Success":

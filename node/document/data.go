@@ -3,6 +3,10 @@ package document
 // A runbook can set a document's parameters to values that no person wrote: the output of a host,
 // an event or stored data. This file calls such untrusted values "data", and checks that the
 // document uses them only where they can neither run as code nor select a secret.
+//
+// Scripts are the hard case, because safety depends on where a reference stands: an argument of echo
+// is harmless, but an argument of eval is not. checkScript replaces each reference to data with a
+// unique placeholder, and then examines the shell syntax around the placeholders.
 
 import (
 	"errors"
@@ -113,6 +117,8 @@ func (c *dataCheck) checkInput(s *Step, key string) error {
 		return nil
 	}
 
+	// Resource actions, which manage things such as files, accept data in most inputs. Those that were
+	// added after feature level 6 (Late), and all other actions, must opt in.
 	action := actions.All[s.Action]
 	acceptsData := (action.Resource && !action.Late) || action.AcceptsData
 	isCommand := key == "validate" || key == "verify" || key == "health" // a file step runs these
@@ -131,6 +137,7 @@ func (c *dataCheck) checkInput(s *Step, key string) error {
 
 // checkSecrets rejects data that combines with the surrounding text to form a secret placeholder,
 // such as {{fleet-secret:NAME:1}}, which the host would replace with the secret.
+// It substitutes the values twice, the second time with a NUL on each side, and compares the results.
 func (c *dataCheck) checkSecrets(v any) error {
 	// A placeholder cannot contain NUL, so one that spans the edge of a value disappears in this copy.
 	apart := c.resolver
@@ -182,7 +189,8 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	}
 
 	// Placeholders must differ from all text in the script and in the values that are pasted into it.
-	placeholders := newMarks([]any{asText(v), asText(c.values)})
+	inUse := []any{asText(v), asText(c.values)}
+	placeholders := newMarks(inUse)
 	tracker := &scriptData{marks: placeholders, variables: variables, pasted: true, tracking: c.tracking}
 
 	lines, _ := Strings(v)
@@ -245,7 +253,8 @@ func (c *dataCheck) markUntrusted(line string, d *scriptData) string {
 		if name == "" || c.doc.Parameters[name].Type == Integer {
 			return ref
 		}
-		d.untrusted = append(d.untrusted, len(d.marks.names))
+		nextMark := len(d.marks.names)
+		d.untrusted = append(d.untrusted, nextMark)
 		return d.marks.add(name)
 	})
 }

@@ -1,6 +1,11 @@
 package document
 
-// This file finds mistakes in steps that change files.
+// This file finds mistakes in steps that change files. A step takes a file's text from an input, or
+// from source files that are stored with the document. With forEach, it repeats for several items.
+//
+// Two syntaxes use double braces. A reference, such as {{ Port }} or {{ ssm:/db/host }}, stands for a
+// parameter of the document or a stored one. If a step sets the input template, the host also
+// expands the text as a Go template, as in {{ .Name }}.
 
 import (
 	"path"
@@ -13,9 +18,9 @@ import (
 )
 
 var (
-	templateUse       = lazyregexp.New(`\{\{-?\s*(\.(Name|Address|Facts|Parameters)|ssm[:-])`)
+	templateUse       = lazyregexp.New(`\{\{-?\s*(\.(Name|Address|Facts|Parameters)|ssm[:-])`) // {{ .Name or {{ ssm:
 	editorFile        = lazyregexp.New(`(\.sw[op]|~|\.DS_Store)$`)
-	sudoIgnores       = lazyregexp.New(`^/etc/sudoers\.d/[^./]+\.`)
+	sudoIgnores       = lazyregexp.New(`^/etc/sudoers\.d/[^./]+\.`) // /etc/sudoers.d/admins.conf
 	configurationFile = lazyregexp.New(`\.(conf|cfg|pem|crt|key)$|/sites-\w+/|/sshd_config`)
 	jinjaTag          = lazyregexp.New(`\{%-?\s*(if|for|set|include) `)
 )
@@ -43,7 +48,9 @@ func (d *Document) lintFileStep(s *Step, warn, advise warnFunc) {
 
 	edits := s.Action == ActionLine || s.Action == ActionBlock
 	if edits && !s.Repeats() {
-		if _, err := s.Edit(); err != nil && !isTemplate(s.inputLine("state")+s.inputLine("marker")) {
+		// An input that is still a reference may be valid once it has its value.
+		hasReference := isTemplate(s.inputLine("state") + s.inputLine("marker"))
+		if _, err := s.Edit(); err != nil && !hasReference {
 			warn(inputs, "the step will fail: %v", err)
 		}
 	}
@@ -123,6 +130,7 @@ var configurationTests = map[string]string{
 	"nginx": "nginx -t", "apache2": "apache2ctl -t", "httpd": "httpd -t", "haproxy": "haproxy -c -f /etc/haproxy/haproxy.cfg",
 }
 
+// serviceName returns the service that the step reloads or restarts after a change, or "".
 func (s *Step) serviceName() string {
 	return strings.TrimSuffix(s.inputLine("reload")+s.inputLine("restart"), ".service")
 }
@@ -132,8 +140,9 @@ func (d *Document) lintService(s *Step, paths []string, warn warnFunc) {
 	inputs := s.spot.key("inputs")
 	own := s.serviceName()
 	if own != "" {
-		tested := slices.ContainsFunc(d.Steps, func(o Step) bool {
-			return o.serviceName() == own && o.inputLine("verify")+o.inputLine("validate") != ""
+		tested := slices.ContainsFunc(d.Steps, func(other Step) bool {
+			hasTest := other.inputLine("verify") != "" || other.inputLine("validate") != ""
+			return other.serviceName() == own && hasTest
 		})
 		if test := configurationTests[own]; test != "" && !tested {
 			warn(inputs, "a bad file goes unnoticed if %s is stopped; set verify: %s", own, test)
@@ -141,6 +150,8 @@ func (d *Document) lintService(s *Step, paths []string, warn warnFunc) {
 		return
 	}
 
+	// This step names no service. That is a mistake if its file belongs to a service that another step
+	// names, for example if that step links to it from nginx's sites-enabled.
 	for _, other := range d.Steps {
 		service := other.serviceName()
 		target := other.inputLine("target")
@@ -154,6 +165,7 @@ func (d *Document) lintService(s *Step, paths []string, warn warnFunc) {
 
 // configures reports whether the step seems to write a configuration file of a service.
 func (s *Step) configures(service string, paths []string) bool {
+	// sshd shares /etc/ssh with files that are not its configuration, such as the client's ssh_config.
 	dir := "/etc/" + strings.Replace(service, "sshd", "ssh", 1) + "/"
 	if !strings.HasPrefix(paths[0], dir) || strings.HasPrefix(paths[0], "/etc/ssh/ssh_") {
 		return false
@@ -212,7 +224,8 @@ func (d *Document) lintTemplate(at spot, name, text string, warn warnFunc) {
 	}
 }
 
-// withoutReferences makes a template valid on its own, and keeps its positions.
+// withoutReferences makes a template valid on its own, and keeps its positions for error messages.
+// For example, "{{ Port }}" becomes "{{ 0    }}".
 func (d *Document) withoutReferences(text string) string {
 	return reference.ReplaceAllStringFunc(text, func(ref string) string {
 		name := reference.FindStringSubmatch(ref)[1]
@@ -225,19 +238,22 @@ func (d *Document) withoutReferences(text string) string {
 	})
 }
 
+// contentClaims returns the resources whose content a step always sets. It leaves out claims on a
+// file's owner and mode alone, and on whole trees.
+func (d *Document) contentClaims(s Step) []Claim {
+	s.Sources = d.sourcesOf(&s)
+	state := s.inputWord("state")
+	if s.Precondition != nil || state == "absent" || state == "directory" {
+		return nil
+	}
+	return slices.DeleteFunc(s.itemClaims(platforms), func(c Claim) bool { return c.metadata || c.below })
+}
+
 // lintOverwrite warns if step i undoes an earlier one, so that every run changes the file.
 func (d *Document) lintOverwrite(i int, warn warnFunc) {
-	claims := func(s Step) []Claim {
-		s.Sources = d.sourcesOf(&s)
-		if s.Precondition != nil || slices.Contains([]string{"absent", "directory"}, s.inputWord("state")) {
-			return nil
-		}
-		return slices.DeleteFunc(s.itemClaims(platforms), func(c Claim) bool { return c.metadata || c.below })
-	}
-
-	own := claims(d.Steps[i])
+	own := d.contentClaims(d.Steps[i])
 	for _, earlier := range d.Steps[:i] {
-		for _, c := range claims(earlier) {
+		for _, c := range d.contentClaims(earlier) {
 			if slices.ContainsFunc(own, c.Conflicts) {
 				warn(d.Steps[i].spot, "this step and step %s overwrite each other in %s; use one step, or give each block its own marker", earlier.Name, c.Resource)
 				return
