@@ -40,7 +40,10 @@ func Convert(exported *model.CreateAssociationRequest, isRunbook bool) (*fleet.A
 	if req.InstanceId != "" && len(req.Targets) == 0 {
 		req.Targets = []ssm.Target{{Key: targeting.IDsKey, Values: []string{req.InstanceId}}}
 	}
-	target, err := targeting.FromSSM(a.withHostIDs(req.Targets))
+	if isRunbook && hasOnlyKey(req.Targets, parameterValuesKey) {
+		req.Targets[0].Key = targeting.IDsKey
+	}
+	target, err := targeting.FromSSM(req.Targets)
 	if err != nil {
 		return nil, err
 	}
