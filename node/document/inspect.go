@@ -7,6 +7,8 @@ package document
 //     release 0.4.0 or later can take it from Check (see resolver.impliesCheck). Older hosts cannot.
 //   - A script is assumed to honor Check if it refers to it.
 //   - A step that runs another document must pass Check on.
+//
+// Release 0.4.0 added the resources and inputs that are called recent below, and 0.5.0 the late ones.
 
 import (
 	"fmt"
@@ -95,6 +97,7 @@ func (x *Inspection) walk(call invocation, find Find) {
 
 		x.inspectInputs(s, call.name)
 
+		// seesCheck is whether the caller's value of Check reaches this step.
 		var seesCheck bool
 		if declaresCheck {
 			seesCheck = receivesCheck && unresolved.usesCheck()
@@ -245,31 +248,50 @@ func (d *Document) lintCheck() (all []Problem) {
 		if s.usesCheck() {
 			continue
 		}
+
 		receivesCheck := !s.runsDocument() // this step does not pass Check to a nested document
-
-		// A recent step needs no input, because it requires a host that implies one.
-		lacksInput := s.hasCheckMode() && s.Inputs["check"] == nil && !s.isRecent() && !s.hasLateCheckMode()
-
-		// If no step has the input, the author relies on current hosts, and one note is enough.
-		worthReporting := someStepHasInput || len(all) == 0
-		if lacksInput && worthReporting {
-			if duringCheck.impliesCheck(&s) {
-				warning := s.missingCheckWarning()
-				warning.Advice = !someStepHasInput
-				all = append(all, warning)
-			} else {
+		if !s.omitsOriginalCheckInput() {
+			if s.ignoresCheckOnAllHosts(duringCheck) {
 				all = append(all, s.ignoredCheckWarning(receivesCheck))
 			}
+			continue
 		}
 
-		hasFixedInput := s.hasCheckMode() && s.Inputs["check"] != nil && !isTemplate(s.Inputs["check"])
-		notImplied := s.hasLateCheckMode() && s.Inputs["check"] == nil && !duringCheck.checkIsDryRun()
-		mayChangeAnything := !s.hasCheckMode() && actions.CheckRules[s.Action] != actions.ChangesNothing
-		if !s.readOnly() && (hasFixedInput || notImplied || mayChangeAnything) {
+		// If no step has the input, the author relies on current hosts, and one note is enough.
+		if !someStepHasInput && len(all) > 0 {
+			continue
+		}
+		if duringCheck.impliesCheck(&s) {
+			warning := s.missingCheckWarning()
+			warning.Advice = !someStepHasInput
+			all = append(all, warning)
+		} else {
 			all = append(all, s.ignoredCheckWarning(receivesCheck))
 		}
 	}
 	return all
+}
+
+// omitsOriginalCheckInput reports whether a resource step lacks the input check, and can run on a
+// host older than 0.4.0. A recent or late step requires a newer host, which can imply the input.
+func (s *Step) omitsOriginalCheckInput() bool {
+	return s.hasCheckMode() && s.Inputs["check"] == nil && !s.isRecent() && !s.hasLateCheckMode()
+}
+
+// ignoresCheckOnAllHosts reports whether a step that does not refer to Check can change even a
+// current host during a check. duringCheck resolves its document with Check set to true.
+func (s *Step) ignoresCheckOnAllHosts(duringCheck *resolver) bool {
+	input := s.Inputs["check"]
+	switch {
+	case s.readOnly():
+		return false
+	case s.hasLateCheckMode() && input == nil && !duringCheck.checkIsDryRun():
+		return true // the document uses Check for something else, so the input is not implied
+	case s.hasCheckMode():
+		return input != nil && !isTemplate(input) // a constant, such as check: false
+	default:
+		return actions.CheckRules[s.Action] != actions.ChangesNothing
+	}
 }
 
 // recentInputs maps each resource of release 0.3.0 to inputs that were added later.

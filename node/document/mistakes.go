@@ -110,7 +110,8 @@ func (s *Step) actionAdvice() string {
 
 	prefix, word, _ := strings.Cut(s.Action, ":")
 	known := slices.DeleteFunc(slices.Sorted(maps.Keys(actions.All)), func(name string) bool { return !actions.Implemented(name) })
-	for _, meant := range []string{ansibleModules[word], closestMatch("fleet:"+word, known), closestMatch("aws:"+word, known)} {
+	guesses := []string{ansibleModules[word], closestMatch("fleet:"+word, known), closestMatch("aws:"+word, known)}
+	for _, meant := range guesses {
 		if actions.Implemented(meant) {
 			return "; did you mean " + meant + "?"
 		}
@@ -211,36 +212,58 @@ func (s *Step) valueMistake(name string) string {
 
 // commonMistake applies the rules for particular inputs to a value that is not empty.
 func (s *Step) commonMistake(name, value string) string {
-	switch {
-	case name == "validate" && !strings.Contains(value, "%s"):
-		return "the command must contain %s, which is replaced by the path of the new content; to check all files in place, use verify"
-	case (name == "template" || name == "diff") && !slices.Contains(actions.Flag, strings.ToLower(value)):
-		return "expected true or false"
-	case name == "restart" && s.inputLine("reload") != "" && !isTemplate(s.inputLine("reload")):
-		return "set only one of reload and restart"
-	case name == "authorizedKeys" && !strings.Contains(value, "AAAA") && value[0] != '#':
-		// Every SSH public key starts with AAAA in base64.
-		return "expected the text of a public key, not a file name"
-	case name == "authorizedKeys":
+	switch name {
+	case "validate":
+		if !strings.Contains(value, "%s") {
+			return "the command must contain %s, which is replaced by the path of the new content; to check all files in place, use verify"
+		}
+
+	case "template", "diff":
+		if !slices.Contains(actions.Flag, strings.ToLower(value)) {
+			return "expected true or false"
+		}
+
+	case "restart":
+		if reload := s.inputLine("reload"); reload != "" && !isTemplate(reload) {
+			return "set only one of reload and restart"
+		}
+
+	case "authorizedKeys":
+		hasKey := strings.Contains(value, "AAAA") // every SSH public key starts with this in base64
+		isComment := value[0] == '#'
+		if !hasKey && !isComment {
+			return "expected the text of a public key, not a file name"
+		}
 		if _, err := AuthorizedKeys(s.inputTexts(name)); err != nil {
 			return strings.TrimPrefix(err.Error(), "input "+name+": ")
 		}
-	case name == "removeGroups":
+
+	case "removeGroups":
 		for _, group := range s.inputNames(name) {
 			if slices.Contains(s.inputNames("groups"), group) {
 				return fmt.Sprintf("the group %s is also in groups", clip(group))
 			}
 		}
-	case name == "purge" && isTrue(value) && systemDirectory.MatchString(s.inputLine("path")):
-		return "fleet does not purge a system directory"
-	case name == "verify" && strings.HasSuffix(value, " %s"):
-		return "only validate replaces %s; verify runs with the files in place"
-	case name == "keep":
+
+	case "purge":
+		if isTrue(value) && systemDirectory.MatchString(s.inputLine("path")) {
+			return "fleet does not purge a system directory"
+		}
+
+	case "verify":
+		if strings.HasSuffix(value, " %s") {
+			return "only validate replaces %s; verify runs with the files in place"
+		}
+
+	case "keep":
 		if _, err := KeepPatterns(s.inputTexts(name)); err != nil {
 			return err.Error()
 		}
-	case (name == "uid" || name == "gid") && strings.Trim(value, "0123456789") != "":
-		return "expected a number"
+
+	case "uid", "gid":
+		if strings.Trim(value, "0123456789") != "" {
+			return "expected a number"
+		}
 	}
 	return ""
 }
@@ -252,18 +275,22 @@ func (s *Step) fileStateMistake(name string) string {
 		return ""
 	}
 
-	switch {
-	case name == "target" && state != "link" && state != "absent",
-		name == "state" && state == "link" && s.inputLine("target") == "":
+	targetWithoutLink := name == "target" && state != "link" && state != "absent"
+	linkWithoutTarget := name == "state" && state == "link" && s.inputLine("target") == ""
+	if targetWithoutLink || linkWithoutTarget {
 		return "use state: link and target together"
-	case name == "mode" && state == "link",
-		name == "content" && (state == "link" || state == "directory"):
+	}
+
+	modeOfLink := name == "mode" && state == "link"
+	contentOfNonFile := name == "content" && (state == "link" || state == "directory")
+	if modeOfLink || contentOfNonFile {
 		return fmt.Sprintf("a %s has no %s; remove it", state, name)
 	}
 	return ""
 }
 
-// bindMistake applies the checks of Bind to a single input.
+// bindMistake applies the checks of Bind to a single input. Those take a whole step and return one
+// error, so it passes them a step that has only this input.
 func (s *Step) bindMistake(name string) string {
 	alone := Step{Action: s.Action, Inputs: map[string]any{"port": "1"}} // a port's other inputs are checked only with a port
 	alone.Inputs[name] = s.Inputs[name]
@@ -289,10 +316,16 @@ func (s *Step) inputNames(name string) []string {
 }
 
 var (
-	spacedSources   = lazyregexp.New(`(?i)\bfrom="[^"]*\s`)
+	// spacedSources matches a key option such as from="10.0.0.1, 10.0.0.2".
+	spacedSources = lazyregexp.New(`(?i)\bfrom="[^"]*\s`)
+
+	// systemDirectory matches /etc and /usr/bin, but not /etc/nginx.
 	systemDirectory = lazyregexp.New(`^(/usr)?/[^/{]+/?$`)
+
 	ansibleVariable = lazyregexp.New(`\{\{\s*(ansible_\w+|inventory_hostname|item)\b`)
-	storeLookalike  = lazyregexp.New(`(?i)\{\{\s*(resolve:)?(ssm[\w-]*\s*[:/]|secret:|secure:)[^{}\n]*\}?\}?`)
+
+	// storeLookalike matches {{ssm:/name}}, and near misses such as {{resolve:ssm:/name}} and {{secret:name}}.
+	storeLookalike = lazyregexp.New(`(?i)\{\{\s*(resolve:)?(ssm[\w-]*\s*[:/]|secret:|secure:)[^{}\n]*\}?\}?`)
 )
 
 // lintStoreReferences warns about text that was meant to refer to a parameter or secret, but does not.
@@ -317,17 +350,19 @@ func (d *Document) lintReferences(s *Step, warn warnFunc) {
 		}
 
 		for _, m := range reference.FindAllStringSubmatch(text, -1) {
-			_, declared := d.Parameters[m[1]]
-			_, stored := cutStored(m[1])
+			ref, parameter := m[0], m[1]
+			_, declared := d.Parameters[parameter]
+			_, stored := cutStored(parameter)
 			if declared || stored {
 				continue
 			}
 
+			// The one input that may hold secrets is arbitrary text, such as a file's content.
 			freeText := name == actions.All[s.Action].Secret
-			meant := d.parameterAdvice(m[1])
+			meant := d.parameterAdvice(parameter)
 			likelyTypo := meant != "" && !isTrue(s.inputLine("template"))
 			if !freeText || likelyTypo {
-				warn(at, undeclared, clip(m[0]), meant)
+				warn(at, undeclared, clip(ref), meant)
 			}
 		}
 	}

@@ -1,5 +1,18 @@
 package document
 
+// This file replaces references with values. {{ Name }} refers to a parameter of the document, and
+// {{ssm:/path}} to a stored parameter, which is one in the fleet's parameter store.
+//
+// In a script, pasting a value could inject commands, so only safe values are pasted (see isText).
+// Any other value is passed in an environment variable. If Name is "a; reboot", the stages are:
+//
+//	echo "{{ Name }}"     as written
+//	echo "Xmark0x"        with a placeholder (see marks), while the script is analyzed
+//	echo "${SSM_Name}"    as it runs
+//
+// The analysis gives each placeholder a "place". That is "" where a variable is only data, and
+// otherwise describes the danger, such as "in an argument of sh, which would run it as code".
+
 import (
 	"cmp"
 	"fmt"
@@ -89,6 +102,7 @@ func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []
 	return steps, env, nil
 }
 
+// A resolver substitutes one set of parameter values into the steps of a document.
 type resolver struct {
 	doc    *Document
 	values map[string]any // by name as referenced, including stored parameters
@@ -250,9 +264,11 @@ func loadStored(v any, values map[string]any, find Find) error {
 	return nil
 }
 
-// storedListElements returns the elements of a stored StringList, if v is exactly one reference to it. It
-// skips values for which splitting makes no difference, so that their commands still run on
-// hosts that do not support StoredTypes.
+// storedListElements returns the elements of a stored StringList, if v is exactly one reference to it.
+//
+// A stored list is text such as "a,b", and only its type tells it from a string. A command that
+// looks up the type (StoredTypes) cannot run on older hosts, so the lookup is skipped if a list and
+// a string would give the same result. A failed lookup is recorded in r.findErr.
 func (r *resolver) storedListElements(v any, inScript bool) (elements []any, ok bool) {
 	text, _ := v.(string)
 	m := wholeReference.FindStringSubmatch(text)
@@ -290,9 +306,10 @@ func (r *resolver) replace(v any) any {
 		}
 		return r.resolveText(v)
 	case []any:
+		const inScript = false
 		out := make([]any, 0, len(v))
 		for _, e := range v {
-			if elements, ok := r.storedListElements(e, false); ok {
+			if elements, ok := r.storedListElements(e, inScript); ok {
 				out = append(out, elements...)
 			} else {
 				out = append(out, r.replace(e))
@@ -344,7 +361,8 @@ func (r *resolver) resolveScript(s *Step, v any, sh shell) (any, error) {
 			out[i] = r.values[m[1]] // the list's elements are lines of the script
 			continue
 		}
-		if elements, ok := r.storedListElements(text, true); ok {
+		const inScript = true
+		if elements, ok := r.storedListElements(text, inScript); ok {
 			out[i] = elements
 			continue
 		}
@@ -377,19 +395,25 @@ func (r *resolver) resolveScript(s *Step, v any, sh shell) (any, error) {
 // if the shell would not treat a variable as data at its position.
 func (r *resolver) insertVariables(s *Step, lines []any, marks *marks, sh shell) error {
 	texts, _ := Strings(lines)
-	places, before, requote := sh.requote(strings.Join(texts, "\n")+"\n", marks)
+	script := strings.Join(texts, "\n") + "\n"
 
-	variables := make([]string, 0, 2*len(marks.names))
+	// A shell does not expand variables in single quotes. Where that is safe, requote moves the
+	// placeholder to double quotes, which changes its place.
+	places, placesAsWritten, requote := sh.requote(script, marks)
+
+	variables := make([]string, 0, 2*len(marks.names)) // pairs of a placeholder and its variable
 	for i, name := range marks.names {
 		value := asText(r.values[name])
 		if !allowsVariable(places[i], value) {
 			return r.unsafeValueError(s, name, places[i], sh)
 		}
 		// If only requoting made the place safe, keep the error that older releases return for it.
-		if places[i] != before[i] && r.requoted == nil {
-			r.requoted = r.unsafeValueError(s, name, before[i], sh)
+		if places[i] != placesAsWritten[i] && r.requoted == nil {
+			r.requoted = r.unsafeValueError(s, name, placesAsWritten[i], sh)
 		}
 
+		// SSM would paste the value, and the shell would interpret its quotes or $. Warn about
+		// that difference, unless the author asked for a variable or the value is a secret.
 		hasSyntax := marks.syntax[i].MatchString(value)
 		wantsVariable := r.doc.Parameters[name].Interpolation == EnvVar
 		if hasSyntax && !wantsVariable && !secretMark.MatchString(value) {

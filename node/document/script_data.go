@@ -10,6 +10,9 @@ package document
 //
 // It ignores the order of statements: a variable that is assigned an untrusted value anywhere is
 // untrusted everywhere. It cannot know what a program does with its arguments or with a file.
+//
+// An error combines two phrases: "what" names the value, such as "$name", and "where" is its place,
+// such as "in the #! line". The functions whose names end in Place return "" for a safe place.
 
 import (
 	"cmp"
@@ -82,11 +85,7 @@ func (d *scriptData) checkBourne(script string) error {
 		return nil
 	}
 
-	// A placeholder in a comment is safe in any shell script. If an appended one is not, its place
-	// describes the script as a whole: it is for another interpreter, or cannot be parsed.
-	probe := newMarks([]any{script})
-	probed := script + "# " + probe.add("") + "\n"
-	where := bournePlaces(probed, probe)[0]
+	where := wholeScriptPlace(script)
 	if strings.HasPrefix(where, inScriptFor) {
 		return nil // a non-shell script gets values only through its environment
 	}
@@ -121,6 +120,15 @@ func (d *scriptData) checkBourne(script string) error {
 	return errUntrustedValue("$"+d.variables[len(d.variables)-1], "copied through so many variables")
 }
 
+// wholeScriptPlace returns the place that applies to all of a script because it is for another
+// interpreter or cannot be parsed, or else "". To find out, it appends a comment with a placeholder,
+// which is safe in any valid shell script.
+func wholeScriptPlace(script string) string {
+	probe := newMarks([]any{script})
+	probed := script + "# " + probe.add("") + "\n"
+	return bournePlaces(probed, probe)[0]
+}
+
 // maxAssignments limits the passes that track untrusted values through variables. Each pass
 // follows at least one more assignment.
 const maxAssignments = 20
@@ -134,7 +142,7 @@ const maxExamined = 8 << 20
 func (d *scriptData) walk(file *syntax.File) (err error) {
 	var nodes []syntax.Node // path from the root to the current node
 	syntax.Walk(file, func(n syntax.Node) bool {
-		if n == nil {
+		if n == nil { // the walk has finished the children of the last node
 			if _, ok := nodes[len(nodes)-1].(*syntax.FuncDecl); ok {
 				d.enclosing = d.enclosing[:len(d.enclosing)-1]
 			}
@@ -318,6 +326,7 @@ func printsCount(s *syntax.Stmt) bool {
 }
 
 // canEqual reports whether substituting untrusted values could make any line in lines equal to word.
+// For example, the line "E{{ Value }}" could become "EOF", and end a here-document early.
 func (d *scriptData) canEqual(lines, word string) bool {
 	for line := range strings.SplitSeq(lines, "\n") {
 		if d.firstReference(line) == "" {
@@ -368,11 +377,11 @@ func codePlace(nodes []syntax.Node, child syntax.Node) string {
 	}
 
 	switch n := n.(type) {
-	case *syntax.UnaryTest:
+	case *syntax.UnaryTest: // [[ -v VALUE ]]
 		if n.Op == syntax.TsVarSet || n.Op == syntax.TsRefVar {
 			return asVariableName
 		}
-	case *syntax.DeclClause:
+	case *syntax.DeclClause: // export "VALUE", or declare -i n=VALUE
 		a, ok := child.(*syntax.Assign)
 		if !ok {
 			return ""
@@ -381,11 +390,11 @@ func codePlace(nodes []syntax.Node, child syntax.Node) string {
 		if inName || slices.ContainsFunc(n.Args, isEvaluatingOption) {
 			return asVariableName
 		}
-	case *syntax.Assign:
+	case *syntax.Assign: // PATH=VALUE
 		if n.Name != nil && codeVariable.MatchString(n.Name.Value) {
 			return "in " + n.Name.Value + ", which decides what runs"
 		}
-	case *syntax.CallExpr:
+	case *syntax.CallExpr: // eval VALUE
 		word, ok := child.(*syntax.Word)
 		if !ok {
 			return ""
@@ -393,11 +402,11 @@ func codePlace(nodes []syntax.Node, child syntax.Node) string {
 		if at := slices.Index(n.Args, word); !setsAwkVariable(n, at) {
 			return argumentPlace(wordTexts(n.Args[:at]), wordText(word))
 		}
-	case *syntax.BinaryCmd:
+	case *syntax.BinaryCmd: // echo VALUE | sh
 		if pipesFrom(n, child) {
 			return inputPlace(n.Y)
 		}
-	case *syntax.Stmt:
+	case *syntax.Stmt: // sh <<< VALUE
 		if readsFrom(n, child) {
 			return inputPlace(n.Cmd)
 		}
@@ -529,11 +538,12 @@ func argumentPlace(before []string, word string) string {
 	afterCodeOption := codeOption.MatchString(last)
 	sourced := len(words) == 1 && (name == "." || name == "source")
 	unknownProgram := name == "$" // see wordText
+	takesVariableNames := slices.Contains(readers, name) || name == "unset" || name == "getopts"
+	afterVariableOption := last == "-v" && slices.Contains([]string{"printf", "test", "["}, name)
 	switch {
-	case last == "-exec" || last == "-execdir":
+	case last == "-exec" || last == "-execdir": // options of find
 		return asCommand
-	case slices.Contains(readers, name), name == "unset", name == "getopts",
-		slices.Contains([]string{"printf", "test", "["}, name) && last == "-v":
+	case takesVariableNames, afterVariableOption:
 		return asVariableName
 	case slices.Contains(evaluators, name), sourced, unknownProgram && afterCodeOption:
 		return inArgumentOf + name + runAsCode
@@ -567,7 +577,9 @@ func setsAwkVariable(call *syntax.CallExpr, at int) bool {
 	if !isLiteral || !isQuoted {
 		return false
 	}
-	return assignment.FindString(name.Value) == name.Value && !strings.Contains(name.Value, markPrefix)
+	isOnlyNameAndEquals := assignment.FindString(name.Value) == name.Value
+	hasPlaceholder := strings.Contains(name.Value, markPrefix)
+	return isOnlyNameAndEquals && !hasPlaceholder
 }
 
 // hasProgram reports whether the arguments of an interpreter include its program or a script file.
@@ -575,7 +587,7 @@ func hasProgram(arguments []string) bool {
 	previous := ""
 	for _, w := range arguments {
 		if w == "-" || w == "-s" || w == "/dev/stdin" {
-			return false
+			return false // the program comes from standard input
 		}
 
 		// The interpreter's options are unknown, so guess: a word after an option is that option's

@@ -34,21 +34,27 @@ func (e *syntaxError) Error() string { return e.text }
 // string, []any and map[string]any. Both refuse keys that occur twice.
 func parseTree(content []byte) (any, *place, error) {
 	content, err := savedtext.Decode(content)
-	if err == nil && bytes.IndexByte(content, 0) >= 0 {
-		err = errors.New("not a text file: it contains NUL bytes")
-	}
 	if err != nil {
 		return nil, nil, err
+	}
+	if bytes.IndexByte(content, 0) >= 0 {
+		return nil, nil, errors.New("not a text file: it contains NUL bytes")
 	}
 
 	if bytes.HasPrefix(bytes.TrimLeft(content, " \t\r\n"), []byte("{")) {
 		return parseJSON(content)
 	}
 	v, at, err := parseYAML(content)
-	if err == nil && bytes.ContainsRune(content, '\u00a0') && bytes.Contains(content, []byte("schemaVersion")) {
-		err = checkSpaces(content, v, at)
+	if err != nil {
+		return v, at, err
 	}
-	return v, at, err
+
+	// A no-break space looks like indentation, but YAML does not read it as such.
+	const noBreakSpace = '\u00a0'
+	if bytes.ContainsRune(content, noBreakSpace) && bytes.Contains(content, []byte("schemaVersion")) {
+		return v, at, checkSpaces(content, v, at)
+	}
+	return v, at, nil
 }
 
 // checkSpaces reports a misplaced no-break space as the cause if the document is invalid. YAML
@@ -66,8 +72,10 @@ func checkSpaces(content []byte, tree any, at *place) error {
 		return nil
 	}
 
+	firstError := errors.New(r.problems[i].String())
+	explained := datafile.ExplainSpace(content, firstError)
 	var e *datafile.Error
-	if !errors.As(datafile.ExplainSpace(content, errors.New(r.problems[i].String())), &e) {
+	if !errors.As(explained, &e) {
 		return nil
 	}
 	return &syntaxError{int(e.Line), int(e.Column), e.Text}
@@ -106,21 +114,29 @@ func parseNodes(format datafile.Format, content []byte) (*datafile.Node, error) 
 }
 
 // parseAs parses content in the given format. The caller must enforce the size limit.
-func parseAs(format datafile.Format, content []byte) (v any, at *place, err error) {
+func parseAs(format datafile.Format, content []byte) (any, *place, error) {
 	root, err := parseNodes(format, content)
-	switch {
-	case err != nil:
-	case root.Line == 0:
-		err = errors.New("the content is empty")
-	default:
-		v, at, err = convertNode(root)
+	if err != nil {
+		return nil, nil, asSyntaxError(err)
+	}
+	if root.Line == 0 { // lines count from 1, so no text produced this node
+		return nil, nil, errors.New("the content is empty")
 	}
 
+	v, at, err := convertNode(root)
+	if err != nil {
+		return nil, nil, asSyntaxError(err)
+	}
+	return v, at, nil
+}
+
+// asSyntaxError converts an error of package datafile to a syntaxError, and returns others unchanged.
+func asSyntaxError(err error) error {
 	var e *datafile.Error
 	if errors.As(err, &e) {
-		return nil, nil, &syntaxError{int(e.Line), int(e.Column), e.Text}
+		return &syntaxError{int(e.Line), int(e.Column), e.Text}
 	}
-	return v, at, err
+	return err
 }
 
 // convertNode converts a node to Go values.
@@ -168,12 +184,16 @@ func convertNode(n *datafile.Node) (any, *place, error) {
 	return n.Text, at, nil
 }
 
+// number converts a numeric node to an int64 or a float64. If a float64 would print differently,
+// as 1.10 does, it returns a spelledNumber. Integers such as 0644 and 0x1F are rejected.
 func number(n *datafile.Node) (any, error) {
 	i, err := strconv.ParseInt(n.Text, 10, 64)
-	switch {
-	case n.Kind == datafile.Integer && (err != nil || strconv.FormatInt(i, 10) != n.Text):
+	fitsInt := err == nil
+	plainDecimal := fitsInt && strconv.FormatInt(i, 10) == n.Text
+	if n.Kind == datafile.Integer && !plainDecimal {
 		return nil, n.Errorf("%.40s: write numbers in plain decimal digits, and strings in quotes", n.Text)
-	case err == nil:
+	}
+	if fitsInt {
 		return i, nil
 	}
 
