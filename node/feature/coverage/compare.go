@@ -1,5 +1,13 @@
 package coverage
 
+// This file previews a change to the fleet, such as removing a role. It compares the standing work
+// (windows, associations, leases and so on) before and after it, and describes what would be lost:
+//
+//	this change takes web1 out of window nightly: no longer among its targets
+//
+// Work runs with the permissions of its owner. It covers a host only if its targets match the host
+// and the owner's roles include it. Work can have several parts, each with its own targets.
+
 import (
 	"context"
 	"fmt"
@@ -49,18 +57,24 @@ func Compare(ctx context.Context, before, after *Survey, sees Sees, found func(*
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if remaining[w.id()] != nil && w.Owner != "" && w.Lease == nil { // a new definition
-			for _, one := range after.Warnings(w, sees) {
-				// The request that stores the definition reports these two warnings itself.
-				noHosts := one.Code == warning.NoHosts.Code
-				ungranted := one.Code == warning.SecretNotGranted.Code && w.Type.Name == fleet.AssociationType
-				if !noHosts && !ungranted {
-					found(w, warningConsequence(w, one))
-				}
-			}
+		isNewDefinition := remaining[w.id()] != nil && w.Owner != "" && w.Lease == nil
+		if isNewDefinition {
+			reportNewDefinition(w, after.Warnings(w, sees), found)
 		}
 	}
 	return nil
+}
+
+// reportNewDefinition passes the warnings of new work to found.
+func reportNewDefinition(w *Work, warnings []fleet.Warning, found func(*Work, fleet.Consequence)) {
+	for _, one := range warnings {
+		// The request that stores the definition reports these two warnings itself.
+		noHosts := one.Code == warning.NoHosts.Code
+		ungranted := one.Code == warning.SecretNotGranted.Code && w.Type.Name == fleet.AssociationType
+		if !noHosts && !ungranted {
+			found(w, warningConsequence(w, one))
+		}
+	}
 }
 
 func warningConsequence(w *Work, one fleet.Warning) fleet.Consequence {
@@ -87,12 +101,8 @@ func (c *comparison) report(effect, remedy, format string, args ...any) {
 
 func (c *comparison) compare() {
 	switch old, w := c.old, c.changed; {
-	case w == nil && old.Type.Name == fleet.RunbookType && c.after.store.Newest(fleet.RunbookType, old.Name) != nil:
-		c.report(fleet.EffectStops, "", "makes %s run only on request, with the permissions of whoever starts it")
 	case w == nil:
-		if old.Type.Name != Operator && c.after.store.Newest(old.Type.Name, old.Name) == nil {
-			c.report(fleet.EffectRemoves, "", "removes %s")
-		}
+		c.reportNoLongerStanding()
 	case w.Stopped == old.Stopped && w.Stopped != "":
 		// It was already stopped for the same reason.
 	case w.Stopped == paused:
@@ -108,16 +118,37 @@ func (c *comparison) compare() {
 	}
 }
 
+// reportNoLongerStanding reports work that the second survey does not list.
+func (c *comparison) reportNoLongerStanding() {
+	old := c.old
+	if old.Type.Name == Operator {
+		return // a survey lists an operator only to warn about expiry
+	}
+
+	stillDefined := c.after.store.Newest(old.Type.Name, old.Name) != nil
+	if !stillDefined {
+		c.report(fleet.EffectRemoves, "", "removes %s")
+	} else if old.Type.Name == fleet.RunbookType {
+		c.report(fleet.EffectStops, "", "makes %s run only on request, with the permissions of whoever starts it")
+	}
+}
+
+// compareRunning reports what work loses if the change neither stops nor pauses it, and then the
+// status warnings that it gains.
 func (c *comparison) compareRunning() {
 	old, w := c.old, c.changed
-	reported := []string{warning.Expiring.Code} // codes that would repeat a consequence, or the change itself
 	c.comparePermissions()
 	c.comparePackages()
-	if old.patching != 0 && w.patching > old.patching {
+
+	// patching is the version of an association while it installs patches, and otherwise 0.
+	editedWhilePatching := old.patching != 0 && w.patching > old.patching
+	if editedWhilePatching {
 		c.report(fleet.EffectWarns, "", "stops the current run of %s: hosts that have not started are not patched in it")
 	}
 	c.compareEdits()
 
+	// Warnings with these codes are left out below. They would repeat a consequence, or the change itself.
+	reported := []string{warning.Expiring.Code}
 	lostToRoles := c.compareHosts()
 	if lostToRoles || maps.EqualFunc(old.leftOut, w.leftOut, sameHosts) {
 		reported = append(reported, warning.HostsDropped.Code, warning.HostsLeftOut.Code)
@@ -194,6 +225,7 @@ func (c *comparison) hostChanges() (hosts hostChanges) {
 			}
 
 		case newOwner && current != nil:
+			// Dropped means that the work once covered the host, until the owner's roles lost it.
 			covered := c.changed.Parts.Reach(current) == engine.Covered
 			if was == engine.Dropped && !covered { // the new owner does not restore it
 				hosts.outside = append(hosts.outside, n)
@@ -231,20 +263,28 @@ func (c *comparison) compareParts() {
 
 // compareEdits reports what an edit of the work itself switches off.
 func (c *comparison) compareEdits() {
-	if gone := without(c.old.elements, c.changed.elements); len(gone) > 0 && c.changed.Stopped == "" {
+	old, w := c.old, c.changed
+	if gone := without(old.elements, w.elements); len(gone) > 0 && w.Stopped == "" {
 		c.report(fleet.EffectNarrows, "", "removes or replaces part of %s: %s", fleet.FewOf(gone))
 	}
-	if end := c.changed.end; end != "" && (c.old.end == "" || end < c.old.end) {
-		c.report(fleet.EffectEnds, "", "stops %s after %s", end)
+
+	// A window's start and end dates begin with the year, so they compare as text. "" means none.
+	endsEarlier := w.end != "" && (old.end == "" || w.end < old.end)
+	if endsEarlier {
+		c.report(fleet.EffectEnds, "", "stops %s after %s", w.end)
 	}
 
-	if c.changed.start > c.old.start {
-		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", c.changed.start)
-	} else if next := c.changed.next; !c.old.next.IsZero() && next.Sub(c.old.next) > lead {
-		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", timeText(next.UnixNano()))
+	startsLater := w.start > old.start
+	nextRunIsMuchLater := !old.next.IsZero() && w.next.Sub(old.next) > lead
+	if startsLater {
+		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", w.start)
+	} else if nextRunIsMuchLater {
+		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", timeText(w.next.UnixNano()))
 	}
-	if next := c.changed.next; c.old.recurs && !c.changed.recurs && !next.IsZero() {
-		c.report(fleet.EffectEnds, "", "stops %s after %s", timeText(next.UnixNano()))
+
+	becomesOneTime := old.recurs && !w.recurs
+	if becomesOneTime && !w.next.IsZero() {
+		c.report(fleet.EffectEnds, "", "stops %s after %s", timeText(w.next.UnixNano()))
 	}
 }
 
@@ -252,11 +292,14 @@ func (c *comparison) compareEdits() {
 func (c *comparison) comparePermissions() {
 	switch old, w := c.old, c.changed; {
 	case old.may == nil || w.may == nil:
+		// Permissions are recorded only for leases, and for work that reads events.
 	case w.Lease != nil:
 		if what, lacks := w.may.Lacks(old.may); lacks {
 			c.report(fleet.EffectNarrows, "", "narrows %s: it loses %s", what)
 		}
-	case w.Owner != old.Owner && !w.named: // EventsUnreadable is exact for named parameters
+	case w.Owner != old.Owner && !w.named:
+		// This is an estimate. If the work's triggers name the parameters that they watch, the
+		// warning EventsUnreadable is exact, and is used instead.
 		if what, lacks := w.may.LacksRead(old.may, w.reads); lacks {
 			c.report(fleet.EffectNarrows, "", "can hide events from %s: its new owner %s lacks %s", w.Owner, what)
 		}

@@ -1,6 +1,10 @@
 // Package coverage describes standing work: everything that acts or grants access while nobody
-// watches. For each piece, a survey has the hosts that it covers, those that it leaves out, and
-// whether it has stopped or will stop.
+// watches, such as a maintenance window, a notification or a lease. For each piece, a survey has the
+// hosts that it covers, those that it leaves out, and whether it has stopped or will stop.
+//
+// Work acts with the permissions of its owner. A host that its targets match is covered if the
+// owner's roles include it. Otherwise its standing is engine.LeftOut, or engine.Dropped if it was
+// covered earlier.
 //
 // A survey is a pure function of the state and the time. Listings and warnings come from one
 // survey, and the preview of a change from comparing two.
@@ -76,8 +80,8 @@ type Survey struct {
 	freezes func() []freeze
 }
 
-// New surveys a snapshot. It uses the times and Eligible of in. noun and name can limit it.
-// It fails only if ctx ends.
+// New surveys a snapshot of the state. Of in, it uses only the times and Eligible. If noun or name
+// is not empty, the survey has only the work of that type or name. It fails only if ctx ends.
 func New(ctx context.Context, store *state.Store, in engine.Input, noun, name string) (*Survey, error) {
 	s := &Survey{store: store, in: in, nodes: store.Nodes()}
 	s.freezes = sync.OnceValue(s.readFreezes)
@@ -147,7 +151,8 @@ func (w *Work) markStopped(err error) {
 	}
 }
 
-// setParts finds the hosts that work leaves out, and the parts that match none. Call it after stop.
+// setParts stores the parts of work, each of which has its own targets. It finds the hosts that they
+// leave out, and warns about parts that match none. It skips stopped work, so call markStopped first.
 func (s *Survey) setParts(w *Work, parts ...engine.Part) {
 	w.Parts = parts
 	if parts == nil || w.Stopped != "" {
@@ -158,25 +163,30 @@ func (s *Survey) setParts(w *Work, parts ...engine.Part) {
 	if owner := s.store.Operator(w.Owner); owner != nil && owner.Limited() { // only roles leave hosts out
 		w.leftOut = map[engine.Standing][]*fleet.Node{}
 		for _, n := range s.nodes {
-			if standing := w.Parts.Reach(n); standing >= engine.LeftOut {
+			if standing := w.Parts.Reach(n); isOutsideRoles(standing) {
 				w.leftOut[standing] = append(w.leftOut[standing], n)
 			}
 		}
 	}
 
-	var idle []string
+	var idle []string // names of the parts that match no host
 	for _, p := range parts {
-		if !slices.ContainsFunc(s.nodes, func(n *fleet.Node) bool { return p.Reach(n) != engine.Unmatched }) {
+		matches := func(n *fleet.Node) bool { return p.Reach(n) != engine.Unmatched }
+		if !slices.ContainsFunc(s.nodes, matches) {
 			idle = append(idle, p.Name)
 		}
 	}
 	switch {
-	case idle == nil || w.Type.Name == fleet.NotificationType:
+	case idle == nil || w.Type.Name == fleet.NotificationType: // a notification has no targets
 	case len(idle) == len(parts):
 		w.warn(warning.NoHosts.With(w.Noun, w.Name))
 	default:
 		w.warn(warning.PartHasNoHosts.With(w.Noun, w.Name, fleet.FewOf(idle)))
 	}
+}
+
+func isOutsideRoles(standing engine.Standing) bool {
+	return standing == engine.LeftOut || standing == engine.Dropped
 }
 
 // Sees reports whether a reader may know of a host.
@@ -259,8 +269,8 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 	}
 
 	byReason := s.hostsByReason(w, sees, unable)
-	view.Hosts = new(len(byReason[""]))
-	delete(byReason, "")
+	view.Hosts = new(len(byReason[notLeftOut]))
+	delete(byReason, notLeftOut)
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
 		hosts := byReason[reason]
 		names := sees.describe(hosts, maxListed/len(s.Work))
@@ -269,8 +279,10 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 	return view
 }
 
-// hostsByReason groups the hosts that work matches by why it leaves them out. The hosts that it
-// covers have the reason "".
+// notLeftOut is the key under which hostsByReason lists the covered hosts.
+const notLeftOut = ""
+
+// hostsByReason groups the hosts that work matches by why it leaves them out.
 func (s *Survey) hostsByReason(w *Work, sees Sees, unable func(fleet.NodeID) string) map[string][]*fleet.Node {
 	lacking := map[fleet.NodeID]string{}
 	for _, secret := range slices.Sorted(maps.Keys(w.ungranted)) {
@@ -283,7 +295,7 @@ func (s *Survey) hostsByReason(w *Work, sees Sees, unable func(fleet.NodeID) str
 	for _, n := range s.nodes {
 		var reason string
 		switch standing := w.Parts.Reach(n); {
-		case standing >= engine.LeftOut && w.Stopped == "":
+		case isOutsideRoles(standing) && w.Stopped == "":
 			reason = OutsideRoles(w.Owner)
 		case standing == engine.Unmatched || !sees(n.ID):
 			continue

@@ -58,6 +58,7 @@ func (w *Warning) key() string {
 	return warningPrefix + code + "/" + subject
 }
 
+// standingMark returns the mark in the condition of a standing warning. It changes with the message.
 func (w *Warning) standingMark() string {
 	return markStanding + fleet.Sum([]byte(w.Message)).String()[:8] + ":"
 }
@@ -147,7 +148,7 @@ type term struct {
 func (t *term) units(n int) time.Duration { return t.Heartbeat * time.Duration(n) / 3 }
 
 // notBefore returns wait, extended if necessary so that it ends at least age after the start
-// of the term.
+// of the term. Both are time constants from above.
 func (t *term) notBefore(age, wait int) time.Duration {
 	return max(t.units(wait), t.units(age)-time.Since(t.began))
 }
@@ -269,7 +270,9 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 	lingering := map[string]time.Duration{} // separate, so that the wait starts when the voter returns
 	for i := range seen.Warnings {
 		key := seen.Warnings[i].key()
-		present[key] = cmp.Or(present[key], &seen.Warnings[i])
+		if present[key] == nil {
+			present[key] = &seen.Warnings[i]
+		}
 
 		w := present[key]
 		c := v.Condition(key)
@@ -278,8 +281,8 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 			if c != nil { // so that it is raised again when the silence ends
 				notes = append(notes, forgetCondition(key))
 			}
-		case c != nil && (!w.Standing || strings.HasPrefix(c.Value, w.standingMark())):
-			// Already reported. A standing warning is reported again when its message changes.
+		case w.isReportedBy(c):
+			// There is nothing new.
 		case w.Lingers:
 			lingering[key] = t.units(lingerAfter)
 		default:
@@ -300,6 +303,15 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 		notes = append(notes, t.endConditionNote(v.Condition(key), activity))
 	}
 	return notes
+}
+
+// isReportedBy reports whether a condition, which may be nil, records this warning. A standing
+// warning is reported again when its message changes.
+func (w *Warning) isReportedBy(c *state.Condition) bool {
+	if c == nil {
+		return false
+	}
+	return !w.Standing || strings.HasPrefix(c.Value, w.standingMark())
 }
 
 // clearWaits returns how long each reported warning that is no longer present must stay absent
@@ -393,8 +405,8 @@ func (t *term) beginConditionNote(key string, a fleet.Activity) entry.Note {
 	return entry.Note{Activity: a, Condition: key, Value: shorten.Text(mark+a.Detail["Message"], entry.MaxConditionValue)}
 }
 
-// endConditionNote returns the note that reports a and deletes a condition. It records the time, so that begin
-// can detect flapping.
+// endConditionNote returns the note that reports a and deletes a condition. It records the time, so that
+// beginConditionNote can detect flapping.
 func (t *term) endConditionNote(c *state.Condition, a fleet.Activity) entry.Note {
 	t.ended[c.Key] = time.Now()
 	_, message, _ := strings.Cut(c.Value, ":")

@@ -1,5 +1,11 @@
 package filestore
 
+// Some definitions, such as software packages and repository snapshots, name a set of files. The
+// replicated state (state.Store) has only the digest of the set's manifest. The files themselves are
+// on hosts, which are called the stores of the set, and are the voters by default.
+//
+// This file is the voters' side: it tells the stores what to keep, and polls them for what they lack.
+
 import (
 	"cmp"
 	"context"
@@ -46,6 +52,8 @@ func packageSets(store *state.Store, d *fleet.Definition) (all []rpc.StoredSet) 
 	return all
 }
 
+// setOf returns the set of a definition's last version. It includes the former stores, from which
+// a new store can fetch the files.
 func setOf(store *state.Store, d *fleet.Definition) rpc.StoredSet {
 	set := rpc.StoredSet{Type: d.Type, Name: d.Name}
 	for _, v := range d.Versions {
@@ -101,42 +109,56 @@ func (r *Registry) Answer(s *rpc.Server) {
 
 // Run polls the stores. It warns about a copy that is incomplete twice in a row.
 func (r *Registry) Run(ctx context.Context) error {
-	suspect := map[string]bool{} // copies that were incomplete in the previous poll
+	var incomplete map[setCopy]bool
 	for sleep.For(ctx, r.every) {
-		store := r.voter.Store()
-		sets := Sets(store)
-		views, problems := r.poll(ctx, store, sets, nil)
-
-		var warnings []fleet.Warning
-		incomplete := map[string]bool{}
-		for _, v := range views {
-			var names []string
-			for _, set := range sets {
-				setKey := set.Type + " " + set.Name
-				if v.Missing[setKey] == 0 {
-					continue
-				}
-				copyKey := setKey + string(v.InstanceId)
-				incomplete[copyKey] = true
-				if suspect[copyKey] {
-					names = append(names, definition.Of(set.Type).Noun+" "+set.Name)
-				}
-			}
-			if len(names) > 0 {
-				reason := cmp.Or(v.Error, problems[v.InstanceId], "it is copying them")
-				warnings = append(warnings, warning.StoredFilesMissing.With(v.Name, fleet.FewOf(names), reason))
-			}
-		}
-		suspect = incomplete
-
-		r.mu.Lock()
-		r.warnings = warnings
-		r.mu.Unlock()
+		incomplete = r.updateWarnings(ctx, incomplete)
 	}
 	return nil
 }
 
-// FleetWarnings returns the missing copies.
+// setCopy identifies one host's copy of a set.
+type setCopy struct {
+	set  string // see setKey
+	host fleet.NodeID
+}
+
+// setKey returns the key of a set in StoreView.Missing.
+func setKey(set rpc.StoredSet) string { return set.Type + " " + set.Name }
+
+// updateWarnings polls the stores once, and returns the incomplete copies. It warns about those
+// that were also incomplete in the previous poll.
+func (r *Registry) updateWarnings(ctx context.Context, wasIncomplete map[setCopy]bool) map[setCopy]bool {
+	store := r.voter.Store()
+	sets := Sets(store)
+	views, problems := r.poll(ctx, store, sets, nil)
+
+	var warnings []fleet.Warning
+	incomplete := map[setCopy]bool{}
+	for _, v := range views {
+		var names []string
+		for _, set := range sets {
+			if v.Missing[setKey(set)] == 0 {
+				continue
+			}
+			key := setCopy{set: setKey(set), host: v.InstanceId}
+			incomplete[key] = true
+			if wasIncomplete[key] {
+				names = append(names, definition.Of(set.Type).Noun+" "+set.Name)
+			}
+		}
+		if len(names) > 0 {
+			reason := cmp.Or(v.Error, problems[v.InstanceId], "it is copying them")
+			warnings = append(warnings, warning.StoredFilesMissing.With(v.Name, fleet.FewOf(names), reason))
+		}
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.warnings = warnings
+	return incomplete
+}
+
+// FleetWarnings returns the warnings about missing copies, and about snapshots with only one store.
 func (r *Registry) FleetWarnings() []fleet.Warning {
 	r.mu.Lock()
 	all := slices.Clone(r.warnings)
@@ -169,11 +191,12 @@ func (r *Registry) Describe(ctx context.Context, store *state.Store, typ string,
 	return views
 }
 
-// poll asks each host once. The keys of StoreView.Missing are "TYPE NAME".
+// poll asks the stores of the sets, and the hosts in more, how many files they lack. problems has
+// the error that each host reports for its last attempt to update its files.
 func (r *Registry) poll(
 	ctx context.Context, store *state.Store, sets []rpc.StoredSet, more []fleet.NodeID,
 ) (views []fleet.StoreView, problems map[fleet.NodeID]string) {
-	own := map[fleet.NodeID][]rpc.StoredSet{}
+	own := map[fleet.NodeID][]rpc.StoredSet{} // the sets that each host should have
 	for _, id := range more {
 		own[id] = nil
 	}
@@ -206,7 +229,7 @@ func (r *Registry) ask(
 	var req rpc.StoreStateRequest
 	for _, set := range sets {
 		req.Manifests = append(req.Manifests, set.Manifest)
-		v.Missing[set.Type+" "+set.Name] = fleet.UnknownFiles
+		v.Missing[setKey(set)] = fleet.UnknownFiles
 	}
 	if store.Node(id) == nil {
 		v.Error = "it is not in the fleet"
@@ -222,7 +245,7 @@ func (r *Registry) ask(
 		v.Error = fmt.Sprintf("it reports %d sets instead of %d", len(resp.Missing), len(sets))
 	default:
 		for i, set := range sets {
-			v.Missing[set.Type+" "+set.Name] = resp.Missing[i]
+			v.Missing[setKey(set)] = resp.Missing[i]
 		}
 		v.Spare = resp.Spare
 		problem = resp.Problem
