@@ -39,12 +39,13 @@ func (h host) readCustomTypes(folder string) []found {
 	}
 
 	var all []found
-	types := map[string]bool{}
+	types := map[string]bool{} // the names in use, in lower case
 	for _, e := range entries {
 		if e.IsDir() || !strings.EqualFold(filepath.Ext(e.Name()), ".json") {
 			continue
 		}
 		if len(all) == maxCustom {
+			// No further type can be reported, so the first one carries the error.
 			all[0].err = fmt.Errorf("%s has more than %d files", folder, maxCustom)
 			break
 		}
@@ -57,10 +58,7 @@ func (h host) readCustomTypes(folder string) []found {
 		if err != nil {
 			content = inventoryspec.Content{}
 			err = fmt.Errorf("%s: %w", name, err)
-			typ = customPrefix + strings.TrimSuffix(e.Name(), filepath.Ext(e.Name()))
-			for n := 2; types[strings.ToLower(typ)] || inventoryspec.CheckCustomName(typ) != nil; n++ {
-				typ = fmt.Sprintf("%sfile-%d", customPrefix, n)
-			}
+			typ = failedTypeName(e.Name(), types)
 		}
 
 		types[strings.ToLower(typ)] = true
@@ -69,11 +67,23 @@ func (h host) readCustomTypes(folder string) []found {
 	return all
 }
 
+// failedTypeName returns the type under which an unusable file is reported: "Custom:rack" for
+// rack.json. If that name is taken or invalid, it tries "Custom:file-2", "Custom:file-3" and so on.
+func failedTypeName(file string, taken map[string]bool) string {
+	typ := customPrefix + strings.TrimSuffix(file, filepath.Ext(file))
+	for n := 2; ; n++ {
+		if !taken[strings.ToLower(typ)] && inventoryspec.CheckCustomName(typ) == nil {
+			return typ
+		}
+		typ = fmt.Sprintf("%sfile-%d", customPrefix, n)
+	}
+}
+
 // folderStamp returns a string that changes whenever a file in the inventory directory does.
 func folderStamp(folder string) string {
 	entries, err := os.ReadDir(folder)
 	if err != nil {
-		return "" // custom reports any error other than a missing directory
+		return "" // readCustomTypes reports any error other than a missing directory
 	}
 	var stamp strings.Builder
 	for _, e := range entries[:min(len(entries), 2*maxCustom)] {

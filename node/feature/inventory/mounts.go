@@ -33,20 +33,7 @@ func (h host) mounts() ([]inventoryspec.Mount, error) {
 		if virtualTypes[m.Type] && !isRemoteMount(m) { // the kernel also marks network file systems nodev
 			continue
 		}
-
-		same := func(o sysfile.Mount) bool {
-			return o.Device == m.Device && (m.Type != "btrfs" || o.Root == m.Root) // btrfs subvolumes share a device
-		}
-		at := slices.IndexFunc(kept, same)
-		over := slices.IndexFunc(kept, func(o sysfile.Mount) bool { return o.Path == m.Path })
-		switch {
-		case over >= 0: // a later mount hides an earlier one at the same path
-			kept[over] = m
-		case at < 0:
-			kept = append(kept, m)
-		case len(m.Path) < len(kept[at].Path):
-			kept[at] = m
-		}
+		kept = addMount(kept, m)
 	}
 
 	var list []inventoryspec.Mount
@@ -58,6 +45,31 @@ func (h host) mounts() ([]inventoryspec.Mount, error) {
 		list = append(list, row)
 	}
 	return list, nil
+}
+
+// addMount adds m to a list that has one entry for each path and file system.
+func addMount(kept []sysfile.Mount, m sysfile.Mount) []sysfile.Mount {
+	// A later mount hides an earlier one at the same path.
+	samePath := func(other sysfile.Mount) bool { return other.Path == m.Path }
+	if i := slices.IndexFunc(kept, samePath); i >= 0 {
+		kept[i] = m
+		return kept
+	}
+
+	sameFileSystem := func(other sysfile.Mount) bool {
+		otherSubvolume := m.Type == "btrfs" && other.Root != m.Root // subvolumes share a device
+		return other.Device == m.Device && !otherSubvolume
+	}
+	i := slices.IndexFunc(kept, sameFileSystem)
+	if i < 0 {
+		return append(kept, m)
+	}
+
+	// Of several mounts of one file system, keep the one with the shortest path.
+	if len(m.Path) < len(kept[i].Path) {
+		kept[i] = m
+	}
+	return kept
 }
 
 // virtualTypes returns the file system types without persistent data: those that the kernel

@@ -92,6 +92,10 @@ func Debs(root string) ([]inventoryspec.Application, error) {
 
 func (h host) dpkg(context.Context) ([]inventoryspec.Application, error) {
 	list, err := h.database(dpkgStatus, parseDpkg)
+	if err != nil {
+		return nil, err
+	}
+
 	// dpkg rewrites a package's file list on unpacking, so its mtime is the installation time.
 	for i := range list {
 		a := &list[i]
@@ -102,16 +106,16 @@ func (h host) dpkg(context.Context) ([]inventoryspec.Application, error) {
 			}
 		}
 	}
-	return list, err
+	return list, nil
 }
 
 // parseDpkg parses dpkg's status file. It skips removed packages that left only configuration files.
 func parseDpkg(r io.Reader) ([]inventoryspec.Application, error) {
 	var list []inventoryspec.Application
-	var a inventoryspec.Application
+	var a inventoryspec.Application // from the current stanza
 	installed := false
 
-	err := parseStanzas(r, func(name string, value []byte) {
+	readField := func(name string, value []byte) {
 		switch name {
 		case "Package":
 			a.Name = inventoryspec.Sanitize(value)
@@ -131,35 +135,42 @@ func parseDpkg(r io.Reader) ([]inventoryspec.Application, error) {
 			a.URL = inventoryspec.Sanitize(value)
 		case "Description":
 			a.Summary = inventoryspec.Sanitize(value)
-		case "Source":
+		case "Source": // "openssl", or "openssl (3.0.11-1)" if its version differs from the package's
 			source, version, _ := strings.Cut(inventoryspec.Sanitize(value), " ")
 			a.Source, a.SourceVersion = source, strings.Trim(version, "() ")
 		case "Built-Using":
 			a.BuiltUsing = inventoryspec.Sanitize(value)
 		}
-	}, func() {
+	}
+
+	endStanza := func() {
 		if installed && a.Name != "" && len(list) <= inventoryspec.MaxRows {
 			a.Manager = "dpkg"
 			a.Source = cmp.Or(a.Source, a.Name)
 			a.SourceVersion = cmp.Or(a.SourceVersion, a.FullVersion)
-			if !strings.Contains(a.Source, "-signed") { // others list hundreds of libraries
+
+			// A signed package, such as a kernel, names its real source in Built-Using. Other
+			// packages list hundreds of libraries there.
+			if !strings.Contains(a.Source, "-signed") {
 				a.BuiltUsing = ""
 			}
 			splitVersion(&a, "-")
 			list = append(list, a)
 		}
 		a, installed = inventoryspec.Application{}, false
-	})
+	}
+
+	err := parseStanzas(r, readField, endStanza)
 	return list, err
 }
 
-// splitVersion cuts FullVersion into epoch, version and release.
-func splitVersion(a *inventoryspec.Application, release string) {
+// splitVersion cuts FullVersion into epoch, version and release: "1:2.4-3" gives "1", "2.4" and "3".
+func splitVersion(a *inventoryspec.Application, releaseSeparator string) {
 	a.Version = a.FullVersion
 	if epoch, rest, ok := strings.Cut(a.Version, ":"); ok {
 		a.Epoch, a.Version = epoch, rest
 	}
-	if i := strings.LastIndex(a.Version, release); i >= 0 {
+	if i := strings.LastIndex(a.Version, releaseSeparator); i >= 0 {
 		a.Version, a.Release = a.Version[:i], a.Version[i+1:]
 	}
 }
@@ -200,9 +211,9 @@ func (h host) apk(context.Context) ([]inventoryspec.Application, error) {
 // parseApk parses apk's database, whose field names are single, case-sensitive letters.
 func parseApk(r io.Reader) ([]inventoryspec.Application, error) {
 	var list []inventoryspec.Application
-	var a inventoryspec.Application
+	var a inventoryspec.Application // from the current stanza
 
-	err := parseStanzas(r, func(name string, value []byte) {
+	readField := func(name string, value []byte) {
 		switch name {
 		case "P":
 			a.Name = inventoryspec.Sanitize(value)
@@ -219,14 +230,18 @@ func parseApk(r io.Reader) ([]inventoryspec.Application, error) {
 		case "m":
 			a.Publisher = inventoryspec.Sanitize(value)
 		}
-	}, func() {
+	}
+
+	endStanza := func() {
 		if a.Name != "" && len(list) <= inventoryspec.MaxRows {
 			a.Manager = "apk"
 			splitVersion(&a, "-")
 			list = append(list, a)
 		}
 		a = inventoryspec.Application{}
-	})
+	}
+
+	err := parseStanzas(r, readField, endStanza)
 	return list, err
 }
 
@@ -238,7 +253,10 @@ func (h host) rpm(ctx context.Context) ([]inventoryspec.Application, error) {
 	if errors.Is(err, errUnknownTag) { // rpm 4.11 has no modules
 		out, err = h.queryRPM(ctx, "-qa", "--queryformat", strings.Replace(rpmFormat, "%{MODULARITYLABEL}", "", 1))
 	}
-	return parseRpm(out), err
+	if err != nil {
+		return nil, err
+	}
+	return parseRpm(out), nil
 }
 
 func (h host) queryRPM(ctx context.Context, args ...string) ([]byte, error) {
@@ -263,8 +281,28 @@ const (
 		"%{URL}" + fieldEnd + "%{SOURCERPM}" + fieldEnd + "%{SUMMARY}" + fieldEnd + "%{MODULARITYLABEL}" + rowEnd
 )
 
+// Positions of the fields in rpmFormat.
+const (
+	rpmName = iota
+	rpmEpoch
+	rpmVersion
+	rpmRelease
+	rpmArch
+	rpmInstallTime
+	rpmVendor
+	rpmGroup
+	rpmURL
+	rpmSource
+	rpmSummary
+	rpmModule
+	rpmFieldCount
+)
+
 var (
-	sourceRPM   = lazyregexp.New(`^(.+)-([^-]+-[^-]+)\.(?:no)?src\.rpm$`)
+	// sourceRPM captures "bash" and "5.1.8-6.el9" in "bash-5.1.8-6.el9.src.rpm".
+	sourceRPM = lazyregexp.New(`^(.+)-([^-]+-[^-]+)\.(?:no)?src\.rpm$`)
+
+	// moduleLabel matches the name and stream, such as "nodejs:18", at the start of a module's label.
 	moduleLabel = lazyregexp.New(`^[^:]+:[^:]+`)
 )
 
@@ -272,7 +310,7 @@ var (
 func parseRpm(out []byte) []inventoryspec.Application {
 	var list []inventoryspec.Application
 	for row := range bytes.SplitSeq(out, []byte(rowEnd)) {
-		var f [12]string
+		var f [rpmFieldCount]string
 		fields := bytes.Split(row, []byte(fieldEnd))
 		if len(fields) != len(f) || len(list) > inventoryspec.MaxRows {
 			continue // for example, the empty text after the last row
@@ -284,20 +322,20 @@ func parseRpm(out []byte) []inventoryspec.Application {
 		}
 
 		a := inventoryspec.Application{
-			Name:            f[0],
-			Epoch:           f[1],
-			Version:         f[2],
-			Release:         f[3],
-			Architecture:    f[4],
-			Publisher:       f[6],
-			ApplicationType: f[7],
-			URL:             f[8],
-			Source:          f[9],
-			Summary:         f[10],
-			Module:          moduleLabel.FindString(f[11]),
+			Name:            f[rpmName],
+			Epoch:           f[rpmEpoch],
+			Version:         f[rpmVersion],
+			Release:         f[rpmRelease],
+			Architecture:    f[rpmArch],
+			Publisher:       f[rpmVendor],
+			ApplicationType: f[rpmGroup],
+			URL:             f[rpmURL],
+			Source:          f[rpmSource],
+			Summary:         f[rpmSummary],
+			Module:          moduleLabel.FindString(f[rpmModule]),
 			Manager:         "rpm",
 		}
-		if at, err := strconv.ParseInt(f[5], 10, 64); err == nil && at > 0 {
+		if at, err := strconv.ParseInt(f[rpmInstallTime], 10, 64); err == nil && at > 0 {
 			a.InstalledTime = time.Unix(at, 0)
 		}
 

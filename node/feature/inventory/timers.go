@@ -109,32 +109,25 @@ func (h host) eachFile(folder string, f func(name string) error) error {
 }
 
 // parseCron parses a crontab line. owner is "" for a system crontab, whose lines name the
-// account before the command.
+// account before the command:
+//
+//	0 3 * * * /usr/bin/backup     in a user's crontab
+//	@daily root /usr/bin/backup   in a system crontab
 func parseCron(line, owner string) (inventoryspec.Timer, bool) {
-	fields := 5
+	scheduleFields := 5 // minute, hour, day, month and weekday
 	if strings.HasPrefix(line, "@") {
-		fields = 1
+		scheduleFields = 1
 	} else if line == "" || !strings.ContainsRune("0123456789*", rune(line[0])) {
 		return inventoryspec.Timer{}, false // not a job, for example a variable assignment
 	}
 
-	var schedule []string
+	schedule := make([]string, scheduleFields)
 	rest := line
-	take := func() string {
-		word := rest
-		if i := strings.IndexAny(rest, " \t"); i >= 0 {
-			word, rest = rest[:i], strings.TrimLeft(rest[i:], " \t")
-		} else {
-			rest = ""
-		}
-		return word
-	}
-
-	for range fields {
-		schedule = append(schedule, take())
+	for i := range schedule {
+		schedule[i], rest = cutCronField(rest)
 	}
 	if owner == "" {
-		owner = take()
+		owner, rest = cutCronField(rest)
 	}
 	if rest == "" {
 		return inventoryspec.Timer{}, false
@@ -146,6 +139,15 @@ func parseCron(line, owner string) (inventoryspec.Timer, bool) {
 		Command:  hideSecrets(rest),
 		Enabled:  inventoryspec.Yes(true),
 	}, true
+}
+
+// cutCronField splits text at its first run of spaces and tabs.
+func cutCronField(text string) (field, rest string) {
+	i := strings.IndexAny(text, " \t")
+	if i < 0 {
+		return text, ""
+	}
+	return text[:i], strings.TrimLeft(text[i:], " \t")
 }
 
 // unitFolders is systemd's unit search path. A unit in an earlier directory overrides one of

@@ -16,25 +16,8 @@ func (h host) users() ([]inventoryspec.User, error) {
 		return nil, err
 	}
 
-	groups := map[string][]string{} // by member
-	if all, err := h.lines("/etc/group"); err == nil {
-		for _, line := range all { // name:password:number:members
-			if f := strings.Split(line, ":"); len(f) > 3 {
-				for name := range strings.SplitSeq(f[3], ",") {
-					groups[name] = append(groups[name], f[0])
-				}
-			}
-		}
-	}
-
-	shadow := map[string][]string{}                     // fields by user
-	if all, err := h.lines("/etc/shadow"); err == nil { // readable only by root
-		for _, line := range all { // name:hash:changed:...:expires:
-			if f := strings.Split(line, ":"); len(f) > 7 {
-				shadow[f[0]] = f
-			}
-		}
-	}
+	groups := h.groupsByMember()
+	shadow := h.shadowEntries()
 
 	var list []inventoryspec.User
 	for _, line := range lines { // name:password:uid:gid:full name:home:shell
@@ -53,15 +36,61 @@ func (h host) users() ([]inventoryspec.User, error) {
 			Groups:   strings.Join(groups[f[0]], ","),
 		}
 
-		secret := f[1]
-		if s := shadow[f[0]]; s != nil && secret == "x" {
-			secret = s[1]
-			u.PasswordChanged, u.Expires = parseShadowDate(s[2]), parseShadowDate(s[7])
+		password := f[1]
+		inShadow := password == "x"
+		if entry, ok := shadow[u.Name]; ok && inShadow {
+			password = entry.hash
+			u.PasswordChanged = entry.changed
+			u.Expires = entry.expires
 		}
-		u.Password = passwordStatus(secret)
+		u.Password = passwordStatus(password)
 		list = append(list, u)
 	}
 	return list, nil
+}
+
+// groupsByMember returns the supplementary groups of each user, or nil if they cannot be read.
+func (h host) groupsByMember() map[string][]string {
+	lines, err := h.lines("/etc/group")
+	if err != nil {
+		return nil
+	}
+
+	groups := map[string][]string{}
+	for _, line := range lines { // name:password:number:members
+		f := strings.Split(line, ":")
+		if len(f) < 4 {
+			continue
+		}
+		group, members := f[0], f[3]
+		for member := range strings.SplitSeq(members, ",") {
+			groups[member] = append(groups[member], group)
+		}
+	}
+	return groups
+}
+
+type shadowEntry struct {
+	hash             string
+	changed, expires time.Time
+}
+
+// shadowEntries returns the entries of /etc/shadow by user, or nil if it cannot be read. Only root can.
+func (h host) shadowEntries() map[string]shadowEntry {
+	lines, err := h.lines("/etc/shadow")
+	if err != nil {
+		return nil
+	}
+
+	entries := map[string]shadowEntry{}
+	for _, line := range lines { // name:hash:changed:min:max:warn:inactive:expires:
+		f := strings.Split(line, ":")
+		if len(f) < 8 {
+			continue
+		}
+		entries[f[0]] = shadowEntry{hash: f[1], changed: parseShadowDate(f[2]), expires: parseShadowDate(f[7])}
+	}
+	return entries
 }
 
 // passwordStatus classifies a password field without revealing the hash.

@@ -17,6 +17,10 @@ import (
 // Reports describe only the current state; history exists only in the index. The index is
 // therefore copied once a day, before its first change, and a corrupt index is rebuilt from
 // that copy.
+//
+// For each inventory type, the index has the table row_TYPE, with the distinct rows of all hosts,
+// and has_TYPE, which links a host to a row from one day until an end day. The table "undo" logs
+// recent changes, and "seen" has the days on which each host reported.
 
 // keepDays is how long history is retained, if it fits in its disk budget.
 const keepDays = 366
@@ -40,7 +44,7 @@ func (f *Facts) runDailyMaintenance(ctx context.Context) error {
 		return nil
 	}
 	old := f.copies()
-	if slices.Contains(old, f.copyName(today)) {
+	if slices.Contains(old, f.copyName(today)) { // the copy is made after pruning, so that is done too
 		f.tidied = today
 		return nil
 	}
@@ -48,6 +52,9 @@ func (f *Facts) runDailyMaintenance(ctx context.Context) error {
 	store := f.host.Store()
 	gone := func(node fleet.NodeID) bool { return store.Node(node) == nil && store.Removal(node) != nil }
 	since := today - keepDays
+
+	// If the inventory exceeds its budget, halve the history. Do so only once a day, even if a later
+	// step fails and the maintenance is repeated.
 	used := f.Used()
 	full := used > f.host.Disk().Quarter() && f.truncated != today
 	if full {
@@ -56,7 +63,8 @@ func (f *Facts) runDailyMaintenance(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		since = max(since, today-(today-first)/2)
+		daysOfHistory := today - first
+		since = max(since, today-daysOfHistory/2)
 		f.host.Log("facts").Warn("inventory exceeds its disk budget; dropping the older half of its history", "bytes", used, "days", int64(today-since))
 	}
 	if err := errors.Join(f.reports.forget(gone), f.index.pruneHistory(gone, today, since)); err != nil {
@@ -163,10 +171,11 @@ func (x *index) pruneHistory(gone func(fleet.NodeID) bool, today, since day) err
 		return err
 	}
 
+	startOfToday := int64(today) * int64(24*time.Hour) // in Unix nanoseconds
 	return x.db.atomically(func() error {
 		err := errors.Join(
 			x.db.run(`DELETE FROM has_patch_change WHERE "from day" < ?`, nil, today-keepDays),
-			x.db.run("DELETE FROM undo WHERE at < ?", nil, int64(today)*int64(24*time.Hour)-int64(maxRewind)),
+			x.db.run("DELETE FROM undo WHERE at < ?", nil, startOfToday-int64(maxRewind)),
 			// One expired day stays, to show that the days after it were recorded.
 			x.db.run("DELETE FROM seen WHERE day < (SELECT max(day) FROM seen WHERE day <= ?)", nil, since))
 		if err != nil {
@@ -174,28 +183,34 @@ func (x *index) pruneHistory(gone func(fleet.NodeID) bool, today, since day) err
 		}
 
 		for _, t := range x.tables {
-			for _, host := range hosts {
-				if t.Table == changeTable {
-					break // a removed host's patch changes are kept
-				}
-				endRows := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ? WHERE "host id" = ? AND "end day" IS NULL`, t.Table)
-				if err := x.db.run(endRows, nil, today, host); err != nil {
-					return err
-				}
-			}
-
-			err := x.db.run(fmt.Sprintf(`DELETE FROM "has_%s" WHERE "end day" < ?`, t.Table), nil, since)
-			if err == nil {
-				err = x.db.run(fmt.Sprintf(`DELETE FROM "row_%[1]s" WHERE "row id" NOT IN (SELECT "row id" FROM "has_%[1]s")
-AND "row id" NOT IN (SELECT row FROM undo WHERE type = ?)`, t.Table), nil, t.Name)
-			}
-			if err != nil {
+			if err := x.pruneTable(t, hosts, today, since); err != nil {
 				return err
 			}
 		}
 
 		return x.db.run("UPDATE host SET first = ?1 WHERE first < ?1", nil, since)
 	})
+}
+
+// pruneTable is pruneHistory for one inventory type.
+func (x *index) pruneTable(t *table, removedHosts []int64, today, since day) error {
+	if t.Table != changeTable { // a removed host's patch changes are kept
+		endRows := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ? WHERE "host id" = ? AND "end day" IS NULL`, t.Table)
+		for _, host := range removedHosts {
+			if err := x.db.run(endRows, nil, today, host); err != nil {
+				return err
+			}
+		}
+	}
+
+	deleteExpiredLinks := fmt.Sprintf(`DELETE FROM "has_%s" WHERE "end day" < ?`, t.Table)
+	if err := x.db.run(deleteExpiredLinks, nil, since); err != nil {
+		return err
+	}
+
+	deleteUnusedRows := fmt.Sprintf(`DELETE FROM "row_%[1]s" WHERE "row id" NOT IN (SELECT "row id" FROM "has_%[1]s")
+AND "row id" NOT IN (SELECT row FROM undo WHERE type = ?)`, t.Table)
+	return x.db.run(deleteUnusedRows, nil, t.Name)
 }
 
 // isDiskProblem reports whether err has a cause outside the database file, such as a full disk.

@@ -23,6 +23,9 @@ import (
 // For the present, the table "part" has the outcome of each collector on each host. For a past day,
 // the table "seen" has what was missing then. Older releases did not keep that table, so the days
 // before its first one, which is called tracked below, can only be estimated.
+//
+// In a queryRun, at is the queried day, or nil for the present, and asked has the inventory types
+// that the query reads.
 
 // seen has a row for each day on which a host reported. gaps is a JSON map from type
 // to partState, for the types that were missing or failed in the day's last report, and
@@ -146,7 +149,9 @@ func (a *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time)
 				scan.Problem = "never scanned: run fleet patch scan"
 			}
 			// The data is as old as the older of the report and the scan, and has no time without a scan.
-			state.Captured = min(cmp.Or(state.Captured, scan.Captured), scan.Captured)
+			if state.Captured == 0 || scan.Captured < state.Captured {
+				state.Captured = scan.Captured
+			}
 			a.applyPatchProblems(&u, h, scan)
 		}
 
@@ -212,6 +217,7 @@ func (a *queryRun) applyDoubts(u *fleet.UnknownFacts) {
 		u.Current = true
 	}
 
+	// A doubt about exposure or hardening also replaces the general problem of an unsupported collector.
 	replaceable := u.Problem == "" || strings.HasPrefix(u.Problem, inventoryspec.ErrUnsupported.Error())
 	if why := a.doubts[u.InstanceId]; why != "" && replaceable {
 		u.Problem = why
@@ -267,7 +273,8 @@ LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", 
 			fresh := now.Sub(time.Unix(0, made)) <= maxReportAge
 			hosts[id] = hostState{made: made, current: fresh && a.q.Online(id), parts: map[string]partState{}}
 		}
-		hosts[id].parts[s.ColumnText(2)] = partState{s.ColumnInt64(3), s.ColumnText(4)}
+		typ := s.ColumnText(2)
+		hosts[id].parts[typ] = partState{Captured: s.ColumnInt64(3), Problem: s.ColumnText(4)}
 		return nil
 	})
 	return hosts, err
@@ -341,11 +348,11 @@ WHERE first <= ?1 AND ` + a.onlyHostsCondition()
 			custom := strings.HasPrefix(typ, customPrefix)
 			gap, listed := gaps[typ]
 			switch {
-			case !listed:
-				if !custom || hadRows[hostType{node: node, typ: typ}] {
-					h.parts[typ] = partState{Captured: h.made}
-				}
-			case custom || gap.Problem != "":
+			case !listed && !custom: // it was collected without a problem
+				h.parts[typ] = partState{Captured: h.made}
+			case !listed && hadRows[hostType{node: node, typ: typ}]: // see customRows
+				h.parts[typ] = partState{Captured: h.made}
+			case listed && (custom || gap.Problem != ""): // the outcome was recorded
 				h.parts[typ] = gap
 			}
 		}
@@ -397,15 +404,23 @@ func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
 FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE ` + a.dayCondition() + " AND " + a.onlyHostsCondition()
 	snapshots := newCurrentSnapshots(a.q.Store)
 	err := a.db.run(query, func(s *sqlite3.Stmt) error {
-		id := fleet.NodeID(s.ColumnText(0))
-		scan := partState{Captured: s.ColumnInt64(1) * int64(time.Second), Problem: s.ColumnText(2)}
-		compliant := s.ColumnInt64(4) == 0
+		var (
+			id                = fleet.NodeID(s.ColumnText(0))
+			endSeconds        = s.ColumnInt64(1)
+			problem           = s.ColumnText(2)
+			command           = fleet.CommandID(s.ColumnText(3))
+			compliant         = s.ColumnInt64(4) == 0
+			usedSnapshot      = snapshotID{name: s.ColumnText(5), created: s.ColumnInt64(6)}
+			requestedSnapshot = s.ColumnText(7)
+		)
+		scan := partState{Captured: endSeconds * int64(time.Second), Problem: problem}
+
+		// The fleet's state can show that a scan is out of date, but only for the present.
 		if scan.Problem == "" && a.at == nil && compliant {
-			scan.Problem = whyScanSuperseded(a.q.Store, id, fleet.CommandID(s.ColumnText(3)), scan.Captured)
+			scan.Problem = whyScanSuperseded(a.q.Store, id, command, scan.Captured)
 		}
 		if scan.Problem == "" && a.at == nil {
-			used := snapshotID{name: s.ColumnText(5), created: s.ColumnInt64(6)}
-			scan.Problem = snapshots.whyStale(id, used, s.ColumnText(7))
+			scan.Problem = snapshots.whyStale(id, usedSnapshot, requestedSnapshot)
 		}
 		scans[id] = scan
 		return nil

@@ -27,6 +27,9 @@ const indexVersion = 1
 //
 //	row_application   distinct rows, without timestamps, which differ by host
 //	has_application   host, row, first day, end day (NULL if current), and the timestamps
+//
+// A host's report has one part for each type, such as its packages. The table "part" has the digest
+// of each part that is indexed, so that unchanged ones can be skipped.
 type index struct {
 	name    string
 	db      *database
@@ -207,6 +210,7 @@ func attributesOf(t inventoryspec.Type) string {
 	return strings.Join(names, "\n")
 }
 
+// remember adds a type to x.tables, and assigns each attribute to one of its two tables.
 func (x *index) remember(t inventoryspec.Type) *table {
 	n := &table{Type: t, columns: map[string]column{}}
 	for _, a := range t.Attributes {
@@ -413,7 +417,8 @@ func (x *index) hasPart(node fleet.NodeID, p inventoryspec.Part) (same bool, err
 	return same, err
 }
 
-// replace replaces the host's rows of one type with those in c.
+// replace replaces the host's rows of one type with those in c. It keeps the history: a new row is
+// linked to the host from today, and the link to a row that is no longer reported ends today.
 func (x intake) replace(typ string, c inventoryspec.Content) error {
 	host := x.hostID
 	today := dayOf(x.now)
@@ -428,9 +433,11 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 	}
 
 	// These are sets of row IDs. The undo log gets the difference between before and after.
-	before, after, inserted := map[int64]bool{}, map[int64]bool{}, map[int64]bool{}
-	for _, h := range had {
-		before[h.row] = before[h.row] || !h.ended
+	before := map[int64]bool{}
+	after := map[int64]bool{}
+	inserted := map[int64]bool{} // the rows that get a new link below
+	for _, link := range had {
+		before[link.row] = before[link.row] || !link.ended
 	}
 
 	for _, r := range c.Rows {
@@ -442,13 +449,13 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 		after[id] = true
 
 		key := rowKey(id, own)
-		h, has := had[key]
+		link, linked := had[key]
 		delete(had, key)
 		switch {
-		case h.ended: // removed and added again today: undo the removal
+		case link.ended: // removed and added again today: undo the removal
 			sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = NULL WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, t.Table)
-			err = x.db.run(sql, nil, host, id, h.since)
-		case !has:
+			err = x.db.run(sql, nil, host, id, link.since)
+		case !linked:
 			inserted[id] = true
 			sql := fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`,
 				t.Table, formatColumns(t.own), placeholders(len(own)))
@@ -459,22 +466,27 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 		}
 	}
 
-	// The remaining rows are no longer reported. One that was added today leaves no history.
-	for _, h := range had {
-		replacedAbove := h.since == today && inserted[h.row] // only its times changed
-		if h.ended || replacedAbove {
+	// The remaining rows are no longer reported.
+	for _, link := range had {
+		replacedAbove := link.since == today && inserted[link.row] // only its times changed
+		if link.ended || replacedAbove {
 			continue
 		}
-		sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ?4 WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
-		if h.since == today {
-			// "AND ?4" is always true. It lets both statements take the same arguments.
-			sql = fmt.Sprintf(`DELETE FROM "has_%s" WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3 AND ?4`, t.Table)
-		}
-		if err := x.db.run(sql, nil, host, h.row, h.since, today); err != nil {
+		if err := x.endLink(t, link, today); err != nil {
 			return err
 		}
 	}
 	return x.recordUndo(t, before, after)
+}
+
+// endLink records that the host no longer has a row. One that was added today leaves no history.
+func (x intake) endLink(t *table, link rowRef, today day) error {
+	if link.since == today {
+		sql := fmt.Sprintf(`DELETE FROM "has_%s" WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
+		return x.db.run(sql, nil, x.hostID, link.row, link.since)
+	}
+	sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ?4 WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
+	return x.db.run(sql, nil, x.hostID, link.row, link.since, today)
 }
 
 // extendSchema adds the tables and columns that a custom type needs. It must be called outside
@@ -536,13 +548,14 @@ func (x *index) isNameTaken(name string) bool {
 	return false
 }
 
+// rowRef is an entry of a has_ table, which links a host to a shared row.
 type rowRef struct {
 	row   int64
 	since day
 	ended bool
 }
 
-// rowsOf returns a host's current rows, and those that were removed today.
+// rowsOf returns a host's current rows, and those that were removed today, by rowKey.
 func (x *index) rowsOf(t *table, host int64, today day) (map[string]rowRef, error) {
 	rows := map[string]rowRef{}
 	own := make([]any, len(t.own))
@@ -574,6 +587,7 @@ func formatColumns(columns []string) string {
 
 func placeholders(n int) string { return strings.Repeat(", ?", n) }
 
+// rowKey identifies a reported row by the ID of its shared values, and its timestamps.
 func rowKey(id int64, own []any) string {
 	b := strconv.AppendInt(nil, id, 10)
 	for _, v := range own {

@@ -1,5 +1,13 @@
 package inventorydb
 
+// Users query views such as "application", which do not exist in the index file. The file has two
+// tables for each inventory type: row_TYPE has the distinct rows of all hosts, and has_TYPE records
+// which host had which row on which days.
+//
+// Each query therefore gets its own connection, with temporary views that join those tables with the
+// hosts of the queried day. Creating all of them would be slow, so the text of the query is searched
+// for the names that it may use. A false match only costs time.
+
 import (
 	"cmp"
 	"context"
@@ -188,7 +196,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 type queryRun struct {
 	db    *database
 	q     Question
-	at    *day
+	at    *day              // the queried day; nil for the present
 	asked map[string]bool   // the types that the query reads
 	types map[string]string // type names, by the table that references their rows
 
@@ -238,7 +246,7 @@ func (a *queryRun) restrictAndTag(ctx context.Context, tables []*table) error {
 		a.db.SetLastInsertRowID(0) // last_insert_rowid() would leak the number of hidden hosts
 	}
 
-	// The authorizer also records which types the query reads, for assess.
+	// The authorizer also records which types the query reads, for addHostCoverage.
 	a.types = map[string]string{assessedTable: inventoryspec.AssociationType}
 	for _, t := range tables {
 		a.types["has_"+t.Table] = t.Name
@@ -265,8 +273,9 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 		return err
 	}
 
+	// Labels and the two indexes take most of the time in a large fleet, so they are made only if the
+	// query can use them. SELECT * and NATURAL JOIN use columns without naming them.
 	query := strings.ToLower(a.q.Query)
-	// Labels and the two indexes take most of the time in a large fleet, so they are made only if the query can use them.
 	wholeRows := a.q.before != nil || strings.Contains(query, "*") || strings.Contains(query, "natural")
 	usesLabels := wholeRows || strings.Contains(query, "labels")
 	if err := a.insertHosts(query, usesLabels); err != nil {
@@ -274,7 +283,8 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 	}
 
 	var views strings.Builder
-	if wholeRows || strings.Count(query, "node") > strings.Count(query, "node_id") {
+	mentionsNodeName := strings.Count(query, "node") > strings.Count(query, "node_id") // each "node_id" contains "node"
+	if wholeRows || mentionsNodeName {
 		views.WriteString(`CREATE INDEX temp."all hosts by name" ON "all hosts"(node);`)
 	}
 	if wholeRows || strings.Contains(query, "node_id") || strings.Contains(query, AssociationTable) {
@@ -294,7 +304,8 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 	return a.db.Exec(views.String())
 }
 
-// insertHosts fills the tables "all hosts" and "log hosts". query is in lower case.
+// insertHosts fills the table "all hosts" with the hosts of the queried day. If the query reads the log
+// of patch changes, it also fills "log hosts" with all current and removed hosts. query is in lower case.
 func (a *queryRun) insertHosts(query string, usesLabels bool) error {
 	type known struct{ id, made int64 }
 	hosts := map[string]known{}
@@ -353,7 +364,10 @@ func (a *queryRun) dayCondition() string {
 	return fmt.Sprintf(`h."from day" <= %[1]d AND (h."end day" IS NULL OR h."end day" > %[1]d)`, *a.at)
 }
 
-// createViewSQL returns the statement that creates the user's view of a table.
+// createViewSQL returns the statement that creates the user's view of a table. In essence:
+//
+//	CREATE TEMP VIEW application AS SELECT n.node, r.Name, ..., n.node_id, n.labels
+//	FROM has_application h JOIN row_application r JOIN "all hosts" n WHERE h."end day" IS NULL
 func (a *queryRun) createViewSQL(t *table) string {
 	var leading, trailing strings.Builder
 	for _, attribute := range t.Attributes {
@@ -373,7 +387,7 @@ func (a *queryRun) createViewSQL(t *table) string {
 	has, hosts := `"has_`+t.Table+`"`, "all hosts"
 	if t.Table == changeTable {
 		hosts = "log hosts"
-	} else if a.q.Rewind != 0 {
+	} else if a.q.Rewind != 0 { // the query is about an earlier time of day
 		has = rewindSubquery(t, time.Unix(0, a.q.Rewind.Nanos()))
 	}
 	return fmt.Sprintf(`CREATE TEMP VIEW "%s" AS SELECT n.node%s, n.node_id, n.labels%[6]s
@@ -398,12 +412,14 @@ func (a *queryRun) nodes() []*fleet.Node {
 		return a.filterVisible(all)
 	}
 
+	// For a past day, add the hosts that were removed since, and drop those that joined since.
 	for _, r := range a.q.Store.Removals() {
 		if dayOf(time.Unix(0, r.At)) > *a.at {
 			all = append(all, &r.Node)
 		}
 	}
-	all = slices.DeleteFunc(a.filterVisible(all), func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at })
+	joinedLater := func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at }
+	all = slices.DeleteFunc(a.filterVisible(all), joinedLater)
 	a.hostsOfDay = len(all)
 	return a.filterByOnly(all)
 }
@@ -458,6 +474,7 @@ func (a *queryRun) readOnlyAuthorizer(tables map[string]string) func(sqlite3.Aut
 	}
 }
 
+// run executes the user's query, which must be a single statement.
 func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 	s, tail, err := a.db.Prepare(a.q.Query)
 	if err != nil {
@@ -466,7 +483,9 @@ func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 	if s == nil {
 		return nil, fleet.Errorf(fleet.Invalid, "the query is empty").WithHint(exampleHint)
 	}
-	if next, _, err := a.db.Prepare(tail); next != nil || err != nil { // comments may follow
+
+	// Only comments may follow the statement. They compile to nil without an error.
+	if next, _, err := a.db.Prepare(tail); next != nil || err != nil {
 		_, _ = s.Close(), next.Close() // they never ran
 		return nil, fleet.Errorf(fleet.Invalid, "unexpected text after the end of the query: %.60q", strings.TrimSpace(tail)).
 			WithHint("run one statement at a time")
@@ -483,7 +502,9 @@ func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 		}
 	}
 
-	if a.tagged != a.q.Query { // column names and errors come from the original
+	// The column names and errors above come from the query as the user wrote it. The rows come from
+	// the rewritten one, which compares each package version by the rules of its package manager.
+	if a.tagged != a.q.Query {
 		_ = s.Close() // it never ran
 		if s, _, err = a.db.Prepare(a.tagged); err != nil {
 			return nil, explain(err)
@@ -499,6 +520,7 @@ func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 
 // collect adds rows to the result until it is full.
 func (a *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) error {
+	const bytesPerValue = 8 // an estimate for a number, or for the punctuation around text
 	size, escapes := 0, 0
 	for s.Step() {
 		if len(result.Rows) == a.q.MaxRows || size > maxAnswer {
@@ -510,18 +532,18 @@ func (a *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) 
 		for i := range row {
 			row[i] = columnValue(s, i)
 			text, _ := row[i].(string)
-			size += 8 + len(text)
+			size += bytesPerValue + len(text)
 			escapes += jsonEscapeOverhead(text)
 			if size+escapes <= maxEncoded {
 				continue
 			}
 
 			// The result is truncated, unless even its first row does not fit.
-			result.More = len(result.Rows) > 0
-			if result.More {
-				return nil
+			if len(result.Rows) == 0 {
+				return sqlite3.TOOBIG
 			}
-			return sqlite3.TOOBIG
+			result.More = true
+			return nil
 		}
 		result.Rows = append(result.Rows, row)
 	}

@@ -7,6 +7,9 @@ import (
 
 // compareVersions is the general version order. It applies to apk packages, to
 // versions of anything but packages, and where debs and rpms are sorted together.
+//
+// A version has the form [EPOCH:]VERSION[-RELEASE], and the three are compared in that order. The
+// last two are compared part by part: "1.10~rc2" has the parts 1, 10, ~, rc and 2.
 func compareVersions(a, b string) int {
 	epochA, a := cutEpoch(a)
 	epochB, b := cutEpoch(b)
@@ -35,19 +38,19 @@ func cutRelease(v string) (version, release string) {
 	return v, ""
 }
 
-// Ranks of what can follow a common prefix, lowest first: 1.0~rc1, 1.0_rc1 (apk), 1.0,
-// 1.0^git1 (rpm), 1.0a, 1.0+dfsg, 1.0.el9, 1.0.1.
+// Ranks of what can follow a common prefix, such as "1.0", lowest first.
 const (
-	rankBefore = iota
-	rankEnd
-	rankAfter
-	rankLetters
-	rankPlus
-	rankDot
-	rankDigits
+	rankBefore  = iota // 1.0~rc1, or apk's 1.0_rc1
+	rankEnd            // 1.0
+	rankAfter          // rpm's 1.0^git1
+	rankLetters        // 1.0a
+	rankPlus           // 1.0+dfsg
+	rankDot            // 1.0.el9
+	rankDigits         // 1.0.1
 )
 
-// part is a run of digits or letters, ranked by the separator before it.
+// part is a run of digits or letters, or a symbol that affects the order. Its text matters only
+// between parts of the same rank.
 type part struct {
 	rank int
 	text string
@@ -75,13 +78,15 @@ func compareParts(a, b string) int {
 // apkBefore lists apk's pre-release suffixes, which sort before the plain version.
 var apkBefore = []string{"_alpha", "_beta", "_pre", "_rc"}
 
+// nextPart splits the first part off v. At the end of v, that part has rankEnd.
 func nextPart(v string) (part, string) {
 	for _, s := range apkBefore {
 		if strings.HasPrefix(v, s) {
 			return part{rankBefore, s}, v[len(s):]
 		}
 	}
-	rank := rankLetters
+
+	letterRank := rankLetters
 	for ; v != ""; v = v[1:] {
 		switch c := v[0]; {
 		case c == '~':
@@ -91,21 +96,26 @@ func nextPart(v string) (part, string) {
 		case c == '+':
 			return part{rank: rankPlus}, v[1:]
 		case isDigit(c):
-			n := 0
-			for n < len(v) && isDigit(v[n]) {
-				n++
-			}
-			return part{rankDigits, v[:n]}, v[n:]
+			digits, rest := cutWhile(v, isDigit)
+			return part{rankDigits, digits}, rest
 		case isLetter(c):
-			n := 0
-			for n < len(v) && isLetter(v[n]) {
-				n++
-			}
-			return part{rank, v[:n]}, v[n:]
+			letters, rest := cutWhile(v, isLetter)
+			return part{letterRank, letters}, rest
+		default:
+			// Any other character is a separator. It is skipped, but letters rank higher after it.
+			letterRank = rankDot
 		}
-		rank = rankDot
 	}
 	return part{rank: rankEnd}, ""
+}
+
+// cutWhile splits v before the first byte that does not match.
+func cutWhile(v string, matches func(byte) bool) (prefix, rest string) {
+	n := 0
+	for n < len(v) && matches(v[n]) {
+		n++
+	}
+	return v[:n], v[n:]
 }
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
