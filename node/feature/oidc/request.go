@@ -20,6 +20,8 @@ import (
 
 const requestTimeout = 8 * time.Second
 
+// There are three kinds of request. A token request has a form, and a userinfo request has only an
+// authorization. Requests for the discovery document and the keys have neither.
 type request struct {
 	what, url     string
 	form          url.Values // makes it a POST
@@ -71,7 +73,8 @@ func (p *Provider) send(ctx context.Context, r request) (body []byte, contentTyp
 		return nil, "", r.errUnreachable(err)
 	}
 
-	body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\ufeff")))
+	const byteOrderMark = "\ufeff" // encoding/json rejects it
+	body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte(byteOrderMark)))
 	if err := r.responseError(res.StatusCode, body); err != nil {
 		return nil, "", err
 	}
@@ -89,10 +92,12 @@ func (r request) errUnreachable(err error) error {
 		return errProviderFailure("the response of %s exceeds %d bytes", r, outbound.MaxResponse)
 	case errors.Is(err, context.DeadlineExceeded):
 		return errProviderFailure("%s did not answer in time", r).WithHint("voters must be able to reach the provider: check the firewall and the proxy")
-	case strings.Contains(err.Error(), "malformed"): // net/http quotes the response
+	case strings.Contains(err.Error(), "malformed"):
+		// This error of net/http quotes the response, which an anonymous caller must not see.
 		return errProviderFailure("%s sent no valid HTTP response", r)
 	}
-	return errProviderFailure("cannot reach %s: %s", r, strings.Trim(fmt.Sprintf("%.300q", err), `"`))
+	escaped := strings.Trim(fmt.Sprintf("%.300q", err), `"`)
+	return errProviderFailure("cannot reach %s: %s", r, escaped)
 }
 
 // clientRejected marks an error with which the provider refused the client's credentials.
@@ -107,18 +112,25 @@ func (r request) responseError(status int, body []byte) error {
 		Description string `json:"error_description"`
 	}
 	_ = json.Unmarshal(body, &oauth) // if the body is not an OAuth error, the HTTP status is reported
-	authenticated := r.form != nil || r.authorization != ""
-	if status == http.StatusOK && (oauth.Code == "" || r.form == nil) {
+
+	// An OAuth error from the token endpoint counts even with the status 200.
+	isTokenRequest := r.form != nil
+	tokenRefused := isTokenRequest && oauth.Code != ""
+	if status == http.StatusOK && !tokenRefused {
 		return nil
 	}
 
 	message := strings.TrimSpace(fmt.Sprintf("%s answered %d %s", r, status, http.StatusText(status)))
 	if oauth.Code != "" {
-		message += fmt.Sprintf(": %.300q", r.redact(strings.TrimSuffix(oauth.Code+": "+oauth.Description, ": ")))
+		reason := strings.TrimSuffix(oauth.Code+": "+oauth.Description, ": ")
+		message += fmt.Sprintf(": %.300q", r.redact(reason))
 	}
 
+	authenticated := isTokenRequest || r.authorization != ""
+	isRedirect := status/100 == 3
+	accessDenied := status == http.StatusUnauthorized || status == http.StatusForbidden
 	switch {
-	case status/100 == 3:
+	case isRedirect:
 		return errProviderFailure("%s", message).
 			WithHint("redirects are not followed: check the issuer, and that no login page is in front of the provider")
 	case status == http.StatusNotFound && !authenticated:
@@ -127,9 +139,9 @@ func (r request) responseError(status int, body []byte) error {
 		return errProviderFailure("%s", message) // the credentials and the code are not the cause
 	case oauth.Code == "invalid_client" || oauth.Code == "unauthorized_client":
 		return clientRejected{errProviderFailure("%s", message).WithHint("check the client ID and the client secret; a public client has no secret")}
-	case r.form != nil && oauth.Code != "":
+	case tokenRefused:
 		return errRejected("%s", message).WithHint("a code works once and expires quickly: log in again")
-	case r.form == nil && (status == http.StatusUnauthorized || status == http.StatusForbidden):
+	case !isTokenRequest && accessDenied: // by the userinfo endpoint
 		return errRejected("%s", message).
 			WithHint("userinfo is not needed if the ID token has the user claim and the groups claim; AD FS requires that")
 	}

@@ -1,7 +1,6 @@
 package paramendpoint
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -129,6 +128,9 @@ func (c *paramCache) saveLocked() error {
 
 // get returns the current parameters or, if no voter is reachable, the cached ones and their
 // age. With force, it ignores the outcome of earlier fetches.
+//
+// Concurrent reads share one fetch. A read accepts its result only if it began at most cacheTTL
+// before the read, so a read that joins an older fetch goes on to wait for the next one.
 func (c *paramCache) get(ctx context.Context, force bool) (_ *cacheEntry, age time.Duration, err error) {
 	if c.host.Left() {
 		return nil, 0, errors.Join(fleet.Errorf(fleet.Denied, "this host is no longer a member of the fleet"), c.forget())
@@ -143,7 +145,8 @@ func (c *paramCache) get(ctx context.Context, force bool) (_ *cacheEntry, age ti
 
 	for {
 		c.mu.Lock()
-		if !c.began.Before(answeredSince) {
+		fresh := !c.began.Before(answeredSince)
+		if fresh {
 			defer c.mu.Unlock()
 			return c.current, 0, nil
 		}
@@ -177,6 +180,7 @@ func (c *paramCache) forget() error {
 	return c.saveLocked()
 }
 
+// staleLocked returns the cached parameters and their age, for a read that no voter has answered.
 func (c *paramCache) staleLocked() (*cacheEntry, time.Duration, error) {
 	if c.current == nil {
 		return nil, 0, fleet.Errorf(fleet.Unavailable, "no voter is reachable, and this host has no cached parameters")
@@ -235,10 +239,15 @@ func (c *paramCache) requestUpdate() (*rpc.GrantedResponse, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
 	resp, err := c.askVoters(ctx, req, wait)
-	for pause := firstPause; empty && fleet.KindOf(err) == fleet.Unavailable && ctx.Err() == nil; pause *= 2 {
+	if !empty {
+		return resp, err
+	}
+
+	for pause := firstPause; fleet.KindOf(err) == fleet.Unavailable && ctx.Err() == nil; pause *= 2 {
+		withJitter := pause/2 + rand.N(pause)
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause/2 + rand.N(pause)):
+		case <-time.After(withJitter):
 			resp, err = c.askVoters(ctx, req, wait)
 		}
 	}
@@ -255,7 +264,12 @@ func (c *paramCache) updateLocked(resp *rpc.GrantedResponse, began time.Time) er
 	if same {
 		resp = &c.current.Granted // the voter does not send unchanged parameters again
 	} else if resp.Paused {
-		resp = mergeRestored(cmp.Or(c.current, new(cacheEntry)).Granted, resp)
+		// The fleet was restored from a backup, so this host may have newer values than the voters.
+		var cached rpc.GrantedResponse
+		if c.current != nil {
+			cached = c.current.Granted
+		}
+		resp = mergeRestored(cached, resp)
 	}
 	c.current = &cacheEntry{Version: 1, At: began.UnixNano(), Granted: *resp}
 
@@ -276,9 +290,18 @@ func (c *paramCache) askVoters(ctx context.Context, req *rpc.GrantedRequest, wai
 // allows reports whether a grant lets the caller read a parameter. isCaller reports whether an
 // account name is the caller's.
 func (k *cacheEntry) allows(name string, isCaller func(user string) bool) bool {
-	return k != nil && slices.ContainsFunc(k.Granted.Grants, func(g rpc.GrantedPath) bool {
-		return fleet.Covers(g.Path, name) && (isCaller("root") || slices.ContainsFunc(g.Users, isCaller))
-	})
+	if k == nil {
+		return false
+	}
+	for _, grant := range k.Granted.Grants {
+		if !fleet.Covers(grant.Path, name) {
+			continue
+		}
+		if isCaller("root") || slices.ContainsFunc(grant.Users, isCaller) { // every grant includes root
+			return true
+		}
+	}
+	return false
 }
 
 // find returns the named parameter, or nil.
@@ -312,9 +335,10 @@ func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string,
 // Parameter returns a parameter for use in a command, which reads with root's permissions.
 // selector is a version, a label, or "" for the default.
 func (d *Apps) Parameter(ctx context.Context, name, selector string) (*paramstore.Version, error) {
-	v, err := d.parameter(ctx, name, selector, false)
+	const allowCached, forceFetch = false, true
+	v, err := d.parameter(ctx, name, selector, allowCached)
 	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // the grant or version may be newer than the cache
-		return d.parameter(ctx, name, selector, true)
+		return d.parameter(ctx, name, selector, forceFetch)
 	}
 	return v, err
 }

@@ -49,8 +49,8 @@ const (
 	target       = awsjson.TargetPrefix
 	refreshEvery = 5 * time.Minute  // keeps the cache fresh when there are no reads
 	retryEvery   = 30 * time.Second // refresh interval after a denial, since the grant may be restored
-	retryFor     = time.Hour
-	openEvery    = 30 * time.Second
+	retryFor     = time.Hour        // how long after a denial retryEvery applies
+	openEvery    = 30 * time.Second // interval between attempts to listen
 	idle         = time.Minute
 	maxConns     = 1024
 	accountTTL   = time.Minute // how long an account's UID is cached
@@ -121,10 +121,14 @@ func (d *Apps) Run(ctx context.Context) error {
 	}
 }
 
+// refreshDue reports whether Run should refresh the cache. waited is the sum of its pauses, and so
+// a multiple of retryEvery, as refreshEvery is.
 func (d *Apps) refreshDue(waited time.Duration) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return waited%refreshEvery == 0 || d.host.Now().Sub(d.denied) < retryFor
+	scheduled := waited%refreshEvery == 0
+	recentlyDenied := d.host.Now().Sub(d.denied) < retryFor
+	return scheduled || recentlyDenied
 }
 
 // noteDenial records the time of a denied read, and returns a hint to append to the error
@@ -248,7 +252,9 @@ func (d *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
+// answer runs the operation that a request names. age is that of the cached values if no voter is
+// reachable. It can be set together with an error, because a denial can come from the cache too.
+func (d *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 	who, _ := r.Context().Value(callerKey{}).(caller)
 	if err := d.checkRequest(r, who); err != nil {
 		return nil, 0, err
@@ -322,8 +328,7 @@ func (d *Apps) checkRequest(r *http.Request, who caller) error {
 }
 
 // isAccount reports whether an account name in a grant resolves to uid. callerName is that
-// UID's current name. If it contradicts the cache, the account is new or was renumbered, which
-// causes one early lookup.
+// UID's current name. Lookups are cached for accountTTL.
 func (d *Apps) isAccount(name, uid, callerName string) bool {
 	if name == "root" {
 		return uid == "0" || uid == strconv.Itoa(os.Geteuid()) // the account of an unprivileged agent can read the host's keys anyway
@@ -336,20 +341,25 @@ func (d *Apps) isAccount(name, uid, callerName string) bool {
 	known, found := d.accounts[name]
 	d.mu.Unlock()
 
+	// If the caller has this name but not the cached UID, the account is new or was renumbered. That
+	// causes an early lookup, but only one: claimed remembers the UID for which it was made.
 	now := d.host.Now()
-	changed := name == callerName && known.uid != uid && known.claimed != uid
-	if !found || changed || now.Sub(known.at).Abs() > accountTTL {
-		a, err := process.LookupUser(cmp.Or(name, "nobody"))
-		if err != nil {
-			a.UID = ""
-		}
-		known = account{uid: a.UID, at: now}
-		if name == callerName {
-			known.claimed = uid
-		}
-		d.mu.Lock()
-		d.accounts[name] = known // bounded by the number of accounts in grants
-		d.mu.Unlock()
+	contradicted := name == callerName && known.uid != uid && known.claimed != uid
+	expired := now.Sub(known.at).Abs() > accountTTL
+	if found && !contradicted && !expired {
+		return known.uid == uid
 	}
-	return known.uid == uid
+
+	current := account{at: now} // if the lookup fails, the empty UID matches no caller
+	if a, err := process.LookupUser(cmp.Or(name, "nobody")); err == nil {
+		current.uid = a.UID
+	}
+	if name == callerName {
+		current.claimed = uid
+	}
+
+	d.mu.Lock()
+	d.accounts[name] = current // bounded by the number of accounts in grants
+	d.mu.Unlock()
+	return current.uid == uid
 }

@@ -1,5 +1,19 @@
 package patch
 
+// An installation has these stages:
+//
+//  1. Plan and download, while the host is still in service.
+//  2. Drain the host: the operator's --before script takes it out of service.
+//  3. Install the packages, and reboot if needed.
+//  4. Wait for the services, and run the --after script, which returns the host to service.
+//
+// A reboot or a crash ends the worker process, so its progress is saved on disk as the open run,
+// w.saved.Open. The run stays open until its after script succeeds. The same command resumes it
+// (install), or a later one cleans it up (finishOpen).
+//
+// In the worker, o is the order, r the report that is being built, and m the package manager. wu is
+// Windows Update, and is nil on other systems.
+
 import (
 	"cmp"
 	"context"
@@ -287,6 +301,8 @@ func (w *worker) installAll(ctx context.Context, patches []patchspec.Patch) {
 		return
 	}
 
+	// The errors below do not end the function, because a failed transaction can still have installed
+	// some patches. They become the reasons in w.failures for the others.
 	resolved, err := w.installTogether(ctx, patches)
 	if ctx.Err() != nil {
 		return
@@ -352,8 +368,8 @@ func (w *worker) installTogether(ctx context.Context, patches []patchspec.Patch)
 	return resolved, err
 }
 
-// patchesLeftToInstall returns the patches that are not installed. One that failed during configuration
-// is not retried.
+// patchesLeftToInstall returns the patches that are not installed, or whose unpacking was cut off.
+// One that failed during configuration is not retried.
 func patchesLeftToInstall(patches []patchspec.Patch, packages []patchspec.Package) []patchspec.Patch {
 	return slices.DeleteFunc(slices.Clone(patches), func(p patchspec.Patch) bool {
 		unpacked := func(q patchspec.Package) bool { return q.SameVersion(p.Target()) && q.Broken != patchspec.CutOff }
@@ -383,7 +399,7 @@ func (w *worker) applyFailures() {
 }
 
 // finishInstall returns the host to service, even if the run was canceled. cause is why the
-// installation failed, if it did; finish joins its own error to it.
+// installation failed, if it did; finishInstall joins its own error to it.
 func (w *worker) finishInstall(ctx context.Context, cause error) error {
 	if ctx.Err() != nil { // the run may have been cancelled before it repaired the package database
 		last, cancel := w.cleanupContext(ctx)
@@ -453,9 +469,12 @@ func (w *worker) finishOpen(ctx context.Context) error {
 		w.note("%v", err)
 	}
 
+	// Failed means that only the after script is left. Otherwise, the run was interrupted.
 	open := w.saved.Open
 	if !open.Failed {
-		if _, err := awaitServices(ctx, w.tools, open.Services, 0); err != nil { // they may be starting; reportServicesStillDown checks them
+		// The services may still be starting. Only wait here: reportServicesStillDown checks them.
+		const noWatch = 0
+		if _, err := awaitServices(ctx, w.tools, open.Services, noWatch); err != nil {
 			w.note("%v", err)
 		}
 		return w.finishInstall(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))
@@ -479,7 +498,8 @@ func (w *worker) finishOpen(ctx context.Context) error {
 	return w.finishInstall(ctx, nil)
 }
 
-// packageError returns the part of errs that mentions a package, or else the first error.
+// packageError returns the part of errs that mentions a package, or else the first error. For nginx
+// and "cannot unpack curl; cannot configure nginx", that is "cannot configure nginx".
 func packageError(name string, errs ...error) string {
 	name, _ = patchspec.SplitID(name)
 	for _, err := range errs {

@@ -1,7 +1,8 @@
 package patch
 
-// With Like, the reference hosts decide what is installed. The baseline still decides
-// compliance, and what is rejected.
+// An operator can patch hosts "like" others, such as production like staging. Order.Like then has the
+// package versions of those reference hosts, for each platform, and this host updates its packages
+// to exactly those versions. The baseline still decides compliance, and what is rejected.
 
 import (
 	"context"
@@ -13,19 +14,21 @@ import (
 	"fleet/node/system/patchscan"
 )
 
-// loadReference selects the entry of Like for this host. If that fails, nothing is selected.
+// loadReference sets w.like to the entry of Order.Like for this host's platform.
 func (w *worker) loadReference(ctx context.Context) error {
 	if len(w.o.Like) == 0 {
 		return nil
 	}
 
+	// If a step below fails, this empty reference selects no updates. With nil, the baseline would select them.
 	w.like = new(patchspec.Reference)
 	packages, err := w.m.Installed(ctx)
 	if err != nil {
 		return err
 	}
 
-	like, err := patchspec.ParseReference(w.o.Like, patchspec.PlatformOf(w.product, patchspec.PackageLines(packages)))
+	platform := patchspec.PlatformOf(w.product, patchspec.PackageLines(packages))
+	like, err := patchspec.ParseReference(w.o.Like, platform)
 	if err != nil {
 		return err
 	}
@@ -42,14 +45,19 @@ func (w *worker) compareWithReference(f *patchscan.Found) {
 		return
 	}
 
-	// A version that the reference hosts have counts as requested.
+	// The package manager installs some versions only on request. One that the reference hosts
+	// have counts as requested.
 	for _, u := range f.OnRequest {
 		if want, ok := w.like.Of(u.Target); ok && u.SameVersion(want) {
 			f.Updates[u.ID()] = append(f.Updates[u.ID()], u)
 		}
 	}
 
-	var newer, unknown, gone []string
+	var (
+		newer   []string // packages that are newer here than on the reference hosts
+		unknown []string // packages that have an update, but are not on the reference hosts
+		gone    []string // packages whose reference version is no longer offered
+	)
 	for _, p := range f.Newest() {
 		id := p.ID()
 		want, ok := w.like.Of(p.Target)
@@ -66,14 +74,14 @@ func (w *worker) compareWithReference(f *patchscan.Found) {
 			newer = append(newer, id)
 		case order > 0 && !offered:
 			f.Updates[id] = append(f.Updates[id], patchscan.Update{Target: want, Hold: patchspec.UnavailableReason})
-			if !p.Held {
+			if !p.Held { // a held package would not be updated anyway
 				gone = append(gone, id)
 				w.failures[id] = fmt.Sprintf("no source or peer offers %s, the version on %s", want.Version, w.like.Hosts)
 			}
 		}
 	}
 
-	if w.found != nil { // only the first scan makes notes
+	if w.found != nil { // this is a rescan, and the first scan has made these notes
 		return
 	}
 	if len(gone) > 0 {

@@ -5,9 +5,10 @@ package patch
 // A patch is an update that the baseline or the order asks for. The package manager resolves patches
 // into steps, which include the dependencies and removals that they bring. resolve accepts a solution
 // only if every step is permitted. One patch without a solution must not block the others, so
-// feasible searches for a subset that has one.
+// selectFeasible searches for a subset that has one.
 //
-// In the worker, o is the order, r the report that is being built, and m the package manager.
+// In the worker, o is the order, r the report that is being built, and m the package manager. wu is
+// Windows Update, and is nil on other systems. found is the result of the last scan.
 
 import (
 	"cmp"
@@ -139,8 +140,8 @@ func (w *worker) planPatches(ctx context.Context) (*patchspec.Plan, []patchspec.
 	return plan, patches
 }
 
-// planner returns a try function for feasible. Each successful call overwrites plan.Steps, so the
-// plan ends up with the steps for the patches that feasible returns.
+// planner returns a try function for selectFeasible. Each successful call overwrites plan.Steps, so the
+// plan ends up with the steps for the patches that selectFeasible returns.
 func (w *worker) planner(ctx context.Context, plan *patchspec.Plan) func([]patchspec.Patch) error {
 	return func(some []patchspec.Patch) error {
 		_, steps, err := w.resolve(ctx, some)
@@ -295,7 +296,7 @@ func (w *worker) requestFor(patches []patchspec.Patch) (req pkgmanager.InstallRe
 }
 
 // checkStep checks one step against the baseline, the order, the reference hosts and the plan.
-// Like permit, it can set s.Reason.
+// asked is true if the step installs a requested version. For other steps, it can set s.Reason.
 func (w *worker) checkStep(s *patchspec.Step, asked bool) error {
 	if err := w.checkStepPolicy(s, asked); err != nil {
 		return err
@@ -308,9 +309,13 @@ func (w *worker) checkStep(s *patchspec.Step, asked bool) error {
 
 // checkNoneSkipped returns an error if the package manager has left a requested version out of steps.
 func (w *worker) checkNoneSkipped(ctx context.Context, req pkgmanager.InstallRequest, steps []patchspec.Step) error {
-	skipped := slices.DeleteFunc(slices.Clone(req.Install), func(t patchspec.Target) bool {
-		return slices.ContainsFunc(steps, func(s patchspec.Step) bool { return s.To != "" && s.Target().SameVersion(t) })
-	})
+	var skipped []patchspec.Target
+	for _, t := range req.Install {
+		installsTarget := func(s patchspec.Step) bool { return s.To != "" && s.Target().SameVersion(t) }
+		if !slices.ContainsFunc(steps, installsTarget) {
+			skipped = append(skipped, t)
+		}
+	}
 	if len(skipped) == 0 {
 		return nil
 	}
@@ -352,7 +357,7 @@ func (w *worker) checkStepPolicy(s *patchspec.Step, asked bool) error {
 	case w.keepsUpgradeOf(s.Name):
 		return fmt.Errorf("it would %s; to undo both, add %s to --only", s, t.Name)
 	case s.Action == patchspec.Downgrade && slices.ContainsFunc(w.earlierVersions(), t.SameVersion):
-		s.Reason = "dependency"
+		s.Reason = "dependency" // an undo may restore any version from before the undone run
 	case s.Action == patchspec.Downgrade:
 		return fmt.Errorf("it would %s, and patching never downgrades", s)
 	case s.To != "" && w.saved.onHold(t, w.found.Compare):
@@ -367,7 +372,7 @@ func (w *worker) checkStepPolicy(s *patchspec.Step, asked bool) error {
 	return nil
 }
 
-// checkRemovalPolicy is the part of permit for a step that removes a package.
+// checkRemovalPolicy is the part of checkStepPolicy for a step that removes a package.
 func (w *worker) checkRemovalPolicy(s *patchspec.Step) error {
 	t := s.Target()
 	addedByUndoneRun := slices.ContainsFunc(w.changesToUndo(), func(c patchspec.Change) bool { return c.From == "" && c.Name == s.Name })
