@@ -11,6 +11,11 @@ import (
 	"fleet/node/spec/patchspec"
 )
 
+// This file writes the host's history of package changes. A run (one installation) saves the list of
+// installed packages before it starts, and the history is derived from how that list has changed.
+// An upgrade of curl from 1 to 2 appears as two differences: "curl 1" is gone, and "curl 2" is added.
+
+// digest identifies a set of installed package versions.
 func digest(packages []patchspec.Package) string {
 	return fleet.Sum([]byte(strings.Join(patchspec.PackageLines(packages), "\n"))).String()
 }
@@ -37,6 +42,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 		gone = nil // sources stop listing superseded updates, but that is not a removal
 	}
 
+	// Record the planned steps, and cross off the differences that they explain.
 	at := now()
 	if open.Plan != nil {
 		for _, s := range open.Plan.Steps {
@@ -44,12 +50,14 @@ func (w *worker) record(ctx context.Context, open *Run) {
 			shouldHave := s.Action != patchspec.Remove
 			done := patchspec.HasInstalled(packages, t) == shouldHave
 			changed := slices.ContainsFunc(added, t.SameVersion) || slices.ContainsFunc(gone, t.SameVersion)
+			if done && !changed {
+				continue // the step was applied before this run, or is already recorded
+			}
+
 			if changed {
 				old := patchspec.Target{Name: t.Name, Arch: t.Arch, Version: s.From}
 				added = slices.DeleteFunc(added, t.SameVersion)
 				gone = slices.DeleteFunc(gone, old.SameVersion)
-			} else if done {
-				continue // the step was applied before this run, or is already recorded
 			}
 			w.recordStep(open, s, at, done)
 		}
@@ -61,11 +69,12 @@ func (w *worker) record(ctx context.Context, open *Run) {
 			s.Reason = "not in the plan"
 			w.note("changed during the installation, but not in the plan: %s", s)
 		}
-		w.recordStep(open, s, at, true)
+		const done = true // the package database shows it
+		w.recordStep(open, s, at, done)
 	}
 }
 
-// recordStep adds one step of a run to the host's history.
+// recordStep adds one step of a run to the host's history, as a failure unless done is set.
 func (w *worker) recordStep(open *Run, s patchspec.Step, at time.Time, done bool) {
 	c := patchspec.Change{
 		At:      at,
@@ -87,11 +96,14 @@ func (w *worker) recordStep(open *Run, s patchspec.Step, at time.Time, done bool
 	w.saved.Changes = append(w.saved.Changes, c)
 }
 
-// recordReboot completes the changes of a run that is ending. Until then they are not
-// reported, so that each is reported in one form only.
+// recordReboot notes in each change of a run that is ending whether a reboot followed it. A change
+// without that note is incomplete and is not reported yet, so a reported change is never amended.
 func (w *worker) recordReboot(open *Run) {
 	rebooted := open.Restarts && !w.tools.Booted().Before(open.Began)
-	w.r.Rebooted = rebooted && open.Order.Command == w.o.Command
+
+	// The worker may be cleaning up an earlier command's run, whose reboot is not its own to report.
+	ownRun := open.Order.Command == w.o.Command
+	w.r.Rebooted = rebooted && ownRun
 
 	for i := range w.saved.Changes {
 		c := &w.saved.Changes[i]

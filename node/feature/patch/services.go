@@ -12,6 +12,11 @@ import (
 	"fleet/node/system/service"
 )
 
+// This file checks that the services that ran before an installation still run after it.
+//
+// A service that is down is described as in the report, with systemd's SubState: "nginx.service
+// (failed)" if systemd has given up on it, or "nginx.service (dead)" if it is merely stopped.
+
 func serviceClient(t *pkgtool.Tools) service.Client {
 	return func(ctx context.Context, program string, args ...string) (string, error) {
 		return t.Read(ctx, append([]string{program}, args...)...)
@@ -45,7 +50,7 @@ func awaitServices(ctx context.Context, t *pkgtool.Tools, names []string, stable
 
 	deadline := time.Now().Add(serviceStart + stableFor)
 	var healthySince time.Time // since when all services have been running
-	before := map[string]string{}
+	previousRestarts := map[string]string{}
 	for {
 		var restarts map[string]string
 		stopped, restarts, err = stoppedServices(ctx, t, names)
@@ -55,11 +60,11 @@ func awaitServices(ctx context.Context, t *pkgtool.Tools, names []string, stable
 
 		// A service in a crash loop can be running at every poll, so compare its restart count.
 		for name, n := range restarts {
-			if old, ok := before[name]; ok && old != n {
+			if old, ok := previousRestarts[name]; ok && old != n {
 				stopped = append(stopped, name+" (keeps restarting)")
 			}
 		}
-		before = restarts
+		previousRestarts = restarts
 
 		now := time.Now()
 		switch {
@@ -97,13 +102,15 @@ func stoppedServices(
 		return nil, nil, err
 	}
 
-	var sockets []string
+	// An inactive service may only be waiting for its socket or timer, so look those up too. If that
+	// fails, the error is returned beside the services that appear to be down.
+	var triggerNames []string
 	for _, u := range units {
 		if u["ActiveState"] == "inactive" {
-			sockets = append(sockets, strings.Fields(u["TriggeredBy"])...)
+			triggerNames = append(triggerNames, strings.Fields(u["TriggeredBy"])...)
 		}
 	}
-	triggers, err := showUnits(ctx, t, sockets)
+	triggers, triggersErr := showUnits(ctx, t, triggerNames)
 
 	restarts = map[string]string{}
 	for name, u := range units {
@@ -112,7 +119,7 @@ func stoppedServices(
 			stopped = append(stopped, fmt.Sprintf("%s (%s)", name, u["SubState"]))
 		}
 	}
-	return stopped, restarts, err
+	return stopped, restarts, triggersErr
 }
 
 // serviceDown reports whether a service that was running before should be running, and is not.
@@ -122,7 +129,7 @@ func serviceDown(u service.Unit, triggers map[string]service.Unit) bool {
 		return u["SubState"] == "exited" && u["Type"] == "forking"
 	}
 	if u["ActiveState"] != "inactive" {
-		return true
+		return true // it has failed, or is between two states
 	}
 
 	// D-Bus starts its services on demand, and a transient or removed unit does not come back.
@@ -138,7 +145,7 @@ func serviceDown(u service.Unit, triggers map[string]service.Unit) bool {
 		return true // another service took it down
 	}
 	if enabled && !exitedWhenIdle {
-		return true
+		return true // it is meant to run from boot, even if it also has a socket or timer
 	}
 
 	for _, name := range strings.Fields(u["TriggeredBy"]) {
@@ -149,6 +156,7 @@ func serviceDown(u service.Unit, triggers map[string]service.Unit) bool {
 	return true
 }
 
+// serviceNames returns the NAME of each "NAME (STATE)".
 func serviceNames(stopped []string) (names []string) {
 	for _, s := range stopped {
 		name, _, _ := strings.Cut(s, " ")
@@ -159,19 +167,21 @@ func serviceNames(stopped []string) (names []string) {
 
 // stillFailing returns the services of a report that are still down, unless an operator has
 // reset, stopped or disabled them.
-func stillFailing(ctx context.Context, t *pkgtool.Tools, stopped []string) []string {
-	still, _, err := stoppedServices(ctx, t, serviceNames(stopped))
-	units, unread := showUnits(ctx, t, serviceNames(still))
-	if err != nil || unread != nil {
-		return stopped // nothing better is known
+func stillFailing(ctx context.Context, t *pkgtool.Tools, reported []string) []string {
+	down, _, downErr := stoppedServices(ctx, t, serviceNames(reported))
+	units, unitsErr := showUnits(ctx, t, serviceNames(down))
+	if downErr != nil || unitsErr != nil {
+		return reported // nothing better is known
 	}
 
-	return slices.DeleteFunc(still, func(s string) bool {
-		name, dead := strings.CutSuffix(s, " (dead)")
+	// Resetting or stopping a service makes it "dead". So a dead service still counts only if the
+	// report already had it in that state, and it is enabled.
+	return slices.DeleteFunc(down, func(entry string) bool {
+		name, dead := strings.CutSuffix(entry, " (dead)")
 		if !dead {
 			return false
 		}
-		stoppedSince := !slices.Contains(stopped, s) // the report has it in another state
-		return stoppedSince || units[name]["UnitFileState"] != "enabled"
+		stoppedSinceReport := !slices.Contains(reported, entry)
+		return stoppedSinceReport || units[name]["UnitFileState"] != "enabled"
 	})
 }

@@ -23,6 +23,13 @@ import (
 
 // This file reports to the leader the progress of an installation, and any problems that the
 // last one left.
+//
+// Such a problem is kept as text in Saved.Trouble, and marks the host as unfit for service. The host
+// has not shown that it has recovered while any of these is set:
+//
+//   - Saved.Open, an installation that has not finished.
+//   - Saved.Health, a health script that has not passed yet.
+//   - Saved.Unchecked, the services that ran before a failed installation and are yet to be checked.
 
 // stallTime is how long a package manager may produce no output before it is reported as stalled.
 const stallTime = 5 * time.Minute
@@ -85,12 +92,14 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 
 	resp := &rpc.PatchStateResponse{Trouble: s.Trouble}
 	resp.Waiting, _ = p.host.Pending(req.Command)
+
+	// The saved trouble may be outdated, so check its services again. An error counts as down.
 	if s.Last != nil && s.Trouble != "" {
 		stopped, _, err := stoppedServices(ctx, new(pkgtool.Tools), serviceNames(s.Last.Stopped))
 		resp.ServiceDown = err != nil || len(stopped) > 0
 	}
 
-	limit := stallTime
+	stallLimit := stallTime
 	switch open := s.Open; {
 	case open != nil && open.Failed:
 		resp.Drained = true
@@ -99,14 +108,14 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 		resp.Drained = open.Drained
 		resp.Trouble = "its installation has not finished"
 		if open.Order.Timeout != 0 {
-			limit = min(limit, open.Order.Timeout)
+			stallLimit = min(stallLimit, open.Order.Timeout)
 		}
 	case s.onlyServicesDown() && !resp.ServiceDown:
 		resp.Trouble = "" // they have recovered, so do not wait for the next scan
 	}
 
 	if runtime.GOOS != "windows" { // Windows Update is silent for hours
-		resp.Stalled = describeStall(p.dir(), limit)
+		resp.Stalled = describeStall(p.dir(), stallLimit)
 	}
 	resp.Trouble = fmt.Sprintf("%.300s", resp.Trouble)
 	return resp, nil
@@ -121,12 +130,14 @@ func (s *Saved) onlyServicesDown() bool {
 }
 
 // servicesLeftDown returns the services that are down since an installation that has ended.
+// Even with an error, it returns those that it could find.
 func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
 	var reported []string
 	if w.saved.Last != nil {
 		reported = w.saved.Last.Stopped
 	}
 
+	// A service that the last or the current report lists has been checked already.
 	known := serviceNames(slices.Concat(reported, w.r.Stopped))
 	unchecked := slices.DeleteFunc(slices.Clone(w.saved.Unchecked), func(name string) bool { return slices.Contains(known, name) })
 	down, _, err := stoppedServices(ctx, w.tools, unchecked)
@@ -136,14 +147,16 @@ func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
 // reportServicesStillDown adds the services that earlier installations left down to the report.
 // Otherwise a canary would pass on its second run, with nothing to install.
 func (w *worker) reportServicesStillDown(ctx context.Context) {
-	last, cancel := w.cleanupContext(ctx)
+	cleanupCtx, cancel := w.cleanupContext(ctx)
 	defer cancel()
 
-	down, err := w.servicesLeftDown(last)
+	down, err := w.servicesLeftDown(cleanupCtx)
 	w.r.Stopped = textlist.Union(w.r.Stopped, down)
 	if err != nil {
 		w.r.Error = cmp.Or(w.r.Error, "cannot check the services: "+err.Error())
 	}
+
+	// After an error or an interruption, the next order must check these services again.
 	if w.r.Error == "" && ctx.Err() == nil {
 		w.saved.Unchecked = nil
 	}
@@ -162,15 +175,27 @@ func (w *worker) updateTroubleState(ctx context.Context) {
 		}
 	}
 
-	checksPending := s.Health != nil || s.Open != nil || s.Unchecked != nil
-	switch {
-	case w.touched:
+	if w.touched { // this order took the host out of service or found it unhealthy, so its result decides
 		s.Trouble = w.r.Problem()
-	case s.Trouble == "" || w.found == nil || checksPending:
-		// There is nothing to clear, or no evidence of recovery.
-	case len(w.r.Stopped) > 0:
+		return
+	}
+	if s.Trouble == "" {
+		return
+	}
+
+	// Earlier trouble stays as it is without evidence of a recovery.
+	scanned := w.found != nil
+	checksPending := s.Health != nil || s.Open != nil || s.Unchecked != nil
+	if !scanned || checksPending {
+		return
+	}
+
+	if len(w.r.Stopped) > 0 {
 		s.Trouble = patchspec.ServicesDown + strings.Join(w.r.Stopped, ", ")
-	case !slices.ContainsFunc(w.found.Packages, func(p patchspec.Package) bool { return p.Broken != "" }):
+		return
+	}
+	hasBrokenPackage := slices.ContainsFunc(w.found.Packages, func(p patchspec.Package) bool { return p.Broken != "" })
+	if !hasBrokenPackage {
 		s.Trouble = ""
 	}
 }

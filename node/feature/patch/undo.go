@@ -17,6 +17,9 @@ import (
 // An undo is an installation that restores the package versions from before earlier patch
 // commands. The versions that it reverts stay on hold until they are released.
 //
+// It works from the host's history, in which each change has the versions From and To. From is empty
+// if the run added the package, and To is empty if the run removed it.
+//
 // Order.UndoOnly limits an undo to some packages. The other upgrades may be security fixes, so they
 // are never reverted, not even as dependencies.
 
@@ -32,6 +35,7 @@ func (w *worker) releaseHolds() {
 	}
 }
 
+// hold blocks updates of a package to versions up to t's. It never lowers an existing hold.
 func (w *worker) hold(t patchspec.Target) {
 	if w.saved.Undone == nil {
 		w.saved.Undone = map[string]string{}
@@ -50,7 +54,8 @@ func (s *Saved) onHold(t patchspec.Target, compare func(a, b string) int) bool {
 // markHolds marks the updates that are on hold. Order.Hold can list versions for other
 // distributions, so entries that are not available to this host are ignored.
 func (w *worker) markHolds(f *patchscan.Found) {
-	for _, t := range patchspec.TargetsWithout(w.o.Hold, nil) {
+	requested := patchspec.TargetsWithout(w.o.Hold, nil) // parses the entries, and excludes none
+	for _, t := range requested {
 		if slices.ContainsFunc(f.Updates[t.ID()], func(u patchscan.Update) bool { return u.SameVersion(t) }) {
 			w.hold(t)
 		}
@@ -125,18 +130,21 @@ func (w *worker) selectDowngrades(plan *patchspec.Plan) (wanted []patchspec.Patc
 	for _, c := range w.changesToUndo() {
 		old := patchspec.Step{Name: c.Name, To: c.From}.Target()
 		added := patchspec.Step{Name: c.Name, To: c.To}.Target()
+		runAdded := c.From == ""
+		runRemoved := c.To == ""
 		selected := w.isSelected(c)
-		if selected && c.To != "" {
+		if selected && !runRemoved {
 			w.hold(added)
 			w.r.Held = append(w.r.Held, added.Line())
 		}
 
 		present := slices.ContainsFunc(w.found.Packages, func(p patchspec.Package) bool { return p.SameVersion(added) })
 		switch {
-		case patchspec.HasInstalled(w.found.Packages, old), c.From == "" && !present:
+		case patchspec.HasInstalled(w.found.Packages, old), runAdded && !present:
 			// The package is already as it was before the run.
-		case c.From == "" && !bootCritical(added.Name):
-			// It is listed even if it is not selected, because findFileTakeovers must check it.
+		case runAdded && !bootCritical(added.Name):
+			// An added package stays installed. It is listed even if it is not selected, because
+			// findFileTakeovers must check it.
 			plan.Added = append(plan.Added, patchspec.Step{
 				Action: patchspec.Keep,
 				Name:   c.Name,
@@ -145,9 +153,9 @@ func (w *worker) selectDowngrades(plan *patchspec.Plan) (wanted []patchspec.Patc
 			})
 		case !selected:
 			// The change stays.
-		case c.To == "":
+		case runRemoved:
 			keepInPlan(plan, patchspec.Step{Name: c.Name, To: c.From}, "the run removed it; install it again by hand")
-		case c.From == "":
+		case runAdded:
 			keepInPlan(plan, patchspec.Step{Name: c.Name, From: c.To}, "a new kernel or boot package is not removed; boot the earlier one")
 		case !present:
 			keepInPlan(plan, patchspec.Step{Name: c.Name, From: c.To, To: c.From}, "it has changed since the run")
@@ -188,6 +196,8 @@ func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Pat
 			delete(w.failures, p.Name)
 		}
 	}
+
+	// An added package that the plan changes after all is no longer listed as staying.
 	plan.Added = slices.DeleteFunc(plan.Added, func(added patchspec.Step) bool { return plan.Changes(added.Name) })
 	return plan, patches
 }
@@ -201,8 +211,12 @@ func (w *worker) mayHaveForgottenChanges() bool {
 	return len(w.changesToUndo()) == 0 || slices.Contains(w.o.Undo, w.saved.Changes[0].Command)
 }
 
-// findFileTakeovers explains, by package, the downgrades that dpkg would report as done without restoring
-// all files, because an added package that stays has taken them over.
+// findFileTakeovers returns the downgrades that would not restore all their files, as a reason for
+// each package name.
+//
+// Suppose that version 2 of foo moved files to a new package, foo-data, which therefore declares
+// "Replaces: foo (<< 2)". While foo-data is installed, dpkg downgrades foo without those files,
+// and still reports success.
 func (w *worker) findFileTakeovers(ctx context.Context, plan *patchspec.Plan) map[string]string {
 	taken := map[string]string{}
 	if !definition.UsesApt(w.baseline.OperatingSystem) {
@@ -214,6 +228,7 @@ func (w *worker) findFileTakeovers(ctx context.Context, plan *patchspec.Plan) ma
 			continue
 		}
 
+		// If the query fails, any downgrade could be affected, so the loop rules out all of them.
 		replaces, err := pkgmanager.DebReplaces(ctx, w.tools, added.Target())
 		for _, s := range plan.Steps {
 			if s.Action != patchspec.Downgrade {
@@ -235,15 +250,18 @@ func (w *worker) undoProblem() error {
 		return nil
 	}
 	for _, s := range w.r.Plan.Steps {
-		if s.Action == patchspec.Downgrade && !patchspec.HasInstalled(w.found.Packages, s.Target()) {
-			why := cmp.Or(w.failures[s.Name], "not completed")
-			for _, added := range w.r.Plan.Added {
-				if strings.Contains(why, "also in package "+added.Target().Name+" ") {
-					why += "; the run added that package, so remove it and undo again"
-				}
-			}
-			return fmt.Errorf("cannot %s: %s", s, why)
+		if s.Action != patchspec.Downgrade || patchspec.HasInstalled(w.found.Packages, s.Target()) {
+			continue
 		}
+
+		// dpkg reports a conflict as "trying to overwrite FILE, which is also in package NAME VERSION".
+		why := cmp.Or(w.failures[s.Name], "not completed")
+		for _, added := range w.r.Plan.Added {
+			if strings.Contains(why, "also in package "+added.Target().Name+" ") {
+				why += "; the run added that package, so remove it and undo again"
+			}
+		}
+		return fmt.Errorf("cannot %s: %s", s, why)
 	}
 	return nil
 }

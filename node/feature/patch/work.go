@@ -1,5 +1,12 @@
 package patch
 
+// The agent patches a host through a separate worker process. It writes an Order to a file, and the
+// worker executes that order and prints a report.
+//
+// An installation can outlive its worker, as when the host reboots. Until it ends, it is kept on disk
+// as the "open run". The same command then resumes it, or a later order cleans it up. A Finish order
+// exists only for that cleanup.
+
 import (
 	"cmp"
 	"context"
@@ -104,6 +111,7 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 		agent.permitted = newPermitRequester(dir)
 	}
 
+	// working ends when ctx does, but with errStopped as its cause.
 	working, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	unregister := context.AfterFunc(ctx, func() { stop(errStopped) })
 	defer unregister()
@@ -192,7 +200,8 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 
 	w.reportServicesStillDown(ctx)
 	if !w.o.Preview {
-		// This precedes the next step, so that a failing source does not take the host out of service.
+		// The trouble state is derived from r.Error. Update it before unknown compliance becomes an
+		// error below, so that a failing source does not take the host out of service.
 		w.updateTroubleState(ctx)
 	}
 	if failure == nil && w.needsEvidence() {
@@ -260,6 +269,7 @@ func holdsLock(dir, command string) bool {
 	return string(pkgtool.ReadSmall(filepath.Join(dir, holderFile))) == command && lockHeld(dir)
 }
 
+// lockHeld tests the patch lock by taking it for a moment. An error counts as not held.
 func lockHeld(dir string) bool {
 	release, free, err := lock(filepath.Join(dir, lockFile))
 	if free {
@@ -412,19 +422,10 @@ func (w *worker) scan(ctx context.Context) error {
 		}
 	}
 
-	var doubts []string
-	if w.saved.Refresh != "" && w.o.Snapshot != nil {
-		doubts = append(doubts, "cannot read all package sources: "+w.saved.Refresh)
-	} else if w.saved.Refresh != "" {
-		doubts = append(doubts, "cannot refresh the package sources; fix or disable the failing source, then scan again: "+w.saved.Refresh)
-	}
-
+	refreshProblem := w.describeRefreshFailure()
 	f, err := w.m.Inspect(ctx)
 	if err != nil {
-		w.r.Unknown = err.Error()
-		if len(doubts) > 0 {
-			w.r.Unknown = doubts[0] // the failed refresh is the likely cause
-		}
+		w.r.Unknown = cmp.Or(refreshProblem, err.Error()) // a failed refresh is the likely cause
 		return errors.New(w.r.Unknown)
 	}
 	w.compareWithReference(f)
@@ -439,17 +440,48 @@ func (w *worker) scan(ctx context.Context) error {
 		return err
 	}
 	w.saved.Seen.Learn(w.o.FirstSeen)
-	w.saved.Fixes = f.Recall(w.saved.Fixes, w.o.Snapshot != nil)
+	usesSnapshot := w.o.Snapshot != nil
+	w.saved.Fixes = f.Recall(w.saved.Fixes, usesSnapshot)
 	if err := w.addCVEFixes(f); err != nil {
 		return err
 	}
-	w.due = f.Decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
 
-	if len(doubts) == 0 { // after a failed refresh, further doubts would only be symptoms of that failure
+	// Decide fills in the report's patches, and returns when the next waiting update is approved.
+	w.due = f.Decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
+	w.reportDoubts(f, refreshProblem)
+
+	w.r.Reboot, w.r.Restart = rebootReasons(w.tools.Path("/"), f)
+	w.markPending()
+	w.r.Merge = unmergedConfigFiles(w.tools.Path("/etc"))
+	w.markDrained()
+	return nil
+}
+
+// describeRefreshFailure returns why the last download of the package lists failed, or "".
+func (w *worker) describeRefreshFailure() string {
+	switch {
+	case w.saved.Refresh == "":
+		return ""
+	case w.o.Snapshot != nil:
+		return "cannot read all package sources: " + w.saved.Refresh
+	}
+	return "cannot refresh the package sources; fix or disable the failing source, then scan again: " + w.saved.Refresh
+}
+
+// reportDoubts adds the reasons why a scan may have missed updates to the report. With any such
+// doubt, the host's compliance is unknown.
+func (w *worker) reportDoubts(f *patchscan.Found, refreshProblem string) {
+	refreshFailed := refreshProblem != ""
+	var doubts []string
+	if refreshFailed {
+		doubts = []string{refreshProblem} // the scan's own doubts would only be symptoms of this
+	} else {
 		doubts = f.Doubts(w.baseline, w.note)
 	}
+
+	// A patch that seems unavailable may be in a source that could not be read.
 	for i, p := range w.r.Patches {
-		if p.Reason == patchspec.UnavailableReason && w.saved.Refresh != "" {
+		if p.Reason == patchspec.UnavailableReason && refreshFailed {
 			w.r.Patches[i].Reason = patchspec.SourcesUnreadReason
 		}
 	}
@@ -462,14 +494,9 @@ func (w *worker) scan(ctx context.Context) error {
 		doubts = append(doubts, why)
 	}
 	w.r.Unknown = strings.Join(doubts, "; ")
-
-	w.r.Reboot, w.r.Restart = rebootReasons(w.tools.Path("/"), f)
-	w.markPending()
-	w.r.Merge = unmergedConfigFiles(w.tools.Path("/etc"))
-	w.markDrained()
-	return nil
 }
 
+// markDrained reports a host that its --before script took out of service, and that is not back yet.
 func (w *worker) markDrained() {
 	if open := w.saved.Open; open != nil && open.Drained {
 		w.r.Drained = "the --after script has not succeeded since " + open.Began.Format(time.RFC3339)
@@ -503,7 +530,8 @@ func (w *worker) markPending() {
 		})
 		w.r.Counts[patchspec.PendingReboot]++
 
-		// The report does not list this package, so it is unknown which of the two counts has it.
+		// The scan counted this package as Installed or InstalledOther, and it must not count twice.
+		// The report does not list it, so it is unknown which of the two counts has it.
 		if w.r.Counts[patchspec.Installed] > 0 {
 			w.r.Counts[patchspec.Installed]--
 		} else {

@@ -22,6 +22,9 @@ import (
 //
 // The targets of a staged command wait until the leader releases them, and their invocations
 // record that. The targets of any other command start as soon as they receive it.
+//
+// A cluster is broken if a member is unfit for service. Its other members may then wait for a long
+// time, so they are marked in Gate.blocked, and the hosts behind them go ahead.
 
 // votersCluster is the implicit cluster of the voters. No label can have this value.
 const votersCluster = "\x00"
@@ -99,6 +102,9 @@ type decision struct {
 
 // Apart returns a function that reports whether a target must wait, or nil if none must. When
 // the function returns false, it gives that host its turn.
+//
+// Only a command that disrupts its hosts, by patching or rebooting them, needs turns in their
+// clusters. Any other command with Turns set just waits while its own host is being disrupted.
 func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) bool {
 	v := g.host.Store().View
 	disrupts := g.disrupts(v, c)
@@ -111,14 +117,16 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 	d := g.newDecision(v, c)
 	return func(id fleet.NodeID) (held bool) {
 		blocker := ""
-		if other := d.installing[id]; other != "" && other != c.ID {
+		other := d.installing[id]
+		switch {
+		case other != "" && other != c.ID: // another command has started on this host
 			activity := "installing patches"
 			if isRebootCommand(v.Command(other)) {
 				activity = "rebooting this host"
 			}
 			held = true
 			blocker = fmt.Sprintf("command %s, which is %s", other, activity)
-		} else if disrupts {
+		case disrupts:
 			held, blocker = d.requestTurn(ctx, id)
 		}
 		g.setWait(target{c.ID, id}, blocker)
@@ -250,6 +258,7 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 // have. Its results are those of requestTurn.
 func (d *decision) isBlockedByMember(id fleet.NodeID) (held bool, blocker string) {
 	for _, cluster := range d.clusters(id) {
+		// The member ahead is the one that has started, or else the first one that may have.
 		first := d.first[cluster]
 		member := cmp.Or(d.busy[cluster], first.node)
 		if member == "" || member == id {
@@ -260,7 +269,7 @@ func (d *decision) isBlockedByMember(id fleet.NodeID) (held bool, blocker string
 		row := target{command, member}.row(d.v)
 		switch {
 		case command == d.c.ID:
-			return true, ""
+			return true, "" // the command's normal order
 		case row != nil && row.State.Cancelling():
 			return true, fmt.Sprintf("%s: it has not confirmed the cancellation of command %s", member, command)
 		case d.installing[member] == "":
@@ -278,8 +287,11 @@ func (d *decision) isBlockedByMember(id fleet.NodeID) (held bool, blocker string
 // The caller holds d.mu.
 func (d *decision) giveTurn(t target) bool {
 	clusters := d.clusters(t.node)
+
+	// An association can also get a turn, to drain a host (drain.go). If one did since this decision
+	// began, a member that reported itself in service may no longer be.
 	if len(clusters) > 0 && d.drainTurnsSeen != d.drainTurns {
-		return false // the answers of the members may be outdated
+		return false
 	}
 	for _, cluster := range clusters {
 		if holder := d.given[cluster].holder(d.v); holder != "" && holder != t.node {

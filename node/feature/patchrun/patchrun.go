@@ -1,5 +1,10 @@
 // Package patchrun groups the commands that install patches into runs, and gives each host's
 // outcome. It only reads a voter's state.
+//
+// There are two kinds of run. In an execution, such as a maintenance window, the voters send the
+// commands and record them as its steps. In a client's rollout, an operator's client sends them one
+// after another, and each later command names the first. That link is only the sender's claim, so
+// FirstCommand checks it.
 package patchrun
 
 import (
@@ -27,15 +32,20 @@ func FirstCommand(v state.View, c *fleet.Command) *fleet.Command {
 	case first.Created > c.Created || patchwire.PositionOf(first).Run != "":
 		return c // the run does not begin there
 	case first.PatchRun != nil && c.PatchRun == nil:
-		return c // the comment is a copy, as in a rerun by an older client
+		// Older clients put the link in the command's comment instead of PatchRun. One client uses one
+		// form for a whole run, so c has only copied the comment, as in a rerun by an older client.
+		return c
 	case !engine.IsPatchInstall(v, first) || !engine.IsPatchInstall(v, c):
 		return c
 	}
 	return first
 }
 
-// hostsWithoutCommand returns the hosts of a client's rollout that have no command. Their patch status becomes
-// unknown, so a host counts only if the sender was permitted to patch it.
+// hostsWithoutCommand returns the hosts of a client's rollout that have no command. The first command
+// lists them: those that the client meant to patch later, which get outcome, and those that were offline.
+//
+// Being listed makes a host's patch status unknown, and the sender could list any host. So a host
+// counts only if the sender was permitted to patch it.
 func (r *Run) hostsWithoutCommand(v state.View, outcome string) (all []fleet.PatchRunHost) {
 	first := r.Commands[0]
 	sender, err := originalSender(v, first)
@@ -130,11 +140,14 @@ func Since(v state.View, stamp int64) []*Run {
 // runOfExecution returns nil if an execution is not a patch run.
 func runOfExecution(v state.View, e *state.Execution) *Run {
 	unapproved := e.Role != "" && e.Approved == nil
-	if e.Sequence == 0 || e.Status == fleet.ExecutionSkipped || unapproved {
+	pending := e.Sequence == 0
+	if pending || e.Status == fleet.ExecutionSkipped || unapproved {
 		return nil
 	}
 
-	r := &Run{ID: e.ID, Execution: e, Started: min(cmp.Or(e.Started, e.Due), e.Stamp)}
+	// The run started at the earliest time that the execution or one of its commands records.
+	startedOrDue := cmp.Or(e.Started, e.Due)
+	r := &Run{ID: e.ID, Execution: e, Started: min(startedOrDue, e.Stamp)}
 	if !e.Open() {
 		r.Ended = e.Stamp
 	}
@@ -158,6 +171,7 @@ func runOfExecution(v state.View, e *state.Execution) *Run {
 // rows reads the rows of a command, which may be archived.
 func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation, error)) (all []fleet.PatchRunHost) {
 	for _, c := range r.Commands {
+		// Unreadable results do not fail the listing. They make the outcome of the targets unknown.
 		found, err := rows(c)
 		for i := range found {
 			all = append(all, hostOf(v, c, &found[i]))
@@ -188,6 +202,8 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 		}
 	}
 
+	// A run leaves out the hosts that its owner may not use. They are listed only if the owner used
+	// to be permitted on some of them.
 	if left := r.Execution.LeftOut; left != nil && left.Dropped {
 		cause := "it is outside the roles of the owner, " + string(r.Execution.Owner)
 		for _, id := range left.Hosts {
@@ -209,6 +225,7 @@ func (r *Run) Expired(v state.View) bool {
 	})
 }
 
+// hostOf returns the outcome of one target of c, whose invocation is row.
 func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRunHost {
 	id := c.Targets[row.Index]
 	h := fleet.PatchRunHost{
@@ -219,6 +236,8 @@ func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRu
 		Warning:    v.ConditionValue(state.InvocationKey(state.PatchRiskPrefix, c.ID, id)),
 	}
 
+	// Only the host's current drain state is known. If it is installing, but not for this command,
+	// the drain belongs to another run.
 	current := v.PatchHost(id)
 	laterRunInstalls := current.Kind == state.PatchInstalling && h.Outcome != fleet.PatchRunning
 	h.Drained = current.Drained && !laterRunInstalls
@@ -235,7 +254,13 @@ func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRu
 		h.Canary = remark.Canary
 		h.Rebooted = remark.Rebooted
 		h.Cause = fleet.PatchRemark{Unmatched: remark.Unmatched, Left: remark.Left}.String()
-	} else if h.Outcome == fleet.PatchOffline && h.Cause != row.Reason { // the leader delayed the host's start
+		return h
+	}
+
+	// Reason differs from the row's own reason only if the leader recorded a delay. The delivery then
+	// timed out because the host was held back, and not because it was offline.
+	delayedByLeader := h.Cause != row.Reason
+	if h.Outcome == fleet.PatchOffline && delayedByLeader {
 		h.Outcome = fleet.PatchNotStarted
 	}
 	return h
