@@ -2,6 +2,18 @@ package accounts
 
 // Where sshd looks for a user's keys, and which files it accepts. The configuration is read
 // directly: "sshd -T" is slow, and fails on a host where sshd has not started yet.
+//
+// A setting can be global, or in a Match block that applies to some connections. For the user alice:
+//
+//	AuthorizedKeysFile .ssh/authorized_keys  # matchGlobal
+//	Match Address 10.0.0.0/8
+//	    AuthorizedKeysFile /etc/ssh/internal # matchSometimes
+//	Match User bob
+//	    AuthorizedKeysFile /etc/ssh/bob      # matchNever
+//	Match User alice
+//	    AuthorizedKeysFile /etc/ssh/alice    # matchAlways, and personal
+//
+// sshd uses the value of the first block that matches, or else the first global one.
 
 import (
 	"cmp"
@@ -65,7 +77,7 @@ func (db Database) readSSHDConfig(ctx context.Context, s *converge.Step, user st
 // parse reads one file. For an included file, outer is the scope of the Include line.
 func (c *sshdConfig) parse(text string, outer, depth int) {
 	scope := outer
-	personal := false
+	personal := false // the current block is exactly "Match User NAME", for this user
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		end := strings.IndexAny(line, " \t=")
@@ -76,24 +88,35 @@ func (c *sshdConfig) parse(text string, outer, depth int) {
 
 		switch strings.ToLower(line[:end]) {
 		case "match":
+			// "Match User=alice" and "Match User alice" both become {"User", "alice"}.
 			criteria := strings.Fields(strings.ReplaceAll(strings.Join(args, " "), "=", " "))
 			scope = min(outer, c.match(criteria))
 			personal = strings.EqualFold(strings.Join(criteria, " "), "user "+c.user)
 		case "strictmodes":
 			c.strictModes = cmp.Or(c.strictModes, strings.ToLower(strings.Join(args, "")))
 		case "authorizedkeysfile":
-			// The first value that applies wins. Among conditional blocks, that can be any of them.
-			mayBeFirst := c.files[scope] == nil || scope == matchSometimes
-			if c.files[matchAlways] == nil && mayBeFirst {
-				c.files[scope] = append(c.files[scope], args...)
-				c.personal = personal && scope == matchAlways
-			}
+			c.addKeysSetting(args, scope, personal)
 		case "include":
 			if depth < maxIncludeDepth {
 				c.include(args, scope, depth+1)
 			}
 		}
 	}
+}
+
+// addKeysSetting records the files of an AuthorizedKeysFile line, unless an earlier line overrides it.
+func (c *sshdConfig) addKeysSetting(files []string, scope int, personal bool) {
+	if c.files[matchAlways] != nil {
+		return // an earlier block decides for all remaining connections
+	}
+
+	// The first line of a scope wins. But each conditional block can be the first to match some
+	// connection, so the files of all of them count.
+	if c.files[scope] != nil && scope != matchSometimes {
+		return
+	}
+	c.files[scope] = append(c.files[scope], files...)
+	c.personal = personal && scope == matchAlways
 }
 
 // sshdWord matches one argument. Double quotes protect spaces.
@@ -128,7 +151,7 @@ func (c *sshdConfig) include(patterns []string, scope, depth int) {
 	}
 }
 
-// match returns the scope of a Match block.
+// match returns the scope of a Match block. criteria has pairs of a keyword and its patterns.
 func (c *sshdConfig) match(criteria []string) int {
 	scope := matchAlways
 	for ; len(criteria) > 1; criteria = criteria[2:] { // "all" has no argument
@@ -141,13 +164,15 @@ func (c *sshdConfig) match(criteria []string) int {
 			if !matchesPatterns(criteria[1], c.groups()...) {
 				return matchNever
 			}
-		default:
+		default: // such as Address, which depends on the connection
 			scope = matchSometimes
 		}
 	}
 	return scope
 }
 
+// matchesPatterns reports whether one of names matches a list such as "dev*,!devops". A match of a
+// negated pattern overrides all others.
 func matchesPatterns(list string, names ...string) (found bool) {
 	for pattern := range strings.SplitSeq(list, ",") {
 		pattern, negated := strings.CutPrefix(pattern, "!")
@@ -206,6 +231,8 @@ func (c *sshdConfig) keyFiles(account []string) (primary string, others, shared 
 			continue
 		}
 
+		// A file is the user's own if its path is relative to their home directory, has a token such
+		// as %u, or is set for this user alone.
 		alwaysRead := i < len(always)
 		hasToken := strings.Contains(strings.ReplaceAll(pattern, "%%", ""), "%")
 		perUser := !filepath.IsAbs(pattern) || hasToken || (alwaysRead && c.personal)
@@ -214,6 +241,7 @@ func (c *sshdConfig) keyFiles(account []string) (primary string, others, shared 
 			continue
 		}
 
+		// The primary file is the default one if it is always read, or else the first that is.
 		others = append(others, path)
 		isDefault := path == filepath.Join(home, ".ssh/authorized_keys")
 		if alwaysRead && (primary == "" || isDefault) {
@@ -282,6 +310,7 @@ func (c *sshdConfig) trustsGroup(gid string) bool {
 		return false
 	}
 
+	// The group's record omits the accounts that have it as their primary group.
 	members := strings.Fields(group[fieldMembers])
 	for line := range strings.Lines(string(passwd)) {
 		if account := findRecord(line, fieldGID, gid); account != nil {

@@ -1,6 +1,10 @@
 package accounts
 
 // The action fleet:user.
+//
+// An account or a group is the fields of its line in /etc/passwd or /etc/group, or nil if it does not
+// exist. A note (noteAccount) is a small file in which the agent keeps a value that a later run must
+// restore, such as an account's expiry date from before it was locked.
 
 import (
 	"cmp"
@@ -150,7 +154,7 @@ func (db Database) EnsureUser(ctx context.Context, s *converge.Step) error {
 	// The account may have changed. In check mode, it may still not exist.
 	account, err = db.localRecord("passwd", fieldName, u.name)
 	if account == nil {
-		return err
+		return err // nil unless the file was unreadable
 	}
 	if err := u.ensurePassword(ctx, s); err != nil {
 		return err
@@ -223,7 +227,8 @@ func (u *userSpec) change(ctx context.Context, s *converge.Step, what, program s
 	})
 }
 
-// differences compares an account, which may be nil. It returns options for useradd or usermod.
+// differences compares an account, which may be nil, with u. It returns a description of each
+// difference, such as "shell /bin/sh", and the options for useradd or usermod that resolve them.
 func (u *userSpec) differences(ctx context.Context, s *converge.Step, account []string) (what, args []string, err error) {
 	exists := account != nil
 	if !exists {
@@ -253,16 +258,9 @@ func (u *userSpec) differences(ctx context.Context, s *converge.Step, account []
 		}
 	}
 
-	var missing []string
-	for _, name := range u.groups {
-		switch group, err := u.db.localGroup(name); {
-		case err != nil:
-			return nil, nil, err
-		case group == nil && !s.Check:
-			return nil, nil, fmt.Errorf("local group %.64q does not exist", name)
-		case group == nil || !slices.Contains(strings.Split(group[fieldMembers], ","), u.name):
-			missing = append(missing, name)
-		}
+	missing, err := u.groupsToJoin(s)
+	if err != nil {
+		return nil, nil, err
 	}
 	if len(missing) > 0 {
 		list := strings.Join(missing, ",")
@@ -273,6 +271,28 @@ func (u *userSpec) differences(ctx context.Context, s *converge.Step, account []
 		}
 	}
 	return what, args, nil
+}
+
+// groupsToJoin returns the wanted groups that the user is not a member of. In check mode, a group
+// need not exist, because an earlier step may be about to create it.
+func (u *userSpec) groupsToJoin(s *converge.Step) (missing []string, _ error) {
+	for _, name := range u.groups {
+		group, err := u.db.localGroup(name)
+		if err != nil {
+			return nil, err
+		}
+		if group == nil && !s.Check {
+			return nil, fmt.Errorf("local group %.64q does not exist", name)
+		}
+		if group == nil || !u.isMemberOf(group) {
+			missing = append(missing, name)
+		}
+	}
+	return missing, nil
+}
+
+func (u *userSpec) isMemberOf(group []string) bool {
+	return slices.Contains(strings.Split(group[fieldMembers], ","), u.name)
 }
 
 // leaveGroups applies removeGroups to an account, which may be nil.
@@ -287,20 +307,24 @@ func (u *userSpec) leaveGroups(ctx context.Context, s *converge.Step, account []
 		if err != nil {
 			return err
 		}
-
-		isGroup := func(other string) bool { return other == group[fieldName] || other == group[fieldID] }
-		switch {
-		case group == nil:
+		if group == nil {
 			fmt.Fprintf(s.Stderr, "%s: input removeGroups: there is no local group %.64q\n", s.Subject, name)
-		case isGroup(primary):
-			err = fmt.Errorf("input removeGroups: %s is the primary group of %s; set the input group to another one", name, u.name)
-		case slices.ContainsFunc(u.groups, isGroup):
-			err = fmt.Errorf("the group %s is in both groups and removeGroups", name)
-		case slices.Contains(strings.Split(group[fieldMembers], ","), u.name):
-			err = s.Change("remove from group "+name, func() error {
-				return s.Run(ctx, process.Spec{Args: []string{"gpasswd", "-d", u.name, "--", group[fieldName]}})
-			})
+			continue
 		}
+
+		isGroup := func(nameOrID string) bool { return nameOrID == group[fieldName] || nameOrID == group[fieldID] }
+		switch {
+		case isGroup(primary):
+			return fmt.Errorf("input removeGroups: %s is the primary group of %s; set the input group to another one", name, u.name)
+		case slices.ContainsFunc(u.groups, isGroup):
+			return fmt.Errorf("the group %s is in both groups and removeGroups", name)
+		case !u.isMemberOf(group):
+			continue
+		}
+
+		err = s.Change("remove from group "+name, func() error {
+			return s.Run(ctx, process.Spec{Args: []string{"gpasswd", "-d", u.name, "--", group[fieldName]}})
+		})
 		if err != nil {
 			return err
 		}
@@ -314,11 +338,12 @@ func (u *userSpec) creationOptions(s *converge.Step, args []string) ([]string, e
 	if u.system {
 		args = append(args, "-r")
 	}
-	if !u.system || u.home != "" || len(u.keys) > 0 {
+	needsHome := !u.system || u.home != "" || len(u.keys) > 0
+	if needsHome {
 		args = append(args, "-m")
 	}
 
-	group, err := u.db.localRecord("group", fieldName, u.name)
+	group, err := u.db.localRecord("group", fieldName, u.name) // group is nil if the file cannot be opened
 	if u.group == "" && group != nil { // reuse the group named after the user; useradd would fail because it exists
 		args = append(args, "-g", group[fieldID])
 		fmt.Fprintf(s.Stderr, "warning: %s gets the existing group of that name, and whatever access it gives; set group to choose another\n", u.name)
@@ -354,6 +379,7 @@ func (u *userSpec) remove(ctx context.Context, s *converge.Step) error {
 		_, err = s.Read(ctx, "groupadd", "-o", "-g", gid, "--", u.name)
 	}
 
+	// The account is gone, so its notes are removed even if the group could not be restored.
 	groupNoteErr := noteAccount(s, earlierGroup, u.name, "")
 	expiryNoteErr := noteAccount(s, earlierExpiry, u.name, "")
 	return cmp.Or(err, groupNoteErr, expiryNoteErr)
@@ -379,7 +405,7 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *converge.Step) error {
 		// chpasswd replaces the mark too, so a new password would otherwise unlock the account.
 		hasPassword := hash != "" && hash != "*" // a new account has "!" without a hash
 		wasLocked := marked && (hasPassword || expired)
-		marked = u.lock || (wasLocked && !u.unlock)
+		marked = u.lock || (wasLocked && !u.unlock) // the switch below needs the mark of the new hash
 		if err := u.setPassword(ctx, s, marked); err != nil {
 			return err
 		}
@@ -440,7 +466,9 @@ func mayInstallLater(s *converge.Step) bool {
 	shell := fmt.Sprint(s.Step.Inputs["shell"])
 	next := slices.Index(s.Siblings.Steps, s.Step) + 1
 	return slices.ContainsFunc(s.Siblings.Steps[next:], func(later *document.Step) bool {
+		// A step that is not a declarative resource, such as a script, can do anything.
 		mayInstallAnything := later.Action == document.ActionPackage || !actions.All[later.Action].Resource
-		return mayInstallAnything || later.Inputs["path"] == any(shell)
+		managesShellFile := later.Inputs["path"] == any(shell)
+		return mayInstallAnything || managesShellFile
 	})
 }

@@ -1,5 +1,8 @@
 // Package domainjoin implements the action aws:domainJoin, which makes the host a member of an Active
 // Directory domain. It uses realmd, adcli and SSSD on Linux, and the system's API on Windows.
+//
+// A member has a machine account in the domain, whose keys Linux keeps in a keytab file. A step
+// repeats its passes until one changes nothing, so the pass after a join verifies that account.
 package domainjoin
 
 import (
@@ -44,7 +47,7 @@ func writtenForAWS(s *converge.Step) bool {
 // SkipUnsupported returns a converge.Skip if a step was written for AWS and cannot run here.
 // It must come before Step.Converge, which would fail such a step.
 func SkipUnsupported(s *converge.Step) error {
-	// An invalid input check fails the step on every host.
+	// The input named "check" is validated first, so that a bad value fails the step on every host.
 	if _, err := s.Flag("check", false); err != nil {
 		return err
 	}
@@ -132,36 +135,53 @@ func (d *domain) ensureLinuxMember(ctx context.Context) error {
 	return d.ensureMembership(ctx)
 }
 
+// changedInThisRun reports whether the step has already reported a change, such as a join.
+func (d *domain) changedInThisRun() bool { return len(d.step.Reported) > 0 }
+
 const replicationTries = 12
 
 // ensureMembership verifies the machine account and SSSD of a host that has joined.
 func (d *domain) ensureMembership(ctx context.Context) error {
-	rejected, err := d.testAccount(ctx)
-	// If this run has just joined, the account may not have replicated to all domain controllers.
-	// Retry the test instead of rejoining, so that a run sends the password at most once.
-	for try := 1; rejected != nil && len(d.step.Reported) > 0; try++ {
+	for try := 1; ; try++ {
+		rejected, err := d.testAccount(ctx)
+		if err != nil {
+			return fmt.Errorf("%s: cannot verify the machine account: %w", d.step.Subject, err)
+		}
+		if rejected == nil {
+			return d.ensureSSSDRuns(ctx)
+		}
+		if !d.changedInThisRun() {
+			return d.repairAccount(ctx, rejected)
+		}
+
+		// If this run has just joined, the account may not have replicated to all domain controllers.
+		// Retry the test instead of rejoining, so that a run sends the password at most once.
 		if try == replicationTries || ctx.Err() != nil {
 			return fmt.Errorf("%s: the machine account does not work after the change: %s", d.step.Subject, rejected.reason)
 		}
 		sleep.For(ctx, d.action.ReplicationWait)
-		rejected, err = d.testAccount(ctx)
 	}
+}
 
-	switch {
-	case err != nil:
-		return fmt.Errorf("%s: cannot verify the machine account: %w", d.step.Subject, err)
-	case rejected != nil:
-		// A renamed or cloned host must not take over the account of another.
-		if name, err := d.accountName(); err == nil && rejected.account != "" && !strings.EqualFold(name, rejected.account) {
-			return fmt.Errorf("%s: %s, and the host joined as %s, not %s; set hostName to %[3]s, or run realm leave",
-				d.step.Subject, rejected.reason, rejected.account, name)
-		}
-		return d.changeAccount(ctx, rejected.reason+": rejoin as ", d.rejoin)
-	case d.step.Host.LookPath("systemctl") == "":
+// repairAccount rejoins the domain, unless the host would now use another account than it joined
+// with. A renamed or cloned host must not take over the account of another.
+func (d *domain) repairAccount(ctx context.Context, rejected *rejection) error {
+	name, err := d.accountName() // changeAccount reports the error
+	bothKnown := err == nil && rejected.account != ""
+	if bothKnown && !strings.EqualFold(name, rejected.account) {
+		return fmt.Errorf("%s: %s, and the host joined as %s, not %s; set hostName to %[3]s, or run realm leave",
+			d.step.Subject, rejected.reason, rejected.account, name)
+	}
+	return d.changeAccount(ctx, rejected.reason+": rejoin as ", d.rejoin)
+}
+
+// ensureSSSDRuns starts SSSD if the host has systemd and the service is not active.
+func (d *domain) ensureSSSDRuns(ctx context.Context) error {
+	if d.step.Host.LookPath("systemctl") == "" {
 		return nil
 	}
 
-	_, err = d.step.Read(ctx, "systemctl", "is-active", "--quiet", "sssd.service")
+	_, err := d.step.Read(ctx, "systemctl", "is-active", "--quiet", "sssd.service")
 	if err == nil {
 		return nil
 	}
@@ -177,6 +197,8 @@ type rejection struct {
 	account string // as in the keytab; "" if there is none
 }
 
+// accountError captures the account and the message in an error of adcli, such as
+// "... machine account: WEB1: Preauthentication failed".
 var accountError = lazyregexp.New(`machine account: ([^: ]+): (.*)`)
 
 // testAccount logs in with the host's keytab. Any failure other than a known rejection is an
@@ -189,7 +211,7 @@ func (d *domain) testAccount(ctx context.Context) (*rejection, error) {
 	_, err := d.step.Read(ctx, "adcli", d.adcliArgs("testjoin")...)
 	exit, ok := errors.AsType[*converge.ExitError](err)
 	if !ok {
-		return nil, err
+		return nil, err // nil if the login succeeded
 	}
 
 	if m := accountError.FindStringSubmatch(exit.Stderr); m != nil {
@@ -213,7 +235,9 @@ func (d *domain) changeAccount(ctx context.Context, what string, do func(ctx con
 	if err != nil {
 		return fmt.Errorf("%s: %w", d.step.Subject, err)
 	}
-	if !d.step.Check && len(d.step.Reported) > 0 {
+
+	// An earlier pass has joined already, and a run must not send the password twice.
+	if !d.step.Check && d.changedInThisRun() {
 		return fmt.Errorf("%s: the join succeeded, but realm list does not show the domain", d.step.Subject)
 	}
 

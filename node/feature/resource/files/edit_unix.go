@@ -36,6 +36,9 @@ func ensureBlock(ctx context.Context, s *fileStep) error {
 	})
 }
 
+// ensureEdit makes one pass of either action. input is "line" or "block", the input that has the
+// step's own text, and edit applies that text to the file's lines. The rest, such as permissions and
+// the atomic write, works as in fleet:file.
 func ensureEdit(ctx context.Context, s *fileStep, input string, edit func(*lines, document.Edit, content) error) error {
 	in, editErr := s.step.Step.Edit()
 	create, createErr := s.step.Flag("create", false)
@@ -52,11 +55,13 @@ func ensureEdit(ctx context.Context, s *fileStep, input string, edit func(*lines
 		f.what = "remove the " + input
 	}
 
+	// In both the argument and the result, nil stands for a missing file.
 	f.edit = func(old []byte) ([]byte, error) {
-		if old == nil && in.Absent {
+		missing := old == nil
+		if missing && in.Absent {
 			return nil, nil
 		}
-		if old == nil && !create && !s.step.Check { // in check mode, an earlier step may be about to create it
+		if missing && !create && !s.step.Check { // in check mode, an earlier step may be about to create it
 			return nil, errors.New("the file does not exist; to create it, set create to true")
 		}
 
@@ -64,7 +69,7 @@ func ensureEdit(ctx context.Context, s *fileStep, input string, edit func(*lines
 		if err := edit(t, in, own); err != nil {
 			return nil, err
 		}
-		return append([]byte{}, t.String()...), nil
+		return append([]byte{}, t.String()...), nil // not nil, even if the file becomes empty
 	}
 	return f.ensure(ctx, s)
 }
@@ -85,7 +90,7 @@ func applyEdit(e *safefile.Entry, edit func(old []byte) ([]byte, error)) ([]byte
 // editableText returns the content of a text file, or nil if the entry does not exist.
 func editableText(e *safefile.Entry) ([]byte, error) {
 	switch {
-	case e.Kind() == 0:
+	case e.Kind() == kindAbsent:
 		return nil, nil
 	case e.Kind() == unix.S_IFLNK:
 		return nil, fmt.Errorf("it is a symbolic link; edit its target, %.200s", e.Target)
@@ -102,7 +107,7 @@ func editableText(e *safefile.Entry) ([]byte, error) {
 
 // lines is a text in which every line keeps its ending.
 type lines struct {
-	bom    string
+	bom    string // the byte order mark, if the text starts with one
 	all    []string
 	ending string // of new lines
 }
@@ -120,6 +125,7 @@ func (t *lines) String() string { return t.bom + strings.Join(t.all, "") }
 
 func trimLineEnding(line string) string { return strings.TrimRight(line, "\r\n") }
 
+// find returns the indexes of the lines that match, without their endings.
 func (t *lines) find(matches func(string) bool) (found []int) {
 	for i, line := range t.all {
 		if matches(trimLineEnding(line)) {
@@ -137,6 +143,7 @@ func (t *lines) replace(from, to int, with ...string) {
 		return
 	}
 
+	// A file's last line may lack its ending, and needs one before another line can follow.
 	if from > 0 && !strings.HasSuffix(t.all[from-1], "\n") {
 		t.all[from-1] += t.ending
 	}
@@ -174,6 +181,9 @@ func (t *lines) insert(in document.Edit, added ...string) {
 	t.replace(at, at, added...)
 }
 
+// setLine replaces the lines that in.Match selects with line, or removes them if in.Absent is set. For
+// example, the pattern "^#?Port " and the line "Port 2222" replace "#Port 22". If nothing matches, the
+// line is inserted, unless the text already has it.
 func (t *lines) setLine(in document.Edit, line string) {
 	matches := equalTo(line)
 	if in.Match != nil {
@@ -197,6 +207,8 @@ func (t *lines) setLine(in document.Edit, line string) {
 	}
 }
 
+// setBlock puts text between the marker lines in.Begin and in.End, and adds those if they are missing.
+// With in.Absent or an empty text, it removes the block and its markers.
 func (t *lines) setBlock(in document.Edit, text string) error {
 	block := splitLines(text)
 	if len(block.find(equalTo(in.Begin)))+len(block.find(equalTo(in.End))) > 0 {
@@ -211,7 +223,7 @@ func (t *lines) setBlock(in document.Edit, text string) error {
 	begins := t.find(equalTo(in.Begin))
 	ends := t.find(equalTo(in.End))
 	switch {
-	case len(begins)+len(ends) == 0:
+	case len(begins) == 0 && len(ends) == 0:
 		t.insert(in, wanted...)
 	case len(begins) == 1 && len(ends) == 1 && begins[0] < ends[0]:
 		t.replace(begins[0], ends[0]+1, wanted...)

@@ -3,6 +3,10 @@
 package files
 
 // The action fleet:file.
+//
+// A pass opens the path, compares it with a fileSpec, and applies the resulting fileChange. New content
+// goes to a temporary copy first. The input validate checks that copy, the step's transaction saves
+// the old state if it may have to roll back, and only then does the copy replace the file.
 
 import (
 	"bytes"
@@ -21,13 +25,18 @@ import (
 	"fleet/node/feature/resource/safefile"
 )
 
+const (
+	kindAbsent = 0  // the kind of a path that does not exist, or must not
+	unsetID    = -1 // the step does not specify the owner, or the group
+)
+
 // fileSpec is the wanted state of a path.
 type fileSpec struct {
 	content
 
 	path   string
-	kind   uint32 // such as unix.S_IFREG; 0 is absent
-	target string
+	kind   uint32 // such as unix.S_IFREG, or kindAbsent
+	target string // of a symbolic link
 	want   safefile.Permissions
 
 	// edit, if set, computes the file's bytes from the current ones, which are nil if it is missing.
@@ -36,17 +45,23 @@ type fileSpec struct {
 	what string // describes the edit
 }
 
+// setsMode reports whether the step has the input mode.
+func (f *fileSpec) setsMode() bool { return f.want.Mode >= 0 }
+
+// fileKinds maps the input state to a kind. The state "absent" has no entry, and so yields kindAbsent.
 var fileKinds = map[string]uint32{"present": unix.S_IFREG, "file": unix.S_IFREG, "directory": unix.S_IFDIR, "link": unix.S_IFLNK}
 
 // newFileSpec returns a fileSpec with a step's path and permissions.
 func newFileSpec(ctx context.Context, s *fileStep, kind uint32) (f fileSpec, err error) {
 	f = fileSpec{path: s.path, kind: kind, target: s.target, want: safefile.Permissions{Mode: s.mode}}
+	isLink := f.kind == unix.S_IFLNK
+	hasTarget := f.target != ""
 	switch {
-	case f.kind == 0: // state absent ignores the other inputs, so users need not remove them
+	case f.kind == kindAbsent: // state absent ignores the other inputs, so users need not remove them
 		return f, nil
-	case (f.target != "") != (f.kind == unix.S_IFLNK):
+	case isLink != hasTarget:
 		return f, errors.New(`state "link" and input "target" must be used together`)
-	case f.want.Mode >= 0 && f.kind == unix.S_IFLNK:
+	case isLink && f.setsMode():
 		return f, errors.New("input mode: a symbolic link has no mode")
 	case s.validate != "" && !strings.Contains(s.validate, "%s"):
 		return f, errors.New("input validate must contain %s, which is replaced by the path of the new content; to check all files in place, use verify")
@@ -86,7 +101,9 @@ func (f *fileSpec) ensure(ctx context.Context, s *fileStep) error {
 	switch missing := errors.Is(err, fs.ErrNotExist); {
 	case missing && s.state == "absent":
 		return nil
-	case missing: // in check mode, an earlier step may be about to create it
+	case missing:
+		// The parent directory is missing. In check mode, an earlier step may be about to create it, so
+		// the error comes from within Change, which only reports the change in that mode.
 		s.printDiff(&safefile.Entry{Path: f.path}, f.bytes, f.content)
 		return s.step.Change("create", func() error { return fmt.Errorf("the directory %s does not exist", filepath.Dir(f.path)) })
 	case err != nil:
@@ -94,7 +111,8 @@ func (f *fileSpec) ensure(ctx context.Context, s *fileStep) error {
 	}
 	defer e.Close()
 
-	// An edit replaces f.bytes with the whole file. Masking needs the part that the step inserts.
+	// An edit replaces f.bytes with the whole file. Keep the part that the step inserts, which is
+	// needed to mask its secrets in the output.
 	own := f.content
 	if f.edit != nil {
 		f.bytes, err = applyEdit(e, f.edit)
@@ -131,22 +149,23 @@ func (f *fileSpec) warnOfSideEffects(s *fileStep, e *safefile.Entry, c fileChang
 		fmt.Fprintf(s.step.Stderr, "warning: %s has other hard links, which keep the old content\n", f.path)
 	}
 
-	defaultMode := f.kind != unix.S_IFLNK && f.want.Mode < 0 && !f.secret
-	if e.Kind() == 0 && defaultMode && e.InheritsACL() {
+	defaultMode := f.kind != unix.S_IFLNK && !f.setsMode() && !f.secret
+	if e.Kind() == kindAbsent && defaultMode && e.InheritsACL() {
 		fmt.Fprintf(s.step.Stderr, "warning: %s gets the mode %04o, which overrides the default ACL of its directory; set mode to choose\n", f.path, c.to.Mode)
 	}
 }
 
 // validateAndApply makes a change as part of the step's transaction.
 func (f *fileSpec) validateAndApply(ctx context.Context, s *fileStep, e *safefile.Entry, c fileChange) error {
-	if s.guarded() && (e.Movable || e.Exposed()) { // that user could prevent the rollback
+	// A user who can rename a directory in the path, or write to the last one, could prevent the rollback.
+	if s.guarded() && (e.Movable || e.Exposed()) {
 		return errors.New("cannot prepare a rollback, because another user can write to a directory in the path; set guard to false")
 	}
 	return f.apply(e, c, func(temporary string, commit func() error) error {
 		if err := f.runValidation(ctx, s, temporary); err != nil {
 			return err
 		}
-		sameContent := !c.replace && f.kind != 0
+		sameContent := !c.replace && f.kind != kindAbsent
 		save := func() (guard.SavedFile, error) { return saveEntry(e, sameContent) }
 		return s.commitFile(f.path, save, commit)
 	})
@@ -154,23 +173,20 @@ func (f *fileSpec) validateAndApply(ctx context.Context, s *fileStep, e *safefil
 
 // fileChange is how an entry differs from a fileSpec.
 type fileChange struct {
-	what    []string
-	replace bool // otherwise only the permissions differ
+	what    []string // the differences, as the step reports them
+	replace bool     // otherwise only the permissions differ
 	to      safefile.Permissions
 	fresh   bool // the new file takes no extended attributes, such as an ACL, from the old one
 }
 
 // compare returns the change that an entry needs. Its field what is empty if there is none.
 func (f *fileSpec) compare(e *safefile.Entry) (c fileChange, err error) {
-	insertsSecret := f.secret && f.edit != nil
-	othersHaveAccess := e.Stat.Mode&0o007 != 0
-
 	switch has := e.Kind(); {
-	case f.kind == 0 && has == 0:
+	case f.kind == kindAbsent && has == kindAbsent:
 		return c, nil
-	case f.kind == 0:
+	case f.kind == kindAbsent:
 		return fileChange{what: []string{"remove"}}, nil
-	case has == 0:
+	case has == kindAbsent:
 		return fileChange{what: []string{"create"}, replace: true, to: f.initialPermissions(e)}, nil
 	case has == unix.S_IFLNK && f.bytes != nil:
 		return fileChange{what: []string{"replace the symbolic link with a file"}, replace: true, to: f.initialPermissions(e)}, nil
@@ -178,12 +194,23 @@ func (f *fileSpec) compare(e *safefile.Entry) (c fileChange, err error) {
 		return c, fmt.Errorf("%s is %s, not %s", f.path, safefile.KindName(has), safefile.KindName(f.kind))
 	case f.secret && f.isPlanted(e):
 		return f.replacePlanted(e)
-	case insertsSecret && f.want.Mode < 0 && othersHaveAccess:
+	}
+	return f.compareExisting(e)
+}
+
+// compareExisting compares the target, content and permissions of an entry that has the wanted kind.
+func (f *fileSpec) compareExisting(e *safefile.Entry) (c fileChange, err error) {
+	insertsSecret := f.secret && f.edit != nil
+	othersHaveAccess := e.Stat.Mode&0o007 != 0
+	if insertsSecret && !f.setsMode() && othersHaveAccess {
 		// Keeping the mode would expose the secret, and restricting it could break a service.
 		return c, fmt.Errorf("every user can read %s; to add a secret, set mode, and a group if a service must still read it", f.path)
+	}
+
+	switch {
 	case e.Target != f.target:
 		c.what = []string{fmt.Sprintf("set the target (was %.200q)", e.Target)}
-	case f.bytes != nil:
+	case f.bytes != nil: // otherwise the step accepts any content
 		old, err := e.Content(len(f.bytes) + 1) // the extra byte detects a longer file
 		if err != nil {
 			return c, err
@@ -193,7 +220,8 @@ func (f *fileSpec) compare(e *safefile.Entry) (c fileChange, err error) {
 		}
 	}
 
-	// Only a regular file or a directory is open, so a link is replaced even to change its owner.
+	// Permissions are set through an open file. Links are never opened, so a link is replaced even to
+	// change its owner.
 	c.replace = len(c.what) > 0 || f.kind == unix.S_IFLNK
 	c.to = f.permissionsAfter(e.Permissions(), e.Kind())
 	c.what = append(c.what, permissionChanges(e.Permissions(), c.to)...)
@@ -228,7 +256,7 @@ func (f *fileSpec) isPlanted(e *safefile.Entry) bool {
 // replacePlanted treats such a file as absent. Its group, mode and ACL are that user's choice.
 func (f *fileSpec) replacePlanted(e *safefile.Entry) (fileChange, error) {
 	switch {
-	case f.want.UID == -1:
+	case f.want.UID == unsetID:
 		return fileChange{}, fmt.Errorf("%s belongs to user ID %d in a shared directory; set the owner to write a secret to it", f.path, e.Stat.Uid)
 	case f.edit != nil:
 		return fileChange{}, fmt.Errorf("%s belongs to user ID %d in a shared directory; review or remove it before you add a secret", f.path, e.Stat.Uid)
@@ -241,7 +269,7 @@ func (f *fileSpec) replacePlanted(e *safefile.Entry) (fileChange, error) {
 func (f *fileSpec) initialPermissions(e *safefile.Entry) safefile.Permissions {
 	p := f.want
 	switch {
-	case p.Mode >= 0: // the step sets the mode
+	case f.setsMode(): // no default is needed
 	case f.secret && f.executable:
 		p.Mode = 0o700
 	case f.secret:
@@ -260,13 +288,13 @@ func (f *fileSpec) initialPermissions(e *safefile.Entry) safefile.Permissions {
 // specify come from the existing file.
 func (f *fileSpec) permissionsAfter(has safefile.Permissions, kind uint32) safefile.Permissions {
 	p := f.want
-	if p.UID == -1 {
+	if p.UID == unsetID {
 		p.UID = has.UID
 	}
-	if p.GID == -1 {
+	if p.GID == unsetID {
 		p.GID = has.GID
 	}
-	if p.Mode >= 0 {
+	if f.setsMode() {
 		return p
 	}
 
@@ -294,7 +322,7 @@ func (f *fileSpec) apply(e *safefile.Entry, c fileChange, install func(temporary
 	}
 	return install("", func() error {
 		switch {
-		case f.kind == 0:
+		case f.kind == kindAbsent:
 			return e.Remove()
 		case !c.replace:
 			return c.to.Apply(e.File)

@@ -131,7 +131,7 @@ func (st *guardState) take(change string) rollback {
 	return r
 }
 
-// Values for the argument cuts of remember.
+// Values for the argument cuts of recordRollback.
 const (
 	keepBackoff   = 0 // the change was interrupted, and is not known to be harmful
 	extendBackoff = 1 // the change cut the host off, or disrupted a service
@@ -281,7 +281,8 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 	// An earlier rollback of this change moves to the end of the list, so that it is evicted last.
 	change := fleet.Sum([]byte(c.ID)).String()
 	last := st.take(change)
-	if last.Reason != "" {
+	rolledBackBefore := last.Reason != ""
+	if rolledBackBefore {
 		st.Rollbacks = append(st.Rollbacks, last)
 	}
 
@@ -304,7 +305,7 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 		return context.Cause(ctx)
 	case c.MustVerify && !w.CoversPort(before):
 		return errors.New("not applied: the change affects fleet's own port, and no other host can verify that the port stays reachable")
-	case unreachable && last.Reason != "":
+	case unreachable && rolledBackBefore:
 		return fmt.Errorf("rolled back earlier, and not tried again while the fleet is unreachable: %s", last.Reason)
 	case unreachable:
 		fmt.Fprintf(s.Stderr, "%s: the fleet was unreachable before the change, so connectivity is not verified\n", s.Subject)
@@ -329,21 +330,24 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 // keepOrRollBack keeps the pending change if the links that worked before it still work.
 func (g *Guard) keepOrRollBack(ctx context.Context, st *guardState, w netcheck.Witnesses, before netcheck.Report) error {
 	lost := awaitLinksRestored(ctx, w, before)
-	switch {
-	case lost == nil:
+	if lost == nil {
 		// Store a copy, because a rollback needs st unchanged if storing fails.
 		done := guardState{Version: guardVersion, Rollbacks: slices.Clone(st.Rollbacks)}
-		done.take(st.Pending.Change)
+		done.take(st.Pending.Change) // the change works now, so forget any earlier rollback
+
 		if err := g.store(&done); err != nil { // still pending on disk, so an agent restart would roll it back anyway
 			return g.rollBack(ctx, st, err, undoAttempts)
 		}
 		return nil
-	case ctx.Err() != nil:
-		lost = errors.New("the step was stopped before it verified the change")
-		st.recordRollback(lost.Error(), keepBackoff)
-		return g.rollBack(ctx, st, lost, undoAttempts)
 	}
 
+	if ctx.Err() != nil {
+		stopped := errors.New("the step was stopped before it verified the change")
+		st.recordRollback(stopped.Error(), keepBackoff)
+		return g.rollBack(ctx, st, stopped, undoAttempts)
+	}
+
+	// The change has cut the host off. Revert it, and report if that does not help.
 	st.recordRollback(lost.Error(), extendBackoff)
 	err := g.rollBack(ctx, st, lost, undoAttempts)
 	if awaitLinksRestored(ctx, w, before) != nil && ctx.Err() == nil {
@@ -392,16 +396,21 @@ func (g *Guard) rollBack(ctx context.Context, st *guardState, cause error, attem
 
 // probeBaseline returns the links that work before a change. A link that it misses is not
 // protected, so it tries twice. If the step came in a command, the fleet was reachable a moment
-// ago. The witnesses may then have cut themselves off with a change of their own, so baseline waits
+// ago. The witnesses may then have cut themselves off with a change of their own, so it waits
 // long enough for them to roll it back.
 func probeBaseline(ctx context.Context, w netcheck.Witnesses, scheduled bool) netcheck.Report {
+	const (
+		minRounds           = 2
+		witnessRollbackTime = 3 * verifyTime
+	)
+
 	r := netcheck.Report{}
 	start := time.Now()
 	complete := func() bool { return w.Complete(r) }
 	for round := 1; ; round++ {
 		w.Measure(ctx, r, complete)
-		wait := !scheduled && w.Offline(r) && time.Since(start) < 3*verifyTime
-		giveUp := round >= 2 && !wait
+		witnessesMayReturn := !scheduled && w.Offline(r) && time.Since(start) < witnessRollbackTime
+		giveUp := round >= minRounds && !witnessesMayReturn
 		if complete() || giveUp {
 			return r
 		}

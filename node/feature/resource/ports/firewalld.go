@@ -32,6 +32,7 @@ type firewalldCache struct {
 }
 
 // firewalldState returns a digest of firewalld's runtime and permanent configuration.
+// known is false if any part was unreadable, and the digest then proves nothing.
 func firewalldState(ctx context.Context, s *converge.Step) (state fleet.Digest, known bool) {
 	all, err := s.Read(ctx, "nft", "--stateless", "list", "table", "inet", "firewalld")
 	zones, _ := filepath.Glob("/etc/firewalld/zones/*.xml") // the pattern is valid
@@ -43,10 +44,19 @@ func firewalldState(ctx context.Context, s *converge.Step) (state fleet.Digest, 
 	return fleet.Sum([]byte(all)), err == nil
 }
 
-// richRule formats a rule as firewalld lists it. Negative priorities come before the zone's
-// services and ports. A port that is open to all comes after them, so that bans still apply.
+// richRule formats a rule as firewalld lists it, for example:
+//
+//	rule priority="-30009" family="ipv4" source address="10.0.0.0/8" port port="22" protocol="tcp" accept
+//
+// firewalld tries lower priorities first, and negative ones before the zone's services and ports.
+// A port that is open to all comes after those, so that bans still apply.
 func richRule(r portRule) string {
-	priority := -30001 - r.source.Bits() // a narrower source comes first
+	const (
+		basePriority      = -30001
+		openToAllPriority = 1
+	)
+
+	priority := basePriority - r.source.Bits() // a narrower source comes first; Bits is -1 without one
 	source := ""
 	switch {
 	case r.source.Addr().Is4():
@@ -54,7 +64,7 @@ func richRule(r portRule) string {
 	case r.source.IsValid():
 		source = fmt.Sprintf(` family="ipv6" source address="%s"`, r.source)
 	case r.open:
-		priority = 1
+		priority = openToAllPriority
 	}
 	return fmt.Sprintf(`rule priority="%d"%s port port="%s" protocol="%s" %s`, priority, source, r.ports("-"), r.protocol, r.verdict())
 }
@@ -70,11 +80,18 @@ type zone struct {
 	rules         []portRule // only those in the form of richRule
 }
 
-// parseZones reads the output of firewall-cmd --list-all-zones.
+// parseZones reads the output of firewall-cmd --list-all-zones, which has a section for each zone:
+//
+//	public (active)
+//	  target: default
+//	  interfaces: eth0
+//	  rich rules:
+//	    rule priority="1" port port="80" protocol="tcp" accept
 func parseZones(listing string) (zones []zone) {
 	for line := range strings.Lines(listing) {
 		text := strings.TrimSpace(line)
-		if text != "" && line[0] != ' ' && line[0] != '\t' {
+		startsZone := text != "" && line[0] != ' ' && line[0] != '\t'
+		if startsZone {
 			name, flags, _ := strings.Cut(text, " ")
 			zones = append(zones, zone{name: name, active: strings.Contains(flags, "active")})
 		}
@@ -89,14 +106,26 @@ func parseZones(listing string) (zones []zone) {
 		case "interfaces":
 			z.hasInterfaces = value != ""
 		}
-		if m := richRulePattern.FindStringSubmatch(text); m != nil {
-			network, ports, protocol, verdict := m[1], m[2], m[3], m[4]
-			if r, err := parsePortRule(ports, protocol, network, verdict == "accept"); err == nil && richRule(r) == text {
-				z.rules = append(z.rules, r)
-			}
+		if r, ok := parseOwnRichRule(text); ok {
+			z.rules = append(z.rules, r)
 		}
 	}
 	return zones
+}
+
+// parseOwnRichRule is the inverse of richRule. A rule counts as fleet's own only if richRule would
+// produce exactly the same text, including the priority.
+func parseOwnRichRule(text string) (portRule, bool) {
+	m := richRulePattern.FindStringSubmatch(text)
+	if m == nil {
+		return portRule{}, false
+	}
+	network, ports, protocol, verdict := m[1], m[2], m[3], m[4]
+	r, err := parsePortRule(ports, protocol, network, verdict == "accept")
+	if err != nil {
+		return portRule{}, false
+	}
+	return r, richRule(r) == text
 }
 
 func (a *Action) ensureFirewalld(ctx context.Context, s *converge.Step, r portRule) error {
@@ -124,6 +153,7 @@ func (a *Action) ensureFirewalld(ctx context.Context, s *converge.Step, r portRu
 		return fmt.Errorf("firewalld has no active zone, and no zone %q", plan.defaultZone)
 	}
 	if len(plan.commands) == 0 {
+		// The rule is in effect. Cache that, so that later passes can skip firewall-cmd.
 		if a.firewalld.state != state {
 			a.firewalld = firewalldCache{state: state, inSync: map[portRule]bool{}}
 		}
@@ -157,12 +187,16 @@ func (p *firewalldPlan) addConfiguration(ctx context.Context, s *converge.Step, 
 	}
 
 	for _, z := range parseZones(listing) {
+		// A blocking zone without interfaces gets only the traffic of the source addresses that are
+		// assigned to it, so it is a list of banned clients. Opening a port there would admit them.
 		banList := z.blocks && !z.hasInterfaces
 		wouldLiftBan := p.rule.open && banList
 		applies := z.active && !wouldLiftBan
 		if z.name == p.defaultZone || applies {
 			p.zones = append(p.zones, z.name)
 		}
+
+		// This includes the zones that an earlier call selected.
 		if slices.Contains(p.zones, z.name) {
 			p.addZone(z, flags)
 		}
@@ -177,7 +211,9 @@ func (p *firewalldPlan) addZone(z zone, flags []string) {
 		return slices.Concat([]string{"firewall-cmd"}, flags, []string{"--zone=" + z.name, option + richRule(r)})
 	}
 
-	wanted := sortRules(append(p.rule.subtractFromOpposing(z.rules), p.rule))
+	// The new rule takes its ports away from the rules that have the opposite action for its source.
+	remaining := p.rule.subtractFromOpposing(z.rules)
+	wanted := sortRules(append(remaining, p.rule))
 	for _, r := range wanted {
 		if !slices.Contains(z.rules, r) {
 			p.commands = append(p.commands, command(add, r))

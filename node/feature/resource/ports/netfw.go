@@ -105,6 +105,9 @@ func blocks(f guard.FirewallRule, r portRule, profiles int32) bool {
 // firewallRules translates port rules to Windows Firewall rules. On Windows a block rule
 // always overrides an allow rule, so allowed subnets are subtracted from each block rule's
 // addresses, separately for each port range.
+//
+// For example, closing ports 20-25 and opening port 22 to 10.0.0.0/8 yields one allow rule and three
+// block rules: 20-21 for everyone, 22 for everyone outside that network, and 23-25 for everyone.
 func firewallRules(rules []portRule) (translated []guard.FirewallRule) {
 	for _, r := range rules {
 		exceptions := r.exceptionsIn(rules)
@@ -212,9 +215,15 @@ func (a *Action) ensureWindowsFirewall(ctx context.Context, s *converge.Step, r 
 		return fmt.Errorf("%s: %w", s.Subject, err)
 	}
 
+	// One port rule can affect the translation of others, so recover all of them from the names of
+	// fleet's rules, merge r into them, and translate them again.
 	has, origins := p.fleetRules()
-	wanted := firewallRules(sortRules(append(r.subtractFromOpposing(origins), r)))
-	if len(rulesNotIn(wanted, has))+len(rulesNotIn(has, wanted)) == 0 {
+	merged := sortRules(append(r.subtractFromOpposing(origins), r))
+	wanted := firewallRules(merged)
+
+	missing := rulesNotIn(wanted, has)
+	extra := rulesNotIn(has, wanted)
+	if len(missing) == 0 && len(extra) == 0 {
 		return nil
 	}
 
@@ -235,12 +244,14 @@ func (a *Action) SetWindowsRules(saved guard.SavedFirewall) error {
 		return err
 	}
 
+	// Remove the modified rules, whose name is still wanted but with other settings.
 	has, _ := p.fleetRules()
 	stale := rulesNotIn(has, saved.Rules)
 	var kept []guard.FirewallRule
 	for _, f := range has {
-		named := func(o guard.FirewallRule) bool { return o.Name == f.Name }
-		if slices.ContainsFunc(stale, named) && slices.ContainsFunc(saved.Rules, named) {
+		sameName := func(o guard.FirewallRule) bool { return o.Name == f.Name }
+		modified := slices.ContainsFunc(stale, sameName) && slices.ContainsFunc(saved.Rules, sameName)
+		if modified {
 			err = errors.Join(err, a.Windows.Remove(f.Name))
 		} else {
 			kept = append(kept, f)

@@ -2,6 +2,11 @@
 
 package safefile
 
+// The agent changes files as root, sometimes in directories that other users can write to. Such a
+// user could swap a name for a symbolic link between a check and a write. So a path is resolved one
+// name at a time, without letting the kernel follow links, and changes are made relative to the
+// directory that was opened.
+
 import (
 	"cmp"
 	"errors"
@@ -19,6 +24,9 @@ import (
 )
 
 const maxLinks = 40 // in one path, as in the kernel
+
+// noEntry is the result of Entry.Kind for a name that does not exist.
+const noEntry = 0
 
 // Entry is a name in an open directory, and what it referred to when it was opened.
 type Entry struct {
@@ -80,7 +88,7 @@ func walk(root *os.File, path string, parents bool) (e *Entry, err error) {
 		if len(rest) == 0 { // the last name is not followed, and may be missing
 			break
 		}
-		if parents && e.Kind() == 0 {
+		if parents && e.Kind() == noEntry {
 			if err := e.Mkdir(Permissions{UID: -1, GID: -1, Mode: e.DirectoryMode()}); err != nil {
 				return e, err
 			}
@@ -89,7 +97,7 @@ func walk(root *os.File, path string, parents bool) (e *Entry, err error) {
 		switch {
 		case e.Kind() == unix.S_IFDIR:
 			continue
-		case e.Kind() == 0:
+		case e.Kind() == noEntry:
 			return e, fs.ErrNotExist
 		case e.Kind() != unix.S_IFLNK:
 			return e, unix.ENOTDIR
@@ -124,15 +132,18 @@ func (e *Entry) moveToLinkBase(parent string) (err error) {
 // descend returns the entry for a name in the directory e, even if it fails. The caller must close
 // that entry instead of e.
 func (e *Entry) descend(name string) (*Entry, error) {
+	// e.File becomes the child's directory, so only e.dir is left to close. The root has none.
+	hasParent := e.dir != nil
 	_ = e.dir.Close() // read-only, or nil
 	child := &Entry{
 		Path:    filepath.Join(e.Path, name),
 		name:    name,
 		dir:     e.File,
-		Movable: e.Movable || (e.dir != nil && e.replaceable()),
+		Movable: e.Movable || (hasParent && e.replaceable()),
 	}
 	err := child.Load()
-	child.Hidden = e.Hidden || child.DirStat.Mode&0o001 == 0
+	othersCanEnter := child.DirStat.Mode&unix.S_IXOTH != 0
+	child.Hidden = e.Hidden || !othersCanEnter
 	return child, err
 }
 
@@ -151,12 +162,13 @@ func (e *Entry) Load() (err error) {
 	case unix.S_IFLNK:
 		target := make([]byte, unix.PathMax)
 		n, err := unix.Readlinkat(fd(e.dir), e.name, target)
-		e.Target = string(target[:max(n, 0)])
+		e.Target = string(target[:max(n, 0)]) // n is -1 after an error
 		return err
 	case unix.S_IFREG, unix.S_IFDIR:
 		if e.File, err = openAt(fd(e.dir), e.name, unix.O_RDONLY); err != nil {
 			return err
 		}
+		// The name may have been replaced since Fstatat, so describe the file that was really opened.
 		return unix.Fstat(fd(e.File), &e.Stat)
 	}
 	return nil
@@ -281,7 +293,10 @@ func (e *Entry) withTemporary(use func(temporary string, commit func() error) er
 			return fmt.Errorf("replace the file: %w", err)
 		}
 		syncErr := e.dir.Sync()
-		if e.Kind() == unix.S_IFREG { // a file that is replaced passes its label on
+
+		// e still describes the old entry. A regular file has passed its SELinux label on with its
+		// extended attributes. Anything else needs the default label for the path.
+		if e.Kind() == unix.S_IFREG {
 			return syncErr
 		}
 		labelErr := selinux.LabelNew(e.Path)

@@ -2,6 +2,10 @@ package safefile
 
 // Which Windows security descriptors are private. They are handled as SDDL, which does not depend
 // on the system's language.
+//
+// In SDDL, O:BAD:P(A;;FA;;;SY) means that the owner (O:) is Administrators (BA), and that the access
+// list (D:) is protected from inheritance (P). Its one entry allows (A) full access (FA) to SYSTEM (SY).
+// An account is such a two-letter alias, or a security identifier (SID) like S-1-5-80-0.
 
 import (
 	"regexp"
@@ -52,32 +56,50 @@ func privateEntry(entry, agent string) (string, bool) {
 }
 
 // privateSDDL returns the security descriptor old with inheritance disabled, and without the
-// entries that grant access to ordinary users. The bool result is true if there were no such
+// entries that grant access to ordinary users. wasPrivate is true if there were no such
 // entries. If old cannot be parsed or its owner is an ordinary user, none of it is kept.
-func privateSDDL(old, agent string, directory bool) (sddl string, already bool) {
-	owner := agent
-	entries := ""
-	if m := sddlParts().FindStringSubmatch(old); m != nil && privilegedSID(m[1], agent) {
-		owner = m[1]
-		already = true
-		for entry := range strings.SplitAfterSeq(m[2], ")") {
-			if kept, ok := privateEntry(entry, agent); ok {
-				entries += kept
-			} else if entry != "" {
-				already = false
-			}
-		}
+func privateSDDL(old, agent string, directory bool) (sddl string, wasPrivate bool) {
+	owner, entries, wasPrivate := privateParts(old, agent)
+	if !wasPrivate {
+		entries = addFullAccess(entries, agent, directory)
+	}
+	return "O:" + owner + "D:P" + entries, wasPrivate
+}
+
+// privateParts returns the owner and the entries that a private descriptor can keep from old, and
+// whether that is all of them. If the owner cannot be kept, the agent becomes the owner.
+func privateParts(old, agent string) (owner, entries string, keptAll bool) {
+	m := sddlParts().FindStringSubmatch(old)
+	if m == nil {
+		return agent, "", false
+	}
+	owner, oldEntries := m[1], m[2]
+	if !privilegedSID(owner, agent) {
+		return agent, "", false
 	}
 
-	// If the descriptor was not private, SYSTEM, Administrators and the agent get full access (FA).
+	keptAll = true
+	for entry := range strings.SplitAfterSeq(oldEntries, ")") {
+		if kept, ok := privateEntry(entry, agent); ok {
+			entries += kept
+		} else if entry != "" { // the split ends with an empty string
+			keptAll = false
+		}
+	}
+	return owner, entries, keptAll
+}
+
+// addFullAccess appends any missing entries that give SYSTEM, Administrators and the agent full access.
+func addFullAccess(entries, agent string, directory bool) string {
 	inherit := ""
 	if directory {
 		inherit = "OICI" // files and subdirectories inherit the entry
 	}
 	for _, sid := range []string{"SY", "BA", agent} {
-		if entry := "(A;" + inherit + ";FA;;;" + sid + ")"; !already && !strings.Contains(entries, entry) {
+		entry := "(A;" + inherit + ";FA;;;" + sid + ")"
+		if !strings.Contains(entries, entry) {
 			entries += entry
 		}
 	}
-	return "O:" + owner + "D:P" + entries, already
+	return entries
 }

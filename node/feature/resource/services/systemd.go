@@ -118,19 +118,25 @@ func (v *unitStep) systemctl(ctx context.Context, args ...string) error {
 // reloads, because NeedDaemonReload misses a new drop-in directory or overriding unit file.
 // A changed file alone is not drift: reloading would not affect the running service.
 func (v *unitStep) prepare(ctx context.Context) error {
-	if !v.step.Check && !v.step.Verifying {
-		if _, err := v.step.Read(ctx, "systemctl", "--no-ask-password", "daemon-reload"); err != nil {
-			return err
+	dryRun := v.step.Check || v.step.Verifying
+	if dryRun {
+		if v.unit["NeedDaemonReload"] == "yes" {
+			return nil // a dry run cannot reload, and systemd's data is too stale to check
 		}
-		if err := v.load(ctx, v.unit["Id"]); err != nil {
-			return err
-		}
-	} else if v.unit["NeedDaemonReload"] == "yes" { // systemd's data is too stale to check
-		return nil
+		return v.unit.Usable()
+	}
+
+	if _, err := v.step.Read(ctx, "systemctl", "--no-ask-password", "daemon-reload"); err != nil {
+		return err
+	}
+	if err := v.load(ctx, v.unit["Id"]); err != nil {
+		return err
 	}
 	return v.unit.Usable()
 }
 
+// setEnabled sets whether the unit starts at boot. systemd records that as symbolic links to the unit,
+// which it creates as the unit's [Install] section specifies.
 func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 	id := v.unit["Id"]
 	if v.unit["LoadState"] == "not-found" && !want {
@@ -208,23 +214,27 @@ func (v *unitStep) checkStarters(ctx context.Context, state string, want bool) e
 
 // setOthersEnabled changes the units that an indirect unit lists in Also, as systemctl does.
 func (v *unitStep) setOthersEnabled(ctx context.Context, names []string, want bool) error {
-	verb, wrong := "disable", "enabled"
+	verb, unwantedState := "disable", "enabled"
 	if want {
-		verb, wrong = "enable", "disabled"
+		verb, unwantedState = "enable", "disabled"
 	}
 
 	for _, name := range names {
-		switch state, err := Systemd(v.step).EnabledState(ctx, name); {
-		case want && (state == "" || state == "masked" || state == "not-found"):
+		state, err := Systemd(v.step).EnabledState(ctx, name) // as in setEnabled, the state decides, not err
+		if want && (state == "" || state == "masked" || state == "not-found") {
 			unusable := fmt.Errorf("cannot enable %s, which starts this unit: it is %s", name, cmp.Or(state, "missing"))
 			return v.wrap(errors.Join(unusable, err))
-		case state == wrong && name == agentUnit && !want:
+		}
+		if state != unwantedState {
+			continue
+		}
+		if name == agentUnit && !want {
 			return v.wrap(errOwnService)
-		case state == wrong:
-			what := fmt.Sprintf("%s %s (was %s)", verb, name, state)
-			if err := v.step.Change(what, func() error { return v.systemctl(ctx, verb, "--", name) }); err != nil {
-				return err
-			}
+		}
+
+		what := fmt.Sprintf("%s %s (was %s)", verb, name, state)
+		if err := v.step.Change(what, func() error { return v.systemctl(ctx, verb, "--", name) }); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -298,7 +308,8 @@ func (v *unitStep) start(ctx context.Context) error {
 	}
 
 	return v.step.Change(fmt.Sprintf("start (was %s)", v.unit), func() error {
-		if v.unit["ActiveState"] == "failed" { // clears the start limit
+		// systemd refuses to start a unit that has failed too often, until it is reset.
+		if v.unit["ActiveState"] == "failed" {
 			if err := v.systemctl(ctx, "reset-failed", "--", id); err != nil {
 				return err
 			}
@@ -331,6 +342,7 @@ func (v *unitStep) checkStaysUp(ctx context.Context) error {
 		}
 	}
 
+	// Each start gets a new InvocationID, so an unchanged one rules out a restart in between.
 	problem := "the service did not stay running: " + v.unit.String()
 	switch {
 	case v.unit.Running() && v.unit["InvocationID"] == first["InvocationID"]:

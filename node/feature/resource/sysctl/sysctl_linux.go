@@ -24,6 +24,8 @@ const sysctlName = "zz-fleet.conf" // sorts after the numbered files
 
 var validSysctl = lazyregexp.New(`^\w+([./][\w@:+-]+)+$`)
 
+// parameter is the wanted state of a kernel parameter. Its value is kept in two places: in the running
+// kernel, and in file, which sets it again at boot. With absent, only the line in file is removed.
 type parameter struct {
 	paths             Paths
 	name, value, file string
@@ -116,9 +118,13 @@ func (a *Action) Ensure(ctx context.Context, s *converge.Step) error {
 // setAndSave changes the running value under the guard, and then calls save. If either fails, it
 // restores the value in was.
 func (a *Action) setAndSave(ctx context.Context, s *converge.Step, c parameter, was string, save func() error) error {
+	// The undo writes the old value ($1) to the kernel's file ($2), unless that still has it.
 	const script = `[ "$(cat "$2")" = "$1" ] || printf '%s\n' "$1" >"$2"`
 	reset := guard.Undo{Commands: [][]string{{"sh", "-c", script, "sh", was, c.kernelFile()}}}
-	change := guard.Change{ID: s.Subject + "=" + c.value, Undo: reset, Local: !strings.HasPrefix(c.name, "net")}
+
+	// The guard also undoes a network setting that cuts the host off from the fleet.
+	affectsNetwork := strings.HasPrefix(c.name, "net")
+	change := guard.Change{ID: s.Subject + "=" + c.value, Undo: reset, Local: !affectsNetwork}
 	if err := a.Guard.Protect(ctx, s, change, c.set); err != nil {
 		return err
 	}
@@ -131,6 +137,7 @@ func (a *Action) setAndSave(ctx context.Context, s *converge.Step, c parameter, 
 }
 
 // sysctlPath returns a name as a path. If the first separator is a dot, slashes stand for dots.
+// For example, net.ipv4.conf.eth0/5.forwarding becomes net/ipv4/conf/eth0.5/forwarding.
 func sysctlPath(name string) string {
 	if i := strings.IndexAny(name, "./"); i >= 0 && name[i] == '.' {
 		return strings.NewReplacer(".", "/", "/", ".").Replace(name)
@@ -171,22 +178,28 @@ func (c parameter) parseAssignment(line string) (value string, ok bool) {
 func (c parameter) edit(old string) string {
 	var b strings.Builder
 	wanted := c.name + " = " + c.value + "\n"
-	done := c.absent // no line remains to be added
+	found := false // a line has set the parameter
 	for line := range strings.Lines(old) {
 		value, ok := c.parseAssignment(line)
 		if !ok {
 			b.WriteString(line)
 			continue
 		}
-		if !c.absent && sameFields(value, c.value) {
+
+		switch {
+		case c.absent:
+			// Drop the line.
+		case sameFields(value, c.value):
 			b.WriteString(line)
-		} else if !done {
+		case !found:
 			b.WriteString(wanted)
+		default:
+			// Drop the line, which would override the wanted value above it.
 		}
-		done = true
+		found = true
 	}
 
-	if done {
+	if found || c.absent {
 		return b.String()
 	}
 	if old != "" && !strings.HasSuffix(old, "\n") {
@@ -195,9 +208,12 @@ func (c parameter) edit(old string) string {
 	return old + wanted
 }
 
-// checkOverrides fails if a boot or "sysctl --system" reads another value after the step's
-// file. The latter reads sysctl.conf last; systemd reads it only through a link. Wildcards do not
-// apply to a parameter that has its own line.
+// checkOverrides fails if a file that is read after the step's own sets another value, because the
+// last value wins. Wildcards are ignored, since they do not apply to a parameter that has its own line.
+//
+// Both systemd at boot and "sysctl --system" read the files in the sysctl.d directories. They differ
+// on sysctl.conf (paths.Conf): "sysctl --system" reads it last, while systemd reads it only if one of
+// those files is a link to it.
 func (a *Action) checkOverrides(c parameter) error {
 	files := services.ConfFiles(c.paths.Dirs)
 	own := safefile.FollowLinks(c.file)
@@ -210,7 +226,7 @@ func (a *Action) checkOverrides(c parameter) error {
 			if a.SystemdRuns() {
 				return fmt.Errorf("this host does not read %s at boot; omit the input file", c.file)
 			}
-			return nil
+			return nil // sysctl.conf is read last, so nothing overrides it
 		}
 		position = filepath.Base(files[i])
 	}
@@ -235,14 +251,18 @@ func (a *Action) checkOverrides(c parameter) error {
 	return nil
 }
 
+// saveSysctls replaces or creates a configuration file. An existing file keeps its permissions.
 func saveSysctls(path, content string) error {
-	e, err := safefile.Open(path, true)
+	const createParents = true
+	e, err := safefile.Open(path, createParents)
 	if err != nil {
 		return err
 	}
 	defer e.Close()
+
+	const kindAbsent = 0
 	switch e.Kind() {
-	case 0:
+	case kindAbsent:
 		return e.Write([]byte(content), safefile.Permissions{UID: -1, GID: -1, Mode: 0o644}, nil)
 	case unix.S_IFREG:
 		return e.Write([]byte(content), e.Permissions(), nil)
