@@ -1,5 +1,9 @@
 package recordings
 
+// A host sends the recording of a session as encrypted chunks, numbered from 0. Any voter accepts a
+// chunk, appends it to its file for that session, and copies it to one other voter. So a voter may
+// have only some of the chunks, and reading a recording merges the files of all voters.
+
 import (
 	"cmp"
 	"context"
@@ -151,18 +155,35 @@ func (k *Store) Answer(s *rpc.Server) {
 }
 
 // handleRecord stores a chunk from a host, and answers whether the session may continue.
+//
+// A session ends when its operator loses permission, and the host learns of that from these answers.
+// If it has no output to send, it polls with an empty chunk.
 func (k *Store) handleRecord(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.RecordResponse, error) {
-	// A session ends when its operator loses permission. The host polls for that, with empty
-	// requests if necessary.
-	isPoll := len(req.Sealed) == 0
-	var behind error
-	if isPoll {
-		behind = k.catchUp(ctx)
+	if len(req.Sealed) == 0 {
+		return k.answerPoll(ctx, peer.Node, req.Command)
 	}
 
 	// Only the session's own host may add to its recording.
 	command, err := k.sessionOf(peer.Node, req.Command)
-	upToDate := isPoll && behind == nil
+	if err != nil {
+		return nil, err
+	}
+
+	// Store the chunk before checking access, so that a revoked session's last output is kept.
+	if err := k.acceptChunk(ctx, command, req); err != nil {
+		return nil, err
+	}
+	return SessionTerms(k.host.Store().Snapshot().View, command, k.host.Now().UnixNano())
+}
+
+// answerPoll answers whether a session on a host may continue.
+func (k *Store) answerPoll(ctx context.Context, host fleet.NodeID, session fleet.CommandID) (*rpc.RecordResponse, error) {
+	// A voter that is behind can still end a session for a reason that it knows of. So catchUpErr is
+	// returned only if the session would otherwise continue.
+	catchUpErr := k.catchUp(ctx)
+
+	command, err := k.sessionOf(host, session)
+	upToDate := catchUpErr == nil
 	if upToDate && fleet.KindOf(err) == fleet.NotFound {
 		return nil, errUnknownSession()
 	}
@@ -170,19 +191,12 @@ func (k *Store) handleRecord(ctx context.Context, peer identity.Peer, req *rpc.R
 		return nil, err
 	}
 
-	// Store the chunk before checking access, so that a revoked session's last output is kept.
-	if !isPoll {
-		if err := k.acceptChunk(ctx, command, req); err != nil {
-			return nil, err
-		}
-	}
-
 	store := k.host.Store().Snapshot()
 	terms, err := SessionTerms(store.View, command, k.host.Now().UnixNano())
-	if isPoll && !IsRevoked(err) && wasKilled(store, command) { // the host may have missed the Cancel
+	if !IsRevoked(err) && wasKilled(store, command) { // the host may have missed the Cancel
 		return nil, fleet.Errorf(fleet.Denied, killNotice).Because(fleet.SessionKilled)
 	}
-	return terms, cmp.Or(err, behind)
+	return terms, cmp.Or(err, catchUpErr)
 }
 
 // acceptChunk stores a chunk on this voter and on one other.
@@ -265,8 +279,9 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 // cleanupLength is the size at which the recording of a cleanup session must fit the budget again.
 const cleanupLength = 1 << 20
 
-// isCleanup reports whether a session may be the one that frees this voter's full disk. If no other
-// voter can store its recording, which is at path, it may use the last of the free space.
+// isCleanup reports whether a session's recording, which is at path, may exceed the budget. If the
+// only voter's disk is full, an operator needs a session on that voter to free it, and no other voter
+// can store the recording. Such a session may therefore use the last of the free space.
 func (k *Store) isCleanup(session fleet.CommandID, path string) bool {
 	diskFull := k.host.Disk().Check() != nil
 	if !diskFull || len(k.host.OtherVoters()) > 0 {
@@ -390,9 +405,9 @@ func (k *Store) ReadComplete(ctx context.Context, id fleet.CommandID, to io.Writ
 
 // merged describes what a merged recording may lack.
 type merged struct {
-	failures    []error // errors from voters whose chunks were not all read
-	unreachable []fleet.NodeID
-	gap         bool
+	failures    []error        // errors from voters whose chunks were not all read
+	unreachable []fleet.NodeID // the other voters that sent nothing; their errors are in failures too
+	gap         bool           // a chunk number was skipped
 }
 
 // merge writes the chunks of all voters in order, each once.
@@ -444,10 +459,11 @@ func (k *Store) openParts(ctx context.Context, id fleet.CommandID) (parts []*par
 
 // writeInOrder writes each chunk of the parts once. gap reports whether it had to skip a number.
 func writeInOrder(parts []*part, to io.Writer) (gap bool, _ error) {
-	for n := uint32(0); ; n++ {
+	var next uint32 // all lower chunk numbers have been written or skipped
+	for {
 		var first *part // has the lowest chunk that has not been written
 		for _, p := range parts {
-			for p.err == nil && p.n < n {
+			for p.err == nil && p.n < next {
 				p.advance()
 			}
 			if p.err == nil && (first == nil || p.n < first.n) {
@@ -458,22 +474,22 @@ func writeInOrder(parts []*part, to io.Writer) (gap bool, _ error) {
 			return gap, nil
 		}
 
-		if first.n > n {
+		if first.n > next {
 			gap = true
 		}
-		n = first.n
-		if err := wire.WriteFrame(to, sessioncast.Frame(n, first.sealed)); err != nil {
+		if err := wire.WriteFrame(to, sessioncast.Frame(first.n, first.sealed)); err != nil {
 			return gap, err
 		}
+		next = first.n + 1
 	}
 }
 
 // part reads one voter's chunks of a recording.
 type part struct {
 	r      io.ReadCloser
-	n      uint32
-	sealed []byte
-	err    error
+	n      uint32 // the number of the current chunk
+	sealed []byte // its encrypted content
+	err    error  // why there is no current chunk; io.EOF at the end
 }
 
 // newPart returns a part that is positioned at its first chunk.

@@ -1,5 +1,12 @@
 package recordings
 
+// A summary records who had a session on which host, and when. The host reports it to one voter,
+// which stores it and copies it to one other. A listing therefore asks all voters.
+//
+// An ordinary session is authorized by a command, from which the voter takes most of the summary. An
+// emergency session has no command. Its reports carry the root key's signature instead, and also the
+// chunks of its recording.
+
 import (
 	"cmp"
 	"context"
@@ -152,21 +159,37 @@ func (k *Store) backfill(ctx context.Context) error {
 	}
 
 	for _, e := range entries {
-		s := &fleet.SessionSummary{CommandId: fleet.CommandID(e.Name()), Recorded: fleet.RecordedYes}
-		if stages[s.CommandId] > stageOrphan || s.Validate() != nil {
-			continue
-		}
-		if c := k.host.Store().Command(s.CommandId); c != nil && c.DocumentName == entry.SessionDocument {
-			err = k.addFromCommand(s, c)
-		} else if info, statErr := e.Info(); statErr == nil && stages[s.CommandId] == 0 {
-			s.Began = fleet.InstantOf(info.ModTime().UnixNano())
-			err = k.index.add(s)
-		}
-		if err != nil {
+		if err := k.backfillRecording(e, stages[fleet.CommandID(e.Name())]); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// backfillRecording adds a summary for the file of a recording, if that improves on the stored one.
+// storedStage is how complete that one is, or 0 if there is none.
+func (k *Store) backfillRecording(file os.DirEntry, storedStage int) error {
+	if storedStage > stageOrphan {
+		return nil
+	}
+	s := &fleet.SessionSummary{CommandId: fleet.CommandID(file.Name()), Recorded: fleet.RecordedYes}
+	if namedAfterSession := s.Validate() == nil; !namedAfterSession {
+		return nil
+	}
+	if c := k.host.Store().Command(s.CommandId); c != nil && c.DocumentName == entry.SessionDocument {
+		return k.addFromCommand(s, c)
+	}
+
+	// The command is gone, so the recording is an orphan, whose summary has only an ID and a time.
+	if storedStage == stageOrphan {
+		return nil
+	}
+	info, err := file.Info()
+	if err != nil {
+		return nil //nolint:nilerr // the next backfill tries again
+	}
+	s.Began = fleet.InstantOf(info.ModTime().UnixNano())
+	return k.index.add(s)
 }
 
 // longTermStages returns the highest stage of each recorded or emergency session.

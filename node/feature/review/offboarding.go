@@ -3,7 +3,7 @@ package review
 // What happens to someone's work when their access is revoked.
 //
 // The functions here compare the state before and after a change, and only describe its effects.
-// OpenWorkConsequences covers what is running, and Created covers what the person leaves behind.
+// OpenWorkConsequences covers what is running, and ListLeftovers covers what the person leaves behind.
 //
 // A run depends on two principals: its starter, who asked for it, and its owner, whose permissions
 // it uses. The sponsor of a request is the operator who signed it.
@@ -105,18 +105,24 @@ func (a accessChange) effectOnRun(e *fleet.Execution) *affectedWork {
 		details:     " of " + state.DefinitionNoun(e.Type) + " " + e.Name,
 	}
 	isRunbook := e.Type == fleet.RunbookType
-	switch {
-	case isRunbook && a.removesOwner(e):
+	if isRunbook && a.removesOwner(e) {
 		work.details += ", without its cleanup steps"
 		work.Remedy = "to run them first: fleet runbook stop " + e.ID[:shortID]
-	case !a.revokesStarter(e):
+		return work
+	}
+
+	// If the starter keeps their access, only a runbook that loses permissions is reported.
+	if !a.revokesStarter(e) {
 		if !isRunbook || !a.narrows(e) {
 			return nil
 		}
 		work.Effect = fleet.EffectNarrows
 		work.Remedy = "wait for it, or stop it first: fleet runbook stop " + e.ID[:shortID]
+		return work
+	}
 
-	// In the remaining cases, the run's starter is revoked.
+	// The starter is revoked. That ends the run, unless it has an owner of its own who remains.
+	switch {
 	case e.Type == fleet.AccessType:
 		work.Type = "request"
 		work.details = " for role " + e.Role
@@ -349,12 +355,17 @@ func appointedBy(v state.View, person fleet.OperatorName) map[fleet.OperatorName
 			}
 		}
 
-		switch o := v.Operator(fleet.OperatorName(name)); {
-		case o == nil || o.Created > a.Stamp: // the operator was removed, or the name was reused
-		case signer(a.Proof) != person || verbs[o.Name] != "": // only the person's first action counts
-		case o.Created == a.Stamp:
+		o := v.Operator(fleet.OperatorName(name))
+		if o == nil || o.Created > a.Stamp {
+			continue // the operator was removed, or the name was reused
+		}
+		if signer(a.Proof) != person || verbs[o.Name] != "" {
+			continue // only the person's first action counts
+		}
+
+		if o.Created == a.Stamp {
 			verbs[o.Name] = "created"
-		default:
+		} else {
 			verbs[o.Name] = "changed"
 		}
 	}

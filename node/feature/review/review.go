@@ -59,8 +59,8 @@ func NewAccess(v state.View, in engine.Input) *Access {
 	return a
 }
 
-// To returns the access to a host as an account, or as any if it is empty. It leaves out the
-// indirect ways of those who can run anything there themselves.
+// To lists who can reach a host as an account, or as any account if that is empty. If someone can
+// already run anything there without an approval, their indirect ways add nothing and are left out.
 func (a *Access) To(n *fleet.Node, account string) (rows []fleet.HostAccess) {
 	var found []*way
 	unlimited := map[*holder]bool{}
@@ -76,27 +76,30 @@ func (a *Access) To(n *fleet.Node, account string) (rows []fleet.HostAccess) {
 		}
 	}
 
-	seen := map[[4]string]int{}
+	// Ways that would read the same, such as two logins of one person, share a row with the later expiry.
+	type rowKey struct{ who, how, allows, accounts string }
+	rowIndex := map[rowKey]int{}
 	for _, w := range found {
-		key := [4]string{w.row.Who, w.row.How, w.row.Allows, strings.Join(w.row.Accounts, ",")}
-		i, repeated := seen[key]
-		switch {
-		case w.indirect && unlimited[w.holder]:
+		if w.indirect && unlimited[w.holder] {
 			continue
-		case repeated: // such as another login of the same person
-			rows[i].Until = max(rows[i].Until, w.row.Until)
-		default:
-			row := w.row
-			row.InstanceId = n.ID
-			row.Host = n.Name
-			seen[key] = len(rows)
-			rows = append(rows, row)
 		}
+		key := rowKey{w.row.Who, w.row.How, w.row.Allows, strings.Join(w.row.Accounts, ",")}
+		if i, repeated := rowIndex[key]; repeated {
+			rows[i].Until = max(rows[i].Until, w.row.Until)
+			continue
+		}
+
+		row := w.row
+		row.InstanceId = n.ID
+		row.Host = n.Name
+		rowIndex[key] = len(rows)
+		rows = append(rows, row)
 	}
 	return rows
 }
 
-// holders leaves out service accounts, which act only through leases and stored work.
+// holders returns the unexpired operators, leases (temporary keys) and provider groups. It leaves out
+// service accounts, which act only through leases and stored work, such as runbooks.
 func (a *Access) holders() (all []*holder) {
 	add := func(o *fleet.Operator, row fleet.HostAccess) {
 		if !o.Over(a.in.Stamp) {
@@ -129,10 +132,10 @@ func (a *Access) leaseRow(l *state.Lease) fleet.HostAccess {
 
 	row := fleet.HostAccess{Who: string(l.Parent), Kind: fleet.WhoOperator, Via: fleet.ViaLease, Lease: l.Name, How: "lease " + string(l.Name)}
 	switch {
-	case l.Creator != "":
+	case l.Creator != "": // only a service account's lease has a creator
 		row.Kind = fleet.WhoService
 		row.How += ", created by " + string(l.Creator)
-	case l.Execution != "":
+	case l.Execution != "": // the lease results from an access request
 		row.Via = fleet.ViaApproval
 		row.How = "approved " + row.How
 	}
@@ -195,7 +198,7 @@ func (a *Access) addGrants(h *holder) {
 		row.How = join(source, row.How)
 
 		if g.Locked { // the grant requires an approval
-			if !asksForRoles(h, &g) {
+			if !canRequestApproval(h, &g) {
 				continue
 			}
 			approvers := a.view.ApproversAt(g.Role, state.Present)
@@ -209,6 +212,7 @@ func (a *Access) addGrants(h *holder) {
 		covered := func(n *fleet.Node) bool { return g.Covers(a.host(n)) }
 		a.ways = append(a.ways, way{row: row, holder: h, reaches: covered})
 
+		// A grant that is limited to some labels reaches further if its holder may set those labels.
 		if len(g.Labels) > 0 && h.may.Has(policy.ChangeAccessLabels) {
 			row.Via = fleet.ViaLabels
 			row.How = join(row.How, "after changing the host's labels")
@@ -228,10 +232,11 @@ func (a *Access) reachesByRelabeling(h *holder, g *policy.Grant, n *fleet.Node) 
 	return h.may.Allows(policy.Request{Operation: policy.AddTags, Host: a.view.Host(n.ID)})
 }
 
-// asksForRoles reports whether a holder can use a grant after an approval. A lease can ask only
-// for a command, not for another lease with which to open a session.
-func asksForRoles(h *holder, g *policy.Grant) bool {
-	return h.Parent == "" || h.Login != nil || g.Operation == policy.SendCommand
+// canRequestApproval reports whether a holder can use a grant after an approval. A lease other than
+// a login can ask only for a command, not for another lease with which to open a session.
+func canRequestApproval(h *holder, g *policy.Grant) bool {
+	isPlainLease := h.Parent != "" && h.Login == nil
+	return !isPlainLease || g.Operation == policy.SendCommand
 }
 
 func describeAllowed(g *policy.Grant) string {

@@ -1,5 +1,8 @@
 package s3export
 
+// An upload can fail in two ways. A rejection (rejectf) is permanent, as when the output no longer
+// exists anywhere. Any other error is temporary, and the upload can be retried.
+
 import (
 	"cmp"
 	"context"
@@ -40,33 +43,35 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 		return nil
 	}
 
-	secret := u.exposesSecret(c)
-	granted, err := u.host.GrantedSecrets(host) // a script can also fetch these, or find them in files
+	// The output of a command that uses a secret is withheld. Any other script can still fetch the
+	// secrets that its host is granted, or find them in files, so those values are masked.
+	withhold := u.exposesSecret(c)
+	secretsToMask, err := u.host.GrantedSecrets(host)
 	if err != nil {
 		return err
 	}
 
 	streamNames := []string{"stdout", "stderr"}
-	var lost error
+	var firstRejection error
 	for i, folder := range stepFolders(c.DocumentName, detail.Steps) {
 		for j, stream := range []runcmd.StreamDetail{detail.Steps[i].Stdout, detail.Steps[i].Stderr} {
 			if stream.Total == 0 {
 				continue
 			}
-			if secret {
+			if withhold {
 				stream = runcmd.StreamDetail{Total: uint64(len(withheld)), Stored: uint64(len(withheld)), Inline: []byte(withheld)}
 			}
 
 			key := path.Join(prefix, string(id), string(host), folder, streamNames[j])
-			err := u.putStream(ctx, key, host, &stream, granted)
+			err := u.putStream(ctx, key, host, &stream, secretsToMask)
 			if failure, ok := errors.AsType[*sinks.Error](err); ok && failure.Rejected {
-				lost = cmp.Or(lost, err)
+				firstRejection = cmp.Or(firstRejection, err)
 			} else if err != nil {
 				return err
 			}
 		}
 	}
-	return lost
+	return firstRejection
 }
 
 // fetchDetail returns the steps of an invocation, or nil if the host reported none.
@@ -77,7 +82,7 @@ func (u *Uploader) fetchDetail(ctx context.Context, c *fleet.Command, host fleet
 	}
 
 	row := u.host.Store().Invocation(c.ID, uint32(index))
-	if c.History != nil {
+	if c.History != nil { // the results have moved from the state to an archive
 		rows, err := u.host.History(ctx, c)
 		if err != nil && ctx.Err() == nil && allNotFound(perHostErrors(err)) {
 			return nil, rejectf("cannot upload the output of command %s: no voter has its results", c.ID)
@@ -98,6 +103,8 @@ func (u *Uploader) fetchDetail(ctx context.Context, c *fleet.Command, host fleet
 	return detail, u.classify(ctx, err, host, path.Join(string(c.ID), string(host)))
 }
 
+// putStream uploads one stream with its secrets masked. The content is either inline, or in a blob
+// that must be fetched.
 func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID, s *runcmd.StreamDetail, secrets [][]byte) error {
 	if s.Stored == 0 {
 		return rejectf("cannot upload %s: the host could not store the output", key)
@@ -135,9 +142,11 @@ func (u *Uploader) classify(ctx context.Context, err error, host fleet.NodeID, w
 		return err
 	}
 
+	// The last error is from the host that ran the command. If that host was removed, it will never
+	// answer, so it counts as not having the blob.
 	all := perHostErrors(err)
 	if len(all) > 0 && u.host.Store().Node(host) == nil {
-		all[len(all)-1] = fleet.Errorf(fleet.NotFound, "the host was removed") // the last error is from the host that ran the command
+		all[len(all)-1] = fleet.Errorf(fleet.NotFound, "the host was removed")
 	}
 	if allNotFound(all) {
 		return rejectf("cannot upload %s: the output was deleted to free disk space, or lost", what)

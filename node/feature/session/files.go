@@ -119,6 +119,7 @@ func (f *files) handleServerPacket(p packet) error {
 		return nil
 	}
 
+	// For a request about an open file, such as a read, r.name is the handle instead of a path.
 	switch {
 	case p.kind == sftpHandle && r.kind == sftpOpen:
 		handle := p.readString()
@@ -150,31 +151,7 @@ func (f *file) onlyConfirmsSize(attrs fileAttrs) bool {
 // handleStatus updates the open file of a request that was answered with a status, and emits the
 // request's event, if it has one.
 func (f *files) handleStatus(r sftpRequest, code sftpCode) error {
-	line := f.describe(r)
-	opened := f.open[r.name] // nil unless the request names a handle
-	setsWrittenSize := opened != nil && opened.onlyConfirmsSize(r.attrs)
-
-	switch {
-	case r.kind == sftpClose && opened != nil:
-		line = opened.String()
-		f.forget(r.name)
-	case r.kind == sftpWrite && opened != nil && code == sftpOK:
-		opened.written += r.length
-	case r.kind == sftpRead || r.kind == sftpWrite:
-		// Report one failure for each file, since clients pipeline many requests.
-		failed := code != sftpOK && code != sftpEOF
-		if opened != nil && failed && !opened.failed {
-			line = quietVerbs[r.kind] + " " + opened.name
-			opened.failed = true
-		}
-	case r.extension == extFsync && code != sftpOK:
-		line = "fsync " + f.path(r.name)
-	case r.kind == sftpFsetstat && code == sftpOK && setsWrittenSize:
-		return nil // scp ends every upload this way, and "put" reports the size
-	case quietVerbs[r.kind] != "" && code == sftpDenied: // probing for missing files is routine
-		line = quietVerbs[r.kind] + " " + r.name
-	}
-
+	line := f.applyStatus(r, code)
 	if line == "" {
 		return nil
 	}
@@ -182,6 +159,36 @@ func (f *files) handleStatus(r sftpRequest, code sftpCode) error {
 		line = fmt.Sprintf("failed: %s (%s)", line, strings.ToLower(code.String()))
 	}
 	return f.event(line)
+}
+
+// applyStatus updates the request's open file, and returns the text of its event, or "" for none.
+func (f *files) applyStatus(r sftpRequest, code sftpCode) string {
+	opened := f.open[r.name] // nil unless the request names a handle
+	setsWrittenSize := opened != nil && opened.onlyConfirmsSize(r.attrs)
+
+	switch {
+	case r.kind == sftpClose && opened != nil:
+		f.forget(r.name)
+		return opened.String()
+	case r.kind == sftpWrite && opened != nil && code == sftpOK:
+		opened.written += r.length
+		return ""
+	case r.kind == sftpRead || r.kind == sftpWrite:
+		// Report one failure for each file, since clients pipeline many requests.
+		failed := code != sftpOK && code != sftpEOF
+		if opened == nil || !failed || opened.failed {
+			return ""
+		}
+		opened.failed = true
+		return quietVerbs[r.kind] + " " + opened.name
+	case r.extension == extFsync && code != sftpOK:
+		return "fsync " + f.path(r.name)
+	case r.kind == sftpFsetstat && code == sftpOK && setsWrittenSize:
+		return "" // scp ends every upload this way, and "put" reports the size
+	case quietVerbs[r.kind] != "" && code == sftpDenied: // probing for missing files is routine
+		return quietVerbs[r.kind] + " " + r.name
+	}
+	return f.describe(r)
 }
 
 // describe returns the event for a request that opens or changes a file, or "".

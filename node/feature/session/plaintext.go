@@ -11,6 +11,11 @@ import (
 const maxTranscriptLine = 1024
 
 // A plainText splits terminal output into lines and removes escape sequences.
+// It recognizes three forms:
+//
+//	ESC [ 1;31 m       CSI: parameter or intermediate bytes, then a final byte
+//	ESC ] 0;title BEL  OSC: any text, up to BEL or the next ESC
+//	ESC ( B            all others: intermediate bytes, then a final byte
 type plainText struct {
 	line  []byte
 	state escapeState
@@ -29,31 +34,51 @@ const (
 // sequence, so an unterminated one cannot hide later lines.
 func (p *plainText) write(b []byte, emit func(line string)) {
 	for _, c := range b {
-		switch {
-		case c == '\n' || c == '\r':
+		if c == '\n' || c == '\r' {
 			p.state = noEscape
 			p.flush(len(p.line), emit)
-		case c == 0x1b: // ESC
-			p.state = afterEscape
-		case c == '\a':
-			p.state = noEscape
-		case p.state == afterOSC: // the string is dropped
-		case p.state == afterEscape && c == '[':
-			p.state = afterCSI
-		case p.state == afterEscape && c == ']':
-			p.state = afterOSC
-		case p.state == afterEscape && c >= ' ' && c < '0': // an intermediate byte
-		case p.state == afterCSI && c >= ' ' && c < '@': // a parameter or intermediate byte
-		case p.state != noEscape && c >= ' ' && c <= '~': // the final byte
-			p.state = noEscape
-		default:
-			p.state = noEscape
-			p.line = append(p.line, c)
-			if len(p.line) >= maxTranscriptLine {
-				p.flush(completeUTF8Len(p.line), emit)
-			}
+			continue
+		}
+
+		next, isText := p.state.advance(c)
+		p.state = next
+		if !isText {
+			continue
+		}
+
+		p.line = append(p.line, c)
+		if len(p.line) >= maxTranscriptLine {
+			p.flush(completeUTF8Len(p.line), emit) // a partial character starts the next line
 		}
 	}
+}
+
+// advance returns the state after c, and whether c is text rather than a part of an escape sequence.
+func (s escapeState) advance(c byte) (next escapeState, isText bool) {
+	const esc, bel = 0x1b, '\a'
+	isIntermediate := c >= ' ' && c < '0'
+	isParameter := c >= '0' && c < '@'
+	isPrintable := c >= ' ' && c <= '~'
+
+	switch {
+	case c == esc:
+		return afterEscape, false
+	case c == bel:
+		return noEscape, false
+	case s == noEscape:
+		return noEscape, true
+	case s == afterOSC:
+		return afterOSC, false
+	case s == afterEscape && c == '[':
+		return afterCSI, false
+	case s == afterEscape && c == ']':
+		return afterOSC, false
+	case isIntermediate, s == afterCSI && isParameter: // the sequence continues
+		return s, false
+	case isPrintable: // the final byte
+		return noEscape, false
+	}
+	return noEscape, true // any other byte aborts the sequence
 }
 
 // flush emits the first n bytes of the line.

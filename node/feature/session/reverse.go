@@ -17,6 +17,7 @@ import (
 // maxListeners is how many remote forwards a session can have.
 const maxListeners = 100
 
+// Payloads of SSH messages: the requests to listen, and the announcement of a socket's connection.
 type (
 	listenTCP struct {
 		Host string
@@ -67,8 +68,6 @@ func (s *session) serveGlobalRequests(requests <-chan *ssh.Request) {
 
 // listen starts a remote forward and confirms the request.
 func (s *session) listen(forwards remoteForwards, r *ssh.Request) error {
-	var tcp listenTCP
-	var socket listenSocket
 	switch {
 	case len(s.Tunnels) > 0:
 		return errors.New(s.tunnelsOnlyMessage())
@@ -76,9 +75,15 @@ func (s *session) listen(forwards remoteForwards, r *ssh.Request) error {
 		return errors.New("remote forwarding is off on this host; to allow it, set sessions.remote-forwarding in its fleet.yaml")
 	case len(forwards) >= maxListeners:
 		return fmt.Errorf("a session can have at most %d remote forwards", maxListeners)
-	case r.Type == "tcpip-forward" && ssh.Unmarshal(r.Payload, &tcp) == nil:
+	}
+
+	var tcp listenTCP
+	if r.Type == "tcpip-forward" && ssh.Unmarshal(r.Payload, &tcp) == nil {
 		return s.listenTCP(forwards, r, tcp)
-	case ssh.Unmarshal(r.Payload, &socket) != nil || socket.Path == "":
+	}
+
+	var socket listenSocket
+	if ssh.Unmarshal(r.Payload, &socket) != nil || socket.Path == "" {
 		return errors.New("invalid request for remote forwarding")
 	}
 
@@ -107,20 +112,22 @@ func (s *session) listenTCP(forwards remoteForwards, r *ssh.Request, want listen
 	}
 
 	var listeners []net.Listener
-	var allocated []byte
+	var reply []byte // empty unless the client asked for any free port
 	for i, host := range hosts {
-		l, err := s.login.Listen(s.ctx, "tcp", net.JoinHostPort(host, strconv.FormatUint(uint64(want.Port), 10)))
-		if err != nil && i == 0 {
-			return err
-		} else if err != nil {
-			break // the host may have no IPv6
+		port := strconv.FormatUint(uint64(want.Port), 10)
+		l, err := s.login.Listen(s.ctx, "tcp", net.JoinHostPort(host, port))
+		if err != nil {
+			if i == 0 {
+				return err
+			}
+			break // the second address is optional, because the host may have no IPv6
 		}
 		listeners = append(listeners, l)
 
 		// If the kernel chose the port, the second listener uses it too, and the reply reports it.
 		if want.Port == 0 {
 			_, want.Port = hostPort(l.Addr())
-			allocated = ssh.Marshal(struct{ Port uint32 }{want.Port})
+			reply = ssh.Marshal(struct{ Port uint32 }{want.Port})
 		}
 	}
 
@@ -129,7 +136,7 @@ func (s *session) listenTCP(forwards remoteForwards, r *ssh.Request, want listen
 		return err
 	}
 
-	_ = r.Reply(true, allocated) // the client may have left
+	_ = r.Reply(true, reply) // the client may have left
 	for _, l := range listeners {
 		s.acceptFrom(l, "forwarded-tcpip", func(from net.Addr) []byte {
 			origin, port := hostPort(from)
@@ -180,7 +187,7 @@ func (s *session) acceptFrom(l net.Listener, channelType string, payload func(fr
 				continue // out of descriptors, for example
 			}
 
-			s.slots <- struct{}{}
+			s.slots <- struct{}{} // waits while the session has too many channels
 			s.busy.Go(func() {
 				defer func() { <-s.slots }()
 				defer conn.Close()

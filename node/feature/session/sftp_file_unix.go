@@ -62,6 +62,8 @@ func (s *sftpServer) close(handle string) error {
 }
 
 // executeOnFile executes a request that names an open file.
+// The result status is never assigned: that zero reply makes the caller send a status packet. So does
+// any error, and a reply that comes with one is ignored.
 func (s *sftpServer) executeOnFile(r sftpRequest, data []byte) (status sftpReply, err error) {
 	f := s.files[r.name]
 	if f == nil {
@@ -124,13 +126,14 @@ func (f *sftpFile) copyTo(to *sftpFile, r sftpRequest) error {
 		return errors.New("source and target are the same file")
 	}
 
+	// The protocol's length is unsigned, so a negative r.length stands for a very large one.
 	length := r.length
 	if length <= 0 {
 		length = math.MaxInt64
 	}
 	n, err := io.Copy(to.writerAt(r.toOffset), io.NewSectionReader(f, r.offset, length))
 	if err == nil && uint64(n) < uint64(r.length) {
-		return io.EOF
+		return io.EOF // the source ended before the requested length
 	}
 	return err
 }

@@ -5,7 +5,7 @@ package statemanager
 // The list decides what runs as root, so the host does not take it from a single voter. Each
 // heartbeat reply carries a digest of the list that the voter has for this host. A different digest
 // only prompts an update: the host asks the voters in turn, and adopts the list that k of them
-// return. In comments, k is that trust threshold, Trust().K.
+// return. In comments, k is that trust threshold, Trust().K, and not the methods' receiver.
 //
 // A voter "confirms" the host's list if it reports the same one, and otherwise "dissents". An
 // update that fails or finds the voters divided starts a "dispute", which becomes a warning if it
@@ -172,8 +172,10 @@ func (k *Reconciler) recordDispute(ctx context.Context, err error) {
 }
 
 // auditUnpolledVoter makes the next update query a voter that this host sends no heartbeats
-// to, if there is one. The two that get heartbeats could be a compromised leader and a voter
-// that it keeps out of date. It reports whether an update is needed.
+// to. It reports whether there is such a voter, and so whether an update is needed.
+//
+// The two voters that get heartbeats could be a compromised leader and a voter that it keeps out of
+// date. Both would confirm an old list, and only a third voter can reveal that.
 func (k *Reconciler) auditUnpolledVoter() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -271,23 +273,26 @@ func (k *Reconciler) fetchAgreed(ctx context.Context, held *association.List) (l
 	voters := k.rankedVoters()
 	need := k.host.Trust().K
 	votes := map[fleet.Digest][]fleet.NodeID{}
+	var firstFailure error
 	for _, voter := range voters {
-		list, failure := k.fetchList(ctx, voter, held)
-		if failure != nil {
-			err = cmp.Or(err, fmt.Errorf("voter %s: %w", voter, failure))
+		offered, err := k.fetchList(ctx, voter, held)
+		if err != nil {
+			firstFailure = cmp.Or(firstFailure, fmt.Errorf("voter %s: %w", voter, err))
 			continue
 		}
-		digest := fleet.Sum(list.Encode())
+		digest := fleet.Sum(offered.Encode())
 		votes[digest] = append(votes[digest], voter)
 		if len(votes[digest]) >= need {
-			return list, votes[digest], len(votes) > 1, nil
+			outvoted = len(votes) > 1
+			return offered, votes[digest], outvoted, nil
 		}
 	}
 
-	if len(votes) > 1 || err == nil {
-		err = errNoAgreement
+	// A voter's failure is the cause only if those that answered did not contradict each other.
+	if firstFailure != nil && len(votes) <= 1 {
+		return nil, nil, false, firstFailure
 	}
-	return nil, nil, false, err
+	return nil, nil, false, errNoAgreement
 }
 
 // rankedVoters returns the voters in the order in which to ask them.
@@ -381,9 +386,11 @@ func (k *Reconciler) storeJobs(jobs [][]byte, missing []fleet.Digest) []fleet.Di
 func (k *Reconciler) setListLocked(list *association.List) {
 	known := k.timetables
 	now := k.host.Now()
+
 	k.list = list
 	k.digest = list.Digest()
 
+	// An association keeps its parsed schedule, and the time since which it applies, until it is revised.
 	k.timetables = map[string]timetable{}
 	for _, a := range list.Assignments {
 		t, found := known[a.Name]
