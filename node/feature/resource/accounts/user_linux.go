@@ -343,7 +343,8 @@ func (u *userSpec) creationOptions(s *converge.Step, args []string) ([]string, e
 		args = append(args, "-m")
 	}
 
-	group, err := u.db.localRecord("group", fieldName, u.name) // group is nil if the file cannot be opened
+	// If the file cannot be opened, group is nil, and the error is returned below.
+	group, err := u.db.localRecord("group", fieldName, u.name)
 	if u.group == "" && group != nil { // reuse the group named after the user; useradd would fail because it exists
 		args = append(args, "-g", group[fieldID])
 		fmt.Fprintf(s.Stderr, "warning: %s gets the existing group of that name, and whatever access it gives; set group to choose another\n", u.name)
