@@ -1,7 +1,12 @@
 package statemanager
 
-// The directory "associations" holds the list, a file for each of its jobs, and a record and
-// its marker for each association.
+// A host keeps its associations on disk, so that it can run them without the voters. The directory
+// "associations" holds:
+//
+//	list        the associations that are assigned to the host
+//	job-DIGEST  a job in the list: a document and its parameters
+//	runs-HASH   the record of one association's runs
+//	ran-HASH    an empty marker, which reveals the loss of that record (see forgotten.go)
 
 import (
 	"errors"
@@ -122,19 +127,36 @@ func (f files) readRecord(file string) (*record, error) {
 	return parseRecord(b)
 }
 
-// prune removes fleet's files, except the list, the host's own record, hooks and those named. A
-// marker stays with its record, and otherwise goes first, because its name sorts first.
+// prune removes the jobs and records that are not named in keep, and fleet's other unneeded files.
+// It continues after an error.
+//
+// A marker without its record would look like a lost record. ReadDir sorts by name, so a marker is
+// removed before its record.
 func (f files) prune(keep []string) error {
 	entries, err := os.ReadDir(f.dir)
 	for _, e := range entries {
-		owner := strings.Replace(e.Name(), markerPrefix, recordPrefix, 1)
-		needed := e.Name() == listFile || e.Name() == policyFile || e.Name() == ownFile || slices.Contains(keep, owner)
-		isHook := slices.Contains([]string{".sh", ".ps1"}, filepath.Ext(e.Name())) // it may be about to run
-		if !needed && !isHook && enrollment.Owns(dirName+"/"+e.Name()) {
-			err = errors.Join(err, os.Remove(filepath.Join(f.dir, e.Name())))
+		if isPrunable(e.Name(), keep) {
+			removeErr := os.Remove(filepath.Join(f.dir, e.Name()))
+			err = errors.Join(err, removeErr)
 		}
 	}
 	return err
+}
+
+func isPrunable(name string, keep []string) bool {
+	if name == listFile || name == policyFile || name == ownFile {
+		return false
+	}
+	if ext := filepath.Ext(name); ext == ".sh" || ext == ".ps1" {
+		return false // the script of a hook, which may be about to run
+	}
+
+	// keep does not list markers, so look up a marker under the name of its record.
+	listedAs := strings.Replace(name, markerPrefix, recordPrefix, 1)
+	if slices.Contains(keep, listedAs) {
+		return false
+	}
+	return enrollment.Owns(dirName + "/" + name)
 }
 
 func (f files) remove() error { return enrollment.RemoveOwn(filepath.Dir(f.dir), dirName) }

@@ -175,13 +175,18 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 		return true
 	}
 
-	// The same job may have run under a revision that was lost in a restore.
+	// Restoring the fleet from a backup can discard a revision that this host has run. If that
+	// revision had the same job, its run counts for this one.
 	sameJob := func(job fleet.Digest) bool { return job == a.Job }
 	if k.inheritLost(name, a.Revision, a.Version, sameJob) {
 		return false
 	}
 
 	voters := k.host.Voters()
+
+	// An association is "forgotten" if the host knows that it has lost the record. A receipt can
+	// usually replace that record. But the lack of one proves nothing, because it may never have
+	// reached the voters.
 	forgotten := k.hasForgotten(name)
 	receiptSuffices := true
 	if forgotten {
@@ -200,16 +205,17 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 		return false
 	}
 
-	// If the answer is inconclusive, checkFailed makes the scheduler try again after recheckAfter.
-	t := k.timetables[name]
-	t.checkFailed = time.Time{}
 	majority := responded > len(voters)/2
-	conclusive := majority && !forgotten
-	if !found && !conclusive {
-		t.checkFailed = k.host.Now()
+	neverRan := !found && majority && !forgotten
+
+	t := k.timetables[name]
+	if found || neverRan {
+		t.checkFailed = time.Time{}
+	} else {
+		t.checkFailed = k.host.Now() // the scheduler tries again after recheckAfter
 	}
 	k.timetables[name] = t
-	return !found && conclusive
+	return neverRan
 }
 
 // restoreFromReceipt asks the voters for the receipt of a revision, and stores the run in the first

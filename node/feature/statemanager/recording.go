@@ -1,6 +1,10 @@
 package statemanager
 
-// Recording policies are part of a host's list.
+// Recording policies decide which sessions a host records. They arrive in the host's list of
+// associations, which can be out of date, so the host asks the voters again before a session.
+//
+// A single voter may be compromised. The host therefore trusts a changed list only if k voters
+// return it, where k is the fleet's signature threshold, Trust().K.
 
 import (
 	"context"
@@ -41,6 +45,7 @@ func (k *Reconciler) RecordingPolicies() []association.Recording {
 // may not have adopted yet. If k voters agree, it returns their answer. Otherwise it falls
 // back to the stored policies, or fails if any voter returned a policy that is not among them.
 func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
+	// Join the next round. One that is in progress may have missed a policy that was just stored.
 	k.mu.Lock()
 	if k.nextRound == nil {
 		k.nextRound = &confirmation{}
@@ -48,11 +53,13 @@ func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]associatio
 	round := k.nextRound
 	k.mu.Unlock()
 
-	k.confirming <- struct{}{} // voters limit the concurrent calls of a host
+	// Rounds run one at a time, because voters limit the concurrent calls of a host. k.confirming is
+	// their lock, and also guards the fields of round. The first session to get it asks for the others.
+	k.confirming <- struct{}{}
 	defer func() { <-k.confirming }()
 	if !round.done {
 		k.mu.Lock()
-		k.nextRound = nil
+		k.nextRound = nil // later sessions need a new round
 		held := k.list
 		k.mu.Unlock()
 
@@ -68,7 +75,7 @@ func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]associatio
 // listPoll asks voters for their lists concurrently, a few at a time.
 type listPoll struct {
 	reconciler *Reconciler
-	held       *association.List
+	held       *association.List // the list that this host has
 
 	unasked []fleet.NodeID
 	open    int                    // requests whose reply has not been received
@@ -96,7 +103,7 @@ func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]ass
 	poll := &listPoll{reconciler: k, held: held, unasked: voters, replies: make(chan *association.List, len(voters))}
 
 	var answers [][]association.Recording
-	additional := false // a voter has returned a policy that this host lacks
+	sawNewPolicy := false // a voter has returned a policy that this host lacks
 	isNew := func(r association.Recording) bool { return !slices.ContainsFunc(held.Recordings, r.Equal) }
 	patience := time.NewTicker(voterWait)
 	defer patience.Stop()
@@ -106,18 +113,18 @@ func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]ass
 		select {
 		case <-patience.C:
 			// Slow voters do not delay a session if those that have answered add no policy.
-			if len(poll.unasked) == 0 && len(answers) > 0 && !additional {
+			if len(poll.unasked) == 0 && len(answers) > 0 && !sawNewPolicy {
 				return held.Recordings, nil
 			}
 			poll.ask(ctx, len(poll.unasked))
 		case list := <-poll.replies:
 			poll.open--
 			if list == nil {
-				poll.ask(ctx, 1)
+				poll.ask(ctx, 1) // replace the voter that failed
 				continue
 			}
 			if !sameRecordings(list.Recordings, held.Recordings) {
-				signal(k.fetch)
+				signal(k.fetch) // update the stored list in the background
 			}
 
 			answers = append(answers, list.Recordings)
@@ -126,12 +133,16 @@ func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]ass
 				return list.Recordings, nil
 			}
 
-			additional = additional || slices.ContainsFunc(list.Recordings, isNew)
-			poll.ask(ctx, need-votes-poll.open) // enough for this answer to reach k votes
+			if slices.ContainsFunc(list.Recordings, isNew) {
+				sawNewPolicy = true
+			}
+			// Ask enough voters for this answer to reach k votes, if all open requests agree with it.
+			missingVotes := need - votes - poll.open
+			poll.ask(ctx, missingVotes)
 		}
 	}
 
-	if additional {
+	if sawNewPolicy {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host has a new recording policy, but cannot confirm it with %d voters", need).
 			WithHint("check that the host reaches the voters, then try again")
 	}
@@ -167,14 +178,16 @@ func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 		return nil // this voter is stopping
 	}
 
-	var old, stale []string
+	var unsupported, stale []string
 	heard := a.host.Presence(ctx)
 	for id, seen := range heard {
-		switch n := store.Node(id); {
-		case n == nil || !a.host.Live(seen) || len(catalog.Recordings(n)) == 0:
+		n := store.Node(id)
+		if n == nil || !a.host.Live(seen) || len(catalog.Recordings(n)) == 0 {
 			continue
-		case !seen.Associations:
-			old = append(old, n.Name)
+		}
+		switch {
+		case !seen.Associations: // its release is too old to fetch a list
+			unsupported = append(unsupported, n.Name)
 		case slices.Contains(seen.Warnings, warning.AssociationsStale.Code):
 			stale = append(stale, n.Name)
 		}
@@ -186,7 +199,7 @@ func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 			warnings = append(warnings, kind.With(nodeset.Fold(names)))
 		}
 	}
-	warn(old, warning.SessionsNotRecorded)
+	warn(unsupported, warning.SessionsNotRecorded)
 	warn(stale, warning.RecordingPoliciesStale)
 
 	online := func(id fleet.NodeID) bool { return a.host.Live(heard[id]) }

@@ -1,6 +1,10 @@
 package statemanager
 
-// This file starts local runs, and records the runs of rollouts.
+// An association runs on a host in two ways. The host starts a "local" run itself, when the schedule
+// is due. A "rollout" is a command with which the voters try out a changed association; this file
+// only observes that command, and records its result.
+//
+// Runs of one association must not overlap, so both kinds reserve its name in k.busy.
 
 import (
 	"context"
@@ -41,7 +45,7 @@ func (k *Reconciler) schedule(ctx context.Context, stop <-chan struct{}, wg *syn
 	k.resume(ctx, wg)
 	for {
 		wait := k.startDue(ctx, wg, began)
-		signal(k.send)
+		signal(k.send) // wake sendReceipts, in case a run has ended
 
 		var timeout <-chan time.Time
 		if wait > 0 {
@@ -56,17 +60,21 @@ func (k *Reconciler) schedule(ctx context.Context, stop <-chan struct{}, wg *syn
 	}
 }
 
-// startDue starts at most one run. It returns how long to wait, or 0 for no limit.
+// untilWoken is the result of startDue if the scheduler needs no timer.
+const untilWoken time.Duration = 0
+
+// startDue starts at most one run, and returns how long to wait before the next call. began is
+// when the scheduler started.
 func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Time) (wait time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.reportLocked()
 
 	if len(k.list.Assignments) == 0 {
-		return 0
+		return untilWoken
 	}
 	if left := startWait - time.Since(began); left > 0 && k.confirmedAtLocked().IsZero() {
-		return left
+		return left // the voters have not confirmed the stored list yet
 	}
 	if k.host.Halted() {
 		return busyRetry
@@ -95,7 +103,8 @@ func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began tim
 			Job:            a.Job,
 			Groups:         k.groups[a.Name],
 		}
-		k.startLocked(ctx, wg, a.Name, r, false)
+		const resume = false
+		k.startLocked(ctx, wg, a.Name, r, resume)
 	}
 	return min(wait, overlapAfter)
 }
@@ -138,7 +147,8 @@ func (k *Reconciler) resume(ctx context.Context, wg *sync.WaitGroup) {
 
 	k.host.Runner().SweepLocal(ids)
 	for name, r := range open {
-		k.startLocked(ctx, wg, name, r, true)
+		const resume = true
+		k.startLocked(ctx, wg, name, r, resume)
 	}
 }
 
@@ -166,7 +176,8 @@ func (k *Reconciler) release(name string) {
 // startLocked starts a local run in wg, or resumes one that an earlier agent left open.
 func (k *Reconciler) startLocked(ctx context.Context, wg *sync.WaitGroup, name string, r run, resume bool) {
 	if k.busy[name] == nil { // New reserves the name for a run that will be resumed
-		k.busy[name] = newActivity(true)
+		const local = true
+		k.busy[name] = newActivity(local)
 	}
 
 	list := k.list
@@ -185,7 +196,7 @@ func (k *Reconciler) startLocked(ctx context.Context, wg *sync.WaitGroup, name s
 
 		switch {
 		case errors.Is(err, runcmd.ErrBusy):
-			sleep.For(ctx, busyRetry)
+			sleep.For(ctx, busyRetry) // release wakes the scheduler, which would retry at once
 		case err != nil:
 			r.Retry = !resume // a resumed run may already have changed the host
 			k.finish(name, r, fleet.SyncUnknown, err.Error())
@@ -212,11 +223,12 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 	}
 
 	observer := out.observer(func(o runcmd.Outcome) {
-		if o.State == fleet.Interrupted {
+		// A run without a result is repeated only if that is safe.
+		switch o.State {
+		case fleet.Interrupted:
 			d, err := document.Parse(job.Document)
 			r.Retry = err == nil && d.Idempotent
-		}
-		if o.State == fleet.Undeliverable {
+		case fleet.Undeliverable:
 			r.Retry = true
 		}
 		r.Boot = k.boot // the run may have rebooted the host
@@ -228,11 +240,13 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 	// Store the changes after each step, so that a resumed run still reports them.
 	observer.StepEnded = func() {
 		out.endLine()
-		if now := out.reported(); len(now.Changes) > 0 && !reflect.DeepEqual(r.Report, &now) {
-			r.Report = &now
-			if err := k.begin(name, r); err != nil {
-				k.log.Warn("failed to record association run", "association", name, "err", err)
-			}
+		soFar := out.reported()
+		if len(soFar.Changes) == 0 || reflect.DeepEqual(r.Report, &soFar) {
+			return
+		}
+		r.Report = &soFar
+		if err := k.begin(name, r); err != nil {
+			k.log.Warn("failed to record association run", "association", name, "err", err)
 		}
 	}
 
@@ -254,6 +268,8 @@ func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bo
 }
 
 // Rollout implements runcmd.Config.Rollout. It waits until no other run of the association is open.
+// The returned observer records the command as a run, and then releases the association. It is nil
+// if values do not mark the command as a rollout, or if ctx ends first.
 func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []string, parameters map[string][]string) *runcmd.Observer {
 	mark, ok := association.MarkOf(values)
 	if !ok {
@@ -264,7 +280,7 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 	if !ok {
 		return nil
 	}
-	if waited {
+	if waited { // the voters may have withdrawn the command in the meantime
 		if reason := k.fetchWithdrawalReason(ctx, t.Command); reason != "" {
 			k.release(mark.Name)
 			return &runcmd.Observer{Skip: runcmd.Outcome{State: fleet.Cancelled, Reason: "not started: " + reason}}
@@ -308,7 +324,8 @@ func (k *Reconciler) acquire(ctx context.Context, name string) (waited, ok bool)
 		k.mu.Lock()
 		other := k.busy[name]
 		if other == nil {
-			k.busy[name] = newActivity(false)
+			const local = false
+			k.busy[name] = newActivity(local)
 		}
 		k.mu.Unlock()
 		if other == nil {
@@ -324,7 +341,7 @@ func (k *Reconciler) acquire(ctx context.Context, name string) (waited, ok bool)
 	}
 }
 
-// begin stores a run that has not ended.
+// begin stores a run that has not ended. It is called again whenever the run has progress to save.
 func (k *Reconciler) begin(name string, r run) error {
 	r.Status, r.Reason = fleet.SyncUnknown, "it is running"
 	if err := k.store(name, r); err != nil {

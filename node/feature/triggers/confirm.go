@@ -40,7 +40,7 @@ func (t *Triggers) confirm(ctx context.Context, v state.View, e *events.Event) e
 	if t.host.Stamp().Sub(timeOf(r)) > maxAge {
 		return errPermanent("it is older than %s", maxAge)
 	}
-	if r.Voter != "" {
+	if isNote := r.Voter != ""; isNote {
 		return t.confirmNote(ctx, v, e)
 	}
 
@@ -179,28 +179,46 @@ const (
 	reportedLate  = time.Hour
 )
 
+// observationFor returns the status that a note claims, and this voter's own observation of the same
+// host or finding. claimed is empty if voters do not watch for the note's action.
+func (t *Triggers) observationFor(e *events.Event) (claimed string, seen change) {
+	r := e.Record
+	switch r.Action {
+	case fleet.ActionHostLost, fleet.ActionHostBack:
+		return r.Action, t.hosts.get(topic{host: e.Host})
+	case fleet.ActionCompliance:
+		return r.Outcome, t.findings.get(topic{host: e.Host, rule: r.Target})
+	case fleet.ActionAssociation:
+		return r.Outcome, t.findings.get(topic{host: e.Host, rule: findingspec.AssociationPrefix + r.Target})
+	}
+	return "", change{}
+}
+
+// checkPresenceTimes rejects a note about a lost or returned host that has other text in place of
+// a time. These details are not compared with this voter's observation, so only their form is checked.
+func checkPresenceTimes(r *fleet.AuditRecord) error {
+	if r.Action != fleet.ActionHostLost && r.Action != fleet.ActionHostBack {
+		return nil
+	}
+	for _, key := range []string{"LastSeen", "Since"} {
+		if r.Detail[key] == "" {
+			continue
+		}
+		if _, err := time.Parse(time.RFC3339, r.Detail[key]); err != nil {
+			return errPermanent("its %s is not a time", key)
+		}
+	}
+	return nil
+}
+
 // confirmNote verifies an audit line that a single voter reported. All of its fields are untrusted.
 func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Event) error {
 	r := e.Record
-	var seen change   // this voter's own observation
-	var status string // what the line claims; empty if voters do not watch for its action
-	switch r.Action {
-	case fleet.ActionHostLost, fleet.ActionHostBack:
-		seen = t.hosts.get(topic{host: e.Host})
-		status = r.Action
-		for _, key := range []string{"LastSeen", "Since"} {
-			if _, err := time.Parse(time.RFC3339, r.Detail[key]); err != nil && r.Detail[key] != "" {
-				return errPermanent("its %s is not a time", key)
-			}
-		}
-	case fleet.ActionCompliance:
-		seen = t.findings.get(topic{e.Host, r.Target})
-		status = r.Outcome
-	case fleet.ActionAssociation:
-		seen = t.findings.get(topic{e.Host, findingspec.AssociationPrefix + r.Target})
-		status = r.Outcome
+	if err := checkPresenceTimes(r); err != nil {
+		return err
 	}
-	if status == "" || r.Kind != fleet.AuditEvent || v.Node(e.Host) == nil {
+	claimed, seen := t.observationFor(e)
+	if claimed == "" || r.Kind != fleet.AuditEvent || v.Node(e.Host) == nil {
 		return errPermanent("only one voter reports it")
 	}
 
@@ -217,7 +235,7 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 	switch {
 	case e.Text(fleet.EventHostName) != host.Name:
 		return errPermanent("it uses a different name for host %s", host.Name)
-	case seen.status != status || !timely:
+	case seen.status != claimed || !timely:
 		return fleet.Errorf(fleet.Conflict, "this voter has not seen that change on %s", host.Name)
 	case seen.finding != nil && !recordMatchesFinding(r, seen.finding):
 		return fleet.Errorf(fleet.Conflict, "this voter has a different finding for %s", host.Name)

@@ -1,5 +1,13 @@
 package upgrade
 
+// An upgrade replaces the agent that performs it, so it spans a restart:
+//
+//  1. Step.Run downloads and checks the new binary, and saves a Pending record.
+//  2. It starts the guard, a service that runs the old binary and can roll the upgrade back.
+//  3. It swaps the binaries, and restarts the agent.
+//  4. The new agent calls Begin at startup, and Confirm once it is healthy.
+//  5. Step.Run runs again, and reports the outcome from the record.
+
 import (
 	"context"
 	"encoding/json"
@@ -87,17 +95,18 @@ func (s *Step) Run(ctx context.Context, o upgradeorder.Order) error {
 	if err != nil {
 		return err
 	}
-	mine := r != nil && r.Command == s.Command && r.Attempt == s.Attempt
+	runsWanted := s.Self == want.Digest
+	ownRecord := r != nil && r.Command == s.Command && r.Attempt == s.Attempt
 	switch {
-	case s.Self == want.Digest && mine && r.Stage == Done:
+	case runsWanted && ownRecord && r.Stage == Done:
 		s.printf("runs %s, which took the place of %s", s.Version, r.From.Version)
 		return nil
-	case s.Self == want.Digest:
+	case runsWanted:
 		s.printf("runs %s already", s.Version)
 		return nil
-	case mine && r.Stage == RolledBack:
+	case ownRecord && r.Stage == RolledBack:
 		return fleet.Errorf(fleet.Conflict, "rolled back to %s: %s", s.Version, r.Reason)
-	case mine && r.Stage == Done:
+	case ownRecord && r.Stage == Done:
 		return fleet.Errorf(fleet.Conflict, "%s was installed, but something else has since replaced the binary", r.To.Version)
 	case r != nil && r.Stage == Pending:
 		// Begin has already finalized any interrupted upgrade, so this one is still in progress.
@@ -246,7 +255,8 @@ func (s *Step) installGuarded(ctx context.Context, mgr service.UpgradeManager, p
 		Healthy:  int(o.Healthy / time.Second),
 		Quorum:   s.Quorum,
 	}
-	if err := update(s.DataDir, func(*Record) (*Record, bool, error) { return r, true, nil }); err != nil {
+	overwrite := func(*Record) (_ *Record, write bool, _ error) { return r, true, nil }
+	if err := update(s.DataDir, overwrite); err != nil {
 		return s.undo(p, err) // the record may have been written despite the error
 	}
 
@@ -273,7 +283,7 @@ func (s *Step) installGuarded(ctx context.Context, mgr service.UpgradeManager, p
 func (s *Step) undo(p installation, why error) error {
 	rollBackErr := p.rollBack()
 	discardErr := p.discard()
-	recordErr := update(s.DataDir, func(r *Record) (*Record, bool, error) {
+	recordErr := update(s.DataDir, func(r *Record) (_ *Record, write bool, _ error) {
 		if r == nil || r.Command != s.Command || r.Stage != Pending {
 			return r, false, nil
 		}
@@ -290,12 +300,14 @@ var ErrRolledBack = errors.New("the upgrade was rolled back")
 // binary needs confirmation. Errors other than ErrRolledBack concern the upgrade's files,
 // which may be on a full disk.
 func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err error) {
-	var rollbackErr error
-	err = update(dir, func(r *Record) (*Record, bool, error) {
+	// update saves nothing if its callback fails. A successful rollback must be saved, so its
+	// ErrRolledBack is kept here instead.
+	var exitReason error
+	err = update(dir, func(r *Record) (_ *Record, write bool, _ error) {
 		action, why := DecideStartup(r, self)
-		needsConfirm = action == AwaitConfirm
 		switch action {
 		case AwaitConfirm:
+			needsConfirm = true
 			r.Tries++
 			return r, true, nil
 		case RollBack:
@@ -304,15 +316,15 @@ func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err
 				return r, false, err
 			}
 			r.end(RolledBack, now, why)
-			rollbackErr = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrRolledBack, r.To.Version, why, r.From.Version)
+			exitReason = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrRolledBack, r.To.Version, why, r.From.Version)
 			return r, true, nil
-		case RecordRollback:
+		case RecordRollback: // this is not the new binary, so there is nothing to restore
 			r.end(RolledBack, now, why)
 			return r, true, nil
 		}
 		return r, false, nil
 	})
-	return needsConfirm, errors.Join(err, rollbackErr)
+	return needsConfirm, errors.Join(err, exitReason)
 }
 
 // Exists reports whether there is an upgrade record. It avoids creating the lock file on a
