@@ -17,23 +17,31 @@ func (c *Command) Status() (status, details string) {
 		return "Failed", "NoInstancesInTag"
 	}
 
-	// The limit must be exceeded, not just reached: a limit of 0 tolerates no errors.
-	_, limit := c.Limits()
-	refused := count(Undeliverable, InvalidPlatform)
-	switch success := count(Success); {
-	case success == total, success > 0 && success+refused == total:
+	// All targets have ended. The first case that applies decides. MaxErrors must be
+	// exceeded, not just reached: a limit of 0 tolerates no errors.
+	_, maxErrors := c.Limits()
+	succeeded := count(Success)
+	failed := count(Failed, Interrupted)
+	cancelled := count(Cancelled)
+	eligible := total - count(Undeliverable, InvalidPlatform) // targets that refused the command are not errors
+	allOrTooMany := func(n int) bool { return n == total || n > maxErrors }
+
+	switch {
+	case succeeded == total, succeeded > 0 && succeeded == eligible:
 		return "Success", "Success"
-	case refused == total:
+	case eligible == 0:
 		return "Failed", "Undeliverable"
-	case count(Cancelled) > 0 && count(Cancelled)+success+refused == total:
+	case cancelled > 0 && cancelled+succeeded == eligible:
 		return "Cancelled", "Cancelled" // canceled before completion, with no other failure
-	case count(Failed, Interrupted) > limit:
+	case failed > maxErrors:
 		return "Failed", "Failed"
-	case count(ExecutionTimedOut) == total, count(ExecutionTimedOut) > limit:
+	case allOrTooMany(count(ExecutionTimedOut)):
 		return "TimedOut", "ExecutionTimedOut"
-	case c.Failures() > limit, count(Failed, Interrupted, Terminated)+refused == total:
+	case c.Failures() > maxErrors: // failures, timeouts and missing results together
 		return "Failed", "Failed"
-	case count(DeliveryTimedOut) == total, count(DeliveryTimedOut) > limit:
+	case failed+count(Terminated) == eligible:
+		return "Failed", "Failed"
+	case allOrTooMany(count(DeliveryTimedOut)):
 		return "TimedOut", "DeliveryTimedOut"
 	default:
 		return "Failed", "Incomplete"

@@ -1,5 +1,15 @@
 package identity
 
+// A fleet has two kinds of certificate chain:
+//
+//	root -> quorum           identifies a member of the quorum
+//	root -> issuer -> agent  identifies any host; voters hold the issuing keys
+//
+// Each certificate below the root names its holder in one URI, fleet://FLEET/ROLE/NODE.
+//
+// The fleet's ID is derived from its first root key. When that key is replaced, the new root
+// certificate carries a signed history that leads back to it (see succession.go).
+
 import (
 	"bytes"
 	"crypto/ed25519"
@@ -254,8 +264,8 @@ func VerifyChain(chain []*x509.Certificate, fleetID fleet.ID, now time.Time) (Pe
 // chainRoles names the certificates of a chain in messages, by the chain's length.
 var chainRoles = map[int][]string{2: {"quorum", "root"}, 3: {"agent", "issuer", "root"}}
 
-// VerifyRoot checks that der is the self-signed certificate of one of the fleet's root
-// keys, and returns the first of them. It does not check the time.
+// VerifyRoot checks that der is the self-signed certificate of one of the fleet's root keys.
+// It returns the fleet's first root key, which need not be der's own. It does not check the time.
 func VerifyRoot(der []byte, fleetID fleet.ID) (fleet.PublicKey, error) {
 	c, err := x509.ParseCertificate(der)
 	if err != nil {
