@@ -48,13 +48,20 @@ func isAWSHost(host string) bool {
 }
 
 // mayCoverAWS reports whether any client could take an entry of NO_PROXY to include an AWS host.
+// Clients differ in how they match entries, so it errs toward true.
 func mayCoverAWS(entry string) bool {
 	if host, _, err := net.SplitHostPort(entry); err == nil {
 		entry = host
 	}
-	entry = strings.Trim(strings.TrimPrefix(strings.ToLower(entry), "*"), ".")
-	return isAWSHost(entry) || strings.Contains(entry, "*") ||
-		slices.ContainsFunc(awsDomains, func(domain string) bool { return strings.HasSuffix(domain, entry) })
+	entry = strings.TrimPrefix(strings.ToLower(entry), "*")
+	entry = strings.Trim(entry, ".")
+	if isAWSHost(entry) || strings.Contains(entry, "*") {
+		return true
+	}
+
+	// An entry can also be wider than an AWS domain, as "com" is. A lone "*" is empty by now, and
+	// matches here too.
+	return slices.ContainsFunc(awsDomains, func(domain string) bool { return strings.HasSuffix(domain, entry) })
 }
 
 // An awsGuard is the HTTP proxy for the program that "fleet aws" runs. It blocks connections
@@ -114,6 +121,7 @@ func newGuard(env []string, warnings *log.Logger) *awsGuard {
 		log:      warnings,
 	}
 	g.forward = &httputil.ReverseProxy{
+		// ReverseProxy drops query parameters that it cannot parse. Pass them on unchanged.
 		Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.RawQuery = r.In.URL.RawQuery },
 		Transport: &http.Transport{
 			Proxy:              func(r *http.Request) (*url.URL, error) { return g.upstream(r.URL) },
@@ -121,7 +129,7 @@ func newGuard(env []string, warnings *log.Logger) *awsGuard {
 			DisableCompression: true,
 			DisableKeepAlives:  true,
 		},
-		FlushInterval: -1,
+		FlushInterval: -1,                         // flush after each write
 		ErrorLog:      log.New(io.Discard, "", 0), // the command sees each failure
 		ErrorHandler:  reportUnreachable,
 	}
@@ -174,8 +182,9 @@ func (g *awsGuard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// accountAtAddress matches the host that an S3 Control client makes of an endpoint's IP address.
-// It does not resolve, and clients would retry for many minutes.
+// An S3 Control client puts the account ID in front of its endpoint's host. accountAtAddress matches
+// the result for an IP address, such as 123456789012.127.0.0.1. That name does not resolve, and
+// clients would retry for many minutes.
 var accountAtAddress = lazyregexp.New(`^\d{12}\.\d+\.\d+\.\d+\.\d+$`)
 
 // serveS3Control passes a request to the endpoint for S3 Control. Without one, it returns the
@@ -197,7 +206,7 @@ func reportUnreachable(w http.ResponseWriter, _ *http.Request, err error) {
 	http.Error(w, "the proxy of fleet aws cannot connect: "+err.Error(), http.StatusBadGateway)
 }
 
-// tunnel serves a CONNECT request.
+// tunnel serves a CONNECT request. It copies data between the command (near) and its target (far).
 func (g *awsGuard) tunnel(w http.ResponseWriter, r *http.Request) {
 	far, proxyResponds, err := g.dial(r)
 	if err != nil {
@@ -230,11 +239,17 @@ func (g *awsGuard) tunnel(w http.ResponseWriter, r *http.Request) {
 		// The server may have read past the end of the CONNECT request.
 		readAhead := io.LimitReader(buffered, int64(buffered.Reader.Buffered()))
 		_, _ = io.Copy(far, io.MultiReader(readAhead, near))
-		if half, ok := far.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
-			_ = far.Close()
-		}
+		closeWriteOrAll(far)
 	})
 	_, _ = io.Copy(near, far)
+}
+
+// closeWriteOrAll signals the end of the data. If possible, conn stays open for the response.
+func closeWriteOrAll(conn net.Conn) {
+	half, ok := conn.(interface{ CloseWrite() error })
+	if !ok || half.CloseWrite() != nil {
+		_ = conn.Close()
+	}
 }
 
 // dial connects to the target of a CONNECT request. proxyResponds is true if the request was

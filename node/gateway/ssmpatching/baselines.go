@@ -1,5 +1,8 @@
 package ssmpatching
 
+// SSM's baselines have some fields that fleet's do not. Clients such as Terraform expect to read back
+// what they wrote, so these fields are kept in annotations: text that is stored with a definition.
+
 import (
 	"cmp"
 	"context"
@@ -41,19 +44,23 @@ func (b *baseline) ssmName() string {
 }
 
 func (b *baseline) approvesNonSecurity() bool {
-	return shapes.ValueOr(objects.Annotation[*bool](&b.stored, baselineNonSecurityField), len(b.Approved) > 0)
+	if annotated := objects.Annotation[*bool](&b.stored, baselineNonSecurityField); annotated != nil {
+		return *annotated
+	}
+	return len(b.Approved) > 0
 }
 
 // annotateNonSecurity stores the client's value of ApprovedPatchesEnableNonSecurity, if it
 // differs from the value that would be reported by default.
-func annotateNonSecurity(c *call.Call, ch *objects.Change, b *definition.Baseline, sent bool) {
-	if sent == (len(b.Approved) > 0) {
-		ch.Annotate(baselineNonSecurityField, "")
+func annotateNonSecurity(c *call.Call, ch *objects.Change, b *definition.Baseline, enabled bool) {
+	enabledByDefault := len(b.Approved) > 0
+	if enabled == enabledByDefault {
+		ch.Annotate(baselineNonSecurityField, "") // removes the annotation
 		return
 	}
 
-	ch.Annotate(baselineNonSecurityField, strconv.FormatBool(sent))
-	if !sent && b.OperatingSystem != definition.Windows { // in SSM, the field is only for Linux
+	ch.Annotate(baselineNonSecurityField, strconv.FormatBool(enabled))
+	if !enabled && b.OperatingSystem != definition.Windows { // in SSM, the field is only for Linux
 		c.Warn("hosts install the ApprovedPatches of " + ch.Name +
 			" whether or not they are security updates, although " + baselineNonSecurityField + " is false")
 	}
@@ -135,9 +142,9 @@ func (b *baseline) describe() *model.GetPatchBaselineResult {
 func overlayBaseline(c *call.Call, old definition.Baseline) (*definition.Baseline, error) {
 	// A baseline is stored in SSM's format, so the request parses as one without its other fields.
 	fields := maps.Clone(c.Fields)
-	maps.DeleteFunc(fields, func(name string, _ any) bool {
-		return slices.Contains([]string{"ClientToken", "Tags", "Replace", baselineSourcesField}, name)
-	})
+	for _, name := range []string{"ClientToken", "Tags", "Replace", baselineSourcesField} {
+		delete(fields, name)
+	}
 	fields["OperatingSystem"] = old.OperatingSystem
 	sent, err := definition.ParseBaseline([]byte(shapes.Encode(fields)))
 	if err != nil {
@@ -197,7 +204,8 @@ func createBaseline(
 		ch.Content = b.JSON()
 		ch.Rename(req.Name)
 		annotateNonSecurity(c, ch, b, shapes.ValueOr(req.ApprovedPatchesEnableNonSecurity, false))
-		annotateInert(c, ch, req.Sources, req.AvailableSecurityUpdatesComplianceStatus, false)
+		const replace = false
+		annotateInert(c, ch, req.Sources, req.AvailableSecurityUpdatesComplianceStatus, replace)
 		return ch.Tag(nil, req.Tags)
 	})
 	if err != nil {
@@ -220,6 +228,7 @@ func updateBaseline(
 			return awsjson.Invalidf("the predefined baseline %s cannot be changed", b.name)
 		}
 
+		// Replace resets the fields that the request omits, except those that it cannot set.
 		kept := b.Baseline
 		if replace {
 			kept = definition.Baseline{OperatingSystem: b.OperatingSystem, PatchGroups: b.PatchGroups, Default: b.Default}
@@ -291,7 +300,8 @@ func (all baselineList) identity(b *baseline) model.PatchBaselineIdentity {
 	}
 }
 
-// patchNamePrefixes returns the values of a NAME_PREFIX filter that match a name.
+// patchNamePrefixes returns all values of a NAME_PREFIX filter that match a name, because package
+// listing only tests for equality. For "db", they are "", "*", "d", "d*", "db" and "db*".
 func patchNamePrefixes(name string) (all []string) {
 	for i := range len(name) + 1 {
 		all = append(all, name[:i], name[:i]+"*")
@@ -302,8 +312,9 @@ func patchNamePrefixes(name string) (all []string) {
 func describeBaselines(
 	ctx context.Context, c *call.Call, req *model.DescribePatchBaselinesRequest,
 ) (*model.DescribePatchBaselinesResult, error) {
+	isUnknownOwner := func(v string) bool { return v != "AWS" && v != "Self" && v != "All" }
 	for _, f := range req.Filters {
-		if f.Key == "OWNER" && slices.ContainsFunc(f.Values, func(v string) bool { return v != "AWS" && v != "Self" && v != "All" }) {
+		if f.Key == "OWNER" && slices.ContainsFunc(f.Values, isUnknownOwner) {
 			return nil, awsjson.Invalidf("the filter OWNER has the values AWS, Self and All")
 		}
 	}
@@ -313,8 +324,10 @@ func describeBaselines(
 		return nil, err
 	}
 
-	// SSM has no OperatingSystem for the baselines that fleet adds to the predefined ones.
-	found := slices.DeleteFunc(slices.Clone(all), func(b baseline) bool { return b.predefined() && !strings.HasPrefix(b.name, "AWS-") })
+	// fleet also predefines baselines for systems that SSM's OperatingSystem cannot name. Omit those.
+	isFleetOnly := func(b baseline) bool { return b.predefined() && !strings.HasPrefix(b.name, "AWS-") }
+	listed := slices.DeleteFunc(slices.Clone(all), isFleetOnly)
+
 	fields := listing.Filters[baseline]{
 		"NAME_PREFIX":      func(b *baseline) []string { return patchNamePrefixes(b.ssmName()) },
 		"OPERATING_SYSTEM": func(b *baseline) []string { return []string{b.OperatingSystem} },
@@ -326,7 +339,7 @@ func describeBaselines(
 		},
 	}
 	sortKey := func(b *baseline) string { return b.name }
-	found, next, err := listing.FilteredPage(c, found, fields, req.Filters, awsjson.Validation, sortKey)
-	identities := operator.Map(found, func(b baseline) model.PatchBaselineIdentity { return all.identity(&b) })
+	page, next, err := listing.FilteredPage(c, listed, fields, req.Filters, awsjson.Validation, sortKey) // empty on error
+	identities := operator.Map(page, func(b baseline) model.PatchBaselineIdentity { return all.identity(&b) })
 	return &model.DescribePatchBaselinesResult{BaselineIdentities: identities, NextToken: next}, err
 }

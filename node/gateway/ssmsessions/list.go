@@ -37,9 +37,9 @@ func sessionOperator(owner string) string { return strings.TrimPrefix(owner, sha
 
 // A sessionQuery is a request of DescribeSessions.
 type sessionQuery struct {
-	active       bool
-	since, until time.Time
-	equal        []model.SessionFilter
+	active       bool                  // list the open sessions instead of the history
+	since, until time.Time             // bounds on a session's start; zero if there is none
+	equal        []model.SessionFilter // filters on sessionFields
 }
 
 func parseSessionQuery(req *model.DescribeSessionsRequest) (*sessionQuery, error) {
@@ -49,10 +49,13 @@ func parseSessionQuery(req *model.DescribeSessionsRequest) (*sessionQuery, error
 			q.equal = append(q.equal, f)
 			continue
 		}
+
+		// The other filters are times. If one is repeated, the narrowest bound wins.
 		at, err := time.Parse(time.RFC3339, f.Value)
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, awsjson.Invalidf("invalid %s %.40q: expected a time such as 2026-07-07T00:00:00Z", f.Key, f.Value)
+		}
+		switch {
 		case f.Key == "InvokedAfter" && at.After(q.since):
 			q.since = at
 		case f.Key == "InvokedBefore" && (q.until.IsZero() || at.Before(q.until)):
@@ -88,6 +91,9 @@ type sessionCursor struct {
 
 const sessionCursorFormat = "%d/%s"
 
+// atStart reports whether the cursor precedes all sessions, as it does without a NextToken.
+func (a sessionCursor) atStart() bool { return a.id == "" }
+
 // compare orders the newest first.
 func (a sessionCursor) compare(b sessionCursor) int {
 	return cmp.Or(cmp.Compare(b.began, a.began), strings.Compare(a.id, b.id))
@@ -119,13 +125,17 @@ func (s *Service) describeSessions(
 }
 
 // sessionPage returns the matching sessions that follow a cursor. The voters apply only some of the
-// filters, so it reads ever larger batches until the page is full.
+// filters, so it reads ever larger batches until the page is full. The cursor advances over every
+// session that is examined, whether or not it matches, and each batch continues from it.
 func (s *Service) sessionPage(
 	ctx context.Context, c *call.Call, q *sessionQuery, after sessionCursor,
 ) (*model.DescribeSessionsResponse, error) {
 	response := new(model.DescribeSessionsResponse)
 	size := c.PageSize()
-	for limit := size + 10; limit <= maxSessionScan; limit *= 2 {
+
+	// A batch overlaps the previous one (see periodAfter), and must show whether another page follows.
+	const spareSessions = 10
+	for limit := size + spareSessions; limit <= maxSessionScan; limit *= 2 {
 		views, more, err := sessionCandidates(ctx, c, q, after, limit)
 		if err != nil {
 			return nil, err
@@ -133,7 +143,7 @@ func (s *Service) sessionPage(
 
 		slices.SortFunc(views, func(a, b sessions.View) int { return sessionCursorOf(a).compare(sessionCursorOf(b)) })
 		for _, v := range views {
-			if after.id != "" && sessionCursorOf(v).compare(after) <= 0 {
+			if !after.atStart() && sessionCursorOf(v).compare(after) <= 0 {
 				continue // an earlier batch or page covered it
 			}
 			if session := s.sessionOf(v); q.matches(&session, v.Person) {
@@ -164,7 +174,8 @@ func sessionCandidates(
 	for _, f := range q.equal {
 		switch f.Key {
 		case "SessionId":
-			v, err := sessionByID(ctx, c, f.Value, true)
+			const withDetails = true
+			v, err := sessionByID(ctx, c, f.Value, withDetails)
 			if err != nil {
 				return nil, false, err
 			}
@@ -182,27 +193,29 @@ func sessionCandidates(
 		}
 	}
 
-	summaries, commands, err := filter.Query(time.Now())
+	// A session is stored both as a summary and as a command, so the filter is translated for each.
+	summaryRequest, commandFilters, err := filter.Query(time.Now())
 	if err != nil {
 		return nil, false, err
 	}
 	if q.active {
-		views, err = sessionReader(c).Active(ctx, summaries, commands)
+		views, err = sessionReader(c).Active(ctx, summaryRequest, commandFilters)
 	} else {
-		views, err = sessionReader(c).List(ctx, summaries, commands, limit)
+		views, err = sessionReader(c).List(ctx, summaryRequest, commandFilters, limit)
+		more = len(views) == limit
 	}
 	unknownHost := filter.Host != "" && awserr.KindOf(err) == fleet.NotFound // it has no sessions
 	if err != nil && !unknownHost {
 		return nil, false, err
 	}
-	return views, !q.active && len(views) == limit, nil
+	return views, more, nil
 }
 
 // periodAfter returns a filter for the part of the query's period that follows a cursor. The voters
 // compare whole seconds, so its bounds are wider than the query's.
 func (q *sessionQuery) periodAfter(after sessionCursor) (filter sessions.Filter) {
 	until := q.until
-	if after.id != "" {
+	if !after.atStart() {
 		until = time.Unix(0, after.began)
 	}
 	if !until.IsZero() {
@@ -226,6 +239,8 @@ func (s *Service) sessionOf(v sessions.View) model.Session {
 		Details:    v.Why,
 		AccessType: "Standard",
 	}
+
+	// Only the gateway that serves a session knows its document and the state of its connection.
 	if live := s.table.find(v.CommandId); live != nil && v.Ended == 0 {
 		session.DocumentName = live.plan.document
 		if v.Status != sessionCancelling {
