@@ -72,34 +72,12 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 			return tokens, len(text), err
 		}
 
-		// Try twice to find the end of the window. If the first attempt splits a value, the second
-		// ends the window just before the entry that contains the value.
-		end := limit
-		for range 2 {
-			size = lastEntry(text, end)
-			if size == 0 {
-				break
-			}
-
-			tokens, err = tokenize(cutWithSentinel(text, size))
-			if err != nil && !isUnclosedQuote(err) {
-				return nil, 0, err
-			}
-
-			// An unclosed quote may only mean that the window ends inside a string. The tokens before
-			// the error then show where that string's entry starts.
-			last := lastSeparator(tokens)
-			endsWithSentinel := last > 0 && last == len(tokens)-1 && tokens[last-1].Value == sentinel
-			if err == nil && endsWithSentinel {
-				return tokens[:last-1], size, nil // without the sentinel and its colon
-			}
-			if last < 0 {
-				break // no entry starts in this window
-			}
-
-			// The last separator belongs to the entry whose value was split.
-			entryOffset := lineOffset(text, tokens[last].Position.Line)
-			end = min(entryOffset, size-1)
+		tokens, size, err = scanWholeEntries(text, limit)
+		if err != nil && !isUnclosedQuote(err) { // a larger window may include the closing quote
+			return nil, 0, err
+		}
+		if size > 0 {
+			return tokens, size, nil
 		}
 	}
 
@@ -107,6 +85,48 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 		return nil, 0, err
 	}
 	return nil, 0, Position{1, 1}.errOverLimit("YAML: one entry is longer than %d MiB", maxWindow>>20)
+}
+
+// scanWholeEntries returns the tokens of the first size bytes of text, where size is at most limit
+// and lies between two entries. If it finds no such place, size is 0, and err is the error of
+// the last scan, if any.
+//
+// It tries twice. In this example, the first cut is before "b:", which turns out to be inside a
+// string. The second is before "script:", the entry that contains that string.
+//
+//	name: x
+//	script: |
+//	  a: 1
+//	  b: 2
+func scanWholeEntries(text []byte, limit int) (tokens token.Tokens, size int, err error) {
+	for range 2 {
+		cut := lastEntry(text, limit)
+		if cut == 0 {
+			break
+		}
+
+		// An unclosed quote may only mean that the cut is inside a string. The tokens before
+		// the error then show where that string's entry starts.
+		tokens, err = tokenize(cutWithSentinel(text, cut))
+		if err != nil && !isUnclosedQuote(err) {
+			return nil, 0, err
+		}
+
+		separator := lastSeparator(tokens)
+		if separator < 0 {
+			break // no entry starts in this window
+		}
+		key := separator - 1
+		endsWithSentinel := key >= 0 && separator == len(tokens)-1 && tokens[key].Value == sentinel
+		if err == nil && endsWithSentinel {
+			return tokens[:key], cut, nil
+		}
+
+		// The last separator belongs to the entry whose value was split.
+		entryOffset := lineOffset(text, tokens[separator].Position.Line)
+		limit = min(entryOffset, cut-1)
+	}
+	return nil, 0, err
 }
 
 // isUnclosedQuote recognizes the scanner's message for text that ends inside a quoted string.

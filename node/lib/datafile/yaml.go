@@ -1,5 +1,16 @@
 package datafile
 
+// This file is a recursive-descent parser for YAML. Its input is a list of symbols: the keys,
+// scalars and punctuation marks that symbols.go makes of the tokens of the go-yaml library.
+//
+// YAML has two styles. In block style, the entries of a map or list start in the same column, and a
+// smaller column ends it. Flow style uses brackets and commas, as in [a, {b: c}].
+//
+// An anchor (&name) labels a value, and an alias (*name) repeats it. Both become a node whose only
+// item is that value; resolve replaces them later.
+//
+// After an error, the tree is discarded, so it does not matter that a node can be incomplete.
+
 import (
 	"bytes"
 	"iter"
@@ -9,14 +20,14 @@ import (
 // yamlParser builds the tree of one document. It accepts what the library's parser
 // accepts, which is more than YAML allows, because stored documents may rely on that.
 type yamlParser struct {
-	budget
-	rest    []symbol
-	flow    bool // inside brackets
+	budget           // each node must be counted with take, which limits their number and depth
+	rest    []symbol // not consumed yet
+	flow    bool     // inside brackets
 	anchors map[string]*Node
 }
 
 func parseYAML(text []byte, o Options) (*Node, error) {
-	if !o.Frozen {
+	if !o.Frozen { // stored content must parse as it did in earlier releases
 		if err := checkTabs(text); err != nil {
 			return nil, err
 		}
@@ -26,6 +37,7 @@ func parseYAML(text []byte, o Options) (*Node, error) {
 	if err := scan(text, z.add); err != nil {
 		return nil, err
 	}
+	// A final | or > is an empty text block, but a final & or * lacks its name.
 	if z.pending && !z.symbols[len(z.symbols)-1].is(isBlock) {
 		return nil, positionOf(z.previous).Errorf("YAML: %s is not followed by a name", z.previous.Value)
 	}
@@ -156,40 +168,58 @@ func (p *yamlParser) parseValue(depth int) (*Node, error) {
 		}
 		n.Items = []*Node{p.anchors[s.text]}
 	case anchor:
-		next := p.peek(0)
-		startsMap := next.is(isKey) && next.kind != mergeKey
-		blockOnSameLine := next.Line == s.Line && (startsMap || next.mark == '-')
-		if next.mark == endOfInput || next.kind == anchor || blockOnSameLine {
+		if !canFollowAnchor(s, p.peek(0)) {
 			return nil, s.Errorf("YAML: an anchor must be followed by a value; start a map or list on the next line")
 		}
 		v, err := p.parseValue(depth)
+		if err != nil {
+			return nil, err
+		}
 		n.Items = []*Node{v}
 		p.anchors[s.text] = v // defined only now, so no value contains itself
-		return n, err
 	}
 	return n, nil
 }
 
-// parseBlockValue parses the value that follows owner, which is a key or a dash. It returns Null if
-// the next symbol is indented less than owner, or is a sibling of owner.
-func (p *yamlParser) parseBlockValue(owner symbol, depth int) (*Node, error) {
-	ends := func(s symbol) bool {
-		if s.Column != owner.Column {
-			return s.Column < owner.Column
-		}
-		if owner.mark == '-' {
-			return s.mark == '-'
-		}
-		return s.is(isKey) || s.mark == '{' || s.mark == '}'
+// canFollowAnchor reports whether next can start the value of the anchor a. A block map or list
+// cannot start on the anchor's line, as in "&a key: 1" or "&a - item".
+func canFollowAnchor(a, next symbol) bool {
+	if next.mark == endOfInput || next.kind == anchor {
+		return false
 	}
+	startsMap := next.is(isKey) && next.kind != mergeKey
+	if startsMap || next.mark == '-' {
+		return next.Line != a.Line
+	}
+	return true
+}
 
+// endsEntry reports whether s is outside the entry that starts with owner, a key or a dash.
+// In owner's own column, a sibling ends the entry, but a list can still be the value of a key:
+//
+//	ports:
+//	- 80
+func endsEntry(owner, s symbol) bool {
+	if s.Column != owner.Column {
+		return s.Column < owner.Column
+	}
+	if owner.mark == '-' {
+		return s.mark == '-'
+	}
+	return s.is(isKey) || s.mark == '{' || s.mark == '}'
+}
+
+// parseBlockValue parses the value that follows owner, which is a key or a dash. It returns Null if
+// the entry ends without a value.
+func (p *yamlParser) parseBlockValue(owner symbol, depth int) (*Node, error) {
 	s := p.peek(0)
-	if s.mark == endOfInput || ends(s) {
+	if s.mark == endOfInput || endsEntry(owner, s) {
 		return &Node{Position: owner.Position, Kind: Null}, p.take(owner.Position, depth)
 	}
 
-	anchorWithoutValue := s.kind == anchor && s.Line == owner.Line && !p.hasScalarOnLine(s.Line) && ends(p.peek(1))
-	if anchorWithoutValue {
+	// If the whole entry is "key: &name", the anchor labels a null.
+	hasAnchor := s.kind == anchor && s.Line == owner.Line
+	if hasAnchor && !p.hasScalarOnLine(s.Line) && endsEntry(owner, p.peek(1)) {
 		p.next()
 		null := &Node{Position: s.Position, Kind: Null}
 		p.anchors[s.text] = null
@@ -215,7 +245,7 @@ func (p *yamlParser) parseBlockMap(n *Node, depth int) error {
 	n.Kind = Map
 	for {
 		s := p.peek(0)
-		closesList := p.flow && s.mark == ']'
+		closesList := p.flow && s.mark == ']' // a map without braces can be an item, as in [a: 1]
 		if s.mark == endOfInput || s.Column != n.Column || closesList {
 			return nil
 		}
@@ -290,10 +320,13 @@ func (p *yamlParser) parseFlowCollection(n *Node, depth int) error {
 
 	for first := true; ; first = false {
 		// Entries are separated by commas. A map may also have one before its first entry.
-		switch s := p.peek(0); {
-		case s.mark == ',' && (!first || n.Kind == Map):
+		commaAllowed := !first || n.Kind == Map
+		s := p.peek(0)
+		atEnd := s.mark == closing || s.mark == endOfInput
+		switch {
+		case s.mark == ',' && commaAllowed:
 			p.next()
-		case !first && s.mark != closing && s.mark != endOfInput:
+		case !first && !atEnd:
 			return s.Errorf(`YAML: expected "," or "%c"`, closing)
 		}
 
@@ -319,8 +352,8 @@ func (p *yamlParser) parseFlowEntry(n *Node, depth int) error {
 	}
 
 	s, after := p.peek(0), p.peek(1)
-	empty := after.mark == ',' || after.mark == '}' || after.mark == endOfInput
-	bareKey := empty && s.scalar() && s.kind != alias && !s.is(isBlock) // as in {a, b}
+	valueOmitted := after.mark == ',' || after.mark == '}' || after.mark == endOfInput
+	bareKey := valueOmitted && s.scalar() && s.kind != alias && !s.is(isBlock) // as in {a, b}
 	if !s.is(isKey) && !bareKey {
 		return s.Errorf(`YAML: expected "key: value" inside { }; put a value that starts with { in quotes`)
 	}
@@ -329,8 +362,8 @@ func (p *yamlParser) parseFlowEntry(n *Node, depth int) error {
 		return err
 	}
 
-	value := &Node{Position: key.Position}
-	if empty {
+	value := &Node{Position: key.Position, Kind: Null}
+	if valueOmitted {
 		err = p.take(key.Position, depth)
 	} else {
 		value, err = p.parseValue(depth)

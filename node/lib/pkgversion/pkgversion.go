@@ -66,9 +66,11 @@ func byLeadingNumbers(a, b string) int {
 
 		numberA := strings.TrimLeft(a[:len(a)-len(restA)], "0")
 		numberB := strings.TrimLeft(b[:len(b)-len(restB)], "0")
-		c := compareNumbers(numberA, numberB)
-		if c != 0 || !strings.HasPrefix(restA, ".") || !strings.HasPrefix(restB, ".") {
-			return c
+		if order := compareNumbers(numberA, numberB); order != 0 {
+			return order
+		}
+		if !strings.HasPrefix(restA, ".") || !strings.HasPrefix(restB, ".") {
+			return 0
 		}
 		a, b = restA[1:], restB[1:]
 	}
@@ -77,10 +79,17 @@ func byLeadingNumbers(a, b string) int {
 // compareNumbers compares numbers of any length that have no leading zeros.
 func compareNumbers(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
+// compareRPMPart compares two epochs, two versions or two releases.
 func compareRPMPart(a, b string) int {
-	if c := byLeadingNumbers(a, b); c != 0 || a == b {
-		return c
+	if a == b {
+		return 0
 	}
+	if order := byLeadingNumbers(a, b); order != 0 {
+		return order
+	}
+
+	// The library parses only whole versions, and would split the part again at a colon or hyphen.
+	// So give it an epoch, and replace hyphens with dots, which rpm treats alike within a part.
 	parse := func(s string) rpm.Version { return rpm.NewVersion("0:" + strings.ReplaceAll(s, "-", ".")) }
 	return parse(a).Compare(parse(b))
 }
@@ -91,24 +100,33 @@ var (
 	debInvalid = lazyregexp.New(`[^0-9A-Za-z.+~:-]`)
 )
 
+// compareDebPart compares two epochs, two versions or two revisions.
 func compareDebPart(a, b string) int {
-	if c := byLeadingNumbers(a, b); c != 0 || a == b {
-		return c
+	if a == b {
+		return 0
 	}
+	if order := byLeadingNumbers(a, b); order != 0 {
+		return order
+	}
+
 	if longNumber.MatchString(a) || longNumber.MatchString(b) {
 		a, b = rankNumbers(a, b)
 	}
-	parse := func(s string) deb.Version {
-		// The prefix and suffix make any part valid and preserve the order.
-		v, _ := deb.NewVersion("0:0." + debInvalid.ReplaceAllString(s, "_") + "-0")
-		return v
-	}
-	x := parse(a)
-	return cmp.Compare(x.Compare(parse(b)), 0)
+	versionA, versionB := wrapDebPart(a), wrapDebPart(b)
+	difference := versionA.Compare(versionB)
+	return cmp.Compare(difference, 0) // only its sign
+}
+
+// wrapDebPart turns any part into a valid whole version, which the library requires: "rc1" becomes
+// "0:0.rc1-0". All parts get the same prefix and suffix, so their order is preserved.
+func wrapDebPart(part string) deb.Version {
+	v, _ := deb.NewVersion("0:0." + debInvalid.ReplaceAllString(part, "_") + "-0")
+	return v
 }
 
 // rankNumbers replaces each non-zero number with its rank. dpkg compares numbers
 // of any length, but go-deb-version treats all that overflow an int as equal.
+// For example, "7.20260101120000" and "9.5" become "2.4" and "3.1".
 func rankNumbers(a, b string) (string, string) {
 	all := number.FindAllString(a+" "+b, -1)
 	slices.SortFunc(all, compareNumbers)

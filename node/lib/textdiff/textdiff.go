@@ -67,6 +67,8 @@ func formatHunk(hunk []editOp) []string {
 	return append([]string{header}, lines...)
 }
 
+// lineSpan formats the range of n lines that follow line number before. As in diff -u, a count of 1
+// is omitted, and an empty range names the preceding line.
 func lineSpan(before, n int) string {
 	switch n {
 	case 0:
@@ -145,31 +147,39 @@ func attachLines(kinds string, a, b []string) (ops []editOp) {
 	return ops
 }
 
-// myers finds a shortest edit script of at most maxEdits edits.
+// myers finds a shortest edit script of at most maxEdits edits. kinds has one editOp.kind per line.
+//
+// It follows Myers, "An O(ND) Difference Algorithm and Its Variations" (1986). A script is a path
+// through a grid, from (0, 0) to (len(a), len(b)). Deleting a[x] increases x, inserting b[y] increases
+// y, and keeping an equal line increases both for free. Each edit therefore moves to a neighboring
+// diagonal k = x - y, and d edits can end only on the diagonals -d, -d+2, ..., d.
+//
+// Step d finds how far d edits can get on each of those diagonals, by extending the better of its two
+// neighbors from the previous step. The first path to reach the end is a shortest one.
 func myers(a, b []string) (kinds string, ok bool) {
 	most := min(maxEdits, len(a)+len(b))
 
-	// As in Myers's paper, x and y are positions in a and b, d counts edits, and v holds the
-	// furthest x on each diagonal k = x - y.
-	v := make([]int, 2*most+3)
-	zero := most + 1 // the index of diagonal 0; each end has a spare diagonal
+	furthest := make([]int, 2*most+3) // the largest x reached on each diagonal
+	zero := most + 1                  // the index of diagonal 0; each end has a spare diagonal
 
-	var trace [][]int
+	var trace [][]int // trace[d] has the diagonals -d to d of furthest, before step d
 	for d := 0; d <= most; d++ {
-		trace = append(trace, slices.Clone(v[zero-d:zero+d+1])) // diagonals -d to d
+		trace = append(trace, slices.Clone(furthest[zero-d:zero+d+1]))
 		for k := -d; k <= d; k += 2 {
-			below, above := v[zero+k-1], v[zero+k+1]
-			x := below + 1
+			below, above := furthest[zero+k-1], furthest[zero+k+1]
+			x := below + 1 // by a deletion
 			if byInsertion(d, k, below, above) {
 				x = above
 			}
 
 			// Equal lines cost no edit.
-			for x < len(a) && x-k < len(b) && a[x] == b[x-k] {
+			y := x - k
+			for x < len(a) && y < len(b) && a[x] == b[y] {
 				x++
+				y++
 			}
-			v[zero+k] = x
-			if x >= len(a) && x-k >= len(b) {
+			furthest[zero+k] = x
+			if x >= len(a) && y >= len(b) {
 				return backtrack(trace, len(a), len(b)), true
 			}
 		}
@@ -191,33 +201,34 @@ func byInsertion(d, k, below, above int) bool {
 func backtrack(trace [][]int, x, y int) string {
 	var kinds []byte
 	for d := len(trace) - 1; d > 0; d-- {
-		v := func(k int) int { // the furthest x on diagonal k before step d
+		furthest := func(k int) int { // on diagonal k, before step d
 			if k < -d || k > d {
-				return -1
+				return -1 // byInsertion ignores the outer neighbor of an outermost diagonal
 			}
 			return trace[d][k+d]
 		}
 		k := x - y
 		previous := k - 1
-		if byInsertion(d, k, v(k-1), v(k+1)) {
+		if byInsertion(d, k, furthest(k-1), furthest(k+1)) {
 			previous = k + 1
 		}
 
 		// Go back over the equal lines, and then over the edit, to where step d started.
-		px := v(previous)
-		py := px - previous
-		for x > px && y > py {
+		startX := furthest(previous)
+		startY := startX - previous
+		for x > startX && y > startY {
 			kinds = append(kinds, ' ')
 			x, y = x-1, y-1
 		}
-		if x == px {
+		if x == startX {
 			kinds = append(kinds, '+')
 		} else {
 			kinds = append(kinds, '-')
 		}
-		x, y = px, py
+		x, y = startX, startY
 	}
 
+	// Step 0 made no edit, so the remaining lines are equal.
 	for ; x > 0; x-- {
 		kinds = append(kinds, ' ')
 	}
