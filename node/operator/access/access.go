@@ -57,10 +57,10 @@ func ParsePermissions(words []string) ([]string, error) {
 func Grantable() []string {
 	all := []string{authz.ReadOnly, policy.ActAs, policy.ChangeAccessLabels}
 	for _, op := range ops.All {
-		if op == ops.ApplyChange.Operation {
-			continue // it needs no permission of its own
-		}
-		if op.Class.Granted() && op != ops.ResumeAutomation.Operation { // it requires all permissions
+		switch {
+		case op == ops.ApplyChange.Operation: // it needs no permission of its own
+		case op == ops.ResumeAutomation.Operation: // it requires all permissions
+		case op.Class.Granted():
 			all = append(all, op.Name)
 		}
 	}
@@ -271,13 +271,14 @@ func lostAccess(before, after *fleet.OperatorView) (lost []string) {
 
 // explainLease improves the error for an unknown operator whose name is that of a lease or person.
 func explainLease(ctx context.Context, api *client.Client, name fleet.OperatorName, err error) error {
-	if fleet.KindOf(err) == fleet.NotFound {
-		if _, missing := FindLease(ctx, api, string(name)); missing == nil {
-			return fleet.Errorf(fleet.NotFound, "%s is a lease or a person who logs in, not an operator", name).
-				WithHint("use: fleet revoke %s", name)
-		}
+	if fleet.KindOf(err) != fleet.NotFound {
+		return err
 	}
-	return err
+	if _, findErr := FindLease(ctx, api, string(name)); findErr != nil {
+		return err
+	}
+	return fleet.Errorf(fleet.NotFound, "%s is a lease or a person who logs in, not an operator", name).
+		WithHint("use: fleet revoke %s", name)
 }
 
 // Remove revokes operators and their usable activations, and reports each step to
@@ -329,9 +330,12 @@ func revokeActivations(ctx context.Context, api *client.Client, name fleet.Opera
 // usableActivations returns an operator's activations with which hosts can still join.
 func usableActivations(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]ssm.Activation, error) {
 	all, err := Activations(ctx, api)
+	if err != nil {
+		return nil, err
+	}
 	return slices.DeleteFunc(all, func(a ssm.Activation) bool {
 		return a.Operator != string(name) || !Usable(a)
-	}), err
+	}), nil
 }
 
 // OpenCommands warns about a removed operator's recent commands that are still running.
@@ -339,7 +343,7 @@ func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorNa
 	var newest ssm.ListCommandsResult
 	req := ssm.ListCommandsRequest{MaxResults: 50, Filters: []ssm.CommandFilter{{Key: ssm.PersonFilter, Value: string(name)}}}
 	err := ops.ListCommands.Call(ctx, api, req, &newest)
-	if run.UseOperatorFilter(&req, err) {
+	if run.UseOperatorFilter(&req, err) { // an older voter rejected the filter, and req now has another
 		err = ops.ListCommands.Call(ctx, api, req, &newest)
 	}
 	if err != nil {

@@ -16,19 +16,20 @@ import (
 const Me = "me"
 
 // Question builds an access check by adding operation (case-insensitive) and object to req.
-// object is the host or definition name that the operation acts on, and may be empty.
+// object is the host, parameter path or definition name that the operation acts on, and may be empty.
 func Question(req fleet.CheckAccessRequest, operation, object string) (fleet.CheckAccessRequest, error) {
 	if _, err := fleet.ParseOperatorName(req.Operator); err != nil {
 		return req, operator.Usagef("%s", err)
 	}
-	words, err := ParsePermissions([]string{operation})
-	if err != nil || words[0] == policy.All {
+	permissions, err := ParsePermissions([]string{operation})
+	if err != nil || permissions[0] == policy.All {
 		return req, operator.Usagef("unknown operation %q", operation).
 			WithHint("use StartSession:USER or one of %s", strings.Join(Grantable(), ", "))
 	}
 
+	// The operation can include an account, as in StartSession:deploy.
 	var account string
-	req.Operation, account, _ = strings.Cut(words[0], ":")
+	req.Operation, account, _ = strings.Cut(permissions[0], ":")
 	if account != "" && req.Account != "" && account != req.Account {
 		return req, operator.Usagef("%s conflicts with --account %s", operation, req.Account)
 	}
@@ -38,15 +39,20 @@ func Question(req fleet.CheckAccessRequest, operation, object string) (fleet.Che
 	switch {
 	case len(req.Parameters) > 0 && req.Document == "":
 		return req, operator.Usagef("--parameter requires --document")
-	case scope != policy.OnHosts && req.Document+req.Account != "":
+	case scope != policy.OnHosts && (req.Document != "" || req.Account != ""):
 		return req, operator.Usagef("--document and --account do not apply to %s", req.Operation)
 	case req.Tunnel != "" && req.Operation != policy.StartSession:
 		return req, operator.Usagef("--tunnel applies only to %s", policy.StartSession)
 	}
 
+	if object == "" {
+		return req, nil
+	}
+
+	// Read applies to both hosts and parameters, so the object's form tells them apart.
+	readsPath := req.Operation == policy.Read && object[0] == '/'
 	switch {
-	case object == "":
-	case scope == policy.OnPaths, req.Operation == policy.Read && object[0] == '/':
+	case scope == policy.OnPaths, readsPath:
 		req.Name = cmp.Or(strings.TrimRight(object, "/"), "/")
 	case scope == policy.OnNames:
 		req.Name = object
@@ -86,18 +92,9 @@ func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest
 		return a, nil
 	}
 
-	// To find out whether the permission is limited, check again with "*" in each unspecified
-	// field. No rule can list "*", so only a rule that does not restrict those fields allows the
-	// second check.
-	open := req
-	open.Document = cmp.Or(req.Document, "*")
-	open.Account = cmp.Or(req.Account, "*")
-	open.Name = cmp.Or(req.Name, "*")
-	if len(req.Parameters) == 0 {
-		open.Parameters = map[string][]string{"*": {"*"}}
-	}
+	// To find out whether the permission is limited, ask again for everything that req left open.
 	var widest fleet.CheckAccessResult
-	if err := ops.CheckAccess.Call(ctx, api, open, &widest); err != nil {
+	if err := ops.CheckAccess.Call(ctx, api, withWildcards(req), &widest); err != nil {
 		return nil, err
 	}
 
@@ -107,9 +104,22 @@ func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest
 		a.CheckAccessResult = widest
 	}
 
+	// The second check has no wildcard for hosts, so look at the rule's labels instead.
 	usesLabels := policy.ScopeOf(req.Operation) == policy.OnHosts || req.Operation == policy.DefineGrant
 	ruleHasLabels := a.Rule != nil && len(a.Rule.Labels) > 0
 	onlySomeHosts := req.Host == "" && usesLabels && ruleHasLabels
 	a.Limited = !widest.Allowed || onlySomeHosts
 	return a, nil
+}
+
+// withWildcards puts "*" in place of an unspecified document, account, name or parameter. No rule
+// can list "*", so only a rule that does not restrict those fields allows the result.
+func withWildcards(req fleet.CheckAccessRequest) fleet.CheckAccessRequest {
+	req.Document = cmp.Or(req.Document, "*")
+	req.Account = cmp.Or(req.Account, "*")
+	req.Name = cmp.Or(req.Name, "*")
+	if len(req.Parameters) == 0 {
+		req.Parameters = map[string][]string{"*": {"*"}}
+	}
+	return req
 }

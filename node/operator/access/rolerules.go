@@ -1,6 +1,7 @@
 package access
 
-// This file builds rules from user input.
+// This file builds rules from user input. NormalizeRole corrects the spelling of a role, and Limits
+// restricts a role with the flags of the command line, as when the user copies it for only some hosts.
 
 import (
 	"cmp"
@@ -180,7 +181,7 @@ type Limits struct {
 // it applies to. A limit that a rule already has can only become narrower.
 func (l Limits) Apply(role *fleet.AccessRole) error {
 	var all []fleet.AccessRule
-	unused := l
+	unused := l // the limits that have fit no rule so far
 	for _, r := range role.Rules {
 		r.Operations = canonicalList(r.Operations, canonicalOperation)
 		own := l.takeForRule(&r, &unused)
@@ -191,12 +192,14 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 		all = append(all, rules...)
 	}
 
+	// A limit that fits no rule is a mistake. Put it on the first rule, where it is reported.
+	// Without such limits, the rule stays as it is.
 	if len(all) > 0 {
-		first, err := unused.forceOnto(all[0])
+		replacements, err := unused.forceOnto(all[0])
 		if err != nil {
 			return err
 		}
-		all = append(first, all[1:]...)
+		all = append(replacements, all[1:]...)
 	}
 
 	role.Rules = all
@@ -218,12 +221,13 @@ func (l Limits) forceOnto(r fleet.AccessRule) ([]fleet.AccessRule, error) {
 	return rules, nil
 }
 
-// takeForRule returns the limits that apply to a rule, and clears them in unused.
+// takeForRule returns the limits that apply to a rule's operations, and clears them in unused. They
+// stay in l, because one limit can apply to several rules.
 func (l Limits) takeForRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
 	has := func(operations ...string) bool {
 		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })
 	}
-	commands := ActsOnHosts(r) && has(policy.SendCommand, policy.CancelCommand, policy.Read)
+	coversCommands := ActsOnHosts(r) && has(policy.SendCommand, policy.CancelCommand, policy.Read)
 
 	if ActsOnHosts(r) {
 		own.Labels = l.Labels
@@ -231,18 +235,19 @@ func (l Limits) takeForRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
 		unused.Labels = nil
 		unused.Voters = false
 	}
-	if has(policy.DefineGrant) {
+	if has(policy.DefineGrant) { // a grant selects the hosts that may read parameters by their labels
 		own.Labels = l.Labels
 		unused.Labels = nil
 	}
-	if commands {
+	if coversCommands {
 		own.Documents = l.Documents
 		unused.Documents = nil
 	}
-	if commands || has(policy.StartSession, policy.ReplaySession) {
+	if coversCommands || has(policy.StartSession, policy.ReplaySession) {
 		own.Accounts = l.Accounts
 		unused.Accounts = nil
 	}
+	// Paths limit stored parameters, which a command can also refer to.
 	if has(policy.SendCommand, policy.Read) || hasScope(r, policy.OnPaths) || len(r.Paths) > 0 {
 		own.Paths = l.Paths
 		unused.Paths = nil
@@ -265,9 +270,10 @@ func (l Limits) narrow(r fleet.AccessRule) ([]fleet.AccessRule, error) {
 	coversPath := func(have, want string) bool { return have == "/" || fleet.Covers(have, want) }
 	coversPrefix := func(have, want string) bool { return strings.HasPrefix(want, have) }
 
-	names := operator.Map(r.Documents, func(d fleet.DocumentRule) string { return d.Name })
+	// Documents are not plain strings, so narrow their names first, and select the documents below.
+	documentNames := operator.Map(r.Documents, func(d fleet.DocumentRule) string { return d.Name })
 	lists := []listLimit{
-		{field: "Documents", have: &names, want: canonicalList(l.Documents, canonicalDocument), covers: equal},
+		{field: "Documents", have: &documentNames, want: canonicalList(l.Documents, canonicalDocument), covers: equal},
 		{field: "Tunnels", have: &r.Tunnels, want: canonicalList(l.Tunnels, policy.CanonicalTunnel), covers: equal},
 		{field: "Prefixes", have: &r.Prefixes, want: canonicalList(l.Prefixes, canonicalPrefix), covers: coversPrefix},
 		{field: "Paths", have: &r.Paths, want: canonicalList(l.Paths, canonicalPath), covers: coversPath},
@@ -280,10 +286,10 @@ func (l Limits) narrow(r fleet.AccessRule) ([]fleet.AccessRule, error) {
 	}
 
 	if len(r.Documents) > 0 { // keep their pins and parameters
-		unwanted := func(d fleet.DocumentRule) bool { return !slices.Contains(names, d.Name) }
+		unwanted := func(d fleet.DocumentRule) bool { return !slices.Contains(documentNames, d.Name) }
 		r.Documents = slices.DeleteFunc(slices.Clone(r.Documents), unwanted)
 	} else {
-		r.Documents = documentRules(names)
+		r.Documents = documentRules(documentNames)
 	}
 	r.Voters = r.Voters || l.Voters
 	return folder.WithLabels(r, l.Labels)

@@ -11,6 +11,7 @@ package access
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"regexp"
 	"slices"
@@ -125,7 +126,7 @@ func (u *uses) possibleValues(p *document.Parameter, given []string) (values []s
 		switch {
 		case !strings.Contains(value, unknownMark):
 			values = append(values, value)
-		case len(p.AllowedValues) > 0:
+		case len(p.AllowedValues) > 0: // an unknown value can be any of these
 			values = append(values, p.AllowedValues...)
 		case p.Type == document.Boolean || p.Type == document.Integer || rejectsShellSyntax(p.AllowedPattern):
 			// The value is unknown, but the document restricts it, so it loses its freeMark.
@@ -162,11 +163,11 @@ func (u *uses) walk(d *document.Document, given map[string][]string, depth int) 
 
 		switch s.Action {
 		case document.ActionDocument, document.ActionRemoteDocument, document.ActionDownload, document.ActionDownloadScripts:
-			follow := func(s *document.Step) error { return u.follow(s, depth) }
-			if err := u.eachVariant(s, values, referencedParameters(s.Inputs, values), follow); err != nil {
+			if err := u.followVariants(s, values, depth); err != nil {
 				return err
 			}
 		case definition.PatchAction, definition.PatchActionV2, definition.PatchActionV3:
+			// A patch step runs its hooks as scripts. The other inputs choose what it installs.
 			collectUnrestricted(u.scripts, values, s.Inputs["before"], s.Inputs["after"], s.Inputs["health"])
 			collectUnrestricted(u.sources, values,
 				s.Inputs["installOverrideList"], s.Inputs["baselineOverride"], s.Inputs["like"], s.Inputs["via"], s.Inputs["undo"])
@@ -204,7 +205,7 @@ func mapStrings(input any, f func(string) string) any {
 // referencedParameters returns the parameters that an input reads, as {{ NAME }} or from the environment.
 func referencedParameters(input any, values map[string][]string) []string {
 	names := map[string]bool{}
-	mapStrings(input, func(text string) string {
+	mapStrings(input, func(text string) string { // only to visit the strings
 		for _, match := range placeholder().FindAllStringSubmatch(text, -1) {
 			name := match[parameterGroup]
 			if _, declared := values[name]; declared {
@@ -235,14 +236,14 @@ func collectMarkers(set map[string]bool, text string) {
 	}
 }
 
-// eachVariant visits a step with each combination of values of the named parameters.
+// combinations returns the ways to choose one value for each of the named parameters.
 //
 // For the values [a b] and [x y z], those are ax, bx, ay, by, az and bz. If there are more than
 // maxExhaustive, it advances all parameters together instead, which still tries each value: ax, by, az.
-func (u *uses) eachVariant(s document.Step, values map[string][]string, names []string, visit func(*document.Step) error) error {
+func combinations(values map[string][]string, names []string) iter.Seq[map[string]string] {
 	total, longest := 1, 1
 	for _, name := range names {
-		total = min(total*len(values[name]), maxVariants)
+		total = min(total*len(values[name]), maxVariants) // the cap prevents an overflow
 		longest = max(longest, len(values[name]))
 	}
 
@@ -251,28 +252,40 @@ func (u *uses) eachVariant(s document.Step, values map[string][]string, names []
 		total = longest
 	}
 
-	for n := range total {
+	return func(yield func(map[string]string) bool) {
+		for n := range total {
+			// To try all combinations, read n as a mixed-radix number with one digit per parameter.
+			chosen := map[string]string{}
+			rest := n
+			for _, name := range names {
+				options := values[name]
+				chosen[name] = options[rest%len(options)]
+				if exhaustive {
+					rest /= len(options)
+				}
+			}
+			if !yield(chosen) {
+				return
+			}
+		}
+	}
+}
+
+// followVariants follows a step once for each combination of the parameter values that it reads,
+// because those can change which document it downloads or runs.
+func (u *uses) followVariants(s document.Step, values map[string][]string, depth int) error {
+	names := referencedParameters(s.Inputs, values)
+	for chosen := range combinations(values, names) {
 		u.variants++
 		if u.variants > maxVariants {
 			return fleet.Errorf(fleet.TooLarge, "its nested steps have more than %d combinations of parameter values", maxVariants).
 				WithHint("restrict its parameters in the role")
 		}
 
-		// To try all combinations, read n as a mixed-radix number with one digit per parameter.
-		chosen := map[string]string{}
-		rest := n
-		for _, name := range names {
-			options := values[name]
-			chosen[name] = options[rest%len(options)]
-			if exhaustive {
-				rest /= len(options)
-			}
-		}
-
 		variant := s
 		inputs := mapStrings(s.Inputs, func(text string) string { return substitute(text, chosen) })
 		variant.Inputs, _ = inputs.(map[string]any)
-		if err := visit(&variant); err != nil {
+		if err := u.follow(&variant, depth); err != nil {
 			return err
 		}
 	}
@@ -292,8 +305,9 @@ func substitute(text string, values map[string]string) string {
 
 // follow records what a step downloads or runs.
 func (u *uses) follow(s *document.Step, depth int) error {
-	origin := fmt.Sprint(s.Inputs["sourceType"], " ", s.Inputs["sourceInfo"], " ", s.Inputs["documentType"], " ", s.Inputs["documentPath"])
-	collectMarkers(u.sources, origin)
+	for _, input := range []string{"sourceType", "sourceInfo", "documentType", "documentPath"} {
+		collectMarkers(u.sources, fmt.Sprint(s.Inputs[input]))
+	}
 
 	name, parameters := u.locate(s)
 	if name == "" {
@@ -336,7 +350,7 @@ func (u *uses) locate(s *document.Step) (name string, parameters map[string][]st
 		}
 		return "", nil
 	}
-	if !source.Carried() {
+	if !source.Carried() { // the host fetches the content itself
 		// A digest or a commit ID fixes the content, although it is not stored in the fleet.
 		hasCommit := source.Git != nil && source.Git.Commit != ""
 		if source.Info["sha256"] == "" && !hasCommit {
@@ -359,6 +373,7 @@ func (u *uses) recordCredential(_, name string) ([]byte, error) {
 // locateNested is locate for a step that runs a document.
 func (u *uses) locateNested(s *document.Step) (name string, parameters map[string][]string) {
 	// Parameters that cannot be parsed, such as a placeholder instead of the map, may have any value.
+	// The document's location is still set after that error, so continue with it.
 	inner, err := s.Document(u.recordCredential)
 	if err != nil {
 		collectMarkers(u.scripts, fmt.Sprint(s.Inputs["documentParameters"]))

@@ -34,32 +34,37 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 		return impact
 	}
 
-	matching := map[fleet.NodeID]bool{}
 	rollout := association.Rollout(a)
-	nodes = windows.Matching(nodes, rollout)
-	impact.Notes = platforms.OfTask(nodes, definitions.Store(ctx, api), &rollout.Tasks[0])
-	impact.Notes = append(impact.Notes, clusterNotes(a, nodes)...)
-	for _, n := range nodes {
+	selected := windows.Matching(nodes, rollout)
+	task := &rollout.Tasks[0] // a rollout has exactly one
+	impact.Notes = platforms.OfTask(selected, definitions.Store(ctx, api), task)
+	impact.Notes = append(impact.Notes, clusterNotes(a, selected)...)
+
+	matching := map[fleet.NodeID]bool{}
+	for _, n := range selected {
 		matching[n.InstanceId] = true
 	}
 	impact.Hosts = len(matching)
 
+	// The rest compares a with the version that hosts have now, if there is one.
 	found, _ := api.Associations(ctx, name)
 	if len(found) == 0 || found[0].ActiveVersion == 0 {
 		return impact
 	}
-	hosts, _ := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: name})
-	for _, h := range hosts {
+	stored := &found[0]
+	currentHosts, _ := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: name})
+	for _, h := range currentHosts {
 		if !matching[h.InstanceId] {
 			impact.Dropped = append(impact.Dropped, h.Host)
 		}
 	}
 
-	keepsHosts := len(hosts) > len(impact.Dropped)
-	if keepsHosts && !found[0].Paused {
+	// A new version runs again on the hosts that keep the association.
+	keepsHosts := len(currentHosts) > len(impact.Dropped)
+	if keepsHosts && !stored.Paused {
 		runsOnce := !association.ScheduleOf(a).Recurs()
 		installsNow := association.Installs(a) && !a.ApplyOnlyAtCronInterval
-		impact.Repeats = (runsOnce || installsNow) && wouldStoreVersion(ctx, api, &found[0], a, owner)
+		impact.Repeats = (runsOnce || installsNow) && wouldStoreVersion(ctx, api, stored, a, owner)
 	}
 	return impact
 }
@@ -68,6 +73,7 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 func (d *Draft) ClusterNotes() []string { return clusterNotes(d.a, d.hosts()) }
 
 // clusterNotes warns if an association drains several hosts that do not take turns.
+// Hosts take turns only if they share a value of the cluster label.
 func clusterNotes(a *fleet.Association, nodes []fleet.NodeView) []string {
 	unlabeled := 0
 	for _, n := range nodes {
@@ -82,13 +88,15 @@ func clusterNotes(a *fleet.Association, nodes []fleet.NodeView) []string {
 		"to prevent that, run: fleet node label HOSTS cluster=NAME", unlabeled)}
 }
 
-// wouldStoreVersion reports whether Put would store a version.
+// wouldStoreVersion reports whether Put would store a version. Put skips an unchanged association,
+// unless it gets a new owner or the stored version cannot run.
 func wouldStoreVersion(ctx context.Context, api *client.Client, v *fleet.AssociationView, a *fleet.Association, owner fleet.OperatorName) bool {
 	content, err := association.Encode(a)
 	if err != nil {
 		return false
 	}
-	newest, err := definitions.Newest(ctx, api, fleet.AssociationType, true, v.Name)
+	const withContents = true
+	newest, err := definitions.Newest(ctx, api, fleet.AssociationType, withContents, v.Name)
 	if err != nil {
 		return false
 	}
@@ -116,22 +124,29 @@ func Problems(ctx context.Context, api *client.Client) (warnings []fleet.Warning
 // Triggers returns the parameters, documents and baselines, as NAME:VERSION, whose change
 // triggered rollouts[0]. rollouts is sorted newest first.
 func Triggers(rollouts []fleet.ExecutionView) []string {
-	return changedUses(&rollouts[0], rollouts[1:], func(fleet.ExecutionView) bool { return true })
+	anyRollout := func(fleet.ExecutionView) bool { return true }
+	return changedUses(&rollouts[0], rollouts[1:], anyRollout)
 }
 
 // Unapplied returns the parameters, documents and baselines, as NAME:VERSION, that hosts do not
 // use because the last rollout of the active version did not pass.
 func Unapplied(ctx context.Context, api *client.Client, v *fleet.AssociationView) []string {
-	if Busy(v) || v.Rollout == nil || v.Rollout.Activated || v.Rollout.Version != v.ActiveVersion {
+	lastRolloutFailed := !Busy(v) && v.Rollout != nil && !v.Rollout.Activated
+	if !lastRolloutFailed {
 		return nil
 	}
+	if v.Rollout.Version != v.ActiveVersion {
+		return nil // the association itself changed, not something that it uses
+	}
+
 	earlier, _ := History(ctx, api, v.Name, searchedRollouts)
 	return changedUses(v.Rollout, earlier, func(r fleet.ExecutionView) bool { return r.Activated })
 }
 
-// changedUses returns the entries of r.Uses that a previous rollout lacks: the first one in
-// earlier that has the same name and satisfies accept. It returns nil if there is no such
-// rollout, or if its version differs from r's.
+// changedUses returns the dependencies whose versions have changed since a previous rollout: the first
+// one in earlier that is of the same association and satisfies accept. If that one used /db/port:1
+// and r uses /db/port:2, the result is /db/port:2. It returns nil if there is no such rollout, or if
+// the association's own version has changed.
 func changedUses(r *fleet.ExecutionView, earlier []fleet.ExecutionView, accept func(fleet.ExecutionView) bool) []string {
 	i := slices.IndexFunc(earlier, func(o fleet.ExecutionView) bool { return o.Name == r.Name && accept(o) })
 	if i < 0 || earlier[i].Version != r.Version {

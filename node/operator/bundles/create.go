@@ -1,5 +1,11 @@
 package bundles
 
+// A bundle is created on a connected machine for an air-gapped fleet, called the room. The room's
+// request describes the packages that it needs, and lists the files that it already has. The manifest
+// lists those files too, with their source in Item.In, but the folder omits them.
+//
+// Besides this snapshot of packages, a bundle can carry "extras": definitions, binaries and advisories.
+
 import (
 	"cmp"
 	"context"
@@ -84,7 +90,8 @@ func (f *Folder) Summary() Summary {
 }
 
 // Create writes a bundle to dir. It keeps the intact files of an earlier attempt or bundle
-// there, and at the end removes those that it does not need.
+// there, and at the end removes those that it does not need. notes are warnings for the user, and
+// are valid even after an error.
 func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes []string, err error) {
 	f = &Folder{Dir: dir, Manifest: Manifest{Kind: KindBundle, Created: o.Now, Skip: o.Skip, Files: []Item{}}}
 	extras, err := o.extras()
@@ -102,6 +109,7 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 			WithHint("add --request to carry both, or write to another folder")
 	}
 
+	// The reducer condenses the advisories into one temporary file for each OS release.
 	reducer := &cves.Reducer{Now: o.Now, Progress: o.Progress}
 	defer reducer.Close()
 	releases, err := reducer.Read(ctx, o.Advisories)
@@ -129,6 +137,7 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 		}
 	}
 
+	// Invalid advisories do not prevent a bundle with the others.
 	notes = append(notes, reducer.Notes...)
 	if err := reducer.LeftOut(); err != nil {
 		notes = append(notes, err.Error())
@@ -222,7 +231,7 @@ func (o *CreateOptions) extras() (map[string]string, error) {
 	paths := map[string]string{}
 	for _, binary := range o.Binaries {
 		name := binaryPrefix + filepath.Base(binary)
-		if _, err := upgradeorder.Inspect(binary); err != nil {
+		if _, err := upgradeorder.Inspect(binary); err != nil { // only to validate it
 			return nil, err
 		}
 		if paths[name] != "" {
@@ -234,7 +243,7 @@ func (o *CreateOptions) extras() (map[string]string, error) {
 	if o.Folder == "" {
 		return paths, nil
 	}
-	if _, err := folders.Read(o.Folder); err != nil {
+	if _, err := folders.Read(o.Folder); err != nil { // only to validate it
 		return nil, err
 	}
 	return paths, listFolder(o.Folder, folderPrefix, paths)
@@ -275,6 +284,7 @@ func listFolder(dir, prefix string, paths map[string]string) error {
 	return nil
 }
 
+// has reports whether the folder has an intact copy of a file.
 func (f *Folder) has(file fileset.File) bool {
 	if !fileset.IsDigest(file.SHA256) {
 		return false
@@ -290,19 +300,29 @@ func (f *Folder) save(file fileset.File, from string) error {
 // addPackages exports the requested snapshot and lists its files. Only those that neither the room
 // nor the folder has are saved. The notes are valid even after an error.
 func (f *Folder) addPackages(ctx context.Context, r *exportspec.Request, o *CreateOptions) (notes []string, _ error) {
-	held := r.Held()
-	x := &pkgexport.Export{ExportOptions: o.ExportOptions, Request: r, Save: f.save, Progress: o.Progress}
-	x.Has = func(file fileset.File) bool { return held[file] != "" || f.has(file) }
-	entries, err := x.Run(ctx)
-	f.Incomplete = x.Incomplete
-	for _, e := range entries {
-		f.Files = append(f.Files, Item{Entry: e, In: held[e.File]})
+	inRoom := r.Held() // where the room has each file
+	export := &pkgexport.Export{
+		ExportOptions: o.ExportOptions,
+		Request:       r,
+		Has:           func(file fileset.File) bool { return inRoom[file] != "" || f.has(file) },
+		Save:          f.save,
+		Progress:      o.Progress,
+	}
+	entries, err := export.Run(ctx)
+
+	notes = export.Notes
+	if len(r.Signers) == 0 {
+		notes = append(notes, "before the import, the room must trust this key: fleet bundle signer put NAME "+o.Key.Public().Text())
+	}
+	if err != nil {
+		return notes, err
 	}
 
-	if len(r.Signers) == 0 {
-		x.Notes = append(x.Notes, "before the import, the room must trust this key: fleet bundle signer put NAME "+o.Key.Public().Text())
+	f.Incomplete = export.Incomplete
+	for _, e := range entries {
+		f.Files = append(f.Files, Item{Entry: e, In: inRoom[e.File]})
 	}
-	return x.Notes, err
+	return notes, nil
 }
 
 // prune removes the files of earlier bundles and attempts.

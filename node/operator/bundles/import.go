@@ -1,5 +1,10 @@
 package bundles
 
+// Importing a bundle stores its packages as a snapshot in the air-gapped fleet, called the room.
+//
+// A bundle can be incremental. Its manifest lists the whole snapshot, but the folder omits the files
+// that the room should already have from earlier imports. For such a file, Item.In names that source.
+
 import (
 	"cmp"
 	"context"
@@ -40,7 +45,8 @@ func OpenTrusted(ctx context.Context, api *client.Client, dir string) (*Folder, 
 	// A list omits what the caller may not read. Ask for an arbitrary name, so that a missing
 	// permission is not reported as an untrusted signer.
 	if len(stored) == 0 && api.Limited() {
-		if _, err := definitions.Newest(ctx, api, fleet.BundleSignerType, false, "any"); err != nil {
+		const withContents = false
+		if _, err := definitions.Newest(ctx, api, fleet.BundleSignerType, withContents, "any"); err != nil {
 			return nil, err
 		}
 	}
@@ -52,11 +58,12 @@ func OpenTrusted(ctx context.Context, api *client.Client, dir string) (*Folder, 
 		}
 	}
 
-	untrusted := f.CheckSigner(keys, `compare it with the output of "fleet bundle key FILE" on the connected machine; if they match: fleet bundle signer put NAME KEY`)
-	if omitted := omissions.All(); untrusted != nil && len(omitted) > 0 {
-		return f, errors.Join(omitted[0].Err(), untrusted)
+	const hint = `compare it with the output of "fleet bundle key FILE" on the connected machine; if they match: fleet bundle signer put NAME KEY`
+	signerErr := f.CheckSigner(keys, hint)
+	if omitted := omissions.All(); signerErr != nil && len(omitted) > 0 {
+		return f, errors.Join(omitted[0].Err(), signerErr) // the unreadable signer may be the right one
 	}
-	return f, untrusted
+	return f, signerErr
 }
 
 // Import is a verified bundle that can be stored.
@@ -73,6 +80,7 @@ type Import struct {
 const maxClockError = 24 * time.Hour
 
 // PlanImport makes all checks, and changes nothing. An empty name is the bundle's date.
+// If a later check fails, it returns the Import with the error, for the notes collected so far.
 func PlanImport(ctx context.Context, api *client.Client, dir, name string, o snapshots.Options) (*Import, error) {
 	f, err := OpenTrusted(ctx, api, dir)
 	if err != nil {
@@ -107,7 +115,8 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 		return nil, err
 	}
 
-	inFleet := &exportspec.Request{Have: im.Held(ctx)}
+	// The fleet must already have the files that the bundle omits, and space for the others.
+	inFleet := &exportspec.Request{Have: im.Held(ctx)} // a Request can index them by content
 	im.compareFiles(inFleet.Held())
 	if err := im.checkUnlisted(wasRestored(api)); err != nil {
 		return im, err
@@ -117,16 +126,21 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	}
 
 	im.noteOldDisk()
+	im.noteIncompleteSnapshots()
+	if o.Now().After(im.Expires()) {
+		im.Notes = append(im.Notes, "the bundle is older than --max-age, so the hosts that use it are unknown")
+	}
+	return im, f.Verify(ctx, o.Progress) // last, because it reads every file
+}
+
+// noteIncompleteSnapshots warns if an incremental bundle may rely on files that the fleet has lost.
+func (im *Import) noteIncompleteSnapshots() {
 	for _, v := range im.Earlier {
-		if len(v.Complete()) == 0 && len(f.Summary().Needs) > 0 {
+		if len(v.Complete()) == 0 && len(im.Bundle.Summary().Needs) > 0 {
 			im.Notes = append(im.Notes, "no host is known to have a complete copy of snapshot "+v.Name+
 				"; if this bundle omits a lost file, first import the earlier bundles again")
 		}
 	}
-	if o.Now().After(im.Expires()) {
-		im.Notes = append(im.Notes, "the bundle is older than --max-age, so the hosts that use it are unknown")
-	}
-	return im, f.Verify(ctx, o.Progress)
 }
 
 // compareFiles sets im.New and im.unlisted. held has the files of the fleet's snapshots.
@@ -176,6 +190,7 @@ func (im *Import) Run(ctx context.Context) (changed bool, _ error) {
 		return false, err
 	}
 
+	// A restored fleet may try an import despite unlisted files. They are the likely cause of a failure.
 	changed, err := im.Finish(ctx)
 	if err != nil && len(im.unlisted) > 0 {
 		return false, errors.Join(im.unlistedError(), err)
@@ -185,14 +200,16 @@ func (im *Import) Run(ctx context.Context) (changed bool, _ error) {
 
 // Extract writes the definitions and binaries of a bundle to a folder that has no other files.
 func (f *Folder) Extract(dir string) (paths []string, _ error) {
-	wanted := map[string]*fileset.Entry{}
+	wanted := map[string]*fileset.Entry{} // by destination
 	for i := range f.Files {
-		if e := &f.Files[i].Entry; f.Files[i].isExtra() && !strings.HasPrefix(e.Name, advisoryPrefix) {
-			if !f.has(e.File) {
-				return nil, fleet.Errorf(fleet.Corrupt, "%s (%s) is missing or has changed", f.path(e), e.Name)
-			}
-			wanted[filepath.Join(dir, e.Name)] = e
+		item := &f.Files[i]
+		if !item.isExtra() || strings.HasPrefix(item.Name, advisoryPrefix) {
+			continue
 		}
+		if !f.has(item.File) {
+			return nil, fleet.Errorf(fleet.Corrupt, "%s (%s) is missing or has changed", f.path(&item.Entry), item.Name)
+		}
+		wanted[filepath.Join(dir, item.Name)] = &item.Entry
 	}
 	if len(wanted) == 0 {
 		return nil, fleet.Errorf(fleet.NotFound, "%s has no definitions or binaries", f.Dir)
@@ -228,6 +245,7 @@ func checkNoOtherFiles(dir string, wanted map[string]*fileset.Entry) error {
 			return nil
 		}
 
+		// An interrupted copy leaves NAME.partial behind.
 		entry := wanted[path]
 		partial := entry == nil && wanted[strings.TrimSuffix(path, ".partial")] != nil
 		if partial && d.Type().IsRegular() {

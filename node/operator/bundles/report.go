@@ -1,5 +1,8 @@
 package bundles
 
+// An air-gapped fleet, called a room, exports its patch and compliance results as evidence: a folder
+// with a signed manifest. This file verifies and summarizes such folders outside the room.
+
 import (
 	"cmp"
 	"context"
@@ -106,35 +109,47 @@ func ReadEvidence(ctx context.Context, dir string, signers []string) (*Room, err
 	var hosts []patching.Host
 	var rules compliance.Evidence
 	var changes patching.History
-	decoder := func(to any) func(*os.File) error {
-		return func(file *os.File) error { return json.NewDecoder(file).Decode(to) }
-	}
 	readers := map[string]func(*os.File) error{
-		patchesFile:    decoder(&hosts),
-		complianceFile: decoder(&rules),
-		changesFile:    decoder(&changes),
+		patchesFile:    decodeJSONInto(&hosts),
+		complianceFile: decodeJSONInto(&rules),
+		changesFile:    decodeJSONInto(&changes),
 		auditFile:      room.readAudit,
 	}
-	if f.lists(cvesFile) {
+	if f.lists(cvesFile) { // the only optional file
 		readers[cvesFile] = room.readExposure
 	}
 	for name, read := range readers {
-		// Verify has checked only the files that the manifest lists.
-		if !f.lists(name) {
-			return nil, fleet.Errorf(fleet.Corrupt, "the manifest of %s does not list %s", f.Dir, name)
-		}
-		file, err := os.Open(filepath.Join(f.Dir, name))
-		if err == nil {
-			err = errors.Join(read(file), file.Close())
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", filepath.Join(f.Dir, name), err)
+		if err := f.readListedFile(name, read); err != nil {
+			return nil, err
 		}
 	}
 
 	room.Changes = len(changes.Changes)
 	room.addHosts(hosts, rules.Rules)
 	return room, nil
+}
+
+func decodeJSONInto(v any) func(*os.File) error {
+	return func(file *os.File) error { return json.NewDecoder(file).Decode(v) }
+}
+
+// readListedFile passes one of the folder's files to read. It rejects a file that the manifest
+// does not list, because Verify has not checked it.
+func (f *Folder) readListedFile(name string, read func(*os.File) error) error {
+	if !f.lists(name) {
+		return fleet.Errorf(fleet.Corrupt, "the manifest of %s does not list %s", f.Dir, name)
+	}
+
+	path := filepath.Join(f.Dir, name)
+	file, err := os.Open(path)
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	readErr := read(file)
+	if err := errors.Join(readErr, file.Close()); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
 }
 
 // lists reports whether the manifest has a file.
@@ -154,6 +169,8 @@ func (r *Room) readAudit(file *os.File) error {
 	return nil
 }
 
+// addHosts combines each host's patch report with its results for the compliance rules. The worst
+// of them is its status. A rule that could not be evaluated counts as unknown on every host.
 func (r *Room) addHosts(hosts []patching.Host, rules []compliance.RuleEvidence) {
 	broken, unknown := map[fleet.NodeID][]string{}, map[fleet.NodeID][]string{}
 	var failed []string // rules without a result for any host
