@@ -12,6 +12,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -479,6 +480,9 @@ func writeInOrder(parts []*part, to io.Writer) (gap bool, _ error) {
 		}
 		if err := wire.WriteFrame(to, sessioncast.Frame(first.n, first.sealed)); err != nil {
 			return gap, err
+		}
+		if first.n == math.MaxUint32 {
+			return gap, nil // next would wrap around, and repeat this chunk forever
 		}
 		next = first.n + 1
 	}
