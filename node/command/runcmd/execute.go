@@ -366,7 +366,7 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 
 	// An unfinished command needs its directories after an agent restart.
 	if current, ok := r.cfg.Journal.Lookup(e.Key); !ok || current.Finished != nil {
-		r.removeDirs(current.Key)
+		r.removeDirs(e.Key)
 	}
 }
 
