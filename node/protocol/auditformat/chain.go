@@ -66,7 +66,7 @@ type piece struct {
 	prev             fleet.Digest // the hash that its first line claims for the line before
 	hash             fleet.Digest // the hash of its last line
 	cut              bool         // the text is a truncated audit line
-	used             bool         // follow has accounted for it
+	used             bool         // verifySpan has accounted for it
 
 	// Chain.Original knows only some lines, so it narrows the first edit down to a range: after
 	// lastGood, and no later than firstBad. firstBad is noSeq if it has found no edit.
@@ -183,7 +183,7 @@ func (c *Chain) Finish() (before fleet.Digest, known bool) {
 
 	for _, p := range c.pieces {
 		switch {
-		case p.used: // follow has reported its problems
+		case p.used: // verifySpan has reported its problems
 		case p.First == noSeq:
 			c.report(p.line, "inserted: text that is not an audit line")
 		default:
@@ -196,7 +196,7 @@ func (c *Chain) Finish() (before fleet.Digest, known bool) {
 }
 
 // verifySpan walks a span backward, and reports its problems. position is the index of the piece that
-// was visited last; in an intact file, the next one to visit is right before it. follow returns what
+// was visited last; in an intact file, the next one to visit is right before it. It returns what
 // the file claims about the line before the span, and the position that it has reached.
 func (c *Chain) verifySpan(s Span, position int) (preceding expectedLine, reached int) {
 	want := expectedLine{seq: s.Last, hash: s.Hash, known: s.Known, proven: true}
@@ -242,7 +242,7 @@ func (c *Chain) reportReordered(p, successor *piece) {
 	c.report(moved.line, "reordered: Seq %s is out of place", moved.AuditRange)
 }
 
-// An expectedLine is the line that follow looks for next.
+// An expectedLine is the line that verifySpan looks for next.
 type expectedLine struct {
 	seq    uint64
 	hash   fleet.Digest

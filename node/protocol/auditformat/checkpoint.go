@@ -1,5 +1,10 @@
 package auditformat
 
+// An export of the audit trail starts with a checkpoint that the voters have signed. Every audit
+// line includes the hash of the line before it, so the hash of a span's last line proves the whole
+// span. For example, an export of lines 1-90 with the gap 41-50 has the spans 1-40 and 51-90, and
+// its checkpoint has the hashes of lines 40 and 90.
+
 import (
 	"encoding/hex"
 	"encoding/json"
@@ -63,13 +68,18 @@ func (p *Checkpoint) Spans() (all []Span) {
 	return all
 }
 
-// Mark returns the position of a line's digits in Marks, or -1.
+// Mark returns the position of a line's digits in Marks, or -1 if the line has no mark.
 func (p *Checkpoint) Mark(seq uint64) int {
-	step := (p.Seq.Last-p.Seq.First)/maxMarks + 1
-	if seq < p.Seq.First || seq > p.Seq.Last || (seq-p.Seq.First)%step != 0 {
+	if seq < p.Seq.First || seq > p.Seq.Last {
 		return -1
 	}
-	return int((seq-p.Seq.First)/step) * markDigits
+
+	linesPerMark := (p.Seq.Last-p.Seq.First)/maxMarks + 1
+	offset := seq - p.Seq.First
+	if offset%linesPerMark != 0 {
+		return -1
+	}
+	return int(offset/linesPerMark) * markDigits
 }
 
 // MarkOf returns the digits that stand for a line's hash in Marks.
@@ -125,15 +135,19 @@ func parseCheckpoint(line []byte) (*verifiedCheckpoint, error) {
 			signers = append(signers, v.Node)
 		}
 	}
+
+	// The checkpoint needs the signatures of K voters, and must not have any that is invalid.
 	if len(signers) < trust.K || len(signers) < len(signed.Signatures) {
 		return fail("the checkpoint was edited: %d of its %d signatures are valid, and it needs %d",
 			len(signers), len(signed.Signatures), trust.K)
 	}
 
 	var p Checkpoint
-	err = wire.StrictJSON(signed.Checkpoint, &p)
+	if err := wire.StrictJSON(signed.Checkpoint, &p); err != nil {
+		return fail("the checkpoint is signed, but invalid")
+	}
 	spans := p.Spans()
-	if err != nil || p.FleetId != trust.Fleet || spans == nil || len(spans) != len(p.Hashes) {
+	if p.FleetId != trust.Fleet || spans == nil || len(spans) != len(p.Hashes) {
 		return fail("the checkpoint is signed, but invalid")
 	}
 	for i := range spans {

@@ -1,5 +1,9 @@
 package filecopy
 
+// This file is the last step of a copy. By now, the new content of each changed file is in a partial
+// file next to it (d.partials), which a rename puts in place atomically. A folder that replaces a
+// file or link is staged: it is filled under a temporary name, and swapped in last.
+
 import (
 	"cmp"
 	"context"
@@ -59,6 +63,8 @@ func (d *destination) syncPartials(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
+		// The background task also closes f, so it starts even if finishPartial fails.
 		err = d.finishPartial(ctx, e, dir, name, f)
 		syncs.Go(func() error { return pathError(dir, name, errors.Join(f.Sync(), f.Close())) })
 		return err
@@ -130,7 +136,10 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 	if err := f.Truncate(e.Size); err != nil {
 		return err
 	}
-	if d.store { // it keeps mode 0600, and its time of arrival
+
+	// The host's file store names each file by its SHA-256, which checkName verifies. A stored file
+	// keeps mode 0600, and its time of arrival.
+	if d.store {
 		return checkName(name, f)
 	}
 	if err := d.verify(ctx, e, f); errors.Is(err, errMismatch) {
@@ -139,6 +148,7 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 		return err
 	}
 
+	// The new file inherits the attributes of the one that it replaces, if there is one.
 	old, info, err := d.openOld(dir, name)
 	if err != nil {
 		return err
@@ -182,6 +192,8 @@ func (d *destination) replace(ctx context.Context, e *entry, dir *os.Root, name 
 		if target, err := dir.Readlink(name); err == nil && target == e.Target {
 			return false, nil
 		}
+
+		// A link cannot be edited, so create a new one and rename it over the old.
 		_ = dir.Remove(partial) // left by a crash, if any
 		if err := dir.Symlink(e.Target, partial); err != nil {
 			return false, err

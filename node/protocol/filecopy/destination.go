@@ -2,7 +2,7 @@ package filecopy
 
 // A destination receives a copy in four steps:
 //
-//  1. survey (survey.go) looks for conflicts, without writing.
+//  1. planReplacements (survey.go) looks for conflicts, without writing.
 //  2. prepare creates a partial file beside each file that changes. It fills in the chunks that the
 //     old file or an interrupted attempt already has.
 //  3. fetch (fetch.go) gets the remaining chunks from a sender.

@@ -13,6 +13,13 @@ import (
 
 // exclusions are rsync's exclude patterns. The client and the hosts must read them alike, or a
 // host would delete what the client left out.
+//
+// Each pattern is translated to a regular expression, roughly as follows:
+//
+//	*.log       /[^/]*\.log$    a name in any folder
+//	/cache      ^/cache$        only at the top of the copy
+//	src/**.o    /src/.*\.o$     two stars also match slashes
+//	tmp/        /tmp$           with onlyFolders set
 type exclusions []exclusion
 
 type exclusion struct {
@@ -68,24 +75,28 @@ func compileGlob(glob string) (*regexp.Regexp, error) {
 
 	parts := []string{"(?s)", start} // with (?s), a dot also matches a newline in a name
 	for _, token := range globToken.FindAllString(bytesToRunes(glob), -1) {
-		switch {
-		case token == "?":
-			token = "[^/]"
-		case token == "*":
-			token = "[^/]*"
-		case token[0] == '*':
-			token = ".*"
-		case token[0] == '[':
-			token = translateClass(token)
-		default:
-			token = regexp.QuoteMeta(strings.TrimPrefix(token, `\`))
-		}
-		if token == "" {
+		expression := translateToken(token)
+		if expression == "" {
 			return nil, errors.New("it has an invalid [class], or ends with a backslash")
 		}
-		parts = append(parts, token)
+		parts = append(parts, expression)
 	}
 	return regexp.Compile(strings.Join(parts, "") + "$")
+}
+
+// translateToken returns the regular expression for one globToken, or "" if it is invalid.
+func translateToken(token string) string {
+	switch {
+	case token == "?":
+		return "[^/]"
+	case token == "*":
+		return "[^/]*"
+	case token[0] == '*': // two or more stars
+		return ".*"
+	case token[0] == '[':
+		return translateClass(token)
+	}
+	return regexp.QuoteMeta(strings.TrimPrefix(token, `\`))
 }
 
 // translateClass lists the bytes of a class such as [!a-z], except the slash. It returns "" if
@@ -94,6 +105,8 @@ func translateClass(token string) string {
 	if rest, negated := strings.CutPrefix(token, "[!"); negated {
 		token = "[^" + rest
 	}
+
+	// In a glob, \d is the letter d. Write it in hex, so that regexp does not read it as "any digit".
 	token = globEscape.ReplaceAllStringFunc(token, func(escape string) string {
 		return fmt.Sprintf(`\x%02x`, []rune(escape)[1])
 	})
@@ -102,6 +115,7 @@ func translateClass(token string) string {
 		return ""
 	}
 
+	// A class never matches a slash, but regexp cannot subtract from a class. So test every byte.
 	var members []byte
 	for r := range rune(256) {
 		if r != '/' && class.MatchString(string(r)) {
@@ -123,11 +137,12 @@ func bytesToRunes(s string) string {
 	return string(runes)
 }
 
+// match reports whether a path of the manifest is excluded.
 func (all exclusions) match(path string, folder bool) bool {
 	path = "/" + bytesToRunes(path)
 	return slices.ContainsFunc(all, func(x exclusion) bool {
 		if folder && x.withFolder {
-			return x.path.MatchString(path + "/")
+			return x.path.MatchString(path + "/") // the *** of NAME/*** matches the empty rest
 		}
 		return (folder || !x.onlyFolders) && x.path.MatchString(path)
 	})

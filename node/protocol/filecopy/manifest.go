@@ -81,7 +81,8 @@ type entry struct {
 // Digest identifies the manifest, and with it all content.
 func (m *Manifest) Digest() fleet.Digest { return fleet.Sum(m.encoded) }
 
-// hasContents reports whether a source stands for its contents, as "site/" does.
+// hasContents reports whether a source stands for its contents, as "site/" does. Only such a source
+// sets the header's Mode.
 func (m *Manifest) hasContents() bool { return m.Mode != 0 }
 
 // chunk is a part of one file.
@@ -147,25 +148,25 @@ func parseManifest(b []byte) (*Manifest, error) {
 	if err := wire.ReadMessage(r, maxHeader, &m.header); err != nil {
 		return nil, fmt.Errorf("invalid file list: %w", err)
 	}
-	switch {
-	case m.Version != manifestVersion:
-		return nil, fmt.Errorf("the file list has version %d, which this release cannot read", m.Version)
-	case m.ChunkSize < minChunk || m.ChunkSize > maxChunk || m.Mode > folderBits || len(m.Notes) > maxNotes+1:
-		return nil, errors.New("invalid file list: bad header")
+	if err := m.header.validate(); err != nil {
+		return nil, err
 	}
 
 	// Each entry's parent must be listed before it as a folder, so no path leads through a link.
 	kinds := map[string]byte{".": kindFolder}
 	for r.Len() > 0 {
 		var e entry
-		switch err := wire.ReadMessage(r, r.Len(), &e); {
-		case err != nil:
+		if err := wire.ReadMessage(r, r.Len(), &e); err != nil {
 			return nil, fmt.Errorf("invalid file list: %w", err)
+		}
+
+		_, duplicate := kinds[e.Path]
+		switch {
 		case len(m.entries) == maxEntries || e.Size > maxSize-m.Size:
 			return nil, errTooLarge
 		case !validPath(e.Path) || kinds[path.Dir(e.Path)] != kindFolder:
 			return nil, fmt.Errorf("invalid file name %.100q", e.Path)
-		case kinds[e.Path] != 0 || !e.consistent(m.ChunkSize):
+		case duplicate || !e.consistent(m.ChunkSize):
 			return nil, fmt.Errorf("invalid file list: bad entry for %.100q", e.Path)
 		}
 
@@ -183,6 +184,19 @@ func parseManifest(b []byte) (*Manifest, error) {
 		return nil, errors.New("invalid file list: expected one file")
 	}
 	return m, nil
+}
+
+func (h *header) validate() error {
+	if h.Version != manifestVersion {
+		return fmt.Errorf("the file list has version %d, which this release cannot read", h.Version)
+	}
+
+	validChunkSize := minChunk <= h.ChunkSize && h.ChunkSize <= maxChunk
+	tooManyNotes := len(h.Notes) > maxNotes+1 // one extra note counts those that were left out
+	if !validChunkSize || h.Mode > folderBits || tooManyNotes {
+		return errors.New("invalid file list: bad header")
+	}
+	return nil
 }
 
 // checkNames rejects names that a system's usual file system would alter or merge.
@@ -205,6 +219,7 @@ func (m *Manifest) checkNames(goos string) error {
 	return nil
 }
 
+// validOnWindows rejects reserved characters, and the trailing dots and spaces that Windows drops.
 func validOnWindows(p string) bool {
 	return strings.TrimRight(p, ". ") == p && !strings.ContainsAny(p, `<>"|?*`)
 }

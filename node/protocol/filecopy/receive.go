@@ -1,6 +1,11 @@
 package filecopy
 
-// The actions fleet:copy and fleet:copyV2.
+// This file is a host's side of the actions fleet:copy and fleet:copyV2.
+//
+// Hosts pass the data on to each other, so that the client need not upload it to each of them. A
+// host fetches the manifest (the list of files) and its missing chunks from the peers before it on
+// the order's Route. Meanwhile it publishes what it has as an offer, for the hosts after it. The
+// client connects to the hosts that the route marks as attached, which can fall back on it.
 
 import (
 	"cmp"
@@ -64,13 +69,17 @@ func (p *Peer) Receive(ctx context.Context, t *Task, o *Order) error {
 	return errors.Join(err, r.report.write(t.Stdout))
 }
 
-// attach accepts the client's connection, and reports progress until ctx ends. A later
-// connection is accepted too, because it would otherwise hold a waiting slot that sessions
-// need.
+// attach accepts the client's connection in the background, and sends it the progress until ctx
+// ends. It sets r.client.
+//
+// The copy can finish before the client connects. That connection would then hold a waiting slot
+// that sessions need. So admit gets the host's context instead of ctx, and a late connection is
+// accepted and closed.
 func (r *receiver) attach(ctx context.Context, ticket []byte) {
 	var conn net.Conn
 	var err error
-	admitted := make(chan struct{})
+	admitted := make(chan struct{}) // closed once conn and err are set
+
 	go func() { // ends with ctx, or when admit times out
 		conn, err = r.admit(r.host.Life(), r.ClientKey, ticket)
 		close(admitted)
@@ -123,7 +132,8 @@ func (r *receiver) run(ctx context.Context) (err error) {
 		return nil // a dry run into a missing folder, which openDestination has reported
 	}
 
-	// Until the claim succeeds, any partial files may belong to another copy. close(nil) keeps them.
+	// Two copies of the same file use the same partial file, so a copy must claim its partial files.
+	// Until then they may belong to another copy, and close(nil) keeps them.
 	if err := r.inspect(ctx, d); err != nil {
 		d.close(nil)
 		return err
@@ -229,9 +239,10 @@ func (r *receiver) openDestination(m *Manifest, want permissions) (*destination,
 		return want.mkdir(dir, name, 0o755)
 	})
 	if r.DryRun && errors.Is(err, fs.ErrNotExist) {
-		r.report.add("create", ".", true)
+		const rootIsFolder = true
+		r.report.add(changeCreate, ".", rootIsFolder)
 		for _, e := range m.entries {
-			r.report.add("create", cmp.Or(name, e.Path), e.Kind == kindFolder)
+			r.report.add(changeCreate, cmp.Or(name, e.Path), e.Kind == kindFolder)
 		}
 		return nil, nil
 	}
@@ -249,6 +260,7 @@ func (r *receiver) openDestination(m *Manifest, want permissions) (*destination,
 }
 
 // fromAnySource calls fetch with each sender in turn, until it succeeds or returns a local error.
+// A peer that fails is removed from r.sources, so that later calls skip it.
 func (r *receiver) fromAnySource(ctx context.Context, fetch func(conn net.Conn, from fleet.NodeID) error) error {
 	last := errors.New("no peer is reachable")
 	for len(r.sources) > 0 && ctx.Err() == nil {
