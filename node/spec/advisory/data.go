@@ -130,7 +130,7 @@ func Load(r io.Reader) (*Data, error) {
 	}
 	var records []*Record
 	newest := map[string]int64{} // the latest Modified of each record ID
-	names := map[string]string{} // one shared copy of each package name
+	names := namePool{}
 	err = ReadReduced(zip, func(release Release, record *Record) error {
 		d.Release = release
 		records = append(records, record)
@@ -142,12 +142,7 @@ func Load(r io.Reader) (*Data, error) {
 		}
 
 		for _, a := range record.Affected {
-			for i, name := range a.Names { // Ubuntu repeats the names of its kernels in thousands of records
-				if _, seen := names[name]; !seen {
-					names[name] = name
-				}
-				a.Names[i] = names[name]
-			}
+			names.intern(a.Names)
 		}
 		return nil
 	})
@@ -163,6 +158,20 @@ func Load(r io.Reader) (*Data, error) {
 		d.index(record)
 	}
 	return d, nil
+}
+
+// namePool keeps one copy of each package name in memory. Ubuntu repeats the names of its kernels
+// in thousands of records.
+type namePool map[string]string
+
+// intern replaces each name with the pool's copy.
+func (pool namePool) intern(names []string) {
+	for i, name := range names {
+		if _, seen := pool[name]; !seen {
+			pool[name] = name
+		}
+		names[i] = pool[name]
+	}
 }
 
 // index adds a record to the maps, and takes ownership of it: it completes each Affected entry, and
@@ -186,6 +195,8 @@ func (d *Data) index(r *Record) {
 		a.Names = nil
 	}
 
+	// The record with the fewest CVEs describes each of them best. One from the vendor's tracker,
+	// such as DEBIAN-CVE-2024-6387, is about that CVE alone, so it always wins.
 	for _, cve := range r.CVEs {
 		if known := d.byCVE[cve]; known == nil || tracker || len(r.CVEs) < len(known.CVEs) {
 			d.byCVE[cve] = r

@@ -1,5 +1,13 @@
 package advisory
 
+// Vendors publish their advisories in the OSV format (https://ossf.github.io/osv-schema/). One OSV
+// record can cover many releases. It has an item like this for each affected package:
+//
+//	{"package": {"ecosystem": "Debian:12", "name": "openssh"},
+//	 "ranges": [{"type": "ECOSYSTEM", "events": [{"introduced": "0"}, {"fixed": "1:9.2p1-2"}]}]}
+//
+// This file reduces an OSV record to one Record per release, in which the events have become Spans.
+
 import (
 	"cmp"
 	"encoding/json"
@@ -80,6 +88,8 @@ func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) erro
 		}
 		limited.N = maxRecord // the limit applies to each record
 
+		// After a field of the wrong type, the decoder still reads the rest of the record. Only that
+		// record is then invalid.
 		wrongType, isWellFormed := errors.AsType[*json.UnmarshalTypeError](decodeErr)
 		if decodeErr != nil && !isWellFormed {
 			return fmt.Errorf("invalid or incomplete JSON in the record at byte %d: %w", in.InputOffset(), decodeErr)
@@ -228,14 +238,16 @@ func (d *document) reduceOSV(take func(Release, *Record) error) error {
 
 		record := records[release]
 		if record == nil {
-			record = new(common)
+			record = new(common) // a copy
 			records[release] = record
 			releases = append(releases, release)
 		}
 
 		// A record has the highest severity of its packages.
 		severity := cmp.Or(normalizeSeverity(a.Ecosystem.Urgency), common.Severity)
-		if record.Affected == nil || slices.Index(Severities, severity) < slices.Index(Severities, record.Severity) {
+		isFirstPackage := record.Affected == nil
+		moreSevere := slices.Index(Severities, severity) < slices.Index(Severities, record.Severity)
+		if isFirstPackage || moreSevere {
 			record.Severity = severity
 		}
 		record.add(release, channel, a)
@@ -262,6 +274,7 @@ func (d *document) cves() []string {
 		}
 	}
 
+	// The first of these lists that has a CVE decides.
 	for _, ids := range [][]string{d.Upstream, d.Aliases, related} {
 		if ids = onlyCVEs(ids); len(ids) > 0 {
 			return ids
@@ -385,11 +398,14 @@ func (r *Record) add(release Release, channel string, a *osvAffected) {
 	}
 	cves = onlyCVEs(cves)
 	if slices.Equal(cves, r.CVEs) {
-		cves = nil
+		cves = nil // the entry inherits those of the record
 	}
 
 	spans := a.spans(release)
-	if m := rpmFileName.FindStringSubmatch(name); m != nil { // some of Red Hat's records have the fields shifted
+
+	// Some of Red Hat's records have the fields shifted, and give a file such as NAME-0:1-2.el9.src.rpm
+	// as the package. Only the name can be recovered from them.
+	if m := rpmFileName.FindStringSubmatch(name); m != nil {
 		name = m[1]
 		spans = []Span{{Unreadable: true}}
 	}
@@ -430,6 +446,7 @@ func (a *osvAffected) spans(release Release) (all []Span) {
 		all = append(all, spansBetween(events)...)
 	}
 
+	// Without ranges, each listed version is a span of its own.
 	var versions []string
 	if len(all) == 0 && json.Unmarshal(a.Versions, &versions) == nil {
 		for _, version := range versions[:min(len(versions), maxListedVersions)] {
@@ -471,28 +488,26 @@ func sortedEvents(release Release, raw []map[string]string) (events []rangeEvent
 	return events, true
 }
 
-// spansBetween pairs the sorted events of a range.
+// spansBetween pairs the sorted events of a range. For example, "introduced 1, fixed 2,
+// introduced 3" gives a span from 1 to 2, and one from 3 without an end. It ignores a start inside
+// a span, and an end between spans.
 func spansBetween(events []rangeEvent) (spans []Span) {
-	open := false
-	for i, e := range events {
+	open := false // the last span has no end yet
+	if len(events) > 0 && events[0].kind != "introduced" {
+		spans = append(spans, Span{}) // the range has no lower bound
+		open = true
+	}
+
+	for _, e := range events {
 		switch {
 		case e.kind == "introduced" && !open:
 			spans = append(spans, Span{Introduced: e.version})
 			open = true
-		case i == 0: // the range has no lower bound
-			spans = append(spans, Span{})
-			open = true
-		case !open:
-			continue
-		}
-
-		current := &spans[len(spans)-1]
-		switch e.kind {
-		case "fixed":
-			current.Fixed = e.version
+		case e.kind == "fixed" && open:
+			spans[len(spans)-1].Fixed = e.version
 			open = false
-		case "last_affected":
-			current.Last = e.version
+		case e.kind == "last_affected" && open:
+			spans[len(spans)-1].Last = e.version
 			open = false
 		}
 	}

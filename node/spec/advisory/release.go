@@ -50,15 +50,18 @@ func ReleaseOf(id, version string) Release {
 	id = strings.TrimSuffix(id, "_sap")
 	d, ok := distributions[id]
 	m := versionNumber.FindStringSubmatch(version)
-	switch {
-	case !ok || m == nil:
+	if !ok || m == nil {
 		return ""
-	case d.minor:
-		return Release(id + "-" + m[1] + cmp.Or(m[2], ".0"))
 	}
-	return Release(id + "-" + m[1])
+
+	major, dotMinor := m[1], cmp.Or(m[2], ".0")
+	if d.minor {
+		return Release(id + "-" + major + dotMinor)
+	}
+	return Release(id + "-" + major)
 }
 
+// cut splits "opensuse-leap-15.6" into "opensuse-leap" and "15.6". Without a hyphen, id is empty.
 func (r Release) cut() (id, version string) {
 	i := strings.LastIndexByte(string(r), '-')
 	return string(r[:max(i, 0)]), string(r[i+1:])
@@ -100,12 +103,19 @@ func (r Release) compare(a, b string) int {
 const (
 	subscription = "subscription" // Ubuntu Pro, Red Hat's ELS and SUSE's LTSS
 	sap          = "sap"
-	eusPrefix    = "eus-" // Red Hat's update services for one minor version, which follows
+	eusPrefix    = "eus-" // Red Hat's update services for one minor version, as in eus-9.2
 
 	// FIPS is the channel of Ubuntu's certified packages, whose records are not imported.
 	FIPS = "fips"
 )
 
+// OSV names the product that a package belongs to in its "ecosystem". Each vendor has its own form:
+//
+//	Ecosystem                                   Release        Channel
+//	Debian:12                                   debian-12
+//	Ubuntu:Pro:22.04:LTS                        ubuntu-22.04   subscription
+//	Red Hat:rhel_eus:9.2::baseos                rhel-9         eus-9.2
+//	SUSE:Linux Enterprise Server 15 SP4-LTSS    sles-15.4      subscription
 var (
 	// Groups: Pro, a variant before the version, the version, and a variant after it.
 	ubuntuEcosystem = lazyregexp.New(`^Ubuntu:(Pro:)?([^:]+:)?([0-9]{2}\.[0-9]{2})(?::LTS)?(:.+)?$`)
@@ -134,7 +144,8 @@ func parseEcosystem(ecosystem, name string) (_ Release, channel string) {
 		isPro := m[1] != ""
 		isVariant := m[2] != "" || m[4] != ""
 
-		// A variant's kernel has its own name, unlike its other packages.
+		// A variant such as Ubuntu:Pro:FIPS:20.04:LTS reuses the names of the standard packages, so
+		// its records would match those too. Only its kernel has a name of its own.
 		if isVariant && !strings.HasPrefix(name, "linux-") {
 			return "", ""
 		}

@@ -1,6 +1,13 @@
 package bashism
 
-// This file works out where a variable such as HOSTNAME certainly has the script's own value.
+// bash sets some variables by itself, such as HOSTNAME, and dash does not. A script that reads one
+// therefore needs bash, unless it has assigned the variable first:
+//
+//	HOSTNAME=$(hostname); echo $HOSTNAME        works in both shells
+//	[ -f x ] && HOSTNAME=a; echo $HOSTNAME      needs bash, because the assignment may not run
+//
+// This file follows the control flow, and works out which of these variables are certainly
+// assigned at each node of the syntax tree.
 
 import (
 	"slices"
@@ -105,10 +112,10 @@ func (a assignments) followStatement(n *syntax.Stmt, before names) (always, onSu
 func (a assignments) followBinary(n *syntax.BinaryCmd, before names) (always, onSuccess names) {
 	always, onSuccess = a.follow(n.X, before)
 	switch n.Op {
-	case syntax.AndStmt:
+	case syntax.AndStmt: // X && Y succeeds only if both sides have run and succeeded
 		_, onSuccess = a.follow(n.Y, onSuccess)
 		return always, onSuccess
-	case syntax.OrStmt:
+	case syntax.OrStmt: // X || Y can succeed without running Y, or after X has failed
 		a.follow(n.Y, always)
 		return always, always
 	}
@@ -118,6 +125,7 @@ func (a assignments) followBinary(n *syntax.BinaryCmd, before names) (always, on
 	return before, before
 }
 
+// followIf returns the variables that are assigned whichever branch runs.
 func (a assignments) followIf(n *syntax.IfClause, before names) names {
 	tested := a.followAll(n.Cond, before)
 	taken := a.followAll(n.Then, tested)
@@ -150,22 +158,24 @@ func assignedBy(node syntax.Node) (variables []string) {
 	}
 
 	for _, assign := range assigns {
-		if assign.Name != nil && !assign.Naked && !reliesOnBash(assign) {
+		if assign.Name != nil && !assign.Naked && !reliesOnBash(assign) { // Naked: no "=", as in "export UID"
 			variables = append(variables, assign.Name.Value)
 		}
 	}
 	return variables
 }
 
-// reliesOnBash recognizes the assignments that do not make a variable the script's own.
+// reliesOnBash recognizes the assignments that do not make a variable the script's own. After
+// SECONDS=0 or RANDOM=42, the script expects bash to keep changing the value.
 func reliesOnBash(a *syntax.Assign) bool {
 	if a.Value == nil {
 		return false
 	}
 	value := textOf(a.Value.Parts)
 	_, err := strconv.Atoi(value)
+	isNumber := err == nil
 
 	resetsTimer := a.Name.Value == "SECONDS" && value == "0"
-	seeds := a.Name.Value == "RANDOM" && (err == nil || value == "$$")
+	seeds := a.Name.Value == "RANDOM" && (isNumber || value == "$$")
 	return resetsTimer || seeds
 }

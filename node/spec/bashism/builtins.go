@@ -29,24 +29,26 @@ var bashOptions = map[string]string{
 	"wait":   "fnp",
 }
 
+// Arguments that only bash understands.
 var (
-	echoOption    = lazyregexp.New(`^-[neE]+$`)
-	bashRead      = lazyregexp.New(`^-r?[adeinNstu]`)
-	bashFormat    = lazyregexp.New(`%[-0-9]*[qQ(]|%'|\\[xuUeE]`)
+	echoOption    = lazyregexp.New(`^-[neE]+$`)                  // echo -e
+	bashRead      = lazyregexp.New(`^-r?[adeinNstu]`)            // read -s, read -ra
+	bashFormat    = lazyregexp.New(`%[-0-9]*[qQ(]|%'|\\[xuUeE]`) // printf with %q, %(%F)T, %'d or \x41
 	bashSetOption = lazyregexp.New(`[-+]\w*o (pipefail|errtrace|functrace|braceexpand|histexpand|history|physical|posix)\b`)
-	bashSignal    = lazyregexp.New(`(?i)^(-?SIG[A-Z]|(ERR|DEBUG|RETURN)$)`)
+	bashSignal    = lazyregexp.New(`(?i)^(-?SIG[A-Z]|(ERR|DEBUG|RETURN)$)`) // SIGTERM instead of TERM, or a pseudo-signal
 )
 
+// isBashCommand reports whether a simple command needs bash because of its name or arguments.
 func (f finder) isBashCommand(words []*syntax.Word) bool {
 	var args []string
 	for _, word := range words {
 		args = append(args, textOf(word.Parts))
 	}
-	if len(args) > 0 && args[0] == "command" {
+	if len(args) > 0 && args[0] == "command" { // judge "command echo -e" as "echo -e"
 		args = args[1:]
 		words = words[1:]
 	}
-	if len(args) == 0 || f.functions[args[0]] {
+	if len(args) == 0 || f.functions[args[0]] { // the script's own function hides a built-in
 		return false
 	}
 
@@ -55,7 +57,7 @@ func (f finder) isBashCommand(words []*syntax.Word) bool {
 		return true
 	}
 	if len(args) == 0 {
-		return name == "read" // into REPLY
+		return name == "read" // without a variable, bash reads into REPLY, and dash fails
 	}
 
 	switch name {
@@ -73,7 +75,8 @@ func (f finder) isBashCommand(words []*syntax.Word) bool {
 	case "[", "test":
 		return isBashTest(args)
 	case "read":
-		return slices.ContainsFunc(args, bashRead.MatchString) || slices.Equal(args, []string{"-r"})
+		namesNoVariable := slices.Equal(args, []string{"-r"})
+		return namesNoVariable || slices.ContainsFunc(args, bashRead.MatchString)
 	case "set":
 		return bashSetOption.MatchString(strings.Join(args, " "))
 	case "kill":
@@ -127,18 +130,21 @@ func isBashDeclaration(d *syntax.DeclClause) bool {
 		return true
 	}
 
-	// dash has export, readonly and local, but not their options.
+	// dash has export, readonly and local, but not their options. The parser represents an option,
+	// as in "local -r x", as an assignment without a name.
+	const bashOnlyLetters = "aAfilnrux"
 	return slices.ContainsFunc(d.Args, func(a *syntax.Assign) bool {
-		return a.Name == nil && a.Value != nil && hasOption([]string{a.Value.Lit()}, "aAfilnrux")
+		return a.Name == nil && a.Value != nil && hasOption([]string{a.Value.Lit()}, bashOnlyLetters)
 	})
 }
 
 // hasGNUOptions recognizes "time -v ...", which works only where time is a program, as with dash.
+// In bash, time is a keyword, so the parser takes the option for the name of the timed command.
 func hasGNUOptions(t *syntax.TimeClause) bool {
 	for statement := t.Stmt; statement != nil; {
 		switch command := statement.Cmd.(type) {
 		case *syntax.BinaryCmd:
-			statement = command.X
+			statement = command.X // descend to the first command of a pipeline
 		case *syntax.CallExpr:
 			return len(command.Args) > 0 && strings.HasPrefix(textOf(command.Args[0].Parts), "-")
 		default:

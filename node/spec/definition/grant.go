@@ -10,9 +10,13 @@ import (
 	"fleet/node/lib/wire"
 )
 
-const maxReaders = 100 // per grant
+const (
+	maxReaders        = 100 // per grant
+	maxReaderLabelKey = 128 // bytes
+)
 
-// accountName matches a local or directory account name, or a numeric ID.
+// accountName matches a local or directory account name, or a numeric ID: up to 256 characters
+// without spaces, control characters or separators, and without a leading hyphen.
 var accountName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[^\s:,/\x00-\x1f-][^\s:,/\x00-\x1f]{0,255}$`) })
 
 // ParseGrant reads the content of a grant.
@@ -24,16 +28,20 @@ func ParseGrant(content []byte) (*fleet.ReadGrant, error) {
 	return g, nil
 }
 
+// checkGrant validates a grant, which lists the hosts and accounts that may read parameters. Its
+// name is a parameter, or a path that covers the parameters below it.
 func checkGrant(name string, content []byte, attributes map[string]string) error {
 	wrong := func(format string, args ...any) error {
 		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "grant %.140s: "+format, append([]any{name}, args...)...)
 	}
 
 	g, err := ParseGrant(content)
+	if err != nil {
+		return err
+	}
+
 	onlyOwner := len(attributes) == 1 && attributes[fleet.OwnerAttribute] != ""
 	switch {
-	case err != nil:
-		return err
 	case name[0] != '/' && strings.Contains(name, "/"):
 		return wrong("a path must begin with /")
 	case len(attributes) > 0 && !onlyOwner:
@@ -51,7 +59,7 @@ func checkGrant(name string, content []byte, attributes map[string]string) error
 			}
 		}
 		for key := range r.Labels {
-			if key == "" || len(key) > 128 {
+			if key == "" || len(key) > maxReaderLabelKey {
 				return wrong("invalid label key %.80q", key)
 			}
 		}

@@ -1,5 +1,12 @@
 package eventpattern
 
+// In an EventBridge pattern, each field ends in a leaf: a list of alternatives, one of which the
+// event's value must match. An alternative is a literal value, or an object with one operator:
+//
+//	"status": ["Failed", {"prefix": "Timed"}, {"exists": false}]
+//
+// This file compiles a leaf, decoded from JSON, into test functions.
+
 import (
 	"errors"
 	"fmt"
@@ -16,6 +23,7 @@ func anyOf(tests []test, v any) bool {
 	return slices.ContainsFunc(tests, func(t test) bool { return t(v) })
 }
 
+// parseLeaf compiles the alternatives of one field. place is its path in the pattern, for errors.
 func parseLeaf(place string, alternatives []any) (*leaf, error) {
 	if len(alternatives) == 0 {
 		return nil, errorAt(place, "the list is empty, so nothing would match")
@@ -34,7 +42,7 @@ func parseLeaf(place string, alternatives []any) (*leaf, error) {
 		case !isOperator:
 			return nil, errorAt(here, "expected a value, or an object with exactly one operator")
 		case name == "exists" && argument == false:
-			l.absent = true
+			l.absent = true // a missing field has no value to pass to a test
 		default:
 			t, err := parseOperator(name, argument)
 			if err != nil {
@@ -68,7 +76,7 @@ func equals(want any) test { return func(v any) bool { return v == want } }
 func parseOperator(name string, argument any) (test, error) {
 	switch name {
 	case "exists":
-		if argument != true {
+		if argument != true { // parseLeaf has handled false
 			return nil, errors.New("expected true or false, without quotes")
 		}
 		return func(any) bool { return true }, nil
@@ -77,6 +85,7 @@ func parseOperator(name string, argument any) (test, error) {
 	case "anything-but":
 		return parseAnythingBut(argument)
 	case "prefix", "suffix":
+		// These can nest one operator: {"prefix": {"equals-ignore-case": "web"}}.
 		if inner, text, ok := operatorOf(argument); ok && inner == "equals-ignore-case" {
 			return parseText(name, text, foldCase)
 		}
@@ -89,6 +98,7 @@ func parseOperator(name string, argument any) (test, error) {
 
 func keepCase(s string) string { return s }
 
+// foldCase converts to upper case first, because a letter can have two lower-case forms, such as σ and ς.
 func foldCase(s string) string {
 	return strings.Map(func(r rune) rune { return unicode.ToLower(unicode.ToUpper(r)) }, s)
 }
@@ -176,6 +186,8 @@ func matchWildcard(parts []string, s string) bool {
 	return strings.HasSuffix(rest, parts[last])
 }
 
+// parseAnythingBut compiles a negation. Its argument is one value or a list, optionally inside a
+// text operator: "a", ["a", "b"], {"prefix": "a"} or {"prefix": ["a", "b"]}.
 func parseAnythingBut(argument any) (test, error) {
 	name, inner, nested := operatorOf(argument)
 	if nested {
@@ -246,10 +258,15 @@ func parseNumeric(argument any) (test, error) {
 	}
 
 	return func(v any) bool {
-		n, ok := v.(float64)
-		for i, sign := range signs {
-			ok = ok && comparisons[sign](n, limits[i])
+		n, isNumber := v.(float64)
+		if !isNumber {
+			return false
 		}
-		return ok
+		for i, sign := range signs {
+			if !comparisons[sign](n, limits[i]) {
+				return false
+			}
+		}
+		return true
 	}, nil
 }

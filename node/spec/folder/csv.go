@@ -187,7 +187,7 @@ func (im *Import) importCSVRow(source string, h *header, r *csv.Reader, lines *l
 		im.skip("put double quotes around values that contain the separator, and import again",
 			"%s: %s%.100s: the row has more cells than the header", source, linePrefix(v), textOf(name))
 	default:
-		// define reads the syntax of a parameter file, which has neither a name key nor SecureString.
+		// importParameter reads the syntax of a parameter file, which has neither a name key nor SecureString.
 		secret := typ != nil && strings.EqualFold(textOf(typ), secureString)
 		v.Pairs = slices.DeleteFunc(v.Pairs, func(p datafile.Pair) bool {
 			marksSecret := p.Key == "type" && secret

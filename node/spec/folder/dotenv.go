@@ -151,8 +151,10 @@ func (p *envParser) readQuoted() (string, error) {
 	}
 	p.restOfLine()
 
-	// A CRLF is part of the value only if the file does not use CRLF line endings.
-	if !strings.HasPrefix(p.rest, "\n") && lastQuote == '\'' {
+	// A CRLF is part of the value only if the file does not use CRLF line endings. The end of this
+	// assignment shows which it uses. readQuotedParts has already converted the parts in double quotes.
+	endsWithLF := strings.HasPrefix(p.rest, "\n")
+	if !endsWithLF && lastQuote == '\'' {
 		value = strings.ReplaceAll(value, "\r\n", "\n")
 	}
 	return value, nil
@@ -259,6 +261,15 @@ func (p *envParser) expand(text string, escapes map[byte]string) (string, error)
 const maxExpansion = 16 << 20
 
 // expandReference expands the $ reference at the start of text, and returns its value and length in bytes.
+// If it cannot expand the reference, it consumes only the $, so the text stays as written.
+//
+// The operators are those of a shell. For a variable that is defined, they give:
+//
+//	                 if A has text    if A is empty
+//	$A, ${A-word}    that text        nothing
+//	${A:-word}       that text        word
+//	${A+word}        word             word
+//	${A:+word}       word             nothing
 func (p *envParser) expandReference(text string) (string, int) {
 	m := envReference.FindStringSubmatch(text)
 	if m == nil {
@@ -268,22 +279,26 @@ func (p *envParser) expandReference(text string) (string, int) {
 		return "$", 1
 	}
 
-	name, operator, word := m[1]+m[2], m[3], m[4]
+	length := len(m[0])
+	name := m[1] + m[2] // bare or in braces; the other group is empty
+	operator, word := m[3], m[4]
 	value, defined := p.values[name]
-	switch {
-	case !defined:
+	if !defined {
 		p.warn("a $ was kept as written, because it names no variable that an earlier line defines")
+		return "$", 1
+	}
+
+	switch {
 	case operator == "", operator == "-", operator == ":-" && value != "":
 		p.uses[name] = value
-		return value, len(m[0])
+		return value, length
 	case operator == ":+" && value == "":
-		return "", len(m[0])
-	case strings.ContainsAny(word, "\\'\"`"):
+		return "", length
+	case strings.ContainsAny(word, "\\'\"`"): // a shell would interpret these
 		p.warn(envUnsupported)
-	default:
-		return word, len(m[0])
+		return "$", 1
 	}
-	return "$", 1
+	return word, length
 }
 
 // importEnv imports the assignments of a .env file. The last one of a name wins.
@@ -294,6 +309,7 @@ func (im *Import) importEnv(source string, entries []envEntry) {
 	}
 
 	for _, e := range entries {
+		// URL=db://app:$PASSWORD@db contains a copy of PASSWORD, so it is a secret if that is one.
 		for _, name := range slices.Sorted(maps.Keys(e.uses)) {
 			if used := e.uses[name]; used != "" {
 				equal := used == e.value
@@ -304,6 +320,8 @@ func (im *Import) importEnv(source string, entries []envEntry) {
 			im.warn("check the value; single quotes keep it exactly as written", "%s: line %d: %.100s: %s", source, e.line, e.name, doubt)
 		}
 
+		// One line can assign a name twice, so the line number alone does not identify the winner.
+		// An earlier assignment of the same value needs no warning.
 		switch winner := last[e.name]; {
 		case winner.line == e.line && winner.value == e.value:
 			v := &value{Kind: datafile.String, Text: e.value, Position: datafile.Position{Line: int32(e.line)}}

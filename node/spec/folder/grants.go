@@ -78,35 +78,28 @@ func cutOwner(v *value) (readers []*value, attributes map[string]string, err err
 		rest.Pairs = slices.DeleteFunc(slices.Clone(v.Pairs), func(p datafile.Pair) bool { return strings.EqualFold(p.Key, "owner") })
 	}
 
+	// What remains is {readers: LIST}, the list itself, or a single reader.
 	if list := get(&rest, "readers"); list != nil && len(rest.Pairs) == 1 {
 		return listOf(list), attributes, nil
 	}
 	return listOf(&rest), attributes, nil
 }
 
+// readerOf parses one reader, such as {label: [role=web], user: [app]}. Each key takes one value or a list.
 func readerOf(v *value) (r fleet.Reader, err error) {
-	all := false
+	allHosts := false
 	for _, p := range v.Pairs {
 		for _, t := range listOf(p.Value) {
 			switch strings.ToLower(p.Key) {
 			case "label", "labels":
-				key, text, pair := strings.Cut(textOf(t), "=")
-				if !pair {
-					return r, fmt.Errorf("invalid label %.80q: expected KEY=VALUE", textOf(t))
+				if err := addReaderLabel(&r, textOf(t)); err != nil {
+					return r, err
 				}
-				if old, repeated := r.Labels[key]; repeated && old != text {
-					return r, fmt.Errorf("label %.80q has more than one value: list a separate reader for each value", key)
-				}
-
-				if r.Labels == nil {
-					r.Labels = map[string]string{}
-				}
-				r.Labels[key] = text
 			case "user", "users":
 				r.Users = append(r.Users, textOf(t))
 			case "hosts":
-				all = strings.EqualFold(textOf(t), "all")
-				if !all {
+				allHosts = strings.EqualFold(textOf(t), "all")
+				if !allHosts {
 					return r, fmt.Errorf("invalid hosts %.80q: expected all, or use label instead", textOf(t))
 				}
 			case "owner":
@@ -117,11 +110,29 @@ func readerOf(v *value) (r fleet.Reader, err error) {
 		}
 	}
 
+	// A reader without labels matches every host, so the file must ask for that explicitly.
 	hasLabels := len(r.Labels) > 0
-	if all == hasLabels {
+	if allHosts == hasLabels { // both or neither
 		return r, errors.New("specify the hosts with either label: [KEY=VALUE] or hosts: all")
 	}
 	return r, nil
+}
+
+// addReaderLabel limits a reader to the hosts with the label KEY=VALUE.
+func addReaderLabel(r *fleet.Reader, label string) error {
+	key, text, isPair := strings.Cut(label, "=")
+	if !isPair {
+		return fmt.Errorf("invalid label %.80q: expected KEY=VALUE", label)
+	}
+	if old, repeated := r.Labels[key]; repeated && old != text {
+		return fmt.Errorf("label %.80q has more than one value: list a separate reader for each value", key)
+	}
+
+	if r.Labels == nil {
+		r.Labels = map[string]string{}
+	}
+	r.Labels[key] = text
+	return nil
 }
 
 // formatGrants writes a file with grants. The same grants give the same bytes.

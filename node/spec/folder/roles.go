@@ -150,7 +150,7 @@ func FormatRole(role *fleet.AccessRole) ([]byte, error) {
 func rulesOf(v *value) ([]fleet.AccessRule, error) {
 	var r fleet.AccessRule
 	var labels []string
-	err := fieldTable{
+	fields := fieldTable{
 		{"Operations", parseInto(&r.Operations, textsOf)},
 		{"Labels", parseInto(&labels, labelsOf)},
 		{"Documents", parseInto(&r.Documents, documentRulesOf)},
@@ -159,8 +159,11 @@ func rulesOf(v *value) ([]fleet.AccessRule, error) {
 		{"Paths", parseInto(&r.Paths, textsOf)},
 		{"Prefixes", parseInto(&r.Prefixes, textsOf)},
 		{"Tunnels", parseInto(&r.Tunnels, textsOf)},
-	}.wrap(rejectNull).read(v) // an empty list looks as if it allows nothing, but would be stored as no restriction
-	if err != nil {
+	}
+
+	// An empty list looks as if it allows nothing, but would be stored as no restriction. So every
+	// key rejects null, [] and {}.
+	if err := fields.wrap(rejectNull).read(v); err != nil {
 		return nil, err
 	}
 
@@ -190,7 +193,8 @@ func labelsOf(key string, v *value) (labels []string, err error) {
 }
 
 // WithLabels limits a rule to the hosts that have all labels, each KEY=VALUE or KEY=A,B.
-// It returns one rule for each combination of values.
+// A rule holds only one value per key, so it returns one rule for each combination of values:
+// env=prod and role=web,db give a rule for the web hosts in prod, and one for the db hosts in prod.
 func WithLabels(r fleet.AccessRule, labels []string) ([]fleet.AccessRule, error) {
 	rules := []fleet.AccessRule{r}
 	for _, label := range labels {
@@ -220,6 +224,8 @@ func WithLabels(r fleet.AccessRule, labels []string) ([]fleet.AccessRule, error)
 	return rules, nil
 }
 
+// splitLabel splits "role=web,db" into its key and its sorted, distinct values. It ignores spaces
+// around the items of a list. A single value keeps its spaces, unless the form is "KEY = VALUE".
 func splitLabel(label string) (key string, values []string, err error) {
 	key, list, ok := strings.Cut(label, "=")
 	if strings.HasSuffix(key, " ") { // KEY = VALUE

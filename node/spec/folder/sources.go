@@ -17,10 +17,13 @@ import (
 	"fleet/node/lib/bounded"
 )
 
-// EmbedSources returns the document in file with the files that its steps name in the input
-// source, and their real paths. Validation reports an invalid document or a missing source.
+// EmbedSources adds local files to a document, so that hosts get them with it. A step names a file
+// or directory in its input "source", relative to the document. content was read from file. It
+// returns the complete document, and the real paths of the files that it read, even after an error.
+//
+// It leaves an invalid document unchanged, and skips a missing source. Validation reports both later.
 func EmbedSources(file string, content []byte) (whole []byte, sources []string, err error) {
-	if !bytes.Contains(content, []byte("source")) {
+	if !bytes.Contains(content, []byte("source")) { // saves parsing the document
 		return content, nil, nil
 	}
 	d, _ := document.Parse(content)
@@ -50,11 +53,12 @@ func EmbedSources(file string, content []byte) (whole []byte, sources []string, 
 	return whole, r.paths, err
 }
 
+// sourceReader collects the source files of one document.
 type sourceReader struct {
-	dir   string
-	files map[string]document.SourceFile
-	paths []string
-	room  int // bytes that are left for further names and contents
+	dir   string                         // real path of the document's directory
+	files map[string]document.SourceFile // by name relative to dir, with slashes
+	paths []string                       // real paths of the regular files
+	room  int                            // bytes that are left for further names and contents
 }
 
 func (r *sourceReader) path(name string) string {
@@ -91,6 +95,7 @@ func (r *sourceReader) read(name string) error {
 		return fmt.Errorf("%s is not a regular file", name)
 	}
 
+	// Record the file even if reading fails, so that readFiles does not take it for a definition.
 	b, err := bounded.ReadFile(file, document.MaxContent)
 	f := document.SourceFile{Type: document.SourceRegular, Content: string(b)}
 	if info.Mode()&0o100 != 0 { // the owner can execute it
@@ -150,6 +155,8 @@ func readFiles(dir string, files []string, lenient bool) (all []parsedFile) {
 		all = append(all, f)
 	}
 
+	// A source such as app.yaml looks like a definition, and can come before the document that names
+	// it. So sources are dropped only now, along with any errors from parsing them.
 	if len(sources) == 0 {
 		return all
 	}

@@ -31,7 +31,8 @@ func Open(dir string, newerKinds ...string) (*Folder, error) {
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return &Folder{Dir: dir}, nil
 	}
-	f, err := readFolder(dir, true, newerKinds)
+	const lenient = true // a document whose source files cannot be embedded does not prevent the write
+	f, err := readFolder(dir, lenient, newerKinds)
 	if err != nil {
 		return nil, err
 	}
@@ -118,8 +119,11 @@ func (f *Folder) arrange(items, remove []*Item) (map[string][]*Item, error) {
 		if !changed {
 			item = old
 		}
-		if item != nil && !l.put(old.File, item, MaxFile) {
-			wanted[item.Key()] = item // no longer fits in its file, so choose another one below
+		if item == nil {
+			continue // removed
+		}
+		if fits := l.put(old.File, item, MaxFile); !fits {
+			wanted[item.Key()] = item // choose another file below
 		}
 	}
 
@@ -143,13 +147,21 @@ type layout struct {
 // put adds an item to a file, unless the file would exceed limit bytes or cannot
 // hold it next to its other items.
 func (l *layout) put(file string, item *Item, limit int) bool {
+	// Only parameters count toward the limit, and a file's header counts only once.
+	others := l.files[file]
 	size := 0
 	if item.Type == Parameter {
 		size = len(formatParameters([]*Item{item}))
+		if len(others) > 0 {
+			headerSize := len(formatParameters(nil))
+			size -= headerSize
+		}
 	}
-	if have := l.files[file]; len(have) > 0 {
-		size -= min(size, len(formatParameters(nil))) // the file already has its header
-		if have[0].Type != item.Type || !sharesFile(item) || l.sizes[file]+size > limit {
+
+	// An empty file accepts any item, whatever its size.
+	if len(others) > 0 {
+		canShare := others[0].Type == item.Type && sharesFile(item)
+		if !canShare || l.sizes[file]+size > limit {
 			return false
 		}
 	}
@@ -194,7 +206,7 @@ func (l *layout) place(item *Item) error {
 		return nil
 	}
 
-	// Files are filled halfway, which leaves room for values to grow.
+	// Try app.yaml, app-2.yaml and so on. Files are filled halfway, which leaves room for values to grow.
 	for n := 2; ; n++ {
 		spelled := cmp.Or(l.spelling[strings.ToLower(file)], file)
 		if l.put(spelled, item, MaxFile/2) {

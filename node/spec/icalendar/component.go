@@ -1,6 +1,14 @@
 package icalendar
 
-// The structure of a file: lines, properties and nested components.
+// This file reads the structure of an iCalendar file (RFC 5545). Each line is a property, in the
+// form NAME;PARAMETER=X:VALUE. BEGIN and END group properties into components, which can be nested.
+// A long line is "folded": it continues on the next line, after one space or tab.
+//
+//	BEGIN:VEVENT
+//	DTSTART;TZID=Europe/Berlin:20271220T180000
+//	SUMMARY:Year-end fre
+//	 eze
+//	END:VEVENT
 
 import (
 	"cmp"
@@ -80,7 +88,7 @@ func unfold(b []byte) ([]line, error) {
 	}
 
 	var lines []line
-	var current strings.Builder
+	var current strings.Builder // the text of the last item of lines
 	number := 0
 	lineEndings := strings.NewReplacer("\r\r\n", "\n", "\r\n", "\n", "\r", "\n")
 	for text := range strings.SplitSeq(lineEndings.Replace(string(b)), "\n") {
@@ -88,7 +96,7 @@ func unfold(b []byte) ([]line, error) {
 		switch {
 		case text == "":
 			continue
-		case len(lines) > 0 && (text[0] == ' ' || text[0] == '\t'):
+		case len(lines) > 0 && (text[0] == ' ' || text[0] == '\t'): // a continuation
 			text = text[1:]
 		default:
 			text = strings.TrimPrefix(text, "\ufeff") // concatenated files can have a byte order mark on any line
@@ -147,7 +155,8 @@ func parse(b []byte) ([]*component, error) {
 	}
 	lines = slices.DeleteFunc(lines, func(l line) bool { return strings.TrimSpace(l.text) == "" })
 	if len(lines) == 0 || !strings.EqualFold(strings.TrimSpace(lines[0].text), "BEGIN:VCALENDAR") {
-		if strings.HasPrefix(string(b), "PK\x03\x04") {
+		const zipSignature = "PK\x03\x04"
+		if strings.HasPrefix(string(b), zipSignature) {
 			return nil, errors.New("the file is a ZIP archive: extract the .ics file first")
 		}
 		return nil, errors.New("not an iCalendar file: the first line must be BEGIN:VCALENDAR")
@@ -157,12 +166,14 @@ func parse(b []byte) ([]*component, error) {
 
 // buildComponents nests lines by their BEGIN and END, and returns the outermost components.
 func buildComponents(lines []line) ([]*component, error) {
-	file := &component{name: "text"}
-	open := []*component{file} // the components that have not ended yet, innermost last
+	file := &component{name: "text"} // an artificial root, whose children are the calendars
+	open := []*component{file}       // the components that have not ended yet, innermost last
 	for _, l := range lines {
 		c := open[len(open)-1]
-		p, err := parseProperty(l.text)
-		if err == nil && p.name == "" { // not one of the relevant properties
+
+		// p has a name even after an error, and the name decides below whether the error is fatal.
+		p, lineErr := parseProperty(l.text)
+		if lineErr == nil && p.name == "" { // not one of the relevant properties
 			continue
 		}
 
@@ -176,10 +187,11 @@ func buildComponents(lines []line) ([]*component, error) {
 
 		// An invalid property of an event is judged later, because the event may be in the past.
 		isEventProperty := c.name == "VEVENT" && !begins && !ends
-		if err != nil && !isEventProperty {
-			return nil, c.wrapError(err)
+		if lineErr != nil && !isEventProperty {
+			return nil, c.wrapError(lineErr)
 		}
 
+		// A BEGIN in the wrong place is reported like a wrong END: the current component is not closed.
 		nestedCalendar := name == "VCALENDAR" && c != file
 		nestedEvent := name == "VEVENT" && c.name != "VCALENDAR"
 		canBegin := len(open) <= maxDepth && !nestedCalendar && !nestedEvent
@@ -194,7 +206,7 @@ func buildComponents(lines []line) ([]*component, error) {
 			open = open[:len(open)-1]
 		default:
 			c.properties[p.name] = append(c.properties[p.name], p)
-			c.invalid = cmp.Or(c.invalid, err)
+			c.invalid = cmp.Or(c.invalid, lineErr)
 		}
 	}
 

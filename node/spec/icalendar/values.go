@@ -27,6 +27,7 @@ var (
 	endOfRules = time.Date(2201, time.January, 1, 0, 0, 0, 0, time.UTC) // time zone rules are expanded up to this time
 	endOfTime  = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
+	// durationForm captures the weeks, days, hours, minutes and seconds of a duration such as P1DT12H.
 	durationForm = lazyregexp.New(`^\+?P(?:(\d{1,4})W)?(?:(\d{1,5})D)?(?:T(?:(\d{1,6})H)?(?:(\d{1,7})M)?(?:(\d{1,9})S)?)?$`)
 )
 
@@ -90,7 +91,10 @@ func between(start, end moment) length {
 
 func (l length) endTime(start moment) time.Time {
 	end := start.zone.instant(start.wall.Add(l.wall)).Add(l.exact)
-	if from := start.instant(); !end.After(from) { // a start in a DST gap has moved past the end
+
+	// If clocks skip from 02:00 to 03:00, an event from 02:30 to 03:15 starts at 03:30, after its
+	// end. Such an event keeps its length instead.
+	if from := start.instant(); !end.After(from) {
 		return from.Add(l.wall).Add(l.exact)
 	}
 	return end
@@ -117,6 +121,8 @@ func parseDuration(text string) (length, error) {
 
 // parseRule parses an RRULE. It returns UNTIL separately, because comparing it depends on the
 // time zone. It rejects rules that the rrule library cannot expand in bounded time.
+//
+// An example is FREQ=MONTHLY;BYDAY=-1FR;UNTIL=20271231, for the last Friday of each month.
 func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ error) {
 	if len(text) > maxRule {
 		return nil, nil, errors.New("it is too long")
@@ -132,9 +138,9 @@ func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ erro
 				return nil, nil, err
 			}
 			until = &m
-		case key == "BYEASTER", key == "DTSTART":
+		case key == "BYEASTER", key == "DTSTART": // the library accepts these, but they are not standard
 			return nil, nil, fmt.Errorf("%s is not supported", key)
-		case part != "" && part != "RSCALE=GREGORIAN":
+		case part != "" && part != "RSCALE=GREGORIAN": // that scale is the default, so it is dropped
 			parts = append(parts, part)
 		}
 	}
@@ -143,16 +149,8 @@ func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ erro
 	if err != nil {
 		return nil, nil, err
 	}
-
-	byMonth := o.Freq == rrule.MONTHLY || len(o.Bymonth) > 0
-	beyondFifth := func(d rrule.Weekday) bool { return max(d.N(), -d.N()) > 5 }
-	switch {
-	case o.Freq > rrule.DAILY || len(o.Byminute) > 1 || len(o.Bysecond) > 1:
-		return nil, nil, errors.New("rules that repeat by the hour, minute or second are not supported")
-	case o.Interval > maxInterval:
-		return nil, nil, fmt.Errorf("INTERVAL exceeds the limit of %d", maxInterval)
-	case byMonth && slices.ContainsFunc(o.Byweekday, beyondFifth):
-		return nil, nil, errors.New("a day of the week occurs at most 5 times in a month")
+	if err := checkRuleLimits(o); err != nil {
+		return nil, nil, err
 	}
 
 	if start.date {
@@ -162,6 +160,25 @@ func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ erro
 	o.Until = endOfTime // by default, the library stops after 290 years
 	rule, err := rrule.NewRRule(*o)
 	return rule, until, err
+}
+
+// checkRuleLimits rejects a rule that repeats too often or too rarely, or names an impossible day.
+func checkRuleLimits(o *rrule.ROption) error {
+	moreThanDaily := o.Freq > rrule.DAILY // the constants ascend from YEARLY to SECONDLY
+	if moreThanDaily || len(o.Byminute) > 1 || len(o.Bysecond) > 1 {
+		return errors.New("rules that repeat by the hour, minute or second are not supported")
+	}
+	if o.Interval > maxInterval {
+		return fmt.Errorf("INTERVAL exceeds the limit of %d", maxInterval)
+	}
+
+	// N is the 2 of BYDAY=2MO, the second Monday. A negative N counts from the end.
+	byMonth := o.Freq == rrule.MONTHLY || len(o.Bymonth) > 0
+	beyondFifth := func(d rrule.Weekday) bool { return max(d.N(), -d.N()) > 5 }
+	if byMonth && slices.ContainsFunc(o.Byweekday, beyondFifth) {
+		return errors.New("a day of the week occurs at most 5 times in a month")
+	}
+	return nil
 }
 
 // forEachOccurrence calls visit with each occurrence of a rule before limit, and reports whether more follow.
@@ -202,5 +219,10 @@ func (m moment) after(until moment) bool {
 	if until.date {
 		return !m.wall.Before(until.wall.Add(day))
 	}
-	return m.instant().After(until.instant()) && (!m.date || m.wall.After(until.wall))
+
+	afterAsInstant := m.instant().After(until.instant())
+	if m.date {
+		return afterAsInstant && m.wall.After(until.wall)
+	}
+	return afterAsInstant
 }

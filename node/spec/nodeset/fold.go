@@ -75,17 +75,17 @@ func groupNames(names []string) (groups []*nameGroup) {
 func formatRanges(numbers []uint64, width int) string {
 	text := func(n uint64) string { return fmt.Sprintf("%0*d", width, n) }
 	var parts []string
-	for i := 0; i < len(numbers); {
-		j := i
-		for j+1 < len(numbers) && numbers[j+1] == numbers[j]+1 {
-			j++
+	for start := 0; start < len(numbers); {
+		end := start // index of the last number in this run of consecutive ones
+		for end+1 < len(numbers) && numbers[end+1] == numbers[end]+1 {
+			end++
 		}
-		if i == j {
-			parts = append(parts, text(numbers[i]))
+		if start == end {
+			parts = append(parts, text(numbers[start]))
 		} else {
-			parts = append(parts, text(numbers[i])+"-"+text(numbers[j]))
+			parts = append(parts, text(numbers[start])+"-"+text(numbers[end]))
 		}
-		i = j + 1
+		start = end + 1
 	}
 
 	if len(numbers) == 1 {
@@ -112,7 +112,8 @@ func splitNumber(name string) (prefix, digits, suffix string) {
 		begin--
 	}
 
-	if begin == end || end-begin > maxDigits || strings.Contains(name, "mi-") {
+	hasNodeID := strings.Contains(name, "mi-")
+	if begin == end || end-begin > maxDigits || hasNodeID {
 		return name, "", ""
 	}
 	return first[:begin], first[begin:end], first[end:] + rest
@@ -120,25 +121,31 @@ func splitNumber(name string) (prefix, digits, suffix string) {
 
 // Compare orders names naturally: web2 before web10.
 func Compare(a, b string) int {
-	x, y := a, b
-	for x != "" && y != "" {
-		nx, ny := leadingDigits(x), leadingDigits(y)
-		if nx > 0 && ny > 0 {
-			// Without leading zeros, the longer number is greater. This works for any length.
-			dx, dy := strings.TrimLeft(x[:nx], "0"), strings.TrimLeft(y[:ny], "0")
-			if c := cmp.Or(cmp.Compare(len(dx), len(dy)), strings.Compare(dx, dy)); c != 0 {
-				return c
+	restA, restB := a, b
+	for restA != "" && restB != "" {
+		digitsA, digitsB := leadingDigits(restA), leadingDigits(restB)
+		if digitsA > 0 && digitsB > 0 {
+			if order := compareNumbers(restA[:digitsA], restB[:digitsB]); order != 0 {
+				return order
 			}
-			x, y = x[nx:], y[ny:]
+			restA, restB = restA[digitsA:], restB[digitsB:]
 			continue
 		}
 
-		if x[0] != y[0] {
-			return cmp.Compare(x[0], y[0])
+		if restA[0] != restB[0] {
+			return cmp.Compare(restA[0], restB[0])
 		}
-		x, y = x[1:], y[1:]
+		restA, restB = restA[1:], restB[1:]
 	}
-	return cmp.Or(cmp.Compare(len(x), len(y)), strings.Compare(a, b))
+
+	// The name that ended first is lower. The text breaks a tie, as between web01 and web1.
+	return cmp.Or(cmp.Compare(len(restA), len(restB)), strings.Compare(a, b))
+}
+
+// compareNumbers compares decimal numbers of any length. Without leading zeros, the longer one is greater.
+func compareNumbers(a, b string) int {
+	a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0")
+	return cmp.Or(cmp.Compare(len(a), len(b)), strings.Compare(a, b))
 }
 
 func leadingDigits(s string) (n int) {

@@ -1,5 +1,9 @@
 package paramstore
 
+// This file implements SSM's ParameterFilters, such as {Key: Name, Option: BeginsWith, Values: [/app]}.
+// SSM treats "name" and "/name" as one parameter, so names are compared in their rooted form, with
+// the leading slash.
+
 import (
 	"cmp"
 	"slices"
@@ -110,22 +114,12 @@ func (s Store) compileFilter(f ssm.ParameterStringFilter) (filter, error) {
 		return nil, awsjson.Errorf("InvalidFilterKey", "invalid filter key %.80q: expected Name, Path, Type, KeyId, Tier or DataType", f.Key)
 	}
 
-	option := cmp.Or(f.Option, "Equals")
-	var match func(text, value string) bool
-	switch {
-	case f.Key == "Path" && (f.Option == "" || option == "OneLevel" || option == "Recursive"):
-		match = func(name, path string) bool { return isBelow(name, path, option == "Recursive") }
-	case f.Key != "Path" && option == "Equals":
-		match = func(text, value string) bool { return text == value }
-	case f.Key != "Path" && option == "BeginsWith":
-		match = strings.HasPrefix
-	case f.Key == "Name" && option == "Contains":
-		match = strings.Contains
-	default:
+	match := comparisonFor(f)
+	if match == nil {
 		return nil, awsjson.Errorf("InvalidFilterOption", "the filter %s does not support the option %.80q", f.Key, f.Option)
 	}
 
-	values, err := normalizedValues(f, option)
+	values, err := normalizedValues(f, cmp.Or(f.Option, "Equals"))
 	if err != nil {
 		return nil, err
 	}
@@ -133,6 +127,29 @@ func (s Store) compileFilter(f ssm.ParameterStringFilter) (filter, error) {
 		text := field(v)
 		return slices.ContainsFunc(values, func(value string) bool { return match(text, value) })
 	}, nil
+}
+
+// comparisonFor returns the function that compares a parameter's field with one value of a filter,
+// or nil if the filter's key does not support its option.
+func comparisonFor(f ssm.ParameterStringFilter) func(text, value string) bool {
+	if f.Key == "Path" {
+		switch f.Option {
+		case "", "OneLevel", "Recursive":
+			recursive := f.Option == "Recursive"
+			return func(name, path string) bool { return isBelow(name, path, recursive) }
+		}
+		return nil
+	}
+
+	switch {
+	case f.Option == "" || f.Option == "Equals":
+		return func(text, value string) bool { return text == value }
+	case f.Option == "BeginsWith":
+		return strings.HasPrefix
+	case f.Option == "Contains" && f.Key == "Name":
+		return strings.Contains
+	}
+	return nil
 }
 
 // normalizedValues validates the values of a filter, and returns them in the form that is compared.
@@ -156,7 +173,7 @@ func normalizedValues(f ssm.ParameterStringFilter, option string) ([]string, err
 			return nil, awsjson.Errorf("InvalidFilterValue", "the path %.200q does not begin with /", values[i])
 		case enum != nil && option == "Equals" && !slices.Contains(enum, values[i]):
 			return nil, awsjson.Errorf("InvalidFilterValue", "invalid %s %.80q: expected one of %s", f.Key, values[i], strings.Join(enum, ", "))
-		case f.Key == "Name" && option != "Contains":
+		case f.Key == "Name" && option != "Contains": // a substring need not start at the root
 			values[i] = rooted(values[i])
 		}
 	}

@@ -1,5 +1,10 @@
 // Package policy decides what the roles of an operator allow.
 //
+// A role has rules. A rule lists operations, and can limit them, for example to the hosts with
+// role=web. Of expands the rules into a flat list of permissions, each with one operation and the
+// limits that apply to it. A rule with SendCommand also gives ReadHosts and ReadCommands on the same
+// hosts. A lease is temporary access, which has permissions like an operator.
+//
 // There are no deny rules, and rules match only by equality or prefix. Checking that operators
 // grant only permissions that they hold is therefore a subset test (Permissions.Lacks), and a
 // decision needs no state beyond the request and the host's labels.
@@ -104,7 +109,7 @@ func ScopeOf(operation string) Scope {
 type permission struct {
 	operation string
 	labels    map[string]string
-	voters    bool
+	voters    bool // it also applies to voters, which a rule with labels excludes by default
 	documents []fleet.DocumentRule
 	accounts  []string
 	names     []string // paths or prefixes
@@ -199,7 +204,11 @@ type ruleExpander struct {
 	readsParameters bool // the rule implies ReadParameters
 }
 
-// expand adds the permissions for one item of the rule's Operations.
+// expand adds the permissions for one item of the rule's Operations, such as SendCommand or
+// StartSession:deploy, which names an account.
+//
+// A rule with limits must not grant more than it appears to. For example, one that has only Labels
+// does not allow changing every parameter: an operation on paths or names then needs its own limit.
 func (x *ruleExpander) expand(word string) {
 	operation, _, _ := strings.Cut(word, ":")
 
@@ -292,7 +301,8 @@ func (x *ruleExpander) putCommandReads() {
 	x.put(permission{operation: ReadDocuments, documents: x.rule.Documents})
 }
 
-// putOnHosts allows an operation on the hosts that the rule selects.
+// putOnHosts allows an operation on the hosts that the rule selects, with only the given documents
+// and accounts. A nil list allows any.
 func (x *ruleExpander) putOnHosts(operation string, documents []fleet.DocumentRule, accounts []string) {
 	one := permission{
 		operation: operation,
@@ -373,6 +383,8 @@ func (p *Permissions) Lacks(other *Permissions) (what string, lacks bool) {
 
 // LacksRead is like Lacks, but compares only ReadFleet and the given read permissions.
 func (p *Permissions) LacksRead(other *Permissions, reads []string) (what string, lacks bool) {
+	// ReadFleet comes only from Read without limits, which includes every other read. If either side
+	// has it, nothing else needs to be compared.
 	if p.Has(ReadFleet) || other.Has(ReadFleet) {
 		return "Read without limits", !p.Has(ReadFleet)
 	}
@@ -465,7 +477,8 @@ func (one *permission) coversDocument(want fleet.DocumentRule) bool {
 				return false
 			}
 		}
-		return checkParameters(&have, want.Parameters) == ""
+		violation := checkParameters(&have, want.Parameters)
+		return violation == ""
 	})
 }
 
@@ -537,7 +550,8 @@ func (one *permission) documentNames() string {
 	return "document " + strings.Join(names, " or ")
 }
 
-// DeniedToLeases reports whether no role gives a lease an operation. A login can still revoke leases.
+// DeniedToLeases reports whether a lease is denied an operation, whatever its roles allow. login
+// means that the lease comes from single sign-on. Such a lease can still revoke leases.
 func DeniedToLeases(operation string, login bool) bool {
 	switch operation {
 	case ActAs:

@@ -1,5 +1,15 @@
 package runbook
 
+// This file checks the references in a runbook's inputs before it runs. They have these forms:
+//
+//	{{ Service }}           a parameter of the runbook
+//	{{ check.Output }}      an output of the step check
+//	{{ variable:count }}    a variable
+//	{{ ssm:/app/port }}     a stored parameter
+//	{{ global:DATE }}       one of systemVariables
+//
+// A script can also contain the templates of other tools, so not everything in braces is a reference.
+
 import (
 	"maps"
 	"slices"
@@ -67,26 +77,38 @@ func (r *reader) checkReference(at document.Spot, in *Step, name string) {
 		return
 	}
 
-	kind, rest, hasKind := strings.Cut(name, ":")
 	switch {
-	case hasKind && kind == "ssm" && isRuntimeReference(name), slices.Contains(systemVariables, name):
-		// These need no declaration.
-	case hasKind && (kind == "ssm-secure" || kind == "fleet-secret"):
-		r.Fail(at, "a runbook cannot read secrets: put {{ssm-secure:%.64s}} in a document, and run that with %s", rest, ActionCommand)
-	case hasKind && kind == "variable":
-		if _, declared := r.rb.Variables[rest]; !declared {
-			r.Fail(at, "unknown variable %.64q: %s", rest, suggest(rest, declaredNames(r.rb.Variables)))
-		}
-	case hasKind:
-		r.Fail(at, "unknown reference %.64q: %s", name, suggest(name, slices.Concat([]string{"variable:NAME", "ssm:NAME"}, systemVariables)))
+	case strings.Contains(name, ":"):
+		r.checkPrefixedReference(at, name)
 	case !isRuntimeReference(name):
-		r.checkNotMeant(at, name)
+		r.checkMalformedReference(at, name)
 	case strings.Contains(name, "."):
 		if from := r.markOutputUsed(at, name); from != nil && !r.canPrecede(from, in) {
 			r.Fail(at, "%.64s has no value here, because that step cannot run before this one", name)
 		}
 	default:
 		r.useParameter(at, name)
+	}
+}
+
+// checkPrefixedReference validates a reference of the form KIND:NAME.
+func (r *reader) checkPrefixedReference(at document.Spot, name string) {
+	kind, rest, _ := strings.Cut(name, ":")
+	isStoredParameter := kind == "ssm" && isRuntimeReference(name)
+	if isStoredParameter || slices.Contains(systemVariables, name) {
+		return // these need no declaration
+	}
+
+	switch kind {
+	case "ssm-secure", "fleet-secret":
+		r.Fail(at, "a runbook cannot read secrets: put {{ssm-secure:%.64s}} in a document, and run that with %s", rest, ActionCommand)
+	case "variable":
+		if _, declared := r.rb.Variables[rest]; !declared {
+			r.Fail(at, "unknown variable %.64q: %s", rest, suggest(rest, declaredNames(r.rb.Variables)))
+		}
+	default:
+		forms := slices.Concat([]string{"variable:NAME", "ssm:NAME"}, systemVariables)
+		r.Fail(at, "unknown reference %.64q: %s", name, suggest(name, forms))
 	}
 }
 
@@ -108,11 +130,15 @@ func (r *reader) useParameter(at document.Spot, name string) {
 	}
 }
 
-// checkNotMeant checks a {{name}} that is not a valid reference. If it starts with the name of
-// a step or parameter, it is rejected as a likely mistake. Otherwise it is assumed to be
-// another tool's template syntax.
-func (r *reader) checkNotMeant(at document.Spot, name string) {
-	first := name[:strings.IndexAny(name+".", ".[")]
+// checkMalformedReference checks a {{name}} that is not a valid reference, such as {{Hosts[0]}}. If
+// it starts with the name of a step or parameter, it is rejected as a likely mistake. Otherwise it
+// is assumed to be another tool's template syntax.
+func (r *reader) checkMalformedReference(at document.Spot, name string) {
+	first := name
+	if end := strings.IndexAny(name, ".["); end >= 0 {
+		first = name[:end]
+	}
+
 	switch _, isParameter := r.rb.Parameters[first]; {
 	case isParameter && first != name:
 		r.Fail(at, "invalid reference %.64q: a reference cannot select part of a parameter", name)
@@ -126,7 +152,7 @@ func (r *reader) checkNotMeant(at document.Spot, name string) {
 }
 
 // canPrecede reports whether the step earlier can run before the step later. It also returns
-// true if later is unreachable.
+// true if later is unreachable, because that step gets a warning of its own.
 func (r *reader) canPrecede(earlier, later *Step) bool {
 	if r.stepsReachableFrom(earlier, nil)[later] {
 		return true
@@ -152,7 +178,7 @@ func (r *reader) markOutputUsed(at document.Spot, reference string) *Step {
 
 	known := slices.Clone(actionRules[s.Action].outputs)
 	if s.Action == ActionLoop && s.Inputs["Iterators"] == nil && s.Inputs["LoopCondition"] != nil {
-		known = []string{"CurrentIteration"}
+		known = []string{"CurrentIteration"} // a loop without a list has no current item
 	}
 	for _, o := range s.Outputs {
 		known = append(known, o.Name)
@@ -166,6 +192,7 @@ func (r *reader) markOutputUsed(at document.Spot, reference string) *Step {
 		}
 		return s
 	case actionRules[s.Action].selects && document.Meant(output, known) == "":
+		// The name is not a typo for a known output, and this action lets the author declare more.
 		r.Fail(at, "the step %.64s has no output %.64q: declare it in that step's outputs", name, output)
 	default:
 		r.Fail(at, "the step %.64s has no output %.64q: %s", name, output, suggest(output, known))
@@ -184,7 +211,11 @@ func (r *reader) readOutputs(list document.Spot, v any) {
 		text = strings.Trim(text, "{} ")
 		if !strings.Contains(text, ".") {
 			r.Fail(list.Item(i), "expected STEP.OUTPUT")
-		} else if r.markOutputUsed(list.Item(i), text) != nil && !slices.Contains(r.rb.Outputs, text) {
+			continue
+		}
+
+		step := r.markOutputUsed(list.Item(i), text)
+		if step != nil && !slices.Contains(r.rb.Outputs, text) {
 			r.rb.Outputs = append(r.rb.Outputs, text)
 		}
 	}

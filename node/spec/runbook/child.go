@@ -8,6 +8,12 @@ import (
 	"fleet/node/fleet"
 )
 
+// Defaults of rate control.
+const (
+	defaultChildConcurrency = "10"
+	defaultChildErrors      = "0"
+)
+
 // Child is what an ActionRunbook step starts.
 type Child struct {
 	Runbook    string // NAME or NAME:VERSION
@@ -20,8 +26,14 @@ type Child struct {
 	MaxConcurrency, MaxErrors string
 }
 
-// Child evaluates an ActionRunbook step.
+// Child evaluates an ActionRunbook step. Without targets, the step starts one child run. With
+// targets, it starts one for each, which SSM calls rate control. They have three forms:
+//
+//	Targets: [{Key: "tag:role", Values: [web]}]          each host, passed in TargetParameterName
+//	Targets: [{Key: ParameterValues, Values: [a, b]}]    each value, passed in the same way
+//	TargetMaps: [{Service: [a]}, {Service: [b]}]         each set of parameters
 func (s *Step) Child(scope Scope) (*Child, error) {
+	// The evaluator continues after a failure. It keeps the first error, which resultOrError returns.
 	e := &evaluator{scope: scope}
 	c := &Child{Runbook: e.documentName(s)}
 	c.Parameters = e.parameters(e.selectInput(s.Inputs, "RuntimeParameters"))
@@ -41,7 +53,7 @@ func (s *Step) Child(scope Scope) (*Child, error) {
 	case noTargets && wantsRateControl:
 		e.fail("rate control requires at least one target")
 	case noTargets:
-		return resultOrError(e, c)
+		return resultOrError(e, c) // a single child run
 	case slices.ContainsFunc(targets, target.isValues):
 		if len(targets) > 1 || len(targets[0].values) == 0 {
 			e.fail("ParameterValues must be the only target, and have at least one value")
@@ -55,11 +67,12 @@ func (s *Step) Child(scope Scope) (*Child, error) {
 	}
 
 	concurrency, maxErrors := e.rateControl(s)
-	c.MaxConcurrency = cmp.Or(concurrency, "10")
-	c.MaxErrors = cmp.Or(maxErrors, "0")
+	c.MaxConcurrency = cmp.Or(concurrency, defaultChildConcurrency)
+	c.MaxErrors = cmp.Or(maxErrors, defaultChildErrors)
 	return resultOrError(e, c)
 }
 
+// parameters evaluates a map of parameters. The order is fixed, so that the first error is too.
 func (e *evaluator) parameters(input any) map[string]Value {
 	fields, _ := e.fields(input)
 	values := make(map[string]Value, len(fields))
@@ -75,6 +88,7 @@ func RateControlled(reference string, in *fleet.RunbookInput) (*Runbook, error) 
 		return nil, fleet.Errorf(fleet.Invalid, "rate control requires Targets or TargetMaps")
 	}
 
+	// Convert the request to the untyped maps and lists that the inputs of a parsed step have.
 	asMap := func(parameters map[string][]string) map[string]any {
 		fields := make(map[string]any, len(parameters))
 		for name, texts := range parameters {
@@ -100,7 +114,8 @@ func RateControlled(reference string, in *fleet.RunbookInput) (*Runbook, error) 
 		"MaxErrors":           verbatim{Data: in.MaxErrors},
 	}}
 
-	// Verbatim inputs have no references, so they can be validated without a scope.
+	// Evaluate the step once, to report invalid input now. A verbatim input is never searched for
+	// {{ references }}, so this needs no scope to look them up in.
 	if _, err := step.Child(nil); err != nil {
 		return nil, err
 	}

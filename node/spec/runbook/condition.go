@@ -1,6 +1,13 @@
 package runbook
 
-// The conditions of branches, loops and assertions.
+// This file evaluates the conditions of branches, loops and assertions, such as:
+//
+//	And:
+//	  - {Variable: "{{ check.Status }}", StringEquals: Success}
+//	  - Not: {Variable: "{{ Count }}", NumericGreater: 3}
+//
+// The same code validates a condition before a run. The evaluator then has no scope to look up
+// references in, and only its error matters. e.fail records the first error, and evaluation continues.
 
 import (
 	"encoding/json"
@@ -48,7 +55,9 @@ func (e *evaluator) evalCondition(condition any) bool {
 		e.fail("expected a map with Variable and an operator, got %s", describeData(condition))
 		return false
 	}
-	operators := slices.DeleteFunc(slices.Sorted(maps.Keys(fields)), func(key string) bool { return key == "Variable" })
+
+	keys := slices.Sorted(maps.Keys(fields))
+	operators := slices.DeleteFunc(keys, func(key string) bool { return key == "Variable" })
 	if len(operators) != 1 {
 		e.fail("expected exactly one operator, got %.200q; combine conditions with And or Or", operators)
 		return false
@@ -57,6 +66,7 @@ func (e *evaluator) evalCondition(condition any) bool {
 	operator := operators[0]
 	variable, hasVariable := fields["Variable"]
 	isLogical := operator == "And" || operator == "Or" || operator == "Not"
+	isComparison := stringOperators[operator] != nil || numericOperators[operator] != nil || operator == "BooleanEquals"
 	switch {
 	case isLogical && hasVariable:
 		e.fail("Variable belongs inside of %s", operator)
@@ -64,13 +74,16 @@ func (e *evaluator) evalCondition(condition any) bool {
 		return !e.evalCondition(fields[operator])
 	case isLogical:
 		return e.combine(operator, fields[operator])
-	case stringOperators[operator] == nil && numericOperators[operator] == nil && operator != "BooleanEquals":
-		e.fail("unknown operator %.64q: expected And, Or, Not, BooleanEquals, %s", operator,
-			strings.Join(slices.Concat(slices.Sorted(maps.Keys(stringOperators)), slices.Sorted(maps.Keys(numericOperators))), ", "))
+	case !isComparison:
+		names := slices.Sorted(maps.Keys(stringOperators))
+		names = append(names, slices.Sorted(maps.Keys(numericOperators))...)
+		e.fail("unknown operator %.64q: expected And, Or, Not, BooleanEquals, %s", operator, strings.Join(names, ", "))
 	case !hasVariable:
 		e.fail("%s requires a Variable", operator)
 	default:
-		return e.compare(operator, e.operand(operator, variable), e.operand(operator, fields[operator]))
+		left := e.operand(operator, variable)
+		right := e.operand(operator, fields[operator])
+		return e.compare(operator, left, right)
 	}
 	return false
 }
@@ -82,14 +95,18 @@ func (e *evaluator) combine(operator string, input any) bool {
 		e.fail("%s requires a list of conditions", operator)
 	}
 
-	decisive := operator == "Or"
 	for _, c := range conditions {
-		// Validation has no scope, and must visit every condition.
-		if e.evalCondition(c) == decisive && e.scope != nil {
-			return decisive
+		holds := e.evalCondition(c)
+		switch {
+		case e.scope == nil:
+			continue // validation must visit every condition
+		case operator == "Or" && holds:
+			return true
+		case operator == "And" && !holds:
+			return false
 		}
 	}
-	return !decisive
+	return operator == "And" // all conditions of an And hold, or none of an Or
 }
 
 // operand returns one side of a comparison as text, in a form that the operator accepts.
@@ -100,7 +117,7 @@ func (e *evaluator) operand(operator string, input any) string {
 		return "0" // a placeholder; validation ignores the outcome
 	}
 
-	subject := ""
+	subject := "" // names the reference in an error
 	if refers {
 		input = e.value(input).Data
 		subject = " from " + describeData(written)
@@ -134,7 +151,7 @@ func (e *evaluator) compare(operator, a, b string) bool {
 		order, ok := compareNumbers(a, b)
 		return ok && slices.Contains(numericOperators[operator], order)
 	}
-	return a == b
+	return a == b // BooleanEquals
 }
 
 // compareNumbers is exact, also beyond what a float64 holds.
@@ -185,7 +202,7 @@ func (s *Step) Holds(scope Scope, response any) error {
 	}
 	found, isList := selected.([]any)
 	if !isList || len(found) == 0 {
-		found = []any{selected}
+		found = []any{selected} // an empty list is compared as a value, so that it does not always pass
 	}
 
 	matched := map[string]bool{} // cache, because a selector can return the same value many times

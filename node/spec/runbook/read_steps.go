@@ -1,8 +1,10 @@
 package runbook
 
 // This file reads a runbook's steps in two passes, because a step can jump to a later one. The
-// first pass (steps) builds each Step, and the second (link) resolves the names in its jumps.
+// first pass (readSteps) builds each Step, and the second (link) resolves the names in its jumps.
 // r.Fail records a problem and reading continues, so that the author sees all problems at once.
+//
+// Throughout, at is a position in the file, for messages, and m is the YAML or JSON map at it.
 
 import (
 	"maps"
@@ -39,7 +41,7 @@ func (r *reader) readSteps(at document.Spot, v any, loop *Step) (first *Step) {
 	var previous *Step
 	for i, item := range items {
 		if len(r.rb.Steps) > MaxSteps {
-			break
+			break // readStep has reported the first step beyond the limit
 		}
 		s := r.readStep(at.Item(i), item, loop)
 		if s == nil {
@@ -99,6 +101,7 @@ func (r *reader) readStep(at document.Spot, v any, loop *Step) *Step {
 	r.sources[s].rejected = !supported
 	r.readStepOutputs(s)
 
+	// One such step marks the whole runbook as needing a newer release.
 	r.rb.Extended = r.rb.Extended || s.usesNewerFeature(m)
 	return s
 }
@@ -179,6 +182,7 @@ func (r *reader) link() {
 	r.markUnreachable()
 }
 
+// linkStep resolves nextStep, onFailure and onCancel. Until now, s.Next is the next step in the file.
 func (r *reader) linkStep(s *Step) {
 	source := r.sources[s]
 	at, m := source.at, source.keys

@@ -47,7 +47,7 @@ type Schedule struct {
 	extended                     bool                     // see Extended
 }
 
-// set is the values that a field allows.
+// set is the values that a field allows, indexed by value. Years are the largest values of any field.
 type set [lastYear + 1]bool
 
 var (
@@ -117,10 +117,14 @@ func Zone(name string) (*time.Location, error) {
 }
 
 func parseRate(text, zone string, from time.Time) (*Schedule, error) {
+	var number, unitName, plural string
 	m := rateForm.FindStringSubmatch(text)
+	if m != nil {
+		number, unitName, plural = m[1], m[2], m[3]
+	}
 
-	// The unit is singular exactly if the number is 1.
-	if m == nil || (m[1] == "1") != (m[3] == "") {
+	wrongPlural := (number == "1") != (plural == "") // as in "1 hours" or "2 hour"
+	if m == nil || wrongPlural {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid rate expression rate(%.40s)", text).
 			WithHint("for example: rate(30 minutes), rate(1 hour) or rate(2 days)")
 	}
@@ -128,8 +132,8 @@ func parseRate(text, zone string, from time.Time) (*Schedule, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "a rate expression cannot have a time zone").WithHint("omit the time zone, or use cron(...)")
 	}
 
-	n, err := strconv.Atoi(m[1])
-	unit := units[m[2]]
+	n, err := strconv.Atoi(number)
+	unit := units[unitName]
 	every := time.Duration(n) * unit
 	tooLong := n > int(maxRate/unit) // divide, because the product can overflow
 	if err != nil || tooLong || every < minRate {
@@ -160,6 +164,7 @@ func (s *Schedule) cronFields(text string) ([]string, error) {
 	f := strings.Fields(text)
 
 	// Only the day fields can be ?, so its position shows whether six fields start with the second.
+	// Both "0 2 * * ? *" (with a year) and "0 0 2 * * ?" (with a second) mean daily at 02:00.
 	fiveWithoutYear := len(f) == 5 && slices.Contains(f, "?")
 	sixWithoutYear := len(f) == 6 && (f[3] == "?" || f[5] == "?")
 	if fiveWithoutYear || sixWithoutYear {
@@ -228,12 +233,13 @@ func (s *Schedule) parseCron(text string) error {
 	return err
 }
 
-// checkRate limits the times in an hour. Some may be closer than minRate, as with the minutes */7.
+// checkRate limits the times in an hour. Some may be closer than minRate, as with the minutes */7,
+// where :00 follows :56. Older releases reject that, so it also sets s.extended then.
 func (s *Schedule) checkRate(text string) error {
 	const maxPerHour = int(time.Hour / minRate)
 
 	var inHour [24]int
-	previous := -24 * time.Hour
+	previous := -24 * time.Hour // long enough ago that the first time is never too close
 	for at := time.Duration(0); at < 24*time.Hour; at += time.Minute {
 		hour := at / time.Hour
 		minute := at % time.Hour / time.Minute
@@ -337,8 +343,8 @@ var lastDayForm = lazyregexp.New(`^L(?:-([012]?[0-9]|30))?(W?)$`)
 
 // A movableDay is a day of the month whose number varies between months, such as L or 15W.
 type movableDay struct {
-	n    int  // 0 is the last day, and -1 the day before it
-	near bool // W
+	n    int  // the day of the month; 0 is the last day, and -1 the day before it
+	near bool // the suffix W: use the nearest day from Monday to Friday
 }
 
 func (d movableDay) fallsOn(day time.Time) bool {
@@ -449,6 +455,7 @@ func (s *Schedule) Next(t time.Time) time.Time {
 		return s.Last(t).Add(s.every)
 	}
 
+	// Start a day early, because a clock change around midnight can move a due time to another date.
 	for day := s.day(t).AddDate(0, 0, -1); day.Year() <= lastYear; day = day.AddDate(0, 0, 1) {
 		for _, due := range s.times(day) {
 			if due.After(t) {
@@ -469,6 +476,7 @@ func (s *Schedule) Last(t time.Time) time.Time {
 		return t.Add(-since)
 	}
 
+	// Start a day late, for the same reason as in Next.
 	for day := s.day(t).AddDate(0, 0, 1); day.Year() >= firstYear; day = day.AddDate(0, 0, -1) {
 		for _, due := range slices.Backward(s.times(day)) {
 			if !due.After(t) {
@@ -488,7 +496,7 @@ func (s *Schedule) day(t time.Time) time.Time {
 
 // times returns the due times on a calendar day, in order.
 func (s *Schedule) times(day time.Time) []time.Time {
-	base := day.AddDate(0, 0, -s.offset)
+	base := day.AddDate(0, 0, -s.offset) // the date that the expression must match
 	inYear := base.Year() <= lastYear && s.year[base.Year()]
 	if !inYear || !s.months[base.Month()] || !s.onDay(base) {
 		return nil
@@ -509,6 +517,7 @@ func (s *Schedule) times(day time.Time) []time.Time {
 		}
 	}
 
+	// Repeated times were added in pairs, but the second 02:00 comes after the first 02:30.
 	if s.hourly {
 		slices.SortFunc(all, time.Time.Compare)
 	}
@@ -518,12 +527,14 @@ func (s *Schedule) times(day time.Time) []time.Time {
 // secondOccurrence returns when a wall-clock time repeats after first because clocks are set
 // back, or zero if it does not repeat.
 func secondOccurrence(wall, first time.Time) time.Time {
-	_, back := first.ZoneBounds()
-	if back.IsZero() {
+	_, nextChange := first.ZoneBounds()
+	if nextChange.IsZero() {
 		return time.Time{}
 	}
-	_, offset := back.Zone()
-	if again := wall.Add(-time.Duration(offset) * time.Second); !again.Before(back) {
+
+	// Convert the time with the zone's next offset. It repeats if that offset is in effect by then.
+	_, nextOffset := nextChange.Zone()
+	if again := wall.Add(-time.Duration(nextOffset) * time.Second); !again.Before(nextChange) {
 		return again.In(first.Location())
 	}
 	return time.Time{}
@@ -534,11 +545,14 @@ func secondOccurrence(wall, first time.Time) time.Time {
 func FirstOccurrence(wall time.Time, zone *time.Location) time.Time {
 	t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), 0, zone)
 	_, offset := t.Zone()
-	begin, end := t.ZoneBounds()
-	switch got := t.Add(time.Duration(offset) * time.Second); {
-	case got.After(wall): // the time was skipped, and t is after the gap
+	begin, end := t.ZoneBounds() // the period in which this offset applies
+
+	// For a skipped time, time.Date returns an instant on either side of the gap, at which the clock
+	// shows another time. The gap is then at one end of that instant's period.
+	switch shown := t.Add(time.Duration(offset) * time.Second); {
+	case shown.After(wall):
 		return begin
-	case got.Before(wall):
+	case shown.Before(wall):
 		return end
 	}
 

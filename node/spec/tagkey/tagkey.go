@@ -61,12 +61,23 @@ func Tag(label string) string {
 
 // Unescape is like Tag, but keeps the spelling PatchGroup.
 func Unescape(label string) string {
-	if escaped, found := strings.CutPrefix(label, EscapedPrefix); found {
-		if tag, err := url.PathUnescape(strings.ReplaceAll(escaped, "_", "%")); err == nil && Label(tag) == label {
-			return tag
-		}
+	escaped, found := strings.CutPrefix(label, EscapedPrefix)
+	if !found {
+		return label
 	}
-	return label
+
+	// The escapes are those of a URL, with _ in place of %.
+	tag, err := url.PathUnescape(strings.ReplaceAll(escaped, "_", "%"))
+	if err != nil {
+		return label
+	}
+
+	// Only what Label produces counts as escaped. For example, tag/env is an ordinary label, because
+	// the tag env has the label env. Label calls Unescape in turn, but the key gets shorter each time.
+	if Label(tag) != label {
+		return label
+	}
+	return tag
 }
 
 // Either returns the label key for a text that is a label key or a tag key.
@@ -79,7 +90,8 @@ func Either(key string) string {
 
 // CheckSettable rejects a tag key that can select hosts but cannot be set.
 func CheckSettable(tag string) error {
-	if prefix, _, found := strings.Cut(strings.ToLower(tag), ":"); found && (prefix == "aws" || prefix == "fleet") {
+	prefix, _, hasPrefix := strings.Cut(strings.ToLower(tag), ":")
+	if hasPrefix && (prefix == "aws" || prefix == "fleet") {
 		return fleet.Errorf(fleet.Invalid, "the tag key %.140q has the reserved prefix %s:", tag, prefix)
 	}
 	return nil

@@ -13,8 +13,9 @@ import (
 // clock. Edits that do not change the schedule preserve the attribute.
 const SinceAttribute = "Since"
 
-// Since returns the time from which a version's schedule counts. The log timestamp is not
-// sufficient, because fleet time can be far ahead of real time.
+// Since returns the time from which a version's schedule counts: the earlier of SinceAttribute and
+// stamp, the version's timestamp in the Raft log. The timestamp alone is not sufficient, because it
+// is in fleet time, the voters' shared clock, which can be far ahead of real time.
 func Since(attributes map[string]string, stamp int64) time.Time {
 	since := time.Unix(0, stamp)
 	if t, err := time.Parse(time.RFC3339, attributes[SinceAttribute]); err == nil && t.Before(since) {
@@ -73,21 +74,26 @@ func CalendarOf(w *fleet.Window, since time.Time) (*Calendar, error) {
 	if err := c.parseSchedule(w, start); err != nil {
 		return nil, err
 	}
-	if c.next == nil || !c.Next(since).IsZero() {
-		return c, nil
+	hasSchedule := c.next != nil
+	if hasSchedule && c.Next(since).IsZero() {
+		return nil, c.errNeverDue(w, start, since)
 	}
-
-	// The schedule is never due. Report the field that causes it.
-	switch first := c.next(c.after); {
-	case !first.IsZero() && w.EndDate != "":
-		return nil, invalid("EndDate", "%s is before the first run, %s", w.EndDate, first.In(zone).Format(TimeLayout))
-	case start.After(since) && !c.next(since).IsZero():
-		return nil, invalid("StartDate", "%s is after the last run of %s", w.StartDate, w.Schedule)
-	}
-	return nil, invalid("Schedule", "%s matches no time after %s", w.Schedule, since.In(zone).Format(TimeLayout))
+	return c, nil
 }
 
-// parseSchedule reads Schedule and ScheduleOffset. A rate counts from start.
+// errNeverDue blames the field that keeps a schedule from ever being due. It finds that field by
+// ignoring first the end date, and then the start date too.
+func (c *Calendar) errNeverDue(w *fleet.Window, start, since time.Time) error {
+	if first := c.next(c.after); !first.IsZero() && w.EndDate != "" {
+		return invalid("EndDate", "%s is before the first run, %s", w.EndDate, first.In(c.zone).Format(TimeLayout))
+	}
+	if start.After(since) && !c.next(since).IsZero() {
+		return invalid("StartDate", "%s is after the last run of %s", w.StartDate, w.Schedule)
+	}
+	return invalid("Schedule", "%s matches no time after %s", w.Schedule, since.In(c.zone).Format(TimeLayout))
+}
+
+// parseSchedule sets c.next from Schedule and ScheduleOffset. A rate counts from start.
 func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
 	if len(w.Schedule) > maxSchedule {
 		return invalid("Schedule", "%d bytes exceed the limit of %d", len(w.Schedule), maxSchedule)
@@ -118,14 +124,8 @@ func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
 		}
 		c.next = s.Next
 	case "rate":
-		// schedule.Parse requires the space, lower case and the correct plural.
-		if m := rateForm.FindStringSubmatch(strings.ToLower(body)); m != nil {
-			body = m[1] + " " + m[2]
-			if m[1] != "1" {
-				body += "s"
-			}
-		}
-		s, err := schedule.Parse("rate("+body+")", "", start)
+		const noZone = ""
+		s, err := schedule.Parse("rate("+normalizeRate(body)+")", noZone, start)
 		if err != nil {
 			return In("Schedule", err)
 		}
@@ -145,10 +145,25 @@ func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
 	return nil
 }
 
+// normalizeRate turns "2Hour" into "2 hours", because schedule.Parse requires the space, lower case
+// and the correct plural. It returns any other text unchanged.
+func normalizeRate(text string) string {
+	m := rateForm.FindStringSubmatch(strings.ToLower(text))
+	if m == nil {
+		return text
+	}
+
+	number, unit := m[1], m[2]
+	if number != "1" {
+		unit += "s"
+	}
+	return number + " " + unit
+}
+
 // Zone returns the window's time zone.
 func (c *Calendar) Zone() *time.Location { return c.zone }
 
-// Next returns the first due time after t and after since, in the window's time zone. It
+// Next returns the first due time after t within the calendar's bounds, in its time zone. It
 // is zero if there is none.
 func (c *Calendar) Next(t time.Time) time.Time {
 	if t.Before(c.after) {
