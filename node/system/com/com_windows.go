@@ -1,5 +1,9 @@
 package com
 
+// COM is initialized per thread, so Connect locks its goroutine to one. COM objects are reference
+// counted. To spare callers from releasing each one, the apartment records every object that it
+// hands out, and releases them all in Close.
+
 import (
 	"errors"
 	"fmt"
@@ -18,7 +22,8 @@ type apartment struct{ objects []*ole.IDispatch }
 func Connect() (Apartment, error) {
 	const alreadyInitialized HRESULT = 1 // S_FALSE
 	runtime.LockOSThread()
-	if err := codeOf(ole.CoInitializeEx(0, ole.COINIT_MULTITHREADED)); err != nil && !errors.Is(err, alreadyInitialized) {
+	err := codeOf(ole.CoInitializeEx(0, ole.COINIT_MULTITHREADED))
+	if err != nil && !errors.Is(err, alreadyInitialized) {
 		runtime.UnlockOSThread()
 		return nil, fmt.Errorf("initialize COM: %w", err)
 	}
@@ -43,6 +48,7 @@ func (a *apartment) Create(progID string) (Object, error) {
 		return nil, codeOf(err)
 	}
 	defer unknown.Release()
+
 	d, err := unknown.QueryInterface(ole.IID_IDispatch)
 	if err != nil {
 		return nil, codeOf(err)
@@ -55,18 +61,21 @@ func (a *apartment) own(d *ole.IDispatch) Object {
 	return dispatch{a, d}
 }
 
+// dispatch is an Object whose members are called by name, through its IDispatch interface.
 type dispatch struct {
 	owner *apartment
 	raw   *ole.IDispatch
 }
 
 func (d dispatch) Invoke(kind Kind, name string, args ...any) (any, error) {
+	// go-ole needs its own type for arguments that are objects.
 	args = slices.Clone(args)
 	for i, arg := range args {
 		if o, ok := arg.(dispatch); ok {
 			args[i] = o.raw
 		}
 	}
+
 	v, err := d.raw.InvokeWithOptionalArgs(name, int16(kind), args)
 	if err != nil {
 		return nil, codeOf(err)
@@ -79,7 +88,7 @@ func (a *apartment) take(v *ole.VARIANT) any {
 	switch {
 	case v.VT&ole.VT_ARRAY != 0:
 		defer v.Clear()
-		return Array{}
+		return Array{} // the elements are not converted
 	case v.VT != ole.VT_DISPATCH:
 		defer v.Clear()
 		return v.Value()
@@ -89,7 +98,7 @@ func (a *apartment) take(v *ole.VARIANT) any {
 	return a.own(v.ToIDispatch())
 }
 
-// Items enumerates a collection of objects.
+// Items enumerates a collection of objects. Like Value and as, it records a failure in c.Err.
 func (c *Calls) Items(collection Object) (items []Object) {
 	count := Value[int32](c, collection, "Count")
 	d := as[dispatch](c, "enumerate", collection)
@@ -110,17 +119,20 @@ func (c *Calls) Items(collection Object) (items []Object) {
 	return items
 }
 
-// codeOf extracts the HRESULT. Invoke itself only returns DISP_E_EXCEPTION when a member fails.
+// codeOf converts an error of go-ole to an HRESULT. When a method or property fails, the outer code
+// is only the generic DISP_E_EXCEPTION, and the real one is in the attached EXCEPINFO.
 func codeOf(err error) error {
 	failure, ok := errors.AsType[*ole.OleError](err)
 	if !ok {
 		return err
 	}
-	if info, ok := errors.AsType[ole.EXCEPINFO](failure.SubError()); ok && info.SCODE() != 0 {
-		if strings.HasPrefix(info.Error(), "<nil>") { // it has no description
-			return HRESULT(info.SCODE())
-		}
-		return fmt.Errorf("%w (%s)", HRESULT(info.SCODE()), strings.TrimSpace(info.Error()))
+
+	info, hasInfo := errors.AsType[ole.EXCEPINFO](failure.SubError())
+	if !hasInfo || info.SCODE() == 0 {
+		return HRESULT(failure.Code())
 	}
-	return HRESULT(failure.Code())
+	if strings.HasPrefix(info.Error(), "<nil>") { // how go-ole prints a missing description
+		return HRESULT(info.SCODE())
+	}
+	return fmt.Errorf("%w (%s)", HRESULT(info.SCODE()), strings.TrimSpace(info.Error()))
 }

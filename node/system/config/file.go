@@ -22,6 +22,9 @@ type entry struct {
 	kind  string // "" for a scalar; otherwise "a map", "a list" or "empty"
 }
 
+// invalidVersion stands for a version that applyEntry has already reported as a problem.
+const invalidVersion = 0
+
 // merge applies a file over the defaults; name is used in messages. It returns syntax errors,
 // and leaves invalid keys and values for Validate to report.
 func (c *Config) merge(b []byte, name string) error {
@@ -44,7 +47,7 @@ func (c *Config) merge(b []byte, name string) error {
 		first[e.key] = e.line
 		c.applyEntry(e)
 	}
-	if c.Version != Version && c.Version != 0 {
+	if c.Version != Version && c.Version != invalidVersion {
 		c.addProblem(first["version"], "unsupported version %d: this release reads version %d", c.Version, Version)
 	}
 	return nil
@@ -56,7 +59,7 @@ func (c *Config) applyEntry(e entry) {
 		n, err := strconv.Atoi(e.value)
 		if err != nil || n <= 0 || e.kind != "" {
 			c.addProblem(e.line, "version is not a number: write \"version: %d\"", Version)
-			n = 0
+			n = invalidVersion
 		}
 		c.Version = n
 		return
@@ -98,19 +101,23 @@ const maxEntries = 1000
 // parseFile flattens the file into entries; an empty file has none. It fails on invalid YAML,
 // or if the top level is not a mapping.
 func parseFile(b []byte) ([]entry, error) {
-	// An upgraded agent must still accept its existing file, so parse with Frozen. Replace invalid
-	// UTF-8 instead of rejecting it, because comments may be in any code page.
+	// Replace invalid UTF-8 instead of rejecting it, because comments may be in any code page.
 	text, err := savedtext.UTF8(b)
 	if err != nil {
 		return nil, err
 	}
 	text = bytes.ToValidUTF8(text, []byte("\uFFFD"))
 
-	root, err := datafile.Parse(text, datafile.Options{Format: datafile.YAML, MaxSize: len(text), Repeats: true, Frozen: true})
+	root, err := datafile.Parse(text, datafile.Options{
+		Format:  datafile.YAML,
+		MaxSize: len(text), // merge has checked the size
+		Repeats: true,      // merge reports duplicate keys, along with the other problems
+		Frozen:  true,      // read YAML as release 0.2.0 did, so that an upgraded agent accepts its file
+	})
 	switch {
 	case err != nil:
 		return nil, err
-	case root.Line == 0:
+	case root.Line == 0: // the file has no value at all
 		return nil, nil
 	case root.Kind != datafile.Map:
 		return nil, datafile.ExplainSpace(text, root.Errorf(`expected "key: value"`))
@@ -123,6 +130,8 @@ func parseFile(b []byte) ([]entry, error) {
 	return entries, nil
 }
 
+// flatten turns "log: {level: debug}" into the entry log.level. It descends only into the known
+// sections at the top level.
 func flatten(prefix string, n *datafile.Node) (entries []entry) {
 	for _, p := range n.Pairs {
 		e := entry{key: prefix + p.Key, line: int(p.Line)}
@@ -175,7 +184,8 @@ func keysBelow(group string) []string {
 
 func isGroup(key string) bool { return len(keysBelow(key)) > 0 }
 
-// closestKey returns the closest valid key, or "".
+// closestKey returns the valid key with the smallest edit distance, or "". It also compares keys
+// without their section, so "levle" finds log.level.
 func closestKey(typed string) string {
 	best := ""
 	distance := 3 // suggest only keys that are closer than this
