@@ -1,4 +1,13 @@
 // Package compliance evaluates rules and patch state for every host, and collects the evidence.
+//
+// A rule is an SQL query over the inventory that returns violations, such as
+//
+//	SELECT node FROM application WHERE Name = 'telnetd'
+//
+// A host with a row in the result is non-compliant. A host without one is compliant, unless its
+// data is missing or stale, which makes it unknown.
+//
+// A string parameter named at is a past day, or empty for the current state.
 package compliance
 
 import (
@@ -90,8 +99,8 @@ func queriedNodes(ctx context.Context, api *client.Client, at string) (nodes []f
 	return nodes, err
 }
 
-// Judge evaluates a rule. at is a past day, or empty for the current state. If the rule's
-// query fails, the result lists no hosts.
+// Judge evaluates a rule. at is a past day, or empty for the current state. If the rule does not
+// parse, the standing is nil. If its query fails, the error comes with a standing without hosts.
 func Judge(ctx context.Context, api *client.Client, at, name string, content []byte) (*Standing, error) {
 	r, err := definition.ParseRule(content)
 	if err != nil {
@@ -222,12 +231,15 @@ func runRuleOnOldVoter(ctx context.Context, api *client.Client, at, sql string) 
 
 	f.Warnings = append(f.Warnings, problem)
 	f.Nodes, err = queriedNodes(ctx, api, at)
+	if err != nil {
+		return nil, err
+	}
 	if readsPatchScans.MatchString(sql) {
 		for _, n := range f.Nodes {
 			f.Unknown = append(f.Unknown, fleet.UnknownFacts{InstanceId: n.InstanceId, Problem: problem})
 		}
 	}
-	return f, err
+	return f, nil
 }
 
 // ruleVerdicts runs a rule's query and returns a verdict for every host.
@@ -240,6 +252,7 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 		return nil, nil, err
 	}
 
+	// The next two steps update the elements of hosts through the pointers in named.
 	hosts, named := f.initialVerdicts()
 	if err := resolveDuplicateNames(ctx, api, at, sql, named); err != nil {
 		return nil, nil, err
@@ -248,20 +261,28 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 	return slices.Concat(hosts, others), f.Warnings, nil
 }
 
+// A verdictIndex finds verdicts by host ID or by lowercase name, because a rule need not select IDs.
+// Names are not unique, so a name can have several verdicts.
+type verdictIndex map[string][]*Verdict
+
 // initialVerdicts returns each host as compliant, or as unknown if the voter lacks its data: a
-// rule's query returns only violations. named points into hosts, by ID and by name in lower case.
-func (f *findings) initialVerdicts() (hosts []Verdict, named map[string][]*Verdict) {
+// rule's query returns only violations. named points into hosts.
+func (f *findings) initialVerdicts() (hosts []Verdict, named verdictIndex) {
 	hosts = make([]Verdict, len(f.Nodes))
-	named = map[string][]*Verdict{}
+	named = verdictIndex{}
 	for i, n := range f.Nodes {
 		hosts[i] = Verdict{ID: n.InstanceId, Name: n.Name, Status: patching.Compliant}
 		if n.Captured != 0 {
 			hosts[i].Captured = time.Unix(0, n.Captured.Nanos())
 		}
-		for _, key := range slices.Compact([]string{string(n.InstanceId), strings.ToLower(n.Name)}) {
-			named[key] = append(named[key], &hosts[i])
+
+		id, name := string(n.InstanceId), strings.ToLower(n.Name)
+		named[id] = append(named[id], &hosts[i])
+		if name != id {
+			named[name] = append(named[name], &hosts[i])
 		}
 	}
+
 	for _, u := range f.Unknown {
 		for _, h := range named[string(u.InstanceId)] {
 			h.Status, h.Reason = patching.Unknown, query.UnknownCause(u)
@@ -272,7 +293,7 @@ func (f *findings) initialVerdicts() (hosts []Verdict, named map[string][]*Verdi
 
 // markViolations makes the hosts in named non-compliant if the result has rows for them. It returns
 // verdicts for the remaining rows, which are about removed hosts or names that match no host.
-func (f *findings) markViolations(named map[string][]*Verdict) (others []Verdict) {
+func (f *findings) markViolations(named verdictIndex) (others []Verdict) {
 	for found, rows := range f.rows {
 		matches := named[cmp.Or(found.id, strings.ToLower(found.name))]
 		if len(matches) == 0 {
@@ -298,35 +319,25 @@ const maxNamesakes = 16
 // rules select, group or join by name, so it runs the rule with one such host at a time.
 // Round N keeps the Nth host of each name and excludes its namesakes. The verdicts in named
 // are updated in place.
-func resolveDuplicateNames(ctx context.Context, api *client.Client, at, sql string, named map[string][]*Verdict) error {
+func resolveDuplicateNames(ctx context.Context, api *client.Client, at, sql string, named verdictIndex) error {
 	for round := range maxNamesakes {
-		req := fleet.QueryInventoryRequest{Query: sql}
-		var kept []*Verdict
-		for _, group := range named {
-			if len(group) < 2 || len(group) > maxNamesakes {
-				continue
-			}
-			for i, h := range group {
-				if i == round {
-					kept = append(kept, h)
-				} else {
-					req.Exclude = append(req.Exclude, h.ID)
-				}
-			}
-		}
+		kept, excluded := named.splitNamesakes(round)
 		if len(kept) == 0 {
 			break
 		}
 
-		f, err := runRule(ctx, api, at, req)
+		f, err := runRule(ctx, api, at, fleet.QueryInventoryRequest{Query: sql, Exclude: excluded})
 		if round == 0 && query.Rejected(err) {
 			break // an older voter cannot exclude hosts, so markViolations flags all namesakes
 		}
 		if err != nil {
 			return err
 		}
+
 		for _, h := range kept {
-			rows := slices.Concat(f.rows[foundHost{name: h.Name}], f.rows[foundHost{id: string(h.ID), name: h.Name}])
+			withoutID := f.rows[foundHost{name: h.Name}]
+			withID := f.rows[foundHost{id: string(h.ID), name: h.Name}]
+			rows := slices.Concat(withoutID, withID)
 			if len(rows) > 0 {
 				h.Status, h.Rows = patching.NonCompliant, rows
 			}
@@ -335,11 +346,29 @@ func resolveDuplicateNames(ctx context.Context, api *client.Client, at, sql stri
 	return nil
 }
 
+// splitNamesakes keeps the nth host of each shared name, and excludes the others of that name.
+func (index verdictIndex) splitNamesakes(n int) (kept []*Verdict, excluded []fleet.NodeID) {
+	for _, group := range index {
+		if len(group) < 2 || len(group) > maxNamesakes {
+			continue
+		}
+		for i, h := range group {
+			if i == n {
+				kept = append(kept, h)
+			} else {
+				excluded = append(excluded, h.ID)
+			}
+		}
+	}
+	return kept, excluded
+}
+
 // Patches returns the patch state of all hosts as the result of the built-in PatchRule, whose
 // name no stored rule can have. As with any rule, a finding counts even if the data is stale
 // or incomplete.
 func Patches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge) (*Standing, error) {
-	return evaluatePatches(ctx, api, at, now, maxAge, true)
+	const keepRows = true
+	return evaluatePatches(ctx, api, at, now, maxAge, keepRows)
 }
 
 // patchHosts is the number of hosts whose patch lists are loaded in one batch. It bounds
@@ -349,7 +378,8 @@ const patchHosts = 1000
 func evaluatePatches(ctx context.Context, api *client.Client, at string, now time.Time, maxAge patching.MaxAge, keepRows bool) (*Standing, error) {
 	p := patching.NewSet(nil, now)
 	p.At = at
-	if err := p.HostsOfTheDay(ctx, api, true); err != nil {
+	const allHosts = true
+	if err := p.HostsOfTheDay(ctx, api, allHosts); err != nil {
 		return nil, err
 	}
 

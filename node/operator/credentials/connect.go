@@ -1,5 +1,12 @@
 package credentials
 
+// A client talks only to the voters that trust.json lists. The fleet's root key signs that file,
+// and old versions stay validly signed, so a former voter could present one that still lists it.
+// Two saved values prevent that:
+//
+//   - The "pinned trust" is the newest trust.json seen so far. It is a file beside the credential.
+//   - The "trust floor" is the oldest version to accept. It is stored in the credential itself.
+
 import (
 	"cmp"
 	"context"
@@ -45,7 +52,10 @@ func Open(ctx context.Context, cred identity.Credential, path string, opts clien
 	if dir, name := filepath.Split(path); path != "" && Dir(dir).loadLoginRecord(name) != nil {
 		opts.Renewed = func() (identity.PrivateKey, bool) {
 			latest, err := identity.LoadCredential(path)
-			sameOperator := err == nil && latest.Fleet == cred.Fleet && latest.Operator == cred.Operator
+			if err != nil {
+				return latest.Key, false
+			}
+			sameOperator := latest.Fleet == cred.Fleet && latest.Operator == cred.Operator
 			return latest.Key, sameOperator && !latest.Key.Locked()
 		}
 	}
@@ -56,8 +66,11 @@ func Open(ctx context.Context, cred identity.Credential, path string, opts clien
 	}
 
 	quorum := api.Quorum()
+
+	// If the user had to specify addresses, the advertised ones may be unreachable from here. Also
+	// save the one that worked.
 	if at := api.Address(); len(opts.Addresses) > 0 && !slices.Contains(quorum, at) {
-		quorum = append(quorum, at) // the advertised addresses may be unreachable from here
+		quorum = append(quorum, at)
 	}
 	saveVoterAddresses(path, cred, quorum, api.TrustFloor(), note)
 	return api, nil
@@ -107,10 +120,7 @@ const maxSavedAddresses = 10
 //
 // It also raises the trust floor, which then protects a copy of the file on another machine.
 func saveVoterAddresses(path string, cred identity.Credential, quorum []string, floor identity.TrustFloor, note func(string)) {
-	// Ignore the order of the voters, which varies between responses.
-	sameVoters := len(quorum) <= len(cred.Addresses) &&
-		slices.Equal(slices.Sorted(slices.Values(quorum)), slices.Sorted(slices.Values(cred.Addresses[:len(quorum)])))
-	if sameVoters && !floor.Above(cred.TrustFloor) {
+	if startsWithVoters(cred.Addresses, quorum) && !floor.Above(cred.TrustFloor) {
 		return
 	}
 
@@ -130,6 +140,16 @@ func saveVoterAddresses(path string, cred identity.Credential, quorum []string, 
 		return // best effort: the file may be read-only on purpose
 	}
 	note("cannot save the voters' addresses: " + err.Error())
+}
+
+// startsWithVoters reports whether the first saved addresses are those of the voters. It ignores
+// their order, which varies between responses.
+func startsWithVoters(saved, voters []string) bool {
+	if len(saved) < len(voters) {
+		return false
+	}
+	first := slices.Sorted(slices.Values(saved[:len(voters)]))
+	return slices.Equal(first, slices.Sorted(slices.Values(voters)))
 }
 
 // MergeAddresses returns the valid new addresses, then the old ones, without duplicates.

@@ -19,11 +19,15 @@ const maxPublicKeyFile = 64 << 10
 // ParsePublicKey accepts a key as fleet prints it, an OpenSSH public key, or the name of a file
 // with either.
 func ParsePublicKey(text string) (fleet.PublicKey, error) {
-	if key, err := ParsePublicKeyText(text); err == nil || !isKeyFile(text) {
-		return key, err
+	key, err := ParsePublicKeyText(text)
+	if err != nil && isKeyFile(text) {
+		return readPublicKeyFile(text)
 	}
+	return key, err
+}
 
-	b, err := bounded.ReadFile(text, maxPublicKeyFile)
+func readPublicKeyFile(path string) (fleet.PublicKey, error) {
+	b, err := bounded.ReadFile(path, maxPublicKeyFile)
 	if err == nil {
 		b, err = savedtext.Decode(b)
 	}
@@ -31,12 +35,13 @@ func ParsePublicKey(text string) (fleet.PublicKey, error) {
 		return fleet.PublicKey{}, fleet.Errorf(fleet.Invalid, "cannot read the public key: %w", err)
 	}
 
-	key, err := fleet.ParsePublicKey(string(b))
-	if err != nil { // drop this error, which quotes the file
-		key, err = sshagent.ParsePublicKey(b)
+	// The first parser's error quotes the file, which could hold a private key, so it is dropped.
+	if key, err := fleet.ParsePublicKey(string(b)); err == nil {
+		return key, nil
 	}
+	key, err := sshagent.ParsePublicKey(b)
 	if err != nil {
-		return key, fleet.Errorf(fleet.Invalid, "%s: %w", text, err)
+		return key, fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
 	}
 	return key, nil
 }
@@ -49,6 +54,8 @@ func ParsePublicKeyText(text string) (fleet.PublicKey, error) {
 	return fleet.ParsePublicKey(text)
 }
 
+// isOpenSSH recognizes a line such as "ssh-ed25519 AAAAC3Nz... alice@laptop", or a PEM block. The
+// encoded key always starts with AAAA, the leading zeros of a length field.
 func isOpenSSH(text string) bool {
 	return strings.Contains(text, " AAAA") || strings.Contains(text, "\tAAAA") || strings.Contains(text, "-----BEGIN")
 }
@@ -64,9 +71,13 @@ func isKeyFile(text string) bool {
 // AgentKey selects a key of the agent by its fingerprint, its comment, or a public key or file
 // that ParsePublicKey accepts. An empty name selects the only Ed25519 key.
 func AgentKey(ctx context.Context, agent sshagent.Agent, name string) (identity.PrivateKey, error) {
-	public, err := agent.Select(ctx, name) // first, because a comment is often the private key's path
-	if fleet.KindOf(err) == fleet.Invalid && (isKeyFile(name) || isOpenSSH(name)) {
-		if public, err = ParsePublicKey(name); err == nil {
+	// Ask the agent before treating name as a file, because a key's comment is often the path of
+	// its private key.
+	public, err := agent.Select(ctx, name)
+	notSelected := fleet.KindOf(err) == fleet.Invalid
+	if notSelected && (isKeyFile(name) || isOpenSSH(name)) {
+		public, err = ParsePublicKey(name)
+		if err == nil {
 			err = agent.Check(ctx, public)
 		}
 	}

@@ -1,8 +1,13 @@
 package credentials
 
-// A single sign-on context has a record file next to its credential. The record shows, without
-// contacting the fleet, that the key belongs to a login and can be replaced. It is kept after
-// logout.
+// A "context" is a named credential in a Dir. With single sign-on, the context prod has these files:
+//
+//	prod         the credential, whose key each login replaces
+//	.prod.trust  the "pinned trust": the newest signed list of voters that this machine has seen
+//	.prod.sso    the loginRecord
+//
+// The record shows, without contacting the fleet, that the key belongs to a login and can be
+// replaced. It is kept after logout, so that the next login can find the fleet.
 
 import (
 	"cmp"
@@ -157,6 +162,8 @@ func (l *Login) Recall(selected Choice, pinned fleet.ID) (*Target, error) {
 		return t, l.checkFree(t.Name, t.Fleet, nil)
 	}
 
+	// The selected credential is only a hint, so an unreadable one is ignored. If it identifies the
+	// fleet, only earlier logins to the same fleet count below.
 	earlier := l.Dir.logins()
 	if cred, err := selected.Read(); err == nil && pinAllows(pinned, cred.Fleet) {
 		t = targetOf(cred)
@@ -171,13 +178,10 @@ func (l *Login) Recall(selected Choice, pinned fleet.ID) (*Target, error) {
 
 	// An earlier login can supply the fleet, the context name, or both.
 	if t == nil || l.Context == "" {
-		for _, name := range earlier {
-			if known := l.Dir.target(name); known != nil && pinAllows(pinned, known.Fleet) {
-				t = known
-				l.Context = cmp.Or(l.Context, name)
-				l.trusted = l.Dir.Path(name)
-				break
-			}
+		if name, known := l.Dir.firstTarget(earlier, pinned); known != nil {
+			t = known
+			l.Context = cmp.Or(l.Context, name)
+			l.trusted = l.Dir.Path(name)
 		}
 	}
 
@@ -185,6 +189,17 @@ func (l *Login) Recall(selected Choice, pinned fleet.ID) (*Target, error) {
 		return nil, nil
 	}
 	return t, l.checkFree(t.Name, t.Fleet, nil)
+}
+
+// firstTarget returns the first of the contexts that belongs to the pinned fleet, or to any fleet
+// if pinned is empty. The target is nil if there is none.
+func (d Dir) firstTarget(contexts []string, pinned fleet.ID) (name string, _ *Target) {
+	for _, name := range contexts {
+		if t := d.target(name); t != nil && pinAllows(pinned, t.Fleet) {
+			return name, t
+		}
+	}
+	return "", nil
 }
 
 // Guest starts single sign-on at a target, with the trust that this machine has pinned. It also
@@ -206,8 +221,8 @@ func (l *Login) Guest(t *Target) (_ *client.Guest, last Account, _ error) {
 
 	// A new context inherits the pinned trust of the credential that identified the fleet.
 	path := l.Dir.Path(l.Context)
-	if seen, err := os.ReadFile(trustFile(l.trusted)); err == nil && l.trusted != "" {
-		if err := private.Replace(trustFile(path), seen, 0o600); err != nil {
+	if l.trusted != "" {
+		if err := copyPinnedTrust(l.trusted, path); err != nil {
 			return nil, last, err
 		}
 	}
@@ -217,6 +232,15 @@ func (l *Login) Guest(t *Target) (_ *client.Guest, last Account, _ error) {
 		l.TrustFloor = t.TrustFloor
 	}
 	return client.NewGuest(t.Fleet, l.options(t.Addresses)), last, nil
+}
+
+// copyPinnedTrust copies the pinned trust of one credential file to another.
+func copyPinnedTrust(from, to string) error {
+	seen, err := os.ReadFile(trustFile(from))
+	if err != nil {
+		return nil //nolint:nilerr // there is nothing to inherit
+	}
+	return private.Replace(trustFile(to), seen, 0o600)
 }
 
 // save stores a credential. A single sign-on credential replaces the previous login.

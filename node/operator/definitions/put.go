@@ -46,29 +46,35 @@ func Matches(v *fleet.DefinitionView, content []byte, attributes map[string]stri
 }
 
 // Put creates a version of each item whose content or attributes differ from the newest
-// version's. If ifVersion is set, it must be the newest version.
+// version's. If ifVersion is set, it must be the newest version. Otherwise Put retries when
+// someone else changes a name at the same time.
 func Put(ctx context.Context, api *client.Client, typ string, items []client.Change, ifVersion *uint32) ([]PutResult, error) {
-	made := map[string]bool{}
+	const withContents = false // digests are enough to compare
+	storedEarlier := map[string]bool{}
 	for try := 1; ; try++ {
-		known, err := Newest(ctx, api, typ, false, ChangedNames(items)...)
+		newest, err := Newest(ctx, api, typ, withContents, ChangedNames(items)...)
 		if err != nil {
 			return nil, err
 		}
 
 		results := make([]PutResult, 0, len(items))
 		var changes []client.Change
-		for _, i := range items {
-			v := known[i.Name]
-			i.Expect = v.Version
+		for _, item := range items {
+			current := newest[item.Name] // version 0 for a new name
+
+			// The fleet rejects a change with a conflict unless Expect is the newest version. An item
+			// with an outdated ifVersion is therefore sent even if its content matches.
+			item.Expect = current.Version
 			if ifVersion != nil {
-				i.Expect = *ifVersion
+				item.Expect = *ifVersion
 			}
-			if Matches(&v, i.Content, i.Attributes) && i.Expect == v.Version {
-				results = append(results, PutResult{Name: i.Name, Version: v.Version, Unchanged: !made[i.Name]})
+			if Matches(&current, item.Content, item.Attributes) && item.Expect == current.Version {
+				results = append(results, PutResult{Name: item.Name, Version: current.Version, Unchanged: !storedEarlier[item.Name]})
 				continue
 			}
-			changes = append(changes, i)
-			results = append(results, PutResult{Name: i.Name, Version: i.Expect + 1})
+
+			changes = append(changes, item)
+			results = append(results, PutResult{Name: item.Name, Version: item.Expect + 1})
 		}
 		if len(changes) == 0 {
 			return results, nil
@@ -85,7 +91,7 @@ func Put(ctx context.Context, api *client.Client, typ string, items []client.Cha
 		// Some items may have been stored before the conflict. The next try must not report
 		// them as unchanged.
 		for _, d := range done {
-			made[d.Name] = true
+			storedEarlier[d.Name] = true
 		}
 	}
 }
@@ -114,7 +120,7 @@ func Warnings(pins []Pin) (warnings []fleet.Warning) {
 func PinWarnings(ctx context.Context, api *client.Client, typ string, done []PutResult) (warnings []fleet.Warning) {
 	var names []string
 	for _, d := range done {
-		if d.Version > 1 {
+		if d.Version > 1 { // a first version has no older one to be pinned to
 			names = append(names, d.Name)
 		}
 	}

@@ -12,17 +12,10 @@ import (
 
 // blameClocks decides whose clock is wrong where two differ. That takes a third clock: another
 // peer's, or the voters' as the agent knows it.
+//
+// Each host votes for the time that its clock shows. For example, if two peers are both an hour
+// ahead, they outvote this host. The result is written into the peers' existing clock findings.
 func (e *examination) blameClocks(peers []*remote) {
-	support := func(offset time.Duration) int {
-		hosts := map[fleet.NodeID]bool{} // one host can have several addresses
-		for _, p := range peers {
-			if p.answer != nil && (p.answer.Offset-offset).Abs() <= enrollment.ClockWarning {
-				hosts[p.answer.Node] = true
-			}
-		}
-		return len(hosts)
-	}
-
 	for _, p := range peers {
 		i := slices.IndexFunc(p.found, func(f Finding) bool { return f.Check == "clock" && f.State == Problem })
 		if i < 0 || p.answer == nil {
@@ -34,13 +27,13 @@ func (e *examination) blameClocks(peers []*remote) {
 		name := cmp.Or(e.names[p.answer.Node], p.addr)
 		theirs := fmt.Sprintf("the clock of %s is %s this host's", name, fleet.OffsetText(offset))
 
-		here := 1 + support(0) // this host counts too
-		there := support(offset)
+		votesHere := 1 + countPeersAtOffset(peers, 0) // this host counts too
+		votesThere := countPeersAtOffset(peers, offset)
 		switch {
-		case there > here:
+		case votesThere > votesHere:
 			f.Text = enrollment.ClockText(offset)
 			f.Remedy = "set the clock on this host: " + setClock
-		case here > there || e.onFleetTime:
+		case votesHere > votesThere || e.onFleetTime: // the voters' time breaks a tie
 			f.Text = theirs + ", which agrees with the fleet"
 			f.Remedy = "set the clock on " + name + ": " + setClock
 		default:
@@ -49,6 +42,17 @@ func (e *examination) blameClocks(peers []*remote) {
 			f.Remedy = "correct the clock that is wrong: " + setClock
 		}
 	}
+}
+
+// countPeersAtOffset counts the peers whose clocks differ from this host's by about offset.
+func countPeersAtOffset(peers []*remote, offset time.Duration) int {
+	hosts := map[fleet.NodeID]bool{} // one host can have several addresses
+	for _, p := range peers {
+		if p.answer != nil && (p.answer.Offset-offset).Abs() <= enrollment.ClockWarning {
+			hosts[p.answer.Node] = true
+		}
+	}
+	return len(hosts)
 }
 
 const setClock = "chronyc makestep, or timedatectl set-ntp true"

@@ -66,6 +66,9 @@ func OpenDraft(ctx context.Context, api *client.Client, typ, name string) (*Draf
 		return nil, err
 	}
 	d := &Draft{Type: typ, Name: v.Name, Version: v.Version, Text: string(v.Bytes())}
+
+	// Documents and runbooks are edited as text. The other types are stored in another form, so
+	// they are exported as a file first.
 	if !isConverted(typ) || typ == fleet.RunbookType {
 		return d, nil
 	}
@@ -96,6 +99,7 @@ func (d *Draft) File() (string, error) {
 }
 
 // stripFileName removes the name of the draft's file from a message, because the user has not seen it.
+// For example, "nightly.yaml:3:5: unknown field" becomes "line 3:5: unknown field".
 func (d *Draft) stripFileName(text string) string {
 	file := d.Name + ".yaml"
 	if d.Fields != "" {
@@ -162,6 +166,7 @@ func (d *Draft) plan(ctx context.Context, api *client.Client) (*Plan, error) {
 		return nil, r.Skipped[0].Err()
 	}
 
+	// The plan has at most one change, because it covers one file and deletes nothing.
 	what := definitions.TypeName(d.Type) + " " + d.Name
 	unchanged := len(r.Changes) == 0 && d.Version > 0
 	replacesOpenedVersion := len(r.Changes) > 0 && r.Changes[0].From == d.Version
@@ -293,30 +298,43 @@ func (o *Outlook) addAssociationEffects(impact associations.Impact, a *fleet.Ass
 	}
 }
 
+// addRoleEffects describes the hosts that each rule of a role covers.
 func (o *Outlook) addRoleEffects(ctx context.Context, api *client.Client, rules []fleet.AccessRule) error {
 	reaches, err := access.Reaches(ctx, api, rules)
 	if fleet.KindOf(err) == fleet.Denied {
-		return nil
+		return nil // the preview is still useful to a caller who cannot list hosts
 	}
+	if err != nil {
+		return err
+	}
+
 	for i, reach := range reaches {
 		if !access.ActsOnHosts(&rules[i]) {
 			continue
 		}
 
-		note := fmt.Sprintf("rule %d covers %s", i+1, operator.Count(reach.Hosts, "host"))
-		if len(rules[i].Tunnels) == 0 && policy.OfRules(rules[i:i+1]).Has(policy.StartSession) {
-			note += ", and allows shells as " + cmp.Or(strings.Join(rules[i].Accounts, " or "), "any account, including root")
-		}
 		if reach.Hosts == 0 {
 			o.warnf("rule %d covers no host: check its labels", i+1)
 		} else {
-			o.Notes = append(o.Notes, note)
+			o.Notes = append(o.Notes, describeRule(i+1, rules[i], reach.Hosts))
 		}
 		if len(reach.ExcludedVoters) > 0 {
 			o.warnf("rule %d leaves out the voters %s", i+1, nodeset.Fold(reach.ExcludedVoters))
 		}
 	}
-	return err
+	return nil
+}
+
+// describeRule returns a text such as "rule 2 covers 5 hosts, and allows shells as deploy".
+func describeRule(number int, rule fleet.AccessRule, hosts int) string {
+	text := fmt.Sprintf("rule %d covers %s", number, operator.Count(hosts, "host"))
+
+	onlyTunnels := len(rule.Tunnels) > 0
+	if !onlyTunnels && policy.OfRules([]fleet.AccessRule{rule}).Has(policy.StartSession) {
+		accounts := cmp.Or(strings.Join(rule.Accounts, " or "), "any account, including root")
+		text += ", and allows shells as " + accounts
+	}
+	return text
 }
 
 func (o *Outlook) addFreezeEffects(effect *freezes.Effect, name string) {
@@ -359,7 +377,7 @@ func RemoveOne(ctx context.Context, api *client.Client, typ, name string) error 
 		return err
 	}
 
-	var gone []error
+	var gone []error // set if it was already deleted, which also counts as a failure here
 	var err error
 	if typ == fleet.RunbookType {
 		gone, err = runbooks.Remove(ctx, api, name)

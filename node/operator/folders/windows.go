@@ -2,6 +2,12 @@ package folders
 
 // A window's item holds the text of its file. This file converts between that and the stored
 // form, in which host names are resolved and documents are pinned.
+//
+// For example, a file names the hosts web[1-3] and the document deploy, while the stored form has
+// three node IDs and one version of deploy. An unchanged file can therefore need a new version.
+//
+// Windows and associations are called "owned", because they run with the permissions of an owner.
+// They share this code: an association's "rollout" is a window with a single task.
 
 import (
 	"bytes"
@@ -360,7 +366,8 @@ func putOwned(ctx context.Context, api *client.Client, typ string, changes []Cha
 // Each request fails if its definition has changed since the comparison.
 func versionRequests(ctx context.Context, api *client.Client, typ string, changes []Change) ([]client.Change, error) {
 	names := operator.Map(changes, func(c Change) string { return c.Name })
-	newest, err := definitions.Newest(ctx, api, typ, false, names...)
+	const withContents = false
+	newest, err := definitions.Newest(ctx, api, typ, withContents, names...)
 	if err != nil {
 		return nil, err
 	}
@@ -372,6 +379,9 @@ func versionRequests(ctx context.Context, api *client.Client, typ string, change
 		if v := newest[change.Name]; change.Change == Create && v.Removed {
 			request.Expect = v.Version // version numbers continue after a removal
 		}
+
+		// A change that only pauses sends no content and leaves change.To at zero, so the label goes
+		// on the existing version.
 		if change.Have == nil || !definitions.Matches(change.Have, change.Item.Content, change.Item.Attributes) {
 			request.Content, request.Attributes = change.Item.Content, change.Item.Attributes
 			change.To = request.Expect + 1
@@ -396,19 +406,25 @@ func exportWindow(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 		return file.Format(), nil
 	}
 
-	if f, err := folder.ParseWindowFile(d.item.Content); err == nil {
-		if f.Owner == string(d.state.Owner) { // the service account may own it as the signer, without an owner attribute
-			file.Owner = f.Owner
-		}
-		f.Name = ""
-		if bytes.Equal(f.Format(), file.Format()) {
-			return d.item.Content, nil
-		}
+	existing, err := folder.ParseWindowFile(d.item.Content)
+	if err != nil {
+		return file.Format(), nil //nolint:nilerr // an invalid file is replaced
+	}
 
-		// Resolve the file and compare again: it may name a saved target that was stored as labels.
-		if _, err := windows.Resolve(ctx, d.api, &f.Window); err == nil && bytes.Equal(f.Format(), file.Format()) {
-			return d.item.Content, nil
-		}
+	// Two differences do not count. A service account that stored the window owns it without an owner
+	// attribute, but the file may still name it. The file may also have the optional Name.
+	if existing.Owner == string(d.state.Owner) {
+		file.Owner = existing.Owner
+	}
+	existing.Name = ""
+	if bytes.Equal(existing.Format(), file.Format()) {
+		return d.item.Content, nil
+	}
+
+	// Resolve the file and compare again: it may name a saved target that was stored as labels.
+	_, err = windows.Resolve(ctx, d.api, &existing.Window)
+	if err == nil && bytes.Equal(existing.Format(), file.Format()) {
+		return d.item.Content, nil
 	}
 	return file.Format(), nil
 }

@@ -40,6 +40,10 @@ type Content struct {
 // Contents lists the stored files.
 func Contents(ctx context.Context, api *client.Client) ([]Content, error) {
 	stored, err := definitions.AllReadable(ctx, api, fleet.HardeningContentType)
+	if err != nil {
+		return []Content{}, err
+	}
+
 	all := []Content{}
 	for i := range stored {
 		c, err := scap.ParseContent(stored[i].Bytes())
@@ -48,7 +52,7 @@ func Contents(ctx context.Context, api *client.Client) ([]Content, error) {
 		}
 		all = append(all, Content{stored[i].Name, *c})
 	}
-	return all, err
+	return all, nil
 }
 
 // ReadContent describes a local file.
@@ -93,6 +97,7 @@ func (c *Content) Put(ctx context.Context, api *client.Client, path string, t st
 		return false, nil, err
 	}
 
+	// The definition refers to the uploaded file, so voters.Put calls back for its content.
 	encode := func(set fleet.FileSet, file fileset.File) []byte {
 		c.FileSet = set
 		c.SHA256 = file.SHA256
@@ -133,9 +138,9 @@ func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfe
 	// A bare name refers to stored content, unless a local file has that name.
 	_, statErr := os.Stat(s.Content)
 	local := statErr == nil || s.Content != name
-	c := stored
+	content := stored
 	if local {
-		c, err = ReadContent(s.Content)
+		content, err = ReadContent(s.Content)
 		if err != nil {
 			return err
 		}
@@ -144,21 +149,24 @@ func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfe
 			WithHint("list the stored content with: fleet hardening content ls")
 	}
 
-	s.Profile, err = scap.FindProfile(c.Profiles, s.Profile)
+	s.Profile, err = scap.FindProfile(content.Profiles, s.Profile)
 	if err != nil {
 		return err
 	}
-	if stored != nil && stored.SHA256 != c.SHA256 { // scheduled scans use the stored one
-		return fleet.Errorf(fleet.Conflict, "the fleet has other content with the name %s", c.Name).
+
+	// Do not replace stored content as a side effect, because scheduled scans use it too.
+	if stored != nil && stored.SHA256 != content.SHA256 {
+		return fleet.Errorf(fleet.Conflict, "the fleet has other content with the name %s", content.Name).
 			WithHint("replace it for all scans with: fleet hardening content put %s; or rename the file", s.Content)
 	}
 
+	// Upload the file if it is new, or if the fleet has its definition but has lost the file itself.
 	lost, _ := stores.Lost(ctx, api, fleet.HardeningContentType) //nolint:errcheck // hosts report a lost file too
-	restoresLostFile := local && lost[c.Name]
+	restoresLostFile := local && lost[content.Name]
 	if stored == nil || restoresLostFile {
-		_, s.Notes, err = c.Put(ctx, api, s.Content, t)
+		_, s.Notes, err = content.Put(ctx, api, s.Content, t)
 	}
-	s.Content, s.sha256 = c.Name, c.SHA256
+	s.Content, s.sha256 = content.Name, content.SHA256
 	return err
 }
 
@@ -293,7 +301,7 @@ type Summary struct {
 	command fleet.CommandID
 }
 
-// profileCondition returns the condition for a profile, which is empty for all.
+// profileCondition returns the SQL condition that selects a profile, or all if profile is empty.
 func profileCondition(profile string) string {
 	if profile == "" {
 		return "1"
@@ -345,7 +353,7 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 	scanned := map[fleet.NodeID]bool{}
 	explained := map[fleet.NodeID]bool{} // one of the host's rows has a reason
 	sql := "SELECT *, unixepoch(EndTime) AS ended FROM scap_summary WHERE " + profileCondition(profile) + " ORDER BY node_id, Profile"
-	last, err := query.EachRow(ctx, api, sql, "", func(row patchspec.Row) {
+	result, err := query.EachRow(ctx, api, sql, "", func(row patchspec.Row) {
 		s := summaryOf(row)
 		all = append(all, s)
 		scanned[s.InstanceId] = true
@@ -357,12 +365,17 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 		return nil, err
 	}
 
+	// Besides the rows, the voters list the hosts whose data is missing or stale, each with a cause.
 	outdated := map[fleet.NodeID]string{}
-	for _, u := range last.Unknown {
-		if !scanned[u.InstanceId] {
-			all = append(all, Summary{InstanceId: u.InstanceId, Name: u.Name, Reason: query.UnknownCause(u)})
-		} else if !u.Current || !explained[u.InstanceId] { // only the voters know the cause, such as replaced content
-			outdated[u.InstanceId] = query.UnknownCause(u)
+	for _, u := range result.Unknown {
+		cause := query.UnknownCause(u)
+		switch {
+		case !scanned[u.InstanceId]: // it has no row, but must still be listed
+			all = append(all, Summary{InstanceId: u.InstanceId, Name: u.Name, Reason: cause})
+		case !u.Current: // it is not reporting, which affects all of its rows
+			outdated[u.InstanceId] = cause
+		case !explained[u.InstanceId]: // only the voters know the cause, such as replaced content
+			outdated[u.InstanceId] = cause
 		}
 	}
 

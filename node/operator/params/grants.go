@@ -1,5 +1,11 @@
 package params
 
+// A grant lets hosts read one parameter, or all parameters below a path such as /app/prod. It is
+// named after that path, and lists "readers", which select hosts by label and accounts on them.
+//
+// A grant passes on the permissions of its owner: the operator who last stored it (its signer), or
+// a service account. It is "dormant", and has no effect, while the owner may not read its secrets.
+
 import (
 	"bytes"
 	"cmp"
@@ -73,22 +79,23 @@ func NewReader(labels []string, all bool, users []string) (fleet.Reader, error) 
 // service account that owns the grant remains its owner. PutGrant retries after a concurrent
 // change.
 func PutGrant(ctx context.Context, api *client.Client, name string, reader *fleet.Reader, owner fleet.OperatorName,
-	warn func([]fleet.Warning)) (none definitions.PutResult, _ error) {
+	warn func([]fleet.Warning)) (definitions.PutResult, error) {
 	warnings, err := spellingWarnings(ctx, api, name)
 	if err != nil {
-		return none, err
+		return definitions.PutResult{}, err
 	}
 	warn(warnings)
 
+	const withContents = true
 	for try := 1; ; try++ {
-		newest, err := definitions.Newest(ctx, api, fleet.GrantType, true, name)
+		newest, err := definitions.Newest(ctx, api, fleet.GrantType, withContents, name)
 		if err != nil {
-			return none, err
+			return definitions.PutResult{}, err
 		}
 		stored := newest[name]
 		before, after, err := withReader(name, &stored, reader)
 		if err != nil {
-			return none, err
+			return definitions.PutResult{}, err
 		}
 		nextOwner := cmp.Or(owner, ServiceOwner(&stored), api.Operator())
 
@@ -107,13 +114,15 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 		case err == nil:
 			return definitions.PutResult{Name: name, Version: done[0].Version}, nil
 		case fleet.GrantNeedsPath.In(err):
-			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
+			return definitions.PutResult{}, fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
 				WithHint("upgrade the voters, then repeat the command")
 		case item.Attributes != nil && fleet.OwnersUnsupported.In(err):
-			return none, fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").
+			return definitions.PutResult{}, fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").
 				WithHint("upgrade the voters, then repeat the command")
-		case fleet.KindOf(err) != fleet.Conflict || try == definitions.MaxTries:
-			return none, err
+		case fleet.KindOf(err) == fleet.Conflict && try < definitions.MaxTries:
+			continue // someone else has changed the grant, so read it again
+		default:
+			return definitions.PutResult{}, err
 		}
 	}
 }
@@ -157,10 +166,11 @@ func ownerOf(v *fleet.DefinitionView) fleet.OperatorName { return cmp.Or(Service
 // RemoveGrants ends the grants for paths or flat parameter names. If reader is not nil,
 // it removes only those hosts from each grant.
 func RemoveGrants(ctx context.Context, api *client.Client, paths []string, reader *fleet.Reader) (changed bool, err error) {
+	withContents := reader != nil // only an edit needs the other readers
 	var changes []client.Change
 	for _, path := range paths {
 		name := strings.TrimRight(path, "/")
-		newest, err := definitions.Newest(ctx, api, fleet.GrantType, reader != nil, name)
+		newest, err := definitions.Newest(ctx, api, fleet.GrantType, withContents, name)
 		if err != nil {
 			return false, err
 		}
@@ -207,6 +217,7 @@ func buildRemoval(v *fleet.DefinitionView, reader *fleet.Reader) (client.Change,
 			WithHint("revoke the whole grant, or first change its owner with: fleet param grant put %s --owner NAME", v.Name)
 	}
 
+	// Other readers remain, so store a new version instead of removing the grant.
 	change.Remove = false
 	change.Content = g.Encode()
 	if owner := ServiceOwner(v); owner != "" {

@@ -28,39 +28,33 @@ var shellVariables = []string{
 
 // Variables returns the parameters below the paths as environment variables. A later path
 // overrides an earlier one. A conflict within one path is an error.
+//
+// below lists the parameters of a path, and the prefix to remove from their names. With the prefix
+// /app/, the parameter /app/db/user-name becomes DB_USER_NAME.
 func Variables(paths []string, below func(path string) (all []fleet.DefinitionView, prefix string, err error)) ([]Variable, []fleet.Warning, error) {
 	var vars []Variable
 	var warnings []fleet.Warning
-	index := map[string]int{}
-	underscores := strings.NewReplacer("/", "_", "-", "_", ".", "_")
+	positions := map[string]int{} // index in vars, by variable name
 
 	for _, path := range paths {
 		all, prefix, err := below(path)
 		if err != nil {
 			return nil, nil, err
 		}
+		ofPath, err := variablesOfPath(all, prefix)
+		if err != nil {
+			return nil, nil, err
+		}
 
-		from := map[string]string{}
-		for _, p := range all {
-			relative := strings.TrimPrefix(p.Name, prefix)
-			v := Variable{Name: underscores.Replace(strings.ToUpper(relative)), Value: p.Content, Parameter: p.Name}
-			if v.Name[0] >= '0' && v.Name[0] <= '9' {
-				return nil, nil, fleet.Errorf(fleet.Invalid, "%s maps to the invalid variable name %s: names cannot begin with a digit", p.Name, v.Name)
-			}
-			if other, twice := from[v.Name]; twice {
-				return nil, nil, fleet.Errorf(fleet.Invalid, "%s and %s both map to the variable %s", other, p.Name, v.Name).
-					WithHint("rename or remove one of them")
-			}
-			from[v.Name] = p.Name
-
-			i, twice := index[v.Name]
-			if !twice {
-				index[v.Name] = len(vars)
+		for _, v := range ofPath {
+			i, overrides := positions[v.Name]
+			if !overrides {
+				positions[v.Name] = len(vars)
 				vars = append(vars, v)
 				continue
 			}
-			if vars[i].Parameter != p.Name {
-				warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s overrides %s as %s", p.Name, vars[i].Parameter, v.Name)})
+			if earlier := vars[i].Parameter; earlier != v.Parameter { // equal if a path is repeated
+				warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("%s overrides %s as %s", v.Parameter, earlier, v.Name)})
 			}
 			vars[i] = v
 		}
@@ -72,6 +66,29 @@ func Variables(paths []string, below func(path string) (all []fleet.DefinitionVi
 		}
 	}
 	return vars, warnings, nil
+}
+
+// variablesOfPath converts the parameters of one path. Their variable names must be valid and distinct.
+func variablesOfPath(parameters []fleet.DefinitionView, prefix string) ([]Variable, error) {
+	underscores := strings.NewReplacer("/", "_", "-", "_", ".", "_")
+
+	var vars []Variable
+	parameterOf := map[string]string{} // by variable name
+	for _, p := range parameters {
+		relative := strings.TrimPrefix(p.Name, prefix)
+		name := underscores.Replace(strings.ToUpper(relative))
+		if name[0] >= '0' && name[0] <= '9' {
+			return nil, fleet.Errorf(fleet.Invalid, "%s maps to the invalid variable name %s: names cannot begin with a digit", p.Name, name)
+		}
+		if other, taken := parameterOf[name]; taken {
+			return nil, fleet.Errorf(fleet.Invalid, "%s and %s both map to the variable %s", other, p.Name, name).
+				WithHint("rename or remove one of them")
+		}
+
+		parameterOf[name] = p.Name
+		vars = append(vars, Variable{Name: name, Value: p.Content, Parameter: p.Name})
+	}
+	return vars, nil
 }
 
 // ShellWarnings warns if a shell cannot assign the variable.
