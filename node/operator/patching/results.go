@@ -28,10 +28,14 @@ func Steps(r *patchspec.Report, mayReboot bool) []patchspec.Step {
 	for _, why := range r.Plan.Reboot {
 		steps = append(steps, patchspec.Step{Action: Reboot, Reason: why})
 	}
+
+	// A patch has a Reason if something keeps it from being installed. Those that the user's own
+	// list leaves out (Unlisted) are not shown as skipped.
 	for _, one := range r.Of(patchspec.Missing, patchspec.Failed) {
+		hasObstacle := one.Reason != "" && one.Reason != patchspec.Unlisted
 		if slices.Contains(r.Plan.Repair, one.Name) {
 			steps = append(steps, patchspec.Step{Action: Repair, Name: one.Name, From: one.Version, Reason: one.Reason})
-		} else if one.Reason != "" && one.Reason != patchspec.Unlisted && !isPlanned(r, one) {
+		} else if hasObstacle && !isPlanned(r, one) {
 			steps = append(steps, patchspec.Step{Action: Skip, Name: one.Name, From: one.Version, To: one.Offered, Reason: one.Reason})
 		}
 	}
@@ -48,12 +52,15 @@ func isPlanned(r *patchspec.Report, one patchspec.Patch) bool {
 
 // Wanted returns the patches that an installation would install.
 func (p *Set) Wanted() []*Missing {
-	wanted := slices.DeleteFunc(p.Patches(patchspec.Missing), func(m *Missing) bool { return m.Reason != "" })
+	hasObstacle := func(m *Missing) bool { return m.Reason != "" }
+	wanted := slices.DeleteFunc(p.Patches(patchspec.Missing), hasObstacle)
 
 	// Include a partly installed package if the plan upgrades it to a newer version.
 	hosts := p.Sorted()
 	for _, m := range p.Patches(patchspec.Failed) {
-		if slices.ContainsFunc(hosts, func(h *Host) bool { return h.Name == m.Hosts[0] && isPlanned(h.Report, m.Patch) }) {
+		// The hosts of m share the patch's state and reason, so the first one's plan stands for all.
+		firstHostPlansIt := func(h *Host) bool { return h.Name == m.Hosts[0] && isPlanned(h.Report, m.Patch) }
+		if slices.ContainsFunc(hosts, firstHostPlansIt) {
 			wanted = append(wanted, m)
 		}
 	}
@@ -83,7 +90,7 @@ func (h *Host) Findings() []string {
 	var all remarks
 	all.add("unknown: %s", h.Doubt())
 	if r := h.Report; r != nil {
-		if r.Error != r.Doubt() {
+		if r.Error != r.Doubt() { // do not repeat the reason why the host is unknown
 			all.add("%s", r.Error)
 		}
 		all.add("needs a restart: %s runs replaced code", r.Restart...)

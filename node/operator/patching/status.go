@@ -1,5 +1,11 @@
 package patching
 
+// This file loads the reports of earlier scans, and decides whether they still hold.
+//
+// A scan compares a host with a baseline, which defines the approved patches. A host uses the
+// baseline of its patch group, or else the default one for its operating system, or else a
+// predefined one. If another baseline applies now, the report is stale and the host is unknown.
+
 import (
 	"cmp"
 	"context"
@@ -28,10 +34,14 @@ const baselineType = "Baseline"
 // host, more would approach a query's limits of time and memory.
 const patchListHosts = 1000
 
-// AsOf is the time that the state is shown for.
+// AsOf is the time that the state is shown for: the last second of the day p.At, or else now.
 func (p *Set) AsOf() time.Time {
-	if day, err := time.Parse(time.DateOnly, p.At); err == nil && day.AddDate(0, 0, 1).Before(p.Now) {
-		return day.AddDate(0, 0, 1).Add(-time.Second)
+	day, err := time.Parse(time.DateOnly, p.At)
+	if err != nil { // no day is set
+		return p.Now
+	}
+	if nextDay := day.AddDate(0, 0, 1); nextDay.Before(p.Now) {
+		return nextDay.Add(-time.Second)
 	}
 	return p.Now
 }
@@ -50,6 +60,8 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 
 	past := p.At != "" && p.At < p.Now.UTC().Format(time.DateOnly)
 	ids := slices.Sorted(maps.Keys(p.Hosts))
+
+	// Read both tables at once. loadSummaries creates the reports, so the patches are added afterward.
 	var patches map[fleet.NodeID][]patchspec.Patch
 	reads, reading := errgroup.WithContext(ctx)
 	if !p.Brief {
@@ -114,12 +126,21 @@ func (p *Set) loadSummaries(ctx context.Context, api *client.Client, ids []fleet
 // markUnknown records why the reports of some hosts are missing or not current.
 func (p *Set) markUnknown(hosts []fleet.UnknownFacts) {
 	for _, u := range hosts {
-		switch h := p.Hosts[u.InstanceId]; {
-		case h == nil: // the result can include hosts outside the set
-		case h.Report == nil && fleet.HostDrained.In(u.Problem):
-			h.Reason = u.Problem
-		case h.Report == nil: // Doubt reports it as never scanned
-		case !u.Current:
+		h := p.Hosts[u.InstanceId]
+		if h == nil {
+			continue // the result can include hosts outside the set
+		}
+
+		// A host without a report is shown as never scanned, unless it was left out of service.
+		if h.Report == nil {
+			if fleet.HostDrained.In(u.Problem) {
+				h.Reason = u.Problem
+			}
+			continue
+		}
+
+		switch {
+		case !u.Current: // the host is offline or not reporting
 			h.Silent, h.Reason = true, query.UnknownCause(u)
 		case fleet.PatchRunMissed.In(u.Problem):
 			h.Report.Stale = u.Problem
@@ -159,6 +180,8 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 
 	index := indexBaselines(all.Definitions)
 	if stored {
+		// A new version of a baseline that approves the same patches does not make reports stale. The
+		// old version counts as unassigned only if its successor is too.
 		index.equivalent, err = p.equivalentBaselines(ctx, api, index.current)
 		if err != nil {
 			return err
@@ -250,7 +273,7 @@ const indexWait = 10 * time.Second
 // awaitIndex waits until the results are indexed, so that a following status, history or
 // compliance command sees them.
 func (p *Set) awaitIndex(ctx context.Context, api *client.Client) {
-	waiting := map[string]time.Time{}
+	waiting := map[string]time.Time{} // when each host's scan ended, by ID
 	for id, h := range p.Hosts {
 		if h.Report != nil && h.Report.Product != "" {
 			waiting[string(id)] = h.Report.Ended
@@ -276,6 +299,8 @@ func (p *Set) awaitIndex(ctx context.Context, api *client.Client) {
 		if len(waiting) == 0 {
 			return
 		}
+
+		// The command itself is done, so a failure to confirm its results is only a note.
 		if err != nil || time.Now().After(deadline) || !sleep.For(ctx, 250*time.Millisecond) {
 			p.Notes = append(p.Notes, "fleet patch status does not have the results of "+operator.Count(len(waiting), "host")+" yet")
 			return

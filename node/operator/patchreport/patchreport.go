@@ -85,11 +85,7 @@ func Read(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 
 	report := &Report{Made: now.UTC().Truncate(time.Second), Runs: []Run{}}
 	present := patching.NewSet(nodes, now)
-	err = present.HostsOfTheDay(ctx, api, false) // drops the hosts that have left the fleet
-	if err == nil && len(present.Hosts) > 0 {
-		err = present.Load(ctx, api, patching.MaxAge{})
-	}
-	if err != nil { // the outcomes are still worth having
+	if err := loadPresentState(ctx, api, present); err != nil { // the outcomes are still worth having
 		report.Notes = append(report.Notes, "the hosts' patch state cannot be read: "+err.Error())
 		clear(present.Hosts)
 	}
@@ -109,6 +105,19 @@ func Read(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 	return report, nil
 }
 
+// loadPresentState drops the hosts that have left the fleet from set, and loads the others' reports.
+func loadPresentState(ctx context.Context, api *client.Client, set *patching.Set) error {
+	const addOtherHosts = false
+	if err := set.HostsOfTheDay(ctx, api, addOtherHosts); err != nil {
+		return err
+	}
+	if len(set.Hosts) == 0 {
+		return nil
+	}
+	return set.Load(ctx, api, patching.MaxAge{})
+}
+
+// addExposure adds the known vulnerabilities of hosts, if the fleet has advisory data.
 func (r *Report) addExposure(ctx context.Context, api *client.Client, hosts []fleet.NodeID) error {
 	sets, _ := definitions.All(ctx, api, fleet.AdvisoriesType) //nolint:errcheck // older voters have none
 	if len(sets) == 0 || len(hosts) == 0 {
@@ -149,14 +158,20 @@ func trueFirst(a, b bool) int {
 	}
 }
 
-// changesOf returns the package history of some commands, by command and host ID.
-func changesOf(ctx context.Context, api *client.Client, commands []fleet.CommandID) (map[[2]string][]patchspec.Row, error) {
-	changes := map[[2]string][]patchspec.Row{}
+// changesByInvocation holds rows of the package history. A key is a command ID and a host ID.
+type changesByInvocation map[[2]string][]patchspec.Row
+
+// changesOf returns the package history of some commands.
+func changesOf(ctx context.Context, api *client.Client, commands []fleet.CommandID) (changesByInvocation, error) {
+	changes := changesByInvocation{}
 	if len(commands) == 0 {
 		return changes, nil
 	}
+
+	// Select by command only: on any host, at any time.
+	const noLimit = 0
 	ids := operator.Map(commands, func(id fleet.CommandID) string { return string(id) })
-	history, err := patching.Changes(ctx, api, nil, time.Time{}, 0, ids...)
+	history, err := patching.Changes(ctx, api, nil, time.Time{}, noLimit, ids...)
 	if err != nil {
 		return nil, err
 	}
@@ -168,28 +183,20 @@ func changesOf(ctx context.Context, api *client.Client, commands []fleet.Command
 	return changes, nil
 }
 
-func newRun(run fleet.PatchRun, changes map[[2]string][]patchspec.Row, present *patching.Set) Run {
+// newRun joins each host's outcome with its package changes and its present state.
+func newRun(run fleet.PatchRun, changes changesByInvocation, present *patching.Set) Run {
 	r := Run{PatchRun: run, Hosts: []Host{}}
 	counts := map[string]int{}
 	for _, outcome := range run.Hosts {
-		h := Host{PatchRunHost: outcome, Changes: []Change{}, Missing: []string{}, Unknown: "it is not in the inventory"}
-		for _, row := range changes[[2]string{string(h.CommandId), string(h.InstanceId)}] {
-			h.Changes = append(h.Changes, Change{
-				Package:    row["Package"],
-				Action:     row["Action"],
-				OldVersion: row["OldVersion"],
-				NewVersion: row["NewVersion"],
-				Result:     row["Result"],
-			})
-			h.Rebooted = h.Rebooted || row["Reboot"] == "rebooted"
-		}
-		slices.SortStableFunc(h.Changes, func(a, b Change) int {
-			return trueFirst(a.Result == fleet.PatchFailed, b.Result == fleet.PatchFailed)
-		})
-
+		h := Host{PatchRunHost: outcome, Changes: []Change{}, Missing: []string{}}
+		invocation := [2]string{string(h.CommandId), string(h.InstanceId)}
+		h.addChanges(changes[invocation])
 		if state := present.Hosts[h.InstanceId]; state != nil {
 			h.addState(state)
+		} else {
+			h.Unknown = "it is not in the inventory"
 		}
+
 		counts[h.Outcome]++
 		r.Hosts = append(r.Hosts, h)
 	}
@@ -204,6 +211,23 @@ func newRun(run fleet.PatchRun, changes map[[2]string][]patchspec.Row, present *
 		)
 	})
 	return r
+}
+
+// addChanges adds rows of the package history, with the failed changes first.
+func (h *Host) addChanges(rows []patchspec.Row) {
+	for _, row := range rows {
+		h.Changes = append(h.Changes, Change{
+			Package:    row["Package"],
+			Action:     row["Action"],
+			OldVersion: row["OldVersion"],
+			NewVersion: row["NewVersion"],
+			Result:     row["Result"],
+		})
+		h.Rebooted = h.Rebooted || row["Reboot"] == "rebooted"
+	}
+	slices.SortStableFunc(h.Changes, func(a, b Change) int {
+		return trueFirst(a.Result == fleet.PatchFailed, b.Result == fleet.PatchFailed)
+	})
 }
 
 func (h *Host) addState(state *patching.Host) {

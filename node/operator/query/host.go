@@ -53,7 +53,7 @@ func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID, types []st
 
 	h := &Host{id: id, all: len(types) == 0}
 	for _, t := range tables {
-		a, err := Ask(ctx, api, fleet.QueryInventoryRequest{
+		result, err := Ask(ctx, api, fleet.QueryInventoryRequest{
 			Query: "SELECT * FROM " + t.Table + " WHERE node_id = " + Literal(string(id)),
 			At:    at,
 			Only:  []fleet.NodeID{id},
@@ -61,44 +61,63 @@ func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID, types []st
 		if err != nil {
 			return nil, err
 		}
-
-		// Without a problem, the host itself is not reporting, which affects all of its tables.
-		if slices.ContainsFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id && u.Problem == "" }) {
-			h.Unknown = slices.DeleteFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId != id })
-		}
-
-		p := Part{Type: t.Name, Rows: []map[string]string{}, Schema: t, More: a.More}
-		if i := slices.IndexFunc(a.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId == id }); i >= 0 {
-			p.Unknown = UnknownCause(a.Unknown[i])
-		}
-		for _, row := range Texts(a) {
-			values := map[string]string{}
-			for i, text := range row {
-				// The first column is the host's name.
-				identifiesHost := i == 0 || a.Columns[i] == "node_id" || a.Columns[i] == "labels"
-				if text != "" && !identifiesHost {
-					values[a.Columns[i]] = text
-				}
-			}
-			p.Rows = append(p.Rows, values)
-		}
-		h.Parts = append(h.Parts, p)
+		h.addPart(t, result)
 	}
 	return h, nil
 }
 
+// addPart adds the result of the query for one table.
+func (h *Host) addPart(table inventoryspec.Type, result *fleet.QueryInventoryResult) {
+	part := Part{Type: table.Name, Rows: []map[string]string{}, Schema: table, More: result.More}
+	for _, row := range Texts(result) {
+		part.Rows = append(part.Rows, reportedValues(result.Columns, row))
+	}
+
+	// The result lists the hosts whose data is not current. Older voters include other hosts there.
+	unknown := slices.DeleteFunc(result.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId != h.id })
+	if len(unknown) > 0 {
+		part.Unknown = UnknownCause(unknown[0])
+	}
+	h.Parts = append(h.Parts, part)
+
+	// A Problem explains why this table is not current. Without one, the host itself is not
+	// reporting, which affects all of its tables.
+	if slices.ContainsFunc(unknown, func(u fleet.UnknownFacts) bool { return u.Problem == "" }) {
+		h.Unknown = unknown
+	}
+}
+
+// reportedValues returns a row's values by column, except those that are empty or identify the host.
+func reportedValues(columns, row []string) map[string]string {
+	const hostNameColumn = 0
+
+	values := map[string]string{}
+	for i, text := range row {
+		identifiesHost := i == hostNameColumn || columns[i] == "node_id" || columns[i] == "labels"
+		if text != "" && !identifiesHost {
+			values[columns[i]] = text
+		}
+	}
+	return values
+}
+
 // Problems returns a note for each type that the host cannot collect now, out of those that were named.
 func (h *Host) Problems(ctx context.Context, api *client.Client, name string) (notes []string, err error) {
-	a, err := Ask(ctx, api, fleet.QueryInventoryRequest{
+	result, err := Ask(ctx, api, fleet.QueryInventoryRequest{
 		Query: "SELECT type, problem FROM report WHERE problem <> '' AND problem NOT LIKE 'not supported%' AND node_id = " + Literal(string(h.id)),
 		Only:  []fleet.NodeID{h.id},
 	})
-	for _, row := range Texts(a) {
-		if h.all || slices.ContainsFunc(h.Parts, func(p Part) bool { return p.Type == row[0] }) {
-			notes = append(notes, fmt.Sprintf("%s cannot report %s: %s", name, row[0], row[1]))
+	if err != nil {
+		return nil, err
+	}
+
+	for _, row := range Texts(result) {
+		typ, problem := row[0], row[1]
+		if h.all || slices.ContainsFunc(h.Parts, func(p Part) bool { return p.Type == typ }) {
+			notes = append(notes, fmt.Sprintf("%s cannot report %s: %s", name, typ, problem))
 		}
 	}
-	return notes, err
+	return notes, nil
 }
 
 // collectAtOnce is the number of hosts per collection request.

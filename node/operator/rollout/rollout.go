@@ -23,6 +23,10 @@ import (
 // Hosts returns the current state of all hosts.
 func Hosts(ctx context.Context, api *client.Client) ([]Host, error) {
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
+	if err != nil {
+		return []Host{}, err
+	}
+
 	hosts := make([]Host, len(nodes))
 	for i, n := range nodes {
 		hosts[i] = Host{
@@ -37,7 +41,7 @@ func Hosts(ctx context.Context, api *client.Client) ([]Host, error) {
 			hosts[i].Digest = d
 		}
 	}
-	return hosts, err
+	return hosts, nil
 }
 
 // New plans a rollout on nodes, or on all hosts if nodes is nil.
@@ -50,6 +54,8 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 
 	if len(o.CanarySets) > 0 {
 		named, err := targets.Expand(ctx, api, "canary", o.CanarySets, o.For...)
+
+		// Other flags take percentages, so explain --canary 10% instead of calling it a bad node set.
 		if fleet.KindOf(err) == fleet.Invalid && strings.HasSuffix(o.CanarySets[0], "%") {
 			err = operator.InOption("canary", fleet.Errorf(fleet.Invalid, "takes a number or host names, not a percentage: %s", o.CanarySets[0]))
 		}
@@ -81,9 +87,12 @@ func (p Plan) requireCanary(o Options) error {
 		return nil
 	}
 
+	// The plan has no canary phase. That is an error if an ordinary command was to try some of its
+	// hosts first, or if canaries were named and none of them was upgraded in an earlier attempt.
+	wantsSomeFirst := o.Canary > 0 && o.Canary < p.Hosts()
 	named := func(h Host) bool { return slices.Contains(o.named, h.ID) }
 	switch {
-	case o.Plain && o.Canary > 0 && o.Canary < p.Hosts():
+	case o.Plain && wantsSomeFirst:
 		return fleet.Errorf(fleet.Conflict, "no host can be the canary, because none is online: %s", nodeset.Fold(Names(p.Phases[0].Hosts))).
 			WithHint("try again when one is online, or wait for a specific host with --canary NAME")
 	case len(o.named) > 0 && !slices.ContainsFunc(p.Done, named):
@@ -120,18 +129,20 @@ func Nodes(hosts []Host, nodes []fleet.NodeView) (among []fleet.NodeView) {
 // voters last: one command for the canaries and one for all others. The second then
 // continues without the client, and enforces its own error limit.
 func (p Plan) LeaderOrdered() Plan {
-	phases := []Phase{{Name: Canaries}, {Name: Rest}}
+	canaries := Phase{Name: Canaries}
+	rest := Phase{Name: Rest}
 	for _, phase := range p.Phases {
-		to := &phases[1]
-		if phase.Name == Canaries {
-			to = &phases[0]
-		}
 		for _, h := range phase.Hosts {
 			h.Voter = false // otherwise Phase.Next would return one host at a time
-			to.Hosts = append(to.Hosts, h)
+			if phase.Name == Canaries {
+				canaries.Hosts = append(canaries.Hosts, h)
+			} else {
+				rest.Hosts = append(rest.Hosts, h)
+			}
 		}
 	}
-	p.Phases = slices.DeleteFunc(phases, func(p Phase) bool { return len(p.Hosts) == 0 })
+
+	p.Phases = slices.DeleteFunc([]Phase{canaries, rest}, func(phase Phase) bool { return len(phase.Hosts) == 0 })
 	return p
 }
 
@@ -149,13 +160,17 @@ func (s *Stopped) Error() string { return fmt.Sprintf("stopped at the %s: %s", s
 func (p Plan) Run(ctx context.Context, api *client.Client, step func(Phase, []Host) (failed int, err error)) error {
 	for _, phase := range p.Phases {
 		done, failed := 0, 0
-		for next := phase.Next(0, 0); next != nil; next = phase.Next(done, failed) {
+		for {
+			next := phase.Next(done, failed)
+			if next == nil {
+				break
+			}
 			if next[0].Voter {
 				if err := awaitVoters(ctx, api, next[0]); err != nil {
 					return &Stopped{Phase: phase.Name, Reason: err.Error()}
 				}
 			}
-			if p.round > 0 {
+			if p.round > 0 { // the most hosts in one step
 				next = next[:min(len(next), p.round)]
 			}
 
@@ -184,25 +199,32 @@ func awaitVoters(ctx context.Context, api *client.Client, next Host) error {
 	defer cancel()
 
 	for {
-		var q fleet.DescribeQuorumResult
-		err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &q)
-		var unreachable []string
-		for _, m := range q.Members {
-			if m.Role == fleet.RoleNameVoter && !m.Reachable {
-				unreachable = append(unreachable, cmp.Or(m.Name, string(m.InstanceId)))
-			}
-		}
-		if err == nil && len(unreachable) == 0 {
+		err := checkVotersReachable(ctx, api)
+		if err == nil {
 			return nil
 		}
-
 		if !sleep.For(ctx, time.Second) {
-			if err == nil {
-				err = fleet.Errorf(fleet.NoQuorum, "cannot reach %s", nodeset.Fold(unreachable))
-			}
 			return fmt.Errorf("did not start on %s: all other voters must be reachable: %w", next.Name, err)
 		}
 	}
+}
+
+func checkVotersReachable(ctx context.Context, api *client.Client) error {
+	var quorum fleet.DescribeQuorumResult
+	if err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &quorum); err != nil {
+		return err
+	}
+
+	var unreachable []string
+	for _, m := range quorum.Members {
+		if m.Role == fleet.RoleNameVoter && !m.Reachable {
+			unreachable = append(unreachable, cmp.Or(m.Name, string(m.InstanceId)))
+		}
+	}
+	if len(unreachable) > 0 {
+		return fleet.Errorf(fleet.NoQuorum, "cannot reach %s", nodeset.Fold(unreachable))
+	}
+	return nil
 }
 
 // Progress receives the events of a rollout. Both fields are required.

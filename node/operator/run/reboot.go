@@ -61,6 +61,9 @@ func (c *Command) BindReboot(ctx context.Context, api *client.Client, hosts *tar
 
 // rebootWarnings describes the selected hosts on untested platforms, and the offline hosts that
 // share the quorum or a cluster with a selected one. all is the node list at the time asked.
+//
+// A cluster is a group of redundant hosts with the same fleet.ClusterLabel. Rebooting one member
+// while another is offline can take their service down.
 func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, asked time.Time) []string {
 	rebootsVoter := false
 	affected := map[string]bool{} // clusters with a selected member
@@ -71,7 +74,9 @@ func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, aske
 			limited[cluster] = true
 		}
 		if _, ok := selected[n.InstanceId]; ok {
-			affected[cluster] = cluster != ""
+			if cluster != "" {
+				affected[cluster] = true
+			}
 			rebootsVoter = rebootsVoter || n.Role == fleet.RoleNameVoter
 		}
 	}
@@ -79,7 +84,8 @@ func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, aske
 	hosts := map[string][]string{} // by warning
 	warn := func(n fleet.NodeView, text string) { hosts[text] = append(hosts[text], n.Name) }
 	for _, n := range all {
-		if _, ok := selected[n.InstanceId]; ok && n.Platform != "" {
+		isLinux := n.Platform == ""
+		if _, ok := selected[n.InstanceId]; ok && !isLinux {
 			warn(n, "rebooting has never been tested on "+n.Platform+"; try a spare host first")
 		}
 		if n.PingStatus == fleet.PingOnline && !targets.MissedHeartbeat(n, asked) {
@@ -112,12 +118,22 @@ const (
 )
 
 // rebootCall matches the usual ways to reboot, at the start of a statement. It only selects advice,
-// so it need not understand quoting.
-//
-// The first line matches the start of a statement, wrappers such as sudo with their options, and a
-// directory. The second matches the program with the arguments that make it reboot, up to a word's end.
-var rebootCall = lazyregexp.New(`(?im)(^|[;&({]|\|\||\b(then|else) )\s*((sudo|nohup|exec) +(-\S+ +)*)*(/[\w/]*/)?` +
-	`(reboot|systemctl +(-\S+ +)*reboot|shutdown(\.exe)? +([^\s;&|]+ +)*(-r|--reboot|/r)|(tel)?init +6|Restart-Computer)($|[\s;&)])`)
+// so it need not understand quoting. It matches "sync && sudo -n /sbin/reboot", but not "echo reboot".
+var rebootCall = lazyregexp.New(`(?im)` + statementStart + wrapperPrograms + programDirectory + rebootProgram + wordEnd)
+
+// The parts of rebootCall.
+const (
+	statementStart   = `(^|[;&({]|\|\||\b(then|else) )\s*`
+	wrapperPrograms  = `((sudo|nohup|exec) +(-\S+ +)*)*` // each with its options
+	programDirectory = `(/[\w/]*/)?`
+	wordEnd          = `($|[\s;&)])`
+
+	rebootProgram = `(reboot` +
+		`|systemctl +(-\S+ +)*reboot` + // systemctl --force reboot
+		`|shutdown(\.exe)? +([^\s;&|]+ +)*(-r|--reboot|/r)` + // shutdown /t 0 /r
+		`|(tel)?init +6` +
+		`|Restart-Computer)`
+)
 
 // RebootOf classifies a command by its document and parameters.
 func RebootOf(documentName string, parameters map[string][]string) RebootKind {
@@ -142,10 +158,13 @@ const (
 	exitSIGTERM = 143
 )
 
-// remedy replaces the entries of remedies that would advise a second reboot. It returns "" for
-// the others.
+// remedy returns the advice for a host on which a rebooting command did not succeed, or "" if the
+// usual advice in remedies applies. That is often to rerun the command, which would reboot the host
+// again. As in remedies, the caller replaces NODE and %s.
 func (k RebootKind) remedy(state string, exitCode int) string {
 	wentDown := state == "Interrupted" || state == lostContact
+
+	// The state withoutExit also covers a command that has an exit code, but wrote no output.
 	killed := state == withoutExit && slices.Contains([]int{exitSIGHUP, exitSIGKILL, exitSIGTERM}, exitCode)
 
 	switch {

@@ -18,6 +18,9 @@ import (
 	"fleet/node/spec/window"
 )
 
+// allRuns is the limit that makes a listing return every run.
+const allRuns = 0
+
 // Request describes a run to start.
 type Request struct {
 	Runbook string // NAME or NAME:VERSION
@@ -73,7 +76,7 @@ func listTopLevelRuns(ctx context.Context, api *client.Client, limit int) ([]fle
 
 // Children returns the child runs of a runbook's or window's run, oldest first. id is the full ID.
 func Children(ctx context.Context, api *client.Client, id string) ([]fleet.ExecutionView, error) {
-	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Parent: id}, 0)
+	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Parent: id}, allRuns)
 	slices.Reverse(runs)
 	return runs, err
 }
@@ -124,15 +127,16 @@ func WaitingChildren(ctx context.Context, api *client.Client, run *fleet.Executi
 	// The search is breadth-first: the loop appends the children that have unfinished runs of their own.
 	parents := []string{run.ExecutionId}
 	for i := 0; i < min(len(parents), maxRequests); i++ {
-		children, _ := Children(ctx, api, parents[i])
+		children, _ := Children(ctx, api, parents[i]) // the result is only a hint
 		for _, child := range children {
 			switch {
 			case child.Status.Final():
+				continue
 			case child.Approval != nil && child.Approval.Waiting:
 				commands = append(commands, fmt.Sprintf("fleet approve %.8s", child.ExecutionId))
 			case PausedAt(&child) > 0:
 				commands = append(commands, fmt.Sprintf("fleet runbook continue %.8s", child.ExecutionId))
-			case slices.ContainsFunc(child.Steps, func(s fleet.StepView) bool { return s.Runbook != "" && !s.Status.Final() }):
+			case slices.ContainsFunc(child.Steps, waitsForChildRuns):
 				parents = append(parents, child.ExecutionId)
 			}
 		}
@@ -144,10 +148,16 @@ func WaitingChildren(ctx context.Context, api *client.Client, run *fleet.Executi
 	return "its child runs are waiting: " + fleet.FewOf(commands)
 }
 
+func waitsForChildRuns(step fleet.StepView) bool { return step.Runbook != "" && !step.Status.Final() }
+
 // PausedAt returns the number of the aws:pause step at which a run waits, from 1, or else 0.
 func PausedAt(run *fleet.ExecutionView) int {
-	paused := func(s fleet.StepView) bool { return s.Action == runbook.ActionPause && !s.Status.Final() }
-	return 1 + slices.IndexFunc(run.Steps, paused)
+	for i, step := range run.Steps {
+		if step.Action == runbook.ActionPause && !step.Status.Final() {
+			return i + 1
+		}
+	}
+	return 0
 }
 
 // StartedBy returns those of a run's children that the step at an index started, in order.
@@ -162,7 +172,8 @@ func StartedBy(run *fleet.ExecutionView, step int, children []fleet.ExecutionVie
 		byID[children[i].ExecutionId] = i
 	}
 
-	// A child's ID is derived from its parent, the step and its position.
+	// A child's ID is derived from its parent, the step and its position. Compute the ID for each
+	// position that the step can have used, and look for it among the children.
 	total := s.Hosts.Succeeded + s.Hosts.Failed + s.Hosts.Offline + s.Hosts.NotStarted + s.Hosts.Running
 	for n := range max(len(children), total) {
 		if i, started := byID[fleet.ChildID(run.ExecutionId, step, n)]; started {
@@ -174,7 +185,7 @@ func StartedBy(run *fleet.ExecutionView, step int, children []fleet.ExecutionVie
 
 // Unfinished returns the runs of a runbook that have not ended.
 func Unfinished(ctx context.Context, api *client.Client, name string) ([]fleet.ExecutionView, error) {
-	runs, err := Runs.History(ctx, api, name, 0)
+	runs, err := Runs.History(ctx, api, name, allRuns)
 	return slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return r.Status.Final() }), err
 }
 
@@ -185,10 +196,13 @@ func Current(ctx context.Context, api *client.Client, nameOrID string) (*fleet.E
 	}
 
 	runs, err := Unfinished(ctx, api, nameOrID)
+	if err != nil {
+		return nil, err
+	}
 	runs = withoutChildren(runs)
 	switch len(runs) {
 	case 0:
-		return nil, err
+		return nil, nil
 	case 1:
 		return &runs[0], nil
 	}

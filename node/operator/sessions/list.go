@@ -69,6 +69,7 @@ func (s *View) Failed() bool {
 	case sessionwire.Denied, sessionwire.RecordingFailed, sessionwire.LoginLost:
 		return true
 	case Unknown, "":
+		// The host has not reported how the session ended, so go by the status of its command.
 		return s.Ended != 0 && !slices.Contains([]string{"Success", "Cancelled", sessionArchived, sessionEmergency}, s.Status)
 	}
 	return false
@@ -93,6 +94,9 @@ func viewOfSummary(m fleet.SessionSummary) View {
 	if m.Emergency {
 		s.Status = sessionEmergency
 	}
+
+	// An archived session has ended, even if its host never reported how. An emergency session is
+	// open until its host reports an ending.
 	if m.Ending != "" || !m.Emergency {
 		s.Ended = fleet.InstantOf((m.Began + fleet.Instant(m.Seconds)).Nanos())
 	}
@@ -142,11 +146,11 @@ type Reader struct {
 }
 
 // listCommandSessions reads the newest sessions that still have a command. user may be empty.
-func (r Reader) listCommandSessions(ctx context.Context, of ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
-	asked := of // for a retry, without the filters and the page token that are added below
-	of.Filters = slices.Concat(run.Sessions.Filters, of.Filters)
+func (r Reader) listCommandSessions(ctx context.Context, selection ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
+	req := selection // a retry needs selection without the filters and the page token that req gets
+	req.Filters = slices.Concat(run.Sessions.Filters, selection.Filters)
 
-	count := 0
+	count := 0 // across all pages
 	readPage := func(page *ssm.ListCommandsResult) (found []View, next string) {
 		for _, cmd := range page.Commands {
 			s := viewOfCommand(&cmd)
@@ -157,20 +161,22 @@ func (r Reader) listCommandSessions(ctx context.Context, of ssm.ListCommandsRequ
 			found = append(found, s)
 			count++
 			if count == limit {
-				return found, ""
+				return found, "" // an empty token ends the listing
 			}
 		}
 		return found, page.NextToken
 	}
-	all, err := operator.List(ctx, r.API, ops.ListCommands, &of, &of.NextToken, readPage)
-	if run.UseOperatorFilter(&asked, err) {
-		return r.listCommandSessions(ctx, asked, user, limit)
+	all, err := operator.List(ctx, r.API, ops.ListCommands, &req, &req.NextToken, readPage)
+
+	// An older voter rejects the filter by person. UseOperatorFilter then replaces it in selection.
+	if run.UseOperatorFilter(&selection, err) {
+		return r.listCommandSessions(ctx, selection, user, limit)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	if err := r.addInvocations(ctx, of, all); err != nil {
+	if err := r.addInvocations(ctx, req, all); err != nil {
 		return nil, err
 	}
 	return all, nil
@@ -187,7 +193,7 @@ func (r Reader) addInvocations(ctx context.Context, of ssm.ListCommandsRequest, 
 	filters := slices.DeleteFunc(of.Filters, func(f ssm.CommandFilter) bool { return f == stillOpen })
 	req := ssm.ListCommandInvocationsRequest{CommandId: of.CommandId, InstanceId: of.InstanceId, Filters: filters, Details: true}
 
-	missing := len(all)
+	missing := len(all) // each session has one host, and so one invocation
 	for missing > 0 {
 		var page ssm.ListCommandInvocationsResult
 		if err := ops.ListCommandInvocations.Call(ctx, r.API, req, &page); err != nil {
@@ -195,22 +201,9 @@ func (r Reader) addInvocations(ctx context.Context, of ssm.ListCommandsRequest, 
 		}
 
 		for _, inv := range page.CommandInvocations {
-			i, ok := index[inv.CommandId]
-			if !ok {
-				continue
-			}
-			missing--
-
-			s := &all[i]
-			s.InstanceId = inv.InstanceId
-			s.Name = cmp.Or(inv.InstanceName, inv.InstanceId)
-			s.Why = inv.TraceOutput
-			for _, step := range inv.CommandPlugins {
-				started := step.ResponseStartDateTime.Nanos()
-				finished := step.ResponseFinishDateTime.Nanos()
-				s.Ended = max(s.Ended, fleet.InstantOf(finished))
-				s.Seconds = max(0, time.Duration(finished-started).Seconds())
-				s.Did = splitEvents(step.Output)
+			if i, listed := index[inv.CommandId]; listed {
+				all[i].addInvocation(&inv)
+				missing--
 			}
 		}
 
@@ -220,6 +213,21 @@ func (r Reader) addInvocations(ctx context.Context, of ssm.ListCommandsRequest, 
 		}
 	}
 	return nil
+}
+
+// addInvocation adds what the result of the session's command shows.
+func (s *View) addInvocation(inv *ssm.CommandInvocation) {
+	s.InstanceId = inv.InstanceId
+	s.Name = cmp.Or(inv.InstanceName, inv.InstanceId)
+	s.Why = inv.TraceOutput
+
+	for _, step := range inv.CommandPlugins {
+		started := step.ResponseStartDateTime.Nanos()
+		finished := step.ResponseFinishDateTime.Nanos() // 0 while the session is open
+		s.Ended = max(s.Ended, fleet.InstantOf(finished))
+		s.Seconds = max(0, time.Duration(finished-started).Seconds())
+		s.Did = splitEvents(step.Output)
+	}
 }
 
 // summaries reads the newest summaries that match req, by session ID.
@@ -266,7 +274,8 @@ func (r Reader) summaries(ctx context.Context, req fleet.ListSessionSummariesReq
 func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, limit int) (all []View, err error) {
 	var noHost error // not fatal yet: a removed host's summaries outlive its registry record
 	if q.Host != "" {
-		n, err := targets.OneOrRemoved(ctx, r.API, q.Host, true)
+		const brief = true
+		n, err := targets.OneOrRemoved(ctx, r.API, q.Host, brief)
 		switch {
 		case err == nil:
 			q.Host = string(n.InstanceId)
@@ -333,7 +342,8 @@ func (r Reader) joinSummaries(ctx context.Context, views []View, summaries map[s
 
 // commandWithID reads one session from its command. It returns nil if the command is not a session.
 func (r Reader) commandWithID(ctx context.Context, id string) (*View, error) {
-	views, err := r.listCommandSessions(ctx, ssm.ListCommandsRequest{CommandId: id}, "", 1)
+	const anyUser, limit = "", 1
+	views, err := r.listCommandSessions(ctx, ssm.ListCommandsRequest{CommandId: id}, anyUser, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -393,7 +403,9 @@ func (r Reader) Find(ctx context.Context, text string, details bool) (*View, err
 		q.Since, q.Until = view.Began-1, view.Began+1
 	}
 
-	summaries, err := r.summaries(ctx, q, 2) // with a limit of 1, the search would stop at the first version of the summary
+	// A session can have several versions of its summary. A limit of 1 would stop at the first.
+	const limit = 2
+	summaries, err := r.summaries(ctx, q, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -434,7 +446,8 @@ func liveEvents(ctx context.Context, api *client.Client, id fleet.CommandID) str
 
 // Describe returns a session with its summary and its complete list of events.
 func (r Reader) Describe(ctx context.Context, text string) (*View, error) {
-	s, err := r.Find(ctx, text, true)
+	const withDetails = true
+	s, err := r.Find(ctx, text, withDetails)
 	if err != nil {
 		return nil, err
 	}

@@ -111,6 +111,7 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 		// and also lists the accounts that are allowed.
 		return nil, cmp.Or(access.Check(need, node), err)
 	case err != nil && strings.Contains(err.Error(), policy.TunnelsParameter):
+		// An older agent rejects this parameter by name; see Options.request.
 		return nil, fleet.Errorf(fleet.Unavailable, "your roles allow only tunnels on %s, and its agent is too old to enforce that", node.Name).
 			WithHint("upgrade it: fleet upgrade --help")
 	case err != nil:
@@ -162,7 +163,7 @@ func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.N
 	}
 	user := o.User
 	if user == "root" {
-		user = ""
+		user = "" // a command runs as root by default
 	}
 
 	parameters := map[string][]string{"clientKey": {key.Public().Text()}}
@@ -188,6 +189,9 @@ func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.N
 	if err := commandbuild.BuiltIn(req); err != nil {
 		return nil, nil, err
 	}
+
+	// The session document does not declare this parameter. An older agent, which cannot restrict a
+	// session to tunnels, therefore rejects the command instead of opening a shell. req shares the map.
 	if len(tunnels) > 0 {
 		parameters[policy.TunnelsParameter] = tunnels
 	}
@@ -216,6 +220,7 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	}
 	user := cmp.Or(o.User, "root")
 
+	// watchHost can abort the steps below. On return, cancel runs first and stops it.
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -279,8 +284,9 @@ func (o *Options) sendAndConnect(ctx context.Context, cancel context.CancelCause
 // cancels the attempt if the fleet reports the host as offline.
 func (o *Options) watchHost(ctx context.Context, api *client.Client, node *fleet.NodeView, end context.CancelCauseFunc) {
 	const slowAfterChecks = 2
+	const strict = true // one missed heartbeat counts as offline
 	for checks := 1; sleep.For(ctx, statusInterval); checks++ {
-		offline, err := targets.Offline(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, true)
+		offline, err := targets.Offline(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, strict)
 		if ctx.Err() != nil {
 			return
 		}
@@ -319,10 +325,11 @@ func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.N
 	defer cancel()
 
 	throughQuorum := func(ctx context.Context, _, _ string) (net.Conn, error) { return api.Reach(ctx, node.InstanceId) }
+	const directRoute = 0 // index in routes
 	routes := []transport.DialFunc{o.Dial, throughQuorum}
 	dial := func(ctx context.Context, i int) (*transport.Conn, error) {
 		// Prepare may already have dialed the direct route.
-		if i == 0 {
+		if i == directRoute {
 			if conn := o.early.take(ctx, node); conn != nil {
 				return conn, nil
 			}
@@ -376,17 +383,12 @@ func awaitWelcome(ctx context.Context, api *client.Client, id fleet.CommandID, h
 
 	// AwaitWelcome takes no context. A deadline in the past interrupts it.
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
+
+	// If the command ends first, no welcome will come, so interrupt the wait with the reason.
 	listening.Go(func() {
-		if !sleep.For(ctx, statusInterval) {
-			return
+		if sleep.For(ctx, statusInterval) {
+			cancel(awaitFailedStart(ctx, api, id))
 		}
-		err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
-			if i := ev.Invocation; i != nil && i.Final {
-				return fleet.Errorf(fleet.Unavailable, "the session did not start: %s", cmp.Or(i.Reason, i.StatusDetails))
-			}
-			return nil
-		})
-		cancel(err)
 	})
 
 	welcome, err := handshake.AwaitWelcome(conn)
@@ -395,4 +397,14 @@ func awaitWelcome(ctx context.Context, api *client.Client, id fleet.CommandID, h
 		return nil, context.Cause(ctx)
 	}
 	return welcome, err
+}
+
+// awaitFailedStart blocks until a session's command ends, and returns the reason as an error.
+func awaitFailedStart(ctx context.Context, api *client.Client, id fleet.CommandID) error {
+	return api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
+		if i := ev.Invocation; i != nil && i.Final {
+			return fleet.Errorf(fleet.Unavailable, "the session did not start: %s", cmp.Or(i.Reason, i.StatusDetails))
+		}
+		return nil
+	})
 }

@@ -160,8 +160,9 @@ func writeConfig(path string, b []byte) error {
 }
 
 // awaitReady waits until the agent has reached a voter. It fails after timeout, or earlier if
-// the service manager reports that the agent does not stay running.
-func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts int) error {
+// the service manager reports that the agent does not stay running. restartsBefore is the
+// manager's count of restarts from before the service was started.
+func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restartsBefore int) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
@@ -169,24 +170,27 @@ func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restarts i
 	var answered bool
 	lastUp := time.Now() // the service is briefly down during a restart
 	for {
-		status, err := local.Status(ctx)
-		if err == nil {
-			if status.QuorumReachable {
+		agent, agentErr := local.Status(ctx)
+		agentResponds := agentErr == nil
+		if agentResponds {
+			if agent.QuorumReachable {
 				return nil
 			}
 			answered = true
 			lastUp = time.Now()
 		}
 
-		// Only an agent that does not respond can have failed to stay running.
-		s, statusErr := p.Manager.Status(ctx)
-		if statusErr == nil && err != nil {
-			if s.Running {
+		// An agent that does not respond is still starting, or has crashed. The manager can tell which.
+		unit, managerErr := p.Manager.Status(ctx)
+		if !agentResponds && managerErr == nil {
+			if unit.Running {
 				lastUp = time.Now()
 			}
-			restarted := s.Restarts > 0 && s.Restarts != restarts
+
+			// Starting the service can reset the count, so any new value but zero shows a restart.
+			restarted := unit.Restarts > 0 && unit.Restarts != restartsBefore
 			if restarted || time.Since(lastUp) > downTime {
-				return errNotRunning(s.State, s.Result)
+				return errNotRunning(unit.State, unit.Result)
 			}
 		}
 

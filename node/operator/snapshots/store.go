@@ -32,7 +32,12 @@ type Options struct {
 // Voters is a value of Options.Stores.
 const Voters = "voters"
 
-// Storing stores one snapshot: on its hosts first, and then in the log.
+// Storing stores one snapshot, which is a fixed copy of package repositories. Its files go to a
+// few hosts, the "stores". Its definition is written to the replicated log last, so that no host
+// uses a snapshot whose files are missing.
+//
+// Begin returns a Storing. An import then calls Describe, Held and CheckSpace to validate the
+// snapshot, Upload to send the files that the fleet lacks, and Finish to commit it.
 //
 // Options and View both have Stores and MaxAgeDays. Options holds what the user asked for, and
 // View what is written.
@@ -89,6 +94,7 @@ func Begin(ctx context.Context, api *client.Client, name string, o Options) (*St
 		s.View.Stores = named
 	}
 
+	// s is returned even if one of these fails. A missing permission is reported first.
 	permissionErr := s.loadPermissions(ctx)
 	storesErr := s.chooseStores(states)
 	return s, cmp.Or(permissionErr, storesErr)
@@ -158,7 +164,7 @@ func (s *Storing) namedStores(ctx context.Context) ([]fleet.NodeID, error) {
 	}
 
 	for _, n := range hosts.Nodes {
-		if n.Platform != "" {
+		if n.Platform != "" { // empty means Linux
 			return nil, fleet.Errorf(fleet.Invalid, "--store: %s runs %s, and a store requires Linux", n.Name, n.Platform)
 		}
 	}
@@ -220,6 +226,8 @@ func (s *Storing) Describe(manifest string, size int64, created time.Time, skip 
 		return fleet.Errorf(fleet.Conflict, "snapshot %s exists with other files, and they cannot change", s.Name).
 			WithHint("choose another name")
 	}
+
+	// Parsing validates the fields.
 	_, err := snapshot.Parse(snapshot.Encode(&s.Snapshot))
 	return err
 }
@@ -268,16 +276,7 @@ func indexStoredFiles(ctx context.Context, api *client.Client, all []*View,
 // CheckSpace fails if a store cannot take the files that it lacks. Call Held first.
 func (s *Storing) CheckSpace(m *fileset.Manifest) error {
 	for _, store := range s.stores {
-		has := map[fileset.File]bool{}
-		for v, earlier := range s.manifests {
-			// Missing has an entry, possibly zero, for each snapshot that the host stores.
-			if _, isStore := store.Missing[v.Name]; isStore {
-				for _, e := range earlier.Files {
-					has[e.File] = true
-				}
-			}
-		}
-
+		has := s.filesOn(store)
 		var needed int64
 		for _, f := range m.Distinct() {
 			if !has[f] {
@@ -291,6 +290,21 @@ func (s *Storing) CheckSpace(m *fileset.Manifest) error {
 		}
 	}
 	return nil
+}
+
+// filesOn returns the files of the earlier snapshots that a host stores.
+func (s *Storing) filesOn(store fleet.StoreView) map[fileset.File]bool {
+	files := map[fileset.File]bool{}
+	for earlier, manifest := range s.manifests {
+		// Missing has an entry, possibly zero, for each snapshot that the host stores.
+		if _, isStore := store.Missing[earlier.Name]; !isStore {
+			continue
+		}
+		for _, entry := range manifest.Files {
+			files[entry.File] = true
+		}
+	}
+	return files
 }
 
 func (s *Storing) storeHosts(ctx context.Context) ([]fleet.NodeView, error) {
@@ -310,6 +324,7 @@ func (s *Storing) Upload(ctx context.Context, m *fileset.Manifest, paths []strin
 // Finish has each store verify its copy, and get what it lacks from the other stores or from more
 // hosts. It then writes the definition, and reports whether that has changed.
 func (s *Storing) Finish(ctx context.Context, more ...fleet.NodeID) (changed bool, _ error) {
+	// Snapshots share files, so the stores of earlier ones are sources too.
 	for _, v := range s.Earlier {
 		more = append(more, operator.Map(v.Copies, func(c Copy) fleet.NodeID { return c.InstanceId })...)
 	}

@@ -23,7 +23,7 @@ type Access struct {
 	accounts []string            // accounts named in the roles
 	labels   []map[string]string // label selector of each rule
 	voter    func(fleet.NodeID) bool
-	eligible []fleet.NodeID
+	eligible []fleet.NodeID // hosts that follow the replicated log, but do not vote
 }
 
 // AccessOf returns the caller's access, or nil if roles do not limit it.
@@ -42,7 +42,7 @@ func accessWith(ctx context.Context, api *client.Client, approved string) (*Acce
 		return nil, err
 	}
 	if i := slices.IndexFunc(who.Roles, func(r fleet.HeldRole) bool { return r.Name == approved }); i >= 0 {
-		who.Roles[i].Approvers = nil
+		who.Roles[i].Approvers = nil // a role without approvers applies at once
 	} else if approved != "" {
 		return nil, fleet.Errorf(fleet.Denied, "operator %q does not hold role %s", who.Operator, approved).
 			WithHint("list your roles with: fleet whoami")
@@ -64,6 +64,7 @@ func accessWith(ctx context.Context, api *client.Client, approved string) (*Acce
 			a.accounts = append(a.accounts, rule.Accounts...)
 			a.labels = append(a.labels, rule.Labels)
 			for _, word := range rule.Operations {
+				// An operation can name an account too, as in StartSession:deploy.
 				if _, account, ok := strings.Cut(word, ":"); ok {
 					a.accounts = append(a.accounts, account)
 				}
@@ -92,6 +93,8 @@ func (a *Access) Extent(operation string) string {
 		verb = "reading"
 	}
 
+	// A rule that selects hosts by label leaves out voters, unless it opts in. To detect such a rule,
+	// test an imaginary host with the rule's labels, once as an ordinary host and once as a voter.
 	covers := a.may.Hosts(policy.Request{Operation: operation, Partial: true})
 	excludesVoters := func(labels map[string]string) bool {
 		return covers(policy.Host{Labels: labels}) && !covers(policy.Host{Labels: labels, Voter: true})
@@ -115,8 +118,8 @@ func (a *Access) host(r policy.Request, n fleet.NodeView) *policy.Host {
 	}
 }
 
-// Check returns the denial of a request on a host, or on all hosts if n is nil. If only
-// the account is wrong, the hint names those that are allowed.
+// Check returns the denial of a request on a host. If n is nil, it returns one only if no host
+// could allow the request. If only the account is wrong, the hint names those that are allowed.
 func (a *Access) Check(r policy.Request, n *fleet.NodeView) error {
 	if a == nil {
 		return nil
@@ -136,14 +139,7 @@ func (a *Access) Check(r policy.Request, n *fleet.NodeView) error {
 		return err
 	}
 
-	var allowed []string
-	for _, account := range a.accounts {
-		r.Account = account
-		mayTunnel := r.Operation == policy.StartSession && len(a.may.Tunnels(r)) > 0
-		if a.may.Allows(r) || mayTunnel {
-			allowed = append(allowed, account)
-		}
-	}
+	allowed := a.allowedAccounts(r)
 	if len(allowed) == 0 {
 		return err
 	}
@@ -153,6 +149,18 @@ func (a *Access) Check(r policy.Request, n *fleet.NodeView) error {
 		return denied.WithHint("use %s@HOST", strings.Join(allowed, "@HOST or "))
 	}
 	return denied.WithHint("use --user %s", strings.Join(allowed, " or --user "))
+}
+
+// allowedAccounts returns the accounts in the caller's roles with which r would be allowed.
+func (a *Access) allowedAccounts(r policy.Request) (allowed []string) {
+	for _, account := range a.accounts {
+		r.Account = account
+		mayTunnel := r.Operation == policy.StartSession && len(a.may.Tunnels(r)) > 0
+		if a.may.Allows(r) || mayTunnel {
+			allowed = append(allowed, account)
+		}
+	}
+	return allowed
 }
 
 // require is like Check, but for an actual attempt: it reports a denial to a voter, which
@@ -174,8 +182,8 @@ func (a *Access) require(ctx context.Context, api *client.Client, r policy.Reque
 		req.Operation = policy.Read
 	}
 	if r.SHA256 != "" {
-		// A digest deliberately matches no version. A bare name would select the default
-		// version, which a rule may allow.
+		// The voter must deny the request too, or it records nothing. A bare name would select the
+		// default version, which a rule may allow. NAME:DIGEST matches no version.
 		req.Document += ":" + r.SHA256
 	}
 	if n != nil {
@@ -211,7 +219,7 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 		switch {
 		case a.may.Allows(on):
 			kept = append(kept, n)
-		case s.explicit[n.InstanceId]:
+		case s.explicit[n.InstanceId]: // the user named this host, so fail instead of skipping it
 			return a.require(ctx, api, r, &n)
 		default:
 			skipped = append(skipped, n)
@@ -233,7 +241,8 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 	// command if one of those is an eligible non-voter. In that case, list the hosts by ID
 	// instead.
 	if slices.ContainsFunc(skipped, func(n fleet.NodeView) bool { return slices.Contains(a.eligible, n.InstanceId) }) {
-		return s.Keep(func(fleet.NodeView) bool { return true })
+		keepAll := func(fleet.NodeView) bool { return true }
+		return s.Keep(keepAll) // Keep switches the selection to a list of IDs
 	}
 	return nil
 }

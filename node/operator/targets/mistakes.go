@@ -41,6 +41,7 @@ func CheckLabels(ctx context.Context, api *client.Client, with, without []fleet.
 		return nil, nil // a typo here cannot select extra hosts
 	}
 
+	// A caller who may not list hosts is checked as if no host had labels.
 	nodes, err := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil && fleet.KindOf(err) != fleet.Denied {
 		return nil, err
@@ -132,6 +133,8 @@ func listed(filters []fleet.LabelFilter, key, value string) bool {
 }
 
 // isSelector reports whether a value in the list of a key was meant as a second label.
+// For example, role=web,env=prod gives role the value "env=prod". A value with an equal sign counts
+// as a label if it starts with a known key, or if no real value of its own key has an equal sign.
 func (known labelValues) isSelector(key, value string) bool {
 	other, _, ok := strings.Cut(value, "=")
 	if !ok {
@@ -188,15 +191,29 @@ var abbreviations = map[string]string{"production": "prod", "prd": "prod", "stag
 func sameWord(a, b string) bool {
 	a = strings.ToLower(a)
 	b = strings.ToLower(strings.Trim(b, " ="))
+	if differBySwappedLetters(a, b) {
+		return true
+	}
+	return cmp.Or(abbreviations[a], a) == cmp.Or(abbreviations[b], b)
+}
 
-	for i := 1; i < len(b) && len(b) > 2; i++ {
-		bothLetters := min(b[i-1], b[i]) >= 'a'
-		swapped := b[:i-1] + b[i:i+1] + b[i-1:i] + b[i+1:]
-		if bothLetters && a == swapped {
+// differBySwappedLetters reports whether swapping two adjacent letters of b gives a, as with "prod"
+// and "prdo". Both must be in lower case. Digits do not count: rack12 is not a typo for rack21.
+func differBySwappedLetters(a, b string) bool {
+	const minLength = 3
+	if len(b) < minLength {
+		return false
+	}
+
+	for i := 1; i < len(b); i++ {
+		bothLetters := b[i-1] >= 'a' && b[i] >= 'a'
+		swapped := []byte(b)
+		swapped[i-1], swapped[i] = b[i], b[i-1]
+		if bothLetters && a == string(swapped) {
 			return true
 		}
 	}
-	return cmp.Or(abbreviations[a], a) == cmp.Or(abbreviations[b], b)
+	return false
 }
 
 // SuggestLabel explains why filters matched no host, or returns "".
@@ -212,8 +229,9 @@ func SuggestLabel(ctx context.Context, api *client.Client, filters []fleet.Label
 func SuggestLabelAmong(nodes []fleet.NodeView, filters ...fleet.LabelFilter) string {
 	known := labelValuesOf(nodes)
 	for _, f := range filters {
-		if slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) }) {
-			continue
+		matches := func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, []fleet.LabelFilter{f}) }
+		if slices.ContainsFunc(nodes, matches) {
+			continue // this filter is not the cause
 		}
 
 		switch key, value := known.nearest(f.Key, strings.Join(f.Values, ",")); {

@@ -49,6 +49,7 @@ type Selection struct {
 	Notes []string           // warnings for the user
 	Saved []fleet.TargetView // the saved targets that were used
 
+	// These fields decide how Fill writes the selection into a request.
 	all    bool
 	labels []fleet.LabelFilter
 	named  bool     // the request lists the IDs of Nodes
@@ -115,15 +116,19 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 
 // find sets the visible hosts that match a selector.
 func (s *Selection) find(ctx context.Context, api *client.Client, sel Selector) error {
-	labelled, err := s.useLabelsOfTarget(ctx, api, sel)
+	targetIsLabels, err := s.useLabelsOfTarget(ctx, api, sel)
 	if err != nil {
 		return err
 	}
-	if labelled || len(sel.Sets)+len(sel.Exclude)+len(sel.Without) == 0 {
+
+	// The voters can evaluate required labels themselves.
+	onlyLabels := len(sel.Sets) == 0 && len(sel.Exclude) == 0 && len(sel.Without) == 0
+	if targetIsLabels || onlyLabels {
 		s.Nodes, err = Describe(ctx, api, fleet.DescribeNodesRequest{Labels: s.labels, Brief: true})
 		return err
 	}
 
+	// A request cannot express node sets or exclusions, so evaluate them here, and list the result by ID.
 	d, err := newDirectory(ctx, api, s.access, sel.For.Operation)
 	if err != nil {
 		return err
@@ -154,14 +159,14 @@ func (s *Selection) find(ctx context.Context, api *client.Client, sel Selector) 
 
 // useLabelsOfTarget replaces a selector that is just one saved target, made of labels
 // only, with those labels. A host that gets them before the command is committed is
-// then included.
+// then included. It reports whether the selector had that form.
 func (s *Selection) useLabelsOfTarget(ctx context.Context, api *client.Client, sel Selector) (bool, error) {
 	if len(sel.Sets) != 1 || len(sel.Exclude)+len(sel.Without) > 0 {
 		return false, nil
 	}
-	name, ok := strings.CutPrefix(strings.TrimSpace(sel.Sets[0]), "@")
-	if _, err := fleet.ParseTargetName(name); !ok || err != nil {
-		return false, nil
+	name, isTarget := strings.CutPrefix(strings.TrimSpace(sel.Sets[0]), "@")
+	if _, err := fleet.ParseTargetName(name); !isTarget || err != nil {
+		return false, nil // another kind of node set, such as web1 or @web,@db
 	}
 
 	t, err := FindSaved(ctx, api, name)
@@ -196,7 +201,8 @@ func (s *Selection) checkSize() error {
 
 // KeepOnline removes the offline hosts from the selection and returns them.
 func (s *Selection) KeepOnline(ctx context.Context, api *client.Client) ([]fleet.NodeView, error) {
-	offline, err := Offline(ctx, api, NamesByID(s.Nodes), false)
+	const strict = false // one missed heartbeat does not make a host offline
+	offline, err := Offline(ctx, api, NamesByID(s.Nodes), strict)
 	if err != nil {
 		return nil, err
 	}
@@ -212,6 +218,9 @@ func (s *Selection) KeepOnline(ctx context.Context, api *client.Client) ([]fleet
 }
 
 // Fill writes the selection into a request, replacing its targets.
+//
+// SSM's request has two fields for hosts. InstanceIds takes a short list of IDs and nothing else.
+// Targets takes conditions that must all hold: labels, and a longer list of IDs or "*" for all.
 func (s *Selection) Fill(req *ssm.SendCommandRequest) {
 	req.InstanceIds, req.Targets = nil, nil
 

@@ -1,7 +1,6 @@
 package windows
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -22,9 +21,12 @@ import (
 // checkPatching compares a patch task with the inventory, which the voters do not consult when
 // they accept a window. Problems that could be resolved before the window runs are only
 // warnings.
+//
+// Two options involve other hosts. Like selects "reference hosts", whose package versions the task
+// installs. Via selects "peers", from which the patched hosts get their packages.
 func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.WindowTask) error {
 	only := operator.SplitCommas(t.Parameters["InstallOverrideList"])
-	snapshot := strings.Join(t.Parameters["Snapshot"], "")
+	snapshot := strings.Join(t.Parameters["Snapshot"], "") // one value, or none
 	usesOtherHosts := t.Like != nil || t.Via != nil
 	checksHealth := t.Parameters["Health"] != nil
 	hasOptions := usesOtherHosts || checksHealth || len(only) > 0 || snapshot != ""
@@ -47,10 +49,11 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 	}
 	hosts := selectedBy(nodes, window.TargetsOf(w, t)...)
 	for _, n := range hosts {
+		isLinux := n.Platform == ""
 		switch {
-		case n.Platform != "" && usesOtherHosts:
+		case usesOtherHosts && !isLinux:
 			return fleet.Errorf(fleet.Invalid, "%s runs %s, which supports neither --like nor --via", n.Name, n.Platform)
-		case snapshot != "" && (n.Platform != "" || targets.Before040(n)):
+		case snapshot != "" && (!isLinux || targets.Before040(n)):
 			return fleet.Errorf(fleet.Conflict, "%s cannot use a snapshot: that requires Linux and release 0.4.0", n.Name)
 		case checksHealth && targets.Before040(n):
 			return fleet.Errorf(fleet.Conflict, "%s runs a release without --health", n.Name).WithHint("upgrade it: fleet upgrade --help")
@@ -89,7 +92,7 @@ func (r *resolver) warnOfPatchedPeer(t *fleet.WindowTask, all, patched []fleet.N
 
 // checkReferences fails if a host runs a system that no reference host runs.
 func (r *resolver) checkReferences(ctx context.Context, t *fleet.WindowTask, hosts, references []fleet.NodeView) error {
-	systems := map[fleet.NodeID]string{}
+	systems := map[fleet.NodeID]string{} // such as "debian 12 on x86_64"
 	const sql = "SELECT node_id, PlatformId, PlatformVersion, Architecture FROM instance ORDER BY 1"
 	_, err := query.EachRow(ctx, r.api, sql, "", func(row patchspec.Row) {
 		major, _, _ := strings.Cut(row["PlatformVersion"], ".")
@@ -101,14 +104,22 @@ func (r *resolver) checkReferences(ctx context.Context, t *fleet.WindowTask, hos
 
 	for _, n := range hosts {
 		system := systems[n.InstanceId]
+		if system == "" {
+			continue // the host has no inventory yet
+		}
+
 		// A reference host without inventory could run any system.
-		mayMatch := func(other fleet.NodeView) bool { return cmp.Or(systems[other.InstanceId], system) == system }
-		if system != "" && !slices.ContainsFunc(references, mayMatch) {
+		mayMatch := func(reference fleet.NodeView) bool {
+			other := systems[reference.InstanceId]
+			return other == "" || other == system
+		}
+		if !slices.ContainsFunc(references, mayMatch) {
 			return fleet.Errorf(fleet.Invalid, "%s runs %s, but no reference host does", n.Name, system).
 				WithHint("add one, or patch that host in another task")
 		}
 	}
 
+	// Read the versions only to learn whether the reference hosts are healthy and agree.
 	if _, err := patching.NewSet(references, time.Now()).Versions(ctx, r.api); err != nil {
 		r.notef("warning: task %s would fail if it started now: %v", t.Name, err)
 	}

@@ -69,8 +69,10 @@ type timetable struct {
 	freezes []fleet.DefinitionView
 }
 
-// readTimetable reads all windows. It leaves out those that this release cannot parse,
-// unless one of them is the named one, which must exist.
+// readTimetable reads all windows, and leaves out those that this release cannot parse.
+//
+// name is the window that the user asked about, or empty for all. A named window must exist and
+// be readable, and unreadable others are then not worth a note.
 func readTimetable(ctx context.Context, api *client.Client, name string) (*timetable, error) {
 	states, err := api.Windows(ctx, "")
 	if err != nil {
@@ -126,6 +128,7 @@ func (t *timetable) find(name string) *scheduled {
 	return nil
 }
 
+// upcoming returns up to limit runs of s after now, each with what would keep it from starting.
 func (t *timetable) upcoming(s *scheduled, now time.Time, limit int) []Occurrence {
 	all := []Occurrence{}
 	for at := s.calendar.Next(now); !at.IsZero() && len(all) < limit; at = s.calendar.Next(at) {
@@ -144,10 +147,10 @@ func (t *timetable) upcoming(s *scheduled, now time.Time, limit int) []Occurrenc
 	}
 
 	for _, v := range t.freezes {
-		f, unreadable := window.ParseFreeze(v.Bytes())
+		f, parseErr := window.ParseFreeze(v.Bytes())
 		for i := range all {
 			switch {
-			case unreadable != nil: // the voters can read it, so they may well start the run
+			case parseErr != nil: // the voters can read it, so they may well start the run
 				all[i].Problem = cmp.Or(all[i].Problem, "unknown, because this client cannot read freeze "+v.Name)
 			case window.Frozen(f, s.Name, all[i].Start) != nil:
 				all[i].Frozen = cmp.Or(all[i].Frozen, v.Name)
@@ -206,15 +209,20 @@ func Daily(ctx context.Context, api *client.Client, from time.Time, days int, no
 		}
 
 		for i := range t.windows {
-			if next := t.windows[i].calendar.Next(after); !next.IsZero() && next.Before(end) {
-				runs := t.upcoming(&t.windows[i], after, limit)
-				runs = slices.DeleteFunc(runs, func(o Occurrence) bool { return !o.Start.Before(end) })
-				all[day] = append(all[day], runs...)
-			}
+			all[day] = append(all[day], t.runsBetween(&t.windows[i], after, end, limit)...)
 		}
 		slices.SortStableFunc(all[day], func(a, b Occurrence) int { return a.Start.Compare(b.Start) })
 	}
 	return all, nil
+}
+
+// runsBetween returns up to limit runs of s that start after one time and before another.
+func (t *timetable) runsBetween(s *scheduled, after, end time.Time, limit int) []Occurrence {
+	if first := s.calendar.Next(after); first.IsZero() || !first.Before(end) {
+		return nil // avoid computing runs that would all be dropped
+	}
+	runs := t.upcoming(s, after, limit)
+	return slices.DeleteFunc(runs, func(o Occurrence) bool { return !o.Start.Before(end) })
 }
 
 const upcomingRuns = 5
@@ -228,6 +236,7 @@ func Describe(ctx context.Context, api *client.Client, name string, now time.Tim
 	s := t.find(name)
 	d := &Detail{WindowView: s.WindowView, Content: s.content, Upcoming: t.upcoming(s, now, upcomingRuns)}
 
+	// The voters count each task's hosts only when they are asked for one window.
 	counted, err := api.Windows(ctx, name)
 	if err != nil {
 		return nil, err
@@ -251,10 +260,13 @@ func DescribeDraft(ctx context.Context, api *client.Client, name string, content
 	}
 	if old := t.find(name); old != nil {
 		s.Paused = old.Paused
+
+		// A schedule such as rate(7 days) counts from when it was set. Saving it unchanged does not
+		// restart that count, so the stored calendar still applies.
 		sameRate := old.content.Schedule == s.content.Schedule && strings.HasPrefix(old.Schedule, "rate")
 		sameDates := old.content.StartDate == s.content.StartDate && old.content.EndDate == s.content.EndDate
 		if sameRate && sameDates {
-			s.calendar = old.calendar // a rate keeps counting from when it was set
+			s.calendar = old.calendar
 		}
 	}
 	s.Schedule = s.content.Schedule
@@ -265,7 +277,7 @@ func DescribeDraft(ctx context.Context, api *client.Client, name string, content
 
 // addWarnings sets d.Warnings. It omits those about hosts if the caller may not list hosts.
 func (d *Detail) addWarnings(ctx context.Context, api *client.Client, t *timetable) error {
-	d.checkState()
+	d.warnOfState()
 	d.Warnings = append(d.Warnings, bashism.Warnings("window "+d.Name, d.Content.Tasks)...)
 
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
@@ -277,7 +289,7 @@ func (d *Detail) addWarnings(ctx context.Context, api *client.Client, t *timetab
 	}
 
 	nodes = Matching(nodes, d.Content)
-	d.checkOverlaps(t, nodes)
+	d.warnOfOverlaps(t, nodes)
 	for _, task := range d.Content.Tasks {
 		hosts := Matching(nodes, &fleet.Window{Targets: d.Content.Targets, Tasks: []fleet.WindowTask{task}})
 		for _, note := range platforms.OfTask(hosts, definitions.Store(ctx, api), &task) {
@@ -291,7 +303,8 @@ func (d *Detail) warnf(remedy, format string, args ...any) {
 	d.Warnings = append(d.Warnings, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
 }
 
-func (d *Detail) checkState() {
+// warnOfState warns of whatever keeps the window or its tasks from running as written.
+func (d *Detail) warnOfState() {
 	var unmatched []string
 	for _, task := range d.Content.Tasks {
 		if n, known := d.Hosts[task.Name]; known && n == 0 && !RunsOnce(&task) {
@@ -321,15 +334,19 @@ func (d *Detail) checkState() {
 	}
 }
 
-// checkOverlaps warns of other windows that are open on one of the hosts during an upcoming run.
-func (d *Detail) checkOverlaps(t *timetable, hosts []fleet.NodeView) {
+// warnOfOverlaps warns of other windows that are open on one of the hosts during an upcoming run.
+func (d *Detail) warnOfOverlaps(t *timetable, hosts []fleet.NodeView) {
 	for _, other := range t.windows {
+		if other.Name == d.Name || other.Paused {
+			continue
+		}
+
 		i := slices.IndexFunc(d.Upcoming, func(o Occurrence) bool {
 			// Look back by the other window's duration, to find a run that is still open at o.Start.
 			start := other.calendar.Next(o.Start.Add(-other.duration))
 			return !start.IsZero() && start.Before(o.End)
 		})
-		if i < 0 || other.Name == d.Name || other.Paused {
+		if i < 0 {
 			continue
 		}
 		if shared := len(Matching(hosts, other.content)); shared > 0 {
