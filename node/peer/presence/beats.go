@@ -1,5 +1,9 @@
 package presence
 
+// A heartbeat has two purposes. It shows a voter that this host is online, and the response
+// carries the voter's time. Once enough voters agree on the time, Clock uses it as "fleet time"
+// in place of the host's own clock. A round of heartbeats succeeds only if it achieves both.
+
 import (
 	"cmp"
 	"context"
@@ -93,7 +97,8 @@ func (b *Beats) Run(ctx context.Context) error {
 			continue
 		}
 		failures++
-		wait = jitter(min(b.cfg.Interval, b.cfg.Interval/10*time.Duration(failures)))
+		backoff := time.Duration(failures) * (b.cfg.Interval / 10)
+		wait = jitter(min(backoff, b.cfg.Interval))
 	}
 }
 
@@ -112,7 +117,7 @@ const (
 
 // sendRound sends heartbeats to two voters, falling back to others on failure or timeout. If clock
 // skew keeps the responses from establishing fleet time, it tries the remaining voters, since
-// any k that agree are enough. It reports whether enough voters responded and agreed.
+// it does not matter which of them agree. It reports whether enough voters responded and agreed.
 func (b *Beats) sendRound(ctx context.Context) bool {
 	order := b.order()
 	wanted := min(Wanted, len(order))
@@ -137,6 +142,7 @@ func (b *Beats) sendRound(ctx context.Context) bool {
 		askNext()
 	}
 
+	// Replace each voter that fails or times out with the next one, until enough have answered.
 	answers := 0
 	pending := wanted // heartbeats without an outcome
 	for pending > 0 && answers < wanted {
@@ -169,15 +175,16 @@ func (b *Beats) sendRound(ctx context.Context) bool {
 // answers after that, it reports a second outcome, answeredLate.
 func (b *Beats) askAndReport(ctx context.Context, voter fleet.NodeID, outcomes chan<- outcome) {
 	timeout := time.AfterFunc(answerTimeout, func() { outcomes <- unanswered })
-	good := b.sendHeartbeat(ctx, voter)
+	succeeded := b.sendHeartbeat(ctx, voter)
 	inTime := timeout.Stop()
 	switch {
-	case good && inTime:
+	case succeeded && inTime:
 		outcomes <- answered
-	case good:
+	case succeeded:
 		outcomes <- answeredLate
 	case inTime:
 		outcomes <- unanswered
+	default: // it failed late, and the timer has already reported it as unanswered
 	}
 }
 
@@ -200,7 +207,8 @@ func (b *Beats) recordResponse() {
 	b.last = b.cfg.Now()
 }
 
-// canSkipRound reports whether a round can be omitted.
+// canSkipRound reports whether a round can be omitted, because fleet time is fresh and each of the
+// regular voters has excused this host from heartbeats.
 func (b *Beats) canSkipRound() bool {
 	if b.cfg.Excused == nil || !b.cfg.Clock.hasFreshSamples() {
 		return false

@@ -53,6 +53,11 @@ type CarryItem struct {
 // CarryOrder delivers a command to the child and the targets below it. The child trusts only
 // the ticket's signatures and the digests in the ticket. Items have no addresses: a host gets
 // those from the quorum, so that a parent cannot make it dial arbitrary destinations.
+//
+// Items is a flattened tree. If the child A relays to B and D, and B relays to C, it is:
+//
+//	Node:   A  B  C  D
+//	Below:  3  1  0  0
 type CarryOrder struct {
 	Ticket       []byte      `msgpack:"t"` // ticket.Signed
 	Document     []byte      `msgpack:"d"`
@@ -83,10 +88,16 @@ func (o *CarryOrder) Validate() error {
 	if err != nil {
 		return err
 	}
+	return checkCarryItems(o.Items)
+}
 
-	var ends []int // end indexes of the enclosing subtrees
-	for i := range o.Items {
-		item := &o.Items[i]
+// checkCarryItems checks each item, and that its subtree lies within that of its parent.
+func checkCarryItems(items []CarryItem) error {
+	// ends is a stack with an entry for each ancestor of the current item, the parent last. An entry
+	// is the index just after that ancestor's subtree.
+	var ends []int
+	for i := range items {
+		item := &items[i]
 		if err := checkNode(item.Node); err != nil {
 			return err
 		}
@@ -94,12 +105,15 @@ func (o *CarryOrder) Validate() error {
 			return err
 		}
 
+		// Leave the subtrees that end here.
 		for len(ends) > 0 && i == ends[len(ends)-1] {
 			ends = ends[:len(ends)-1]
 		}
+
 		end := i + 1 + int(item.Below)
+		tooLarge := int64(item.Below) >= MaxCarried // then end may have overflowed on a 32-bit system
 		exceedsParent := len(ends) > 0 && end > ends[len(ends)-1]
-		if int64(item.Below) >= MaxCarried || exceedsParent || end > len(o.Items) {
+		if tooLarge || exceedsParent || end > len(items) {
 			return fleet.Errorf(fleet.Invalid, "invalid relay order: the subtree of target %d is out of bounds", i)
 		}
 		ends = append(ends, end)
@@ -131,7 +145,8 @@ type CarrySaid struct {
 
 // Size estimates the encoded size in bytes.
 func (s *CarrySaid) Size() int {
-	return 64 + len(s.Receipt) + len(s.Result) + len(s.Detail) + len(s.Reason)
+	const overhead = 64 // field names, lengths and numbers
+	return overhead + len(s.Receipt) + len(s.Result) + len(s.Detail) + len(s.Reason)
 }
 
 // CarryUp is one message from child to parent. The first accepts the order; after that the
@@ -206,6 +221,7 @@ func OpenCarry(ctx context.Context, c *Client, to Target, order *CarryOrder) (*C
 		return nil, fleet.Errorf(fleet.TooLarge, "relay order has %d bytes, expected at most %d", len(frame)-frameHeader, maxCarryOrder)
 	}
 
+	// The stream is one HTTP/2 request. Its body is the order, and then whatever Send writes to the pipe.
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
 	first := &orderReader{frame: frame, more: r}
@@ -283,8 +299,8 @@ func HandleCarry(s *Server, f CarryHandler) {
 		answer := w.(*answerWriter)
 		control := http.NewResponseController(answer.w)
 
-		// Set deadlines only when the parent is late, because each call goes through the connection's
-		// single serve loop.
+		// Setting a deadline goes through the HTTP/2 connection's single serve loop, which is too costly
+		// for every message. A timer instead sets an expired deadline only if the parent is late.
 		stopOrderTimer := afterFunc(orderTime, func() { _ = control.SetReadDeadline(time.Now()) })
 		order := new(CarryOrder)
 		err := recvFrame(body, maxCarryOrder, order)
