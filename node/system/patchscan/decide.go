@@ -1,8 +1,8 @@
 package patchscan
 
 // This file compares a host's packages with a patch baseline. Each available version of a package
-// is an offer. The baseline gives each offer a verdict (approve), and the best-ranked offer
-// determines the package's state in the report (choose).
+// is an offer. The baseline gives each offer a verdict (evaluateOffer), and the best-ranked offer
+// determines the package's state in the report (selectOffer).
 //
 // Two things can take the baseline's place in selecting what is installed: an override list of
 // patches (only), and reference hosts whose versions this host should match (like).
@@ -108,6 +108,8 @@ func (f *Found) evaluateOffer(b *definition.Baseline, p *patchspec.Package, o *o
 		return verdict{offer: o, level: cmp.Or(b.Level, "UNSPECIFIED")}
 	}
 
+	// Rules select fixes, not versions. The offer's grounds are the fixes for which it can be
+	// approved, so try each of them against each rule.
 	var level string
 	var due time.Time
 	reason := patchspec.UnapprovedReason
@@ -121,9 +123,9 @@ func (f *Found) evaluateOffer(b *definition.Baseline, p *patchspec.Package, o *o
 				continue
 			}
 
-			from := fix.Released.AddDate(0, 0, rule.AfterDays)
-			if rule.AfterDays > 0 && now.Before(from) {
-				due = earlier(due, from)
+			approvedFrom := fix.Released.AddDate(0, 0, rule.AfterDays)
+			if rule.AfterDays > 0 && now.Before(approvedFrom) {
+				due = earlier(due, approvedFrom)
 				reason = patchspec.ApprovedFromPrefix + due.Format(time.DateOnly) + " on"
 				continue
 			}
@@ -167,9 +169,10 @@ func (f *Found) Decide(r *patchspec.Report, b *definition.Baseline, only []strin
 	r.Pending = 0
 	r.Security = patchspec.Withheld{}
 
+	// A rule's waiting period starts at a version's release or, if that date is not published, when
+	// the host first saw it. Each lookup also adds the version to offered, which replaces seen below.
 	offered := FirstSeen{}
 	for _, p := range f.Newest() {
-		// firstSeen also records the version as still offered.
 		firstSeen := func(version string) time.Time {
 			key := p.ID() + " " + version
 			offered[key] = cmp.Or(seen[key], now)
@@ -294,6 +297,7 @@ func selectOffer(patch *patchspec.Patch, p *patchspec.Package, all []verdict, on
 		return
 	}
 
+	// The package is as urgent as the most urgent of its approved offers, whichever is installed.
 	patch.State = patchspec.Missing
 	patch.Level = "UNSPECIFIED"
 	for _, v := range all {

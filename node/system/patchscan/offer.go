@@ -3,6 +3,10 @@ package patchscan
 // This file joins a package's available updates with the published fixes. A baseline's rules select
 // fixes (for example, security fixes that are a week old), but a host installs versions. So each
 // version becomes an offer, which lists the fixes on whose grounds a rule can approve it.
+//
+// For example, suppose that version 1.1 fixed a CVE on May 1, and that a mirror now has only 1.2 and
+// 1.3. Both contain the fix. A rule's waiting period for 1.2 counts from May 1, because 1.2 stands in
+// for 1.1. For 1.3, it counts from that version's own date.
 
 import (
 	"cmp"
@@ -82,6 +86,7 @@ func (f *Found) offers(p *patchspec.Package, firstSeen func(version string) time
 		}
 	}
 
+	// Add a placeholder for each fix that no update contains, so that it is still reported.
 	fixes := f.missingFixes(p)
 	for _, fix := range fixes {
 		providesFix := func(o *offer) bool { return f.containsFix(&o.Update, &fix) }
@@ -111,15 +116,19 @@ func (f *Found) attachFixes(all []*offer, fixes []Fix, firstSeen func(version st
 	// Go from old to new, so that the first offer found with a fix is the oldest one.
 	oldestWithFix := make([]*offer, len(fixes))
 	for _, o := range slices.Backward(all) {
+		// The date of a version is that of its own fix, if published, or else when it was first seen.
 		date := firstSeen(o.Version)
 		ownFix := slices.IndexFunc(fixes, func(fix Fix) bool { return fix.Name == o.Name && fix.Version == o.Version })
 		if ownFix >= 0 {
 			date = cmp.Or(fixes[ownFix].Released, date)
-		} else if o.Hold != patchspec.UnavailableReason {
-			// A version without a fix of its own can be approved as a plain update.
-			o.grounds = []Fix{{Classification: f.Plain, Released: date}}
 		}
-		o.sum = Fix{Classification: f.Plain, Released: date}
+
+		// A version without a fix of its own can be approved as a plain update.
+		plainUpdate := Fix{Classification: f.Plain, Released: date}
+		if ownFix < 0 && o.Hold != patchspec.UnavailableReason {
+			o.grounds = []Fix{plainUpdate}
+		}
+		o.sum = plainUpdate
 
 		for i, fix := range slices.Backward(fixes) {
 			if !f.containsFix(&o.Update, &fix) {
@@ -127,24 +136,30 @@ func (f *Found) attachFixes(all []*offer, fixes []Fix, firstSeen func(version st
 			}
 			o.sum.add(&fix)
 
-			// The offer gets its own copy of the fix, dated from when its approval delay starts.
 			switch oldest := oldestWithFix[i]; {
 			case oldest == nil:
 				oldestWithFix[i] = o
-				if fix.Classification == patchspec.SecurityClass {
-					o.secures = true
-				}
-				if fix.Released.IsZero() {
-					fix.Released = firstSeen(fix.Version)
-				}
+				o.introduceFix(fix, firstSeen)
 			case o.sharesSource(oldest):
-				fix.Released = date
+				inherited := fix
+				inherited.Released = date
+				o.grounds = append(o.grounds, inherited)
 			default:
-				continue // another repository: the offer has the fix, but is not approved for it
+				// The offer is from another repository. It has the fix, but is not approved for it.
 			}
-			o.grounds = append(o.grounds, fix)
 		}
 	}
+}
+
+// introduceFix adds a fix to the grounds of the oldest offer that contains it, with the fix's own date.
+func (o *offer) introduceFix(fix Fix, firstSeen func(version string) time.Time) {
+	if fix.Classification == patchspec.SecurityClass {
+		o.secures = true
+	}
+	if fix.Released.IsZero() {
+		fix.Released = firstSeen(fix.Version)
+	}
+	o.grounds = append(o.grounds, fix)
 }
 
 // sharesSource reports whether one repository provides both offers.

@@ -1,8 +1,11 @@
 package pkgexport
 
-// This file adds packages and indexes to the snapshot that an export produces. Files are
-// identified by digest. Each is recorded in the snapshot's list of entries, but its content is
-// saved only if x.Has reports that it is not available yet.
+// An export downloads packages for a fleet that cannot reach their repositories. It runs this
+// machine's package manager as an "imitation" of that fleet's hosts, and produces a snapshot.
+//
+// This file adds packages and indexes to the snapshot. Files are identified by digest. Each is
+// recorded in the snapshot's list of entries, but its content is saved only if x.Has reports that
+// it is not available yet.
 
 import (
 	"cmp"
@@ -38,21 +41,33 @@ type downloads struct {
 	failed map[patchspec.Target]error      // the error of the last download that included a version
 }
 
+// packagesOfReceiver returns the packages that the receiving fleet has, as versions and as files.
+func (x *Export) packagesOfReceiver() (versions map[patchspec.Target]bool, files map[fileset.File]bool) {
+	versions = map[patchspec.Target]bool{}
+	files = map[fileset.File]bool{}
+	for _, held := range x.Request.Have {
+		for _, e := range held.Files {
+			t, err := patchspec.ParseTarget(strings.TrimPrefix(e.Name, exportspec.PackagePrefix))
+			if err != nil {
+				continue // not a package
+			}
+			versions[t] = true
+			files[e.File] = true
+		}
+	}
+	return versions, files
+}
+
 // planDownloads records the versions whose files are already available, and returns what is left
 // to download. It also records the packages that the receiving fleet has and the indexes still
 // list, for hosts that the request does not describe.
 func (x *Export) planDownloads(ctx context.Context, im imitation, wanted, optional map[patchspec.Target]bool) (*downloads, error) {
+	heldVersions, heldFiles := x.packagesOfReceiver()
 	all := maps.Clone(optional)
 	maps.Copy(all, wanted)
-	held := map[fileset.File]bool{}
-	for _, h := range x.Request.Have {
-		for _, e := range h.Files {
-			if t, err := patchspec.ParseTarget(strings.TrimPrefix(e.Name, exportspec.PackagePrefix)); err == nil {
-				held[e.File] = true
-				all[t] = true
-			}
-		}
-	}
+	maps.Copy(all, heldVersions)
+
+	// If only some repositories are unusable, continue with the locations from the others.
 	locations, err := im.Locate(ctx, all)
 	if leftOut, ok := errors.AsType[*pkgmanager.LeftOutError](err); ok {
 		x.noteIncomplete("%v", leftOut)
@@ -73,7 +88,7 @@ func (x *Export) planDownloads(ctx context.Context, im imitation, wanted, option
 		switch {
 		case needed && !x.isAvailable(l.File):
 			d.absent[l.Target] = l.File.Size
-		case needed, held[l.File]: // no download is necessary
+		case needed, heldFiles[l.File]: // no download is necessary
 			if err := x.recordPackage(l); err != nil {
 				return nil, err
 			}
@@ -245,7 +260,8 @@ func (x *Export) addIndex(name, path string, compress bool) error {
 
 	e := fileset.Entry{Name: exportspec.IndexPrefix + fileset.IndexKey(name), File: plain}
 
-	// Reuse a compressed copy that the receiving fleet already has.
+	// Reuse a compressed copy that the receiving fleet already has. In the entry of such a copy, File
+	// identifies the compressed bytes, and Plain the original ones.
 	for _, held := range x.Request.Have {
 		i := slices.IndexFunc(held.Files, func(h fileset.Entry) bool { return h.Plain != nil && *h.Plain == plain })
 		if i >= 0 && x.Has(held.Files[i].File) {

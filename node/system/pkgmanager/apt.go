@@ -144,8 +144,11 @@ func (a *apt) policies(ctx context.Context, packages []patchspec.Package, option
 	return answers[:len(packages)], nil
 }
 
-// markDeferred marks the phased versions that apt-get upgrade would keep back. They remain
-// candidates unless Phase-Policy is set, which lowers their priority to 1.
+// markDeferred marks the phased versions in answers that apt-get upgrade would keep back.
+//
+// Ubuntu releases some updates in phases, to a growing share of hosts. By default, "apt-cache policy"
+// shows that a version is phased, but not whether it has reached this host. So ask again with
+// Phase-Policy, which lowers the priority of the versions that have not.
 func (a *apt) markDeferred(ctx context.Context, packages []patchspec.Package, answers []policy) error {
 	hasPhased := func(p policy) bool {
 		return slices.ContainsFunc(p.versions, func(v policyVersion) bool { return v.phased })
@@ -158,17 +161,23 @@ func (a *apt) markDeferred(ctx context.Context, packages []patchspec.Package, an
 	if err != nil {
 		return err
 	}
+
+	const deferredPriority = 1
 	for i, p := range phasing {
 		for j := range answers[i].versions {
 			v := &answers[i].versions[j]
-			lowered := func(other policyVersion) bool { return other.version == v.version && other.priority == 1 }
+			lowered := func(other policyVersion) bool {
+				return other.version == v.version && other.priority == deferredPriority
+			}
 			v.deferred = v.phased && slices.ContainsFunc(p.versions, lowered)
 		}
 	}
 	return nil
 }
 
-// parseDpkg reads the installed packages.
+// parseDpkg reads the installed packages from tab-separated lines such as:
+//
+//	ii 	curl	amd64	7.88-1	web	optional
 func parseDpkg(out string) (all []patchspec.Package, err error) {
 	for line := range strings.Lines(out) {
 		columns := strings.Split(strings.TrimSuffix(line, "\n"), "\t") // see dpkgFormat

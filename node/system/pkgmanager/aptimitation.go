@@ -115,7 +115,8 @@ func (im *AptImitation) Become(packages []string) (Manager, error) {
 	return im.apt, pkgtool.RemoveIfExists(im.Path("/cache/pkgcache.bin"))
 }
 
-// Closure returns what installing some versions and some named packages would install.
+// Closure returns the steps, including dependencies, that install the named packages or, if there
+// are no names, the versions.
 func (im *AptImitation) Closure(
 	ctx context.Context, _ []patchspec.Package, versions []patchspec.Target, names []patchspec.Named,
 ) ([]patchspec.Step, error) {
@@ -123,10 +124,13 @@ func (im *AptImitation) Closure(
 		return im.Resolve(ctx, InstallRequest{Install: versions, Remove: true})
 	}
 
+	// Resolve takes only exact versions. For names, do the dry run of the fleet:package action, in
+	// which apt chooses the versions.
 	e := &Ensurer{Tools: im.Tools, m: im.apt, apt: im.apt}
 	tx := &transaction{Ensurer: e, action: patchspec.Add, removes: true}
 	for _, n := range names {
-		specs, err := tx.aptPackageSpecs(ctx, patchspec.Named{Name: strings.ToLower(n.Name), Version: n.Version}, nil)
+		lowerCase := patchspec.Named{Name: strings.ToLower(n.Name), Version: n.Version}
+		specs, err := tx.aptPackageSpecs(ctx, lowerCase, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -148,7 +152,8 @@ func (im *AptImitation) Locate(ctx context.Context, wanted map[patchspec.Target]
 
 // Download stores the files of some versions in dir.
 func (im *AptImitation) Download(ctx context.Context, versions []patchspec.Target, dir string) error {
-	if _, err := im.Become(nil); err != nil { // an installed build of a version would hide the repository's
+	// Start with no installed packages: an installed build of a version would hide the repository's.
+	if _, err := im.Become(nil); err != nil {
 		return err
 	}
 
@@ -187,6 +192,8 @@ func (all *ImitatedLists) Files(l exportspec.AptList, url string) (map[string]st
 		return nil, false
 	}
 
+	// apt names its files after their URL, and this machine may use another mirror than the hosts. The
+	// names of a list and its Release files share a prefix, such as "host_dists_stable_".
 	local := all.targets[i]
 	onHost := aptTarget{"Filename": l.Name, "MetaKey": local["MetaKey"]}
 	paths := map[string]string{l.Name: local["Filename"]}

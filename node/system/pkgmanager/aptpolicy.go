@@ -108,9 +108,12 @@ func (p *policy) excludesUpdates(f *patchscan.Found, installed *patchspec.Packag
 	return excluded
 }
 
-// addUpdatesAndFixes adds the updates and fixes of a package. Versions that apt would not take are
-// listed as pinned, except those of lists that the host uses only on request, such as
-// backports. Like apt-get upgrade, it leaves out a deferred version unless that has a security fix.
+// addUpdatesAndFixes sorts the versions of a package into f:
+//
+//   - f.Fixes gets those that are in a security list.
+//   - f.Updates gets the newer ones that the host should have, even if a pin holds them back.
+//   - f.OnRequest gets the newer ones that apt-get upgrade ignores by design: backports, for example,
+//     and deferred versions without a security fix.
 //
 // It also records the package in each list that has it, which addSources needs.
 func (p *policy) addUpdatesAndFixes(f *patchscan.Found, installed *patchspec.Package, lists map[string]*aptList) {
@@ -127,21 +130,8 @@ func (p *policy) addUpdatesAndFixes(f *patchscan.Found, installed *patchspec.Pac
 			u.Hold = patchspec.PinnedReason
 		}
 
-		var securityList *aptList // the first one that has this version
-		for _, name := range v.lists {
-			list := lists[name]
-			if list == nil {
-				continue // not a repository, such as dpkg's status file
-			}
-			u.Sources = append(u.Sources, &list.Source)
-			list.packages[id] = true
-
-			// The security suite of another release counts only if apt would install from it.
-			applies := !list.foreign || !pinned
-			if list.security && applies {
-				securityList = cmp.Or(securityList, list)
-			}
-		}
+		var securityList *aptList
+		u.Sources, securityList = v.registerInLists(id, lists, pinned)
 		isSecurityFix := securityList != nil
 		if isSecurityFix {
 			f.Fixes[id] = append(f.Fixes[id], patchscan.Fix{
@@ -177,6 +167,26 @@ func (p *policy) addUpdatesAndFixes(f *patchscan.Found, installed *patchspec.Pac
 			f.OnRequest = append(f.OnRequest, u)
 		}
 	}
+}
+
+// registerInLists records the package id in each repository list that has this version. It returns
+// those lists as sources, and the first one that makes the version a security fix, or nil.
+func (v policyVersion) registerInLists(id string, lists map[string]*aptList, pinned bool) (sources []*patchscan.Source, security *aptList) {
+	for _, name := range v.lists {
+		list := lists[name]
+		if list == nil {
+			continue // not a repository, such as dpkg's status file
+		}
+		sources = append(sources, &list.Source)
+		list.packages[id] = true
+
+		// The security suite of another release counts only if apt would install from it.
+		applies := !list.foreign || !pinned
+		if list.security && applies {
+			security = cmp.Or(security, list)
+		}
+	}
+	return sources, security
 }
 
 // inRegularList reports whether v is fully released in a list from which apt normally upgrades the package.

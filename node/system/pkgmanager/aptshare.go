@@ -34,6 +34,9 @@ import (
 //     checks the signatures with the host's keys.
 //  4. The lists that apt accepts are linked into dir/lists under their original names, so that
 //     pins and filters apply as usual.
+//
+// The "view" is the apt that reads dir/lists. If s.Snapshot is set, the files come from a frozen copy
+// of the repositories instead of a peer, and are verified in the same way.
 type aptSharer struct {
 	*apt
 	dir string
@@ -81,7 +84,13 @@ func (s *aptSharer) addOptions(options ...string) {
 	}
 }
 
-// aptTarget is a stanza of "apt-get indextargets".
+// aptTarget is a stanza of "apt-get indextargets", which describes one index file that apt downloads:
+//
+//	Created-By: Packages
+//	MetaKey: main/binary-amd64/Packages
+//	Repo-URI: http://host/
+//	Filename: /var/lib/apt/lists/host_dists_stable_main_binary-amd64_Packages
+//	Sourcesentry: /etc/apt/sources.list:1
 type aptTarget map[string]string
 
 // prefix is the path of the target's Release files, without their names. For the Filename
@@ -130,7 +139,7 @@ Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; 
 	return lists, os.WriteFile(s.dir+"/apt.conf", []byte(config), 0o644)
 }
 
-// update runs "apt-get update" with the apt.conf that an earlier call of targets wrote.
+// update runs "apt-get update" with the apt.conf that configureAndListTargets wrote.
 func (s *aptSharer) update(ctx context.Context) error {
 	s.addOptions("-c", s.dir+"/apt.conf")
 	return s.UpdateLists(ctx)
@@ -238,6 +247,8 @@ const (
 // verify has apt verify a peer's index files, and calls keep for each accepted file with its
 // name in the host's lists directory.
 func (s *aptSharer) verify(ctx context.Context, get IndexGetter, age indexAge, keep func(name, path string) error) error {
+	// Each list is known by two targets: the host's own, which has the name to keep it under, and the
+	// verifier's copy, which has the paths that its apt reads and writes.
 	own, err := s.configureAndListTargets(ctx)
 	if err != nil {
 		return err
@@ -263,6 +274,7 @@ func (s *aptSharer) verify(ctx context.Context, get IndexGetter, age indexAge, k
 		return errors.Join(failures, err)
 	}
 
+	// apt moves a file to its final path only after verifying it.
 	for name, path := range paths {
 		if _, err := os.Stat(path); err == nil {
 			failures = errors.Join(failures, keep(name, path))
@@ -365,6 +377,8 @@ func (s *aptSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[str
 		}
 		return pkgtool.Link(path, s.dir+"/lists/"+name)
 	})
+
+	// One bad list must not make a whole snapshot useless, so retry with the lists that do verify.
 	if err != nil && s.Snapshot != nil {
 		return nil, s.importUsableLists(ctx, get, err)
 	}
@@ -374,8 +388,16 @@ func (s *aptSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[str
 // releaseFields returns the fields in the signed part of a Release file.
 func releaseFields(text string) map[string]string { return pkgtool.ParseFields(signedText(text)) }
 
-// signedText returns the signed part of a Release file. Anyone can add more lines as headers of the
-// signature's armor.
+// signedText returns the signed part of a Release file. An InRelease file looks like this:
+//
+//	-----BEGIN PGP SIGNED MESSAGE-----
+//	Hash: SHA512
+//
+//	Date: Sat, 10 Jun 2023 08:53:33 UTC
+//	-----BEGIN PGP SIGNATURE-----
+//
+// Both BEGIN lines can be followed by headers, such as Hash. They look like fields but are not
+// signed, so a peer could add a forged Date to them.
 func signedText(text string) string {
 	text, _, _ = strings.Cut(text, "\n-----BEGIN PGP SIGNATURE")
 
@@ -399,6 +421,8 @@ func releaseDate(text string) time.Time {
 	return date
 }
 
+// ImportOld makes versions installable that the repositories no longer list. It verifies earlier
+// indexes, and appends the stanzas of the wanted versions to aptOld.
 func (s *aptSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[patchspec.Target]bool) error {
 	list := pkgtool.ReadSmall(s.dir + aptOld)
 	err := s.verify(ctx, get, oldIndexes, func(name, path string) error {

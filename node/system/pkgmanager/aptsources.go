@@ -32,7 +32,8 @@ func (a *apt) config(ctx context.Context, key string) (string, error) {
 	return strings.Trim(quoted, "'"), err
 }
 
-// addSources adds the host's package lists to f, once their packages are known.
+// addSources adds the host's package lists to f, once their packages are known. It also reports
+// lists that have expired or are outdated, because they would make the host look fully patched.
 func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList) error {
 	checkValidUntil, err := a.config(ctx, "Acquire::Check-Valid-Until/b")
 	if err != nil {
@@ -42,8 +43,9 @@ func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList
 		return nil
 	}
 
-	// If the distribution's security suite is configured, updates from other suites can be
-	// classified as non-security. Assume that the largest list is the distribution's.
+	// apt has no advisories: an update is a security fix if it is in a suite such as
+	// bookworm-security. So the other updates are known to be non-security only if the host has the
+	// distribution's security suite. Assume that the largest list is the distribution's.
 	distribution := slices.MaxFunc(all, func(a, b *aptList) int { return len(a.packages) - len(b.packages) })
 	hasSecuritySuite := slices.ContainsFunc(all, distribution.securedBy)
 
@@ -166,6 +168,7 @@ func parseLists(out, codename string) (all []*aptList) {
 		}
 		uri, component := words[0], words[1]
 
+		// A baseline can select the list by any of its Names. Messages use the first one.
 		l := &aptList{
 			Source:      patchscan.Source{Origin: v["Origin"], Names: []string{component, v["Release"], uri}},
 			description: strings.Join(words, " "),
@@ -173,7 +176,7 @@ func parseLists(out, codename string) (all []*aptList) {
 			suite:       v["Release"],
 			packages:    map[string]bool{},
 		}
-		if v["Component"] == "" { // a flat repository is just "./"
+		if v["Component"] == "" { // a flat repository's first name would be just "./"
 			l.Names = slices.Insert(l.Names, 0, uri)
 		}
 

@@ -26,6 +26,9 @@ import (
 //	repos/ID-fleet-old-N   earlier metadata with a wanted version, as an additional repository
 //
 // Metadata is often unsigned, so it is untrusted input here, and package signatures are always checked.
+//
+// The "view" is the dnf that reads these copies. If s.Snapshot is set, they come from a frozen copy of
+// the repositories instead of a peer.
 type dnfSharer struct {
 	*dnf
 	manager      *rpm
@@ -46,18 +49,9 @@ func (s *dnfSharer) View() Manager {
 // rebuildOptions sets dnf's options from the directories in s.dir/repos. Call it again after
 // adding or removing one.
 func (s *dnfSharer) rebuildOptions() {
-	// Disable the repositories that the snapshot leaves out.
-	config := pkgtool.ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
+	// Disable the repositories that the snapshot omits, and those that failed verification.
 	var options []string
-	for sectionAndKey := range config {
-		id := sectionAndKey[0] // repeats for each setting of a repository
-		repo := exportspec.RPMRepository{Settings: pkgtool.Section(config, id, exportspec.RPMURLKeys)}
-		option := "--setopt=" + id + ".enabled=0"
-		if s.Snapshot.Skips(id, exportspec.WithoutUser(repo.URL())) && !slices.Contains(options, option) {
-			options = append(options, option)
-		}
-	}
-	for _, id := range s.leftOutIDs() {
+	for _, id := range slices.Concat(s.idsSkippedBySnapshot(), s.leftOutIDs()) {
 		options = append(options, "--setopt="+id+".enabled=0")
 	}
 
@@ -82,6 +76,19 @@ func (s *dnfSharer) rebuildOptions() {
 
 	s.Options = map[string][]string{"dnf": options, "dnf5": options}
 	s.ids = nil // the options change which repositories are enabled
+}
+
+// idsSkippedBySnapshot returns the host's repositories that the snapshot deliberately omits.
+func (s *dnfSharer) idsSkippedBySnapshot() (ids []string) {
+	config := pkgtool.ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
+	for sectionAndKey := range config {
+		id := sectionAndKey[0] // repeats for each setting of a repository
+		repo := exportspec.RPMRepository{Settings: pkgtool.Section(config, id, exportspec.RPMURLKeys)}
+		if s.Snapshot.Skips(id, exportspec.WithoutUser(repo.URL())) && !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 func (s *dnfSharer) ViewTools() *pkgtool.Tools { return s.Tools }
@@ -109,6 +116,7 @@ func (s *dnfSharer) inheritedSettings(id string) (settings []string) {
 const defaultReposDirs = "/etc/yum.repos.d /etc/yum/repos.d /etc/distro.repos.d /usr/share/dnf5/repos.d"
 
 // allSections reads dnf.conf, which can define repositories too, and the files in its reposdir.
+// It returns the settings by section and key.
 func (s *dnfSharer) allSections() map[[2]string]string {
 	main := pkgtool.ReadSections(s.Path("/etc/dnf/dnf.conf"))
 	dirs := exportspec.SplitURLs(cmp.Or(main[[2]string{"main", "reposdir"}], defaultReposDirs))
@@ -264,7 +272,7 @@ func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date tim
 }
 
 func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
-	// This also drops the repositories of the previous import from dnf's options.
+	// Start with no repository left out. This rebuilds dnf's options, which drops those of the previous import.
 	if err := s.setLeftOut(nil); err != nil {
 		return nil, err
 	}
@@ -275,6 +283,7 @@ func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[str
 
 	dates, err := s.importAllRepos(ctx, get, names)
 	if err != nil && s.Snapshot != nil {
+		// One bad repository must not make a whole snapshot useless, so retry with each one alone.
 		return nil, s.importUsableRepos(ctx, get, names)
 	}
 	return dates, err
@@ -296,6 +305,8 @@ func (s *dnfSharer) importAllRepos(ctx context.Context, get IndexGetter, names m
 	return dates, s.verify(ctx)
 }
 
+// ImportOld makes versions installable that the repositories no longer list, by adding earlier
+// metadata as further repositories. A failure in one repository does not stop the others.
 func (s *dnfSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[patchspec.Target]bool) error {
 	names, err := s.names(ctx)
 	if err != nil {

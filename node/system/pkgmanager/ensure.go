@@ -96,6 +96,7 @@ func Differences(ctx context.Context, t *pkgtool.Tools, goal Goal) ([]string, er
 // Query lists at least the named packages. Listing all is slow with rpm.
 func (e *Ensurer) Query(ctx context.Context) ([]patchspec.Package, error) {
 	if e.apt != nil {
+		// matchesName needs the native architecture, which is that of dpkg's own package.
 		packages, err := e.m.Installed(ctx)
 		if i := slices.IndexFunc(packages, func(p patchspec.Package) bool { return p.Name == "dpkg" }); i >= 0 {
 			e.native = packages[i].Arch
@@ -123,7 +124,8 @@ func (e *Ensurer) Query(ctx context.Context) ([]patchspec.Package, error) {
 
 var rpmNotInstalled = lazyregexp.New(`(?m)^package \S+ is not installed\n`)
 
-// matchesName reports whether n names a package, in any version.
+// matchesName reports whether n names a package, in any version. A name can include an
+// architecture, as in "curl.x86_64" for rpm and "curl:amd64" for apt.
 func (e *Ensurer) matchesName(n patchspec.Named, t patchspec.Target) bool {
 	if e.apt == nil {
 		return n.Name == t.Name || n.Name == t.ID()
@@ -142,7 +144,7 @@ func (e *Ensurer) matchesName(n patchspec.Named, t patchspec.Target) bool {
 	return false
 }
 
-// satisfies also compares the version. An rpm's epoch and release are optional.
+// satisfies is like matchesName, but also compares the version if n has one.
 func (e *Ensurer) satisfies(n patchspec.Named, t patchspec.Target) bool {
 	switch {
 	case !e.matchesName(n, t):
@@ -151,11 +153,17 @@ func (e *Ensurer) satisfies(n patchspec.Named, t patchspec.Target) bool {
 		return true
 	case e.apt != nil:
 		return pkgversion.Deb(n.Version, t.Version) == 0
-	case !strings.Contains(n.Version, ":"):
-		t.Version = patchspec.WithoutEpoch(t.Version)
 	}
+
+	// An rpm's version is [EPOCH:]VERSION-RELEASE, and n may omit both the epoch and the release.
+	have := t.Version
+	if !strings.Contains(n.Version, ":") {
+		have = patchspec.WithoutEpoch(have)
+	}
+	want := strings.TrimPrefix(n.Version, "0:") // a Target omits the epoch 0
+
 	// With the dashes, 1.2 matches 1.2-3 but not 1.20-3.
-	return strings.HasPrefix(t.Version+"-", strings.TrimPrefix(n.Version, "0:")+"-")
+	return strings.HasPrefix(have+"-", want+"-")
 }
 
 func (e *Ensurer) matching(n patchspec.Named, packages []patchspec.Package) (all []patchspec.Package) {
@@ -170,28 +178,40 @@ func (e *Ensurer) matching(n patchspec.Named, packages []patchspec.Package) (all
 // Unmet returns the packages that are not in the desired state, and what each needs.
 func (e *Ensurer) Unmet(packages []patchspec.Package) (unmet []patchspec.Named, texts []string) {
 	for _, n := range e.Packages {
-		var text string
-		have := e.matching(n, packages)
-		i := slices.IndexFunc(have, func(p patchspec.Package) bool { return e.satisfies(n, p.Target) })
-		installed := i >= 0
-		switch {
-		case e.State == patchspec.Absent && !installed:
-			continue
-		case e.State == patchspec.Absent:
-			text = fmt.Sprintf("remove %s %s", have[i].ID(), have[i].Version)
-		case installed && have[i].Broken == "":
-			continue
-		case installed:
-			text = fmt.Sprintf("configure %s %s", have[i].ID(), have[i].Version)
-		case len(have) > 0:
-			text = patchspec.NewStep(have[0].ID(), have[0].Version, n.Version, e.compare).String()
-		default:
-			text = strings.TrimSpace("install " + n.Name + " " + n.Version)
+		if text, needed := e.neededChange(n, packages); needed {
+			unmet = append(unmet, n)
+			texts = append(texts, text)
 		}
-		unmet = append(unmet, n)
-		texts = append(texts, text)
 	}
 	return unmet, texts
+}
+
+// neededChange describes what would bring one named package to the desired state.
+func (e *Ensurer) neededChange(n patchspec.Named, packages []patchspec.Package) (text string, needed bool) {
+	have := e.matching(n, packages)
+	for _, p := range have {
+		if !e.satisfies(n, p.Target) {
+			continue
+		}
+		switch {
+		case e.State == patchspec.Absent:
+			return fmt.Sprintf("remove %s %s", p.ID(), p.Version), true
+		case p.Broken != "":
+			return fmt.Sprintf("configure %s %s", p.ID(), p.Version), true
+		default:
+			return "", false
+		}
+	}
+
+	// The named version is not installed.
+	switch {
+	case e.State == patchspec.Absent:
+		return "", false
+	case len(have) > 0: // an upgrade or downgrade
+		return patchspec.NewStep(have[0].ID(), have[0].Version, n.Version, e.compare).String(), true
+	default:
+		return strings.TrimSpace("install " + n.Name + " " + n.Version), true
+	}
 }
 
 func (e *Ensurer) compare(a, b string) int {
@@ -203,14 +223,15 @@ func (e *Ensurer) compare(a, b string) int {
 
 // Upgrade upgrades those of the named packages that are among packages.
 func (e *Ensurer) Upgrade(ctx context.Context, packages []patchspec.Package) (changes []string, err error) {
-	installed := slices.DeleteFunc(slices.Clone(e.Packages), func(n patchspec.Named) bool { return len(e.matching(n, packages)) == 0 })
-	if e.apt == nil && len(installed) > 0 {
-		installed, err = e.outdated(ctx, installed)
+	notInstalled := func(n patchspec.Named) bool { return len(e.matching(n, packages)) == 0 }
+	names := slices.DeleteFunc(slices.Clone(e.Packages), notInstalled)
+	if e.apt == nil && len(names) > 0 {
+		names, err = e.outdated(ctx, names)
 		if err != nil {
 			return nil, err
 		}
 	}
-	return e.Change(ctx, patchspec.Upgrade, installed)
+	return e.Change(ctx, patchspec.Upgrade, names)
 }
 
 // outdated returns the named rpm packages that have an update. It fails if the update is held,
@@ -225,15 +246,21 @@ func (e *Ensurer) outdated(ctx context.Context, names []patchspec.Named) (outdat
 	}
 
 	for _, n := range names {
-		holds := map[string]bool{}
+		var hasInstallable, hasHeld bool
 		for _, p := range e.matching(n, f.Packages) {
 			for _, u := range f.Updates[p.ID()] {
-				holds[u.Hold] = true
+				switch u.Hold {
+				case "":
+					hasInstallable = true
+				case patchspec.HeldReason:
+					hasHeld = true
+				}
 			}
 		}
-		if holds[""] { // at least one update is installable
+
+		if hasInstallable {
 			outdated = append(outdated, n)
-		} else if holds[patchspec.HeldReason] {
+		} else if hasHeld {
 			return nil, fmt.Errorf("cannot upgrade %s: the package is held, locked or excluded on this host", n)
 		}
 	}

@@ -110,9 +110,10 @@ func (tx *transaction) checkPlanned(ctx context.Context, n patchspec.Named, step
 // providersHint returns a hint that names the packages to which an rpm manager resolved a name.
 func (tx *transaction) providersHint(ctx context.Context, n patchspec.Named, steps []patchspec.Step) string {
 	out, err := tx.Read(ctx, "rpm", "-q", "--qf", `%{NAME}\n`, "--whatprovides", "--", n.Name)
-	names := strings.Fields(out)
-	if err != nil { // no installed package provides the name, so list those of the plan
-		names = nil
+	var names []string
+	if err == nil {
+		names = strings.Fields(out)
+	} else { // no installed package provides the name, so list those of the plan
 		for _, s := range steps {
 			names = append(names, s.Target().Name)
 		}
@@ -145,11 +146,13 @@ func (tx *transaction) checkSteps(steps []patchspec.Step) error {
 			return patchspec.ErrOwnPackage
 		}
 
+		// The step is a removal. It is either requested, or a side effect of a conflict or dependency,
+		// or part of an upgrade. Only the last kind has a reason, such as "replaced by NAME".
 		named := slices.ContainsFunc(tx.Packages, func(n patchspec.Named) bool { return tx.matchesName(n, t) })
 		if named && tx.action == patchspec.Remove {
 			continue
 		}
-		if s.Reason == "" { // only a removal that an upgrade causes has one, such as "replaced by NAME"
+		if s.Reason == "" {
 			unrequested = append(unrequested, t.Name)
 			continue
 		}
@@ -350,20 +353,21 @@ func (tx *transaction) aptCommand(m mode) []string {
 	return slices.Concat(args, []string{verb, "--"}, tx.specs)
 }
 
+// simulate does a dry run, and returns the steps that the package manager proposes.
 func (tx *transaction) simulate(ctx context.Context) ([]patchspec.Step, error) {
 	if z, ok := tx.frontend().(*zypper); ok {
 		return tx.simulateZypper(ctx, z)
 	}
 
 	out, stderr, err := tx.ReadBoth(ctx, tx.command(dryRun)...)
-	// With --assumeno, dnf and yum print the transaction and then fail.
-	aborted := strings.Contains(stderr, "Operation aborted") || strings.Contains(out, "Exiting on user command")
-	declined := aborted && pkgtool.ExitedWith(err, 1)
 	if err != nil {
 		if dependencies := unmetDependencies(out, err); dependencies != "" {
 			return nil, fmt.Errorf("unmet dependencies: %s", dependencies)
 		}
-		if !declined {
+
+		// With --assumeno, dnf and yum print the transaction and then fail. That is a successful dry run.
+		declined := strings.Contains(stderr, "Operation aborted") || strings.Contains(out, "Exiting on user command")
+		if !declined || !pkgtool.ExitedWith(err, 1) {
 			return nil, err
 		}
 	}
@@ -420,13 +424,10 @@ func (tx *transaction) commit(ctx context.Context, plan []patchspec.Step) error 
 		tx.removes = false
 	}
 
-	repair := tx.m.RepairDatabase
-	if tx.via != nil {
-		repair = tx.via.RepairDatabase
-		if len(plan) > 0 {
-			if err := tx.via.Obtain(ctx, plan, noDowngrade); err != nil {
-				return err
-			}
+	// An empty plan means that only a repair is needed, which gets its own packages.
+	if tx.via != nil && len(plan) > 0 {
+		if err := tx.via.Obtain(ctx, plan, noDowngrade); err != nil {
+			return err
 		}
 	}
 	if tx.action != patchspec.Remove && len(plan) > 0 {
@@ -441,7 +442,7 @@ func (tx *transaction) commit(ctx context.Context, plan []patchspec.Step) error 
 	}
 	ctx = context.WithoutCancel(ctx)
 	if tx.needsDpkgRepair(plan) {
-		if err := repair(ctx, tx.checkSteps); err != nil {
+		if err := tx.repairDatabase(ctx); err != nil {
 			return err
 		}
 	}
@@ -449,6 +450,14 @@ func (tx *transaction) commit(ctx context.Context, plan []patchspec.Step) error 
 		return nil
 	}
 	return tx.run(ctx, forReal)
+}
+
+// repairDatabase finishes interrupted installations, if their steps pass checkSteps.
+func (tx *transaction) repairDatabase(ctx context.Context) error {
+	if tx.via != nil {
+		return tx.via.RepairDatabase(ctx, tx.checkSteps)
+	}
+	return tx.m.RepairDatabase(ctx, tx.checkSteps)
 }
 
 func (tx *transaction) run(ctx context.Context, m mode) error {
@@ -461,6 +470,7 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 	output, err := tx.Capture(func() error {
 		err := tx.Once(ctx, args...)
 		if pkgtool.FailedWith(err, "dpkg was interrupted") {
+			// apt refuses to work until dpkg has configured what an earlier run left unpacked.
 			_ = tx.apt.configure(context.WithoutCancel(ctx)) //nolint:errcheck // apt reports what is still wrong
 			err = tx.Once(ctx, args...)
 		}

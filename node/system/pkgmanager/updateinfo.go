@@ -1,5 +1,10 @@
 package pkgmanager
 
+// An rpm repository publishes its advisories in updateinfo.xml. Each advisory lists the package
+// versions that fix an issue, for every architecture and module stream. This file turns them into a
+// host's fixes in two passes: readErrata keeps the packages whose names the host knows, and assign
+// matches those with the installed packages.
+
 import (
 	"cmp"
 	"context"
@@ -211,18 +216,20 @@ func (m *moduleStream) enabled(modules map[[2]string]string) bool {
 // per context, with different versions, and some distributions do not name the module in their
 // advisories. When in doubt, the fix counts only if the installed version or an available
 // update contains it.
-func (e *errata) applies(r *erratum, p *patchspec.Package, f *patchscan.Found) bool {
-	ownContext := r.module.Name != "" && e.contexts[*r.module]
-	modularVersion := strings.Contains(r.Version+p.Version, ".module") // either one, as in 18.1-1.module+el8
-	nonModular := r.module.Name == "" && !modularVersion
-	if ownContext || nonModular {
-		return true
+func (e *errata) applies(entry *erratum, p *patchspec.Package, f *patchscan.Found) bool {
+	namesModule := entry.module.Name != ""
+	if namesModule && e.contexts[*entry.module] {
+		return true // the host uses this very build of the module
+	}
+	if !namesModule && !strings.Contains(entry.Version+p.Version, ".module") {
+		return true // neither version is modular, as 18.1-1.module+el8 is
 	}
 
-	if f.Compare(r.Version, p.Version) <= 0 {
+	// The variant is in doubt.
+	if f.Compare(entry.Version, p.Version) <= 0 {
 		return true
 	}
 	return slices.ContainsFunc(f.Updates[p.ID()], func(u patchscan.Update) bool {
-		return u.Name == r.Name && f.Compare(u.Version, r.Version) >= 0
+		return u.Name == entry.Name && f.Compare(u.Version, entry.Version) >= 0
 	})
 }
