@@ -21,6 +21,13 @@ import (
 
 // This file discovers where this process can create cgroups. group_linux.go manages each
 // child's cgroup.
+//
+// cgroup v2 has one hierarchy, while v1 mounts one for each set of controllers, and a host can have
+// both. A child gets a group of the same name in each. Their parent directory, the "base", is:
+//
+//   - MOUNT/fleet if that can be created. Groups there survive a restart of the agent's service.
+//   - Otherwise the service's own group, if systemd has delegated it (Delegate=yes), which permits
+//     the service to create groups below it. Those are killed when the service stops.
 
 const (
 	// groupRoot is the preferred parent of all cgroups, directly below the hierarchy's root.
@@ -256,19 +263,23 @@ func (c *Cgroups) prepare(m mount, base string) (*hierarchy, error) {
 // It records failures in c.problems. Unless the base is groupRoot in m, it first moves the base's
 // own processes to agentLeaf.
 func (c *Cgroups) enableControllers(h *hierarchy, m mount) (have []string) {
-	belowRoot := h.base == path.Join(m.point, groupRoot)
-	if belowRoot {
-		// systemd has already enabled them for a service with Delegate=yes.
-		if !c.files.managed() {
-			if err := c.enable(m.point); err != nil {
-				c.problems = append(c.problems, err.Error())
-			}
+	isDelegated := h.base != path.Join(m.point, groupRoot)
+	switch {
+	case isDelegated:
+		// A group that has processes cannot enable controllers.
+		if err := c.moveToLeaf(h.base); err != nil {
+			c.problems = append(c.problems, err.Error())
+			return nil
 		}
-	} else if err := c.moveToLeaf(h.base); err != nil {
-		c.problems = append(c.problems, err.Error())
-		return nil
+	case !c.files.managed():
+		// The base has only the controllers that the root enables. Where systemd runs, it has already
+		// enabled them for a service with Delegate=yes.
+		if err := c.enable(m.point); err != nil {
+			c.problems = append(c.problems, err.Error())
+		}
 	}
 
+	// Some controllers may be enabled despite an error, so read back which ones are.
 	if err := c.enable(h.base); err != nil {
 		c.problems = append(c.problems, err.Error())
 	}
@@ -377,7 +388,8 @@ func (c *Cgroups) String() string {
 	return s + c.scope.problem()
 }
 
-// Outlive reports whether processes in the groups can outlive this process.
+// Outlive reports whether processes in the groups can outlive this process. They cannot if it is a
+// container's init, whose exit kills all other processes.
 func (c *Cgroups) Outlive() bool { return c.hasHierarchies() && !c.inService && os.Getpid() != 1 }
 
 func (c *Cgroups) hasHierarchies() bool { return c != nil && len(c.hierarchies) > 0 }
@@ -573,7 +585,8 @@ func parseMounts(b []byte) (all []mount) {
 	return all
 }
 
-// parseControllers returns the v1 mount options that name a controller or the hierarchy.
+// parseControllers returns the v1 mount options that name a controller or the hierarchy. For
+// example, "rw,cpu,cpuacct" gives cpu and cpuacct, and "rw,xattr,name=systemd" gives name=systemd.
 func parseControllers(options string) (names []string) {
 	for _, opt := range strings.Split(options, ",") {
 		name, value, _ := strings.Cut(opt, "=")

@@ -25,13 +25,18 @@ const removeTimeout = 100 * time.Millisecond
 const cpuPeriod = 100_000
 
 // group is the cgroup for one Spec.Mark. A nil group means no cgroup.
+//
+// It has one directory in each hierarchy. Children with the same mark, such as the steps of a
+// command, share the group, and their daemons stay in it. Every agent on the host "sweeps", which
+// means that it removes groups that are empty and unlocked. A new group is both, so it can disappear
+// until it is locked.
 type group struct {
 	c       *Cgroups
 	name    string
 	held    []func() // release the directory locks
 	refused []error  // errors from limits that could not be set
-	before  pressure
-	reused  bool // one of its directories existed already
+	before  pressure // the counters at the time of join
+	reused  bool     // one of its directories existed already
 }
 
 // pressure counts a group's OOM kills and rejected forks.
@@ -43,7 +48,7 @@ func (c *Cgroups) join(mark string, l Limits) (*group, error) {
 	if !c.hasHierarchies() {
 		return nil, nil
 	}
-	c = c.current()
+	c = c.current() // under systemd, new groups go into a scope unit
 	name := groupName(mark)
 	if mark == "" {
 		var b [16]byte
@@ -172,6 +177,7 @@ func (g *group) failedLimits() string {
 	return strings.ReplaceAll(errors.Join(g.refused...).Error(), "\n", "; ")
 }
 
+// setting is a value to write to one of a group's files.
 type setting struct {
 	file, value string
 	wanted      bool // a requested limit, whose failure is reported
@@ -188,6 +194,7 @@ func (s setting) isDefault() bool {
 // settings returns the control group files and values that apply l. Unset limits are included,
 // to reset any values that an earlier child left in the group.
 func settings(h *hierarchy, l Limits) (all []setting) {
+	const bestEffort = false // a value of wanted
 	add := func(controller, file, value string, wanted bool) {
 		if h.has(controller) {
 			all = append(all, setting{file: file, value: value, wanted: wanted})
@@ -210,7 +217,7 @@ func settings(h *hierarchy, l Limits) (all []setting) {
 	add("pids", "pids.max", tasks, l.Tasks > 0)
 	if h.v2 {
 		add("memory", "memory.max", memory, l.Memory > 0)
-		add("memory", "memory.swap.max", swap, false) // missing without swap accounting
+		add("memory", "memory.swap.max", swap, bestEffort) // missing without swap accounting
 		add("cpu", "cpu.max", quota+" "+strconv.Itoa(cpuPeriod), l.CPU > 0)
 		return all
 	}
@@ -225,10 +232,10 @@ func settings(h *hierarchy, l Limits) (all []setting) {
 
 	// The memory+swap limit must never be below the memory limit, so lift it first and set it
 	// last. Its file is missing without swap accounting, which is not an error.
-	add("memory", "memory.memsw.limit_in_bytes", "-1", false)
+	add("memory", "memory.memsw.limit_in_bytes", "-1", bestEffort)
 	add("memory", "memory.limit_in_bytes", memory, l.Memory > 0)
 	if l.Memory > 0 {
-		add("memory", "memory.memsw.limit_in_bytes", memory, false)
+		add("memory", "memory.memsw.limit_in_bytes", memory, bestEffort)
 	}
 	add("cpu", "cpu.cfs_period_us", strconv.Itoa(cpuPeriod), l.CPU > 0)
 	add("cpu", "cpu.cfs_quota_us", quota, l.CPU > 0)

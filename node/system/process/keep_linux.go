@@ -22,6 +22,11 @@ import (
 // A keeper lets a child outlive the agent. It is a separate fleet process in its own cgroup,
 // which runs the child as Run does and saves the start of its output and its exit status to
 // files. Running a Spec whose Kept directory already exists reattaches to that child.
+//
+//  1. The agent starts the keeper, and writes the keeper's identity to the file "record".
+//  2. It sends the keeper an order on stdin, which describes the child.
+//  3. The keeper runs the child, writes the files "stdout" and "stderr", and completes the record.
+//  4. Meanwhile, the agent or its successor polls those three files; see follow.
 
 const (
 	keptVersion = 1
@@ -35,10 +40,21 @@ const (
 type keptRecord struct {
 	Version uint8    `msgpack:"v"`
 	Keeper  Identity `msgpack:"k"`
-	Over    bool     `msgpack:"o"`
+	Over    bool     `msgpack:"o"` // the record is final, and the fields below are set
 	Exit    Exit     `msgpack:"e"`
 	Failed  string   `msgpack:"f"` // error that prevented the start
 	Lost    string   `msgpack:"l"` // text of the Exit.Output error
+}
+
+// result returns what Run returned in the keeper. The record must be final.
+func (r keptRecord) result() (Exit, error) {
+	if r.Failed != "" {
+		return Exit{}, errors.New(r.Failed)
+	}
+	if r.Lost != "" {
+		r.Exit.Output = errors.New(r.Lost)
+	}
+	return r.Exit, nil
 }
 
 // keeperOrder is the request sent to a keeper, which runs the same binary as the sender.
@@ -205,7 +221,8 @@ func ownBinary() string {
 	return path
 }
 
-// follow forwards the child's output until it exits.
+// follow forwards the child's output until it exits. When ctx is done, it either detaches, or asks
+// the keeper to stop the child. It kills both if the keeper does not do that in time.
 func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit, error) {
 	stdout := k.reader("stdout", spec.Stdout)
 	defer stdout.close()
@@ -213,7 +230,7 @@ func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit,
 	defer stderr.close()
 
 	done := ctx.Done()
-	var stopDeadline <-chan time.Time
+	var stopDeadline <-chan time.Time // nil until the keeper is asked to stop
 	ticker := time.NewTicker(keeperPollInterval)
 	defer ticker.Stop()
 
@@ -222,42 +239,31 @@ func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit,
 		r, err := k.poll()
 		if outOfResources(err) {
 			// The child is unaffected. Even a cancellation must wait, because killing reads files too.
-			if errors.Is(context.Cause(ctx), ErrDetached) {
+			if isDetaching(ctx) {
 				return Exit{}, ErrDetached
 			}
 			<-ticker.C
 			continue
 		}
-		if r.Keeper.PID != 0 {
+		if r.Keeper.PID != 0 { // poll can return it with an error too
 			keeper = r.Keeper
 		}
 
 		// Read the output after the record, so that it is complete if the record is final.
 		stdout.forward()
 		stderr.forward()
-		switch {
-		case err != nil:
-			// Only a cancellation also kills the daemons of earlier children with the same mark.
-			spareOlder := ctx.Err() == nil || errors.Is(context.Cause(ctx), ErrDetached)
-			_, killErr := spec.Cgroups.killLeftover(context.WithoutCancel(ctx), keeper, spareOlder)
-			if !errors.Is(err, ErrLost) {
-				err = fmt.Errorf("%w: cannot read its record: %w", ErrLost, err)
-			}
-			return Exit{Code: -1}, errors.Join(err, killErr)
-		case r.Failed != "":
-			return Exit{}, errors.New(r.Failed)
-		case r.Over:
-			if r.Lost != "" {
-				r.Exit.Output = errors.New(r.Lost)
-			}
-			return r.Exit, nil
+		if err != nil {
+			return killLostChild(ctx, spec.Cgroups, keeper, err)
+		}
+		if r.Over || r.Failed != "" {
+			return r.result()
 		}
 
 		select {
 		case <-ticker.C:
 		case <-exited:
 		case <-done:
-			if errors.Is(context.Cause(ctx), ErrDetached) {
+			if isDetaching(ctx) {
 				return Exit{}, ErrDetached
 			}
 
@@ -272,6 +278,22 @@ func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit,
 			return Exit{Code: -1}, errors.Join(ErrLost, killErr)
 		}
 	}
+}
+
+// isDetaching reports whether ctx was canceled with the request to leave the child running.
+func isDetaching(ctx context.Context) bool { return errors.Is(context.Cause(ctx), ErrDetached) }
+
+// killLostChild kills the processes of a child whose keeper has died, or whose record is unreadable.
+// It returns pollErr as an ErrLost.
+func killLostChild(ctx context.Context, c *Cgroups, keeper Identity, pollErr error) (Exit, error) {
+	// Earlier children with the same mark may have left daemons. Only a cancellation kills those too.
+	spareOlder := ctx.Err() == nil || isDetaching(ctx)
+	_, killErr := c.killLeftover(context.WithoutCancel(ctx), keeper, spareOlder)
+
+	if !errors.Is(pollErr, ErrLost) {
+		pollErr = fmt.Errorf("%w: cannot read its record: %w", ErrLost, pollErr)
+	}
+	return Exit{Code: -1}, errors.Join(pollErr, killErr)
 }
 
 // poll returns the current record. If the keeper died without completing it, poll returns ErrLost

@@ -402,7 +402,9 @@ func (p *Process) supervise(ctx context.Context) {
 		// The child has already exited, so its own status takes precedence.
 		p.exit.TimedOut, p.exit.Cancelled = false, false
 	} else {
-		beforeKill = p.group.since() // read now: an older agent on this host could sweep the group once it is empty
+		// Read the cgroup's counters of limit violations before the kill too. Once the group is empty,
+		// an older agent on this host could remove it, and the counters with it.
+		beforeKill = p.group.since()
 		p.exit.Survivors = p.stop(w.ended)
 	}
 
@@ -458,15 +460,21 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// awaitOutput returns when both outputs are closed or must be cut off.
+// awaitOutput waits, after the child's exit, for its descendants to close both outputs. A daemon may
+// never do that, so it gives up:
+//
+//   - when nothing has been written for Spec.Drain
+//   - after Spec.DrainLimit in total
+//   - lastOutput after a cancellation or the child's deadline, if one occurs during the wait
 func (p *Process) awaitOutput(ctx context.Context, deadline <-chan time.Time) {
 	idle := patienceOf(p.spec)
 	limit := max(idle, p.spec.DrainLimit)
-	stop := ctx.Done()
-	if limit == idle || p.exit.TimedOut || p.exit.Cancelled {
+	canceled := ctx.Done()
+	extendable := limit > idle
+	if !extendable || p.exit.TimedOut || p.exit.Cancelled {
 		// Wait for one drain period, which is neither extended nor cut short.
 		limit = idle
-		stop = nil
+		canceled = nil
 		deadline = nil
 	}
 
@@ -476,8 +484,8 @@ func (p *Process) awaitOutput(ctx context.Context, deadline <-chan time.Time) {
 		case <-open[0].done:
 			open = open[1:]
 		case <-p.wrote: // restarts the idle timer
-		case <-stop:
-			stop = nil
+		case <-canceled:
+			canceled = nil // it stays closed, and would keep postponing the end
 			end = time.After(lastOutput)
 		case <-deadline:
 			end = time.After(lastOutput)

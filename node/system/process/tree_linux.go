@@ -102,6 +102,12 @@ func identify(pid int, mark string) Identity {
 }
 
 // tree is a child and all processes that it started.
+//
+// No single test finds them all, because a process can leave its cgroup, process group or session,
+// or clear the "mark", an environment variable that it inherits. It is a member if it keeps any of them.
+//
+// The ID of the process group and of the session is the child's PID. Once the child is reaped and
+// both are empty, the kernel can give that PID to an unrelated process, which must not be killed.
 type tree struct {
 	id    Identity
 	group *group // nil without a cgroup
@@ -176,13 +182,16 @@ func (t tree) scan() (living []stat, inTree map[int]bool) {
 
 		relatedByID := pid == t.id.PID || s.group == t.id.PID || s.session == t.id.PID
 		related := ours && relatedByID
-		inTree[pid] = inCgroup[pid] || related || hasEnvironmentMark(pid, t.id.Mark)
-		if start, ok := t.seen[pid]; ok && start == s.start {
-			inTree[pid] = true
-		}
+		inTree[pid] = inCgroup[pid] || related || hasEnvironmentMark(pid, t.id.Mark) || t.wasMember(s)
 	}
 	addDescendants(inTree, living)
 	return living, inTree
+}
+
+// wasMember reports whether an earlier walk found this process, and not just its PID, in the tree.
+func (t tree) wasMember(s stat) bool {
+	start, ok := t.seen[s.pid]
+	return ok && start == s.start
 }
 
 // listPIDs returns the processes in /proc, as far as it can be read.
@@ -300,7 +309,7 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 
 // killLeft kills the processes that a reaped child left in its cgroup. It returns whether
 // there were any, and how many survived.
-func (p *Process) killLeft() (any bool, survivors int) {
+func (p *Process) killLeft() (found bool, survivors int) {
 	if p.group == nil || !p.group.alive() {
 		return false, 0
 	}
@@ -330,6 +339,7 @@ func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
 			return len(t.seen), 0
 		}
 		if time.Now().After(deadline) {
+			// waitGone failed, so count the child itself even if /proc shows no members.
 			survivors = max(1, len(t.members()))
 			return max(0, len(t.seen)-survivors), survivors
 		}
@@ -341,17 +351,18 @@ func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
 // /proc is missing.
 func (t tree) waitGone(ended <-chan struct{}, timeout time.Duration) bool {
 	deadline := time.Now().Add(timeout)
-	var empty time.Time // when the tree was first found empty
+	var emptySince time.Time // zero while the tree has members
 	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
+		// The deadline applies only while processes remain. An empty tree always gets its time to settle.
 		gone := len(t.members()) == 0 && isClosed(ended)
 		switch {
 		case !gone && time.Now().After(deadline):
 			return false
 		case !gone:
-			empty = time.Time{}
-		case empty.IsZero():
-			empty = time.Now()
-		case time.Since(empty) >= settle:
+			emptySince = time.Time{}
+		case emptySince.IsZero():
+			emptySince = time.Now()
+		case time.Since(emptySince) >= settle:
 			return true
 		}
 		<-time.After(wait)
@@ -369,13 +380,15 @@ var closed = func() <-chan struct{} {
 // returns their number. It does nothing after a reboot, and spares processes that only reuse
 // the child's PID. It returns an error if any survive.
 func (c *Cgroups) KillLeftover(ctx context.Context, id Identity) (killed int, err error) {
-	return c.killLeftover(ctx, id, false)
+	const spareOlder = false
+	return c.killLeftover(ctx, id, spareOlder)
 }
 
 // KillInterrupted is like KillLeftover, but spares the daemons of earlier children with
 // the same mark.
 func (c *Cgroups) KillInterrupted(ctx context.Context, id Identity) (killed int, err error) {
-	return c.killLeftover(ctx, id, true)
+	const spareOlder = true
+	return c.killLeftover(ctx, id, spareOlder)
 }
 
 func (c *Cgroups) killLeftover(ctx context.Context, id Identity, spareOlder bool) (killed int, err error) {
@@ -390,10 +403,12 @@ func (c *Cgroups) killLeftover(ctx context.Context, id Identity, spareOlder bool
 	// If the child is gone, a process group or session with its ID may belong to a later process.
 	// Only the cgroup and the mark are reliable then.
 	s, err := readStat(id.PID)
-	ours := err == nil && s.start == id.Start
-	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ESRCH) {
+	childGone := errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH)
+	if err != nil && !childGone {
 		return 0, fmt.Errorf("leftover process %d: %w", id.PID, err)
 	}
+	ours := !childGone && s.start == id.Start
+
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}

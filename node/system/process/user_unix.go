@@ -45,22 +45,32 @@ func directoryUser(runTool func(program string, args ...string) (string, error),
 		return Account{}, false, nil
 	}
 
-	wantUID := "" // set if the lookup is by number
-	if numberPattern.MatchString(name) {
-		// Digits can also be a user name, but getent always treats them as a UID. Reject UID 0, which
-		// would bypass rules that match root by name.
-		if out, err := runTool("id", "-u", name); err == nil {
-			name = strings.TrimSpace(out)
-		}
-		n, err := strconv.ParseUint(name, 10, 32)
-		if err != nil || n == 0 {
-			return Account{}, false, nil
-		}
-		wantUID = strconv.FormatUint(n, 10)
-		name = wantUID
+	if !numberPattern.MatchString(name) {
+		return getentUser(runTool, name)
 	}
 
-	out, err := runTool("getent", "passwd", name)
+	// Digits can also be a user name, but getent always treats them as a UID. id tries the name
+	// first, so let it translate them.
+	digits := name
+	if out, err := runTool("id", "-u", name); err == nil {
+		digits = strings.TrimSpace(out)
+	}
+	n, err := strconv.ParseUint(digits, 10, 32)
+	if err != nil || n == 0 { // UID 0 would bypass rules that match root by name
+		return Account{}, false, nil
+	}
+
+	uid := strconv.FormatUint(n, 10)
+	a, ok, err := getentUser(runTool, uid)
+	if err != nil {
+		return Account{}, false, err
+	}
+	return a, ok && a.UID == uid, nil
+}
+
+// getentUser looks up a name or UID. ok is false if the user is unknown, or getent is not installed.
+func getentUser(runTool func(program string, args ...string) (string, error), key string) (_ Account, ok bool, _ error) {
+	out, err := runTool("getent", "passwd", key)
 	var exit *exec.ExitError
 	switch {
 	case errors.Is(err, os.ErrNotExist), errors.As(err, &exit) && exit.ExitCode() == noSuchKey:
@@ -69,7 +79,7 @@ func directoryUser(runTool func(program string, args ...string) (string, error),
 		return Account{}, false, err
 	}
 	a, ok := parsePasswd(strings.TrimSuffix(out, "\n"))
-	return a, ok && (wantUID == "" || a.UID == wantUID), nil
+	return a, ok, nil
 }
 
 // parsePasswd reads one line of passwd(5): NAME:PASSWORD:UID:GID:COMMENT:HOME:SHELL.
@@ -78,12 +88,15 @@ func parsePasswd(line string) (Account, bool) {
 	if len(f) != passwdFields || f[0] == "" {
 		return Account{}, false
 	}
-	for _, id := range f[2:4] {
-		if n, err := strconv.ParseUint(id, 10, 32); err != nil || n == 1<<32-1 { // -1 would leave the ID unchanged
+
+	a := Account{Name: f[0], UID: f[2], GID: f[3], Home: f[5], Shell: f[6]}
+	const unchangedID = 1<<32 - 1 // to setresuid(2), this is -1, which keeps the current ID
+	for _, id := range []string{a.UID, a.GID} {
+		if n, err := strconv.ParseUint(id, 10, 32); err != nil || n == unchangedID {
 			return Account{}, false
 		}
 	}
-	return Account{Name: f[0], UID: f[2], GID: f[3], Home: f[5], Shell: f[6]}, true
+	return a, true
 }
 
 // loginShell returns a user's shell from /etc/passwd.

@@ -51,6 +51,9 @@ type scmHandler struct {
 
 // Execute runs until the agent exits. Its exit code makes the manager restart the agent,
 // unless a stop was requested.
+//
+// It reports StartPending until the agent is ready, then Running, and StopPending after a stop
+// request. specific means that code is the service's own, rather than a Win32 error.
 func (h *scmHandler) Execute(_ []string, requests <-chan svc.ChangeRequest, changes chan<- svc.Status) (specific bool, code uint32) {
 	ctx, stop := context.WithCancel(h.ctx)
 	defer stop()
@@ -70,7 +73,7 @@ func (h *scmHandler) Execute(_ []string, requests <-chan svc.ChangeRequest, chan
 	for {
 		select {
 		case <-ready:
-			ready = nil
+			ready = nil // it stays closed, so stop selecting it
 			if !stopRequested {
 				status = svc.Status{State: svc.Running, Accepts: scmAccepts}
 				changes <- status
@@ -94,16 +97,22 @@ func (h *scmHandler) Execute(_ []string, requests <-chan svc.ChangeRequest, chan
 			}
 		case h.err = <-ended:
 			if h.err != nil {
-				text := "agent failed: " + h.err.Error()
-				if hint := fleet.HintOf(h.err); hint != "" {
-					text += " (" + hint + ")"
-				}
-				_ = logging.WriteEvent(h.events, slog.LevelError, text) // there is nowhere else to report it
+				h.logFailure(h.err)
 			}
-			if !stopRequested { // any code but 0 triggers the recovery actions, even after a stop request
-				return true, 1
+			// Any code but 0 makes the manager restart the agent, even after a stop request.
+			if stopRequested {
+				return false, 0
 			}
-			return false, 0
+			return true, 1
 		}
 	}
+}
+
+// logFailure writes the agent's final error to the event log.
+func (h *scmHandler) logFailure(err error) {
+	text := "agent failed: " + err.Error()
+	if hint := fleet.HintOf(err); hint != "" {
+		text += " (" + hint + ")"
+	}
+	_ = logging.WriteEvent(h.events, slog.LevelError, text) // there is nowhere else to report it
 }
