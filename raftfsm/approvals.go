@@ -3,6 +3,12 @@ package raftfsm
 // This file checks permissions to request and answer approvals. Apply only stores the answers.
 // Each voter counts them in node/command/engine, against the work that it derives from its own
 // state.
+//
+// An execution can need approval in two places: before it starts, if it asks for a role that has
+// approvers, and at an approval step of a runbook. No one may approve their own request, not even
+// with another key. So the checks look through leases, which are temporary keys, to the person behind
+// them. A lease has a Parent. It also has a Login if a person got it by logging in, or a Creator if
+// an operator issued it for a service account.
 
 import (
 	"fmt"
@@ -17,32 +23,42 @@ import (
 
 // checkCanRequestApproval checks that a principal may request approval from a role's approvers.
 func checkCanRequestApproval(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
+	// To request a role, the principal must hold it, subject to approval. Test that by comparing the
+	// principal with an imaginary lease that has only this role.
 	holder := v.WithRules(&fleet.Operator{Roles: []string{req.Role}, Parent: by.Name}, state.Present)
 	role := holder.Held[0]
+	exists := role.Rules != nil
 	_, lacks := policy.Of(by).Lacks(policy.Of(holder))
 
 	switch {
-	case role.Rules == nil && policy.Of(by).Has(policy.ReadFleet):
+	case !exists && policy.Of(by).Has(policy.ReadFleet):
 		// Only a principal that can list roles learns that this one does not exist.
 		return fleet.Errorf(fleet.NotFound, "role %q not found", req.Role).WithHint("list them with: fleet role ls")
-	case role.Rules == nil || lacks:
+	case !exists || lacks:
 		return policy.Denied("operator %q may not ask for role %s without holding it", by.Name, req.Role)
 	case role.Approvers == nil:
 		return fleet.Errorf(fleet.Invalid, "role %s has no approvers, so its holders need no approval", req.Role)
-	case req.Type == fleet.AccessType && by.Parent != "" && by.Login == nil:
+	case req.Type == fleet.AccessType && isDelegatedLease(by):
 		return policy.Denied("lease %q cannot ask for another lease: use the key of operator %q", by.Name, by.Parent)
 	}
 	return nil
 }
 
-// Awaited returns the step at which an execution is waiting for approval, and its approvers.
-// Step 0 means approval of the requested role, before any step. The approvers are nil if no
-// approval is pending.
+// isDelegatedLease reports whether a principal is a lease other than a person's login.
+func isDelegatedLease(o *fleet.Operator) bool { return o.Parent != "" && o.Login == nil }
+
+// Awaited returns what an execution is waiting for. Steps are numbered from 1.
+//
+//	step  approvers  meaning
+//	0     nil        it needs no answer
+//	0     set        it needs approval of the requested role, before any step
+//	N     set        step N needs approval
+//	N     nil        step N is paused until an operator resumes it
 func Awaited(v state.View, e *fleet.Execution) (step int, _ *fleet.Approvers) {
 	if !e.Open() || v.StoppedBy(e.ID) != "" {
 		return 0, nil
 	}
-	if e.Sequence == 0 && e.Role != "" {
+	if e.Sequence == 0 && e.Role != "" { // the voters have not recorded any progress yet
 		return 0, v.ApproversAt(e.Role, state.Present)
 	}
 	if len(e.Steps) == 0 {
@@ -50,7 +66,8 @@ func Awaited(v state.View, e *fleet.Execution) (step int, _ *fleet.Approvers) {
 	}
 
 	last := &e.Steps[len(e.Steps)-1]
-	if last.Status != fleet.ExecutionWaiting || last.Lock != nil {
+	waitsForLock := last.Lock != nil
+	if last.Status != fleet.ExecutionWaiting || waitsForLock {
 		return 0, nil
 	}
 	return len(e.Steps), last.Approvers
@@ -109,7 +126,7 @@ func MayAnswer(v state.View, by *fleet.Operator, e *fleet.Execution, approvers *
 
 	// A lease other than a login answers for the principal that issued it.
 	person := by
-	if by.Parent != "" && by.Login == nil {
+	if isDelegatedLease(by) {
 		lease := v.Lease(by.Keys[0].ID())
 		var err error
 		person, err = v.PrincipalAt(lease.Parent, lease.ParentKey, stamp)
@@ -119,7 +136,8 @@ func MayAnswer(v state.View, by *fleet.Operator, e *fleet.Execution, approvers *
 
 		// A narrower lease is meant for delegation, so its holder may not be the approver.
 		_, narrower := policy.Of(by).Lacks(policy.Of(person))
-		if narrower || lease.Attestation != nil {
+		grantedByApproval := lease.Attestation != nil
+		if narrower || grantedByApproval {
 			return denied("lease %s cannot answer for %s: that requires their own key, or a lease with all of their permissions",
 				by.Name, by.Parent)
 		}
@@ -160,7 +178,7 @@ func (s *step) storeAnswerSignal(req *entry.SignalV1, e *entry.Signal, by *fleet
 	object := answerObject(s.View, req, e.Proof)
 	if old := s.Request(entry.KindSignal, object); old != nil {
 		if was, err := entry.ParseSignal(old.Request); err == nil && was.SHA256 == req.SHA256 {
-			return nil
+			return nil // this person has already given the same answer to the same work
 		}
 	}
 	if err := s.checkAnswer(req, &row.Execution, by); err != nil {

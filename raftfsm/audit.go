@@ -29,14 +29,15 @@ type Trail interface {
 // SetTrail sets the destination of audit lines. It must be called before the first entry is applied.
 func (f *FSM) SetTrail(t Trail) { f.trail = t }
 
-// audit appends the audit lines of an accepted entry to the hash chain.
+// audit appends the audit lines of an accepted entry to the hash chain. answer is what the entry's
+// handler returned. The lines are first collected in s.records, and then numbered and hashed together.
 func (s *step) audit(body entry.Body, answer any, trail Trail) {
 	if s.Features() < entry.AuditLevel {
 		return
 	}
 
 	head := s.Audit()
-	if head.Seq == 0 {
+	if head.Seq == 0 { // the trail is empty, and its first line must identify the fleet
 		start := fleet.Activity{
 			Kind:   fleet.AuditEvent,
 			Action: fleet.ActionStartAudit,
@@ -103,6 +104,9 @@ func AuditHosts(v state.View, ids ...fleet.NodeID) []fleet.AuditHost {
 // auditEntry records who asked for an entry, and what it did to commands and executions.
 func (s *step) auditEntry(body entry.Body, answer any) {
 	changes := s.Changes()
+
+	// asked has the requester, and is the template for this entry's lines. s.by is nil if the entry
+	// is unsigned, or repeats a request that was already applied.
 	asked := fleet.Activity{Kind: fleet.AuditChange, Outcome: fleet.OutcomeSuccess}
 	if s.by != nil {
 		asked.Operator = s.by.Name
@@ -189,10 +193,11 @@ func (s *step) defineDetail(typ string, item *entry.DefineItemV1) detail {
 		"Description": newest.Attributes["Description"],
 		"Owner":       newest.Attributes[fleet.OwnerAttribute],
 	}
+	hasContent := item.SHA256 != ""
 	switch {
-	case item.SHA256 == "" && len(item.Labels) == 0:
+	case !hasContent && len(item.Labels) == 0:
 		d["Operation"] = "Annotate"
-	case item.SHA256 == "":
+	case !hasContent:
 		d["Operation"] = "Label"
 	case len(definition.Versions) == 1:
 		d["Operation"] = "Create"
@@ -226,6 +231,9 @@ func (s *step) defineDetail(typ string, item *entry.DefineItemV1) detail {
 }
 
 // auditUnsignedEntry records an entry that came from the root key, a host or the leader.
+//
+// A retried entry is accepted but changes nothing, so it gets no line. For a host's entry, the
+// answer is then a row with the index of an earlier entry.
 func (s *step) auditUnsignedEntry(body entry.Body, answer any, a fleet.Activity) {
 	switch e := body.(type) {
 	case *entry.Trust:
@@ -283,6 +291,7 @@ func (s *step) auditUnsignedEntry(body entry.Body, answer any, a fleet.Activity)
 	s.record(a)
 }
 
+// emitAuditRows writes the head of the trail, and the tables that depend on it, to a snapshot.
 func emitAuditRows(v state.View, emit func(table string, row any) error) error {
 	head := v.Audit()
 	if head.Seq == 0 {
@@ -326,7 +335,11 @@ func (r *restorer) checkAudit() error {
 	if r.step.Features() < entry.AuditLevel {
 		return nil
 	}
-	for _, d := range r.step.Definitions(fleet.NotificationType, "", "", 0) {
+
+	// A delivery is a notification's position in the trail. A notification that was stored before the
+	// fleet supported them has none.
+	const anyPrefix, fromStart, noLimit = "", "", 0
+	for _, d := range r.step.Definitions(fleet.NotificationType, anyPrefix, fromStart, noLimit) {
 		newest := d.Newest()
 		tracked := newest.Stamp > r.step.RolesSince() && !newest.Removed
 		if tracked && r.step.Delivery(d.Name) == nil {

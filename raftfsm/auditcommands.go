@@ -14,7 +14,7 @@ import (
 )
 
 // auditChanges records new commands, final results and the progress of executions. It
-// compares rows, so it sees them whichever kind of entry changed them.
+// compares rows, so it sees them whichever kind of entry changed them. asked identifies the requester.
 func (s *step) auditChanges(changes state.Changes, asked fleet.Activity) {
 	// The lines nest: an execution starts before its commands, and ends after them.
 	for _, c := range changes.Executions {
@@ -83,6 +83,7 @@ func (s *step) auditNewCommand(c *fleet.Command, asked fleet.Activity) {
 		a.Action = fleet.ActionStartSession
 	}
 
+	// Selectors that list hosts by ID are left out, because a.Hosts names the hosts.
 	var selectors []string
 	for _, t := range c.Selectors {
 		if t.Key != "InstanceIds" || slices.Contains(t.Values, "*") {
@@ -90,7 +91,7 @@ func (s *step) auditNewCommand(c *fleet.Command, asked fleet.Activity) {
 		}
 	}
 
-	delete(a.Detail, "Requested")
+	delete(a.Detail, "Requested") // it is the time of this line
 	a.Detail["Version"] = c.DocumentVersion
 	a.Detail["SHA256"] = c.Document.String()
 	a.Detail["Comment"] = c.Comment
@@ -153,19 +154,22 @@ func (s *step) auditResults(shard *state.Shard) {
 		reason string
 	}
 
+	// A row's Decided is the index of the log entry that made it final.
+	finishedNow := func(row fleet.Invocation) bool { return row.Decided == s.index }
+	if !slices.ContainsFunc(shard.Rows, finishedNow) {
+		return
+	}
+	c := s.Command(shard.Command)
+	if s.isSession(c) {
+		return // auditCommandEnd records the result of a session
+	}
+
 	var order []result // map order would differ between voters
-	var c *fleet.Command
 	hosts := map[result][]fleet.NodeID{}
 	for i := range shard.Rows {
 		row := &shard.Rows[i]
 		if row.Decided != s.index {
 			continue
-		}
-		if c == nil {
-			c = s.Command(shard.Command)
-			if s.isSession(c) {
-				return // auditCommandEnd records the result of a session
-			}
 		}
 
 		r := result{row.State, row.Code, row.Reason}
@@ -250,7 +254,7 @@ func (s *step) executionActivity(e *fleet.Execution, action string, status fleet
 // recordExecution records the current status of an execution.
 func (s *step) recordExecution(e *fleet.Execution) {
 	status := e.Status
-	if status == fleet.ExecutionPending && e.Role != "" {
+	if status == fleet.ExecutionPending && e.Role != "" { // it cannot start until its role is approved
 		status = fleet.ExecutionWaiting
 	}
 
@@ -274,11 +278,11 @@ func (s *step) auditExecutionChange(change state.Change[state.Execution]) {
 		before = &change.Before.Execution
 	}
 
-	// One record can finish an approval step and start another without changing Status, so check
-	// for a new step.
-	waits := e.Status == fleet.ExecutionWaiting && len(e.Steps) > len(before.Steps)
+	// An execution can go from one approval step straight to another, and stay Waiting throughout. So
+	// a new wait is recognized by its new step, not by a change of status.
+	startsWaiting := e.Status == fleet.ExecutionWaiting && len(e.Steps) > len(before.Steps)
 	statusChanged := e.Status != before.Status
-	if statusChanged && e.Open() && !waits {
+	if statusChanged && e.Open() && !startsWaiting {
 		s.recordExecution(e)
 	}
 
@@ -302,7 +306,7 @@ func (s *step) auditExecutionChange(change state.Change[state.Execution]) {
 
 	// An end or a wait is recorded after the steps that led to it.
 	ended := statusChanged && !e.Open()
-	if ended || waits {
+	if ended || startsWaiting {
 		s.recordExecution(e)
 	}
 }

@@ -1,5 +1,12 @@
 package raftfsm
 
+// Voters do not trust the leader to have checked a request. A log entry therefore carries the
+// operator's request with a "proof": their signature over the fleet, the operation, the request's
+// digest, an expiry and a nonce. Each voter verifies it at the entry's time, its "stamp".
+//
+// The signer is an operator, or a lease, which is a temporary key that has a Parent. Its permissions
+// are either a plain list of operations (May), or come from roles, in which case it is Limited.
+
 import (
 	"slices"
 	"time"
@@ -41,6 +48,7 @@ func authorizeSince(v state.View, oldest *identity.Trust, operation string, stam
 // operator row, so the lookup makes one up, with the keys that authorizeSince accepts.
 func rootLookup(v state.View, oldest *identity.Trust) principalLookup {
 	return func(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
+		// The succession lists the fleet's root keys, oldest first. After n changes, key n is current.
 		firstAccepted := 0
 		if oldest != nil {
 			firstAccepted = oldest.Succession.Changes()
@@ -49,7 +57,8 @@ func rootLookup(v state.View, oldest *identity.Trust) principalLookup {
 		replaced, accepted := roots[:firstAccepted], roots[firstAccepted:]
 
 		if slices.ContainsFunc(replaced, func(k fleet.PublicKey) bool { return k.ID() == key }) {
-			// The root key has changed, so an empty succession gets the error for a replaced key.
+			// CheckRoot is called only for its error about a replaced key. Its argument stands for the
+			// fleet's first root key, which is certain to be replaced here.
 			return nil, v.Trust().CheckRoot(nil)
 		}
 		return &fleet.Operator{Name: name, Keys: accepted, May: []string{entry.AllOperations}}, nil
@@ -137,6 +146,8 @@ func isOperationAllowed(op *fleet.Operator, operation string, level uint32, requ
 		return true
 	}
 
+	// The operator lacks the unrestricted permission, but a narrower one may cover this request. A
+	// session is opened by sending a command, so session permissions can stand in for SendCommand.
 	switch {
 	case operation == entry.KindRevokeLease.Operation(), operation == policy.SignalExecution:
 		return true // their handlers check ownership
@@ -206,7 +217,8 @@ func signedHandler[B authority](do func(*step, B, *fleet.Operator) (object strin
 
 		stamp := a.Stamp
 		if s.Features() >= entry.RoleLevel && changesAccess(operation) {
-			// A unique stamp orders the change relative to every stored request.
+			// Restore checks each stored request against the permissions at its stamp. If a change of
+			// permissions shared that stamp, Restore could not tell which came first.
 			stamp = max(stamp, s.LastStamp()+1)
 		}
 		s.setTime(stamp)
@@ -229,6 +241,7 @@ func signedHandler[B authority](do func(*step, B, *fleet.Operator) (object strin
 				op.Name, MaxNonces, identity.ProofLifetime).WithHint("wait a few minutes")
 		}
 
+		// So far, only the operation was checked. Roles can also limit the hosts and names in the request.
 		if err := newConfinement(s.View, op, s.stamp).check(operation, a.Request); err != nil {
 			return nil, err
 		}
@@ -237,7 +250,7 @@ func signedHandler[B authority](do func(*step, B, *fleet.Operator) (object strin
 			return nil, err
 		}
 
-		s.by = op
+		s.by = op // for the audit trail
 		s.object = object
 		s.PutNonce(&state.Nonce{Key: p.Key, Nonce: p.Nonce, NotAfter: p.NotAfter, Kind: kind, Body: p.Body, Object: object})
 		return answer(s, object), nil

@@ -1,5 +1,10 @@
 package raftfsm
 
+// This file applies requests to cancel a command, and verifies them when a snapshot is restored. The
+// snapshot may come from a compromised voter, which must be unable to forge or suppress a cancel.
+// The signed requests are therefore stored, and the restorer compares the snapshot (r.step) with them
+// and with this replica's own state (r.old).
+
 import (
 	"errors"
 	"fmt"
@@ -25,7 +30,8 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 		return "", err
 	}
 
-	// Roles limit only the commands of others. One that they hide is reported as missing.
+	// Anyone may cancel their own command. For that of another operator, roles limit the hosts on
+	// which it may be canceled. If they do not allow reading it, do not reveal that it exists.
 	confined := by.Limited() && !s.SentBy(c, by)
 	if confined && !newConfinement(s.View, by, s.stamp).canReadCommand(c) {
 		return "", state.CommandNotFound(c.ID)
@@ -59,13 +65,19 @@ func cancelCommand(s *step, e *entry.CancelCommand, by *fleet.Operator) (string,
 
 // checkCanCancel checks that the operator sent the command or has the CancelCommand permission.
 func checkCanCancel(v state.View, by *fleet.Operator, c *fleet.Command) error {
-	sameName := c.Operator == by.Name && !by.Limited() && by.Parent == "" // the rule that predates entry.RoleLevel
-	if !sameName && !v.SentBy(c, by) && !policy.Of(by).Has(policy.CancelCommand) {
-		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
-			"operator %q may only cancel their own commands, and %s was sent by %q", by.Name, c.ID, c.Operator).
-			WithHint("ask an authorized operator to grant you the CancelCommand permission")
+	// Before roles and leases existed, a matching name was enough. That still holds for an operator
+	// who uses neither, so that old log entries keep their result.
+	plainOperator := !by.Limited() && by.Parent == ""
+	if plainOperator && c.Operator == by.Name {
+		return nil
 	}
-	return nil
+	if v.SentBy(c, by) || policy.Of(by).Has(policy.CancelCommand) {
+		return nil
+	}
+
+	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
+		"operator %q may only cancel their own commands, and %s was sent by %q", by.Name, c.ID, c.Operator).
+		WithHint("ask an authorized operator to grant you the CancelCommand permission")
 }
 
 // cancelScope returns a predicate for the target indexes that a request cancels.

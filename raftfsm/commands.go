@@ -1,5 +1,14 @@
 package raftfsm
 
+// A command has one invocation row for each target host. The rows are stored in shards of
+// fleet.ShardSize, and the command counts how many are in each state. A row normally moves like this:
+//
+//	without rate control:  Pending -> InProgress -> a final state
+//	with rate control:     Pending -> Staged -> Released -> InProgress -> a final state
+//
+// A Staged host has accepted the command, and waits until the leader releases it. A host acts only
+// on a ticket that the voters have signed, and each round of signing is called a mint.
+
 import (
 	"slices"
 	"time"
@@ -11,8 +20,8 @@ import (
 )
 
 // countedStates is the initial length of Command.Counts. It must not change when a state is
-// added, so that voters on different releases produce equal rows. count grows the slice when a
-// command reaches a newer state.
+// added, so that voters on different releases produce equal rows. adjustStateCount grows the slice
+// when a command reaches a newer state.
 const countedStates = 11
 
 func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, error) {
@@ -37,8 +46,10 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Comma
 		return nil, err
 	}
 
+	// If roles limit the operator, resolving the targets is also the permission check. It must then
+	// come first, because the errors below reveal names and values. Other operators resolve them last.
 	var targets []fleet.NodeID
-	if op.Limited() { // check permissions first, because later errors reveal names and values
+	if op.Limited() {
 		targets, err = newConfinement(s.View, op, s.stamp).commandTargets(req)
 		if err != nil {
 			return nil, err
@@ -121,6 +132,7 @@ func newCommand(e *entry.SendCommand, req *entry.SendCommandV1, op fleet.Operato
 		Counts:           make([]uint32, countedStates),
 	}
 
+	// NotAfter is the last time at which a host may start, and Expires that by which all must finish.
 	c.NotAfter = stamp + int64(c.DeliverySeconds)*int64(time.Second)
 	if c.Staged() {
 		c.NotAfter = lastStartDeadline(c)
@@ -198,26 +210,40 @@ func applyResults(s *step, e *entry.Results) (any, error) {
 	rows := slices.Clone(s.Shard(c.ID, e.Shard()))
 	changed := s.beginCommandChange(c)
 	current := make([]fleet.Invocation, 0, len(e.Rows))
-	for _, r := range e.Rows {
-		row := &rows[r.Index%fleet.ShardSize]
-		switch {
-		case row.State.Final():
-			// A late or repeated result.
-		case r.State == fleet.Cancelled && row.State == fleet.Released && r.Started == 0 && c.Stopped():
-			// Not an operator's cancel: the command exceeded MaxErrors, and the host was told not to start.
-			changed.move(row, skippedInvocation(c, row.Index))
-		case r.State.Final():
-			changed.move(row, r)
-		case c.Hear(row.State, r.State) != row.State:
-			r.State = c.Hear(row.State, r.State) // preserves a pending cancel
-			changed.move(row, r)
-		}
+	for _, reported := range e.Rows {
+		row := &rows[reported.Index%fleet.ShardSize]
+		changed.applyReport(c, row, reported)
 		current = append(current, *row)
 	}
 
 	changed.put(e.Shard(), rows)
 	changed.finish()
 	return current, nil
+}
+
+// applyReport updates a row from its host's report. c is the command as it was before this entry.
+func (ch *change) applyReport(c *fleet.Command, row *fleet.Invocation, reported fleet.Invocation) {
+	if row.State.Final() {
+		return // a late or repeated result
+	}
+
+	// Once a command has exceeded MaxErrors, released hosts are told not to start. They report that
+	// as Cancelled, although no operator canceled the command.
+	canceledBeforeStart := row.State == fleet.Released && reported.State == fleet.Cancelled && reported.Started == 0
+	if canceledBeforeStart && c.Stopped() {
+		ch.move(row, skippedInvocation(c, row.Index))
+		return
+	}
+	if reported.State.Final() {
+		ch.move(row, reported)
+		return
+	}
+
+	// This is a progress report. Hear allows only valid transitions, and preserves a pending cancel.
+	if next := c.Hear(row.State, reported.State); next != row.State {
+		reported.State = next
+		ch.move(row, reported)
+	}
 }
 
 // Reasons for invocations that the state machine finishes without a result from the host.
@@ -298,9 +324,9 @@ func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, refusal string) 
 		end.Reason = reasonNoTurn
 
 	case row.State.Holds() && s.overdue(finishDeadline(c, row)):
-		// A cancel may not have arrived in time, so report a timeout, not Cancelled.
+		// The host may have started. A cancel may not have arrived in time, so report a timeout, not Cancelled.
 		switch {
-		case row.Released == 0:
+		case row.Released == 0: // no release time, so no rate control
 			end.Reason = reasonNotReported
 		case row.State == fleet.Released:
 			end.Reason = reasonSilentReleased
@@ -320,12 +346,13 @@ func shardCount(c *fleet.Command) uint32 {
 	return uint32((len(c.Targets) + fleet.ShardSize - 1) / fleet.ShardSize)
 }
 
-// change accumulates updates to a command and its invocation rows.
+// change accumulates updates to a command and its invocation rows. For each shard, call move on a
+// copy of its rows, and then put. Call finish after the last shard.
 type change struct {
 	s       *step
 	command fleet.Command
 	moved   int  // rows changed since the last put
-	any     bool // whether any shard was stored
+	stored  bool // whether any shard was stored
 }
 
 // beginCommandChange starts a change on a copy of c, because stored rows are immutable.
@@ -349,7 +376,7 @@ func (s *step) moveRows(c *fleet.Command, next func(fleet.Invocation) fleet.Invo
 		changed.put(n, rows)
 	}
 	changed.finish()
-	return changed.any
+	return changed.stored
 }
 
 // move replaces a row with next and updates the counts. It preserves the release time.
@@ -372,7 +399,7 @@ func (ch *change) move(row *fleet.Invocation, next fleet.Invocation) {
 func (ch *change) put(n uint32, rows []fleet.Invocation) {
 	if ch.moved > 0 {
 		ch.s.PutShard(&state.Shard{Command: ch.command.ID, N: n, Rows: rows})
-		ch.any = true
+		ch.stored = true
 		ch.moved = 0
 	}
 }
@@ -381,7 +408,7 @@ func (ch *change) put(n uint32, rows []fleet.Invocation) {
 // MaxErrors is now exceeded, and marks the command ended if all rows are final.
 func (ch *change) finish() *fleet.Command {
 	c := &ch.command
-	if !ch.any {
+	if !ch.stored {
 		return ch.s.Command(c.ID)
 	}
 

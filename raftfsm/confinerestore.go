@@ -1,6 +1,15 @@
 package raftfsm
 
 // This file enforces role limits on the requests in a snapshot.
+//
+// A role can "confine" an operator, for example to hosts with the label env=test. Apply checks that
+// for each log entry. A replica that restores a snapshot has skipped those entries, and the snapshot
+// may come from a compromised voter, so the checks are repeated on the signed requests that it stores.
+//
+// Labels may have changed since a request was made, and their exact history is not stored. A host
+// therefore counts as having had each label for which there is a signed proof; see labels.go.
+//
+// Below, r.step is the snapshot's state, and r.old is this replica's own, which is trusted.
 
 import (
 	"bytes"
@@ -31,13 +40,14 @@ func (r *restorer) queuePermissionCheck(by *fleet.Operator, operation string, ro
 // checkConfined checks the labels in a snapshot, and then the stored requests against
 // the labels that each host can be proved to have had.
 func (r *restorer) checkConfined() error {
+	// Below entry.RoleLevel, label requests were not stored, so later changes cannot all be proved.
 	var known *state.Store
 	if r.old.Features() >= entry.RoleLevel {
 		known = r.old
 	}
 
-	// proofs starts from this replica's labels, so it cannot tell which request set them. history
-	// uses only the snapshot's requests, and can.
+	// proofs determines whether a host had a label. It starts from this replica's labels, so it cannot
+	// tell since when. history answers that, from the snapshot's requests alone.
 	proofs := newLabelProofs(r.step.View, known)
 	history := newLabelProofs(r.step.View, nil)
 	if err := r.checkLabels(proofs); err != nil {
@@ -91,7 +101,8 @@ func (c *confinement) checkStoredRequest(operation string, row *state.Request) e
 		return parseAndCheck(entry.ParseCancelCommand, row.Request, c.checkStoredCancel)
 	}
 	if cmd := c.Command(fleet.CommandID(row.Object)); cmd != nil && row.Kind == entry.KindSendCommand {
-		return parseAndCheck(entry.ParseSendCommand, row.Request, func(req *entry.SendCommandV1) error { return c.checkStoredCommand(cmd, req) })
+		check := func(req *entry.SendCommandV1) error { return c.checkStoredCommand(cmd, req) }
+		return parseAndCheck(entry.ParseSendCommand, row.Request, check)
 	}
 	return nil
 }
@@ -107,7 +118,9 @@ func (c *confinement) checkStoredCancel(req *entry.CancelCommandV1) error {
 	if err != nil {
 		return err
 	}
-	return c.checkCancel(cmd, func(index uint32) bool { return covered(index) && c.Node(cmd.Targets[index]) != nil })
+
+	coversEnrolledHost := func(index uint32) bool { return covered(index) && c.Node(cmd.Targets[index]) != nil }
+	return c.checkCancel(cmd, coversEnrolledHost)
 }
 
 // checkStoredCommand checks a command in a snapshot against its sender's roles. If a parameter has
@@ -122,14 +135,17 @@ func (c *confinement) checkStoredCommand(cmd *fleet.Command, req *entry.SendComm
 	permitted := c.may.Hosts(r)
 	for _, id := range cmd.Targets {
 		if !permitted(*c.past(id)) {
-			return c.checkOnHost(r, id)
+			return c.checkOnHost(r, id) // repeats the check to get its error
 		}
 	}
 
 	for _, u := range req.Uses {
 		d := c.Definition(u.Type, u.Name)
-		if u.Type != entry.ParameterType || d == nil || d.Newest().Stamp >= c.stamp {
+		if u.Type != entry.ParameterType || d == nil {
 			continue
+		}
+		if d.Newest().Stamp >= c.stamp {
+			continue // changed since the command was sent, so the version that it used may be gone
 		}
 
 		// The version may be missing only if the history is at its limit: moving a label off an old

@@ -106,6 +106,7 @@ func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
 	e := &d.Execution
 	isNew := before.ID == ""
 	finished := !isNew && !before.Open()
+	lacksApproval := e.Role != "" && e.Approved == nil
 
 	switch {
 	case e.Sequence != before.Sequence+1 || finished:
@@ -114,7 +115,7 @@ func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
 		return fleet.Errorf(fleet.Invalid, "execution %s has no start request, and is not a scheduled run", e.ID)
 	case altersHistory(before, e):
 		return fleet.Errorf(fleet.Invalid, "record %d of execution %s alters earlier records", e.Sequence, e.ID)
-	case e.Role != "" && e.Approved == nil && e.Started != 0:
+	case e.Started != 0 && lacksApproval:
 		return fleet.Errorf(fleet.Invalid, "execution %s was not approved", e.ID)
 	}
 
@@ -134,6 +135,7 @@ func (s *step) checkSource(before *fleet.Execution, d *entry.Derived) error {
 	case e.Type == fleet.RunbookType && isNew:
 		return s.checkRun(e, d.Index)
 	case e.Type == fleet.AssociationType:
+		// A freeze is a period without installations, so it matters only if the rollout installs.
 		installs := len(e.Steps) > 0 && e.Steps[0].Installs
 		if firstRecord && installs && ChangedSince(s.View, fleet.FreezeType, d.Index) {
 			return fleet.Errorf(fleet.Conflict, "a freeze changed after execution %s was signed", e.ID)
@@ -193,11 +195,14 @@ func (s *step) scheduledID(e *fleet.Execution) string {
 	return ""
 }
 
-// checkRollout lets only the newest version of an association start, reach further hosts or
-// become active, and only while it is not paused.
+// checkRollout checks a record of an association's rollout. A rollout tries a new version on the
+// hosts and, if that passes, activates it, so that they enforce it from then on.
+//
+// Only the newest version may start, reach further hosts or become active, and only while the
+// association is not paused.
 func (s *step) checkRollout(before, e *fleet.Execution) error {
 	if e.Revision == "" {
-		return nil
+		return nil // the rollout did not start
 	}
 
 	// A rollout can always halt or end without activating its version.
@@ -244,7 +249,8 @@ func OtherOpen(v state.View, e *fleet.Execution) *state.Execution {
 // ChangedSince reports whether any definition of a type was put, labeled, unpinned or removed after a log index.
 func ChangedSince(v state.View, typ string, index uint64) bool {
 	moved := func(l fleet.DefinitionLabel) bool { return l.Index > index }
-	for _, d := range v.Definitions(typ, "", "", 0) {
+	const anyPrefix, fromStart, noLimit = "", "", 0
+	for _, d := range v.Definitions(typ, anyPrefix, fromStart, noLimit) {
 		if d.Newest().Index > index || d.Unpinned > index || slices.ContainsFunc(d.Labels, moved) {
 			return true
 		}
@@ -275,6 +281,8 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 	if err != nil {
 		return err
 	}
+
+	// Partial asks only whether the owner may send commands at all. commandOf checks the hosts.
 	if err := policy.Of(owner).Check(policy.Request{Operation: policy.SendCommand, Partial: true}); err != nil {
 		return err
 	}
@@ -283,6 +291,7 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 		return err
 	}
 
+	// The voters chose the targets from the state at d.Index. Their choice is void if its inputs changed.
 	changed := func(id fleet.NodeID) bool { return s.Node(id).Index > d.Index }
 	switch {
 	case owner.Name != e.Owner || !e.Open() || e.Halted || s.StepStopped(e.ID, step):
@@ -314,7 +323,8 @@ func limitToStep(c *fleet.Command, e *fleet.Execution, step *fleet.ExecutionStep
 	c.Execution = e.ID
 	c.Turns = step.Turns
 
-	// The cutoff can extend the deadlines only of a command whose hosts take turns.
+	// An earlier cutoff always shortens the deadlines. A later one extends them only with Turns, where
+	// each host waits until the cutoff for the leader to release it.
 	shift := step.NotAfter - c.NotAfter
 	if shift < 0 || c.Turns {
 		c.NotAfter += shift
@@ -333,8 +343,10 @@ func cancelledStates(v state.View, e *state.Execution, c *fleet.Command) []fleet
 		return nil
 	}
 
-	// Without rate control, a pending host may already have started. Canceling is worth that risk
-	// only for an interrupted run or a wait for offline hosts, and never for an installation.
+	// The execution was stopped, so hosts that have not started should not. With rate control (Staged),
+	// a pending host is certain not to have started. Without it, its report may be on the way, and a
+	// cancel would kill the running command. That is worth the risk only for an interrupted run or a
+	// wait for offline hosts, and never for an installation.
 	interrupted := !e.Open()
 	waitsForOffline := c.DeliverySeconds > entry.PromptDelivery
 	worthRisk := !step.Installs && (interrupted || waitsForOffline)

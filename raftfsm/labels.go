@@ -48,6 +48,9 @@ func (s *step) updateLabelProofs(id fleet.NodeID, added *entry.Authority) error 
 
 // neededLabelRequests returns the indexes of the rows that must be kept as proofs. rows are a
 // host's AddTags requests in log order, and labels are its current labels.
+//
+// A current label needs the newest request that set it. An access label needs both its oldest and
+// its newest request, even if the host no longer has it.
 func (s *step) neededLabelRequests(rows []*state.Request, labels map[string]string) ([]int, error) {
 	oldest, newest := map[state.Label]int{}, map[state.Label]int{}
 	for i, row := range rows {
@@ -61,8 +64,8 @@ func (s *step) neededLabelRequests(rows []*state.Request, labels map[string]stri
 				newest[label] = i
 			}
 
-			// An access label stays provable after its removal, to verify the requests that a role
-			// allowed because of it. Its oldest request may have authorized the newer ones.
+			// Restore must be able to verify what a role allowed while the host had this label. That can
+			// include the newer requests for the label itself, which is why the oldest one is kept.
 			if s.IsAccessLabel(label) {
 				newest[label] = i
 				if _, seen := oldest[label]; !seen {
@@ -134,7 +137,8 @@ func (p *labelProofs) of(id fleet.NodeID) labelSet {
 	set := labelSet{}
 	p.hosts[id] = set // cached before the recursion below, which therefore always ends
 
-	// Start with the host's initial labels.
+	// Start with the host's initial labels: those in the trusted state, or else those that it
+	// inherited from the host that it replaced, or else those that it enrolled with.
 	n := p.Node(id)
 	if r := p.Removal(id); r != nil {
 		n = &r.Node
@@ -164,7 +168,8 @@ func (p *labelProofs) of(id fleet.NodeID) labelSet {
 	return set
 }
 
-// enrolledWith returns the labels that an activation gives. The first host has no activation.
+// enrolledWith returns the labels that an activation gives, or nil if its request is missing or
+// invalid. The first host has no activation: its labels are in the fleet's signed genesis record.
 func (p *labelProofs) enrolledWith(id fleet.ActivationID) map[string]string {
 	labels, ok := p.activations[id]
 	if ok {

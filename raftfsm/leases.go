@@ -51,7 +51,7 @@ func readLeaseProof(l *state.Lease) error {
 	}
 
 	switch {
-	case l.Parent != "":
+	case l.Parent != "": // readLeaseRequest found a service account in the request
 		l.ParentKey = state.ServiceKey(l.Parent)
 		l.Creator = cmp.Or(l.Creator, p.Operator) // a renewed lease keeps its first creator
 	case l.Creator != "":
@@ -70,6 +70,8 @@ func readLeaseAttestation(l *state.Lease) error {
 		return err
 	}
 
+	// Voters sign only new logins and approved requests. They never renew a lease, or issue one for a
+	// service account.
 	isLogin := l.Login != nil && attested.Execution == ""
 	isApprovedAccess := l.Login == nil && attested.Execution != "" && len(l.Roles) == 1
 	knownPurpose := isLogin || isApprovedAccess
@@ -157,7 +159,8 @@ func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
 
 	// The name of an active lease can be used only to renew that lease.
 	if sameName != nil {
-		if sameName != sameKey || !isRenewalOf(l, sameKey) {
+		isSameLease := sameName == sameKey
+		if !isSameLease || !isRenewalOf(l, sameKey) {
 			return fleet.Errorf(fleet.Conflict,
 				"lease %q already exists with a different key, issuer or permissions, until %s", l.Name, formatTime(sameName.Until)).
 				WithHint("choose another name, or revoke it first with: fleet revoke %s", l.Name)
@@ -211,8 +214,13 @@ func (s *step) checkDuration(l *state.Lease) error {
 	}
 
 	limit, role := policy.Cap(holder) // 0 means unlimited
+	if limit == 0 {
+		return nil
+	}
+
+	// The client computes Until from its own clock. Allow about 10% more, up to a minute.
 	tolerance := min(limit/10+2*time.Second, time.Minute)
-	if limit != 0 && l.Until > s.stamp+int64(limit+tolerance) {
+	if l.Until > s.stamp+int64(limit+tolerance) {
 		text := policy.FormatDuration(limit)
 		return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "role %s allows access for at most %s at a time", role, text).
 			WithHint("use --until %s", text)
@@ -306,7 +314,7 @@ func (s *step) checkCanRevoke(by *fleet.Operator, l *state.Lease) error {
 	if s.Holds(by, l.Key.ID()) || s.Holds(by, l.ParentKey) {
 		return nil
 	}
-	if by.Parent != "" && by.Login == nil {
+	if isDelegatedLease(by) {
 		return policy.Denied("lease %q may not revoke another lease", by.Name)
 	}
 
@@ -434,6 +442,7 @@ func (r *restorer) checkLeases() error {
 
 // omitsRevocation reports whether the snapshot undoes the revocation of a lease that this replica has.
 func (r *restorer) omitsRevocation(known *state.Lease) bool {
+	// An ended lease is pruned after a while. From then on, its absence from a snapshot is legitimate.
 	deletableAt := known.End() + int64(entry.KeptLease)
 	l := r.step.Lease(known.Key.ID())
 	if l == nil {

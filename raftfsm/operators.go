@@ -1,5 +1,12 @@
 package raftfsm
 
+// This file creates, changes and revokes operators. Each handler gets the signer as "by", who can
+// neither grant nor take away a permission that they lack themselves.
+//
+// Every change is also stored with its signature, as an "appointment". A snapshot may come from a
+// compromised voter, so Restore rebuilds the operators by replaying the appointments. There, r.step
+// is the state being restored, and r.old is this replica's own.
+
 import (
 	"errors"
 	"fmt"
@@ -76,7 +83,9 @@ func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Auth
 // checkNewKey rejects a key of an operator, a former operator or a stored lease.
 func (s *step) checkNewKey(key fleet.PublicKey) error {
 	const own = "each operator needs their own key: generate a new one"
-	for _, o := range s.Operators() { // not by key ID: released voters compare whole keys
+	// Compare whole keys instead of looking up the key ID. Earlier releases do, and all voters must
+	// reach the same result.
+	for _, o := range s.Operators() {
 		if slices.Contains(o.Keys, key) {
 			return fleet.Errorf(fleet.Conflict, "the key already belongs to operator %q", o.Name).WithHint(own)
 		}
@@ -143,6 +152,8 @@ func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, err
 		Roles: req.Roles,
 		Until: req.Until * int64(time.Second),
 	}
+
+	// A key or Service asks for a new operator. Otherwise the request changes an existing one.
 	if req.PublicKey != "" {
 		next.Keys = []fleet.PublicKey{req.Key()}
 	}
@@ -318,11 +329,11 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 	// An appointment that is new to this replica must not be signed by a root key that the replica
 	// knows was replaced. checkAppointments verifies the appointments that the replica already
 	// has.
-	var oldest *identity.Trust
-	if row.Kind == entry.KindAppointOperator && len(r.step.Appointments()) >= len(r.old.Appointments()) {
-		oldest = r.old.Trust()
+	var oldestAccepted *identity.Trust // nil accepts every root key that the fleet has had
+	if row.Kind == entry.KindAppointOperator && r.hasReplayedKnownAppointments() {
+		oldestAccepted = r.old.Trust()
 	}
-	p, by, err := authorizeSince(r.step.View, oldest, operation, row.Stamp, row.Request, row.Proof)
+	p, by, err := authorizeSince(r.step.View, oldestAccepted, operation, row.Stamp, row.Request, row.Proof)
 	if err != nil {
 		return err
 	}
@@ -344,6 +355,12 @@ func (r *restorer) loadAppointment(row *state.Appointment) error {
 		err = s.defineRoles(body, by)
 	}
 	return err
+}
+
+// hasReplayedKnownAppointments reports whether the snapshot's next appointment is new to this
+// replica. Appointments are only ever appended, so the known ones come first.
+func (r *restorer) hasReplayedKnownAppointments() bool {
+	return len(r.step.Appointments()) >= len(r.old.Appointments())
 }
 
 // appointmentEntry rebuilds the log entry of an appointment, and returns the operation that its proof must name.

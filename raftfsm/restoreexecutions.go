@@ -22,7 +22,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// loadSigningTrust loads a trust.json version under which voters signed records.
+// loadSigningTrust loads a trust.json version under which voters signed records. trust.json lists
+// the voters, and is signed with the fleet's root key. That key can be replaced, so the file also has
+// a Succession: the chain of root keys from the fleet's first one to its own signer.
 func (r *restorer) loadSigningTrust(row *bytesRow) error {
 	if r.step.Trust() == nil {
 		return errNoGenesis
@@ -34,8 +36,10 @@ func (r *restorer) loadSigningTrust(row *bytesRow) error {
 
 	// A voter that was once the only one can approve a root key of its own, and use that to sign a
 	// trust.json with any voters. Such a key is not in the history of the snapshot's root key.
-	first := r.step.Fleet().Root
-	if !slices.Contains(r.step.Trust().Succession.Keys(first), t.Succession.Key(first)) {
+	firstRoot := r.step.Fleet().Root
+	fleetRoots := r.step.Trust().Succession.Keys(firstRoot)
+	signingRoot := t.Succession.Key(firstRoot)
+	if !slices.Contains(fleetRoots, signingRoot) {
 		return fmt.Errorf("trust.json version %d is signed by a root key that the fleet never had", t.Version)
 	}
 
@@ -67,8 +71,11 @@ func checkSignalObject(v state.View, row *state.Request) error {
 	}
 
 	// Approvals, denials and resumes are stored by step and person, and the others once per execution.
-	object := state.SignalObject(id, req.Action)
-	if req.Action != fleet.SignalStart && req.Action != fleet.SignalStop && req.Action != fleet.SignalForceStop {
+	var object string
+	switch req.Action {
+	case fleet.SignalStart, fleet.SignalStop, fleet.SignalForceStop:
+		object = state.SignalObject(id, req.Action)
+	default:
 		object = answerObject(v, req, row.Proof)
 	}
 	if row.Object != object {
@@ -77,7 +84,8 @@ func checkSignalObject(v state.View, row *state.Request) error {
 	return nil
 }
 
-// loadExecution rebuilds an execution from its start request and its last signed record.
+// loadExecution rebuilds an execution from its start request and its last signed record. It needs at
+// least one of them: a scheduled run has no start request, and a pending one has no record yet.
 func (r *restorer) loadExecution(row *state.Execution) error {
 	if r.step.Execution(row.Key) != nil {
 		return errDuplicateRow
@@ -123,6 +131,8 @@ func (r *restorer) verifyRecord(row, known *state.Execution) (*entry.Derived, er
 	if !signed || d.Execution.StartedBy != row.StartedBy {
 		return nil, fmt.Errorf("execution %s does not match the voters' signatures", row.Key)
 	}
+
+	// Apply accepts a record only within this period around its signing.
 	validFrom := d.Stamp - int64(entry.DerivedLife)
 	validUntil := d.Stamp + int64(entry.DerivedLife)
 
@@ -257,7 +267,8 @@ func (r *restorer) checkScheduledRuns() error {
 
 // checkRollouts requires that no association goes back to an earlier revision, or repeats a rollout.
 func (r *restorer) checkRollouts() error {
-	for _, d := range r.old.Definitions(fleet.AssociationType, "", "", 0) {
+	const anyPrefix, fromStart, noLimit = "", "", 0
+	for _, d := range r.old.Definitions(fleet.AssociationType, anyPrefix, fromStart, noLimit) {
 		known, restored := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name)
 
 		// A rollout that was open may have finished since, and is then the last one.
@@ -272,7 +283,7 @@ func (r *restorer) checkRollouts() error {
 // losesRollout reports whether a rollout that this replica knows is later than its counterpart in
 // the snapshot. That matters only while the snapshot has the version that was rolled out.
 func (r *restorer) losesRollout(known, restored *state.Execution) bool {
-	if known == nil || known.Revision == "" {
+	if known == nil || known.Revision == "" { // a rollout that never started has no revision
 		return false
 	}
 	return r.step.SourceOf(&known.Execution) != nil && known.Follows(restored)

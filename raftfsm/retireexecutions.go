@@ -1,5 +1,8 @@
 package raftfsm
 
+// An execution is one run of a maintenance window, association or runbook, or a one-off rollout.
+// Executions are part of the replicated state, so old ones are deleted ("retired") to bound its size.
+
 import (
 	"cmp"
 	"slices"
@@ -28,6 +31,8 @@ func (s *step) executionsToRetire() (gone []*state.Execution) {
 	newestFirst := func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) }
 	slices.SortFunc(all, newestFirst)
 
+	// Going from new to old, an execution's count is its position in its class, and the first
+	// scheduled run of a window is its newest.
 	counts := map[retentionClass]int{}
 	hasNewestRun := map[string]bool{} // by window
 	for _, e := range all {
@@ -39,8 +44,10 @@ func (s *step) executionsToRetire() (gone []*state.Execution) {
 		class, limit := retentionOf(e, parent)
 		counts[class]++
 
-		// Keep a window's newest scheduled run, from which its next run is computed.
+		// A one-off rollout never has a definition. That of another execution may have been removed.
 		hasDefinition := e.Type != fleet.RolloutType && s.Newest(e.Type, e.Name) != nil
+
+		// Keep a window's newest scheduled run, from which its next run is computed.
 		isWindowRun := hasDefinition && e.Type == fleet.WindowType && e.Scheduled()
 		if isWindowRun && !hasNewestRun[e.Name] {
 			hasNewestRun[e.Name] = true
@@ -98,7 +105,7 @@ func retentionOf(e, parent *state.Execution) (_ retentionClass, limit int) {
 	switch {
 	case parent != nil: // all child runs share one limit
 		return retentionClass{}, entry.KeptChildren
-	case e.Parent() != "":
+	case e.Parent() != "": // a child run is not kept beyond its parent
 		return retentionClass{orphaned: true}, 0
 	case e.Started != 0:
 		return retentionClass{typ: e.Type, name: e.Name, started: true}, entry.KeptRuns

@@ -1,5 +1,12 @@
 package raftfsm
 
+// A role is a named list of rules, which operators and leases (temporary keys) hold. Changing a role
+// changes what all of its holders may do, so the checks here keep the signer, "by", from using that
+// to gain more permissions, or to keep them for longer.
+//
+// New request fields are rejected until the fleet's feature level shows that all voters know them.
+// s.replay skips those checks: Restore replays role changes before it has loaded the level.
+
 import (
 	"fmt"
 	"slices"
@@ -22,7 +29,7 @@ func (s *step) requireRoles() error {
 // requireAccessLevel rejects a request or role that voters below entry.AccessLevel cannot read.
 func (s *step) requireAccessLevel(body []byte) error {
 	if !s.replay && s.Features() < entry.AccessLevel && entry.NeedsAccessLevel(body) {
-		return entry.ErrPatchLevel
+		return entry.ErrPatchLevel // both levels require the same release
 	}
 	return nil
 }
@@ -105,10 +112,12 @@ func (s *step) checkRoleChange(by *fleet.Operator, name string, role *fleet.Acce
 		return policy.Denied("operator %q may not change role %s without having %s", by.Name, name, what)
 	}
 
+	// A signer whose own access expires must not widen a role for anyone who keeps it beyond that.
+	removes := role.Rules == nil
 	widens := s.widensRole(name, role)
 	for _, holder := range s.holders(name) {
 		switch {
-		case role.Rules == nil:
+		case removes:
 			return fleet.Errorf(fleet.Conflict, "role %s is held by %q", name, holder.Name).
 				WithHint("list its holders with fleet role show %s, and change or revoke them first", name)
 		case widens && outlasts(holder, by):
@@ -116,7 +125,11 @@ func (s *step) checkRoleChange(by *fleet.Operator, name string, role *fleet.Acce
 				by.Name, name, holder.Name, formatTime(by.Until))
 		}
 	}
-	if widens && by.Until != 0 && s.MapsRole(name) { // Restore has not loaded providers yet, so it skips this check
+
+	// A role that an identity provider gives to a group has future holders, without an end. Restore
+	// has not loaded the providers yet, so it skips this check.
+	signerExpires := by.Until != 0
+	if widens && signerExpires && s.MapsRole(name) {
 		return policy.Denied(
 			"operator %q may not add permissions to role %s: an identity provider would give them after %s, when their own expire",
 			by.Name, name, formatTime(by.Until))
@@ -176,8 +189,9 @@ func mayOf(may, roles []string) []string {
 
 // findExcessPermission describes a permission that o has and the signer, by, lacks.
 func (s *step) findExcessPermission(by, o *fleet.Operator) (what string, exceeds bool) {
+	// Without roles or a lease, compare the plain lists of operations, as releases before roles did.
 	if !by.Limited() && !o.Limited() && o.Parent == "" {
-		permission, exceeds := firstMissingPermission(by, o.May) // the rule that predates entry.RoleLevel
+		permission, exceeds := firstMissingPermission(by, o.May)
 		return fmt.Sprintf("%q", permission), exceeds
 	}
 	return policy.Of(by).Lacks(policy.Of(s.WithRules(o, state.Present)))

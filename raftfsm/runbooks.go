@@ -1,6 +1,10 @@
 package raftfsm
 
 // This file checks permissions to read and start runbooks. Apply never parses a runbook's content.
+//
+// A runbook is a stored, versioned list of steps. An operator, an event (a "trigger") or a step of a
+// parent run starts it. A manual run normally has its starter's permissions. If the runbook has an
+// owner, it "delegates" instead: it has the owner's permissions, which may exceed the starter's.
 
 import (
 	"slices"
@@ -22,7 +26,8 @@ func ReadsRunbook(v state.View, by *fleet.Operator, name string) bool {
 // DefaultRunbook returns the default version of a runbook, or nil.
 func DefaultRunbook(v state.View, name string) *fleet.DefinitionVersion {
 	if d := v.Definition(fleet.RunbookType, name); d != nil {
-		return d.Select("")
+		const defaultVersion = ""
+		return d.Select(defaultVersion)
 	}
 	return nil
 }
@@ -61,8 +66,11 @@ func mayStartRunbook(v state.View, by *fleet.Operator, req *entry.SignalV1) erro
 
 	// Without that permission, a principal can start only a run that gives it no further access.
 	if !delegates {
+		// The run has the starter's own permissions, so it is enough that they may send some command.
 		return may.Check(policy.Request{Operation: policy.SendCommand, Partial: true})
 	}
+
+	// The run has the owner's permissions, so the starter must already have all of those.
 	version := d.Version(req.Version)
 	owner := v.Owner(state.OwnerName(version), version.Stamp)
 	if owner == nil || !may.Has(policy.ActAs) {
@@ -74,16 +82,18 @@ func mayStartRunbook(v state.View, by *fleet.Operator, req *entry.SignalV1) erro
 	return nil
 }
 
-// checkRun validates the first record of a run that no operator started. index is the log
-// index of the state from which the voters derived it.
+// checkRun validates the first record of a run that no operator started. The voters compute and sign
+// that record from their state at a log index, and the leader commits it later. checkRun rejects it
+// if the entries in between have made it obsolete.
 func (s *step) checkRun(e *fleet.Execution, index uint64) error {
 	// Reject the run if another triggered run was committed after the voters derived this one.
 	// Otherwise a leader could bypass the rate limit by having many runs signed before committing
 	// any.
-	uncounted := func(other *state.Execution) bool {
-		return other.Created > index && other.Run != nil && other.Run.Trigger != 0
+	triggeredSince := func(other *state.Execution) bool {
+		byTrigger := other.Run != nil && other.Run.Trigger != 0 // triggers are numbered from 1
+		return byTrigger && other.Created > index
 	}
-	if e.Parent() == "" && slices.ContainsFunc(s.ExecutionsOf(e.Type, e.Name), uncounted) {
+	if e.Parent() == "" && slices.ContainsFunc(s.ExecutionsOf(e.Type, e.Name), triggeredSince) {
 		return fleet.Errorf(fleet.Conflict, "another event started runbook %s after run %s was signed", e.Name, e.ID)
 	}
 

@@ -1,6 +1,14 @@
 package raftfsm
 
-// Operators start, stop and answer executions with signals.
+// Operators start, stop and answer executions with signed requests called signals. An execution is
+// one of these:
+//
+//   - a run of a stored definition: a maintenance window, an association or a runbook
+//   - a rollout (RolloutType), whose work is in the signal itself
+//   - a request for temporary access to a role (AccessType)
+//
+// Applying a signal runs nothing. It stores the signal, and the voters derive the execution's next
+// steps from it; see derive.go.
 
 import (
 	"cmp"
@@ -22,7 +30,7 @@ func applySignal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 		return "", err
 	}
 	if req.Action == fleet.SignalForceStop && s.Features() < entry.RunbookLevel {
-		return "", entry.ErrPatchLevel
+		return "", entry.ErrPatchLevel // both levels require the same release
 	}
 	if s.Features() < entry.RoundLevel && entry.NeedsRoundLevel(e.Request) {
 		return "", entry.ErrPackedRollout
@@ -127,6 +135,7 @@ func MayStart(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 		if err := checkCanRequestApproval(v, by, req); err != nil {
 			return err
 		}
+		// The execution will wait for approval, so check the rest as if the role had been approved.
 		by = policy.Unlock(by, req.Role)
 	}
 
@@ -236,7 +245,8 @@ func Controls(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 	if parent := v.Execution(e.Parent()); parent != nil {
 		return Controls(v, by, &parent.Execution)
 	}
-	if e.Type != fleet.RolloutType && e.Type != fleet.AccessType {
+	hasDefinition := e.Type != fleet.RolloutType && e.Type != fleet.AccessType
+	if hasDefinition {
 		return Manages(v, by, e.Type, e.Name)
 	}
 	return policy.Of(by).Unlimited(policy.SignalExecution)
@@ -244,6 +254,7 @@ func Controls(v state.View, by *fleet.Operator, e *fleet.Execution) bool {
 
 // Manages reports whether a principal owns a window or association, or may change or start it.
 func Manages(v state.View, by *fleet.Operator, typ, name string) bool {
+	// Owner returns nil for a later operator who merely reuses the owner's name.
 	version := v.Newest(typ, name)
 	owns := version != nil && state.OwnerName(version) == by.Name && v.Owner(by.Name, version.Stamp) != nil
 	if owns {

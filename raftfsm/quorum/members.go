@@ -36,13 +36,15 @@ func (q *Quorum) Servers() ([]Server, error) {
 // AddNonvoter adds a host as a non-voter. It is a no-op if the host is already a voter or
 // non-voter. It returns the same errors as Propose.
 func (q *Quorum) AddNonvoter(ctx context.Context, id fleet.NodeID) error {
-	return q.addOrPromote(ctx, id, false)
+	const voter = false
+	return q.addOrPromote(ctx, id, voter)
 }
 
 // AddVoter makes a host a voter, unless it already is one. Call CaughtUp first, because adding
 // a lagging voter can cause a loss of quorum. It returns the same errors as Propose.
 func (q *Quorum) AddVoter(ctx context.Context, id fleet.NodeID) error {
-	return q.addOrPromote(ctx, id, true)
+	const voter = true
+	return q.addOrPromote(ctx, id, voter)
 }
 
 // RemoveServer removes a host from the Raft configuration, if present, without notifying it.
@@ -68,8 +70,11 @@ func (q *Quorum) RemoveServer(ctx context.Context, id fleet.NodeID) error {
 // leader, and its latest configuration is committed and omits the host.
 func (q *Quorum) Outside(id fleet.NodeID) bool {
 	term := q.readyTerm()
+	if term == 0 {
+		return false // not the leader, or not caught up yet
+	}
 	servers, err := q.Servers()
-	if term == 0 || err != nil || slices.ContainsFunc(servers, func(s Server) bool { return s.ID == id }) {
+	if err != nil || slices.ContainsFunc(servers, func(s Server) bool { return s.ID == id }) {
 		return false
 	}
 
@@ -77,7 +82,7 @@ func (q *Quorum) Outside(id fleet.NodeID) bool {
 	last := q.raft.LastIndex()
 	for range outsideTries {
 		if q.raft.CommitIndex() >= last {
-			return q.readyTerm() == term
+			return q.readyTerm() == term // another leader could have replaced those entries
 		}
 		<-time.After(outsidePoll)
 	}
@@ -116,7 +121,8 @@ func (q *Quorum) addOrPromote(ctx context.Context, id fleet.NodeID, voter bool) 
 	return nil
 }
 
-// waitContext is like wait, but takes a context and translates errors with explain.
+// waitContext starts a Raft operation and waits for its result. A Raft future cannot be canceled, so
+// if ctx ends first, the operation continues and its outcome is unknown.
 func (q *Quorum) waitContext(ctx context.Context, call func() raft.Future) error {
 	if err := ctx.Err(); err != nil {
 		return fleet.Errorf(fleet.Unavailable, "not started: %w", err)
@@ -131,6 +137,7 @@ func (q *Quorum) waitContext(ctx context.Context, call func() raft.Future) error
 		f := call()
 		err := f.Error()
 		if err != nil {
+			// An entry that reached the log may still be committed, despite the error.
 			indexed, ok := f.(raft.IndexFuture)
 			inLog := ok && indexed.Index() != 0
 			err = q.translateRaftError(err, inLog)
@@ -205,7 +212,9 @@ func (q *Quorum) TransferTo(ctx context.Context, id fleet.NodeID) error {
 }
 
 func (q *Quorum) transfer(ctx context.Context, call func() raft.Future) error {
-	// During a transfer, followers may elect a new leader while still acknowledging our heartbeats.
+	// A leader normally confirms that it still leads by heartbeats. During a transfer, followers may
+	// elect a new leader while still acknowledging those. So distrust heartbeats for a while, counted
+	// from both the start and the end of the transfer.
 	q.doubt.raise(time.Now(), q.doubt.hold)
 	defer func() { q.doubt.raise(time.Now(), q.doubt.hold) }()
 	return q.waitContext(ctx, call)
