@@ -18,12 +18,19 @@ const exchangePerMember = 180 * time.Millisecond
 // exchangeInterval returns the time between a host's state exchanges in a ring of n members.
 // memberlist's own interval grows only with the logarithm of n, while the state grows with n.
 func exchangeInterval(base time.Duration, n int) time.Duration {
-	doublings := math.Ceil(math.Log2(max(1, float64(n)/32)))
-	return max(base*time.Duration(1+doublings), exchangePerMember*time.Duration(n))
+	// memberlist uses base for up to 32 members, and adds base each time that their number doubles.
+	const scalesAbove = 32
+	doublings := math.Ceil(math.Log2(max(1, float64(n)/scalesAbove)))
+	memberlistInterval := base * time.Duration(1+doublings)
+
+	return max(memberlistInterval, exchangePerMember*time.Duration(n))
 }
 
-// exchangeStates replaces memberlist's periodic push/pull, which repairs what gossip missed.
-// An exchange in progress ends when the port stops, not with ctx.
+// exchangeStates periodically swaps the full member list with one random peer, which repairs what
+// gossip missed. It replaces memberlist's own push/pull timer, in order to use exchangeInterval.
+//
+// memberlist's Join performs the exchange. It takes no context, so an exchange in progress ends
+// only when the ring's transport stops.
 func (r *Ring) exchangeStates(ctx context.Context, list *memberlist.Memberlist, base time.Duration) {
 	sleep.For(ctx, rand.N(base))
 	for {

@@ -1,5 +1,16 @@
 package gossip
 
+// memberlist believes every message that it receives, and any host with the gossip key can forge
+// one. So each incoming message passes through this filter first. It drops messages that are
+// malformed or could do lasting harm, and weakens "X is dead" to "X is suspect", which X can refute.
+//
+// A message is a type byte followed by a msgpack map. A shape (shape.go) lists the keys that the
+// map may have, and parses it. Messages arrive in two ways:
+//
+//   - A UDP packet has one message, or several in a compound message.
+//   - A stream has a probe, an error, or a push/pull: the exchange of two hosts' member lists.
+//     A push/pull is a header, one map for each member, and then opaque "user state".
+
 import (
 	"encoding/binary"
 	"errors"
@@ -37,13 +48,19 @@ const (
 // protocolVersion is the only memberlist protocol version that is supported.
 const protocolVersion = 5
 
+// minMessageSize is the type byte and at least one byte of content.
+const minMessageSize = 2
+
 // Limits on incoming messages.
 //
-// An incarnation overrides all lower ones of the same member, and a member refutes a suspect
-// or dead message with the next incarnation. Incarnations are not authenticated, and a forged
-// claim at the top of the range could never be refuted. The limits leave headroom for an alive
-// message that every member accepts. Between maxAccused and maxAlive, a member can be reported
-// alive but not suspect or dead; each host then relies on its own probes.
+// Each member has a counter, its incarnation, and a claim about the member overrides all claims
+// with a lower one. A member that is reported suspect or dead at incarnation 7 refutes that by
+// announcing itself alive at 8. Incarnations are not authenticated, so an attacker could report it
+// dead at the highest possible value, which it could never refute.
+//
+// Accusations therefore have a lower limit than alive messages, which leaves room to refute them.
+// Between maxAccused and maxAlive, a member can be reported alive but not suspect or dead; each
+// host then relies on its own probes.
 const (
 	maxAccused     = 1 << 31       // highest incarnation of a suspect or dead message about another host
 	maxAlive       = 1<<31 + 1<<30 // highest incarnation of an alive message
@@ -70,7 +87,7 @@ func (f *messageFilter) sanitizePacket(b []byte) ([]byte, error) {
 	if len(b) > crcHeaderSize && b[0] == msgCRC {
 		b = b[crcHeaderSize:] // the packet is already authenticated, so skip the checksum
 	}
-	if len(b) < 2 {
+	if len(b) < minMessageSize {
 		return nil, errMalformed
 	}
 	if b[0] != msgCompound {
@@ -133,7 +150,7 @@ func joinCompound(parts [][]byte) []byte {
 
 // sanitizeMessage validates one non-compound message of a packet. It rewrites a dead message in place.
 func (f *messageFilter) sanitizeMessage(b []byte) ([]byte, error) {
-	if len(b) < 2 {
+	if len(b) < minMessageSize {
 		return nil, errMalformed
 	}
 	s, known := packetShapes[b[0]]
@@ -171,7 +188,7 @@ func (f *messageFilter) maxSuspectIncarnation(node []byte) uint64 {
 
 // sanitizeStream filters a stream message and returns the bytes to pass to memberlist.
 func (f *messageFilter) sanitizeStream(b []byte) ([]byte, error) {
-	if len(b) < 2 {
+	if len(b) < minMessageSize {
 		return nil, errMalformed
 	}
 	if b[0] == msgPushPull {
@@ -266,16 +283,19 @@ func (f *messageFilter) sanitizeMember(c *claims) error {
 
 // claims holds the message fields that the filter inspects.
 type claims struct {
+	// About one member.
 	node        []byte
 	addr        []byte
-	meta        []byte
-	vsn         []byte
+	meta        []byte // its signed node record
+	vsn         []byte // its protocol versions; see compatibleVersions
 	incarnation uint64
 	state       uint64
 	stateAt     []byte // the bytes of the message that encode state, for rewriting in place
-	nodes       uint64
-	userState   uint64
-	join        bool
+
+	// From a pushPullHeader.
+	nodes     uint64 // the number of members that follow
+	userState uint64 // the number of bytes after them
+	join      bool
 }
 
 // checkAlive rejects alive messages that memberlist would mishandle. The node record is verified
@@ -298,13 +318,16 @@ func (c *claims) checkAlive() error {
 // compatible later one. memberlist rejects a whole state exchange, even a join, if a single
 // member has incompatible versions.
 func (c *claims) compatibleVersions() bool {
+	// vsn has three bytes for memberlist's protocol, and three for that of its delegate, this package.
 	if len(c.vsn) != 6 {
 		return false
 	}
+	const delegateVersion = 1
+	return speaksVersion(c.vsn[:3], protocolVersion) && speaksVersion(c.vsn[3:], delegateVersion)
+}
 
-	// Each half holds the minimum, maximum and current version.
-	protocol, delegate := c.vsn[:3], c.vsn[3:]
-	protocolOK := protocol[0] == 1 && protocol[1] >= protocolVersion && protocol[2] == protocolVersion
-	delegateOK := delegate[0] == 1 && delegate[1] >= 1 && delegate[2] == 1
-	return protocolOK && delegateOK
+// speaksVersion reports whether a member uses the version want, and understands all up to that one.
+func speaksVersion(versions []byte, want byte) bool {
+	lowest, highest, current := versions[0], versions[1], versions[2]
+	return lowest == 1 && highest >= want && current == want
 }

@@ -1,5 +1,10 @@
 package gossip
 
+// memberlist never contacts a member again after declaring it dead, so the two sides of a network
+// partition would stay apart forever. To heal that, each host works in rounds. It compares the
+// live members with its seeds (the hosts registered in the fleet), and tries to exchange member
+// lists with one that is missing.
+
 import (
 	"context"
 	"math/rand/v2"
@@ -8,14 +13,16 @@ import (
 
 // Timing of the rejoin loop, which contacts registered hosts that are missing from gossip.
 const (
-	rejoinSteady  = 30 * time.Second
-	rejoinFirst   = time.Second // initial backoff while hosts are missing; doubles up to rejoinSteady
-	joinTimeout   = 15 * time.Second
-	seedTimeout   = 5 * time.Second // per seed, except the last
-	startsPerSec  = 50              // join rate when a whole fleet starts at once
-	fastSteady    = 2 * time.Second
-	fastFirst     = 100 * time.Millisecond
-	longestJitter = 30 * time.Second
+	rejoinSteady = 30 * time.Second       // time between rounds while no host is missing
+	rejoinFirst  = time.Second            // initial backoff while hosts are missing; doubles up to rejoinSteady
+	fastSteady   = 2 * time.Second        // replaces rejoinSteady if Config.Fast is set
+	fastFirst    = 100 * time.Millisecond // likewise for rejoinFirst
+
+	joinTimeout = 15 * time.Second
+	seedTimeout = 5 * time.Second // per seed, except the last
+
+	startsPerSec  = 50               // join rate when a whole fleet starts at once
+	longestJitter = 30 * time.Second // limit of startDelay
 
 	// settling is the period after startup or heavy churn in which a host contacts missing hosts
 	// on every round. Gossip alone is slow to merge hosts that start together, or the two sides of
@@ -48,14 +55,18 @@ func (p *rejoinBackoff) nextDelay(complete bool, roll float64) time.Duration {
 	return time.Duration(float64(pause) * (0.75 + roll/2))
 }
 
-// shouldContact reports whether this host should contact a missing host in this round. It is
-// always true if a large share of the members is missing, which indicates a partition.
+// shouldContact reports whether this host should contact a missing host in this round. roll is a
+// random number between 0 and 1.
+//
+// The live members should make callers*missing attempts in total, so each one tries with the
+// probability callers*missing/alive: 6% if 2 hosts are missing and 100 are alive. If a large share
+// is missing, which indicates a partition, all of them try.
 func shouldContact(missing, alive int, roll float64) bool {
 	return missing > 0 && roll*float64(alive) < callers*float64(missing)
 }
 
 // churnThreshold returns how many state changes between two rounds count as heavy churn among
-// n members.
+// n members: one for every 20 members, but at least 3.
 func churnThreshold(n int) int { return max(3, n/20) }
 
 // startDelay spreads the first attempts of n hosts that start together.
@@ -64,8 +75,7 @@ func startDelay(n int, roll float64) time.Duration {
 	return time.Duration(float64(spread) * roll)
 }
 
-// rejoin contacts missing hosts until ctx is done. It heals partitions, since memberlist never
-// contacts a member again after declaring it dead.
+// rejoin runs the rounds until ctx is done.
 func (r *Ring) rejoin(ctx context.Context) {
 	backoff := rejoinBackoff{first: rejoinFirst, steady: rejoinSteady}
 	if r.cfg.Fast {
@@ -88,7 +98,8 @@ func (r *Ring) rejoin(ctx context.Context) {
 			return
 		case <-r.members.churn:
 			// Heavy churn: reschedule the next round instead of waiting out the steady interval. Keep a
-			// short delay, because more changes are likely to follow.
+			// short delay, because more changes are likely to follow. Do so only once per settling
+			// period, or continued churn would keep postponing the round.
 			timer.Stop()
 			if time.Since(unsettledAt) >= settling {
 				unsettledAt = time.Now()

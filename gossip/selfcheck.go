@@ -20,7 +20,7 @@ const (
 	fastCheckEvery    = 2 * time.Second
 	crowdedCheckEvery = time.Minute
 	checkTimeout      = 5 * time.Second
-	checkAsks         = 3
+	checkAsks         = 3 // peers asked in one check, at most
 	announceAt        = 1 // failed checks before the host announces itself again
 	renewAt           = 2 // failed checks before it requests a new node record, which supersedes older ones
 	remakeAt          = 4 // failed checks before it recreates the Ring
@@ -43,23 +43,27 @@ const (
 
 // checkState is the state carried from one self-check to the next.
 type checkState struct {
-	misses  int
-	renewed time.Time
-	remade  time.Time
+	misses  int       // consecutive failed checks
+	renewed time.Time // when the remedy renew was last chosen
+	remade  time.Time // when the Ring was created
 }
 
-// step returns the next state and remedy, given how many peers list this host (yes) and how
-// many do not (no). A single no fails the check only if there is no other peer to ask.
-func (s checkState) step(yes, no, others int, now time.Time) (checkState, remedy) {
-	loneNo := no == 1 && others > 1
-	switch {
-	case yes+no == 0:
+// step returns the next state and the remedy after one check. Of the sampled peers, yes replied
+// that they list this host, and no replied that they do not. The rest were not asked or did not reply.
+func (s checkState) step(yes, no, sampled int, now time.Time) (checkState, remedy) {
+	if yes+no == 0 {
 		return s, nothing // no replies, so the check is inconclusive
-	case no <= yes, loneNo:
+	}
+
+	// The check fails if most replies are negative. A single one is not enough, unless there is no
+	// other peer to ask.
+	loneNo := no == 1 && sampled > 1
+	if no <= yes || loneNo {
 		s.misses = 0
 		return s, nothing
 	}
 
+	// Choose the strongest remedy that is due and was not used recently.
 	s.misses++
 	switch {
 	case s.misses >= remakeAt && now.Sub(s.remade) >= remedyCooldown:
@@ -85,7 +89,7 @@ func (r *Ring) selfCheck(ctx context.Context) {
 		every = crowdedCheckEvery
 	}
 
-	state := checkState{remade: time.Now()}
+	state := checkState{remade: time.Now()} // the Ring is new, so its cooldown starts now
 	wait := every
 	for {
 		jitter := 0.75 + rand.Float64()/2
@@ -98,24 +102,24 @@ func (r *Ring) selfCheck(ctx context.Context) {
 			return
 		}
 
-		var do remedy
-		state, do = state.step(yes, len(unlisted), len(peers), time.Now())
+		var action remedy
+		state, action = state.step(yes, len(unlisted), len(peers), time.Now())
 		wait = every
-		if yes > 0 && state.misses == 0 {
+		if confirmed := yes > 0 && state.misses == 0; confirmed {
 			wait = 2 * every
 		}
-		if do == nothing {
+		if action == nothing {
 			continue
 		}
 
 		r.counts.unlisted.Add(1)
 		r.cfg.Logger.Warn("other hosts do not list this host as a gossip member",
 			"asked", yes+len(unlisted), "missing", len(unlisted), "times", state.misses)
-		if do == remake {
-			close(r.unlisted)
+		if action == remake {
+			close(r.unlisted) // tells the Ring's owner to recreate it
 			return
 		}
-		r.reannounce(ctx, do, unlisted)
+		r.reannounce(ctx, action, unlisted)
 	}
 }
 
@@ -125,13 +129,15 @@ func (r *Ring) askIfListed(ctx context.Context, peers []Seed) (yes int, unlisted
 	if len(peers) == 0 {
 		return 0, nil
 	}
-	if yes, unlisted = r.askAll(ctx, peers[:1]); yes > 0 {
-		return yes, nil
+	firstYes, firstUnlisted := r.askAll(ctx, peers[:1])
+	if firstYes > 0 {
+		return firstYes, nil
 	}
-	more, others := r.askAll(ctx, peers[1:])
-	return more, append(unlisted, others...)
+	restYes, restUnlisted := r.askAll(ctx, peers[1:])
+	return restYes, append(firstUnlisted, restUnlisted...)
 }
 
+// askAll asks the peers concurrently. One that does not reply is in neither result.
 func (r *Ring) askAll(ctx context.Context, peers []Seed) (yes int, unlisted []Seed) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -158,10 +164,10 @@ func (r *Ring) askAll(ctx context.Context, peers []Seed) (yes int, unlisted []Se
 
 // reannounce broadcasts this host with a higher incarnation, and exchanges state with one of
 // the peers that do not list it.
-func (r *Ring) reannounce(ctx context.Context, do remedy, unlisted []Seed) {
+func (r *Ring) reannounce(ctx context.Context, action remedy, unlisted []Seed) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	if do == renew && r.cfg.Renew != nil {
+	if action == renew && r.cfg.Renew != nil {
 		if err := r.cfg.Renew(ctx); err != nil {
 			r.cfg.Logger.Debug("failed to renew the node record", "err", err)
 		}
