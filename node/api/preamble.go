@@ -1,5 +1,13 @@
 package api
 
+// The preamble authenticates an operator after the TLS handshake and before HTTP starts. The client
+// sends one frame with a proof: its signature over a value that is unique to this TLS connection
+// (the binding). The server replies with a client.Welcome, which accepts or rejects it.
+//
+// The signing key belongs to an operator or to a lease, which has temporary permissions and depends
+// on a parent. Single sign-on issues a lease called a login. An approved request for a role also
+// yields a lease, whose parent can be a login.
+
 import (
 	"cmp"
 	"context"
@@ -21,6 +29,12 @@ import (
 	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/sso"
 	"fleet/raftfsm/state"
+)
+
+// Values for the stale parameter of Control.Read.
+const (
+	localRead  = true  // this host's copy of the state, which may be behind
+	quorumRead = false // includes every acknowledged write
 )
 
 // authenticate runs the preamble: it reads the operator's proof, verifies it against the
@@ -192,7 +206,7 @@ func clockError(notAfter int64, now time.Time) error {
 // lookUpOperator looks up the operator or lease that has the key, first in the local state and then,
 // since that may be stale, with a consistent read.
 func (s *Server) lookUpOperator(ctx context.Context, name fleet.OperatorName, key fleet.KeyID) (*state.Store, *fleet.Operator, error) {
-	store, err := s.cfg.Control.Read(ctx, true)
+	store, err := s.cfg.Control.Read(ctx, localRead)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -200,7 +214,7 @@ func (s *Server) lookUpOperator(ctx context.Context, name fleet.OperatorName, ke
 		return store, o, nil
 	}
 
-	store, err = s.cfg.Control.Read(ctx, false)
+	store, err = s.cfg.Control.Read(ctx, quorumRead)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -301,7 +315,7 @@ func (s *Server) noteRejection(ctx context.Context, address string, p *identity.
 	}
 
 	forThisConnection := p.Operation == identity.OperationConnect && p.Body == binding
-	if store, err := s.cfg.Control.Read(ctx, true); err == nil && forThisConnection {
+	if store, err := s.cfg.Control.Read(ctx, localRead); err == nil && forThisConnection {
 		if o := signerOf(store, p); o != nil {
 			a.Operator, a.Parent = o.Name, o.Parent
 		}

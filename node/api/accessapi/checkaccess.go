@@ -1,5 +1,11 @@
 package accessapi
 
+// This file answers questions such as "may alice run commands on db1?".
+//
+// One person can hold several keys with different permissions. A lease is a key with temporary
+// permissions, which depends on its Parent. A login is a lease from single sign-on, named
+// USER@PROVIDER. Permanent operators, leases and logins are all represented as a fleet.Operator.
+
 import (
 	"context"
 	"fmt"
@@ -40,14 +46,16 @@ func (h *Handlers) CheckAccess(ctx context.Context, c *apicall.Call, store *stat
 	return nil, policy.Denied("operator %q may not %s: %s", c.Caller.Operator, req.Operation, result.Reason)
 }
 
-// explainAccess explains whether an operation is permitted, using the same rules as Apply. A name
-// stands for a person with all of their logins and leases; without one, only the caller's key counts.
+// explainAccess explains whether an operation is permitted, by the rules that apply when it is
+// committed. If req.Operator is set, any login or lease of that person can permit the operation.
+// Otherwise the question is about the key with which the caller has connected.
 func (h *Handlers) explainAccess(ctx context.Context, c *apicall.Call, store *state.Store,
 	req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
 	// A person who signs in through an identity provider is not found while they have no login.
+	// That is not an error, because the provider's groups can still give an answer.
 	o, err := h.principalToCheck(c.Scope, req.Operator)
-	absent := fleet.KindOf(err) == fleet.NotFound && store.EndsInProvider(req.Operator)
-	if err != nil && !absent {
+	notLoggedIn := fleet.KindOf(err) == fleet.NotFound && store.EndsInProvider(req.Operator)
+	if err != nil && !notLoggedIn {
 		return nil, err
 	}
 
@@ -55,7 +63,7 @@ func (h *Handlers) explainAccess(ctx context.Context, c *apicall.Call, store *st
 	if err != nil {
 		return nil, err
 	}
-	if absent {
+	if notLoggedIn {
 		return checkAbsentPerson(store, req.Operator, r)
 	}
 
@@ -122,7 +130,7 @@ func (h *Handlers) requestToCheck(ctx context.Context, sc *scope.Scope, store *s
 		Account:    req.Account,
 		Name:       req.Name,
 		Parameters: req.Parameters,
-		Partial:    true,
+		Partial:    true, // ignore the limits on whatever the question leaves out
 	}
 	if req.Tunnel != "" {
 		r.Tunnels = []string{policy.CanonicalTunnel(req.Tunnel)}
@@ -145,11 +153,13 @@ func (h *Handlers) requestToCheck(ctx context.Context, sc *scope.Scope, store *s
 
 // decide checks a request for one key.
 func (h *Handlers) decide(o *fleet.Operator, r policy.Request) *fleet.CheckAccessResult {
-	temporary := o.Parent != "" || o.Until != 0
+	isLease := o.Parent != ""
+	isLogin := o.Login != nil
+	temporary := isLease || o.Until != 0
 	switch {
 	case o.Over(h.Now().UnixNano()):
 		return &fleet.CheckAccessResult{Reason: "the permissions of " + string(o.Name) + " have expired"}
-	case o.Parent != "" && policy.DeniedToLeases(r.Operation, o.Login != nil):
+	case isLease && policy.DeniedToLeases(r.Operation, isLogin):
 		return &fleet.CheckAccessResult{Reason: "a lease cannot change operators, roles or other leases"}
 	case r.Operation == entry.DefineOperation+fleet.ProviderType && temporary:
 		return &fleet.CheckAccessResult{Reason: "only the key of an operator without an expiry can change identity providers"}
@@ -205,7 +215,8 @@ func (h *Handlers) hostToCheck(ctx context.Context, sc *scope.Scope, name, opera
 			return host, nil
 		}
 
-		// The leader treats eligible hosts as voters for these two operations.
+		// An eligible host stores the Raft log but does not vote. For commands and sessions, the
+		// leader applies the same rules to it as to a voter.
 		eligible, err := h.Control.Eligible(ctx)
 		host.Voter = host.Voter || slices.Contains(eligible, nodes[0].ID)
 		return host, err
@@ -214,9 +225,11 @@ func (h *Handlers) hostToCheck(ctx context.Context, sc *scope.Scope, name, opera
 }
 
 // otherKeys returns the working logins and leases through which a person or service account can
-// act besides o, if the caller may read them. A console's logins belong to other people.
+// act besides o, if the caller may read them.
 func (h *Handlers) otherKeys(sc *scope.Scope, store *state.Store, o *fleet.Operator) (all []*fleet.Operator) {
 	for _, l := range store.Leases() {
+		// A lease normally belongs to its parent. But the parent of a login can be the web console
+		// that issued it for someone else, so a login counts only if it is the same person's.
 		var theirs bool
 		if l.Login != nil {
 			theirs = store.Holds(o, l.Key.ID())

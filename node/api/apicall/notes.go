@@ -17,8 +17,14 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// This file adds audit records for activities that have no log entry: denials, rejected
-// requests and guarded reads.
+// A change that is committed gets its audit record from its entry in the Raft log. Denials,
+// rejected requests and reads have no such entry, so this file adds records for them, called notes.
+//
+// What is noted depends on the class of the operation:
+//
+//   - ops.Read, an ordinary read: only denials.
+//   - ops.Guarded, a sensitive read, and ops.Content, which commits nothing: every outcome.
+//   - ops.Signed, a change: denials and definite failures, or every outcome if it is in unlogged.
 
 const (
 	actionRelay = "RelaySession" // the StartSession route; the session itself is a command
@@ -70,11 +76,13 @@ func (c *Call) Activity(outcome string) fleet.Activity {
 		a.Action = c.Action
 	}
 
+	// The voter cannot verify what a client reports about itself, so these details are "claimed".
 	if command := c.Request.Header.Get(client.CommandHeader); commandPattern.MatchString(command) {
 		a.Detail["ClaimedCommand"] = command
 	}
 	a.SetDetail(fleet.DetailClaimedAddress, clientaddr.From(c.Request.Context()))
 
+	// List the hosts that the request names by ID.
 	if c.Scope != nil {
 		for _, name := range namesOf(c.Body) {
 			id := fleet.NodeID(name)
@@ -104,7 +112,8 @@ func (c *Call) NoteFailure(err error) {
 	kind := fleet.KindOf(err)
 	denied := kind == fleet.Denied || kind == fleet.Unauthenticated
 	indeterminate := slices.Contains(indeterminateKinds, kind)
-	signed := c.Op.Class == ops.Signed
+	isChange := c.Op.Class == ops.Signed
+	alwaysNoted := needsNote(c.Op)
 
 	switch {
 	case denied && c.Outcome != fleet.OutcomeDenied:
@@ -112,11 +121,11 @@ func (c *Call) NoteFailure(err error) {
 		c.Outcome = fleet.OutcomeDenied
 	case c.Outcome != "":
 		return // already recorded
-	case !needsNote(c.Op) && !signed:
+	case !alwaysNoted && !isChange:
 		return // an ordinary read is recorded only if it is denied
-	case !needsNote(c.Op) && indeterminate:
+	case !alwaysNoted && indeterminate:
 		return // if the change is committed after all, its log entry records it
-	case signed && indeterminate:
+	case isChange && indeterminate:
 		c.Outcome = outcomeUnknown
 	default:
 		c.Outcome = fleet.OutcomeFailed
@@ -148,7 +157,9 @@ func TargetOf(body []byte) string {
 	return text
 }
 
-// namesOf returns the names and IDs in the body of any request.
+// namesOf returns the names and IDs in the body of any request. It decodes the body into the union
+// of the fields in which requests name something, so all other fields, such as values, are ignored.
+// For example, {"Name": "/db/password", "Value": "..."} yields only "/db/password".
 func namesOf(body []byte) []string {
 	var names struct {
 		Name, InstanceId, ResourceId, CommandId, ActivationId, DocumentName, DefaultInstanceName, ExecutionId, Path, Host string

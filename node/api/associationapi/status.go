@@ -88,10 +88,12 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 		return err
 	}
 
+	active := e.active[d.Name]
 	selects, severity, obstacle := e.expectation(d)
 	exclusionReason := e.exclusionReasons(d)
 	stale := e.staleReason(d.Name)
 	stranded := e.strandedHosts(d)
+
 	for _, n := range e.nodes {
 		// A host that matches the targets but is outside the owner's roles is listed with that reason.
 		exclusion := ""
@@ -123,36 +125,43 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 			},
 		}
 
-		// If active is nil, obstacle is set and one of the first two cases applies.
-		active := e.active[d.Name]
-		succeeded := r.Status == fleet.SyncInSync || r.Status == fleet.SyncCorrected
+		isStranded := slices.Contains(stranded, n.ID) && exclusion == "" && e.unavailableReason(n.ID) == ""
 		switch {
-		case slices.Contains(stranded, n.ID) && exclusion == "" && e.unavailableReason(n.ID) == "":
+		case isStranded:
 			h.Status = fleet.SyncFailed
 			h.Reason = "the last rollout failed on this host, and there is no active version to go back to"
 		case h.Reason != "":
-			// The status is unknown, whatever the host has reported.
+			// The status is unknown, whatever the host has reported. This case includes the lack of
+			// an active version, which is an obstacle, so active is not nil below.
 		case !reported && active.Association.Runbook != "":
 			h.Reason = "the last rollout has no run of the runbook for this host"
 		case !reported:
 			h.Reason = "the host has not reported it yet"
-		case r.Version != active.Version:
-			h.Reason = fmt.Sprintf("the host reports version %d, but version %d is active", r.Version, active.Version)
-		case r.Revision != active.Revision:
-			h.Reason = "the host reports other parameter values or documents than the active ones"
-		case r.Status == fleet.SyncUnknown && onlyUpdatesSSMAgent(active.Association):
-			h.Status = fleet.SyncInSync
-			h.Reason = "there is no SSM Agent to update; upgrade fleet with: fleet upgrade"
-		case r.Status == fleet.SyncUnknown:
-			h.Reason = cmp.Or(r.Reason, "the host reports no result")
-		case succeeded && stale != "":
-			h.Reason = stale
 		default:
-			h.Status, h.Reason = r.Status, r.Reason
+			h.Status, h.Reason = statusFromReport(r, active, stale)
 		}
 		each(&h)
 	}
 	return ctx.Err()
+}
+
+// statusFromReport returns what a host's report proves about the active revision. stale describes
+// the inputs of that revision that have changed since its rollout, or is "".
+func statusFromReport(r inventorydb.AssociationReport, active *engine.Active, stale string) (status fleet.SyncStatus, reason string) {
+	succeeded := r.Status == fleet.SyncInSync || r.Status == fleet.SyncCorrected
+	switch {
+	case r.Version != active.Version:
+		return fleet.SyncUnknown, fmt.Sprintf("the host reports version %d, but version %d is active", r.Version, active.Version)
+	case r.Revision != active.Revision:
+		return fleet.SyncUnknown, "the host reports other parameter values or documents than the active ones"
+	case r.Status == fleet.SyncUnknown && onlyUpdatesSSMAgent(active.Association):
+		return fleet.SyncInSync, "there is no SSM Agent to update; upgrade fleet with: fleet upgrade"
+	case r.Status == fleet.SyncUnknown:
+		return fleet.SyncUnknown, cmp.Or(r.Reason, "the host reports no result")
+	case succeeded && stale != "":
+		return fleet.SyncUnknown, stale
+	}
+	return r.Status, r.Reason
 }
 
 // strandedHosts returns the hosts that failed in the last rollout, if no version is active. They
@@ -164,7 +173,8 @@ func (e *evidence) strandedHosts(d *fleet.Definition) []fleet.NodeID {
 	}
 
 	last := rollouts.Last
-	if last.Status != fleet.ExecutionFailed || last.Source != d.Newest().Index {
+	ofNewestVersion := last.Source == d.Newest().Index
+	if last.Status != fleet.ExecutionFailed || !ofNewestVersion {
 		return nil
 	}
 	return last.Hosts.Failed

@@ -79,9 +79,9 @@ const (
 	firstBackoff     = 100 * time.Millisecond
 	longestBackoff   = 2 * time.Second
 	longestOperation = 3 * time.Minute // ChangeQuorum waits for log replication
-	maxQuorum        = 5
-	maxAddresses     = 16
-	maxError         = 64 << 10
+	maxQuorum        = 5               // voter addresses taken from one response
+	maxAddresses     = 16              // a client stops learning addresses when it has this many
+	maxError         = 64 << 10        // bytes read of an error response
 )
 
 // Options configures a Client. The zero value suits most callers.
@@ -154,9 +154,9 @@ func (o Options) withDefaults(floor identity.TrustFloor) Options {
 type Client struct {
 	cred identity.Credential
 	opts Options
-	link atomic.Pointer[link]
+	link atomic.Pointer[link] // the operator's current key, and the HTTP connections that use it
 
-	prefetched atomic.Pointer[prefetched]
+	prefetched atomic.Pointer[prefetched] // the response to Options.Prefetch
 
 	mu        sync.Mutex // guards the fields below
 	addresses []string   // most recently successful first
@@ -193,6 +193,9 @@ func Open(ctx context.Context, cred identity.Credential, opts Options) (*Client,
 	// the connection.
 	ctx, cancel := context.WithTimeout(ctx, opts.Timeout)
 	defer cancel()
+
+	// The request to prefetch reaches authenticate through the dial's context. It is only an
+	// optimization, so one that cannot be encoded is skipped.
 	if opts.Prefetch != nil {
 		if body, err := encode(opts.Prefetch); err == nil {
 			ctx = context.WithValue(ctx, prefetchKey{}, body)
@@ -282,11 +285,15 @@ func (c *Client) dialAny(ctx context.Context) (net.Conn, error) {
 	skip, _ := ctx.Value(skipKey{}).(map[string]bool)
 	addresses = slices.DeleteFunc(addresses, func(addr string) bool { return skip[addr] })
 
+	// The agent is normally a fallback. If it is first in the list, it worked last time or is the
+	// only route, and is dialed like any other address.
 	var r dialResult
-	if i := slices.Index(addresses, throughAgent); i > 0 {
-		r = c.dialBoth(ctx, slices.Delete(addresses, i, i+1))
+	agentIndex := slices.Index(addresses, throughAgent)
+	if agentIsFallback := agentIndex > 0; agentIsFallback {
+		direct := slices.Delete(addresses, agentIndex, agentIndex+1)
+		r = c.dialBoth(ctx, direct)
 	} else {
-		r = c.dialEach(ctx, addresses) // there is no agent, or it is first because it worked last time
+		r = c.dialEach(ctx, addresses)
 	}
 	if r.conn == nil {
 		return nil, c.combineFailures(r.failures)
@@ -380,7 +387,8 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 	defer cancel()
 	began := time.Now() // monotonic time, not fleet time
 
-	conn, err := transport.DialAPI(ctx, c.dialer(addr), addr, c.cred.Fleet, "", c.opts.Now)
+	const anyMember = ""
+	conn, err := transport.DialAPI(ctx, c.dialer(addr), addr, c.cred.Fleet, anyMember, c.opts.Now)
 	var agent agentError
 	switch {
 	case errors.As(err, &agent):
@@ -395,7 +403,8 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 	// authenticating, because such a host may not know the operator's key.
 	c.fence(ctx, conn, addr)
 
-	// ssh-agent may wait for the user, so signing is not subject to dialTimeout.
+	// With a key in ssh-agent, each signature may prompt the user. So the overlapping attempts of
+	// dialEach take turns to sign, and use parent, which is not limited by dialTimeout.
 	sign := func(ctx context.Context) ([]byte, error) { return c.connectProof(ctx, conn) }
 	proof, passTurn, err := signInTurn(parent, sign)
 	if err != nil {
@@ -597,7 +606,8 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 
 	var proof []byte
 	if op.Class == ops.Signed {
-		// While Review rehearses changes, they are collected instead of sent.
+		// Client.Review previews changes by running their calls as a rehearsal, with a list in the
+		// context. Such a call only adds its change to that list, and sends nothing.
 		if collected, rehearsing := ctx.Value(rehearsalKey{}).(*[]fleet.ProposedChange); rehearsing {
 			return collectChange(collected, operation, req, body)
 		}
@@ -733,7 +743,9 @@ func (h *retryHistory) exhausted(err error) bool {
 
 	switch fleet.KindOf(err) {
 	case fleet.Expired:
-		return true // err blames this machine's clock, which the earlier voter accepted
+		// This voter blames the local clock, but the one without a quorum accepted that clock. The
+		// lack of a quorum is the better explanation.
+		return true
 	case fleet.NoQuorum:
 		return errors.Is(err, errNoneAnswered)
 	}

@@ -154,49 +154,52 @@ type dialResult struct {
 	failures []dialFailure
 }
 
+// conclusive reports whether there is no point in trying another route: the dial succeeded, or a
+// quorum member rejected the operator.
+func (r dialResult) conclusive() bool {
+	return r.conn != nil || slices.ContainsFunc(r.failures, dialFailure.rejected)
+}
+
 // dialBoth dials the addresses, and also the local agent once they have all failed or
-// directFirst has elapsed. It returns on the first success, or when a quorum member rejects
-// the operator.
+// directFirst has elapsed. It returns the first conclusive result, or else all failures.
 func (c *Client) dialBoth(ctx context.Context, addresses []string) dialResult {
 	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	agentRoute := []string{throughAgent}
+
 	results := make(chan dialResult, 2)
-	open := 0
-	try := func(list ...string) {
-		open++
-		go func() { results <- c.dialEach(ctx, list) }()
+	go func() { results <- c.dialEach(ctx, addresses) }()
+
+	headStart := time.NewTimer(directFirst)
+	defer headStart.Stop()
+	select {
+	case direct := <-results:
+		if direct.conclusive() {
+			return direct
+		}
+		return combineDials(direct, c.dialEach(ctx, agentRoute))
+	case <-headStart.C:
 	}
 
-	// Wait for a dial that is still running, so that its connection does not leak.
-	defer func() {
-		cancel()
-		for range open {
-			if late := <-results; late.conn != nil {
-				_ = late.conn.Close() // lost the race; no request was sent
-			}
-		}
-	}()
-
-	try(addresses...)
-	timer := time.NewTimer(directFirst)
-	defer timer.Stop()
-
-	triedAgent := false
-	var failures []dialFailure
-	for open > 0 {
-		select {
-		case r := <-results:
-			open--
-			if r.conn != nil || slices.ContainsFunc(r.failures, dialFailure.rejected) {
-				return r
-			}
-			failures = append(failures, r.failures...)
-		case <-timer.C:
-		}
-
-		if !triedAgent {
-			triedAgent = true
-			try(throughAgent)
-		}
+	// The direct dial is still running, so the two routes race.
+	go func() { results <- c.dialEach(ctx, agentRoute) }()
+	first := <-results
+	if !first.conclusive() {
+		return combineDials(first, <-results)
 	}
-	return dialResult{failures: failures}
+
+	// Stop the other dial and wait for it, so that its connection does not leak.
+	cancel()
+	if late := <-results; late.conn != nil {
+		_ = late.conn.Close() // lost the race; no request was sent
+	}
+	return first
+}
+
+// combineDials returns next if it is conclusive, and otherwise the failures of both dials.
+func combineDials(failed, next dialResult) dialResult {
+	if next.conclusive() {
+		return next
+	}
+	return dialResult{failures: append(failed.failures, next.failures...)}
 }

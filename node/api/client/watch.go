@@ -45,17 +45,13 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 	lastGood := time.Now() // monotonic time, not fleet time
 
 	for {
-		if req.Live != nil {
-			live := *req.Live // a copy, because the caller owns the original
-			live.From = slices.Collect(maps.Values(progress.offsets))
-			req.Live = &live
-		}
-		body, err := encode(req)
+		body, err := encode(progress.resumeRequest(req))
 		if err != nil {
 			return err
 		}
 
-		used := c.currentLink()
+		// The client replaces its link, which holds the operator's key, when their login is renewed.
+		linkAtStart := c.currentLink()
 		events, err := c.readWatchStream(ctx, body, progress.receive)
 		switch {
 		case err == nil:
@@ -64,12 +60,13 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case fleet.KindOf(err) == fleet.Unauthenticated && c.currentLink() != used: // the login was renewed
-			continue
+		case fleet.KindOf(err) == fleet.Unauthenticated && c.currentLink() != linkAtStart:
+			continue // the old key was rejected, so reconnect with the new one
 		case !retryable(err):
 			return err
 		}
 
+		// A watch can last for hours, so the timeout limits only the time without a working stream.
 		if events > 0 {
 			lastGood = time.Now()
 			backoff = firstBackoff
@@ -91,6 +88,16 @@ type watchProgress struct {
 
 	seen    map[fleet.NodeID]fleet.InvocationEvent // only Final and StatusDetails are set
 	offsets map[fleet.NodeID]fleet.OutputPlace     // how much live output it has received
+}
+
+// resumeRequest returns req, changed so that any live output continues where the last stream ended.
+func (p *watchProgress) resumeRequest(req fleet.WatchCommandRequest) fleet.WatchCommandRequest {
+	if req.Live != nil {
+		live := *req.Live // a copy, because the caller of Watch owns the original
+		live.From = slices.Collect(maps.Values(p.offsets))
+		req.Live = &live
+	}
+	return req
 }
 
 // receive passes an event to the callback, unless an earlier stream has delivered it.
@@ -156,12 +163,15 @@ func (c *Client) readWatchStream(ctx context.Context, body []byte, f func(fleet.
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 
-	alive := func() { idleTimer.Reset(streamIdleTimeout) }
-	events, done, err := readEvents(res.Body, alive, func(e fleet.WatchEvent) error {
-		idleTimer.Stop() // the callback may block on a pager
-		defer alive()
+	restartIdleTimer := func() { idleTimer.Reset(streamIdleTimeout) }
+	deliver := func(e fleet.WatchEvent) error {
+		// f may block, for example on a pager. That time must not count as the host's silence.
+		idleTimer.Stop()
+		defer restartIdleTimer()
 		return f(e)
-	})
+	}
+
+	events, done, err := readEvents(res.Body, restartIdleTimer, deliver)
 	if err != nil {
 		return events, err
 	}
@@ -173,6 +183,13 @@ func (c *Client) readWatchStream(ctx context.Context, body []byte, f func(fleet.
 
 // readEvents calls f for each event and alive for each line, until the command ends (done),
 // the stream ends, or an unrecoverable error occurs.
+//
+// The stream consists of server-sent events. This is an event, followed by a heartbeat:
+//
+//	event: event
+//	data: {"Invocation":{...}}
+//
+//	: alive
 func readEvents(r io.Reader, alive func(), f func(fleet.WatchEvent) error) (events int, done bool, err error) {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(make([]byte, 0, 16<<10), maxEventLine)
@@ -207,6 +224,7 @@ func readEvents(r io.Reader, alive func(), f func(fleet.WatchEvent) error) (even
 		name, data = "", nil
 	}
 
+	// Only an oversized line is an error. The caller treats a broken connection as an early end.
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
 		return events, false, fleet.Errorf(fleet.TooLarge, "an event exceeds %d bytes", maxEventLine)
 	}

@@ -1,5 +1,10 @@
 package commandapi
 
+// An invocation is the run of one command on one of its target hosts. It is identified by the
+// host's index in Command.Targets. Invocations start out in the replicated state. After the command
+// has finished, they move to an archive file (Command.History), which is slower to read and can be
+// unavailable. The results of the individual steps are a separate "detail", fetched on demand.
+
 import (
 	"cmp"
 	"context"
@@ -26,25 +31,21 @@ func (h *Handlers) ListCommandInvocations(ctx context.Context, c *apicall.Call, 
 	if err != nil {
 		return nil, err
 	}
-	keep, err := ssmview.CommandFilter(req.Filters, false, store.CommandPeople)
+	const allowStageFilter = false // ExecutionStage applies only to lists of commands
+	matches, err := ssmview.CommandFilter(req.Filters, allowStageFilter, store.CommandPeople)
 	if err != nil {
 		return nil, err
 	}
-	byNode := !c.Scope.All // a target's index in the token would reveal hidden targets
+
+	// A page token normally has the index of the last target. That would reveal the number of hidden
+	// targets before it, so a caller with limited access gets a token with the node ID instead.
+	byNode := !c.Scope.All
 	from, err := parsePosition(req.NextToken, byNode)
 	if err != nil {
 		return nil, err
 	}
 
-	// Check the counts first, to avoid reading archives that cannot match.
-	mayMatch := func(cmd *fleet.Command) bool {
-		for s, n := range cmd.Counts {
-			if n > 0 && keep(cmd, fleet.InvocationState(s).Status()) {
-				return true
-			}
-		}
-		return false
-	}
+	mayMatch := func(cmd *fleet.Command) bool { return anyStatusMatches(cmd, matches) }
 	rows, err := h.invocations(ctx, c.Scope, store, req.CommandId, req.InstanceId, from, mayMatch)
 	if err != nil {
 		return nil, err
@@ -53,13 +54,14 @@ func (h *Handlers) ListCommandInvocations(ctx context.Context, c *apicall.Call, 
 	var kept []row
 	result := &ssm.ListCommandInvocationsResult{CommandInvocations: []ssm.CommandInvocation{}}
 	for r := range rows {
+		// An unreadable archive fails a request for that very command, but not a list of all commands.
 		if r.archiveErr != nil && req.CommandId != "" {
 			return nil, r.archiveErr
 		}
-		if !keep(r.cmd, r.status()) {
+		if !matches(r.cmd, r.status()) {
 			continue
 		}
-		if len(kept) == size {
+		if len(kept) == size { // r does not fit, so there is another page
 			last := kept[size-1]
 			end := position{command: last.cmd.ID, index: last.inv.Index, node: last.node()}
 			result.NextToken = end.token(byNode)
@@ -80,6 +82,17 @@ func (h *Handlers) ListCommandInvocations(ctx context.Context, c *apicall.Call, 
 		result.CommandInvocations = append(result.CommandInvocations, view)
 	}
 	return result, nil
+}
+
+// anyStatusMatches reports whether some invocation of cmd has a status that passes a filter. It uses
+// the command's count of invocations in each state, and so does not need to read an archive.
+func anyStatusMatches(cmd *fleet.Command, matches func(cmd *fleet.Command, status string) bool) bool {
+	for invocationState, count := range cmd.Counts {
+		if count > 0 && matches(cmd, fleet.InvocationState(invocationState).Status()) {
+			return true
+		}
+	}
+	return false
 }
 
 // row is one target of one command.
@@ -122,7 +135,11 @@ func commandsFrom(store *state.Store, from *position) iter.Seq[*fleet.Command] {
 		if cmd := store.Command(from.command); cmd != nil && !yield(cmd) {
 			return
 		}
-		commandsAfter(store, from.command)(yield)
+		for cmd := range commandsAfter(store, from.command) {
+			if !yield(cmd) {
+				return
+			}
+		}
 	}
 }
 
@@ -165,7 +182,7 @@ func (h *Handlers) invocations(ctx context.Context, sc *scope.Scope, store *stat
 // visibleTargets iterates over the indexes of targetRange whose hosts the caller may see.
 func visibleTargets(sc *scope.Scope, cmd *fleet.Command, from *position, node fleet.NodeID) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
-		portion := sc.PortionOf(cmd)
+		portion := sc.PortionOf(cmd) // the part of the command that the caller may read
 		if portion == nil {
 			return
 		}
@@ -217,7 +234,8 @@ func invocationView(sc *scope.Scope, store *state.Store, r row) ssm.CommandInvoc
 		return v
 	}
 
-	// Only the leader's record explains a host that was held back.
+	// If the leader delays patching a host, it records why outside the invocation. statusReason
+	// includes that explanation.
 	if reason := statusReason(sc, store, r); reason != r.inv.Reason {
 		v.TraceOutput = reason
 	}

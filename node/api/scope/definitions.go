@@ -1,5 +1,9 @@
 package scope
 
+// A definition is a named object with versions, such as a parameter, a document or a role. The
+// permission to create or change one is "Define" followed by its type, as in DefineRole, and a role
+// can limit it to certain names.
+
 import (
 	"fmt"
 	"slices"
@@ -64,6 +68,7 @@ func (s *Scope) seesRole(name string, stamp int64) bool {
 		return s.May.Has("DefineRole")
 	}
 
+	// Granting a role takes every permission in it, and an operation that passes permissions on.
 	if _, lacks := s.May.Lacks(policy.OfRules(rules)); lacks {
 		return false
 	}
@@ -80,14 +85,16 @@ func (s *Scope) Definitions(typ, name string) ([]*fleet.Definition, error) {
 	}
 
 	// The store matches by prefix, so the name has to be compared again.
-	candidates := s.Store.Definitions(typ, name, "", 0)
+	const fromStart, noLimit = "", 0
+	candidates := s.Store.Definitions(typ, name, fromStart, noLimit)
 	return slices.DeleteFunc(candidates, func(d *fleet.Definition) bool {
 		return d.Newest().Removed || !paging.MatchesFilter(name, d.Name) || !s.SeesDefinition(d.Type, d.Name)
 	}), nil
 }
 
-// Definition returns a definition that the caller asks for by name, or nil. A name outside
-// their roles is denied, whether or not it exists.
+// Definition returns a definition that the caller asks for by name, or nil if it is missing. A name
+// outside their roles is denied whether or not it exists, so that the answer reveals nothing. In the
+// cases below that return nil, nil, a hidden definition is reported as missing instead.
 func (s *Scope) Definition(typ, name string) (*fleet.Definition, error) {
 	if s.SeesDefinition(typ, name) {
 		return s.Store.Definition(typ, name), nil
@@ -96,7 +103,7 @@ func (s *Scope) Definition(typ, name string) (*fleet.Definition, error) {
 	what := fmt.Sprintf("%s %.140q", state.DefinitionNoun(typ), name)
 	switch typ {
 	case fleet.RoleType:
-		// No rule limits the names of readable roles, so a hidden role is reported as missing.
+		// A role's visibility depends on its rules, not its name, so a denial would reveal that it exists.
 		return nil, nil
 	case definition.Parameter, fleet.GrantType:
 		if s.seesOtherSpelling(name) {
@@ -105,7 +112,7 @@ func (s *Scope) Definition(typ, name string) (*fleet.Definition, error) {
 		return nil, s.Outside(what, policy.ReadParameters)
 	case entry.DocumentType:
 		if definition.BuiltIn(name) {
-			return nil, nil
+			return nil, nil // it is part of the binary, so there is nothing to hide
 		}
 		return nil, s.Outside(what, policy.ReadDocuments)
 	}
@@ -116,19 +123,26 @@ func (s *Scope) Definition(typ, name string) (*fleet.Definition, error) {
 // returns nil if they may define that name, so that the definition is reported as missing.
 func (s *Scope) definitionDenial(typ, name, what string) error {
 	define := policy.Request{Operation: entry.DefineOperation + typ, Name: name}
-	definesSome := s.May.Has(define.Operation)
-	signalsSome := s.May.Has(policy.SignalExecution)
+	definesSome := s.May.Has(define.Operation)      // for at least one name
+	startsSome := s.May.Has(policy.SignalExecution) // likewise
 
-	if typ == fleet.RunbookType && (signalsSome || !definesSome) {
+	// Either permission makes a runbook readable. Name both, unless the caller only defines runbooks.
+	onlyDefines := definesSome && !startsSome
+	if typ == fleet.RunbookType && !onlyDefines {
 		return policy.Denied("operator %q may not read %s: starting it requires %s for this name, and changing it %s",
 			s.By.Name, what, policy.SignalExecution, define.Operation)
 	}
 
+	// The caller has the permission, so explain why it does not cover this name. Both errors give
+	// the same reason, but the one for a window is worded as "may not DefineWindow".
 	if definesSome {
-		if d := s.May.Decide(define); !d.Allowed && typ != fleet.WindowType {
+		if typ == fleet.WindowType {
+			return s.May.Check(define)
+		}
+		if d := s.May.Decide(define); !d.Allowed {
 			return policy.Denied("operator %q may not read %s: %s", s.By.Name, what, d.Reason)
 		}
-		return s.May.Check(define) // the error lists the permitted prefixes
+		return nil
 	}
 
 	needed := define.Operation

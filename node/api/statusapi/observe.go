@@ -38,12 +38,6 @@ func (h *Handlers) Observe(ctx context.Context, store *state.Store) (events.Obse
 	}
 
 	o := events.Observation{Time: view.Now, Offline: map[fleet.NodeID]time.Time{}}
-	add := func(host fleet.NodeID, warnings []fleet.Warning) {
-		for _, w := range warnings {
-			o.Warnings = append(o.Warnings, events.Warning{Warning: w, Host: host})
-		}
-	}
-
 	var affected []*fleet.Node // the online hosts that have a warning
 	for _, n := range store.Nodes() {
 		switch seen := view.Seen[n.ID]; {
@@ -52,23 +46,25 @@ func (h *Handlers) Observe(ctx context.Context, store *state.Store) (events.Obse
 		case len(seen.Warnings) > 0 || seen.Clones != nil || seen.Starts >= fleet.UnstableStarts:
 			affected = append(affected, n)
 			own := heartbeatWarnings(view, n)
-			add(n.ID, slices.DeleteFunc(own, sharedWarning))
+			own = slices.DeleteFunc(own, sharedWarning)
+			addWarnings(&o, n.ID, own)
 		}
 	}
 
 	// A warning with a shared cause is listed once, for the fleet.
 	merged := heartbeatWarnings(view, affected...)
 	shared := slices.DeleteFunc(merged, func(w fleet.Warning) bool { return !sharedWarning(w) })
-	add(wholeFleet, shared)
-	add(wholeFleet, quorumWarnings(view, sc))
+	addWarnings(&o, wholeFleet, shared)
+	addWarnings(&o, wholeFleet, quorumWarnings(view, sc))
 
+	// Standing work is what runs without an operator, such as windows and associations.
 	standing, err := h.standingWarnings(ctx, sc)
 	if err != nil {
 		return o, err
 	}
 	o.Warnings = append(o.Warnings, standing...)
 	if h.OwnWarnings != nil {
-		add(wholeFleet, h.OwnWarnings())
+		addWarnings(&o, wholeFleet, h.OwnWarnings())
 	}
 
 	markSecondary(view, o)
@@ -78,6 +74,12 @@ func (h *Handlers) Observe(ctx context.Context, store *state.Store) (events.Obse
 		}
 	}
 	return o, nil
+}
+
+func addWarnings(o *events.Observation, host fleet.NodeID, warnings []fleet.Warning) {
+	for _, w := range warnings {
+		o.Warnings = append(o.Warnings, events.Warning{Warning: w, Host: host})
+	}
 }
 
 // hostsOf returns the hosts that a warning about the fleet names.
@@ -101,19 +103,20 @@ func hostsOf(cluster *clusterview.View, w fleet.Warning, affected []*fleet.Node,
 	return hosts
 }
 
-// markSecondary marks the warnings of o that only duplicate another event, such as a failed run or
-// an offline voter, or that every upgrade causes. It modifies o.Warnings in place.
+// markSecondary keeps one problem from being reported as several failures. It marks the warnings
+// that only duplicate another event, such as a failed run or an offline voter, or that every
+// upgrade causes. It modifies o.Warnings in place.
 //
 // A warning about unreachable voters can outlast the outage that caused it. If no current outage
 // explains it, it is marked as lingering instead, which delays its report.
 func markSecondary(cluster *clusterview.View, o events.Observation) {
-	unreachable := false // some voter is unreachable
-	allOffline := true   // every unreachable voter is also reported as an offline host
+	anyVoterUnreachable := false
+	allOffline := true // every unreachable voter is also reported as an offline host
 	for _, server := range cluster.Quorum.Servers {
 		if server.Reachable {
 			continue
 		}
-		unreachable = true
+		anyVoterUnreachable = true
 		if _, offline := o.Offline[server.ID]; !offline {
 			allOffline = false
 		}
@@ -126,12 +129,15 @@ func markSecondary(cluster *clusterview.View, o events.Observation) {
 			w.Secondary = true
 		case warning.VersionSkew.Code, warning.QuorumHostBehind.Code: // a failed upgrade has its own events
 			w.Secondary = true
-		case warning.VoterUnreachable.Code: // from the quorum's view of one voter
+		case warning.VoterUnreachable.Code:
+			// The quorum cannot reach a voter. If that host is offline, it has its own event.
 			w.Secondary = allOffline
 			w.Lingers = !allOffline
-		case warning.VotersUnreachable.Code: // from the heartbeats of hosts
-			w.Secondary = unreachable
-			w.Lingers = !unreachable
+		case warning.VotersUnreachable.Code:
+			// Hosts report that they cannot reach some voters. If the quorum has also lost one, the
+			// case above covers that.
+			w.Secondary = anyVoterUnreachable
+			w.Lingers = !anyVoterUnreachable
 		}
 	}
 }
