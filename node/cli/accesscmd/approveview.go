@@ -1,7 +1,8 @@
 package accesscmd
 
-// This file renders a request for its approvers. Nothing in the signed subject is truncated or
-// omitted, and its text cannot spoof the surrounding lines.
+// This file renders a request for its approvers. An approver signs the request's subject, which
+// lists everything that the approval permits, so nothing in it is truncated or omitted. The
+// requester controls much of that text, so it is escaped and cannot spoof the surrounding lines.
 
 import (
 	"fmt"
@@ -35,6 +36,7 @@ func escapeInvisible(text string) string {
 	return b.String()
 }
 
+// writeEscapedProperties writes alternating labels and values. It skips a label whose value is empty.
 func writeEscapedProperties(w io.Writer, pairs ...string) {
 	display.WriteProperties(w, operator.Map(pairs, escapeInvisible)...)
 }
@@ -47,7 +49,13 @@ func writeQuoted(w io.Writer, indent, text string) {
 	}
 }
 
-// writeQuotedValues writes each item of each value.
+// writeQuotedValues writes each item of each value, for example:
+//
+//	Services[0] = nginx
+//	Services[1] is empty
+//	commands =
+//	  | cd /srv
+//	  | make
 func writeQuotedValues(w io.Writer, values map[string][]string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		items := values[name]
@@ -74,34 +82,51 @@ func writeQuotedValues(w io.Writer, values map[string][]string) {
 
 // writeRequest writes the signed subject of a request, if it still has one, and then its answers.
 func writeRequest(w io.Writer, r *approvals.Request) {
-	v := &r.Execution
-	a := v.Approval
+	run := &r.Execution
+	approval := run.Approval
 
-	var pairs []string
+	var footer []string
 	if r.Subject != nil {
 		writeSubject(w, r.Subject)
-		fmt.Fprintln(w)
-		pairs = []string{"expires", display.Date(a.Expires), "you cannot answer", a.Obstacle, "digest", r.Digest}
+		footer = []string{
+			"expires", display.Date(approval.Expires),
+			"you cannot answer", approval.Obstacle,
+			"digest", r.Digest,
+		}
 	} else {
-		writeEscapedProperties(w, "request", v.ExecutionId, "requester", string(a.Requester), "for", requestText(v), "message", a.Message)
-		fmt.Fprintln(w)
-		pairs = []string{"status", string(v.Status), "reason", v.Reason}
+		writeEscapedProperties(w,
+			"request", run.ExecutionId,
+			"requester", string(approval.Requester),
+			"for", requestText(run),
+			"message", approval.Message)
+		footer = []string{"status", string(run.Status), "reason", run.Reason}
 	}
 
-	answers := []string{"approvers", approvals.Who(&a.Approvers), "approvals", approvalCount(a)}
+	// The answers and the footer are written together, so that their columns align.
+	fmt.Fprintln(w)
+	writeEscapedProperties(w, append(answerPairs(approval), footer...)...)
+}
+
+// answerPairs returns the alternating labels and values that show who may answer, and who has.
+func answerPairs(a *fleet.ApprovalView) []string {
+	pairs := []string{"approvers", approvals.Who(&a.Approvers), "approvals", approvalCount(a)}
 	for _, answer := range a.Answers {
-		label := "denied by"
+		var label string
 		text := fmt.Sprintf("%s at %s", answer.Person, display.Date(answer.Time))
-		if answer.Approved {
-			label = "approved by"
-		}
-		if answer.Lapsed != "" {
+		switch {
+		case answer.Lapsed != "": // the reason why an approval no longer counts
 			label = "lapsed"
 			text += " (" + answer.Lapsed + ")"
+		case answer.Approved:
+			label = "approved by"
+		default:
+			label = "denied by"
 		}
-		answers = append(answers, label, strings.TrimSuffix(text+": "+answer.Comment, ": "))
+
+		text = strings.TrimSuffix(text+": "+answer.Comment, ": ") // the comment is optional
+		pairs = append(pairs, label, text)
 	}
-	writeEscapedProperties(w, append(answers, pairs...)...)
+	return pairs
 }
 
 // subjectPairs returns the alternating labels and values that introduce a subject.
@@ -148,7 +173,8 @@ func writeSubject(w io.Writer, s *fleet.Subject) {
 		fmt.Fprintf(w, "\nrole %s\n", escapeInvisible(s.Role.Name))
 		writeEscapedProperties(w, termPairs(s.Role.RoleTerms)...)
 		for i := range s.Role.Rules {
-			writeEscapedProperties(w, rulePairs(i, &s.Role.Rules[i], "", "")...)
+			const noMatchingHosts, noExcludedVoters = "", ""
+			writeEscapedProperties(w, rulePairs(i, &s.Role.Rules[i], noMatchingHosts, noExcludedVoters)...)
 		}
 	}
 

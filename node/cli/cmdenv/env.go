@@ -135,18 +135,21 @@ func (r *Results) Columns() int { return r.Width }
 
 // Outcome combines the command's error with any write error, which may have caused it.
 func (r *Results) Outcome(err error) error {
-	var silent ExitError
-	switch {
-	case r.err == nil, r.ignoreEPIPE && errors.Is(r.err, syscall.EPIPE):
+	if r.err == nil {
 		return err
-	case errors.Is(r.err, syscall.EPIPE):
-		// The reader has all the output it wants. Keep an explicit exit code, but ignore errors caused
-		// by stopping early.
-		if errors.As(err, &silent) {
+	}
+	_, onlyExitCode := errors.AsType[ExitError](err)
+
+	// A closed pipe is not a failure: the reader, such as head, has all the output that it wants.
+	if errors.Is(r.err, syscall.EPIPE) {
+		if r.ignoreEPIPE || onlyExitCode {
 			return err
 		}
-		return nil
-	case err == nil, errors.Is(err, r.err), errors.As(err, &silent):
+		return nil // Write canceled the command, so ignore the error from stopping early
+	}
+
+	// Output was lost. Report the command's error too, but only if it adds a message.
+	if err == nil || onlyExitCode || errors.Is(err, r.err) {
 		return r.err
 	}
 	return errors.Join(err, r.err)
@@ -161,16 +164,22 @@ func (e *Env) Fail(err error) int {
 		return int(silent)
 	}
 
-	text := display.Escape(display.WithoutSecrets(errorText(err)))
-	fmt.Fprintf(e.Err, "%s %s\n", e.Paint(e.ErrTTY, Red, "error:"), indentRest(text))
+	e.printErrorLine(e.Paint(e.ErrTTY, Red, "error:")+" ", errorText(err))
 	if hint := HintOf(err); hint != "" {
-		fmt.Fprintf(e.Err, "%s  %s\n", e.Paint(e.ErrTTY, Bold, "hint:"), indentRest(display.Escape(display.WithoutSecrets(hint))))
+		e.printErrorLine(e.Paint(e.ErrTTY, Bold, "hint:")+"  ", hint)
 	}
 
 	if !e.Sent && fleet.KindOf(err) == fleet.Invalid {
 		return ExitUsage
 	}
 	return ExitCode(err)
+}
+
+// printErrorLine prints text to stderr after a prefix. The text can quote arguments and the
+// responses of hosts, so it is redacted and escaped.
+func (e *Env) printErrorLine(prefix, text string) {
+	safe := display.Escape(display.WithoutSecrets(text))
+	fmt.Fprintf(e.Err, "%s%s\n", prefix, indentRest(safe))
 }
 
 // indentRest indents all lines after the first.
@@ -186,7 +195,8 @@ func (ExitError) Error() string { return "" }
 // Usagef returns an error that makes the command exit with ExitUsage.
 func Usagef(format string, args ...any) *operator.UsageError { return operator.Usagef(format, args...) }
 
-// errorText is the text of an error, with a library option spelled as its flag.
+// errorText returns the text of an error. Package operator names an invalid option without dashes,
+// so they are added here: "since" becomes "--since".
 func errorText(err error) string {
 	if option, ok := errors.AsType[*operator.OptionError](err); ok {
 		return strings.Replace(err.Error(), option.Error(), "--"+option.Error(), 1)

@@ -79,8 +79,11 @@ func cp(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	// Explain how --exclude was read even if the selection is invalid, since that may be the cause.
+	// --exclude can mean hosts, as in other commands, or files, as in rsync. Values such as "web1" are
+	// hosts. Those such as "*.log" are decided by assignExclude, once the host names are known.
 	sets, fileLike := splitExclude(c)
+
+	// Explain how --exclude was read even if the selection is invalid, since that may be the cause.
 	selector, selectionErr := cmdenv.ReadSelectionExcept(c, slices.Concat(sets, opt.ExcludeHosts.Get(c)))
 	if err := noteHostSets(env, c, sets...); err != nil {
 		return err
@@ -103,6 +106,7 @@ func cp(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
+	// Warn about hosts whose platform has limited support for the action that will run there.
 	if job.Delete {
 		env.Notes(platforms.OfAction(hosts.Nodes, document.ActionCopyV2))
 	} else if !job.Collect {
@@ -149,7 +153,7 @@ func runCopy(env *cmdenv.Env, c *cli.Context, api *client.Client, job *copying.C
 	outcome, err := job.Run(c.Context, api, nodes)
 	stopProgress()
 	if err != nil && len(outcome.Commands) == 0 {
-		return err
+		return err // nothing was sent to the hosts, so there is no outcome
 	}
 
 	status := printCopy(env, c, job, outcome, env.Now().Sub(began))
@@ -160,7 +164,9 @@ func runCopy(env *cmdenv.Env, c *cli.Context, api *client.Client, job *copying.C
 	return status
 }
 
-// cutRemote splits SET:PATH. As in scp, a slash before the colon makes a local path.
+// cutRemote splits SET:PATH. As in scp, a slash before the colon makes a local path, such as
+// "./a:b". So does a drive letter on Windows. A slash does not count inside a range, as in
+// "web[1-9/2]:/srv", or if the set starts with a saved target (@NAME).
 func cutRemote(arg string) (set, path string, remote bool) {
 	set, path, remote = strings.Cut(arg, ":")
 	savedTarget := strings.HasPrefix(set, "@")
@@ -179,7 +185,10 @@ var (
 
 const copyFormsHint = "fleet cp SRC... SET:PATH, or fleet cp SET:PATH DIR; with --label or --node, write :PATH; write a local name with a colon as ./NAME"
 
-// readCopyPaths reads the arguments, and adds their hosts to --node.
+// readCopyPaths reads the arguments, and adds their hosts to --node. They have one of two forms:
+//
+//	a.txt b.txt web1:/srv    sends files: only the destination is remote
+//	web1:/a web1:/b logs     collects files: all sources are remote
 func readCopyPaths(c *cli.Context, o *copying.Options) error {
 	args := c.Args().Slice()
 	last := len(args) - 1
@@ -233,7 +242,8 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 
 // checkRemotePath checks an argument SET:PATH, which cutRemote has split into set and path.
 func checkRemotePath(arg, set, path string, isDestination bool) error {
-	// At the start of a set or after an operator, "@" introduces a saved target instead.
+	// Detect scp's USER@HOST. At the start of a set or after an operator, as in "web1,@db", the "@"
+	// introduces a saved target instead.
 	namesUser := strings.Index(set, "@") > 0 && !strings.ContainsAny(set, ",!&^ ")
 
 	switch {

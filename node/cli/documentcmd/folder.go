@@ -26,6 +26,13 @@ import (
 )
 
 // This file has the commands that compare a folder with the fleet: apply, diff and export.
+//
+// The folder has definitions as files, and the comparison yields a plan: the changes that would make
+// the fleet match it. Pruning also removes the definitions that the folder lacks.
+//
+// A changed association (a configuration that hosts keep applying) takes effect only after a
+// rollout, and until then hosts may need the documents and parameters of its old version. Their
+// removal is therefore deferred: until the rollouts pass with --wait, or else to a later apply.
 
 // ApplyCommand returns "fleet apply".
 func ApplyCommand(env *cmdenv.Env) *cli.Command {
@@ -193,7 +200,9 @@ func withPlan(env *cmdenv.Env, c *cli.Context, purpose planPurpose,
 
 // repeatIfOutdated calls attempt again if it stored nothing because another change came first.
 func repeatIfOutdated(env *cmdenv.Env, c *cli.Context, api *client.Client, attempt func(*client.Client) error) error {
-	reviewed := c.Context
+	// An attempt previews its changes with a reviewer that is stored in c.Context, and then replaces
+	// c.Context with one that has none (see cmdenv.Rehearse). Each new plan needs a preview too.
+	withReviewer := c.Context
 	for try := 1; ; try++ {
 		err := attempt(api)
 		if !errors.Is(err, folders.ErrOutdated) || try == definitions.MaxTries {
@@ -201,24 +210,28 @@ func repeatIfOutdated(env *cmdenv.Env, c *cli.Context, api *client.Client, attem
 		}
 
 		env.Notes([]string{err.Error() + "; comparing again"})
-		c.Context = reviewed // cmdenv.Rehearse has removed the reviewer
+		c.Context = withReviewer
 	}
 }
 
 // checkPlan warns about the mistakes in a plan. It fails if there are any and --strict is set,
 // or if a plan that is to be applied exceeds the fleet's limits.
 func checkPlan(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan, purpose planPurpose) error {
+	applying := purpose == forApply
+	awaitsRollouts := applying && opt.Wait.Get(c)
+	strict := opt.Strict.Get(c)
+
 	limitErr := plan.CheckLimits(c.Context, api)
 	mistakes := slices.Clone(plan.Mistakes)
 	if limitErr != nil {
-		if purpose == forApply {
+		if applying {
 			return limitErr
 		}
 		mistakes = append(mistakes, fleet.Warning{Message: "apply would fail: " + limitErr.Error(), Remedy: cmdenv.HintOf(limitErr)})
 	}
 
 	if err := plan.CheckOwners(c.Context, api); err != nil {
-		if purpose == forApply {
+		if applying {
 			return err
 		}
 		// This is no mistake in the folder, because someone else may apply it.
@@ -228,8 +241,8 @@ func checkPlan(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folder
 
 	// plan.Failed has a warning for each unchanged association whose last rollout failed.
 	switch {
-	case purpose == forApply && opt.Wait.Get(c):
-	// No warning is needed, because "apply --wait" goes on to retry or report each failed rollout.
+	case awaitsRollouts:
+		// No warning is needed, because "apply --wait" goes on to retry or report each failed rollout.
 	case len(plan.Changes) == 0:
 		mistakes = append(mistakes, plan.Failed...)
 	default:
@@ -237,8 +250,9 @@ func checkPlan(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folder
 		env.WarningLines(plan.Failed)
 	}
 
-	// The voters' findings would often repeat a mistake, without its file and line.
-	if opt.Strict.Get(c) && len(mistakes) == 0 {
+	// Ask the voters what could not run after these changes. Skip that if there are mistakes already,
+	// because the voters would often repeat them, without their files and lines.
+	if strict && len(mistakes) == 0 {
 		broken, err := plan.BrokenWork(c.Context, api)
 		if err != nil {
 			return err
@@ -246,11 +260,12 @@ func checkPlan(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folder
 		mistakes = broken
 	}
 
-	// A pin keeps a file from taking effect, which these flags together rule out.
-	if purpose == forApply && opt.Strict.Get(c) && opt.Wait.Get(c) {
+	// With --strict --wait, success means that the folder is in effect. That is not true of a pinned
+	// definition, whose "default" label keeps another version in use.
+	if strict && awaitsRollouts {
 		mistakes = append(mistakes, definitions.Warnings(plan.Pinned)...)
 	}
-	return defverbs.ReportMistakes(env, mistakes, opt.Strict.Get(c))
+	return defverbs.ReportMistakes(env, mistakes, strict)
 }
 
 // readFolder reads the named folder. ignored are its files of types that only the fleet knows.
@@ -287,11 +302,13 @@ func apply(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Pl
 
 	removals, changedDocuments := summarizeChanges(plan.Changes)
 	if opt.Wait.Get(c) {
-		for _, deferred := range plan.Deferred { // finishPruning does not ask again
+		// This command will also make the deferred removals, so the one confirmation must cover them.
+		for _, deferred := range plan.Deferred {
 			removals = append(removals, deferred.Change.String())
 		}
 	}
 
+	// Preview the side effects of all changes together, before anything is stored.
 	if err := cmdenv.Rehearse(c, api, plan.Rehearsal(api)); err != nil {
 		return err
 	}
@@ -330,7 +347,8 @@ func checkRulesAndBaselines(env *cmdenv.Env, c *cli.Context, api *client.Client,
 
 		switch f.Type {
 		case folder.Rule:
-			standing, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content)
+			const currentInventory = "" // instead of that of a past day
+			standing, err := compliance.Judge(c.Context, api, currentInventory, f.Name, f.Item.Content)
 			if err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", f.Item.File, err))
 				continue

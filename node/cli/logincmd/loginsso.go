@@ -1,5 +1,10 @@
 package logincmd
 
+// Single sign-on gives the user a new key with a lease: permissions that expire. The user proves
+// their identity either in a browser (OIDC), or with a password that the fleet's web console checks
+// (LDAP). Until then they have no credential, so the client calls the voters as a guest. The key is
+// saved as a context, which is a named credential on this machine.
+
 import (
 	"bufio"
 	"cmp"
@@ -52,7 +57,7 @@ func checkLoginFlags(c *cli.Context) error {
 // loginSSO logs in through an identity provider. wait limits the time that the user has for it.
 func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Duration) error {
 	now := env.Now()
-	until, err := cmdenv.ReadUntilFlag(c, now)
+	until, err := cmdenv.ReadUntilFlag(c, now) // in Unix seconds; 0 without --until
 	if err != nil {
 		return err
 	}
@@ -61,12 +66,13 @@ func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Du
 		seconds = max(until-now.Unix(), 1)
 	}
 
+	// Find the fleet, and the provider and user of the last login, which serve as defaults.
 	l.SSO = new(credentials.Account)
-	t, err := ssoTarget(env, c, &l)
+	target, err := ssoTarget(env, c, &l)
 	if err != nil {
 		return err
 	}
-	guest, last, err := l.Guest(t)
+	guest, last, err := l.Guest(target)
 	if err != nil {
 		return err
 	}
@@ -84,22 +90,31 @@ func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Du
 	ctx, cancel := withLoginTimeout(c.Context, wait)
 	defer cancel()
 	var lease *fleet.PlanLoginResult
-	cred := identity.Credential{Fleet: t.Fleet, Name: t.Name}
+	var key identity.PrivateKey
 	if offer.IsOIDC() {
-		lease, cred.Key, err = loginInBrowser(ctx, env, c, guest, offer, seconds)
+		lease, key, err = loginInBrowser(ctx, env, c, guest, offer, seconds)
 	} else {
-		req := logins.PasswordRequest{Fleet: t.Fleet, Provider: offer.Name, Seconds: seconds}
-		lease, cred.Key, err = loginWithPassword(ctx, env, c, offer, l.SSO, req)
+		req := logins.PasswordRequest{Fleet: target.Fleet, Provider: offer.Name, Seconds: seconds}
+		lease, key, err = loginWithPassword(ctx, env, c, offer, l.SSO, req)
 	}
 	if err != nil {
 		return err
 	}
-	if cred.Operator, err = fleet.ParseOperatorName(string(lease.Name)); err != nil {
+
+	operatorName, err := fleet.ParseOperatorName(string(lease.Name))
+	if err != nil {
 		return err
 	}
-	cred.Addresses = credentials.MergeAddresses(guest.Addresses(), nil)
-	cred.TrustFloor = guest.TrustFloor()
+	cred := identity.Credential{
+		Fleet:      target.Fleet,
+		Name:       target.Name,
+		Operator:   operatorName,
+		Key:        key,
+		Addresses:  credentials.MergeAddresses(guest.Addresses(), nil),
+		TrustFloor: guest.TrustFloor(),
+	}
 
+	// The user has done their part, so their time limit in ctx no longer applies.
 	admitted, err := awaitLease(c.Context, l, cred, time.Duration(seconds)*time.Second)
 	if err != nil {
 		return err
@@ -109,7 +124,8 @@ func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Du
 	if lease.Until < until-toleranceSeconds {
 		env.Notes([]string{"the login expires before --until, which exceeds the lifetime that provider " + offer.Name + " or one of your roles allows"})
 	}
-	return finishLogin(env, c, l, admitted, "")
+	const noPendingFile = ""
+	return finishLogin(env, c, l, admitted, noPendingFile)
 }
 
 // awaitLease waits until the voters accept a new login, but no longer than its lifetime, unless that is 0.
@@ -122,7 +138,8 @@ func awaitLease(ctx context.Context, l credentials.Login, cred identity.Credenti
 	waiting, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	admitted, err := l.Wait(waiting, cred, cred.Addresses, func(bool) {})
+	ignoreProgress := func(bool) {}
+	admitted, err := l.Wait(waiting, cred, cred.Addresses, ignoreProgress)
 	if errors.Is(err, context.DeadlineExceeded) {
 		// Try once more, to report the real error instead of a timeout.
 		return l.Try(ctx, cred, cred.Addresses)
@@ -142,16 +159,24 @@ func ssoTarget(env *cmdenv.Env, c *cli.Context, l *credentials.Login) (*credenti
 	if c.NArg() > 0 {
 		return loginTarget(env, c, *l)
 	}
-	pinned, err := credentials.ParseFleetID(opt.Fleet.Get(c))
+	requiredFleet, err := credentials.ParseFleetID(opt.Fleet.Get(c))
 	if err != nil {
 		return nil, err
 	}
 
-	if name := env.Getenv("FLEET_CONTEXT"); l.Context == "" && credentials.CheckName(name) == nil && env.Store().Deleted(name) {
-		l.Context = name
+	if l.Context == "" {
+		name := env.Getenv("FLEET_CONTEXT")
+		loggedOut := credentials.CheckName(name) == nil && env.Store().Deleted(name)
+		if loggedOut {
+			l.Context = name
+		}
 	}
-	selected, _ := env.ChooseNamed("", "") // on error, fall back to the other sources
-	recalled, err := l.Recall(selected, pinned)
+
+	// Recall tries l.Context, the default credential, and then earlier logins. It can do without a
+	// default credential, so that error is ignored.
+	const noPath, noContext = "", ""
+	defaultCredential, _ := env.ChooseNamed(noPath, noContext)
+	recalled, err := l.Recall(defaultCredential, requiredFleet)
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +207,7 @@ func browserLogin(env *cmdenv.Env, c *cli.Context, provider string) (*providers.
 	}
 	login := &providers.BrowserLogin{Pasted: env.In, Say: env.Say}
 	if !opt.NoBrowser.Get(c) {
-		login.Getenv = env.Getenv
+		login.Getenv = env.Getenv // selects the browser; without it, none is opened
 	}
 	return login, nil
 }
@@ -288,17 +313,19 @@ func awaitInput(ctx context.Context, env *cmdenv.Env, read func(*cmdenv.Env) (st
 		}
 	}
 
-	var text string
-	done := make(chan error, 1)
+	type input struct {
+		text string
+		err  error
+	}
+	done := make(chan input, 1)
 	go func() {
-		var err error
-		text, err = read(env)
-		done <- err
+		text, err := read(env)
+		done <- input{text, err}
 	}()
 
 	select {
-	case err := <-done:
-		return text, err
+	case in := <-done:
+		return in.text, in.err
 	case <-ctx.Done():
 		return "", context.Cause(ctx)
 	}

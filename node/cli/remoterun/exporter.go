@@ -38,8 +38,8 @@ func (x *Exporter) fetchFullOutput(ctx context.Context, i fleet.InvocationEvent)
 	})
 }
 
-// fetchForExport is like withFullOutput, but also reports truncation. Part of a text is still useful, so only
-// binary output makes the export incomplete.
+// fetchForExport is like fetchFullOutput, but also reports truncation. Part of a text is still
+// useful, so only truncated binary output makes the export incomplete.
 func (x *Exporter) fetchForExport(i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
 	i, err := x.fetchFullOutput(x.C.Context, i)
 	if err != nil {
@@ -56,7 +56,7 @@ func (x *Exporter) fetchForExport(i fleet.InvocationEvent) (fleet.InvocationEven
 		case text != "" && fleet.OutputCut.In(i.Reason):
 			x.Env.Say(fmt.Sprintf("%s: %s may be truncated: a background process kept it open", nameOf(i), stream))
 		default:
-			continue
+			continue // the stream is complete
 		}
 		if IsBinary(text) {
 			x.Incomplete = true
@@ -127,6 +127,7 @@ func (x *Exporter) writeJSON(w io.Writer) error {
 }
 
 func (x *Exporter) writeCSV(w io.Writer) error {
+	// rows has what is not written yet. The header goes out together with the first host's row.
 	rows := [][]string{{"command", "node", "id", "status", "details", "exit_code", "reason", "started", "ended", "stdout", "stderr"}}
 	for _, i := range x.Answers.Sorted() {
 		i, err := x.fetchForExport(i)
@@ -147,7 +148,20 @@ func (x *Exporter) writeCSV(w io.Writer) error {
 	return cmdenv.WriteRows(w, rows) // writes the header if there were no results
 }
 
-// Directory writes one file for each stream of each host.
+// exportIndex is the content of index.json.
+type exportIndex struct {
+	Command     any            `json:"Command"`
+	Invocations []exportedHost `json:"Invocations"`
+}
+
+// exportedHost is a host's result, with the names of its files in place of the output.
+type exportedHost struct {
+	fleet.InvocationEvent
+	OutFile string `json:"OutFile"`
+	ErrFile string `json:"ErrFile,omitempty"`
+}
+
+// Directory creates a directory with HOST.out and HOST.err for each host, and index.json.
 func (x *Exporter) Directory(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil {
 		return fmt.Errorf("export: %w", err)
@@ -158,46 +172,24 @@ func (x *Exporter) Directory(path string) error {
 	}
 	defer root.Close() //nolint:errcheck // its files are closed one by one
 
-	type entry struct {
-		fleet.InvocationEvent
-		OutFile string `json:"OutFile"`
-		ErrFile string `json:"ErrFile,omitempty"`
-	}
-	index := struct {
-		Command     any     `json:"Command"`
-		Invocations []entry `json:"Invocations"`
-	}{x.Detail.Command, []entry{}}
-
-	taken := map[string]bool{}
-	for _, i := range x.Answers.Sorted() {
-		// Names that differ only in case are the same file on some systems.
-		name := FileName(i.Name)
-		if lower := strings.ToLower(name); name == "" || taken[lower] {
-			name += "." + FileName(string(i.InstanceId))
+	index := exportIndex{Command: x.Detail.Command, Invocations: []exportedHost{}}
+	taken := map[string]bool{} // in lower case, because some file systems ignore case
+	for _, result := range x.Answers.Sorted() {
+		name := FileName(result.Name)
+		if name == "" || taken[strings.ToLower(name)] {
+			name += "." + FileName(string(result.InstanceId))
 		}
 		taken[strings.ToLower(name)] = true
 
-		i, err := x.fetchForExport(i)
+		withOutput, err := x.fetchForExport(result)
 		if err != nil {
 			return err
 		}
-		en := entry{InvocationEvent: i, OutFile: name + ".out"}
-		if err := writeNew(root, en.OutFile, run.Text(i.Stdout)); err != nil {
+		host, err := writeHostFiles(root, name, withOutput)
+		if err != nil {
 			return err
 		}
-		if text := run.Text(i.Stderr); text != "" {
-			en.ErrFile = name + ".err"
-			if err := writeNew(root, en.ErrFile, text); err != nil {
-				return err
-			}
-		}
-
-		// The index refers to the files instead of repeating their content.
-		for _, o := range []*fleet.OutputText{&en.Stdout, &en.Stderr} {
-			o.Text = ""
-			o.Bytes = nil
-		}
-		index.Invocations = append(index.Invocations, en)
+		index.Invocations = append(index.Invocations, host)
 	}
 
 	b, err := json.MarshalIndent(index, "", "  ")
@@ -205,6 +197,24 @@ func (x *Exporter) Directory(path string) error {
 		return fmt.Errorf("export: %w", err)
 	}
 	return writeNew(root, "index.json", display.EscapeJSON(string(b))+"\n")
+}
+
+// writeHostFiles writes NAME.out, and NAME.err unless stderr is empty. It returns the entry for the index.
+func writeHostFiles(root *os.Root, name string, result fleet.InvocationEvent) (exportedHost, error) {
+	host := exportedHost{InvocationEvent: result, OutFile: name + ".out"}
+	if err := writeNew(root, host.OutFile, run.Text(result.Stdout)); err != nil {
+		return exportedHost{}, err
+	}
+	if text := run.Text(result.Stderr); text != "" {
+		host.ErrFile = name + ".err"
+		if err := writeNew(root, host.ErrFile, text); err != nil {
+			return exportedHost{}, err
+		}
+	}
+
+	host.Stdout.Text, host.Stdout.Bytes = "", nil
+	host.Stderr.Text, host.Stderr.Bytes = "", nil
+	return host, nil
 }
 
 func writeNew(root *os.Root, name, text string) error {
@@ -229,8 +239,9 @@ var notInFileName = cmdenv.OnFirstUse(`[^a-zA-Z0-9.-]`)
 // dots and hyphens with a hyphen. Valid host names need no replacement, but the name is
 // untrusted input.
 func FileName(s string) string {
+	const maxLength = 200 // leaves room for a node ID and an extension
 	s = notInFileName().ReplaceAllString(s, "-")
-	s = strings.TrimLeft(s[:min(len(s), 200)], ".-")
+	s = strings.TrimLeft(s[:min(len(s), maxLength)], ".-")
 	first, _, _ := strings.Cut(strings.ToLower(s), ".")
 	if slices.Contains(reservedNames, first) {
 		return "host-" + s
