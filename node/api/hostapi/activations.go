@@ -28,7 +28,11 @@ func (h *Handlers) DescribeActivations(_ context.Context, c *apicall.Call, store
 	requests := ssmview.Activations{View: store.View}
 	var kept []*fleet.Activation
 	for _, a := range store.Activations() {
-		keep := c.Scope.SeesActivation(a)
+		if !c.Scope.SeesActivation(a) {
+			continue // before the filters, whose error would reveal that it exists
+		}
+
+		keep := true
 		for _, f := range req.Filters {
 			switch f.FilterKey {
 			case "ActivationIds":

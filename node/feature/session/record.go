@@ -128,7 +128,7 @@ func (s *stream) writeText(b []byte) error {
 	return s.r.write(s.code, string(b))
 }
 
-// writeBinary records the first maxStreamBytes of a stream, in base64.
+// writeBinary records the first sessioncast.MaxStreamBytes of a stream, in base64.
 func (s *stream) writeBinary(b []byte) error {
 	room := sessioncast.MaxStreamBytes - s.kept
 	if room < 0 || len(b) == 0 {
