@@ -5,9 +5,9 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 tools=${AWS_TOOLS:-$PWD/bin/tools/aws}
-if [ ! -x "$tools/bin/pytest" ]; then
+if [ ! -x "$tools/bin/moto_server" ]; then
 	command -v micromamba >/dev/null || { echo "micromamba is needed to install the AWS clients from conda-forge" >&2; exit 1; }
-	micromamba create -q -y -p "$tools" -c conda-forge opentofu=1.11 terraform-provider-aws=6.46 aws-session-manager-plugin boto3 pytest
+	micromamba create -q -y -p "$tools" -c conda-forge opentofu=1.11 terraform-provider-aws=6.46 aws-session-manager-plugin boto3 pytest moto=5.1
 fi
 [ "${1-}" != --install ] || exit 0
 

@@ -1,6 +1,6 @@
 """Fills an account with OpenTofu, exports it with the manual's script, imports it, and compares both sides.
 
-moto 5.2 has no associations, default baselines, calendar states or resource data syncs. It also lacks
+moto 5 has no associations, default baselines, calendar states or resource data syncs. It also lacks
 GetPatchBaseline, DescribePatchGroups and GetMaintenanceWindowTask, so neither OpenTofu nor the export
 can read baselines, patch groups and tasks. For those, a second fleet stands in for AWS.
 """
