@@ -1,5 +1,9 @@
 package audit
 
+// A voter repairs damaged files of the audit trail by itself. The damage may be tampering, which a
+// repair must not hide. So the voter first saves a copy of the file and a list of its problems, and
+// reports them until an administrator moves the copy away.
+
 import (
 	"bytes"
 	"cmp"
@@ -24,40 +28,45 @@ const (
 	maxEvidence  = 16          // limit on copies; further damage is only recorded in the trail
 )
 
-// damageHiddenByOverwrite returns the damage that replacing a file's text with lines would hide. logged
-// has the lines that came from the Raft log. A torn write at the end does not count as damage.
-func damageHiddenByOverwrite(k uint64, text []byte, lines, logged *segment) []fleet.AuditProblem {
+// damageHiddenByOverwrite returns the damage in text, the content of segment k's file, that would go
+// unnoticed if replacement overwrote it. logged has the lines that came from the Raft log. A torn
+// write at the end does not count as damage.
+//
+// A line's sequence number determines its segment, and its position there. In an intact file, the
+// positions increase, and each line equals the one at the same position in replacement.
+func damageHiddenByOverwrite(k uint64, text []byte, replacement, logged *segment) []fleet.AuditProblem {
 	var problems []fleet.AuditProblem
-	number := 0
-	report := func(format string, args ...any) {
-		problems = append(problems, fleet.AuditProblem{Line: number, Message: fmt.Sprintf(format, args...)})
-	}
-
-	next := 0 // the position after the previous line
+	lineNumber := 0
+	nextPosition := 0
 	for line := range bytes.Lines(text) {
 		line, complete := bytes.CutSuffix(line, []byte("\n"))
 		if !complete || bytes.IndexByte(line, 0) >= 0 { // zeros are blocks that were never written
 			break
 		}
 
-		number++
+		lineNumber++
 		seq := auditformat.SeqOf(line)
-		in, at := locate(seq)
-		if in != k || at < next {
-			report("inserted: this line does not belong here")
+		lineSegment, position := locate(seq)
+		if lineSegment != k || position < nextPosition {
+			problems = append(problems, fleet.AuditProblem{Line: lineNumber, Message: "inserted: this line does not belong here"})
 			continue
 		}
 
-		// A skipped line counts as removed only if it came from the log. Snapshots also leave gaps.
-		skipped := logged[next:at]
-		if i := slices.IndexFunc(skipped, func(line []byte) bool { return line != nil }); i >= 0 {
-			missing := fleet.AuditRange{First: FirstLine(k) + uint64(next+i), Last: seq - 1}
-			report(fleet.ReasonLinesRemoved+"Seq %s is missing before this line", missing)
+		// A voter that catches up from a Raft snapshot never sees some lines. So a gap in the file
+		// is damage only if the voter received one of those lines from the log.
+		gap := logged[nextPosition:position]
+		firstLogged := slices.IndexFunc(gap, func(line []byte) bool { return line != nil })
+		if firstLogged >= 0 {
+			missing := fleet.AuditRange{First: FirstLine(k) + uint64(nextPosition+firstLogged), Last: seq - 1}
+			message := fmt.Sprintf(fleet.ReasonLinesRemoved+"Seq %s is missing before this line", missing)
+			problems = append(problems, fleet.AuditProblem{Line: lineNumber, Message: message})
 		}
-		next = at + 1
-		if !bytes.Equal(line, lines[at]) {
-			report("edited: Seq %d does not match its hash", seq)
+
+		if !bytes.Equal(line, replacement[position]) {
+			message := fmt.Sprintf("edited: Seq %d does not match its hash", seq)
+			problems = append(problems, fleet.AuditProblem{Line: lineNumber, Message: message})
 		}
+		nextPosition = position + 1
 	}
 	return problems
 }

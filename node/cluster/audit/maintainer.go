@@ -40,6 +40,10 @@ const (
 )
 
 // Maintainer writes, repairs and trims a Store.
+//
+// Every voter derives the same numbered lines from the Raft log, and stores them in segments: files
+// of consecutive lines. A voter that catches up from a Raft snapshot skips log entries, so it has to
+// fill the resulting gaps with lines from the other voters.
 type Maintainer struct {
 	*Store
 	Notes *Notes
@@ -108,17 +112,20 @@ func (m *Maintainer) flushLoop(ctx context.Context) {
 func (m *Maintainer) maintain(ctx context.Context) {
 	store := m.host.Store()
 	retry := fillRetry
-	var request chan []fleet.NodeID
+	var request chan []fleet.NodeID // set if a call of Complete waits for this pass
 	for ctx.Err() == nil {
-		if current := m.host.Store(); current != store { // a snapshot may have skipped lines
+		// Installing a snapshot replaces the state store, and may leave new gaps.
+		if current := m.host.Store(); current != store {
 			store = current
 			m.verified = false
 			clear(m.lacking)
 		}
 
 		m.scan()
-		pause := maintainEvery
 		missed := m.fill(ctx)
+
+		// Try again sooner, with backoff, while unreachable voters may have missing lines.
+		pause := maintainEvery
 		if len(missed) == 0 {
 			retry = fillRetry
 		} else {
@@ -141,7 +148,7 @@ func (m *Maintainer) maintain(ctx context.Context) {
 		case <-timer.C:
 		case <-store.Abandoned():
 		case request = <-m.requests:
-			clear(m.lacking)
+			clear(m.lacking) // also ask for the lines that no voter had last time
 		}
 		timer.Stop()
 	}
@@ -194,16 +201,31 @@ func (m *Maintainer) trim() error {
 		}
 	}
 
-	// Warn if the disk budget, rather than the retention, limits the trail.
 	var oldestKept *string
-	trimmed := m.Start() > 1 && len(segments) > 0 && m.Start() == FirstLine(segments[keep])
-	if trimmed && used > m.diskAllowance()/2 {
-		if began := m.startTime(segments[keep]); began != "" && !m.expired(segments[keep]) {
-			oldestKept = &began
-		}
+	if len(segments) > 0 {
+		oldestKept = m.startIfCutByBudget(segments[keep], used)
 	}
 	m.oldestKept.Store(oldestKept)
 	return nil
+}
+
+// startIfCutByBudget returns the time of the trail's first line if the disk budget, rather than the
+// retention, limits the trail. Otherwise it returns nil. used is the size of the trail in bytes.
+func (m *Maintainer) startIfCutByBudget(oldestSegment uint64, used int64) *string {
+	// Lines are numbered from 1, and trim moves the start to the first line of a segment.
+	wasTrimmed := m.Start() > 1 && m.Start() == FirstLine(oldestSegment)
+	if !wasTrimmed {
+		return nil
+	}
+	if used <= m.diskAllowance()/2 {
+		return nil // there is plenty of room now
+	}
+
+	began := m.startTime(oldestSegment)
+	if began == "" || m.expired(oldestSegment) {
+		return nil
+	}
+	return &began
 }
 
 // Warnings reports lines that are not written, damaged, or deleted early.
@@ -218,7 +240,8 @@ func (m *Maintainer) Warnings() []fleet.Warning {
 		all = append(all, warning.AuditRepaired.With())
 	}
 	if since := m.oldestKept.Load(); since != nil {
-		all = append(all, warning.AuditBudget.With((*since)[:len(time.DateOnly)]))
+		date := (*since)[:len(time.DateOnly)]
+		all = append(all, warning.AuditBudget.With(date))
 	}
 	return all
 }

@@ -1,5 +1,9 @@
 package audit
 
+// The lines of the audit trail are numbered from 1, and head is the newest. Each line contains the
+// hash of the line before it, and the replicated state has the hash of the head. A search verifies
+// this chain as it reads, and reports damaged and missing lines along with its matches.
+
 import (
 	"context"
 	"errors"
@@ -39,7 +43,7 @@ func (s *Store) Between(ctx context.Context, p fleet.AuditPeriod, head uint64) (
 
 // findLinesAround returns the last line before a time, or 0, and the first line from then on, or head+1.
 func (s *Store) findLinesAround(ctx context.Context, t time.Time, head uint64) (before, from uint64, err error) {
-	want := t.UTC().Format(fleet.AuditTimeLayout)
+	want := t.UTC().Format(fleet.AuditTimeLayout) // this layout sorts chronologically as text
 	from = head + 1
 	err = s.Read(ctx, s.Seek(t), head, func(seq uint64, line []byte) error {
 		switch at := auditformat.TimeOf(line); {
@@ -74,7 +78,7 @@ func (s *Store) walk(ctx context.Context, r fleet.AuditRange, missing func(fleet
 	return err
 }
 
-// linkCheck finds the first break in ascending lines, of which some may be missing.
+// linkCheck finds the first break in the hash chain of ascending lines, of which some may be missing.
 type linkCheck struct {
 	seq     uint64       // sequence number of the last line
 	hash    fleet.Digest // hash of the last line
@@ -82,10 +86,13 @@ type linkCheck struct {
 }
 
 func (l *linkCheck) add(seq uint64, line []byte) {
-	if prev, ok := auditformat.PrevOf(line); !ok {
+	prevHash, readable := auditformat.PrevOf(line)
+	followsLast := l.seq != 0 && l.seq == seq-1 // a link across a gap cannot be checked
+	switch {
+	case !readable:
 		l.fail(seq)
-	} else if l.seq != 0 && l.seq == seq-1 && prev != l.hash {
-		l.fail(l.seq)
+	case followsLast && prevHash != l.hash:
+		l.fail(l.seq) // it is the previous line that no longer matches its hash
 	}
 	l.seq, l.hash = seq, fleet.Sum(line)
 }
@@ -109,6 +116,8 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 		return nil, err
 	}
 
+	// A limit selects the newest matches, but they are returned oldest first. So a first pass goes
+	// backward to find where they start.
 	result := new(fleet.ListAuditResult)
 	if req.Limit > 0 {
 		r.First, result.More, err = s.findLastMatches(ctx, r, f, req.Limit)
@@ -134,17 +143,22 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 	var links linkCheck
 	err = s.walk(ctx, r, addGap, func(seq uint64, line []byte) error {
 		links.add(seq, line)
-		ok, err := f.match(line)
-		wrongHead := seq == head.Seq && links.hash != head.Hash
-		if err != nil || wrongHead {
+		if seq == head.Seq && links.hash != head.Hash {
 			links.fail(seq)
 		}
-		if !ok {
+
+		matches, err := f.match(line)
+		if err != nil {
+			links.fail(seq)
+			return nil // a line that is not valid JSON does not end the search
+		}
+		if !matches {
 			return nil
 		}
 		return each(line)
 	})
 
+	// Damage needs a repair even if the walk ended with an error.
 	result.Damaged = links.damaged
 	if links.damaged != 0 {
 		k, _ := locate(links.damaged)
@@ -156,8 +170,10 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 // findLastMatches returns where the last limit matches of a range start, and whether there are more.
 func (s *Store) findLastMatches(ctx context.Context, r fleet.AuditRange, f *filter, limit int) (first uint64, more bool, err error) {
 	for _, k := range slices.Backward(s.Segments()) {
+		from := max(r.First, FirstLine(k))
+		to := min(r.Last, FirstLine(k+1)-1)
 		var found []uint64
-		err := s.Read(ctx, max(r.First, FirstLine(k)), min(r.Last, FirstLine(k+1)-1), func(seq uint64, line []byte) error {
+		err := s.Read(ctx, from, to, func(seq uint64, line []byte) error {
 			if ok, _ := f.match(line); ok { // Search reports damage
 				found = append(found, seq)
 			}

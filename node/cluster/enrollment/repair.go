@@ -1,6 +1,8 @@
 package enrollment
 
-// This file applies the startup rules of filerules.go.
+// Before it starts, the agent checks the files that it needs. filerules.go has a rule for each.
+// A damaged file is replaced with its spare (a second copy in keys/spare), or else rebuilt from other
+// sources. If neither is possible, the user is told what to do.
 
 import (
 	"context"
@@ -100,7 +102,8 @@ func PrepareStart(ctx context.Context, o RepairOptions) ([]Damage, error) {
 		return in.found, fatal.Err()
 	}
 
-	// The directory usually exists. On a full disk, the agent runs without it and without a floor.
+	// Both steps are best effort, because the agent must start even on a full disk. The floor records
+	// the version of trust.json, so that a later repair cannot replace it with an older one.
 	_ = os.Mkdir(in.dir.File(spareDir), 0o700)
 	_ = in.dir.saveFloor(in.trust.Floor())
 	return in.found, in.dir.updateSpares(in.intact...)
@@ -109,7 +112,9 @@ func PrepareStart(ctx context.Context, o RepairOptions) ([]Damage, error) {
 // inspectable reports whether the directory holds an enrolled host, and only its owner can have
 // written the files. If not, OpenDir explains why.
 func (d *Dir) inspectable() bool {
-	// clearFormerMember removes FORMAT on purpose, and a purge by release 0.4.0 leaves only the spares.
+	// FORMAT marks a host as enrolled. If only its spare exists, it may have been lost, or removed on
+	// purpose: by clearFormerMember, which removes GoneFile last, or in a purge by release 0.4.0, which
+	// leaves the spares but not fleet.json.
 	lostFormat := d.exists(spareDir+"/FORMAT") && d.exists("fleet.json") && !d.exists(GoneFile)
 	if !d.exists("FORMAT") && !lostFormat {
 		return false
@@ -155,22 +160,25 @@ func (in *inspection) handle(ctx context.Context, rule startupRule, cause error)
 		spareIntact = spareErr == nil
 	}
 
-	var err error
-	switch {
-	case !spareIntact && rule.rebuild == nil:
+	if !spareIntact && rule.rebuild == nil {
 		damage.Remedy = rule.remedy(in)
 		return damage, false
-	case in.readOnly:
+	}
+	if in.readOnly {
 		damage.Remedy = repairHint
 		return damage, spareIntact
-	case spareIntact:
+	}
+
+	var err error
+	remedyOnFailure := rule.remedy
+	if spareIntact {
 		err = in.dir.useSpare(rule.name)
-		damage.Remedy = retryRepairHint(in)
-	default:
+		remedyOnFailure = retryRepairHint
+	} else {
 		err = rule.rebuild(ctx, in, rule.name)
-		damage.Remedy = rule.remedy(in)
 	}
 	if err != nil {
+		damage.Remedy = remedyOnFailure(in)
 		damage.Message += "; the repair failed: " + err.Error()
 		return damage, false
 	}

@@ -27,6 +27,7 @@ func RepairWithToken(ctx context.Context, o RepairOptions, token identity.JoinTo
 	}
 	in.applyStartupRules(ctx)
 
+	// If fleet.json is intact, the token must be for the same fleet.
 	if in.info != nil {
 		if root := in.info.Root(); token.Root != fleet.Sum(root[:]) {
 			return in.info.AlreadyEnrolledError(o.DataDir)
@@ -43,8 +44,8 @@ func RepairWithToken(ctx context.Context, o RepairOptions, token identity.JoinTo
 	return in.fetchIdentity(ctx, key, token)
 }
 
-// findAgentKey reads the agent key, or else its spare. The key's rule has not been applied if an
-// earlier file is damaged.
+// findAgentKey reads the agent key, or else its spare copy. applyStartupRules stops at a damaged
+// fleet.json or trust.json, so it may not have restored the key from that copy.
 func (in *inspection) findAgentKey() (identity.PrivateKey, error) {
 	const name = "keys/agent.key"
 	check := checkAgentKey
@@ -79,7 +80,10 @@ func (in *inspection) abandonIdentity() error {
 	return RemoveOwn(in.dir.path, "FORMAT") // Join removes the rest
 }
 
+// fetchIdentity proves to a voter that this host has its key, and saves the files in the response.
 func (in *inspection) fetchIdentity(ctx context.Context, key identity.PrivateKey, token identity.JoinToken) error {
+	// trust.json lists the voters, and its old versions stay validly signed. A floor names the oldest
+	// version to accept. The token's must not be below the last version that this host had.
 	saved, err := in.dir.savedFloor()
 	if err != nil {
 		return err
@@ -142,13 +146,14 @@ func (in *inspection) saveIdentity(a *answer, checked *verifiedReply) error {
 func (in *inspection) restoreTrust(fetched *identity.Trust) error {
 	for _, path := range []string{in.dir.File("trust.json"), in.dir.spare("trust.json")} {
 		if err := checkTrust(in, path); !isDamage(err) {
-			return err
+			return err // nil if this copy is intact
 		}
 	}
 
-	// An agent leaves the quorum when it sees trust.json change after a forced recovery. This
-	// host cannot see that change, and would keep voting in the old epoch.
-	if key, err := in.dir.loadKey(Quorum); err == nil && HasLog(in.dir.path) && !fetched.IsVoter(in.info.Node, key.Public()) {
+	// A forced recovery may have replaced the voters. An agent normally notices that by comparing the
+	// new trust.json with its old one, and leaves the quorum. This host has lost the old one, so it
+	// would keep voting.
+	if in.isFormerVoter(fetched) {
 		retired := Retired{
 			Message: "this host was no longer a voter when it fetched trust.json again",
 			Fenced:  true,
@@ -159,4 +164,13 @@ func (in *inspection) restoreTrust(fetched *identity.Trust) error {
 		}
 	}
 	return in.dir.SaveTrust(fetched)
+}
+
+// isFormerVoter reports whether the host has a quorum key and a Raft log, but is not a voter in trust.
+func (in *inspection) isFormerVoter(trust *identity.Trust) bool {
+	key, err := in.dir.loadKey(Quorum)
+	if err != nil {
+		return false
+	}
+	return HasLog(in.dir.path) && !trust.IsVoter(in.info.Node, key.Public())
 }

@@ -1,5 +1,15 @@
 package gossipkeys
 
+// All hosts encrypt their gossip with one shared key. They cannot all switch to a new key at the
+// same moment, so a rotation has three steps:
+//
+//  1. GossipKeyMade: hosts also decrypt with the new key, which is now "spreading".
+//  2. GossipKeyUsed: hosts encrypt with the new key. The old one is "retiring".
+//  3. GossipKeyDropped: hosts forget the old key.
+//
+// Each step increases the version of the keys. Hosts report their version in heartbeats, from which
+// the leader learns when a step has reached them.
+
 import (
 	"context"
 	"crypto/rand"
@@ -63,7 +73,10 @@ func (r *Rotation) For(held uint32) *rpc.GossipKeys {
 	return &rpc.GossipKeys{Version: g.Version, Keys: g.Raw()}
 }
 
-// next returns the step that is due at now, or 0. behind is the number of online hosts without
+// noStep means that no rotation step is due.
+const noStep entry.GossipStep = 0
+
+// next returns the step that is due at now, or noStep. behind is the number of online hosts without
 // the current keys, and removed is the log index of the last host removal.
 func (p policy) next(keys *state.GossipKeys, behind int, removed uint64, now time.Time) entry.GossipStep {
 	since := now.Sub(time.Unix(0, keys.Stepped))
@@ -75,14 +88,14 @@ func (p policy) next(keys *state.GossipKeys, behind int, removed uint64, now tim
 		return entry.GossipKeyUsed
 	case keys.Retiring() && spread:
 		return entry.GossipKeyDropped
-	case len(keys.Keys) == 1:
+	case len(keys.Keys) == 1: // no rotation is in progress
 		knownToRemovedHost := removed > keys.Index
 		old := now.Sub(time.Unix(0, keys.Newest().Made)) >= p.age
 		if knownToRemovedHost || old {
 			return entry.GossipKeyMade
 		}
 	}
-	return 0
+	return noStep
 }
 
 // Run only waits for ctx, because followers have no work to do.
@@ -111,7 +124,7 @@ func (r *Rotation) Lead(ctx context.Context) {
 		}
 
 		step := r.policy.next(keys, behind, removed, r.host.Stamp())
-		if step == 0 || ctx.Err() != nil {
+		if step == noStep || ctx.Err() != nil {
 			continue
 		}
 		if err := r.proposeStep(ctx, step, keys.Version); err != nil {

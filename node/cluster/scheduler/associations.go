@@ -1,5 +1,9 @@
 package scheduler
 
+// An association is a document that hosts apply on a schedule. When it changes, the voters try the
+// new revision in a rollout, and make it the active revision if that passes. This file finds the
+// associations that are due for a rollout, and warns about rollouts that fail or cannot start.
+
 import (
 	"errors"
 	"time"
@@ -36,11 +40,12 @@ func (o *outdatedAssociations) refresh(store *state.Store, now time.Time) {
 	for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
 		due := engine.NextRollout(store.View, d.Name, now)
 		scheduled := !due.IsZero()
+		dueNow := scheduled && !due.After(now)
 		switch {
-		case engine.NeedsRollout(store.View, d.Name), scheduled && !due.After(now):
+		case engine.NeedsRollout(store.View, d.Name) || dueNow:
 			o.found = append(o.found, job{association: d.Name})
 		case scheduled && due.Before(o.until):
-			o.until = due
+			o.until = due // the cache expires when the first scheduled rollout becomes due
 		}
 	}
 }
@@ -51,9 +56,10 @@ func associationWarnings(v state.View, stamp int64) (all warnings) {
 		rollouts := v.Rollouts(d.Name)
 		last := rollouts.Last
 		if last == nil || rollouts.Open != nil {
-			continue
+			continue // there is no result yet
 		}
-		if v.SourceOf(&last.Execution) == nil || v.Paused(d.Type, d.Name) {
+		versionRemoved := v.SourceOf(&last.Execution) == nil
+		if versionRemoved || v.Paused(d.Type, d.Name) {
 			continue
 		}
 		if engine.NeedsRollout(v, d.Name) {
@@ -65,7 +71,8 @@ func associationWarnings(v state.View, stamp int64) (all warnings) {
 			all.add(warning.RolloutStopped.With(d.Name, last.Reason))
 		}
 
-		// A runbook is active even if it fails. Without targets, no host's status shows that.
+		// An association that starts a runbook becomes active even if the run fails. The failure
+		// normally shows in the status of the target hosts, so it needs a warning if there are none.
 		if passed && last.Status == fleet.ExecutionFailed && engine.IsTargetless(v, last) {
 			all.add(warning.RolloutOfRunbookFailed.With(d.Name, last.Reason))
 		}

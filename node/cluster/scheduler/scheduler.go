@@ -79,7 +79,7 @@ type Scheduler struct {
 }
 
 // A job is an open execution, the next scheduled run of a window, the next rollout of an
-// association, the next child run of an execution, or the run of an event.
+// association, the next child run of an execution, or the run of an event. Only one field is set.
 type job struct {
 	execution, window, association, parent string
 	event                                  *rpc.EventKey
@@ -141,7 +141,8 @@ func (s *Scheduler) Lead(ctx context.Context) {
 
 		s.attemptAll(ctx, withoutPaused(store, jobs), hosts)
 
-		// Results change commands all the time; the pause bounds this loop's share of a core.
+		// Every result from a host wakes this loop. Pause for about as long as the pass took, so
+		// that a large command does not keep a core busy.
 		pause := min(max(minPause, time.Since(began)), maxPause)
 		if !sleep.For(ctx, pause) {
 			return
@@ -160,8 +161,8 @@ func (s *Scheduler) Lead(ctx context.Context) {
 	}
 }
 
-// withoutPaused drops the jobs that wait while automation is paused. Only what operators have
-// started since the restore continues.
+// withoutPaused drops the jobs that wait while automation is paused, as it is after a backup was
+// restored. Only the executions that operators have started since the restore continue.
 func withoutPaused(store *state.Store, jobs []job) []job {
 	if store.PausedSince() == 0 {
 		return jobs
@@ -259,6 +260,8 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	if e == nil {
 		return nil // the job has no next step yet
 	}
+
+	// The record would skip hosts as offline. That cannot be undone, so they must have had time to report.
 	if findings.anyOffline && !hosts.settled() {
 		return errSettling
 	}
@@ -303,15 +306,18 @@ type hostFindings struct {
 
 // isSkipped implements engine.Input.Offline.
 func (f *hostFindings) isSkipped(id fleet.NodeID) bool {
-	switch {
-	case f.skipped[id]:
+	if f.skipped[id] {
 		return true
-	case f.hosts.offline(id):
+	}
+
+	if f.hosts.offline(id) {
 		f.anyOffline = true
-	case f.rollout && !f.hosts.seen(id).Associations:
-	// A host with an outdated agent is also skipped, but waiting would not help it.
-	default:
-		return false
+	} else {
+		// A rollout also skips an online host whose agent does not support associations.
+		agentTooOld := f.rollout && !f.hosts.seen(id).Associations
+		if !agentTooOld {
+			return false
+		}
 	}
 
 	f.skipped[id] = true
@@ -338,6 +344,7 @@ func (f *hostFindings) isDoubtful(key uint32, c *fleet.Command, row *fleet.Invoc
 func (f *hostFindings) output(ctx context.Context, key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
 	output, err := readStdout(ctx, f.hosts.host, c, row)
 	if fleet.KindOf(err) == fleet.Unavailable && f.obstacle.outlastsPatience() {
+		// This list also tells the other voters about lost output, whose keys are in a separate range.
 		f.req.Doubtful = append(f.req.Doubtful, key)
 		return nil, engine.ErrOutputLost
 	}
@@ -381,27 +388,31 @@ type hostView struct {
 	heard map[fleet.NodeID]presence.Seen
 	at    time.Time // when heard was fetched; zero if this pass has not needed it yet
 
-	since      time.Time // monotonic: when this host began to lead, or its clock was last set
-	pass, wall time.Time // the start of this pass, by the monotonic and by the wall clock
+	since time.Time // monotonic: when this host began to lead, or its clock was last set
+
+	passMonotonic, passWall time.Time // the start of this pass, by both clocks
 }
 
 // reset starts a pass.
 func (h *hostView) reset() {
-	pass := time.Now()
-	wall := h.host.Now().Round(0)
-	clockStep := wall.Sub(h.wall) - pass.Sub(h.pass)
-	if h.pass.IsZero() || clockStep.Abs() > maxClockStep {
-		h.since = pass
+	monotonic := time.Now()
+	wall := h.host.Now().Round(0) // strips the monotonic reading
+
+	// Both clocks have advanced equally since the last pass, unless the wall clock was set.
+	clockStep := wall.Sub(h.passWall) - monotonic.Sub(h.passMonotonic)
+	firstPass := h.passMonotonic.IsZero()
+	if firstPass || clockStep.Abs() > maxClockStep {
+		h.since = monotonic
 	}
 
-	h.pass = pass
-	h.wall = wall
+	h.passMonotonic = monotonic
+	h.passWall = wall
 	h.at = time.Time{}
 }
 
 // settled reports whether hosts have had time to report. After a power failure, a network
 // failure or a clock change, all of them look offline at first.
-func (h *hostView) settled() bool { return h.pass.Sub(h.since) >= h.host.LostAfter() }
+func (h *hostView) settled() bool { return h.passMonotonic.Sub(h.since) >= h.host.LostAfter() }
 
 func (h *hostView) seen(id fleet.NodeID) presence.Seen {
 	if h.at.IsZero() {

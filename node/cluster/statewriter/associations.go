@@ -39,6 +39,8 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 			WithHint("upgrade all voters: fleet upgrade --help")
 	}
 
+	// Only the last KeptVersions versions are stored. While new ones fail their rollouts, an old one
+	// stays active, and must not be pushed out.
 	active := store.Rollouts(item.Name).Active
 	if active != nil && item.Next()-active.Version >= entry.KeptVersions {
 		return fleet.Errorf(fleet.TooLarge, "another version would delete version %d, which is still active on hosts", active.Version).
@@ -71,24 +73,30 @@ func hasModeFields(content []byte) bool {
 	return fields.Mode != nil || fields.Runbook != nil || fields.TargetParameter != nil
 }
 
-// checkHandover rejects a new owner who would add hosts to an unchanged association. Labels
-// select only the hosts that the owner's roles cover.
+// checkHandover rejects a new owner who would add hosts to an unchanged association.
+//
+// Labels select only the hosts that the owner's roles cover. For example, "role=web" means only the
+// web servers in staging if the owner is limited to staging. Handing that association to an
+// administrator would silently extend it to production.
 func checkHandover(v state.View, item *entry.DefineItemV1, a *fleet.Association, owner *fleet.Operator) error {
 	old := v.Newest(fleet.AssociationType, item.Name)
 	if old == nil || old.Content != item.Digest() {
-		return nil
+		return nil // creating or editing an association confirms its hosts
 	}
 	previous := v.Owner(state.OwnerName(old), old.Stamp)
 	if previous == nil || !previous.Limited() || !policy.Of(previous).Has(policy.SendCommand) {
-		return nil
+		return nil // there is no limited set of hosts to compare with
 	}
 
 	selectedBefore := engine.IntendedHostFilter(v, a, previous, nil)
 	selectedAfter := engine.IntendedHostFilter(v, a, owner, nil)
+
+	// Outlook's error is why the old version would fail, which must not prevent a handover.
 	parts, _, _ := engine.Outlook(v, v.Definition(fleet.AssociationType, item.Name), old, engine.Input{})
 	added := 0
 	for _, n := range v.Nodes() {
-		// A new owner may restore dropped hosts.
+		// A dropped host was within an owner's roles when a version was stored, but no longer is.
+		// It was meant to be included, so a new owner may bring it back.
 		if selectedBefore(n) || parts.Reach(n) == engine.Dropped {
 			continue
 		}

@@ -1,5 +1,10 @@
 package statewriter
 
+// Secret parameters are encrypted to a key that the voters hold. A grant lets hosts read the secrets
+// below a path, which is the grant's name. Each of its readers selects hosts by label, or all hosts
+// if it has no labels. For example, the grant /db with the reader role=db lets every host with that
+// label read /db/password. So both storing a grant and labeling a host can give access to secrets.
+
 import (
 	"context"
 	"encoding/json"
@@ -53,8 +58,8 @@ func (c *Control) checkEncryptionKey(name string, attributes map[string]string) 
 }
 
 // authorizeLabels rejects labels that a grant selects unless the operator may read the grant's
-// secrets, since they could otherwise label a host they control. If joins is set, grants to
-// all hosts count too.
+// secrets, since they could otherwise label a host they control. joins is set if the labels are for
+// hosts that have yet to join the fleet. Those also gain access through grants to all hosts.
 func (c *Control) authorizeLabels(proof []byte, tags []entry.Tag, joins bool) error {
 	operator, err := c.signer(proof)
 	if err != nil {
@@ -78,7 +83,7 @@ func (c *Control) authorizeLabels(proof []byte, tags []entry.Tag, joins bool) er
 				continue
 			}
 			if operator.Limited() && hasRoot(may, reader, tags) {
-				continue
+				continue // they can read the secrets on those hosts anyway
 			}
 			return errLabelDenied(operator, hosts, d.Name)
 		}
@@ -127,8 +132,9 @@ func hasRoot(may *policy.Permissions, r fleet.Reader, tags []entry.Tag) bool {
 	return may.Allows(policy.Request{Operation: policy.SendCommand, Host: host, Account: "root"})
 }
 
-// authorizeGrant rejects a grant unless its signer and its owner may read the secrets below
-// its path. It would be dormant otherwise. Each reader must be within the signer's labels.
+// authorizeGrant rejects a grant unless its signer and its owner may read the secrets below its
+// path. A grant has no effect while its owner lacks that permission. The signer must also be allowed
+// to define grants for the hosts that each reader selects.
 func (c *Control) authorizeGrant(item *entry.DefineItemV1, content, proof []byte) error {
 	operator, err := c.signer(proof)
 	if err != nil {
