@@ -184,7 +184,7 @@ func orderedTasks(env *cmdenv.Env, c *cli.Context, parameters, command []string)
 			return nil, err
 		}
 
-		// ScriptToRun puts the script in the parameter "commands", but a task has a field for it.
+		// BuildScriptCommand puts the script in the parameter "commands", but a task has a field for it.
 		values := maps.Clone(script.Parameters())
 		delete(values, "commands")
 		tasks = append(tasks, fleet.WindowTask{

@@ -20,6 +20,9 @@ const MaxDirect = 64
 // out like rpc.CarryOrder.Items. It returns nil if there are at most direct items, which the
 // leader delivers itself.
 //
+// For example, 100 targets form 10 branches of 10. The leader sends each branch to its first host,
+// the relay, which passes the command on to the other nine.
+//
 // Relays are chosen by a hash of the hour and node ID. This rotates the load and gives a
 // deterministic successor for a relay that fails. They rotate hourly, not per command, so that
 // later commands reuse open connections; connecting is a relay's largest cost.
@@ -32,24 +35,25 @@ func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryIte
 	// Consecutive targets share a relay, so that their results share log entries.
 	items = slices.SortedFunc(slices.Values(items), func(a, b rpc.CarryItem) int { return cmp.Compare(a.Index, b.Index) })
 
-	// If items has most of the targets, split by target index. A few hosts that are left out then
-	// do not move the others to new relays.
-	span := n
-	place := func(i int) int { return i }
-	all := int(items[n-1].Index) + 1
-	if leftOut := all - n; leftOut <= n/4 {
-		span = all
-		place = func(i int) int { return int(items[i].Index) }
+	// The items are placed in a row of slots, and each branch takes an equal share of that row.
+	// If most of the command's targets are present, an item's slot is its target index, so that a few
+	// missing hosts leave gaps instead of moving the others to new relays. With many gaps, the branches
+	// would be uneven, so the items then take consecutive slots.
+	slots := n
+	slotOf := func(i int) int { return i }
+	targets := int(items[n-1].Index) + 1
+	if missing := targets - n; missing <= n/4 {
+		slots = targets
+		slotOf = func(i int) int { return int(items[i].Index) }
 	}
 
 	// With the square root, the leader and each relay have about the same number of children.
-	count := int(math.Ceil(math.Sqrt(float64(span))))
+	branchCount := int(math.Ceil(math.Sqrt(float64(slots))))
 	begin := 0
 	var branches [][]rpc.CarryItem
-	for i := range count {
-		// Each branch takes the items in an equal share of the span.
-		boundary := (i + 1) * span / count
-		end := sort.Search(n, func(j int) bool { return place(j) >= boundary })
+	for i := range branchCount {
+		endSlot := (i + 1) * slots / branchCount
+		end := sort.Search(n, func(j int) bool { return slotOf(j) >= endSlot })
 		if branch := hashOrder(created, items[begin:end]); len(branch) > 0 {
 			branch[0].Below = uint32(len(branch) - 1) // the first item relays to the others
 			branches = append(branches, branch)

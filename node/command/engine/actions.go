@@ -1,6 +1,11 @@
 package engine
 
 // This file starts and polls runbook actions.
+//
+// A step has two forms: s is its definition in the runbook, and r.e.Steps[i] is the record of one
+// attempt at it. Nothing here blocks. A step that cannot end at once stays open, and is polled each
+// time that the voters compute the run's next record. endStep ends it and chooses the next step. With
+// a successful status, the error that endStep takes is only a remark for the record.
 
 import (
 	"cmp"
@@ -38,7 +43,7 @@ func (r *run) startAction(i int, s *runbook.Step) error {
 	case runbook.ActionApprove, runbook.ActionPause:
 		return r.startWaiting(step, s)
 	}
-	return nil
+	return nil // the other actions do all their work in pollAction
 }
 
 func (r *run) takeBranch(i int, s *runbook.Step) error {
@@ -97,7 +102,7 @@ func (r *run) startSleep(step *fleet.ExecutionStep, s *runbook.Step) error {
 }
 
 func (r *run) startWaiting(step *fleet.ExecutionStep, s *runbook.Step) error {
-	if step.Cleanup {
+	if step.Cleanup { // an onCancel step, which runs after a stop
 		return errFinal{errors.New("a run that was stopped cannot wait for a person")}
 	}
 
@@ -129,13 +134,8 @@ func (r *run) poll(i int) {
 
 	switch {
 	case step.Command != "":
-		// Canceling an installation could break the package database.
-		mayCancel := !step.Cancelled && !step.Installs
-		if mayCancel && stopped && step.Cleanup {
-			r.e.Run.Stopping = r.in.Time // cancelTime counts from the forced stop, not from the first one
-		}
-		if mayCancel && (stopped || late) {
-			step.Cancelled = true
+		if stopped || late {
+			r.cancelStepCommand(step, stopped)
 		}
 		r.pollCommand(i, stopped, late)
 	case step.Children != nil:
@@ -145,6 +145,23 @@ func (r *run) poll(i int) {
 		r.endStep(i, fleet.ExecutionCancelled, nil)
 	default:
 		r.pollAction(i, late)
+	}
+}
+
+// cancelStepCommand cancels the command of a step that was stopped or is past its deadline.
+func (r *run) cancelStepCommand(step *fleet.ExecutionStep, stopped bool) {
+	if step.Cancelled {
+		return
+	}
+	if step.Installs {
+		return // canceling an installation could break the package database
+	}
+	step.Cancelled = true
+
+	// Hosts have cancelTime, counted from Stopping, to confirm the cancellation. An onCancel step starts
+	// after the first stop and is ended by a second, forced one, so the time must count from now.
+	if stopped && step.Cleanup {
+		r.e.Run.Stopping = r.in.Time
 	}
 }
 
@@ -166,7 +183,8 @@ func (r *run) pollAction(i int, late bool) {
 	case runbook.ActionApprove:
 		r.pollApproval(i, s)
 	case runbook.ActionPause:
-		resumed := r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, fleet.SignalResume, i+1))
+		stepNumber := i + 1
+		resumed := r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, fleet.SignalResume, stepNumber))
 		if len(resumed) > 0 && r.isResumeAuthorized(resumed[0]) {
 			r.endStep(i, fleet.ExecutionSuccess, fmt.Errorf("resumed by %s", r.PersonOf(resumed[0].Proof)))
 		}
@@ -200,7 +218,8 @@ func (r *run) callOperation(i int, s *runbook.Step) error {
 	response := runbook.Value{Data: map[string]any{}}
 	switch api {
 	case runbook.AddTags, runbook.RemoveTags:
-		_, err = r.relabel(api, request.Data, 0)
+		const hostIndex = 0 // these operations label a single host
+		_, err = r.relabel(api, request.Data, hostIndex)
 	case runbook.PutParameter:
 		response, err = r.putParameter(request)
 	default:
@@ -210,22 +229,28 @@ func (r *run) callOperation(i int, s *runbook.Step) error {
 		return fmt.Errorf("%s: %w", api, err)
 	}
 
-	if s.Action != runbook.ActionAPI {
+	if s.Action != runbook.ActionAPI { // the step asserts or awaits a condition
 		if err := s.Holds(r.scope, response.Data); err != nil {
 			return fmt.Errorf("%w: %w", errDiffers, err)
 		}
 	}
 
-	// The response inherits the request's origin, since controlling the request influences the response.
-	outputs, err := s.Results(valueOf(response.Data, max(response.Origin, request.Origin)))
+	// A value's origin is who controls it, and a value that a host controls must not select hosts.
+	// Controlling the request influences the response, so the less trusted of their origins applies.
+	origin := max(response.Origin, request.Origin)
+	outputs, selectErr := s.Results(valueOf(response.Data, origin))
+
+	// A list of hosts also has fields that hosts do not control, such as IDs. Outputs that use only
+	// those are trusted again.
 	switch api {
 	case describeHosts:
 		trustCommitted(outputs, s, response.Data, request.Origin)
 	case runbook.DescribeEC2:
 		trustInstances(outputs, s, response.Data, request)
 	}
+
 	setErr := r.set(outputs) // keep the outputs that are known, even if others are not
-	if err := cmp.Or(err, setErr); err != nil {
+	if err := cmp.Or(selectErr, setErr); err != nil {
 		return err
 	}
 
@@ -236,6 +261,6 @@ func (r *run) callOperation(i int, s *runbook.Step) error {
 // keepResults stores the outputs that a step selects from its result.
 func (r *run) keepResults(s *runbook.Step, result runbook.Value) error {
 	outputs, err := s.Results(result)
-	setErr := r.set(outputs)
+	setErr := r.set(outputs) // even after an error, as in callOperation
 	return cmp.Or(err, setErr)
 }

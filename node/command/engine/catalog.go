@@ -169,33 +169,45 @@ func (r *run) bindActive(settled int64) *Active {
 
 	task := &r.window.Tasks[0]
 	b, err := r.bindAsOwner(version, task)
-	if err == nil && task.Runbook != "" { // hosts get no job
+	if err != nil {
+		r.setActiveProblem(a, task, err)
+		return a
+	}
+	if task.Runbook != "" { // the voters run a runbook, so hosts get no job
 		a.permitted = r.permittedHostFilter(b.need)
 		return a
 	}
-	if err == nil {
-		a.groups, err = HostGroups(r.View, r.owner, b.document, b.req.Parameters)
-		a.listsHosts = a.groups != nil || err != nil
-	}
-	if err != nil {
-		a.Err = err
-		a.Problem = truncateReason(err.Error())
 
-		// The association stays assigned to the owner's hosts, so that they report the problem.
-		need := partialPermission(task)
-		if r.owner != nil && policy.Of(r.owner).Allows(need) {
-			a.permitted = r.permittedHostFilter(need)
-		}
+	a.groups, err = HostGroups(r.View, r.owner, b.document, b.req.Parameters)
+	if err != nil {
+		a.listsHosts = true // a change to the hosts may resolve the error
+		r.setActiveProblem(a, task, err)
 		return a
 	}
+	a.listsHosts = a.groups != nil
 
 	a.bound = b
 	a.permitted = r.permittedHostFilter(a.bound.need)
-	if !commandbuild.NeedsBaselines(a.bound.req) {
-		a.job = association.Job{Document: a.bound.content, Parameters: a.bound.req.Parameters, RunAs: content.RunAs, Groups: a.groups}.Encode()
+
+	// Patch baselines differ between hosts, so Catalog.assign builds a job that needs them.
+	if !commandbuild.NeedsBaselines(b.req) {
+		job := association.Job{Document: b.content, Parameters: b.req.Parameters, RunAs: content.RunAs, Groups: a.groups}
+		a.job = job.Encode()
 		a.Job = fleet.Sum(a.job)
 	}
 	return a
+}
+
+// setActiveProblem records why an association cannot run. It stays assigned to the owner's hosts, so
+// that they report the problem.
+func (r *run) setActiveProblem(a *Active, task *fleet.WindowTask, err error) {
+	a.Err = err
+	a.Problem = truncateReason(err.Error())
+
+	need := partialPermission(task)
+	if r.owner != nil && policy.Of(r.owner).Allows(need) {
+		a.permitted = r.permittedHostFilter(need)
+	}
 }
 
 // bindAsOwner sets r.owner to the owner of version, and binds task with their current permissions.
@@ -265,13 +277,14 @@ func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignm
 		return assigned, nil
 	}
 
-	// The host still gets the job, from which patching learns the packages that it must not upgrade.
+	// A Problem keeps the host from starting a run by itself. It still gets the job, from which
+	// patching learns the packages that it must not upgrade.
 	if a.votersOnly {
 		assigned.Problem = association.VotersInstall
 	}
 
 	switch {
-	case a.bound.installs: // its job would be of no use
+	case a.bound.installs: // the voters send each patch installation as a command
 		assigned.Job = fleet.Digest{}
 		return assigned, nil
 	case a.job != nil: // all hosts have the same job

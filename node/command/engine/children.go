@@ -1,7 +1,12 @@
 package engine
 
-// Child runs. A step only describes them. Each is an execution of its own, which voters derive
-// from its parent's record, in order and within the step's rate control.
+// A step of a runbook, or a task of a window, can start another runbook: once, or once for each host
+// or value. The step only describes these child runs, in a fleet.Children. Each is an execution of its
+// own, which the voters start in order (nextChild), within the step's rate control. A child's ID
+// follows from its parent's ID, the step's index i and its own number n, so the parent keeps no list.
+//
+// A runbook that is itself started for many targets gets a wrapper run, marked by Run.Spreads, whose
+// only step starts a child run for each target.
 
 import (
 	"cmp"
@@ -66,7 +71,8 @@ func (r *run) describeChildRuns(c *runbook.Child, hosts []*fleet.Node) (*fleet.C
 		all.Each = append(all.Each, values)
 	}
 
-	// Child runs have the same rate control as the targets of a command.
+	// Child runs have the same rate control as the targets of a command. A placeholder command with as
+	// many targets converts limits such as "10%" to numbers.
 	rate := &fleet.Command{
 		Targets:        make([]fleet.NodeID, all.Count),
 		MaxConcurrency: cmp.Or(c.MaxConcurrency, "10"),
@@ -132,6 +138,7 @@ func (r *run) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo m
 		MaxErrors:       task.MaxErrors,
 	}
 
+	// Unless the task follows new versions, it must run the one that was pinned when it was stored.
 	if !task.FollowDocuments {
 		name, _ := fleet.CutSelector(task.Runbook)
 		pin := task.Pinned[task.Runbook]
@@ -150,6 +157,7 @@ func (r *run) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo m
 	return all, window.In("Runbook", err)
 }
 
+// checkRunbookTask reports why a task could not start its runbook, by trying it with a made-up host.
 func (r *run) checkRunbookTask(task *fleet.WindowTask) error {
 	var sample []*fleet.Node
 	if task.TargetParameter != "" {
@@ -181,6 +189,7 @@ func (r *run) newChildRun(i int, all *fleet.Children, n int) *run {
 		},
 	}
 
+	// Until a requested role is approved, stored parameters are read with the requester's own permissions.
 	if r.e.Approved == nil {
 		c.unapproved = r.unapproved
 	}
@@ -188,10 +197,11 @@ func (r *run) newChildRun(i int, all *fleet.Children, n int) *run {
 		c.e.Run.Event = parent.Event
 		c.e.Run.Depth = parent.Depth + 1
 		if parent.Spreads {
-			c.e.Run.Depth = parent.Depth // a rate-controlled run is not a level of nesting
+			c.e.Run.Depth = parent.Depth // a wrapper run is not a level of nesting
 		}
 	}
 
+	// A trial run, as in describeChildRuns, is for a step that does not exist.
 	if r.e.Approved != nil && i < len(r.e.Steps) {
 		c.e.Approved = inheritedApproval(r.e.Approved, r.e.Steps[i].Task)
 	}
@@ -286,8 +296,11 @@ func (r *run) wantsChildren(i int, n fleet.HostCounts) bool {
 
 // nextChild returns the derivation of a child run that is due, or nil.
 func (r *run) nextChild(row *state.Execution) *run {
-	if row == nil || !row.Open() || row.Sequence == 0 || !r.Endorsed(row) {
+	if row == nil || !row.Open() {
 		return nil
+	}
+	if row.Sequence == 0 || !r.Endorsed(row) {
+		return nil // the current voters have not signed the parent's record
 	}
 	r.e = row.Execution
 	r.owner, r.broken = r.ExecutionOwner(&r.e, r.in.Stamp)
@@ -301,12 +314,15 @@ func (r *run) nextChild(row *state.Execution) *run {
 		if !r.wantsChildren(i, n) || n.Running >= all.Parallel {
 			continue
 		}
-		// Even at the fleet's limit on open runs, each step gets one child; otherwise parents would deadlock.
+
+		// Once half of the fleet's limit on open runs is used, a step runs one child at a time. It
+		// always gets that one, because parents end only after their children and would deadlock.
 		if n.Running > 0 && len(r.OpenExecutions()) >= entry.MaxOpen/2 {
 			continue
 		}
 
-		child := r.newChildRun(i, all, all.Count-n.NotStarted)
+		started := all.Count - n.NotStarted
+		child := r.newChildRun(i, all, started)
 		child.beginRun(child.broken)
 		return child
 	}
@@ -322,7 +338,7 @@ func (r *run) settleChildren(i int, mode settleMode) (over bool, _ error) {
 	}
 
 	step := &r.e.Steps[i]
-	n.Failed += n.Running
+	n.Failed += n.Running // the caller has given up on any that are still running
 	n.Running = 0
 	step.Counts = n
 	step.Children = withoutInputs(step.Children)
@@ -356,37 +372,45 @@ func withoutInputs(all *fleet.Children) *fleet.Children {
 
 // pollChildren ends step i of a runbook once its child runs have ended.
 func (r *run) pollChildren(i int, stopped, late bool) {
-	over, err := r.settleChildren(i, awaitRunning)
+	over, childErr := r.settleChildren(i, awaitRunning)
 	if !over {
 		return
 	}
 	step := &r.e.Steps[i]
-	n := step.Counts
-
-	// As in "fleet run", a rate-controlled run continues up to MaxErrors, but any failure still
-	// fails the run.
-	failuresTolerated := !r.e.Run.Spreads && n.Failed <= step.Children.MaxErrors
-	allRan := n.NotStarted == 0 && !step.Cancelled
-
-	status := fleet.ExecutionFailed
-	switch {
-	case err == nil, failuresTolerated && allRan && n.Succeeded > 0:
-		status = fleet.ExecutionSuccess
-	case stopped:
-		status, err = fleet.ExecutionCancelled, nil
-	case late:
-		status, err = fleet.ExecutionCutOff, errStepTimedOut(step)
-	case failuresTolerated && n.Succeeded == 0 && n.Failed > 0:
-		err = fmt.Errorf("%w; %w", err, errNoneSucceeded)
-	}
+	status, reason := r.childrenStatus(step, childErr, stopped, late)
 
 	if !r.e.Halted {
 		problem := r.keepResults(r.book.Step(step.Task), r.childResult(i, status))
-		if problem != nil && status == fleet.ExecutionSuccess {
-			status, err = fleet.ExecutionFailed, errFinal{problem}
+		if problem != nil && status == fleet.ExecutionSuccess { // another attempt would repeat runs that worked
+			status, reason = fleet.ExecutionFailed, errFinal{problem}
 		}
 	}
-	r.endStep(i, status, err)
+	r.endStep(i, status, reason)
+}
+
+// childrenStatus returns how a step ends, given the error from settleChildren. With a successful
+// status, the reason names the failures that were tolerated.
+func (r *run) childrenStatus(step *fleet.ExecutionStep, childErr error, stopped, late bool) (_ fleet.ExecutionStatus, reason error) {
+	if childErr == nil {
+		return fleet.ExecutionSuccess, nil
+	}
+
+	// As in "fleet run", a wrapper run continues up to MaxErrors, but any failure still fails it.
+	n := step.Counts
+	failuresTolerated := !r.e.Run.Spreads && n.Failed <= step.Children.MaxErrors
+	allRan := n.NotStarted == 0 && !step.Cancelled
+
+	switch {
+	case failuresTolerated && allRan && n.Succeeded > 0:
+		return fleet.ExecutionSuccess, childErr
+	case stopped:
+		return fleet.ExecutionCancelled, nil
+	case late:
+		return fleet.ExecutionCutOff, errStepTimedOut(step)
+	case failuresTolerated && n.Succeeded == 0 && n.Failed > 0:
+		return fleet.ExecutionFailed, fmt.Errorf("%w; %w", childErr, errNoneSucceeded)
+	}
+	return fleet.ExecutionFailed, childErr
 }
 
 // childResult returns the outputs of a step with a single child run, under SSM's names.
@@ -436,13 +460,15 @@ func (o outcomes) addRun(v state.View, e *fleet.Execution) {
 			continue
 		}
 		for _, row := range v.Invocations(c.ID) {
-			to := outcomeOf(&row)
-			// A forged success was counted as a failure, so steps without failures need no second check.
-			forged := to == succeeded && e.Steps[i].Counts.Failed > 0 && !signedByHost(v, c, &row)
-			if to == running || forged {
-				to = failed
+			result := outcomeOf(&row)
+
+			// The leader could forge a success, but not the host's signature. The step verified those
+			// when it ended, and counted a forgery as a failure, so without failures there is none.
+			forged := result == succeeded && e.Steps[i].Counts.Failed > 0 && !signedByHost(v, c, &row)
+			if result == running || forged {
+				result = failed
 			}
-			o.set(c.Targets[row.Index], to)
+			o.set(c.Targets[row.Index], result)
 		}
 	}
 }

@@ -1,6 +1,14 @@
 package engine
 
 // This file builds the command that a step sends.
+//
+// A task of a window or rollout runs in steps, each with at most one command. If it has canaries, they
+// get the first step. The other hosts follow in one step, or in several ("rounds") if they do not fit
+// in one command. For each step, the task is first bound: its document and parameters are resolved,
+// and checked against the owner's permissions. Then the hosts are chosen, and the command is encoded.
+//
+// Voters on different releases must compute the same bytes. So newer behavior depends on r.Features(),
+// the feature level that all of them support.
 
 import (
 	"cmp"
@@ -32,12 +40,12 @@ const (
 // bound is a task whose document and parameters are bound and permitted.
 type bound struct {
 	req      *ssm.SendCommandRequest
-	content  []byte
+	content  []byte // the text of document
 	version  string
 	document *document.Document
-	installs bool
-	need     policy.Request
-	secrets  []string
+	installs bool           // the task installs patches
+	need     policy.Request // the permission that the owner needs on each host
+	secrets  []string       // the names of the secret parameters that it refers to
 }
 
 // startTaskStep adds the next step of a task. If it cannot be sent, the step has failed.
@@ -50,6 +58,7 @@ func (r *run) startTaskStep(task *fleet.WindowTask) {
 		err = r.checkSize()
 	}
 	if err != nil {
+		// Replace the half-built step, and drop its command.
 		r.e.Steps[len(r.e.Steps)-1] = fleet.ExecutionStep{
 			Task:    task.Name,
 			Status:  fleet.ExecutionFailed,
@@ -67,13 +76,10 @@ func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) e
 	first := r.lastStep(task.Name) == nil
 	earlier := r.tally(task.Name)
 
-	// The ID is deterministic, so that after a restore hosts recognize the command and do not run
-	// it twice.
-	id := fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, fmt.Sprint(first)))
 	if earlier.rounds > 0 {
 		step.Round = earlier.rounds + 1
-		id = fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, fmt.Sprint(step.Round)))
 	}
+	id := r.taskCommandID(task, first, step.Round)
 	pseudo := commandbuild.PseudoParameters(r.e.Name, task.Name, r.e.ID, id)
 	if task.Runbook != "" {
 		return r.startRunbookTask(task, step, pseudo)
@@ -93,7 +99,7 @@ func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) e
 	}
 
 	if stopRounds(step, earlier, len(hosts)) {
-		return nil
+		return nil // the earlier rounds failed or were canceled, and step has the reason
 	}
 	if err := r.checkHosts(b, hosts); err != nil {
 		return err
@@ -123,6 +129,17 @@ func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) e
 	step.Command = id
 	r.attachCommand(task, step, b, command, hosts)
 	return nil
+}
+
+// taskCommandID returns the ID for the command of a task's step. It is deterministic, so that after a
+// restore hosts recognize the command and do not run it twice. laterRound is the number of a round
+// from the second on, or else 0. At most two steps come before those, and first tells them apart.
+func (r *run) taskCommandID(task *fleet.WindowTask, first bool, laterRound int) fleet.CommandID {
+	position := fmt.Sprint(first)
+	if laterRound > 0 {
+		position = fmt.Sprint(laterRound)
+	}
+	return fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, position))
 }
 
 // pendingHosts returns the hosts that a task has yet to run on, and records those that the owner's
@@ -159,6 +176,8 @@ func (r *run) attachCommand(
 		step.Withheld = 0
 		step.Reason = ""
 	}
+
+	// Offline hosts are skipped, unless the task has a delivery time in which to wait for them.
 	for i, n := range hosts {
 		if window.Delivery(task) == 0 && r.in.Offline(n.ID) {
 			r.offline = append(r.offline, uint32(i))
@@ -204,7 +223,8 @@ func (r *run) nextCommand(
 	limits := *task
 	if canaries != nil {
 		hosts = canaries
-		step.Canaries = len(canaries) < len(remaining)
+		step.Canaries = len(canaries) < len(remaining) // if all hosts are canaries, no step follows
+
 		if r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
 			limits.MaxConcurrency = fleet.Unlimited
 		}
@@ -217,17 +237,21 @@ func (r *run) nextCommand(
 	b.req.Comment = r.comment(step)
 	setRateControl(&limits, b, canaries != nil, earlier.hosts+len(hosts))
 
+	// Canaries are never split into rounds.
 	if canaries != nil || r.Features() < entry.RoundLevel {
 		command, err = r.commandFor(b, hosts)
 		return command, hosts, err
 	}
 
 	hosts, command, err = r.nextRound(b, remaining, earlier)
+	if err != nil {
+		return nil, nil, err
+	}
 	if len(hosts) < len(remaining) {
 		step.Round = earlier.rounds + 1
 		step.More = true
 	}
-	return command, hosts, err
+	return command, hosts, nil
 }
 
 // errMayRepeat fails a task of several commands after a restore. Its hosts can be divided
@@ -265,7 +289,7 @@ func setRateControl(task *fleet.WindowTask, b *bound, canaries bool, hosts int) 
 		concurrency = "10%"
 		maxErrors = "0"
 		within = installDelivery
-	} else if task.Patch != "" {
+	} else if task.Patch != "" { // a scan
 		concurrency = "50"
 	}
 
@@ -333,7 +357,7 @@ func Baselines(v state.View) (stored []fleet.DefinitionView) {
 func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, error) {
 	r.uses = nil
 	if r.association != nil {
-		pseudo = nil
+		pseudo = nil // only windows have pseudo parameters
 	}
 
 	task, err := r.withSources(task)
@@ -344,7 +368,9 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if err != nil {
 		return nil, err
 	}
-	// A task must not set this parameter, because hosts trust it in derived commands.
+
+	// This parameter marks a command as an association's rollout. Hosts trust it in a command from the
+	// voters, so only buildTaskStep may set it.
 	delete(req.Parameters, document.Association)
 	r.addHooks(req)
 
@@ -421,7 +447,8 @@ func (r *run) bindDocument(b *bound) (err error) {
 		}
 	}
 
-	// Mark a check that release 0.3.0 would run for real, because a step lacks the input check.
+	// Release 0.3.0 makes real changes during a check (a dry run) if a step has no input "check" of its
+	// own. Mark such a command as needing a newer agent.
 	checkOnly := r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters)
 	if checkOnly && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
 		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
@@ -528,6 +555,8 @@ func (r *run) checkTask(task *fleet.WindowTask) error {
 		}
 	}
 
+	// When a definition is validated, outside of any execution, also reject a task that is certain to
+	// fail. This does not apply to associations that hosts run by themselves.
 	startedByVoters := r.association == nil || b.installs
 	isExecution := r.e.Type != ""
 	if startedByVoters && !isExecution {

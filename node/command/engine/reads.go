@@ -176,7 +176,7 @@ func formatTimes(v any) {
 func (r *run) readsAll() bool { return policy.Of(r.owner).Has(policy.ReadFleet) }
 
 // readableHostFilter returns a predicate for the hosts on which the owner has a read permission. Unlike
-// in permitted, eligible hosts do not count as voters.
+// in permittedHostFilter, eligible hosts do not count as voters.
 func (r *run) readableHostFilter(need policy.Request) func(*fleet.Node) bool {
 	if r.readsAll() {
 		return func(*fleet.Node) bool { return true }

@@ -1,6 +1,7 @@
 package engine
 
-// Reads of commands and of other runs.
+// The SSM operations with which a runbook reads commands and other runs. They show only what the run's
+// owner may read. For a command, that can be some of its invocations (its results, one for each host).
 
 import (
 	"slices"
@@ -52,24 +53,21 @@ func (r *run) readableCommand(command, host string) (*readCommand, error) {
 	need := policy.Request{Operation: policy.ReadCommands, Document: c.DocumentName, Account: policy.Account(c.RunAs)}
 	readable := r.readableHostFilter(need)
 	sees := func(id fleet.NodeID) bool { return c.whole || readable(r.knownHost(id)) }
-
-	switch {
-	case !c.whole && !slices.ContainsFunc(c.Targets, sees):
+	if !c.whole && !slices.ContainsFunc(c.Targets, sees) {
 		return nil, notFound
-	case c.History != nil:
+	}
+	if c.History != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "command %s has been archived, so a runbook cannot verify its results", id)
-	case host == "":
+	}
+
+	if host == "" {
 		c.rows = slices.DeleteFunc(r.Invocations(id), func(row fleet.Invocation) bool { return !sees(c.Targets[row.Index]) })
 		return c, nil
 	}
 
-	target, err := fleet.ParseNodeID(strings.TrimSpace(host)) // a removed host's ID is accepted too
+	target, err := r.resolveInstanceID(host)
 	if err != nil {
-		n, err := r.readableHost("InstanceId", host)
-		if err != nil {
-			return nil, err
-		}
-		target = n.ID
+		return nil, err
 	}
 	if i, ok := state.TargetIndex(c.Command, target); ok && sees(target) {
 		c.rows = []fleet.Invocation{*r.Invocation(id, i)}
@@ -77,7 +75,21 @@ func (r *run) readableCommand(command, host string) (*readCommand, error) {
 	return c, nil
 }
 
-// failUnsigned turns each success that its host has not signed into a failure.
+// resolveInstanceID returns the ID for a host's name or ID. It does not look up an ID, because a
+// removed host still has its results.
+func (r *run) resolveInstanceID(host string) (fleet.NodeID, error) {
+	if id, err := fleet.ParseNodeID(strings.TrimSpace(host)); err == nil {
+		return id, nil
+	}
+	n, err := r.readableHost("InstanceId", host)
+	if err != nil {
+		return "", err
+	}
+	return n.ID, nil
+}
+
+// failUnsigned turns each success that its host has not signed into a failure. The leader writes the
+// results to the log, and could otherwise steer a runbook with forged ones.
 func (r *run) failUnsigned(c *readCommand) {
 	for i := range c.rows {
 		row := &c.rows[i]
@@ -90,7 +102,8 @@ func (r *run) failUnsigned(c *readCommand) {
 }
 
 func (r *run) listCommands(req *ssm.ListCommandsRequest) (any, error) {
-	keep, err := ssmview.CommandFilter(req.Filters, true, nil)
+	const allowStageFilter = true
+	keep, err := ssmview.CommandFilter(req.Filters, allowStageFilter, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +124,8 @@ func (r *run) listCommands(req *ssm.ListCommandsRequest) (any, error) {
 		}
 	}
 
-	// Only an ended command can be a success, so a waiting step verifies no signature before then.
+	// A step may poll this many times while it waits. A running command cannot have the status Success,
+	// so the signatures are verified only once it has ended.
 	running := slices.ContainsFunc(c.rows, func(row fleet.Invocation) bool { return !row.State.Final() })
 	if !running {
 		r.failUnsigned(c)
@@ -136,7 +150,8 @@ func (r *run) listInvocations(req *ssm.ListCommandInvocationsRequest) (any, erro
 	if req.Details {
 		return nil, errNoOutput("Details")
 	}
-	keep, err := ssmview.CommandFilter(req.Filters, false, nil)
+	const allowStageFilter = false
+	keep, err := ssmview.CommandFilter(req.Filters, allowStageFilter, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +180,7 @@ func errNoOutput(field string) error {
 }
 
 // invocationOutcome is an invocation result without the output fields, which would otherwise
-// suggest that the command printed nothing.
+// suggest that the command printed nothing. Its own fields stay empty, and hide the embedded ones in JSON.
 type invocationOutcome struct {
 	*ssm.GetCommandInvocationResult
 	StandardOutputContent string `json:"StandardOutputContent,omitempty"`

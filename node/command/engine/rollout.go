@@ -265,7 +265,7 @@ func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node
 	var canaries []*fleet.Node
 	if first {
 		const installs = false                          // the hosts of a patch installation are never limited
-		canaries, _ = r.canaries(task, hosts, installs) // send reports the error
+		canaries, _ = r.canaries(task, hosts, installs) // nextCommand reports the error
 	}
 
 	room := entry.MaxTargetNodes - len(canaries)

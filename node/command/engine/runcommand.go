@@ -1,6 +1,11 @@
 package engine
 
-// The steps of a runbook that send a command.
+// The steps of a runbook that send a command. sendStep adds the command to the run's next record, and
+// pollCommand later turns the hosts' results into the step's status and outputs. The leader relays
+// those results and could forge them, so a success counts only with the host's signature.
+//
+// In this file, stopped means that a request to stop the run applies to the step, and late that the
+// step is past its deadline. A failed step can be attempted again, unless its error is an errFinal.
 
 import (
 	"cmp"
@@ -52,6 +57,7 @@ func (r *run) hostNamed(name string) (*fleet.Node, error) {
 // stepHosts evaluates the inputs that select the hosts of a step. It returns nil if the step has
 // and needs none.
 func (r *run) stepHosts(s *runbook.Step, scope runbook.Scope) (*runbook.Hosts, error) {
+	// All voters must select the same hosts, so the older rules apply until all are upgraded.
 	evaluate := s.Hosts
 	if r.Features() < entry.RunbookLevel {
 		evaluate = s.ReleasedHosts
@@ -154,6 +160,7 @@ func (r *run) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, 
 	return c, b, document.CheckDataWith(b.document, b.req.Parameters, c.Data, tracking)
 }
 
+// sendStep builds the command of step i, and attaches it to the record.
 func (r *run) sendStep(i int, s *runbook.Step) error {
 	target, err := r.targetOf(s, r.scope)
 	if err != nil {
@@ -179,9 +186,13 @@ func (r *run) sendStep(i int, s *runbook.Step) error {
 
 	text := cmp.Or(c.Comment, "runbook "+r.e.Name+": "+s.Name)
 	b.req.Comment = strings.ToValidUTF8(text[:min(len(text), maxComment)], "")
-	setRateControl(&c.Task, b, false, len(hosts))
+	const forCanaries = false
+	setRateControl(&c.Task, b, forCanaries, len(hosts))
+
+	// Destinations receive output and notifications. Earlier releases ignored them, so a problem with
+	// them must not keep the command from running.
 	b.req.Destinations, err = r.stepDestinations(s)
-	if err != nil { // the command still runs, as it did when destinations had no effect
+	if err != nil {
 		r.e.Steps[i].Reason = truncateReason("its bucket and topic get nothing: " + err.Error())
 	}
 	command, err := r.commandFor(b, hosts)
@@ -205,7 +216,8 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 	step := &r.e.Steps[i]
 	c := r.Command(step.Command)
 	switch {
-	case c == nil || c.History != nil: // only in a forged snapshot
+	case c == nil || c.History != nil:
+		// The command of an open step is missing or archived, which happens only in a forged snapshot.
 		r.e.Halted = true
 		r.broken = errors.New("the result of step " + step.Task + " is unknown")
 		r.endStep(i, fleet.ExecutionFailed, r.broken)
@@ -225,9 +237,9 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 		r.e.Halted = true
 		r.broken = errForged
 		err = errForged
-	case doubtful > 0:
+	case doubtful > 0: // patching reported success, but may have failed
 		err = errDoubtful
-	case c.Open():
+	case c.Open(): // the step gives up on the hosts that have not finished
 		sum.Counts.Failed += sum.Counts.Running
 		sum.Counts.Running = 0
 		status, err = r.abandonedStatus(step, c, stopped)
@@ -367,25 +379,29 @@ func (r *run) keepOutput(i int, c *fleet.Command, status fleet.ExecutionStatus) 
 	s := r.book.Step(r.e.Steps[i].Task)
 	ran := runbook.Ran{CommandID: c.ID, Status: string(status)}
 
-	var unread error
+	// A step has an exit code and output only if it ran on a single host.
+	var readErr error
 	rows := r.Invocations(c.ID)
 	if len(rows) == 1 && !c.Open() && signedByHost(r.View, c, &rows[0]) {
 		ran.Code = new(int(rows[0].Code))
 		if s.ReadsOutput() {
-			ran.Output, unread = r.in.Output(outputKey|uint32(i), c, &rows[0])
+			ran.Output, readErr = r.in.Output(outputKey|uint32(i), c, &rows[0])
 		}
 	}
 
-	permanent := errors.Is(unread, ErrOutputLost) || fleet.KindOf(unread) == fleet.TooLarge
-	if unread != nil && !permanent {
-		r.retry = fmt.Errorf("read the output of step %s: %w", s.Name, unread)
-		return nil
-	}
+	if readErr != nil {
+		permanent := errors.Is(readErr, ErrOutputLost) || fleet.KindOf(readErr) == fleet.TooLarge
+		if !permanent {
+			r.retry = fmt.Errorf("read the output of step %s: %w", s.Name, readErr)
+			return nil
+		}
 
-	if unread != nil { // do not treat lost output as empty, because the leader alone can declare it lost
+		// The leader alone can declare output lost, so that must not pass for empty output. Without
+		// an exit code, the output counts as unknown.
 		ran.Code = nil
 	}
+
 	outputs, err := s.CommandResults(ran)
 	setErr := r.set(outputs) // keep the outputs that are known, even if others are not
-	return cmp.Or(unread, err, setErr)
+	return cmp.Or(readErr, err, setErr)
 }

@@ -1,6 +1,10 @@
 package engine
 
-// Runs that an event starts.
+// A runbook's triggers start it when a matching event occurs. Not every event gets a run:
+//   - If a run with the same parameters had not ended before the event, it covers the event, and no
+//     new run starts. See Triggered.Queues for the exception.
+//   - A trigger starts at most PerHour runs in an hour. The first event over that limit is recorded
+//     as a skipped run, so that the operator can see it. Further events leave no record.
 
 import (
 	"cmp"
@@ -36,7 +40,10 @@ var ErrQueued = errors.New("a run with the same parameters has not ended")
 func TriggerDue(v state.View, in Input) (due, queued bool, coveredBy string) {
 	r := &run{View: v, in: in}
 	due, err := r.startTriggered()
-	return due || err != nil, errors.Is(err, ErrQueued), r.coveredBy
+	if err != nil { // the event is not dealt with, so it stays due
+		return true, errors.Is(err, ErrQueued), r.coveredBy
+	}
+	return due, false, r.coveredBy
 }
 
 // startTriggered starts the run for an event, and reports whether one is due. The hourly rate limit
@@ -46,8 +53,11 @@ func (r *run) startTriggered() (due bool, err error) {
 	t := r.in.Trigger
 	version := raftfsm.DefaultRunbook(r.View, t.Runbook)
 	id := fleet.TriggeredID(r.Fleet().ID, t.Runbook, t.Event)
-	if version == nil || r.Paused(fleet.RunbookType, t.Runbook) || r.Execution(id) != nil {
+	if version == nil || r.Paused(fleet.RunbookType, t.Runbook) {
 		return false, nil
+	}
+	if r.Execution(id) != nil {
+		return false, nil // the event already has its run
 	}
 
 	book, err := Runbook(r.View, version)
@@ -58,12 +68,12 @@ func (r *run) startTriggered() (due bool, err error) {
 		return false, nil
 	}
 
-	// Of the events over the limit, only the first in an hour gets a record.
 	others := r.ExecutionsOf(fleet.RunbookType, t.Runbook)
 	limit := book.Triggers[t.Number-1].PerHour
 	eventTime := t.Stamp + r.in.Time - r.in.Stamp // convert from fleet time to wall clock time
-	started, reported := countTriggered(others, t.Number, eventTime-int64(time.Hour))
-	if started >= limit && reported {
+	started, skipRecorded := countTriggered(others, t.Number, eventTime-int64(time.Hour))
+	overLimit := started >= limit
+	if overLimit && skipRecorded {
 		return false, nil
 	}
 
@@ -85,7 +95,7 @@ func (r *run) startTriggered() (due bool, err error) {
 		}
 	}
 
-	if started >= limit {
+	if overLimit {
 		r.e.Run.Values = nil
 		reason := fmt.Sprintf("trigger %d reached its limit (perHour: %d); it skips further events without a record", t.Number, limit)
 		r.setFinalStatus(fleet.ExecutionSkipped, reason)
@@ -128,8 +138,11 @@ func countTriggered(runs []*state.Execution, trigger int, since int64) (started 
 // covers reports whether another run has the same parameters, and had not ended before the event.
 func (r *run) covers(other *state.Execution) bool {
 	endedBefore := !other.Open() && other.Stamp < r.in.Trigger.Stamp
-	if other.Started == 0 || other.Run.Spreads || endedBefore {
+	if other.Started == 0 || endedBefore {
 		return false
+	}
+	if other.Run.Spreads {
+		return false // it only starts a child run for each target, and those are compared instead
 	}
 
 	for _, v := range r.e.Run.Values {
@@ -172,11 +185,12 @@ const (
 func EvidenceOf(v state.View, c *fleet.Command, row *fleet.Invocation) Evidence {
 	outcome := outcomeOf(row)
 	stoppedAnswering := row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)
+	noExitCode := row.Code == -1
 
 	switch {
 	case signedByHost(v, c, row):
 		return Signed
-	case row.Code == -1 && (outcome == offline || stoppedAnswering):
+	case noExitCode && (outcome == offline || stoppedAnswering):
 		return Unreachable
 	case outcome == notStarted:
 		return NeverStarted

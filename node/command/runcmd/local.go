@@ -1,7 +1,9 @@
 package runcmd
 
-// Local runs are those that a host starts by itself, for its associations. They have the steps,
-// limits and keepers of a command, but no ticket, no journal entry and no signed result.
+// Local runs are those that a host starts by itself, to apply its associations (scheduled documents).
+// Their steps run like those of a command, with the same limits, and can outlive a restart of the
+// agent. But no voter orders them or waits for them, so they have no signed ticket, no journal entry
+// and no signed result.
 
 import (
 	"context"
@@ -87,7 +89,7 @@ func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 	unwatch := context.AfterFunc(ctx, func() { r.stopLocal(k) })
 	defer unwatch()
 
-	e := &journal.Entry{Key: k}
+	e := &journal.Entry{Key: k} // only for the code that is shared with commands; it is never stored
 	if l.Resume {
 		r.resumeLocal(running, e, &l)
 		return nil
@@ -166,19 +168,22 @@ func (r *Runner) interruptLocal(ctx context.Context, e *journal.Entry, l *Local)
 	if l.Leftover != nil {
 		e.Spawned = []journal.Spawned{*l.Leftover}
 	}
-	reason := r.killLeftovers(ctx, e, false)
+	const cancelled = false
+	reason := r.killLeftovers(ctx, e, cancelled)
 	if ctx.Err() != nil {
 		return
 	}
 
 	r.removeLocalRun(e.Key)
-	l.Done(Outcome{State: fleet.Interrupted, Code: -1, Reason: reason})
+	l.Done(Outcome{State: fleet.Interrupted, Code: noExitCode, Reason: reason})
 }
 
 // checkSecrets returns an error if a job needs a secret while no voter is reachable and the
 // cache has expired. Checking first keeps earlier steps from changing the host.
 func (r *Runner) checkSecrets(ctx context.Context, j *job) error {
 	values := slices.Concat(slices.Collect(maps.Values(j.parameters))...)
+
+	// OpenSecrets is used only to visit each reference to a secret, so its results are ignored.
 	var unavailable error
 	_, _, _ = document.OpenSecrets(values, func(name string, version uint32) (string, error) {
 		if unavailable == nil {
@@ -199,11 +204,14 @@ func (r *Runner) enterLocal(ctx context.Context, k journal.Key, resumed bool) (c
 	if !r.serving || ctx.Err() != nil {
 		return nil, false
 	}
+
+	// No new run starts while a step holds or awaits exclusive access, or a command installs patches.
 	blocked := r.exclusiveWake != nil || r.ownerLocked() != ""
 	if blocked && !resumed {
 		return nil, false
 	}
 
+	// The end of ctx must not kill the run's processes. RunLocal calls stopLocal to detach from them instead.
 	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.running[k] = stop
 	r.locals.Add(1)
@@ -217,6 +225,7 @@ func (r *Runner) releaseLocalSlot(k journal.Key) {
 	signal(r.wake)
 }
 
+// stopLocal detaches from a local run, so that it can resume after an agent restart.
 func (r *Runner) stopLocal(k journal.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -225,6 +234,7 @@ func (r *Runner) stopLocal(k journal.Key) {
 	}
 }
 
+// serveLocal allows local runs to start.
 func (r *Runner) serveLocal() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -282,8 +292,9 @@ func (r *Runner) recordProcess(k journal.Key, j *job, s journal.Spawned) error {
 	return r.cfg.Journal.Spawn(k, s)
 }
 
-// observerOf returns the observer of a rollout's command, or nil. Only voters can send a
-// command with a derived ID.
+// observerOf returns the observer of a command with which the voters roll out an association, or nil
+// for any other command. A parameter marks such a command. An operator could set it too, so it counts
+// only with a derived command ID, which only the voters can use.
 func (r *Runner) observerOf(ctx context.Context, k journal.Key, j *job) *Observer {
 	mark := j.parameters[document.Association]
 	if mark == nil || r.cfg.Rollout == nil || !fleet.IsDerivedID(string(j.ticket.Command)) {

@@ -28,7 +28,7 @@ func (p Documents) Run(ctx context.Context, t *Task) Outcome {
 		return failed("documents are nested more than %d levels deep", document.MaxNesting)
 	}
 	if in.Local {
-		return p.runLocalWithTimeout(ctx, t, in)
+		return p.runFileWithTimeout(ctx, t, in)
 	}
 
 	content, err := t.Carried(document.Documents, in.Path)
@@ -38,8 +38,8 @@ func (p Documents) Run(ctx context.Context, t *Task) Outcome {
 	return p.run(ctx, t, content, in.Parameters)
 }
 
-// runLocalWithTimeout applies the step's timeout to the download and all nested steps together.
-func (p Documents) runLocalWithTimeout(ctx context.Context, t *Task, in document.Inner) Outcome {
+// runFileWithTimeout applies the step's timeout to the download and all nested steps together.
+func (p Documents) runFileWithTimeout(ctx context.Context, t *Task, in document.Inner) Outcome {
 	timeout, err := t.Step.Timeout()
 	if err != nil {
 		return failed("%v", err)
@@ -47,15 +47,15 @@ func (p Documents) runLocalWithTimeout(ctx context.Context, t *Task, in document
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	o := p.runLocal(limited, t, in, timeout)
+	o := p.runFile(limited, t, in, timeout)
 	if limited.Err() != nil && ctx.Err() == nil {
-		return Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
+		return Outcome{State: fleet.ExecutionTimedOut, Code: noExitCode, Reason: fmt.Sprintf("timed out after %s", timeout)}
 	}
 	return o
 }
 
-// runLocal runs a document from a file, which it downloads first if the step says so.
-func (p Documents) runLocal(ctx context.Context, t *Task, in document.Inner, timeout time.Duration) Outcome {
+// runFile runs a document from a file, which it downloads first if the step says so.
+func (p Documents) runFile(ctx context.Context, t *Task, in document.Inner, timeout time.Duration) Outcome {
 	if in.Source != nil {
 		in.Path = fmt.Sprintf("document-%d", t.Number)
 		in.Source.Destination = in.Path
@@ -70,6 +70,7 @@ func (p Documents) runLocal(ctx context.Context, t *Task, in document.Inner, tim
 		return failed("%v", err)
 	}
 
+	// The voters check a command's documents against the sender's permissions, but never see this one.
 	fromFile := *t
 	fromFile.unchecked = true
 	return p.run(ctx, &fromFile, content, in.Parameters)
@@ -87,6 +88,7 @@ func checkUncheckedReads(steps []document.Step) error {
 	return nil
 }
 
+// run parses a nested document, fills in its parameters, and runs it.
 func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters map[string][]string) Outcome {
 	d, err := document.Parse(content)
 	if err != nil {
@@ -109,7 +111,11 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 			return failed("%v", err)
 		}
 	}
+	return p.runSteps(ctx, t, steps, env)
+}
 
+// runSteps runs the steps of a nested document, and combines their outcomes into that of the outer step t.
+func (p Documents) runSteps(ctx context.Context, t *Task, steps []document.Step, env []string) Outcome {
 	var outcomes []Outcome
 	siblings := NewSiblings(steps)
 	for i := range steps {
@@ -119,7 +125,7 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 			continue
 		}
 		if ctx.Err() != nil {
-			return StoppedOutcome(ctx, -1)
+			return StoppedOutcome(ctx, noExitCode)
 		}
 
 		inner := *t
@@ -131,17 +137,22 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 		inner.depth = t.depth + 1
 
 		o := applyExitRules(s, p.plugins.run(ctx, &inner))
-		if o.restart || o.State == fleet.Interrupted || o.State == fleet.Cancelled {
-			return o // the whole step runs again after a reboot
+		if o.restart {
+			return o // after the reboot, the outer step runs again from its start
+		}
+		if o.State == fleet.Interrupted || o.State == fleet.Cancelled {
+			return o
 		}
 		outcomes = append(outcomes, o)
 	}
 
 	whole := documentOutcome(steps, outcomes)
+
+	// A script can end its document early with a special exit code. That must not end the parent too.
 	if whole.EndsDocument() {
-		whole.Code = 0 // these exit codes end the nested document, not its parent
+		whole.Code = 0
 	}
-	whole.Skipped = false
+	whole.Skipped = false // the outer step ran, even if all nested steps were skipped
 	return whole
 }
 
@@ -152,7 +163,7 @@ func localDocument(t *Task, path string) ([]byte, error) {
 	switch {
 	case !filepath.IsAbs(path):
 		f, err = t.Dir.Open(filepath.Join("downloads", path))
-	case !t.Account.Own:
+	case !t.Account.Own: // the agent would open the file with its own privileges
 		return nil, fmt.Errorf("documentPath: a command that runs as %s can only read documents from its own directory", t.Account.Name)
 	default:
 		f, err = os.Open(path)

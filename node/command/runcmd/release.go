@@ -132,9 +132,9 @@ func (r *Runner) queueReleased(ctx context.Context, order *ticket.SignedRelease)
 	return Answer{State: Staged}, nil // the command is being expired
 }
 
-// checkRelease checks that a voter-signed Release matches the journaled command. A Release has
-// one signature and the ticket has k, so it may only choose a start time within the ticket's
-// validity period.
+// checkRelease checks that a voter-signed Release matches the journaled command. A single voter signs
+// a Release, whereas the command's ticket can require several. So a Release must not widen the ticket:
+// it may only choose a start time within the ticket's validity period.
 func checkRelease(order *ticket.SignedRelease, e *journal.Entry) error {
 	t, err := ticket.ParseUnverified(e.Ticket)
 	if err != nil {
@@ -175,18 +175,20 @@ func (r *Runner) notifyStartedLocked(k journal.Key) {
 	}
 }
 
-// finishWaiting immediately finishes a staged or queued command, since the workers may be busy
-// for hours. It skips a command that started before a crash, whose leftover processes a worker
-// must kill first. Callers hold r.deliveries (except Depart, when nothing is accepted any
-// more), so it waits only briefly for disk space and otherwise leaves the command for a later
-// retry.
+// finishWaiting finishes a staged or queued command at once, because the workers may be busy for hours.
+//
+// Callers hold r.deliveries, which blocks new commands. (Depart does not, but accepts no more.) So if
+// the disk is full, finishWaiting waits only briefly, and then puts the command back for a later retry.
 func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
 	ctx, cancel := context.WithTimeout(ctx, retryDelay)
 	defer cancel()
 
 	e, ok := r.cfg.Journal.Lookup(k)
-	if !ok || e.Finished != nil || e.Starts > 0 {
+	if !ok || e.Finished != nil {
 		return
+	}
+	if e.Starts > 0 {
+		return // it started before a crash, and a worker must first kill its leftover processes
 	}
 
 	// Dequeue the command first, so that no worker starts it meanwhile.
@@ -194,25 +196,30 @@ func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
 	until, staged := r.staged[k]
 	delete(r.staged, k)
 	i := slices.Index(r.queue, k)
-	if i >= 0 {
+	queued := i >= 0
+	if queued {
 		r.queue = slices.Delete(r.queue, i, i+1)
 	}
 	r.mu.Unlock()
-	if !staged && i < 0 {
+	if !staged && !queued {
 		return
 	}
 
 	r.finish(ctx, &e, o, nil)
-	if e, ok := r.cfg.Journal.Lookup(k); ok && e.Finished == nil { // the disk is full
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if staged && e.Cancel == nil {
-			r.staged[k] = until
-			return
-		}
-		r.queue = append(r.queue, k) // a worker will retry
-		signal(r.wake)
+	after, ok := r.cfg.Journal.Lookup(k)
+	if !ok || after.Finished != nil {
+		return
 	}
+
+	// The result could not be written, so put the command back.
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if staged && after.Cancel == nil {
+		r.staged[k] = until // expireLate will retry
+		return
+	}
+	r.queue = append(r.queue, k) // a worker will retry
+	signal(r.wake)
 }
 
 func (r *Runner) expire(ctx context.Context, k journal.Key, reason string) {
@@ -223,7 +230,7 @@ func (r *Runner) expire(ctx context.Context, k journal.Key, reason string) {
 
 // expireLocked fails a waiting command with DeliveryTimedOut. r.deliveries must be held.
 func (r *Runner) expireLocked(ctx context.Context, k journal.Key, reason string) {
-	r.finishWaiting(ctx, k, Outcome{State: fleet.DeliveryTimedOut, Code: -1, Reason: reason})
+	r.finishWaiting(ctx, k, Outcome{State: fleet.DeliveryTimedOut, Code: noExitCode, Reason: reason})
 }
 
 // expireWaiting fails staged and queued commands that miss their start deadline, until ctx is done.
@@ -248,27 +255,29 @@ func (r *Runner) expireWaiting(ctx context.Context) {
 // expireLate fails the waiting commands whose start deadline has passed at fleet time now, and
 // returns how long to wait before the next check.
 func (r *Runner) expireLate(ctx context.Context, now time.Time) time.Duration {
+	const margin = time.Millisecond // so that the deadline has passed at the next check
 	wait := turnCheck
-	unreleased := map[journal.Key]int64{}
+	lateStaged := map[journal.Key]int64{}
 
+	// Only collect the commands here, because expiring one takes r.mu.
 	r.mu.Lock()
 	for k, until := range r.staged {
 		if left := time.Unix(0, until).Sub(now); left < 0 {
-			unreleased[k] = until
+			lateStaged[k] = until
 		} else {
-			wait = min(wait, left+time.Millisecond)
+			wait = min(wait, left+margin)
 		}
 	}
-	noSlot, next := r.overdueCommandsLocked(now.UnixNano())
+	lateQueued, nextDeadline := r.overdueCommandsLocked(now.UnixNano())
 	r.mu.Unlock()
-	if next != 0 {
-		wait = min(wait, time.Unix(0, next).Sub(now)+time.Millisecond)
+	if nextDeadline != 0 {
+		wait = min(wait, time.Unix(0, nextDeadline).Sub(now)+margin)
 	}
 
-	for k, deadline := range noSlot {
+	for k, deadline := range lateQueued {
 		r.expireQueued(ctx, k, missedDeadlineReason(deadline, now))
 	}
-	for k, until := range unreleased {
+	for k, until := range lateStaged {
 		r.expire(ctx, k, "still waiting under rate control: "+missedDeadlineReason(until, now))
 	}
 	return wait

@@ -19,7 +19,7 @@ import (
 // In the work directory (Config.Dir), a command can have these entries:
 //
 //	HASH                   the directory of its steps (dirName)
-//	HASH.BOOT-ID           its progress, for resuming after an agent restart (keepName)
+//	HASH.BOOT-ID           its progress, for resuming after an agent restart (progressDirName)
 //	HASH.restart           its progress, for resuming after a reboot (restartName)
 //	HASH.restart-yielding  a marker that it is still waiting for other work (yieldingName)
 //
