@@ -48,7 +48,7 @@ func (i *Inventory) collectors(h host) []*collector {
 		{typ: "AWS:Network", collect: collectRows(withContext(h.network))},
 		{typ: "AWS:File", collect: collectRows(func(ctx context.Context) ([]inventoryspec.File, error) { return h.files(ctx, i.folder) })},
 		linux(&collector{typ: "AWS:Application", packages: true, collect: collectRows(h.applicationSource())}),
-		// After the packages: see replaced.go.
+		// This one must run with every collection of packages, to see the versions that an update replaced.
 		linux(&collector{typ: inventoryspec.ReplacedType, packages: true, collect: collectSortedRows(i.replaced.collect)}),
 		linux(&collector{typ: inventoryspec.RepositoryType, collect: collectSortedRows(withContext(h.repositories))}),
 		linux(&collector{typ: "AWS:InstanceDetailedInformation", collect: collectRows(withContext(h.system))}),
@@ -127,7 +127,7 @@ func collectRows[T any](f func(context.Context) ([]T, error)) func(context.Conte
 	}
 }
 
-// collectSortedRows is like of, for sources that have no stable order or repeat rows. Equal
+// collectSortedRows is like collectRows, for sources that have no stable order or repeat rows. Equal
 // inventories must have equal digests, or the host would send them again.
 func collectSortedRows[T any](f func(context.Context) ([]T, error)) func(context.Context) (inventoryspec.Content, error) {
 	return func(ctx context.Context) (inventoryspec.Content, error) {

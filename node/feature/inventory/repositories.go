@@ -38,6 +38,8 @@ func (h host) repositories() (all []inventoryspec.Repository, _ error) {
 	return all, nil
 }
 
+// repositoryParsers has a parser for each file extension. It returns the names of the enabled
+// repositories. apt's have no names, so their suites, such as "bookworm-security", are used.
 var repositoryParsers = map[string]func(string) []string{".list": parseSourcesList, ".sources": parseSources, ".repo": parseRepo}
 
 func isOff(value string) bool {
@@ -48,10 +50,14 @@ func isOff(value string) bool {
 func parseSourcesList(content string) (suites []string) {
 	for line := range strings.Lines(content) {
 		line, _, _ = strings.Cut(line, "#")
-		if before, options, ok := strings.Cut(line, "["); ok && strings.TrimSpace(before) == "deb" {
-			_, after, _ := strings.Cut(options, "]")
-			line = "deb " + after
+
+		// The options can contain spaces, so remove them before counting words.
+		before, rest, hasBracket := strings.Cut(line, "[")
+		if hasBracket && strings.TrimSpace(before) == "deb" {
+			_, afterOptions, _ := strings.Cut(rest, "]")
+			line = "deb " + afterOptions
 		}
+
 		if words := strings.Fields(line); len(words) > 2 && words[0] == "deb" {
 			suites = append(suites, words[2])
 		}
@@ -59,23 +65,34 @@ func parseSourcesList(content string) (suites []string) {
 	return suites
 }
 
-// parseSources reads apt's deb822 format.
+// parseSources reads apt's deb822 format, in which blank lines separate stanzas such as:
+//
+//	Types: deb deb-src
+//	Suites: bookworm bookworm-updates
+//	Enabled: yes
 func parseSources(content string) (suites []string) {
-	fields := map[string]string{}
-	_ = parseStanzas(strings.NewReader(content), func(name string, value []byte) { //nolint:errcheck // reading a string cannot fail
-		fields[strings.ToLower(name)] = string(value)
-	}, func() {
-		if slices.Contains(strings.Fields(fields["types"]), "deb") && !isOff(fields["enabled"]) {
-			suites = append(suites, strings.Fields(fields["suites"])...)
+	stanza := map[string]string{}
+	addField := func(name string, value []byte) { stanza[strings.ToLower(name)] = string(value) }
+	endStanza := func() {
+		hasBinaries := slices.Contains(strings.Fields(stanza["types"]), "deb")
+		if hasBinaries && !isOff(stanza["enabled"]) {
+			suites = append(suites, strings.Fields(stanza["suites"])...)
 		}
-		clear(fields)
-	})
+		clear(stanza)
+	}
+
+	_ = parseStanzas(strings.NewReader(content), addField, endStanza) //nolint:errcheck // reading a string cannot fail
 	return suites
 }
 
 // parseRepo reads the INI format of yum and zypper. A repository is enabled by default.
+//
+//	[epel]
+//	enabled=0
 func parseRepo(content string) (ids []string) {
-	for _, section := range strings.Split("\n"+content, "\n[")[1:] {
+	// The added line feed lets a header on the first line match. Text before any header is dropped.
+	sections := strings.Split("\n"+content, "\n[")[1:]
+	for _, section := range sections {
 		id, settings, _ := strings.Cut(section, "]")
 		enabled := ""
 		for line := range strings.Lines(settings) {

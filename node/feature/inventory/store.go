@@ -1,6 +1,11 @@
 package inventory
 
-// Commands that change the files of custom types.
+// A host keeps each custom inventory type, such as Custom:Rack, in a JSON file in its inventory
+// directory. The action fleet:customInventory changes these files. Its inputs are:
+//
+//   - items: a JSON list of types with their rows. They replace the stored rows of those types.
+//   - where: ATTRIBUTE=VALUE. The items then replace only the stored rows that match.
+//   - remove: the name of a type to delete. It cannot be combined with the other inputs.
 
 import (
 	"context"
@@ -45,11 +50,11 @@ func (p storePlugin) apply(t *runcmd.Task) error {
 	where, _ := t.Step.Inputs["where"].(string)
 	remove, _ := t.Step.Inputs["remove"].(string)
 	switch {
-	case !t.Account.Own:
+	case !t.Account.Own: // the step runs as a user other than the agent's
 		return errors.New("only root can change the custom inventory")
 	case p.inventory.folder == "":
 		return errors.New("this host keeps no inventory")
-	case (items == "") == (remove == ""):
+	case items == "" && remove == "", items != "" && remove != "":
 		return errors.New("specify either items or a type to remove")
 	case where != "" && (remove != "" || !strings.Contains(where, "=")):
 		return errors.New("the input \"where\" requires items, and must have the form ATTRIBUTE=VALUE")
@@ -108,32 +113,10 @@ func customFiles(folder string) (files []customFile, _ error) {
 }
 
 // storeItems replaces the file that has each item's type, or adds one. It writes nothing unless all are valid.
-func storeItems(folder string, files []customFile, items []inventoryspec.Item, where string) (err error) {
-	contents := map[string][]byte{} // by path
-	for _, item := range items {
-		if err := inventoryspec.CheckCustomName(item.TypeName); err != nil {
-			return err
-		}
-		i := slices.IndexFunc(files, func(f customFile) bool { return strings.EqualFold(f.typ, item.TypeName) })
-		if i < 0 {
-			i = len(files)
-			files = append(files, customFile{path: freePath(folder, files, item.TypeName), typ: item.TypeName})
-		}
-
-		f := files[i]
-		switch {
-		case len(files) > maxCustom:
-			return errTooManyTypes
-		case contents[f.path] != nil:
-			return fmt.Errorf("more than one item has the type %s", item.TypeName)
-		case where != "" && f.err != nil:
-			return fmt.Errorf("%s: %w", f.path, f.err)
-		case where != "":
-			item.Content = append(item.Content, otherRows(f.content, where)...)
-		}
-		if contents[f.path], err = item.Encode(); err != nil {
-			return err
-		}
+func storeItems(folder string, files []customFile, items []inventoryspec.Item, where string) error {
+	contents, err := encodeItems(folder, files, items, where)
+	if err != nil {
+		return err
 	}
 
 	if err := os.MkdirAll(folder, 0o755); err != nil {
@@ -143,6 +126,46 @@ func storeItems(folder string, files []customFile, items []inventoryspec.Item, w
 		err = errors.Join(err, private.Replace(path, content, 0o600))
 	}
 	return err
+}
+
+// encodeItems validates the items, and returns the new content of their files by path.
+func encodeItems(folder string, files []customFile, items []inventoryspec.Item, where string) (map[string][]byte, error) {
+	contents := map[string][]byte{}
+	for _, item := range items {
+		if err := inventoryspec.CheckCustomName(item.TypeName); err != nil {
+			return nil, err
+		}
+
+		// A new type joins files, so that it counts toward the limit and no later item gets its path.
+		i := slices.IndexFunc(files, func(f customFile) bool { return strings.EqualFold(f.typ, item.TypeName) })
+		if i < 0 {
+			i = len(files)
+			files = append(files, customFile{path: freePath(folder, files, item.TypeName), typ: item.TypeName})
+		}
+
+		f := files[i]
+		if len(files) > maxCustom {
+			return nil, errTooManyTypes
+		}
+		if contents[f.path] != nil {
+			return nil, fmt.Errorf("more than one item has the type %s", item.TypeName)
+		}
+
+		// A damaged file can be replaced as a whole, but none of its rows can be kept.
+		if where != "" {
+			if f.err != nil {
+				return nil, fmt.Errorf("%s: %w", f.path, f.err)
+			}
+			item.Content = append(item.Content, otherRows(f.content, where)...)
+		}
+
+		encoded, err := item.Encode()
+		if err != nil {
+			return nil, err
+		}
+		contents[f.path] = encoded
+	}
+	return contents, nil
 }
 
 // freePath returns an unused path for a new type's file, even on a case-insensitive file system.

@@ -19,6 +19,15 @@ var netUserGetLocalGroups = windows.NewLazySystemDLL("netapi32.dll").NewProc("Ne
 
 const maxPreferredLength = math.MaxUint32 // return all entries at once
 
+// The level of a Net function selects the structure that it returns.
+const (
+	levelNames = 0 // only a name
+	levelBasic = 1 // USER_INFO_1
+	levelFull  = 3 // USER_INFO_3, which starts with the fields of USER_INFO_1
+)
+
+const errNetInternal = windows.Errno(2140) // NERR_InternalError
+
 // userInfo1 is USER_INFO_1.
 type userInfo1 struct {
 	Name, Password         *uint16
@@ -49,7 +58,7 @@ func windowsUsers(context.Context) (list []inventoryspec.User, _ error) {
 	}
 
 	names, err := netNames(func(buffer **byte, count, total *uint32) error {
-		return windows.NetUserEnum(nil, 0, filterNormalAccount, buffer, maxPreferredLength, count, total, nil)
+		return windows.NetUserEnum(nil, levelNames, filterNormalAccount, buffer, maxPreferredLength, count, total, nil)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list accounts: %w", err)
@@ -65,13 +74,15 @@ func windowsUsers(context.Context) (list []inventoryspec.User, _ error) {
 	return list, nil
 }
 
+// localUser describes an account. If only its groups cannot be read, it returns the rest with the error.
 func localUser(name string) (inventoryspec.User, error) {
 	var buffer *byte
-	err := windows.NetUserGetInfo(nil, windows.StringToUTF16Ptr(name), 3, &buffer)
-	// Level 3 is documented only for servers. Wine lacks it, and returns NERR_InternalError.
-	basic := errors.Is(err, windows.ERROR_INVALID_LEVEL) || errors.Is(err, windows.Errno(2140))
-	if basic {
-		err = windows.NetUserGetInfo(nil, windows.StringToUTF16Ptr(name), 1, &buffer)
+	err := windows.NetUserGetInfo(nil, windows.StringToUTF16Ptr(name), levelFull, &buffer)
+
+	// levelFull is documented only for servers. Wine lacks it, and returns errNetInternal.
+	basicOnly := errors.Is(err, windows.ERROR_INVALID_LEVEL) || errors.Is(err, errNetInternal)
+	if basicOnly {
+		err = windows.NetUserGetInfo(nil, windows.StringToUTF16Ptr(name), levelBasic, &buffer)
 	}
 	if err != nil {
 		return inventoryspec.User{}, err
@@ -79,10 +90,7 @@ func localUser(name string) (inventoryspec.User, error) {
 	defer windows.NetApiBufferFree(buffer)
 
 	info := (*userInfo1)(unsafe.Pointer(buffer))
-	groups, err := netNames(func(buffer **byte, count, total *uint32) error {
-		return statusError(netUserGetLocalGroups.Call(0, uintptr(unsafe.Pointer(info.Name)), 0, 0,
-			uintptr(unsafe.Pointer(buffer)), maxPreferredLength, uintptr(unsafe.Pointer(count)), uintptr(unsafe.Pointer(total))))
-	})
+	groups, groupsErr := localGroupsOf(info.Name)
 
 	u := inventoryspec.User{
 		Name:     name,
@@ -91,10 +99,11 @@ func localUser(name string) (inventoryspec.User, error) {
 		Password: accountPassword(info.Flags),
 	}
 	if info.PasswordAge > 0 {
-		u.PasswordChanged = time.Now().Add(-time.Duration(info.PasswordAge) * time.Second).Truncate(24 * time.Hour)
+		age := time.Duration(info.PasswordAge) * time.Second
+		u.PasswordChanged = time.Now().Add(-age).Truncate(24 * time.Hour)
 	}
-	if basic {
-		return u, err
+	if basicOnly {
+		return u, groupsErr
 	}
 
 	more := (*userInfo3)(unsafe.Pointer(buffer))
@@ -104,10 +113,22 @@ func localUser(name string) (inventoryspec.User, error) {
 	if more.Expires != 0 && more.Expires != math.MaxUint32 { // TIMEQ_FOREVER
 		u.Expires = time.Unix(int64(more.Expires), 0)
 	}
-	return u, err
+	return u, groupsErr
 }
 
-// netNames returns the sorted result of a Net function at level 0, which is an array of names.
+func localGroupsOf(user *uint16) ([]string, error) {
+	const localServer, noFlags = 0, 0
+	return netNames(func(buffer **byte, count, total *uint32) error {
+		return statusError(netUserGetLocalGroups.Call(
+			localServer, uintptr(unsafe.Pointer(user)), levelNames, noFlags,
+			uintptr(unsafe.Pointer(buffer)), maxPreferredLength,
+			uintptr(unsafe.Pointer(count)), uintptr(unsafe.Pointer(total)),
+		))
+	})
+}
+
+// netNames returns the sorted result of a Net function at levelNames. Windows allocates the buffer,
+// which must be freed even if the call fails with a partial result.
 func netNames(call func(buffer **byte, count, total *uint32) error) (names []string, _ error) {
 	var buffer *byte
 	var count, total uint32

@@ -24,10 +24,14 @@ func windowsName(product string, build uint32) string {
 	return "Microsoft " + strings.TrimPrefix(cmp.Or(product, "Windows"), "Microsoft ")
 }
 
-// installedProgram converts a subkey of Uninstall. Like SSM, it skips updates and hidden components.
+// installedProgram converts a subkey of the registry key Uninstall, and reports whether to list it.
+// Like SSM, it skips updates and hidden components.
 func installedProgram(key record, architecture string) (inventoryspec.Application, bool) {
 	name, version := key["DisplayName"], key["DisplayVersion"]
-	namedAsUpdate := len(name) >= 8 && strings.TrimRight(name[:8], "0123456789") == "KB"
+
+	// The name of an update starts with KB and at least six digits.
+	const prefixLength = len("KB123456")
+	namedAsUpdate := len(name) >= prefixLength && strings.TrimRight(name[:prefixLength], "0123456789") == "KB"
 	typedAsUpdate := slices.Contains([]string{"Security Update", "Update Rollup", "Hotfix"}, key["ReleaseType"])
 	update := key["ParentKeyName"] != "" || typedAsUpdate || namedAsUpdate
 	hidden := decimal(key["SystemComponent"]) != 0
@@ -96,21 +100,31 @@ var socketTables = []socketTable{
 	{protocol: "udp", rowSize: 28, addressSize: 16, addressAt: 0, portAt: 20},
 }
 
-// parse calls add for each row of a table, which starts with their number.
+var errTruncatedSocketTable = errors.New("the socket table is truncated")
+
+// parse calls add for each row of a table. The table is a 32-bit count, followed by that many rows.
+// The count and process IDs are little-endian, but addresses and ports are in network byte order.
 func (t socketTable) parse(b []byte, add func(p inventoryspec.Port, pid uint32)) error {
-	if len(b) < 4 || int64(binary.LittleEndian.Uint32(b)) > int64((len(b)-4)/t.rowSize) {
-		return errors.New("the socket table is truncated")
+	const countSize, pidSize = 4, 4
+	if len(b) < countSize {
+		return errTruncatedSocketTable
+	}
+	count := int64(binary.LittleEndian.Uint32(b))
+	rows := b[countSize:]
+	if count > int64(len(rows)/t.rowSize) {
+		return errTruncatedSocketTable
 	}
 
-	for i := range int(binary.LittleEndian.Uint32(b)) {
-		row := b[4+i*t.rowSize:]
+	for i := range int(count) {
+		row := rows[i*t.rowSize:]
 		address, _ := netip.AddrFromSlice(row[t.addressAt:][:t.addressSize])
 		p := inventoryspec.Port{
 			Protocol: t.protocol,
 			Address:  address.String(),
 			Port:     inventoryspec.N(binary.BigEndian.Uint16(row[t.portAt:])),
 		}
-		add(p, binary.LittleEndian.Uint32(row[t.rowSize-4:]))
+		pid := binary.LittleEndian.Uint32(row[t.rowSize-pidSize:])
+		add(p, pid)
 	}
 	return nil
 }

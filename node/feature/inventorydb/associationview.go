@@ -17,8 +17,10 @@ const (
 	// AssociationTable is the name of the table in queries.
 	AssociationTable = "association"
 
+	// assessedTable is a temporary table with the current statuses. Queries read it through a view.
 	assessedTable = "assessed associations"
 
+	// pastAssociations explains the result of a historical query.
 	pastAssociations = "the history contains only reported results: a targeted host that did not report an association has no row"
 )
 
@@ -32,12 +34,34 @@ type AssociationState struct {
 
 // usesAssociationRows reports whether a table's rows come from Question.Associations.
 func (a *queryRun) usesAssociationRows(t *table) bool {
-	return t.Table == AssociationTable && a.q.Associations != nil && a.at == nil && a.q.Rewind == 0
+	historical := a.at != nil || a.q.Rewind != 0
+	return t.Table == AssociationTable && a.q.Associations != nil && !historical
 }
 
-// createAssessed creates the view of the current state.
+// createAssessed creates the view of the current state, and fills it from Question.Associations.
 func (a *queryRun) createAssessed(t *table) error {
-	var declared, selected strings.Builder
+	if err := a.db.Exec(assessedSchema(t)); err != nil {
+		return err
+	}
+
+	// The callback cannot stop the iteration, so it skips the rows after a failure.
+	a.unassessed = map[fleet.NodeID]string{}
+	var insertErr error
+	listErr := a.q.Associations(func(h *AssociationState) {
+		if insertErr == nil {
+			insertErr = a.insertAssessed(h)
+		}
+	})
+	if insertErr != nil {
+		return explain(insertErr)
+	}
+	return listErr
+}
+
+// assessedSchema returns the SQL that creates assessedTable and its view. The view adds each host's
+// name and labels, and shows Unix times as dates.
+func assessedSchema(t *table) string {
+	var declared, selected strings.Builder // the columns of the table, and those of the view
 	for _, attribute := range t.Attributes {
 		if attribute.Kind == inventoryspec.Moment {
 			fmt.Fprintf(&declared, ", %s INTEGER", attribute.Name)
@@ -48,36 +72,29 @@ func (a *queryRun) createAssessed(t *table) error {
 		}
 	}
 
-	err := a.db.Exec(fmt.Sprintf(`CREATE TEMP TABLE "%[1]s"(node_id TEXT%[2]s);
-CREATE TEMP VIEW association AS SELECT n.node%[3]s, n.node_id, n.labels FROM "%[1]s" r JOIN "all hosts" n ON n.node_id = r.node_id`,
-		assessedTable, declared.String(), selected.String()))
-	if err != nil {
-		return err
+	const schema = `CREATE TEMP TABLE "%[1]s"(node_id TEXT%[2]s);
+CREATE TEMP VIEW association AS SELECT n.node%[3]s, n.node_id, n.labels FROM "%[1]s" r JOIN "all hosts" n ON n.node_id = r.node_id`
+	return fmt.Sprintf(schema, assessedTable, declared.String(), selected.String())
+}
+
+// insertAssessed adds a row to assessedTable. For a host's first unknown status, it also records
+// the reason in a.unassessed, so that the query can report it as a problem of that host.
+func (a *queryRun) insertAssessed(h *AssociationState) error {
+	since := h.Since.Nanos() / int64(time.Second)
+	lastCorrected := h.LastCorrected.Nanos() / int64(time.Second)
+	if h.Status == fleet.SyncUnknown {
+		since = 0
+		if a.unassessed[h.InstanceId] == "" {
+			a.unassessed[h.InstanceId] = "association " + h.Name + ": " + h.Reason
+		}
 	}
 
-	a.unassessed = map[fleet.NodeID]string{}
-	var failed error
-	err = a.q.Associations(func(h *AssociationState) {
-		if failed != nil {
-			return
-		}
-		since := h.Since
-		if h.Status == fleet.SyncUnknown {
-			since = 0
-			if a.unassessed[h.InstanceId] == "" {
-				a.unassessed[h.InstanceId] = "association " + h.Name + ": " + h.Reason
-			}
-		}
-
-		recurring := int64(oneIf(h.RecurringDrift))
-		failed = a.db.run(`INSERT INTO "`+assessedTable+`"(node_id, Name, Version, Revision, Status, Severity, Since, Reason, Changes, LastCorrected, Corrections, RecurringDrift)
-VALUES(?, ?, nullif(?, 0), nullif(?, ''), ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, 0), ?, ?)`, nil,
-			string(h.InstanceId), h.Name, int64(h.Version), h.Revision, string(h.Status), h.Severity, since.Nanos()/int64(time.Second),
-			h.Reason, h.Changes, h.LastCorrected.Nanos()/int64(time.Second), int64(h.Corrections), recurring)
-	})
-
-	if failed != nil {
-		return explain(failed)
-	}
-	return err
+	// nullif stores a zero value as NULL.
+	const insert = `INSERT INTO "` + assessedTable + `"(node_id, Name, Version, Revision, Status, Severity, Since, Reason, Changes, LastCorrected, Corrections, RecurringDrift)
+VALUES(?, ?, nullif(?, 0), nullif(?, ''), ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, 0), ?, ?)`
+	return a.db.run(insert, nil,
+		string(h.InstanceId), h.Name, int64(h.Version), h.Revision,
+		string(h.Status), h.Severity, since, h.Reason,
+		h.Changes, lastCorrected, int64(h.Corrections), int64(oneIf(h.RecurringDrift)),
+	)
 }

@@ -14,6 +14,13 @@ import (
 
 // Hosts send their reports to the leader and one other voter. The remaining quorum members
 // replicate from the leader, so that each can answer queries.
+//
+// A report is a signed list of digests. The rows that each digest names, its "content", are stored
+// separately, because hosts share them. One RPC serves three kinds of requests:
+//
+//   - Reports are numbered as they arrive. A follower long-polls for those after its position.
+//   - For each new report, it requests the contents that it lacks.
+//   - Once a day, it asks whether the leader has history from before its own, and fetches it in chunks.
 
 const (
 	copyWait  = time.Minute     // long-poll timeout
@@ -92,11 +99,13 @@ func (f *Facts) appendNewerReports(ctx context.Context, resp *rpc.InventoriesRes
 		room := rpc.MaxInventory
 		return f.reports.forEachAfter(resp.Last, copyList, func(n int64, node fleet.NodeID, raw []byte) {
 			room -= len(raw)
-			if room >= 0 {
-				resp.Last = n
-				if f.host.Store().Node(node) != nil {
-					resp.Lists = append(resp.Lists, raw)
-				}
+			if room < 0 {
+				return // this report and all later ones are left for the next request
+			}
+
+			resp.Last = n
+			if f.host.Store().Node(node) != nil { // copyFrom would never get past a removed host
+				resp.Lists = append(resp.Lists, raw)
 			}
 		})
 	})
@@ -104,15 +113,15 @@ func (f *Facts) appendNewerReports(ctx context.Context, resp *rpc.InventoriesRes
 
 // replicate copies reports from the leader until ctx is done.
 func (f *Facts) replicate(ctx context.Context) {
-	var from fleet.NodeID
-	var last rpc.InventoriesRequest
-	var asked day // when older history was last requested
+	var source fleet.NodeID // the leader that position refers to
+	var position rpc.InventoriesRequest
+	var historyImported day
 
 	for ctx.Err() == nil {
 		leader := f.host.Leader()
-		if leader != from {
-			from = leader
-			last = rpc.InventoriesRequest{}
+		if leader != source {
+			source = leader
+			position = rpc.InventoriesRequest{}
 		}
 		if leader == "" || leader == f.host.ID() {
 			sleep.For(ctx, copyPause)
@@ -120,15 +129,15 @@ func (f *Facts) replicate(ctx context.Context) {
 		}
 
 		var historyErr error
-		if today := dayOf(f.host.Stamp()); asked != today {
+		if today := dayOf(f.host.Stamp()); historyImported != today {
 			historyErr = f.importLeaderHistory(ctx, leader)
 			if historyErr == nil {
-				asked = today
+				historyImported = today
 			}
 		}
 
 		// copyFrom is a long poll, so only a failure needs a pause.
-		copyErr := f.copyFrom(ctx, leader, &last)
+		copyErr := f.copyFrom(ctx, leader, &position)
 		if err := errors.Join(historyErr, copyErr); err != nil {
 			f.host.Log("facts").Debug("failed to copy inventory from the leader", "from", leader, "err", err)
 			sleep.For(ctx, copyPause)
@@ -140,8 +149,9 @@ func (f *Facts) callLeader(ctx context.Context, leader fleet.NodeID, req *rpc.In
 	return rpc.MethodInventories.Call(ctx, f.host.QuorumRPC(), rpc.QuorumHost(leader), req)
 }
 
-func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.InventoriesRequest) error {
-	resp, err := f.callLeader(ctx, leader, last)
+// copyFrom stores the leader's next batch of reports. It advances position only if that succeeds.
+func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, position *rpc.InventoriesRequest) error {
+	resp, err := f.callLeader(ctx, leader, position)
 	if err != nil {
 		return err
 	}
@@ -168,14 +178,14 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.Inv
 			return err
 		}
 		if len(inventory.Missing(list, contents, f.Has)) > 0 {
-			continue
+			continue // the leader has replaced this report with a newer one, which is in a later batch
 		}
 		if err := f.Take(ctx, list, contents); err != nil {
 			return err
 		}
 	}
 
-	last.Boot, last.After = resp.Boot, resp.Last
+	position.Boot, position.After = resp.Boot, resp.Last
 	return nil
 }
 
@@ -204,13 +214,15 @@ func (f *Facts) fetchContents(ctx context.Context, leader fleet.NodeID, list *in
 // upToDate reports whether the stored report for list's host is at least as new as list. A
 // stored report with a future timestamp does not count as newer.
 func (f *Facts) upToDate(list *inventory.Signed) bool {
-	has, _ := f.held.Load(list.Node)
-	h, ok := has.(held)
+	value, _ := f.held.Load(list.Node)
+	stored, ok := value.(held)
 	if !ok {
 		return false
 	}
-	if h.digest == list.Digest {
+	if stored.digest == list.Digest {
 		return true
 	}
-	return h.made > list.Made && h.made < f.host.Stamp().Add(time.Minute).UnixNano()
+
+	const clockSkew = time.Minute
+	return stored.made > list.Made && stored.made < f.host.Stamp().Add(clockSkew).UnixNano()
 }

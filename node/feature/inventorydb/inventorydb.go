@@ -60,7 +60,7 @@ type Facts struct {
 	changed   chan struct{} // closed when the next report is stored
 	reports   *reports
 	index     *index
-	tidied    day       // when daily last completed
+	tidied    day       // when runDailyMaintenance last completed
 	truncated day       // when history was last truncated
 	openErr   error     // why the files could not be opened
 	retryAt   time.Time // when to retry opening them
@@ -309,7 +309,7 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 // indexReport adds a stored report to the index, after the daily copy. The caller holds mu.
 func (f *Facts) indexReport(ctx context.Context, list *inventory.Signed) error {
 	if err := f.runDailyMaintenance(ctx); err != nil {
-		// There is no index if daily failed while rebuilding it.
+		// There is no index if the maintenance failed while rebuilding it.
 		if isCorrupt(err) || f.index == nil {
 			return err
 		}

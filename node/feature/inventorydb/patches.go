@@ -148,8 +148,8 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 }
 
 // appendChanges merges a host's newest patch changes into its change log. Each entry in
-// has_patch_change starts on the day of the change and has no end day; tidy deletes it after a
-// year.
+// has_patch_change starts on the day of the change and has no end day; pruneHistory deletes it
+// after a year.
 func (x intake) appendChanges(c inventoryspec.Content) error {
 	logged, operators, err := x.loggedChanges()
 	if err != nil {
