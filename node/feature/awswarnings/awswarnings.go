@@ -1,5 +1,10 @@
-// Package awswarnings shows in "fleet status" what the responses of the AWS API have no place for:
-// destinations that get nothing, and the warnings of recent changes.
+// Package awswarnings reports problems with requests made through the AWS-compatible API. Its
+// responses have no field for warnings, so they appear in "fleet status" instead. There are two kinds:
+//
+//   - An SSM client can name a destination for a command's results: a bucket, topic or log group.
+//     fleet delivers results only through its own notifications, so a destination that no
+//     notification serves gets nothing.
+//   - If the API accepts a definition with warnings, it stores them in an annotation.
 package awswarnings
 
 import (
@@ -61,44 +66,17 @@ func limitWarnings(all []fleet.Warning) []fleet.Warning {
 	return append(all[:maxWarnings], warning.MoreWork(all[0].Code, len(all)-maxWarnings))
 }
 
-// unservedDestinationWarnings returns a warning for each destination that is not served, with what names it.
+// unservedDestinationWarnings returns a warning for each destination that is not served. It lists
+// the windows, associations and commands that use the destination.
 func unservedDestinationWarnings(store *state.Store, now time.Time) (all []fleet.Warning) {
 	working := workingNotifications(store, now)
-	users := map[notification.Gap][]string{}
-	add := func(user, stored string, recurs bool) {
-		d := notification.ParseDestinations(stored)
-		for _, gap := range d.Gaps(working, recurs) {
-			if !slices.Contains(users[gap], user) {
-				users[gap] = append(users[gap], user)
+	users := map[notification.Gap][]string{} // a Gap is a destination, and why it is not served
+	for _, use := range destinationUses(store, now) {
+		destinations := notification.ParseDestinations(use.encoded)
+		for _, gap := range destinations.Gaps(working, use.scheduledByHosts) {
+			if !slices.Contains(users[gap], use.user) {
+				users[gap] = append(users[gap], use.user)
 			}
-		}
-	}
-
-	isDestinations := func(a fleet.DefinitionAnnotation) bool {
-		return strings.HasPrefix(a.Key, notification.DestinationsKey(""))
-	}
-	windows := store.Definitions(fleet.WindowType, "", "", 0)
-	associations := store.Definitions(fleet.AssociationType, "", "", 0)
-	for _, d := range slices.Concat(windows, associations) {
-		if !slices.ContainsFunc(d.Annotations, isDestinations) {
-			continue
-		}
-
-		content := store.DefinedContent(d.Newest().Content)
-		if d.Type == fleet.AssociationType {
-			if a, err := association.Parse(content); err == nil { // package coverage reports one that cannot be read
-				add("association "+d.Name, d.Annotation(notification.DestinationsKey("")), association.RunsOnHosts(a))
-			}
-		} else if w, err := window.Parse(content); err == nil {
-			for _, task := range w.Tasks {
-				add("window "+d.Name, d.Annotation(notification.DestinationsKey(task.Name)), false)
-			}
-		}
-	}
-
-	for _, c := range store.Commands(recentCommands, "") {
-		if c.Destinations != "" && now.Sub(time.Unix(0, c.Created)) < recent {
-			add("a recent command of "+string(c.Operator), c.Destinations, false)
 		}
 	}
 
@@ -109,6 +87,58 @@ func unservedDestinationWarnings(store *state.Store, now time.Time) (all []fleet
 		all = append(all, warning.DestinationUnserved.With(gap.Destination, fleet.FewOf(users[gap]), gap.Reason, gap.Remedy))
 	}
 	return all
+}
+
+// A destinationUse has the destinations of one task, association or command.
+type destinationUse struct {
+	user             string // such as "window nightly"
+	encoded          string // for notification.ParseDestinations
+	scheduledByHosts bool   // hosts run it on their own schedule
+}
+
+// destinationUses returns the destinations of windows, associations and recent commands. It skips
+// a definition that cannot be parsed, which package coverage reports.
+func destinationUses(store *state.Store, now time.Time) (uses []destinationUse) {
+	for _, d := range definitionsWithDestinations(store, fleet.WindowType) {
+		w, err := window.Parse(store.DefinedContent(d.Newest().Content))
+		if err != nil {
+			continue
+		}
+		for _, task := range w.Tasks {
+			encoded := d.Annotation(notification.DestinationsKey(task.Name))
+			uses = append(uses, destinationUse{user: "window " + d.Name, encoded: encoded})
+		}
+	}
+
+	for _, d := range definitionsWithDestinations(store, fleet.AssociationType) {
+		a, err := association.Parse(store.DefinedContent(d.Newest().Content))
+		if err != nil {
+			continue
+		}
+		uses = append(uses, destinationUse{
+			user:             "association " + d.Name,
+			encoded:          d.Annotation(notification.DestinationsKey("")), // an association has no tasks
+			scheduledByHosts: association.RunsOnHosts(a),
+		})
+	}
+
+	for _, c := range store.Commands(recentCommands, "") {
+		if c.Destinations != "" && now.Sub(time.Unix(0, c.Created)) < recent {
+			uses = append(uses, destinationUse{user: "a recent command of " + string(c.Operator), encoded: c.Destinations})
+		}
+	}
+	return uses
+}
+
+func definitionsWithDestinations(store *state.Store, definitionType string) (found []*fleet.Definition) {
+	prefix := notification.DestinationsKey("")
+	isDestinations := func(a fleet.DefinitionAnnotation) bool { return strings.HasPrefix(a.Key, prefix) }
+	for _, d := range store.Definitions(definitionType, "", "", 0) {
+		if slices.ContainsFunc(d.Annotations, isDestinations) {
+			found = append(found, d)
+		}
+	}
+	return found
 }
 
 // workingNotifications returns those that are permitted to send the results of commands.
@@ -136,11 +166,13 @@ func storedWarnings(store *state.Store, now time.Time) (all []fleet.Warning) {
 			}
 
 			text := d.Annotation(fleet.WarningsAnnotation)
-			current := t.Name == definition.SessionDocument || now.Sub(time.Unix(0, d.Newest().Stamp)) < recent
-			if text == "" || !current {
+			neverExpires := t.Name == definition.SessionDocument
+			expired := !neverExpires && now.Sub(time.Unix(0, d.Newest().Stamp)) >= recent
+			if text == "" || expired {
 				continue
 			}
 
+			// The annotation belongs to the whole definition, so it may describe an earlier version.
 			var stored fleet.StoredWarnings
 			if json.Unmarshal([]byte(text), &stored) == nil && stored.Version == d.Newest().N {
 				all = append(all, warning.StoredWithWarning.With(t.Noun, d.Name, strings.Join(stored.Texts, "; ")))

@@ -1,5 +1,10 @@
 package notifier
 
+// A notification sends events to a sink, such as a webhook or a bucket. This file opens the sink,
+// and selects what it gets for each line of the audit trail. Usually the notification's filter
+// decides. A command can also ask for its own results to be sent: by naming the notification, or
+// through the "destinations" of SSM, which are a topic for events and a bucket for output.
+
 import (
 	"fmt"
 	"maps"
@@ -48,10 +53,12 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 		return nil, err
 	}
 
-	// Services on a voter's loopback interface may trust any local client.
+	// Services on a voter's loopback interface may trust any local client. So unless the owner has
+	// one of these permissions without limits, the sink is confined: it cannot connect to this host.
 	may := policy.Of(p.Owner)
 	confined := !may.Unlimited(policy.SendCommand) && !may.Unlimited(policy.DefineNotification)
 
+	// Each new version of the notification or of a secret has a new log index, and so changes the key.
 	key := fmt.Sprint(version.Index, confined)
 	for _, reference := range slices.Sorted(maps.Keys(p.Secrets)) {
 		key += fmt.Sprint(" ", p.Secrets[reference].Version.Index)
@@ -66,14 +73,8 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 	if r.filter, err = notification.NewFilter(r.config); err != nil {
 		return nil, err
 	}
-	for _, field := range notification.SecretFields(r.config) {
-		if s, ok := p.Secrets[*field]; ok {
-			value, err := n.cfg.OpenSecret(s.Name, store.DefinedContent(s.Version.Content))
-			if err != nil {
-				return nil, err
-			}
-			*field = strings.TrimRight(string(value), "\r\n") // a secret from a file ends in a newline
-		}
+	if err := n.decryptSecrets(store, p); err != nil {
+		return nil, err
 	}
 
 	cfg := sinks.Config{Notification: *r.config, Name: name, Fleet: store.Fleet().Name, Confined: confined}
@@ -90,6 +91,22 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 		}
 	}
 	return r, nil
+}
+
+// decryptSecrets replaces the references to secrets in p.Notification with their values.
+func (n *Notifier) decryptSecrets(store *state.Store, p *statewriter.PermittedNotification) error {
+	for _, field := range notification.SecretFields(p.Notification) {
+		secret, isReference := p.Secrets[*field]
+		if !isReference {
+			continue
+		}
+		value, err := n.cfg.OpenSecret(secret.Name, store.DefinedContent(secret.Version.Content))
+		if err != nil {
+			return err
+		}
+		*field = strings.TrimRight(string(value), "\r\n") // a secret from a file ends in a newline
+	}
+	return nil
 }
 
 func (r *route) close() {
@@ -125,14 +142,14 @@ func (i item) id() itemID { return itemID{i.ID, i.prefix, i.upload} }
 func (r *route) items(all []events.Event) (items []item) {
 	for i := range all {
 		e := &all[i]
-		// A window is announced once for each lead time that any notification has.
+		// An upcoming window is announced once for each lead time that any notification has. Skip
+		// the announcements that are meant for other notifications.
 		if e.DetailType == events.TypeUpcoming && e.Text("lead") != notification.Lead(r.config).String() {
 			continue
 		}
 
-		derived := e.Record.Voter == "" // trust command results only from the log, not from a single voter
 		var c *fleet.Command
-		if derived && (e.DetailType == events.TypeCommand || e.DetailType == events.TypeInvocation) {
+		if isFromLog(e) && (e.DetailType == events.TypeCommand || e.DetailType == events.TypeInvocation) {
 			c = r.store.Command(fleet.CommandID(e.Record.Target))
 		}
 		to := r.destinations(c)
@@ -140,7 +157,7 @@ func (r *route) items(all []events.Event) (items []item) {
 		if r.uploader != nil {
 			switch e.Record.Action {
 			case fleet.ActionHostResult:
-				if derived && e.Host != "" {
+				if isFromLog(e) && e.Host != "" {
 					items = append(items, r.outputUploads(e, c, to)...)
 				}
 			case fleet.ActionEndSession:
@@ -150,16 +167,30 @@ func (r *route) items(all []events.Event) (items []item) {
 			}
 		}
 
-		// A command can select a notification by name or as its topic, regardless of the filter.
-		commandEnded := derived && e.Record.Action == fleet.ActionEndCommand
-		named := commandEnded && slices.Contains(strings.Split(e.Record.Detail["Notify"], ","), r.name)
-		isInvocation := e.DetailType == events.TypeInvocation
-		topic := to.NotificationConfig.Name() == r.name && to.NotificationConfig.Wants(isInvocation, e.Text("status"))
-		if named || topic || r.filter.Matches(&e.Event) {
+		if r.isRequestedByCommand(e, to) || r.filter.Matches(&e.Event) {
 			items = append(items, item{Event: e})
 		}
 	}
 	return items
+}
+
+// isFromLog reports whether every voter derived an event from the Raft log. Any other event is the
+// report of a single voter, which is not trusted with the results of commands.
+func isFromLog(e *events.Event) bool { return e.Record.Voter == "" }
+
+// isRequestedByCommand reports whether the event's command selects this notification, by name or
+// as its topic.
+func (r *route) isRequestedByCommand(e *events.Event, to notification.Destinations) bool {
+	if isFromLog(e) && e.Record.Action == fleet.ActionEndCommand {
+		names := strings.Split(e.Record.Detail["Notify"], ",")
+		if slices.Contains(names, r.name) {
+			return true
+		}
+	}
+
+	topic := to.NotificationConfig
+	isInvocation := e.DetailType == events.TypeInvocation
+	return topic.Name() == r.name && topic.Wants(isInvocation, e.Text("status"))
 }
 
 // outputUploads returns the uploads of one host's output: one to the notification's own location,
@@ -171,7 +202,8 @@ func (r *route) outputUploads(e *events.Event, c *fleet.Command, to notification
 		uploads = append(uploads, item{Event: e, upload: true})
 	}
 
-	// A command's prefix adds a copy, and cannot move its output out of an archive.
+	// A command's prefix only adds a copy. Otherwise its sender could keep the output out of the
+	// notification's own location. Cleaning the prefix as an absolute path removes any "..".
 	prefix := strings.TrimPrefix(path.Clean("/"+to.OutputS3KeyPrefix), "/")
 	duplicate := own && prefix == ""
 	if to.Uploads(r.config) && !duplicate {
@@ -190,6 +222,7 @@ func (r *route) destinations(c *fleet.Command) (none notification.Destinations) 
 		return notification.ParseDestinations(c.Destinations)
 	}
 
+	// A window stores destinations in an annotation for each task. An association has a single one.
 	task := ""
 	i := slices.IndexFunc(e.Steps, func(s fleet.ExecutionStep) bool { return s.Command == c.ID })
 	if i >= 0 && e.Type == fleet.WindowType {

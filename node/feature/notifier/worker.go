@@ -108,20 +108,20 @@ func (w *worker) run(ctx context.Context) {
 		if err != nil {
 			pause = w.handleFailure(err)
 		}
-		commitIn := w.commit(ctx)
-		if w.hasHeartbeat() { // wake up in time for the next heartbeat
+		wakeIn := w.commit(ctx) // an idle worker wakes for the next commit, heartbeat or inventory upload
+		if w.hasHeartbeat() {
 			pause = min(pause, heartbeatEvery)
-			commitIn = min(commitIn, time.Until(w.nextBeat))
+			wakeIn = min(wakeIn, time.Until(w.nextBeat))
 		}
 		if w.syncsInventory() {
-			commitIn = min(commitIn, time.Until(w.route.inventoryDue))
+			wakeIn = min(wakeIn, time.Until(w.route.inventoryDue))
 		}
 
 		switch {
 		case pause > 0:
 			w.backOff(ctx, pause)
 		case idle:
-			timer := time.NewTimer(commitIn)
+			timer := time.NewTimer(wakeIn)
 			select {
 			case <-ctx.Done():
 			case <-grown:
@@ -174,6 +174,7 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 		return false, err
 	}
 
+	// A digest takes every event so far. Other sinks finish the queue before more lines are read.
 	if len(w.queue.items) == 0 || w.route.batchesEvents() {
 		err := w.fillQueue(ctx)
 		w.remove(nil) // advance past the lines that had nothing to send, even if a later one failed
@@ -215,7 +216,7 @@ func (w *worker) noteDelivery(items []item, refused string) {
 	first, last := items[0].Record.Seq, items[len(items)-1].Record.Seq
 	w.noteRecovery(last)
 	w.rejecting = time.Time{}
-	w.since = time.Now()
+	w.since = time.Now() // refused recipients are a new failure, which starts now
 	if refused != "" {
 		w.recordFailure(errorText(errors.New(refused)), messageDropped, first, last)
 	}
@@ -227,6 +228,7 @@ func (w *worker) noteDelivery(items []item, refused string) {
 	case w.route.batchesEvents():
 		w.due = time.Now().Add(digestGap)
 	case w.route.uploader != nil && !items[0].upload && len(items) < sinks.MaxBatch:
+		// The events went to a bucket as one object. It was not full, so let more accumulate.
 		w.due = time.Now().Add(objectGap)
 	}
 }
@@ -234,16 +236,16 @@ func (w *worker) noteDelivery(items []item, refused string) {
 // awaitBatch waits for more events, for sinks that batch them.
 func (w *worker) awaitBatch(ctx context.Context) error {
 	began := time.Now()
-	size := 0
+	previousSize := 0
 
 	// Retries and uploads do not wait.
 	for w.attempts == 0 && len(w.queue.items) > 0 && !w.next()[0].upload {
 		pause := time.Until(w.due)
-		growing := w.queue.size() != size
+		growing := w.queue.size() != previousSize
 		if w.route.batchesEvents() && growing && time.Since(began) < digestWait {
 			pause = max(pause, digestQuiet)
 		}
-		size = w.queue.size()
+		previousSize = w.queue.size()
 		if pause <= 0 {
 			break
 		}
@@ -291,6 +293,7 @@ func (w *worker) handleFailure(err error) time.Duration {
 
 	pause := w.retryPause(failure)
 
+	// Report the notification as failing only if the failure will have lasted for failingAfter.
 	alreadyFailing := w.progress.Error != ""
 	if alreadyFailing || time.Since(w.since)+pause >= failingAfter {
 		if !alreadyFailing {
@@ -304,20 +307,26 @@ func (w *worker) handleFailure(err error) time.Duration {
 
 // skipGap gives up on missing lines that are not expected to arrive, and reports whether it did.
 func (w *worker) skipGap(missing *gap, err error) bool {
-	switch {
-	case w.host.Trail().Start() > missing.first:
-		// The start of the gap was deleted. The rest can still arrive.
+	startDeleted := w.host.Trail().Start() > missing.first
+	if startDeleted {
+		// Skip only the deleted lines. The rest can still arrive.
 		missing.last = min(missing.last, w.host.Trail().Start()-1)
-	case len(w.host.OtherVoters()) == 0 && w.attempts >= maxRejections:
-	// No other voter can supply the lines.
-	case time.Since(w.since) <= gapWait:
+	} else if w.mayStillFillGap() {
 		return false
 	}
 
 	w.recordFailure(err.Error(), messageDropped, missing.first, missing.last)
 	w.queue.end = missing.last
-	w.remove(nil)
+	w.remove(nil) // only advances the position
 	return true
+}
+
+// mayStillFillGap reports whether it is worth waiting for other voters to supply missing lines.
+func (w *worker) mayStillFillGap() bool {
+	if len(w.host.OtherVoters()) == 0 && w.attempts >= maxRejections {
+		return false
+	}
+	return time.Since(w.since) <= gapWait
 }
 
 // retryPause returns the backoff with jitter, or the longer pause that the sink requested. failure can be nil.
@@ -345,25 +354,30 @@ func (w *worker) countRejection(first item, failure *sinks.Error) (drop bool) {
 		return false
 	}
 
+	// Times in this layout can be compared as text.
 	olderThan := func(age time.Duration) bool {
 		return first.Record.Time < w.host.Stamp().Add(-age).UTC().Format(fleet.AuditTimeLayout)
 	}
 	w.rejections++
 	switch {
-	case failure.Unreadable:
+	case failure.Unreadable: // the host that has the content may only be offline for a while
 		return w.rejections >= maxRejections && olderThan(sourceWait)
-	case first.upload:
+	case first.upload: // a rejected upload is retried once
 		return w.rejections > 1
 	}
 
+	// The receiver may be rejecting everything while it is deployed. So wait until both the message
+	// and the series of rejections are old enough to rule that out.
 	if w.rejecting.IsZero() {
 		w.rejecting = time.Now()
 	}
 	return w.rejections >= maxRejections && olderThan(rejectionWait) && time.Since(w.rejecting) >= rejectionWait
 }
 
+// failingSince returns when the current failures began, in Unix nanoseconds on the fleet's clock.
 func (w *worker) failingSince() int64 {
-	return cmp.Or(w.progress.FailingSince, w.host.Stamp().Add(-time.Since(w.since)).UnixNano())
+	began := w.host.Stamp().Add(-time.Since(w.since))
+	return cmp.Or(w.progress.FailingSince, began.UnixNano())
 }
 
 // noteRecovery ends a period of failures, which has delayed the audit lines up to last.
@@ -461,32 +475,41 @@ func (w *worker) backOff(ctx context.Context, pause time.Duration) {
 	}
 }
 
-// commit writes the delivery progress to the Raft log if a commit is due. Otherwise it returns
-// the time until one is due.
-func (w *worker) commit(ctx context.Context) time.Duration {
+// commitInterval returns how long after the last commit the current progress is due. The more a new
+// leader or an operator would miss, the shorter it is. needed is false if there is nothing to commit.
+func (w *worker) commitInterval() (interval time.Duration, needed bool) {
 	current, old := &w.progress, &w.committed
 	startedOrStoppedFailing := (current.Error == "") != (old.Error == "")
 	movedFar := current.Seq >= old.Seq+auditformat.SegmentLines
 
-	every := commitEvery
 	switch {
 	case startedOrStoppedFailing:
-		every = 0
+		return 0, true
 	case current.Sent != old.Sent, !slices.Equal(current.Failures, old.Failures), movedFar:
-		// Progress is committed at the normal interval.
-	case current.Error != old.Error:
-		every = time.Minute
+		return commitEvery, true
+	case current.Error != old.Error: // it is still failing, with another message
+		return time.Minute, true
 	case current.Seq == old.Seq:
-		return idleCommitEvery // there is nothing to commit
-	case w.edited:
-	// Commit at the normal interval, so that a new leader does not apply the new filter to old lines.
+		return 0, false
+	case w.edited: // a new leader must not apply the new filter to old lines
+		return commitEvery, true
 	default: // the position has only moved past lines with nothing to send
-		every = idleCommitEvery
+		return idleCommitEvery, true
+	}
+}
+
+// commit writes the delivery progress to the Raft log if that is due. It returns how long to wait
+// before the next call.
+func (w *worker) commit(ctx context.Context) time.Duration {
+	every, needed := w.commitInterval()
+	if !needed {
+		return idleCommitEvery
 	}
 	if wait := every - time.Since(w.committedAt); wait > 0 {
 		return wait
 	}
 
+	current := &w.progress
 	a, err := w.host.Propose(ctx, &entry.Delivered{Stamp: w.host.Stamp().UnixNano(), Delivery: *current})
 	if err = cmp.Or(err, a.Err); err != nil {
 		w.log.Debug("failed to commit a notification's progress", "name", current.Name, "err", err)

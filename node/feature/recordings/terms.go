@@ -9,6 +9,9 @@ package recordings
 //     longer allow the session.
 //   - fleet.SessionExpired only hangs up, so programs such as tmux survive. The roles still allow
 //     the session, but the access has ended, as at a logout. A policy can ask for a kill instead.
+//
+// An operator has either a permanent key or a lease. A lease is temporary access, from a single
+// sign-on login or from an approved request for a role.
 
 import (
 	"errors"
@@ -29,7 +32,7 @@ import (
 const revocation = "may no longer open sessions as"
 
 // SessionTerms returns how long a session's operator keeps their access. Once they have lost it,
-// the error satisfies either Revoked or Expired.
+// the error satisfies either IsRevoked or IsExpired.
 func SessionTerms(v state.View, c *fleet.Command, now int64) (*rpc.RecordResponse, error) {
 	var parameters map[string][]string
 	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
@@ -67,14 +70,16 @@ func sessionOperator(v state.View, c *fleet.Command, now int64) (operator *fleet
 
 	switch {
 	case fleet.LeaseOutdated.In(problem) && lease != nil:
-		// The holder's current permissions decide between a hangup and a kill.
+		// The lease is suspended although its holder lost nothing, and Sponsor returned no operator.
+		// Build one from the current roles, which decide between a hangup and a kill.
 		operator = v.WithRules(lease.Holder(), state.Present)
 		if lease.Login == nil {
+			// The lease is from an access request, so its role has already been approved.
 			operator = policy.Unlock(operator, lease.Roles[0])
 		}
 	case problem != nil && slices.ContainsFunc(v.FormerOperators(), isOperator):
 		problem = errors.New("the operator was removed")
-	case problem == nil && loggedOut:
+	case problem == nil && loggedOut: // Sponsor treats a logout as an expiry, without an error
 		problem = errLoggedOut
 	}
 	return operator, problem
@@ -106,9 +111,11 @@ func accessLossReason(o *fleet.Operator, problem error, need policy.Request, now
 		return problem.Error(), fleet.SessionRevoked
 	}
 
-	routine := fleet.SessionExpired // the cause if access ends although the roles still allow the session
+	// If the roles still allow the session, the end of access only hangs it up. A policy can ask for
+	// a kill at expiry, which does not apply to a lease that is merely outdated.
+	causeAtEnd := fleet.SessionExpired
 	if policy.KillsAtExpiry(o) && !fleet.LeaseOutdated.In(problem) {
-		routine = fleet.SessionRevoked
+		causeAtEnd = fleet.SessionRevoked
 	}
 
 	decision := policy.Of(o).Decide(need)
@@ -116,9 +123,9 @@ func accessLossReason(o *fleet.Operator, problem error, need policy.Request, now
 	case !decision.Allowed:
 		return decision.Reason, fleet.SessionRevoked
 	case problem != nil:
-		return problem.Error(), routine
+		return problem.Error(), causeAtEnd
 	case o.Over(now):
-		return o.Expiry(), routine
+		return o.Expiry(), causeAtEnd
 	}
 	return "", ""
 }

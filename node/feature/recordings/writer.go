@@ -22,19 +22,21 @@ const (
 	grace = 8 * time.Second
 )
 
-// Writer is the recording of one session, on its host.
+// Writer is the recording of one session, on its host. Write appends to a buffer, which a goroutine
+// cuts into numbered chunks, encrypts and sends in order. If delivery falls behind, Write blocks,
+// and if it fails, so does Write. That limits how much output can go unrecorded.
 type Writer struct {
 	ctx  context.Context
 	to   []age.Recipient
 	send func(ctx context.Context, n uint32, sealed []byte) error
 
-	mu   sync.Mutex // guards all below
-	room *sync.Cond // signals free buffer space, or an error
-	buf  []byte
-	err  error
-	last bool
+	mu     sync.Mutex // guards all below
+	room   *sync.Cond // signals free buffer space, or an error
+	buf    []byte     // output that is not stored yet
+	err    error
+	closed bool
 
-	wake chan struct{}
+	wake chan struct{} // requests a flush
 	done chan struct{} // closed when delivery has finished or failed
 }
 
@@ -49,7 +51,7 @@ func NewWriter(ctx context.Context, to []age.Recipient, send func(ctx context.Co
 
 // Write appends to the recording. It blocks while too much is undelivered.
 func (w *Writer) Write(b []byte) (int, error) {
-	stop := context.AfterFunc(w.ctx, func() { w.fail(nil) }) // only wakes the loop below
+	stop := context.AfterFunc(w.ctx, w.wakeWriters) // a sync.Cond cannot wait for a context
 	defer stop()
 
 	w.mu.Lock()
@@ -74,7 +76,7 @@ func (w *Writer) Write(b []byte) (int, error) {
 // Close flushes the recording, and returns an error unless all of it was stored.
 func (w *Writer) Close() error {
 	w.mu.Lock()
-	w.last = true
+	w.closed = true
 	w.mu.Unlock()
 
 	w.requestFlush()
@@ -92,6 +94,12 @@ func (w *Writer) requestFlush() {
 	}
 }
 
+func (w *Writer) wakeWriters() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.room.Broadcast()
+}
+
 // fail records the first error, which later writes return.
 func (w *Writer) fail(err error) {
 	w.mu.Lock()
@@ -106,6 +114,8 @@ func (w *Writer) fail(err error) {
 // still stored.
 func (w *Writer) run() {
 	defer close(w.done)
+
+	// The context for deliveries outlasts w.ctx by grace.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(w.ctx))
 	defer cancel()
 	stop := context.AfterFunc(w.ctx, func() {
@@ -114,39 +124,54 @@ func (w *Writer) run() {
 	})
 	defer stop()
 
-	for n := uint32(0); ; {
-		w.mu.Lock()
-		plain := w.buf[:min(len(w.buf), sessioncast.MaxPlain)]
-		last := w.last
-		w.mu.Unlock()
+	if err := w.sendChunks(ctx); err != nil {
+		w.fail(fleet.Errorf(fleet.Unavailable, "the session cannot be recorded: %w", err))
+	}
+}
+
+// sendChunks delivers the buffer until it is empty after Close.
+func (w *Writer) sendChunks(ctx context.Context) error {
+	var number uint32
+	for {
+		plain, closed := w.peekChunk()
 		if len(plain) == 0 {
-			if last {
-				return
+			if closed {
+				return nil
 			}
 			w.pause()
 			continue
 		}
 
 		sealed, err := sessioncast.Seal(w.to, plain)
-		if err == nil {
-			err = w.deliver(ctx, n, sealed)
-		}
 		if err != nil {
-			w.fail(fleet.Errorf(fleet.Unavailable, "the session cannot be recorded: %w", err))
-			return
+			return err
 		}
-		n++
+		if err := w.deliver(ctx, number, sealed); err != nil {
+			return err
+		}
+		number++
 
 		// The chunk leaves the buffer only now, so that it counts toward maxBuffered until it is stored.
-		w.mu.Lock()
-		w.buf = append([]byte(nil), w.buf[len(plain):]...)
-		w.room.Broadcast()
-		full := len(w.buf) >= sessioncast.MaxPlain || w.last
-		w.mu.Unlock()
-		if !full {
+		if nextIsDue := w.dropChunk(len(plain)); !nextIsDue {
 			w.pause()
 		}
 	}
+}
+
+// peekChunk returns the start of the buffer, and whether Close was called.
+func (w *Writer) peekChunk() (plain []byte, closed bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.buf[:min(len(w.buf), sessioncast.MaxPlain)], w.closed
+}
+
+// dropChunk removes size bytes from the buffer, and reports whether to send the next chunk at once.
+func (w *Writer) dropChunk(size int) (nextIsDue bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.buf = append([]byte(nil), w.buf[size:]...)
+	w.room.Broadcast()
+	return len(w.buf) >= sessioncast.MaxPlain || w.closed
 }
 
 // pause waits for flushEvery, or until a flush is requested.
