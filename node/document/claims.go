@@ -12,16 +12,18 @@ import (
 	"fleet/node/spec/actions"
 )
 
-// A Claim is a resource that a step manages.
+// A Claim is a resource that a step manages. Comparing claims finds steps that would keep undoing
+// each other, such as two that write /etc/motd. Claims are compared as text, so each resource needs
+// one spelling: "nginx" and "nginx.service" both become "service nginx".
 type Claim struct {
 	Resource string // such as "path /etc/motd" or "service nginx"
 
-	platforms []string
-	part      string // identifies a line or block, if the step manages only that
-	metadata  bool   // only the file's existence, owner and mode
-	below     bool   // also everything below the path
-	goal      string // if set, steps with the same goal agree
-	pin       string // NAME=VERSION, if the step keeps a package at that version
+	platforms []string // on which the step runs
+	part      string   // identifies a line or block, if the step manages only that
+	metadata  bool     // only the file's existence, owner and mode
+	below     bool     // also everything below the path
+	goal      string   // if set, steps with the same goal agree
+	pin       string   // NAME=VERSION, if the step keeps a package at that version
 }
 
 // Conflicts reports whether two steps manage the same thing, and so can undo each other.
@@ -38,6 +40,7 @@ func (c Claim) Conflicts(other Claim) bool {
 		return false
 	}
 
+	// Steps can share a file if each manages a different line or block, or one only its metadata.
 	separateParts := c.isPartial() && other.isPartial() && c.part != other.part
 	return c.Resource == other.Resource && !separateParts
 }
@@ -51,15 +54,20 @@ func (c Claim) isPartial() bool {
 	return c.part != "" || c.metadata
 }
 
+// setsOnlyMetadata reports whether a step manages a regular file, but not its content.
 func (s *Step) setsOnlyMetadata() bool {
-	return s.Action == ActionFile && s.Inputs["content"] == nil && s.inputLine("source") == "" &&
-		slices.Contains([]string{"", "present", "file"}, s.inputWord("state"))
+	if s.Action != ActionFile {
+		return false
+	}
+	setsContent := s.Inputs["content"] != nil || s.inputLine("source") != ""
+	regularFile := slices.Contains([]string{"", "present", "file"}, s.inputWord("state"))
+	return regularFile && !setsContent
 }
 
-// claims returns the resources of a resolved step, with one spelling for each.
+// claims returns the resources of a resolved step. on lists the platforms that the step runs on.
 func (s *Step) claims(on []string) []Claim {
-	input := s.identityInput()
-	_, kind, _ := strings.Cut(s.Action, ":")
+	input := s.identityInput()               // "path", "name" or "port"
+	_, kind, _ := strings.Cut(s.Action, ":") // "service" for fleet:service
 	id := s.inputLine(input)
 
 	switch {
@@ -136,6 +144,7 @@ func (s *Step) pathClaims(kind, target string, on []string) (all []Claim) {
 		}
 	}
 
+	// With purge, the step removes all other files below target, unless keep spares some.
 	own := Claim{
 		Resource:  "path " + path.Clean(target),
 		platforms: on,
@@ -143,6 +152,7 @@ func (s *Step) pathClaims(kind, target string, on []string) (all []Claim) {
 		below:     isTrue(s.inputLine("purge")) && s.Inputs["keep"] == nil,
 	}
 	if s.Action == ActionLine || s.Action == ActionBlock {
+		// The first of these inputs that is set locates the step's text in the file.
 		own.part = kind + cmp.Or(s.inputLine("marker"), s.inputLine("regexp"), s.inputLine("line"))
 	}
 	return append(all, own)

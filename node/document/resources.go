@@ -69,7 +69,7 @@ func (r *resolver) exactText(v any) (any, error) {
 		}
 	}
 
-	// expandStored is called only to reject forged secret placeholders. r.text does the substitution.
+	// expandStored is called only to reject forged secret placeholders. resolveText does the substitution.
 	if _, err := expandStored([]string{text}, r.find); err != nil {
 		return nil, err
 	}

@@ -1,7 +1,8 @@
 package paramendpoint
 
-// While automation is paused after a restore, applications keep getting the parameter values
-// that were cached before the restore.
+// A host caches the parameters below the paths that are granted to it. After the fleet is restored
+// from a backup, that cache can be newer than the voters' state. So while automation is paused after
+// the restore, the host merges the two, and its applications keep the values that the restore lost.
 
 import (
 	"cmp"
@@ -15,6 +16,8 @@ import (
 // mergeRestored combines the restored grants and parameters with the cached ones, which the restore
 // may have lost. If both have a parameter, the more recently modified one wins.
 func mergeRestored(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rpc.GrantedResponse {
+	// A cached grant stays, unless the voters report the hash of its path as changed. That lets an
+	// operator revoke access during the pause.
 	grants := slices.DeleteFunc(slices.Clone(cache.Grants), func(g rpc.GrantedPath) bool {
 		return slices.Contains(restored.ChangedGrants, fleet.Sum([]byte(g.Path)))
 	})
@@ -24,8 +27,9 @@ func mergeRestored(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rp
 		}
 	}
 
-	all := slices.DeleteFunc(slices.Concat(cache.Parameters, restored.Parameters), func(p rpc.GrantedParameter) bool {
-		return len(p.Versions) == 0 || !slices.ContainsFunc(grants, func(g rpc.GrantedPath) bool { return fleet.Covers(g.Path, p.Name) })
+	all := slices.Concat(cache.Parameters, restored.Parameters)
+	all = slices.DeleteFunc(all, func(p rpc.GrantedParameter) bool {
+		return len(p.Versions) == 0 || !anyGrantCovers(grants, p.Name)
 	})
 
 	// CompactFunc keeps the first of each name, so the newer one is sorted first.
@@ -35,6 +39,10 @@ func mergeRestored(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rp
 	})
 	all = slices.CompactFunc(all, func(a, b rpc.GrantedParameter) bool { return a.Name == b.Name })
 	return &rpc.GrantedResponse{Digest: restored.Digest, Grants: grants, Parameters: all}
+}
+
+func anyGrantCovers(grants []rpc.GrantedPath, name string) bool {
+	return slices.ContainsFunc(grants, func(g rpc.GrantedPath) bool { return fleet.Covers(g.Path, name) })
 }
 
 // Held returns the version of each parameter that applications get.
@@ -57,14 +65,15 @@ func (d *Apps) Held() (all []rpc.HeldVersion) {
 // refetchIfPaused returns the given cache entry, unless automation is paused after a restore. In that
 // case it fetches the restored parameters from the voters, because commands refer to the
 // version numbers of the restored fleet, and the cache may predate the restore.
-func (c *paramCache) refetchIfPaused(ctx context.Context, has *cacheEntry) (*cacheEntry, error) {
+func (c *paramCache) refetchIfPaused(ctx context.Context, cached *cacheEntry) (*cacheEntry, error) {
 	c.mu.Lock()
 	paused := c.paused
 	c.mu.Unlock()
 	if !paused {
-		return has, nil
+		return cached, nil
 	}
 
+	// An empty request claims no cache, so the voters send all of their parameters.
 	resp, err := c.askVoters(ctx, &rpc.GrantedRequest{}, firstFetchTimeout)
 	if err != nil {
 		return nil, err

@@ -24,9 +24,9 @@ const EnsureCommand = "__package"
 // Desired is the state that some packages should have.
 type Desired struct {
 	Packages      []patchspec.Named
-	State         string
-	AllowRemovals bool // allow removing packages that depend on these or conflict with them
-	Check         bool // only report the changes
+	State         string // such as patchspec.Absent or patchspec.Latest
+	AllowRemovals bool   // allow removing packages that depend on these or conflict with them
+	Check         bool   // only report the changes
 
 	Dir, Command string // for the patch lock
 
@@ -40,6 +40,7 @@ type Ensured struct {
 }
 
 func (d Desired) goal() pkgmanager.Goal {
+	// Undoing a patch puts its version on hold. The patch state lists these versions.
 	undone := func() (map[string]string, error) {
 		saved, err := Load(d.Dir)
 		if err != nil {
@@ -102,6 +103,8 @@ func ensure(ctx context.Context, t *pkgtool.Tools, agent agentLink, d Desired) (
 	if ctx.Err() != nil {
 		return changes, nil
 	}
+
+	// A package that was installed as a dependency must now survive an autoremove.
 	marks, err := e.MarkManual(ctx)
 	return append(changes, marks...), err
 }
@@ -112,7 +115,9 @@ func (w *worker) converge(ctx context.Context, e *pkgmanager.Ensurer) (changes [
 	if err != nil {
 		return nil, err
 	}
-	unmet, _ := e.Unmet(packages)
+
+	// The package database cannot tell whether a version is the latest, so that always needs a refresh.
+	unmet, _ := e.Unmet(packages) // the second result only describes them
 	if len(unmet) == 0 && e.State != patchspec.Latest {
 		return nil, nil
 	}
@@ -125,15 +130,17 @@ func (w *worker) converge(ctx context.Context, e *pkgmanager.Ensurer) (changes [
 		return e.Change(ctx, patchspec.Remove, unmet)
 	}
 
+	// With a snapshot, usePeers replaces w.m with a *viaPeers, which reads that snapshot instead of
+	// the host's repositories.
 	cleanup, err := w.usePeers()
 	if err != nil {
 		return nil, err
 	}
 	defer cleanup()
 
-	via, _ := w.m.(*viaPeers)
 	refreshErr := w.refresh(ctx)
-	if via != nil {
+	if via, usesSnapshot := w.m.(*viaPeers); usesSnapshot {
+		// A snapshot that lacks some repositories is treated like any other failing source, below.
 		_, partlyUsable := errors.AsType[*pkgmanager.LeftOutError](refreshErr)
 		if refreshErr != nil && !partlyUsable {
 			return nil, fmt.Errorf("cannot read the snapshot: %w", refreshErr)
@@ -141,10 +148,11 @@ func (w *worker) converge(ctx context.Context, e *pkgmanager.Ensurer) (changes [
 		e.UseSnapshot(via.sharer.ViewTools(), via.Manager, via)
 		fmt.Fprintln(w.tools.Log, "source:", w.o.Snapshot.Describe(now()))
 	}
+
 	if refreshErr != nil {
 		refreshErr = fmt.Errorf("cannot refresh the package sources: %w", refreshErr)
 		if e.State == patchspec.Latest {
-			return nil, refreshErr
+			return nil, refreshErr // the failing source may have a newer version
 		}
 		// One failing source need not prevent an installation from another.
 		fmt.Fprintln(w.tools.Log, "warning:", refreshErr)
@@ -152,7 +160,7 @@ func (w *worker) converge(ctx context.Context, e *pkgmanager.Ensurer) (changes [
 
 	changes, err = e.Change(ctx, patchspec.Add, unmet)
 	if err != nil {
-		if refreshErr != nil {
+		if refreshErr != nil { // it may be why a package was not found
 			err = fmt.Errorf("%w; %w", err, refreshErr)
 		}
 		return changes, err

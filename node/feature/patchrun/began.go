@@ -15,20 +15,27 @@ const maxContinued = 24 * time.Hour
 
 // StartStamp returns the stamp at which the run of an operator's command began for one of its hosts.
 //
-// Snapshot labels are resolved at that time, and a role can be limited to a label. So a role holder
-// shares the start of an earlier command only for work that it announced. Otherwise they could name
-// their own run to get a snapshot that has since lost its label.
+// A patch run can consist of several commands, such as one for the canaries and one for the rest.
+// A snapshot label such as "prod" is resolved at the run's start, so all hosts get the same packages
+// even if the label moves in between.
+//
+// The client states which run a command continues. An operator whose role is limited to a label
+// could abuse that: by naming an earlier run, they would get a snapshot that has since lost the
+// label. Their command therefore shares the run's start only for a host that the first command
+// announced, and only once for each host. Otherwise its own creation time applies.
 func StartStamp(v state.View, c *fleet.Command, host fleet.NodeID) int64 {
 	first := FirstCommand(v, c)
 	if first.ID == c.ID || time.Duration(c.Created-first.Created) > maxContinued {
 		return c.Created
 	}
 
+	// A sender who cannot be determined counts as limited.
 	if sender, err := originalSender(v, c); err == nil && !sender.Limited() {
 		return first.Created
 	}
 
-	announced := slices.Contains(patchwire.OthersOf(first, engine.Parameter).Later, host)
+	laterHosts := patchwire.OthersOf(first, engine.Parameter).Later
+	announced := slices.Contains(laterHosts, host)
 	if !announced || reachedEarlier(v, first, c, host) {
 		return c.Created
 	}
@@ -37,7 +44,8 @@ func StartStamp(v state.View, c *fleet.Command, host fleet.NodeID) int64 {
 
 // reachedEarlier reports whether a command of the run that starts with first targeted host before c did.
 func reachedEarlier(v state.View, first, c *fleet.Command, host fleet.NodeID) bool {
-	for _, earlier := range v.Commands(0, c.ID) {
+	const noLimit = 0
+	for _, earlier := range v.Commands(noLimit, c.ID) {
 		if earlier.Created < first.Created {
 			break // the commands are sorted, newest first
 		}

@@ -33,33 +33,33 @@ var credential = lazyregexp.New(`(?i)(pass(word|wd|phrase)?|pwd|secret|token|key
 
 var privateKey = lazyregexp.New(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY.*?(-----END [A-Z ]*-----|$)`)
 
-// printDiff prints on stderr how an entry differs from next, which contains the step's own
-// content. It does so for checks and unattended runs.
+// printDiff prints on stderr how an entry differs from next, the whole new file. own is the part of
+// next that comes from the step, which may be a single line. Only checks and unattended runs print diffs.
 func (s *fileStep) printDiff(e *safefile.Entry, next []byte, own content) {
 	if s.step.Verifying || !s.diff {
 		return
 	}
+
+	// The host's own runs have no ticket, and commands that the voters start have a derived ID.
 	unattended := len(s.step.Ticket) == 0 || fleet.IsDerivedID(string(s.step.Command))
 	if !s.step.Check && !unattended {
 		return
 	}
 
 	var old []byte
-	var err error
 	if e.Kind() == unix.S_IFREG {
-		old, err = e.Content(maxDiffFile + 1)
+		var err error
+		if old, err = e.Content(maxDiffFile + 1); err != nil {
+			return // a diff is optional
+		}
 	}
 	tooLarge := max(len(old), len(next)) > maxDiffFile
 	binary := bytes.IndexByte(old, 0) >= 0 || bytes.IndexByte(next, 0) >= 0
-	if err != nil || tooLarge || binary {
+	if tooLarge || binary {
 		return
 	}
 
-	_, err = os.Stat(s.secretMarker(e.Path))
-	unmarked := errors.Is(err, fs.ErrNotExist)
-	worldReadable := !e.Hidden && e.Stat.Mode&0o004 != 0
-	public := unmarked && worldReadable && !bytes.Contains(old, []byte("PRIVATE KEY"))
-
+	public := s.isPublic(e, old)
 	lines := maskDiff(textdiff.Unified(string(old), string(next)), own, public)
 	if n := len(lines) - maxDiffLines; n > 0 {
 		lines = append(lines[:maxDiffLines], fmt.Sprintf(`\ %d more lines`, n))
@@ -69,8 +69,19 @@ func (s *fileStep) printDiff(e *safefile.Entry, next []byte, own content) {
 	}
 }
 
-// maskedLines maps each line of c to how a diff shows it, without secrets or private keys.
+// isPublic reports whether every user can read an entry, and it has no known secret.
+func (s *fileStep) isPublic(e *safefile.Entry, text []byte) bool {
+	_, err := os.Stat(s.secretMarker(e.Path)) // it exists if fleet has ever written a secret there
+	neverHadSecret := errors.Is(err, fs.ErrNotExist)
+	worldReadable := !e.Hidden && e.Stat.Mode&unix.S_IROTH != 0
+	return neverHadSecret && worldReadable && !bytes.Contains(text, []byte("PRIVATE KEY"))
+}
+
+// maskedLines maps each line of c to how a diff shows it, without secrets or private keys. For
+// example, "password = hunter2" maps to "password = (secret /db/password)".
 func (c content) maskedLines() map[string]string {
+	// c.masked has the same lines as c.bytes, with names in place of secrets. Keys are hidden line
+	// by line, so that the two still match by index.
 	text := privateKey.ReplaceAllStringFunc(c.masked, func(key string) string {
 		return anyLine.ReplaceAllString(key, "(hidden)")
 	})
@@ -79,7 +90,9 @@ func (c content) maskedLines() map[string]string {
 	shown := map[string]string{}
 	for i, line := range strings.Split(string(c.bytes), "\n") {
 		// If a line occurs twice, a masked form wins.
-		if key := strings.TrimSuffix(line, "\r"); shown[key] == "" || masked[i] != line {
+		key := strings.TrimSuffix(line, "\r")
+		hasSecret := masked[i] != line
+		if hasSecret || shown[key] == "" {
 			shown[key] = strings.TrimSuffix(masked[i], "\r")
 		}
 	}
@@ -91,13 +104,14 @@ func (c content) maskedLines() map[string]string {
 func maskDiff(diff []string, own content, public bool) (lines []string) {
 	ownLines := own.maskedLines()
 	for _, line := range diff {
-		sign, rest := line[:1], line[1:] // the sign is "+", "-", " ", or "@" in a hunk header
-		text, _, _ := strings.Cut(rest, "\n")
+		sign, rest := line[:1], line[1:]      // the sign is "+", "-", " ", or "@" in a hunk header
+		text, _, _ := strings.Cut(rest, "\n") // a note about a missing final newline can follow
 		text = strings.TrimSuffix(text, "\r")
 
 		shown, isOwn := ownLines[text]
-		harmless := !isOwn && public && !credential.MatchString(text)
-		if sign == "@" || shown == text || harmless {
+		nothingToMask := shown == text // the step's line has no secret, or the line is empty
+		harmlessOldLine := !isOwn && public && !credential.MatchString(text)
+		if sign == "@" || nothingToMask || harmlessOldLine {
 			lines = append(lines, line)
 			continue
 		}

@@ -1,6 +1,13 @@
 package files
 
-// Keeping the secrets in files out of a step's output.
+// A program that checks a configuration file often quotes the line or word that it rejects, as in
+// `unknown directive "hunter2"`. That can be a secret, so this file masks the program's output.
+//
+// The program can read any file of the host, so there are three sources of secrets:
+//
+//   - all steps of this document, since even a later step may have written its file in an earlier run;
+//   - the files that the output names, if fleet has ever written a secret to them;
+//   - the secrets that any document has written to this host's files (writtenSecrets).
 
 import (
 	"context"
@@ -18,13 +25,14 @@ import (
 // minWrittenSecret is the length below which a secret of another document would match by chance.
 const minWrittenSecret = 4
 
-// mask hides secrets in a program's output, which can also quote a part of one.
-// The program can read the files of any step, including those that a later step wrote in an earlier run,
-// and those of other documents.
+// minFoldedWord is the length below which a word would match part of a key by chance, if case is ignored.
+const minFoldedWord = 6
+
+// mask hides secrets in a program's output: first their whole lines, and then single words.
 func (tx *transaction) mask(ctx context.Context, output string) string {
 	all := slices.Concat(tx.documentSecrets(ctx), tx.otherSecretFiles(output))
 	secrets := strings.Join(all, "\n")
-	lines := strings.Split(secrets, "\n")
+	lines := strings.Split(secrets, "\n") // one secret can have several lines
 
 	// Of other documents' secrets, only whole lines and words are hidden. Hiding any part would
 	// let someone who controls the output guess them letter by letter.
@@ -33,7 +41,7 @@ func (tx *transaction) mask(ctx context.Context, output string) string {
 		if len(value) >= minWrittenSecret {
 			lines = append(lines, value)
 		}
-		for _, w := range word.FindAllString(pemLabel.ReplaceAllString(value, ""), -1) {
+		for _, w := range word.FindAllString(withoutPEMLabels(value), -1) {
 			writtenWords[strings.ToLower(w)] = true
 		}
 	}
@@ -55,6 +63,7 @@ func (tx *transaction) documentSecrets(ctx context.Context) []string {
 	for _, other := range step.Siblings.Steps {
 		values = append(values, step.Siblings.Secrets[other]...)
 
+		// OpenSecrets serves only to call collect for each placeholder in the step's inputs and files.
 		// If a secret cannot be opened, the step that uses it reports the error.
 		text := fmt.Sprint(other.Inputs, other.Sources)
 		_, _, _ = document.OpenSecrets([]string{text}, collect)
@@ -77,11 +86,11 @@ func maskLines(output string, lines []string) string {
 // maskWords hides each word of output that occurs anywhere in secrets, or whose lowercase form is
 // in writtenWords.
 func maskWords(output, secrets string, writtenWords map[string]bool) string {
-	// nginx, for one, prints some values in lowercase. Short words would match a key by chance.
-	folded := strings.ToLower(pemLabel.ReplaceAllString(secrets, ""))
+	// nginx, for one, prints some values in lowercase.
+	folded := strings.ToLower(withoutPEMLabels(secrets))
 	return word.ReplaceAllStringFunc(output, func(w string) string {
 		lower := strings.ToLower(w)
-		inOtherCase := len(w) >= 6 && strings.Contains(folded, lower)
+		inOtherCase := len(w) >= minFoldedWord && strings.Contains(folded, lower)
 		if strings.Contains(secrets, w) || inOtherCase || writtenWords[lower] {
 			return "***"
 		}
@@ -94,17 +103,26 @@ var (
 	pemLabel     = lazyregexp.New(`-----[A-Z ]+-----`)
 )
 
+// withoutPEMLabels removes labels such as -----BEGIN CERTIFICATE-----. Their words are not secret,
+// and are common in error messages.
+func withoutPEMLabels(secret string) string { return pemLabel.ReplaceAllString(secret, "") }
+
 // otherSecretFiles returns the content of each file that output names, if it has had a secret and
 // the transaction did not write it. Which part is the secret is unknown.
 func (tx *transaction) otherSecretFiles(output string) (contents []string) {
 	paths := absolutePath.FindAllString(output, -1)
 	slices.Sort(paths)
 	for _, path := range slices.Compact(paths) {
-		resolved, _ := filepath.EvalSymlinks(path) // "" has no marker
-		if _, err := os.Stat(tx.steps[0].secretMarker(resolved)); err == nil && !slices.Contains(tx.changed, path) {
-			content, _ := bounded.ReadFile(resolved, maxSavedFile) // fleet writes no larger file
-			contents = append(contents, string(content))
+		if slices.Contains(tx.changed, path) {
+			continue
 		}
+		resolved, _ := filepath.EvalSymlinks(path) // an error leaves "", which has no marker
+		if _, err := os.Stat(tx.steps[0].secretMarker(resolved)); err != nil {
+			continue // only a path that has had a secret has a marker
+		}
+
+		content, _ := bounded.ReadFile(resolved, maxSavedFile) // fleet writes no larger file
+		contents = append(contents, string(content))
 	}
 	return contents
 }

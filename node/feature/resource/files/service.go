@@ -1,6 +1,9 @@
 package files
 
-// The reload or restart that follows a change of a file.
+// A file step can name a service to reload or restart after a change. If that fails, the step's
+// transaction rolls back: it restores the files, and runs the undo commands that are built here.
+//
+// A "job" is a oneshot systemd unit that exits instead of staying active, such as a migration.
 
 import (
 	"cmp"
@@ -71,10 +74,13 @@ func (v fileService) markPending(s *fileStep, path string) error {
 		return nil
 	}
 	marker := v.marker(s, path)
-	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
+	dir := filepath.Dir(marker)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	return errors.Join(private.Replace(marker, nil, 0o600), private.SyncDir(filepath.Dir(filepath.Dir(marker))))
+	writeErr := private.Replace(marker, nil, 0o600)
+	syncErr := private.SyncDir(filepath.Dir(dir)) // dir may be new, and must survive a crash too
+	return errors.Join(writeErr, syncErr)
 }
 
 func (v fileService) isPending(s *fileStep, path string) (bool, error) {
@@ -88,11 +94,15 @@ func (v fileService) isPending(s *fileStep, path string) (bool, error) {
 	return err == nil, err
 }
 
-// isReloadDue reports whether the service needs a reload or restart. A stopped service stays stopped,
-// and reads the file when it starts. A failed one is started, since the previous content may
-// have caused the failure. A restart runs an existing oneshot unit that never stays active.
+// isReloadDue reports whether the service needs a reload or restart:
 //
-// It also sets the transaction's fields job and orphaned from the unit's state.
+//   - A running service does.
+//   - A failed one is started, since the previous content may have caused the failure.
+//   - A stopped one stays stopped, and reads the file when it starts.
+//   - A job is normally stopped, but "restart" runs it, unless the transaction has just created it.
+//
+// For the transaction's later steps, it also records whether the unit is a job (tx.job), and whether
+// it still runs although its unit file was removed (tx.orphaned).
 func (v fileService) isReloadDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
 	if runtime.GOOS != "linux" {
 		return v.isDaemonReloadDue(ctx, s)
@@ -100,7 +110,7 @@ func (v fileService) isReloadDue(ctx context.Context, s *fileStep) (due, running
 
 	u, err := services.ShowUnit(ctx, s.step, v.unit)
 	tx := s.tx
-	tx.job = services.IsJob(u)
+	tx.job = services.IsJob(u) // also after an error, so that no earlier value remains
 	if err != nil {
 		return false, false, v.wrap(s, err)
 	}
@@ -150,7 +160,8 @@ func (v fileService) apply(ctx context.Context, s *fileStep) (interrupted bool, 
 	checkReloaded := watchNginx(ctx, s, v.unit)
 	reloadErr := v.reloadUnit(ctx, s, before)
 
-	// Even after a failure, the caller must know whether the service was interrupted.
+	// Even after a failure, the caller must know whether the service was interrupted. systemd gives
+	// a unit a new InvocationID at each start.
 	after, showErr := services.ShowUnit(ctx, s.step, v.unit)
 	interrupted = !after.Running() || after["InvocationID"] != before["InvocationID"]
 
@@ -161,7 +172,7 @@ func (v fileService) apply(ctx context.Context, s *fileStep) (interrupted bool, 
 		err = reloadErr
 	case showErr != nil:
 		err = showErr
-	case !interrupted:
+	case !interrupted: // nginx can accept a reload, and yet keep its old configuration
 		err = checkReloaded()
 	case !services.IsJob(before): // a job is expected to exit
 		err = services.CheckStaysUp(ctx, s.step, after)
@@ -201,12 +212,15 @@ func (v fileService) addUndo(u *guard.Undo) {
 		u.Restart = v.unit
 		return
 	}
-	reset := []string{"sh", "-c", `systemctl reset-failed -- "$1" || true`, "sh", v.unit} // fails if the unit is not loaded
+
+	// reset-failed clears systemd's start limit. It fails if the unit is not loaded, which is harmless.
+	reset := []string{"sh", "-c", `systemctl reset-failed -- "$1" || true`, "sh", v.unit}
 	u.Commands = append(u.Commands, reset, []string{"systemctl", v.command(), "--", v.unit})
 }
 
 // stopCommand returns the service to the stopped state, even if the rollback removed its unit.
 func (v fileService) stopCommand() []string {
+	// The first two commands fail for a removed unit, so only the last one sets the exit code.
 	return []string{"sh", "-c", `systemctl stop -- "$1"; systemctl reset-failed -- "$1"; ! systemctl is-active -- "$1"`, "sh", v.unit}
 }
 
@@ -216,6 +230,8 @@ func (v fileService) undoAfterCrash() guard.Undo {
 	if runtime.GOOS != "linux" || v.unit == "" {
 		return guard.Undo{}
 	}
+
+	// $1 is the verb, and $2 the unit. An inactive unit is left alone.
 	const script = `[ "$(systemctl is-active -- "$2")" = inactive ] || { systemctl reset-failed -- "$2"; systemctl "$1" -- "$2"; }`
 	return guard.Undo{Commands: [][]string{daemonReload, {"sh", "-c", script, "sh", v.command(), v.unit}}}
 }

@@ -1,6 +1,10 @@
 package ports
 
 // The nftables backend keeps its rules in the table "inet fleet", and changes no other table.
+//
+// The kernel loses its rules at a reboot, so they are also stored as a script. Every change rewrites
+// that script and loads it. Each rule carries its own description in an nft comment, so the rules
+// can be read back from the script or the kernel without parsing nft's syntax.
 
 import (
 	"context"
@@ -26,11 +30,14 @@ var ownChain = nftName{"inet", "fleet", "input"}
 // nftScript replaces the table in one transaction. Each rule's comment is its String.
 func nftScript(rules []portRule) string {
 	var b strings.Builder
+
+	// Deleting a missing table is an error, so the script first declares it.
 	b.WriteString("table inet fleet\ndelete table inet fleet\n")
 	if len(rules) == 0 {
 		return b.String()
 	}
 
+	// Loopback traffic and open connections are never blocked.
 	b.WriteString("table inet fleet {\n\tchain input {\n\t\ttype filter hook input priority -10; policy accept;\n" +
 		"\t\tiif lo accept\n\t\tct state established,related accept\n")
 	for _, r := range rules {
@@ -56,6 +63,7 @@ func parseNftScript(script string) (rules []portRule) {
 	return rules
 }
 
+// ensureNftables applies r to both the stored script and the kernel's table.
 func (a *Action) ensureNftables(ctx context.Context, s *converge.Step, r portRule) error {
 	if s.Host.LookPath("nft") == "" {
 		return errInactive
@@ -77,33 +85,40 @@ func (a *Action) ensureNftables(ctx context.Context, s *converge.Step, r portRul
 	}
 	var loaded []portRule
 	for _, rule := range kernel.rules[ownChain] {
-		if o, ok := portRuleOf(rule.Comment); ok {
-			loaded = append(loaded, o)
+		if parsed, ok := portRuleOf(rule.Comment); ok {
+			loaded = append(loaded, parsed)
 		}
 	}
 
+	// First take r's ports out of the rules that contradict it. That is enough to open a port to all
+	// sources, because the chain accepts by default.
 	stored := parseNftScript(string(script))
 	wanted := r.subtractFromOpposing(stored)
-	if !r.open || r.source.IsValid() { // the chain's policy accepts the rest
+	opensToAll := r.open && !r.source.IsValid()
+	if !opensToAll {
 		wanted = sortRules(append(wanted, r))
 	}
 
+	// The loaded rules are known only by their comments. So even if they match, check their effect,
+	// by tracing a packet for each local address through fleet's chain.
 	targets, err := localTargets(r, ownAddress(s).Addr())
 	if err != nil {
 		return err
 	}
 	sameRules := slices.Equal(wanted, stored) && slices.Equal(wanted, loaded)
-	// The loaded rules are known only by their comments, so their effect is checked too.
 	if sameRules && kernel.withBaseChain(ownChain).check(r, targets) == nil {
 		return nil
 	}
 
-	u := guard.Undo{
-		Files:    []guard.SavedFile{{Path: path, Absent: absent, Content: script, UID: os.Getuid(), GID: os.Getgid(), Mode: 0o600}},
+	// The change is undone if it cuts the host off from the fleet.
+	oldScript := guard.SavedFile{Path: path, Absent: absent, Content: script, UID: os.Getuid(), GID: os.Getgid(), Mode: 0o600}
+	undo := guard.Undo{
+		Files:    []guard.SavedFile{oldScript},
 		Commands: [][]string{{"nft", nftScript(loaded)}},
 	}
-	write := func() error { return private.Replace(path, []byte(portsHeader+nftScript(wanted)), 0o600) }
-	return a.changePort(ctx, s, r, "nftables", u, write, [][]string{{"nft", "-f", path}})
+	writeScript := func() error { return private.Replace(path, []byte(portsHeader+nftScript(wanted)), 0o600) }
+	loadScript := [][]string{{"nft", "-f", path}}
+	return a.changePort(ctx, s, r, "nftables", undo, writeScript, loadScript)
 }
 
 // RestoreTable loads fleet's nftables table again, because the kernel loses it at a reboot.
