@@ -1,5 +1,8 @@
 package gateway
 
+// Unlike SSM, the AWS services STS and EC2 use the "query protocol": a request is a form such as
+// Action=GetCallerIdentity&Version=2011-06-15, and the response is XML.
+
 import (
 	"encoding/xml"
 	"net/http"
@@ -48,26 +51,44 @@ type callerIdentity struct {
 
 // serveSTS answers the requests of STS and EC2, and rejects the others that do not use the JSON protocol.
 func (s *Server) serveSTS(w http.ResponseWriter, r *http.Request) {
+	// The signature names the service. Anything but EC2 is treated as STS, so that authenticate
+	// rejects a malformed signature or another service.
 	service, region := "sts", ""
-	if signature, err := sigv4.Parse(r, time.Now()); err == nil && signature.Service == "ec2" { // authenticate reports an error
+	if signature, err := sigv4.Parse(r, time.Now()); err == nil && signature.Service == "ec2" {
 		service, region = signature.Service, signature.Region
 	}
 
 	response, err := s.serveQuery(w, r, service, region)
-	status := http.StatusOK
 	if err != nil {
-		code, message := awserr.Describe(err)
-		if r.Header.Get("Content-Type") == "application/json" {
-			awsjson.WriteError(w, code, message)
-			return
-		}
-		status = awsjson.Status(code)
-		if own, differs := queryErrors[service][code]; differs {
-			status, code = own.status, own.code
-		}
-		response = awserr.XMLResponse{Code: code, Message: message, EC2Code: code, EC2Message: message, S3Code: code, S3Message: message}
+		writeQueryError(w, r, service, err)
+		return
+	}
+	writeXML(w, http.StatusOK, response)
+}
+
+// writeQueryError reports err in a form that the client can parse, even if it is the client of a
+// service that the gateway lacks.
+func writeQueryError(w http.ResponseWriter, r *http.Request, service string, err error) {
+	code, message := awserr.Describe(err)
+	if r.Header.Get("Content-Type") == "application/json" {
+		awsjson.WriteError(w, code, message)
+		return
 	}
 
+	status := awsjson.Status(code)
+	if own, differs := queryErrors[service][code]; differs {
+		status, code = own.status, own.code
+	}
+
+	// Clients of STS, EC2 and S3 each look for the error in different XML elements.
+	writeXML(w, status, awserr.XMLResponse{
+		Code: code, Message: message,
+		EC2Code: code, EC2Message: message,
+		S3Code: code, S3Message: message,
+	})
+}
+
+func writeXML(w http.ResponseWriter, status int, response any) {
 	w.Header().Set("Content-Type", "text/xml")
 	w.WriteHeader(status)
 	_ = xml.NewEncoder(w).Encode(response) // it fails only if the client has left
@@ -105,5 +126,7 @@ func (s *Server) serveQuery(w http.ResponseWriter, r *http.Request, service, reg
 		Account:   ssm.Account,
 		RequestID: w.Header().Get(requestIDHeader),
 	}
+
+	// The response comes from the gateway's memory, so confirm that the credential is still valid.
 	return response, key.Check(r.Context())
 }

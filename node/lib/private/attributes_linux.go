@@ -20,26 +20,36 @@ func CopyAttributes(from, to *os.File) error {
 	} else if err != nil {
 		return fmt.Errorf("list extended attributes: %w", err)
 	}
+	names := string(buffer[:n]) // a copy, so the buffer can be reused for the values
 
 	_ = unix.Fremovexattr(int(to.Fd()), aclAttribute) // drop any ACL inherited from the directory
-	for name := range strings.SplitSeq(string(buffer[:n]), "\x00") {
+	for name := range strings.SplitSeq(names, "\x00") {
 		switch name {
-		case "", "security.capability", "security.ima", "security.evm":
+		case "": // the list ends with a separator
+			continue
+		case "security.capability", "security.ima", "security.evm": // privileges and checksums of the old content
 			continue
 		}
 
-		n, err := unix.Fgetxattr(int(from.Fd()), name, buffer)
-		if err == nil {
-			if name == aclAttribute {
-				closeACL(buffer[:n])
-			}
-			err = unix.Fsetxattr(int(to.Fd()), name, buffer[:n], 0)
-		}
+		err := copyAttribute(from, to, name, buffer)
 		if err != nil && !errors.Is(err, unix.ENOTSUP) { // a mount option can make the SELinux label read-only
 			return fmt.Errorf("copy the extended attribute %q: %w", name, err)
 		}
 	}
 	return nil
+}
+
+func copyAttribute(from, to *os.File, name string, buffer []byte) error {
+	n, err := unix.Fgetxattr(int(from.Fd()), name, buffer)
+	if err != nil {
+		return err
+	}
+
+	value := buffer[:n]
+	if name == aclAttribute {
+		closeACL(value)
+	}
+	return unix.Fsetxattr(int(to.Fd()), name, value, 0)
 }
 
 const aclAttribute = "system.posix_acl_access"
@@ -53,10 +63,12 @@ func closeACL(acl []byte) {
 		entrySize = 8 // a 16-bit tag, 16-bit permissions and a 32-bit ID, in little-endian order
 		tagMask   = 0x10
 		tagOther  = 0x20
+
+		permissionsAt = 2 // within an entry; tags and permissions both fit in their first byte
 	)
 	for i := header; i+entrySize <= len(acl); i += entrySize {
-		if acl[i] == tagMask || acl[i] == tagOther {
-			acl[i+2] = 0
+		if tag := acl[i]; tag == tagMask || tag == tagOther {
+			acl[i+permissionsAt] = 0
 		}
 	}
 }
