@@ -1,5 +1,8 @@
 // Package definitions reads and changes versioned definitions: documents, parameters,
 // grants, rules and baselines.
+//
+// A reference is NAME or NAME:SELECTOR, where the selector is a version number or a label, as in
+// deploy:3 or deploy:stable. Deleting a definition leaves a tombstone: a version with Removed set.
 package definitions
 
 import (
@@ -81,6 +84,9 @@ func FindVerbatim(ctx context.Context, api *client.Client, typ string, asked str
 	return lookUp(ctx, api, typ, asked, typ == definition.Parameter)
 }
 
+// exactSpelling is the argument eitherSpelling of lookUp for a name that must match as it is.
+const exactSpelling = false
+
 // lookUp finds one version. If the name does not exist, the error suggests
 // a similar one. With eitherSpelling, a parameter also matches with or without its leading slash.
 func lookUp(ctx context.Context, api *client.Client, typ string, asked string, eitherSpelling bool) (*fleet.DefinitionView, error) {
@@ -106,14 +112,14 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 	}
 	if other := definition.OtherSpelling(name); eitherSpelling && slices.Contains(names, other) {
 		versionSuffix := asked[len(name):]
-		return lookUp(ctx, api, typ, other+versionSuffix, false)
+		return lookUp(ctx, api, typ, other+versionSuffix, exactSpelling)
 	}
 
-	list := fmt.Sprintf("list them with: %s ls", Command(typ))
-	if s := nodeset.Nearest(names, name); s != "" {
-		list = fmt.Sprintf("did you mean %s? %s", s, list)
+	hint := fmt.Sprintf("list them with: %s ls", Command(typ))
+	if similar := nodeset.Nearest(names, name); similar != "" {
+		hint = fmt.Sprintf("did you mean %s? %s", similar, hint)
 	}
-	missing := fleet.Errorf(fleet.NotFound, "%s %q not found", noun, name).WithHint("%s", list)
+	missing := fleet.Errorf(fleet.NotFound, "%s %q not found", noun, name).WithHint("%s", hint)
 	if len(found.Definitions) == 1 { // a tombstone
 		missing.Err = errRemoved
 	}
@@ -172,7 +178,7 @@ func Versions(ctx context.Context, api *client.Client, typ, name string) ([]flee
 	}
 	if len(all.Definitions) == 0 {
 		// lookUp is called only for its error, which suggests a similar name.
-		_, err := lookUp(ctx, api, typ, name, false)
+		_, err := lookUp(ctx, api, typ, name, exactSpelling)
 		return nil, err
 	}
 	return all.Definitions, nil
@@ -189,31 +195,45 @@ func Pair(ctx context.Context, api *client.Client, typ, name string, selectors [
 		return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has only one version", Noun(typ), name)
 	}
 
-	pair := []int{max(0, len(all)-2), len(all) - 1}
-	for i, text := range selectors[:min(2, len(selectors))] {
-		pair[i] = slices.IndexFunc(all, func(v fleet.DefinitionView) bool {
-			return fmt.Sprint(v.Version) == text || slices.Contains(v.Labels, text)
-		})
-		if pair[i] < 0 {
-			return nil, nil, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, text).Because(fleet.NoSuchVersion).
-				WithHint("list them with: fleet %s versions %s", Noun(typ), name)
+	toIndex := len(all) - 1
+	fromIndex := max(0, toIndex-1)
+	if len(selectors) > 0 {
+		if fromIndex, err = indexOfVersion(all, typ, name, selectors[0]); err != nil {
+			return nil, nil, err
 		}
 	}
-	return &all[pair[0]], &all[pair[1]], nil
+	if len(selectors) > 1 {
+		if toIndex, err = indexOfVersion(all, typ, name, selectors[1]); err != nil {
+			return nil, nil, err
+		}
+	}
+	return &all[fromIndex], &all[toIndex], nil
+}
+
+// indexOfVersion finds the version with a number or label. typ and name appear in the error.
+func indexOfVersion(versions []fleet.DefinitionView, typ, name, selector string) (int, error) {
+	for i, v := range versions {
+		if fmt.Sprint(v.Version) == selector || slices.Contains(v.Labels, selector) {
+			return i, nil
+		}
+	}
+	return 0, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, selector).Because(fleet.NoSuchVersion).
+		WithHint("list them with: fleet %s versions %s", Noun(typ), name)
 }
 
 // DiffTexts returns the texts by which versions are compared: the attributes, one per line,
 // and the content. For a secret, a digest replaces the content.
-func DiffTexts(v *fleet.DefinitionView) (texts [2]string) {
+func DiffTexts(v *fleet.DefinitionView) [2]string {
+	var attributes strings.Builder
 	for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
-		texts[0] += k + ": " + v.Attributes[k] + "\n"
+		attributes.WriteString(k + ": " + v.Attributes[k] + "\n")
 	}
 
-	texts[1] = string(v.Bytes())
+	content := string(v.Bytes())
 	if IsSecret(v.Attributes) {
-		texts[1] = fmt.Sprintf("sealed %.12s\n", v.SHA256)
+		content = fmt.Sprintf("sealed %.12s\n", v.SHA256)
 	}
-	return texts
+	return [2]string{attributes.String(), content}
 }
 
 // Label moves labels to the version NAME[:VERSION], by default the newest, or removes them.
@@ -272,7 +292,7 @@ func Remove(ctx context.Context, api *client.Client, typ string, names []string)
 				WithHint("delete all versions with: fleet %s rm %s", Noun(typ), strings.Split(name, ":")[0])
 		}
 
-		v, err := lookUp(ctx, api, typ, name+":"+fleet.SelectNewest, false)
+		v, err := lookUp(ctx, api, typ, name+":"+fleet.SelectNewest, exactSpelling)
 		if errors.Is(err, errRemoved) {
 			gone = append(gone, err)
 			continue

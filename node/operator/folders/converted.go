@@ -23,12 +23,16 @@ import (
 	"fleet/node/spec/window"
 )
 
+// isConverted reports whether a type's stored form differs from its files.
 func isConverted(typ string) bool { return forms[typ].export != nil }
-func isOwned(typ string) bool     { return definition.Of(typ).Owned }
+
+// isOwned reports whether definitions of a type run with the permissions of an owner.
+func isOwned(typ string) bool { return definition.Of(typ).Owned }
 
 // isUnsupportedType reports whether listing a type failed because the voters are too old for it.
 func isUnsupportedType(typ string, err error) bool {
-	return definition.Of(typ).Level > 0 && fleet.KindOf(err) == fleet.NotFound
+	needsFeatureLevel := definition.Of(typ).Level > 0
+	return needsFeatureLevel && fleet.KindOf(err) == fleet.NotFound
 }
 
 // check returns the reason why an item cannot be applied, if it is known without the fleet.
@@ -38,11 +42,11 @@ func check(item *folder.Item) error {
 		return err
 	}
 
-	check := forms[item.Type].check
-	if check == nil {
+	checkFile := forms[item.Type].check
+	if checkFile == nil {
 		return definitions.Check(item.Type, item.Name, item.Content, item.Attributes)
 	}
-	if err := check(item); err != nil {
+	if err := checkFile(item); err != nil {
 		return fleet.Errorf(fleet.Invalid, "%v", err)
 	}
 	return nil
@@ -58,10 +62,14 @@ func loadDefinePermission(ctx context.Context, api *client.Client, typ string) (
 	operation := "Define" + typ
 	if isOwned(typ) && api.Limited() { // a role can limit the permission to some names
 		caller, err := targets.AccessOf(ctx, api)
+		if err != nil {
+			return nil, err
+		}
 		return func(name string) bool {
 			return caller.Check(policy.Request{Operation: operation, Name: name}, nil) == nil
-		}, err
+		}, nil
 	}
+
 	may, err := access.May(ctx, api, operation, "")
 	return func(string) bool { return may }, err
 }
@@ -77,19 +85,19 @@ func permissionFor(typ string) string {
 // Texts returns the contents before and after an update, in a form for comparing lines.
 func (f *Change) Texts() (before, after string) {
 	old, updated := f.Have.Bytes(), f.Item.Content
-	text := forms[f.Type].text
+	format := forms[f.Type].text
 	switch {
 	case f.Type == fleet.RoleType:
-		text = func(content []byte) ([]byte, error) { return roleFile(f.Name, content) }
+		format = func(content []byte) ([]byte, error) { return roleFile(f.Name, content) }
 	case f.Type == folder.Document:
 		return document.Readable(string(old)), document.Readable(string(updated))
-	case text == nil:
+	case format == nil:
 		return string(old), string(updated)
 	}
 
 	// Both sides must have the same format, so convert both or neither.
-	oldText, oldErr := text(old)
-	updatedText, updatedErr := text(updated)
+	oldText, oldErr := format(old)
+	updatedText, updatedErr := format(updated)
 	if oldErr != nil || updatedErr != nil {
 		return string(old), string(updated)
 	}
@@ -97,16 +105,22 @@ func (f *Change) Texts() (before, after string) {
 }
 
 // AttributeLines returns the attributes that an update removes and adds, as lines of a diff.
-func (f *Change) AttributeLines() (lines []string) {
-	add := func(sign string, attributes map[string]string) {
-		for _, k := range slices.Sorted(maps.Keys(attributes)) {
-			if f.Item.Attributes[k] != f.Have.Attributes[k] && k != window.SinceAttribute { // Since is derived from the schedule
-				lines = append(lines, sign+k+": "+attributes[k])
-			}
+func (f *Change) AttributeLines() []string {
+	removed := differingAttributes("-", f.Have.Attributes, f.Item.Attributes)
+	added := differingAttributes("+", f.Item.Attributes, f.Have.Attributes)
+	return append(removed, added...)
+}
+
+// differingAttributes returns a line such as "+KEY: VALUE" for each attribute that differs in other.
+func differingAttributes(sign string, attributes, other map[string]string) (lines []string) {
+	for _, key := range slices.Sorted(maps.Keys(attributes)) {
+		if key == window.SinceAttribute {
+			continue // it is derived from the schedule
+		}
+		if attributes[key] != other[key] {
+			lines = append(lines, sign+key+": "+attributes[key])
 		}
 	}
-	add("-", f.Have.Attributes)
-	add("+", f.Item.Attributes)
 	return lines
 }
 

@@ -1,5 +1,9 @@
 // Package folders compares a folder of definitions with the fleet, applies it, and
 // fills it by export or import.
+//
+// A definition is a versioned object in the fleet, such as a document, role or window. An item is
+// its counterpart in a folder. Pruning removes the definitions that have no item, but only of the
+// types that the folder "manages", which means that it has at least one item of that type.
 package folders
 
 import (
@@ -126,72 +130,92 @@ func (r *Plan) PausedInFile(association string) bool {
 // Change.Have includes the content of a parameter too. The plan leaves unreadable definitions
 // as they are, so the caller must report Plan.Skipped.
 func Compare(ctx context.Context, api *client.Client, dir string, items []*folder.Item, prune Scope, contents bool) (*Plan, error) {
-	byType := map[string][]*folder.Item{}
+	local := &folderItems{all: items, byType: map[string][]*folder.Item{}}
 	for _, item := range items {
-		byType[item.Type] = append(byType[item.Type], item)
+		local.byType[item.Type] = append(local.byType[item.Type], item)
 	}
 
+	// The types are in dependency order, so whatever an item refers to is planned before it.
 	r := &Plan{Changes: []Change{}, spared: map[string][]string{}, pauses: map[string]bool{}, counts: map[string]int{}}
 	for _, t := range definition.InFolders() {
-		managed := len(byType[t.Name]) > 0
-		if !managed && !prune.on {
-			continue
-		}
-
-		// Newer fields show in the content, except for parameters.
-		needsContents := contents || t.Name != definition.Parameter
-		have, err := loadStored(ctx, api, t.Name, needsContents && managed)
-		switch {
-		case isUnsupportedType(t.Name, err) && !managed:
-			continue
-		case isUnsupportedType(t.Name, err):
-			return nil, fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).
-				WithHint("upgrade them: fleet upgrade --help")
-		case err != nil:
+		if err := r.planType(ctx, api, t, local, prune, contents); err != nil {
 			return nil, err
-		}
-
-		if managed {
-			items = r.skipUnreadable(t, have, items, prune)
-			byType[t.Name] = itemsOfType(items, t.Name)
-		}
-
-		// Replace the files with their stored form. definition.Types is in dependency order, so the
-		// definitions that they refer to are already planned.
-		switch {
-		case t.Name == fleet.RoleType:
-			byType[t.Name], err = r.pinRoles(ctx, api, byType[t.Name], byType[folder.Document], have)
-		case isConverted(t.Name):
-			byType[t.Name], err = r.planConversions(ctx, api, t.Name, items, have)
-		}
-		if err != nil {
-			return nil, err
-		}
-
-		r.counts[t.Name] = len(have.inUse)
-		if err := r.planItems(byType[t.Name], have); err != nil {
-			return nil, err
-		}
-		r.planRemovals(t, have, prune, managed)
-
-		// Work that someone adds meanwhile would escape pruning, and run with this folder's values.
-		prunesAllWork := managed && isOwned(t.Name) && prune.on && len(prune.paths) == 0
-		if prunesAllWork && !api.Limited() {
-			r.basis.Totals = append(r.basis.Totals, fleet.DefinitionTotal{Type: t.Name, Count: len(have.inUse)})
 		}
 	}
 
-	if err := r.checkBaselines(dir, byType[folder.Baseline]); err != nil {
+	if err := r.checkBaselines(dir, local.byType[folder.Baseline]); err != nil {
 		return nil, err
 	}
-	if err := r.planLabels(ctx, api, dir, items, prune); err != nil {
+	if err := r.planLabels(ctx, api, dir, local.all, prune); err != nil {
 		return nil, err
 	}
 
 	r.keepInputsOfSkippedWork()
 	slices.SortStableFunc(r.Changes, compareChanges)
-	r.lint(ctx, api, dir, items, byType)
-	return r, r.checkPrunedChildren(byType[fleet.RunbookType])
+	r.lint(ctx, api, dir, local.all, local.byType)
+	return r, r.checkPrunedChildren(local.byType[fleet.RunbookType])
+}
+
+// folderItems holds the items that Compare works on.
+type folderItems struct {
+	all    []*folder.Item            // as they are in their files
+	byType map[string][]*folder.Item // as they would be stored, once their type is planned
+}
+
+// planType plans the changes for one type. It also updates local: it drops the items whose stored
+// version this release cannot read, and converts the others in local.byType.
+func (r *Plan) planType(ctx context.Context, api *client.Client, t definition.Type, local *folderItems, prune Scope, contents bool) error {
+	managed := len(local.byType[t.Name]) > 0
+	if !managed && !prune.on {
+		return nil
+	}
+
+	// The content shows whether a definition has fields of a newer release, which make it
+	// unreadable. A parameter's content is only a value, so it is fetched only on request.
+	needsContents := contents || t.Name != definition.Parameter
+	have, err := loadStored(ctx, api, t.Name, needsContents && managed)
+	switch {
+	case isUnsupportedType(t.Name, err) && !managed:
+		return nil
+	case isUnsupportedType(t.Name, err):
+		return fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).
+			WithHint("upgrade them: fleet upgrade --help")
+	case err != nil:
+		return err
+	}
+
+	var items []*folder.Item
+	if managed {
+		local.all = r.skipUnreadable(t, have, local.all, prune)
+		items = itemsOfType(local.all, t.Name)
+	}
+
+	// Some types are not stored as the text of their files, so convert those before comparing.
+	switch {
+	case t.Name == fleet.RoleType:
+		items, err = r.pinRoles(ctx, api, items, local.byType[folder.Document], have)
+	case isConverted(t.Name):
+		items, err = r.planConversions(ctx, api, t.Name, local.all, have)
+	}
+	if err != nil {
+		return err
+	}
+	local.byType[t.Name] = items
+
+	r.counts[t.Name] = len(have.inUse)
+	if err := r.planItems(items, have); err != nil {
+		return err
+	}
+	r.planRemovals(t, have, prune, managed)
+
+	// A window or other owned work that someone adds before the commit would escape pruning, and run
+	// with this folder's values. The voters detect that from the count, which only a caller who may
+	// read everything can supply.
+	prunesAllWork := managed && isOwned(t.Name) && prune.on && len(prune.paths) == 0
+	if prunesAllWork && !api.Limited() {
+		r.basis.Totals = append(r.basis.Totals, fleet.DefinitionTotal{Type: t.Name, Count: len(have.inUse)})
+	}
+	return nil
 }
 
 func itemsOfType(items []*folder.Item, typ string) []*folder.Item {
@@ -247,7 +271,8 @@ func (r *Plan) planRemovals(t definition.Type, have *stored, prune Scope, manage
 	}
 }
 
-// keepOwner returns an item with the stored version's owner, unless it names its own.
+// keepOwner returns a grant with the stored version's owner, unless it names its own. It returns
+// items of other types unchanged.
 func keepOwner(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
 	owner := have.Attributes[fleet.OwnerAttribute]
 	if item.Type != fleet.GrantType || owner == "" || len(item.Attributes) > 0 {
@@ -280,16 +305,23 @@ func compareChanges(a, b Change) int {
 	if bothRunbooks && a.Change != Remove && b.Change != Remove {
 		return 0 // child runbooks already come first
 	}
-	rank := func(f Change) int {
-		switch {
-		case f.Change != Remove:
-			return definition.Of(f.Type).Stage
-		case isOwned(f.Type) && f.Type != fleet.RunbookType:
-			return math.MaxInt - 1
-		}
-		return math.MaxInt
+	return cmp.Or(cmp.Compare(stageOf(a), stageOf(b)), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name))
+}
+
+// The stages of removals follow those of all definition types.
+const (
+	stageRemoveWork   = math.MaxInt - 1 // such as windows and associations
+	stageRemoveInputs = math.MaxInt     // what those can refer to, including runbooks
+)
+
+func stageOf(c Change) int {
+	switch {
+	case c.Change != Remove:
+		return definition.Of(c.Type).Stage
+	case isOwned(c.Type) && c.Type != fleet.RunbookType:
+		return stageRemoveWork
 	}
-	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name))
+	return stageRemoveInputs
 }
 
 // Apply makes the changes in several requests, and records the new versions in them. A failure
@@ -366,6 +398,8 @@ func (r *Plan) Rehearsal(api *client.Client) func(context.Context) error {
 // not pruned because the folder has none of their type, as happens when the last such file is
 // deleted.
 func (r *Plan) Warnings() []fleet.Warning {
+	const maxNamesInRemedy = 10
+
 	warnings := append(definitions.Warnings(r.Pinned), r.warnings...)
 	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {
 		names := r.spared[typ]
@@ -381,7 +415,7 @@ func (r *Plan) Warnings() []fleet.Warning {
 			remedy = "to remove one: fleet snapshot label SNAPSHOT LABEL --remove"
 		case typ == fleet.SnapshotDefaultType:
 			remedy = "to remove it: fleet snapshot default none"
-		case len(names) > 10:
+		case len(names) > maxNamesInRemedy:
 			remedy = fmt.Sprintf("list them with \"%[1]s ls\" and remove them with \"%[1]s rm NAME...\"", definitions.Command(typ))
 		}
 		warnings = append(warnings, fleet.Warning{
@@ -422,8 +456,9 @@ func (p Scope) covers(name string) bool {
 
 // stored holds the fleet's definitions of one type, by name.
 type stored struct {
-	newest, inUse map[string]fleet.DefinitionView
-	unreadable    map[string]definition.Unreadable // these are not in newest
+	newest     map[string]fleet.DefinitionView
+	inUse      map[string]fleet.DefinitionView  // the newest version, unless the label "default" pins another
+	unreadable map[string]definition.Unreadable // these are not in newest
 }
 
 func loadStored(ctx context.Context, api *client.Client, typ string, contents bool) (*stored, error) {
@@ -437,9 +472,12 @@ func loadStored(ctx context.Context, api *client.Client, typ string, contents bo
 	}
 
 	s.newest, err = definitions.Newest(ctx, api, typ, contents, definitions.Names(all.Definitions)...)
+	if err != nil {
+		return nil, err
+	}
 	maps.DeleteFunc(s.newest, func(_ string, v fleet.DefinitionView) bool { return v.Removed })
 	s.setAsideUnreadable(typ)
-	return s, err
+	return s, nil
 }
 
 // keepFromPruning hides the definitions that the caller may not change from planRemovals. Those in

@@ -1,7 +1,8 @@
 package folders
 
-// A role's item holds the text of its file. This file converts between that and the
-// stored form, which is pinned JSON.
+// A role's file names the documents that the role may run. The stored role is JSON, and "pins" them:
+// it also has their digests, so that editing a document does not change what the role allows.
+// This file converts between the two forms.
 
 import (
 	"context"
@@ -48,7 +49,7 @@ func roleFile(name string, content []byte) ([]byte, error) {
 
 // pinRoles returns the folder's roles as they would be stored after the planned document
 // changes. For a caller who may not change roles, it skips those that cannot be compared, and
-// keeps the others from being pruned.
+// keeps all stored roles from being pruned.
 func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, documents []*folder.Item, have *stored) (pinned []*folder.Item, _ error) {
 	if len(items)+len(have.newest)+len(have.unreadable) == 0 {
 		return nil, nil
@@ -65,18 +66,22 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		r.RoleFiles[item.Name] = item.File
 		old, visible := have.newest[item.Name]
 		role, warnings, err := pinRole(pinner, item)
+
+		// A caller with limited roles cannot tell a missing role from one that they may not read.
 		hidden := !visible && api.Limited()
 		denied := fleet.KindOf(err) == fleet.Denied
 		switch {
 		case !mayDefine && (hidden || denied):
 			skipped = append(skipped, item.Name)
 			continue
-		case fleet.NewerObject.In(err):
+		case fleet.NewerObject.In(err): // the role names a document that this release cannot read
 			r.skipDependent(item, have, err)
 			continue
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", item.File, err)
-		case !definitions.Matches(&old, role.Content, nil):
+		}
+
+		if !definitions.Matches(&old, role.Content, nil) {
 			before, after := roleOf(old.Bytes()), roleOf(role.Content)
 			r.warnings = slices.Concat(
 				r.warnings,
@@ -106,7 +111,8 @@ func outsideEditWarnings(old *fleet.DefinitionView, role *folder.Item, documents
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		added := slices.ContainsFunc(after[name], func(digest string) bool { return !slices.Contains(before[name], digest) })
 		inFolder := slices.ContainsFunc(documents, func(d *folder.Item) bool { return d.Name == name })
-		if added && before[name] != nil && !inFolder {
+		wasAllowed := before[name] != nil // a new name shows in the role's file, and is reviewed there
+		if added && wasAllowed && !inFolder {
 			warnings = append(warnings, fleet.Warning{
 				Message: fmt.Sprintf("role %s: this change allows another version of %s, which is not in the folder", role.Name, name),
 				Remedy:  "review it with: fleet document diff " + name,
@@ -116,7 +122,7 @@ func outsideEditWarnings(old *fleet.DefinitionView, role *folder.Item, documents
 	return warnings
 }
 
-// roleOf decodes a stored role.
+// roleOf decodes a stored role. It returns an empty role if there is none.
 func roleOf(content []byte) *fleet.AccessRole {
 	role, err := access.DecodeRole(&fleet.DefinitionView{Content: string(content)})
 	if err != nil { // there is no earlier version
@@ -127,15 +133,12 @@ func roleOf(content []byte) *fleet.AccessRole {
 
 // digestsOf returns the digests that a stored role pins, by document name.
 func digestsOf(content []byte) map[string][]string {
-	role, err := access.DecodeRole(&fleet.DefinitionView{Content: string(content)})
-	if err != nil { // there is no earlier version
-		return nil
-	}
-
 	digests := map[string][]string{}
-	for _, r := range role.Rules {
+	for _, r := range roleOf(content).Rules {
 		for _, d := range r.Documents {
 			digests[d.Name] = append(digests[d.Name], d.SHA256...)
+
+			// A document can run others, by a reference such as "deploy:3". Those are pinned too.
 			for reference, digest := range d.Includes {
 				name, _ := fleet.CutSelector(document.NameOf(reference))
 				digests[name] = append(digests[name], digest)
@@ -145,6 +148,8 @@ func digestsOf(content []byte) map[string][]string {
 	return digests
 }
 
+// exportRole returns the file content for a stored role. An existing file is kept if applying it
+// would change nothing.
 func exportRole(_ context.Context, _ *Edit, d pair) ([]byte, error) {
 	if d.item != nil {
 		if pinned, _, err := pinRole(d.pinner, d.item); err == nil && definitions.Matches(d.stored, pinned.Content, nil) {
