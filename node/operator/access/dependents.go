@@ -1,5 +1,8 @@
 package access
 
+// Windows, associations and similar objects run with the permissions of their owner, so they stop
+// when that operator is removed. This file lists them, each with a command that keeps it working.
+
 import (
 	"context"
 	"fmt"
@@ -44,38 +47,38 @@ func (d Dependent) Warning() fleet.Warning {
 	return fleet.Warning{Message: fmt.Sprintf("removing %s stops %s %s", d.Operator, d.Type, d.Name), Remedy: d.Remedy}
 }
 
-// leaseReplacer returns a function that returns the command for replacing a lease. An approved
-// lease must be requested again, because "fleet lease create" would bypass the approvers.
-func leaseReplacer(ctx context.Context, api *client.Client) func(name string) string {
-	requested := sync.OnceValue(func() map[string]string {
-		roles := map[string]string{}
-		leases, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{}) // best effort: only used for a hint
-		for _, l := range leases {
-			if l.Request != "" && len(l.Roles) > 0 {
-				roles[string(l.Name)] = l.Roles[0]
-			}
+// approvedLeaseRoles returns the role of each lease that came from an approved request, by the lease's name.
+func approvedLeaseRoles(ctx context.Context, api *client.Client) map[string]string {
+	roles := map[string]string{}
+	leases, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{}) // best effort: only used for a hint
+	for _, l := range leases {
+		if l.Request != "" && len(l.Roles) > 0 {
+			roles[string(l.Name)] = l.Roles[0]
 		}
-		return roles
-	})
-
-	return func(name string) string {
-		if role := requested()[name]; role != "" {
-			return "fleet access request " + role
-		}
-		return createLease
 	}
+	return roles
 }
 
-const createLease = "fleet lease create"
+// replaceLeaseCommand returns the command for replacing a lease. One with an approved role must be
+// requested again, because "fleet lease create" would bypass the approvers.
+func replaceLeaseCommand(approvedRole string) string {
+	if approvedRole != "" {
+		return "fleet access request " + approvedRole
+	}
+	return "fleet lease create"
+}
 
 // Dependents lists what stops working when an operator is removed.
 func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]Dependent, error) {
-	var found fleet.DescribeDependentsResult
-	err := ops.DescribeDependents.Call(ctx, api, fleet.DescribeDependentsRequest{Name: string(name)}, &found)
-
+	// The usual remedy is to hand the object to a service account.
 	keep := "to keep it"
 	owner := "SERVICE-ACCOUNT"
-	if fleet.KindOf(err) == fleet.NotFound { // unknown operator, or voters too old for this operation
+
+	var found fleet.DescribeDependentsResult
+	err := ops.DescribeDependents.Call(ctx, api, fleet.DescribeDependentsRequest{Name: string(name)}, &found)
+	if fleet.KindOf(err) == fleet.NotFound {
+		// Either the operator is unknown, which listSignedObjects reports, or the voters are too old
+		// for this operation. With those, only the signer can own an object, so suggest the caller.
 		keep = "to take it over afterwards"
 		owner = string(api.Operator())
 		found.Dependents, err = listSignedObjects(ctx, api, name)
@@ -85,7 +88,7 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 	}
 
 	var all []Dependent
-	replacement := leaseReplacer(ctx, api)
+	approvedRoles := sync.OnceValue(func() map[string]string { return approvedLeaseRoles(ctx, api) })
 	for _, d := range found.Dependents {
 		one := Dependent{Operator: name, Dependent: d}
 		switch d.Type {
@@ -102,7 +105,7 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 		case typeSchedule:
 			one.Remedy = keep + ": fleet backup schedule put " + d.Name + " --owner " + owner
 		case typeLease:
-			one.Remedy = "to replace it: " + replacement(d.Name)
+			one.Remedy = "to replace it: " + replaceLeaseCommand(approvedRoles()[d.Name])
 		case typeLogin:
 			one.Remedy = "they can log in again once their provider has another console"
 		case typeProvider:

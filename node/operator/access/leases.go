@@ -1,5 +1,9 @@
 package access
 
+// A lease is a temporary credential with its own name and key. An operator, called its parent,
+// issues it. A login is a lease that a person gets through an identity provider. Creating a lease
+// again with the same name and key renews it.
+
 import (
 	"cmp"
 	"context"
@@ -73,14 +77,25 @@ func SimilarLogins(ctx context.Context, api *client.Client, name string) (names 
 // that is its parent.
 func CreateLease(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest) (*fleet.CreateLeaseResult, error) {
 	if req.Parent == "" && req.Login == nil {
-		current, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{Name: req.Name}) // without it, the renewal is rejected
-		if len(current) == 1 && current[0].Creator != "" && leaseHasKey(current[0], req.PublicKey) {
-			req.Parent = string(current[0].Parent)
-		}
+		req.Parent = serviceAccountParent(ctx, api, req.Name, req.PublicKey)
 	}
 
 	made := new(fleet.CreateLeaseResult)
 	return made, ops.CreateLease.Call(ctx, api, req, made)
+}
+
+// serviceAccountParent returns the parent of the current lease with a name and key, if that parent
+// is a service account. Otherwise it returns "".
+func serviceAccountParent(ctx context.Context, api *client.Client, name string, key []byte) string {
+	// Ignoring an error is safe: the voters reject a renewal that omits the parent.
+	current, _ := Leases(ctx, api, fleet.DescribeLeasesRequest{Name: name})
+	if len(current) != 1 || !leaseHasKey(current[0], key) {
+		return ""
+	}
+	if current[0].Creator == "" { // it is set only if the parent is a service account
+		return ""
+	}
+	return string(current[0].Parent)
 }
 
 func leaseHasKey(l fleet.LeaseView, key []byte) bool {
@@ -112,12 +127,12 @@ func CreateLeaseText(ctx context.Context, api *client.Client,
 // the credential of that lease, an active lease is renewed and an ended one gets a new key.
 func CreateLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest, path string) (*fleet.CreateLeaseResult, error) {
 	cred := credentialFor(api, req.Name)
-	public, wrote, err := newCredential(path, cred)
+	public, isNewKey, err := newCredential(path, cred)
 	if err != nil {
 		return nil, err
 	}
 
-	if !wrote {
+	if !isNewKey {
 		current, err := Leases(ctx, api, fleet.DescribeLeasesRequest{Name: req.Name})
 		if err != nil {
 			return nil, err
@@ -131,8 +146,9 @@ func CreateLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateLe
 	req.PublicKey = public[:]
 	made, err := CreateLease(ctx, api, req)
 
-	// After an unknown outcome, a retry needs the same key.
-	if err != nil && wrote && fleet.KindOf(err) != fleet.Unknown {
+	// Remove the key of a lease that was not created. fleet.Unknown means that it may have been
+	// created after all, so a retry needs the same key.
+	if err != nil && isNewKey && fleet.KindOf(err) != fleet.Unknown {
 		err = errors.Join(err, os.Remove(path))
 	}
 	return made, err
@@ -143,7 +159,7 @@ func CreateLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateLe
 func replaceLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest, cred identity.Credential,
 	path string) (*fleet.CreateLeaseResult, error) {
 	pending := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".pending")
-	public, wrote, err := newCredential(pending, cred)
+	public, isNewKey, err := newCredential(pending, cred)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +170,7 @@ func replaceLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateL
 		// After an unknown outcome, a retry needs the same key. A key from an earlier attempt may
 		// have a lease too, so it is removed only after a conflict.
 		kind := fleet.KindOf(err)
-		if kind == fleet.Conflict || (wrote && kind != fleet.Unknown) {
+		if kind == fleet.Conflict || (isNewKey && kind != fleet.Unknown) {
 			err = errors.Join(err, os.Remove(pending))
 		}
 		return made, err

@@ -1,6 +1,11 @@
 package associations
 
 // This file asks hosts what an association would change, with a dry run of its document.
+//
+// A preview is for a folder of definitions that has not been applied yet. The dry run carries the
+// folder's documents, but hosts still see the labels and grants that the fleet has now, and the
+// template function param still reads stored parameters. If the folder changes one of those, a
+// host's answer may be wrong, and is reported as NotChecked.
 
 import (
 	"cmp"
@@ -70,9 +75,7 @@ func (l *Linter) Preview(ctx context.Context, planned Planned, starting func(nam
 		if d == nil {
 			continue // removing an association undoes nothing
 		}
-		inFolder := d.file.Path != ""
-		mayBeAffected := d.err != nil || slices.ContainsFunc(d.uses, planned.Unstored) || slices.ContainsFunc(planned.Parameters, d.mayRead)
-		if !inFolder && !mayBeAffected && !planned.Relabels {
+		if !d.needsPreview(planned) {
 			continue
 		}
 
@@ -85,31 +88,30 @@ func (l *Linter) Preview(ctx context.Context, planned Planned, starting func(nam
 	return previews, nil
 }
 
+// needsPreview reports whether applying the folder may change what the association does.
+func (d *Draft) needsPreview(planned Planned) bool {
+	inFolder := d.file.Path != ""
+	inputsUnknown := d.err != nil // its document could not be inspected
+	if inFolder || inputsUnknown || planned.Relabels {
+		return true
+	}
+	return slices.ContainsFunc(d.uses, planned.Unstored) || slices.ContainsFunc(planned.Parameters, d.mayRead)
+}
+
 // preview returns a result for each of the association's hosts, even if the dry run fails.
 func (d *Draft) preview(ctx context.Context, planned Planned) (previews []Preview) {
-	answers, err := d.dryRun(ctx, planned.Unstored)
-
-	// The function param asks the voters, which do not have the planned values.
-	staleRead := slices.IndexFunc(planned.Parameters, d.mayRead)
+	// After an error, the answers so far still count. The error is reported for the other hosts.
+	answers, runErr := d.dryRun(ctx, planned.Unstored)
 
 	for _, host := range d.hosts() {
 		p, answered := answers[host.InstanceId]
 		switch {
-		case answered && staleRead >= 0 && p.Status != CheckFailed:
-			p.Status = NotChecked
-			p.NotChecked = append(p.NotChecked, "the change of "+planned.Parameters[staleRead]+", which a template can read with param")
-		case answered && d.namesPlannedSecret(p.Error, planned.Grants):
-			p.Status = NotChecked
-			p.NotChecked = append(p.NotChecked, "the folder's grant is not stored yet: "+p.Error)
-			p.Error = ""
-		case answered && planned.Relabels && p.Status != CheckFailed:
-			p.Status = NotChecked
-			p.NotChecked = append(p.NotChecked, "the change of labels, which a template can read")
 		case answered:
+			p = d.markIfUnreliable(p, planned)
 		case isOffline(host):
 			p = notChecked("the host is offline")
-		case err != nil:
-			p = notChecked(err.Error())
+		case runErr != nil:
+			p = notChecked(runErr.Error())
 		default:
 			p = notChecked("the host did not answer")
 		}
@@ -120,6 +122,30 @@ func (d *Draft) preview(ctx context.Context, planned Planned) (previews []Previe
 		previews = append(previews, p)
 	}
 	return previews
+}
+
+// markIfUnreliable returns a host's answer, as NotChecked if it may depend on a planned change that
+// the host could not see.
+func (d *Draft) markIfUnreliable(p Preview, planned Planned) Preview {
+	succeeded := p.Status != CheckFailed
+	staleRead := slices.IndexFunc(planned.Parameters, d.mayRead)
+
+	var reason string
+	switch {
+	case succeeded && staleRead >= 0:
+		reason = "the change of " + planned.Parameters[staleRead] + ", which a template can read with param"
+	case d.namesPlannedSecret(p.Error, planned.Grants):
+		reason = "the folder's grant is not stored yet: " + p.Error
+		p.Error = ""
+	case succeeded && planned.Relabels:
+		reason = "the change of labels, which a template can read"
+	default:
+		return p
+	}
+
+	p.Status = NotChecked
+	p.NotChecked = append(p.NotChecked, reason)
+	return p
 }
 
 // namesPlannedSecret reports whether a host's error is about a secret below one of the planned
@@ -135,6 +161,7 @@ func (d *Draft) namesPlannedSecret(failure string, grants []string) bool {
 }
 
 // mayRead reports whether one of the association's templates can pass a name to the function param.
+// If a template computes the name, d.reads has only its constant start, followed by AnySuffix.
 func (d *Draft) mayRead(parameter string) bool {
 	parameter = strings.TrimPrefix(parameter, "/") // optional in a top-level name
 	for _, read := range d.reads {
@@ -185,7 +212,8 @@ func (d *Draft) dryRun(ctx context.Context, unstored func(ssm.Use) bool) (map[fl
 	return answers, err
 }
 
-// explainRejection rewords the errors that would only name the reserved parameter of a dry run.
+// explainRejection rewords the voters' rejection of a dry run. A dry run is a command with the
+// reserved parameter DryRunOnly, and an error about that name would mean nothing to the user.
 func explainRejection(err error) error {
 	switch {
 	case !strings.Contains(err.Error(), document.DryRunOnly):

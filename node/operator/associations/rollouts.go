@@ -1,5 +1,10 @@
 package associations
 
+// An association is a document that hosts apply, usually on a schedule. The voters first try each
+// new version in a rollout. If that passes, it "activates" the version, and hosts repeat it on
+// their own. Otherwise they keep the previous one. The exception is fleet.ModeSSM, in which even a
+// failed rollout activates its version.
+
 import (
 	"cmp"
 	"context"
@@ -39,13 +44,14 @@ func Passed(v *fleet.AssociationView) bool {
 	return !Busy(v) && v.ActiveVersion == v.Version && !LastRolloutFailed(v)
 }
 
-// LastRolloutFailed reports whether an association's last rollout did not pass. A rollout that
-// FailedButActivated counts only if hosts do not run the association, and so cannot have recovered since.
+// LastRolloutFailed reports whether an association's last rollout did not pass.
 func LastRolloutFailed(v *fleet.AssociationView) bool {
 	if v.Rollout == nil || Rolling(v) {
 		return false
 	}
 	if FailedButActivated(v) {
+		// Hosts normally retry the active version, so the failure may be over. It still counts if
+		// only the voters start runs, or if a one-time rollout stopped before it reached every host.
 		hostsHeldBack := v.Schedule == fleet.ScheduleOnce && v.Rollout.Hosts.NotStarted > 0
 		return v.RunByVoters || hostsHeldBack
 	}
@@ -149,14 +155,16 @@ func statusesReflectRollout(ctx context.Context, api *client.Client, r *fleet.Ex
 	}
 
 	expected := min(len(hosts), r.Hosts.Succeeded+r.Hosts.Failed)
-	hosts = slices.DeleteFunc(hosts, func(h fleet.AssociationHost) bool { return h.Version != r.Version || h.Status == fleet.SyncUnknown })
-	if len(hosts) < expected {
+	current := slices.DeleteFunc(hosts, func(h fleet.AssociationHost) bool {
+		return h.Version != r.Version || h.Status == fleet.SyncUnknown
+	})
+	if len(current) < expected {
 		return false
 	}
 
 	// A report does not identify its run, so it may be left over from an earlier rollout of this
 	// version. Ask a sample of the hosts whether their latest run has the reported status.
-	for _, h := range hosts[:min(len(hosts), sampledHosts)] {
+	for _, h := range current[:min(len(current), sampledHosts)] {
 		own, err := api.AssociationRuns(ctx, fleet.DescribeAssociationRunsRequest{Name: r.Name, InstanceId: h.InstanceId})
 		if err != nil || len(own.Runs) == 0 {
 			continue
@@ -195,7 +203,7 @@ func Failures(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (
 		for _, host := range answers.Sorted() {
 			var reason string
 			switch {
-			case failed(&host):
+			case countsAsFailed(&host):
 				reason = reasonOf(&host)
 			case host.Status == "Success" && slices.Contains(r.Failed, host.Name):
 				reason = "the host reported success, but its result could not be verified"
@@ -214,8 +222,9 @@ func Failures(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (
 	return all, nil
 }
 
-// failed reports whether a rollout counts a final result as failed, rather than as offline or not started.
-func failed(host *fleet.InvocationEvent) bool {
+// countsAsFailed reports whether a rollout counts a final result as failed, rather than as offline
+// or not started.
+func countsAsFailed(host *fleet.InvocationEvent) bool {
 	switch host.StatusDetails {
 	case "Success", "Terminated":
 		return false
@@ -240,7 +249,8 @@ func explainOldHost(reason string) string {
 	return reason
 }
 
-// reasonOf returns why a host failed, with the last line of its stderr if that adds anything.
+// reasonOf returns why a host failed, with the last line of its stderr if that adds anything, as in
+// "exit code 1: nginx: configuration test failed".
 func reasonOf(host *fleet.InvocationEvent) string {
 	outcome := host.StatusDetails
 	if outcome == "Failed" {
@@ -248,16 +258,18 @@ func reasonOf(host *fleet.InvocationEvent) string {
 	}
 	reason := cmp.Or(explainOldHost(host.Reason), outcome)
 
-	text := strings.TrimSpace(fileDiff.ReplaceAllString(run.Text(host.Stderr), ""))
-	last := text[strings.LastIndexByte(text, '\n')+1:]
-	if host.Stderr.Truncated || strings.Contains(reason, last) {
+	// Steps also print diffs of files on stderr, which are not error messages.
+	stderr := strings.TrimSpace(fileDiff.ReplaceAllString(run.Text(host.Stderr), ""))
+	lastLine := stderr[strings.LastIndexByte(stderr, '\n')+1:]
+	if host.Stderr.Truncated || strings.Contains(reason, lastLine) {
 		return reason
 	}
 
-	// The reason may have only the start of that line.
-	start := last[:min(len(last), 100)]
+	// The reason may end with a shortened copy of that line. Complete it instead of repeating it.
+	const comparedBytes = 100
+	start := lastLine[:min(len(lastLine), comparedBytes)]
 	if before, _, found := strings.Cut(reason, start); found {
-		return before + last
+		return before + lastLine
 	}
-	return reason + ": " + last
+	return reason + ": " + lastLine
 }

@@ -1,5 +1,8 @@
 package bundles
 
+// Evidence is a folder with a fleet's audit trail and its patch and compliance reports. A signed
+// manifest lists the digest of each file, together with notes on any gaps in the data.
+
 import (
 	"context"
 	"encoding/json"
@@ -76,12 +79,13 @@ func WriteEvidence(ctx context.Context, api *client.Client, dir string, o Eviden
 }
 
 // SaveRequest writes a fleet's request to dir, and returns its path. It replaces that fleet's earlier
-// request, so the path is the same every month, and several rooms can share a disk.
+// request, so the path is the same every month, and several fleets can share a disk.
 func SaveRequest(dir, fleetName string, request *exportspec.Request) (string, error) {
 	path := filepath.Join(dir, "request-"+filepath.Base(fleetName)+".json")
 	return path, saveFile(path, request.Encode())
 }
 
+// addRecords writes the files of the evidence, and returns notes on what they lack.
 func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *EvidenceOptions) (notes []string, _ error) {
 	// Export the audit trail first, because it needs the widest role.
 	trail, err := audit.ExportFile(ctx, api, o.Period, filepath.Join(f.Dir, auditFile))
@@ -111,18 +115,23 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 	for _, h := range hosts.Hosts {
 		h.Compliance = h.Verdict()
 	}
-	rules, err := compliance.Evaluate(ctx, api, "")
+
+	const today = "" // instead of a past day
+	rules, err := compliance.Evaluate(ctx, api, today)
 	if err != nil {
 		return nil, err
 	}
-	changes, err := patching.Changes(ctx, api, nil, o.Period.Since, 0)
+
+	const noLimit = 0
+	var allHosts []string
+	changes, err := patching.Changes(ctx, api, allHosts, o.Period.Since, noLimit)
 	if err != nil {
 		return nil, err
 	}
 
 	records := map[string]any{
 		patchesFile:    hosts.Sorted(),
-		complianceFile: compliance.NewReport(rules).Evidence("", o.Now),
+		complianceFile: compliance.NewReport(rules).Evidence(today, o.Now),
 		changesFile:    changes,
 	}
 
@@ -134,13 +143,22 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 		records[cvesFile] = exposure
 	}
 
+	if err := f.saveRecords(records); err != nil {
+		return nil, err
+	}
+	return slices.Concat(notes, hosts.Notes, changes.Notes()), nil
+}
+
+// saveRecords writes each record to the JSON file that its key names. It then lists those files in
+// the manifest, after the audit trail, which must already be in the folder.
+func (f *Folder) saveRecords(records map[string]any) error {
 	for name, value := range records {
 		b, err := json.MarshalIndent(value, "", " ")
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if err := saveFile(filepath.Join(f.Dir, name), append(b, '\n')); err != nil {
-			return nil, err
+			return err
 		}
 	}
 
@@ -148,11 +166,11 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 	for _, name := range names {
 		file, err := digestfile.Identify(filepath.Join(f.Dir, name))
 		if err != nil {
-			return nil, err
+			return err
 		}
 		f.Files = append(f.Files, Item{Entry: fileset.Entry{Name: name, File: file}})
 	}
-	return slices.Concat(notes, hosts.Notes, changes.Notes()), nil
+	return nil
 }
 
 // formerHosts names the hosts in an exported audit trail that are not among nodes.

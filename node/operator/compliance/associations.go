@@ -1,6 +1,8 @@
 package compliance
 
-// This file presents associations as compliance rules.
+// This file presents associations as compliance rules. A host complies if it is in sync with the
+// association, or has corrected its drift. Current results come from the voters' status of each
+// association, and those of a past day from the history of the inventory.
 
 import (
 	"cmp"
@@ -35,6 +37,7 @@ func AssociationsOf(ctx context.Context, api *client.Client, host fleet.NodeID) 
 	return associationStandings(ctx, api, "", host)
 }
 
+// associationStandings reports on the day at, or on the present if at is empty.
 func associationStandings(ctx context.Context, api *client.Client, at string, host fleet.NodeID) ([]*Standing, error) {
 	views, err := api.Associations(ctx, "")
 	if fleet.KindOf(err) == fleet.NotFound {
@@ -55,9 +58,11 @@ func associationStandings(ctx context.Context, api *client.Client, at string, ho
 	// If the voter rejects the query for a past day, each association is listed with that problem.
 	var problem error
 	if at != "" {
-		hosts, problem = pastHosts(ctx, api, at, hosts)
-		if problem != nil && !query.Rejected(problem) {
-			return nil, problem
+		hosts, err = pastHosts(ctx, api, at, hosts)
+		if query.Rejected(err) {
+			problem = err
+		} else if err != nil {
+			return nil, err
 		}
 	}
 
@@ -67,7 +72,7 @@ func associationStandings(ctx context.Context, api *client.Client, at string, ho
 	}
 	var list []*Standing
 	for i := range views {
-		describeActive(ctx, api, &views[i])
+		useActiveVersion(ctx, api, &views[i])
 		s := associationStanding(&views[i], byName[views[i].Name])
 		if problem != nil {
 			s.Problem = problem.Error()
@@ -79,10 +84,10 @@ func associationStandings(ctx context.Context, api *client.Client, at string, ho
 	return list, nil
 }
 
-// describeActive replaces the description, severity and document in v with those of the active
+// useActiveVersion replaces the description, severity and document in v with those of the active
 // version, which the host counts refer to. It leaves v unchanged if that version cannot be
 // read.
-func describeActive(ctx context.Context, api *client.Client, v *fleet.AssociationView) {
+func useActiveVersion(ctx context.Context, api *client.Client, v *fleet.AssociationView) {
 	if v.ActiveVersion == 0 || v.ActiveVersion == v.Version {
 		return
 	}
@@ -169,6 +174,8 @@ func associationVerdict(h *fleet.AssociationHost) Verdict {
 // host that existed on that day and is targeted now, but had not reported, has unknown status.
 func pastHosts(ctx context.Context, api *client.Client, at string, present []fleet.AssociationHost) (hosts []fleet.AssociationHost, _ error) {
 	const sql = "SELECT node, node_id, Name, Version, Status, Reason, Changes, Corrections FROM association"
+
+	// The first query is only for its metadata: which hosts existed on that day, and which lack data.
 	day, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: sql + " LIMIT 1", At: at, ListNodes: true})
 	if err != nil {
 		return nil, err
@@ -181,18 +188,13 @@ func pastHosts(ctx context.Context, api *client.Client, at string, present []fle
 	for _, n := range day.Nodes {
 		nodes[n.InstanceId] = n
 	}
-	gaps := map[fleet.NodeID]string{}
+	gaps := map[fleet.NodeID]string{} // why a host's data for that day is unreliable
 	for _, u := range day.Unknown {
 		if !u.Current { // for hosts with current data, the rows queried below give the reason
 			gaps[u.InstanceId] = query.UnknownCause(u)
 		}
 	}
 
-	type pair struct {
-		association string
-		host        fleet.NodeID
-	}
-	reported := map[pair]bool{}
 	_, err = query.EachRow(ctx, api, sql+" ORDER BY Name, node_id", at, func(row patchspec.Row) {
 		id := fleet.NodeID(row["node_id"])
 		h := associationHostOf(row)
@@ -201,8 +203,23 @@ func pastHosts(ctx context.Context, api *client.Client, at string, present []fle
 			h.Status, h.Reason = fleet.SyncUnknown, gaps[id]
 		}
 		hosts = append(hosts, h)
-		reported[pair{h.Name, id}] = true
 	})
+
+	// Return the hosts even with an error. If the voter rejected the query, the caller shows both.
+	return append(hosts, unreportedHosts(present, hosts, nodes)...), err
+}
+
+// unreportedHosts returns an unknown status for each entry of present that past lacks, although
+// its host was among the nodes of that day.
+func unreportedHosts(present, past []fleet.AssociationHost, nodes map[fleet.NodeID]fleet.QueriedNode) (hosts []fleet.AssociationHost) {
+	type pair struct {
+		association string
+		host        fleet.NodeID
+	}
+	reported := map[pair]bool{}
+	for _, h := range past {
+		reported[pair{h.Name, h.InstanceId}] = true
+	}
 
 	for _, h := range present {
 		if _, existed := nodes[h.InstanceId]; existed && !reported[pair{h.Name, h.InstanceId}] {
@@ -215,7 +232,7 @@ func pastHosts(ctx context.Context, api *client.Client, at string, present []fle
 			})
 		}
 	}
-	return hosts, err
+	return hosts
 }
 
 // associationHostOf converts a row of the inventory's association table.

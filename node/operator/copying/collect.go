@@ -1,5 +1,9 @@
 package copying
 
+// To collect files, the client sends a command to a batch of hosts, and connects to each of them
+// to receive its data. So a host has two outcomes: the result of its command, and the client's own
+// error from receiving. Hosts whose transfer can be resumed stay pending for another attempt.
+
 import (
 	"context"
 	"errors"
@@ -49,6 +53,7 @@ func (c *Copy) collectBatch(ctx context.Context, batch []*Host, dir *os.Root, fo
 	}
 	err := a.run(ctx)
 
+	// Even if the attempt failed, record the results that did arrive.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for h, result := range results {
@@ -85,15 +90,18 @@ func (c *Copy) receive(ctx context.Context, h *Host, conn net.Conn, dir *os.Root
 
 // recordCollectionResult records why collecting from h failed, if it did. local is the client's own error.
 func (h *Host) recordCollectionResult(result *fleet.InvocationEvent, local error) {
-	if h.Status != "" {
+	if h.finished() { // receive has already recorded a success
 		return
 	}
 
+	// The client's error is usually the more specific one. The host's reason is the fallback.
 	reason, retry := h.failure(result)
+	hostRefused := errors.As(local, new(filecopy.Refusal))
+	cannotResume := local != nil && !filecopy.Retryable(local)
 	switch {
 	case errors.Is(local, context.Canceled):
 		h.fail(reason, giveUp)
-	case local != nil && (!filecopy.Retryable(local) || errors.As(local, new(filecopy.Refusal))):
+	case hostRefused, cannotResume:
 		h.fail(local.Error(), giveUp)
 	case local != nil && result.ResponseCode > 0: // the host only saw the connection close
 		h.fail(local.Error(), tryAgain)

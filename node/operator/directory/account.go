@@ -1,5 +1,14 @@
 package directory
 
+// LDAP checks a password with a "bind", which also makes the connection act as that user. A bind
+// normally needs the distinguished name (DN) of the user's entry, so a login first searches for it.
+// The steps depend on whether the provider has a bind account, which is a user just for searching:
+//
+//   - With one: search as the bind account, bind as the user, then return to the bind account.
+//   - Without one: search anonymously, bind as the user, then read the entry again as the user.
+//   - Active Directory without one: it hides its entries from anonymous clients, but accepts a
+//     logon name in place of a DN. So bind as the user first, and then search.
+
 import (
 	"cmp"
 	"encoding/binary"
@@ -49,9 +58,12 @@ var accountAttributes = []string{
 // account is a user's entry.
 type account struct{ *ldap.Entry }
 
+func (s *settings) isActiveDirectory() bool { return s.domain != "" }
+func (s *settings) hasBindAccount() bool    { return s.bindName != "" }
+
 // authenticate checks a password, and leaves the connection ready to search for groups.
 func (c *conn) authenticate(n name, password string) (*account, error) {
-	if c.domain != "" && c.bindName == "" {
+	if c.isActiveDirectory() && !c.hasBindAccount() {
 		return c.authenticateFirst(n, password)
 	}
 
@@ -62,7 +74,7 @@ func (c *conn) authenticate(n name, password string) (*account, error) {
 	if err := c.bindUser(a.DN, password, a.timedLock()); err != nil {
 		return nil, err
 	}
-	if c.bindName != "" {
+	if c.hasBindAccount() {
 		return a, c.bindReader()
 	}
 
@@ -81,7 +93,8 @@ func (c *conn) authenticate(n name, password string) (*account, error) {
 // different accounts. The entry's SID must therefore be one that the connection is
 // authenticated as.
 func (c *conn) authenticateFirst(n name, password string) (*account, error) {
-	if err := c.bindUser(c.logonName(n), password, ""); err != nil {
+	const unknownLock = "" // the entry has not been read yet
+	if err := c.bindUser(c.logonName(n), password, unknownLock); err != nil {
 		return nil, err
 	}
 	a, err := c.find(n)
@@ -102,7 +115,7 @@ func (c *conn) authenticateFirst(n name, password string) (*account, error) {
 // lookUp finds an account without its password, so it must also reject the accounts that a
 // bind would reject.
 func (c *conn) lookUp(n name) (*account, error) {
-	if c.domain != "" && c.bindName == "" {
+	if c.isActiveDirectory() && !c.hasBindAccount() {
 		return nil, fleet.Errorf(fleet.Invalid, "without a bind account, Active Directory can be searched only with the user's password")
 	}
 
@@ -114,7 +127,7 @@ func (c *conn) lookUp(n name) (*account, error) {
 		return nil, errLoginRejected("%s", a.timedLock())
 	case strings.EqualFold(a.value("pwdReset"), "true"):
 		return nil, errLoginRejected(passwordReset)
-	case c.domain != "" && a.value("userAccountControl") == "":
+	case c.isActiveDirectory() && a.value("userAccountControl") == "":
 		return nil, fleet.Errorf(fleet.Unavailable, "the bind account cannot read the userAccountControl of %.200q", a.DN)
 	}
 	return a, nil
@@ -153,7 +166,7 @@ func (c *conn) find(n name) (*account, error) {
 		return nil, errLoginRejected("the user name matches several entries: %.200q and %.200q", entries[0].DN, entries[1].DN)
 	}
 	a := &account{entries[0]}
-	c.found = true
+	c.found = true // so the name is not a password in the wrong field, and may be logged
 
 	// Require the typed name to match one of the entry's names. A server may ignore characters
 	// that Limiter does not, so an attacker could otherwise evade the rate limit by varying the
@@ -197,10 +210,12 @@ func (r *attributeReader) expired(attribute string, now time.Time) bool {
 	if err != nil {
 		r.malformed = "the account's " + attribute + " is not a time"
 	}
-	return at.Unix() != 0 && !at.After(now)
+	neverExpires := at.Unix() == 0 // kerberosNever
+	return !neverExpires && !at.After(now)
 }
 
 // loginDenialReason returns why the account cannot log in even if a bind succeeds, or "".
+// Each directory product has its own attributes for this, so it reads those of all of them.
 func (a *account) loginDenialReason(now time.Time) string {
 	read := attributeReader{account: a}
 
@@ -208,14 +223,16 @@ func (a *account) loginDenialReason(now time.Time) string {
 	principalEnded := read.expired("krbPrincipalExpiration", now)
 	passwordEnded := read.expired("krbPasswordExpiration", now)
 
+	const unset = -1 // for attributes in which 0 has a meaning
 	flags := read.number("userAccountControl", 0) | read.number(computedControl, 0)
 	expiryTicks := read.number("accountExpires", 0)
-	expiryDay := read.number("shadowExpire", -1)
-	passwordSet := read.number("pwdLastSet", -1)
+	expiryDay := read.number("shadowExpire", unset)
+	mustChangePassword := read.number("pwdLastSet", unset) == 0
 	if read.malformed != "" {
 		return read.malformed
 	}
 
+	// Windows counts ticks since 1601, with 0 for "never". POSIX accounts count days since 1970.
 	windowsExpired := expiryTicks > 0 && expiryTicks/ticksPerSecond-windowsEpoch <= now.Unix()
 	shadowExpired := expiryDay >= 0 && expiryDay <= now.Unix()/secondsPerDay
 	switch {
@@ -227,7 +244,7 @@ func (a *account) loginDenialReason(now time.Time) string {
 		return accountExpired
 	case flags&flagLocked != 0:
 		return accountLocked
-	case flags&flagPasswordExpired != 0 && passwordSet == 0:
+	case flags&flagPasswordExpired != 0 && mustChangePassword:
 		return passwordReset
 	case flags&flagPasswordExpired != 0, passwordEnded:
 		return passwordExpired

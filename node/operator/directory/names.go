@@ -1,5 +1,9 @@
 package directory
 
+// Active Directory has two names for a user: a short one such as jane in the attribute
+// sAMAccountName, and a user principal name (UPN) such as jane@example.com. People type either,
+// or EXAMPLE\jane. Other directories have one name, by default in the attribute uid.
+
 import (
 	"strings"
 	"unicode"
@@ -13,17 +17,17 @@ const maxName = 256 // bytes that a user can type
 // name is a user's or a group's name. Only in Active Directory can it have a DOMAIN\ before it.
 type name struct{ domain, text string }
 
-func splitName(text string, qualified bool) name {
+func splitName(text string, isActiveDirectory bool) name {
 	text = strings.TrimSpace(text)
-	if domain, rest, ok := strings.Cut(text, `\`); ok && qualified && domain != "" {
+	if domain, rest, ok := strings.Cut(text, `\`); ok && isActiveDirectory && domain != "" {
 		return name{domain, rest}
 	}
 	return name{text: text}
 }
 
 // parseName reads what a user typed.
-func parseName(user string, qualified bool) (name, error) {
-	n := splitName(user, qualified)
+func parseName(user string, isActiveDirectory bool) (name, error) {
+	n := splitName(user, isActiveDirectory)
 	all := n.domain + n.text
 	domains := strings.Count(all, "@")
 	if n.domain != "" {
@@ -37,7 +41,7 @@ func parseName(user string, qualified bool) (name, error) {
 		return n, errLoginRejected("the user name is empty")
 	case !utf8.ValidString(user) || strings.ContainsFunc(all, unicode.IsControl):
 		return n, errLoginRejected("the user name contains a control character or is not UTF-8")
-	case qualified && (strings.ContainsAny(all, `\/=`) || domains > 1):
+	case isActiveDirectory && (strings.ContainsAny(all, `\/=`) || domains > 1):
 		// Reject DNs and canonical names. Active Directory would accept them in a bind, but Limiter
 		// would count them as a different account.
 		return n, errLoginRejected(`expected a user name in the form USER, USER@DOMAIN or DOMAIN\USER`)
@@ -45,23 +49,26 @@ func parseName(user string, qualified bool) (name, error) {
 	return n, nil
 }
 
-// filter matches the entries that have a user's name. It does not check n.domain.
+// filter returns the search filter for the entries that have a user's name. It does not check
+// n.domain. For jane@example.com under dc=example,dc=com, it can be:
+//
+//	(&(objectClass=*)(|(uid=jane@example.com)(uid=jane)))
 func (s *settings) filter(n name) string {
 	terms := equalityFilter(s.userAttribute, n.text)
 	user, suffix, hasSuffix := strings.Cut(n.text, "@")
 	switch {
-	case s.domain == "":
+	case !s.isActiveDirectory():
 		if hasSuffix && user != "" && strings.EqualFold(suffix, dnsName(s.userBase)) {
 			terms += equalityFilter(s.userAttribute, user)
 		}
-	case n.domain != "":
+	case n.domain != "": // EXAMPLE\jane can only be a short name
 		terms = equalityFilter("sAMAccountName", n.text)
-	case hasSuffix:
+	case hasSuffix: // jane@example.com
 		terms += equalityFilter("userPrincipalName", n.text)
 		if user != "" && strings.EqualFold(suffix, s.domain) { // every account has this implicit UPN
 			terms += equalityFilter("sAMAccountName", user)
 		}
-	case !strings.EqualFold(s.userAttribute, "sAMAccountName"):
+	case !strings.EqualFold(s.userAttribute, "sAMAccountName"): // jane also works if another attribute is configured
 		terms += equalityFilter("sAMAccountName", n.text)
 	}
 	return "(&" + s.userClass + s.userFilter + "(|" + terms + "))"

@@ -39,17 +39,6 @@ func EffectOf(ctx context.Context, api *client.Client, f *fleet.Freeze, now time
 	}
 
 	effect := &Effect{Unmatched: slices.Clone(f.Windows)}
-	periods := Remaining(f, now)
-	add := func(name string, calendar *window.Calendar) {
-		effect.Unmatched = slices.DeleteFunc(effect.Unmatched, func(pattern string) bool { return window.Covers([]string{pattern}, name) })
-		if calendar == nil {
-			return
-		}
-		if runs := runsIn(calendar, periods, now); len(runs) > 0 {
-			effect.Skipped = append(effect.Skipped, Skipped{name, runs})
-		}
-	}
-
 	for i := range found.Definitions {
 		v := &found.Definitions[i]
 		if !window.Covers(f.Windows, v.Name) {
@@ -60,26 +49,46 @@ func EffectOf(ctx context.Context, api *client.Client, f *fleet.Freeze, now time
 			if err := operator.Omit(ctx, unreadable); err != nil {
 				return nil, err
 			}
-			add(v.Name, nil) // it matches, but its runs are unknown
+			effect.markMatched(v.Name) // its runs are unknown
 			continue
 		}
 
-		var calendar *window.Calendar
-		w, err := window.Parse(v.Bytes())
-		if err == nil {
-			calendar, err = window.CalendarOf(w, window.Since(v.Attributes, v.Modified.Nanos()))
-		}
+		calendar, err := windowCalendar(v)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the window %s: %w", v.Name, err)
 		}
-		add(v.Name, calendar)
+		effect.markMatched(v.Name)
+		effect.addSkippedRuns(v.Name, calendar, f, now)
 	}
-	return effect, eachInstallation(ctx, api, f, add)
+	return effect, effect.addInstallations(ctx, api, f, now)
 }
 
-// eachInstallation calls add for each association that installs patches and that a freeze covers.
-// The calendar is nil if it does not recur.
-func eachInstallation(ctx context.Context, api *client.Client, f *fleet.Freeze, add func(string, *window.Calendar)) error {
+func windowCalendar(v *fleet.DefinitionView) (*window.Calendar, error) {
+	w, err := window.Parse(v.Bytes())
+	if err != nil {
+		return nil, err
+	}
+	return window.CalendarOf(w, window.Since(v.Attributes, v.Modified.Nanos()))
+}
+
+// markMatched removes the patterns that match a window from e.Unmatched.
+func (e *Effect) markMatched(name string) {
+	e.Unmatched = slices.DeleteFunc(e.Unmatched, func(pattern string) bool { return window.Covers([]string{pattern}, name) })
+}
+
+// addSkippedRuns records the runs of a window that fall in the rest of a freeze. A nil calendar has no runs.
+func (e *Effect) addSkippedRuns(name string, calendar *window.Calendar, f *fleet.Freeze, now time.Time) {
+	if calendar == nil {
+		return
+	}
+	if runs := runsIn(calendar, Remaining(f, now), now); len(runs) > 0 {
+		e.Skipped = append(e.Skipped, Skipped{name, runs})
+	}
+}
+
+// addInstallations adds the associations that install patches and that a freeze covers. It leaves
+// out those that the caller may not read, or that this release cannot parse.
+func (e *Effect) addInstallations(ctx context.Context, api *client.Client, f *fleet.Freeze, now time.Time) error {
 	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.AssociationType, Contents: true})
 	if fleet.KindOf(err) == fleet.Denied {
 		return nil
@@ -98,15 +107,21 @@ func eachInstallation(ctx context.Context, api *client.Client, f *fleet.Freeze, 
 			continue
 		}
 
+		// An interval such as rate(7 days) counts from this version's last run, or else from when
+		// the version was stored.
 		last := v.Modified
-		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: v.Name}, 1)
+		const onlyNewest = 1
+		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: v.Name}, onlyNewest)
 		if err != nil {
 			return err
 		}
 		if len(runs) > 0 && runs[0].Version == v.Version {
 			last = runs[0].Due
 		}
-		add(v.Name, association.InstallCalendar(a, time.Unix(0, last.Nanos())))
+
+		calendar := association.InstallCalendar(a, time.Unix(0, last.Nanos()))
+		e.markMatched(v.Name)
+		e.addSkippedRuns(v.Name, calendar, f, now)
 	}
 	return nil
 }

@@ -1,5 +1,12 @@
 package patching
 
+// Scans and installations are commands that run the built-in patch document. Each host prints a
+// JSON report, which the client records in a Set.
+//
+// An installation takes several commands: one for the canaries, and at least one for the other
+// hosts. Together they form a "patch run", whose ID is that of the first command. Each command
+// states its place in the run in its field PatchRun or, for older voters, only in its comment.
+
 import (
 	"cmp"
 	"context"
@@ -124,7 +131,8 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 		return err
 	}
 
-	reported := len(s.Notes)
+	// Restrict appends notes to the selection. Only those new ones are copied to p below.
+	earlierNotes := len(s.Notes)
 	if err := s.Restrict(ctx, api, command.Permission()); err != nil {
 		for name, flag := range parameterFlags {
 			if policy.DeniesParameter(err, name) {
@@ -136,7 +144,7 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 
 	p.nodes = s.Nodes
 	p.need = append(p.need, command.Permission())
-	p.Notes = append(p.Notes, s.Notes[reported:]...)
+	p.Notes = append(p.Notes, s.Notes[earlierNotes:]...)
 	p.Hosts = NewSet(p.nodes, p.Now).Hosts
 	return nil
 }
@@ -155,7 +163,8 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 		return err
 	}
 
-	offline, err := targets.Offline(ctx, api, targets.NamesByID(p.nodes), false)
+	const strict = false // one missed heartbeat does not make a host offline
+	offline, err := targets.Offline(ctx, api, targets.NamesByID(p.nodes), strict)
 	if err != nil {
 		return err
 	}
@@ -184,7 +193,7 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 // sendScan scans nodes and waits for their reports. If it has to fall back to a plain scan for
 // older voters, it deletes Preview from params.
 func (p *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o Options) error {
-	sent := func(string, []fleet.NodeView) {}
+	ignoreSent := func(string, []fleet.NodeView) {}
 	scanned := p.Scanned
 	if scanned == nil {
 		scanned = func(*Host) {}
@@ -196,15 +205,20 @@ func (p *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.No
 		options.DeliverWithin = run.PatchDelivery
 	}
 
-	err := p.run(ctx, api, nodes, params, options, runPart{}, sent, scanned)
+	err := p.run(ctx, api, nodes, params, options, runPart{}, ignoreSent, scanned)
+	if !errors.Is(err, client.ErrOldVoters) {
+		return err
+	}
+
+	// Dropping Preview helps only if the scan has no other option that old voters lack.
 	needsNewVoters := o.AllowRemove != "" || len(o.Like) > 0 || len(o.Via) > 0 || o.Snapshot != "" || len(o.extra) > 0
-	if !errors.Is(err, client.ErrOldVoters) || needsNewVoters {
+	if needsNewVoters {
 		return err
 	}
 
 	p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
 	delete(params, "Preview")
-	return p.run(ctx, api, nodes, params, options, runPart{}, sent, scanned)
+	return p.run(ctx, api, nodes, params, options, runPart{}, ignoreSent, scanned)
 }
 
 // Plan returns the order in which Install would patch the hosts.
@@ -265,14 +279,14 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 	p := i.set
 
 	// Ask only once: all commands of a run must use the same form.
-	typed, err := run.SupportsPatchRun(ctx, api)
+	supportsPatchRun, err := run.SupportsPatchRun(ctx, api)
 	if err != nil {
 		return err
 	}
 
 	plan = plan.LeaderOrdered()
 	p.RunID = ""
-	driver := phaseDriver{installation: i, api: api, plan: plan, limits: limits, progress: progress, typed: typed}
+	driver := phaseDriver{installation: i, api: api, plan: plan, limits: limits, progress: progress, supportsPatchRun: supportsPatchRun}
 	runErr := plan.Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (failed int, _ error) {
 		// Each command enforces its own error limit, so the plan need not count failures.
 		return 0, driver.install(ctx, phase, hosts)
@@ -297,7 +311,8 @@ type phaseDriver struct {
 	plan         rollout.Plan
 	limits       rollout.Options
 	progress     rollout.Progress[Host]
-	typed        bool // see runPart
+
+	supportsPatchRun bool // the voters know a command's field PatchRun
 }
 
 // install patches the hosts of one phase, and waits for their reports.
@@ -313,13 +328,14 @@ func (d phaseDriver) install(ctx context.Context, phase rollout.Phase, hosts []r
 	}
 
 	// The first command identifies the run, and lists the hosts that it does not target.
-	part := runPart{typed: d.typed, canaries: canaries && !undo}
+	part := runPart{supportsPatchRun: d.supportsPatchRun, canaries: canaries && !undo}
 	params := i.params
 	if set.RunID == "" {
-		part.others, params = i.listOthers(ctx, d.api, d.plan, d.typed)
+		part.others, params = i.listOthers(ctx, d.api, d.plan, d.supportsPatchRun)
 	}
 
-	// An oversized command is sent in rounds, in the order of hosts.
+	// If one command for all hosts is too large, set.run sends several rounds in the order of hosts,
+	// and calls sent for each. So every call is for the hosts at the front of waiting.
 	waiting := hosts
 	sent := func(id string, to []fleet.NodeView) {
 		set.RunID = cmp.Or(set.RunID, id)
@@ -378,19 +394,20 @@ const maxRollout = 24 * time.Hour
 
 // runPart is what the commands of one phase tell the voters about their run. Scans use the zero value.
 type runPart struct {
-	typed    bool // send the field PatchRun
-	canaries bool
-	others   patchwire.Others
+	supportsPatchRun bool
+	canaries         bool
+	others           patchwire.Others // hosts of the run that its first command does not target
 }
 
 // run sends one command, or several in the order of nodes, and records the reports as they arrive.
+// It calls sent once the voters have accepted a command, and done when a host has finished.
 func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string,
 	o run.Options, part runPart, sent func(id string, to []fleet.NodeView), done func(*Host)) error {
 	// The comment has the position even if the field PatchRun does too, because "patch history" prints it.
 	position := patchwire.Position{Run: fleet.CommandID(p.RunID), Canaries: part.canaries}
 	linked := o
 	linked.Comment = position.Comment(o.Comment)
-	if part.typed {
+	if part.supportsPatchRun {
 		linked.PatchRun = position.Field(part.others)
 	}
 
