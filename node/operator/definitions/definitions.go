@@ -178,8 +178,10 @@ func Versions(ctx context.Context, api *client.Client, typ, name string) ([]flee
 	}
 	if len(all.Definitions) == 0 {
 		// lookUp is called only for its error, which suggests a similar name.
-		_, err := lookUp(ctx, api, typ, name, exactSpelling)
-		return nil, err
+		if _, err := lookUp(ctx, api, typ, name, exactSpelling); err != nil {
+			return nil, err
+		}
+		return nil, fleet.Errorf(fleet.Conflict, "%s %s was created just now", Noun(typ), name).WithHint("try again")
 	}
 	return all.Definitions, nil
 }
