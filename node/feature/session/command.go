@@ -1,5 +1,11 @@
 package session
 
+// This file runs the command of one SSH channel, either on a terminal or on three pipes. Once it has
+// started, copyInput feeds it, command.outputs copies its output, and closeAfterExit reports its exit.
+//
+// The agent is not the command's parent. It asks the session's login process (c.s.login), which runs
+// as the user's account, to start the command and to report how it exited.
+
 import (
 	"cmp"
 	"context"
@@ -151,6 +157,9 @@ func (c *channel) copyInput() {
 	}
 
 	_, err := io.Copy(cmd.stdin, from) // a command may stop reading
+
+	// With HangUp, the login process also holds stdin open, so that the command cannot mistake a
+	// disconnect for the end of its input. Release that copy only if the input really has ended.
 	if cmd.HangUp && err == nil && c.isOpen() {
 		cmd.process.EndInput()
 	}
@@ -161,7 +170,10 @@ func (c *channel) isOpen() bool {
 	if open, framed := sshframes.IsOpen(c.Channel); framed {
 		return open
 	}
-	_, err := c.SendRequest("keepalive@openssh.com", true, nil)
+
+	// Any reply to a request, even a refusal, shows that the client is still there.
+	const wantReply = true
+	_, err := c.SendRequest("keepalive@openssh.com", wantReply, nil)
 	return err == nil
 }
 
@@ -171,19 +183,18 @@ func (c *channel) closeAfterExit() {
 	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
-		if cmd.outputs.wait() && c.terminal == nil {
-			const cut = "output may be incomplete: the command has exited, but a background process still has its output open"
-			c.notify(cut)
-			_ = c.s.recordEvent(cut) // a failure ends the session
-		}
+		c.awaitOutput()
 	}()
 
 	exit, err := cmd.process.Wait()
 	if err != nil {
-		<-c.closed // by the client, or by Serve after it has reported the lost login
-		c.s.setResult(Result{Ending: sessionwire.Disconnected, Code: -1})
+		// The exit is unknown, because the client hung up or the login process died. In the second
+		// case, Serve reports that and then closes the channel.
+		const noExitCode = -1
+		<-c.closed
+		c.s.setResult(Result{Ending: sessionwire.Disconnected, Code: noExitCode})
 	} else {
-		c.s.setResult(Result{sessionwire.Closed, exit.Code, exit.Signal})
+		c.s.setResult(Result{Ending: sessionwire.Closed, Code: exit.Code, Signal: exit.Signal})
 		c.limitOutput(drained)
 	}
 
@@ -196,21 +207,45 @@ func (c *channel) closeAfterExit() {
 	delete(c.s.channels, c)
 	c.s.mu.Unlock()
 
-	// If the session failed, output may have been withheld because it could not be recorded. The
-	// client must not see a successful exit.
-	if cause := context.Cause(c.s.over); cause != nil && endingOf(cause) != sessionwire.Killed {
-		c.notifyEnd(cause)
-	} else if err == nil {
-		if cause != nil && exit.Code == 0 { // the command caught the kill's signal
-			exit.Code = exitSession
-		}
-		c.sendExit(exit)
-	}
+	c.reportOutcome(exit, err)
 
 	// EOF comes last: a client may answer it by closing the channel, after which the
 	// SSH library cannot send the exit status.
 	c.closeWrite()
 	_ = c.Close() // the client may have left
+}
+
+// awaitOutput waits until the output has been copied, and warns if that of a pipe was cut off.
+func (c *channel) awaitOutput() {
+	wasCutOff := c.command.outputs.wait()
+	if wasCutOff && c.terminal == nil {
+		const cut = "output may be incomplete: the command has exited, but a background process still has its output open"
+		c.notify(cut)
+		_ = c.s.recordEvent(cut) // a failure ends the session
+	}
+}
+
+// reportOutcome tells the client how its command ended. err is set if the exit is unknown, or if
+// unfinished file transfers could not be recorded.
+func (c *channel) reportOutcome(exit login.Exit, err error) {
+	cause := context.Cause(c.s.over) // nil unless the host has ended the session
+	killed := cause != nil && endingOf(cause) == sessionwire.Killed
+
+	// If the session failed, output may have been withheld because it could not be recorded. The
+	// client must not see a successful exit.
+	if cause != nil && !killed {
+		c.notifyEnd(cause)
+		return
+	}
+	if err != nil {
+		return
+	}
+
+	// A killed command can catch the signal and exit with 0, which must not look like success.
+	if killed && exit.Code == 0 {
+		exit.Code = exitSession
+	}
+	c.sendExit(exit)
 }
 
 // limitOutput limits the wait for background processes that keep the output open after the
@@ -231,14 +266,15 @@ func (c *channel) limitOutput(drained <-chan struct{}) {
 
 // sendExit reports an exit. Errors mean that the client has left.
 func (c *channel) sendExit(e login.Exit) {
+	const wantReply = false
 	if e.Signal != "" {
 		if !slices.Contains(signalNames, e.Signal) {
-			e.Signal = "SIG@openssh.com"
+			e.Signal = "SIG@openssh.com" // OpenSSH's name for any other signal
 		}
-		_, _ = c.SendRequest("exit-signal", false, ssh.Marshal(exitSignal{Name: e.Signal, Core: e.Core}))
+		_, _ = c.SendRequest("exit-signal", wantReply, ssh.Marshal(exitSignal{Name: e.Signal, Core: e.Core}))
 	}
 	if e.Signal == "" || isFleetClient(c.s.conn) { // fleet exec exits with 128 + the signal
-		_, _ = c.SendRequest("exit-status", false, ssh.Marshal(exitStatus{uint32(e.Code)}))
+		_, _ = c.SendRequest("exit-status", wantReply, ssh.Marshal(exitStatus{uint32(e.Code)}))
 	}
 }
 

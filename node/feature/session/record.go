@@ -1,5 +1,15 @@
 package session
 
+// A recording is an asciicast v2 file: a line of JSON as its header, and then a line for each event,
+// with the seconds since the start, an event code and the data:
+//
+//	{"version":2,"width":80,"height":24,"timestamp":1700000000}
+//	[0.251000,"o","$ "]
+//
+// The format has room for only one terminal, but an SSH session can have many channels. The first
+// terminal gets the standard codes, so that any player shows it. Other streams get codes with their
+// channel's number, such as "terminal.2" or "stdout.3", which players ignore.
+
 import (
 	"bytes"
 	"encoding/base64"
@@ -20,11 +30,11 @@ type recorder struct {
 	title      string
 	transcript *Transcript
 
-	mu    sync.Mutex // guards all below, and the order of lines
-	w     io.Writer
-	began time.Time // when the header was written; zero until then
-	shown bool      // the first terminal has been opened
-	err   error     // the first error from w
+	mu          sync.Mutex // guards all below, and the order of lines
+	w           io.Writer
+	began       time.Time // when the header was written; zero until then
+	hasTerminal bool      // a terminal already has the standard event codes
+	err         error     // the first error from w
 }
 
 // write records an event, and blocks until the writer accepts it.
@@ -71,24 +81,24 @@ func (r *recorder) writeLineLocked(v any) {
 	}
 }
 
-// startTerminal starts recording a terminal, and returns its event codes.
-func (r *recorder) startTerminal(channel int, term string, s size) (shown, resize string, err error) {
+// startTerminal starts recording a terminal, and returns the codes of its output and resize events.
+func (r *recorder) startTerminal(channel int, term string, s size) (outputCode, resizeCode string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	shown, resize = sessioncast.CodeShown, sessioncast.CodeResize
-	if r.shown {
-		shown = fmt.Sprintf("terminal.%d", channel)
-		resize = fmt.Sprintf("resize.%d", channel)
+	outputCode, resizeCode = sessioncast.CodeShown, sessioncast.CodeResize
+	if r.hasTerminal {
+		outputCode = fmt.Sprintf("terminal.%d", channel)
+		resizeCode = fmt.Sprintf("resize.%d", channel)
 	}
-	r.shown = true
+	r.hasTerminal = true
 
 	// The size goes into the header, unless that has been written already.
 	if r.w != nil && r.began.IsZero() {
 		r.writeHeaderLocked(sessioncast.Header{Width: s.Columns, Height: s.Rows, Env: map[string]string{"TERM": term}})
-		return shown, resize, r.err
+		return outputCode, resizeCode, r.err
 	}
-	return shown, resize, r.writeLocked(resize, s.String())
+	return outputCode, resizeCode, r.writeLocked(resizeCode, s.String())
 }
 
 // stream records one direction of a channel.
@@ -97,7 +107,7 @@ type stream struct {
 	code string
 	text bool // terminal output, which is recorded in full as text
 
-	kept int    // bytes seen so far
+	seen int    // bytes of a binary stream so far, including the whole write that exceeded the limit
 	part []byte // an incomplete UTF-8 sequence, which the next write completes
 }
 
@@ -128,25 +138,30 @@ func (s *stream) writeText(b []byte) error {
 	return s.r.write(s.code, string(b))
 }
 
-// writeBinary records the first sessioncast.MaxStreamBytes of a stream, in base64.
+// writeBinary records the first sessioncast.MaxStreamBytes of a stream, in base64. The write that
+// exceeds the limit adds a marker. It also makes room negative, so that there is only one marker.
 func (s *stream) writeBinary(b []byte) error {
-	room := sessioncast.MaxStreamBytes - s.kept
+	room := sessioncast.MaxStreamBytes - s.seen
 	if room < 0 || len(b) == 0 {
 		return nil
 	}
 
-	s.kept += len(b)
+	s.seen += len(b)
 	fitting := b[:min(len(b), room)]
 	s.transcribe(fitting)
-	err := s.r.write(s.code, base64.StdEncoding.EncodeToString(fitting))
-	if err == nil && len(b) > room {
-		name, _, _ := strings.Cut(s.code, ".")
-		err = s.r.write(sessioncast.CodeMark, "only the first MiB of "+name+" is recorded")
+	if err := s.r.write(s.code, base64.StdEncoding.EncodeToString(fitting)); err != nil {
+		return err
 	}
-	return err
+
+	if len(b) > room {
+		name, _, _ := strings.Cut(s.code, ".")
+		return s.r.write(sessioncast.CodeMark, "only the first MiB of "+name+" is recorded")
+	}
+	return nil
 }
 
-// transcribe omits stdin: syslog is not encrypted, and input may be typed or secret.
+// transcribe copies output to the session's transcript in syslog. It omits stdin, because syslog is
+// not encrypted, and input may be typed or secret.
 func (s *stream) transcribe(b []byte) {
 	switch {
 	case s.code == sessioncast.CodeShown:

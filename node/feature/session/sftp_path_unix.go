@@ -29,11 +29,18 @@ func realPath(name string) (resolved string, err error) {
 		}
 	}
 
-	for links := 0; name != ""; {
+	// Move one component at a time from name to resolved. A link is instead replaced by its target:
+	// if "a" links to "x/y", then the name "a/b" becomes "x/y/b".
+	links := 0
+	for name != "" {
 		first, rest, more := strings.Cut(name, "/")
 		next := path.Join(resolved, first)
-		switch target, err := os.Readlink(next); {
-		case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOENT) && !more: // not a link
+
+		target, err := os.Readlink(next)
+		notALink := errors.Is(err, unix.EINVAL)
+		lastIsMissing := errors.Is(err, unix.ENOENT) && !more
+		switch {
+		case notALink || lastIsMissing:
 			resolved = next
 			name = rest
 		case err != nil:
@@ -77,11 +84,13 @@ func renameNoReplace(from, to string) error {
 		return err
 	}
 
+	// rename(2) would replace the target, but link(2) fails if it exists. So add the new name, and
+	// then remove the old one.
 	if info.Mode().IsRegular() {
 		switch err := os.Link(from, to); {
 		case err == nil:
 			if err = unix.Unlink(from); err != nil {
-				_ = unix.Unlink(to) // the first error is reported
+				_ = unix.Unlink(to) // undo the link; the first error is reported
 			}
 			return err
 		case errors.Is(err, unix.EEXIST):
@@ -89,6 +98,7 @@ func renameNoReplace(from, to string) error {
 		}
 	}
 
+	// A hard link is not possible here, so check and rename in two steps.
 	if _, err := os.Stat(to); err == nil {
 		return unix.EEXIST
 	}

@@ -1,5 +1,13 @@
 package session
 
+// SSH carries a command as one line of text. fleet exec builds that line by quoting its arguments
+// for a POSIX shell, but Windows shells have other rules. This file converts the quoting:
+//
+//	from fleet exec     'my tool' 'it'\''s'
+//	for PowerShell      & 'my tool' 'it''s'
+//
+// The lines of other SSH clients are passed on unchanged.
+
 import (
 	"os"
 	"path/filepath"
@@ -17,32 +25,39 @@ func windowsCommand(line string, terminal, fleetClient bool) login.Command {
 	program, _, _ := strings.Cut(line, " ")
 	if strings.EqualFold(program, "cmd") || strings.EqualFold(program, "cmd.exe") {
 		if fleetClient {
-			line, _ = requote(line, cmdQuote)
+			line, _ = requote(line, cmdQuote) // a line that cannot be converted runs as it is
 		}
 		path := filepath.Join(os.Getenv("SystemRoot"), "System32", "cmd.exe")
 		return login.Command{Path: path, Args: []string{program}, Line: line}
 	}
 
-	var shell string // the first that is installed, or else the last candidate
-	for _, shell = range process.WindowsPowerShells() {
-		if _, err := os.Stat(shell); err == nil && filepath.IsAbs(shell) {
-			break
-		}
-	}
-
+	shell := findPowerShell()
 	if line == "" {
 		return login.Command{Path: shell, Args: []string{shell, "-NoLogo"}}
 	}
-	if words, ok := requote(line, process.PowerShellQuote); ok && fleetClient {
-		line = words
-		if line[0] == '\'' { // otherwise a quoted program is just a string
+	if converted, ok := requote(line, process.PowerShellQuote); ok && fleetClient {
+		line = converted
+		if line[0] == '\'' { // without the call operator &, PowerShell reads a quoted program as a string
 			line = "& " + line
 		}
 	}
 	return login.Command{Path: shell, Args: process.PowerShellArgs(shell, line, terminal)}
 }
 
-// exactWord matches an argument as fleet exec writes it: plain, or quoted for a POSIX shell.
+// findPowerShell returns the path of the first PowerShell that is installed, or else the last candidate.
+func findPowerShell() string {
+	candidates := process.WindowsPowerShells()
+	for _, path := range candidates {
+		// A path is relative if the environment variable that it starts with is not set.
+		if _, err := os.Stat(path); err == nil && filepath.IsAbs(path) {
+			return path
+		}
+	}
+	return candidates[len(candidates)-1]
+}
+
+// exactWord matches an argument as fleet exec writes it. That is either a word without special
+// characters, or text in single quotes, in which each quote is escaped as in the example above.
 var exactWord = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[\w/.:%@,+=-]+|'[^']*'(?:\\''[^']*')*`) })
 
 // requote converts POSIX quoting with the quote function, if the line consists only of
@@ -56,7 +71,8 @@ func requote(line string, quote func(string) string) (string, bool) {
 
 	for i, w := range words {
 		if w[0] == '\'' {
-			words[i] = quote(strings.ReplaceAll(w[1:len(w)-1], `'\''`, "'"))
+			unquoted := strings.ReplaceAll(w[1:len(w)-1], `'\''`, "'")
+			words[i] = quote(unquoted)
 		} else if w[0] == '@' || w == "--%" { // plain for sh, but PowerShell would drop them
 			words[i] = quote(w)
 		}

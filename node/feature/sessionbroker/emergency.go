@@ -21,8 +21,13 @@ import (
 	"fleet/node/transport"
 )
 
-// An emergency session is authorized by the root key instead of a ticket. It depends
-// on no voter, no clock and no free disk space.
+// An ordinary session needs a ticket from the voters, the servers that hold the fleet's state. An
+// emergency session is for when they cannot issue one. It is authorized by the fleet's root key
+// instead, and depends on no voter, no clock and no free disk space.
+//
+// The client signs the host's ID, the account and the TLS channel binding. The binding is unique to
+// the connection, so a request cannot be replayed, and needs no expiry time. The host replies with
+// its SSH key or a refusal, and then serves SSH on the same connection.
 
 const (
 	emergencyIdle        = time.Hour
@@ -30,7 +35,8 @@ const (
 )
 
 // verifyEmergency reads a request and checks that the root key signed it for this host
-// and this connection.
+// and this connection. rootFor returns the key of the request's root certificate, or an error if
+// that key has been replaced. bound is the connection's channel binding.
 func verifyEmergency(
 	r io.Reader, rootFor func(certificate []byte) (fleet.PublicKey, error), node fleet.NodeID, bound [32]byte,
 ) (*rpc.SessionReport, error) {
@@ -63,15 +69,15 @@ func verifyEmergency(
 
 // admitEmergency reads and answers the request. root is the root certificate that the client sent.
 func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, account process.Account, root []byte, err error) {
-	bound, err := sessionwire.Binding(conn.ConnectionState())
+	bound, bindingErr := sessionwire.Binding(conn.ConnectionState())
 	deadlineErr := conn.SetDeadline(time.Now().Add(sessionwire.MatchTimeout))
 	readDeadlineErr := conn.SetReadDeadline(time.Now().Add(sessionwire.HelloTimeout))
-	if err := errors.Join(err, deadlineErr, readDeadlineErr); err != nil {
+	if err := errors.Join(bindingErr, deadlineErr, readDeadlineErr); err != nil {
 		return nil, account, nil, err
 	}
 
 	rootKey := func(certificate []byte) (fleet.PublicKey, error) {
-		root = certificate // the session keeps checking it
+		root = certificate // returned for watchRootKey
 		return p.host.RootKey(certificate)
 	}
 	report, err = verifyEmergency(conn, rootKey, p.host.ID(), [32]byte(bound))
@@ -79,14 +85,18 @@ func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, 
 		account, err = p.emergencyAccount(report.Summary.User)
 	}
 
-	// The client gets a reply in either case.
-	reply := sessionwire.EmergencyReply{Name: p.host.Name(), HostKey: p.key().PublicKey().Marshal()}
-	if err != nil {
-		reply = sessionwire.EmergencyReply{Refusal: rpc.Printable(err.Error())}
-	}
-	writeErr := wire.WriteFrame(conn, wire.MustMarshal(reply))
+	replyErr := p.replyToEmergency(conn, err)
 	deadlineErr = conn.SetDeadline(time.Time{})
-	return report, account, root, errors.Join(err, writeErr, deadlineErr)
+	return report, account, root, errors.Join(err, replyErr, deadlineErr)
+}
+
+// replyToEmergency sends the refusal or, if that is nil, what the client needs to start SSH.
+func (p *Part) replyToEmergency(conn *transport.Conn, refusal error) error {
+	reply := sessionwire.EmergencyReply{Name: p.host.Name(), HostKey: p.key().PublicKey().Marshal()}
+	if refusal != nil {
+		reply = sessionwire.EmergencyReply{Refusal: rpc.Printable(refusal.Error())}
+	}
+	return wire.WriteFrame(conn, wire.MustMarshal(reply))
 }
 
 // emergencyAccount returns the account for a verified request, if the host still accepts sessions.
@@ -114,20 +124,24 @@ func (p *Part) runEmergency(ctx context.Context) error {
 	})
 }
 
+// watchRootKey ends a session once the root key that authorized it has been replaced.
+func (p *Part) watchRootKey(ctx context.Context, certificate []byte, end context.CancelCauseFunc) {
+	for sleep.For(ctx, time.Second) {
+		if _, err := p.host.RootKey(certificate); err != nil {
+			end(err)
+		}
+	}
+}
+
+// serveEmergency serves a session that admitEmergency has accepted.
 func (p *Part) serveEmergency(
 	ctx context.Context, conn *transport.Conn, report rpc.SessionReport, account process.Account, root []byte,
 ) {
 	ctx, end := p.sessionContext(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	defer end(nil)
-	watching.Go(func() { // the session ends if its root key is replaced
-		for sleep.For(ctx, time.Second) {
-			if _, err := p.host.RootKey(root); err != nil {
-				end(err)
-			}
-		}
-	})
+	defer end(nil) // runs before Wait, and stops the watcher
+	watching.Go(func() { p.watchRootKey(ctx, root, end) })
 	stop := context.AfterFunc(p.host.InFleet(), func() { end(errStopping) })
 	defer stop()
 
@@ -138,6 +152,9 @@ func (p *Part) serveEmergency(
 	c.Event = r.addEvent
 	c.Idle = emergencyIdle
 	c.MaxDuration = emergencyMaxDuration
+
+	// An ordinary session is a step of a command, whose runner starts its processes. This one has
+	// no command, so it tags the processes and selects their account itself.
 	c.Start = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 		spec.Mark = fmt.Sprintf("%s/%s/1", p.host.ID(), c.ID)
 		spec.SpareDaemons = true

@@ -1,5 +1,15 @@
 package sessionbroker
 
+// This file is the host's side of an ordinary session, which reaches the host in two halves:
+//
+//   - The voters, the servers that hold the fleet's state, send a command with a signed ticket. Its
+//     step names the public key of the client that may log in.
+//   - The client opens a connection, and proves that it has that key.
+//
+// The matcher pairs the two. The step then serves SSH on that connection, and lasts as long as the
+// session. Meanwhile, the host sends the recording to the voters, and keeps asking them whether the
+// operator still has access.
+
 import (
 	"cmp"
 	"context"
@@ -60,9 +70,9 @@ type Part struct {
 	matcher *matcher
 	key     func() ssh.Signer // the SSH host key, which clients receive in the Welcome
 
-	spool func() *recordings.Spool
+	spool func() *recordings.Spool // holds session reports until the voters have them
 
-	lastDrop atomic.Pointer[drop]
+	lastDrop atomic.Pointer[drop] // the last session whose transcript lost lines, for a warning
 }
 
 // NewPart returns the session server for h.
@@ -142,7 +152,8 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	err = p.serve(ctx, t, o)
 	switch {
 	case ctx.Err() != nil:
-		return runcmd.StoppedOutcome(ctx, -1)
+		const noExitCode = -1
+		return runcmd.StoppedOutcome(ctx, noExitCode)
 	case err != nil:
 		return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
 	}
@@ -246,28 +257,32 @@ var (
 // leaveGrace is how long a session outlasts its host's membership, so that a stopping agent can give its own reason first.
 const leaveGrace = 5 * time.Second
 
-// sessionContext returns a context that is cancelled when the step's context is. The cause is
-// session.KillCause if an operator cancelled the command, and otherwise errStopping, which only
-// hangs up the session. It also ends when the host is removed, because voters can then no longer
-// revoke the session.
+// sessionContext returns the context of a session, and a function that ends it and must be called.
+//
+// The context's cause decides whether the session's processes are killed or only hung up, so it
+// does not inherit the step's cause. It ends:
+//
+//   - with session.KillCause, if an operator cancels the command;
+//   - with errStopping, which only hangs up, if the step ends for another reason;
+//   - with errRemoved, if the host leaves the fleet, because voters can then no longer revoke it.
 func (p *Part) sessionContext(step context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, end := context.WithCancelCause(context.WithoutCancel(step))
-	stop := context.AfterFunc(step, func() {
+	stopWatchingStep := context.AfterFunc(step, func() {
 		if runcmd.Cancelled(step) {
 			end(session.KillCause(context.Cause(step)))
 		}
 		end(errStopping) // has no effect after a kill: the first cause wins
 	})
 
-	stopWatching := context.AfterFunc(p.host.InFleet(), func() {
+	stopWatchingMembership := context.AfterFunc(p.host.InFleet(), func() {
 		if sleep.For(ctx, leaveGrace) {
 			end(errRemoved)
 		}
 	})
 
 	return ctx, func(cause error) {
-		stop()
-		stopWatching()
+		stopWatchingStep()
+		stopWatchingMembership()
 		end(cause)
 	}
 }
@@ -317,7 +332,9 @@ func (p *Part) sendChunk(ctx context.Context, req *rpc.RecordRequest, end contex
 	if err == nil {
 		return nil
 	}
-	if cause := endOfAccess(err); cause != nil { // voters store the chunk before they check
+
+	// Voters store a chunk before they check the operator's access, so this denial loses nothing.
+	if cause := endOfAccess(err); cause != nil {
 		end(cause)
 		return nil
 	}
