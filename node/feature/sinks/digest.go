@@ -1,5 +1,11 @@
 package sinks
 
+// A message can have a thousand events, but a mail or chat post has room for only a few. This file
+// merges similar events into items, ranks those with failures first, and lists as many as fit:
+//
+//	- Jan 2 15:04:05 UTC FAILURE: 3 hosts are offline: web[1-3]
+//	Not shown: 12 more events (command: 12). See: fleet event ls
+
 import (
 	"cmp"
 	"fmt"
@@ -12,9 +18,11 @@ import (
 )
 
 const (
-	maxTitle    = 140 // bytes of an item in a subject
-	maxSummary  = 500
-	maxHostList = 500
+	maxTitle     = 140 // bytes of an item in a subject
+	maxSummary   = 500
+	maxHostList  = 500
+	maxKindName  = 60
+	maxFleetName = 40
 
 	// maxSimilar is how many different summaries of one kind are listed one by one.
 	maxSimilar = 3
@@ -39,11 +47,14 @@ type item struct {
 
 func digestOf(m *Message) digest {
 	d := digest{total: len(m.Events) + m.Omitted, failures: m.OmittedFailures}
-	for _, kind := range groupBy(m.Events, kindOf) {
-		groups := groupBy(kind, (*fleet.Event).Summary)
-		if len(groups) > maxSimilar || hostState(&kind[0]) != "" {
-			groups = [][]fleet.Event{kind}
+	for _, similar := range groupBy(m.Events, similarityKey) {
+		// Each distinct summary gets an item, unless there are too many. Changes of host state are
+		// always merged, as in "3 hosts are offline".
+		groups := groupBy(similar, (*fleet.Event).Summary)
+		if len(groups) > maxSimilar || hostState(&similar[0]) != "" {
+			groups = [][]fleet.Event{similar}
 		}
+
 		for _, g := range groups {
 			last := &g[len(g)-1]
 			d.items = append(d.items, item{
@@ -121,7 +132,7 @@ func KindName(e *fleet.Event) string {
 	if e.Failure() {
 		name += " failure"
 	}
-	return clip(oneLine(strings.Join(strings.Fields(name), " ")), 60)
+	return clip(oneLine(strings.Join(strings.Fields(name), " ")), maxKindName)
 }
 
 // groupBy groups events by key, in order of first appearance.
@@ -138,16 +149,24 @@ func groupBy(events []fleet.Event, key func(*fleet.Event) string) (groups [][]fl
 	return groups
 }
 
-// kindOf returns a grouping key. Events share a key if they are repeats, or report the same
+// similarityKey returns a grouping key. Events share a key if they are repeats, or report the same
 // thing about different hosts.
-func kindOf(e *fleet.Event) string {
-	subject := e.Text("command-id") + e.Text("association-id") + e.Text("compliance-type") + e.Text("code")
-	if host := e.Text(fleet.EventHostName); host == "" {
+func similarityKey(e *fleet.Event) string {
+	host := e.Text(fleet.EventHostName)
+	typeName := typeNames[e.DetailType]
+
+	var subject string // what the event is about, apart from its host
+	switch {
+	case host == "":
 		subject = e.Summary()
-	} else if name := typeNames[e.DetailType]; name == "compliance" || name == "finding" {
-		// The summary, without the host and the details, keeps rules and opposite outcomes apart.
+	case typeName == "compliance" || typeName == "finding":
+		// Of the summary "Host NAME OUTCOME: DETAILS", use the outcome. It keeps different rules and
+		// opposite results apart.
 		withoutHost := strings.Replace(e.Summary(), "Host "+host, "", 1)
 		subject, _, _ = strings.Cut(withoutHost, ": ")
+	default:
+		// The fields that this type of event lacks are empty.
+		subject = e.Text("command-id") + e.Text("association-id") + e.Text("compliance-type") + e.Text("code")
 	}
 	return fmt.Sprintf("%q %t %q %q", e.DetailType, e.Failure(), e.Text("status"), subject)
 }
@@ -197,7 +216,8 @@ func describe(group []fleet.Event) string {
 // title returns a subject: the fleet, the most important item, and how much else there is.
 func (d digest) title(cfg Config) string {
 	first := d.items[0]
-	title := "[" + clip(oneLine(cmp.Or(cfg.Fleet, "fleet")), 40) + "] " + clip(first.text, maxTitle)
+	fleetName := clip(oneLine(cmp.Or(cfg.Fleet, "fleet")), maxFleetName)
+	title := "[" + fleetName + "] " + clip(first.text, maxTitle)
 	if rest := d.total - first.count; rest > 0 {
 		title += " (and " + countEvents(rest, d.failures-first.failures()) + ")"
 	}

@@ -23,6 +23,12 @@ const (
 	// which rsyslog splits a message in two.
 	maxSyslog = 8000
 
+	// An event that exceeds maxSyslog is shortened by limiting the bytes of each string in it. The
+	// limit is halved until the event fits. Lists get one item for every bytesPerListItem of that limit.
+	firstStringLimit = 2048
+	lastStringLimit  = 32
+	bytesPerListItem = 32
+
 	syslogError = 3<<3 | 3 // daemon.err
 	syslogInfo  = 3<<3 | 6 // daemon.info
 
@@ -78,7 +84,7 @@ func (s *syslog) write(ctx context.Context, conn net.Conn, m *Message) error {
 		case s.cfg.Syslog.Framing == fleet.FramingNewline:
 			line = append(line, '\n')
 		default:
-			line = fmt.Appendf(nil, "%d %s", len(line), line)
+			line = fmt.Appendf(nil, "%d %s", len(line), line) // octet counting (RFC 6587)
 		}
 		if _, err := conn.Write(line); err != nil {
 			return err
@@ -97,6 +103,7 @@ func (s *syslog) write(ctx context.Context, conn net.Conn, m *Message) error {
 // close, so for those it is enough that TCP has acknowledged everything. Over UDP, only a closed
 // port can be detected.
 func (s *syslog) confirmRead(conn net.Conn) error {
+	// A server that accepts the messages stays silent, so the good outcome here is a timeout.
 	conn.SetReadDeadline(time.Now().Add(refusalTime))
 	if _, err := io.Copy(io.Discard, conn); !errors.Is(err, os.ErrDeadlineExceeded) {
 		return cmp.Or(err, errors.New("the server closed the connection early"))
@@ -104,7 +111,7 @@ func (s *syslog) confirmRead(conn net.Conn) error {
 
 	stream, ok := conn.(interface{ CloseWrite() error })
 	if !ok {
-		return nil
+		return nil // UDP
 	}
 	if err := stream.CloseWrite(); err != nil {
 		return err
@@ -117,7 +124,7 @@ func (s *syslog) confirmRead(conn net.Conn) error {
 		switch {
 		case n > 0:
 			return errors.New("the server sent a reply, so it is not a syslog server")
-		case err == nil:
+		case err == nil: // EOF
 			s.closes = true
 			return nil
 		case !errors.Is(err, os.ErrDeadlineExceeded):
@@ -132,8 +139,11 @@ func (s *syslog) confirmRead(conn net.Conn) error {
 	}
 }
 
-// syslogLine returns an RFC 5424 message of printable ASCII. Its MSGID is the notification's name.
-func syslogLine(host, name string, e fleet.Event) ([]byte, error) {
+// syslogHeader returns the start of an RFC 5424 message, in which "-" is an absent field. Its MSGID
+// is the notification's name, which is "ops" here:
+//
+//	<30>1 2026-01-02T15:04:05Z voter1 fleet - ops -
+func syslogHeader(host, name string, e fleet.Event) string {
 	priority := syslogInfo
 	if e.Failure() {
 		priority = syslogError
@@ -148,10 +158,16 @@ func syslogLine(host, name string, e fleet.Event) ([]byte, error) {
 		}
 		return r
 	}, cmp.Or(name, "-"))
-	header := fmt.Sprintf("<%d>1 %s %s fleet - %.32s - ", priority, stamp, host, name)
+	return fmt.Sprintf("<%d>1 %s %s fleet - %.32s - ", priority, stamp, host, name)
+}
+
+// syslogLine returns a message of printable ASCII: a header, followed by the event as JSON.
+func syslogLine(host, name string, e fleet.Event) ([]byte, error) {
+	header := syslogHeader(host, name, e)
+	isFailure := e.Failure()
 
 	// Shorten the values and not the line, so that the message remains valid JSON.
-	for limit := 2048; limit >= 32; limit /= 2 {
+	for limit := firstStringLimit; limit >= lastStringLimit; limit /= 2 {
 		text, err := json.Marshal(e) // it escapes "<", so no part of it can pass for a header
 		if err != nil {
 			return nil, err
@@ -160,26 +176,36 @@ func syslogLine(host, name string, e fleet.Event) ([]byte, error) {
 			return line, nil
 		}
 
-		var plain fleet.Event // a copy that has only maps, lists and scalars
-		decoder := json.NewDecoder(bytes.NewReader(text))
-		decoder.UseNumber()
-		if err := decoder.Decode(&plain); err != nil {
+		if err := shortenEvent(&e, text, limit); err != nil {
 			return nil, err
 		}
-		e.Resources = e.Resources[:min(len(e.Resources), limit/32)]
-		e.Detail = shorten(plain.Detail, limit).(map[string]any)
-		e.Detail["truncated"] = true
 	}
 
 	// The event is still too long, so send only its summary.
 	e.Resources = []string{}
 	e.Detail = map[string]any{
 		fleet.EventSummary: e.Summary(),
-		fleet.EventFailure: priority == syslogError,
+		fleet.EventFailure: isFailure,
 		"truncated":        true,
 	}
 	text, err := json.Marshal(e)
 	return appendASCII([]byte(header), text), err
+}
+
+// shortenEvent limits the strings and lists of e, and marks it as truncated. encoded is its JSON.
+func shortenEvent(e *fleet.Event, encoded []byte, limit int) error {
+	// e.Detail can hold any Go type. Decoding gives a copy that has only maps, lists and scalars.
+	var plain fleet.Event
+	decoder := json.NewDecoder(bytes.NewReader(encoded))
+	decoder.UseNumber()
+	if err := decoder.Decode(&plain); err != nil {
+		return err
+	}
+
+	e.Resources = e.Resources[:min(len(e.Resources), limit/bytesPerListItem)]
+	e.Detail = shorten(plain.Detail, limit).(map[string]any)
+	e.Detail["truncated"] = true
+	return nil
 }
 
 // shorten returns a JSON value with strings of at most limit bytes, and proportionally short lists.
@@ -188,7 +214,7 @@ func shorten(value any, limit int) any {
 	case string:
 		return clip(v, limit)
 	case []any:
-		v = v[:min(len(v), limit/32)]
+		v = v[:min(len(v), limit/bytesPerListItem)]
 		for i := range v {
 			v[i] = shorten(v[i], limit)
 		}

@@ -1,5 +1,13 @@
 package softwarepkg
 
+// A version of a package has a manifest, and a ZIP archive for each platform. The voters, the servers
+// that hold the fleet's state, store both. This file selects the archive for this host, downloads it,
+// and unpacks it into a folder that is named after its checksum.
+//
+// s.Good is the last version that was installed successfully; its folder is kept for rollbacks.
+// s.task.Local() is true for a scheduled run, which the host starts by itself. No canary host has
+// tested such a run, so it gets extra checks before it replaces working software.
+
 import (
 	"archive/zip"
 	"cmp"
@@ -34,8 +42,10 @@ func (s *step) choose(ctx context.Context) (*version, source, error) {
 	req := &rpc.PackageRequest{Name: s.name, Version: s.version, Scheduled: s.task.Local()}
 	resp, err := filestore.AskVoters(ctx, s.host, rpc.MethodPackage, req)
 	if err != nil {
-		if ctx.Err() == nil && s.Good != nil && s.Good.Version == s.version {
-			return s.Good, source{}, nil // an association with a fixed version needs no quorum
+		// A step that asks for exactly the version that the host has can go on without the voters.
+		hasRequestedVersion := s.Good != nil && s.Good.Version == s.version
+		if ctx.Err() == nil && hasRequestedVersion {
+			return s.Good, source{}, nil
 		}
 		return nil, source{}, fmt.Errorf("cannot ask the voters for the package %s: %w", s.name, err)
 	}
@@ -78,14 +88,18 @@ func (s *step) fetch(ctx context.Context, v *version, from source) error {
 		return fmt.Errorf("cannot download %s %s again, because the voters do not answer", s.name, v.Version)
 	}
 
+	// Remove the leftovers of earlier attempts. If nothing is installed, that includes the package's folder.
 	pruneErr := s.prune()
 	mkdirErr := os.MkdirAll(s.record.dir, 0o700)
 	if err := cmp.Or(pruneErr, mkdirErr); err != nil {
 		return err
 	}
 	if err := s.download(ctx, v, from.file); err != nil {
-		return errors.Join(fmt.Errorf("cannot install %s of %s %s: %w", from.name, s.name, v.Version, err), s.prune())
+		err = fmt.Errorf("cannot install %s of %s %s: %w", from.name, s.name, v.Version, err)
+		return errors.Join(err, s.prune())
 	}
+
+	// The download has replaced the scripts of s.Good, so renew the digests that isDamaged checks.
 	if sameArchive {
 		s.noteDigests()
 	}
@@ -108,6 +122,8 @@ func (s *step) download(ctx context.Context, v *version, file fileset.File) erro
 	if err := unpack(ctx, archive, unpacked); err != nil {
 		return err
 	}
+
+	// All three steps are attempted, so the archive is deleted even after a failure. The first error wins.
 	clearErr := rmtree.All(s.folder(v))
 	renameErr := os.Rename(unpacked, s.folder(v))
 	removeErr := os.Remove(archive)
@@ -128,6 +144,7 @@ func (s *step) checkRejected(v *version) error {
 }
 
 // checkStoredAgain keeps a scheduled run from replacing working software with an untested archive.
+// That could happen if an operator stores the installed version number again, with other content.
 func (s *step) checkStoredAgain(v *version, m *distributor.Manifest) error {
 	old := s.installed()
 	if old == nil || !s.task.Local() {
@@ -174,7 +191,8 @@ func unpack(ctx context.Context, archive, dir string) error {
 		return err
 	}
 	if size > space.Free-disk.Floor {
-		return fmt.Errorf("not enough disk space for %d MiB in %s", size>>20+1, dir)
+		mebibytes := (size >> 20) + 1 // rounded up
+		return fmt.Errorf("not enough disk space for %d MiB in %s", mebibytes, dir)
 	}
 
 	if err := os.Mkdir(dir, 0o755); err != nil {
@@ -187,6 +205,7 @@ func unpack(ctx context.Context, archive, dir string) error {
 	defer root.Close() //nolint:errcheck // a directory handle has nothing to flush
 
 	for _, f := range z.File {
+		// If ctx has already ended, its cause takes precedence over the error that it provokes in unpackEntry.
 		stopped := context.Cause(ctx)
 		unpackErr := unpackEntry(ctx, root, f)
 		if err := cmp.Or(stopped, unpackErr); err != nil {
@@ -215,6 +234,8 @@ func unpackEntry(ctx context.Context, root *os.Root, f *zip.File) error {
 	if err != nil {
 		return err
 	}
+
+	// io.Copy takes no context, so interrupt it by closing the file.
 	stop := context.AfterFunc(ctx, func() { _ = w.Close() }) //nolint:errcheck // the copy fails
 	defer stop()
 

@@ -58,7 +58,8 @@ func (s *Service) Providers(ctx context.Context, challenge []byte, discover stri
 		return nil, nil, s.wrapWithVoterName(store, err)
 	}
 	statement := identity.ProvidersStatement(store.Fleet().ID, challenge, offers)
-	signatures, _, err := collectSignatures(ctx, s, store.Trust(), identity.UseProviders, statement, rpc.MethodProviders, req, false)
+	const waitForAll = false
+	signatures, _, err := collectSignatures(ctx, s, store.Trust(), identity.UseProviders, statement, rpc.MethodProviders, req, waitForAll)
 	return offers, signatures, err
 }
 
@@ -114,7 +115,7 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	defer provider.Close()
 
 	// From here on, a refusal that is returned as an error goes into the audit trail. It names the
-	// person once derive has verified them.
+	// person once buildLeaseEntry has verified them and filled in result.
 	result := new(fleet.FinishLoginResult)
 	defer func() { s.noteRefusal(ctx, req, &result.Person, source, err) }()
 	tokens, err := s.redeem(ctx, v, p, provider, req)

@@ -1,6 +1,14 @@
 package statemanager
 
 // This file is the voter side: it builds each host's association list from this voter's state.
+//
+// An association is a job that some hosts run on a schedule. The catalog has all active associations,
+// and a host's list has those that target it. Building the catalog is costly, so it is cached until
+// one of its inputs changes.
+//
+// Hosts fetch their lists themselves, and learn in two ways that they must. Each heartbeat exchanges
+// the digests of the list that the host has and the one that it should have (ExchangeDigest). The
+// leader also notifies the affected hosts right after a change (Lead).
 
 import (
 	"context"
@@ -39,8 +47,11 @@ const (
 	// catalog is rebuilt.
 	hintAge = time.Second
 
-	notifyPause = 250 * time.Millisecond
-	notifiers   = 32
+	notifyPause = 250 * time.Millisecond // the shortest time between two rounds of notifications
+	notifiers   = 32                     // concurrent calls in a round
+
+	// noStaleness makes refreshLocked rebuild an outdated catalog, however recently it was built.
+	noStaleness = 0
 )
 
 // Assigner runs on quorum members and serves each host its association list.
@@ -49,14 +60,16 @@ type Assigner struct {
 
 	mu       sync.Mutex // guards what follows
 	catalog  *engine.Catalog
-	built    time.Time // monotonic
-	stale    []<-chan struct{}
+	built    time.Time         // monotonic
+	watches  []<-chan struct{} // each is closed when an input of the catalog changes
 	eligible []fleet.NodeID
 	level    uint32                        // the feature level, which decides what the catalog checks
 	digests  map[fleet.NodeID]listDigest   // cache, valid for the current catalog
 	held     map[fleet.NodeID]fleet.Digest // the list that each host has, or was last told to fetch
 }
 
+// listDigest is the cached digest of a host's list. It is valid until the host's row in the state,
+// which has its labels, changes.
 type listDigest struct {
 	row    uint64 // the log index of the host's row
 	digest fleet.Digest
@@ -77,7 +90,7 @@ func (a *Assigner) Run(ctx context.Context) error {
 func (a *Assigner) Catalog(ctx context.Context) (*engine.Catalog, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	err := a.refreshLocked(ctx, 0)
+	err := a.refreshLocked(ctx, noStaleness)
 	return a.catalog, err
 }
 
@@ -98,7 +111,7 @@ func (a *Assigner) refreshLocked(ctx context.Context, maxAge time.Duration) erro
 
 	store = store.Snapshot()
 	a.level = store.Features()
-	a.stale = []<-chan struct{}{
+	a.watches = []<-chan struct{}{
 		store.WatchDefinitions(),
 		store.WatchExecutions(),
 		store.WatchOperators(),
@@ -107,8 +120,8 @@ func (a *Assigner) refreshLocked(ctx context.Context, maxAge time.Duration) erro
 		store.Abandoned(),
 	}
 	a.catalog = engine.NewCatalog(store.View, eligible)
-	if a.catalog.ListsHosts {
-		a.stale = append(a.stale, store.WatchNodes())
+	if a.catalog.ListsHosts { // a template lists hosts, so its job changes when they do
+		a.watches = append(a.watches, store.WatchNodes())
 	}
 	a.built = time.Now()
 	a.eligible = eligible
@@ -124,10 +137,10 @@ func (a *Assigner) isCurrentLocked(store *state.Store, eligible []fleet.NodeID) 
 	if store.PausedSince() != a.catalog.PausedSince || store.Features() != a.level {
 		return false
 	}
-	return slices.Equal(eligible, a.eligible) && !slices.ContainsFunc(a.stale, closed)
+	return slices.Equal(eligible, a.eligible) && !slices.ContainsFunc(a.watches, isClosed)
 }
 
-func closed(c <-chan struct{}) bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true
@@ -136,6 +149,7 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
+// digestLocked returns the digest of the list that a host should have.
 func (a *Assigner) digestLocked(v state.View, n *fleet.Node) fleet.Digest {
 	if a.catalog.Unused() {
 		return association.Unused
@@ -211,7 +225,7 @@ func (a *Assigner) Answer(s *rpc.Server) {
 			if job := jobs[d]; job != nil && len(job) <= room {
 				resp.Jobs = append(resp.Jobs, job)
 				room -= len(job)
-				delete(jobs, d)
+				delete(jobs, d) // a digest that the request repeats is answered once
 			}
 		}
 		return resp, nil
@@ -249,11 +263,12 @@ func (a *Assigner) Lead(ctx context.Context) {
 	}
 }
 
-// unnotifiedHosts returns the online hosts that have not been notified of their current list.
+// unnotifiedHosts returns the online hosts that have not been notified of their current list. From
+// then on they count as notified, so the caller must pass them to notify.
 func (a *Assigner) unnotifiedHosts(ctx context.Context, store *state.Store) (hosts []fleet.NodeID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.refreshLocked(ctx, 0) != nil || a.catalog.Unused() {
+	if a.refreshLocked(ctx, noStaleness) != nil || a.catalog.Unused() {
 		return nil
 	}
 

@@ -1,6 +1,9 @@
 package statemanager
 
-// This file extracts the changes that a run made from its output.
+// This file extracts the changes that a run made from its output. A step reports each change as a
+// line on stdout that starts with fleet.ChangedPrefix. A step that only checks the host uses
+// fleet.WouldChangePrefix instead; a difference that remains is called drift. Ansible has its own
+// format, which the type play parses.
 
 import (
 	"bytes"
@@ -20,14 +23,18 @@ const (
 	maxLine    = 160 // bytes per change
 	maxReason  = 256
 	maxTail    = 2 << 10
+
+	// maxRawLine is how much of a line is parsed. It leaves room for a prefix, and for what clean removes.
+	maxRawLine = 2 * maxLine
 )
 
 // output keeps the reported changes and the end of a run's output.
 type output struct {
 	checks bool // the parameter Check is set, so Ansible only pretends to change something
 
-	mu         sync.Mutex // guards what follows
-	tail, line []byte
+	mu   sync.Mutex // guards what follows
+	tail []byte     // the last maxTail bytes of stdout and stderr together
+	line []byte     // the start of the unfinished line of stdout
 	report
 	play play
 }
@@ -55,27 +62,36 @@ func (f writerFunc) Write(b []byte) (int, error) {
 }
 
 func newOutput(parameters map[string][]string) *output {
-	return &output{checks: slices.ContainsFunc(parameters["Check"], func(v string) bool { return strings.EqualFold(v, "true") })}
+	isTrue := func(v string) bool { return strings.EqualFold(v, "true") }
+	return &output{checks: slices.ContainsFunc(parameters["Check"], isTrue)}
 }
 
 func (o *output) observer(done func(runcmd.Outcome)) runcmd.Observer {
 	return runcmd.Observer{Stdout: writerFunc(o.writeStdout), Stderr: writerFunc(o.keep), StepEnded: o.endLine, Done: done}
 }
 
+// keep appends b to the tail, and drops the oldest bytes beyond maxTail.
 func (o *output) keep(b []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.tail = append(o.tail, b[max(0, len(b)-maxTail):]...)
-	o.tail = slices.Delete(o.tail, 0, max(0, len(o.tail)-maxTail))
+
+	if len(b) > maxTail {
+		b = b[len(b)-maxTail:]
+	}
+	o.tail = append(o.tail, b...)
+	if excess := len(o.tail) - maxTail; excess > 0 {
+		o.tail = slices.Delete(o.tail, 0, excess)
+	}
 }
 
+// writeStdout takes the next bytes of stdout, which can start or end in the middle of a line.
 func (o *output) writeStdout(b []byte) {
 	o.keep(b)
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for line := range bytes.Lines(b) {
-		room := 2*maxLine - len(o.line)
+		room := maxRawLine - len(o.line)
 		o.line = append(o.line, line[:min(len(line), room)]...)
 		if line[len(line)-1] == '\n' {
 			o.endLineLocked()
@@ -93,24 +109,30 @@ func (o *output) endLineLocked() {
 	line := string(o.line)
 	o.line = o.line[:0]
 
-	if tasks, ansible := o.play.read(line); ansible {
+	// Ansible comes first, because its lines also start with "changed: ". Its changed tasks are
+	// returned all at once, for the recap at the end of the playbook.
+	if tasks, isAnsible := o.play.read(line); isAnsible {
 		for _, task := range tasks {
-			o.note(task, o.checks)
+			if o.checks {
+				o.Drifted = true
+			} else {
+				o.Changed = true
+			}
+			o.listChangeLocked(task)
 		}
-	} else if change, ok := strings.CutPrefix(line, fleet.ChangedPrefix); ok {
-		o.note(change, false)
+		return
+	}
+
+	if change, ok := strings.CutPrefix(line, fleet.ChangedPrefix); ok {
+		o.Changed = true
+		o.listChangeLocked(change)
 	} else if change, ok := strings.CutPrefix(line, fleet.WouldChangePrefix); ok {
-		o.note(change, true)
+		o.Drifted = true
+		o.listChangeLocked(change)
 	}
 }
 
-func (o *output) note(change string, drift bool) {
-	if drift {
-		o.Drifted = true
-	} else {
-		o.Changed = true
-	}
-
+func (o *output) listChangeLocked(change string) {
 	if len(o.Changes) < maxChanges {
 		o.Changes = append(o.Changes, clean(change, maxLine))
 	} else {
@@ -131,7 +153,7 @@ func (o *output) result() (changes []string, tail string) {
 	return changes, strings.ToValidUTF8(string(o.tail), "")
 }
 
-// status derives the sync status of a run. Call it after result.
+// status derives the sync status of a run. Call it after result, which parses an unfinished last line.
 func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

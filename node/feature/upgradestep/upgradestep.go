@@ -2,6 +2,10 @@
 // voters or from hosts that already run it, and installs it (node/feature/upgrade). The new
 // binary confirms the upgrade once it is healthy. Every host serves its own binary to the
 // others.
+//
+// The new binary is on probation until then: if it keeps failing to start, or does not become healthy
+// in time, the upgrade is rolled back. A record in the data directory carries that state across
+// restarts. Begin reads it, and Program.Run confirms it.
 package upgradestep
 
 import (
@@ -285,18 +289,20 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	case err == nil:
 		return runcmd.Outcome{State: fleet.Success}
 	case ctx.Err() != nil:
-		return runcmd.StoppedOutcome(ctx, -1)
+		const noExitCode = -1
+		return runcmd.StoppedOutcome(ctx, noExitCode)
 	default:
 		return fail(err)
 	}
 }
 
-// Limits of a download. Each grows with fleet.BinaryTime.
+// Limits of a download. Each is extended by fleet.BinaryTime, the time that the transfer takes at
+// the lowest supported rate.
 const (
-	fetchRounds = 40
-	fetchTime   = 15 * time.Minute
-	hostGrace   = 20 * time.Second
-	voterGrace  = 10 * time.Minute
+	fetchRounds = 40               // passes over the sources
+	fetchTime   = 15 * time.Minute // for all rounds together
+	hostGrace   = 20 * time.Second // for one attempt with an ordinary host
+	voterGrace  = 10 * time.Minute // for one attempt with a voter
 )
 
 // maxPause is the longest wait between two rounds of a download.
@@ -332,6 +338,7 @@ func (p *Program) fetch(ctx context.Context, o upgradeorder.Order, want upgradeo
 		}
 	}
 
+	// Report only the voters' errors. Other hosts are expected to fail until they have upgraded.
 	var failures []error
 	for _, v := range p.host.Voters() {
 		if err := last[v]; err != nil {
@@ -341,25 +348,37 @@ func (p *Program) fetch(ctx context.Context, o upgradeorder.Order, want upgradeo
 	return fleet.Errorf(fleet.Unavailable, "cannot download the binary from any host: %w", errors.Join(failures...))
 }
 
-// sources returns the hosts to try in one round: two that the order names, one at random, and
-// the voters.
-func (p *Program) sources(o upgradeorder.Order) []rpc.Target {
-	self := func(id fleet.NodeID) bool { return id == p.host.ID() }
-	named := slices.DeleteFunc(slices.Clone(o.Sources), self)
-	rand.Shuffle(len(named), func(i, j int) { named[i], named[j] = named[j], named[i] })
-	named = named[:min(len(named), 2)]
+// candidateHosts picks a few other hosts that may already run the new binary: up to two of those
+// that the order names, and one from the whole fleet. The choice is random, to spread the load.
+func (p *Program) candidateHosts(o upgradeorder.Order, voters []fleet.NodeID) []fleet.NodeID {
+	const maxNamed = 2
+	hosts := p.shuffleOthers(slices.Clone(o.Sources))
+	hosts = hosts[:min(len(hosts), maxNamed)]
 
-	voters := p.host.Voters()
-	if id := p.host.AnyHost(); id != "" {
-		if !self(id) && !slices.Contains(named, id) && !slices.Contains(voters, id) {
-			named = append(named, id)
-		}
+	extra := p.host.AnyHost()
+	if extra == "" || extra == p.host.ID() {
+		return hosts
 	}
-	voters = slices.DeleteFunc(voters, self)
-	rand.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
+	if slices.Contains(hosts, extra) || slices.Contains(voters, extra) {
+		return hosts
+	}
+	return append(hosts, extra)
+}
+
+// shuffleOthers returns ids without this host, in random order. It modifies ids.
+func (p *Program) shuffleOthers(ids []fleet.NodeID) []fleet.NodeID {
+	ids = slices.DeleteFunc(ids, func(id fleet.NodeID) bool { return id == p.host.ID() })
+	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	return ids
+}
+
+// sources returns the hosts to try in one round, in order. The voters come last, so that they need
+// not serve the whole fleet.
+func (p *Program) sources(o upgradeorder.Order) []rpc.Target {
+	voters := p.shuffleOthers(p.host.Voters())
 
 	var all []rpc.Target
-	for _, id := range named {
+	for _, id := range p.candidateHosts(o, voters) {
 		if !slices.Contains(voters, id) {
 			all = append(all, rpc.Agent(id))
 		}

@@ -1,8 +1,12 @@
 // Package ports implements the action fleet:port, which opens or closes a port in firewalld, ufw,
 // nftables or Windows Firewall.
 //
-// Every change is made under the guard. On Linux, the action then evaluates the kernel's rules, and
-// fails if a rule that it does not control defeats its own.
+// A wrong rule can cut the host off from the fleet. So every change is made under the guard (package
+// guard), which tests connectivity afterward and rolls the change back if that test fails.
+//
+// The action runs in passes: one makes the change, and the next finds the rule in place. On Linux,
+// that pass then evaluates the kernel's rules, and fails if a rule that the action does not control
+// defeats its own.
 package ports
 
 import (
@@ -99,9 +103,11 @@ func (a *Action) ensureLinuxFirewall(ctx context.Context, s *converge.Step, r po
 func (a *Action) changePort(
 	ctx context.Context, s *converge.Step, r portRule, backend string, u guard.Undo, prepare func() error, commands [][]string,
 ) error {
-	own := int(ownAddress(s).Port())
-	includesOwnPort := r.first <= own && own <= r.last
-	closesToAll := !r.open && r.source.Bits() <= 0
+	// Closing fleet's own port to everyone is the likeliest way to lose the host. With MustVerify,
+	// the guard rejects the change if it cannot test connectivity.
+	ownPort := int(ownAddress(s).Port())
+	includesOwnPort := r.first <= ownPort && ownPort <= r.last
+	closesToAll := !r.open && r.source.Bits() <= 0 // no source, or a /0 prefix
 	c := guard.Change{
 		ID:         backend + " " + r.String(),
 		Undo:       u,
@@ -112,23 +118,27 @@ func (a *Action) changePort(
 	if r.open {
 		verb = "open"
 	}
-	return s.Change(verb+" in "+backend, func() error {
-		return a.Guard.Protect(ctx, s, c, func() error {
-			if prepare != nil {
-				if err := prepare(); err != nil {
-					return err
-				}
-			}
-			// These commands run without a keeper process: a restarted agent rolls the change back instead
-			// of resuming it.
-			for _, args := range commands {
-				if _, err := s.Read(ctx, args[0], args[1:]...); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-	})
+	apply := func() error { return runFirewallCommands(ctx, s, prepare, commands) }
+	return s.Change(verb+" in "+backend, func() error { return a.Guard.Protect(ctx, s, c, apply) })
+}
+
+// runFirewallCommands calls prepare, if it is not nil, and then runs the commands until one fails.
+func runFirewallCommands(ctx context.Context, s *converge.Step, prepare func() error, commands [][]string) error {
+	if prepare != nil {
+		if err := prepare(); err != nil {
+			return err
+		}
+	}
+
+	// Commands that change the host normally run under a keeper process, so that a restarted agent
+	// can resume them. These use s.Read, which has no keeper, because a restarted agent rolls the
+	// change back instead.
+	for _, args := range commands {
+		if _, err := s.Read(ctx, args[0], args[1:]...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // ownAddress is the address of fleet's port; it is zero outside a fleet.
@@ -148,11 +158,14 @@ func checkEffect(ctx context.Context, s *converge.Step, r portRule, backend stri
 	if err := rules.readLegacy(ctx, s); err != nil {
 		return err
 	}
-	if !r.open && backend != "nftables" && !rules.has(backend) { // the rule that closes the port may not be listed
+
+	// If the rules of firewalld or ufw could not be listed, the one that closes the port is missing
+	// too, and the port would wrongly appear open.
+	if !r.open && backend != "nftables" && !rules.has(backend) {
 		return nil
 	}
 
-	rules.trustUFW = backend == "ufw"
+	rules.trustUFW = backend == "ufw" // its user rules have already been checked in its own files
 	targets, err := localTargets(r, ownAddress(s).Addr())
 	if err != nil {
 		return err
