@@ -25,22 +25,28 @@ const (
 
 // retries gives an SDK's retry of a change the first attempt's result.
 //
-// Current SDKs send the same invocation ID with each attempt. For others, an identical request
-// is a retry only if the client left before the response, or got an error with an unknown outcome.
+// An SDK repeats a request whose response it did not get, although the change may have been applied.
+// Two things keep it from being applied twice. This table returns the stored result of an attempt
+// that succeeded. If the outcome is unknown, the change runs again with the same request ID, which
+// the fleet itself recognizes for repeatWithin.
+//
+// Current SDKs send the same invocation ID with each attempt; such a request is "identified". For
+// others, an identical request is a retry only if the client left before the response, or got an
+// error with an unknown outcome.
 type retries struct {
 	mu     sync.Mutex // guards the fields below, and the size and client of each attempt
 	byKey  map[fleet.Digest]*attempt
-	oldest []*attempt
-	bytes  int
+	oldest []*attempt // the eviction queue, oldest first; it can have attempts that byKey has replaced
+	bytes  int        // the total size of the attempts in oldest
 }
 
 // An attempt is one change with all its retries.
 type attempt struct {
-	key    fleet.Digest
-	id     string
+	key    fleet.Digest // of the invocation ID, the request and the access key
+	id     string       // the request ID that the fleet sees
 	began  time.Time
 	client context.Context // context of the latest request
-	size   int
+	size   int             // bytes of result that retries.bytes includes
 
 	turn      chan struct{} // semaphore, held while the change runs; guards the fields below
 	result    []byte
@@ -50,13 +56,16 @@ type attempt struct {
 // do runs a change, unless an earlier attempt succeeded. run gets the same ID each time.
 // That ID does not depend on the access key, so the fleet recognizes a retry that reaches
 // another "fleet aws" with the same credential. Results are kept by access key, and
-// returned again only if check succeeds.
+// returned again only if check confirms that the key is still valid. request is the operation with
+// its body, and invocation is the SDK's invocation ID, or "".
 func (r *retries) do(
 	ctx context.Context, keyID, request, invocation string, check func(context.Context) error, run func(id string) ([]byte, error),
 ) ([]byte, error) {
 	identified := invocation != ""
 	id := fleet.Sum([]byte(invocation + "\x00" + request)).String()
 	a := r.claim(ctx, keyID, id, identified)
+
+	// A retry can arrive while the first attempt is still running, so wait for that.
 	select {
 	case a.turn <- struct{}{}:
 		defer func() { <-a.turn }()
@@ -88,6 +97,8 @@ func (a *attempt) record(result []byte, err error) {
 		a.result = result
 		return
 	}
+
+	// A client error means that the change was rejected. A server error leaves its outcome open.
 	code, _ := awserr.Describe(err)
 	if awsjson.Status(code) >= http.StatusInternalServerError {
 		a.uncertain = true
@@ -132,6 +143,8 @@ func (r *retries) claim(ctx context.Context, keyID, id string, identified bool) 
 
 	r.evict()
 	if a := r.byKey[key]; a != nil {
+		// Without an invocation ID, a request that is still in progress is a separate change. If it has
+		// ended and finish has not removed it, its client never learned the outcome.
 		abandoned := a.client.Err() != nil && time.Since(a.began) < repeatWithin
 		if identified || abandoned {
 			a.client = ctx
@@ -141,6 +154,7 @@ func (r *retries) claim(ctx context.Context, keyID, id string, identified bool) 
 
 	a := &attempt{key: key, id: id, began: time.Now(), client: ctx, turn: make(chan struct{}, 1)}
 	if !identified {
+		// The same request can be sent twice on purpose, and the fleet must not take that for a retry.
 		a.id = rand.Text()
 	}
 	if r.byKey == nil {

@@ -1,6 +1,10 @@
 // Package objects stores SSM's resources as fleet definitions. What SSM has and fleet's formats lack is
 // kept in annotations.
 //
+// A definition is a named series of numbered versions, and a deletion is recorded as one more version.
+// Writes are optimistic: a change names the version that it expects to be the newest, and is built
+// again from a fresh read if another writer came first.
+//
 // A resource's ID is a digest of the definition's name, so every gateway and the fleet's events agree on
 // it. That name never changes: SSM's name, which can change and need not be unique, is an annotation where
 // the two differ.
@@ -46,6 +50,12 @@ const (
 	MaxName = 128
 )
 
+// Values for the argument "contents" of lookups.
+const (
+	withContents = true
+	metadataOnly = false
+)
+
 // SessionPreferences is the name of the session document that has the settings for all sessions.
 const SessionPreferences = "SSM-SessionManagerRunShell"
 
@@ -61,7 +71,7 @@ func List(ctx context.Context, c *call.Call, k *Kind, contents bool) ([]fleet.De
 // ListParsed is like List, but parses each definition and fails if one is unreadable, so that
 // none is silently omitted.
 func ListParsed[T any](ctx context.Context, c *call.Call, k *Kind, parse func(*fleet.DefinitionView) (T, error)) ([]T, error) {
-	stored, err := List(ctx, c, k, true)
+	stored, err := List(ctx, c, k, withContents)
 	if err != nil {
 		return nil, err
 	}
@@ -82,12 +92,14 @@ func NameOf(ctx context.Context, c *call.Call, k *Kind, id string) (string, erro
 		return id, nil
 	}
 
-	// Callers limited by roles bypass the cache, because a permission error would reveal the name.
+	// An ID is a digest, so finding its name takes a search of all definitions, whose result is cached.
+	// All callers share that cache. Those limited by roles bypass it, because a later permission error
+	// would reveal a name that they may not read.
 	if name := c.Objects.Name(id); name != "" && k.ID(name) == id && !c.API.Limited() {
 		return name, nil
 	}
 
-	all, err := List(ctx, c, k, false)
+	all, err := List(ctx, c, k, metadataOnly)
 	if err != nil {
 		return "", err
 	}
@@ -106,6 +118,7 @@ func Find(ctx context.Context, c *call.Call, k *Kind, id string) (*fleet.Definit
 		return nil, err
 	}
 
+	// In SSM, "name" and "/name" are the same parameter, and fleet may have stored either.
 	names := []string{name}
 	if k == Parameter {
 		if name != id { // id was an ARN, which omits the name's leading slash
@@ -116,7 +129,7 @@ func Find(ctx context.Context, c *call.Call, k *Kind, id string) (*fleet.Definit
 		}
 	}
 
-	newest, err := definitions.Newest(ctx, c.API, k.Type, true, names...)
+	newest, err := definitions.Newest(ctx, c.API, k.Type, withContents, names...)
 	if err != nil {
 		return nil, err
 	}
@@ -144,6 +157,7 @@ func (ch *Change) Annotate(key string, value any) {
 		}
 	}
 
+	// A key is either set or dropped, and the last call for it wins.
 	ch.DropAnnotations = slices.DeleteFunc(ch.DropAnnotations, func(dropped string) bool { return dropped == key })
 	ch.Annotations[key] = text
 	if text == "" {
@@ -152,7 +166,8 @@ func (ch *Change) Annotate(key string, value any) {
 	}
 }
 
-// dropOptional removes the annotations if the client asked for none of them, and reports whether it did.
+// dropOptional removes the annotations if all of them are the gateway's own bookkeeping, without
+// which the change still does what the client asked for. It reports whether it removed any.
 func (ch *Change) dropOptional() bool {
 	for key := range ch.Annotations {
 		if key != writeAnnotation && key != regionAnnotation && key != fleet.WarningsAnnotation {
@@ -217,7 +232,8 @@ var ErrTokenMismatch = awsjson.Errorf(awserr.TokenMismatch,
 func Edit(
 	ctx context.Context, c *call.Call, k *Kind, id string, f func(old *fleet.DefinitionView, ch *Change) error,
 ) (*fleet.DefinitionView, error) {
-	defer c.Objects.Lock(k.WithoutARN(id))()
+	unlock := c.Objects.Lock(k.WithoutARN(id))
+	defer unlock()
 	return RetryOnConflict(ctx, func() (*fleet.DefinitionView, error) {
 		old, err := Find(ctx, c, k, id)
 		if err != nil {
@@ -240,41 +256,46 @@ func Remove(ctx context.Context, c *call.Call, k *Kind, id string) error {
 // "-2". A definition that was created with the same client token is returned instead.
 func Create(ctx context.Context, c *call.Call, k *Kind, name, token string, f func(ch *Change) error) (*fleet.DefinitionView, error) {
 	from := OriginOf(c, token)
-	defer c.Objects.Lock(name)()
-	return RetryOnConflict(ctx, func() (*fleet.DefinitionView, error) {
-		all, err := List(ctx, c, k, false)
-		if err != nil {
-			return nil, err
-		}
+	unlock := c.Objects.Lock(name)
+	defer unlock()
+	return RetryOnConflict(ctx, func() (*fleet.DefinitionView, error) { return tryCreate(ctx, c, k, name, from, f) })
+}
 
-		i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return v.Annotations[tokenAnnotation] == from.Token })
-		if i >= 0 {
-			// Check the operator too, because any editor can forge these annotations.
-			if all[i].Annotations[requestAnnotation] != from.Request || all[i].Operator != c.API.Operator() {
-				return nil, ErrTokenMismatch
-			}
-			return Find(ctx, c, k, k.ID(all[i].Name))
-		}
+// tryCreate makes one attempt of Create.
+func tryCreate(ctx context.Context, c *call.Call, k *Kind, name string, from Origin, f func(ch *Change) error) (*fleet.DefinitionView, error) {
+	all, err := List(ctx, c, k, metadataOnly)
+	if err != nil {
+		return nil, err
+	}
 
-		free := FreeName(name, definitions.Names(all))
-		newest, err := definitions.Newest(ctx, c.API, k.Type, false, free)
-		if err != nil {
-			return nil, err
+	// If this request is a retry, an earlier attempt has left its origin in a definition's annotations.
+	i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return v.Annotations[tokenAnnotation] == from.Token })
+	if i >= 0 {
+		// Check the operator too, because any editor can forge these annotations.
+		if all[i].Annotations[requestAnnotation] != from.Request || all[i].Operator != c.API.Operator() {
+			return nil, ErrTokenMismatch
 		}
-		old, known := newest[free]
-		if known && !old.Removed {
-			return nil, ErrEditConflict
-		}
+		return Find(ctx, c, k, k.ID(all[i].Name))
+	}
 
-		// Version numbers continue after a deletion.
-		placeholder := &fleet.DefinitionView{Name: free, Version: old.Version, Removed: true}
-		return Define(ctx, c, k, placeholder, func(_ *fleet.DefinitionView, ch *Change) error {
-			ch.Rename(name)
-			ch.Annotate(tokenAnnotation, from.Token)
-			ch.Annotate(requestAnnotation, from.Request)
-			ch.Annotate(createdAnnotation, ssm.TimeOf(c.API.Time().UnixNano()))
-			return f(ch)
-		})
+	// The free name may have belonged to a deleted definition, whose version numbers then continue.
+	free := FreeName(name, definitions.Names(all))
+	newest, err := definitions.Newest(ctx, c.API, k.Type, metadataOnly, free)
+	if err != nil {
+		return nil, err
+	}
+	old, known := newest[free]
+	if known && !old.Removed {
+		return nil, ErrEditConflict // someone has taken the name since the listing
+	}
+
+	placeholder := &fleet.DefinitionView{Name: free, Version: old.Version, Removed: true}
+	return Define(ctx, c, k, placeholder, func(_ *fleet.DefinitionView, ch *Change) error {
+		ch.Rename(name)
+		ch.Annotate(tokenAnnotation, from.Token)
+		ch.Annotate(requestAnnotation, from.Request)
+		ch.Annotate(createdAnnotation, ssm.TimeOf(c.API.Time().UnixNano()))
+		return f(ch)
 	})
 }
 
@@ -371,6 +392,8 @@ func (ch *Change) appliedTo(v fleet.DefinitionView, api *client.Client) *fleet.D
 		}
 		v.SetBytes(ch.Content)
 	}
+
+	// A label is on one version at a time, so v has a moved label only if it is the destination.
 	for _, l := range ch.Labels {
 		v.Labels = slices.DeleteFunc(slices.Clone(v.Labels), func(label string) bool { return label == l.Label })
 		if l.To == v.Version {

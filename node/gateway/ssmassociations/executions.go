@@ -1,6 +1,8 @@
 package ssmassociations
 
-// SSM's executions of an association are its rollouts.
+// SSM's executions of an association are its rollouts. A rollout applies one version of the
+// association in steps, such as the canary hosts and then the others. Each step sends a command, and
+// each host's result of that command is what SSM calls an execution target.
 
 import (
 	"cmp"
@@ -56,48 +58,69 @@ func startAssociations(
 		all = append(all, v)
 	}
 
-	waiting, cancel := context.WithTimeout(ctx, startWait)
+	waitCtx, cancel := context.WithTimeout(ctx, startWait) // one limit for all associations
 	defer cancel()
-	for i, v := range all {
-		if associations.Busy(v) { // wait for the rollout, because scripts often start an association right after updating it
-			quiet := associations.Progress{Pending: func(*fleet.AssociationView) {}, Rollout: func(*fleet.ExecutionView, error) {}}
-			_, _ = associations.Follow(waiting, c.API, v.Name, v.Version, "", quiet) // Start fails if the association is still busy
+
+	var started []string
+	for _, v := range all {
+		waitUntilIdle(waitCtx, c, v)
+
+		// The fleet recognizes a retry by its request ID, so each start needs its own.
+		startCtx := client.WithRequestID(ctx, c.RequestID+v.Name)
+		if _, err := associations.Start(startCtx, c.API, v.Name); err != nil {
+			return nil, startError(err, started)
 		}
-		if _, err := associations.Start(client.WithRequestID(ctx, c.RequestID+v.Name), c.API, v.Name); err != nil {
-			if i > 0 {
-				started := operator.Map(all[:i], func(v *fleet.AssociationView) string { return v.Name })
-				err = fmt.Errorf("%w; already started: %s", err, strings.Join(started, ", "))
-			}
-			err = awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
-			return nil, awserr.Recode(err, fleet.Conflict, invalidAssociation)
-		}
+		started = append(started, v.Name)
 	}
 	return &model.StartAssociationsOnceResult{}, nil
+}
+
+// waitUntilIdle waits for an association's rollout to end. Scripts often start an association right
+// after updating it, while that update is still being rolled out.
+func waitUntilIdle(ctx context.Context, c *call.Call, v *fleet.AssociationView) {
+	if !associations.Busy(v) {
+		return
+	}
+	quiet := associations.Progress{
+		Pending: func(*fleet.AssociationView) {},
+		Rollout: func(*fleet.ExecutionView, error) {},
+	}
+	_, _ = associations.Follow(ctx, c.API, v.Name, v.Version, "", quiet) // Start fails if the association is still busy
+}
+
+// startError returns SSM's error for a failed start. It names the associations that the request did start.
+func startError(err error, started []string) error {
+	if len(started) > 0 {
+		err = fmt.Errorf("%w; already started: %s", err, strings.Join(started, ", "))
+	}
+	err = awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
+	return awserr.Recode(err, fleet.Conflict, invalidAssociation)
 }
 
 // listRollouts returns the rollouts of an association, or the one with an ID. It omits
 // those of a deleted association of the same name, whose version numbers are lower.
 func listRollouts(ctx context.Context, c *call.Call, id, execution string) ([]fleet.ExecutionView, error) {
-	versions, err := associationVersions(ctx, c, id, false)
+	const withContents = false
+	versions, err := associationVersions(ctx, c, id, withContents)
 	if err != nil {
 		return nil, err
 	}
 
 	oldest := &versions[0]
 	req := fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: oldest.Name, ExecutionId: execution}
-	all, err := c.API.Executions(ctx, req, 0)
+	const unlimited = 0
+	all, err := c.API.Executions(ctx, req, unlimited)
 	if err != nil {
 		return nil, awserr.Recode(err, fleet.NotFound, noExecution)
 	}
 
-	all = slices.DeleteFunc(all, func(r fleet.ExecutionView) bool {
-		if r.Version >= oldest.Version {
-			return false
+	predatesAssociation := func(r fleet.ExecutionView) bool {
+		if r.Version == 0 { // it has not started, and so has no version to compare
+			return r.Due < oldest.Modified
 		}
-		// A rollout has version 0 until it starts, so compare times instead.
-		return r.Version != 0 || r.Due < oldest.Modified
-	})
-	return all, nil
+		return r.Version < oldest.Version
+	}
+	return slices.DeleteFunc(all, predatesAssociation), nil
 }
 
 func executionOf(id string, r *fleet.ExecutionView) model.AssociationExecution {
@@ -110,8 +133,10 @@ func executionOf(id string, r *fleet.ExecutionView) model.AssociationExecution {
 	}
 	switch r.Status {
 	case fleet.ExecutionIncomplete:
+		// Some hosts did not run it. Offline hosts apply it later, but those that were dropped because
+		// the owner lost access to them never do.
 		e.Status = Pending
-		if r.HostsDropped { // offline hosts apply it later, but these never do
+		if r.HostsDropped {
 			e.Status = Failed
 		}
 	case fleet.ExecutionCancelled, fleet.ExecutionMissed:
@@ -187,7 +212,9 @@ func filterExecutions(all []model.AssociationExecution, f model.AssociationExecu
 	}), nil
 }
 
-// describeAssociationTargets pages through the command of each step. Its token is STEP:TOKEN.
+// describeAssociationTargets lists the hosts of a rollout, by paging through the results of each
+// step's command in turn. Its token is STEP:TOKEN. For example, "1:abc" continues the second
+// command at the voters' token "abc", and "1:" starts it.
 func describeAssociationTargets(
 	ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionTargetsRequest,
 ) (*model.DescribeAssociationExecutionTargetsResult, error) {
@@ -220,7 +247,9 @@ func describeAssociationTargets(
 	result := new(model.DescribeAssociationExecutionTargetsResult)
 	for step < len(steps) {
 		room := c.PageSize() - len(result.AssociationExecutionTargets)
-		// Within a step, continue only while the filters leave the page empty.
+
+		// SSM allows a short page, so stop where the voters' page ended, unless the filters have left
+		// nothing to return. At the end of a step, fill the page from the next one.
 		midStepWithResults := token != "" && room < c.PageSize()
 		if room == 0 || midStepWithResults {
 			result.NextToken = fmt.Sprintf("%d:%s", step, token)

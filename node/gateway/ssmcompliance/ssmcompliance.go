@@ -80,18 +80,20 @@ func putComplianceItems(
 func compliancePage[T any](
 	ctx context.Context, c *call.Call, f *complianceFilters, token string, pick func([]model.ComplianceItem) []T, key func(*T) string,
 ) ([]T, string, error) {
-	var all []T
+	// The previous page may have ended in the middle of a host's results, so start with that host
+	// again. PageOfRepeats skips what the client already has. That could be all of that host's
+	// results, so only those of later hosts count toward filling the page.
 	from := ssminventory.LastHostInToken(token)
-	beyond := 0 // results of the hosts after from
-	err := eachCompliance(ctx, c, f, from, func(items []model.ComplianceItem) bool {
-		// The previous page ended at this host, and may have had all its items, so do not count them.
-		earlier := len(items) > 0 && items[0].ResourceId == string(from)
+	var all []T
+	newResults := 0
+	err := eachCompliance(ctx, c, f, from, func(items []model.ComplianceItem) (wantsMore bool) {
+		isResumedHost := len(items) > 0 && items[0].ResourceId == string(from)
 		picked := pick(items)
 		all = append(all, picked...)
-		if !earlier {
-			beyond += len(picked)
+		if !isResumedHost {
+			newResults += len(picked)
 		}
-		return beyond <= c.PageSize()
+		return newResults <= c.PageSize() // one extra result shows that there is a next page
 	})
 	if err != nil {
 		return nil, "", err
@@ -113,23 +115,28 @@ func listComplianceItems(
 	if len(req.ResourceIds) > 1 {
 		return nil, awsjson.Errorf(ssm.InvalidResourceId, "specify only one resource ID")
 	}
-	for _, id := range req.ResourceIds {
+	if len(req.ResourceIds) == 1 {
+		id := req.ResourceIds[0]
 		f.host, err = fleet.ParseNodeID(id)
 		if err != nil {
 			return nil, targeting.NoSuchNode(ssm.InvalidResourceId, id)
 		}
 	}
 
-	result := new(model.ListComplianceItemsResult)
-	result.ComplianceItems, result.NextToken, err = compliancePage(ctx, c, f, req.NextToken,
-		func(items []model.ComplianceItem) []model.ComplianceItem {
-			return slices.DeleteFunc(items, func(item model.ComplianceItem) bool { return !f.match(&item) })
-		},
-		func(item *model.ComplianceItem) string {
-			titleDigest := fleet.Sum([]byte(item.Title)).String()
-			return fmt.Sprintf("%s\x00%.100s\x00%.200s\x00%.16s", item.ResourceId, item.ComplianceType, item.Id, titleDigest)
-		})
-	return result, err
+	items, next, err := compliancePage(ctx, c, f, req.NextToken, f.matchingItems, itemSortKey)
+	return &model.ListComplianceItemsResult{ComplianceItems: items, NextToken: next}, err
+}
+
+// matchingItems returns the items that match the filters. It modifies its argument.
+func (f *complianceFilters) matchingItems(items []model.ComplianceItem) []model.ComplianceItem {
+	return slices.DeleteFunc(items, func(item model.ComplianceItem) bool { return !f.match(&item) })
+}
+
+// itemSortKey orders items by host, type and ID. The title's digest separates items with the same
+// ID. The parts are shortened, because the key becomes part of a NextToken.
+func itemSortKey(item *model.ComplianceItem) string {
+	titleDigest := fleet.Sum([]byte(item.Title)).String()
+	return fmt.Sprintf("%s\x00%.100s\x00%.200s\x00%.16s", item.ResourceId, item.ComplianceType, item.Id, titleDigest)
 }
 
 // complianceCounts counts by status and severity.
@@ -146,11 +153,14 @@ func newComplianceCounts() *complianceCounts {
 }
 
 func (n *complianceCounts) add(status, severity string) {
-	total, s := &n.bad.NonCompliantCount, n.bad.SeveritySummary
+	var s *model.SeveritySummary
 	if status == patching.Compliant {
-		total, s = &n.good.CompliantCount, n.good.SeveritySummary
+		n.good.CompliantCount++
+		s = n.good.SeveritySummary
+	} else {
+		n.bad.NonCompliantCount++
+		s = n.bad.SeveritySummary
 	}
-	*total++
 
 	switch severity {
 	case "CRITICAL":
@@ -168,7 +178,8 @@ func (n *complianceCounts) add(status, severity string) {
 	}
 }
 
-// summaries returns the matching summaries of one host's items. Each has the status and severity of its worst item.
+// summaries summarizes one host's items by compliance type, and returns the summaries that match the
+// filters. Each has the status and severity of its worst item, so the filters are applied to that.
 func (f *complianceFilters) summaries(items []model.ComplianceItem) (all []model.ResourceComplianceSummaryItem) {
 	byType := map[string][]model.ComplianceItem{}
 	for _, item := range items {
@@ -214,10 +225,10 @@ func listResourceComplianceSummaries(
 	if err != nil {
 		return nil, err
 	}
-	result := new(model.ListResourceComplianceSummariesResult)
-	result.ResourceComplianceSummaryItems, result.NextToken, err = compliancePage(ctx, c, f, req.NextToken, f.summaries,
-		func(s *model.ResourceComplianceSummaryItem) string { return s.ResourceId + "\x00" + s.ComplianceType })
-	return result, err
+
+	sortKey := func(s *model.ResourceComplianceSummaryItem) string { return s.ResourceId + "\x00" + s.ComplianceType }
+	summaries, next, err := compliancePage(ctx, c, f, req.NextToken, f.summaries, sortKey)
+	return &model.ListResourceComplianceSummariesResult{ResourceComplianceSummaryItems: summaries, NextToken: next}, err
 }
 
 func listComplianceSummaries(
@@ -243,10 +254,14 @@ func listComplianceSummaries(
 	}
 
 	types, token, err := listing.Page(c, slices.Collect(maps.Keys(byType)), func(typ *string) string { return *typ })
+	if err != nil {
+		return nil, err
+	}
+
 	result := &model.ListComplianceSummariesResult{NextToken: token}
 	for _, typ := range types {
 		result.ComplianceSummaryItems = append(result.ComplianceSummaryItems,
 			model.ComplianceSummaryItem{ComplianceType: typ, CompliantSummary: &byType[typ].good, NonCompliantSummary: &byType[typ].bad})
 	}
-	return result, err
+	return result, nil
 }

@@ -110,7 +110,7 @@ func setRunbookAttributes(ctx context.Context, c *call.Call, old *fleet.Definiti
 	}
 
 	// Triggered runs have the permissions of the runbook's owner, by default whoever stored it last, so
-	// SettleOwner checks a change of owner. Without triggers, no run uses that person's permissions, and
+	// AssignOwner checks a change of owner. Without triggers, no run uses that person's permissions, and
 	// an empty previous version skips the check.
 	oldOwner := old.Attributes[fleet.OwnerAttribute]
 	previous := old

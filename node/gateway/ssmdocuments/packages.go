@@ -2,6 +2,12 @@ package ssmdocuments
 
 // A Package document is a Distributor package. Its content is the manifest, which the definition
 // wraps, and its attachments are the archives.
+//
+// A request does not contain the archives. Each attachment gives a location, in one of three forms:
+//
+//	SourceUrl            s3://bucket/folder        the folder of all archives that are not listed singly
+//	S3FileUrl            s3://bucket/folder/a.zip  one archive
+//	AttachmentReference  DOCUMENT/VERSION/a.zip    an archive of a package that is already stored
 
 import (
 	"bufio"
@@ -65,6 +71,12 @@ func (s *Service) storedContent(
 
 type s3Object struct{ bucket, key string }
 
+// child returns the object of a file in the folder o, which can be the root of its bucket.
+func (o s3Object) child(file string) *s3Object {
+	key := strings.TrimSuffix(o.key, "/") + "/" + file
+	return &s3Object{bucket: o.bucket, key: strings.TrimPrefix(key, "/")}
+}
+
 // packageSource returns a source that reads attachments. Only the bucket and key of a URL are
 // used, so a request cannot make the gateway connect to an address of its choice.
 func (s *Service) packageSource(c *call.Call, attachments []model.AttachmentsSource) (source packages.Source, _ error) {
@@ -93,15 +105,18 @@ func (s *Service) packageSource(c *call.Call, attachments []model.AttachmentsSou
 			files[cmp.Or(a.Name, path.Base(key))] = &s3Object{bucket, key}
 		case folder != nil && *folder != s3Object{bucket, key}:
 			return source, awserr.Unsupported("more than one SourceUrl")
-		default:
+		default: // SourceUrl
 			folder = &s3Object{bucket, key}
 		}
 	}
 
+	// Upload calls Open for each archive in the manifest. After fs.ErrNotExist, it looks for the
+	// archive's checksum in this package's stored versions and in source.Reuse. That is how an
+	// AttachmentReference is resolved.
 	source.Open = func(ctx context.Context, file string) (io.ReadCloser, error) {
 		object, named := files[file]
 		if !named && folder != nil {
-			object = &s3Object{folder.bucket, strings.TrimPrefix(strings.TrimSuffix(folder.key, "/")+"/"+file, "/")}
+			object = folder.child(file)
 		}
 		if object == nil {
 			return nil, fmt.Errorf("no attachment has this name and checksum: %w", fs.ErrNotExist)
@@ -111,6 +126,7 @@ func (s *Service) packageSource(c *call.Call, attachments []model.AttachmentsSou
 	return source, nil
 }
 
+// openAttachment streams an object from the gateway's S3 endpoint.
 func (s *Service) openAttachment(ctx context.Context, c *call.Call, object s3Object) (io.ReadCloser, error) {
 	if s.Endpoints.URL("S3") == nil {
 		return nil, awsjson.Invalidf("fleet has no S3 endpoint").
@@ -126,12 +142,14 @@ func (s *Service) openAttachment(ctx context.Context, c *call.Call, object s3Obj
 	// Wait for the first byte, so that a missing object fails here and not during a read.
 	buffered := bufio.NewReader(r)
 	_, err := buffered.Peek(1)
-	switch refusal, refused := errors.AsType[*outbound.S3Error](err); {
-	case refused && refusal.Code == "NoSuchKey":
+	if refusal, ok := errors.AsType[*outbound.S3Error](err); ok && refusal.Code == "NoSuchKey" {
 		return nil, fmt.Errorf("s3://%s/%s: %w", object.bucket, object.key, fs.ErrNotExist)
-	case err != nil && err != io.EOF: // not a server error, which SDKs would retry for minutes
+	}
+	if err != nil && err != io.EOF { // EOF only means that the object is empty
+		// Report it as the client's error, because SDKs would retry a server error for minutes.
 		return nil, awsjson.Invalidf("s3://%s/%s: %v", object.bucket, object.key, err)
 	}
+
 	return struct {
 		io.Reader
 		io.Closer

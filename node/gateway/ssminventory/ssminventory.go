@@ -61,7 +61,9 @@ func Operations() []call.Operation {
 func getInventorySchema(
 	ctx context.Context, c *call.Call, req *model.GetInventorySchemaRequest,
 ) (_ *model.GetInventorySchemaResult, err error) {
-	types, err := readTypes(ctx, c, "", req.TypeName == "")
+	const allHosts = ""
+	listsAllTypes := req.TypeName == ""
+	types, err := readTypes(ctx, c, allHosts, listsAllTypes)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +112,13 @@ type hostInventory struct {
 //
 // Each host starts with a row of the kind 'host', even if it has no entries. Only that row has the
 // capture time, and a time in 1970 counts as none. A row of the kind 'row' follows for each entry.
+//
+//	node_id  kind  captured              c0    c1
+//	mi-1     host  2026-01-02T15:04:05Z
+//	mi-1     row                         bash  5.2
+//	mi-2     host
 func entriesQuery(t *inventoryspec.Type, hosts, rows string) string {
+	// Both halves of a UNION need the same columns, so a host's row has a blank for each attribute.
 	const firstAttributeColumn = 4 // after node_id, kind and captured
 	var blanks, columns, order strings.Builder
 	for i, a := range t.Attributes {
@@ -119,6 +127,7 @@ func entriesQuery(t *inventoryspec.Type, hosts, rows string) string {
 		fmt.Fprintf(&order, ", %d", firstAttributeColumn+i)
 	}
 
+	// The three lines select the hosts, their rows of the kind 'host', and their entries.
 	return fmt.Sprintf(`WITH chosen AS MATERIALIZED (%s)
 SELECT node_id, 'host' AS kind, (SELECT %s FROM report r WHERE r.node_id = chosen.node_id AND type = %s COLLATE BINARY AND captured > '1971') AS captured%s FROM chosen
 UNION ALL SELECT node_id, 'row', NULL%s FROM %s WHERE node_id IN (SELECT node_id FROM chosen) AND %s ORDER BY 1, 2%s`,
@@ -133,7 +142,8 @@ func readInventory(
 ) (all []hostInventory, _ error) {
 	sql := entriesQuery(t, hosts, rows)
 	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) {
-		if len(all) == 0 || all[len(all)-1].id != row["node_id"] {
+		startsHost := len(all) == 0 || all[len(all)-1].id != row["node_id"]
+		if startsHost {
 			all = append(all, hostInventory{row["node_id"], model.InventoryResultItem{
 				TypeName:      t.Name,
 				SchemaVersion: inventoryspec.SchemaVersionOf(t.Name),
@@ -145,20 +155,25 @@ func readInventory(
 			return
 		}
 
-		entry := map[string]string{}
-		for i, a := range t.Attributes {
-			if value := row[fmt.Sprint("c", i)]; value != "" {
-				entry[a.Name] = value
-			}
-		}
 		host := &all[len(all)-1]
-		host.Content = append(host.Content, entry)
+		host.Content = append(host.Content, entryOfRow(t, row))
 	}, only...)
 	if err != nil {
 		return nil, err
 	}
 	warnOfInventory(c, answer)
 	return all, nil
+}
+
+// entryOfRow returns the non-empty attributes in a row of entriesQuery, by name.
+func entryOfRow(t *inventoryspec.Type, row patchspec.Row) map[string]string {
+	entry := map[string]string{}
+	for i, a := range t.Attributes {
+		if value := row[fmt.Sprint("c", i)]; value != "" {
+			entry[a.Name] = value
+		}
+	}
+	return entry
 }
 
 func warnOfInventory(c *call.Call, answer *fleet.QueryInventoryResult) {
@@ -216,12 +231,15 @@ func getInventory(ctx context.Context, c *call.Call, req *model.GetInventoryRequ
 func inventoryPage(
 	ctx context.Context, c *call.Call, t *inventoryspec.Type, where string, after fleet.NodeID,
 ) (hosts []hostInventory, _ error) {
-	size := c.PageSize() + 1
-	if after == "" { // one request is enough, and its warnings cover the whole fleet
+	size := c.PageSize() + 1 // the extra host shows that there is a next page
+
+	// For the first page, one request is enough, and its warnings cover the whole fleet.
+	if after == "" {
 		selectHosts := fmt.Sprintf("SELECT node_id FROM node WHERE %s ORDER BY 1 LIMIT %d", where, size)
 		return readInventory(ctx, c, t, selectHosts, sqlTrue)
 	}
 
+	// Searching the whole fleet for each later page would be slow, so they share a cached list of IDs.
 	ids, err := SurveyHosts(ctx, c, where)
 	if err != nil {
 		return nil, err
@@ -231,6 +249,7 @@ func inventoryPage(
 		first++
 	}
 
+	// A host in that list may no longer match, so one batch does not always fill the page.
 	for batch := range slices.Chunk(ids[first:], size) {
 		selectHosts := "SELECT node_id FROM node WHERE " + IDCondition(batch) + " AND " + where
 		found, err := readInventory(ctx, c, t, selectHosts, sqlTrue, batch...)
@@ -272,15 +291,17 @@ func listInventoryEntries(
 	if err != nil {
 		return nil, targeting.NoSuchNode(ssm.InvalidInstanceId, req.InstanceId)
 	}
-	types, err := readTypes(ctx, c, id, false)
+	const alwaysReadCustom = false // only if the request names a custom type
+	types, err := readTypes(ctx, c, id, alwaysReadCustom)
 	if err != nil {
 		return nil, err
 	}
 
+	const brief = true // FindNode is called only for its error
 	result := &model.ListInventoryEntriesResult{InstanceId: req.InstanceId, TypeName: req.TypeName}
 	if strings.HasPrefix(req.TypeName, CustomPrefix) && !types.has(req.TypeName) {
 		// A custom type that the host lacks has no entries. Only an unknown host is an error.
-		_, err := targeting.FindNode(ctx, c, req.InstanceId, true)
+		_, err := targeting.FindNode(ctx, c, req.InstanceId, brief)
 		return result, err
 	}
 	t, err := types.find(req.TypeName)
@@ -308,7 +329,7 @@ func listInventoryEntries(
 		return nil, err
 	}
 	if len(hosts) == 0 {
-		_, err := targeting.FindNode(ctx, c, req.InstanceId, true) // get the exact error: the host may be outside the caller's roles
+		_, err := targeting.FindNode(ctx, c, req.InstanceId, brief) // get the exact error: the host may be outside the caller's roles
 		return nil, cmp.Or(err, targeting.NoSuchNode(ssm.InvalidInstanceId, req.InstanceId))
 	}
 
