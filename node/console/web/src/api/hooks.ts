@@ -25,7 +25,12 @@ export interface QueryOptions {
   keep?: boolean;
 }
 
-/** Calls a route whenever the request changes. A null request calls nothing. */
+/**
+ * Calls a route whenever the request changes, and with options.every, polls it. A null request calls nothing.
+ *
+ * Only one call is in progress at a time: a new one aborts the last, whose result is then ignored. The state records
+ * the request that it belongs to, so that the data of one request is not mistaken for that of the next.
+ */
 export function useQuery<N extends Call>(name: N, request: Request<N> | null, options: QueryOptions = {}): Query<Result<N>> {
   const { every, delay = 0, keep } = options;
 
@@ -40,7 +45,7 @@ export function useQuery<N extends Call>(name: N, request: Request<N> | null, op
 
     let abort = new AbortController();
     let timer: ReturnType<typeof setTimeout> | undefined;
-    let paused = false;
+    let paused = false; // a poll became due while the tab was hidden
 
     const stop = () => {
       abort.abort();
@@ -48,17 +53,18 @@ export function useQuery<N extends Call>(name: N, request: Request<N> | null, op
       paused = false;
     };
 
+    // After a temporary failure, the page goes on showing its data, together with the problem.
     const fail = (problem: Problem) =>
       setState((old) => {
-        const relevant = keep || old.key === key;
-        const keepData = relevant && !kindsThatDropData.includes(problem.kind);
+        const oldDataIsShown = keep || old.key === key;
+        const keepData = oldDataIsShown && !kindsThatDropData.includes(problem.kind);
         return { key, problem, data: keepData ? old.data : undefined };
       });
 
     const load = async () => {
       stop();
       abort = new AbortController();
-      const { signal } = abort;
+      const { signal } = abort; // a later call replaces abort while this one waits
 
       try {
         const [route, body] = JSON.parse(key);
@@ -70,11 +76,12 @@ export function useQuery<N extends Call>(name: N, request: Request<N> | null, op
         if (isRejection(problem.kind)) return; // every repetition would add a denial to the audit trail
       }
 
-      if (!every || signal.aborted) return;
-      timer = setTimeout(() => {
-        paused = document.hidden;
-        if (!paused) void load();
-      }, every * 1000);
+      if (every && !signal.aborted) timer = setTimeout(loadUnlessHidden, every * 1000);
+    };
+
+    const loadUnlessHidden = () => {
+      paused = document.hidden;
+      if (!paused) void load();
     };
 
     const resume = () => {

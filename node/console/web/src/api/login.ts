@@ -3,6 +3,9 @@
 // A "console" is the server of this page. A personal one prints a login link, which the page exchanges for a token.
 // A shared one uses an identity provider (see signon.ts), and several can run behind one load balancer. Only the
 // console that issued a token knows its session, so a request that reaches another one is repeated.
+//
+// The newest token is in localStorage, which all tabs share, and each tab works with its own copy. A tab that logs in,
+// logs out or has its token rejected changes localStorage. The others get a storage event, and call followOtherTabs.
 
 import { Store } from "../store";
 import { actWith, usedLease } from "./access";
@@ -52,7 +55,10 @@ export const maxMisses = 40;
 /** The HTTP status with which a console rejects a token that another console issued. */
 export const wrongConsole = 409;
 
-/** Sends a request. It also updates the session's expiry from the response, and forgets a token that is rejected. */
+/**
+ * Sends a request, up to tries times until it reaches the console that issued bearer. It also updates the session's
+ * expiry from the response, and forgets a token that is rejected.
+ */
 export async function post(
   route: string,
   bearer: string,
@@ -67,7 +73,7 @@ export async function post(
   };
   const request = { ...options, method: "POST", headers, body: JSON.stringify(body) };
   const response = await fetch(`/api/${route}`, request).catch((e) => {
-    // An idle console stops, so it cannot report that the session has expired.
+    // A personal console exits when its session has been idle for too long, so an expiry looks like a network error.
     const expired = Date.now() > expiry.value;
     if (expired && !options.signal?.aborted) forgetToken(bearer);
     throw e;
@@ -75,7 +81,8 @@ export async function post(
 
   if (response.status === wrongConsole && tries > 1) {
     await response.body?.cancel();
-    await new Promise((resolve) => setTimeout(resolve, Math.random() * 20)); // breaks a lockstep with other requests
+    // With regular timing, concurrent requests could take turns at the load balancer so that this one always misses.
+    await new Promise((resolve) => setTimeout(resolve, Math.random() * 20));
     return post(route, bearer, body, options, tries - 1);
   }
 
@@ -86,8 +93,8 @@ export async function post(
     forgetToken(bearer, Message);
   }
 
-  const idle = response.headers.get("Fleet-Idle");
-  if (idle) expiry.set(Date.now() + Number(idle) * 1000);
+  const secondsLeft = response.headers.get("Fleet-Idle");
+  if (secondsLeft) expiry.set(Date.now() + Number(secondsLeft) * 1000);
   return response;
 }
 
@@ -107,14 +114,15 @@ export async function logIn(): Promise<void> {
   if (newestToken()) {
     await adoptNewestToken();
   } else {
-    leave(link === null ? "none" : "bad link");
+    showLoginPage(link === null ? "none" : "bad link");
   }
 }
 
 async function adoptNewestToken(): Promise<void> {
-  // Another console on this port may have another credential. Let the open views close first.
+  // If the console was restarted, it may act as another operator now. Showing the login page for one turn of the event
+  // loop unmounts the open views, which drops their data and closes their terminals.
   if (ownToken && consoleOf(ownToken) !== consoleOf(newestToken())) {
-    leave("expired");
+    showLoginPage("expired");
     await new Promise((resolve) => setTimeout(resolve));
   }
 
@@ -123,7 +131,8 @@ async function adoptNewestToken(): Promise<void> {
   if (ownToken) login.set("in");
 }
 
-function leave(reason: Exclude<Login, "in">): void {
+/** Drops this tab's token, and replaces its views with the login page. Other tabs are not affected. */
+function showLoginPage(reason: Exclude<Login, "in">): void {
   ownToken = "";
   login.set(reason);
 }
@@ -138,7 +147,7 @@ function applyLogout(): void {
 
   discardSaved();
   sessionStorage.setItem(logoutKey, last);
-  leave("logged out");
+  showLoginPage("logged out");
 }
 
 /** Catches up with a login, logout or expiry in another tab. */
@@ -148,10 +157,11 @@ function followOtherTabs(): void {
   const newest = newestToken();
   if (newest === ownToken) return;
   if (!newest) {
-    leave("expired");
+    showLoginPage("expired");
   } else if (shared) {
-    // It may be another person, and memory holds the last one's data. The user can cancel the reload.
-    leave("none");
+    // Another person may have logged in, so a reload clears the last one's data from memory. The user can cancel a
+    // reload, so the tab gives up its token first.
+    showLoginPage("none");
     location.reload();
   } else {
     void adoptNewestToken();
@@ -186,7 +196,7 @@ export async function logOut(): Promise<void> {
   if (shared) localStorage.setItem(reauthenticateKey, "true");
   applyLogout();
 
-  // A console that has stopped has no sessions.
+  // Errors are ignored: if the console has stopped, its sessions have ended anyway.
   for (const bearer of used) await post("logout", bearer).catch(() => undefined);
 }
 
@@ -221,6 +231,7 @@ for (const type of ["keydown", "pointerdown", "wheel", "input"]) {
   addEventListener(type, reportActivity, { capture: true, passive: true });
 }
 
+// Temporary access that the tab was using must not carry over to the next login.
 login.subscribe((state) => {
   if (state !== "in") actWith(null);
 });

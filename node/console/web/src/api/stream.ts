@@ -45,9 +45,9 @@ interface Batch {
 }
 
 // Timeouts, in milliseconds.
-const resumeWithin = 120_000;
+const resumeWithin = 120_000; // how long the console keeps a stream without a connection
 const connectWithin = 10_000;
-const silenceLimit = 35_000;
+const silenceLimit = 35_000; // the console sends a heartbeat every 15 seconds
 
 // Delays, in milliseconds.
 const reconnectDelay = 200;
@@ -82,10 +82,14 @@ function decode({ Text, Bytes = "" }: EncodedFrame): Frame {
 /** A stream that outlives the WebSockets and polls that carry it. */
 class Link<Event> {
   readonly #id = crypto.randomUUID();
-  /** The frames that the console has not confirmed, and the number of the first. */
+
+  /** The frames that the console has not confirmed. */
   #outbox: Frame[] = [];
+  /** The number of the first frame in the outbox. */
   #first = 0;
+  /** How many frames have arrived from the console. */
   #received = 0;
+
   /** When the console last responded. It is undefined until the stream has started. */
   #lastResponseAt?: number;
   #interrupted = false;
@@ -162,6 +166,7 @@ class Link<Event> {
     this.#interrupted = interrupted;
   }
 
+  /** Passes the next frame to the handlers. A text frame is JSON with an event, an error or the end of the stream. */
   #handle(frame: Frame): void {
     this.#received++;
     this.#noteResponse();
@@ -181,25 +186,24 @@ class Link<Event> {
 
   /** Connects, and reconnects until the stream ends. */
   async #run(): Promise<void> {
-    let misses = 0;
     while (!this.#closed) {
-      const { opened, code } = await this.#connect();
+      let connection = await this.#connect();
+
+      // Several consoles can run behind one load balancer, which may choose the one with the session next time.
+      for (let misses = 1; misses < maxMisses; misses++) {
+        if (this.#closed || connection.code !== closeElsewhere) break;
+        connection = await this.#connect();
+      }
       if (this.#closed) return;
 
-      // A load balancer may choose the right console next time.
-      if (code === closeElsewhere) {
-        misses++;
-        if (misses < maxMisses) continue;
-      }
-      const outOfTries = misses >= maxMisses;
-      misses = 0;
-
       // A browser does not report why a WebSocket failed. An HTTP request gets the console's error, and passes any proxy.
-      if (!opened || outOfTries) {
+      const { opened, code } = connection;
+      if (!opened || code === closeElsewhere) {
         const reached = await this.#poll();
         if (reached) continue;
       }
 
+      // A stream that never had a response has nothing to resume, so it ends at once.
       const silentFor = Date.now() - (this.#lastResponseAt ?? 0);
       if (silentFor > resumeWithin) return this.#end(disconnected());
 
@@ -226,6 +230,8 @@ class Link<Event> {
         socket.close(closeResuming);
         resolve({ opened, code: e?.code });
       };
+
+      // A dead connection may not report that it has closed, so a timer gives up on it. Each message restarts the timer.
       let watchdog = setTimeout(leave, connectWithin);
       socket.onclose = leave;
 
@@ -253,7 +259,10 @@ class Link<Event> {
     });
   }
 
-  /** Carries the stream in requests, for as long as WebSockets have never worked. It returns false after a failure. */
+  /**
+   * Carries the stream in HTTP requests, and returns false if one fails. If WebSockets are known to work, it stops after
+   * the first request, so that the caller tries a WebSocket again.
+   */
   async #poll(): Promise<boolean> {
     this.#polling = true;
     let ok = await this.#exchange({ wait: false });
@@ -291,6 +300,8 @@ class Link<Event> {
     const body = { ...this.#hello(), Route: this.route, Wait: wait, Frames: frames.map(encode) };
     const response = await post("poll", token(), body, { signal: AbortSignal.timeout(silenceLimit) }).catch(() => undefined);
     const result = await response?.json().catch(() => undefined);
+
+    // Without a JSON body, the network or a proxy failed, and the stream can resume. An error from the console ends it.
     if (!result) return false;
     if (!response?.ok) {
       this.#end(Problem.of(result));

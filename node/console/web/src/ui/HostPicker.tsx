@@ -5,12 +5,22 @@ import { Notes } from "./states";
 import { commaList, count, flag, type Word } from "./text";
 import { useParamField, useParams } from "./url";
 
+/** The node set that matches every host. */
+const allHosts = "@*";
+
+/** Matches = or != with the spaces around it. */
 const spacedOperator = /\s*(!?=)\s*/g;
-// Quoted text is matched first, so that the commas in it are skipped.
+/** Matches a comma that KEY= follows. It also matches and captures quoted text, so that the commas in that are skipped. */
 const quotedOrSeparator = /("[^"]*")|,\s*(?=[^\s,="]+=)/g;
+/** Matches a word, which can have spaces inside quotes. The user may not have typed the closing quote yet. */
 const wordWithQuotes = /(?:[^\s"]|"[^"]*"?)+/g;
 
-/** Splits labels at spaces outside quotes, and at a comma that another label follows. */
+/**
+ * Splits labels at spaces outside quotes, and at a comma that another label follows:
+ *
+ *   role = web, env!=test        ->  ["role=web", "env!=test"]
+ *   role=web,db site="New York"  ->  ["role=web,db", "site=New York"]
+ */
 export function splitLabels(typed: string): string[] {
   const compact = typed.replace(spacedOperator, "$1");
   const spaceSeparated = compact.replace(quotedOrSeparator, (_, quoted) => quoted ?? " ");
@@ -18,7 +28,7 @@ export function splitLabels(typed: string): string[] {
   return words.map((word) => word.replaceAll('"', ""));
 }
 
-/** Writes a label so that splitLabels reads it as one. */
+/** Quotes a value with spaces, as in site="New York", so that splitLabels reads the label as one. */
 export const quoteLabel = (label: string) => label.replace(/=(.* .*)/, '="$1"');
 
 /** Returns the selection in the URL's parameters node, label and exclude; null if there is none. */
@@ -32,12 +42,14 @@ export function useSelection(): Selection | null {
   return { Node: hosts, Labels: labels, Exclude: commaList(text("exclude")) };
 }
 
-/** Returns the CLI's flags for a selection. */
+/** Returns the CLI's flags for a selection, or a placeholder if there is none. */
 export function selectionFlags(selection: Selection | null): Word {
   if (!selection) return ["--node", "HOSTS"];
 
   const filters = [flag("--label", selection.Labels), flag("--exclude", selection.Exclude)];
-  if (selection.Node !== "@*") return [flag("--node", selection.Node), filters];
+  if (selection.Node !== allHosts) return [flag("--node", selection.Node), filters];
+
+  // On its own, --label already selects from all hosts.
   if (selection.Labels?.length) return filters;
   return ["--all", filters];
 }
@@ -55,11 +67,11 @@ export function HostPicker() {
         label="Hosts"
         {...field("node")}
         placeholder="web[01-20], db*, @target"
-        suggestions={["@*", ...(choices?.Sets ?? [])]}
+        suggestions={[allHosts, ...(choices?.Sets ?? [])]}
         help={
           <>
             Names, node sets or{" "}
-            <button type="button" class="link" onClick={() => setParams({ node: "@*" })}>
+            <button type="button" class="link" onClick={() => setParams({ node: allHosts })}>
               all hosts
             </button>
           </>

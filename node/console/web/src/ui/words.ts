@@ -1,7 +1,7 @@
 // Plain words for the names that the API uses.
 import { sentence } from "./values";
 
-/** Each phrase completes "may". */
+/** What each permission allows, worded to follow "may", as in "alice may set labels". Others get a defaultPhrase. */
 const phrases: Record<string, string> = {
   "*": "do everything",
   AddTagsToResource: "set labels",
@@ -63,6 +63,7 @@ const actions: Record<string, string> = {
   Login: "Log in",
 };
 
+/** Describes an action in the audit trail: "RenameNode" becomes "Rename hosts", and "ListCommands" "Read commands". */
 export function actionWords(action: string): string {
   const special = actions[action];
   if (special) return special;
@@ -71,20 +72,29 @@ export function actionWords(action: string): string {
   return capitalized(phrase);
 }
 
+// These patterns find a permission's name after a verb. Each captures the verb and the name.
 const operationNames = Object.keys(phrases).filter((name) => name !== "*");
 const operation = `(${operationNames.join("|")}|Define[A-Z][A-Za-z]+)`;
 const mayOperation = new RegExp(`\\b(may not|may only|may) ${operation}\\b`, "g");
 const verbAndOperation = new RegExp(`\\b(requires|allows?|lacks|needs) (?:the permission )?${operation}\\b`, "g");
 
-/** Replaces the names of permissions in a message from the fleet. */
-export const plain = (message: string) =>
-  message
-    .replace(
-      "name a service account with --owner",
-      "choose a service account as Owner. An administrator adds one under People, and lets your role act as it",
-    )
-    .replace(mayOperation, (_, may, name) => `${may} ${permissionWords(name)}`)
-    .replace(verbAndOperation, (_, verb, name) => {
-      const object = verb.startsWith("allow") ? "you" : "permission";
-      return `${verb} ${object} to ${permissionWords(name)}`;
-    });
+/**
+ * Rewords a message from the fleet, which is written for users of the CLI:
+ *
+ *   may not SendCommand   ->  may not run commands
+ *   requires GetSecrets   ->  requires permission to read secrets
+ *   allows DefineWindow   ->  allows you to change windows
+ */
+export function plain(message: string): string {
+  // The console has a form field in place of this flag.
+  let text = message.replace(
+    "name a service account with --owner",
+    "choose a service account as Owner. An administrator adds one under People, and lets your role act as it",
+  );
+
+  text = text.replace(mayOperation, (_, may, name) => `${may} ${permissionWords(name)}`);
+  return text.replace(verbAndOperation, (_, verb, name) => {
+    const object = verb.startsWith("allow") ? "you" : "permission";
+    return `${verb} ${object} to ${permissionWords(name)}`;
+  });
+}

@@ -1,3 +1,7 @@
+// The sidebar's entry for the Approvals page: the number of waiting requests, and whether the entry is shown at all.
+//
+// Other entries depend only on the user's abilities. But an approver is named by a role or a runbook, and no ability
+// shows that. So a user counts as an approver if a request waits for them, or if they can read earlier requests.
 import "./approvals.css";
 import { useEffect } from "preact/hooks";
 import { access, useMay } from "../../api/access";
@@ -5,6 +9,7 @@ import { useQuery } from "../../api/hooks";
 import { Store, useStore } from "../../store";
 import { number } from "../../ui/text";
 
+/** Reloads the sidebar's query. useApprovalCount sets it, so that other pages can call recount. */
 let reload = () => {};
 
 /** Updates the count after an answer. */
@@ -13,7 +18,10 @@ export const recount = () => reload();
 /** Whether the user has been asked for an approval. It keeps the page in the menu. */
 export const isApprover = new Store(false);
 
-/** Returns how many requests the user can answer. The list explains why a call fails. */
+/**
+ * Returns how many requests the user can answer, and keeps isApprover up to date.
+ * It ignores errors, which the user sees when they open the Approvals page.
+ */
 export function useApprovalCount(): number {
   const query = useQuery("approvals.count", {}, { every: 10 });
   reload = query.reload;
@@ -26,7 +34,9 @@ export function useApprovalCount(): number {
 
   useEffect(() => {
     const wasAsked = !!query.data || !!past.data?.Total;
-    // The history is not polled, so it lacks a request that was just answered.
+
+    // When the user answers their first request, the count drops to zero. The history was read only once, so it is
+    // still empty too, and the entry would disappear.
     const staysApprover = isApprover.value && !!past.data;
     isApprover.set(wasAsked || staysApprover);
   }, [query.data, past.data]);

@@ -12,13 +12,31 @@ import { Filters, filterNames } from "./Filters";
 import { Lines, seconds } from "./Lines";
 import { Verification } from "./Verification";
 
-const step = 100;
+const linesPerStep = 100; // shown at first, and added by each click on "Show older lines"
 const maxLines = 1000; // the server's limit
+
+/** Verifies the audit trail on request. It returns the dialog with the result, while that is open. */
+function useVerification() {
+  const verify = useAction("audit.verify");
+  // It is undefined while the dialog is closed, and has no verdict while the call is in progress.
+  const [shown, setShown] = useState<{ verdict?: AuditVerdict }>();
+
+  const start = async () => {
+    setShown({});
+    if (verify.busy) return; // the dialog was reopened, and the earlier call will fill it in
+
+    const verdict = await verify.run({});
+    setShown((open) => open && { verdict }); // a dialog that was closed meanwhile stays closed
+  };
+
+  const dialog = shown && <Verification {...shown} problem={verify.problem} onClose={() => setShown(undefined)} />;
+  return { start, dialog };
+}
 
 export function Audit(_: { path: string[] }) {
   const [params, setParams] = useParams();
   const value = (name: string) => params.getAll(name).join(",").trim();
-  const askedLimit = Number.parseInt(value("limit"), 10) || step;
+  const askedLimit = Number.parseInt(value("limit"), 10) || linesPerStep;
   const limit = Math.min(maxLines, Math.max(1, askedLimit));
   const all = value("all") !== "";
 
@@ -42,30 +60,23 @@ export function Audit(_: { path: string[] }) {
   // The lines of the previous search are not shown under an invalid filter.
   const results = query.problem?.kind === "invalid" ? { ...query, data: undefined } : query;
 
-  const verify = useAction("audit.verify");
-  const [verification, setVerification] = useState<{ verdict?: AuditVerdict }>();
-  const startVerifying = async () => {
-    setVerification({});
-    if (verify.busy) return;
-
-    const verdict = await verify.run({});
-    setVerification((open) => open && { verdict }); // a dialog that was closed meanwhile stays closed
-  };
+  const verification = useVerification();
 
   const showOlder = (page: AuditPage) => {
     if (query.loading) return;
     if (limit < maxLines) {
-      setParams({ limit: Math.min(maxLines, limit + step) });
+      setParams({ limit: Math.min(maxLines, limit + linesPerStep) });
       return;
     }
 
-    // A period ends before its last instant, and lines can share a millisecond.
+    // The list cannot grow any further, so a new search ends where this one did. "until" is exclusive, and unseen lines
+    // may share the oldest line's millisecond, so one is added: repeating a line is better than skipping one.
     const oldestShown = Date.parse(page.Lines?.at(-1)?.Time ?? "");
     setParams({ limit: "", until: new Date(oldestShown + 1).toJSON() });
   };
 
   const filterFlags = filterNames.map((name) => flag(`--${name}`, value(name)));
-  const needsLimitFlag = limit !== step || value("since") !== "";
+  const needsLimitFlag = limit !== linesPerStep || value("since") !== "";
 
   return (
     <Page
@@ -77,7 +88,7 @@ export function Audit(_: { path: string[] }) {
             <RefreshCw />
             Refresh
           </button>
-          <button type="button" onClick={startVerifying}>
+          <button type="button" onClick={verification.start}>
             <ShieldCheck />
             Verify trail
           </button>
@@ -110,7 +121,7 @@ export function Audit(_: { path: string[] }) {
           </>
         )}
       </Load>
-      {verification && <Verification {...verification} problem={verify.problem} onClose={() => setVerification(undefined)} />}
+      {verification.dialog}
     </Page>
   );
 }

@@ -1,3 +1,8 @@
+// The form for each kind of definition: windows, associations, freezes, notifications, documents and roles.
+//
+// A form edits a Part, which is one object in the definition's file. Part.set changes some keys, and removes those that
+// are set to "", false or an empty list or object. The functions text, integer, checked and list return the props that
+// bind a control to one key: <Field {...text(file, "Duration")} /> shows and sets Duration.
 import { useState } from "preact/hooks";
 import { useQuery } from "../../api/hooks";
 import { fleetStatus } from "../../api/status";
@@ -61,7 +66,7 @@ export const AssociationForm = ({ file }: Props) => (
   </>
 );
 
-/** Edits an instant. It keeps a partly typed date, which has no value. */
+/** Edits an instant. The input has its own state, because a partly typed date cannot be stored in the file. */
 function InstantField({ label, of, name }: { label: string; of: Part; name: string }) {
   const ms = Date.parse(String(of.value[name]));
   const [typed, setTyped] = useState(Number.isNaN(ms) ? "" : wallTime(ms));
@@ -157,17 +162,21 @@ function withOthers(options: [string, string][], values: string[], title = (valu
 }
 
 export function NotificationForm({ file }: Props) {
-  // The file has no key for a destination whose fields are all empty, so the choice is also kept here.
-  const [chosen, setChosen] = useState("Mail");
-  const kind = Object.keys(destinations).find((key) => key in file.value) ?? chosen;
+  // The kind of destination is a key of the file, as in {Slack: {URL: "/slack/url"}}. That key does not exist while all
+  // of its fields are empty, so the kind is also kept in state.
+  const [kindIfEmpty, setKindIfEmpty] = useState("Mail");
+  const kind = Object.keys(destinations).find((key) => key in file.value) ?? kindIfEmpty;
   const sink = partOf(file, kind);
 
   const choose = (next: string) => {
-    setChosen(next);
-    file.set({ [kind]: "" });
+    setKindIfEmpty(next);
+    file.set({ [kind]: "" }); // removes the previous destination
   };
+
+  // Clearing the last field of a stored destination must not switch the form to Mail.
+  // Input in the "Send to" list is ignored, since it changes the kind on purpose.
   const keepChoice = (e: Event) => {
-    if (e.target instanceof HTMLInputElement) setChosen(kind);
+    if (e.target instanceof HTMLInputElement) setKindIfEmpty(kind);
   };
 
   const on = listOf(file, "On");
@@ -222,7 +231,9 @@ function StepFields({ step }: { step: Part }) {
 export function DocumentForm({ file }: Props) {
   const parameters = partOf(file, "parameters");
   const names = Object.keys(parameters.value);
-  const rename = (next: string[]) => {
+
+  // A name that stays keeps its declaration, and a new one is declared as a string.
+  const setNames = (next: string[]) => {
     const entries = next.map((name) => [name, parameters.value[name] ?? { type: "String" }]);
     file.set({ parameters: Object.fromEntries(entries) });
   };
@@ -233,7 +244,7 @@ export function DocumentForm({ file }: Props) {
         <ListField
           label="Parameter names"
           items={names}
-          onChange={rename}
+          onChange={setNames}
           placeholder="Service"
           help="A script uses one as {{ Service }}"
         />
@@ -328,8 +339,10 @@ export function RoleForm({ file }: Props) {
 
 function RuleFields({ rule }: { rule: Part }) {
   const { Labels = [], Documents, Tunnels } = rule.value;
-  const labels = Array.isArray(Labels) ? Labels : Object.entries(Labels as Tree).map(([key, value]) => `${key}=${value}`);
   const operations = listOf(rule, "Operations");
+
+  // A file can have labels as a list, ["env=prod"], or as a map, {env: "prod"}. The form always writes a list.
+  const labels = Array.isArray(Labels) ? Labels : Object.entries(Labels as Tree).map(([key, value]) => `${key}=${value}`);
 
   return (
     <>

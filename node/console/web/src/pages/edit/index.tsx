@@ -1,3 +1,8 @@
+// The page that creates or edits a definition, such as a window or a role. kinds.tsx describes each kind.
+//
+// A definition is a YAML file. The user edits it either in a form, which works on the file as JSON, or as text. The
+// server previews each change, and converts the form's values to YAML. Nothing converts edited YAML back, so the form
+// is unavailable from then on, unless the user discards those edits.
 import "./edit.css";
 import { useEffect, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
@@ -22,10 +27,11 @@ import { merge, type Part, type Tree, text } from "./tree";
 export function Edit({ path: [kindName = "", name = ""] }: { path: string[] }) {
   const kind: Kind | undefined = Object.hasOwn(kinds, kindName) ? kinds[kindName as KindName] : undefined;
   const stored = useQuery("drafts.open", kind && name ? { Type: kind.type, Name: name } : null);
-  const known = !!useStore(fleetStatus); // unsaved changes belong to an operator
+  const operatorKnown = !!useStore(fleetStatus);
   if (!kind) return <Empty title="The console has no page at this address" />;
 
-  const editor = (start: FoldersDraft) => (known ? <Editor kind={kind} start={start} /> : <Loading />);
+  // Unsaved edits are stored under the operator's name, which the editor needs to restore them.
+  const editor = (start: FoldersDraft) => (operatorKnown ? <Editor kind={kind} start={start} /> : <Loading />);
   return (
     <Page title={name ? `Edit ${name}` : `New ${kind.noun}`} parent={kind.parent} command={["apply", "FOLDER"]}>
       {name ? <Load query={stored}>{(draft) => draft && editor(draft)}</Load> : editor(blankDraft(kind))}
@@ -63,8 +69,8 @@ function currentPlan(preview: Query<DraftPreview>): DraftPreview | undefined {
   return preview.data;
 }
 
-function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
-  const { route } = useLocation();
+/** Holds the user's edits and the chosen view. It stores the edits in the tab, and restores those of an earlier visit. */
+function useEdits(kind: Kind, start: FoldersDraft) {
   const key = `${kind.type} ${start.Name}`;
   const original = initialEdits(kind, start);
   const [restored, setRestored] = useState(() => readSaved<Edits>(key));
@@ -77,8 +83,10 @@ function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
     save(key, next, kind.sensitive);
   };
 
+  const forgetStored = () => save(key, null);
+
   const discard = () => {
-    save(key, null);
+    forgetStored();
     setRestored(null);
     setEdits(original);
 
@@ -87,13 +95,23 @@ function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
     if (original.fields) queueMicrotask(() => setView("form"));
   };
 
+  return { original, edits, restored, view, setView, change, discard, forgetStored };
+}
+
+function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
+  const { route } = useLocation();
+  const { original, edits, restored, view, setView, change, discard, forgetStored } = useEdits(kind, start);
+
   const name = edits.name.trim();
   const content = edits.yaml === undefined ? { Fields: JSON.stringify(edits.fields) } : { Text: edits.yaml };
   const draft = { Type: kind.type, Name: name, Version: edits.version, ...content };
+
   const preview = useQuery("drafts.preview", draft, { delay: 300, keep: true });
   const action = useAction("drafts.save");
   const plan = currentPlan(preview);
   const canSave = plan && !plan.Problem && !plan.Unchanged && !action.busy;
+
+  // A failed save reloads the preview, which may then report the same problem. It is shown only once.
   const previewShowsFailure = action.problem?.message === plan?.Problem?.Message;
 
   const submit = async () => {
@@ -101,7 +119,7 @@ function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
     if (!outcome) return preview.reload();
 
     const url = kind.pages ? `${kind.parent.href}/${encodeURIComponent(name)}` : kind.parent.href;
-    save(key, null);
+    forgetStored();
     announce(`Saved ${kind.noun} ${name}.`, outcome, url);
     route(url);
   };
@@ -111,6 +129,7 @@ function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
     value: fields,
     set: (changes) => change({ fields: merge(fields, changes) }),
   };
+
   const showsForm = view === "form" && edits.yaml === undefined;
   const formReplaced = view === "form" && edits.yaml !== undefined;
   const descriptionKey = kind.type === "Document" ? "description" : "Description";
@@ -156,7 +175,7 @@ function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
           <button type="button" class="primary" disabled={!canSave} onClick={submit}>
             Save
           </button>
-          <a class="button" href={kind.parent.href} onClick={() => save(key, null)}>
+          <a class="button" href={kind.parent.href} onClick={forgetStored}>
             Discard
           </a>
         </div>
@@ -170,6 +189,10 @@ function YamlField({ yaml, onChange }: { yaml?: string; onChange(yaml: string): 
   return <Field label="YAML" rows={24} value={yaml} onChange={onChange} help="The format of fleet apply" />;
 }
 
+/**
+ * Chooses whose permissions a definition runs with. An empty value means the user, which requires the ability "Own":
+ * temporary credentials lack it. Choosing a service account requires "ActAs".
+ */
 function OwnerField({ file, isNew, hasOwner }: { file: Part; isNew: boolean; hasOwner: boolean }) {
   const may = useMay();
   const accounts = useQuery("drafts.owners", may("ActAs") ? {} : null).data ?? [];

@@ -1,3 +1,13 @@
+// Edits and describes schedules. A schedule is stored as an expression, in the syntax of AWS Systems Manager. The picker
+// parses it on each render, and writes a new one on each change. It knows these kinds:
+//
+//   daily     cron(30 2 * * ? *)         minute, hour, day of the month, month, weekday, year
+//   weekly    cron(30 2 ? * MON,THU *)
+//   monthly   cron(30 2 ? * TUE#2 *)     the second Tuesday
+//   rate      rate(30 minutes)
+//   at        at(2026-11-30T02:30:00)
+//
+// The expressions "boot", "once" and "" (on request) are their own kinds. Any other is "custom", and is edited as text.
 import { useState } from "preact/hooks";
 import { allZones, wallTime, zone } from "../../api/zone";
 import { Checks, Field } from "../../ui/forms";
@@ -18,8 +28,9 @@ const units = Object.entries({ minute: "minutes", hour: "hours", day: "days" });
 
 const dayMs = 86_400_000;
 
-const ratePattern = /^rate\((\d*) (minute|hour|day)s?\)$/;
+const ratePattern = /^rate\((\d*) (minute|hour|day)s?\)$/; // the number is missing while its field is empty
 const atPattern = /^at\((\d{4}-\d\d-\d\dT\d\d:\d\d):00\)$/;
+/** Captures the minute, the hour and, if they follow "? *", the weekdays. */
 const cronPattern = /^cron\((\d\d?) (\d\d?) (?:\* \* \?|\? \* (\S+)) \*\)$/;
 
 const dayCode = `(?:${days.map(([code]) => code).join("|")})`;
@@ -38,7 +49,7 @@ interface Picked {
 }
 
 /** Reads the expressions that the picker writes. Others are "custom". */
-function pick(expression: string): Picked {
+function parseSchedule(expression: string): Picked {
   if (["", "boot", "once"].includes(expression)) return { kind: expression };
 
   const [, every, unit] = expression.match(ratePattern) ?? [];
@@ -61,9 +72,9 @@ function pick(expression: string): Picked {
   return { kind: "custom" };
 }
 
-/** Reverses pick. The defaults fill in what is missing after a change of kind. */
+/** Reverses parseSchedule. The defaults fill in what is missing after a change of kind. */
 function expressionOf({ kind, time = "02:00", days = ["SUN"], week = "2", every = "1", unit = "hour", at }: Picked): string {
-  const minuteAndHour = time.split(":").map(Number).reverse().join(" ");
+  const minuteAndHour = time.split(":").map(Number).reverse().join(" "); // "02:30" becomes "30 2"
 
   switch (kind) {
     case "daily":
@@ -75,7 +86,7 @@ function expressionOf({ kind, time = "02:00", days = ["SUN"], week = "2", every 
     case "rate":
       return every === "1" ? `rate(1 ${unit})` : `rate(${every} ${unit}s)`;
     case "at": {
-      const tomorrow = wallTime(Date.now() + dayMs).slice(0, 10);
+      const tomorrow = wallTime(Date.now() + dayMs).slice(0, "2006-01-02".length);
       const start = at ?? `${tomorrow}T${time}`;
       return `at(${start}:00)`;
     }
@@ -91,7 +102,7 @@ export function scheduleWords(expression = "", timeZone = "", offset = 0): strin
 }
 
 function expressionWords(expression: string, timeZone: string): string {
-  const picked = pick(expression);
+  const picked = parseSchedule(expression);
   const names = days.filter(([code]) => picked.days?.includes(code)).map(([, name]) => name);
   const inZone = ` (${timeZone || "UTC"})`;
 
@@ -115,6 +126,7 @@ function expressionWords(expression: string, timeZone: string): string {
     case "at":
       return `Once, on ${picked.at?.replace("T", " at ")}${inZone}`;
     default:
+      // An interval does not depend on the time zone.
       return /^rate/i.test(expression) ? expression : expression + inZone;
   }
 }
@@ -127,14 +139,16 @@ const kinds = {
 
 export function SchedulePicker({ of, type }: { of: Part; type: keyof typeof kinds }) {
   const expression = String(of.value.Schedule ?? "");
+
+  // Once the user has chosen to type an expression, its field stays, even if the text matches one of the known kinds.
   const [custom, setCustom] = useState(false);
-  const picked = custom ? { kind: "custom" } : pick(expression);
+  const picked = custom ? { kind: "custom" } : parseSchedule(expression);
 
   const set = (change: Partial<Picked>) => {
     const Schedule = expressionOf({ ...picked, ...change });
     const changes: Tree = { Schedule };
 
-    // Remove the settings that do not apply to the new expression.
+    // Remove the settings that do not apply to the new expression. Setting a key to "" or false removes it.
     if (change.kind) {
       const hasTimeOfDay = /^(cron|at)/.test(Schedule);
       const timeZone = of.value.ScheduleTimezone ?? zone.value;

@@ -1,3 +1,7 @@
+// The overview's map of all hosts. Each host is a cell, colored by its health, patch status or compliance, and the cells
+// can be grouped by a label.
+//
+// The server sends the hosts as parallel arrays: IDs[i], Names[i] and Values[i] (that label) describe one host.
 import { useMemo } from "preact/hooks";
 import type { OverviewHosts } from "../../../api.gen";
 import { Choice } from "../../ui/forms";
@@ -13,6 +17,7 @@ const unknown: Look = { tone: "none", title: "Unknown" };
 const noResult: Look = { tone: "none", title: "No result" };
 const compliant: Look = { tone: "good", title: "Compliant" };
 
+/** For each way to color the map, how each state of a host is shown. */
 const looks = {
   health: {
     Online: { tone: "good", title: "Online" },
@@ -38,13 +43,17 @@ const colorOptions = [
   ["compliance", "Compliance"],
 ] as const;
 
+/** Up to this many hosts are shown with their names. More are drawn as small marks. */
 const maxTiles = 48;
+/** Any further groups are merged into one. */
 const maxGroups = 24;
 
 export function HostMap({ sources }: { sources: Sources }) {
   const [params, setParams] = useParams();
   const asked = params.get("color");
   const color = asked === "patches" || asked === "compliance" ? asked : "health";
+
+  // Health comes with the list of hosts. The other two colors each need the results of another query.
   const verdicts = color === "health" ? undefined : sources[color];
 
   const label = params.get("group") ?? "";
@@ -101,14 +110,18 @@ interface GroupsProps {
   label: string;
 }
 
+/** Returns the IDs of the hosts in a health state. hosts.States lists them as indexes into hosts.IDs. */
+function idsWithHealth(hosts: OverviewHosts, state: string) {
+  return hosts.States?.[state]?.map((index) => hosts.IDs?.[index]);
+}
+
 /** Returns a cell for each host, in the order of hosts.IDs. */
 function cellsOf({ hosts, color, states, failed }: GroupsProps): Cell[] {
   const ids = hosts.IDs ?? [];
 
   const lookOf = new Map<string | undefined, Look>();
   for (const [state, look] of Object.entries(looks[color])) {
-    // The health states list indexes instead of IDs.
-    const inState = states ? states[state] : hosts.States?.[state]?.map((index) => ids[index]);
+    const inState = states ? states[state] : idsWithHealth(hosts, state);
     for (const id of inState ?? []) lookOf.set(id, look);
   }
 
@@ -141,6 +154,7 @@ function groupByLabel(cells: Cell[], hosts: OverviewHosts, label: string): [titl
   }
 
   if (unlabeled) {
+    // If the map is not grouped, all hosts are in this group, and it needs no title.
     const title = hosts.Values && label ? `Without ${label}` : "";
     groups.push([title, unlabeled]);
   }

@@ -1,4 +1,8 @@
-// Turns what each source reports into the items that need attention.
+// Builds the overview's "Needs attention" list. Sources holds the page's queries, and each function in collectors turns
+// one of them into concerns. A query without data gives none: Attention.tsx reports that it is loading or has failed.
+//
+// A HostSet names hosts in node set notation, such as web[1-3]. If Cut is set, that text is truncated, and cannot be
+// used to select them.
 
 import type { ComponentChildren } from "preact";
 import type { ComplianceRule, HostSet, OverviewAssociation } from "../../../api.gen";
@@ -24,14 +28,14 @@ export interface Concern {
   needs?: string;
 }
 
-const run = (text: string, ...words: string[]) => (
+const commandRemedy = (text: string, ...words: string[]) => (
   <>
     {text} <code>{commandLine(["fleet", words])}</code>
   </>
 );
 
-/** Returns a concern about some hosts, if there are any. The title completes "3 hosts". */
-function about(hosts: HostSet | undefined, concern: Concern): Concern[] {
+/** Returns one concern about some hosts, or none if there are no hosts. The title "offline" becomes "3 hosts offline". */
+function hostConcern(hosts: HostSet | undefined, concern: Concern): Concern[] {
   if (!hosts?.Count) return [];
 
   const title = `${count(hosts.Count, "host")} ${concern.title}`;
@@ -48,7 +52,12 @@ function ofStatus({ status, hosts }: Sources): Concern[] {
 
   const reportsOutage = all.some((concern) => concern.level === "outage");
   if (status?.NoQuorum && !reportsOutage) {
-    all.push({ level: "outage", title: "No quorum", href: "/hosts", remedy: run("Find the missing voters:", "quorum", "ls") });
+    all.push({
+      level: "outage",
+      title: "No quorum",
+      href: "/hosts",
+      remedy: commandRemedy("Find the missing voters:", "quorum", "ls"),
+    });
   }
   return all;
 }
@@ -56,66 +65,70 @@ function ofStatus({ status, hosts }: Sources): Concern[] {
 function ofHosts({ hosts: { data }, status }: Sources): Concern[] {
   const { ConnectionLost, Unknown, Warning } = data?.Sets ?? {};
 
-  // Do not repeat the warnings that ofStatus lists.
+  // If ofStatus already lists every warning that the hosts report, they are not repeated here.
   const statusCodes = status?.Status?.Warnings?.map((warning) => warning.Code) ?? [];
-  const listed = data?.Warnings?.every((code) => statusCodes.includes(code));
+  const allListed = data?.Warnings?.every((code) => statusCodes.includes(code));
+  const withWarnings = allListed ? undefined : Warning;
 
   return [
-    ...about(ConnectionLost, {
+    ...hostConcern(ConnectionLost, {
       level: "bad",
       title: "offline",
       href: href(["hosts"], { status: "ConnectionLost" }),
-      remedy: run("Check power and network, then run on the host:", "doctor"),
+      remedy: commandRemedy("Check power and network, then run on the host:", "doctor"),
     }),
-    ...about(listed ? undefined : Warning, {
+    ...hostConcern(withWarnings, {
       level: "warn",
       title: "with warnings",
       href: href(["hosts"], { q: Warning && !Warning.Cut && searchFor(Warning.Set) }),
       detail: [Warning?.Set, data?.Warnings?.join(", ")].filter(Boolean).join(": "),
-      remedy: run("For the remedy, run on the host:", "status"),
+      remedy: commandRemedy("For the remedy, run on the host:", "status"),
     }),
-    ...about(Unknown, {
+    ...hostConcern(Unknown, {
       level: "none",
       title: "with an unknown connection status",
       href: href(["hosts"], { status: "Unknown" }),
-      remedy: run("If this lasts, run on the host:", "doctor"),
+      remedy: commandRemedy("If this lasts, run on the host:", "doctor"),
     }),
   ];
+}
+
+/** Links to the page that scans or patches some hosts. */
+function patchFix(text: string, page: "scan" | "plan", hosts?: HostSet): Pick<Concern, "fix" | "needs"> {
+  const allHosts = "@*";
+  const node = hosts?.Cut ? allHosts : hosts?.Set; // a truncated node set would leave hosts out
+  const fix = { text, href: href(["patching", page], { node }) };
+  return { fix, needs: "Patch" };
 }
 
 function ofPatches({ patches: { data } }: Sources): Concern[] {
   const { Critical, Reboot, NON_COMPLIANT, UNKNOWN } = data?.Sets ?? {};
   const link = (status: string) => href(["patching"], { status });
-  const act = (text: string, page: string, hosts?: HostSet): Pick<Concern, "fix" | "needs"> => {
-    const node = hosts?.Cut ? "@*" : hosts?.Set; // a truncated node set would leave hosts out
-    const fix = { text, href: href(["patching", page], { node }) };
-    return { fix, needs: "Patch" };
-  };
 
   return [
-    ...about(Critical, {
+    ...hostConcern(Critical, {
       level: "bad",
       title: "missing critical patches",
       href: link("NON_COMPLIANT"),
-      ...act("Install them", "plan", Critical),
+      ...patchFix("Install them", "plan", Critical),
     }),
-    ...about(Reboot, {
+    ...hostConcern(Reboot, {
       level: "warn",
       title: "waiting for a reboot",
       href: link("NON_COMPLIANT"),
-      ...act("Patch and reboot", "plan", Reboot),
+      ...patchFix("Patch and reboot", "plan", Reboot),
     }),
-    ...about(NON_COMPLIANT, {
+    ...hostConcern(NON_COMPLIANT, {
       level: "warn",
       title: "not fully patched",
       href: link("NON_COMPLIANT"),
-      ...act("Plan an installation", "plan", NON_COMPLIANT),
+      ...patchFix("Plan an installation", "plan", NON_COMPLIANT),
     }),
-    ...about(UNKNOWN, {
+    ...hostConcern(UNKNOWN, {
       level: "none",
       title: "without a current patch scan",
       href: link("UNKNOWN"),
-      ...act("Scan them", "scan", UNKNOWN),
+      ...patchFix("Scan them", "scan", UNKNOWN),
     }),
   ];
 }
@@ -126,7 +139,7 @@ function ofRules({ compliance: { data } }: Sources): Concern[] {
 
 function ofRule(rule: ComplianceRule): Concern[] {
   const link = (status?: string) => href(["compliance", rule.Rule], { status });
-  if (rule.Association) return []; // see ofAssociations
+  if (rule.Association) return []; // each association also counts as a rule, but ofAssociations reports those
 
   if (rule.Problem) {
     return [
@@ -135,7 +148,7 @@ function ofRule(rule: ComplianceRule): Concern[] {
         title: `Rule ${rule.Rule} cannot be evaluated`,
         href: link(),
         detail: rule.Problem,
-        remedy: run("Correct its query:", "rule", "put", `${rule.Rule}.sql`),
+        remedy: commandRemedy("Correct its query:", "rule", "put", `${rule.Rule}.sql`),
       },
     ];
   }
@@ -145,7 +158,7 @@ function ofRule(rule: ComplianceRule): Concern[] {
       rule.Rule === "fleet:exploited"
         ? { text: "Fix the vulnerabilities", href: "/cves?only=exploited" }
         : { text: "See why each host fails", href: link("NON_COMPLIANT") };
-    return about(rule.NonCompliant, {
+    return hostConcern(rule.NonCompliant, {
       level: ["CRITICAL", "HIGH"].includes(rule.Severity) ? "bad" : "warn",
       title: `${rule.NonCompliant.Count === 1 ? "violates" : "violate"} ${rule.Rule}`,
       href: link("NON_COMPLIANT"),
@@ -153,7 +166,7 @@ function ofRule(rule: ComplianceRule): Concern[] {
     });
   }
 
-  return about(rule.Unknown, {
+  return hostConcern(rule.Unknown, {
     level: "none",
     title: `without current data for ${rule.Rule}`,
     href: link("UNKNOWN"),

@@ -31,6 +31,8 @@ export function ConnectButton({
   const id = host.InstanceId;
   const name = host.Name || id;
 
+  // shells lists only the hosts on which the user's roles do not allow a root shell. Allowed means that they allow
+  // another account, and Role is a role that the user can request. A lease is such a request that has been approved.
   const { Allowed, Role } = shells?.[id] ?? { Allowed: true, Role: "" };
   const lease = useStore(access)?.Leases?.find((l) => l.Role === Role)?.Name;
   const may = useMay();
@@ -64,7 +66,10 @@ export function TerminalCount() {
   return open ? <span class="terminal-count">{open}</span> : null;
 }
 
-/** Always mounted by the frame; visible at /terminals. */
+/**
+ * The Terminals page. A shell ends when its Pane is unmounted, so this component stays mounted on every page until the
+ * login ends, and hides itself except at /terminals. There it shows either the current tab or the form for a new one.
+ */
 export function Terminals() {
   const { path, route } = useLocation();
   const [params, setParams] = useParams();
@@ -72,6 +77,7 @@ export function Terminals() {
   const current = useStore(currentTab);
   const root = useRef<HTMLDivElement>(null);
 
+  // Closing the browser tab would end the shells, so the browser asks first.
   useEffect(() => {
     const warn = (e: Event) => {
       if (tabs.value.some(isLive)) e.preventDefault();
@@ -94,17 +100,21 @@ export function Terminals() {
   };
   const target = shown ? { host: shown.host, user: shown.user, reason: shown.target.reason } : draft;
 
+  // The URL's parameters open the form. Replacing the history entry keeps Back from returning to it.
+  const closeForm = () => route("/terminals", /* replace */ true);
+
   const show = (tab?: Tab) => {
     currentTab.set(tab);
-    route("/terminals", true);
+    closeForm();
     tab?.focus();
   };
 
   const connect = () => {
-    route("/terminals", true);
+    closeForm();
     openTab({ host: draft.host.trim(), user: draft.user.trim(), reason: draft.reason.trim() });
   };
 
+  // A terminal sends the Tab key to the shell, so shortcuts move the focus: to the tab bar ("leave"), or by -1 or 1 tabs.
   const onKey = (e: KeyboardEvent) => {
     const move = moveOf(e);
     if (!move || !shown) return;

@@ -1,3 +1,8 @@
+// The tabs of the Terminals page. Each connects an xterm.js terminal to a shell on a host, through a stream to the
+// server (node/console/terminal.go).
+//
+// Binary messages carry input and output. For flow control, each side confirms every such message after processing it,
+// and limits how many of its own are unconfirmed. The page confirms output with Shown, and the server input with Typed.
 import type { Terminal } from "@xterm/xterm";
 import type { SessionsView, TerminalEvent, TerminalOpened } from "../../../api.gen";
 import { access } from "../../api/access";
@@ -8,8 +13,9 @@ import { InputQueue } from "./input";
 import { bindKeys } from "./keys";
 
 export interface Target {
-  /** As the user knows it. */
+  /** The host as the user entered or saw it, such as "web1" or "alice@web1". */
   host: string;
+  /** The host's ID. If it is set, it is used to connect, because names can be ambiguous. */
   id?: string;
   user?: string;
   reason?: string;
@@ -19,10 +25,12 @@ export interface Target {
 
 interface State {
   phase: "connecting" | "open" | "not responding" | "reconnecting" | "ended";
-  /** Those that the operator may use instead of root. */
+  /** The accounts that the operator may use instead of root. */
   accounts?: string[];
   session?: TerminalOpened;
+  /** What the host has reported about the session: whether it is recorded, and why it ended. */
   report?: SessionsView;
+  /** The shell's exit code. */
   code?: number;
   problem?: Problem;
   inputRejected?: boolean;
@@ -69,7 +77,7 @@ export class Tab {
     return this.user && !this.host.includes("@") ? `${this.user}@${this.host}` : this.host;
   }
 
-  /** Shows the terminal in an element and connects it. The result hangs up. */
+  /** Shows the terminal in an element and connects it. It returns a function that disconnects and disposes of it. */
   mount(element: HTMLElement): () => void {
     this.#element = element;
     void this.connect();
@@ -89,8 +97,9 @@ export class Tab {
     this.#stream?.close();
     this.#retarget(account, withLease ?? this.target.lease);
     this.state = { phase: "connecting" };
-    this.#update({});
+    renderTabs();
 
+    // xterm.js is large, so it is downloaded only when it is needed. That fails if the server is unreachable.
     const xterm = await import("./xterm").catch(() => undefined);
     if (!this.#element) return; // the tab was closed meanwhile
     if (!xterm) return this.#update({ phase: "ended", problem: disconnected() });
@@ -139,19 +148,21 @@ export class Tab {
     this.#input = new InputQueue(stream.send);
   }
 
+  /** Forwards a terminal's input and size to whichever session is current. */
   #listen(terminal: Terminal): void {
-    const type = (bytes: Uint8Array<ArrayBuffer>) => {
+    const sendInput = (bytes: Uint8Array<ArrayBuffer>) => {
       if (this.state.phase === "ended") return;
       const accepted = this.#input?.add(bytes);
       if (!accepted && !this.state.inputRejected) this.#update({ inputRejected: true });
     };
 
     bindKeys(terminal);
-    terminal.onData((text) => type(new TextEncoder().encode(text)));
-    terminal.onBinary((text) => type(Uint8Array.from(text, (c) => c.charCodeAt(0))));
+    terminal.onData((text) => sendInput(new TextEncoder().encode(text)));
+    terminal.onBinary((text) => sendInput(Uint8Array.from(text, (c) => c.charCodeAt(0))));
     terminal.onResize(({ cols, rows }) => this.#stream?.send({ Columns: cols, Rows: rows }));
   }
 
+  /** Applies an event from the server. Each event has only one field set. */
   #handle({ Accounts, Opened, Typed, Silent, Ended, Report }: TerminalEvent): void {
     if (Typed) this.#input?.confirm();
     if (Accounts) this.#update({ accounts: Accounts });
@@ -177,8 +188,13 @@ export class Tab {
 
   #update(change: Partial<State>): void {
     this.state = { ...this.state, ...change };
-    tabs.set([...tabs.value]);
+    renderTabs();
   }
+}
+
+/** Tabs are changed in place, so the components that show them render again only if they get a new array. */
+function renderTabs(): void {
+  tabs.set([...tabs.value]);
 }
 
 export function openTab(target: Target): void {
@@ -190,6 +206,7 @@ export function openTab(target: Target): void {
 export function closeTab(tab: Tab): void {
   const rest = tabs.value.filter((t) => t !== tab);
   if (currentTab.value === tab) {
+    // The tab on the right moves into the closed one's place.
     const next = rest[tabs.value.indexOf(tab)];
     currentTab.set(next ?? rest.at(-1));
   }
