@@ -1,6 +1,13 @@
 package run
 
 // The output of a whole command, for front ends that show, search or save it.
+//
+// A stream (stdout or stderr of one host) is stored only up to a limit. Of the "total" bytes that
+// the command wrote, "kept" bytes can be fetched. If the rest was dropped, the host reports the
+// stream's last bytes, its "end", with its result:
+//
+//	|<---- kept ---->|.... not stored ....|<- end ->|
+//	|<------------------- total ------------------->|
 
 import (
 	"bytes"
@@ -22,15 +29,18 @@ const briefOutput = 4 << 10
 
 // EndOf returns the end of a stream whose stored part is incomplete, or "" if it is unknown.
 func EndOf(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest) (string, error) {
-	a, err := fetchResultsSoFar(ctx, api, req.CommandId, func(i *fleet.InvocationEvent) {
-		// Hold only the requested host's ends in memory.
+	// The results of all hosts arrive, but only one host's ends need to stay in memory.
+	keepOnlyRequestedEnds := func(i *fleet.InvocationEvent) {
 		Shorten(i, 0)
 		if i.InstanceId != req.InstanceId {
 			i.Stdout.End, i.Stderr.End = "", ""
 		}
-	})
-	i := a.Final[req.InstanceId]
-	return Stream(&i, req.Stream).End, err
+	}
+
+	// Even after an error, answers has the results that arrived before it.
+	answers, err := fetchResultsSoFar(ctx, api, req.CommandId, keepOnlyRequestedEnds)
+	result := answers.Final[req.InstanceId]
+	return Stream(&result, req.Stream).End, err
 }
 
 // writeEnd writes a line about the bytes that were not stored, followed by the stream's end.
@@ -90,10 +100,15 @@ func ReadExcerpt(ctx context.Context, api *client.Client, req fleet.GetCommandOu
 	return excerpt, nil
 }
 
-// fetchGroupsSoFar returns the results so far.
+// fetchGroupsSoFar returns the results so far, and the hosts grouped by identical result.
 func fetchGroupsSoFar(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answers, []Group, error) {
 	a, err := fetchResultsSoFar(ctx, api, id, func(i *fleet.InvocationEvent) { Shorten(i, briefOutput) })
-	return a, a.Groups(nil, true), err
+	if err != nil {
+		return nil, nil, err
+	}
+
+	const exact = true // callers read one host's output for the whole group, so equal beginnings are not enough
+	return a, a.Groups(nil, exact), nil
 }
 
 // WriteResults writes the output of the hosts that have finished, once for each distinct result.
@@ -132,6 +147,7 @@ func writeResult(ctx context.Context, api *client.Client, id fleet.CommandID, g 
 
 	r, err := open(ctx, api, id, g.Example, stream)
 	if err != nil {
+		// Note the failure in the text, so that the other groups are still written.
 		_, err = fmt.Fprintf(w, "[fleet: the output cannot be read: %s]\n", err)
 		return err
 	}

@@ -1,5 +1,11 @@
 package runbooks
 
+// A stored version of a runbook has its text and three attributes:
+//   - the owner, whose permissions it uses
+//   - the host on which scripts and webhooks run, unless their step names one
+//   - the pins: the versions that the documents and runbooks that it calls had when it was stored,
+//     so that a later edit of those does not change what it runs
+
 import (
 	"cmp"
 	"context"
@@ -48,15 +54,15 @@ func Check(path string, content []byte) (rb *runbook.Runbook, warnings []string,
 
 // Put stores a runbook and makes that version the default. It creates no version if the content,
 // the owner, the host and the pins are unchanged, unless the runbook has a Problem.
-func Put(ctx context.Context, api *client.Client, d Draft) (none definitions.PutResult, err error) {
+func Put(ctx context.Context, api *client.Client, d Draft) (_ definitions.PutResult, err error) {
 	if err := window.CheckName(d.Name); err != nil {
-		return none, err
+		return definitions.PutResult{}, err
 	}
 
-	var kept *fleet.DefinitionView
+	var kept *fleet.DefinitionView // the version whose content and pins are reused; nil for new content
 	if d.Content == nil {
 		if kept, err = find(ctx, api, d.Name); err != nil {
-			return none, err
+			return definitions.PutResult{}, err
 		}
 		d.Content = kept.Bytes()
 	}
@@ -95,7 +101,8 @@ func Put(ctx context.Context, api *client.Client, d Draft) (none definitions.Put
 
 	// An older version has the label "default". Removing the label puts the newest one in use.
 	done.Unchanged = false
-	_, err = definitions.Label(ctx, api, fleet.RunbookType, d.Name, []string{fleet.DefaultLabel}, true)
+	const remove = true
+	_, err = definitions.Label(ctx, api, fleet.RunbookType, d.Name, []string{fleet.DefaultLabel}, remove)
 	return done, err
 }
 
@@ -136,6 +143,7 @@ func AttributesWith(ctx context.Context, api *client.Client, store commandbuild.
 	if err != nil {
 		return nil, err
 	}
+
 	host, err := hostOf(ctx, api, d.Host, old)
 	if err != nil {
 		return nil, err
@@ -146,6 +154,7 @@ func AttributesWith(ctx context.Context, api *client.Client, store commandbuild.
 			return nil, err
 		}
 	}
+
 	pins, problems, err := pin(store, d.Name, rb)
 	if err != nil {
 		return nil, err
@@ -158,6 +167,7 @@ func AttributesWith(ctx context.Context, api *client.Client, store commandbuild.
 		problems = append(problems, missingHostProblems(rb, path)...)
 	}
 
+	// Report missing documents and missing hosts together, in the order of the file.
 	slices.SortStableFunc(problems, func(a, b document.Problem) int { return cmp.Compare(a.Line, b.Line) })
 	if _, err := definitions.Report(path, problems); err != nil {
 		return nil, err

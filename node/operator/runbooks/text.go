@@ -1,6 +1,9 @@
 package runbooks
 
 // Descriptions of runs that all front ends share.
+//
+// A step is identified in two ways. Its index in ExecutionView.Steps counts from 0. Its number, as
+// in ApprovalView.Step and StepView.Loop, counts from 1, so that 0 can mean no step.
 
 import (
 	"cmp"
@@ -13,6 +16,11 @@ import (
 	"fleet/node/operator/windows"
 	"fleet/node/spec/runbook"
 )
+
+// roleRequest is the step number of an approval that is for a role, and not for a step.
+const roleRequest = 0
+
+func stepNumber(index int) int { return index + 1 }
 
 // Starter says who or what started a run.
 func Starter(r *fleet.ExecutionView) string {
@@ -27,14 +35,21 @@ func Starter(r *fleet.ExecutionView) string {
 
 // Summary says why a run ended, or what it is doing.
 func Summary(r *fleet.ExecutionView) string {
-	if AwaitsApproval(r, 0) {
+	if AwaitsApproval(r, roleRequest) {
 		return ApprovalText(r.Approval)
 	}
+	if r.Status.Final() {
+		return r.Reason
+	}
 
-	for i := len(r.Steps) - 1; i >= 0; i-- { // search backward to find the innermost step of a loop
-		if s := &r.Steps[i]; !s.Status.Final() && !r.Status.Final() {
-			return join("; ", Stopping(r), "step "+StepName(s)+": "+cmp.Or(StepSummary(r, i), "running"))
+	// A loop and the step inside it are both open. Search backward to find the inner one.
+	for i := len(r.Steps) - 1; i >= 0; i-- {
+		step := &r.Steps[i]
+		if step.Status.Final() {
+			continue
 		}
+		activity := cmp.Or(StepSummary(r, i), "running")
+		return joinNonEmpty("; ", Stopping(r), "step "+StepName(step)+": "+activity)
 	}
 	return cmp.Or(Stopping(r), r.Reason)
 }
@@ -47,7 +62,7 @@ func Stopping(r *fleet.ExecutionView) string {
 	return "being stopped by " + string(r.StoppedBy)
 }
 
-func join(separator string, parts ...string) string {
+func joinNonEmpty(separator string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), separator)
 }
 
@@ -73,16 +88,17 @@ func StepSummary(r *fleet.ExecutionView, index int) string {
 		return resultText(r, index)
 	case s.Offline != nil:
 		return windows.StepSummary(s) + "; " + offlineText(s.Offline)
-	case AwaitsApproval(r, index+1):
+	case AwaitsApproval(r, stepNumber(index)):
 		return ApprovalText(r.Approval)
 	case s.Action == runbook.ActionSleep:
 		return "sleeping until " + operator.Date(s.Deadline)
 	case s.Action == runbook.ActionPause:
 		return "paused"
 	case s.Action == runbook.ActionLock:
-		return join("; ", s.Reason, "waiting until "+operator.Date(s.Deadline))
+		return joinNonEmpty("; ", s.Reason, "waiting until "+operator.Date(s.Deadline))
 	case s.Action == runbook.ActionWait:
-		return strings.TrimSuffix("waiting for the desired value until "+operator.Date(s.Deadline)+": "+s.Reason, ": ")
+		text := "waiting for the desired value until " + operator.Date(s.Deadline) + ": " + s.Reason
+		return strings.TrimSuffix(text, ": ") // the reason may be empty
 	}
 	return windows.StepSummary(&r.Steps[index])
 }
@@ -90,26 +106,30 @@ func StepSummary(r *fleet.ExecutionView, index int) string {
 // resultText describes a step that has ended. It omits counts that would repeat or contradict its status.
 func resultText(r *fleet.ExecutionView, index int) string {
 	s := &r.Steps[index]
-	n := s.Hosts
-	total := n.Succeeded + n.Failed + n.Offline + n.NotStarted + n.Partial
+	hosts := s.Hosts
+	total := hosts.Succeeded + hosts.Failed + hosts.Offline + hosts.NotStarted + hosts.Partial
+	succeeded := s.Status == fleet.ExecutionSuccess
+	isRunbookStep := s.Action != ""
 
 	switch {
-	case s.Action == runbook.ActionLoop && s.Status == fleet.ExecutionSuccess && s.Reason == "":
+	case s.Action == runbook.ActionLoop && succeeded && s.Reason == "":
 		return iterationsText(r, index)
-	case s.Action == "" || s.Status == fleet.ExecutionSuccess:
+	case !isRunbookStep || succeeded:
 		return windows.StepSummary(s)
-	case total <= 1 || n.Succeeded == total:
+	case total <= 1 || hosts.Succeeded == total:
+		// The step did not succeed. "1 failed" would repeat that, and "3 succeeded" would contradict it.
 		return s.Reason
-	case s.Status != fleet.ExecutionFailed: // n.Failed includes cancelled hosts
-		return join("; ", fmt.Sprintf("%d of %d succeeded", n.Succeeded, total), s.Reason)
+	case s.Status != fleet.ExecutionFailed:
+		// For example, the step was canceled. hosts.Failed includes canceled hosts, so it would mislead.
+		return joinNonEmpty("; ", fmt.Sprintf("%d of %d succeeded", hosts.Succeeded, total), s.Reason)
 	}
 	return windows.StepSummary(s)
 }
 
-// iterationsText counts the iterations of the loop at an index. StepView.Loop counts from 1.
-func iterationsText(r *fleet.ExecutionView, loop int) string {
+// iterationsText counts the iterations of a loop. The last step inside it has the highest count.
+func iterationsText(r *fleet.ExecutionView, loopIndex int) string {
 	for _, s := range slices.Backward(r.Steps) {
-		if s.Loop == loop+1 {
+		if s.Loop == stepNumber(loopIndex) {
 			return operator.Count(s.Iteration, "iteration")
 		}
 	}

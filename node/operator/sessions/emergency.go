@@ -37,7 +37,8 @@ func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identit
 
 	// The handshake takes no context, so closing the connection is how to interrupt it.
 	abort := func() { _ = conn.Close() }
-	defer context.AfterFunc(ctx, abort)()
+	stopAbortOnCancel := context.AfterFunc(ctx, abort)
+	defer stopAbortOnCancel()
 	defer func() {
 		if err != nil {
 			abort()
@@ -45,7 +46,7 @@ func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identit
 	}()
 
 	s := &Session{User: cmp.Or(o.User, "root"), Conn: conn}
-	opened, reply, err := sessionwire.EnterEmergency(conn, root, file.Succession, s.User, o.Reason)
+	sessionID, reply, err := sessionwire.EnterEmergency(conn, root, file.Succession, s.User, o.Reason)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -57,7 +58,7 @@ func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identit
 		return nil, nil, err
 	}
 
-	s.ID = opened
+	s.ID = sessionID
 	s.Host = reply.Name
 	return s, &conn.Peer, nil
 }
@@ -68,18 +69,14 @@ func Locate(ctx context.Context, local *client.Local, file *identity.RootKeyFile
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
+	unqualified := strings.TrimSuffix(host, "."+file.Name) // web1.prod is web1 in the fleet prod
 	var nodes []fleet.LocalNode
-	if status, err := local.Status(ctx); err == nil && status.FleetId == file.Fleet {
-		if list, err := local.Nodes(ctx); err == nil {
-			nodes = slices.DeleteFunc(list.Nodes, func(n fleet.LocalNode) bool { return n.InstanceId == status.InstanceId })
+	for _, n := range nodesKnownLocally(ctx, local, file.Fleet) {
+		if n.Name == host || n.Name == unqualified || string(n.InstanceId) == host {
+			nodes = append(nodes, n)
 		}
-		nodes = append(nodes, fleet.LocalNode{InstanceId: status.InstanceId, Name: status.Name, Address: status.Address})
 	}
 
-	unqualified := strings.TrimSuffix(host, "."+file.Name)
-	nodes = slices.DeleteFunc(nodes, func(n fleet.LocalNode) bool {
-		return n.Name != host && n.Name != unqualified && string(n.InstanceId) != host
-	})
 	switch len(nodes) {
 	case 0:
 		return host, "", nil
@@ -87,4 +84,21 @@ func Locate(ctx context.Context, local *client.Local, file *identity.RootKeyFile
 		return cmp.Or(nodes[0].Address, host), nodes[0].InstanceId, nil
 	}
 	return "", "", fleet.Errorf(fleet.Conflict, "%d hosts are named %s", len(nodes), host).WithHint("specify a node ID or an address")
+}
+
+// nodesKnownLocally returns the hosts of a fleet that this machine's agent knows, including itself.
+// It ignores errors, because emergency access must work without that agent.
+func nodesKnownLocally(ctx context.Context, local *client.Local, fleetID fleet.ID) []fleet.LocalNode {
+	status, err := local.Status(ctx)
+	if err != nil || status.FleetId != fleetID {
+		return nil
+	}
+	self := fleet.LocalNode{InstanceId: status.InstanceId, Name: status.Name, Address: status.Address}
+
+	list, err := local.Nodes(ctx)
+	if err != nil {
+		return []fleet.LocalNode{self}
+	}
+	others := slices.DeleteFunc(list.Nodes, func(n fleet.LocalNode) bool { return n.InstanceId == self.InstanceId })
+	return append(others, self)
 }

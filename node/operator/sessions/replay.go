@@ -24,6 +24,15 @@ const (
 	maxColumns, maxRows = 1000, 500
 )
 
+// firstTerminal is the channel that is replayed. A session can have several terminals.
+const firstTerminal = 0
+
+// Kinds of sessioncast.Event. The others are notes, and the streams of a command without a terminal.
+const (
+	eventTerminalOutput = "shown"
+	eventResize         = "resize"
+)
+
 // A Frame is either sanitized terminal output or a terminal resize.
 type Frame struct {
 	At      float64 // seconds; never less than in the previous frame
@@ -50,6 +59,8 @@ func LoadReplay(ctx context.Context, api *client.Client, id fleet.CommandID, key
 	return readReplay(sessioncast.Open(encrypted, keys...), limit)
 }
 
+// readReplay converts the events of a decrypted recording to frames. Damage after the header is
+// not an error, because the frames before it can still be played.
 func readReplay(from io.Reader, limit int) (*Replay, error) {
 	recording, err := sessioncast.OpenRecording(from)
 	if err != nil {
@@ -57,43 +68,64 @@ func readReplay(from io.Reader, limit int) (*Replay, error) {
 	}
 
 	r := &Replay{Frames: []Frame{parseSizeFrame(0, recording.Size)}}
-	var text strings.Builder
-	screen := playback.NewScreen(&text, 0)
-	at := 0.0
+
+	// The screen sanitizes each event, and writes what it displays, if anything, to displayed.
+	var displayed strings.Builder
+	screen := playback.NewScreen(&displayed, firstTerminal)
+
+	elapsed := 0.0
+	size := 0
 	for {
-		text.Reset()
-		e, err := recording.Next()
-		if err == nil {
-			err = screen.Show(e)
+		displayed.Reset()
+		event, err := showNextEvent(recording, screen)
+		if errors.Is(err, io.EOF) {
+			return r, nil
 		}
 		if err != nil {
-			if !errors.Is(err, io.EOF) {
-				r.Damage = err.Error()
-			}
+			r.Damage = err.Error()
 			return r, nil
 		}
 
-		at = max(at, e.At)
-		frame := Frame{At: at, Text: text.String()}
-		switch {
-		case e.Kind == "resize" && e.Channel == 0:
-			frame = parseSizeFrame(at, e.Text)
-		case frame.Text == "":
-			if e.Kind == "shown" && e.Channel != 0 {
+		elapsed = max(elapsed, event.At)
+		frame, visible := frameOf(event, elapsed, displayed.String())
+		if !visible {
+			if event.Kind == eventTerminalOutput && event.Channel != firstTerminal {
 				r.OtherTerminals = true
 			}
 			continue
-		case e.Kind != "shown": // no terminal driver has added carriage returns
-			frame.Text = strings.ReplaceAll(frame.Text, "\n", "\r\n")
 		}
 
-		limit -= frameCost + len(frame.Text)
-		if limit < 0 {
+		size += frameCost + len(frame.Text)
+		if size > limit {
 			r.Cut = true
 			return r, nil
 		}
 		r.Frames = append(r.Frames, frame)
 	}
+}
+
+func showNextEvent(recording *sessioncast.Recording, screen *playback.Screen) (sessioncast.Event, error) {
+	event, err := recording.Next()
+	if err != nil {
+		return event, err
+	}
+	return event, screen.Show(event)
+}
+
+// frameOf returns the frame for an event, given the text that the screen displayed for it.
+func frameOf(event sessioncast.Event, at float64, text string) (_ Frame, visible bool) {
+	if event.Kind == eventResize && event.Channel == firstTerminal {
+		return parseSizeFrame(at, event.Text), true
+	}
+	if text == "" {
+		return Frame{}, false
+	}
+
+	// The player is a terminal and needs CRLF, which only the output of a terminal already has.
+	if event.Kind != eventTerminalOutput {
+		text = strings.ReplaceAll(text, "\n", "\r\n")
+	}
+	return Frame{At: at, Text: text}, true
 }
 
 // parseSizeFrame reads a size such as "80x24", which is also the default.

@@ -1,4 +1,14 @@
 // Package stores sends files to the store hosts, before a definition names them (see package filestore).
+//
+// A definition, such as a software package, does not contain its files. It has the digest of a
+// manifest, which lists the digests of a set of files. Storing one takes three steps, in this order
+// so that a failure never leaves a definition without its files:
+//
+//  1. Upload copies the files and the manifest to the store hosts.
+//  2. Keep has each of those hosts verify and complete its set.
+//  3. The definition is written.
+//
+// OnVoters.Put does all three, with the voters as the store hosts.
 package stores
 
 import (
@@ -36,7 +46,7 @@ type Transfer struct {
 	Progress func(text string)
 }
 
-// Permissions returns those of the caller, to predict a denial that would come after a long upload.
+// Permissions returns the caller's permissions, to predict a denial that would come after a long upload.
 func Permissions(ctx context.Context, api *client.Client) (*policy.Permissions, error) {
 	var who fleet.GetCallerIdentityResult
 	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
@@ -54,7 +64,8 @@ func MayUpload(may *policy.Permissions) error {
 	return nil
 }
 
-// Upload sends some contents, and files that are named by their digest. what names them in messages.
+// Upload copies data to the hosts' stores. contents are in memory, and paths are local files that
+// are already named by their digest. what describes the upload in messages.
 func (t Transfer) Upload(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what string,
 	contents [][]byte, paths []string) error {
 	dir, err := os.MkdirTemp("", "fleet-store-")
@@ -121,10 +132,15 @@ func Run(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what, 
 
 // Keep has each host verify its copy of a set, and get what it lacks from the others or from more hosts.
 func Keep(ctx context.Context, api *client.Client, hosts []fleet.NodeView, what, manifest string, more ...fleet.NodeID) error {
-	from := append(targets.IDs(hosts), operator.Map(more, func(id fleet.NodeID) string { return string(id) })...)
+	sources := targets.IDs(hosts)
+	for _, id := range more {
+		sources = append(sources, string(id))
+	}
+	sorted := slices.Sorted(slices.Values(sources))
+
 	parameters := map[string][]string{
 		"manifest": {manifest},
-		"from":     slices.Compact(slices.Sorted(slices.Values(from))),
+		"from":     slices.Compact(sorted),
 	}
 	return Run(ctx, api, hosts, what, document.KeepFiles, parameters, nil)
 }
@@ -138,7 +154,7 @@ type OnVoters struct {
 	typ    string
 	voters []fleet.NodeView
 
-	versions map[string]uint32 // as of Begin
+	versions map[string]uint32 // the version of each definition at Begin, to detect concurrent changes
 	lost     map[string]bool   // see Lost
 }
 
@@ -189,23 +205,30 @@ func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*On
 		s.versions[stored[i].Name] = stored[i].Version
 	}
 
-	var ids, absent []string
-	for _, v := range found.Stores {
+	ready, absent := splitByReadiness(found.Stores)
+	if len(absent) > 0 {
+		// The upload can go ahead without some voters, but not with a single copy.
+		const minCopies = 2
+		if len(ready) < minCopies {
+			return nil, fleet.Errorf(fleet.Conflict, "too few voters can store the files; %s", strings.Join(absent, "; "))
+		}
+		s.Notes = []string{"these voters get their copy later: " + strings.Join(absent, "; ")}
+	}
+
+	s.voters, err = targets.Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: ready})
+	return s, err
+}
+
+// splitByReadiness returns the IDs of the stores that can take files now, and "NAME: REASON" for the others.
+func splitByReadiness(stores []fleet.StoreView) (ready, absent []string) {
+	for _, v := range stores {
 		if v.Error == "" && v.Spare > 0 {
-			ids = append(ids, string(v.InstanceId))
+			ready = append(ready, string(v.InstanceId))
 		} else {
 			absent = append(absent, v.Name+": "+cmp.Or(v.Error, "a store needs more than 256 MiB and 5% of its disk free"))
 		}
 	}
-	if len(absent) > 0 && len(ids) < 2 {
-		return nil, fleet.Errorf(fleet.Conflict, "too few voters can store the files; %s", strings.Join(absent, "; "))
-	}
-	if len(absent) > 0 {
-		s.Notes = []string{"these voters get their copy later: " + strings.Join(absent, "; ")}
-	}
-
-	s.voters, err = targets.Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: ids})
-	return s, err
+	return ready, absent
 }
 
 // Store uploads manifests and files that are named by their digest, and has each voter verify the sets.
@@ -265,8 +288,9 @@ func (s *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ err
 
 // define writes definitions whose files are stored. Its results are those of Put.
 func (s *OnVoters) define(ctx context.Context, changes []client.Change) (changed []bool, _ error) {
+	const withoutContents = false
 	for _, change := range changes {
-		newest, err := definitions.Newest(ctx, s.api, s.typ, false, change.Name)
+		newest, err := definitions.Newest(ctx, s.api, s.typ, withoutContents, change.Name)
 		if err != nil {
 			return nil, err
 		}
@@ -279,7 +303,9 @@ func (s *OnVoters) define(ctx context.Context, changes []client.Change) (changed
 		if err != nil {
 			return nil, err
 		}
-		changed = append(changed, !done[0].Unchanged || s.lost[change.Name])
+		isNewVersion := !done[0].Unchanged
+		restoredFile := s.lost[change.Name]
+		changed = append(changed, isNewVersion || restoredFile)
 	}
 	return changed, nil
 }

@@ -1,5 +1,9 @@
 // Package voters changes the quorum with the root key, and rotates issuing and gossip keys.
 // A change is planned first, so that a person can compare fingerprints, and then committed.
+//
+// The voters are listed in trust.json, which the root key signs. A fleet has 1, 3 or 5 of them. A
+// host that would make the number even is only "eligible": it follows the log without voting, until
+// another host is added.
 package voters
 
 import (
@@ -31,6 +35,7 @@ type Change struct {
 	Note func(string) // reports hosts that need no change
 	Warn func([]fleet.Warning)
 
+	// These are set by Load and the methods that follow it.
 	Trust    *identity.Trust
 	Names    map[fleet.NodeID]string
 	eligible []fleet.NodeID
@@ -61,8 +66,9 @@ func (r *Change) Load(ctx context.Context) (err error) {
 		return err
 	}
 
-	// Once the root key has changed, Commit needs the hosts' warnings.
-	r.nodes, err = targets.Describe(ctx, r.API, fleet.DescribeNodesRequest{Brief: r.Trust.Succession == nil})
+	// Once the root key has changed, Commit needs the hosts' warnings, which a brief list omits.
+	hasOriginalRootKey := r.Trust.Succession == nil
+	r.nodes, err = targets.Describe(ctx, r.API, fleet.DescribeNodesRequest{Brief: hasOriginalRootKey})
 	r.Names = targets.NamesByID(r.nodes)
 	return err
 }
@@ -84,7 +90,13 @@ func (r *Change) isVoter(id fleet.NodeID) bool {
 	return slices.Contains(r.voters(), id)
 }
 
-// Values of the argument newIssuer of candidates.
+// Values of the argument brief of targets.One and targets.OneOrRemoved.
+const (
+	briefView = true
+	fullView  = false
+)
+
+// Values of the argument newIssuer of fetchCandidates.
 const (
 	keepIssuingKey = false
 	newIssuingKey  = true
@@ -140,23 +152,23 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, 
 		}
 	}
 
-	voting := 0
+	alreadyVoting := 0
 	for _, name := range names {
-		n, err := targets.One(ctx, r.API, name, true)
+		n, err := targets.One(ctx, r.API, name, briefView)
 		if err != nil {
 			return nil, err
 		}
 		if r.isVoter(n.InstanceId) {
 			r.Note(name + " is already a voter")
-			voting++
+			alreadyVoting++
 		} else if !slices.Contains(ids, n.InstanceId) {
 			ids = append(ids, n.InstanceId)
 		}
-		if n.Platform != "" {
+		if n.Platform != "" { // set only for Windows and macOS
 			r.Warn([]fleet.Warning{platforms.OfVoter(n.Name)})
 		}
 	}
-	if voting == len(names) {
+	if alreadyVoting == len(names) {
 		return nil, nil
 	}
 
@@ -172,7 +184,7 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, 
 func (r *Change) PlanRemove(ctx context.Context, names []string, compromised bool) (*voterplan.Plan, error) {
 	var ids []fleet.NodeID
 	for _, name := range names {
-		n, err := targets.OneOrRemoved(ctx, r.API, name, true)
+		n, err := targets.OneOrRemoved(ctx, r.API, name, briefView)
 		if err != nil {
 			return nil, err
 		}
@@ -202,20 +214,20 @@ func (r *Change) PlanRemove(ctx context.Context, names []string, compromised boo
 // PlanReplace plans to replace one voter with another host. The plan is nil if that
 // has happened already; call PlanRemove then, in case the old one is compromised.
 func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compromised bool) (*voterplan.Plan, error) {
-	old, err := targets.OneOrRemoved(ctx, r.API, oldName, true)
+	old, err := targets.OneOrRemoved(ctx, r.API, oldName, briefView)
 	if err != nil {
 		return nil, err
 	}
-	by, err := targets.One(ctx, r.API, newName, true)
+	successor, err := targets.One(ctx, r.API, newName, briefView)
 	if err != nil {
 		return nil, err
 	}
-	if r.isVoter(by.InstanceId) && !r.isVoter(old.InstanceId) {
+	if r.isVoter(successor.InstanceId) && !r.isVoter(old.InstanceId) {
 		r.Note(newName + " is already a voter")
 		return nil, nil
 	}
 
-	ids := []fleet.NodeID{by.InstanceId}
+	ids := []fleet.NodeID{successor.InstanceId}
 	candidates, err := r.fetchCandidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
@@ -271,7 +283,7 @@ func NoteTrust(file *identity.RootKeyFile, version uint32) []fleet.Warning {
 func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorumResult, error) {
 	var ids []fleet.NodeID
 	for _, name := range names {
-		n, err := targets.One(ctx, r.API, name, true)
+		n, err := targets.One(ctx, r.API, name, briefView)
 		if err != nil {
 			return nil, err
 		}
@@ -292,7 +304,8 @@ func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorum
 	if err != nil {
 		return nil, err
 	}
-	return r.Commit(ctx, plan, false)
+	const withoutForce = false
+	return r.Commit(ctx, plan, withoutForce)
 }
 
 // ErrNeedsRootKey reports that RemoveEligible was given a voter.
@@ -308,7 +321,7 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 
 	var req fleet.ChangeQuorumRequest
 	for _, name := range names {
-		switch n, err := targets.OneOrRemoved(ctx, api, name, false); {
+		switch n, err := targets.OneOrRemoved(ctx, api, name, fullView); {
 		case err != nil:
 			return nil, err
 		case slices.Contains(current.Eligible, n.InstanceId):

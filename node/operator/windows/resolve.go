@@ -32,15 +32,10 @@ func ResolveWith(ctx context.Context, api *client.Client, store commandbuild.Sto
 	}
 	for i := range w.Tasks {
 		t := &w.Tasks[i]
-		err := window.In("Targets", r.resolveAll(ctx, t.Targets))
-		for field, hosts := range window.OtherHosts(t) {
-			hostsErr := r.resolve(ctx, hosts)
-			err = cmp.Or(err, window.In(field, hostsErr))
-		}
-		if err != nil {
+		if err := r.resolveTask(ctx, t); err != nil {
 			return nil, window.In("task "+t.Name, err)
 		}
-		t.Pinned = nil
+		t.Pinned = nil // old pins need no validation, because Pin replaces them below
 	}
 
 	if err := window.Check(w); err != nil {
@@ -77,6 +72,19 @@ func (r *resolver) notef(format string, args ...any) {
 	}
 }
 
+// resolveTask resolves every field of a task that selects hosts, and returns the first error.
+func (r *resolver) resolveTask(ctx context.Context, t *fleet.WindowTask) error {
+	targetsErr := r.resolveAll(ctx, t.Targets)
+	firstErr := window.In("Targets", targetsErr) // nil stays nil
+
+	for field, hosts := range window.OtherHosts(t) {
+		if err := r.resolve(ctx, hosts); err != nil && firstErr == nil {
+			firstErr = window.In(field, err)
+		}
+	}
+	return firstErr
+}
+
 func (r *resolver) resolveAll(ctx context.Context, all []fleet.WindowTarget) error {
 	for i := range all {
 		if err := r.resolve(ctx, &all[i]); err != nil {
@@ -86,7 +94,9 @@ func (r *resolver) resolveAll(ctx context.Context, all []fleet.WindowTarget) err
 	return nil
 }
 
+// resolve converts the node sets of a target, such as web[1-3] or @prod, to labels or IDs.
 func (r *resolver) resolve(ctx context.Context, t *fleet.WindowTarget) (err error) {
+	// A typo in an exclusion would select the hosts that it was meant to leave out.
 	notes, err := targets.CheckLabels(ctx, r.api, nil, t.Without)
 	if err != nil {
 		return window.In("Labels", err)
@@ -106,8 +116,11 @@ func (r *resolver) resolve(ctx context.Context, t *fleet.WindowTarget) (err erro
 	}
 	if len(t.Exclude) > 0 {
 		t.ExcludeIds, err = r.expand(ctx, t.Exclude)
+		if err != nil {
+			return window.In("Exclude", err)
+		}
 	}
-	return window.In("Exclude", err)
+	return nil
 }
 
 // useLabels replaces a node set that is just @*, or one saved target made of labels, so
@@ -117,20 +130,29 @@ func (r *resolver) useLabels(ctx context.Context, t *fleet.WindowTarget) error {
 		return nil
 	}
 	name, isGroup := strings.CutPrefix(strings.TrimSpace(t.Nodes[0]), "@")
-	if isGroup && name == "*" {
-		t.All = len(t.Labels)+len(t.Without) == 0
-		t.Nodes, t.InstanceIds = nil, nil
+	if !isGroup {
+		return nil
 	}
-	if _, invalid := fleet.ParseTargetName(name); !isGroup || invalid != nil {
-		return nil //nolint:nilerr // it is another kind of node set
+
+	if name == "*" {
+		// @* is every host, so only the target's label filters are left to narrow it.
+		hasFilters := len(t.Labels) > 0 || len(t.Without) > 0
+		t.All = !hasFilters
+		t.Nodes, t.InstanceIds = nil, nil
+		return nil
+	}
+	if _, err := fleet.ParseTargetName(name); err != nil {
+		return nil //nolint:nilerr // it is a longer node set, such as "@web,db1"
 	}
 
 	saved, err := targets.FindSaved(ctx, r.api, name)
 	if err != nil {
 		return err
 	}
-	labels, _, ok := targets.FromTargets(operator.Map(saved.Targets, func(s fleet.Target) ssm.Target { return ssm.Target(s) }))
-	if ok && saved.NodeSet == "" && len(labels) > 0 {
+	conditions := operator.Map(saved.Targets, func(s fleet.Target) ssm.Target { return ssm.Target(s) })
+	labels, _, ok := targets.FromTargets(conditions)
+	hasOnlyLabels := ok && saved.NodeSet == "" && len(labels) > 0
+	if hasOnlyLabels {
 		t.Labels = slices.Concat(t.Labels, labels)
 		t.Nodes, t.InstanceIds = nil, nil
 		r.notef("the labels of @%s are copied; later changes to the saved target do not apply", name)
@@ -138,6 +160,8 @@ func (r *resolver) useLabels(ctx context.Context, t *fleet.WindowTarget) error {
 	return nil
 }
 
+// expand returns the sorted IDs of the hosts that node sets match now. It adds a note if the sets
+// have a wildcard or a saved target, which the user may expect to match future hosts too.
 func (r *resolver) expand(ctx context.Context, sets []string) (ids []fleet.NodeID, err error) {
 	if r.hosts == nil {
 		r.hosts, err = targets.NewDirectory(ctx, r.api)
