@@ -25,20 +25,25 @@ func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *
 	final func(error) bool) (*Resp, error) {
 	voters = c.voterOrder(voters)
 
+	// hedge.First moves on to the next voter after any error. A final error must stop it, so that is
+	// returned inside a successful answer.
 	type answer struct {
-		voter   fleet.NodeID
-		resp    *Resp
-		refusal error
+		voter    fleet.NodeID
+		resp     *Resp
+		finalErr error
 	}
-	a, failures := hedge.First(ctx, len(voters), hedgeDelay, func(ctx context.Context, i int, _ func()) (answer, error) {
+	callVoter := func(ctx context.Context, i int, _ func()) (answer, error) {
 		resp, err := op.Call(ctx, c, QuorumHost(voters[i]), req)
 		if err != nil && !final(err) {
 			return answer{}, fmt.Errorf("%s: %w", voters[i], err)
 		}
-		return answer{voters[i], resp, err}, nil
-	})
-	if a.voter == "" {
-		if err := errors.Join(append(failures, context.Cause(ctx))...); err != nil {
+		return answer{voter: voters[i], resp: resp, finalErr: err}, nil
+	}
+
+	first, failures := hedge.First(ctx, len(voters), hedgeDelay, callVoter)
+	if answered := first.voter != ""; !answered {
+		failures = append(failures, context.Cause(ctx))
+		if err := errors.Join(failures...); err != nil {
 			return nil, err
 		}
 		return nil, fleet.Errorf(fleet.Unavailable, "no voter is available")
@@ -46,8 +51,8 @@ func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lastVoter = a.voter
-	return a.resp, a.refusal
+	c.lastVoter = first.voter
+	return first.resp, first.finalErr
 }
 
 // voterOrder returns a copy of voters in the order in which to call them.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/http"
 	"slices"
 	"time"
 
@@ -54,6 +55,7 @@ func (c *Client) ServeReverse(ctx context.Context, l net.Listener, peer func(net
 	return c.serveOpened(ctx, l, peer, func(conn net.Conn, _ identity.Peer) net.Conn { return conn })
 }
 
+// serveOpened is ServeReverse with a function that wraps each connection before HTTP/2 starts on it.
 func (c *Client) serveOpened(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool), wrap func(net.Conn, identity.Peer) net.Conn) error {
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // unblocks Accept
 	defer stop()
@@ -65,8 +67,13 @@ func (c *Client) serveOpened(ctx context.Context, l net.Listener, peer func(net.
 			}
 			return fmt.Errorf("accept reverse connections: %w", err)
 		}
-		p, ok := peer(conn)
-		if !ok || p.Role != fleet.RoleAgent || !c.adopt(p.Node, wrap(conn, p)) {
+
+		host, identified := peer(conn)
+		if !identified || host.Role != fleet.RoleAgent {
+			_ = conn.Close() // nothing was sent on it
+			continue
+		}
+		if adopted := c.adopt(host.Node, wrap(conn, host)); !adopted {
 			_ = conn.Close() // nothing was sent on it
 		}
 	}
@@ -82,43 +89,56 @@ func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
 	}
 
 	pc := &peerConn{target: Target{Node: node, Role: fleet.RoleAgent}, ready: make(chan struct{})}
-	pc.duplex, _ = conn.(*duplex)
+	pc.duplex, _ = conn.(*duplex) // nil for a plain reverse connection
 	c.all[pc] = struct{}{}
 	c.work.Go(func() { c.openReverse(pc, conn) })
 	return true
 }
 
+// afterRunningCalls makes retireLocked close a connection only once its calls have finished.
+const afterRunningCalls = false
+
 // openReverse starts HTTP/2 on a connection that a host opened, and makes it the route to that host.
 func (c *Client) openReverse(pc *peerConn, conn net.Conn) {
-	node := pc.target.Node
+	// These transports do not dial. They take the connection from the context, and ignore the address.
+	reverseTransport := c.back
+	if pc.duplex != nil {
+		reverseTransport = c.backDuplex
+	}
 	ctx, cancel := context.WithTimeout(context.WithValue(c.ctx, connKey{}, conn), dialTimeout)
 	defer cancel()
-	back := c.back
-	if pc.duplex != nil {
-		back = c.backDuplex
-	}
-	cc, err := back.NewClientConn(ctx, "http", "peer:1")
+	httpConn, err := reverseTransport.NewClientConn(ctx, "http", "peer:1")
 	if err != nil {
 		_ = conn.Close() // lets the peer see that setup failed
+		c.finishReverseSetup(pc, httpConn, err)
+		return
 	}
 
+	c.finishReverseSetup(pc, httpConn, nil)
+	c.watch(pc)
+}
+
+// finishReverseSetup records the result of starting HTTP/2. After a success, the connection
+// replaces the host's previous one.
+func (c *Client) finishReverseSetup(pc *peerConn, httpConn *http.ClientConn, err error) {
 	c.mu.Lock()
-	pc.conn, pc.err = cc, err
+	defer c.mu.Unlock()
+	pc.conn, pc.err = httpConn, err
 	close(pc.ready)
+
+	node := pc.target.Node
 	if err != nil {
 		delete(c.all, pc)
 	} else if c.ctx.Err() == nil {
 		if old := c.reverse[node]; old != nil {
-			c.retireLocked(old, false) // let its running calls finish
+			c.retireLocked(old, afterRunningCalls)
 		}
 		c.reverse[node] = pc
 	}
-	c.closeIfDoneLocked(pc, c.ctx.Err() != nil)
-	c.mu.Unlock()
 
-	if err == nil {
-		c.watch(pc)
-	}
+	// Client.Close skips connections that are not ready, so it may have missed this one.
+	clientClosed := c.ctx.Err() != nil
+	c.closeIfDoneLocked(pc, clientClosed)
 }
 
 // Values of the argument allowSuspect.
@@ -139,7 +159,7 @@ func (c *Client) acquireReverseConn(node fleet.NodeID, allowSuspect bool) *peerC
 	case pc.suspect && !allowSuspect:
 		return nil
 	case pc.broken():
-		c.retireLocked(pc, false)
+		c.retireLocked(pc, afterRunningCalls)
 		return nil
 	case !pc.takesCalls(): // temporary: the host reconnects, or a stream becomes free
 		return nil
@@ -202,23 +222,29 @@ type hostCall struct {
 	m     Method
 	frame []byte
 
-	reversed     bool // the connection that the host opened was tried
-	answer       []byte
-	err          error // the error returned by the host
-	sent, unsent error // the last errors of routes that failed after and before sending the request
+	triedReverse bool // the connection that the host opened was tried
+
+	// The host's response, once a route has worked.
+	answer  []byte
+	hostErr error
+
+	// The last errors of the routes that did not work.
+	errAfterSend  error // of kind fleet.Unknown: the host may have received the request
+	errBeforeSend error
 }
 
 // callHost calls a host over any route that works. If all fail, it prefers the error of a route
 // that sent the request, because the host may have executed it.
 func (c *Client) callHost(ctx context.Context, to Target, m Method, frame []byte) ([]byte, error) {
 	t := &hostCall{c: c, ctx: ctx, to: to, m: m, frame: frame}
+	answered := t.tryRoutes(c.routeTo(to.Node))
 	switch {
-	case t.tryRoutes(c.routeTo(to.Node)):
-		return t.answer, t.err
-	case t.sent != nil:
-		return nil, t.sent
-	case t.unsent != nil:
-		return nil, t.unsent
+	case answered:
+		return t.answer, t.hostErr
+	case t.errAfterSend != nil:
+		return nil, t.errAfterSend
+	case t.errBeforeSend != nil:
+		return nil, t.errBeforeSend
 	}
 	return nil, fleet.Errorf(fleet.Unavailable, "reach %s: %w", to, context.Cause(ctx))
 }
@@ -231,7 +257,7 @@ func (t *hostCall) tryRoutes(known routeState) bool {
 
 	// If a dial is likely to hang, try the other voters first; they respond immediately if they
 	// cannot reach the host either.
-	dialLast := t.reversed || known.dialFails()
+	dialLast := t.triedReverse || known.dialFails()
 	if !dialLast && t.tryDial() {
 		return true
 	}
@@ -250,11 +276,11 @@ func (t *hostCall) tryRoutes(known routeState) bool {
 func (t *hostCall) record(answer []byte, answered bool, err error) bool {
 	switch {
 	case answered:
-		t.answer, t.err = answer, err
+		t.answer, t.hostErr = answer, err
 	case fleet.KindOf(err) == fleet.Unknown:
-		t.sent = err
+		t.errAfterSend = err
 	default:
-		t.unsent = err
+		t.errBeforeSend = err
 	}
 	return answered
 }
@@ -269,7 +295,7 @@ func (t *hostCall) tryDial() bool {
 // tryReverse tries the connection that the host opened, for half of the time
 // that is left.
 func (t *hostCall) tryReverse(allowSuspect bool) bool {
-	if t.reversed || t.ctx.Err() != nil {
+	if t.triedReverse || t.ctx.Err() != nil {
 		return false
 	}
 	pc := t.c.acquireReverseConn(t.to.Node, allowSuspect)
@@ -277,7 +303,7 @@ func (t *hostCall) tryReverse(allowSuspect bool) bool {
 		return false
 	}
 
-	t.reversed = true
+	t.triedReverse = true
 	ctx, cancel := partOfTime(t.ctx, 2)
 	defer cancel()
 	answer, answered, err := t.c.attempt(ctx, pc, t.m, t.frame)
@@ -310,17 +336,20 @@ func (t *hostCall) tryRelay(first fleet.NodeID) bool {
 		if t.ctx.Err() != nil || by == t.to.Node {
 			continue
 		}
-		ctx, cancel := partOfTime(t.ctx, len(relays)-i+1) // reserve one share for the remaining routes
+
+		// Divide the time among the relays that are left, with one more share for the routes after them.
+		relaysLeft := len(relays) - i
+		ctx, cancel := partOfTime(t.ctx, relaysLeft+1)
 		answer, answered, err := t.c.relayThrough(ctx, by, t.to.Node, t.m, t.frame)
 		cancel()
 		if answered {
 			t.c.mu.Lock()
 			t.c.updateRouteLocked(t.to.Node, func(w *routeState) { w.via = by })
 			t.c.mu.Unlock()
-			return t.record(answer, true, err)
+			return t.record(answer, answered, err)
 		}
 		if fleet.KindOf(err) == fleet.Unknown {
-			t.sent = err // other errors, such as a missing connection, are not worth reporting
+			t.errAfterSend = err // other errors, such as a missing connection, are not worth reporting
 		}
 	}
 	return false
@@ -336,6 +365,8 @@ func relayable(m Method) bool {
 	return quorumOnly && m.MaxRequest <= maxRelayed
 }
 
+// relayThrough asks the quorum member by to call node. answered means that node responded, even if
+// with an error, so that no other route should be tried.
 func (c *Client) relayThrough(ctx context.Context, by, node fleet.NodeID, m Method, frame []byte) (answer []byte, answered bool, err error) {
 	req := &RelayRequest{Node: node, Method: m.Name, Body: frame[frameHeader:]}
 	resp, err := MethodRelay.Call(ctx, c, QuorumHost(by), req)

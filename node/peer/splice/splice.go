@@ -78,21 +78,33 @@ func (s *Splicer) Open(ctx context.Context) (net.Conn, error) {
 		first = s.host.ID()
 	}
 	rpc.AskFirst(order, first)
-	var connected atomic.Bool // several attempts may succeed; only the first is used
-	conn, failures := hedge.First(ctx, len(order), dialStagger, func(ctx context.Context, i int, _ func()) (net.Conn, error) {
+
+	// Attempts overlap, so several may succeed. hedge.First returns one result and drops the others
+	// without closing them, so each attempt after the first success closes its own connection.
+	var connected atomic.Bool
+	attempt := func(ctx context.Context, i int, _ func()) (net.Conn, error) {
 		conn, err := s.dialVoter(ctx, order[i])
-		if err == nil && connected.Swap(true) {
+		if err != nil {
+			return conn, err
+		}
+		if anotherWon := connected.Swap(true); anotherWon {
 			return nil, errors.Join(errors.New("already connected to another voter"), conn.Close())
 		}
-		return conn, err
-	})
+		return conn, nil
+	}
+
+	conn, failures := hedge.First(ctx, len(order), dialStagger, attempt)
 	if conn == nil {
-		return nil, fleet.Errorf(fleet.NoQuorum, "this host cannot reach any voter: %w", cmp.Or(errors.Join(failures...), context.Cause(ctx))).
+		cause := cmp.Or(errors.Join(failures...), context.Cause(ctx))
+		return nil, fleet.Errorf(fleet.NoQuorum, "this host cannot reach any voter: %w", cause).
 			WithHint("check that the voters are running and that this host can reach their port; list them with: fleet node ls")
 	}
 	return conn, nil
 }
 
+// dialVoter returns a connection without TLS, because the operator runs their own handshake over it.
+// Such a connection does not prove who answers. So unless the address is cached, dialVoter first
+// makes an authenticated connection, only to verify the address.
 func (s *Splicer) dialVoter(ctx context.Context, voter fleet.NodeID) (net.Conn, error) {
 	if addr, ok := s.verifiedAddress(voter); ok {
 		if conn, err := s.host.DialPlain(ctx, addr); err == nil {
@@ -100,6 +112,7 @@ func (s *Splicer) dialVoter(ctx context.Context, voter fleet.NodeID) (net.Conn, 
 		}
 		// The voter's address may have changed, so verify it again.
 	}
+
 	verified, err := s.host.Dial(ctx, transport.RPC, fleet.RoleAgent, voter, fleet.RoleQuorum)
 	if err != nil {
 		return nil, err
@@ -108,6 +121,7 @@ func (s *Splicer) dialVoter(ctx context.Context, voter fleet.NodeID) (net.Conn, 
 	if err := verified.Close(); err != nil {
 		return nil, fmt.Errorf("close the connection used to verify %s: %w", voter, err)
 	}
+
 	s.MarkVerified(voter, addr)
 	return s.host.DialPlain(ctx, addr)
 }

@@ -1,5 +1,13 @@
 package filecopy
 
+// This file is the sending side of a copy. The receiver requests the manifest, which lists the files
+// and the checksums of their chunks, and then the chunks that it lacks. The sender answers with one
+// record for the manifest, or one for each chunk.
+//
+// The sender is the operator's client, a host whose files the client fetches (a collection), or a
+// host that passes on a copy that it is still receiving. That last one may be asked for a chunk that
+// has not arrived yet. It then waits, and sends recordWait to keep the receiver from timing out.
+
 import (
 	"bufio"
 	"context"
@@ -52,28 +60,33 @@ func (o *offer) manifestSize() int {
 	return len(o.m.encoded)
 }
 
+// poll calls ready with o.mu held. If that returns false, changed is closed at the next update. Both
+// happen under one lock, so that the caller cannot miss an update in between.
+func (o *offer) poll(ready func() bool) (isReady bool, changed <-chan struct{}, _ error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	isReady = ready()
+	if !isReady && o.changed == nil {
+		o.changed = make(chan struct{})
+	}
+	return isReady, o.changed, o.err
+}
+
 // await blocks until ready returns true, and sends keepalives meanwhile. ready is called with
 // o.mu held.
 func (o *offer) await(ctx context.Context, w *bufio.Writer, ready func() bool) error {
-	alive := time.Now()
+	lastKeepalive := time.Now()
 	for {
-		o.mu.Lock()
-		ok := ready()
-		err := o.err
-		if !ok && o.changed == nil {
-			o.changed = make(chan struct{})
-		}
-		changed := o.changed
-		o.mu.Unlock()
+		isReady, changed, err := o.poll(ready)
 		if err != nil {
 			return err
 		}
-		if ok {
+		if isReady {
 			return nil
 		}
 
-		if time.Since(alive) >= waitEvery {
-			alive = time.Now()
+		if time.Since(lastKeepalive) >= waitEvery {
+			lastKeepalive = time.Now()
 			_ = writeRecord(w, recordWait, nil) // Flush reports an error
 		}
 		if err := w.Flush(); err != nil {
@@ -105,6 +118,7 @@ func (o *offer) answer(ctx context.Context, conn net.Conn, req *request) error {
 	return err
 }
 
+// send writes the manifest or the chunks that req asks for.
 func (o *offer) send(ctx context.Context, w *bufio.Writer, req *request) error {
 	if err := o.await(ctx, w, func() bool { return o.m != nil }); err != nil {
 		return err
@@ -112,7 +126,8 @@ func (o *offer) send(ctx context.Context, w *bufio.Writer, req *request) error {
 	if req.Manifest {
 		return writeRecord(w, recordData, o.m.encoded)
 	}
-	if len(req.Chunks) != (o.m.chunks+7)/8 {
+	bitmapSize := (o.m.chunks + 7) / 8 // one bit for each chunk, rounded up to bytes
+	if len(req.Chunks) != bitmapSize {
 		return errors.New("invalid request for chunks")
 	}
 
@@ -120,6 +135,7 @@ func (o *offer) send(ctx context.Context, w *bufio.Writer, req *request) error {
 	for i := range o.m.entries {
 		err := o.sendFile(ctx, w, i, req.Chunks, buffer)
 		if o.omitted != nil && errors.As(err, new(readError)) {
+			// A collection reports an unreadable file, and continues with the next.
 			o.omitted.add(err.Error())
 			err = writeError(w, recordOmitted, err)
 		}
@@ -137,7 +153,8 @@ func (o *offer) sendFile(ctx context.Context, w *bufio.Writer, i int, wanted, bu
 	defer func() { _ = f.Close() }() // read-only, or nil
 
 	for c := range o.m.chunksOf(&o.m.entries[i]) {
-		if wanted[c.number/8]&(1<<(c.number%8)) == 0 {
+		isWanted := wanted[c.number/8]&(1<<(c.number%8)) != 0
+		if !isWanted {
 			continue
 		}
 		err := o.await(ctx, w, func() bool { return o.content != nil && o.content.has(c.number) })
@@ -165,6 +182,7 @@ func (o *offer) sendFile(ctx context.Context, w *bufio.Writer, i int, wanted, bu
 // serve answers requests until the receiver is done or disconnects, and closes conn. Progress
 // reports arrive during an answer too.
 func (o *offer) serve(ctx context.Context, conn net.Conn, present func(bytes int64)) error {
+	// On return, cancel runs first and closes conn. That unblocks the reader, so that Wait can return.
 	ctx, cancel := context.WithCancel(ctx)
 	var reading sync.WaitGroup
 	defer reading.Wait()

@@ -2,6 +2,11 @@
 // fleet exec and fleet shell. It omits SSH's handshake and second layer of encryption, and
 // its channel requests have no replies. Both ends implement the SSH library's interfaces,
 // so all other code is shared with SSH.
+//
+// One goroutine reads all frames, so it must not wait for a slow consumer of data: pings and
+// requests would be stuck behind it. It buffers the data instead, and flow control bounds that
+// buffer. A sender may have at most Window bytes outstanding. As the receiver's application reads
+// them, the receiver returns "credit" for them, which lets the sender continue.
 package sshframes
 
 import (
@@ -50,10 +55,11 @@ type requestFrame struct{ Type, Payload string }
 // framedConn is either end of the framed protocol, as an ssh.Conn.
 type framedConn struct {
 	net.Conn
-	requests     chan *ssh.Request
-	opened       chan string
-	pings, pongs chan struct{}
-	done         chan struct{} // closed when the connection ends
+	requests chan *ssh.Request
+	opened   chan string   // the payload of frameOpen
+	pings    chan struct{} // a ping that has yet to be answered
+	pongs    chan struct{} // the answer for which SendRequest waits
+	done     chan struct{} // closed when the connection ends
 
 	writing sync.Mutex // guards out, and the order of frames
 	out     []byte
@@ -66,14 +72,20 @@ type framedConn struct {
 	eof, closed bool
 }
 
+// Values of the argument host of startFramed.
+const (
+	asClient = false
+	asHost   = true
+)
+
 // NewClient is like ssh.NewClientConn, for a host that has agreed to the framed protocol.
 func NewClient(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request) {
-	return startFramed(conn, false)
+	return startFramed(conn, asClient)
 }
 
 // NewServer is like ssh.NewServerConn, for a client that has offered the framed protocol.
 func NewServer(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request) {
-	return startFramed(conn, true)
+	return startFramed(conn, asHost)
 }
 
 // IsOpen reports whether ch is a framed channel, and if so, whether it is still open.
@@ -93,6 +105,8 @@ func startFramed(conn net.Conn, host bool) (ssh.Conn, <-chan ssh.NewChannel, <-c
 	}
 	c.changed.L = &c.mu
 
+	// Unlike in SSH, the client does not ask for the only channel, so the host starts with it. There
+	// are no global requests, but the SSH library's callers expect a Go channel for them.
 	channels := make(chan ssh.NewChannel, 1)
 	global := make(chan *ssh.Request)
 	if host {
@@ -135,25 +149,25 @@ var errFrame = errors.New("invalid session frame")
 // receive handles frames until the connection ends. Only its goroutine sets c.closed.
 func (c *framedConn) receive() error {
 	header := make([]byte, headerSize)
-	var b []byte
+	var payload []byte // reused for each frame
 	for {
 		if _, err := io.ReadFull(c.Conn, header); err != nil {
 			return err
 		}
 		kind := header[0]
-		n := int(binary.BigEndian.Uint32(header) & lengthMask)
-		if n > MaxFrame {
+		length := int(binary.BigEndian.Uint32(header) & lengthMask)
+		if length > MaxFrame {
 			return errFrame
 		}
-		b = slices.Grow(b[:0], n)[:n]
-		if _, err := io.ReadFull(c.Conn, b); err != nil {
+		payload = slices.Grow(payload[:0], length)[:length]
+		if _, err := io.ReadFull(c.Conn, payload); err != nil {
 			return err
 		}
 
 		switch kind {
 		case frameRequest:
 			var r requestFrame
-			if err := ssh.Unmarshal(b, &r); err != nil {
+			if err := ssh.Unmarshal(payload, &r); err != nil {
 				return err
 			}
 			if !c.closed {
@@ -162,13 +176,13 @@ func (c *framedConn) receive() error {
 		case frameClose:
 			c.closeChannel()
 		case frameOpen:
-			trySend(c.opened, string(b))
+			trySend(c.opened, string(payload))
 		case framePing:
 			trySend(c.pings, struct{}{})
 		case framePong:
 			trySend(c.pongs, struct{}{})
 		default:
-			if !c.receiveData(kind, b) {
+			if valid := c.receiveData(kind, payload); !valid {
 				return errFrame
 			}
 		}
@@ -311,8 +325,10 @@ func (ch framedChannel) Read(b []byte) (int, error) {
 	n, err := in.Read(b)
 
 	// Credit is returned in batches, so that small reads do not cost a frame each.
-	consumed := c.received - c.in[frameData].Len() - c.in[frameStderr].Len()
-	if consumed < Window/8 {
+	const minCredit = Window / 8
+	unread := c.in[frameData].Len() + c.in[frameStderr].Len()
+	consumed := c.received - unread
+	if consumed < minCredit {
 		c.mu.Unlock()
 		return n, err
 	}
@@ -331,18 +347,22 @@ func (ch framedChannel) WriteTo(w io.Writer) (int64, error) {
 	return io.CopyBuffer(w, struct{ io.Reader }{ch}, make([]byte, MaxFrame))
 }
 
+// reserveWindow waits until the window has room, and takes up to want bytes of it for one frame.
+func (c *framedConn) reserveWindow(want int) (n int, closed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.sent == Window && !c.closed {
+		c.changed.Wait()
+	}
+	n = min(want, Window-c.sent, MaxFrame)
+	c.sent += n
+	return n, c.closed
+}
+
 func (ch framedChannel) Write(b []byte) (written int, _ error) {
 	c := ch.conn
 	for written < len(b) {
-		c.mu.Lock()
-		for c.sent == Window && !c.closed {
-			c.changed.Wait()
-		}
-		closed := c.closed
-		n := min(len(b)-written, Window-c.sent, MaxFrame)
-		c.sent += n
-		c.mu.Unlock()
-
+		n, closed := c.reserveWindow(len(b) - written)
 		if closed {
 			return written, io.EOF
 		}
