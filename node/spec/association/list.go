@@ -1,6 +1,14 @@
 package association
 
 // This file defines the association lists and jobs that voters serve to hosts.
+//
+// An association is a document that hosts run on their own schedule. Each host fetches the List of
+// those that apply to it, and then the Job of each. Voters can lag behind the log, so a host may be
+// offered an older list than the one it holds, which would undo a change.
+//
+// A list has no single version number. It cannot have the voter's position in the log, because
+// voters at different positions must still return the same bytes. Instead, it records when each of
+// its inputs last changed, and it counts as older if any of those has gone backward.
 
 import (
 	"fmt"
@@ -32,7 +40,7 @@ const (
 )
 
 // List is the associations of one host. Voters with the same state encode the same bytes,
-// and a host adopts a list that k of them return.
+// and a host adopts a list that k of them return (k is the threshold in trust.json).
 type List struct {
 	Format uint8        `msgpack:"v"`
 	Fleet  fleet.ID     `msgpack:"f"`
@@ -40,7 +48,7 @@ type List struct {
 
 	// These fields determine which of two lists for a host is newer.
 	Epoch   uint32 `msgpack:"e"` // trust.json epoch; a restore resets the ordering
-	Labels  uint64 `msgpack:"l"` // the log index of the host's row
+	Labels  uint64 `msgpack:"l"` // the log index of the host's record, which has its labels
 	Changed int64  `msgpack:"c"` // log time of the last rollout end, association creation or removal, or change to permissions or recording policies
 
 	Assignments []Assignment `msgpack:"a,omitempty"` // sorted by name
@@ -133,9 +141,14 @@ func (l *List) Older(held *List, now time.Time) bool {
 // pause. Older cannot detect this, because a resumed association looks like one that was never
 // paused.
 func (l *List) Unpauses(held *List, applied uint64) bool {
-	return l.Epoch == held.Epoch && slices.ContainsFunc(held.Assignments, func(a Assignment) bool { return applied < a.PausedAt })
+	if l.Epoch != held.Epoch {
+		return false // log indexes from before and after a restore cannot be compared
+	}
+	voterMissedPause := func(a Assignment) bool { return applied < a.PausedAt }
+	return slices.ContainsFunc(held.Assignments, voterMissedPause)
 }
 
+// decode unmarshals b into to. format must point to the Format field of to, which is checked afterward.
 func decode(what string, b []byte, limit int, to any, format *uint8) error {
 	if len(b) > limit {
 		return fleet.Errorf(fleet.TooLarge, "%s: %d bytes exceed the limit of %d", what, len(b), limit)
@@ -190,11 +203,11 @@ type Mark struct {
 // Values returns the values of the command's parameter document.Association.
 func (m Mark) Values() []string { return []string{m.Name, fmt.Sprint(m.Version), m.Revision} }
 
-// MarkOf is the reverse of Values.
+// MarkOf is the reverse of Values. The mark is meaningful only if ok is true.
 func MarkOf(values []string) (_ Mark, ok bool) {
 	if len(values) < 3 || window.CheckName(values[0]) != nil {
 		return Mark{}, false
 	}
 	version, err := strconv.ParseUint(values[1], 10, 32)
-	return Mark{values[0], uint32(version), values[2]}, err == nil
+	return Mark{Name: values[0], Version: uint32(version), Revision: values[2]}, err == nil
 }

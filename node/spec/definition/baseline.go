@@ -156,7 +156,7 @@ func (r *baselineReader) readMap(what string, v any) map[string]any {
 	return low
 }
 
-// rejectDuplicates reports keys that differ only in spelling, of which table keeps only one.
+// rejectDuplicates reports keys that differ only in spelling, of which readMap keeps only one.
 func (r *baselineReader) rejectDuplicates(what string, m map[string]any) {
 	spellings := map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(m)) {

@@ -12,6 +12,13 @@ import (
 
 // This file decides which baselines a patch command carries. Requests are signed,
 // so clients bind the baselines and the leader checks the result, with the same code.
+//
+// A baseline defines which patches a host must have. To bind baselines is to copy them into the
+// command's parameter Baselines. Each entry of that list has three parts, separated by line feeds:
+//
+//	web:3                            the baseline's name and, if it is a stored one, its version
+//	mi-1 mi-2                        the hosts that use it, or * for all
+//	{"OperatingSystem": "DEBIAN"}    its content
 
 // PatchDocument is the built-in document that scans and installs, and PatchAction
 // is the action of its step.
@@ -33,7 +40,8 @@ func PatchSteps(d *document.Document, parameters map[string][]string) ([]documen
 	if err != nil {
 		return nil, err
 	}
-	windows, _ := document.StepsOf(d, parameters, document.PlatformWindows, PatchAction, PatchActionV2, PatchActionV3) //nolint:errcheck // a broken Windows step must not stop Linux hosts
+	//nolint:errcheck // a broken Windows step must not stop Linux hosts
+	windows, _ := document.StepsOf(d, parameters, document.PlatformWindows, PatchAction, PatchActionV2, PatchActionV3)
 	return append(linux, windows...), nil
 }
 
@@ -95,9 +103,9 @@ func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string
 			continue
 		}
 
-		to := &newer
+		section := &newer
 		if slices.Contains(originalSystems, b.OperatingSystem) {
-			to = &original
+			section = &original
 		}
 
 		var hosts []fleet.NodeID
@@ -109,10 +117,10 @@ func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string
 
 		name := fmt.Sprintf("%s:%d", v.Name, v.Version)
 		if len(hosts) > 0 {
-			to.groups = append(to.groups, Carry(name, hosts, v.Bytes()))
+			section.groups = append(section.groups, Carry(name, hosts, v.Bytes()))
 		}
 		if b.Default {
-			to.defaults = append(to.defaults, Carry(name, nil, v.Bytes()))
+			section.defaults = append(section.defaults, Carry(name, nil, v.Bytes()))
 		}
 	}
 
@@ -131,6 +139,7 @@ func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string
 // claims maps the description of a set of hosts to the baseline that applies to it.
 type claims map[string]string
 
+// add records the hosts that a baseline applies to. It fails if another baseline already has them.
 func (c claims) add(name string, b *Baseline) error {
 	var sets []string
 	for _, group := range b.PatchGroups {
@@ -153,14 +162,15 @@ func (c claims) add(name string, b *Baseline) error {
 // IsBound reports whether a Baselines parameter has the form that BindBaselines
 // returns. Any other list is the operator's own choice.
 func IsBound(entries []string) bool {
-	bound := false
+	hasStored := false
 	for _, entry := range entries {
 		name, hosts, content := Carried(entry)
 		if BuiltIn(name) {
 			continue
 		}
 		b, err := ParseBaseline(content)
-		if err != nil || !strings.Contains(name, ":") {
+		hasVersion := strings.Contains(name, ":")
+		if err != nil || !hasVersion {
 			return false
 		}
 
@@ -171,9 +181,9 @@ func IsBound(entries []string) bool {
 		if hosts != everyHost && len(b.PatchGroups) == 0 {
 			return false
 		}
-		bound = true
+		hasStored = true
 	}
-	return bound
+	return hasStored
 }
 
 // CheckBaselines returns an error if a Baselines parameter omits stored baselines
@@ -203,9 +213,13 @@ func CheckBaselines(entries []string, stored []fleet.DefinitionView, groups map[
 		WithHint("send it again with a current fleet CLI or Go client, without the Baselines parameter")
 }
 
-// assignments returns the pairs of stored baseline and target in a Baselines parameter.
-func assignments(entries []string, targets map[fleet.NodeID]string) map[[2]string]bool {
-	pairs := map[[2]string]bool{}
+// assignment pairs a baseline's NAME:VERSION with a host's ID, or with everyHost.
+type assignment struct{ baseline, host string }
+
+// assignments returns the pairs of stored baseline and target in a Baselines parameter. It ignores
+// other hosts, because a command can be bound once and then sent to only some of its hosts.
+func assignments(entries []string, targets map[fleet.NodeID]string) map[assignment]bool {
+	pairs := map[assignment]bool{}
 	for _, entry := range entries {
 		name, hosts, _ := Carried(entry)
 		if BuiltIn(name) {
@@ -213,7 +227,7 @@ func assignments(entries []string, targets map[fleet.NodeID]string) map[[2]strin
 		}
 		for host := range strings.FieldsSeq(hosts) {
 			if _, ok := targets[fleet.NodeID(host)]; ok || host == everyHost {
-				pairs[[2]string{name, host}] = true
+				pairs[assignment{baseline: name, host: host}] = true
 			}
 		}
 	}

@@ -85,7 +85,8 @@ func Read(dir string) ([]*Item, error) {
 // ReadExcept is Read, but ignores the files of some kinds that this release does not know.
 // The folder is never nil.
 func ReadExcept(dir string, newerKinds []string) (*Folder, error) {
-	return readFolder(dir, false, newerKinds)
+	const lenient = false
+	return readFolder(dir, lenient, newerKinds)
 }
 
 // readFolder returns what it could read even after an error. If lenient is set, it is not an error
@@ -100,11 +101,10 @@ func readFolder(dir string, lenient bool, newerKinds []string) (*Folder, error) 
 		return f, fmt.Errorf("%s is a file: specify the folder that contains it", dir)
 	}
 
-	files, err := definitionFiles(dir)
-	var (
-		problems = []error{err}
-		places   = map[string]string{}
-	)
+	// If a part of the folder cannot be listed, still report the problems in the rest.
+	files, listErr := definitionFiles(dir)
+	problems := []error{listErr}
+	definedIn := map[string]string{} // file paths, by Item.Key
 	for _, file := range readFiles(dir, files, lenient) {
 		path := file.path
 		unknown, ok := errors.AsType[*UnknownKindError](file.err)
@@ -118,11 +118,11 @@ func readFolder(dir string, lenient bool, newerKinds []string) (*Folder, error) 
 		}
 
 		for _, item := range file.items {
-			if other, duplicate := places[item.Key()]; duplicate {
+			if other, duplicate := definedIn[item.Key()]; duplicate {
 				problems = append(problems, fmt.Errorf("%s: %s is also defined in %s", path, item.Name, other))
 				continue
 			}
-			places[item.Key()] = path
+			definedIn[item.Key()] = path
 			f.Items = append(f.Items, item)
 		}
 	}
@@ -156,16 +156,21 @@ func readFile(path, rel string) ([]*Item, error) {
 // parseFile returns the definitions in the text of a folder's file.
 func parseFile(path, rel string, text []byte) ([]*Item, error) {
 	name := strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
+	wholeFileAs := func(typ string) []*Item { return []*Item{{Type: typ, Name: name, Content: text, File: rel}} }
 	if strings.EqualFold(filepath.Ext(path), ".sql") {
-		return []*Item{{Type: Rule, Name: name, Content: text, File: rel}}, nil
+		return wholeFileAs(Rule), nil
 	}
 
+	// The key schemaVersion marks a document or runbook. Leave its syntax errors to document validation.
 	tree, err := parseTree(text)
-	switch {
-	case err != nil && bytes.Contains(text, []byte("schemaVersion")):
-		// Leave the syntax error to document validation.
-	case err != nil:
+	if err != nil && bytes.Contains(text, []byte("schemaVersion")) {
+		return wholeFileAs(DocumentType(text)), nil
+	}
+	if err != nil {
 		return nil, err
+	}
+
+	switch {
 	case awsAssociation(tree) != nil:
 		return nil, errors.New(`convert the output of "aws ssm describe-association" first: fleet import FILE --to DIR`)
 	case typeOf(tree) != "":
@@ -173,23 +178,29 @@ func parseFile(path, rel string, text []byte) ([]*Item, error) {
 			return nil, fmt.Errorf("the file defines the %s %s, but has Name: %.80s; remove that key, or rename the file",
 				strings.ToLower(typeOf(tree)), name, stated)
 		}
-		return []*Item{{Type: typeOf(tree), Name: name, Content: text, File: rel}}, nil
+		return wholeFileAs(typeOf(tree)), nil
 	case strings.EqualFold(field(tree, "kind"), kindLabels):
 		return []*Item{{Type: Labels, Name: LabelsName, Content: text, File: rel}}, nil
 	case isBaseline(tree):
-		return []*Item{{Type: Baseline, Name: name, Content: text, File: rel}}, nil
-	case get(tree, "schemaVersion") == nil:
-		read := parseParameters
-		if kind := get(tree, "kind"); kind != nil && strings.EqualFold(textOf(kind), kindGrants) {
-			read = parseGrants
-		}
-		items, err := read(tree)
-		for _, item := range items {
-			item.File = rel
-		}
-		return items, err
+		return wholeFileAs(Baseline), nil
+	case get(tree, "schemaVersion") != nil:
+		return wholeFileAs(DocumentType(text)), nil
+	default:
+		return parseListFile(tree, rel)
 	}
-	return []*Item{{Type: DocumentType(text), Name: name, Content: text, File: rel}}, nil
+}
+
+// parseListFile reads a file of grants, or else of parameters. It may return items with an error.
+func parseListFile(tree *value, rel string) (items []*Item, err error) {
+	if strings.EqualFold(field(tree, "kind"), kindGrants) {
+		items, err = parseGrants(tree)
+	} else {
+		items, err = parseParameters(tree)
+	}
+	for _, item := range items {
+		item.File = rel
+	}
+	return items, err
 }
 
 // typeOf returns the name of the definition type that matches a file's stated or inferred

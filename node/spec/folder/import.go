@@ -492,7 +492,7 @@ func (im *Import) prefixed(name string) string {
 	return "/" + prefix + "/" + name
 }
 
-// notSecret is the last argument of define for a format that cannot mark secrets.
+// notSecret is the last argument of importParameter for a format that cannot mark secrets.
 const notSecret = false
 
 // importParameter imports a parameter from a source other than AWS.

@@ -1,9 +1,18 @@
 package folder
 
+// People write these files by hand, so they are not unmarshaled into structs. They are parsed into a
+// tree, and each map is read with a fieldTable, which accepts loose spellings of keys and reports
+// problems with their line numbers. For example, this reads {hosts: [web1, web2], all: no} into t:
+//
+//	fields := fieldTable{
+//		{"Nodes|Hosts", rejectEmpty(parseInto(&t.Nodes, textsOf))},
+//		{"All", parseInto(&t.All, boolOf)},
+//	}
+//	err := fields.read(tree)
+
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"fleet/node/lib/datafile"
@@ -83,6 +92,7 @@ func bindReader[T any](to T, read func(to T, key string, v *value) error) keyRea
 	return func(key string, v *value) error { return read(to, key, v) }
 }
 
+// ignored is the keyReader for a key that is allowed, but has no effect.
 func ignored(string, *value) error { return nil }
 
 // chooseReader uses one reader for the values that pass a test, and another for the rest.
@@ -119,9 +129,14 @@ func (t fieldTable) pick(names ...string) (picked fieldTable) {
 
 // index finds a name or alias, as sameWord compares them. It returns -1 for an unknown key.
 func (t fieldTable) index(key string) int {
-	return slices.IndexFunc(t, func(f tableField) bool {
-		return slices.ContainsFunc(strings.Split(f.key, "|"), func(word string) bool { return sameWord(word, key) })
-	})
+	for i, f := range t {
+		for spelling := range strings.SplitSeq(f.key, "|") {
+			if sameWord(spelling, key) {
+				return i
+			}
+		}
+	}
+	return -1
 }
 
 // read reads a map whose keys must be in the table, and returns the problems of all keys.
@@ -133,10 +148,11 @@ func (t fieldTable) read(v *value) error {
 		spellings = append(spellings, all...)
 	}
 	if v.Kind != datafile.Map {
-		return v.Errorf("expected a map with keys such as %s", strings.Join(names[:min(3, len(names))], ", "))
+		examples := names[:min(3, len(names))]
+		return v.Errorf("expected a map with keys such as %s", strings.Join(examples, ", "))
 	}
 
-	seen := map[int]bool{}
+	seen := map[int]bool{} // by index, so that a name and its alias count as duplicates
 	return collectErrors(v.Pairs, func(p datafile.Pair) error {
 		i := t.index(p.Key)
 		if i < 0 {

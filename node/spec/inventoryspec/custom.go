@@ -1,5 +1,10 @@
 package inventoryspec
 
+// A custom inventory type is a JSON file on a host, which becomes a table that operators can query.
+// Each object in Content is a row, and the keys of those objects (attributes) are the columns:
+//
+//	{"TypeName": "Custom:Rack", "Content": [{"Room": "B", "Unit": "12"}]}
+
 import (
 	"encoding/json"
 	"fmt"
@@ -64,13 +69,15 @@ func (item Item) Encode() ([]byte, error) {
 		return nil, fleet.Errorf(fleet.TooLarge, "%s has %d bytes; the limit is %d", item.TypeName, len(b), MaxFile)
 	}
 
+	// Read the file back as a host will, to apply the same limits.
 	_, c, err := ParseCustom(b)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", item.TypeName, err)
 	}
 	for _, name := range c.Attributes {
-		reserved := ColumnName(name) != name || strings.HasPrefix(strings.ToLower(name), "row ")
-		if reserved || name != Sanitize(name) {
+		isHostColumn := ColumnName(name) != name
+		isInternalColumn := strings.HasPrefix(strings.ToLower(name), "row ") // the database has "row id" and "row hash"
+		if isHostColumn || isInternalColumn || name != Sanitize(name) {
 			return nil, fleet.Errorf(fleet.Invalid, "%s: the attribute name %q is reserved or contains control characters", item.TypeName, name)
 		}
 	}
@@ -100,6 +107,7 @@ func ParseCustom(b []byte) (typ string, c Content, err error) {
 		return "", c, fmt.Errorf(`TypeName is %.80q: write "Custom:" and a name of letters, digits, _, . and -`, typ)
 	}
 
+	// Content is a single row, a list of rows, or null for none.
 	rows := []*datafile.Node{content}
 	if content.Kind == datafile.List || content.Kind == datafile.Null {
 		rows = content.Items
@@ -112,21 +120,32 @@ func ParseCustom(b []byte) (typ string, c Content, err error) {
 	}
 
 	for _, row := range rows {
-		values := make([]string, len(c.Attributes))
-		for _, p := range row.Pairs {
-			if p.Value.Kind == datafile.List || p.Value.Kind == datafile.Map {
-				return "", c, p.Errorf("attribute %s must be text, not a list or an object", p.Key)
-			}
-			values[slices.Index(c.Attributes, p.Key)] = p.Value.Text
+		values, err := customValues(row, c.Attributes)
+		if err != nil {
+			return "", c, err
 		}
 		c.Rows = append(c.Rows, values)
 	}
 	return typ, c, c.check()
 }
 
+// customValues returns a row's value for each attribute, or "" where it has none. attributes must
+// include all keys of the row.
+func customValues(row *datafile.Node, attributes []string) ([]string, error) {
+	values := make([]string, len(attributes))
+	for _, p := range row.Pairs {
+		if p.Value.Kind == datafile.List || p.Value.Kind == datafile.Map {
+			return nil, p.Errorf("attribute %s must be text, not a list or an object", p.Key)
+		}
+		column := slices.Index(attributes, p.Key)
+		values[column] = p.Value.Text
+	}
+	return values, nil
+}
+
 // customAttributes returns the sorted keys of all rows.
 func customAttributes(rows []*datafile.Node) ([]string, error) {
-	folded := map[string]string{}
+	folded := map[string]string{} // each key by its lowercase form, because SQL column names ignore case
 	for _, row := range rows {
 		if row.Kind != datafile.Map && row.Kind != datafile.Null {
 			return nil, row.Errorf(`Content must be an object such as {"Name": "value"}, or a list of objects`)

@@ -18,18 +18,23 @@ func (patch *Patch) Update() (name, arch, version string) {
 // Approval returns SSM's DeploymentStatus of a patch that a scan with b reported, or "" if b
 // neither approves nor rejects it. from is the day on which a pending approval takes effect.
 func (patch *Patch) Approval(b *definition.Baseline) (status string, from time.Time) {
-	from, err := time.Parse(ApprovedFromPrefix+time.DateOnly+" on", patch.Reason)
-	switch {
-	case err == nil:
-		return "PENDING_APPROVAL", from
-	case strings.HasPrefix(patch.Reason, RejectedReason):
-		return "EXPLICIT_REJECTED", from
-	case patch.Level == "":
-		return "", from
-	case MatchesList(b.Approved, patch.Target(), patch.IDs):
-		return "EXPLICIT_APPROVED", from
+	// A scan reports the day only within the reason, as in "approved from 2027-01-05 on".
+	const pendingLayout = ApprovedFromPrefix + time.DateOnly + " on"
+	if day, err := time.Parse(pendingLayout, patch.Reason); err == nil {
+		return "PENDING_APPROVAL", day
 	}
-	return "APPROVED", from
+
+	switch {
+	case strings.HasPrefix(patch.Reason, RejectedReason):
+		status = "EXPLICIT_REJECTED"
+	case patch.Level == "": // an approval would have given it a compliance level
+		status = ""
+	case MatchesList(b.Approved, patch.Target(), patch.IDs):
+		status = "EXPLICIT_APPROVED"
+	default:
+		status = "APPROVED"
+	}
+	return status, time.Time{}
 }
 
 // HigherLevel returns the higher of two compliance levels, ignoring "".
@@ -37,6 +42,7 @@ func HigherLevel(a, b string) string {
 	if a == "" {
 		return b
 	}
+	// Levels starts with the highest.
 	if b != "" && slices.Index(definition.Levels, b) < slices.Index(definition.Levels, a) {
 		return b
 	}
@@ -56,6 +62,7 @@ func MatchesList(list []string, p Target, ids []string) bool {
 		return false
 	}
 
+	// For example, the version 1:3.0.7-27 has the epoch 1, is 3.0.7-27 without it, and 3.0.7 upstream.
 	version := p.Version
 	epoch, plain, ok := strings.Cut(version, ":")
 	if !ok {
@@ -64,18 +71,18 @@ func MatchesList(list []string, p Target, ids []string) bool {
 	upstream, _, _ := strings.Cut(plain, "-")
 
 	forms := []string{
-		p.Name,
-		p.ID(),
-		p.Name + "-" + upstream,
-		p.Name + "-" + plain,
-		p.Name + "-" + plain + "." + p.Arch,
-		p.Name + "-" + epoch + ":" + plain,
-		p.Name + "-" + epoch + ":" + plain + "." + p.Arch,
-		epoch + ":" + p.Name + "-" + plain + "." + p.Arch,
-		p.Name + "=" + version,
-		p.Name + "=" + plain,
-		p.Name + ":" + p.Arch,
-		p.ID() + ":" + version,
+		p.Name,                              // openssl
+		p.ID(),                              // openssl.x86_64
+		p.Name + "-" + upstream,             // openssl-3.0.7
+		p.Name + "-" + plain,                // openssl-3.0.7-27
+		p.Name + "-" + plain + "." + p.Arch, // openssl-3.0.7-27.x86_64
+		p.Name + "-" + epoch + ":" + plain,  // openssl-1:3.0.7-27
+		p.Name + "-" + epoch + ":" + plain + "." + p.Arch, // openssl-1:3.0.7-27.x86_64
+		epoch + ":" + p.Name + "-" + plain + "." + p.Arch, // 1:openssl-3.0.7-27.x86_64
+		p.Name + "=" + version,                            // openssl=1:3.0.7-27
+		p.Name + "=" + plain,                              // openssl=3.0.7-27
+		p.Name + ":" + p.Arch,                             // openssl:x86_64
+		p.ID() + ":" + version,                            // openssl.x86_64:1:3.0.7-27
 	}
 	forms = append(forms, ids...)
 	return slices.ContainsFunc(list, func(pattern string) bool { return definition.Fits(pattern, forms) })

@@ -1,6 +1,8 @@
 package policy
 
-// Roles whose permissions apply only after an approval.
+// A role can name approvers. Its holder then cannot use it directly, but can request it. Until an
+// approval, the role's permissions are "locked": they are in Permissions.locked instead of
+// Permissions.list, where they allow nothing, but let a denial name the role to request.
 
 import (
 	"fmt"
@@ -67,8 +69,8 @@ func Unlock(o *fleet.Operator, role string) *fleet.Operator {
 	return &unlocked
 }
 
-// requireApprovalFrom marks the permissions starting at index from as requiring approval. The reads needed to
-// make a request stay available.
+// requireApprovalFrom locks p.list[from:], the permissions that the caller has just added for a role
+// with approvers. The reads needed to make a request stay available.
 func (p *Permissions) requireApprovalFrom(from int) {
 	added := slices.Clone(p.list[from:])
 	p.list = p.list[:from]
@@ -81,9 +83,12 @@ func (p *Permissions) requireApprovalFrom(from int) {
 	}
 }
 
-// lacksLocked describes a permission that other can request, and that p cannot grant. When
-// issuing a lease, holding the same role is enough. In other cases it is not, because an
-// operator who could pass such a role to a new operator could create their own approver.
+// lacksLocked is part of the check that p gives other no more access than p has. It describes a
+// locked permission of other that p cannot grant.
+//
+// As a rule, p must have the permission unlocked. Holding the same locked role is not enough, because
+// an operator who could pass it to a new operator could create their own approver. It is enough if
+// either side is a lease (temporary access).
 func (p *Permissions) lacksLocked(other *Permissions) (what string, lacks bool) {
 	involvesLease := p.lease || other.lease
 	for i := range other.locked {

@@ -1,5 +1,12 @@
 package policy
 
+// An operator's roles are flattened into a list of permissions. Each is one operation with optional
+// limits, such as "StartSession, on hosts with role=web, as deploy". There are no deny rules: a request
+// is allowed if one permission covers all of it.
+//
+// The exception is a request for several tunnels. Each destination may be covered by a different
+// permission, so decideTunnels splits such a request.
+
 import (
 	"cmp"
 	"fmt"
@@ -95,20 +102,21 @@ func (p *Permissions) Decide(r Request) Decision {
 	if object := readObjects[r.Operation]; object != "" {
 		closest.Reason = toRead + object + " is missing"
 	}
-	best := -1
+	closestRank := -1 // below every rank
 	for i := range p.list {
 		one := &p.list[i]
 		if one.operation != r.Operation {
 			continue
 		}
-		passed, problem := one.check(&r)
+		rank, problem := one.check(&r)
 		if problem == "" {
+			// Reword a read permission to fit the sentence "role NAME allows reading ...".
 			allowed := strings.Replace(one.String(), toRead, "reading ", 1)
-			return one.decision(true, "allows "+allowed)
+			return one.decision(allow, "allows "+allowed)
 		}
-		if passed > best {
-			best = passed
-			closest = one.decision(false, problem)
+		if rank > closestRank {
+			closestRank = rank
+			closest = one.decision(deny, problem)
 		}
 	}
 
@@ -117,6 +125,12 @@ func (p *Permissions) Decide(r Request) Decision {
 	}
 	return closest
 }
+
+// Values of the argument allowed of decision.
+const (
+	allow = true
+	deny  = false
+)
 
 // decision returns a Decision whose reason is the source of the permission, followed by predicate.
 func (one *permission) decision(allowed bool, predicate string) Decision {
@@ -211,6 +225,8 @@ func (p *Permissions) Hosts(r Request) func(Host) bool {
 // NewHost checks whether the operator may create an activation that gives new hosts these
 // labels. If the operator's rule is limited by Labels, it must match such a host, and must
 // list every reserved key in labels.
+//
+// A key is reserved if roles select hosts by it, so setting it would change who can access the host.
 func (p *Permissions) NewHost(labels map[string]string, reserved func(key string) bool) error {
 	r := Request{Operation: "CreateActivation", Host: &Host{Name: "a host with these labels", Labels: labels}}
 	if err := p.Check(r); err != nil {
@@ -221,21 +237,22 @@ func (p *Permissions) NewHost(labels map[string]string, reserved func(key string
 	}
 
 	keys := slices.Sorted(maps.Keys(labels)) // sorted, so that every voter reports the same key
-	extra := ""
+	deniedKey := ""
 	for _, one := range p.list {
 		if one.operation != r.Operation || !one.coversHost(*r.Host) {
 			continue
 		}
-		i := slices.IndexFunc(keys, func(key string) bool {
-			_, named := one.labels[key]
-			return !named && reserved(key)
-		})
-		if i < 0 {
-			return nil
+		isReservedAndUnlisted := func(key string) bool {
+			_, listed := one.labels[key]
+			return !listed && reserved(key)
 		}
-		extra = keys[i]
+		i := slices.IndexFunc(keys, isReservedAndUnlisted)
+		if i < 0 {
+			return nil // one permission that lists them all is enough
+		}
+		deniedKey = keys[i]
 	}
-	return p.ReservedLabel(extra)
+	return p.ReservedLabel(deniedKey)
 }
 
 // ReservedLabel is the denial for a label key that roles use.
@@ -254,16 +271,17 @@ const (
 	rankDetails = 4 // the tunnels, or the version and parameters of the document
 )
 
-// check returns the reason that the permission does not allow r, or "". passed is the rank of
+// check returns the reason that the permission does not allow r, or "". rank is that of
 // the limit at which r failed.
-func (one *permission) check(r *Request) (passed int, problem string) {
+func (one *permission) check(r *Request) (rank int, problem string) {
 	switch {
 	case len(one.labels) == 0:
 	// The permission covers all hosts.
 	case r.Host == nil && r.Partial:
 	// The request does not ask about a host.
 	case r.Host == nil && one.operation == DefineGrant:
-	// Apply does not parse grants, so the leader checks the readers' labels instead.
+	// A grant selects its hosts in its content. The state machine does not parse that, so the leader
+	// checks those labels instead.
 	case r.Host == nil || !r.Host.hasAll(one.labels):
 		return rankLabels, "allows it only on " + one.hosts()
 	case !one.coversHost(*r.Host):
@@ -278,7 +296,7 @@ func (r *Request) limitsApplyTo(field string) bool {
 }
 
 // checkContent is like check, but ignores the host.
-func (one *permission) checkContent(r *Request) (passed int, problem string) {
+func (one *permission) checkContent(r *Request) (rank int, problem string) {
 	switch {
 	case len(one.names) > 0 && r.limitsApplyTo(r.Name) && !one.coversName(r.Name):
 		return rankName, "allows it only for " + one.nameLimit()
@@ -293,8 +311,9 @@ func (one *permission) checkContent(r *Request) (passed int, problem string) {
 }
 
 // checkDocuments is like check, for the document of r. One matching document rule is enough.
-func (one *permission) checkDocuments(r *Request) (passed int, problem string) {
-	passed = rankName
+func (one *permission) checkDocuments(r *Request) (rank int, problem string) {
+	// This is the result if no rule names the document. A rule that does gives a more precise one.
+	rank = rankName
 	problem = "allows only " + one.documentNames()
 
 	for i := range one.documents {
@@ -309,11 +328,11 @@ func (one *permission) checkDocuments(r *Request) (passed int, problem string) {
 			return 0, "" // only running a document depends on its version and parameters
 		}
 
-		passed = rankDetails
+		rank = rankDetails
 		problem = checkDocument(d, r, cmp.Or(one.role, "ROLE"))
 		if problem == "" {
 			return 0, ""
 		}
 	}
-	return passed, problem
+	return rank, problem
 }
