@@ -73,6 +73,13 @@ func inspectHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config) (*boo
 		return nil, err
 	}
 
+	// A clone that has found its original is not enrolled, but still has the original's key.
+	if _, _, err := enrollment.OpenDir(cfg.DataDir); enrollment.IsCopy(err) {
+		if enrollment.HasLog(cfg.DataDir) {
+			return nil, err // as in "fleet join", a copy of a voter must be purged first
+		}
+		facts.Node = "" // it gets a new key when it joins
+	}
 	if enrolled == nil {
 		facts.Warnings, err = checkCanJoin(ctx, env, cfg)
 		return facts, err
