@@ -5,13 +5,27 @@ import (
 	"fmt"
 )
 
-// firewallScripts open $port for TCP and UDP. firewalld gets the rule twice, because reloading it
-// instead would discard the rules that other programs have added at run time.
+// firewallScripts open $port for TCP and UDP.
 var firewallScripts = map[string]string{
-	"ufw": `ufw allow $port`,
-	"firewalld": `firewall-cmd --permanent --add-port=$port/tcp --add-port=$port/udp &&
-		firewall-cmd --add-port=$port/tcp --add-port=$port/udp`,
+	"ufw":       `ufw allow $port`,
+	"firewalld": firewalldScript,
 }
+
+// firewalldScript changes every zone that has an interface, and the default zone, which covers the
+// other interfaces. It skips zones that have only sources, because those can be block lists.
+//
+// Each rule is added twice, because reloading firewalld instead would discard the rules that other
+// programs have added at run time.
+const firewalldScript = `(
+	set -e
+	default=$(firewall-cmd --get-default-zone)
+	active=$(firewall-cmd --get-active-zones)
+	bound=$(echo "$active" | awk '/^[^ ]/ { zone = $1 } $1 == "interfaces:" { print zone }')
+	for zone in $default $bound; do
+		firewall-cmd --zone=$zone --add-port=$port/tcp --add-port=$port/udp --permanent
+		firewall-cmd --zone=$zone --add-port=$port/tcp --add-port=$port/udp
+	done
+)`
 
 func (h *host) hasFirewall() bool { return firewallScripts[h.system.firewall] != "" }
 
