@@ -34,6 +34,11 @@ func (e *enrollment) check(ctx context.Context) error {
 	}
 	e.checkIdentities(members)
 
+	if e.fleetExists() {
+		if err := e.checkPermissions(ctx, members); err != nil {
+			return err
+		}
+	}
 	if err := e.checkRoutes(ctx); err != nil {
 		return err
 	}

@@ -75,6 +75,10 @@ func (e *enrollment) revokeTokens(ctx context.Context) error {
 			continue
 		}
 		err := access.RevokeActivation(ctx, e.api, activation.ActivationId)
+		usedUp := activation.RegistrationsCount >= activation.RegistrationLimit
+		if usedUp && fleet.KindOf(err) == fleet.Denied {
+			continue // no other host can join with it
+		}
 		if err != nil && fleet.KindOf(err) != fleet.NotFound {
 			return err
 		}

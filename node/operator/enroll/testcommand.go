@@ -10,6 +10,10 @@ import (
 	"fleet/node/operator/targets"
 )
 
+func newTestCommand() (*run.Command, error) {
+	return run.Shell(run.Script{Text: "true"}, run.Options{Comment: "test by fleet enroll"})
+}
+
 // runTestCommand shows that the hosts can be managed: it runs a command through the fleet, not ssh.
 func (e *enrollment) runTestCommand(ctx context.Context) error {
 	const step = "running a test command on"
@@ -23,7 +27,7 @@ func (e *enrollment) runTestCommand(ctx context.Context) error {
 		selector.Sets = append(selector.Sets, string(h.facts.Node))
 	}
 
-	command, err := run.Shell(run.Script{Text: "true"}, run.Options{Comment: "test by fleet enroll"})
+	command, err := newTestCommand()
 	if err != nil {
 		return err
 	}
