@@ -71,13 +71,17 @@ func (h *host) logIn(ctx context.Context) (err error) {
 	defer cancel()
 
 	h.shell, err = h.SSH.OpenRootShell(ctx, h.SudoPassword)
-	if errors.Is(err, openssh.ErrPasswordNeeded) {
+	switch {
+	case errors.Is(err, openssh.ErrLogin):
+		return fleet.Errorf(fleet.Unavailable, "%w", err).
+			WithHint("ssh HOST must work without a prompt; for unknown host keys, add --ssh-option StrictHostKeyChecking=accept-new")
+	case errors.Is(err, openssh.ErrPasswordNeeded):
 		return fleet.Errorf(fleet.Denied, "%w", err).WithHint("add --ask-sudo")
+	case errors.Is(err, openssh.ErrSudo):
+		return fleet.Errorf(fleet.Denied, "%w", err).
+			WithHint("sudoers must let the account run /bin/sh, and must not set requiretty for it; or log in as root")
 	}
-	if err != nil {
-		return fleet.Errorf(fleet.Unavailable, "%w", err).WithHint("check that this works: ssh -t HOST sudo sh -c id")
-	}
-	return nil
+	return err
 }
 
 // run runs a script as root.

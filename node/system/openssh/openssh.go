@@ -19,7 +19,7 @@ const outputDelay = time.Second
 // ssh uses the first value that it gets for an option. A Destination's arguments go between these
 // two lists, so they can override only the second.
 var (
-	requiredArgs = []string{"-T", "-oRemoteCommand=none", "-oClearAllForwardings=yes", "-oLogLevel=ERROR"}
+	requiredArgs = []string{"-oRemoteCommand=none", "-oClearAllForwardings=yes", "-oLogLevel=ERROR"}
 
 	// BatchMode is set because many ssh processes cannot share one terminal for their prompts.
 	defaultArgs = []string{"-oBatchMode=yes", "-oConnectTimeout=20", "-oServerAliveInterval=15"}
@@ -39,7 +39,8 @@ func (d Destination) command(ctx context.Context, remoteCommand ...string) *exec
 		program = "ssh"
 	}
 
-	args := slices.Concat(requiredArgs, d.Args, defaultArgs, []string{"--", d.Host}, remoteCommand)
+	// A terminal would echo and alter the input. Unlike with other options, the last of -t and -T wins.
+	args := slices.Concat(requiredArgs, d.Args, defaultArgs, []string{"-T", "--", d.Host}, remoteCommand)
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.WaitDelay = outputDelay
 	return cmd

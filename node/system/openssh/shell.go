@@ -34,6 +34,8 @@ const becomeRoot = `{
 
 // Errors of OpenRootShell.
 var (
+	ErrLogin          = errors.New("cannot log in")
+	ErrSudo           = errors.New("cannot become root")
 	ErrPasswordNeeded = errors.New("sudo needs a password")
 	ErrPasswordWrong  = errors.New("sudo rejected the password")
 )
@@ -95,9 +97,14 @@ func (d Destination) OpenRootShell(ctx context.Context, sudoPassword string) (*S
 }
 
 func (s *Shell) elevate(ctx context.Context, password string) error {
+	// Wait for the login first, to tell a failure of ssh from one of sudo.
+	if _, err := s.Run(ctx, "true"); err != nil {
+		return fmt.Errorf("%w: %w", ErrLogin, err)
+	}
+
 	_, status, err := s.exchange(ctx, strings.NewReader(becomeRoot))
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", ErrSudo, err)
 	}
 	if status == "root" {
 		return nil
@@ -108,7 +115,7 @@ func (s *Shell) elevate(ctx context.Context, password string) error {
 
 	_, status, err = s.exchange(ctx, strings.NewReader(password+"\n"))
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", ErrSudo, err)
 	}
 	if status != "root" {
 		return ErrPasswordWrong

@@ -43,7 +43,7 @@ func TestSudoFailures(t *testing.T) {
 		{askingSudo, "", "needs a password"},
 		{askingSudo, "wrong", "rejected the password"},
 		{askingSudo, password + "\nid", "more than one line"},
-		{`shift 3; echo "not allowed to execute $*" >&2; exit 1`, password, "not allowed"},
+		{`shift 3; echo "not allowed to execute $*" >&2; exit 1`, password, "cannot become root: not allowed"},
 	} {
 		_, err := localShell(t, c.sudo, c.password)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
