@@ -17,7 +17,7 @@ const uploadTimeout = 30 * time.Minute
 
 // tempFileScript creates the file for an upload, and prints its path. It is in /usr/bin because
 // hardened hosts mount /tmp and /var/tmp with noexec. The shell removes it when the connection
-// ends. After a power loss, a later run does.
+// ends. If the shell is killed, a later run does.
 const tempFileScript = `
 find /usr/bin -maxdepth 1 -name '.fleet-enroll.*' -mtime +0 -delete
 upload=

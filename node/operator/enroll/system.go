@@ -14,9 +14,13 @@ import (
 const maxClockOffset = time.Minute
 
 // surveyScript prepares the shell, and prints the fields of a system.
+//
+// The lock file is in /run, so it is missing only in the first run since the host booted. Any
+// upload that exists then was left by a power loss.
 const surveyScript = `
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 umask 077
+[ -e ` + lockFile + ` ] || rm -f /usr/bin/.fleet-enroll.*
 touch ` + lockFile + `
 umask 022
 cd /
