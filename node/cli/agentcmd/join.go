@@ -109,7 +109,10 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	enrolled, err := enrollment.ReadEnrolledFleet(cfg.DataDir)
-	if err != nil || enrolled == nil {
+	if err != nil {
+		return err
+	}
+	if enrolled == nil {
 		return joinAsNew(env, c, cfg, readToken)
 	}
 	if hasToken {
