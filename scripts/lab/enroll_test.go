@@ -23,6 +23,7 @@ func TestEnroll(t *testing.T) {
 	s := newSSHSite(t, 5)
 	s.enrollDespiteFaults()
 	s.addFromInventory()
+	s.addCloneWithRole()
 }
 
 func TestEnrollGuide(t *testing.T) {
@@ -78,6 +79,7 @@ func (s *sshSite) enrollDespiteFaults() {
 	s.expect(create, 2, fmt.Sprintf("3 failed .*; 1 voter; a test command ran on %d\n", healthy))
 
 	off.Boot()
+	off.WriteFile("/usr/bin/.fleet-enroll.before", "an upload from before the power loss")
 	wrongClock.Sh("rm /usr/local/bin/date").OK()
 	s.trustHostKey(changedKey)
 	s.expect(create, 0, "uses an ssh tunnel",
@@ -140,4 +142,23 @@ func (s *sshSite) addFromInventory() {
 	if got := returning.ReadFile("/run/ufw"); got != "allow 7790\n" {
 		s.t.Errorf("ufw was called with %q", got)
 	}
+}
+
+// addCloneWithRole turns a host into a copy of another, and enrolls it as an operator with a narrow role.
+func (s *sshSite) addCloneWithRole() {
+	original, clone := s.hosts[3], s.hosts[4]
+	original.Sh("systemctl stop fleet && tar cf /root/data.tar -C /var/lib/fleet . && systemctl start fleet").OK()
+	original.WaitReady()
+	original.CopyTo(clone, "/root/data.tar")
+	clone.Sh("fleet leave --yes && rm -r /var/lib/fleet/* && tar xf /root/data.tar -C /var/lib/fleet && systemctl start fleet").OK()
+	s.lab.Wait("the clone to find its original", time.Minute, func() bool { return clone.HasFile("/var/lib/fleet/gone.json") })
+	s.expect(enrollLine("host4 host5 --dry-run"), 0, "1 ready to join, 1 already enrolled")
+
+	s.expect("fleet role put db --may CreateActivation,SendCommand --label role=db", 0)
+	s.expect("fleet operator add bob --role db --new /root/bob", 0)
+	s.expect(enrollLine("host5 --credential bob --dry-run"), 2, "may not CreateActivation", "--set-label")
+	s.expect(enrollLine("host1 host5 --credential bob --set-label role=db"), 2,
+		"joining 1 host\nrunning a test", // no warning about the token, which bob may not delete
+		"host1 failed\n.*outside your roles",
+		"1 joined, 1 failed")
 }
