@@ -1,6 +1,15 @@
 package runbook
 
-// The subset of JSONPath that selects outputs.
+// This file implements the subset of JSONPath that selects outputs from a step's result. A selector
+// is "$" followed by steps, each of which is applied to the values that the previous one matched:
+//
+//	.Name  ['a','b']   fields of a map
+//	[0]  [0,-1]        items of a list; a negative index counts from the end
+//	[1:3]  [:2]        a slice of a list
+//	.*  [*]            all fields or items
+//	..Name             like .Name, but at any depth
+//
+// For {"Items": [{"Name": "a"}, {"Name": "b"}]}, $.Items[0].Name is "a", and $..Name is ["a", "b"].
 
 import (
 	"encoding/json"
@@ -24,10 +33,13 @@ const (
 
 // A pathStep selects children of a value or, if deep is set, of the value and all its descendants.
 type pathStep struct {
-	deep, all bool
-	keys      []string
-	indexes   []int
-	bounds    []string // slice bounds; each can be empty
+	deep bool
+
+	// Exactly one of these is set.
+	all     bool
+	keys    []string
+	indexes []int
+	bounds  []string // start and end of a slice; each can be empty
 }
 
 const quotedKey = `'[^']*'|"[^"]*"`
@@ -56,7 +68,7 @@ func parseSelector(selector string) (steps []pathStep, err error) {
 	for rest != "" {
 		var step pathStep
 		text, dotted := strings.CutPrefix(rest, ".")
-		text, step.deep = strings.CutPrefix(text, ".")
+		text, step.deep = strings.CutPrefix(text, ".") // a second dot
 		n := step.parse(text, dotted)
 		if n == 0 {
 			return nil, fleet.Errorf(fleet.Invalid, "invalid selector %.80q at %.20q: expected .key, ..key, ['key'], [n], [a,b], [a:b] or [*]; filters and functions are not supported", selector, rest)
@@ -67,7 +79,8 @@ func parseSelector(selector string) (steps []pathStep, err error) {
 	return steps, nil
 }
 
-// parse reads the start of a text, and returns its length, or 0 if it is invalid.
+// parse fills in p from the start of text, and returns the bytes consumed, or 0 if the step is
+// invalid. dotted is whether a dot preceded text, which a step without brackets requires.
 func (p *pathStep) parse(text string, dotted bool) int {
 	if dotted && strings.HasPrefix(text, "*") {
 		p.all = true
@@ -98,8 +111,11 @@ func (p *pathStep) parse(text string, dotted bool) int {
 		return len(m[0])
 	}
 
-	p.all = true
-	return len(bracketAll.FindString(text))
+	if m := bracketAll.FindString(text); m != "" {
+		p.all = true
+		return len(m)
+	}
+	return 0
 }
 
 // children returns what a step selects from one value. Those of a map are in the order of their keys.
@@ -121,7 +137,8 @@ func (p *pathStep) children(of any) (found []any) {
 		}
 		if p.bounds != nil {
 			from := sliceBound(p.bounds[0], 0, len(of))
-			return of[from:max(from, sliceBound(p.bounds[1], len(of), len(of)))]
+			to := sliceBound(p.bounds[1], len(of), len(of))
+			return of[from:max(from, to)]
 		}
 		for _, i := range p.indexes {
 			if i < 0 {
@@ -135,10 +152,11 @@ func (p *pathStep) children(of any) (found []any) {
 	return found
 }
 
-func sliceBound(text string, absent, length int) int {
+// sliceBound converts a bound to a position within a list. An empty text gives ifOmitted.
+func sliceBound(text string, ifOmitted, length int) int {
 	n, err := strconv.Atoi(text)
 	if err != nil {
-		return absent
+		return ifOmitted
 	}
 	if n < 0 {
 		n += length
@@ -195,6 +213,7 @@ func (s *selection) appendMatches(matches []any, step *pathStep, values []any) [
 	return matches
 }
 
+// find implements Select, and charges its work to s.
 func (s *selection) find(selector string, in any) (any, error) {
 	steps, err := parseSelector(selector)
 	if err != nil {
@@ -204,11 +223,14 @@ func (s *selection) find(selector string, in any) (any, error) {
 	current := []any{in}
 	several := false // depends only on the selector, not on how many values match
 	for _, step := range steps {
-		if step.deep || len(step.keys)+len(step.indexes) != 1 {
+		namesOneChild := len(step.keys)+len(step.indexes) == 1
+		if step.deep || !namesOneChild {
 			several = true
 		}
 		current = s.appendMatches(nil, &step, current)
 	}
+
+	// Matches can repeat or contain each other, so their list can be far larger than the input.
 	if several {
 		s.addSizeToVisits(current)
 	}

@@ -1,6 +1,7 @@
 package runbook
 
-// Steps that wait for a time or for people.
+// This file evaluates the inputs of steps that wait for a time or for people. The evaluator keeps
+// the first error that e.fail reports, so the functions here continue and check it once at the end.
 
 import (
 	"fmt"
@@ -43,15 +44,18 @@ func (s *Step) Wake(scope Scope, started time.Time) (time.Time, error) {
 func (e *evaluator) parseISODuration(text string) (total time.Duration) {
 	upper := strings.ToUpper(strings.TrimSpace(text))
 	m := isoPeriod.FindStringSubmatch(upper)
-	if m == nil || upper == "P" || strings.HasSuffix(upper, "T") {
+	endsWithoutNumber := upper == "P" || strings.HasSuffix(upper, "T") // the pattern accepts these
+	if m == nil || endsWithoutNumber {
 		e.fail("expected an ISO 8601 duration, such as PT30S, PT10M or P1DT12H, got %.40q", text)
 		return 0
 	}
 
-	// Each part is parsed as seconds, and multiplied by the seconds in its unit.
-	for i, unit := range []time.Duration{7 * 24 * 3600, 24 * 3600, 3600, 60, 1} {
-		seconds, _ := time.ParseDuration("0" + m[i+1] + "s") // the pattern limits the digits
-		total += seconds * unit
+	// Only the seconds can have a fraction. To treat all parts alike, each is parsed as seconds and
+	// then scaled: the 3 in PT3H is 3s * 3600. The leading "0" makes an omitted part zero.
+	secondsPerUnit := []time.Duration{7 * 24 * 3600, 24 * 3600, 3600, 60, 1} // W, D, H, M, S
+	for i, number := range m[1:] {
+		seconds, _ := time.ParseDuration("0" + number + "s") // the pattern limits the digits
+		total += seconds * secondsPerUnit[i]
 	}
 	return total
 }
@@ -68,6 +72,9 @@ var iamPrincipal = lazyregexp.New(`^arn:[a-z-]+:iam::[^:]*:(user|role)/(?:.*/)?(
 func (s *Step) Approval(scope Scope) (*fleet.Approvers, string, error) {
 	e := &evaluator{scope: scope}
 	a := &fleet.Approvers{}
+
+	// An item can list several approvers, as in "alice, role:ops". The list stops growing at one
+	// more than the limit, which is enough to reject it below.
 	for _, item := range e.items(e.selectInput(s.Inputs, "Approvers")) {
 		for text := range strings.SplitSeq(e.evalTrustedScalar(item), ",") {
 			name := e.approver(strings.TrimSpace(text))
@@ -80,13 +87,15 @@ func (s *Step) Approval(scope Scope) (*fleet.Approvers, string, error) {
 		e.fail("expected 1 to %d approvers", approverLimit)
 	}
 
-	a.Required = e.integer(e.selectInput(s.Inputs, "MinRequiredApprovals"), 1, 1, approverLimit)
+	const defaultApprovals, minApprovals = 1, 1
+	a.Required = e.integer(e.selectInput(s.Inputs, "MinRequiredApprovals"), defaultApprovals, minApprovals, approverLimit)
 	hasRole := slices.ContainsFunc(a.From, func(name string) bool { return strings.HasPrefix(name, fleet.RolePrefix) })
 	if a.Required > len(a.From) && !hasRole { // a role can stand for several people
 		e.fail("%d approvals are required, but Approvers names only %d", a.Required, len(a.From))
 	}
 
-	message := fmt.Sprintf("%.*s", messageLimit, e.jsonText(e.selectInput(s.Inputs, "Message")))
+	message := e.jsonText(e.selectInput(s.Inputs, "Message"))
+	message = fmt.Sprintf("%.*s", messageLimit, message) // truncates without splitting a character
 	if e.err != nil {
 		return nil, "", e.err
 	}

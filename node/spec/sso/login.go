@@ -40,9 +40,13 @@ func Nonce(id fleet.ID, provider string, key fleet.PublicKey, seconds int64) str
 // groups that contribute one. Both are in the order of the mapping.
 func Roles(p *fleet.IdentityProvider, matched []string) (roles, groups []string) {
 	for _, g := range p.Groups {
+		if !slices.Contains(matched, g.Group) {
+			continue
+		}
+
 		before := len(roles)
 		for _, role := range g.Roles {
-			if slices.Contains(matched, g.Group) && !slices.Contains(roles, role) {
+			if !slices.Contains(roles, role) {
 				roles = append(roles, role)
 			}
 		}
@@ -62,20 +66,32 @@ func LoginOf(name string, p *fleet.IdentityProvider, person *fleet.Person) fleet
 // Names returns the candidate operator names for a login: USER@PROVIDER, then a fallback that
 // includes part of the person's ID, in case the first is taken. If the first would not be a
 // valid operator name, only the fallback is returned.
+//
+// For example, "Ann" at the provider corp gets ann@corp and a name like ann-0123456789@corp.
+// "Ann Lee" gets only ann_lee-0123456789@corp, because ann_lee could be another person.
 func Names(l *fleet.Login) []fleet.OperatorName {
 	suffix := "@" + l.Provider
 	user := strings.TrimSuffix(strings.Map(lowerASCII, l.User), suffix)
-	plain := strings.TrimLeft(strings.Map(nameCharacter, user), "_.@-")
+	sanitized := strings.TrimLeft(strings.Map(nameCharacter, user), "_.@-")
+	fallback := fallbackName(sanitized, ID(l), suffix)
 
-	id := ID(l)
-	tail := fmt.Sprintf("%x%s", id[:5], suffix)
-	head := plain[:min(len(plain), maxName-len(tail)-1)]
-	unique := fleet.OperatorName(strings.TrimPrefix(head+"-"+tail, "-")) // head can be empty
-
-	if plain != user || plain == "" || len(plain+suffix) > maxName {
-		return []fleet.OperatorName{unique}
+	if sanitized != user || sanitized == "" || len(sanitized+suffix) > maxName {
+		return []fleet.OperatorName{fallback}
 	}
-	return []fleet.OperatorName{fleet.OperatorName(plain + suffix), unique}
+	return []fleet.OperatorName{fleet.OperatorName(sanitized + suffix), fallback}
+}
+
+// fallbackName returns USER-ID@PROVIDER, with as much of the user name as fits in maxName.
+func fallbackName(user string, id fleet.KeyID, suffix string) fleet.OperatorName {
+	const idBytes = 5
+	tail := fmt.Sprintf("%x%s", id[:idBytes], suffix)
+
+	room := maxName - len("-") - len(tail)
+	head := user[:min(len(user), room)]
+	if head == "" {
+		return fleet.OperatorName(tail)
+	}
+	return fleet.OperatorName(head + "-" + tail)
 }
 
 // lowerASCII leaves other letters unchanged, because Unicode would map the Kelvin sign to "k".
