@@ -2,6 +2,13 @@
 
 package login
 
+// This file is the login process, which runs as a session's account and starts commands and opens
+// sockets for the agent, so that they have the account's permissions.
+//
+// Its stdin is a Unix socket to the agent, the control socket. For each "call", the agent passes
+// file descriptors over it: first a new socket that carries this call's request and replies, and
+// then the streams of the command, if there is one.
+
 import (
 	"context"
 	"errors"
@@ -34,12 +41,16 @@ func Serve() error {
 	if err != nil {
 		return fmt.Errorf("not started by the agent: %w", err)
 	}
+
+	// After SIGTERM or SIGHUP, the callback ends the loop below once all children have exited.
 	children := watchChildren(func() { _ = control.Close() })
+
 	// Tell the agent that the login is ready.
 	if _, err := control.Write([]byte{0}); err != nil {
 		return err
 	}
 
+	// On return, cancel the open calls, and then wait for them.
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -57,6 +68,7 @@ func Serve() error {
 	}
 }
 
+// dropPrivileges switches to the account. Without accountVariable, the process already runs as it.
 func dropPrivileges() error {
 	account, ok := os.LookupEnv(accountVariable)
 	if !ok {
@@ -70,6 +82,7 @@ func dropPrivileges() error {
 	return errors.Join(os.Unsetenv(accountVariable), syscall.Setgid(gid), syscall.Setuid(uid))
 }
 
+// serveCall serves the call whose socket is files[0], and reports any failure to the agent there.
 func serveCall(ctx context.Context, children *children, files []*os.File) {
 	defer closeAll(files)
 	call, err := unixConn(files[0])
@@ -128,6 +141,8 @@ func handOver(call *net.UnixConn, s socket) error {
 	return sendFiles(call, f)
 }
 
+// listen passes a new listener to the agent, and blocks until the agent has finished with it. An
+// empty address requests a Unix socket in a temporary directory, as for SSH agent forwarding.
 func listen(ctx context.Context, call *net.UnixConn, network, address string) error {
 	if address == "" {
 		dir, err := os.MkdirTemp("/tmp", "ssh-")
@@ -138,7 +153,8 @@ func listen(ctx context.Context, call *net.UnixConn, network, address string) er
 		address = filepath.Join(dir, "agent")
 	}
 
-	// Linux gives a socket file the mode that the socket had before bind.
+	// A Unix socket must be private to the account from the moment that its file exists. Linux gives
+	// the file the mode that the socket had before bind.
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) { _ = syscall.Fchmod(int(fd), 0o600) })
 	}}
@@ -155,11 +171,7 @@ func listen(ctx context.Context, call *net.UnixConn, network, address string) er
 		if err != nil { // rejects abstract sockets, which have no file permissions to protect them
 			return errors.Join(err, l.Close())
 		}
-		defer func() {
-			if now, err := os.Lstat(address); err == nil && os.SameFile(created, now) {
-				_ = os.Remove(address) // best effort: the agent has closed the call
-			}
-		}()
+		defer removeIfSameFile(address, created)
 	}
 	if err := handOver(call, l.(socket)); err != nil {
 		return err
@@ -168,4 +180,11 @@ func listen(ctx context.Context, call *net.UnixConn, network, address string) er
 	// Keep the socket file until the agent closes the call.
 	_, err = io.Copy(io.Discard, call)
 	return err
+}
+
+// removeIfSameFile removes path if it is still the file that created describes.
+func removeIfSameFile(path string, created os.FileInfo) {
+	if now, err := os.Lstat(path); err == nil && os.SameFile(created, now) {
+		_ = os.Remove(path) // best effort: the agent has closed the call
+	}
 }

@@ -1,5 +1,9 @@
 package outbound
 
+// An operator chooses the server, but the connection comes from this host. It could thus reach what
+// the operator cannot: services on the host itself, or a cloud's link-local metadata service. So a
+// Route checks every address that it dials or, with a proxy, the host that it asks the proxy for.
+
 import (
 	"context"
 	"crypto/tls"
@@ -125,8 +129,8 @@ func validProxyURL(u *url.URL) bool {
 // routed sends the requests of a Route's client.
 type routed struct {
 	route     Route
-	proxy     *url.URL
-	checked   *http.Transport
+	proxy     *url.URL        // from route.Proxy; nil if that is empty or "none"
+	checked   *http.Transport // dials only addresses that the route permits
 	unchecked *http.Transport // for the proxy in the environment, which the host's administrator chose
 }
 
@@ -141,20 +145,33 @@ func (t *routed) proxyFor(request *http.Request) (*url.URL, error) {
 	return proxy, nil
 }
 
-func (t *routed) RoundTrip(request *http.Request) (*http.Response, error) {
+// checkedProxyFor is like proxyFor, but also checks the destination of a proxied request, because
+// the dialer sees only the proxy's address.
+func (t *routed) checkedProxyFor(request *http.Request) (*url.URL, error) {
 	proxy, err := t.proxyFor(request)
-	if proxy != nil {
-		err = t.route.checkProxied(request.Context(), request.URL.Hostname())
-	}
 	if err != nil {
-		if request.Body != nil {
+		return nil, err
+	}
+	if proxy != nil {
+		if err := t.route.checkProxied(request.Context(), request.URL.Hostname()); err != nil {
+			return nil, err
+		}
+	}
+	return proxy, nil
+}
+
+func (t *routed) RoundTrip(request *http.Request) (*http.Response, error) {
+	proxy, err := t.checkedProxyFor(request)
+	if err != nil {
+		if request.Body != nil { // an http.RoundTripper must close it, even on errors
 			_ = request.Body.Close()
 		}
 		return nil, err
 	}
 
 	transport := t.checked
-	if proxy != nil && t.proxy == nil {
+	proxyFromEnvironment := proxy != nil && t.proxy == nil
+	if proxyFromEnvironment {
 		transport = t.unchecked
 	}
 	response, err := transport.RoundTrip(request)
@@ -228,7 +245,9 @@ var (
 func (r Route) check(host string, a netip.Addr) error {
 	a = unwrapIPv4(a)
 	if !r.Confined {
-		if _, err := netip.ParseAddr(host); err != nil && a.IsLinkLocalUnicast() {
+		_, err := netip.ParseAddr(host)
+		isLiteral := err == nil
+		if !isLiteral && a.IsLinkLocalUnicast() {
 			return fmt.Errorf("%s resolves to the link-local address %s; if you intend that, specify the address", host, a)
 		}
 		return nil

@@ -39,15 +39,18 @@ func FetchS3(ctx context.Context, r S3Request, save func(S3File) error) error {
 	if err != nil {
 		return err
 	}
-	// A Route's own client would limit the size of responses.
-	s, err := NewS3(r.S3Config, &http.Client{Transport: &http.Transport{
+
+	// Borrow the default Route's dialer and its choice of the environment's proxy. Its
+	// HTTPClient cannot be used, because that limits each response to MaxResponse bytes.
+	transport := &http.Transport{
 		Proxy:                  new(routed).proxyFor,
 		OnProxyConnectResponse: checkTunnel,
 		DialContext:            Route{}.dialDirect,
 		TLSClientConfig:        config,
 		TLSHandshakeTimeout:    headerTime,
 		ResponseHeaderTimeout:  headerTime,
-	}})
+	}
+	s, err := NewS3(r.S3Config, &http.Client{Transport: transport})
 	if err != nil {
 		return err
 	}
@@ -72,24 +75,35 @@ func FetchS3(ctx context.Context, r S3Request, save func(S3File) error) error {
 		}
 	}
 
-	left := int64(MaxSize) // shared by all files
+	download := &s3Download{client: s, wantSHA256: r.SHA256, bytesLeft: MaxSize}
 	for _, file := range files {
-		file.Fetch = func(w io.Writer) error {
-			sum := sha256.New()
-			n, err := s.Get(ctx, file.Key, left, io.MultiWriter(w, sum))
-			left -= n
-			if err != nil {
-				return err
-			}
-			got := hex.EncodeToString(sum.Sum(nil))
-			if r.SHA256 != "" && !strings.EqualFold(got, r.SHA256) {
-				return fmt.Errorf("its SHA-256 is %s, which does not match sha256", got)
-			}
-			return nil
-		}
+		file.Fetch = func(w io.Writer) error { return download.fetch(ctx, file.Key, w) }
 		if err := save(file); err != nil {
 			return fmt.Errorf("%.100q: %w", file.Key, err)
 		}
+	}
+	return nil
+}
+
+// s3Download fetches the objects of one request, which share a size limit.
+type s3Download struct {
+	client     *S3
+	wantSHA256 string // empty if any content is accepted
+	bytesLeft  int64
+}
+
+// fetch writes one object to w, and then verifies its digest.
+func (d *s3Download) fetch(ctx context.Context, key string, w io.Writer) error {
+	sum := sha256.New()
+	n, err := d.client.Get(ctx, key, d.bytesLeft, io.MultiWriter(w, sum))
+	d.bytesLeft -= n // a partial download counts too
+	if err != nil {
+		return err
+	}
+
+	got := hex.EncodeToString(sum.Sum(nil))
+	if d.wantSHA256 != "" && !strings.EqualFold(got, d.wantSHA256) {
+		return fmt.Errorf("its SHA-256 is %s, which does not match sha256", got)
 	}
 	return nil
 }
@@ -130,20 +144,25 @@ func (s *S3) listFolder(ctx context.Context) ([]S3File, error) {
 	objects := 0
 	left := int64(MaxSize)
 	for entry, err := range s.List(ctx, prefix) {
+		if err != nil {
+			return nil, err
+		}
+
 		objects++
 		left -= max(entry.Size, 0)
-		path, below := strings.CutPrefix(entry.Key, prefix)
-		switch {
-		case err != nil:
-			return nil, err
-		case objects > MaxS3Objects || left < 0:
+		if objects > MaxS3Objects || left < 0 {
 			return nil, fmt.Errorf("the folder exceeds the limit of %d objects or %d bytes", MaxS3Objects, MaxSize)
-		case strings.HasSuffix(entry.Key, "/"): // consoles create these to show empty folders
-		case !below || path == "." || !fs.ValidPath(path) || !filepath.IsLocal(path):
-			return nil, fmt.Errorf("the key %.200q is not a valid path inside the folder", entry.Key)
-		default:
-			files = append(files, S3File{Key: entry.Key, Path: path})
 		}
+		if strings.HasSuffix(entry.Key, "/") {
+			continue // consoles create these to show empty folders
+		}
+
+		// The key becomes a local path, so one such as "folder/../x" must not escape the destination.
+		path, below := strings.CutPrefix(entry.Key, prefix)
+		if !below || path == "." || !fs.ValidPath(path) || !filepath.IsLocal(path) {
+			return nil, fmt.Errorf("the key %.200q is not a valid path inside the folder", entry.Key)
+		}
+		files = append(files, S3File{Key: entry.Key, Path: path})
 	}
 	return files, nil
 }

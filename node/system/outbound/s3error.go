@@ -39,9 +39,12 @@ var s3Hints = map[string]string{
 	"AccessDenied":          "check the permissions of the access key",
 }
 
+// readError converts a failed response to an error, with a remedy if one is known. S3 sends a body
+// such as <Error><Code>NoSuchBucket</Code><Message>...</Message></Error>.
 func (s *S3) readError(response *http.Response, b bucket) *S3Error {
+	const maxBody = 64 << 10
 	var body struct{ Code, Message, Region string }
-	_ = xml.NewDecoder(bounded.Reader(response.Body, 64<<10)).Decode(&body) // a proxy's error is not XML
+	_ = xml.NewDecoder(bounded.Reader(response.Body, maxBody)).Decode(&body) // a proxy's error is not XML
 
 	e := &S3Error{Status: response.StatusCode, Code: body.Code, retryAfter: response.Header.Get("Retry-After")}
 	code := cmp.Or(body.Code, fmt.Sprint("status ", e.Status, " ", http.StatusText(e.Status)))
@@ -50,27 +53,39 @@ func (s *S3) readError(response *http.Response, b bucket) *S3Error {
 		e.text += ": " + s.printable(strings.TrimSuffix(body.Message, "."))
 	}
 
-	hint := s3Hints[e.Code]
-	date, err := http.ParseTime(response.Header.Get("Date"))
-	if err == nil && e.Code == "AccessDenied" && time.Since(date).Abs() > maxS3Skew {
-		hint = s3Hints["RequestTimeTooSkewed"] // some servers report it as AccessDenied
-	}
-
+	// S3 answers a request for the wrong region with a redirect or with 400, and names the right one.
 	region := cmp.Or(response.Header.Get("X-Amz-Bucket-Region"), body.Region)
 	otherRegion := regionName.MatchString(region) && region != cmp.Or(b.region, defaultS3Region)
-	switch {
-	case e.Status <= http.StatusBadRequest && otherRegion:
+	if e.Status <= http.StatusBadRequest && otherRegion {
 		e.region = region
-		hint = "set the region to " + s.printable(region)
-	case e.Status < http.StatusBadRequest:
-		hint = "check the endpoint and the region; redirects are not followed"
-	case e.Status < http.StatusNotFound && s.keys.AccessKeyID == "":
-		hint = "the request was anonymous; specify an access key and a secret key"
 	}
-	if hint != "" {
+
+	if hint := s.hintFor(e, response); hint != "" {
 		e.text += " (" + hint + ")"
 	}
 	return e
+}
+
+// hintFor returns the most specific remedy for an error, or "".
+func (s *S3) hintFor(e *S3Error, response *http.Response) string {
+	anonymous := s.keys.AccessKeyID == ""
+	switch {
+	case e.region != "":
+		return "set the region to " + s.printable(e.region)
+	case e.Status < http.StatusBadRequest: // a redirect
+		return "check the endpoint and the region; redirects are not followed"
+	case e.Status <= http.StatusForbidden && anonymous:
+		return "the request was anonymous; specify an access key and a secret key"
+	case e.Code == "AccessDenied" && showsClockSkew(response):
+		return s3Hints["RequestTimeTooSkewed"] // some servers report it as AccessDenied
+	}
+	return s3Hints[e.Code]
+}
+
+// showsClockSkew reports whether the server's clock is too far from this host's to accept a signature.
+func showsClockSkew(response *http.Response) bool {
+	date, err := http.ParseTime(response.Header.Get("Date"))
+	return err == nil && time.Since(date).Abs() > maxS3Skew
 }
 
 // printable shortens a server's text and removes control characters and credentials from it.

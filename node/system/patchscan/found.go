@@ -36,14 +36,14 @@ type Fix struct {
 
 // Found holds a host's installed packages and available updates. The lists need not be sorted.
 type Found struct {
-	Product  string // Debian12; set by the caller
-	Compare  func(a, b string) int
-	Plain    string              // classification of updates without a fix, if any
-	Packages []patchspec.Package // as the package manager lists them
-	Sources  []*Source           // all enabled ones
-	Problems []string            // why sources are unreliable despite a successful refresh, with the remedy
+	Product  string                // the host's release, such as Debian12; set by the caller
+	Compare  func(a, b string) int // orders versions as the package manager does
+	Plain    string                // classification of updates without a fix, if any
+	Packages []patchspec.Package   // as the package manager lists them
+	Sources  []*Source             // all enabled ones
+	Problems []string              // why sources are unreliable despite a successful refresh, with the remedy
 	Notes    []string
-	Like     *patchspec.Reference // selects the updates, if set; set by the caller
+	Like     *patchspec.Reference // the reference hosts whose versions to install, or nil; set by the caller
 
 	Listed []patchspec.Target // the installed versions that a repository still has
 
@@ -61,16 +61,17 @@ type Found struct {
 	standalone []*offer // Windows updates, installed or not; they belong to no package
 }
 
-// Newest lists each package once. Kernels, for example, are installed several times.
+// Newest returns the newest installed version of each package. Some, such as kernels, have several.
 func (f *Found) Newest() (all []*patchspec.Package) {
-	at := map[string]int{}
+	positions := map[string]int{} // in all, by package ID
 	for i := range f.Packages {
 		p := &f.Packages[i]
-		if j, twice := at[p.ID()]; !twice {
-			at[p.ID()] = len(all)
+		position, seen := positions[p.ID()]
+		if !seen {
+			positions[p.ID()] = len(all)
 			all = append(all, p)
-		} else if f.Compare(p.Version, all[j].Version) > 0 {
-			all[j] = p
+		} else if f.Compare(p.Version, all[position].Version) > 0 {
+			all[position] = p
 		}
 	}
 	return all
@@ -78,12 +79,12 @@ func (f *Found) Newest() (all []*patchspec.Package) {
 
 // FixedBy returns the advisories and CVEs that a step fixes.
 func (f *Found) FixedBy(s *patchspec.Step) (ids []string) {
-	if s.To == "" {
+	if s.To == "" { // a removal
 		return nil
 	}
 	for _, x := range f.Fixes[s.Name] {
 		if x.Name != s.Target().Name {
-			continue
+			continue // the fix of a package that obsoletes this one
 		}
 		fixedBefore := s.From != "" && f.Compare(x.Version, s.From) <= 0
 		fixedAfter := f.Compare(x.Version, s.To) <= 0
@@ -94,22 +95,30 @@ func (f *Found) FixedBy(s *patchspec.Step) (ids []string) {
 	return ids
 }
 
-// AddReplacementFixes gives each package the missing fixes of the packages that obsolete it.
+// AddReplacementFixes gives each package the missing fixes of the packages that obsolete it. If
+// foo2 replaces foo, an advisory may name only foo2, but a host that still has foo needs it too.
+// installed has the host's packages by name.
 func (f *Found) AddReplacementFixes(installed map[string][]*patchspec.Package) {
 	for _, p := range f.Newest() {
-		done := map[string]bool{}
-		for _, u := range f.Updates[p.ID()] {
-			if u.Name == p.Name || done[u.ID()] {
+		seen := map[string]bool{} // a replacement can be offered in several versions
+		for _, update := range f.Updates[p.ID()] {
+			isReplacement := update.Name != p.Name
+			if !isReplacement || seen[update.ID()] {
 				continue
 			}
-			done[u.ID()] = true
+			seen[update.ID()] = true
 
-			for _, x := range f.Fixes[u.ID()] {
-				hasFix := func(q *patchspec.Package) bool { return f.Compare(q.Version, x.Version) >= 0 }
-				if x.Name == u.Name && !slices.ContainsFunc(installed[u.Name], hasFix) {
-					f.Fixes[p.ID()] = append(f.Fixes[p.ID()], x)
+			for _, fix := range f.Fixes[update.ID()] {
+				isOwnFix := fix.Name == update.Name // not one that the replacement has itself been given
+				if isOwnFix && !f.anyHasFix(installed[update.Name], fix) {
+					f.Fixes[p.ID()] = append(f.Fixes[p.ID()], fix)
 				}
 			}
 		}
 	}
+}
+
+// anyHasFix reports whether one of a package's installed versions contains a fix.
+func (f *Found) anyHasFix(versions []*patchspec.Package, fix Fix) bool {
+	return slices.ContainsFunc(versions, func(p *patchspec.Package) bool { return f.Compare(p.Version, fix.Version) >= 0 })
 }

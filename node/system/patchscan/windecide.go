@@ -11,8 +11,10 @@ import (
 	"fleet/node/system/wua"
 )
 
-// WindowsScan compares one search with a baseline. Approval works as for packages, but
-// updates are related by supersedence instead of by version.
+// WindowsScan compares the result of one Windows Update search with a baseline. Approval works as
+// for packages, but updates are related by supersedence instead of by version: March's cumulative
+// update lists February's as superseded. A host that lacks both needs only the later one, so the
+// report omits February's, unless March's will not be installed.
 type WindowsScan struct {
 	*Found
 	source   WindowsSource
@@ -28,7 +30,7 @@ type assessed struct {
 	verdict
 	patch      patchspec.Patch
 	successors []*assessed // updates that supersede this one, directly or indirectly
-	redundant  bool        // superseded by another update
+	redundant  bool        // a successor takes its place in the report
 }
 
 // NewWindowsScan judges the updates of a search by a baseline, and adds them to f.
@@ -42,23 +44,27 @@ func NewWindowsScan(f *Found, source WindowsSource, search *wua.Result, b *defin
 		f.standalone = append(f.standalone, a.offer)
 	}
 
-	// Follow each chain of superseded updates. The chains can have cycles.
 	for _, a := range s.all {
-		seen := map[string]bool{a.ID: true}
-		queue := slices.Clone(a.Supersedes)
-		for len(queue) > 0 {
-			old := byID[queue[0]]
-			queue = queue[1:]
-			if old == nil || seen[old.ID] {
-				continue
-			}
-
-			seen[old.ID] = true
-			old.successors = append(old.successors, a)
-			queue = append(queue, old.Supersedes...)
-		}
+		a.addAsSuccessor(byID)
 	}
 	return s
+}
+
+// addAsSuccessor adds a to the successors of every update that it supersedes, directly or indirectly.
+func (a *assessed) addAsSuccessor(byID map[string]*assessed) {
+	seen := map[string]bool{a.ID: true} // the chains can have cycles
+	queue := slices.Clone(a.Supersedes)
+	for len(queue) > 0 {
+		old := byID[queue[0]] // nil if the search did not return it
+		queue = queue[1:]
+		if old == nil || seen[old.ID] {
+			continue
+		}
+
+		seen[old.ID] = true
+		old.successors = append(old.successors, a)
+		queue = append(queue, old.Supersedes...)
+	}
 }
 
 // withWindowsDefaults makes each rule complete. As in SSM, a rule covers only the operating
@@ -84,13 +90,16 @@ func (s *WindowsScan) describe(u *wua.Update) Fix {
 		ids = append(ids, "KB"+kb)
 	}
 
+	// Baselines use SSM's product names, such as WindowsServer2022, which have no spaces. Microsoft
+	// calls that release "Microsoft Server operating system-21H2", so an update of the operating
+	// system also matches the name of this host's product.
 	set := "APPLICATION"
 	families := slices.Clone(u.Families)
 	products := slices.Clone(u.Products)
 	for _, name := range u.Products {
 		products = append(products, strings.ReplaceAll(name, " ", ""))
 	}
-	if !u.Application { // Microsoft's name for WindowsServer2022 is "Microsoft Server operating system-21H2"
+	if !u.Application {
 		set = "OS"
 		products = append(products, s.Product)
 		families = append(families, "Windows")
@@ -112,12 +121,14 @@ func (s *WindowsScan) describe(u *wua.Update) Fix {
 	}
 }
 
+// judge returns the baseline's verdict on an update. To share the rules for packages, it presents
+// the update as a package with one offered version, which contains one fix.
 func (s *WindowsScan) judge(u *wua.Update) verdict {
-	x := s.describe(u)
+	fix := s.describe(u)
 	o := &offer{
 		Update:  Update{Target: UpdateTarget(u), Sources: []*Source{{Names: []string{s.source.Name()}}}},
-		grounds: []Fix{x},
-		sum:     x,
+		grounds: []Fix{fix},
+		sum:     fix,
 		secures: u.Classification == patchspec.WindowsSecurityClass,
 	}
 	switch {
@@ -129,7 +140,8 @@ func (s *WindowsScan) judge(u *wua.Update) verdict {
 	return s.evaluateOffer(s.baseline, &patchspec.Package{Target: o.Target}, o, s.now)
 }
 
-// Decide is Found.Decide for Windows.
+// Decide records the state of each update in r, and returns when the next delayed approval takes
+// effect. only is the override list: if it is not empty, it determines what is installed.
 func (s *WindowsScan) Decide(r *patchspec.Report, only []string) (due time.Time) {
 	r.Patches = nil
 	r.Counts = map[patchspec.State]int{}
@@ -173,7 +185,9 @@ func (s *WindowsScan) Decide(r *patchspec.Report, only []string) (due time.Time)
 	return due
 }
 
-func (a *assessed) setState(only []string, block bool) {
+// setState fills in a.patch, the update's row in the report, without regard to supersedence.
+// blockRejected is whether the baseline treats an installed but rejected update as noncompliant.
+func (a *assessed) setState(only []string, blockRejected bool) {
 	a.patch = patchspec.Patch{
 		Name:           a.Name,
 		Version:        a.Version,
@@ -186,9 +200,9 @@ func (a *assessed) setState(only []string, block bool) {
 	p := &a.patch
 	switch {
 	case !UpdatePresent(a.Update):
-		p.Version = ""
+		p.Version = "" // none is installed
 		selectOffer(p, &patchspec.Package{Target: a.Target}, []verdict{a.verdict}, only, nil)
-	case a.reason == patchspec.RejectedReason && block:
+	case a.reason == patchspec.RejectedReason && blockRejected:
 		p.State = patchspec.InstalledRejects
 		p.Reason = "rejected, and installed"
 	case a.PendingReboot:
@@ -200,14 +214,18 @@ func (a *assessed) setState(only []string, block bool) {
 }
 
 // replaces reports whether old, which a supersedes, can be left out of the report. An update
-// that will not be installed never displaces one that is or will be approved.
+// that will not be installed never displaces one that will be.
 func (a *assessed) replaces(old *assessed) bool {
 	switch {
-	case UpdatePresent(old.Update) || slices.Contains(a.successors, old): // if two updates supersede each other, keep both
+	case UpdatePresent(old.Update):
 		return false
+	case slices.Contains(a.successors, old):
+		return false // they supersede each other, so keep both
 	case UpdatePresent(a.Update) || a.patch.Wanted:
 		return true
 	case a.patch.Reason == patchspec.Unlisted:
+		// a is approved and reported as missing, but the override list omits it. Keep old only if
+		// this run installs it.
 		return !old.patch.Wanted
 	}
 	return false

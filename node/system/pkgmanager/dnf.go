@@ -20,10 +20,14 @@ import (
 )
 
 // dnf drives dnf 4 and dnf5.
+//
+// Amazon Linux needs special handling. By default, its repositories are locked to the installed
+// release, which never gets updates. So commands use the release "latest", unless the host has
+// pinned another or its mirror lacks that one.
 type dnf struct {
 	*pkgtool.Tools
-	five   bool
-	amazon bool     // repositories are locked to the installed release by default
+	five   bool     // the program is dnf5
+	amazon bool     // the host runs Amazon Linux
 	ids    []string // IDs of the enabled repositories, once known
 	cache  string   // replaces dnfCache
 }
@@ -61,6 +65,8 @@ func (d *dnf) releasePinReason() string {
 	return pkgtool.ReadLine(d.cacheDir() + noLatest)
 }
 
+// command returns a command line that uses fleet's own cache. An unavailable repository is an
+// error, because skipping it would hide its updates.
 func (d *dnf) command(args ...string) []string {
 	base := []string{"dnf", "--color=never", "--setopt=exit_on_lock=True", "--setopt=*.metadata_expire=-1"}
 	if d.five {
@@ -105,10 +111,12 @@ func (d *dnf) repoquery(ctx context.Context, excludes excludeMode, args ...strin
 }
 
 // cachedRepomdFiles lists the repomd.xml files of a repository: one for every URL that it has had.
+// dnf names each directory after the ID and a hash of the URL, as in baseos-0123456789abcdef.
 func (d *dnf) cachedRepomdFiles(id string) []string {
 	return pkgtool.MatchingFiles(d.cacheDir() + "/" + id + "-" + strings.Repeat("[0-9a-f]", 16) + "/repodata/repomd.xml")
 }
 
+// listRepos loads d.ids, unless they are already known.
 func (d *dnf) listRepos(ctx context.Context) error {
 	if d.ids != nil {
 		return nil
@@ -121,7 +129,9 @@ func (d *dnf) listRepos(ctx context.Context) error {
 	return err
 }
 
+// UpdateLists downloads the metadata of all enabled repositories.
 func (d *dnf) UpdateLists(ctx context.Context) error {
+	// Forget what the last refresh found, because the configuration or the mirror may have changed.
 	d.ids = nil
 	removeErr := rmtree.All(d.cacheDir() + noLatest)
 	if err := errors.Join(removeErr, d.listRepos(ctx)); err != nil {
@@ -157,6 +167,8 @@ func (d *dnf) makeCacheWithFallback(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
+
+	// Curl error 37 is a file: URL that cannot be read.
 	notFound := pkgtool.FailedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)")
 	lacksLatest := notFound && d.amazon && d.releasePinReason() == ""
 	if !lacksLatest {
@@ -214,7 +226,10 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 	return c, err
 }
 
-// holds implements frontend by combining two dnf queries. repoquery applies excludes to every
+// holds returns a function that reports why the host's configuration forbids an update: an exclude,
+// a repository with a higher priority, or a version lock. The function returns "" if nothing does.
+//
+// No single query of dnf shows that, so it combines two. repoquery applies excludes to every
 // version, but ignores version locks and priorities. check-update applies all three, but lists
 // only the newest version.
 func (d *dnf) holds(ctx context.Context, c *catalog) (func(*patchspec.Package, *build) string, error) {
@@ -237,7 +252,8 @@ func (d *dnf) holds(ctx context.Context, c *catalog) (func(*patchspec.Package, *
 			return patchspec.PinnedReason
 		}
 
-		// Unless a version lock applies, dnf proposes this version or a later one.
+		// Unless a version lock applies, dnf proposes this version or a later one. When it imitates
+		// another host (Foreign), there are no proposals to compare with.
 		reaches := func(t patchspec.Target) bool {
 			return t.SamePackage(b.Target) && pkgversion.RPM(t.Version, b.Version) >= 0
 		}
@@ -251,7 +267,7 @@ func (d *dnf) holds(ctx context.Context, c *catalog) (func(*patchspec.Package, *
 // proposedUpdates returns the versions that dnf itself would upgrade to, by name.
 func (d *dnf) proposedUpdates(ctx context.Context) (map[string][]patchspec.Target, error) {
 	if d.Foreign {
-		return nil, nil // its database is empty
+		return nil, nil // dnf imitates another host, with an empty package database
 	}
 	queries := [][]string{{"check-update"}}
 	if d.five {
@@ -355,16 +371,24 @@ func (d *dnf) findLeftoverVersions(ctx context.Context, installed []patchspec.Pa
 		return nil, nil
 	}
 
-	duplicates, err := d.repoquery(ctx, ignoreExcludes, "--duplicates", "--disablerepo=*") // omits kernels
+	// Some packages, such as kernels, are meant to have several versions. dnf's list omits those.
+	duplicates, err := d.repoquery(ctx, ignoreExcludes, "--duplicates", "--disablerepo=*")
+	if err != nil {
+		return nil, err
+	}
 	old = slices.DeleteFunc(old, func(t patchspec.Target) bool {
 		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.Target == t })
 	})
-	return old, err
+	return old, nil
 }
 
 // markDuplicates marks the packages whose upgrade has left the old version installed.
 func (d *dnf) markDuplicates(ctx context.Context, installed []patchspec.Package) error {
 	old, err := d.findLeftoverVersions(ctx, installed)
+	if err != nil {
+		return err
+	}
+
 	for _, t := range old {
 		for i, p := range installed {
 			if p.SamePackage(t) {
@@ -373,7 +397,7 @@ func (d *dnf) markDuplicates(ctx context.Context, installed []patchspec.Package)
 			}
 		}
 	}
-	return err
+	return nil
 }
 
 // repair removes what findLeftoverVersions returns. rpm does it, because "dnf remove --duplicates" may

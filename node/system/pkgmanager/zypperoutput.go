@@ -33,16 +33,26 @@ type zypperOutput struct {
 	} `xml:"install-summary"`
 }
 
+// A solvable is anything that zypper can install, such as a package, a patch or a pattern.
 type solvable struct {
 	Type    string `xml:"type,attr"`
 	Kind    string `xml:"kind,attr"`
 	Name    string `xml:"name,attr"`
 	Arch    string `xml:"arch,attr"`
-	Edition string `xml:"edition,attr"`
+	Edition string `xml:"edition,attr"` // the version
 }
 
 func (s solvable) target() patchspec.Target { return rpmTarget(s.Name, s.Arch, s.Edition) }
 
+// isPackage reports whether s is a package. Type, Kind or both can name the kind of a solvable, and
+// one with neither counts as a package.
+func (s solvable) isPackage() bool {
+	kind := s.Type + s.Kind
+	return kind == "" || strings.HasPrefix(kind, "package")
+}
+
+// errors returns the dependency problems and error messages. It omits the numbered solutions that
+// zypper offers after each problem.
 func (o *zypperOutput) errors() string {
 	var lines []string
 	for _, text := range o.Problems {
@@ -58,6 +68,9 @@ func (o *zypperOutput) errors() string {
 }
 
 // transaction returns the packages of the install summary, and checks them against its count.
+// The summary has one element for each action, such as:
+//
+//	<to-upgrade><solvable type="package" name="app" arch="x86_64" edition="2-1"/></to-upgrade>
 func (o *zypperOutput) transaction() (rows []tableRow, err error) {
 	if o.Summary == nil {
 		return nil, errors.New("zypper printed no transaction")
@@ -73,9 +86,7 @@ func (o *zypperOutput) transaction() (rows []tableRow, err error) {
 	for _, group := range o.Summary.Groups {
 		action := actions[strings.TrimSuffix(group.XMLName.Local, "-change-arch")]
 		for _, s := range group.Solvables {
-			kind := s.Type + s.Kind
-			isPackage := kind == "" || strings.HasPrefix(kind, "package")
-			if !isPackage || seen[s.target()] {
+			if !s.isPackage() || seen[s.target()] {
 				continue
 			}
 			if action == "" || !rpmVersion.MatchString(s.Edition) {
@@ -92,9 +103,17 @@ func (o *zypperOutput) transaction() (rows []tableRow, err error) {
 	return rows, nil
 }
 
-// parseZypperLocks finds the locked versions in the table of "zypper search --details".
+// parseZypperLocks finds the locked versions in the table of "zypper search --details". They have
+// an "l" in the status column:
+//
+//	S  | Name | Type    | Version | Arch   | Repository
+//	---+------+---------+---------+--------+-----------
+//	il | app  | package | 1-1     | x86_64 | updates
 func parseZypperLocks(out string) (map[patchspec.Target]bool, error) {
-	_, table, ok := strings.Cut(out, "--\n")
+	const statusColumn, nameColumn, versionColumn, archColumn = 0, 1, 3, 4
+	const columnCount = 6
+
+	_, table, ok := strings.Cut(out, "--\n") // the end of the line below the heading
 	if !ok {
 		return nil, errUnparsableOutput("zypper's package list", out)
 	}
@@ -102,12 +121,11 @@ func parseZypperLocks(out string) (map[patchspec.Target]bool, error) {
 	locks := map[patchspec.Target]bool{}
 	for line := range strings.Lines(strings.TrimRight(table, "\n")) {
 		columns := strings.Split(strings.ReplaceAll(line, " ", ""), "|")
-		if len(columns) < 6 || !rpmVersion.MatchString(columns[3]) {
+		if len(columns) < columnCount || !rpmVersion.MatchString(columns[versionColumn]) {
 			return nil, errUnparsableOutput("zypper's package list", line)
 		}
-		status, name, version, arch := columns[0], columns[1], columns[3], columns[4]
-		if strings.Contains(status, "l") {
-			locks[rpmTarget(name, arch, version)] = true
+		if strings.Contains(columns[statusColumn], "l") {
+			locks[rpmTarget(columns[nameColumn], columns[archColumn], columns[versionColumn])] = true
 		}
 	}
 	return locks, nil
@@ -132,6 +150,7 @@ type primaryEntry struct {
 
 var primaryOperators = map[string]string{"LT": " < ", "LE": " <= ", "EQ": " = ", "GE": " >= ", "GT": " > "}
 
+// build converts the entry. Each package that it obsoletes becomes "name" or a text like "name < 2-1".
 func (p *primaryPackage) build(repo string) build {
 	version := joinEVR(p.Version.Epoch, p.Version.Version, p.Version.Release)
 	b := build{Target: patchspec.Target{Name: p.Name, Arch: p.Arch, Version: version}, repo: repo, vendor: p.Vendor}

@@ -19,6 +19,12 @@ import (
 // in one process, that costs more than the command. The forker is a helper process with
 // few descriptors that forks with CLONE_PARENT: the children still belong to this
 // process, and are gated, contained and reaped like any other.
+//
+// The gate is a pipe. Every child starts as a shell that waits on it, and runs its command
+// only after this process has recorded the child.
+//
+// Each request is one message on the forker's stdin, a Unix socket: a forkRequest with
+// forkFiles descriptors attached. The forker writes the child's PID to the last of them.
 
 const (
 	// forkerArgument, passed to KeeperCommand instead of a directory, runs the process as the forker.
@@ -65,7 +71,7 @@ func UseForker() (stop func(), err error) {
 
 // forkElsewhere has the forker start the gate's shell, and sets cmd.Process. If it returns
 // false and no error, nothing was started and the caller must fork.
-func forkElsewhere(cmd *exec.Cmd, stdout, stderr *os.File) (bool, error) {
+func forkElsewhere(cmd *exec.Cmd, stdout, stderr *os.File) (started bool, _ error) {
 	conn := forker.Load()
 	if conn == nil {
 		return false, nil
@@ -79,14 +85,16 @@ func forkElsewhere(cmd *exec.Cmd, stdout, stderr *os.File) (bool, error) {
 		return false, nil
 	}
 
-	reply, w, err := os.Pipe()
+	reply, replyWriter, err := os.Pipe()
 	if err != nil {
 		return false, err
 	}
 	defer reply.Close()
-	rights := syscall.UnixRights(int(stdout.Fd()), int(stderr.Fd()), int(cmd.ExtraFiles[0].Fd()), int(w.Fd()))
+
+	gatePipe := cmd.ExtraFiles[0]
+	rights := syscall.UnixRights(int(stdout.Fd()), int(stderr.Fd()), int(gatePipe.Fd()), int(replyWriter.Fd()))
 	_, _, err = conn.WriteMsgUnix(request, rights, nil)
-	_ = w.Close() // the forker has its own copy
+	_ = replyWriter.Close() // the forker has its own copy
 	if err != nil {
 		return false, nil //nolint:nilerr // the forker has exited
 	}
