@@ -1,5 +1,10 @@
 package raftfsm
 
+// The operator and address in an audit line do not always show who acted. An execution, such as a
+// runbook's run, can act as its owner although someone else started it, perhaps with a lease: a
+// temporary key with its own name. And a request through a gateway or console has that server's
+// address. The server reports its own client's, which voters cannot verify: the "claimed" address.
+
 import (
 	"fleet/node/fleet"
 	"fleet/raftfsm/entry"
@@ -13,8 +18,8 @@ func (s *step) addAuditOrigins(body entry.Body) {
 
 	claimed := ""
 	switch e := body.(type) {
-	case *entry.Notes: // the voter that observed them has described them
-		return
+	case *entry.Notes:
+		return // these lines come complete from the voter that observed the events
 	case *entry.Login:
 		claimed = e.Claimed
 	case authority:
@@ -34,9 +39,10 @@ func (s *step) addAuditOrigins(body entry.Body) {
 		}
 		a.SetDetail(fleet.DetailPerson, string(person))
 
-		lease := s.ExecutionStarter(a.Detail["Execution"])
-		if lease != "" && lease != person && lease != a.Operator {
-			a.SetDetail(fleet.DetailLease, string(lease))
+		// If the starter's name is not the person's, they started the execution with a lease.
+		starter := s.ExecutionStarter(a.Detail["Execution"])
+		if starter != "" && starter != person && starter != a.Operator {
+			a.SetDetail(fleet.DetailLease, string(starter))
 		}
 	}
 }
@@ -46,7 +52,9 @@ func (s *step) personBehind(a *fleet.Activity) fleet.OperatorName {
 	if id := a.Detail["Execution"]; id != "" {
 		return s.ExecutionPerson(id)
 	}
-	if a.Detail["Document"] != "" { // see commandActivity
+
+	// Every line about a command names its document, and has the command's ID as its target.
+	if a.Detail["Document"] != "" {
 		if c := s.Command(fleet.CommandID(a.Target)); c != nil {
 			return s.CommandPerson(c)
 		}

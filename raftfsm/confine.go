@@ -50,7 +50,7 @@ func (c *confinement) check(operation string, request []byte) error {
 	}
 
 	switch operation {
-	case policy.SendCommand, policy.CancelCommand: // see commandTargets and cancel
+	case policy.SendCommand, policy.CancelCommand: // checked by commandTargets and cancelCommand
 		return nil
 	case policy.AddTags:
 		return parseAndCheck(entry.ParseAddTags, request, func(req *entry.AddTagsToResourceV1) error {
@@ -78,7 +78,7 @@ func (c *confinement) check(operation string, request []byte) error {
 		return parseAndCheck(entry.ParseDeleteTarget, request, func(req *entry.DeleteTargetV1) error {
 			return c.may.Check(policy.Request{Operation: operation, Name: req.Name})
 		})
-	case entry.KindRevokeLease.Operation(), policy.SignalExecution: // see revokeLease and signal
+	case entry.KindRevokeLease.Operation(), policy.SignalExecution: // checked by revokeLease and applySignal
 		return nil
 	}
 	return c.may.Check(policy.Request{Operation: operation})

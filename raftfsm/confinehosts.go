@@ -1,6 +1,12 @@
 package raftfsm
 
 // This file enforces role limits on labeling, renaming and enrolling hosts.
+//
+// Roles select hosts by their labels, so a label can change who has access to a host. The label keys
+// that any role uses are therefore "reserved". An activation, the token with which hosts enroll, gives
+// labels to those hosts, and is checked too.
+//
+// Restore repeats these checks for the past requests in a snapshot. Only then is c.past set.
 
 import (
 	"slices"
@@ -55,6 +61,7 @@ func (c *confinement) checkName(operation string, id fleet.NodeID, name string) 
 	return nil
 }
 
+// checkCreateActivation checks that the hosts of a new activation would be within the principal's roles.
 func (c *confinement) checkCreateActivation(req *entry.CreateActivationV1) error {
 	labels := entry.Labels(req.Tags)
 	if id := fleet.NodeID(req.Replaces); id != "" {
@@ -95,6 +102,7 @@ func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 		return nil
 	}
 
+	// The stored request identifies the creator, whose permissions may have changed since.
 	operation := entry.KindCreateActivation.Operation()
 	row := s.Request(entry.KindCreateActivation, string(a.ID))
 	p, err := identity.ParseProof(row.Proof)
@@ -106,23 +114,32 @@ func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 		return err
 	}
 
-	by, err := s.Principal(p.Operator, p.Key)
+	// An error here means that the creator is gone, which matters only if the recheck applies.
+	creator, err := s.Principal(p.Operator, p.Key)
 	stillExists := err == nil
-	replacesWithRoles := a.Replaces != "" && stillExists && by.Limited()
-	wasConfined := atCreation.Limited() || atCreation.Parent != ""
-	if !wasConfined && !replacesWithRoles {
+
+	wasRoleHolder := atCreation.Limited()
+	wasLease := atCreation.Parent != ""
+	isRoleHolder := stillExists && creator.Limited()
+	needsRecheck := wasRoleHolder || wasLease || (isRoleHolder && a.Replaces != "")
+	if !needsRecheck {
 		return nil
 	}
-	if !stillExists || by.Over(s.stamp) || !policy.Of(by).Has(operation) {
+
+	if !stillExists || creator.Over(s.stamp) || !policy.Of(creator).Has(operation) {
 		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation",
 			"activation %s was created by %q, who no longer has that permission", a.ID, a.Operator).
 			WithHint("create another with: fleet activation create")
 	}
 
-	c := newConfinement(s.View, by, s.stamp)
+	// Check the original request as if the creator had sent it now.
+	c := newConfinement(s.View, creator, s.stamp)
 	if err := c.check(operation, row.Request); err != nil {
 		return err
 	}
+
+	// A host chooses its name when it joins, so that could not be checked earlier. A replacement
+	// inherits its name instead.
 	if a.Replaces != "" || c.may.Unlimited(operation) {
 		return nil
 	}

@@ -1,5 +1,15 @@
 package raftfsm
 
+// A definition is a named, versioned text, such as a document or a parameter. Operators change them
+// with signed Define requests. Each item of a request adds a version, removes the definition, or
+// only changes its annotations or its labels, which are names for versions. A removal leaves a
+// tombstone: a last version without content, which is pruned after entry.KeptRemoval.
+//
+// The methods of step apply these requests. Those of restorer verify the definitions in a snapshot,
+// which can come from a compromised voter. Every version and label records the log index of its
+// request, so it can be compared with what was signed. r.step is the state that is being loaded,
+// and r.old is the one that this replica already has.
+
 import (
 	"bytes"
 	"errors"
@@ -100,6 +110,7 @@ func (s *step) buildDefinitionRow(typ string, item *entry.DefineItemV1, op fleet
 	noun := state.DefinitionNoun(typ)
 	old := s.Definition(typ, item.Name)
 	gone := old == nil || old.Newest().Removed
+	addsVersion := item.SHA256 != ""
 	var newest uint32
 	if old != nil {
 		newest = old.Newest().N
@@ -110,7 +121,7 @@ func (s *step) buildDefinitionRow(typ string, item *entry.DefineItemV1, op fleet
 			"%s %s has changed: its latest version is %d, not %d", noun, item.Name, newest, item.Expect).
 			WithHint("review the change, then try again")
 	}
-	if gone && item.SHA256 == "" {
+	if gone && !addsVersion {
 		return nil, fleet.Errorf(fleet.NotFound, "%s %s not found", noun, item.Name)
 	}
 
@@ -129,6 +140,7 @@ func (s *step) buildDefinitionRow(typ string, item *entry.DefineItemV1, op fleet
 		return d, nil
 	}
 
+	// Stored rows must not change, so copy the slices that are modified in place below.
 	if !gone {
 		d.Versions, d.Labels, d.Annotations, d.Unpinned = slices.Clone(old.Versions), slices.Clone(old.Labels), old.Annotations, old.Unpinned
 	}
@@ -137,7 +149,7 @@ func (s *step) buildDefinitionRow(typ string, item *entry.DefineItemV1, op fleet
 	if err != nil {
 		return nil, err
 	}
-	if item.SHA256 != "" {
+	if addsVersion {
 		d.Versions = append(d.Versions, v)
 	}
 
@@ -149,7 +161,8 @@ func (s *step) buildDefinitionRow(typ string, item *entry.DefineItemV1, op fleet
 	return d, nil
 }
 
-// moveLabels sets, moves and removes labels of d, which must not be stored yet.
+// moveLabels sets, moves and removes labels of d, which must not be stored yet. A move from
+// version 0 creates a label, and a move to version 0 removes it.
 func (s *step) moveLabels(d *fleet.Definition, moves []entry.LabelMoveV1) error {
 	noun := state.DefinitionNoun(d.Type)
 	for _, move := range moves {
@@ -168,8 +181,8 @@ func (s *step) moveLabels(d *fleet.Definition, moves []entry.LabelMoveV1) error 
 			continue
 		}
 
-		// Removing the default label from an old version changes which version applies, but leaves
-		// no label whose index ChangedSince could compare.
+		// The default label pins a version; without it, the newest applies. ChangedSince detects changes
+		// by the log indexes of versions and labels, and a removed label has none, so record it here.
 		unpins := move.Label == fleet.DefaultLabel && move.From != 0 && move.From != d.Newest().N
 		if unpins && s.Features() >= entry.GuardLevel {
 			d.Unpinned = s.index
@@ -319,6 +332,9 @@ func (r *restorer) loadDefinePart(row *state.DefineRequest) error {
 	if err := r.useProof(proofID{p.Key, p.Nonce}, entryID(entry.KindDefine, row.Index)); err != nil {
 		return err
 	}
+
+	// Stamps never decrease, so this replica has seen every committed request from before its last
+	// entry. An unknown one could have been backdated by an operator who has since been revoked.
 	if !r.knowsDefine(row) && row.Stamp < r.old.LastStamp() {
 		return fmt.Errorf("the request is dated %s, but this replica never applied it or has already pruned it", formatTime(row.Stamp))
 	}
@@ -354,7 +370,8 @@ func (r *restorer) knowsDefine(row *state.DefineRequest) bool {
 
 // authorizeDefine verifies the proof of a stored Define request, and queues it for checkConfined.
 func (r *restorer) authorizeDefine(row *state.DefineRequest, operation string) error {
-	// A role change was already verified as an appointment, against the roles in effect before it.
+	// A request that changes roles is also stored as an appointment, a row in the history of
+	// permissions. That row was already verified, against the roles in effect before it.
 	a := r.step.Appointment(row.Index)
 	verified := a != nil && a.Stamp == row.Stamp && bytes.Equal(a.Request, row.Request) && bytes.Equal(a.Proof, row.Proof)
 	if verified {
@@ -464,32 +481,40 @@ func (r *restorer) checkDefinitions() error {
 		return errors.New("the snapshot has content or a request that no definition references")
 	}
 
-	prunedBefore := r.step.LastStamp() - int64(entry.KeptRemoval)
-	knownUntil := r.old.LastStamp()
 	return r.old.AllDefinitions(func(known *fleet.Definition, _ fleet.Digest) error {
-		newest := known.Newest()
-		if newest.Removed && newest.Stamp < prunedBefore {
-			return nil // the tombstone may have been pruned, and the name reused
-		}
-
-		d := r.step.Definition(known.Type, known.Name)
-		goneOrRecreated := d == nil || d.Versions[0].Stamp > knownUntil
-		if knownUntil < prunedBefore && goneOrRecreated {
-			return nil // this replica is so far behind that it may have missed a removal whose tombstone was pruned
-		}
-
-		if d == nil || d.Newest().N < newest.N {
-			return fmt.Errorf("version %d of %s %s would be lost", newest.N, known.Type, known.Name)
-		}
-		if max(d.Unpinned, d.Newest().Index) < known.Unpinned {
-			return fmt.Errorf("the removal of the label %s of %s %s would be lost", fleet.DefaultLabel, known.Type, known.Name)
-		}
-		for _, l := range d.Labels {
-			i := slices.IndexFunc(known.Labels, func(k fleet.DefinitionLabel) bool { return k.Label == l.Label })
-			if i >= 0 && l.Index < known.Labels[i].Index {
-				return fmt.Errorf("the label %s of %s %s would be rolled back to version %d", l.Label, known.Type, known.Name, l.Version)
-			}
-		}
-		return r.checkPolicies(known, d)
+		return r.checkDefinitionKept(known)
 	})
+}
+
+// checkDefinitionKept compares a definition that this replica knows with the snapshot's.
+func (r *restorer) checkDefinitionKept(known *fleet.Definition) error {
+	prunedBefore := r.step.LastStamp() - int64(entry.KeptRemoval)
+	newest := known.Newest()
+	if newest.Removed && newest.Stamp < prunedBefore {
+		return nil // the tombstone may have been pruned, and the name reused
+	}
+
+	d := r.step.Definition(known.Type, known.Name)
+	knownUntil := r.old.LastStamp()
+	goneOrRecreated := d == nil || d.Versions[0].Stamp > knownUntil
+	if knownUntil < prunedBefore && goneOrRecreated {
+		return nil // this replica is so far behind that it may have missed a removal whose tombstone was pruned
+	}
+
+	if d == nil || d.Newest().N < newest.N {
+		return fmt.Errorf("version %d of %s %s would be lost", newest.N, known.Type, known.Name)
+	}
+
+	// Unpinned is the log index at which the default label was removed. The snapshot must have that
+	// change, or a later version.
+	if max(d.Unpinned, d.Newest().Index) < known.Unpinned {
+		return fmt.Errorf("the removal of the label %s of %s %s would be lost", fleet.DefaultLabel, known.Type, known.Name)
+	}
+	for _, l := range d.Labels {
+		i := slices.IndexFunc(known.Labels, func(k fleet.DefinitionLabel) bool { return k.Label == l.Label })
+		if i >= 0 && l.Index < known.Labels[i].Index {
+			return fmt.Errorf("the label %s of %s %s would be rolled back to version %d", l.Label, known.Type, known.Name, l.Version)
+		}
+	}
+	return r.checkPolicies(known, d)
 }

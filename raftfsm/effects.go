@@ -1,6 +1,11 @@
 package raftfsm
 
 // This file applies effects: the labels, leases and parameters that executions create.
+//
+// Such a change normally carries a proof, which is an operator's signature. An execution, such as a
+// runbook's run, advances without an operator, so the voters sign an attestation of the request
+// instead. The change is still limited by the permissions of the execution's owner. The attestation
+// is stored with the result, so that Restore can verify it after the execution has been deleted.
 
 import (
 	"bytes"
@@ -39,6 +44,8 @@ func CheckEffect(v state.View, owner *fleet.Operator, kind entry.Kind, request [
 		return checkParameterEffect(v, owner, request, stamp)
 	}
 
+	// A label change must pass the same checks as an operator's: the owner has the operation at all,
+	// their roles cover this host and these labels, and no session recording is evaded.
 	if err := policy.Of(owner).Check(policy.Request{Operation: kind.Operation(), Partial: true}); err != nil {
 		return err
 	}
@@ -62,11 +69,13 @@ func checkLeaseEffect(v state.View, owner *fleet.Operator, request []byte, stamp
 	}
 	l.Parent = owner.Name
 
+	// admitLease is a method of step, but only reads, so it needs no write transaction.
 	readOnly := &step{Txn: &state.Txn{View: v}, stamp: stamp}
 	return readOnly.admitLease(l, owner)
 }
 
-// applyEffect applies the change in a signed execution record.
+// applyEffect applies the change in the signed execution record d, if it has one. The record holds
+// only a digest. The change itself, sent, comes beside it in the log entry and must match.
 func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 	e := &d.Execution
 	if sent == nil && d.Effect == nil {
@@ -83,6 +92,7 @@ func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 		return err
 	}
 
+	// After a stop, only cleanup steps can make changes.
 	cleaningUp := len(e.Steps) > 0 && e.Steps[len(e.Steps)-1].Cleanup
 	if s.StoppedBy(e.ID) != "" && !cleaningUp {
 		return fleet.Errorf(fleet.Conflict, "execution %s was stopped", e.ID)
@@ -169,6 +179,7 @@ func (s *step) releaseLabels(e *fleet.Execution) error {
 	}
 
 	for _, l := range e.Run.Labels {
+		// Leave a label that was changed in the meantime, or that another run still holds.
 		host := s.Successor(l.Host) // a replacement inherits the labels
 		n := s.Node(host)
 		stillSet := n != nil && fleet.HasLabels(n.Labels, []fleet.LabelFilter{{Key: l.Key, Values: []string{l.Value}}})

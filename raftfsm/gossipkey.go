@@ -1,5 +1,14 @@
 package raftfsm
 
+// Hosts encrypt gossip with a shared key. They do not all learn of a change at once, so a rotation
+// takes three log entries. Hosts encrypt with the first key in the list, and decrypt with any:
+//
+//	GossipKeyMade      [old, new]   Spreading
+//	GossipKeyUsed      [new, old]   Retiring
+//	GossipKeyDropped   [new]
+//
+// Each step increases the list's Version. Each new key gets the next number N.
+
 import (
 	"fmt"
 
@@ -32,8 +41,6 @@ func applyGossipKey(s *step, e *entry.GossipKey) (any, error) {
 			"the rotation step is for gossip key version %d, but the current version is %d", e.Version, have.Version)
 	}
 
-	// Hosts send with the first key. A new key is added second, then moved first, and then the old
-	// one is dropped.
 	next := &state.GossipKeys{Version: have.Version + 1, Stepped: s.stamp, Index: have.Index}
 	switch {
 	case e.Step == entry.GossipKeyMade && len(have.Keys) == 1:
@@ -66,6 +73,7 @@ func (s *step) useRotationProof(e *entry.GossipKey) (retry bool, _ error) {
 		return false, err
 	}
 
+	// A known nonce is harmless only if the client is repeating the same request.
 	if used := s.Nonce(p.Key, p.Nonce); used != nil {
 		if used.Kind != entry.KindGossipKey || used.Body != p.Body {
 			return false, fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused,
@@ -89,11 +97,16 @@ func (r *restorer) loadGossipKeys(row *state.GossipKeys) error {
 	if r.genesis == nil {
 		return errNoGenesis
 	}
-	if r.step.GossipKeys().Version > 1 {
+
+	// The first version comes from the fleet's genesis record, so a snapshot has a row only for a later one.
+	const genesisVersion = 1
+	if r.step.GossipKeys().Version > genesisVersion {
 		return errDuplicateRow
 	}
 
-	if row.Version < 2 || len(row.Keys) < 1 || len(row.Keys) > 2 || row.Stepped > r.step.LastStamp() {
+	validCount := len(row.Keys) == 1 || len(row.Keys) == 2
+	fromFuture := row.Stepped > r.step.LastStamp()
+	if row.Version <= genesisVersion || !validCount || fromFuture {
 		return fmt.Errorf("the gossip keys are malformed")
 	}
 	for _, k := range row.Keys {

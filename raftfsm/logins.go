@@ -1,6 +1,11 @@
 package raftfsm
 
-// This file applies logins. k voters attest an OIDC login, and a console signs a directory login.
+// This file applies single sign-on logins. A login is a lease: a temporary key, here with the roles
+// that the person's groups map to. The state machine cannot ask the identity provider, so others
+// vouch for the person. For OIDC, the voters verify the ID token and sign an attestation. For an
+// LDAP directory, a console signs the request.
+//
+// Stamps and a lease's Until are in Unix nanoseconds, but a plan's Until is in Unix seconds.
 
 import (
 	"cmp"
@@ -33,6 +38,7 @@ func PlanLogin(v state.View, login *fleet.Login, seconds, stamp int64) (*fleet.P
 	lifetime := min(cmp.Or(seconds, longest), longest)
 	plan := &fleet.PlanLoginResult{Until: stamp/int64(time.Second) + lifetime}
 
+	// The provider's mapping can still name roles that have been deleted.
 	mapped, _ := sso.Roles(p, login.Groups)
 	plan.Roles = slices.DeleteFunc(slices.Clone(mapped), func(role string) bool { return v.RulesAt(role, state.Present) == nil })
 	switch {
@@ -52,6 +58,7 @@ func PlanLogin(v state.View, login *fleet.Login, seconds, stamp int64) (*fleet.P
 		plan.Until = min(plan.Until, (stamp+int64(limit))/int64(time.Second))
 	}
 
+	// personName only reads, so it needs no write transaction.
 	readOnly := &step{Txn: &state.Txn{View: v}}
 	plan.Name, err = readOnly.personName(login)
 	return plan, err
@@ -73,9 +80,10 @@ func (s *step) personName(login *fleet.Login) (fleet.OperatorName, error) {
 	return "", fleet.Errorf(fleet.Conflict, "the name %s belongs to an operator or lease", names[len(names)-1])
 }
 
-// admitLogin checks a new login against its provider.
+// admitLogin plans a new login again, and rejects it if it differs from what its provider allows now.
 func (s *step) admitLogin(l *state.Lease) error {
-	plan, err := PlanLogin(s.View, l.Login, 0, s.stamp)
+	const longestLifetime = 0
+	plan, err := PlanLogin(s.View, l.Login, longestLifetime, s.stamp)
 	if err != nil {
 		return err
 	}
@@ -83,6 +91,7 @@ func (s *step) admitLogin(l *state.Lease) error {
 		return policy.Denied("cannot log in %s: %s", l.Name, problem)
 	}
 
+	// The expiry was computed by the signers' clock, which may differ from this entry's by DerivedLife.
 	latestExpiry := plan.Until*int64(time.Second) + int64(entry.DerivedLife)
 	switch {
 	case l.Name != plan.Name || !sameSet(l.Roles, plan.Roles):
@@ -111,7 +120,7 @@ func applyLogin(s *step, e *entry.Login) (any, error) {
 		return nil, err
 	}
 
-	signed, _ := e.Attestation.Parse(e.Request) // Check has parsed it
+	signed, _ := e.Attestation.Parse(e.Request) // cannot fail: e.Check has parsed the same bytes
 	t := s.Trust()
 	attestsLogin := l.Login != nil && signed.Kind == entry.KindCreateLease && signed.Fleet == s.fleet
 	if !attestsLogin || !e.Attestation.SignedBy(t) {
@@ -131,6 +140,7 @@ func applyLogin(s *step, e *entry.Login) (any, error) {
 		return nil, err
 	}
 
+	// Keep the list of voters, so that Restore can verify the signatures after the voters change.
 	s.PutSigningTrust(s.Trust())
 	s.putLease(l)
 	s.recordLogin(l, e.Source)
@@ -158,10 +168,11 @@ func (s *step) recordLogin(l *state.Lease, address string) {
 	})
 }
 
-// mayDefineProvider requires an operator who could grant every role permanently. Older voters
-// accept definitions of any type, so View.Provider ignores providers defined below
-// entry.RoleLevel.
+// mayDefineProvider checks who changes an identity provider. A provider can map a group to any role,
+// so this requires an operator who could grant every role permanently.
 func (c *confinement) mayDefineProvider() error {
+	// Before the fleet supported roles, voters accepted definitions of any type, and those must stay
+	// valid. They are harmless, because View.Provider ignores providers from that time.
 	if since := c.RolesSince(); since == 0 || c.stamp <= since {
 		return nil
 	}

@@ -9,26 +9,30 @@ import (
 )
 
 // applyRetire deletes finished commands and executions that are past retention, and returns their
-// number. It keeps open commands and those that finished within the last hour. Proofs expire after
-// ten minutes, so a deleted command cannot be replayed.
+// number. It keeps open commands and those that finished within the last hour. An operator's signature
+// on a request expires after ten minutes, so a deleted command cannot be replayed.
 func applyRetire(s *step, e *entry.Retire) (any, error) {
 	s.setTime(e.Stamp)
-	executions, gone := s.retireExecutions()
+	executionCount, ofDeletedExecutions := s.retireExecutions()
 
 	// Commands of executions have separate retention limits, so that they do not evict operators'
-	// commands.
-	var sent, derived []*fleet.Command
-	for _, c := range s.Commands(0, "") {
+	// commands. Those of an open execution are always kept.
+	var ofOperators, ofFinishedExecutions []*fleet.Command
+	for _, c := range s.Commands(0, "") { // all, newest first
 		if c.Execution == "" {
-			sent = append(sent, c)
-		} else if e := s.Execution(c.Execution); e != nil && !e.Open() {
-			derived = append(derived, c)
+			ofOperators = append(ofOperators, c)
+		} else if execution := s.Execution(c.Execution); execution != nil && !execution.Open() {
+			ofFinishedExecutions = append(ofFinishedExecutions, c)
 		}
 	}
-	gone = slices.Concat(gone, commandsToRetire(sent, s.stamp), commandsToRetire(derived, s.stamp))
 
+	gone := slices.Concat(
+		ofDeletedExecutions,
+		commandsToRetire(ofOperators, s.stamp),
+		commandsToRetire(ofFinishedExecutions, s.stamp),
+	)
 	s.deleteCommands(gone)
-	return executions + len(gone), nil
+	return executionCount + len(gone), nil
 }
 
 // deleteCommands deletes commands with their requests, documents and cancel requests.
@@ -40,7 +44,7 @@ func (s *step) deleteCommands(gone []*fleet.Command) {
 	for _, c := range gone {
 		s.DeleteCommand(c)
 		request := s.Request(entry.KindSendCommand, string(c.ID))
-		if request == nil {
+		if request == nil { // an execution sent the command, not an operator
 			request = s.Request(entry.KindDerive, string(c.ID))
 		}
 		s.DeleteRequest(request)
@@ -57,6 +61,7 @@ func (s *step) deleteCommands(gone []*fleet.Command) {
 		}
 	}
 
+	// A command can have several cancel requests. The Object of each starts with "COMMAND_ID/".
 	for _, row := range s.Requests() {
 		id, _, _ := strings.Cut(row.Object, "/")
 		if row.Kind == entry.KindCancelCommand && s.Command(fleet.CommandID(id)) == nil {
@@ -65,7 +70,8 @@ func (s *step) deleteCommands(gone []*fleet.Command) {
 	}
 }
 
-// commandsToRetire returns the commands to delete at stamp. all must be sorted newest first.
+// commandsToRetire returns the commands to delete at stamp: those that have expired and, while the
+// remaining ones exceed a limit, the oldest. all must be sorted newest first.
 func commandsToRetire(all []*fleet.Command, stamp int64) (gone []*fleet.Command) {
 	commands := len(all)
 	var targets, bytes int

@@ -1,5 +1,11 @@
 package raftfsm
 
+// Clients encrypt secrets to the fleet's secret key. Its generations are numbered from 1 (N). Each
+// contains its own private key and all earlier ones, encrypted to every voter and to the root key.
+// The state machine cannot decrypt that, so it relies on the signatures of those that can.
+//
+// A root key is identified by the number of root key changes before it: Succession.Changes.
+
 import (
 	"bytes"
 	"errors"
@@ -22,8 +28,7 @@ func applySecretKey(s *step, e *entry.SecretKey) (any, error) {
 }
 
 // installSecretKey stores a key after checking that it is next in sequence, is encrypted to
-// the current voters, and is signed by k of them or the root key. Only they can verify its
-// contents.
+// the current voters, and is signed by the required number of them or by the root key.
 func (s *step) installSecretKey(signed []byte) (*state.SecretKey, error) {
 	k, err := identity.ParseSecretKey(signed)
 	if err != nil {
@@ -75,7 +80,11 @@ func (r *restorer) loadSecretKey(row *state.SecretKey) error {
 	if err != nil {
 		return err
 	}
-	if k.N != row.N || k.Fleet != r.step.fleet || row.Exposed >= row.N || row.Made > r.step.LastStamp() {
+
+	matchesKey := k.N == row.N && k.Fleet == r.step.fleet
+	onlyEarlierExposed := row.Exposed < row.N
+	fromFuture := row.Made > r.step.LastStamp()
+	if !matchesKey || !onlyEarlierExposed || fromFuture {
 		return errors.New("the secret key is malformed")
 	}
 	r.step.PutSecretKey(row)

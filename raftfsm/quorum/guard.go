@@ -35,7 +35,7 @@ var errFailed = errors.New("the store is disabled after an earlier failure")
 var errCorrupt = errors.New("the data failed its integrity check")
 
 // setFailureHandler sets the callback for the first failure, and calls it now if one has already occurred.
-// Before arm, errors are only returned, for the code that opens the stores to report.
+// Without a handler, errors are only returned, for the code that opens the stores to report.
 func (g *guard) setFailureHandler(die func(error)) {
 	g.mu.Lock()
 	g.die = die
