@@ -249,7 +249,7 @@ func countEvents(events, failures int) string {
 // event's text.
 func (d digest) list(limit int, escape func(string) string) string {
 	const reserve = 300 // bytes for the last line
-	const minLine = 64
+	const minLine = 56  // bytes; a chat post must fit one such line for each of typeNames
 
 	leaders := 0
 	for _, i := range d.items {
