@@ -10,6 +10,7 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -418,6 +419,7 @@ func (r *raid) protocols(t *testing.T) {
 
 		transport.Emergency: r.emergencyPort,
 		transport.Copy:      r.copyPort,
+		transport.Download:  r.downloadPort,
 	}
 	for _, p := range protosOfTransport(t) {
 		try := tries[p]
@@ -645,6 +647,38 @@ func (r *raid) copyPort(ctx context.Context, at endpoint, addr string) error {
 		return err
 	}
 	return expectNoData(conn, 100*time.Millisecond)
+}
+
+// downloadPort checks that only voters serve binaries, and that a host's key does not replace an
+// activation.
+func (r *raid) downloadPort(ctx context.Context, at endpoint, addr string) error {
+	const serverName = "download"
+	if !slices.Contains(r.voters(), r.host(at.name)) {
+		return expectRejected(ctx, addr, transport.Download, serverName, &r.cert)
+	}
+
+	const unknownActivation = "00000000-0000-4000-8000-000000000000"
+	url := "https://" + addr + "/" + unknownActivation + "/" + fleet.Sum(nil).String()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return dialTLS(ctx, addr, transport.Download, serverName, &r.cert)
+	}
+	response, err := (&http.Transport{DialTLSContext: dial, DisableKeepAlives: true}).RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+
+	switch response.StatusCode {
+	case http.StatusForbidden:
+		return nil
+	case http.StatusServiceUnavailable:
+		return fleet.Errorf(fleet.NoQuorum, "the voter cannot look up the activation")
+	}
+	return fmt.Errorf("got the status %s, want 403", response.Status)
 }
 
 // expectNoData returns an error if any data arrives on conn.
