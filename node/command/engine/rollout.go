@@ -117,7 +117,7 @@ func (r *run) findVersion(typ, name, selector string) (*fleet.DefinitionVersion,
 		state.DefinitionNoun(typ), name)
 }
 
-// loadAssociation reads the task of a rollout, and finds out whether it may continue.
+// loadAssociation reads the task of a rollout, and determines whether it may continue.
 func (r *run) loadAssociation(content []byte) {
 	a, err := association.Parse(content)
 	if err != nil {

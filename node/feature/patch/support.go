@@ -1,6 +1,6 @@
 package patch
 
-// A release that gets no more updates always looks fully patched. So its end of support appears
+// A release that no longer gets updates always looks fully patched. So its end of support appears
 // both in each scan and among the host's warnings.
 
 import (

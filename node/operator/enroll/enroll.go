@@ -2,7 +2,7 @@
 // existing fleet or a new one.
 //
 // A run checks all hosts before it changes any. A host that fails a step is left out of the later
-// ones, and the others continue. Each run finds out what is left to do from the hosts and the
+// ones, and the others continue. Each run determines what is left to do from the hosts and the
 // fleet, so it can be interrupted and repeated. Only a new fleet needs a record of its own; see
 // pendingFleet.
 package enroll

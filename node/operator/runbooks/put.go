@@ -207,7 +207,7 @@ func hostOf(ctx context.Context, api *client.Client, name string, old *fleet.Def
 }
 
 // DefaultHostTarget is the saved target that names the fleet's default host for scripts and webhooks.
-// It is resolved when a runbook is stored, so whoever can edit it cannot move the scripts of stored ones.
+// It is resolved when a runbook is stored, so editing it later cannot move the scripts of stored ones.
 const DefaultHostTarget = "script-host"
 
 // defaultHost returns the ID of the host in DefaultHostTarget, or "" if there is no such target.

@@ -1,7 +1,7 @@
 package auditformat
 
 // Every audit line has a sequence number (Seq) and the hash of the line before it. A trusted hash of
-// the last line therefore proves all earlier ones. This file also finds out what was damaged, in
+// the last line therefore proves all earlier ones. This file also determines what was damaged, in
 // two passes:
 //
 //  1. Add reads the file forward, and cuts it into pieces wherever the chain breaks.

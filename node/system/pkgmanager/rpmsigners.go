@@ -13,7 +13,7 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// This file finds out which key has signed an rpm, and whether a host has that key. The result is
+// This file determines which key has signed an rpm, and whether a host has that key. The result is
 // used only in messages: dnf decides whether a package is installed.
 
 // importedKeys returns the armored keys in the rpm database.

@@ -1,4 +1,4 @@
-// Package supportend finds out when a host's Linux release stops getting security updates. After
+// Package supportend determines when a host's Linux release stops getting security updates. After
 // that date a scan finds nothing missing, however vulnerable the host is.
 package supportend
 
