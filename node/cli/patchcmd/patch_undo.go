@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -26,7 +25,7 @@ import (
 func patchUndoCommand(env *cmdenv.Env) *cli.Command {
 	rateControl := []cli.Flag{
 		remoterun.Opt.Concurrency.Default("10%").Define("undo `N` or N% of the hosts at a time (default 10%)"),
-		remoterun.Opt.MaxErrors.Default("0").Define("stop once more than `N` or N% of the hosts have failed (default: as many as in the run)"),
+		remoterun.Opt.MaxErrors.Default("0").Define("stop once more than `N` or N% of the hosts have failed (default 0)"),
 	}
 	return env.Leaf(&cli.Command{
 		Name: "undo", ArgsUsage: "RUN [SET]", Usage: "return hosts to the package versions from before a run",
@@ -110,6 +109,8 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 	// What cannot be undone sets the exit code. The rest is still undone.
 	exitStatus := p.reportUndoProblems()
+	p.warnOfOtherRuns(undo)
+	p.warnOfEarlyStop(undo)
 
 	// If nothing will run, the plan is the command's result, so it goes to stdout.
 	if cmdenv.Opt.DryRun.Get(c) || len(undo.Changed.Hosts) == 0 {
@@ -134,7 +135,7 @@ func (p *patchView) reportUndoProblems() (exitStatus error) {
 	}
 
 	for _, pattern := range p.Unmatched() {
-		p.env.Say("--only " + pattern + " matches no package that the run changed")
+		p.env.Say("--only " + pattern + " matches no package that the run changed; see: fleet patch history --packages")
 		exitStatus = cmdenv.ExitError(cmdenv.ExitSome)
 	}
 
@@ -146,6 +147,36 @@ func (p *patchView) reportUndoProblems() (exitStatus error) {
 		p.warnOfUnrepairedPackages(h)
 	}
 	return exitStatus
+}
+
+// warnOfOtherRuns names the hosts that keep an undone update, because another run installed it.
+func (p *patchView) warnOfOtherRuns(u *patching.Undo) {
+	hostsByCommand, err := u.OtherInstallations(p.c.Context, p.api, p.Set)
+	if err != nil {
+		// The undo itself does not need the history.
+		p.env.Say("warning: cannot check whether other runs installed these updates: " + err.Error())
+		return
+	}
+
+	only := ""
+	if patterns := patchflags.Opt.Only.Get(p.c); patterns != "" {
+		only = " --only '" + patterns + "'"
+	}
+	for _, command := range slices.Sorted(maps.Keys(hostsByCommand)) {
+		hosts := nodeset.Fold(hostsByCommand[command])
+		remedy := fmt.Sprintf("fleet patch undo %.8s%s", command, only)
+		p.env.Say("warning: another run also updated these packages on " + hosts + "; to revert that too, run: " + remedy)
+	}
+}
+
+// warnOfEarlyStop warns if a host that stays broken could keep the others from being repaired.
+func (p *patchView) warnOfEarlyStop(u *patching.Undo) {
+	failed := u.AlreadyFailed()
+	if failed == 0 || len(u.Changed.Hosts) == 1 || remoterun.Opt.MaxErrors.IsSet(p.c) {
+		return
+	}
+	p.env.Say(fmt.Sprintf("warning: the run failed on %s, and the undo stops if one fails again; to continue instead, add --max-errors %d",
+		display.Count(failed, "host"), failed))
 }
 
 // rejectedCommand reports whether a host failed before it could start a report.
@@ -184,13 +215,6 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 	prepared, err := changed.Prepare(p.c.Context, p.api, u.Options(options), install)
 	if err != nil {
 		return err
-	}
-
-	// One host that stays broken must not keep the others from being repaired.
-	if maxErrors := remoterun.Opt.MaxErrors; !maxErrors.IsSet(p.c) {
-		if err := p.c.Set(maxErrors.Name, strconv.Itoa(u.AlreadyFailed())); err != nil {
-			return err
-		}
 	}
 
 	plan, limits, err := changed.planPhases()
