@@ -300,10 +300,33 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []patchspec.Step, dow
 			return fmt.Errorf("cannot read %s: %w", v.peers[0], err)
 		}
 		if len(index.Files) == 0 {
-			const remedy = "include this host or --add the package in the next bundle or snapshot"
+			const remedy = "include this host or --add the package in the next bundle or snapshot, and check its warnings"
 			return pkgmanager.AbsentError{Target: t, Err: fmt.Errorf("%s does not have %s; %s", v.peers[0], t.Line(), remedy)}
 		}
 		v.carried[t] = true
 	}
 	return nil
+}
+
+// failsOnlyForSnapshot reports whether an installation has carried out its plan without harm, and
+// fails only because the snapshot cannot supply a repository or a patch. Other hosts would then
+// fail in the same way, but would still get their other fixes.
+func (w *worker) failsOnlyForSnapshot() bool {
+	r := w.r
+	installsFromSnapshot := r.Operation == patchspec.Install && len(w.o.Undo) == 0 && w.o.Snapshot != nil
+	healthy := r.Error == "" && r.Drained == "" && len(r.Stopped) == 0
+	if !installsFromSnapshot || !healthy || r.Plan == nil {
+		return false
+	}
+
+	failed := r.Of(patchspec.Failed)
+	for _, p := range failed {
+		attempted := r.Plan.Changes(p.Name)
+		if attempted || p.Damage != patchspec.Undamaged {
+			return false
+		}
+	}
+
+	failsAsUnknown := r.Unknown != "" && w.needsEvidence()
+	return failsAsUnknown || len(failed) > 0
 }

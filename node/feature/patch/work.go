@@ -204,6 +204,7 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 		// error below, so that a failing source does not take the host out of service.
 		w.updateTroubleState(ctx)
 	}
+	failsForSnapshot := w.failsOnlyForSnapshot() // before an unknown result becomes the error
 	if failure == nil && w.needsEvidence() {
 		r.Error = cmp.Or(r.Unknown, r.Error)
 	}
@@ -218,6 +219,11 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 		if c.Command == w.o.Command {
 			r.Changes = append(r.Changes, c)
 		}
+	}
+
+	// This advice is for the run, so it is not saved with the host's status either.
+	if failsForSnapshot {
+		w.note("the available fixes are installed; to let a rollout or window continue past such hosts, use --canary 0 --max-errors 100%%")
 	}
 }
 
