@@ -112,6 +112,9 @@ func writeNextRequest(env *cmdenv.Env, c *cli.Context, api *client.Client) error
 
 	env.Say("wrote the next request to " + path)
 	describeRequest(env, request)
+	if len(request.LeftOut) > 0 {
+		env.Say("the next bundle may lack updates for the hosts that were left out; if you can bring them back, repeat this command")
+	}
 	return nil
 }
 

@@ -56,7 +56,7 @@ type Manifest struct {
 
 	Room  string   `json:"Room,omitempty"` // the fleet that evidence is from
 	Fleet fleet.ID `json:"Fleet,omitempty"`
-	Notes []string `json:"Notes,omitempty"` // what the evidence may lack
+	Notes []string `json:"Notes,omitempty"` // what the bundle or evidence may lack
 
 	Files []Item `json:"Files"`
 }

@@ -319,6 +319,7 @@ func (f *Folder) addPackages(ctx context.Context, r *exportspec.Request, o *Crea
 	}
 
 	f.Incomplete = export.Incomplete
+	f.Notes = export.Gaps
 	for _, e := range entries {
 		f.Files = append(f.Files, Item{Entry: e, In: inRoom[e.File]})
 	}

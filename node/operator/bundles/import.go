@@ -125,6 +125,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 		return im, err
 	}
 
+	im.Notes = append(im.Notes, f.Notes...)
 	im.noteOldDisk()
 	im.noteIncompleteSnapshots()
 	if o.Now().After(im.Expires()) {

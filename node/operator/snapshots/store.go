@@ -224,7 +224,7 @@ func (s *Storing) Describe(manifest string, size int64, created time.Time, skip 
 
 	if s.existing != nil && !s.existing.SameFiles(&s.Snapshot) {
 		return fleet.Errorf(fleet.Conflict, "snapshot %s exists with other files, and they cannot change", s.Name).
-			WithHint("choose another name")
+			WithHint("choose another name; for a bundle, add --name NAME")
 	}
 
 	// Parsing validates the fields.

@@ -43,6 +43,10 @@ type Export struct {
 	// Incomplete is set if some hosts cannot get all of their updates from the snapshot. Notes has the reasons.
 	Incomplete bool
 
+	// Gaps are short warnings for those who import the result. Unlike Notes, they have no URLs or
+	// tool output, which could reveal this machine's mirrors and proxies.
+	Gaps []string
+
 	Root string // of this machine's configuration; empty for "/"
 
 	own     *ownRepositories
@@ -237,6 +241,8 @@ func (x *Export) selectSystemPackages(ctx context.Context, s *exportspec.HostSys
 
 		if f.Stale != nil {
 			x.note("%s: %v; the snapshot's age limit counts from that date", s.Product(), f.Stale)
+			x.addGap("%s: the mirror looked stale, so for these hosts the age limit counts from %s",
+				s.Product(), f.Stale.Published.UTC().Format(time.DateOnly))
 		}
 
 		f.Product = s.Product()

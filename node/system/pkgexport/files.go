@@ -124,6 +124,7 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 		if !d.done[t] {
 			cause := cmp.Or(d.failed[t], errors.New("cannot get it with the checksum that its index lists"))
 			x.noteIncomplete("%s: left out %s: %v", product, t.Line(), cause)
+			x.addGap("%s: %s could not be downloaded", product, t.Line())
 			x.badPackages = append(x.badPackages, t)
 		}
 	}

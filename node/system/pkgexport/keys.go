@@ -26,6 +26,9 @@ const vendorKeysDir = "/etc/fleet/vendor-keys"
 
 func (x *Export) vendorKeys() [][]byte {
 	var own exportspec.Sources
+
+	// "cp KEY /etc/fleet/vendor-keys" creates a file if the directory does not exist yet.
+	own.AddKeys(pkgtool.ReadSmall(x.Root + vendorKeysDir))
 	for _, path := range pkgtool.MatchingFiles(x.Root + vendorKeysDir + "/*") {
 		own.AddKeys(pkgtool.ReadSmall(path))
 	}
@@ -47,6 +50,7 @@ func (x *Export) checkSigners(s *exportspec.Sources, subject string, signers []s
 	}
 	x.noteIncomplete("%s: %s is signed with the key %s, which some hosts do not have; install the vendor's current key on them",
 		s.Product(), subject, key)
+	x.addGap("%s: some hosts lacked the vendor's key %s when you wrote the request; install it before you patch", s.Product(), key)
 }
 
 // checkIndexSigners is checkSigners for an index file. It ignores those that hold no signature.

@@ -26,11 +26,19 @@ func (x *Export) noteIncomplete(format string, args ...any) {
 	x.note("%s", exportspec.WithoutUser(fmt.Sprintf(format, args...)))
 }
 
+func (x *Export) addGap(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(x.Gaps, text) {
+		x.Gaps = append(x.Gaps, text)
+	}
+}
+
 // noteLeftOut names a repository that the export could not read, with the remedy.
 func (x *Export) noteLeftOut(repository string, cause error) {
+	x.addGap("some repositories could not be downloaded, so their hosts will be unknown; a scan names them")
+
 	if key, ok := errors.AsType[*pkgmanager.KeyError](cause); ok {
 		x.noteIncomplete("left out the repository %s: it is signed with the key %s, which is missing or expired on the hosts; "+
-			"put the vendor's current key into %s on this machine, repeat this command, and install the key on the hosts",
+			"put the vendor's current key into the directory %s on this machine, repeat this command, and install the key on the hosts",
 			repository, key.ID, vendorKeysDir)
 		return
 	}

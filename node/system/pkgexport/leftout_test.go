@@ -82,12 +82,20 @@ func TestAptLeavesOutBadParts(t *testing.T) {
 		"left out forbidden.all 2: .*403",
 		"left out the repository .*/rotated ./: it is signed with the key "+newKey,
 		"left out the repository "+unreachable+" stable: .*connect")
+	r.wantGap("some repositories could not be downloaded")
+	r.wantGap("forbidden.all 2 could not be downloaded")
 
 	// With the new key on this machine, the repository travels, but the hosts still need the key.
 	r.sh("install -D -t " + r.export.Root + "/etc/fleet/vendor-keys new.asc")
 	err = r.exportAgain()
 	testcheck.NoError(t, err)
 	r.wantIncomplete("app.all 2, tool.all 2, zip.all 2", "/rotated.* the key "+newKey+", which some hosts do not have")
+	r.wantGap("lacked the vendor's key " + newKey)
+
+	// The key also counts if it was copied in place of the directory.
+	keys := r.export.Root + vendorKeysDir
+	r.sh("rm -r " + keys + " && cp new.asc " + keys)
+	same(t, "keys", len(r.export.vendorKeys()), 1)
 
 	r.vendor.Close()
 	err = r.exportAgain()
@@ -155,5 +163,15 @@ func TestStaleMirrorIsNamed(t *testing.T) {
 	r.exportedVersions()
 	if notes := fmt.Sprint(r.export.Notes); !strings.Contains(notes, "looks stale") {
 		t.Errorf("the warnings are: %s", notes)
+	}
+	r.wantGap("the age limit counts from")
+}
+
+// wantGap checks that a gap has some text, and that none reveals the vendor's address.
+func (r *trip) wantGap(text string) {
+	r.t.Helper()
+	gaps := strings.Join(r.export.Gaps, "\n")
+	if !strings.Contains(gaps, text) || strings.Contains(gaps, "127.0.0.1") {
+		r.t.Errorf("want %q and no address in the gaps:\n%s", text, gaps)
 	}
 }
