@@ -61,3 +61,15 @@ func TestIsReleaseOf(t *testing.T) {
 		same(t, fmt.Sprint(c), isReleaseOf(map[string]string{"Suite": c.suite, "Codename": c.codename}, c.source), c.want)
 	}
 }
+
+// Without the prefix, a scan cannot check the suite's date and expiry.
+func TestListPrefixWithEscapes(t *testing.T) {
+	const target = `MetaKey: my_tools~2/binary-amd64/Packages
+Description: http://example.com stable/my_tools~2 amd64 Packages
+Filename: /lists/example.com_dists_stable_my%5ftools%7e2_binary-amd64_Packages.lz4
+`
+	const want = "/lists/example.com_dists_stable_"
+	if got := parseLists(target, "bookworm")[0].prefix; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -97,8 +97,16 @@ type aptTarget map[string]string
 // ".../host_dists_stable_main_binary-amd64_Packages" and the MetaKey "main/binary-amd64/Packages",
 // it is ".../host_dists_stable_".
 func (t aptTarget) prefix() string {
-	name := strings.NewReplacer("_", "%5f", "/", "_").Replace(t["MetaKey"])
-	return strings.TrimSuffix(t["Filename"], name)
+	return strings.TrimSuffix(t["Filename"], t.listName())
+}
+
+// listName is the target's MetaKey as apt spells it in file names.
+func (t aptTarget) listName() string {
+	name := t["MetaKey"]
+	for _, special := range "_~=!@$&*" {
+		name = strings.ReplaceAll(name, string(special), fmt.Sprintf("%%%02x", special))
+	}
+	return strings.ReplaceAll(name, "/", "_")
 }
 
 // isInstallationMedium reports whether a source is the disc that an installer leaves in sources.list.

@@ -181,7 +181,7 @@ func parseLists(out, codename string) (all []*aptList) {
 		}
 
 		// The suite's Release file has the list's path, up to the part that comes from MetaKey.
-		listName := strings.ReplaceAll(v["MetaKey"], "/", "_")
+		listName := aptTarget(v).listName()
 		if i := strings.LastIndex(v["Filename"], listName); i >= 0 {
 			l.prefix = v["Filename"][:i]
 		}
