@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/savedtext"
 	"fleet/node/spec/patchspec"
 	"fleet/node/spec/warning"
 	"fleet/node/system/pkgtool"
@@ -81,6 +82,10 @@ func readOverrides(root string) (table, error) {
 		return nil, err
 	}
 
+	text, err = savedtext.UTF8(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", OverrideFile, err)
+	}
 	overrides, err := parseTable(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", OverrideFile, err)

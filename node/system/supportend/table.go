@@ -35,8 +35,13 @@ func parseTable(text string) (table, error) {
 			return nil, fmt.Errorf("line %d: expected ID VERSION DATE", i+1)
 		}
 
+		// Values that are copied from os-release often have its quotes.
+		for j, field := range fields {
+			fields[j] = strings.Trim(field, `"'`)
+		}
+
 		r := row{id: fields[0], version: fields[1]}
-		if date := fields[2]; date != noDate {
+		if date := fields[2]; !strings.EqualFold(date, noDate) {
 			end, err := time.Parse(time.DateOnly, date)
 			if err != nil {
 				return nil, fmt.Errorf("line %d: expected a date as YYYY-MM-DD, or %s", i+1, noDate)
@@ -53,7 +58,7 @@ func (t table) lookUp(release patchspec.OSRelease) (end time.Time, found bool) {
 	majorVersion, _, _ := strings.Cut(version, ".")
 
 	for _, r := range t {
-		idMatches := r.id == wildcard || r.id == release["ID"]
+		idMatches := r.id == wildcard || strings.EqualFold(r.id, release["ID"])
 		versionMatches := r.version == wildcard || r.version == version || r.version == majorVersion
 		if idMatches && versionMatches {
 			return r.end, true
