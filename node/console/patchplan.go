@@ -184,6 +184,8 @@ func planPatches(ctx context.Context, c *caller, req patchPlanRequest, send func
 
 	plan.Steps = limitPatchRows(result, "changes", plan.Steps)
 	plan.LeftOut = limitPatchRows(result, "reasons to leave hosts out", plan.LeftOut)
+	irreversible := limitPatchRows(result, "changes that cannot be undone", patchRemarks(scan, irreversibleChanges))
+	result.Remarks = append(result.Remarks, irreversible...)
 	result.Plan = plan
 	return send(event)
 }
@@ -204,6 +206,16 @@ func whyLeftOut(h *patching.Host) []string {
 		return []string{"offline"}
 	}
 	return []string{"the scan failed: " + cmp.Or(h.Reason, h.Doubt(), h.Status)}
+}
+
+// irreversibleChanges describes the steps of a host's plan that an undo could not revert.
+func irreversibleChanges(h *patching.Host) []string {
+	if h.Report == nil || h.Report.Plan == nil {
+		return nil
+	}
+	return operator.Map(h.Report.Plan.Irreversible, func(s patchspec.Step) string {
+		return s.String() + " cannot be undone: " + s.Reason
+	})
 }
 
 // setOrder fills in the rollout's phases, canaries and hosts.
