@@ -15,6 +15,9 @@ const noticesIntroduction = `fleet contains the following third-party software, 
 To get the source of a Go module, run "go mod download NAME@VERSION".
 The shapes of the SSM API are generated from botocore (Copyright Amazon.com, Inc.
 or its affiliates, Apache-2.0).
+The end-of-support dates are from endoflife.date (Copyright 2020 endoflife.date
+contributors, MIT) and distro-info-data (Copyright Benjamin Drung and Stefano
+Rivera, ISC).
 
 `
 
