@@ -49,10 +49,15 @@ func NeedsClient(name string) bool {
 	return slices.Contains([]string{"Fleet-Session", "Fleet-Upgrade", Copy, Collect, StoreFiles, KeepFiles, DescribePackages, CreateSnapshot}, name)
 }
 
-// WrapsPatching reports whether a built-in document runs AWS-RunPatchBaseline in its steps.
-func WrapsPatching(name string) bool {
-	return name == "AWS-RunPatchBaselineWithHooks" || name == "AWS-RunPatchBaselineAssociation"
-}
+// PatchAssociation has the same step as AWS-RunPatchBaseline, with fewer parameters.
+const PatchAssociation = "AWS-RunPatchBaselineAssociation"
+
+// PatchDocuments are the built-in documents that scan for patches and install them. All have the
+// parameters Operation, RebootOption, Baselines, FirstSeen and executionTimeout.
+var PatchDocuments = []string{"AWS-RunPatchBaseline", PatchAssociation, "AWS-RunPatchBaselineWithHooks"}
+
+// Patches reports whether a name is one of PatchDocuments.
+func Patches(name string) bool { return slices.Contains(PatchDocuments, name) }
 
 //go:embed builtin/*.json
 var builtinFiles embed.FS

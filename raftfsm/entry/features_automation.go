@@ -4,5 +4,6 @@ package entry
 const (
 	AssociationModeLevel uint32 = 7 // an association can follow SSM, and run a runbook
 	RunbookCallsLevel    uint32 = 7 // runbooks store parameters and read patch states
+	PatchDocumentsLevel  uint32 = 7 // commands with the variants of AWS-RunPatchBaseline are patch runs
 	StepDestinationLevel uint32 = 7 // the command of a runbook's step has the step's bucket and topic
 )

@@ -20,9 +20,9 @@ import (
 	"fleet/node/api/scope"
 	"fleet/node/command/runcmd"
 	"fleet/node/command/ssmview"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -300,7 +300,7 @@ func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
 	}
 
 	e.ReasonCode = e.Code()
-	if r.cmd.DocumentName == definition.PatchDocument && r.inv.State == fleet.Success && e.Reason != "" {
+	if document.Patches(r.cmd.DocumentName) && r.inv.State == fleet.Success && e.Reason != "" {
 		e.PatchRemark = new(fleet.ParsePatchRemark(e.Reason))
 	}
 	return e

@@ -16,8 +16,7 @@ import (
 // checkPatchSteps rejects a command that would scan or install by the wrong
 // baselines. The leader cannot add the right ones, because the request is signed.
 func (c *Control) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1, doc *document.Document, e *entry.SendCommand) error {
-	patches := req.DocumentName == definition.PatchDocument || document.WrapsPatching(req.DocumentName)
-	if definition.BuiltIn(req.DocumentName) && !patches {
+	if definition.BuiltIn(req.DocumentName) && !document.Patches(req.DocumentName) {
 		return nil
 	}
 	steps, err := definition.PatchSteps(doc, req.Parameters)

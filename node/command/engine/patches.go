@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
@@ -57,12 +58,20 @@ func BeingPatched(v state.View, hosts []*fleet.Node) bool {
 	return false
 }
 
-// IsPatchInstall reports whether a command is an installation by the patch document, or by any step of an execution.
+// IsPatchInstall reports whether a command is an installation by a patch document, or by any step of an execution.
 func IsPatchInstall(v state.View, c *fleet.Command) bool {
 	if e := v.Execution(c.Execution); e != nil && e.Step(c.ID) != nil {
 		return e.Step(c.ID).Installs
 	}
-	return c.DocumentName == definition.PatchDocument && slices.Contains(Parameter(c, "Operation"), fleet.PatchInstall)
+	return isPatchDocument(v, c.DocumentName) && slices.Contains(Parameter(c, "Operation"), fleet.PatchInstall)
+}
+
+// isPatchDocument is like document.Patches, but counts only the documents that all voters know.
+func isPatchDocument(v state.View, name string) bool {
+	if v.Features() < entry.PatchDocumentsLevel {
+		return name == definition.PatchDocument
+	}
+	return document.Patches(name)
 }
 
 // Parameter returns the values of one parameter of a command.
@@ -155,7 +164,7 @@ func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
 		}
 	}
 
-	if b.req.DocumentName != definition.PatchDocument {
+	if !document.Patches(b.req.DocumentName) {
 		return nil
 	}
 	if err := checkPatchInputs(task, b.req.Parameters); err != nil {

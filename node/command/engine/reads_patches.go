@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
 	"fleet/node/spec/runbook"
 	"fleet/raftfsm/state"
@@ -69,7 +68,7 @@ func (r *run) reportsMayLag(hosts []*fleet.Node) bool {
 		if c.Ended <= r.in.Stamp-int64(ReportDelay) {
 			continue
 		}
-		if c.DocumentName != definition.PatchDocument && !IsPatchInstall(r.View, c) {
+		if !isPatchDocument(r.View, c.DocumentName) && !IsPatchInstall(r.View, c) {
 			continue
 		}
 		for _, n := range hosts {

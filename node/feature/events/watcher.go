@@ -18,10 +18,10 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/shorten"
 	"fleet/node/lib/sleep"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -238,7 +238,7 @@ func commandsExpectingReboot(v state.View) (commands []*fleet.Command) {
 		if e := v.Execution(c.Execution); e != nil && e.Type == fleet.RunbookType {
 			expected = slices.ContainsFunc(e.Steps, func(s fleet.ExecutionStep) bool { return s.Command == c.ID && s.Installs })
 		}
-		if expected || c.DocumentName == definition.PatchDocument {
+		if expected || document.Patches(c.DocumentName) {
 			commands = append(commands, c)
 		}
 	}

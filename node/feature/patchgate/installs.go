@@ -35,12 +35,12 @@ func (g *Gate) isInstallCommand(v state.View, c *fleet.Command) bool {
 // caches the result, because the gate asks about every open command for each decision.
 func (g *Gate) effectOf(v state.View, c *fleet.Command) effect {
 	switch {
-	case c.DocumentName == definition.PatchDocument:
+	case document.Patches(c.DocumentName):
 		if slices.Contains(engine.Parameter(c, "Operation"), fleet.PatchInstall) {
 			return installsPatches
 		}
-	case c.DocumentName == "AWS-RunDocument", document.WrapsPatching(c.DocumentName):
-		// Their parameters select the steps, so they must be parsed.
+	case c.DocumentName == "AWS-RunDocument":
+		// Its parameters select the steps, so it must be parsed.
 	case definition.BuiltIn(c.DocumentName):
 		return installsNothing
 	}

@@ -22,7 +22,6 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/commandbuild"
-	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -86,7 +85,7 @@ func commandOf(ctx context.Context, c *call.Call, req *model.SendCommandRequest)
 	if req.DocumentHashType == "Sha1" {
 		return nil, awserr.Unsupported("the DocumentHashType Sha1: use Sha256")
 	}
-	if name == definition.PatchDocument {
+	if document.Patches(name) {
 		if err := commandbuild.CheckPatchOverrides(req.Parameters); err != nil {
 			return nil, awserr.Recode(err, fleet.Invalid, "InvalidParameters")
 		}

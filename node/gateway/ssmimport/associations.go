@@ -2,7 +2,6 @@ package ssmimport
 
 import (
 	"cmp"
-	"slices"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -10,7 +9,6 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/shapes"
 	"fleet/node/gateway/ssmassociations"
-	"fleet/node/spec/association"
 	"fleet/node/spec/folder"
 )
 
@@ -72,9 +70,6 @@ func (a *Account) convertAssociation(what string, exported *exportedAssociation)
 	}
 	if err := a.adoptDocument(what, &converted.Runbook); err != nil {
 		return nil, err
-	}
-	if document.WrapsPatching(converted.Document) && slices.Contains(converted.Parameters["Operation"], fleet.PatchInstall) {
-		return nil, association.ErrNestedInstall
 	}
 	return converted, nil
 }

@@ -319,15 +319,16 @@ func (p *pinning) setParameters(pinned bool) error {
 }
 
 // allowDeclaredParameters allows any value for the document's parameters, except those that a role
-// must name. For the patch document, it allows only those of the built-in patcher role.
+// must name. For the patch documents without hooks, it allows only those of the built-in patcher role.
 func (p *pinning) allowDeclaredParameters() {
 	d := p.doc
 	patcher := patcherDocument()
+	likePatcher := d.Name == patcher.Name || d.Name == document.PatchAssociation
 	for name := range p.declared {
 		if slices.Contains(byNameOnly[d.Name], name) {
 			continue
 		}
-		if _, safe := patcher.Parameters[name]; safe || d.Name != patcher.Name {
+		if _, safe := patcher.Parameters[name]; safe || !likePatcher {
 			d.Parameters[name] = []string{}
 		}
 	}

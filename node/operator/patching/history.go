@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
@@ -21,16 +22,9 @@ import (
 
 // Commands returns the newest scans and installations of the hosts with some IDs, or of all hosts.
 func Commands(ctx context.Context, api *client.Client, hosts []string, limit int) (*ssm.ListCommandsResult, error) {
-	req := ssm.ListCommandsRequest{Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: patchspec.Document}}}
-	if len(hosts) == 0 {
-		return run.Newest(ctx, api, req, limit)
-	}
-
-	// A request can filter by only one host, so merge the hosts' lists.
 	all := []ssm.Command{}
 	seen := map[string]bool{}
-	for _, host := range hosts {
-		req.InstanceId = host
+	for _, req := range commandRequests(hosts) {
 		some, err := run.Newest(ctx, api, req, limit)
 		if err != nil {
 			return nil, err
@@ -45,6 +39,23 @@ func Commands(ctx context.Context, api *client.Client, hosts []string, limit int
 
 	slices.SortStableFunc(all, func(a, b ssm.Command) int { return cmp.Compare(b.RequestedDateTime, a.RequestedDateTime) })
 	return &ssm.ListCommandsResult{Commands: all[:min(len(all), max(limit, 0))]}, nil
+}
+
+// commandRequests returns the requests that together list the patch commands of some hosts, or of all.
+// Each can filter by only one document and one host.
+func commandRequests(hosts []string) (requests []ssm.ListCommandsRequest) {
+	const anyHost = ""
+	if len(hosts) == 0 {
+		hosts = []string{anyHost}
+	}
+
+	for _, name := range document.PatchDocuments {
+		filters := []ssm.CommandFilter{{Key: "DocumentName", Value: name}}
+		for _, host := range hosts {
+			requests = append(requests, ssm.ListCommandsRequest{InstanceId: host, Filters: filters})
+		}
+	}
+	return requests
 }
 
 // Sources names the reference hosts and the peers of a patch command.

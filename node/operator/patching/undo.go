@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
@@ -122,8 +123,10 @@ func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet
 func (u *Undo) inheritFrom(tasks []*ssm.Command) error {
 	hasInherited := false
 	for _, c := range tasks {
-		if c.DocumentName != patchspec.Document {
+		if c.DocumentName != patchspec.Document && c.DocumentName != document.PatchAssociation {
 			u.Changed.Notes = append(u.Changed.Notes, "the other steps of "+c.DocumentName+" do not run; drain the hosts with --before and --after")
+		}
+		if !document.Patches(c.DocumentName) {
 			continue
 		}
 

@@ -50,7 +50,7 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 	if r.Timeout != 0 {
 		parameters["executionTimeout"] = Seconds(r.Timeout)
 	}
-	patches := old.DocumentName == patchspec.Document
+	patches := document.Patches(old.DocumentName)
 	if patches {
 		// Drop what was looked up for the original command, so that Bind adds the current values.
 		if definition.IsBound(parameters["Baselines"]) {

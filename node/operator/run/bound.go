@@ -66,7 +66,7 @@ func OwnParameters(cmd *ssm.Command) map[string][]string {
 	own := map[string][]string{}
 	maps.Copy(own, cmd.Parameters)
 	maps.DeleteFunc(own, func(name string, _ []string) bool { return document.IsCarried(name) })
-	if cmd.DocumentName == patchspec.Document {
+	if document.Patches(cmd.DocumentName) {
 		delete(own, "Baselines")
 		delete(own, "FirstSeen")
 	}

@@ -57,9 +57,8 @@ func (c *Command) Parameters() map[string][]string { return c.request.Parameters
 // PatchWarning returns a warning if a bound command installs patches, and otherwise "".
 func (c *Command) PatchWarning() string {
 	req := &c.request
-	patches := req.DocumentName == patchspec.Document || document.WrapsPatching(req.DocumentName)
 	switch {
-	case !patches || slices.Contains(req.Parameters["Operation"], patchspec.Scan):
+	case !document.Patches(req.DocumentName) || slices.Contains(req.Parameters["Operation"], patchspec.Scan):
 		return ""
 	case slices.Contains(req.Parameters["RebootOption"], "NoReboot"):
 		return "This command installs patches. It does not reboot the hosts."

@@ -6,6 +6,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -25,6 +26,10 @@ func SupportsPatchRun(ctx context.Context, api *client.Client) (bool, error) {
 // look for its run in the comment, which a user wrote or a rerun copied.
 func (c *Command) bindOwnRun(ctx context.Context, api *client.Client) error {
 	req := &c.request
+	if req.DocumentName != patchspec.Document {
+		return nil // voters accept PatchRun with no other document
+	}
+
 	installs := slices.Contains(req.Parameters["Operation"], fleet.PatchInstall)
 	hasUserComment := c.document != "" && req.Comment != ""
 	if !installs || !hasUserComment || req.PatchRun != nil {

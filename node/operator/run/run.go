@@ -169,14 +169,12 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 		return notes, err
 	}
 
-	if req.DocumentName == patchspec.Document {
+	if document.Patches(req.DocumentName) {
 		more, err := c.bindPatches(ctx, api)
 		notes = append(notes, more...)
 		if err != nil {
 			return notes, err
 		}
-	} else if document.WrapsPatching(req.DocumentName) {
-		commandbuild.PatchOrder(req, len(c.Nodes))
 	} else {
 		req.MaxConcurrency = cmp.Or(req.MaxConcurrency, fleet.Unlimited)
 		req.MaxErrors = cmp.Or(req.MaxErrors, fleet.Unlimited)

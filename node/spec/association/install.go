@@ -37,7 +37,7 @@ func Installs(a *fleet.Association) bool {
 		return true
 	}
 	name, _ := fleet.CutSelector(document.NameOf(a.Document))
-	return name == patchDocument && slices.Contains(a.Parameters["Operation"], fleet.PatchInstall)
+	return document.Patches(name) && slices.Contains(a.Parameters["Operation"], fleet.PatchInstall)
 }
 
 // RunsOnHosts reports whether hosts start runs of an association on their own schedule.

@@ -6,7 +6,6 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
-	"fleet/node/spec/definition"
 )
 
 // CheckPatchOverrides rejects the URLs that SSM's patch document takes. Hosts download nothing, so they
@@ -23,10 +22,10 @@ func CheckPatchOverrides(parameters map[string][]string) error {
 	return nil
 }
 
-// checkTaskOverrides applies CheckPatchOverrides to a task, if it runs the patch document.
+// checkTaskOverrides applies CheckPatchOverrides to a task, if it runs a patch document.
 func checkTaskOverrides(t *fleet.WindowTask) error {
 	name, _ := fleet.CutSelector(document.NameOf(t.Document))
-	if t.Patch == "" && name != definition.PatchDocument {
+	if t.Patch == "" && !document.Patches(name) {
 		return nil
 	}
 	return CheckPatchOverrides(t.Parameters)

@@ -14,14 +14,14 @@ import (
 	"fleet/node/ssm"
 )
 
-// NeedsBaselines reports whether a request runs AWS-RunPatchBaseline, directly or as a
+// NeedsBaselines reports whether a request runs a patch document, directly or as a
 // step, without naming a baseline itself.
 func NeedsBaselines(req *ssm.SendCommandRequest) bool {
 	return patchesDirectly(req) || slices.ContainsFunc(req.Parameters[document.Documents], isPatchDocument)
 }
 
 func patchesDirectly(req *ssm.SendCommandRequest) bool {
-	return req.DocumentName == definition.PatchDocument && len(req.Parameters["Baselines"]) == 0 &&
+	return document.Patches(req.DocumentName) && len(req.Parameters["Baselines"]) == 0 &&
 		strings.TrimSpace(strings.Join(req.Parameters["BaselineOverride"], "")) == ""
 }
 
@@ -61,11 +61,16 @@ func Baselines(req *ssm.SendCommandRequest, stored []fleet.DefinitionView, nodes
 }
 
 // isPatchDocument reports whether a carried document is an unmodified version of
-// the built-in patch document.
+// a built-in patch document.
 func isPatchDocument(carried string) bool {
 	_, content, _ := strings.Cut(carried, "\n")
-	_, _, ok := document.BuiltinByDigest(definition.PatchDocument, fleet.Sum([]byte(content)).String())
-	return ok
+	digest := fleet.Sum([]byte(content)).String()
+	for _, name := range document.PatchDocuments {
+		if _, _, found := document.BuiltinByDigest(name, digest); found {
+			return true
+		}
+	}
+	return false
 }
 
 // withDefaultBaselines sets the default of the Baselines parameter in a carried

@@ -15,7 +15,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
 	"fleet/node/spec/bashism"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/window"
 )
 
@@ -157,7 +156,7 @@ func isPatchInstall(t *fleet.WindowTask) bool {
 		return true
 	}
 	name, _ := fleet.CutSelector(document.NameOf(t.Document))
-	return name == definition.PatchDocument && slices.Contains(t.Parameters["Operation"], fleet.PatchInstall)
+	return document.Patches(name) && slices.Contains(t.Parameters["Operation"], fleet.PatchInstall)
 }
 
 // meantAsCount reports whether a value looks like a number of hosts. It includes invalid counts,
