@@ -27,6 +27,7 @@ const conditionPrefix = "parameter-policy/"
 // Host is the voter that the part runs on.
 type Host interface {
 	Store() *state.Store
+	OtherVoters() []fleet.NodeID
 	Now() time.Time
 	Stamp() time.Time
 	Propose(context.Context, entry.Body) (raftfsm.Answer, error)
@@ -45,21 +46,39 @@ func (*Part) Run(context.Context) error { return nil }
 
 // Lead enforces policies until ctx ends.
 func (p *Part) Lead(ctx context.Context) {
+	started := time.Now()
+	clock := newLoneClock(p.Host.Now())
+
 	for sleep.For(ctx, p.Every) {
-		if err := p.enforce(ctx); err != nil && ctx.Err() == nil {
+		jumped := clock.advance(p.Host.Now(), time.Since(started))
+		if jumped && p.isAlone() {
+			p.Log.Warn("the clock has jumped ahead; parameter policies ignore that for now", "by", clock.ahead.String(), "for", jumpDoubt.String())
+		}
+		if err := p.enforce(ctx, clock); err != nil && ctx.Err() == nil {
 			p.Log.Warn("cannot enforce parameter policies", "err", err)
 		}
 	}
 }
 
-func (p *Part) enforce(ctx context.Context) error {
-	// Fleet time stays ahead after a wrong clock is corrected, and would delete parameters early. The
-	// local clock is safe, because a leader commits nothing while it disagrees with the other voters'.
-	expired, notes := findDue(p.Host.Store().Snapshot().View, p.Host.Now())
+func (p *Part) isAlone() bool { return len(p.Host.OtherVoters()) == 0 }
+
+func (p *Part) enforce(ctx context.Context, clock *loneClock) error {
+	// Use the local clock. Fleet time stays ahead after a wrong clock is corrected, and would delete
+	// parameters early.
+	now := p.Host.Now()
+	alone := p.isAlone()
+	if alone {
+		now = clock.trusted
+	}
+	v := p.Host.Store().Snapshot().View
+	expired, notes := findDue(v, now)
 
 	// Notifications come first, because some announce a deletion. Their failure must not prevent it.
 	failures := []error{p.Host.SetConditions(ctx, notes)}
 	for _, name := range expired {
+		if alone && clock.spares(v.Definition(definition.Parameter, name)) {
+			continue
+		}
 		answer, err := p.Host.Propose(ctx, &entry.ExpireParameter{Stamp: p.Host.Stamp().UnixNano(), Name: name})
 		if err != nil {
 			return fmt.Errorf("delete parameter %s: %w", name, err)

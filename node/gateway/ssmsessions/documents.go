@@ -28,7 +28,7 @@ import (
 const (
 	// sessionShellDocument is the default document. If it is stored, its inputs are the
 	// preferences for all documents that have none.
-	sessionShellDocument = objects.SessionPreferences
+	sessionShellDocument = "SSM-SessionManagerRunShell"
 )
 
 // The standard documents in YAML, without their schemaVersion.
@@ -96,33 +96,12 @@ func resolveSession(
 	return d.Type, settings, nil
 }
 
-// findSessionDocuments returns a document and the preferences by name, as far as they are stored.
-//
-// A document's default version applies. The preferences are the exception: as in SSM, an update of them
-// takes effect at once, although it does not change their default version.
-func findSessionDocuments(ctx context.Context, c *call.Call, name string) (map[string]*fleet.DefinitionView, error) {
-	const (
-		latestPreferences = sessionShellDocument + ":" + fleet.SelectNewest
-		withContents      = true
-	)
-	stored, err := objects.FindVersions(ctx, c.API, objects.SessionDocument, withContents, name, latestPreferences)
-	if objects.LacksType(err) {
-		return nil, nil // older servers cannot store session documents, but the standard ones work
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	if latest := stored[latestPreferences]; latest != nil && !latest.Removed {
-		stored[sessionShellDocument] = latest
-	}
-	return stored, nil
-}
-
 func planSession(ctx context.Context, c *call.Call, req *model.StartSessionRequest) (*sessionPlan, error) {
 	name := cmp.Or(objects.Document.WithoutARN(req.DocumentName), sessionShellDocument)
-	stored, err := findSessionDocuments(ctx, c, name)
-	if err != nil {
+	names := slices.Compact([]string{name, sessionShellDocument}) // the default document has the preferences
+	const withContents = true
+	stored, err := objects.FindVersions(ctx, c.API, objects.SessionDocument, withContents, names...)
+	if err != nil && !objects.LacksType(err) { // older servers cannot store session documents, but the standard ones work
 		return nil, err
 	}
 
