@@ -213,6 +213,8 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 			info:        info,
 			displayName: old.Annotations[documentDisplayName],
 			targetType:  cmp.Or(req.TargetType, old.Annotations[documentTargetType]),
+
+			becomesDefault: appliesAtOnce(k, req.Name),
 		}
 		if c.Has("DisplayName") { // an empty one clears it
 			next.displayName = req.DisplayName
@@ -227,10 +229,7 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 			}
 			keepCalendarSource(k, old, ch, req.Content)
 
-			// Pin the current default, or the new version would replace it.
-			if k != objects.Freeze && objects.LabelledVersion(all, fleet.DefaultLabel) == 0 {
-				ch.Labels = []fleet.LabelMove{{Label: fleet.DefaultLabel, To: byDefault}}
-			}
+			ch.Labels = next.defaultMoves(all, byDefault)
 			forgetDocumentVersions(all, ch)
 			ch.Annotate(documentDisplayName, next.displayName)
 			ch.Annotate(documentTargetType, next.targetType)
@@ -240,7 +239,7 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 		if err != nil {
 			return nil, err
 		}
-		if k == objects.Freeze { // the newest version of a freeze always applies
+		if next.becomesDefault {
 			byDefault = v.Version
 		}
 		return &documentResult{describeDocumentVersion(k, v, byDefault)}, nil
@@ -265,6 +264,27 @@ type newVersion struct {
 	info        documentVersionInfo
 	displayName string
 	targetType  string
+
+	becomesDefault bool
+}
+
+// appliesAtOnce reports whether an update of a document takes effect without a change of its default
+// version in SSM. In fleet, such an update becomes the default.
+func appliesAtOnce(k *objects.Kind, name string) bool {
+	isPreferences := k == objects.SessionDocument && name == objects.SessionPreferences
+	return isPreferences || k == objects.Freeze
+}
+
+// defaultMoves returns how the label "default" must change when n is added to the stored versions.
+func (n newVersion) defaultMoves(all []fleet.DefinitionView, byDefault uint32) []fleet.LabelMove {
+	pinned := objects.LabelledVersion(all, fleet.DefaultLabel)
+	switch {
+	case n.becomesDefault && pinned != 0: // without the label, the newest version is the default
+		return []fleet.LabelMove{{Label: fleet.DefaultLabel, From: pinned}}
+	case !n.becomesDefault && pinned == 0: // pin the current default, or the new version would replace it
+		return []fleet.LabelMove{{Label: fleet.DefaultLabel, To: byDefault}}
+	}
+	return nil
 }
 
 // check applies SSM's rules for updates. all has the stored versions, oldest first.
@@ -279,7 +299,8 @@ func (n newVersion) check(req *model.UpdateDocumentRequest, all []fleet.Definiti
 	sameContent := old.SHA256 == fleet.Sum(n.content).String() && n.info.YAML == was.YAML
 	sameName := n.info.Name == "" || n.info.Name == was.Name
 	sameMetadata := n.displayName == old.Annotations[documentDisplayName] && n.targetType == old.Annotations[documentTargetType]
-	if sameContent && sameName && sameMetadata {
+	activates := n.becomesDefault && old.Version != byDefault // the latest content is not in effect yet
+	if sameContent && sameName && sameMetadata && !activates {
 		return awsjson.Errorf("DuplicateDocumentContent",
 			"version %d of document %s has the same content and metadata", old.Version, req.Name)
 	}
@@ -328,10 +349,6 @@ func updateDocumentDefaultVersion(
 		}
 		if err := newExpiry(ctx, c, k, byDefault).check(v); err != nil {
 			return nil, err
-		}
-
-		if v.Name == objects.SessionPreferences && v.Version != v.Newest {
-			c.Warn("sessions use the latest version of " + v.Name + ", not the default; to go back, store the earlier content again")
 		}
 
 		_, err = objects.Define(ctx, c, k, &all[len(all)-1], func(newest *fleet.DefinitionView, ch *objects.Change) error {

@@ -28,7 +28,7 @@ import (
 const (
 	// sessionShellDocument is the default document. If it is stored, its inputs are the
 	// preferences for all documents that have none.
-	sessionShellDocument = "SSM-SessionManagerRunShell"
+	sessionShellDocument = objects.SessionPreferences
 )
 
 // The standard documents in YAML, without their schemaVersion.
