@@ -71,8 +71,8 @@ var table = map[string]row{
 	"LabelParameterVersion":   {Honored: "Labels Name ParameterVersion"},
 	"UnlabelParameterVersion": {Honored: "Labels Name ParameterVersion"},
 	"PutParameter": {
-		Honored: "AllowedPattern Description Name Overwrite Policies Tags Tier Type Value",
-		Warned:  warned{"KeyId": noKMS, "DataType": uncheckedDataType},
+		Honored: "AllowedPattern Description Name Overwrite Policies Tags Type Value",
+		Warned:  warned{"KeyId": noKMS, "DataType": uncheckedDataType, "Tier": sameLimits},
 	},
 
 	// Inventory and compliance.
@@ -195,8 +195,8 @@ var table = map[string]row{
 		Warned:  warned{"ResourceType": impliedResourceType},
 	},
 	"RegisterTargetWithMaintenanceWindow": {
-		Honored: "ClientToken Description Name ResourceType Targets WindowId",
-		Warned:  warned{"OwnerInformation": notInEvents},
+		Honored: "ClientToken Description Name Targets WindowId",
+		Warned:  warned{"OwnerInformation": notInEvents, "ResourceType": storedResourceType},
 	},
 	"RegisterTaskWithMaintenanceWindow": {
 		Honored: "ClientToken CutoffBehavior Description LoggingInfo MaxConcurrency MaxErrors Name Priority Targets TaskArn " +

@@ -27,8 +27,10 @@ var (
 		Except: []string{"/", "/AWS::EC2::Instance", "/AWS::SSM::ManagedInstance"},
 	}
 
-	noCloudWatch      = Warning{Reason: "fleet cannot send output to CloudWatch", FromHandler: true}
-	alwaysNonSecurity = Warning{Reason: "hosts install ApprovedPatches whether or not they are security updates", FromHandler: true}
-	onlyApproved      = Warning{Reason: "only approved patches affect compliance", FromHandler: true}
-	ownRepositories   = Warning{Reason: "hosts get patches from their configured repositories", FromHandler: true}
+	noCloudWatch       = Warning{Reason: "fleet cannot send output to CloudWatch", FromHandler: true}
+	alwaysNonSecurity  = Warning{Reason: "hosts install ApprovedPatches whether or not they are security updates", FromHandler: true}
+	onlyApproved       = Warning{Reason: "only approved patches affect compliance", FromHandler: true}
+	sameLimits         = Warning{Reason: "it is stored, but all tiers have the same limits", FromHandler: true}
+	storedResourceType = Warning{Reason: "it is stored, but the keys of Targets determine the type", FromHandler: true}
+	ownRepositories    = Warning{Reason: "hosts get patches from their configured repositories", FromHandler: true}
 )

@@ -103,6 +103,9 @@ func tryPutParameter(
 		return nil, err
 	}
 	warnOfParameter(ctx, c, inUse, written)
+	if req.Tier == paramstore.TierStandard && len(req.Value) > maxStandardParameter {
+		c.Report("Tier has no effect: the value was stored, although it is too large for SSM's standard tier")
+	}
 	return &model.PutParameterResult{Version: int64(written.Version), Tier: paramstore.TierOf(written)}, nil
 }
 

@@ -137,6 +137,11 @@ func registerWindowTarget(
 		return nil, windowError(err)
 	}
 
+	wantsGroup := req.ResourceType != windowInstances
+	if wantsGroup != targeting.UsesResourceGroup(req.Targets) {
+		c.Report("ResourceType has no effect: it does not match the keys of Targets, which determine the type")
+	}
+
 	result := new(model.RegisterTargetWithMaintenanceWindowResult)
 	from := objects.OriginOf(c, req.ClientToken)
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) (err error) {

@@ -41,6 +41,7 @@ func taskOperations() []call.Operation {
 			Name: "RegisterTaskWithMaintenanceWindow", Serve: call.Handle(registerWindowTask),
 			Note: "Only `RUN_COMMAND` and `AUTOMATION`, without `{{ssm:...}}` in most parameter values, and without `CANCEL_TASK` for " +
 				"patch installations. " +
+				"`CANCEL_TASK` also stops running runbooks. " +
 				"Offline hosts are skipped unless you set `TimeoutSeconds`. " +
 				"An `AUTOMATION` task has targets exactly if one parameter is `{{RESOURCE_ID}}` or `{{TARGET_ID}}`. " + runspec.DestinationsNote,
 		},
@@ -195,6 +196,10 @@ func setWindowTask(
 	t.MaxConcurrency = to.MaxConcurrency
 	t.MaxErrors = to.MaxErrors
 	t.CutoffBehavior = to.CutoffBehavior
+	if t.Runbook != "" && t.CutoffBehavior == fleet.CancelTask {
+		c.Warn("unlike in SSM, " + fleet.CancelTask + " stops running runbooks at the cutoff; " +
+			"with " + fleet.ContinueTask + " they finish, and no new ones start")
+	}
 
 	note.Name = to.Name
 	note.Description = to.Description
