@@ -32,6 +32,7 @@ func TestBehavesAsSSM(t *testing.T) {
 
 	t.Run("session preferences", b.sessionPreferences)
 	t.Run("field without effect", b.fieldWithoutEffect)
+	t.Run("window fields", b.windowFields)
 	t.Run("two regions", b.twoRegions)
 	t.Run("override URL", b.overrideURL)
 	t.Run("patch defaults", b.patchDefaults)
@@ -59,8 +60,7 @@ func (b behaviorTest) poll(t *testing.T, operation string, request object, want 
 	}
 }
 
-// In the guide, "Update Session Manager preferences (command line)" ends with update-document, whose
-// output still has the DefaultVersion 1.
+// In the guide, "Update Session Manager preferences (command line)" ends with update-document.
 func (b behaviorTest) sessionPreferences(t *testing.T) {
 	const name = "SSM-SessionManagerRunShell"
 	content := object{"schemaVersion": "1.0", "sessionType": "Standard_Stream"}
@@ -74,8 +74,13 @@ func (b behaviorTest) sessionPreferences(t *testing.T) {
 	wantText(t, b.aws.fail(t, "StartSession", shell), "no-such-account")
 	wantText(t, b.aws.fail(t, "StartSession", command), "no-such-account")
 
-	warnings := b.aws.call(t, "UpdateDocumentDefaultVersion", object{"Name": name, "DocumentVersion": "1"}, nil)
-	wantText(t, warnings, "sessions use the latest version")
+	// A version that is not the default does not apply. Release 0.4.0 left every update in this state.
+	b.aws.call(t, "UpdateDocumentDefaultVersion", object{"Name": name, "DocumentVersion": "1"}, nil)
+	b.aws.call(t, "StartSession", shell, nil)
+
+	// The next update applies, even if it repeats the latest content.
+	b.aws.call(t, "UpdateDocument", object{"Name": name, "DocumentVersion": "$LATEST", "Content": shapes.Encode(content)}, nil)
+	wantText(t, b.aws.fail(t, "StartSession", shell), "no-such-account")
 
 	b.aws.call(t, "DeleteDocument", object{"Name": name}, nil)
 	b.aws.call(t, "StartSession", shell, nil)
@@ -85,6 +90,33 @@ func (b behaviorTest) sessionPreferences(t *testing.T) {
 func (b behaviorTest) fieldWithoutEffect(t *testing.T) {
 	request := object{"Name": "/token", "Type": "SecureString", "Value": "secret", "KeyId": "alias/own"}
 	wantText(t, b.aws.call(t, "PutParameter", request, nil), "KeyId has no effect")
+
+	// The Tier Standard limits a value to 4 KB.
+	request = object{"Name": "/large", "Type": "String", "Value": strings.Repeat("a", 5000), "Tier": "Standard"}
+	wantText(t, b.aws.call(t, "PutParameter", request, nil), "Tier has no effect")
+}
+
+// In SSM's service model, CANCEL_TASK lets the running invocations of an Automation task continue.
+func (b behaviorTest) windowFields(t *testing.T) {
+	window := b.createWindow(t)
+
+	target := object{"WindowId": window, "ResourceType": "INSTANCE", "Targets": []object{{"Key": "InstanceIds", "Values": []string{b.host}}}}
+	wantNoWarning(t, b.aws.call(t, "RegisterTargetWithMaintenanceWindow", target, nil))
+	target["ResourceType"] = "RESOURCE_GROUP"
+	wantText(t, b.aws.call(t, "RegisterTargetWithMaintenanceWindow", target, nil), "ResourceType has no effect")
+
+	const runbook = `{"schemaVersion": "0.3", "mainSteps": [{"name": "wait", "action": "aws:sleep", "inputs": {"Duration": "PT1S"}}]}`
+	b.aws.call(t, "CreateDocument", object{"Name": "Wait", "DocumentType": "Automation", "Content": runbook}, nil)
+	task := object{"WindowId": window, "TaskType": "AUTOMATION", "TaskArn": "Wait", "CutoffBehavior": "CANCEL_TASK"}
+	wantText(t, b.aws.call(t, "RegisterTaskWithMaintenanceWindow", task, nil), "stops running runbooks")
+}
+
+// createWindow returns the ID of a new window that does not run during the test.
+func (b behaviorTest) createWindow(t *testing.T) string {
+	var window model.CreateMaintenanceWindowResult
+	never := object{"Name": "never", "Schedule": "at(2099-01-01T00:00:00)", "Duration": 3, "Cutoff": 1, "AllowUnassociatedTargets": true}
+	b.aws.call(t, "CreateMaintenanceWindow", never, &window)
+	return window.WindowId
 }
 
 // In SSM's service model, the Name of PutParameter is unique only within a region.
@@ -110,15 +142,11 @@ func (b behaviorTest) patchRequests(t *testing.T, parameters map[string][]string
 	const name = "AWS-RunPatchBaseline"
 	targets := []object{{"Key": "tag:role", "Values": []string{"none"}}}
 
-	var window model.CreateMaintenanceWindowResult
-	never := object{"Name": "patch", "Schedule": "at(2099-01-01T00:00:00)", "Duration": 3, "Cutoff": 1, "AllowUnassociatedTargets": true}
-	b.aws.call(t, "CreateMaintenanceWindow", never, &window)
-
 	return map[string]object{
 		"SendCommand":       {"DocumentName": name, "Targets": targets, "Parameters": parameters},
 		"CreateAssociation": {"Name": name, "Targets": targets, "Parameters": parameters},
 		"RegisterTaskWithMaintenanceWindow": {
-			"WindowId": window.WindowId, "TaskType": "RUN_COMMAND", "TaskArn": name,
+			"WindowId": b.createWindow(t), "TaskType": "RUN_COMMAND", "TaskArn": name,
 			"Targets": targets, "MaxConcurrency": "1", "MaxErrors": "0",
 			"TaskInvocationParameters": object{"RunCommand": object{"Parameters": parameters}},
 		},
@@ -135,21 +163,15 @@ func (b behaviorTest) overrideURL(t *testing.T) {
 	}
 }
 
-// The steps of AWS's own AWS-RunPatchBaseline have the timeoutSeconds 7200. By the guide's page on that
-// document, RebootIfNeeded reboots after any installed patch.
+// By the guide's page on AWS-RunPatchBaseline, RebootIfNeeded reboots after any installed patch.
 func (b behaviorTest) patchDefaults(t *testing.T) {
 	parameters := map[string][]string{"Operation": {"Install"}}
 	requests := b.patchRequests(t, parameters)
 
-	var sent model.SendCommandResult
-	wantText(t, b.aws.call(t, "SendCommand", requests["SendCommand"], &sent), "SSM reboots after any")
-	wantText(t, shapes.Encode(sent.Command.Parameters), `"executionTimeout":["7200"]`)
-
-	for _, operation := range []string{"CreateAssociation", "RegisterTaskWithMaintenanceWindow"} {
-		wantText(t, b.aws.call(t, operation, requests[operation], nil), "times out after 30 minutes")
+	for operation, request := range requests {
+		wantText(t, b.aws.call(t, operation, request, nil), "SSM reboots after any")
 	}
 
-	parameters["executionTimeout"] = []string{"600"}
 	parameters["RebootOption"] = []string{"NoReboot"}
 	for operation, request := range requests {
 		if warnings := b.aws.call(t, operation, request, nil); strings.Contains(warnings, "SSM") {

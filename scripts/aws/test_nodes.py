@@ -86,7 +86,6 @@ def check_patching(admin, ssm, group):
                    "Parameters": {"Operation": ["Install"], "RebootOption": ["NoReboot"], "SnapshotId": [""]}}
         command = ssm.send_command(**request)["Command"]
         ssm.cancel_command(CommandId=command["CommandId"])
-        request["Parameters"]["executionTimeout"] = ["7200"]  # added, to allow as much time as SSM
         assert command == {**command, **request, "TargetCount": 3, "MaxConcurrency": "50", "MaxErrors": "0"}
         [carried] = admin.json(f"fleet command show {command['CommandId']}")["Command"]["Parameters"]["Baselines"]
         assert carried.startswith(group + ":1\n")

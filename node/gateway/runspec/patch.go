@@ -3,16 +3,21 @@ package runspec
 // fleet's AWS-RunPatchBaseline differs from SSM's in two defaults: it times out sooner, and it reboots
 // only hosts that need it.
 //
-// A command gets SSM's timeout as a parameter. Window tasks and associations only get a warning, because
-// clients read their parameters back, and Terraform would try to remove an added one at every run.
+// To allow as much time as SSM, the gateway adds the parameter executionTimeout, which hosts of every
+// release obey. Clients must not see it, or Terraform would try to remove it at every run. So a window
+// task or an association has an annotation that says that it was added. A command has no annotations,
+// and is shown without the parameter whenever that has SSM's value.
 
 import (
+	"context"
 	"maps"
 	"slices"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/gateway/call"
 	"fleet/node/spec/definition"
+	"fleet/node/trust/ops"
 )
 
 const (
@@ -20,28 +25,65 @@ const (
 	ssmPatchTimeout  = "7200" // seconds
 )
 
-func installsPatches(documentName string, parameters map[string][]string) bool {
-	return documentName == definition.PatchDocument && slices.Contains(parameters["Operation"], fleet.PatchInstall)
+// HasShortTimeout reports whether a document, NAME or NAME:VERSION, would time out sooner than in SSM.
+func HasShortTimeout(reference string, parameters map[string][]string) bool {
+	name, _ := fleet.CutSelector(reference)
+	return name == definition.PatchDocument && len(parameters[timeoutParameter]) == 0
 }
 
-// WithPatchTimeout returns the parameters of a command, with SSM's timeout if it installs patches and has none.
-func WithPatchTimeout(documentName string, parameters map[string][]string) map[string][]string {
-	if !installsPatches(documentName, parameters) || len(parameters[timeoutParameter]) > 0 {
-		return parameters
+// ShouldAddTimeout reports whether a document has a short timeout that the caller's roles allow to extend.
+func ShouldAddTimeout(ctx context.Context, c *call.Call, reference string, parameters map[string][]string) (bool, error) {
+	if !HasShortTimeout(reference, parameters) {
+		return false, nil
+	}
+	if !c.API.Limited() {
+		return true, nil
 	}
 
-	parameters = maps.Clone(parameters)
-	parameters[timeoutParameter] = []string{ssmPatchTimeout}
-	return parameters
+	var caller fleet.GetCallerIdentityResult
+	if err := ops.GetCallerIdentity.Call(ctx, c.API, fleet.GetCallerIdentityRequest{}, &caller); err != nil {
+		return false, err
+	}
+
+	// Any rule may be the only one for some hosts, and the added parameter must not exclude those.
+	for _, role := range caller.Roles {
+		for _, rule := range role.Rules {
+			if slices.ContainsFunc(rule.Documents, forbidsTimeout) {
+				return false, nil
+			}
+		}
+	}
+	return true, nil
+}
+
+func forbidsTimeout(d fleet.DocumentRule) bool {
+	_, listed := d.Parameters[timeoutParameter]
+	return d.Name == definition.PatchDocument && !listed
+}
+
+// WithTimeout returns a copy of the patch document's parameters with SSM's timeout.
+func WithTimeout(parameters map[string][]string) map[string][]string {
+	extended := map[string][]string{}
+	maps.Copy(extended, parameters)
+	extended[timeoutParameter] = []string{ssmPatchTimeout}
+	return extended
+}
+
+// HideTimeout deletes what WithTimeout adds. Any other value stays, because someone has chosen it.
+func HideTimeout(parameters map[string][]string) {
+	if slices.Equal(parameters[timeoutParameter], []string{ssmPatchTimeout}) {
+		delete(parameters, timeoutParameter)
+	}
 }
 
 // WarnOfPatchDefaults warns if a patch installation relies on a default that differs from SSM's.
 func WarnOfPatchDefaults(c *call.Call, documentName string, parameters map[string][]string) {
-	if !installsPatches(documentName, parameters) {
+	installs := document.Patches(documentName) && slices.Contains(parameters["Operation"], fleet.PatchInstall)
+	if !installs {
 		return
 	}
 
-	if len(parameters[timeoutParameter]) == 0 {
+	if HasShortTimeout(documentName, parameters) {
 		c.Report("the installation times out after 30 minutes on each host; for SSM's 2 hours, set the parameter " +
 			timeoutParameter + " to " + ssmPatchTimeout)
 	}

@@ -60,6 +60,7 @@ type associationExtras struct {
 	Role               string             `json:",omitzero"`
 
 	ParameterValues bool `json:",omitzero"` // the client listed the hosts under parameterValuesKey
+	AddedTimeout    bool `json:",omitzero"` // the gateway added SSM's timeout to the parameters
 
 	Output *model.InstanceAssociationOutputLocation `json:",omitzero"`
 
@@ -162,6 +163,9 @@ func (a *storedVersion) describe() *model.AssociationDescription {
 	}
 
 	d.Name, d.DocumentVersion, d.Parameters = a.task()
+	if x.AddedTimeout {
+		runspec.HideTimeout(d.Parameters)
+	}
 	if documentToRun(x.DocumentARN) == d.Name {
 		d.Name = x.DocumentARN
 	}
@@ -213,7 +217,9 @@ func writeAssociation(
 	if err := next.setMode(ctx, c, old); err != nil {
 		return err
 	}
-	runspec.WarnOfPatchDefaults(c, documentToRun(req.Name), req.Parameters)
+	if err := next.setPatchDefaults(ctx, c, old); err != nil {
+		return err
+	}
 	if association.Installs(&next.Association) { // SSM's defaults would reboot all hosts at once
 		next.MaxConcurrency, next.MaxErrors = req.MaxConcurrency, req.MaxErrors
 	}
@@ -395,7 +401,7 @@ func (a *storedVersion) setTask(old *storedVersion, req *model.AssociationDescri
 
 // documentToRun returns the name of the document that runs for a name or ARN.
 func documentToRun(reference string) string {
-	if name := document.NameOf(reference); name != "AWS-RunPatchBaselineAssociation" {
+	if name := document.NameOf(reference); name != document.PatchAssociation {
 		return name
 	}
 	return definition.PatchDocument

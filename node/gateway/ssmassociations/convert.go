@@ -4,6 +4,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/gateway/awserr"
 	"fleet/node/gateway/model"
+	"fleet/node/gateway/runspec"
 	"fleet/node/gateway/shapes"
 	"fleet/node/gateway/targeting"
 	"fleet/node/spec/association"
@@ -23,6 +24,9 @@ func Convert(exported *model.CreateAssociationRequest, isRunbook bool) (*fleet.A
 	a.setOptions(req)
 	if _, err := a.setTask(newVersion(), req); err != nil {
 		return nil, err
+	}
+	if a.hasShortTimeout() {
+		a.Parameters = runspec.WithTimeout(a.Parameters)
 	}
 	if isRunbook {
 		a.Runbook = a.Document

@@ -10,10 +10,12 @@ import (
 	"fleet/node/gateway/call"
 	"fleet/node/gateway/listing"
 	"fleet/node/gateway/model"
+	"fleet/node/gateway/runspec"
 	"fleet/node/gateway/shapes"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/tagkey"
 	"fleet/node/ssm"
@@ -97,6 +99,10 @@ func commandView(cmd ssm.Command) model.Command {
 	v.CloudWatchOutputConfig = to.CloudWatchOutputConfig
 
 	v.Parameters = run.OwnParameters(&cmd)
+	if cmd.DocumentName == definition.PatchDocument {
+		runspec.HideTimeout(v.Parameters)
+	}
+
 	v.InstanceIds = append([]string{}, cmd.InstanceIds...)
 	v.Targets = []ssm.Target{}
 	for _, t := range cmd.Targets {

@@ -102,7 +102,14 @@ func commandOf(ctx context.Context, c *call.Call, req *model.SendCommandRequest)
 		return nil, err
 	}
 
-	parameters := runspec.WithPatchTimeout(name, req.Parameters)
+	parameters := req.Parameters
+	addTimeout, err := runspec.ShouldAddTimeout(ctx, c, name, parameters)
+	if err != nil {
+		return nil, err
+	}
+	if addTimeout {
+		parameters = runspec.WithTimeout(parameters)
+	}
 	runspec.WarnOfPatchDefaults(c, name, parameters)
 
 	cmd := run.Document(reference, parameters, run.Options{

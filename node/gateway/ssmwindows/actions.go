@@ -42,6 +42,8 @@ type taskAction struct {
 	Invocation *model.MaintenanceWindowTaskInvocationParameters `json:",omitempty"`
 	Legacy     bool                                             `json:",omitempty"` // the parameters were in TaskParameters
 	Host       string                                           `json:",omitempty"` // the placeholder in a runbook's TargetParameter
+
+	AddedTimeout bool `json:",omitempty"` // the gateway added SSM's timeout to the parameters
 }
 
 // target returns the document that an action names, and whether it follows that document's changes.
@@ -116,6 +118,9 @@ func describeAction(d *ssmTask, t *fleet.WindowTask, sent taskAction) {
 	reference, parameters := runspec.CommandOf(t)
 	if t.TargetParameter != "" && isHostPlaceholder(sent.Host) {
 		parameters[t.TargetParameter] = []string{sent.Host}
+	}
+	if sent.AddedTimeout {
+		runspec.HideTimeout(parameters)
 	}
 
 	action := plainAction(t, reference)
@@ -211,9 +216,22 @@ func splitAction(d *ssmTask) (taskAction, map[string][]string, error) {
 // setAction changes what t runs from the description old to the description to, and pins its
 // documents. It returns the action to store in the task's annotation.
 func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *ssmTask) (taskAction, error) {
+	hadShortTimeout := runspec.HasShortTimeout(runspec.CommandOf(t))
 	action, err := translateAction(t, old, to)
 	if err != nil {
 		return taskAction{}, err
+	}
+
+	// A stored task keeps the timeout that it has been running with.
+	name, _, _ := action.target()
+	if !hadShortTimeout {
+		action.AddedTimeout, err = runspec.ShouldAddTimeout(ctx, c, name, t.Parameters)
+		if err != nil {
+			return taskAction{}, err
+		}
+	}
+	if action.AddedTimeout {
+		t.Parameters = runspec.WithTimeout(t.Parameters)
 	}
 
 	oldPins := t.Pinned
@@ -222,7 +240,6 @@ func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *
 	}
 	runspec.WarnOfPins(c, oldPins, t.Pinned, t.FollowDocuments)
 
-	name, _, _ := action.target()
 	_, parameters := runspec.CommandOf(t)
 	runspec.WarnOfPatchDefaults(c, name, parameters)
 	return action, checkDocumentHash(t, name, runCommandOf(action.Invocation))

@@ -8,6 +8,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/gateway/awserr"
 	"fleet/node/gateway/model"
+	"fleet/node/gateway/runspec"
 	"fleet/node/gateway/targeting"
 	"fleet/node/ssm"
 )
@@ -26,6 +27,9 @@ func ConvertTask(exported *model.GetMaintenanceWindowTaskResult, targetNames map
 	}
 	if _, err := translateAction(t, new(ssmTask), exported); err != nil {
 		return nil, err
+	}
+	if runspec.HasShortTimeout(runspec.CommandOf(t)) {
+		t.Parameters = runspec.WithTimeout(t.Parameters)
 	}
 
 	if isTargetless(t) {

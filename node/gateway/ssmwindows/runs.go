@@ -208,9 +208,15 @@ func plannedTasks(ctx context.Context, c *call.Call, r *fleet.ExecutionView) ([]
 	if err != nil {
 		return nil, err
 	}
-	return operator.Map(windows.OrderedTasks(w.Window), func(t fleet.WindowTask) taskExecution {
-		return taskExecution{run: r, name: t.Name, task: &t}
-	}), nil
+
+	var planned []taskExecution
+	for _, t := range windows.OrderedTasks(w.Window) {
+		if _, note := w.describeTask(&t); note.Action.AddedTimeout {
+			runspec.HideTimeout(t.Parameters)
+		}
+		planned = append(planned, taskExecution{run: r, name: t.Name, task: &t})
+	}
+	return planned, nil
 }
 
 func findWindowRunTask(ctx context.Context, c *call.Call, run, id string) (*taskExecution, error) {
