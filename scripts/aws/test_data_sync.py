@@ -37,8 +37,16 @@ def test_data_sync_copies_the_inventory(admin, ssm, ids, s3, limited):
     assert uploaded("all", "Custom:Synced") == {host: [{"Room": "B12", "resourceId": host, "captureTime": captured, "schemaVersion": "1.0"}]}
     assert uploaded("by-cli", "AWS:InstanceInformation")[host][0]["PlatformType"] == "Linux"
 
+    # An owner who is limited by labels uploads only those hosts.
+    rules = [{"Operations": ["DefineNotification"]}, {"Operations": ["GetSecrets"], "Paths": [f"/{bucket}"]},
+             {"Operations": ["Read"], "Labels": {"role": "db"}}]
+    (admin.dir / "db-sync.json").write_text(json.dumps({"Rules": rules}))
+    limited("--file db-sync.json").create_resource_data_sync(**request("db"))
+    until(lambda: [s["LastStatus"] for s in syncs()] == ["Successful"] * 3, "the limited owner's pass")
+    assert {f.stem for f in (folder / "logs" / "db").rglob("*.json")} == {ids["node04"]}
+
     fails("ResourceDataSyncNotFoundException", ssm.delete_resource_data_sync, SyncName=bucket)
-    for name in ["all", "by-cli"]:
+    for name in ["all", "by-cli", "db"]:
         ssm.delete_resource_data_sync(SyncName=name)
     assert syncs() == []
     ssm.delete_inventory(TypeName="Custom:Synced")

@@ -37,7 +37,7 @@ def test_command(admin, ssm, limited):
     # A role that does not allow the parameter keeps working.
     document = {"Name": DOCUMENT, "Parameters": {"Operation": [], "RebootOption": [], "Baselines": []}}
     (admin.dir / "no-timeout.json").write_text(json.dumps({"Rules": [{"Operations": ["SendCommand"], "Documents": [document]}]}))
-    assert timeout(limited("no-timeout.json")) is None
+    assert timeout(limited("--file no-timeout.json")) is None
 
 
 @pytest.mark.parametrize("document", [DOCUMENT, "AWS-RunPatchBaselineAssociation"])

@@ -1,6 +1,7 @@
 package runcmd
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -18,13 +19,22 @@ import (
 func echoDocument(name, line, failOn string) string {
 	const layout = `%s
 {"schemaVersion": "2.2",
- "parameters": {
-  "Operation": {"type": "String", "default": ""},
-  "RebootOption": {"type": "String", "default": ""},
-  "executionTimeout": {"type": "String", "default": ""}},
  "mainSteps": [{"action": "aws:runShellScript", "name": "echo", "inputs": {"runCommand": [%q]}}]}`
 	script := fmt.Sprintf(`line="%s"; echo "ran $line"; [ "$line" != "%s" ]`, line, failOn)
 	return fmt.Sprintf(layout, name, script)
+}
+
+// echoPatch returns a patch action that prints its operation and reboot option, and fails if they are failOn.
+func echoPatch(failOn string) pluginFunc {
+	return func(_ context.Context, task *Task) Outcome {
+		reboot, _ := task.Step.Inputs["rebootOption"].(string) // a scan has none
+		line := fmt.Sprint(task.Step.Inputs["operation"]) + reboot
+		fmt.Fprintln(task.Stdout, "ran", line)
+		if line == failOn {
+			return Outcome{State: fleet.Failed, Code: 1}
+		}
+		return Outcome{State: fleet.Success}
+	}
 }
 
 // SSM's guide, "About the AWS-RunPatchBaselineWithHooks SSM document", section "operational steps".
@@ -44,7 +54,6 @@ func TestPatchHooksRunInOrder(t *testing.T) {
 			"PostInstallHookDocName": {"post"},
 			"OnExitHookDocName":      {"exit"},
 			document.Documents: {
-				echoDocument("AWS-RunPatchBaseline", "{{ Operation }}{{ RebootOption }}", test.failOn),
 				echoDocument("pre", "pre", test.failOn),
 				echoDocument("post", "post", test.failOn),
 				echoDocument("exit", "exit", test.failOn),
@@ -54,6 +63,8 @@ func TestPatchHooksRunInOrder(t *testing.T) {
 		h := w.newHost(t, t.TempDir(), func(c *Config) {
 			c.Account = process.LookupUser
 			c.Starter = process.Run
+			c.Plugins = StandardPlugins()
+			c.Plugins["fleet:patch"] = echoPatch(test.failOn)
 		})
 		h.start()
 		h.deliver(t, w.delivery(w.order(1, string(content), parameters)))
