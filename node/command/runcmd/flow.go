@@ -201,6 +201,10 @@ func overallSuccess(steps []document.Step, outcomes []Outcome) Outcome {
 
 	var lastCode int32
 	remarks := "" // each starts with "; "
+	outcomes, rebooted := settleDeferredReboots(steps, outcomes)
+	if rebooted {
+		remarks = "; " + fleet.PatchRemark{Rebooted: true}.String() // reports find it only at the start
+	}
 	for i, o := range outcomes {
 		if o.Skipped {
 			continue
