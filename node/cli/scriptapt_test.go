@@ -93,7 +93,7 @@ func scriptAptHost(t *testing.T) func(*testscript.TestScript, bool, []string) {
 			Inventory: true,
 
 			// The other types would describe this machine.
-			InventoryTypes: []string{"AWS:PatchSummary", "AWS:PatchCompliance", "Fleet:PatchChange"},
+			InventoryTypes: []string{"AWS:PatchSummary", "AWS:PatchCompliance", "Fleet:PatchChange", "Fleet:Association"},
 		})
 		ts.Check(err)
 		scriptSource(ts, false, []string{env})
