@@ -3,15 +3,23 @@ package engine
 // A halted rollout starts no further hosts, and never activates its revision. This file decides when
 // a rollout halts by itself, and when it stops waiting for the hosts that it has started.
 //
-// Patch installations are exempt from both rules: hosts do not undo them, and go offline to reboot.
+// Patch installations are exempt from these rules: hosts do not undo them, and go offline to reboot.
 
 import (
+	"time"
+
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/raftfsm/entry"
 )
 
-const reasonRejected = "a host rejected it, and MaxErrors is 0"
+const (
+	reasonRejected = "a host rejected it, and MaxErrors is 0"
+	reasonStalled  = "a host went offline during its run, and was not back by the next scheduled time"
+)
+
+// stallTime is the least time without progress for which a rollout waits, so that hosts can reboot.
+const stallTime = 10 * time.Minute
 
 // lastRolloutCommand returns the command that the rules in this file apply to, or nil. A rollout
 // has one task, so only its last step can be open.
@@ -69,10 +77,52 @@ func (r *run) awaitsOnlyLostHosts() bool {
 		if row.State.Final() {
 			continue
 		}
-		started := row.State == fleet.Released || row.State == fleet.InProgress || row.State == fleet.CancelInProgress
-		if !started || !r.in.Offline(c.Targets[row.Index]) {
+		if !holdsSlot(&row) || !r.in.Offline(c.Targets[row.Index]) {
 			return false
 		}
 	}
 	return true
+}
+
+// holdsSlot reports whether a host has been given its turn, and has no result yet.
+func holdsSlot(row *fleet.Invocation) bool {
+	return row.State == fleet.Released || row.State == fleet.InProgress || row.State == fleet.CancelInProgress
+}
+
+// stallsSchedule reports whether hosts that went offline during their run hold up the next scheduled
+// run of an association in fleet.ModeSSM. No other host would run it until their command expires.
+func (r *run) stallsSchedule() bool {
+	c := r.lastRolloutCommand()
+	if !r.followsSSM() || c == nil || c.Held() == 0 || !r.isNextRunDue() {
+		return false
+	}
+
+	rows := r.Invocations(c.ID)
+	lastProgress := r.e.Steps[len(r.e.Steps)-1].Started
+	for _, row := range rows {
+		if row.State != fleet.Cancelled { // the halt itself cancels the hosts that wait
+			lastProgress = max(lastProgress, row.Released, row.Ended)
+		}
+	}
+	if r.in.Time < lastProgress+int64(stallTime) {
+		return false
+	}
+
+	for _, row := range rows {
+		if holdsSlot(&row) && !r.in.Offline(c.Targets[row.Index]) {
+			return false
+		}
+	}
+	return true
+}
+
+// isNextRunDue reports whether the scheduled time that follows this rollout's has come.
+func (r *run) isNextRunDue() bool {
+	due := time.Unix(0, r.e.Due)
+	timetable, err := association.TimetableOf(association.ScheduleOf(r.association), due)
+	if err != nil || timetable == nil { // the schedule has ended, or does not recur
+		return false
+	}
+	next := timetable.Due(due)
+	return !next.IsZero() && next.UnixNano() <= r.in.Time
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 // loseCanary starts a rollout whose canary goes offline during its run.
@@ -85,6 +87,81 @@ func TestRejectionHaltsRollout(t *testing.T) {
 			if w.rejectAfterCanary("0") == 0 {
 				w.t.Error("the rollout was halted")
 			}
+		},
+	})
+}
+
+// loseFirstHost starts a rollout in fleet.ModeSSM. The host "a" goes offline during its run.
+func (w *world) loseFirstHost(schedule, concurrency string) {
+	w.raiseLevel()
+	w.associate("ada", desired{Mode: fleet.ModeSSM, Schedule: schedule, MaxConcurrency: concurrency})
+
+	if c := w.command(); c.Staged() {
+		w.report(fleet.Staged, "abcv")
+		index, _ := state.TargetIndex(c, nodeID("a"))
+		w.must(&entry.Release{Stamp: w.stamp(), Command: c.ID, Attempt: 1, Indexes: []uint32{index}})
+	}
+	w.report(fleet.InProgress, "a")
+	w.offline = "a"
+}
+
+// confirmCancellations has the hosts that were canceled before their turn report that, and ticks.
+func (w *world) confirmCancellations() {
+	c := w.command()
+	for _, row := range w.view().Invocations(c.ID) {
+		if row.State == fleet.CancelPending {
+			result := fleet.Invocation{Index: row.Index, State: fleet.Cancelled, Ended: w.stamp()}
+			w.must(&entry.Results{Stamp: w.stamp(), Command: c.ID, Attempt: 1, Rows: []fleet.Invocation{result}})
+		}
+	}
+	w.tick(0)
+}
+
+func TestLostHostDoesNotStopSchedule(t *testing.T) {
+	const running, failed = "InProgress: apply[abcv] InProgress", "Failed: apply[abcv] Failed"
+	scenarios(t, map[string]func(*world){
+		"the other hosts have finished": func(w *world) {
+			w.loseFirstHost("rate(30 minutes)", "100%")
+			w.report(fleet.Success, "bcv")
+			w.tick(29 * time.Minute)
+			w.want(running)
+
+			w.tick(time.Minute)
+			w.want(failed, "went offline")
+			w.wantHosts(fleet.HostCounts{Succeeded: 3, Failed: 1})
+			w.tick(30 * time.Minute)
+			w.want(running)
+		},
+		"the other hosts wait for their turn": func(w *world) {
+			w.loseFirstHost("rate(1 minute)", "1")
+			w.tick(9 * time.Minute)
+			w.want(running)
+
+			w.tick(time.Minute)
+			w.confirmCancellations()
+			w.want(failed, "went offline")
+			w.wantHosts(fleet.HostCounts{NotStarted: 3, Failed: 1})
+			w.tick(time.Minute)
+			w.want(running)
+		},
+		"the other hosts are running": func(w *world) {
+			w.loseFirstHost("rate(1 minute)", "100%")
+			w.report(fleet.InProgress, "abcv")
+			w.tick(30 * time.Minute)
+			if w.execution().Halted {
+				w.t.Error("the rollout was halted")
+			}
+		},
+		"the host is back": func(w *world) {
+			w.loseFirstHost("rate(1 minute)", "1")
+			w.offline = ""
+			w.tick(30 * time.Minute)
+			w.want(running)
+		},
+		"there is no schedule": func(w *world) {
+			w.loseFirstHost(fleet.ScheduleOnce, "1")
+			w.tick(30 * time.Minute)
+			w.want(running)
 		},
 	})
 }

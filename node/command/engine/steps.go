@@ -6,7 +6,7 @@ package engine
 //
 // Each call of advance computes the next record of an execution, r.e, which the voters then sign.
 // An execution halts, and starts no more hosts, if an operator stops it, if it is broken (for example,
-// its owner was removed), or if a host rejects the command of a rollout that tolerates no failure.
+// its owner was removed), or if a rule in rollouthalt.go applies.
 
 import (
 	"cmp"
@@ -22,6 +22,7 @@ func (r *run) advance() {
 	stopped := r.StoppedBy(r.e.ID)
 	cutOff := r.in.Time >= r.e.StartBy
 	rejected := r.failsByRejection()
+	stalled := r.stallsSchedule()
 
 	// Only the leader vouches that a host is offline, so that may end only an execution that has
 	// halted in an earlier record.
@@ -30,7 +31,7 @@ func (r *run) advance() {
 		mode = abandonRunning
 	}
 	haltsForRejection := rejected && r.hasHostsToStart()
-	if stopped != "" || r.broken != nil || haltsForRejection {
+	if stopped != "" || r.broken != nil || haltsForRejection || stalled {
 		r.e.Halted = true
 	}
 	r.recordEndedSteps(mode)
@@ -67,6 +68,8 @@ func (r *run) advance() {
 		r.finish(fleet.ExecutionCancelled, r.broken.Error())
 	case r.e.Halted && rejected && r.broken == nil:
 		r.finish(fleet.ExecutionFailed, reasonRejected)
+	case stalled && r.broken == nil:
+		r.finish(fleet.ExecutionFailed, reasonStalled)
 	case r.e.Halted && r.association != nil:
 		r.finish(fleet.ExecutionCancelled, cmp.Or(r.broken, errInterrupted).Error())
 	case r.e.Halted && !r.isComplete():
