@@ -98,6 +98,7 @@ func (w *world) list(host string) (*association.List, map[fleet.Digest][]byte) {
 // wantKept checks which version of the association each host has, given as in "a1 b2". The
 // version is replaced by "!" if the assignment has a Problem, and by "p" if it is paused.
 // "w" means that the host has the job, but waits for the voters to start it.
+// "f" is like "w", but the host may start its first run.
 func (w *world) wantKept(want string) {
 	w.t.Helper()
 	var got []string
@@ -109,6 +110,10 @@ func (w *world) wantKept(want string) {
 		a := list.Find("s")
 		if a != nil && a.Problem == association.VotersInstall && jobs[a.Job] != nil {
 			got = append(got, host+"w")
+			continue
+		}
+		if a != nil && a.Problem == association.FirstRunAllowed && jobs[a.Job] != nil {
+			got = append(got, host+"f")
 			continue
 		}
 		if runs := a != nil && a.Problem == ""; runs != (len(jobs) > 0) || a != nil && runs != (jobs[a.Job] != nil) {

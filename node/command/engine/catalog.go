@@ -53,6 +53,9 @@ type Active struct {
 	permitted  func(*fleet.Node) bool // nil if the owner has no permission on any host
 	job        []byte                 // nil if it depends on the host
 	votersOnly bool                   // hosts must not start a run themselves
+
+	// Despite votersOnly, the hosts that this rollout missed may start their first run. It can be nil.
+	catchUpWith *state.Execution
 }
 
 // NewCatalog binds the associations. eligible is as in Input.
@@ -91,7 +94,12 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 		return
 	}
 
-	a.votersOnly = association.RunByVoters(a.Association) || holdsHosts(v, rollouts)
+	held := holdsHosts(v, rollouts)
+	a.votersOnly = association.RunByVoters(a.Association) || held
+	if association.AllowsFirstRun(a.Association) && !held {
+		a.catchUpWith = rollouts.Active
+	}
+
 	if c.PausedSince != 0 || awaitsRolloutAfterPause(v, d, rollouts) {
 		a.Paused = true
 	}
@@ -234,6 +242,12 @@ func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
 	}
 }
 
+// WaitsForVoters reports whether a host must not start any run by itself.
+func (a *Active) WaitsForVoters(n *fleet.Node) bool {
+	catchesUp := a.catchUpWith != nil && mayHaveMissed(a.catchUpWith, n)
+	return a.votersOnly && !catchesUp
+}
+
 // Recordings returns the recording policies that cover a host.
 func (c *Catalog) Recordings(n *fleet.Node) (all []association.Recording) {
 	for _, p := range c.recordings {
@@ -279,8 +293,11 @@ func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignm
 
 	// A Problem keeps the host from starting a run by itself. It still gets the job, from which
 	// patching learns the packages that it must not upgrade.
-	if a.votersOnly {
+	switch {
+	case a.WaitsForVoters(n):
 		assigned.Problem = association.VotersInstall
+	case a.votersOnly:
+		assigned.Problem = association.FirstRunAllowed
 	}
 
 	switch {

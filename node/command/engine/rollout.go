@@ -220,10 +220,22 @@ func (r *run) beginRollout() error {
 	if skipReason != "" {
 		r.noteLeftOut(r.association.Targets, b.need)
 		r.setFinalStatus(r.withLeftOut(status, skipReason))
-		frozenOnSchedule := status == fleet.ExecutionSkipped && r.e.Scheduled()
-		r.e.Activated = status == fleet.ExecutionSuccess || frozenOnSchedule
+		r.e.Activated = r.passesWithoutRunning(status)
 	}
 	return nil
+}
+
+// passesWithoutRunning reports whether a rollout that ends without a command activates its revision.
+func (r *run) passesWithoutRunning(status fleet.ExecutionStatus) bool {
+	if status != fleet.ExecutionSkipped {
+		return status == fleet.ExecutionSuccess
+	}
+
+	// A freeze skipped it. Without a schedule nothing makes up for that, so it must not look as if it had passed.
+	if r.followsSSM() && r.association.Schedule == fleet.ScheduleOnce {
+		return false
+	}
+	return r.e.Scheduled()
 }
 
 // rolloutSkipped returns the status and reason of a rollout that ends without a command. The reason

@@ -4,6 +4,8 @@ package engine
 // and can start a runbook instead of a command. Package association explains who keeps its schedule.
 
 import (
+	"slices"
+
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/raftfsm/state"
@@ -38,6 +40,15 @@ func holdsHosts(v state.View, rollouts state.Rollouts) bool {
 
 	// The hosts that MaxErrors held back would all start at once.
 	return association.HasLimits(a) && rollouts.Active.Hosts.Counts.NotStarted > 0
+}
+
+// mayHaveMissed reports whether a host was offline during a rollout, or has joined or changed since it
+// started. Only the host knows whether it has run the revision anyway.
+//
+// The rollout's commands would be more exact, but they are pruned while voters keep their Catalog, and
+// all voters must give a host the same list.
+func mayHaveMissed(rollout *state.Execution, n *fleet.Node) bool {
+	return n.Index > rollout.Created || slices.Contains(rollout.Hosts.Offline, n.ID)
 }
 
 // bindAssociation is bind for the task of an association. For a runbook, which is bound step by step

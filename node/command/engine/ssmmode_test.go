@@ -11,8 +11,8 @@ import (
 
 func (w *world) raiseLevel() { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.MaxLevel}) }
 
-// SSM's user guide, "About State Manager" (sysman-state-about): an association runs at once when it is
-// created or edited, and its concurrency and error threshold apply to each interval separately.
+// SSM's user guide, "About targets and rate controls in State Manager associations": an association
+// runs at once when it is created or updated, and "error thresholds are enforced for the current interval".
 func TestAssociationFollowsSSM(t *testing.T) {
 	const running, waiting = "InProgress: apply[abcv] InProgress", "aw bw cw vw"
 	limited := desired{Mode: fleet.ModeSSM, Schedule: "rate(1 minute)", MaxConcurrency: "1", MaxErrors: "0"}
@@ -148,6 +148,53 @@ func TestAssociationRunsRunbook(t *testing.T) {
 			w.define("ada", fleet.FreezeType, "audit", string(w.json(freeze)))
 			associate(w, "ada", perHost)
 			w.want("Skipped", "audit")
+		},
+		"a freeze skips its only run": func(w *world) {
+			freeze := fleet.Freeze{Periods: []fleet.FreezePeriod{{From: w.now, Until: w.now.Add(time.Hour)}}}
+			w.define("ada", fleet.FreezeType, "audit", string(w.json(freeze)))
+			once := perHost
+			once.Schedule = fleet.ScheduleOnce
+			associate(w, "ada", once)
+			w.want("Skipped", "audit")
+			if w.execution().Activated {
+				w.t.Error("a version that will never run has passed")
+			}
+			w.wantIdle()
+		},
+	})
+}
+
+// SSM's user guide, "About targets and rate controls in State Manager associations": a new node that
+// matches runs the association "immediately, and then [...] according to the schedule".
+func TestLateHostStartsItsFirstRun(t *testing.T) {
+	weekly := desired{Mode: fleet.ModeSSM, Schedule: "cron(0 2 ? * SUN *)", MaxErrors: "0"}
+	join := func(w *world) { w.host("d", "role", "web") }
+
+	scenarios(t, map[string]func(*world){
+		"offline or new": func(w *world) {
+			w.raiseLevel()
+			w.offline = "b"
+			w.associate("ada", weekly)
+			w.succeed()
+			join(w)
+			w.wantKept("aw bf cw df vw")
+		},
+		"not after MaxErrors stopped the run": func(w *world) {
+			w.raiseLevel()
+			serial := weekly
+			serial.MaxConcurrency = "1"
+			w.associate("ada", serial)
+			w.report(fleet.Failed, "a")
+			join(w)
+			w.wantKept("aw bw cw dw vw")
+		},
+		"not with ApplyOnlyAtCronInterval": func(w *world) {
+			w.raiseLevel()
+			onSchedule := weekly
+			onSchedule.ApplyOnlyAtCronInterval = true
+			w.associate("ada", onSchedule)
+			join(w)
+			w.wantKept("aw bw cw dw vw")
 		},
 	})
 }

@@ -61,16 +61,19 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	last := s.record.last()            // of any revision, and perhaps still in progress
 	own := s.record.lastOf(s.Revision) // the last finished run of the assigned revision
 
-	// In these cases, the host starts no run itself. VotersInstall is not a fault: it marks an
-	// association that only the voters start, such as a patch installation.
+	// These two problems are not faults: they mark an association whose runs the voters start.
+	runByVoters := s.Problem == association.VotersInstall || s.Problem == association.FirstRunAllowed
+	catchesUp := s.Problem == association.FirstRunAllowed && own == nil
+
+	// In these cases, the host starts no run itself.
 	switch {
-	case s.Problem != "" && s.Problem != association.VotersInstall:
+	case s.Problem != "" && !runByVoters:
 		return time.Time{}, s.Problem
 	case s.timetable.err != nil:
 		return time.Time{}, "this agent cannot read the schedule: " + s.timetable.err.Error()
 	case s.Paused:
 		return time.Time{}, "the association is paused"
-	case s.Problem == association.VotersInstall:
+	case runByVoters && !catchesUp:
 		return time.Time{}, s.missedRollout(own)
 	}
 

@@ -28,6 +28,7 @@ func TestPlan(t *testing.T) {
 	retried, earlierBoot, tried := own(-m), own(-h), ended("new", -m, fleet.SyncFailed)
 	retried.Retry, earlierBoot.Boot = true, "earlier"
 	tried.Rollout, tried.Sent = true, 10
+	allowFirstRun := func(s *situation) { s.Problem = association.FirstRunAllowed }
 	atCron := func(since time.Duration) func(*situation) {
 		return func(s *situation) { s.Schedule.OnlyAtCron, s.timetable.since = true, noon.Add(since) }
 	}
@@ -49,6 +50,10 @@ func TestPlan(t *testing.T) {
 		"paused":              {runs: []run{own(-h)}, change: func(s *situation) { s.Paused = true }, next: never, unknown: "paused"},
 		"problem":             {change: func(s *situation) { s.Problem = "no owner" }, next: never, unknown: "no owner"},
 		"unreadable schedule": {schedule: "weekly", next: never, unknown: "cannot read the schedule"},
+
+		"late host":            {change: allowFirstRun, unknown: "not run yet"},
+		"late host, has run":   {runs: []run{own(-m)}, change: allowFirstRun, next: never},
+		"late host, suspended": {runs: []run{tried}, change: allowFirstRun, next: h - m, unknown: "still in progress"},
 
 		"once":                   {schedule: once, runs: []run{earlierBoot}, next: never},
 		"once, failed":           {schedule: once, runs: []run{ended("own", -h, fleet.SyncFailed)}, next: never},

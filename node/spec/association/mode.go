@@ -10,15 +10,30 @@ package association
 
 import "fleet/node/fleet"
 
+// FirstRunAllowed replaces the Problem VotersInstall for a host that the last rollout may have missed.
+// If that host has never run the active revision, it does so once by itself, as a new node does in SSM.
+//
+// This is a Problem because older hosts reject a list with a new field. They report the text instead.
+const FirstRunAllowed = "the host was offline, joined or changed; this agent's release waits for the next scheduled run"
+
 // FollowsSSM reports whether an association is in fleet.ModeSSM.
 func FollowsSSM(a *fleet.Association) bool { return a.Mode == fleet.ModeSSM }
 
-// RunByVoters reports whether every run of an association is a rollout, so that hosts start none.
+// RunByVoters reports whether the runs of an association are rollouts. Hosts then start none,
+// except under FirstRunAllowed.
 func RunByVoters(a *fleet.Association) bool {
 	if Installs(a) || a.Runbook != "" {
 		return true
 	}
 	return FollowsSSM(a) && HasLimits(a) && ScheduleOf(a).Recurs()
+}
+
+// AllowsFirstRun reports whether FirstRunAllowed applies to an association.
+func AllowsFirstRun(a *fleet.Association) bool {
+	if Installs(a) || a.Runbook != "" || a.ApplyOnlyAtCronInterval {
+		return false
+	}
+	return RunByVoters(a)
 }
 
 // HasLimits reports whether an association sets a MaxConcurrency or MaxErrors that can hold hosts back.
