@@ -1,4 +1,5 @@
 import concurrent.futures
+import json
 
 import botocore.exceptions
 import pytest
@@ -200,3 +201,12 @@ def test_export_and_apply_change_nothing(admin, ssm, root, tmp_path):
     admin.run(f"fleet export {tmp_path}; fleet diff {tmp_path}; fleet apply {tmp_path}")
     assert ssm.get_parameters_by_path(Path=root)["Parameters"] == before
     assert describe(ssm, root + "/text")["Tier"] == "Advanced"
+
+
+def test_fleet_cli_shows_the_expiration(admin, ssm, root):
+    name = root + "/token"
+    when = "2099-06-01T00:00:00Z"
+    policy = {"Type": "Expiration", "Version": "1.0", "Attributes": {"Timestamp": when}}
+    ssm.put_parameter(Name=name, Type="String", Value="old", Tier="Advanced", Policies=json.dumps([policy]))
+    assert when in admin.run(f"fleet param show {name}")
+    assert when in admin.run(f"fleet param put {name} new 2>&1")

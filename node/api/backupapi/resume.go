@@ -18,6 +18,7 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/parampolicy"
 	"fleet/raftfsm/state"
 )
 
@@ -102,8 +103,8 @@ func associationChanges(v state.View, catalog *engine.Catalog, n *fleet.Node, ra
 		if a.Problem != "" || v.Paused(fleet.AssociationType, a.Name) {
 			continue
 		}
-		if association.RunByVoters(a.Association) {
-			continue // heldWork lists its next run
+		if a.WaitsForVoters(n) {
+			continue // heldWork lists its next run, if it has one
 		}
 		if selects := a.Selector(v); !selects(n) {
 			continue
@@ -163,6 +164,7 @@ func heldWork(v state.View, now time.Time) []fleet.ResumeChange {
 	work.addAssociations(v, now)
 	work.addWindows(v, now)
 	work.addRunbooks(v)
+	work.addExpirations(v, now)
 	work.addInterrupted(v)
 	return work
 }
@@ -227,6 +229,24 @@ func (w *workList) addRunbooks(v state.View) {
 	for _, d := range enabledDefinitions(v, fleet.RunbookType) {
 		if rb, err := engine.Runbook(v, d.Select(fleet.SelectDefault)); err == nil && len(rb.Triggers) > 0 {
 			w.add("runbook", d.Name, "new events trigger it")
+		}
+	}
+}
+
+// addExpirations adds the parameters that have an Expiration policy. The restore may have lost its extension.
+func (w *workList) addExpirations(v state.View, now time.Time) {
+	const anyPrefix, fromStart, noLimit = "", "", 0
+	for _, d := range v.Definitions(definition.Parameter, anyPrefix, fromStart, noLimit) {
+		at, expires := parampolicy.Of(d).Expiry()
+		if !expires || d.Newest().Removed {
+			continue
+		}
+
+		when := at.UTC().Format(time.RFC3339)
+		if at.After(now) {
+			w.add("parameter", d.Name, "expires at %s", when)
+		} else {
+			w.add("parameter", d.Name, "is deleted at once with all its versions, because it expired at %s", when)
 		}
 	}
 }

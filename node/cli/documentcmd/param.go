@@ -31,7 +31,10 @@ var parameters = &defverbs.Noun{
 	Type: "Parameter", Name: "param", Example: "/app/db/url", Paths: true,
 	Columns: []string{"VALUE"},
 	Cells:   func(v *fleet.DefinitionView) []string { return []string{shortValue(v)} },
-	Show:    func(w io.Writer, v *fleet.DefinitionView) { display.WriteProperties(w, "value", shownValue(v)) },
+	Show: func(w io.Writer, v *fleet.DefinitionView) {
+		display.WriteProperties(w, "value", shownValue(v))
+		display.WriteProperties(w, "expires", definitions.ExpiryText(v))
+	},
 	LsFlags: []cli.Flag{
 		opt.Search.Define("list only parameters whose name or description contains each word of `TEXT`"),
 		opt.Exposed.Define("list only secrets that a former voter could have read, which you should rotate"),

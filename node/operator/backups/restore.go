@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/parampolicy"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
@@ -114,6 +115,9 @@ func definitionItems(s *state.Store) (all []Item) {
 			}
 			if t.Name == definition.Parameter && v.Attributes[definition.ParameterType] == definition.TypeSecureString {
 				item.Type = secretType
+			}
+			if at, expires := parampolicy.Of(d).Expiry(); expires {
+				item.State += "; its Expiration policy deletes it at " + at.UTC().Format(time.RFC3339)
 			}
 			all = append(all, item)
 		}

@@ -117,6 +117,7 @@ func Warnings(pins []Pin) (warnings []fleet.Warning) {
 }
 
 // PinWarnings warns about each newly stored version that is not used because of a pin.
+// It also warns of a parameter that expires, because that needs the same request.
 func PinWarnings(ctx context.Context, api *client.Client, typ string, done []PutResult) (warnings []fleet.Warning) {
 	var names []string
 	for _, d := range done {
@@ -137,9 +138,11 @@ func PinWarnings(ctx context.Context, api *client.Client, typ string, done []Put
 	}
 
 	for i := range inUse.Definitions {
-		if v := &inUse.Definitions[i]; v.Version < v.Newest {
+		v := &inUse.Definitions[i]
+		if v.Version < v.Newest {
 			warnings = append(warnings, Warnings([]Pin{{typ, v.Name, v.Version}})...)
 		}
+		warnings = append(warnings, expiryWarnings(v)...)
 	}
 	return warnings
 }
