@@ -126,7 +126,7 @@ def test_associations_with_a_failed_rollout_and_an_offline_host(admin, ssm, ids,
     assert (overview["Status"], overview["AssociationStatusAggregatedCount"]) == ("Failed", {"Failed": 1, "Pending": 1})
     assert "LastSuccessfulExecutionDate" not in describe(ssm, id)
     assert targets(id)[1].keys() == web and sorted(targets(id)[1].values()) == ["Failed", "Pending"]
-    # SSM's API reference, UpdateAssociation: the update creates a new version, and nothing rolls it back.
+    # SSM's user guide, "Editing and creating a new version of an association", describes no rollback.
     for host in web:
         effective = ssm.describe_effective_instance_associations(InstanceId=host)["Associations"]
         assert [a["AssociationVersion"] for a in effective if a["AssociationId"] == id] == ["2"]

@@ -30,7 +30,7 @@ def run(ssm, name, **request):
 def test_association_runs_a_runbook(ssm, ids):
     """SSM's API reference, CreateAssociation: Name and AutomationTargetParameterName."""
     name = runbook(ssm)
-    fails("InvalidTarget", create, ssm=ssm, Name=name, Parameters=None)
+    fails("InvalidTarget", create, ssm=ssm, Name=name, Parameters=None)  # SSM requires the field, but documents no error
     id = create(ssm, Name=name, Parameters=None, Targets=WEB, AutomationTargetParameterName="InstanceId")
     assert settled(ssm, id)["AssociationStatusAggregatedCount"] == {"Success": 2}
     shown = describe(ssm, id)
@@ -57,7 +57,10 @@ def test_agent_update_is_compliant(ssm, ids):
 
 
 def test_automation_without_hosts(ssm):
-    """SSM's API reference, StartAutomationExecution: InvalidTarget is for a target that does not exist."""
+    """SSM's API reference, StartAutomationExecution: InvalidTarget means "The target isn't valid or doesn't exist".
+
+    It does not say whether that includes a tag that matches no host.
+    """
     fails("InvalidTarget", ssm.start_automation_execution, DocumentName=runbook(ssm), TargetParameterName="InstanceId", Targets=NOBODY)
 
 
@@ -92,3 +95,11 @@ def test_step_uploads_its_output(admin, ssm, s3):
         until(lambda: [f.read_text() for f in (folder / "logs/steps").rglob("stdout")] == ["from-step\n"], "the upload")
     finally:
         admin.run(f"fleet notify rm {name}; fleet param rm /{name}")
+
+
+def test_placeholder_target_of_a_runbook(ssm):
+    """SSM shows this target for a runbook without targets: see isAutoSSMTarget in Terraform's AWS provider."""
+    placeholder = [{"Key": "aws:NoOpAutomationTag", "Values": ["AWS-NoOpAutomationTarget-Value"]}]
+    id = create(ssm, Name=runbook(ssm), Parameters=None, Targets=placeholder)
+    assert settled(ssm, id)["Status"] == "Success"
+    assert describe(ssm, id)["Targets"] == placeholder
