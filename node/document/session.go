@@ -233,7 +233,7 @@ func (r *sessionReader) preferences(s spot, m map[string]any) *SessionInputs {
 	}
 
 	at, profiles := r.section(s, m, "shellProfile", []string{"linux", "windows"})
-	return &SessionInputs{
+	inputs := &SessionInputs{
 		RunAs:          r.flag(s, m, "runAsEnabled"),
 		User:           r.text(s, m, "runAsDefaultUser"),
 		Idle:           time.Duration(r.number(s, m, "idleSessionTimeout", 1, maxIdleMinutes)) * time.Minute,
@@ -241,6 +241,12 @@ func (r *sessionReader) preferences(s spot, m map[string]any) *SessionInputs {
 		LinuxProfile:   r.text(at, profiles, "linux"),
 		WindowsProfile: r.text(at, profiles, "windows"),
 	}
+
+	// In AWS, the account can come from a tag of the caller.
+	if inputs.RunAs && inputs.User == "" {
+		r.warn(s.key("runAsEnabled"), "fleet has no SSMSessionRunAs tag, so set runAsDefaultUser, or start sessions with --target USER@ID")
+	}
+	return inputs
 }
 
 func (r *sessionReader) port(s spot, m map[string]any) map[string]string {

@@ -77,3 +77,12 @@ func FuzzParseSession(f *testing.F) {
 		}
 	})
 }
+
+func TestRunAsWithoutUserWarns(t *testing.T) {
+	d, err := ParseSession([]byte(`{"schemaVersion": "1.0", "sessionType": "Standard_Stream",
+		"inputs": {"runAsEnabled": true, "runAsDefaultUser": ""}}`))
+	testcheck.NoError(t, err)
+	if len(d.Warnings) != 1 || !strings.Contains(d.Warnings[0], "USER@ID") {
+		t.Errorf("warnings: %q", d.Warnings)
+	}
+}

@@ -199,7 +199,7 @@ func awsParameter(name string, p *value) *imported {
 // reportIgnoredProperties reports the properties of a parameter that fleet does not import.
 func (im *Import) reportIgnoredProperties(source, name string, p *value) {
 	for _, policy := range elements(p, "Policies") {
-		im.skip("folders hold no policies; set it again with: fleet aws ssm put-parameter --policies",
+		im.skip("folders hold no policies; set it again with: fleet aws -- aws ssm put-parameter --policies",
 			"%s: the %.40s policy of %.140s", source, cmp.Or(field(policy, "PolicyType"), "parameter"), name)
 	}
 	for _, label := range elements(p, "Labels") {
