@@ -220,6 +220,13 @@ func stateShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 // noteFailedOutput prints the commands that show the output of a failed rollout, and of a failed host.
 func noteFailedOutput(env *cmdenv.Env, name string, d *associations.Detail) {
+	if d.IsRunbook {
+		if d.Hosts.Failed > 0 {
+			env.Notes([]string{"see the steps of a run with: fleet runbook show RUN"})
+		}
+		return
+	}
+
 	if d.Rollout != nil && !d.Rollout.Activated {
 		for _, step := range d.Rollout.Steps {
 			if step.Hosts.Failed > 0 {

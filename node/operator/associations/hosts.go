@@ -40,9 +40,16 @@ func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID) ([]fleet.A
 
 // HostRuns asks a host, which must be online, for its recent runs of an association.
 func HostRuns(ctx context.Context, api *client.Client, name, nameOrID string) (*fleet.NodeView, *fleet.DescribeAssociationRunsResult, error) {
-	if _, err := State(ctx, api, name); err != nil {
+	v, err := State(ctx, api, name)
+	if err != nil {
 		return nil, nil, err
 	}
+	if v.IsRunbook {
+		runbook, _ := fleet.CutSelector(v.Document)
+		return nil, nil, fleet.Errorf(fleet.NotFound, "association %s runs a runbook, so hosts have no record of its runs", name).
+			WithHint("list them with: fleet runbook history %s", runbook)
+	}
+
 	host, err := targets.One(ctx, api, nameOrID, true)
 	if err != nil {
 		return nil, nil, err

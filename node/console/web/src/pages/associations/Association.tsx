@@ -173,6 +173,7 @@ function Details({ detail }: { detail: AssociationDetail }) {
             Action: detail.Task.Action,
             Targets: detail.Task.Targets,
             Schedule: describeSchedule(detail.ScheduleText),
+            Mode: detail.Mode === "ssm" && "SSM: a new version becomes active even if it fails",
             "Rollout limits": detail.Task.Limits,
             Severity: sentence(detail.Severity),
             Owner: detail.Owner,
