@@ -13,6 +13,7 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/objects"
 	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/runbooks"
@@ -34,7 +35,7 @@ func (a *storedVersion) setRunbook(ctx context.Context, c *call.Call, req *model
 		return awsjson.Errorf(objects.Document.Missing, "AutomationTargetParameterName requires a runbook, and there is none named %s", req.Name)
 	case !isRunbook:
 		return nil
-	case a.TargetParameter == "" && len(req.Targets) > 0 && !hasOnlyKey(req.Targets, noTargetsKey):
+	case a.TargetParameter == "" && len(req.Targets) > 0 && !targeting.IsPlaceholder(req.Targets):
 		return awsjson.Errorf(invalidTarget, "a runbook with Targets requires AutomationTargetParameterName")
 	}
 
@@ -72,10 +73,6 @@ func (a *storedVersion) namesRunbook(ctx context.Context, c *call.Call) (bool, e
 
 // parameterValuesKey is the target key with which SSM lists the hosts of a runbook.
 const parameterValuesKey = "ParameterValues"
-
-// noTargetsKey is the key of the placeholder that SSM shows as the target of a runbook without targets.
-// Configurations that were copied from an account contain it.
-const noTargetsKey = "aws:NoOpAutomationTag"
 
 func hasOnlyKey(targets []ssm.Target, key string) bool {
 	return len(targets) == 1 && targets[0].Key == key

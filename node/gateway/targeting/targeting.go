@@ -162,6 +162,12 @@ func UsesResourceGroup(all []ssm.Target) bool {
 	return slices.ContainsFunc(all, func(t ssm.Target) bool { return t.Key == GroupKey })
 }
 
+// IsPlaceholder reports whether all is what SSM shows as the targets of a runbook that has none.
+// Configurations that were copied from an account contain it.
+func IsPlaceholder(all []ssm.Target) bool {
+	return len(all) == 1 && all[0].Key == "aws:NoOpAutomationTag"
+}
+
 // A Spelling records targets exactly as a client sent them, if that differs from the
 // plain form derived from the stored content. Terraform reports drift unless it reads back
 // what it sent.
@@ -184,6 +190,9 @@ func NewSpelling(sent, plain []ssm.Target) Spelling {
 func (s Spelling) Or(plain []ssm.Target) []ssm.Target {
 	if s.For != shapes.ShortDigest(plain) {
 		return plain
+	}
+	if len(plain) == 0 && IsPlaceholder(s.Sent) {
+		return s.Sent
 	}
 	if UsesResourceGroup(s.Sent) || canonicalTargets(s.Sent) == canonicalTargets(plain) {
 		return s.Sent
