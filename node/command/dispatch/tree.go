@@ -68,7 +68,8 @@ type TreeConfig struct {
 
 func (cfg *TreeConfig) directLimit() int { return cmp.Or(cfg.Direct, MaxDirect) }
 
-// fanout is the leader's end of one command's relay tree. It outlives the command by lastAcks.
+// A fanout sends one command to the relays, and tracks what they report about each target. It
+// outlives the command by lastAcks.
 type fanout struct {
 	d        *Dispatcher
 	cmd      *fleet.Command
@@ -86,19 +87,27 @@ type fanout struct {
 	answers    []time.Time // times of recent first answers
 }
 
-// relayedTarget is the state of one target in the tree.
+// relayedTarget is what a fanout knows about one target. Its fields answer three separate questions.
 type relayedTarget struct {
-	via      fleet.NodeID // the relay that forwarded the target's receipt and routes to it, or ""
-	began    bool         // the receipt shows that the command started
-	result   bool         // a result arrived, by any route
-	withheld bool         // the result arrived directly, and the relay has not forwarded it
-	reported bool         // the follower needs no first answer from the tree any more
-	started  bool         // the target's branch was handed to a relay
+	// Is the delivery still under way? The target counts in fanout.unanswered between these two steps.
+	sentToRelay     bool // set by fanout.start
+	deliverySettled bool // set by settleDelivery: the target answered, or delivery failed or was superseded
+
+	// What did the target's latest receipt show? updateTarget sets both fields.
+	via            fleet.NodeID // the relay that forwarded the receipt and routes to the target, or noRelay
+	commandRunning bool         // the target has started the command, and not just staged it
+
+	// How did the result arrive? See updateTarget and reportedDirectly.
+	resultArrived  bool // by any route
+	resultWithheld bool // only directly, although the relay should have forwarded it
 }
+
+// noRelay is relayedTarget.via before the first receipt, and after the route is lost.
+const noRelay fleet.NodeID = ""
 
 // stagedTargets returns the targets that were staged under a previous leader, if there are enough to
 // justify sending their releases through a tree. Building the tree redelivers the command,
-// which is harmless. This is tried only once.
+// which is harmless. After deliverViaRelays has tried that and set f.redelivered, the result is nil.
 func (f *follower) stagedTargets(c *fleet.Command, rows []fleet.Invocation) (indexes []uint32) {
 	cfg := f.d.cfg.Tree
 	if cfg == nil || f.fanout != nil || f.redelivered {
@@ -116,23 +125,27 @@ func (f *follower) stagedTargets(c *fleet.Command, rows []fleet.Invocation) (ind
 	return indexes
 }
 
-// deliverViaRelays builds a relay tree for the ready and waiting targets, if there are enough, and
-// returns the targets that need direct delivery. A follower builds at most one tree; targets
-// that it misses are contacted directly.
-func (f *follower) deliverViaRelays(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready, waiting []uint32) (direct []uint32) {
+// deliverViaRelays builds a relay tree, if there are enough targets, and returns the targets that
+// need direct delivery. ready lists the targets that need the command, and staged is the result of
+// stagedTargets. A follower builds at most one tree, and contacts all other targets directly.
+func (f *follower) deliverViaRelays(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready, staged []uint32) (direct []uint32) {
+	if len(staged) > 0 {
+		// Try the staged targets only once, even if no tree results. stagedTargets checks this flag.
+		f.redelivered = true
+	}
+
 	cfg := f.d.cfg.Tree
-	f.redelivered = f.redelivered || len(waiting) > 0
-	if cfg == nil || f.fanout != nil || len(ready)+len(waiting) <= cfg.directLimit() {
+	if cfg == nil || f.fanout != nil || len(ready)+len(staged) <= cfg.directLimit() {
 		return ready
 	}
 
 	// A host that may need a newer trust.json, or that has failed as a relay, stays out of the tree.
 	fit := cfg.Fit()
 	var items []rpc.CarryItem
-	for i, index := range slices.Concat(ready, waiting) {
+	for i, index := range slices.Concat(ready, staged) {
 		h := f.host(index)
 		node := c.Targets[index]
-		needsCommand := i < len(ready) // a waiting target already has it
+		needsCommand := i < len(ready) // the staged targets come last, and already have the command
 		if !h.stale && !f.d.hasFailedAsRelay(node) && fit(node) {
 			items = append(items, rpc.CarryItem{Node: node, Index: index, Path: f.merkleTree(c).Path(int(index))})
 		} else if needsCommand {
@@ -145,20 +158,35 @@ func (f *follower) deliverViaRelays(lead, ctx context.Context, store *state.Stor
 		return ready
 	}
 
-	tree := f.newFanout(lead, ctx, store, c, items)
-	f.fanout = tree
+	fan := f.newFanout(lead, ctx, store, c, items)
+	f.markBusy(fan, items)
+	f.fanout = fan
 	f.d.fanoutsMu.Lock()
-	f.d.fanouts[c.ID] = tree
+	f.d.fanouts[c.ID] = fan
 	f.d.fanoutsMu.Unlock()
 
 	f.d.cfg.Logger.Debug("sending command through relays", "command", c.ID, "targets", len(items), "relays", len(plan))
-	f.d.trees.Go(func() { tree.run(lead, plan) })
+	f.d.trees.Go(func() { fan.run(lead, plan) })
 	return direct
 }
 
-// newFanout prepares a relay tree for items, and marks their hosts as busy until it reports on them.
+// markBusy records that fan is delivering to the hosts of items, so that the follower does not also
+// deliver directly. If another order supersedes a delivery, the follower calls that host's stop.
+func (f *follower) markBusy(fan *fanout, items []rpc.CarryItem) {
+	for _, item := range items {
+		h := f.host(item.Index)
+		h.busy = true
+		h.stop = func() { // runs on the follower's goroutine
+			const answered = false
+			fan.settleDelivery(item.Index, answered)
+			h.busy = false
+		}
+	}
+}
+
+// newFanout returns a fanout for items. Nothing is sent until run is called.
 func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *fleet.Command, items []rpc.CarryItem) *fanout {
-	k := &fanout{
+	fan := &fanout{
 		d:        f.d,
 		cmd:      c,
 		ended:    make(chan struct{}),
@@ -168,16 +196,9 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 	}
 
 	for _, item := range items {
-		k.items[item.Index] = &relayedTarget{}
-		h := f.host(item.Index)
-		h.busy = true
-		h.stop = func() { // runs on the follower's goroutine
-			const answered = false // the order was superseded
-			k.markReported(item.Index, answered)
-			h.busy = false
-		}
+		fan.items[item.Index] = &relayedTarget{}
 	}
-	k.deliver = func(o outcome) {
+	fan.deliver = func(o outcome) {
 		select {
 		case f.outcomes <- o:
 		case <-ctx.Done(): // the command has ended
@@ -186,43 +207,43 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 
 	cfg := relay.ParentConfig{
 		Open:      f.d.cfg.Tree.Open,
-		OnReports: k.reportHandler(lead),
+		OnReports: fan.reportHandler(lead),
 		Lost: func(item rpc.CarryItem, why string) {
-			k.passFirstOutcome(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "delivery through relays failed: %s", why)})
+			fan.passFirstOutcome(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "delivery through relays failed: %s", why)})
 		},
-		OnDetached: k.detachAll,
-		Failed:     func(failure relay.Failure) { k.d.recordRelayFailure(failure, c.ID) },
+		OnDetached: fan.detachAll,
+		Failed:     func(failure relay.Failure) { fan.d.recordRelayFailure(failure, c.ID) },
 		Pace:       &f.d.pace,
 		Targets:    len(c.Targets),
 	}
-	k.parent = relay.NewParent(cfg, &rpc.CarryOrder{
+	fan.parent = relay.NewParent(cfg, &rpc.CarryOrder{
 		Ticket:       f.ticket,
 		Document:     store.Content(c.Document),
 		DocumentName: c.DocumentName,
 		Parameters:   c.Parameters,
 		Operator:     c.Operator,
 	})
-	return k
+	return fan
 }
 
 // run operates the tree until lastAcks after the command ends, or until leadership is lost.
-func (k *fanout) run(lead context.Context, plan [][]rpc.CarryItem) {
+func (fan *fanout) run(lead context.Context, plan [][]rpc.CarryItem) {
 	ctx, cancel := context.WithCancel(lead)
 	defer cancel()
 
 	var wg sync.WaitGroup
-	wg.Go(func() { k.startBranches(ctx, &wg, plan) })
+	wg.Go(func() { fan.startBranches(ctx, &wg, plan) })
 	select {
-	case <-k.ended:
+	case <-fan.ended:
 		sleep.For(lead, lastAcks)
 	case <-lead.Done():
 	}
 
 	cancel()
 	wg.Wait()
-	k.acks.Wait()
+	fan.acks.Wait()
 	if lead.Err() == nil {
-		k.blameWithholders()
+		fan.blameWithholders()
 	}
 }
 
@@ -239,50 +260,55 @@ func (f *follower) endFanout(id fleet.CommandID) {
 
 // passFirstOutcome passes o to the follower if it is the first outcome for the target, and reports
 // whether it was.
-func (k *fanout) passFirstOutcome(index uint32, o outcome) bool {
+func (fan *fanout) passFirstOutcome(index uint32, o outcome) bool {
 	answered := o.err == nil
-	if !k.markReported(index, answered) {
+	if !fan.settleDelivery(index, answered) {
 		return false
 	}
 	o.index = index
 	o.relayed = true
-	o.stopped = k.cmd.Stopped()
-	k.deliver(o)
+	o.stopped = fan.cmd.Stopped()
+	fan.deliver(o)
 	return true
 }
 
 // reportHandler returns the handler for reports from the leader's children. A report is
 // trusted only if its target signed it. An unsigned report only causes the target to be
 // contacted directly.
-func (k *fanout) reportHandler(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid) {
+func (fan *fanout) reportHandler(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid) {
 	return func(child fleet.NodeID, reports []rpc.CarrySaid) {
 		var batch []*pendingAck
 		for i := range reports {
-			if ack := k.handleReport(lead, child, &reports[i]); ack != nil {
+			ack, valid := fan.handleReport(lead, child, &reports[i])
+			if !valid {
+				// OnReports has no return value. relay.Parent reads the slice again afterward, and
+				// counts each report with this state against the child.
+				reports[i].State = invalidReport
+			}
+			if ack != nil {
 				batch = append(batch, ack)
 			}
 		}
 		if len(batch) > 0 {
-			k.acks.Go(func() { k.acknowledge(lead, batch) })
+			fan.acks.Go(func() { fan.acknowledge(lead, batch) })
 		}
 	}
 }
 
-// handleReport handles one report that child forwarded. It returns a pendingAck if it submitted a
-// result. It rejects a report by setting its State to invalidReport.
-func (k *fanout) handleReport(lead context.Context, child fleet.NodeID, report *rpc.CarrySaid) *pendingAck {
-	node := k.cmd.Targets[report.Index]
+// handleReport handles one report that child forwarded. ack is nil unless a result was submitted
+// for commit. valid is false if the report's receipt or result is rejected.
+func (fan *fanout) handleReport(lead context.Context, child fleet.NodeID, report *rpc.CarrySaid) (ack *pendingAck, valid bool) {
+	node := fan.cmd.Targets[report.Index]
 	var o outcome
 
 	switch {
 	case len(report.Result) > 0:
-		return k.handleResult(lead, child, report)
+		return fan.handleResult(lead, child, report)
 
 	case report.State == rpc.DeliverAccepted || report.State == rpc.DeliverStaged:
-		if err := k.verifyReceipt(node, report); err != nil {
-			k.d.cfg.Logger.Warn("rejected invalid delivery receipt", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
-			report.State = invalidReport
-			return nil
+		if err := fan.verifyReceipt(node, report); err != nil {
+			fan.d.cfg.Logger.Warn("rejected invalid delivery receipt", "command", fan.cmd.ID, "node", node, "relay", child, "err", err)
+			return nil, false
 		}
 		o.resp = &rpc.DeliverResponse{State: report.State}
 
@@ -296,86 +322,86 @@ func (k *fanout) handleReport(lead context.Context, child fleet.NodeID, report *
 		o.failedRelay = child
 	}
 
-	k.recordReport(child, report, o)
-	return nil
+	fan.recordReport(child, report, o)
+	return nil, true
 }
 
 // handleResult implements handleReport for a report that carries a result.
-func (k *fanout) handleResult(lead context.Context, child fleet.NodeID, report *rpc.CarrySaid) *pendingAck {
-	if k.hasResult(report.Index) {
-		k.updateTarget(report, child)
-		return nil // the result already arrived by another route and is being acknowledged
+func (fan *fanout) handleResult(lead context.Context, child fleet.NodeID, report *rpc.CarrySaid) (ack *pendingAck, valid bool) {
+	if fan.hasResult(report.Index) {
+		fan.updateTarget(report, child)
+		return nil, true // the result already arrived by another route and is being acknowledged
 	}
 
-	node := k.cmd.Targets[report.Index]
+	node := fan.cmd.Targets[report.Index]
 	reply := make(chan commitResult, 1)
-	if err := k.d.submit(lead, k.cmd, node, report.Result, report.Detail, reply); err != nil {
-		k.d.cfg.Logger.Warn("failed to accept result from host", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
-		if fleet.KindOf(err) == fleet.Unavailable {
-			k.passFirstOutcome(report.Index, outcome{err: err}) // a local failure, not the relay's; retry directly
-		} else {
-			report.State = invalidReport
+	if err := fan.d.submit(lead, fan.cmd, node, report.Result, report.Detail, reply); err != nil {
+		fan.d.cfg.Logger.Warn("failed to accept result from host", "command", fan.cmd.ID, "node", node, "relay", child, "err", err)
+		if fleet.KindOf(err) != fleet.Unavailable {
+			return nil, false
 		}
-		return nil
+		// The leader failed, not the relay. The follower retries directly.
+		fan.passFirstOutcome(report.Index, outcome{err: err})
+		return nil, true
 	}
 
-	k.recordReport(child, report, outcome{submitted: true})
-	return &pendingAck{result: ticket.ResultIDOf(report.Result), reply: reply}
+	fan.recordReport(child, report, outcome{submitted: true})
+	return &pendingAck{result: ticket.ResultIDOf(report.Result), reply: reply}, true
 }
 
 // recordReport updates a target from a report that was not rejected. The follower gets only the
 // target's first outcome, so a later report that the command has started is recorded here.
-func (k *fanout) recordReport(child fleet.NodeID, report *rpc.CarrySaid, o outcome) {
-	k.updateTarget(report, child)
-	wasFirst := k.passFirstOutcome(report.Index, o)
+func (fan *fanout) recordReport(child fleet.NodeID, report *rpc.CarrySaid, o outcome) {
+	fan.updateTarget(report, child)
+	wasFirst := fan.passFirstOutcome(report.Index, o)
 	if !wasFirst && report.State == rpc.DeliverAccepted {
-		k.d.recordAccepted(k.cmd, report.Index, fleet.InProgress, "") // a staged target has started
+		fan.d.recordAccepted(fan.cmd, report.Index, fleet.InProgress, "") // a staged target has started
 	}
 }
 
 // hasResult reports whether a target's result has arrived.
-func (k *fanout) hasResult(index uint32) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	it := k.items[index]
-	return it != nil && it.result
+func (fan *fanout) hasResult(index uint32) bool {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
+	target := fan.items[index]
+	return target != nil && target.resultArrived
 }
 
 // updateTarget updates a target's state from a report forwarded by child.
-func (k *fanout) updateTarget(s *rpc.CarrySaid, child fleet.NodeID) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	it := k.items[s.Index]
+func (fan *fanout) updateTarget(report *rpc.CarrySaid, child fleet.NodeID) {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
+	target := fan.items[report.Index]
 	switch {
-	case len(s.Result) > 0:
-		it.result = true
-		it.withheld = false
-	case len(s.Receipt) > 0:
-		it.via = child
-		it.began = s.State == rpc.DeliverAccepted
-	default:
-		it.detach()
+	case len(report.Result) > 0:
+		target.resultArrived = true
+		target.resultWithheld = false
+	case len(report.Receipt) > 0:
+		target.via = child
+		target.commandRunning = report.State == rpc.DeliverAccepted
+	default: // the target signed nothing, so there is no proof of a route
+		target.detach()
 	}
 }
 
 // detach records that the tree no longer reaches the target.
-func (it *relayedTarget) detach() {
-	it.via = ""
-	it.withheld = false
+func (target *relayedTarget) detach() {
+	target.via = noRelay
+	target.resultWithheld = false
 }
 
 // detachAll handles targets that lost their route through a child of the leader.
-func (k *fanout) detachAll(items []rpc.CarryItem) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (fan *fanout) detachAll(items []rpc.CarryItem) {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
 	for _, item := range items {
-		k.items[item.Index].detach()
+		fan.items[item.Index].detach()
 	}
 }
 
 // verifyReceipt verifies a host's signed receipt for the command.
-func (k *fanout) verifyReceipt(node fleet.NodeID, s *rpc.CarrySaid) error {
-	store := k.d.cfg.Store()
+func (fan *fanout) verifyReceipt(node fleet.NodeID, report *rpc.CarrySaid) error {
+	store := fan.d.cfg.Store()
 	row := store.Node(node)
 	if row == nil {
 		return fleet.Errorf(fleet.Denied, "node %s is not enrolled", node)
@@ -383,12 +409,12 @@ func (k *fanout) verifyReceipt(node fleet.NodeID, s *rpc.CarrySaid) error {
 
 	want := ticket.Receipt{
 		Fleet:   store.Fleet().ID,
-		Command: k.cmd.ID,
-		Attempt: k.cmd.Attempt,
-		Index:   s.Index,
-		Staged:  s.State == rpc.DeliverStaged,
+		Command: fan.cmd.ID,
+		Attempt: fan.cmd.Attempt,
+		Index:   report.Index,
+		Staged:  report.State == rpc.DeliverStaged,
 	}
-	return ticket.VerifyReceipt(s.Receipt, want, row.Key)
+	return ticket.VerifyReceipt(report.Receipt, want, row.Key)
 }
 
 // A pendingAck is a submitted result, to be acknowledged once reply reports that it is committed.
@@ -399,7 +425,7 @@ type pendingAck struct {
 
 // acknowledge sends acknowledgements for a batch of results once they are committed. Hosts
 // whose results failed to commit get none, and report again.
-func (k *fanout) acknowledge(lead context.Context, batch []*pendingAck) {
+func (fan *fanout) acknowledge(lead context.Context, batch []*pendingAck) {
 	var results []ticket.ResultID
 	var index uint64
 	for _, p := range batch {
@@ -415,8 +441,8 @@ func (k *fanout) acknowledge(lead context.Context, batch []*pendingAck) {
 	}
 
 	for some := range slices.Chunk(results, ticket.MaxAcked) {
-		if signed := k.d.cfg.Tree.SignAck(index, some); signed != nil {
-			k.parent.Forward(&rpc.CarryDown{Ack: signed})
+		if signed := fan.d.cfg.Tree.SignAck(index, some); signed != nil {
+			fan.parent.Forward(&rpc.CarryDown{Ack: signed})
 		}
 	}
 }
@@ -462,7 +488,7 @@ func (f *follower) cancelViaRelays(c *fleet.Command, indexes []uint32) (direct [
 	}
 	return f.sendViaTree(indexes, limit, func(some []uint32) (*rpc.CarryDown, error) {
 		if c.Cancelled() {
-			some = nil
+			some = nil // a cancellation of the whole command lists no targets
 		}
 		signed, err := f.d.cfg.SignCancel(c, some)
 		return &rpc.CarryDown{Cancel: signed}, err
@@ -471,25 +497,25 @@ func (f *follower) cancelViaRelays(c *fleet.Command, indexes []uint32) (direct [
 
 // reaches reports whether the tree has a route to a target: its receipt came through the tree,
 // and no connection has closed since.
-func (k *fanout) reaches(index uint32) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	it := k.items[index]
-	return it != nil && it.via != ""
+func (fan *fanout) reaches(index uint32) bool {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
+	target := fan.items[index]
+	return target != nil && target.via != noRelay
 }
 
 // reportedDirectly records that a host bypassed its relay to report a result. This is not
 // always the relay's fault: hosts also do so if the details cannot be relayed or the
 // acknowledgement is late.
-func (k *fanout) reportedDirectly(index uint32, detail []byte) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (fan *fanout) reportedDirectly(index uint32, detail []byte) {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
 
-	it := k.items[index]
-	if it == nil || it.result {
+	target := fan.items[index]
+	if target == nil || target.resultArrived {
 		return
 	}
-	it.result = true
+	target.resultArrived = true
 
 	// Large details, and details that refer to blobs, are never relayed.
 	if len(detail) > runcmd.MaxRelayedDetail {
@@ -498,49 +524,56 @@ func (k *fanout) reportedDirectly(index uint32, detail []byte) {
 	if d, err := runcmd.ParseDetail(detail); err == nil && len(d.Blobs()) > 0 {
 		return
 	}
-	it.withheld = it.via != "" // cleared if the relay forwards the result later or loses the route
+	target.resultWithheld = target.via != noRelay // cleared if the relay forwards the result later or loses the route
 }
 
 // blameWithholders records a failure for each relay that withheld results.
-func (k *fanout) blameWithholders() {
+func (fan *fanout) blameWithholders() {
 	withheld := map[fleet.NodeID]int{}
-	k.mu.Lock()
-	for _, it := range k.items {
-		if it.withheld {
-			withheld[it.via]++
+	fan.mu.Lock()
+	for _, target := range fan.items {
+		if target.resultWithheld {
+			withheld[target.via]++
 		}
 	}
-	k.mu.Unlock()
+	fan.mu.Unlock()
 
 	for via, n := range withheld {
-		k.d.recordRelayFailure(relay.Failure{Child: via, Reason: "did not forward results", Reassigned: n}, k.cmd.ID)
+		fan.d.recordRelayFailure(relay.Failure{Child: via, Reason: "did not forward results", Reassigned: n}, fan.cmd.ID)
 	}
 }
 
-// noteLateRelease records that a target started only after its relayed release was resent directly. That
-// counts against the relay, unless it had already reported the start. After maxLate such cases, the
-// relay is blamed, and its targets get their orders directly.
-func (k *fanout) noteLateRelease(index uint32) {
-	k.mu.Lock()
-	it := k.items[index]
-	if it == nil || it.via == "" || it.began {
-		k.mu.Unlock()
-		return
+// noteLateRelease records that a target started only after its relayed release was resent directly.
+// After maxLate such cases, the relay is blamed, and its targets get their orders directly.
+func (fan *fanout) noteLateRelease(index uint32) {
+	if via, dropped := fan.chargeLateRelease(index); dropped {
+		fan.d.recordRelayFailure(relay.Failure{Child: via, Reason: "did not forward start orders", Reassigned: maxLate}, fan.cmd.ID)
+	}
+}
+
+// chargeLateRelease counts a late release against the target's relay, via. When the count reaches
+// maxLate, all routes through that relay are dropped.
+func (fan *fanout) chargeLateRelease(index uint32) (via fleet.NodeID, dropped bool) {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
+
+	target := fan.items[index]
+	if target == nil || target.via == noRelay {
+		return noRelay, false
+	}
+	via = target.via
+	if target.commandRunning {
+		return via, false // the relay had already reported the start
 	}
 
-	via := it.via
-	k.late[via]++
-	n := k.late[via]
-	if n == maxLate {
-		for _, it := range k.items {
-			if it.via == via {
-				it.detach()
-			}
+	fan.late[via]++
+	if fan.late[via] != maxLate {
+		return via, false
+	}
+	for _, other := range fan.items {
+		if other.via == via {
+			other.detach()
 		}
 	}
-	k.mu.Unlock()
-
-	if n == maxLate {
-		k.d.recordRelayFailure(relay.Failure{Child: via, Reason: "did not forward start orders", Reassigned: n}, k.cmd.ID)
-	}
+	return via, true
 }

@@ -28,37 +28,37 @@ var errBehind = fleet.Errorf(fleet.Unavailable, "the relays are behind schedule"
 // startBranches starts a branch whenever the window has room, on a schedule that ends after half
 // of the time that is left for delivery. A branch that misses its turn gets direct delivery:
 // another relay would open new connections to hosts that are already overloaded.
-func (k *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][]rpc.CarryItem) {
+func (fan *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][]rpc.CarryItem) {
 	began := time.Now()
-	period := time.Unix(0, k.cmd.ReachBy()).Sub(k.d.cfg.Now()) / 2
+	period := time.Unix(0, fan.cmd.ReachBy()).Sub(fan.d.cfg.Now()) / 2
 
 	for i, branch := range plan {
 		interval := period / time.Duration(len(plan))
 		deadline := began.Add(interval * time.Duration(i))
-		inTime, err := k.awaitWindow(ctx, deadline)
+		inTime, err := fan.awaitWindow(ctx, deadline)
 		if err != nil {
 			return
 		}
 		if !inTime {
 			// Reporting a failure makes the leader deliver to these targets directly.
 			for _, item := range branch {
-				k.passFirstOutcome(item.Index, outcome{err: errBehind})
+				fan.passFirstOutcome(item.Index, outcome{err: errBehind})
 			}
 			continue
 		}
 
-		if items := k.start(branch); len(items) > 0 {
-			wg.Go(func() { k.parent.Carry(ctx, [][]rpc.CarryItem{items}) })
+		if items := fan.start(branch); len(items) > 0 {
+			wg.Go(func() { fan.parent.Carry(ctx, [][]rpc.CarryItem{items}) })
 		}
 	}
 }
 
 // awaitWindow waits until the window has room, or the deadline passes. It fails only if ctx is done.
-func (k *fanout) awaitWindow(ctx context.Context, deadline time.Time) (inTime bool, _ error) {
+func (fan *fanout) awaitWindow(ctx context.Context, deadline time.Time) (inTime bool, _ error) {
 	late := time.After(time.Until(deadline))
-	for k.windowFull() {
+	for fan.windowFull() {
 		select {
-		case <-k.answered:
+		case <-fan.answered:
 		case <-late:
 			return false, nil
 		case <-ctx.Done():
@@ -70,31 +70,31 @@ func (k *fanout) awaitWindow(ctx context.Context, deadline time.Time) (inTime bo
 
 // windowFull discards the answer times that are over a second old, and reports whether too many
 // targets are unanswered. A command with at most relay.Crowd targets has no limit.
-func (k *fanout) windowFull() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (fan *fanout) windowFull() bool {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
 
-	for len(k.answers) > 0 && time.Since(k.answers[0]) > time.Second {
-		k.answers = k.answers[1:]
+	for len(fan.answers) > 0 && time.Since(fan.answers[0]) > time.Second {
+		fan.answers = fan.answers[1:]
 	}
-	window := min(max(len(k.answers), minWindow), maxWindow)
-	return len(k.cmd.Targets) > relay.Crowd && k.unanswered >= window
+	window := min(max(len(fan.answers), minWindow), maxWindow)
+	return len(fan.cmd.Targets) > relay.Crowd && fan.unanswered >= window
 }
 
 // start counts a branch's targets as unanswered. It leaves out those that ended or were cancelled meanwhile.
-func (k *fanout) start(branch []rpc.CarryItem) []rpc.CarryItem {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (fan *fanout) start(branch []rpc.CarryItem) []rpc.CarryItem {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
 
 	items := slices.DeleteFunc(slices.Clone(branch), func(item rpc.CarryItem) bool {
-		row := k.d.cfg.Store().Invocation(k.cmd.ID, item.Index)
-		return k.items[item.Index].reported || row == nil || row.State == fleet.CancelPending || row.State.Final()
+		row := fan.d.cfg.Store().Invocation(fan.cmd.ID, item.Index)
+		return fan.items[item.Index].deliverySettled || row == nil || row.State == fleet.CancelPending || row.State.Final()
 	})
 
 	for _, item := range items {
-		k.items[item.Index].started = true
+		fan.items[item.Index].sentToRelay = true
 	}
-	k.unanswered += len(items)
+	fan.unanswered += len(items)
 
 	// Removing items invalidates the layout of the branch, and may have removed its relay.
 	if len(items) > 0 && len(items) < len(branch) {
@@ -103,26 +103,26 @@ func (k *fanout) start(branch []rpc.CarryItem) []rpc.CarryItem {
 	return items
 }
 
-// markReported stops waiting for a target's first answer through its relay, and frees its place
+// settleDelivery stops waiting for a target's first answer through its relay, and frees its place
 // in the window. answered is false if the delivery failed or was superseded. Only the first call
 // for a target has an effect, and returns true.
-func (k *fanout) markReported(index uint32, answered bool) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (fan *fanout) settleDelivery(index uint32, answered bool) bool {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
 
-	it := k.items[index]
-	if it.reported {
+	target := fan.items[index]
+	if target.deliverySettled {
 		return false
 	}
 
 	if answered {
-		k.answers = append(k.answers, time.Now())
+		fan.answers = append(fan.answers, time.Now())
 	}
-	it.reported = true
-	if it.started {
-		k.unanswered--
+	target.deliverySettled = true
+	if target.sentToRelay {
+		fan.unanswered--
 		select {
-		case k.answered <- struct{}{}:
+		case fan.answered <- struct{}{}:
 		default:
 		}
 	}
