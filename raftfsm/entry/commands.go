@@ -15,6 +15,12 @@ import (
 	"fleet/node/spec/policy"
 )
 
+// This file defines the Raft log entries for a command, from its creation to its results. Their
+// Check methods validate only the form. Apply, the state machine that every voter runs, decides the rest.
+//
+// Voters of different releases must reach the same decision. A newer field therefore "needs" a
+// feature level, and may be used only once the fleet has reached that level.
+
 // SendCommand creates a command. Its request is a SendCommandV1, and its ID becomes the command's ID.
 type SendCommand struct {
 	Authority
@@ -306,13 +312,13 @@ func (r *SendCommandV1) check() error {
 	if err := r.checkDocument(); err != nil {
 		return err
 	}
-	if err := r.checkTargets(); err != nil {
+	if err := r.normalizeTargets(); err != nil {
 		return err
 	}
 	if err := r.checkParameters(); err != nil {
 		return err
 	}
-	if err := r.checkDelivery(); err != nil {
+	if err := r.normalizeDelivery(); err != nil {
 		return err
 	}
 
@@ -354,8 +360,8 @@ func (r *SendCommandV1) check() error {
 	return CheckRunAs(r.RunAs)
 }
 
-// checkDelivery validates the delivery timeout and stores the effective value in TimeoutSeconds.
-func (r *SendCommandV1) checkDelivery() error {
+// normalizeDelivery validates the delivery timeout and stores the effective value in TimeoutSeconds.
+func (r *SendCommandV1) normalizeDelivery() error {
 	field := "TimeoutSeconds"
 	least := int64(MinTimeoutSeconds)
 	switch {
@@ -399,8 +405,8 @@ func (r *SendCommandV1) checkSession() error {
 	return fleet.CheckNodeName(r.InstanceName)
 }
 
-// checkTargets moves PackedInstanceIds into Targets, and validates the hosts and selectors.
-func (r *SendCommandV1) checkTargets() error {
+// normalizeTargets moves PackedInstanceIds into Targets, and validates the hosts and selectors.
+func (r *SendCommandV1) normalizeTargets() error {
 	// The packed target can exceed the limit of checkTarget, so only the others go through it.
 	plain := r.Targets
 	if err := r.unpackIDs(); err != nil {
@@ -493,6 +499,7 @@ func (r *SendCommandV1) Permission() policy.Request {
 		need.Tunnels = r.Parameters[policy.TunnelsParameter]
 	}
 	if r.checksPackage() {
+		// fleet adds this marker itself, so the operator's role does not have to allow it.
 		need.Parameters = maps.Clone(r.Parameters)
 		delete(need.Parameters, policy.PackageCheckParameter)
 	}
@@ -504,8 +511,9 @@ func (r *SendCommandV1) checksPackage() bool {
 	return marked
 }
 
-// NeedsPackageCheckLevel reports whether a SendCommandV1 has the parameter that, below
-// PackageCheckLevel, a role for specific documents denies.
+// NeedsPackageCheckLevel reports whether an encoded SendCommandV1 has policy.PackageCheckParameter.
+// Voters below PackageCheckLevel treat that marker as an ordinary parameter, and deny the request
+// if the operator's role is limited to specific documents.
 func NeedsPackageCheckLevel(request []byte) bool {
 	var r SendCommandV1
 	return json.Unmarshal(request, &r) == nil && r.checksPackage()

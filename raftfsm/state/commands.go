@@ -13,6 +13,8 @@ import (
 
 // Shard holds the invocations of 256 consecutive targets of a command; the last shard may be
 // shorter. A shard is not stored until one of its rows changes.
+//
+// When a finished command is archived, its rows leave the state, and its History field is set.
 type Shard struct {
 	Command fleet.CommandID    `msgpack:"c"`
 	N       uint32             `msgpack:"n"` // the first row's Index / fleet.ShardSize

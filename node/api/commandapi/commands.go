@@ -23,6 +23,9 @@ const (
 	detailsAtATime = 8
 )
 
+// unknownStatus stands for a command's status before it is computed, or if it cannot be.
+const unknownStatus = ""
+
 // commandsAfter iterates over commands, newest first, starting after the given one.
 func commandsAfter(store *state.Store, after fleet.CommandID) iter.Seq[*fleet.Command] {
 	return func(yield func(*fleet.Command) bool) {
@@ -53,7 +56,7 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 		return nil, err
 	}
 	const withStages, withoutStages = true, false // whether an ExecutionStage filter is accepted
-	keep, err := ssmview.CommandFilter(req.Filters, withStages, store.CommandPeople)
+	matchesAllFilters, err := ssmview.CommandFilter(req.Filters, withStages, store.CommandPeople)
 	if err != nil {
 		return nil, err
 	}
@@ -64,40 +67,34 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 		}
 	}
 
-	after, err := paging.Key(req.NextToken)
+	commands, err := candidateCommands(c.Scope, store, req)
 	if err != nil {
 		return nil, err
-	}
-	commands := commandsAfter(store, fleet.CommandID(after))
-	if req.CommandId != "" {
-		p, err := c.Scope.FindCommand(req.CommandId)
-		if err != nil {
-			return nil, err
-		}
-		commands = slices.Values([]*fleet.Command{p.Command})
 	}
 
 	// h.commandForCaller may have to read an archive, so apply the filters that need no counts first.
 	needsCounts := func(f ssm.CommandFilter) bool { return f.Key == "Status" || f.Key == "ExecutionStage" }
 	cheapFilters := slices.DeleteFunc(req.Filters, needsCounts)
-	mayMatch, err := ssmview.CommandFilter(cheapFilters, withoutStages, store.CommandPeople)
+	matchesCheapFilters, err := ssmview.CommandFilter(cheapFilters, withoutStages, store.CommandPeople)
 	if err != nil {
 		return nil, err
 	}
 
 	result := &ssm.ListCommandsResult{Commands: []ssm.Command{}}
 	listedTargets := 0
-	for p := range visibleCommands(c.Scope, commands, node, mayMatch) {
-		// One unreadable archive does not fail a list. That command is listed without a status.
+	singleCommand := req.CommandId != ""
+	for p := range visibleCommands(c.Scope, commands, node, matchesCheapFilters) {
 		cmd, archiveErr := h.commandForCaller(ctx, c.Scope, p)
-		var status string
-		switch {
-		case archiveErr == nil:
-			status, _ = cmd.Status()
-		case req.CommandId != "", ctx.Err() != nil:
+		if archiveErr != nil && (singleCommand || ctx.Err() != nil) {
 			return nil, archiveErr
 		}
-		if !keep(cmd, status) {
+
+		// One unreadable archive does not fail a list. That command is listed without a status.
+		status := unknownStatus
+		if archiveErr == nil {
+			status, _ = cmd.Status()
+		}
+		if !matchesAllFilters(cmd, status) {
 			continue
 		}
 
@@ -110,9 +107,9 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 		view := ssmview.Command(cmd)
 		view.Person = string(store.CommandPerson(cmd))
 		if archiveErr != nil {
-			view.Status, view.StatusDetails = "", ""
+			view.Status, view.StatusDetails = unknownStatus, unknownStatus
 		}
-		if req.CommandId != "" && showsCancellation(p, cmd) {
+		if singleCommand && showsCancellation(p, cmd) {
 			view.CancelledBy = cancelledBy(store, cmd.ID)
 		}
 		result.Commands = append(result.Commands, view)
@@ -121,6 +118,23 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 		}
 	}
 	return result, nil
+}
+
+// candidateCommands yields the command that req names, or else all commands after its page token.
+func candidateCommands(sc *scope.Scope, store *state.Store, req *ssm.ListCommandsRequest) (iter.Seq[*fleet.Command], error) {
+	after, err := paging.Key(req.NextToken)
+	if err != nil {
+		return nil, err
+	}
+	if req.CommandId == "" {
+		return commandsAfter(store, fleet.CommandID(after)), nil
+	}
+
+	p, err := sc.FindCommand(req.CommandId)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Values([]*fleet.Command{p.Command}), nil
 }
 
 // visibleCommands iterates over the visible part of each command that matches. If node is set, it
@@ -133,7 +147,7 @@ func visibleCommands(sc *scope.Scope, commands iter.Seq[*fleet.Command], node fl
 			if _, targeted := state.TargetIndex(cmd, node); node != "" && !targeted {
 				continue
 			}
-			if !matches(cmd, "") {
+			if !matches(cmd, unknownStatus) {
 				continue
 			}
 
@@ -151,8 +165,8 @@ func visibleCommands(sc *scope.Scope, commands iter.Seq[*fleet.Command], node fl
 	}
 }
 
-// showsCancellation reports whether the caller may learn who canceled a command. A caller who sees
-// only some targets may if one of those was canceled. reduced has the counts of those targets.
+// showsCancellation reports whether the caller may learn who canceled a command. If some targets are
+// hidden, at least one visible target must have been canceled. reduced counts only the visible targets.
 func showsCancellation(p *scope.Portion, reduced *fleet.Command) bool {
 	if !p.HidesTargets() {
 		return true

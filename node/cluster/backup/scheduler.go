@@ -226,7 +226,7 @@ func (s *Scheduler) runJob(ctx context.Context, j *job) {
 	before := j.status
 	s.mu.Unlock()
 
-	status, wrote, err := s.backUpIfDue(ctx, spec, before)
+	status, writeAttempted, err := s.backUpIfDue(ctx, spec, before)
 	if ctx.Err() != nil {
 		err = nil // shutting down
 	}
@@ -236,7 +236,7 @@ func (s *Scheduler) runJob(ctx context.Context, j *job) {
 	switch {
 	case err != nil && !repeated:
 		s.cfg.Logger.Error("scheduled backup failed", "schedule", spec.Name, "err", err, "next", fleet.HintOf(err))
-	case err == nil && wrote:
+	case err == nil && writeAttempted:
 		s.cfg.Logger.Info("scheduled backup created", "schedule", spec.Name, "file", status.File, "size", status.Size)
 	}
 
@@ -246,7 +246,7 @@ func (s *Scheduler) runJob(ctx context.Context, j *job) {
 	j.status = status
 	j.busy = false
 	j.backoff = 0
-	if err != nil && wrote {
+	if err != nil && writeAttempted {
 		j.backoff = backoffChecks
 	}
 }
@@ -331,9 +331,9 @@ func signedAt(s *fleet.BackupSchedule) time.Time {
 }
 
 // backUpIfDue lists a schedule's files, creates a backup if one is due, and prunes old ones.
-// wrote reports whether it started writing.
+// writeAttempted reports whether it started writing.
 func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
-	before Status) (status Status, wrote bool, err error) {
+	before Status) (status Status, writeAttempted bool, err error) {
 	status = before
 	signed := signedAt(spec)
 	when, err := schedule.Parse(spec.Schedule, spec.Timezone, signed)
@@ -372,11 +372,11 @@ func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
 		return status, false, pruneErr
 	}
 
-	made, wrote, err := s.backUp(ctx, dir, spec, all, now)
+	made, writeAttempted, err := s.backUp(ctx, dir, spec, all, now)
 	if made != nil {
 		status = made.status(spec)
 	}
-	return status, wrote, err
+	return status, writeAttempted, err
 }
 
 // newestStatus describes the newest valid file. all is in pruning order, so that is the last one.
@@ -388,9 +388,9 @@ func newestStatus(spec *fleet.BackupSchedule, all []file) Status {
 }
 
 // backUp waits for a concurrency slot, creates a backup, and prunes the existing ones. If only the
-// pruning fails, it returns the new file with the error. wrote reports whether it started writing.
+// pruning fails, it returns the new file with the error. writeAttempted reports whether it started writing.
 func (s *Scheduler) backUp(ctx context.Context, dir *os.Root, spec *fleet.BackupSchedule, existing []file,
-	now time.Time) (_ *file, wrote bool, _ error) {
+	now time.Time) (_ *file, writeAttempted bool, _ error) {
 	_, to, err := ParseSchedule(spec) // deferred until needed, because checking the recipients runs an encryption
 	if err != nil {
 		return nil, false, err

@@ -10,6 +10,14 @@ import (
 	"fleet/node/lib/wire"
 )
 
+// After the header line, a journal file is a sequence of frames. Each holds one record:
+//
+//	length of the body (4 bytes) | CRC32C of the body (4 bytes) | body (msgpack)
+//
+// A crash can damage the frames that were not synced yet. Such a torn write is safe to discard.
+// Discarding a synced frame could make a command run twice. To tell the two cases apart, each record
+// stores how much of the file had been synced when the record was written.
+
 // header is the first line of the file and identifies the format version.
 const header = "fleet journal v1\n"
 
@@ -54,8 +62,8 @@ type record struct {
 	Attempt uint32          `msgpack:"a,omitempty"`
 	At      int64           `msgpack:"t,omitempty"`
 
-	Origin  int64 `msgpack:"o,omitempty"`
-	Expired int64 `msgpack:"e,omitempty"`
+	Origin  int64 `msgpack:"o,omitempty"` // the journal's start time
+	Expired int64 `msgpack:"e,omitempty"` // the compaction watermark: the latest expiry of any dropped entry
 
 	Accepted *accepted `msgpack:"w,omitempty"`
 	Spawned  *Spawned  `msgpack:"s,omitempty"`

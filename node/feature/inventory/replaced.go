@@ -5,8 +5,9 @@ package inventory
 // deleted, and reports the package versions that they came from.
 //
 // By then, the package database has only the new version. But the collector runs with every
-// collection of packages, before the new report is published. When it first sees a deleted file, the
-// last report therefore still has the old version. It remembers that until no process uses the file.
+// collection of packages, before the new report is published. When a deleted file first appears, the
+// last report therefore still has the old version. The collector remembers that version until no
+// process uses the file.
 
 import (
 	"bytes"
@@ -52,7 +53,7 @@ func RunningCode(root string) (all []Code) {
 		return nil
 	}
 
-	self, _ := os.Executable()                                   //nolint:errcheck // then it is listed like any other program
+	self, _ := os.Executable()                                   //nolint:errcheck // on failure, fleet is listed like any other program
 	dirs, _ := filepath.Glob(filepath.Join(root, "proc/[0-9]*")) //nolint:errcheck // the pattern is valid
 	for _, dir := range dirs {
 		if ns, err := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || ns != ownNamespace {
@@ -104,10 +105,10 @@ type replacedWatch struct {
 }
 
 // collect returns a row for each package version that is replaced but still running.
-func (w *replacedWatch) collect(ctx context.Context) (rows []inventoryspec.Replaced, _ error) {
+func (w *replacedWatch) collect(ctx context.Context) ([]inventoryspec.Replaced, error) {
 	if w.known == nil { // the agent has just started
 		if b, err := os.ReadFile(w.file); err == nil {
-			_ = json.Unmarshal(b, &w.known) //nolint:errcheck // then the versions are unknown
+			_ = json.Unmarshal(b, &w.known) //nolint:errcheck // a damaged file only loses the old versions
 		}
 	}
 
@@ -133,14 +134,19 @@ func (w *replacedWatch) collect(ctx context.Context) (rows []inventoryspec.Repla
 
 	changed := len(unseen) > 0 || len(next) != len(w.known)
 	if w.file != "" && changed {
-		b, _ := json.Marshal(next)            //nolint:errcheck // it has only strings
-		_ = private.Replace(w.file, b, 0o600) //nolint:errcheck // then the versions are unknown after a restart
+		b, _ := json.Marshal(next)            //nolint:errcheck // strings always encode
+		_ = private.Replace(w.file, b, 0o600) //nolint:errcheck // a failure only loses the old versions at the next restart
 	}
 	w.known = next
 
-	// Several files can belong to one package, which gets a single row.
+	return append(rowsByPackage(next, programs), w.halfInstalled()...), nil
+}
+
+// rowsByPackage merges the files of each package into one row, which names all the programs that use
+// them. Both maps have an entry for each file.
+func rowsByPackage(packages map[string]inventoryspec.Replaced, programs map[string][]string) (rows []inventoryspec.Replaced) {
 	users := map[inventoryspec.Replaced][]string{}
-	for key, p := range next {
+	for key, p := range packages {
 		if p.Name != "" {
 			users[p] = append(users[p], programs[key]...)
 		}
@@ -149,13 +155,13 @@ func (w *replacedWatch) collect(ctx context.Context) (rows []inventoryspec.Repla
 		p.Programs = strings.Join(slices.Compact(slices.Sorted(slices.Values(names))), ", ")
 		rows = append(rows, p)
 	}
-	return append(rows, w.halfInstalled()...), nil
+	return rows
 }
 
 // halfInstalled returns the debs whose unpacking was interrupted. The package list omits them, but
 // their old files can remain.
 func (h host) halfInstalled() (rows []inventoryspec.Replaced) {
-	status, _ := os.ReadFile(h.path(dpkgStatus)) //nolint:errcheck // the package list reports it
+	status, _ := os.ReadFile(h.path(dpkgStatus)) //nolint:errcheck // the collector of packages reports this error
 	for stanza := range bytes.SplitSeq(status, []byte("\n\n")) {
 		if bytes.Contains(stanza, []byte(" half-installed\n")) {
 			first, _, _ := bytes.Cut(bytes.TrimSpace(stanza), []byte("\n"))
@@ -174,8 +180,8 @@ var (
 	libraryVersion = lazyregexp.New(`(-[0-9.]+)?\.so(\.[0-9][^/]*)?$`)
 )
 
-// versionlessPath is what the paths of a file have in common in all versions of its package. An update can
-// rename /usr/lib/libz.so.1.2.13 to libz.so.1.3, and both have the stem /lib/libz.so.
+// versionlessPath returns a file's stem: the part of its path that is the same in all versions. An
+// update can rename /usr/lib/libz.so.1.2.13 to libz.so.1.3, and both have the stem /lib/libz.so.
 //
 // Here and below, a leading /usr is dropped, because /lib and /bin can be links into /usr.
 func versionlessPath(file string) string {
@@ -232,7 +238,7 @@ func (w *replacedWatch) packagesBefore(ctx context.Context) (packages []inventor
 // fileOwners maps installed files to the names of their packages.
 type fileOwners struct {
 	byPath map[string]string // without a leading /usr
-	byStem map[string]string
+	byStem map[string]string // by versionlessPath
 }
 
 func (o fileOwners) add(file, name string) {
@@ -244,8 +250,9 @@ func (o fileOwners) add(file, name string) {
 	o.byPath[strings.TrimPrefix(file, "/usr")] = name
 }
 
-// packageOf returns the one of packages that owns a file, or else another version of the file. A
-// system file without a package is reported under its own path, and a local one is not reported.
+// packageOf returns the package that owns file, or else the package that owns a file with the same
+// stem. If there is neither, the path serves as the package's name. Files in /usr/local and /opt
+// get no name in that case, so rowsByPackage leaves them out.
 func (o fileOwners) packageOf(file string, packages []inventoryspec.Replaced) (owner inventoryspec.Replaced) {
 	exactOwner := o.byPath[strings.TrimPrefix(file, "/usr")]
 	for _, name := range []string{exactOwner, o.byStem[versionlessPath(file)]} {

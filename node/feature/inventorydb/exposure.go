@@ -98,9 +98,12 @@ type exposedHost struct {
 	repositories      [][2]string // the name and the file of each
 	images            []int       // indexes of exposure.images
 	class             *hostClass  // nil if there is no data for the host
-	doubt             string      // why the host can have other findings
-	used              matchCost
+	doubt             string      // why the findings may be incomplete; empty if they are complete
+	used              matchCost   // the part of the host's quota that matching has consumed
 }
+
+// addDoubt marks the host as unknown. Only the first reason is kept.
+func (h *exposedHost) addDoubt(reason string) { h.doubt = cmp.Or(h.doubt, reason) }
 
 // hostClass is the hosts for which a package has the same findings.
 type hostClass struct {
@@ -122,10 +125,16 @@ type exposed struct {
 	advisory.Package
 	upstream string // the name of the source package
 	release  advisory.Release
-	running  string // see fleet.ExposureFinding
+	running  string // installedCode, runningKernel, or the programs that run a replaced package
 	findings []advisory.Finding
 	hosts    hostSet
 }
+
+// Values of exposed.running.
+const (
+	installedCode = ""
+	runningKernel = "kernel"
+)
 
 // exposure is the state of matching the hosts of one query against the advisories.
 type exposure struct {
@@ -193,7 +202,7 @@ func (x *exposure) reportDoubts(needsCatalog bool) {
 	}
 	for _, h := range x.hosts {
 		if needsCatalog {
-			h.doubt = cmp.Or(h.doubt, x.kevProblem)
+			h.addDoubt(x.kevProblem)
 		}
 		x.doubts[h.id] = cmp.Or(x.doubts[h.id], h.doubt)
 	}
@@ -309,11 +318,11 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 
 func (x *exposure) markUnknown(hosts hostSet, why string) {
 	for i := range hosts.all() {
-		x.hosts[i].doubt = cmp.Or(x.hosts[i].doubt, why)
+		x.hosts[i].addDoubt(why)
 	}
 }
 
-// requirePackages makes hosts unknown that list no package of their release's format.
+// requirePackages marks a host as unknown if it lists no package in its release's format.
 func (x *exposure) requirePackages() error {
 	sql := `SELECT 1 FROM main.has_application h CROSS JOIN main.row_application USING ("row id") WHERE "host id" = ? AND Manager = ? AND ` + x.dayCondition() + " LIMIT 1"
 	for _, h := range x.hosts {
@@ -331,7 +340,7 @@ func (x *exposure) requirePackages() error {
 			return err
 		}
 		if !found {
-			h.doubt = cmp.Or(h.doubt, "the host's "+manager+" database is empty")
+			h.addDoubt("the host's " + manager + " database is empty")
 		}
 	}
 	return nil
@@ -369,7 +378,7 @@ func (x *exposure) add(c *hostClass, p advisory.Package, running string, finding
 	}
 }
 
-// fewHosts is the number of hosts up to which it is faster to start from their packages than from all.
+// fewHosts is the limit up to which it is faster to look up each host's packages than to scan all packages.
 const fewHosts = 100
 
 // installedQueries returns the SQL that lists the distinct installed packages, and the SQL that
@@ -464,9 +473,10 @@ func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
 	// An rpm module has parallel streams, such as nodejs:18 and nodejs:20, with separate fixes.
 	onlyOtherStreams := func(cve string) bool { return c.data.OnlyOtherStreams(p.Package, cve) }
 
-	// A host can invent packages, so matching a rare one is charged to the quotas of its hosts. A
-	// common one is exempt, and is matched first: most are not affected, and then their many hosts
-	// need not be listed.
+	// A compromised host could slow the query down by inventing packages. Matching a rare package is
+	// therefore charged to the quotas of the hosts that report it, which have to be listed first.
+	// Common packages are exempt, and are matched before their hosts are listed: listing is slow,
+	// and most packages have no findings.
 	var findings []advisory.Finding
 	exempt := p.common && tooLongReason(p.Package) == ""
 	if exempt {
@@ -490,7 +500,7 @@ func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
 	if i := slices.IndexFunc(x.asks, onlyOtherStreams); i >= 0 {
 		x.markUnknown(hosts, fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", x.asks[i], p.Name))
 	}
-	x.add(c, p.Package, "", findings, hosts)
+	x.add(c, p.Package, installedCode, findings, hosts)
 	return nil
 }
 
@@ -503,6 +513,7 @@ func (x *exposure) collectHosts(hosts hostSet) func(*sqlite3.Stmt) error {
 	}
 }
 
+// packageAt reads a package from the five columns that start at index i.
 func packageAt(s *sqlite3.Stmt, i int) advisory.Package {
 	return advisory.Package{
 		Name:          s.ColumnText(i),
@@ -589,17 +600,18 @@ func (x *exposure) matchKernel(c *hostClass, hosts hostSet) {
 
 	// Hosts that differ only in their older kernels share a row.
 	i := slices.IndexFunc(x.packages, func(e exposed) bool {
-		sameKernel := e.running == "kernel" && e.Package == running && e.release == c.data.Release
+		sameKernel := e.running == runningKernel && e.Package == running && e.release == c.data.Release
 		return sameKernel && slices.Equal(e.findings, findings)
 	})
 	if i >= 0 {
 		x.packages[i].hosts.include(hosts)
 	} else {
-		x.add(c, running, "kernel", findings, hosts)
+		x.add(c, running, runningKernel, findings, hosts)
 	}
 }
 
-// matchReplaced adds the CVEs that only the processes of a replaced package still have.
+// matchReplaced adds the CVEs that are fixed on disk, but remain in a process that runs the old version.
+// If the installed version still has a CVE, matchInstalled has already reported it.
 func (x *exposure) matchReplaced() error {
 	type replaced struct {
 		class *hostClass
@@ -631,7 +643,8 @@ func (x *exposure) matchReplaced() error {
 		byName[r.Name] = append(byName[r.Name], r)
 	}
 
-	// Index the installed versions of each name once: a host can report thousands of both kinds.
+	// Work name by name, so that hostsByCVE runs once for each. A host can report thousands of
+	// installed and replaced versions under one name.
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		unfixed := x.hostsByCVE(installed[name])
 		for _, r := range byName[name] {
@@ -651,7 +664,8 @@ func (x *exposure) matchReplaced() error {
 // report, may be vulnerable. programs names what still runs the package.
 func (x *exposure) doubtUnknownVersion(h *exposedHost, p advisory.Package, programs string) {
 	if programs == "" {
-		h.doubt = cmp.Or(h.doubt, p.Name+" is half-installed: install it again")
+		// Hosts report a package whose unpacking was interrupted as replaced, without any programs.
+		h.addDoubt(p.Name + " is half-installed: install it again")
 		return
 	}
 
@@ -660,7 +674,7 @@ func (x *exposure) doubtUnknownVersion(h *exposedHost, p advisory.Package, progr
 		return
 	}
 	if p.Source == "" || h.class.data.Lists(p, x.only) {
-		h.doubt = cmp.Or(h.doubt, fmt.Sprintf("an unknown, replaced version of %s is still running: restart %s", p.Name, programs))
+		h.addDoubt(fmt.Sprintf("an unknown, replaced version of %s is still running: restart %s", p.Name, programs))
 	}
 }
 

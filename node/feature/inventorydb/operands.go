@@ -66,7 +66,7 @@ type operand struct {
 	column        string
 	first, last   int  // the span of [table.]column
 	before, after int  // the adjacent tokens, outside any parentheses, min() or max()
-	aggregate     bool // it is the argument of min() or max()
+	aggregate     bool // the column is the argument of min() or max()
 }
 
 // operands finds the references to version columns, except those that are part of a computation.
@@ -104,8 +104,10 @@ func (t tokens) operands() (all []operand) {
 // tagVersions cannot appear in the query's result. It returns false for equality joins, where
 // a prefix would prevent the use of an index.
 func (t tokens) isOnlyCompared(o operand) bool {
-	// The range covers both sides of the comparison, up to the end of "BETWEEN a AND b".
-	for i := o.before - 2; i <= o.after+4; i++ {
+	// Look for COLLATE on both sides of the comparison.
+	leftmost := o.before - 2 // as in "x COLLATE NOCASE < Version"
+	rightmost := o.after + 4 // as in "Version BETWEEN x AND y COLLATE NOCASE"
+	for i := leftmost; i <= rightmost; i++ {
 		if t.is(i, "collate") {
 			return false // the user chose the order
 		}
@@ -174,9 +176,8 @@ func (t tokens) comparedValues(o operand) (positions []int) {
 // compile the query once for each.
 const maxSpellings = 32
 
-// tagVersions returns the query with each compared package version prefixed by its row's
-// manager or host, for packageOrder. It also does so inside min() and max(), whose result
-// SQLite would compare as plain text.
+// tagVersions returns the query with a tag before each compared package version, as shown at the top
+// of this file. If the rewritten query does not compile, the original is returned.
 func (a *queryRun) tagVersions() string {
 	spellings := a.operandsToTag()
 	if len(spellings) == 0 {
@@ -208,11 +209,14 @@ func (a *queryRun) substitute(operands []operand, with func(operand) string) str
 	return b.String() + a.q.Query[end:]
 }
 
-// operandsToTag returns the operands that may need a tag, grouped by their spelling and use.
+// operandsToTag returns the operands that may need a tag. Operands with the same spelling, such as
+// "a.Version", form a group, whose table is looked up only once. ORDER BY terms are grouped separately.
 func (a *queryRun) operandsToTag() map[string][]operand {
 	t := a.tokens
 	spellings := map[string][]operand{}
 	for _, o := range t.operands() {
+		// With only one package manager, the collation needs no tag to choose the order. The result
+		// of min() or max() is always rewritten, because SQLite would compare it as plain text.
 		needsTag := o.aggregate || len(a.order.managers) > 1
 		if !needsTag || len(spellings) >= maxSpellings {
 			continue
@@ -227,8 +231,6 @@ func (a *queryRun) operandsToTag() map[string][]operand {
 
 // taggedExpressions returns the SQL that replaces each operand that can be tagged.
 func (a *queryRun) taggedExpressions(spellings map[string][]operand) map[operand]string {
-	const tagged = "CAST(coalesce(%[1]s%[2]s, '') || '%[3]s' || %[1]s%[4]s AS TEXT) COLLATE PACKAGE"
-
 	original := a.references(a.q.Query)
 	tags := map[operand]string{}
 	for _, operands := range spellings {
@@ -238,23 +240,34 @@ func (a *queryRun) taggedExpressions(spellings map[string][]operand) map[operand
 				continue
 			}
 
-			// The text "a.Version" does not show which table a is, or whether it exposes the format.
-			// To find out, compile the query with "a.manager" in its place. If this is the right table,
-			// its format column gains exactly the references that its version column loses.
-			withFormat := a.substitute(operands, func(o operand) string { return a.qualifier(o) + formatColumn })
-			probe := a.references(withFormat)
-			lost := original[name] - probe[name]
-			gained := probe[table+"."+formatColumn] - original[table+"."+formatColumn]
-			if lost < len(operands) || gained != lost {
+			if !a.belongToTable(operands, table, formatColumn, original) {
 				continue
 			}
-
 			for _, o := range operands {
-				tags[o] = fmt.Sprintf(tagged, a.qualifier(o), formatColumn, tagEnd, column)
+				format := a.qualifier(o) + formatColumn
+				version := a.qualifier(o) + column
+				tags[o] = fmt.Sprintf("CAST(coalesce(%s, '') || '%s' || %s AS TEXT) COLLATE PACKAGE", format, tagEnd, version)
 			}
 		}
 	}
 	return tags
+}
+
+// belongToTable reports whether operands with the same spelling all refer to table, and can reach
+// its formatColumn. original has the references of the unchanged query.
+//
+// The text "a.Version" does not show which table "a" is. To find out, the query is compiled with
+// "a.manager" instead. In the right table, the format column gains exactly the references that the
+// version column loses.
+func (a *queryRun) belongToTable(operands []operand, table, formatColumn string, original map[string]int) bool {
+	withFormat := a.substitute(operands, func(o operand) string { return a.qualifier(o) + formatColumn })
+	probe := a.references(withFormat)
+
+	version := table + "." + operands[0].column
+	format := table + "." + formatColumn
+	lost := original[version] - probe[version]
+	gained := probe[format] - original[format]
+	return lost >= len(operands) && gained == lost
 }
 
 // references counts the references of a query by "table.column". It returns nil if the query does

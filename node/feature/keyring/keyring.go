@@ -4,12 +4,12 @@
 //
 // Secrets must be encrypted to a key that the quorum holds, not to one that a single voter
 // forged. A voter therefore signs a key only after decrypting its own copy and finding all
-// older keys in it. The key is committed with k signatures, which Apply and every client
-// verify.
+// older keys in it. The key is committed with the required number of voters' signatures, which
+// Apply and every client verify.
 //
-// The leader generates the next key. A new voter lacks the older keys until then, so as leader
-// it asks another voter to do so. A removed voter keeps the keys that it had, but receives no
-// new ones.
+// The leader generates the next key, which must include the older ones. If the leader is a new
+// voter and lacks those, another voter generates the key instead. A removed voter keeps the keys
+// that it had, but receives no new ones.
 package keyring
 
 import (
@@ -86,6 +86,7 @@ func (k *Keyring) Answer(s *rpc.Server) {
 	rpc.MethodGranted.Handle(s, k.answerGranted)
 }
 
+// ask asks a voter to sign the encoded key made or, if made is nil, to generate the next key.
 func (k *Keyring) ask(ctx context.Context, voter fleet.NodeID, made []byte) (*identity.SignedSecretKey, error) {
 	resp, err := rpc.MethodSecretKey.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.SecretKeyMessage{Key: made})
 	if err != nil {
@@ -95,6 +96,7 @@ func (k *Keyring) ask(ctx context.Context, voter fleet.NodeID, made []byte) (*id
 }
 
 // current returns the committed key and this voter's private keys. Both are zero before the first key.
+// If only decryption fails, as on a new voter, the committed key is returned along with the error.
 func (k *Keyring) current() (*identity.SignedSecretKey, secrets.Ring, error) {
 	row := k.host.Store().SecretKey()
 	if row == nil {
@@ -237,6 +239,7 @@ func (k *Keyring) generateOnPeer(ctx context.Context, why error) (*identity.Sign
 	for _, voter := range k.host.OtherVoters() {
 		made, err := k.ask(ctx, voter, nil)
 		if err == nil {
+			// This only validates the key. Sign, below, adds our signature beside the peer's.
 			_, err = k.cosignKey(made)
 		}
 		if err == nil {
@@ -304,6 +307,7 @@ func (k *Keyring) Lead(ctx context.Context) {
 			}
 			again = time.After(tryEvery)
 		} else if store.SecretKey() == nil {
+			// The feature level is too low for the first key. Poll until the level is raised.
 			again = time.After(tryEvery)
 		}
 

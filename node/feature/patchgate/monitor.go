@@ -27,6 +27,9 @@ import (
 //   - PatchHostPrefix + HOST: the host is installing, has stalled, has failed, or is overdue.
 //   - PatchDelayPrefix + COMMAND/HOST: why the host has no result for the command yet.
 //   - PatchRiskPrefix + COMMAND/HOST: it was patched while a member of its cluster was down.
+//
+// The Gate decides when a host gets its turn to install. A target is one host of one command, and
+// the maps named waits describe what keeps each target from getting its turn.
 
 const (
 	busyPoll = 2 * time.Second
@@ -100,7 +103,7 @@ const noCommand fleet.CommandID = ""
 // collectConditions returns the conditions of all hosts that wait, install, or were left out of service.
 func (m *monitor) collectConditions(ctx context.Context, v state.View) (notes []entry.Note) {
 	followed := map[fleet.NodeID]fleet.CommandID{} // the hosts to query, with their running command, if any
-	harmed := map[string]string{}                  // by cluster, a member's problem
+	brokenClusters := map[string]string{}          // for each cluster with a broken member, that member and its problem
 
 	// A host that has a condition is followed until it recovers, even after its command has ended.
 	for _, c := range v.Conditions(state.PatchHostPrefix) {
@@ -108,12 +111,12 @@ func (m *monitor) collectConditions(ctx context.Context, v state.View) (notes []
 		followed[id] = noCommand
 		cluster := clusterOf(v, id)
 		if problem := v.PatchHost(id).Problem(); cluster != "" && problem != "" {
-			harmed[cluster] = fmt.Sprintf("%s: %s", id, problem)
+			brokenClusters[cluster] = fmt.Sprintf("%s: %s", id, problem)
 		}
 	}
 
 	// A short installation can start and end between two passes, so recent starts are followed too.
-	waits, started := m.prune(v)
+	waits, started := m.pruneAndSnapshot(v)
 	for _, id := range started {
 		followed[id] = noCommand
 	}
@@ -124,7 +127,7 @@ func (m *monitor) collectConditions(ctx context.Context, v state.View) (notes []
 			continue
 		}
 
-		delays, installing := m.turnDelays(v, c, waits, harmed)
+		delays, installing := m.turnDelays(v, c, waits, brokenClusters)
 		notes = append(notes, delays...)
 		for _, id := range installing {
 			followed[id] = c.ID
@@ -146,10 +149,10 @@ func (m *monitor) rebootDelays(ctx context.Context, v state.View, c *fleet.Comma
 	return notes
 }
 
-// turnDelays returns what the unfinished targets of a command wait for, except for those that are
-// installing, which it lists instead. harmed has a member's problem for each broken cluster.
+// turnDelays sorts the unfinished targets of a command into those that are installing, and those
+// that wait. Each waiting target gets a note with the reason, such as its cluster's entry in brokenClusters.
 func (m *monitor) turnDelays(
-	v state.View, c *fleet.Command, waits map[target]string, harmed map[string]string,
+	v state.View, c *fleet.Command, waits map[target]string, brokenClusters map[string]string,
 ) (notes []entry.Note, installing []fleet.NodeID) {
 	installs := m.isInstallCommand(v, c)
 	if !installs && !c.Turns {
@@ -166,19 +169,19 @@ func (m *monitor) turnDelays(
 			continue
 		}
 
-		// A host with a problem of its own may be the harmed member, and does not wait for itself.
+		// A host with a problem of its own may be the broken member, and does not wait for itself.
 		blocker := waits[t]
 		if installs && v.PatchHost(t.node).Problem() == "" {
-			blocker = cmp.Or(harmed[clusterOf(v, t.node)], blocker)
+			blocker = cmp.Or(brokenClusters[clusterOf(v, t.node)], blocker)
 		}
-		notes = append(notes, delayNote(t, "", blocker))
+		notes = append(notes, delayNote(t, noObstacle, blocker))
 	}
 	return notes, installing
 }
 
-// prune drops the gate's outdated entries. It returns what each target waits for, and the hosts
-// that recently got a turn.
-func (m *monitor) prune(v state.View) (waits map[target]string, started []fleet.NodeID) {
+// pruneAndSnapshot drops the gate's outdated entries. It returns what each target waits for, and the
+// hosts that recently got a turn.
+func (m *monitor) pruneAndSnapshot(v state.View) (waits map[target]string, started []fleet.NodeID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -225,15 +228,21 @@ func (m *monitor) poll(
 	return notes
 }
 
-// delayNote records why a target has no result yet: text, or else its wait for blocker.
-func delayNote(t target, text, blocker string) entry.Note {
-	if text == "" && blocker != "" {
+// noObstacle tells delayNote that nothing on the host itself delays the command.
+const noObstacle = ""
+
+// delayNote returns a note on why a target has no result yet. An obstacle on the host takes
+// precedence over a blocker that the host waits for. With neither, the note ends the condition.
+func delayNote(t target, obstacle, blocker string) entry.Note {
+	text := obstacle
+	if obstacle == noObstacle && blocker != "" {
 		text = "waiting for " + blocker
 	}
 	return conditionNote(state.InvocationKey(state.PatchDelayPrefix, t.command, t.node), text)
 }
 
-// assess returns the condition of a host. t has no command unless the host is running one.
+// assess returns the condition of a host, given its answer, and updates m.offlineSince. The condition
+// is zero for a healthy host that is not installing.
 func (m *monitor) assess(v state.View, t target, a answer) state.PatchHost {
 	if !a.up {
 		return m.assessOffline(v, t)
@@ -274,11 +283,14 @@ func (m *monitor) assessOffline(v state.View, t target) state.PatchHost {
 	}
 }
 
+// endNote returns the note that ends a condition.
+func endNote(c *state.Condition) entry.Note { return conditionNote(c.Key, "") }
+
 // endObsoleteConditions ends the conditions of removed hosts and commands, and delays that are over.
 func endObsoleteConditions(v state.View) (notes []entry.Note) {
 	for _, c := range slices.Concat(v.Conditions(state.PatchHostPrefix), v.Conditions(state.PatchUnreachedPrefix)) {
 		if v.Node(fleet.NodeID(path.Base(c.Key))) == nil {
-			notes = append(notes, conditionNote(c.Key, ""))
+			notes = append(notes, endNote(c))
 		}
 	}
 
@@ -287,7 +299,7 @@ func endObsoleteConditions(v state.View) (notes []entry.Note) {
 		row := t.row(v)
 		delayOver := strings.HasPrefix(c.Key, state.PatchDelayPrefix) && row != nil && !patchrun.Delayed(row)
 		if delayOver || v.Command(t.command) == nil {
-			notes = append(notes, conditionNote(c.Key, ""))
+			notes = append(notes, endNote(c))
 		}
 	}
 	return notes

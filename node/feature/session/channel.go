@@ -108,20 +108,22 @@ func (s *session) serveChannel(n ssh.NewChannel) error {
 	defer c.hangUp()
 
 	for r := range requests {
-		started := c.command != nil
+		hadCommand := c.command != nil
 		ok := c.handleRequest(r)
 		_ = r.Reply(ok, nil) // the client may have left
 
-		// A framed client does not wait for replies. Its command is already on its way, and must
-		// not run without its terminal.
+		// The client of a framed session sends its requests without waiting for replies. If the
+		// terminal fails, the request for the command is already on its way, and must be discarded.
 		terminalFailed := r.Type == "pty-req" && !ok
-		if terminalFailed && s.Framed && !started {
+		if terminalFailed && s.Framed && !hadCommand {
 			c.abandon()
 			ssh.DiscardRequests(requests)
 		}
 
-		if !started && c.command != nil {
-			c.start() // after the reply, which must precede the channel's end
+		// handleRequest only sets the command. Start it after the reply, because a short command
+		// could otherwise close the channel before the reply is sent.
+		if !hadCommand && c.command != nil {
+			c.start()
 		}
 	}
 	return nil

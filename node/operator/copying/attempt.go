@@ -169,8 +169,8 @@ func (a *attempt) send(ctx context.Context) (handshake sessionwire.Handshake, er
 	return handshake, nil
 }
 
-// connect connects to h. It retries until ctx is done, because a busy host may start the command late.
-// It then returns nil. h.dialErr keeps the last failure, for the host's error message.
+// connect connects to h, or returns nil once ctx is done. It keeps retrying, because a busy host may
+// start the command late. h.dialErr keeps the last failure, for the host's error message.
 func (a *attempt) connect(ctx context.Context, handshake sessionwire.Handshake, h *Host) net.Conn {
 	handshake.Node = h.InstanceId
 	dialer := &sessions.Options{Dial: a.Dial, Now: a.Now}
@@ -218,7 +218,8 @@ func (a *attempt) wait(ctx context.Context) (abandoned bool, _ error) {
 	end(cmp.Or(err, errAllFinished))
 	watching.Wait()
 
-	// The first call of end decides the outcome, since err may only be a result of that call.
+	// Use the cause from the first call of end. If that call interrupted run.Wait, err only reports
+	// the cancellation.
 	if cause := context.Cause(ctx); !errors.Is(cause, errAllFinished) {
 		return abandoned, cause
 	}
@@ -244,7 +245,7 @@ func (a *attempt) finishHost(result *fleet.InvocationEvent, end context.CancelCa
 }
 
 // abandonLostHosts polls until ctx is done, and fails each running host that is offline or overdue.
-// It reports whether there was one. It calls end if no voter responds for voterTimeout.
+// It reports whether any host was abandoned, and calls end if no voter responds for voterTimeout.
 func (a *attempt) abandonLostHosts(ctx context.Context, end context.CancelCauseFunc) (abandoned bool) {
 	began := time.Now()
 	answered := began

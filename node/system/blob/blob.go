@@ -503,11 +503,11 @@ type Writer struct {
 	durable  bool
 	pin      bool
 
-	hash   hash.Hash // covers all bytes written
-	size   int64     // bytes stored
-	total  int64     // bytes written
-	digest *fleet.Digest
-	err    error // first storage error
+	hash   hash.Hash     // covers all bytes written
+	size   int64         // bytes stored
+	total  int64         // bytes written
+	digest *fleet.Digest // of the first cap bytes; nil until more than that are written
+	err    error         // first storage error
 }
 
 // Create starts a blob that stores at most cap bytes. The caller must call Commit or Abort.

@@ -193,7 +193,11 @@ const (
 )
 
 // tableLines splits a transaction table into the words of its lines, and joins wrapped rows. A
-// heading is reduced to its first word. A row is a marker, followed by its columns.
+// heading is reduced to its first word. A row is a marker, followed by its columns:
+//
+//	"Installing dependencies:"          {"Installing"}
+//	" app x86_64 2.0-1"                 {packageMarker, "app", "x86_64", "2.0-1"}
+//	"   replacing oldapp.x86_64 1.0-1"  {replacingMarker, "oldapp.x86_64", "1.0-1"}
 func tableLines(table string) (lines [][]string) {
 	for line := range strings.Lines(table) {
 		words := strings.Fields(line)
@@ -221,7 +225,7 @@ func tableLines(table string) (lines [][]string) {
 func parseTable(table string) (rows []tableRow, err error) {
 	heading := ""
 	for _, words := range tableLines(table) {
-		if len(words) == 1 {
+		if isHeading := len(words) == 1; isHeading {
 			heading = words[0]
 			continue
 		}
@@ -266,18 +270,18 @@ func parseColumns(columns []string) (_ patchspec.Target, ok bool) {
 	return rpmTarget(name, arch, version), rpmVersion.MatchString(version)
 }
 
-// replaceInstalled adds the installed versions of the row's package to r.replaces, and returns the newest.
-func (r *tableRow) replaceInstalled(installed []patchspec.Package) (newest patchspec.Target) {
+// installedVersions returns the installed versions of the row's package, and the newest of them.
+func (r *tableRow) installedVersions(installed []patchspec.Package) (all []patchspec.Target, newest patchspec.Target) {
 	for _, p := range installed {
 		if !p.SamePackage(r.Target) {
 			continue
 		}
-		r.replaces = append(r.replaces, p.Target)
+		all = append(all, p.Target)
 		if newest.Name == "" || pkgversion.RPM(p.Version, newest.Version) > 0 {
 			newest = p.Target
 		}
 	}
-	return newest
+	return all, newest
 }
 
 // tableSteps converts rows to steps. A row does not show the version that it upgrades or
@@ -288,11 +292,15 @@ func tableSteps(rows []tableRow, installed []patchspec.Package) (steps []patchsp
 		r := &rows[i]
 		var from patchspec.Target
 		if r.action == patchspec.Upgrade || r.action == patchspec.Downgrade {
-			from = r.replaceInstalled(installed)
-			if from.Name == "" {
+			versions, newest := r.installedVersions(installed)
+			if newest.Name == "" {
 				return nil, fmt.Errorf("the transaction would %s %s, which is not installed", r.action, r.ID())
 			}
+
+			// This step replaces the newest version. removalSteps finds any others in r.replaces.
+			from = newest
 			gone[from] = true
+			r.replaces = append(r.replaces, versions...)
 		}
 		if r.action != patchspec.Remove {
 			steps = append(steps, patchspec.NewStep(r.ID(), from.Version, r.Version, pkgversion.RPM))

@@ -10,9 +10,8 @@ package ports
 // The packet stands for a typical client. A condition on the source address matches only if it
 // covers the whole source network, so a ban of some addresses does not make a port closed.
 //
-// Only common conditions are understood. A rule with any other condition is skipped, unless it
-// returns from a chain or explicitly names the port. Even then, its drop does not count as proof
-// that a port is closed.
+// Only common conditions are understood. A rule with any other condition is skipped, with the
+// exceptions in appliesDespiteDoubt.
 
 import (
 	"cmp"
@@ -29,6 +28,10 @@ const (
 	maxJumps      = 16 // the kernel's limit
 )
 
+// noVerdict means that a rule or chain decides nothing, so the packet continues. The other verdicts
+// are nft's keywords, such as "accept" and "jump".
+const noVerdict = ""
+
 // protocolNumbers has the IP protocol numbers, as they are decoded from JSON.
 var protocolNumbers = map[string]float64{"tcp": 6, "udp": 17}
 
@@ -36,14 +39,17 @@ var protocolNumbers = map[string]float64{"tcp": 6, "udp": 17}
 type packet struct {
 	*ruleset
 
-	rule     portRule // the rule under test, which gives the packet its protocol and source
-	to       target
-	port     int
+	rule portRule // the rule under test, which gives the packet its protocol and source
+	to   target
+	port int
+
+	// Tracing updates these fields, and ruleset.check reads them afterward.
 	nextPort int // the lowest port above port that a visited rule treats differently
-	budget   int // how many more rules may be visited
+	budget   int // how many more rules may be visited; if none are left, the trace is invalid
 }
 
-// trace reports whether the packet is dropped, and by what it is dropped or last accepted.
+// trace sends the packet through every base chain, since any of them can drop it. cause names the
+// rule or policy that dropped the packet, or else the last input rule that accepted it.
 func (p *packet) trace() (dropped bool, cause string) {
 	cause = "the firewall"
 	for _, base := range p.bases {
@@ -55,7 +61,7 @@ func (p *packet) trace() (dropped bool, cause string) {
 		switch {
 		case verdict == "drop":
 			return true, by
-		case verdict == "" && base.Policy == "drop":
+		case verdict == noVerdict && base.Policy == "drop":
 			return true, "the policy of " + name.String()
 		case verdict == "accept" && base.Hook == "input":
 			cause = by
@@ -72,7 +78,7 @@ func (p *packet) family(v4, v6 string) string {
 	return v6
 }
 
-// walk follows the packet through a chain. verdict is "accept", "drop", or "" if the chain returns
+// walk follows the packet through a chain. verdict is "accept", "drop", or noVerdict if the chain returns
 // without deciding. by names the rule that decided.
 func (p *packet) walk(chain nftName, depth int) (verdict, by string) {
 	for _, rule := range p.rules[chain] {
@@ -85,21 +91,22 @@ func (p *packet) walk(chain nftName, depth int) (verdict, by string) {
 		case "accept", "drop":
 			return verdict, fmt.Sprintf("rule %d in %s", rule.Handle, chain)
 		case "return":
-			return "", ""
+			return noVerdict, ""
 		case "jump", "goto":
 			to := nftName{chain.family, chain.table, next}
-			// The caller has checked ufw's user rules in its files, so assume the wanted result.
+			// nft cannot list the port ranges of ufw's user rules. The caller has checked those rules
+			// in ufw's own files instead, so assume the wanted result.
 			if p.trustUFW && next == p.family("ufw-user-input", "ufw6-user-input") {
 				return p.rule.verdict(), to.String()
 			}
 			// Unlike a jump, a goto does not come back to this chain.
 			innerVerdict, innerRule := p.walk(to, depth+1)
-			if innerVerdict != "" || verdict == "goto" {
+			if innerVerdict != noVerdict || verdict == "goto" {
 				return innerVerdict, innerRule
 			}
 		}
 	}
-	return "", ""
+	return noVerdict, ""
 }
 
 // evaluation is what the statements of one rule have established so far.
@@ -110,29 +117,37 @@ type evaluation struct {
 	namesPort bool   // a condition names the packet's port
 }
 
-// apply returns the verdict of one rule, or "" if it does not apply. For a jump or goto, next is
+// apply returns the verdict of one rule, or noVerdict if it does not apply. For a jump or goto, next is
 // the chain.
 func (p *packet) apply(chain nftName, rule nftObject) (verdict, next string) {
 	var e evaluation
 	for _, statement := range rule.Expr {
 		for kind, body := range statement { // a statement has one key, which is its kind
 			if !p.evaluate(&e, chain, rule, kind, object(body)) {
-				return "", ""
+				return noVerdict, ""
 			}
 		}
-		if e.verdict == "" {
+		if e.verdict == noVerdict {
 			e.verdict, e.next = verdictOf(statement)
 		}
 	}
 
-	// See the top of this file for when a rule applies although it is not fully understood.
-	if e.unsure && e.verdict != "return" {
-		wouldProveClosed := e.verdict == "drop" && !p.rule.open
-		if !e.namesPort || wouldProveClosed {
-			return "", ""
-		}
+	if e.unsure && !p.appliesDespiteDoubt(e) {
+		return noVerdict, ""
 	}
 	return e.verdict, e.next
+}
+
+// appliesDespiteDoubt reports whether to follow a rule that has a condition that is not understood.
+func (p *packet) appliesDespiteDoubt(e evaluation) bool {
+	switch {
+	case e.verdict == "return":
+		return true
+	case e.verdict == "drop" && !p.rule.open:
+		return false // the rule may drop only some clients, which does not prove that the port is closed
+	default:
+		return e.namesPort
+	}
 }
 
 // evaluate adds one statement of a rule to e, and reports whether the rule can still apply.
@@ -208,7 +223,7 @@ func isDrop(statement map[string]any) bool {
 }
 
 // verdictOf reads a statement such as {"drop": null} or {"jump": {"target": "next"}}. It treats
-// reject as drop, and returns "" for a statement that is not a verdict.
+// reject as drop, and returns noVerdict for any other kind of statement.
 func verdictOf(statement map[string]any) (verdict, next string) {
 	for _, kind := range []string{"accept", "drop", "reject", "return", "jump", "goto"} {
 		if body, ok := statement[kind]; ok {
@@ -216,7 +231,7 @@ func verdictOf(statement map[string]any) (verdict, next string) {
 			return strings.Replace(kind, "reject", "drop", 1), next
 		}
 	}
-	return "", ""
+	return noVerdict, ""
 }
 
 // object returns v if it is a JSON object, and otherwise nil, in which every lookup fails.
@@ -265,13 +280,17 @@ func (p *packet) elements(chain nftName, v any) []any {
 }
 
 // fieldIsIn reports whether the packet's field key is among the values. known is false for a field
-// that is not simulated.
+// that is not simulated. Testing the destination port also updates p.nextPort.
 func (p *packet) fieldIsIn(chain nftName, key string, values any) (listed, known bool) {
 	equals := func(want string) func(any) bool { return func(v any) bool { return v == want } }
 	var matches func(any) bool
 	switch key {
 	case "tcp dport", "udp dport", "th dport":
-		matches = p.hasPort
+		matches = func(v any) bool {
+			first, last := portRange(v)
+			p.lowerNextPort(first, last)
+			return first <= p.port && p.port <= last
+		}
 	case "ip saddr", "ip6 saddr":
 		matches = p.hasSource
 	case "ip daddr", "ip6 daddr":
@@ -332,18 +351,22 @@ func bounds(v any) (low, high any) {
 	return v, v
 }
 
-// hasPort reports whether a port or range includes the packet's port. It also lowers p.nextPort to
-// where the answer changes, so that ruleset.check need not trace every port of a range.
-func (p *packet) hasPort(v any) bool {
+// portRange returns the first and last port of a range, or a single port twice.
+func portRange(v any) (int, int) {
 	low, high := bounds(v)
 	first, _ := low.(float64)
 	last, _ := high.(float64)
-	for _, edge := range []int{int(first), int(last) + 1} {
+	return int(first), int(last)
+}
+
+// lowerNextPort records where a rule for the ports first to last starts or stops matching, so that
+// ruleset.check need not trace every port. For 80-90, the next port after 22 is 80, and after 80 is 91.
+func (p *packet) lowerNextPort(first, last int) {
+	for _, edge := range []int{first, last + 1} {
 		if edge > p.port {
 			p.nextPort = min(p.nextPort, edge)
 		}
 	}
-	return int(first) <= p.port && p.port <= int(last)
 }
 
 // includesNetwork reports whether an address, prefix or range includes all of a network.
