@@ -1,7 +1,11 @@
 package ssmwindows
 
-// Reading and changing a stored window. Its targets and tasks are parts of one definition. Their
-// IDs follow from their fleet names, and each part that the gateway wrote has one annotation.
+// This file reads and changes stored maintenance windows.
+//
+// In SSM, a window's targets and tasks are objects with their own IDs. fleet stores them all as
+// parts of one versioned definition, and derives the ID of a part from the part's name. Fields that
+// only SSM clients need are kept in annotations, which are key-value pairs beside the definition.
+// For example, the annotation "task:backup" has the SSM description of the task named backup.
 
 import (
 	"context"
@@ -28,6 +32,10 @@ const (
 	taskPrefix   = "task:"
 )
 
+// destinationsPrefix starts the key of a task's second annotation, which says where notifications
+// and output go. That key ends in the task's name, so an empty name leaves only the prefix.
+var destinationsPrefix = notification.DestinationsKey("")
+
 const targetInUse = "TargetInUseException"
 
 // A storedWindow is a window's content, in which every target has a name, and its definition.
@@ -38,6 +46,8 @@ type storedWindow struct {
 
 func (w *storedWindow) id() string { return window.ID(w.stored.Name) }
 
+// parseStoredWindow parses a definition. Targets need a name to have an ID, so any unnamed target
+// gets a generated one.
 func parseStoredWindow(v *fleet.DefinitionView) (*storedWindow, error) {
 	content, err := window.Parse(v.Bytes())
 	if err != nil {
@@ -46,7 +56,7 @@ func parseStoredWindow(v *fleet.DefinitionView) (*storedWindow, error) {
 	w := &storedWindow{content, v}
 	for i := range w.Targets {
 		if w.Targets[i].Name == "" {
-			w.Targets[i].Name = w.freeTargetName("")
+			w.Targets[i].Name = w.freeTargetName("target")
 		}
 	}
 	return w, nil
@@ -79,7 +89,7 @@ func editWindow(ctx context.Context, c *call.Call, id string, f func(*storedWind
 		}
 		for key := range old.Annotations {
 			if w.isOrphanedAnnotation(key) {
-				ch.Annotate(key, "")
+				ch.Annotate(key, "") // an empty value removes the annotation
 			}
 		}
 
@@ -99,48 +109,69 @@ func (w *storedWindow) isOrphanedAnnotation(key string) bool {
 
 	task, isTask := strings.CutPrefix(key, taskPrefix)
 	if !isTask {
-		task, isTask = strings.CutPrefix(key, notification.DestinationsKey(""))
+		task, isTask = strings.CutPrefix(key, destinationsPrefix)
 	}
 	return isTask && w.taskIndex(window.TaskID(w.stored.Name, task)) < 0
 }
 
-// storeWindow encodes w into ch. old is zero for a new window.
+// storeWindow validates w, and sets the content, attributes and owner in ch. old is the version
+// that w replaces, and is zero for a new window.
 func storeWindow(ctx context.Context, c *call.Call, ch *objects.Change, old *fleet.DefinitionView, w *fleet.Window) (err error) {
 	if err := window.Check(w); err != nil {
 		return err
 	}
 
+	const defaultOwner = "" // the service account that already owns the window, or else the signer
 	now := time.Now()
-	ch.Attributes = windows.Attributes(old, w, "", now)
+	ch.Attributes = windows.Attributes(old, w, defaultOwner, now)
 	if err := objects.AssignOwner(ctx, c, old, ch); err != nil {
 		return err
 	}
-	if _, err := window.CalendarOf(w, window.Since(ch.Attributes, now.UnixNano())); err != nil {
+
+	// The calendar is built only to validate the schedule, which must be due at least once after
+	// the time when it was set. That time comes from the attributes.
+	scheduleSetAt := window.Since(ch.Attributes, now.UnixNano())
+	if _, err := window.CalendarOf(w, scheduleSetAt); err != nil {
 		return err
 	}
+
 	ch.Content, err = window.Encode(w)
 	return err
 }
 
-// windowError replaces the codes that no window operation has, such as that of a missing document.
+// windowErrorCodes are the specific error codes that SSM's window operations can return.
+var windowErrorCodes = []string{
+	objects.Window.Missing,
+	awserr.LimitExceeded,
+	awserr.TokenMismatch,
+	targetInUse,
+}
+
+// windowError adapts an error for SSM clients. A bad request can fail with a code that no window
+// operation has, such as the code for a missing document. That becomes a validation error.
 func windowError(err error) error {
-	e, coded := errors.AsType[*fleet.Error](err)
-	if !coded || slices.Contains([]string{objects.Window.Missing, awserr.LimitExceeded, targetInUse, awserr.TokenMismatch}, e.Code) {
+	fleetErr, ok := errors.AsType[*fleet.Error](err)
+	if !ok || slices.Contains(windowErrorCodes, fleetErr.Code) {
 		return err
 	}
+
+	// Recode changes only an error of the given kind.
 	for _, kind := range []fleet.Kind{fleet.Invalid, fleet.NotFound, fleet.TooLarge} {
 		err = awserr.Recode(err, kind, awsjson.Validation)
 	}
 	return err
 }
 
-// updatedWindowFields returns the fields of old, overwritten by those of an update request. With
-// Replace, it returns only those of the request, which must include the required ones.
-func updatedWindowFields[T any](c *call.Call, old any, required string) (none T, _ error) {
+// updatedWindowFields applies the update request in c to old, the SSM form of a window, target or
+// task. Normally, a field that the request omits keeps its old value.
+//
+// If the request sets Replace, omitted fields are cleared instead. The request must then have every
+// field in requiredForReplace, a space-separated list of names such as "TaskArn Targets".
+func updatedWindowFields[T any](c *call.Call, old any, requiredForReplace string) (none T, _ error) {
 	fields := shapes.Convert[map[string]json.RawMessage](old)
 	if c.Fields["Replace"] == true {
 		clear(fields)
-		for _, name := range strings.Fields(required) {
+		for _, name := range strings.Fields(requiredForReplace) {
 			if !c.Has(name) {
 				return none, awsjson.Invalidf("%s is required when Replace is true", name)
 			}
@@ -162,19 +193,29 @@ type windowPart struct {
 	objects.Origin
 }
 
-// findEarlierRegistration detects a retry: it returns the name of the target or task that an earlier
-// attempt at this request registered. Otherwise it returns "", with an error if the window has
-// reached its limit.
+// findEarlierRegistration decides how to handle a request to register a target or task. prefix is
+// targetPrefix or taskPrefix, and names lists the window's parts of that kind.
+//
+//   - For a retry, it returns the name of the part that the first attempt registered. A retry adds
+//     nothing, so it succeeds even if the window is full.
+//   - For a new request, it returns no name, and fails if the window already has limit parts.
 func (w *storedWindow) findEarlierRegistration(prefix string, names []string, from objects.Origin, limit int) (string, error) {
+	// An Origin has two digests: Token of the client's idempotency token, and Request of the other
+	// fields. A retry repeats both. Reusing a token with other fields is the client's mistake.
 	for _, name := range names {
-		if old := objects.Annotation[windowPart](w.stored, prefix+name); old.Origin == from {
-			return name, nil
-		} else if old.Token == from.Token {
+		earlier := objects.Annotation[windowPart](w.stored, prefix+name).Origin
+		if earlier.Token != from.Token {
+			continue
+		}
+		if earlier.Request != from.Request {
 			return "", objects.ErrTokenMismatch
 		}
+		return name, nil
 	}
+
 	if len(names) >= limit {
-		return "", awsjson.Errorf(awserr.LimitExceeded, "a window can have at most %d %ss", limit, strings.TrimSuffix(prefix, ":"))
+		noun := strings.TrimSuffix(prefix, ":")
+		return "", awsjson.Errorf(awserr.LimitExceeded, "a window can have at most %d %ss", limit, noun)
 	}
 	return "", nil
 }
