@@ -32,8 +32,8 @@ import (
 const (
 	askEvery    = time.Minute
 	minPause    = 2 * time.Second
-	checkEvery  = time.Hour      // that the files exist, if nothing is known to have changed
-	verifyEvery = 24 * time.Hour // that their content is intact
+	checkEvery  = time.Hour      // how often to check that the files exist, if nothing is known to have changed
+	verifyEvery = 24 * time.Hour // how often to read the files and verify their content
 
 	keepPending      = 24 * time.Hour      // files that no definition has named yet
 	keepAfterRestore = 30 * 24 * time.Hour // files whose definition a restore has lost
@@ -45,7 +45,7 @@ func (s *Store) Run(ctx context.Context) error {
 	woken := false
 	for {
 		// A new store has no folder yet. It is woken by a voter's poll.
-		if _, err := os.Stat(r.path("")); err == nil || woken {
+		if _, err := os.Stat(r.folder()); err == nil || woken {
 			err := r.reconcile(ctx)
 			if ctx.Err() != nil {
 				return nil
@@ -67,6 +67,7 @@ func (s *Store) Run(ctx context.Context) error {
 	}
 }
 
+// report records the outcome of a pass in s.problem, and logs an error unless it is a repeat.
 func (s *Store) report(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,6 +81,7 @@ func (s *Store) report(err error) {
 	}
 }
 
+// A reconciler remembers earlier passes, so that Run can skip work while nothing changes.
 type reconciler struct {
 	*Store
 	settled  string    // the fingerprint after the last pass, if that left nothing to do
@@ -87,9 +89,13 @@ type reconciler struct {
 	verified time.Time // when the last pass that read all content began
 }
 
-// fingerprint changes when the sets change, or a file is added to or removed from the folder.
+// folder returns the directory that holds all stored files and markers.
+func (r *reconciler) folder() string { return r.path("") }
+
+// fingerprint returns a value that changes when the sets change, or a file is added to or removed
+// from the folder. It returns "" if the folder's state is unknown.
 func (r *reconciler) fingerprint(all *rpc.StoredSetsResponse) string {
-	info, err := os.Stat(r.path(""))
+	info, err := os.Stat(r.folder())
 	if err != nil {
 		return ""
 	}
@@ -213,7 +219,7 @@ func (r *reconciler) allStoresHave(ctx context.Context, stores []fleet.NodeID, m
 // sweep removes the files of sets that are no longer needed, and those that never belonged to one.
 // It reports whether a handover or an upload is unfinished.
 func (r *reconciler) sweep(ctx context.Context, all *rpc.StoredSetsResponse) (unfinished bool, _ error) {
-	entries, err := os.ReadDir(r.path(""))
+	entries, err := os.ReadDir(r.folder())
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	} else if err != nil {
@@ -270,35 +276,46 @@ func (r *reconciler) planSweep(ctx context.Context, all *rpc.StoredSetsResponse,
 		}
 
 		manifest, _ := fleet.ParseDigest(name) //nolint:errcheck // checked above
-		needed, handingOver := r.needsSet(ctx, all, manifest, info.ModTime())
-		defined := slices.ContainsFunc(all.Sets, func(set rpc.StoredSet) bool { return set.Manifest == manifest })
-
-		// Only the local copy of the manifest is read. Without it, the files of an undefined or
-		// unneeded set are left to expire by age.
-		m, err := r.From().Manifest(ctx, manifest)
-		if err != nil && needed && defined {
+		if !r.planSet(ctx, plan, all, manifest, info.ModTime()) {
 			return nil, false
-		}
-
-		if handingOver {
-			plan.handingOver = true
-		}
-		if !needed {
-			plan.droppedSets[manifest] = true
-		}
-
-		for _, file := range fileNames(name, m) {
-			if needed {
-				plan.keep[file] = true
-			} else {
-				plan.drop[file] = true
-			}
-			if defined || !needed { // only files that stay without a definition are loose
-				delete(plan.loose, file)
-			}
 		}
 	}
 	return plan, true
+}
+
+// planSet adds the files of one set to plan. marked is when the set's marker was last written.
+// It returns false if the set is defined and must stay, but its manifest cannot be read.
+func (r *reconciler) planSet(
+	ctx context.Context, plan *sweepPlan, all *rpc.StoredSetsResponse, manifest fleet.Digest, marked time.Time,
+) bool {
+	needed, handingOver := r.needsSet(ctx, all, manifest, marked)
+	defined := slices.ContainsFunc(all.Sets, func(set rpc.StoredSet) bool { return set.Manifest == manifest })
+
+	// If the manifest of an undefined or unneeded set is unreadable, its files are left to expire by age.
+	thisHostOnly := r.From()
+	m, err := thisHostOnly.Manifest(ctx, manifest)
+	if err != nil && needed && defined {
+		return false
+	}
+
+	if handingOver {
+		plan.handingOver = true
+	}
+	if !needed {
+		plan.droppedSets[manifest] = true
+	}
+
+	for _, file := range fileNames(manifest.String(), m) {
+		if needed {
+			plan.keep[file] = true
+		} else {
+			plan.drop[file] = true
+		}
+		if defined || !needed { // only files that stay without a definition are loose
+			delete(plan.loose, file)
+		}
+	}
+	return true
 }
 
 // removeDropped removes the files and markers that a plan drops, and returns the first error.

@@ -18,8 +18,11 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// This file emits the events that precede a window and follow a patch run. A committed
-// condition records each event, so that it is emitted only once.
+// This file emits the events that precede a maintenance window and follow a patch run.
+//
+// The functions here run repeatedly, but each event must be emitted only once. They return notes
+// for the caller to commit to the Raft log. A note carries the event and also sets a condition, a
+// key-value pair in the replicated state, from which later calls see that the event was emitted.
 
 const (
 	reportedKey    = "patch-reported"   // value: the end time and ID of the last announced run
@@ -31,34 +34,37 @@ const (
 	firstReport = 10 * time.Minute // how far back to look if no run has been announced yet
 )
 
-// announceEndedRuns returns the notes about the patch runs that have ended. more reports whether the
-// monitor must keep checking, because a run is open or its announcement is not committed yet.
+// announceEndedRuns returns a note for each patch run that has ended, and for each host that such a
+// run failed to patch. more reports whether the caller must keep checking, because a run is open or
+// its announcement is not committed yet.
 func (g *Gate) announceEndedRuns(ctx context.Context, v state.View) (notes []entry.Note, more bool) {
 	now := g.host.Stamp()
-	var reported int64
-	if _, err := fmt.Sscan(v.ConditionValue(reportedKey), &reported); err != nil {
-		reported = now.Add(-firstReport).UnixNano()
+	var lastAnnouncedEnd int64
+	if _, err := fmt.Sscan(v.ConditionValue(reportedKey), &lastAnnouncedEnd); err != nil {
+		lastAnnouncedEnd = now.Add(-firstReport).UnixNano()
 	}
-	rows := func(c *fleet.Command) ([]fleet.Invocation, error) {
-		if c.History != nil {
+
+	invocationsOf := func(c *fleet.Command) ([]fleet.Invocation, error) {
+		if c.History != nil { // the invocations were archived, and are no longer in the state
 			return g.host.History(ctx, c)
 		}
 		return v.Invocations(c.ID), nil
 	}
 
 	// Announce the runs in the order in which they ended, because reportedKey keeps only the last.
-	runs := patchrun.Since(v, reported)
+	runs := patchrun.Since(v, lastAnnouncedEnd)
 	slices.SortFunc(runs, func(a, b *patchrun.Run) int { return cmp.Compare(a.Ended, b.Ended) })
 	for _, r := range runs {
 		if r.Ended == 0 {
-			continue
+			continue // still running
 		}
 
 		counts := map[string]int{}
-		for _, h := range r.Hosts(v, rows) {
+		for _, h := range r.Hosts(v, invocationsOf) {
 			counts[h.Outcome]++
 			if newlyUnreached(v, r, h) {
-				notes = append(notes, conditionNote(state.PatchUnreachedPrefix+string(h.InstanceId), fmt.Sprint(r.Started, " ", r.ID)))
+				key := state.PatchUnreachedPrefix + string(h.InstanceId)
+				notes = append(notes, conditionNote(key, fmt.Sprint(r.Started, " ", r.ID)))
 			}
 		}
 		if r.Ended < now.Add(-reportDelay).UnixNano() {
@@ -101,13 +107,17 @@ func runEndNote(r *patchrun.Run, counts map[string]int) entry.Note {
 	return n
 }
 
+// liveDefinitions returns all definitions of a type that have not been removed.
+func liveDefinitions(v state.View, typ string) []*fleet.Definition {
+	const anyPrefix, fromStart, noLimit = "", "", 0
+	all := v.Definitions(typ, anyPrefix, fromStart, noLimit)
+	return slices.DeleteFunc(all, func(d *fleet.Definition) bool { return d.Newest().Removed })
+}
+
 // leadTimes returns how long before a window the notifications want to announce it.
 func leadTimes(v state.View) map[time.Duration]bool {
 	leads := map[time.Duration]bool{}
-	for _, d := range v.Definitions(fleet.NotificationType, "", "", 0) {
-		if d.Newest().Removed {
-			continue
-		}
+	for _, d := range liveDefinitions(v, fleet.NotificationType) {
 		n, err := notification.Parse(v.DefinedContent(d.Newest().Content))
 		if err == nil && slices.Contains(n.On, notification.WindowUpcoming) {
 			leads[notification.Lead(n)] = true
@@ -120,50 +130,54 @@ func leadTimes(v state.View) map[time.Duration]bool {
 func announceWindows(v state.View, now time.Time) (notes []entry.Note) {
 	current := map[string]bool{}
 	for lead := range leadTimes(v) {
-		for _, d := range v.Definitions(fleet.WindowType, "", "", 0) {
-			if d.Newest().Removed {
-				continue
-			}
+		for _, d := range liveDefinitions(v, fleet.WindowType) {
 			key := fmt.Sprint(upcomingPrefix, lead, "/", d.Name)
 			current[key] = true
-
-			w, calendar, err := engine.Calendar(v, d.Newest())
-			if err != nil || len(w.Tasks) == 0 || v.Paused(d.Type, d.Name) {
-				continue // fleet status warns of a window that cannot run
+			if note, due := upcomingNote(v, d, key, lead, now); due {
+				notes = append(notes, note)
 			}
-
-			start := calendar.Next(now)
-			if start.IsZero() || start.Sub(now) > lead {
-				continue
-			}
-			n := conditionNote(key, start.UTC().Format(time.RFC3339))
-			announced := v.ConditionValue(key) == n.Value
-			if announced || engine.BlockingFreeze(v, d.Name, start) != "" {
-				continue
-			}
-
-			n.Activity = fleet.Activity{
-				Kind:   fleet.AuditEvent,
-				Action: fleet.ActionWindowUpcoming,
-				Target: d.Name,
-				Detail: map[string]string{
-					"Start": n.Value,
-					"Local": start.Format(window.TimeLayout),
-					"Lead":  lead.String(),
-					"Plan":  describeWindow(v, d.Newest(), w, now),
-				},
-			}
-			notes = append(notes, n)
 		}
 	}
 
-	// End the conditions of windows and lead times that no longer exist.
+	// Remove the conditions of windows and lead times that no longer exist, by giving them an empty value.
 	for _, c := range v.Conditions(upcomingPrefix) {
 		if !current[c.Key] {
 			notes = append(notes, conditionNote(c.Key, ""))
 		}
 	}
 	return notes
+}
+
+// upcomingNote returns the announcement of the next run of window d. The announcement is due if the
+// run will start within lead, and the condition named key does not have that start time yet.
+func upcomingNote(v state.View, d *fleet.Definition, key string, lead time.Duration, now time.Time) (note entry.Note, due bool) {
+	w, calendar, err := engine.Calendar(v, d.Newest())
+	if err != nil || len(w.Tasks) == 0 || v.Paused(d.Type, d.Name) {
+		return entry.Note{}, false // fleet status warns of a window that cannot run
+	}
+
+	start := calendar.Next(now)
+	if start.IsZero() || start.Sub(now) > lead {
+		return entry.Note{}, false
+	}
+	note = conditionNote(key, start.UTC().Format(time.RFC3339))
+	announced := v.ConditionValue(key) == note.Value
+	if announced || engine.BlockingFreeze(v, d.Name, start) != "" {
+		return entry.Note{}, false
+	}
+
+	note.Activity = fleet.Activity{
+		Kind:   fleet.AuditEvent,
+		Action: fleet.ActionWindowUpcoming,
+		Target: d.Name,
+		Detail: map[string]string{
+			"Start": note.Value,
+			"Local": start.Format(window.TimeLayout),
+			"Lead":  lead.String(),
+			"Plan":  describeWindow(v, d.Newest(), w, now),
+		},
+	}
+	return note, true
 }
 
 // describeWindow says what a window will do, or why it cannot run.

@@ -56,11 +56,15 @@ type Spool struct {
 	wake chan struct{}
 	used atomic.Int64 // bytes of recordings
 
-	disk    sync.Mutex // held while entries and their files change; taken before mu
-	mu      sync.Mutex // also held to change entries, so that readers never wait for the disk
+	// Changing entries requires both locks, so either is enough to read it. Readers take mu, and
+	// never wait for the disk. Methods named ...Locked require disk, and take mu themselves.
+	disk    sync.Mutex // also guards the files; taken before mu
+	mu      sync.Mutex
 	entries map[fleet.CommandID]spooled
 }
 
+// spooled is the entry of one session. Its summary is sent again whenever the session reaches a
+// later stage, such as stageOpen or stageEnded. Only the exported fields survive a restart.
 type spooled struct {
 	Version  int               `msgpack:"v"`
 	Report   rpc.SessionReport `msgpack:"r"`
@@ -116,7 +120,10 @@ func (s *Spool) load(name string) error {
 	}
 	e, err := parseSpooled(f)
 	if err = errors.Join(err, f.Close()); err != nil {
-		if e.Version <= spoolVersion && enrollment.Owns("session-spool/"+name) { // damaged, not written by a later release
+		// Remove a damaged file, but not one that a later release or another program wrote.
+		// parseSpooled returns the version even with an error.
+		fromLaterRelease := e.Version > spoolVersion
+		if !fromLaterRelease && enrollment.Owns("session-spool/"+name) {
 			s.logDiskError(os.Remove(f.Name()))
 		}
 		return fmt.Errorf("%s: %w", name, err)
@@ -155,6 +162,7 @@ func (s *Spool) setLocked(e spooled) {
 	s.entries[e.Report.Summary.CommandId] = e
 }
 
+// saveLocked writes e to its file and stores it in memory. If the write fails, Flush retries it.
 func (s *Spool) saveLocked(e spooled) {
 	write := os.WriteFile // no fsync for an ordinary session: the voters already have its command
 	if e.Report.Summary.Emergency {
@@ -245,7 +253,8 @@ func (s *Spool) Append(id fleet.CommandID, n uint32, sealed []byte) error {
 	if s.used.Load()+int64(b.Len()) > maxSpoolBytes {
 		return fleet.Errorf(fleet.TooLarge, "the session spool has reached its limit of %d MiB", maxSpoolBytes>>20)
 	}
-	written, err := appendFile(s.path(id), b.Bytes(), true)
+	const durable = true
+	written, err := appendFile(s.path(id), b.Bytes(), durable)
 	s.used.Add(int64(written))
 	s.notify()
 	return err
@@ -261,19 +270,7 @@ func (s *Spool) notify() {
 // Run reports to the voters until ctx is done.
 func (s *Spool) Run(ctx context.Context) {
 	for sleep.For(ctx, reportDelay) {
-		entries := s.snapshot() // in map order, so that a rejected entry does not block the rest
-		slices.SortStableFunc(entries, func(a, b spooled) int { return b.priority() - a.priority() })
-		failures := map[int]int{} // by priority
-		for _, e := range entries {
-			if failures[e.priority()] >= maxFailures {
-				continue
-			}
-			if !s.Flush(ctx, e.Report.Summary.CommandId) {
-				failures[e.priority()]++
-			}
-		}
-
-		if len(failures) > 0 {
+		if !s.flushAll(ctx) {
 			sleep.For(ctx, reportRetry)
 			continue
 		}
@@ -282,6 +279,26 @@ func (s *Spool) Run(ctx context.Context) {
 		case <-s.wake:
 		}
 	}
+}
+
+// flushAll flushes the entries, highest priority first, and reports whether all succeeded.
+//
+// It gives up on a priority after maxFailures. Entries of equal priority stay in random map order,
+// so that a few that the voters always reject cannot block the rest in every round.
+func (s *Spool) flushAll(ctx context.Context) bool {
+	entries := s.snapshot()
+	slices.SortStableFunc(entries, func(a, b spooled) int { return b.priority() - a.priority() })
+
+	failures := map[int]int{} // by priority
+	for _, e := range entries {
+		if failures[e.priority()] >= maxFailures {
+			continue
+		}
+		if !s.Flush(ctx, e.Report.Summary.CommandId) {
+			failures[e.priority()]++
+		}
+	}
+	return len(failures) == 0
 }
 
 // Flush makes one attempt to send a session's undelivered data to the voters, and reports
@@ -364,6 +381,8 @@ func (s *Spool) deliverSummary(ctx context.Context, e *spooled) error {
 	return nil
 }
 
+// deliverRecording sends the chunks after e.offset, each in a copy of the session's report, and
+// advances e.offset. Only emergency sessions have a recording here, so a missing file is normal.
 func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 	f, err := os.Open(s.path(e.Report.Summary.CommandId))
 	if err != nil {
@@ -377,7 +396,7 @@ func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 		piece.Summary.Events = ""
 		piece.N, piece.Sealed, err = sessioncast.ReadFrame(rest)
 		if errors.As(err, new(*os.PathError)) {
-			return err
+			return err // a disk error
 		}
 		if err != nil {
 			return nil //nolint:nilerr // EOF, possibly after a partial chunk

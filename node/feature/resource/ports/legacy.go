@@ -24,11 +24,13 @@ var quotedWords = lazyregexp.New(`(?:"(?:\\.|[^"\\])*"|\S)+`)
 // readLegacy adds the kernel's legacy rules to rs. It starts a program only if there are legacy tables.
 func (rs *ruleset) readLegacy(ctx context.Context, s *converge.Step) error {
 	for _, family := range []string{"ip", "ip6"} {
-		if tables, _ := os.ReadFile("/proc/net/" + family + "_tables_names"); len(tables) == 0 { // absent without the module
+		tables, _ := os.ReadFile("/proc/net/" + family + "_tables_names") // absent if the kernel module is not loaded
+		if len(tables) == 0 {
 			continue
 		}
 
-		programs := []string{family + "tables-legacy-save", family + "tables-save"} // the latter before version 1.8
+		// Before iptables 1.8, there were only legacy rules, and the program had the shorter name.
+		programs := []string{family + "tables-legacy-save", family + "tables-save"}
 		i := slices.IndexFunc(programs, func(name string) bool { return s.Host.LookPath(name) != "" })
 		if i < 0 {
 			fmt.Fprintf(s.Stderr, "%s: legacy rules were not examined, because %s is not installed\n", s.Subject, programs[0])
@@ -93,7 +95,8 @@ func legacyRule(family string, words []string) (expr []map[string]any) {
 			// and rpfilter, which the next case turns into conditions that are not understood.
 			i++
 		case option[0] == '-':
-			// The number of values varies, so i does not skip them. They match none of these cases.
+			// Any other option is a condition. Its number of values varies, so i does not skip them.
+			// The loop ignores those words anyway, because they do not start with a hyphen.
 			second := words[min(i+2, len(words)-1)] // a few options take two values
 			negated := i > 0 && words[i-1] == "!"
 			key, values := legacyMatch(family, option, value, second)
@@ -103,8 +106,10 @@ func legacyRule(family string, words []string) (expr []map[string]any) {
 	return expr
 }
 
-// matchStatement returns a statement that compares a field, such as "ip saddr", with values. It
-// writes every field as a payload, even "ct state", because selector returns the same key for that.
+// matchStatement returns a statement that compares a field, such as "ip saddr", with values.
+//
+// nft has different JSON forms for packet headers ("payload") and for fields such as "ct state".
+// The trace reduces all forms to the same two-word key (see selector), so the payload form suffices.
 func matchStatement(key string, values []any, negated bool) map[string]any {
 	op := "=="
 	if negated {
@@ -115,16 +120,18 @@ func matchStatement(key string, values []any, negated bool) map[string]any {
 	return map[string]any{"match": map[string]any{"op": op, "left": left, "right": values}}
 }
 
-// legacyMatch returns an option's selector, or "" if it is not understood, and its values.
-func legacyMatch(family, option, value, second string) (key string, values []any) {
-	// The traced packet always has the state "new", so that field can express both true and false.
-	constant := func(matches bool) (string, []any) {
-		if matches {
-			return "ct state", []any{"new"}
-		}
-		return "ct state", nil
+// constantMatch returns a match that always or never holds. The traced packet always has the state
+// "new", so it matches a list with that state, and never matches an empty list.
+func constantMatch(matches bool) (key string, values []any) {
+	if matches {
+		return "ct state", []any{"new"}
 	}
+	return "ct state", nil
+}
 
+// legacyMatch returns the nftables field that an option tests, and the values that match. value
+// and second are the two words after the option. key is empty if the option is not understood.
+func legacyMatch(family, option, value, second string) (key string, values []any) {
 	switch option {
 	case "-p":
 		return "meta l4proto", []any{value}
@@ -141,20 +148,20 @@ func legacyMatch(family, option, value, second string) (key string, values []any
 	case "--dport", "--dports", "--ports":
 		return "th dport", legacyPorts(value)
 	case "--state", "--ctstate":
-		return constant(strings.Contains(value, "NEW"))
+		return constantMatch(strings.Contains(value, "NEW"))
 	case "--dst-type":
-		return constant(strings.Contains(value, "LOCAL"))
+		return constantMatch(strings.Contains(value, "LOCAL"))
 	case "--tcp-flags":
 		// value lists the flags to examine, and second those that must be set. A first packet has only SYN.
 		ignoresSYN := second == "NONE" && !strings.Contains(value, "SYN")
-		return constant(second == "SYN" || ignoresSYN)
+		return constantMatch(second == "SYN" || ignoresSYN)
 	case "--sport", "--sports": // an ordinary client uses a high port
-		return constant(strings.HasSuffix(value, ":65535"))
+		return constantMatch(strings.HasSuffix(value, ":65535"))
 	case "--rcheck", "--update", "--connlimit-above", "--hashlimit-above", "--mac-source", "--string", "--hex-string":
-		return constant(false) // these single out some clients
+		return constantMatch(false) // these single out some clients
 	case "--match-set":
 		if second == "src" { // a set of source addresses also singles out some clients
-			return constant(false)
+			return constantMatch(false)
 		}
 	}
 	return "", nil

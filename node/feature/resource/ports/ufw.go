@@ -193,11 +193,13 @@ var ufwFamilies = []struct {
 	{"/etc/ufw/user6.rules", "ip6tables", netip.IPv6Unspecified()},
 }
 
+// ensureUFW puts r into effect for IPv4, IPv6 or both, depending on r's source. It returns
+// errInactive if ufw is not the active firewall.
 func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) error {
 	if s.Host.LookPath("ufw") == "" || !strings.EqualFold(readConfigValue("/etc/ufw/ufw.conf", "ENABLED"), "yes") {
 		return errInactive
 	}
-	// This is how ufw itself determines whether it is active.
+	// ufw itself counts as active if its chain is loaded. iptables exits with 1 if the chain is missing.
 	if _, err := s.Read(ctx, "iptables", "-w", "-S", "ufw-user-input"); converge.ExitCode(err) == 1 {
 		return errInactive
 	} else if err != nil {
@@ -209,8 +211,10 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 		return fmt.Errorf("%s: IPv6 is disabled in /etc/default/ufw", s.Subject)
 	}
 
+	// To undo the change, the guard restores the rule files that the loop saves, and reloads them.
 	reload := []string{"ufw", "reload"}
 	undo := guard.Undo{Commands: [][]string{reload}}
+
 	var commands [][]string
 	offset := 0    // how many rules the previous family has
 	stale := false // a rule is in ufw's files, but not in the kernel
@@ -226,13 +230,15 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 		rules := parseUFW(string(content))
 
 		// A rule without a source is needed once in each family.
-		part := r
+		familyRule := r
 		if !r.source.IsValid() {
-			part.source = netip.PrefixFrom(family.all, 0)
+			familyRule.source = netip.PrefixFrom(family.all, 0)
 		}
-		if part.source.Addr().Is4() == family.all.Is4() {
-			plan, existing := planUFW(rules, offset, part)
-			commands = append(plan, commands...) // IPv6 first, because IPv4 rules shift its numbers
+		if familyRule.source.Addr().Is4() == family.all.Is4() {
+			plan, existing := planUFW(rules, offset, familyRule)
+
+			// Adding or deleting an IPv4 rule renumbers all IPv6 rules, so the IPv6 commands must run first.
+			commands = append(plan, commands...)
 			if existing != nil && !existing.isLoaded(ctx, s, family.program) {
 				stale = true
 			}
