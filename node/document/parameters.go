@@ -80,6 +80,8 @@ var parameterKeys = []string{
 	"interpolationType",
 }
 
+// parameter reads the declaration v of one parameter, which is at s in the document. r.fail only
+// records a problem, so reading continues after it, and the author sees all problems at once.
 func (r *reader) parameter(s spot, v any) Parameter {
 	m := r.object(s, v)
 	if m == nil {
@@ -87,6 +89,7 @@ func (r *reader) parameter(s spot, v any) Parameter {
 	}
 	r.checkKeys(s, m, parameterKeys, nil)
 
+	const unlimited = -1
 	p := Parameter{
 		Type:           Type(r.text(s, m, "type")),
 		Description:    r.text(s, m, "description"),
@@ -94,9 +97,9 @@ func (r *reader) parameter(s spot, v any) Parameter {
 		DisplayType:    r.text(s, m, "displayType"),
 		Interpolation:  Interpolation(r.text(s, m, "interpolationType")),
 		MinItems:       r.readCount(s, m, "minItems", 0),
-		MaxItems:       r.readCount(s, m, "maxItems", -1),
+		MaxItems:       r.readCount(s, m, "maxItems", unlimited),
 		MinChars:       r.readCount(s, m, "minChars", 0),
-		MaxChars:       r.readCount(s, m, "maxChars", -1),
+		MaxChars:       r.readCount(s, m, "maxChars", unlimited),
 	}
 
 	if !slices.Contains(types, p.Type) {
@@ -175,7 +178,8 @@ func (r *reader) setDefault(s spot, p *Parameter, v any) {
 		return
 	}
 
-	// Many documents use "" for unset. A stored value is checked when it is resolved.
+	// Two kinds of default are exempt from the limits: "", which many documents use for unset, and
+	// a reference such as {{ssm:NAME}}, whose value expandDefault checks later.
 	if v == "" || len(storeReferences(v)) > 0 {
 		return
 	}
@@ -397,6 +401,7 @@ func (p *Parameter) checkText(s string) error {
 		return fmt.Errorf("expected one of %s", shorten(strings.Join(p.AllowedValues, ", "), maxText))
 	}
 	if p.pattern != nil && !p.pattern.MatchString(s) {
+		// A pattern that mentions {{fleet-secret:...}} exists to demand a secret, so say that in words.
 		if p.Interpolation == WithStored && strings.Contains(p.AllowedPattern, "fleet-secret") {
 			return fmt.Errorf("expected a reference to a secret, such as {{ssm-secure:NAME}}")
 		}
@@ -452,6 +457,8 @@ func (p *Parameter) value(name string, given map[string][]string, find Find) (an
 		return p.expandDefault(name, find)
 	}
 
+	// The key fromStep marks values that a step passes to a nested document. The outer document has
+	// expanded their references, so anything that still looks like one is literal text.
 	_, alreadyExpanded := given[fromStep]
 	if p.Interpolation == WithStored && !alreadyExpanded {
 		expanded, err := expandStored(texts, find)
@@ -493,6 +500,7 @@ func (p *Parameter) expandDefault(name string, find Find) (any, error) {
 		return nil, fmt.Errorf("parameter %s: %w", name, r.findErr)
 	}
 
+	// typedDefault left a StringMap that is a reference as a string. It is now JSON, and can be parsed.
 	var err error
 	if text, ok := v.(string); ok && p.Type == StringMap {
 		v, err = p.parseAllowed([]string{text})

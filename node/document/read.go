@@ -166,7 +166,8 @@ func (s spot) warning(format string, args ...any) Problem {
 	return p
 }
 
-// reader turns a tree into a Document and collects what is wrong with it.
+// reader turns a tree (decoded JSON or YAML) into a Document. Its methods record problems and
+// continue with a zero value where they can, so that the author sees all problems at once.
 type reader struct{ problems []Problem }
 
 func (r *reader) fail(s spot, format string, args ...any) {
@@ -223,11 +224,13 @@ func closestMatch(word string, known []string) string {
 		return strings.ToLower(strings.NewReplacer("_", "", "-", "", " ", "").Replace(s))
 	}
 
-	best, least := "", 3
-	for _, k := range known {
-		// Allow one edit for every four letters of the known word, and at most two.
-		if distance := fleet.Slips(plain(word), plain(k)); distance < min(least, 1+len(k)/4) {
-			best, least = k, distance
+	const maxEdits, lettersPerEdit = 2, 4
+	best, bestEdits := "", maxEdits+1
+	for _, candidate := range known {
+		edits := fleet.Slips(plain(word), plain(candidate))
+		allowed := len(candidate) / lettersPerEdit // a short word resembles too many others
+		if edits <= allowed && edits < bestEdits {
+			best, bestEdits = candidate, edits
 		}
 	}
 	return best
@@ -258,13 +261,15 @@ func (r *reader) document(s spot, tree any) *Document {
 	d := &Document{SchemaVersion: schemaVersionText(m["schemaVersion"]), Parameters: map[string]Parameter{}}
 
 	// The key that holds the steps depends on the schema. The other schemas' key only causes a warning.
-	steps, other := "mainSteps", "runtimeConfig"
+	stepsKey, otherStepsKey := "mainSteps", "runtimeConfig"
 	if d.SchemaVersion == "1.2" {
-		steps, other = other, steps
+		stepsKey, otherStepsKey = "runtimeConfig", "mainSteps"
 	}
+
 	d.sources = readSources(m[sourcesKey])
-	delete(m, sourcesKey)
-	r.checkKeys(s, m, []string{"schemaVersion", "description", "parameters", steps, "idempotent"}, []string{other})
+	delete(m, sourcesKey) // so that checkKeys neither reports nor suggests this key
+	known := []string{"schemaVersion", "description", "parameters", stepsKey, "idempotent"}
+	r.checkKeys(s, m, known, []string{otherStepsKey})
 	d.Description = r.text(s, m, "description")
 
 	if !slices.Contains(schemas, d.SchemaVersion) {
@@ -390,7 +395,13 @@ func (r *reader) step(s spot, v any) Step {
 func unprintable(r rune) bool { return !strconv.IsPrint(r) }
 
 // readRuntimeConfig reads schema 1.2's runtimeConfig, which maps each plugin to a list of properties.
-// Each list element becomes a step.
+// Each list element becomes a step, and a single element may be written without the list:
+//
+//	runtimeConfig:
+//	  aws:runShellScript:
+//	    properties:
+//	      - id: first
+//	        runCommand: [uptime]
 func (r *reader) readRuntimeConfig(s spot, d *Document, v any) {
 	plugins, ok := v.(map[string]any)
 	if !ok || len(plugins) == 0 {
@@ -461,7 +472,7 @@ func (r *reader) normalizeInputs(s spot, action string, m map[string]any) map[st
 		all := slices.Concat(known.Inputs, controlKeys)
 		normalizeKeys(s, m, all)
 
-		delete(m, "id")
+		delete(m, "id") // schema 1.2 names steps with this key, so it gets no warning
 		r.checkKeys(s, m, all, []string{"maxAttempts"})
 		maps.DeleteFunc(m, func(k string, _ any) bool { return !slices.Contains(all, k) })
 		if _, there := m[known.Required]; !there {
@@ -472,7 +483,8 @@ func (r *reader) normalizeInputs(s spot, action string, m map[string]any) map[st
 	// Inputs without parameter references can be validated now.
 	for _, key := range controlKeys {
 		if v, there := m[key]; there && !isTemplate(v) {
-			if err := (&Step{}).setControlField(key, v); err != nil {
+			var scratch Step // only the error matters
+			if err := scratch.setControlField(key, v); err != nil {
 				r.fail(s.key(key), "%v", err)
 			}
 		}
@@ -497,6 +509,8 @@ func normalizeKeys(s spot, m map[string]any, known []string) {
 
 		m[name] = m[given]
 		delete(m, given)
+
+		// Later problems are reported under the new name, which needs the source position too.
 		if s.at != nil && s.at.keys[given] != nil {
 			s.at.keys[name] = s.at.keys[given]
 		}

@@ -2,10 +2,10 @@ package document
 
 // A value with special characters reaches a script in an environment variable. This file finds
 // out whether that is safe where the script refers to the value. Each reference is replaced with a
-// placeholder, the script is parsed, and each placeholder gets a "place". That is "" if a variable
-// is only data there, and otherwise a phrase for an error message:
+// placeholder, the script is parsed, and each placeholder gets a "place". That is safePlace if a
+// variable is only data there, and otherwise a phrase for an error message:
 //
-//	echo "Xmark0x"    ""
+//	echo "Xmark0x"    safePlace
 //	sh -c "Xmark0x"   "in an argument of sh, which would run it as code"
 
 import (
@@ -25,8 +25,8 @@ type shell struct {
 	// read returns the expression that reads an environment variable.
 	read func(variable string) string
 
-	// places describes the context of each placeholder in a script. The description is "" where a
-	// variable would be expanded and treated only as data.
+	// places returns the place of each placeholder in a script. It also records in m how each
+	// placeholder is quoted.
 	places func(script string, m *marks) []string
 
 	isPowerShell bool
@@ -43,6 +43,9 @@ var (
 		isPowerShell: true,
 	}
 )
+
+// safePlace is the place where a variable is expanded and treated only as data.
+const safePlace = ""
 
 // asCommand describes the command name position. A variable there is split into words, but
 // never parsed as a script.
@@ -205,7 +208,7 @@ func shebangProgram(script string) string {
 func parsedPlaces(file *syntax.File, m *marks) []string {
 	// A placeholder is unsafe unless the walk finds it in a safe context.
 	places := m.everywhere("where the shell does not expand variables")
-	var above []syntax.Node
+	var above []syntax.Node // the ancestors of the current node, outermost first
 	syntax.Walk(file, func(n syntax.Node) bool {
 		switch n := n.(type) {
 		case nil: // the walk has finished a node's children
@@ -216,17 +219,14 @@ func parsedPlaces(file *syntax.File, m *marks) []string {
 			m.requoteBourne(n, above)
 		case *syntax.Comment:
 			m.each(n.Text, func(i int) {
-				places[i] = ""
+				places[i] = safePlace
 				m.syntax[i] = commentSyntax
 			})
 		case *syntax.Lit:
 			m.each(n.Value, func(i int) {
 				places[i] = literalPlace(n, above, places[i])
 				m.syntax[i] = metacharacterPattern(above)
-
-				before, _, _ := strings.Cut(n.Value, m.mark(i))
-				backslashes := len(before) - len(strings.TrimRight(before, `\`))
-				if backslashes%2 == 1 {
+				if isEscapedIn(n.Value, m.mark(i)) {
 					places[i] = "after a backslash, where the shell does not expand variables"
 				}
 			})
@@ -237,17 +237,24 @@ func parsedPlaces(file *syntax.File, m *marks) []string {
 	return places
 }
 
+// isEscapedIn reports whether mark follows an odd number of backslashes in text.
+func isEscapedIn(text, mark string) bool {
+	before, _, _ := strings.Cut(text, mark)
+	backslashes := len(before) - len(strings.TrimRight(before, `\`))
+	return backslashes%2 == 1
+}
+
 // literalPlace describes the context of a placeholder in lit. above lists the ancestors of
 // lit, outermost first. It returns other if lit is not part of a word and nothing else applies.
 func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
 	word, outside := enclosingWord(above)
-	if place := wordPlace(lit, word, outside); place != "" {
+	if place := wordPlace(lit, word, outside); place != safePlace {
 		return place
 	}
 	if word == nil {
 		return other
 	}
-	return ""
+	return safePlace
 }
 
 // enclosingWord splits the ancestors of a literal into the word that contains it, which may be
@@ -268,7 +275,7 @@ func enclosingWord(above []syntax.Node) (word *syntax.Word, outside []syntax.Nod
 	return word, nil
 }
 
-// wordPlace describes why the innermost node outside a word makes lit unsafe, or returns "".
+// wordPlace describes why the innermost node outside a word makes lit unsafe, or returns safePlace.
 func wordPlace(lit *syntax.Lit, word *syntax.Word, outside []syntax.Node) string {
 	switch n := outside[len(outside)-1].(type) { // outside has at least the file
 	case *syntax.ArithmExp, *syntax.ArithmCmd, *syntax.LetClause, *syntax.CStyleLoop,
@@ -285,7 +292,7 @@ func wordPlace(lit *syntax.Lit, word *syntax.Word, outside []syntax.Node) string
 	case *syntax.CallExpr:
 		return callPlace(n, word, lit)
 	}
-	return ""
+	return safePlace
 }
 
 // hereDocumentPlace is wordPlace for the text of a here-document.
@@ -296,16 +303,16 @@ func hereDocumentPlace(redirect *syntax.Redirect, parent syntax.Node) string {
 
 	stmt, ok := parent.(*syntax.Stmt)
 	if !ok {
-		return ""
+		return safePlace
 	}
 	call, ok := stmt.Cmd.(*syntax.CallExpr)
 	if !ok {
-		return ""
+		return safePlace
 	}
 	if name := interpreter(call.Args); name != "" {
 		return "in the input of " + name + runAsCode
 	}
-	return ""
+	return safePlace
 }
 
 // callPlace is wordPlace for the name or an argument of a command.
@@ -315,9 +322,11 @@ func callPlace(call *syntax.CallExpr, word *syntax.Word, lit *syntax.Lit) string
 		return asCommand
 	}
 
-	name := interpreter(call.Args[:max(at, 0)])
+	// Any earlier word can be the interpreter, as in: sudo sh -c "VALUE".
+	earlierWords := call.Args[:max(at, 0)] // none if word is not an argument
+	name := interpreter(earlierWords)
 	if name == "" {
-		return ""
+		return safePlace
 	}
 
 	// A whole argument after the program is data, as in: python3 tool.py "VALUE".
@@ -325,7 +334,7 @@ func callPlace(call *syntax.CallExpr, word *syntax.Word, lit *syntax.Lit) string
 	if mayBeCode && !setsAwkVariable(call, at) {
 		return inArgumentOf + name + runAsCode
 	}
-	return ""
+	return safePlace
 }
 
 // quoted reports whether a word has quotes.
@@ -358,7 +367,8 @@ func isWholeWord(w *syntax.Word, lit *syntax.Lit) bool {
 }
 
 // takesCode reports whether the argument after w may be run as code, because w is an
-// interpreter or an option such as -c.
+// interpreter or an option such as sh -c, perl -e or php -r. Options can be combined, as in
+// sh -xc, so the last letter decides.
 func takesCode(w *syntax.Word) bool {
 	s := w.Lit()
 	isCodeOption := strings.HasPrefix(s, "-") && strings.ContainsAny(s[len(s)-1:], "ceErl")
@@ -368,7 +378,7 @@ func takesCode(w *syntax.Word) bool {
 // powerShellPlaces implements shell.places for PowerShell. It recognizes comments,
 // here-strings, and single- and double-quoted strings with their escapes.
 func powerShellPlaces(script string, m *marks) []string {
-	places := m.everywhere("")
+	places := m.everywhere(safePlace)
 	for at := 0; at < len(script); {
 		width, terminator := powerShellOpening(script[at:])
 		at += width

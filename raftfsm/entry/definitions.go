@@ -116,7 +116,10 @@ func (r *DefineV1) NeedsRoleLevel() bool {
 
 // ParseDefine reads the request of a Define.
 func ParseDefine(b []byte) (*DefineV1, error) {
-	// A null would decode as an absent field, but voters below RoleLevel reject its key.
+	// Voters of different releases must agree on whether a request is valid. Releases from before
+	// the feature level RoleLevel reject the two annotation keys as unknown, even with a null value.
+	// This release would decode null as an absent field and accept it, so look for null explicitly.
+	// Malformed JSON is left for parse to report.
 	var raw struct {
 		Items []struct{ Annotations, DropAnnotations json.RawMessage }
 	}

@@ -79,7 +79,8 @@ func (e *Env) OfferCommon() {
 }
 
 // valuesOf calls the completion function of the first registered key. If a key is registered
-// for several commands in path, the most specific command wins.
+// for several commands in path, the most specific command wins: for NAME in "fleet target rm",
+// valuesOf tries "target rm NAME", then "target NAME", and then "NAME".
 func (e *Completer) valuesOf(path []*cli.Command, typed string, keys ...string) Completion {
 	for _, key := range keys {
 		for n := len(path); n >= 0; n-- {
@@ -177,7 +178,7 @@ func (e *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok boo
 
 		case len(at.below) > 0:
 			if word == "help" && len(at.path) == 0 {
-				continue
+				continue // "fleet help COMMAND" is completed like "fleet COMMAND"
 			}
 			command := Find(at.below, word)
 			if command == nil {
@@ -190,18 +191,23 @@ func (e *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok boo
 			e.Given["node"] = word // "fleet run SET" is short for "fleet run --node SET"
 
 		default:
-			// Record the NAME of "runbook run NAME" like --runbook, so that its parameters are completed.
-			startsRunbook := at.path[0].Name == "runbook" && at.path[len(at.path)-1].Name == "run"
-			if startsRunbook && len(e.arguments) == 0 {
-				e.Given["runbook"] = word
-			}
-			e.arguments = append(e.arguments, word)
+			e.recordArgument(at, word)
 			if at.inRun() && e.Given["document"] == "" {
 				at.onlyArguments = true // the rest is the remote command
 			}
 		}
 	}
 	return at, true
+}
+
+// recordArgument records a positional argument. The NAME of "runbook run NAME" also counts as the
+// value of --runbook, so that the runbook's parameters are completed.
+func (e *Completer) recordArgument(at cursor, word string) {
+	startsRunbook := at.path[0].Name == "runbook" && at.path[len(at.path)-1].Name == "run"
+	if startsRunbook && len(e.arguments) == 0 {
+		e.Given["runbook"] = word
+	}
+	e.arguments = append(e.arguments, word)
 }
 
 // scanFlag records a known flag in e.Given. It returns the flag if the next word is its value,
@@ -300,7 +306,8 @@ func (e *Completer) flagNames(path []*cli.Command) Completion {
 		if v, ok := f.(cli.VisibleFlag); ok && !v.IsVisible() {
 			continue
 		}
-		r.Values = append(r.Values, candidate{"--" + name, FlagRow(f)[1]})
+		usage := FlagRow(f)[1]
+		r.Values = append(r.Values, candidate{"--" + name, usage})
 	}
 	return r
 }
@@ -336,7 +343,7 @@ func ArgumentPlaceholder(c *cli.Command, n int) string {
 }
 
 // ArgumentValues returns the candidates for the nth argument, based on the placeholders in the
-// command's ArgsUsage.
+// command's ArgsUsage. It passes n to the completion function by setting e.Argument.
 func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Completion {
 	c := path[len(path)-1]
 	if n == 0 && strings.HasPrefix(c.ArgsUsage, OptionalUser) {
@@ -355,8 +362,11 @@ func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Com
 	if strings.Contains(kind, "|") {
 		return Choices(strings.Split(kind, "|")...)
 	}
+
+	const everyArgument = "*"            // see Offer
+	kind = strings.TrimSuffix(kind, "-") // complete KEY- (the syntax for removing a label) like KEY
 	e.Argument = n
-	return e.valuesOf(path, typed, "*", strings.TrimSuffix(kind, "-")) // complete KEY- (the syntax for removing a label) like KEY
+	return e.valuesOf(path, typed, everyArgument, kind)
 }
 
 // Choices returns candidates without descriptions.

@@ -5,6 +5,9 @@ package audit
 //
 // Those voters are not trusted. The replicated state has the hash of the newest line, and each line
 // has the hash of the one before it, so copies can be verified only from the newest line backwards.
+//
+// Lines are numbered from 1 across the whole trail. Segments, and positions within a segment, are
+// numbered from 0. Voters delete old lines, so only those from Store.Start on can count as missing.
 
 import (
 	"context"
@@ -71,7 +74,8 @@ func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
 			m.lacking[n] = time.Now() // no voter has the lines, so wait for refetchInterval
 		}
 
-		// Do not go on to copy older segments that trim would delete.
+		// If this copy extended the trail back to the retention limit, make the trail start here.
+		// Older segments would be copied only for trim to delete them.
 		isOldest := len(held) == 0 || n <= held[0]
 		if grew && isOldest && m.atRetentionLimit(n) {
 			m.advanceStart(FirstLine(n))
@@ -100,7 +104,8 @@ func (m *Maintainer) shouldFill(n, head uint64) bool {
 		// A copy cannot be verified without the next segment.
 		return m.file(n+1).size > 0
 	case n == newest && hasFile && m.verified:
-		// An earlier pass verified the newest segment, so only gaps matter. watch repairs damage.
+		// An earlier pass verified the newest segment, so only missing lines matter here. Repairing
+		// damaged lines is left to the watch method.
 		return !m.has(n, last)
 	}
 	return true
@@ -120,8 +125,8 @@ func (m *Maintainer) advanceStart(seq uint64) {
 
 // finishFill records the results of a pass.
 func (m *Maintainer) finishFill(ctx context.Context, pass *fillPass) {
-	// If this voter's lines begin where the longest of the other trails does, all voters have
-	// deleted the earlier ones. Those no longer count as missing.
+	// pass.start is the oldest line that any other voter keeps. If this voter's lines begin there too,
+	// no voter has earlier ones, so move the start forward and stop looking for them.
 	allAnswered := len(pass.unreachable) == 0
 	if allAnswered && pass.start > m.Start() && pass.start == m.firstHeld(ctx) {
 		m.advanceStart(pass.start)
@@ -148,6 +153,7 @@ func (m *Maintainer) finishFill(ctx context.Context, pass *fillPass) {
 
 // firstHeld returns the first line that this voter has, or 0.
 func (s *Store) firstHeld(ctx context.Context) (first uint64) {
+	// Stop at the first line. Any other error leaves first at 0.
 	_ = s.Read(ctx, 1, math.MaxInt64, func(seq uint64, _ []byte) error {
 		first = seq
 		return errStopRead
@@ -166,7 +172,8 @@ func (s *Store) has(k uint64, last int) bool {
 }
 
 // segmentEnd returns the position of the last line of segment n, and the hash that it must have.
-// That comes from head, or from the first line of the next segment, and is zero if that is missing.
+// The hash comes from head for the newest segment, and otherwise from the first line of the next
+// segment. If this voter lacks that line, the hash is zero.
 func (s *Store) segmentEnd(n uint64, head state.Audit) (last int, hash fleet.Digest) {
 	if newest, at := locate(head.Seq); n == newest {
 		return at, head.Hash
@@ -176,7 +183,8 @@ func (s *Store) segmentEnd(n uint64, head state.Audit) (last int, hash fleet.Dig
 	return auditformat.SegmentLines - 1, hash
 }
 
-// fillSegment fetches a segment from one voter after another until it is complete.
+// fillSegment fetches a segment from one voter after another until it is complete. It updates pass
+// with the lines copied, the voters that failed, and the oldest line that the others keep.
 func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) (whole bool, err error) {
 	last, want := m.segmentEnd(n, pass.head)
 
@@ -197,8 +205,9 @@ func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) 
 			pass.unreachable = append(pass.unreachable, voter)
 			continue
 		}
-		if start := max(resp.Start, 1); pass.start == 0 || start < pass.start {
-			pass.start = start
+		theirStart := max(resp.Start, 1) // the trail has no line 0
+		if pass.start == 0 || theirStart < pass.start {
+			pass.start = theirStart
 		}
 
 		var taken int
@@ -243,13 +252,13 @@ func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (t
 	return taken, whole, s.save(k, lines)
 }
 
-// stopAppending must be called before a save, because the saved file may already end with
-// lines that are waiting to be flushed.
+// stopAppending keeps the next flush from appending to the file of segment k. Call it before a
+// save, because the saved file may already end with the lines that are waiting to be flushed.
 func (s *Store) stopAppending(k uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.recent[k]; r != nil {
-		r.next = 0
+		r.next = 0 // the position at which the file ends is now unknown
 	}
 }
 

@@ -1,5 +1,9 @@
 package cves
 
+// Vendors publish security advisories as OSV records, in archives that cover many OS releases.
+// This file reduces such input to one compact file for each release, which can then be imported.
+// Input can be wrapped in several layers, as in a .tar.gz of JSON files: readStream removes them.
+
 import (
 	"archive/tar"
 	"archive/zip"
@@ -31,7 +35,7 @@ import (
 	"fleet/node/system/outbound"
 )
 
-// Reduced is the file of one release.
+// Reduced is the output file with the advisories of one OS release.
 type Reduced struct {
 	Release advisory.Release `json:"Release"`
 	Records int              `json:"Records"`
@@ -224,7 +228,8 @@ func (r *Reducer) readPath(ctx context.Context, root string) error {
 	})
 }
 
-// wrapMemberError names the member of a folder or archive that has failed. Other JSON files there are skipped.
+// wrapMemberError adds the name of a folder's or archive's member to its error. It drops
+// ErrNoAdvisories, because a folder or archive may also contain unrelated JSON files.
 func wrapMemberError(name string, err error) error {
 	if err == nil || errors.Is(err, advisory.ErrNoAdvisories) {
 		return nil
@@ -232,6 +237,8 @@ func wrapMemberError(name string, err error) error {
 	return fmt.Errorf("%s: %w", name, err)
 }
 
+// readFile reads one file of any format. Zip archives need random access, so they are handled here
+// instead of in readStream.
 func (r *Reducer) readFile(ctx context.Context, name string) error {
 	f, err := os.Open(name)
 	if err != nil {
@@ -338,7 +345,7 @@ func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (
 	if err != nil {
 		return err
 	}
-	return r.readStream(ctx, bufio.NewReader(&sticky{r: inner, end: io.EOF}), depth+1)
+	return r.readStream(ctx, bufio.NewReader(&stickyErrorReader{r: inner, atEOF: io.EOF}), depth+1)
 }
 
 // readJSON takes the valid records, and remembers the others for LeftOut.
@@ -357,18 +364,19 @@ func (r *Reducer) readJSON(ctx context.Context, in io.Reader, isArray bool) erro
 	return err
 }
 
-// sticky repeats the first error of r, with end in place of io.EOF. The xz reader returns an
-// error only once, and looking ahead discards it.
-type sticky struct {
-	r        io.Reader
-	end, err error
+// A stickyErrorReader keeps returning the first error of r. The xz reader returns an error only
+// once, so the error would be lost if it occurred during readStream's Peek.
+type stickyErrorReader struct {
+	r     io.Reader
+	atEOF error // what to return when r ends
+	err   error
 }
 
-func (s *sticky) Read(b []byte) (n int, _ error) {
+func (s *stickyErrorReader) Read(b []byte) (n int, _ error) {
 	if s.err == nil {
 		n, s.err = s.r.Read(b)
 		if errors.Is(s.err, io.EOF) {
-			s.err = s.end
+			s.err = s.atEOF
 		}
 	}
 	return n, s.err
@@ -376,7 +384,7 @@ func (s *sticky) Read(b []byte) (n int, _ error) {
 
 func (r *Reducer) readTar(ctx context.Context, in io.Reader, depth int) error {
 	// Package tar accepts an archive without its end marker, so turn an early EOF into an error.
-	archive := tar.NewReader(&sticky{r: in, end: io.ErrUnexpectedEOF})
+	archive := tar.NewReader(&stickyErrorReader{r: in, atEOF: io.ErrUnexpectedEOF})
 	for {
 		member, err := archive.Next()
 		if errors.Is(err, io.EOF) {
@@ -426,7 +434,8 @@ func (r *Reducer) appendRecord(release advisory.Release, record *advisory.Record
 		}
 	}
 
-	// A vendor's tools can modify old records, so only new ones show that a release is still covered.
+	// Newest shows whether the vendor still covers the release. It uses the date of publication,
+	// because a vendor's tools can modify old records after coverage has ended.
 	published := time.Unix(record.Published, 0).UTC()
 	plausibleDate := record.Published > 0 && published.Before(r.Now.AddDate(0, 0, 1))
 	if !record.Withdrawn && plausibleDate && published.After(one.Newest) {

@@ -1,5 +1,11 @@
 package bashism
 
+// /bin/sh is bash on some hosts and a smaller shell, such as dash, on others. This file parses a
+// script and looks for syntax that works only in bash, such as [[ -f x ]] or {a,b}.
+//
+// Some constructs depend on the rest of the script. For example, $UID needs bash only if the script
+// has not set UID itself. The search therefore collects definitions before it judges any node.
+
 import (
 	"fmt"
 	"slices"
@@ -17,7 +23,7 @@ var powerShellHeader = lazyregexp.New(`(?i)^(\s|#.*\n|<#(?s:.*?)#>)*(using\s|par
 // Find returns the start of the first construct that /bin/sh may read differently from bash. It
 // returns "" if there is none, or if the script selects its own interpreter.
 func Find(script string) string {
-	alreadySwitched := Typed(script) != script
+	alreadySwitched := Typed(script) != script // Typed removes the line that Switch prepends
 	selectsInterpreter := alreadySwitched || strings.HasPrefix(script, "#!")
 	if selectsInterpreter || powerShellHeader.MatchString(script) {
 		return ""
@@ -42,6 +48,8 @@ type finder struct {
 // search returns the text of the first bash construct, or "".
 func (f finder) search(script string) string {
 	statements := parse(script)
+
+	// Work out, for each node, which special variables the script has set by then.
 	assignedAt := assignments{}
 	assignedAt.followAll(statements, f.assigned)
 

@@ -166,6 +166,10 @@ func checkList(field string, items []string, form func() *regexp.Regexp, expecte
 
 // checkLimits rejects misleading rules: those that look more restricted than they are, and
 // those that list an operation that they would never allow.
+//
+// A limit is a field that narrows a rule, such as Labels, Paths or Prefixes. Each limit affects only
+// some operations. For example, Labels select hosts, so they would not restrict a rule that only
+// changes parameters.
 func checkLimits(r *fleet.AccessRule) error {
 	has := func(operations ...string) bool {
 		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })
@@ -193,7 +197,8 @@ func checkLimits(r *fleet.AccessRule) error {
 		return nil
 	}
 
-	// These are the operations that ruleExpander would drop from a rule with limits.
+	// The rule has limits. It would silently not grant an operation that those limits cannot
+	// narrow (see ruleExpander), so reject such operations here.
 	for _, word := range r.Operations {
 		switch scope := ScopeOf(word); {
 		case scope == FleetWide:

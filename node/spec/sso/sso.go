@@ -1,8 +1,8 @@
 // Package sso validates identity providers, and turns the people whom they authenticate into
 // logins. A login is a lease that has a fleet.Login, and the person's name.
 //
-// Voters call Decode, Roles and Names while they apply the log, so their results are part of
-// feature level 5.
+// Voters call Decode, Roles and Names while they apply the Raft log. Voters of different releases
+// must reach the same state, so the results of these functions are fixed as of feature level 5.
 package sso
 
 import (
@@ -39,7 +39,7 @@ var (
 	namePattern      = lazyregexp.New(`^[a-z0-9][a-z0-9.-]{0,31}$`)
 	domainPattern    = lazyregexp.New(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)+$`)
 	attributePattern = lazyregexp.New(`^[a-zA-Z][a-zA-Z0-9-]{0,63}$`)
-	scopePattern     = lazyregexp.New(`^[!#-\[\]-~]{1,256}$`)
+	scopePattern     = lazyregexp.New(`^[!#-\[\]-~]{1,256}$`) // printable ASCII except space, " and \
 )
 
 // CheckName validates the name of a provider, which is the suffix in USER@PROVIDER.
@@ -85,7 +85,13 @@ func Parse(content []byte) (*fleet.IdentityProvider, error) {
 	} else {
 		err = checkLDAP(p.LDAP)
 	}
-	return p, cmp.Or(err, checkGroups(p.Groups), checkLine("Description", p.Description), window.In("CA", notification.CheckCA(p.CA)))
+
+	// cmp.Or picks the first error. window.In attaches a field name to an error, and keeps nil as nil.
+	return p, cmp.Or(
+		err,
+		checkGroups(p.Groups),
+		checkLine("Description", p.Description),
+		window.In("CA", notification.CheckCA(p.CA)))
 }
 
 // Lifetime returns how long a login lasts at most.
@@ -113,9 +119,13 @@ func checkGroups(groups []fleet.GroupRoles) error {
 		case slices.ContainsFunc(groups[:i], func(other fleet.GroupRoles) bool { return other.Group == g.Group }):
 			return invalid("Groups", "group %.80q is listed twice", g.Group)
 		}
+
+		if err := checkLine("Groups", g.Group); err != nil {
+			return err
+		}
 		for _, role := range g.Roles {
-			if err := cmp.Or(checkLine("Groups", g.Group), window.In("Groups", policy.CheckName(role))); err != nil {
-				return err
+			if err := policy.CheckName(role); err != nil {
+				return window.In("Groups", err)
 			}
 		}
 	}
@@ -145,17 +155,20 @@ func checkURL(field, text string, rule pathRule, schemes ...string) error {
 }
 
 func checkOIDC(p *fleet.OIDCProvider) error {
+	invalidScope := func(scope string) bool { return !scopePattern.MatchString(scope) }
+	proxyIsSecretReference := notification.SecretName(p.Proxy) != ""
 	switch {
 	case p.ClientID == "":
 		return invalid("ClientID", "a value is required")
-	case len(p.Scopes) > maxList || slices.ContainsFunc(p.Scopes, func(s string) bool { return !scopePattern.MatchString(s) }):
+	case len(p.Scopes) > maxList || slices.ContainsFunc(p.Scopes, invalidScope):
 		return invalid("Scopes", "expected at most %d scopes without spaces or quotes", maxList)
-	case notification.SecretName(p.Proxy) != "":
+	case proxyIsSecretReference:
 		return invalid("Proxy", "expected a URL or none")
 	}
 
 	redirect := cmp.Or(p.RedirectURL, DefaultRedirectURL)
-	if u, err := notification.ParseURL(redirect, "http"); err != nil || !isLoopback(u.Hostname()) || u.Port() == "" {
+	u, err := notification.ParseURL(redirect, "http")
+	if err != nil || !isLoopback(u.Hostname()) || u.Port() == "" {
 		return invalid("RedirectURL", "expected a port on this machine, such as %s", DefaultRedirectURL)
 	}
 

@@ -76,7 +76,7 @@ func Fetch(ctx context.Context, r Request, w io.Writer) error {
 	}
 
 	client := http.Client{
-		Transport: &hops{request: r, origin: u},
+		Transport: &downloadTransport{request: r, origin: u},
 		CheckRedirect: func(next *http.Request, via []*http.Request) error {
 			switch {
 			case len(via) > maxRedirects:
@@ -160,19 +160,19 @@ func retryDelay(attempt int, retryAfter string) time.Duration {
 // proxyFor selects the proxy for a request. Tests replace it.
 var proxyFor = http.ProxyFromEnvironment
 
-// hops sends the requests of one download, and decides for each redirect target
+// downloadTransport sends the requests of one download, and decides for each redirect target
 // whether it gets the credentials and which addresses it may have.
-type hops struct {
+type downloadTransport struct {
 	request Request
 	origin  *url.URL
 }
 
-func (h *hops) RoundTrip(request *http.Request) (*http.Response, error) {
+func (t *downloadTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	request = request.Clone(request.Context())
 	request.Header = http.Header{"User-Agent": {"fleet"}}
-	hasCredentials := h.request.User != "" || h.request.Password != ""
-	if hasCredentials && sharesCredentials(h.origin, request.URL) {
-		request.SetBasicAuth(h.request.User, h.request.Password)
+	hasCredentials := t.request.User != "" || t.request.Password != ""
+	if hasCredentials && sharesCredentials(t.origin, request.URL) {
+		request.SetBasicAuth(t.request.User, t.request.Password)
 	}
 
 	proxy, err := proxyFor(request)
@@ -181,7 +181,7 @@ func (h *hops) RoundTrip(request *http.Request) (*http.Response, error) {
 	}
 	dialer := net.Dialer{Timeout: headerTime}
 	switch host := request.URL.Hostname(); {
-	case strings.EqualFold(host, h.origin.Hostname()):
+	case strings.EqualFold(host, t.origin.Hostname()):
 		// The document names this host, so it may have any address.
 	case proxy == nil:
 		dialer.Control = func(_, resolved string, _ syscall.RawConn) error {

@@ -72,8 +72,8 @@ func scmError(doing string, err error) error {
 	return fmt.Errorf("%s: %w", doing, err)
 }
 
-// with opens the service and calls do. exists is false if the service is not installed.
-func (scm) with(access uint32, do func(*mgr.Service) error) (exists bool, err error) {
+// withService opens the service and calls do. exists is false if the service is not installed.
+func (scm) withService(access uint32, do func(*mgr.Service) error) (exists bool, err error) {
 	m, err := connect(windows.SC_MANAGER_CONNECT)
 	if err != nil {
 		return false, err
@@ -97,9 +97,9 @@ func (scm) with(access uint32, do func(*mgr.Service) error) (exists bool, err er
 	return true, do(s)
 }
 
-// withInstalled is like with, but a missing service is an error.
+// withInstalled is like withService, but a missing service is an error.
 func (s scm) withInstalled(access uint32, do func(*mgr.Service) error) error {
-	exists, err := s.with(access, do)
+	exists, err := s.withService(access, do)
 	if err == nil && !exists {
 		return errNotInstalled
 	}
@@ -162,7 +162,7 @@ func (s scm) Check(ctx context.Context, spec Spec) error {
 
 // state returns whether the service exists, and its installation metadata.
 func (s scm) state() (exists bool, facts unitFacts, err error) {
-	exists, err = s.with(windows.SERVICE_QUERY_STATUS, func(*mgr.Service) error { return nil })
+	exists, err = s.withService(windows.SERVICE_QUERY_STATUS, func(*mgr.Service) error { return nil })
 	if err != nil {
 		return false, unitFacts{}, err
 	}
@@ -197,7 +197,7 @@ func (s scm) Install(ctx context.Context, spec Spec) error {
 			return scmError("create the service", err)
 		}
 	}
-	_, err = s.with(windows.SERVICE_ALL_ACCESS, func(service *mgr.Service) error {
+	_, err = s.withService(windows.SERVICE_ALL_ACCESS, func(service *mgr.Service) error {
 		if exists { // a new service already has these settings
 			if err := update(service, spec); err != nil {
 				return err
@@ -366,7 +366,7 @@ func (s scm) Restart(ctx context.Context) error {
 // Status combines the manager's status with the metadata in the registry.
 func (s scm) Status(context.Context) (Status, error) {
 	var st Status
-	exists, err := s.with(windows.SERVICE_QUERY_STATUS, func(service *mgr.Service) error {
+	exists, err := s.withService(windows.SERVICE_QUERY_STATUS, func(service *mgr.Service) error {
 		now, err := service.Query()
 		if err != nil {
 			return scmError("query the service status", err)
@@ -433,7 +433,7 @@ func (s scm) Uninstall(ctx context.Context) error {
 			WithHint("remove it with: sc.exe delete %s", scmName)
 	}
 
-	_, err = s.with(windows.SERVICE_STOP|windows.SERVICE_QUERY_STATUS|windows.DELETE, func(service *mgr.Service) error {
+	_, err = s.withService(windows.SERVICE_STOP|windows.SERVICE_QUERY_STATUS|windows.DELETE, func(service *mgr.Service) error {
 		if err := stopService(ctx, service); err != nil {
 			return err
 		}
