@@ -38,6 +38,7 @@ var extensions = map[string]bool{
 	"Activation.Replaces":                 true,
 	"Activation.ReplacesName":             true,
 	"Activation.Operator":                 true,
+	"Activation.DefaultLimit":             true,
 	"SendCommandRequest.RunAs":            true,
 	"SendCommandRequest.Uses":             true,
 	"SendCommandRequest.DeliverSeconds":   true,

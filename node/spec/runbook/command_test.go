@@ -21,8 +21,8 @@ func TestCommandInputs(t *testing.T) {
 		{`{"DocumentName": "d", "DocumentVersion": "{{ Number }}", "RunAs": "{{ Word }}", "MaxConcurrency": 2, "MaxErrors": "5%", "TimeoutSeconds": 90,
 			"Comment": "for\n{{ h.Word }}", "Parameters": {"A": "{{ h.List }}", "B": ["{{ Map }}", 1], "C": "{{ Again }}", "D": "x {{ f.Word }}"}}`,
 			`{"Task":{"Name":"","Document":"d:7","Parameters":{"A":["a","b"],"B":["{\"k\":\"<v>\"}","1"],"C":["{{ Word }}"],"D":["x web"]},` +
-				`"RunAs":"web","MaxConcurrency":"2","MaxErrors":"5%","DeliverWithin":"90s"},"Comment":"for web","Data":["A","D"]}`},
-		{`{"DocumentName": "d", "DocumentVersion": "$DEFAULT"}`, `{"Task":{"Name":"","Document":"d"},"Comment":"","Data":null}`},
+				`"RunAs":"web","MaxConcurrency":"2","MaxErrors":"5%","DeliverWithin":"90s"},"Comment":"for web","Data":["A","D"],"Script":null}`},
+		{`{"DocumentName": "d", "DocumentVersion": "$DEFAULT"}`, `{"Task":{"Name":"","Document":"d"},"Comment":"","Data":null,"Script":null}`},
 		{`{"DocumentName": "{{ f.Word }}"}`, `!DocumentName: a value from a host`},
 		{`{"DocumentName": "d", "DocumentVersion": "{{ h.Number }}"}`, `!DocumentVersion: a value from a host`},
 		{`{"DocumentName": "d", "RunAs": "{{ h.Nothing }}"}`, `!RunAs: a value from a host`},

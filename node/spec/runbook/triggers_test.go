@@ -32,7 +32,7 @@ func TestTriggerWarning(t *testing.T) {
 
 func TestTriggerWithSeveralPresets(t *testing.T) {
 	rb, err := Parse([]byte(`{"schemaVersion": "0.3", "triggers": [{"on": ["host", "parameter"]}], "mainSteps": [{"name": "wait", "action": "aws:pause"}]}`))
-	const want = `{"$or": [{"detail-type": ["Host State Change"]}, {"detail-type": ["Parameter Store Change"]}]}`
+	const want = `{"$or": [{"detail-type": ["Host State Change"]}, {"detail-type": ["Parameter Store Change", "Parameter Store Policy Action"]}]}`
 	if err != nil || rb.Triggers[0].Pattern != want {
 		t.Errorf("got %v, %v; want %s", rb, err, want)
 	}

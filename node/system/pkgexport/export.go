@@ -142,7 +142,7 @@ func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
 }
 
 // readOptions rejects options that would have no effect. It also enters the packages of x.Add in
-// x.added, each with an error that stays until choose has tried the package.
+// x.added, each with an error that stays until the package has been tried.
 func (x *Export) readOptions() error {
 	var urls, ids []string
 	for _, s := range x.Request.Systems {
