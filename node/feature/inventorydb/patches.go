@@ -67,11 +67,14 @@ func (x intake) withPatchGroup(c inventoryspec.Content) (inventoryspec.Content, 
 	storedGroups := map[scanID]string{}
 	const query = `SELECT ExecutionId, strftime('%Y-%m-%dT%H:%M:%SZ', OperationStartTime, 'unixepoch'), PatchGroup
 FROM has_patch_summary JOIN row_patch_summary USING ("row id") WHERE "host id" = ? AND "end day" IS NULL`
-	err := x.db.run(query, func(s *sqlite3.Stmt) error {
+	readGroup := func(s *sqlite3.Stmt) error {
 		scan := scanID{command: s.ColumnText(0), started: s.ColumnText(1)}
 		storedGroups[scan] = s.ColumnText(2)
 		return nil
-	}, x.hostID)
+	}
+	if err := x.db.run(query, readGroup, x.hostID); err != nil {
+		return inventoryspec.Content{}, err
+	}
 
 	groupOf := func(row []string) string {
 		scan := scanID{command: cell(c, row, "ExecutionId"), started: cell(c, row, "OperationStartTime")}
@@ -83,8 +86,7 @@ FROM has_patch_summary JOIN row_patch_summary USING ("row id") WHERE "host id" =
 		}
 		return ""
 	}
-	// A failed read only leaves storedGroups incomplete. The caller handles the error.
-	return overwrite(c, "PatchGroup", groupOf), err
+	return overwrite(c, "PatchGroup", groupOf), nil
 }
 
 // operatorOf returns who signed a command, if it exists and was sent to the host.
@@ -100,15 +102,19 @@ func operatorOf(store *state.Store, node fleet.NodeID, command string) string {
 // retryOperators handles changes that reached this voter before their command did, and so were
 // logged without an operator. Once the command is known, it has the host's changes indexed again.
 func (x *index) retryOperators(store *state.Store, node fleet.NodeID) error {
+	const withoutOperator = `SELECT DISTINCT id, ExecutionId
+FROM host JOIN has_patch_change ON "host id" = id JOIN row_patch_change USING ("row id")
+WHERE node = ? AND Operator IS NULL`
+
 	var host int64 // the host's ID in the index; stays 0 if no operator can be filled in
-	err := x.db.run(`SELECT DISTINCT id, ExecutionId FROM host JOIN has_patch_change ON "host id" = id JOIN row_patch_change USING ("row id")
-WHERE node = ? AND Operator IS NULL`, func(s *sqlite3.Stmt) error {
-		if operatorOf(store, node, s.ColumnText(1)) != "" {
+	checkCommand := func(s *sqlite3.Stmt) error {
+		command := s.ColumnText(1)
+		if operatorOf(store, node, command) != "" {
 			host = s.ColumnInt64(0)
 		}
 		return nil
-	}, string(node))
-	if err != nil {
+	}
+	if err := x.db.run(withoutOperator, checkCommand, string(node)); err != nil {
 		return err
 	}
 	if host == 0 {
@@ -130,20 +136,33 @@ type changeKey struct {
 
 // loggedChanges returns a host's change log, and the operators in it by command ID.
 func (x intake) loggedChanges() (logged map[changeKey]rowRef, operators map[string]string, err error) {
+	query := `SELECT "row id", "from day", Time, Operator` + formatColumns(changeIdentity[:]) + `
+FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?`
+	const (
+		rowColumn = iota
+		dayColumn
+		timeColumn
+		operatorColumn
+		commandColumn // the first of changeIdentity
+	)
+
 	logged = map[changeKey]rowRef{}
 	operators = map[string]string{}
-	const firstIdentity = 4 // the column at which changeIdentity starts
-	err = x.db.run(`SELECT "row id", "from day", Time, Operator`+formatColumns(changeIdentity[:])+`
-FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?`, func(s *sqlite3.Stmt) error {
-		key := changeKey{time: s.ColumnInt64(2)}
+	readChange := func(s *sqlite3.Stmt) error {
+		key := changeKey{time: s.ColumnInt64(timeColumn)}
 		for i := range key.values {
-			key.values[i] = s.ColumnText(firstIdentity + i)
+			key.values[i] = s.ColumnText(commandColumn + i)
 		}
-		logged[key] = rowRef{row: s.ColumnInt64(0), since: day(s.ColumnInt64(1))}
-		command := key.values[0]
-		operators[command] = cmp.Or(operators[command], s.ColumnText(3))
+		logged[key] = rowRef{row: s.ColumnInt64(rowColumn), since: day(s.ColumnInt64(dayColumn))}
+
+		command := s.ColumnText(commandColumn)
+		if operators[command] == "" {
+			operators[command] = s.ColumnText(operatorColumn)
+		}
 		return nil
-	}, x.hostID)
+	}
+
+	err = x.db.run(query, readChange, x.hostID)
 	return logged, operators, err
 }
 
@@ -163,6 +182,7 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 	})
 
 	t := x.tables[changeType]
+	timeIndex := t.columns["time"].at // among the timestamps of a row
 	today := dayOf(x.now)
 	for _, row := range withOperators.Rows {
 		shared, timestamps := t.split(withOperators.Attributes, row)
@@ -170,7 +190,7 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 		// A change without a valid time, or with one in the future, is logged under today.
 		var key changeKey
 		since := today
-		if at, ok := timestamps[t.columns["time"].at].(int64); ok {
+		if at, valid := timestamps[timeIndex].(int64); valid {
 			key.time = at
 			since = min(today, dayOf(time.Unix(at, 0)))
 		}
@@ -200,9 +220,15 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 		logged[key] = ref
 	}
 
-	// Keep the newest maxChanges. "LIMIT -1" means no limit.
-	return x.db.run(`DELETE FROM has_patch_change WHERE "host id" = ?1 AND ("row id", "from day") IN
-(SELECT "row id", "from day" FROM has_patch_change WHERE "host id" = ?1 ORDER BY Time DESC LIMIT -1 OFFSET ?2)`, nil, x.hostID, int64(maxChanges))
+	return x.trimChanges()
+}
+
+// trimChanges keeps only the newest maxChanges entries of the host's change log.
+func (x intake) trimChanges() error {
+	// "LIMIT -1" means no limit.
+	const deleteOldest = `DELETE FROM has_patch_change WHERE "host id" = ?1 AND ("row id", "from day") IN
+(SELECT "row id", "from day" FROM has_patch_change WHERE "host id" = ?1 ORDER BY Time DESC LIMIT -1 OFFSET ?2)`
+	return x.db.run(deleteOldest, nil, x.hostID, int64(maxChanges))
 }
 
 // insertChange adds an entry to the host's change log.
@@ -225,8 +251,8 @@ func (x intake) relinkChange(old rowRef, rowID int64) error {
 // whyScanSuperseded returns why a scan is out of date if a later patch run did not succeed on its
 // host. Otherwise it returns "".
 func whyScanSuperseded(store *state.Store, id fleet.NodeID, scan fleet.CommandID, scanEnded int64) string {
-	// The host's clock may be wrong, so prefer the end of the scan's command. One that is still
-	// running ends later than any run has started.
+	// The host's clock may be wrong, so prefer the end of the scan's command. If that command
+	// is still running, the scan counts as newer than every run.
 	runStarted, run := store.PatchUnreached(id)
 	if c := store.Command(scan); c != nil {
 		scanEnded = cmp.Or(c.Ended, math.MaxInt64)

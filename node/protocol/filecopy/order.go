@@ -43,20 +43,16 @@ const Client fleet.NodeID = "client"
 // Command returns the built-in document and its parameters. Defaults are left out, because a
 // role may not allow them.
 func (o *Order) Command() (name string, parameters map[string][]string) {
-	name = document.Collect
-	parameters = map[string][]string{"source": o.Sources}
-	if o.Sources == nil {
-		name = document.Copy
-		parameters = map[string][]string{
-			"destination": {o.Destination},
-			"owner":       {o.Owner},
-			"mode":        {o.Mode},
-			"manifest":    {o.Manifest.String()},
-			"route":       o.Route.encode(),
-		}
-	}
-	if o.Store {
+	switch {
+	case o.Store:
 		name = document.StoreFiles
+		parameters = o.deliveryParameters()
+	case o.Sources != nil:
+		name = document.Collect
+		parameters = map[string][]string{"source": o.Sources}
+	default:
+		name = document.Copy
+		parameters = o.deliveryParameters()
 	}
 
 	if o.Delete { // otherwise only the client needs the patterns
@@ -81,52 +77,111 @@ func (o *Order) Command() (name string, parameters map[string][]string) {
 	return name, parameters
 }
 
+// deliveryParameters returns the parameters of an order that sends files to hosts.
+func (o *Order) deliveryParameters() map[string][]string {
+	return map[string][]string{
+		"destination": {o.Destination},
+		"owner":       {o.Owner},
+		"mode":        {o.Mode},
+		"manifest":    {o.Manifest.String()},
+		"route":       o.Route.encode(),
+	}
+}
+
 // ParseOrder reads the inputs of a step. It is the inverse of Order.Command.
 func ParseOrder(step *document.Step) (*Order, error) {
-	text := func(name string) string {
-		s, _ := step.Inputs[name].(string)
-		return s
-	}
-	list := func(name string) (texts []string) {
-		items, _ := step.Inputs[name].([]any)
-		for _, item := range items {
-			texts = append(texts, fmt.Sprint(item))
-		}
-		return texts
+	o := &Order{
+		Sources:     listInput(step, "source"),
+		Destination: textInput(step, "destination"),
+		Owner:       textInput(step, "owner"),
+		Mode:        textInput(step, "mode"),
 	}
 
-	o := &Order{Sources: list("source"), Destination: text("destination"), Owner: text("owner"), Mode: text("mode")}
-	var keyErr, timeoutErr, rateErr error
-	o.ClientKey, keyErr = fleet.ParsePublicKey(text("clientKey"))
-	o.Timeout, timeoutErr = step.Timeout()
-	o.Rate, rateErr = strconv.ParseInt(text("bytesPerSecond"), 10, 64)
-
-	var deleteErr, dryRunErr error
-	if step.Action == document.ActionCopyV2 {
-		o.Exclude = list("exclude")
-		o.Delete, deleteErr = strconv.ParseBool(text("delete"))
-		o.DryRun, dryRunErr = strconv.ParseBool(text("dryRun"))
+	var err error
+	switch step.Action {
+	case document.ActionCollect:
+		err = checkAbsolute(o.Sources...)
+	case document.ActionStoreFiles: // the host chooses the destination
+		o.Store = true
+		err = o.readDelivery(step)
+	default:
+		err = o.readCopy(step)
+	}
+	if err != nil {
+		return nil, err
 	}
 
-	paths := o.Sources
-	var manifestErr, routeErr error
-	if step.Action != document.ActionCollect {
-		paths = []string{o.Destination}
-		o.Manifest, manifestErr = fleet.ParseDigest(text("manifest"))
-		o.Route, routeErr = parseRoute(list("route"))
-		if o.Manifest.IsZero() {
-			return nil, errors.New("the input manifest must be a digest")
-		}
+	if err := o.readConnection(step); err != nil {
+		return nil, err
+	}
+	return o, nil
+}
+
+// readCopy reads the inputs of a copy to a path on the hosts.
+func (o *Order) readCopy(step *document.Step) (err error) {
+	if err := o.readDelivery(step); err != nil {
+		return err
+	}
+	if err := checkAbsolute(o.Destination); err != nil {
+		return err
+	}
+	if step.Action != document.ActionCopyV2 {
+		return nil // the first version has no Rules
 	}
 
-	o.Store = step.Action == document.ActionStoreFiles
-	if o.Store { // the host chooses the destination
-		paths = nil
+	o.Exclude = listInput(step, "exclude")
+	o.Delete, err = strconv.ParseBool(textInput(step, "delete"))
+	if err != nil {
+		return err
 	}
+	o.DryRun, err = strconv.ParseBool(textInput(step, "dryRun"))
+	return err
+}
+
+// readDelivery reads which files a host receives, and from whom.
+func (o *Order) readDelivery(step *document.Step) (err error) {
+	o.Manifest, err = fleet.ParseDigest(textInput(step, "manifest"))
+	if err != nil || o.Manifest.IsZero() {
+		return errors.New("the input manifest must be a digest")
+	}
+	o.Route, err = parseRoute(listInput(step, "route"))
+	return err
+}
+
+// readConnection reads the inputs that every order has: the client's key, and the limits.
+func (o *Order) readConnection(step *document.Step) (err error) {
+	o.ClientKey, err = fleet.ParsePublicKey(textInput(step, "clientKey"))
+	if err != nil {
+		return err
+	}
+	o.Timeout, err = step.Timeout()
+	if err != nil {
+		return err
+	}
+	o.Rate, err = strconv.ParseInt(textInput(step, "bytesPerSecond"), 10, 64)
+	return err
+}
+
+func checkAbsolute(paths ...string) error {
 	for _, path := range paths {
 		if !filepath.IsAbs(path) {
-			return nil, fmt.Errorf("%.100q is not an absolute path on this host", path)
+			return fmt.Errorf("%.100q is not an absolute path on this host", path)
 		}
 	}
-	return o, errors.Join(keyErr, timeoutErr, rateErr, manifestErr, routeErr, deleteErr, dryRunErr)
+	return nil
+}
+
+// textInput returns a step's input, or "" if it is missing or is not a string.
+func textInput(step *document.Step, name string) string {
+	text, _ := step.Inputs[name].(string)
+	return text
+}
+
+// listInput returns a step's input, or nil if it is missing or is not a list.
+func listInput(step *document.Step, name string) (texts []string) {
+	items, _ := step.Inputs[name].([]any)
+	for _, item := range items {
+		texts = append(texts, fmt.Sprint(item))
+	}
+	return texts
 }

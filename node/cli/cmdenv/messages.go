@@ -1,0 +1,58 @@
+package cmdenv
+
+// This file words and prints the messages that accompany a command's result.
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"fleet/node/cli/display"
+	"fleet/node/fleet"
+)
+
+// IgnoreNotFound prints a NotFound error as a note and returns nil, which makes removals idempotent.
+func (e *Env) IgnoreNotFound(err error) error {
+	if fleet.KindOf(err) != fleet.NotFound {
+		return err
+	}
+	fmt.Fprintf(e.Err, "nothing to do: %s (%s)\n", display.EscapeCell(err.Error()), display.EscapeCell(fleet.HintOf(err)))
+	return nil
+}
+
+// WarningLines writes warnings and their remedies to stderr.
+func (e *Env) WarningLines(warnings []fleet.Warning) {
+	for _, warning := range warnings {
+		fmt.Fprintf(e.Err, "%s  %s\n", e.Paint(e.ErrTTY, Yellow, "WARNING"), display.EscapeCell(warning.Message))
+		if warning.Remedy != "" {
+			fmt.Fprintf(e.Err, "         %s\n", display.EscapeCell(warning.Remedy))
+		}
+	}
+}
+
+// Notes writes informational notes to stderr.
+func (e *Env) Notes(all []string) {
+	for _, n := range all {
+		fmt.Fprintf(e.Err, "note: %s\n", display.EscapeCell(n))
+	}
+}
+
+// Wording chooses between two versions of a text for stdout. Scripts may match the text of earlier
+// releases, so pipes and files still get released. A terminal gets plain, which is easier to read.
+func (e *Env) Wording(released, plain string) string {
+	if e.OutTTY {
+		return plain
+	}
+	return released
+}
+
+// ReasonText returns the Wording of a stored reason.
+func (e *Env) ReasonText(reason string) string { return e.Wording(reason, fleet.PlainReason(reason)) }
+
+// Tilde abbreviates the home directory in path as "~".
+func (e *Env) Tilde(path string) string {
+	if rest, ok := strings.CutPrefix(path, e.Home+string(filepath.Separator)); ok && e.Home != "" {
+		return "~/" + rest
+	}
+	return path
+}
