@@ -185,7 +185,7 @@ func keysBelow(group string) []string {
 func isGroup(key string) bool { return len(keysBelow(key)) > 0 }
 
 // closestKey returns the valid key with the smallest edit distance, or "". It also compares keys
-// without their section, so "levle" finds log.level.
+// without their section, so a mistyped "level" finds log.level.
 func closestKey(typed string) string {
 	best := ""
 	distance := 3 // suggest only keys that are closer than this
