@@ -180,3 +180,14 @@ def limited(admin):
 
 def pytest_collection_modifyitems(items):
     items.sort(key=lambda item: item.path.name == "test_coverage.py")  # it needs the results of the others
+
+
+@pytest.fixture
+def remove_associations(ssm):
+    def listed():
+        return {a["AssociationId"] for a in ssm.list_associations()["Associations"]}
+
+    before = listed()
+    yield
+    for id in listed() - before:
+        ssm.delete_association(AssociationId=id)

@@ -12,16 +12,7 @@ UNKNOWN_HOST = "mi-00000000000000000"
 SETTINGS = ["Name", "DocumentVersion", "Parameters", "Targets", "AssociationName", "ScheduleExpression", "ScheduleOffset",
             "ApplyOnlyAtCronInterval", "MaxConcurrency", "MaxErrors", "ComplianceSeverity", "SyncCompliance"]
 
-
-@pytest.fixture(autouse=True)
-def remove_associations(ssm):
-    def listed():
-        return {a["AssociationId"] for a in ssm.list_associations()["Associations"]}
-
-    before = listed()
-    yield
-    for id in listed() - before:
-        ssm.delete_association(AssociationId=id)
+pytestmark = pytest.mark.usefixtures("remove_associations")
 
 
 def create(ssm, command="true", **request):

@@ -2,8 +2,12 @@
 
 import json
 
+import pytest
+
 from conftest import fails, unique, until
-from test_associations import NOBODY, WEB, create, describe, remove_associations, settings, settled  # noqa: F401
+from test_associations import NOBODY, WEB, create, describe, settings, settled
+
+pytestmark = pytest.mark.usefixtures("remove_associations")
 
 ECHO = {"DocumentName": "AWS-RunShellScript", "InstanceIds": ["{{ InstanceId }}"], "Parameters": {"commands": ["echo from-step"]}}
 
