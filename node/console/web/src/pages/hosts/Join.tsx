@@ -119,8 +119,8 @@ function Arrivals({ token, onAgain }: { token: JoinToken & { limit: number }; on
       <p>If the host already has fleet, this is enough:</p>
       <CommandLine label="Join command" line={`echo ${token.Token} | fleet join --token-file -`} />
       <p class="muted">
-        The host needs a route to the voters. Anyone who has the script or the token can add a host with these labels. They are not
-        shown again after you leave this page.
+        The host needs a route to the voters. Anyone who has the script or the token can add a host with these labels. They are
+        not shown again after you leave this page.
       </p>
       <Load query={query}>
         {(hosts) => (
