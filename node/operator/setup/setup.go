@@ -170,19 +170,25 @@ func (p *Plan) awaitReady(ctx context.Context, timeout time.Duration, restartsBe
 	var answered bool
 	lastUp := time.Now() // the service is briefly down during a restart
 	for {
+		// During a restart, the previous agent responds until it has stopped. So ask the manager
+		// first: once it reports the service as running, a response is from the new agent.
+		unit, managerErr := p.Manager.Status(ctx)
+		stillStopping := p.running && managerErr == nil && !unit.Running
+
 		agent, agentErr := local.Status(ctx)
-		agentResponds := agentErr == nil
+		agentResponds := agentErr == nil && !stillStopping
 		if agentResponds {
 			if agent.QuorumReachable {
 				return nil
 			}
 			answered = true
+		}
+		if agentErr == nil {
 			lastUp = time.Now()
 		}
 
 		// An agent that does not respond is still starting, or has crashed. The manager can tell which.
-		unit, managerErr := p.Manager.Status(ctx)
-		if !agentResponds && managerErr == nil {
+		if agentErr != nil && managerErr == nil {
 			if unit.Running {
 				lastUp = time.Now()
 			}
