@@ -241,7 +241,11 @@ func (r *room) evidence() {
 	r.fleet(0, "bundle evidence /media/out --key room.key")
 	r.carry(r.desk, r.outside, "/media/out")
 	r.out(1, "report /media/out --signer "+r.signer).Has("not a trusted key")
-	r.out(0, "report /media/out -o csv --signer "+key).Has(`\nacme,.*,host1,.*,COMPLIANT,COMPLIANT,0,days40,`)
+
+	// host1 was last scanned with a snapshot that is older than its own, which proves nothing.
+	report := r.out(0, "report /media/out -o csv --signer "+key)
+	report.Has(`\nacme,.*,host1,.*,UNKNOWN,UNKNOWN,,days40,.*snapshot is now jan`)
+	report.Has(`\nacme,.*,host2,.*,NON_COMPLIANT,NON_COMPLIANT,2,jan,`)
 }
 
 func dnfHost(_ *room, h *lab.Host) {
