@@ -146,12 +146,19 @@ func (s *situation) afterClockChange(own *run) time.Time {
 // missedRollout returns why the last run that the voters started on this host is not
 // current, or "".
 func (s *situation) missedRollout(own *run) string {
+	neverRan := "the voters have not started this version on this host yet"
+	overdue := "the host has no result of the last scheduled run"
+	if s.Job.IsZero() { // only patch installations have no job
+		neverRan = "this version has not installed patches on this host yet"
+		overdue = "the host has not run the last scheduled installation"
+	}
+
 	if own == nil {
-		return "the voters have not started this version on this host yet"
+		return neverRan
 	}
 	if s.Schedule.Recurs() && !own.isOpen() {
 		if due := s.timetable.Due(own.endTime()); !due.IsZero() && s.now.Sub(due) > lateAfter {
-			return "the host has no result of the last scheduled run"
+			return overdue
 		}
 	}
 	return ""
