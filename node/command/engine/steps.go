@@ -5,7 +5,7 @@ package engine
 // or starts child runs. No step starts after the cutoff, Execution.StartBy.
 //
 // Each call of advance computes the next record of an execution, r.e, which the voters then sign.
-// An execution halts, and starts no more hosts, if an operator stops it, if it is broken (for example,
+// An execution halts, and starts no new hosts, if an operator stops it, if it is broken (for example,
 // its owner was removed), or if a rule in rollouthalt.go applies.
 
 import (

@@ -177,7 +177,7 @@ func (r *Runner) notifyStartedLocked(k journal.Key) {
 
 // finishWaiting finishes a staged or queued command at once, because the workers may be busy for hours.
 //
-// Callers hold r.deliveries, which blocks new commands. (Depart does not, but accepts no more.) So if
+// Callers hold r.deliveries, which blocks new commands. (Depart does not, but rejects them.) So if
 // the disk is full, finishWaiting waits only briefly, and then puts the command back for a later retry.
 func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
 	ctx, cancel := context.WithTimeout(ctx, retryDelay)

@@ -83,7 +83,7 @@ func (p *Permissions) requireApprovalFrom(from int) {
 	}
 }
 
-// lacksLocked is part of the check that p gives other no more access than p has. It describes a
+// lacksLocked is part of the check that the access of other does not exceed that of p. It describes a
 // locked permission of other that p cannot grant.
 //
 // As a rule, p must have the permission unlocked. Holding the same locked role is not enough, because

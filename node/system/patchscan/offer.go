@@ -5,7 +5,7 @@ package patchscan
 // version becomes an offer, which lists the fixes on whose grounds a rule can approve it.
 //
 // For example, suppose that version 1.1 fixed a CVE on May 1, and that a mirror now has only 1.2 and
-// 1.3. Both contain the fix. A rule's waiting period for 1.2 counts from May 1, because 1.2 stands in
+// 1.3. Both contain the fix. A rule's waiting period for 1.2 counts from May 1, because 1.2 substitutes
 // for 1.1. For 1.3, it counts from that version's own date.
 
 import (
