@@ -25,7 +25,7 @@ var (
 	scaleBinary   = flag.String("scale-binary", "", "the fleet binary of BenchmarkScale")
 	scaleHosts    = flag.String("scale-hosts", "1000 10000", "its fleet sizes")
 	scaleLimit    = flag.Duration("scale-limit", time.Hour, "its time limit for each size")
-	scaleProfiles = flag.String("scale-profiles", "", "a directory for CPU profiles of its leader, which slow it down a little")
+	scaleProfiles = flag.String("scale-profiles", "", "a directory for profiles of its leader, which slow it down a little")
 	scaleHold     = flag.Bool("scale-hold", false, "after measuring, keep its fleet until the time limit, for profiling")
 )
 
@@ -106,7 +106,9 @@ func (m *scaleRun) measure() {
 	m.record("first command, s", wall)
 	m.record("first command, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
 	m.collectGarbage()
-	m.profiled("later", leader, func() { wall, cpu = medians(leader, m.runOnAll) })
+	m.counted("later commands", medianRounds, leader, func() {
+		m.profiled("later", leader, func() { wall, cpu = medians(leader, m.runOnAll) })
+	})
 	m.record("later commands, s", wall)
 	m.record("later commands, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
 	m.record("the same without the idle load, ms", (cpu-idle*wall)*1000/float64(m.hosts))
@@ -120,7 +122,7 @@ func (m *scaleRun) measure() {
 	m.gateway(leader)
 	thaw()
 	m.collectGarbage()
-	m.patchWindow(leader)
+	m.counted("patch window", 1, leader, func() { m.patchWindow(leader) })
 
 	m.notePeak()
 	m.collectGarbage()
@@ -257,6 +259,17 @@ func (m *scaleRun) profiled(name string, p *agentProcess, work func()) {
 		}
 	})
 	work()
+	m.saveMemoryProfiles(name, p)
+}
+
+func (m *scaleRun) saveMemoryProfiles(phase string, p *agentProcess) {
+	if *scaleProfiles == "" {
+		return
+	}
+	for _, kind := range []string{"heap", "goroutine"} {
+		file := filepath.Join(*scaleProfiles, fmt.Sprintf("%d-%s-after-%s.pprof", m.hosts, kind, phase))
+		m.must("debug", "profile", kind, "--socket", p.socket(), "--file", file)
+	}
 }
 
 // timed returns the seconds that work takes, and all CPU time of a process during it.
@@ -266,12 +279,14 @@ func timed(p *agentProcess, work func()) (wall, cpu float64) {
 	return time.Since(began).Seconds(), (p.cpu() - used).Seconds()
 }
 
+const medianRounds = 3
+
 func medians(p *agentProcess, work func()) (wall, cpu float64) {
-	var walls, cpus [3]float64
+	var walls, cpus [medianRounds]float64
 	for i := range walls {
 		walls[i], cpus[i] = timed(p, work)
 	}
 	slices.Sort(walls[:])
 	slices.Sort(cpus[:])
-	return walls[1], cpus[1]
+	return walls[medianRounds/2], cpus[medianRounds/2]
 }

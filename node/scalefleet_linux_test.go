@@ -35,9 +35,10 @@ type scaleFleet struct {
 }
 
 type agentProcess struct {
-	f             *scaleFleet
-	name, address string
-	cmd           *exec.Cmd
+	f              *scaleFleet
+	name, address  string
+	metricsAddress string
+	cmd            *exec.Cmd
 }
 
 func startScaleFleet(ctx context.Context, b *testing.B, binary string) *scaleFleet {
@@ -114,11 +115,16 @@ func (f *scaleFleet) background(name string, cmd *exec.Cmd) {
 	f.b.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
 }
 
-func (f *scaleFleet) enrol(name string, args ...string) *agentProcess {
+// freeAddress returns an unused port on the next agent's loopback address.
+func (f *scaleFleet) freeAddress() string {
 	tcp, udp, err := transport.Listen(fmt.Sprintf("127.39.0.%d:0", len(f.voters)+1))
 	testcheck.NoError(f.b, err)
-	p := &agentProcess{f: f, name: name, address: tcp.Addr().String()}
 	testcheck.NoError(f.b, errors.Join(tcp.Close(), udp.Close()))
+	return tcp.Addr().String()
+}
+
+func (f *scaleFleet) enrol(name string, args ...string) *agentProcess {
+	p := &agentProcess{f: f, name: name, address: f.freeAddress(), metricsAddress: f.freeAddress()}
 	f.must(slices.Concat(args, p.flags(), []string{"--enroll-only", "--node-name", name})...)
 	p.start()
 	return p
@@ -132,6 +138,7 @@ func (p *agentProcess) socket() string { return filepath.Join(p.f.dir, p.name, "
 
 func (p *agentProcess) start() {
 	p.cmd = p.f.command(p.f.binary, append([]string{"agent"}, p.flags()...)...)
+	p.cmd.Env = append(p.cmd.Env, "FLEET_METRICS="+p.metricsAddress)
 	p.f.background(p.name, p.cmd)
 	p.f.await(100*time.Millisecond, 1, `"QuorumReachable": true`, "status", "-o", "json", "--socket", p.socket())
 }

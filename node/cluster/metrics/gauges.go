@@ -26,6 +26,7 @@ func oneIf(condition bool) float64 {
 // fleet-wide metrics such as lost hosts.
 func (s *Server) Gauges(ctx context.Context) []Gauge {
 	all := s.hostGauges()
+	all = append(all, workCounters()...)
 	warnings := s.LocalWarnings(ctx)
 	all = append(all, warningGauges(warnings.Warnings)...)
 

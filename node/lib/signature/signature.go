@@ -18,6 +18,16 @@ func Verify(key [ed25519.PublicKeySize]byte, message, signature []byte) bool {
 	if CacheAll {
 		return VerifyCached(key, message, signature)
 	}
+	return verify(key, message, signature)
+}
+
+var verifications atomic.Uint64
+
+// Verifications returns the number of signatures that this process has verified, without cache hits.
+func Verifications() uint64 { return verifications.Load() }
+
+func verify(key [ed25519.PublicKeySize]byte, message, signature []byte) bool {
+	verifications.Add(1)
 	return ed25519.Verify(key[:], message, signature)
 }
 
@@ -40,7 +50,7 @@ func VerifyCached(key [ed25519.PublicKeySize]byte, message, signature []byte) bo
 		return true
 	}
 
-	if !ed25519.Verify(key[:], message, signature) {
+	if !verify(key, message, signature) {
 		return false
 	}
 	slot.Store(&digest)

@@ -344,6 +344,7 @@ func (a *answerReader) Close() error {
 }
 
 func roundTrip(ctx context.Context, pc *peerConn, m Method, length int64, content io.Reader) (*http.Response, error) {
+	countCall("sent", m)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+string(pc.target.Node)+pathPrefix+m.Name, content)
 	if err != nil {
 		return nil, err

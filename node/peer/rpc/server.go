@@ -368,6 +368,7 @@ func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body
 	if !ok {
 		return errNoMethod(name)
 	}
+	countCall("served", m)
 	if !allowed(m, peer.Role) {
 		return fleet.Errorf(fleet.Denied, "%s cannot be called by a peer with the role %s", name, peer.Role)
 	}
