@@ -220,6 +220,7 @@ func (n *Node) openVoter(fresh bool) (*voter.Voter, error) {
 		AskFrom:        n.cfg.AskFrom,
 		Fast:           n.cfg.Timing.Fast,
 		Crowded:        n.cfg.Timing.Crowded,
+		RaftMultiplier: max(n.cfg.Timing.RaftMultiplier, 1),
 		Memory:         n.cfg.Memory,
 		Direct:         n.cfg.Direct,
 		NoRelays:       n.direct.Load,

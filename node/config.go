@@ -24,6 +24,8 @@ type Timing struct {
 	Heartbeat time.Duration // liveness.HeartbeatInterval when zero
 	Fast      bool          // short gossip and Raft timeouts, for a fleet on one machine
 	Crowded   bool          // long gossip and Raft timeouts, for hundreds of hosts on one machine
+
+	RaftMultiplier int // scales the production timeouts of a voter; 1 when zero
 }
 
 // Config configures a host.

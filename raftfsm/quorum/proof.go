@@ -18,11 +18,11 @@ import (
 // process pause while a new leader was elected and committed entries. Therefore:
 //
 //   - A heartbeat response that took longer than the lease is dropped.
-//   - Reads go through the log while leadership is in doubt: after a late response
-//     that cannot be dropped because it acknowledges entries, after a process
-//     pause, and during a leadership transfer, when followers do vote for another.
+//   - Reads go through the log while leadership is in doubt: after any other response
+//     that took longer than Timing.maxProofAge, after a process pause, and during a
+//     leadership transfer, when followers do vote for another.
 //
-// The lease must be shorter than the heartbeat timeout on every voter.
+// That age must be shorter than the heartbeat timeout on every voter.
 
 // errLate marks a heartbeat response that is too old to confirm leadership.
 var errLate = errors.New("the heartbeat response arrived too late to confirm leadership")
@@ -31,6 +31,7 @@ var errLate = errors.New("the heartbeat response arrived too late to confirm lea
 type provingTransport struct {
 	*raft.NetworkTransport
 	doubt *doubt
+	lease time.Duration
 }
 
 // AppendEntries sends entries or a heartbeat, and checks the age of the response.
@@ -40,16 +41,20 @@ func (t provingTransport) AppendEntries(id raft.ServerID, target raft.ServerAddr
 	if err := retryStaleConn(func() error { return t.NetworkTransport.AppendEntries(id, target, req, resp) }); err != nil {
 		return err
 	}
+	return t.checkAge(elapsed(sent, time.Now()), req, resp)
+}
 
-	if elapsed(sent, time.Now()) <= t.doubt.limit || resp.Term > req.Term { // always pass on a newer term, however late
+// checkAge keeps a late response from confirming leadership.
+func (t provingTransport) checkAge(age time.Duration, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if age <= t.doubt.limit || resp.Term > req.Term { // always pass on a newer term, however late
 		return nil
 	}
-	if isHeartbeat(req) {
+	if isHeartbeat(req) && age > t.lease {
 		return errLate
 	}
 
-	// The response acknowledges entries, so it cannot be dropped.
-	t.doubt.raise(time.Now(), t.doubt.limit)
+	// The response acknowledges entries or renews the lease, so it cannot be dropped.
+	t.doubt.raise(time.Now(), t.lease)
 	return nil
 }
 

@@ -69,3 +69,23 @@ func TestRetryAfterConnectionReset(t *testing.T) {
 		t.Errorf("%d dials, %v; want a second one", dials, err)
 	}
 }
+
+// While the multiplier is being raised, other voters can elect a leader within this one's lease.
+func TestMultiplierDoesNotWeakenReads(t *testing.T) {
+	timing := DefaultTiming.Times(5)
+	for _, c := range []struct {
+		age              time.Duration
+		dropped, inDoubt bool
+	}{
+		{age: DefaultTiming.Lease},
+		{age: DefaultTiming.Heartbeat, inDoubt: true},
+		{age: timing.Lease + time.Millisecond, dropped: true},
+	} {
+		trans := provingTransport{doubt: &doubt{limit: timing.maxProofAge}, lease: timing.Lease}
+		arrived := time.Now()
+		err := trans.checkAge(c.age, &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
+		if inDoubt := trans.doubt.exists(arrived); errors.Is(err, errLate) != c.dropped || inDoubt != c.inDoubt {
+			t.Errorf("%+v: in doubt: %t, error: %v", c, inDoubt, err)
+		}
+	}
+}

@@ -28,6 +28,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,14 +57,17 @@ type FSM interface {
 	Applied() uint64
 }
 
-// Timing holds Raft's timeouts. All voters must use the same values. On a slow network,
-// increase them together.
+// Timing holds Raft's timeouts. All voters must start from the same values, but can
+// scale them differently with Times.
 type Timing struct {
 	Heartbeat time.Duration // a follower starts an election after 1 to 2 times this without leader contact
 	Lease     time.Duration // a leader steps down after this long without a majority; at most Heartbeat
 	Commit    time.Duration // followers get missed entries and the commit index within 1 to 2 times this
 	RPC       time.Duration // timeout of one RPC, including the peer's disk I/O; scaled up for large snapshots
 	Disk      time.Duration // timeout of one disk operation, after which the store has failed
+
+	// maxProofAge is the age up to which a response proves leadership (see proof.go); Lease when zero.
+	maxProofAge time.Duration
 }
 
 // Timings for production, for a few nodes on one machine, and for hundreds of nodes on one
@@ -92,6 +96,15 @@ var (
 		Disk:      30 * time.Second,
 	}
 )
+
+// Times returns t for a slower network or busier voters. Commits take no longer than before.
+func (t Timing) Times(multiplier int) Timing {
+	t.maxProofAge = t.Lease // not scaled, because another voter may still use t
+	t.Heartbeat *= time.Duration(multiplier)
+	t.Lease *= time.Duration(multiplier)
+	t.RPC *= time.Duration(multiplier)
+	return t
+}
 
 // Log compaction settings. Entries are at most 256 KiB and usually far below 1 KiB, so the log
 // stays within tens of megabytes.
@@ -236,7 +249,7 @@ func open(cfg Config, s *stores, rc *raft.Config) (*Quorum, error) {
 	}
 	q.ctx, q.cancel = context.WithCancel(context.Background())
 	q.admission.open = make(chan struct{})
-	q.doubt = doubt{limit: cfg.Timing.Lease, hold: 2 * cfg.Timing.RPC}
+	q.doubt = doubt{limit: cmp.Or(cfg.Timing.maxProofAge, cfg.Timing.Lease), hold: 2 * cfg.Timing.RPC}
 	q.reads.verify = q.verify
 
 	q.stream = newStreamLayer(q.ctx, cfg)
@@ -285,7 +298,7 @@ func (q *Quorum) start(rc *raft.Config) (err error) {
 	}
 
 	transport := gatedTransport{
-		provingTransport: provingTransport{NetworkTransport: q.trans, doubt: &q.doubt},
+		provingTransport: provingTransport{NetworkTransport: q.trans, doubt: &q.doubt, lease: cfg.Timing.Lease},
 		q:                q,
 		rpc:              make(chan raft.RPC),
 	}

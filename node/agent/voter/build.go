@@ -101,12 +101,13 @@ func (v *Voter) buildControl() {
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 			return outputcopy.Send(ctx, v.Member.RPC, v.cfg.Disk.Blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
 		},
-		IPv4Address:   v.cfg.Addresses.IPv4Alternative,
-		Histories:     v.histories,
-		NextSecretKey: v.keyring.Next,
-		Now:           v.Stamp,
-		Wall:          v.cfg.Now,
-		Logger:        v.Log("control"),
+		RaftMultiplier: v.cfg.RaftMultiplier,
+		IPv4Address:    v.cfg.Addresses.IPv4Alternative,
+		Histories:      v.histories,
+		NextSecretKey:  v.keyring.Next,
+		Now:            v.Stamp,
+		Wall:           v.cfg.Now,
+		Logger:         v.Log("control"),
 	})
 
 	v.Signer = cosign.New(cosign.Config{
@@ -298,7 +299,7 @@ func (v *Voter) raftTiming() quorum.Timing {
 	case v.cfg.Crowded:
 		return quorum.CrowdedTiming
 	}
-	return quorum.DefaultTiming
+	return quorum.DefaultTiming.Times(v.cfg.RaftMultiplier)
 }
 
 // fetchAppliedIndex asks another quorum member for its applied index.

@@ -96,6 +96,7 @@ type Config struct {
 	AskFrom        int             // see api.Config
 	Fast           bool            // short timeouts, for a fleet on one machine
 	Crowded        bool            // long timeouts, for hundreds of hosts on one machine
+	RaftMultiplier int             // scales the default timeouts; at least 1
 	Memory         bool            // the Raft stores are in memory, for tests
 	Direct         int             // see dispatch.TreeConfig
 	NoRelays       func() bool     // disables relays, for comparisons in tests

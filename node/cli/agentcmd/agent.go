@@ -190,6 +190,7 @@ func newNodeConfig(env *cmdenv.Env, cfg *config.Config, log *slog.Logger, levels
 		AskFrom:        cfg.AskFromHosts(),
 		DiskBudget:     cfg.Budget(),
 		AuditRetention: cfg.Retention(),
+		Timing:         node.Timing{RaftMultiplier: cfg.Multiplier()},
 		Logger:         log,
 		Levels:         levels,
 		Keeper:         func() (service.UpgradeManager, error) { return upgradeManager(env) },

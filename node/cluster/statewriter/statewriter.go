@@ -95,6 +95,9 @@ type Config struct {
 	// Level returns the highest feature level that this host is guaranteed to support.
 	Level func() uint32
 
+	// RaftMultiplier is the factor by which Raft's timeouts exceed the default; 1 when zero.
+	RaftMultiplier int
+
 	// At is a failpoint hook, set only in tests.
 	At failpoint.Hook
 }
@@ -118,6 +121,11 @@ func New(cfg Config) *Control {
 		changing:   make(chan struct{}, 1),
 		raising:    raising{turn: make(chan struct{}, 1)},
 	}
+}
+
+// scaled lengthens a wait for an election or for another voter as much as Raft's own timeouts.
+func (c *Control) scaled(timeout time.Duration) time.Duration {
+	return timeout * time.Duration(max(c.cfg.RaftMultiplier, 1))
 }
 
 // Internal operations, requested by hosts rather than operators. They carry their own
@@ -157,7 +165,7 @@ func (c *Control) Forwarded(ctx context.Context, from identity.Peer, req *rpc.Fo
 func (c *Control) route(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
 	quorumCtx, end := c.cancelOnQuorumLoss(ctx)
 	defer end()
-	deadline, cancel := context.WithTimeout(quorumCtx, leaderWait)
+	deadline, cancel := context.WithTimeout(quorumCtx, c.scaled(leaderWait))
 	defer cancel()
 
 	forwardCtx := quorumCtx // stop waiting for an unresponsive leader once quorum is lost
@@ -237,7 +245,7 @@ func retryable(operation string, err error) bool {
 func (c *Control) cancelOnQuorumLoss(ctx context.Context) (context.Context, func()) {
 	ctx, abort := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(quorumProbeDelay, func() {
-		probeCtx, cancel := context.WithTimeout(ctx, quorumProbeTimeout)
+		probeCtx, cancel := context.WithTimeout(ctx, c.scaled(quorumProbeTimeout))
 		defer cancel()
 		view, err := c.Quorum(probeCtx)
 		if err != nil || ctx.Err() != nil {
@@ -511,7 +519,7 @@ func (c *Control) Read(ctx context.Context, stale bool) (*state.Store, error) {
 
 	quorumCtx, end := c.cancelOnQuorumLoss(ctx)
 	defer end()
-	deadline, cancel := context.WithTimeout(quorumCtx, leaderWait)
+	deadline, cancel := context.WithTimeout(quorumCtx, c.scaled(leaderWait))
 	defer cancel()
 
 	for {
@@ -546,7 +554,7 @@ func (c *Control) readIndex(ctx context.Context) (uint64, error) {
 		return c.cfg.Quorum.ReadIndex(ctx)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.scaled(askTimeout))
 	defer cancel()
 	resp, err := rpc.MethodReadIndex.Call(ctx, c.cfg.RPC, rpc.QuorumHost(leader), &rpc.Empty{})
 	if err != nil {
@@ -562,7 +570,7 @@ func (c *Control) noQuorumError(ctx context.Context, cause error) error {
 		return known
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.scaled(askTimeout))
 	defer cancel()
 	view, err := c.Quorum(ctx)
 	if err != nil {
@@ -665,7 +673,7 @@ func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 // most askTimeout. The responses are in the order of ids; they are nil for this
 // host and for calls that failed.
 func askOthers[Resp any](ctx context.Context, c *Control, ids []fleet.NodeID, method rpc.Op[rpc.Empty, Resp]) []*Resp {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.scaled(askTimeout))
 	defer cancel()
 
 	responses := make([]*Resp, len(ids))

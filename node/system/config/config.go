@@ -87,6 +87,9 @@ type Config struct {
 	// confirmation, or "none"; "" is DefaultAskFrom. The setting of the responding voter applies.
 	AskFrom string `yaml:"ask-from,omitempty"`
 
+	// RaftMultiplier scales a voter's Raft timeouts, for slow links and busy machines; "" is 1.
+	RaftMultiplier string `yaml:"raft-multiplier,omitempty"`
+
 	sources  map[string]string // source of each value, by key
 	lines    map[string]int    // line number in the file, by key
 	file     string            // path of the file that was read; "" for none
@@ -288,6 +291,13 @@ var settings = []setting{
 		field:   func(c *Config) *string { return &c.AskFrom },
 		check:   optional(validatorFromParser(parseAskFrom)),
 		allowed: "a number of hosts (1 or more), or none",
+	},
+	{
+		key:     "raft-multiplier",
+		env:     "FLEET_RAFT_MULTIPLIER",
+		field:   func(c *Config) *string { return &c.RaftMultiplier },
+		check:   optional(validatorFromParser(parseRaftMultiplier)),
+		allowed: fmt.Sprintf("a whole number from 1 to %d", maxRaftMultiplier),
 	},
 }
 
