@@ -67,7 +67,7 @@ func TestRepositories(t *testing.T) {
 	for _, h := range l.Hosts() {
 		h.Sh("rm -f /usr/local/bin/fleet /usr/bin/fleet /etc/apt/sources.list /etc/apt/sources.list.d/* /etc/apt/apt.conf.d/*; mkdir -p /etc/yum.repos.d; ! command -v fleet").OK()
 	}
-	page := strings.ReplaceAll(read(t, "../../docs", "start/install.md"), "https://mirror.example.org", "http://mirror")
+	page := strings.ReplaceAll(read(t, "../../docs", "start/package-repository.md"), "https://mirror.example.org", "http://mirror")
 	blocks := regexp.MustCompile("(?s)<!-- run by: TestRepositories -->\n```sh\n(.*?)```").FindAllStringSubmatch(page, -1)
 	if len(blocks) != 2 {
 		t.Fatalf("the manual has %d blocks for this test, want those for apt and dnf", len(blocks))
