@@ -590,7 +590,7 @@ func TestDocumentationPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	guide, err := os.ReadFile("../../docs/run/commands.md")
+	guide, err := os.ReadFile("../../docs/run/write-a-document.md")
 	if err != nil {
 		t.Fatal(err)
 	}
