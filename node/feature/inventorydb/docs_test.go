@@ -70,9 +70,11 @@ func TestDocumentedQueries(t *testing.T) {
 			t.Errorf("%s has the answer %v, unknown %v; want the host sick alone", q[1], r.Rows, r.Unknown)
 		}
 	}
-	others := regexp.MustCompile(`(?m)^\$ fleet query "(.+)"$|^(SELECT .+)$`).FindAllStringSubmatch(string(page), -1)
+	rules, err := os.ReadFile("../../../docs/observe/compliance.md")
+	testcheck.NoError(t, err)
+	others := regexp.MustCompile(`(?m)^\$ fleet query "(.+)"$|^ *(SELECT .+)$`).FindAllStringSubmatch(string(page)+string(rules), -1)
 	if len(others) != 4 {
-		t.Errorf("%d other questions on the page, want three and a rule", len(others))
+		t.Errorf("%d other questions on the pages, want three and a rule", len(others))
 	}
 	tell("racked", map[string]inventoryspec.Content{"Custom:Rack": {Attributes: []string{"Room", "Unit"}, Rows: [][]string{{"B12", "7"}}}})
 	for _, q := range others {
