@@ -639,7 +639,7 @@ func carry(req forgery) func(context.Context, *raid, endpoint) error {
 }
 
 // cancels returns attacks that cancel a command without a valid voter signature. A stolen
-// voter key can cancel commands, as docs/security/threat-model.md documents.
+// voter key can cancel commands, as docs/reference/security-model.md documents.
 func cancels() []attack {
 	var all []attack
 	for _, c := range []struct {
@@ -704,7 +704,7 @@ func cancels() []attack {
 }
 
 // releases returns attacks that start a staged command early without a valid voter signature.
-// A stolen voter key can bypass rate control, as docs/security/threat-model.md documents.
+// A stolen voter key can bypass rate control, as docs/reference/security-model.md documents.
 func releases() []attack {
 	var all []attack
 	for _, c := range []struct {
