@@ -16,7 +16,7 @@ import (
 
 // manualLast are the pages that change packages, versions, voters or keys, in the order in which they run.
 // Only the last may leave the fleet with other hosts or voters than it found.
-var manualLast = []string{"patching", "upgrades", "hosts-and-voters", "recovery", "incidents"}
+var manualLast = []string{"patching", "upgrades", "hosts-and-voters", "recovery", "root-key", "incidents"}
 
 // manualApart are the pages that have a fleet of their own, in TestWebServer and TestRollingReleases.
 var manualApart = []string{"web-server", "rolling-releases"}
