@@ -160,7 +160,7 @@ func forwardInput(env *cmdenv.Env, remote io.WriteCloser, local io.Reader, abort
 		abort(fmt.Errorf("read stdin: %w", source.err))
 		return
 	}
-	_ = remote.Close()
+	_ = remote.Close() // fails only if the session has ended, which its exit status reports
 }
 
 // sendLocale passes LANG and the LC_ variables to the session.

@@ -1,6 +1,6 @@
 package softwareupdate
 
-// A Mac whose release gets no more updates is offered nothing, so it looks up to date. Apple publishes
+// A Mac whose release is out of support is offered nothing, so it looks up to date. Apple publishes
 // no dates for that. In practice it patches the three newest major releases, and a new one appears
 // each autumn, from the middle of September.
 

@@ -142,7 +142,7 @@ for (const name of ["oidc", "slapd"] as const) {
 
     await button(page.getByRole("main"), "Renew login").click();
     if (name === "oidc") {
-      await button(page, "Log in with Example SSO").click(); // the provider remembers him
+      await button(page, "Log in with Example SSO").click(); // the provider still has the session
     } else {
       await logIn(page, name, "bob");
     }
