@@ -11,27 +11,37 @@ import (
 )
 
 const (
-	crcHeaderSize  = 5 // message type and checksum
-	partLengthSize = 2 // what a compound packet adds for each message
+	crcHeaderSize = 5 // message type and checksum
+
+	// A compound packet carries several messages, which are called its parts.
+	compoundHeaderSize = 2 // message type and number of parts
+	partLengthSize     = 2 // what a compound packet adds for each message
 
 	// packetRoom is the space for messages in a compound packet, including their lengths.
-	packetRoom = PacketSize - sealOverhead - 2
+	packetRoom = PacketSize - sealOverhead - compoundHeaderSize
 
 	// batchSize is the size of the packets that memberlist passes to the outbox. It must not fit
 	// more than 255 messages, the limit of a compound. The shortest broadcast takes 48 bytes.
 	batchSize = 12_000
 
-	// bulkSize is the size of the alive messages in one batch, about 60, above which they come
-	// from a state exchange. Even saturated gossip delivers only about 24 between two batches.
+	// bulkSize is the threshold for detecting a state exchange. If the alive messages in one batch
+	// take more bytes than this (about 60 messages), they cannot have come from gossip, which
+	// delivers only about 24 between two batches even when it is saturated.
 	bulkSize = batchSize - PacketSize
 )
 
 // outbox retransmits broadcasts in place of memberlist.
 //
-// memberlist announces every member that is new to it, even if a state exchange just brought
-// thousands that the ring already knows, and its queue cannot be edited. It is therefore set to
-// send each broadcast only once, in large batches, which the outbox moves to its own queue. A
-// batch full of alive messages makes the outbox discard all announcements of other members.
+// A broadcast is a message that declares one member alive, suspect or dead. Each host repeats it to
+// several random members of the ring (the gossip group). Two hosts can also swap their whole member
+// lists, which is called a state exchange.
+//
+// memberlist broadcasts an alive message for every member that is new to it, even if a state
+// exchange just brought thousands that the ring already knows, and its queue cannot be edited. It
+// is therefore set to send each broadcast only once, in oversized packets called batches. The outbox
+// intercepts those, and moves the broadcasts to its own queue.
+//
+// A batch full of alive messages makes the outbox discard all alive messages about other members.
 // Either the ring knows them already, or many hosts are starting or reconnecting and the rejoin
 // loop spreads them faster than gossip could. Suspicions and this host's own messages are kept.
 type outbox struct {
@@ -40,8 +50,8 @@ type outbox struct {
 
 	mu          sync.Mutex // guards the fields below
 	queue       *memberlist.TransmitLimitedQueue
-	incarnation uint64 // of this host's newest message
-	bulk        bool   // whether the previous batch exceeded bulkSize
+	incarnation uint64 // of this host's newest message; a host raises it to refute a suspicion
+	lastWasBulk bool   // whether the previous batch exceeded bulkSize
 }
 
 func newOutbox(self fleet.NodeID, members func() int) *outbox {
@@ -75,6 +85,7 @@ func sizeForRetransmits(members int) int {
 
 // queueAndRepack queues the broadcasts in a packet from memberlist. It returns the packet to send
 // instead, with the other messages and as many broadcasts as fit, or nil if there are none.
+// The first byte of a packet, and of each of its parts, is the message type.
 func (o *outbox) queueAndRepack(b []byte, to fleet.NodeID) ([]byte, error) {
 	if b[0] == msgCRC {
 		b = b[crcHeaderSize:] // encryption makes the checksum redundant
@@ -129,23 +140,25 @@ func (o *outbox) queueBroadcastsLocked(parts [][]byte) (direct [][]byte) {
 		}
 	}
 
-	if announced > bulkSize || o.bulk { // the batch after a full one has the rest of the exchange
+	// The batch after a full one counts too, because it has the rest of the state exchange.
+	isBulk := announced > bulkSize
+	if isBulk || o.lastWasBulk {
 		o.discardLocked()
 	}
-	o.bulk = announced > bulkSize
+	o.lastWasBulk = isBulk
 	return direct
 }
 
 // addLocked queues a message, which replaces any other about the same member.
 func (o *outbox) addLocked(message []byte) {
-	c, _, _ := packetShapes[message[0]].read(message[1:]) // memberlist encoded it
-	b := &broadcast{node: string(c.node), message: slices.Clone(message)}
+	fields, _, _ := packetShapes[message[0]].read(message[1:]) // cannot fail: memberlist encoded it
+	b := &broadcast{node: string(fields.node), message: slices.Clone(message)}
 	if b.node == string(o.self) {
-		if c.incarnation < o.incarnation {
+		if fields.incarnation < o.incarnation {
 			return // memberlist queues refutations separately, so a batch can have an older message last
 		}
-		o.incarnation = c.incarnation
-		if message[0] == msgDead {
+		o.incarnation = fields.incarnation
+		if message[0] == msgDead { // a host leaves by declaring itself dead
 			b.done = o.left
 		}
 	}
@@ -157,7 +170,8 @@ func (o *outbox) addLocked(message []byte) {
 func (o *outbox) discardLocked() {
 	old := o.queue
 	o.queue = &memberlist.TransmitLimitedQueue{NumNodes: old.NumNodes, RetransmitMult: old.RetransmitMult}
-	for _, message := range old.GetBroadcasts(0, math.MaxInt) {
+	const noOverhead, noSizeLimit = 0, math.MaxInt
+	for _, message := range old.GetBroadcasts(noOverhead, noSizeLimit) {
 		if message[0] != msgAlive || subject(message) == o.self {
 			o.addLocked(message)
 		}
@@ -166,8 +180,8 @@ func (o *outbox) discardLocked() {
 
 // subject returns the member that a broadcast is about.
 func subject(message []byte) fleet.NodeID {
-	c, _, _ := packetShapes[message[0]].read(message[1:]) // memberlist encoded it
-	return fleet.NodeID(c.node)
+	fields, _, _ := packetShapes[message[0]].read(message[1:]) // cannot fail: memberlist encoded it
+	return fleet.NodeID(fields.node)
 }
 
 // broadcast implements memberlist.NamedBroadcast.

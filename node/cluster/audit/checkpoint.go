@@ -1,5 +1,13 @@
 package audit
 
+// A checkpoint is the summary of an export that the voters sign, so that the export can be verified
+// offline. Each audit line contains the hash of the line before it. The hash of one line therefore
+// proves all earlier ones, but only back to the nearest gap, where lines are missing.
+//
+// A run of lines without a gap is a span, and the checkpoint has the hash of each span's last line.
+// For example, lines 1-100 with the gap 41-50 have the spans 1-40 and 51-100, and need the hashes
+// of lines 40 and 100.
+
 import (
 	"context"
 
@@ -24,8 +32,9 @@ func (s *Store) Gaps(ctx context.Context, r fleet.AuditRange) ([]fleet.AuditRang
 	return gaps, nil
 }
 
-// Checkpoint describes the lines of a range outside the gaps. It fails unless this voter has
-// them all, and its chain is unbroken from the first of them to head, apart from missing lines.
+// Checkpoint returns the checkpoint for the lines of r that are not in gaps. head is the number and
+// hash of the trail's newest line. It fails if this voter lacks one of the requested lines, or if a
+// line between the first of them and head does not match its hash.
 func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r fleet.AuditRange,
 	gaps []fleet.AuditRange) (*auditformat.Checkpoint, error) {
 	p := &auditformat.Checkpoint{Format: 1, FleetId: id, Seq: r, Gaps: gaps}
@@ -35,7 +44,7 @@ func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r
 	}
 
 	builder := checkpointBuilder{point: p, spans: spans, next: spans[0].First}
-	var links linkCheck
+	var links linkCheck // compares each line with the hash in the line after it
 
 	// Read past the range up to head, because only the hash of head is in the replicated state.
 	err := s.Read(ctx, spans[0].First, head.Seq, func(seq uint64, line []byte) error {
@@ -43,9 +52,9 @@ func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r
 		if seq == head.Seq && links.hash != head.Hash {
 			links.fail(seq)
 		}
-		if links.damaged != 0 {
-			k, _ := locate(links.damaged)
-			s.scheduleDamageCheck(k)
+		if links.damaged != 0 { // the number of the first damaged line
+			damagedSegment, _ := locate(links.damaged)
+			s.scheduleDamageCheck(damagedSegment)
 			return fleet.Errorf(fleet.Conflict, "the audit trail is damaged near Seq %d", links.damaged).
 				WithHint("locate the damage with: fleet audit verify")
 		}
@@ -59,12 +68,10 @@ func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r
 	return builder.finish()
 }
 
-// A checkpointBuilder fills in a checkpoint from ascending lines. Its Hashes are those of the last
-// line of each span, which verify the chain before them. Its Marks are shortened hashes of lines,
-// concatenated, which locate a change.
+// A checkpointBuilder fills in the Hashes and Marks of a checkpoint from ascending lines.
 type checkpointBuilder struct {
 	point *auditformat.Checkpoint
-	spans []auditformat.Span // the runs of lines between the gaps that are not complete yet
+	spans []auditformat.Span // the remaining spans; the first one contains next
 	next  uint64             // the line that must come next
 	marks []byte
 }
@@ -75,12 +82,7 @@ func (b *checkpointBuilder) add(seq uint64, hash fleet.Digest) {
 	if len(b.spans) == 0 || seq != b.next {
 		return
 	}
-	if at := b.point.Mark(seq); at >= 0 { // the line has a mark, at this offset
-		for len(b.marks) < at { // dashes replace the marks of lines in gaps
-			b.marks = append(b.marks, '-')
-		}
-		b.marks = append(b.marks, auditformat.MarkOf(hash)...)
-	}
+	b.addMark(seq, hash)
 
 	b.next++
 	if seq == b.spans[0].Last {
@@ -90,6 +92,23 @@ func (b *checkpointBuilder) add(seq uint64, hash fleet.Digest) {
 			b.next = b.spans[0].First
 		}
 	}
+}
+
+// addMark records the first digits of a line's hash, if the line is one of an evenly spaced sample.
+// A span's hash shows only that some line was changed; these marks show roughly which one.
+//
+// Each mark has a fixed offset in one string, so dashes fill the places of lines in gaps, as in
+// "9f2c41d0--------7be35a68".
+func (b *checkpointBuilder) addMark(seq uint64, hash fleet.Digest) {
+	offset := b.point.Mark(seq)
+	if offset < 0 {
+		return // the line is not in the sample
+	}
+
+	for len(b.marks) < offset {
+		b.marks = append(b.marks, '-')
+	}
+	b.marks = append(b.marks, auditformat.MarkOf(hash)...)
 }
 
 func (b *checkpointBuilder) finish() (*auditformat.Checkpoint, error) {

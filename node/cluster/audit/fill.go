@@ -35,6 +35,20 @@ type fillPass struct {
 	start       uint64 // the earliest line that an answering voter keeps; 0 until one answers
 }
 
+// markUnreachable excludes a voter from the rest of the pass.
+func (p *fillPass) markUnreachable(voter fleet.NodeID) {
+	p.voters = slices.DeleteFunc(p.voters, func(id fleet.NodeID) bool { return id == voter })
+	p.unreachable = append(p.unreachable, voter)
+}
+
+// recordStart takes into account the earliest line that another voter keeps.
+func (p *fillPass) recordStart(start uint64) {
+	start = max(start, 1) // the trail has no line 0
+	if p.start == 0 || start < p.start {
+		p.start = start
+	}
+}
+
 // fill copies missing lines from other voters, newest first, so that each segment is checked
 // against the one after it. It returns the unreachable voters that may have more.
 func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
@@ -45,7 +59,7 @@ func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
 
 	newest, _ := locate(pass.head.Seq)
 	oldest, _ := locate(m.Start())
-	held := m.Segments()
+	heldBefore := m.Segments() // oldest first
 	for next := newest + 1; next > oldest && ctx.Err() == nil; next-- {
 		n := next - 1 // n is unsigned, so it cannot itself count down past segment 0
 		if !m.shouldFill(n, pass.head.Seq) {
@@ -60,23 +74,24 @@ func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
 		}
 		grew := pass.copied > copiedBefore
 		if grew {
-			delete(m.lacking, n-1) // the previous segment's last line may be verifiable now
+			// The new lines may have the hash that verifies segment n-1, so retry that one at once.
+			delete(m.lacking, n-1)
 		}
 
 		switch {
 		case whole:
 			if n == newest {
-				m.verified = true
+				m.verified = true // later passes need not compare it with the head's hash again
 			}
 		case len(pass.unreachable) > 0:
-			missed = pass.unreachable
+			missed = pass.unreachable // they may have the lines that are still missing
 		default:
 			m.lacking[n] = time.Now() // no voter has the lines, so wait for refetchInterval
 		}
 
 		// If this copy extended the trail back to the retention limit, make the trail start here.
 		// Older segments would be copied only for trim to delete them.
-		isOldest := len(held) == 0 || n <= held[0]
+		isOldest := len(heldBefore) == 0 || n <= heldBefore[0]
 		if grew && isOldest && m.atRetentionLimit(n) {
 			m.advanceStart(FirstLine(n))
 			break
@@ -95,7 +110,7 @@ func (m *Maintainer) shouldFill(n, head uint64) bool {
 		return false // only complete segments are compressed
 	}
 	if time.Since(m.lacking[n]) < refetchInterval {
-		return false
+		return false // all voters were asked recently, and none had the missing lines
 	}
 
 	hasFile := own.size > 0
@@ -194,21 +209,17 @@ func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) 
 		return false, err
 	}
 
-	for _, voter := range slices.Clone(pass.voters) {
+	for _, voter := range slices.Clone(pass.voters) { // markUnreachable modifies pass.voters
 		if whole {
 			break
 		}
 
 		resp, callErr := rpc.MethodAuditLines.Call(ctx, m.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
 		if callErr != nil {
-			pass.voters = slices.DeleteFunc(pass.voters, func(id fleet.NodeID) bool { return id == voter })
-			pass.unreachable = append(pass.unreachable, voter)
+			pass.markUnreachable(voter)
 			continue
 		}
-		theirStart := max(resp.Start, 1) // the trail has no line 0
-		if pass.start == 0 || theirStart < pass.start {
-			pass.start = theirStart
-		}
+		pass.recordStart(resp.Start)
 
 		var taken int
 		taken, whole, err = m.merge(n, parseSegment(n, resp.Lines), last, want)
@@ -239,10 +250,11 @@ func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (t
 	endMatches := !hashKnown || fleet.Sum(lines[last]) == want
 	whole = endMatches && lines.chained(first, last+1)
 
-	// Without new lines, a whole segment is saved only to compress it, or because it has no file.
+	// Without new lines, there are only two reasons to save a whole segment: it has no file yet, or
+	// every position in it is filled, in which case save compresses it.
 	if taken == 0 {
-		compressible := last >= auditformat.SegmentLines-1 && lines[0] != nil
-		needsSave := compressible || s.file(k).size == 0
+		isFull := last >= auditformat.SegmentLines-1 && lines[0] != nil
+		needsSave := isFull || s.file(k).size == 0
 		if !whole || !needsSave {
 			return 0, whole, nil
 		}
