@@ -17,12 +17,17 @@ import (
 	"fleet/node/transport"
 )
 
-// accept runs the preamble on each connection. Connections beyond MaxConns are closed, because
-// queuing them would only make the client wait for a timeout. Unauthenticated connections are
-// also limited per source address.
+// accept authenticates each connection from l, and passes it to the authenticated queue. A client
+// proves its identity in the preamble, a short exchange that precedes its HTTP requests.
+//
+// Two limits apply. A connection holds one of MaxConns slots until it is closed. During the
+// preamble, it also counts against a limit for its source address, so that one unauthenticated
+// client cannot take all slots. Connections over either limit are closed, because queuing them
+// would only make the client wait for a timeout.
 func (s *Server) accept(ctx context.Context, l net.Listener, authenticated *listeners.Queue, parts *sync.WaitGroup) error {
 	slots := make(chan struct{}, s.cfg.MaxConns)
-	unauthenticated := quota.NewSlots[netip.Addr](s.cfg.MaxConns, max(1, s.cfg.MaxConns/unauthenticatedConns))
+	maxPerAddress := max(1, s.cfg.MaxConns/unauthenticatedConns)
+	unauthenticated := quota.NewSlots[netip.Addr](s.cfg.MaxConns, maxPerAddress)
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -41,29 +46,35 @@ func (s *Server) accept(ctx context.Context, l net.Listener, authenticated *list
 			unauthenticated.Release(source)
 			continue
 		}
-		release := sync.OnceFunc(func() { <-slots })
 
 		parts.Go(func() {
-			pc := &authConn{Conn: conn}
-			pc.release = func() {
-				s.untrack(pc)
-				release()
-			}
-
-			err := s.authenticate(ctx, pc)
+			tracked := s.newAuthConn(conn, slots)
+			err := s.authenticate(ctx, tracked)
 			unauthenticated.Release(source)
 			if err != nil {
-				s.refuse(pc, err)
+				s.refuse(tracked, err)
 				return
 			}
 
-			// A guest's single call was served during the preamble.
-			isGuest := pc.caller.Operator == ""
-			if isGuest || !authenticated.Offer(ctx, pc) {
-				_ = pc.Close()
+			// A guest is a client that has no credential yet, and connects to log in. Its single
+			// call was served during the preamble.
+			isGuest := tracked.caller.Operator == ""
+			if isGuest || !authenticated.Offer(ctx, tracked) {
+				_ = tracked.Close()
 			}
 		})
 	}
+}
+
+// newAuthConn wraps a connection that holds one of slots, so that closing it frees that slot.
+func (s *Server) newAuthConn(conn net.Conn, slots <-chan struct{}) *authConn {
+	freeSlot := sync.OnceFunc(func() { <-slots }) // a connection can be closed more than once
+	c := &authConn{Conn: conn}
+	c.release = func() {
+		s.untrack(c)
+		freeSlot()
+	}
+	return c
 }
 
 // refuse closes a connection and logs why.
@@ -74,7 +85,7 @@ func (s *Server) refuse(conn net.Conn, why error) {
 
 type callerKey struct{}
 
-// authConn is a connection that has completed the preamble.
+// authConn is a connection with the identity that its client proved in the preamble.
 type authConn struct {
 	net.Conn
 	caller  apicall.Caller // set by admit

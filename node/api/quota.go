@@ -1,5 +1,12 @@
 package api
 
+// This file limits each caller's request rate, concurrent requests and connections.
+//
+// A lease is a temporary key that an operator, its parent, has issued. A login is the temporary key
+// that a person gets through single sign-on. Creating such keys must not multiply a quota, so usage
+// is counted by Caller.QuotaKey, which a lease shares with its parent, and a login with the
+// person's other logins.
+
 import (
 	"context"
 	"fmt"
@@ -41,8 +48,11 @@ func (s *Server) checkRate(who apicall.Caller) error {
 	var wait time.Duration
 	rate := s.cfg.OperatorRate
 
-	// Check the leases' limit first, so that a throttled lease uses none of its parent's quota.
-	if who.Parent != "" {
+	// A lease must pass two limits: one for all leases of its parent, and the parent's own. Check
+	// them in that order, so that a throttled lease uses none of its parent's quota. Take returns 0
+	// if it allows the request.
+	isLease := who.Parent != ""
+	if isLease {
 		wait = s.leases.Take(who.QuotaKey, now)
 		rate = leaseRate(rate)
 	}
@@ -61,6 +71,7 @@ func (s *Server) checkRate(who apicall.Caller) error {
 // maxSlotWait is shorter than a client's timeout, so that the client learns why it waited.
 const maxSlotWait = 15 * time.Second
 
+// newQueues returns a queue for each limit on concurrent requests. Operations can share a limit.
 func newQueues() map[ops.Quota]*quota.Queue[apicall.SlotHolder] {
 	queues := map[ops.Quota]*quota.Queue[apicall.SlotHolder]{}
 	for _, op := range ops.All {
@@ -105,31 +116,33 @@ func (s *Server) admit(conn *authConn, who apicall.Caller) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	held, people := 0, 0
+	callerConns := 0 // connections that count against this caller's quota
+	loginConns := 0  // connections of all logins
 	for c := range s.open {
 		if c.caller.Person {
-			people++
+			loginConns++
 		}
 		if c.caller.QuotaKey == who.QuotaKey {
-			held++
+			callerConns++
 		}
 	}
 
-	limit := s.cfg.MaxConns / operatorConns
-	if who.Parent != "" {
-		limit = int(float64(limit) * leaseShare)
+	callerLimit := s.cfg.MaxConns / operatorConns
+	isLease := who.Parent != ""
+	if isLease {
+		callerLimit = int(float64(callerLimit) * leaseShare)
 	}
-	if held >= max(1, limit) {
+	if callerConns >= max(1, callerLimit) {
 		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
-			"%s has reached the limit of %d connections to this host", limitHolder(who), held).
+			"%s has reached the limit of %d connections to this host", limitHolder(who), callerConns).
 			WithHint("run fewer commands at once, or use another voter with --connect").RetryIn(time.Second)
 	}
 
 	// Leave room for an operator to connect and revoke the logins.
 	loginLimit := max(1, int(float64(s.cfg.MaxConns)*leaseShare))
-	if who.Person && people >= loginLimit {
+	if who.Person && loginConns >= loginLimit {
 		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
-			"logins have reached the limit of %d connections to this host", people).
+			"logins have reached the limit of %d connections to this host", loginConns).
 			WithHint("use another voter with --connect").RetryIn(time.Second)
 	}
 

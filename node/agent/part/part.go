@@ -47,28 +47,17 @@ type Named struct {
 // stopTimeout is how long parts have to stop one at a time before the rest are canceled together.
 const stopTimeout = 5 * time.Second
 
-// Run starts parts in order and stops them in reverse, because a part may depend on
-// earlier ones until it has stopped.
+// Run runs parts until ctx is done or one of them fails. It starts them in order and stops them in
+// reverse, because a part may depend on earlier ones until it has stopped.
 func Run(ctx context.Context, parts []Named) error {
 	// The parts must not inherit the cancellation of ctx, which would stop them all at once.
-	all, endAll := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer endAll(nil)
+	partsCtx, cancelAll := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer cancelAll(nil)
 
 	failed := make(chan error, len(parts))
-	var ends []func(why error)
+	var stops []func(cause error)
 	for _, p := range parts {
-		running, cancel := context.WithCancelCause(all)
-		ended := make(chan struct{})
-		go func() {
-			defer close(ended)
-			if err := p.Part.Run(running); err != nil && running.Err() == nil {
-				failed <- fmt.Errorf("%s: %w", p.Name, err)
-			}
-		}()
-		ends = append(ends, func(why error) {
-			cancel(why)
-			<-ended
-		})
+		stops = append(stops, start(partsCtx, p, failed))
 	}
 
 	var err error
@@ -77,12 +66,30 @@ func Run(ctx context.Context, parts []Named) error {
 	case err = <-failed:
 	}
 
-	late := time.AfterFunc(stopTimeout, func() { endAll(context.Cause(ctx)) })
-	defer late.Stop()
-	for i := len(ends) - 1; i >= 0; i-- {
-		ends[i](context.Cause(ctx))
+	timeout := time.AfterFunc(stopTimeout, func() { cancelAll(context.Cause(ctx)) })
+	defer timeout.Stop()
+	for i := len(stops) - 1; i >= 0; i-- {
+		stops[i](context.Cause(ctx))
 	}
 	return err
+}
+
+// start runs a part in the background. If the part fails before it is canceled, its error is sent
+// to failed. stop cancels the part, and waits until it has returned.
+func start(ctx context.Context, p Named, failed chan<- error) (stop func(cause error)) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if err := p.Part.Run(ctx); err != nil && ctx.Err() == nil {
+			failed <- fmt.Errorf("%s: %w", p.Name, err)
+		}
+	}()
+
+	return func(cause error) {
+		cancel(cause)
+		<-done
+	}
 }
 
 // Warnings collects the warnings of all parts.

@@ -29,7 +29,9 @@ const (
 // It fails with the cause fleet.NewerObject, and changes nothing, if it would replace a version
 // that this release cannot read.
 func (c *Client) Define(ctx context.Context, typ string, changes []Change) ([]fleet.DefinedItem, error) {
-	// Have all batches reviewed together, before the first one is sent.
+	// If ctx has a Reviewer, it must see all batches together, before the first one is sent. Review
+	// therefore runs Define once as a rehearsal, in which Call collects the batches instead of
+	// sending them. The rehearsal's context has no Reviewer, so the recursion ends there.
 	ctx, err := c.Review(ctx, func(ctx context.Context) error {
 		_, err := c.Define(ctx, typ, changes)
 		return err
@@ -108,11 +110,15 @@ func (d *defineBatch) envelope(signed []byte) ([]byte, error) {
 // Definitions returns all matching definitions. It handles pagination and any number of names.
 func (c *Client) Definitions(ctx context.Context, req fleet.DescribeDefinitionsRequest) (*fleet.DescribeDefinitionsResult, error) {
 	all := &fleet.DescribeDefinitionsResult{Definitions: []fleet.DefinitionView{}}
-	names := req.Names
+
+	// A request either lists definitions or names them. A listing is paginated with NextToken. A
+	// request by name is not, but it can have only MaxNames names, so those are sent in chunks.
+	unsent := req.Names
 	for {
-		if len(names) > 0 {
-			n := min(len(names), fleet.MaxNames)
-			req.Names, names = names[:n], names[n:]
+		if len(unsent) > 0 {
+			n := min(len(unsent), fleet.MaxNames)
+			req.Names = unsent[:n]
+			unsent = unsent[n:]
 		}
 
 		var page fleet.DescribeDefinitionsResult
@@ -122,7 +128,7 @@ func (c *Client) Definitions(ctx context.Context, req fleet.DescribeDefinitionsR
 		all.Definitions = append(all.Definitions, page.Definitions...)
 		all.Missing = append(all.Missing, page.Missing...)
 
-		if page.NextToken == "" && len(names) == 0 {
+		if page.NextToken == "" && len(unsent) == 0 {
 			return all, nil
 		}
 		req.NextToken = page.NextToken

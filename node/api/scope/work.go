@@ -15,7 +15,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// SeesWork reports whether the caller may read a piece of standing work.
+// SeesWork reports whether the caller may read w. Work is anything that stays in effect after an
+// operator has set it up, such as a maintenance window, a backup schedule or a lease.
 func (s *Scope) SeesWork(w *coverage.Work, now int64) bool {
 	switch {
 	case s.All:
@@ -35,12 +36,18 @@ func (s *Scope) SeesWork(w *coverage.Work, now int64) bool {
 	// All other work is a definition.
 	v := s.Store.Newest(w.Type.Name, w.Name)
 	if v == nil {
-		return true // the caller has just proposed it
+		return true // it is not stored, so it comes from a change that the caller is previewing
 	}
 	if s.SeesDefinition(w.Type.Name, w.Name) {
 		return true
 	}
-	return w.Owner == s.By.Name && s.Store.Owner(w.Owner, v.Stamp) != nil
+	return s.isOwner(w.Owner, v.Stamp)
+}
+
+// isOwner reports whether the caller is the owner of an object that was stored at the time stamp.
+// Comparing names is not enough, because the owner may have been removed and the name reused.
+func (s *Scope) isOwner(owner fleet.OperatorName, stamp int64) bool {
+	return owner == s.By.Name && s.Store.Owner(owner, stamp) != nil
 }
 
 // SeesBackupSchedules reports whether the caller may read the backup schedules.
@@ -54,7 +61,7 @@ func (s *Scope) SeesNotification(d *fleet.Definition) bool {
 		return true
 	}
 	v := d.Newest()
-	return state.OwnerName(v) == s.By.Name && s.Store.Owner(s.By.Name, v.Stamp) != nil
+	return s.isOwner(state.OwnerName(v), v.Stamp)
 }
 
 // SeesExecution reports whether the caller may read an execution. It returns false for nil.
@@ -87,7 +94,8 @@ func AssociationDocument(a *fleet.Association) string {
 }
 
 // ReadsRuns reports whether the caller may read what a version of an association printed on a
-// host. Each version can have another document and account.
+// host. An association runs a document repeatedly, so this requires the same permission as reading
+// a command with that document and account. Both can differ between versions.
 func (s *Scope) ReadsRuns(name string, version uint32, id fleet.NodeID) bool {
 	if s.All {
 		return true
@@ -101,7 +109,8 @@ func (s *Scope) ReadsRuns(name string, version uint32, id fleet.NodeID) bool {
 	if err != nil {
 		return false
 	}
-	document, _ := fleet.CutSelector(AssociationDocument(a))
+
+	document, _ := fleet.CutSelector(AssociationDocument(a)) // NAME:VERSION becomes NAME
 	readableOn := s.commandTest(commandKind{document, policy.Account(a.RunAs)})
 	return readableOn(id)
 }
