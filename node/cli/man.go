@@ -18,6 +18,15 @@ import (
 
 // This file generates roff manual pages from the help text: one for fleet and one per command,
 // such as fleet-node-ls.1. They ship in the OS packages.
+//
+// In roff, a line that starts with a dot is a formatting request. The pages use these:
+//
+//	.TH        the title of the page
+//	.SH        a section heading
+//	.TP        a list item: the next line is its term, and the following text explains it
+//	.B, .I     bold or italic text; within a line, \fI starts italics and \fR ends them
+//	.BR        bold and then regular text, as in the reference "fleet(1)"
+//	.nf, .fi   the start and end of text that keeps its line breaks
 
 // manCommand returns the hidden "man" command, which is for packagers.
 func manCommand(env *cmdenv.Env) *cli.Command {
@@ -56,27 +65,40 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 // manPages returns all pages, keyed by file name.
 func manPages(tree []*cli.Command, version string) map[string][]byte {
 	pages := map[string][]byte{}
-	var all []string // references to the pages
+	var references []string
+	for _, path := range visibleLeaves(tree, nil) {
+		name := manPageName(path)
+		pages[name+".1"] = manPage(path, version)
+		references = append(references, ".BR "+escapeRoff(name)+" (1)")
+	}
 
-	var walk func(tree, path []*cli.Command)
-	walk = func(tree, path []*cli.Command) {
-		for _, c := range tree {
-			if c.Hidden {
-				continue
-			}
-			here := append(slices.Clone(path), c)
-			if len(c.Subcommands) > 0 {
-				walk(c.Subcommands, here)
-				continue
-			}
+	pages["fleet.1"] = mainManPage(tree, references, version)
+	return pages
+}
 
-			name := "fleet-" + strings.Join(cmdenv.Names(here), "-")
-			all = append(all, ".BR "+escapeRoff(name)+" (1)")
-			pages[name+".1"] = manPage(here, version)
+// visibleLeaves returns the path, such as [node ls], of each visible command that has no
+// subcommands. parents is the path that leads to tree.
+func visibleLeaves(tree, parents []*cli.Command) (paths [][]*cli.Command) {
+	for _, c := range tree {
+		if c.Hidden {
+			continue
+		}
+		path := append(slices.Clone(parents), c)
+		if len(c.Subcommands) > 0 {
+			paths = append(paths, visibleLeaves(c.Subcommands, path)...)
+		} else {
+			paths = append(paths, path)
 		}
 	}
-	walk(tree, nil)
+	return paths
+}
 
+func manPageName(path []*cli.Command) string {
+	return "fleet-" + strings.Join(cmdenv.Names(path), "-")
+}
+
+// mainManPage returns the page fleet(1), which ends with the references to all other pages.
+func mainManPage(tree []*cli.Command, references []string, version string) []byte {
 	var help bytes.Buffer
 	writeProgramHelp(&help, tree)
 
@@ -85,19 +107,19 @@ func manPages(tree []*cli.Command, version string) map[string][]byte {
 	fmt.Fprint(&b, ".SH SYNOPSIS\n.B fleet\n.I COMMAND\n[\\,\\fIARGUMENTS\\fR] [\\fIFLAGS\\fR]\n.SH DESCRIPTION\n.nf\n")
 	fmt.Fprint(&b, roffLines(help.String()))
 	fmt.Fprint(&b, ".fi\n.SH SEE ALSO\n")
-	fmt.Fprintln(&b, strings.Join(all, ",\n"))
-
-	pages["fleet.1"] = b.Bytes()
-	return pages
+	fmt.Fprintln(&b, strings.Join(references, ",\n"))
+	return b.Bytes()
 }
 
+// manPage returns the page of the last command in path.
 func manPage(path []*cli.Command, version string) []byte {
 	l := &line{path: path}
 	c := l.leaf()
 
 	var b bytes.Buffer
-	roffHead(&b, "fleet-"+strings.Join(cmdenv.Names(path), "-"), version, c.Usage)
-	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n%s\n", escapeRoff(l.name()), escapeRoff(strings.TrimSpace("[FLAGS] "+c.ArgsUsage)))
+	roffHead(&b, manPageName(path), version, c.Usage)
+	arguments := strings.TrimSpace("[FLAGS] " + c.ArgsUsage)
+	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n%s\n", escapeRoff(l.name()), escapeRoff(arguments))
 	if c.Description != "" {
 		fmt.Fprintf(&b, ".SH DESCRIPTION\n.nf\n%s.fi\n", roffLines(strings.TrimSpace(c.Description)+"\n"))
 	}
@@ -106,7 +128,8 @@ func manPage(path []*cli.Command, version string) []byte {
 		fmt.Fprint(&b, ".SH OPTIONS\n")
 		for _, f := range c.Flags {
 			row := flagHelp(l.command(), f)
-			fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", escapeRoff(strings.TrimSpace(row[0])), escapeRoff(row[1]))
+			syntax, explanation := strings.TrimSpace(row[0]), row[1]
+			fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", escapeRoff(syntax), escapeRoff(explanation))
 		}
 	}
 

@@ -84,6 +84,23 @@ func auditVerify(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
+	intact := audit.VotersWith(found, fleet.AuditIntact)
+	table := func(w io.Writer) { writeVoterAudits(w, found) }
+	if err := env.Print(c, cmdenv.Result{Value: found, Names: intact, Table: table}); err != nil {
+		return err
+	}
+
+	// Damage is an error. Only if there is none does Verdict warn about voters that were not checked.
+	unverified, damageErr := audit.Verdict(found)
+	env.WarningLines(unverified)
+	if len(unverified) > 0 {
+		return cmdenv.ExitError(cmdenv.ExitSome)
+	}
+	return damageErr
+}
+
+// writeVoterAudits writes the status of each voter's trail, followed by the problems.
+func writeVoterAudits(w io.Writer, found *fleet.VerifyAuditResult) {
 	t := display.NewTable("VOTER", "STATUS", "SEQ")
 	for _, v := range found.Voters {
 		lines := ""
@@ -92,25 +109,14 @@ func auditVerify(env *cmdenv.Env, c *cli.Context) error {
 		}
 		t.Add(v.Name, v.Status, lines)
 	}
-	err = env.Print(c, cmdenv.Result{Value: found, Names: audit.VotersWith(found, fleet.AuditIntact), Table: func(w io.Writer) {
-		t.Write(w)
-		for _, v := range found.Voters {
-			if v.Reason != "" {
-				fmt.Fprintln(w, display.EscapeCell(v.Name+": "+v.Reason))
-			}
-			writeAuditProblems(w, v.Name+": ", v.Problems, v.MoreProblems)
-		}
-	}})
-	if err != nil {
-		return err
-	}
+	t.Write(w)
 
-	unverified, err := audit.Verdict(found)
-	env.WarningLines(unverified)
-	if len(unverified) > 0 {
-		return cmdenv.ExitError(cmdenv.ExitSome)
+	for _, v := range found.Voters {
+		if v.Reason != "" {
+			fmt.Fprintln(w, display.EscapeCell(v.Name+": "+v.Reason))
+		}
+		writeAuditProblems(w, v.Name+": ", v.Problems, v.MoreProblems)
 	}
-	return err
 }
 
 func writeAuditProblems(w io.Writer, prefix string, problems []fleet.AuditProblem, more int) {
@@ -126,17 +132,23 @@ func writeAuditProblems(w io.Writer, prefix string, problems []fleet.AuditProble
 }
 
 // An auditAnchor is what the user knows about the fleet that must have signed an export.
+//
+// An export includes the list of keys that may sign it (trust.json), so valid signatures alone prove
+// little. Two facts must come from elsewhere. The fleet ID rules out a fleet that a forger created;
+// a report is Anchored if it matches. A trust floor is the oldest acceptable version of trust.json,
+// and rules out the keys of former voters.
 type auditAnchor struct {
 	fleet  fleet.ID // empty if it is unknown
-	source string   // of that ID
+	source string   // where that ID came from, for messages
 
-	required identity.TrustFloor // from --trust-floor
+	required identity.TrustFloor // from --trust-floor; an export below it does not verify
 
-	// A credential's floor can only vouch for an export. It rises over time, and would reject
-	// older exports that are genuine.
+	// credential is the floor in the user's credential. It rises over time, so genuine older exports
+	// are below it. That causes at most a warning.
 	credential identity.TrustFloor
 }
 
+// readAuditAnchor takes the fleet from --fleet-id, or else from the user's credential, if any.
 func readAuditAnchor(env *cmdenv.Env, c *cli.Context) (anchor auditAnchor, err error) {
 	if anchor.required, err = cmdenv.TrustFloor(c); err != nil {
 		return anchor, err
@@ -151,8 +163,8 @@ func readAuditAnchor(env *cmdenv.Env, c *cli.Context) (anchor auditAnchor, err e
 	}
 
 	cred, _, err := env.Credential(c)
-	named := cmdenv.Opt.Credential.IsSet(c) || cmdenv.Opt.Context.IsSet(c)
-	if cmdenv.IsNoCredential(err) && !named {
+	credentialRequested := cmdenv.Opt.Credential.IsSet(c) || cmdenv.Opt.Context.IsSet(c)
+	if cmdenv.IsNoCredential(err) && !credentialRequested {
 		// An auditor needs no credential, but the export is then not compared with a known fleet.
 		if !anchor.required.IsZero() {
 			return anchor, cmdenv.Usagef("--trust-floor requires --fleet-id or a credential")
@@ -254,7 +266,9 @@ func auditFileVerdict(env *cmdenv.Env, path string, report *audit.Report, anchor
 			Remedy:  "get the fleet ID from a source that you trust (\"fleet whoami\" shows it), and pass it with --fleet-id",
 		}})
 	}
-	if weakness := report.Weakness(cmp.Or(anchor.required, anchor.credential)); weakness != "" {
+
+	floor := cmp.Or(anchor.required, anchor.credential)
+	if weakness := report.Weakness(floor); weakness != "" {
 		env.WarningLines([]fleet.Warning{{
 			Message: "a former key could have signed this export: " + weakness,
 			Remedy:  "pass --trust-floor with the floor that \"fleet context show\" printed when the export was made",

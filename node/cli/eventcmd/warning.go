@@ -58,19 +58,25 @@ Example:
 
 func warningLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	// Without a quorum, one voter's list comes with the error. It is printed before the command fails.
-	list, stale := standing.Warnings(c.Context, api)
+	list, readErr := standing.Warnings(c.Context, api)
 	if list == nil {
-		return stale
+		return readErr
 	}
 
+	codes := operator.Map(list.Warnings, func(w fleet.Warning) string { return w.Code })
+	printErr := env.Print(c, cmdenv.Result{Value: list, Names: codes, Table: warningTable(list).Write})
+	return cmp.Or(printErr, readErr)
+}
+
+// warningTable has a row for each active warning, and then one for each silence. The message of a
+// silence summarizes the warnings that it currently hides.
+func warningTable(list *fleet.WarningList) *display.Table {
 	t := display.NewTable("CODE", "SUBJECT", "SEVERITY", "SILENCED", "MESSAGE")
-	add := func(w fleet.Warning, silenced string) {
-		kind, _ := warning.Of(w.Code)
-		t.Add(w.Code, w.Subject, string(kind.Severity), silenced, w.Message)
-	}
 	for _, w := range list.Warnings {
-		add(w, "")
+		const notSilenced = ""
+		t.Add(w.Code, w.Subject, severityOf(w.Code), notSilenced, w.Message)
 	}
+
 	for _, s := range list.Silences {
 		var hidden []string
 		for _, w := range list.Silenced {
@@ -78,12 +84,15 @@ func warningLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				hidden = append(hidden, w.Message)
 			}
 		}
-		add(fleet.Warning{Code: s.Code, Subject: s.Subject, Message: fleet.FewOf(hidden)}, "until "+display.Date(s.Until)+": "+s.Reason)
+		silenced := "until " + display.Date(s.Until) + ": " + s.Reason
+		t.Add(s.Code, s.Subject, severityOf(s.Code), silenced, fleet.FewOf(hidden))
 	}
+	return t
+}
 
-	codes := operator.Map(list.Warnings, func(w fleet.Warning) string { return w.Code })
-	err := env.Print(c, cmdenv.Result{Value: list, Names: codes, Table: t.Write})
-	return cmp.Or(err, stale)
+func severityOf(code string) string {
+	kind, _ := warning.Of(code) // a code that this release does not know is still listed
+	return string(kind.Severity)
 }
 
 // silence starts a silence or, without --until, ends one.
@@ -119,17 +128,27 @@ func silence(env *cmdenv.Env, c *cli.Context) error {
 		if err != nil {
 			return fmt.Errorf("the change is stored, but the warnings cannot be read: %w", err)
 		}
-		hidden := slices.DeleteFunc(list.Silenced, func(w fleet.Warning) bool { return !s.Hides(w) })
-		switch {
-		case s.Until != 0:
-			fmt.Fprintf(env.Out, "silenced %s until %s\n",
-				display.EscapeCell(display.JoinNonEmpty(" for ", s.Code, s.Subject)), display.Date(s.Until))
-			if len(hidden) == 0 {
-				env.Notes([]string{"no warning has this code and subject now; compare them with: fleet warning ls"})
-			}
-		case slices.ContainsFunc(list.Silences, func(other fleet.Silence) bool { return other.Code == s.Code }):
-			env.Notes([]string{"another silence for " + s.Code + " remains; list it with: fleet warning ls"})
+		if s.Until == 0 {
+			noteRemainingSilence(env, s.Code, list)
+		} else {
+			printNewSilence(env, s, list)
 		}
 		return nil
 	})
+}
+
+// printNewSilence confirms a silence. It adds a note if the silence hides nothing, which suggests a typo.
+func printNewSilence(env *cmdenv.Env, s fleet.Silence, list *fleet.WarningList) {
+	what := display.JoinNonEmpty(" for ", s.Code, s.Subject)
+	fmt.Fprintf(env.Out, "silenced %s until %s\n", display.EscapeCell(what), display.Date(s.Until))
+	if !slices.ContainsFunc(list.Silenced, s.Hides) {
+		env.Notes([]string{"no warning has this code and subject now; compare them with: fleet warning ls"})
+	}
+}
+
+// noteRemainingSilence explains why warnings can stay hidden after one silence for their code has ended.
+func noteRemainingSilence(env *cmdenv.Env, code string, list *fleet.WarningList) {
+	if slices.ContainsFunc(list.Silences, func(s fleet.Silence) bool { return s.Code == code }) {
+		env.Notes([]string{"another silence for " + code + " remains; list it with: fleet warning ls"})
+	}
 }

@@ -48,7 +48,8 @@ func terminalSize() (width, height int) {
 }
 
 // enterRawMode puts stdin into raw mode until restore is called. Meanwhile, signals that
-// would kill the process call abort instead. Main handles SIGINT and SIGTERM.
+// would kill the process call abort instead, so that the caller can still restore the terminal.
+// Main handles SIGINT and SIGTERM.
 func enterRawMode(ctx context.Context, abort func(error)) (restore func(), err error) {
 	signalled, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGQUIT)
 	context.AfterFunc(signalled, func() { abort(cmdenv.ExitError(cmdenv.ExitSession)) })
@@ -67,40 +68,19 @@ func enterRawMode(ctx context.Context, abort func(error)) (restore func(), err e
 
 var errEscaped = errors.New("disconnected by the escape sequence")
 
+const (
+	inputChunkSize = 1 << 10
+	maxReadAhead   = 16 << 20
+)
+
 // watchEscapes returns the input without escape sequences, and calls abort on "~.".
-// It reads up to 16 MiB ahead, so that it sees the sequence while the host accepts no
-// input. Beyond that it waits and drops nothing.
+//
+// Users type that sequence when the host has stopped accepting input, so reading must not wait for
+// the host. One goroutine therefore reads ahead into a queue, and another feeds the returned reader
+// from it. If the queue is full, reading waits and drops nothing.
 func watchEscapes(ctx context.Context, in io.Reader, abort func(error)) io.Reader {
-	const chunkSize = 1 << 10
-	const readAhead = 16 << 20
-
-	queue := make(chan []byte, readAhead/chunkSize)
-	go func() {
-		defer close(queue)
-		var filter escapeFilter
-		buffer := make([]byte, chunkSize)
-
-		for {
-			n, err := in.Read(buffer)
-			send, quit := filter.next(buffer[:n])
-			if quit {
-				abort(errEscaped)
-				return
-			}
-			if err != nil && filter.held {
-				send = append(send, '~') // the input has ended, so this tilde starts no sequence
-			}
-
-			select {
-			case queue <- send:
-			case <-ctx.Done():
-				return
-			}
-			if err != nil {
-				return
-			}
-		}
-	}()
+	queue := make(chan []byte, maxReadAhead/inputChunkSize)
+	go queueInput(ctx, in, queue, abort)
 
 	r, w := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = w.Close() })
@@ -113,18 +93,54 @@ func watchEscapes(ctx context.Context, in io.Reader, abort func(error)) io.Reade
 	return r
 }
 
+// queueInput sends the filtered input to queue. It closes queue when the input or ctx ends, or the
+// user types "~.".
+func queueInput(ctx context.Context, in io.Reader, queue chan<- []byte, abort func(error)) {
+	defer close(queue)
+	var filter escapeFilter
+	buffer := make([]byte, inputChunkSize)
+
+	for {
+		n, err := in.Read(buffer)
+		inputEnded := err != nil // the last read can still return data
+		send, quit := filter.next(buffer[:n])
+		if quit {
+			abort(errEscaped)
+			return
+		}
+		if inputEnded && filter.held {
+			send = append(send, '~') // nothing follows this tilde, so it starts no sequence
+		}
+
+		select {
+		case queue <- send:
+		case <-ctx.Done():
+			return
+		}
+		if inputEnded {
+			return
+		}
+	}
+}
+
 // escapeFilter implements the "~." and "~~" of ssh. A tilde at the start of a line is
 // held back until the next character shows what it means.
-type escapeFilter struct{ midLine, held bool }
+type escapeFilter struct {
+	midLine bool // a character has been sent since the last line break
+	held    bool // the previous character was a tilde, and it was held back
+}
 
+// next filters the next piece of input. A sequence may be split between two pieces.
 func (f *escapeFilter) next(typed []byte) (send []byte, quit bool) {
 	for _, c := range typed {
 		switch {
 		case f.held && c == '.':
 			return send, true
-		case f.held && c != '~':
-			send = append(send, '~')
-		case !f.held && !f.midLine && c == '~':
+		case f.held && c == '~':
+			// "~~" sends one tilde, so the held one is dropped.
+		case f.held:
+			send = append(send, '~') // not a sequence, so both characters are sent
+		case !f.midLine && c == '~':
 			f.held = true
 			continue
 		}
