@@ -1,5 +1,16 @@
 package audit
 
+// Every voter derives the audit trail from the Raft log. But some activities, such as a read or a
+// denied request, cause no log entry, and only one voter sees them. That voter records each as a note:
+//
+//  1. Add puts the note in a queue, which is kept both in memory and in a file.
+//  2. run sends the queue to the leader in batches, and the leader commits each as a log entry.
+//  3. dropCommitted removes the batch from the queue.
+//
+// A flood of requests must not fill the log or the disk. So notes over a rate limit are merged into
+// aggregates: single notes with a count, which are queued periodically. If the queue is full anyway,
+// notes are dropped, and a later one reports how many.
+
 import (
 	"bytes"
 	"cmp"
@@ -51,7 +62,7 @@ type Notes struct {
 	rate *quota.Limiter[string]
 	wake chan struct{}
 
-	retries *quota.Limiter[retryKey]
+	retries *quota.Limiter[retryKey] // for clients that keep trying after their access has ended
 
 	mu      sync.Mutex // guards the fields below
 	waiting []entry.Note
@@ -59,7 +70,7 @@ type Notes struct {
 	last    int64                    // the time of the newest queued note
 	lost    int                      // dropped activities that are not yet reported
 	counted map[countKey]*entry.Note // aggregates of the notes over the rate limit
-	changed chan struct{}            // closed when notes are confirmed
+	changed chan struct{}            // closed and replaced when notes are committed
 }
 
 // A countKey identifies the activities that share one aggregate.
@@ -125,6 +136,7 @@ func truncateNote(note entry.Note) entry.Note {
 // Activities without an operator share one rate limit, and anyone can cause them. Leave
 // Operator empty unless it was authenticated.
 func (n *Notes) Add(a fleet.Activity) {
+	// A client may keep trying after its access has ended. One line a minute is enough for that.
 	if key, ok := retryKeyOf(&a); ok {
 		if wait := n.retries.Take(key, time.Now()); wait > 0 {
 			return
@@ -132,12 +144,15 @@ func (n *Notes) Add(a fleet.Activity) {
 	}
 
 	note := truncateNote(entry.Note{Activity: a, At: n.host.Stamp().UnixNano()})
-	who := n.rateKey(a)
+	rateKey := n.rateKey(a)
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	unlimited := a.Kind == fleet.AuditEvent || a.Kind == fleet.AuditSession
-	if unlimited || n.rate.Take(who, time.Now()) == 0 {
+	if a.Kind == fleet.AuditEvent || a.Kind == fleet.AuditSession {
+		n.enqueue(note) // these kinds have no rate limit
+		return
+	}
+	if wait := n.rate.Take(rateKey, time.Now()); wait == 0 {
 		n.enqueue(note)
 		return
 	}
@@ -157,14 +172,15 @@ func (n *Notes) rateKey(a fleet.Activity) string {
 
 // aggregate counts a note that is over the rate limit. The caller holds n.mu.
 func (n *Notes) aggregate(key countKey, note entry.Note) {
-	// Keep the targets and clients of successful reads apart. Denied targets are unbounded.
+	// The trail should show what was read, so successes get one aggregate per target and client.
+	// Denials do not, because a client can make up any number of targets.
 	succeeded := key.outcome == fleet.OutcomeSuccess
 	if succeeded && len(n.counted) < maxCounted {
 		key.target = note.Target
 		key.claimed = note.Detail[fleet.DetailClaimedAddress]
 	}
 
-	count := max(1, note.Count)
+	count := max(1, note.Count) // a single activity leaves Count at 0
 	total := n.counted[key]
 	if total == nil {
 		if len(n.counted) >= maxAggregates {
@@ -172,7 +188,7 @@ func (n *Notes) aggregate(key countKey, note entry.Note) {
 			return
 		}
 		total = &note
-		total.Count = 0
+		total.Count = 0 // the first note is counted below, like the later ones
 		n.counted[key] = total
 	}
 	total.Count += count
@@ -303,8 +319,8 @@ func (n *Notes) enqueueAggregated() {
 	}
 }
 
-// Wait returns when the log has the activities that were added before, or ctx is done. It
-// does not wait for the trail to start.
+// Wait returns when the log has the activities that were added before, or ctx is done. A fleet
+// below entry.AuditLevel has no trail yet and cannot commit notes, so Wait then returns at once.
 func (n *Notes) Wait(ctx context.Context) {
 	if n.host.Store().Features() < entry.AuditLevel {
 		return
@@ -409,13 +425,14 @@ func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
 	}
 
 	room := entry.MaxConditions - store.Audit().Conditions
+	added := 0 // new conditions, including those that do not fit
 	var changes []entry.Note
 	for _, note := range notes {
 		old := store.Condition(note.Condition)
 		switch {
 		case old == nil && note.Value != "":
-			room-- // below zero, it counts the conditions that do not fit
-			if room >= 0 {
+			added++
+			if added <= room {
 				changes = append(changes, truncateNote(note))
 			}
 		case old != nil && old.Value != note.Value:
@@ -431,8 +448,8 @@ func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
 		changes = changes[len(batch):]
 	}
 
-	if room < 0 {
-		return fleet.Errorf(fleet.TooLarge, "%d conditions exceed the limit of %d and are not reported", -room, entry.MaxConditions)
+	if added > room {
+		return fleet.Errorf(fleet.TooLarge, "%d conditions exceed the limit of %d and are not reported", added-room, entry.MaxConditions)
 	}
 	return nil
 }

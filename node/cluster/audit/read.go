@@ -1,5 +1,10 @@
 package audit
 
+// The lines of the audit trail are numbered from 1 (seq), and stored in segments: blocks with a fixed
+// number of lines, one file each. k is the number of a segment, and a position is the index of a line
+// in it. The newest lines are in memory and may not be written yet, so a read combines both sources.
+// A line that this voter lacks is nil.
+
 import (
 	"context"
 	"errors"
@@ -23,16 +28,23 @@ func (s *Store) Read(ctx context.Context, first, last uint64, each func(seq uint
 // read implements Read. It calls load to get the segments that are not in memory.
 func (s *Store) read(ctx context.Context, first, last uint64, load func(k uint64) *segment,
 	each func(seq uint64, line []byte) error) error {
+	if first > last {
+		return nil
+	}
+
 	for _, k := range s.Segments() {
-		if FirstLine(k+1) <= first || FirstLine(k) > last || first > last {
+		segmentFirst := FirstLine(k)
+		segmentLast := FirstLine(k+1) - 1
+		if segmentLast < first || segmentFirst > last {
 			continue
 		}
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 
-		from := int(max(first, FirstLine(k)) - FirstLine(k))
-		to := int(min(last, FirstLine(k+1)-1) - FirstLine(k))
+		// Convert the wanted line numbers to positions in this segment. Both ends are inclusive.
+		from := int(max(first, segmentFirst) - segmentFirst)
+		to := int(min(last, segmentLast) - segmentFirst)
 		lines := s.fromMemory(k, from, to)
 		if lines == nil {
 			lines = load(k)[from : to+1]
@@ -42,7 +54,7 @@ func (s *Store) read(ctx context.Context, first, last uint64, load func(k uint64
 			if line == nil {
 				continue
 			}
-			if err := each(FirstLine(k)+uint64(from+i), line); err != nil {
+			if err := each(segmentFirst+uint64(from+i), line); err != nil {
 				return err
 			}
 		}
@@ -73,7 +85,10 @@ func (s *Store) fromMemory(k uint64, from, to int) [][]byte {
 // Seek returns a lower bound for the sequence number of the first line at or after t.
 func (s *Store) Seek(t time.Time) uint64 {
 	segments := s.Segments()
-	want := t.UTC().Format(fleet.AuditTimeLayout)
+	want := t.UTC().Format(fleet.AuditTimeLayout) // this layout sorts chronologically as text
+
+	// Find the first segment that began at or after t. An unreadable one counts as such, which can
+	// only make the result earlier.
 	i := sort.Search(len(segments), func(i int) bool {
 		began := s.startTime(segments[i])
 		return began == "" || began >= want
@@ -105,6 +120,7 @@ func (s *Store) File(k uint64) (path string, text []byte, err error) {
 
 // readFile implements File. The caller holds s.disk.
 func (s *Store) readFile(k uint64) (path string, text []byte, err error) {
+	// A complete segment has a compressed file, and any other has a plain one.
 	compressed := true
 	f, err := os.Open(s.path(k, compressed))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -132,6 +148,7 @@ func (s *Store) segment(k uint64) *segment {
 	return lines
 }
 
+// loadFile returns the readable lines of a segment's file, even with an error. A missing file is empty.
 func (s *Store) loadFile(k uint64) (*segment, error) {
 	_, text, err := s.readFile(k)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -12,9 +12,18 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// A patch task with Like installs the package versions that some reference hosts already have.
-// Each voter reads the versions of a task's reference hosts from its own inventory. The leader
-// alone decides when to wait for them, and when to give up.
+// A patch task with the parameter Like installs the package versions that some reference hosts
+// already have, as in "patch production like staging".
+//
+// To start a task, the leader computes a record of what will run. The other voters compute it again,
+// and sign it only if they get the same result. Each voter reads the reference hosts' versions from its
+// own inventory, with one of three outcomes:
+//
+//   - The versions are known, and the task starts.
+//   - The error wraps engine.ErrPostponed, and the task is tried again later.
+//   - Any other error fails the task.
+//
+// Only the leader decides to fail a task, and it sends its reason to the other voters.
 
 // Versions returns the package versions on the given reference hosts, as the value of a patch
 // task's Like parameter.
@@ -23,9 +32,11 @@ type Versions func(ctx context.Context, hosts []*fleet.Node) ([]string, error)
 // likeFunc is the type of engine.Input.Like.
 type likeFunc = func(task string, hosts []*fleet.Node) ([]string, error)
 
-// leaderLike returns engine.Input.Like for the leader, when it proposes a record.
-func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.DeriveRequest, view *hostView, o obstacle) likeFunc {
+// leaderLike returns engine.Input.Like for the leader, when it proposes a record. delay describes
+// what has held up this job so far. The returned function adds the tasks that it fails to req.Unlike.
+func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.DeriveRequest, view *hostView, delay obstacle) likeFunc {
 	return func(task string, hosts []*fleet.Node) ([]string, error) {
+		// The inventory lags behind an installation, so it could still have the old versions.
 		if engine.BeingPatched(v, hosts) || justPatched(v, hosts, req.Stamp) {
 			return nil, fmt.Errorf("%w: they are being patched", engine.ErrPostponed)
 		}
@@ -34,9 +45,11 @@ func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.Deriv
 			return entries, nil
 		}
 
-		// A conflict is final only once the hosts have had time to report.
-		final := fleet.KindOf(err) == fleet.Conflict && view.settled()
-		if !final && !o.outlastsPatience() {
+		// A Conflict means that the reference hosts are unusable. But after an outage, all hosts look
+		// offline at first, so it counts only once they have had time to report.
+		hostsUnusable := fleet.KindOf(err) == fleet.Conflict && view.settled()
+		giveUp := hostsUnusable || delay.outlastsPatience()
+		if !giveUp {
 			return nil, fmt.Errorf("%w: %w", engine.ErrPostponed, err)
 		}
 
@@ -50,8 +63,10 @@ func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.Deriv
 
 // justPatched reports whether an installation on any of the hosts ended within engine.ReportDelay.
 func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
-	for _, c := range v.Commands(0, "") {
-		if c.Ended <= stamp-int64(engine.ReportDelay) || !engine.IsPatchInstall(v, c) {
+	const noLimit, fromNewest = 0, ""
+	for _, c := range v.Commands(noLimit, fromNewest) {
+		endedRecently := c.Ended > stamp-int64(engine.ReportDelay)
+		if !endedRecently || !engine.IsPatchInstall(v, c) {
 			continue
 		}
 		for _, n := range hosts {
@@ -66,6 +81,7 @@ func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
 // voterLike returns engine.Input.Like for a voter, when it co-signs a record.
 func (s *Scheduler) voterLike(ctx context.Context, req *rpc.DeriveRequest) likeFunc {
 	return func(task string, hosts []*fleet.Node) ([]string, error) {
+		// If the leader has failed this task, fail it with the same text.
 		for _, entry := range req.Unlike {
 			if text, ok := strings.CutPrefix(entry, task+" "); ok {
 				return nil, errors.New(text)

@@ -1,5 +1,13 @@
 package statewriter
 
+// A change is a transaction of several requests, called parts, each of which stores definitions or
+// edits a host's labels. Every part has its own proof, which is the operator's signature on it. The
+// request that carries the parts has a proof too.
+//
+// The leader validates a change in two ways before it commits it. A dry run shows whether the state
+// machine (Apply) would accept it. Then each part goes through its ordinary request handler on a
+// draft, which is a private copy of the state.
+
 import (
 	"context"
 	"encoding/json"
@@ -42,7 +50,9 @@ func (c *Control) applyChange(ctx context.Context, body, proof []byte) ([]byte, 
 // checkChange returns the reason to reject a change, if any. proof is that of the whole request,
 // and has been verified.
 func (c *Control) checkChange(ctx context.Context, change *entry.ChangeV1, whole *entry.Change, proof []byte) error {
-	// checkParts verifies no signatures, and its errors reveal what the named signer may read.
+	// The errors of checkParts reveal objects that the parts' signer may read, but it verifies no
+	// signatures. So the parts must name the verified sender, who could otherwise pose as another
+	// operator. FirstProof ensures that all parts name the same signer.
 	sender, err := identity.ParseProof(proof)
 	if err != nil {
 		return err
@@ -55,19 +65,25 @@ func (c *Control) checkChange(ctx context.Context, change *entry.ChangeV1, whole
 		return fleet.Errorf(fleet.Unauthenticated, "the change and its parts have different signers")
 	}
 
-	_, rejection := c.dryRun(ctx, whole)
-	if e, ok := errors.AsType[*fleet.Error](rejection); ok && e.Code == fleet.CodeChangeOutdated {
-		return rejection // any other error could be a result of this one
-	}
-	if isRetry := c.cfg.FSM.Store().Nonce(signer.Key, signer.Nonce) != nil; isRetry {
-		return rejection
+	_, dryRunErr := c.dryRun(ctx, whole)
+
+	// If the state has changed since the client planned the change, the client must plan it again.
+	// Errors in single parts could be mere consequences, so they are not reported.
+	if e, ok := errors.AsType[*fleet.Error](dryRunErr); ok && e.Code == fleet.CodeChangeOutdated {
+		return dryRunErr
 	}
 
-	// These errors explain more than those of Apply.
+	// The state stores the nonce of each applied request. A retry writes nothing, so its parts need
+	// not be valid in the current state.
+	if isRetry := c.cfg.FSM.Store().Nonce(signer.Key, signer.Nonce) != nil; isRetry {
+		return dryRunErr
+	}
+
+	// Run the handlers even if the dry run failed, because their errors are more helpful.
 	if err := c.checkParts(ctx, change.Parts); err != nil {
 		return err
 	}
-	return rejection
+	return dryRunErr
 }
 
 // checkParts validates each part against a copy of the state that includes the parts before it.
@@ -86,7 +102,7 @@ func (c *Control) checkParts(ctx context.Context, parts []fleet.ChangePart) erro
 
 // draftPart runs the handler that a part would have on its own. c must have a draft state.
 func (c *Control) draftPart(ctx context.Context, part fleet.ChangePart) error {
-	if part.Operation != "" {
+	if editsLabels := part.Operation != ""; editsLabels {
 		return c.draftLabels(ctx, part)
 	}
 
@@ -116,7 +132,8 @@ func (c *Control) draftLabels(ctx context.Context, part fleet.ChangePart) error 
 	return err
 }
 
-// proposeFragments commits a change. The state collects the fragments of only one at a time.
+// proposeFragments commits a change as one or more fragments, each of which fits in a log entry. The
+// state collects the fragments of only one change at a time, so c.changing serves as a lock.
 func (c *Control) proposeFragments(ctx context.Context, whole *entry.Change) error {
 	select {
 	case c.changing <- struct{}{}:

@@ -1,5 +1,11 @@
 package statewriter
 
+// This file validates maintenance windows and signals on the leader, before they are committed.
+//
+// An execution is one run of a window or runbook, and a signal is an operator's request to start,
+// stop, approve or deny one. A proof is the operator's signature on a request. Apply is the state
+// machine's handling of the committed entry, which has checks of its own.
+
 import (
 	"context"
 	"encoding/json"
@@ -19,8 +25,9 @@ import (
 // maxBacklog is how long ago the second run of a new schedule may have been due.
 const maxBacklog = 24 * time.Hour
 
-// ownerOf returns the owner of a new version. Call it before other checks, whose errors reveal
-// which objects exist.
+// ownerOf returns the owner of a definition's new version: the operator with whose permissions it
+// runs. It also rejects a signer whose roles do not allow the operation. Call it before other checks,
+// whose errors reveal which objects exist.
 func (c *Control) ownerOf(v state.View, operation string, item *entry.DefineItemV1, proof []byte) (*fleet.Operator, error) {
 	signer, err := c.signer(proof)
 	if err != nil {
@@ -104,11 +111,13 @@ func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]by
 	return json.Marshal(fleet.SignalExecutionResult{ExecutionId: id})
 }
 
-// checkSignal rejects a signal early if the voters would decline or ignore it.
+// checkSignal rejects a signal early if the voters would decline or ignore it, so that the operator
+// gets the reason. It checks only approvals, and starts that carry their own content.
 func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, body, proof []byte) error {
 	if req.Content == "" && req.Action != fleet.SignalApprove {
 		return nil
 	}
+
 	if err := c.authenticate(policy.SignalExecution, body, proof); err != nil {
 		return err
 	}
@@ -123,34 +132,38 @@ func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, body, pr
 		return err
 	}
 
-	v := c.cfg.FSM.Store().Snapshot().View
-	p, err := identity.ParseProof(proof)
+	view := c.cfg.FSM.Store().Snapshot().View
+	signed, err := identity.ParseProof(proof)
 	if err != nil {
 		return err
 	}
-	if v.Nonce(p.Key, p.Nonce) != nil {
+	if alreadyApplied := view.Nonce(signed.Key, signed.Nonce) != nil; alreadyApplied {
 		return nil // a retried request gets its original response
 	}
 
 	if req.Action == fleet.SignalStart {
-		return withField(engine.CheckStart(v, req, by, in))
+		return withField(engine.CheckStart(view, req, by, in))
 	}
-	return checkApprovalSubject(v, req, by, in)
+	return checkApprovalSubject(view, req, by, in)
 }
 
 // checkApprovalSubject rejects an approval if what would run has changed since the approver saw
-// it. Any other problem is left to Apply.
+// it. The subject is the text that describes what would run, and the request has the digest of the
+// one that was shown. Any other problem is left to Apply.
 func checkApprovalSubject(v state.View, req *entry.SignalV1, by *fleet.Operator, in engine.Input) error {
 	row := v.Execution(req.ExecutionId)
 	if row == nil {
 		return nil
 	}
-	approval := engine.Approval(v, row, in, true)
-	if approval == nil || !approval.Waiting || approval.Step != req.Step {
+
+	const withSubject = true
+	approval := engine.Approval(v, row, in, withSubject)
+	stepAwaitsApproval := approval != nil && approval.Waiting && approval.Step == req.Step
+	if !stepAwaitsApproval {
 		return nil
 	}
-	if raftfsm.MayAnswer(v, by, &row.Execution, &approval.Approvers, state.Present) != nil {
-		return nil
+	if denial := raftfsm.MayAnswer(v, by, &row.Execution, &approval.Approvers, state.Present); denial != nil {
+		return nil // Apply reports the denial
 	}
 
 	if fleet.Sum([]byte(approval.Subject)).String() != req.SHA256 {
