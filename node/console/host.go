@@ -1,5 +1,8 @@
 package console
 
+// The routes for the page of a single host. Most of them read its inventory: the facts that the host
+// reports to the voters, with one table for each type, such as its disks or its packages.
+
 import (
 	"context"
 	"slices"
@@ -22,6 +25,7 @@ var hostRoutes = slices.Concat(hostEditRoutes, []Route{
 	read("host.warningTitles", listWarningTitles),
 })
 
+// maxHostNamesakes limits the hosts that are listed for an ambiguous name.
 const maxHostNamesakes = 200
 
 type hostLookup struct {
@@ -36,16 +40,21 @@ type hostMatches struct {
 
 func lookUpHost(ctx context.Context, c *caller, req hostLookup) (hostMatches, error) {
 	name := strings.TrimSpace(req.Host)
-	n, err := targets.OneOrRemoved(ctx, c.api, name, false)
-	if err == nil {
-		shells, err := c.shellsOn(ctx, []fleet.NodeView{*n})
-		return hostMatches{Hosts: []fleet.NodeView{*n}, Total: 1, Shells: shells}, err
+	const brief = false // include the host's live status
+	host, err := targets.OneOrRemoved(ctx, c.api, name, brief)
+	if isAmbiguous := fleet.KindOf(err) == fleet.Conflict; isAmbiguous {
+		return listHostsNamed(ctx, c, name)
 	}
-	if fleet.KindOf(err) != fleet.Conflict {
+	if err != nil {
 		return hostMatches{}, err
 	}
 
-	// The name is ambiguous, so return all hosts that have it.
+	shells, err := c.shellsOn(ctx, []fleet.NodeView{*host})
+	return hostMatches{Hosts: []fleet.NodeView{*host}, Total: 1, Shells: shells}, err
+}
+
+// listHostsNamed returns the hosts that have a name or, if there are none, the removed hosts that had it.
+func listHostsNamed(ctx context.Context, c *caller, name string) (hostMatches, error) {
 	all, err := targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{Nodes: []string{name}})
 	if targets.IsMissing(err) {
 		all, err = targets.Describe(ctx, c.api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
@@ -74,7 +83,8 @@ type hostInventoryRequest struct {
 }
 
 func (c *caller) hostInventory(ctx context.Context, id fleet.NodeID, tables ...string) (hostInventory, error) {
-	h, err := query.OfHost(ctx, c.api, id, tables, "")
+	const present = "" // rather than a past day
+	h, err := query.OfHost(ctx, c.api, id, tables, present)
 	if err != nil {
 		return hostInventory{}, err
 	}
@@ -83,8 +93,13 @@ func (c *caller) hostInventory(ctx context.Context, id fleet.NodeID, tables ...s
 		Tables: map[string]hostTable{},
 		Notes:  query.UnknownNotes(&fleet.QueryInventoryResult{Unknown: h.Unknown, Hosts: 1}, time.Now()),
 	}
-	for i, p := range h.Parts {
-		inv.Tables[tables[i]] = hostTable{queryColumnsOf(p.Schema.Attributes), p.Rows, p.More, p.Unknown}
+	for i, part := range h.Parts {
+		inv.Tables[tables[i]] = hostTable{
+			Columns: queryColumnsOf(part.Schema.Attributes),
+			Rows:    part.Rows,
+			More:    part.More,
+			Unknown: part.Unknown,
+		}
 	}
 
 	problems, err := h.Problems(ctx, c.api, "the host")
@@ -113,18 +128,28 @@ func summarizeHost(ctx context.Context, c *caller, req hostRef) (s hostSummary, 
 		return s, err
 	}
 
-	reports, err := query.Reports(ctx, c.api, req.ID)
+	s.Captured, err = c.oldestCapture(ctx, req.ID, tables)
+	s.Sessions = sessions.PolicyOf(ctx, c.api, req.ID).String()
+	return s, err
+}
+
+// oldestCapture returns when a host captured the oldest of some tables, or 0 if it has reported none.
+func (c *caller) oldestCapture(ctx context.Context, id fleet.NodeID, tables []string) (fleet.Instant, error) {
+	reports, err := query.Reports(ctx, c.api, id)
+	if err != nil {
+		return 0, err
+	}
+
+	var oldest fleet.Instant
 	for _, r := range reports {
 		if !slices.Contains(tables, r.Table) || r.Captured == 0 {
 			continue
 		}
-		if s.Captured == 0 || r.Captured < s.Captured {
-			s.Captured = r.Captured
+		if oldest == 0 || r.Captured < oldest {
+			oldest = r.Captured
 		}
 	}
-
-	s.Sessions = sessions.PolicyOf(ctx, c.api, req.ID).String()
-	return s, err
+	return oldest, nil
 }
 
 // listWarningTitles returns the title of each warning by its code, which is all that a host reports.
@@ -151,7 +176,8 @@ type hostChanges struct {
 const maxHostChanges = 10_000
 
 func listHostChanges(ctx context.Context, c *caller, req hostChangesRequest) (hostChanges, error) {
-	n, err := targets.One(ctx, c.api, string(req.ID), true)
+	const brief = true // omit the host's live status
+	host, err := targets.One(ctx, c.api, string(req.ID), brief)
 	if err != nil {
 		return hostChanges{}, err
 	}
@@ -159,16 +185,17 @@ func listHostChanges(ctx context.Context, c *caller, req hostChangesRequest) (ho
 	if err != nil {
 		return hostChanges{}, err
 	}
-	tables, err := query.DiffTables(nil)
+	tables, err := query.DiffTables(nil) // the default tables
 	if err != nil {
 		return hostChanges{}, err
 	}
 
-	a, err := query.Diff(ctx, c.api, tables, n, n, past)
+	// Diff compares one host in the past with another in the present. Here they are the same.
+	diff, err := query.Diff(ctx, c.api, tables, host, host, past)
 	if err != nil {
 		return hostChanges{}, err
 	}
-	rows := query.Texts(a)
-	notes = append(notes, query.UnknownNotes(a, time.Now())...)
+	rows := query.Texts(diff)
+	notes = append(notes, query.UnknownNotes(diff, time.Now())...)
 	return hostChanges{Rows: first(rows, maxHostChanges), Total: len(rows), Notes: notes}, nil
 }

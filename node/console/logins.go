@@ -1,5 +1,15 @@
 package console
 
+// This file tracks the browsers that are logged in. Each has a session, whose token it sends with
+// every request. A session ends after a time without keyboard or mouse input.
+//
+// A personal console serves one operator. It prints a link with a one-time token, which the page
+// exchanges for a session token. The whole console exits when it is idle.
+//
+// A shared console serves many people, and keeps running. Each of its sessions has a login: a
+// temporary credential for the fleet, obtained through an identity provider (persons.go). Such a
+// session also ends when its login expires.
+
 import (
 	"context"
 	"crypto/rand"
@@ -31,7 +41,7 @@ type session struct {
 	key    digest
 	ctx    context.Context // ends with the session, and ends its requests and terminals
 	cancel context.CancelFunc
-	until  time.Time // guarded by loginTable.mu
+	until  time.Time // idle deadline; guarded by loginTable.mu
 
 	mu      sync.Mutex         // guards sockets
 	sockets map[string]*socket // by the ID of their stream
@@ -39,9 +49,10 @@ type session struct {
 	person *person // only in a shared console
 }
 
+// A link is a login link that has not been used yet.
 type link struct {
 	until time.Time
-	used  chan struct{}
+	used  chan struct{} // closed when the link is used or expires
 }
 
 // A loginTable holds the unused login links and the sessions.
@@ -51,7 +62,8 @@ type loginTable struct {
 	now     func() time.Time
 	idle    chan struct{} // closed when all sessions have been idle for timeout; nil in a shared console
 
-	// See abandoned.go.
+	// After a logout or an idle timeout, the session's login is still valid in the fleet.
+	// abandonLocked ends it in the background, with these fields.
 	endLogin func(context.Context, *person) // nil in a personal console
 	ending   sync.WaitGroup                 // the calls of endLogin
 	open     context.Context                // ends when the table is closed
@@ -60,14 +72,16 @@ type loginTable struct {
 	mu       sync.Mutex // guards what follows
 	links    map[digest]link
 	sessions map[digest]*session
-	endings  []endedSession // oldest first
+	endings  []endedSession // why recent sessions ended, oldest first
 	until    time.Time      // idle deadline of the whole console
 	timer    *time.Timer
 	closed   bool
 }
 
+// newLogins returns the table of a personal console.
 func newLogins(timeout time.Duration) *loginTable { return startLogins(timeout, make(chan struct{})) }
 
+// startLogins returns a table that checks its deadlines until it is closed. idle is nil for a shared console.
 func startLogins(timeout time.Duration, idle chan struct{}) *loginTable {
 	l := &loginTable{
 		prefix:   rand.Text()[:8] + ".",
@@ -79,39 +93,46 @@ func startLogins(timeout time.Duration, idle chan struct{}) *loginTable {
 	}
 	l.open, l.cancel = context.WithCancel(context.Background())
 
-	l.mu.Lock()
+	l.mu.Lock() // onTimer must not run before l.timer is set
 	defer l.mu.Unlock()
 	l.until = l.now().Add(timeout)
-	l.timer = time.AfterFunc(checkEvery, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.expireLocked()
-		if !l.closed {
-			l.timer.Reset(checkEvery)
-		}
-	})
+	l.timer = time.AfterFunc(checkEvery, l.onTimer)
 	return l
 }
 
+func (l *loginTable) onTimer() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.expireLocked()
+	if !l.closed {
+		l.timer.Reset(checkEvery)
+	}
+}
+
+// expireLocked removes the links and sessions whose deadlines have passed, or all of them if the
+// table is closed. It first closes the table of a personal console that is idle.
 func (l *loginTable) expireLocked() {
 	now := l.now()
-	if l.idle != nil && !l.closed && !now.Before(l.until) {
+	hasPassed := func(deadline time.Time) bool { return !now.Before(deadline) }
+
+	isPersonal := l.idle != nil
+	if isPersonal && !l.closed && hasPassed(l.until) {
 		l.closed = true
 		close(l.idle)
 	}
 
-	for key, k := range l.links {
-		if l.closed || !now.Before(k.until) {
+	for key, issued := range l.links {
+		if l.closed || hasPassed(issued.until) {
 			delete(l.links, key)
-			close(k.used)
+			close(issued.used)
 		}
 	}
 
 	for _, s := range l.sessions {
 		switch {
-		case s.person != nil && !now.Before(s.person.until):
-			l.endLocked(s, endedExpired)
-		case l.closed || !now.Before(s.until):
+		case s.person != nil && hasPassed(s.person.until):
+			l.endLocked(s, endedExpired) // the login has ended by itself
+		case l.closed || hasPassed(s.until):
 			l.endLocked(s, endedIdle)
 			l.abandonLocked(s)
 		}
@@ -134,25 +155,26 @@ func (l *loginTable) issue() (token string, used <-chan struct{}) {
 }
 
 // redeem exchanges a login token for a session token, once.
-func (l *loginTable) redeem(token string) (string, bool) {
+func (l *loginTable) redeem(linkToken string) (string, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.expireLocked()
 
-	key := sha256.Sum256([]byte(token))
-	k, ok := l.links[key]
+	key := sha256.Sum256([]byte(linkToken))
+	issued, ok := l.links[key]
 	if !ok {
 		return "", false
 	}
 	delete(l.links, key)
-	close(k.used)
+	close(issued.used)
 
 	token, s := l.startLocked()
 	l.until = s.until
 	return token, true
 }
 
-// find returns the session of a token, or nil. It does not count as activity: pages poll.
+// find returns the session of a token, or nil. It does not extend the idle deadline, because a page
+// polls even while its user is away.
 func (l *loginTable) find(token string) *session {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -235,16 +257,19 @@ func (s *Server) withSession(next func(http.ResponseWriter, *http.Request, *sess
 // load balancer, it thereby reaches the console that has its session.
 func (l *loginTable) rejectForeignTokens(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// A session token has the form "CONSOLE.SECRET", and l.prefix is this console's "CONSOLE.".
 		token := tokenOf(r)
 		ofOtherConsole := strings.Contains(token, ".") && !strings.HasPrefix(token, l.prefix)
+		isWebSocket := r.Header.Get("Upgrade") != ""
 		switch {
 		case !ofOtherConsole:
 			next.ServeHTTP(w, r)
-		case r.Header.Get("Upgrade") == "":
+		case !isWebSocket:
 			_, _ = readBody(w, r, maxRequest) // closing with unread input would reset the connection
 			writeError(w, http.StatusConflict, fleet.Errorf(fleet.Unavailable, "another console has this session"))
 		default:
-			if conn, err := acceptSocket(w, r); err == nil { // a browser hides the status of a failed handshake
+			// A browser hides the status of a failed handshake from the page, so use a close code.
+			if conn, err := acceptSocket(w, r); err == nil {
 				_ = conn.Close(closeElsewhere, "") // the page also tries again if this fails
 			}
 		}

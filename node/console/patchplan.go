@@ -1,6 +1,11 @@
 package console
 
-// Patch scans and plans, and the installation of a plan.
+// The routes with which the page patches hosts:
+//
+//   - scanPatches lists the patches that hosts are missing.
+//   - planPatches also scans, and returns a plan for review: the changes (steps), and the groups of
+//     hosts that get them in turn (phases), starting with the canaries.
+//   - installPatches starts the rollout, from the Approval of the plan that the operator reviewed.
 
 import (
 	"cmp"
@@ -36,8 +41,9 @@ func (o patchOptions) parse() (patching.Options, error) {
 		Reboot:      patching.RebootOptions[cmp.Or(o.Reboot, "if-needed")],
 	}
 
+	onlyIsBlank := o.Only != "" && strings.Trim(o.Only, ", \t\r\n") == "" // such as ", "
 	switch {
-	case o.Only != "" && strings.Trim(o.Only, ", \t\r\n") == "":
+	case onlyIsBlank:
 		return parsed, operator.Usagef("--only requires at least one patch").
 			WithHint("leave it empty to install everything that the baseline approves")
 	case parsed.Reboot == "":
@@ -88,49 +94,63 @@ type patchStep struct {
 	Hosts hostSet
 }
 
-// patchScan scans the selected hosts and sends progress events. It leaves the final counts and the
-// result in event, which the caller completes and sends.
+// patchScan scans the selected hosts and sends progress events. It returns the scanned hosts and the
+// last event, whose Result the caller completes before sending it.
 func (c *caller) patchScan(
-	ctx context.Context, s selection, o patching.Options, event *patchEvent, send func(patchEvent) error,
-) (*patching.Set, error) {
-	hosts, err := c.resolve(ctx, s, policy.Request{})
+	ctx context.Context, selected selection, options patching.Options, send func(patchEvent) error,
+) (*patching.Set, patchEvent, error) {
+	hosts, err := c.resolve(ctx, selected, policy.Request{})
 	if err != nil {
-		return nil, err
+		return nil, patchEvent{}, err
 	}
 
-	p := patching.NewSet(hosts.Nodes, time.Now())
-	p.Selection = hosts
-	p.Notes = slices.Clone(hosts.Notes)
-	p.Scanned = func(h *patching.Host) {
-		event.Done++
-		if h.Status != "Success" {
-			event.Failed++
-		}
-		_ = send(*event) // a closed page also ends ctx
+	progress := &patchScanProgress{send: send}
+	scan := patching.NewSet(hosts.Nodes, time.Now())
+	scan.Selection = hosts
+	scan.Notes = slices.Clone(hosts.Notes)
+	scan.Scanned = progress.addHost
+
+	// A scan normally updates the hosts' stored patch status. These options change which patches
+	// count, so such a scan is only a preview, which stores nothing.
+	preview := options.Only != "" || options.Baseline != "" || options.AllowRemove != ""
+	if err := scan.Scan(ctx, c.api, options, preview, progress.setTotal); err != nil {
+		return nil, patchEvent{}, err
 	}
 
-	reportTotal := func(hosts int) {
-		event.Hosts = hosts
-		_ = send(*event)
-	}
-	preview := o.Only != "" || o.Baseline != "" || o.AllowRemove != ""
-	if err := p.Scan(ctx, c.api, o, preview, reportTotal); err != nil {
-		return nil, err
-	}
+	last := progress.counts
+	last.Result = &patchResult{Sums: scan.Sums(), Notes: scan.Notes}
+	remarks := patchRemarks(scan, (*patching.Host).Remarks)
+	last.Result.Remarks = limitPatchRows(last.Result, "remarks", remarks)
+	return scan, last, nil
+}
 
-	r := &patchResult{Sums: p.Sums(), Notes: p.Notes}
-	r.Remarks = limitPatchRows(r, "remarks", patchRemarks(p, (*patching.Host).Remarks))
-	event.Result = r
-	return p, nil
+// patchScanProgress sends the counts of a scan whenever they change. It ignores errors from send,
+// because closing the page also cancels the scan.
+type patchScanProgress struct {
+	counts patchEvent
+	send   func(patchEvent) error
+}
+
+func (p *patchScanProgress) setTotal(hosts int) {
+	p.counts.Hosts = hosts
+	_ = p.send(p.counts)
+}
+
+func (p *patchScanProgress) addHost(h *patching.Host) {
+	p.counts.Done++
+	if h.Status != "Success" {
+		p.counts.Failed++
+	}
+	_ = p.send(p.counts)
 }
 
 func scanPatches(ctx context.Context, c *caller, s selection, send func(patchEvent) error) error {
-	var event patchEvent
-	p, err := c.patchScan(ctx, s, patching.Options{}, &event, send)
+	scan, event, err := c.patchScan(ctx, s, patching.Options{}, send)
 	if err != nil {
 		return err
 	}
-	event.Result.Patches = operator.Map(limitPatchRows(event.Result, "patches", p.Outstanding()), newPatchRow)
+	shown := limitPatchRows(event.Result, "patches", scan.Outstanding())
+	event.Result.Patches = operator.Map(shown, newPatchRow)
 	return send(event)
 }
 
@@ -150,14 +170,15 @@ func planPatches(ctx context.Context, c *caller, req patchPlanRequest, send func
 	if err != nil {
 		return err
 	}
-	if limits.CanarySets != nil { // a mistake is reported before the scan
+
+	// Report a mistyped canary now, rather than after the slow scan.
+	if limits.CanarySets != nil {
 		if _, err := targets.Expand(ctx, c.api, "canary", limits.CanarySets); err != nil {
 			return err
 		}
 	}
 
-	var event patchEvent
-	scan, err := c.patchScan(ctx, req.Selection, options, &event, send)
+	scan, event, err := c.patchScan(ctx, req.Selection, options, send)
 	if err != nil {
 		return err
 	}
@@ -179,7 +200,8 @@ func planPatches(ctx context.Context, c *caller, req patchPlanRequest, send func
 
 	plan := &patchPlan{Approval: approval, LeftOut: patchRemarks(leftOut, whyLeftOut)}
 	plan.setOrder(order)
-	plan.setSteps(scan, req.Options.Reboot != "never")
+	mayReboot := req.Options.Reboot != "never"
+	plan.setSteps(scan, mayReboot)
 	plan.Patches = len(scan.Wanted())
 
 	plan.Steps = limitPatchRows(result, "changes", plan.Steps)
@@ -201,8 +223,11 @@ func hostsOutside(order rollout.Plan, scan *patching.Set) *patching.Set {
 	return outside
 }
 
+// whyLeftOut explains why a host is in no phase. Unless its scan failed, the host was offline: either
+// before the scan, or when the phases were planned.
 func whyLeftOut(h *patching.Host) []string {
-	if h.Reviewable() || h.Status == "" {
+	neverScanned := h.Status == ""
+	if h.Reviewable() || neverScanned {
 		return []string{"offline"}
 	}
 	return []string{"the scan failed: " + cmp.Or(h.Reason, h.Doubt(), h.Status)}

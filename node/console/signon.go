@@ -1,6 +1,14 @@
 package console
 
 // The routes that need no session: the list of providers, and the two steps of an OIDC login.
+//
+//  1. startAttempt returns the URL of the identity provider's login page, and a handle. The browser
+//     keeps the handle, and goes to that URL.
+//  2. The provider redirects the browser to CallbackPath. The page passes the redirect's query and the
+//     handle to finishAttempt, which has the voters issue a temporary credential (a lease), and
+//     starts a session with it.
+//
+// The console stores nothing between the steps. It derives the login's secret from the handle each time.
 
 import (
 	"context"
@@ -94,6 +102,7 @@ func (s *Server) hideOutage(err error) error {
 		WithHint("try again later; the console's log has the details")
 }
 
+// findOffer returns the named identity provider. It must use OIDC if oidc is set, and passwords otherwise.
 func (s *Server) findOffer(ctx context.Context, name string, oidc bool) (*fleet.ProviderOffer, error) {
 	offers, err := s.shared.Fleet.Providers(ctx)
 	if err != nil {
@@ -116,7 +125,7 @@ type loginChoice struct {
 
 func (s *Server) listProviders(ctx context.Context, _ netip.Addr, _ none) ([]loginChoice, error) {
 	offers, err := s.shared.Fleet.Providers(ctx)
-	list := []loginChoice{}
+	list := []loginChoice{} // stays empty after an error, which is returned below
 	for _, o := range offers {
 		choice := loginChoice{Name: o.Name, Description: o.Description, Password: !o.IsOIDC()}
 		if s.shared.Credential == nil {
@@ -137,7 +146,8 @@ func (s *Server) attemptFromHandle(ctx context.Context, handle string) (*logins.
 		return nil, fleet.Errorf(fleet.Expired, "this login took too long, or was started in another tab").WithHint("log in again")
 	}
 
-	offer, err := s.findOffer(ctx, provider, true)
+	const oidc = true
+	offer, err := s.findOffer(ctx, provider, oidc)
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +169,10 @@ type attemptRequest struct {
 
 type startedAttempt struct {
 	URL, Handle string
-	Console     string // as a token, it selects the console that can finish the login
+
+	// Console identifies this console among those behind a load balancer. Only this one can derive the
+	// login's secret, so the page sends Console in place of a token, which the others reject.
+	Console string
 }
 
 func (s *Server) startAttempt(ctx context.Context, _ netip.Addr, req attemptRequest) (started startedAttempt, _ error) {
@@ -177,22 +190,24 @@ func (s *Server) startAttempt(ctx context.Context, _ netip.Addr, req attemptRequ
 
 type sessionToken struct{ Token string }
 
-func (s *Server) finishAttempt(ctx context.Context, source netip.Addr, req struct{ Handle, Query string }) (in sessionToken, _ error) {
+func (s *Server) finishAttempt(ctx context.Context, source netip.Addr, req struct{ Handle, Query string }) (sessionToken, error) {
 	attempt, err := s.attemptFromHandle(ctx, req.Handle)
 	if err != nil {
-		return in, err
+		return sessionToken{}, err
 	}
 
 	query, _ := url.ParseQuery(strings.TrimPrefix(req.Query, "?")) // Finish reports what is missing
-	result, err := attempt.Finish(ctx, s.shared.Fleet.Guest(), query, false)
+
+	const onlyTest = false
+	result, err := attempt.Finish(ctx, s.shared.Fleet.Guest(), query, onlyTest)
 	if err != nil {
 		s.shared.logf("login failed: source %s, provider %s: %s", source, attempt.Provider, err)
-		return in, s.hideOutage(err)
+		return sessionToken{}, s.hideOutage(err)
 	}
 
 	s.logLogin(source, attempt.Provider, &result.Person, &result.PlanLoginResult)
-	in.Token, err = s.startSession(ctx, &result.PlanLoginResult, attempt.Key())
-	return in, err
+	token, err := s.startSession(ctx, &result.PlanLoginResult, attempt.Key())
+	return sessionToken{Token: token}, err
 }
 
 func (s *Server) logLogin(source netip.Addr, provider string, who *fleet.Person, lease *fleet.PlanLoginResult) {

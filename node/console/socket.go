@@ -1,5 +1,15 @@
 package console
 
+// A stream, such as a terminal, is a sequence of frames in each direction between the console and the
+// page in the browser. A socket buffers them between two parties:
+//
+//   - The route's handler calls send, Write and receive, and never notices a lost connection.
+//   - The current connection (streams.go) takes outgoing frames from pending, passes incoming ones to
+//     deliver, and calls confirm with the page's acknowledgments.
+//
+// For example, if frames 0 to 4 were sent and the page has confirmed three, the outbox has frames 3
+// and 4. A new connection sends those again.
+
 import (
 	"context"
 	"encoding/json"
@@ -43,12 +53,12 @@ type socket struct {
 	delivering sync.Mutex   // keeps incoming frames in order
 	received   atomic.Int64 // frames from the page
 
-	mu        sync.Mutex // guards what follows
-	outbox    []frame    // unconfirmed frames
-	size      int        // of outbox, in bytes
-	confirmed int64      // frames before outbox[0]
-	changed   chan none  // closed and replaced at each change
-	detach    context.CancelFunc
+	mu        sync.Mutex         // guards what follows
+	outbox    []frame            // unconfirmed frames
+	size      int                // of outbox, in bytes
+	confirmed int64              // frames before outbox[0]
+	changed   chan none          // closed and replaced at each change
+	detach    context.CancelFunc // ends the current connection
 }
 
 func newSocket(ctx context.Context) *socket {
@@ -90,6 +100,7 @@ func (s *socket) appendLocked(f frame) {
 	s.size += len(f.Text) + len(f.Bytes)
 }
 
+// send queues a frame for the page. It blocks while the outbox is full.
 func (s *socket) send(f frame) error {
 	for s.ctx.Err() == nil {
 		s.mu.Lock()
@@ -146,7 +157,10 @@ func (s *socket) finish(err error) {
 func (s *socket) receive() (b []byte, binary bool, _ error) {
 	select {
 	case f := <-s.inbox:
-		return append(f.Bytes, f.Text...), f.Text == "", nil
+		// Only one of Bytes and Text is set.
+		content := append(f.Bytes, f.Text...)
+		isBinary := f.Text == ""
+		return content, isBinary, nil
 	case <-s.ctx.Done():
 		return nil, false, s.ctx.Err()
 	}
@@ -161,7 +175,8 @@ func (s *socket) discardInput() {
 	}
 }
 
-// deliver passes a frame to receive, unless it is not the next one.
+// deliver passes a frame of the page to receive. The page repeats its unconfirmed frames when it
+// reconnects, so any frame other than the next one is dropped.
 func (s *socket) deliver(number int64, f frame) {
 	s.delivering.Lock()
 	defer s.delivering.Unlock()
@@ -171,13 +186,14 @@ func (s *socket) deliver(number int64, f frame) {
 
 	select {
 	case s.inbox <- f:
-	case <-s.finished:
+	case <-s.finished: // the handler has returned, and may no longer call receive
 	case <-s.ctx.Done():
 	}
 	s.update(func() { s.received.Add(1) })
 }
 
-// confirm records that the page has received count frames. The last one closes the socket.
+// confirm records that the page has received count frames in all, and drops them from the outbox.
+// Once the page has the last frame of a finished stream, it closes the socket.
 func (s *socket) confirm(count int64) {
 	s.update(func() {
 		for s.confirmed < count && len(s.outbox) > 0 {
@@ -207,7 +223,10 @@ type batch struct {
 func (s *socket) pending(from int64) (batch, <-chan none) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	skip := min(max(0, from-s.confirmed), int64(len(s.outbox)))
+
+	// Convert the frame number to an index in the outbox. It can come from the page, so clamp it.
+	skip := max(0, from-s.confirmed)
+	skip = min(skip, int64(len(s.outbox)))
 	unconfirmed := batch{
 		First:    s.confirmed + skip,
 		Frames:   slices.Clone(s.outbox[skip:]),

@@ -1,5 +1,11 @@
 package console
 
+// This file connects a terminal in the browser (the page) to a shell on a host. The page receives the
+// events Accounts and Opened, then the shell's output, and then Ended.
+//
+// The host separately reports to the voters whether the session is recorded and why it ended. The
+// console waits for those reports, and passes them on as Report events.
+
 import (
 	"cmp"
 	"context"
@@ -53,6 +59,7 @@ type terminalEnded struct {
 	Problem *problem `json:",omitempty"` // set if the session ended without an exit code
 }
 
+// openTerminal runs one shell, until it exits or the page closes the terminal.
 func openTerminal(ctx context.Context, c *caller, req terminalRequest, send func(terminalEvent) error, s *socket) error {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
@@ -74,34 +81,35 @@ func openTerminal(ctx context.Context, c *caller, req terminalRequest, send func
 		return err
 	}
 
-	reader := sessions.Reader{API: c.api, Now: time.Now}
-	report := func(ctx context.Context, ready func(*sessions.View) bool) {
-		if view := reader.Await(ctx, remote.ID, terminalReportWait, ready); view != nil {
-			_ = send(terminalEvent{Report: view}) // listen notices a closed socket
-		}
-	}
-
 	// While the shell runs, tell the page whether it is being recorded. That task ends before Ended
 	// is sent, so that its report cannot arrive after the final one.
-	running, stop := context.WithCancel(ctx)
-	recordingKnown := func(v *sessions.View) bool { return v.Recorded != sessions.Unknown }
-	tasks.Go(func() { report(running, recordingKnown) })
-	code, err := page.run(remote, req)
-	stop()
+	reader := sessions.Reader{API: c.api, Now: time.Now}
+	reportCtx, cancelReport := context.WithCancel(ctx)
+	tasks.Go(func() { page.sendReport(reportCtx, reader, remote, isRecordingKnown) })
+
+	code, shellErr := page.run(remote, req)
+	cancelReport()
 	tasks.Wait()
 
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err := send(terminalEvent{Ended: &terminalEnded{code, problemOf(err)}}); err != nil {
+	if err := send(terminalEvent{Ended: &terminalEnded{Code: code, Problem: problemOf(shellErr)}}); err != nil {
 		return err
 	}
 
 	// Only the host's report distinguishes a kill or a timeout from an ordinary exit.
-	report(ctx, func(v *sessions.View) bool { return v.Ending != sessions.EndingOpen && v.Ending != sessions.Unknown })
+	page.sendReport(ctx, reader, remote, isEndingKnown)
 	return nil
 }
 
+func isRecordingKnown(v *sessions.View) bool { return v.Recorded != sessions.Unknown }
+
+func isEndingKnown(v *sessions.View) bool {
+	return v.Ending != sessions.EndingOpen && v.Ending != sessions.Unknown
+}
+
+// terminalSession sends the page the accounts that it can offer, and opens a session on the host.
 func (c *caller) terminalSession(ctx context.Context, req terminalRequest, send func(terminalEvent) error) (*sessions.Session, error) {
 	host, user, err := sessions.ParseTarget(strings.TrimSpace(req.Host), strings.TrimSpace(req.User))
 	if err != nil {
@@ -133,7 +141,15 @@ type terminalPage struct {
 	size    chan terminalControl // latest terminal size not yet sent to the host
 }
 
-// listen receives the page's messages until the socket is closed. It waits for nothing else.
+// sendReport waits for the voters to have a report that satisfies ready, and sends it to the page.
+func (p *terminalPage) sendReport(ctx context.Context, reader sessions.Reader, remote *sessions.Session, ready func(*sessions.View) bool) {
+	if view := reader.Await(ctx, remote.ID, terminalReportWait, ready); view != nil {
+		_ = p.send(terminalEvent{Report: view}) // listen notices a closed socket
+	}
+}
+
+// listen receives the page's messages until the socket is closed. It must never block on the host,
+// or it would miss the page's confirmations, and output would stall too.
 func (p *terminalPage) listen() error {
 	for {
 		b, binary, err := p.socket.receive()
@@ -154,16 +170,17 @@ func (p *terminalPage) listen() error {
 		case err != nil:
 			return err
 		case control.Shown:
-			terminalDiscard(p.unshown)
+			discardOne(p.unshown) // lets Write send another message
 		default:
 			// Only the latest size matters. Dropping an older one also keeps this send from blocking.
-			terminalDiscard(p.size)
+			discardOne(p.size)
 			p.size <- control
 		}
 	}
 }
 
-func terminalDiscard[T any](from chan T) {
+// discardOne removes a value from a channel, unless it is empty.
+func discardOne[T any](from chan T) {
 	select {
 	case <-from:
 	default:
@@ -207,27 +224,33 @@ func (p *terminalPage) run(remote *sessions.Session, req terminalRequest) (code 
 		return 0, cmp.Or(context.Cause(ctx), err)
 	}
 
-	// These two goroutines ignore errors: an error means that the shell or the page is gone, which
-	// shell.Wait reports.
-	tasks.Go(func() {
-		terminalEach(ctx, p.size, func(size terminalControl) { _ = shell.Resize(int(size.Columns), int(size.Rows)) })
-	})
-	tasks.Go(func() {
-		terminalEach(ctx, p.input, func(b []byte) {
-			_, _ = shell.Write(b)
-			_ = p.send(terminalEvent{Typed: true})
-		})
-	})
+	tasks.Go(func() { p.forwardSizes(ctx, shell) })
+	tasks.Go(func() { p.forwardInput(ctx, shell) })
 
+	// If ctx has ended, err only reports the closed session, and the cause is the real reason.
 	code, err = shell.Wait()
 	return code, cmp.Or(context.Cause(ctx), err)
 }
 
-func terminalEach[T any](ctx context.Context, from <-chan T, f func(T)) {
+// forwardSizes resizes the shell along with the page's terminal, until ctx ends.
+func (p *terminalPage) forwardSizes(ctx context.Context, shell *sessions.Shell) {
 	for {
 		select {
-		case v := <-from:
-			f(v)
+		case size := <-p.size:
+			_ = shell.Resize(int(size.Columns), int(size.Rows)) // shell.Wait reports a lost shell
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// forwardInput passes the page's input to the shell and confirms it, until ctx ends.
+func (p *terminalPage) forwardInput(ctx context.Context, shell *sessions.Shell) {
+	for {
+		select {
+		case input := <-p.input:
+			_, _ = shell.Write(input)              // shell.Wait reports a lost shell
+			_ = p.send(terminalEvent{Typed: true}) // listen notices a closed socket
 		case <-ctx.Done():
 			return
 		}

@@ -10,19 +10,28 @@ import (
 	"fleet/node/operator/approvals"
 )
 
+// The kinds of client, for the parameter stale of Config.Connect.
+const (
+	liveClient  = false // needs a quorum of the voters
+	staleClient = true  // reads one voter's copy of the state, which may be out of date
+)
+
 // A user is the operator for whom the console acts: their clients and cached data.
 type user struct {
 	cfg   Config
 	live  *client.Client
 	hosts hostCache
 
+	// An approved access request yields a lease: a temporary credential with other permissions. Each
+	// lease gets a user of its own, so that it shares no clients or cached hosts with this one.
 	keys    *approvals.Keyring // of the user's access requests
 	holders sync.Map           // the *user of each lease that was used, by name
 
 	login       *currentLogin // nil in a personal console
-	streaming   sync.Map      // the clients of streams, as keys
-	stopPreload func()
+	streaming   sync.Map      // a set with the *client.Client of each open stream
+	stopPreload func()        // stops the first load of hosts
 
+	// Previews warn if a saved target (a named set of hosts) has changed since the user last saw it.
 	changedTargets sync.Map // fleet.TargetName to a warning
 	seenTargets    sync.Map // fleet.TargetName to its time of change, in a shared console
 
@@ -41,7 +50,7 @@ type caller struct {
 }
 
 func newUser(ctx context.Context, cfg Config) (*user, error) {
-	live, err := cfg.Connect(ctx, false)
+	live, err := cfg.Connect(ctx, liveClient)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +69,8 @@ func (u *user) close() {
 	u.closeIdle()
 }
 
-// closeIdle closes the connections that no request is using. The clients stay usable.
+// closeIdle closes the connections that no request is using. That is all that Client.Close does, so
+// the clients stay usable.
 func (u *user) closeIdle() {
 	u.live.Close()
 	for _, held := range u.holders.Range {
@@ -83,7 +93,7 @@ func (u *user) staleCaller(ctx context.Context) (*caller, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.stale == nil {
-		api, err := u.cfg.Connect(ctx, true)
+		api, err := u.cfg.Connect(ctx, staleClient)
 		if err != nil {
 			return nil, err
 		}
@@ -92,6 +102,8 @@ func (u *user) staleCaller(ctx context.Context) (*caller, error) {
 	return &caller{u, u.stale}, nil
 }
 
+// serve calls a route with the live client. If there is no quorum, a route that only reads
+// (Route.stale) falls back to the stale client, so that pages still work during an outage.
 func (u *user) serve(ctx context.Context, route Route, body []byte) (any, error) {
 	if !route.stale {
 		return route.call(ctx, &caller{u, u.live}, body)
@@ -113,9 +125,10 @@ func (u *user) serve(ctx context.Context, route Route, body []byte) (any, error)
 	return route.call(ctx, c, body)
 }
 
-// serveStream gives each stream its own client, because a client has few connections.
+// serveStream runs a stream with a client of its own. A client has only a few connections, and
+// long-lived streams would otherwise leave none for ordinary requests.
 func (u *user) serveStream(ctx context.Context, route Route, body []byte, s *socket) error {
-	api, err := u.cfg.Connect(ctx, false)
+	api, err := u.cfg.Connect(ctx, liveClient)
 	if err != nil {
 		return err
 	}
