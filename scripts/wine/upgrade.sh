@@ -3,6 +3,7 @@
 # this script last, because it reboots WINEPREFIX. PORT and the next port must be free.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+. scripts/wine/check.sh
 fleet=$PWD/bin/fleet
 c=$WINEPREFIX/drive_c
 installed="$c/Program Files/fleet/fleet.exe"
@@ -23,23 +24,8 @@ upgrade() { linux upgrade --exclude linux --yes "$@"; }
 is_installed() { diff -s "$1" "$installed"; }
 query_guard() { wine reg query 'HKLM\SYSTEM\CurrentControlSet\Services\fleet-upgrade'; }
 
-# check NAME CODE PATTERN COMMAND...: the command has that exit code, and its output matches.
-# TRIES repeats it once a second. Each check depends on the earlier ones, so a failure ends the script.
-check() {
-	local code
-	for _ in $(seq "${TRIES:-1}"); do
-		code=0
-		"${@:4}" >output 2>&1 || code=$?
-		if [ "$code" -eq "$2" ] && grep -Ezq -- "$3" output; then
-			echo "PASS $1"
-			return
-		fi
-		sleep 1
-	done
-	echo "FAIL $1: got exit code $code, expected $2 and /$3/"
-	cat output
-	exit 1
-}
+# Each check depends on the earlier ones, so a failure ends the script.
+check_failed() { exit 1; }
 
 "$fleet" init --name wine --root-key root.key --credential credential --node-name linux --data-dir "$PWD/data" \
 	--listen "127.0.0.1:$port" --foreground >voter.log 2>&1 &
