@@ -24,6 +24,11 @@ const (
 	errSharingViolation syscall.Errno = 32
 )
 
+// Is reports whether an error on Windows can mean that another process runs a file, or has it open.
+func Is(err error) bool {
+	return errors.Is(err, errAccessDenied) || errors.Is(err, errSharingViolation)
+}
+
 // Retry calls operation until its files are no longer in use, ctx is done, or 30 seconds have
 // passed. It returns the last error. On other systems than Windows, it calls operation once.
 func Retry(ctx context.Context, operation func() error) error {
@@ -35,8 +40,7 @@ func Retry(ctx context.Context, operation func() error) error {
 	defer cancel()
 	for {
 		err := operation()
-		inUse := errors.Is(err, errAccessDenied) || errors.Is(err, errSharingViolation)
-		if !inUse {
+		if !Is(err) {
 			return err
 		}
 		if !sleep.For(ctx, retryEvery) {

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/windows/svc/mgr"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/inuse"
 	"fleet/node/system/config"
 )
 
@@ -553,7 +554,7 @@ func removeProgram(path string) error {
 // They are moved aside, so that deleting them later cannot affect a new installation.
 func removeBinary(path string) (running []string, err error) {
 	err = os.Remove(path)
-	if isInUse(err) {
+	if inuse.Is(err) {
 		_, err = moveAside(path)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

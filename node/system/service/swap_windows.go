@@ -12,8 +12,6 @@ import (
 	"os"
 	"strconv"
 
-	"golang.org/x/sys/windows"
-
 	"fleet/node/lib/inuse"
 )
 
@@ -44,11 +42,6 @@ func trySwap(from, to string) error {
 		return errors.Join(err, os.Rename(aside, to))
 	}
 	return nil
-}
-
-// isInUse reports whether err can mean that another process runs a file, or has it open.
-func isInUse(err error) bool {
-	return errors.Is(err, fs.ErrPermission) || errors.Is(err, windows.ERROR_SHARING_VIOLATION)
 }
 
 // asidePaths returns the paths to which a binary can be moved aside.
