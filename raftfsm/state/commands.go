@@ -125,10 +125,8 @@ func pendingRow(index uint32) fleet.Invocation {
 }
 
 // Invocations returns a command's rows in target order, or none if it is archived.
-func (v View) Invocations(id fleet.CommandID) []fleet.Invocation { return v.AppendInvocations(nil, id) }
-
-// AppendInvocations is like Invocations, but appends the rows to a buffer.
-func (v View) AppendInvocations(rows []fleet.Invocation, id fleet.CommandID) []fleet.Invocation {
+func (v View) Invocations(id fleet.CommandID) []fleet.Invocation {
+	var rows []fleet.Invocation
 	if c := v.Command(id); c != nil && c.History == nil {
 		rows = slices.Grow(rows, len(c.Targets))
 	}

@@ -61,6 +61,16 @@ func (v View) NodesByActivation(id fleet.ActivationID) []*fleet.Node {
 	return all[fleet.Node](v, "nodes", "activation", string(id))
 }
 
+// ClusterMembers returns the nodes that have this value of fleet.ClusterLabel, sorted by ID.
+func (v View) ClusterMembers(cluster string) []*fleet.Node {
+	return all[fleet.Node](v, "nodes", "cluster", cluster)
+}
+
+func clusterKey(n *fleet.Node) (cluster string, isMember bool) {
+	cluster = n.Labels[fleet.ClusterLabel]
+	return cluster, cluster != ""
+}
+
 // WatchNodes returns a channel that is closed when any node changes.
 func (v View) WatchNodes() <-chan struct{} { return v.watch("nodes") }
 

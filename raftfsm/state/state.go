@@ -234,6 +234,7 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		id(func(n *fleet.Node) string { return string(n.ID) }),
 		&memdb.IndexSchema{Name: "key", Unique: true, Indexer: indexEveryRow(func(n *fleet.Node) string { return string(n.Key[:]) })},
 		indexBy("name", func(n *fleet.Node) string { return n.Name }),
+		partialIndex("cluster", clusterKey),
 		partialIndex("activation", func(n *fleet.Node) (string, bool) { return string(n.Activation), n.Activation != "" })),
 	"nodecount": table("nodecount", id(singletonKey[nodeCount])),
 	"removals": table("removals",
