@@ -15,6 +15,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -29,21 +30,22 @@ import (
 )
 
 // follower is the leader's in-memory delivery state for one command; it is unrelated to Raft's
-// followers. Each step reads the committed row of every target, and sends the order that the row
+// followers. Each step goes through the targets' committed rows, and sends the order that each
 // calls for, with retries until the row advances. So this state is safe to lose.
 type follower struct {
 	d      *Dispatcher
-	ticket []byte             // encoded signed ticket
-	mint   uint32             // mint number of the ticket
-	trust  uint32             // version of the trust.json that the ticket was signed under
-	tree   *ticket.Tree       // Merkle tree of the targets
-	rows   []fleet.Invocation // the command's rows as of the current step; the memory is reused
+	ticket []byte       // encoded signed ticket
+	mint   uint32       // mint number of the ticket
+	trust  uint32       // version of the trust.json that the ticket was signed under
+	tree   *ticket.Tree // Merkle tree of the targets
+	rows   rowIndex     // the command's rows as of the current step
 
 	restored bool // the command predates a restore
 
 	ticketBackoff time.Duration // delay between attempts to get a ticket
 	ticketRetryAt time.Time     // time of the next attempt
 	turnAt        time.Time     // when to release the next targets; zero if none are ready
+	heldBack      int           // staged targets that the last step had to skip, such as members of a busy cluster
 
 	fanout      *fanout // nil if all deliveries are direct
 	redelivered bool    // redelivery to the staged hosts has been attempted
@@ -127,13 +129,15 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 		if c == nil {
 			return fmt.Errorf("command %s no longer exists", id)
 		}
+		f.rows.update(store.View, c)
+
 		if !c.Open() {
 			if ended.IsZero() {
 				d.cfg.Logger.Info("command finished", "command", id, "document", c.DocumentName)
 				ended = d.cfg.Now()
 			}
 			// Hosts may still be waiting for a release, so keep sending them cancellations for a while.
-			if f.allNotified(store, c) || d.cfg.Now().Sub(ended) >= cleanupTime {
+			if f.allNotified(c) || d.cfg.Now().Sub(ended) >= cleanupTime {
 				return nil
 			}
 		}
@@ -166,17 +170,13 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 	}
 }
 
-// throttle pauses between the steps of a large command, because each step reads all rows. It
+// throttle pauses between the steps of a large command, so that one step handles many changes. It
 // handles outcomes meanwhile and reports whether there were any. It returns early once half of
 // the direct delivery slots have been freed.
 func (f *follower) throttle(ctx context.Context, c *fleet.Command) (handled bool) {
-	if len(c.Targets) <= relay.Crowd {
+	pause := f.stepPause(c)
+	if pause == 0 {
 		return false
-	}
-
-	pause := time.Duration(len(c.Targets)) * throttlePerTarget
-	if c.Staged() {
-		pause /= 10 // the pause delays the next releases
 	}
 	over := time.After(pause)
 
@@ -195,14 +195,36 @@ func (f *follower) throttle(ctx context.Context, c *fleet.Command) (handled bool
 	return handled
 }
 
-const throttlePerTarget = 25 * time.Microsecond // pause per target
+const (
+	pausePerActiveRow = 25 * time.Microsecond
+	pausePerHeldBack  = 50 * time.Microsecond
+	pausePerBusySlot  = 200 * time.Microsecond
+	maxReleasePause   = 200 * time.Millisecond
+)
+
+// stepPause returns how long throttle pauses. That grows with the number of rows that a step visits.
+func (f *follower) stepPause(c *fleet.Command) time.Duration {
+	if len(c.Targets) <= relay.Crowd {
+		return 0
+	}
+
+	forRows := time.Duration(f.rows.countActive()) * pausePerActiveRow
+	if !c.Staged() {
+		return forRows
+	}
+
+	// A pause delays the next releases, so it is much shorter for a command that runs on few hosts at
+	// a time. If many run, it lets their successors share a log entry and a signature.
+	forSlots := min(time.Duration(c.Held())*pausePerBusySlot, maxReleasePause)
+	forHeldBack := time.Duration(f.heldBack) * pausePerHeldBack
+	return max(forRows/10, forSlots, forHeldBack)
+}
 
 // step sends the orders that are due and returns how long to wait before the next step.
 // lead lasts as long as the leadership, and ctx as long as the follower.
 func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
 	now := f.d.cfg.Now()
 	trust := store.Trust().Version
-	f.rows = store.AppendInvocations(f.rows[:0], c.ID)
 	f.restored = store.PredatesRestore(c.Created)
 	todo := f.refreshOrders(c, trust, now)
 
@@ -220,7 +242,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 		wait = min(wait, todo.nextDue.Sub(now))
 	}
 
-	untilRelease, err := f.releaseNext(ctx, store, c, f.rows, now)
+	untilRelease, err := f.releaseNext(ctx, store, c, now)
 	if err != nil {
 		f.d.cfg.Logger.Debug("failed to release the next targets", "command", c.ID, "err", err)
 	}
@@ -230,6 +252,9 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	if err := f.cancelAndRelease(ctx, store, c, todo.due[orderCancel], todo.due[orderRelease]); err != nil {
 		return min(wait, time.Second), err
 	}
+	wait = f.untilResend(todo.due[orderCancel], now, wait)
+	wait = f.untilResend(todo.due[orderRelease], now, wait)
+
 	for _, index := range f.withinLimit(todo.due[orderQuery]) {
 		f.query(ctx, c, index)
 	}
@@ -241,7 +266,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 // are many. It returns wait, or a shorter time if it must retry sooner to get the ticket.
 func (f *follower) deliverDue(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32,
 	now time.Time, wait time.Duration) (time.Duration, error) {
-	waiting := f.stagedTargets(c, f.rows)
+	waiting := f.stagedTargets(c)
 	if len(ready)+len(waiting) == 0 || f.busy >= maxPerCommand {
 		return wait, nil
 	}
@@ -263,7 +288,7 @@ func (f *follower) deliverDue(lead, ctx context.Context, store *state.Store, c *
 	return wait, nil
 }
 
-// agenda is the work that one pass over a command's rows found.
+// agenda is the work that one pass over a command's active rows found.
 type agenda struct {
 	due     [len(orderNames)][]uint32 // targets that are due, by kind of order
 	nextDue time.Time                 // when the next host is due; zero if none is
@@ -301,8 +326,13 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 	}
 
 	todo := agenda{giveUp: c.Created}
-	for i := range f.rows {
-		row := &f.rows[i]
+	if row := f.rows.firstStaged(); row != nil {
+		// Staged rows need no order, and all have the same deadline.
+		const accepted = true
+		todo.expireBy(giveUpAt(c, row, accepted, time.Time{}))
+	}
+
+	for row := range f.rows.active() {
 		kind, wanted := f.order(c, row)
 		h := f.hosts[row.Index] // nil if this leader has had no order for the target
 		if wanted {
@@ -399,10 +429,32 @@ func (f *follower) cancelAndRelease(ctx context.Context, store *state.Store, c *
 	return nil
 }
 
-// withinLimit returns as many of indexes as the command has free delivery slots.
+// untilResend shortens wait to the time when the first of these targets needs its order again. A
+// relayed order has no outcome that would start a step.
+func (f *follower) untilResend(indexes []uint32, now time.Time, wait time.Duration) time.Duration {
+	for _, index := range indexes {
+		if h := f.host(index); !h.busy && h.next.After(now) {
+			wait = min(wait, h.next.Sub(now))
+		}
+	}
+	return wait
+}
+
+// withinLimit returns as many of indexes as the command has free delivery slots. Those that have
+// been due the longest go first, or retries to hosts that time out could take every slot.
 func (f *follower) withinLimit(indexes []uint32) []uint32 {
-	free := max(0, maxPerCommand-f.busy)
-	return indexes[:min(len(indexes), free)]
+	free := maxPerCommand - f.busy
+	if free <= 0 {
+		return nil
+	}
+	if len(indexes) <= free {
+		return indexes
+	}
+
+	byDueTime := func(a, b uint32) int { return f.host(a).next.Compare(f.host(b).next) }
+	chosen := slices.SortedStableFunc(slices.Values(indexes), byDueTime)[:free]
+	slices.Sort(chosen) // signed orders list their targets in ascending order
+	return chosen
 }
 
 // order returns the order to send to a row's host, or false if there is none.
@@ -450,12 +502,9 @@ func (f *follower) notified(index uint32) bool {
 }
 
 // allNotified reports whether every stranded host knows that it will not be released.
-func (f *follower) allNotified(store *state.Store, c *fleet.Command) bool {
-	if c.Count(fleet.Terminated, fleet.DeliveryTimedOut) == 0 {
-		return true
-	}
-	for _, row := range store.Invocations(c.ID) {
-		if mayBeStranded(c, &row) && !f.notified(row.Index) {
+func (f *follower) allNotified(c *fleet.Command) bool {
+	for row := range f.rows.active() {
+		if mayBeStranded(c, row) && !f.notified(row.Index) {
 			return false
 		}
 	}
@@ -711,16 +760,18 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 	if o.submitted {
 		return true
 	}
-	log := f.d.cfg.Logger.With("command", c.ID, "node", c.Targets[o.index])
+
+	// With allocates, and most responses log nothing.
+	log := func() *slog.Logger { return f.d.cfg.Logger.With("command", c.ID, "node", c.Targets[o.index]) }
 	if o.reportsLost(c) {
-		log.Warn("host lost a command that it had accepted")
+		log().Warn("host lost a command that it had accepted")
 		if err := f.d.recordLost(ctx, c, o.index); err != nil {
-			log.Warn("failed to record the lost command", "err", err)
+			log().Warn("failed to record the lost command", "err", err)
 		}
 		return false
 	}
 	if o.err != nil {
-		log.Debug("host did not answer", "order", o.kind, "err", o.err)
+		log().Debug("host did not answer", "order", o.kind, "err", o.err)
 		return false
 	}
 
@@ -737,25 +788,25 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 		return o.kind == orderDeliver // a release is resent until the command starts
 	case rpc.DeliverNotHere:
 		h.missing = true
-		log.Info("host cannot start a command that it has not received", "reason", o.resp.Reason)
+		log().Info("host cannot start a command that it has not received", "reason", o.resp.Reason)
 	case rpc.DeliverDone, rpc.DeliverRefused:
 		if len(o.resp.Result) == 0 {
 			// An unsigned refusal is not final: the host's trust.json or clock may be behind. Retry with
 			// our trust.json.
 			h.stale = true
 			h.refusal = refusalText("refused: ", o.resp.Reason)
-			log.Warn("host refused command without a signed result, retrying", "order", o.kind, "reason", o.resp.Reason)
+			log().Warn("host refused command without a signed result, retrying", "order", o.kind, "reason", o.resp.Reason)
 			return false
 		}
 		if err := f.d.submit(ctx, c, c.Targets[o.index], o.resp.Result, o.resp.Detail, nil); err != nil {
-			log.Warn("failed to accept result from host", "order", o.kind, "err", err)
+			log().Warn("failed to accept result from host", "order", o.kind, "err", err)
 			return false
 		}
 		return true
 	case rpc.DeliverNotReady:
 		h.stale = true
 		h.refusal = refusalText("not ready: ", o.resp.Reason)
-		log.Debug("host is not ready", "reason", o.resp.Reason)
+		log().Debug("host is not ready", "reason", o.resp.Reason)
 	}
 	return false
 }

@@ -40,21 +40,21 @@ const (
 // targets start.
 //
 // held reports whether a target must not start yet. held and now are the only uncommitted
-// inputs, and neither can raise concurrency above the limit.
-func nextTargetsToRelease(c *fleet.Command, rows []fleet.Invocation, now int64, held func(index uint32) bool) []uint32 {
+// inputs, and neither can raise concurrency above the limit. heldBack is how often held was true.
+func nextTargetsToRelease(c *fleet.Command, rows *rowIndex, now int64, held func(index uint32) bool) (next []uint32, heldBack int) {
 	if !c.Staged() || c.Stopped() {
-		return nil
+		return nil, 0
 	}
 
-	released, reported := 0, 0
-	for i := range rows {
-		row := &rows[i]
+	finished := rows.countFinished()
+	released, reported := finished, finished
+	for row := range rows.active() {
 		if row.Released == 0 {
 			continue
 		}
 		released++
 		overdue := now > c.StartBy(row.Released)+int64(Skew)
-		if row.State == fleet.InProgress || row.State.Final() || overdue {
+		if row.State == fleet.InProgress || overdue {
 			reported++
 		}
 	}
@@ -64,16 +64,17 @@ func nextTargetsToRelease(c *fleet.Command, rows []fleet.Invocation, now int64, 
 	leftInWave := 2*reported + 1 - released
 	room := min(freeSlots, leftInWave, entry.MaxReleased)
 
-	var next []uint32
-	for i := range rows {
+	for row := range rows.staged() {
 		if len(next) >= room {
 			break
 		}
-		if row := &rows[i]; row.State == fleet.Staged && !held(row.Index) {
+		if held(row.Index) {
+			heldBack++
+		} else {
 			next = append(next, row.Index)
 		}
 	}
-	return next
+	return next, heldBack
 }
 
 // giveUpAt returns the stamp at which an open row expires. accepted means that the host
@@ -102,9 +103,8 @@ func giveUpAt(c *fleet.Command, row *fleet.Invocation, accepted bool, cancelled 
 
 // releaseNext proposes the next release if one is due, and returns how long to wait before
 // checking again.
-func (f *follower) releaseNext(
-	ctx context.Context, store *state.Store, c *fleet.Command, rows []fleet.Invocation, now time.Time,
-) (time.Duration, error) {
+func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet.Command, now time.Time) (time.Duration, error) {
+	f.heldBack = 0
 	if c.Count(fleet.Staged) == 0 {
 		return time.Hour, nil // a state change wakes the follower
 	}
@@ -117,16 +117,19 @@ func (f *follower) releaseNext(
 
 	apart := f.mustWaitPredicate(c)
 	held := func(index uint32) bool { return f.isDeliverySuspended(c, index) || apart(c.Targets[index]) }
-	next := nextTargetsToRelease(c, rows, now.UnixNano(), held)
+	next, heldBack := nextTargetsToRelease(c, &f.rows, now.UnixNano(), held)
+	f.heldBack = heldBack
 
 	if len(next) == 0 || now.UnixNano() >= c.NotAfter {
 		f.turnAt = time.Time{}
 		return maxRetry, nil // poll, because a lifted hold or a missed start deadline does not wake the follower
 	}
 
-	// Unless this turn already fills every slot, wait once for more targets to join it.
+	// Unless this turn already fills every slot, wait once for more targets to join it. In a large
+	// command, the pause between steps has done that.
 	maxConcurrency, _ := c.Limits()
-	if f.turnAt.IsZero() && len(next) < maxConcurrency {
+	batched := len(next) >= maxConcurrency || f.stepPause(c) >= turnBatch
+	if f.turnAt.IsZero() && !batched {
 		f.turnAt = now.Add(turnBatch)
 	}
 	if now.Before(f.turnAt) {

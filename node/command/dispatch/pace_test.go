@@ -31,6 +31,10 @@ func (w *world) paced(n int, concurrency, errors string) *fleet.Command {
 	return c
 }
 
+func indexOf(c *fleet.Command, rows []fleet.Invocation) *rowIndex {
+	return &rowIndex{shards: []shardIndex{indexShard(c, rows)}}
+}
+
 func TestNextTurns(t *testing.T) {
 	const (
 		pd, st, rl, ip, ok, no = fleet.Pending, fleet.Staged, fleet.Released, fleet.InProgress, fleet.Success, fleet.Failed
@@ -69,11 +73,12 @@ func TestNextTurns(t *testing.T) {
 			}
 			c.Counts[s]++
 		}
-		if got := nextTargetsToRelease(c, rows, 0, func(uint32) bool { return false }); !slices.Equal(got, tc.want) {
+		if got, _ := nextTargetsToRelease(c, indexOf(c, rows), 0, func(uint32) bool { return false }); !slices.Equal(got, tc.want) {
 			t.Errorf("%s: %v, want %v", tc.name, got, tc.want)
 		}
 		// Held targets are skipped without delaying the others.
-		for _, index := range nextTargetsToRelease(c, rows, 0, func(i uint32) bool { return i%2 == 1 }) {
+		even, _ := nextTargetsToRelease(c, indexOf(c, rows), 0, func(i uint32) bool { return i%2 == 1 })
+		for _, index := range even {
 			if index%2 == 1 {
 				t.Errorf("%s: %d is held and released", tc.name, index)
 			}
@@ -93,10 +98,10 @@ func TestFirstTargetUnresponsive(t *testing.T) {
 	}
 	late := 5 + int64(time.Minute) + int64(Skew)
 	nobody := func(uint32) bool { return false }
-	if got := nextTargetsToRelease(c, rows, late, nobody); got != nil {
+	if got, _ := nextTargetsToRelease(c, indexOf(c, rows), late, nobody); got != nil {
 		t.Errorf("at the last moment: %v", got)
 	}
-	if got := nextTargetsToRelease(c, rows, late+1, nobody); !slices.Equal(got, []uint32{1, 2}) {
+	if got, _ := nextTargetsToRelease(c, indexOf(c, rows), late+1, nobody); !slices.Equal(got, []uint32{1, 2}) {
 		t.Errorf("after that: %v", got)
 	}
 }
@@ -342,7 +347,8 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 		h := m.hosts[i]
 		switch r.IntN(12) {
 		case 0, 1, 2: // a leader releases targets
-			if next := nextTargetsToRelease(row, store.Invocations(c.ID), time.Now().UnixNano(), func(uint32) bool { return r.IntN(10) == 0 }); len(next) > 0 {
+			speaker.rows.update(store.View, row)
+			if next, _ := nextTargetsToRelease(row, &speaker.rows, time.Now().UnixNano(), func(uint32) bool { return r.IntN(10) == 0 }); len(next) > 0 {
 				decide(&entry.Release{Stamp: time.Now().UnixNano(), Command: c.ID, Attempt: 1, Indexes: next})
 			}
 		case 3, 4, 5: // a leader sends orders

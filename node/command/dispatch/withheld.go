@@ -138,7 +138,7 @@ func (d *Dispatcher) collectDueCancels(retries map[cancelTarget]*cancelRetry, li
 		if c.Count(fleet.CancelPending, fleet.CancelInProgress) == 0 {
 			continue
 		}
-		for _, row := range store.Invocations(c.ID) {
+		for row := range store.EachInvocation(c.ID) {
 			if !row.State.Cancelling() {
 				continue
 			}
