@@ -76,11 +76,6 @@ func (g *Gate) askOne(ctx context.Context, t target) (a answer) {
 		return a
 	}
 	delete(g.unreachable, t.node)
-	if a.legacy && t.command != "" {
-		// An older agent's inventory can arrive after its command result, so have the monitor
-		// query the host for a while longer.
-		g.started[t.node] = time.Now()
-	}
 	return a
 }
 
@@ -101,20 +96,11 @@ type survey struct {
 	*Gate
 	v       state.View
 	c       *fleet.Command
-	members func() map[string][]*fleet.Node // by cluster; computed on first use
 	answers map[fleet.NodeID]answer
 }
 
 func (g *Gate) survey(v state.View, c *fleet.Command) *survey {
-	byCluster := func() map[string][]*fleet.Node {
-		members := map[string][]*fleet.Node{}
-		for _, n := range v.Nodes() {
-			cluster := n.Labels[fleet.ClusterLabel]
-			members[cluster] = append(members[cluster], n)
-		}
-		return members
-	}
-	return &survey{Gate: g, v: v, c: c, members: sync.OnceValue(byCluster), answers: map[fleet.NodeID]answer{}}
+	return &survey{Gate: g, v: v, c: c, answers: map[fleet.NodeID]answer{}}
 }
 
 func clusterOf(v state.View, id fleet.NodeID) string {
@@ -188,7 +174,7 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) verdict {
 	if cluster == "" {
 		return verdict{}
 	}
-	members := s.members()[cluster]
+	members := s.v.ClusterMembers(cluster)
 	s.askMembers(ctx, members)
 
 	needsRepair := s.describeProblem(id) != ""

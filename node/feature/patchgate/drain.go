@@ -62,8 +62,8 @@ func (g *Gate) beginDrain(ctx context.Context, peer identity.Peer, req *rpc.Drai
 // judgeDrain applies the rules for a patch installation to a change by an association.
 func (g *Gate) judgeDrain(ctx context.Context, v state.View, id fleet.NodeID) verdict {
 	d := g.newDecision(v, &fleet.Command{Turns: true}) // the change waits like the target of a staged command
-	d.voters = nil                                     // draining an application does not affect the quorum
-	if held, blocker := d.isBlockedByMember(id); held {
+	clusters := []string{clusterOf(v, id)}             // not the voters': draining an application does not affect the quorum
+	if held, blocker := d.isBlockedByMember(id, clusters); held {
 		return verdict{wait: blocker, inProgress: true}
 	}
 	return d.judge(ctx, id)

@@ -53,7 +53,7 @@ type Gate struct {
 	given       map[string]turn
 	waits       map[target]string          // what each target waits for, as of the last decision
 	blocked     map[target]bool            // targets that wait for a broken cluster, and so do not delay others
-	started     map[fleet.NodeID]time.Time // hosts that recently got a turn, which the monitor must check
+	started     map[target]time.Time       // targets that recently got or held a turn, which the monitor must check
 	unreachable map[fleet.NodeID]time.Time // when hosts last failed to answer
 	trials      map[string]*trials         // by run
 	drainTurns  int                        // how many turns associations have got
@@ -79,7 +79,12 @@ func (t target) row(v state.View) *fleet.Invocation {
 	if c == nil {
 		return nil
 	}
-	i, ok := state.TargetIndex(c, t.node)
+	return rowOf(v, c, t.node)
+}
+
+// rowOf returns nil if the host is not a target of c, or c is archived.
+func rowOf(v state.View, c *fleet.Command, id fleet.NodeID) *fleet.Invocation {
+	i, ok := state.TargetIndex(c, id)
 	if !ok {
 		return nil
 	}
@@ -95,7 +100,7 @@ func New(host Host) *Gate {
 		given:       map[string]turn{},
 		waits:       map[target]string{},
 		blocked:     map[target]bool{},
-		started:     map[fleet.NodeID]time.Time{},
+		started:     map[target]time.Time{},
 		unreachable: map[fleet.NodeID]time.Time{},
 		trials:      map[string]*trials{},
 	}

@@ -177,7 +177,7 @@ func TestCanaryForEachVersion(t *testing.T) {
 func TestAlarms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLeader(map[string]string{fleet.ClusterLabel: "db"})
-		m := &monitor{New(l), map[fleet.NodeID]time.Time{}}
+		m := newMonitor(New(l))
 		after := func(d time.Duration, responses *rpc.PatchStateResponse, want string) {
 			t.Helper()
 			l.responses["a"] = responses

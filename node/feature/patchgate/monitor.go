@@ -45,12 +45,17 @@ const (
 type monitor struct {
 	*Gate
 	offlineSince map[fleet.NodeID]time.Time // when each host stopped responding
+	passes       uint32                     // how often the hosts have been polled
+}
+
+func newMonitor(g *Gate) *monitor {
+	return &monitor{Gate: g, offlineSince: map[fleet.NodeID]time.Time{}}
 }
 
 // Lead keeps the conditions up to date until ctx is done. It polls often while a patch run is open
 // or not yet announced, and slowly otherwise.
 func (g *Gate) Lead(ctx context.Context) {
-	m := &monitor{Gate: g, offlineSince: map[fleet.NodeID]time.Time{}}
+	m := newMonitor(g)
 	var executionsChanged <-chan struct{} // since the last search for runs
 	busy := true                          // a run may be open, or not yet announced
 	for sleep.For(ctx, busyPoll) {
@@ -117,8 +122,8 @@ func (m *monitor) collectConditions(ctx context.Context, v state.View) (notes []
 
 	// A short installation can start and end between two passes, so recent starts are followed too.
 	waits, started := m.pruneAndSnapshot(v)
-	for _, id := range started {
-		followed[id] = noCommand
+	for _, t := range started {
+		followed[t.node] = noCommand
 	}
 
 	for _, c := range v.OpenCommands() {
@@ -132,6 +137,7 @@ func (m *monitor) collectConditions(ctx context.Context, v state.View) (notes []
 		for _, id := range installing {
 			followed[id] = c.ID
 		}
+		m.keepFollowing(c.ID, installing)
 	}
 	return append(notes, m.poll(ctx, v, followed, waits)...)
 }
@@ -150,7 +156,8 @@ func (m *monitor) rebootDelays(ctx context.Context, v state.View, c *fleet.Comma
 }
 
 // turnDelays sorts the unfinished targets of a command into those that are installing, and those
-// that wait. Each waiting target gets a note with the reason, such as its cluster's entry in brokenClusters.
+// that wait. A waiting target gets a note if it has or had a reason, such as its cluster's entry
+// in brokenClusters.
 func (m *monitor) turnDelays(
 	v state.View, c *fleet.Command, waits map[target]string, brokenClusters map[string]string,
 ) (notes []entry.Note, installing []fleet.NodeID) {
@@ -159,7 +166,12 @@ func (m *monitor) turnDelays(
 		return nil, nil
 	}
 
-	for _, row := range v.Invocations(c.ID) {
+	delayed := map[target]bool{}
+	for _, condition := range v.Conditions(state.InvocationKey(state.PatchDelayPrefix, c.ID, "")) {
+		delayed[targetOf(condition)] = true
+	}
+
+	for row := range v.EachInvocation(c.ID) {
 		if row.State.Final() {
 			continue
 		}
@@ -171,17 +183,19 @@ func (m *monitor) turnDelays(
 
 		// A host with a problem of its own may be the broken member, and does not wait for itself.
 		blocker := waits[t]
-		if installs && v.PatchHost(t.node).Problem() == "" {
+		if installs && len(brokenClusters) > 0 && v.PatchHost(t.node).Problem() == "" {
 			blocker = cmp.Or(brokenClusters[clusterOf(v, t.node)], blocker)
 		}
-		notes = append(notes, delayNote(t, noObstacle, blocker))
+		if blocker != "" || delayed[t] {
+			notes = append(notes, delayNote(t, noObstacle, blocker))
+		}
 	}
 	return notes, installing
 }
 
 // pruneAndSnapshot drops the gate's outdated entries. It returns what each target waits for, and the
-// hosts that recently got a turn.
-func (m *monitor) pruneAndSnapshot(v state.View) (waits map[target]string, started []fleet.NodeID) {
+// targets that recently got or held a turn.
+func (m *monitor) pruneAndSnapshot(v state.View) (waits map[target]string, started []target) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -194,11 +208,11 @@ func (m *monitor) pruneAndSnapshot(v state.View) (waits map[target]string, start
 
 	// List the hosts before dropping any, so that each is queried at least once.
 	started = slices.Collect(maps.Keys(m.started))
-	maps.DeleteFunc(m.started, func(_ fleet.NodeID, at time.Time) bool { return time.Since(at) > idlePoll })
+	maps.DeleteFunc(m.started, func(_ target, at time.Time) bool { return time.Since(at) > idlePoll })
 	return maps.Clone(m.waits), started
 }
 
-// poll queries the followed hosts, and returns their conditions.
+// poll queries the followed hosts that are due, and returns their conditions.
 func (m *monitor) poll(
 	ctx context.Context, v state.View, followed map[fleet.NodeID]fleet.CommandID, waits map[target]string,
 ) (notes []entry.Note) {
@@ -208,13 +222,10 @@ func (m *monitor) poll(
 		}
 	}
 
-	var hosts []target
-	for id, command := range followed {
-		if v.Node(id) != nil {
-			hosts = append(hosts, target{command, id})
-		}
-	}
+	hosts := m.dueHosts(v, followed)
+	m.passes++
 
+	healthy := map[fleet.NodeID]bool{}
 	for i, a := range m.ask(ctx, hosts) {
 		t := hosts[i]
 		status := m.assess(v, t, a)
@@ -224,7 +235,12 @@ func (m *monitor) poll(
 		if t.command != noCommand {
 			notes = append(notes, delayNote(t, cmp.Or(status.Text, a.Waiting), waits[t]))
 		}
+
+		conclusive := a.up && !a.legacy // an older agent's inventory may lag behind a failure
+		healthy[t.node] = conclusive && status.Kind == ""
 	}
+
+	m.stopFollowing(v, healthy)
 	return notes
 }
 

@@ -68,7 +68,7 @@ func TestRebootGate(t *testing.T) {
 
 // firstReason runs the monitor once, and returns what operators see for a command's first host.
 func (l *leader) firstReason(t *testing.T, g *Gate, c *fleet.Command) string {
-	m := &monitor{g, map[fleet.NodeID]time.Time{}}
+	m := newMonitor(g)
 	testcheck.NoError(t, l.SetConditions(t.Context(), m.collectConditions(t.Context(), l.store.View)))
 	return patchrun.Reason(l.store.View, c, l.store.Invocation(c.ID, 0))
 }

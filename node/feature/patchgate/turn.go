@@ -1,10 +1,8 @@
 package patchgate
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"iter"
 	"math"
 	"slices"
 	"strings"
@@ -50,50 +48,13 @@ func (t turn) holder(store state.View) fleet.NodeID {
 	return t.node
 }
 
-// openTargets yields the unfinished targets of a command, and whether each has begun, in patch
-// order: other hosts, then voters, then the leader. In any other order, the first host of a
-// cluster could be a voter that waits for the hosts behind it.
-func openTargets(store state.View, c *fleet.Command, voters []fleet.NodeID, leader fleet.NodeID) iter.Seq2[fleet.NodeID, bool] {
-	return func(yield func(fleet.NodeID, bool) bool) {
-		var followers, last []fleet.Invocation
-		for row := range store.EachInvocation(c.ID) {
-			if row.State.Final() {
-				continue
-			}
-			switch id := c.Targets[row.Index]; {
-			case id == leader:
-				last = append(last, *row)
-			case slices.Contains(voters, id):
-				followers = append(followers, *row)
-			default:
-				if !yield(id, row.State.Holds()) {
-					return
-				}
-			}
-		}
-
-		for _, row := range append(followers, last...) {
-			if !yield(c.Targets[row.Index], row.State.Holds()) {
-				return
-			}
-		}
-	}
-}
-
-// A decision holds the state of all open installations and reboots, for deciding which targets of
-// one command may start.
+// A decision determines which targets of one command may start, given all open installations and reboots.
 type decision struct {
 	*survey // provides the Gate, the state v, and the command c
 
-	voters []fleet.NodeID
-
-	installing map[fleet.NodeID]fleet.CommandID // the command that each host has started
-	busy       map[string]fleet.NodeID          // the member of each cluster that has started
-	first      map[string]target                // each cluster's first target that is not staged, and so may have started
-
-	// Counts of this command's unfinished voters and other targets, except those that wait for a
-	// broken cluster.
-	openVoters, openOthers int
+	voters     []fleet.NodeID
+	disruptive []*fleet.Command    // the open installations and reboots, oldest first
+	occupants  map[string]occupant // by cluster; filled on demand
 
 	free int // see freeSlots
 
@@ -117,9 +78,9 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 	d := g.newDecision(v, c)
 	return func(id fleet.NodeID) (held bool) {
 		blocker := ""
-		other := d.installing[id]
+		other := d.runningOn(id)
 		switch {
-		case other != "" && other != c.ID: // another command has started on this host
+		case other != noCommand && other != c.ID: // another command has started on this host
 			activity := "installing patches"
 			if isRebootCommand(v.Command(other)) {
 				activity = "rebooting this host"
@@ -135,12 +96,7 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 }
 
 func (g *Gate) newDecision(v state.View, c *fleet.Command) *decision {
-	d := &decision{
-		survey:     g.survey(v, c),
-		installing: map[fleet.NodeID]fleet.CommandID{},
-		busy:       map[string]fleet.NodeID{},
-		first:      map[string]target{},
-	}
+	d := &decision{survey: g.survey(v, c), occupants: map[string]occupant{}}
 	if trust := v.Trust(); trust != nil {
 		d.voters = trust.VoterIDs()
 	}
@@ -151,48 +107,10 @@ func (g *Gate) newDecision(v state.View, c *fleet.Command) *decision {
 	d.drainTurnsSeen = g.drainTurns
 	for _, open := range v.OpenCommands() {
 		if g.disrupts(v, open) {
-			d.addTargets(open)
+			d.disruptive = append(d.disruptive, open)
 		}
 	}
 	return d
-}
-
-// addTargets records the unfinished targets of an open command. The caller holds d.mu.
-func (d *decision) addTargets(open *fleet.Command) {
-	own := open.ID == d.c.ID
-	older := cmp.Or(cmp.Compare(open.Created, d.c.Created), cmp.Compare(open.ID, d.c.ID)) < 0
-
-	// The targets of a command that is not staged may have started without a record of it, so they
-	// take precedence. Of two such commands, the older one does.
-	precedes := !open.Staged() && (own || older || d.c.Staged())
-
-	for id, begun := range openTargets(d.v, open, d.voters, d.host.ID()) {
-		if !begun && d.blocked[target{open.ID, id}] {
-			continue // it waits for a broken cluster, and must not delay others
-		}
-
-		if own {
-			if slices.Contains(d.voters, id) {
-				d.openVoters++
-			} else {
-				d.openOthers++
-			}
-		}
-
-		switch {
-		case begun:
-			d.installing[id] = open.ID
-			for _, cluster := range d.clusters(id) {
-				d.busy[cluster] = id
-			}
-		case precedes:
-			for _, cluster := range d.clusters(id) {
-				if _, taken := d.first[cluster]; !taken {
-					d.first[cluster] = target{open.ID, id}
-				}
-			}
-		}
-	}
 }
 
 // clusters returns the clusters in which a host needs a turn.
@@ -209,7 +127,7 @@ func (d *decision) clusters(id fleet.NodeID) (all []string) {
 // requestTurn gives a host its turn, or reports that it is held back. blocker is the reason, or ""
 // if the wait is part of the command's normal order.
 func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool, blocker string) {
-	if held, blocker := d.isBlockedByMember(id); held {
+	if held, blocker := d.isBlockedByMember(id, d.clusters(id)); held {
 		return true, blocker
 	}
 	if d.free <= 0 {
@@ -217,10 +135,10 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 	}
 
 	isVoter := slices.Contains(d.voters, id)
-	if isVoter && d.openOthers > 0 {
+	if isVoter && d.awaitsNonVoters() {
 		return true, "" // voters go after all other hosts
 	}
-	if isVoter && id == d.host.ID() && d.openVoters > 1 {
+	if isVoter && id == d.host.ID() && d.awaitsFollowers() {
 		return true, "" // the leader goes after all other voters
 	}
 
@@ -242,7 +160,7 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 	defer d.mu.Unlock()
 	t := target{d.c.ID, id}
 	if mayBeOvertaken {
-		d.blocked[t] = true // later decisions skip it in addTargets
+		d.blocked[t] = true
 	} else {
 		delete(d.blocked, t)
 	}
@@ -254,25 +172,24 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 	return !given, ""
 }
 
-// isBlockedByMember reports whether another member of one of the host's clusters has started, or may
+// isBlockedByMember reports whether another member of one of these clusters has started, or may
 // have. Its results are those of requestTurn.
-func (d *decision) isBlockedByMember(id fleet.NodeID) (held bool, blocker string) {
-	for _, cluster := range d.clusters(id) {
-		// The member ahead is the one that has started, or else the first one that may have.
-		first := d.first[cluster]
-		member := cmp.Or(d.busy[cluster], first.node)
+func (d *decision) isBlockedByMember(id fleet.NodeID, clusters []string) (held bool, blocker string) {
+	for _, cluster := range clusters {
+		ahead := d.occupantOf(cluster)
+		member, command := ahead.node, ahead.command
 		if member == "" || member == id {
 			continue
 		}
-
-		command := cmp.Or(d.installing[member], first.command)
-		row := target{command, member}.row(d.v)
-		switch {
-		case command == d.c.ID:
+		if command == d.c.ID {
 			return true, "" // the command's normal order
+		}
+
+		row := ahead.row(d.v)
+		switch {
 		case row != nil && row.State.Cancelling():
 			return true, fmt.Sprintf("%s: it has not confirmed the cancellation of command %s", member, command)
-		case d.installing[member] == "":
+		case !ahead.begun:
 			return true, fmt.Sprintf("%s: command %s is pending there", member, command)
 		case isRebootCommand(d.v.Command(command)):
 			return true, fmt.Sprintf("%s: command %s is rebooting it", member, command)
@@ -302,7 +219,7 @@ func (d *decision) giveTurn(t target) bool {
 	for _, cluster := range clusters {
 		d.given[cluster] = turn{target: t, at: time.Now()}
 	}
-	d.started[t.node] = time.Now()
+	d.started[t] = time.Now()
 	d.free--
 	return true
 }
@@ -314,12 +231,18 @@ func freeSlots(c *fleet.Command, voters []fleet.NodeID) int {
 		return math.MaxInt
 	}
 
-	// Compute the limit that the command would have without its voters.
-	others := fleet.Command{MaxConcurrency: c.MaxConcurrency}
-	others.Targets = slices.DeleteFunc(slices.Clone(c.Targets), func(id fleet.NodeID) bool { return slices.Contains(voters, id) })
-	if len(others.Targets) == len(c.Targets) {
+	targetedVoters := 0
+	for _, id := range voters {
+		if _, targeted := state.TargetIndex(c, id); targeted {
+			targetedVoters++
+		}
+	}
+	if targetedVoters == 0 {
 		return math.MaxInt // the dispatcher applies the same limit
 	}
+
+	// Compute the limit that the command would have without its voters. Only the number of targets matters.
+	others := fleet.Command{MaxConcurrency: c.MaxConcurrency, Targets: c.Targets[targetedVoters:]}
 	limit, _ := others.Limits()
 	return limit - c.Held()
 }

@@ -1,0 +1,142 @@
+package patchgate
+
+// This file finds the hosts that are ahead of a target. A run on thousands of hosts takes thousands
+// of decisions, each about a few of them. So a decision reads only the invocations of those hosts and
+// of their clusters.
+
+import (
+	"cmp"
+	"slices"
+
+	"fleet/node/fleet"
+)
+
+// An occupant is the member of a cluster that has started to install or reboot, or may have. It is
+// zero if the cluster is free.
+type occupant struct {
+	target
+	begun bool // its invocation shows the start
+}
+
+// runningOn returns the newest disruptive command that has started on a host, or noCommand.
+func (d *decision) runningOn(id fleet.NodeID) fleet.CommandID {
+	for _, c := range slices.Backward(d.disruptive) {
+		if row := rowOf(d.v, c, id); row != nil && row.State.Holds() {
+			return c.ID
+		}
+	}
+	return noCommand
+}
+
+// occupantOf caches findOccupant. Gate.given covers the turns that are given later in the decision.
+func (d *decision) occupantOf(cluster string) occupant {
+	found, known := d.occupants[cluster]
+	if !known {
+		found = d.findOccupant(cluster)
+		d.occupants[cluster] = found
+	}
+	return found
+}
+
+// findOccupant returns the member of a cluster that has started, or else the first one that may have.
+func (d *decision) findOccupant(cluster string) occupant {
+	members := d.membersInPatchOrder(cluster)
+
+	var found occupant
+	for _, c := range d.disruptive {
+		precedes := d.takesPrecedence(c)
+		for _, id := range members {
+			t := target{c.ID, id}
+			row := rowOf(d.v, c, id)
+			switch {
+			case row == nil || row.State.Final():
+				// The command has nothing left to do on this member.
+			case row.State.Holds():
+				found = occupant{target: t, begun: true}
+			case precedes && found.node == "" && !d.isBlocked(t):
+				found = occupant{target: t}
+			}
+		}
+	}
+	return found
+}
+
+// takesPrecedence reports whether the waiting targets of a command occupy their clusters. Those of a
+// command that is not staged do, because they may have started without a record of it. Of two such
+// commands, the older one goes first.
+func (d *decision) takesPrecedence(c *fleet.Command) bool {
+	own := c.ID == d.c.ID
+	older := cmp.Or(cmp.Compare(c.Created, d.c.Created), cmp.Compare(c.ID, d.c.ID)) < 0
+	return !c.Staged() && (own || older || d.c.Staged())
+}
+
+// membersInPatchOrder returns the members of a cluster: other hosts, then voters, then the leader.
+// In any other order, the first could be a voter that waits for the hosts behind it.
+func (d *decision) membersInPatchOrder(cluster string) []fleet.NodeID {
+	var members []fleet.NodeID
+	if cluster == votersCluster {
+		members = slices.Sorted(slices.Values(d.voters))
+	} else {
+		for _, n := range d.v.ClusterMembers(cluster) {
+			members = append(members, n.ID)
+		}
+	}
+
+	var others, followers, last []fleet.NodeID
+	for _, id := range members {
+		switch {
+		case id == d.host.ID():
+			last = append(last, id)
+		case slices.Contains(d.voters, id):
+			followers = append(followers, id)
+		default:
+			others = append(others, id)
+		}
+	}
+	return slices.Concat(others, followers, last)
+}
+
+// isBlocked reports whether a target waits for a broken cluster, and so must not delay others.
+func (g *Gate) isBlocked(t target) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.blocked[t]
+}
+
+// isAwaited reports whether the hosts behind one of this command's targets must wait for it.
+func (d *decision) isAwaited(row *fleet.Invocation) bool {
+	if row.State.Final() {
+		return false
+	}
+	return row.State.Holds() || !d.isBlocked(target{d.c.ID, d.c.Targets[row.Index]})
+}
+
+// awaitsNonVoters reports whether this command has an awaited target that is not a voter.
+func (d *decision) awaitsNonVoters() bool {
+	d.mu.Lock()
+	blocked := len(d.blocked)
+	d.mu.Unlock()
+
+	// Until the command is nearly over, its counts are enough.
+	if d.c.Unfinished() > len(d.voters)+blocked {
+		return true
+	}
+
+	for row := range d.v.EachInvocation(d.c.ID) {
+		if d.isAwaited(row) && !slices.Contains(d.voters, d.c.Targets[row.Index]) {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitsFollowers reports whether this command has an awaited voter other than the leader.
+func (d *decision) awaitsFollowers() bool {
+	for _, id := range d.voters {
+		row := rowOf(d.v, d.c, id)
+		if id != d.host.ID() && row != nil && d.isAwaited(row) {
+			return true
+		}
+	}
+	return false
+}
