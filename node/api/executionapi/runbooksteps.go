@@ -87,7 +87,7 @@ func (h *Handlers) addOffline(ctx context.Context, sc *scope.Scope, view *fleet.
 
 	offline := new(fleet.OfflineHosts)
 	until := cmd.NotAfter // the deadline for delivery
-	for _, row := range store.Invocations(cmd.ID) {
+	for row := range store.EachInvocation(cmd.ID) {
 		id := cmd.Targets[row.Index]
 		if row.State.Final() || cluster.Ping(id) != fleet.PingConnectionLost {
 			continue

@@ -121,16 +121,9 @@ func (s *Scheduler) Lead(ctx context.Context) {
 	for {
 		began := time.Now()
 		store := s.host.FSM().Store().Snapshot()
-		definitions := store.WatchDefinitions()
-		executions := store.WatchExecutions()
 
 		jobs, wait := due.jobs(store, s.host.Now())
-
-		// Watch commands only if there is a job that their results could advance.
-		var commands <-chan struct{}
-		if len(jobs) > 0 {
-			commands = store.WatchCommands()
-		}
+		hasJobs := len(jobs) > 0
 
 		rollouts, untilInstall := outdated.jobs(store, s.host.Now())
 		jobs = append(jobs, rollouts...)
@@ -141,23 +134,12 @@ func (s *Scheduler) Lead(ctx context.Context) {
 
 		s.attemptAll(ctx, withoutPaused(store, jobs), hosts)
 
-		// Every result from a host wakes this loop. Pause for about as long as the pass took, so
-		// that a large command does not keep a core busy.
+		// Pause for about as long as the pass took, so that frequent changes do not keep a core busy.
 		pause := min(max(minPause, time.Since(began)), maxPause)
 		if !sleep.For(ctx, pause) {
 			return
 		}
-
-		timer := time.NewTimer(wait - time.Since(began))
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		case <-definitions:
-		case <-executions:
-		case <-commands:
-		case <-store.Abandoned():
-		}
-		timer.Stop()
+		s.awaitChange(ctx, store, hasJobs, wait-time.Since(began))
 	}
 }
 

@@ -48,8 +48,8 @@ func (r *run) failsByRejection() bool {
 		return false
 	}
 
-	for _, row := range r.Invocations(c.ID) {
-		if row.State == fleet.Undeliverable && outcomeOf(&row) == failed {
+	for row := range r.EachInvocation(c.ID) {
+		if row.State == fleet.Undeliverable && outcomeOf(row) == failed {
 			return true
 		}
 	}
@@ -73,11 +73,11 @@ func (r *run) awaitsOnlyLostHosts() bool {
 		return false
 	}
 
-	for _, row := range r.Invocations(c.ID) {
+	for row := range r.EachInvocation(c.ID) {
 		if row.State.Final() {
 			continue
 		}
-		if !holdsSlot(&row) || !r.in.Offline(c.Targets[row.Index]) {
+		if !holdsSlot(row) || !r.in.Offline(c.Targets[row.Index]) {
 			return false
 		}
 	}
