@@ -31,7 +31,7 @@ func (s *Signer) Cancel(c *fleet.Command, indexes []uint32) ([]byte, error) {
 		}
 	}
 
-	b := ticket.SignCancel(key, ticket.CancelOf(c, trust.Fleet, trust.Epoch, indexes))
+	b := ticket.SignCancel(key, ticket.CancelOf(c, s.roots.rootFor(c), trust.Fleet, trust.Epoch, indexes))
 	if b == nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot encode the cancellation of command %s", c.ID)
 	}

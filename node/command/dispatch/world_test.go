@@ -270,7 +270,7 @@ func (w *world) config() Config {
 		},
 		SignCancel: func(c *fleet.Command, indexes []uint32) ([]byte, error) {
 			trust := w.store().Trust()
-			return ticket.SignCancel(key('Q', 0), ticket.CancelOf(c, trust.Fleet, trust.Epoch, indexes)), nil
+			return ticket.SignCancel(key('Q', 0), ticket.CancelOf(c, ticket.Root(c.Targets), trust.Fleet, trust.Epoch, indexes)), nil
 		},
 		Cancel: func(_ context.Context, to fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 			n := w.hosts[to]

@@ -51,8 +51,8 @@ type Cancel struct {
 }
 
 // CancelOf returns the Cancel for the targets at indexes (ascending), or for all targets if
-// indexes is empty.
-func CancelOf(c *fleet.Command, fleetID fleet.ID, epoch uint32, indexes []uint32) *Cancel {
+// indexes is empty. root is Root(c.Targets).
+func CancelOf(c *fleet.Command, root [32]byte, fleetID fleet.ID, epoch uint32, indexes []uint32) *Cancel {
 	return &Cancel{
 		Version:  CancelVersion,
 		Fleet:    fleetID,
@@ -60,7 +60,7 @@ func CancelOf(c *fleet.Command, fleetID fleet.ID, epoch uint32, indexes []uint32
 		Command:  c.ID,
 		Attempt:  c.Attempt,
 		Targets:  uint32(len(c.Targets)),
-		Root:     Root(c.Targets),
+		Root:     root,
 		Created:  c.Created,
 		NotAfter: c.NotAfter,
 		Expires:  c.Expires,

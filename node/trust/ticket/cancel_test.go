@@ -11,7 +11,10 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-func testCancel(indexes ...uint32) *Cancel { return CancelOf(testCommand(), testFleet, 3, indexes) }
+func testCancel(indexes ...uint32) *Cancel {
+	c := testCommand()
+	return CancelOf(c, Root(c.Targets), testFleet, 3, indexes)
+}
 
 func TestCancelOf(t *testing.T) {
 	c := testCommand()
