@@ -10,6 +10,7 @@ package raftfsm
 // on a ticket that the voters have signed, and each round of signing is called a mint.
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -189,6 +190,13 @@ func applyMint(s *step, e *entry.Mint) (any, error) {
 	}
 
 	changed := *c
+	if e.Extend {
+		deadline, ok := ExtendedDeadline(s.View, c, s.stamp)
+		if !ok {
+			return nil, fleet.Errorf(fleet.Conflict, "the delivery deadline of command %s cannot be extended", c.ID)
+		}
+		extendDelivery(&changed, deadline)
+	}
 	changed.Mint = fleet.Mint{N: e.N, NotBefore: e.NotBefore}
 	changed.Index = s.index
 	s.PutCommand(&changed)
@@ -281,13 +289,19 @@ func applyExpire(s *step, e *entry.Expire) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(e.NotAttempted) > 0 && s.Features() < entry.ExtendLevel {
+		return nil, errExtendLevel
+	}
 	if !c.Open() || !s.overdue(c.ReachBy()) {
 		return c, nil
 	}
 
-	refusals := make(map[uint32]string, len(e.Said))
+	pendingReasons := map[uint32]string{}
+	for _, index := range e.NotAttempted {
+		pendingReasons[index] = fleet.ReasonNotAttempted
+	}
 	for _, answer := range e.Said {
-		refusals[answer.Index] = answer.Text
+		pendingReasons[answer.Index] = reasonNotTaken + answer.Text
 	}
 
 	changed := s.beginCommandChange(c)
@@ -295,7 +309,7 @@ func applyExpire(s *step, e *entry.Expire) (any, error) {
 		rows := slices.Clone(s.Shard(c.ID, n))
 		for i := range rows {
 			row := &rows[i]
-			if end, ok := s.timeOut(c, row, refusals[row.Index]); ok {
+			if end, ok := s.timeOut(c, row, pendingReasons[row.Index]); ok {
 				changed.move(row, end)
 			}
 		}
@@ -308,16 +322,13 @@ func applyExpire(s *step, e *entry.Expire) (any, error) {
 func (s *step) overdue(deadline int64) bool { return s.stamp > deadline+int64(entry.Skew) }
 
 // timeOut returns the final result of an invocation that has missed its deadline, or false if
-// it has not. The command's delivery deadline must have passed. refusal is the host's reason
-// for not accepting the command, if it gave one.
-func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, refusal string) (fleet.Invocation, bool) {
+// it has not. The command's delivery deadline must have passed. pendingReason is why the
+// host has not accepted the command, or empty if it was unreachable.
+func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, pendingReason string) (fleet.Invocation, bool) {
 	end := fleet.Invocation{Index: row.Index, State: fleet.DeliveryTimedOut, Code: -1}
 	switch {
 	case row.State == fleet.Pending:
-		end.Reason = reasonNotDelivered
-		if refusal != "" {
-			end.Reason = reasonNotTaken + refusal
-		}
+		end.Reason = cmp.Or(pendingReason, reasonNotDelivered)
 
 	case row.State == fleet.CancelPending:
 		// The command can no longer start on the host, so the cancel succeeded.

@@ -148,6 +148,8 @@ func executionLevel(row *state.Execution) uint32 {
 
 func commandLevel(row *fleet.Command) uint32 {
 	switch {
+	case row.ExtendedTo != 0:
+		return entry.ExtendLevel
 	case row.Personal != nil:
 		return entry.PersonalAccountLevel
 	case row.PatchRun != nil:
@@ -172,6 +174,9 @@ func (s *snapshot) cancelsNewerCommand(row any, level uint32) bool {
 	cancel, err := entry.ParseCancelCommand(request.Request)
 	if err != nil {
 		return false // loading the row rejects it
+	}
+	if c := s.store.Command(fleet.CommandID(cancel.CommandId)); c != nil && commandLevel(c) > level {
+		return true
 	}
 	sent := s.store.Request(entry.KindSendCommand, cancel.CommandId)
 	return sent != nil && rowLevel(sent) > level

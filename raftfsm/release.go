@@ -62,6 +62,8 @@ func applyRelease(s *step, e *entry.Release) (any, error) {
 		return nil, fleet.Errorf(fleet.Expired, "command %s missed its start deadline of %s", c.ID, formatTime(c.NotAfter))
 	case uint64(last) >= uint64(len(c.Targets)):
 		return nil, fleet.Errorf(fleet.Invalid, "command %s has %d targets, so index %d is out of range", c.ID, len(c.Targets), last)
+	case e.Renew:
+		return s.renewReleases(c, e.Indexes)
 	case c.Held()+len(e.Indexes) > concurrency:
 		return nil, fleet.Errorf(fleet.Conflict, "command %s is running on %d targets, and %d more would exceed its limit of %d",
 			c.ID, c.Held(), len(e.Indexes), concurrency)
@@ -71,9 +73,29 @@ func applyRelease(s *step, e *entry.Release) (any, error) {
 			return nil, fleet.Errorf(fleet.Conflict, "target %d of command %s is %s, not waiting to start", index, c.ID, row.State)
 		}
 	}
+	return s.startTurns(c, e.Indexes), nil
+}
 
+// renewReleases restarts the turns of released targets. It skips those that have started or ended
+// since the leader proposed it.
+func (s *step) renewReleases(c *fleet.Command, targets []uint32) (any, error) {
+	if !ToleratesDelay(s.View, c) {
+		return nil, fleet.Errorf(fleet.Conflict, "the releases of command %s cannot be renewed", c.ID)
+	}
+
+	var released []uint32
+	for _, index := range targets {
+		if s.Invocation(c.ID, index).State == fleet.Released {
+			released = append(released, index)
+		}
+	}
+	return s.startTurns(c, released), nil
+}
+
+// startTurns marks targets as released now, and returns the updated command.
+func (s *step) startTurns(c *fleet.Command, targets []uint32) *fleet.Command {
 	changed := s.beginCommandChange(c)
-	for _, indexes := range groupByShard(e.Indexes) {
+	for _, indexes := range groupByShard(targets) {
 		shard := indexes[0] / fleet.ShardSize
 		rows := slices.Clone(s.Shard(c.ID, shard))
 		for _, index := range indexes {
@@ -85,7 +107,7 @@ func applyRelease(s *step, e *entry.Release) (any, error) {
 		}
 		changed.put(shard, rows)
 	}
-	return changed.finish(), nil
+	return changed.finish()
 }
 
 // groupByShard splits sorted target indexes at the boundaries of shards. With 256 rows in a shard,

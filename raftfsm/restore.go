@@ -809,6 +809,9 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 	want.Ended = row.Ended
 	want.Index = row.Index
 	want.History = row.History
+	if err := r.restoreExtension(want, row.ExtendedTo); err != nil {
+		return err
+	}
 	if err := checkRowMatches("command", string(row.ID), row, want); err != nil {
 		return err
 	}

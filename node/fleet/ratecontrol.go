@@ -79,10 +79,18 @@ func (c *Command) Stopped() bool {
 func (c *Command) Held() int { return c.Count(Released, InProgress, CancelInProgress) }
 
 // ReachBy returns the delivery deadline, after which a host that has not accepted the command
-// must not start it.
-func (c *Command) ReachBy() int64 {
+// must not start it. It includes any extension.
+func (c *Command) ReachBy() int64 { return max(c.OnlineBy(), c.ExtendedTo) }
+
+// OnlineBy returns the delivery deadline that the operator asked for. A host that is offline
+// until then does not receive the command.
+func (c *Command) OnlineBy() int64 {
 	return min(c.NotAfter, c.Created+int64(c.DeliverySeconds)*int64(time.Second))
 }
+
+// Urgent reports whether the delivery timeout is under a minute, like that of a session. Such a
+// command is wanted now or not at all, so its deadlines are never extended.
+func (c *Command) Urgent() bool { return time.Duration(c.DeliverySeconds)*time.Second < time.Minute }
 
 // StartBy returns the start deadline of a target released at the given time: one delivery
 // timeout later, but not after NotAfter.

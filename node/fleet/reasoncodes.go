@@ -19,6 +19,7 @@ type ReasonCode string
 const (
 	HostOffline       ReasonCode = "HostOffline"
 	HostNotReached    ReasonCode = "HostNotReached"
+	HostNotAttempted  ReasonCode = "HostNotAttempted" // fleet was late, not the host
 	HostDeclined      ReasonCode = "HostDeclined"
 	HostSilent        ReasonCode = "HostSilent"
 	HostRemoved       ReasonCode = "HostRemoved"
@@ -47,11 +48,12 @@ const (
 type matcher func(text string) bool
 
 var reasonForms = map[ReasonCode]matcher{
-	// Replicated code uses these four, so changing one requires a feature level.
-	HostOffline:    matchExact(ReasonOffline),
-	HostNotReached: matchExact(ReasonNotDelivered),
-	HostDeclined:   matchPrefix(ReasonNotTaken),
-	HostSilent:     matchExact(ReasonNotReported, ReasonSilentReleased, ReasonSilentBegun),
+	// Replicated code uses these five, so changing one requires a feature level.
+	HostOffline:      matchExact(ReasonOffline),
+	HostNotReached:   matchExact(ReasonNotDelivered),
+	HostNotAttempted: matchExact(ReasonNotAttempted),
+	HostDeclined:     matchPrefix(ReasonNotTaken),
+	HostSilent:       matchExact(ReasonNotReported, ReasonSilentReleased, ReasonSilentBegun),
 
 	HostRemoved:       matchExact(ReasonRemoved, ReasonReplaced),
 	HostRemovedBefore: matchExact(ReasonRemovedBefore, ReasonReplacedBefore, ReasonLeftBefore),
@@ -102,7 +104,7 @@ func resultCode(statusDetails, reason string) ReasonCode {
 		return HostBusy
 	}
 
-	for _, code := range []ReasonCode{HostOffline, HostNotReached, HostDeclined, HostSilent, HostRemoved, HostRemovedBefore} {
+	for _, code := range []ReasonCode{HostOffline, HostNotReached, HostNotAttempted, HostDeclined, HostSilent, HostRemoved, HostRemovedBefore} {
 		if code.In(reason) {
 			return code
 		}

@@ -49,6 +49,7 @@ func TestResultCode(t *testing.T) {
 	}{
 		{Undeliverable, ReasonOffline, HostOffline},
 		{Failed, ReasonOffline, ""},
+		{DeliveryTimedOut, ReasonNotAttempted, HostNotAttempted},
 		{DeliveryTimedOut, ReasonNotTaken + "the disk is full", HostDeclined},
 		{DeliveryTimedOut, ReasonNotTaken + ReasonBusy, HostBusy},
 		{DeliveryTimedOut, "too late; " + ReasonBusy, HostBusy},

@@ -8,6 +8,7 @@ const (
 	ReasonOffline      = "the host was offline when the task started"
 	ReasonNotDelivered = "the host was not reached, or did not answer, before the time to deliver was over"
 	ReasonNotTaken     = "the host did not take the command before the time to deliver was over; its last answer: "
+	ReasonNotAttempted = "delivery was not attempted in time by the current leader: fleet was busy or had no leader"
 )
 
 // Reasons for DeliveryTimedOut targets that may have run the command: the host accepted it and

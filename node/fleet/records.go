@@ -174,10 +174,13 @@ type Command struct {
 	Targets   []NodeID `msgpack:"t"`            // resolved and sorted; Invocation.Index refers to this slice
 
 	Created          int64  `msgpack:"c"`  // log timestamp
-	DeliverySeconds  uint32 `msgpack:"ds"` // delivery timeout; a host that receives the command later must not start it
+	DeliverySeconds  uint32 `msgpack:"ds"` // delivery timeout; see OnlineBy
 	ExecutionSeconds uint32 `msgpack:"es"` // total timeout for all steps
-	NotAfter         int64  `msgpack:"na"` // start deadline: Created + DeliverySeconds, or later under rate control
+	NotAfter         int64  `msgpack:"na"` // start deadline: ReachBy, or later under rate control
 	Expires          int64  `msgpack:"e"`  // NotAfter + ExecutionSeconds + ExpiryGrace
+
+	// ExtendedTo is the delivery deadline for online hosts if fleet was late, or else 0; from feature level 7.
+	ExtendedTo int64 `msgpack:"et,omitempty"`
 
 	// MaxConcurrency and MaxErrors are a number or "N%" of the targets: see Limits.
 	MaxConcurrency string `msgpack:"mc"`

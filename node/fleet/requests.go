@@ -367,7 +367,7 @@ type CommandEvent struct {
 	Ended                 bool      `json:"Ended,omitempty"`
 
 	// GivenUp is when delivery to unreached hosts is abandoned. After it, no host can start the
-	// command, even allowing for clock skew.
+	// command, even allowing for clock skew. A later event moves it if fleet is late for online hosts.
 	GivenUp Instant `json:"GivenUp,omitempty"`
 }
 

@@ -74,6 +74,9 @@ type Mint struct {
 	Attempt   uint32          `msgpack:"a"`
 	N         uint32          `msgpack:"n"` // the command's current mint number plus one
 	NotBefore int64           `msgpack:"b"`
+
+	// Extend also extends the delivery deadline; see raftfsm.ExtendedDeadline. It needs ExtendLevel.
+	Extend bool `msgpack:"x,omitempty"`
 }
 
 // Kind returns KindMint.
@@ -159,6 +162,10 @@ type Expire struct {
 	// Said lists why reachable hosts refused the command, as far as the leader knows. It is
 	// informational only.
 	Said []Said `msgpack:"w,omitempty"` // at most MaxSaid, ascending by Index
+
+	// NotAttempted lists the targets that the leader never tried to reach, in ascending order. It
+	// only selects their reason, and needs ExtendLevel.
+	NotAttempted []uint32 `msgpack:"n,omitempty"`
 }
 
 // Said is a host's most recent reason for refusing a command.
@@ -182,6 +189,9 @@ func (e *Expire) Check() error {
 		return err
 	}
 
+	if !slices.IsSorted(e.NotAttempted) {
+		return fleet.Errorf(fleet.Invalid, "the targets that were not attempted are not in ascending order")
+	}
 	if len(e.Said) > MaxSaid {
 		return fleet.Errorf(fleet.Invalid, "%d refusal reasons exceed the limit of %d", len(e.Said), MaxSaid)
 	}

@@ -50,6 +50,7 @@ const (
 	DigestLevel        uint32 = 7 // Apply rejects a definition whose digest is all zeros
 	BackupKeysLevel    uint32 = 7 // scheduled backups include the voter's host identity
 	DrainLevel         uint32 = 7 // associations have hooks; templates list hosts; voters replace offline canaries
+	ExtendLevel        uint32 = 7 // the leader extends deadlines for online hosts, and names the targets that it did not attempt
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.

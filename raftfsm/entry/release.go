@@ -14,6 +14,10 @@ type Release struct {
 	Command fleet.CommandID `msgpack:"c"`
 	Attempt uint32          `msgpack:"a"`
 	Indexes []uint32        `msgpack:"i"` // 1 to MaxReleased target indexes, in ascending order
+
+	// Renew means that the targets are already released. They keep their concurrency slots, and their
+	// time to start begins again. It needs ExtendLevel.
+	Renew bool `msgpack:"r,omitempty"`
 }
 
 // Kind returns KindRelease.
