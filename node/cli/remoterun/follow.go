@@ -99,11 +99,12 @@ type viewer struct {
 	a              *Answers
 	progress       *Progress
 	lastEvent      time.Time // when the last event arrived
-	lastCheck      time.Time // time of the last check for offline hosts
+	lastCheck      time.Time // fleet time of the last check for offline hosts
 	resultsAtCheck int       // number of results at that check
 	offlineNames   string    // offline hosts last reported to the user
 	waitReported   bool      // a host's reason for waiting has been printed
 	offlineCount   int       // number of offline hosts that are still pending
+	offlineAt      time.Time // fleet time at which they were offline
 	checks         sync.WaitGroup
 }
 
@@ -392,7 +393,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 
 	// A context reports only one signal, so interrupt is replaced whenever the user keeps waiting.
 	interrupt := v.c.Context
-	offlineHosts := make(chan map[fleet.NodeID]fleet.NodeView, 1)
+	offlineHosts := make(chan offlineCheck, 1)
 
 	for {
 		select {

@@ -20,16 +20,23 @@ import (
 //
 //   - A host has not received the command. It has until the delivery deadline (run.ReachBy) to
 //     reconnect. Once only such hosts are left, checkOffline finds them and reportOffline prints
-//     the results so far. The wait ends at the deadline.
+//     the results so far. The wait ends if they are still offline at the deadline, which the
+//     leader extends while it is late for an online host.
 //   - A host went offline after it accepted the command. It may still be running it, so
 //     explainWait only prints a note.
 
-// onlyUnreachableLeft reports whether all pending hosts are offline and the delivery deadline
-// has passed. The caller holds the screen lock.
+// offlineCheck is the result of a check that found all pending hosts offline.
+type offlineCheck struct {
+	began time.Time // in fleet time
+	hosts map[fleet.NodeID]fleet.NodeView
+}
+
+// onlyUnreachableLeft reports whether all pending hosts were offline after the delivery deadline. An
+// earlier check is not enough, because they may have reconnected. The caller holds the screen lock.
 func (v *viewer) onlyUnreachableLeft() bool {
 	pending := v.a.Counts.TargetCount - v.a.Counts.CompletedCount
 	onlyOffline := v.offlineCount > 0 && pending == v.offlineCount
-	return onlyOffline && !v.api.Time().Before(run.ReachBy(v.a.Counts))
+	return onlyOffline && v.offlineAt.After(run.ReachBy(v.a.Counts))
 }
 
 // errNotReached ends the wait once the delivery deadline has passed and only offline hosts are
@@ -47,17 +54,21 @@ const busyFrom = 100
 // checkOffline starts a check of the pending hosts, once no host is running the command. Only if
 // all of them are offline does it send them to found. Otherwise the wait continues until the
 // voters commit their results. The caller holds the screen lock.
-func (v *viewer) checkOffline(ctx context.Context, found chan<- map[fleet.NodeID]fleet.NodeView) {
-	now := v.env.Now()
+func (v *viewer) checkOffline(ctx context.Context, found chan<- offlineCheck) {
+	now := v.api.Time()
 	counts := v.a.Counts
 	pending := counts.TargetCount - counts.CompletedCount
 	if counts.TargetCount == 0 || pending == 0 {
 		return
 	}
 
+	// The first check after the deadline can end the wait, so it is not delayed.
+	pastDeadline := now.After(run.ReachBy(counts))
+	firstPastDeadline := pastDeadline && !v.lastCheck.After(run.ReachBy(counts))
+
 	active := counts.InProgressCount + counts.CancellingCount + counts.StagedCount + counts.ReleasedCount
 	resultsInFlight := len(v.a.Final) < counts.CompletedCount
-	checkedRecently := !v.lastCheck.IsZero() && now.Sub(v.lastCheck) < offlineCheckInterval
+	checkedRecently := !firstPastDeadline && now.Sub(v.lastCheck) < offlineCheckInterval
 	if active > 0 || resultsInFlight || checkedRecently {
 		return
 	}
@@ -68,9 +79,6 @@ func (v *viewer) checkOffline(ctx context.Context, found chan<- map[fleet.NodeID
 	if newResults > busyFrom && pending > busyFrom {
 		return
 	}
-
-	// After the delivery deadline, one missed heartbeat is enough for a host to count as offline.
-	pastDeadline := v.api.Time().After(run.ReachBy(counts))
 
 	// After "command attach", the expected hosts are unknown, so the voters are asked below.
 	var names map[fleet.NodeID]string
@@ -90,12 +98,13 @@ func (v *viewer) checkOffline(ctx context.Context, found chan<- map[fleet.NodeID
 			return // the list disagrees with the counts; the next check tries again
 		}
 
+		// After the delivery deadline, one missed heartbeat is enough for a host to count as offline.
 		offline, err := targets.Offline(ctx, v.api, names, pastDeadline)
 		if err != nil || len(offline) != pending {
 			return
 		}
 		select {
-		case found <- offline:
+		case found <- offlineCheck{began: now, hosts: offline}:
 		case <-ctx.Done(): // the watch has ended
 		}
 	})
@@ -103,9 +112,9 @@ func (v *viewer) checkOffline(ctx context.Context, found chan<- map[fleet.NodeID
 
 // reportOffline is called when only offline hosts are pending. It prints the results so far
 // and the delivery deadline.
-func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
+func (v *viewer) reportOffline(check offlineCheck) {
 	var names []string
-	for id, n := range lost {
+	for id, n := range check.hosts {
 		if _, answered := v.a.Final[id]; answered {
 			return // the host reconnected
 		}
@@ -113,7 +122,8 @@ func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
 	}
 
 	text := nodeset.Fold(names)
-	v.offlineCount = len(lost)
+	v.offlineCount = len(check.hosts)
+	v.offlineAt = check.began
 	alreadyReported := text == v.offlineNames
 	v.offlineNames = text
 
