@@ -30,6 +30,8 @@ const (
 	probeSpacing        = 20 * time.Millisecond
 	maxConcurrentProbes = 8
 	scanInterval        = 5 * time.Second
+
+	busyFrom = 512 // unfinished targets of commands from which probes slow down
 )
 
 // Host is the quorum member that sends the probes.
@@ -76,7 +78,7 @@ func (p *Prober) Lead(ctx context.Context) {
 					p.host.Log("reach").Debug("cannot dial host", "peer", row.ID, "err", err)
 				}
 			})
-			if !sleep.For(ctx, probeSpacing) {
+			if !sleep.For(ctx, spacing(p.host.Store().OpenCommands())) {
 				return
 			}
 		}
@@ -84,6 +86,19 @@ func (p *Prober) Lead(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// spacing returns the pause after a probe, given the open commands. A new leader has all hosts to
+// probe, and those handshakes must not compete with a large command.
+func spacing(open []*fleet.Command) time.Duration {
+	unfinished := 0
+	for _, c := range open {
+		unfinished += c.Unfinished()
+	}
+	if unfinished >= busyFrom {
+		return intervalPerHost
+	}
+	return probeSpacing
 }
 
 // due reports whether a host is online and due for a probe.
