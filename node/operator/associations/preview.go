@@ -239,6 +239,9 @@ func previewOf(i *fleet.InvocationEvent) (p Preview) {
 	if i.Code() == fleet.HostNotReached { // a host counts as online for a while after it has gone
 		return notChecked("the host did not answer")
 	}
+	if i.Code() == fleet.HostNotAttempted {
+		return notChecked("fleet was busy or had no leader")
+	}
 
 	for line := range strings.Lines(run.Text(i.Stdout)) {
 		if change, ok := strings.CutPrefix(line, fleet.WouldChangePrefix); ok {

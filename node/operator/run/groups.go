@@ -75,6 +75,7 @@ const (
 	tooOld         = "TooOld"
 	waited         = "Waited"
 	skippedOffline = "SkippedOffline"
+	notAttempted   = "NotAttempted"
 )
 
 // remedies holds the advice for each unsuccessful state. %s is replaced with the command ID,
@@ -89,6 +90,7 @@ var remedies = map[string]string{
 	removedBefore:       "the host is no longer in the fleet, so whether the command ran there is unknown",
 	withoutExit:         "fix the cause, then run: fleet command rerun %s --failed",
 	skippedOffline:      "the host was skipped; when it is back, run: fleet command rerun %s --node NODE",
+	notAttempted:        "check fleet status; an earlier leader may have delivered the command. To retry: fleet command rerun %s --failed",
 	"Undeliverable":     "the host rejected the command for the reason shown; nothing ran",
 	tooOld:              "the host's release is too old for this document: fleet upgrade --file FILE, then fleet command rerun %s --node NODE",
 	"Interrupted":       "the host stopped during the command, which is not retried automatically: check the host, then run: fleet command rerun %s --node NODE",
@@ -140,6 +142,8 @@ func (a *Answers) remedy(i fleet.InvocationEvent) string {
 	switch code := i.Code(); {
 	case code == fleet.HostOffline:
 		state = skippedOffline
+	case code == fleet.HostNotAttempted:
+		state = notAttempted
 	case code == fleet.HostSilent, code == fleet.HostForgot:
 		state = lostContact
 	case code == fleet.HostRemoved:
