@@ -46,14 +46,15 @@ type Config struct {
 
 // Delivery connects a quorum member's dispatcher to the hosts.
 type Delivery struct {
-	cfg Config
+	cfg     Config
+	started time.Time
 
 	Dispatcher *dispatch.Dispatcher
 }
 
 // New returns a Delivery with its dispatcher.
 func New(cfg Config) *Delivery {
-	d := &Delivery{cfg: cfg}
+	d := &Delivery{cfg: cfg, started: time.Now()}
 	d.Dispatcher = d.newDispatcher()
 	return d
 }
@@ -83,14 +84,27 @@ func (d *Delivery) newDispatcher() *dispatch.Dispatcher {
 		Release: func(ctx context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 			return rpc.MethodRelease.Call(ctx, d.cfg.Member.RPC, rpc.Agent(node), req)
 		},
-		Hold:   func(node fleet.NodeID) bool { return d.cfg.Seen.Clones(node, d.cfg.Now()) != nil },
-		Apart:  d.cfg.Apart,
-		Tree:   d.tree(),
-		Keep:   d.cfg.Copies.Keep,
-		Copy:   d.cfg.Copies.CopyDetails,
-		Now:    d.cfg.Member.Stamp,
-		Logger: d.cfg.Self.Log("dispatch"),
+		Hold:      func(node fleet.NodeID) bool { return d.cfg.Seen.Clones(node, d.cfg.Now()) != nil },
+		Connected: d.connectionAge,
+		Apart:     d.cfg.Apart,
+		Tree:      d.tree(),
+		Keep:      d.cfg.Copies.Keep,
+		Copy:      d.cfg.Copies.CopyDetails,
+		Now:       d.cfg.Member.Stamp,
+		Logger:    d.cfg.Self.Log("dispatch"),
 	})
+}
+
+// connectionAge implements dispatch.Config.Connected.
+func (d *Delivery) connectionAge(node fleet.NodeID) (age time.Duration, ok bool) {
+	if node == d.cfg.Self.ID() { // a voter keeps no connection to itself
+		return time.Since(d.started), true
+	}
+	reach := d.cfg.Member.RPC.Reach(node)
+	if !reach.Reverse {
+		return 0, false
+	}
+	return time.Since(reach.Since), true
 }
 
 // tree returns this leader's relay tree configuration.

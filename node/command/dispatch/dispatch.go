@@ -79,6 +79,9 @@ type Config struct {
 	Release     func(ctx context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error)
 	// Hold reports whether deliveries to a node are suspended. Its rows stay open. Hold may be nil.
 	Hold func(node fleet.NodeID) bool
+	// Connected returns the age of a host's connection to this voter, or false if it has none. If
+	// Connected is nil, deadlines are never extended (extend.go).
+	Connected func(node fleet.NodeID) (age time.Duration, ok bool)
 	// Apart returns a predicate, valid for one scheduling pass, that reports whether a target must
 	// wait for other hosts to finish. A target for which it returns false counts as started. Apart
 	// may be nil.

@@ -66,6 +66,9 @@ type host struct {
 	notStarted  bool         // the host confirmed, after too many targets failed, that it has not started
 	cancelAcked bool         // the host acknowledged a cancel, so it no longer waits for a release
 	accepted    bool         // the host confirmed that it has the command
+	attempted   bool         // an order was sent to the host or its relay
+	held        bool         // the last order that was due had to wait; see Config.Hold and Config.Apart
+	renewals    int          // how often its release was renewed
 	stale       bool         // the host may need a newer trust.json
 	sentTrust   uint32       // newest trust.json version sent to the host
 	relayed     bool         // the current order was sent through the relay tree
@@ -228,11 +231,22 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	f.restored = store.PredatesRestore(c.Created)
 	todo := f.refreshOrders(c, trust, now)
 
+	if todo.extend {
+		extended, err := f.extendDelivery(ctx, store, c, now)
+		if err != nil {
+			return time.Second, err
+		}
+		if extended {
+			return 0, nil // c is out of date
+		}
+	}
+
 	wait := cleanupTime
 	if c.Open() {
 		expiry := f.expiryTime(c, todo.giveUp)
 		if !now.Before(expiry) {
 			expire := &entry.Expire{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Said: f.refusals()}
+			expire.NotAttempted = f.notAttempted(store, c)
 			_, err := f.d.cfg.Propose(ctx, expire)
 			return time.Second, err
 		}
@@ -294,6 +308,7 @@ type agenda struct {
 	nextDue time.Time                 // when the next host is due; zero if none is
 	giveUp  int64                     // earliest stamp at which a row expires
 	anyOpen bool                      // giveUp comes from an unfinished row
+	extend  bool                      // an online host could miss the delivery deadline
 }
 
 // wakeBy makes the next step happen at t or earlier.
@@ -357,14 +372,19 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 		switch {
 		case h.busy:
 			// The outcome starts another step.
-		case undelivered && now.UnixNano() >= c.ReachBy():
+		case undelivered && !now.Before(f.d.deliveryDeadline(c, row.Index)):
 			// It is too late to deliver, and the row will expire.
 		case kind != orderCancel && mustWait(row):
+			h.held = true
 			todo.wakeBy(now.Add(maxRetry)) // poll, because a lifted hold does not wake the follower
 		case now.Before(h.next):
 			todo.wakeBy(h.next)
 		default:
+			h.held = false
 			todo.due[kind] = append(todo.due[kind], row.Index)
+		}
+		if undelivered {
+			f.planExtension(&todo, c, row.Index, now)
 		}
 	}
 	return todo
@@ -410,6 +430,9 @@ func (f *follower) expiryTime(c *fleet.Command, giveUp int64) time.Time {
 func (f *follower) cancelAndRelease(ctx context.Context, store *state.Store, c *fleet.Command, cancels, releases []uint32) error {
 	directCancels, err := f.cancelViaRelays(c, cancels)
 	if err != nil {
+		return err
+	}
+	if err := f.renewLateReleases(ctx, store, c, releases); err != nil {
 		return err
 	}
 	directReleases, err := f.releaseViaRelays(store, c, releases)
@@ -579,15 +602,20 @@ func (f *follower) ensureTicket(ctx context.Context, c *fleet.Command, now time.
 	return nil
 }
 
-// mintAgain commits a new signing round and returns the updated command.
-func (f *follower) mintAgain(ctx context.Context, c *fleet.Command, now time.Time) (*fleet.Command, error) {
-	a, err := f.d.cfg.Propose(ctx, &entry.Mint{
+// nextMint returns the entry for a new signing round.
+func nextMint(c *fleet.Command, now time.Time) *entry.Mint {
+	return &entry.Mint{
 		Stamp:     now.UnixNano(),
 		Command:   c.ID,
 		Attempt:   c.Attempt,
 		N:         c.Mint.N + 1,
 		NotBefore: now.UnixNano(),
-	})
+	}
+}
+
+// mintAgain commits a new signing round and returns the updated command.
+func (f *follower) mintAgain(ctx context.Context, c *fleet.Command, now time.Time) (*fleet.Command, error) {
+	a, err := f.d.cfg.Propose(ctx, nextMint(c, now))
 	if err := cmp.Or(err, a.Err); err != nil {
 		return nil, fmt.Errorf("start a new signing round: %w", err)
 	}
@@ -631,8 +659,15 @@ func (f *follower) deliver(ctx context.Context, store *state.Store, c *fleet.Com
 	}
 	req.Trust = f.host(index).takeTrustUpdate(store)
 
+	// The delivery deadline does not apply to a host that has accepted the command before.
+	row := store.Invocation(c.ID, index)
+	undelivered := row != nil && row.State == fleet.Pending && !f.host(index).accepted
+
 	pending := outcome{index: index, kind: orderDeliver, stopped: c.Stopped()}
 	f.send(ctx, pending, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+		if undelivered {
+			return f.d.deliverInTime(ctx, c, req)
+		}
 		return f.d.cfg.Deliver(ctx, c.Targets[index], req)
 	})
 }
@@ -703,6 +738,7 @@ func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcom
 	now := f.d.cfg.Now()
 	answered := f.recordResponse(ctx, c, h, o)
 	h.accepted = h.accepted || answered
+	h.attempted = h.attempted || o.wasSent()
 	f.trackRelayMiss(c, h, o, answered)
 
 	if o.kind != h.kind {

@@ -1,0 +1,220 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/trust/ticket"
+	"fleet/raftfsm/entry"
+)
+
+// punctualHosts simulates hosts that finish a command at once, but refuse it after its start deadline.
+type punctualHosts struct {
+	w        *world
+	connects map[int]time.Duration // when each host comes online; by default, at the beginning
+	latency  time.Duration         // how long a delivery takes
+}
+
+// reasonLateOrder is the reason of a punctual host's refusal.
+const reasonLateOrder = "late order"
+
+func newPunctualHosts(w *world, level uint32) *punctualHosts {
+	w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: level})
+	return &punctualHosts{w: w, connects: map[int]time.Duration{}}
+}
+
+func (p *punctualHosts) connected(node fleet.NodeID) (time.Duration, bool) {
+	age := p.w.now() - p.connects[p.w.hosts[node]]
+	return age, age >= 0
+}
+
+func (p *punctualHosts) deliver(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
+	if !sleep.For(ctx, p.latency) {
+		return nil, ctx.Err()
+	}
+	if _, online := p.connected(node); !online {
+		return nil, errors.New("offline")
+	}
+
+	t, err := ticket.ParseUnverified(req.Ticket)
+	if err != nil {
+		return nil, err
+	}
+	if t.Staged() {
+		return &rpc.DeliverResponse{State: rpc.DeliverStaged}, nil
+	}
+	return p.start(node, t.Command, t.NotAfter), nil
+}
+
+func (p *punctualHosts) release(_ context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
+	order, err := ticket.ParseSignedRelease(req.Release)
+	if err != nil {
+		return nil, err
+	}
+	return p.start(node, order.Command, order.StartBy), nil
+}
+
+func (p *punctualHosts) start(node fleet.NodeID, id fleet.CommandID, deadline int64) *rpc.DeliverResponse {
+	result := p.w.result(p.w.store().Command(id), p.w.hosts[node], func(r *ticket.Result) {
+		if time.Now().UnixNano() > deadline {
+			r.State = fleet.DeliveryTimedOut
+			r.Reason = reasonLateOrder
+		}
+	})
+	return &rpc.DeliverResponse{State: rpc.DeliverDone, Result: result}
+}
+
+// leader returns a dispatcher for the hosts, which does not lead yet.
+func (p *punctualHosts) leader() *Dispatcher {
+	cfg := p.w.config()
+	cfg.Connected = p.connected
+	cfg.Deliver = p.deliver
+	cfg.Release = p.release
+	return New(cfg)
+}
+
+// endings counts a command's targets by their reason. A success has none.
+type endings map[string]int
+
+const ranInTime = ""
+
+// wantEndings lets d lead until c has ended, and checks how its targets ended.
+func (w *world) wantEndings(d *Dispatcher, c *fleet.Command, want endings) {
+	w.t.Helper()
+	ctx, cancel := context.WithCancel(w.t.Context())
+	var leading sync.WaitGroup
+	defer leading.Wait()
+	defer cancel()
+	leading.Go(func() {
+		if err := d.Lead(ctx); err != nil {
+			w.t.Error(err)
+		}
+	})
+	w.until("the command ends", w.ended(c))
+
+	got := endings{}
+	for _, row := range w.store().Invocations(c.ID) {
+		got[row.Reason]++
+	}
+	if !maps.Equal(got, want) {
+		w.t.Errorf("the targets ended with %#v, want %#v", got, want)
+	}
+}
+
+func TestLateLeader(t *testing.T) {
+	for _, tc := range []struct {
+		name        string
+		level       uint32
+		concurrency string
+		elected     time.Duration
+		want        endings
+	}{
+		{"just before the deadline", entry.ExtendLevel, "100%", 59 * time.Second, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
+		{"after the deadline", entry.ExtendLevel, "100%", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotAttempted: 1, fleet.ReasonNotDelivered: 1}},
+		{"with rate control", entry.ExtendLevel, "1", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotAttempted: 1, fleet.ReasonNotDelivered: 1}},
+		{"after the limit", entry.ExtendLevel, "100%", 5 * time.Minute, endings{fleet.ReasonNotAttempted: 3, fleet.ReasonNotDelivered: 1}},
+		{"with older voters", entry.ExtendLevel - 1, "100%", 3 * time.Minute, endings{fleet.ReasonNotDelivered: 4}},
+	} {
+		simulate(t, tc.name, 4, func(_ *testing.T, w *world) {
+			hosts := newPunctualHosts(w, tc.level)
+			hosts.latency = 5 * time.Second
+			hosts.connects[1] = 58 * time.Second // just in time
+			hosts.connects[2] = 61 * time.Second // just too late
+			hosts.connects[3] = time.Hour
+
+			c := w.sendWith(1, func(r *entry.SendCommandV1) { r.MaxConcurrency = tc.concurrency })
+			time.Sleep(tc.elected)
+			w.wantEndings(hosts.leader(), c, tc.want)
+		})
+	}
+}
+
+// The leader delivers to one host at a time, and needs seven seconds for each.
+func TestBusyLeader(t *testing.T) {
+	for _, tc := range []struct {
+		name    string
+		timeout int64
+		want    endings
+	}{
+		{"the default timeout", 60, endings{ranInTime: 20}},
+		{"a short timeout", 30, endings{ranInTime: 4, reasonLateOrder: 1, fleet.ReasonNotAttempted: 15}},
+	} {
+		simulate(t, tc.name, 20, func(_ *testing.T, w *world) {
+			hosts := newPunctualHosts(w, entry.ExtendLevel)
+			hosts.latency = 7 * time.Second
+			d := hosts.leader()
+			d.slots = make(chan struct{}, 1)
+
+			c := w.sendWith(1, func(r *entry.SendCommandV1) { r.TimeoutSeconds = tc.timeout })
+			w.wantEndings(d, c, tc.want)
+		})
+	}
+}
+
+func TestOnlyTheLeadersDelayExtends(t *testing.T) {
+	offline := func(fleet.NodeID) (time.Duration, bool) { return 0, false }
+	held := func(fleet.NodeID) bool { return true }
+	notReady := func(context.Context, fleet.NodeID, *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
+		return &rpc.DeliverResponse{State: rpc.DeliverNotReady, Reason: "full"}, nil
+	}
+
+	for _, tc := range []struct {
+		name   string
+		change func(*Config)
+		reason string
+	}{
+		{"offline", func(cfg *Config) { cfg.Connected = offline }, fleet.ReasonNotDelivered},
+		{"held", func(cfg *Config) { cfg.Hold = held }, fleet.ReasonNotDelivered},
+		{"not ready", func(cfg *Config) { cfg.Deliver = notReady }, fleet.ReasonNotTaken + "not ready: full"},
+	} {
+		simulate(t, tc.name, 1, func(t *testing.T, w *world) {
+			cfg := w.config()
+			cfg.Connected = newPunctualHosts(w, entry.ExtendLevel).connected
+			tc.change(&cfg)
+
+			c := w.send(1)
+			w.wantEndings(New(cfg), c, endings{tc.reason: 1})
+			if w.store().Command(c.ID).ExtendedTo != 0 {
+				t.Error("the deadline was extended")
+			}
+		})
+	}
+}
+
+// releasedAndAbandoned returns a command for two hosts whose leader released the first, and then
+// died. That was two minutes ago.
+func (w *world) releasedAndAbandoned() *fleet.Command {
+	c := w.sendWith(1, func(r *entry.SendCommandV1) { r.MaxConcurrency = "1" })
+	staged := []fleet.Invocation{{Index: 0, State: fleet.Staged}, {Index: 1, State: fleet.Staged}}
+	w.must(&entry.Results{Stamp: c.Created, Command: c.ID, Attempt: c.Attempt, Rows: staged})
+	w.must(&entry.Release{Stamp: c.Created, Command: c.ID, Attempt: c.Attempt, Indexes: []uint32{0}})
+	time.Sleep(2 * time.Minute)
+	return c
+}
+
+func TestReleaseRenewal(t *testing.T) {
+	simulate(t, "an online host starts", 2, func(_ *testing.T, w *world) {
+		hosts := newPunctualHosts(w, entry.ExtendLevel)
+		w.wantEndings(hosts.leader(), w.releasedAndAbandoned(), endings{ranInTime: 2})
+	})
+
+	simulate(t, "a host that was offline does not", 2, func(_ *testing.T, w *world) {
+		hosts := newPunctualHosts(w, entry.ExtendLevel)
+		c := w.releasedAndAbandoned()
+		hosts.connects[w.hosts[c.Targets[0]]] = 61 * time.Second
+		w.wantEndings(hosts.leader(), c, endings{ranInTime: 1, reasonLateOrder: 1})
+	})
+
+	simulate(t, "a host that never answers loses its slot", 2, func(_ *testing.T, w *world) {
+		cfg := w.config()
+		cfg.Connected = newPunctualHosts(w, entry.ExtendLevel).connected
+		w.wantEndings(New(cfg), w.releasedAndAbandoned(), endings{fleet.ReasonSilentReleased: 2})
+	})
+}
