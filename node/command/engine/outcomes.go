@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/entry"
@@ -151,7 +150,7 @@ func signedByHost(v state.View, c *fleet.Command, row *fleet.Invocation) bool {
 		DetailSize: row.DetailSize,
 		Reason:     row.Reason,
 	}
-	return identity.Verify(n.Key, identity.UseResult, result.Encode(), row.Signature)
+	return ticket.ResultSignedBy(n.Key, result.Encode(), row.Signature)
 }
 
 // sum counts the hosts by outcome. For each unsuccessful outcome, it also lists the first

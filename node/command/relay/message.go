@@ -33,7 +33,7 @@ func parseMessage(m *rpc.CarryDown) (w *voterMessage, err error) {
 
 // verify checks that a voter signed the message and that it is for the ticket's command. The
 // target host does the remaining checks (node/command/runcmd).
-func (w *voterMessage) verify(trust *identity.Trust, t *ticket.Ticket) error {
+func (w *voterMessage) verify(verifier *ticket.Verifier, trust *identity.Trust, t *ticket.Ticket) error {
 	switch {
 	case w.ack != nil:
 		return w.ack.Verify(trust) // an acknowledgement names results, not a command
@@ -43,7 +43,7 @@ func (w *voterMessage) verify(trust *identity.Trust, t *ticket.Ticket) error {
 		}
 		return checkCommand(t, w.cancel.Command, w.cancel.Attempt)
 	default:
-		if err := w.release.Verify(trust); err != nil {
+		if err := verifier.VerifyRelease(w.release, trust); err != nil {
 			return err
 		}
 		return checkCommand(t, w.release.Command, w.release.Attempt)

@@ -289,7 +289,7 @@ func (r *Relay) receive(peer fleet.NodeID, recv func() (*rpc.CarryDown, error), 
 
 		message, err := parseMessage(down)
 		if err == nil {
-			err = message.verify(r.cfg.Trust(), local.t)
+			err = message.verify(r.cfg.Tickets, r.cfg.Trust(), local.t)
 		}
 		if err != nil {
 			r.refusals.Log(time.Now(), func(suppressed int) {

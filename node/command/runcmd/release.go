@@ -75,7 +75,7 @@ func (r *Runner) verifyRelease(release []byte) (*ticket.SignedRelease, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := order.Verify(r.cfg.Trust()); err != nil {
+	if err := r.Tickets.VerifyRelease(order, r.cfg.Trust()); err != nil {
 		return nil, err
 	}
 	if order.Fleet != r.cfg.Fleet {

@@ -100,7 +100,7 @@ func ParseResult(b []byte) (*SignedResult, error) {
 // Verify checks that the result is signed by the host with the given agent key. The error is
 // of kind Unauthenticated.
 func (s *SignedResult) Verify(agent fleet.PublicKey) error {
-	if s.Node != fleet.NodeIDOf(agent) || !identity.Verify(agent, identity.UseResult, s.Payload, s.Signature) {
+	if s.Node != fleet.NodeIDOf(agent) || !ResultSignedBy(agent, s.Payload, s.Signature) {
 		return fleet.Errorf(fleet.Unauthenticated, "result: not signed by %s", s.Node)
 	}
 	return nil

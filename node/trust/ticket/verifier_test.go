@@ -1,6 +1,10 @@
 package ticket
 
-import "testing"
+import (
+	"testing"
+
+	"fleet/node/lib/testcheck"
+)
 
 func TestVerifier(t *testing.T) {
 	b := ForCommand(testCommand(), testFleet, 3).Bytes()
@@ -14,5 +18,26 @@ func TestVerifier(t *testing.T) {
 	}
 	if _, err := v.Verify(good, testTrust(3)); err == nil {
 		t.Error("one signature was accepted under a trust.json that requires two")
+	}
+}
+
+func TestVerifierOfReleases(t *testing.T) {
+	good, err := ParseSignedRelease(SignRelease(testKey(10), testRelease(1)))
+	testcheck.NoError(t, err)
+	forged, err := ParseSignedRelease(SignRelease(testKey(40), testRelease(1)))
+	testcheck.NoError(t, err)
+
+	var v Verifier
+	trust := testTrust(1)
+	for i, s := range []*SignedRelease{good, good, forged, forged, good} {
+		if err := v.VerifyRelease(s, trust); (err == nil) != (s == good) {
+			t.Errorf("release %d: %v", i, err)
+		}
+	}
+
+	restored := testTrust(1)
+	restored.Epoch++
+	if err := v.VerifyRelease(good, restored); err == nil {
+		t.Error("a release of an earlier epoch was accepted")
 	}
 }
