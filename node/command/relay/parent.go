@@ -11,6 +11,7 @@ package relay
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -97,12 +98,13 @@ func NewParent(cfg ParentConfig, order *rpc.CarryOrder) *Parent {
 
 // child is an open stream to one child.
 type child struct {
-	node   fleet.NodeID
-	items  []rpc.CarryItem
-	stream Stream
-	down   chan *rpc.CarryDown // messages for sendLoop
-	up     chan *rpc.CarryUp   // messages from receiveLoop
-	ended  chan error          // the error that ended receiveLoop; buffered
+	node    fleet.NodeID
+	items   []rpc.CarryItem
+	indexes []uint32 // the target indexes of items, ascending
+	stream  Stream
+	down    chan *rpc.CarryDown // messages for sendLoop
+	up      chan *rpc.CarryUp   // messages from receiveLoop
+	ended   chan error          // the error that ended receiveLoop; buffered
 
 	// known has the last reported state of each item by target index, or noState. Only
 	// the goroutine that monitors the child uses it.
@@ -127,6 +129,7 @@ func newChild(items []rpc.CarryItem, stream Stream) *child {
 	for i := range items {
 		c.known[items[i].Index] = noState
 	}
+	c.indexes = slices.Sorted(maps.Keys(c.known))
 	return c
 }
 
@@ -234,7 +237,7 @@ func (p *Parent) runChild(ctx context.Context, items []rpc.CarryItem) (unanswere
 	defer cancel()
 
 	// The hosts of a large command slow each other down, so their deadlines are longer.
-	w := &watch{accept: p.cfg.Pace.Accept(), opened: time.Now(), missing: len(items)}
+	w := &watch{accept: p.cfg.Pace.Accept(), opened: time.Now(), targets: len(items), missing: len(items)}
 	if p.cfg.Targets > Crowd {
 		w.accept += crowdSlack
 		w.slack = crowdSlack
@@ -275,6 +278,7 @@ func (p *Parent) monitor(ctx context.Context, c *child, w *watch, onAccept func(
 			received := time.Now()
 			fresh := p.handleReports(c, up.Said, failure)
 			w.recordMessage(received, fresh)
+			w.excuse(time.Since(received))
 			if failure.Invalid > maxInvalid*len(c.items) {
 				return
 			}
@@ -486,8 +490,11 @@ func (c *child) expectAck(id ticket.ResultID) {
 // claim reports whether a message is for this child or a target below it. An acknowledgement
 // matches the results that came from the child, and removes them from the pending set.
 func (c *child) claim(w *voterMessage) bool {
-	if w.ack == nil {
-		return slices.ContainsFunc(c.items, func(item rpc.CarryItem) bool { return w.covers(item.Index) })
+	switch {
+	case w.cancel != nil:
+		return slices.ContainsFunc(c.indexes, w.covers)
+	case w.release != nil:
+		return slices.ContainsFunc(w.release.Indexes, c.hasTarget) // a release often lists a single target
 	}
 
 	c.mu.Lock()
@@ -499,6 +506,11 @@ func (c *child) claim(w *voterMessage) bool {
 			delete(c.results, id)
 		}
 	}
+	return found
+}
+
+func (c *child) hasTarget(index uint32) bool {
+	_, found := slices.BinarySearch(c.indexes, index)
 	return found
 }
 
@@ -522,16 +534,19 @@ func (p *Parent) Forward(m *rpc.CarryDown) {
 	}
 }
 
-func (p *Parent) forward(w *voterMessage) {
+// forward implements Forward, and returns the number of children that the message applies to.
+func (p *Parent) forward(w *voterMessage) (recipients int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range p.children {
 		if !c.claim(w) {
 			continue
 		}
+		recipients++
 		select {
 		case c.down <- w.message:
 		default: // the queue is full; maxDown explains why dropping is safe
 		}
 	}
+	return recipients
 }

@@ -48,12 +48,6 @@ const (
 	// parent picks another relay.
 	MaxOrders = 64
 
-	flushAfter = 25 * time.Millisecond // how long a relay batches reports
-
-	// crowdedFlush replaces flushAfter above Crowd targets: each message costs the leader
-	// about as much as two results.
-	crowdedFlush = 500 * time.Millisecond
-
 	// maxRefused is how many messages without a valid voter signature a parent may send before its
 	// stream is closed. This happens with an honest parent only if this host's list of voters is
 	// stale.
@@ -209,7 +203,8 @@ func (r *Relay) serveAccepted(
 	ctx context.Context, peer fleet.NodeID, t *ticket.Ticket, order *rpc.CarryOrder,
 	recv func() (*rpc.CarryDown, error), send func(*rpc.CarryUp) error,
 ) error {
-	// The stream ends when the command expires, the parent closes it or this host stops.
+	// The stream ends when the subtree is complete, the command expires, the parent closes it or this
+	// host stops.
 	ctx, expire := context.WithTimeout(ctx, r.timeUntilExpiry(t))
 	defer expire()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -223,25 +218,25 @@ func (r *Relay) serveAccepted(
 		r:    r,
 		t:    t,
 		item: order.Items[0],
-		up:   newUpward(len(order.Items)),
+		up:   newUpward(t, len(order.Items)),
 		down: make(chan *voterMessage, maxDown),
-	}
-	if t.Targets > Crowd && !t.Staged() {
-		local.up.delay = crowdedFlush
 	}
 	job := r.cfg.Job(t.Command, t.Attempt)
 
 	var parent *Parent // this host's role toward its children; nil on a leaf
+	var children sync.WaitGroup
 	if len(order.Items) > 1 {
 		parent = NewParent(r.parentConfig(ctx, t, local.up), order)
-		wg.Go(func() { parent.Carry(ctx, Children(order.Items)) })
+		children.Go(func() { parent.Carry(ctx, Children(order.Items)) })
 	}
 	wg.Go(func() { local.run(ctx, job, order) })
 	wg.Go(func() {
 		local.listen(ctx, job)
 		if parent == nil {
-			cancel(nil) // a leaf would otherwise send heartbeats until the slowest target finishes
+			cancel(nil) // a leaf has nothing left to send
 		}
+		children.Wait()
+		local.up.complete.Store(true)
 	})
 	go func() { // exits when the stream closes, after Serve returns
 		err := r.receive(peer, recv, parent, local)
@@ -304,7 +299,10 @@ func (r *Relay) receive(peer fleet.NodeID, recv func() (*rpc.CarryDown, error), 
 		}
 
 		if parent != nil {
-			parent.forward(message)
+			recipients := parent.forward(message)
+			if message.release != nil {
+				local.up.released.Add(int64(recipients))
+			}
 		}
 		local.enqueue(message)
 	}
@@ -487,120 +485,6 @@ func (o *localTarget) handle(ctx context.Context, job Job, w *voterMessage) {
 		o.sendResponse(ctx, resp)
 	case w.release != nil && resp.State == rpc.DeliverAccepted:
 		o.sendReceipt(ctx, rpc.DeliverAccepted)
-	}
-}
-
-// upward queues and batches reports for the parent.
-type upward struct {
-	in    chan rpc.CarrySaid
-	total int           // targets in this host's subtree, including itself
-	delay time.Duration // how long the first report of a batch waits for others
-}
-
-func newUpward(total int) *upward {
-	capacity := min(rankLast*total, rpc.MaxCarrySaid) // a target reports at most once per rank
-	return &upward{in: make(chan rpc.CarrySaid, capacity), total: total, delay: flushAfter}
-}
-
-func (u *upward) add(ctx context.Context, reports ...rpc.CarrySaid) {
-	for _, s := range reports {
-		select {
-		case u.in <- s:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// run sends reports until ctx is done, and at least one message each Beat.
-func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
-	beat := time.NewTicker(Beat)
-	defer beat.Stop()
-	flush := time.NewTimer(time.Hour) // idle until the first report resets it
-	defer flush.Stop()
-
-	batch := reportBatch{reported: map[uint32]bool{}, finished: map[uint32]bool{}}
-	for {
-		var sendNow bool
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-beat.C:
-			sendNow = true
-		case <-flush.C:
-			sendNow = len(batch.reports) > 0
-		case s := <-u.in:
-			if len(batch.reports) == 0 {
-				flush.Reset(u.delay)
-			}
-
-			// The leader starts further relays as answers come in, so do not hold back the last one.
-			lastToReport := !batch.reported[s.Index] && len(batch.reported) == u.total-1
-			if lastToReport && u.delay > flushAfter {
-				flush.Reset(flushAfter)
-			}
-
-			batch.add(s)
-			nothingToWaitFor := len(batch.finished) == u.total || u.total == 1
-			sendNow = batch.full() || nothingToWaitFor || isFailure(&s)
-		}
-
-		if sendNow {
-			if err := send(batch.take()); err != nil {
-				return err
-			}
-		}
-	}
-}
-
-// reportBatch collects the reports for the next message to the parent.
-type reportBatch struct {
-	reports []rpc.CarrySaid
-	size    int // bytes added since the last message
-
-	// These include earlier messages.
-	reported map[uint32]bool // targets with any report
-	finished map[uint32]bool // targets with a final report
-}
-
-func (b *reportBatch) add(s rpc.CarrySaid) {
-	// The result supersedes the receipt, which saves the leader a signature check.
-	if b.reported[s.Index] && len(s.Result) > 0 {
-		isReceipt := func(old rpc.CarrySaid) bool { return old.Index == s.Index && len(old.Receipt) > 0 }
-		b.reports = slices.DeleteFunc(b.reports, isReceipt)
-	}
-	b.reports = append(b.reports, s)
-	b.size += s.Size()
-
-	b.reported[s.Index] = true
-	if s.State != rpc.DeliverAccepted && s.State != rpc.DeliverStaged {
-		b.finished[s.Index] = true
-	}
-}
-
-func (b *reportBatch) full() bool {
-	return len(b.reports) == rpc.MaxCarrySaid || b.size >= rpc.MaxCarryBytes
-}
-
-// take empties the batch and returns its message. Without reports, the message is a heartbeat.
-func (b *reportBatch) take() *rpc.CarryUp {
-	up := &rpc.CarryUp{Heard: uint32(len(b.reported)), Said: b.reports}
-	b.reports = nil
-	b.size = 0
-	return up
-}
-
-// isFailure reports whether s is a failure. Failures are sent without delay, because they can
-// stop the command.
-func isFailure(s *rpc.CarrySaid) bool {
-	switch s.State {
-	case rpc.DeliverAccepted, rpc.DeliverStaged:
-		return false
-	case rpc.DeliverDone:
-		r, err := ticket.ParseResult(s.Result)
-		return err == nil && r.State.IsError()
-	default:
-		return true
 	}
 }
 

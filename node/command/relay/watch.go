@@ -10,6 +10,11 @@ const (
 	// Beat is the interval between a child's heartbeats.
 	Beat = time.Second
 
+	// leafBeat replaces Beat for a child without children, once it has reported. No other host depends
+	// on it, and under rate control, thousands of them wait for hours. A parent of release 0.4.0 drops
+	// such a child, which then talks to the leader directly.
+	leafBeat = 30 * time.Second
+
 	missedBeats = 3 // missed heartbeats before a child is dropped
 
 	minAccept = 300 * time.Millisecond
@@ -78,6 +83,15 @@ func ProgressTimeout(accept time.Duration) time.Duration { return 2*accept + rep
 // their deadline.
 const maxQuietPeriods = 3
 
+// beatInterval returns the time between the heartbeats of a child. Its subtree has the given number
+// of targets, of which missing have not reported yet.
+func beatInterval(targets, missing int) time.Duration {
+	if targets == 1 && missing == 0 {
+		return leafBeat
+	}
+	return Beat
+}
+
 // watch tracks the deadlines of one child. It does no I/O and reads no clock.
 type watch struct {
 	accept   time.Duration // timeout for accepting the order
@@ -86,6 +100,7 @@ type watch struct {
 	accepted time.Time // zero until the child accepts
 	message  time.Time // time of the last message
 	progress time.Time // when a new target was last reported
+	targets  int       // in the child's subtree, including itself
 	missing  int       // targets not yet reported
 }
 
@@ -102,13 +117,21 @@ func (w *watch) recordMessage(now time.Time, fresh int) {
 	}
 }
 
+// excuse postpones the deadlines of a child that has accepted, for a time in which the parent was
+// too busy to listen to it.
+func (w *watch) excuse(busy time.Duration) {
+	w.accepted = w.accepted.Add(busy)
+	w.message = w.message.Add(busy)
+	w.progress = w.progress.Add(busy)
+}
+
 // nextDeadline returns the child's next deadline and the failure reason if it is missed.
 func (w *watch) nextDeadline() (time.Time, string) {
 	if w.accepted.IsZero() {
 		return w.opened.Add(w.accept), "did not accept the command in time"
 	}
 
-	silent := w.message.Add(missedBeats*Beat + Beat/2 + w.slack)
+	silent := w.message.Add(missedBeats*beatInterval(w.targets, w.missing) + Beat/2 + w.slack)
 	quiet := w.progress.Add(ProgressTimeout(w.accept))
 	if last := w.accepted.Add(maxQuietPeriods * ProgressTimeout(w.accept)); last.Before(quiet) {
 		quiet = last

@@ -149,8 +149,8 @@ func (s *CarrySaid) Size() int {
 	return overhead + len(s.Receipt) + len(s.Result) + len(s.Detail) + len(s.Reason)
 }
 
-// CarryUp is one message from child to parent. The first accepts the order; after that the
-// child sends at least one per second.
+// CarryUp is one message from child to parent. The first accepts the order; one without
+// reports is a heartbeat.
 type CarryUp struct {
 	Accepted uint32      `msgpack:"a,omitempty"` // number of targets in the child's subtree, including itself
 	Heard    uint32      `msgpack:"h,omitempty"` // number of those targets that have responded
