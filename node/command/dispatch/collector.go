@@ -24,11 +24,6 @@ const (
 	// short command then needs one row in the log instead of two.
 	markDelay = 100 * time.Millisecond
 
-	// Results of a large command are batched into one entry. A result waits gatherEach per
-	// unfinished target, up to gatherMost.
-	gatherEach = 200 * time.Microsecond
-	gatherMost = 200 * time.Millisecond
-
 	maxWaitingBytes = 32 << 20 // buffered detail bytes before backpressure applies
 
 	maxWaiting = 64 * fleet.ShardSize // buffered rows before backpressure applies
@@ -43,7 +38,7 @@ type item struct {
 	due      time.Time           // when to flush; zero means immediately
 	urgent   bool                // bypasses proposals in flight
 	detail   []byte              // stored before the row is proposed
-	expected int                 // flush as soon as this many rows are queued; 0 disables this
+	expected int                 // flush as soon as this many rows are queued or proposed; 0 disables this
 	reply    chan<- commitResult // must have a buffer of one; may be nil
 }
 
@@ -82,6 +77,7 @@ func (c *collector) queueStateUpdate(cmd *fleet.Command, index uint32, reported 
 	if cmd.Staged() {
 		delay = turnBatch // releasing other targets depends on this update
 	}
+	delay = max(delay, gatherTime(expectedRows(cmd, reported)))
 
 	it := item{
 		command: cmd.ID,
@@ -147,6 +143,8 @@ type backlog struct {
 	rows, bytes int
 	due         time.Time // earliest flush time; zero means immediately
 	urgent      bool
+
+	proposed int // rows in the normal batch that is in flight
 }
 
 func (b *backlog) put(it item) {
@@ -162,7 +160,7 @@ func (b *backlog) put(it item) {
 		b.bytes -= len(old.detail)
 	}
 
-	isLastExpected := it.expected > 0 && b.rows+1 >= it.expected
+	isLastExpected := it.expected > 0 && b.proposed+b.rows+1 >= it.expected
 	if isLastExpected {
 		it.due = time.Time{} // there is nothing left to wait for
 	}
@@ -182,7 +180,7 @@ func (b *backlog) addToTotals(w *waiting) {
 // take removes up to maxGroups of the selected groups.
 func (b *backlog) take(which func(group) bool) map[shard]group {
 	batch := map[shard]group{}
-	*b = backlog{groups: b.groups} // the totals are rebuilt from the groups that stay
+	*b = backlog{groups: b.groups, proposed: b.proposed} // the totals are rebuilt from the groups that stay
 	for key, g := range b.groups {
 		if len(batch) < maxGroups && which(g) {
 			batch[key] = g
@@ -227,11 +225,14 @@ func (c *collector) run(ctx context.Context) {
 			b.put(it)
 		case <-normalDone:
 			normalDone = nil
+			b.proposed = 0
 		case <-urgentDone:
 			urgentDone = nil
 		case <-timer:
 			anyGroup := func(group) bool { return true }
+			queued := b.rows
 			normalDone = c.flush(ctx, &wg, b.take(anyGroup))
+			b.proposed = queued - b.rows
 		}
 	}
 }

@@ -251,10 +251,9 @@ func (d *Dispatcher) submit(
 	}
 
 	// The results of a large command wait to share an entry. The counts in c may be out of date.
-	current := store.Command(c.ID)
-	if current != nil && !c.Staged() && current.Unfinished() > MaxDirect {
-		it.expected = current.Unfinished()
-		it.due = d.cfg.Now().Add(min(time.Duration(it.expected)*gatherEach, gatherMost))
+	if current := store.Command(c.ID); current != nil {
+		it.expected = expectedRows(current, row.State)
+		it.due = d.cfg.Now().Add(gatherTime(it.expected))
 	}
 	return d.coll.add(ctx, it)
 }

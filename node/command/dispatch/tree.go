@@ -28,6 +28,7 @@ import (
 
 const (
 	// relayedRetry is how long to wait after relaying a cancel or release before resending it directly.
+	// A release can wait longer; see slowrelease.go.
 	relayedRetry = 2 * time.Second
 
 	// maxLate is how many releases a relay may fail to deliver before its remaining targets get
@@ -40,8 +41,10 @@ const (
 	maxMissed = 16
 
 	// lastAcks is how long a tree stays up after its command ends, to deliver the final
-	// acknowledgements. Without them every host would report again.
-	lastAcks = 500 * time.Millisecond
+	// acknowledgements. Without them every host would report again. Above relay.Crowd targets, it is
+	// crowdedLastAcks.
+	lastAcks        = 500 * time.Millisecond
+	crowdedLastAcks = 5 * time.Second
 
 	// invalidReport is the State with which a handler marks a report as rejected, for relay.Parent.
 	invalidReport = 0
@@ -85,9 +88,11 @@ type fanout struct {
 
 	unanswered int         // targets in started branches with no first answer yet
 	answers    []time.Time // times of recent first answers
+
+	startDelay time.Duration // average time from a relayed release to the report of the start
 }
 
-// relayedTarget is what a fanout knows about one target. Its fields answer three separate questions.
+// relayedTarget is what a fanout knows about one target. Its fields answer four separate questions.
 type relayedTarget struct {
 	// Is the delivery still under way? The target counts in fanout.unanswered between these two steps.
 	sentToRelay     bool // set by fanout.start
@@ -100,6 +105,9 @@ type relayedTarget struct {
 	// How did the result arrive? See updateTarget and reportedDirectly.
 	resultArrived  bool // by any route
 	resultWithheld bool // only directly, although the relay should have forwarded it
+
+	// When did its release go down the tree? Zero if it has not.
+	releasedAt time.Time
 }
 
 // noRelay is relayedTarget.via before the first receipt, and after the route is lost.
@@ -231,11 +239,16 @@ func (fan *fanout) run(lead context.Context, plan [][]rpc.CarryItem) {
 	ctx, cancel := context.WithCancel(lead)
 	defer cancel()
 
+	linger := lastAcks
+	if len(fan.cmd.Targets) > relay.Crowd {
+		linger = crowdedLastAcks
+	}
+
 	var wg sync.WaitGroup
 	wg.Go(func() { fan.startBranches(ctx, &wg, plan) })
 	select {
 	case <-fan.ended:
-		sleep.For(lead, lastAcks)
+		sleep.For(lead, linger)
 	case <-lead.Done():
 	}
 
@@ -354,8 +367,13 @@ func (fan *fanout) handleResult(lead context.Context, child fleet.NodeID, report
 func (fan *fanout) recordReport(child fleet.NodeID, report *rpc.CarrySaid, o outcome) {
 	fan.updateTarget(report, child)
 	wasFirst := fan.passFirstOutcome(report.Index, o)
-	if !wasFirst && report.State == rpc.DeliverAccepted {
-		fan.d.recordAccepted(fan.cmd, report.Index, fleet.InProgress, "") // a staged target has started
+	if wasFirst || report.State != rpc.DeliverAccepted {
+		return
+	}
+
+	// A staged target has started. The counts in fan.cmd are too old to decide how long its row waits.
+	if current := fan.d.cfg.Store().Command(fan.cmd.ID); current != nil {
+		fan.d.recordAccepted(current, report.Index, fleet.InProgress, "")
 	}
 }
 
@@ -371,7 +389,12 @@ func (fan *fanout) hasResult(index uint32) bool {
 func (fan *fanout) updateTarget(report *rpc.CarrySaid, child fleet.NodeID) {
 	fan.mu.Lock()
 	defer fan.mu.Unlock()
+
 	target := fan.items[report.Index]
+	if len(report.Result) > 0 || report.State == rpc.DeliverAccepted {
+		fan.noteStartLocked(target)
+	}
+
 	switch {
 	case len(report.Result) > 0:
 		target.resultArrived = true
@@ -455,27 +478,34 @@ func (f *follower) sendViaTree(indexes []uint32, limit int, sign func(some []uin
 		return indexes, nil
 	}
 
+	now := f.d.cfg.Now()
 	var relayed []uint32
 	for _, index := range indexes {
-		if h := f.host(index); !h.relayed && f.fanout.reaches(index) {
+		h := f.host(index)
+		switch {
+		case !h.relayed && f.fanout.reaches(index):
 			relayed = append(relayed, index)
-		} else {
+		case h.relayed && h.kind == orderRelease && !f.fanout.releaseOverdue(index):
+			h.next = now.Add(releaseRecheck)
+		default:
 			direct = append(direct, index)
 		}
 	}
 
-	now := f.d.cfg.Now()
 	for some := range slices.Chunk(relayed, limit) {
 		m, err := sign(some)
 		if err != nil {
 			return direct, err
 		}
-		f.fanout.parent.Forward(m)
 		for _, index := range some {
 			h := f.host(index)
 			h.relayed = true
 			h.next = now.Add(relayedRetry)
+			if h.kind == orderRelease {
+				f.fanout.noteRelease(index)
+			}
 		}
+		f.fanout.parent.Forward(m)
 	}
 	return direct, nil
 }
@@ -562,7 +592,7 @@ func (fan *fanout) chargeLateRelease(index uint32) (via fleet.NodeID, dropped bo
 		return noRelay, false
 	}
 	via = target.via
-	if target.commandRunning {
+	if target.hasStarted() && !target.resultWithheld {
 		return via, false // the relay had already reported the start
 	}
 

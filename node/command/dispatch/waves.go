@@ -23,18 +23,26 @@ const (
 	maxWindow = 1024
 )
 
+const (
+	// directReserve is the end of the delivery time, in which the leader no longer waits for the
+	// window. It is at most half of that time.
+	directReserve = 20 * time.Second
+
+	// stallTime is how long a full window may go without answers before another branch starts anyway.
+	// Busy hosts keep answering, so such a window is probably full of dead ones.
+	stallTime = time.Second
+)
+
 var errBehind = fleet.Errorf(fleet.Unavailable, "the relays are behind schedule")
 
-// startBranches starts a branch whenever the window has room, on a schedule that ends after half
-// of the time that is left for delivery. A branch that misses its turn gets direct delivery:
-// another relay would open new connections to hosts that are already overloaded.
+// startBranches starts a branch whenever the window has room. Direct delivery costs the leader
+// several times as much, so it is used only for the branches that are left when time runs short. It
+// is faster then, because a relay may have to open connections to hosts that are already overloaded.
 func (fan *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][]rpc.CarryItem) {
-	began := time.Now()
-	period := time.Unix(0, fan.cmd.ReachBy()).Sub(fan.d.cfg.Now()) / 2
+	left := time.Unix(0, fan.cmd.ReachBy()).Sub(fan.d.cfg.Now())
+	deadline := time.Now().Add(left - min(directReserve, left/2))
 
-	for i, branch := range plan {
-		interval := period / time.Duration(len(plan))
-		deadline := began.Add(interval * time.Duration(i))
+	for _, branch := range plan {
 		inTime, err := fan.awaitWindow(ctx, deadline)
 		if err != nil {
 			return
@@ -53,12 +61,15 @@ func (fan *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [
 	}
 }
 
-// awaitWindow waits until the window has room, or the deadline passes. It fails only if ctx is done.
+// awaitWindow waits until the window has room or has stalled, or the deadline passes. It fails only
+// if ctx is done.
 func (fan *fanout) awaitWindow(ctx context.Context, deadline time.Time) (inTime bool, _ error) {
 	late := time.After(time.Until(deadline))
 	for fan.windowFull() {
 		select {
 		case <-fan.answered:
+		case <-time.After(stallTime):
+			return true, nil
 		case <-late:
 			return false, nil
 		case <-ctx.Done():
