@@ -30,24 +30,35 @@ func (k *Replicator) CopyDetails(ctx context.Context, details [][]byte) {
 	ctx, cancel := context.WithTimeout(ctx, 2*detailsTimeout)
 	defer cancel()
 
+	for _, batch := range detailBatches(details) {
+		digests := make([]fleet.Digest, len(batch))
+		for i, detail := range batch {
+			digests[i] = fleet.Sum(detail)
+		}
+		k.copy(ctx, &k.details, digests, k.detailsSender(batch))
+	}
+}
+
+// detailBatches splits details into batches that each fit into one request.
+func detailBatches(details [][]byte) (batches [][][]byte) {
 	for len(details) > 0 {
 		// Fill a request for as long as another detail of the maximum size would fit.
-		var digests []fleet.Digest
-		size := 0
-		for _, detail := range details {
-			if size+runcmd.MaxDetail > rpc.MaxDetails {
-				break
-			}
-			digests = append(digests, fleet.Sum(detail))
-			size += len(detail)
+		count, size := 0, 0
+		for count < len(details) && size+runcmd.MaxDetail <= rpc.MaxDetails {
+			size += len(details[count])
+			count++
 		}
+		batches = append(batches, details[:count])
+		details = details[count:]
+	}
+	return batches
+}
 
-		req := &rpc.CopyDetailsRequest{Details: details[:len(digests)]}
-		k.copy(ctx, &k.details, digests, func(ctx context.Context, voter fleet.NodeID) error {
-			_, err := rpc.MethodCopyDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
-			return err
-		})
-		details = details[len(digests):]
+func (k *Replicator) detailsSender(batch [][]byte) sendFunc {
+	req := &rpc.CopyDetailsRequest{Details: batch}
+	return func(ctx context.Context, voter fleet.NodeID) error {
+		_, err := rpc.MethodCopyDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
+		return err
 	}
 }
 

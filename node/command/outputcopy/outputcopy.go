@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -69,7 +68,7 @@ type Replicator struct {
 
 	mu      sync.Mutex   // guards the fields below
 	first   fleet.NodeID // voter that accepted the last copy; tried first
-	pending map[fleet.Digest]bool
+	pending map[fleet.Digest]*lane
 	lastErr error // why the other voters rejected a pending copy, or nil
 }
 
@@ -84,7 +83,7 @@ type lane struct {
 func New(host Host) *Replicator {
 	return &Replicator{
 		host:    host,
-		pending: map[fleet.Digest]bool{},
+		pending: map[fleet.Digest]*lane{},
 		details: lane{timeout: detailsTimeout, slots: make(chan struct{}, maxConcurrentCopies)},
 		blobs:   lane{timeout: blobTimeout, slots: make(chan struct{}, maxConcurrentCopies)},
 	}
@@ -192,11 +191,11 @@ func (k *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, 
 	case l.slots <- struct{}{}:
 		defer func() { <-l.slots }()
 	case <-ctx.Done():
-		k.addPending(digests, nil)
+		k.addPending(l, digests, nil)
 		return
 	}
 	if k.host.Now().UnixNano() < l.backoffUntil.Load() {
-		k.addPending(digests, nil)
+		k.addPending(l, digests, nil)
 		return
 	}
 
@@ -209,7 +208,7 @@ func (k *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, 
 	case ctx.Err() != nil:
 		err = nil // the caller's context ended, which is not the voters' fault
 	}
-	k.addPending(digests, err)
+	k.addPending(l, digests, err)
 }
 
 // sendToAny tries the other voters until one accepts the copy. It succeeds if there are no
@@ -240,20 +239,25 @@ func (k *Replicator) sendToAny(ctx context.Context, timeout time.Duration, send 
 }
 
 // addPending records blobs that only this voter has, and the error if the other voters rejected them.
-func (k *Replicator) addPending(digests []fleet.Digest, cause error) {
+func (k *Replicator) addPending(l *lane, digests []fleet.Digest, cause error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if cause != nil {
-		if k.lastErr == nil {
-			k.host.Log("copies").Warn("output is stored only on this voter: no other voter accepted a copy", "err", cause)
-		}
-		k.lastErr = cause
+		k.setLastErrLocked(cause)
 	}
 	for _, d := range digests {
 		if len(k.pending) < maxPending { // copyUnreplicated finds any beyond the limit
-			k.pending[d] = true
+			k.pending[d] = l
 		}
 	}
+}
+
+// setLastErrLocked sets or clears lastErr, and logs the first error of a series.
+func (k *Replicator) setLastErrLocked(err error) {
+	if err != nil && k.lastErr == nil {
+		k.host.Log("copies").Warn("output is stored only on this voter: no other voter accepted a copy", "err", err)
+	}
+	k.lastErr = err
 }
 
 // Run retries pending copies and replaces copies that were held by former voters.
@@ -292,30 +296,6 @@ func (k *Replicator) packSmallBlobs() {
 	if err := k.host.Blobs().Pack(); err != nil {
 		k.host.Log("copies").Warn("failed to pack small outputs", "err", err)
 	}
-}
-
-// retryPending sends the pending copies, stopping at the first failure.
-func (k *Replicator) retryPending(ctx context.Context) {
-	k.mu.Lock()
-	pending := slices.Collect(maps.Keys(k.pending))
-	k.mu.Unlock()
-
-	for _, d := range pending {
-		if k.host.Blobs().Has(d) { // otherwise it was evicted, and there is nothing left to copy
-			_, err := k.sendToAny(ctx, retryTimeout, k.sender(rpc.BlobHead{Digest: d}))
-			if err != nil {
-				k.addPending(nil, err) // records only the error, because d is still pending
-				return
-			}
-		}
-		k.mu.Lock()
-		delete(k.pending, d)
-		k.mu.Unlock()
-	}
-
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.lastErr = nil
 }
 
 // copyUnreplicated copies blobs that no other voter has. It uses only spare capacity: full voters evict

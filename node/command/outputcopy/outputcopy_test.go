@@ -7,12 +7,14 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
 	"fleet/node/system/blob"
@@ -28,6 +30,7 @@ type voter struct {
 	rpc   *rpc.Client
 	blobs *blob.Store
 	stop  func()
+	calls atomic.Int64 // to other voters
 	*Replicator
 }
 
@@ -35,11 +38,15 @@ func (v *voter) ID() fleet.NodeID                { return v.id }
 func (v *voter) Name() string                    { return string(v.id) }
 func (v *voter) NameOf(node fleet.NodeID) string { return string(node) }
 func (v *voter) TrustChanged() <-chan struct{}   { return nil }
-func (v *voter) QuorumRPC() *rpc.Client          { return v.rpc }
 func (v *voter) Blobs() *blob.Store              { return v.blobs }
 func (v *voter) Store() *state.Store             { return raftfsm.New("fleet").Store() }
 func (v *voter) Now() time.Time                  { return time.Now() }
 func (v *voter) Log(string) *slog.Logger         { return slog.New(slog.DiscardHandler) }
+
+func (v *voter) QuorumRPC() *rpc.Client {
+	v.calls.Add(1)
+	return v.rpc
+}
 
 func (v *voter) Voters() (ids []fleet.NodeID) {
 	for _, other := range v.all {
@@ -212,6 +219,29 @@ func TestSlowCopiesAreDeferred(t *testing.T) {
 		time.Sleep(2 * copyBackoff)
 		if len(v.holders(d)) != 2 {
 			t.Errorf("the copy was not made: it is on %v", v.holders(d))
+		}
+	})
+}
+
+// Deferred details are copied in one call, even if one of them was evicted meanwhile.
+func TestDeferredDetailsShareCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := voters(t, 1<<30)[0]
+		details := [][]byte{[]byte("evicted"), []byte("one"), []byte("two"), []byte("three")}
+		kept := details[1:]
+		testcheck.NoError(t, v.Keep(kept))
+		v.details.backoffUntil.Store(time.Now().Add(copyBackoff).UnixNano())
+		v.CopyDetails(t.Context(), details)
+
+		v.retryPending(t.Context())
+
+		if calls := v.calls.Load(); calls != 1 || len(v.pending) > 0 {
+			t.Errorf("%d calls left %d copies pending, want 1 and 0", calls, len(v.pending))
+		}
+		for _, detail := range kept {
+			if holders := v.holders(fleet.Sum(detail)); len(holders) != 2 {
+				t.Errorf("%q is on %v", detail, holders)
+			}
 		}
 	})
 }

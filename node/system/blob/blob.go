@@ -227,13 +227,15 @@ func (s *Store) Has(d fleet.Digest) bool {
 func (s *Store) Fits(n int64, noEvict bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stays := s.used
-	if !noEvict {
+
+	// Listing what can be evicted reads the whole index, so it is done only if space is short.
+	free := s.room.Room(s.used) - s.used
+	if free < cost(n) && !noEvict {
 		for _, c := range s.evictableLocked() {
-			stays -= c.cost
+			free += c.cost
 		}
 	}
-	return stays+cost(n) <= s.room.Room(s.used)
+	return cost(n) <= free
 }
 
 // Pin protects a blob from eviction until a matching Unpin, and reports whether the blob
