@@ -69,7 +69,8 @@ func (h *Handlers) WatchCommand(ctx context.Context, c *apicall.Call, req *fleet
 
 	c.Writer.Header().Set("Content-Type", "text/event-stream")
 	c.Writer.Header().Set("Cache-Control", "no-store")
-	w := &watcher{handlers: h, call: c, req: req, targets: p.Targets, sent: map[uint32]fleet.InvocationState{}}
+	w := &watcher{handlers: h, call: c, req: req, targets: p.Targets}
+	w.sent = make([]fleet.InvocationState, len(p.Command.Targets))
 	if req.Live != nil {
 		w.live = newLive(w)
 	}
@@ -104,10 +105,10 @@ type watcher struct {
 	call     *apicall.Call
 
 	req        *fleet.WatchCommandRequest
-	sent       map[uint32]fleet.InvocationState // last state sent, by target index
-	lastTotals fleet.CommandEvent               // the last event sent about the command as a whole
-	live       *live                            // nil unless live output was requested
-	tick       *time.Ticker                     // paces the heartbeats
+	sent       []fleet.InvocationState // last state sent, by target index
+	lastTotals fleet.CommandEvent      // the last event sent about the command as a whole
+	live       *live                   // nil unless live output was requested
+	tick       *time.Ticker            // paces the heartbeats
 
 	targets []fleet.NodeID // targets that were visible when the stream started
 
@@ -216,18 +217,11 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 	if err != nil {
 		return false, err
 	}
-	rows, err := w.handlers.rows(ctx, store, p)
+	changed, cmd, err := w.changes(ctx, store, p)
 	if err != nil {
 		return false, err
 	}
 
-	var changed []row
-	for i := range rows {
-		inv := &rows[i]
-		if inv.State != fleet.Pending && w.sent[inv.Index] != inv.State {
-			changed = append(changed, row{cmd: p.Command, inv: inv})
-		}
-	}
 	if w.live != nil {
 		changed = w.live.update(ctx, store, changed)
 	}
@@ -237,11 +231,39 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 		}
 	}
 
-	cmd := p.Counted(rows)
 	if err := w.sendTotals(ctx, cmd); err != nil {
 		return false, err
 	}
 	return !cmd.Open(), nil
+}
+
+// changes returns the visible rows whose state has not been sent, and the command with the counts of
+// all visible rows.
+func (w *watcher) changes(ctx context.Context, store *state.Store, p *scope.Portion) (changed []row, _ *fleet.Command, _ error) {
+	// Usually the rows can be read in place. A copy of 10,000 takes over a megabyte for each report.
+	if p.Command.History == nil && !p.HidesTargets() {
+		for inv := range store.EachInvocation(p.Command.ID) {
+			if w.isUnsent(inv) {
+				changed = append(changed, row{cmd: p.Command, inv: new(*inv)})
+			}
+		}
+		return changed, p.Command, nil
+	}
+
+	rows, err := w.handlers.rows(ctx, store, p)
+	if err != nil {
+		return nil, nil, err
+	}
+	for i := range rows {
+		if inv := &rows[i]; w.isUnsent(inv) {
+			changed = append(changed, row{cmd: p.Command, inv: inv})
+		}
+	}
+	return changed, p.Counted(rows), nil
+}
+
+func (w *watcher) isUnsent(inv *fleet.Invocation) bool {
+	return inv.State != fleet.Pending && w.sent[inv.Index] != inv.State
 }
 
 // sendTotals sends the status and counts of the whole command, unless they are unchanged.
