@@ -35,6 +35,7 @@ type forest struct {
 	hosts  []*simHost
 	takes  time.Duration // run time of a command on a host
 	detail []byte        // details of each result
+	cpu    sharedCPU
 
 	// blackhole drops messages to dead hosts instead of breaking their streams.
 	blackhole bool
@@ -44,6 +45,8 @@ type forest struct {
 	direct    int                   // deliveries that the leader made itself
 	released  int                   // direct releases
 	cancelled int                   // direct cancels
+	reported  int                   // direct reports of results
+	beats     int                   // heartbeats between hosts
 	running   int                   // commands running across all hosts
 	peak      int                   // maximum of running
 	tried     map[fleet.NodeID]bool // hosts that the leader contacted directly
@@ -277,6 +280,11 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 			if err := up.Validate(); err != nil {
 				return err
 			}
+			if len(up.Said) == 0 && up.Accepted == 0 {
+				f.mu.Lock()
+				f.beats++
+				f.mu.Unlock()
+			}
 			if len(up.Said) > 0 {
 				f.count(1)
 				h.step("report", len(order.Items) > 1)
@@ -372,6 +380,7 @@ func (h *simHost) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.De
 	if h.ctx.Err() != nil {
 		return nil, errors.New("nobody there")
 	}
+	h.f.cpu.work(ctx)
 	if !pauseFor(ctx, simLatency+h.currentFaults().slow) { // disk latency
 		return nil, ctx.Err()
 	}
@@ -418,6 +427,7 @@ func (h *simHost) beginLocked(t *ticket.Ticket) {
 
 // release lets a staged command begin.
 func (h *simHost) release(req *rpc.ReleaseRequest) *rpc.DeliverResponse {
+	h.f.cpu.work(h.ctx)
 	signed, err := ticket.ParseSignedRelease(req.Release)
 	if err == nil {
 		err = signed.Verify(h.f.store().Trust())
@@ -488,6 +498,7 @@ func (h *simHost) run(running context.Context, t *ticket.Ticket) {
 		}
 		h.f.count(2)
 		h.f.mu.Lock()
+		h.f.reported++
 		d := h.f.d // the leader may have changed
 		h.f.mu.Unlock()
 		ctx, cancel := context.WithTimeout(h.ctx, time.Second) // there may be no leader

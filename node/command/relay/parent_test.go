@@ -1,8 +1,12 @@
 package relay
 
 import (
+	"context"
+	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
@@ -29,4 +33,39 @@ func TestDuplicatesWithinOneMessage(t *testing.T) {
 	if fresh != 1 || failure.Duplicates != 2 || c.known[1] != accepted.State {
 		t.Errorf("%d fresh, %d duplicates, last state %v", fresh, failure.Duplicates, c.known[1])
 	}
+}
+
+// steadyChild reports one more of its targets at each call of Recv.
+type steadyChild struct{ unreported []rpc.CarryItem }
+
+func (*steadyChild) Send(*rpc.CarryDown) error { return nil }
+func (*steadyChild) Close() error              { return nil }
+
+func (c *steadyChild) Recv() (*rpc.CarryUp, error) {
+	if len(c.unreported) == 0 {
+		return nil, io.EOF
+	}
+	report := rpc.CarrySaid{Index: c.unreported[0].Index, State: rpc.DeliverDone}
+	c.unreported = c.unreported[1:]
+	return &rpc.CarryUp{Said: []rpc.CarrySaid{report}}, nil
+}
+
+// A parent that is slow to handle reports must not take that for the child's silence.
+func TestBusyParentKeepsItsChild(t *testing.T) {
+	items := make([]rpc.CarryItem, 20)
+	for i := range items {
+		items[i].Index = uint32(i)
+	}
+	cfg := ParentConfig{
+		Open:      func(context.Context, fleet.NodeID, *rpc.CarryOrder) (Stream, error) { return &steadyChild{items}, nil },
+		OnReports: func(fleet.NodeID, []rpc.CarrySaid) { time.Sleep(time.Minute) },
+		Pace:      &Pace{},
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		unanswered, failure := NewParent(cfg, &rpc.CarryOrder{}).runChild(t.Context(), Flat(items))
+		if len(unanswered) > 0 {
+			t.Errorf("%d targets were taken from the child: %s", len(unanswered), failure.Reason)
+		}
+	})
 }

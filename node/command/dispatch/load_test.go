@@ -1,0 +1,84 @@
+package dispatch
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"fleet/node/command/relay"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/raftfsm/entry"
+)
+
+// sharedCPU models hosts on one overloaded machine: their work waits in a single queue.
+type sharedCPU struct {
+	cost time.Duration // of one delivery or release; 0 means that there is no queue
+
+	mu   sync.Mutex // guards free
+	free time.Time  // when the queue is empty
+}
+
+// work waits for its turn, or until ctx is done.
+func (c *sharedCPU) work(ctx context.Context) {
+	if c.cost == 0 {
+		return
+	}
+	c.mu.Lock()
+	wait := max(0, time.Until(c.free)) + c.cost
+	c.free = time.Now().Add(wait)
+	c.mu.Unlock()
+	pauseFor(ctx, wait)
+}
+
+// checkBatched checks that no host needed a call to or from the leader, and that rows shared entries.
+func (f *forest) checkBatched(maxEntries int) {
+	f.t.Helper()
+	time.Sleep(15 * time.Second) // for hosts that missed their acknowledgement
+	entries := len(f.proposals(entry.KindResults))
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.t.Logf("%d entries, %d heartbeats", entries, f.beats)
+	if f.direct+f.released+f.reported > 0 {
+		f.t.Errorf("%d deliveries, %d releases and %d results bypassed the relays", f.direct, f.released, f.reported)
+	}
+	if entries > maxEntries {
+		f.t.Errorf("%d entries, want at most %d", entries, maxEntries)
+	}
+	if blamed := f.d.Blamed(); len(blamed) > 0 {
+		f.t.Errorf("%d relays were blamed, the first because it %s", len(blamed), blamed[0].Reason)
+	}
+}
+
+func TestRelaysUnderLoad(t *testing.T) {
+	testcheck.Long(t)
+	const hosts = 625
+	simulateForest(t, "slow deliveries", hosts, func(_ *testing.T, f *forest) {
+		f.cpu.cost = 20 * time.Millisecond
+		f.finish(f.send(1), fleet.Success)
+		f.checkBatched(hosts / 5)
+	})
+	simulateForest(t, "slow releases", hosts, func(_ *testing.T, f *forest) {
+		f.cpu.cost = 10 * time.Millisecond
+		f.finish(f.paced(1, "60%", "100%"), fleet.Success)
+		f.checkBatched(hosts / 2)
+	})
+}
+
+// Hosts that wait for their turn send few heartbeats, and finished branches send none.
+func TestWaitingHostsAreQuiet(t *testing.T) {
+	const hosts, relays = 81, 9
+	simulateForest(t, "", hosts, func(t *testing.T, f *forest) {
+		f.takes = 5 * time.Second
+		took := f.finish(f.paced(1, "10%", "100%"), fleet.Success)
+		f.checkBatched(3 * hosts)
+
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if most := relays * int(took/relay.Beat); f.beats > most {
+			t.Errorf("%d heartbeats in %s, want at most %d", f.beats, took, most)
+		}
+	})
+}
