@@ -116,7 +116,7 @@ const noRelay fleet.NodeID = ""
 // stagedTargets returns the targets that were staged under a previous leader, if there are enough to
 // justify sending their releases through a tree. Building the tree redelivers the command,
 // which is harmless. After deliverViaRelays has tried that and set f.redelivered, the result is nil.
-func (f *follower) stagedTargets(c *fleet.Command, rows []fleet.Invocation) (indexes []uint32) {
+func (f *follower) stagedTargets(c *fleet.Command) (indexes []uint32) {
 	cfg := f.d.cfg.Tree
 	if cfg == nil || f.fanout != nil || f.redelivered {
 		return nil
@@ -125,10 +125,8 @@ func (f *follower) stagedTargets(c *fleet.Command, rows []fleet.Invocation) (ind
 		return nil
 	}
 
-	for i := range rows {
-		if rows[i].State == fleet.Staged {
-			indexes = append(indexes, rows[i].Index)
-		}
+	for row := range f.rows.staged() {
+		indexes = append(indexes, row.Index)
 	}
 	return indexes
 }

@@ -157,40 +157,61 @@ func signedByHost(v state.View, c *fleet.Command, row *fleet.Invocation) bool {
 // fleet.MaxListedHosts of them.
 func (o outcomes) sum() (h fleet.HostOutcomes) {
 	for _, id := range slices.Sorted(maps.Keys(o)) {
-		list := func(count *int, names *[]fleet.NodeID) {
-			*count++
-			if *count <= fleet.MaxListedHosts {
-				*names = append(*names, id)
-			}
-		}
-
-		switch o[id] {
-		case succeeded:
-			h.Counts.Succeeded++
-		case running:
-			h.Counts.Running++
-		case notStarted:
-			list(&h.Counts.NotStarted, &h.NotStarted)
-		case partial:
-			list(&h.Counts.Partial, &h.Partial)
-		case offline:
-			list(&h.Counts.Offline, &h.Offline)
-		case failed:
-			list(&h.Counts.Failed, &h.Failed)
-		}
+		countHost(&h, id, o[id])
 	}
 	return h
 }
 
+// countHost adds one host to h. Hosts must be added in the order of their IDs.
+func countHost(h *fleet.HostOutcomes, id fleet.NodeID, result outcome) {
+	list := func(count *int, names *[]fleet.NodeID) {
+		*count++
+		if *count <= fleet.MaxListedHosts {
+			*names = append(*names, id)
+		}
+	}
+
+	switch result {
+	case succeeded:
+		h.Counts.Succeeded++
+	case running:
+		h.Counts.Running++
+	case notStarted:
+		list(&h.Counts.NotStarted, &h.NotStarted)
+	case partial:
+		list(&h.Counts.Partial, &h.Partial)
+	case offline:
+		list(&h.Counts.Offline, &h.Offline)
+	case failed:
+		list(&h.Counts.Failed, &h.Failed)
+	}
+}
+
 // Progress returns the outcomes so far of some steps of an open execution. It verifies nothing.
 func Progress(v state.View, steps ...fleet.ExecutionStep) fleet.HostOutcomes {
+	if len(steps) == 1 {
+		return commandProgress(v, steps[0].Command)
+	}
+
 	hosts := outcomes{}
 	for i := range steps {
 		if c := v.Command(steps[i].Command); c != nil {
-			for _, row := range v.Invocations(c.ID) {
-				hosts.set(c.Targets[row.Index], outcomeOf(&row))
+			for row := range v.EachInvocation(c.ID) {
+				hosts.set(c.Targets[row.Index], outcomeOf(row))
 			}
 		}
 	}
 	return hosts.sum()
+}
+
+// commandProgress is Progress for one command, whose targets need no merging or sorting.
+func commandProgress(v state.View, id fleet.CommandID) (h fleet.HostOutcomes) {
+	c := v.Command(id)
+	if c == nil {
+		return h
+	}
+	for row := range v.EachInvocation(id) {
+		countHost(&h, c.Targets[row.Index], outcomeOf(row))
+	}
+	return h
 }
