@@ -7,6 +7,7 @@ package reverse
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -143,9 +144,9 @@ func (k *Connections) maintainConnection(ctx context.Context, voter fleet.NodeID
 	}
 }
 
-// dial connects to a voter. It returns the connection, and the view of it that the RPC server must
-// read. They differ for a duplex connection, which also carries this host's own calls.
-func (k *Connections) dial(ctx context.Context, voter fleet.NodeID) (conn *transport.Conn, serverConn net.Conn, _ error) {
+// dial connects to a voter, and starts to serve its calls. It returns the connection, and the means
+// to close it.
+func (k *Connections) dial(ctx context.Context, voter fleet.NodeID, opened queues) (*transport.Conn, io.Closer, error) {
 	c, err := k.host.Dial(ctx, transport.Duplex, fleet.RoleAgent, voter, fleet.RoleQuorum)
 	if errors.Is(err, transport.ErrOtherProtocol) { // a voter of an older release
 		c, err = k.host.Dial(ctx, transport.Reverse, fleet.RoleAgent, voter, fleet.RoleQuorum)
@@ -154,16 +155,20 @@ func (k *Connections) dial(ctx context.Context, voter fleet.NodeID) (conn *trans
 		return nil, nil, err
 	}
 
-	conn = c.(*transport.Conn)
+	conn := c.(*transport.Conn)
+	serve := func(session net.Conn) bool { return opened[conn.Proto].Offer(ctx, session) }
 	if conn.Proto == transport.Duplex {
-		return conn, k.host.RPC().UseDuplex(voter, conn), nil
+		return conn, k.host.RPC().UseDuplex(voter, conn, serve), nil
+	}
+	if served := serve(conn); !served {
+		return nil, nil, errors.Join(net.ErrClosed, conn.Close())
 	}
 	return conn, conn, nil
 }
 
 // dialAndServe opens one connection and returns when it has ended.
 func (k *Connections) dialAndServe(ctx context.Context, voter fleet.NodeID, opened queues) error {
-	conn, serverConn, err := k.dial(ctx, voter)
+	conn, closer, err := k.dial(ctx, voter, opened)
 
 	// Signal AwaitFirst even after a failure. After a success, the first heartbeat uses this connection.
 	select {
@@ -174,13 +179,10 @@ func (k *Connections) dialAndServe(ctx context.Context, voter fleet.NodeID, open
 		return err
 	}
 
-	if !opened[conn.Proto].Offer(ctx, serverConn) {
-		return serverConn.Close()
-	}
 	select {
 	case <-conn.Done():
 		return nil
 	case <-ctx.Done():
-		return serverConn.Close() // the peer is no longer a voter, or this host is stopping; the grace period for calls is over
+		return closer.Close() // the peer is no longer a voter, or this host is stopping; the grace period for calls is over
 	}
 }

@@ -79,11 +79,20 @@ type Client struct {
 	lastVoter fleet.NodeID       // the voter that last answered CallAnyVoter
 }
 
+// httpConn has the methods of http.ClientConn that calls need. sessionCaller also implements it.
+type httpConn interface {
+	http.RoundTripper
+	io.Closer
+	Available() int
+	InFlight() int
+	Err() error
+}
+
 // peerConn is a pooled connection, or a dial in progress.
 type peerConn struct {
 	target Target
-	ready  chan struct{}    // closed when conn or err is set
-	conn   *http.ClientConn // set before ready is closed, with err nil
+	ready  chan struct{} // closed when conn or err is set
+	conn   httpConn      // set before ready is closed; unusable unless err is nil
 	err    error
 	duplex *duplex // nil unless the host opened a duplex connection
 
@@ -441,13 +450,13 @@ func (c *Client) open(pc *peerConn) {
 	c.mu.Unlock()
 
 	if err == nil {
-		c.watch(pc)
+		c.watch(pc, conn)
 	}
 }
 
 // watch retires a connection when it breaks.
-func (c *Client) watch(pc *peerConn) {
-	pc.conn.SetStateHook(func(cc *http.ClientConn) {
+func (c *Client) watch(pc *peerConn, conn *http.ClientConn) {
+	conn.SetStateHook(func(cc *http.ClientConn) {
 		if cc.Err() != nil {
 			c.retire(pc)
 		}
@@ -493,7 +502,7 @@ func (c *Client) retireLocked(pc *peerConn, now bool) {
 // set. It does so in the background, because closing TLS writes to the peer and can take
 // seconds.
 func (c *Client) closeIfDoneLocked(pc *peerConn, now bool) {
-	if pc.closed || !pc.isReady() || pc.conn == nil {
+	if pc.closed || !pc.isReady() || pc.err != nil {
 		return
 	}
 	drained := pc.retired && pc.calls <= 0

@@ -1,11 +1,12 @@
 package rpc
 
 // A duplex connection (transport.Duplex) carries calls in both directions, so that a voter needs
-// one connection for each host. The voter's calls are HTTP/2, as on a reverse connection. The
-// host's calls travel between those bytes, in segments of their own.
+// one connection for each host. Its messages are called segments. The host's calls have segments of
+// their own (duplex_host.go and duplex_voter.go). The voter's calls are HTTP/2, as on a reverse
+// connection, and other segments carry those bytes (duplex_session.go).
 //
-// The goroutine that reads HTTP/2 also sorts the segments. A general multiplexer, or a second
-// HTTP/2 session, would cost a voter several goroutines and buffers for each idle host.
+// An idle connection has one goroutine, and no buffers besides those of TLS. A general multiplexer
+// would cost a voter several of both for each host.
 
 import (
 	"encoding/binary"
@@ -22,7 +23,7 @@ import (
 type segmentKind uint8
 
 const (
-	segmentHTTP   segmentKind = 1 // bytes of the HTTP/2 session
+	segmentHTTP   segmentKind = 1 // bytes of an HTTP/2 session; its number is the session's
 	segmentCall   segmentKind = 2 // a method's name, a zero byte and the request's frame
 	segmentCancel segmentKind = 3
 	segmentPart   segmentKind = 4 // part of a reply's frame
@@ -49,70 +50,70 @@ const (
 
 var errSegment = errors.New("invalid segment on a duplex connection")
 
-// duplex is the HTTP/2 session's view of a duplex connection.
+// duplex reads and writes the segments at one end of a duplex connection.
 type duplex struct {
-	net.Conn
-	receive func(kind segmentKind, call uint32, payload []byte) error // must not block
-	onClose func()
+	conn net.Conn
+
+	// receive acts on a segment. It must not retain the payload of a segmentHTTP.
+	receive func(kind segmentKind, number uint32, payload []byte) error
+	onClose func() // called once
 
 	writing chan struct{} // semaphore that serializes writes
 	header  [segmentHeader]byte
-	unread  int // bytes left in the current segmentHTTP
 
 	quiet atomic.Int64 // time.Duration that is added to duplexPing and duplexSilence
 	wakes atomic.Uint32
+
+	stateMu    sync.Mutex // guards what follows
+	session    *session   // the newest one, or nil
+	closeCause error      // nil while the connection is open
 }
 
 func newDuplex(conn net.Conn, receive func(segmentKind, uint32, []byte) error, onClose func()) *duplex {
-	return &duplex{Conn: conn, receive: receive, onClose: onClose, writing: make(chan struct{}, 1)}
+	return &duplex{conn: conn, receive: receive, onClose: onClose, writing: make(chan struct{}, 1)}
 }
 
-func (d *duplex) Read(p []byte) (int, error) {
-	for d.unread == 0 {
-		if err := d.readSegment(); err != nil {
-			return 0, err
-		}
+// keepReading reads segments until the connection fails or is closed.
+//
+// It continues in a new goroutine instead of looping. Handling a segment can double a goroutine's
+// stack, and the runtime would not shrink that again while the goroutine waits inside crypto/tls.
+func (d *duplex) keepReading() {
+	if err := d.readSegment(); err != nil {
+		_ = d.closeBecause(err) // the connection has already failed
+		return
 	}
-	n, err := d.Conn.Read(p[:min(len(p), d.unread)])
-	d.unread -= n
-	return n, err
+	go d.keepReading()
 }
 
 func (d *duplex) readSegment() error {
-	if err := d.Conn.SetReadDeadline(time.Now().Add(duplexSilence + d.quietFor())); err != nil {
+	if err := d.conn.SetReadDeadline(time.Now().Add(duplexSilence + d.quietFor())); err != nil {
 		return err
 	}
-	if _, err := io.ReadFull(d.Conn, d.header[:]); err != nil {
+	if _, err := io.ReadFull(d.conn, d.header[:]); err != nil {
 		return err
 	}
 
 	kind := segmentKind(d.header[0])
-	call := binary.BigEndian.Uint32(d.header[1:])
+	number := binary.BigEndian.Uint32(d.header[1:])
 	size := binary.BigEndian.Uint32(d.header[5:])
 	if size > maxSegment {
 		return errSegment
 	}
-	if kind == segmentHTTP {
-		// Read passes these bytes straight to the HTTP/2 session.
-		d.unread = int(size)
-		return nil
-	}
 
-	payload := make([]byte, size)
-	if _, err := io.ReadFull(d.Conn, payload); err != nil {
+	var payload []byte
+	if kind == segmentHTTP {
+		// These can carry bulk data, so their buffers are reused.
+		buf := segmentBuffers.Get().(*[]byte)
+		defer segmentBuffers.Put(buf)
+		*buf = slices.Grow((*buf)[:0], int(size))
+		payload = (*buf)[:size]
+	} else {
+		payload = make([]byte, size)
+	}
+	if _, err := io.ReadFull(d.conn, payload); err != nil {
 		return err
 	}
-	return d.receive(kind, call, payload)
-}
-
-func (d *duplex) Write(p []byte) (n int, err error) {
-	for part := range slices.Chunk(p, partSize) {
-		if err := d.send(segmentHTTP, 0, part); err != nil {
-			return n, err
-		}
-		n += len(part)
-	}
-	return n, nil
+	return d.receive(kind, number, payload)
 }
 
 // send writes one segment, and closes the connection if it cannot.
@@ -120,17 +121,17 @@ func (d *duplex) send(kind segmentKind, call uint32, payload []byte) error {
 	d.writing <- struct{}{}
 	defer func() { <-d.writing }()
 
-	err := d.Conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	err := d.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 	if err == nil {
 		buf := segmentBuffers.Get().(*[]byte)
 		defer segmentBuffers.Put(buf)
 		*buf = appendSegment((*buf)[:0], kind, call, payload)
-		_, err = d.Conn.Write(*buf)
+		_, err = d.conn.Write(*buf)
 	}
 	if err != nil {
-		return errors.Join(err, d.Close())
+		return errors.Join(err, d.closeBecause(err))
 	}
-	return d.Conn.SetWriteDeadline(time.Time{})
+	return d.conn.SetWriteDeadline(time.Time{})
 }
 
 var segmentBuffers = sync.Pool{New: func() any { return new([]byte) }}
@@ -142,12 +143,29 @@ func appendSegment(b []byte, kind segmentKind, call uint32, payload []byte) []by
 	return append(b, payload...)
 }
 
-// The deadlines of HTTP/2 are ignored: each segment has its own.
-func (*duplex) SetDeadline(time.Time) error      { return nil }
-func (*duplex) SetReadDeadline(time.Time) error  { return nil }
-func (*duplex) SetWriteDeadline(time.Time) error { return nil }
+// Close closes the connection. It is idempotent.
+func (d *duplex) Close() error { return d.closeBecause(net.ErrClosed) }
 
-func (d *duplex) Close() error {
+// closeBecause closes the connection. The calls in its session fail with cause.
+func (d *duplex) closeBecause(cause error) error {
+	d.stateMu.Lock()
+	if d.closeCause != nil {
+		d.stateMu.Unlock()
+		return nil
+	}
+	d.closeCause = cause
+	if d.session != nil {
+		d.session.end(cause)
+	}
+	d.stateMu.Unlock()
+
 	d.onClose()
-	return d.Conn.Close()
+	return d.conn.Close()
+}
+
+// err returns why the connection was closed, or nil while it is open.
+func (d *duplex) err() error {
+	d.stateMu.Lock()
+	defer d.stateMu.Unlock()
+	return d.closeCause
 }

@@ -10,6 +10,7 @@ package rpc
 import (
 	"bytes"
 	"context"
+	"io"
 	"net"
 	"slices"
 	"sync"
@@ -21,6 +22,7 @@ import (
 // uplink sends a host's calls to one voter.
 type uplink struct {
 	*duplex
+	serve  func(session net.Conn) bool // see UseDuplex
 	closed chan struct{}
 	ping   *time.Timer   // sends the next ping
 	slots  chan struct{} // a token for each call in progress
@@ -39,15 +41,18 @@ type pendingCall struct {
 }
 
 // UseDuplex sends calls to a voter over a connection that this host opened, until it is closed.
-// The caller must pass the result to Server.ServeUplinks, which also reads the replies.
-func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
+//
+// Whenever the voter starts an HTTP/2 session to call this host, serve must pass that session to
+// Server.ServeUplinks, and report whether it could.
+func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn, serve func(session net.Conn) bool) io.Closer {
 	to := QuorumHost(voter)
 	u := &uplink{
+		serve:   serve,
 		closed:  make(chan struct{}),
 		slots:   make(chan struct{}, maxConcurrentStreams),
 		pending: map[uint32]*pendingCall{},
 	}
-	u.duplex = newDuplex(conn, u.takeReply, sync.OnceFunc(func() {
+	u.duplex = newDuplex(conn, u.handleSegment, func() {
 		close(u.closed)
 		u.ping.Stop()
 		c.mu.Lock()
@@ -55,7 +60,7 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 		if c.uplinks[to] == u {
 			delete(c.uplinks, to)
 		}
-	}))
+	})
 
 	u.ping = time.AfterFunc(time.Hour, u.sendPing)
 	u.ping.Reset(duplexPing) // set the real interval only now, because the callback reads u.ping
@@ -66,6 +71,7 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn) net.Conn {
 	if pc := c.conns[to]; pc != nil {
 		c.retireLocked(pc, false) // close the dialed connection once its calls have finished
 	}
+	go u.keepReading()
 	return u.duplex
 }
 
@@ -176,21 +182,51 @@ func (u *uplink) abandon(id uint32) bool {
 	return open
 }
 
-// takeReply acts on one segment from the voter. It runs in the connection's reader, so it must
-// not block.
-func (u *uplink) takeReply(kind segmentKind, id uint32, payload []byte) error {
+// handleSegment acts on one segment from the voter. It runs in the connection's reader, so it must
+// not wait for a call.
+func (u *uplink) handleSegment(kind segmentKind, number uint32, payload []byte) error {
 	switch kind {
 	case segmentPing:
 		return nil
 	case segmentWake: // the voter asks for a heartbeat; see Link.Wakes
 		u.wakes.Add(1)
 		return nil
+	case segmentHTTP:
+		return u.takeHTTP(number, payload)
 	case segmentPart, segmentReply, segmentError:
-		// These belong to a call, and are handled below.
+		return u.takeReply(kind, number, payload)
 	default:
 		return errSegment
 	}
+}
 
+// takeHTTP starts, continues or ends the session with a number.
+func (u *uplink) takeHTTP(number uint32, payload []byte) error {
+	s := u.lastSession()
+	if s == nil || number > s.number {
+		var err error
+		s, err = u.startSession(number)
+		if err != nil {
+			return err
+		}
+		if served := u.serve(s); !served {
+			return net.ErrClosed // the server is shutting down
+		}
+	}
+
+	switch {
+	case number < s.number:
+		// A newer session has overtaken this segment.
+	case len(payload) == 0:
+		s.end(io.EOF)
+	default:
+		s.deliver(payload)
+	}
+	return nil
+}
+
+// takeReply adds a segment to the reply of a call.
+func (u *uplink) takeReply(kind segmentKind, id uint32, payload []byte) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.pending[id]

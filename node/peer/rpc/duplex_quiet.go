@@ -29,7 +29,7 @@ func (d *duplex) setQuiet(extra time.Duration) bool {
 		return false
 	}
 	if extra > 0 {
-		conn, ok := d.Conn.(watchable)
+		conn, ok := d.conn.(watchable)
 		if !ok || !conn.KeepAlive() {
 			return false
 		}
@@ -53,7 +53,7 @@ func (l Link) Check() (silence time.Duration, ok bool) {
 	if l.d == nil {
 		return 0, false
 	}
-	if conn, is := l.d.Conn.(watchable); is {
+	if conn, is := l.d.conn.(watchable); is {
 		silence, ok = conn.Silence()
 	}
 	if ok && l.Quiet() && silence > duplexSilence {

@@ -52,6 +52,22 @@ func (p *duplexPair) server() *Server {
 }
 
 func newDuplexPair(t *testing.T) *duplexPair {
+	p := newVoterEnd(t)
+	useDuplex(t, p.host, nodeA, p.conn)
+	synctest.Wait()
+	return p
+}
+
+// useDuplex runs a host's end of a duplex connection.
+func useDuplex(t *testing.T, c *Client, to fleet.NodeID, conn net.Conn) {
+	sessions := listeners.NewQueue(nil, 0)
+	serveUntilCleanup(t, hostServer().ServeUplinks, sessions)
+	link := c.UseDuplex(to, knownConn{conn, voter}, func(s net.Conn) bool { return sessions.Offer(t.Context(), s) })
+	t.Cleanup(func() { testcheck.NoError(t, link.Close()) })
+}
+
+// newVoterEnd returns a pair whose host does not use its connection yet.
+func newVoterEnd(t *testing.T) *duplexPair {
 	p := &duplexPair{lan: &lan{}, stopped: make(chan struct{}, 8)}
 	p.host, p.voter = closing(t, NewClient(p.lan.dialAs(agentB))), closing(t, NewClient(p.lan.dialAs(voter)))
 	s := p.server()
@@ -70,7 +86,6 @@ func newDuplexPair(t *testing.T) *duplexPair {
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = p.voter.ServeDuplex(t.Context(), in, s) })
 	t.Cleanup(wg.Wait)
-	host(t, p.host.UseDuplex(nodeA, p.conn))
 	synctest.Wait()
 	return p
 }
@@ -156,7 +171,7 @@ func TestDuplex(t *testing.T) {
 		p.beat(t)
 		p.host.uplinks[atVoter].ping.Stop()
 		silent, _ := net.Pipe()
-		host(t, p.host.UseDuplex(nodeB, silent))
+		useDuplex(t, p.host, nodeB, silent)
 		time.Sleep(duplexSilence)
 		if synctest.Wait(); len(p.voter.Reversed()) != 0 || len(p.host.uplinks) != 0 {
 			t.Errorf("the voter has %v, and the host %v", p.voter.Reversed(), p.host.uplinks)
@@ -167,7 +182,7 @@ func TestDuplex(t *testing.T) {
 		for id := range uint32(2 * maxDuplexCalls) {
 			calls = append(calls, appendSegment(nil, segmentCall, id, []byte("Unknown"))...)
 		}
-		if _, err := readAsVoter(t, calls); !errors.Is(err, errSegment) {
+		if err := readAsVoter(t, calls); !errors.Is(err, errSegment) {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -186,12 +201,24 @@ func scripted(b []byte) net.Conn {
 	return scriptedConn{conn, bytes.NewReader(b)}
 }
 
-func readAsVoter(t *testing.T, b []byte) ([]byte, error) {
+func readAsVoter(t *testing.T, b []byte) error {
 	work := &service{Server: (&duplexPair{stopped: make(chan struct{}, maxDuplexCalls)}).server(), ended: make(chan struct{})}
 	defer work.wait()
-	conn := work.newDownlink(t.Context(), scripted(b), agentB)
-	defer conn.Close()
-	return io.ReadAll(conn)
+	ctx, cancel := context.WithCancel(t.Context())
+	return readUntilError(work.newDownlink(ctx, scripted(b), agentB, cancel))
+}
+
+func readUntilError(d *duplex) error {
+	for {
+		if err := d.readSegment(); err != nil {
+			return errors.Join(err, d.Close())
+		}
+	}
+}
+
+func discardSession(s net.Conn) bool {
+	go io.Copy(io.Discard, s) //nolint:errcheck // ends with the session
+	return true
 }
 
 // TestDuplexFormats pins what later releases must read.
@@ -211,12 +238,17 @@ func FuzzDuplex(f *testing.F) {
 	f.Add(slices.Concat(appendSegment(nil, segmentCall, 1, []byte("Heartbeat\x00\x01\x00\x00\x00\x01\x80")), appendSegment(nil, segmentCancel, 1, nil)))
 	f.Add(slices.Concat(appendSegment(nil, segmentPart, 1, []byte("12345")), appendSegment(nil, segmentHTTP, 0, []byte("x")), appendSegment(nil, segmentReply, 1, []byte("67890"))))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		atVoter, _ := readAsVoter(t, b)
 		call := &pendingCall{limit: 8, done: make(chan struct{})}
-		u := &uplink{pending: map[uint32]*pendingCall{1: call}}
-		atHost, _ := io.ReadAll(newDuplex(scripted(b), u.takeReply, nil))
-		if len(call.frame) > call.limit || !bytes.HasPrefix(atHost, atVoter) && !bytes.HasPrefix(atVoter, atHost) {
-			t.Errorf("a reply of %d bytes; HTTP/2 read %q and %q", len(call.frame), atVoter, atHost)
+		u := &uplink{serve: discardSession, pending: map[uint32]*pendingCall{1: call}}
+		u.duplex = newDuplex(scripted(b), u.handleSegment, func() {})
+		for _, err := range []error{readAsVoter(t, b), readUntilError(u.duplex)} {
+			endOfInput := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+			if !endOfInput && !errors.Is(err, errSegment) {
+				t.Errorf("reading ended with %v", err)
+			}
+		}
+		if len(call.frame) > call.limit {
+			t.Errorf("a reply of %d bytes", len(call.frame))
 		}
 	})
 }

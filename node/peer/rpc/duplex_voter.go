@@ -28,9 +28,33 @@ const maxDuplexCalls = 2 * maxConcurrentStreams
 func (c *Client) ServeDuplex(ctx context.Context, l net.Listener, s *Server) error {
 	work := &service{Server: s, ended: make(chan struct{})}
 	defer work.wait()
-	return c.serveOpened(ctx, l, s.peer, func(conn net.Conn, peer identity.Peer) net.Conn {
-		return work.newDownlink(ctx, conn, peer)
+	return serveOpened(ctx, l, s.peer, func(conn net.Conn, host identity.Peer) bool {
+		return c.adoptDuplex(ctx, work, conn, host)
 	})
+}
+
+// adoptDuplex starts to serve a duplex connection, and makes it the route to its host. It returns
+// false if the client is closed.
+func (c *Client) adoptDuplex(ctx context.Context, work *service, conn net.Conn, host identity.Peer) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx.Err() != nil {
+		return false
+	}
+
+	pc := &peerConn{target: Agent(host.Node), ready: make(chan struct{})}
+	ctx, cancelCalls := context.WithCancel(ctx)
+	pc.duplex = work.newDownlink(ctx, conn, host, func() {
+		cancelCalls()
+		go c.retire(pc) // in the background, because HTTP/2 may hold locks that a holder of c.mu waits for
+	})
+	pc.conn = &sessionCaller{duplex: pc.duplex, transport: c.backDuplex}
+	close(pc.ready)
+
+	c.all[pc] = struct{}{}
+	c.replaceReverseLocked(pc)
+	go pc.duplex.keepReading()
+	return true
 }
 
 // downlink answers the calls of one host.
@@ -45,19 +69,23 @@ type downlink struct {
 	running map[uint32]context.CancelFunc // by call number
 }
 
-func (s *service) newDownlink(ctx context.Context, conn net.Conn, peer identity.Peer) net.Conn {
-	ctx, cancel := context.WithCancel(ctx)
+func (s *service) newDownlink(ctx context.Context, conn net.Conn, peer identity.Peer, onClose func()) *duplex {
 	d := &downlink{work: s, peer: peer, running: map[uint32]context.CancelFunc{}}
 	receive := func(kind segmentKind, id uint32, payload []byte) error {
 		return d.handleSegment(ctx, kind, id, payload)
 	}
-	d.duplex = newDuplex(conn, receive, cancel)
+	d.duplex = newDuplex(conn, receive, onClose)
 	return d.duplex
 }
 
 // handleSegment acts on one segment from the host. It runs in the connection's reader, so it must
-// not block.
+// not wait for a call.
 func (d *downlink) handleSegment(ctx context.Context, kind segmentKind, id uint32, payload []byte) error {
+	if kind == segmentHTTP {
+		d.takeHTTP(id, payload)
+		return nil
+	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -76,6 +104,22 @@ func (d *downlink) handleSegment(ctx context.Context, kind segmentKind, id uint3
 		return d.startCallLocked(ctx, id, payload)
 	default:
 		return errSegment
+	}
+}
+
+// takeHTTP passes bytes to the session with a number, unless a newer one has replaced it.
+func (d *downlink) takeHTTP(number uint32, payload []byte) {
+	s := d.lastSession()
+	if s == nil {
+		return
+	}
+
+	switch number {
+	case s.number:
+		s.confirmed.Store(true)
+		s.deliver(payload)
+	case unnumbered:
+		s.deliver(payload)
 	}
 }
 

@@ -52,11 +52,11 @@ func (c *Client) UseRelays(relays func() []fleet.NodeID) { c.relays = relays }
 // peer identifies the host of a connection; a host's newest connection replaces its older one.
 // Close closes the connections.
 func (c *Client) ServeReverse(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool)) error {
-	return c.serveOpened(ctx, l, peer, func(conn net.Conn, _ identity.Peer) net.Conn { return conn })
+	return serveOpened(ctx, l, peer, c.adopt)
 }
 
-// serveOpened is ServeReverse with a function that wraps each connection before HTTP/2 starts on it.
-func (c *Client) serveOpened(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool), wrap func(net.Conn, identity.Peer) net.Conn) error {
+// serveOpened passes the connections that hosts open to adopt, and closes those that it declines.
+func serveOpened(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool), adopt func(net.Conn, identity.Peer) bool) error {
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // unblocks Accept
 	defer stop()
 	for {
@@ -73,7 +73,7 @@ func (c *Client) serveOpened(ctx context.Context, l net.Listener, peer func(net.
 			_ = conn.Close() // nothing was sent on it
 			continue
 		}
-		if adopted := c.adopt(host.Node, wrap(conn, host)); !adopted {
+		if adopted := adopt(conn, host); !adopted {
 			_ = conn.Close() // nothing was sent on it
 		}
 	}
@@ -81,15 +81,14 @@ func (c *Client) serveOpened(ctx context.Context, l net.Listener, peer func(net.
 
 // adopt registers a connection as the route to the host that opened it. It returns false if
 // the client is closed.
-func (c *Client) adopt(node fleet.NodeID, conn net.Conn) bool {
+func (c *Client) adopt(conn net.Conn, host identity.Peer) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil {
 		return false
 	}
 
-	pc := &peerConn{target: Target{Node: node, Role: fleet.RoleAgent}, ready: make(chan struct{})}
-	pc.duplex, _ = conn.(*duplex) // nil for a plain reverse connection
+	pc := &peerConn{target: Agent(host.Node), ready: make(chan struct{})}
 	c.all[pc] = struct{}{}
 	c.work.Go(func() { c.openReverse(pc, conn) })
 	return true
@@ -100,45 +99,50 @@ const afterRunningCalls = false
 
 // openReverse starts HTTP/2 on a connection that a host opened, and makes it the route to that host.
 func (c *Client) openReverse(pc *peerConn, conn net.Conn) {
-	// These transports do not dial. They take the connection from the context, and ignore the address.
-	reverseTransport := c.back
-	if pc.duplex != nil {
-		reverseTransport = c.backDuplex
-	}
-	ctx, cancel := context.WithTimeout(context.WithValue(c.ctx, connKey{}, conn), dialTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, dialTimeout)
 	defer cancel()
-	httpConn, err := reverseTransport.NewClientConn(ctx, "http", "peer:1")
+	client, err := startHTTP(ctx, c.back, conn)
 	if err != nil {
 		_ = conn.Close() // lets the peer see that setup failed
-		c.finishReverseSetup(pc, httpConn, err)
+		c.finishReverseSetup(pc, nil, err)
 		return
 	}
 
-	c.finishReverseSetup(pc, httpConn, nil)
-	c.watch(pc)
+	c.finishReverseSetup(pc, client, nil)
+	c.watch(pc, client)
+}
+
+// startHTTP starts an HTTP/2 client on an open connection. transport is Client.back or backDuplex,
+// which do not dial. They take the connection from the context, and ignore the address.
+func startHTTP(ctx context.Context, transport *http.Transport, conn net.Conn) (*http.ClientConn, error) {
+	return transport.NewClientConn(context.WithValue(ctx, connKey{}, conn), "http", "peer:1")
 }
 
 // finishReverseSetup records the result of starting HTTP/2. After a success, the connection
 // replaces the host's previous one.
-func (c *Client) finishReverseSetup(pc *peerConn, httpConn *http.ClientConn, err error) {
+func (c *Client) finishReverseSetup(pc *peerConn, conn httpConn, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	pc.conn, pc.err = httpConn, err
+	pc.conn, pc.err = conn, err
 	close(pc.ready)
 
-	node := pc.target.Node
 	if err != nil {
 		delete(c.all, pc)
 	} else if c.ctx.Err() == nil {
-		if old := c.reverse[node]; old != nil {
-			c.retireLocked(old, afterRunningCalls)
-		}
-		c.reverse[node] = pc
+		c.replaceReverseLocked(pc)
 	}
 
 	// Client.Close skips connections that are not ready, so it may have missed this one.
 	clientClosed := c.ctx.Err() != nil
 	c.closeIfDoneLocked(pc, clientClosed)
+}
+
+// replaceReverseLocked makes a connection the route to the host that opened it.
+func (c *Client) replaceReverseLocked(pc *peerConn) {
+	if old := c.reverse[pc.target.Node]; old != nil {
+		c.retireLocked(old, afterRunningCalls)
+	}
+	c.reverse[pc.target.Node] = pc
 }
 
 // Values of the argument allowSuspect.

@@ -58,6 +58,14 @@ func (v *voterSide) opens(t *testing.T) net.Conn {
 // host serves two methods on conns: Candidate, and InstallQuorum, which never responds.
 func host(t *testing.T, conns ...net.Conn) {
 	t.Helper()
+	l := listeners.NewQueue(&net.TCPAddr{}, len(conns))
+	for _, c := range conns {
+		l.Offer(context.Background(), knownConn{c, voter})
+	}
+	serveUntilCleanup(t, hostServer().ServeReverse, l)
+}
+
+func hostServer() *Server {
 	s := NewServer(quiet(), Methods, peerOf)
 	MethodCandidate.Handle(s, func(_ context.Context, peer identity.Peer, _ *CandidateRequest) (*CandidateResponse, error) {
 		return &CandidateResponse{Candidate: []byte(peer.Node)}, nil
@@ -70,16 +78,16 @@ func host(t *testing.T, conns ...net.Conn) {
 		_, err := w.Write([]byte("blob"))
 		return err
 	})
-	l := listeners.NewQueue(&net.TCPAddr{}, len(conns))
-	for _, c := range conns {
-		l.Offer(context.Background(), knownConn{c, voter})
-	}
+	MethodCarry.Handle(s, func(ctx context.Context, _ identity.Peer, _ []byte, _ io.Reader, _ io.Writer) error {
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	return s
+}
+
+func serveUntilCleanup(t *testing.T, serve func(context.Context, net.Listener) error, l net.Listener) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	serve := s.ServeReverse
-	if _, ok := conns[0].(*duplex); ok {
-		serve = s.ServeUplinks
-	}
 	go func() { done <- serve(ctx, l) }()
 	t.Cleanup(func() { cancel(); <-done })
 }

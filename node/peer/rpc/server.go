@@ -195,8 +195,8 @@ func (s *Server) ServeReverse(ctx context.Context, l net.Listener) error {
 	return s.serve(ctx, l, noIdleTimeout, pingAfter)
 }
 
-// ServeUplinks is like ServeReverse, but serves connections returned by Client.UseDuplex,
-// which send their own keepalive pings.
+// ServeUplinks is like ServeReverse, but serves the sessions of Client.UseDuplex, whose
+// connections send their own keepalive pings.
 func (s *Server) ServeUplinks(ctx context.Context, l net.Listener) error {
 	return s.serve(ctx, l, noIdleTimeout, noPings)
 }
@@ -311,8 +311,8 @@ func (l *peerListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		authenticated := c
-		if d, ok := c.(*duplex); ok {
-			authenticated = d.Conn
+		if s, ok := c.(*session); ok {
+			authenticated = s.duplex.conn
 		}
 		if peer, ok := l.server.peer(authenticated); ok {
 			return plainConn{Conn: c, peer: peer}, nil
