@@ -97,11 +97,12 @@ type peerConn struct {
 	duplex *duplex // nil unless the host opened a duplex connection
 
 	// Guarded by Client.mu:
-	used    uint64 // Client.clock at the last use
-	calls   int    // calls that are using or waiting for the connection
-	uses    int    // calls so far
-	retired bool   // not in Client.conns or reverse: closed when the last call is done
-	suspect bool   // a call on this reverse connection got no response, so it may be half open
+	opened  time.Time // when a connection that the host opened became its route
+	used    uint64    // Client.clock at the last use
+	calls   int       // calls that are using or waiting for the connection
+	uses    int       // calls so far
+	retired bool      // not in Client.conns or reverse: closed when the last call is done
+	suspect bool      // a call on this reverse connection got no response, so it may be half open
 	closed  bool
 }
 

@@ -142,6 +142,7 @@ func (c *Client) replaceReverseLocked(pc *peerConn) {
 	if old := c.reverse[pc.target.Node]; old != nil {
 		c.retireLocked(old, afterRunningCalls)
 	}
+	pc.opened = time.Now()
 	c.reverse[pc.target.Node] = pc
 }
 
@@ -472,6 +473,7 @@ func (c *Client) ResetDialState(node fleet.NodeID) {
 // Reach describes the routes from this client to a host.
 type Reach struct {
 	Reverse bool         // the host keeps a connection open to this one
+	Since   time.Time    // when it opened that connection; zero if there is none
 	Dialled time.Time    // time of the last dial; zero for never
 	Fails   int          // consecutive failed dials
 	Via     fleet.NodeID // the quorum member that last relayed a call
@@ -482,5 +484,10 @@ func (c *Client) Reach(node fleet.NodeID) Reach {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := c.routes[node]
-	return Reach{Reverse: c.reverse[node] != nil, Dialled: w.dialled, Fails: w.fails, Via: w.via}
+	reach := Reach{Dialled: w.dialled, Fails: w.fails, Via: w.via}
+	if pc := c.reverse[node]; pc != nil {
+		reach.Reverse = true
+		reach.Since = pc.opened
+	}
+	return reach
 }
