@@ -1,5 +1,9 @@
 package document
 
+// A step of ActionCron manages one cron job, which has its own file in /etc/cron.d. This file
+// translates such a step into a step of ActionFile, so that hosts manage it like any other file.
+// A step is "resolved" once the values of the document's parameters have been substituted.
+
 import (
 	"cmp"
 	"errors"
@@ -25,8 +29,13 @@ func (s *Step) Cron() (Cron, error) {
 	if err != nil {
 		return Cron{}, err
 	}
+
 	state := cmp.Or(s.inputWord("state"), "present")
-	file := &Step{Name: s.Name, Action: ActionFile, Inputs: map[string]any{"path": target, "state": state, "check": s.Inputs["check"]}}
+	file := &Step{
+		Name:   s.Name,
+		Action: ActionFile,
+		Inputs: map[string]any{"path": target, "state": state, "check": s.Inputs["check"]},
+	}
 	if state == "absent" {
 		return Cron{File: file}, nil
 	}
@@ -41,6 +50,7 @@ func (s *Step) Cron() (Cron, error) {
 	if !ok && s.Inputs["environment"] != nil {
 		return Cron{}, errors.New("environment: expected a list of NAME=VALUE")
 	}
+
 	job := crontab.Job{
 		Schedule:    s.inputLine("schedule"),
 		User:        cmp.Or(s.inputLine("user"), "root"),
@@ -53,7 +63,7 @@ func (s *Step) Cron() (Cron, error) {
 	}
 
 	// cron ignores a file that any other user can write.
-	file.Inputs["owner"] = "0"
+	file.Inputs["owner"] = "0" // root
 	file.Inputs["mode"] = "644"
 	file.Inputs["content"] = content
 	return Cron{File: file, User: job.User}, nil
@@ -71,19 +81,24 @@ func (s *Step) lintCron(warn warnFunc) {
 	}
 }
 
-// lintCronFiles finds jobs in the files of a step that cron would not run. sources are what its
-// input source names.
+// lintCronFiles warns if a step that changes files, such as ActionFile, writes jobs that cron would
+// not run. sources are the files that the step copies, with paths relative to its input "path".
 func (s *Step) lintCronFiles(sources []SourceFile, warn warnFunc) {
 	if state := s.inputWord("state"); state == "absent" || state == "directory" {
 		return
 	}
-	if text, ok := s.Inputs[actions.All[s.Action].Secret].(string); ok {
+
+	// Text in the step itself is checked like a single source file at the step's path.
+	if text, ok := s.inlineText(); ok {
 		sources = []SourceFile{{Path: ".", Content: text}}
 	}
 
 	inputs := s.spot.key("inputs")
-	mode, _ := ParseMode(s.inputLine("mode")) // valueMistake reports an invalid one
+
+	// The mode is -1 if it is not set, and 0 if it is invalid, which valueMistake reports.
+	mode, _ := ParseMode(s.inputLine("mode"))
 	othersCanWrite := mode > 0 && mode&0o022 != 0
+
 	for _, f := range sources {
 		target := path.Join(s.inputLine("path"), f.Path)
 		if crontab.HasIgnoredName(target) {
@@ -97,7 +112,7 @@ func (s *Step) lintCronFiles(sources []SourceFile, warn warnFunc) {
 			warn(inputs.key("mode"), "cron ignores %s if its group or others can write to it", target)
 		}
 		if s.Action == ActionLine || s.Action == ActionBlock {
-			f.Content += "\n" // as the host does
+			f.Content += "\n" // the host adds the final newline for these actions, so it is not missing
 		}
 		for _, mistake := range crontab.Mistakes(f.Content) {
 			warn(inputs, "%s: %s", target, mistake)

@@ -16,9 +16,9 @@ import (
 type Repository struct {
 	URL      string // without credentials
 	Protocol string // https, http, ssh, git or file
-	Origin   string // SCHEME://HOST[:PORT], the only server that gets the password
+	Origin   string // SCHEME://HOST[:PORT], the only server that gets the password; only for http and https
 
-	Branch, Commit string // at most one; neither selects the default branch
+	Branch, Commit string // at most one is set; if both are empty, the default branch is used
 	Path           string // a file or directory in the repository; "" is the whole clone
 
 	User, Password, SSHKey string // may be secret placeholders
@@ -28,14 +28,19 @@ type Repository struct {
 const fullCommitLen = 40 // hexadecimal digits of a SHA-1 hash
 
 var (
+	// scpAddress matches Git's short form of an SSH URL: [USER@]HOST:PATH, or [USER@][IPv6]:PATH.
 	scpAddress = lazyregexp.New(`^([\w.][\w.-]*@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\]):[^:]+$`)
 	gitHubName = lazyregexp.New(`^[\w.-]+$`)
 	commitID   = lazyregexp.New(`^[0-9a-fA-F]{7,64}$`)
 	refPrefix  = lazyregexp.New(`^refs/(heads|tags|remotes/origin)/`)
 )
 
-// parseRepository reads the sourceInfo of the types Git and GitHub. Its errors
-// quote no value, which could be a credential.
+// parseRepository reads the input sourceInfo of a download step. Its keys depend on the source type:
+//
+//	Git:     {"repository": "git@example.com:ops/app.git", "getOptions": "branch:main"}
+//	GitHub:  {"owner": "ops", "repository": "app", "path": "scripts", "tokenInfo": "..."}
+//
+// Its errors quote no value, which could be a credential.
 func parseRepository(gitHub bool, info map[string]string) (*Repository, error) {
 	r := &Repository{
 		URL:                 strings.TrimSpace(info["repository"]),
@@ -44,6 +49,8 @@ func parseRepository(gitHub bool, info map[string]string) (*Repository, error) {
 		SSHKey:              info["privateSSHKey"],
 		SkipHostKeyChecking: strings.EqualFold(info["skipHostKeyChecking"], "true"),
 	}
+
+	// A GitHub source always selects a path. If it names none, that is ".".
 	if info["path"] != "" || gitHub {
 		r.Path = path.Clean("./" + info["path"])
 		if !fs.ValidPath(r.Path) {
@@ -53,10 +60,13 @@ func parseRepository(gitHub bool, info map[string]string) (*Repository, error) {
 
 	if gitHub {
 		owner := strings.TrimSpace(info["owner"])
-		if !gitHubName.MatchString(owner) || !gitHubName.MatchString(r.URL) {
+		name := strings.TrimSpace(info["repository"])
+		if !gitHubName.MatchString(owner) || !gitHubName.MatchString(name) {
 			return nil, errors.New("owner and repository must be names, as in github.com/OWNER/REPOSITORY")
 		}
-		r.URL = "https://github.com/" + owner + "/" + strings.TrimSuffix(r.URL, ".git") + ".git"
+		r.URL = "https://github.com/" + owner + "/" + strings.TrimSuffix(name, ".git") + ".git"
+
+		// GitHub takes a token as the password, with this conventional user name.
 		r.Password = info["tokenInfo"]
 		if r.Password != "" {
 			r.User = "x-access-token"
@@ -70,30 +80,38 @@ func parseRepository(gitHub bool, info map[string]string) (*Repository, error) {
 		return nil, err
 	}
 
+	hasLogin := r.User != "" || r.Password != ""
+	usesHTTP := r.Origin != ""
 	unencrypted := r.Protocol == "http" || r.Protocol == "git"
-	pinned := len(r.Commit) >= fullCommitLen
+	pinned := len(r.Commit) >= fullCommitLen // a full hash protects the content even without encryption
+	allowsInsecure := strings.EqualFold(info["allowInsecureDownload"], "true")
+
 	switch {
 	case r.SSHKey != "" && r.Protocol != "ssh":
 		return nil, errors.New("privateSSHKey requires an SSH repository URL")
-	case r.User+r.Password != "" && r.Origin == "":
+	case hasLogin && !usesHTTP:
 		return nil, errors.New("username and password require an HTTPS repository URL")
-	case unencrypted && !pinned && !strings.EqualFold(info["allowInsecureDownload"], "true"):
+	case unencrypted && !pinned && !allowsInsecure:
 		return nil, errors.New("the repository URL is not encrypted: use https or ssh, give a full commitID, or set allowInsecureDownload")
 	}
 	return r, nil
 }
 
+// parseOptions sets r.Branch from "branch:NAME", or r.Commit from "commitID:HASH". NAME can be a
+// full ref: "refs/heads/main" means "main".
 func (r *Repository) parseOptions(options string) error {
 	key, value, _ := strings.Cut(options, ":")
 	key = strings.TrimSpace(key)
 	value = strings.TrimSpace(value)
 	branch := refPrefix.ReplaceAllString(value, "")
+	isValidBranch := branch != "" && !strings.ContainsAny(value, ": \t\r\n")
 
 	switch {
 	case key == "" && value == "":
+		// Use the default branch.
 	case strings.EqualFold(key, "commitID") && commitID.MatchString(value):
 		r.Commit = value
-	case strings.EqualFold(key, "branch") && branch != "" && !strings.ContainsAny(value, ": \t\r\n"):
+	case strings.EqualFold(key, "branch") && isValidBranch:
 		r.Branch = branch
 	default:
 		return errors.New("getOptions must be either branch:NAME or commitID:HASH")
@@ -101,6 +119,8 @@ func (r *Repository) parseOptions(options string) error {
 	return nil
 }
 
+// parseURL validates r.URL and sets r.Protocol. For http and https, it also sets r.Origin and
+// removes the user name from r.URL.
 func (r *Repository) parseURL() error {
 	invalid := errors.New("repository must be a URL such as https://HOST/PATH or git@HOST:PATH, or an absolute path")
 	switch {
@@ -115,7 +135,11 @@ func (r *Repository) parseURL() error {
 	}
 
 	u, err := url.Parse(r.URL)
-	if err != nil || canonicalSpelling([]string{"https", "http", "ssh", "git", "file"}, u.Scheme) == "" {
+	if err != nil {
+		return invalid
+	}
+	isSupported := canonicalSpelling([]string{"https", "http", "ssh", "git", "file"}, u.Scheme) != ""
+	if !isSupported {
 		return invalid
 	}
 	if u.Host == "" && u.Scheme != "file" {

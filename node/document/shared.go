@@ -10,6 +10,10 @@ import (
 
 // This file lets the reader of runbooks use the same syntax, positions, messages and parameter
 // declarations as Command documents.
+//
+// A "tree" is parsed JSON or YAML: nested map[string]any and []any, with scalars as leaves. The
+// caller of ReadWith walks the tree, and keeps a Spot beside each value so that a problem can name
+// its path and line. Spot and Reader are exported wrappers of this package's spot and reader.
 
 // RunbookSchema is the schemaVersion of runbooks.
 const RunbookSchema = "0.3"
@@ -33,9 +37,9 @@ func (s Spot) Key(name string) Spot { return Spot{s.key(name)} }
 func (s Spot) Item(i int) Spot { return Spot{s.item(i)} }
 
 // Named returns the same position with another path.
-func (s Spot) Named(path string) Spot { return Spot{spot{path, s.at}} }
+func (s Spot) Named(path string) Spot { return Spot{spot{path: path, at: s.at}} }
 
-// Line returns the line of a value, from 1.
+// Line returns the line of a value, counted from 1, or 0 if its position is unknown.
 func (s Spot) Line() int {
 	if s.at == nil {
 		return 0
@@ -58,14 +62,28 @@ func ReadWith(content []byte, read func(r *Reader, root Spot, tree any)) (proble
 	read(r, Spot{spot{at: at}}, tree)
 	sortProblems(r.problems)
 
-	// A no-break space is invisible, so it is reported in place of the error that it may have caused.
-	first := slices.IndexFunc(r.problems, func(p Problem) bool { return !p.Warning })
-	var e *datafile.Error
-	if first >= 0 && errors.As(datafile.ExplainSpace(content, errors.New(r.problems[first].String())), &e) {
-		r.problems[first] = Problem{Line: int(e.Line), Column: int(e.Column), Text: e.Text}
-		sortProblems(r.problems)
+	firstError := slices.IndexFunc(r.problems, func(p Problem) bool { return !p.Warning })
+	valid = firstError < 0
+	if !valid {
+		if explained, found := explainNoBreakSpace(content, r.problems[firstError]); found {
+			r.problems[firstError] = explained
+			sortProblems(r.problems) // its position has changed
+		}
 	}
-	return slices.Compact(r.problems), first < 0
+	return slices.Compact(r.problems), valid
+}
+
+// explainNoBreakSpace looks for a no-break space where the syntax needs an ordinary one. The two
+// look alike, so the author cannot see the cause of the resulting error p. If there is such a space,
+// it returns a problem that points to it and includes the text of p.
+func explainNoBreakSpace(content []byte, p Problem) (explained Problem, found bool) {
+	// ExplainSpace returns the error unchanged if it finds nothing.
+	err := datafile.ExplainSpace(content, errors.New(p.String()))
+	var atSpace *datafile.Error
+	if !errors.As(err, &atSpace) {
+		return Problem{}, false
+	}
+	return Problem{Line: int(atSpace.Line), Column: int(atSpace.Column), Text: atSpace.Text}, true
 }
 
 // Fail reports an error.

@@ -1,5 +1,11 @@
 package document
 
+// A step with the input "template" has each host render the content of its files with Go's
+// text/template (see package hosttemplate). Such content has two kinds of {{ }}: references to
+// parameters, which are replaced here, and template actions, which the host evaluates afterward.
+//
+// This file also finds out in advance which parameters and hosts those actions can read.
+
 import (
 	"fmt"
 	"slices"
@@ -10,49 +16,56 @@ import (
 )
 
 // templateText replaces the references in a template with string constants, so that no value
-// can become template code.
+// can become template code. If the parameter Name is "a-b", {{ Name }} becomes {{"a\x2db"}}.
 func (r *resolver) templateText(text string) (string, error) {
+	// Only the error matters here: expandStored rejects a value that imitates a secret placeholder.
 	if _, err := expandStored([]string{text}, r.find); err != nil {
 		return "", err
 	}
+
+	// Add the values of references such as {{ssm:/app/port}} to r.values.
 	if err := loadStored(text, r.values, r.find); err != nil {
 		return "", err
 	}
 
 	return reference.ReplaceAllStringFunc(text, func(ref string) string {
-		value, ok := r.values[reference.FindStringSubmatch(ref)[1]]
+		name := reference.FindStringSubmatch(ref)[1]
+		value, ok := r.values[name]
 		if !ok {
-			return ref
+			return ref // not a parameter, but it may be a template action such as {{ end }}
 		}
 		return "{{" + templateConstant(asText(value)) + "}}"
 	}), nil
 }
 
 // inertConstant returns a string constant without any character that means something to a template.
+// It implements templateConstant, which a mutation test replaces.
 //
 // Ordinary quoting is not enough, because a reference can be inside a comment or a string of the
 // template, which the value could then end. Secret placeholders stay readable, so that SecretsOf
 // and the host find them.
 func inertConstant(value string) string {
 	var out strings.Builder
-	escape := func(text string) {
-		for _, b := range []byte(text) {
-			if isAlphanumeric(b) {
-				out.WriteByte(b)
-			} else {
-				fmt.Fprintf(&out, `\x%02x`, b)
-			}
+	done := 0
+	for _, placeholder := range secretMark.FindAllStringIndex(value, -1) {
+		start, end := placeholder[0], placeholder[1]
+		writeHexEscaped(&out, value[done:start])
+		out.WriteString(value[start:end])
+		done = end
+	}
+	writeHexEscaped(&out, value[done:])
+	return `"` + out.String() + `"`
+}
+
+// writeHexEscaped writes text with each byte other than a letter or digit as \xNN.
+func writeHexEscaped(out *strings.Builder, text string) {
+	for _, b := range []byte(text) {
+		if isAlphanumeric(b) {
+			out.WriteByte(b)
+		} else {
+			fmt.Fprintf(out, `\x%02x`, b)
 		}
 	}
-
-	done := 0
-	for _, mark := range secretMark.FindAllStringIndex(value, -1) {
-		escape(value[done:mark[0]])
-		out.WriteString(value[mark[0]:mark[1]])
-		done = mark[1]
-	}
-	escape(value[done:])
-	return `"` + out.String() + `"`
 }
 
 func isAlphanumeric(b byte) bool {
@@ -107,10 +120,12 @@ func templatesOf(d *Document, parameters map[string][]string) (texts []string, _
 // ParametersMayChooseReads reports whether the document's parameters may decide which name one of
 // the step's templates passes to the function param.
 func (s *Step) ParametersMayChooseReads() bool {
+	// ParameterReads marks a name that the template computes at run time with AnySuffix.
 	isComputed := func(name string) bool { return strings.HasSuffix(name, hosttemplate.AnySuffix) }
 
 	for _, text := range s.templates() {
-		// References become constants outside any action, so a value reaches param only through this method.
+		// templateText turns each reference into an action of its own, which only prints the value.
+		// A template can therefore pass a value to param only by reading it from .Parameters.
 		usesParameters := strings.Contains(text, ".Parameters")
 		if usesParameters && slices.ContainsFunc(hosttemplate.ParameterReads(text), isComputed) {
 			return true
@@ -122,10 +137,10 @@ func (s *Step) ParametersMayChooseReads() bool {
 // templates returns the texts that a host renders for a resolved step.
 func (s *Step) templates() (texts []string) {
 	if s.Parameters == nil {
-		return nil
+		return nil // Resolve sets Parameters only if the input "template" is true
 	}
 
-	if text, ok := s.Inputs[actions.All[s.Action].Secret].(string); ok {
+	if text, ok := s.inlineText(); ok {
 		texts = append(texts, text)
 	}
 	for _, f := range s.Sources {
@@ -134,4 +149,12 @@ func (s *Step) templates() (texts []string) {
 		}
 	}
 	return texts
+}
+
+// inlineText returns the text that a step which changes files has in its own inputs. The name of
+// that input depends on the action, but it is always the one that can contain secrets.
+func (s *Step) inlineText() (text string, ok bool) {
+	input := actions.All[s.Action].Secret
+	text, ok = s.Inputs[input].(string)
+	return text, ok
 }

@@ -1,5 +1,9 @@
 package document
 
+// fleet runs documents that were written for AWS Systems Manager (SSM), but it lacks some of SSM's
+// features, and treats parameter values as data where SSM would interpret them. This file builds
+// the warnings about those differences for the operator who sends a command.
+
 import (
 	"fmt"
 	"maps"
@@ -10,15 +14,20 @@ import (
 	"fleet/node/spec/actions"
 )
 
-// Warnings lists where a command with these bound parameters will behave differently
-// from SSM. It quotes no value.
+// Warnings lists where a command will behave differently from SSM. parameters must be the result
+// of Bind. The warnings name parameters, but do not quote their values.
 func Warnings(d *Document, parameters map[string][]string) (all []string) {
 	for _, platform := range platforms {
 		steps, _ := StepsOf(d, parameters, platform, anyAction) // Bind has reported any error
 		for _, s := range steps {
-			if key, text := s.describeUnsupported(); text != "" && key != "documentPath" {
+			// StepsOf fails if a nested document is missing from the command, so only a missing
+			// action needs a warning here.
+			key, text := s.describeUnsupported()
+			if key == "action" {
 				s.warnings = append(s.warnings, fmt.Sprintf("step %s: %s", s.Name, text))
 			}
+
+			// A step that applies to several platforms yields its warnings for each of them.
 			for _, w := range s.warnings {
 				if !slices.Contains(all, w) {
 					all = append(all, w)
@@ -27,6 +36,7 @@ func Warnings(d *Document, parameters map[string][]string) (all []string) {
 		}
 	}
 
+	// If the operator asked only for a check, warn about the steps that do not honor that.
 	if AsksForCheck(parameters) {
 		for _, f := range Inspect(d, parameters).Unchecked {
 			all = append(all, f.Text)
@@ -42,19 +52,33 @@ func Warnings(d *Document, parameters map[string][]string) (all []string) {
 
 // A Literal is a reference in a caller's value that is sent unresolved. Its fields are
 // truncated for display.
-type Literal struct{ Parameter, Reference, Stored string }
+type Literal struct {
+	Parameter string // the document's parameter whose value contains the reference
+	Reference string // as written, such as "{{ssm:/app/port}}"
+	Stored    string // the stored parameter that it names, such as "/app/port"
+}
 
 // Literals finds stored parameter references in a command's parameter values that will be sent
 // unresolved. It returns at most one per parameter.
 func Literals(d *Document, parameters map[string][]string) (all []Literal) {
+	// Download steps do resolve the references to their credentials. Finding those requires
+	// resolving all steps, so it is put off until a value contains a reference.
 	credentials := sync.OnceValue(func() []string { return downloadCredentials(d, parameters) })
+
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		if IsCarried(name) || d.Parameters[name].Interpolation == WithStored {
-			continue
+		if IsCarried(name) {
+			continue // fleet added this parameter, not the caller
 		}
-		for _, m := range reference.FindAllStringSubmatch(strings.Join(parameters[name], "\n"), -1) {
-			if stored, ok := cutStored(m[1]); ok && !slices.Contains(credentials(), stored) {
-				all = append(all, Literal{name, shorten(m[0], maxText), shorten(stored, maxText)})
+		if d.Parameters[name].Interpolation == WithStored {
+			continue // Bind resolves its references
+		}
+
+		value := strings.Join(parameters[name], "\n")
+		for _, match := range reference.FindAllStringSubmatch(value, -1) {
+			written, insideBraces := match[0], match[1]
+			stored, isStored := cutStored(insideBraces)
+			if isStored && !slices.Contains(credentials(), stored) {
+				all = append(all, Literal{Parameter: name, Reference: shorten(written, maxText), Stored: shorten(stored, maxText)})
 				break
 			}
 		}
@@ -62,11 +86,13 @@ func Literals(d *Document, parameters map[string][]string) (all []Literal) {
 	return all
 }
 
-// downloadCredentials returns the stored parameters that downloads look up.
+// downloadCredentials returns the stored parameters that download steps use as credentials. It
+// parses each such step with a lookup function that records the names. Nothing is downloaded.
 func downloadCredentials(d *Document, parameters map[string][]string) (names []string) {
+	findInCommand := CarriedBy(parameters)
 	record := func(kind, name string) ([]byte, error) {
 		names = append(names, name)
-		return CarriedBy(parameters)(kind, name)
+		return findInCommand(kind, name)
 	}
 
 	for _, platform := range platforms {
@@ -89,8 +115,8 @@ func dataWarning(s *Step, name string) string {
 	return text + fmt.Sprintf(". Declare interpolationType: %s for SSM's behavior, or %s to silence this note", AsText, EnvVar)
 }
 
-// describeUnsupported describes what a step uses that fleet lacks, and returns the key that
-// names it. Both are empty if there is nothing.
+// describeUnsupported describes an SSM action or document that a step uses and fleet lacks. key is
+// where the step names it: "action" or "documentPath". Both results are empty if nothing is missing.
 func (s *Step) describeUnsupported() (key, text string) {
 	name, _ := s.Inputs["documentPath"].(string)
 	switch {
