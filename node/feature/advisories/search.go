@@ -1,6 +1,9 @@
 package advisories
 
-// A host chooses the patterns of a search, so its cost must not grow with their number.
+// A host can ask a voter which package versions fix some vulnerabilities. It sends a list of IDs or
+// glob patterns, such as "DSA-5724-1" and "CVE-2026-12*". Comparing every pattern with every known
+// ID would let one host keep the voter busy, so the patterns are indexed, and a search gives up
+// after a fixed number of comparisons.
 
 import (
 	"context"
@@ -13,7 +16,7 @@ import (
 )
 
 const (
-	// maxFixes keeps the answer within the limit of its method.
+	// maxFixes keeps the response within the size limit of rpc.MethodFixes.
 	maxFixes = 2000
 
 	// maxComparisons limits how often one search compares a wildcard pattern with an ID. It is a
@@ -28,15 +31,22 @@ const (
 // incomplete if ctx ends.
 func search(ctx context.Context, data *advisory.Data, patterns []string) *rpc.FixesResponse {
 	index := indexPatterns(patterns)
-	wanted := map[string]bool{}
-	fixes := data.Fixes(func(id string) bool {
-		matches, known := wanted[id]
-		if !known {
-			matches = ctx.Err() == nil && !index.exhausted() && index.matches(id)
-			wanted[id] = matches
+
+	// An ID can occur in many packages, but it is compared with the patterns only once.
+	matchedByID := map[string]bool{}
+	isWanted := func(id string) bool {
+		if matched, seen := matchedByID[id]; seen {
+			return matched
 		}
-		return matches
-	}, maxFixes+1)
+		if ctx.Err() != nil || index.exhausted() {
+			return false // data.Fixes cannot be interrupted, so reject the remaining IDs quickly
+		}
+
+		matched := index.matches(id)
+		matchedByID[id] = matched
+		return matched
+	}
+	fixes := data.Fixes(isWanted, maxFixes+1) // one more, to detect that there are too many
 
 	resp := new(rpc.FixesResponse)
 	switch {
@@ -52,11 +62,13 @@ func search(ctx context.Context, data *advisory.Data, patterns []string) *rpc.Fi
 	return resp
 }
 
-// patternIndex compares an ID only with the patterns that start like it. Its text is lowercase.
+// patternIndex avoids comparing an ID with patterns that cannot match it. For example, it stores
+// "cve-2026-12*" under "cve-2026-12", and tries it only for IDs with that prefix. Matching ignores
+// case, so all keys and patterns are lowercase.
 type patternIndex struct {
 	exact       map[string]bool
 	byPrefix    map[string][]string // patterns with wildcards, by their literal prefix
-	comparisons int
+	comparisons int                 // made so far; see maxComparisons
 }
 
 func indexPatterns(patterns []string) *patternIndex {
@@ -65,8 +77,11 @@ func indexPatterns(patterns []string) *patternIndex {
 		pattern = strings.ToLower(pattern)
 		index.exact[pattern] = true
 		if strings.ContainsAny(pattern, "*?[") {
-			end := strings.IndexAny(pattern, `*?[\/|`) // all that definition.Fits does not take literally
-			index.byPrefix[pattern[:end]] = append(index.byPrefix[pattern[:end]], pattern)
+			// The literal prefix also ends at an escape, and at / or |, which definition.Fits
+			// treats as the same character.
+			end := strings.IndexAny(pattern, `*?[\/|`)
+			prefix := pattern[:end]
+			index.byPrefix[prefix] = append(index.byPrefix[prefix], pattern)
 		}
 	}
 	return index
@@ -74,12 +89,14 @@ func indexPatterns(patterns []string) *patternIndex {
 
 func (x *patternIndex) exhausted() bool { return x.comparisons > maxComparisons }
 
+// matches reports whether any pattern matches id, and adds its cost to x.comparisons.
 func (x *patternIndex) matches(id string) bool {
 	id = strings.ToLower(id)
 	if x.exact[id] {
 		return true
 	}
 
+	// Look up every prefix of the ID, from "" (for patterns that start with a wildcard) to all of it.
 	for end := range len(id) + 1 {
 		for _, pattern := range x.byPrefix[id[:end]] {
 			x.comparisons += 1 + len(pattern)/comparisonBytes

@@ -1,6 +1,8 @@
 package events
 
-// Changes of findings, as lines of the audit trail and as events.
+// A finding is the result of one compliance rule on a host. Each association (a document that hosts
+// apply to keep a desired state) also counts as a rule. The audit trail has a line for each change
+// of a finding, and this file turns that line into the events that AWS would send.
 
 import (
 	"cmp"
@@ -23,36 +25,56 @@ const (
 )
 
 // complianceEvents returns the events of a line about a host's compliance or association status.
+// Each host gets up to three:
+//
+//   - TypeHostAssociation, if the status of an association has changed;
+//   - TypeCompliance, if the host has started or stopped violating the rule, or has exploited CVEs;
+//   - TypeFindings, always.
 func (l Line) complianceEvents() (all []Event) {
 	f, previous := findingspec.FromRecord(l.Record)
 	at, _ := time.Parse(fleet.AuditTimeLayout, l.Record.Time) // the state machine formatted it
-	known := f.Status == findingspec.Compliant || f.Status.Violated()
+
+	statusIsKnown := f.Status == findingspec.Compliant || f.Status.Violated()
+	associationChanged := l.Record.Action == fleet.ActionAssociation && f.Status != previous
+	associationFailed := f.Status == findingspec.Failed
+	complianceChanged := f.Status.Violated() != previous.Violated()
+	hasExploitedCVEs := f.CVEs != "" // each new CVE is reported, even if the host already violated the rule
 
 	for _, h := range l.Record.Hosts {
 		summary := f.Summary(h.Name)
-		if f.Status == findingspec.Failed && !l.OmitCauses {
-			summary = formatSummary(strings.TrimSuffix(summary, "."), "", "fleet state show "+l.Record.Target)
+		if associationFailed && !l.OmitCauses {
+			// The finding does not include the reason, so name the command that shows it.
+			const noReason = ""
+			command := "fleet state show " + l.Record.Target
+			summary = formatSummary(strings.TrimSuffix(summary, "."), noReason, command)
 		}
 
-		if known && f.Status != previous && l.Record.Action == fleet.ActionAssociation {
+		if statusIsKnown && associationChanged {
 			resources := []string{hostARN(h.ID), arn("document/" + f.Document), associationARN(l.Record.Target)}
 			d := l.associationDetail(&f, h, summary)
-			all = append(all, l.hostEvent(h, SourceSSM, TypeHostAssociation, summary, f.Status == findingspec.Failed, resources, d))
+			all = append(all, l.hostEvent(h, SourceSSM, TypeHostAssociation, summary, associationFailed, resources, d))
 		}
 
-		flipped := f.Status.Violated() != previous.Violated()
-		urgent := f.CVEs != "" // each new CVE is reported, even if the host already violated the rule
-		if known && (flipped || urgent) {
+		if statusIsKnown && (complianceChanged || hasExploitedCVEs) {
+			isFailure := hasExploitedCVEs // other violations are not reported as failures
 			d := complianceDetail(&f, h, at)
-			all = append(all, l.hostEvent(h, SourceSSM, TypeCompliance, summary, urgent, []string{hostARN(h.ID)}, d))
+			all = append(all, l.hostEvent(h, SourceSSM, TypeCompliance, summary, isFailure, []string{hostARN(h.ID)}, d))
 		}
 
-		finding := f.ASFF(h, findingspec.Account{}, at)
-		resource := finding["ProductArn"].(string) + "/" + finding["Id"].(string)
-		d := detail{"findings": []any{finding}}
-		all = append(all, l.hostEvent(h, SourceSecurityHub, TypeFindings, summary, false, []string{resource}, d))
+		all = append(all, l.securityHubEvent(&f, h, summary, at))
 	}
 	return all
+}
+
+// securityHubEvent returns the event with a host's finding in the AWS Security Finding Format (ASFF).
+func (l Line) securityHubEvent(f *findingspec.Finding, h fleet.AuditHost, summary string, at time.Time) Event {
+	var defaultAccount findingspec.Account
+	finding := f.ASFF(h, defaultAccount, at)
+	resource := finding["ProductArn"].(string) + "/" + finding["Id"].(string) // ASFF always sets both
+
+	const isFailure = false
+	d := detail{"findings": []any{finding}}
+	return l.hostEvent(h, SourceSecurityHub, TypeFindings, summary, isFailure, []string{resource}, d)
 }
 
 // complianceTypes maps rule types to SSM's compliance types.
