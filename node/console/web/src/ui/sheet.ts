@@ -7,7 +7,9 @@ import type { Sheet, Value } from "./formats";
 import type { Column } from "./Table";
 import { visible } from "./text";
 
+/** Selects icons and action buttons, which a download leaves out. */
 const notData = "svg, [aria-hidden=true], .button, button:not(.link)";
+/** Selects the elements whose text gets a line of its own. */
 const ownLine = "div, p, li, dt, dd, small, pre, br";
 /** The style sheet puts gaps between the children of these. */
 const spacedOut = ".row, .labels";
@@ -16,7 +18,7 @@ const shortID = /^[0-9a-f]{8}$/;
 const formattedInteger = /^\d{1,3}(,\d{3})*$/;
 const noValue = "–";
 
-/** Returns the whole ID if a link shows only its start. */
+/** Returns the whole ID from a link's URL, if the link's text is only the first 8 characters of that ID. */
 function wholeID(link: HTMLAnchorElement): string | undefined {
   const shown = link.textContent;
   if (!shortID.test(shown)) return undefined;
@@ -26,26 +28,33 @@ function wholeID(link: HTMLAnchorElement): string | undefined {
 
 const isOwnLine = (node: Node) => node instanceof Element && node.matches(ownLine);
 
+/**
+ * Joins the text of an element's children as the page lays them out:
+ *
+ *   web1<div>offline</div>since noon             ->  "web1\noffline\nsince noon"
+ *   <span class="row"><b>a</b><b>b</b></span>    ->  "a b"
+ */
 function textOfChildren(parent: Element): string {
   const gap = parent.matches(spacedOut) ? " " : "";
   let text = "";
-  let lineEnded = false;
+
+  // A line break is written only when more text follows, so empty elements add no blank lines.
+  let breakPending = false;
 
   for (const child of parent.childNodes) {
-    const part = gap ? textOf(child).trim() : textOf(child);
-    const startsLine: boolean = lineEnded || isOwnLine(child);
-    if (part === "") {
-      lineEnded = startsLine;
-      continue;
-    }
+    if (isOwnLine(child)) breakPending = true;
 
-    if (text !== "") text += startsLine ? "\n" : gap;
+    const part = gap ? textOf(child).trim() : textOf(child);
+    if (part === "") continue;
+
+    if (text !== "") text += breakPending ? "\n" : gap;
     text += part;
-    lineEnded = isOwnLine(child);
+    breakPending = isOwnLine(child); // such an element also ends its line
   }
   return text;
 }
 
+/** Returns a node's text, with the exact values of relative times ("3h ago") and shortened IDs. */
 function textOf(node: Node): string {
   if (!(node instanceof Element)) return node.textContent ?? "";
   if (node.matches(notData)) return "";
@@ -54,9 +63,11 @@ function textOf(node: Node): string {
   return textOfChildren(node);
 }
 
+/** Returns the value that a column defines for downloads, or else the text of its cell. */
 function cellValue<Row>(column: Column<Row>, row: Row): Value {
   if (column.value) {
     const value = column.value(row) ?? null;
+    // Rendering escapes control characters. This value is not rendered, so visible does that here.
     return typeof value === "string" ? visible(value) : value;
   }
 

@@ -1,3 +1,5 @@
+// The page of one command. It has two sources: the command as it was sent, which is not polled, and a stream of snapshots
+// with its progress and output. If the URL names a host, only the output of that host is shown.
 import { Ban, RotateCw } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
 import type { CommandRow, CommandSnapshot, HostSet } from "../../../api.gen";
@@ -20,27 +22,38 @@ import { Matches } from "./Matches";
 import { Progress, Results } from "./Results";
 import { useWatch } from "./watch";
 
-type DialogName = "cancel" | "again" | "failed";
+type DialogName = "cancel" | "rerun" | "rerunFailed";
 
-export function CommandPage({ id: asked }: { id: string }) {
+/**
+ * Loads a command by its ID, a prefix of that, or "last". The latter two could later find another command, so they are
+ * replaced with the full ID as soon as it is known.
+ */
+function useCommand(reference: string) {
+  const [id, setID] = useState(reference);
+  const query = useQuery("commands.get", { ID: id }, { keep: true });
+  const command = query.data;
+  useEffect(() => setID((current) => command?.CommandId ?? current), [command]);
+  return { id, query, command };
+}
+
+export function CommandPage({ id: reference }: { id: string }) {
   const [params] = useParams();
   const host = params.get("host")?.trim() ?? "";
   const stream = params.get("stream") === "stderr" ? "stderr" : "stdout";
   const page = usePage();
 
-  // "last" and a prefix must keep meaning the command that they first found.
-  const [id, setID] = useState(asked);
-  const query = useQuery("commands.get", { ID: id }, { keep: true });
-  const command = query.data;
-  useEffect(() => setID((id) => command?.CommandId ?? id), [command]);
-
+  const { id, query, command } = useCommand(reference);
   const watch = useWatch(command?.CommandId, page, host);
   const snapshot = watch.data;
   const counts = snapshot?.Counts;
-  const status = counts ?? command;
-  const finished = command?.CompletedCount === command?.TargetCount || !!counts?.Ended;
+  const status = counts ?? command; // until the first snapshot arrives, the command's own status is shown
 
-  // The request is read again to show who cancelled it.
+  // A new key makes HostOutput load again, so that it shows the final output once the command has ended.
+  const finishedWhenLoaded = command?.CompletedCount === command?.TargetCount;
+  const finished = finishedWhenLoaded || !!counts?.Ended;
+  const hostOutputKey = `${host} ${stream} ${finished}`;
+
+  // When the status becomes Cancelling or Cancelled, the command is read again to show who cancelled it.
   const cancelled = !!counts?.Status.startsWith("Cancel");
   useEffect(() => {
     if (cancelled) query.reload();
@@ -50,13 +63,13 @@ export function CommandPage({ id: asked }: { id: string }) {
   const close = () => setDialog(undefined);
 
   const isSession = command?.DocumentName === "Fleet-Session";
-  const hostWords = host !== "" && [operand(host), stream === "stderr" && "--stderr"];
+  const hostArguments = host !== "" && [operand(host), stream === "stderr" && "--stderr"];
   return (
     <Page
       title={id.slice(0, 8)}
       parent={{ title: "Commands", href: "/commands" }}
       status={status && <CommandStatus of={status} />}
-      command={["command", "output", operand(id), hostWords]}
+      command={["command", "output", operand(id), hostArguments]}
       actions={isSession ? <SessionLink id={id} /> : <Actions snapshot={snapshot} onOpen={setDialog} />}
     >
       <Load query={query}>{(c) => <Request command={c} />}</Load>
@@ -70,7 +83,7 @@ export function CommandPage({ id: asked }: { id: string }) {
       </Load>
       {host && command && (
         <HostOutput
-          key={`${host} ${stream} ${finished}`}
+          key={hostOutputKey}
           id={command.CommandId}
           host={host}
           title={hostName(host, snapshot)}
@@ -79,8 +92,8 @@ export function CommandPage({ id: asked }: { id: string }) {
         />
       )}
       {dialog === "cancel" && snapshot && <Cancel id={id} hosts={snapshot.Unfinished} onClose={close} />}
-      {(dialog === "again" || dialog === "failed") && command && (
-        <Again command={command} failed={dialog === "failed"} onClose={close} />
+      {(dialog === "rerun" || dialog === "rerunFailed") && command && (
+        <RerunDialog command={command} onlyFailed={dialog === "rerunFailed"} onClose={close} />
       )}
     </Page>
   );
@@ -88,6 +101,7 @@ export function CommandPage({ id: asked }: { id: string }) {
 
 /** Returns the name of a host that the URL identifies by its ID, if the snapshot has it. */
 function hostName(host: string, snapshot?: CommandSnapshot): string {
+  // Hosts with the same result form a group. Example and Name are the ID and the name of one of them.
   const groups = [...(snapshot?.Groups ?? []), ...(snapshot?.Live ?? [])];
   return groups.find((group) => group.Example === host)?.Name || host;
 }
@@ -113,12 +127,12 @@ function Actions({ snapshot, onOpen }: { snapshot?: CommandSnapshot; onOpen(dial
         </button>
       )}
       {canRun && snapshot.FailureCount > 0 && (
-        <button type="button" onClick={() => onOpen("failed")}>
+        <button type="button" onClick={() => onOpen("rerunFailed")}>
           Run again on failed hosts
         </button>
       )}
       {canRun && (
-        <button type="button" onClick={() => onOpen("again")}>
+        <button type="button" onClick={() => onOpen("rerun")}>
           <RotateCw />
           Run again
         </button>
@@ -168,6 +182,7 @@ function AllOutput({ id, snapshot }: { id: string; snapshot: CommandSnapshot }) 
 
 /** Shows what was sent. */
 function Request({ command }: { command: CommandRow }) {
+  // 100% means that there is no limit. Facts leaves out a value that is false.
   const limit = (value?: string) => value !== "100%" && value;
   return (
     <section class="card commands-request" aria-label="Request">
@@ -232,8 +247,8 @@ function Cancel({ id, hosts, onClose }: { id: string; hosts: HostSet; onClose():
   );
 }
 
-/** Shows what running a command again signs. Someone else may have written it, so nothing is cut or folded. */
-function Repeated({ command }: { command: CommandRow }) {
+/** Shows what the user signs by running a command again. Someone else may have written it, so nothing is cut or folded. */
+function RerunDetails({ command }: { command: CommandRow }) {
   const { commands, ...others } = command.Parameters ?? {};
   return (
     <>
@@ -245,11 +260,11 @@ function Repeated({ command }: { command: CommandRow }) {
   );
 }
 
-function Again({ command, failed, onClose }: { command: CommandRow; failed: boolean; onClose(): void }) {
-  const { preview, plan, ready, action, send } = useSend({ Again: command.CommandId, Failed: failed });
+function RerunDialog({ command, onlyFailed, onClose }: { command: CommandRow; onlyFailed: boolean; onClose(): void }) {
+  const { preview, plan, ready, action, send } = useSend({ Again: command.CommandId, Failed: onlyFailed });
   return (
     <Confirm
-      title={failed ? "Run again on the failed hosts?" : "Run this command again?"}
+      title={onlyFailed ? "Run again on the failed hosts?" : "Run this command again?"}
       verb="Run"
       danger={!!plan?.Warning}
       action={{ ...action, busy: action.busy || !ready }}
@@ -257,8 +272,8 @@ function Again({ command, failed, onClose }: { command: CommandRow; failed: bool
       onClose={onClose}
     >
       <Preview query={preview} />
-      <Repeated command={command} />
-      <Command words={["command", "rerun", command.CommandId, failed && "--failed"]} />
+      <RerunDetails command={command} />
+      <Command words={["command", "rerun", command.CommandId, onlyFailed && "--failed"]} />
     </Confirm>
   );
 }

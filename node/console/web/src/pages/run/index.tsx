@@ -1,3 +1,8 @@
+// The Run page, which sends a script or a document to hosts.
+//
+// The form's state is in two places. The URL has the hosts and the document, so that other pages can link here. The script,
+// parameters and options are in the draft store, so that a link cannot fill them in. The server previews each change and
+// returns a plan: the hosts that the command would reach, the invalid fields, and whether the user must confirm.
 import "./run.css";
 import { Play } from "lucide-preact";
 import { useState } from "preact/hooks";
@@ -23,6 +28,7 @@ const kinds = [
   ["document", "Document"],
 ] as const;
 
+/** Returns the arguments of the CLI command that does the same as the form. */
 function runCommand(form: Partial<RunForm>, isScript: boolean): Word {
   const options = [
     flag("--user", form.User),
@@ -42,25 +48,19 @@ const labels: Record<string, string> = { Concurrency: "Hosts at a time", MaxErro
 /** Returns the label of a field that the server names in a problem. */
 const labelOf = (field: string) => labels[field] ?? field.replace("Parameters.", "");
 
-export function Run(_: { path: string[] }) {
-  const [params, setParams] = useParams();
-  const typed = useStore(draft);
-  const [confirming, setConfirming] = useState(false);
+/** Builds the request from the URL and the text that was typed into each field. */
+function useRunForm(typed: ReadonlyMap<string, string>) {
+  const [params] = useParams();
   const hosts = useSelection();
 
-  const reference = params.get("document")?.trim() ?? "";
+  const reference = params.get("document")?.trim() ?? ""; // NAME or NAME:VERSION
   const [name = "", version = ""] = reference.split(":");
-  const mayRunScripts = useStore(access)?.May?.includes("RunScripts") ?? true;
-  const isScript = mayRunScripts && !reference && params.get("tab") !== "document";
   const document = useQuery("run.document", reference ? { Reference: reference } : null);
 
-  const chooseKind = (kind: string) => {
-    if (kind === "script") {
-      setParams({ tab: "", document: "" });
-    } else {
-      setParams({ tab: kind });
-    }
-  };
+  // The script form is the default, also while the user's permissions are still unknown.
+  const mayRunScripts = useStore(access)?.May?.includes("RunScripts") ?? true;
+  const wantsDocument = reference !== "" || params.get("tab") === "document";
+  const isScript = mayRunScripts && !wantsDocument;
 
   // The server ignores a byte order mark, but the command line would show it.
   const script = (typed.get("Script") ?? "").replace(/^\ufeff/, "");
@@ -68,6 +68,7 @@ export function Run(_: { path: string[] }) {
     const text = typed.get(parameterField(name, parameter));
     return parameterWords(parameter, text);
   });
+
   const option = (field: string) => typed.get(field)?.trim() ?? "";
   const form = {
     Hosts: hosts,
@@ -81,16 +82,37 @@ export function Run(_: { path: string[] }) {
     Comment: option("Comment"),
   };
 
+  return { form, isScript, mayRunScripts, document, name, version };
+}
+
+export function Run(_: { path: string[] }) {
+  const [, setParams] = useParams();
+  const typed = useStore(draft);
+  const [confirming, setConfirming] = useState(false);
+  const { form, isScript, mayRunScripts, document, name, version } = useRunForm(typed);
+
+  const chooseKind = (kind: string) => {
+    if (kind === "script") {
+      setParams({ tab: "", document: "" });
+    } else {
+      setParams({ tab: kind });
+    }
+  };
+
+  // The form lacks a document's parameters until that document has loaded.
   const canPreview = isScript || !!document.data;
   const { preview, plan, ready, action, send } = useSend(canPreview ? form : null, () => markSent(name));
 
-  const input = (field: string) => ({
-    value: typed.get(field) ?? "",
-    onChange: (text: string) => edit(field, text),
-    problem: option(field) ? plan?.Fields?.[field] : undefined,
-  });
+  /** Returns the props that bind an Input to the draft. A blank field shows no problem; it is listed beside the button. */
+  const input = (field: string) => {
+    const value = typed.get(field) ?? "";
+    const problem = value.trim() ? plan?.Fields?.[field] : undefined;
+    return { value, problem, onChange: (text: string) => edit(field, text) };
+  };
+
+  // While a preview loads, the previous plan is kept. It may still report that the script is empty.
   const scriptInput = input("Script");
-  if (preview.loading) scriptInput.problem = undefined; // the last preview may be of the empty script
+  if (preview.loading) scriptInput.problem = undefined;
 
   const invalid = Object.keys(plan?.Fields ?? {}).map(labelOf);
   const verb = plan?.Targets ? `Run on ${count(plan.Targets.Count, "host")}` : "Run";
@@ -150,7 +172,7 @@ export function Run(_: { path: string[] }) {
           onConfirm={send}
           onClose={() => setConfirming(false)}
         >
-          <Exact text={isScript ? script : [reference, ...parameters].join("\n")} />
+          <Exact text={isScript ? form.Script : [form.Document, ...form.Parameters].join("\n")} />
           <Preview query={preview} />
         </Confirm>
       )}
@@ -161,6 +183,8 @@ export function Run(_: { path: string[] }) {
 /** Shows the hosts that the command would reach, or what the user must change so that their roles allow it. */
 function TargetsPreview({ preview, user, awaitsScript }: { preview: Query<RunPlan>; user: string; awaitsScript: boolean }) {
   const plan = preview.data;
+
+  // The user's roles deny the command, but temporary access that they already hold allows it.
   if (plan?.Approved) {
     return (
       <Notice tone="info">
@@ -172,6 +196,7 @@ function TargetsPreview({ preview, user, awaitsScript }: { preview: Query<RunPla
     );
   }
 
+  // Their roles deny the chosen account, but allow others.
   if (plan?.Accounts?.length) {
     const requestable = plan.Problem && Problem.of(plan.Problem).subjectOf("NeedsApproval");
     return (
