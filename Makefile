@@ -76,6 +76,15 @@ lint-console: $(WEB_MODULES) ## type-check and lint the web console, with its te
 test-console: $(WEB_MODULES) build ## test the web console in Chromium against a real fleet (SPECS="hosts run"; SCREENSHOTS=DIR)
 	cd $(WEB) && npm test --silent -- $(SPECS)
 
+.PHONY: manual
+manual: ## build the manual as a searchable offline site, bin/manual/index.html (needs mdBook, or micromamba to install it)
+	@GO="$(GO)" scripts/manual/build.sh '$(BIN)' '$(VERSION)'
+	@echo "open $(BIN)/manual/index.html"
+
+.PHONY: test-manual
+test-manual: $(WEB_MODULES) manual ## check that site's links, anchors and search in Chromium, offline
+	cd $(WEB) && MANUAL_DIR='$(abspath $(BIN))/manual' npx playwright test -c e2e/manual
+
 .PHONY: test-aws
 test-aws: build ## test the SSM API with boto3, the AWS CLI and OpenTofu, installed by micromamba (K=PATTERN selects tests)
 	scripts/aws/run.sh $(if $(K),-k '$(K)')
@@ -107,9 +116,10 @@ cross: console ## build for every release platform, vet for every system, and ch
 	set -e; for platform in $(VET_PLATFORMS); do GOOS=$${platform%/*} GOARCH=$${platform#*/} $(BIN)/tools/vet ./...; done
 
 PREFIX ?= /usr/local
+INSTALLED_MANUAL = $(DESTDIR)$(PREFIX)/share/doc/fleet/manual
 
 .PHONY: install
-install: $(BIN)/fleet ## install bin/fleet, its man pages and completions (PREFIX=/usr/local, DESTDIR=); "fleet init" and "fleet join" install the service
+install: $(BIN)/fleet ## install bin/fleet, its man pages, completions and, if built, the manual (PREFIX=/usr/local, DESTDIR=); "fleet init" and "fleet join" install the service
 	install -d $(addprefix $(DESTDIR)$(PREFIX)/,bin share/fleet share/man/man1 share/bash-completion/completions share/zsh/site-functions share/fish/vendor_completions.d)
 	install -m 0755 $(BIN)/fleet $(DESTDIR)$(PREFIX)/bin/fleet
 	install -m 0644 docs/observe/prometheus-rules.yml docs/observe/grafana-dashboard.json $(DESTDIR)$(PREFIX)/share/fleet
@@ -117,6 +127,12 @@ install: $(BIN)/fleet ## install bin/fleet, its man pages and completions (PREFI
 	$(BIN)/fleet completion bash >$(DESTDIR)$(PREFIX)/share/bash-completion/completions/fleet
 	$(BIN)/fleet completion zsh >$(DESTDIR)$(PREFIX)/share/zsh/site-functions/_fleet
 	$(BIN)/fleet completion fish >$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/fleet.fish
+	@set -e; if [ -d $(BIN)/manual ]; then \
+		echo "installing the manual in $(INSTALLED_MANUAL)"; \
+		install -d "$(INSTALLED_MANUAL)"; \
+		cp -R $(BIN)/manual/. "$(INSTALLED_MANUAL)"; \
+		chmod -R u=rwX,go=rX "$(INSTALLED_MANUAL)"; \
+	fi
 
 # A current binary is installed without Go, which root may not have. The directories
 # count as sources because deleting a file changes them.

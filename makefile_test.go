@@ -55,6 +55,39 @@ func TestInstallIsNeverStale(t *testing.T) {
 	}
 }
 
+// The manual is optional, and every user can read it even if it was built under a strict umask.
+func TestInstallManual(t *testing.T) {
+	makefile := testcheck.ChildInput(t, "Makefile")
+	dir := t.TempDir()
+	write := func(name string, mode os.FileMode) {
+		path := filepath.Join(dir, name)
+		testcheck.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		testcheck.NoError(t, os.WriteFile(path, []byte("#!/bin/sh\n"), mode))
+	}
+	install := func() {
+		cmd := exec.CommandContext(t.Context(), "make", "-f", makefile, "install", "DESTDIR=", "PREFIX=usr")
+		cmd.Dir = dir
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("make: %v\n%s", err, out)
+		}
+	}
+
+	write("bin/fleet", 0o700)
+	write("docs/observe/prometheus-rules.yml", 0o600)
+	write("docs/observe/grafana-dashboard.json", 0o600)
+	install()
+
+	write("bin/manual/docs/page.html", 0o600)
+	install()
+	for name, want := range map[string]os.FileMode{"docs": 0o755, "docs/page.html": 0o644} {
+		info, err := os.Stat(filepath.Join(dir, "usr/share/doc/fleet/manual", name))
+		testcheck.NoError(t, err)
+		if got := info.Mode().Perm(); got != want {
+			t.Errorf("%s has mode %v, want %v", name, got, want)
+		}
+	}
+}
+
 // TestBuildWithoutNode runs "make build" on a small tree, with a PATH that has no Node.js.
 func TestBuildWithoutNode(t *testing.T) {
 	makefile := testcheck.ChildInput(t, "Makefile")

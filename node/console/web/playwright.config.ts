@@ -3,7 +3,7 @@ import { defineConfig } from "@playwright/test";
 
 export default defineConfig({
   testDir: "e2e",
-  testIgnore: ["lab/**", "sso/**"], // scripts/lab and scripts/sso run those
+  testIgnore: ["lab/**", "sso/**", "manual/**"], // scripts/lab, scripts/sso and "make test-manual" run those
   globalSetup: "./e2e/setup.ts",
   // Most tests share one fleet, so they run in order. Those tagged @independent neither change it nor
   // depend on its state, and they mostly wait.
