@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the files of a release. Run it with "make packages"; docs/operate/upgrades.md describes
+# Builds the files of a release. Run it with "make packages"; the manual describes
 # the files and the variables.
 set -euo pipefail
 shopt -s nullglob
@@ -44,6 +44,7 @@ prepare() {
 	pack -binary "$stage/fleet" -page-licenses node/console/assets/page/static/licenses.txt \
 		-out "$stage/THIRD-PARTY-LICENSES" -sbom "$stage/sbom.cdx.json" notices
 	cp LICENSE CHANGELOG.md "$stage"
+	cp -r "$work/manual" "$stage"
 	cp "$stage/sbom.cdx.json" "$3.cdx.json"
 	cp "$stage/THIRD-PARTY-LICENSES" "$3.licenses.txt"
 }
@@ -85,6 +86,7 @@ linux() {
 	put "$stage/completions/fleet.fish" usr/share/fish/vendor_completions.d/fleet.fish
 	put "$stage/man" usr/share/man/man1
 	put "$stage/monitoring" usr/share/fleet
+	put "$stage/manual" usr/share/doc/fleet/manual
 	put LICENSE usr/share/doc/fleet/copyright
 	put CHANGELOG.md usr/share/doc/fleet/changelog
 	put "$stage/THIRD-PARTY-LICENSES" usr/share/doc/fleet/THIRD-PARTY-LICENSES
@@ -96,6 +98,8 @@ linux() {
 # build DIR: the files of all platforms.
 build() {
 	mkdir "$1"
+	echo "building the manual"
+	scripts/manual/build.sh "$work" "$version"
 	for arch in $arches; do
 		linux "$arch" "$1"
 	done
@@ -105,6 +109,7 @@ build() {
 	(cd "$1" && sha256sum fleet* >SHA256SUMS)
 }
 
+scripts/manual/build.sh --install # fails before the long steps if mdBook is unavailable
 echo "building the packaging tool"
 go build -C scripts/packages -trimpath -o "$work/packages" .
 compile "$work"

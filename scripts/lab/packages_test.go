@@ -35,15 +35,19 @@ func TestPackages(t *testing.T) {
 	l := lab.New(t, lab.Options{Hosts: 2, Systemd: true})
 	deb, rpm := l.Hosts()[0], l.Hosts()[1]
 	for _, h := range l.Hosts() {
-		for _, pattern := range []string{"*.deb", "*.rpm"} {
+		for _, pattern := range []string{"*.deb", "*.rpm", "*.tar.gz"} {
 			h.WriteFile("/root/fleet"+filepath.Ext(pattern), read(t, dist, pattern))
 		}
 		h.Sh("rm -f /usr/local/bin/fleet /usr/bin/fleet; ! command -v fleet").OK()
 	}
 
+	deb.Sh("tar -tzf /root/fleet.gz").OK().Has("/manual/index.html")
+
 	deb.Sh("dpkg -i /root/fleet.deb").OK()
 	deb.Sh("set -e; systemctl is-enabled fleet && exit 1; systemctl is-active fleet && exit 1; getent group fleet").OK()
 	deb.Sh("zcat /usr/share/man/man1/fleet-run.1.gz | head -1").OK().Has(`^\.TH`)
+	// Minimal images tell dpkg not to unpack documentation, but it still lists the files.
+	deb.Sh("dpkg -L fleet").OK().Has("/usr/share/doc/fleet/manual/index.html")
 	deb.Run("bash", "-c", ". /usr/share/bash-completion/completions/fleet && complete -p fleet").OK()
 	deb.Fleet("init", "--name", "acme", "--root-key", lab.RootKey).OK()
 	deb.Sh("systemctl is-active fleet").OK()
@@ -72,7 +76,8 @@ func TestPackages(t *testing.T) {
 
 	rpm.Sh("rpm -i --nodeps --ignoreos /root/fleet.rpm && rpm -q fleet && rpm -V --nodeps fleet").OK()
 	rpm.Sh("fleet version && test -e /usr/lib/systemd/system/fleet.service && test -e /usr/share/zsh/site-functions/_fleet").OK()
-	rpm.Sh("rpm -e --nodeps fleet && ! test -e /usr/bin/fleet").OK()
+	rpm.Sh("cd /usr/share/doc/fleet/manual && ls index.html searchindex.js licenses.html").OK()
+	rpm.Sh("rpm -e --nodeps fleet && ! test -e /usr/bin/fleet && ! test -e /usr/share/doc/fleet").OK()
 }
 
 // read returns the content of the only file that matches a pattern.

@@ -97,15 +97,20 @@ func listStagedFiles(o options, packager string) (files.Contents, error) {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() {
-			return nil
-		}
 		rel, err := filepath.Rel(o.stage, path)
 		if err != nil {
 			return err
 		}
 
 		at := "/" + filepath.ToSlash(rel)
+		if d.IsDir() {
+			// rpm removes only the directories that a package lists.
+			if strings.HasPrefix(at, "/usr/share/doc/fleet") {
+				contents = append(contents, directory(o, at))
+			}
+			return nil
+		}
+
 		if rest, ok := strings.CutPrefix(at, "/usr/share/zsh/"); ok {
 			at = zshDirs[packager] + "/" + filepath.Base(rest)
 		}
@@ -130,10 +135,13 @@ func listStagedFiles(o options, packager string) (files.Contents, error) {
 		return nil, err
 	}
 
-	contents = append(contents, &files.Content{
-		Destination: "/etc/fleet",
+	return append(contents, directory(o, "/etc/fleet")), nil
+}
+
+func directory(o options, path string) *files.Content {
+	return &files.Content{
+		Destination: path,
 		Type:        files.TypeDir,
 		FileInfo:    &files.ContentFileInfo{Owner: "root", Group: "root", Mode: 0o755, MTime: o.time},
-	})
-	return contents, nil
+	}
 }

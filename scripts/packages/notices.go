@@ -18,6 +18,7 @@ or its affiliates, Apache-2.0).
 The end-of-support dates are from endoflife.date (Copyright 2020 endoflife.date
 contributors, MIT) and distro-info-data (Copyright Benjamin Drung and Stefano
 Rivera, ISC).
+The licenses of the scripts and icons in the manual are in manual/licenses.html.
 
 `
 
