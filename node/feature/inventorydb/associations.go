@@ -1,6 +1,8 @@
 package inventorydb
 
-// What hosts have reported about their associations.
+// An association is a document that hosts apply repeatedly. Hosts report the results as a part of
+// their inventory, and this file reads those reports from the SQLite index. A host can report
+// anything, so texts, statuses, counts and times are sanitized on the way out.
 
 import (
 	"context"
@@ -34,12 +36,13 @@ func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, e
 	gaps := map[fleet.NodeID]string{}
 	now := f.host.Stamp()
 	const query = "SELECT node, made, problem FROM host JOIN part ON part.host = id AND type = ?"
+	const colNode, colMade, colProblem = 0, 1, 2
 	err := f.read(ctx, query, func(s *sqlite3.Stmt) {
-		gap := HostText(s.ColumnText(2))
-		if now.Sub(time.Unix(0, s.ColumnInt64(1))) > maxReportAge {
+		gap := HostText(s.ColumnText(colProblem))
+		if now.Sub(time.Unix(0, s.ColumnInt64(colMade))) > maxReportAge {
 			gap = "the host's last report is out of date"
 		}
-		gaps[fleet.NodeID(s.ColumnText(0))] = gap
+		gaps[fleet.NodeID(s.ColumnText(colNode))] = gap
 	}, inventoryspec.AssociationType)
 	return gaps, err
 }
@@ -49,32 +52,51 @@ func (f *Facts) AssociationReports(ctx context.Context, name string) (map[fleet.
 	reports := map[fleet.NodeID]AssociationReport{}
 	shared := map[int64]AssociationReport{} // by row ID: hosts with the same result share a row
 
+	// row_association has each distinct result once. has_association links it to its hosts, with their
+	// own timestamps, and a link without an "end day" is current. Name is compared twice: the first
+	// test can use the case-insensitive index, and the second makes the match exact.
 	const query = `SELECT node, "row id", Since, LastCorrected, Version, Revision, Status, Reason, Changes, Corrections, made
 FROM row_association CROSS JOIN has_association USING ("row id") CROSS JOIN host ON id = "host id"
 WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`
+	const (
+		colNode = iota
+		colRowID
+		colSince
+		colLastCorrected
+		colVersion
+		colRevision
+		colStatus
+		colReason
+		colChanges
+		colCorrections
+		colMade // in nanoseconds, unlike the other times
+	)
+	const maxCorrections = 1000
+
 	err := f.read(ctx, query, func(s *sqlite3.Stmt) {
-		r, ok := shared[s.ColumnInt64(1)]
+		rowID := s.ColumnInt64(colRowID)
+		r, ok := shared[rowID]
 		if !ok {
 			r = AssociationReport{
-				Version:     uint32(s.ColumnInt64(4)),
-				Revision:    HostText(s.ColumnText(5)),
-				Status:      KnownStatus(fleet.SyncStatus(s.ColumnText(6))),
-				Reason:      HostText(s.ColumnText(7)),
-				Changes:     HostText(s.ColumnText(8)),
-				Corrections: int(min(max(s.ColumnInt64(9), 0), 1000)),
+				Version:     uint32(s.ColumnInt64(colVersion)),
+				Revision:    HostText(s.ColumnText(colRevision)),
+				Status:      KnownStatus(fleet.SyncStatus(s.ColumnText(colStatus))),
+				Reason:      HostText(s.ColumnText(colReason)),
+				Changes:     HostText(s.ColumnText(colChanges)),
+				Corrections: int(min(max(s.ColumnInt64(colCorrections), 0), maxCorrections)),
 			}
-			shared[s.ColumnInt64(1)] = r
+			shared[rowID] = r
 		}
 
-		r.Since = instantOf(s.ColumnInt64(2))
-		r.LastCorrected = instantOf(s.ColumnInt64(3))
-		r.Captured = instantOf(s.ColumnInt64(10) / int64(time.Second))
-		reports[fleet.NodeID(s.ColumnText(0))] = r
+		r.Since = instantOf(s.ColumnInt64(colSince))
+		r.LastCorrected = instantOf(s.ColumnInt64(colLastCorrected))
+		r.Captured = instantOf(s.ColumnInt64(colMade) / int64(time.Second))
+		reports[fleet.NodeID(s.ColumnText(colNode))] = r
 	}, name)
 	return reports, err
 }
 
-// read runs a statement on the index, and rebuilds the index first if it is damaged.
+// read runs a statement on the index. If that finds the index damaged, it rebuilds it and tries again.
 func (f *Facts) read(ctx context.Context, sql string, row func(*sqlite3.Stmt), args ...any) error {
 	return f.withOpenIndex(ctx, func() error {
 		each := func(s *sqlite3.Stmt) error {

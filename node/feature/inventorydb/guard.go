@@ -16,7 +16,7 @@ import (
 // SQLite checks for interrupts only between the steps of a statement, and one step (LIKE,
 // replace, a decimal function) or the planner can run for hours. Each connection is a
 // separate instance of SQLite, compiled to Go, that works in one memory mapping of its own.
-// To stop it anywhere, guard makes that mapping inaccessible. The next access then panics,
+// To stop it anywhere, runAndClose makes that mapping inaccessible. The next access then panics,
 // and the instance is discarded without being called again.
 
 // interruptGrace is how long SQLite has to stop by itself.
@@ -27,13 +27,22 @@ type noExtension struct{}
 
 func (noExtension) Xsqlite3_extension_init(_, _, _ int32) int32 { return 0 } //nolint:staticcheck // the driver's name
 
+// sqliteInstance returns the instance of SQLite behind the connection, by loading noExtension.
+func (d *database) sqliteInstance() (instance *sqlite3.ExtEnv, err error) {
+	capture := func(env *sqlite3.ExtEnv) noExtension {
+		instance = env
+		return noExtension{}
+	}
+	needsNoMemory := func() (memorySize, memoryAlign, tableSize, tableAlign int64) { return 0, 0, 0, 0 }
+
+	err = sqlite3.ExtensionInit(d.Conn, capture, needsNoMemory) //nolint:staticcheck // its replacement needs Go 1.27
+	return instance, err
+}
+
 // runAndClose calls use and then closes the connection. It returns soon after ctx ends, whatever
 // SQLite is doing, and turns the driver's panics into errors. use must not defer calls to SQLite.
 func (d *database) runAndClose(ctx context.Context, use func() error) (err error) {
-	var instance *sqlite3.ExtEnv
-	err = sqlite3.ExtensionInit(d.Conn, //nolint:staticcheck // its replacement needs Go 1.27
-		func(env *sqlite3.ExtEnv) noExtension { instance = env; return noExtension{} },
-		func() (_, _, _, _ int64) { return })
+	instance, err := d.sqliteInstance()
 	if err != nil {
 		return errors.Join(err, d.close())
 	}
@@ -56,9 +65,12 @@ func (d *database) runAndClose(ctx context.Context, use func() error) (err error
 		}
 
 		// An instance that was stopped in the middle of a call cannot run d.close.
-		if p != nil || revoked || d.close() != nil {
-			_ = instance.Close() // releases the files, locks and memory; nothing was written
+		if p == nil && !revoked {
+			if closeErr := d.close(); closeErr == nil {
+				return
+			}
 		}
+		_ = instance.Close() // releases the files, locks and memory; nothing was written
 	}()
 	return use()
 }
@@ -68,8 +80,8 @@ func (d *database) runAndClose(ctx context.Context, use func() error) (err error
 func revokeAfter(ctx context.Context, memory []byte) (disarm func() bool) {
 	var (
 		watcher sync.WaitGroup
-		restore func()
-		done    = make(chan struct{})
+		restore func()                // set by the watcher if it revokes the memory; read only after Wait
+		done    = make(chan struct{}) // closed by disarm
 	)
 	watcher.Go(func() {
 		select {
@@ -83,6 +95,7 @@ func revokeAfter(ctx context.Context, memory []byte) (disarm func() bool) {
 			restore = revoke(memory)
 		}
 	})
+
 	return func() bool {
 		close(done)
 		watcher.Wait()

@@ -10,12 +10,19 @@ import (
 	"fleet/node/fleet"
 )
 
-// The history has one state per day. An undo log of recent changes lets "inventory
-// diff" look back by hours.
+// The inventory's history has one state per day, which a query selects with At. To let "inventory
+// diff" look back by hours, the index also keeps an undo log of recent changes. A query with Rewind
+// starts from the current state, and reverts the changes that were logged after that time.
+//
+// A row, such as one version of a package, is stored once. The table has_TYPE links it to each host
+// that has it, and a link without an "end day" is current. Rewinding only changes these links. For
+// example, an upgrade at 10:00 logs that the host lost the old version's row and gained the new one's.
+// Rewinding to 09:00 restores the first link, and leaves out the second.
 
 const maxRewind = 48 * time.Hour
 
-// undo records when a host lost (had = 1) or gained (had = 0) a row.
+// undoSchema defines the undo log. The column "had" is whether the host had the row before the
+// change: 1 if it lost the row, and 0 if it gained it.
 const undoSchema = `
 CREATE TABLE IF NOT EXISTS undo(type TEXT NOT NULL, host INTEGER NOT NULL, row INTEGER NOT NULL, at INTEGER NOT NULL, had INTEGER NOT NULL,
 	PRIMARY KEY(type, host, row, at)) WITHOUT ROWID;`
@@ -55,29 +62,37 @@ func (a *queryRun) checkRewind(now time.Time) error {
 	}
 
 	to := time.Unix(0, a.q.Rewind.Nanos())
-	first, tracked, err := a.historyStart()
+	firstDay, firstTrackedDay, err := a.historyStart()
 	if err != nil {
 		return err
 	}
 
-	recordedByOlderRelease := first < tracked && dayOf(to) <= tracked
+	// Any history before firstTrackedDay is from an older release, which kept only daily states.
+	recordedByOlderRelease := firstDay < firstTrackedDay && dayOf(to) <= firstTrackedDay
 	if now.Sub(to) > maxRewind || recordedByOlderRelease {
 		return fleet.Errorf(fleet.Invalid, "only daily history is available for %s", to.UTC().Format(time.RFC3339)).WithHint("use At")
 	}
 	return nil
 }
 
-// rewindSubquery returns a subquery that replaces a table's references with those of an earlier time.
-// It selects the current rows that have not changed since then, and the rows whose first change
-// since then was a loss. The type's timestamps are NULL, because the undo log does not keep them.
+// rewindSubquery returns a subquery to use in place of has_TYPE, with the links of an earlier time.
 func rewindSubquery(t *table, to time.Time) string {
-	var times strings.Builder
+	// A link also has the host's own timestamps for the row, but the undo log does not keep them.
+	var nullTimes strings.Builder
 	for _, name := range t.own {
-		times.WriteString(", NULL AS " + sqlite3.QuoteIdentifier(name))
+		nullTimes.WriteString(", NULL AS " + sqlite3.QuoteIdentifier(name))
 	}
-	later := fmt.Sprintf("type = %s AND at > %d", sqlite3.Quote(t.Name), to.UnixNano())
-	return fmt.Sprintf(`(SELECT "host id", "row id", NULL AS "end day"%[1]s FROM "has_%[2]s"
-WHERE "end day" IS NULL AND NOT EXISTS (SELECT 1 FROM undo WHERE %[3]s AND host = "host id" AND row = "row id")
-UNION ALL SELECT host, row, NULL%[1]s FROM undo u
-WHERE %[3]s AND had AND at = (SELECT min(at) FROM undo WHERE %[3]s AND host = u.host AND row = u.row))`, times.String(), t.Table, later)
+	isLaterChange := fmt.Sprintf("type = %s AND at > %d", sqlite3.Quote(t.Name), to.UnixNano())
+
+	// A current link existed at that time if it has not changed since.
+	unchanged := fmt.Sprintf(`SELECT "host id", "row id", NULL AS "end day"%s FROM "has_%s"
+WHERE "end day" IS NULL AND NOT EXISTS (SELECT 1 FROM undo WHERE %s AND host = "host id" AND row = "row id")`,
+		nullTimes.String(), t.Table, isLaterChange)
+
+	// A link that has changed since, perhaps several times, existed if its first change was a loss.
+	lostSince := fmt.Sprintf(`SELECT host, row, NULL%s FROM undo u
+WHERE %s AND had AND at = (SELECT min(at) FROM undo WHERE %s AND host = u.host AND row = u.row)`,
+		nullTimes.String(), isLaterChange, isLaterChange)
+
+	return "(" + unchanged + "\nUNION ALL " + lostSince + ")"
 }
