@@ -10,9 +10,13 @@ import (
 
 func systemNetSetup() NetSetup { return netAPI{} }
 
+// netAPI implements NetSetup with the functions of netapi32.dll.
 type netAPI struct{}
 
 var netapi32 = windows.NewLazySystemDLL("netapi32.dll")
+
+// localComputer is the NULL server name, with which a function of netapi32.dll acts on this host.
+const localComputer = 0
 
 // callNetAPI calls a function that returns its error code.
 //
@@ -33,6 +37,7 @@ func netStatus(code uint32) error {
 	return windows.Errno(code)
 }
 
+// Membership returns the host's domain, or "" if it has none, and whether it is a domain controller.
 func (netAPI) Membership() (domain string, controller bool, err error) {
 	var flatName *uint16
 	var status uint32
@@ -48,40 +53,52 @@ func (netAPI) Membership() (domain string, controller bool, err error) {
 		return "", false, errors.New("the join status is unknown")
 	}
 
+	// flatName is the NetBIOS name, such as CORP. The DNS name, if there is one, needs a second call.
 	const (
-		infoBasic            = 1
-		roleBackupController = 4
+		infoBasic            = 1 // DsRolePrimaryDomainInfoBasic
+		roleBackupController = 4 // the only higher role is that of the primary controller
 	)
 	var info *struct { // the start of DSROLE_PRIMARY_DOMAIN_INFO_BASIC
 		role, _    uint32
 		_, dnsName *uint16
 	}
-	if err := callNetAPI("DsRoleGetPrimaryDomainInformation", 0, infoBasic, uintptr(unsafe.Pointer(&info))); err != nil {
+	if err := callNetAPI("DsRoleGetPrimaryDomainInformation", localComputer, infoBasic, uintptr(unsafe.Pointer(&info))); err != nil {
 		return "", false, err
 	}
 	defer callNetAPI("DsRoleFreeMemory", uintptr(unsafe.Pointer(info)))
 	return windows.UTF16PtrToString(cmp.Or(info.dnsName, flatName)), info.role >= roleBackupController, nil
 }
 
-func (netAPI) Join(domain, ou, user, password string) (err error) {
-	var p [4]*uint16
-	for i, text := range []string{domain, ou, user, password} {
-		if text == "" {
-			continue
-		}
-		if p[i], err = windows.UTF16PtrFromString(text); err != nil {
-			return err
-		}
+// optionalUTF16 converts an argument. It returns nil for "", because Windows takes NULL as omitted.
+func optionalUTF16(text string) (*uint16, error) {
+	if text == "" {
+		return nil, nil
+	}
+	return windows.UTF16PtrFromString(text)
+}
+
+// Join joins a domain, and creates the host's machine account in the organizational unit ou.
+func (netAPI) Join(domain, ou, user, password string) error {
+	domainPtr, domainErr := optionalUTF16(domain)
+	ouPtr, ouErr := optionalUTF16(ou)
+	userPtr, userErr := optionalUTF16(user)
+	passwordPtr, passwordErr := optionalUTF16(password)
+	if err := cmp.Or(domainErr, ouErr, userErr, passwordErr); err != nil {
+		return err
 	}
 
 	const (
-		joinDomain    = 1
-		createAccount = 2
+		joinDomain    = 1 // NETSETUP_JOIN_DOMAIN
+		createAccount = 2 // NETSETUP_ACCT_CREATE
 	)
-	return callNetAPI("NetJoinDomain", 0, uintptr(unsafe.Pointer(p[0])), uintptr(unsafe.Pointer(p[1])),
-		uintptr(unsafe.Pointer(p[2])), uintptr(unsafe.Pointer(p[3])), joinDomain|createAccount)
+	return callNetAPI("NetJoinDomain", localComputer,
+		uintptr(unsafe.Pointer(domainPtr)), uintptr(unsafe.Pointer(ouPtr)),
+		uintptr(unsafe.Pointer(userPtr)), uintptr(unsafe.Pointer(passwordPtr)),
+		joinDomain|createAccount)
 }
 
+// Verify asks the Netlogon service to test the secure channel, which is the host's authenticated
+// connection to a domain controller.
 func (netAPI) Verify(domain string) error {
 	name, err := windows.UTF16PtrFromString(domain)
 	if err != nil {
@@ -89,23 +106,29 @@ func (netAPI) Verify(domain string) error {
 	}
 
 	const (
-		controlVerify        = 10
-		level                = 2
-		verifyStatusReturned = 0x80
+		controlVerify        = 10   // NETLOGON_CONTROL_TC_VERIFY
+		level                = 2    // selects NETLOGON_INFO_2
+		verifyStatusReturned = 0x80 // NETLOGON_VERIFY_STATUS_RETURNED
 	)
 	var info *struct { // NETLOGON_INFO_2
 		flags, verifyStatus uint32
 		_                   *uint16
 		channelStatus       uint32
 	}
-	err = callNetAPI("I_NetLogonControl2", 0, controlVerify, level, uintptr(unsafe.Pointer(&name)), uintptr(unsafe.Pointer(&info)))
+	err = callNetAPI("I_NetLogonControl2", localComputer, controlVerify, level,
+		uintptr(unsafe.Pointer(&name)), uintptr(unsafe.Pointer(&info)))
 	if err != nil {
 		return err
 	}
 	defer windows.NetApiBufferFree((*byte)(unsafe.Pointer(info)))
 
-	if info.channelStatus == 0 && info.flags&verifyStatusReturned != 0 {
-		return netStatus(info.verifyStatus)
+	// The call succeeds even if the test fails. The outcome is in two status codes, of which
+	// verifyStatus is valid only if its flag is set.
+	if err := netStatus(info.channelStatus); err != nil {
+		return err
 	}
-	return netStatus(info.channelStatus)
+	if info.flags&verifyStatusReturned == 0 {
+		return nil
+	}
+	return netStatus(info.verifyStatus)
 }

@@ -1,6 +1,11 @@
 package files
 
-// The action fleet:file on Windows.
+// This file implements the action fleet:file on Windows, which makes a path a file, a directory or absent.
+//
+// Windows has access control lists (ACLs) instead of modes, so the action offers only one choice of
+// permissions: a private path denies access to ordinary users. A path is made private if its content
+// has a secret, or if the step sets the mode 0600 or 0700. Otherwise it keeps or inherits its ACL.
+// An owner and ACL are passed around in Windows's text format, SDDL.
 
 import (
 	"bytes"
@@ -16,6 +21,9 @@ import (
 	"fleet/node/feature/resource/safefile"
 )
 
+// hasMode reports whether the step sets the input mode.
+func (f *fileInputs) hasMode() bool { return f.mode >= 0 }
+
 // checkForWindows rejects the inputs that only Unix supports.
 func (f *fileInputs) checkForWindows() error {
 	switch {
@@ -26,7 +34,7 @@ func (f *fileInputs) checkForWindows() error {
 		return errors.New("the inputs owner and group are not supported on Windows")
 	case f.validate != "":
 		return errors.New("input validate is not supported on Windows")
-	case f.mode >= 0 && f.mode != 0o600 && f.mode != 0o700:
+	case f.hasMode() && f.mode != 0o600 && f.mode != 0o700:
 		return fmt.Errorf("input mode: %04o is not supported on Windows; use 0600 or 0700 to deny ordinary users access, or omit it", f.mode)
 	}
 	return nil
@@ -39,12 +47,15 @@ type fileSpec struct {
 	private bool
 }
 
+// fileKinds maps the input state to a kind. The state "absent" gets the zero value, KindAbsent.
 var fileKinds = map[string]safefile.Kind{
 	"present":   safefile.KindFile,
 	"file":      safefile.KindFile,
 	"directory": safefile.KindDirectory,
 }
 
+// ensureFile brings the step's path to the wanted state. It makes each change through Step.Change,
+// which in check mode reports the change without calling its function.
 func ensureFile(ctx context.Context, s *fileStep) error {
 	if err := s.checkForWindows(); err != nil {
 		return err
@@ -55,7 +66,7 @@ func ensureFile(ctx context.Context, s *fileStep) error {
 	}
 
 	s.step.Subject = "file " + s.path
-	f := fileSpec{kind: fileKinds[s.state], content: c.bytes, private: c.secret || s.mode >= 0}
+	f := fileSpec{kind: fileKinds[s.state], content: c.bytes, private: c.secret || s.hasMode()}
 	release, err := converge.Lock(ctx, s.key())
 	if err != nil {
 		return err
@@ -64,10 +75,12 @@ func ensureFile(ctx context.Context, s *fileStep) error {
 
 	createParents := f.kind == safefile.KindDirectory && !s.step.Check && !s.step.Verifying
 	e, err := safefile.Open(s.path, createParents)
-	switch missing := errors.Is(err, fs.ErrNotExist); {
-	case missing && f.kind == safefile.KindAbsent:
+	parentMissing := errors.Is(err, fs.ErrNotExist) // Open succeeds if only the path itself is missing
+	switch {
+	case parentMissing && f.kind == safefile.KindAbsent:
 		return nil
-	case missing: // in check mode, an earlier step may be about to create it
+	case parentMissing:
+		// Fail only in a real run. In check mode, an earlier step may be about to create the directory.
 		return s.step.Change("create", func() error { return fmt.Errorf("the directory %s does not exist", filepath.Dir(s.path)) })
 	case err != nil:
 		return err
@@ -94,6 +107,8 @@ func ensureTree(context.Context, *fileStep) error  { return errors.ErrUnsupporte
 // key identifies the path in locks and markers.
 func (f *fileInputs) key() string { return strings.ToLower(f.path) }
 
+// guarded reports whether a change is rolled back if it cuts the host off from the fleet. Unless the
+// step sets the input guard, that applies only to the hosts file.
 func (f *fileInputs) guarded() bool {
 	if f.guard != "" {
 		return f.guard == "true"
@@ -101,7 +116,8 @@ func (f *fileInputs) guarded() bool {
 	return strings.HasSuffix(f.key(), `\system32\drivers\etc\hosts`)
 }
 
-// compare returns the change that an entry needs; what is "" if there is none.
+// compare returns a description of the change that an entry needs, or "" if there is none, and a
+// function that makes that change.
 func (f fileSpec) compare(e *safefile.Entry) (what string, commit func() error, err error) {
 	switch {
 	case f.kind == safefile.KindAbsent && e.Kind == safefile.KindAbsent:
@@ -112,11 +128,13 @@ func (f fileSpec) compare(e *safefile.Entry) (what string, commit func() error, 
 		return "", nil, fmt.Errorf("it is %s, not %s", e.Kind, f.kind)
 	}
 
-	sddl, loose, err := e.SecurityAfter(f.private, f.kind)
+	sddl, mustRestrict, err := e.SecurityAfter(f.private, f.kind)
+	if err != nil {
+		return "", nil, err
+	}
+
 	write := func() error { return e.Write(f.content, sddl, f.private) }
 	switch {
-	case err != nil:
-		return "", nil, err
 	case e.Kind == safefile.KindAbsent && f.kind == safefile.KindDirectory:
 		return "create", func() error { return e.Mkdir(sddl) }, nil
 	case e.Kind == safefile.KindAbsent:
@@ -125,18 +143,20 @@ func (f fileSpec) compare(e *safefile.Entry) (what string, commit func() error, 
 
 	var old []byte
 	if f.content != nil {
+		// One extra byte is enough to notice that the file is longer.
 		if old, err = e.Content(len(f.content) + 1); err != nil {
 			return "", nil, err
 		}
 	}
 	switch differs := !bytes.Equal(old, f.content); {
-	case differs && loose:
+	case differs && mustRestrict:
 		return "set the content, make it private", write, nil
 	case differs:
 		return "set the content", write, nil
-	case loose && f.content != nil: // a process that has the old file open would keep its access
+	case mustRestrict && f.content != nil:
+		// Replace the file, because a process that has it open would keep its access despite a new ACL.
 		return "make it private", write, nil
-	case loose:
+	case mustRestrict:
 		return "make it private", func() error { return e.Restrict(sddl) }, nil
 	}
 	return "", nil, nil
@@ -158,7 +178,8 @@ func saveEntry(e *safefile.Entry) (guard.SavedFile, error) {
 
 // Restore returns a path to its saved state.
 func Restore(f guard.SavedFile) error {
-	e, err := safefile.Open(f.Path, false)
+	const createParents = false
+	e, err := safefile.Open(f.Path, createParents)
 	if err != nil {
 		return err
 	}
@@ -166,5 +187,7 @@ func Restore(f guard.SavedFile) error {
 	if f.Absent {
 		return e.Remove()
 	}
-	return e.Write(f.Content, f.SDDL, false)
+
+	const requirePrivate = false // the saved ACL is restored as it was
+	return e.Write(f.Content, f.SDDL, requirePrivate)
 }

@@ -1,6 +1,9 @@
 package ports
 
 // Windows Firewall's COM interface. Unlike the output of netsh, it is the same in every language.
+//
+// The COM calls below return no errors. A com.Calls keeps the first failure in its field Err and
+// skips all later calls, so withPolicy checks for an error once, at the end.
 
 import (
 	"errors"
@@ -36,33 +39,52 @@ func withPolicy(use func(c *com.Calls, a com.Apartment, policy, rules com.Object
 	return nil
 }
 
-// firewallEnabled applies Group Policy, which the property FirewallEnabled ignores, to a profile's local setting.
+// firewallEnabled reports whether the firewall is on in a profile. local is the COM property
+// FirewallEnabled, which ignores Group Policy. A policy in the registry overrides it.
 func firewallEnabled(root registry.Key, profile string, local bool) (bool, error) {
-	var value uint64
-	key, err := registry.OpenKey(root, firewallPolicyKey+profile, registry.QUERY_VALUE)
-	if err == nil {
-		defer key.Close()
-		value, _, err = key.GetIntegerValue("EnableFirewall")
-	}
+	value, err := readEnablePolicy(root, profile)
 	if errors.Is(err, registry.ErrNotExist) {
 		return local, nil
 	}
 	return value != 0, err
 }
 
+func readEnablePolicy(root registry.Key, profile string) (uint64, error) {
+	key, err := registry.OpenKey(root, firewallPolicyKey+profile, registry.QUERY_VALUE)
+	if err != nil {
+		return 0, err
+	}
+	defer key.Close()
+	value, _, err := key.GetIntegerValue("EnableFirewall")
+	return value, err
+}
+
+// isOffInAnyProfile reports whether the firewall is off in one of the active profiles. Windows has a
+// profile for each kind of network, and active has a bit for each, in the order below.
+func isOffInAnyProfile(c *com.Calls, policy com.Object, active int32) (off bool) {
+	for i, name := range []string{"DomainProfile", "PrivateProfile", "PublicProfile"} {
+		profileBit := int32(1) << i
+		if active&profileBit == 0 {
+			continue
+		}
+
+		local := com.Value[bool](c, policy, "FirewallEnabled", profileBit)
+		on, err := firewallEnabled(registry.LOCAL_MACHINE, name, local)
+		if err != nil {
+			c.Err = fmt.Errorf("read Group Policy: %w", err) // withPolicy returns it
+		}
+		if !on {
+			off = true
+		}
+	}
+	return off
+}
+
 func (comFirewall) Read() (p FirewallPolicy, err error) {
 	err = withPolicy(func(c *com.Calls, _ com.Apartment, policy, rules com.Object) {
 		p.Profiles = com.Value[int32](c, policy, "CurrentProfileTypes")
 		p.ModifyState = com.Value[int32](c, policy, "LocalPolicyModifyState")
-		for i, name := range []string{"DomainProfile", "PrivateProfile", "PublicProfile"} {
-			if profile := int32(1) << i; p.Profiles&profile != 0 {
-				on, err := firewallEnabled(registry.LOCAL_MACHINE, name, com.Value[bool](c, policy, "FirewallEnabled", profile))
-				if err != nil {
-					c.Err = fmt.Errorf("read Group Policy: %w", err)
-				}
-				p.Off = p.Off || !on
-			}
-		}
+		p.Off = isOffInAnyProfile(c, policy, p.Profiles)
 
 		for _, rule := range c.Items(rules) {
 			if f, relevant := readFirewallRule(c, rule); relevant {
@@ -82,6 +104,8 @@ var limitingProperties = map[string]string{
 	"InterfaceTypes":  "All",
 }
 
+// readFirewallRule reads an INetFwRule. A rule is relevant only if fleet created it, or if it blocks
+// traffic, because in Windows Firewall a blocking rule overrides those that allow.
 func readFirewallRule(c *com.Calls, rule com.Object) (f guard.FirewallRule, relevant bool) {
 	number := func(name string) int32 { return com.Value[int32](c, rule, name) }
 	text := func(name string) string {
@@ -108,8 +132,11 @@ func readFirewallRule(c *com.Calls, rule com.Object) (f guard.FirewallRule, rele
 			f.Limits[name] = value
 		}
 	}
+
+	// Interfaces is an array if the rule is limited to some network interfaces. Package com returns
+	// every array as com.Array{}, without its elements, so a rollback cannot restore this limit.
 	if c.Invoke(rule, com.Get, "Interfaces") == (com.Array{}) {
-		f.Limits["Interfaces"] = "" // a list, which a rollback does not restore
+		f.Limits["Interfaces"] = ""
 	}
 	return f, true
 }
