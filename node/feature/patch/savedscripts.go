@@ -1,8 +1,13 @@
 package patch
 
-// A host saves a health or after script that has not passed, and later commands repeat it as root.
-// That must end with its author's permission, so the agent asks the voters before each command.
-// A script that is not repeated has not passed: the host still holds its cluster back.
+// A patch command can bring scripts: "before" takes the host out of service, "after" returns it to
+// service, and "health" checks it. If an after or health script has not passed, the host saves it,
+// and later patch commands repeat it as root, even those of another operator.
+//
+// A saved script must stop running once its author loses the permission to run it. So before each
+// command, the agent asks the voters, the servers that hold the fleet's state, about the commands
+// that brought the saved scripts. A script that may no longer run is called withdrawn. It still
+// counts as failed, so the other hosts of the cluster keep waiting for this one.
 
 import (
 	"cmp"
@@ -22,29 +27,37 @@ func (s *Saved) keepHealth(o *Order) {
 // afterCommand returns the command that brought the run's after script.
 func (r *Run) afterCommand() string { return cmp.Or(r.AfterFrom, r.Order.Command) }
 
-// scriptCommands returns the commands whose scripts a later command may repeat.
+// scriptCommands returns the IDs of the commands whose scripts a later command may repeat.
 func (s *Saved) scriptCommands() map[string]bool {
 	commands := map[string]bool{}
 	if len(s.Health) > 0 {
 		commands[s.HealthFrom] = true
 	}
-	if s.Open != nil && len(s.Open.Order.Health) > 0 {
-		commands[s.Open.Order.Command] = true
+
+	unfinishedRun := s.Open
+	if unfinishedRun == nil {
+		return commands
 	}
-	if s.Open != nil && s.Open.Failed {
-		commands[s.Open.afterCommand()] = true
+	if len(unfinishedRun.Order.Health) > 0 {
+		commands[unfinishedRun.Order.Command] = true
+	}
+	if unfinishedRun.Failed { // its after script failed
+		commands[unfinishedRun.afterCommand()] = true
 	}
 	return commands
 }
 
-// withdrawnScripts returns Order.Withdrawn for the command that is about to run.
+// withdrawnScripts returns the earlier commands whose scripts are withdrawn, each with the reason.
+// current is the command that is about to run. Its worker receives the result as Order.Withdrawn.
 func (p *Part) withdrawnScripts(ctx context.Context, current string) (map[string]string, error) {
 	saved, err := Load(p.dir())
 	if err != nil {
 		return nil, err
 	}
 	commands := saved.scriptCommands()
-	delete(commands, current) // it continues after a reboot, with its own ticket
+
+	// A command that resumes after a reboot finds its own scripts, which it is already authorized to run.
+	delete(commands, current)
 
 	withdrawn := map[string]string{}
 	for command := range commands {
@@ -57,27 +70,31 @@ func (p *Part) withdrawnScripts(ctx context.Context, current string) (map[string
 
 // whyWithdrawn returns why the scripts of a command must not run now, or "".
 func (p *Part) whyWithdrawn(ctx context.Context, command string) string {
+	// A single voter could be compromised, so look for an answer on which K of them agree.
 	req := &rpc.WithdrawnRequest{Command: fleet.CommandID(command)}
 	agreed, others, err := rpc.CallAgreeingVoters(ctx, rpc.MethodPatchScripts, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
 	if err == nil {
 		return agreed.Reason
 	}
+
+	// Without an agreement, one voter's objection is enough to withdraw the script.
 	for _, answer := range others {
 		if answer.Reason != "" {
 			return answer.Reason
 		}
 	}
 	if fleet.UnknownMethod.In(err) {
-		return "" // voters of release 0.4.0 cannot tell
+		return "" // voters of release 0.4.0 lack this check, so the script runs as it did then
 	}
 	return "cannot check its author's permissions: " + err.Error()
 }
 
 // checkAfterScriptRetry returns an error if a run's after script must not be repeated. The first attempt
-// always runs, because it belongs to the installation that drained the host.
+// always runs, because it belongs to the installation that took the host out of service.
 func (w *worker) checkAfterScriptRetry(open *Run) error {
 	why := w.o.Withdrawn[open.afterCommand()]
-	if !open.Failed || why == "" {
+	isRetry := open.Failed
+	if !isRetry || why == "" {
 		return nil
 	}
 	return fmt.Errorf("it was not repeated: %s; run fleet patch install with the same --before and your own --after", why)

@@ -1,5 +1,13 @@
 package recordings
 
+// Hosts report their sessions to the voters, the servers that hold the fleet's state. The audit trail
+// gets ordinary sessions from the Raft log, but that log shows neither emergency sessions, which
+// bypass the voters, nor logins that a host denied. This file audits those from the hosts' reports.
+//
+// A host reports a session several times, possibly to different voters. The stage of a report is a
+// number that grows as the session opens and ends. To avoid duplicate audit lines, a voter audits
+// only what has happened since the highest stage that any voter already has.
+
 import (
 	"context"
 	"time"
@@ -11,44 +19,48 @@ import (
 // endingDenied is the ending of a session that the host's login policy refused.
 const endingDenied = "denied"
 
-// acceptFromHost stores a host's session report. It adds emergency sessions and denied logins
-// to the audit trail, because the Raft log does not show them. A host can send each report to
-// a different voter, so to avoid duplicates a stage is audited only if no voter has it yet.
+// stageUnknown is the stage of a session of which there is no report. It is below all others.
+const stageUnknown = 0
+
+// acceptFromHost stores a host's session report, and audits it if necessary.
 func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) error {
 	s := &req.Summary
 	if err := k.authorize(req); err != nil {
 		return err
 	}
 
-	known := k.index.recentStage(s.CommandId)
-	isChunk := s.Emergency && len(req.Sealed) > 0
-	audited := s.Emergency || s.Ending == endingDenied
-	if isChunk || !audited || known >= stage(s) {
+	knownStage := k.index.recentStage(s.CommandId)
+	isRecordingChunk := s.Emergency && len(req.Sealed) > 0 // such a report only uploads encrypted output
+	needsAudit := s.Emergency || s.Ending == endingDenied
+	if isRecordingChunk || !needsAudit || knownStage >= stage(s) {
 		return k.store(req)
 	}
 
-	// Search before storing, or the search would find this report.
+	// Another voter may already have this stage. Search before storing, or the search would find this report.
 	since := s.Began - fleet.Instant(searchBack.Seconds())
 	found, err := k.List(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(s.CommandId), Since: since, MaxResults: 1})
 	if err == nil && len(found.Sessions) > 0 { // if the lookup fails, risk a duplicate audit line rather than lose one
-		known = max(known, stage(&found.Sessions[0]))
+		knownStage = max(knownStage, stage(&found.Sessions[0]))
 	}
+
 	if err := k.store(req); err != nil {
 		return err
 	}
-	k.auditNewStages(s, known)
+	k.auditNewStages(s, knownStage)
 	return nil
 }
 
 // auditNewStages audits the start, denial and end of a session, unless voters have seen them
-// already. known is the highest stage that they had before, or 0.
-func (k *Store) auditNewStages(s *fleet.SessionSummary, known int) {
-	if s.Emergency && known == 0 {
+// already. knownStage is the highest stage that they had before.
+func (k *Store) auditNewStages(s *fleet.SessionSummary, knownStage int) {
+	if s.Emergency && knownStage == stageUnknown {
 		k.note(k.activity(s, fleet.AuditSession, fleet.ActionStartSession, fleet.OutcomeSuccess))
 	}
-	if s.Ending == "" || known == stageEnded {
+	stillOpen := s.Ending == ""
+	if stillOpen || knownStage == stageEnded {
 		return
 	}
+
 	if s.Ending == endingDenied {
 		a := k.activity(s, fleet.AuditDenial, fleet.ActionStartSession, fleet.OutcomeDenied)
 		a.Detail["Error"] = "LoginPolicy"
@@ -69,6 +81,7 @@ func (k *Store) auditNewStages(s *fleet.SessionSummary, known int) {
 // longest session.
 const searchBack = 3 * day
 
+// activity returns an audit line about a session, which k.note adds to the trail.
 func (k *Store) activity(s *fleet.SessionSummary, kind fleet.AuditKind, action, outcome string) fleet.Activity {
 	a := fleet.Activity{
 		Kind:     kind,
@@ -100,7 +113,7 @@ func (k *Store) activity(s *fleet.SessionSummary, kind fleet.AuditKind, action, 
 	return a
 }
 
-// recentStage returns the stage of a session that was written lately, or 0.
+// recentStage returns the stage of a session that this voter stored recently, or stageUnknown.
 func (x *index) recentStage(id fleet.CommandID) int {
 	x.mu.Lock()
 	defer x.mu.Unlock()

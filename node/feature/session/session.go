@@ -115,7 +115,7 @@ type session struct {
 	numbers  atomic.Int64 // the last channel number assigned
 	last     atomic.Int64 // time of the last traffic, in nanoseconds since began
 
-	dismissedAt time.Time // used only by watch
+	dismissedAt time.Time // used only by watchLimits
 
 	agentSocket func() (string, error) // calls forwardAgent once
 

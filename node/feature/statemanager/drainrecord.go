@@ -1,6 +1,11 @@
 package statemanager
 
-// This file stores and reports the drains of drain.go, and finishes those that their runs left behind.
+// An association is a document that a host applies repeatedly. It can have scripts, called hooks:
+// "before" takes the host out of service for a change, and "after" returns it. drain.go runs them.
+//
+// The host stores a note of each such change, called a drain, until the change and its hooks have
+// succeeded. This file stores the drains, and reports them to the leader, which keeps the other hosts
+// of the cluster waiting. It also returns the host to service if a crash has interrupted a change.
 
 import (
 	"context"
@@ -17,6 +22,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
+// abandonedPoll is how often finishAbandoned checks whether an interrupted run is still pending.
 const abandonedPoll = 30 * time.Second
 
 // A drain is a change with hooks that is in progress or has failed. The zero value means that the
@@ -41,8 +47,8 @@ func (k *Reconciler) drainOf(name string) drain {
 	return drain{}
 }
 
-// storeDrain replaces the drain of an association. Its record must have a run or drain in progress,
-// which keeps it from being deleted.
+// storeDrain replaces the drain of an association, in memory and on disk. The association must have
+// a run or drain in progress, because otherwise its entry in k.records could have been deleted.
 func (k *Reconciler) storeDrain(name string, d drain) error {
 	d.Failure = clean(d.Failure, maxReason)
 	k.disk.RLock()
@@ -77,8 +83,11 @@ func (k *Reconciler) drainState(context.Context, *rpc.Empty) (*rpc.DrainStateRes
 	return resp, nil
 }
 
-// settleWithoutHooks returns the outcome of a run, given the drain that another version has left.
-// It matters only to a version without hooks, because hooks end the drain if the run succeeds.
+// settleWithoutHooks returns the final outcome of a run. It handles the case that a change failed,
+// and an operator then removed the association's hooks, which would normally clear the drain.
+//
+// If the host is in service, a successful run clears the drain here. If it is not, the run fails,
+// because no after script is left to return the host to service.
 func (k *Reconciler) settleWithoutHooks(name string, o runcmd.Outcome) runcmd.Outcome {
 	d := k.drainOf(name)
 	if o.State != fleet.Success || d.Failure == "" {
@@ -94,8 +103,11 @@ func (k *Reconciler) settleWithoutHooks(name string, o runcmd.Outcome) runcmd.Ou
 	return o
 }
 
-// finishAbandoned runs the after script of a change that a crash interrupted, unless its run
-// continues. It returns once no change is in progress, so an agent calls it only at startup.
+// finishAbandoned is called at startup, and looks for a change that was in progress when the
+// previous agent stopped. There is at most one, because associations take turns on a host.
+//
+// The change's run may resume, as after a reboot, and then runs the after script itself. If the run
+// is gone and its drain is unchanged, finishAbandoned runs that script instead.
 func (k *Reconciler) finishAbandoned(ctx context.Context) {
 	k.mu.Lock()
 	name := k.turnHolderLocked()
@@ -105,11 +117,16 @@ func (k *Reconciler) finishAbandoned(ctx context.Context) {
 		return
 	}
 
-	// The first pause also gives the host's services time to start.
-	for k.drainOf(name) == interrupted && sleep.For(ctx, abandonedPoll) {
-		if _, continues := k.host.Runner().Pending(interrupted.Run); continues {
+	for k.drainOf(name) == interrupted {
+		// The first pause also gives the host's services time to start.
+		if !sleep.For(ctx, abandonedPoll) {
+			return
+		}
+		if _, runIsPending := k.host.Runner().Pending(interrupted.Run); runIsPending {
 			continue
 		}
+
+		// Wait for any other run of the association, and keep new ones from starting.
 		if _, ok := k.acquire(ctx, name); !ok {
 			return
 		}
@@ -120,17 +137,18 @@ func (k *Reconciler) finishAbandoned(ctx context.Context) {
 	}
 }
 
+// finishInterrupted runs the after script of d, and records the change as failed.
 func (k *Reconciler) finishInterrupted(ctx context.Context, name string, d drain) {
-	left := drain{Failure: "the change was interrupted"}
-	if err := k.hookRunner(io.Discard).RunAfter(ctx, d.After, left.Failure); err != nil {
+	failed := drain{Failure: "the change was interrupted"}
+	if err := k.hookRunner(io.Discard).RunAfter(ctx, d.After, failed.Failure); err != nil {
 		k.log.Warn("the --after script of an interrupted change failed", "association", name, "err", err)
-		left.Drained = true
+		failed.Drained = true
 	}
 	if ctx.Err() != nil {
 		return // the next agent tries again
 	}
 
-	if err := k.storeDrain(name, left); err != nil {
+	if err := k.storeDrain(name, failed); err != nil {
 		k.log.Warn("failed to record association run", "association", name, "err", err)
 	}
 }
