@@ -1,9 +1,15 @@
 package statemanager
 
-// A host that has lost an association's record must not conclude that it never ran it. The voters
-// cannot tell it either: a run's receipt may not have reached them, and they store no drains.
+// This file handles the loss of a record, the file in which a host keeps its history of one
+// association (a job that is assigned to it). The host needs that history for two decisions:
 //
-// Each record therefore has a marker, an empty file with no content to lose. If the agent finds a
+//   - An association with the schedule "once" must not run twice. The host sends the voters a
+//     receipt for such a run, but the receipt may never have arrived.
+//   - An association can have hooks: scripts that drain the host (take it out of service) before a
+//     change, and return it afterward. Only the record shows whether the host has returned.
+//
+// A lost record must therefore not be mistaken for an association that never ran. To tell the two
+// apart, each record has a marker, an empty file with no content to lose. If the agent finds a
 // marker without a readable record, it has "forgotten" the association. Until the assigned revision
 // has succeeded, it starts no "once" run by itself, and assumes that any hooks have drained the host.
 
@@ -34,7 +40,11 @@ func (f files) mark(file string) error {
 	return f.write(markerOf(file), nil)
 }
 
-// lostRecords returns the files of the records that once existed, but were not loaded.
+// lostRecords returns the file names of the records that once existed, but were not loaded. It also
+// creates any missing markers. It continues after an error, and returns what it has found.
+//
+// A file's name has only a hash of the association's name. So it is not known which association has
+// lost its record until recordLocked is called with the matching name.
 func (f files) lostRecords(loaded map[string]*record) (map[string]bool, error) {
 	entries, err := os.ReadDir(f.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -57,7 +67,8 @@ func (f files) lostRecords(loaded map[string]*record) (map[string]bool, error) {
 	return lost, err
 }
 
-// recordLocked returns the record of an association, which it creates if necessary.
+// recordLocked returns the record of an association, which it creates if necessary. A record that
+// replaces a lost one is marked as forgotten.
 func (k *Reconciler) recordLocked(name string) *record {
 	if k.records[name] == nil {
 		file := recordFile(name)
@@ -71,11 +82,11 @@ func (k *Reconciler) recordLocked(name string) *record {
 func (k *Reconciler) updateForgottenLocked() {
 	for _, a := range k.list.Assignments {
 		if k.lostRecords[recordFile(a.Name)] {
-			k.recordLocked(a.Name)
+			k.recordLocked(a.Name) // creates the replacement, with Forgotten set
 		}
 
-		r := k.records[a.Name]
-		if own := r.lastOf(a.Revision); own != nil && own.succeeded() {
+		r := k.records[a.Name] // may be nil, in which case lastOf returns nil
+		if lastRun := r.lastOf(a.Revision); lastRun != nil && lastRun.succeeded() {
 			r.Forgotten = false
 		}
 	}
@@ -89,7 +100,8 @@ func (k *Reconciler) hasForgotten(name string) bool {
 	return k.records[name].forgotten()
 }
 
-// assumeDrain gives a forgotten association the drain that its record may have held.
+// assumeDrain assumes the worst for a forgotten association: that its last change failed, and left
+// the host out of service if the hooks can do that. It keeps a state that was recorded since the loss.
 func (k *Reconciler) assumeDrain(name string, hooks association.Hooks) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -98,12 +110,14 @@ func (k *Reconciler) assumeDrain(name string, hooks association.Hooks) {
 	}
 }
 
-// checkForgottenJob reports whether a receipt can replace a forgotten record. With hooks it cannot,
-// because a later run may have drained the host. It then assumes that drain.
+// checkForgottenJob reports whether a receipt from the voters can replace the lost record of a.
+//
+// It cannot if the job has hooks, because a run after the one in the receipt may have left the host
+// out of service. In that case, checkForgottenJob also updates the record with assumeDrain.
 func (k *Reconciler) checkForgottenJob(a *association.Assignment) (receiptSuffices bool) {
 	job, err := k.files.job(a.Job)
 	if err != nil {
-		signal(k.fetch) // the scheduler tries again
+		signal(k.fetch) // ask for the job to be fetched; the scheduler repeats this check later
 		return false
 	}
 

@@ -46,6 +46,9 @@ func (k *Reconciler) reportLocked() {
 	}
 }
 
+// row returns the inventory row for one association of this host. Its status is that of the last
+// finished run of the assigned revision. If there is none, or if that run may no longer describe the
+// host, the status is normally unknown, and Reason explains why.
 func (s *situation) row() inventoryspec.Association {
 	row := inventoryspec.Association{
 		Name:           s.Name,
@@ -56,30 +59,24 @@ func (s *situation) row() inventoryspec.Association {
 		Corrections:    "0",
 		RecurringDrift: "0",
 	}
-	_, row.Reason = s.plan()
-	own := s.record.lastOf(s.Revision)
-	if own == nil {
+
+	// Besides the time of the next run, plan returns why the last result cannot be relied on, such as
+	// "it has not run since the host booted". That text is empty if the result is current.
+	_, whyUnknown := s.plan()
+	row.Reason = whyUnknown
+
+	result := s.record.lastOf(s.Revision)
+	if result == nil {
+		return row
+	}
+	describeChanges(&row, result, s.now)
+	if whyUnknown != "" {
 		return row
 	}
 
-	changes := own.Changes
-	if corrections := own.corrections(s.now); len(corrections) > 0 {
-		row.LastCorrected = time.Unix(0, corrections[len(corrections)-1].Nanos())
-		row.Corrections = inventoryspec.N(len(corrections))
-		row.RecurringDrift = inventoryspec.Yes(len(corrections) >= fleet.RecurringDrift)
-		if own.Status == fleet.SyncInSync {
-			changes = own.Corrected
-		}
-	}
-	row.Changes = clean(strings.Join(changes, "; "), maxReportedChanges)
-
-	// A result counts only if plan has found no reason to doubt it.
-	if row.Reason != "" {
-		return row
-	}
-
-	// Some schedules, such as once, do not undo a failed rollout. The host then stays as that run left
-	// it, and the earlier result of the assigned revision no longer describes it.
+	// A rollout runs a new revision on hosts before it is assigned to them. If the rollout fails, a
+	// recurring schedule applies the assigned revision again, but one such as "once" does not. The host
+	// then stays as the rollout left it, and the earlier result no longer describes it.
 	if last := s.record.last(); last.Revision != s.Revision {
 		row.Reason = fmt.Sprintf("the host last ran a change that is not active (version %d)", last.Version)
 		if last.Status == fleet.SyncFailed {
@@ -90,10 +87,27 @@ func (s *situation) row() inventoryspec.Association {
 		return row
 	}
 
-	row.Status = string(own.Status)
-	row.Reason = own.Reason
-	row.Since = time.Unix(0, own.Since.Nanos())
+	row.Status = string(result.Status)
+	row.Reason = result.Reason
+	row.Since = time.Unix(0, result.Since.Nanos())
 	return row
+}
+
+// describeChanges fills in what a run changed, and the recent corrections. A correction is a run
+// that had to change the host although the same revision had been applied before.
+func describeChanges(row *inventoryspec.Association, result *run, now time.Time) {
+	changes := result.Changes
+	if corrections := result.corrections(now); len(corrections) > 0 {
+		row.LastCorrected = time.Unix(0, corrections[len(corrections)-1].Nanos())
+		row.Corrections = inventoryspec.N(len(corrections))
+		row.RecurringDrift = inventoryspec.Yes(len(corrections) >= fleet.RecurringDrift)
+
+		// If this run had nothing to change, show what the last correction changed.
+		if result.Status == fleet.SyncInSync {
+			changes = result.Corrected
+		}
+	}
+	row.Changes = clean(strings.Join(changes, "; "), maxReportedChanges)
 }
 
 // Runs returns the recent runs of an association, and the time of the next.

@@ -1,10 +1,10 @@
 package triggers
 
-// Which trigger an event matches, and the parameters that it gives.
+// A trigger starts a runbook when an event matches its pattern. This file finds the trigger that
+// matches an event, and fills in the runbook's parameters from that event.
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -26,8 +26,11 @@ type subject struct {
 	decoded map[string]any // the event in the generic form that patterns match against
 }
 
+// newSubject prepares an event for matching.
 func newSubject(e events.Event) (*subject, error) {
-	if e.DetailType == events.TypeAudit { // drop the client's address, which other voters cannot verify
+	// Several voters must confirm an event, but only one of them saw the client's address. Remove it
+	// from the record, the summary and the details. Those belong to the caller, so change copies.
+	if e.DetailType == events.TypeAudit {
 		r := *e.Record
 		r.Address = ""
 		e.Detail = maps.Clone(e.Detail)
@@ -53,52 +56,76 @@ func (a *armed) match(s *subject) *engine.Triggered {
 	}
 
 	run := &engine.Triggered{Runbook: a.name, Event: s.ID, Number: i + 1, Stamp: timeOf(s.Record).UnixNano()}
+
+	// A run that is in progress normally makes another with the same parameters unnecessary. But it may
+	// have read a stored parameter before that changed, so such an event waits for a run of its own.
 	run.Queues = s.Record.Action == "DefineParameter"
+
 	run.Parameters, run.Problem = s.parameters(a.triggers[i].Parameters)
 	return run
 }
 
-// parameters evaluates a trigger's parameters against the event. A selector that matches
-// nothing is an error, because falling back to the parameter's default could target the wrong
-// hosts.
+// parameters evaluates a trigger's parameters against the event. Each item of a parameter is either
+// literal text, or a selector such as "$.detail.instance-id". A selector that matches nothing is an
+// error, because falling back to the parameter's default could target the wrong hosts.
 func (s *subject) parameters(given map[string][]string) (map[string]runbook.Value, error) {
+	// Decode the event again, because s.decoded has numbers as float64, which can lose digits.
 	var event map[string]any
 	decoder := json.NewDecoder(bytes.NewReader(s.json))
 	decoder.UseNumber()
 	if err := decoder.Decode(&event); err != nil {
 		return nil, err
 	}
-
-	// trusted is the event without the details that a host could have chosen.
-	detail, _ := event["detail"].(map[string]any)
-	detail = maps.Clone(detail)
-	maps.DeleteFunc(detail, func(key string, _ any) bool { return !slices.Contains(runbook.FleetKeys, key) })
-	trusted := maps.Clone(event)
-	trusted["detail"] = detail
+	trusted := withoutHostDetails(event)
 
 	all := map[string]runbook.Value{}
 	for _, name := range slices.Sorted(maps.Keys(given)) {
-		texts := []string{}
-		origin := fleet.FromPerson
-		for _, item := range given[name] {
-			if !strings.HasPrefix(item, "$.") {
-				texts = append(texts, item)
-				continue
-			}
-
-			found, err := runbook.Select(item, event)
-			if err != nil {
-				return nil, fmt.Errorf("parameter %s is not in the event: %w", name, err)
-			}
-			texts = append(texts, runbook.Value{Data: found}.Texts()...)
-
-			// A parameter has the origin of its least trusted item.
-			origin = cmp.Or(origin, fleet.FromFleet)
-			if same, err := runbook.Select(item, trusted); err != nil || !reflect.DeepEqual(same, found) {
-				origin = fleet.FromHost
-			}
+		texts, origin, err := evaluateItems(given[name], event, trusted)
+		if err != nil {
+			return nil, fmt.Errorf("parameter %s is not in the event: %w", name, err)
 		}
-		maps.Copy(all, runbook.Given(map[string][]string{name: texts}, origin))
+		parameter := map[string][]string{name: texts}
+		maps.Copy(all, runbook.Given(parameter, origin))
 	}
 	return all, nil
+}
+
+// withoutHostDetails returns a copy of an event without the details that a host could have chosen.
+func withoutHostDetails(event map[string]any) map[string]any {
+	detail, _ := event["detail"].(map[string]any)
+	detail = maps.Clone(detail)
+	maps.DeleteFunc(detail, func(key string, _ any) bool { return !slices.Contains(runbook.FleetKeys, key) })
+
+	trusted := maps.Clone(event)
+	trusted["detail"] = detail
+	return trusted
+}
+
+// evaluateItems returns the texts of one parameter, and the origin of its least trusted item. The
+// origin limits what a runbook may do with the value: one from a host cannot select hosts, for
+// example. trusted is the result of withoutHostDetails.
+func evaluateItems(items []string, event, trusted map[string]any) ([]string, fleet.Origin, error) {
+	texts := []string{}
+	origin := fleet.FromPerson // the runbook's author wrote the literal items
+	for _, item := range items {
+		if !strings.HasPrefix(item, "$.") {
+			texts = append(texts, item)
+			continue
+		}
+
+		found, err := runbook.Select(item, event)
+		if err != nil {
+			return nil, origin, err
+		}
+		texts = append(texts, runbook.Value{Data: found}.Texts()...)
+
+		// If the selector has another result without the host's details, it has selected some of them.
+		foundInTrusted, err := runbook.Select(item, trusted)
+		if err != nil || !reflect.DeepEqual(foundInTrusted, found) {
+			origin = fleet.FromHost
+		} else if origin != fleet.FromHost {
+			origin = fleet.FromFleet
+		}
+	}
+	return texts, origin, nil
 }

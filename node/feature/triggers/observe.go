@@ -5,7 +5,7 @@ package triggers
 // the event among those of that line. Each voter then rebuilds the event from its own audit trail,
 // matches it against the triggers, and checks the evidence for it.
 //
-// Errors from the function never are permanent. After any other, a later attempt can succeed.
+// Errors from errPermanent are permanent. After any other, a later attempt can succeed.
 
 import (
 	"bytes"
