@@ -50,7 +50,7 @@ type Call struct {
 	KeptSurveys *SurveyTable
 
 	warnings []string
-	surveys  *surveys // nil until Survey is called
+	surveys  *surveys // nil until CacheAcrossPages is called
 }
 
 // Has reports whether the request has a field, even an empty one.

@@ -1,5 +1,9 @@
 package objects
 
+// An object that runs unattended, such as a maintenance window, has the permissions of its owner.
+// The owner is the service account in the version's owner attribute or, without that attribute, the
+// operator who stored the version. So merely editing an object can change whose permissions it has.
+
 import (
 	"cmp"
 	"context"
@@ -20,26 +24,30 @@ const takeoverHint = "to take it over, put it with the fleet CLI, or use --owner
 // remains the owner. Otherwise the owner is the access key's service account or, if it has
 // none, the caller.
 func AssignOwner(ctx context.Context, c *call.Call, old *fleet.DefinitionView, ch *Change) error {
-	if owner := cmp.Or(ch.Attributes[fleet.OwnerAttribute], c.Key.Owner); owner != "" {
-		ch.Attributes[fleet.OwnerAttribute] = owner
+	if serviceAccount := cmp.Or(ch.Attributes[fleet.OwnerAttribute], c.Key.Owner); serviceAccount != "" {
+		ch.Attributes[fleet.OwnerAttribute] = serviceAccount
 	}
-	was := cmp.Or(fleet.OperatorName(old.Attributes[fleet.OwnerAttribute]), old.Operator)
-	owner := definitions.SettleOwner(c.API, ch.Attributes)
-	if was == "" || old.Removed || was == owner {
+
+	oldOwner := cmp.Or(fleet.OperatorName(old.Attributes[fleet.OwnerAttribute]), old.Operator)
+	newOwner := definitions.SettleOwner(c.API, ch.Attributes) // also drops an attribute that names the caller
+	isNewObject := oldOwner == "" || old.Removed
+	if isNewObject || oldOwner == newOwner {
 		return nil
 	}
 
-	// With --owner, the operator has chosen whose permissions apply.
+	// An access key has an owner only if the operator chose one with --owner. The change is then
+	// deliberate, and needs no check.
 	if c.Key.Owner == "" {
-		if err := checkTakeover(ctx, c, ch.Name, was); err != nil {
+		if err := checkTakeover(ctx, c, ch.Name, oldOwner); err != nil {
 			return err
 		}
 	}
-	c.Warn(fmt.Sprintf("the owner of %s changes from %s to %s, whose permissions now decide which hosts run it", ch.Name, was, owner))
+	c.Warn(fmt.Sprintf("the owner of %s changes from %s to %s, whose permissions now decide which hosts run it",
+		ch.Name, oldOwner, newOwner))
 	return nil
 }
 
-// checkTakeover fails if an object could reach more as the caller's than as its owner's. An
+// checkTakeover fails if an object could gain permissions when the caller becomes its owner. An
 // update keeps the tasks and targets that it does not mention, so the caller would otherwise
 // lend their permissions to work that they may never have seen.
 func checkTakeover(ctx context.Context, c *call.Call, object string, ownerName fleet.OperatorName) error {
@@ -56,10 +64,10 @@ func checkTakeover(ctx context.Context, c *call.Call, object string, ownerName f
 			"%s belongs to %s, whose permissions you cannot read, and this change would make it run with yours", object, ownerName).
 			WithHint(takeoverHint)
 	case slices.Contains(owner.May, policy.All), slices.Contains(owner.May, policy.SendCommand):
-		return nil // it already reaches every host
+		return nil // the current owner can already run commands on every host
 	case caller != nil && holdsRolesOf(owner, caller):
 		return nil
-	case c.API.Limited():
+	case c.API.Limited(): // all of the caller's permissions come from roles
 		return fleet.Errorf(fleet.Denied,
 			"%s belongs to %s, and this change would make it run with roles that they do not hold", object, ownerName).
 			WithHint(takeoverHint)
@@ -90,7 +98,7 @@ func operatorNamed(all *fleet.DescribeOperatorsResult, name fleet.OperatorName) 
 // holdsRolesOf reports whether caller has only roles that owner also holds. The built-in role
 // viewer does not count, because it runs nothing.
 func holdsRolesOf(owner, caller *fleet.OperatorView) bool {
-	if len(caller.May) > 0 {
+	if len(caller.May) > 0 { // permissions that were granted directly, outside any role
 		return false
 	}
 	for _, role := range caller.Roles {
