@@ -9,14 +9,17 @@ import (
 	"fleet/node/lib/private"
 )
 
-// The root key file records the trust.json versions that it has signed, so that a compromised
-// quorum cannot trick its holder into:
+// trust.json lists the fleet's voters, and the root key signs each version of it. To change it, the
+// key's holder fetches the current version from the fleet, edits it and signs the result.
+//
+// The root key file records the last version that it signed (Trust and TrustDigest), and the highest
+// that the fleet has reported (TrustShown). A compromised quorum thus cannot trick the holder into:
 //
 //   - signing two different files with one version (hosts would disagree forever), or
 //   - building on an outdated version (a removed voter would return).
 //
-// The record is an extra defense, and nothing else may depend on it: a copy from a safe is out of
-// date, and one on a read-only medium stays so.
+// The record is an extra defense, and nothing else may depend on it. A backup copy of the key file
+// lacks the later signatures, and a file on a read-only medium cannot record any.
 
 // SignTrust signs t with the version after t.Version, or after the last version that this key
 // signed if that is higher. A version that never reached the fleet is not reused for different
@@ -33,30 +36,34 @@ func (f *RootKeyFile) SignTrust(root PrivateKey, t Trust) ([]byte, error) {
 	if err := checkShown(f.Path, raw, t.Version); err != nil {
 		return nil, err
 	}
-	shown := t.Version
+	reported := t.Version
 	t.Succession = f.Succession
 
 	// The last signed version has not reached the fleet. If this is a retry, signing it again
 	// yields the same bytes, because Ed25519 is deterministic.
-	if raw.Trust > shown {
+	if raw.Trust > reported {
 		t.Version = raw.Trust
-		same, err := SignTrust(root, t)
+		signedAgain, err := SignTrust(root, t)
 		if err != nil {
 			return nil, err
 		}
-		if fleet.Sum(same).String() == raw.TrustDigest {
-			return same, f.record(raw.Trust, shown, t.Epoch, same)
+		isRetry := fleet.Sum(signedAgain).String() == raw.TrustDigest
+		if isRetry {
+			return signedAgain, f.record(raw.Trust, reported, t.Epoch, signedAgain)
 		}
 	}
 
-	// The epoch of a recovery comes from the clock. Starting its versions there keeps them above
-	// those that any other copy of this file has recorded, so that copy stays usable.
-	t.Version = max(raw.Trust+1, shown+1, t.Epoch)
+	// Normally, take the next unused version. But a fleet can be recovered with an outdated copy of
+	// the key file, and the current copy would then reject the fleet's versions as too old. The epoch,
+	// which starts at 1, is taken from the clock in a recovery. Skipping ahead to that large number
+	// puts the version above any that another copy has recorded.
+	nextUnused := max(raw.Trust+1, reported+1)
+	t.Version = max(nextUnused, t.Epoch)
 	signed, err := SignTrust(root, t)
 	if err != nil {
 		return nil, err
 	}
-	return signed, f.record(t.Version, shown, t.Epoch, signed)
+	return signed, f.record(t.Version, reported, t.Epoch, signed)
 }
 
 // CheckShown returns a Conflict error if the fleet has previously reported a newer trust.json version.
@@ -92,8 +99,9 @@ func (f *RootKeyFile) NoteTrust(version uint32) error {
 	return f.write(raw)
 }
 
-// record persists the version, digest and epoch of a trust.json before it is sent.
-func (f *RootKeyFile) record(version, shown, epoch uint32, signed []byte) error {
+// record persists the version, digest and epoch of a trust.json before it is sent. reported is the
+// version that the fleet has now.
+func (f *RootKeyFile) record(version, reported, epoch uint32, signed []byte) error {
 	// Read the file again, because another process may have changed it in the meantime.
 	current, raw, err := readRootKeyFile(f.Path)
 	if err != nil {
@@ -112,11 +120,14 @@ func (f *RootKeyFile) record(version, shown, epoch uint32, signed []byte) error 
 
 	raw.Trust = version
 	raw.TrustDigest = digest
-	raw.TrustShown = max(raw.TrustShown, shown)
+	raw.TrustShown = max(raw.TrustShown, reported)
 	if epoch > 1 { // omit the epoch until the first recovery
 		raw.Epoch = max(raw.Epoch, epoch)
 	}
-	_ = f.write(raw) // a read-only key must work; NoteTrust reports the failure after the change
+
+	// Ignore a failed write, because a key on a read-only medium must still be able to sign. Once the
+	// fleet has committed the change, NoteTrust writes the file again and returns the error.
+	_ = f.write(raw)
 
 	f.LastTrust = version
 	f.Epoch = raw.Epoch

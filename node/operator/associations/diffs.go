@@ -11,9 +11,11 @@ import (
 	"fleet/node/operator/run"
 )
 
-const maxDiffs = 3 // distinct ones for a rollout
+// maxDiffs is how many distinct diffs are returned for a rollout.
+const maxDiffs = 3
 
-// fileDiff matches what a file step prints on stderr.
+// fileDiff matches the unified diff that a step prints on stderr when it changes a file: two header
+// lines that start with "--- /" and "+++ /", followed by the lines of the hunks.
 var fileDiff = lazyregexp.New(`(?m)^--- /.*\n\+\+\+ /.*\n(?:[-+ @\\].*\n?)+`)
 
 // Diff is how files changed on some hosts, or would change.
@@ -22,8 +24,9 @@ type Diff struct {
 	Text  string
 }
 
-// Diffs returns the first distinct diffs of a rollout. more is the command whose output has
-// further ones, or "".
+// Diffs returns up to maxDiffs distinct diffs from the output of a rollout, each with the hosts that
+// printed it. If the result may be incomplete, more is the command whose output has the rest.
+// With an error, Diffs returns what it has found so far.
 func Diffs(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (all []Diff, more fleet.CommandID, _ error) {
 	for _, step := range r.Steps {
 		if step.CommandId == "" || step.CommandHidden {
@@ -48,15 +51,16 @@ func Diffs(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (all
 				continue
 			}
 
-			switch i := slices.IndexFunc(all, func(d Diff) bool { return d.Text == text }); {
-			case i >= 0:
+			if i := slices.IndexFunc(all, func(d Diff) bool { return d.Text == text }); i >= 0 {
 				all[i].Hosts = append(all[i].Hosts, host.Name)
-			case len(all) == maxDiffs:
-				return all, step.CommandId, nil
-			default:
-				all = append(all, Diff{Hosts: []string{host.Name}, Text: text})
+				continue
 			}
+			if len(all) == maxDiffs {
+				return all, step.CommandId, nil
+			}
+			all = append(all, Diff{Hosts: []string{host.Name}, Text: text})
 		}
+
 		if stderr.incomplete {
 			more = step.CommandId
 		}
@@ -64,8 +68,13 @@ func Diffs(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (all
 	return all, more, nil
 }
 
-// A stderrReader reads what the hosts of one command printed on stderr. Truncated output takes a
-// download, so it fetches each distinct one once.
+// maxDownloads limits the downloads for one command. It allows one for each diff, and another to
+// find out whether there are more.
+const maxDownloads = maxDiffs + 1
+
+// A stderrReader reads what the hosts of one command printed on stderr. A host's result includes
+// short output, but longer output is truncated there and must be downloaded. Hosts often print the
+// same text, so each distinct output is downloaded only once.
 type stderrReader struct {
 	api        *client.Client
 	command    fleet.CommandID
@@ -76,7 +85,8 @@ type stderrReader struct {
 // exceedsLimit reports whether reading a host's output would take one download too many.
 func (r *stderrReader) exceedsLimit(host fleet.InvocationEvent) bool {
 	_, known := r.downloads[host.Stderr.Digest]
-	return host.Stderr.Truncated && !known && len(r.downloads) > maxDiffs
+	needsDownload := host.Stderr.Truncated && !known
+	return needsDownload && len(r.downloads) >= maxDownloads
 }
 
 func (r *stderrReader) read(ctx context.Context, host fleet.InvocationEvent) (string, error) {
@@ -87,7 +97,9 @@ func (r *stderrReader) read(ctx context.Context, host fleet.InvocationEvent) (st
 		return text, nil
 	}
 
-	whole, err := run.Whole(ctx, r.api, r.command, host, func(string, error) { r.incomplete = true })
+	// If only this output is unavailable, Whole calls onUnreadable and returns the truncated text.
+	onUnreadable := func(string, error) { r.incomplete = true }
+	whole, err := run.Whole(ctx, r.api, r.command, host, onUnreadable)
 	if err != nil {
 		return "", err
 	}

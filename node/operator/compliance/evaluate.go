@@ -1,5 +1,9 @@
 package compliance
 
+// A Standing is the result of one compliance rule for the whole fleet, with a verdict for each host.
+// There are three kinds of rules: inventory queries, which are stored or built in; associations,
+// which appear as rules named state:NAME; and PatchRule.
+
 import (
 	"cmp"
 	"context"
@@ -42,25 +46,29 @@ func Evaluate(ctx context.Context, api *client.Client, at string) ([]*Standing, 
 	if err != nil {
 		return nil, err
 	}
-	kept, err := Associations(ctx, api, at)
-	return slices.Concat(stored, kept), err
+	ofAssociations, err := Associations(ctx, api, at)
+	return slices.Concat(stored, ofAssociations), err // the rules' results are valid even with an error
 }
 
 // AllRules returns the standings of all stored and built-in rules, except PatchRule.
 func AllRules(ctx context.Context, api *client.Client, at string) ([]*Standing, error) {
-	rules, err := allRules(ctx, api, at, true)
+	const withHardening = true
+	rules, err := allRules(ctx, api, at, withHardening)
 	if err != nil {
 		return nil, err
 	}
 	return Rules(ctx, api, at, rules)
 }
 
-func allRules(ctx context.Context, api *client.Client, at string, scans bool) ([]fleet.DefinitionView, error) {
+// allRules returns the definitions of the stored and built-in rules, without evaluating them.
+// withHardening adds a rule for each hardening profile that hosts were scanned with. If only the
+// built-in rules cannot be listed, it returns the stored ones with the error.
+func allRules(ctx context.Context, api *client.Client, at string, withHardening bool) ([]fleet.DefinitionView, error) {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.RuleType, Contents: true})
 	if err != nil {
 		return nil, err
 	}
-	builtIn, err := builtInRules(ctx, api, at, scans)
+	builtIn, err := builtInRules(ctx, api, at, withHardening)
 	return append(all.Definitions, builtIn...), err
 }
 
@@ -73,13 +81,7 @@ func EvaluateOne(ctx context.Context, api *client.Client, at, name string, now t
 	case strings.HasPrefix(name, findingspec.AssociationPrefix):
 		list, err = Associations(ctx, api, at)
 	default:
-		var rules []fleet.DefinitionView
-		rules, err = allRules(ctx, api, at, true)
-		if err != nil {
-			return nil, err
-		}
-		rules = slices.DeleteFunc(rules, func(v fleet.DefinitionView) bool { return v.Name != name })
-		list, err = Rules(ctx, api, at, rules)
+		list, err = evaluateRulesNamed(ctx, api, at, name)
 	}
 	if err != nil {
 		return nil, err
@@ -89,6 +91,17 @@ func EvaluateOne(ctx context.Context, api *client.Client, at, name string, now t
 		return list[i], nil
 	}
 	return nil, fleet.Errorf(fleet.NotFound, "rule %.140q not found", name).WithHint("list the rules with: fleet compliance")
+}
+
+// evaluateRulesNamed is like AllRules, but skips the rules that have another name.
+func evaluateRulesNamed(ctx context.Context, api *client.Client, at, name string) ([]*Standing, error) {
+	const withHardening = true
+	rules, err := allRules(ctx, api, at, withHardening)
+	if err != nil {
+		return nil, err
+	}
+	rules = slices.DeleteFunc(rules, func(v fleet.DefinitionView) bool { return v.Name != name })
+	return Rules(ctx, api, at, rules)
 }
 
 // Association returns the name of the association that the standing is for, or "".
@@ -102,22 +115,28 @@ func (s *Standing) Association() string {
 // WorstFirst orders the statuses of verdicts.
 var WorstFirst = []string{patching.NonCompliant, patching.Unknown, patching.Compliant}
 
+// worseStatus returns the worse of two statuses, both of which must be in WorstFirst.
+func worseStatus(a, b string) string {
+	rankA := slices.Index(WorstFirst, a)
+	rankB := slices.Index(WorstFirst, b)
+	return WorstFirst[min(rankA, rankB)]
+}
+
 // ByHost returns the worst status of each host that has a verdict. While a rule cannot be
 // evaluated, no host is compliant. A name in a query result that matches no host is used as
 // its own key.
 func ByHost(list []*Standing) map[fleet.NodeID]string {
-	best := patching.Compliant
+	bestPossible := patching.Compliant
 	if slices.ContainsFunc(list, func(s *Standing) bool { return s.Problem != "" }) {
-		best = patching.Unknown
+		bestPossible = patching.Unknown
 	}
 
 	worst := map[fleet.NodeID]string{}
 	for _, s := range list {
 		for _, v := range s.Hosts {
 			id := cmp.Or(v.ID, fleet.NodeID(v.Name))
-			rankSoFar := slices.Index(WorstFirst, cmp.Or(worst[id], best))
-			rank := slices.Index(WorstFirst, v.Status)
-			worst[id] = WorstFirst[min(rankSoFar, rank)]
+			soFar := cmp.Or(worst[id], bestPossible)
+			worst[id] = worseStatus(soFar, v.Status)
 		}
 	}
 	return worst
@@ -126,6 +145,7 @@ func ByHost(list []*Standing) map[fleet.NodeID]string {
 // ByHostOn is ByHost for all rules at the end of a past day. It returns nil if the history
 // does not have that day.
 func ByHostOn(ctx context.Context, api *client.Client, day string) (map[fleet.NodeID]string, error) {
+	// The rows of this query do not matter, only whether there is any data for the day.
 	probe, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT node FROM instance LIMIT 1", At: day})
 	if err != nil || probe.NoData {
 		return nil, err
