@@ -1,5 +1,12 @@
 package policy
 
+// A document is a script with parameters, which a command runs on hosts. A role can limit its holders
+// to certain documents. Its DocumentRule lists the digests of the allowed versions, so that editing
+// a document cannot widen the role, and the parameters that may be passed.
+//
+// The check functions return "" if a rule allows a request. Otherwise they return a phrase that
+// follows the role's name in a denial, such as "does not allow the parameter unit of Restart".
+
 import (
 	"fmt"
 	"maps"
@@ -9,8 +16,9 @@ import (
 	"fleet/node/fleet"
 )
 
-// The parameters in which a command carries what its document refers to (see
-// node/document). Each value is a name, a line feed and the content.
+// A document can refer to other documents and to stored parameters. The sender copies those into the
+// command, which "carries" them in these parameters (see node/document). Each value is a name, a
+// line feed and the content.
 const (
 	CarriedDocuments  = "FleetDocuments"
 	CarriedParameters = "FleetParameters"
@@ -46,16 +54,21 @@ func IsSession(document, sha256 string, parameters map[string][]string) bool {
 		return false
 	}
 
-	// The session document does not declare this parameter.
+	// A session may list tunnels, but the session document does not declare that parameter, so
+	// checkDocument would reject it.
 	if len(parameters[TunnelsParameter]) > 0 {
 		parameters = maps.Clone(parameters)
 		delete(parameters, TunnelsParameter)
 	}
-	return checkDocument(&sessionDocument, &Request{SHA256: sha256, Parameters: parameters}, "") == ""
+
+	const noRole = "" // the role appears only in the text of a problem
+	problem := checkDocument(&sessionDocument, &Request{SHA256: sha256, Parameters: parameters}, noRole)
+	return problem == ""
 }
 
 // includes reports whether a rule lets its document run another one, in any version.
 func includes(d *fleet.DocumentRule, document string) bool {
+	// A reference is NAME or NAME:VERSION, optionally after "arn:...:document/".
 	for reference := range d.Includes {
 		if _, after, isARN := strings.Cut(reference, ":document/"); isARN {
 			reference = after
@@ -71,14 +84,7 @@ func includes(d *fleet.DocumentRule, document string) bool {
 // The caller must compare carried parameter values with the stored ones.
 func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem string) {
 	if r.limitsApplyTo(r.SHA256) && !slices.Contains(d.SHA256, r.SHA256) {
-		// Clients pick a newer version of the patch document only when a parameter needs it. Report
-		// that parameter, which is the real cause, instead of the version mismatch.
-		newerPatchDocument := d.Name == patchDocument.Name && !slices.Contains(patchDocument.SHA256, r.SHA256)
-		if problem := checkParameters(d, r.Parameters); problem != "" && newerPatchDocument {
-			return problem
-		}
-		return fmt.Sprintf("allows a different version of %s; an administrator can allow this one with: fleet role put %s --refresh",
-			d.Name, role)
+		return explainWrongVersion(d, r, role)
 	}
 
 	// The sender supplies the content of nested documents, so each must have its pinned digest.
@@ -91,15 +97,33 @@ func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem stri
 		}
 	}
 
+	// A partial request only asks whether some use of the document is allowed, so it need not pass
+	// the parameters that the rule requires.
 	if r.Partial && len(r.Parameters) == 0 {
 		return ""
 	}
+
+	// The host would replace the mark with a secret, which the document could then print.
 	for _, name := range slices.Sorted(maps.Keys(r.Parameters)) {
 		if !isAddedByFleet(name) && slices.ContainsFunc(r.Parameters[name], mentionsSecret) {
 			return fmt.Sprintf("does not allow a secret in the %s", describeParameter(name, d.Name))
 		}
 	}
 	return checkParameters(d, r.Parameters)
+}
+
+// explainWrongVersion returns the problem with a request for a version that the rule does not list.
+func explainWrongVersion(d *fleet.DocumentRule, r *Request, role string) (problem string) {
+	// The built-in patch document has several versions. Clients pick a newer one only when a parameter
+	// needs it, so a forbidden parameter is the real cause, and is reported instead of the version.
+	newerPatchDocument := d.Name == patchDocument.Name && !slices.Contains(patchDocument.SHA256, r.SHA256)
+	if newerPatchDocument {
+		if problem := checkParameters(d, r.Parameters); problem != "" {
+			return problem
+		}
+	}
+	return fmt.Sprintf("allows a different version of %s; an administrator can allow this one with: fleet role put %s --refresh",
+		d.Name, role)
 }
 
 // checkParameters compares the parameters of a request, or of another rule, with a rule.

@@ -1,5 +1,14 @@
 package runbook
 
+// This file turns the inputs of a runbook step into the command that it sends to hosts.
+//
+// An input can contain {{ references }}, so every value has an origin. It is trusted only if it
+// comes from the runbook's author or the person who started the run (fleet.FromPerson). Any other
+// value, such as a host's output, can be passed as data, but must not decide what code runs.
+//
+// The evaluator keeps the first error and continues, so only Step.Command checks for one. The error
+// names the input in e.input, which selectInput sets as it looks that input up.
+
 import (
 	"encoding/base64"
 	"maps"
@@ -55,23 +64,46 @@ func (s *Step) releasedCommand(scope Scope) (*Command, error) {
 	return s.Command(scope, document.TrackDirect)
 }
 
-// maxCommentLength is SSM's limit, in characters.
-const maxCommentLength = 100
+const (
+	maxCommentLength   = 100 // SSM's limit, in characters
+	minDeliverySeconds = 30
+)
 
+// buildRunCommand fills in c from the inputs of an aws:runCommand step.
 func (e *evaluator) buildRunCommand(s *Step, c *Command) {
 	c.Task.Document = e.documentName(s)
 	c.Task.Parameters = map[string][]string{}
 	c.Task.MaxConcurrency, c.Task.MaxErrors = e.rateControl(s)
-	seconds := e.integer(e.selectInput(s.Inputs, "TimeoutSeconds"), 0, 30, int(MaxWait.Seconds()))
+
+	// Despite its name, TimeoutSeconds limits the time to deliver the command, not to run it.
+	const notSet = 0
+	seconds := e.integer(e.selectInput(s.Inputs, "TimeoutSeconds"), notSet, minDeliverySeconds, int(MaxWait.Seconds()))
 	if seconds > 0 {
 		c.Task.DeliverWithin = strconv.Itoa(seconds) + "s"
 	}
 
-	comment := []rune(strings.Join(strings.Fields(e.jsonText(e.selectInput(s.Inputs, "Comment"))), " "))
-	c.Comment = string(comment[:min(len(comment), maxCommentLength)])
+	comment := e.jsonText(e.selectInput(s.Inputs, "Comment"))
+	c.Comment = shortenComment(comment)
 
-	parameters, origin := e.fields(e.selectInput(s.Inputs, "Parameters"))
-	e.requirePerson(origin)
+	e.buildParameters(s, c)
+	if strict, _ := e.selectInput(s.Inputs, "Strict").(bool); strict {
+		e.makeStrict(&c.Task)
+	}
+}
+
+// shortenComment returns text as one line of at most maxCommentLength characters.
+func shortenComment(text string) string {
+	oneLine := strings.Join(strings.Fields(text), " ")
+	characters := []rune(oneLine)
+	return string(characters[:min(len(characters), maxCommentLength)])
+}
+
+// buildParameters evaluates the input Parameters into c, whose document must already be set.
+func (e *evaluator) buildParameters(s *Step, c *Command) {
+	// A person must choose which parameters are set, although their values can be untrusted.
+	parameters, mapOrigin := e.fields(e.selectInput(s.Inputs, "Parameters"))
+	e.requirePerson(mapOrigin)
+
 	isScript := isScriptDocument(c.Task.Document) && parameters["commands"] != nil
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		partOfScript := isScript && (name == "commands" || name == "environment") // buildShellCommand sets these
@@ -80,20 +112,21 @@ func (e *evaluator) buildRunCommand(s *Step, c *Command) {
 		}
 
 		e.input = "Parameters: " + name
-		c.Task.Parameters[name], origin = e.texts(parameters[name])
+		values, origin := e.texts(parameters[name])
+		c.Task.Parameters[name] = values
 		if origin != fleet.FromPerson {
 			c.Data = append(c.Data, name)
 		}
 	}
 
 	if isScript {
+		// The shell determines how the script is parsed, so it must be trusted. The loop has already
+		// stored its value, and this call only checks its origin.
 		e.input = "Parameters: shell"
-		e.evalTrustedScalar(parameters["shell"]) // the shell determines how the script is parsed
+		e.evalTrustedScalar(parameters["shell"])
+
 		e.buildShellCommand(parameters, &c.Task)
 		c.Script = e.script
-	}
-	if strict, _ := e.selectInput(s.Inputs, "Strict").(bool); strict {
-		e.makeStrict(&c.Task)
 	}
 }
 
@@ -114,6 +147,7 @@ func (e *evaluator) documentName(s *Step) string {
 	return name + ":" + version
 }
 
+// rateControl returns the step's validated MaxConcurrency and MaxErrors. Each is "" if it is not set.
 func (e *evaluator) rateControl(s *Step) (concurrency, maxErrors string) {
 	if concurrency = e.evalTrustedScalar(e.selectInput(s.Inputs, "MaxConcurrency")); concurrency != "" {
 		e.check(fleet.CheckConcurrency(concurrency))
@@ -126,6 +160,8 @@ func (e *evaluator) rateControl(s *Step) (concurrency, maxErrors string) {
 
 var integrationName = lazyregexp.New(`^[\w./-]{1,1000}$`)
 
+// buildWebhookCommand fills in a task that makes a host send the step's Body to a webhook. The URL is
+// in a stored parameter: the integration "chat" means /webhooks/chat, and "/ops/chat" means itself.
 func (e *evaluator) buildWebhookCommand(s *Step, task *fleet.WindowTask) {
 	name := e.evalTrustedScalar(e.selectInput(s.Inputs, "IntegrationName"))
 	if !integrationName.MatchString(name) {

@@ -1,6 +1,8 @@
 package runbook
 
-// This file implements aws:executeScript as a command on one host.
+// This file implements aws:executeScript as a command on one host. The step has a script in Python or
+// PowerShell and its input in JSON (the payload). For Python, it also names the function to call (the
+// handler). The command runs a fixed wrapper, and passes all of these in environment variables.
 
 import (
 	"cmp"
@@ -26,12 +28,16 @@ var (
 
 var handlerName = lazyregexp.New(`^[A-Za-z_]\w{0,127}$`)
 
+// buildHandlerCommand fills in task from the step's inputs. It continues after e.fail, which keeps
+// the first error for the caller.
 func (e *evaluator) buildHandlerCommand(s *Step, task *fleet.WindowTask) {
-	payload := cmp.Or(strings.TrimSpace(e.jsonText(e.selectInput(s.Inputs, "InputPayload"))), "{}")
+	payload := e.jsonText(e.selectInput(s.Inputs, "InputPayload"))
+	payload = cmp.Or(strings.TrimSpace(payload), "{}")
 	if _, err := fromJSON(payload); err != nil {
 		e.fail("expected a map or JSON text: %w", err)
 	}
-	environment := []string{"RUNBOOK_SCRIPT=" + toBase64(e.handlerSource(s)), "RUNBOOK_PAYLOAD=" + toBase64(payload)}
+	source := e.handlerSource(s)
+	environment := []string{"RUNBOOK_SCRIPT=" + toBase64(source), "RUNBOOK_PAYLOAD=" + toBase64(payload)}
 
 	wrapper, shell := powerShellWrapper, "powershell"
 	switch runtime := e.evalTrustedScalar(e.selectInput(s.Inputs, "Runtime")); {
@@ -42,7 +48,9 @@ func (e *evaluator) buildHandlerCommand(s *Step, task *fleet.WindowTask) {
 		}
 		wrapper, shell = pythonWrapper, "sh"
 		environment = append(environment, "RUNBOOK_HANDLER="+handler, "RUNBOOK_CONTEXT="+toBase64(e.handlerContext()))
-	case !strings.HasPrefix(runtime, "PowerShell") && !strings.HasPrefix(runtime, "dotnet"):
+	case strings.HasPrefix(runtime, "PowerShell"), strings.HasPrefix(runtime, "dotnet"):
+		// PowerShell runs the whole script, so it has no handler.
+	default:
 		e.fail("expected python3.x or PowerShell, got %.40q", runtime)
 	}
 
@@ -70,19 +78,23 @@ func (e *evaluator) handlerContext() string {
 	return toJSON(context)
 }
 
-// handlerSource returns the Script input. Its references must resolve to trusted values
-// without special characters.
+// handlerSource returns the Script input with its {{ references }} replaced. Their values become
+// code, so each must come from a person: the runbook's author, or the one who started the run.
 func (e *evaluator) handlerSource(s *Step) string {
 	text, _ := e.selectInput(s.Inputs, "Script").(string)
-	segments := e.split(text)
+	segments := e.split(text) // literal text, and the values of references
+
+	// With "Script: '{{ code }}'", the value is meant to be the whole script, and can contain anything.
 	if v, whole := wholeValue(segments); whole && v.Origin == fleet.FromPerson {
 		return toText(v.Data)
 	}
 
+	// In "print('{{ name }}')", a quote in the value would change the code around it.
 	for _, part := range segments {
+		isReference := part.name != ""
 		if part.Origin != fleet.FromPerson {
 			e.fail("{{ %s }} comes from a host, an event or stored data, and cannot be part of a script: pass it in InputPayload", part.name)
-		} else if part.name != "" && !document.IsHarmless(toText(part.Data)) {
+		} else if isReference && !document.IsHarmless(toText(part.Data)) {
 			e.fail("the value of {{ %s }} contains spaces or special characters, and cannot be part of a script: pass it in InputPayload", part.name)
 		}
 	}
