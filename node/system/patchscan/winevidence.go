@@ -1,5 +1,11 @@
 package patchscan
 
+// A scan compares the updates that a source lists with a baseline, whose rules approve some of them.
+// The source is Microsoft's service, a WSUS server, or an offline catalog file.
+//
+// A scan also finds nothing missing if the source is outdated, or if the rules cannot match. Such a
+// finding is a "doubt", and keeps the host from being reported as compliant. A note is only displayed.
+
 import (
 	"cmp"
 	"fmt"
@@ -26,6 +32,13 @@ func (s *WindowsScan) Doubts(note func(format string, args ...any)) (doubts []st
 		return append(doubts, "part of the baseline can never match; correct it and scan again: "+strings.Join(flaws, "; "))
 	}
 
+	s.noteLicenseTerms(note)
+	return slices.Concat(doubts, s.sourceDoubts(note), s.ruleDoubts(note), s.metadataDoubts())
+}
+
+// noteLicenseTerms names the updates whose license terms an installation would accept. It skips
+// superseded (redundant) updates, and those of an offline catalog, which has no files to install.
+func (s *WindowsScan) noteLicenseTerms(note func(string, ...any)) {
 	var licensed []string
 	for _, a := range s.all {
 		installs := a.patch.Wanted && !a.redundant && !s.source.Offline()
@@ -36,8 +49,6 @@ func (s *WindowsScan) Doubts(note func(format string, args ...any)) (doubts []st
 	if len(licensed) > 0 {
 		note("installing accepts the licence terms of %s", textlist.Abbreviate(licensed))
 	}
-
-	return slices.Concat(doubts, s.sourceDoubts(note), s.ruleDoubts(note), s.metadataDoubts())
 }
 
 // sourceDoubts checks whether the update source is stale, based on the date of its newest
@@ -46,69 +57,97 @@ func (s *WindowsScan) Doubts(note func(format string, args ...any)) (doubts []st
 func (s *WindowsScan) sourceDoubts(note func(string, ...any)) []string {
 	var newest time.Time
 	for _, a := range s.all {
-		if a.secures && !a.Application && a.Published.After(newest) {
+		isOSSecurityUpdate := a.secures && !a.Application
+		if isOSSecurityUpdate && a.Published.After(newest) {
 			newest = a.Published
 		}
 	}
 
 	name := s.source.Name()
-	remedy := "check that this release of Windows is still supported"
-	switch {
-	case s.source.Offline():
-		remedy = "replace " + s.source.Catalogue + ", and " + remedy
-	case s.source.WSUS:
-		remedy = "synchronize the product in WSUS and approve its updates for this host"
-	case newest.IsZero() && len(s.all) > 0:
-		return nil // Microsoft's own service withholds nothing, but need not list what is installed
+	if newest.IsZero() {
+		// Microsoft's own service withholds nothing, but need not list installed updates. If it lists
+		// any update at all, a lack of security updates only means that none is missing.
+		isMicrosoft := !s.source.Offline() && !s.source.WSUS
+		if isMicrosoft && len(s.all) > 0 {
+			return nil
+		}
+		return []string{fmt.Sprintf("%s lists no security update for %s, installed or not; %s", name, s.Product, s.sourceRemedy())}
 	}
 
 	// An offline catalog changes only when someone replaces the file, so its age is always reported.
 	age := fmt.Sprintf("the newest security update for %s in %s is from %s", s.Product, name, newest.Format(time.DateOnly))
 	old := s.now.Sub(newest) > maxSecurityAge
 	switch {
-	case newest.IsZero():
-		return []string{fmt.Sprintf("%s lists no security update for %s, installed or not; %s", name, s.Product, remedy)}
 	case old && s.source.Offline():
-		return []string{age + "; " + remedy}
+		return []string{age + "; " + s.sourceRemedy()}
 	case old || s.source.Offline():
 		note("%s", age)
 	}
 	return nil
 }
 
+// sourceRemedy returns the advice for a source that lacks recent security updates.
+func (s *WindowsScan) sourceRemedy() string {
+	const checkSupport = "check that this release of Windows is still supported"
+	switch {
+	case s.source.Offline():
+		return "replace " + s.source.Catalogue + ", and " + checkSupport
+	case s.source.WSUS:
+		return "synchronize the product in WSUS and approve its updates for this host"
+	}
+	return checkSupport
+}
+
 // ruleDoubts finds rules that do not fit the host or its source.
 func (s *WindowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
-	applies := len(s.baseline.Rules) == 0
+	anyRuleApplies := false
 	for i, r := range s.baseline.Rules {
-		covers := func(u *wua.Update) bool {
-			return s.passesFilters(u, r.Filters, "PATCH_SET", "PRODUCT", "PRODUCT_FAMILY")
-		}
-		coversOS := covers(&wua.Update{}) // an empty update counts as one for this host's Windows release
-		if !coversOS && !slices.ContainsFunc(s.search.Updates, covers) {
+		if !s.selectsHostProduct(r.Filters) {
 			note("rule %d of the baseline matches no product that %s lists for this host", i+1, s.source.Name())
 			continue
 		}
-		applies = true
+		anyRuleApplies = true
 
-		approvesNonSecurity := func(class string) bool {
-			sample := &wua.Update{Classification: class}
-			return class != patchspec.WindowsSecurityClass && s.passesFilters(sample, r.Filters, "CLASSIFICATION", "MSRC_SEVERITY")
-		}
-		if s.source.Offline() && slices.ContainsFunc(definition.WindowsClassifications, approvesNonSecurity) {
+		if s.source.Offline() && s.selectsNonSecurity(r.Filters) {
 			const text = "rule %d approves non-security updates, which %s does not list; limit it to %s, or use WSUS"
 			doubts = append(doubts, fmt.Sprintf(text, i+1, CatalogueFile, patchspec.WindowsSecurityClass))
 		}
 	}
 
-	if !applies {
+	if len(s.baseline.Rules) > 0 && !anyRuleApplies {
 		doubts = append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s; add one", s.Product))
 	}
 	return doubts
 }
 
+// selectsHostProduct reports whether a rule's filters select this host's Windows release, or the
+// product of any update that the search found.
+func (s *WindowsScan) selectsHostProduct(filters []definition.Filter) bool {
+	selects := func(u *wua.Update) bool {
+		return s.passesFilters(u, filters, "PATCH_SET", "PRODUCT", "PRODUCT_FAMILY")
+	}
+	osUpdate := &wua.Update{Application: false} // describe gives it the product name of this host
+	return selects(osUpdate) || slices.ContainsFunc(s.search.Updates, selects)
+}
+
+// selectsNonSecurity reports whether a rule's filters let any kind of non-security update pass. It
+// tries a sample of each classification, without a security rating.
+func (s *WindowsScan) selectsNonSecurity(filters []definition.Filter) bool {
+	for _, class := range definition.WindowsClassifications {
+		if class == patchspec.WindowsSecurityClass {
+			continue
+		}
+		sample := &wua.Update{Classification: class}
+		if s.passesFilters(sample, filters, "CLASSIFICATION", "MSRC_SEVERITY") {
+			return true
+		}
+	}
+	return false
+}
+
 // passesFilters reports whether u passes those filters that have one of the keys.
 func (s *WindowsScan) passesFilters(u *wua.Update, filters []definition.Filter, keys ...string) bool {
-	// The fix has all properties of a Windows update, so there is no package or version to pass.
+	// matches also takes a Linux package and its update. On Windows, it reads only the Fix.
 	fix := s.describe(u)
 	return s.matches(withKeys(filters, keys...), nil, nil, &fix)
 }

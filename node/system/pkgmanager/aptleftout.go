@@ -11,9 +11,17 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
+// A host can patch from a snapshot, which is a frozen copy of its repositories. The snapshot's package
+// lists are first checked by the "verifier", a second apt whose sources point to local copies of them.
+// Those that pass are linked into the "view", the directory of lists from which the host installs.
+//
+// A suite such as bookworm-security has one list for each component and architecture, and a signed
+// Release file with their digests. apt calls each list an index target, and aptTarget has its fields
+// from "apt-get indextargets".
+//
 // apt discards a whole suite if one of its lists is missing, so a host that enables one more component
-// would lose all of its security fixes. After a failed import from a snapshot, apt therefore verifies
-// only the Release files. Each list is then compared with its digest in the signed text of those.
+// than the snapshot has would lose all of its security fixes. This file is the fallback after such a
+// failure: apt verifies only the Release files, and each list is then compared with its digest there.
 
 // importUsableLists fills the view with the lists that pass verification, and returns a LeftOutError
 // for the others. failure is why they could not all be imported at once.
@@ -21,29 +29,32 @@ func (s *aptSharer) importUsableLists(ctx context.Context, get IndexGetter, fail
 	if err := rmtree.All(s.dir + "/lists"); err != nil {
 		return err
 	}
-	own, err := s.configureAndListTargets(ctx)
+
+	hostTargets, err := s.configureAndListTargets(ctx)
 	if err != nil {
 		return err
 	}
-	verifier, err := s.verifier(own)
+	verifier, err := s.verifier(hostTargets)
 	if err != nil {
 		return err
 	}
 	defer rmtree.All(verifier.dir) //nolint:errcheck // the next refresh removes it
-	copies, err := verifier.configureAndListTargets(ctx)
+	verifierTargets, err := verifier.configureAndListTargets(ctx)
 	if err != nil {
 		return err
 	}
 
 	leftOut := new(LeftOutError)
-	lists, err := s.placeCarriedLists(get, own, copies, leftOut)
+	lists, err := s.placeCarriedLists(get, hostTargets, verifierTargets, leftOut)
 	if err != nil {
 		return err
 	}
 
+	// With the Packages targets disabled, apt verifies the Release files without their lists. One bad
+	// suite fails the update, but apt still stores the others, so the error is only kept for messages.
 	verifier.ignoreExpirySinceSnapshot()
 	verifier.addOptions("-o", "Acquire::IndexTargets::deb::Packages::DefaultEnabled=false")
-	updateErr := verifier.update(ctx) // it explains the Release files that apt has not stored
+	updateErr := verifier.update(ctx)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -53,6 +64,8 @@ func (s *aptSharer) importUsableLists(ctx context.Context, get IndexGetter, fail
 			leftOut.add(err)
 		}
 	}
+
+	// If no single list explains the original failure, report that failure itself.
 	if leftOut.isEmpty() {
 		leftOut.add(failure)
 	}
@@ -62,16 +75,19 @@ func (s *aptSharer) importUsableLists(ctx context.Context, get IndexGetter, fail
 // copiedList is one of the host's targets, and the verifier's target for the snapshot's copy of it.
 type copiedList struct{ own, local aptTarget }
 
-// placeCarriedLists gets the files of the targets whose suite the snapshot has, and adds the others to leftOut.
-func (s *aptSharer) placeCarriedLists(get IndexGetter, own, copies []aptTarget, leftOut *LeftOutError) (lists []copiedList, _ error) {
-	for _, t := range own {
-		local, err := findCopy(t, copies)
+// placeCarriedLists copies the snapshot's files for each of the host's targets to where the verifier
+// reads them. It adds a target to leftOut instead if the snapshot lacks its suite.
+func (s *aptSharer) placeCarriedLists(get IndexGetter, hostTargets, verifierTargets []aptTarget,
+	leftOut *LeftOutError) (lists []copiedList, _ error) {
+	for _, t := range hostTargets {
+		local, err := findCopy(t, verifierTargets)
 		if err != nil {
 			leftOut.add(err)
 			continue
 		}
 
-		found, err := placeList(get, t, local, map[string]string{})
+		storedPaths := map[string]string{} // placeList fills it, but importList finds the files itself
+		found, err := placeList(get, t, local, storedPaths)
 		if err != nil {
 			return nil, err
 		}
@@ -98,7 +114,8 @@ func (s *aptSharer) importList(ctx context.Context, list copiedList, updateErr e
 	if err != nil {
 		return err
 	}
-	digest, size := listedFile(release, list.own["MetaKey"])
+	nameInRelease := list.own["MetaKey"] // such as main/binary-amd64/Packages
+	digest, size := listedFile(release, nameInRelease)
 	if _, err := os.Stat(path); err != nil {
 		if size == "0" || list.own["Architecture"] == "all" {
 			return nil // apt does not download an empty list, and that for "all" is optional
@@ -113,7 +130,12 @@ func (s *aptSharer) importList(ctx context.Context, list copiedList, updateErr e
 	if !matches {
 		return errUnverified(list.own["Description"], errors.New("the list does not match its Release file"))
 	}
+	return list.linkIntoView(path)
+}
 
+// linkIntoView links the verified list at path, and its Release files, to where the host's apt reads
+// them. apt stores all files of a suite under one prefix, as in lists/host_dists_stable_InRelease.
+func (list copiedList) linkIntoView(path string) error {
 	for _, name := range aptReleaseFiles {
 		verified := list.local.prefix() + name
 		if _, err := os.Stat(verified); err != nil {

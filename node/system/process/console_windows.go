@@ -38,19 +38,26 @@ func OpenConsole(columns, rows uint32) (*Console, error) {
 	if createPseudoConsole.Find() != nil {
 		return nil, errors.New("terminals require Windows 10 version 1809, Windows Server 2019 or later; use fleet exec without -t")
 	}
-	in, keyboard, err := os.Pipe()
+
+	// The console reads keystrokes from one pipe, and writes its screen to another. It duplicates its
+	// ends of both, so this process closes them on return.
+	consoleIn, keyboard, err := os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("open a terminal: %w", err)
 	}
-	defer in.Close() // the console duplicates its ends
+	defer consoleIn.Close()
 
-	c := &Console{Input: keyboard}
-	var out *os.File
-	c.Output, out, err = outputPipe()
-	if err == nil {
-		defer out.Close()
-		err = windows.CreatePseudoConsole(consoleSize(columns, rows), windows.Handle(in.Fd()), windows.Handle(out.Fd()), 0, &c.handle)
+	screen, consoleOut, err := outputPipe()
+	if err != nil {
+		_ = keyboard.Close() // report the original error
+		return nil, fmt.Errorf("open a terminal: %w", err)
 	}
+	defer consoleOut.Close()
+
+	const noFlags = 0
+	c := &Console{Input: keyboard, Output: screen}
+	size := consoleSize(columns, rows)
+	err = windows.CreatePseudoConsole(size, windows.Handle(consoleIn.Fd()), windows.Handle(consoleOut.Fd()), noFlags, &c.handle)
 	if err != nil {
 		c.Close()
 		return nil, fmt.Errorf("open a terminal: %w", err)
@@ -60,8 +67,10 @@ func OpenConsole(columns, rows uint32) (*Console, error) {
 
 // consoleSize returns a usable size: Windows rejects zero, and allocates every cell.
 func consoleSize(columns, rows uint32) windows.Coord {
-	const most = 2048
-	return windows.Coord{X: int16(min(cmp.Or(columns, 80), most)), Y: int16(min(cmp.Or(rows, 24), most))}
+	const defaultColumns, defaultRows, maxSide = 80, 24, 2048
+	columns = min(cmp.Or(columns, defaultColumns), maxSide)
+	rows = min(cmp.Or(rows, defaultRows), maxSide)
+	return windows.Coord{X: int16(columns), Y: int16(rows)}
 }
 
 // Resize changes the size of the console.
@@ -74,8 +83,8 @@ func (c *Console) Resize(columns, rows uint32) error {
 	return windows.ResizePseudoConsole(c.handle, consoleSize(columns, rows))
 }
 
-// Finish makes the console write its last frame and end Output, which the exit of its
-// processes does not. It can block until Output has been read or Close is called.
+// Finish makes the console write its last frame and end Output. Without it, Output stays open even
+// after all processes have exited. It can block until Output has been read or Close is called.
 func (c *Console) Finish() {
 	c.mu.Lock()
 	handle := c.handle
@@ -101,13 +110,17 @@ func (c *Console) start(cmd *exec.Cmd) error {
 		return os.ErrClosed
 	}
 
+	// CreateProcess takes the console in a list of attributes, of which it is the only one.
 	attributes, err := windows.NewProcThreadAttributeList(1)
 	if err != nil {
 		return err
 	}
 	defer attributes.Delete()
-	if ok, _, err := updateProcThreadAttribute.Call(uintptr(unsafe.Pointer(attributes.List())), 0,
-		windows.PROC_THREAD_ATTRIBUTE_PSEUDOCONSOLE, uintptr(c.handle), unsafe.Sizeof(c.handle), 0, 0); ok == 0 {
+
+	const reserved = 0
+	ok, _, err := updateProcThreadAttribute.Call(uintptr(unsafe.Pointer(attributes.List())), reserved,
+		windows.PROC_THREAD_ATTRIBUTE_PSEUDOCONSOLE, uintptr(c.handle), unsafe.Sizeof(c.handle), reserved, reserved)
+	if ok == 0 { // Call returns a non-nil error even on success
 		return err
 	}
 
@@ -116,21 +129,29 @@ func (c *Console) start(cmd *exec.Cmd) error {
 	// STARTF_USESTDHANDLES with null handles makes the child use the pseudoconsole. Without the
 	// flag, the child would inherit this process's standard handles if they are redirected.
 	startup.Flags = windows.STARTF_USESTDHANDLES
+	return createSuspended(cmd, &startup)
+}
 
+// createSuspended creates the process that cmd describes, and sets cmd.Process so that cmd.Wait works.
+func createSuspended(cmd *exec.Cmd, startup *windows.StartupInfoEx) (err error) {
+	commandLine := cmp.Or(cmd.SysProcAttr.CmdLine, windows.ComposeCommandLine(cmd.Args))
 	path, pathErr := windows.UTF16PtrFromString(cmd.Path)
-	line, lineErr := windows.UTF16PtrFromString(cmp.Or(cmd.SysProcAttr.CmdLine, windows.ComposeCommandLine(cmd.Args)))
+	line, lineErr := windows.UTF16PtrFromString(commandLine)
 	dir, dirErr := windows.UTF16PtrFromString(cmd.Dir)
 	if err := cmp.Or(pathErr, lineErr, dirErr); err != nil {
 		return err
 	}
 
-	// If this process was started with Ctrl-C ignored, the child would inherit that.
-	_, _, _ = setConsoleCtrlHandler.Call(0, 0)
+	// If this process was started with Ctrl-C ignored, the child would inherit that. Removing the
+	// null handler is how Windows turns Ctrl-C back on.
+	const nullHandler, remove = 0, 0
+	_, _, _ = setConsoleCtrlHandler.Call(nullHandler, remove)
 
 	const flags = windows.CREATE_SUSPENDED | windows.CREATE_UNICODE_ENVIRONMENT | windows.EXTENDED_STARTUPINFO_PRESENT
+	const inheritHandles = false
 	var child windows.ProcessInformation
 	env := environmentBlock(cmd.Environ())
-	if err := windows.CreateProcess(path, line, nil, nil, false, flags, env, dir, &startup.StartupInfo, &child); err != nil {
+	if err := windows.CreateProcess(path, line, nil, nil, inheritHandles, flags, env, dir, &startup.StartupInfo, &child); err != nil {
 		return err
 	}
 	defer windows.CloseHandle(child.Process)
@@ -142,7 +163,7 @@ func (c *Console) start(cmd *exec.Cmd) error {
 	return nil
 }
 
-// environmentBlock sorts env by name and encodes it for CreateProcess.
+// environmentBlock sorts env by name and encodes it for CreateProcess: "A=1\x00B=2\x00\x00" in UTF-16.
 func environmentBlock(env []string) *uint16 {
 	key := func(v string) string {
 		name, _, _ := strings.Cut(v, "=")

@@ -1,5 +1,9 @@
 package process
 
+// Windows limits and kills a tree of processes through a job object. The portable code is written
+// for Linux's cgroups, so this file uses the same names. For each child, that code calls join to
+// create the job, place to put the child into it, and leave after the child has exited.
+
 import (
 	"context"
 	"fmt"
@@ -27,9 +31,11 @@ type group struct {
 	limits Limits
 	killed bool // its processes were ended by terminate
 
-	refused error // error from setting the CPU limit
+	cpuLimitErr error // why the CPU limit could not be set
 }
 
+// pressure counts the processes that were killed for lack of memory, which Windows never does, and
+// those that were refused by the process limit.
 type pressure struct{ kills, refusals uint64 }
 
 // cpuRate is JOBOBJECT_CPU_RATE_CONTROL_INFORMATION.
@@ -63,23 +69,32 @@ func (c *Cgroups) join(_ string, limits Limits) (*group, error) {
 		return nil, fmt.Errorf("create a job object: %w", err)
 	}
 	g := &group{job: job, limits: limits}
-	if err := g.limit(windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE); err != nil {
+	if err := g.setLimits(windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE); err != nil {
 		return g, err
 	}
 	if limits.CPU > 0 {
-		share := limits.CPU / float64(runtime.NumCPU()) * cpuRateAll
-		if share < cpuRateAll { // otherwise unlimited
-			rate := cpuRate{flags: cpuRateEnable | cpuRateHardCap, rate: max(1, uint32(share))}
-			if err := g.set(windows.JobObjectCpuRateControlInformation, unsafe.Pointer(&rate), unsafe.Sizeof(rate)); err != nil {
-				g.refused = fmt.Errorf("CPU limit: %w", err)
-			}
-		}
+		g.cpuLimitErr = g.setCPULimit(limits.CPU)
 	}
 	return g, nil
 }
 
-// limit sets the process and memory limits, plus the given flags.
-func (g *group) limit(flags uint32) error {
+// setCPULimit limits the job to a number of CPUs. Windows expects a share of all processors, so 2 of
+// 8 CPUs is a rate of 2500. A limit of all processors or more needs no setting.
+func (g *group) setCPULimit(cpus float64) error {
+	share := cpus / float64(runtime.NumCPU()) * cpuRateAll
+	if share >= cpuRateAll {
+		return nil
+	}
+
+	rate := cpuRate{flags: cpuRateEnable | cpuRateHardCap, rate: max(1, uint32(share))}
+	if err := g.setInformation(windows.JobObjectCpuRateControlInformation, unsafe.Pointer(&rate), unsafe.Sizeof(rate)); err != nil {
+		return fmt.Errorf("CPU limit: %w", err)
+	}
+	return nil
+}
+
+// setLimits sets the process and memory limits. flags replaces the flags of any earlier call.
+func (g *group) setLimits(flags uint32) error {
 	var info windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
 	basic := &info.BasicLimitInformation
 
@@ -98,14 +113,16 @@ func (g *group) limit(flags uint32) error {
 	if g.limits.NoCore { // also suppresses the crash dialog
 		basic.LimitFlags |= windows.JOB_OBJECT_LIMIT_DIE_ON_UNHANDLED_EXCEPTION
 	}
-	if err := g.set(windows.JobObjectExtendedLimitInformation, unsafe.Pointer(&info), unsafe.Sizeof(info)); err != nil {
+
+	if err := g.setInformation(windows.JobObjectExtendedLimitInformation, unsafe.Pointer(&info), unsafe.Sizeof(info)); err != nil {
 		return fmt.Errorf("set job object limits: %w", err)
 	}
 	return nil
 }
 
-func (g *group) set(class uint32, info unsafe.Pointer, size uintptr) error {
-	var pin runtime.Pinner // the wrapper takes a uintptr, which does not follow a stack that moves
+func (g *group) setInformation(class uint32, info unsafe.Pointer, size uintptr) error {
+	// The x/sys wrapper takes the address as a uintptr, which Go would not update if it moved the stack.
+	var pin runtime.Pinner
 	defer pin.Unpin()
 	pin.Pin(info)
 	_, err := windows.SetInformationJobObject(g.job, class, uintptr(info), uint32(size))
@@ -114,10 +131,10 @@ func (g *group) set(class uint32, info unsafe.Pointer, size uintptr) error {
 
 // failedLimits describes the limits that could not be set, or returns "".
 func (g *group) failedLimits() string {
-	if g == nil || g.refused == nil {
+	if g == nil || g.cpuLimitErr == nil {
 		return ""
 	}
-	return g.refused.Error()
+	return g.cpuLimitErr.Error()
 }
 
 // place puts a suspended child into the job.
@@ -133,8 +150,8 @@ func (g *group) place(pid int) error {
 	return nil
 }
 
-func (g *group) account() (a accounting, err error) {
-	var pin runtime.Pinner // as in set
+func (g *group) queryAccounting() (a accounting, err error) {
+	var pin runtime.Pinner // as in setInformation
 	defer pin.Unpin()
 	pin.Pin(&a)
 	err = windows.QueryInformationJobObject(g.job, windows.JobObjectBasicAccountingInformation,
@@ -142,13 +159,13 @@ func (g *group) account() (a accounting, err error) {
 	return a, err
 }
 
-// since returns how often the process limit was hit. The memory limit only fails allocations,
-// which Windows does not count.
+// since returns how often the process limit was hit since join. The memory limit only fails
+// allocations, which Windows does not count.
 func (g *group) since() pressure {
 	if g == nil || g.killed { // the count would include the processes that terminate killed
 		return pressure{}
 	}
-	a, err := g.account()
+	a, err := g.queryAccounting()
 	if err != nil {
 		return pressure{}
 	}
@@ -160,21 +177,25 @@ func (g *group) terminate() (survivors int) {
 	g.killed = true
 	ticker := time.NewTicker(pollEnd) // poll, because an empty job is not signaled
 	defer ticker.Stop()
-	for deadline := time.Now().Add(killTimeout); ; <-ticker.C {
+
+	deadline := time.Now().Add(killTimeout)
+	for {
 		// Terminate on every iteration, to catch processes that were still starting.
 		terminateErr := windows.TerminateJobObject(g.job, killedCode)
-		a, err := g.account()
-		switch {
-		case err == nil && a.activeProcesses == 0:
+		a, queryErr := g.queryAccounting()
+		if queryErr == nil && a.activeProcesses == 0 {
 			return 0
-		case time.Now().Before(deadline):
+		}
+		if time.Now().Before(deadline) { // errors are retried too
+			<-ticker.C
 			continue
-		case err != nil || terminateErr != nil:
+		}
+
+		if queryErr != nil || terminateErr != nil {
 			// The count may be missing, and the job must not be reported as empty.
 			return max(1, int(a.activeProcesses))
-		default:
-			return int(a.activeProcesses)
 		}
+		return int(a.activeProcesses)
 	}
 }
 
@@ -190,14 +211,15 @@ func (g *group) leave() {
 		return
 	}
 	if !g.killed {
-		_ = g.limit(0) // clear kill-on-close
+		const withoutKillOnClose = 0
+		_ = g.setLimits(withoutKillOnClose) // on failure, the background processes end with the job
 	}
 	_ = windows.CloseHandle(g.job) // fails only for a handle that is not ours
 }
 
 // killLeft kills the remaining processes of a child that hit its limit.
-func (p *Process) killLeft() (any bool, survivors int) {
-	a, err := p.group.account()
+func (p *Process) killLeft() (foundAny bool, survivors int) {
+	a, err := p.group.queryAccounting()
 	if err != nil || a.activeProcesses == 0 {
 		return false, 0
 	}
