@@ -1,9 +1,13 @@
 package raftfsm
 
-// A deleted definition leaves a tombstone, and a snapshot must prove that an operator asked for it.
-// Usually the proof is the signed request at the tombstone's log index. A parameter that expires has no
-// such request. Its tombstone keeps the annotation with the policies instead, and with it the signed
-// request that stored them. No other tombstone has an annotation.
+// A stored parameter can have an Expiration policy, which deletes it at a given time. An operator sets
+// the policy with a signed request, and it is stored in an annotation of the parameter. An annotation
+// has the log index of its request, and the state keeps that request for as long as the annotation.
+//
+// A deletion leaves a tombstone: a version that is marked Removed. A replica does not trust the leader's
+// snapshots, so it requires proof that an operator asked for each tombstone. Usually that is the signed
+// request to delete. A parameter that expires has no such request, so its tombstone keeps the annotation,
+// and the request that set the policy is the proof. No other tombstone has an annotation.
 
 import (
 	"fmt"
@@ -26,14 +30,16 @@ func applyExpireParameter(s *step, e *entry.ExpireParameter) (any, error) {
 
 	d := s.Definition(expiringType, e.Name)
 	if d == nil || d.Newest().Removed {
-		return nil, nil // a retry, or an operator was faster
+		return nil, nil // it is already deleted, by an earlier copy of this entry or by an operator
 	}
 	if !parampolicy.Of(d).Expired(time.Unix(0, s.stamp)) {
 		return nil, fleet.Errorf(fleet.Conflict, "parameter %s has not expired", d.Name)
 	}
 
+	// The operator's name is in the signature of the request that set the policy.
 	policies := policiesAnnotation(d)
-	proof, err := identity.ParseProof(s.DefineRequest(policies.Index).Proof)
+	policyRequest := s.DefineRequest(policies.Index)
+	proof, err := identity.ParseProof(policyRequest.Proof)
 	if err != nil {
 		return nil, err
 	}
@@ -72,25 +78,42 @@ func (r *restorer) expirySigned(d *fleet.Definition) bool {
 	if r.step.Features() < entry.ParameterPolicyLevel || d.Type != expiringType || len(d.Versions) != 1 {
 		return false
 	}
-	signed, item := r.signedItem(d, policiesAnnotation(d).Index)
+
+	// A request can change several definitions. item is its part for d.
+	policyRequest, item := r.signedItem(d, policiesAnnotation(d).Index)
 	if item == nil {
 		return false
 	}
 
 	v := d.Newest()
 	isTombstone := v.Removed && v.Content.IsZero() && len(v.Attributes) == 0
-	followsRequest := v.N > item.Expect && v.Operator == signed.operator
-	wasDue := v.Stamp <= r.step.LastStamp() && parampolicy.Of(d).Expired(time.Unix(0, v.Stamp))
-	return isTombstone && followsRequest && wasDue
+	if !isTombstone {
+		return false
+	}
+
+	// The tombstone must be in the name of the operator who set the policy, and be newer than
+	// item.Expect, the latest version at that time.
+	if v.Operator != policyRequest.operator || v.N <= item.Expect {
+		return false
+	}
+
+	// The policy must have been due at the time of the deletion. A date after the snapshot's own time
+	// would let a leader delete the parameter early.
+	if v.Stamp > r.step.LastStamp() {
+		return false
+	}
+	return parampolicy.Of(d).Expired(time.Unix(0, v.Stamp))
 }
 
 // checkPolicies rejects a snapshot's definition d if it has policies that this replica knows to be
 // replaced or removed. They are still signed, so a leader could otherwise use them to delete the parameter.
+// known is the same definition in r.old, the replica's state before the snapshot.
 func (r *restorer) checkPolicies(known, d *fleet.Definition) error {
 	if len(parampolicy.Of(d)) == 0 {
 		return nil
 	}
 
+	// Different policies are acceptable only if they come from a request that is new to this replica.
 	policies := policiesAnnotation(d)
 	alreadyApplied := r.old.DefineRequest(policies.Index) != nil
 	if alreadyApplied && policies != policiesAnnotation(known) {

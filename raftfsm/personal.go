@@ -2,9 +2,14 @@ package raftfsm
 
 // This file gives people their own accounts on hosts.
 //
-// A client only asks for a session as fleet.Personal. Each voter then works out the account from
-// the signer, and its groups from the signer's roles, and stores both in the command as a grant.
-// The ticket has the grant's digest, so a host acts only on what k voters have computed.
+// A client cannot choose the account. It asks for a session as the placeholder fleet.Personal. Each
+// voter (a server that replicates the state) then works out the account from the request's signer, and
+// its groups from the signer's roles. It stores both in the command, as a "grant". A host opens the
+// session only with a ticket that enough voters have signed, and that includes the grant's digest.
+//
+// The client's signature does not cover the grant, so a leader could forge one in a Raft snapshot.
+// The last three functions check for that. There, r.old is the replica's own state, and r.step is the
+// state that is being built from the snapshot.
 
 import (
 	"fmt"
@@ -22,7 +27,7 @@ const maxGrantGroups = 20
 
 // grantAccount returns the grant for a new command, or nil if it does not ask for a personal account.
 func (s *step) grantAccount(c *fleet.Command, request []byte, sender *fleet.Operator) (*fleet.AccountGrant, error) {
-	// At lower levels, fleet.Personal is only the name of an account that no host has.
+	// Until all voters support personal accounts, they treat the placeholder as an ordinary name.
 	if c.RunAs != fleet.Personal || s.Features() < entry.PersonalAccountLevel {
 		return nil, nil
 	}
@@ -65,6 +70,8 @@ func (s *step) ensureAccount(person *fleet.Operator) (*fleet.PersonalAccount, er
 		return nil, fleet.Errorf(fleet.Conflict, "all account names for %s are taken", person.Name)
 	}
 
+	// All voters must pick the same UID, so it is derived from the owner. On a collision, each further
+	// attempt derives another.
 	attempt := 0
 	for s.HasAccountUID(accountname.UID(owner, attempt)) {
 		attempt++
@@ -80,6 +87,7 @@ func (s *step) ensureAccount(person *fleet.Operator) (*fleet.PersonalAccount, er
 func (s *step) isAccountNameTaken(name string) bool {
 	for _, role := range s.Roles() {
 		for _, rule := range role.At(state.Present) {
+			// A rule names an account either in Accounts, or as the operation "StartSession:NAME".
 			if slices.Contains(rule.Accounts, name) || slices.Contains(rule.Operations, policy.StartSession+":"+name) {
 				return true
 			}
@@ -90,7 +98,10 @@ func (s *step) isAccountNameTaken(name string) bool {
 
 // requirePersonalAccountLevel rejects a role that older voters cannot read.
 func (s *step) requirePersonalAccountLevel(role []byte) error {
-	if !s.replay && s.Features() < entry.PersonalAccountLevel && entry.NeedsPersonalAccountLevel(role) {
+	if s.replay {
+		return nil // Restore replays role changes before it has loaded the snapshot's feature level
+	}
+	if s.Features() < entry.PersonalAccountLevel && entry.NeedsPersonalAccountLevel(role) {
 		return entry.ErrPersonalAccountLevel
 	}
 	return nil
@@ -121,7 +132,8 @@ func (r *restorer) checkPersonalAccounts() error {
 		}
 	}
 
-	for _, known := range r.old.Commands(0, "") {
+	const noLimit, fromNewest = 0, ""
+	for _, known := range r.old.Commands(noLimit, fromNewest) {
 		row := r.step.Command(known.ID)
 		if row == nil || row.Personal == nil {
 			continue
@@ -134,7 +146,7 @@ func (r *restorer) checkPersonalAccounts() error {
 }
 
 // checkStoredGrant verifies the grant of a command that this replica has not applied: the account
-// must be the sender's, and their roles must have given its groups.
+// must belong to the sender, c.by, and their permissions at the time, c.may, must give its groups.
 func (c *confinement) checkStoredGrant(request *state.Request) error {
 	cmd := c.Command(fleet.CommandID(request.Object))
 	if request.Kind != entry.KindSendCommand || cmd == nil || cmd.Personal == nil {
@@ -151,7 +163,8 @@ func (c *confinement) checkStoredGrant(request *state.Request) error {
 	}
 
 	for _, id := range cmd.Targets {
-		if group := c.may.MissingGroup(*c.past(id), cmd.Personal.Groups); group != "" {
+		host := c.past(id) // with the labels that it may have had at the time of the request
+		if group := c.may.MissingGroup(*host, cmd.Personal.Groups); group != "" {
 			return fmt.Errorf("the roles of %s do not give the group %s", c.by.Name, group)
 		}
 	}
