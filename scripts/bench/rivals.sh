@@ -215,7 +215,10 @@ for n in ${TARGETS:-100 200}; do
 				done
 				all() { [ "$("$serf" members -rpc-addr=127.0.2.1:7373 -status=alive | wc -l)" = "$n" ]; }
 				if await all; then
-					got=$(median "$serf" query -rpc-addr=127.0.2.1:7373 -no-ack hostname)
+					sleep "${SETTLE:-30}" # until the joins have left the gossip queues
+					# A query always lasts until its timeout, so stop the clock at the last response.
+					got=$(median bash -c 'grep -m "$1" ^Response < <("${@:2}")' bash "$n" \
+						"$serf" query -rpc-addr=127.0.2.1:7373 -no-ack hostname)
 				else
 					got="members do not find each other"
 				fi
