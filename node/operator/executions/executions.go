@@ -34,7 +34,7 @@ func (k Kind[View]) FindRun(ctx context.Context, api *client.Client, text string
 	run, err := k.Find(ctx, api, text)
 	if fleet.KindOf(err) == fleet.NotFound {
 		// A definition can have a name that looks like an ID.
-		if _, missing := k.State(ctx, api, text); missing == nil {
+		if _, stateErr := k.State(ctx, api, text); stateErr == nil {
 			return nil, nil
 		}
 	}
@@ -49,6 +49,7 @@ func (k Kind[View]) History(ctx context.Context, api *client.Client, name string
 	}
 	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: k.Type, Name: name}, limit)
 	if err == nil && len(runs) == 0 {
+		// An unknown name has no runs either, but is an error.
 		_, err = k.State(ctx, api, name)
 	}
 	return runs, err
@@ -56,7 +57,8 @@ func (k Kind[View]) History(ctx context.Context, api *client.Client, name string
 
 // Find returns the run of any type whose ID starts with id.
 func Find(ctx context.Context, api *client.Client, id, ambiguousHint string) (*fleet.ExecutionView, error) {
-	found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, 2)
+	const limit = 2 // enough to detect an ambiguous ID
+	found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, limit)
 	switch {
 	case err != nil:
 		return nil, err
@@ -95,27 +97,25 @@ func Transient(err error) bool {
 // Wait returns a run once it has ended. progress receives each state before that, or the
 // error of an attempt that will be repeated.
 func Wait(ctx context.Context, api *client.Client, id string, progress func(*fleet.ExecutionView, error)) (*fleet.ExecutionView, error) {
-	answered := time.Now()
-	steps := 0
+	lastResponse := time.Now()
+	stepCount := 0
 	for pause := firstPoll; ; pause = min(pause*3/2, slowestPoll) {
-		found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, 1)
-		switch {
-		case len(found) == 1 && found[0].Status.Final():
-			return &found[0], nil
-		case len(found) == 1:
-			answered = time.Now()
-			if len(found[0].Steps) != steps {
+		run, err := readRun(ctx, api, id)
+		if err == nil {
+			if run.Status.Final() {
+				return run, nil
+			}
+			lastResponse = time.Now()
+			if len(run.Steps) != stepCount {
 				// A new step has started and may be short, so reset the polling backoff.
-				steps = len(found[0].Steps)
+				stepCount = len(run.Steps)
 				pause = firstPoll
 			}
-			progress(&found[0], nil)
-		case ctx.Err() != nil: // reported below
-		case err == nil:
-			return nil, fleet.Errorf(fleet.NotFound, "run %s not found", id)
-		case !Transient(err) || time.Since(answered) > maxOutage:
-			return nil, err
-		default:
+			progress(run, nil)
+		} else if ctx.Err() == nil { // a cancellation is reported below, with its cause
+			if !Transient(err) || time.Since(lastResponse) > maxOutage {
+				return nil, err
+			}
 			progress(nil, err)
 		}
 
@@ -123,4 +123,17 @@ func Wait(ctx context.Context, api *client.Client, id string, progress func(*fle
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// readRun returns the current state of a run.
+func readRun(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
+	const limit = 1
+	found, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{ExecutionId: id}, limit)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "run %s not found", id)
+	}
+	return &found[0], nil
 }

@@ -1,5 +1,8 @@
 package folders
 
+// A "mistake" is something in a folder that is valid, but unlikely to work. Mistakes are warnings,
+// which --strict turns into errors. They are reported for unchanged files too.
+
 import (
 	"context"
 	"fmt"
@@ -17,9 +20,10 @@ import (
 	"fleet/node/spec/window"
 )
 
-// lint sets r.Mistakes, and pauses each changed check that could change hosts. items are the
-// files in dir, and converted has them by type as they would be stored.
+// lint adds the folder's mistakes to the plan. It can also plan to pause an association; see
+// pauseUnsafeChecks. items are the files in dir, and converted has them by type as they would be stored.
 func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items []*folder.Item, converted map[string][]*folder.Item) {
+	// The linter must see the definitions and labels as they will be after the plan is applied.
 	linter := associations.NewLinter(ctx, api, newPlannedStore(ctx, api, r.Changes))
 	linter.AssumeLabels(r.relabeledHosts())
 	r.linter = linter
@@ -36,7 +40,8 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 
 	for _, item := range converted[fleet.WindowType] {
 		if w, err := window.Parse(item.Content); err == nil {
-			r.Mistakes = slices.Concat(r.Mistakes, linter.Labels("window "+item.Name, w, files[item.Key()]), linter.UnsafeTasks(w))
+			labelMistakes := linter.Labels("window "+item.Name, w, files[item.Key()])
+			r.Mistakes = slices.Concat(r.Mistakes, labelMistakes, linter.UnsafeTasks(w))
 		}
 	}
 	r.warnOfOpenRuns(ctx, api)
@@ -57,17 +62,16 @@ func (r *Plan) lintAssociations(ctx context.Context, api *client.Client, linter 
 	}
 
 	changed := map[string]bool{}
-	for i, f := range r.Changes {
-		if f.Type != fleet.AssociationType {
+	for _, c := range r.Changes {
+		if c.Type != fleet.AssociationType {
 			continue
 		}
-		changed[f.Name] = true
-		if f.Change == Remove {
-			linter.Remove(f.Name)
-		} else if d := drafts[f.Name]; d != nil && len(d.UnsafeCheck()) > 0 {
-			r.Changes[i].Pause = true
+		changed[c.Name] = true
+		if c.Change == Remove {
+			linter.Remove(c.Name)
 		}
 	}
+	r.pauseUnsafeChecks(drafts)
 
 	grantsChange := slices.ContainsFunc(r.Changes, func(f Change) bool { return f.Type == fleet.GrantType })
 	r.Associations = slices.Sorted(maps.Keys(drafts))
@@ -81,18 +85,34 @@ func (r *Plan) lintAssociations(ctx context.Context, api *client.Client, linter 
 		}
 	}
 
-	// Apply starts no rollout for an unchanged association, so report one that failed earlier.
 	r.States, _ = api.Associations(ctx, "") // the same call has just succeeded in planConversions
+
+	// Apply starts no rollout for an unchanged association, so report one that failed earlier.
 	for _, v := range r.States {
-		if drafts[v.Name] == nil || changed[v.Name] || !rolloutFailed(&v) {
+		inFolder := drafts[v.Name] != nil
+		if !inFolder || changed[v.Name] || !rolloutFailed(&v) {
 			continue
 		}
+		item := folder.Item{Type: fleet.AssociationType, Name: v.Name}
 		w := fleet.Warning{
 			Message: fmt.Sprintf("%s: association %s is stored, but the last rollout of version %d %s",
-				files[fleet.AssociationType+" "+v.Name].Path, v.Name, v.Version, associations.RolloutEnding(v.Rollout)),
+				files[item.Key()].Path, v.Name, v.Version, associations.RolloutEnding(v.Rollout)),
 			Remedy: fmt.Sprintf("see why with: fleet state show %s; try again with: fleet state run %[1]s", v.Name),
 		}
 		r.Failed = append(r.Failed, w)
+	}
+}
+
+// pauseUnsafeChecks plans to pause each new or changed association that could modify hosts despite
+// Check=True. That parameter asks for a dry run, but not every step or agent release honors it.
+func (r *Plan) pauseUnsafeChecks(drafts map[string]*associations.Draft) {
+	for i, c := range r.Changes {
+		if c.Type != fleet.AssociationType || c.Change == Remove {
+			continue
+		}
+		if draft := drafts[c.Name]; draft != nil && len(draft.UnsafeCheck()) > 0 {
+			r.Changes[i].Pause = true
+		}
 	}
 }
 

@@ -29,9 +29,11 @@ func (h *Host) Reviewable() bool {
 	return h.Report != nil && (h.Report.Plan != nil || h.Status == "Success")
 }
 
-// Propose plans an installation on the hosts that are Reviewable after Scan.
+// Propose plans an installation on the hosts that are Reviewable after Scan. It returns the plan to
+// show to the operator, and the Approval to start if they agree.
 func (p *Set) Propose(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, Approval, error) {
-	o.For = p.need
+	// Use the same options as Set.Plan, with which Start plans the installation again.
+	o.For = p.need // the permissions that the caller needs on each host
 	o.VoterCanary = true
 
 	nodes := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool { return !p.Hosts[n.InstanceId].Reviewable() })
@@ -43,6 +45,8 @@ func (p *Set) Propose(ctx context.Context, api *client.Client, o rollout.Options
 	return plan, approvalOf(plan), err
 }
 
+// approvalOf records the hosts and the rate of a plan. The rate is that of the phase Rest, which has
+// the hosts that are neither canaries nor voters. Without that phase, it is one host at a time.
 func approvalOf(plan rollout.Plan) Approval {
 	a := Approval{Concurrency: 1}
 	for _, phase := range plan.Phases {
@@ -58,7 +62,9 @@ func approvalOf(plan rollout.Plan) Approval {
 }
 
 // Start hands the installation to the voters, and returns the ID of the run. It starts
-// nothing unless all of the hosts can take part. A zero watch selects the default times.
+// nothing unless all of the hosts can take part.
+//
+// watch is how long services must stay up after a host is patched. Zero selects the defaults.
 func (a Approval) Start(ctx context.Context, api *client.Client, o Options, watch time.Duration) (id string, notes []string, _ error) {
 	if len(a.Hosts) == 0 {
 		return "", nil, fleet.Errorf(fleet.Invalid, "the plan has no hosts")
@@ -69,17 +75,12 @@ func (a Approval) Start(ctx context.Context, api *client.Client, o Options, watc
 		return "", nil, err
 	}
 
-	// Every approved host counts as absent until the new plan includes it.
-	absent := map[fleet.NodeID]string{}
-	known := targets.NamesByID(nodes)
-	for _, id := range a.Hosts {
-		absent[id] = cmp.Or(known[id], string(id))
-	}
-	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return absent[n.InstanceId] == "" })
+	approved := a.hostNames(nodes)
+	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return approved[n.InstanceId] == "" })
 
-	p := NewSet(nodes, time.Now())
-	p.Selection = targets.Named(nodes)
-	i, err := p.Prepare(ctx, api, o, Installation{
+	set := NewSet(nodes, time.Now())
+	set.Selection = targets.Named(nodes)
+	installation, err := set.Prepare(ctx, api, o, Installation{
 		Watch:       cmp.Or(watch, DefaultWatch),
 		CanaryWatch: cmp.Or(watch, DefaultCanaryWatch),
 	})
@@ -87,25 +88,48 @@ func (a Approval) Start(ctx context.Context, api *client.Client, o Options, watc
 		return "", nil, err
 	}
 
+	// Plan again, because hosts may have become unavailable since the review.
+	limits := a.rolloutOptions()
+	plan, err := set.Plan(ctx, api, limits)
+	if err != nil {
+		return "", nil, err
+	}
+	if absent := absentFromPlan(approved, plan); len(absent) > 0 {
+		hint := strings.Join(append(set.Notes, "nothing was installed; plan again"), "; ")
+		return "", nil, fleet.Errorf(fleet.Conflict, "hosts of the plan are offline, removed, or outside your roles: %.200s", nodeset.Fold(absent)).
+			WithHint("%s", hint)
+	}
+
+	id, err = installation.Detach(ctx, api, plan, limits)
+	return id, set.Notes, err
+}
+
+// hostNames returns the name of each approved host, or its ID if it is not among nodes.
+func (a Approval) hostNames(nodes []fleet.NodeView) map[fleet.NodeID]string {
+	known := targets.NamesByID(nodes)
+	names := map[fleet.NodeID]string{}
+	for _, id := range a.Hosts {
+		names[id] = cmp.Or(known[id], string(id))
+	}
+	return names
+}
+
+// rolloutOptions returns the options that reproduce the approved canaries and rate.
+func (a Approval) rolloutOptions() rollout.Options {
 	limits := rollout.Options{AtOnce: rollout.Portion{N: a.Concurrency}, MaxErrors: rollout.Portion{N: a.MaxErrors}}
 	for _, id := range a.Canaries {
 		limits.CanarySets = append(limits.CanarySets, string(id))
 	}
-	plan, err := p.Plan(ctx, api, limits)
-	if err != nil {
-		return "", nil, err
-	}
+	return limits
+}
 
-	for _, id := range approvalOf(plan).Hosts {
-		delete(absent, id)
+// absentFromPlan returns the names of the hosts that are in no phase of a plan.
+func absentFromPlan(names map[fleet.NodeID]string, plan rollout.Plan) []string {
+	absent := maps.Clone(names)
+	for _, phase := range plan.Phases {
+		for _, h := range phase.Hosts {
+			delete(absent, h.ID)
+		}
 	}
-	if len(absent) > 0 {
-		names := nodeset.Fold(slices.Collect(maps.Values(absent)))
-		hint := strings.Join(append(p.Notes, "nothing was installed; plan again"), "; ")
-		return "", nil, fleet.Errorf(fleet.Conflict, "hosts of the plan are offline, removed, or outside your roles: %.200s", names).
-			WithHint("%s", hint)
-	}
-
-	id, err = i.Detach(ctx, api, plan, limits)
-	return id, p.Notes, err
+	return slices.Collect(maps.Values(absent))
 }

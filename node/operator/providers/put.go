@@ -26,10 +26,13 @@ func Encode(p *fleet.IdentityProvider) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err = sso.Parse(content); err == nil && p.LDAP != nil {
-		err = directory.Validate(p)
+	if _, err := sso.Parse(content); err != nil { // parsing validates it
+		return content, err
 	}
-	return content, err
+	if p.LDAP != nil {
+		return content, directory.Validate(p)
+	}
+	return content, nil
 }
 
 // secretOf returns the field of a provider that can refer to a secret, and the secret's name or "".
@@ -53,8 +56,13 @@ func CheckSecret(ctx context.Context, api *client.Client, p *fleet.IdentityProvi
 // requires all permissions, and an operator's own key that does not expire.
 func MayDefine(ctx context.Context, api *client.Client) (bool, error) {
 	var who fleet.GetCallerIdentityResult
-	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
-	return slices.Contains(who.May, authz.All) && who.Parent == "" && who.Until == 0, err
+	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
+		return false, err
+	}
+
+	isLease := who.Parent != "" // temporary access that an operator has issued
+	expires := who.Until != 0
+	return slices.Contains(who.May, authz.All) && !isLease && !expires, nil
 }
 
 // Put replaces a provider. It also returns the one that it replaced, or nil.
@@ -64,7 +72,8 @@ func Put(ctx context.Context, api *client.Client, name string,
 	if err != nil {
 		return none, nil, err
 	}
-	newest, err := definitions.Newest(ctx, api, fleet.ProviderType, true, name)
+	const withContents = true
+	newest, err := definitions.Newest(ctx, api, fleet.ProviderType, withContents, name)
 	if err != nil {
 		return none, nil, withUpgradeHint(err)
 	}
@@ -92,6 +101,7 @@ func Dropped(old, p *fleet.IdentityProvider) (fields, mappings []string) {
 	return fields, mappings
 }
 
+// settings lists the names of the fields that a provider sets, and its mappings as GROUP=ROLE.
 func settings(p *fleet.IdentityProvider) (fields, mappings []string) {
 	all := append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}, sso.Field{Name: "Description", Text: &p.Description})
 	for _, f := range all {
@@ -111,30 +121,44 @@ func settings(p *fleet.IdentityProvider) (fields, mappings []string) {
 	return fields, mappings
 }
 
-// WatchLogins is called before providers change. The function that it returns warns about the
-// logins that were active then, and are now suspended.
+// WatchLogins finds the logins that a change of providers suspends, for example by taking a role
+// from a group. Call it before the change, and call the returned function afterward.
+//
+// It must not prevent the change, so a failure to list the logins becomes a warning too.
 func WatchLogins(ctx context.Context, api *client.Client) func() []fleet.Warning {
 	before, errBefore := access.Leases(ctx, api, fleet.DescribeLeasesRequest{})
-	active := map[string]bool{}
-	for _, l := range before {
-		active[l.Key] = l.Login != nil && l.Status == fleet.LeaseActive
-	}
 
 	return func() []fleet.Warning {
-		after, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{})
-		if err := cmp.Or(errBefore, err); err != nil {
+		after, errAfter := access.Leases(ctx, api, fleet.DescribeLeasesRequest{})
+		if err := cmp.Or(errBefore, errAfter); err != nil {
 			return []fleet.Warning{{Message: "cannot check whether logins were suspended: " + err.Error(), Remedy: "fleet lease ls"}}
 		}
-
-		after = slices.DeleteFunc(after, func(l fleet.LeaseView) bool { return !active[l.Key] || l.Status != fleet.LeaseSuspended })
-		if len(after) == 0 {
-			return nil
-		}
-
-		names := slices.Compact(operator.Map(after, func(l fleet.LeaseView) string { return string(l.Name) }))
-		return []fleet.Warning{{
-			Message: fmt.Sprintf("this change suspended %s: %s", operator.Count(len(after), "login"), folder.Sample(names)),
-			Remedy:  "anyone who still has a mapped group can log in again; for the reason: fleet lease show " + names[0],
-		}}
+		return suspensionWarnings(before, after)
 	}
+}
+
+// suspensionWarnings reports the logins that were active before, and are now suspended. The fleet
+// stores each login as a lease. Both lists are sorted by name.
+func suspensionWarnings(before, after []fleet.LeaseView) []fleet.Warning {
+	wasActive := map[string]bool{} // by key
+	for _, l := range before {
+		wasActive[l.Key] = l.Login != nil && l.Status == fleet.LeaseActive
+	}
+
+	var names []string
+	for _, l := range after {
+		if wasActive[l.Key] && l.Status == fleet.LeaseSuspended {
+			names = append(names, string(l.Name))
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+
+	loginCount := len(names)
+	names = slices.Compact(names) // one person can have several logins
+	return []fleet.Warning{{
+		Message: fmt.Sprintf("this change suspended %s: %s", operator.Count(loginCount, "login"), folder.Sample(names)),
+		Remedy:  "anyone who still has a mapped group can log in again; for the reason: fleet lease show " + names[0],
+	}}
 }

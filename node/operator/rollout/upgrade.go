@@ -1,5 +1,9 @@
 package rollout
 
+// An upgrade replaces the fleet binary in phases: the canaries, then the other hosts, and last the
+// voters, one at a time. Each step of a phase is one command. The client uploads the binaries to the
+// voters, but hosts first try to download them from "sources": hosts that are already upgraded.
+
 import (
 	"cmp"
 	"context"
@@ -83,21 +87,25 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	}
 	u.reportObstacles(o)
 	u.noteUntestedPlatforms()
-	u.Plan.round = entry.MaxTargetNodes // voters are upgraded last, and their old release may reject more targets
 
-	results := func(hosts []Host) (all []UpgradedHost) {
-		for _, h := range hosts {
-			all = append(all, UpgradedHost{InstanceId: h.ID, Name: h.Name, Was: h.Version})
-		}
-		return all
-	}
-	u.Done = results(u.Plan.Done)
-	u.Away = results(u.Plan.Away)
+	// Limit the hosts of each command. The voters still run their old release, which may reject more.
+	u.Plan.round = entry.MaxTargetNodes
+
+	u.Done = blankResults(u.Plan.Done)
+	u.Away = blankResults(u.Plan.Away)
 	u.sources = slices.Clone(u.Plan.Done)
 	for _, p := range u.Plan.Phases {
-		u.Phases = append(u.Phases, UpgradePhase{p.Name, p.AtOnce, p.MaxErrors, results(p.Hosts)})
+		u.Phases = append(u.Phases, UpgradePhase{p.Name, p.AtOnce, p.MaxErrors, blankResults(p.Hosts)})
 	}
 	return u, nil
+}
+
+// blankResults returns a result without a status for each host.
+func blankResults(hosts []Host) (results []UpgradedHost) {
+	for _, h := range hosts {
+		results = append(results, UpgradedHost{InstanceId: h.ID, Name: h.Name, Was: h.Version})
+	}
+	return results
 }
 
 // noteUntestedPlatforms adds a note about the planned hosts on whose system no upgrade has ever run.
@@ -168,18 +176,14 @@ func (u *Upgrade) runStep(ctx context.Context, api *client.Client, phase Phase, 
 	}
 	progress.Sent(phase.Name, hosts, id)
 
-	patience := time.Duration(phase.rounds(len(hosts)))*u.deliverTime() + time.Hour
-	err = run.Wait(ctx, api, fleet.WatchCommandRequest{CommandId: fleet.CommandID(id)}, patience, func(ev *fleet.InvocationEvent) error {
-		switch r := results[ev.InstanceId]; {
-		case r == nil:
-		case ev.StatusDetails == fleet.Terminated.Details():
-			r.CommandId = "" // not started, because too many hosts had failed
-		default:
-			r.Status, r.Reason = ev.StatusDetails, ev.Reason
-			if fleet.BinaryTooLarge.In(r.Reason) {
-				r.Reason = "this host " + oldLimit
-			}
-			progress.Finished(r)
+	// Voters can be unreachable while they restart. Keep retrying until every batch of hosts could
+	// have used all of its time, and for an hour more.
+	batches := phase.rounds(len(hosts))
+	patience := time.Duration(batches)*u.deliverTime() + time.Hour
+	watch := fleet.WatchCommandRequest{CommandId: fleet.CommandID(id)}
+	err = run.Wait(ctx, api, watch, patience, func(ev *fleet.InvocationEvent) error {
+		if result := results[ev.InstanceId]; result != nil {
+			result.record(ev, progress)
 		}
 		return nil
 	})
@@ -197,18 +201,36 @@ func (u *Upgrade) runStep(ctx context.Context, api *client.Client, phase Phase, 
 	return failed, nil
 }
 
+// record stores the outcome of a host's command. If the host tried to upgrade, it also reports that to progress.
+func (h *UpgradedHost) record(ev *fleet.InvocationEvent, progress Progress[UpgradedHost]) {
+	if ev.StatusDetails == fleet.Terminated.Details() {
+		h.CommandId = "" // not started, because too many hosts had failed
+		return
+	}
+
+	h.Status, h.Reason = ev.StatusDetails, ev.Reason
+	if fleet.BinaryTooLarge.In(h.Reason) {
+		h.Reason = "this host " + oldLimit
+	}
+	progress.Finished(h)
+}
+
+// oldLimit replaces the error of an older release that rejects a binary for its size.
 const oldLimit = "runs a release that accepts binaries of at most 64 MiB: upgrade it with a smaller binary or a package first"
 
 // deliverTime returns how long the command stays valid. A host that restarts during the
-// upgrade can report its result until then. The 20 minutes cover waiting for a source and the
-// restart.
+// upgrade can report its result until then.
 func (u *Upgrade) deliverTime() time.Duration {
 	o := u.binaries.Order
 	var download time.Duration
 	for _, p := range o.Programs {
 		download = max(download, fleet.BinaryTime(p.Size))
 	}
-	return download + cmp.Or(o.Healthy, upgradeorder.DefaultHealthy) + cmp.Or(o.Patience, upgradeorder.DefaultPatience) + 20*time.Minute
+
+	waitForOtherCommands := cmp.Or(o.Patience, upgradeorder.DefaultPatience)
+	healthCheck := cmp.Or(o.Healthy, upgradeorder.DefaultHealthy)
+	const margin = 20 * time.Minute // to wait for a source, and to restart
+	return download + waitForOtherCommands + healthCheck + margin
 }
 
 // send uploads the binaries and sends the command that upgrades some hosts.

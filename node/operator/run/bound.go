@@ -1,5 +1,8 @@
 package run
 
+// Before a command is sent, it is "bound": completed with the fleet's current documents, stored
+// parameters and patch baselines. This file inspects a command whose document is bound.
+
 import (
 	"context"
 	"maps"
@@ -29,36 +32,47 @@ func (c *Command) UnsupportedPlatforms() []string {
 	steps, _, _ := document.Resolve(c.parsed, c.request.Parameters, document.CarriedBy(c.request.Parameters))
 
 	all := []string{document.PlatformLinux, document.PlatformMacOS, document.PlatformWindows}
-	unsupported := slices.DeleteFunc(slices.Clone(all), func(platform string) bool {
-		return slices.ContainsFunc(steps, func(s document.Step) bool {
-			met, _ := s.Precondition.Met(platform)
-			return met
-		})
-	})
+	unsupported := []string{}
+	for _, platform := range all {
+		if !anyStepRunsOn(steps, platform) {
+			unsupported = append(unsupported, platform)
+		}
+	}
 	if len(unsupported) == len(all) {
 		return nil
 	}
 	return unsupported
 }
 
-// platformNotes warns if untested code would change the command's hosts.
+func anyStepRunsOn(steps []document.Step, platform string) bool {
+	return slices.ContainsFunc(steps, func(s document.Step) bool {
+		met, _ := s.Precondition.Met(platform)
+		return met
+	})
+}
+
+// platformNotes warns if the command would change a Windows or macOS host with an action that is
+// untested or unsupported there.
 func (c *Command) platformNotes() []string {
 	if !platforms.Experimental(c.Nodes) {
 		return nil
 	}
 
-	d := c.parsed
-	if d == nil {
-		if c.request.DocumentName == patchspec.Document {
-			return nil // package patching warns earlier
-		}
-		content, _, _ := document.BuiltinByDigest(c.request.DocumentName, c.request.DocumentHash)
-		d, _ = document.Parse(content)
-		if d == nil {
-			return nil
-		}
+	if c.parsed != nil {
+		return platforms.OfDocument(c.Nodes, c.parsed, c.request.Parameters)
 	}
-	return platforms.OfDocument(c.Nodes, d, c.request.Parameters)
+	if c.request.DocumentName == patchspec.Document {
+		return nil // package patching warns earlier
+	}
+
+	// BindDocument does not parse the document of a request that already has its digest, so look for
+	// it among the built-in ones. Any other document fails to parse here, and gets no warnings.
+	content, _, _ := document.BuiltinByDigest(c.request.DocumentName, c.request.DocumentHash)
+	builtIn, _ := document.Parse(content)
+	if builtIn == nil {
+		return nil
+	}
+	return platforms.OfDocument(c.Nodes, builtIn, c.request.Parameters)
 }
 
 // OwnParameters returns a command's parameters without those that binding adds.
@@ -79,26 +93,29 @@ func (c *Command) refuseUnsafeCheck(ctx context.Context, api *client.Client) err
 	if c.parsed == nil || !document.AsksForCheck(c.request.Parameters) {
 		return nil
 	}
-	implied := document.Inspect(c.parsed, c.request.Parameters).Implied
-	if len(implied) == 0 {
+	unsafeSteps := document.Inspect(c.parsed, c.request.Parameters).Implied
+	if len(unsafeSteps) == 0 {
 		return nil
 	}
+	reason := unsafeSteps[0].Text
 
-	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{}) // a selection has no versions
+	// c.Nodes lacks the agents' versions, so list the hosts again.
+	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
+	if err != nil {
+		return err
+	}
 	for _, n := range nodes {
-		unknown := n.AgentVersion == ""
-		if !unknown && !targets.Before040(n) {
-			continue
-		}
-		if !slices.ContainsFunc(c.Nodes, func(selected fleet.NodeView) bool { return selected.InstanceId == n.InstanceId }) {
-			continue
-		}
-
-		if unknown {
-			return fleet.Errorf(fleet.Conflict, "the version of %s is unknown, and %s", n.Name, implied[0].Text).
+		if n.AgentVersion == "" && c.selectsHost(n.InstanceId) {
+			return fleet.Errorf(fleet.Conflict, "the version of %s is unknown, and %s", n.Name, reason).
 				WithHint("or leave it out with --exclude")
 		}
-		return fleet.Errorf(fleet.Conflict, "this check would change %s: %s", n.Name, implied[0].Text)
+		if targets.Before040(n) && c.selectsHost(n.InstanceId) {
+			return fleet.Errorf(fleet.Conflict, "this check would change %s: %s", n.Name, reason)
+		}
 	}
-	return err
+	return nil
+}
+
+func (c *Command) selectsHost(id fleet.NodeID) bool {
+	return slices.ContainsFunc(c.Nodes, func(n fleet.NodeView) bool { return n.InstanceId == id })
 }

@@ -12,15 +12,20 @@ import (
 	"fleet/node/operator/targets"
 )
 
-// Able returns the hosts that can run a Linux feature of release 0.4.0 now, and describes the others.
+// Able returns the hosts that can use a feature now: those that are online, and run Linux and release
+// 0.4.0 or later. others explains why the rest cannot. feature is a plural, such as "snapshots".
+//
+// If the offline hosts cannot be looked up, Able returns that error, and counts all hosts as online.
 func Able(ctx context.Context, api *client.Client, hosts []fleet.NodeView, feature string) (able []fleet.NodeView, others []string, _ error) {
-	offline, err := targets.Offline(ctx, api, targets.NamesByID(hosts), false)
-	skipped := map[string][]string{}
+	const strict = false // one missed heartbeat does not make a host offline
+	offline, lookupErr := targets.Offline(ctx, api, targets.NamesByID(hosts), strict)
+
+	skipped := map[string][]string{} // host names by reason
 	for _, n := range hosts {
 		_, isOffline := offline[n.InstanceId]
 		var why string
 		switch {
-		case n.Platform != "":
+		case n.Platform != "": // it is empty for Linux
 			why = feature + " are not supported on " + n.Platform
 		case targets.Before040(n):
 			why = "the agent needs an upgrade"
@@ -32,9 +37,10 @@ func Able(ctx context.Context, api *client.Client, hosts []fleet.NodeView, featu
 		}
 		skipped[why] = append(skipped[why], n.Name)
 	}
-	return able, formatHostsByReason(skipped), err
+	return able, formatHostsByReason(skipped), lookupErr
 }
 
+// formatHostsByReason returns one line for each reason, such as "web1: the host is offline".
 func formatHostsByReason(hosts map[string][]string) (lines []string) {
 	for why, names := range hosts {
 		lines = append(lines, fleet.FewOf(names)+": "+why)
@@ -43,10 +49,20 @@ func formatHostsByReason(hosts map[string][]string) (lines []string) {
 	return lines
 }
 
-// Each calls each, unless it is nil, for the hosts on which a built-in document succeeds, and describes the others.
-// If ctx ends, it cancels the command.
+const (
+	// resultPatience is how long after sending its command Each still retries unreachable voters.
+	resultPatience = 24 * time.Hour
+
+	cancelTimeout = 5 * time.Second
+)
+
+// Each runs the named built-in document on hosts, and waits for their results. If ctx ends, it
+// cancels the command.
+//
+// It passes each successful result to onSuccess, which may be nil. A host on which the document
+// fails, or for which onSuccess returns an error, is described in failures, and Each continues.
 func Each(ctx context.Context, api *client.Client, hosts []fleet.NodeView, name string, parameters map[string][]string, o Options,
-	each func(fleet.CommandID, *fleet.InvocationEvent) error) (_ fleet.CommandID, failures []string, _ error) {
+	onSuccess func(fleet.CommandID, *fleet.InvocationEvent) error) (_ fleet.CommandID, failures []string, _ error) {
 	command, err := BuiltIn(name, parameters, o)
 	if err != nil {
 		return "", nil, err
@@ -63,41 +79,42 @@ func Each(ctx context.Context, api *client.Client, hosts []fleet.NodeView, name 
 	names := targets.NamesByID(hosts)
 	failed := map[string][]string{} // host names by reason
 	watch := fleet.WatchCommandRequest{CommandId: id, Output: true}
-	err = Wait(ctx, api, watch, 24*time.Hour, func(i *fleet.InvocationEvent) error {
+	waitErr := Wait(ctx, api, watch, resultPatience, func(result *fleet.InvocationEvent) error {
 		why := ""
 		switch {
-		case i.StatusDetails != fleet.Success.Details():
-			why = readFailureReason(ctx, api, id, i)
-		case each != nil:
-			if err := each(id, i); err != nil {
+		case result.StatusDetails != fleet.Success.Details():
+			why = readFailureReason(ctx, api, id, result)
+		case onSuccess != nil:
+			if err := onSuccess(id, result); err != nil {
 				why = err.Error()
 			}
 		}
 		if why != "" {
-			failed[why] = append(failed[why], names[i.InstanceId])
+			failed[why] = append(failed[why], names[result.InstanceId])
 		}
 		return nil
 	})
 
 	if ctx.Err() != nil {
-		cancelling, stop := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		cancelCtx, stop := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 		defer stop()
-		_ = Cancel(cancelling, api, id, nil) //nolint:errcheck // it ends by itself otherwise
+		_ = Cancel(cancelCtx, api, id, nil) //nolint:errcheck // if this fails, the command runs to its end
 	}
-	return id, formatHostsByReason(failed), err
+	return id, formatHostsByReason(failed), waitErr
 }
 
-// readFailureReason returns why a step failed. Its reason may be truncated.
-func readFailureReason(ctx context.Context, api *client.Client, id fleet.CommandID, i *fleet.InvocationEvent) string {
-	whole, _ := Whole(ctx, api, id, *i, func(string, error) {}) //nolint:errcheck // then the reason must do
-	text := strings.TrimSpace(Text(whole.Stderr))
-	line := text[strings.LastIndexByte(text, '\n')+1:]
+// readFailureReason returns why a command failed on a host. The result has a Reason, but it may be
+// truncated. If the last line of stderr starts the same way, that line is the full text.
+func readFailureReason(ctx context.Context, api *client.Client, id fleet.CommandID, result *fleet.InvocationEvent) string {
+	ignoreUnreadable := func(string, error) {}
+	whole, _ := Whole(ctx, api, id, *result, ignoreUnreadable) //nolint:errcheck // without the output, Reason is used
+	stderr := strings.TrimSpace(Text(whole.Stderr))
+	lastLine := stderr[strings.LastIndexByte(stderr, '\n')+1:]
 
-	// A line that starts like the reason is its full text.
 	const comparedBytes = 40
-	start := i.Reason[:min(len(i.Reason), comparedBytes)]
-	if start != "" && strings.HasPrefix(line, start) {
-		return line
+	start := result.Reason[:min(len(result.Reason), comparedBytes)]
+	if start != "" && strings.HasPrefix(lastLine, start) {
+		return lastLine
 	}
-	return cmp.Or(i.Reason, i.StatusDetails)
+	return cmp.Or(result.Reason, result.StatusDetails)
 }
