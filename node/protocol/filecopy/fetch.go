@@ -1,5 +1,12 @@
 package filecopy
 
+// This file is the receiver's side of a connection to one sender. The receiver first requests the
+// manifest, which lists the files and the checksum of each chunk. It then sends a bitmap of the chunks
+// that it lacks. They arrive in the manifest's order, without names or numbers, so the receiver walks
+// the manifest as it reads. It writes them to "partial files" beside their destinations.
+//
+// A failure of the sender or the connection is a sourceError, because another sender may succeed.
+
 import (
 	"context"
 	"errors"
@@ -68,38 +75,49 @@ func (d *destination) fetch(ctx context.Context, conn net.Conn, command fleet.Co
 	}
 
 	err = d.each(ctx, func(e *entry, dir *os.Root, name string) error {
-		if _, changes := d.partials[e]; !changes {
+		if _, contentChanges := d.partials[e]; !contentChanges {
 			return nil
 		}
-		f, err := d.openPartial(e, dir, name)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-
-		for c := range d.m.chunksOf(e) {
-			if d.has(c.number) {
-				continue
-			}
-			err := c.receive(timedReader{conn}, d.buffer)
-			if d.omitted != nil && errors.As(err, new(omission)) {
-				// A collection continues without a file that the host cannot read.
-				e.omitted = true
-				d.omitted.add(err.Error())
-				return errors.Join(f.Close(), dir.Remove(d.partialName(name)))
-			}
-			if err != nil {
-				return sourceError{err}
-			}
-
-			if err := d.write(f, c); err != nil {
-				return err
-			}
-			received += c.size
-		}
-		return f.Close()
+		n, err := d.fetchFile(conn, e, dir, name)
+		received += n
+		return err
 	})
 	return received, err
+}
+
+// fetchFile writes the missing chunks of an entry to its partial file. It returns the number of
+// bytes that it wrote, even after an error.
+func (d *destination) fetchFile(conn net.Conn, e *entry, dir *os.Root, name string) (received int64, _ error) {
+	f, err := d.openPartial(e, dir, name)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close() // for failures; the other paths close it themselves, to check the result
+
+	// A client that collects files from a host continues without those that the host cannot read.
+	// In a copy to a host, every file is required.
+	isCollection := d.omitted != nil
+
+	for c := range d.m.chunksOf(e) {
+		if d.has(c.number) {
+			continue
+		}
+		err := c.receive(timedReader{conn}, d.buffer)
+		if isCollection && errors.As(err, new(omission)) {
+			e.omitted = true
+			d.omitted.add(err.Error())
+			return received, errors.Join(f.Close(), dir.Remove(d.partialName(name)))
+		}
+		if err != nil {
+			return received, sourceError{err}
+		}
+
+		if err := d.write(f, c); err != nil { // it takes the data from d.buffer
+			return received, err
+		}
+		received += c.size
+	}
+	return received, f.Close()
 }
 
 // receive reads the chunk's record into buffer, and verifies it.

@@ -24,7 +24,15 @@ const (
 // permissions are those of a file, or those that a copy asks for. mode has the bits of chmod.
 type permissions struct{ uid, gid, mode int }
 
-var specialBits = map[int]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetgid, 0o1000: fs.ModeSticky}
+// The special bits of a mode, as chmod numbers them.
+const (
+	setuidBit = 0o4000
+	setgidBit = 0o2000
+	stickyBit = 0o1000
+)
+
+// specialBits translates those bits to fs.FileMode, which has them in other positions.
+var specialBits = map[int]fs.FileMode{setuidBit: fs.ModeSetuid, setgidBit: fs.ModeSetgid, stickyBit: fs.ModeSticky}
 
 // CheckPermissions checks the form of an owner and a mode, which may be empty.
 func CheckPermissions(owner, mode string) error {
@@ -36,6 +44,7 @@ func CheckPermissions(owner, mode string) error {
 	return err
 }
 
+// parseMode returns the bits of an octal mode, unset for "", or sourceMode for PreserveMode.
 func parseMode(text string) (int, error) {
 	if text == PreserveMode {
 		return sourceMode, nil
@@ -52,7 +61,8 @@ func parseMode(text string) (int, error) {
 
 // lookUpPermissions resolves names on this host.
 func lookUpPermissions(owner, mode string) (p permissions, err error) {
-	if !hasPermissions && owner+mode != "" {
+	specified := owner != "" || mode != ""
+	if specified && !hasPermissions {
 		return p, errors.New("an owner or mode cannot be set on Windows")
 	}
 	p.mode, err = parseMode(mode)
@@ -78,23 +88,25 @@ func permissionsOf(info fs.FileInfo) permissions {
 // withDefaultsFrom returns p with its unspecified fields filled in from the existing file, or from the
 // source entry if old is nil.
 func (p permissions) withDefaultsFrom(e *entry, old fs.FileInfo) permissions {
-	has := permissions{unset, unset, int(e.Mode)}
+	defaults := permissions{uid: unset, gid: unset, mode: int(e.Mode)}
 	if old != nil {
-		has = permissionsOf(old)
+		defaults = permissionsOf(old)
 	}
 	if p.uid == unset {
-		p.uid = has.uid
+		p.uid = defaults.uid
 	}
 	if p.gid == unset {
-		p.gid = has.gid
+		p.gid = defaults.gid
 	}
 
-	sameOwner := p.uid == has.uid && p.gid == has.gid
+	sameOwner := p.uid == defaults.uid && p.gid == defaults.gid
 	switch {
-	case e.Kind == kindFolder, p.mode == unset && sameOwner:
-		p.mode = has.mode
+	case e.Kind == kindFolder:
+		p.mode = defaults.mode // a requested mode applies only to files
+	case p.mode == unset && sameOwner:
+		p.mode = defaults.mode
 	case p.mode == unset:
-		p.mode = has.mode &^ 0o6000 // a new owner clears the setuid and setgid bits, as chown does
+		p.mode = defaults.mode &^ (setuidBit | setgidBit) // a new owner clears these, as in chown
 	case p.mode == sourceMode:
 		p.mode = int(e.Mode)
 	}
@@ -121,9 +133,11 @@ func (p permissions) apply(f *os.File) error {
 	return f.Chmod(mode)
 }
 
-// mkdir creates a folder that its owner can write to.
+// mkdir creates a folder with the owner of p. It ignores the mode of p: the folder gets the given
+// mode, plus full access for its owner, so that the copy can fill it.
 func (p permissions) mkdir(dir *os.Root, name string, mode uint32) error {
-	if err := dir.Mkdir(name, 0o700); errors.Is(err, fs.ErrExist) { // a concurrent copy
+	const ownerAccess = 0o700
+	if err := dir.Mkdir(name, ownerAccess); errors.Is(err, fs.ErrExist) { // a concurrent copy created it
 		return nil
 	} else if err != nil {
 		return err
@@ -134,7 +148,9 @@ func (p permissions) mkdir(dir *os.Root, name string, mode uint32) error {
 		return err
 	}
 	defer f.Close()
-	inheritedSetgid := permissionsOf(info).mode & 0o2000
-	p.mode = int(mode) | 0o700 | inheritedSetgid
+
+	// A new folder can inherit the setgid bit from its parent. Setting the mode must not clear it.
+	inheritedSetgid := permissionsOf(info).mode & setgidBit
+	p.mode = int(mode) | ownerAccess | inheritedSetgid
 	return p.apply(f)
 }

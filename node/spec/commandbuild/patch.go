@@ -1,5 +1,11 @@
 package commandbuild
 
+// A baseline selects the patches that a host should have. Hosts get it with the command, in the
+// parameter Baselines of a patch document.
+//
+// A patch document can also run as a step of another document. The request then "carries" a copy of
+// it in the parameter document.Documents: a line with its name, followed by its content.
+
 import (
 	"cmp"
 	"encoding/json"
@@ -20,9 +26,13 @@ func NeedsBaselines(req *ssm.SendCommandRequest) bool {
 	return patchesDirectly(req) || slices.ContainsFunc(req.Parameters[document.Documents], isPatchDocument)
 }
 
+// patchesDirectly reports whether a request's own document is a patch document that has no baseline yet.
 func patchesDirectly(req *ssm.SendCommandRequest) bool {
-	return document.Patches(req.DocumentName) && len(req.Parameters["Baselines"]) == 0 &&
-		strings.TrimSpace(strings.Join(req.Parameters["BaselineOverride"], "")) == ""
+	if !document.Patches(req.DocumentName) || len(req.Parameters["Baselines"]) > 0 {
+		return false
+	}
+	override := strings.Join(req.Parameters["BaselineOverride"], "") // one value, or none
+	return strings.TrimSpace(override) == ""
 }
 
 // Baselines adds the stored baselines that apply to nodes to a request that needs them.
@@ -82,9 +92,14 @@ func withDefaultBaselines(carried string, entries []string) (string, error) {
 		return "", err
 	}
 
+	// Fill in the list in:
+	//
+	//	"Baselines": { ... "default": [] ... }
+	//
 	// isPatchDocument has verified that this is the built-in text, so both searches succeed.
 	at := strings.Index(carried, `"Baselines": {`)
-	carried = carried[:at] + strings.Replace(carried[at:], `"default": []`, `"default": `+string(list), 1)
+	head, rest := carried[:at], carried[at:]
+	carried = head + strings.Replace(rest, `"default": []`, `"default": `+string(list), 1)
 	if len(carried) > document.MaxContent {
 		return "", fleet.Errorf(fleet.TooLarge, "the patch baselines of these hosts (%d bytes) do not fit into a nested document", len(list)).
 			WithHint("select fewer hosts, or run %s directly", definition.PatchDocument)
@@ -110,7 +125,9 @@ func TakeTurns(req *ssm.SendCommandRequest, hosts int) {
 	req.MaxConcurrency = cmp.Or(req.MaxConcurrency, "50")
 	req.MaxErrors = cmp.Or(req.MaxErrors, "0")
 
-	// Limits that can never be reached would disable rate control, so lower the error limit.
+	// Hosts wait for the leader to release them only if the command is "staged", which requires a
+	// limit that can take effect. The highest such error limit is hosts-2: it is exceeded when all
+	// hosts but one have failed, which still leaves one to stop. Staged needs only the number of targets.
 	c := fleet.Command{MaxConcurrency: req.MaxConcurrency, MaxErrors: req.MaxErrors, Targets: make([]fleet.NodeID, hosts)}
 	if !c.Staged() {
 		req.MaxErrors = strconv.Itoa(hosts - 2)

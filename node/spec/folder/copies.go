@@ -16,7 +16,7 @@ import (
 // The parsers record each copy as a link in the graph Import.copies. Once all files are read,
 // markCopies follows those links from every secret.
 
-// Values for the last argument of link.
+// Values for the last argument of recordCopy.
 const (
 	wholeValue  = true
 	partOfValue = false

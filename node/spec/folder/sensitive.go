@@ -9,21 +9,30 @@ import (
 	"sync"
 )
 
-// This file recognizes credentials and ciphertext by their shape.
+// This file recognizes credentials and ciphertext by their shape. A folder is plain text that users
+// commit, so an import warns before a credential ends up there. It also must not mistake a value that
+// is still encrypted for the real one.
 
 func lazyRegexp(pattern string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
 }
 
 var (
-	privateKey  = lazyRegexp(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY|PuTTY-User-Key-File-|AGE-SECRET-KEY-1`)
+	// privateKey matches the start of a key in the format of PEM, PuTTY or age.
+	privateKey = lazyRegexp(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY|PuTTY-User-Key-File-|AGE-SECRET-KEY-1`)
+
+	// accessToken matches the tokens of GitHub, GitLab, Slack and Stripe, and Slack's webhook URLs.
 	accessToken = lazyRegexp(`\b(gh[pousr]_\w{30}|github_pat_\w{20}|glpat-[\w-]{20}|xox[abprs]-\w{8}|[rs]k_live_\w{10})|hooks\.slack\.com/services/\w`)
-	// A password in a URL, a connection string or embedded JSON.
+
+	// embeddedPassword matches a password in a URL, a connection string or JSON, as in
+	// postgres://app:hunter2@db1, Pwd=hunter2 or "secret": "hunter2". It does not match password=$VAR.
 	embeddedPassword = lazyRegexp(`(?i)://[^\s/:@]*:[^\s/@]+@|(password|passwd|pwd|secret)("\s*:\s*"|=)[^\s;&"$]`)
 
 	camelCase = lazyRegexp(`([a-z0-9])([A-Z])`)
-	// credentialName matches names that end in a word such as "password" or "token". It does not
-	// match DB_PASSWORD_FILE or TOKEN_TTL.
+
+	// credentialName matches lowercase names that end in a word such as "password" or "api_key". Only
+	// numbers and a few suffixes may follow, as in db_password_2 or token_prod. It does not match
+	// db_password_file or token_ttl.
 	credentialName = lazyRegexp(`(password|passwd|passphrase|secret|token|credentials?|(^|_)(pass|pwd|pw)|` +
 		`(api|app|access|auth|private|secret|signing|encryption|license|master|ssh)_?key(_base)?)` +
 		`(_?\d+|_(prod|production|staging|dev|test|old|new|value|b64|base64|hash))*$`)
@@ -42,8 +51,11 @@ func credentialKind(item *Item) string {
 		return "a password"
 	}
 
+	// The value reveals nothing, so try the name. /app/dbPassword becomes _app_db_password.
 	name := strings.ToLower(camelCase().ReplaceAllString(item.Name, "${1}_$2"))
 	name = strings.NewReplacer("/", "_", "-", "_", ".", "_").Replace(name)
+
+	// A setting such as require_password=true is not a credential, despite its name.
 	isSwitch := slices.Contains([]string{"true", "false", "yes", "no", "on", "off", "0", "1"}, strings.ToLower(string(item.Content)))
 	if credentialName().MatchString(name) && !isSwitch {
 		return "a password or key"
@@ -52,7 +64,8 @@ func credentialKind(item *Item) string {
 }
 
 // undecrypted matches what is returned for a SecureString without WithDecryption:
-// a KMS ciphertext blob, and the placeholders of fleet and of SSM emulators.
+// a KMS ciphertext blob in base64 (AQICAH...), and the placeholders of fleet (sealed:SHA256) and of
+// SSM emulators (kms:alias/...).
 var undecrypted = lazyRegexp(`^(AQ[EI][BC]AH[A-Za-z0-9+/]{20,}={0,2}$|sealed:[0-9a-f]{64}$|kms:(alias/|arn:|default:))`)
 
 // isCiphertext reports whether a value was exported without --with-decryption.
@@ -67,18 +80,25 @@ func isCiphertext(value []byte) bool {
 	if err != nil || len(b) == 0 {
 		return false
 	}
+	const kmsProvider = "\x00\x07aws-kms" // two bytes of length, and the name
 	knownVersion := b[0] == 1 || b[0] == 2
-	return knownVersion && bytes.Contains(b, []byte("\x00\x07aws-kms"))
+	return knownVersion && bytes.Contains(b, []byte(kmsProvider))
 }
 
 var (
+	// encryptedValue matches a single value that sops or Ansible Vault has encrypted.
 	encryptedValue = lazyRegexp(`ENC\[AES256_GCM,data:|\$ANSIBLE_VAULT;\d`)
-	vaultHeader    = lazyRegexp(`(^|!vault\s+\S\S?\s+)\$ANSIBLE_VAULT;`)
-	sopsChecksum   = lazyRegexp(`\b(sops_)?mac"?\s*[:=]\s*["']?ENC\[AES256_GCM,`)
+
+	// vaultHeader matches Ansible Vault's header at the start of a file, or after "!vault |" in YAML.
+	vaultHeader = lazyRegexp(`(^|!vault\s+\S\S?\s+)\$ANSIBLE_VAULT;`)
+
+	// sopsChecksum matches the field "mac" or "sops_mac", which sops adds to a file that it encrypts.
+	sopsChecksum = lazyRegexp(`\b(sops_)?mac"?\s*[:=]\s*["']?ENC\[AES256_GCM,`)
 )
 
 // isEncryptedFile reports whether sops or Ansible Vault has encrypted a file.
 func isEncryptedFile(text []byte) bool {
+	// The substring tests only spare most files the slower regular expressions.
 	byVault := bytes.Contains(text, []byte("$ANSIBLE_VAULT;")) && vaultHeader().Match(text)
 	bySops := bytes.Contains(text, []byte("ENC[")) && sopsChecksum().Match(text)
 	return byVault || bySops
