@@ -11,6 +11,7 @@ import (
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/liveness"
+	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -95,6 +96,23 @@ func TestQuietHosts(t *testing.T) {
 		if rounds := b.countBeats(); rounds < 16 {
 			t.Errorf("%d rounds of heartbeats in five minutes, want about 20", rounds)
 		}
+	})
+	run("while a voter is down, a host omits heartbeats and keeps warning", nil, func(t *testing.T, b *simulation) {
+		n := b.nodes["n4"]
+		follower := n.beats.Regular()[1]
+		b.net.Isolate(b.hosts[n.fleetView.DisplayName(follower)])
+		time.Sleep(2 * time.Minute)
+
+		b.awaitExcuse("n4")
+		for range 20 {
+			if warnings := b.presenceOf(n.ID()).Warnings; !slices.Contains(warnings, warning.VotersUnreachable.Code) {
+				t.Fatalf("at %s, n4 has the warnings %v", time.Now(), warnings)
+			}
+			time.Sleep(10 * time.Second)
+		}
+
+		b.net.HealAll()
+		b.wait(2*beat, "n4 returns to the voter", func() bool { return slices.Contains(n.beats.Regular(), follower) })
 	})
 	run("news arrives within one interval", nil, func(t *testing.T, b *simulation) {
 		n := b.nodes["n4"]

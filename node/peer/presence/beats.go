@@ -45,14 +45,15 @@ type Beats struct {
 	cfg  BeatsConfig
 	kick chan struct{}
 
-	mu   sync.Mutex // guards last
-	last time.Time  // when a voter last answered
+	mu     sync.Mutex            // guards what follows
+	last   time.Time             // when a voter last answered
+	failed map[fleet.NodeID]bool // the voters that did not answer their last heartbeat
 }
 
 // NewBeats makes the loop; Run starts it.
 func NewBeats(cfg BeatsConfig) *Beats {
 	cfg.Interval = cmp.Or(cfg.Interval, liveness.HeartbeatInterval)
-	return &Beats{cfg: cfg, kick: make(chan struct{}, 1)}
+	return &Beats{cfg: cfg, kick: make(chan struct{}, 1), failed: map[fleet.NodeID]bool{}}
 }
 
 // Kick requests an immediate heartbeat, to get fleet time or report a change.
@@ -84,6 +85,7 @@ func (b *Beats) Run(ctx context.Context) error {
 		case <-timer.C:
 			if failures == 0 && b.canSkipRound() {
 				b.recordResponse()
+				b.retryReplaced(ctx)
 				wait = jitter(b.cfg.Interval)
 				continue
 			}
@@ -192,6 +194,7 @@ func (b *Beats) askAndReport(ctx context.Context, voter fleet.NodeID, outcomes c
 func (b *Beats) sendHeartbeat(ctx context.Context, voter fleet.NodeID) bool {
 	sent := b.cfg.Now()
 	voterTime, err := b.cfg.Send(ctx, voter)
+	b.recordOutcome(voter, err)
 	if err != nil {
 		b.cfg.Logger.Debug("heartbeat not answered", "peer", voter, "err", err)
 		return false
@@ -199,6 +202,16 @@ func (b *Beats) sendHeartbeat(ctx context.Context, voter fleet.NodeID) bool {
 	b.cfg.Clock.Heard(voter, voterTime, sent)
 	b.recordResponse()
 	return true
+}
+
+func (b *Beats) recordOutcome(voter fleet.NodeID, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err != nil {
+		b.failed[voter] = true
+	} else {
+		delete(b.failed, voter)
+	}
 }
 
 func (b *Beats) recordResponse() {
@@ -221,11 +234,42 @@ func (b *Beats) canSkipRound() bool {
 	return true
 }
 
-// Regular returns the voters that get this host's heartbeats while all of them answer.
+// Regular returns the voters that this host relies on to receive its heartbeats, and that may excuse
+// it from them. They are the first in its order, but one that has failed is replaced until it
+// answers again. Otherwise, the loss of one voter would put the full rate of heartbeats on the rest.
 func (b *Beats) Regular() []fleet.NodeID {
 	order := b.order()
-	return order[:min(Wanted, len(order))]
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var answering, failed []fleet.NodeID
+	for _, voter := range order {
+		if b.failed[voter] {
+			failed = append(failed, voter)
+		} else {
+			answering = append(answering, voter)
+		}
+	}
+	return firstWanted(slices.Concat(answering, failed))
 }
+
+// retryReplaced sends a heartbeat to each voter that Regular has replaced. A host thus notices that
+// voter's return, or keeps warning about it, even while the others need no heartbeats.
+func (b *Beats) retryReplaced(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+
+	var heartbeats sync.WaitGroup
+	regular := b.Regular()
+	for _, voter := range firstWanted(b.order()) {
+		if !slices.Contains(regular, voter) {
+			heartbeats.Go(func() { b.sendHeartbeat(ctx, voter) })
+		}
+	}
+	heartbeats.Wait()
+}
+
+func firstWanted(voters []fleet.NodeID) []fleet.NodeID { return voters[:min(Wanted, len(voters))] }
 
 // order lists the voters: the leader first, because results go there, then the others in a
 // per-host order that balances the load.

@@ -2,12 +2,15 @@ package presence
 
 import (
 	"context"
+	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/lib/testcheck"
 )
 
 // A voter that times out and then answers must not end the wait for its replacement.
@@ -33,6 +36,40 @@ func TestLateAnswerCountsOnce(t *testing.T) {
 		delays[order[2]] = 2 * time.Second
 		if !b.sendRound(t.Context()) {
 			t.Error("the round failed, although two voters answer")
+		}
+	})
+}
+
+func TestLostVoterDoesNotEndOtherExcuses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		voters := []fleet.NodeID{v1, v2, v3}
+		sent := map[fleet.NodeID]*atomic.Int32{v1: {}, v2: {}, v3: {}}
+		var lost fleet.NodeID
+		b := NewBeats(BeatsConfig{
+			Voters:  func() []fleet.NodeID { return voters },
+			Leader:  func() fleet.NodeID { return v1 },
+			Excused: func(voter fleet.NodeID) bool { return voter != lost },
+			Clock:   NewClock(time.Now, func() ([]fleet.NodeID, int) { return voters, 2 }),
+			Now:     time.Now,
+			Logger:  quiet(),
+			Send: func(_ context.Context, voter fleet.NodeID) (time.Time, error) {
+				sent[voter].Add(1)
+				if voter == lost {
+					return time.Time{}, net.ErrClosed
+				}
+				return time.Now(), nil
+			},
+		})
+		lost = b.Regular()[1]
+
+		ctx, cancel := context.WithTimeout(t.Context(), 80*time.Second)
+		defer cancel()
+		testcheck.NoError(t, b.Run(ctx))
+		if got := sent[v1].Load(); got != 1 {
+			t.Errorf("the leader got %d heartbeats, want 1", got)
+		}
+		if got := sent[lost].Load(); got < 5 {
+			t.Errorf("the lost voter was tried %d times, want once in every interval", got)
 		}
 	})
 }

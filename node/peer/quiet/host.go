@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
+	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 )
 
@@ -36,6 +37,14 @@ func heartbeatDigest(req *rpc.HeartbeatRequest) fleet.Digest {
 // Send sends a heartbeat.
 func (s *Sender) Send(ctx context.Context, c *rpc.Client, voter fleet.NodeID, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
 	link := c.Uplink(voter)
+	reconnecting := !link.Exists() && !req.Quorum // a quorum member has no connection to itself
+	if reconnecting && c.CountQuietUplinks() >= presence.Wanted {
+		// Quiet connections show that the fleet is large, and that enough other voters are reachable.
+		// Package reverse is already reconnecting to this one. If heartbeats dialed it as well, a
+		// voter that has just restarted would have thousands of extra handshakes to make.
+		return nil, fleet.Errorf(fleet.Unavailable, "not connected to voter %s", voter)
+	}
+
 	sent := time.Now()
 	wakes := link.Wakes()
 	resp, err := rpc.MethodHeartbeat.Call(ctx, c, rpc.QuorumHost(voter), req)

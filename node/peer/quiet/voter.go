@@ -66,7 +66,7 @@ type Voter struct {
 
 	mu      sync.Mutex // guards the fields below
 	era     uint64     // counts the changes of Config.News
-	excused map[fleet.NodeID]*excuseRecord
+	excused map[fleet.NodeID]excuseRecord
 }
 
 // excuseRecord is the time for which a connection replaces the heartbeats of a host.
@@ -77,7 +77,7 @@ type excuseRecord struct {
 }
 
 // NewVoter returns a Voter that has excused no hosts.
-func NewVoter(cfg Config) *Voter { return &Voter{cfg: cfg, excused: map[fleet.NodeID]*excuseRecord{}} }
+func NewVoter(cfg Config) *Voter { return &Voter{cfg: cfg, excused: map[fleet.NodeID]excuseRecord{}} }
 
 // Begin ends a host's excuse because its heartbeat has arrived. Call it before reading anything
 // for the response. The caller then passes the complete response to finish, with whether the host
@@ -106,7 +106,7 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 		// If the era has changed since Begin, the response may lack the latest news.
 		resp.Excused = upToDate && link.Quiet() && era == v.era
 		if resp.Excused {
-			v.excused[host] = &excuseRecord{link: link, until: time.Now().Add(period + liveness.HeartbeatInterval)}
+			v.excused[host] = excuseRecord{link: link, until: time.Now().Add(period + liveness.HeartbeatInterval)}
 		}
 	}
 }
@@ -119,7 +119,6 @@ func (v *Voter) excusedIntervals() int {
 // Run wakes the excused hosts when there is news, and records that they are reachable.
 func (v *Voter) Run(ctx context.Context) error {
 	var lastNews any
-	nextCheck := map[rpc.Link]time.Time{}
 	lastCheck := time.Now()
 	for sleep.For(ctx, newsEvery) {
 		if news := v.news(); news != lastNews {
@@ -129,7 +128,7 @@ func (v *Voter) Run(ctx context.Context) error {
 
 		if time.Since(lastCheck) >= checkEvery {
 			lastCheck = time.Now()
-			v.recordReachable(nextCheck)
+			v.recordReachable()
 		}
 	}
 	return nil
@@ -159,7 +158,7 @@ func (v *Voter) endAllExcuses() (links []rpc.Link) {
 	v.era++
 
 	nextHeartbeat := time.Now().Add(liveness.HeartbeatInterval)
-	for _, record := range v.excused {
+	for host, record := range v.excused {
 		if !record.woken {
 			record.woken = true
 			links = append(links, record.link)
@@ -167,6 +166,7 @@ func (v *Voter) endAllExcuses() (links []rpc.Link) {
 		if nextHeartbeat.Before(record.until) {
 			record.until = nextHeartbeat
 		}
+		v.excused[host] = record
 	}
 	return links
 }
@@ -176,23 +176,20 @@ func (v *Voter) endAllExcuses() (links []rpc.Link) {
 // Link.Check closes the dead ones.
 //
 // Each check costs a system call, and learns nothing new until the kernel has sent another
-// keepalive probe. nextCheck keeps that time for each connection from one call to the next.
-func (v *Voter) recordReachable(nextCheck map[rpc.Link]time.Time) {
+// keepalive probe.
+func (v *Voter) recordReachable() {
 	began := time.Now()
-	maps.DeleteFunc(nextCheck, func(_ rpc.Link, at time.Time) bool { return !began.Before(at) })
-
 	for host, link := range v.cfg.RPC.QuietDownlinks() {
-		if _, waiting := nextCheck[link]; waiting {
+		if began.Sub(link.Acknowledged()) < transport.KeepAliveIdle {
 			continue
 		}
 
 		now := v.cfg.Now()
 		silence, ok := link.Check()
-		nextCheck[link] = began.Add(transport.KeepAliveIdle - silence)
 
 		v.mu.Lock()
 		record := v.excused[host]
-		excused := record != nil && record.link == link && time.Now().Before(record.until)
+		excused := record.link == link && time.Now().Before(record.until)
 		if ok && excused {
 			v.cfg.Seen.Touch(host, now.Add(-silence-tick))
 		}
@@ -201,5 +198,5 @@ func (v *Voter) recordReachable(nextCheck map[rpc.Link]time.Time) {
 
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, record *excuseRecord) bool { return began.After(record.until) })
+	maps.DeleteFunc(v.excused, func(_ fleet.NodeID, record excuseRecord) bool { return began.After(record.until) })
 }

@@ -61,8 +61,10 @@ type duplex struct {
 	writing chan struct{} // semaphore that serializes writes
 	header  [segmentHeader]byte
 
-	quiet atomic.Int64 // time.Duration that is added to duplexPing and duplexSilence
-	wakes atomic.Uint32
+	quiet        atomic.Int64 // time.Duration that is added to duplexPing and duplexSilence
+	wakes        atomic.Uint32
+	opened       time.Time
+	acknowledged atomic.Int64 // the time that Link.Check last found, as a time.Duration since opened
 
 	stateMu    sync.Mutex // guards what follows
 	session    *session   // the newest one, or nil
@@ -70,7 +72,7 @@ type duplex struct {
 }
 
 func newDuplex(conn net.Conn, receive func(segmentKind, uint32, []byte) error, onClose func()) *duplex {
-	return &duplex{conn: conn, receive: receive, onClose: onClose, writing: make(chan struct{}, 1)}
+	return &duplex{conn: conn, receive: receive, onClose: onClose, writing: make(chan struct{}, 1), opened: time.Now()}
 }
 
 // keepReading reads segments until the connection fails or is closed.

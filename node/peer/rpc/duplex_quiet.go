@@ -43,6 +43,9 @@ func (d *duplex) quietFor() time.Duration { return time.Duration(d.quiet.Load())
 // Link is one end of a duplex connection. Links are equal if they are the same connection.
 type Link struct{ d *duplex }
 
+// Exists reports whether l is not the zero Link.
+func (l Link) Exists() bool { return l.d != nil }
+
 // Quiet reports whether the host has lengthened the interval between its pings.
 func (l Link) Quiet() bool { return l.d != nil && l.d.quietFor() > 0 }
 
@@ -56,11 +59,22 @@ func (l Link) Check() (silence time.Duration, ok bool) {
 	if conn, is := l.d.conn.(watchable); is {
 		silence, ok = conn.Silence()
 	}
-	if ok && l.Quiet() && silence > duplexSilence {
+	if !ok {
+		return 0, false
+	}
+	if l.Quiet() && silence > duplexSilence {
 		go l.d.Close() //nolint:errcheck // the peer is gone, and closing TLS can block for seconds
 		return 0, false
 	}
-	return silence, ok
+
+	l.d.acknowledged.Store(int64(time.Since(l.d.opened) - silence))
+	return silence, true
+}
+
+// Acknowledged returns the time of the last acknowledgement that Check has found, or else when the
+// connection was opened. Unlike Check, it makes no system call.
+func (l Link) Acknowledged() time.Time {
+	return l.d.opened.Add(time.Duration(l.d.acknowledged.Load()))
 }
 
 // Wake asks the host of a quiet connection for a heartbeat. It does not block.
@@ -98,6 +112,18 @@ func (c *Client) QuietUplinks(extra time.Duration) {
 	}
 }
 
+// CountQuietUplinks returns the number of voters to which this host has a quiet connection.
+func (c *Client) CountQuietUplinks() (n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, u := range c.uplinks {
+		if u.quietFor() > 0 {
+			n++
+		}
+	}
+	return n
+}
+
 // Downlink returns a host's connection to this voter, or the zero Link.
 func (c *Client) Downlink(host fleet.NodeID) Link {
 	c.mu.Lock()
@@ -112,7 +138,7 @@ func (c *Client) Downlink(host fleet.NodeID) Link {
 func (c *Client) QuietDownlinks() iter.Seq2[fleet.NodeID, Link] {
 	return func(yield func(fleet.NodeID, Link) bool) {
 		c.mu.Lock()
-		all := slices.Collect(maps.Values(c.reverse))
+		all := slices.AppendSeq(make([]*peerConn, 0, len(c.reverse)), maps.Values(c.reverse))
 		c.mu.Unlock()
 		for _, pc := range all {
 			if l := (Link{pc.duplex}); l.Quiet() && !yield(pc.target.Node, l) {
