@@ -19,7 +19,13 @@ func (t *Transport) Listener(p Proto) net.Listener {
 	if l := t.listeners[p]; l != nil {
 		return l
 	}
-	l := &listener{t: t, proto: p, conns: make(chan *Conn, listenBacklog), closed: make(chan struct{})}
+
+	backlog := listenBacklog
+	if p == Duplex {
+		// All hosts connect at once when a voter starts, and a handshake is too costly to discard.
+		backlog = t.cfg.Limits.Handshakes
+	}
+	l := &listener{t: t, proto: p, conns: make(chan *Conn, backlog), closed: make(chan struct{})}
 	t.listeners[p] = l
 	return l
 }
