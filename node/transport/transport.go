@@ -230,8 +230,14 @@ func (t *Transport) Packet() net.PacketConn { return t.packet }
 // Recheck closes every open connection whose peer's agent certificate has expired or that Admit
 // now refuses. Call it after a revocation or a change to trust.json.
 func (t *Transport) Recheck() {
+	t.RecheckExcept(func(*Conn, time.Time) bool { return false })
+}
+
+// RecheckExcept is like Recheck, but skips the connections that the caller knows to be valid.
+func (t *Transport) RecheckExcept(valid func(c *Conn, now time.Time) bool) {
+	now := t.cfg.Now()
 	for _, c := range t.Open() {
-		if c.Peer.Role == fleet.RoleNone {
+		if c.Peer.Role == fleet.RoleNone || valid(c, now) {
 			continue
 		}
 		if err := t.recheckPeer(c); err != nil {
@@ -269,7 +275,7 @@ func (t *Transport) Abandon(dead func(*Conn) bool) {
 func (t *Transport) Open() []*Conn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Collect(maps.Keys(t.open))
+	return slices.AppendSeq(make([]*Conn, 0, len(t.open)), maps.Keys(t.open))
 }
 
 // Stats returns the connection counters.

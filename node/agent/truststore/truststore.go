@@ -105,6 +105,10 @@ func (t *Store) TrustChanged() <-chan struct{} {
 // from gossip.
 func (t *Store) Recheck() {
 	t.cfg.Transport.Recheck()
+	t.recheckGossip()
+}
+
+func (t *Store) recheckGossip() {
 	if ring := t.cfg.Ring(); ring != nil {
 		ring.Recheck()
 	}
@@ -126,6 +130,7 @@ func (t *Store) Run(ctx context.Context) error {
 	ticker := time.NewTicker(recheckEvery)
 	defer ticker.Stop()
 
+	var removals removalWatch
 	var soon <-chan time.Time // non-nil during Grace
 	for {
 		changed := t.TrustChanged()
@@ -139,7 +144,7 @@ func (t *Store) Run(ctx context.Context) error {
 			soon = nil
 			t.Recheck()
 		case <-ticker.C:
-			t.Recheck()
+			t.recheckOnSchedule(&removals)
 		}
 	}
 }

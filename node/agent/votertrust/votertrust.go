@@ -12,7 +12,6 @@ package votertrust
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -109,9 +108,24 @@ func (p *Propagator) FollowRemovals(ctx context.Context) error {
 // ProbeOfflineHosts makes the leader contact hosts that send it no heartbeats. Either they or
 // this leader may have missed a restore.
 func (p *Propagator) ProbeOfflineHosts(ctx context.Context) {
-	isLive := func(id fleet.NodeID) bool { return p.cfg.View.Live(p.cfg.View.Heard(id)) }
+	// Listing the hosts costs far more than checking them, so a large fleet's list is reused: for
+	// five minutes with 10,000 hosts.
+	const reusePerHost = 30 * time.Millisecond
+	var hosts []fleet.NodeID
+	var listed time.Time
 	for {
-		offline := slices.DeleteFunc(p.cfg.Addresses.Others(), isLive)
+		if time.Since(listed) >= time.Duration(len(hosts))*reusePerHost {
+			hosts = p.cfg.Addresses.Others()
+			listed = time.Now()
+		}
+
+		var offline []fleet.NodeID
+		for _, id := range hosts {
+			live := p.cfg.View.Live(p.cfg.View.Heard(id))
+			if !live && !p.cfg.View.IsRemoved(id) {
+				offline = append(offline, id)
+			}
+		}
 		p.cfg.Exchange.SwapWithSome(ctx, offline)
 		if !sleep.For(ctx, unreachablePollInterval) {
 			return
