@@ -82,7 +82,10 @@ func (p *Prober) Lead(ctx context.Context) {
 				return
 			}
 		}
-		if !sleep.For(ctx, scanInterval) {
+
+		// A scan reads every host, so a large fleet is scanned less often.
+		const pausePerHost = 3 * time.Millisecond
+		if !sleep.For(ctx, max(scanInterval, time.Duration(len(rows))*pausePerHost)) {
 			return
 		}
 	}
