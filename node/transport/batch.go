@@ -16,6 +16,9 @@ const (
 
 // Write writes to the connection. On a host, a session's records are sent in one system call.
 func (c *Conn) Write(b []byte) (int, error) {
+	if under, ok := c.NetConn().(*smallRecordConn); ok {
+		return c.writeSmallRecords(under, b)
+	}
 	if under, ok := c.NetConn().(*helloConn); ok && c.Proto == Session && len(b) > maxRecord {
 		// This is a lower bound, because crypto/tls may split b into more records.
 		fullRecords := len(b) / maxRecord

@@ -213,8 +213,11 @@ func dial(ctx context.Context, dialer DialFunc, addr string, to target) (*Conn, 
 	if err != nil {
 		return nil, connectError(addr, err)
 	}
-	if to.proto == Session {
+	switch to.proto {
+	case Session:
 		raw = readAheadConn{raw, bufio.NewReaderSize(raw, readAhead)}
+	case Duplex:
+		raw = &smallRecordConn{Conn: raw}
 	}
 
 	var peer identity.Peer

@@ -36,8 +36,12 @@ func (c *Conn) Silence() (time.Duration, bool) {
 }
 
 func (c *Conn) raw() net.Conn {
-	if hello, ok := c.NetConn().(*helloConn); ok {
-		return hello.Conn
+	switch under := c.NetConn().(type) {
+	case *helloConn:
+		return under.Conn
+	case *smallRecordConn:
+		return under.Conn
+	default:
+		return under
 	}
-	return c.NetConn()
 }
