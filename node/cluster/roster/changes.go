@@ -164,7 +164,8 @@ func paginate(old []*page, nodes []*fleet.Node, removals []*fleet.Removal) (page
 
 // firstPage returns a page with as many of the sorted changes as fit.
 func firstPage(changes []change) *page {
-	p := new(page)
+	expected := min(len(changes), maxView)
+	p := &page{rows: make([]rpc.ViewRow, 0, expected), indexes: make([]uint64, 0, expected)}
 	size := 0
 	for _, c := range changes {
 		full := len(p.rows) >= maxView || size >= maxViewBytes

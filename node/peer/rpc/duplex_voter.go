@@ -164,6 +164,7 @@ func (d *downlink) answer(ctx context.Context, id uint32, payload []byte) {
 	method, request, _ := bytes.Cut(payload, []byte{0})
 	name := string(method)
 	reply := &replyWriter{to: d.duplex, call: id}
+	defer reply.release()
 	err := d.work.call(ctx, d.peer, name, bytes.NewBuffer(request), func(m Method) (io.Writer, error) {
 		if m.Stream {
 			return nil, errNotServed(name)
@@ -171,14 +172,14 @@ func (d *downlink) answer(ctx context.Context, id uint32, payload []byte) {
 		return reply, nil
 	})
 
-	kind, rest := segmentReply, reply.rest
 	if err != nil {
 		if ctx.Err() == nil {
 			d.work.logError(name, d.peer, err)
 		}
-		kind, rest = segmentError, errorFrame(err)
+		_ = d.send(segmentError, id, errorFrame(err)) // a failure closes the connection
+		return
 	}
-	_ = d.send(kind, id, rest) // a failure closes the connection
+	_ = d.send(segmentReply, id, *reply.rest) // a failure closes the connection
 }
 
 // replyWriter sends a reply in parts, and holds back the last part for downlink.answer to
@@ -187,7 +188,7 @@ func (d *downlink) answer(ctx context.Context, id uint32, payload []byte) {
 type replyWriter struct {
 	to   *duplex
 	call uint32
-	rest []byte
+	rest *[]byte // from segmentBuffers; nil until Write has succeeded
 }
 
 // Write must be called once, with the complete frame.
@@ -199,9 +200,13 @@ func (w *replyWriter) Write(frame []byte) (int, error) {
 		}
 	}
 
-	w.rest = rest
-	if len(frame) > maxSegment {
-		w.rest = bytes.Clone(rest) // copy, so that the large frame can be garbage collected
-	}
+	w.rest = segmentBuffers.Get().(*[]byte)
+	*w.rest = append((*w.rest)[:0], rest...)
 	return len(frame), nil
+}
+
+func (w *replyWriter) release() {
+	if w.rest != nil {
+		segmentBuffers.Put(w.rest)
+	}
 }

@@ -41,8 +41,13 @@ const frameHeader = 5
 const pathPrefix = "/fleet/"
 
 // encodeFrame makes the frame of one value.
-func encodeFrame(v any) ([]byte, error) {
-	frame, err := wire.Append(make([]byte, frameHeader, 256), v)
+func encodeFrame(v any) ([]byte, error) { return encodeFrameIn(make([]byte, 0, 256), v) }
+
+// encodeFrameIn is like encodeFrame, but overwrites buf if the frame fits into its capacity.
+func encodeFrameIn(buf []byte, v any) ([]byte, error) {
+	var header [frameHeader]byte
+	buf = append(buf[:0], header[:]...)
+	frame, err := wire.Append(buf, v)
 	if err != nil {
 		return nil, err
 	}

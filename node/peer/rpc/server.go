@@ -122,10 +122,17 @@ func (s *Server) handle(name string, f func(ctx context.Context, peer identity.P
 			return err
 		}
 
-		frame, err := encodeFrame(resp)
+		// Reuse a buffer, because every host of a fleet downloads the same long responses.
+		buf := segmentBuffers.Get().(*[]byte)
+		defer segmentBuffers.Put(buf)
+		frame, err := encodeFrameIn(*buf, resp)
 		if err != nil {
 			return err
 		}
+		if cap(frame) <= maxSegment {
+			*buf = frame // a larger one is left to the garbage collector
+		}
+
 		if len(frame)-frameHeader > m.MaxResponse {
 			return fmt.Errorf("%s response: %d bytes exceed the limit of %d", name, len(frame)-frameHeader, m.MaxResponse)
 		}
