@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/signature"
 	"fleet/node/lib/wire"
 )
 
@@ -258,14 +259,20 @@ func (r *JoinRequest) Verify(activation fleet.PublicKey) error {
 	if p.Key == activation {
 		return fleet.Errorf(fleet.Unauthenticated, "join request: the agent key must differ from the activation key")
 	}
-	if !Verify(p.Key, UseJoin, r.Payload, r.AgentSig) {
+	if !r.isSignedBy(p.Key, r.AgentSig) {
 		return fleet.Errorf(fleet.Unauthenticated, "join request: not signed by its agent key")
 	}
-	if !Verify(activation, UseJoin, r.Payload, r.CodeSig) {
+	if !r.isSignedBy(activation, r.CodeSig) {
 		return fleet.Errorf(fleet.Unauthenticated, "join request: the activation code is wrong").
 			WithHint("create a new activation and copy the entire join token")
 	}
 	return nil
+}
+
+// isSignedBy is like the function Verify, but remembers a success. The leader checks each request
+// twice: before it proposes the log entry, and when it applies it.
+func (r *JoinRequest) isSignedBy(key fleet.PublicKey, sig []byte) bool {
+	return !key.IsZero() && signature.VerifyCached(key, signedBytes(UseJoin, r.Payload), sig)
 }
 
 func (p *JoinPayload) check() error {
