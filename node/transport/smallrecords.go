@@ -18,7 +18,13 @@ type smallRecordConn struct {
 	batch batch
 }
 
-func (c *smallRecordConn) Write(record []byte) (int, error) { return c.batch.write(c.Conn, record) }
+func (c *smallRecordConn) Write(record []byte) (int, error) {
+	n, err := c.batch.write(c.Conn, record)
+	if len(c.batch.held) == 0 {
+		c.batch.held = nil // the connection is mostly idle, so it keeps no buffer
+	}
+	return n, err
+}
 
 // writeSmallRecords sends b in small records, with one system call. Calls must not overlap.
 func (c *Conn) writeSmallRecords(under *smallRecordConn, b []byte) (written int, _ error) {
