@@ -94,6 +94,7 @@ func withLibpam(python, context string) method {
 		spec.Args = slices.Concat(interpreter, scriptArgs, spec.Args)
 		spec.Env = []string{accountVariable + "=" + a.UID + ":" + a.GID}
 		spec.SwitchesUser = true
+		spec.WaitsAtGate = true
 		return warning, nil
 	}
 }

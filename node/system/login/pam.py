@@ -16,6 +16,8 @@ sys.tracebacklimit = 0  # the user sees only the start of an error
 # Exit codes; see methods_unix.go.
 UNAVAILABLE, DENIED = 69, 77
 
+GATE = 3  # a descriptor; see process.Spec.WaitsAtGate
+
 try:
     import ctypes as c
 
@@ -80,6 +82,13 @@ def environment(handle: c.c_void_p) -> "dict[bytes, bytes]":
     return env
 
 
+def wait_at_gate() -> None:
+    """Blocks until the agent has journaled this process and moved it into the session's cgroups."""
+    if not os.read(GATE, 1):
+        sys.exit("the agent abandoned the login")
+    os.close(GATE)
+
+
 def enter_selinux_context(context: str) -> None:
     """SELinux policies let only login programs switch to a user's context."""
     try:
@@ -97,6 +106,8 @@ def keep_selinux_context() -> None:
 
 
 def main(service: str, context: str, user: str, uid: str, gid: str, host: str, program: str, *args: str) -> int:
+    wait_at_gate()
+
     name, conversation, handle = b"fleet-login", Conversation(Converse(converse), None), c.c_void_p()
     if context:  # after creating the callback, which needs executable memory
         enter_selinux_context(context)

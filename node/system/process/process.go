@@ -141,6 +141,12 @@ type Spec struct {
 	// error, the child is killed and Start returns that error.
 	Spawned func(Identity) error
 
+	// WaitsAtGate is for a trusted program that is slow to start. It starts at once, while it is being
+	// moved into its cgroups and before Spawned returns. Before it forks or changes anything, it must
+	// read one byte from descriptor 3, and exit if there is none. It is not supported on Windows or
+	// with a keeper.
+	WaitsAtGate bool `msgpack:"-"`
+
 	// Kept is an optional state directory, writable only by this process. If it is set, Run starts
 	// the child under a keeper so that it can outlive this process; see keep_linux.go. KeptOutput
 	// limits the bytes saved per output stream.

@@ -31,9 +31,15 @@ const shell = "/bin/sh"
 // gateScript returns a script that waits for a line on descriptor 3, sets rlimits and execs
 // its arguments. It exits if the pipe is closed instead. The shell sets the limits before the
 // program can fork; setting them from outside would require a capability for another user's
-// process.
-func gateScript(l Limits) string {
-	s := "read -r _ <&3 || exit 125; exec 3<&-; umask 022; " + ownOOM()
+// process. With Spec.WaitsAtGate, the script leaves descriptor 3 to the program.
+func gateScript(spec *Spec) string {
+	var s string
+	if !spec.WaitsAtGate {
+		s = "read -r _ <&3 || exit 125; exec 3<&-; "
+	}
+	s += "umask 022; " + ownOOM()
+
+	l := spec.Limits
 	if l.OpenFiles > 0 {
 		s += fmt.Sprintf("ulimit -n %d || exit 126; ", l.OpenFiles)
 	}
@@ -67,8 +73,9 @@ func oomResetCommand(own string) string {
 
 // gate holds a child before it runs anything.
 type gate struct {
-	w      *os.File
-	opened bool
+	w         *os.File
+	opened    bool
+	inProgram bool // see Spec.WaitsAtGate
 }
 
 func (g *gate) open() error {
@@ -76,6 +83,9 @@ func (g *gate) open() error {
 		return nil
 	}
 	_, err := g.w.WriteString("\n")
+	if g.inProgram && errors.Is(err, syscall.EPIPE) {
+		err = nil // the program exited before it reached the gate, and Wait reports how
+	}
 	g.opened = err == nil
 	g.shut()
 	return err
@@ -102,7 +112,7 @@ func (p *Process) spawn() (*gate, error) {
 		return nil, fmt.Errorf("pipe for %s: %w", p.spec.Args[0], err)
 	}
 	defer gateReader.Close()
-	g := &gate{w: gateWriter}
+	g := &gate{w: gateWriter, inProgram: p.spec.WaitsAtGate}
 
 	var credential *syscall.Credential
 	if !p.spec.SwitchesUser && p.spec.User != "" {
@@ -127,7 +137,7 @@ func (p *Process) spawn() (*gate, error) {
 	command := func() *exec.Cmd {
 		return &exec.Cmd{
 			Path:       shell,
-			Args:       slices.Concat([]string{"sh", "-c", gateScript(p.spec.Limits), "sh"}, p.spec.Args), // the second "sh" is $0
+			Args:       slices.Concat([]string{"sh", "-c", gateScript(&p.spec), "sh"}, p.spec.Args), // the second "sh" is $0
 			Dir:        p.spec.Dir,
 			Env:        p.spec.environment(),
 			Stdin:      reader(p.spec.Stdin),
