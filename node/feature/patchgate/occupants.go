@@ -96,11 +96,12 @@ func (d *decision) membersInPatchOrder(cluster string) []fleet.NodeID {
 	return slices.Concat(others, followers, last)
 }
 
-// isBlocked reports whether a target waits for a broken cluster, and so must not delay others.
-func (g *Gate) isBlocked(t target) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.blocked[t]
+// isBlocked reports whether an earlier decision found that a target waits for a broken cluster. Such
+// a target must not delay others.
+func (d *decision) isBlocked(t target) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.blocked[t] && !d.justBlocked[t]
 }
 
 // isAwaited reports whether the hosts behind one of this command's targets must wait for it.

@@ -56,6 +56,8 @@ type decision struct {
 	disruptive []*fleet.Command    // the open installations and reboots, oldest first
 	occupants  map[string]occupant // by cluster; filled on demand
 
+	justBlocked map[target]bool // the entries that this decision has added to Gate.blocked
+
 	free int // see freeSlots
 
 	drainTurnsSeen int // Gate.drainTurns before any member was asked
@@ -96,7 +98,7 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 }
 
 func (g *Gate) newDecision(v state.View, c *fleet.Command) *decision {
-	d := &decision{survey: g.survey(v, c), occupants: map[string]occupant{}}
+	d := &decision{survey: g.survey(v, c), occupants: map[string]occupant{}, justBlocked: map[target]bool{}}
 	if trust := v.Trust(); trust != nil {
 		d.voters = trust.VoterIDs()
 	}
@@ -160,6 +162,9 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 	defer d.mu.Unlock()
 	t := target{d.c.ID, id}
 	if mayBeOvertaken {
+		if !d.blocked[t] {
+			d.justBlocked[t] = true
+		}
 		d.blocked[t] = true
 	} else {
 		delete(d.blocked, t)
