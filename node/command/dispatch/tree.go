@@ -77,6 +77,7 @@ type fanout struct {
 	d        *Dispatcher
 	cmd      *fleet.Command
 	parent   *relay.Parent
+	ticket   branchTicket  // used only by startBranches
 	deliver  func(outcome) // passes an outcome to the follower
 	ended    chan struct{} // closed when the command has ended
 	answered chan struct{} // signaled when unanswered decreases
@@ -195,6 +196,7 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 	fan := &fanout{
 		d:        f.d,
 		cmd:      c,
+		ticket:   f.d.newBranchTicket(c, f.ticket),
 		ended:    make(chan struct{}),
 		answered: make(chan struct{}, 1),
 		items:    make(map[uint32]*relayedTarget, len(items)),
@@ -223,7 +225,6 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 		Targets:    len(c.Targets),
 	}
 	fan.parent = relay.NewParent(cfg, &rpc.CarryOrder{
-		Ticket:       f.ticket,
 		Document:     store.Content(c.Document),
 		DocumentName: c.DocumentName,
 		Parameters:   c.Parameters,

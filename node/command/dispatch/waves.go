@@ -30,7 +30,7 @@ const (
 
 	// stallTime is how long a full window may go without answers before another branch starts anyway.
 	// Busy hosts keep answering, so such a window is probably full of dead ones.
-	stallTime = time.Second
+	stallTime = 2 * time.Second
 )
 
 var errBehind = fleet.Errorf(fleet.Unavailable, "the relays are behind schedule")
@@ -39,11 +39,9 @@ var errBehind = fleet.Errorf(fleet.Unavailable, "the relays are behind schedule"
 // several times as much, so it is used only for the branches that are left when time runs short. It
 // is faster then, because a relay may have to open connections to hosts that are already overloaded.
 func (fan *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][]rpc.CarryItem) {
-	left := time.Unix(0, fan.cmd.ReachBy()).Sub(fan.d.cfg.Now())
-	deadline := time.Now().Add(left - min(directReserve, left/2))
-
 	for _, branch := range plan {
-		inTime, err := fan.awaitWindow(ctx, deadline)
+		fan.renewTicket(ctx)
+		inTime, err := fan.awaitWindow(ctx, fan.ticket.cutoff)
 		if err != nil {
 			return
 		}
@@ -55,8 +53,10 @@ func (fan *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [
 			continue
 		}
 
+		fan.handBackOffline(branch)
 		if items := fan.start(branch); len(items) > 0 {
-			wg.Go(func() { fan.parent.Carry(ctx, [][]rpc.CarryItem{items}) })
+			signed := fan.ticket.signed
+			wg.Go(func() { fan.parent.Carry(ctx, signed, [][]rpc.CarryItem{items}) })
 		}
 	}
 }

@@ -89,7 +89,8 @@ type Parent struct {
 	children map[*child]struct{}
 }
 
-// NewParent returns a Parent for order. It ignores order.Items.
+// NewParent returns a Parent for order. It ignores order.Ticket and order.Items, which are
+// arguments of Carry.
 func NewParent(cfg ParentConfig, order *rpc.CarryOrder) *Parent {
 	p := &Parent{cfg: cfg, order: *order, slots: make(chan struct{}, maxOpening), children: map[*child]struct{}{}}
 	p.order.Items = nil
@@ -140,18 +141,18 @@ const maxDown = 64
 
 // Carry forwards the order to branches, each a subtree laid out like rpc.CarryOrder.Items. It
 // returns when all children have finished or ctx is done.
-func (p *Parent) Carry(ctx context.Context, branches [][]rpc.CarryItem) {
+func (p *Parent) Carry(ctx context.Context, signedTicket []byte, branches [][]rpc.CarryItem) {
 	var wg sync.WaitGroup
 	for _, items := range branches {
-		wg.Go(func() { p.forwardToSubtree(ctx, items) })
+		wg.Go(func() { p.forwardToSubtree(ctx, signedTicket, items) })
 	}
 	wg.Wait()
 }
 
 // forwardToSubtree forwards the order to one subtree, failing over to other children as needed.
-func (p *Parent) forwardToSubtree(ctx context.Context, items []rpc.CarryItem) {
+func (p *Parent) forwardToSubtree(ctx context.Context, signedTicket []byte, items []rpc.CarryItem) {
 	for {
-		unanswered, failure := p.runChild(ctx, items)
+		unanswered, failure := p.runChild(ctx, signedTicket, items)
 		failure.explainBadReports()
 		if ctx.Err() != nil || len(unanswered) == 0 {
 			p.reportIfAtFault(failure)
@@ -171,7 +172,7 @@ func (p *Parent) forwardToSubtree(ctx context.Context, items []rpc.CarryItem) {
 		}
 
 		if len(unanswered) <= maxDirect {
-			p.Carry(ctx, separateBranches(unanswered))
+			p.Carry(ctx, signedTicket, separateBranches(unanswered))
 			return
 		}
 		items = Flat(unanswered)
@@ -218,7 +219,7 @@ func Flat(items []rpc.CarryItem) []rpc.CarryItem {
 
 // runChild sends a subtree to its first item and monitors the stream until it ends. It returns
 // the items that never responded, and the failure.
-func (p *Parent) runChild(ctx context.Context, items []rpc.CarryItem) (unanswered []rpc.CarryItem, failure Failure) {
+func (p *Parent) runChild(ctx context.Context, signedTicket []byte, items []rpc.CarryItem) (unanswered []rpc.CarryItem, failure Failure) {
 	failure = Failure{Child: items[0].Node}
 
 	// The slot is held only until the child accepts the order.
@@ -242,7 +243,11 @@ func (p *Parent) runChild(ctx context.Context, items []rpc.CarryItem) (unanswere
 		w.accept += crowdSlack
 		w.slack = crowdSlack
 	}
-	stream, ok := p.open(ctx, cancel, items, w, &failure)
+
+	order := p.order
+	order.Ticket = signedTicket
+	order.Items = items
+	stream, ok := p.open(ctx, cancel, &order, w, &failure)
 	if !ok {
 		return items, failure
 	}
@@ -306,17 +311,14 @@ func (p *Parent) monitor(ctx context.Context, c *child, w *watch, onAccept func(
 // open sends the order for a subtree to its first item, or records in failure why it could not.
 // The stream lives as long as ctx, so the timeout cannot be a deadline of ctx: open calls cancel
 // instead.
-func (p *Parent) open(ctx context.Context, cancel func(), items []rpc.CarryItem, w *watch, failure *Failure) (Stream, bool) {
-	order := p.order
-	order.Items = items
-
+func (p *Parent) open(ctx context.Context, cancel func(), order *rpc.CarryOrder, w *watch, failure *Failure) (Stream, bool) {
 	type opening struct {
 		stream Stream
 		err    error
 	}
 	opened := make(chan opening, 1)
 	go func() { // every case below waits for its result
-		stream, err := p.cfg.Open(ctx, items[0].Node, &order)
+		stream, err := p.cfg.Open(ctx, order.Items[0].Node, order)
 		opened <- opening{stream, err}
 	}()
 

@@ -63,7 +63,7 @@ func TestBusyParentKeepsItsChild(t *testing.T) {
 	}
 
 	synctest.Test(t, func(t *testing.T) {
-		unanswered, failure := NewParent(cfg, &rpc.CarryOrder{}).runChild(t.Context(), Flat(items))
+		unanswered, failure := NewParent(cfg, &rpc.CarryOrder{}).runChild(t.Context(), nil, Flat(items))
 		if len(unanswered) > 0 {
 			t.Errorf("%d targets were taken from the child: %s", len(unanswered), failure.Reason)
 		}

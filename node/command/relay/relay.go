@@ -227,7 +227,7 @@ func (r *Relay) serveAccepted(
 	var children sync.WaitGroup
 	if len(order.Items) > 1 {
 		parent = NewParent(r.parentConfig(ctx, t, local.up), order)
-		children.Go(func() { parent.Carry(ctx, Children(order.Items)) })
+		children.Go(func() { parent.Carry(ctx, order.Ticket, Children(order.Items)) })
 	}
 	wg.Go(func() { local.run(ctx, job, order) })
 	wg.Go(func() {
