@@ -55,7 +55,10 @@ const (
 
 	// receiptDelay is how long a host waits for a result before it sends a
 	// receipt: a short command then costs one message, not two.
-	receiptDelay = 100 * time.Millisecond
+	receiptDelay = 250 * time.Millisecond
+
+	// crowdedReceiptDelay replaces it above Crowd targets, where the next relays wait for the answers.
+	crowdedReceiptDelay = 100 * time.Millisecond
 )
 
 // orderRate limits how often a non-quorum peer may ask this host to relay, which only the
@@ -358,8 +361,11 @@ func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	}
 
 	delay := receiptDelay
-	if resp.State == rpc.DeliverStaged {
+	switch {
+	case resp.State == rpc.DeliverStaged:
 		delay = 0 // a staged command has no result until it is released
+	case o.t.Targets > Crowd:
+		delay = crowdedReceiptDelay
 	}
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
