@@ -9,7 +9,7 @@ import (
 )
 
 // sessionIdle is how long a voter keeps a session after it last started a call in it.
-const sessionIdle = 30 * time.Second
+const sessionIdle = connIdle
 
 // sessionCaller is the httpConn through which a voter calls the host of a duplex connection. It
 // starts and ends sessions as duplex_session.go describes.
