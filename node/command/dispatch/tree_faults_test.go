@@ -226,8 +226,8 @@ func TestEvilParent(t *testing.T) {
 		for name, m := range map[string]*rpc.CarryDown{
 			"nothing":              {},
 			"noise":                {Ack: []byte("noise")},
-			"a thief's cancel":     {Cancel: ticket.SignCancel(key('A', 3), ticket.CancelOf(c, fleetID, 0, nil))},
-			"another command's":    {Cancel: ticket.SignCancel(key('Q', 0), ticket.CancelOf(f.other(c), fleetID, 0, nil))},
+			"a thief's cancel":     {Cancel: ticket.SignCancel(key('A', 3), ticket.CancelOf(c, ticket.Root(c.Targets), fleetID, 0, nil))},
+			"another command's":    {Cancel: ticket.SignCancel(key('Q', 0), ticket.CancelOf(f.other(c), ticket.Root(c.Targets), fleetID, 0, nil))},
 			"a thief's release":    {Release: ticket.SignRelease(key('A', 3), ticket.ReleaseOf(c, ticket.Root(c.Targets), fleetID, 0, c.Created, []uint32{0, 1, 2}))},
 			"a thief's word on it": {Ack: ticket.SignAck(key('A', 3), &ticket.Ack{Fleet: fleetID, Index: 1, Results: make([]ticket.ResultID, 1)})},
 		} {
