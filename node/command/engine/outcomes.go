@@ -103,10 +103,7 @@ func endedOffline(row *fleet.Invocation) bool {
 	case fleet.Undeliverable:
 		return fleet.HostOffline.In(row.Reason)
 	case fleet.DeliveryTimedOut:
-		// A host that was not attempted needs the same follow-up. Only the voters give that reason: if
-		// a host could, voters of older releases would classify its row differently.
-		notAttempted := len(row.Signature) == 0 && fleet.HostNotAttempted.In(row.Reason)
-		return notAttempted || fleet.HostNotReached.In(row.Reason)
+		return fleet.HostNotReached.In(row.Reason)
 	}
 	return false
 }

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
 )
 
 // advance records the steps that have ended, and sends the next command or ends the execution.
@@ -264,6 +265,9 @@ func (r *run) settleCommand(i int, c *fleet.Command) {
 	case cancelled > 0 || counts.NotStarted > 0:
 		step.Status = fleet.ExecutionCutOff
 		step.Reason = "the cutoff passed before all hosts had finished or started"
+		if cancelled == 0 && r.anyNotAttempted(c) {
+			step.Reason = "fleet was busy or had no leader, and did not attempt all hosts in time"
+		}
 	case counts.Offline > 0 && step.Canaries:
 		step.Status = fleet.ExecutionFailed
 	case counts.Offline > 0 || step.Withheld > 0: // voters are withheld while another voter is offline
@@ -320,6 +324,19 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 
 	r.e.Hosts = hosts.sum()
 	r.setFinalStatus(r.withLeftOut(status, reason))
+}
+
+// anyNotAttempted reports whether a target of c timed out because fleet was late.
+func (r *run) anyNotAttempted(c *fleet.Command) bool {
+	if r.Features() < entry.ExtendLevel {
+		return false
+	}
+	for row := range r.EachInvocation(c.ID) {
+		if row.State == fleet.DeliveryTimedOut && fleet.HostNotAttempted.In(row.Reason) {
+			return true
+		}
+	}
+	return false
 }
 
 // markNotStarted adds the hosts that a task selects, but that none of its steps included.
