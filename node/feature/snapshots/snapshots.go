@@ -60,8 +60,9 @@ func (p *Part) Run(ctx context.Context) error {
 
 // Answer registers the method of this package.
 func (p *Part) Answer(s *rpc.Server) {
+	reads := newSharedReads(p.Voter.Read)
 	rpc.MethodSnapshot.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.SnapshotRequest) (*rpc.SnapshotResponse, error) {
-		store, err := p.Voter.Read(ctx)
+		store, err := reads.current(ctx)
 		if err != nil {
 			return nil, err
 		}
