@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet/node/command/relay"
@@ -79,6 +80,29 @@ func TestWaitingHostsAreQuiet(t *testing.T) {
 		defer f.mu.Unlock()
 		if most := relays * int(took/relay.Beat); f.beats > most {
 			t.Errorf("%d heartbeats in %s, want at most %d", f.beats, took, most)
+		}
+	})
+}
+
+// Branches that start after an extension get the new ticket, without the hosts that are offline.
+func TestRelaysAfterAnExtension(t *testing.T) {
+	testcheck.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		f := newForest(t, 625)
+		f.cpu.cost = 35 * time.Millisecond
+		f.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.ExtendLevel})
+		c := f.send(1)
+		unconnected := c.Targets[len(c.Targets)-1]
+		connected := func(node fleet.NodeID) (time.Duration, bool) { return time.Hour, node != unconnected }
+
+		time.Sleep(time.Minute - extendAhead - time.Second)
+		stop := f.lead(func(cfg *Config) { cfg.Connected = connected })
+		f.finish(c, fleet.Success)
+		time.Sleep(time.Minute)
+		stop()
+
+		if len(f.tried) != 1 || !f.tried[unconnected] {
+			t.Errorf("the leader delivered to %d hosts itself, want only the unconnected one", len(f.tried))
 		}
 	})
 }

@@ -31,9 +31,7 @@ func TestLargeCommand(t *testing.T) {
 		}
 	})
 	simulateForest(t, "the leader takes over from relays that fall behind", hosts, func(t *testing.T, f *forest) {
-		for _, h := range f.hosts {
-			h.setFaults(faults{dials: 4500 * time.Millisecond})
-		}
+		f.cpu.cost = 35 * time.Millisecond // too slow to start every branch in half of the time
 		f.finish(f.sendWith(1, func(r *entry.SendCommandV1) { r.TimeoutSeconds = entry.MinTimeoutSeconds }), fleet.Success)
 		if _, direct := f.sent(); direct < branch || direct+carried(f) != hosts || len(f.d.Blamed()) > 0 {
 			t.Errorf("%d direct and %d relayed deliveries; blamed %v", direct, carried(f), f.d.Blamed())
