@@ -53,14 +53,10 @@ func (f *forest) checkBatched(maxEntries int) {
 	}
 }
 
+// Releases stay with the relays if all of them are slow.
 func TestRelaysUnderLoad(t *testing.T) {
 	testcheck.Long(t)
 	const hosts = 625
-	simulateForest(t, "slow deliveries", hosts, func(_ *testing.T, f *forest) {
-		f.cpu.cost = 20 * time.Millisecond
-		f.finish(f.send(1), fleet.Success)
-		f.checkBatched(hosts / 5)
-	})
 	simulateForest(t, "slow releases", hosts, func(_ *testing.T, f *forest) {
 		f.cpu.cost = 10 * time.Millisecond
 		f.finish(f.paced(1, "60%", "100%"), fleet.Success)

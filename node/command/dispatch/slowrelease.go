@@ -27,6 +27,16 @@ func (fan *fanout) noteRelease(index uint32) {
 	fan.items[index].releasedAt = time.Now()
 }
 
+// forgetRelease keeps a release that is sent directly out of the average. Otherwise a relay that
+// drops releases would earn more time with each one.
+func (fan *fanout) forgetRelease(index uint32) {
+	fan.mu.Lock()
+	defer fan.mu.Unlock()
+	if target := fan.items[index]; target != nil {
+		target.releasedAt = time.Time{}
+	}
+}
+
 // noteStartLocked adds a target's first sign of having started to the moving average.
 func (fan *fanout) noteStartLocked(target *relayedTarget) {
 	if target.releasedAt.IsZero() || target.hasStarted() {
@@ -44,6 +54,8 @@ func (fan *fanout) releaseOverdue(index uint32) bool {
 	target := fan.items[index]
 	waited := time.Since(target.releasedAt)
 	switch {
+	case target.releasedAt.IsZero():
+		return true // it has been resent before
 	case waited >= maxReleaseWait:
 		return true
 	case target.hasStarted():

@@ -107,7 +107,7 @@ type relayedTarget struct {
 	resultArrived  bool // by any route
 	resultWithheld bool // only directly, although the relay should have forwarded it
 
-	// When did its release go down the tree? Zero if it has not.
+	// When did its release go down the tree? Zero if it has not, or was resent directly.
 	releasedAt time.Time
 }
 
@@ -487,6 +487,7 @@ func (f *follower) sendViaTree(indexes []uint32, limit int, sign func(some []uin
 		case h.relayed && h.kind == orderRelease && !f.fanout.releaseOverdue(index):
 			h.next = now.Add(releaseRecheck)
 		default:
+			f.fanout.forgetRelease(index)
 			direct = append(direct, index)
 		}
 	}
