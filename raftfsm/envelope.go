@@ -182,6 +182,16 @@ func (s *snapshot) cancelsNewerCommand(row any, level uint32) bool {
 	return sent != nil && rowLevel(sent) > level
 }
 
+// derivesNewerCommand is like cancelsNewerCommand, for the request with which a run sent a command.
+func (s *snapshot) derivesNewerCommand(row any, level uint32) bool {
+	request, ok := row.(*state.Request)
+	if !ok || request.Kind != entry.KindDerive {
+		return false
+	}
+	c := s.store.Command(fleet.CommandID(request.Object))
+	return c != nil && commandLevel(c) > level
+}
+
 // view returns the subset of the snapshot that a release at the given feature level can
 // verify. It omits rows of higher levels. Rows that depend on omitted ones then fail
 // verification, and are omitted too.
@@ -203,7 +213,10 @@ func (s *snapshot) view(level uint32) (*snapshot, error) {
 			r.step.SetFeatures(max(level, EnvelopeLevel), s.store.RolesSince())
 			return nil
 		}
-		if !slices.Contains(included, table) || rowLevel(row) > level || s.cancelsNewerCommand(row, level) {
+		if !slices.Contains(included, table) || rowLevel(row) > level {
+			return nil
+		}
+		if s.cancelsNewerCommand(row, level) || s.derivesNewerCommand(row, level) {
 			return nil
 		}
 

@@ -124,6 +124,10 @@ func TestExtensionWithinARun(t *testing.T) {
 
 		w.now += 10 * second
 		w.refused(w.extend(c.ID), fleet.Conflict)
+
+		// The finished run must not reduce what older clients can verify in a backup.
+		w.endSteps(c.Execution)
+		w.must(w.derived(c.Execution, ""))
 		checkEnvelope(t, w.fsm, entry.ExtendLevel-1)
 	})
 
