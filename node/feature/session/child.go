@@ -16,22 +16,16 @@ import (
 // ChildCommand is the hidden subcommand that runs a session's helper process; see RunHelper.
 const ChildCommand = "__session"
 
-const (
-	childFiles = "files" // serves SFTP on its input and output
-	childLogin = "login" // see package login
-)
+// childFiles is the helper that serves SFTP on its input and output.
+const childFiles = "files"
 
 // RunHelper runs the helper process of the given kind.
 func RunHelper(kind string) error {
 	if strings.HasPrefix(kind, filecopy.SubsystemPrefix) {
 		return serveCopy(kind)
 	}
-
-	switch kind {
-	case childFiles:
+	if kind == childFiles {
 		return serveFiles()
-	case childLogin:
-		return login.Serve()
 	}
 	return fmt.Errorf("%s %s: this command is internal to sessions and cannot be run directly", ChildCommand, kind)
 }

@@ -42,7 +42,6 @@ func (s *session) startLogin(ctx context.Context) *pendingLogin {
 			Account: s.Account,
 			From:    from,
 			Start:   s.Start,
-			Args:    []string{ChildCommand, childLogin},
 		})
 	}()
 	return pending

@@ -19,7 +19,6 @@ type Config struct {
 	Account process.Account
 	From    string          // the client's IP address, for PAM rules and logs
 	Start   process.Starter // starts the login process in the session's control group
-	Args    []string        // the arguments that make this binary call Serve
 }
 
 // Command is a process to start in a login.

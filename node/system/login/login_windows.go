@@ -37,9 +37,6 @@ func Open(ctx context.Context, c Config) (*Login, error) {
 	return l, nil
 }
 
-// Serve fails, because there is no login process.
-func Serve() error { return errors.ErrUnsupported }
-
 // Done is never closed.
 func (*Login) Done() <-chan struct{} { return nil }
 

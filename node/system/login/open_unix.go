@@ -88,7 +88,7 @@ func start(ctx context.Context, c Config, wrap method, timeout time.Duration) (*
 	if err != nil {
 		return nil, err
 	}
-	spec.Args = append([]string{binary}, c.Args...)
+	spec.Args = append([]string{binary}, serveArgs...)
 
 	l := &Login{done: make(chan struct{})}
 	l.Warning, err = wrap(c, &spec)

@@ -8,13 +8,13 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // policy reads a host's login rules from its root file system.
@@ -89,13 +89,13 @@ func (p policy) expandRules(typ, service string, seen map[string]bool) (rules []
 
 // Session modules that fleet never applies or applies itself, and those that can deny or confine a login.
 var (
-	ignoredModules  = regexp.MustCompile(`pam_(keyinit|lastlog2?|loginuid|mail|motd|env|selinux|wtmpdb)\.so`)
-	decidingModules = regexp.MustCompile(`pam_(access|chroot|deny|exec|listfile|namespace|succeed_if|time)\.so`)
+	ignoredModules  = lazyregexp.New(`pam_(keyinit|lastlog2?|loginuid|mail|motd|env|selinux|wtmpdb)\.so`)
+	decidingModules = lazyregexp.New(`pam_(access|chroot|deny|exec|listfile|namespace|succeed_if|time)\.so`)
 )
 
 // usesOrigin matches a rule that depends on the client's address, the terminal or the service, which
 // differ under su.
-var usesOrigin = regexp.MustCompile(`pam_(access|sss|time)\.so|[ =](rhost|ruser|service|tty)( |$)`)
+var usesOrigin = lazyregexp.New(`pam_(access|sss|time)\.so|[ =](rhost|ruser|service|tty)( |$)`)
 
 // skippedBySu returns, quoted, a PAM rule that su may not apply, or "". decides is whether that rule
 // can deny the login.

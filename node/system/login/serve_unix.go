@@ -18,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -27,8 +28,27 @@ import (
 // accountVariable holds "UID:GID" when the login process starts as root.
 const accountVariable = "FLEET_LOGIN_ACCOUNT"
 
-// Serve is the login process. It returns when the agent closes the login or exits.
-func Serve() error {
+// serveArgs are the arguments that make this binary a login process.
+var serveArgs = []string{"__session", "login"}
+
+// A login process runs from here and never reaches main. A user is waiting for it, and it needs only
+// the packages that this one imports, which Go has initialized by now. Initializing the rest of the
+// binary would make it start about 50% slower.
+func init() {
+	isLoginProcess := len(os.Args) > 1 && slices.Equal(os.Args[1:], serveArgs)
+	if !isLoginProcess {
+		return
+	}
+
+	if err := serve(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+// serve is the login process. It returns when the agent closes the login or exits.
+func serve() error {
 	runtime.GOMAXPROCS(1) // threads count towards the account's process limit
 	if err := prepareProcess(); err != nil {
 		return err
