@@ -18,11 +18,18 @@ function read(file: string) {
   return readFileSync(join(site, file), "utf8");
 }
 
-// Runs in the browser.
-function anchorsAndLinks() {
+// Runs in the browser. Parsing a page is much cheaper than opening it.
+function parsePage(html: string) {
+  const parsed = new DOMParser().parseFromString(html, "text/html");
+  function values(tag: string, attribute: string) {
+    const elements = parsed.querySelectorAll(`${tag}[${attribute}]`);
+    return Array.from(elements, (element) => element.getAttribute(attribute) ?? "");
+  }
+
   return {
-    anchors: Array.from(document.querySelectorAll("[id]"), (element) => element.id),
-    links: Array.from(document.links, (link) => link.href),
+    anchors: values("*", "id"),
+    links: values("a", "href"),
+    resources: [...values("*", "src"), ...values("link", "href")],
   };
 }
 
@@ -39,20 +46,22 @@ test.afterEach(() => {
   expect(problems).toEqual([]);
 });
 
-test("every page loads, and its links and anchors exist", async ({ page }) => {
+test("links, anchors, images and scripts are all in the site", async ({ page }) => {
   const targets = new Set(files.map(urlOf));
-  const linkedFrom = new Map<string, string>();
+  const neededBy = new Map<string, string>();
   for (const file of pages) {
-    await page.goto(urlOf(file));
-    const { anchors, links } = await page.evaluate(anchorsAndLinks);
-    for (const anchor of anchors) targets.add(new URL(`#${anchor}`, page.url()).href);
-    for (const link of links) linkedFrom.set(link, file);
+    const base = urlOf(file);
+    const { anchors, links, resources } = await page.evaluate(parsePage, read(file));
+    for (const anchor of anchors) targets.add(new URL(`#${anchor}`, base).href);
+
+    // A link may lead to another site, but nothing that the browser loads by itself.
+    const localLinks = links.filter((link) => !/^(https?|mailto):/.test(link));
+    for (const reference of [...localLinks, ...resources]) neededBy.set(new URL(reference, base).href, file);
   }
 
-  expect(linkedFrom.has(urlOf("CHANGELOG.html"))).toBe(true);
-  for (const [link, file] of linkedFrom) {
-    const broken = link.startsWith("file:") && !targets.has(link);
-    if (broken) problems.push(`${file}: broken link to ${link}`);
+  expect(neededBy.has(urlOf("CHANGELOG.html"))).toBe(true);
+  for (const [url, file] of neededBy) {
+    if (!targets.has(url)) problems.push(`${file}: ${url} is not in the site`);
   }
 });
 

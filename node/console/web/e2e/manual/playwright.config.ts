@@ -5,7 +5,7 @@ export default defineConfig({
   outputDir: "../../test-results/manual",
   forbidOnly: true,
   reporter: "list",
-  timeout: 10 * 60_000, // one test opens every page
+  timeout: shared.timeout,
   expect: shared.expect,
   use: { ...shared.use, offline: true },
 });
