@@ -123,6 +123,17 @@ func (s *systemd) Unguard(ctx context.Context) error {
 	return errors.Join(err, reload)
 }
 
+// removeGuard stops the guard and removes its service, if there is one.
+func (s *systemd) removeGuard(ctx context.Context) error {
+	if !s.exists(guardUnit) {
+		return nil
+	}
+	if _, err := s.ctl(ctx, "stop", guardName); err != nil {
+		return err
+	}
+	return s.Unguard(ctx)
+}
+
 // plainWord is like unitWord but omits unneeded quotes, because old systemd versions reject a
 // quoted executable path.
 func plainWord(s string) (string, error) {

@@ -149,6 +149,22 @@ func TestInstall(t *testing.T) {
 	testcheck.NoError(t, h.Uninstall(t.Context())) // uninstalling twice is not an error
 }
 
+func TestUninstallDuringUpgrade(t *testing.T) {
+	h := newHost(t)
+	testcheck.NoError(t, h.Install(t.Context(), h.spec(t, "1.2.3", "program")))
+	testcheck.NoError(t, h.Guard(t.Context(), []string{ProgramPath + PreviousSuffix}))
+
+	testcheck.NoError(t, h.Uninstall(t.Context()))
+	if h.exists(guardUnit) {
+		t.Error("the guard's service file is still there")
+	}
+	guardStopped := slices.Index(h.calls, systemctl+" --no-ask-password stop "+guardName)
+	agentStopped := slices.Index(h.calls, systemctl+" --no-ask-password disable --now "+unitName)
+	if guardStopped < 0 || guardStopped > agentStopped {
+		t.Errorf("the guard was not stopped before the agent: %q", h.calls)
+	}
+}
+
 func TestUninstallAfterUpgrade(t *testing.T) {
 	h := newHost(t)
 	testcheck.NoError(t, h.Install(t.Context(), h.spec(t, "1.2.3", "program")))

@@ -291,6 +291,12 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 		return fleet.Errorf(fleet.Conflict, "the service file %s was not created by fleet", st.File).
 			WithHint("run systemctl disable --now fleet, then remove the file")
 	}
+
+	// The guard goes first, or it could restore the binary and start the agent again.
+	if err := s.removeGuard(ctx); err != nil {
+		return err
+	}
+
 	removes, err := s.Removes(ctx)
 	if err != nil {
 		return err
