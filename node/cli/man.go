@@ -124,9 +124,9 @@ func manPage(path []*cli.Command, version string) []byte {
 		fmt.Fprintf(&b, ".SH DESCRIPTION\n.nf\n%s.fi\n", roffLines(strings.TrimSpace(c.Description)+"\n"))
 	}
 
-	if len(c.Flags) > 0 {
+	if flags := c.VisibleFlags(); len(flags) > 0 {
 		fmt.Fprint(&b, ".SH OPTIONS\n")
-		for _, f := range c.Flags {
+		for _, f := range flags {
 			row := flagHelp(l.command(), f)
 			syntax, explanation := strings.TrimSpace(row[0]), row[1]
 			fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", escapeRoff(syntax), escapeRoff(explanation))
