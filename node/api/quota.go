@@ -45,24 +45,23 @@ func leaseRate(r quota.Rate) quota.Rate {
 // checkRate returns an error if the caller has exceeded the rate limit.
 func (s *Server) checkRate(who apicall.Caller) error {
 	now := time.Now() // monotonic time, not fleet time
-	var wait time.Duration
-	rate := s.cfg.OperatorRate
 
 	// A lease must pass two limits: one for all leases of its parent, and the parent's own. Check
 	// them in that order, so that a throttled lease uses none of its parent's quota. Take returns 0
 	// if it allows the request.
 	isLease := who.Parent != ""
 	if isLease {
-		wait = s.leases.Take(who.QuotaKey, now)
-		rate = leaseRate(rate)
+		if wait := s.leases.Take(who.QuotaKey, now); wait != 0 {
+			return rateError(who, leaseRate(s.cfg.OperatorRate), wait)
+		}
 	}
-	if wait == 0 {
-		wait = s.quota.Take(who.QuotaKey, now)
+	if wait := s.quota.Take(who.QuotaKey, now); wait != 0 {
+		return rateError(who, s.cfg.OperatorRate, wait)
 	}
-	if wait == 0 {
-		return nil
-	}
+	return nil
+}
 
+func rateError(who apicall.Caller, rate quota.Rate, wait time.Duration) error {
 	return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
 		"%s exceeded the limit of %g requests per second", limitHolder(who), rate.PerSecond).
 		WithHint("try again in a moment, or send fewer requests at once").RetryIn(wait)

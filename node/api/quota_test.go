@@ -7,8 +7,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"fleet/node/api/apicall"
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
 	"fleet/node/fleet"
@@ -132,4 +134,22 @@ func TestDenialsCountAgainstTheRate(t *testing.T) {
 	if status, _ := w.web.post(ops.GetCallerIdentity.Name, "{}", nil); status != http.StatusTooManyRequests {
 		t.Errorf("a request after the denials has the status %d", status)
 	}
+}
+
+func TestRateErrorNamesTheExceededLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rate := quota.Rate{PerSecond: 4, Burst: 1}
+		s := &Server{
+			cfg:    Config{OperatorRate: rate},
+			quota:  quota.New[fleet.KeyID](rate, maxOperators),
+			leases: quota.New[fleet.KeyID](leaseRate(rate), maxOperators),
+		}
+		parent := apicall.Caller{Operator: "ana"}
+		lease := apicall.Caller{Operator: "ci", Parent: "ana"}
+
+		// The first request uses up the parent's quota, and the second that of the leases.
+		testcheck.NoError(t, s.checkRate(parent))
+		testcheck.Error(t, s.checkRate(lease), fleet.Throttled, "limit of 4 requests")
+		testcheck.Error(t, s.checkRate(lease), fleet.Throttled, "limit of 3 requests")
+	})
 }
