@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ncruces/go-sqlite3"
+
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/quota"
@@ -148,7 +150,11 @@ func (f *Facts) open(ctx context.Context) error {
 
 	name := filepath.Join(f.dir, reportsFile)
 	err := f.loadReports(ctx, name)
-	if f.reports == nil || isCorrupt(err) {
+
+	// Only a damaged file is replaced: after a failure such as a full disk, the reports are still
+	// intact. SQLite returns its generic error for a file whose format or schema it cannot use.
+	invalidFormat := f.reports == nil && errors.Is(err, sqlite3.ERROR)
+	if invalidFormat || isCorrupt(err) {
 		// Hosts will resend their reports.
 		f.close()
 		f.held.Clear()
