@@ -203,7 +203,14 @@ func paramPut(env *cmdenv.Env, c *cli.Context) error {
 	return env.WithClient(c, func(api *client.Client) error {
 		opts := params.PutOptions{FromArguments: valueInArguments(c)}
 		if opt.IfVersion.IsSet(c) {
-			version := max(0, opt.IfVersion.Get(c))
+			version := opt.IfVersion.Get(c)
+			if version < 0 { // not an error, because release 0.4.0 accepts it
+				env.WarningLines([]fleet.Warning{{
+					Message: fmt.Sprintf("--if-version %d is treated as 0, so the parameter must not exist", version),
+					Remedy:  "use 0, or omit --if-version to replace any version",
+				}})
+				version = 0
+			}
 			if uint64(version) > math.MaxUint32 {
 				return cmdenv.Usagef("invalid --if-version %d: the number is too large", version)
 			}
