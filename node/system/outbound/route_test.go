@@ -172,3 +172,28 @@ func TestTunnelKeepsGreeting(t *testing.T) {
 		t.Error("UDP bypassed the proxy")
 	}
 }
+
+func TestFetchS3ChecksProxiedHost(t *testing.T) {
+	// The proxy answers every request itself, and forwards nothing.
+	var requests atomic.Int32
+	proxy := serve(t, func(http.ResponseWriter, *http.Request) { requests.Add(1) })
+	proxyFor = func(*http.Request) (*url.URL, error) { return url.Parse(proxy.URL) }
+	t.Cleanup(func() {
+		proxyFor = http.ProxyFromEnvironment
+		lookup = net.DefaultResolver.LookupNetIP
+	})
+
+	const emptySHA256 = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
+	request := S3Request{S3Config: S3Config{Location: "s3://bucket/key", Endpoint: "http://s3.example"}, SHA256: emptySHA256}
+	discard := func(f S3File) error { return f.Fetch(io.Discard) }
+	for address, allowed := range map[string]bool{"192.0.2.2": true, "169.254.1.1": false} {
+		resolved := []netip.Addr{netip.MustParseAddr(address)}
+		lookup = func(context.Context, string, string) ([]netip.Addr, error) { return resolved, nil }
+
+		err := FetchS3(t.Context(), request, discard)
+		reachedProxy := requests.Swap(0) > 0
+		if reachedProxy != allowed || (err == nil) != allowed {
+			t.Errorf("%s: reached the proxy: %t, error: %v", address, reachedProxy, err)
+		}
+	}
+}

@@ -43,7 +43,7 @@ func FetchS3(ctx context.Context, r S3Request, save func(S3File) error) error {
 	// Borrow the default Route's dialer and its choice of the environment's proxy. Its
 	// HTTPClient cannot be used, because that limits each response to MaxResponse bytes.
 	transport := &http.Transport{
-		Proxy:                  new(routed).proxyFor,
+		Proxy:                  new(routed).checkedProxyFor,
 		OnProxyConnectResponse: checkTunnel,
 		DialContext:            Route{}.dialDirect,
 		TLSClientConfig:        config,
