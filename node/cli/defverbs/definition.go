@@ -277,14 +277,7 @@ func definitionDiff(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun
 		return err
 	}
 
-	const attributes, content = 0, 1 // indexes in the result of DiffTexts
-	before := definitions.DiffTexts(from)
-	after := definitions.DiffTexts(to)
-	lines := slices.Concat(
-		textdiff.Unified(document.Readable(before[attributes]), document.Readable(after[attributes])),
-		textdiff.Unified(before[content], after[content]),
-	)
-
+	lines := diffVersions(env, from, to)
 	return env.Print(c, cmdenv.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
 		if len(lines) == 0 {
 			fmt.Fprintf(env.Err, "versions %d and %d are identical\n", from.Version, to.Version)
@@ -295,6 +288,23 @@ func definitionDiff(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun
 			fmt.Fprintln(w, display.Escape(strings.TrimSuffix(line, "\n")))
 		}
 	}})
+}
+
+// diffVersions returns the differences in the attributes, followed by those in the content. A terminal
+// gets a document's embedded files as plain lines, and a pipe gets them as they are stored.
+func diffVersions(env *cmdenv.Env, from, to *fleet.DefinitionView) []string {
+	const attributes, content = 0, 1 // indexes in the result of DiffTexts
+	before := definitions.DiffTexts(from)
+	after := definitions.DiffTexts(to)
+	if env.OutTTY {
+		before[content] = document.Readable(before[content])
+		after[content] = document.Readable(after[content])
+	}
+
+	return slices.Concat(
+		textdiff.Unified(before[attributes], after[attributes]),
+		textdiff.Unified(before[content], after[content]),
+	)
 }
 
 func definitionLabel(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
