@@ -12,7 +12,9 @@ package patch
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"math/rand/v2"
 
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
@@ -69,24 +71,45 @@ func (p *Part) withdrawnScripts(ctx context.Context, current string) (map[string
 }
 
 // whyWithdrawn returns why the scripts of a command must not run now, or "".
+//
+// A single voter could be compromised, so K of them must permit the scripts. Voters of release 0.4.0
+// lack this check. Each of them counts as permitting, but only if no other voter objects.
 func (p *Part) whyWithdrawn(ctx context.Context, command string) string {
-	// A single voter could be compromised, so look for an answer on which K of them agree.
 	req := &rpc.WithdrawnRequest{Command: fleet.CommandID(command)}
-	agreed, others, err := rpc.CallAgreeingVoters(ctx, rpc.MethodPatchScripts, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
-	if err == nil {
-		return agreed.Reason
-	}
+	voters := p.host.Voters()
+	required := p.host.Trust().K
 
-	// Without an agreement, one voter's objection is enough to withdraw the script.
-	for _, answer := range others {
-		if answer.Reason != "" {
-			return answer.Reason
+	var permits, oldVoters int
+	var objections []string
+	failure := errors.New("too few voters answered")
+	for _, i := range rand.Perm(len(voters)) {
+		answer, err := rpc.MethodPatchScripts.Call(ctx, p.host.RPC(), rpc.QuorumHost(voters[i]), req)
+		switch {
+		case fleet.UnknownMethod.In(err):
+			oldVoters++
+		case err != nil:
+			failure = err
+		case answer.Reason != "":
+			objections = append(objections, answer.Reason)
+		default:
+			permits++
+		}
+
+		if permits >= required {
+			return ""
+		}
+		if len(objections) >= required {
+			break
 		}
 	}
-	if fleet.UnknownMethod.In(err) {
-		return "" // voters of release 0.4.0 lack this check, so the script runs as it did then
+
+	if len(objections) > 0 {
+		return objections[0]
 	}
-	return "cannot check its author's permissions: " + err.Error()
+	if permits+oldVoters >= required {
+		return ""
+	}
+	return "cannot check its author's permissions: " + failure.Error()
 }
 
 // checkAfterScriptRetry returns an error if a run's after script must not be repeated. The first attempt

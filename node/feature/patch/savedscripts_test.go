@@ -40,6 +40,8 @@ func TestVotersDecideOnSavedScripts(t *testing.T) {
 		"one is down":             {permits, down, false},
 		"both are old":            {old, old, true},
 		"one is old, one refuses": {old, refuses, false},
+		"one is old, one permits": {old, permits, true},
+		"one is old, one is down": {old, down, false},
 	} {
 		var network rpctest.Net
 		for id, a := range map[fleet.NodeID]answer{"v1": c.v1, "v2": c.v2} {
@@ -51,6 +53,8 @@ func TestVotersDecideOnSavedScripts(t *testing.T) {
 		}
 
 		p := &Part{host: askingHost{client: network.Client(t, identity.Peer{Node: "a", Role: fleet.RoleAgent})}}
-		same(t, name, p.whyWithdrawn(t.Context(), "command") == "", c.runs)
+		for range 10 { // the voters are asked in random order
+			same(t, name, p.whyWithdrawn(t.Context(), "command") == "", c.runs)
+		}
 	}
 }
