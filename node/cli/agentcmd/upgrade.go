@@ -258,7 +258,11 @@ func reportUpgrade(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version 
 			fmt.Fprintf(w, "%s would be upgraded\n", display.Count(untouched, "host"))
 			return
 		}
-		fmt.Fprintln(w, display.Count(good, "host")+" run "+version+
+		verb := "run"
+		if good == 1 {
+			verb = env.Wording("run", "runs")
+		}
+		fmt.Fprintln(w, display.Count(good, "host")+" "+verb+" "+version+
 			remoterun.CountIfAny(bad, env.Wording("do not", "failed"))+
 			remoterun.CountIfAny(untouched, env.Wording("were not begun", "not started"))+
 			remoterun.CountIfAny(len(u.Away), env.Wording("are away", "offline"))+
