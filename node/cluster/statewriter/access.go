@@ -1,5 +1,16 @@
 package statewriter
 
+// This file issues leases, and checks permissions before a request is written to the log.
+// A lease is a temporary key with some of the permissions of its parent, the operator who issued it.
+//
+// Every voter checks permissions again when it applies the log entry (Apply, in package raftfsm).
+// The checks here cover what Apply cannot see, such as a document's content or Raft's configuration.
+// They concern only limited operators, whose permissions all come from roles.
+//
+// Voters of different releases must reach the same result for each entry. A request that older
+// voters would treat differently therefore requires a feature level, a number that rises only when
+// all voters support it.
+
 import (
 	"cmp"
 	"context"
@@ -58,9 +69,12 @@ func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
 		Creator: l.Creator,
 		Account: v.AccountOf(l.Holder()),
 	}
+
+	// Both a logout and a revocation set Revoked, but only a revocation sets Withdrawn.
 	view.LoggedOut = l.Login != nil && l.Revoked != 0 && l.Withdrawn == 0
 	suspended := view.Status == fleet.LeaseSuspended
 
+	// Principal fails for a lease that cannot be used now. Such a lease is still shown.
 	holder, err := v.Principal(l.Name, l.Key.ID())
 	if err != nil {
 		if suspended {
@@ -83,13 +97,14 @@ func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
 // requireAccessLevel rejects a request or role that uses entry.AccessLevel or a personal account,
 // unless all voters support it.
 func (c *Control) requireAccessLevel(ctx context.Context, body []byte) error {
-	if c.cfg.FSM.Store().Features() < entry.PersonalAccountLevel && entry.NeedsPersonalAccountLevel(body) {
+	level := c.cfg.FSM.Store().Features()
+	switch {
+	case level < entry.PersonalAccountLevel && entry.NeedsPersonalAccountLevel(body):
 		return c.requireLevel(ctx, entry.PersonalAccountLevel)
+	case level < entry.AccessLevel && entry.NeedsAccessLevel(body):
+		return c.requireLevel(ctx, entry.AccessLevel)
 	}
-	if c.cfg.FSM.Store().Features() >= entry.AccessLevel || !entry.NeedsAccessLevel(body) {
-		return nil
-	}
-	return c.requireLevel(ctx, entry.AccessLevel)
+	return nil
 }
 
 // checkRole rejects a role with an unknown operation.
@@ -118,16 +133,19 @@ func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error 
 		return nil
 	}
 
-	if _, set := req.Parameters[document.CheckNeedsUpgrade]; set { // a voter on 0.3.0 would deny what this one applies
+	// These two parameters mark a dry run that an old agent would run for real. Voters of release
+	// 0.3.0 do not know the first, and those of 0.4.0 the second. They would deny a command that
+	// newer voters accept, so it must not reach the log.
+	if _, set := req.Parameters[document.CheckNeedsUpgrade]; set {
 		return policy.Denied("the parameter %s is reserved", document.CheckNeedsUpgrade)
 	}
 	_, checksPackage := req.Parameters[document.PackageCheckNeedsUpgrade]
-	if checksPackage && c.cfg.FSM.Store().Features() < entry.PackageCheckLevel { // the same for a voter on 0.4.0
+	if checksPackage && c.cfg.FSM.Store().Features() < entry.PackageCheckLevel {
 		return policy.Denied("checking a software package requires release 0.5.0 on all voters")
 	}
 
 	r := req.Permission()
-	r.Partial = true
+	r.Partial = true // the hosts are not known yet, so ignore the limits on them
 	return policy.Of(by).Check(r)
 }
 
@@ -161,9 +179,11 @@ func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document,
 	return nil
 }
 
-// finalCheck returns the check that an entry must pass in the very state to which it is applied,
-// or nil. Otherwise a concurrent change of labels could add an eligible host to a command's targets.
-// Such a check delays all other entries, so it is skipped where it cannot fail.
+// finalCheck returns a function that runs checkEligibleTargets for a command, or nil if none is needed.
+//
+// The function must see the same state as Apply will. Otherwise a concurrent change of labels could
+// add an eligible host to the command's targets. All other entries wait while it runs, so it is
+// omitted where it cannot fail.
 func (c *Control) finalCheck(ctx context.Context, body entry.Body) func() error {
 	e, isCommand := body.(*entry.SendCommand)
 	if !isCommand {
@@ -187,8 +207,11 @@ func (c *Control) finalCheck(ctx context.Context, body entry.Body) func() error 
 	}
 }
 
-// checkEligibleTargets applies the exclusion of voters to eligible hosts, which also store
-// the whole log. Apply cannot do that: only Raft's configuration lists them.
+// checkEligibleTargets denies a command for an eligible host if the signer could not send it to a voter.
+//
+// Roles can exclude voters, because voters store the whole log. An eligible host is a standby for a
+// voter, and stores the log too. Apply treats it as an ordinary host, because only Raft's
+// configuration lists eligible hosts.
 func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendCommandV1, e *entry.SendCommand) error {
 	by, err := c.signer(e.Proof)
 	if err != nil {
@@ -217,7 +240,9 @@ func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendComma
 			continue
 		}
 
-		groups := policy.Of(by).Groups(*host) // as Apply computes them
+		// Apply chooses the Unix groups of the signer's personal account as for an ordinary host.
+		// The roles must also permit those groups on a voter.
+		groups := policy.Of(by).Groups(*host)
 
 		// Check the permission as if the host were a voter.
 		host.Voter = true

@@ -1,5 +1,19 @@
 package statewriter
 
+// This file changes the set of voters, the hosts that commit the fleet's log.
+//
+// That set is recorded twice. trust.json, which is signed with the fleet's root key, lists the
+// voters whose signatures hosts accept. Raft's configuration lists the servers that replicate the
+// log. The two cannot change atomically, so trust.json changes first and Raft follows:
+//
+//  1. The client fetches the public keys of each future voter (Candidate). It signs certificates
+//     for them, and a new trust.json.
+//  2. The leader installs the certificates, and adds each candidate to Raft as a non-voter (admit).
+//     A host that stays in this state is called eligible.
+//  3. When the candidates have the log, the leader commits trust.json (promote).
+//  4. The leader adds and removes Raft's voters one at a time (syncVoters). If that is interrupted,
+//     Reconcile finishes it.
+
 import (
 	"bytes"
 	"context"
@@ -22,7 +36,8 @@ import (
 // keys if it has none. With newIssuer, it generates a new issuing key in addition to the
 // current one. The result also has the warnings about making that host a voter.
 func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bool) (*fleet.GetCandidateResult, error) {
-	store, err := c.Read(ctx, false)
+	const allowStale = false
+	store, err := c.Read(ctx, allowStale)
 	if err != nil {
 		return nil, err
 	}
@@ -334,7 +349,9 @@ func checkSteps(current []fleet.NodeID, all []change, reachable map[fleet.NodeID
 				unreachable = append(unreachable, string(id))
 			}
 		}
-		if answering := len(voting) - len(unreachable); answering < len(voting)/2+1 {
+		answering := len(voting) - len(unreachable)
+		majority := len(voting)/2 + 1
+		if answering < majority {
 			return fleet.Errorf(fleet.Conflict, "only %d of %d voters would be reachable, leaving no quorum; no response from %s",
 				answering, len(voting), strings.Join(unreachable, ", ")).
 				WithHint("start fleet on those hosts, or replace them first; --force continues anyway, but if they stay offline, " +
@@ -364,8 +381,10 @@ func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewV
 	}
 	c.cfg.Logger.Info("installed quorum certificates on a host", "peer", n.ID)
 
+	// A new member gets its state from the leader alone, so it must confirm that state with the voters.
+	// That is unnecessary if one voter's signature is enough (K is 1), or if the host already votes.
 	if trust := store.Trust(); trust.K == 1 || trust.HasVoter(n.ID) {
-		return nil // its state needs no confirmation
+		return nil
 	}
 	return c.commitMarks(ctx, store)
 }
@@ -437,7 +456,8 @@ func (c *Control) syncVoters(ctx context.Context, trust *identity.Trust) error {
 		return err
 	}
 
-	// Usually nothing has changed, and no host needs to be contacted.
+	// Usually nothing has changed, and no host needs to be contacted: reachability affects only
+	// the order of the steps and the error, and neither matters here.
 	if todo, _ := orderVoterChanges(current, trust, nil); len(todo) == 0 {
 		return nil
 	}
@@ -501,7 +521,7 @@ func (c *Control) Reconcile(ctx context.Context) {
 		// Watch first, so that a change during the attempt causes another one.
 		store := c.cfg.FSM.Store()
 		changed := store.WatchTrust()
-		abandoned := store.Abandoned()
+		abandoned := store.Abandoned() // closed when a restore replaces the store
 		err := c.reconcile(ctx)
 		if ctx.Err() != nil {
 			return
