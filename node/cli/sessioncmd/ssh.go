@@ -77,22 +77,9 @@ func sshConfig(env *cmdenv.Env, c *cli.Context) error {
 		return env.NameFleet(c, err)
 	}
 
-	words := []string{program, "ssh-proxy"}
-	if path == "" {
-		env.Say("note: the credential is not in a file, so set FLEET_CREDENTIAL wherever you run ssh")
-	} else if path, err := filepath.Abs(path); err == nil {
-		words = append(words, "--credential", path)
-	}
-	addresses, err := env.Addresses(c)
+	command, err := proxyCommandLine(env, c, program, path)
 	if err != nil {
 		return err
-	}
-	for _, a := range addresses {
-		words = append(words, "--connect", a)
-	}
-
-	for i, w := range words {
-		words[i] = cmdenv.ShellWord(strings.ReplaceAll(w, "%", "%%")) // ssh expands % tokens, then passes the line to a shell
 	}
 
 	user := opt.User.Get(c)
@@ -115,13 +102,40 @@ Host *.%[1]s
     ForwardAgent no
     ForwardX11 no
     ServerAliveInterval 30
-`, cred.Name, strings.Join(words, " "), user, strings.ReplaceAll(known, "%", "%%"), known)
+`, cred.Name, command, user, escapeSSHTokens(known), known)
 	fmt.Fprint(env.Out, section)
 
 	// Check after printing, because the output may go to a file that the configuration includes.
 	warnOfOverrides(c.Context, env, section, cred.Name)
 	return nil
 }
+
+// proxyCommandLine returns the shell command with which ssh starts "fleet ssh-proxy", without the host.
+func proxyCommandLine(env *cmdenv.Env, c *cli.Context, program, credentialFile string) (string, error) {
+	words := []string{program, "ssh-proxy"}
+	if credentialFile == "" {
+		env.Say("note: the credential is not in a file, so set FLEET_CREDENTIAL wherever you run ssh")
+	} else if absolute, err := filepath.Abs(credentialFile); err == nil { // otherwise ssh-proxy uses its default
+		words = append(words, "--credential", absolute)
+	}
+
+	addresses, err := env.Addresses(c)
+	if err != nil {
+		return "", err
+	}
+	for _, address := range addresses {
+		words = append(words, "--connect", address)
+	}
+
+	// ssh expands its tokens, and then passes the line to a shell.
+	for i, word := range words {
+		words[i] = cmdenv.ShellWord(escapeSSHTokens(word))
+	}
+	return strings.Join(words, " "), nil
+}
+
+// escapeSSHTokens keeps ssh from expanding tokens such as %h in text.
+func escapeSSHTokens(text string) string { return strings.ReplaceAll(text, "%", "%%") }
 
 // hasPersonalAccount reports whether a role gives the caller their own account. ssh-config also works
 // offline and without a passphrase, so the answer is false if the fleet cannot be asked at once.
@@ -173,34 +187,38 @@ func sshProxy(env *cmdenv.Env, c *cli.Context) error {
 	return nil
 }
 
-func proxy(env *cmdenv.Env, c *cli.Context, typed string, o sessions.Options) error {
+// proxy opens a session to host, the name that ssh was given, and relays it over stdin and stdout.
+func proxy(env *cmdenv.Env, c *cli.Context, host string, o sessions.Options) error {
 	known, err := KnownHosts(env)
 	if err != nil {
 		return err
 	}
 
-	o.Qualified = true
-	v, err := openSession(env, c, typed, o)
+	o.Qualified = true // ssh passes HOST.FLEET
+	session, err := openSession(env, c, host, o)
 	if err != nil {
 		return err
 	}
-	defer v.Conn.Close() //nolint:errcheck // the session is over
+	defer session.Conn.Close() //nolint:errcheck // the session is over
 
 	// ssh verifies the host key during its handshake, so store the key before relaying anything.
-	if err := v.KeepHostKey(known, typed); err != nil {
+	if err := session.KeepHostKey(known, host); err != nil {
 		return fmt.Errorf("cannot store the SSH host key: %w", err)
 	}
 
-	stop := context.AfterFunc(c.Context, func() { _ = v.Conn.Close() })
+	stop := context.AfterFunc(c.Context, func() { _ = session.Conn.Close() })
 	defer stop()
+
+	// Stdin ends when ssh exits. Closing the connection then ends the copy to stdout too.
+	// A pipe read cannot be interrupted, so this goroutine may run until the process exits.
 	sshExited := make(chan struct{})
-	go func() { // runs until the process exits: a pipe read cannot be interrupted
-		if _, err := io.Copy(v.Conn, env.In); err == nil { // ssh may exit at any time
+	go func() {
+		if _, err := io.Copy(session.Conn, env.In); err == nil {
 			close(sshExited)
 		}
-		_ = v.Conn.Close()
+		_ = session.Conn.Close()
 	}()
-	_, _ = io.Copy(env.Out, v.Conn) // ssh itself reports an unclean disconnect
+	_, _ = io.Copy(env.Out, session.Conn) // ssh itself reports an unclean disconnect
 
 	// If ssh does not close its end promptly, it was the host that hung up.
 	select {
@@ -212,7 +230,9 @@ func proxy(env *cmdenv.Env, c *cli.Context, typed string, o sessions.Options) er
 	return nil
 }
 
-// explainHangup reports access that has ended. The host cannot say so to "ssh -N", which opens no channel.
+// explainHangup tells the user if the host disconnected because their access has ended. The host
+// sends that reason over an SSH channel, but "ssh -N" opens none. So this tests whether the fleet
+// still accepts the credential.
 func explainHangup(env *cmdenv.Env, c *cli.Context) {
 	var cancel context.CancelFunc
 	c.Context, cancel = context.WithTimeout(c.Context, 3*time.Second)

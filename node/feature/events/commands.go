@@ -22,6 +22,12 @@ const (
 
 const actionSend = "SendCommand"
 
+// notFailure is the failure argument for an event that is never reported as a failure.
+const notFailure = false
+
+// commandEvents converts a line of the audit trail about a command to events in the format of AWS
+// EventBridge. The line records that the command was sent, that it ended on a host, or that it
+// ended as a whole.
 func (l Line) commandEvents() []Event {
 	r := l.Record
 	if r.Action == fleet.ActionHostResult {
@@ -36,35 +42,54 @@ func (l Line) commandEvents() []Event {
 		name += " (" + cut(comment) + ")"
 	}
 
-	total, succeeded := l.number("HostCount"), l.number("Succeeded")
-	hosts, named := formatNodeSet(r.Hosts)
 	var what, reason string
 	if r.Action == actionSend {
 		d["status"] = "InProgress"
 		d["status-details"] = "InProgress"
 		d["parameters"] = l.sentParameters()
-		if total > named {
-			hosts = fmt.Sprintf("%d hosts", total)
-		}
-		what = name + " was sent to " + cmp.Or(hosts, "no hosts")
+		what = name + " was sent to " + l.describeCommandTargets()
 	} else {
 		d["parameters"] = l.storedParameters()
 		what = name + " " + describeStatus(r.Outcome)
-		switch {
-		case total > 0:
-			reason = join(", ", formatHostCount(succeeded, "succeeded", nil), formatHostCount(total-succeeded, "did not succeed", r.Hosts))
-		case named > 0: // the counts may be hidden from this reader
-			reason = "it did not succeed on " + hosts
-		case r.Detail["StatusDetails"] == "NoInstancesInTag":
-			reason = "no host matched"
-		}
+		reason = l.describeCommandResults()
 	}
 
-	// An execution reports its own failure, so its commands do not.
+	// A command can be part of an execution, such as a run of a maintenance window. The execution
+	// has its own failure event, so marking the command too would report one failure twice.
 	failed := r.Outcome == "Failed" || r.Outcome == "TimedOut"
 	failure := failed && r.Detail["Execution"] == ""
 	summary := formatSummary(what, reason, "fleet command show "+r.Target)
 	return []Event{l.event(SourceSSM, TypeCommand, summary, failure, hostARNs(r.Hosts), d)}
+}
+
+// describeCommandTargets names the hosts of a command, or counts them if it cannot name them all.
+func (l Line) describeCommandTargets() string {
+	names, namedCount := formatNodeSet(l.Record.Hosts)
+	if total := l.number("HostCount"); total > namedCount {
+		return fmt.Sprintf("%d hosts", total)
+	}
+	return cmp.Or(names, "no hosts")
+}
+
+// describeCommandResults summarizes a finished command. Its record lists only the hosts on which it
+// did not succeed.
+func (l Line) describeCommandResults() string {
+	r := l.Record
+	if total := l.number("HostCount"); total > 0 {
+		succeeded := l.number("Succeeded")
+		successes := formatHostCount(succeeded, "succeeded", nil)
+		failures := formatHostCount(total-succeeded, "did not succeed", r.Hosts)
+		return join(", ", successes, failures)
+	}
+
+	// Either the counts are hidden from this reader, or the command had no hosts.
+	if names, namedCount := formatNodeSet(r.Hosts); namedCount > 0 {
+		return "it did not succeed on " + names
+	}
+	if r.Detail["StatusDetails"] == "NoInstancesInTag" {
+		return "no host matched"
+	}
+	return ""
 }
 
 func (l Line) commandDetail() detail {
@@ -128,7 +153,7 @@ func (l Line) invocationEvents() (all []Event) {
 		d["exit-code"] = code
 		what := fmt.Sprintf("Command %s by %s %s on %s", r.Detail["Document"], r.Operator, describeStatus(r.Outcome), h.Name)
 		summary := formatSummary(what, reason, "fleet command output "+r.Target+" "+h.Name)
-		all = append(all, l.hostEvent(h, SourceSSM, TypeInvocation, summary, false, []string{hostARN(h.ID)}, d))
+		all = append(all, l.hostEvent(h, SourceSSM, TypeInvocation, summary, notFailure, []string{hostARN(h.ID)}, d))
 	}
 	return all
 }
@@ -141,6 +166,8 @@ func (l Line) sessionEvents() (all []Event) {
 	}
 
 	user := cmp.Or(r.Detail["Account"], r.Detail["RunAs"], "root")
+
+	// An emergency session bypasses the log, so its record comes from one voter, and names that voter.
 	emergency := r.Voter != ""
 	name := "Session"
 	if emergency {
@@ -150,7 +177,7 @@ func (l Line) sessionEvents() (all []Event) {
 	for _, h := range r.Hosts {
 		what := fmt.Sprintf("%s of %s as %s on %s %s", name, r.Operator, user, h.Name, strings.ToLower(status))
 		summary := formatSummary(what, cut(reason), "fleet session show "+r.Target)
-		all = append(all, l.hostEvent(h, SourceFleet, TypeSession, summary, false, []string{hostARN(h.ID)}, detail{
+		all = append(all, l.hostEvent(h, SourceFleet, TypeSession, summary, notFailure, []string{hostARN(h.ID)}, detail{
 			"session-id":  r.Target,
 			"instance-id": string(h.ID),
 			"status":      status,

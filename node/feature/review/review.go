@@ -1,5 +1,10 @@
 // Package review answers who can run something on a host, and what revoking someone leaves behind.
-// It asks the same rules that the voters enforce, and decides nothing itself.
+// It evaluates the same rules that the voters enforce, and enforces nothing itself.
+//
+// A review has two steps. NewAccess lists every identity that can act now (a holder), and each
+// route by which it can run something (a way). Access.To then selects the ways that reach one host.
+// For example, a role for the hosts labeled tier=web is a direct way to those hosts. If its holder
+// may also change labels, it is an indirect way to other hosts.
 package review
 
 import (
@@ -27,7 +32,7 @@ type way struct {
 	holder  *holder
 	reaches func(*fleet.Node) bool
 
-	indirect bool // it needs a change or the start of stored work first
+	indirect bool // the holder must first change something, or start stored work such as a runbook
 }
 
 // holder is a key that works now, or any member of a provider's group.
@@ -37,7 +42,7 @@ type holder struct {
 	row fleet.HostAccess // with the fields that all of its ways share
 }
 
-// NewAccess collects the ways. It uses the Stamp and Eligible of in.
+// NewAccess collects the ways at the time in.Stamp. in.Eligible lists the standby hosts for voters.
 func NewAccess(v state.View, in engine.Input) *Access {
 	a := &Access{view: v, in: in}
 	holders := a.holders()
@@ -61,30 +66,42 @@ func NewAccess(v state.View, in engine.Input) *Access {
 
 // To lists who can reach a host as an account, or as any account if that is empty. If someone can
 // already run anything there without an approval, their indirect ways add nothing and are left out.
-func (a *Access) To(n *fleet.Node, account string) (rows []fleet.HostAccess) {
+func (a *Access) To(n *fleet.Node, account string) []fleet.HostAccess {
 	var found []*way
 	unlimited := map[*holder]bool{}
 	for i := range a.ways {
 		w := &a.ways[i]
-		asAccount := account == "" || len(w.row.Accounts) == 0 || slices.Contains(w.row.Accounts, account)
-		mayBecomeRoot := account == "root" && len(w.row.Groups) > 0 // any group could be like sudo
-		relevant := asAccount || mayBecomeRoot
-		if !relevant || !w.reaches(n) {
+		if !w.allowsAccount(account) || !w.reaches(n) {
 			continue
 		}
 		found = append(found, w)
-		if !w.indirect && w.row.Allows == fleet.AllowsAnything && w.row.Via != fleet.ViaApproval {
+		if w.isUnlimited() {
 			unlimited[w.holder] = true
 		}
 	}
 
-	// Ways that would read the same, such as two logins of one person, share a row with the later expiry.
+	redundant := func(w *way) bool { return w.indirect && unlimited[w.holder] }
+	return rowsForHost(n, slices.DeleteFunc(found, redundant))
+}
+
+// allowsAccount reports whether the way can run something as an account, or as any if that is empty.
+func (w *way) allowsAccount(account string) bool {
+	anyAccount := account == "" || len(w.row.Accounts) == 0
+	mayBecomeRoot := account == "root" && len(w.row.Groups) > 0 // any Unix group could grant sudo
+	return anyAccount || mayBecomeRoot || slices.Contains(w.row.Accounts, account)
+}
+
+// isUnlimited reports whether the way can run anything, with no preparation or approval.
+func (w *way) isUnlimited() bool {
+	return !w.indirect && w.row.Allows == fleet.AllowsAnything && w.row.Via != fleet.ViaApproval
+}
+
+// rowsForHost returns the rows of the ways to a host. Ways that would read the same, such as two
+// logins of one person, share a row with the later expiry.
+func rowsForHost(n *fleet.Node, ways []*way) (rows []fleet.HostAccess) {
 	type rowKey struct{ who, how, allows, accounts, groups string }
 	rowIndex := map[rowKey]int{}
-	for _, w := range found {
-		if w.indirect && unlimited[w.holder] {
-			continue
-		}
+	for _, w := range ways {
 		key := rowKey{w.row.Who, w.row.How, w.row.Allows, strings.Join(w.row.Accounts, ","), strings.Join(w.row.Groups, ",")}
 		if i, repeated := rowIndex[key]; repeated {
 			rows[i].Until = max(rows[i].Until, w.row.Until)
@@ -104,7 +121,7 @@ func (a *Access) To(n *fleet.Node, account string) (rows []fleet.HostAccess) {
 // service accounts, which act only through leases and stored work, such as runbooks.
 func (a *Access) holders() (all []*holder) {
 	add := func(o *fleet.Operator, row fleet.HostAccess) {
-		if !o.Over(a.in.Stamp) {
+		if expired := o.Over(a.in.Stamp); !expired {
 			row.Until = fleet.InstantOf(o.Until)
 			all = append(all, &holder{o, policy.Of(o), row})
 		}
@@ -116,6 +133,7 @@ func (a *Access) holders() (all []*holder) {
 		}
 	}
 	for _, l := range a.view.Leases() {
+		// Principal fails for a lease that cannot be used now, which gives no access.
 		if o, err := a.view.Principal(l.Name, l.Key.ID()); err == nil {
 			add(o, a.leaseRow(l))
 		}

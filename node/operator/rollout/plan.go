@@ -1,5 +1,10 @@
 package rollout
 
+// A rollout limits the damage of a bad change by applying it in phases. A few hosts, the canaries,
+// go first, and a single failure among them stops the rollout. The other hosts follow at the rate
+// that the operator chose. The voters, which hold the fleet's state, go last and one at a time, so
+// that a majority of them stays available.
+
 import (
 	"cmp"
 	"fmt"
@@ -47,7 +52,7 @@ type Plan struct {
 	Done   []Host  // hosts that already run the binary
 	Away   []Host  // offline hosts, which are skipped
 
-	skipped []Host // see Options.skips
+	skipped []Host // hosts that cannot install the binary; see Options.SkipUnsupported
 	round   int    // the most hosts in one step of Run; 0 is no limit
 }
 
@@ -81,6 +86,12 @@ func (p Portion) String() string {
 	return strconv.Itoa(p.N)
 }
 
+// The lowest values of a rollout's limits.
+const (
+	minAtOnce = 1
+	minErrors = 0
+)
+
 // of returns the portion of all hosts, rounded down as in SSM, with a minimum of least.
 func (p Portion) of(all, least int) int {
 	n := p.N
@@ -98,11 +109,11 @@ func (p Plan) Limits(o Options) (concurrency, maxErrors string) {
 		hosts[phase.Name] = len(phase.Hosts)
 	}
 	all := hosts[Rest] + hosts[Voters]
-	atOnce := o.AtOnce.of(all, 1)
+	atOnce := o.AtOnce.of(all, minAtOnce)
 	if o.AtOnce.Percent {
-		atOnce = o.AtOnce.of(hosts[Rest], 1)
+		atOnce = o.AtOnce.of(hosts[Rest], minAtOnce)
 	}
-	return strconv.Itoa(atOnce), strconv.Itoa(o.MaxErrors.of(all, 0))
+	return strconv.Itoa(atOnce), strconv.Itoa(o.MaxErrors.of(all, minErrors))
 }
 
 // Options choose the canaries and the rate of a rollout.
@@ -132,7 +143,7 @@ type Options struct {
 
 	named     []fleet.NodeID          // CanarySets, resolved
 	installed map[fleet.Digest]bool   // hosts that run one of these binaries are done
-	obstacles map[fleet.NodeID]string // see readObstacles
+	obstacles map[fleet.NodeID]string // why a host cannot install the binary
 }
 
 // makePlan divides hosts into phases: canaries, other hosts, then voters one at a time with
@@ -142,6 +153,7 @@ func makePlan(hosts []Host, o Options) Plan {
 	canaries, rest, voters, skipped := o.divide(hosts)
 	slices.SortStableFunc(voters, leaderLast)
 
+	// divide picks no voter as a canary unless it is named, so it finds none if only voters are online.
 	firstOnline := slices.IndexFunc(voters, func(h Host) bool { return h.Online })
 	lacksCanary := o.Canary > 0 && len(canaries) == 0
 	if o.VoterCanary && lacksCanary && len(voters) > 1 && firstOnline >= 0 {
@@ -162,10 +174,12 @@ func makePlan(hosts []Host, o Options) Plan {
 			counted++
 		}
 	}
+	atOnce := o.AtOnce.of(counted, minAtOnce)
+	maxErrors := o.MaxErrors.of(len(rest), minErrors)
 
 	p := Plan{skipped: skipped}
 	p.addPhase(o, Phase{Name: Canaries, Hosts: canaries, AtOnce: canariesAtOnce})
-	p.addPhase(o, Phase{Name: Rest, Hosts: rest, AtOnce: o.AtOnce.of(counted, 1), MaxErrors: o.MaxErrors.of(len(rest), 0)})
+	p.addPhase(o, Phase{Name: Rest, Hosts: rest, AtOnce: atOnce, MaxErrors: maxErrors})
 	p.addPhase(o, Phase{Name: Voters, Hosts: voters, AtOnce: 1})
 	return p
 }
@@ -180,7 +194,11 @@ func (o Options) divide(hosts []Host) (canaries, rest, voters, skipped []Host) {
 	})
 
 	for _, h := range hosts {
-		h.Voter = h.Voter && !o.Plain
+		if o.Plain {
+			h.Voter = false // so that later steps also treat it as an ordinary host
+		}
+		needsCanary := len(o.named) == 0 && len(canaries) < o.Canary
+
 		switch {
 		case o.skips(h):
 			skipped = append(skipped, h)
@@ -188,7 +206,7 @@ func (o Options) divide(hosts []Host) (canaries, rest, voters, skipped []Host) {
 			canaries = append(canaries, h)
 		case h.Voter:
 			voters = append(voters, h)
-		case len(o.named) == 0 && len(canaries) < o.Canary && h.Online:
+		case needsCanary && h.Online:
 			canaries = append(canaries, h)
 		default:
 			rest = append(rest, h)
@@ -260,6 +278,8 @@ func (p Phase) hasVoters() bool {
 // the phase's hosts. A host that starts and never reports counts as failed after its deadline
 // (fleet.Command.Failures).
 func (p Phase) RateControl(hosts int) (concurrency, maxErrors string) {
+	// Canaries that all start together, or a single voter, leave no host for the command to hold back.
+	// Next still stops the phase after a failure.
 	if p.AtOnce >= hosts && p.Name != Rest {
 		return "100%", "100%"
 	}
