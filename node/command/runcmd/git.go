@@ -32,12 +32,14 @@ const gitScript = `clone=$1 to=$2 name=$3
 command -v git >/dev/null || { echo "git is not installed on this host" >&2; exit 127; }
 trap 'rm -rf -- "$clone"; [ -z "$SSH_AGENT_PID" ] || kill "$SSH_AGENT_PID"' EXIT
 rm -rf -- "$clone"
+
 if [ -n "$FLEET_GIT_KEY" ]; then
 	agent=$(ssh-agent -s)
 	eval "$agent" >/dev/null
 	printenv FLEET_GIT_KEY | tr -d '\r' | ssh-add -q - ||
 		{ echo "cannot load privateSSHKey: it must be a private key without a passphrase" >&2; exit 1; }
 fi
+
 set -- -c advice.detachedHead=false
 [ -z "$FLEET_GIT_USER$FLEET_GIT_PASSWORD" ] || set -- "$@" -c credential.helper= -c "credential.$FLEET_GIT_ORIGIN.helper=!f() {
 	[ \$1 != get ] || { printf username=; printenv FLEET_GIT_USER; printf password=; printenv FLEET_GIT_PASSWORD; }
@@ -46,25 +48,39 @@ set -- "$@" clone --quiet
 [ -z "$FLEET_GIT_BRANCH" ] || set -- "$@" --branch="$FLEET_GIT_BRANCH"
 [ -z "$FLEET_GIT_SHALLOW" ] || set -- "$@" --depth=1
 git "$@" -- "$FLEET_GIT_URL" "$clone"
+
 if [ -n "$FLEET_GIT_COMMIT" ]; then
-	commit=$(git -C "$clone" rev-parse --quiet --verify "$FLEET_GIT_COMMIT^{commit}") &&
-		case $commit in "$FLEET_GIT_COMMIT"*) ;; *) false ;; esac ||
-		{ echo "the repository has no commit $FLEET_GIT_COMMIT" >&2; exit 1; }
+	commit=$(git -C "$clone" rev-parse --quiet --verify "$FLEET_GIT_COMMIT^{commit}") || commit=
+	case $commit in
+	"$FLEET_GIT_COMMIT"*) ;;
+	*) echo "the repository has no commit $FLEET_GIT_COMMIT" >&2; exit 1 ;;
+	esac
 	git -C "$clone" checkout --quiet --detach "$commit"
 fi
+
 [ -z "$FLEET_GIT_PATH" ] || rm -rf -- "$clone/.git"
 [ -e "$clone/$FLEET_GIT_PATH" ] || { echo "the repository has no path $FLEET_GIT_PATH" >&2; exit 1; }
+
 fingerprint() (
 	cd "$1/.git"
-	{ find objects -type f; find . -path ./objects -prune -o -type f ! -path ./index ! -path ./fleet-download -exec cksum {} +; } | LC_ALL=C sort | cksum
+	{
+		find objects -type f
+		find . -path ./objects -prune -o -type f ! -path ./index ! -path ./fleet-download -exec cksum {} +
+	} | LC_ALL=C sort | cksum
 )
+can_replace_git() {
+	if [ -L "$1/.git" ]; then return 1; fi
+	if [ ! -e "$1/.git" ]; then return 0; fi
+	[ -f "$1/.git/fleet-download" ] && [ "$(cat "$1/.git/fleet-download")" = "$(fingerprint "$1")" ]
+}
 if [ -z "$FLEET_GIT_PATH" ]; then
-	if [ -L "$to/.git" ] || { [ -e "$to/.git" ] && ! { [ -f "$to/.git/fleet-download" ] && [ "$(cat "$to/.git/fleet-download")" = "$(fingerprint "$to")" ]; }; }; then
+	if ! can_replace_git "$to"; then
 		echo "${to%/}/.git was not downloaded by fleet, or has changed since: replacing it could lose commits, branches or remotes. Move it away, or choose another destination" >&2
 		exit 1
 	fi
 	fingerprint "$clone" >"$clone/.git/fleet-download"
 fi
+
 place "$clone/$FLEET_GIT_PATH" "$to" "$name"
 `
 
