@@ -33,7 +33,7 @@ var serveArgs = []string{"__session", "login"}
 
 // A login process runs from here and never reaches main. A user is waiting for it, and it needs only
 // the packages that this one imports, which Go has initialized by now. Initializing the rest of the
-// binary would make it start about 50% slower.
+// binary would take several milliseconds more.
 func init() {
 	isLoginProcess := len(os.Args) > 1 && slices.Equal(os.Args[1:], serveArgs)
 	if !isLoginProcess {
