@@ -70,9 +70,9 @@ test("a search leads to the guide", async ({ page }) => {
   await page.getByRole("button", { name: "Toggle Searchbar" }).click();
   await page.getByRole("searchbox").pressSequentially("restore backup");
 
-  const result = page.locator('#mdbook-searchresults a[href*="operate/recovery.html"]').first();
+  const result = page.locator('#mdbook-searchresults a[href*="operate/restore.html"]').first();
   await result.click();
-  await page.waitForURL(/operate\/recovery\.html/);
+  await page.waitForURL(/operate\/restore\.html/);
   await expect(page.locator("main mark").first()).toBeVisible();
 });
 
