@@ -59,3 +59,22 @@ func TestReportsSurviveFailureToOpen(t *testing.T) {
 	testcheck.NoError(t, os.Remove(f.indexFile())) // so that the answer comes from the reports
 	h.want(t, f, "SELECT name FROM application", "", "bash")
 }
+
+func TestIndexSurvivesFailureToOpen(t *testing.T) {
+	h := newQuorumHost(t)
+	h.enrol(t, "web1", nil)
+	f, stop := h.start(t)
+	h.packages(t, f, "web1", "bash=5.2-1")
+	stop()
+
+	obstacle := f.indexFile() + "-wal"
+	testcheck.NoError(t, os.Mkdir(obstacle, 0o700))
+	f = New(f.host)
+	defer f.close()
+	if err := f.open(t.Context()); err == nil {
+		t.Fatal("the index was rebuilt")
+	}
+
+	testcheck.NoError(t, os.Remove(obstacle))
+	h.want(t, f, "SELECT name FROM application", "", "bash")
+}

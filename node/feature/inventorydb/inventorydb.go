@@ -172,6 +172,9 @@ func (f *Facts) open(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
+	if _, statErr := os.Stat(f.indexFile()); statErr == nil && isTemporary(err) {
+		return err // a rebuild would lose the history since its last copy
+	}
 	if errors.Is(err, errOtherColumns) { // after an upgrade; history is preserved
 		if err := f.importHistory(ctx, f.indexFile()); err != nil {
 			return err

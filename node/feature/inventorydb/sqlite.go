@@ -97,6 +97,16 @@ func isCorrupt(err error) bool {
 	return errors.Is(err, sqlite3.CORRUPT) || errors.Is(err, sqlite3.NOTADB) || errors.Is(err, sqlite3.IOERR_SHORT_READ)
 }
 
+// isTemporary reports whether err comes from the system, such as a full disk or too many open files.
+func isTemporary(err error) bool {
+	for _, code := range []sqlite3.ErrorCode{sqlite3.CANTOPEN, sqlite3.FULL, sqlite3.BUSY, sqlite3.NOMEM} {
+		if errors.Is(err, code) {
+			return true
+		}
+	}
+	return false
+}
+
 // escapePath escapes a path for use in an SQLite URI.
 func escapePath(name string) string {
 	var b []byte
