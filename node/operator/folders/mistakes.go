@@ -38,6 +38,7 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 		}
 	}
 
+	// The conversion has validated these items, so parsing them again does not fail.
 	for _, item := range converted[fleet.WindowType] {
 		if w, err := window.Parse(item.Content); err == nil {
 			labelMistakes := linter.Labels("window "+item.Name, w, files[item.Key()])
@@ -45,14 +46,9 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 		}
 	}
 	r.warnOfOpenRuns(ctx, api)
-	r.lintAssociations(ctx, api, linter, converted[fleet.AssociationType], files)
-}
 
-// lintAssociations is the part of lint for associations. files has their source, by Item.Key.
-func (r *Plan) lintAssociations(ctx context.Context, api *client.Client, linter *associations.Linter,
-	items []*folder.Item, files map[string]definitions.File) {
 	drafts := map[string]*associations.Draft{}
-	for _, item := range items {
+	for _, item := range converted[fleet.AssociationType] {
 		if a, err := association.Parse(item.Content); err == nil {
 			drafts[item.Name] = linter.Add(item.Name, a, files[item.Key()])
 		}
@@ -60,21 +56,20 @@ func (r *Plan) lintAssociations(ctx context.Context, api *client.Client, linter 
 	if len(drafts) == 0 {
 		return
 	}
-
-	changed := map[string]bool{}
 	for _, c := range r.Changes {
-		if c.Type != fleet.AssociationType {
-			continue
-		}
-		changed[c.Name] = true
-		if c.Change == Remove {
+		if c.Type == fleet.AssociationType && c.Change == Remove {
 			linter.Remove(c.Name)
 		}
 	}
-	r.pauseUnsafeChecks(drafts)
 
-	grantsChange := slices.ContainsFunc(r.Changes, func(f Change) bool { return f.Type == fleet.GrantType })
 	r.Associations = slices.Sorted(maps.Keys(drafts))
+	r.pauseUnsafeChecks(drafts)
+	r.addAssociationMistakes(drafts)
+	r.findFailedRollouts(ctx, api, files)
+}
+
+func (r *Plan) addAssociationMistakes(drafts map[string]*associations.Draft) {
+	grantsChange := slices.ContainsFunc(r.Changes, func(f Change) bool { return f.Type == fleet.GrantType })
 	for _, name := range r.Associations {
 		r.Mistakes = append(r.Mistakes, drafts[name].Mistakes()...)
 		if !grantsChange { // otherwise the plan may add the missing grants
@@ -84,12 +79,21 @@ func (r *Plan) lintAssociations(ctx context.Context, api *client.Client, linter 
 			r.warnings = append(r.warnings, fleet.Warning{Message: "association " + name + ": " + note})
 		}
 	}
+}
+
+// findFailedRollouts reports the folder's unchanged associations whose last rollout failed, because
+// Apply starts no new one for them. files has their source, by Item.Key.
+func (r *Plan) findFailedRollouts(ctx context.Context, api *client.Client, files map[string]definitions.File) {
+	changed := map[string]bool{}
+	for _, c := range r.Changes {
+		if c.Type == fleet.AssociationType {
+			changed[c.Name] = true
+		}
+	}
 
 	r.States, _ = api.Associations(ctx, "") // the same call has just succeeded in planConversions
-
-	// Apply starts no rollout for an unchanged association, so report one that failed earlier.
 	for _, v := range r.States {
-		inFolder := drafts[v.Name] != nil
+		inFolder := slices.Contains(r.Associations, v.Name)
 		if !inFolder || changed[v.Name] || !rolloutFailed(&v) {
 			continue
 		}
