@@ -91,7 +91,13 @@ func (r *Plan) findFailedRollouts(ctx context.Context, api *client.Client, files
 		}
 	}
 
-	r.States, _ = api.Associations(ctx, "") // the same call has just succeeded in planConversions
+	states, err := api.Associations(ctx, "")
+	if err != nil {
+		r.Failed = append(r.Failed, fleet.Warning{Message: "cannot check for failed rollouts: " + err.Error()})
+		return
+	}
+	r.States = states
+
 	for _, v := range r.States {
 		inFolder := slices.Contains(r.Associations, v.Name)
 		if !inFolder || changed[v.Name] || !rolloutFailed(&v) {
