@@ -343,6 +343,10 @@ func (n *Node) Start(context.Context) error {
 	endTransport := n.startTransport()
 	go n.finish(endTransport)
 
+	// Once "fleet status" answers, the agent must not look like a release without emergency access.
+	// Connections wait in this listener until the part for sessions has started.
+	n.transport.Listener(transport.Emergency)
+
 	if err := n.localSocket().Listen(); err != nil {
 		return errors.Join(err, n.Stop(context.Background()))
 	}
