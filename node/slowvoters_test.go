@@ -33,16 +33,17 @@ func (b *simulation) keepsLeader() bool {
 	return leader != ""
 }
 
-// The round trips are those of docs/reference/configuration.md.
+// The round trips are those of docs/reference/configuration.md. Three of them fit into the lease,
+// because a new leader may have to open a connection before its first heartbeat.
 func TestRaftMultiplier(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	for multiplier, roundTrip := range map[int]time.Duration{
-		1: 200 * time.Millisecond,
-		2: 400 * time.Millisecond,
-		3: 600 * time.Millisecond,
-		4: 800 * time.Millisecond,
-		5: time.Second,
+		1: 150 * time.Millisecond,
+		2: 300 * time.Millisecond,
+		3: 450 * time.Millisecond,
+		4: 600 * time.Millisecond,
+		5: 750 * time.Millisecond,
 	} {
 		t.Run(fmt.Sprint(multiplier), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { checkDistantVoters(t, multiplier, roundTrip) })
