@@ -99,7 +99,12 @@ func isCorrupt(err error) bool {
 
 // isTemporary reports whether err comes from the system, such as a full disk or too many open files.
 func isTemporary(err error) bool {
-	for _, code := range []sqlite3.ErrorCode{sqlite3.CANTOPEN, sqlite3.FULL, sqlite3.BUSY, sqlite3.NOMEM} {
+	codes := []error{
+		sqlite3.CANTOPEN, sqlite3.FULL, sqlite3.BUSY, sqlite3.NOMEM,
+		// A full disk can also appear as one of these. A failed read is left out, because it can mean damage.
+		sqlite3.IOERR_WRITE, sqlite3.IOERR_FSYNC, sqlite3.IOERR_SHMOPEN, sqlite3.IOERR_SHMSIZE, sqlite3.IOERR_SHMMAP,
+	}
+	for _, code := range codes {
 		if errors.Is(err, code) {
 			return true
 		}
