@@ -60,7 +60,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, authenticated *list
 			// call was served during the preamble.
 			isGuest := tracked.caller.Operator == ""
 			if isGuest || !authenticated.Offer(ctx, tracked) {
-				_ = tracked.Close()
+				_ = tracked.Close() // nothing is left to send
 			}
 		})
 	}

@@ -216,7 +216,7 @@ func proxy(env *cmdenv.Env, c *cli.Context, host string, o sessions.Options) err
 		if _, err := io.Copy(session.Conn, env.In); err == nil {
 			close(sshExited)
 		}
-		_ = session.Conn.Close()
+		_ = session.Conn.Close() // it may be closed already
 	}()
 	_, _ = io.Copy(env.Out, session.Conn) // ssh itself reports an unclean disconnect
 
