@@ -73,7 +73,7 @@ func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 		Time:                   t.cfg.Now,
 		GetConfigForClient:     h.configure,
 	})
-	err := conn.HandshakeContext(ctx)
+	err := t.handshakeInTurn(ctx, conn, hello)
 	if hello.mute {
 		// configure stopped the handshake, because the connection is for another host.
 		t.proxy(running, hello, slot)
@@ -104,6 +104,17 @@ func (t *Transport) serve(ctx context.Context, raw net.Conn, slot *slot) {
 		return
 	}
 	t.accepted.Add(1)
+}
+
+// handshakeInTurn performs the handshake of conn, whose socket is hello. See turns.go.
+func (t *Transport) handshakeInTurn(ctx context.Context, conn *tls.Conn, hello *helloConn) error {
+	t.turns.take()
+	defer t.turns.release()
+
+	hello.turns = t.turns
+	err := conn.HandshakeContext(ctx)
+	hello.turns = nil
+	return err
 }
 
 var (

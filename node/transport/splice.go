@@ -32,12 +32,16 @@ type helloConn struct {
 
 	// Only the handshake's goroutine uses these.
 	kept   []byte
-	chosen bool // buffering has stopped
-	mute   bool // discard writes, to suppress the TLS alert
+	chosen bool  // buffering has stopped
+	mute   bool  // discard writes, to suppress the TLS alert
+	turns  turns // of which the handshake holds one, except in Read and Write; nil afterwards
 }
 
 func (c *helloConn) Read(b []byte) (int, error) {
+	c.turns.release()
 	n, err := c.Conn.Read(b)
+	c.turns.take()
+
 	if !c.chosen {
 		if len(c.kept)+n > maxHello {
 			return 0, errPassOn // too long to be a ClientHello
@@ -51,6 +55,9 @@ func (c *helloConn) Write(b []byte) (int, error) {
 	if c.mute {
 		return len(b), nil
 	}
+
+	c.turns.release()
+	defer c.turns.take()
 	return c.batch.write(c.Conn, b)
 }
 

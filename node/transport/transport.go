@@ -91,6 +91,7 @@ type Transport struct {
 	cfg    Config
 	packet *probedPacket
 	limits *limiter
+	turns  turns // for inbound handshakes
 	refuse *RefusalLog
 
 	proxied *quota.Slots[netip.Addr] // proxied operators, by source address
@@ -148,6 +149,7 @@ func New(cfg Config) (*Transport, error) {
 		cfg:       cfg,
 		packet:    &probedPacket{PacketConn: cfg.Packet, fresh: fresh},
 		limits:    newLimiter(cfg.Limits),
+		turns:     newTurns(),
 		refuse:    NewRefusalLog(cfg.Logger),
 		proxied:   quota.NewSlots[netip.Addr](maxProxied, maxProxiedPerSource),
 		done:      make(chan struct{}),
