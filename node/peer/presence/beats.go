@@ -47,6 +47,7 @@ type Beats struct {
 
 	mu     sync.Mutex            // guards what follows
 	last   time.Time             // when a voter last answered
+	leader fleet.NodeID          // see lastKnownLeader
 	failed map[fleet.NodeID]bool // the voters that did not answer their last heartbeat
 }
 
@@ -77,6 +78,7 @@ func (b *Beats) Run(ctx context.Context) error {
 	wait := time.Duration(0)
 	failures := 0
 	for {
+		send := b.sendUnlessExcused
 		timer := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
@@ -91,9 +93,10 @@ func (b *Beats) Run(ctx context.Context) error {
 			}
 		case <-b.kick:
 			timer.Stop()
+			send = b.sendHeartbeat // the caller wants new responses
 		}
 
-		if b.sendRound(ctx) {
+		if b.sendRound(ctx, send) {
 			failures = 0
 			wait = jitter(b.cfg.Interval)
 			continue
@@ -117,10 +120,13 @@ const (
 	answeredLate         // follows unanswered for the same voter
 )
 
+// A sendFunc does a round's work for one voter, and reports whether it succeeded.
+type sendFunc func(ctx context.Context, voter fleet.NodeID) bool
+
 // sendRound sends heartbeats to two voters, falling back to others on failure or timeout. If clock
 // skew keeps the responses from establishing fleet time, it tries the remaining voters, since
 // it does not matter which of them agree. It reports whether enough voters responded and agreed.
-func (b *Beats) sendRound(ctx context.Context) bool {
+func (b *Beats) sendRound(ctx context.Context, send sendFunc) bool {
 	order := b.order()
 	wanted := min(Wanted, len(order))
 	if wanted == 0 {
@@ -137,7 +143,7 @@ func (b *Beats) sendRound(ctx context.Context) bool {
 	askNext := func() {
 		voter := untried[0]
 		untried = untried[1:]
-		wg.Go(func() { b.askAndReport(ctx, voter, outcomes) })
+		wg.Go(func() { askAndReport(ctx, send, voter, outcomes) })
 	}
 
 	for range wanted {
@@ -175,9 +181,9 @@ func (b *Beats) sendRound(ctx context.Context) bool {
 
 // askAndReport sends one heartbeat, and reports its outcome within answerTimeout. If the voter
 // answers after that, it reports a second outcome, answeredLate.
-func (b *Beats) askAndReport(ctx context.Context, voter fleet.NodeID, outcomes chan<- outcome) {
+func askAndReport(ctx context.Context, send sendFunc, voter fleet.NodeID, outcomes chan<- outcome) {
 	timeout := time.AfterFunc(answerTimeout, func() { outcomes <- unanswered })
-	succeeded := b.sendHeartbeat(ctx, voter)
+	succeeded := send(ctx, voter)
 	inTime := timeout.Stop()
 	switch {
 	case succeeded && inTime:
@@ -188,6 +194,21 @@ func (b *Beats) askAndReport(ctx context.Context, voter fleet.NodeID, outcomes c
 		outcomes <- unanswered
 	default: // it failed late, and the timer has already reported it as unanswered
 	}
+}
+
+// sendUnlessExcused is like sendHeartbeat, but an excuse counts as an answer. A voter that has just
+// restarted needs heartbeats from thousands of hosts, and the others must not get them all too.
+func (b *Beats) sendUnlessExcused(ctx context.Context, voter fleet.NodeID) bool {
+	if b.isExcusedBy(voter) {
+		b.recordResponse()
+		return true
+	}
+	return b.sendHeartbeat(ctx, voter)
+}
+
+// isExcusedBy reports whether a voter needs no heartbeat, and this host needs no new time from it.
+func (b *Beats) isExcusedBy(voter fleet.NodeID) bool {
+	return b.cfg.Excused != nil && b.cfg.Clock.hasFreshSamples() && b.cfg.Excused(voter)
 }
 
 // sendHeartbeat sends one heartbeat and reports whether the voter answered it.
@@ -223,15 +244,13 @@ func (b *Beats) recordResponse() {
 // canSkipRound reports whether a round can be omitted, because fleet time is fresh and each of the
 // regular voters has excused this host from heartbeats.
 func (b *Beats) canSkipRound() bool {
-	if b.cfg.Excused == nil || !b.cfg.Clock.hasFreshSamples() {
-		return false
-	}
-	for _, voter := range b.Regular() {
-		if !b.cfg.Excused(voter) {
+	regular := b.Regular()
+	for _, voter := range regular {
+		if !b.isExcusedBy(voter) {
 			return false
 		}
 	}
-	return true
+	return len(regular) > 0
 }
 
 // Regular returns the voters that this host relies on to receive its heartbeats, and that may excuse
@@ -275,7 +294,7 @@ func firstWanted(voters []fleet.NodeID) []fleet.NodeID { return voters[:min(Want
 // per-host order that balances the load.
 func (b *Beats) order() []fleet.NodeID {
 	voters := b.cfg.Voters()
-	leader := b.cfg.Leader()
+	leader := b.lastKnownLeader()
 	weight := func(v fleet.NodeID) uint64 {
 		if v == leader {
 			return 0
@@ -284,6 +303,19 @@ func (b *Beats) order() []fleet.NodeID {
 		return binary.BigEndian.Uint64(sum[:8]) | 1 // never 0, which is the leader's weight
 	}
 	return slices.SortedFunc(slices.Values(voters), func(x, y fleet.NodeID) int { return cmp.Compare(weight(x), weight(y)) })
+}
+
+// lastKnownLeader ignores responses that name no leader, such as those of a voter that has just
+// restarted. They would make many hosts change their regular voters, and then change back.
+func (b *Beats) lastKnownLeader() fleet.NodeID {
+	latest := b.cfg.Leader()
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if latest != "" {
+		b.leader = latest
+	}
+	return b.leader
 }
 
 // jitter randomizes d by 20% either way, so that hosts that started together spread out.

@@ -34,7 +34,7 @@ func TestLateAnswerCountsOnce(t *testing.T) {
 		delays[order[0]] = answerTimeout + time.Second
 		delays[order[1]] = time.Hour
 		delays[order[2]] = 2 * time.Second
-		if !b.sendRound(t.Context()) {
+		if !b.sendRound(t.Context(), b.sendHeartbeat) {
 			t.Error("the round failed, although two voters answer")
 		}
 	})
@@ -72,4 +72,45 @@ func TestLostVoterDoesNotEndOtherExcuses(t *testing.T) {
 			t.Errorf("the lost voter was tried %d times, want once in every interval", got)
 		}
 	})
+}
+
+// A voter that has just restarted excuses no host, and names no leader.
+func TestRestartedVoterCausesNoHeartbeatsToOthers(t *testing.T) {
+	voters := []fleet.NodeID{v1, v2, v3}
+	for _, leader := range voters {
+		synctest.Test(t, func(t *testing.T) {
+			var restarted fleet.NodeID
+			var toRestarted, toOthers atomic.Int32
+			named := leader
+			b := NewBeats(BeatsConfig{
+				Voters:  func() []fleet.NodeID { return voters },
+				Leader:  func() fleet.NodeID { return named },
+				Excused: func(voter fleet.NodeID) bool { return voter == leader },
+				Clock:   NewClock(time.Now, func() ([]fleet.NodeID, int) { return voters, 2 }),
+				Now:     time.Now,
+				Logger:  quiet(),
+				Send: func(_ context.Context, voter fleet.NodeID) (time.Time, error) {
+					if voter == restarted {
+						toRestarted.Add(1)
+					} else {
+						toOthers.Add(1)
+					}
+					return time.Now(), nil
+				},
+			})
+			restarted = b.Regular()[1]
+			named = ""
+
+			ctx, cancel := context.WithTimeout(t.Context(), 80*time.Second)
+			defer cancel()
+			time.AfterFunc(time.Minute, b.Kick)
+			testcheck.NoError(t, b.Run(ctx))
+			if got := toOthers.Load(); got != 2 {
+				t.Errorf("the other voters got %d heartbeats, want the first and the one after Kick", got)
+			}
+			if got := toRestarted.Load(); got < 5 {
+				t.Errorf("the restarted voter got %d heartbeats, want one in every interval", got)
+			}
+		})
+	}
 }
