@@ -39,11 +39,11 @@ func TestRaftMultiplier(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	for multiplier, roundTrip := range map[int]time.Duration{
-		1: 150 * time.Millisecond,
-		2: 300 * time.Millisecond,
-		3: 450 * time.Millisecond,
-		4: 600 * time.Millisecond,
-		5: 750 * time.Millisecond,
+		1: 250 * time.Millisecond,
+		2: 500 * time.Millisecond,
+		3: 750 * time.Millisecond,
+		4: time.Second,
+		5: time.Second,
 	} {
 		t.Run(fmt.Sprint(multiplier), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { checkDistantVoters(t, multiplier, roundTrip) })
@@ -79,7 +79,7 @@ func checkDistantVoters(t *testing.T, multiplier int, roundTrip time.Duration) {
 func TestDefaultTimingFailsOnASlowLink(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newDistantVoters(t, 1, 600*time.Millisecond)
+		b := newDistantVoters(t, 1, 1200*time.Millisecond)
 		defer b.stopAll()
 		if b.keepsLeader() {
 			t.Error("the leader survived a round trip that is longer than its lease")
@@ -99,5 +99,22 @@ func TestRequestWaitsForASlowElection(t *testing.T) {
 
 		b.crash(b.leader())
 		b.mustSend(c)
+	})
+}
+
+// Followers wait a second for the leader, so the leader must not give up on them sooner.
+func TestLeaderSurvivesAShortStall(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newDistantVoters(t, 1, 4*time.Millisecond)
+		defer b.stopAll()
+		time.Sleep(5 * time.Second)
+
+		leader := b.hosts[b.leader()]
+		leader.SetDistance(350 * time.Millisecond)
+		time.AfterFunc(time.Second, func() { leader.SetDistance(time.Millisecond) })
+		if !b.keepsLeader() {
+			t.Error("responses that took 0.7 s caused an election")
+		}
 	})
 }

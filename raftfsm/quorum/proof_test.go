@@ -77,7 +77,7 @@ func TestMultiplierDoesNotWeakenReads(t *testing.T) {
 		age              time.Duration
 		dropped, inDoubt bool
 	}{
-		{age: DefaultTiming.Lease},
+		{age: DefaultTiming.Heartbeat / 2},
 		{age: DefaultTiming.Heartbeat, inDoubt: true},
 		{age: timing.Lease + time.Millisecond, dropped: true},
 	} {

@@ -76,10 +76,12 @@ type Timing struct {
 var (
 	DefaultTiming = Timing{
 		Heartbeat: time.Second,
-		Lease:     500 * time.Millisecond,
+		Lease:     time.Second, // stepping down sooner would only turn a short stall into an election
 		Commit:    100 * time.Millisecond,
 		RPC:       5 * time.Second,
 		Disk:      10 * time.Second,
+
+		maxProofAge: 500 * time.Millisecond,
 	}
 	FastTiming = Timing{
 		Heartbeat: 400 * time.Millisecond,
@@ -99,7 +101,7 @@ var (
 
 // Times returns t for a slower network or busier voters. Commits take no longer than before.
 func (t Timing) Times(multiplier int) Timing {
-	t.maxProofAge = t.Lease // not scaled, because another voter may still use t
+	t.maxProofAge = cmp.Or(t.maxProofAge, t.Lease) // not scaled, because another voter may still use t
 	t.Heartbeat *= time.Duration(multiplier)
 	t.Lease *= time.Duration(multiplier)
 	t.RPC *= time.Duration(multiplier)
