@@ -208,8 +208,9 @@ func (f *FSM) Hash() fleet.Digest { return hashOf(f.Store().Snapshot().View) }
 
 func hashOf(v state.View) fleet.Digest {
 	sum := sha256.New()
+	var encoder frameEncoder
 	err := emitStateRows(v, func(table string, row any) error {
-		body := frameBody(table, row)
+		body := encoder.body(table, row)
 		sum.Write(binary.BigEndian.AppendUint32(nil, uint32(len(body))))
 		sum.Write(body)
 		return nil
@@ -230,8 +231,17 @@ func hashOf(v state.View) fleet.Digest {
 	return fleet.Digest(sum.Sum(nil))
 }
 
-func frameBody(table string, row any) []byte {
-	return wire.MustMarshal(&frame{Table: table, Row: wire.MustMarshal(row)})
+// frameEncoder encodes the bodies of frames. It reuses its buffers, because each voter hashes its
+// whole state every minute. The zero value is ready to use.
+type frameEncoder struct {
+	rows, frames wire.Encoder
+	frame        frame
+}
+
+// body returns a row's frame body, which is valid until the next call.
+func (e *frameEncoder) body(table string, row any) []byte {
+	e.frame = frame{Table: table, Row: e.rows.MustEncode(row)}
+	return e.frames.MustEncode(&e.frame)
 }
 
 // snapshot is the state at one index. It can be written concurrently with Apply.
@@ -336,9 +346,10 @@ func writeSnapshot(to io.Writer, all func(emit func(table string, row any) error
 }
 
 type frameWriter struct {
-	w      io.Writer
-	sum    hash.Hash
-	frames uint64
+	w       io.Writer
+	encoder frameEncoder
+	sum     hash.Hash
+	frames  uint64
 }
 
 func (w *frameWriter) write(b []byte) error {
@@ -348,7 +359,7 @@ func (w *frameWriter) write(b []byte) error {
 }
 
 func (w *frameWriter) writeFrame(table string, row any) error {
-	return w.writeBody(frameBody(table, row))
+	return w.writeBody(w.encoder.body(table, row))
 }
 
 func (w *frameWriter) writeBody(body []byte) error {

@@ -27,13 +27,35 @@ func Marshal(v any) ([]byte, error) { return Append(nil, v) }
 // Append appends the encoding of v to b.
 func Append(b []byte, v any) ([]byte, error) {
 	buf := bytes.NewBuffer(b)
-	enc := msgpack.NewEncoder(buf)
-	enc.SetSortMapKeys(true)
-	enc.UseCompactInts(true)
-	if err := enc.Encode(v); err != nil {
-		return nil, fmt.Errorf("encode %T: %w", v, err)
+	if err := encode(buf, v); err != nil {
+		return nil, err
 	}
 	return buf.Bytes(), nil
+}
+
+func encode(to *bytes.Buffer, v any) error {
+	enc := msgpack.GetEncoder()
+	defer msgpack.PutEncoder(enc)
+	enc.Reset(to)
+	enc.SetSortMapKeys(true)
+	enc.UseCompactInts(true)
+
+	if err := enc.Encode(v); err != nil {
+		return fmt.Errorf("encode %T: %w", v, err)
+	}
+	return nil
+}
+
+// Encoder encodes many values in turn, with one buffer. The zero value is ready to use.
+type Encoder struct{ buf bytes.Buffer }
+
+// MustEncode is like MustMarshal, but its result is valid only until the next call.
+func (e *Encoder) MustEncode(v any) []byte {
+	e.buf.Reset()
+	if err := encode(&e.buf, v); err != nil {
+		panic(err)
+	}
+	return e.buf.Bytes()
 }
 
 // MustMarshal is like Marshal but panics on error. Use it only for fleet's own types.
