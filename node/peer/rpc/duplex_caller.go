@@ -82,6 +82,7 @@ func (c *sessionCaller) endIfIdle(s *session) {
 		// The host may be unable to start a second session, so this one stays.
 	default:
 		s.end(io.EOF) // the client then shuts itself down
+		c.duplex.forgetSession()
 		c.client = nil
 		go c.duplex.send(segmentHTTP, s.number, nil) //nolint:errcheck // a failure closes the connection
 	}

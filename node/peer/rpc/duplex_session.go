@@ -64,6 +64,13 @@ func (d *duplex) lastSession() *session {
 	return d.session
 }
 
+// forgetSession frees the memory of a session that the voter has ended.
+func (d *duplex) forgetSession() {
+	d.stateMu.Lock()
+	defer d.stateMu.Unlock()
+	d.session = nil
+}
+
 // deliver passes received bytes to HTTP/2, and waits until it has read them.
 func (s *session) deliver(payload []byte) {
 	if len(payload) > 0 {
