@@ -40,6 +40,9 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 		}
 		return resp, nil
 	}))
+	rpc.MethodPatchState.Handle(n.rpcServer, rpc.IgnorePeer(func(context.Context, *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error) {
+		return &rpc.PatchStateResponse{}, nil // a simulated installation leaves the host in service
+	}))
 	progress := roster.NewView(time.Now) // tracks the download position without storing hosts
 	var sender quiet.Sender
 	digest := fleet.Sum(signed)
