@@ -1,5 +1,9 @@
 package dispatch
 
+// The leader sends a large command through relays, which are hosts that forward it to others. This
+// file remembers which relays have failed, so that the leader avoids them for a while, and so that
+// operators are warned about those that keep failing.
+
 import (
 	"cmp"
 	"maps"
@@ -15,7 +19,7 @@ const (
 	unfitTime = 5 * time.Minute
 
 	blamedTime = time.Hour // how long a relay failure is reported
-	maxBlamed  = 256
+	maxBlamed  = 256       // how many failed relays are remembered
 
 	// missedHosts is the only failure after which a relay gets a second chance. The relay may just
 	// have been slow to open new connections, and any replacement would have the same problem.
@@ -33,10 +37,10 @@ type Blame struct {
 	Duplicates int             // duplicate reports from the relay
 	At         time.Time       // time of the most recent failure
 
-	unfitUntil time.Time
+	unfitUntil time.Time // the host is not used as a relay before this time
 }
 
-// recordRelayFailure records a relay failure.
+// recordRelayFailure adds a failure to the relay's record, and usually excludes the relay for unfitTime.
 func (d *Dispatcher) recordRelayFailure(f relay.Failure, command fleet.CommandID) {
 	now := d.cfg.Now()
 	d.blameMu.Lock()
@@ -45,19 +49,20 @@ func (d *Dispatcher) recordRelayFailure(f relay.Failure, command fleet.CommandID
 	b := d.blamed[f.Child]
 	if b == nil {
 		if len(d.blamed) >= maxBlamed {
-			oldest := slices.MinFunc(slices.Collect(maps.Values(d.blamed)), func(a, b *Blame) int { return a.At.Compare(b.At) })
-			delete(d.blamed, oldest.Relay)
+			d.forgetOldestBlameLocked()
 		}
 		b = &Blame{Relay: f.Child}
 		d.blamed[f.Child] = b
 	}
 
-	firstMiss := b.Command == command || now.Sub(b.At) >= unfitTime
-	secondChance := f.Reason == missedHosts && firstMiss
+	// A relay loses its second chance if it has just failed for another command too.
+	failedOtherCommand := b.Command != command && now.Sub(b.At) < unfitTime
+	secondChance := f.Reason == missedHosts && !failedOtherCommand
 	if !secondChance {
 		b.unfitUntil = now.Add(unfitTime)
 	}
 
+	// A relay can fail several times during one command. Log and count that once.
 	if b.Command != command {
 		d.cfg.Logger.Warn("relay failed, using another route", "relay", f.Child, "command", command, "reason", f.Reason,
 			"taken", f.Reassigned, "false", f.Invalid, "again", f.Duplicates)
@@ -70,6 +75,13 @@ func (d *Dispatcher) recordRelayFailure(f relay.Failure, command fleet.CommandID
 	b.Reassigned += f.Reassigned
 	b.Invalid += f.Invalid
 	b.Duplicates += f.Duplicates
+}
+
+// forgetOldestBlameLocked drops the relay whose last failure is the oldest. d.blameMu must be held.
+func (d *Dispatcher) forgetOldestBlameLocked() {
+	all := slices.Collect(maps.Values(d.blamed))
+	oldest := slices.MinFunc(all, func(a, b *Blame) int { return a.At.Compare(b.At) })
+	delete(d.blamed, oldest.Relay)
 }
 
 // persistentFailures is the number of affected commands at which a relay's failure is no
@@ -88,7 +100,7 @@ func (d *Dispatcher) hasFailedAsRelay(node fleet.NodeID) bool {
 	return b != nil && d.cfg.Now().Before(b.unfitUntil)
 }
 
-// Blamed returns the relays that failed within the last hour.
+// Blamed returns the relays that failed within the last hour, and forgets the others.
 func (d *Dispatcher) Blamed() []Blame {
 	now := d.cfg.Now()
 	d.blameMu.Lock()

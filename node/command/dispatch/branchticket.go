@@ -1,8 +1,13 @@
 package dispatch
 
-// If the delivery deadline is extended (extend.go), the branches that have not started yet get the
-// new ticket, so that a slow fleet keeps using its relays. That ticket is valid for every target,
-// and a relay cannot tell which were online in time. So the leader leaves the others out.
+// The leader divides the targets of a large command into branches, and sends one branch after another
+// to a host that relays it. With it goes the ticket: the voters' signed permission to start the command
+// before a deadline.
+//
+// If delivery is slow, the leader extends that deadline (extend.go). The remaining branches then get a
+// new ticket, so that they can still use relays. The extension is meant only for hosts that were online
+// by the original deadline. But the ticket is valid for every target, and a relay cannot tell which were
+// online. So the leader takes the others out of a branch before it sends it.
 
 import (
 	"context"
@@ -16,10 +21,12 @@ import (
 type branchTicket struct {
 	cmd    *fleet.Command // as it was when the ticket was signed
 	signed []byte
-	cutoff time.Time // until when a branch waits for the window; see directReserve
+	cutoff time.Time // after this, a branch that would have to wait its turn is delivered directly
 }
 
 func (d *Dispatcher) newBranchTicket(c *fleet.Command, signed []byte) branchTicket {
+	// Reserve the end of the delivery time for direct delivery. The deadline is in fleet time
+	// (cfg.Now), whereas the cutoff is for timers, and so uses the local clock.
 	left := time.Unix(0, c.ReachBy()).Sub(d.cfg.Now())
 	reserve := min(directReserve, left/2)
 	return branchTicket{cmd: c, signed: signed, cutoff: time.Now().Add(left - reserve)}
@@ -48,10 +55,11 @@ func (fan *fanout) renewTicket(ctx context.Context) {
 func (fan *fanout) handBackOffline(branch []rpc.CarryItem) {
 	c := fan.ticket.cmd
 	if c.ExtendedTo == 0 {
-		return
+		return // the deadline was not extended
 	}
 	for _, item := range branch {
 		if !fan.d.onlineSince(item.Node, c.OnlineBy()) {
+			// A failed outcome takes the target out of its branch, and the leader retries it directly.
 			fan.passFirstOutcome(item.Index, outcome{err: errBehind})
 		}
 	}

@@ -1,8 +1,9 @@
 package dispatch
 
-// A log entry costs every voter a disk write and a copy of a shard, however few rows it has. So the
-// rows of a large command wait for each other. The more targets are about to report, the longer they
-// wait, which keeps the number of entries for each target the same in any fleet.
+// The leader commits the state of each target of a command, called its row, to the Raft log. A log
+// entry costs every voter a disk write and a copy of a whole block of rows, however few it changes.
+// So for a large command, the leader delays a row in order to commit it together with others. The
+// delay grows with the number of targets that are about to report, so larger fleets get larger batches.
 
 import (
 	"time"
@@ -23,15 +24,21 @@ func expectedRows(c *fleet.Command, reported fleet.InvocationState) int {
 	if len(c.Targets) <= MaxDirect {
 		return 0
 	}
-	if !c.Staged() {
-		return c.Unfinished()
+	rateControlled := c.Staged()
+	if !rateControlled {
+		return c.Unfinished() // all targets run at once
 	}
 
-	// Under rate control, waiting also delays the next targets, so it has to save many entries.
-	expected := c.Held()
+	// Under rate control, all targets first confirm that they have the command (fleet.Staged), and
+	// then run it a few at a time.
+	var expected int
 	if reported == fleet.Staged {
-		expected = c.Count(fleet.Pending)
+		expected = c.Count(fleet.Pending) // the targets that have yet to confirm
+	} else {
+		expected = c.Held() // the targets whose turn it is
 	}
+
+	// A delayed row also delays the next targets, which is worthwhile only if it saves many entries.
 	if expected <= MaxDirect {
 		return 0
 	}

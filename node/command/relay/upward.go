@@ -1,7 +1,11 @@
 package relay
 
-// A child sends its parent reports, and heartbeats while it has none. Each message costs the leader
-// about as much as two results, so a relay holds a report back while it expects more.
+// A command spreads from the leader down a tree of hosts, and reports about its targets travel back
+// up. A report (rpc.CarrySaid) usually carries a receipt, which confirms that the target has the
+// command, or the target's result. A host with nothing to report sends its parent heartbeats.
+//
+// Each message costs the leader about as much as two results. So a relay, which is a host with
+// children, holds a report back while it expects more, and sends them as one batch.
 
 import (
 	"context"
@@ -31,7 +35,9 @@ type upward struct {
 }
 
 func newUpward(t *ticket.Ticket, total int) *upward {
-	capacity := min(rankLast*total, rpc.MaxCarrySaid) // a target reports at most once per rank
+	// A target reports at most three states: staged, accepted and a final one.
+	const reportsPerTarget = rankLast
+	capacity := min(reportsPerTarget*total, rpc.MaxCarrySaid)
 	return &upward{in: make(chan rpc.CarrySaid, capacity), ticket: t, total: total}
 }
 
@@ -59,34 +65,42 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 		case <-ctx.Done():
 			return nil
 		case <-beat.C:
-			if u.complete.Load() && len(u.in) == 0 && len(batch.reports) == 0 {
+			allSent := u.complete.Load() && len(u.in) == 0 && len(batch.reports) == 0
+			if allSent {
 				return nil
 			}
 			sendNow = true
 		case <-flush.C:
 			sendNow = len(batch.reports) > 0
-		case s := <-u.in:
-			if len(batch.reports) == 0 {
-				flush.Reset(u.flushDelay(&batch))
-			}
+		case report := <-u.in:
+			u.scheduleFlush(flush, &batch, report.Index)
+			batch.add(report)
 
-			// The leader starts further relays as answers come in, so do not hold back the last one.
-			lastToReport := !batch.reported[s.Index] && len(batch.reported) == u.total-1
-			if lastToReport && u.ticket.Targets > Crowd {
-				flush.Reset(flushAfter)
-			}
-
-			batch.add(s)
 			nothingToWaitFor := len(batch.finished) == u.total || u.total == 1
-			sendNow = batch.full() || nothingToWaitFor || isFailure(&s)
+			sendNow = batch.full() || nothingToWaitFor || isFailure(&report)
 		}
 
 		if sendNow {
 			if err := send(batch.take()); err != nil {
 				return err
 			}
-			beat.Reset(beatInterval(u.total, u.total-len(batch.reported)))
+			unanswered := u.total - len(batch.reported)
+			beat.Reset(beatInterval(u.total, unanswered))
 		}
+	}
+}
+
+// scheduleFlush sets the timer for sending the batch. Call it before adding the target's report.
+func (u *upward) scheduleFlush(flush *time.Timer, batch *reportBatch, target uint32) {
+	if len(batch.reports) == 0 {
+		flush.Reset(u.flushDelay(batch))
+	}
+
+	// The leader sends a large command to further relays only as answers come in. So cut the wait
+	// short once every target of this subtree has answered.
+	lastToReport := !batch.reported[target] && len(batch.reported) == u.total-1
+	if lastToReport && u.ticket.Targets > Crowd {
+		flush.Reset(flushAfter)
 	}
 }
 
@@ -112,7 +126,7 @@ type reportBatch struct {
 	reports []rpc.CarrySaid
 	size    int // bytes added since the last message
 
-	// These include earlier messages.
+	// These track the whole command, so take does not reset them.
 	reported map[uint32]bool // targets with any report
 	finished map[uint32]bool // targets with a final report
 	results  int             // those of them with a result

@@ -1,5 +1,13 @@
 package relay
 
+// A command spreads down a tree of hosts. Each parent sends its children an order, which lists the
+// targets in that child's subtree. This file has the deadlines after which a parent gives up on a
+// child, and hands those targets to another host. A child must:
+//
+//   - accept the order, within a timeout that adapts to how fast others did (Pace);
+//   - keep sending messages, if only heartbeats;
+//   - keep reaching further targets, until all of them have reported.
+
 import (
 	"cmp"
 	"sync"
@@ -17,11 +25,12 @@ const (
 
 	missedBeats = 3 // missed heartbeats before a child is dropped
 
+	// The bounds of the timeout for accepting an order.
 	minAccept = 300 * time.Millisecond
 	maxAccept = 5 * time.Second
 
 	// Crowd is the number of targets above which a command's hosts slow each other down wherever
-	// they share hardware. Every takeover adds to that load, so children get crowdSlack more time.
+	// they share hardware. Replacing a child adds to that load, so children get crowdSlack more time.
 	Crowd      = 512
 	crowdSlack = 4 * time.Second
 
@@ -78,10 +87,10 @@ func (p *Pace) getLocked() time.Duration { return cmp.Or(p.estimate, firstEstima
 // allows time for the child's own children to time out.
 func ProgressTimeout(accept time.Duration) time.Duration { return 2*accept + reportSlack }
 
-// maxQuietPeriods limits the total time for a child to report all of its targets, as a
-// multiple of Quiet. Otherwise a child could trickle deliveries until the last targets miss
-// their deadline.
-const maxQuietPeriods = 3
+// maxProgressTimeouts limits the total time for a child to report all of its targets, as a
+// multiple of ProgressTimeout. Otherwise a child could trickle deliveries until the last targets
+// miss their deadline.
+const maxProgressTimeouts = 3
 
 // beatInterval returns the time between the heartbeats of a child. Its subtree has the given number
 // of targets, of which missing have not reported yet.
@@ -131,14 +140,28 @@ func (w *watch) nextDeadline() (time.Time, string) {
 		return w.opened.Add(w.accept), "did not accept the command in time"
 	}
 
-	silent := w.message.Add(missedBeats*beatInterval(w.targets, w.missing) + Beat/2 + w.slack)
-	quiet := w.progress.Add(ProgressTimeout(w.accept))
-	if last := w.accepted.Add(maxQuietPeriods * ProgressTimeout(w.accept)); last.Before(quiet) {
-		quiet = last
+	heartbeatBy := w.heartbeatDeadline()
+	progressBy := w.progressDeadline()
+	if w.missing > 0 && progressBy.Before(heartbeatBy) {
+		return progressBy, "did not reach its remaining targets in time"
 	}
+	return heartbeatBy, "stopped responding"
+}
 
-	if w.missing > 0 && quiet.Before(silent) {
-		return quiet, "did not reach its remaining targets in time"
+// heartbeatDeadline returns the time by which the child must send another message of any kind.
+func (w *watch) heartbeatDeadline() time.Time {
+	const margin = Beat / 2 // for the last heartbeat to arrive
+	interval := beatInterval(w.targets, w.missing)
+	return w.message.Add(missedBeats*interval + margin + w.slack)
+}
+
+// progressDeadline returns the time by which the child must report another target.
+func (w *watch) progressDeadline() time.Time {
+	timeout := ProgressTimeout(w.accept)
+	nextTargetBy := w.progress.Add(timeout)
+	allTargetsBy := w.accepted.Add(maxProgressTimeouts * timeout)
+	if allTargetsBy.Before(nextTargetBy) {
+		return allTargetsBy
 	}
-	return silent, "stopped responding"
+	return nextTargetBy
 }
