@@ -1,7 +1,9 @@
 package engine
 
-// The runs of an association that the voters start, such as patch installations. Each is a rollout
-// of the newest version, which starts on a change or when its schedule is due.
+// An association is a document that is applied to hosts on a schedule. Normally the voters only roll
+// out each change, and the hosts then repeat it by themselves. Some associations need coordination
+// on every run, such as those that install patches. For them, each scheduled run is another rollout
+// of the newest version. This file decides when such a rollout is due, and whether it may start.
 
 import (
 	"cmp"
@@ -14,7 +16,7 @@ import (
 )
 
 // NextRollout returns when the next scheduled rollout of an association is due, or zero.
-// Of several times that are not after now, it returns the last.
+// If several scheduled times have passed, it returns the most recent one.
 func NextRollout(v state.View, name string, now time.Time) time.Time {
 	version := v.Newest(fleet.AssociationType, name)
 	if version == nil || v.Features() < entry.PatchLevel || v.Paused(fleet.AssociationType, name) {
@@ -31,7 +33,8 @@ func NextRollout(v state.View, name string, now time.Time) time.Time {
 		return time.Time{}
 	}
 
-	// Hosts keep the schedule of other associations, but only once the revision is active.
+	// The voters also step in for hosts that normally run the association by themselves: in
+	// fleet.ModeSSM, a change that did not become active is tried again at the next scheduled time.
 	awaitsRetry := association.FollowsSSM(a) && !isLastActive(rollouts)
 	if !association.RunByVoters(a) && !awaitsRetry {
 		return time.Time{}
@@ -43,17 +46,7 @@ func NextRollout(v state.View, name string, now time.Time) time.Time {
 		return time.Time{}
 	}
 
-	// Skip the times that passed during the last run, and all but the last overdue one.
-	due := timetable.Due(last)
-	for i := 0; i < maxMissed && !due.IsZero(); i++ {
-		next := timetable.Due(due)
-		overlapped := len(rollouts.Last.Steps) > 0 && due.UnixNano() <= rollouts.Last.Ended
-		superseded := !next.IsZero() && !next.After(now)
-		if !overlapped && !superseded {
-			break
-		}
-		due = next
-	}
+	due := nextUnskippedTime(timetable, rollouts.Last, now)
 
 	// After a long outage, make up for all missed times with one run.
 	longOverdue := !due.IsZero() && now.Sub(due) >= association.InstallTime
@@ -63,7 +56,25 @@ func NextRollout(v state.View, name string, now time.Time) time.Time {
 	return due
 }
 
-// mustStartInTime reports whether a run that is association.InstallTime late is missed, not made up.
+// nextUnskippedTime returns the scheduled time that follows the last rollout, or zero. It skips the
+// times that passed while that rollout ran, and all overdue times except the most recent. For example,
+// if an hourly rollout last ran at 1:00 and it is now 4:30, it returns 4:00.
+func nextUnskippedTime(timetable *association.Timetable, last *state.Execution, now time.Time) time.Time {
+	due := timetable.Due(time.Unix(0, last.Due))
+	for i := 0; i < maxMissed && !due.IsZero(); i++ {
+		next := timetable.Due(due)
+		duringLastRun := len(last.Steps) > 0 && due.UnixNano() <= last.Ended
+		nextIsDueToo := !next.IsZero() && !next.After(now)
+		if !duringLastRun && !nextIsDueToo {
+			break
+		}
+		due = next
+	}
+	return due
+}
+
+// mustStartInTime reports whether the runs of a must start within association.InstallTime of their
+// scheduled time. A later run is then recorded as missed, instead of starting late.
 func mustStartInTime(a *fleet.Association) bool {
 	onlyOnSchedule := association.FollowsSSM(a) && a.ApplyOnlyAtCronInterval
 	return association.Installs(a) || onlyOnSchedule

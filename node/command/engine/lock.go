@@ -1,6 +1,12 @@
 package engine
 
-// Steps that take a lock. raftfsm checks again that the lock is free when it applies the record.
+// This file implements the runbook step fleet:lock, which keeps runs from doing conflicting work at
+// the same time. A lock has a name, and covers some hosts or all of them. Two locks conflict if they
+// have the same name and share a host.
+//
+// There is no table of locks. A run waits for a lock while that step is unfinished, and holds it from
+// the step's success until the run ends. Package raftfsm checks again that the lock is free when it
+// applies that success.
 
 import (
 	"cmp"
@@ -15,6 +21,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// startLock records in step which lock s asks for. The run then waits for it; see pollLock.
 func (r *run) startLock(step *fleet.ExecutionStep, s *runbook.Step) error {
 	name, err := s.LockName(r.scope)
 	if err != nil {
@@ -30,6 +37,7 @@ func (r *run) startLock(step *fleet.ExecutionStep, s *runbook.Step) error {
 	return nil
 }
 
+// hostsToLock returns the sorted IDs of the hosts that s locks, or nil if it has no targets.
 func (r *run) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
 	target, err := r.targetOf(s, r.scope)
 	if err != nil {
@@ -56,7 +64,8 @@ func (r *run) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
 	return ids, r.checkSelected(target, hosts)
 }
 
-// pollLock ends step i if it can, and returns what keeps it from taking its lock.
+// pollLock checks on step i, which waits for a lock. It ends the step if the lock is free, or if the
+// step may not wait any longer. It returns the result of LockObstacle, even if the step has ended.
 func (r *run) pollLock(i int, s *runbook.Step) error {
 	obstacle := LockObstacle(r.View, &r.e, r.owner)
 	switch {
@@ -71,30 +80,36 @@ func (r *run) pollLock(i int, s *runbook.Step) error {
 	return obstacle
 }
 
-// missedWindow reports whether a run has not begun its work on hosts, and its window no longer
-// starts work.
+// missedWindow reports whether it is too late for a run that a maintenance window started. Once a
+// window has reached its cutoff, or was stopped or removed, it starts no further work on hosts. Work
+// that has begun may continue, whether in this run or in a runbook that called it.
 func (r *run) missedWindow() bool {
-	worked := func(s fleet.ExecutionStep) bool {
-		ranChildren := s.Children != nil && s.Status.Final() // an open step is the one that started this run
-		return s.Command != "" || ranChildren
-	}
-
+	// Walk from this run up through its callers, to the window if there is one.
 	for e := range r.Lineage(&r.e) {
 		if e.Type == fleet.WindowType {
 			stopped := e.Halted || r.StoppedBy(e.ID) != ""
 			removed := r.SourceOf(e) == nil
 			return r.in.Time >= e.StartBy || stopped || removed
 		}
-		if slices.ContainsFunc(e.Steps, worked) {
+		if slices.ContainsFunc(e.Steps, stepBeganWork) {
 			return false
 		}
 	}
 	return false
 }
 
-// LockObstacle names the run whose lock e waits for, or returns nil. It includes the runbook only
-// if reader may see that run. Records omit this while e waits, or every change of the holder
-// would cost a log entry for each waiting run.
+// stepBeganWork reports whether a step has sent a command or run other runbooks. An unfinished call
+// does not count, because it is the one that started the waiting run.
+func stepBeganWork(s fleet.ExecutionStep) bool {
+	ranChildren := s.Children != nil && s.Status.Final()
+	return s.Command != "" || ranChildren
+}
+
+// LockObstacle returns an error that names the run whose lock e waits for, or nil if there is none.
+// The error includes that run's runbook and operator only if reader may see the run.
+//
+// This is computed on demand. If it were stored with e, every change of the holder would cost a log
+// entry for each waiting run.
 func LockObstacle(v state.View, e *fleet.Execution, reader *fleet.Operator) error {
 	step := awaitedLock(e)
 	if step == nil {
@@ -118,7 +133,7 @@ func LockObstacle(v state.View, e *fleet.Execution, reader *fleet.Operator) erro
 // earlierWaiter returns the run that gets a free lock before e, or nil. It skips runs that are
 // still blocked, because they may be waiting for e or its ancestors.
 func earlierWaiter(v state.View, e *fleet.Execution, step *fleet.ExecutionStep) (first *state.Execution) {
-	since, id := step.Started, e.ID
+	earliestStart, earliestID := step.Started, e.ID
 	for _, other := range v.OpenExecutions() {
 		waiting := awaitedLock(&other.Execution)
 		if waiting == nil || other.ID == e.ID {
@@ -126,13 +141,13 @@ func earlierWaiter(v state.View, e *fleet.Execution, step *fleet.ExecutionStep) 
 		}
 
 		// The run that has waited longest goes first, and the ID breaks ties.
-		order := cmp.Or(cmp.Compare(waiting.Started, since), cmp.Compare(other.ID, id))
-		if order >= 0 || !step.Lock.Conflicts(waiting.Lock) {
+		isEarlier := cmp.Or(cmp.Compare(waiting.Started, earliestStart), cmp.Compare(other.ID, earliestID)) < 0
+		if !isEarlier || !step.Lock.Conflicts(waiting.Lock) {
 			continue
 		}
 		if raftfsm.LockHolder(v, &other.Execution, waiting.Lock) == nil {
 			first = other
-			since, id = waiting.Started, other.ID
+			earliestStart, earliestID = waiting.Started, other.ID
 		}
 	}
 	return first
@@ -140,8 +155,12 @@ func earlierWaiter(v state.View, e *fleet.Execution, step *fleet.ExecutionStep) 
 
 // awaitedLock returns the step at which a run waits for a lock, or nil.
 func awaitedLock(e *fleet.Execution) *fleet.ExecutionStep {
-	if i := len(e.Steps) - 1; i >= 0 && e.Steps[i].Lock != nil && !e.Steps[i].Status.Final() {
-		return &e.Steps[i]
+	if len(e.Steps) == 0 {
+		return nil
 	}
-	return nil
+	last := &e.Steps[len(e.Steps)-1]
+	if last.Lock == nil || last.Status.Final() {
+		return nil
+	}
+	return last
 }

@@ -1,5 +1,8 @@
 package engine
 
+// A rollout sends a new revision of an association to its hosts, a few at a time, as a command. If it
+// passes, the revision becomes active. Otherwise the hosts go back to applying the previous one.
+//
 // A halted rollout starts no further hosts, and never activates its revision. This file decides when
 // a rollout halts by itself, and when it stops waiting for the hosts that it has started.
 //
@@ -37,14 +40,17 @@ func (r *run) lastRolloutCommand() *fleet.Command {
 // failsByRejection reports whether a host has rejected a rollout that tolerates no failure.
 //
 // As in SSM, a rejection does not count toward a command's MaxErrors, but it does fail the rollout.
-// The command would go on to change all other hosts, only for them to go back.
+// Without a halt, the command would change all other hosts, which would then have to undo the change.
 func (r *run) failsByRejection() bool {
 	if r.followsSSM() {
-		return false // no host goes back
+		return false // in this mode, the revision becomes active despite failures
 	}
 
 	c := r.lastRolloutCommand()
-	if c == nil || c.Count(fleet.Undeliverable) == 0 || r.task(association.TaskName).MaxErrors != "0" {
+	if c == nil || c.Count(fleet.Undeliverable) == 0 {
+		return false
+	}
+	if r.task(association.TaskName).MaxErrors != "0" {
 		return false
 	}
 
@@ -64,9 +70,10 @@ func (r *run) hasHostsToStart() bool {
 
 // awaitsOnlyLostHosts reports whether all unfinished hosts of a rollout went offline during their run.
 //
-// Their command can take hours to expire, and an association has one rollout at a time. Only the
-// leader vouches that a host is offline, so this may end only a rollout that has already halted.
-// The command stays open, because a host that is merely cut off should finish its run.
+// Their command can take hours to expire, and would block the association's next rollout until then.
+// But the other voters cannot verify the leader's report that a host is offline. So the caller may
+// use this only to end a rollout that has already halted. The command stays open, because a host that
+// has merely lost its network should finish its run.
 func (r *run) awaitsOnlyLostHosts() bool {
 	c := r.lastRolloutCommand()
 	if c == nil || !c.Open() {
@@ -93,10 +100,15 @@ func holdsSlot(row *fleet.Invocation) bool {
 // run of an association in fleet.ModeSSM. No other host would run it until their command expires.
 func (r *run) stallsSchedule() bool {
 	c := r.lastRolloutCommand()
-	if !r.followsSSM() || c == nil || c.Held() == 0 || !r.isNextRunDue() {
+	if !r.followsSSM() || c == nil {
+		return false
+	}
+	hasRunningHosts := c.Held() > 0
+	if !hasRunningHosts || !r.isNextRunDue() {
 		return false
 	}
 
+	// Wait for stallTime after a host last started or finished.
 	rows := r.Invocations(c.ID)
 	lastProgress := r.e.Steps[len(r.e.Steps)-1].Started
 	for _, row := range rows {
@@ -108,6 +120,7 @@ func (r *run) stallsSchedule() bool {
 		return false
 	}
 
+	// The rollout can still advance if any of its running hosts is online.
 	for _, row := range rows {
 		if holdsSlot(&row) && !r.in.Offline(c.Targets[row.Index]) {
 			return false

@@ -1,7 +1,12 @@
 package engine
 
-// An association in fleet.ModeSSM activates every rollout that runs to its end, whatever its results,
-// and can start a runbook instead of a command. Package association explains who keeps its schedule.
+// An association is a document that hosts apply on a schedule. Each change to it is a new revision,
+// which the voters first send to the hosts in a rollout. Normally the revision becomes active, so that
+// hosts go on applying it by themselves, only if that rollout passes.
+//
+// This file has the rules for fleet.ModeSSM, which imitates AWS SSM. In that mode, every rollout that
+// runs to its end activates its revision, whatever its results. The association can also start a
+// runbook instead of a command.
 
 import (
 	"slices"
@@ -38,21 +43,24 @@ func holdsHosts(v state.View, rollouts state.Rollouts) bool {
 		return true
 	}
 
-	// The hosts that MaxErrors held back would all start at once.
+	// If MaxErrors stopped the rollout early, the remaining hosts must not start by themselves. They
+	// would all run at once what has just failed on others.
 	return association.HasLimits(a) && rollouts.Active.Hosts.Counts.NotStarted > 0
 }
 
 // mayHaveMissed reports whether a host was offline during a rollout, or has joined or changed since it
 // started. Only the host knows whether it has run the revision anyway.
 //
-// The rollout's commands would be more exact, but they are pruned while voters keep their Catalog, and
-// all voters must give a host the same list.
+// The results of the rollout's commands would be more exact. But old commands are deleted, so the
+// answer would depend on when a voter computed it, and all voters must give a host the same answer.
 func mayHaveMissed(rollout *state.Execution, n *fleet.Node) bool {
-	return n.Index > rollout.Created || slices.Contains(rollout.Hosts.Offline, n.ID)
+	changedSinceStart := n.Index > rollout.Created // both are positions in the Raft log
+	return changedSinceStart || slices.Contains(rollout.Hosts.Offline, n.ID)
 }
 
-// bindAssociation is bind for the task of an association. For a runbook, which is bound step by step
-// in its own runs, the result has only the permission that selects hosts.
+// bindAssociation resolves the document and parameters of an association's task, and checks that the
+// owner may run it. A runbook has no single document, and its own runs resolve each step later. Its
+// result therefore has only the permission that the owner needs on each host.
 func (r *run) bindAssociation(task *fleet.WindowTask) (*bound, error) {
 	if task.Runbook == "" {
 		return r.bind(task, nil)
