@@ -37,33 +37,48 @@ func fetchS3(ctx context.Context, t *Task, in document.Source, to string) (name 
 		Insecure: strings.EqualFold(in.Info["allowInsecureDownload"], "true"),
 	}
 
-	w := &spaceCheckWriter{space: t.Space} // shared, so that many small objects also trigger the check
-	warned := false
-	err = outbound.FetchS3(ctx, request, func(file outbound.S3File) error {
-		// Exclude .git paths, with which placeScript would overwrite a Git repository in the destination.
-		if slices.Contains(strings.Split(strings.ToLower(file.Path), "/"), ".git") {
-			if !warned {
-				fmt.Fprintln(t.Stderr, "skipping the objects in .git")
-			}
-			warned = true
-			return t.Dir.MkdirAll(to, 0o755)
-		}
+	saver := &s3Saver{task: t, destination: to, writer: &spaceCheckWriter{space: t.Space}}
+	err = outbound.FetchS3(ctx, request, saver.save)
+	return saver.lastName, err
+}
 
-		name = path.Base(file.Key)
-		if strings.Trim(name, ".") == "" {
-			name = "download"
-		}
+// s3Saver writes the objects of one download to files.
+type s3Saver struct {
+	task        *Task
+	destination string            // a path within task.Dir
+	writer      *spaceCheckWriter // shared, so that many small objects also trigger the check for a full disk
 
-		target := path.Join(to, file.Path)
-		if err := t.Dir.MkdirAll(path.Dir(target), 0o755); err != nil {
-			return err
+	lastName    string // the base name of the last object that was not skipped
+	warnedOfGit bool
+}
+
+func (s *s3Saver) save(file outbound.S3File) error {
+	dir := s.task.Dir
+
+	// placeScript later puts the files in their final directory, where a .git path could overwrite
+	// an existing Git repository.
+	components := strings.Split(strings.ToLower(file.Path), "/")
+	if slices.Contains(components, ".git") {
+		if !s.warnedOfGit {
+			fmt.Fprintln(s.task.Stderr, "skipping the objects in .git")
+			s.warnedOfGit = true
 		}
-		f, err := t.Dir.OpenFile(target, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
-		if err != nil {
-			return err
-		}
-		w.to = f
-		return errors.Join(file.Fetch(w), f.Close())
-	})
-	return name, err
+		return dir.MkdirAll(s.destination, 0o755) // it must exist even if all objects are skipped
+	}
+
+	s.lastName = path.Base(file.Key)
+	if strings.Trim(s.lastName, ".") == "" { // a key can end in "." or "..", which cannot name a file
+		s.lastName = "download"
+	}
+
+	target := path.Join(s.destination, file.Path) // Path is empty if the download is a single object
+	if err := dir.MkdirAll(path.Dir(target), 0o755); err != nil {
+		return err
+	}
+	f, err := dir.OpenFile(target, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	s.writer.to = f
+	return errors.Join(file.Fetch(s.writer), f.Close())
 }

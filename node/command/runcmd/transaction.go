@@ -1,6 +1,8 @@
 package runcmd
 
-// Steps of Transactional plugins are not killed, and are completed after a crash.
+// Some steps, such as a patch installation, damage the host if they are left half done. Their plugins
+// implement Transactional. The agent waits for such a step instead of killing it, and after a crash
+// runs it again to complete the change.
 
 import (
 	"context"
@@ -34,10 +36,18 @@ func (r *Runner) awaitTransactions(ctx context.Context, command fleet.CommandID)
 // still reserve its concurrency slot. The command must have a single step, because other steps
 // would rerun too.
 func (r *Runner) mayFinishTransaction(e *journal.Entry, t *ticket.Ticket, j *job, now time.Time) bool {
-	resultDeadline := latestStart(e, t) + t.Expires - t.NotAfter
-	if !j.doc.Idempotent || len(j.steps) != 1 || now.UnixNano() > resultDeadline {
+	if !j.doc.Idempotent || len(j.steps) != 1 {
 		return false
 	}
+
+	// NotAfter is the last moment at which any host may start, and Expires is when the voters stop
+	// waiting for that host. This host gets as long, counted from its own start deadline.
+	timeToFinish := t.Expires - t.NotAfter
+	resultDeadline := latestStart(e, t) + timeToFinish
+	if now.UnixNano() > resultDeadline {
+		return false
+	}
+
 	p, ok := r.cfg.Plugins[j.steps[0].Action].(Transactional)
 	return ok && p.Unfinished(e.Command)
 }
