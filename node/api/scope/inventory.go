@@ -8,16 +8,21 @@ import (
 	"fleet/node/spec/policy"
 )
 
-// Inventory returns the scope of the caller's query, or nil if it is unrestricted. A query can
-// read associations, even through the index's internal tables, only if it contains the name of
-// the association table.
+// Inventory returns the filters that hide from an SQL query what the caller may not read. It returns
+// nil if the query needs no filters.
 func (s *Scope) Inventory(query string) (*inventorydb.Scope, error) {
 	if s.All {
 		return nil, nil
 	}
+
+	// A caller who may read all hosts can still be barred from some associations. Searching the text
+	// is enough: a query cannot read associations, even through the index's internal tables, unless
+	// it contains the name of their table.
 	if s.SeesAllHosts() && !strings.Contains(strings.ToLower(query), inventorydb.AssociationTable) {
 		return nil, nil
 	}
+
+	// The caller must be able to read at least some hosts. Check only provides the error.
 	if !s.May.Has(policy.ReadHosts) {
 		return nil, s.May.Check(policy.Request{Operation: policy.ReadHosts})
 	}
@@ -35,13 +40,15 @@ func (s *Scope) seesCommandInInventory(node fleet.NodeID, id fleet.CommandID) bo
 		return true // the caller may read all hosts, so inventory queries are not filtered
 	}
 
+	// The permission to read a command depends on its document, its account and the host.
 	cmd := s.Store.Command(id)
 	if cmd == nil {
-		// The change log outlives its commands. Assume the usual document.
-		readableOn := s.commandTest(commandKind{"AWS-RunPatchBaseline", policy.Account("")})
+		// The inventory's change log still mentions commands that have been deleted. Treat them as
+		// the usual cause of a change, which is a patch run under the default account.
+		readableOn := s.commandTest(commandKind{document: "AWS-RunPatchBaseline", account: policy.Account("")})
 		return readableOn(node)
 	}
-	readableOn := s.commandTest(commandKind{cmd.DocumentName, policy.Account(cmd.RunAs)})
+	readableOn := s.commandTest(commandKind{document: cmd.DocumentName, account: policy.Account(cmd.RunAs)})
 	return readableOn(node) || s.Sent(cmd)
 }
 

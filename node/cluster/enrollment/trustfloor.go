@@ -1,7 +1,12 @@
 package enrollment
 
-// A repair must not take a host back to an older trust.json, which could list a voter that has
-// since been removed. This file checks the two sources of a repair: a join token and the spare.
+// trust.json lists the fleet's voters, and its old versions stay validly signed. When a host repairs a
+// damaged trust.json, it must not go back to one of those, which could list a voter that has since
+// been removed. A repair has two possible sources, and this file supports a check for each:
+//
+//   - A voter, reached with a join token. The host remembers which version it last had, called its
+//     floor, so that it can reject a token that would accept an older one.
+//   - The spare, which is the host's own second copy of the file. It is not used if it may be stale.
 
 import (
 	"bytes"
@@ -14,8 +19,8 @@ import (
 	"fleet/node/lib/private"
 )
 
-// floorPrefix starts the name of an empty file among the spares. The rest is the floor of the host's
-// trust.json. Unlike content, a name survives truncation, and can be changed on a full disk.
+// The floor is stored in the name of an empty file in spareDir, such as "floor-1.7" for epoch 1,
+// version 7. Unlike content, a name survives truncation, and can be changed on a full disk.
 const floorPrefix = "floor-"
 
 // savedFloor returns the floor of the last trust.json that this host had, or zero if it is unknown.
@@ -24,6 +29,8 @@ func (d *Dir) savedFloor() (identity.TrustFloor, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return identity.TrustFloor{}, nil
 	}
+
+	// ReadDir can return some entries with an error, which matters only if the floor is not among them.
 	for _, e := range entries {
 		if text, found := strings.CutPrefix(e.Name(), floorPrefix); found {
 			return identity.ParseTrustFloor(text)
@@ -32,6 +39,7 @@ func (d *Dir) savedFloor() (identity.TrustFloor, error) {
 	return identity.TrustFloor{}, err
 }
 
+// saveFloor records floor by renaming the floor's file, or by creating it the first time.
 func (d *Dir) saveFloor(floor identity.TrustFloor) error {
 	saved, err := d.savedFloor()
 	if err != nil {
@@ -52,13 +60,16 @@ func (d *Dir) saveFloor(floor identity.TrustFloor) error {
 	return private.SyncDir(d.File(spareDir))
 }
 
-// sparesAreStale reports whether a release that keeps no spares has run since they were written.
-// The evidence is an intact file that differs from its intact spare: such a release saves its peers
-// when the voters change, and renews its certificate regularly.
+// sparesAreStale reports whether the spares may have missed a change to trust.json. That happens if
+// the host was downgraded for a while to a release that does not update spares.
+//
+// The damaged trust.json cannot show that, so two other files are compared with their spares:
+// peers.json, which changes with the voters, and the certificate, which is renewed regularly.
 func (in *inspection) sparesAreStale() bool {
 	return in.differsFromSpare("peers.json", checkJSON) || in.differsFromSpare("keys/agent.crt", checkChain)
 }
 
+// differsFromSpare reports whether a file and its spare both pass check, but have different contents.
 func (in *inspection) differsFromSpare(name string, check func(*inspection, string) error) bool {
 	var contents [][]byte
 	for _, path := range []string{in.dir.File(name), in.dir.spare(name)} {
