@@ -8,24 +8,38 @@ import (
 	"strings"
 )
 
-// Edit is where a step of ActionLine or ActionBlock changes its file.
+// Edit describes where a step changes a text file. A step of ActionLine manages one line, and a step
+// of ActionBlock manages the text between two marker lines.
 type Edit struct {
-	Absent               bool
-	Match, After, Before *regexp.Regexp // each may be nil
-	AtStart              bool
-	Begin, End           string // the markers of a block
+	Absent bool           // remove the line or block instead of adding it
+	Match  *regexp.Regexp // selects the lines to replace or remove; may be nil
+
+	// New text goes after or before the last line that matches, or at the start of the file.
+	// At most one of these is set. By default, it goes at the end.
+	After, Before *regexp.Regexp
+	AtStart       bool
+
+	Begin, End string // the marker lines of a block
 }
 
-// Edit reads the inputs of a step of ActionLine or ActionBlock.
+// As in Ansible, insertAfter and insertBefore each accept a keyword instead of a pattern.
+const (
+	keywordEndOfFile   = "EOF"
+	keywordStartOfFile = "BOF"
+	noKeyword          = ""
+)
+
+// Edit reads the inputs of a step of ActionLine or ActionBlock. If it returns an error, the result
+// still has the inputs that could be read.
 func (s *Step) Edit() (Edit, error) {
-	match, matchErr := s.inputPattern("regexp", "")
-	after, afterErr := s.inputPattern("insertAfter", "EOF")
-	before, beforeErr := s.inputPattern("insertBefore", "BOF")
+	match, matchErr := s.inputPattern("regexp", noKeyword)
+	after, afterErr := s.inputPattern("insertAfter", keywordEndOfFile)
+	before, beforeErr := s.inputPattern("insertBefore", keywordStartOfFile)
 
 	marker := cmp.Or(s.inputLine("marker"), "# {mark} FLEET MANAGED BLOCK")
 	e := Edit{
 		Absent:  s.inputWord("state") == "absent",
-		AtStart: s.inputLine("insertBefore") == "BOF",
+		AtStart: s.inputLine("insertBefore") == keywordStartOfFile,
 		Match:   match,
 		After:   after,
 		Before:  before,
@@ -36,15 +50,18 @@ func (s *Step) Edit() (Edit, error) {
 		return e, err
 	}
 
+	// A removal needs no text if a pattern or the markers identify what to remove.
 	removesMatches := e.Absent && e.Match != nil
+	needsLine := s.Action == ActionLine && !removesMatches
+	needsBlock := s.Action == ActionBlock && !e.Absent
 	switch {
 	case s.inputLine("insertAfter") != "" && s.inputLine("insertBefore") != "":
 		return e, errors.New("set only one of the inputs insertAfter and insertBefore")
 	case e.Begin == e.End || strings.ContainsAny(marker, "\r\n"):
 		return e, errors.New("input marker: expected one line that contains {mark}")
-	case s.Action == ActionLine && s.Inputs["line"] == nil && !removesMatches:
+	case needsLine && s.Inputs["line"] == nil:
 		return e, errors.New("input line is required")
-	case s.Action == ActionBlock && s.Inputs["block"] == nil && s.SourcePath() == "" && !e.Absent:
+	case needsBlock && s.Inputs["block"] == nil && s.SourcePath() == "":
 		return e, errors.New("one of the inputs block and source is required")
 	}
 	return e, nil

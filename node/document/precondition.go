@@ -8,60 +8,80 @@ import (
 )
 
 // Precondition is the condition for running a step, as a map from operator to arguments. SSM
-// supports only StringEquals; other operators are kept, and make the step fail.
+// supports only StringEquals; other operators are kept, and make the step fail. For example:
+//
+//	precondition:
+//	  StringEquals: [platformType, Linux]
 type Precondition map[string][]Argument
 
 // Argument is an operator's argument before and after parameter substitution.
 type Argument struct{ Initial, Resolved string }
 
+// hasParameter reports whether a document parameter was substituted into the argument.
+func (a Argument) hasParameter() bool { return a.Initial != a.Resolved }
+
+// platformType is the argument that represents the host's platform.
 const platformType = "platformType"
 
-// Met reports whether the step runs on a platform. If met is false, problems lists the
-// unsatisfied conditions. If met is true, problems lists conditions that SSM considers
-// invalid, which make the step fail.
+// Met evaluates the precondition on a platform. As in SSM, there are three outcomes:
+//
+//   - met is true, and there are no problems: the step runs.
+//   - met is false: the step is skipped, and problems includes the unsatisfied condition.
+//   - met is true, but there are problems: the precondition is invalid. It counts as met so that
+//     the step fails instead of being skipped.
 func (p Precondition) Met(platform string) (met bool, problems []string) {
 	met = true
 	for _, operator := range slices.Sorted(maps.Keys(p)) {
-		a := p[operator]
+		args := p[operator]
 		switch {
 		case operator != "StringEquals":
 			problems = append(problems, fmt.Sprintf("unrecognized operator: %.64q", operator))
 			continue
-		case len(a) != 2:
+		case len(args) != 2:
 			problems = append(problems, fmt.Sprintf("%q: operator accepts exactly 2 arguments", operator))
 			continue
 		}
-		ok, problem := stringEquals(a[0], a[1], platform)
-		met = met && ok
-		if problem != "" {
+
+		// The functions below expect platformType to come first.
+		left, right := args[0], args[1]
+		if right.Initial == platformType {
+			left, right = right, left
+		}
+		if problem := stringEqualsProblem(left, right); problem != "" {
 			problems = append(problems, fmt.Sprintf("%q: %s", operator, problem))
+			continue
+		}
+
+		if !stringEquals(left, right, platform) {
+			met = false
+			// Show the unresolved arguments, because the values may be secrets.
+			problems = append(problems, fmt.Sprintf("%q: [%.64s, %.64s]", operator, left.Initial, right.Initial))
 		}
 	}
 	return met, problems
 }
 
-// stringEquals compares two arguments. One of them is platformType, or at least
-// one holds a parameter: anything else would always be true or always false.
-func stringEquals(a, b Argument, platform string) (met bool, problem string) {
-	if b.Initial == platformType {
-		a, b = b, a
-	}
+// stringEqualsProblem returns why SSM rejects these arguments of StringEquals, or "". Either left
+// must be platformType, or an argument must have a parameter: otherwise the result would be constant.
+func stringEqualsProblem(left, right Argument) string {
+	testsPlatform := left.Initial == platformType
 	switch {
-	case a.Initial == b.Initial:
-		return true, "operator's arguments can't be identical"
-	case storeReference.MatchString(a.Initial), storeReference.MatchString(b.Initial):
-		return true, "operator's arguments can't contain SSM parameters"
-	case a.Initial == platformType && b.Initial != b.Resolved:
-		return true, "the second argument for the platformType variable can't contain document parameters"
-	case a.Initial == platformType:
-		if !strings.EqualFold(b.Initial, platform) {
-			return false, fmt.Sprintf("[%s, %.64s]", platformType, b.Initial)
-		}
-		return true, ""
-	case a.Initial == a.Resolved && b.Initial == b.Resolved:
-		return true, "at least one of operator's arguments must contain a valid document parameter"
-	case a.Resolved != b.Resolved:
-		return false, fmt.Sprintf("[%.64s, %.64s]", a.Initial, b.Initial) // show the unresolved arguments, because the values may be secrets
+	case left.Initial == right.Initial:
+		return "operator's arguments can't be identical"
+	case storeReference.MatchString(left.Initial), storeReference.MatchString(right.Initial):
+		return "operator's arguments can't contain SSM parameters"
+	case testsPlatform && right.hasParameter():
+		return "the second argument for the platformType variable can't contain document parameters"
+	case !testsPlatform && !left.hasParameter() && !right.hasParameter():
+		return "at least one of operator's arguments must contain a valid document parameter"
 	}
-	return true, ""
+	return ""
+}
+
+// stringEquals compares two valid arguments. Only the name of a platform is case-insensitive.
+func stringEquals(left, right Argument, platform string) bool {
+	if left.Initial == platformType {
+		return strings.EqualFold(right.Initial, platform)
+	}
+	return left.Resolved == right.Resolved
 }

@@ -5,11 +5,13 @@ import "slices"
 // anyAction makes StepsOf return all steps.
 const anyAction = ""
 
-// StepsOf returns the resolved steps with one of these actions that a command runs on a
-// platform, including those of the documents it carries. Documents that a host
-// reads from a file are not known in advance and are left out.
+// StepsOf returns the resolved steps with one of these actions that a command runs on a platform.
+//
+// A step can run another document. If that document is embedded in the command's parameters, its
+// steps are included. If the host reads it from a file, they are not known in advance and are left out.
 func StepsOf(d *Document, parameters map[string][]string, platform string, actions ...string) ([]Step, error) {
-	if _, err := ExecutionSeconds(d, parameters); err != nil { // called to enforce the nesting limit
+	// ExecutionSeconds validates the steps and limits their nesting, which bounds the recursion below.
+	if _, err := ExecutionSeconds(d, parameters); err != nil {
 		return nil, err
 	}
 	return stepsOf(d, parameters, CarriedBy(parameters), platform, actions)
@@ -20,6 +22,7 @@ func (d *Document) MayRun(actions ...string) bool {
 	return slices.ContainsFunc(d.Steps, func(s Step) bool { return s.runsDocument() || slices.Contains(actions, s.Action) })
 }
 
+// stepsOf is the recursive part of StepsOf. find looks up the content that the command embeds.
 func stepsOf(d *Document, parameters map[string][]string, find Find, platform string, actions []string) (found []Step, err error) {
 	steps, _, err := Resolve(d, parameters, find)
 	if err != nil {
@@ -34,19 +37,26 @@ func stepsOf(d *Document, parameters map[string][]string, find Find, platform st
 			found = append(found, s)
 		}
 
-		in, err := s.Document(find)
-		if !s.runsDocument() || err != nil || in.Local {
+		if !s.runsDocument() {
 			continue
 		}
-		content, err := find(Documents, in.Path)
+		call, err := s.Document(find)
+		if err != nil {
+			continue // the step's inputs are invalid, so it runs no nested steps
+		}
+		if call.Local {
+			continue // only the host can read the document
+		}
+
+		content, err := find(Documents, call.Path)
 		if err != nil {
 			return nil, err
 		}
-		inner, err := Parse(content)
+		nested, err := Parse(content)
 		if err != nil {
 			return nil, err
 		}
-		more, err := stepsOf(inner, in.Parameters, find, platform, actions)
+		more, err := stepsOf(nested, call.Parameters, find, platform, actions)
 		if err != nil {
 			return nil, err
 		}
