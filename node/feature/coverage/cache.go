@@ -15,35 +15,42 @@ import (
 type Cache struct {
 	mu      sync.Mutex
 	survey  *Survey
-	changed []<-chan struct{}
-	until   int64 // a stamp
+	watches []<-chan struct{} // of the tables that the survey read, at that time
+	expires int64             // in Unix nanoseconds, like engine.Input.Stamp
 }
 
-// Get returns a survey of a snapshot. What depends only on the time or on a rollout can be a minute old.
+// Get returns a survey of store, which must be a snapshot. It reuses the previous survey for up to a
+// minute, unless one of the tables below has changed. Results that depend only on the time or on
+// the progress of a rollout can therefore be that old.
 func (c *Cache) Get(ctx context.Context, store *state.Store, in engine.Input) (*Survey, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// A watch stays the same channel until its table changes.
+
+	// The store returns the same watch channel for a table until that table changes. So comparing
+	// the channels detects a change, without receiving from them.
 	watches := []<-chan struct{}{
 		store.WatchDefinitions(), store.WatchOperators(), store.WatchRoles(), store.WatchNodes(), store.WatchTrust(),
 		store.WatchLeases(), store.WatchBackupSchedules(), store.WatchActivations(),
 	}
-	if in.Stamp < c.until && slices.Equal(watches, c.changed) {
+	if in.Stamp < c.expires && slices.Equal(watches, c.watches) {
 		return c.survey, nil
 	}
 
 	// Finish even if this caller leaves, or callers with short timeouts would never fill the cache.
-	survey, err := New(context.WithoutCancel(ctx), store, in, "", "")
+	const anyType, anyName = "", ""
+	survey, err := New(context.WithoutCancel(ctx), store, in, anyType, anyName)
 	if err != nil {
 		return nil, err
 	}
 
 	c.survey = survey
-	c.changed = watches
-	c.until = in.Stamp + int64(time.Minute)
+	c.watches = watches
+	c.expires = in.Stamp + int64(time.Minute)
+
+	// No table changes when work or its owner expires, so the survey must expire then too.
 	for _, w := range c.survey.Work {
 		if w.Until > in.Stamp {
-			c.until = min(c.until, w.Until)
+			c.expires = min(c.expires, w.Until)
 		}
 	}
 	return c.survey, nil

@@ -7,7 +7,10 @@ import (
 )
 
 // debouncer delays each change until it has persisted long enough, and batches changes that
-// started together.
+// started together. For example, hosts that go offline a few seconds apart are reported at once.
+//
+// A change is ready when it has persisted for its required time. The ready changes become due
+// together, as soon as no other change is almost ready, or one of them has waited too long.
 type debouncer struct {
 	gather  time.Duration // ready changes wait for others that become ready within this time
 	longest time.Duration // upper limit on that wait
@@ -29,21 +32,31 @@ func (d *debouncer) step(now time.Time, pending map[string]time.Duration) (due [
 		return !ok
 	})
 
-	growing := false // another change is almost ready
-	overdue := false // a ready change cannot wait for it any longer
+	// Start the wait of each new change. That of a known change can only become shorter.
 	for key, wait := range pending {
-		if d.readyAt[key].IsZero() || now.Add(wait).Before(d.readyAt[key]) { // the required wait can become shorter
-			d.readyAt[key] = now.Add(wait)
-		}
-		if left := d.readyAt[key].Sub(now); left > 0 {
-			growing = growing || left <= d.gather
-		} else {
-			due = append(due, key)
-			overdue = overdue || -left >= d.longest
+		readyAt := now.Add(wait)
+		if previous := d.readyAt[key]; previous.IsZero() || readyAt.Before(previous) {
+			d.readyAt[key] = readyAt
 		}
 	}
 
-	if growing && !overdue {
+	moreSoon := false // another change is almost ready
+	overdue := false  // a ready change cannot wait for it any longer
+	for key, readyAt := range d.readyAt {
+		if readyAt.After(now) {
+			if readyAt.Sub(now) <= d.gather {
+				moreSoon = true
+			}
+			continue
+		}
+
+		due = append(due, key)
+		if now.Sub(readyAt) >= d.longest {
+			overdue = true
+		}
+	}
+
+	if moreSoon && !overdue {
 		return nil
 	}
 	slices.Sort(due)

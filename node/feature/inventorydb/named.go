@@ -14,16 +14,23 @@ var (
 	quotedText = lazyregexp.New(`'([^']*)'`)
 )
 
-// comparedLiterals returns the texts that a query compares a column with, by = or IN. A host that was never
-// checked for one of them must not pass.
-func (a *queryRun) comparedLiterals(column string) (values []string) {
-	for _, m := range equalsText.FindAllStringSubmatch(a.q.Query, -1) {
-		if strings.EqualFold(m[1], column) {
-			for _, text := range quotedText.FindAllStringSubmatch(m[2]+m[3], -1) {
-				values = append(values, text[1])
-			}
+// comparedLiterals returns the distinct strings that the query compares a column with, by = or IN.
+// For the column "profile" and the condition Profile IN ('cis', 'stig'), they are cis and stig. It
+// only searches the SQL text, and supports only the columns that equalsText lists.
+//
+// A query for failed checks returns no rows for a host that was never scanned with that profile,
+// which looks like a pass. Callers use these strings to find such hosts and report them.
+func (r *queryRun) comparedLiterals(column string) (values []string) {
+	for _, match := range equalsText.FindAllStringSubmatch(r.q.Query, -1) {
+		name, single, list := match[1], match[2], match[3]
+		if !strings.EqualFold(name, column) {
+			continue
+		}
+		for _, literal := range quotedText.FindAllStringSubmatch(single+list, -1) {
+			values = append(values, literal[1])
 		}
 	}
+
 	slices.Sort(values)
 	return slices.Compact(values)
 }

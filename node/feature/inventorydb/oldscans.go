@@ -12,6 +12,7 @@ import (
 	"fleet/node/spec/warning"
 )
 
+// oldScanDays is the age at which a host's last patch scan causes a warning.
 const oldScanDays = 14
 
 // FleetWarnings names the hosts whose patch status comes from an old scan.
@@ -22,7 +23,7 @@ func (f *Facts) FleetWarnings() []fleet.Warning {
 	return nil
 }
 
-// watchScans keeps the result of FleetWarnings up to date, which must not wait for the index.
+// watchScans updates the warning in the background, so that FleetWarnings never waits for a query.
 func (f *Facts) watchScans(ctx context.Context) {
 	failed := false // only the first of consecutive failures is logged
 	for sleep.For(ctx, time.Minute) {
@@ -34,18 +35,26 @@ func (f *Facts) watchScans(ctx context.Context) {
 	}
 }
 
+// scannedBeforeSQL selects the hosts whose latest patch scan ended before a Unix time.
+// has_patch_summary links each host to its summaries, and the link without an "end day" is current.
+const scannedBeforeSQL = `SELECT node FROM has_patch_summary JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id"
+WHERE "end day" IS NULL AND OperationEndTime < ?`
+
+// checkScans sets or clears the warning that FleetWarnings returns.
 func (f *Facts) checkScans(ctx context.Context) error {
 	if !f.exists() {
-		return nil
+		return nil // the database has not been created yet
 	}
+
 	var names []string
-	err := f.read(ctx, `SELECT node FROM has_patch_summary JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id"
-WHERE "end day" IS NULL AND OperationEndTime < ?`, func(s *sqlite3.Stmt) {
-		if n := f.host.Store().Node(fleet.NodeID(s.ColumnText(0))); n != nil {
+	addHost := func(row *sqlite3.Stmt) {
+		id := fleet.NodeID(row.ColumnText(0))
+		if n := f.host.Store().Node(id); n != nil { // a removed host can still have rows
 			names = append(names, n.Name)
 		}
-	}, f.host.Stamp().Add(-oldScanDays*24*time.Hour).Unix())
-	if err != nil {
+	}
+	cutoff := f.host.Stamp().Add(-oldScanDays * 24 * time.Hour)
+	if err := f.read(ctx, scannedBeforeSQL, addHost, cutoff.Unix()); err != nil {
 		return err
 	}
 

@@ -1,6 +1,7 @@
 package inventorydb
 
-// Cheap checks for callers that track reports without running a query.
+// Each host sends its inventory to the voters as a report. These are cheap lookups for callers that
+// follow the reports, and do not need a full inventory query.
 
 import (
 	"context"
@@ -16,9 +17,9 @@ func (f *Facts) Watch() <-chan struct{} { return f.watch() }
 // Reported returns when a host made the report that this voter has, in Unix nanoseconds by
 // the host's clock, or 0.
 func (f *Facts) Reported(node fleet.NodeID) int64 {
-	has, _ := f.held.Load(node)
-	h, _ := has.(held)
-	return h.made
+	value, _ := f.held.Load(node)
+	report, _ := value.(held) // zero if the host has no report
+	return report.made
 }
 
 // HasPatchScans reports whether any host has reported a patch scan.
@@ -29,11 +30,23 @@ func (f *Facts) HasPatchScans(ctx context.Context) (found bool, err error) {
 	return found, err
 }
 
-// PatchHarm returns why a host last reported that it is drained, and the services that patching stopped.
+// patchHarmSQL reads one host's latest patch summary. has_patch_summary links each host to its
+// summaries, and the link without an "end day" is current.
+const patchHarmSQL = `SELECT Drained, Stopped FROM has_patch_summary JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id"
+WHERE node = ? AND "end day" IS NULL`
+
+// PatchHarm returns the problems that patching has left on a host, according to its last report.
+// drained is why the host is still out of service, and stopped lists the services that patching
+// stopped. Both are empty if the host has no report.
 func (f *Facts) PatchHarm(ctx context.Context, node fleet.NodeID) (drained, stopped string, err error) {
-	if f.exists() {
-		err = f.read(ctx, `SELECT Drained, Stopped FROM has_patch_summary JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id"
-WHERE node = ? AND "end day" IS NULL`, func(s *sqlite3.Stmt) { drained, stopped = s.ColumnText(0), s.ColumnText(1) }, string(node))
+	if !f.exists() {
+		return "", "", nil // the database has not been created yet
 	}
+
+	readRow := func(row *sqlite3.Stmt) {
+		drained = row.ColumnText(0)
+		stopped = row.ColumnText(1)
+	}
+	err = f.read(ctx, patchHarmSQL, readRow, string(node))
 	return drained, stopped, err
 }

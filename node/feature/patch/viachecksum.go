@@ -10,13 +10,18 @@ import (
 	"fleet/node/system/pkgmanager"
 )
 
-// receiveListed stores a package at l.Path, if it has the digest that the vendor's index lists.
+// receiveListed downloads a package from a peer to l.Path, and verifies it against the digest in the
+// vendor's repository index.
+//
+// Peers serve files by SHA-256. Most vendors list that digest, so the download itself verifies the
+// file. If the vendor uses another algorithm, its digest is in l.Checksum. The peer must then supply
+// the SHA-256, and the downloaded file needs a second check, against the vendor's digest.
 func (v *viaPeers) receiveListed(ctx context.Context, peer patchwire.Peer, l pkgmanager.Location) error {
 	if l.Checksum == "" {
 		return v.receive(ctx, peer, l.Line(), l.File, l.Path)
 	}
 
-	// Files are requested by SHA-256, which a snapshot lists for each other checksum.
+	// The index of a repository snapshot maps each such checksum to the file's SHA-256.
 	index, err := v.index(ctx, peer, l.Line())
 	if err != nil {
 		return err
@@ -29,7 +34,8 @@ func (v *viaPeers) receiveListed(ctx context.Context, peer patchwire.Peer, l pkg
 		return digestfile.ErrAltered
 	}
 
-	// The peer chose that SHA-256, so the package manager must not find the file yet.
+	// The peer could have supplied the SHA-256 of any file. Use a temporary name, so that the
+	// package manager cannot find the file before it is verified.
 	unverified := l.Path + ".unverified"
 	defer os.Remove(unverified) //nolint:errcheck // absent after the rename
 	if err := v.receive(ctx, peer, l.Line(), file, unverified); err != nil {

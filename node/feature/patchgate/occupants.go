@@ -1,11 +1,17 @@
 package patchgate
 
-// This file finds the hosts that are ahead of a target. A run on thousands of hosts takes thousands
-// of decisions, each about a few of them. So a decision reads only the invocations of those hosts and
-// of their clusters.
+// The members of a cluster are patched or rebooted one at a time, even by different commands. Voters
+// go after the other hosts, and the leader, on which this code runs, goes last. This file finds the
+// hosts that a target must therefore wait for.
+//
+// A target is one host of a command, and its invocation (row) records its progress. State.Holds means
+// that the host may be running the command, and State.Final that it has finished. A decision applies
+// the rules to the command d.c in the state d.v. d.disruptive has all open installations and reboots.
+//
+// A run on thousands of hosts takes thousands of decisions, each about a few of them. So a decision
+// reads only the invocations of those hosts and of their clusters.
 
 import (
-	"cmp"
 	"slices"
 
 	"fleet/node/fleet"
@@ -28,7 +34,8 @@ func (d *decision) runningOn(id fleet.NodeID) fleet.CommandID {
 	return noCommand
 }
 
-// occupantOf caches findOccupant. Gate.given covers the turns that are given later in the decision.
+// occupantOf caches findOccupant. The result does not reflect a member that this decision allows to
+// start afterward. That is safe, because Gate.given tracks those members separately.
 func (d *decision) occupantOf(cluster string) occupant {
 	found, known := d.occupants[cluster]
 	if !known {
@@ -54,6 +61,7 @@ func (d *decision) findOccupant(cluster string) occupant {
 			case row.State.Holds():
 				found = occupant{target: t, begun: true}
 			case precedes && found.node == "" && !d.isBlocked(t):
+				// This member is first in line, and may have started without a record of it.
 				found = occupant{target: t}
 			}
 		}
@@ -61,13 +69,23 @@ func (d *decision) findOccupant(cluster string) occupant {
 	return found
 }
 
-// takesPrecedence reports whether the waiting targets of a command occupy their clusters. Those of a
-// command that is not staged do, because they may have started without a record of it. Of two such
-// commands, the older one goes first.
+// takesPrecedence reports whether targets of c that have no recorded start occupy their clusters anyway.
+//
+// The hosts of a staged command wait until the leader releases them, so each start is recorded. The
+// hosts of any other command start immediately, and may be running before their invocations show it.
 func (d *decision) takesPrecedence(c *fleet.Command) bool {
-	own := c.ID == d.c.ID
-	older := cmp.Or(cmp.Compare(c.Created, d.c.Created), cmp.Compare(c.ID, d.c.ID)) < 0
-	return !c.Staged() && (own || older || d.c.Staged())
+	if c.Staged() {
+		return false
+	}
+	if c.ID == d.c.ID || d.c.Staged() {
+		return true
+	}
+
+	// Neither command is staged. The older one goes first, or each would wait for the other.
+	if c.Created != d.c.Created {
+		return c.Created < d.c.Created
+	}
+	return c.ID < d.c.ID
 }
 
 // membersInPatchOrder returns the members of a cluster: other hosts, then voters, then the leader.
@@ -85,7 +103,7 @@ func (d *decision) membersInPatchOrder(cluster string) []fleet.NodeID {
 	var others, followers, last []fleet.NodeID
 	for _, id := range members {
 		switch {
-		case id == d.host.ID():
+		case id == d.host.ID(): // the leader
 			last = append(last, id)
 		case slices.Contains(d.voters, id):
 			followers = append(followers, id)
@@ -118,7 +136,8 @@ func (d *decision) awaitsNonVoters() bool {
 	blocked := len(d.blocked)
 	d.mu.Unlock()
 
-	// Until the command is nearly over, its counts are enough.
+	// If more targets are unfinished than could be voters or blocked, at least one is neither. That
+	// avoids reading every invocation until the command is nearly over.
 	if d.c.Unfinished() > len(d.voters)+blocked {
 		return true
 	}

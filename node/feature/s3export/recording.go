@@ -10,8 +10,8 @@ import (
 	"fleet/node/system/outbound"
 )
 
-// Recording uploads the recording of the session that an EndSession line names, as
-// recordings/SESSION.rec. It stays encrypted to the auditors.
+// Recording uploads the recording of a session as recordings/SESSION.rec. r is the session's
+// EndSession line in the audit trail. The recording stays encrypted to the auditors' keys.
 func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 	id, err := fleet.ParseCommandID(r.Target)
 	if err != nil {
@@ -22,16 +22,16 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 		return wrapUnreadable(err)
 	}
 
-	recorded := ""
-	complete := false
+	var summary fleet.SessionSummary // zero if no voter returned one
 	if len(found.Sessions) > 0 {
-		s := &found.Sessions[0]
-		recorded = s.Recorded
-		complete = s.Recorded == fleet.RecordedYes && s.Ending != "" // only the host reports an ending
+		summary = found.Sessions[0]
 	}
-	if recorded == fleet.RecordedNo {
+	if summary.Recorded == fleet.RecordedNo {
 		return nil
 	}
+
+	// Ending is set only by the session's host. Without it, the host may not have sent everything.
+	complete := summary.Recorded == fleet.RecordedYes && summary.Ending != ""
 
 	err = u.bucket.Put(ctx, outbound.S3Object{
 		Key:         "recordings/" + string(id) + ".rec",
@@ -46,10 +46,13 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 			return sessioncast.WriteEnd(w)
 		},
 	})
+	if fleet.KindOf(err) != fleet.NotFound {
+		return err // nil if the upload succeeded
+	}
+
+	// The recording was not found. The caller retries an unreadable one, but not a rejected one.
 	switch {
-	case fleet.KindOf(err) != fleet.NotFound:
-		return err
-	case recorded == "": // the session never opened
+	case summary.Recorded == "": // the session never opened, so there is nothing to upload
 		return nil
 	case len(found.Unanswered) > 0:
 		return wrapUnreadable(fmt.Errorf("cannot read the recording of session %s: a voter is unreachable", id))

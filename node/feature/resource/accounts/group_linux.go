@@ -11,7 +11,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// EnsureGroup makes one pass of fleet:group.
+// EnsureGroup creates, renumbers or removes a local group, so that it matches the step's inputs.
 func (db Database) EnsureGroup(ctx context.Context, s *converge.Step) error {
 	in := s.InputReader()
 	in.Note(s.CheckInputs())
@@ -23,17 +23,16 @@ func (db Database) EnsureGroup(ctx context.Context, s *converge.Step) error {
 		return in.Err()
 	}
 
-	id, validID := parseID(gid)
 	_, numeric := parseID(name)
-	var options []string
-	switch {
-	case !userName().MatchString(name) || numeric:
+	if !userName().MatchString(name) || numeric {
 		return fmt.Errorf("input name: invalid group name %.64q", name)
-	case validID:
-		gid = strconv.Itoa(id)
-		options = []string{"-g", gid}
-	case gid != "":
-		return fmt.Errorf("input gid: invalid value %.40q: expected a number", gid)
+	}
+	if gid != "" {
+		id, valid := parseID(gid)
+		if !valid {
+			return fmt.Errorf("input gid: invalid value %.40q: expected a number", gid)
+		}
+		gid = strconv.Itoa(id) // normalized, because it is compared as text with /etc/group
 	}
 	s.Subject = "group " + name
 
@@ -48,18 +47,28 @@ func (db Database) EnsureGroup(ctx context.Context, s *converge.Step) error {
 		return err
 	}
 
+	// change reports a difference and, except in check mode, runs a command on the group to fix it.
 	change := func(what string, args ...string) error {
 		return s.Change(what, func() error { return s.Run(ctx, process.Spec{Args: append(args, "--", name)}) })
 	}
-	switch {
-	case group == nil && absent:
-		return nil
-	case group == nil:
-		if system {
-			options = append(options, "-r")
+
+	if group == nil {
+		if absent {
+			return nil
 		}
-		return change("create", append([]string{"groupadd"}, options...)...)
-	case !absent && (gid == "" || gid == group[fieldID]):
+		command := []string{"groupadd"}
+		if gid != "" {
+			command = append(command, "-g", gid)
+		}
+		if system {
+			command = append(command, "-r")
+		}
+		return change("create", command...)
+	}
+
+	needsNewID := gid != "" && gid != group[fieldID]
+	switch {
+	case !absent && !needsNewID:
 		return nil
 	case group[fieldID] == "0":
 		return fmt.Errorf("refusing to remove or renumber %s, which is the superuser's group", name)

@@ -16,33 +16,48 @@ import (
 	"fleet/node/lib/sleep"
 )
 
-// watchNginx returns a function that fails unless a reload since this call has taken effect. For
-// another service it does nothing.
-func watchNginx(ctx context.Context, s *fileStep, unit string) (reloaded func() error) {
-	u, _ := services.Systemd(s.step).Show(ctx, "MainPID", unit) // the reload reports any error
-	master := u["MainPID"]
+// watchNginx notes the workers of nginx before a reload. Call checkReloaded after the reload: it
+// waits for a new worker, and fails if none appears. For another service, it always passes.
+func watchNginx(ctx context.Context, s *fileStep, unit string) (checkReloaded func() error) {
+	properties, _ := services.Systemd(s.step).Show(ctx, "MainPID", unit) // the reload reports any error
+	masterPID := properties["MainPID"]
 	began := time.Now()
-	if title, _ := os.ReadFile("/proc/" + master + "/cmdline"); !strings.HasPrefix(string(title), "nginx: master") {
+	if !isNginxMaster(masterPID) {
 		return func() error { return nil }
 	}
 
-	old := childrenOf(master)
-	isNew := func(child string) bool { return !slices.Contains(old, child) }
-	return func() error {
-		limit := 10*time.Second + 3*time.Since(began) // a large configuration is also slow to check
-		for !slices.ContainsFunc(childrenOf(master), isNew) {
-			if time.Since(began) > limit || !sleep.For(ctx, time.Second/2) {
-				return errors.New("nginx kept its old configuration, for example because a port is in use (see its error log)")
-			}
-		}
-		return nil
-	}
+	oldWorkers := childrenOf(masterPID)
+	return func() error { return awaitNewWorker(ctx, masterPID, oldWorkers, began) }
 }
 
+// isNginxMaster recognizes nginx by its process title, because its unit can have any name.
+func isNginxMaster(pid string) bool {
+	title, _ := os.ReadFile("/proc/" + pid + "/cmdline") // empty if there is no such process
+	return strings.HasPrefix(string(title), "nginx: master")
+}
+
+// awaitNewWorker waits until the master process has a child that is not in oldWorkers.
+func awaitNewWorker(ctx context.Context, masterPID string, oldWorkers []string, reloadBegan time.Time) error {
+	// If the reload command was slow to check a large configuration, nginx will be slow to load it.
+	reloadTime := time.Since(reloadBegan)
+	timeout := 10*time.Second + 3*reloadTime
+
+	isNew := func(worker string) bool { return !slices.Contains(oldWorkers, worker) }
+	for !slices.ContainsFunc(childrenOf(masterPID), isNew) {
+		if time.Since(reloadBegan) > timeout || !sleep.For(ctx, time.Second/2) {
+			return errors.New("nginx kept its old configuration, for example because a port is in use (see its error log)")
+		}
+	}
+	return nil
+}
+
+// childrenOf returns the children of a process. Each is identified by a path such as /proc/42/status.
 func childrenOf(pid string) (children []string) {
+	parentLine := "\nPPid:\t" + pid + "\n"
 	files, _ := filepath.Glob("/proc/[0-9]*/status") // the pattern is valid
 	for _, file := range files {
-		if status, _ := os.ReadFile(file); strings.Contains(string(status), "\nPPid:\t"+pid+"\n") {
+		status, _ := os.ReadFile(file) // empty if the process has exited since
+		if strings.Contains(string(status), parentLine) {
 			children = append(children, file)
 		}
 	}
