@@ -13,13 +13,21 @@ func allowFiles(want uint64) (uint64, error) {
 	if limit.Cur >= want {
 		return limit.Cur, nil
 	}
+
+	// Only root can raise the hard limit, so a failure here is expected.
+	if limit.Max < want {
+		both := syscall.Rlimit{Cur: want, Max: want}
+		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &both); err == nil {
+			return want, nil
+		}
+	}
+
+	// Any user can raise the soft limit up to the hard one.
 	raised := limit
 	raised.Cur = min(want, limit.Max)
-	if limit.Max < want && syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: want, Max: want}) == nil {
-		return want, nil // root can raise the hard limit
-	}
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &raised); err != nil {
-		return limit.Cur, nil // macOS allows less than its own hard limit
+		// macOS allows less than its own hard limit. The old limit still applies.
+		return limit.Cur, nil
 	}
 	return raised.Cur, nil
 }
