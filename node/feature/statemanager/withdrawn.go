@@ -1,7 +1,9 @@
 package statemanager
 
-// A rollout's command waits on the host while the association is still running there. The voters
-// count it as started, and so do not cancel it when the rollout stops. The host asks them instead.
+// A rollout delivers a new version of an association to each host as a command. If an earlier run of
+// that association is still in progress on the host, the command waits there. The voters already
+// count it as started, so they do not cancel it if the rollout stops in the meantime. After such a
+// wait, the host therefore asks a voter whether the command was withdrawn, and skips it if so.
 
 import (
 	"context"
@@ -12,6 +14,8 @@ import (
 	"fleet/node/peer/rpc"
 )
 
+// serveWithdrawn runs on a voter. The response has the reason that the calling host must not start a
+// command. The reason is empty if the command may start, is unknown, or is not for that host.
 func (a *Assigner) serveWithdrawn(ctx context.Context, peer identity.Peer, req *rpc.WithdrawnRequest) (*rpc.WithdrawnResponse, error) {
 	store, err := a.host.Read(ctx)
 	if err != nil {
@@ -19,30 +23,34 @@ func (a *Assigner) serveWithdrawn(ctx context.Context, peer identity.Peer, req *
 	}
 
 	resp := &rpc.WithdrawnResponse{}
-	v := store.Snapshot()
-	c := v.Command(req.Command)
-	if c == nil || !slices.Contains(c.Targets, peer.Node) || v.Execution(c.Execution) == nil {
+	state := store.Snapshot()
+	command := state.Command(req.Command)
+	if command == nil || !slices.Contains(command.Targets, peer.Node) {
+		return resp, nil
+	}
+	rollout := state.Execution(command.Execution)
+	if rollout == nil {
 		return resp, nil
 	}
 
-	e := v.Execution(c.Execution)
-	switch newest := v.Newest(e.Type, e.Name); {
+	switch newest := state.Newest(rollout.Type, rollout.Name); {
 	case newest == nil:
 		resp.Reason = "the association was removed"
-	case newest.Index != e.Source:
+	case newest.Index != rollout.Source: // Source is the log index of the version that is rolled out
 		resp.Reason = "a newer version replaced it"
-	case v.Paused(e.Type, e.Name):
+	case state.Paused(rollout.Type, rollout.Name):
 		resp.Reason = "the association was paused"
-	case v.StoppedBy(e.ID) != "", !e.Open():
+	case state.StoppedBy(rollout.ID) != "", !rollout.Open():
 		resp.Reason = "the rollout was stopped"
 	}
 	return resp, nil
 }
 
-// fetchWithdrawalReason returns why a rollout's command must not start, or "". Without an answer, it starts.
-func (k *Reconciler) fetchWithdrawalReason(ctx context.Context, command fleet.CommandID) string {
-	for _, voter := range k.host.Voters() {
-		resp, err := rpc.MethodWithdrawn.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.WithdrawnRequest{Command: command})
+// fetchWithdrawalReason runs on the host. It returns why a rollout's command must not start, or "".
+// If no voter responds, the command starts.
+func (r *Reconciler) fetchWithdrawalReason(ctx context.Context, command fleet.CommandID) string {
+	for _, voter := range r.host.Voters() {
+		resp, err := rpc.MethodWithdrawn.Call(ctx, r.host.RPC(), rpc.QuorumHost(voter), &rpc.WithdrawnRequest{Command: command})
 		if err == nil {
 			return clean(resp.Reason, maxReason)
 		}

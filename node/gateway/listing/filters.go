@@ -13,11 +13,13 @@ import (
 	"fleet/node/ssm"
 )
 
-// FilteredPage applies PageOfRepeats to the items that match all filters, each of which has a
-// Key and Values.
+// FilteredPage returns the requested page of the items that match all filters of a request, in the
+// order of sortKey. fields has the filter keys that the operation supports, and code is its AWS error
+// code for an invalid filter. It modifies all.
 func FilteredPage[T, F any](
-	c *call.Call, all []T, fields Filters[T], filters []F, code string, key func(*T) string,
+	c *call.Call, all []T, fields Filters[T], filters []F, code string, sortKey func(*T) string,
 ) (_ []T, nextToken string, err error) {
+	// Operations have their own filter types. F must have the fields Key and Values, like ssm.Target.
 	for _, f := range shapes.Convert[[]ssm.Target](filters) {
 		if len(f.Values) == 0 {
 			return nil, "", awsjson.Errorf(code, "the filter %.200q has no values", f.Key)
@@ -26,7 +28,7 @@ func FilteredPage[T, F any](
 			return nil, "", err
 		}
 	}
-	return PageOfRepeats(c, all, key)
+	return PageOfRepeats(c, all, sortKey)
 }
 
 // ParseFilterTime reads a filter's time or date. The default zone is UTC.
@@ -40,7 +42,8 @@ func ParseFilterTime(key, value, code string) (at time.Time, err error) {
 	return at, nil
 }
 
-// Filters gives, for each filter key, an item's values.
+// Filters maps each supported filter key, such as "Name", to a function that returns an item's values
+// for that key. The item matches a filter that lists any of them.
 type Filters[T any] map[string]func(*T) []string
 
 // Keep returns the items whose field has one of the values. An unknown key is an error with code.
@@ -50,12 +53,15 @@ func (f Filters[T]) Keep(all []T, key string, values []string, code string) ([]T
 		supported := strings.Join(slices.Sorted(maps.Keys(f)), ", ")
 		return nil, awsjson.Errorf(code, "fleet does not support the filter key %.200q: expected one of %s", key, supported)
 	}
+
+	isWanted := func(value string) bool { return slices.Contains(values, value) }
 	return slices.DeleteFunc(all, func(item T) bool {
-		return !slices.ContainsFunc(field(&item), func(v string) bool { return slices.Contains(values, v) })
+		return !slices.ContainsFunc(field(&item), isWanted)
 	}), nil
 }
 
-// PrefixesOf returns the values of a prefix filter that match a name.
+// PrefixesOf returns all prefixes of a name: "w", "we" and "web" for "web". Keep compares whole
+// values, so a function in Filters returns these to match by prefix.
 func PrefixesOf(name string) (prefixes []string) {
 	for i := range len(name) {
 		prefixes = append(prefixes, name[:i+1])

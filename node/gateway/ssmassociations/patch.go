@@ -1,5 +1,8 @@
 package ssmassociations
 
+// By default, fleet's patch document times out after 30 minutes, and SSM's after 2 hours. Clients of
+// the gateway expect SSM's timeout, so the gateway adds it to the parameters if they have none.
+
 import (
 	"context"
 
@@ -7,25 +10,27 @@ import (
 	"fleet/node/gateway/runspec"
 )
 
-func (a *storedVersion) hasShortTimeout() bool {
-	name, _, parameters := a.task()
+// hasShortTimeout reports whether the association runs the patch document with fleet's default timeout.
+func (v *storedVersion) hasShortTimeout() bool {
+	name, _, parameters := v.task()
 	return runspec.HasShortTimeout(name, parameters)
 }
 
 // setPatchDefaults gives the patch document SSM's timeout, and warns of the defaults that still differ.
-// A stored association keeps the timeout that it has been running with.
-func (a *storedVersion) setPatchDefaults(ctx context.Context, c *call.Call, old *storedVersion) error {
-	name, _, _ := a.task()
-	addTimeout, err := runspec.ShouldAddTimeout(ctx, c, name, a.Parameters)
+// old is the version that v replaces. If that already ran with the short timeout, v keeps it.
+func (v *storedVersion) setPatchDefaults(ctx context.Context, c *call.Call, old *storedVersion) error {
+	name, _, _ := v.task()
+	addTimeout, err := runspec.ShouldAddTimeout(ctx, c, name, v.Parameters)
 	if err != nil {
 		return err
 	}
 	if addTimeout && !old.hasShortTimeout() {
-		a.Parameters = runspec.WithTimeout(a.Parameters)
-		a.extras.AddedTimeout = true
+		v.Parameters = runspec.WithTimeout(v.Parameters)
+		v.extras.AddedTimeout = true
 	}
 
-	_, _, parameters := a.task()
+	// Read the parameters only now, so that there is no warning about a timeout that was just added.
+	_, _, parameters := v.task()
 	runspec.WarnOfPatchDefaults(c, name, parameters)
 	return nil
 }
