@@ -15,43 +15,32 @@ import (
 // menus, and enforces nothing. Besides permissions, may has:
 //   - "RunScripts", "Patch" and "InstallPackages", for those built-in documents;
 //   - "OverrideBaseline", for patching with --only;
-//   - "Own", unless the caller is a lease or login, which cannot own standing work;
+//   - "Own", for owning scheduled work such as windows, which a temporary lease or login cannot do;
 //   - "Admin", for a key that has all permissions and no expiry.
 func Abilities(ctx context.Context, api *client.Client) (may, requestable []string, _ error) {
 	var who fleet.GetCallerIdentityResult
 	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return nil, nil, err
 	}
-	p := policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles})
+	permissions := policy.Of(&fleet.Operator{Name: who.Operator, May: who.May, Held: who.Roles})
 	isLease := who.Parent != ""
+	isLogin := who.Login != nil
 
 	reads := []string{policy.ReadFleet, policy.ReadHosts, policy.ReadCommands, policy.ReadDocuments, policy.ReadParameters}
-	may = slices.DeleteFunc(append(Grantable(), reads...), func(operation string) bool {
-		if !p.Has(operation) {
-			return true
+	may = []string{}
+	for _, operation := range slices.Concat(Grantable(), reads) {
+		deniedAsLease := isLease && policy.DeniedToLeases(operation, isLogin)
+		if permissions.Has(operation) && !deniedAsLease {
+			may = append(may, operation)
 		}
-		return isLease && policy.DeniedToLeases(operation, who.Login != nil)
-	})
-	if !isLease && who.Login == nil {
+	}
+
+	may = append(may, documentAbilities(permissions)...)
+	if !isLease && !isLogin {
 		may = append(may, "Own")
 	}
-
-	documents := map[string]string{
-		"RunScripts":      scriptDocuments[0],
-		"Patch":           definition.PatchDocument,
-		"InstallPackages": "AWS-ConfigureAWSPackage",
-	}
-	for ability, name := range documents {
-		if p.Allows(policy.Request{Operation: policy.SendCommand, Document: name, Partial: true}) {
-			may = append(may, ability)
-		}
-	}
-
-	only := map[string][]string{"Operation": {"Install"}, "InstallOverrideList": {"*"}}
-	if p.Allows(policy.Request{Operation: policy.SendCommand, Document: definition.PatchDocument, Parameters: only, Partial: true}) {
-		may = append(may, "OverrideBaseline")
-	}
-	if slices.Contains(who.May, policy.All) && !isLease && who.Until == 0 {
+	neverExpires := !isLease && who.Until == 0
+	if slices.Contains(who.May, policy.All) && neverExpires {
 		may = append(may, "Admin")
 	}
 
@@ -62,4 +51,30 @@ func Abilities(ctx context.Context, api *client.Client) (may, requestable []stri
 	}
 	slices.Sort(may)
 	return may, requestable, nil
+}
+
+// documentAbilities returns the abilities that consist of running a built-in document. The requests
+// are Partial, so a permission counts even if it is limited to some hosts or accounts.
+func documentAbilities(permissions *policy.Permissions) (abilities []string) {
+	documents := map[string]string{
+		"RunScripts":      scriptDocuments[0], // Fleet-RunShellScript
+		"Patch":           definition.PatchDocument,
+		"InstallPackages": "AWS-ConfigureAWSPackage",
+	}
+	for ability, name := range documents {
+		if permissions.Allows(policy.Request{Operation: policy.SendCommand, Document: name, Partial: true}) {
+			abilities = append(abilities, ability)
+		}
+	}
+
+	installAnyUpdate := policy.Request{
+		Operation:  policy.SendCommand,
+		Document:   definition.PatchDocument,
+		Parameters: map[string][]string{"Operation": {"Install"}, "InstallOverrideList": {"*"}},
+		Partial:    true,
+	}
+	if permissions.Allows(installAnyUpdate) {
+		abilities = append(abilities, "OverrideBaseline")
+	}
+	return abilities
 }

@@ -18,19 +18,28 @@ type File struct {
 	Content []byte
 }
 
-// At returns the prefix "PATH:LINE: " for a message. The line is the first on which the words
-// have all appeared, in order and outside comments and descriptions.
+// At returns the prefix "PATH:LINE: " for a message about a setting. It guesses the line by searching
+// the text for one or more words, ignoring case. Each search starts on the line of the previous word,
+// and the line of the last word is the result. For example, At("role", "web") finds line 3 of:
+//
+//	Labels:
+//	  - Key: role
+//	    Values: [web]
+//
+// The prefix is "PATH: " if a word is not found, and empty if there is no file.
 func (f File) At(words ...string) string {
 	if f.Path == "" {
 		return ""
 	}
 
 	for i, line := range strings.Split(string(f.Content), "\n") {
+		// Comments and descriptions are free text, which can contain the words by chance.
 		line, _, _ = strings.Cut(strings.ToLower(line), "#")
 		if strings.HasPrefix(strings.TrimLeft(line, ` "`), "description") {
 			continue
 		}
 
+		// One line can have several of the remaining words.
 		for containsWord(line, strings.ToLower(words[0])) {
 			words = words[1:]
 			if len(words) == 0 {

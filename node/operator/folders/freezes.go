@@ -1,5 +1,9 @@
 package folders
 
+// A change freeze has two encodings: the file that a user edits in a folder (a folder.Item), and the
+// content that the fleet stores. This file converts between them. One freeze can be written in many
+// ways, such as in different time zones, so the two sides are compared as canonical files.
+
 import (
 	"bytes"
 	"context"
@@ -17,6 +21,8 @@ func storedFreeze(item *folder.Item, old *fleet.DefinitionView) (*folder.Item, e
 	if err != nil {
 		return nil, err
 	}
+
+	// If old does not parse, for example because the freeze is new, it counts as different.
 	if text, err := freezeFile(old.Bytes()); err == nil && bytes.Equal(text, folder.FormatFreeze(f)) {
 		return asStored(item, old), nil
 	}
@@ -38,20 +44,26 @@ func freezeFile(content []byte) ([]byte, error) {
 	return folder.FormatFreeze(f), nil
 }
 
-func exportFreeze(_ context.Context, _ *Edit, d pair) ([]byte, error) {
-	if d.item != nil {
-		if item, err := storedFreeze(d.item, d.stored); err == nil && bytes.Equal(item.Content, d.stored.Bytes()) {
-			return d.item.Content, nil
+// exportFreeze returns the file for a stored freeze. It keeps an existing file that is valid and
+// equivalent, so that an export preserves the user's comments and time zones.
+func exportFreeze(_ context.Context, _ *Edit, freeze pair) ([]byte, error) {
+	if hasFile := freeze.item != nil; hasFile {
+		converted, err := storedFreeze(freeze.item, freeze.stored)
+		if err == nil && bytes.Equal(converted.Content, freeze.stored.Bytes()) {
+			return freeze.item.Content, nil
 		}
 	}
-	return freezeFile(d.stored.Bytes())
+	return freezeFile(freeze.stored.Bytes())
 }
 
-func convertFreeze(_ context.Context, _ *Plan, d pair) (*folder.Item, error) {
-	return storedFreeze(d.item, d.stored)
+// convertFreeze adapts storedFreeze to the signature that the table forms requires.
+func convertFreeze(_ context.Context, _ *Plan, freeze pair) (*folder.Item, error) {
+	return storedFreeze(freeze.item, freeze.stored)
 }
 
+// checkFreeze validates a freeze's file without contacting the fleet.
 func checkFreeze(item *folder.Item) error {
-	_, err := storedFreeze(item, new(fleet.DefinitionView))
+	nothingStored := new(fleet.DefinitionView)
+	_, err := storedFreeze(item, nothingStored)
 	return err
 }

@@ -22,12 +22,6 @@ func ClampNumber(n int) int { return min(max(n, 0), math.MaxInt32) }
 func (h *Host) InstanceState() patchspec.InstanceState {
 	r := h.Report
 	count := func(state patchspec.State) int { return ClampNumber(r.Counts[state]) }
-	reported := func(column string) *int {
-		if n, err := strconv.Atoi(h.Summary[column]); err == nil {
-			return new(ClampNumber(n))
-		}
-		return nil
-	}
 
 	s := patchspec.InstanceState{
 		InstanceId:         string(h.InstanceId),
@@ -45,29 +39,52 @@ func (h *Host) InstanceState() patchspec.InstanceState {
 		FailedCount:                  count(patchspec.Failed),
 		NotApplicableCount:           count(patchspec.NotApplicable),
 		UnreportedNotApplicableCount: new(0),
-		CriticalNonCompliantCount:    reported("CriticalNonCompliantCount"),
-		SecurityNonCompliantCount:    reported("SecurityNonCompliantCount"),
-		OtherNonCompliantCount:       reported("OtherNonCompliantCount"),
+		CriticalNonCompliantCount:    h.summaryCount("CriticalNonCompliantCount"),
+		SecurityNonCompliantCount:    h.summaryCount("SecurityNonCompliantCount"),
+		OtherNonCompliantCount:       h.summaryCount("OtherNonCompliantCount"),
 	}
 	if r.Operation != patchspec.Scan {
 		s.Operation = patchspec.Install
 	}
-	if name, version := fleet.CutSelector(r.Baseline); version != "" || definition.BuiltIn(name) { // a BaselineOverride has no ID
+
+	// A stored baseline is reported as NAME:VERSION. One that came with the command, as the parameter
+	// BaselineOverride, is neither stored nor built in, and has no ID.
+	name, version := fleet.CutSelector(r.Baseline)
+	if version != "" || definition.BuiltIn(name) {
 		s.BaselineId = definition.BaselineID(name)
 	}
 	if at, err := time.Parse(time.DateTime, h.Summary["LastNoRebootInstallOperationTime"]); err == nil {
 		s.LastNoRebootInstallOperationTime = ClampTime(at)
 	}
 
-	problems := s.MissingCount + s.FailedCount + *s.InstalledPendingRebootCount + *s.InstalledRejectedCount
-	if h.Verdict() != Compliant && problems == 0 {
-		s.OtherNonCompliantCount = new(1) // the host is non-compliant although no package is, and a count must show that
-		if r.Error != "" || h.Verdict() == Unknown {
-			s.FailedCount = 1
-		}
-		if len(r.Reboot)+len(r.Restart) > 0 {
-			s.InstalledPendingRebootCount = new(1)
-		}
-	}
+	h.showNonCompliance(&s)
 	return s
+}
+
+// summaryCount returns a column of the host's patch summary, or nil if it has no number.
+func (h *Host) summaryCount(column string) *int {
+	n, err := strconv.Atoi(h.Summary[column])
+	if err != nil {
+		return nil
+	}
+	return new(ClampNumber(n))
+}
+
+// showNonCompliance adjusts the counts of a host that is not compliant although none of its packages
+// is at fault, for example because its scan failed. SSM's state has only counts and no verdict, so
+// the host would otherwise appear compliant. The counts that best describe the cause become 1.
+func (h *Host) showNonCompliance(s *patchspec.InstanceState) {
+	packageProblems := s.MissingCount + s.FailedCount + *s.InstalledPendingRebootCount + *s.InstalledRejectedCount
+	if h.Verdict() == Compliant || packageProblems != 0 {
+		return
+	}
+
+	s.OtherNonCompliantCount = new(1)
+	if h.Report.Error != "" || h.Verdict() == Unknown {
+		s.FailedCount = 1
+	}
+	needsRebootOrRestart := len(h.Report.Reboot) > 0 || len(h.Report.Restart) > 0
+	if needsRebootOrRestart {
+		s.InstalledPendingRebootCount = new(1)
+	}
 }

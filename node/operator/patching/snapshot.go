@@ -10,13 +10,18 @@ import (
 	"fleet/node/spec/snapshot"
 )
 
-// checkSnapshot rejects a mistyped name, which would make the hosts unknown. It also keeps an
-// agent that ignores its default from installing versions that its snapshot does not have.
-func (p *Set) checkSnapshot(ctx context.Context, api *client.Client, operation string, o Options) error {
+// checkSnapshot checks that a patch run can use its snapshot, a stored set of packages that hosts use
+// in place of their repositories.
+//
+// A snapshot that the user names must exist, or the run would leave the hosts' patch state unknown.
+// Without a name, a host uses the default from its labels or from the fleet. Older agents ignore that
+// default, and would install versions that the snapshot does not have, so that is an error too.
+func (s *Set) checkSnapshot(ctx context.Context, api *client.Client, operation string, o Options) error {
 	if o.Snapshot != "" {
 		return definitions.CheckSnapshot(ctx, api, o.Snapshot)
 	}
-	if len(o.Via) > 0 || operation != patchspec.Install {
+	downloadsViaPeers := len(o.Via) > 0
+	if downloadsViaPeers || operation != patchspec.Install {
 		return nil
 	}
 
@@ -24,15 +29,17 @@ func (p *Set) checkSnapshot(ctx context.Context, api *client.Client, operation s
 	if err != nil {
 		return err
 	}
-	var old []string
-	for _, n := range p.nodes {
-		if snapshot.DefaultOf(n.Labels, fleetDefault) != "" && snapshot.Ignores(n.AgentVersion) {
-			old = append(old, n.Name)
+
+	var tooOld []string
+	for _, n := range s.nodes {
+		hasDefault := snapshot.DefaultOf(n.Labels, fleetDefault) != ""
+		if hasDefault && snapshot.Ignores(n.AgentVersion) {
+			tooOld = append(tooOld, n.Name)
 		}
 	}
-	if len(old) == 0 {
+	if len(tooOld) == 0 {
 		return nil
 	}
-	return fleet.Errorf(fleet.Conflict, "%s would ignore the default snapshot, and install from the repositories", fleet.FewOf(old)).
+	return fleet.Errorf(fleet.Conflict, "%s would ignore the default snapshot, and install from the repositories", fleet.FewOf(tooOld)).
 		WithHint("upgrade the agent (fleet upgrade --help), or leave those hosts out with --exclude")
 }

@@ -25,7 +25,7 @@ type Report struct {
 // Reports returns a Report for each built-in type, whether or not the host has reported it,
 // and for each of its custom types.
 func Reports(ctx context.Context, api *client.Client, id fleet.NodeID) ([]Report, error) {
-	a, err := Ask(ctx, api, fleet.QueryInventoryRequest{
+	result, err := Ask(ctx, api, fleet.QueryInventoryRequest{
 		Query: `SELECT type, "table", problem, unixepoch(captured) FROM report WHERE node_id = ` + Literal(string(id)) + " ORDER BY 1",
 		Only:  []fleet.NodeID{id},
 	})
@@ -33,23 +33,28 @@ func Reports(ctx context.Context, api *client.Client, id fleet.NodeID) ([]Report
 		return nil, err
 	}
 
+	// Start with an empty report of each built-in type, and fill in what the host has sent.
 	all := operator.Map(inventoryspec.Types, func(t inventoryspec.Type) Report {
 		return Report{Type: t.Name, Table: t.Table, Help: t.Help}
 	})
-	for _, row := range Texts(a) {
-		i := slices.IndexFunc(all, func(r Report) bool { return r.Type == row[0] })
-		if i < 0 {
+	for _, row := range Texts(result) {
+		typeName, table, problem, captured := row[0], row[1], row[2], row[3]
+
+		i := slices.IndexFunc(all, func(r Report) bool { return r.Type == typeName })
+		if i < 0 { // a custom type
 			i = len(all)
-			all = append(all, Report{Type: row[0], Table: row[1]})
+			all = append(all, Report{Type: typeName, Table: table})
 		}
-		seconds, _ := strconv.ParseFloat(row[3], 64) // 0 if it is NULL
+
+		seconds, _ := strconv.ParseFloat(captured, 64) // 0 if it is NULL
 		all[i].Captured = fleet.Instant(seconds)
-		all[i].Problem = row[2]
-		all[i].Unsupported = inventoryspec.Part{Problem: row[2]}.Unsupported()
+		all[i].Problem = problem
+		all[i].Unsupported = inventoryspec.Part{Problem: problem}.Unsupported()
 	}
 
-	// Only Windows hosts have this type.
+	// Only Windows hosts report Windows updates, so do not list that type as missing on the others.
 	return slices.DeleteFunc(all, func(r Report) bool {
-		return r.Type == inventoryspec.WindowsUpdateType && r.Captured == 0 && r.Problem == ""
+		neverReported := r.Captured == 0 && r.Problem == ""
+		return r.Type == inventoryspec.WindowsUpdateType && neverReported
 	}), nil
 }

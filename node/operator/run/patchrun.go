@@ -1,5 +1,9 @@
 package run
 
+// A patch run groups the commands of one patch operation, such as that for the canaries and that for
+// the other hosts. A command names its run in the field PatchRun. Without that field, which older
+// voters do not accept, the voters look for the run in the command's comment.
+
 import (
 	"context"
 	"slices"
@@ -19,11 +23,15 @@ func SupportsPatchRun(ctx context.Context, api *client.Client) (bool, error) {
 	if fleet.UnknownOperation.In(err) {
 		return false, nil
 	}
-	return who.FeatureLevel >= entry.PatchRunLevel, err
+	if err != nil {
+		return false, err
+	}
+	return who.FeatureLevel >= entry.PatchRunLevel, nil
 }
 
-// bindOwnRun makes an installation from Document a patch run of its own. The voters would otherwise
-// look for its run in the comment, which a user wrote or a rerun copied.
+// bindOwnRun makes an installation a patch run of its own, if the user runs the patch document
+// directly. Its comment was then written by the user or copied by a rerun, and must not be mistaken
+// for a reference to another run.
 func (c *Command) bindOwnRun(ctx context.Context, api *client.Client) error {
 	req := &c.request
 	if req.DocumentName != patchspec.Document {
@@ -31,14 +39,18 @@ func (c *Command) bindOwnRun(ctx context.Context, api *client.Client) error {
 	}
 
 	installs := slices.Contains(req.Parameters["Operation"], fleet.PatchInstall)
-	hasUserComment := c.document != "" && req.Comment != ""
+	runsDocumentDirectly := c.document != ""
+	hasUserComment := runsDocumentDirectly && req.Comment != ""
 	if !installs || !hasUserComment || req.PatchRun != nil {
 		return nil
 	}
 
 	supported, err := SupportsPatchRun(ctx, api)
-	if supported {
-		req.PatchRun = &ssm.PatchRunPart{}
+	if err != nil {
+		return err
 	}
-	return err
+	if supported {
+		req.PatchRun = &ssm.PatchRunPart{} // it names no run, so the command starts a new one
+	}
+	return nil
 }

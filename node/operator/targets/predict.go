@@ -1,27 +1,29 @@
 package targets
 
-import (
-	"cmp"
-
-	"fleet/node/spec/policy"
-)
+import "fleet/node/spec/policy"
 
 // Predict returns the denial that Restrict would return, without recording an attempt in
 // the audit trail. It is for previews of a selection that Resolve returned.
+//
+// A request is denied if the caller's roles forbid it on a host that the user named explicitly, or on
+// every host. Other forbidden hosts, such as those that a label matched, are only skipped.
 func (s *Selection) Predict(r policy.Request) error {
-	var first error
-	allowed := false
+	var firstDenial error
+	anyAllowed := false
 	for _, n := range s.Nodes {
-		err := s.access.Check(r, &n)
-		if err != nil && s.explicit[n.InstanceId] {
-			return err
+		denial := s.access.Check(r, &n)
+		switch {
+		case denial == nil:
+			anyAllowed = true
+		case s.explicit[n.InstanceId]:
+			return denial
+		case firstDenial == nil:
+			firstDenial = denial
 		}
-		first = cmp.Or(first, err)
-		allowed = allowed || err == nil
 	}
 
-	if allowed {
+	if anyAllowed {
 		return nil
 	}
-	return first
+	return firstDenial
 }
