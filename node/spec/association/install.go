@@ -1,7 +1,9 @@
 package association
 
-// An association that installs patches is never run by its hosts. The voters start each
-// installation as a rollout, so that it has the safeguards of a window's patch task.
+// An association applies a script or document to hosts on a schedule. Usually each host starts its
+// own runs. An "installation", which is an association that installs patches, is an exception. The
+// voters start each of its runs as a rollout, so that it has the same safeguards as the patch task
+// of a maintenance window.
 
 import (
 	"slices"
@@ -15,9 +17,11 @@ import (
 // InstallTime is how long after its due time an installation may start on a host.
 const InstallTime = 4 * time.Hour
 
-// VotersInstall is the Problem of every assignment that only the voters may start, such as an
-// installation. It keeps hosts of every release from running it. Hosts match this text, and
-// older ones report it.
+// VotersInstall marks an association that only the voters may start, such as an installation.
+//
+// Each entry in a host's list of associations has a field Problem, and no release runs an entry in
+// which that is set. Current agents recognize this exact text as a marker. Older ones report it
+// as an error, so it is worded for them.
 const VotersInstall = "the agent needs an upgrade to report this association's installations"
 
 // Errors for a document that installs patches in one of its steps. Below feature level 6,
@@ -45,21 +49,32 @@ func RunsOnHosts(a *fleet.Association) bool {
 	return a.Schedule != fleet.ScheduleOnce && !RunByVoters(a)
 }
 
-// CheckInstallSchedule rejects an installation whose schedule only hosts could keep.
+// CheckInstallSchedule rejects an installation that has no schedule, or one that the voters do not
+// support. Only hosts can start runs at boot, or more often than every 5 minutes.
 func CheckInstallSchedule(a *fleet.Association) error {
-	if Installs(a) && (a.Schedule == "" || a.Schedule == fleet.ScheduleBoot || shortRate.MatchString(a.Schedule)) {
+	if !Installs(a) {
+		return nil
+	}
+	if a.Schedule == "" || a.Schedule == fleet.ScheduleBoot || shortRate.MatchString(a.Schedule) {
 		return invalid("Schedule", "installing patches requires cron(...), once, or a rate(...) of at least 5 minutes")
 	}
 	return nil
 }
 
-// InstallCalendar returns the times of the runs that follow one that was due at last, or
-// nil unless the association recurs and obeys freezes.
-func InstallCalendar(a *fleet.Association, last time.Time) *window.Calendar {
-	if tt, err := TimetableOf(ScheduleOf(a), last); err == nil && tt != nil && ObeysFreezes(a) {
-		return tt.calendar
+// InstallCalendar returns the calendar of an association's future runs, so that the caller can find
+// those that a change freeze would skip. A rate(...) schedule counts from lastDue, the due time of
+// the previous run. The result is nil if freezes do not apply, or the schedule is invalid or does
+// not recur.
+func InstallCalendar(a *fleet.Association, lastDue time.Time) *window.Calendar {
+	if !ObeysFreezes(a) {
+		return nil
 	}
-	return nil
+
+	timetable, err := TimetableOf(ScheduleOf(a), lastDue)
+	if err != nil || timetable == nil {
+		return nil
+	}
+	return timetable.calendar
 }
 
 // Due returns the first scheduled time after t, without jitter, or zero if there is none. A rate

@@ -1,5 +1,9 @@
 package notification
 
+// A notification selects events by presets, which are named groups such as "host", or by an event
+// pattern. It sends only the events that its owner may read. This file finds the permission that
+// an owner lacks for such a selection.
+
 import (
 	"cmp"
 	"slices"
@@ -8,6 +12,7 @@ import (
 	"fleet/node/spec/policy"
 )
 
+// parameterChange is the detail-type of the events about parameters.
 const parameterChange = "Parameter Store Change"
 
 // MissingForPreset returns the permission that an owner needs to read any event of a preset, or
@@ -45,24 +50,34 @@ func NamedParameters(pattern string) []string {
 	return p.Texts("detail", "name")
 }
 
-// MissingForPattern is MissingForPreset for an event pattern, and for each parameter that it names.
-func MissingForPattern(may *policy.Permissions, pattern string) (needs string) {
+// MissingForPattern returns a permission that an owner lacks for an event pattern, or "". The owner
+// must be able to read every parameter that the pattern names, and at least one of the event types
+// that it matches.
+func MissingForPattern(may *policy.Permissions, pattern string) string {
 	for _, name := range NamedParameters(pattern) {
 		if !may.Has(policy.ReadFleet) && !may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name}) {
 			return policy.ReadParameters + " on " + name
 		}
 	}
 
-	// One readable type of event is enough.
+	firstMissing := ""
 	for _, presets := range PresetsByType(pattern) {
-		lacks := ""
-		for _, preset := range presets {
-			lacks = cmp.Or(lacks, MissingForPreset(may, preset))
-		}
-		if lacks == "" {
+		missing := missingForEventType(may, presets)
+		if missing == "" {
 			return ""
 		}
-		needs = cmp.Or(needs, lacks)
+		firstMissing = cmp.Or(firstMissing, missing)
 	}
-	return needs
+	return firstMissing
+}
+
+// missingForEventType returns the first permission that an owner lacks for one type of event, or "".
+// A type requires the permissions of all the presets that can match it.
+func missingForEventType(may *policy.Permissions, presets []string) string {
+	for _, preset := range presets {
+		if missing := MissingForPreset(may, preset); missing != "" {
+			return missing
+		}
+	}
+	return ""
 }

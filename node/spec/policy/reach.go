@@ -4,55 +4,65 @@ import "fleet/node/fleet"
 
 // A Grant is one permission to run something on hosts, for a review of access.
 type Grant struct {
-	Role      string // empty for a list of permissions
+	Role      string // empty if the operator has the permission directly, without a role
 	Operation string // SendCommand or StartSession
 	Locked    bool   // it requires approval
 
-	// An empty list is no limit.
+	// These restrict the grant. Each allows everything if it is empty.
 	Accounts, Documents, Tunnels []string
 	Labels                       map[string]string
 
-	Groups []string // of the personal account
+	Groups []string // the groups that the operator's personal account gets on a host
 
-	Covers func(Host) bool
+	Covers func(Host) bool // reports whether the grant applies to a host
 }
 
-// Grants returns the permissions to send commands and open sessions. It leaves out the sessions
-// that SendCommand for any document implies.
+// Grants returns the permissions to send commands and open sessions, including those that require
+// approval.
 func (p *Permissions) Grants() []Grant {
 	if p.all {
 		return []Grant{{Operation: SendCommand, Covers: func(Host) bool { return true }}}
 	}
-	return append(grantsOf(p.list, false), grantsOf(p.locked, true)...)
+
+	needApproval := grantsOf(p.locked)
+	for i := range needApproval {
+		needApproval[i].Locked = true
+	}
+	return append(grantsOf(p.list), needApproval...)
 }
 
-func grantsOf(list []permission, locked bool) []Grant {
+// grantsOf converts the SendCommand and StartSession permissions in list.
+//
+// A rule that allows SendCommand with any document also allows sessions, so list has both
+// permissions for it. The second adds no access, and is left out.
+func grantsOf(list []permission) []Grant {
 	runsAnything := map[*fleet.AccessRule]bool{}
-	for i := range list {
-		if one := &list[i]; one.operation == SendCommand && len(one.documents) == 0 {
-			runsAnything[one.rule] = true
+	for _, perm := range list {
+		if perm.operation == SendCommand && len(perm.documents) == 0 {
+			runsAnything[perm.rule] = true
 		}
 	}
 
 	var all []Grant
 	for i := range list {
-		one := &list[i]
-		separateSession := one.operation == StartSession && !runsAnything[one.rule]
-		if one.operation != SendCommand && !separateSession {
+		perm := &list[i]
+		if perm.operation != SendCommand && perm.operation != StartSession {
+			continue
+		}
+		if perm.operation == StartSession && runsAnything[perm.rule] {
 			continue
 		}
 
 		g := Grant{
-			Role:      one.role,
-			Operation: one.operation,
-			Locked:    locked,
-			Accounts:  one.accounts,
-			Groups:    one.groups,
-			Tunnels:   one.tunnels,
-			Labels:    one.labels,
-			Covers:    one.coversHost,
+			Role:      perm.role,
+			Operation: perm.operation,
+			Accounts:  perm.accounts,
+			Groups:    perm.groups,
+			Tunnels:   perm.tunnels,
+			Labels:    perm.labels,
+			Covers:    perm.coversHost,
 		}
-		for _, d := range one.documents {
+		for _, d := range perm.documents {
 			g.Documents = append(g.Documents, d.Name)
 		}
 		all = append(all, g)

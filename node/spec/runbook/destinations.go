@@ -3,8 +3,11 @@ package runbook
 // A step's destinations are the bucket and topic for the results of its command.
 //
 // Release 0.4.0 ignored them, so a stored runbook can have invalid ones, and must still parse and run.
-// They are therefore kept apart from the other inputs, and checked only when the step starts. The same
-// goes for the default and the constraints of a parameter that nothing else uses.
+// They are therefore kept apart from the other inputs, and checked only when the step starts.
+//
+// For the same reason, the reader "relaxes" a parameter that only destinations or ignored inputs
+// refer to: in Runbook.Parameters, it has no constraints, and an empty value as its default. Its
+// original declaration is kept in Runbook.relaxed, and applies when a destination is evaluated.
 
 import (
 	"maps"
@@ -21,6 +24,8 @@ func (r *reader) keepDestination(s *Step, key string, input any) {
 		s.destinations = map[string]any{}
 	}
 	s.destinations[key] = document.Decoded(input)
+
+	// These references alone do not keep a parameter from being relaxed.
 	r.sources[s].ignoredRefs = append(r.sources[s].ignoredRefs, referencesIn(input)...)
 }
 
@@ -33,7 +38,8 @@ func (r *reader) keepDeclaration(at document.Spot, name string, declaration map[
 	r.rb.relaxed[name] = lenient.Parameter(at, maps.Clone(declaration))
 }
 
-// Destinations evaluates the destinations of a step, and returns those that are set by their name in SSM.
+// Destinations evaluates the destinations of a step. The result is keyed by the names in
+// destinationInputs, and omits empty values.
 func (rb *Runbook) Destinations(s *Step, scope Scope) (map[string]any, error) {
 	e := &evaluator{scope: func(name string) (Value, error) { return rb.valueAsDeclared(name, scope) }}
 
@@ -59,9 +65,11 @@ func (rb *Runbook) valueAsDeclared(name string, scope Scope) (Value, error) {
 		return v, nil
 	}
 
-	given := toJSON(v.Data) != toJSON(rb.Parameters[name].Default)
+	// If the run did not set the parameter, v is the empty default of the relaxed declaration.
+	emptyDefault := rb.Parameters[name].Default
+	setByRun := toJSON(v.Data) != toJSON(emptyDefault)
 	switch {
-	case given:
+	case setByRun:
 		return convert(declared, v)
 	case declared.Default != nil:
 		return initialValue(declared, nil, scope)

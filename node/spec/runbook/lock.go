@@ -1,6 +1,7 @@
 package runbook
 
-// The inputs of ActionLock.
+// An ActionLock step takes a lock on a name, on hosts, or on both, so that two runs do not work on
+// the same thing at once. This file reads and validates the inputs of such a step.
 
 import (
 	"cmp"
@@ -32,6 +33,7 @@ func (s *Step) WaitsForLock() bool {
 
 func (s *Step) locksHosts() bool { return s.Inputs["InstanceIds"] != nil || s.Inputs["Targets"] != nil }
 
+// checkLock reports the mistakes in an ActionLock step that can be found before a run.
 func (r *reader) checkLock(at document.Spot, s *Step) {
 	if s.Inputs["Name"] == nil && !s.locksHosts() {
 		r.Fail(at, "Name, InstanceIds or Targets is required")
@@ -40,18 +42,31 @@ func (r *reader) checkLock(at document.Spot, s *Step) {
 		r.Warn(r.sources[s].at.Key("onFailure"), "the run continues without the lock if another run holds it: use Abort")
 	}
 
+	// Evaluate the name and the hosts as far as they are known, only to find errors.
 	r.reportInputErrors(s, errorBeforeRun((*Step).LockName))
 	r.reportInputErrors(s, errorBeforeRun((*Step).Hosts))
 }
 
-// checkCleanup warns of a rollback that runs without its lock, or that a stop skips.
+// checkCleanup warns of two mistakes with a step's handler, which is the step that runs after it
+// fails or is canceled, typically to roll back.
 func (r *reader) checkCleanup(at document.Spot, s *Step) {
-	switch handler := cmp.Or(s.OnFailure, s.OnCancel); {
-	case handler == nil:
+	handler := cmp.Or(s.OnFailure, s.OnCancel)
+	if handler == nil {
 		return
-	case s.Action == ActionLock && handler.Action == ActionCommand:
-		r.Warn(at, "step %s would run while another run holds the lock", handler.Name)
-	case s.Action == ActionCommand && handler.Cleanup && !s.Cleanup && s.OnCancel == nil:
-		r.Warn(at, "a stop during this step skips %s: add onCancel: step:%[1]s", handler.Name)
+	}
+
+	switch s.Action {
+	case ActionLock:
+		// The handler of a lock step runs when the lock was not acquired.
+		if handler.Action == ActionCommand {
+			r.Warn(at, "step %s would run while another run holds the lock", handler.Name)
+		}
+	case ActionCommand:
+		// Stopping a run interrupts any step that is not marked isCleanup. The run then follows
+		// onCancel, so it never reaches a cleanup step that only onFailure names.
+		stopSkipsHandler := !s.Cleanup && s.OnCancel == nil
+		if handler.Cleanup && stopSkipsHandler {
+			r.Warn(at, "a stop during this step skips %s: add onCancel: step:%[1]s", handler.Name)
+		}
 	}
 }

@@ -1,9 +1,17 @@
 package runbook
 
+// A loop step runs its body either once for each item of the input Iterators, or for as long as
+// the input LoopCondition holds.
+//
+// An evaluator records its first error and continues, so the functions here do not return after
+// e.fail. resultOrError then discards their result, and returns that error.
+
 import "fleet/node/document"
 
+// maxIterations evaluates the input MaxIterations, which defaults to the highest allowed value.
 func (e *evaluator) maxIterations(s *Step) int {
-	return e.integer(e.selectInput(s.Inputs, "MaxIterations"), MaxIterations, 1, MaxIterations)
+	const byDefault, lowest, highest = MaxIterations, 1, MaxIterations
+	return e.integer(e.selectInput(s.Inputs, "MaxIterations"), byDefault, lowest, highest)
 }
 
 // Items returns the list over which a loop iterates, or nil if it has a LoopCondition.
@@ -28,19 +36,22 @@ func (s *Step) Items(scope Scope) (*Value, error) {
 		e.fail("the list has %d items, but the loop is limited to %d iterations", len(list), limit)
 	}
 
+	// With an IteratorDataType, each item is converted like a parameter of that type.
+	const unlimited = -1
+	itemDeclaration := document.Parameter{Type: itemType, MaxItems: unlimited, MaxChars: unlimited}
 	items := make([]any, len(list))
 	for i, item := range list {
 		if itemType == "" {
 			items[i] = item
 			continue
 		}
-		converted, err := convert(document.Parameter{Type: itemType, MaxItems: -1, MaxChars: -1}, Value{Data: item})
+		converted, err := convert(itemDeclaration, Value{Data: item})
 		if err != nil {
 			e.fail("item %d: %w", i+1, err)
 		}
 		items[i] = converted.Data
 	}
-	return resultOrError(e, &Value{items, v.Origin})
+	return resultOrError(e, &Value{Data: items, Origin: v.Origin})
 }
 
 // Repeats reports whether a loop with a LoopCondition should run again after done iterations.
@@ -54,7 +65,8 @@ func (s *Step) Repeats(scope Scope, done int) (bool, error) {
 	return resultOrError(e, again)
 }
 
-// Unfinished reports whether a loop has a LoopCondition that holds.
+// Unfinished reports whether the LoopCondition of a loop that has ended still holds, which means
+// that MaxIterations cut it short. That is only a remark in the step's result, so errors are ignored.
 func (s *Step) Unfinished(scope Scope) bool {
 	if s.Inputs["LoopCondition"] == nil {
 		return false
