@@ -1,6 +1,11 @@
 package pkgexport
 
-// This file finds the SHA-256 of packages that an index lists only by another pkgmanager.Checksum.
+// fleet stores and requests files by SHA-256, but some repositories list their packages only by
+// another checksum, such as SHA-512. The pkgmanager.Location of such a package has a Checksum, and
+// its File has no SHA-256 until the export learns it, from a download or an earlier snapshot.
+//
+// Hosts need the same translation. The snapshot's manifest therefore lists the package a second
+// time, among the repositories' index files, under a name that is derived from the checksum.
 
 import (
 	"fleet/node/fleet"
@@ -17,12 +22,13 @@ func checksumEntry(c pkgmanager.Checksum) string {
 	return exportspec.IndexPrefix + fileset.IndexKey(c.IndexName())
 }
 
-// fillKnownDigests sets the SHA-256 of the locations whose files this export or the receiving fleet has.
+// fillKnownDigests sets the SHA-256 of each location that lacks one, if the package is already in
+// this export, or in a snapshot of the fleet that requested it.
 func (x *Export) fillKnownDigests(locations []pkgmanager.Location) {
-	held := map[string]fileset.File{}
-	for _, h := range x.Request.Have {
-		for _, e := range h.Files {
-			held[e.Name] = e.File
+	inFleet := map[string]fileset.File{} // by name in the manifest
+	for _, existing := range x.Request.Have {
+		for _, e := range existing.Files {
+			inFleet[e.Name] = e.File
 		}
 	}
 
@@ -32,13 +38,14 @@ func (x *Export) fillKnownDigests(locations []pkgmanager.Location) {
 		}
 		if file, ok := x.byChecksum[l.Checksum]; ok {
 			locations[i].File = file
-		} else if file, ok := held[checksumEntry(l.Checksum)]; ok {
+		} else if file, ok := inFleet[checksumEntry(l.Checksum)]; ok {
 			locations[i].File = file
 		}
 	}
 }
 
-// identify returns the location that lists a downloaded file, with its SHA-256, or nil.
+// identify finds out which package the download at path is. file has the download's size and SHA-256.
+// It returns a copy of the package's location with that SHA-256, or nil if no index lists the file.
 func (d *downloads) identify(file fileset.File, path string) (*pkgmanager.Location, error) {
 	for _, l := range d.listed[file.Size] {
 		if l.File == file {

@@ -1,7 +1,9 @@
 package pkgmanager
 
-// A vendor signs all of its suites with one key, and apt only warns if a Release file belongs to
-// another suite. A peer could therefore offer untested packages, or hide all security updates.
+// A host can get apt's indexes from a peer, which is another host and is not trusted. apt verifies
+// the signature on the Release file of each suite, such as noble-security. But a vendor signs all of
+// its suites with one key, and apt only warns if the file belongs to another suite. By substituting
+// one, a peer could offer untested packages, or hide all security updates. This file rejects that.
 
 import (
 	"cmp"
@@ -12,11 +14,13 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// suiteSetting, followed by the suite of a source, is a setting in the host's apt.conf. It has
-// the name that the repository's Release file uses instead.
+// suiteSetting is the prefix of a setting in apt.conf that allows a mismatch. If a host's sources
+// list the suite "stable", but the vendor's own Release file calls it "production", the host needs:
+//
+//	Fleet::Suite::stable "production";
 const suiteSetting = "Fleet::Suite::"
 
-// checkSuites rejects the Release files that apt has stored for other suites than their own.
+// checkSuites fails if a Release file that apt has stored for a target belongs to another suite.
 func (s *aptSharer) checkSuites(ctx context.Context, targets []aptTarget) error {
 	for _, t := range targets {
 		if t["Component"] == "" { // the source of a flat repository names no suite
@@ -34,7 +38,8 @@ func (s *aptSharer) checkSuites(ctx context.Context, targets []aptTarget) error 
 			if err != nil {
 				return err
 			}
-			if actual := cmp.Or(release["Suite"], release["Codename"]); actual != accepted {
+			actual := cmp.Or(release["Suite"], release["Codename"])
+			if actual != accepted {
 				return fmt.Errorf("its index for the suite %s is that of %q; if the repository itself uses that name, add '%s%s %q;' to apt.conf",
 					suite, actual, suiteSetting, suite, actual)
 			}
@@ -43,7 +48,8 @@ func (s *aptSharer) checkSuites(ctx context.Context, targets []aptTarget) error 
 	return nil
 }
 
-// isReleaseOf reports whether the fields of a Release file fit the suite in a source.
+// isReleaseOf reports whether a Release file with these fields belongs to the wanted suite, which
+// can be given by its name ("stable") or its codename ("bookworm").
 func isReleaseOf(release map[string]string, wanted string) bool {
 	suite, codename := release["Suite"], release["Codename"]
 	matches := func(name string) bool {
@@ -53,8 +59,10 @@ func isReleaseOf(release map[string]string, wanted string) bool {
 
 	switch {
 	case suite == "" && codename == "":
+		// The file names no suite, or does not exist: apt needs only one of InRelease and Release.
 		return true
-	case strings.HasPrefix(suite, codename+"-"): // Ubuntu's noble-proposed has the codename noble
+	case strings.HasPrefix(suite, codename+"-"):
+		// Ubuntu's suites share a codename, so noble-proposed would otherwise pass for noble.
 		return matches(suite)
 	}
 	return matches(suite) || matches(codename)

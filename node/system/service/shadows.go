@@ -21,26 +21,18 @@ func ShadowingWarnings(ctx context.Context, m Manager) (all []fleet.Warning) {
 	}
 
 	for _, path := range localBinaries {
-		if same, err := sameContent(s.path(path), s.path(ProgramPath)); err != nil || same {
-			continue
+		same, err := sameContent(s.path(path), s.path(ProgramPath))
+		if err != nil {
+			continue // usually there is no such file
 		}
-
-		shadow := program{path: s.path(path), run: s.run}
-		shellVersion := shadow.installedVersion(ctx)
-		serviceVersion := s.program().installedVersion(ctx)
-		w := fleet.Warning{
-			Message: fmt.Sprintf("your shell runs %s (%s), but the service runs a different binary, %s (%s)",
-				path, cmp.Or(shellVersion, "unknown version"), ProgramPath, cmp.Or(serviceVersion, "unknown version")),
-			Remedy: "to use the service's binary: rm " + path + " && hash -r",
+		if !same {
+			all = append(all, s.otherBinaryWarning(ctx, path))
 		}
-		serviceIsNewer, _ := NewerVersion(serviceVersion, shellVersion)
-		if !serviceIsNewer && s.packagedUnitPath() == "" {
-			w.Remedy = "to upgrade the service: " + path + " agent --service; " + w.Remedy
-		}
-		all = append(all, w)
 	}
 
-	own, found, _ := s.readUnit()
+	// systemd prefers ownUnit, which is in /etc, to the service file of a package. It is safe to remove
+	// only if fleet wrote it, and it does not select another configuration file.
+	own, found, _ := s.readUnit() // an unreadable file is not found, and causes no warning
 	hasDefaultUnit := found && own.ours && own.config == config.DefaultFile
 	if hasDefaultUnit && s.packagedUnitPath() != "" {
 		all = append(all, fleet.Warning{
@@ -49,4 +41,23 @@ func ShadowingWarnings(ctx context.Context, m Manager) (all []fleet.Warning) {
 		})
 	}
 	return all
+}
+
+// otherBinaryWarning returns the warning for a binary at path that differs from the service's.
+func (s *systemd) otherBinaryWarning(ctx context.Context, path string) fleet.Warning {
+	shadow := program{path: s.path(path), run: s.run}
+	shellVersion := shadow.installedVersion(ctx)
+	serviceVersion := s.program().installedVersion(ctx)
+	w := fleet.Warning{
+		Message: fmt.Sprintf("your shell runs %s (%s), but the service runs a different binary, %s (%s)",
+			path, cmp.Or(shellVersion, "unknown version"), ProgramPath, cmp.Or(serviceVersion, "unknown version")),
+		Remedy: "to use the service's binary: rm " + path + " && hash -r",
+	}
+
+	// Also offer to install the other binary, unless that is a downgrade or a package owns the service.
+	serviceIsNewer, _ := NewerVersion(serviceVersion, shellVersion) // false if either is unknown
+	if !serviceIsNewer && s.packagedUnitPath() == "" {
+		w.Remedy = "to upgrade the service: " + path + " agent --service; " + w.Remedy
+	}
+	return w
 }

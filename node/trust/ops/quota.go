@@ -9,28 +9,31 @@ type Quota struct {
 	Total     int
 }
 
-// perConnection is too high to be reached. Only the limits on connections then apply, since each
+// unlimited is too high to be reached. Only the limits on connections then apply, since each
 // connection carries one request.
-const perConnection = 1 << 30
+const unlimited = 1 << 30
 
 var (
-	// One caller must not use all the calls with which a voter forwards changes to the leader.
-	changes = Quota{Name: "changes", PerCaller: 32, Total: perConnection}
+	// A voter can forward only a limited number of changes to the leader at once, and one caller must
+	// not use up that capacity.
+	changes = Quota{Name: "changes", PerCaller: 32, Total: unlimited}
 
 	// Reads can spend seconds waiting for an offline voter, so a low limit would stall clients.
-	reads = Quota{Name: "reads", PerCaller: 32, Total: perConnection}
+	reads = Quota{Name: "reads", PerCaller: 32, Total: unlimited}
 
-	// A survey compares all hosts with all standing work or all operators.
+	// A survey, such as the preview of a change or a review of access, is expensive: it compares
+	// every host with all scheduled work or all operators.
 	surveys = Quota{Name: "surveys", PerCaller: 2, Total: 4}
 
-	// Queries also take turns in package inventorydb, after they have waited for other voters.
-	queries = Quota{Name: "queries", PerCaller: 32, Total: perConnection}
+	// Inventory queries need no total here. After they have waited for other voters, package
+	// inventorydb limits how many run at once.
+	queries = Quota{Name: "queries", PerCaller: 32, Total: unlimited}
 
-	// A probe makes the voter contact hosts or a sink, and wait for them.
-	probes = Quota{Name: "probes", PerCaller: 16, Total: perConnection}
+	// A probe makes the voter contact hosts or a notification's destination, and wait for them.
+	probes = Quota{Name: "probes", PerCaller: 16, Total: unlimited}
 
-	// A stream can last for hours, so another one cannot wait for its slot.
-	streams = Quota{Name: "streams", PerCaller: perConnection, Total: perConnection}
+	// A stream can last for hours, which is too long for another one to wait.
+	streams = Quota{Name: "streams", PerCaller: unlimited, Total: unlimited}
 
-	localCalls = Quota{Name: "local calls", PerCaller: perConnection, Total: perConnection}
+	localCalls = Quota{Name: "local calls", PerCaller: unlimited, Total: unlimited}
 )
