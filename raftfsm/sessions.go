@@ -1,5 +1,8 @@
 package raftfsm
 
+// A client opens a session by sending a command with the document entry.SessionDocument to exactly
+// one host. The request is therefore a SendCommandV1, although sessions have their own permission.
+
 import (
 	"slices"
 
@@ -39,14 +42,19 @@ func mayOpenSession(op *fleet.Operator, request []byte) bool {
 	if err != nil || req.DocumentName != entry.SessionDocument {
 		return false
 	}
-	if op.Parent != "" && req.Permission().Operation != entry.StartSession {
-		return false // different content under the session document's name, which the lease's parent may not be allowed to run
+
+	// The sender chooses the document's name, so other content could be sent under it. Permission also
+	// checks the digest. A lease, which is temporary access that its Parent has issued, must not gain
+	// a command in this way that the issuer may not be allowed to run.
+	isLease := op.Parent != ""
+	if isLease && req.Permission().Operation != entry.StartSession {
+		return false
 	}
 
 	account := req.RunAs
 	if account == "" {
 		account = "root"
 	}
-	_, without := firstMissingPermission(op, []string{entry.StartSession + ":" + account})
-	return !without
+	_, missing := firstMissingPermission(op, []string{entry.StartSession + ":" + account})
+	return !missing
 }

@@ -6,9 +6,11 @@ import (
 	"fleet/node/fleet"
 )
 
-// A ShardCursor finds the changes to one command's rows without reading them all. Stored shards
-// are immutable, so a shard at the same address still has the same rows. That also holds across
-// stores, as after a restore.
+// A ShardCursor finds the changes to a command's invocations without reading them all.
+//
+// A command has one row for each target, and the rows are stored in shards of fleet.ShardSize. A
+// stored shard is never modified, only replaced. The cursor therefore compares pointers: the same
+// pointer means the same rows. That also holds across stores, as after a restore.
 //
 // The zero value is ready to use. It is not safe for concurrent use.
 type ShardCursor struct {
@@ -27,10 +29,12 @@ func (cur *ShardCursor) Advance(v View, c *fleet.Command) iter.Seq2[uint32, []fl
 			stored := first[Shard](v, "shards", "id", shardKey(c.ID, n))
 			previous, known := cur.seen[n]
 
-			// A shard is not stored before its first change, nor once the command is archived. A cursor
-			// can miss everything in between.
+			// A shard is stored at its first change, and deleted when the finished command is archived.
+			// If both happen between two calls, the pointer is nil each time although the rows have
+			// changed. The shards of an archived command therefore always count as changed.
 			archived := c.History != nil
-			if known && previous == stored && !archived {
+			samePointer := known && previous == stored
+			if samePointer && !archived {
 				continue
 			}
 
