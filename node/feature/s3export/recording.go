@@ -52,10 +52,10 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 
 	// The recording was not found. The caller retries an unreadable one, but not a rejected one.
 	switch {
+	case len(found.Unanswered) > 0: // those voters may have both the summary and the recording
+		return wrapUnreadable(fmt.Errorf("cannot read the recording of session %s: a voter is unreachable", id))
 	case summary.Recorded == "": // the session never opened, so there is nothing to upload
 		return nil
-	case len(found.Unanswered) > 0:
-		return wrapUnreadable(fmt.Errorf("cannot read the recording of session %s: a voter is unreachable", id))
 	}
 	return rejectf("cannot upload the recording of session %s: no voter has it", id)
 }

@@ -164,6 +164,7 @@ func TestRecording(t *testing.T) {
 		"never opened":    {read: missing},
 		"incomplete":      {recorded: fleet.RecordedYes, read: offline, fails: true},
 		"maybe elsewhere": {recorded: fleet.RecordedYes, unanswered: []string{"n2"}, read: missing, fails: true},
+		"maybe opened":    {unanswered: []string{"n2", "n3"}, read: missing, fails: true},
 		"lost":            {recorded: fleet.RecordedYes, read: missing, fails: true, rejected: true},
 	} {
 		v := &voter{recording: test.read, sessions: fleet.ListSessionSummariesResult{
