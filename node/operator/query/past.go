@@ -30,7 +30,7 @@ func ParseDay(flag, text string, now time.Time) (string, error) {
 
 // weeksAsDays rewrites "2w" as "14d", for up to 255 weeks. It returns other text unchanged.
 func weeksAsDays(text string) string {
-	number, inWeeks := strings.CutSuffix(strings.TrimSpace(text), "w")
+	number, inWeeks := strings.CutSuffix(compactAge(text), "w")
 	if !inWeeks {
 		return text
 	}
@@ -66,6 +66,12 @@ func Since(ctx context.Context, api *client.Client, text string, now time.Time) 
 
 // hasTimeOfDay reports whether text is more precise than a day, like "2h" or "monday 9:30".
 func hasTimeOfDay(text string) bool {
-	_, err := time.ParseDuration(text) // its largest unit is the hour, so it rejects "7d"
+	_, err := time.ParseDuration(compactAge(text)) // its largest unit is the hour, so it rejects "7d"
 	return err == nil || strings.Contains(text, ":")
+}
+
+// compactAge rewrites an age such as "1H, 30m ago" as "1h30m", which is how operator.ParseWhen reads it.
+func compactAge(text string) string {
+	words := strings.Fields(strings.ReplaceAll(strings.ToLower(text), ",", " "))
+	return strings.TrimSuffix(strings.Join(words, ""), "ago")
 }
