@@ -24,8 +24,8 @@ func checkDocument(name string, content []byte, _ map[string]string) error {
 	return err
 }
 
-// CheckDocumentName validates the name of a custom document. The prefixes AWS- and Fleet-, in
-// any letter case, are reserved for built-in documents.
+// CheckDocumentName validates the name of a custom document. The prefixes AWS-, Amazon- and
+// Fleet-, in any letter case, are reserved for built-in documents.
 func CheckDocumentName(name string) error { return checkName("document", name) }
 
 func checkName(kind, name string) error {
@@ -33,7 +33,8 @@ func checkName(kind, name string) error {
 		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "invalid %s name %.140q: expected 3 to 128 letters, digits and _.-", kind, name)
 	}
 	if BuiltIn(name) {
-		return fleet.CodeErrorf(fleet.Invalid, "ValidationException", "%s: names that begin with AWS- or Fleet- are reserved for built-in %ss", name, kind).
+		return fleet.CodeErrorf(fleet.Invalid, "ValidationException",
+			"%s: names that begin with AWS-, Amazon- or Fleet- are reserved for built-in %ss", name, kind).
 			WithHint("choose another name with --name NAME")
 	}
 	return nil
