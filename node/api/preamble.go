@@ -9,14 +9,11 @@ package api
 // yields a lease, whose parent can be a login.
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"runtime/debug"
-	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/api/apicall"
@@ -72,12 +69,12 @@ func (s *Server) authenticate(ctx context.Context, conn *authConn) (err error) {
 	if err != nil {
 		return err
 	}
-	err = wire.WriteFrame(conn, answer)
+	writeErr := wire.WriteFrame(conn, answer)
 	if rejection != nil {
 		return rejection
 	}
-	if err != nil {
-		return fmt.Errorf("preamble: %w", err)
+	if writeErr != nil {
+		return fmt.Errorf("preamble: %w", writeErr)
 	}
 	return conn.SetDeadline(time.Time{})
 }
@@ -151,16 +148,22 @@ func (s *Server) verifyProof(ctx context.Context, p *identity.SignedProof, bindi
 // callerOf identifies the signer of a verified proof, and chooses the quota that their requests use.
 func callerOf(store *state.Store, operator *fleet.Operator, p *identity.SignedProof) apicall.Caller {
 	who := apicall.Caller{Operator: p.Operator, Key: p.Key, Limited: operator.Limited(), Parent: operator.Parent, QuotaKey: p.Key}
-	if l := store.Lease(p.Key); l != nil && who.Parent != "" {
-		// A lease counts against its parent's quota, and all logins of a person share one.
-		// Otherwise a caller could multiply their quota by creating keys.
-		who.QuotaKey = l.ParentKey
+	lease := store.Lease(p.Key)
+	if lease == nil || who.Parent == "" {
+		return who
+	}
 
-		// The login is either the lease's parent, or the lease itself.
-		if login := cmp.Or(store.Lease(l.ParentKey), l).Login; login != nil {
-			who.QuotaKey = sso.ID(login)
-			who.Person = true
-		}
+	// A lease counts against its parent's quota, and all logins of a person share one.
+	// Otherwise a caller could multiply their quota by creating keys.
+	who.QuotaKey = lease.ParentKey
+
+	login := lease.Login
+	if parent := store.Lease(lease.ParentKey); parent != nil {
+		login = parent.Login
+	}
+	if login != nil {
+		who.QuotaKey = sso.ID(login)
+		who.Person = true
 	}
 	return who
 }
@@ -192,7 +195,8 @@ func (s *Server) voterAddresses(store *state.Store) []string {
 // clockError reports the client's clock skew, which can be derived from notAfter because a
 // client signs its proof just before sending it.
 func clockError(notAfter int64, now time.Time) error {
-	offset := time.Unix(0, notAfter).Add(-client.ProofValid).Sub(now).Round(time.Second)
+	signedAt := time.Unix(0, notAfter).Add(-client.ProofValid)
+	offset := signedAt.Sub(now).Round(time.Second)
 	direction := "ahead of"
 	if offset < 0 {
 		offset = -offset
@@ -201,141 +205,4 @@ func clockError(notAfter int64, now time.Time) error {
 	return fleet.Errorf(fleet.Expired, "this machine's clock is %s %s fleet time (%s): set the clock, then retry",
 		offset, direction, now.UTC().Format("2006-01-02 15:04:05 UTC")).
 		WithHint("run timedatectl set-ntp true on this machine; if its clock is correct, the voter's is wrong: fleet doctor ADDRESS compares them")
-}
-
-// lookUpOperator looks up the operator or lease that has the key, first in the local state and then,
-// since that may be stale, with a consistent read.
-func (s *Server) lookUpOperator(ctx context.Context, name fleet.OperatorName, key fleet.KeyID) (*state.Store, *fleet.Operator, error) {
-	store, err := s.cfg.Control.Read(ctx, localRead)
-	if err != nil {
-		return nil, nil, err
-	}
-	if o, err := s.keyHolder(store, name, key); err == nil {
-		return store, o, nil
-	}
-
-	store, err = s.cfg.Control.Read(ctx, quorumRead)
-	if err != nil {
-		return nil, nil, err
-	}
-	o, err := s.keyHolder(store, name, key)
-	if err != nil {
-		return nil, nil, explainRejectedKey(store, name, key, err)
-	}
-	return store, o, nil
-}
-
-// keyHolder returns the principal that has a key. It rejects an approved lease that has expired,
-// so that its holder is told how to ask again. statewriter.VerifyProof checks all other expiries.
-func (s *Server) keyHolder(store *state.Store, name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
-	o, err := store.Principal(name, key)
-	if err != nil {
-		return nil, err
-	}
-	if o.Over(s.cfg.Now().UnixNano()) && approvedLease(store, key) != nil {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry())
-	}
-	return o, nil
-}
-
-// explainRejectedKey turns an error of keyHolder into one that tells the caller how to regain access.
-func explainRejectedKey(store *state.Store, name fleet.OperatorName, key fleet.KeyID, cause error) error {
-	if l := approvedLease(store, key); l != nil {
-		return errRequestAgain(l.Roles[0], cause.Error())
-	}
-	if l := store.Lease(key); l != nil {
-		if l.Login != nil {
-			return fleet.Errorf(fleet.Unauthenticated, "%v", cause).WithHint(sso.LoginHint)
-		}
-		return cause
-	}
-
-	if err := explainMissingLease(store, name, key); err != nil {
-		return err
-	}
-	if store.EndsInProvider(string(name)) && store.Operator(name) == nil {
-		return fleet.Errorf(fleet.Unauthenticated, "the login of %q has ended", name).WithHint(sso.LoginHint)
-	}
-	return fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is not known to the fleet", name).
-		WithHint("the credential was revoked or has expired, or the fleet was re-created: use another with --credential FILE, or run fleet logout and then fleet login; " +
-			"after a restore, operators that are newer than the backup must be added again with fleet operator add")
-}
-
-// principal returns the caller with their current permissions.
-func (s *Server) principal(store *state.Store, c apicall.Caller) (*fleet.Operator, error) {
-	o, err := store.Principal(c.Operator, c.Key)
-	if err != nil {
-		if c.Person {
-			return nil, fleet.Errorf(fleet.Unauthenticated, "%v", err).WithHint(sso.LoginHint)
-		}
-		return nil, keyGoneError(c.Operator)
-	}
-	if !o.Over(s.cfg.Now().UnixNano()) {
-		return o, nil
-	}
-
-	// The caller has expired. If they can regain access themselves, tell them how.
-	switch {
-	case approvedLease(store, c.Key) != nil:
-		return nil, errRequestAgain(o.Roles[0], o.Expiry())
-	case c.Person:
-		return nil, fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry()).WithHint(sso.LoginHint)
-	}
-	return nil, keyGoneError(c.Operator)
-}
-
-func keyGoneError(name fleet.OperatorName) error {
-	return fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is no longer known to the fleet", name)
-}
-
-const maxClaimedName = 128 // bytes of an unverified operator name that a note keeps
-
-// noteRejection records a rejected connection. Anyone can claim a name, so the line has an
-// operator only if their key, even a revoked one, signed for this very connection.
-func (s *Server) noteRejection(ctx context.Context, address string, p *identity.SignedProof, binding fleet.Digest, why error) {
-	if kind := fleet.KindOf(why); kind != fleet.Unauthenticated && kind != fleet.Denied && kind != fleet.Expired {
-		return
-	}
-
-	claimed := string(p.Operator[:min(len(p.Operator), maxClaimedName)])
-	a := fleet.Activity{
-		Kind:    fleet.AuditDenial,
-		Action:  fleet.ActionConnect,
-		Outcome: fleet.OutcomeDenied,
-		Address: address,
-		Detail: map[string]string{
-			"Error":           apicall.ErrorCode(why),
-			"ClaimedOperator": strings.ToValidUTF8(claimed, ""),
-			"Key":             p.Key.String(),
-		},
-	}
-
-	forThisConnection := p.Operation == identity.OperationConnect && p.Body == binding
-	if store, err := s.cfg.Control.Read(ctx, localRead); err == nil && forThisConnection {
-		if o := signerOf(store, p); o != nil {
-			a.Operator, a.Parent = o.Name, o.Parent
-		}
-	}
-	if s.cfg.Notes != nil {
-		s.cfg.Notes.Add(a)
-	}
-}
-
-// signerOf returns the current or former operator or lease that signed a proof, or nil.
-func signerOf(store *state.Store, p *identity.SignedProof) *fleet.Operator {
-	known := []*fleet.Operator{store.Operator(p.Operator)}
-	if l := store.Lease(p.Key); l != nil {
-		known = append(known, l.Holder())
-	}
-	for _, f := range store.FormerOperators() {
-		known = append(known, &f.Operator)
-	}
-
-	signed := func(k fleet.PublicKey) bool { return k.ID() == p.Key && p.Verify(k) == nil }
-	for _, o := range known {
-		if o != nil && o.Name == p.Operator && slices.ContainsFunc(o.Keys, signed) {
-			return o
-		}
-	}
-	return nil
 }

@@ -1,21 +1,22 @@
 package client
 
+// This file follows a running command through a stream of events from a voter. A stream can break
+// at any time, so the client records what it has received. On the next stream, it drops the host
+// states that it has seen, and asks for live output from the offsets that it has reached.
+
 import (
 	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 	"fleet/node/trust/ops"
 )
@@ -24,6 +25,9 @@ const (
 	// streamIdleTimeout ends a stream after three missed heartbeats.
 	streamIdleTimeout = 16 * time.Second
 	maxEventLine      = 1 << 20
+
+	// outputComplete, as the step of an offset, tells a voter that the client has all output of that host.
+	outputComplete = math.MaxUint32
 )
 
 // Names of server-sent events.
@@ -109,22 +113,29 @@ func (p *watchProgress) receive(e fleet.WatchEvent) error {
 	}
 
 	if inv := e.Invocation; inv != nil {
-		// Every stream starts with the current state of all hosts.
-		old, known := p.seen[inv.InstanceId]
-		unchanged := known && old.StatusDetails == inv.StatusDetails
-		if unchanged || old.Final {
+		if p.isRepeat(inv) {
 			return nil
 		}
-
-		p.seen[inv.InstanceId] = fleet.InvocationEvent{Final: inv.Final, StatusDetails: inv.StatusDetails}
-		if inv.Final {
-			// This step number tells the next voter that the host's output is complete.
-			p.offsets[inv.InstanceId] = fleet.OutputPlace{InstanceId: inv.InstanceId, Step: math.MaxUint32}
-		}
+		p.recordState(inv)
 	}
 
 	p.failed = p.callback(e)
 	return p.failed
+}
+
+// isRepeat reports whether the callback already has this state of a host, or its final state.
+// Every stream starts with the current state of all hosts.
+func (p *watchProgress) isRepeat(inv *fleet.InvocationEvent) bool {
+	old, known := p.seen[inv.InstanceId]
+	unchanged := known && old.StatusDetails == inv.StatusDetails
+	return unchanged || old.Final
+}
+
+func (p *watchProgress) recordState(inv *fleet.InvocationEvent) {
+	p.seen[inv.InstanceId] = fleet.InvocationEvent{Final: inv.Final, StatusDetails: inv.StatusDetails}
+	if inv.Final {
+		p.offsets[inv.InstanceId] = fleet.OutputPlace{InstanceId: inv.InstanceId, Step: outputComplete}
+	}
 }
 
 // awaitReconnect waits after a stream broke with the error why, and returns the next backoff. It
@@ -239,6 +250,7 @@ func (c *Client) streamError(ctx context.Context, err error) error {
 	return err
 }
 
+// handleEvent decodes one event and passes it to f. done reports whether the command has ended.
 func handleEvent(name string, data []byte, f func(fleet.WatchEvent) error) (done bool, err error) {
 	switch name {
 	case EventError:
@@ -258,79 +270,4 @@ func handleEvent(name string, data []byte, f func(fleet.WatchEvent) error) (done
 		return e.Command != nil && e.Command.Ended, nil
 	}
 	return false, nil // ignore event types from newer releases
-}
-
-// TotalHeader, in a GetCommandOutput response, is the number of bytes that the step wrote.
-// Fewer may have been stored.
-const TotalHeader = "Fleet-Total"
-
-// Output is the stored part of one stream. Total is the number of bytes that the step wrote.
-type Output struct {
-	io.ReadCloser
-	Total uint64
-}
-
-// Output opens the bytes of one stream of one step on one node. The caller
-// closes it.
-func (c *Client) Output(ctx context.Context, req fleet.GetCommandOutputRequest) (*Output, error) {
-	body, err := encode(req)
-	if err != nil {
-		return nil, err
-	}
-	res, err := c.post(ctx, request{operation: ops.GetCommandOutput.Name, body: body, stale: c.opts.Stale})
-	if err != nil {
-		return nil, err
-	}
-
-	out := &Output{ReadCloser: res.Body}
-	if text := res.Header.Get(TotalHeader); text != "" {
-		if out.Total, err = strconv.ParseUint(text, 10, 64); err != nil {
-			return nil, errors.Join(fmt.Errorf("response to GetCommandOutput: %w", err), res.Body.Close())
-		}
-	}
-	return out, nil
-}
-
-// Manifest streams the list of a definition's stored files, as JSON. The caller must close it.
-func (c *Client) Manifest(ctx context.Context, req fleet.GetManifestRequest) (io.ReadCloser, error) {
-	body, err := encode(req)
-	if err != nil {
-		return nil, err
-	}
-	res, err := c.post(ctx, request{operation: ops.GetManifest.Name, body: body, stale: c.opts.Stale})
-	if err != nil {
-		return nil, err
-	}
-	return res.Body, nil
-}
-
-// Exposure returns the vulnerabilities of the hosts.
-func (c *Client) Exposure(ctx context.Context, req fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
-	body, err := encode(req)
-	if err != nil {
-		return nil, err
-	}
-	res, err := c.post(ctx, request{operation: ops.DescribeExposure.Name, body: body, stale: c.opts.Stale})
-	if err != nil {
-		return nil, err
-	}
-
-	result := new(fleet.DescribeExposureResult)
-	err = json.NewDecoder(bounded.Reader(res.Body, maxExposure)).Decode(result)
-	return result, errors.Join(err, res.Body.Close())
-}
-
-const maxExposure = 256 << 20
-
-// Recording streams a session's encrypted recording. The caller must close it.
-func (c *Client) Recording(ctx context.Context, id fleet.CommandID) (io.ReadCloser, error) {
-	body, err := encode(fleet.ReplaySessionRequest{CommandId: string(id)})
-	if err != nil {
-		return nil, err
-	}
-	res, err := c.post(ctx, request{operation: ops.ReplaySession.Name, body: body})
-	if err != nil {
-		return nil, err
-	}
-	return res.Body, nil
 }

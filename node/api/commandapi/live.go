@@ -1,11 +1,7 @@
 package commandapi
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"io"
 	"math"
 	"slices"
 	"sync"
@@ -13,7 +9,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/api/clusterview"
-	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
@@ -24,6 +19,7 @@ import (
 //
 //   - All output. A goroutine for each host polls it while the command runs. When the host's
 //     result is committed, the goroutine sends the rest from the stored output, and then the result.
+//     See liveremainder.go.
 //   - Only the newest lines (Live.Newest), to show progress. Only a few hosts are polled at a
 //     time, and the watcher sends the results itself.
 //
@@ -228,14 +224,7 @@ func (l *live) pull(ctx context.Context, r row, piece *fleet.OutputPiece) error 
 
 	backoff := minPullBackoff
 	for ctx.Err() == nil {
-		at := piece.Next
-		resp, err := l.w.handlers.Control.ReadOutput(ctx, r.node(), &rpc.ReadOutputRequest{
-			Command: r.cmd.ID,
-			Attempt: r.cmd.Attempt,
-			Limit:   uint32(pieceSize(r)),
-			Newest:  newest,
-			From:    rpc.OutputPlace{Step: at.Step, Stdout: at.Stdout, Stderr: at.Stderr},
-		})
+		resp, err := l.readOutput(ctx, r, piece.Next)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -250,15 +239,8 @@ func (l *live) pull(ctx context.Context, r row, piece *fleet.OutputPiece) error 
 		}
 		backoff = minPullBackoff
 
-		piece.Next = fleet.OutputPlace{InstanceId: r.node(), Step: resp.Next.Step, Stdout: resp.Next.Stdout, Stderr: resp.Next.Stderr}
-		justStarted := piece.Started == 0 && resp.Started != 0
-		piece.Started = fleet.InstantOf(resp.Started)
-
-		// The client learns the start time even if there is no output yet.
-		if justStarted || len(resp.Stdout)+len(resp.Stderr) > 0 {
-			if err := l.send(piece, resp.Stdout, resp.Stderr); err != nil {
-				return err
-			}
+		if err := l.forwardOutput(r.node(), resp, piece); err != nil {
+			return err
 		}
 
 		if resp.Over { // the command has finished on the host
@@ -271,113 +253,33 @@ func (l *live) pull(ctx context.Context, r row, piece *fleet.OutputPiece) error 
 	return nil
 }
 
+// readOutput asks a host for one piece of a running command's output, starting at a position.
+func (l *live) readOutput(ctx context.Context, r row, at fleet.OutputPlace) (*rpc.ReadOutputResponse, error) {
+	return l.w.handlers.Control.ReadOutput(ctx, r.node(), &rpc.ReadOutputRequest{
+		Command: r.cmd.ID,
+		Attempt: r.cmd.Attempt,
+		Limit:   uint32(pieceSize(r)),
+		Newest:  l.w.req.Live.Newest,
+		From:    rpc.OutputPlace{Step: at.Step, Stdout: at.Stdout, Stderr: at.Stderr},
+	})
+}
+
+// forwardOutput advances piece past a host's response, and sends it if the response has anything new.
+func (l *live) forwardOutput(host fleet.NodeID, resp *rpc.ReadOutputResponse, piece *fleet.OutputPiece) error {
+	piece.Next = fleet.OutputPlace{InstanceId: host, Step: resp.Next.Step, Stdout: resp.Next.Stdout, Stderr: resp.Next.Stderr}
+	justStarted := piece.Started == 0 && resp.Started != 0
+	piece.Started = fleet.InstantOf(resp.Started)
+
+	// The client learns the start time even if there is no output yet.
+	hasOutput := len(resp.Stdout)+len(resp.Stderr) > 0
+	if !justStarted && !hasOutput {
+		return nil
+	}
+	return l.send(piece, resp.Stdout, resp.Stderr)
+}
+
 // send fills piece with the given output, which may be empty, and writes it to the client.
 func (l *live) send(piece *fleet.OutputPiece, stdout, stderr []byte) error {
 	piece.Stdout, piece.Stderr = stdout, stderr
 	return l.w.send(client.EventData, fleet.WatchEvent{Output: piece})
-}
-
-// sendRemaining sends the stored output that pull has not sent. It adds the output's sizes and any
-// read error to e, and fails only if writing to the watcher fails.
-func (l *live) sendRemaining(ctx context.Context, r row, e *fleet.InvocationEvent, piece *fleet.OutputPiece) error {
-	select {
-	case l.slots <- struct{}{}:
-		defer func() { <-l.slots }()
-	case <-ctx.Done():
-		return nil
-	}
-
-	detail, err := l.w.handlers.Control.Detail(ctx, r.cmd, r.inv)
-	if err != nil {
-		e.OutputError = outputError(err)
-	}
-	if detail == nil {
-		return nil
-	}
-
-	for i := range detail.Steps {
-		step := &detail.Steps[i]
-
-		// The summaries cover all steps, including those that were already sent.
-		addToSummary(&e.Stdout, &step.Stdout)
-		addToSummary(&e.Stderr, &step.Stderr)
-		if uint32(i) < piece.Next.Step {
-			continue
-		}
-
-		readErr, err := l.sendStep(ctx, r, step, piece)
-		if err != nil {
-			return err
-		}
-		if readErr != nil {
-			e.OutputError = outputError(readErr)
-		}
-		piece.Next = fleet.OutputPlace{InstanceId: r.node(), Step: uint32(i) + 1}
-	}
-	return nil
-}
-
-// addToSummary adds one step's stream to the summary of that stream over all steps.
-func addToSummary(summary *fleet.OutputText, s *runcmd.StreamDetail) {
-	summary.Total += s.Total
-	summary.Kept += s.Stored
-	summary.End = cmp.Or(endOf(s), summary.End)
-	summary.Truncated = summary.Kept < summary.Total
-}
-
-// sendStep sends a step's stdout and then its stderr, from the offsets in piece.Next. It continues
-// after a read error, and returns the last one as readErr.
-func (l *live) sendStep(ctx context.Context, r row, step *runcmd.StepDetail, piece *fleet.OutputPiece) (readErr, sendErr error) {
-	sendStdout := func(b []byte) error {
-		piece.Next.Stdout += uint64(len(b))
-		return l.send(piece, b, nil)
-	}
-	stdoutErr, sendErr := l.sendStored(ctx, r, &step.Stdout, piece.Next.Stdout, sendStdout)
-	if sendErr != nil {
-		return nil, sendErr
-	}
-
-	sendStderr := func(b []byte) error {
-		piece.Next.Stderr += uint64(len(b))
-		return l.send(piece, nil, b)
-	}
-	stderrErr, sendErr := l.sendStored(ctx, r, &step.Stderr, piece.Next.Stderr, sendStderr)
-	if sendErr != nil {
-		return nil, sendErr
-	}
-	return cmp.Or(stderrErr, stdoutErr), nil
-}
-
-// sendStored passes the stored bytes of one stream to send, in pieces, starting at offset.
-// readErr concerns only this host's output, whereas sendErr must end the client's stream.
-func (l *live) sendStored(ctx context.Context, r row, s *runcmd.StreamDetail, offset uint64,
-	send func([]byte) error) (readErr, sendErr error) {
-	if offset >= s.Stored {
-		return nil, nil
-	}
-
-	src, err := l.w.handlers.open(ctx, r.node(), s)
-	if err != nil {
-		return err, nil
-	}
-	defer src.Close() //nolint:errcheck // read only
-	if _, err := io.CopyN(io.Discard, src, int64(offset)); err != nil {
-		return fmt.Errorf("read output: %w", err), nil
-	}
-
-	b := make([]byte, pieceSize(r))
-	for {
-		n, err := io.ReadFull(src, b)
-		if n > 0 {
-			if err := send(b[:n]); err != nil {
-				return nil, err
-			}
-		}
-		switch {
-		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-			return nil, nil
-		case err != nil:
-			return fmt.Errorf("read output: %w", err), nil
-		}
-	}
 }
