@@ -6,7 +6,6 @@
 package addressbook
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -20,7 +19,6 @@ import (
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
-	"fleet/node/api/client"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
@@ -66,15 +64,15 @@ const (
 
 // Of lists a host's candidate addresses, most recent first.
 func (b *Book) Of(node fleet.NodeID) []string {
+	if node == b.cfg.Self.ID() {
+		return append([]string{b.Address()}, b.otherFamily()...)
+	}
+
 	var addrs []string
 	add := func(addr string) {
 		if addr != "" && !slices.Contains(addrs, addr) {
 			addrs = append(addrs, addr)
 		}
-	}
-
-	if node == b.cfg.Self.ID() {
-		return append([]string{b.Address()}, b.otherFamily()...)
 	}
 
 	for _, addr := range b.Places.Of(node) {
@@ -112,6 +110,9 @@ func (b *Book) DialRPC(as fleet.Role) func(ctx context.Context, node fleet.NodeI
 
 // Dial connects to a host. It tries each known address in turn, without waiting for earlier
 // attempts to time out.
+//
+// A host can have two identities, as an agent and as a quorum member. as selects the one that this
+// host presents, and role the one that the peer must present.
 func (b *Book) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 	addrs := b.Of(node)
 	if len(addrs) == 0 {
@@ -119,7 +120,7 @@ func (b *Book) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node 
 	}
 
 	var connected atomic.Bool // several attempts may succeed; only the first is used
-	conn, failures := hedge.First(ctx, len(addrs), dialStagger, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
+	dialAddress := func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		conn, err := b.cfg.Transport.DialPeer(ctx, p, as, addrs[i], role, node)
@@ -132,7 +133,9 @@ func (b *Book) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node 
 		}
 		b.Places.Put(node, addrs[i])
 		return conn, nil
-	})
+	}
+
+	conn, failures := hedge.First(ctx, len(addrs), dialStagger, dialAddress)
 	if conn == nil {
 		cause := cmp.Or(errors.Join(failures...), context.Cause(ctx))
 		return nil, fleet.Errorf(fleet.Unavailable, "%s is unreachable: %w", b.cfg.View.DisplayName(node), cause)
@@ -156,90 +159,6 @@ func (b *Book) QuorumPeers() []enrollment.Peer {
 		}
 	}
 	return peers
-}
-
-// MaxNeighbors is the number of non-voters whose addresses each host saves. If all voters
-// change address, they find each other through any host that did not.
-const MaxNeighbors = 8
-
-// SavePeers saves the addresses of the voters and a few other hosts if they have changed, so
-// that the agent can start while the quorum is unreachable.
-func (b *Book) SavePeers() error {
-	if !b.Places.Changed(b.peersToSave()) {
-		return nil
-	}
-
-	// Another process may have added addresses to the file. Merge them before overwriting it.
-	b.ReadPeers()
-	peers := b.peersToSave()
-	if err := b.cfg.Self.Dir().SavePeers(peers); err != nil {
-		return err
-	}
-	b.Places.MarkSaved(peers)
-	return nil
-}
-
-func (b *Book) peersToSave() []enrollment.Peer {
-	peers := b.QuorumPeers()
-	for _, id := range b.neighbours() {
-		if addrs := b.Of(id); len(addrs) > 0 {
-			peers = append(peers, enrollment.Peer{Node: id, Address: addrs[0]})
-		}
-	}
-	for _, addr := range b.Places.Of(roster.UnknownHost) {
-		peers = append(peers, enrollment.Peer{Address: addr})
-	}
-	return peers
-}
-
-// ReadPeers loads addresses saved by another process, such as "fleet join --rejoin".
-func (b *Book) ReadPeers() {
-	peers, err := b.cfg.Self.Dir().Peers()
-	if err != nil || !b.Places.Changed(peers) {
-		return
-	}
-	b.Places.Merge(peers)
-	b.Places.MarkSaved(peers)
-}
-
-// neighbours returns a small sample of non-voters. The sample differs per host, and is stable
-// while its members remain in the fleet.
-func (b *Book) neighbours() []fleet.NodeID {
-	if last := b.sample.Load(); last != nil && time.Now().Before(last.until) {
-		return last.ids
-	}
-
-	// Rank the hosts by a hash of both IDs, and take the lowest. Unlike a random choice, that gives
-	// the same hosts each time, so the saved addresses do not have to be rewritten.
-	type rankedHost struct {
-		id   fleet.NodeID
-		rank fleet.Digest
-	}
-	var all []rankedHost
-	voters := b.cfg.Self.Voters()
-	for _, id := range b.Others() {
-		if !slices.Contains(voters, id) {
-			all = append(all, rankedHost{id: id, rank: fleet.Sum([]byte(b.cfg.Self.ID() + id))})
-		}
-	}
-	slices.SortFunc(all, func(a, b rankedHost) int { return bytes.Compare(a.rank[:], b.rank[:]) })
-
-	var ids []fleet.NodeID
-	for _, d := range all[:min(MaxNeighbors, len(all))] {
-		ids = append(ids, d.id)
-	}
-
-	const cachePerHundredHosts = 5 * time.Second
-	cacheFor := time.Duration(len(all)/100) * cachePerHundredHosts
-	b.sample.Store(&neighborSample{ids: ids, until: time.Now().Add(cacheFor)})
-	return ids
-}
-
-// neighborSample caches the result of neighbours. It is cached longer in a larger fleet,
-// because sampling hashes every host.
-type neighborSample struct {
-	ids   []fleet.NodeID
-	until time.Time
 }
 
 // Others returns all known hosts except this one.
@@ -291,114 +210,6 @@ func (b *Book) NoteSourceAddress(peer identity.Peer) {
 	if port != 0 {
 		b.Places.Put(peer.Node, netip.AddrPortFrom(from.Unmap(), port).String())
 	}
-}
-
-// defaultRouteProbes are documentation addresses (RFC 5737, RFC 3849), used to look up the
-// default route. Nothing is sent to them.
-var defaultRouteProbes = []string{"192.0.2.1:9", "[2001:db8::1]:9"}
-
-// Address returns this host's advertised address: the configured one, or else the detected one.
-func (b *Book) Address() string { return cmp.Or(b.cfg.Advertise, *b.own.Load()) }
-
-// SetDetected sets this host's detected address.
-func (b *Book) SetDetected(addr string) { b.own.Store(&addr) }
-
-// FindAddress detects the address to advertise: the listen address if it is specific,
-// otherwise the source address of a route, or "" if there is none. It keeps the current
-// address as long as the machine has it and it is in the address family used to reach the
-// voters.
-func (b *Book) FindAddress(ctx context.Context) string {
-	listening, err := netip.ParseAddrPort(b.cfg.Transport.Addr().String())
-	if err != nil {
-		return ""
-	}
-	if !listening.Addr().IsUnspecified() {
-		return netip.AddrPortFrom(listening.Addr().Unmap(), listening.Port()).String()
-	}
-
-	source := b.routeSource(ctx)
-	if current, err := netip.ParseAddrPort(b.Address()); err == nil {
-		familyChanged := source.IsValid() && source.Is4() != current.Addr().Is4()
-		if !familyChanged && isLocalAddress(ctx, current) {
-			source = current.Addr()
-		}
-	}
-
-	if !source.IsValid() {
-		return ""
-	}
-	return netip.AddrPortFrom(source, listening.Port()).String()
-}
-
-// routeSource returns the source address of the route to a voter or else of the default route. It
-// returns the zero Addr if there is no route.
-func (b *Book) routeSource(ctx context.Context) netip.Addr {
-	for _, target := range b.routeDestinations() {
-		if source, err := client.LocalAddress(ctx, target); err == nil {
-			return source
-		}
-	}
-	return netip.Addr{}
-}
-
-// isLocalAddress reports whether addr belongs to this machine. If so, the route to it starts from
-// that same address.
-func isLocalAddress(ctx context.Context, addr netip.AddrPort) bool {
-	source, err := client.LocalAddress(ctx, addr.String())
-	return err == nil && source == addr.Addr()
-}
-
-// otherFamily returns this host's addresses in the other IP family, for peers that cannot use
-// the advertised one.
-func (b *Book) otherFamily() []string {
-	listens, err := netip.ParseAddrPort(b.cfg.Transport.Addr().String())
-	if err != nil || !listens.Addr().IsUnspecified() {
-		return nil
-	}
-	own, err := netip.ParseAddrPort(b.Address())
-	if err != nil {
-		return nil
-	}
-
-	var all []string
-	for _, addr := range enrollment.OwnAddresses() {
-		if addr.Is4() != own.Addr().Is4() && len(all) < roster.MaxAddressesPerHost/2 {
-			all = append(all, netip.AddrPortFrom(addr, listens.Port()).String())
-		}
-	}
-	return all
-}
-
-// routeDestinations returns the destinations whose routes are used to detect this host's address.
-// The first one with a route decides, so they are in order of preference:
-//
-//  1. The other voters' addresses in the registry, IPv4 before IPv6.
-//  2. For voters without one, the addresses that this host remembers.
-//  3. The default route.
-func (b *Book) routeDestinations() []string {
-	var registered, remembered []string
-	for _, id := range b.cfg.Self.Voters() {
-		if id == b.cfg.Self.ID() {
-			continue
-		}
-		if row := b.cfg.View.RegisteredAddress(id); row != "" {
-			registered = append(registered, row)
-		} else {
-			remembered = append(remembered, b.Places.Of(id)...)
-		}
-	}
-	slices.SortStableFunc(registered, func(a, b string) int { return cmp.Compare(Family(a), Family(b)) })
-
-	// A dual-stack voter is remembered with both families, which is no reason to change this host's.
-	var sameFamily, otherFamily []string
-	for _, addr := range remembered {
-		if Family(addr) == Family(b.Address()) {
-			sameFamily = append(sameFamily, addr)
-		} else {
-			otherFamily = append(otherFamily, addr)
-		}
-	}
-	return slices.Concat(registered, sameFamily, otherFamily, defaultRouteProbes)
 }
 
 // Family returns the IP version of addr, 4 or 6, or 0 for a hostname.
