@@ -1,12 +1,9 @@
 package agentcmd
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,11 +11,8 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
-	"fleet/node/operator/standing"
 	"fleet/node/operator/voters"
-	"fleet/node/spec/nodeset"
 	"fleet/node/spec/warning"
-	"fleet/node/trust/ops"
 )
 
 // StatusCommand returns "fleet status".
@@ -85,8 +79,8 @@ func readHostState(env *cmdenv.Env, c *cli.Context) hostState {
 	if err == nil {
 		return hostState{status: status}
 	}
-	if _, left := checkNotLeft(env); left != nil {
-		return hostState{err: left, notMemberErr: left}
+	if _, notMemberErr := checkNotLeft(env); notMemberErr != nil {
+		return hostState{err: notMemberErr, notMemberErr: notMemberErr}
 	}
 	agentDown := fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context)
 	return hostState{err: err, agentDown: agentDown}
@@ -105,6 +99,7 @@ func reportStatus(env *cmdenv.Env, c *cli.Context, host hostState) error {
 		}
 	}
 
+	// Either part is enough for a report. A credential is optional, so its absence is never the error.
 	if s.Host == nil && s.Fleet == nil {
 		if cmdenv.IsNoCredential(fleetErr) {
 			return host.err
@@ -145,6 +140,11 @@ func (s *statusResult) adjustHostWarnings() {
 	}
 }
 
+// explainsUnreachableQuorum reports whether w gives the cause, which makes a general warning redundant.
+func explainsUnreachableQuorum(w fleet.Warning) bool {
+	return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code
+}
+
 func printStatus(env *cmdenv.Env, c *cli.Context, s statusResult) error {
 	var names []string
 	switch {
@@ -179,220 +179,4 @@ func printAdvice(env *cmdenv.Env, f *fleet.GetStatusResult) {
 		fmt.Fprintln(env.Err, "advice   no scheduled backup can be restored on an empty machine; create a key with fleet backup keygen FILE, "+
 			"then run: fleet backup schedule put NAME --with-keys --directory DIR --recipient KEY")
 	}
-}
-
-// explainsUnreachableQuorum reports whether w gives the cause, which makes a general warning redundant.
-func explainsUnreachableQuorum(w fleet.Warning) bool {
-	return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code
-}
-
-// checkCodes are the exit codes of --check, which follow the Nagios convention.
-var checkCodes = map[string]int{fleet.HealthOK: 0, fleet.HealthWarning: 1, fleet.HealthCritical: 2, healthUnknown: 3}
-
-const (
-	healthUnknown = "UNKNOWN"
-	checkTimeout  = 8 * time.Second // below the usual 10s timeout of monitoring systems
-)
-
-// runHealthCheck prints one line that reports whether the fleet has a quorum.
-func runHealthCheck(env *cmdenv.Env, c *cli.Context) error {
-	ctx, cancel := context.WithTimeout(c.Context, checkTimeout)
-	defer cancel()
-	c.Context = ctx
-
-	h := readHealth(env, c)
-	if opt.Strict.Get(c) && (h.Status == fleet.HealthOK || h.Status == fleet.HealthWarning) {
-		if warnings, err := allWarnings(env, c); err != nil {
-			h.Status = healthUnknown
-			h.Message += "; cannot read the warnings: " + err.Error()
-		} else {
-			*h = h.Strict(warnings)
-		}
-	}
-
-	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
-	err := env.Print(c, cmdenv.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "%s: %s\n", h.Status, display.EscapeCell(env.ReasonText(h.Message)))
-	}})
-	if err != nil {
-		return err
-	}
-	if code := checkCodes[h.Status]; code != 0 {
-		return cmdenv.ExitError(code)
-	}
-	return nil
-}
-
-// readHealth asks the local agent, or else a voter from the credential. On an enrolled host, a
-// stopped agent is critical whatever the voters report.
-func readHealth(env *cmdenv.Env, c *cli.Context) *fleet.Health {
-	h, err := env.Local(c).Health(c.Context)
-	if err == nil {
-		return h
-	}
-
-	agentDown := fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context)
-	if !agentDown {
-		return remoteHealth(env, c, err)
-	}
-	if _, left := checkNotLeft(env); enrollment.IsCopy(left) {
-		return &fleet.Health{Status: fleet.HealthCritical, Message: left.Error()}
-	}
-	return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
-}
-
-// allWarnings returns the warnings of this host, and those of the fleet if the host is a voter
-// or there is a credential.
-func allWarnings(env *cmdenv.Env, c *cli.Context) ([]fleet.Warning, error) {
-	// If the agent does not respond, local is an empty list. Its error matters only if the voters
-	// cannot be asked either.
-	local, localErr := env.Local(c).Warnings(c.Context)
-	if local.FleetWide {
-		return local.Warnings, localErr
-	}
-
-	api, err := env.Connect(c)
-	if cmdenv.IsNoCredential(err) {
-		return local.Warnings, localErr
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer api.Close()
-
-	list, err := standing.Warnings(c.Context, api)
-	if err != nil {
-		return nil, err
-	}
-	list.AddOwn(local.Warnings)
-	return list.Warnings, nil
-}
-
-// remoteHealth queries a voter. reason is why the local agent could not be queried.
-func remoteHealth(env *cmdenv.Env, c *cli.Context, reason error) *fleet.Health {
-	api, err := env.Connect(c)
-	if cmdenv.IsNoCredential(err) {
-		return &fleet.Health{Status: healthUnknown, Message: reason.Error() + ", and there is no credential to ask a voter with"}
-	}
-	if err != nil {
-		return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
-	}
-	defer api.Close()
-
-	var s fleet.GetStatusResult
-	if err := ops.GetStatus.CallStale(c.Context, api, fleet.GetStatusRequest{}, &s); err != nil {
-		return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
-	}
-	h := fleet.HealthOf(s.Voters, s.Reachable, s.Leader != "")
-	return &h
-}
-
-func writeStatusText(env *cmdenv.Env, w io.Writer, s statusResult) {
-	if s.Host != nil {
-		writeHostStatus(env, w, s.Host)
-		env.WarningLines(s.Host.Warnings)
-	}
-	if s.Fleet == nil {
-		return
-	}
-
-	if s.Host != nil {
-		fmt.Fprintln(w)
-	}
-	writeFleetStatus(env, w, s.Fleet)
-
-	// Do not repeat the warnings that were printed for the host.
-	var warnings []fleet.Warning
-	for _, warning := range s.Fleet.Warnings {
-		if s.Host == nil || !slices.Contains(s.Host.Warnings, warning) {
-			warnings = append(warnings, warning)
-		}
-	}
-	env.WarningLines(warnings)
-	if len(s.Fleet.Silenced) > 0 {
-		env.Notes([]string{display.Count(len(s.Fleet.Silenced), "warning") + " silenced; see: fleet warning ls"})
-	}
-}
-
-// writeHostStatus writes the local agent's status. Here and below, env.Wording chooses between the
-// text of earlier releases, which scripts may match, and a clearer one for terminals.
-func writeHostStatus(env *cmdenv.Env, w io.Writer, h *fleet.LocalStatus) {
-	lastContact := "never"
-	if h.HeartbeatAge >= 0 {
-		lastContact = display.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
-	}
-	quorum := env.Wording("not reached; last answer ", "unreachable; last response ") + lastContact
-	if h.QuorumReachable {
-		quorum = env.Wording("reached, last answer ", "reachable, last response ") + lastContact
-	}
-
-	display.WriteProperties(w,
-		"host", h.Name+"  "+string(h.InstanceId),
-		"fleet", h.FleetName+"  "+string(h.FleetId),
-		"role", h.Role,
-		"address", strings.TrimSpace(h.Address+"  "+display.ReachText(h.Reach, "")),
-		"quorum", quorum,
-		env.Wording("ring", "gossip"), fmt.Sprintf(env.Wording("%d alive", "%d online"), h.RingAlive),
-		"running", fmt.Sprint(h.OpenInvocations),
-		env.Wording("containment", "commands"), env.Wording(h.Containment, "tracked by "+h.Containment),
-		"data", h.DataDir,
-		"disk", diskText(h.Disk),
-		"version", h.Version,
-		"fingerprint", h.Candidate)
-}
-
-func writeFleetStatus(env *cmdenv.Env, w io.Writer, f *fleet.GetStatusResult) {
-	var countsByState []string
-	for _, state := range []string{fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown} {
-		if n := f.PingStatus[state]; n > 0 {
-			countsByState = append(countsByState, fmt.Sprintf("%d %s", n, state))
-		}
-	}
-	nodes := fmt.Sprint(f.Nodes)
-	if len(countsByState) > 0 {
-		nodes += "  " + strings.Join(countsByState, ", ")
-	}
-	if len(f.Unheard) > 0 {
-		nodes += ": " + nodeset.Fold(f.Unheard)
-	}
-
-	quorum := env.Wording(
-		fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
-		fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, display.Count(f.Threshold, "signature")))
-	trustLabel := env.Wording("trust", "voters")
-	trustFormat := env.Wording("version %d", "revision %d of the signed list")
-	featuresFormat := env.Wording("level %d", "level %d; it rises once all voters support newer features")
-
-	display.WriteProperties(w,
-		"fleet", f.Name+"  "+string(f.FleetId),
-		"nodes", nodes,
-		"quorum", quorum,
-		"leader", cmdenv.FirstOf(f.LeaderName, string(f.Leader), "none"),
-		"commands", fmt.Sprintf("%d running", f.OpenCommands),
-		trustLabel, fmt.Sprintf(trustFormat, f.TrustVersion),
-		"features", fmt.Sprintf(featuresFormat, f.FeatureLevel),
-		"backups", lastBackups(env, f.Backups))
-}
-
-// diskText describes a host's disk usage.
-func diskText(d fleet.DiskState) string {
-	if d.Budget == 0 {
-		return "" // an agent of another version may not report disk usage
-	}
-	text := fmt.Sprintf("%s of %s used", display.Size(uint64(d.Used)), display.Size(uint64(d.Budget)))
-	if d.Total > 0 {
-		text += ", " + display.Size(uint64(d.Free)) + " free on the file system"
-	}
-	return text
-}
-
-// lastBackups summarizes the latest backup of each schedule in one line.
-func lastBackups(env *cmdenv.Env, all []fleet.BackupScheduleView) string {
-	var text []string
-	for _, s := range all {
-		last, healthy := display.LastBackup(s)
-		when := cmdenv.FirstOf(display.Date(last), "none yet")
-		text = append(text, fmt.Sprintf(env.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, when, healthy))
-	}
-	return strings.Join(text, "; ")
 }

@@ -1,7 +1,6 @@
 package agentcmd
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,13 +8,10 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
@@ -23,7 +19,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
-	"fleet/node/operator"
 	"fleet/node/operator/rollout"
 	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/nodeset"
@@ -32,6 +27,19 @@ import (
 
 // UpgradeCommand returns "fleet upgrade".
 func UpgradeCommand(env *cmdenv.Env) *cli.Command {
+	targetFlags := []cli.Flag{
+		opt.FileList.Define("`FILE` with the new binary; repeat for each platform"),
+		cmdenv.Opt.Exclude.Define("do not upgrade the hosts in `SET`", "x"),
+		opt.SkipUnsupported.Define("skip the hosts that cannot install the binary, and exit with 2 if there are any"),
+	}
+	installFlags := []cli.Flag{
+		opt.HealthyWithin.Define("roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"),
+		opt.WaitForCommands.Define("wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"),
+		opt.SignatureList.Define("`FILE` with a builder's signature; may be repeated (default: the binary's name plus .sig, if it exists)"),
+		cmdenv.Opt.DryRun.Define("show the plan without upgrading"),
+		cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
+	}
+
 	return env.Leaf(&cli.Command{
 		Name: "upgrade", Category: cmdenv.CategoryHost, Usage: "upgrade the fleet binary on all hosts", ArgsUsage: "--file FILE | upgrade ls",
 		Description: `Checks the binary and uploads it to the voters; hosts then pass it on. Upgrades the
@@ -60,26 +68,19 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no quorum,
 4 permission denied, 64 usage error`,
-		Flags: cmdenv.Flags([]cli.Flag{
-			opt.FileList.Define("`FILE` with the new binary; repeat for each platform"),
-			cmdenv.Opt.Exclude.Define("do not upgrade the hosts in `SET`", "x"),
-			opt.SkipUnsupported.Define("skip the hosts that cannot install the binary, and exit with 2 if there are any"),
-		}, remoterun.PhaseFlags("upgrade"), []cli.Flag{
-			opt.HealthyWithin.Define("roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"),
-			opt.WaitForCommands.Define("wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"),
-			opt.SignatureList.Define("`FILE` with a builder's signature; may be repeated (default: the binary's name plus .sig, if it exists)"),
-			cmdenv.Opt.DryRun.Define("show the plan without upgrading"),
-			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
-		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, 1, func(env *cmdenv.Env, c *cli.Context) error {
-		switch c.Args().First() {
-		case "ls", "list", "status":
-			return cmdenv.Connected(upgradeLs)(env, c)
-		case "":
-			return upgradeHosts(env, c)
-		}
-		return cmdenv.Usagef("unexpected argument %q for fleet upgrade", c.Args().First()).WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
-	})
+		Flags: cmdenv.Flags(targetFlags, remoterun.PhaseFlags("upgrade"), installFlags,
+			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 0, 1, upgradeOrList)
+}
+
+func upgradeOrList(env *cmdenv.Env, c *cli.Context) error {
+	switch c.Args().First() {
+	case "ls", "list", "status":
+		return cmdenv.Connected(upgradeLs)(env, c)
+	case "":
+		return upgradeHosts(env, c)
+	}
+	return cmdenv.Usagef("unexpected argument %q for fleet upgrade", c.Args().First()).WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
 }
 
 func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
@@ -152,24 +153,17 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 		}
 
 		// Without --signature, use the signature next to each binary, if there is one.
-		if _, err := os.Stat(path + signatureSuffix); !opt.Signature.IsSet(c) && !errors.Is(err, fs.ErrNotExist) {
-			signatures = append(signatures, path+signatureSuffix)
+		if !opt.SignatureList.IsSet(c) {
+			if _, err := os.Stat(path + signatureSuffix); !errors.Is(err, fs.ErrNotExist) {
+				signatures = append(signatures, path+signatureSuffix)
+			}
 		}
 	}
 
 	for _, path := range signatures {
-		text, err := bounded.ReadFile(path, identity.MaxFileSignature)
-		if err != nil {
+		if err := addSignature(b, path); err != nil {
 			return nil, err
 		}
-		s, err := identity.ParseFileSignature(text)
-		if err != nil {
-			return nil, fmt.Errorf("--signature %s: %w", path, err)
-		}
-		if b.Paths[s.Digest] == "" {
-			return nil, fleet.Errorf(fleet.Invalid, "--signature %s is for a different file, with SHA-256 %s", path, s.Digest)
-		}
-		b.Order.Signatures = append(b.Order.Signatures, text)
 	}
 
 	var err error
@@ -184,6 +178,24 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 
 	_, err = upgradeorder.ParseOrder(b.Order.Parameters()) // validate it the way the hosts will
 	return b, err
+}
+
+// addSignature adds the signature in a file to b. It must be for one of b's binaries.
+func addSignature(b *rollout.Binaries, path string) error {
+	text, err := bounded.ReadFile(path, identity.MaxFileSignature)
+	if err != nil {
+		return err
+	}
+	s, err := identity.ParseFileSignature(text)
+	if err != nil {
+		return fmt.Errorf("--signature %s: %w", path, err)
+	}
+	if b.Paths[s.Digest] == "" {
+		return fleet.Errorf(fleet.Invalid, "--signature %s is for a different file, with SHA-256 %s", path, s.Digest)
+	}
+
+	b.Order.Signatures = append(b.Order.Signatures, text)
+	return nil
 }
 
 // readBoundedDuration reads a duration flag and checks its range. It returns 0 if the flag is not set.
@@ -209,7 +221,7 @@ func showUpgrade(env *cmdenv.Env, b *rollout.Binaries, p rollout.Plan) {
 	var newer []string
 	for _, phase := range p.Phases {
 		for _, h := range phase.Hosts {
-			if is, known := service.NewerVersion(h.Version, b.Order.Version); is && known {
+			if hostIsNewer, known := service.NewerVersion(h.Version, b.Order.Version); known && hostIsNewer {
 				newer = append(newer, h.Name)
 			}
 		}
@@ -234,39 +246,63 @@ func showSkipped(env *cmdenv.Env, hosts []rollout.UpgradedHost) {
 	}
 }
 
-// reportUpgrade prints the result of an upgrade that ended with runErr, and returns the command's error.
-func reportUpgrade(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version string, runErr error) error {
-	good := len(u.Done)
-	var bad, untouched int
-	var names []string
+// upgradeTally counts the hosts of an upgrade by their outcome.
+type upgradeTally struct {
+	upgraded   int // includes the hosts that already ran the binary
+	failed     int // includes the hosts that were sent the command and have no result
+	notStarted int
+	offline    int
+	skipped    int
+
+	names []string // of the hosts in the upgrade's phases
+}
+
+func tallyUpgrade(u *rollout.Upgrade) upgradeTally {
+	t := upgradeTally{upgraded: len(u.Done), offline: len(u.Away), skipped: len(u.Skipped)}
 	for _, phase := range u.Phases {
 		for _, h := range phase.Hosts {
 			switch {
 			case h.Status == "Success":
-				good++
-			case h.Status != "" || h.CommandId != "": // it failed, or was sent the command and has no result
-				bad++
+				t.upgraded++
+			case h.Status != "" || h.CommandId != "":
+				t.failed++
 			default:
-				untouched++
+				t.notStarted++
 			}
-			names = append(names, h.Name)
+			t.names = append(t.names, h.Name)
 		}
 	}
+	return t
+}
 
-	printErr := env.Print(c, cmdenv.Result{Value: u, Names: names, Table: func(w io.Writer) {
-		if cmdenv.Opt.DryRun.Get(c) {
-			fmt.Fprintf(w, "%s would be upgraded\n", display.Count(untouched, "host"))
+// summary returns the counts as one line. env.Wording gives scripts the first text, which is that of
+// earlier releases, and a terminal the second.
+func (t upgradeTally) summary(env *cmdenv.Env, version string) string {
+	verb := "run"
+	if t.upgraded == 1 {
+		verb = env.Wording("run", "runs")
+	}
+
+	text := display.Count(t.upgraded, "host") + " " + verb + " " + version
+	text += remoterun.CountIfAny(t.failed, env.Wording("do not", "failed"))
+	text += remoterun.CountIfAny(t.notStarted, env.Wording("were not begun", "not started"))
+	text += remoterun.CountIfAny(t.offline, env.Wording("are away", "offline"))
+	text += remoterun.CountIfAny(t.skipped, "skipped")
+	return text
+}
+
+// reportUpgrade prints the result of an upgrade that ended with runErr, and returns the command's error.
+func reportUpgrade(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version string, runErr error) error {
+	tally := tallyUpgrade(u)
+	dryRun := cmdenv.Opt.DryRun.Get(c)
+	incomplete := tally.failed+tally.offline+tally.skipped > 0
+
+	printErr := env.Print(c, cmdenv.Result{Value: u, Names: tally.names, Table: func(w io.Writer) {
+		if dryRun {
+			fmt.Fprintf(w, "%s would be upgraded\n", display.Count(tally.notStarted, "host"))
 			return
 		}
-		verb := "run"
-		if good == 1 {
-			verb = env.Wording("run", "runs")
-		}
-		fmt.Fprintln(w, display.Count(good, "host")+" "+verb+" "+version+
-			remoterun.CountIfAny(bad, env.Wording("do not", "failed"))+
-			remoterun.CountIfAny(untouched, env.Wording("were not begun", "not started"))+
-			remoterun.CountIfAny(len(u.Away), env.Wording("are away", "offline"))+
-			remoterun.CountIfAny(len(u.Skipped), "skipped"))
+		fmt.Fprintln(w, tally.summary(env, version))
 	}})
 
 	var stopped *rollout.Stopped
@@ -278,81 +314,8 @@ func reportUpgrade(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version 
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	case runErr != nil:
 		return runErr
-	case !cmdenv.Opt.DryRun.Get(c) && bad+len(u.Away)+len(u.Skipped) > 0:
+	case incomplete && !dryRun:
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
-}
-
-// binaryView groups the hosts that run one binary.
-type binaryView struct {
-	Version string                 `json:"Version"`
-	Digest  string                 `json:"Digest,omitempty"`
-	Hosts   []rollout.UpgradedHost `json:"Hosts"`
-}
-
-// groupByBinary groups hosts by the binary that they run, with the largest group first.
-func groupByBinary(hosts []rollout.Host) []*binaryView {
-	groups := map[string]*binaryView{}
-	for _, h := range hosts {
-		v := &binaryView{Version: h.Version}
-		if !h.Digest.IsZero() {
-			v.Digest = h.Digest.String()
-		}
-		key := v.Version + " " + v.Digest
-		if groups[key] == nil {
-			groups[key] = v
-		}
-		groups[key].Hosts = append(groups[key].Hosts, rollout.UpgradedHost{InstanceId: h.ID, Name: h.Name})
-	}
-
-	return slices.SortedFunc(maps.Values(groups), func(a, b *binaryView) int {
-		return cmp.Or(
-			cmp.Compare(len(b.Hosts), len(a.Hosts)),
-			strings.Compare(a.Version, b.Version),
-			strings.Compare(a.Digest, b.Digest),
-		)
-	})
-}
-
-// upgradeLs shows which binaries the hosts run.
-func upgradeLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	hosts, err := rollout.Hosts(c.Context, api)
-	if err != nil {
-		return err
-	}
-	env.NoteHidden(c, api)
-
-	views := groupByBinary(hosts)
-	versions := operator.Map(views, func(v *binaryView) string { return cmdenv.FirstOf(v.Version, "unknown") })
-	result := struct {
-		Programs []*binaryView `json:"Programs"`
-	}{views}
-
-	return env.Print(c, cmdenv.Result{Value: result, Names: versions, Table: func(w io.Writer) {
-		t := display.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
-		for _, v := range views {
-			names := operator.Map(v.Hosts, func(h rollout.UpgradedHost) string { return h.Name })
-			version := cmdenv.FirstOf(v.Version, env.Wording("not heard of", "unknown"))
-			shortDigest := fmt.Sprintf("%.12s", cmdenv.FirstOf(v.Digest, "-"))
-			t.Add(version, shortDigest, strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
-		}
-		t.Write(w)
-		adviseOnBuilds(env, views)
-	}})
-}
-
-// adviseOnBuilds explains why there is more than one binary, and what to do about it.
-func adviseOnBuilds(env *cmdenv.Env, views []*binaryView) {
-	if len(views) <= 1 {
-		return
-	}
-
-	builds := display.Count(len(views), "different build")
-	versionsDiffer := slices.ContainsFunc(views, func(v *binaryView) bool { return v.Version != views[0].Version })
-	if versionsDiffer {
-		fmt.Fprintf(env.Err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", builds)
-		return
-	}
-	fmt.Fprintf(env.Err, "the hosts run %s of one version; expect one for each system and architecture\n", builds)
 }

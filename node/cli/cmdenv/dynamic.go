@@ -2,14 +2,9 @@ package cmdenv
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"flag"
 	"io"
-	"os"
-	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -19,15 +14,9 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/bounded"
-	"fleet/node/lib/private"
-	"fleet/node/lib/wire"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/definitions"
-	"fleet/node/operator/targets"
-	"fleet/node/spec/nodeset"
 	"fleet/node/system/sshagent"
-	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -41,17 +30,7 @@ type Source struct {
 	Ask   func(context.Context, *client.Client) ([]string, error) // returns values in the format of WithDescription
 }
 
-// The keys of the two sources that the local agent can also serve.
-const (
-	dynamicNodes  = "nodes"
-	dynamicLabels = "labels"
-)
-
-// The sources of host names and IDs, and of labels.
-var (
-	HostSource  = Source{Key: dynamicNodes, Valid: validHost, Ask: askNodes(dynamicNodes)}
-	labelSource = Source{Key: dynamicLabels, Valid: validLabel, Ask: askNodes(dynamicLabels)}
-)
+var oneLine = strings.NewReplacer("\t", " ", "\n", " ", "\r", " ")
 
 // WithDescription joins a candidate and its description.
 func WithDescription(value, about string) string { return value + "\t" + oneLine.Replace(about) }
@@ -64,18 +43,9 @@ func ValidatorFor[T any](parse func(string) (T, error)) func(string) bool {
 	}
 }
 
-func validHost(value string) bool {
-	return ValidatorFor(fleet.ParseNodeID)(value) || fleet.CheckNodeName(value) == nil
-}
-
 // ValidName reports whether value is a valid definition name, optionally followed by "=".
 func ValidName(value string) bool {
 	return entry.CheckDefinitionName(strings.TrimSuffix(value, "=")) == nil
-}
-
-func validLabel(value string) bool {
-	key, v, ok := strings.Cut(value, "=")
-	return ok && fleet.CheckLabel(key, v) == nil
 }
 
 // StoredNames completes the names of a definition type.
@@ -99,13 +69,7 @@ const (
 	// the first has arrived.
 	morePagesTimeout = 2 * time.Second
 
-	// completeCacheTTL is how long cached completions are reused.
-	completeCacheTTL = 5 * time.Second
-
-	maxOffered      = fleet.MaxHosts // candidates
-	maxCompleteFile = 2 << 20        // bytes in the cache file
-
-	completionCacheVersion = 1
+	maxOffered = fleet.MaxHosts // candidates
 
 	hostIDPrefix = "mi-"
 )
@@ -117,13 +81,6 @@ var safeWord = OnFirstUse(`^[a-zA-Z0-9/][a-zA-Z0-9_.:/=@+-]{0,260}$`)
 // OnFirstUse compiles a pattern when it is needed, not at each start.
 func OnFirstUse(pattern string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
-}
-
-// completionCache is the content of the completion cache file.
-type completionCache struct {
-	Version int                 `json:"version"`
-	Values  map[string][]string `json:"values"`            // by Source.Key
-	Limited bool                `json:"limited,omitempty"` // roles limit what the credential can read; kept after the values expire
 }
 
 // Complete is a CompleteFunc.
@@ -169,7 +126,7 @@ func (e *Completer) lookup(ctx context.Context, s Source) []string {
 	if err != nil {
 		return local
 	}
-	file := e.completeFile(string(cred.Fleet) + " " + cred.Key.Public().Text())
+	file := e.completionCachePath(cred)
 	cache := e.readCompletionCache(file)
 
 	// A key in ssh-agent stays locked, unless the user lets completion sign with it.
@@ -178,7 +135,8 @@ func (e *Completer) lookup(ctx context.Context, s Source) []string {
 	}
 
 	// A locked key would prompt: for its passphrase, or in ssh-agent for a confirmation.
-	if _, fresh := cache.Values[s.Key]; fresh || cred.Key.Locked() {
+	_, cached := cache.Values[s.Key]
+	if cached || cred.Key.Locked() {
 		return cache.choose(s.Key, local)
 	}
 
@@ -191,15 +149,23 @@ func (e *Completer) lookup(ctx context.Context, s Source) []string {
 	}
 	defer api.Close()
 
-	// The connection shows whether roles limit the credential. If not, the local values are enough.
-	cache = completionCache{Limited: api.Limited()}
-	if local == nil || cache.Limited {
-		if values, err := s.Ask(ctx, api); err == nil {
-			cache.Values = map[string][]string{s.Key: values}
-		}
+	updated := s.askIfNeeded(ctx, api, local)
+	e.writeCompletionCache(file, updated)
+	return updated.choose(s.Key, local)
+}
+
+// askIfNeeded returns the new content of the cache. It asks the voter for values only if the local
+// agent has none, or if roles limit the credential. After an error, the result has no values.
+func (s Source) askIfNeeded(ctx context.Context, api *client.Client, local []string) completionCache {
+	cache := completionCache{Limited: api.Limited()}
+	if local != nil && !cache.Limited {
+		return cache
 	}
-	e.writeCompletionCache(file, cache)
-	return cache.choose(s.Key, local)
+
+	if values, err := s.Ask(ctx, api); err == nil {
+		cache.Values = map[string][]string{s.Key: values}
+	}
+	return cache
 }
 
 // choose returns the local agent's values if there are any, or else the cached ones. A credential that
@@ -209,24 +175,6 @@ func (c completionCache) choose(kind string, local []string) []string {
 		return local
 	}
 	return c.Values[kind]
-}
-
-// localValues returns the hosts or labels that the local agent knows. It returns nil for any other
-// kind, or if no agent responds.
-func (e *Completer) localValues(ctx context.Context, c *cli.Context, kind string) []string {
-	if kind != dynamicNodes && kind != dynamicLabels {
-		return nil
-	}
-	nodes, err := e.Local(c).Nodes(ctx)
-	if err != nil {
-		return nil
-	}
-
-	var values []string
-	for _, n := range nodes.Nodes {
-		values = appendHostValues(values, kind, n.Name, n.InstanceId, n.Labels)
-	}
-	return sortedDistinct(values)
 }
 
 // lineContext returns a context with the connection flags typed so far.
@@ -250,31 +198,6 @@ func (e *Completer) lineContext(ctx context.Context) (*cli.Context, error) {
 	return c, nil
 }
 
-// appendHostValues appends the candidates that one host contributes. For dynamicLabels, those are its
-// labels as KEY=VALUE. Otherwise they are its name and its ID, each with the other as its description.
-func appendHostValues(values []string, kind, name string, id fleet.NodeID, labels map[string]string) []string {
-	if kind == dynamicLabels {
-		for key, value := range labels {
-			if fleet.CheckLabel(key, value) == nil {
-				values = append(values, key+"="+value)
-			}
-		}
-		return values
-	}
-
-	// Validate before joining with a tab, because an invalid name could contain one.
-	if !validHost(name) || !validHost(string(id)) {
-		return values
-	}
-	return append(values, name+"\t"+string(id), string(id)+"\t"+name)
-}
-
-// sortedDistinct sorts values in place, and returns them without duplicates.
-func sortedDistinct(values []string) []string {
-	slices.SortFunc(values, nodeset.Compare)
-	return slices.Compact(values)
-}
-
 // openStale connects for stale reads, which need no quorum.
 func (e *Env) openStale(ctx context.Context, c *cli.Context, cred identity.Credential, path string) (*client.Client, error) {
 	addresses, err := e.Addresses(c)
@@ -284,103 +207,4 @@ func (e *Env) openStale(ctx context.Context, c *cli.Context, cred identity.Crede
 	opts := client.Options{Dial: e.Dial, Now: e.Now, Stale: true, Addresses: addresses}
 	credentials.PinTrust(&opts, path, e.Say)
 	return client.Open(ctx, cred, opts)
-}
-
-// askNodes returns the Source.Ask function for hosts or for labels.
-func askNodes(kind string) func(context.Context, *client.Client) ([]string, error) {
-	return func(ctx context.Context, api *client.Client) ([]string, error) {
-		nodes, err := briefNodes(ctx, api) // if a later page fails, nodes has the earlier ones
-
-		var values []string
-		for _, n := range nodes {
-			values = appendHostValues(values, kind, n.Name, n.InstanceId, n.Labels)
-		}
-		return sortedDistinct(values), err
-	}
-}
-
-// briefNodes lists the hosts. ctx limits only the first page; the others get morePagesTimeout.
-func briefNodes(ctx context.Context, api *client.Client) ([]fleet.NodeView, error) {
-	var first fleet.DescribeNodesResult
-	if err := ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Brief: true}, &first); err != nil {
-		return first.Nodes, err
-	}
-	if first.NextToken == "" {
-		return first.Nodes, nil
-	}
-
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), morePagesTimeout)
-	defer cancel()
-	more, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true, NextToken: first.NextToken})
-	return append(first.Nodes, more...), err
-}
-
-var oneLine = strings.NewReplacer("\t", " ", "\n", " ", "\r", " ")
-
-// completeFile returns the path of a credential's completion cache, or "" if there is no cache
-// directory.
-func (e *Env) completeFile(credential string) string {
-	dir := e.Getenv("XDG_CACHE_HOME")
-	if !filepath.IsAbs(dir) {
-		if e.Home == "" {
-			return ""
-		}
-		dir = filepath.Join(e.Home, ".cache")
-	}
-
-	sum := fleet.Sum([]byte(credential))
-	return filepath.Join(dir, "fleet", "complete-"+sum.String()[:16])
-}
-
-// readCompletionCache reads the cache, without its values if they are too old.
-func (e *Env) readCompletionCache(path string) completionCache {
-	info, err := os.Stat(path)
-	if err != nil || !info.Mode().IsRegular() {
-		return completionCache{}
-	}
-	b, err := bounded.ReadFile(path, maxCompleteFile)
-	if err != nil {
-		return completionCache{}
-	}
-	cache, err := parseCompletionCache(b)
-	if err != nil {
-		return completionCache{}
-	}
-
-	if e.Now().Sub(info.ModTime()).Abs() > completeCacheTTL {
-		cache.Values = nil
-	}
-	return *cache
-}
-
-func parseCompletionCache(b []byte) (*completionCache, error) {
-	if len(b) > maxCompleteFile {
-		return nil, errors.New("completion cache is too large")
-	}
-	var cache completionCache
-	if err := wire.StrictJSON(b, &cache); err != nil {
-		return nil, err
-	}
-	if cache.Version != completionCacheVersion {
-		return nil, errors.New("unsupported completion cache version")
-	}
-	return &cache, nil
-}
-
-// writeCompletionCache caches completions. Errors are ignored, because the next completion can
-// query the fleet again.
-func (e *Env) writeCompletionCache(path string, cache completionCache) {
-	if path == "" {
-		return
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return
-	}
-
-	cache.Version = completionCacheVersion
-	b, err := json.Marshal(cache)
-	if err != nil || len(b) > maxCompleteFile {
-		return
-	}
-	_ = private.Replace(path, b, 0o600) // best effort
 }

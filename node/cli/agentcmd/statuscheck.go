@@ -1,0 +1,129 @@
+package agentcmd
+
+// This file implements "fleet status --check", which gives a monitoring system one line and an exit
+// code. It asks the agent on this machine if there is one, and otherwise a voter.
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/cmdenv"
+	"fleet/node/cli/display"
+	"fleet/node/cluster/enrollment"
+	"fleet/node/fleet"
+	"fleet/node/operator/standing"
+	"fleet/node/trust/ops"
+)
+
+// checkCodes are the exit codes of --check, which follow the Nagios convention.
+var checkCodes = map[string]int{fleet.HealthOK: 0, fleet.HealthWarning: 1, fleet.HealthCritical: 2, healthUnknown: 3}
+
+const (
+	healthUnknown = "UNKNOWN"
+	checkTimeout  = 8 * time.Second // below the usual 10s timeout of monitoring systems
+)
+
+// runHealthCheck prints one line that reports whether the fleet has a quorum.
+func runHealthCheck(env *cmdenv.Env, c *cli.Context) error {
+	ctx, cancel := context.WithTimeout(c.Context, checkTimeout)
+	defer cancel()
+	c.Context = ctx
+
+	h := readHealth(env, c)
+	hasQuorum := h.Status == fleet.HealthOK || h.Status == fleet.HealthWarning
+	if opt.Strict.Get(c) && hasQuorum {
+		applyWarnings(env, c, h)
+	}
+
+	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
+	err := env.Print(c, cmdenv.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, "%s: %s\n", h.Status, display.EscapeCell(env.ReasonText(h.Message)))
+	}})
+	if err != nil {
+		return err
+	}
+	if code := checkCodes[h.Status]; code != 0 {
+		return cmdenv.ExitError(code)
+	}
+	return nil
+}
+
+// applyWarnings lowers the status in h if there are warnings, or if they cannot be read.
+func applyWarnings(env *cmdenv.Env, c *cli.Context, h *fleet.Health) {
+	warnings, err := allWarnings(env, c)
+	if err != nil {
+		h.Status = healthUnknown
+		h.Message += "; cannot read the warnings: " + err.Error()
+		return
+	}
+	*h = h.Strict(warnings)
+}
+
+// readHealth asks the local agent, or else a voter from the credential. On an enrolled host, a
+// stopped agent is critical whatever the voters report.
+func readHealth(env *cmdenv.Env, c *cli.Context) *fleet.Health {
+	h, err := env.Local(c).Health(c.Context)
+	if err == nil {
+		return h
+	}
+
+	agentDown := fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context)
+	if !agentDown {
+		return remoteHealth(env, c, err)
+	}
+	if _, notMemberErr := checkNotLeft(env); enrollment.IsCopy(notMemberErr) { // this machine is a clone
+		return &fleet.Health{Status: fleet.HealthCritical, Message: notMemberErr.Error()}
+	}
+	return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
+}
+
+// remoteHealth queries a voter. reason is why the local agent could not be queried.
+func remoteHealth(env *cmdenv.Env, c *cli.Context, reason error) *fleet.Health {
+	api, err := env.Connect(c)
+	if cmdenv.IsNoCredential(err) {
+		return &fleet.Health{Status: healthUnknown, Message: reason.Error() + ", and there is no credential to ask a voter with"}
+	}
+	if err != nil {
+		return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
+	}
+	defer api.Close()
+
+	var s fleet.GetStatusResult
+	if err := ops.GetStatus.CallStale(c.Context, api, fleet.GetStatusRequest{}, &s); err != nil {
+		return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
+	}
+	h := fleet.HealthOf(s.Voters, s.Reachable, s.Leader != "")
+	return &h
+}
+
+// allWarnings returns the warnings of this host, and those of the fleet if the host is a voter
+// or there is a credential.
+func allWarnings(env *cmdenv.Env, c *cli.Context) ([]fleet.Warning, error) {
+	// If the agent does not respond, local is an empty list. Its error matters only if the voters
+	// cannot be asked either.
+	local, localErr := env.Local(c).Warnings(c.Context)
+	if local.FleetWide {
+		return local.Warnings, localErr
+	}
+
+	api, err := env.Connect(c)
+	if cmdenv.IsNoCredential(err) {
+		return local.Warnings, localErr
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer api.Close()
+
+	list, err := standing.Warnings(c.Context, api)
+	if err != nil {
+		return nil, err
+	}
+	list.AddOwn(local.Warnings)
+	return list.Warnings, nil
+}

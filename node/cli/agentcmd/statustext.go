@@ -1,0 +1,137 @@
+package agentcmd
+
+// This file formats the output of "fleet status". Many texts have two versions, as in
+// env.Wording(old, new). A pipe or file gets the text of earlier releases, which scripts may match.
+// A terminal gets the second, clearer one.
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/cli/cmdenv"
+	"fleet/node/cli/display"
+	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
+)
+
+func writeStatusText(env *cmdenv.Env, w io.Writer, s statusResult) {
+	if s.Host != nil {
+		writeHostStatus(env, w, s.Host)
+		env.WarningLines(s.Host.Warnings)
+	}
+	if s.Fleet == nil {
+		return
+	}
+
+	if s.Host != nil {
+		fmt.Fprintln(w)
+	}
+	writeFleetStatus(env, w, s.Fleet)
+
+	// Do not repeat the warnings that were printed for the host.
+	var warnings []fleet.Warning
+	for _, warning := range s.Fleet.Warnings {
+		if s.Host == nil || !slices.Contains(s.Host.Warnings, warning) {
+			warnings = append(warnings, warning)
+		}
+	}
+	env.WarningLines(warnings)
+	if len(s.Fleet.Silenced) > 0 {
+		env.Notes([]string{display.Count(len(s.Fleet.Silenced), "warning") + " silenced; see: fleet warning ls"})
+	}
+}
+
+// writeHostStatus writes the local agent's status.
+func writeHostStatus(env *cmdenv.Env, w io.Writer, h *fleet.LocalStatus) {
+	lastContact := "never"
+	if h.HeartbeatAge >= 0 { // negative until a voter has responded
+		age := time.Duration(h.HeartbeatAge * float64(time.Second))
+		lastContact = display.Short(age) + " ago"
+	}
+	quorum := env.Wording("not reached; last answer ", "unreachable; last response ") + lastContact
+	if h.QuorumReachable {
+		quorum = env.Wording("reached, last answer ", "reachable, last response ") + lastContact
+	}
+
+	gossipLabel := env.Wording("ring", "gossip")
+	gossipFormat := env.Wording("%d alive", "%d online")
+	containmentLabel := env.Wording("containment", "commands")
+	containment := env.Wording(h.Containment, "tracked by "+h.Containment)
+
+	display.WriteProperties(w,
+		"host", h.Name+"  "+string(h.InstanceId),
+		"fleet", h.FleetName+"  "+string(h.FleetId),
+		"role", h.Role,
+		"address", strings.TrimSpace(h.Address+"  "+display.ReachText(h.Reach, "")),
+		"quorum", quorum,
+		gossipLabel, fmt.Sprintf(gossipFormat, h.RingAlive),
+		"running", fmt.Sprint(h.OpenInvocations),
+		containmentLabel, containment,
+		"data", h.DataDir,
+		"disk", diskText(h.Disk),
+		"version", h.Version,
+		"fingerprint", h.Candidate)
+}
+
+// nodeCountsText returns the number of hosts in total and by status, and names those in f.Unheard.
+func nodeCountsText(f *fleet.GetStatusResult) string {
+	var countsByState []string
+	for _, state := range []string{fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown} {
+		if n := f.PingStatus[state]; n > 0 {
+			countsByState = append(countsByState, fmt.Sprintf("%d %s", n, state))
+		}
+	}
+	nodes := fmt.Sprint(f.Nodes)
+	if len(countsByState) > 0 {
+		nodes += "  " + strings.Join(countsByState, ", ")
+	}
+	if len(f.Unheard) > 0 {
+		nodes += ": " + nodeset.Fold(f.Unheard)
+	}
+	return nodes
+}
+
+func writeFleetStatus(env *cmdenv.Env, w io.Writer, f *fleet.GetStatusResult) {
+	quorum := env.Wording(
+		fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
+		fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, display.Count(f.Threshold, "signature")))
+	trustLabel := env.Wording("trust", "voters")
+	trustFormat := env.Wording("version %d", "revision %d of the signed list")
+	featuresFormat := env.Wording("level %d", "level %d; it rises once all voters support newer features")
+
+	display.WriteProperties(w,
+		"fleet", f.Name+"  "+string(f.FleetId),
+		"nodes", nodeCountsText(f),
+		"quorum", quorum,
+		"leader", cmdenv.FirstOf(f.LeaderName, string(f.Leader), "none"),
+		"commands", fmt.Sprintf("%d running", f.OpenCommands),
+		trustLabel, fmt.Sprintf(trustFormat, f.TrustVersion),
+		"features", fmt.Sprintf(featuresFormat, f.FeatureLevel),
+		"backups", lastBackups(env, f.Backups))
+}
+
+// diskText describes a host's disk usage.
+func diskText(d fleet.DiskState) string {
+	if d.Budget == 0 {
+		return "" // an agent of another version may not report disk usage
+	}
+	text := fmt.Sprintf("%s of %s used", display.Size(uint64(d.Used)), display.Size(uint64(d.Budget)))
+	if d.Total > 0 {
+		text += ", " + display.Size(uint64(d.Free)) + " free on the file system"
+	}
+	return text
+}
+
+// lastBackups summarizes the latest backup of each schedule in one line.
+func lastBackups(env *cmdenv.Env, all []fleet.BackupScheduleView) string {
+	var text []string
+	for _, s := range all {
+		last, healthy := display.LastBackup(s)
+		when := cmdenv.FirstOf(display.Date(last), "none yet")
+		text = append(text, fmt.Sprintf(env.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, when, healthy))
+	}
+	return strings.Join(text, "; ")
+}
