@@ -1,13 +1,8 @@
 package documentcmd
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"math"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -20,11 +15,11 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
-	"fleet/node/secrets"
 	"fleet/node/spec/definition"
-	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 )
+
+// A parameter is a versioned value with a path as its name, such as /app/db/url. A secret is a
+// parameter whose value is encrypted. This file defines "fleet param", and prints parameters.
 
 // parameters configures the subcommands that all kinds of definitions share, such as ls and show.
 var parameters = &defverbs.Noun{
@@ -39,15 +34,18 @@ var parameters = &defverbs.Noun{
 		opt.Search.Define("list only parameters whose name or description contains each word of `TEXT`"),
 		opt.Exposed.Define("list only secrets that a former voter could have read, which you should rotate"),
 	},
-	Only: func(env *cmdenv.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
-		all = params.Search(all, opt.Search.Get(c))
-		if !opt.Exposed.Get(c) {
-			return all, nil
-		}
-		exposure, err := params.FindExposure(c.Context, api, all)
-		env.WarningLines(exposure.Warnings)
-		return exposure.Versions, err
-	},
+	Only: filterParameters,
+}
+
+// filterParameters applies --search and --exposed to the list of "fleet param ls".
+func filterParameters(env *cmdenv.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
+	all = params.Search(all, opt.Search.Get(c))
+	if !opt.Exposed.Get(c) {
+		return all, nil
+	}
+	exposure, err := params.FindExposure(c.Context, api, all)
+	env.WarningLines(exposure.Warnings)
+	return exposure.Versions, err
 }
 
 // ParamCommand returns "fleet param".
@@ -132,105 +130,6 @@ Examples:
 	}
 }
 
-// valueInArguments reports whether param put got NAME VALUE or NAME=VALUE, and not only a NAME.
-func valueInArguments(c *cli.Context) bool {
-	return c.NArg() > 1 || strings.Contains(c.Args().First(), "=")
-}
-
-// readAssignments reads the arguments of param put.
-func readAssignments(env *cmdenv.Env, c *cli.Context) ([]client.Change, error) {
-	args := c.Args().Slice()
-	change := func(name, value string) client.Change { return definitions.NewVersion(name, []byte(value), nil) }
-
-	if opt.Secret.Get(c) && valueInArguments(c) {
-		return nil, cmdenv.Usagef("cannot pass a secret as an argument: it would be visible to other local users and in the shell history").
-			WithHint("use fleet param put NAME --secret, which prompts for the value or reads it from stdin or --file FILE")
-	}
-	if opt.File.IsSet(c) && valueInArguments(c) {
-		return nil, cmdenv.Usagef("specify either a value argument or --file, not both")
-	}
-
-	if !strings.Contains(args[0], "=") {
-		if len(args) > 2 {
-			return nil, cmdenv.Usagef("fleet param put takes one value, got %d", len(args)-1).
-				WithHint("quote a value that contains spaces; to set several parameters, use NAME=VALUE NAME=VALUE")
-		}
-		if len(args) == 2 {
-			return []client.Change{change(args[0], args[1])}, nil
-		}
-		b, err := readValue(env, c, args[0])
-		return []client.Change{change(args[0], string(b))}, err
-	}
-
-	var all []client.Change
-	for i, arg := range args { // arg may be a secret, so errors must not include it
-		name, value, ok := strings.Cut(arg, "=")
-		if !ok {
-			return nil, cmdenv.Usagef("invalid argument %d: expected NAME=VALUE, like the first argument", i+1)
-		}
-		if slices.ContainsFunc(all, func(c client.Change) bool { return c.Name == name }) {
-			return nil, cmdenv.Usagef("%s is set twice", name)
-		}
-		all = append(all, change(name, value))
-	}
-	return all, nil
-}
-
-func paramPut(env *cmdenv.Env, c *cli.Context) error {
-	items, err := readAssignments(env, c)
-	if err != nil {
-		return err
-	}
-
-	attributeOfFlag := map[string]string{
-		opt.Type.Name:        definition.ParameterType,
-		opt.Description.Name: definition.ParameterDescription,
-		opt.Pattern.Name:     definition.ParameterPattern,
-	}
-	given := map[string]string{}
-	for flag, key := range attributeOfFlag {
-		if c.IsSet(flag) {
-			given[key] = c.String(flag)
-		}
-	}
-	if opt.Secret.Get(c) {
-		given[definition.ParameterType] = definition.TypeSecureString
-	}
-	if err := params.Prepare(items, given); err != nil {
-		return err
-	}
-
-	return env.WithClient(c, func(api *client.Client) error {
-		opts := params.PutOptions{FromArguments: valueInArguments(c)}
-		if opt.IfVersion.IsSet(c) {
-			version := opt.IfVersion.Get(c)
-			if version < 0 { // not an error, because release 0.4.0 accepts it
-				env.WarningLines([]fleet.Warning{{
-					Message: fmt.Sprintf("--if-version %d is treated as 0, so the parameter must not exist", version),
-					Remedy:  "use 0, or omit --if-version to replace any version",
-				}})
-				version = 0
-			}
-			if uint64(version) > math.MaxUint32 {
-				return cmdenv.Usagef("invalid --if-version %d: the number is too large", version)
-			}
-			opts.IfVersion = new(uint32(version))
-		}
-		done, err := params.Put(c.Context, api, items, opts)
-		if err != nil {
-			return err
-		}
-
-		for _, i := range items {
-			if definitions.IsSecret(i.Attributes) {
-				env.WarningLines(params.PlaintextWarnings(c.Context, api, i.Name))
-			}
-		}
-		defverbs.WarnOfPinnedPuts(env, c, api, parameters.Type, done)
-		return defverbs.PrintPut(env, c, done, func(string) string { return "" })
-	})
-}
-
 func paramGet(env *cmdenv.Env, c *cli.Context) error {
 	if remoterun.Opt.Raw.Get(c) && (c.NArg() > 1 || cmdenv.Opt.Output.Get(c) != cmdenv.FormTable) {
 		return cmdenv.Usagef("--raw requires a single name and cannot be used with --output")
@@ -249,64 +148,6 @@ func paramGet(env *cmdenv.Env, c *cli.Context) error {
 			}
 		}
 	}})
-}
-
-// A paramQuery selects the parameters under path, or those in names.
-type paramQuery struct {
-	path    string
-	names   []string
-	decrypt bool // return the values of secrets
-}
-
-// fetchParameters returns the selected parameters, and fails if there are none.
-//
-// There are two ways to read them: from the voters with an operator's credential, or from the
-// local agent, which serves what is granted to this host. The commands that applications use
-// (get, env and exec, which are those that decrypt) fall back from the first to the second.
-func fetchParameters(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, error) {
-	all, err := readAsOperator(env, c, query)
-	if err != nil {
-		if !query.decrypt || !shouldUseGrants(env, c, err) {
-			return nil, withSecretsHint(err)
-		}
-		all, err = readAsHost(env, c, query, err)
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	if len(all) == 0 {
-		return nil, fleet.Errorf(fleet.NotFound, "no parameters found under %s", query.path).WithHint("list them with: fleet param ls")
-	}
-	return all, nil
-}
-
-func readAsOperator(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, error) {
-	api, err := env.Connect(c)
-	if err != nil {
-		return nil, err
-	}
-	defer api.Close()
-	return params.Get(c.Context, api, query.path, query.names, query.decrypt)
-}
-
-// withSecretsHint adds a hint to err if the operator lacks the permission to read secrets.
-func withSecretsHint(err error) error {
-	if fleet.KindOf(err) != fleet.Denied || !fleet.MissingPermission.For(ops.GetSecrets.Name).In(err) {
-		return err
-	}
-	return fleet.Errorf(fleet.Denied, "%w", err).WithHint("ask an authorized operator for the GetSecrets permission. To use this host's grant instead,\n" +
-		"run without a credential: FLEET_CREDENTIAL= FLEET_CONTEXT= XDG_CONFIG_HOME=/nonexistent fleet param ...")
-}
-
-// fetchParametersUnder returns the parameters under query.path, and that path with a trailing slash.
-func fetchParametersUnder(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, string, error) {
-	prefix := strings.TrimRight(query.path, "/") + "/"
-	if prefix[0] != '/' {
-		return nil, "", cmdenv.Usagef("invalid path %q: must begin with /", query.path)
-	}
-	all, err := fetchParameters(env, c, paramQuery{path: prefix, decrypt: query.decrypt})
-	return all, prefix, err
 }
 
 func paramTree(env *cmdenv.Env, c *cli.Context) error {
@@ -365,109 +206,4 @@ func shownValue(v *fleet.DefinitionView) string {
 		return "(sealed)"
 	}
 	return v.Content
-}
-
-// readValue prompts for the value of a parameter, or reads it from a file or stdin.
-func readValue(env *cmdenv.Env, c *cli.Context, name string) ([]byte, error) {
-	file := opt.File.Get(c)
-	if file == "" && env.InTTY {
-		return promptForValue(env, c, name)
-	}
-
-	value, err := readValueFile(env, c, cmdenv.FirstOf(file, "-"))
-	if err != nil {
-		return nil, fmt.Errorf("value of %s: %w", name, err)
-	}
-	return value, nil
-}
-
-// promptForValue asks for the value of a parameter. A secret must be typed twice.
-func promptForValue(env *cmdenv.Env, c *cli.Context, name string) ([]byte, error) {
-	first, err := env.Secret("Value of " + name + ": ")
-	if err != nil {
-		return nil, err
-	}
-	if !opt.Secret.Get(c) {
-		return first, nil
-	}
-
-	again, err := env.Secret("Repeat the value: ")
-	if err != nil {
-		return nil, err
-	}
-	if !bytes.Equal(first, again) {
-		return nil, fleet.Errorf(fleet.Invalid, "the values do not match").WithHint("for a value with several lines, use --file FILE")
-	}
-	return first, nil
-}
-
-func readValueFile(env *cmdenv.Env, c *cli.Context, path string) ([]byte, error) {
-	limit := int64(entry.MaxDocument)
-	if opt.Secret.Get(c) {
-		limit = secrets.MaxValue
-	}
-	b, err := env.ReadEncoded(path, limit)
-	if pathErr, ok := errors.AsType[*fs.PathError](err); ok && pathErr.Op == "open" {
-		// Omit the path: the user may have passed the secret value by mistake.
-		return nil, fmt.Errorf("cannot open --file: %w", pathErr.Err)
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	if remoterun.Opt.Raw.Get(c) {
-		return b, nil
-	}
-	return params.TextValue(b)
-}
-
-// shouldUseGrants reports whether a failed operator read should fall back to this host's
-// grants: either there is no credential, or it belongs to this host's fleet and there is no
-// quorum.
-func shouldUseGrants(env *cmdenv.Env, c *cli.Context, operatorErr error) bool {
-	noQuorum := cmdenv.ExitCode(cmdenv.UnavailableAsNoQuorum(operatorErr)) == cmdenv.ExitNoQuorum
-	if !noQuorum {
-		return cmdenv.IsNoCredential(operatorErr)
-	}
-
-	cred, _, err := env.Credential(c)
-	if err != nil {
-		return false
-	}
-	host, err := env.Local(c).Status(c.Context)
-	return err == nil && host.FleetId == cred.Fleet
-}
-
-// readAsHost reads the parameters granted to this host and account. operatorErr is the error from
-// the attempt to read them as an operator.
-func readAsHost(env *cmdenv.Env, c *cli.Context, query paramQuery, operatorErr error) ([]fleet.DefinitionView, error) {
-	all, age, err := env.Local(c).Granted(c.Context, query.path, query.names)
-	if err != nil {
-		return nil, grantFailure(env, c, operatorErr, err)
-	}
-
-	if age > 0 {
-		fmt.Fprintf(env.Err, "no voter is reachable: these cached values are %s old\n", age)
-	}
-	return params.FromHost(all, query.path), nil
-}
-
-// grantFailure chooses the error to report after both the operator's read and the host's failed.
-func grantFailure(env *cmdenv.Env, c *cli.Context, operatorErr, hostErr error) error {
-	switch fleet.KindOf(hostErr) {
-	case fleet.Unavailable, fleet.Other:
-		if !env.EnrolledHere(c.Context) {
-			return operatorErr
-		}
-		// Print the error here, so that it does not get the hint to use --stale.
-		code := env.Fail(cmdenv.UnavailableAsNoQuorum(hostErr))
-		return cmdenv.ExitError(code)
-	case fleet.Denied:
-		if !cmdenv.IsNoCredential(operatorErr) {
-			return operatorErr
-		}
-		return fleet.Errorf(fleet.Denied, "%w", hostErr).
-			WithHint("an operator can grant this host access with: fleet param grant put PATH --label KEY=VALUE --user NAME")
-	}
-	return hostErr
 }

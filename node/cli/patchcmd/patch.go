@@ -1,27 +1,15 @@
 package patchcmd
 
 import (
-	"errors"
-	"fmt"
-	"slices"
-	"strconv"
-	"strings"
-	"time"
-
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
-	"fleet/node/cli/display"
-	"fleet/node/cli/flagdef"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/patching"
-	"fleet/node/operator/rollout"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/definition"
-	"fleet/node/spec/patchspec"
 )
 
 const patchExits = `
@@ -46,19 +34,30 @@ func installFlags() []cli.Flag {
 	}
 }
 
+// planFlags select the patches, and limit what a host may do to install them.
+func planFlags() []cli.Flag {
+	return []cli.Flag{
+		patchflags.Opt.Only.Define("select only packages, advisories or CVEs that match `PATTERN`, regardless of the baseline; comma-separated"),
+		patchflags.Opt.Like.Define("select the package versions that the hosts in `SET` have; nothing is downgraded"),
+		patchflags.Opt.Baseline.Define("use the baseline `NAME` instead of each host's own"),
+		patchflags.Opt.AllowRemove.Define("allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"),
+		patchflags.Opt.Reboot.Default("if-needed").Define("reboot hosts `WHEN`: if-needed or never (default if-needed)"),
+	}
+}
+
+// withCommonFlags adds the flags for host selection, output and the connection to groups of flags.
+func withCommonFlags(groups ...[]cli.Flag) []cli.Flag {
+	return cmdenv.Flags(cmdenv.SelectFlags(), cmdenv.Flags(groups...), cmdenv.OutputFlag(), cmdenv.ClientFlags())
+}
+
 // PatchCommand returns "fleet patch".
 func PatchCommand(env *cmdenv.Env) *cli.Command {
-	withCommonFlags := func(groups ...[]cli.Flag) []cli.Flag {
-		return cmdenv.Flags(cmdenv.SelectFlags(), cmdenv.Flags(groups...), cmdenv.OutputFlag(), cmdenv.ClientFlags())
+	strictFlag := []cli.Flag{
+		opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 	}
-	planFlags := func() []cli.Flag {
-		return []cli.Flag{
-			patchflags.Opt.Only.Define("select only packages, advisories or CVEs that match `PATTERN`, regardless of the baseline; comma-separated"),
-			patchflags.Opt.Like.Define("select the package versions that the hosts in `SET` have; nothing is downgraded"),
-			patchflags.Opt.Baseline.Define("use the baseline `NAME` instead of each host's own"),
-			patchflags.Opt.AllowRemove.Define("allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"),
-			patchflags.Opt.Reboot.Default("if-needed").Define("reboot hosts `WHEN`: if-needed or never (default if-needed)"),
-		}
+	startFlags := []cli.Flag{
+		remoterun.Opt.Detach.Define("let the voters run the rollout; print its ID and exit"),
+		cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
 	}
 
 	return &cli.Command{
@@ -100,9 +99,7 @@ With --baseline, --only, --like or --allow-remove, their patch status is not upd
 Examples:
   fleet patch plan --label env=prod
   fleet patch plan --all --only openssl` + patchExits,
-				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
-					opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
-				}),
+				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), patchSourceFlags(), strictFlag),
 			}, 0, 1, patchPlan),
 			env.Leaf(&cli.Command{
 				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, starting with canaries",
@@ -134,10 +131,8 @@ Examples:
   fleet patch install web1 --only openssl --reboot never
   fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes
   fleet patch install --label env=prod --detach` + patchExits,
-				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), installFlags(), []cli.Flag{
-					remoterun.Opt.Detach.Define("let the voters run the rollout; print its ID and exit"),
-					cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
-				}, remoterun.RequestRoleFlags(), patchSourceFlags()),
+				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), installFlags(), startFlags,
+					remoterun.RequestRoleFlags(), patchSourceFlags()),
 			}, 0, 1, patchInstall),
 			patchReportCommand(env), patchUndoCommand(env), patchReleaseCommand(env),
 			env.Leaf(&cli.Command{
@@ -163,10 +158,12 @@ Examples:
 	}
 }
 
-// patchView prints the patches of some hosts.
+// A patchView is the state of one "fleet patch" command: the selected hosts with their results, and
+// the means to update and print them.
 type patchView struct {
+	*patching.Set // the hosts, with methods such as Scan, Load and Sorted
+
 	env *cmdenv.Env
-	*patching.Set
 	c   *cli.Context
 	api *client.Client
 
@@ -233,196 +230,4 @@ func resolveHosts(env *cmdenv.Env, c *cli.Context, api *client.Client, selector 
 	}
 	env.Notes(s.Notes)
 	return s, s.Require()
-}
-
-func patchScan(env *cmdenv.Env, c *cli.Context) error {
-	p, err := connectPatchView(env, c, defaultToAllHosts)
-	if err != nil {
-		return err
-	}
-	defer p.api.Close()
-
-	const preview = false
-	if err := p.scanHosts(preview); err != nil {
-		return err
-	}
-	if err := p.printStatus(); err != nil {
-		return err
-	}
-	return p.scanExitStatus()
-}
-
-func patchPlan(env *cmdenv.Env, c *cli.Context) error {
-	p, err := connectPatchView(env, c, defaultToAllHosts)
-	if err != nil {
-		return err
-	}
-	defer p.api.Close()
-
-	// These flags ask what would happen under other rules than the hosts' own, so the result must
-	// not replace their patch status.
-	preview := flagdef.AnySet(c, patchflags.Opt.Only, patchflags.Opt.Like, patchflags.Opt.Baseline,
-		patchflags.Opt.AllowRemove, patchflags.Opt.Snapshot)
-	if err := p.scanHosts(preview); err != nil {
-		return err
-	}
-	if err := p.printPlan(); err != nil {
-		return err
-	}
-
-	wouldFail := p.warnOfFailingPatches()
-	if wouldFail && opt.Strict.Get(c) {
-		return cmdenv.ExitError(cmdenv.ExitSome)
-	}
-	return p.scanExitStatus()
-}
-
-// scanHosts scans the hosts and shows the progress. A preview does not update their patch status.
-func (p *patchView) scanHosts(preview bool) error {
-	options, err := patchflags.ReadOptions(p.c)
-	if err != nil {
-		return err
-	}
-
-	stopProgress := func() {} // the scan can fail before it starts
-	onStart := func(int) { stopProgress = showScanProgress(p.c.Context, p.env, p.Set) }
-	err = p.Scan(p.c.Context, p.api, options, preview, onStart)
-	stopProgress()
-	p.report(err)
-	return err
-}
-
-// scanExitStatus fails if a host was not scanned, or if a pattern of --only matched nothing.
-func (p *patchView) scanExitStatus() error {
-	unmatched := p.warnOfUnmatchedPatterns()
-	unsuccessful := func(h *patching.Host) bool { return h.Status != "Success" }
-	if unmatched || slices.ContainsFunc(p.Sorted(), unsuccessful) {
-		return cmdenv.ExitError(cmdenv.ExitSome)
-	}
-	return nil
-}
-
-// warnOfFailingPatches warns about patches that would fail to install, and reports whether there are any.
-func (p *patchView) warnOfFailingPatches() bool {
-	wouldFail := func(h *patching.Host) bool {
-		return h.Report != nil && h.Report.Plan != nil && len(h.Report.Plan.Fails) > 0
-	}
-
-	p.writeHostLines(p.env.Err, func(h *patching.Host) []string {
-		if !wouldFail(h) {
-			return nil
-		}
-		return []string{"warning: the installation would fail for " + fleet.FewOf(h.Report.Plan.Fails) + "; with --strict, the exit code is 2"}
-	})
-	return slices.ContainsFunc(p.Sorted(), wouldFail)
-}
-
-// report prints the notes of a scan or installation that ended with err.
-func (p *patchView) report(err error) {
-	p.env.Notes(p.Notes)
-	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
-		fmt.Fprintf(p.env.Err, "the command continues in the background; follow it with: fleet command attach %s, then run: fleet patch status\n", detached.CommandID)
-	}
-}
-
-// warnOfUnmatchedPatterns prints the patterns of --only that match on no host, and reports whether there are any.
-func (p *patchView) warnOfUnmatchedPatterns() bool {
-	patterns := p.Unmatched()
-	for _, pattern := range patterns {
-		fmt.Fprintf(p.env.Err, "--only %s matches nothing: no installed package, update or advisory has that name\n", display.EscapeCell(pattern))
-		if definition.NamesAdvisory(pattern) {
-			fmt.Fprintln(p.env.Err, "the hosts may have no affected package; with apt, they need release 0.4.0 and imported advisories: see fleet cve show --help")
-		}
-	}
-	return len(patterns) > 0
-}
-
-// load reads the stored results, and applies --max-age.
-func (p *patchView) load() error {
-	age, err := cmdenv.Opt.MaxAge.Duration(p.c)
-	if err != nil {
-		return err
-	}
-	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: cmdenv.Opt.MaxAge.Get(p.c)})
-}
-
-func patchStatus(env *cmdenv.Env, c *cli.Context) error {
-	p, err := connectPatchView(env, c, defaultToAllHosts)
-	if err != nil {
-		return err
-	}
-	defer p.api.Close()
-
-	if cmdenv.Opt.At.IsSet(c) {
-		allHosts := !flagdef.AnySet(c, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude, cmdenv.Opt.Label)
-		if err := p.HostsOfTheDay(c.Context, p.api, allHosts); err != nil {
-			return err
-		}
-	}
-	if err := p.load(); err != nil {
-		return err
-	}
-
-	p.notesToStderr = true
-	return p.printStatus()
-}
-
-// writeCSV writes the patch state for auditors, one record per host. Counts that are not known are empty.
-func (p *patchView) writeCSV() error {
-	header := []string{
-		"as_of", "host", "host_id", "status", "reason", "patch_group",
-		"system", "baseline", "scanned", "scan_age_hours", "missing", "failed", "critical", "patches",
-		"pending_updates", "security_waiting", "security_rejected", "security_pinned", "security_not_approved",
-		"snapshot", "snapshot_created",
-	}
-
-	rows := [][]string{header}
-	asOf := p.AsOf()
-	for _, h := range p.Sorted() {
-		row := []string{asOf.UTC().Format(time.RFC3339), h.Name, string(h.InstanceId), h.Verdict(), h.Explain(), h.PatchGroup}
-		if h.Report != nil && h.Report.Product != "" {
-			row = append(row, reportCells(h.Report, asOf)...)
-		}
-		unknown := make([]string, len(header)-len(row))
-		rows = append(rows, append(row, unknown...))
-	}
-	return cmdenv.WriteRows(p.env.Out, rows)
-}
-
-// reportCells returns the CSV cells from "system" on, as far as r has data for them.
-func reportCells(r *patchspec.Report, asOf time.Time) []string {
-	var names []string
-	critical := 0
-	for _, one := range patching.Offending(r) {
-		names = append(names, one.Name+"="+cmdenv.FirstOf(one.Offered, one.Version))
-		if one.Critical() {
-			critical++
-		}
-	}
-
-	ageHours := max(0, int(asOf.Sub(r.Ended).Hours()))
-	cells := []string{
-		r.Product,
-		r.Baseline,
-		r.Ended.Format(time.RFC3339),
-		strconv.Itoa(ageHours),
-		strconv.Itoa(r.Counts[patchspec.Missing]),
-		strconv.Itoa(r.Counts[patchspec.Failed]),
-		strconv.Itoa(critical),
-		strings.Join(names, " "),
-	}
-	if r.Legacy() { // an older agent does not report the remaining columns
-		return cells
-	}
-
-	cells = append(cells,
-		strconv.Itoa(r.Pending),
-		strconv.Itoa(r.Security.Waiting),
-		strconv.Itoa(r.Security.Rejected),
-		strconv.Itoa(r.Security.Pinned),
-		strconv.Itoa(r.Security.Unapproved))
-	if r.Snapshot != nil {
-		cells = append(cells, r.Snapshot.Name, r.Snapshot.Created.Format(time.RFC3339))
-	}
-	return cells
 }

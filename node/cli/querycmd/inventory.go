@@ -20,6 +20,9 @@ import (
 	"fleet/node/spec/policy"
 )
 
+// Each host reports its inventory, such as packages, ports and network interfaces, as tables that
+// "fleet query" can search with SQL. These commands answer common questions without SQL.
+
 // InventoryCommand returns "fleet inventory".
 func InventoryCommand(env *cmdenv.Env) *cli.Command {
 	read := func() []cli.Flag {
@@ -127,38 +130,42 @@ func inventoryShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	h, err := query.OfHost(c.Context, api, host.InstanceId, opt.Type.Get(c), cmdenv.Opt.At.Get(c))
+	inventory, err := query.OfHost(c.Context, api, host.InstanceId, opt.Type.Get(c), cmdenv.Opt.At.Get(c))
 	if err != nil {
 		return err
 	}
 
-	err = env.Print(c, cmdenv.Result{Value: h.Parts, Names: []string{host.Name}, Table: func(w io.Writer) {
-		for _, p := range h.Parts {
-			if len(p.Rows) == 0 {
-				continue
-			}
-			fmt.Fprintln(w, env.Paint(env.OutTTY, cmdenv.Bold, p.Schema.Table))
-			var attributes []string
-			for _, a := range p.Schema.Attributes {
-				attributes = append(attributes, a.Name)
-			}
-			writeInventoryRows(w, attributes, p.Rows)
-			fmt.Fprintln(w)
-		}
-	}})
-	if err != nil {
+	table := func(w io.Writer) { writeInventory(env, w, inventory) }
+	if err := env.Print(c, cmdenv.Result{Value: inventory.Parts, Names: []string{host.Name}, Table: table}); err != nil {
 		return err
 	}
 
 	if !cmdenv.Opt.At.IsSet(c) { // current problems do not apply to a past date
-		notes, err := h.Problems(c.Context, api, host.Name)
+		notes, err := inventory.Problems(c.Context, api, host.Name)
 		env.Notes(notes)
 		if err != nil {
 			return err
 		}
 	}
-	env.UnknownHosts(&fleet.QueryInventoryResult{Unknown: h.Unknown, Hosts: 1})
+	env.UnknownHosts(&fleet.QueryInventoryResult{Unknown: inventory.Unknown, Hosts: 1})
 	return nil
+}
+
+// writeInventory writes each table of a host that has rows, under a heading.
+func writeInventory(env *cmdenv.Env, w io.Writer, inventory *query.Host) {
+	for _, p := range inventory.Parts {
+		if len(p.Rows) == 0 {
+			continue
+		}
+
+		fmt.Fprintln(w, env.Paint(env.OutTTY, cmdenv.Bold, p.Schema.Table))
+		var attributes []string
+		for _, a := range p.Schema.Attributes {
+			attributes = append(attributes, a.Name)
+		}
+		writeInventoryRows(w, attributes, p.Rows)
+		fmt.Fprintln(w)
+	}
 }
 
 // writeInventoryRows writes one row as properties, and several as a table without empty columns.
@@ -192,6 +199,7 @@ func writeInventoryRows(w io.Writer, attributes []string, rows []map[string]stri
 }
 
 func inventoryDiff(env *cmdenv.Env, c *cli.Context) error {
+	// Validate --since before connecting. query.Since later finds that point in the stored history.
 	since, err := query.ParseDay("since", opt.Since.Get(c), env.Now())
 	if err != nil {
 		return err
@@ -213,7 +221,7 @@ func inventoryDiff(env *cmdenv.Env, c *cli.Context) error {
 	}
 	defer api.Close()
 
-	a, err := findHost(c, api, c.Args().First())
+	host, err := findHost(c, api, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -222,14 +230,14 @@ func inventoryDiff(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	b := a
+	other := host // with --since, the host is compared with its own past
 	if withOtherHost {
-		if b, err = findHost(c, api, c.Args().Get(1)); err != nil {
+		if other, err = findHost(c, api, c.Args().Get(1)); err != nil {
 			return err
 		}
 	}
 
-	out, err := query.Diff(c.Context, api, tables, a, b, past)
+	out, err := query.Diff(c.Context, api, tables, host, other, past)
 	if err != nil {
 		return err
 	}
@@ -244,17 +252,22 @@ func inventoryOutliers(env *cmdenv.Env, c *cli.Context) error {
 	return askAndPrint(env, c, query.OutliersSQL(labels, without))
 }
 
-func inventoryCollect(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
-	var nodes []fleet.NodeView
-	need := policy.Request{Operation: policy.SendCommand, Partial: true}
-	switch {
-	case c.Args().Present():
-		nodes, err = env.NodesFor(c, api, c.Args().Slice(), need)
-	case api.Limited():
-		nodes, err = env.NodesFor(c, api, []string{"@*"}, need)
-	default:
-		nodes, err = targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
+// hostsToCollect returns the hosts that the arguments name, or else all. If the operator's
+// permissions come only from roles, it omits the hosts on which they allow no commands.
+func hostsToCollect(env *cmdenv.Env, c *cli.Context, api *client.Client) ([]fleet.NodeView, error) {
+	anyCommand := policy.Request{Operation: policy.SendCommand, Partial: true}
+	if c.Args().Present() {
+		return env.NodesFor(c, api, c.Args().Slice(), anyCommand)
 	}
+	if api.Limited() {
+		const allHosts = "@*"
+		return env.NodesFor(c, api, []string{allHosts}, anyCommand)
+	}
+	return targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
+}
+
+func inventoryCollect(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	nodes, err := hostsToCollect(env, c, api)
 	if err != nil {
 		return err
 	}
@@ -290,8 +303,13 @@ func inventoryCollect(env *cmdenv.Env, c *cli.Context, api *client.Client) (err 
 	return nil
 }
 
+// inventoryAnsible implements Ansible's protocol for inventory scripts, which answers in JSON:
+// --list asks for all groups and hosts, and --host NAME for the variables of one host.
 func inventoryAnsible(env *cmdenv.Env, c *cli.Context) error {
-	if opt.List.Get(c) == (opt.Host.Get(c) != "") {
+	host := opt.Host.Get(c)
+	wantsHost := host != ""
+	wantsList := opt.List.Get(c)
+	if wantsHost == wantsList {
 		return cmdenv.Usagef("specify either --list or --host NAME").WithHint("Ansible passes these flags itself: ansible -i FILE all -m ping")
 	}
 
@@ -311,20 +329,23 @@ func inventoryAnsible(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	list, byHost, warnings := query.Ansible(nodes, cred.Name)
-	var answer any = list
-	switch host := opt.Host.Get(c); {
-	case host == "":
+	if wantsList {
 		env.WarningLines(warnings)
-	case byHost[host] == nil:
-		// The list omits hosts that the operator may not read. Report a denial instead of "not found".
-		if _, err := targets.One(c.Context, api, host, true); fleet.KindOf(err) == fleet.Denied {
-			return err
-		}
-		return fleet.Errorf(fleet.NotFound, "host %q not found", host)
-	default:
-		answer = byHost[host]
+		return printAnsibleJSON(env, list)
+	}
+	if variables := byHost[host]; variables != nil {
+		return printAnsibleJSON(env, variables)
 	}
 
+	// The list omits hosts that the operator may not read. Report a denial instead of "not found".
+	const brief = true
+	if _, err := targets.One(c.Context, api, host, brief); fleet.KindOf(err) == fleet.Denied {
+		return err
+	}
+	return fleet.Errorf(fleet.NotFound, "host %q not found", host)
+}
+
+func printAnsibleJSON(env *cmdenv.Env, answer any) error {
 	b, err := json.MarshalIndent(answer, "", "  ")
 	if err != nil {
 		return err

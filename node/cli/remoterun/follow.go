@@ -1,13 +1,10 @@
 package remoterun
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,11 +14,14 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
-	"fleet/node/lib/bounded"
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
+
+// This file follows a command that runs on remote hosts, and prints their results. The voters drive
+// the command, and the client only watches a stream of events. If the client detaches (stops
+// watching), the command continues, and "fleet command attach" can follow it again.
 
 // send sends a command and follows it, unless --detach is given.
 func send(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command) error {
@@ -175,7 +175,7 @@ func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 	go func() { ended <- v.watch(ctx, req, onOlderVoter) }()
 
 	err := v.await(ctx, ended, stop)
-	stop(nil)
+	stop(nil) // ends the background checks
 	v.checks.Wait()
 	return err
 }
@@ -197,7 +197,8 @@ func (v *viewer) finish(began time.Time, waitErr error) error {
 	if !v.table {
 		a.fetchAllOutput() // a table fetches each result as it prints it
 	}
-	if v.quiet && !detached && a.Counts.SuccessCount == a.Counts.TargetCount {
+	allSucceeded := a.Counts.SuccessCount == a.Counts.TargetCount
+	if v.quiet && !detached && allSucceeded {
 		return nil
 	}
 
@@ -218,6 +219,7 @@ func (v *viewer) finish(began time.Time, waitErr error) error {
 			v.writeSummary(began, waitErr)
 		},
 	})
+	// Output is escaped for safety, which can corrupt binary data. Report that even if printing failed.
 	corrupted := ReportAlterations(v.env, &a.altered, a.Command)
 
 	switch {
@@ -265,8 +267,9 @@ func (v *viewer) reportMissing() {
 	}
 
 	text := nodeset.Fold(missing)
-	if others := v.a.Counts.TargetCount - len(v.a.Final) - len(missing); others > 0 {
-		text += fmt.Sprintf(" and %d that did not start", others)
+	notStarted := v.a.Counts.TargetCount - len(v.a.Final) - len(missing)
+	if notStarted > 0 {
+		text += fmt.Sprintf(" and %d that did not start", notStarted)
 	}
 	fmt.Fprintf(v.env.Err, "no result yet: %s\n", display.EscapeCell(text))
 }
@@ -376,137 +379,6 @@ func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 	return full
 }
 
-// totalsWait is how long an interrupted watch that has every result waits for the totals.
-const totalsWait = 5 * time.Second
-
-func (v *viewer) allAnswered() bool {
-	v.screen.Lock()
-	defer v.screen.Unlock()
-	return len(v.a.Final) > 0 && len(v.a.Final) >= v.a.Counts.TargetCount
-}
-
-// await waits for the watch to end. It stops the watch when the user detaches or the delivery
-// deadline passes.
-func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.CancelCauseFunc) error {
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
-
-	// A context reports only one signal, so interrupt is replaced whenever the user keeps waiting.
-	interrupt := v.c.Context
-	offlineHosts := make(chan offlineCheck, 1)
-
-	for {
-		select {
-		case err := <-ended:
-			return err
-		case <-ticker.C:
-			v.screen.Lock()
-			v.progress.Show(v.a, v.env.Now())
-			v.checkOffline(ctx, offlineHosts)
-			if v.onlyUnreachableLeft() {
-				stop(errNotReached)
-			}
-			v.screen.Unlock()
-		case found := <-offlineHosts:
-			v.screen.Lock()
-			v.reportOffline(found)
-			v.screen.Unlock()
-		case <-interrupt.Done():
-			// A closed pipe also interrupts, and printing the last result can cause that. The
-			// watch is then about to end normally, so give it a moment.
-			if v.allAnswered() {
-				select {
-				case err := <-ended:
-					return err
-				case <-time.After(totalsWait):
-				}
-			}
-
-			cause := context.Cause(interrupt)
-			newSignalContext := v.prompt(cause)
-			if newSignalContext == nil { // the user detaches
-				stop(cause)
-				return <-ended
-			}
-
-			nextInterrupt, stopSignals := newSignalContext()
-			defer stopSignals() // at most one per Ctrl-C, so deferring in a loop is safe
-			interrupt = nextInterrupt
-		}
-	}
-}
-
-// A signalContextFunc returns a context that the next signal cancels.
-type signalContextFunc = func() (context.Context, context.CancelFunc)
-
-// prompt calls PromptOnInterrupt. It holds the screen lock, so that nothing overwrites the prompt.
-func (v *viewer) prompt(cause error) signalContextFunc {
-	v.screen.Lock()
-	defer v.screen.Unlock()
-
-	cancel := func(ctx context.Context) error { return run.Cancel(ctx, v.api, v.a.Command, nil) }
-	return PromptOnInterrupt(v.env, v.a, cause, v.progress, cancel)
-}
-
-// PromptOnInterrupt asks the user whether to detach, cancel or keep waiting after Ctrl-C. It
-// returns a function that creates the context for further waiting, or nil to detach. After a
-// cancellation, the wait continues until all hosts have confirmed.
-func PromptOnInterrupt(env *cmdenv.Env, a *Answers, cause error, p *Progress, cancel func(context.Context) error) signalContextFunc {
-	var interrupted cmdenv.Interrupted
-	ctrlC := errors.As(cause, &interrupted) && interrupted.Signal == os.Interrupt
-	canPrompt := env.InTTY && env.ErrTTY && env.NewSignalContext != nil
-	if !ctrlC || !canPrompt {
-		return nil
-	}
-
-	// Another Ctrl-C detaches. Uncaught, it would kill the process before any result is printed.
-	promptCtx, stop := env.NewSignalContext()
-	defer stop()
-
-	p.Clear()
-	summary := "no result yet"
-	if a.Counts.TargetCount > 0 {
-		summary = a.Totals()
-	}
-	fmt.Fprintf(env.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", summary, a.Command)
-	answer, answered := readAnswer(promptCtx, env)
-
-	switch {
-	case !answered:
-		fmt.Fprintln(env.Err)
-		return nil
-	case strings.HasPrefix(answer, "d"):
-		return nil
-	case strings.HasPrefix(answer, "c"):
-		if err := cancel(promptCtx); err != nil {
-			fmt.Fprintf(env.Err, "cannot cancel the command: %s\n", display.EscapeCell(err.Error()))
-		} else {
-			fmt.Fprintln(env.Err, "cancelled; waiting for the hosts to confirm")
-		}
-	}
-	return env.NewSignalContext
-}
-
-// readAnswer returns a typed line in lower case, unless the input or ctx ends first. A read from
-// a terminal cannot be interrupted, so it may continue until the process exits.
-func readAnswer(ctx context.Context, env *cmdenv.Env) (answer string, answered bool) {
-	input := bufio.NewReader(bounded.Reader(env.In, cmdenv.MaxTypedLine))
-	lines := make(chan string, 1)
-	go func() {
-		defer close(lines)
-		if line, err := input.ReadString('\n'); err == nil {
-			lines <- line
-		}
-	}()
-
-	select {
-	case line, ok := <-lines:
-		return strings.ToLower(strings.TrimSpace(line)), ok
-	case <-ctx.Done():
-		return "", false
-	}
-}
-
 // reportDetached explains a wait that ended before the command did.
 func reportDetached(env *cmdenv.Env, a *Answers, err error) error {
 	if a.sent || a.Counts.TargetCount > 0 {
@@ -518,7 +390,7 @@ func reportDetached(env *cmdenv.Env, a *Answers, err error) error {
 	return err
 }
 
-// writeStreamed writes one result, prefixing each line with the host name.
+// writeStreamed writes one result. Lines start with "web1: " for stdout, and with "web1! " for stderr.
 func writeStreamed(env *cmdenv.Env, a *Answers, i fleet.InvocationEvent, raw bool) {
 	i = a.withFullOutput(i)
 	name := display.EscapeCell(nameOf(i))

@@ -18,6 +18,9 @@ import (
 	"fleet/node/spec/window"
 )
 
+// A runbook is a stored procedure of several steps, which the voters carry out. Each execution is
+// called a run. A runbook's triggers start runs in response to events, unless it is paused.
+
 const runbookExits = `
 
 Exit codes: 0 the run succeeded, 1 it did not, or the wait was interrupted, 2 it failed
@@ -30,14 +33,6 @@ func RunbookCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.StoredNames(fleet.RunbookType), "--runbook")
 	env.Offer(completeRun, "runbook ID")
 	changeFlags := func() []cli.Flag { return cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()) }
-
-	var versionVerbs []*cli.Command
-	for _, verb := range defverbs.DefinitionVerbs(env, runbookNoun) {
-		if slices.Contains([]string{"versions", "diff", "label"}, verb.Name) {
-			verb.Aliases = nil // drop the alias "history", because "runbook history" lists runs
-			versionVerbs = append(versionVerbs, verb)
-		}
-	}
 
 	return &cli.Command{
 		Name: "runbook", Aliases: []string{"runbooks"}, Category: cmdenv.CategoryNouns, Usage: "automate multi-step procedures",
@@ -109,18 +104,14 @@ still start it by hand. The runbook stays paused if you put it again.
 
 Example:
   fleet runbook pause clean-disk` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-				return runbookPause(env, c, api, true)
-			})),
+			}, 1, -1, defverbs.ForNames(runbookPause)),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume the triggers of paused runbooks",
 				Description: `To end an aws:pause step, use "fleet runbook continue" instead.
 
 Example:
   fleet runbook resume clean-disk` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-				return runbookPause(env, c, api, false)
-			})),
+			}, 1, -1, defverbs.ForNames(runbookResume)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete runbooks and all their versions",
 				Description: `Without --stop, a run in progress finishes its current command and then fails, without its
@@ -131,8 +122,20 @@ Example:
   fleet runbook rm --stop rolling-restart` + cmdenv.RequestExits,
 				Flags: append(changeFlags(), opt.Stop.Define("first stop unfinished runs, and wait for their onCancel and cleanup steps")),
 			}, 1, -1, cmdenv.Connected(runbookRm)),
-		}, versionVerbs...),
+		}, versionCommands(env)...),
 	}
+}
+
+// versionCommands returns the subcommands that runbooks share with other versioned definitions.
+func versionCommands(env *cmdenv.Env) []*cli.Command {
+	var versionVerbs []*cli.Command
+	for _, verb := range defverbs.DefinitionVerbs(env, runbookNoun) {
+		if slices.Contains([]string{"versions", "diff", "label"}, verb.Name) {
+			verb.Aliases = nil // drop the alias "history", because "runbook history" lists runs
+			versionVerbs = append(versionVerbs, verb)
+		}
+	}
+	return versionVerbs
 }
 
 func runbookLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -140,6 +143,8 @@ func runbookLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
+	// Warn about runbooks from a newer release, whose new fields the list omits.
 	if err := definitions.InspectAll(c.Context, api, fleet.RunbookType); err != nil {
 		return err
 	}
@@ -153,32 +158,54 @@ func runbookLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		problems = append(problems, runbooks.Problems(v)...)
 	}
 
-	defer env.WarningLines(problems) // below the result
 	names := operator.Map(all, func(v fleet.RunbookView) string { return v.Name })
-	return env.Print(c, cmdenv.Result{Value: fleet.DescribeRunbooksResult{Runbooks: all}, Names: names, Table: t.Write})
+	printErr := env.Print(c, cmdenv.Result{Value: fleet.DescribeRunbooksResult{Runbooks: all}, Names: names, Table: t.Write})
+	env.WarningLines(problems)
+	return printErr
 }
 
-func runbookPause(env *cmdenv.Env, c *cli.Context, api *client.Client, paused bool) error {
+func runbookPause(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	const paused = true
 	changed := false
 	for _, name := range c.Args().Slice() {
 		before, err := runbooks.SetPaused(c.Context, api, name, paused)
-		if !paused && fleet.KindOf(err) == fleet.NotFound {
-			if run, _ := runbooks.Runs.FindRun(c.Context, api, name); run != nil { // otherwise return the original error
-				return cmdenv.Usagef("%s is a run, not a runbook", name).WithHint("end its pause with: fleet runbook continue %s", name)
-			}
+		if err != nil {
+			return err
+		}
+
+		if !before.Paused {
+			changed = true
+		}
+		if before.Triggers == 0 {
+			env.Notes([]string{"runbook " + name + " has no triggers; pausing affects neither its runs nor its windows"})
+		}
+	}
+	return defverbs.NoteIfUnchanged(env, changed, nil)
+}
+
+func runbookResume(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	const paused = false
+	changed := false
+	for _, name := range c.Args().Slice() {
+		before, err := runbooks.SetPaused(c.Context, api, name, paused)
+		if fleet.KindOf(err) == fleet.NotFound && isRunID(c.Context, api, name) {
+			return cmdenv.Usagef("%s is a run, not a runbook", name).WithHint("end its pause with: fleet runbook continue %s", name)
 		}
 		if err != nil {
 			return err
 		}
 
-		if before.Paused != paused {
+		if before.Paused {
 			changed = true
-		}
-		if paused && before.Triggers == 0 {
-			env.Notes([]string{"runbook " + name + " has no triggers; pausing affects neither its runs nor its windows"})
 		}
 	}
 	return defverbs.NoteIfUnchanged(env, changed, nil)
+}
+
+// isRunID reports whether text identifies a run. It only improves an error, so a failed lookup is ignored.
+func isRunID(ctx context.Context, api *client.Client, text string) bool {
+	run, _ := runbooks.Runs.FindRun(ctx, api, text)
+	return run != nil
 }
 
 func runbookRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -193,19 +220,25 @@ func runbookRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		}
 	}
 
-	var open []fleet.ExecutionView
-	for _, name := range c.Args().Slice() {
-		if window.CheckName(name) == nil {
-			runs, _ := runbooks.Unfinished(c.Context, api, name) // best effort: the runs are only mentioned in warnings
-			open = append(open, runs...)
-		}
-	}
-
+	abandoned := unfinishedRunsOf(c.Context, api, c.Args().Slice())
 	if err := defverbs.DefinitionRm(env, c, api, runbookNoun); err != nil {
 		return err
 	}
-	env.WarningLines(operator.Map(open, abandonedRunWarning))
+	env.WarningLines(operator.Map(abandoned, abandonedRunWarning))
 	return nil
+}
+
+// unfinishedRunsOf returns the unfinished runs of the named runbooks. They are only mentioned in
+// warnings, so invalid names and failed lookups are skipped.
+func unfinishedRunsOf(ctx context.Context, api *client.Client, names []string) (all []fleet.ExecutionView) {
+	for _, name := range names {
+		if window.CheckName(name) != nil { // runbooks have the same rules for names as windows
+			continue
+		}
+		runs, _ := runbooks.Unfinished(ctx, api, name)
+		all = append(all, runs...)
+	}
+	return all
 }
 
 // abandonedRunWarning is the warning for an unfinished run whose runbook was deleted.
@@ -226,10 +259,12 @@ func reportStop(env *cmdenv.Env, r *fleet.ExecutionView) {
 	}
 }
 
+// unfinishedRuns supplies the IDs of runs for shell completion.
 var unfinishedRuns = cmdenv.Source{Key: "runs", Valid: cmdenv.ValidName, Ask: listUnfinishedRuns}
 
 func listUnfinishedRuns(ctx context.Context, api *client.Client) (all []string, _ error) {
-	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType}, 50)
+	const maxRuns = 50
+	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType}, maxRuns)
 	for i := range runs {
 		if r := &runs[i]; !r.Status.Final() {
 			all = append(all, cmdenv.WithDescription(r.ExecutionId, string(r.Status)+" "+r.Name))
@@ -238,6 +273,7 @@ func listUnfinishedRuns(ctx context.Context, api *client.Client) (all []string, 
 	return all, err
 }
 
+// completeRun completes the ID of a run, which can only be the first argument.
 func completeRun(c *cmdenv.Completer, typed string) cmdenv.Completion {
 	if c.Argument > 0 {
 		return cmdenv.Completion{}

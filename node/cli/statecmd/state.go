@@ -24,6 +24,10 @@ import (
 	"fleet/node/spec/window"
 )
 
+// An association is a desired state that hosts apply on their own schedule. Each change is stored as
+// a new version, which the voters roll out: first on the canaries, then on the other hosts. Hosts keep
+// the active version until that rollout passes, so the newest version is not always the active one.
+
 const (
 	rolloutExits = `
 
@@ -104,18 +108,14 @@ continue until they reconnect. The association stays paused if you put it again.
 
 Example:
   fleet state pause no-telnet` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-				return statePause(env, c, api, true)
-			})),
+			}, 1, -1, defverbs.ForNames(statePause)),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused associations",
 				Description: `Changes that were made during the pause are rolled out now.
 
 Example:
   fleet state resume no-telnet` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-				return statePause(env, c, api, false)
-			})),
+			}, 1, -1, defverbs.ForNames(stateResume)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete associations",
 				Description: `Hosts stop applying the association, but keep what it has applied. Offline hosts continue
@@ -128,12 +128,16 @@ Example:
 	}
 }
 
-// strictExit applies --strict to the exit code of a listing.
-func strictExit(c *cli.Context, healthy bool, err error) error {
-	if err == nil && !healthy && opt.Strict.Get(c) {
+// strictExit returns the exit status of a listing: printErr if printing failed, and otherwise an error
+// if --strict is set and the listing is not healthy.
+func strictExit(c *cli.Context, healthy bool, printErr error) error {
+	if printErr != nil {
+		return printErr
+	}
+	if !healthy && opt.Strict.Get(c) {
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
-	return err
+	return nil
 }
 
 func stateLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -144,6 +148,8 @@ func stateLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+
+	// Warn about associations from a newer release, whose new fields the list omits.
 	if err := definitions.InspectAll(c.Context, api, fleet.AssociationType); err != nil {
 		return err
 	}
@@ -151,24 +157,26 @@ func stateLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	t := display.NewTable("NAME", "HOSTS", "SCHEDULE", "NOTES")
 	healthy := true
 	for _, v := range all {
-		t.Add(v.Name, staterollout.SyncText(v.Hosts), v.Schedule, associations.Notes(&v, associations.Unapplied(c.Context, api, &v)))
+		unapplied := associations.Unapplied(c.Context, api, &v) // changed dependencies whose rollout failed
+		t.Add(v.Name, staterollout.SyncText(v.Hosts), v.Schedule, associations.Notes(&v, unapplied))
 		healthy = healthy && associations.Healthy(&v)
 	}
 
 	names := operator.Map(all, func(v fleet.AssociationView) string { return v.Name })
-	err = env.Print(c, cmdenv.Result{Value: fleet.DescribeAssociationsResult{Associations: all}, Names: names, Table: t.Write})
+	printErr := env.Print(c, cmdenv.Result{Value: fleet.DescribeAssociationsResult{Associations: all}, Names: names, Table: t.Write})
 	for _, v := range all {
 		env.WarningLines(associations.ProblemWarnings(&v))
 	}
 	env.NoteHidden(c, api)
-	return strictExit(c, healthy, err)
+	return strictExit(c, healthy, printErr)
 }
 
 func stateOfHost(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if opt.Host.Get(c) == "" {
 		return cmdenv.Usagef("--host is empty")
 	}
-	host, err := targets.One(c.Context, api, opt.Host.Get(c), true)
+	const brief = true
+	host, err := targets.One(c.Context, api, opt.Host.Get(c), brief)
 	if err != nil {
 		return err
 	}
@@ -185,8 +193,8 @@ func stateOfHost(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(h fleet.AssociationHost) string { return h.Name })
-	err = env.Print(c, cmdenv.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write})
-	return strictExit(c, healthy, err)
+	printErr := env.Print(c, cmdenv.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write})
+	return strictExit(c, healthy, printErr)
 }
 
 func stateShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -205,17 +213,25 @@ func stateShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	err = env.Print(c, cmdenv.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) {
+	printErr := env.Print(c, cmdenv.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) {
 		writeAssociation(w, d, associations.Unapplied(c.Context, api, &d.AssociationView))
 		noteFailedOutput(env, name, d)
 	}})
 
+	warnOfProblems(env, c, api, name, d)
+	env.NoteHidden(c, api)
+	return strictExit(c, associations.Healthy(&d.AssociationView), printErr)
+}
+
+// warnOfProblems prints the problems that the voters report for an association, and those that the
+// linter finds in its stored content.
+func warnOfProblems(env *cmdenv.Env, c *cli.Context, api *client.Client, name string, d *associations.Detail) {
 	linter := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api))
 	draft := linter.Add(name, d.Content, definitions.File{})
-	env.WarningLines(slices.Concat(associations.ProblemWarnings(&d.AssociationView), draft.UnsafeCheck(), draft.Conflicts()))
+
+	reported := associations.ProblemWarnings(&d.AssociationView)
+	env.WarningLines(slices.Concat(reported, draft.UnsafeCheck(), draft.Conflicts()))
 	env.WarningLines(associations.ShellWarnings(name, d.Content))
-	env.NoteHidden(c, api)
-	return strictExit(c, associations.Healthy(&d.AssociationView), err)
 }
 
 // noteFailedOutput prints the commands that show the output of a failed rollout, and of a failed host.
@@ -250,36 +266,44 @@ func stateHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if limit < 0 {
 		return cmdenv.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}
-	if err := window.CheckName(name); err != nil && c.NArg() > 0 {
-		return err
-	}
-	if c.NArg() == 2 {
-		return stateRuns(env, c, api, limit)
+	if c.Args().Present() {
+		if err := window.CheckName(name); err != nil {
+			return err
+		}
 	}
 
-	read := limit
-	if limit > 0 {
-		read++ // read one extra, because each rollout is compared with the previous one
+	if hasHost := c.NArg() == 2; hasHost {
+		return listHostRuns(env, c, api, limit)
 	}
-	known, err := associations.History(c.Context, api, name, read)
+	return listRollouts(env, c, api, name, limit)
+}
+
+// listRollouts prints the newest rollouts of an association, or of all if name is "". A limit of 0 lists all.
+func listRollouts(env *cmdenv.Env, c *cli.Context, api *client.Client, name string, limit int) error {
+	fetchLimit := limit
+	if limit > 0 {
+		fetchLimit++ // read one extra, because each rollout is compared with the previous one
+	}
+	fetched, err := associations.History(c.Context, api, name, fetchLimit)
 	if err != nil {
 		return err
 	}
 
-	all := known
+	shown := fetched
 	if limit > 0 {
-		all = known[:min(limit, len(known))]
+		shown = fetched[:min(limit, len(fetched))]
 	}
-	if len(all) == 0 {
+	if len(shown) == 0 {
 		env.Notes([]string{"there are no rollouts yet"})
 	}
 
-	ids := operator.Map(all, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	table := func(w io.Writer) { writeRollouts(w, known, len(all), name == "") }
-	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: ids, Table: table})
+	ids := operator.Map(shown, func(r fleet.ExecutionView) string { return r.ExecutionId })
+	withNameColumn := name == ""
+	table := func(w io.Writer) { writeRollouts(w, fetched, len(shown), withNameColumn) }
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: shown}, Names: ids, Table: table})
 }
 
-func stateRuns(env *cmdenv.Env, c *cli.Context, api *client.Client, limit int) error {
+func listHostRuns(env *cmdenv.Env, c *cli.Context, api *client.Client, limit int) error {
 	name := c.Args().First()
 	host, own, err := associations.HostRuns(c.Context, api, name, c.Args().Get(1))
 	if err != nil {
@@ -296,27 +320,42 @@ func stateRuns(env *cmdenv.Env, c *cli.Context, api *client.Client, limit int) e
 	return env.Print(c, cmdenv.Result{Value: own, Names: ids, Table: func(w io.Writer) { writeHostRuns(w, own.Runs, own.Next) }})
 }
 
-func statePause(env *cmdenv.Env, c *cli.Context, api *client.Client, paused bool) error {
+func statePause(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	const paused = true
 	changed := false
 	for _, name := range c.Args().Slice() {
 		before, err := associations.SetPaused(c.Context, api, name, paused)
 		if err != nil {
 			return err
 		}
-		if before.Paused == paused {
+		if !before.Paused {
+			changed = true
+			noteCancelled(env, before)
+		}
+	}
+
+	if changed {
+		env.Notes([]string{"offline hosts continue until they reconnect"})
+	}
+	return defverbs.NoteIfUnchanged(env, changed, nil)
+}
+
+func stateResume(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	const paused = false
+	changed := false
+	for _, name := range c.Args().Slice() {
+		before, err := associations.SetPaused(c.Context, api, name, paused)
+		if err != nil {
+			return err
+		}
+		if !before.Paused {
 			continue
 		}
 
 		changed = true
-		if paused {
-			noteCancelled(env, before)
-		} else if before.ActiveVersion != before.Version {
+		if before.ActiveVersion != before.Version {
 			noteResumed(env, c, api, name)
 		}
-	}
-
-	if changed && paused {
-		env.Notes([]string{"offline hosts continue until they reconnect"})
 	}
 	return defverbs.NoteIfUnchanged(env, changed, nil)
 }
@@ -343,14 +382,16 @@ func noteCancelled(env *cmdenv.Env, v *fleet.AssociationView) {
 }
 
 func stateRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	// List the associations before deleting them, to report the rollouts that the deletion stops.
 	all, err := associations.List(c.Context, api)
 	if err != nil {
 		return err
 	}
 
-	gone, err := definitions.Remove(c.Context, api, fleet.AssociationType, c.Args().Slice())
-	for _, note := range gone {
-		_ = env.IgnoreNotFound(note) // called only to print the note
+	// Names that were already deleted get a note, even if another name fails.
+	alreadyDeleted, err := definitions.Remove(c.Context, api, fleet.AssociationType, c.Args().Slice())
+	for _, notFound := range alreadyDeleted {
+		_ = env.IgnoreNotFound(notFound) // called only to print the note
 	}
 	if err != nil {
 		return err
@@ -372,22 +413,27 @@ func followFlags() []cli.Flag {
 		cmdenv.YesFlag("do not ask for confirmation"))
 }
 
+// noRolloutID is passed to staterollout.Follow for a rollout that this command did not start.
+const noRolloutID = ""
+
 func stateRun(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	v, err := associations.State(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
 
+	// Package staterollout takes the result of a put. A run is like a put that stores no new version.
 	put := definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
 	if associations.Busy(v) && !v.Paused {
 		if associations.Rolling(v) || v.Problem == "" { // otherwise Follow reports v.Problem instead
 			env.Notes([]string{"a rollout is already running or waiting to start"})
 		}
-		return staterollout.Follow(env, c, api, put, "")
+		return staterollout.Follow(env, c, api, put, noRolloutID)
 	}
 
 	n := v.Hosts
-	if err := env.ConfirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err != nil {
+	totalHosts := n.InSync + n.Corrected + n.Drifted + n.Failed + n.Unknown
+	if err := env.ConfirmMany(c, totalHosts); err != nil {
 		return err
 	}
 	return staterollout.Start(env, c, api, put)

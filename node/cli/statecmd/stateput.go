@@ -3,7 +3,6 @@ package statecmd
 import (
 	"cmp"
 	"fmt"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,21 +10,27 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/flagdef"
-	"fleet/node/cli/patchflags"
-	"fleet/node/cli/remoterun"
 	"fleet/node/cli/staterollout"
 	"fleet/node/cli/taskflags"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/association"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/window"
 )
 
+// An association is a desired state that hosts apply on their own schedule. "fleet state put" reads
+// one from a file or from flags (see stateflags.go), checks it for mistakes, and stores it as a new
+// version. The voters then roll that version out, and the command waits for the result.
+
 func statePutCommand(env *cmdenv.Env) *cli.Command {
+	putFlags := []cli.Flag{
+		taskflags.Opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
+		opt.Paused.Define("also pause the association, so that nothing is rolled out"),
+		opt.Strict.Define(defverbs.StrictUsage),
+	}
+
 	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace an association, and roll it out",
 		Description: `Stores an association: a document, command or patch scan that the selected hosts apply on
@@ -64,44 +69,8 @@ Examples:
   fleet state put shop --label role=app --document shop --before drain.sh --after undrain.sh --health check.sh
   fleet state put rotate --label role=db --schedule 'rate(7 days)' --runbook rotate-keys --each InstanceId
   fleet state put --file no-telnet.yaml` + rolloutExits,
-		Flags: cmdenv.Flags(stateFlags(), []cli.Flag{
-			taskflags.Opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
-			opt.Paused.Define("also pause the association, so that nothing is rolled out"),
-			opt.Strict.Define(defverbs.StrictUsage),
-		}, cmdenv.OwnerFlag(), followFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+		Flags: cmdenv.Flags(stateFlags(), putFlags, cmdenv.OwnerFlag(), followFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 0, -1, statePut)
-}
-
-// stateFlags define the content of an association.
-func stateFlags() []cli.Flag {
-	parameterFlags := remoterun.DocumentFlags()[1:] // without --document, which has its own help text here
-	return cmdenv.Flags([]cli.Flag{
-		defverbs.Opt.Schedule.Define("`WHEN` hosts apply it: rate(...), cron(...), boot or once (default " + association.DefaultSchedule + ")"),
-		opt.Timezone.Define("IANA time `ZONE` of a cron() schedule, such as Europe/Berlin (default UTC)"),
-		opt.Offset.Define("run `N` days after each cron() date, 1 to 6"),
-		opt.OnlyAtSchedule.Define("run only at the cron() times: a change has no rollout or canary, and missed runs are skipped"),
-		opt.Mode.Define("set `MODE` to ssm to keep a failed version active, and to limit scheduled runs too"),
-		opt.Severity.Define("compliance `SEVERITY`: critical, high, medium, low, informational or unspecified"),
-		opt.Description.Define("`TEXT` to store with the association"),
-	}, cmdenv.SelectFlags(), []cli.Flag{
-		remoterun.Opt.Document.Define("apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
-		defverbs.Opt.Runbook.Define("run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
-		defverbs.Opt.Each.Define("run the runbook once for each host, with the host's ID as `PARAMETER`"),
-	}, parameterFlags, []cli.Flag{
-		opt.Check.Define("report drift without correcting it; short for Check=True"),
-		taskflags.Opt.FollowDocuments.Define("roll out each new default version of the document; its editors can then act as the owner"),
-		opt.PatchScan.Define("scan for missing patches", "scan"),
-		patchflags.Opt.Baseline.Define("scan with the patch baseline `NAME` instead of each host's own"),
-	}, taskflags.ScriptFlags(), []cli.Flag{
-		taskflags.Opt.User.Define("run the document or command as `USER` instead of root", "u", "run-as"),
-		cmdenv.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for a scan, 1h for a command)"),
-		remoterun.Opt.Canary.Define("roll out to `N` hosts first, or to named ones, and continue only if they succeed (default 1)"),
-		remoterun.Opt.Concurrency.Define("roll out to at most `N` or N% of the hosts at a time (default 10%)"),
-		remoterun.Opt.MaxErrors.Define("fail the rollout once more than `N` or N% of the hosts have failed (default 10%)"),
-		patchflags.Opt.Before.Define("run the script `FILE` before a host changes, to take it out of service"),
-		patchflags.Opt.After.Define("run the script `FILE` after the change, even if it failed, to return the host to service"),
-		patchflags.HealthFlag(),
-	})
 }
 
 // readAssociation reads an association from a file or from flags.
@@ -140,95 +109,6 @@ func parseAssociationFile(content []byte) (in defverbs.PutInput[fleet.Associatio
 	}, nil
 }
 
-func associationOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Association, error) {
-	if err := checkStateFlags(c, len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)); err != nil {
-		return nil, err
-	}
-	hosts, tasks, err := taskflags.ReadTasks(env, c, line)
-	if err != nil {
-		return nil, err
-	}
-
-	a := &fleet.Association{
-		Description:             opt.Description.Get(c),
-		Schedule:                defverbs.Opt.Schedule.Get(c),
-		ScheduleTimezone:        opt.Timezone.Get(c),
-		ScheduleOffset:          opt.Offset.Get(c),
-		ApplyOnlyAtCronInterval: opt.OnlyAtSchedule.Get(c),
-		ComplianceSeverity:      opt.Severity.Get(c),
-		Mode:                    opt.Mode.Get(c),
-	}
-	t := &tasks[0] // checkStateFlags allows exactly one
-	t.Targets = hosts
-	hasCanaryCount := remoterun.Opt.Canary.IsSet(c) && t.CanaryHosts == nil
-	association.SetTask(a, t, hasCanaryCount)
-	if err := readHooks(c, a); err != nil {
-		return nil, err
-	}
-
-	if opt.Check.Get(c) {
-		for name := range a.Parameters {
-			if strings.EqualFold(name, "Check") {
-				return nil, cmdenv.Usagef("--check and the parameter Check set the same value: remove one")
-			}
-		}
-		a.Parameters["Check"] = []string{"True"}
-	}
-	return a, nil
-}
-
-// readHooks sets the scripts of --before, --after and --health.
-func readHooks(c *cli.Context, a *fleet.Association) error {
-	hooks := []struct {
-		flag   flagdef.String
-		script *string
-	}{
-		{patchflags.Opt.Before, &a.Before},
-		{patchflags.Opt.After, &a.After},
-		{patchflags.Opt.Health, &a.Health},
-	}
-	for _, hook := range hooks {
-		lines, err := patchflags.ReadHook(c, hook.flag)
-		if err != nil {
-			return err
-		}
-		*hook.script = strings.Join(lines, "\n")
-	}
-	return nil
-}
-
-// checkStateFlags rejects missing flags, and flags that would have no effect.
-func checkStateFlags(c *cli.Context, command bool) error {
-	scan := taskflags.Opt.Scan.Get(c)
-	document := remoterun.Opt.Document.IsSet(c)
-	runbook := defverbs.Opt.Runbook.IsSet(c)
-	runsOnHosts := scan || document || command
-	switch {
-	case runbook && runsOnHosts:
-		return cmdenv.Usagef("--runbook cannot be combined with --document, --patch-scan or a command")
-	case !runbook && !runsOnHosts:
-		return cmdenv.Usagef("the association has nothing to apply").WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; put replaces the whole association")
-	case scan && document, scan && command, document && command:
-		return cmdenv.Usagef("specify only one of --document, --patch-scan and a command").WithHint("to apply several steps, put them in a document")
-	}
-
-	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
-		defverbs.Require("--patch-scan", scan, patchflags.Opt.Baseline),
-		defverbs.Require("--document", document || runbook,
-			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments),
-		defverbs.Require("--document", document, opt.Check),
-		defverbs.Require("--runbook", runbook, defverbs.Opt.Each),
-		defverbs.Require("--each with --runbook", runsOnHosts || defverbs.Opt.Each.IsSet(c),
-			cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude,
-			cmdenv.Opt.Label, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
-		defverbs.Require("--document, --patch-scan or a command", runsOnHosts, remoterun.Opt.Canary),
-		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, cmdenv.Opt.Args),
-		defverbs.Require("--document or a command", document || command,
-			taskflags.Opt.User, patchflags.Opt.Before, patchflags.Opt.After, patchflags.Opt.Health),
-		defverbs.Require("--patch-scan or a command", scan || command, cmdenv.Opt.Timeout),
-	})
-}
-
 func statePut(env *cmdenv.Env, c *cli.Context) error {
 	in, err := readAssociation(env, c)
 	if err != nil {
@@ -249,10 +129,8 @@ func statePut(env *cmdenv.Env, c *cli.Context) error {
 			return in.Explain(err)
 		}
 
-		env.WarningLines(associations.ShellWarnings(in.Name, a))
-		draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(in.Name, a, in.File)
-		mistakes := append(draft.Mistakes(), draft.MissingGrants()...)
-		if err := defverbs.ReportMistakes(env, mistakes, opt.Strict.Get(c)); err != nil {
+		draft, err := lintAssociation(env, c, api, in.Name, a, in.File)
+		if err != nil {
 			return err
 		}
 
@@ -269,6 +147,23 @@ func statePut(env *cmdenv.Env, c *cli.Context) error {
 		}
 		return reportPutAndFollow(env, c, api, a, done)
 	})
+}
+
+// lintAssociation warns about likely mistakes, which are an error with --strict. It returns the
+// linter's analysis of the association.
+func lintAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client,
+	name string, a *fleet.Association, file definitions.File) (*associations.Draft, error) {
+	env.WarningLines(associations.ShellWarnings(name, a))
+
+	store := definitions.Store(c.Context, api)
+	linter := associations.NewLinter(c.Context, api, store)
+	draft := linter.Add(name, a, file)
+
+	mistakes := append(draft.Mistakes(), draft.MissingGrants()...)
+	if err := defverbs.ReportMistakes(env, mistakes, opt.Strict.Get(c)); err != nil {
+		return nil, err
+	}
+	return draft, nil
 }
 
 // confirmImpact reports what a put will do to hosts, and asks at most one question.
@@ -294,13 +189,17 @@ func confirmImpact(env *cmdenv.Env, c *cli.Context, name string, impact associat
 	return env.ConfirmMany(c, impact.Hosts)
 }
 
+// resolveAssociation returns the association in the form in which it is stored: with its host names
+// and document versions resolved, and a shell chosen for its command. It modifies in.Content.
 func resolveAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	in defverbs.PutInput[fleet.Association]) (*fleet.Association, error) {
 	if in.Content == nil {
+		// Only the owner changes, so the current content is stored again.
 		return associations.Content(c.Context, api, in.Name)
 	}
+
 	notes, err := associations.Resolve(c.Context, api, definitions.Store(c.Context, api), in.Content, env.Now())
-	env.Notes(notes)
+	env.Notes(notes) // printed even if there is an error
 	if err != nil {
 		return nil, err
 	}
@@ -309,7 +208,10 @@ func resolveAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	if err != nil {
 		return nil, err
 	}
-	return in.Content, associations.ChooseShell(c.Context, api, in.Content, old)
+	if err := associations.ChooseShell(c.Context, api, in.Content, old); err != nil {
+		return nil, err
+	}
+	return in.Content, nil
 }
 
 // reportPutAndFollow reports a put, and follows or repeats its rollout.
@@ -325,19 +227,23 @@ func reportPutAndFollow(env *cmdenv.Env, c *cli.Context, api *client.Client, a *
 		}
 	}
 
+	result := staterollout.Result{AssociationView: v, Unchanged: done.Unchanged}
+	if v.Paused {
+		env.Notes([]string{"the association is paused, so nothing is rolled out; resume it with: fleet state resume " + v.Name})
+		return staterollout.Print(env, c, result)
+	}
+
+	// The voters start the rollout of a new version by themselves.
+	if !done.Unchanged || associations.Busy(v) {
+		return staterollout.Follow(env, c, api, done, noRolloutID)
+	}
+
 	// A put that changes nothing retries a rollout that did not pass. The exception is an active
 	// version with --only-at-schedule, because a retry would run it outside its schedule.
-	settled := done.Unchanged && !associations.Busy(v)
 	awaitsSchedule := a.ApplyOnlyAtCronInterval && v.ActiveVersion == v.Version
-	switch {
-	case v.Paused:
-		env.Notes([]string{"the association is paused, so nothing is rolled out; resume it with: fleet state resume " + v.Name})
-		return staterollout.Print(env, c, staterollout.Result{AssociationView: v, Unchanged: done.Unchanged}, "")
-	case settled && (associations.Passed(v) || awaitsSchedule):
-		return staterollout.Print(env, c, staterollout.Result{AssociationView: v, Unchanged: true}, staterollout.ActiveText(v))
-	case settled:
-		env.Say("the last rollout did not pass; trying again")
-		return staterollout.Start(env, c, api, done)
+	if associations.Passed(v) || awaitsSchedule {
+		return staterollout.Print(env, c, result, staterollout.ActiveText(v))
 	}
-	return staterollout.Follow(env, c, api, done, "")
+	env.Say("the last rollout did not pass; trying again")
+	return staterollout.Start(env, c, api, done)
 }

@@ -1,7 +1,6 @@
 package vulncmd
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -22,10 +21,26 @@ import (
 	"fleet/node/spec/scap"
 )
 
-const scanExits = `
+// A hardening scan runs OpenSCAP on each host. Its input, called content, is an XML file of rules
+// that the voters store. A profile, such as cis_level1_server, selects some of those rules.
+// Each host keeps its last result for each profile, and reports it in its inventory.
+
+const (
+	scanExits = `
 
 Exit codes: 0 success, even if rules fail, 1 request failed, 2 it failed on some hosts,
 3 no quorum, 4 permission denied, 64 usage error`
+
+	hardeningLsExits = `
+
+Exit codes: 0 success, 1 request failed, 2 with --strict, some hosts fail or are
+unknown, 3 no quorum, 4 permission denied, 64 usage error`
+
+	hardeningRmExits = `
+
+Exit codes: 0 success, 1 request failed, 2 it failed on some hosts,
+3 no quorum, 4 permission denied, 64 usage error`
+)
 
 // HardeningCommand returns "fleet hardening".
 func HardeningCommand(env *cmdenv.Env) *cli.Command {
@@ -53,7 +68,7 @@ Example:
 			}, 0, 0, cmdenv.Connected(hardeningScan))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "status"}, Usage: "list the last scan of each host and profile",
-				Description: "Example:\n  fleet hardening ls --label env=prod" + strings.Replace(strictExits, "are affected or\nunknown", "fail or are\nunknown", 1),
+				Description: "Example:\n  fleet hardening ls --label env=prod" + hardeningLsExits,
 				Flags:       readFlags(profile, opt.Strict.Define("exit with code 2 if any host fails a rule or is unknown")),
 			}, 0, 0, cmdenv.Connected(hardeningLs)),
 			env.Leaf(&cli.Command{
@@ -63,16 +78,21 @@ Example:
 			}, 0, 0, cmdenv.Connected(hardeningRules)),
 			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, Usage: "delete the results of a profile from hosts",
-				Description: "The results of past days remain in the inventory.\n\nExample:\n  fleet hardening rm --all --profile standard" + strings.Replace(scanExits, ", even if rules fail", "", 1),
+				Description: "The results of past days remain in the inventory.\n\nExample:\n  fleet hardening rm --all --profile standard" + hardeningRmExits,
 				Flags: cmdenv.Flags([]cli.Flag{opt.Profile.Define("delete the results of `PROFILE`")},
 					cmdenv.SelectFlags(), cmdenv.ClientFlags()),
-			}, 0, 0, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-				return runScan(env, c, api, &hardening.Scan{Remove: true})
-			}))),
+			}, 0, 0, cmdenv.Connected(hardeningRm))),
 			contentCommand(env),
 		},
 	}
 }
+
+// Limits for the flags of a scan.
+const (
+	minScanTimeout   = 5 * time.Second
+	maxScanTimeout   = 48 * time.Hour
+	maxScanMemoryMiB = 999_999
+)
 
 func hardeningScan(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
 	s := &hardening.Scan{
@@ -91,16 +111,34 @@ func hardeningScan(env *cmdenv.Env, c *cli.Context, api *client.Client) (err err
 	}
 
 	switch {
-	case s.Timeout != 0 && (s.Timeout < 5*time.Second || s.Timeout > 48*time.Hour):
+	case s.Timeout != 0 && (s.Timeout < minScanTimeout || s.Timeout > maxScanTimeout):
 		return cmdenv.Usagef("invalid --timeout %s: expected 5s to 48h", cmdenv.Opt.Timeout.Get(c))
 	case s.Content == "":
 		return cmdenv.Usagef("--content is required").WithHint("the package scap-security-guide or ssg-debian has files such as ssg-debian12-ds.xml")
-	case opt.Memory.IsSet(c) && (s.MemoryMiB < 1 || s.MemoryMiB > 999_999):
+	case opt.Memory.IsSet(c) && (s.MemoryMiB < 1 || s.MemoryMiB > maxScanMemoryMiB):
 		return cmdenv.Usagef("invalid --memory %d: expected a number of MiB, such as 2048", s.MemoryMiB)
 	}
 	return runScan(env, c, api, s)
 }
 
+func hardeningRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	return runScan(env, c, api, &hardening.Scan{Remove: true})
+}
+
+// prepareContent checks a scan's content and profile, and uploads the content if it is a new local file.
+func prepareContent(env *cmdenv.Env, c *cli.Context, api *client.Client, s *hardening.Scan) error {
+	transfer, stopProgress := newTransfer(env)
+	err := s.Prepare(c.Context, api, transfer)
+	stopProgress()
+	if err != nil {
+		return err
+	}
+	env.QueryWarnings(s.Notes...)
+	return nil
+}
+
+// runScan sets s.Profile from --profile, and runs s on the selected hosts. With s.Remove, the hosts
+// delete their results instead of scanning, so there is no content to prepare and no summary to print.
 func runScan(env *cmdenv.Env, c *cli.Context, api *client.Client, s *hardening.Scan) error {
 	s.Profile = scap.ShortID(strings.TrimSpace(opt.Profile.Get(c)))
 	if s.Profile == "" {
@@ -114,13 +152,9 @@ func runScan(env *cmdenv.Env, c *cli.Context, api *client.Client, s *hardening.S
 	}
 
 	if !s.Remove {
-		t, done := newTransfer(env)
-		err := s.Prepare(c.Context, api, t)
-		done()
-		if err != nil {
+		if err := prepareContent(env, c, api, s); err != nil {
 			return err
 		}
-		env.QueryWarnings(s.Notes...)
 	}
 
 	permission, err := s.Permission()
@@ -132,9 +166,9 @@ func runScan(env *cmdenv.Env, c *cli.Context, api *client.Client, s *hardening.S
 		return err
 	}
 
-	finished := env.WhileWaiting("waiting for " + display.Count(len(hosts), "host") + "; a scan can take several minutes")
+	stopWaiting := env.WhileWaiting("waiting for " + display.Count(len(hosts), "host") + "; a scan can take several minutes")
 	results, failures, err := s.Run(c.Context, api, hosts)
-	finished()
+	stopWaiting()
 	if err != nil {
 		noteFailures(env, failures)
 		return err
@@ -163,20 +197,24 @@ func noteFailures(env *cmdenv.Env, failures []string) {
 func printSummaries(env *cmdenv.Env, c *cli.Context, all []hardening.Summary) error {
 	t := newTable("HOST", "PROFILE", "STATUS", "PASSED", "FAILED", "MANUAL", "N/A", "SCANNED", "REASON")
 	for _, s := range all {
-		cells := operator.Map([]int{s.Passed, s.Failed, s.Manual, s.NotApplicable}, strconv.Itoa)
-		if s.ResultFile == "" {
-			clear(cells) // without a result, the counts are unknown and not 0
-		}
-		var scanned string
-		if !s.Scanned.IsZero() {
-			scanned = s.Scanned.Format(time.RFC3339)
-		}
-		t = append(t, slices.Concat([]string{s.Name, s.Profile, s.Status}, cells, []string{scanned, s.Reason}))
+		t = append(t, summaryRow(s))
 	}
 
 	names := operator.Map(all, func(s hardening.Summary) string { return s.Name })
 	names = slices.Compact(names) // a host has one summary for each profile
 	return printWithCSV(env, c, t, cmdenv.Result{Value: map[string]any{"Scans": all}, Names: names, Table: t.write})
+}
+
+func summaryRow(s hardening.Summary) []string {
+	counts := operator.Map([]int{s.Passed, s.Failed, s.Manual, s.NotApplicable}, strconv.Itoa)
+	if s.ResultFile == "" {
+		clear(counts) // without a result, the counts are unknown and not 0
+	}
+	var scanned string
+	if !s.Scanned.IsZero() {
+		scanned = s.Scanned.Format(time.RFC3339)
+	}
+	return slices.Concat([]string{s.Name, s.Profile, s.Status}, counts, []string{scanned, s.Reason})
 }
 
 func hardeningLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -213,13 +251,13 @@ func hardeningRules(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	t := newTable(operator.Map(r.Columns, strings.ToUpper)...)
 	t = append(t, rows...)
 	names := operator.Map(rows, func(row []string) string { return row[0] })
-	err = printWithCSV(env, c, t, cmdenv.Result{Value: r, Names: names, Table: t.write})
+	printErr := printWithCSV(env, c, t, cmdenv.Result{Value: r, Names: names, Table: t.write})
 
 	noteUnknown(env, r.Unknown)
 	if r.More {
 		env.Say(fmt.Sprintf("only the first %d rows are shown: add --profile", len(r.Rows)))
 	}
-	return err
+	return printErr
 }
 
 func contentCommand(env *cmdenv.Env) *cli.Command {
@@ -239,17 +277,19 @@ Example:
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored content and its profiles",
 				Description: "Example:\n  fleet hardening content ls" + cmdenv.RequestExits,
 				Flags:       cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-				all, err := hardening.Contents(c.Context, api)
-				if err != nil {
-					return err
-				}
-				return printContents(env, c, all)
-			})),
+			}, 0, 0, cmdenv.Connected(contentLs)),
 			rmCommand(env, fleet.HardeningContentType, "NAME...", "delete stored content",
 				"You cannot delete content that a window or association uses.\n\nExample:\n  fleet hardening content rm ssg-debian11-ds.xml"),
 		},
 	}
+}
+
+func contentLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	all, err := hardening.Contents(c.Context, api)
+	if err != nil {
+		return err
+	}
+	return printContents(env, c, all)
 }
 
 func contentPut(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -258,17 +298,17 @@ func contentPut(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t, done := newTransfer(env)
-	changed, notes, err := content.Put(c.Context, api, c.Args().First(), t)
-	done()
+	transfer, stopProgress := newTransfer(env)
+	changed, notes, err := content.Put(c.Context, api, c.Args().First(), transfer)
+	stopProgress()
 	if err != nil {
 		return err
 	}
 	env.QueryWarnings(notes...)
 
 	printErr := printContents(env, c, []hardening.Content{*content})
-	err = defverbs.NoteIfUnchanged(env, changed, nil)
-	return cmp.Or(printErr, err)
+	_ = defverbs.NoteIfUnchanged(env, changed, nil) // called only to print the note
+	return printErr
 }
 
 func printContents(env *cmdenv.Env, c *cli.Context, all []hardening.Content) error {
