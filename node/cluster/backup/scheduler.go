@@ -1,25 +1,16 @@
 package backup
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
-	"hash"
 	"io"
-	"io/fs"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"filippo.io/age"
@@ -27,12 +18,9 @@ import (
 	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/errno"
-	"fleet/node/lib/private"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/schedule"
 	"fleet/node/spec/warning"
-	"fleet/node/system/disk"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -116,12 +104,12 @@ func destinationOf(s *fleet.BackupSchedule) destination {
 
 // job is this voter's state for one destination.
 type job struct {
-	schedule *fleet.BackupSchedule // as of the last check
-	removed  bool                  // the schedule was deleted or moved; drop the job once it is idle
-	busy     bool                  // a check or write is in progress
-	elapsed  int                   // checks since the job became busy
-	backoff  int                   // checks left to skip after a failed write
-	status   Status
+	schedule   *fleet.BackupSchedule // as of the last check
+	removed    bool                  // the schedule was deleted or moved; drop the job once it is idle
+	busy       bool                  // a check or write is in progress
+	busyChecks int                   // checks since the job became busy
+	backoff    int                   // checks left to skip after a failed write
+	status     Status
 }
 
 // Status is the status of a schedule on one voter.
@@ -189,12 +177,7 @@ func (s *Scheduler) claimJobs(store *state.Store) []*job {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for at, j := range s.jobs {
-		j.removed = !slices.ContainsFunc(all, func(spec *fleet.BackupSchedule) bool { return destinationOf(spec) == at })
-		if j.removed && !j.busy {
-			delete(s.jobs, at)
-		}
-	}
+	s.retireJobs(all)
 
 	var claimed []*job
 	for _, spec := range all {
@@ -206,17 +189,29 @@ func (s *Scheduler) claimJobs(store *state.Store) []*job {
 
 		switch {
 		case j.busy:
-			j.elapsed++
+			j.busyChecks++
 		case j.backoff > 0 && j.schedule.Modified == spec.Modified:
 			j.backoff-- // back off after a failed write, unless the schedule was edited
 		default:
 			j.schedule = spec
 			j.busy = true
-			j.elapsed = 0
+			j.busyChecks = 0
 			claimed = append(claimed, j)
 		}
 	}
 	return claimed
+}
+
+// retireJobs marks the jobs that no schedule needs any more, and drops those of them that are idle.
+// The caller holds s.mu.
+func (s *Scheduler) retireJobs(schedules []*fleet.BackupSchedule) {
+	for dest, j := range s.jobs {
+		writesThere := func(spec *fleet.BackupSchedule) bool { return destinationOf(spec) == dest }
+		j.removed = !slices.ContainsFunc(schedules, writesThere)
+		if j.removed && !j.busy {
+			delete(s.jobs, dest)
+		}
+	}
 }
 
 // runJob creates a backup if one is due, and records the result.
@@ -262,7 +257,7 @@ func (s *Scheduler) Statuses() []Status {
 			continue
 		}
 		status := j.status
-		if j.busy && j.elapsed >= overdueChecks {
+		if j.busy && j.busyChecks >= overdueChecks {
 			err := fleet.Errorf(fleet.Unavailable, "the backup has been running for more than %s", overdueChecks*checkInterval).
 				WithHint("check that the file system of %s is responding", j.schedule.Directory)
 			status.Err = errLate{err}
@@ -360,10 +355,7 @@ func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
 	}
 
 	status = newestStatus(spec, all)
-	due := when.Last(now)
-	if signed.After(due) && !signed.After(now) {
-		due = signed // a new or edited schedule runs at once
-	}
+	due := lastDueTime(when, signed, now)
 
 	// Prune first, since Keep may have been lowered to free space. A failure does not prevent a
 	// backup that is due, because backUp prunes again.
@@ -379,9 +371,19 @@ func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
 	return status, writeAttempted, err
 }
 
+// lastDueTime returns the latest time, up to now, at which a schedule required a backup. The time
+// at which it was signed counts too, so that a new or edited schedule runs at once.
+func lastDueTime(when *schedule.Schedule, signed, now time.Time) time.Time {
+	due := when.Last(now)
+	if signed.After(due) && !signed.After(now) {
+		return signed
+	}
+	return due
+}
+
 // newestStatus describes the newest valid file. all is in pruning order, so that is the last one.
 func newestStatus(spec *fleet.BackupSchedule, all []file) Status {
-	if n := len(all); n > 0 && !all[n-1].at.IsZero() {
+	if n := len(all); n > 0 && all[n-1].valid() {
 		return all[n-1].status(spec)
 	}
 	return Status{Schedule: spec.Name}
@@ -414,289 +416,4 @@ func (s *Scheduler) backUp(ctx context.Context, dir *os.Root, spec *fleet.Backup
 	existing = slices.DeleteFunc(existing, func(f file) bool { return f.name == made.name })
 	_, err = prune(dir, append(existing, made), spec.Keep)
 	return &made, true, err
-}
-
-// prune deletes files from the front of all until at most keep remain.
-func prune(dir *os.Root, all []file, keep int) ([]file, error) {
-	for ; len(all) > keep; all = all[1:] {
-		if err := dir.Remove(all[0].name); err != nil {
-			return all, fmt.Errorf("remove an old backup: %w", err)
-		}
-	}
-	return all, nil
-}
-
-// CheckDirectory returns an error if a host with this data directory cannot write backups to path.
-func CheckDirectory(dataDir, path string) error {
-	dir, err := openDirectory(dataDir, path)
-	if err != nil {
-		return err
-	}
-	return dir.Close()
-}
-
-// openDirectory opens a backup directory. It does not create it, because backups would fill
-// the wrong disk if a mount were missing.
-func openDirectory(dataDir, path string) (*os.Root, error) {
-	info, err := os.Lstat(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, fleet.Errorf(fleet.NotFound, "there is no directory %s on this host", path).
-			WithHint("mount its file system, or create it: install -d -m 700 %s", path)
-	case err != nil:
-		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
-	case info.Mode()&fs.ModeSymlink != 0:
-		return nil, fleet.Errorf(fleet.Invalid, "%s is a symbolic link", path).
-			WithHint("use the link's target as the backup directory")
-	case !info.IsDir():
-		return nil, fleet.Errorf(fleet.Invalid, "%s is not a directory", path)
-	case runtime.GOOS != "windows" && info.Mode().Perm()&0o022 != 0:
-		return nil, fleet.Errorf(fleet.Invalid, "backup directory %s is writable by other users (mode %#o)", path, info.Mode().Perm()).
-			WithHint("chmod 700 %s", path)
-	}
-
-	real, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
-	}
-	data, err := filepath.EvalSymlinks(dataDir)
-	if err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
-	}
-	if in, err := filepath.Rel(data, real); err == nil && filepath.IsLocal(in) {
-		return nil, fleet.Errorf(fleet.Invalid, "%s is inside this host's data directory, so the backups would be lost with it", path).
-			WithHint("use another backup directory, preferably on another disk")
-	}
-
-	dir, err := os.OpenRoot(path)
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
-	}
-	// The checks above used the path, so confirm that it still led to the same directory.
-	if opened, err := dir.Stat("."); err != nil || !os.SameFile(info, opened) {
-		return nil, errors.Join(fleet.Errorf(fleet.Conflict, "%s was replaced while it was being opened", path), err, dir.Close())
-	}
-	return dir, nil
-}
-
-// file is a scheduled backup that this host wrote.
-type file struct {
-	name string
-	at   time.Time // creation time; zero if the file is invalid
-	size int64
-}
-
-func (f file) status(s *fleet.BackupSchedule) Status {
-	return Status{Schedule: s.Name, Last: f.at, File: filepath.Join(s.Directory, f.name), Size: f.size}
-}
-
-const (
-	suffix     = ".backup"
-	nameLayout = "20060102T150405Z"
-)
-
-// prefix returns the file name prefix for this host's backups of a schedule.
-func (s *Scheduler) prefix(name fleet.ScheduleName) string {
-	return fmt.Sprintf("%s.%s.", name, s.cfg.Self)
-}
-
-// file builds a backup's name from its time and size, so that truncation can be detected from
-// the name alone.
-func (s *Scheduler) file(name fleet.ScheduleName, at time.Time, size int64) file {
-	return file{
-		name: fmt.Sprintf("%s%s.%d%s", s.prefix(name), at.UTC().Format(nameLayout), size, suffix),
-		at:   at.Truncate(time.Second),
-		size: size,
-	}
-}
-
-// listBackupFiles lists a schedule's backups in pruning order: first those with a wrong size or a future
-// date, then the oldest.
-func (s *Scheduler) listBackupFiles(dir *os.Root, name fleet.ScheduleName, now time.Time) ([]file, error) {
-	listed, err := fs.ReadDir(dir.FS(), ".")
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
-	}
-
-	var all []file
-	for _, e := range listed {
-		// Parse errors need no checks, because the name is built again and compared.
-		rest, _ := strings.CutPrefix(e.Name(), s.prefix(name))
-		made, rest, _ := strings.Cut(rest, ".")
-		at, _ := time.Parse(nameLayout, made)
-		size, _ := strconv.ParseInt(strings.TrimSuffix(rest, suffix), 10, 64)
-		f := s.file(name, at, size)
-		if f.name != e.Name() || !e.Type().IsRegular() {
-			continue // not a backup of this schedule and host
-		}
-
-		info, err := e.Info()
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
-		}
-		if info.Size() != f.size || at.Sub(now) > entry.Skew {
-			f.at = time.Time{}
-		}
-		all = append(all, f)
-	}
-
-	slices.SortFunc(all, func(a, b file) int { return cmp.Or(a.at.Compare(b.at), cmp.Compare(a.name, b.name)) })
-	return all, nil
-}
-
-// write creates a backup atomically. It fills a temporary file, reads it back, and renames it.
-// On failure, it removes the temporary file.
-func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupSchedule, to []age.Recipient,
-	now time.Time) (made file, err error) {
-	partial := "." + s.prefix(spec.Name) + "partial"
-	if err := dir.Remove(partial); err != nil && !errors.Is(err, fs.ErrNotExist) { // left over from a crash
-		return file{}, fmt.Errorf("remove an incomplete backup: %w", err)
-	}
-	checkSpace := disk.New(spec.Directory, 0, s.cfg.Now).Check
-	if err := checkSpace(); err != nil {
-		return file{}, err
-	}
-
-	f, err := dir.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return file{}, fmt.Errorf("write a backup: %w", err)
-	}
-	renamed := false
-	defer func() {
-		if err != nil && !renamed {
-			err = errors.Join(err, dir.Remove(partial))
-		}
-	}()
-
-	out := &output{ctx: ctx, to: f, sum: sha256.New(), checkSpace: checkSpace}
-	err = s.writeContents(ctx, out, spec, to, now)
-	if err == nil {
-		err = f.Sync()
-	}
-	err = errors.Join(err, f.Close())
-	if errno.Is(err, syscall.ENOSPC, syscall.EDQUOT) {
-		return file{}, fleet.Errorf(fleet.Unavailable, "the disk is full: %w", err).
-			WithHint("free space on the backup disk, or keep fewer backups")
-	}
-	if err != nil {
-		return file{}, fmt.Errorf("write a backup: %w", err)
-	}
-
-	if err := verifyWrittenFile(dir, partial, out.sum.Sum(nil)); err != nil {
-		return file{}, err
-	}
-	made = s.file(spec.Name, now, out.size)
-	if err := dir.Rename(partial, made.name); err != nil {
-		return file{}, fmt.Errorf("write a backup: %w", err)
-	}
-	renamed = true
-
-	// Some file systems cannot fsync a directory, and return EINVAL.
-	if err := private.SyncRoot(dir); err != nil && !errors.Is(err, syscall.EINVAL) {
-		return made, fmt.Errorf("write a backup: %w", err)
-	}
-	return made, nil
-}
-
-// writeContents verifies the state and writes the backup's contents to out.
-func (s *Scheduler) writeContents(ctx context.Context, out io.Writer, spec *fleet.BackupSchedule, to []age.Recipient, now time.Time) error {
-	key, votes := s.cfg.Key()
-	if !votes {
-		return fleet.Errorf(fleet.Unavailable, "this host is no longer a voter")
-	}
-
-	w, err := NewWriter(out, s.cfg.Fleet, to...)
-	if err != nil {
-		return err
-	}
-	if spec.Audit {
-		w.Audit = func(each func([]byte) error) error {
-			head := s.cfg.Store().Audit()
-			return s.cfg.Trail.ReadConfirmed(ctx, 1, head.Seq, head, func(_ uint64, line []byte) error { return each(line) })
-		}
-	}
-
-	b := &Backup{Signature: identity.FileSignature{Fleet: s.cfg.Fleet, Operator: spec.Operator, Key: key.Public(), Made: now.Unix()}}
-	snapshot := func(to io.Writer) error { return s.cfg.State(ctx, to) }
-	err = pipe(snapshot, func(from io.Reader) (err error) {
-		b.FSM, err = w.State(s.cfg.Fleet, from)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-
-	// A restore would reject a backup whose signer is not in its state.
-	if !b.SignerKnown() {
-		return fleet.Errorf(fleet.Unavailable, "this host is not a voter in the state being backed up")
-	}
-
-	if spec.Keys {
-		if err := s.writeHostParts(w); err != nil {
-			return err
-		}
-	}
-	return w.Close(key, b.Signature)
-}
-
-// writeHostParts adds this host's identity to a backup. It goes from the data directory straight
-// into the encrypted file, and never through the log.
-func (s *Scheduler) writeHostParts(w *Writer) error {
-	parts, err := s.cfg.HostParts()
-	if err != nil {
-		return err
-	}
-	for _, name := range slices.Sorted(maps.Keys(parts)) {
-		if err := w.Part(name, bytes.NewReader(parts[name])); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// output counts and hashes the bytes written. It stops before the disk is full, because the
-// Raft log may be on the same disk.
-type output struct {
-	ctx        context.Context
-	to         io.Writer
-	sum        hash.Hash
-	size       int64
-	checkSpace func() error
-	next       int64 // size at which to check free space again
-}
-
-const spaceCheckBytes = 1 << 20
-
-func (o *output) Write(b []byte) (int, error) {
-	if o.size >= o.next {
-		if err := errors.Join(o.ctx.Err(), o.checkSpace()); err != nil {
-			return 0, err
-		}
-		o.next = o.size + spaceCheckBytes
-	}
-	n, err := o.to.Write(b)
-	o.sum.Write(b[:n])
-	o.size += int64(n)
-	return n, err
-}
-
-// verifyWrittenFile compares a file with what was written.
-func verifyWrittenFile(dir *os.Root, name string, want []byte) error {
-	f, err := dir.Open(name)
-	if err != nil {
-		return fmt.Errorf("read back the backup: %w", err)
-	}
-
-	sum := sha256.New()
-	_, err = io.Copy(sum, f)
-	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("read back the backup: %w", err)
-	}
-	if !bytes.Equal(sum.Sum(nil), want) {
-		return fleet.Errorf(fleet.Corrupt, "the backup differs when read back: the disk or file server of %s corrupts data", dir.Name())
-	}
-	return nil
 }
