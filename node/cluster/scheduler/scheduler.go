@@ -1,5 +1,6 @@
-// Package scheduler runs maintenance windows, rollouts and runbooks. The leader notices what is due,
-// derives the next record, and has another voter derive and sign the same bytes.
+// Package scheduler runs maintenance windows, rollouts and runbooks. A run of any of them is an
+// execution, and each change to an execution is a record in the log. The leader notices what is due,
+// computes ("derives") the next record, and has another voter derive and sign the same bytes.
 //
 // All progress is in the log, so a new leader continues where the last one stopped. A
 // window that is not due costs no log entry and no message.
@@ -123,11 +124,11 @@ func (s *Scheduler) Lead(ctx context.Context) {
 		store := s.host.FSM().Store().Snapshot()
 
 		jobs, wait := due.jobs(store, s.host.Now())
-		hasJobs := len(jobs) > 0
+		watchCommands := len(jobs) > 0 // the rollouts below have not started, so they have no commands
 
-		rollouts, untilInstall := outdated.jobs(store, s.host.Now())
+		rollouts, untilRollout := outdated.jobs(store, s.host.Now())
 		jobs = append(jobs, rollouts...)
-		wait = min(wait, untilInstall)
+		wait = min(wait, untilRollout)
 		if len(jobs) > 0 {
 			wait = min(wait, busyCheck)
 		}
@@ -139,7 +140,7 @@ func (s *Scheduler) Lead(ctx context.Context) {
 		if !sleep.For(ctx, pause) {
 			return
 		}
-		s.awaitChange(ctx, store, hasJobs, wait-time.Since(began))
+		s.awaitChange(ctx, store, watchCommands, wait-time.Since(began))
 	}
 }
 
@@ -264,13 +265,21 @@ func (s *Scheduler) commit(ctx context.Context, e *entry.Derive) error {
 	}
 
 	answer, err := s.host.Propose(ctx, e)
-	if row, ok := answer.Value.(*state.Execution); ok {
-		if firstOrLast := row.Sequence == 1 || !row.Open(); firstOrLast {
-			s.host.Log("scheduler").Info("execution recorded",
-				"execution", row.ID, "kind", row.Type, "name", row.Name, "status", row.Status, "reason", row.Reason)
-		}
-	}
+	s.logStartOrEnd(answer)
 	return cmp.Or(err, answer.Err)
+}
+
+// logStartOrEnd logs the first and the last record of an execution. It does nothing if the answer
+// has no execution, as after a failed proposal.
+func (s *Scheduler) logStartOrEnd(answer raftfsm.Answer) {
+	row, ok := answer.Value.(*state.Execution)
+	if !ok {
+		return
+	}
+	if row.Sequence == 1 || !row.Open() {
+		s.host.Log("scheduler").Info("execution recorded",
+			"execution", row.ID, "kind", row.Type, "name", row.Name, "status", row.Status, "reason", row.Reason)
+	}
 }
 
 // hostFindings answers questions about hosts while the leader derives one record. It adds the
@@ -292,14 +301,13 @@ func (f *hostFindings) isSkipped(id fleet.NodeID) bool {
 		return true
 	}
 
-	if f.hosts.offline(id) {
+	switch {
+	case f.hosts.offline(id):
 		f.anyOffline = true
-	} else {
+	case f.rollout && !f.hosts.seen(id).Associations:
 		// A rollout also skips an online host whose agent does not support associations.
-		agentTooOld := f.rollout && !f.hosts.seen(id).Associations
-		if !agentTooOld {
-			return false
-		}
+	default:
+		return false
 	}
 
 	f.skipped[id] = true
@@ -307,7 +315,8 @@ func (f *hostFindings) isSkipped(id fleet.NodeID) bool {
 	return true
 }
 
-// isDoubtful implements engine.Input.Doubtful.
+// isDoubtful implements engine.Input.Doubtful. It reports whether a host's patch result may be wrong
+// although it is a success. key identifies that result within the execution.
 func (f *hostFindings) isDoubtful(key uint32, c *fleet.Command, row *fleet.Invocation) bool {
 	if doubtful, asked := f.doubtful[key]; asked {
 		return doubtful

@@ -174,17 +174,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 	}
 
 	for {
-		var answer []byte
-		var err error
-		switch leader := c.cfg.Quorum.Leader(); leader {
-		case c.cfg.Self:
-			answer, err = c.executeFor(ctx, leader, operation, body, proof)
-		case "":
-			err = fleet.Errorf(fleet.NotLeader, "no leader")
-		default:
-			answer, err = c.forward(forwardCtx, leader, operation, body, proof)
-		}
-
+		answer, err := c.tryLeader(ctx, forwardCtx, operation, body, proof)
 		switch {
 		case clocksDisagree(err):
 			return nil, fleet.Errorf(fleet.NoQuorum, "%w", err).WithHint("%s", fleet.HintOf(err))
@@ -203,6 +193,20 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 			return nil, fleet.Errorf(fleet.Unavailable, "this voter stopped waiting for a leader: %w", context.Cause(ctx))
 		}
 		return nil, c.noQuorumError(deadline, err)
+	}
+}
+
+// tryLeader makes one attempt to execute a request on the current leader. It uses ctx if that is
+// this host, and otherwise forwardCtx.
+func (c *Control) tryLeader(ctx, forwardCtx context.Context, operation string, body, proof []byte) ([]byte, error) {
+	leader := c.cfg.Quorum.Leader()
+	switch leader {
+	case c.cfg.Self:
+		return c.executeFor(ctx, leader, operation, body, proof)
+	case "":
+		return nil, fleet.Errorf(fleet.NotLeader, "no leader")
+	default:
+		return c.forward(forwardCtx, leader, operation, body, proof)
 	}
 }
 
@@ -251,7 +255,9 @@ func (c *Control) cancelOnQuorumLoss(ctx context.Context) (context.Context, func
 		if err != nil || ctx.Err() != nil {
 			return
 		}
-		if voters, reachable, unreachable := c.countVoters(view); reachable < voters/2+1 {
+		voters, reachable, unreachable := c.countVoters(view)
+		majority := voters/2 + 1
+		if reachable < majority {
 			abort(errNoMajority(voters, reachable, unreachable))
 		}
 	})

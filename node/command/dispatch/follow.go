@@ -58,25 +58,30 @@ type follower struct {
 
 // host is the leader's in-memory delivery state for one target.
 type host struct {
-	busy        bool         // an order is in flight
-	stop        func()       // cancels the order in flight
-	kind        order        // the order currently being sent
-	orderedAt   time.Time    // when the current order took effect
-	missing     bool         // released, but the host lacks the command, so deliver it first
-	notStarted  bool         // the host confirmed, after too many targets failed, that it has not started
-	cancelAcked bool         // the host acknowledged a cancel, so it no longer waits for a release
-	accepted    bool         // the host confirmed that it has the command
-	attempted   bool         // an order was sent to the host or its relay
-	held        bool         // the last order that was due had to wait; see Config.Hold and Config.Apart
-	renewals    int          // how often its release was renewed
-	stale       bool         // the host may need a newer trust.json
-	sentTrust   uint32       // newest trust.json version sent to the host
-	relayed     bool         // the current order was sent through the relay tree
-	queued      bool         // released, but queued behind other commands on the host
-	failedRelay fleet.NodeID // the relay that failed to reach the host
-	refusal     string       // the host's latest reason for not accepting the command
-	next        time.Time    // when to resend if the row has not advanced
-	backoff     time.Duration
+	// The current order. setOrder resets these fields.
+	kind      order
+	orderedAt time.Time     // when it took effect
+	relayed   bool          // it was sent through the relay tree
+	next      time.Time     // when to resend it if the row has not advanced; zero means now
+	backoff   time.Duration // the delay after the next failure
+
+	// What the leader has sent.
+	busy      bool   // an order is in flight
+	stop      func() // cancels the order in flight
+	attempted bool   // an order was sent to the host or its relay
+	held      bool   // the last order that was due had to wait; see Config.Hold and Config.Apart
+	renewals  int    // how often its release was renewed
+	sentTrust uint32 // newest trust.json version sent to the host
+
+	// What the responses have shown. handleOutcome updates these fields.
+	accepted     bool         // the host confirmed that it has the command
+	lacksCommand bool         // the host was released, but needs the command first
+	queued       bool         // the host was released, but must run other commands first
+	notStarted   bool         // the host confirmed, after too many targets failed, that it has not started
+	cancelAcked  bool         // the host acknowledged a cancel, so it no longer waits for a release
+	staleTrust   bool         // the host may need a newer trust.json
+	refusal      string       // the host's latest reason for not accepting the command
+	failedRelay  fleet.NodeID // the relay that failed to reach the host
 }
 
 // order is the kind of request sent to a host.
@@ -223,6 +228,9 @@ func (f *follower) stepPause(c *fleet.Command) time.Duration {
 	return max(forRows/10, forSlots, forHeldBack)
 }
 
+// stepRetry is the longest wait before the next step if a proposal or a signature may have failed.
+const stepRetry = time.Second
+
 // step sends the orders that are due and returns how long to wait before the next step.
 // lead lasts as long as the leadership, and ctx as long as the follower.
 func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
@@ -234,21 +242,18 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	if todo.extend {
 		extended, err := f.extendDelivery(ctx, store, c, now)
 		if err != nil {
-			return time.Second, err
+			return stepRetry, err
 		}
 		if extended {
 			return 0, nil // c is out of date
 		}
 	}
 
-	wait := cleanupTime
+	wait := cleanupTime // a finished command is followed for this long, to send cancellations
 	if c.Open() {
 		expiry := f.expiryTime(c, todo.giveUp)
 		if !now.Before(expiry) {
-			expire := &entry.Expire{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Said: f.refusals()}
-			expire.NotAttempted = f.notAttempted(store, c)
-			_, err := f.d.cfg.Propose(ctx, expire)
-			return time.Second, err
+			return stepRetry, f.proposeExpiry(ctx, store, c, now)
 		}
 		wait = expiry.Sub(now)
 	}
@@ -257,14 +262,14 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	}
 
 	untilRelease, err := f.releaseNext(ctx, store, c, now)
-	if err != nil {
+	if err != nil { // the other orders must still be sent
 		f.d.cfg.Logger.Debug("failed to release the next targets", "command", c.ID, "err", err)
 	}
 	wait = min(wait, untilRelease)
 
 	// These orders need no ticket, so they go out even if none can be signed.
 	if err := f.cancelAndRelease(ctx, store, c, todo.due[orderCancel], todo.due[orderRelease]); err != nil {
-		return min(wait, time.Second), err
+		return min(wait, stepRetry), err
 	}
 	wait = f.untilResend(todo.due[orderCancel], now, wait)
 	wait = f.untilResend(todo.due[orderRelease], now, wait)
@@ -274,6 +279,19 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	}
 
 	return f.deliverDue(lead, ctx, store, c, todo.due[orderDeliver], now, wait)
+}
+
+// proposeExpiry ends the rows that are past their deadline, with the known reasons why their hosts
+// did not accept the command.
+func (f *follower) proposeExpiry(ctx context.Context, store *state.Store, c *fleet.Command, now time.Time) error {
+	_, err := f.d.cfg.Propose(ctx, &entry.Expire{
+		Stamp:        now.UnixNano(),
+		Command:      c.ID,
+		Attempt:      c.Attempt,
+		Said:         f.refusals(),
+		NotAttempted: f.notAttempted(store, c),
+	})
+	return err
 }
 
 // deliverDue obtains a ticket, and sends the command to the ready targets, through relays if there
@@ -329,16 +347,7 @@ func (a *agenda) expireBy(stamp int64) {
 // refreshOrders updates each host's order from its row, and returns what is due. trust is the current
 // version of trust.json.
 func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) agenda {
-	waitsForOtherHosts := func(fleet.NodeID) bool { return false }
-	if !c.Staged() { // staged commands check this when targets are released
-		waitsForOtherHosts = f.mustWaitPredicate(c)
-	}
-	mustWait := func(row *fleet.Invocation) bool {
-		if f.isDeliverySuspended(c, row.Index) {
-			return true
-		}
-		return row.State == fleet.Pending && waitsForOtherHosts(c.Targets[row.Index])
-	}
+	mustWait := f.heldRowPredicate(c)
 
 	todo := agenda{giveUp: c.Created}
 	if row := f.rows.firstStaged(); row != nil {
@@ -364,7 +373,7 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 
 		// A newer trust.json may change the answer, so retry immediately, once per version.
 		// A query carries no trust.json.
-		if kind != orderQuery && h.stale && h.sentTrust < trust {
+		if kind != orderQuery && h.staleTrust && h.sentTrust < trust {
 			h.next = time.Time{}
 		}
 
@@ -388,6 +397,21 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 		}
 	}
 	return todo
+}
+
+// heldRowPredicate returns a function that reports whether the order for a row must wait. That is
+// the case if deliveries to its host are suspended, or if other hosts must finish before it starts.
+func (f *follower) heldRowPredicate(c *fleet.Command) func(*fleet.Invocation) bool {
+	waitsForOtherHosts := func(fleet.NodeID) bool { return false }
+	if !c.Staged() { // staged commands check this when targets are released
+		waitsForOtherHosts = f.mustWaitPredicate(c)
+	}
+	return func(row *fleet.Invocation) bool {
+		if f.isDeliverySuspended(c, row.Index) {
+			return true
+		}
+		return row.State == fleet.Pending && waitsForOtherHosts(c.Targets[row.Index])
+	}
 }
 
 // assignOrder makes kind the current order of a target, and returns the target's state.
@@ -487,17 +511,7 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (kind order, w
 	case fleet.Pending:
 		return orderDeliver, true
 	case fleet.Released:
-		switch {
-		case c.Stopped() && h != nil && h.notStarted:
-			return orderCancel, true
-		case c.Stopped():
-			// The host may have started without the leader knowing, and a running command must continue.
-			// Redeliver to find out.
-			return orderDeliver, true
-		case h != nil && h.missing:
-			return orderDeliver, true
-		}
-		return orderRelease, true
+		return orderForReleased(c, h), true
 	case fleet.InProgress:
 		return orderQuery, true
 	case fleet.CancelPending, fleet.CancelInProgress:
@@ -506,6 +520,23 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (kind order, w
 		return orderCancel, mayBeStranded(c, row) && !f.notified(row.Index)
 	}
 	return 0, false
+}
+
+// orderForReleased returns the order for a target whose release is committed, but whose start is
+// not. h is nil if this leader has had no order for the target.
+func orderForReleased(c *fleet.Command, h *host) order {
+	if c.Stopped() {
+		if h != nil && h.notStarted {
+			return orderCancel
+		}
+		// The host may have started without the leader knowing, and a running command must continue.
+		// Redeliver to find out.
+		return orderDeliver
+	}
+	if h != nil && h.lacksCommand {
+		return orderDeliver
+	}
+	return orderRelease
 }
 
 // mayBeStranded reports whether the host of a final row may still hold the staged command,
@@ -630,7 +661,7 @@ func (f *follower) mintAgain(ctx context.Context, c *fleet.Command, now time.Tim
 // takeTrustUpdate returns the trust.json to attach to an order, and records that it was sent. It
 // returns nil unless the host may need a newer one.
 func (h *host) takeTrustUpdate(store *state.Store) []byte {
-	if !h.stale {
+	if !h.staleTrust {
 		return nil
 	}
 	trust := store.Trust()
@@ -731,7 +762,7 @@ func (f *follower) send(ctx context.Context, o outcome, call func(context.Contex
 func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcome) {
 	h := f.host(o.index)
 	h.busy = false
-	if !o.relayed {
+	if !o.relayed { // only direct orders use a delivery slot
 		f.busy--
 	}
 
@@ -768,10 +799,10 @@ func (f *follower) scheduleNext(h *host, o outcome, answered bool, now time.Time
 	switch {
 	case f.isRoutineQuery(o.kind):
 		h.next = now.Add(queryInterval)
-	case h.missing && o.kind == orderRelease:
+	case h.lacksCommand && o.kind == orderRelease:
 		h.next = time.Time{} // deliver without delay
-	case h.missing && o.kind == orderDeliver && answered:
-		h.missing = false
+	case h.lacksCommand && o.kind == orderDeliver && answered:
+		h.lacksCommand = false
 		h.next = time.Time{} // release without delay
 	case answered:
 		h.cancelAcked = o.kind == orderCancel
@@ -823,13 +854,13 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 		h.queued = o.kind == orderRelease
 		return o.kind == orderDeliver // a release is resent until the command starts
 	case rpc.DeliverNotHere:
-		h.missing = true
+		h.lacksCommand = true
 		log().Info("host cannot start a command that it has not received", "reason", o.resp.Reason)
 	case rpc.DeliverDone, rpc.DeliverRefused:
 		if len(o.resp.Result) == 0 {
 			// An unsigned refusal is not final: the host's trust.json or clock may be behind. Retry with
 			// our trust.json.
-			h.stale = true
+			h.staleTrust = true
 			h.refusal = refusalText("refused: ", o.resp.Reason)
 			log().Warn("host refused command without a signed result, retrying", "order", o.kind, "reason", o.resp.Reason)
 			return false
@@ -840,7 +871,7 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 		}
 		return true
 	case rpc.DeliverNotReady:
-		h.stale = true
+		h.staleTrust = true
 		h.refusal = refusalText("not ready: ", o.resp.Reason)
 		log().Debug("host is not ready", "reason", o.resp.Reason)
 	}

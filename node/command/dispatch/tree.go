@@ -146,20 +146,7 @@ func (f *follower) deliverViaRelays(lead, ctx context.Context, store *state.Stor
 		return ready
 	}
 
-	// A host that may need a newer trust.json, or that has failed as a relay, stays out of the tree.
-	fit := cfg.Fit()
-	var items []rpc.CarryItem
-	for i, index := range slices.Concat(ready, staged) {
-		h := f.host(index)
-		node := c.Targets[index]
-		needsCommand := i < len(ready) // the staged targets come last, and already have the command
-		if !h.stale && !f.d.hasFailedAsRelay(node) && fit(node) {
-			items = append(items, rpc.CarryItem{Node: node, Index: index, Path: f.merkleTree(c).Path(int(index))})
-		} else if needsCommand {
-			direct = append(direct, index)
-		}
-	}
-
+	items, direct := f.splitByRoute(c, ready, staged)
 	plan := Plan(time.Unix(0, c.Created), items, cfg.directLimit())
 	if plan == nil {
 		return ready
@@ -175,6 +162,36 @@ func (f *follower) deliverViaRelays(lead, ctx context.Context, store *state.Stor
 	f.d.cfg.Logger.Debug("sending command through relays", "command", c.ID, "targets", len(items), "relays", len(plan))
 	f.d.trees.Go(func() { fan.run(lead, plan) })
 	return direct
+}
+
+// splitByRoute divides targets into the members of the tree, and those that need direct delivery. A
+// staged target that cannot be in the tree is in neither list, because it already has the command.
+func (f *follower) splitByRoute(c *fleet.Command, ready, staged []uint32) (items []rpc.CarryItem, direct []uint32) {
+	// A host that may need a newer trust.json, or that has failed as a relay, stays out of the tree.
+	fit := f.d.cfg.Tree.Fit()
+	canJoinTree := func(index uint32) bool {
+		node := c.Targets[index]
+		return !f.host(index).staleTrust && !f.d.hasFailedAsRelay(node) && fit(node)
+	}
+
+	for _, index := range ready {
+		if canJoinTree(index) {
+			items = append(items, f.treeItem(c, index))
+		} else {
+			direct = append(direct, index)
+		}
+	}
+	for _, index := range staged {
+		if canJoinTree(index) {
+			items = append(items, f.treeItem(c, index))
+		}
+	}
+	return items, direct
+}
+
+// treeItem describes a target for its relay, with the proof that it is a target of the command.
+func (f *follower) treeItem(c *fleet.Command, index uint32) rpc.CarryItem {
+	return rpc.CarryItem{Node: c.Targets[index], Index: index, Path: f.merkleTree(c).Path(int(index))}
 }
 
 // markBusy records that fan is delivering to the hosts of items, so that the follower does not also
@@ -485,8 +502,10 @@ func (f *follower) sendViaTree(indexes []uint32, limit int, sign func(some []uin
 		case !h.relayed && f.fanout.reaches(index):
 			relayed = append(relayed, index)
 		case h.relayed && h.kind == orderRelease && !f.fanout.releaseOverdue(index):
+			// The relayed release may still arrive, so send nothing yet.
 			h.next = now.Add(releaseRecheck)
 		default:
+			// The tree has no route to the target, or the relayed order had no effect.
 			f.fanout.forgetRelease(index)
 			direct = append(direct, index)
 		}

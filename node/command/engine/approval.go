@@ -4,6 +4,9 @@ package engine
 // role, and at the approval steps of a runbook. Approvers answer with signed requests (signals).
 // An approval names the digest of the subject, which describes what would run. It lapses if this
 // voter derives a different subject, or if its author is no longer an approver.
+//
+// r.e is the execution, and r.plan computes a subject. A stamp is a time on the fleet's shared
+// clock, in nanoseconds. r.in.Stamp is the current one, and r.in.Time is the wall clock.
 
 import (
 	"cmp"
@@ -78,42 +81,57 @@ const (
 	lapsedSubject  = "what would run has changed since"
 )
 
-// answers returns the approvals and denials of a step, oldest first. digest returns the
-// current subject digest of a waiting step; it is nil if the step has ended.
-func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string) (all []fleet.AnswerView) {
+// A signedAnswer is an approval or denial, with the request that carried it.
+type signedAnswer struct {
+	fleet.AnswerView
+	signal        *state.Request
+	subjectDigest string // identifies the subject that its author saw
+}
+
+// signedAnswers returns the stored approvals and denials of a step, whether or not they count.
+func (r *run) signedAnswers(step int) (all []signedAnswer) {
 	for _, action := range []string{fleet.SignalApprove, fleet.SignalDeny} {
 		for _, signal := range r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, action, step)) {
-			all = append(all, r.answerOf(signal, action, step, approvers, digest))
+			req, _ := entry.ParseSignal(signal.Request) // cannot fail: Apply or Restore has already parsed the request
+			view := fleet.AnswerView{
+				Person:   r.PersonOf(signal.Proof),
+				Approved: action == fleet.SignalApprove,
+				Comment:  req.Comment,
+				Time:     fleet.InstantOf(signal.Stamp),
+			}
+			all = append(all, signedAnswer{AnswerView: view, signal: signal, subjectDigest: req.SHA256})
 		}
 	}
-
-	slices.SortStableFunc(all, func(a, b fleet.AnswerView) int { return cmp.Compare(a.Time, b.Time) })
 	return all
 }
 
-// answerOf describes one signal for answers. Lapsed is empty if the answer counts.
-func (r *run) answerOf(signal *state.Request, action string, step int, approvers *fleet.Approvers, digest func() string) fleet.AnswerView {
-	req, _ := entry.ParseSignal(signal.Request) // cannot fail: Apply or Restore has already parsed the request
-	answer := fleet.AnswerView{
-		Person:   r.PersonOf(signal.Proof),
-		Approved: action == fleet.SignalApprove,
-		Comment:  req.Comment,
-		Time:     fleet.InstantOf(signal.Stamp),
-	}
-
-	if stepEnded := digest == nil; stepEnded {
-		if answer.Approved {
-			answer.Lapsed = r.lapsedAtEnd(step, approvers, signal)
+// answersWhileWaiting returns the answers to a waiting step, oldest first. Lapsed is empty in those
+// that count. It calls subject only if there is a valid approval to compare the subject with.
+func (r *run) answersWhileWaiting(step int, approvers *fleet.Approvers, subject func() *plan) (all []fleet.AnswerView) {
+	for _, answer := range r.signedAnswers(step) {
+		answer.Lapsed = r.lapsedWhileWaiting(approvers, answer.signal, answer.Approved)
+		validApproval := answer.Approved && answer.Lapsed == ""
+		if validApproval && answer.subjectDigest != subject().digest {
+			answer.Lapsed = lapsedSubject
 		}
-		return answer
+		all = append(all, answer.AnswerView)
 	}
+	slices.SortStableFunc(all, compareAnswerTimes)
+	return all
+}
 
-	answer.Lapsed = r.lapsedWhileWaiting(approvers, signal, answer.Approved)
-	validApproval := answer.Approved && answer.Lapsed == ""
-	if validApproval && req.SHA256 != digest() {
-		answer.Lapsed = lapsedSubject
+func compareAnswerTimes(a, b fleet.AnswerView) int { return cmp.Compare(a.Time, b.Time) }
+
+// answersAtEnd returns the answers to a step that has ended, oldest first.
+func (r *run) answersAtEnd(step int, approvers *fleet.Approvers) (all []fleet.AnswerView) {
+	for _, answer := range r.signedAnswers(step) {
+		if answer.Approved {
+			answer.Lapsed = r.lapsedAtEnd(step, approvers, answer.signal)
+		}
+		all = append(all, answer.AnswerView)
 	}
-	return answer
+	slices.SortStableFunc(all, compareAnswerTimes)
+	return all
 }
 
 // lapsedWhileWaiting returns lapsedApprover if an answer does not count because of its author, or "".
@@ -144,11 +162,14 @@ func (r *run) stillApproves(by *fleet.Operator, approvers *fleet.Approvers, stam
 
 // waitedUntil returns the stamp at which a step stopped waiting for approvals.
 func (r *run) waitedUntil(step int) int64 {
-	at := r.e.Ended
-	if step > roleStep {
+	var at int64
+	switch {
+	case step > roleStep:
 		at = r.e.Steps[step-1].Ended
-	} else if r.e.Approved != nil {
+	case r.e.Approved != nil: // the approval of a role makes the execution due
 		at = r.e.Due
+	default: // the role was never approved
+		at = r.e.Ended
 	}
 	if at == 0 { // the run was stopped but has not ended yet
 		return r.in.Stamp
@@ -196,18 +217,11 @@ func (r *run) wasApproverAt(by *fleet.Operator, approvers *fleet.Approvers, stam
 }
 
 // tallyApprovals counts the answers to a step. It returns what was approved, or the denial, or neither if
-// more approvals are needed.
+// more approvals are needed. A subject that cannot be approved, such as one that is too large, also
+// results in a denial.
 func (r *run) tallyApprovals(step int, approvers *fleet.Approvers) (approved *plan, counted []fleet.AnswerView, denial error) {
-	// The subject is derived only if there is an approval to compare it with, so it is set by the
-	// time that any approval counts.
-	var subject *plan
-	digest := func() string {
-		if subject == nil {
-			subject = r.plan(step)
-		}
-		return subject.digest
-	}
-	answers := r.answers(step, approvers, digest)
+	subject := sync.OnceValue(func() *plan { return r.plan(step) })
+	answers := r.answersWhileWaiting(step, approvers, subject)
 	counted = slices.DeleteFunc(answers, func(a fleet.AnswerView) bool { return a.Lapsed != "" })
 
 	// One denial outweighs any number of approvals.
@@ -220,7 +234,8 @@ func (r *run) tallyApprovals(step int, approvers *fleet.Approvers) (approved *pl
 	if len(counted) < approvers.Required {
 		return nil, counted, nil
 	}
-	return subject, counted, subject.err
+	approved = subject()
+	return approved, counted, approved.err
 }
 
 // approvedWith returns the versions and hosts that an approval pins. A later approval adds to
@@ -337,22 +352,22 @@ func Approval(v state.View, row *state.Execution, in Input, detailed bool) *flee
 	view.Requester = raftfsm.Requester(v, &r.e)
 	view.Approvers = *approvers
 	view.Message = raftfsm.ApprovalMessage(v, &r.e, step)
-
-	var digest func() string
-	if view.Waiting {
-		view.Expires = fleet.InstantOf(r.e.Due + int64(RequestLife))
-		if step > roleStep {
-			view.Expires = fleet.InstantOf(r.e.Steps[step-1].Deadline)
-		}
-
-		subject := sync.OnceValue(func() *plan { return r.planOf(step) })
-		digest = func() string { return subject().digest }
-		if detailed {
-			r.describeSubject(view, subject())
-		}
+	view.Answers = []fleet.AnswerView{} // not nil, even if there are none
+	if !view.Waiting {
+		view.Answers = append(view.Answers, r.answersAtEnd(step, approvers)...)
+		return view
 	}
-	answers := r.answers(step, approvers, digest)
-	view.Answers = append([]fleet.AnswerView{}, answers...) // not nil, even if there are none
+
+	view.Expires = fleet.InstantOf(r.e.Due + int64(RequestLife))
+	if step > roleStep {
+		view.Expires = fleet.InstantOf(r.e.Steps[step-1].Deadline)
+	}
+
+	subject := sync.OnceValue(func() *plan { return r.planOf(step) })
+	if detailed {
+		r.describeSubject(view, subject())
+	}
+	view.Answers = append(view.Answers, r.answersWhileWaiting(step, approvers, subject)...)
 	return view
 }
 
@@ -432,7 +447,7 @@ func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input)
 	case req.Role != "" && r.book.Steps[0].SendsCommand(): // do not request approval for a run that cannot start
 		_, err := r.targetOf(r.book.Steps[0], r.scope)
 		return err
-	case r.e.Run.Spreads:
+	case r.e.Run.Spreads: // the run only starts a child run for each target
 		return r.startChildren(&fleet.ExecutionStep{}, r.book.Steps[0])
 	}
 	return nil

@@ -71,24 +71,39 @@ func (r *run) describeChildRuns(c *runbook.Child, hosts []*fleet.Node) (*fleet.C
 		all.Each = append(all.Each, values)
 	}
 
+	all.Parallel, all.MaxErrors, err = childRateLimits(c, all.Count)
+	if err != nil {
+		return nil, err
+	}
+
+	// Try the first run now, so that wrong parameters fail once and not for each target.
+	const firstChild = 0
+	unusedStep := len(r.e.Steps)
+	trial := r.newChildRun(unusedStep, all, firstChild)
+	return all, trial.broken
+}
+
+// childRateLimits returns how many of count child runs may run at once, and how many may fail.
+func childRateLimits(c *runbook.Child, count int) (parallel, maxErrors int, _ error) {
 	// Child runs have the same rate control as the targets of a command. A placeholder command with as
 	// many targets converts limits such as "10%" to numbers.
 	rate := &fleet.Command{
-		Targets:        make([]fleet.NodeID, all.Count),
+		Targets:        make([]fleet.NodeID, count),
 		MaxConcurrency: cmp.Or(c.MaxConcurrency, "10"),
 		MaxErrors:      cmp.Or(c.MaxErrors, "0"),
 	}
-	if err := cmp.Or(fleet.CheckConcurrency(rate.MaxConcurrency), fleet.CheckMaxErrors(rate.MaxErrors)); err != nil {
-		return nil, err
+	if err := fleet.CheckConcurrency(rate.MaxConcurrency); err != nil {
+		return 0, 0, err
 	}
-	all.Parallel, all.MaxErrors = rate.Limits()
-	all.Parallel = min(all.Parallel, runbook.MaxParallel)
+	if err := fleet.CheckMaxErrors(rate.MaxErrors); err != nil {
+		return 0, 0, err
+	}
 
-	// Try the first run now, so that wrong parameters fail once and not for each target.
-	first := r.newChildRun(len(r.e.Steps), all, 0)
-	return all, first.broken
+	parallel, maxErrors = rate.Limits()
+	return min(parallel, runbook.MaxParallel), maxErrors, nil
 }
 
+// startChildren evaluates the runbook step s, and describes its child runs in step.
 func (r *run) startChildren(step *fleet.ExecutionStep, s *runbook.Step) error {
 	if r.e.Run.Depth >= runbook.MaxNesting {
 		return errFinal{fleet.Errorf(fleet.TooLarge, "runbooks can start each other at most %d levels deep", runbook.MaxNesting)}
@@ -108,7 +123,10 @@ func (r *run) startChildren(step *fleet.ExecutionStep, s *runbook.Step) error {
 		targets := []fleet.WindowTarget{*target}
 		r.noteLeftOut(targets, anyCommand)
 		hosts = r.selectHosts(targets, anyCommand)
-		if err := cmp.Or(r.checkApprovedHosts(s.Name, targets), r.checkSelected(target, hosts)); err != nil {
+		if err := r.checkApprovedHosts(s.Name, targets); err != nil {
+			return err
+		}
+		if err := r.checkSelected(target, hosts); err != nil {
 			return err
 		}
 	}
@@ -270,8 +288,13 @@ func CountChildren(v state.View, e *fleet.Execution, i int) (n fleet.HostCounts,
 // run ends the sequence.
 func childrenOf(v state.View, e *fleet.Execution, i int) iter.Seq[*state.Execution] {
 	return func(yield func(*state.Execution) bool) {
-		for n := 0; e.Steps[i].Children != nil && n < e.Steps[i].Children.Count; n++ {
-			if child := v.Execution(fleet.ChildID(e.ID, i, n)); child == nil || !yield(child) {
+		all := e.Steps[i].Children
+		if all == nil {
+			return
+		}
+		for n := range all.Count {
+			child := v.Execution(fleet.ChildID(e.ID, i, n))
+			if child == nil || !yield(child) {
 				return
 			}
 		}
@@ -279,16 +302,20 @@ func childrenOf(v state.View, e *fleet.Execution, i int) iter.Seq[*state.Executi
 }
 
 // wantsChildren reports whether step i has further runs to start.
-func (r *run) wantsChildren(i int, n fleet.HostCounts) bool {
+func (r *run) wantsChildren(i int, counts fleet.HostCounts) bool {
 	step := &r.e.Steps[i]
-	switch {
-	case n.NotStarted <= 0, n.Failed > step.Children.MaxErrors:
+	if counts.NotStarted <= 0 || counts.Failed > step.Children.MaxErrors {
 		return false
-	case step.Cancelled, r.e.Halted, r.broken != nil:
+	}
+
+	aborted := step.Cancelled || r.e.Halted || r.broken != nil
+	pastCutoff := r.in.Time >= r.e.StartBy
+	if aborted || pastCutoff {
 		return false
-	case r.in.Time >= r.e.StartBy:
-		return false
-	case r.survivesStop(step):
+	}
+
+	// Only a cleanup step continues after a stop, or after the run's operator has expired or logged out.
+	if r.survivesStop(step) {
 		return true
 	}
 	return stopReason(r.View, &r.e) == "" && !r.outlivedStarter()
@@ -310,18 +337,18 @@ func (r *run) nextChild(row *state.Execution) *run {
 		if all == nil || r.e.Steps[i].Status.Final() {
 			continue
 		}
-		n, _ := CountChildren(r.View, &r.e, i)
-		if !r.wantsChildren(i, n) || n.Running >= all.Parallel {
+		counts, _ := CountChildren(r.View, &r.e, i)
+		if !r.wantsChildren(i, counts) || counts.Running >= all.Parallel {
 			continue
 		}
 
 		// Once half of the fleet's limit on open runs is used, a step runs one child at a time. It
 		// always gets that one, because parents end only after their children and would deadlock.
-		if n.Running > 0 && len(r.OpenExecutions()) >= entry.MaxOpen/2 {
+		if counts.Running > 0 && len(r.OpenExecutions()) >= entry.MaxOpen/2 {
 			continue
 		}
 
-		started := all.Count - n.NotStarted
+		started := all.Count - counts.NotStarted
 		child := r.newChildRun(i, all, started)
 		child.beginRun(child.broken)
 		return child
@@ -428,7 +455,7 @@ func (r *run) childResult(i int, status fleet.ExecutionStatus) runbook.Value {
 	for _, name := range OutputNames(r.View, &row.Execution) {
 		if v, found := child.value(name); found {
 			texts = append(texts, v.Texts()...)
-			origin = max(origin, v.Origin)
+			origin = max(origin, v.Origin) // the result is as untrusted as its least trusted part
 		}
 	}
 	result["ExecutionId"] = row.ID

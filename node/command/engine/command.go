@@ -105,6 +105,7 @@ func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) e
 		return err
 	}
 
+	// A voter is left out (withheld) if the task could cost the fleet its quorum.
 	hosts = r.withholdVoters(task, step, hosts, b.installs)
 	if len(hosts) == 0 {
 		step.Counts.NotStarted = step.Withheld
@@ -120,15 +121,20 @@ func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) e
 		return err
 	}
 
-	startsWithCanaries := first && (task.Canary > 0 || task.CanaryHosts != nil)
-	severalCommands := step.Round > 0 || startsWithCanaries
-	if severalCommands && r.PredatesRestore(r.e.Due) && !r.repeatable(b) {
+	if hasSeveralCommands(task, step, first) && r.PredatesRestore(r.e.Due) && !r.repeatable(b) {
 		return errMayRepeat
 	}
 
 	step.Command = id
 	r.attachCommand(task, step, b, command, hosts)
 	return nil
+}
+
+// hasSeveralCommands reports whether a step's command is one of several between which the task
+// divides its hosts: a round, or the first step of a task with canaries.
+func hasSeveralCommands(task *fleet.WindowTask, step *fleet.ExecutionStep, first bool) bool {
+	hasCanaries := task.Canary > 0 || task.CanaryHosts != nil
+	return step.Round > 0 || (first && hasCanaries)
 }
 
 // taskCommandID returns the ID for the command of a task's step. It is deterministic, so that after a
@@ -211,36 +217,25 @@ func (r *run) startRunbookTask(task *fleet.WindowTask, step *fleet.ExecutionStep
 func (r *run) nextCommand(
 	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, remaining []*fleet.Node,
 ) (command *entry.DerivedCommand, hosts []*fleet.Node, err error) {
-	var canaries []*fleet.Node
-	if r.lastStep(task.Name) == nil {
-		canaries, err = r.canaries(task, remaining, b.installs)
+	if first := r.lastStep(task.Name) == nil; first {
+		canaries, err := r.canaries(task, remaining, b.installs)
 		if err != nil {
 			return nil, nil, err
 		}
-	}
-
-	hosts = remaining
-	limits := *task
-	if canaries != nil {
-		hosts = canaries
-		step.Canaries = len(canaries) < len(remaining) // if all hosts are canaries, no step follows
-
-		if r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
-			limits.MaxConcurrency = fleet.Unlimited
-		}
-		if r.areStandIns(task, canaries, remaining) { // a bad change must not reach two voters at once
-			limits.MaxConcurrency = "1"
+		if canaries != nil {
+			command, err := r.canaryCommand(task, step, b, canaries, remaining)
+			return command, canaries, err
 		}
 	}
 
+	const forCanaries = false
 	earlier := r.tally(task.Name)
 	b.req.Comment = r.comment(step)
-	setRateControl(&limits, b, canaries != nil, earlier.hosts+len(hosts))
+	setRateControl(task, b, forCanaries, earlier.hosts+len(remaining))
 
-	// Canaries are never split into rounds.
-	if canaries != nil || r.Features() < entry.RoundLevel {
-		command, err = r.commandFor(b, hosts)
-		return command, hosts, err
+	if r.Features() < entry.RoundLevel {
+		command, err = r.commandFor(b, remaining)
+		return command, remaining, err
 	}
 
 	hosts, command, err = r.nextRound(b, remaining, earlier)
@@ -252,6 +247,28 @@ func (r *run) nextCommand(
 		step.More = true
 	}
 	return command, hosts, nil
+}
+
+// canaryCommand returns the command for the canaries among a task's hosts. Canaries are never split
+// into rounds.
+func (r *run) canaryCommand(
+	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, canaries, hosts []*fleet.Node,
+) (*entry.DerivedCommand, error) {
+	step.Canaries = len(canaries) < len(hosts) // if all hosts are canaries, no step follows
+
+	limits := *task
+	if r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
+		limits.MaxConcurrency = fleet.Unlimited
+	}
+	if r.areStandIns(task, canaries, hosts) { // a bad change must not reach two voters at once
+		limits.MaxConcurrency = "1"
+	}
+
+	const forCanaries = true
+	earlier := r.tally(task.Name)
+	b.req.Comment = r.comment(step)
+	setRateControl(&limits, b, forCanaries, earlier.hosts+len(canaries))
+	return r.commandFor(b, canaries)
 }
 
 // errMayRepeat fails a task of several commands after a restore. Its hosts can be divided
@@ -316,6 +333,8 @@ func setRateControl(task *fleet.WindowTask, b *bound, canaries bool, hosts int) 
 func (r *run) findReadableDefinition(typ, reference string) (*fleet.DefinitionView, error) {
 	name, selector := fleet.CutSelector(reference)
 	d := r.Definition(typ, name)
+
+	// "/name" and "name" are two spellings of a parameter, so fall back from one to the other.
 	missing := d == nil || d.Newest().Removed
 	if missing && typ == definition.Parameter {
 		if other := r.Definition(typ, definition.OtherSpelling(name)); other != nil {
@@ -447,6 +466,14 @@ func (r *run) bindDocument(b *bound) (err error) {
 		}
 	}
 
+	r.markDryRun(b)
+	return nil
+}
+
+// markDryRun adds parameters to a dry run that make agents refuse it if they would change the host.
+func (r *run) markDryRun(b *bound) {
+	req := b.req
+
 	// Release 0.3.0 makes real changes during a check (a dry run) if a step has no input "check" of its
 	// own. Mark such a command as needing a newer agent.
 	checkOnly := r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters)
@@ -456,7 +483,6 @@ func (r *run) bindDocument(b *bound) (err error) {
 	if r.Features() >= entry.PackageCheckLevel {
 		req.Parameters = document.MarkPackageCheck(b.document, req.Parameters)
 	}
-	return nil
 }
 
 // checkHosts denies a named host on which the owner may not run a command.

@@ -73,7 +73,7 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 		if !row.Open() {
 			return nil, nil
 		}
-		var before []byte // stays nil if the run must be signed again even without a change
+		before := forceRecord
 		if !r.needsSpareSignature(row) {
 			before = wire.MustMarshal(&row.Execution)
 		}
@@ -86,7 +86,7 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 		if child == nil {
 			return nil, nil
 		}
-		return child.nextEntry(nil)
+		return child.nextEntry(forceRecord)
 	}
 
 	due, err := r.startIfDue()
@@ -96,7 +96,7 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 	if !due {
 		return nil, nil
 	}
-	return r.nextEntry(nil)
+	return r.nextEntry(forceRecord)
 }
 
 // startIfDue sets r.e to a new execution of the Input's trigger, association or window, and reports
@@ -112,17 +112,24 @@ func (r *run) startIfDue() (due bool, _ error) {
 	}
 }
 
-// nextEntry advances r.e as far as it can, and returns the entry that records it. There is no entry
-// if r.e still has the encoding before, so nil forces one even if nothing has changed.
+// forceRecord differs from the encoding of every execution. As the argument of nextEntry, it
+// results in an entry even if nothing changes.
+var forceRecord []byte
+
+// nextEntry advances r.e as far as it can, and returns the entry that records it. before is the
+// encoding of the stored execution. There is no entry if r.e still has that encoding.
 func (r *run) nextEntry(before []byte) (*entry.Derive, error) {
 	if r.e.Status == fleet.ExecutionPending {
 		return nil, nil // a run stays pending until its role is approved
 	}
 
-	if r.e.Open() && r.e.Run != nil {
+	switch {
+	case !r.e.Open():
+		// It has just ended, or was declined, so only the record is missing.
+	case r.e.Run != nil:
 		r.advanceRunbook()
 		r.recordSubjectDigest()
-	} else if r.e.Open() {
+	default: // it has tasks instead of a runbook
 		r.advance()
 	}
 	if r.retry != nil {
@@ -258,20 +265,14 @@ func (r *run) resume(row *state.Execution) {
 	}
 }
 
-// load reads the tasks and the owner of an execution.
+// load reads the tasks and the owner of an execution. It stores any error in r.broken instead of
+// returning it, because the execution must still get a record that ends it.
 func (r *run) load() {
-	var content []byte
-	var hosts []string
-	if version := r.SourceOf(&r.e); version != nil {
-		content = r.DefinedContent(version.Content)
-	} else if req := r.startSignal(); req != nil {
-		content = []byte(req.Content)
-		hosts, _ = req.Hosts() // cannot fail: ParseSignal has checked them
-	}
+	content, hosts := r.storedTasks()
 
 	switch {
 	case r.owner != nil: // inherited from the parent run
-	case r.starter != nil && r.e.Personal():
+	case r.starter != nil && r.e.Personal(): // a request is being validated, and would run as its signer
 		r.owner = policy.Unlock(r.starter, r.e.Role)
 	default:
 		r.owner, r.broken = r.ExecutionOwner(&r.e, r.in.Stamp)
@@ -280,24 +281,37 @@ func (r *run) load() {
 	switch r.e.Type {
 	case fleet.AssociationType:
 		r.loadAssociation(content)
-		return
 	case fleet.RunbookType:
 		if err := r.loadRunbook(); err != nil {
 			r.broken = err
 		}
-		return
 	case fleet.AccessType:
-		return
+		// An access request has no tasks.
+	default:
+		w, err := window.ParseFor(content, hosts)
+		if err != nil {
+			r.broken = cmp.Or(r.broken, err)
+			return
+		}
+		r.window = w
 	}
-
-	w, err := window.ParseFor(content, hosts)
-	if err != nil {
-		r.broken = cmp.Or(r.broken, err)
-		return
-	}
-	r.window = w
 }
 
+// storedTasks returns the text that defines an execution. It is in a stored definition, or else in
+// the operator's request, which can also list the hosts. It is nil if neither exists.
+func (r *run) storedTasks() (content []byte, hosts []string) {
+	if version := r.SourceOf(&r.e); version != nil {
+		return r.DefinedContent(version.Content), nil
+	}
+	req := r.startSignal()
+	if req == nil {
+		return nil, nil
+	}
+	hosts, _ = req.Hosts() // cannot fail: ParseSignal has checked them
+	return []byte(req.Content), hosts
+}
+
+// startSignal returns the signed request with which an operator started the execution, or nil.
 func (r *run) startSignal() *entry.SignalV1 {
 	stored := r.Signal(r.e.ID, fleet.SignalStart)
 	if stored == nil {
@@ -359,20 +373,25 @@ func (r *run) startRequested() {
 		r.setFinalStatus(fleet.ExecutionCancelled, "stopped by "+string(r.StoppedBy(r.e.ID)))
 	case err != nil:
 		r.setFinalStatus(fleet.ExecutionFailed, err.Error())
-	case req.Role != "" && r.pollRoleApproval():
-		r.e.Due = r.in.Stamp // the run is due from its approval
+	case req.Role != "":
+		if approved := r.pollRoleApproval(); approved {
+			r.e.Due = r.in.Stamp // the run is due from its approval
+		}
 	}
 	r.e.Due += r.in.Time - r.in.Stamp // convert from fleet time to wall clock time
 
 	awaitsApproval := req.Role != "" && r.e.Approved == nil
-	if !r.e.Open() || awaitsApproval {
-		return
+	if r.e.Open() && !awaitsApproval {
+		r.beginRequested(req)
 	}
+}
 
+// beginRequested starts a requested execution that is valid and needs no further approval.
+func (r *run) beginRequested(req *entry.SignalV1) {
 	frozen := r.freezeReason()
 	switch {
 	case req.Type == fleet.RunbookType:
-		r.beginRun(nil)
+		r.beginRun(nil) // prepare has found no problem
 	case req.Type == fleet.AccessType:
 		// An access request has no steps. It ends in the record that issues its lease.
 		r.setFinalStatus(fleet.ExecutionSuccess, "")

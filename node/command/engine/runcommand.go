@@ -226,27 +226,7 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 		return
 	}
 
-	hosts := outcomes{}
-	forged, doubtful := r.addVerifiedOutcomes(hosts, i, c)
-	sum := hosts.sum()
-
-	status := fleet.ExecutionFailed
-	var err error
-	switch {
-	case forged > 0:
-		r.e.Halted = true
-		r.broken = errForged
-		err = errForged
-	case doubtful > 0: // patching reported success, but may have failed
-		err = errDoubtful
-	case c.Open(): // the step gives up on the hosts that have not finished
-		sum.Counts.Failed += sum.Counts.Running
-		sum.Counts.Running = 0
-		status, err = r.abandonedStatus(step, c, stopped)
-	default:
-		status, err = r.commandStatus(step, c, &sum, stopped, late)
-	}
-
+	counts, status, err := r.evaluateCommand(i, c, stopped, late)
 	if !r.e.Halted {
 		problem := r.keepOutput(i, c, status)
 		if r.retry != nil { // the output cannot be read yet, so the step stays open
@@ -256,8 +236,35 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 			status, err = fleet.ExecutionFailed, errFinal{problem}
 		}
 	}
-	step.Counts = sum.Counts
+	step.Counts = counts
 	r.endStep(i, status, err)
+}
+
+// evaluateCommand verifies the hosts' results for the command of step i, and returns how the step
+// ends. A forged result also halts the run.
+func (r *run) evaluateCommand(i int, c *fleet.Command, stopped, late bool) (_ fleet.HostCounts, status fleet.ExecutionStatus, reason error) {
+	step := &r.e.Steps[i]
+	hosts := outcomes{}
+	forged, doubtful := r.addVerifiedOutcomes(hosts, i, c)
+	sum := hosts.sum()
+
+	if forged > 0 {
+		r.e.Halted = true
+		r.broken = errForged
+		return sum.Counts, fleet.ExecutionFailed, errForged
+	}
+	if doubtful > 0 { // patching reported success, but may have failed
+		return sum.Counts, fleet.ExecutionFailed, errDoubtful
+	}
+
+	if c.Open() { // the step gives up on the hosts that have not finished
+		sum.Counts.Failed += sum.Counts.Running
+		sum.Counts.Running = 0
+		status, reason = r.abandonedStatus(step, c, stopped)
+	} else {
+		status, reason = r.commandStatus(step, c, &sum, stopped, late)
+	}
+	return sum.Counts, status, reason
 }
 
 // abandonedStatus returns how a step ends although its command is still open. The error is final,
@@ -339,6 +346,19 @@ func (r *run) unfinishedHostsText(c *fleet.Command) string {
 
 // failedHostsError names the hosts that did not succeed; it is nil if there are none.
 func (r *run) failedHostsError(c *fleet.Command, h *fleet.HostOutcomes) error {
+	// If there is only one host, prefer its own reason or exit code.
+	unsuccessful := h.Counts.Failed + h.Counts.Offline + h.Counts.NotStarted
+	if len(c.Targets) == 1 && unsuccessful == 1 {
+		name := r.NodeName(c.Targets[0])
+		row := r.Invocations(c.ID)[0]
+		if h.Counts.Failed == 1 && row.Reason != "" {
+			return fmt.Errorf("%s failed: %s", name, row.Reason)
+		}
+		if row.Code > 0 {
+			return fmt.Errorf("%s failed with exit code %d", name, row.Code)
+		}
+	}
+
 	groups := []struct {
 		ids  []fleet.NodeID
 		n    int
@@ -351,16 +371,7 @@ func (r *run) failedHostsError(c *fleet.Command, h *fleet.HostOutcomes) error {
 
 	var parts []string
 	for _, group := range groups {
-		var only *fleet.Invocation // set if the group is the command's only host
-		if len(c.Targets) == 1 && group.n == 1 {
-			only = &r.Invocations(c.ID)[0]
-		}
-
 		switch {
-		case only != nil && group.verb == "failed" && only.Reason != "":
-			parts = append(parts, fmt.Sprintf("%s failed: %s", r.NodeName(c.Targets[0]), only.Reason))
-		case only != nil && only.Code > 0:
-			parts = append(parts, fmt.Sprintf("%s failed with exit code %d", r.NodeName(c.Targets[0]), only.Code))
 		case group.n == 1:
 			parts = append(parts, r.NodeName(group.ids[0])+" "+group.verb)
 		case group.n > 1:

@@ -18,12 +18,20 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// haltCauses are the reasons, besides run.broken, why an execution halts.
+type haltCauses struct {
+	stoppedBy fleet.OperatorName // empty unless an operator has stopped it
+	rejected  bool               // see failsByRejection
+	stalled   bool               // see stallsSchedule
+}
+
 // advance records the steps that have ended, and sends the next command or ends the execution.
 func (r *run) advance() {
-	stopped := r.StoppedBy(r.e.ID)
-	cutOff := r.in.Time >= r.e.StartBy
-	rejected := r.failsByRejection()
-	stalled := r.stallsSchedule()
+	causes := haltCauses{
+		stoppedBy: r.StoppedBy(r.e.ID),
+		rejected:  r.failsByRejection(),
+		stalled:   r.stallsSchedule(),
+	}
 
 	// Only the leader vouches that a host is offline, so that may end only an execution that has
 	// halted in an earlier record.
@@ -31,52 +39,74 @@ func (r *run) advance() {
 	if r.e.Halted && r.awaitsOnlyLostHosts() {
 		mode = abandonRunning
 	}
-	haltsForRejection := rejected && r.hasHostsToStart()
-	if stopped != "" || r.broken != nil || haltsForRejection || stalled {
+	if r.mustHalt(causes) {
 		r.e.Halted = true
 	}
 	r.recordEndedSteps(mode)
 
-	// A record carries at most one command. Tasks that send none can share it.
-	for !r.e.Halted && !cutOff && r.command == nil {
+	if pastCutoff := r.in.Time >= r.e.StartBy; pastCutoff {
+		r.cancelStepsAtCutoff()
+	} else {
+		r.startDueTasks()
+	}
+
+	// Even a halted execution waits for the steps that it has started.
+	isRunning := func(step fleet.ExecutionStep) bool { return !step.Status.Final() }
+	if !slices.ContainsFunc(r.e.Steps, isRunning) {
+		r.endTasks(causes)
+	}
+}
+
+// mustHalt reports whether the execution must start no further hosts.
+func (r *run) mustHalt(causes haltCauses) bool {
+	if causes.rejected && r.hasHostsToStart() {
+		return true
+	}
+	return causes.stoppedBy != "" || causes.stalled || r.broken != nil
+}
+
+// startDueTasks starts steps until one sends a command, because a record carries at most one.
+func (r *run) startDueTasks() {
+	for !r.e.Halted && r.command == nil {
 		task := r.nextTask()
 		if task == nil {
-			break
+			return
 		}
 		r.startTaskStep(task)
 	}
+}
 
-	running := false
+// cancelStepsAtCutoff cancels the running steps whose tasks ask for that. A package manager must not
+// be interrupted, so an installation always continues.
+func (r *run) cancelStepsAtCutoff() {
 	for i := range r.e.Steps {
 		step := &r.e.Steps[i]
-		if step.Status.Final() {
+		if step.Status.Final() || step.Installs {
 			continue
 		}
-		running = true
-
-		// A package manager must not be interrupted, so an installation continues past the cutoff.
-		if cutOff && !step.Installs && r.task(step.Task).CutoffBehavior == fleet.CancelTask {
+		if r.task(step.Task).CutoffBehavior == fleet.CancelTask {
 			step.Cancelled = true
 		}
 	}
+}
 
+// endTasks ends an execution that has no running step. The first case that applies gives the reason.
+func (r *run) endTasks(causes haltCauses) {
 	switch {
-	case running:
-		// Even a halted execution waits for the steps that it has started.
-	case stopped != "":
-		r.finish(fleet.ExecutionCancelled, "stopped by "+string(stopped))
+	case causes.stoppedBy != "":
+		r.finish(fleet.ExecutionCancelled, "stopped by "+string(causes.stoppedBy))
 	case r.window == nil: // it was deleted
 		r.finish(fleet.ExecutionCancelled, r.broken.Error())
-	case r.e.Halted && rejected && r.broken == nil:
+	case r.e.Halted && causes.rejected && r.broken == nil:
 		r.finish(fleet.ExecutionFailed, reasonRejected)
-	case stalled && r.broken == nil:
+	case causes.stalled && r.broken == nil:
 		r.finish(fleet.ExecutionFailed, reasonStalled)
 	case r.e.Halted && r.association != nil:
 		r.finish(fleet.ExecutionCancelled, cmp.Or(r.broken, errInterrupted).Error())
 	case r.e.Halted && !r.isComplete():
 		r.finish(fleet.ExecutionFailed, r.haltReason())
 	default:
-		r.finish("", "") // the steps determine the status and the reason
+		r.finishWithWorstStep()
 		if r.association != nil {
 			r.activate()
 		}
@@ -292,8 +322,25 @@ var severity = []fleet.ExecutionStatus{
 	fleet.ExecutionFailed,
 }
 
-// finish ends an execution. If status is empty, the worst step status is used.
+// finish ends an execution with the given status, whatever the results of its steps.
 func (r *run) finish(status fleet.ExecutionStatus, reason string) {
+	r.completeTaskRecord()
+	r.setFinalStatus(r.withLeftOut(status, reason))
+}
+
+// finishWithWorstStep ends an execution with the worst status of its steps.
+func (r *run) finishWithWorstStep() {
+	r.completeTaskRecord()
+	worst := slices.MaxFunc(r.e.Steps, func(a, b fleet.ExecutionStep) int {
+		return cmp.Compare(slices.Index(severity, a.Status), slices.Index(severity, b.Status))
+	})
+	reason := r.reasonForStatus(worst.Status)
+	r.setFinalStatus(r.withLeftOut(worst.Status, reason))
+}
+
+// completeTaskRecord stores the outcome of each host, and adds a step for each task that did not
+// start or continue.
+func (r *run) completeTaskRecord() {
 	hosts := outcomes{}
 	for i := range r.e.Steps {
 		if c := r.Command(r.e.Steps[i].Command); c != nil {
@@ -313,17 +360,7 @@ func (r *run) finish(status fleet.ExecutionStatus, reason string) {
 			r.e.Steps = append(r.e.Steps, r.unstartedStep(&task))
 		}
 	}
-
-	if status == "" {
-		worst := slices.MaxFunc(r.e.Steps, func(a, b fleet.ExecutionStep) int {
-			return cmp.Compare(slices.Index(severity, a.Status), slices.Index(severity, b.Status))
-		})
-		status = worst.Status
-		reason = r.reasonForStatus(status)
-	}
-
 	r.e.Hosts = hosts.sum()
-	r.setFinalStatus(r.withLeftOut(status, reason))
 }
 
 // anyNotAttempted reports whether a target of c timed out because fleet was late.

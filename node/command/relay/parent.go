@@ -62,6 +62,7 @@ type ParentConfig struct {
 	// Failed, if not nil, is called when a child fails as a relay.
 	Failed func(f Failure)
 
+	// Pace learns how quickly children accept orders, and sets their deadline accordingly.
 	Pace *Pace
 
 	Targets int // total number of targets of the command
@@ -237,13 +238,7 @@ func (p *Parent) runChild(ctx context.Context, signedTicket []byte, items []rpc.
 	defer wg.Wait()
 	defer cancel()
 
-	// The hosts of a large command slow each other down, so their deadlines are longer.
-	w := &watch{accept: p.cfg.Pace.Accept(), opened: time.Now(), targets: len(items), missing: len(items)}
-	if p.cfg.Targets > Crowd {
-		w.accept += crowdSlack
-		w.slack = crowdSlack
-	}
-
+	w := p.newChildWatch(len(items))
 	order := p.order
 	order.Ticket = signedTicket
 	order.Items = items
@@ -264,6 +259,19 @@ func (p *Parent) runChild(ctx context.Context, signedTicket []byte, items []rpc.
 	return p.detach(ctx, c), failure
 }
 
+// newChildWatch starts the deadlines by which a child must accept an order for this many targets,
+// and then report on them.
+func (p *Parent) newChildWatch(targets int) *watch {
+	w := &watch{accept: p.cfg.Pace.Accept(), opened: time.Now(), targets: targets, missing: targets}
+
+	// The hosts of a large command slow each other down, so their deadlines are longer.
+	if p.cfg.Targets > Crowd {
+		w.accept += crowdSlack
+		w.slack = crowdSlack
+	}
+	return w
+}
+
 // monitor handles a child's reports until its stream or ctx ends, it misses a deadline of w, or it
 // sends too many invalid reports. It calls onAccept at the first message, and records the child's
 // faults in failure.
@@ -281,9 +289,9 @@ func (p *Parent) monitor(ctx context.Context, c *child, w *watch, onAccept func(
 				onAccept()
 			}
 			received := time.Now()
-			fresh := p.handleReports(c, up.Said, failure)
-			w.recordMessage(received, fresh)
-			w.excuse(time.Since(received))
+			firstReports := p.handleReports(c, up.Said, failure)
+			w.recordMessage(received, firstReports)
+			w.excuse(time.Since(received)) // the parent's own processing time does not count against the child
 			if failure.Invalid > maxInvalid*len(c.items) {
 				return
 			}
@@ -489,20 +497,26 @@ func (c *child) expectAck(id ticket.ResultID) {
 	c.results[id] = true
 }
 
-// claim reports whether a message is for this child or a target below it. An acknowledgement
-// matches the results that came from the child, and removes them from the pending set.
-func (c *child) claim(w *voterMessage) bool {
+// claim reports whether a message is for this child or a target below it. For an acknowledgement,
+// that is true only once.
+func (c *child) claim(message *voterMessage) bool {
 	switch {
-	case w.cancel != nil:
-		return slices.ContainsFunc(c.indexes, w.covers)
-	case w.release != nil:
-		return slices.ContainsFunc(w.release.Indexes, c.hasTarget) // a release often lists a single target
+	case message.cancel != nil:
+		return slices.ContainsFunc(c.indexes, message.covers)
+	case message.release != nil:
+		return slices.ContainsFunc(message.release.Indexes, c.hasTarget) // a release often lists a single target
+	default:
+		return c.removeAcknowledged(message.ack.Results)
 	}
+}
 
+// removeAcknowledged stops expecting acknowledgements for results, and reports whether any of them
+// came from this child.
+func (c *child) removeAcknowledged(results []ticket.ResultID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	found := false
-	for _, id := range w.ack.Results {
+	for _, id := range results {
 		if c.results[id] {
 			found = true
 			delete(c.results, id)

@@ -99,7 +99,7 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 	if !ok || e.Finished != nil {
 		return
 	}
-	if by := r.startBy(k); by != 0 {
+	if by := r.startBy(k); by != 0 { // the voters' order to start a staged command has its own deadline
 		e.StartBy = by
 	}
 
@@ -117,8 +117,8 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 		}
 	}
 
-	leftover := r.cleanUpEarlierStart(ctx, &e)
-	r.startOrFinish(ctx, running, &e, j, leftover)
+	interruption := r.cleanUpEarlierStart(ctx, &e)
+	r.startOrFinish(ctx, running, &e, j, interruption)
 }
 
 // loadJobWithRetry retries loadJob while the directory service that has the command's user is
@@ -127,7 +127,8 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 func (r *Runner) loadJobWithRetry(running context.Context, e *journal.Entry) (_ *job, detached bool, _ error) {
 	for {
 		j, err := r.loadJob(e)
-		if fleet.KindOf(err) != fleet.Unavailable || !r.canWait(e) {
+		directoryUnreachable := fleet.KindOf(err) == fleet.Unavailable
+		if !directoryUnreachable || !r.canWait(e) {
 			return j, false, err
 		}
 
@@ -151,8 +152,10 @@ func (r *Runner) canWait(e *journal.Entry) bool {
 
 	deadline := latestStart(e, t)
 	if e.Starts > 0 {
-		resumesFrom := []string{restartName(e.Key), r.progressDirName(e.Key), yieldingName(e.Key)}
-		if !slices.ContainsFunc(resumesFrom, r.exists) {
+		// A started command can resume only if it saved its state: for a reboot, between steps, or
+		// while it waited for other work.
+		savedState := []string{restartName(e.Key), r.progressDirName(e.Key), yieldingName(e.Key)}
+		if !slices.ContainsFunc(savedState, r.exists) {
 			return false // its leftover processes must be killed now
 		}
 		deadline = t.Expires
@@ -164,27 +167,27 @@ func (r *Runner) canWait(e *journal.Entry) bool {
 
 // cleanUpEarlierStart removes the processes and files that an earlier start of a command left, and
 // returns why that start did not finish. It returns "" if the command has never started.
-func (r *Runner) cleanUpEarlierStart(ctx context.Context, e *journal.Entry) (leftover string) {
+func (r *Runner) cleanUpEarlierStart(ctx context.Context, e *journal.Entry) (interruption string) {
 	if e.Starts == 0 {
 		return ""
 	}
 	cancelled := e.Cancel != nil
-	leftover = r.killLeftovers(ctx, e, cancelled)
+	interruption = r.killLeftovers(ctx, e, cancelled)
 	r.removeDirs(e.Key)
-	return leftover
+	return interruption
 }
 
 // finishUnloadable ends a command for which loadJob failed. The command parsed when it was
 // accepted, but this release may parse it differently, or its user may no longer be found.
 func (r *Runner) finishUnloadable(ctx context.Context, e *journal.Entry, cause error) {
-	leftover := r.cleanUpEarlierStart(ctx, e)
+	interruption := r.cleanUpEarlierStart(ctx, e)
 
 	o := Outcome{State: fleet.Undeliverable, Code: noExitCode, Reason: cause.Error()}
 	switch {
 	case e.Cancel != nil:
-		o = cancelledOutcome(leftover)
+		o = cancelledOutcome(interruption)
 	case e.Starts > 0:
-		o = Outcome{State: fleet.Interrupted, Code: noExitCode, Reason: leftover}
+		o = Outcome{State: fleet.Interrupted, Code: noExitCode, Reason: interruption}
 	}
 	r.finish(ctx, e, o, nil)
 }
@@ -202,16 +205,15 @@ func (r *Runner) continueStarted(ctx, running context.Context, e *journal.Entry,
 		return false
 	}
 	if past.Again != nil { // a step requested a reboot
-		resumable, ended := r.resume(running, e.Key, past, j.ticket.Expires)
-		if ended && commandCancelled(running) {
+		resumable, stopped := r.resume(running, e.Key, past, j.ticket.Expires)
+		switch {
+		case stopped && commandCancelled(running):
 			// The agent keeps running, so the caller must give the canceled command a result.
 			e.Cancel = r.cancelOf(e.Key)
 			return false
-		}
-		if ended {
-			return true // the next agent resumes it
-		}
-		if !resumable {
+		case stopped:
+			return true // the agent is stopping, and the next one resumes the command
+		case !resumable:
 			return false
 		}
 	}
@@ -222,8 +224,8 @@ func (r *Runner) continueStarted(ctx, running context.Context, e *journal.Entry,
 }
 
 // startOrFinish runs a command from its first step as soon as it may start, or records why it never
-// will. leftover describes how an earlier start ended, if there was one.
-func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j *job, leftover string) {
+// will. interruption describes how an earlier start ended, if there was one.
+func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j *job, interruption string) {
 	// Unless the command was canceled by then, cleanUpEarlierStart killed only the interrupted step.
 	// A cancellation that arrives later must also kill what the other steps left running.
 	sparedProcesses := e.Starts > 0 && e.Cancel == nil
@@ -239,24 +241,20 @@ func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j
 		case courseCancelled:
 			if sparedProcesses {
 				const cancelled = true
-				leftover = r.killLeftovers(ctx, e, cancelled)
+				interruption = r.killLeftovers(ctx, e, cancelled)
 			}
-			r.finish(ctx, e, cancelledOutcome(leftover), nil)
+			r.finish(ctx, e, cancelledOutcome(interruption), nil)
 			return
 		case courseLate:
 			reason := missedDeadlineReason(latestStart(e, j.ticket), now)
 			r.finish(ctx, e, Outcome{State: fleet.DeliveryTimedOut, Code: noExitCode, Reason: reason}, nil)
 			return
 		case courseInterrupt:
-			r.finish(ctx, e, Outcome{State: fleet.Interrupted, Code: noExitCode, Reason: leftover}, nil)
+			r.finish(ctx, e, Outcome{State: fleet.Interrupted, Code: noExitCode, Reason: interruption}, nil)
 			return
 		case courseRun:
-			// The start must be durable before anything runs, or a crash could run the command twice.
-			started := r.cfg.Now()
-			err := r.cfg.Journal.Start(e.Key, started.UnixNano(), e.StartBy)
+			err := r.journalStart(e)
 			if err == nil {
-				e.Started = started.UnixNano()
-				r.notifyStarted(e.Key)
 				r.run(ctx, running, e, j, nil)
 				return
 			}
@@ -271,11 +269,23 @@ func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j
 		e.Cancel = r.cancelOf(e.Key)
 		if stopped && e.Cancel == nil {
 			if commandCancelled(running) { // without a signed Cancel, so the host is leaving the fleet
-				r.finish(ctx, e, cancelledOutcome(leftover), nil)
+				r.finish(ctx, e, cancelledOutcome(interruption), nil)
 			}
 			return
 		}
 	}
+}
+
+// journalStart records that a command starts now. The start must be durable before anything runs,
+// or a crash could run the command twice.
+func (r *Runner) journalStart(e *journal.Entry) error {
+	started := r.cfg.Now().UnixNano()
+	if err := r.cfg.Journal.Start(e.Key, started, e.StartBy); err != nil {
+		return err
+	}
+	e.Started = started
+	r.notifyStarted(e.Key)
+	return nil
 }
 
 // loadJob parses an accepted command from its journal entry.
@@ -292,9 +302,11 @@ func (r *Runner) loadJob(e *journal.Entry) (*job, error) {
 // only the interrupted step, whose timeout is no longer enforced.
 func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled bool) string {
 	reason := "the agent exited while the command was running"
-	if boot, err := r.cfg.Boot(); err == nil && len(e.Spawned) > 0 && e.Spawned[0].Boot != boot {
+	if r.rebootedSinceSpawn(e) {
 		reason = "the host rebooted while the command was running"
 	}
+
+	// A transaction, such as a package installation, must not be killed halfway.
 	if !r.awaitTransactions(ctx, e.Command) {
 		return reason
 	}
@@ -322,6 +334,16 @@ func (r *Runner) killLeftovers(ctx context.Context, e *journal.Entry, cancelled 
 		reason += fmt.Sprintf("; %d of its processes were still running and were killed", killed)
 	}
 	return reason
+}
+
+// rebootedSinceSpawn reports whether the host is known to have rebooted since the command started
+// its first process.
+func (r *Runner) rebootedSinceSpawn(e *journal.Entry) bool {
+	boot, err := r.cfg.Boot()
+	if err != nil || len(e.Spawned) == 0 {
+		return false
+	}
+	return e.Spawned[0].Boot != boot
 }
 
 // run runs a started command, resuming from past if it is not nil, and journals the result.
@@ -358,6 +380,7 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 		whole.Reason = "cancelled; " + whole.Reason
 	}
 	if whole.State == fleet.Interrupted && j.doc.Idempotent && running.Err() != nil {
+		// The agent is stopping, and the document is safe to repeat, so the next agent starts it over.
 		r.cfg.Logger.Info("command will be run again", "command", e.Command)
 		return
 	}

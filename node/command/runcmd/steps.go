@@ -17,7 +17,7 @@ import (
 	"fleet/node/system/process"
 )
 
-// This file runs the steps of a document, and starts their processes.
+// This file runs the steps of a document. stepprocess.go starts their processes.
 //
 // A process normally runs under a keeper: a separate process that saves its output and exit status
 // in a directory, so that it can outlive the agent. An agent that stops detaches from such processes.
@@ -56,13 +56,6 @@ func (r *Runner) runSteps(
 ) (details []StepDetail, outcomes []Outcome, detached bool) {
 	seq := &sequence{entry: e, job: j, past: past, siblings: NewSiblings(j.steps), inline: inlineBudget(len(j.steps))}
 
-	// A failure to set up the run is reported as that of its first step.
-	failSetup := func(err error) ([]StepDetail, []Outcome, bool) {
-		o := failed("%v", err)
-		first := r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})
-		return []StepDetail{first}, []Outcome{o}, false
-	}
-
 	resuming := past != nil
 	if resuming {
 		seq.restore(past)
@@ -72,18 +65,20 @@ func (r *Runner) runSteps(
 			return nil, nil, true
 		}
 		if err != nil {
-			return failSetup(err)
+			details, outcomes = r.setupFailure(j, err)
+			return details, outcomes, false
 		}
 	}
 
-	if r.onlyAttended(j) && !resuming {
+	if r.onlyAttended(j) && !resuming { // an attended step serves a connected client, such as a shell
 		return r.runSession(ctx, seq)
 	}
 
 	var err error
 	seq.dir, seq.dirPath, err = r.makeDir(e.Key, j.account, resuming)
 	if err != nil {
-		return failSetup(err)
+		details, outcomes = r.setupFailure(j, err)
+		return details, outcomes, false
 	}
 	defer seq.dir.Close() //nolint:errcheck // a directory handle has nothing to flush
 
@@ -103,6 +98,14 @@ func (r *Runner) runSteps(
 		}
 	}
 	return seq.details, seq.outcomes, false
+}
+
+// setupFailure returns the results of a run that could not be set up. The failure is reported as
+// that of its first step.
+func (r *Runner) setupFailure(j *job, err error) ([]StepDetail, []Outcome) {
+	o := failed("%v", err)
+	first := r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})
+	return []StepDetail{first}, []Outcome{o}
 }
 
 // runOrSkipStep runs step i, unless it is skipped or the command was stopped. detached is as in runSteps.
@@ -133,51 +136,80 @@ func (r *Runner) runOrSkipStep(ctx context.Context, seq *sequence, i int) (_ Ste
 	return r.performStep(ctx, seq, i, keeperDir, began)
 }
 
+// activeStep is the step that is running, with its result so far.
+type activeStep struct {
+	step  *document.Step
+	task  *Task
+	began time.Time
+
+	outcome        Outcome
+	stdout, stderr StreamDetail
+
+	// detached is set if the next agent continues the step. While the plugin runs, task.Start sets it
+	// if the agent detaches from one of the step's processes.
+	detached bool
+}
+
 // performStep runs step i after beginStep, and reboots the host if the step requests it.
 func (r *Runner) performStep(
 	ctx context.Context, seq *sequence, i int, keeperDir string, began time.Time,
-) (_ StepDetail, o Outcome, detached bool) {
-	s := &seq.job.steps[i]
+) (_ StepDetail, _ Outcome, detached bool) {
+	a := &activeStep{step: &seq.job.steps[i], began: began}
+	a.task = r.newTask(seq, i, keeperDir, &a.detached)
 
-	// While the plugin runs, task.Start sets detached if the agent detaches from one of its processes.
-	task := r.newTask(seq, i, keeperDir, &detached)
-
-	var stdout, stderr StreamDetail
-	switch local := seq.job.local; {
-	case seq.beforeReboot != nil && seq.past.rebootPending(r.cfg.Boot):
-		// Only the agent has restarted. Repeat the request for a reboot without running the step.
-		o = applyExitRules(s, Outcome{State: fleet.Failed, Code: seq.beforeReboot.Code})
-		stdout, stderr = seq.beforeReboot.Stdout, seq.beforeReboot.Stderr
-	case local != nil: // a run that the host started by itself has its own output streams
-		task.Stdout, task.Stderr = local.Stdout, local.Stderr
-		o = applyExitRules(s, r.callPlugin(ctx, task))
-		if !detached { // a resumed step prints its output again
-			local.StepEnded()
-		}
-	default:
-		o, stdout, stderr = r.runStep(ctx, task, seq.beforeReboot, seq.inline)
+	r.runActiveStep(ctx, seq, a)
+	if a.outcome.restart && r.cfg.Restart {
+		r.rebootForStep(ctx, seq, a)
 	}
-
-	if o.restart && r.cfg.Restart {
-		soFar := r.detail(s, o, began, stdout, stderr)
-		o, detached = r.saveAndReboot(ctx, seq.entry, seq.job, seq.progressForReboot(&soFar), o.Code)
-
-		// Unless the agent is now stopping, the host did not reboot, and o has the reason.
-		// A transaction must not stay half done, so its step runs again even without the reboot.
-		_, transactional := r.cfg.Plugins[s.Action].(Transactional)
-		if transactional && !detached && o.State == fleet.Failed {
-			task.NoReboot = o.Reason
-			o, stdout, stderr = r.runStep(ctx, task, &soFar, seq.inline)
-		}
-		o.exits = true // later steps depend on the reboot
-	}
-	if detached {
+	if a.detached {
 		return StepDetail{}, Outcome{}, true
 	}
 
 	seq.beforeReboot = nil
-	seq.inline -= stdout.embedded() + stderr.embedded()
-	return r.detail(s, o, began, stdout, stderr), o, false
+	seq.inline -= a.stdout.embedded() + a.stderr.embedded()
+	return r.detail(a.step, a.outcome, a.began, a.stdout, a.stderr), a.outcome, false
+}
+
+// runActiveStep runs a step until it ends or requests a reboot, and stores the result in a.
+func (r *Runner) runActiveStep(ctx context.Context, seq *sequence, a *activeStep) {
+	if earlier := seq.beforeReboot; earlier != nil && seq.past.rebootPending(r.cfg.Boot) {
+		// Only the agent has restarted. Repeat the request for a reboot without running the step.
+		a.outcome = applyExitRules(a.step, Outcome{State: fleet.Failed, Code: earlier.Code})
+		a.stdout, a.stderr = earlier.Stdout, earlier.Stderr
+		return
+	}
+
+	// A run that the host started by itself has its own output streams.
+	if local := seq.job.local; local != nil {
+		a.task.Stdout, a.task.Stderr = local.Stdout, local.Stderr
+		a.outcome = applyExitRules(a.step, r.callPlugin(ctx, a.task))
+		if !a.detached { // a resumed step prints its output again
+			local.StepEnded()
+		}
+		return
+	}
+
+	a.outcome, a.stdout, a.stderr = r.runStep(ctx, a.task, seq.beforeReboot, seq.inline)
+}
+
+// rebootForStep saves the run's progress and reboots the host. On success, the agent is stopping and
+// a.detached is set. Otherwise the step ends the document, because later steps depend on the reboot.
+func (r *Runner) rebootForStep(ctx context.Context, seq *sequence, a *activeStep) {
+	soFar := r.detail(a.step, a.outcome, a.began, a.stdout, a.stderr)
+	saved := seq.progressForReboot(&soFar)
+	a.outcome, a.detached = r.saveAndReboot(ctx, seq.entry, seq.job, saved, a.outcome.Code)
+	if a.detached {
+		return
+	}
+
+	// The host did not reboot, and the outcome has the reason. A transaction must not stay half done,
+	// so its step runs again even without the reboot.
+	_, transactional := r.cfg.Plugins[a.step.Action].(Transactional)
+	if transactional && a.outcome.State == fleet.Failed {
+		a.task.NoReboot = a.outcome.Reason
+		a.outcome, a.stdout, a.stderr = r.runStep(ctx, a.task, &soFar, seq.inline)
+	}
+	a.outcome.exits = true
 }
 
 // progressForReboot returns the progress to save when the current step requests a reboot. soFar is
@@ -247,7 +279,8 @@ func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, st
 }
 
 // runStep runs one step with its plugin and captures its output. beforeReboot is the step's
-// earlier result if it requested a reboot, or nil.
+// earlier result if it requested a reboot, or nil. inline is how many bytes of output the result may
+// embed; longer output is stored as a blob.
 func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail, inline int) (o Outcome, stdout, stderr StreamDetail) {
 	out := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
 	errs := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
