@@ -282,66 +282,6 @@ func (s *Scheduler) logStartOrEnd(answer raftfsm.Answer) {
 	}
 }
 
-// hostFindings answers questions about hosts while the leader derives one record. It adds the
-// answers to the request, so that the other voters derive the same bytes.
-type hostFindings struct {
-	hosts    *hostView
-	req      *rpc.DeriveRequest
-	obstacle obstacle // why the job has been failing, if it has
-	rollout  bool     // the record belongs to an association
-
-	skipped    map[fleet.NodeID]bool
-	doubtful   map[uint32]bool
-	anyOffline bool // a host was skipped that may still come online
-}
-
-// isSkipped implements engine.Input.Offline.
-func (f *hostFindings) isSkipped(id fleet.NodeID) bool {
-	if f.skipped[id] {
-		return true
-	}
-
-	switch {
-	case f.hosts.offline(id):
-		f.anyOffline = true
-	case f.rollout && !f.hosts.seen(id).Associations:
-		// A rollout also skips an online host whose agent does not support associations.
-	default:
-		return false
-	}
-
-	f.skipped[id] = true
-	f.req.Offline = append(f.req.Offline, id)
-	return true
-}
-
-// isDoubtful implements engine.Input.Doubtful. It reports whether a host's patch result may be wrong
-// although it is a success. key identifies that result within the execution.
-func (f *hostFindings) isDoubtful(key uint32, c *fleet.Command, row *fleet.Invocation) bool {
-	if doubtful, asked := f.doubtful[key]; asked {
-		return doubtful
-	}
-
-	doubtful := f.hosts.doubtful(c, row)
-	f.doubtful[key] = doubtful
-	if doubtful {
-		f.req.Doubtful = append(f.req.Doubtful, key)
-	}
-	return doubtful
-}
-
-// output implements engine.Input.Output. If the output is unavailable and the job has been failing
-// for outputPatience, it declares the output lost, so that the run does not wait forever.
-func (f *hostFindings) output(ctx context.Context, key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
-	output, err := readStdout(ctx, f.hosts.host, c, row)
-	if fleet.KindOf(err) == fleet.Unavailable && f.obstacle.outlastsPatience() {
-		// This list also tells the other voters about lost output, whose keys are in a separate range.
-		f.req.Doubtful = append(f.req.Doubtful, key)
-		return nil, engine.ErrOutputLost
-	}
-	return output, err
-}
-
 // derive computes the entry that req asks for. The caller passes an Input with the leader's
 // view of the hosts, and derive fills in the other fields.
 func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.DeriveRequest,
@@ -370,50 +310,4 @@ func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.Der
 		}
 	}
 	return engine.Next(store.View, in)
-}
-
-// hostView asks the voters which hosts are offline, once in each pass and only if a job needs it.
-type hostView struct {
-	host  Host
-	ctx   context.Context //nolint:containedctx // it lives as long as Lead
-	heard map[fleet.NodeID]presence.Seen
-	at    time.Time // when heard was fetched; zero if this pass has not needed it yet
-
-	since time.Time // monotonic: when this host began to lead, or its clock was last set
-
-	passMonotonic, passWall time.Time // the start of this pass, by both clocks
-}
-
-// reset starts a pass.
-func (h *hostView) reset() {
-	monotonic := time.Now()
-	wall := h.host.Now().Round(0) // strips the monotonic reading
-
-	// Both clocks have advanced equally since the last pass, unless the wall clock was set.
-	clockStep := wall.Sub(h.passWall) - monotonic.Sub(h.passMonotonic)
-	firstPass := h.passMonotonic.IsZero()
-	if firstPass || clockStep.Abs() > maxClockStep {
-		h.since = monotonic
-	}
-
-	h.passMonotonic = monotonic
-	h.passWall = wall
-	h.at = time.Time{}
-}
-
-// settled reports whether hosts have had time to report. After a power failure, a network
-// failure or a clock change, all of them look offline at first.
-func (h *hostView) settled() bool { return h.passMonotonic.Sub(h.since) >= h.host.LostAfter() }
-
-func (h *hostView) seen(id fleet.NodeID) presence.Seen {
-	if h.at.IsZero() {
-		h.heard = h.host.Presence(h.ctx)
-		h.at = h.host.Now()
-	}
-	return h.heard[id]
-}
-
-func (h *hostView) offline(id fleet.NodeID) bool {
-	seen := h.seen(id)
-	return !seen.Online(h.at, h.host.LostAfter())
 }

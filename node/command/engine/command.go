@@ -20,13 +20,10 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/commandbuild"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
-	"fleet/node/ssm"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
-	"fleet/raftfsm/state"
 )
 
 // Defaults, as in "fleet run" and "fleet patch".
@@ -36,17 +33,6 @@ const (
 	canaryWatch     = "60"             // seconds
 	maxComment      = 100
 )
-
-// bound is a task whose document and parameters are bound and permitted.
-type bound struct {
-	req      *ssm.SendCommandRequest
-	content  []byte // the text of document
-	version  string
-	document *document.Document
-	installs bool           // the task installs patches
-	need     policy.Request // the permission that the owner needs on each host
-	secrets  []string       // the names of the secret parameters that it refers to
-}
 
 // startTaskStep adds the next step of a task. If it cannot be sent, the step has failed.
 func (r *run) startTaskStep(task *fleet.WindowTask) {
@@ -105,7 +91,7 @@ func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) e
 		return err
 	}
 
-	// A voter is left out (withheld) if the task could cost the fleet its quorum.
+	// While a voter is offline, a patch installation leaves out (withholds) the other voters.
 	hosts = r.withholdVoters(task, step, hosts, b.installs)
 	if len(hosts) == 0 {
 		step.Counts.NotStarted = step.Withheld
@@ -329,162 +315,6 @@ func setRateControl(task *fleet.WindowTask, b *bound, canaries bool, hosts int) 
 	}
 }
 
-// findReadableDefinition reads a definition that the owner may read.
-func (r *run) findReadableDefinition(typ, reference string) (*fleet.DefinitionView, error) {
-	name, selector := fleet.CutSelector(reference)
-	d := r.Definition(typ, name)
-
-	// "/name" and "name" are two spellings of a parameter, so fall back from one to the other.
-	missing := d == nil || d.Newest().Removed
-	if missing && typ == definition.Parameter {
-		if other := r.Definition(typ, definition.OtherSpelling(name)); other != nil {
-			name = other.Name
-		}
-	}
-
-	if typ != "Baseline" {
-		if err := policy.Of(r.owner).Check(raftfsm.ReadOf(&entry.UseV1{Type: typ, Name: name})); err != nil {
-			return nil, err
-		}
-	}
-
-	v, err := r.findVersion(typ, name, selector)
-	if err != nil {
-		return nil, err
-	}
-	return viewOf(r.View, name, v), nil
-}
-
-func viewOf(v state.View, name string, version *fleet.DefinitionVersion) *fleet.DefinitionView {
-	view := &fleet.DefinitionView{Name: name, Version: version.N, SHA256: version.Content.String(), Attributes: version.Attributes}
-	view.SetBytes(v.DefinedContent(version.Content))
-	return view
-}
-
-// Baselines returns the stored patch baselines.
-func Baselines(v state.View) (stored []fleet.DefinitionView) {
-	for _, d := range v.Definitions("Baseline", "", "", 0) {
-		if version := d.Select(""); version != nil {
-			stored = append(stored, *viewOf(v, d.Name, version))
-		}
-	}
-	return stored
-}
-
-// bind binds a task to the current documents and parameters, and runs the checks that do not
-// depend on hosts.
-func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, error) {
-	r.uses = nil
-	if r.association != nil {
-		pseudo = nil // only windows have pseudo parameters
-	}
-
-	task, err := r.withSources(task)
-	if err != nil {
-		return nil, err
-	}
-	req, err := commandbuild.Task(commandbuild.StoreFunc(r.findReadableDefinition), task, pseudo)
-	if err != nil {
-		return nil, err
-	}
-
-	// This parameter marks a command as an association's rollout. Hosts trust it in a command from the
-	// voters, so only buildTaskStep may set it.
-	delete(req.Parameters, document.Association)
-	r.addHooks(req)
-
-	send := &entry.SendCommandV1{
-		DocumentName: req.DocumentName,
-		DocumentHash: req.DocumentHash,
-		Parameters:   req.Parameters,
-		RunAs:        req.RunAs,
-	}
-	b := &bound{req: req, need: send.Permission()}
-
-	// Permission on any host is enough here. checkHosts checks the actual hosts.
-	may := policy.Of(r.owner)
-	anywhere := b.need
-	anywhere.Partial = true
-	if err := may.Check(anywhere); err != nil {
-		return nil, r.explainDeniedHooks(err)
-	}
-
-	if err := r.bindDocument(b); err != nil {
-		return nil, err
-	}
-	if err := document.RefuseHostMarkers(b.document, task.Parameters); err != nil {
-		return nil, window.In("Parameters", err)
-	}
-
-	if err := r.checkTemplateReads(b); err != nil {
-		return nil, err
-	}
-
-	b.secrets, err = document.SecretsOf(b.document, req.Parameters)
-	if err != nil {
-		return b, err
-	}
-	for _, name := range b.secrets {
-		if err := may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
-			return b, err
-		}
-	}
-	return b, nil
-}
-
-// bindDocument loads the document of b's request, and checks the parameters against it.
-func (r *run) bindDocument(b *bound) (err error) {
-	req := b.req
-	var builtIn bool
-	b.content, b.version, builtIn = document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
-	if !builtIn {
-		use := &entry.UseV1{SHA256: req.DocumentHash}
-		b.content = r.DefinedContent(use.Digest())
-		b.version = req.DocumentVersion
-	}
-	b.document, err = document.Parse(b.content)
-	if err != nil {
-		return err
-	}
-
-	if _, err := document.ExecutionSeconds(b.document, req.Parameters); err != nil {
-		return window.In("Parameters", err)
-	}
-	if r.Features() < entry.QuoteLevel {
-		if err := document.RefuseRequoted(b.document, req.Parameters); err != nil {
-			return window.In("Document", err)
-		}
-	}
-
-	b.installs, err = commandbuild.Installs(b.document, req.Parameters)
-	if err != nil {
-		return window.In("Parameters", err)
-	}
-	if b.installs && r.association != nil {
-		if err := r.checkInstalls(); err != nil {
-			return window.In("Parameters", err)
-		}
-	}
-
-	r.markDryRun(b)
-	return nil
-}
-
-// markDryRun adds parameters to a dry run that make agents refuse it if they would change the host.
-func (r *run) markDryRun(b *bound) {
-	req := b.req
-
-	// Release 0.3.0 makes real changes during a check (a dry run) if a step has no input "check" of its
-	// own. Mark such a command as needing a newer agent.
-	checkOnly := r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters)
-	if checkOnly && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
-		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
-	}
-	if r.Features() >= entry.PackageCheckLevel {
-		req.Parameters = document.MarkPackageCheck(b.document, req.Parameters)
-	}
-}
-
 // checkHosts denies a named host on which the owner may not run a command.
 func (r *run) checkHosts(b *bound, hosts []*fleet.Node) error {
 	permitted := r.permittedHostFilter(b.need)
@@ -542,77 +372,4 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 		return command, err
 	}
 	return command, raftfsm.MaySend(r.View, r.owner, parsed, r.in.Stamp)
-}
-
-// Check reports why a task of a valid window would fail before it reaches a host: a missing
-// document, parameter or baseline, or a permission that its owner lacks. Errors name the field.
-func Check(v state.View, w *fleet.Window, owner *fleet.Operator) error {
-	r := &run{View: v, window: w, owner: owner}
-	return r.check()
-}
-
-func (r *run) check() error {
-	for i := range r.window.Tasks {
-		task := &r.window.Tasks[i]
-		if err := r.checkTask(task); err != nil {
-			return window.In("task "+task.Name, err)
-		}
-	}
-	return nil
-}
-
-func (r *run) checkTask(task *fleet.WindowTask) error {
-	if task.Runbook != "" {
-		return r.checkRunbookTask(task)
-	}
-
-	b, err := r.bind(task, commandbuild.SamplePseudoParameters(task.Name))
-	if err != nil {
-		return err
-	}
-	if b.installs && task.CutoffBehavior == fleet.CancelTask {
-		return window.In("CutoffBehavior", fleet.Errorf(fleet.Invalid,
-			"an installation cannot be cancelled at the cutoff: it could break the package database"))
-	}
-
-	if r.owner.Limited() {
-		if err := r.checkHosts(b, r.untargetedHosts(task, b.need)); err != nil {
-			return window.In("Targets", err)
-		}
-	}
-
-	// When a definition is validated, outside of any execution, also reject a task that is certain to
-	// fail. This does not apply to associations that hosts run by themselves.
-	startedByVoters := r.association == nil || b.installs
-	isExecution := r.e.Type != ""
-	if startedByVoters && !isExecution {
-		if err := r.checkRunnable(task, b); err != nil {
-			return err
-		}
-	}
-	return window.In("RunAs", entry.CheckRunAs(task.RunAs))
-}
-
-// WindowProblem is Check for a stored window. It also reports an owner who no longer exists.
-func WindowProblem(v state.View, version *fleet.DefinitionVersion, stamp int64) error {
-	w, err := window.Parse(v.DefinedContent(version.Content))
-	if err != nil {
-		return err
-	}
-	owner, err := v.ActiveOwner(version, stamp)
-	if err != nil {
-		return err
-	}
-	return Check(v, w, owner)
-}
-
-// CountTaskHosts returns how many hosts each task of a valid window selects for its owner.
-func CountTaskHosts(v state.View, w *fleet.Window, owner *fleet.Operator) map[string]int {
-	r := &run{View: v, window: w, owner: owner}
-	counts := map[string]int{}
-	for i := range w.Tasks {
-		task := &w.Tasks[i]
-		counts[task.Name] = len(r.untargetedHosts(task, partialPermission(task)))
-	}
-	return counts
 }
