@@ -60,7 +60,7 @@ func (w *worker) checkSafeToReboot() error {
 	if len(w.saved.Unfinished) > 0 { // it may be a kernel without its initramfs
 		return errors.New("the scripts of a package have not run")
 	}
-	if open := w.saved.Open; open != nil && w.wu == nil {
+	if open := w.saved.Open; open != nil && w.windowsUpdate == nil {
 		for _, p := range open.Tried {
 			if t := p.Target(); bootCritical(t.Name) && !patchspec.HasInstalled(w.found.Packages, t) {
 				return fmt.Errorf("the boot package %s failed to install", t.Name)

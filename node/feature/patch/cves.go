@@ -102,11 +102,11 @@ var (
 // addCVEFixes adds Order.Fixes to found.Fixes, once for each installed binary package. For a CVE
 // that no upgrade can fix on this host, it records the reason in w.unfixable.
 func (w *worker) addCVEFixes(found *patchscan.Found) error {
-	if w.o.Fixes == nil || len(w.o.Fixes.Fixes) == 0 {
+	if w.order.Fixes == nil || len(w.order.Fixes.Fixes) == 0 {
 		return nil
 	}
-	if w.o.Fixes.Problem != "" {
-		w.note("%s", w.o.Fixes.Problem)
+	if w.order.Fixes.Problem != "" {
+		w.note("%s", w.order.Fixes.Problem)
 	}
 
 	w.unfixable = map[string]string{}
@@ -116,7 +116,7 @@ func (w *worker) addCVEFixes(found *patchscan.Found) error {
 	}
 	upgradable, newestKernels := groupBySource(installed, found)
 
-	for _, fix := range w.o.Fixes.Fixes {
+	for _, fix := range w.order.Fixes.Fixes {
 		packages := upgradable[fix.Source]
 		kernelVersion := newestKernels[fix.Source]
 		sourceInstalled := len(packages) > 0 || kernelVersion != ""
@@ -213,7 +213,7 @@ func (w *worker) checkAdvisory(name string) error {
 	}
 
 	const noIDs = "matches nothing: this host's sources have no CVE or advisory IDs, so name the package"
-	if fixes := w.o.Fixes; fixes != nil {
+	if fixes := w.order.Fixes; fixes != nil {
 		matchesName := func(fix rpc.Fix) bool { return definition.Fits(name, []string{fix.ID}) }
 		if slices.ContainsFunc(fixes.Fixes, matchesName) {
 			return nil // the voters know it, and this host has no affected package

@@ -95,7 +95,7 @@ func ensure(ctx context.Context, t *pkgtool.Tools, agent agentLink, d Desired) (
 	defer release()
 
 	// A worker knows how to refresh the package lists, from the repositories or a snapshot.
-	w := &worker{tools: t, agent: agent, m: e.Manager(), o: Order{Snapshot: d.Snapshot}, r: new(patchspec.Report)}
+	w := &worker{tools: t, agent: agent, manager: e.Manager(), order: Order{Snapshot: d.Snapshot}, report: new(patchspec.Report)}
 	changes, err = w.converge(ctx, e)
 	if err != nil {
 		return changes, err
@@ -121,8 +121,8 @@ func (w *worker) converge(ctx context.Context, e *pkgmanager.Ensurer) (changes [
 	if len(unmet) == 0 && e.State != patchspec.Latest {
 		return nil, nil
 	}
-	if w.o.Snapshot != nil && e.State == patchspec.Latest {
-		if why := w.o.Snapshot.Expired(now()); why != "" {
+	if w.order.Snapshot != nil && e.State == patchspec.Latest {
+		if why := w.order.Snapshot.Expired(now()); why != "" {
 			return nil, errors.New(why)
 		}
 	}
@@ -130,7 +130,7 @@ func (w *worker) converge(ctx context.Context, e *pkgmanager.Ensurer) (changes [
 		return e.Change(ctx, patchspec.Remove, unmet)
 	}
 
-	// With a snapshot, usePeers replaces w.m with a *viaPeers, which reads that snapshot instead of
+	// With a snapshot, usePeers replaces w.manager with a *viaPeers, which reads that snapshot instead of
 	// the host's repositories.
 	cleanup, err := w.usePeers()
 	if err != nil {
@@ -139,14 +139,14 @@ func (w *worker) converge(ctx context.Context, e *pkgmanager.Ensurer) (changes [
 	defer cleanup()
 
 	refreshErr := w.refresh(ctx)
-	if via, usesSnapshot := w.m.(*viaPeers); usesSnapshot {
+	if via, usesSnapshot := w.manager.(*viaPeers); usesSnapshot {
 		// A snapshot that lacks some repositories is treated like any other failing source, below.
 		_, partlyUsable := errors.AsType[*pkgmanager.LeftOutError](refreshErr)
 		if refreshErr != nil && !partlyUsable {
 			return nil, fmt.Errorf("cannot read the snapshot: %w", refreshErr)
 		}
 		e.UseSnapshot(via.sharer.ViewTools(), via.Manager, via)
-		fmt.Fprintln(w.tools.Log, "source:", w.o.Snapshot.Describe(now()))
+		fmt.Fprintln(w.tools.Log, "source:", w.order.Snapshot.Describe(now()))
 	}
 
 	if refreshErr != nil {

@@ -12,12 +12,12 @@ import (
 // explainBrokenDependencies records why a transaction left packages broken that are in the plan,
 // but are not patches themselves. A new kernel usually is such a package.
 func (w *worker) explainBrokenDependencies(packages []patchspec.Package, installErr, repairErr error) {
-	if w.r.Plan == nil {
+	if w.report.Plan == nil {
 		return // an older release started the run
 	}
 	for _, p := range packages {
 		unexplained := p.Broken != "" && w.failures[p.ID()] == ""
-		if unexplained && w.r.Plan.Changes(p.ID()) {
+		if unexplained && w.report.Plan.Changes(p.ID()) {
 			w.failures[p.ID()] = packageError(p.ID(), installErr, repairErr)
 		}
 	}

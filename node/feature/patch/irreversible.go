@@ -54,10 +54,10 @@ func (w *worker) canObtain(ctx context.Context, t patchspec.Target) (bool, error
 	}
 
 	// A snapshot has the repositories' complete indexes, but only some of their packages.
-	if w.o.Snapshot == nil && slices.ContainsFunc(w.found.Listed, t.SameVersion) {
+	if w.order.Snapshot == nil && slices.ContainsFunc(w.found.Listed, t.SameVersion) {
 		return true, nil
 	}
-	if peers, ok := w.m.(*viaPeers); ok {
+	if peers, ok := w.manager.(*viaPeers); ok {
 		return peers.hasStored(ctx, t)
 	}
 	return false, nil

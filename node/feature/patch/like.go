@@ -16,24 +16,24 @@ import (
 
 // loadReference sets w.like to the entry of Order.Like for this host's platform.
 func (w *worker) loadReference(ctx context.Context) error {
-	if len(w.o.Like) == 0 {
+	if len(w.order.Like) == 0 {
 		return nil
 	}
 
 	// If a step below fails, this empty reference selects no updates. With nil, the baseline would select them.
 	w.like = new(patchspec.Reference)
-	packages, err := w.m.Installed(ctx)
+	packages, err := w.manager.Installed(ctx)
 	if err != nil {
 		return err
 	}
 
 	platform := patchspec.PlatformOf(w.product, patchspec.PackageLines(packages))
-	like, err := patchspec.ParseReference(w.o.Like, platform)
+	like, err := patchspec.ParseReference(w.order.Like, platform)
 	if err != nil {
 		return err
 	}
 	w.like = like
-	w.r.Like = like.Hosts
+	w.report.Like = like.Hosts
 	return nil
 }
 

@@ -31,10 +31,10 @@ func (o *Order) checkForMacOS() error {
 // runOnMacOS executes the order. If the scan fails in any way, the host's compliance is unknown.
 func (w *worker) runOnMacOS(ctx context.Context) error {
 	// Nothing is stored until the state is loaded, so a rejected order keeps the last scan's result.
-	if err := w.o.checkForMacOS(); err != nil {
+	if err := w.order.checkForMacOS(); err != nil {
 		return err
 	}
-	saved, err := Load(w.o.Dir)
+	saved, err := Load(w.order.Dir)
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (w *worker) runOnMacOS(ctx context.Context) error {
 
 	err = w.scanMacOS(ctx)
 	if err != nil {
-		w.r.Unknown = err.Error()
+		w.report.Unknown = err.Error()
 	}
 	return err
 }
@@ -52,7 +52,7 @@ func (w *worker) scanMacOS(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.r.Product = patchspec.MacProduct + version
+	w.report.Product = patchspec.MacProduct + version
 
 	// As on Windows, the build stands for the installed packages when the report is checked for staleness.
 	w.saved.Packages, err = readMacVersion(ctx, w.tools, macBuild)
@@ -60,11 +60,11 @@ func (w *worker) scanMacOS(ctx context.Context) error {
 		return err
 	}
 
-	w.r.Baseline, _, err = w.o.baseline(patchspec.MacSystem)
+	w.report.Baseline, _, err = w.order.baseline(patchspec.MacSystem)
 	if err != nil {
 		return err
 	}
-	if !definition.BuiltIn(w.r.Baseline) {
+	if !definition.BuiltIn(w.report.Baseline) {
 		return errors.New("custom baselines are not supported on macOS")
 	}
 
@@ -73,10 +73,10 @@ func (w *worker) scanMacOS(ctx context.Context) error {
 		return err
 	}
 	for _, update := range updates {
-		w.r.Patches = append(w.r.Patches, patchspec.Patch{Name: update.Label, Offered: update.Version, State: patchspec.Missing})
+		w.report.Patches = append(w.report.Patches, patchspec.Patch{Name: update.Label, Offered: update.Version, State: patchspec.Missing})
 	}
-	w.r.Counts[patchspec.Missing] = len(updates)
-	w.r.Pending = len(updates)
+	w.report.Counts[patchspec.Missing] = len(updates)
+	w.report.Pending = len(updates)
 
 	policies, err := softwareupdate.HidingPolicies(ctx, w.tools)
 	if err != nil {

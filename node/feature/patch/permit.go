@@ -56,8 +56,8 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 		return 0, nil
 	}
 
-	req := rpc.PatchBeginRequest{Command: fleet.CommandID(w.o.Command), Drains: drains}
-	for _, s := range w.r.Plan.Steps {
+	req := rpc.PatchBeginRequest{Command: fleet.CommandID(w.order.Command), Drains: drains}
+	for _, s := range w.report.Plan.Steps {
 		if s.To != "" {
 			req.Packages = append(req.Packages, s.Target().Line())
 		}
@@ -74,7 +74,7 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 			return 0, errors.New(resp.Stop)
 		case resp.Wait == "":
 			return min(resp.Watch, maxWatch), nil
-		case time.Since(began) > w.o.Timeout/2:
+		case time.Since(began) > w.order.Timeout/2:
 			return 0, fmt.Errorf("half of the timeout passed while waiting for %s", resp.Wait)
 		case resp.Wait != lastWait:
 			lastWait = resp.Wait

@@ -14,13 +14,13 @@ import (
 
 // markPins marks the updates that an association forbids, and sets w.pinned.
 func (w *worker) markPins(f *patchscan.Found) (err error) {
-	if len(w.o.Pins) == 0 {
+	if len(w.order.Pins) == 0 {
 		return nil
 	}
 
 	// Match names and versions exactly as the association's step does.
 	goal := pkgmanager.Goal{State: patchspec.Present}
-	for _, pin := range w.o.Pins {
+	for _, pin := range w.order.Pins {
 		goal.Packages = append(goal.Packages, pin.Package)
 	}
 	w.pinned, err = pkgmanager.NewEnsurer(w.tools, goal)
@@ -32,7 +32,7 @@ func (w *worker) markPins(f *patchscan.Found) (err error) {
 		updates := f.Updates[p.ID()]
 		for i := range updates {
 			if pin := w.pinned.Forbids(p.Target, updates[i].Target); pin >= 0 {
-				updates[i].Hold = w.o.Pins[pin].Reason()
+				updates[i].Hold = w.order.Pins[pin].Reason()
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func (w *worker) checkPins(s *patchspec.Step) error {
 		replacement = s.Target()
 	}
 	if pin := w.pinned.Forbids(s.Target(), replacement); pin >= 0 {
-		return fmt.Errorf("it would %s, which is %s", s, w.o.Pins[pin].Reason())
+		return fmt.Errorf("it would %s, which is %s", s, w.order.Pins[pin].Reason())
 	}
 	return nil
 }

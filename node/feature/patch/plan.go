@@ -6,15 +6,9 @@ package patch
 // into steps, which include the dependencies and removals that they bring. resolve accepts a solution
 // only if every step is permitted. One patch without a solution must not block the others, so
 // selectFeasible searches for a subset that has one.
-//
-// In the worker, o is the order, r the report that is being built, and m the package manager. wu is
-// Windows Update, and is nil on other systems. found is the result of the last scan.
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -48,51 +42,70 @@ func (w *worker) scanAndPlan(ctx context.Context) ([]patchspec.Patch, error) {
 	w.recordRepairs()
 
 	choose := w.planPatches
-	if len(w.o.Undo) > 0 {
+	if len(w.order.Undo) > 0 {
 		choose = w.planUndo
 	}
 	plan, patches := choose(ctx)
 	slices.SortFunc(plan.Steps, func(a, b patchspec.Step) int { return strings.Compare(a.Name, b.Name) })
-	for _, s := range plan.Steps {
-		// Only a step that was not requested has a Reason, and only a removal has no To.
-		if s.Reason != "" && s.To != "" {
-			w.r.With = append(w.r.With, s.Target().Name+" "+s.To)
-		}
-	}
+	w.reportDependencies(plan.Steps)
 
 	// On a host with apt, an installation first repairs the packages that an earlier one left broken.
 	if definition.UsesApt(w.baseline.OperatingSystem) && !w.matchesNothing() {
-		for _, p := range w.r.Of(patchspec.Failed) {
+		for _, p := range w.report.Of(patchspec.Failed) {
 			plan.Repair = append(plan.Repair, p.Name)
 		}
 	}
-	w.r.Plan = plan
+	w.report.Plan = plan
 
-	// A pending reboot alone justifies rebooting, unless the command found nothing to install
-	// because of an unknown result, an unmatched name or an undo.
-	needsChanges := w.r.Unknown != "" || len(w.r.Unmatched) > 0 || len(w.o.Undo) > 0
-	skipReboot := needsChanges && len(patches) == 0
-	if w.o.mayReboot() && !skipReboot {
+	if w.mayPlanReboot(patches) {
 		expected, err := w.predictRebootReasons(ctx, plan.Steps)
 		if err != nil {
 			return nil, err
 		}
-		plan.Reboot = slices.Concat(w.r.Reboot, expected)
+		plan.Reboot = slices.Concat(w.report.Reboot, expected)
 	}
 	return patches, context.Cause(ctx)
+}
+
+// reportDependencies lists the packages that steps install although they were not requested.
+func (w *worker) reportDependencies(steps []patchspec.Step) {
+	for _, s := range steps {
+		requested := s.Reason == "" // checkStepPolicy explains all other steps
+		isRemoval := s.To == ""
+		if !requested && !isRemoval {
+			w.report.With = append(w.report.With, s.Target().Name+" "+s.To)
+		}
+	}
+}
+
+// mayPlanReboot reports whether a plan that installs patches may include a reboot.
+func (w *worker) mayPlanReboot(patches []patchspec.Patch) bool {
+	if !w.order.mayReboot() {
+		return false
+	}
+	if len(patches) > 0 {
+		return true
+	}
+
+	// There is nothing to install, but earlier changes may still need a reboot. It is not planned if
+	// the order may only have failed to find its patches, or has nothing to undo.
+	scanIsConclusive := w.report.Unknown == ""
+	allNamesMatched := len(w.report.Unmatched) == 0
+	isUndo := len(w.order.Undo) > 0
+	return scanIsConclusive && allNamesMatched && !isUndo
 }
 
 // checkOverrideList reports the patterns of Order.Only that match nothing. It returns an error if
 // one is an advisory or CVE that may affect the host nevertheless.
 func (w *worker) checkOverrideList() error {
-	w.r.Unmatched = w.found.Unmatched(w.o.Only)
-	for _, name := range w.r.Unmatched {
+	w.report.Unmatched = w.found.Unmatched(w.order.Only)
+	for _, name := range w.report.Unmatched {
 		if !definition.NamesAdvisory(name) {
 			continue
 		}
 		if err := w.checkAdvisory(name); err != nil {
 			if w.unfixable[strings.ToUpper(name)] != "" { // it does match a package, which has no fix
-				w.r.Unmatched = slices.DeleteFunc(w.r.Unmatched, func(other string) bool { return other == name })
+				w.report.Unmatched = slices.DeleteFunc(w.report.Unmatched, func(other string) bool { return other == name })
 			}
 			return err
 		}
@@ -108,13 +121,13 @@ func (w *worker) checkOverrideList() error {
 // planPatches plans the wanted patches.
 func (w *worker) planPatches(ctx context.Context) (*patchspec.Plan, []patchspec.Patch) {
 	plan := &patchspec.Plan{Steps: []patchspec.Step{}}
-	wanted := slices.DeleteFunc(slices.Clone(w.r.Patches), func(p patchspec.Patch) bool { return !p.Wanted })
+	wanted := slices.DeleteFunc(slices.Clone(w.report.Patches), func(p patchspec.Patch) bool { return !p.Wanted })
 	patches := w.selectFeasible(ctx, wanted, w.planner(ctx, plan))
 
-	for i := range w.r.Patches {
-		p := &w.r.Patches[i]
+	for i := range w.report.Patches {
+		p := &w.report.Patches[i]
 		withheld := p.Selected && !p.Wanted
-		if withheld && w.o.Fixes != nil && len(p.IDs) > 0 { // the host would keep a CVE that the order names
+		if withheld && w.order.Fixes != nil && len(p.IDs) > 0 { // the host would keep a CVE that the order names
 			w.failures[p.Name] = p.Reason
 		}
 		if w.failures[p.Name] != "" {
@@ -124,7 +137,7 @@ func (w *worker) planPatches(ctx context.Context) (*patchspec.Plan, []patchspec.
 	}
 
 	// Any package may rebuild the initramfs, so warn of a full /boot even without a new kernel.
-	if len(wanted) > 0 && w.wu == nil {
+	if len(wanted) > 0 && w.windowsUpdate == nil {
 		if err := w.checkBootSpace(); err != nil {
 			w.note("%v", err)
 		}
@@ -132,8 +145,8 @@ func (w *worker) planPatches(ctx context.Context) (*patchspec.Plan, []patchspec.
 
 	// The prediction can take a request to a peer for each package, so it is made only for a
 	// client that may show the plan.
-	forClient := w.o.Operation == patchspec.Scan && w.o.JSON
-	supportsUndo := w.wu == nil
+	forClient := w.order.Operation == patchspec.Scan && w.order.JSON
+	supportsUndo := w.windowsUpdate == nil
 	if forClient && supportsUndo {
 		plan.Irreversible = w.findIrreversible(ctx, plan.Steps)
 	}
@@ -154,7 +167,7 @@ func (w *worker) planner(ctx context.Context, plan *patchspec.Plan) func([]patch
 
 // matchesNothing reports whether the order names patches, and the host has none of them.
 func (w *worker) matchesNothing() bool {
-	return len(w.o.Only) > 0 && len(w.found.Unmatched(w.o.Only)) == len(w.o.Only)
+	return len(w.order.Only) > 0 && len(w.found.Unmatched(w.order.Only)) == len(w.order.Only)
 }
 
 // selectFeasible returns as many patches as try accepts together, and records why the others
@@ -204,208 +217,4 @@ func (w *worker) appendFeasible(
 	half := len(candidates) / 2
 	accepted = w.appendFeasible(ctx, accepted, candidates[:half], try)
 	return w.appendFeasible(ctx, accepted, candidates[half:], try)
-}
-
-// maxExclusions bounds how often the package manager is asked for another solution.
-const maxExclusions = 20
-
-// resolve finds a transaction that installs patches and that the baseline, the order and
-// the plan (once there is one) permit. If the package manager chooses a version that is
-// not permitted, it is asked again without it: there may be an alternative, or the
-// dependency may be a weak one.
-func (w *worker) resolve(
-	ctx context.Context, patches []patchspec.Patch,
-) (req pkgmanager.InstallRequest, steps []patchspec.Step, err error) {
-	req = w.requestFor(patches)
-
-	// The reason for the first exclusion explains a failure better than the errors that follow from it.
-	var refusal, lastErr error
-	for range maxExclusions {
-		steps, err = w.m.Resolve(ctx, req)
-		if err != nil {
-			lastErr = err
-			if req.Remove || pkgtool.IsLockError(err) {
-				break
-			}
-			req.Remove = true // retry with removals allowed, to find out which package conflicts
-			continue
-		}
-
-		review := w.reviewSteps(steps, req.Install)
-		if review.problem == nil {
-			if err := w.checkKernelFits(steps); err != nil {
-				return req, nil, err
-			}
-			return req, steps, w.checkNoneSkipped(ctx, req, steps)
-		}
-		lastErr = review.problem
-		if len(review.exclude) == 0 {
-			break // the same request would get the same solution
-		}
-		req.Exclude = append(req.Exclude, review.exclude...)
-		refusal = cmp.Or(refusal, review.whyExcluded)
-	}
-	return req, nil, cmp.Or(refusal, lastErr)
-}
-
-// stepReview describes what is not permitted in a transaction.
-type stepReview struct {
-	problem     error              // about the first such step; nil if all steps are permitted
-	exclude     []patchspec.Target // the dependencies that another solution must avoid
-	whyExcluded error              // about the first of exclude
-}
-
-// reviewSteps checks the steps of a transaction, and sets the Reason of those that were not requested.
-func (w *worker) reviewSteps(steps []patchspec.Step, requested []patchspec.Target) (review stepReview) {
-	for i := range steps {
-		s := &steps[i]
-		asked := s.To != "" && slices.ContainsFunc(requested, s.Target().SameVersion)
-		why := w.checkStep(s, asked)
-		if why == nil {
-			continue
-		}
-
-		review.problem = cmp.Or(review.problem, why)
-		if s.To != "" && !asked { // only a dependency can be excluded
-			review.exclude = append(review.exclude, s.Target())
-			review.whyExcluded = cmp.Or(review.whyExcluded, why)
-		}
-	}
-	return review
-}
-
-// requestFor returns the initial request for installing patches.
-func (w *worker) requestFor(patches []patchspec.Patch) (req pkgmanager.InstallRequest) {
-	for i := range patches {
-		req.Install = append(req.Install, patches[i].Target())
-	}
-
-	switch {
-	case len(w.o.Undo) > 0:
-		req.Downgrade = true
-	case w.like != nil:
-		req.Prefer = w.like.Absent(w.found.Packages)
-	default:
-		for _, p := range w.r.Patches {
-			if p.Wanted || p.Reason == patchspec.Unlisted {
-				req.Prefer = append(req.Prefer, p.Target())
-			}
-		}
-	}
-	return req
-}
-
-// checkStep checks one step against the baseline, the order, the reference hosts and the plan.
-// asked is true if the step installs a requested version. For other steps, it can set s.Reason.
-func (w *worker) checkStep(s *patchspec.Step, asked bool) error {
-	if err := w.checkStepPolicy(s, asked); err != nil {
-		return err
-	}
-	if err := w.like.Permits(s); err != nil {
-		return err
-	}
-	return w.r.Plan.Allows([]patchspec.Step{*s})
-}
-
-// checkNoneSkipped returns an error if the package manager has left a requested version out of steps.
-func (w *worker) checkNoneSkipped(ctx context.Context, req pkgmanager.InstallRequest, steps []patchspec.Step) error {
-	var skipped []patchspec.Target
-	for _, t := range req.Install {
-		installsTarget := func(s patchspec.Step) bool { return s.To != "" && s.Target().SameVersion(t) }
-		if !slices.ContainsFunc(steps, installsTarget) {
-			skipped = append(skipped, t)
-		}
-	}
-	if len(skipped) == 0 {
-		return nil
-	}
-
-	// A skipped version is fine if it is installed already. An error in listing the packages matters
-	// only if a version is then not found, and is reported with it.
-	packages, listErr := w.m.Installed(ctx)
-	for _, t := range skipped {
-		if slices.ContainsFunc(packages, func(p patchspec.Package) bool { return p.SameVersion(t) }) {
-			continue
-		}
-		if req.Downgrade && listErr == nil { // dnf skips what it cannot find
-			return pkgmanager.NewAbsentError(t)
-		}
-		return errors.Join(listErr, fmt.Errorf("the package manager would not install %s %s", t.ID(), t.Version))
-	}
-	return nil
-}
-
-// checkStepPolicy checks one step against the baseline and the order, and explains it in Reason.
-func (w *worker) checkStepPolicy(s *patchspec.Step, asked bool) error {
-	if asked {
-		return nil
-	}
-
-	t := s.Target()
-	rejected := w.rejects(s)
-	if rejected && w.baseline.Block {
-		return fmt.Errorf("it would %s, which is rejected", s)
-	}
-	if patchspec.IsHeld(w.found.Packages, t) {
-		return fmt.Errorf("it would %s, which is %s", s, patchspec.HeldReason)
-	}
-	if err := w.checkPins(s); err != nil {
-		return err
-	}
-
-	switch {
-	case w.keepsUpgradeOf(s.Name):
-		return fmt.Errorf("it would %s; to undo both, add %s to --only", s, t.Name)
-	case s.Action == patchspec.Downgrade && slices.ContainsFunc(w.earlierVersions(), t.SameVersion):
-		s.Reason = "dependency" // an undo may restore any version from before the undone run
-	case s.Action == patchspec.Downgrade:
-		return fmt.Errorf("it would %s, and patching never downgrades", s)
-	case s.To != "" && w.saved.onHold(t, w.found.Compare):
-		return fmt.Errorf("it would %s, which was %s", s, patchspec.UndoneReason)
-	case s.Action == patchspec.Remove:
-		return w.checkRemovalPolicy(s)
-	case rejected:
-		s.Reason = "dependency (rejected, but not blocked)"
-	default:
-		s.Reason = "dependency"
-	}
-	return nil
-}
-
-// checkRemovalPolicy is the part of checkStepPolicy for a step that removes a package.
-func (w *worker) checkRemovalPolicy(s *patchspec.Step) error {
-	t := s.Target()
-	addedByUndoneRun := slices.ContainsFunc(w.changesToUndo(), func(c patchspec.Change) bool { return c.From == "" && c.Name == s.Name })
-	switch {
-	case addedByUndoneRun && !bootCritical(t.Name):
-		s.Reason = "the run added it"
-		return nil
-	case s.Reason != "":
-		return nil // part of any upgrade; see Step.Reason
-	case patchspec.MatchesList(w.o.Removable, t, nil):
-		s.Reason = "conflict"
-		return nil
-	}
-
-	for _, u := range w.found.Updates[t.ID()] {
-		if u.Hold == patchspec.HeldReason || u.Hold == patchspec.PinnedReason {
-			return fmt.Errorf("it would %s, whose own update is locked or pinned on this host; release that, or add --allow-remove %s",
-				s, t.Name)
-		}
-	}
-	return fmt.Errorf("it would %s; to allow that, add --allow-remove %s", s, t.Name)
-}
-
-// rejects reports whether the baseline's list of rejected patches covers a step.
-func (w *worker) rejects(s *patchspec.Step) bool {
-	t := s.Target()
-	if s.Action != patchspec.Remove {
-		return patchspec.MatchesList(w.baseline.Rejected, t, w.found.FixedBy(s))
-	}
-
-	if patchspec.MatchesList(w.o.Removable, t, nil) || patchspec.MatchesList(w.o.Only, t, nil) {
-		return false
-	}
-	// Only rejecting the whole package, not one version, protects it from removal.
-	return patchspec.MatchesList(w.baseline.Rejected, patchspec.Target{Name: t.Name, Arch: t.Arch}, nil)
 }

@@ -108,8 +108,8 @@ var (
 
 // predictRebootReasons predicts what rebootReasons will find after some steps.
 func (w *worker) predictRebootReasons(ctx context.Context, steps []patchspec.Step) (why []string, err error) {
-	if w.wu != nil { // the host uses Windows Update
-		return w.wu.ExpectReboot(steps), nil
+	if w.windowsUpdate != nil { // the host uses Windows Update
+		return w.windowsUpdate.ExpectReboot(steps), nil
 	}
 
 	var replaced []patchspec.Target // the installed versions that the steps replace or remove
@@ -135,7 +135,7 @@ func (w *worker) predictRebootReasons(ctx context.Context, steps []patchspec.Ste
 
 	// Files also lists the flag file if a package's script mentions it. An error is returned at the
 	// end, along with the reasons that were found.
-	files, err := w.m.Files(ctx, replaced)
+	files, err := w.manager.Files(ctx, replaced)
 	if slices.Contains(files, pkgmanager.RebootRequired) {
 		why = append(why, "a package's installation script may request it")
 	}

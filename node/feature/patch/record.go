@@ -27,7 +27,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	if open.Before == nil {
 		return // the run has not begun to install, or is already recorded
 	}
-	packages, err := w.m.Installed(ctx)
+	packages, err := w.manager.Installed(ctx)
 	if err != nil {
 		w.note("cannot record the changes: %v", err)
 		return
@@ -37,8 +37,8 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	after := patchspec.PackageLines(packages)
 	gone := patchspec.TargetsWithout(open.Before, after)
 	added := patchspec.TargetsWithout(after, open.Before)
-	open.Before = nil // so that the changes are recorded only once
-	if w.wu != nil {  // the host uses Windows Update
+	open.Before = nil           // so that the changes are recorded only once
+	if w.windowsUpdate != nil { // the host uses Windows Update
 		gone = nil // sources stop listing superseded updates, but that is not a removal
 	}
 
@@ -114,8 +114,8 @@ func (w *worker) recordReboot(open *Run) {
 	rebooted := open.Restarts && !w.tools.Booted().Before(open.Began)
 
 	// The worker may be cleaning up an earlier command's run, whose reboot is not its own to report.
-	ownRun := open.Order.Command == w.o.Command
-	w.r.Rebooted = rebooted && ownRun
+	ownRun := open.Order.Command == w.order.Command
+	w.report.Rebooted = rebooted && ownRun
 
 	for i := range w.saved.Changes {
 		c := &w.saved.Changes[i]
@@ -125,7 +125,7 @@ func (w *worker) recordReboot(open *Run) {
 		switch {
 		case rebooted:
 			c.Reboot = "rebooted"
-		case len(w.r.Reboot) > 0: // the report still has reasons to reboot
+		case len(w.report.Reboot) > 0: // the report still has reasons to reboot
 			c.Reboot = "deferred"
 		default:
 			c.Reboot = "no"
@@ -143,14 +143,14 @@ func (w *worker) recordRepairs() {
 		}
 		seen[c.Name] = true
 
-		failedEarlier := c.State == patchspec.Failed && c.Command != w.o.Command
+		failedEarlier := c.State == patchspec.Failed && c.Command != w.order.Command
 		version := patchspec.Step{Name: c.Name, To: c.To}.Target()
 		if !failedEarlier || !patchspec.HasInstalled(w.found.Packages, version) {
 			continue
 		}
 		w.saved.Changes = append(w.saved.Changes, patchspec.Change{
 			At:      now(),
-			Command: w.o.Command,
+			Command: w.order.Command,
 			Action:  patchspec.Repair,
 			Name:    c.Name,
 			From:    c.From,

@@ -115,7 +115,7 @@ func (p *Part) whyWithdrawn(ctx context.Context, command string) string {
 // checkAfterScriptRetry returns an error if a run's after script must not be repeated. The first attempt
 // always runs, because it belongs to the installation that took the host out of service.
 func (w *worker) checkAfterScriptRetry(open *Run) error {
-	why := w.o.Withdrawn[open.afterCommand()]
+	why := w.order.Withdrawn[open.afterCommand()]
 	isRetry := open.Failed
 	if !isRetry || why == "" {
 		return nil

@@ -43,11 +43,11 @@ func (w *worker) recordUnfinished(ctx context.Context, reason string, match func
 	if open == nil || open.Before == nil {
 		return
 	}
-	if w.wu != nil || definition.UsesApt(w.baseline.OperatingSystem) {
+	if w.windowsUpdate != nil || definition.UsesApt(w.baseline.OperatingSystem) {
 		return // only rpm needs this
 	}
 
-	packages, err := w.m.Installed(ctx)
+	packages, err := w.manager.Installed(ctx)
 	if err != nil {
 		w.note("%s, and the packages cannot be listed: %v", reason, err)
 	}
@@ -75,7 +75,7 @@ func (w *worker) transact(ctx context.Context, req pkgmanager.InstallRequest) er
 	}
 
 	ctx = context.WithoutCancel(ctx)
-	output, err := w.tools.Capture(func() error { return w.m.Install(ctx, req) })
+	output, err := w.tools.Capture(func() error { return w.manager.Install(ctx, req) })
 	if t, ok := errors.AsType[*pkgtool.ExitError](err); ok && (t.Code < 0 || t.Code > 128) { // killed
 		w.recordAllUnfinished(ctx)
 	}

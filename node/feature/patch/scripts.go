@@ -12,7 +12,7 @@ import (
 // The operator's scripts around an installation.
 
 func (w *worker) scriptRunner() hookscript.Runner {
-	return hookscript.Runner{Tools: w.tools, Dir: w.o.Dir}
+	return hookscript.Runner{Tools: w.tools, Dir: w.order.Dir}
 }
 
 // runScript runs lines that came with the command.
@@ -23,8 +23,8 @@ func (w *worker) runScript(ctx context.Context, name string, lines []string) err
 // checkHealth retries the health script until it passes or timeout elapses. The host saves a
 // script that failed, so that a later scan can detect recovery.
 func (w *worker) checkHealth(ctx context.Context, when string, timeout time.Duration) error {
-	if err := w.scriptRunner().AwaitHealth(ctx, strings.Join(w.o.Health, "\n"), when, timeout); err != nil {
-		w.saved.keepHealth(&w.o)
+	if err := w.scriptRunner().AwaitHealth(ctx, strings.Join(w.order.Health, "\n"), when, timeout); err != nil {
+		w.saved.keepHealth(&w.order)
 		w.touched = true
 		return fmt.Errorf("the health check failed %s the installation: %w", when, err)
 	}

@@ -281,7 +281,7 @@ func (v *viaPeers) Resolve(ctx context.Context, req pkgmanager.InstallRequest) (
 
 // CheckCarried returns an AbsentError if a step needs a package that the snapshot lacks.
 func (v *viaPeers) CheckCarried(ctx context.Context, steps []patchspec.Step, downgrade bool) error {
-	if v.w.o.Snapshot == nil {
+	if v.w.order.Snapshot == nil {
 		return nil
 	}
 
@@ -312,8 +312,8 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []patchspec.Step, dow
 // fails only because the snapshot cannot supply a repository or a patch. Other hosts would then
 // fail in the same way, but would still get their other fixes.
 func (w *worker) failsOnlyForSnapshot() bool {
-	r := w.r
-	installsFromSnapshot := r.Operation == patchspec.Install && len(w.o.Undo) == 0 && w.o.Snapshot != nil
+	r := w.report
+	installsFromSnapshot := r.Operation == patchspec.Install && len(w.order.Undo) == 0 && w.order.Snapshot != nil
 	healthy := r.Error == "" && r.Drained == "" && len(r.Stopped) == 0
 	if !installsFromSnapshot || !healthy || r.Plan == nil {
 		return false

@@ -43,7 +43,7 @@ const progressTail = 4 << 10
 
 // runWithProgress runs a transaction and keeps progressFile up to date.
 func (w *worker) runWithProgress(f func() error) error {
-	path := filepath.Join(w.o.Dir, progressFile)
+	path := filepath.Join(w.order.Dir, progressFile)
 	tail := &process.Buffer{Limit: progressTail, Tail: true}
 	step := "the start of the transaction"
 
@@ -138,7 +138,7 @@ func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
 	}
 
 	// A service that the last or the current report lists has been checked already.
-	known := serviceNames(slices.Concat(reported, w.r.Stopped))
+	known := serviceNames(slices.Concat(reported, w.report.Stopped))
 	unchecked := slices.DeleteFunc(slices.Clone(w.saved.Unchecked), func(name string) bool { return slices.Contains(known, name) })
 	down, _, err := stoppedServices(ctx, w.tools, unchecked)
 	return textlist.Union(down, stillFailing(ctx, w.tools, reported)), err
@@ -151,13 +151,13 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 	defer cancel()
 
 	down, err := w.servicesLeftDown(cleanupCtx)
-	w.r.Stopped = textlist.Union(w.r.Stopped, down)
+	w.report.Stopped = textlist.Union(w.report.Stopped, down)
 	if err != nil {
-		w.r.Error = cmp.Or(w.r.Error, "cannot check the services: "+err.Error())
+		w.report.Error = cmp.Or(w.report.Error, "cannot check the services: "+err.Error())
 	}
 
 	// After an error or an interruption, the next order must check these services again.
-	if w.r.Error == "" && ctx.Err() == nil {
+	if w.report.Error == "" && ctx.Err() == nil {
 		w.saved.Unchecked = nil
 	}
 }
@@ -166,17 +166,17 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 // installation sets that state. A later scan or installation clears it if the host is healthy.
 func (w *worker) updateTroubleState(ctx context.Context) {
 	s := w.saved
-	if w.o.Operation == patchspec.Scan && s.Health != nil {
+	if w.order.Operation == patchspec.Scan && s.Health != nil {
 		if trouble := w.repeatHealthCheck(ctx); trouble != "" {
 			s.Trouble = trouble
-			w.r.Error = cmp.Or(w.r.Error, trouble)
+			w.report.Error = cmp.Or(w.report.Error, trouble)
 		} else {
 			s.Health = nil
 		}
 	}
 
 	if w.touched { // this order took the host out of service or found it unhealthy, so its result decides
-		s.Trouble = w.r.Problem()
+		s.Trouble = w.report.Problem()
 		return
 	}
 	if s.Trouble == "" {
@@ -190,8 +190,8 @@ func (w *worker) updateTroubleState(ctx context.Context) {
 		return
 	}
 
-	if len(w.r.Stopped) > 0 {
-		s.Trouble = patchspec.ServicesDown + strings.Join(w.r.Stopped, ", ")
+	if len(w.report.Stopped) > 0 {
+		s.Trouble = patchspec.ServicesDown + strings.Join(w.report.Stopped, ", ")
 		return
 	}
 	hasBrokenPackage := slices.ContainsFunc(w.found.Packages, func(p patchspec.Package) bool { return p.Broken != "" })
@@ -202,7 +202,7 @@ func (w *worker) updateTroubleState(ctx context.Context) {
 
 // repeatHealthCheck runs the saved health script. It returns why that did not pass, or "".
 func (w *worker) repeatHealthCheck(ctx context.Context) string {
-	if why := w.o.Withdrawn[w.saved.HealthFrom]; why != "" {
+	if why := w.order.Withdrawn[w.saved.HealthFrom]; why != "" {
 		// The remedy comes first, because "fleet status" shows only the start.
 		return "run fleet patch install again, because the last health check cannot be repeated: " + why
 	}

@@ -28,9 +28,9 @@ func (w *worker) releaseHolds() {
 	for _, id := range slices.Sorted(maps.Keys(w.saved.Undone)) {
 		name, arch := patchspec.SplitID(id)
 		t := patchspec.Target{Name: name, Arch: arch, Version: w.saved.Undone[id]}
-		if patchspec.MatchesList(w.o.Release, t, nil) {
+		if patchspec.MatchesList(w.order.Release, t, nil) {
 			delete(w.saved.Undone, id)
-			w.r.Released = append(w.r.Released, t.Line())
+			w.report.Released = append(w.report.Released, t.Line())
 		}
 	}
 }
@@ -54,7 +54,7 @@ func (s *Saved) onHold(t patchspec.Target, compare func(a, b string) int) bool {
 // markHolds marks the updates that are on hold. Order.Hold can list versions for other
 // distributions, so entries that are not available to this host are ignored.
 func (w *worker) markHolds(f *patchscan.Found) {
-	requested := patchspec.TargetsWithout(w.o.Hold, nil) // parses the entries, and excludes none
+	requested := patchspec.TargetsWithout(w.order.Hold, nil) // parses the entries, and excludes none
 	for _, t := range requested {
 		if slices.ContainsFunc(f.Updates[t.ID()], func(u patchscan.Update) bool { return u.SameVersion(t) }) {
 			w.hold(t)
@@ -73,7 +73,7 @@ func (w *worker) markHolds(f *patchscan.Found) {
 // changesToUndo lists the changes of the commands in Order.Undo.
 func (w *worker) changesToUndo() []patchspec.Change {
 	return slices.DeleteFunc(slices.Clone(w.saved.Changes), func(c patchspec.Change) bool {
-		return !slices.Contains(w.o.Undo, c.Command) || c.Action == patchspec.Repair
+		return !slices.Contains(w.order.Undo, c.Command) || c.Action == patchspec.Repair
 	})
 }
 
@@ -85,7 +85,7 @@ func matchesChange(patterns []string, c patchspec.Change) bool {
 
 // isSelected reports whether Order.UndoOnly allows a change to be reverted.
 func (w *worker) isSelected(c patchspec.Change) bool {
-	return len(w.o.UndoOnly) == 0 || matchesChange(w.o.UndoOnly, c)
+	return len(w.order.UndoOnly) == 0 || matchesChange(w.order.UndoOnly, c)
 }
 
 // keepsUpgradeOf reports whether the run upgraded a package that Order.UndoOnly leaves out.
@@ -98,7 +98,7 @@ func (w *worker) keepsUpgradeOf(id string) bool {
 // unmatchedUndoPatterns returns the patterns of Order.UndoOnly that match none of the run's changes.
 func (w *worker) unmatchedUndoPatterns() (unmatched []string) {
 	changes := w.changesToUndo()
-	for _, pattern := range w.o.UndoOnly {
+	for _, pattern := range w.order.UndoOnly {
 		matches := func(c patchspec.Change) bool { return matchesChange([]string{pattern}, c) }
 		if !slices.ContainsFunc(changes, matches) {
 			unmatched = append(unmatched, pattern)
@@ -135,7 +135,7 @@ func (w *worker) selectDowngrades(plan *patchspec.Plan) (wanted []patchspec.Patc
 		selected := w.isSelected(c)
 		if selected && !runRemoved {
 			w.hold(added)
-			w.r.Held = append(w.r.Held, added.Line())
+			w.report.Held = append(w.report.Held, added.Line())
 		}
 
 		present := slices.ContainsFunc(w.found.Packages, func(p patchspec.Package) bool { return p.SameVersion(added) })
@@ -174,8 +174,8 @@ func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Pat
 	}
 
 	// The client looks for mistyped patterns in the previews, which it has from all hosts.
-	if w.o.Preview {
-		w.r.Unmatched = w.unmatchedUndoPatterns()
+	if w.order.Preview {
+		w.report.Unmatched = w.unmatchedUndoPatterns()
 	}
 
 	wanted := w.selectDowngrades(plan)
@@ -208,7 +208,7 @@ func (w *worker) mayHaveForgottenChanges() bool {
 	if len(w.saved.Changes) < maxChanges {
 		return false
 	}
-	return len(w.changesToUndo()) == 0 || slices.Contains(w.o.Undo, w.saved.Changes[0].Command)
+	return len(w.changesToUndo()) == 0 || slices.Contains(w.order.Undo, w.saved.Changes[0].Command)
 }
 
 // findFileTakeovers returns the downgrades that would not restore all their files, as a reason for
@@ -246,17 +246,17 @@ func (w *worker) findFileTakeovers(ctx context.Context, plan *patchspec.Plan) ma
 
 // undoProblem names the first planned downgrade that did not happen.
 func (w *worker) undoProblem() error {
-	if w.r.Plan == nil {
+	if w.report.Plan == nil {
 		return nil
 	}
-	for _, s := range w.r.Plan.Steps {
+	for _, s := range w.report.Plan.Steps {
 		if s.Action != patchspec.Downgrade || patchspec.HasInstalled(w.found.Packages, s.Target()) {
 			continue
 		}
 
 		// dpkg reports a conflict as "trying to overwrite FILE, which is also in package NAME VERSION".
 		why := cmp.Or(w.failures[s.Name], "not completed")
-		for _, added := range w.r.Plan.Added {
+		for _, added := range w.report.Plan.Added {
 			if strings.Contains(why, "also in package "+added.Target().Name+" ") {
 				why += "; the run added that package, so remove it and undo again"
 			}

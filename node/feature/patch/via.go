@@ -59,8 +59,8 @@ const (
 
 // usePeers replaces the worker's manager if the order names peers or a snapshot.
 func (w *worker) usePeers() (cleanup func(), err error) {
-	peers := w.o.Via
-	if snapshot := w.o.Snapshot; snapshot != nil {
+	peers := w.order.Via
+	if snapshot := w.order.Snapshot; snapshot != nil {
 		w.tools.Snapshot = &pkgtool.SnapshotScope{Created: snapshot.Created, Skip: snapshot.Skip}
 		peers = []patchwire.Peer{snapshotPeer(snapshot)}
 	}
@@ -83,7 +83,7 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 		failed:  map[patchspec.Target]error{},
 		carried: map[patchspec.Target]bool{},
 	}
-	w.m = v
+	w.manager = v
 
 	return func() {
 		for _, paths := range v.stored {
@@ -96,7 +96,7 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 
 // origin returns the words with which a message names a peer, or the snapshot.
 func (v *viaPeers) origin(peer string) string {
-	if v.w.o.Snapshot != nil {
+	if v.w.order.Snapshot != nil {
 		return "from " + peer
 	}
 	return "via " + peer
@@ -139,12 +139,12 @@ var errNoOldIndex = errors.New("no peer has downloaded this version")
 // part of a snapshot is usable, it keeps that part, and returns a pkgmanager.LeftOutError.
 func (v *viaPeers) UpdateLists(ctx context.Context) error {
 	v.leftOut = nil
-	if s := v.w.o.Snapshot; s != nil && s.Problem != "" {
+	if s := v.w.order.Snapshot; s != nil && s.Problem != "" {
 		return errors.Join(errors.New(s.Problem), v.removeView())
 	}
 
 	err := v.tryEachPeer(func(peer patchwire.Peer) error { return v.importFrom(ctx, peer) })
-	needsOldVersions := v.w.like != nil || len(v.w.o.Undo) > 0
+	needsOldVersions := v.w.like != nil || len(v.w.order.Undo) > 0
 	if err == nil && needsOldVersions {
 		err = v.addOldVersions(ctx)
 	}
@@ -179,19 +179,19 @@ func (v *viaPeers) importFrom(ctx context.Context, peer patchwire.Peer) error {
 		return errors.Join(err, v.removeView())
 	}
 
-	if v.w.o.Snapshot != nil {
+	if v.w.order.Snapshot != nil {
 		return nil // an operator has chosen the snapshot, however old
 	}
 	if err := v.checkDates(dates); err != nil {
 		return errors.Join(err, v.removeView())
 	}
-	v.w.r.Via = peer.String()
+	v.w.report.Via = peer.String()
 	return nil
 }
 
 // checkDates rejects an index that is older than one that this host has verified before.
 func (v *viaPeers) checkDates(dates map[string]time.Time) error {
-	path := filepath.Join(v.w.o.Dir, publishedFile)
+	path := filepath.Join(v.w.order.Dir, publishedFile)
 	newest := map[string]time.Time{}
 	if b := pkgtool.ReadSmall(path); len(b) > 0 {
 		if err := json.Unmarshal(b, &newest); err != nil {
@@ -340,7 +340,7 @@ func (v *viaPeers) Fetch(ctx context.Context, req pkgmanager.InstallRequest) err
 	}
 
 	if err := v.Manager.Fetch(ctx, req); err != nil { // dnf checks the signatures here
-		peer := cmp.Or(v.w.r.Via, v.peers[0].String())
+		peer := cmp.Or(v.w.report.Via, v.peers[0].String())
 		return fmt.Errorf("%s: %w", v.origin(peer), v.withMissingKey(ctx, steps, err))
 	}
 	return nil

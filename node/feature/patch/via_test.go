@@ -133,10 +133,10 @@ func TestViaApt(t *testing.T) {
 
 // importUnverified counts the versions that an old index adds although it fails verification.
 func importUnverified(h *aptHost) int {
-	ctx, w := h.t.Context(), &worker{tools: h.Tools, agent: h.agent, o: Order{Via: viaGateway}}
+	ctx, w := h.t.Context(), &worker{tools: h.Tools, agent: h.agent, order: Order{Via: viaGateway}}
 	_, err := w.usePeers()
 	testcheck.NoError(h.t, err)
-	v, wanted := w.m.(*viaPeers), map[patchspec.Target]bool{{Name: "lib", Arch: "all", Version: "1"}: true}
+	v, wanted := w.manager.(*viaPeers), map[patchspec.Target]bool{{Name: "lib", Arch: "all", Version: "1"}: true}
 	index, err := v.index(ctx, "gateway", "lib.all 1")
 	testcheck.NoError(h.t, err)
 	contains(h.t, fmt.Sprint(v.sharer.ImportOld(ctx, v.getter(ctx, "gateway", index), wanted)), "not signed")

@@ -8,7 +8,7 @@ import (
 )
 
 func TestAbsentIndexKeepsItsDate(t *testing.T) {
-	v := &viaPeers{w: &worker{o: Order{Dir: t.TempDir()}}}
+	v := &viaPeers{w: &worker{order: Order{Dir: t.TempDir()}}}
 	now := time.Now()
 	testcheck.NoError(t, v.checkDates(map[string]time.Time{"main": now, "security": now}))
 	testcheck.NoError(t, v.checkDates(map[string]time.Time{"main": now}))

@@ -32,28 +32,28 @@ func (o *Order) checkForWindows() error {
 }
 
 func (w *worker) scanWindows(ctx context.Context) error {
-	f, err := w.wu.Inspect(ctx)
+	f, err := w.windowsUpdate.Inspect(ctx)
 	reboot := false
 	if err == nil {
-		reboot, err = w.wu.RebootRequired()
+		reboot, err = w.windowsUpdate.RebootRequired()
 	}
-	w.r.Reboot = w.wu.RebootReasons(reboot)
+	w.report.Reboot = w.windowsUpdate.RebootReasons(reboot)
 	if err != nil {
-		w.r.Unknown = err.Error()
+		w.report.Unknown = err.Error()
 		return err
 	}
 	f.Product = w.product
-	w.r.Product = w.product
+	w.report.Product = w.product
 	w.found = f
 
-	s := patchscan.NewWindowsScan(f, w.wu.Source, w.wu.Last, w.baseline, now())
-	w.due = s.Decide(w.r, w.o.Only)
-	for i := range w.r.Patches {
-		w.r.Patches[i].Selected = w.r.Patches[i].Reason != patchspec.Unlisted
+	s := patchscan.NewWindowsScan(f, w.windowsUpdate.Source, w.windowsUpdate.Last, w.baseline, now())
+	w.due = s.Decide(w.report, w.order.Only)
+	for i := range w.report.Patches {
+		w.report.Patches[i].Selected = w.report.Patches[i].Reason != patchspec.Unlisted
 	}
 
 	doubts := slices.Concat(s.PolicyDoubts(w.tools.Windows.Setting), s.Doubts(w.note))
-	w.r.Unknown = strings.Join(doubts, "; ")
+	w.report.Unknown = strings.Join(doubts, "; ")
 	clear(w.saved.Seen) // every update has a date
 	w.markDrained()
 	return nil
@@ -65,7 +65,7 @@ func (w *worker) installUpdates(ctx context.Context, patches []patchspec.Patch) 
 	w.note("services are not watched on Windows; check them in the --after script")
 
 	rank := func(p patchspec.Patch) int {
-		if u := w.wu.Find(p.Target()); u != nil && u.Exclusive {
+		if u := w.windowsUpdate.Find(p.Target()); u != nil && u.Exclusive {
 			return 0
 		}
 		return 1
@@ -92,7 +92,7 @@ func (w *worker) installUpdates(ctx context.Context, patches []patchspec.Patch) 
 // Most of an update is applied during the reboot, which rolls it back on failure.
 func (w *worker) verifyUpdates(open *Run) {
 	for _, p := range open.Tried {
-		if u := w.wu.Find(p.Target()); u == nil || patchscan.UpdatePresent(u) {
+		if u := w.windowsUpdate.Find(p.Target()); u == nil || patchscan.UpdatePresent(u) {
 			continue
 		}
 		if w.failures[p.Name] == "" {

@@ -19,18 +19,14 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/feature/pkgshare"
-	"fleet/node/fleet"
 	"fleet/node/lib/pkgversion"
 	"fleet/node/lib/rmtree"
-	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
-	"fleet/node/system/disk"
 	"fleet/node/system/hookscript"
 	"fleet/node/system/patchscan"
 	"fleet/node/system/pkgmanager"
@@ -61,20 +57,22 @@ type agentLink struct {
 
 // worker executes one order.
 type worker struct {
-	tools    *pkgtool.Tools
-	agent    agentLink
+	order  Order
+	report *patchspec.Report // filled in as the order runs
+	saved  *Saved            // the host's patch state on disk
+
+	tools         *pkgtool.Tools
+	agent         agentLink
+	manager       pkgmanager.Manager
+	windowsUpdate *pkgmanager.WindowsUpdate // the same as manager on Windows, otherwise nil
+	product       string
+
+	resumed  bool  // this command is continuing after an interruption or reboot
+	touched  bool  // the worker took the host out of service, or found it unhealthy
 	afterErr error // result of the last run of the after script
-	o        Order
-	m        pkgmanager.Manager
-	wu       *pkgmanager.WindowsUpdate // the same manager as m on Windows, otherwise nil
-	product  string
-	saved    *Saved
-	resumed  bool // this command is continuing after an interruption or reboot
-	touched  bool // the worker took the host out of service, or found it unhealthy
 
 	name     string // the baseline's name
 	baseline *definition.Baseline
-	r        *patchspec.Report
 	found    *patchscan.Found    // result of the last scan
 	pinned   *pkgmanager.Ensurer // matches packages with Order.Pins; nil if there are none
 	due      time.Time           // see Saved.Due
@@ -165,7 +163,7 @@ func work(ctx context.Context, t *pkgtool.Tools, agent agentLink, o Order) (r *p
 	if o.Reboot {
 		r.RebootOption = "RebootIfNeeded"
 	}
-	w := &worker{tools: t, agent: agent, o: o, r: r, failures: map[string]string{}}
+	w := &worker{tools: t, agent: agent, order: o, report: r, failures: map[string]string{}}
 
 	wait := pkgtool.LockTime
 	if o.Operation == patchspec.Finish {
@@ -188,7 +186,7 @@ func work(ctx context.Context, t *pkgtool.Tools, agent agentLink, o Order) (r *p
 // finishReport completes the report, and stores it unless the order is a preview. failure is why the
 // order failed, or nil.
 func (w *worker) finishReport(ctx context.Context, failure error) {
-	r := w.r
+	r := w.report
 	if failure != nil {
 		r.Error = failure.Error()
 	}
@@ -199,7 +197,7 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 	}
 
 	w.reportServicesStillDown(ctx)
-	if !w.o.Preview {
+	if !w.order.Preview {
 		// The trouble state is derived from r.Error. Update it before unknown compliance becomes an
 		// error below, so that a failing source does not take the host out of service.
 		w.updateTroubleState(ctx)
@@ -208,7 +206,7 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 	if failure == nil && w.needsEvidence() {
 		r.Error = cmp.Or(r.Unknown, r.Error)
 	}
-	if !w.o.Preview {
+	if !w.order.Preview {
 		if err := w.saveReport(); err != nil {
 			r.Error = cmp.Or(r.Error, "cannot store the result: "+err.Error())
 		}
@@ -216,7 +214,7 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 
 	// The changes are added after saving, because the state already has them.
 	for _, c := range w.saved.Changes {
-		if c.Command == w.o.Command {
+		if c.Command == w.order.Command {
 			r.Changes = append(r.Changes, c)
 		}
 	}
@@ -229,7 +227,7 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 
 // saveReport stores the report, with what is needed to detect later that it is stale.
 func (w *worker) saveReport() error {
-	w.saved.Last = w.r
+	w.saved.Last = w.report
 	if w.found != nil {
 		w.saved.Due = w.due
 		w.saved.Packages = digest(w.found.Packages)
@@ -237,22 +235,22 @@ func (w *worker) saveReport() error {
 			w.saved.Packages = w.tools.Windows.Build
 		}
 	}
-	return w.saved.save(w.o.Dir)
+	return w.saved.save(w.order.Dir)
 }
 
 // needsEvidence reports whether the order fails if compliance cannot be determined. An order
 // for named patches fails only if the sources could not be read, since it does not depend on
 // the baseline. An undo never fails for this reason.
 func (w *worker) needsEvidence() bool {
-	if len(w.o.Undo) > 0 || len(w.o.Release) > 0 {
+	if len(w.order.Undo) > 0 || len(w.order.Release) > 0 {
 		return false
 	}
-	namesPatches := len(w.o.Only) > 0 || len(w.o.Like) > 0 || len(w.o.Hold) > 0
+	namesPatches := len(w.order.Only) > 0 || len(w.order.Like) > 0 || len(w.order.Hold) > 0
 	if !namesPatches {
 		return true
 	}
 
-	searchIncomplete := w.wu != nil && w.wu.Last.Incomplete != nil
+	searchIncomplete := w.windowsUpdate != nil && w.windowsUpdate.Last.Incomplete != nil
 	return w.saved.Refresh != "" || searchIncomplete
 }
 
@@ -266,46 +264,9 @@ func (w *worker) versionComparator() func(a, b string) int {
 
 func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
 
-const (
-	lockFile   = "lock"
-	holderFile = "holder" // names the last command that held the lock
-)
-
-func holdsLock(dir, command string) bool {
-	return string(pkgtool.ReadSmall(filepath.Join(dir, holderFile))) == command && lockHeld(dir)
-}
-
-// lockHeld tests the patch lock by taking it for a moment. An error counts as not held.
-func lockHeld(dir string) bool {
-	release, free, err := lock(filepath.Join(dir, lockFile))
-	if free {
-		release()
-	}
-	return !free && err == nil
-}
-
-// awaitLock takes the host's patch lock for a command, waiting up to wait for it.
-func awaitLock(ctx context.Context, dir, command string, wait time.Duration) (release func(), err error) {
-	began := time.Now()
-	for {
-		release, ok, err := lock(filepath.Join(dir, lockFile))
-		if err != nil {
-			return nil, err
-		}
-		if ok {
-			_ = os.WriteFile(filepath.Join(dir, holderFile), []byte(command), 0o600) // a full disk is reported later
-			_ = os.Remove(filepath.Join(dir, progressFile))                          // only a crash leaves it
-			return release, nil
-		}
-		if time.Since(began) >= wait || !sleep.For(ctx, time.Second) {
-			return nil, fleet.Errorf(fleet.Conflict, "another command is patching this host")
-		}
-	}
-}
-
 func (w *worker) note(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(w.r.Notes, text) {
-		w.r.Notes = append(w.r.Notes, text)
+	if text := fmt.Sprintf(format, args...); !slices.Contains(w.report.Notes, text) {
+		w.report.Notes = append(w.report.Notes, text)
 	}
 }
 
@@ -315,7 +276,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 		return false, w.runOnMacOS(ctx)
 	}
 
-	w.saved, err = Load(w.o.Dir)
+	w.saved, err = Load(w.order.Dir)
 	if err != nil {
 		return false, err
 	}
@@ -323,15 +284,15 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if w.wu != nil {
-		defer w.wu.Close()
+	if w.windowsUpdate != nil {
+		defer w.windowsUpdate.Close()
 	}
 
 	// A Finish order comes from the agent, so it uses the baseline and sources of the open run.
-	if open := w.saved.Open; open != nil && w.o.Operation == patchspec.Finish {
-		w.o.Baselines = open.Order.Baselines
-		w.o.Via = open.Order.Via
-		w.o.Snapshot = open.Order.Snapshot
+	if open := w.saved.Open; open != nil && w.order.Operation == patchspec.Finish {
+		w.order.Baselines = open.Order.Baselines
+		w.order.Via = open.Order.Via
+		w.order.Snapshot = open.Order.Snapshot
 	}
 	cleanup, err := w.usePeers()
 	if err != nil {
@@ -339,225 +300,65 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	}
 	defer cleanup()
 
-	w.unlike = w.loadReference(ctx) // prepare returns this error after its scan
-	w.name, w.baseline, err = w.o.baseline(system)
+	w.unlike = w.loadReference(ctx) // scanAndPlan returns this error after its scan
+	w.name, w.baseline, err = w.order.baseline(system)
 	if err != nil {
 		return false, err
 	}
-	w.r.Baseline = w.name
-	if w.wu != nil && len(w.o.Undo) > 0 {
+	w.report.Baseline = w.name
+	if w.windowsUpdate != nil && len(w.order.Undo) > 0 {
 		return false, errors.New("undo is not supported on Windows")
 	}
 	w.releaseHolds()
 
-	// An open run is either this command's own, or must be cleaned up before anything else starts.
-	if open := w.saved.Open; open != nil && !w.o.Preview {
-		if open.Order.Command == w.o.Command && w.o.Operation == patchspec.Install {
-			w.resumed = true
-			maps.Copy(w.failures, open.Failures)
-		} else if err := w.finishOpen(ctx); err != nil {
-			w.r.Notes = append(w.r.Notes, err.Error())
-		}
-	}
+	w.resumeOrFinishOpenRun(ctx)
 
-	if w.o.Operation == patchspec.Install {
+	if w.order.Operation == patchspec.Install {
 		return w.install(ctx)
 	}
-	if w.o.Operation == patchspec.Finish {
+	if w.order.Operation == patchspec.Finish {
 		return false, w.scan(ctx)
 	}
 	_, err = w.scanAndPlan(ctx)
 	return false, err
 }
 
+// resumeOrFinishOpenRun prepares to continue the open run if it is this command's own. Any other
+// run is cleaned up, and a failure to do so is only noted.
+func (w *worker) resumeOrFinishOpenRun(ctx context.Context) {
+	open := w.saved.Open
+	if open == nil || w.order.Preview {
+		return
+	}
+
+	if open.Order.Command == w.order.Command && w.order.Operation == patchspec.Install {
+		w.resumed = true
+		maps.Copy(w.failures, open.Failures)
+		return
+	}
+	if err := w.finishOpen(ctx); err != nil {
+		w.report.Notes = append(w.report.Notes, err.Error())
+	}
+}
+
 // openManager sets the host's manager and product, and returns its OperatingSystem.
 func (w *worker) openManager() (system string, err error) {
 	if w.tools.Windows == nil {
 		var host patchspec.OSRelease
-		w.m, host, err = pkgmanager.Open(w.tools)
+		w.manager, host, err = pkgmanager.Open(w.tools)
 		system, w.product = host.System()
 		return system, err
 	}
 
-	if err := w.o.checkForWindows(); err != nil {
+	if err := w.order.checkForWindows(); err != nil {
 		return "", err
 	}
-	w.wu, err = pkgmanager.OpenWindowsUpdate(w.tools.Windows, w.o.Dir)
+	w.windowsUpdate, err = pkgmanager.OpenWindowsUpdate(w.tools.Windows, w.order.Dir)
 	if err != nil {
 		return "", err
 	}
-	w.m = w.wu
+	w.manager = w.windowsUpdate
 	w.product = w.tools.Windows.Product
-	w.o.Reboot = w.o.Reboot && !w.wu.Source.Offline() // nothing is installed, so no reboot is planned
+	w.order.Reboot = w.order.Reboot && !w.windowsUpdate.Source.Offline() // nothing is installed, so no reboot is planned
 	return definition.Windows, nil
-}
-
-const (
-	refreshTime  = 10 * time.Minute // for all package lists, including the wait for the lock
-	minFreeSpace = 50 << 20         // bytes; apt hangs when the disk is full
-)
-
-// refresh downloads the package lists.
-func (w *worker) refresh(ctx context.Context) error {
-	if err := checkDiskSpace(); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, refreshTime, fmt.Errorf("timed out after %s", refreshTime))
-	defer cancel()
-	return w.m.UpdateLists(ctx)
-}
-
-func checkDiskSpace() error {
-	if runtime.GOOS == "windows" { // Windows Update reports a full disk itself
-		return nil
-	}
-	s, err := disk.Free("/var")
-	if err == nil && s.Free < minFreeSpace {
-		err = fleet.Errorf(fleet.Unavailable, "not enough disk space in /var: %d MiB are free, %d are needed",
-			s.Free>>20, minFreeSpace>>20)
-	}
-	return err
-}
-
-// scan compares the host with its baseline, using the package lists that it has.
-func (w *worker) scan(ctx context.Context) error {
-	if w.wu != nil {
-		return w.scanWindows(ctx)
-	}
-
-	if s := w.o.Snapshot; s != nil && s.Problem == "" {
-		w.r.Snapshot = &s.SnapshotUsed
-		for _, repository := range s.Skip {
-			w.note("the snapshot leaves out %s, so any updates from there are not assessed", repository)
-		}
-	}
-
-	refreshProblem := w.describeRefreshFailure()
-	f, err := w.m.Inspect(ctx)
-	if err != nil {
-		w.r.Unknown = cmp.Or(refreshProblem, err.Error()) // a failed refresh is the likely cause
-		return errors.New(w.r.Unknown)
-	}
-	w.compareWithReference(f)
-	f.Product = w.product
-	w.r.Product = w.product
-	w.found = f
-
-	// Add what the package manager does not know, from the saved state and the order.
-	w.saved.markUnfinished(f.Packages)
-	w.markHolds(f)
-	if err := w.markPins(f); err != nil {
-		return err
-	}
-	w.saved.Seen.Learn(w.o.FirstSeen)
-	usesSnapshot := w.o.Snapshot != nil
-	w.saved.Fixes = f.Recall(w.saved.Fixes, usesSnapshot)
-	if err := w.addCVEFixes(f); err != nil {
-		return err
-	}
-
-	// Decide fills in the report's patches, and returns when the next waiting update is approved.
-	w.due = f.Decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
-	w.reportDoubts(f, refreshProblem)
-
-	w.r.Reboot, w.r.Restart = rebootReasons(w.tools.Path("/"), f)
-	w.markPending()
-	w.r.Merge = unmergedConfigFiles(w.tools.Path("/etc"))
-	w.markDrained()
-	return nil
-}
-
-// describeRefreshFailure returns why the last download of the package lists failed, or "".
-func (w *worker) describeRefreshFailure() string {
-	switch {
-	case w.saved.Refresh == "":
-		return ""
-	case w.o.Snapshot != nil:
-		return "cannot read all package sources: " + w.saved.Refresh
-	}
-	return "cannot refresh the package sources; fix or disable the failing source, then scan again: " + w.saved.Refresh
-}
-
-// reportDoubts adds the reasons why a scan may have missed updates to the report. With any such
-// doubt, the host's compliance is unknown.
-func (w *worker) reportDoubts(f *patchscan.Found, refreshProblem string) {
-	refreshFailed := refreshProblem != ""
-	var doubts []string
-	if refreshFailed {
-		doubts = []string{refreshProblem} // the scan's own doubts would only be symptoms of this
-	} else {
-		doubts = f.Doubts(w.baseline, w.note)
-	}
-
-	// A patch that seems unavailable may be in a source that could not be read.
-	for i, p := range w.r.Patches {
-		if p.Reason == patchspec.UnavailableReason && refreshFailed {
-			w.r.Patches[i].Reason = patchspec.SourcesUnreadReason
-		}
-	}
-
-	w.ageSnapshot(f.Stale)
-	if why := w.r.Snapshot.Expired(now()); why != "" {
-		if f.Stale != nil {
-			doubts = append(doubts, f.Stale.String())
-		}
-		doubts = append(doubts, why)
-	}
-	w.r.Unknown = strings.Join(doubts, "; ")
-}
-
-// markDrained reports a host that its --before script took out of service, and that is not back yet.
-func (w *worker) markDrained() {
-	if open := w.saved.Open; open != nil && open.Drained {
-		w.r.Drained = "the --after script has not succeeded since " + open.Began.Format(time.RFC3339)
-		if w.afterErr != nil {
-			w.r.Drained += ": " + w.afterErr.Error()
-		}
-	}
-}
-
-// markPending marks the packages installed since boot as PendingReboot, if the host needs a reboot.
-func (w *worker) markPending() {
-	if len(w.r.Reboot) == 0 {
-		return
-	}
-
-	boot := pkgtool.BootTime(w.tools.Path("/"))
-	for _, c := range slices.Backward(w.saved.Changes) {
-		installedSinceBoot := c.State == patchspec.Installed && c.Action != patchspec.Remove && !c.At.Before(boot)
-		if !installedSinceBoot {
-			continue
-		}
-		if slices.ContainsFunc(w.r.Patches, func(p patchspec.Patch) bool { return p.Name == c.Name }) {
-			continue
-		}
-
-		w.r.Patches = append(w.r.Patches, patchspec.Patch{
-			Name:          c.Name,
-			Version:       c.To,
-			State:         patchspec.PendingReboot,
-			InstalledTime: c.At,
-		})
-		w.r.Counts[patchspec.PendingReboot]++
-
-		// The scan counted this package as Installed or InstalledOther, and it must not count twice.
-		// The report does not list it, so it is unknown which of the two counts has it.
-		if w.r.Counts[patchspec.Installed] > 0 {
-			w.r.Counts[patchspec.Installed]--
-		} else {
-			w.r.Counts[patchspec.InstalledOther]--
-		}
-	}
-}
-
-// unmergedConfigFiles returns the new configuration files that packages installed next to locally modified ones.
-func unmergedConfigFiles(dir string) (files []string) {
-	extensions := []string{".dpkg-dist", ".dpkg-new", ".ucf-dist", ".rpmnew"}
-	_ = filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error { //nolint:errcheck // what cannot be read is not listed
-		if err == nil && !d.IsDir() && slices.Contains(extensions, filepath.Ext(path)) {
-			files = append(files, path)
-		}
-		return nil
-	})
-	return files
 }

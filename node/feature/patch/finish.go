@@ -1,0 +1,137 @@
+package patch
+
+// This file ends an installation, whether it succeeded, failed or was interrupted.
+//
+// The operator's --before script may have drained the host, which means taking it out of service. The
+// --after script must therefore run in every case. Until it succeeds, the installation stays on disk
+// as the open run, w.saved.Open. Run.Failed means that this script failed, and is all that is left to
+// do. A failure of the installation itself is in Run.Problem.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+)
+
+// finishInstall returns the host to service, even if the run was canceled. cause is why the
+// installation failed, if it did; finishInstall joins its own error to it.
+func (w *worker) finishInstall(ctx context.Context, cause error) error {
+	if ctx.Err() != nil {
+		w.repairAfterCancel(ctx)
+	}
+
+	ctx, cancel := w.cleanupContext(ctx)
+	defer cancel()
+
+	open := w.saved.Open
+	w.record(ctx, open)
+	w.recordReboot(open)
+	w.report.Drained = ""
+
+	repeatsAfterScript := open.Failed // the first attempt has stored the run's result
+	if !repeatsAfterScript {
+		w.storeRunResult(open, cause)
+	}
+
+	w.runAfterScript(ctx, open)
+	return errors.Join(cause, w.saved.save(w.order.Dir))
+}
+
+// repairAfterCancel repairs the package database and scans it, which a canceled run may have skipped.
+func (w *worker) repairAfterCancel(ctx context.Context) {
+	ctx, cancel := w.cleanupContext(ctx)
+	defer cancel()
+
+	w.repairDatabase(ctx)
+	if err := w.scan(ctx); err != nil {
+		w.report.Notes = append(w.report.Notes, err.Error())
+	}
+}
+
+// storeRunResult adds the outcome of a run to the host's state. After a failure, that includes the
+// services that were running beforehand, so that later commands can check them.
+func (w *worker) storeRunResult(open *Run, cause error) {
+	open.Problem = w.report.Problem()
+	if cause != nil {
+		open.Problem = cause.Error()
+	}
+
+	w.saved.keepHealth(&open.Order)
+	if open.Problem != "" {
+		w.saved.Trouble = open.Problem
+		w.saved.Unchecked = textlist.Union(w.saved.Unchecked, open.Services)
+	}
+}
+
+// runAfterScript closes the open run if its after script succeeds. Otherwise it reports the host
+// as drained.
+func (w *worker) runAfterScript(ctx context.Context, open *Run) {
+	w.afterErr = w.checkAfterScriptRetry(open)
+	if w.afterErr == nil {
+		w.afterErr = w.scriptRunner().RunAfter(ctx, strings.Join(open.Order.After, "\n"), open.Problem)
+	}
+	if w.afterErr != nil {
+		// The run stays open, so that the script is tried again.
+		open.Failed = true
+		w.report.Drained = "the --after script failed: " + w.afterErr.Error()
+		if open.Problem != "" {
+			w.report.Drained = open.Problem + "; " + w.report.Drained
+		}
+	} else {
+		w.saved.Open = nil
+	}
+}
+
+// cleanupContext returns a context for work that must happen even after ctx is canceled.
+func (w *worker) cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() == nil {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
+}
+
+// finishOpen completes an installation that another command left open.
+func (w *worker) finishOpen(ctx context.Context) error {
+	w.repairDatabase(ctx)
+	if err := w.scan(ctx); err != nil { // needed to record whether the host rebooted
+		w.note("%v", err)
+	}
+
+	open := w.saved.Open
+	if open.Failed {
+		return w.retryAfterScript(ctx, open)
+	}
+
+	// The run was interrupted, and the services may still be starting. Only wait for them here:
+	// reportServicesStillDown checks them.
+	const noWatch = 0
+	if _, err := awaitServices(ctx, w.tools, open.Services, noWatch); err != nil {
+		w.note("%v", err)
+	}
+	return w.finishInstall(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))
+}
+
+// retryAfterScript finishes a run that is open only because its after script failed.
+func (w *worker) retryAfterScript(ctx context.Context, open *Run) error {
+	// A corrected after script replaces the one that failed, but only if the before script is the
+	// same. Otherwise it would not undo this drain.
+	if w.order.Operation == patchspec.Install && len(w.order.After) > 0 && slices.Equal(w.order.Before, open.Order.Before) {
+		open.Order.After = w.order.After
+		open.AfterFrom = w.order.Command
+	}
+
+	// The "after" script may keep the host drained if it is told that the installation failed, so
+	// clear the problem once the host is repaired.
+	down, err := w.servicesLeftDown(ctx)
+	servicesUp := err == nil && len(down) == 0
+	packagesIntact := w.found != nil && w.report.Counts[patchspec.Failed] == 0
+	if servicesUp && packagesIntact {
+		open.Problem = ""
+	}
+	return w.finishInstall(ctx, nil)
+}
