@@ -12,7 +12,7 @@
 // value comes from the document itself, or consists of letters, digits and a few punctuation
 // characters that are not special in any shell or language. Any other value is passed
 // unchanged in an environment variable if the script's shell expands one at that position;
-// otherwise the command is rejected (resolve.go, shell.go). interpolationType overrides this
+// otherwise the command is rejected (resolvescript.go, shell.go). interpolationType overrides this
 // rule. Substitution is not recursive: {{ other }} or {{ssm:x}} in a value is literal text,
 // except in a download's credentials (source.go). Warnings lists where a command's result
 // differs from SSM's for these reasons.

@@ -82,8 +82,9 @@ type invocation struct {
 
 // walk inspects the steps of a document, and those of the documents that it runs.
 func (x *Inspection) walk(call invocation, find Find) {
-	steps, _, _ := ResolveOnHost(call.doc, call.parameters, find) // Bind has reported any error
-	values, _ := call.doc.resolveValues(call.parameters, find)    // the same
+	// The errors are ignored, because Bind has already resolved the command and reported them.
+	steps, _, _ := ResolveOnHost(call.doc, call.parameters, find)
+	values, _ := call.doc.resolveValues(call.parameters, find)
 	checkValue, declaresCheck := values["Check"]
 	receivesCheck := declaresCheck && isTrue(asText(checkValue))
 
@@ -123,19 +124,28 @@ func (x *Inspection) walk(call invocation, find Find) {
 
 		// Resolve has added an input that the author omitted. An older host would not.
 		checkImplied := unresolved.Inputs["check"] == nil && s.Inputs["check"] != nil && !s.hasLateCheckMode()
-
-		// A reference to Check is not enough for a resource or a download, which readOnly judges by
-		// its inputs, nor for a document that could not be inspected above.
-		handlesCheck := seesCheck && !s.hasCheckMode() && !s.runsDocument() && !s.downloads()
-
 		switch {
 		case checkImplied:
 			x.Implied = append(x.Implied, Finding{s.missingCheckWarning(), call.name})
-		case !s.readOnly() && !handlesCheck:
+		case s.canChangeHost(seesCheck):
 			x.Unchecked = append(x.Unchecked, Finding{s.ignoredCheckWarning(receivesCheck), call.name})
 			x.Claims = append(x.Claims, s.itemClaims(stepPlatforms)...)
 		}
 	}
+}
+
+// canChangeHost reports whether a resolved step can change the host. seesCheck is set if the caller
+// asks for a check, and the step refers to that parameter.
+func (s *Step) canChangeHost(seesCheck bool) bool {
+	switch {
+	case s.readOnly():
+		return false
+	case s.hasCheckMode(), s.downloads():
+		return true // only their inputs can make them read-only
+	case s.runsDocument():
+		return true // walk could not inspect the document
+	}
+	return !seesCheck
 }
 
 // inspectInputs adds the Mistakes of a resolved step, and lists it in Recent and Late.
@@ -195,7 +205,7 @@ func (s *Step) hasCheckMode() bool {
 	return actions.CheckRules[s.Action] == actions.CheckByInput
 }
 
-// hasLateCheckMode reports whether the action got the input check after feature level 6.
+// hasLateCheckMode reports whether the action got the input check after release 0.4.0 (feature level 6).
 func (s *Step) hasLateCheckMode() bool {
 	return actions.All[s.Action].Late || s.Action == ActionConfigurePackage
 }
@@ -215,83 +225,6 @@ func (s *Step) readOnly() bool {
 		return to == "" || local
 	}
 	return false
-}
-
-// ignoredCheckWarning describes a step that can change a host during a check. receivesCheck is
-// false if Check is not passed to its document.
-func (s *Step) ignoredCheckWarning(receivesCheck bool) Problem {
-	advice := `skip it with precondition: {StringEquals: ["{{ Check }}", "False"]}`
-	switch {
-	case !receivesCheck:
-		advice = `pass Check: "{{ Check }}" in documentParameters, or ` + advice + " on the step that runs this document"
-	case s.hasCheckMode():
-		advice = `set the input check: "{{ Check }}"`
-	case actions.All[s.Action].Shell != "":
-		advice = "test {{ Check }} in the script, or " + advice
-	}
-	return s.spot.warning("step %s can change the host during a check; %s", s.Name, advice)
-}
-
-func (s *Step) missingCheckWarning() Problem {
-	return s.spot.warning(`step %s ignores Check on hosts older than 0.4.0; add the input check: "{{ Check }}"`, s.Name)
-}
-
-// lintCheck finds the steps that ignore the parameter Check whatever the other parameters are.
-func (d *Document) lintCheck() (all []Problem) {
-	if _, declared := d.Parameters["Check"]; !declared {
-		return nil
-	}
-	duringCheck := &resolver{doc: d, values: map[string]any{"Check": true}}
-	someStepHasInput := slices.ContainsFunc(d.Steps, func(s Step) bool { return isTemplate(s.Inputs["check"]) })
-
-	for _, s := range d.Steps {
-		if s.usesCheck() {
-			continue
-		}
-
-		receivesCheck := !s.runsDocument() // this step does not pass Check to a nested document
-		if !s.omitsOriginalCheckInput() {
-			if s.ignoresCheckOnAllHosts(duringCheck) {
-				all = append(all, s.ignoredCheckWarning(receivesCheck))
-			}
-			continue
-		}
-
-		// If no step has the input, the author relies on current hosts, and one note is enough.
-		if !someStepHasInput && len(all) > 0 {
-			continue
-		}
-		if duringCheck.impliesCheck(&s) {
-			warning := s.missingCheckWarning()
-			warning.Advice = !someStepHasInput
-			all = append(all, warning)
-		} else {
-			all = append(all, s.ignoredCheckWarning(receivesCheck))
-		}
-	}
-	return all
-}
-
-// omitsOriginalCheckInput reports whether a resource step lacks the input check, and can run on a
-// host older than 0.4.0. A recent or late step requires a newer host, which can imply the input.
-func (s *Step) omitsOriginalCheckInput() bool {
-	return s.hasCheckMode() && s.Inputs["check"] == nil && !s.isRecent() && !s.hasLateCheckMode()
-}
-
-// ignoresCheckOnAllHosts reports whether a step that does not refer to Check can change even a
-// current host during a check. duringCheck resolves its document with Check set to true.
-func (s *Step) ignoresCheckOnAllHosts(duringCheck *resolver) bool {
-	input := s.Inputs["check"]
-	switch {
-	case s.readOnly():
-		return false
-	case s.hasLateCheckMode() && input == nil && !duringCheck.checkIsDryRun():
-		return true // the document uses Check for something else, so the input is not implied
-	case s.hasCheckMode():
-		return input != nil && !isTemplate(input) // a constant, such as check: false
-	default:
-		return actions.CheckRules[s.Action] != actions.ChangesNothing
-	}
 }
 
 // recentInputs maps each resource of release 0.3.0 to inputs that were added later.
