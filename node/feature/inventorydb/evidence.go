@@ -2,16 +2,13 @@ package inventorydb
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/spec/inventoryspec"
 )
@@ -21,30 +18,11 @@ import (
 // unusable, and reports them as unknown.
 //
 // For the present, the table "part" has the outcome of each collector on each host. For a past day,
-// the table "seen" has what was missing then. Older releases did not keep that table, so the days
-// before its first one, which is called tracked below, can only be estimated.
+// the table "seen" has what was missing then (pastevidence.go). Older releases did not keep that
+// table, so the days before its first one, which is called tracked below, can only be estimated.
 //
 // In a queryRun, at is the queried day, or nil for the present, and asked has the inventory types
 // that the query reads.
-
-// seen has a row for each day on which a host reported. gaps is a JSON map from type
-// to partState, for the types that were missing or failed in the day's last report, and
-// for the custom types that it had.
-const seenSchema = `
-CREATE TABLE IF NOT EXISTS seen(day INTEGER NOT NULL, host INTEGER NOT NULL, made INTEGER NOT NULL, gaps TEXT NOT NULL, PRIMARY KEY(host, day)) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
-
-// recordsNewTypes is a marker in gaps, not a type. A row without it was written before release 0.4.0,
-// which added newTypes. Those types were missing on that day, although the row does not list them.
-const recordsNewTypes = "0.4.0"
-
-var newTypes = []string{
-	inventoryspec.RepositoryType,
-	inventoryspec.ReplacedType,
-	inventoryspec.ScapSummaryType,
-	inventoryspec.ScapResultType,
-	inventoryspec.ComponentType,
-}
 
 // partState is the outcome of one collector. The zero value means "not reported".
 type partState struct {
@@ -57,49 +35,6 @@ type hostState struct {
 	made    int64                // when the host signed the report, in Unix nanoseconds
 	current bool                 // the report is recent enough to answer the query
 	parts   map[string]partState // by type; nil if the host had never reported
-}
-
-// recordDay notes that the host reported today.
-func (x intake) recordDay(list *inventory.Signed) error {
-	if dayOf(time.Unix(0, list.Made)) < dayOf(x.now) {
-		return nil // an old report, copied from the leader or indexed again
-	}
-
-	// Start with every built-in type as missing, and correct that for each reported one.
-	gaps := map[string]partState{}
-	for _, t := range inventoryspec.Types {
-		gaps[t.Name] = partState{}
-	}
-	err := x.db.run("SELECT type, captured, problem FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
-		typ := s.ColumnText(0)
-		part := partState{Captured: s.ColumnInt64(1), Problem: s.ColumnText(2)}
-		if part.Problem != "" || strings.HasPrefix(typ, customPrefix) {
-			gaps[typ] = part
-		} else {
-			delete(gaps, typ)
-		}
-		return nil
-	}, x.hostID)
-	if err != nil {
-		return err
-	}
-
-	gaps[recordsNewTypes] = partState{}
-	text, err := json.Marshal(gaps)
-	if err != nil {
-		return err
-	}
-	return x.db.run("INSERT OR REPLACE INTO seen VALUES(?, ?, ?, ?)", nil, dayOf(x.now), x.hostID, list.Made, string(text))
-}
-
-// historyStart returns the first day with rows and the first day in seen. The days
-// between them were recorded by an older release.
-func (a *queryRun) historyStart() (rows, seen day, err error) {
-	err = a.db.run("SELECT coalesce((SELECT min(first) FROM host), ?1), coalesce((SELECT min(day) FROM seen), ?1)", func(s *sqlite3.Stmt) error {
-		rows, seen = day(s.ColumnInt64(0)), day(s.ColumnInt64(1))
-		return nil
-	}, int64(math.MaxInt64))
-	return rows, seen, err
 }
 
 // addHostCoverage adds to a result which hosts it covers and which of them are unknown.
@@ -119,8 +54,7 @@ func (a *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time)
 	}
 
 	types := slices.Sorted(maps.Keys(a.asked))
-	readsReport := a.reads["part.host"] > 0 // the view "report" joins on this column
-	needsReports := len(types) > 0 || readsReport
+	needsReports := len(types) > 0 || a.readsReportView()
 	tracked, err := a.assessPastDay(r, needsReports)
 	if err != nil {
 		return err
@@ -136,37 +70,48 @@ func (a *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time)
 	}
 
 	for _, n := range nodes {
-		h := hosts[n.ID]
-		state := h.combine(types)
-		if readsReport && a.at != nil {
-			state.Problem = "the report table has no history"
-		}
-		u := fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name, Reported: fleet.InstantOf(h.made), Problem: state.Problem}
-
-		if a.asked[summaryType] {
-			scan, ok := scans[n.ID]
-			if !ok {
-				scan.Problem = "never scanned: run fleet patch scan"
-			}
-			// The data is as old as the older of the report and the scan, and has no time without a scan.
-			if state.Captured == 0 || scan.Captured < state.Captured {
-				state.Captured = scan.Captured
-			}
-			a.applyPatchProblems(&u, h, scan)
-		}
-
-		if h.current {
-			a.applyDoubts(&u)
-		}
-
-		if needsReports && (!h.current || u.Problem != "") {
-			r.Unknown = append(r.Unknown, u)
+		host := hosts[n.ID]
+		verdict, captured := a.assessHost(n, host, types, scans)
+		if needsReports && (!host.current || verdict.Problem != "") {
+			r.Unknown = append(r.Unknown, verdict)
 		}
 		if a.q.ListNodes {
-			r.Nodes = append(r.Nodes, fleet.QueriedNode{InstanceId: n.ID, Name: n.Name, Captured: fleet.InstantOf(state.Captured)})
+			r.Nodes = append(r.Nodes, fleet.QueriedNode{InstanceId: n.ID, Name: n.Name, Captured: fleet.InstantOf(captured)})
 		}
 	}
 	return nil
+}
+
+// readsReportView reports whether the query read the view "report", which joins on part.host.
+func (a *queryRun) readsReportView() bool { return a.reads["part.host"] > 0 }
+
+// assessHost checks a host's data of the queried types. verdict.Problem is "" if it finds no problem.
+// captured is when the oldest of that data was collected, in Unix nanoseconds.
+func (a *queryRun) assessHost(
+	n *fleet.Node, host hostState, types []string, scans map[fleet.NodeID]partState,
+) (verdict fleet.UnknownFacts, captured int64) {
+	state := host.combine(types)
+	if a.readsReportView() && a.at != nil {
+		state.Problem = "the report table has no history"
+	}
+	verdict = fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name, Reported: fleet.InstantOf(host.made), Problem: state.Problem}
+
+	if a.asked[summaryType] {
+		scan, ok := scans[n.ID]
+		if !ok {
+			scan.Problem = "never scanned: run fleet patch scan"
+		}
+		// The data is as old as the older of the report and the scan, and has no time without a scan.
+		if state.Captured == 0 || scan.Captured < state.Captured {
+			state.Captured = scan.Captured
+		}
+		a.applyPatchProblems(&verdict, host, scan)
+	}
+
+	if host.current {
+		a.applyDoubts(&verdict)
+	}
+	return verdict, state.Captured
 }
 
 // assessPastDay sets r.NoData and warns about the limits of the history, if the query is about
@@ -278,113 +223,6 @@ LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", 
 		return nil
 	})
 	return hosts, err
-}
-
-// hostType identifies one inventory type of one host.
-type hostType struct{ node, typ string }
-
-// customRows returns which hosts had rows of the queried custom types on the queried day. Older
-// releases did not record those types in the table "seen".
-func (a *queryRun) customRows() (map[hostType]bool, error) {
-	hadRows := map[hostType]bool{}
-	for table, typ := range a.types {
-		if !a.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
-			continue
-		}
-		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + a.dayCondition() + ")"
-		if err := a.db.run(query, func(s *sqlite3.Stmt) error {
-			hadRows[hostType{node: s.ColumnText(0), typ: typ}] = true
-			return nil
-		}); err != nil {
-			return nil, err
-		}
-	}
-	return hadRows, nil
-}
-
-// pastStates is hostStates for a past day. tracked is the first day in the table "seen".
-func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
-	hadRows, err := a.customRows()
-	if err != nil {
-		return nil, err
-	}
-
-	// For each host, select its last row of seen up to the queried day, if any. The subquery lists
-	// the collectors that have no data at present, in the format of gaps.
-	hosts := map[fleet.NodeID]hostState{}
-	query := `SELECT node, host.made, seen.made, day, gaps,
-	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
-FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1)
-WHERE first <= ?1 AND ` + a.onlyHostsCondition()
-	err = a.db.run(query, func(s *sqlite3.Stmt) error {
-		var (
-			node        = s.ColumnText(0)
-			lastMade    = s.ColumnInt64(1)
-			seenMade    = s.ColumnInt64(2)
-			seenDay     = day(s.ColumnInt64(3))
-			seenGaps    = s.ColumnText(4)
-			presentGaps = s.ColumnText(5)
-		)
-
-		h := hostState{made: seenMade, current: seenDay == *a.at, parts: map[string]partState{}}
-		if seenGaps == "" {
-			// Without a row in seen, only the time of the host's newest report is known. If that
-			// precedes the day, the host had stopped reporting. Otherwise assume that it reported,
-			// unless seen already existed and would show it.
-			if dayOf(time.Unix(0, lastMade)) < *a.at {
-				h.made = lastMade
-			} else {
-				h.current = *a.at < tracked
-			}
-		}
-
-		gaps, err := parseGaps(seenGaps, presentGaps)
-		if err != nil {
-			return err
-		}
-
-		// gaps lists a built-in type if it was missing or failed, but a custom type if it was reported.
-		for _, typ := range types {
-			custom := strings.HasPrefix(typ, customPrefix)
-			gap, listed := gaps[typ]
-			switch {
-			case !listed && !custom: // it was collected without a problem
-				h.parts[typ] = partState{Captured: h.made}
-			case !listed && hadRows[hostType{node: node, typ: typ}]: // see customRows
-				h.parts[typ] = partState{Captured: h.made}
-			case listed && (custom || gap.Problem != ""): // the outcome was recorded
-				h.parts[typ] = gap
-			}
-		}
-		hosts[fleet.NodeID(node)] = h
-		return nil
-	}, *a.at)
-	return hosts, err
-}
-
-// parseGaps decodes a host's gaps on a past day, and adds the types that the release of that
-// time did not record. If there is no record, a collector that has no data at present is
-// assumed to have had none then.
-func parseGaps(recorded, present string) (map[string]partState, error) {
-	text := recorded
-	gaps := map[string]partState{}
-	if recorded == "" {
-		text = present
-		gaps[changeType] = partState{}
-		gaps[inventoryspec.SessionPolicyType] = partState{}
-		gaps[inventoryspec.AssociationType] = partState{}
-		gaps[inventoryspec.WindowsUpdateType] = partState{}
-	}
-
-	if err := json.Unmarshal([]byte(text), &gaps); err != nil {
-		return nil, err
-	}
-	if _, ok := gaps[recordsNewTypes]; !ok {
-		for _, typ := range newTypes {
-			gaps[typ] = partState{}
-		}
-	}
-	return gaps, nil
 }
 
 // scans returns the end time of each host's patch scan and, if the scan is failed or stale,

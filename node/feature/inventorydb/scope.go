@@ -85,7 +85,6 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 	// Copying is expensive, so only the tables that the query may read are shadowed.
 	query := strings.ToLower(a.q.Query)
 	readsReport := strings.Contains(query, "report")
-	requested := "(SELECT id FROM temp.host WHERE " + a.onlyHostsCondition() + ")"
 	for _, t := range tables {
 		custom := strings.HasPrefix(t.Name, customPrefix)
 		needed := mayReadTable(query, t) || (custom && readsReport) // the view "report" lists the custom types
@@ -94,13 +93,7 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 		}
 
 		if needed {
-			hosts, count := visibleHosts, visibleCount
-			// If the query is limited to some hosts, their rows are enough. The exceptions are the
-			// tables from which custom columns and package formats are derived for all visible hosts.
-			needsAllVisible := custom || t.Table == "application"
-			if len(a.q.Only) > 0 && !needsAllVisible {
-				hosts, count = requested, min(count, len(a.q.Only))
-			}
+			hosts, count := a.hostsToCopy(t, visibleCount)
 			few := count < total/fewHostsRatio
 			if err := a.shadowRows(t, hosts, few); err != nil {
 				return nil, err
@@ -123,7 +116,7 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 	}
 
 	if readsReport {
-		if err := a.shadow("part", "host IN "+requested); err != nil {
+		if err := a.shadow("part", "host IN "+a.requestedHosts()); err != nil {
 			return nil, err
 		}
 	}
@@ -132,6 +125,23 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 		ctx.ResultBool(a.q.Scope.Command(fleet.NodeID(args[0].Text()), fleet.CommandID(args[1].Text())))
 	}
 	return visible, a.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, mayReadCommand)
+}
+
+// requestedHosts is like visibleHosts, but leaves out the hosts that the request does not ask about.
+func (a *queryRun) requestedHosts() string {
+	return "(SELECT id FROM temp.host WHERE " + a.onlyHostsCondition() + ")"
+}
+
+// hostsToCopy returns a subquery for the hosts whose rows the copy of t needs, and at most how many
+// they are.
+func (a *queryRun) hostsToCopy(t *table, visibleCount int) (subquery string, count int) {
+	// If the query is limited to some hosts, their rows are enough. The exceptions are the
+	// tables from which custom columns and package formats are derived for all visible hosts.
+	needsAllVisible := strings.HasPrefix(t.Name, customPrefix) || t.Table == "application"
+	if needsAllVisible || len(a.q.Only) == 0 {
+		return visibleHosts, visibleCount
+	}
+	return a.requestedHosts(), min(visibleCount, len(a.q.Only))
 }
 
 // mayReadTable reports whether a query, in lowercase, can depend on the rows of a table.
@@ -286,27 +296,34 @@ func (a *queryRun) checkNames(ctx context.Context, sql string) error {
 	}
 	return db.runAndClose(ctx, func() error {
 		empty := &queryRun{db: db, reads: map[string]int{}}
-		if err := errors.Join(empty.addCollations(), db.Exec(a.emptyViews), db.SetAuthorizer(empty.readOnlyAuthorizer(nil))); err != nil {
+		collationsErr := empty.addCollations()
+		viewsErr := db.Exec(a.emptyViews)
+		authorizerErr := db.SetAuthorizer(empty.readOnlyAuthorizer(nil))
+		if err := errors.Join(collationsErr, viewsErr, authorizerErr); err != nil {
 			return err
 		}
-
-		s, _, err := db.Prepare(sql)
-		if err != nil {
-			return explain(err)
-		}
-		if s == nil {
-			return nil // run reports an empty query
-		}
-		columns := s.ColumnCount()
-		_ = s.Close() // it never ran
-
-		// Reject the other statements that compile here. DROP TABLE IF EXISTS is detected by having no
-		// result columns, and EXPLAIN by failing to compile with a second EXPLAIN in front.
-		explained, _, err := db.Prepare("EXPLAIN " + sql)
-		_ = explained.Close() // it never ran, and Close accepts nil
-		if columns == 0 || err != nil {
-			return explain(sqlite3.AUTH)
-		}
-		return nil
+		return requireSelect(db, sql)
 	})
+}
+
+// requireSelect compiles sql without running it, and returns an error unless it is a SELECT or empty.
+func requireSelect(db *database, sql string) error {
+	s, _, err := db.Prepare(sql)
+	if err != nil {
+		return explain(err)
+	}
+	if s == nil {
+		return nil // run reports an empty query
+	}
+	columns := s.ColumnCount()
+	_ = s.Close() // it never ran
+
+	// Reject the other statements that compile here. DROP TABLE IF EXISTS is detected by having no
+	// result columns, and EXPLAIN by failing to compile with a second EXPLAIN in front.
+	explained, _, err := db.Prepare("EXPLAIN " + sql)
+	_ = explained.Close() // it never ran, and Close accepts nil
+	if columns == 0 || err != nil {
+		return explain(sqlite3.AUTH)
+	}
+	return nil
 }

@@ -1,0 +1,208 @@
+package inventorydb
+
+// A query about a past day (queryRun.at) must tell a host that had no matching rows from one that did
+// not report them. The table "seen" therefore records on which days each host reported, and which
+// inventory types were missing or failed. This file writes and reads that table.
+//
+// Older releases did not keep it. Its first day is called tracked, and earlier days are estimated.
+
+import (
+	"encoding/json"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
+)
+
+// seen has a row for each day on which a host reported. gaps is a JSON map from type
+// to partState, for the types that were missing or failed in the day's last report, and
+// for the custom types that it had.
+const seenSchema = `
+CREATE TABLE IF NOT EXISTS seen(day INTEGER NOT NULL, host INTEGER NOT NULL, made INTEGER NOT NULL, gaps TEXT NOT NULL, PRIMARY KEY(host, day)) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
+
+// recordsNewTypes is a marker in gaps, not a type. A row without it was written before release 0.4.0,
+// which added newTypes. Those types were missing on that day, although the row does not list them.
+const recordsNewTypes = "0.4.0"
+
+var newTypes = []string{
+	inventoryspec.RepositoryType,
+	inventoryspec.ReplacedType,
+	inventoryspec.ScapSummaryType,
+	inventoryspec.ScapResultType,
+	inventoryspec.ComponentType,
+}
+
+// recordDay notes that the host reported today.
+func (x intake) recordDay(list *inventory.Signed) error {
+	if dayOf(time.Unix(0, list.Made)) < dayOf(x.now) {
+		return nil // an old report, copied from the leader or indexed again
+	}
+
+	// Start with every built-in type as missing, and correct that for each reported one.
+	gaps := map[string]partState{}
+	for _, t := range inventoryspec.Types {
+		gaps[t.Name] = partState{}
+	}
+	err := x.db.run("SELECT type, captured, problem FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
+		typ := s.ColumnText(0)
+		part := partState{Captured: s.ColumnInt64(1), Problem: s.ColumnText(2)}
+		if part.Problem != "" || strings.HasPrefix(typ, customPrefix) {
+			gaps[typ] = part
+		} else {
+			delete(gaps, typ)
+		}
+		return nil
+	}, x.hostID)
+	if err != nil {
+		return err
+	}
+
+	gaps[recordsNewTypes] = partState{}
+	text, err := json.Marshal(gaps)
+	if err != nil {
+		return err
+	}
+	return x.db.run("INSERT OR REPLACE INTO seen VALUES(?, ?, ?, ?)", nil, dayOf(x.now), x.hostID, list.Made, string(text))
+}
+
+// historyStart returns the first day with rows and the first day in seen. The days
+// between them were recorded by an older release.
+func (a *queryRun) historyStart() (rows, seen day, err error) {
+	err = a.db.run("SELECT coalesce((SELECT min(first) FROM host), ?1), coalesce((SELECT min(day) FROM seen), ?1)", func(s *sqlite3.Stmt) error {
+		rows, seen = day(s.ColumnInt64(0)), day(s.ColumnInt64(1))
+		return nil
+	}, int64(math.MaxInt64))
+	return rows, seen, err
+}
+
+// hostType identifies one inventory type of one host.
+type hostType struct{ node, typ string }
+
+// customRows returns which hosts had rows of the queried custom types on the queried day. Older
+// releases did not record those types in the table "seen".
+func (a *queryRun) customRows() (map[hostType]bool, error) {
+	hadRows := map[hostType]bool{}
+	for table, typ := range a.types {
+		if !a.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
+			continue
+		}
+		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + a.dayCondition() + ")"
+		if err := a.db.run(query, func(s *sqlite3.Stmt) error {
+			hadRows[hostType{node: s.ColumnText(0), typ: typ}] = true
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+	}
+	return hadRows, nil
+}
+
+// pastStates is hostStates for a past day. tracked is the first day in the table "seen".
+func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
+	hadRows, err := a.customRows()
+	if err != nil {
+		return nil, err
+	}
+
+	// For each host, select its last row of seen up to the queried day, if any. The subquery lists
+	// the collectors that have no data at present, in the format of gaps.
+	hosts := map[fleet.NodeID]hostState{}
+	query := `SELECT node, host.made, seen.made, day, gaps,
+	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
+FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1)
+WHERE first <= ?1 AND ` + a.onlyHostsCondition()
+	err = a.db.run(query, func(s *sqlite3.Stmt) error {
+		var (
+			node        = s.ColumnText(0)
+			lastMade    = s.ColumnInt64(1)
+			seenMade    = s.ColumnInt64(2)
+			seenDay     = day(s.ColumnInt64(3))
+			seenGaps    = s.ColumnText(4)
+			presentGaps = s.ColumnText(5)
+		)
+
+		h := hostState{made: seenMade, current: seenDay == *a.at, parts: map[string]partState{}}
+		if seenGaps == "" { // the host has no row in seen
+			h.estimateReport(lastMade, *a.at, tracked)
+		}
+
+		gaps, err := parseGaps(seenGaps, presentGaps)
+		if err != nil {
+			return err
+		}
+
+		for _, typ := range types {
+			h.addPastPart(typ, gaps, hadRows[hostType{node: node, typ: typ}])
+		}
+		hosts[fleet.NodeID(node)] = h
+		return nil
+	}, *a.at)
+	return hosts, err
+}
+
+// estimateReport decides whether a host without a row in seen reported on the queried day. Only the
+// time of its newest report, lastMade, is known.
+func (h *hostState) estimateReport(lastMade int64, queried, tracked day) {
+	if dayOf(time.Unix(0, lastMade)) < queried {
+		h.made = lastMade // the host had stopped reporting
+		return
+	}
+
+	// Assume that it reported, unless seen already existed and would show it.
+	h.current = queried < tracked
+}
+
+// addPastPart adds a type to h.parts, if the host reported it on the day that gaps describes.
+// hadRows is the result of customRows for this host and type.
+func (h *hostState) addPastPart(typ string, gaps map[string]partState, hadRows bool) {
+	recorded, listed := gaps[typ]
+	succeeded := partState{Captured: h.made}
+
+	// A custom type is listed if it was reported.
+	if strings.HasPrefix(typ, customPrefix) {
+		if listed {
+			h.parts[typ] = recorded
+		} else if hadRows {
+			h.parts[typ] = succeeded
+		}
+		return
+	}
+
+	// A built-in type is listed if it was missing or failed.
+	if !listed {
+		h.parts[typ] = succeeded
+	} else if recorded.Problem != "" {
+		h.parts[typ] = recorded
+	}
+}
+
+// parseGaps decodes a host's gaps on a past day, and adds the types that the release of that
+// time did not record. If there is no record, a collector that has no data at present is
+// assumed to have had none then.
+func parseGaps(recorded, present string) (map[string]partState, error) {
+	text := recorded
+	gaps := map[string]partState{}
+	if recorded == "" {
+		text = present
+		gaps[changeType] = partState{}
+		gaps[inventoryspec.SessionPolicyType] = partState{}
+		gaps[inventoryspec.AssociationType] = partState{}
+		gaps[inventoryspec.WindowsUpdateType] = partState{}
+	}
+
+	if err := json.Unmarshal([]byte(text), &gaps); err != nil {
+		return nil, err
+	}
+	if _, ok := gaps[recordsNewTypes]; !ok {
+		for _, typ := range newTypes {
+			gaps[typ] = partState{}
+		}
+	}
+	return gaps, nil
+}
