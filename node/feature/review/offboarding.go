@@ -2,8 +2,8 @@ package review
 
 // What happens to someone's work when their access is revoked.
 //
-// The functions here compare the state before and after a change, and only describe its effects.
-// OpenWorkConsequences covers what is running, and ListLeftovers covers what the person leaves behind.
+// The functions here compare the state before and after a change, and only describe its effects on
+// what is running. leftovers.go covers what the person leaves behind.
 //
 // A run depends on two principals: its starter, who asked for it, and its owner, whose permissions
 // it uses. The sponsor of a request is the operator who signed it.
@@ -12,13 +12,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"fleet/node/feature/recordings"
 	"fleet/node/fleet"
-	"fleet/node/identity"
-	"fleet/node/spec/definition"
-	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -146,13 +142,10 @@ func (a accessChange) effectOnRun(e *fleet.Execution) *affectedWork {
 
 // effectOnCommand returns nil for a command or session that keeps its permission.
 func (a accessChange) effectOnCommand(c *fleet.Command) *affectedWork {
-	switch e := a.before.Execution(c.Execution); {
-	case e != nil: // the command belongs to a run, so the outermost run decides
-		root := &e.Execution
-		for parent := range a.before.Lineage(root) {
-			root = parent
-		}
-		if !a.removesOwner(root) && !a.revokesStarter(root) {
+	run := a.before.Execution(c.Execution)
+	switch {
+	case run != nil:
+		if !a.revokesOutermostRun(&run.Execution) {
 			return nil
 		}
 	case c.DocumentName == entry.SessionDocument && a.before.Host(c.Targets[0]) != nil:
@@ -170,6 +163,15 @@ func (a accessChange) effectOnCommand(c *fleet.Command) *affectedWork {
 		},
 		details: " (" + c.DocumentName + ")",
 	}
+}
+
+// revokesOutermostRun reports whether the outermost run that e is part of loses its owner or its starter.
+func (a accessChange) revokesOutermostRun(e *fleet.Execution) bool {
+	outermost := e
+	for parent := range a.before.Lineage(e) {
+		outermost = parent
+	}
+	return a.removesOwner(outermost) || a.revokesStarter(outermost)
 }
 
 // effectOnSession returns nil unless the session was permitted, and no longer is.
@@ -205,194 +207,27 @@ func (a accessChange) narrows(e *fleet.Execution) bool {
 		return true
 	}
 
-	may := policy.Of(ownerAfter)
-	if _, lacks := may.Lacks(policy.Of(ownerBefore)); lacks {
+	permissions := policy.Of(ownerAfter)
+	if _, lacks := permissions.Lacks(policy.Of(ownerBefore)); lacks {
 		return true
 	}
 
 	// With the same permissions, the run can still lose a host whose labels change.
-	reaches := func(host *policy.Host) bool {
-		return slices.ContainsFunc(may.Grants(), func(g policy.Grant) bool { return g.Operation == policy.SendCommand && g.Covers(*host) })
-	}
-	return slices.ContainsFunc(a.after.Nodes(), func(n *fleet.Node) bool {
+	for _, n := range a.after.Nodes() {
 		old := a.before.Node(n.ID)
-		relabeled := old != nil && !maps.Equal(old.Labels, n.Labels)
-		return relabeled && reaches(a.before.Host(n.ID)) && !reaches(a.after.Host(n.ID))
+		if old == nil || maps.Equal(old.Labels, n.Labels) {
+			continue
+		}
+		grants := permissions.Grants()
+		if permitsCommands(grants, a.before.Host(n.ID)) && !permitsCommands(grants, a.after.Host(n.ID)) {
+			return true
+		}
+	}
+	return false
+}
+
+func permitsCommands(grants []policy.Grant, host *policy.Host) bool {
+	return slices.ContainsFunc(grants, func(g policy.Grant) bool {
+		return g.Operation == policy.SendCommand && g.Covers(*host)
 	})
-}
-
-// ListLeftovers returns what a person has set up that still exists in after, and that does not depend on them.
-func ListLeftovers(before, after state.View, person fleet.OperatorName, now int64) []fleet.Consequence {
-	change := accessChange{before: before, after: after, now: now}
-	all := change.remainingOperators(person)
-	all = append(all, change.remainingLeases(person)...)
-	all = append(all, change.remainingDefinitions(person)...)
-
-	var targets []string
-	for _, t := range after.SavedTargets() {
-		if t.Operator == person {
-			targets = append(targets, string(t.Name))
-		}
-	}
-	if len(targets) > 0 {
-		message := fmt.Sprintf("%s last changed target %s", person, fleet.FewOf(targets))
-		all = append(all, leftover("target", fleet.FewOf(targets), message, "to review them: fleet target ls"))
-	}
-
-	if hosts := nodeset.Fold(visitedHosts(before, person)); hosts != "" {
-		message := fmt.Sprintf("%s had earlier sessions on %s; any processes that those left behind, such as tmux, keep running", person, hosts)
-		remedy := fmt.Sprintf("to list the sessions: fleet audit ls --operator %s --kind session", person)
-		all = append(all, leftover("host", hosts, message, remedy))
-	}
-	return all
-}
-
-func leftover(typ, name, message, remedy string) fleet.Consequence {
-	return fleet.Consequence{Type: typ, Name: name, Effect: fleet.EffectRemains, Message: message, Remedy: remedy}
-}
-
-// remainingOperators returns the unexpired operators and service accounts that a person created or changed.
-func (a accessChange) remainingOperators(person fleet.OperatorName) (all []fleet.Consequence) {
-	verbs := appointedBy(a.before, person)
-	for _, name := range slices.Sorted(maps.Keys(verbs)) {
-		o := a.after.Operator(name)
-		if o == nil || o.Over(a.now) {
-			continue
-		}
-
-		noun := fleet.WhoOperator
-		if o.Service() {
-			noun = fleet.WhoService
-		}
-		message := fmt.Sprintf("%s %s, which %s %s, keeps its access: %s", noun, name, person, verbs[name], describeAccess(o))
-		remedy := "to remove it: fleet operator rm " + string(name)
-		all = append(all, leftover(noun, string(name), message, remedy))
-	}
-	return all
-}
-
-// remainingLeases returns the leases of service accounts that a person issued or renewed.
-func (a accessChange) remainingLeases(person fleet.OperatorName) (all []fleet.Consequence) {
-	for _, l := range a.after.Leases() {
-		if l.Creator == "" || !a.after.LeaseInUse(l, a.now) { // only a service account's lease has a creator
-			continue
-		}
-		if l.Creator == person || signer(l.Proof) == person {
-			message := fmt.Sprintf("lease %s of service account %s, which %s issued or renewed, keeps its access: %s",
-				l.Name, l.Parent, person, describeAccess(l.Holder()))
-			remedy := "they may know its key; to end it: fleet revoke " + string(l.Name)
-			all = append(all, leftover("lease", string(l.Name), message, remedy))
-		}
-	}
-	return all
-}
-
-// remainingDefinitions returns, by type, the definitions whose newest version a person wrote.
-func (a accessChange) remainingDefinitions(person fleet.OperatorName) (all []fleet.Consequence) {
-	for _, typ := range definition.Types {
-		// A definition of such a type has no effect once its owner is revoked.
-		needsOwner := (typ.Owned && typ.Name != fleet.RunbookType) || typ.Name == fleet.GrantType
-
-		var names []string
-		for _, d := range a.after.Definitions(typ.Name, "", "", 0) {
-			newest := d.Newest()
-			losesOwner := needsOwner && state.OwnerName(newest) == person
-			if newest.Removed || losesOwner {
-				continue
-			}
-			request := a.after.DefineRequest(newest.Index)
-			if request != nil && a.before.PersonOf(request.Proof) == person {
-				names = append(names, d.Name)
-			}
-		}
-
-		if len(names) > 0 {
-			message := fmt.Sprintf("%s last changed %s %s", person, typ.Noun, fleet.FewOf(names))
-			remedy := fmt.Sprintf("to review their changes: fleet audit ls --operator %s --action %s", person, typ.Operation())
-			all = append(all, leftover(typ.Noun, fleet.FewOf(names), message, remedy))
-		}
-	}
-	return all
-}
-
-// visitedHosts returns the hosts of a person's ended sessions that are still stored, and whose
-// processes can outlast the person's access.
-func visitedHosts(v state.View, person fleet.OperatorName) []string {
-	open := map[fleet.CommandID]bool{}
-	for _, c := range v.OpenCommands() {
-		open[c.ID] = true
-	}
-	var since int64 // an earlier operator may have had the name
-	if o := v.Operator(person); o != nil {
-		since = o.Created
-	}
-
-	hosts := map[string]bool{}
-	for _, c := range v.Commands(0, "") {
-		endedSession := c.DocumentName == entry.SessionDocument && !open[c.ID]
-		if !endedSession || c.Created < since {
-			continue
-		}
-
-		// Hosts kill the processes of a personal account. Only a group such as sudo lets it start others.
-		confined := c.Personal != nil && len(c.Personal.Groups) == 0
-		if confined {
-			continue
-		}
-		if v.CommandPerson(c) == person && v.Host(c.Targets[0]) != nil {
-			hosts[v.Host(c.Targets[0]).Name] = true
-		}
-	}
-	return slices.Collect(maps.Keys(hosts))
-}
-
-// appointedBy returns what a person did to each current operator: "created" or "changed".
-func appointedBy(v state.View, person fleet.OperatorName) map[fleet.OperatorName]string {
-	verbs := map[fleet.OperatorName]string{}
-	for _, a := range v.Appointments() {
-		var name string
-		switch a.Kind {
-		case entry.KindCreateOperator:
-			if req, err := entry.ParseCreateOperator(a.Request); err == nil {
-				name = req.Name
-			}
-		case entry.KindPutOperator:
-			if req, err := entry.ParsePutOperator(a.Request); err == nil {
-				name = req.Name
-			}
-		}
-
-		o := v.Operator(fleet.OperatorName(name))
-		if o == nil || o.Created > a.Stamp {
-			continue // the operator was removed, or the name was reused
-		}
-		if signer(a.Proof) != person || verbs[o.Name] != "" {
-			continue // only the person's first action counts
-		}
-
-		if o.Created == a.Stamp {
-			verbs[o.Name] = "created"
-		} else {
-			verbs[o.Name] = "changed"
-		}
-	}
-	return verbs
-}
-
-func signer(proof []byte) fleet.OperatorName {
-	if p, err := identity.ParseProof(proof); err == nil {
-		return p.Operator
-	}
-	return ""
-}
-
-// describeAccess describes an operator's roles or permissions.
-func describeAccess(o *fleet.Operator) string {
-	switch {
-	case slices.Contains(o.May, policy.All):
-		return "all permissions"
-	case len(o.Roles) > 0:
-		return "role " + strings.Join(o.Roles, ", ")
-	}
-	return strings.Join(o.May, ", ")
 }

@@ -182,30 +182,30 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) error {
 	warnings := make(chan string)
 	go p.watchAccess(ctx, t.Command, warnings, end)
 
-	r := p.recordLogin(conn, policy, rpc.SessionReport{Summary: fleet.SessionSummary{
+	login := p.recordLogin(conn, policy, rpc.SessionReport{Summary: fleet.SessionSummary{
 		CommandId: t.Command,
 		User:      t.Account.Name,
 		Operator:  cmp.Or(string(t.Operator), "(unknown)"),
 		Reason:    o.Reason,
 	}})
 
-	c := r.config()
-	c.Account = t.Account
-	c.Start = t.Start
-	c.Idle = o.Idle
-	c.MaxDuration = o.MaxDuration
-	c.Dismissed = t.Dismissed
-	c.Warnings = warnings
-	c.Tunnels = t.Tunnels
-	c.Framed = conn.framed
-	c.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
+	config := login.config()
+	config.Account = t.Account
+	config.Start = t.Start
+	config.Idle = o.Idle
+	config.MaxDuration = o.MaxDuration
+	config.Dismissed = t.Dismissed
+	config.Warnings = warnings
+	config.Tunnels = t.Tunnels
+	config.Framed = conn.framed
+	config.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
 
 	checkRevoked := func() {
 		ctx, cancel := context.WithTimeout(ctx, revocationTimeout)
 		defer cancel()
 		p.checkAccess(ctx, t.Command, end)
 	}
-	return p.serveRecorded(ctx, &revocableConn{conn, checkRevoked}, c, r, policy, end)
+	return p.serveRecorded(ctx, &revocableConn{conn, checkRevoked}, config, login, policy, end)
 }
 
 // serveRecorded serves a session with the recording and transcript that its policy asks for.
@@ -214,31 +214,36 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) error {
 // because the report includes the recording's final state. These steps are deferred so that they
 // also follow a panic, from which the runner recovers.
 func (p *Part) serveRecorded(
-	ctx context.Context, conn net.Conn, c session.Config, r *record, policy Policy, end context.CancelCauseFunc,
+	ctx context.Context, conn net.Conn, config session.Config, login *record, policy Policy, end context.CancelCauseFunc,
 ) (err error) {
+	// recorded becomes RecordedYes with the first chunk, and RecordedPartial if the recording fails.
 	recorded := fleet.RecordedNo
 	defer func() {
-		r.finish(recordings.IsRevoked(context.Cause(ctx)), recorded)
-		p.flushSummary(ctx, c.ID)
+		revoked := recordings.IsRevoked(context.Cause(ctx))
+		login.finish(revoked, recorded)
+		p.flushSummary(ctx, config.ID)
 	}()
 
-	endTranscript := r.transcribe(policy, &c)
+	endTranscript := login.transcribe(policy, &config)
 	defer endTranscript()
 
-	if len(policy.Auditors) > 0 {
-		w := recordings.NewWriter(ctx, policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
-			recorded = fleet.RecordedYes
-			return p.sendChunk(ctx, &rpc.RecordRequest{Command: c.ID, N: n, Sealed: sealed}, end)
-		})
-		c.Record = w
-		defer func() {
-			if closeErr := w.Close(); closeErr != nil {
-				recorded = fleet.RecordedPartial
-				err = cmp.Or(err, closeErr)
-			}
-		}()
+	// A recording is encrypted to the auditors' keys, so there is none without auditors.
+	if len(policy.Auditors) == 0 {
+		return session.Serve(ctx, conn, config)
 	}
-	return session.Serve(ctx, conn, c)
+
+	recording := recordings.NewWriter(ctx, policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
+		recorded = fleet.RecordedYes
+		return p.sendChunk(ctx, &rpc.RecordRequest{Command: config.ID, N: n, Sealed: sealed}, end)
+	})
+	config.Record = recording
+	defer func() {
+		if closeErr := recording.Close(); closeErr != nil {
+			recorded = fleet.RecordedPartial
+			err = cmp.Or(err, closeErr)
+		}
+	}()
+	return session.Serve(ctx, conn, config)
 }
 
 // flushSummary sends a session's summary now, even if ctx has ended, so that the voters have it by
@@ -371,14 +376,23 @@ func parseOrder(inputs map[string]any) (order, error) {
 	if err != nil {
 		return o, err
 	}
-	for name, d := range map[string]*time.Duration{"idleTimeout": &o.Idle, "timeoutSeconds": &o.MaxDuration} {
-		const maxBits = 20 // about 12 days
-		n, err := strconv.ParseUint(text[name], 10, maxBits)
-		if err != nil || n == 0 {
-			return o, fleet.Errorf(fleet.Invalid, "%s %.20q is not a number of seconds", name, text[name])
-		}
-		*d = time.Duration(n) * time.Second
+	o.Idle, err = parseSecondsInput(text, "idleTimeout")
+	if err != nil {
+		return o, err
+	}
+	o.MaxDuration, err = parseSecondsInput(text, "timeoutSeconds")
+	if err != nil {
+		return o, err
 	}
 	o.Reason = text["reason"]
 	return o, nil
+}
+
+func parseSecondsInput(inputs map[string]string, name string) (time.Duration, error) {
+	const maxBits = 20 // about 12 days
+	n, err := strconv.ParseUint(inputs[name], 10, maxBits)
+	if err != nil || n == 0 {
+		return 0, fleet.Errorf(fleet.Invalid, "%s %.20q is not a number of seconds", name, inputs[name])
+	}
+	return time.Duration(n) * time.Second, nil
 }

@@ -3,7 +3,7 @@
 //   - A package runs scripts as root, so a host accepts its definition only from k voters, and
 //     verifies the archive against it (voters.go, archive.go).
 //   - A change is a list of scripts (plan.go). The host saves its progress before each one, so the
-//     step continues after a reboot or an agent restart (step.go).
+//     step continues after a reboot or an agent restart (apply.go).
 //   - A failed change is rolled back, and the host does not repeat it on its own schedule.
 //   - From the first script until the last has succeeded, no version counts as installed.
 package softwarepkg

@@ -2,30 +2,24 @@ package softwarepkg
 
 // A step has two phases. prepare compares the step's inputs with the package's record on this host,
 // and plans a change: a list of scripts, such as uninstall, install and validate. apply then runs
-// them, and saves the record before each one, so that the step can continue after a reboot. If a
-// script fails, the remaining ones are replaced with those that restore the last good version.
+// them (see apply.go).
+//
+// In the record, Good is the last version whose installation succeeded, and Change is the plan that is
+// in progress. A later step replaces an unfinished plan; only the step that made it can resume it.
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"os"
-	"runtime"
-	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/command/runcmd"
-	"fleet/node/document"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/spec/inventoryspec"
 )
-
-// rollbackTime is how long each script of a rollback can run after the step has timed out.
-const rollbackTime = 5 * time.Minute
 
 type plugin struct{ *Part }
 
@@ -98,14 +92,14 @@ func (s *step) prepare(ctx context.Context) (err error) {
 		return err
 	}
 
-	c := &change{
-		Step: fleet.Sum(fmt.Append(nil, s.task.Command, s.task.Attempt, s.task.Number, s.order)).String(),
-		ID:   rand.Text(),
-	}
-	resumes := s.Change != nil && s.Change.Step == c.Step // after a reboot or an agent restart
+	// This digest is the same when the step runs again after a reboot or an agent restart.
+	stepIdentity := fmt.Append(nil, s.task.Command, s.task.Attempt, s.task.Number, s.order)
+	c := &change{Step: fleet.Sum(stepIdentity).String(), ID: rand.Text()}
+	resumes := s.Change != nil && s.Change.Step == c.Step
 	if resumes && !s.check {
 		return nil
 	}
+
 	s.record.Name = s.order.name
 	s.Change = nil
 
@@ -116,7 +110,7 @@ func (s *step) prepare(ctx context.Context) (err error) {
 }
 
 func (s *step) prepareUninstall(c *change) error {
-	v := s.present()
+	v := s.present() // an incomplete installation can be removed too
 	if v == nil {
 		s.printLine("%s is not installed", strings.TrimSpace(s.name+" "+s.version))
 		return nil
@@ -131,10 +125,9 @@ func (s *step) prepareUninstall(c *change) error {
 	}
 
 	c.Scripts = []script{{Name: uninstall, Of: v}}
-	if err := s.checkScripts(c.Scripts); err != nil {
-		return errors.Join(err, s.prune())
+	if err := s.acceptPlan(c); err != nil {
+		return err
 	}
-	s.Change = c
 	s.Good = nil // no later rollback may bring it back
 	return nil
 }
@@ -166,12 +159,18 @@ func (s *step) prepareInstall(ctx context.Context, c *change) error {
 
 	c.Result = v
 	c.Scripts = s.installScripts(v, s.inPlace)
-	if v.is(s.installed()) {
+	if reinstalls := v.is(s.installed()); reinstalls {
 		s.printLine("need to %s", needed)
 		if s.changesArguments(v) {
 			c.Scripts = s.reconfigureScripts(s.inPlace)
 		}
 	}
+	return s.acceptPlan(c)
+}
+
+// acceptPlan makes c the change that apply runs, if its scripts are usable. Otherwise it deletes the
+// files that the record does not need, such as an archive that was just downloaded.
+func (s *step) acceptPlan(c *change) error {
 	if err := s.checkScripts(c.Scripts); err != nil {
 		return errors.Join(err, s.prune())
 	}
@@ -221,169 +220,4 @@ func (s *step) checkScripts(scripts []script) error {
 
 func (s *step) printLine(format string, args ...any) {
 	fmt.Fprintf(s.task.Stdout, format+"\n", args...)
-}
-
-// apply runs the remaining scripts. An error means that the record is not saved.
-func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
-	c := s.Change
-	for len(c.Scripts) > 0 {
-		next := c.Scripts[0]
-		if next.MayLack && !s.has(next) {
-			c.Scripts = c.Scripts[1:]
-			continue
-		}
-
-		// Save first, so that the package does not count as installed after a crash in the script.
-		s.Partial = next.Of
-		if err := s.save(); err != nil {
-			return runcmd.Outcome{}, err
-		}
-		s.inventory.Refresh(inventoryspec.ComponentType)
-
-		o := s.run(ctx, next)
-		if o.State == fleet.Cancelled || o.State == fleet.Interrupted {
-			return o, nil
-		}
-
-		c.Started++ // gives the next script a new ID
-		failure := fmt.Sprintf("%s of %s %s: %s", next.file(), s.name, next.Of.Version, o.Reason)
-		switch {
-		case o.AsksForReboot():
-			s.planAfterReboot()
-			return o, s.save()
-		case next.Rebooted && o.State == fleet.Success:
-			c.Scripts = nil // only the installer and its regular validation remained
-		case next.Rebooted:
-			c.Scripts = c.Scripts[1:] // the installer has more to do
-		case o.State == fleet.Success:
-			c.Scripts = c.Scripts[1:]
-		case next.MayFail:
-			fmt.Fprintf(s.task.Stderr, "%s; continuing\n", failure)
-			c.Scripts = c.Scripts[1:]
-		case c.Failure != "": // this script is part of the rollback
-			return s.finish(c.failureOutcome("the rollback failed too, and the package is incomplete: " + failure))
-		default:
-			if !s.beginRollback(failure, o) {
-				return s.finish(c.failureOutcome("the package is incomplete"))
-			}
-		}
-	}
-	return s.complete(c)
-}
-
-// beginRollback records a script's failure, and replaces the remaining scripts with those that
-// restore the last good version. It reports whether there is a version to restore.
-func (s *step) beginRollback(failure string, o runcmd.Outcome) bool {
-	c := s.Change
-	c.Failure = failure
-	c.Code = o.Code
-	c.TimedOut = o.State == fleet.ExecutionTimedOut
-
-	c.Scripts = s.rollbackScripts()
-	if c.Scripts == nil {
-		return false
-	}
-	s.Rejected = &rejected{Attempt: s.attemptDigest(c.Result), Failure: failure}
-	c.Result = s.Good
-	return true
-}
-
-// complete records the result after the last script of a change, or of its rollback.
-func (s *step) complete(c *change) (runcmd.Outcome, error) {
-	lastRun := s.Partial // names the version after an uninstallation, which has no Result
-	arguments := s.installArguments(c.Result)
-	s.Good = c.Result
-	s.Partial = nil
-	s.Since = time.Now().Truncate(time.Second)
-	if c.Failure != "" {
-		return s.finish(c.failureOutcome("rolled back to " + s.Good.Version))
-	}
-
-	s.noteDigests()
-	s.Arguments = arguments
-	s.Rejected = nil
-	o, err := s.finish(runcmd.Outcome{State: fleet.Success})
-	if err != nil {
-		return o, err
-	}
-
-	verb := "installed"
-	if s.uninstall {
-		verb = "uninstalled"
-	}
-	s.printLine("%s%s %s %s", fleet.ChangedPrefix, verb, s.name, cmp.Or(c.Result, lastRun).Version)
-	return o, nil
-}
-
-// failureOutcome returns the outcome for the script that failed, with its consequence for the package.
-func (c *change) failureOutcome(consequence string) runcmd.Outcome {
-	o := runcmd.Outcome{State: fleet.Failed, Code: c.Code, Reason: c.Failure + "; " + consequence}
-	if c.TimedOut {
-		o.State = fleet.ExecutionTimedOut
-	}
-	if o.EndsDocument() { // the script's exit code has a special meaning, which could make the step a success
-		o.Code = 1
-	}
-	return o
-}
-
-// finish ends the change, whether or not it succeeded, and returns o.
-func (s *step) finish(o runcmd.Outcome) (runcmd.Outcome, error) {
-	s.Change = nil
-	if err := s.save(); err != nil {
-		return o, err
-	}
-	if err := s.prune(); err != nil {
-		fmt.Fprintf(s.task.Stderr, "cannot remove the files of an old version: %v\n", err)
-	}
-	if o.Reason != "" {
-		fmt.Fprintln(s.task.Stderr, o.Reason) // the reason may be truncated
-	}
-	return o, nil
-}
-
-// run runs the next script of s.Change.
-func (s *step) run(ctx context.Context, one script) runcmd.Outcome {
-	limit := s.timeLeft()
-	if s.Change.Failure != "" {
-		limit = max(limit, rollbackTime)
-	}
-
-	id := fmt.Sprint(s.Change.ID, "-", s.Change.Started)
-	return s.runScript(ctx, id, one, s.scriptArguments(one), limit)
-}
-
-func (s *step) timeLeft() time.Duration {
-	return max(time.Until(s.deadline).Round(time.Second), document.MinTimeout)
-}
-
-// runScript runs a script in its folder. As in SSM, its #! line has no effect.
-func (s *step) runScript(ctx context.Context, id string, one script, env []string, limit time.Duration) runcmd.Outcome {
-	host := platformOf(s.instance, runtime.GOOS, runtime.GOARCH)
-	env = slices.Concat(distributorEnv(one.Name, s.host.ID(), host), proxyEnv(os.Getenv), env)
-
-	line := "exec /bin/sh " + one.file()
-	if runtime.GOOS == "windows" {
-		line = powerShellCall(s.folder(one.Of), one.file())
-	}
-	s.printLine("running %s of %s %s", one.file(), s.name, one.Of.Version)
-	return s.task.RunScript(ctx, id, line, s.folder(one.Of), env, limit)
-}
-
-// scriptArguments returns the variables of a script. s.env has those of this step, and s.Arguments those
-// with which the earlier version, s.Good, was installed. In mergeEnv, the first list wins.
-func (s *step) scriptArguments(one script) []string {
-	switch {
-	case s.uninstall:
-		return mergeEnv(s.env, s.Arguments)
-	case !one.Of.is(s.Good): // the script is not from the earlier version
-		return s.env
-	case s.Change.Failure != "" && one.Name == uninstall: // a rollback removes what the new arguments installed
-		return s.env
-	case s.Change.Failure != "": // a rollback installs the earlier version as it was
-		return s.Arguments
-	case one.Name == uninstall: // an upgrade removes the earlier version
-		return mergeEnv(s.Arguments, s.env)
-	}
-	return s.installArguments(one.Of)
 }

@@ -14,9 +14,10 @@ package files
 //  3. From the reload on, it reloads the service again (reload), or stops it if the transaction
 //     started it (start).
 //
-// Only flush and reload write the amended record to disk.
+// Only flush and reload write the amended record to disk. undo.go adds the files to it.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/document"
 	"fleet/node/feature/resource/converge"
 	"fleet/node/feature/resource/guard"
 	"fleet/node/fleet"
@@ -114,8 +114,12 @@ func (tx *transaction) wrapStepError(s *fileStep, err error) error {
 	return fmt.Errorf("step %s failed: %w", s.step.Step.Name, err)
 }
 
+// hasOutstandingReload reports whether an earlier run changed the file, but the service has not loaded it.
+// Either the reload did not succeed (s.pending), or the step did not name the service yet (s.unloaded).
+func (s *fileStep) hasOutstandingReload() bool { return s.pending || s.unloaded }
+
 // compare makes a pass that does not change the host, and reports whether there is work to do.
-// It sets tx.network, and each step's fields pending and unloaded.
+// It also sets tx.network, and the fields that hasOutstandingReload reads.
 func (tx *transaction) compare(ctx context.Context) (differs bool, err error) {
 	for _, s := range tx.steps {
 		s.step.Verifying = true // Step.Change only collects the differences
@@ -132,7 +136,7 @@ func (tx *transaction) compare(ctx context.Context) (differs bool, err error) {
 		s.unloaded = s.hasMissedReload()
 
 		mayChange := failure != nil || len(s.step.Differences) > 0
-		if mayChange || s.pending || s.unloaded {
+		if mayChange || s.hasOutstandingReload() {
 			differs = true
 			tx.network = tx.network || s.guarded()
 		}
@@ -149,19 +153,23 @@ func (tx *transaction) write(ctx context.Context) error {
 	return nil
 }
 
-// stepToReload returns the last step that needs the service reloaded, or nil. A restart takes precedence.
-func (tx *transaction) stepToReload() (found *fileStep) {
+// stepToReload returns the step that determines how the service loads the files, or nil if it need not.
+// A restart also serves as a reload, so the last step that needs a restart is preferred.
+func (tx *transaction) stepToReload() *fileStep {
+	var lastRestart, lastReload *fileStep
 	for _, s := range tx.steps {
 		fileChanged := len(s.step.Reported) > 0
-		needsReload := fileChanged || s.pending || s.unloaded
+		needsReload := fileChanged || s.hasOutstandingReload()
 		if s.service.unit == "" || !needsReload {
 			continue
 		}
-		if found == nil || s.service.verb == "restart" || found.service.verb == "reload" {
-			found = s
+		if s.service.verb == "restart" {
+			lastRestart = s
+		} else {
+			lastReload = s
 		}
 	}
-	return found
+	return cmp.Or(lastRestart, lastReload)
 }
 
 // reportDryRun reports the changes and the reload that a real run would make. The steps are in check
@@ -217,13 +225,15 @@ func (tx *transaction) guardedChange() guard.Change {
 	return change
 }
 
-// apply commits the transaction under the guard, and updates the markers of pending reloads.
+// apply commits the transaction under the guard. It then updates the marker files by which later runs
+// detect that a reload is still pending.
 func (tx *transaction) apply(ctx context.Context) error {
 	lead := tx.steps[0]
 	change := tx.guardedChange()
-	if v := lead.service; v.unit != "" {
-		// The files may be about to create the unit. If the error persists, prepare reports it.
-		_, running, err := v.isReloadDue(ctx, lead)
+	if lead.service.unit != "" {
+		// An error is taken to mean that the files are about to create the unit. If it persists after
+		// they are written, prepare reports it.
+		_, running, err := lead.service.isReloadDue(ctx, lead)
 		tx.newUnit = err != nil
 
 		// After a rollback, the guard delays further attempts, to avoid repeated outages. That is
@@ -256,36 +266,34 @@ func (tx *transaction) apply(ctx context.Context) error {
 
 // commit makes the changes under the guard.
 func (tx *transaction) commit(ctx context.Context) error {
-	dueStep, running, err := tx.prepare(ctx)
+	service, err := tx.prepare(ctx)
 	// The service has not read the files yet, so if prepare failed, the rollback leaves it alone.
 	tx.dropServiceUndo()
 	if err != nil {
 		return err
 	}
 
-	if dueStep != nil {
-		if err := tx.reload(ctx, dueStep, running); err != nil {
-			return err
-		}
-	} else if idle := tx.stepToReload(); idle != nil {
-		// The files need a reload, but none is due in the service's current state.
-		if tx.orphaned {
-			fmt.Fprintf(idle.step.Stderr, "%s is still running, although its unit file is removed; stop it with a fleet:service step before this one\n", idle.service.unit)
-			return nil
-		}
-		if tx.starter == nil {
-			fmt.Fprintf(idle.step.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", idle.service)
-			return nil
-		}
-		if err := tx.start(ctx, idle.service); err != nil {
-			return err
-		}
+	switch s := tx.stepToReload(); {
+	case s == nil: // no service needs to load the files
+	case service.reloadDue:
+		err = tx.reload(ctx, s, service.running)
+	case tx.orphaned:
+		fmt.Fprintf(s.step.Stderr, "%s is still running, although its unit file is removed; stop it with a fleet:service step before this one\n", s.service.unit)
+		return nil
+	case tx.starter == nil:
+		fmt.Fprintf(s.step.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", s.service)
+		return nil
+	default: // the service is stopped, and the next step starts it
+		err = tx.start(ctx, s.service)
+	}
+	if err != nil {
+		return err
 	}
 
 	// If the change broke a running service, the guard delays the next attempt. A check that was
 	// merely canceled is no evidence of that.
 	err = tx.checkHealth(ctx)
-	return guard.DisruptionIf(running && ctx.Err() == nil, err)
+	return guard.DisruptionIf(service.running && ctx.Err() == nil, err)
 }
 
 // dropServiceUndo removes the commands of undoAfterCrash, so that a rollback only restores the files
@@ -301,7 +309,8 @@ func (tx *transaction) dropServiceUndo() {
 
 // reload reloads or restarts the service of s, and makes a rollback do the same.
 func (tx *transaction) reload(ctx context.Context, s *fileStep, wasRunning bool) error {
-	// A job could be a migration, so it runs again only if the host's connectivity is at stake.
+	// Restarting a oneshot unit runs it again, and it could be a migration. A rollback risks that only if
+	// the host's connectivity is at stake.
 	repeatable := !tx.job || tx.network
 	if len(tx.changed) > 0 && repeatable {
 		s.service.addUndo(tx.actions.Guard.PendingUndo())
@@ -326,90 +335,38 @@ func (tx *transaction) start(ctx context.Context, v fileService) error {
 	return tx.starter.Converge(ctx, tx.actions.Services.Ensure)
 }
 
-// prepare does everything before the reload. It returns the step whose reload is due, or nil,
-// and whether the service is running.
-func (tx *transaction) prepare(ctx context.Context) (s *fileStep, running bool, err error) {
+// serviceState describes the service after the files are written. It is zero if no step needs a reload.
+type serviceState struct {
+	running   bool
+	reloadDue bool // a stopped service normally needs no reload, because it reads the files when it starts
+}
+
+// prepare writes and verifies the files, and then inspects the service.
+func (tx *transaction) prepare(ctx context.Context) (serviceState, error) {
 	if err := tx.write(ctx); err != nil {
-		return nil, false, err
+		return serviceState{}, err
 	}
 	if err := tx.loadUnitFiles(ctx); err != nil {
-		return nil, false, err
+		return serviceState{}, err
 	}
 	if err := tx.runChecks(ctx, "verify", func(f *fileStep) string { return f.verify }); err != nil {
-		return nil, false, err
+		return serviceState{}, err
 	}
 
-	s = tx.stepToReload()
+	s := tx.stepToReload()
 	if s == nil {
-		return nil, false, nil
+		return serviceState{}, nil
 	}
 	due, running, err := s.service.isReloadDue(ctx, s)
 	if err != nil {
-		return s, running, err
-	}
-	if !due {
-		return nil, running, nil
-	}
-	if running {
-		err = tx.checkPrograms(ctx, s)
-	}
-	return s, running, err
-}
-
-var errCannotSave = fmt.Errorf("cannot prepare a rollback of a special file or of more than %d MiB", maxSavedFile>>20)
-
-// saveForUndo adds a path to the undo record. The caller must call flush before it changes the path.
-func (tx *transaction) saveForUndo(s *fileStep, path string, current func() (guard.SavedFile, error)) error {
-	tx.changed = append(tx.changed, path)
-	if !tx.protected {
-		return nil
+		return serviceState{}, err
 	}
 
-	f, err := current()
-	if err != nil {
-		return s.proceedWithoutUndo(path, err)
+	// If a changed unit file names a missing program, a restart would stop a working service.
+	if due && running {
+		if err := tx.checkPrograms(ctx, s); err != nil {
+			return serviceState{}, err
+		}
 	}
-	if tx.saved+len(f.Content) > maxSavedFile {
-		return s.proceedWithoutUndo(path, errCannotSave)
-	}
-
-	undo := tx.actions.Guard.PendingUndo()
-	undo.Entries = append(undo.Entries, f)
-	tx.saved += len(f.Content)
-	return nil
-}
-
-// proceedWithoutUndo returns nil if the step may change a path although saving it failed with err.
-// Only an unguarded fleet:file step may, and only for a large or special file. The reload is then
-// marked as pending, so that later runs retry it if it fails.
-func (s *fileStep) proceedWithoutUndo(path string, err error) error {
-	if !errors.Is(err, errCannotSave) || s.step.Step.Action != document.ActionFile {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	if s.guarded() {
-		return fmt.Errorf("%w; set guard to false", err)
-	}
-
-	fmt.Fprintf(s.step.Stderr, "%s: %v, so this change is final\n", path, err)
-	s.pending = true
-	return s.service.markPending(s, s.key())
-}
-
-// flush writes the undo record to disk.
-func (tx *transaction) flush() error {
-	if !tx.protected {
-		return nil
-	}
-	return tx.actions.Guard.StoreUndo()
-}
-
-// commitFile calls commit once the undo record has the current state of the path.
-func (s *fileStep) commitFile(path string, current func() (guard.SavedFile, error), commit func() error) error {
-	if err := s.tx.saveForUndo(s, path, current); err != nil {
-		return err
-	}
-	if err := s.tx.flush(); err != nil {
-		return err
-	}
-	return commit()
+	return serviceState{running: running, reloadDue: due}, nil
 }

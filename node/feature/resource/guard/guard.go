@@ -13,12 +13,9 @@ package guard
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
 	"reflect"
 	"slices"
 	"sync/atomic"
@@ -26,7 +23,6 @@ import (
 
 	"fleet/node/feature/resource/converge"
 	"fleet/node/fleet"
-	"fleet/node/lib/private"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/netcheck"
 )
@@ -37,17 +33,8 @@ type Member interface {
 	Log(component string) *slog.Logger
 }
 
+// These limit how often a rollback is attempted.
 const (
-	guardFile    = "guard.json"
-	guardVersion = 1
-	maxRollbacks = 256 // how many rollbacks are remembered
-
-	settleTime   = 2 * time.Second  // a reload can return before it takes effect
-	verifyTime   = 20 * time.Second // how long to wait for the links to work again
-	verifyRounds = 3                // minimum number of checks, however slow the host is
-	firstBackoff = time.Hour        // doubles with each rollback
-	maxDoublings = 5
-
 	failedApplyAttempts = 1  // for a change that returned an error
 	undoAttempts        = 3  // for a change that was applied in full
 	recoveryAttempts    = 10 // the firewall may still be starting after a reboot
@@ -80,74 +67,6 @@ func DisruptionIf(interrupted bool, err error) error {
 // ErrRollbackFailed is wrapped in the error of a change that could not be reverted.
 var ErrRollbackFailed = errors.New("the rollback failed")
 
-// guardState is the content of guardFile.
-type guardState struct {
-	Version   int            `json:"version"`
-	Pending   *pendingChange `json:"pending,omitempty"`
-	Rollbacks []rollback     `json:"rollbacks,omitempty"` // oldest first
-}
-
-// pendingChange is a change that has not been verified yet.
-type pendingChange struct {
-	Change  string `json:"change"`
-	Subject string `json:"subject"`
-	Undo    Undo   `json:"undo"`
-}
-
-// rollback remembers a change that was rolled back.
-type rollback struct {
-	Change string    `json:"change"`
-	Reason string    `json:"reason"`
-	At     time.Time `json:"at"`
-	Cuts   int       `json:"cuts"` // how often it cut the host off
-}
-
-// backoff is how long scheduled runs do not try the change again.
-func (r rollback) backoff() time.Duration {
-	if r.Cuts <= 0 {
-		return 0
-	}
-	return firstBackoff << min(r.Cuts-1, maxDoublings)
-}
-
-// checkBackoff fails if it is too early for a scheduled run to try the change again.
-func (r rollback) checkBackoff() error {
-	since := time.Since(r.At) // negative if the clock was set back
-	if since < 0 || since >= r.backoff() {
-		return nil
-	}
-	next := r.At.Add(r.backoff()).UTC().Format(time.RFC3339)
-	return fmt.Errorf("rolled back earlier, next attempt after %s: %s", next, r.Reason)
-}
-
-// take removes and returns the rollback of a change. Its Reason is "" if there was none.
-func (st *guardState) take(change string) rollback {
-	i := slices.IndexFunc(st.Rollbacks, func(r rollback) bool { return r.Change == change })
-	if i < 0 {
-		return rollback{Change: change}
-	}
-	r := st.Rollbacks[i]
-	st.Rollbacks = slices.Delete(st.Rollbacks, i, i+1)
-	return r
-}
-
-// Values for the argument cuts of recordRollback.
-const (
-	keepBackoff   = 0 // the change was interrupted, and is not known to be harmful
-	extendBackoff = 1 // the change cut the host off, or disrupted a service
-)
-
-// recordRollback records why the pending change is rolled back, and adds cuts to its count.
-func (st *guardState) recordRollback(reason string, cuts int) {
-	r := st.take(st.Pending.Change)
-	r.Reason = reason
-	r.At = time.Now()
-	r.Cuts += cuts
-
-	excess := max(0, len(st.Rollbacks)+1-maxRollbacks)
-	st.Rollbacks = append(st.Rollbacks[excess:], r)
-}
-
 // Guard rolls back a change that cuts the host off from the fleet.
 type Guard struct {
 	host    converge.Host
@@ -158,8 +77,8 @@ type Guard struct {
 	holder atomic.Pointer[converge.Step]
 
 	// Only the guard's holder may use these.
-	open     *guardState // set while Protect applies a change
-	restored bool        // fleet's nftables table has been loaded
+	open        *guardState // set while Protect applies a change
+	tableLoaded bool        // Hold has tried to load fleet's nftables table
 }
 
 // New returns the guard of a host. Outside a fleet, member is nil.
@@ -172,34 +91,6 @@ func (g *Guard) log() *slog.Logger {
 		return g.member.Log("guard")
 	}
 	return slog.New(slog.DiscardHandler)
-}
-
-func (g *Guard) load() (*guardState, error) {
-	path := g.host.File(guardFile)
-	st := &guardState{Version: guardVersion}
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return st, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	if err := json.Unmarshal(b, st); err != nil {
-		return nil, fmt.Errorf("%s is damaged; remove it to continue: %w", path, err)
-	}
-	if st.Version != guardVersion {
-		return nil, fmt.Errorf("%s has the unsupported version %d", path, st.Version)
-	}
-	return st, nil
-}
-
-func (g *Guard) store(st *guardState) error {
-	b, err := json.Marshal(st)
-	if err != nil {
-		return err
-	}
-	return private.Replace(g.host.File(guardFile), b, 0o600)
 }
 
 // Recover rolls back a change that was left unverified before the agent restarted. It only
@@ -236,8 +127,8 @@ func (g *Guard) Hold(ctx context.Context, s *converge.Step) (release func(), err
 
 	// The table is loaded after the rollback, which can restore its file, and even if the guard's
 	// own file is unreadable.
-	if !g.restored {
-		g.restored = true
+	if !g.tableLoaded {
+		g.tableLoaded = true
 		if err := g.restore.Table(context.WithoutCancel(ctx), g.host); err != nil {
 			g.log().Error("cannot restore the firewall", "err", err)
 		}
@@ -278,15 +169,12 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 		return err
 	}
 
-	// An earlier rollback of this change moves to the end of the list, so that it is evicted last.
 	change := fleet.Sum([]byte(c.ID)).String()
-	last := st.take(change)
-	rolledBackBefore := last.Reason != ""
-	if rolledBackBefore {
-		st.Rollbacks = append(st.Rollbacks, last)
-	}
+	last, rolledBackBefore := st.recallRollback(change)
 
-	scheduled := len(s.Ticket) == 0 // only a command has a ticket
+	// A scheduled run would repeat a harmful change at every interval, so it has to back off. A step
+	// that arrived in a command, which carries a signed ticket, may try again at once.
+	scheduled := len(s.Ticket) == 0
 	if scheduled && !c.Retry {
 		if err := last.checkBackoff(); err != nil {
 			return err
@@ -331,14 +219,7 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 func (g *Guard) keepOrRollBack(ctx context.Context, st *guardState, w netcheck.Witnesses, before netcheck.Report) error {
 	lost := awaitLinksRestored(ctx, w, before)
 	if lost == nil {
-		// Store a copy, because a rollback needs st unchanged if storing fails.
-		done := guardState{Version: guardVersion, Rollbacks: slices.Clone(st.Rollbacks)}
-		done.take(st.Pending.Change) // the change works now, so forget any earlier rollback
-
-		if err := g.store(&done); err != nil { // still pending on disk, so an agent restart would roll it back anyway
-			return g.rollBack(ctx, st, err, undoAttempts)
-		}
-		return nil
+		return g.keep(ctx, st)
 	}
 
 	if ctx.Err() != nil {
@@ -354,6 +235,19 @@ func (g *Guard) keepOrRollBack(ctx context.Context, st *guardState, w netcheck.W
 		return fmt.Errorf("%w; connectivity has not returned", err)
 	}
 	return err
+}
+
+// keep makes the pending change final. If that cannot be stored, the change remains pending on disk,
+// and the next Hold would roll it back. So keep rolls it back now, while the step can report that.
+func (g *Guard) keep(ctx context.Context, st *guardState) error {
+	// Store a copy, because a rollback needs st unchanged.
+	done := guardState{Version: guardVersion, Rollbacks: slices.Clone(st.Rollbacks)}
+	done.take(st.Pending.Change) // the change works now, so forget any earlier rollback
+
+	if err := g.store(&done); err != nil {
+		return g.rollBack(ctx, st, err, undoAttempts)
+	}
+	return nil
 }
 
 // PendingUndo returns the undo record of the change that Protect is applying, for apply to amend.
@@ -372,10 +266,10 @@ func (g *Guard) StoreUndo() error {
 func (g *Guard) rollBack(ctx context.Context, st *guardState, cause error, attempts int) error {
 	ctx = context.WithoutCancel(ctx)
 	pending := st.Pending
-	err := g.Revert(ctx, pending.Undo)
-	for attempt := 1; err != nil && attempt < attempts; attempt++ {
+	revertErr := g.Revert(ctx, pending.Undo)
+	for attempt := 1; revertErr != nil && attempt < attempts; attempt++ {
 		sleep.For(ctx, time.Duration(attempt)*time.Second)
-		err = g.Revert(ctx, pending.Undo)
+		revertErr = g.Revert(ctx, pending.Undo)
 	}
 
 	st.Pending = nil
@@ -383,58 +277,13 @@ func (g *Guard) rollBack(ctx context.Context, st *guardState, cause error, attem
 		g.log().Error("cannot record a rollback", "subject", pending.Subject, "err", err)
 	}
 
-	if err != nil {
-		g.log().Error("rollback failed", "subject", pending.Subject, "cause", cause, "err", err)
-		return fmt.Errorf("%w; %w: %w", cause, ErrRollbackFailed, err)
+	if revertErr != nil {
+		g.log().Error("rollback failed", "subject", pending.Subject, "cause", cause, "err", revertErr)
+		return fmt.Errorf("%w; %w: %w", cause, ErrRollbackFailed, revertErr)
 	}
 	if reflect.ValueOf(pending.Undo).IsZero() { // nothing had changed yet
 		return cause
 	}
 	g.log().Warn("change rolled back", "subject", pending.Subject, "cause", cause)
 	return fmt.Errorf("rolled back: %w", cause)
-}
-
-// probeBaseline returns the links that work before a change. A link that it misses is not
-// protected, so it tries twice. If the step came in a command, the fleet was reachable a moment
-// ago. The witnesses may then have cut themselves off with a change of their own, so it waits
-// long enough for them to roll it back.
-func probeBaseline(ctx context.Context, w netcheck.Witnesses, scheduled bool) netcheck.Report {
-	const (
-		minRounds           = 2
-		witnessRollbackTime = 3 * verifyTime
-	)
-
-	r := netcheck.Report{}
-	start := time.Now()
-	complete := func() bool { return w.Complete(r) }
-	for round := 1; ; round++ {
-		w.Measure(ctx, r, complete)
-		witnessesMayReturn := !scheduled && w.Offline(r) && time.Since(start) < witnessRollbackTime
-		giveUp := round >= minRounds && !witnessesMayReturn
-		if complete() || giveUp {
-			return r
-		}
-		if !sleep.For(ctx, time.Second) {
-			return r
-		}
-	}
-}
-
-// awaitLinksRestored returns nil once the links that worked before the change work again.
-func awaitLinksRestored(ctx context.Context, w netcheck.Witnesses, before netcheck.Report) error {
-	if w.Offline(before) {
-		return nil
-	}
-
-	after := netcheck.Report{}
-	start := time.Now()
-	for round := 1; sleep.For(ctx, settleTime); round++ {
-		w.Measure(ctx, after, func() bool { return w.Lost(before, after) == nil })
-		err := w.Lost(before, after)
-		giveUp := round >= verifyRounds && time.Since(start) >= verifyTime
-		if err == nil || giveUp {
-			return err
-		}
-	}
-	return context.Cause(ctx)
 }
