@@ -1,5 +1,5 @@
-// Package ssmassociations serves SSM's State Manager. content.go converts the content of associations,
-// status.go their results, and executions.go their rollouts.
+// Package ssmassociations serves SSM's State Manager. content.go and write.go convert the content of
+// associations, status.go their results, and executions.go their rollouts.
 package ssmassociations
 
 import (
@@ -96,7 +96,8 @@ func createAssociation(
 		if len(req.Targets) > 0 {
 			return nil, awsjson.Errorf(invalidTarget, "specify either InstanceId or Targets")
 		}
-		if _, err := targeting.FindNode(ctx, c, req.InstanceId, true); err != nil {
+		const brief = true // only the host's existence matters
+		if _, err := targeting.FindNode(ctx, c, req.InstanceId, brief); err != nil {
 			return nil, err
 		}
 		req.Targets = []ssm.Target{{Key: targeting.IDsKey, Values: []string{req.InstanceId}}}
@@ -106,21 +107,16 @@ func createAssociation(
 	}
 
 	name := cmp.Or(req.AssociationName, nameFor(document.NameOf(req.Name)))
-	v, err := objects.Create(ctx, c, objects.Association, name, "", func(ch *objects.Change) error {
-		if req.InstanceId != "" {
-			id, err := associationIDOf(ctx, c, "", req.Name, req.InstanceId)
-			if err == nil {
-				return awsjson.Errorf("AssociationAlreadyExists",
-					"association %s already applies %s to %s", id, req.Name, req.InstanceId)
-			}
-			if awserr.KindOf(err) != fleet.NotFound {
-				return err
-			}
+	const noClientToken = "" // SSM's request has none
+	v, err := objects.Create(ctx, c, objects.Association, name, noClientToken, func(ch *objects.Change) error {
+		if err := checkNotAssociated(ctx, c, req.Name, req.InstanceId); err != nil {
+			return err
 		}
 		if err := ch.Tag(nil, req.Tags); err != nil {
 			return awserr.Recode(err, fleet.Invalid, "InvalidTag")
 		}
-		return writeAssociation(ctx, c, ch, newVersion(), new(shapes.Convert[model.AssociationDescription](req)))
+		wanted := shapes.Convert[model.AssociationDescription](req)
+		return writeAssociation(ctx, c, ch, newVersion(), &wanted)
 	})
 	if err != nil {
 		return nil, associationError(err)
@@ -128,6 +124,29 @@ func createAssociation(
 
 	d, err := describeNewVersion(v, "Creating")
 	return &model.CreateAssociationResult{AssociationDescription: d}, err
+}
+
+// checkNotAssociated rejects a second association with the same document and InstanceId, because clients
+// can use that pair in place of an association's ID.
+func checkNotAssociated(ctx context.Context, c *call.Call, documentName, instance string) error {
+	if instance == "" {
+		return nil
+	}
+
+	const unknownID = ""
+	id, err := associationIDOf(ctx, c, unknownID, documentName, instance)
+	switch {
+	case err == nil:
+		return awsjson.Errorf("AssociationAlreadyExists", "association %s already applies %s to %s", id, documentName, instance)
+	case awserr.KindOf(err) == fleet.NotFound:
+		return nil
+	}
+	return err
+}
+
+// selectsNewest reports whether the AssociationVersion of a request refers to the newest version.
+func selectsNewest(requested string, newest *fleet.DefinitionView) bool {
+	return requested == "" || requested == fleet.SelectNewest || requested == fmt.Sprint(newest.Version)
 }
 
 func updateAssociation(
@@ -146,11 +165,12 @@ func updateAssociation(
 		if old.extras.Request == shapes.ShortDigest(c.RequestID) {
 			return nil
 		}
-		if !slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(newest.Version)}, req.AssociationVersion) {
+		if !selectsNewest(req.AssociationVersion, newest) {
 			return awsjson.Errorf(invalidVersion, "the latest version is %d, not %.20s", newest.Version, req.AssociationVersion)
 		}
 		warnOfInstallation(ctx, c, newest)
-		return writeAssociation(ctx, c, ch, old, new(shapes.Convert[model.AssociationDescription](req)))
+		wanted := shapes.Convert[model.AssociationDescription](req)
+		return writeAssociation(ctx, c, ch, old, &wanted)
 	})
 	if err != nil {
 		return nil, associationError(err)
@@ -222,7 +242,7 @@ func describeAssociation(
 		return nil, err
 	}
 
-	isNewest := slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(v.Version)}, req.AssociationVersion)
+	isNewest := selectsNewest(req.AssociationVersion, v)
 	if !isNewest {
 		if v, err = definitions.Find(ctx, c.API, fleet.AssociationType, v.Name+":"+req.AssociationVersion); err != nil {
 			return nil, awserr.Recode(err, fleet.NotFound, invalidVersion)
@@ -270,14 +290,16 @@ func associationVersions(ctx context.Context, c *call.Call, id string, contents 
 func listAssociationVersions(
 	ctx context.Context, c *call.Call, req *model.ListAssociationVersionsRequest,
 ) (*model.ListAssociationVersionsResult, error) {
-	all, err := associationVersions(ctx, c, req.AssociationId, true)
+	const withContents = true
+	all, err := associationVersions(ctx, c, req.AssociationId, withContents)
 	if err != nil {
 		return nil, err
 	}
 
 	// All versions are shown with the annotations of the newest, such as its name.
 	annotations := all[len(all)-1].Annotations
-	all, next, err := listing.Page(c, all, func(v *fleet.DefinitionView) string { return fmt.Sprintf("%010d", v.Version) })
+	sortKey := func(v *fleet.DefinitionView) string { return fmt.Sprintf("%010d", v.Version) } // keys sort as text
+	all, next, err := listing.Page(c, all, sortKey)
 	if err != nil {
 		return nil, err
 	}
@@ -319,7 +341,8 @@ func describeAll(ctx context.Context, c *call.Call) ([]*model.AssociationDescrip
 		byID[association.ID(state.Name)] = state
 	}
 	for _, d := range all {
-		addResults(d, new(byID[d.AssociationId]), c.API.Time())
+		state := byID[d.AssociationId] // zero if the association was created or deleted between the two reads
+		addResults(d, &state, c.API.Time())
 	}
 	return all, nil
 }
@@ -342,6 +365,7 @@ func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociat
 	return &model.ListAssociationsResult{Associations: shapes.Convert[[]model.Association](all), NextToken: next}, err
 }
 
+// associationFilter returns a function that reports whether an association matches f.
 func associationFilter(
 	ctx context.Context, c *call.Call, f model.AssociationFilter,
 ) (matches func(*model.AssociationDescription) bool, err error) {
@@ -359,13 +383,15 @@ func associationFilter(
 		}, nil
 
 	case "InstanceId":
-		hosts, err := associationsOfHost(ctx, c, f.Value)
+		ofHost, err := associationsOfHost(ctx, c, f.Value)
 		if err != nil && awserr.KindOf(err) != fleet.NotFound { // an unknown host matches nothing
 			return nil, err
 		}
-		return func(d *model.AssociationDescription) bool {
-			return slices.ContainsFunc(hosts, func(h fleet.AssociationHost) bool { return association.ID(h.Name) == d.AssociationId })
-		}, nil
+		appliesToHost := map[string]bool{}
+		for _, a := range ofHost {
+			appliesToHost[association.ID(a.Name)] = true
+		}
+		return func(d *model.AssociationDescription) bool { return appliesToHost[d.AssociationId] }, nil
 
 	case "ResourceGroupName":
 		namesGroup := func(t ssm.Target) bool { return t.Key == targeting.GroupKey && slices.Contains(t.Values, f.Value) }

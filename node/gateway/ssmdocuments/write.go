@@ -6,6 +6,9 @@ package ssmdocuments
 // "default" pins another. So a document is pinned only while its default version is not
 // its newest, and "fleet document put" takes effect at all other times.
 //
+// In this file, k is the kind of document, and byDefault is the number of its default version. SSM's
+// change calendars have the kind objects.Freeze.
+//
 // A write can be repeated for two reasons. If another writer stores a version first,
 // objects.RetryOnConflict builds the change again from a fresh read. If a response is lost, the SDK
 // sends its request again. Each write therefore records its request ID (objects.MarkWrite), by which
@@ -101,7 +104,8 @@ func checkContent(k *objects.Kind, name string, content []byte) ([]string, error
 
 // describeEarlierWrite returns the response to a retry, whose first attempt has already stored version.
 func describeEarlierWrite(ctx context.Context, c *call.Call, k *objects.Kind, name string, version uint32) (*documentResult, error) {
-	v, byDefault, err := SelectVersion(ctx, c, k, name, objects.VersionText(version), "")
+	const anyVersionName = ""
+	v, byDefault, err := SelectVersion(ctx, c, k, name, objects.VersionText(version), anyVersionName)
 	if err != nil {
 		return nil, err
 	}
@@ -168,29 +172,36 @@ func (s *Service) createDocument(ctx context.Context, c *call.Call, req *model.C
 	unlock := c.Objects.Lock(req.Name)
 	defer unlock()
 	return objects.RetryOnConflict(ctx, func() (*documentResult, error) {
-		old, err := requireUnusedName(ctx, c, k, req.Name)
-		if err != nil {
-			return nil, err
-		}
-		if version := objects.EarlierWrite(c, old); version != 0 {
-			return describeEarlierWrite(ctx, c, k, req.Name, version)
-		}
-
-		v, err := objects.Define(ctx, c, k, old, func(old *fleet.DefinitionView, ch *objects.Change) error {
-			if err := setDocumentContent(ctx, c, k, old, ch, content); err != nil {
-				return err
-			}
-			keepCalendarSource(k, old, ch, req.Content)
-			ch.Annotate(documentDisplayName, req.DisplayName)
-			ch.Annotate(documentTargetType, req.TargetType)
-			ch.Annotate(documentVersionKey+objects.VersionText(old.Version+1), info)
-			return awserr.Recode(ch.Tag(nil, req.Tags), fleet.Invalid, awsjson.Validation)
-		})
-		if err != nil {
-			return nil, err
-		}
-		return &documentResult{describeDocumentVersion(k, v, v.Version)}, nil
+		return tryCreateDocument(ctx, c, k, req, content, info)
 	})
+}
+
+// tryCreateDocument makes one attempt to store validated content as a new document.
+func tryCreateDocument(
+	ctx context.Context, c *call.Call, k *objects.Kind, req *model.CreateDocumentRequest, content []byte, info documentVersionInfo,
+) (*documentResult, error) {
+	old, err := requireUnusedName(ctx, c, k, req.Name)
+	if err != nil {
+		return nil, err
+	}
+	if version := objects.EarlierWrite(c, old); version != 0 {
+		return describeEarlierWrite(ctx, c, k, req.Name, version)
+	}
+
+	v, err := objects.Define(ctx, c, k, old, func(old *fleet.DefinitionView, ch *objects.Change) error {
+		if err := setDocumentContent(ctx, c, k, old, ch, content); err != nil {
+			return err
+		}
+		keepCalendarSource(k, old, ch, req.Content)
+		ch.Annotate(documentDisplayName, req.DisplayName)
+		ch.Annotate(documentTargetType, req.TargetType)
+		ch.Annotate(documentVersionKey+objects.VersionText(old.Version+1), info)
+		return awserr.Recode(ch.Tag(nil, req.Tags), fleet.Invalid, awsjson.Validation)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &documentResult{describeDocumentVersion(k, v, v.Version)}, nil
 }
 
 func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.UpdateDocumentRequest) (*documentResult, error) {
@@ -358,39 +369,51 @@ func updateDocumentDefaultVersion(
 	}
 
 	return objects.RetryOnConflict(ctx, func() (*model.UpdateDocumentDefaultVersionResult, error) {
-		all, byDefault, err := documentVersions(ctx, c, k, req.Name, metadataOnly)
-		if err != nil {
-			return nil, err
-		}
-		i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return objects.VersionText(v.Version) == req.DocumentVersion })
-		if i < 0 {
-			return nil, noDocumentVersion(req.Name, req.DocumentVersion)
-		}
-		v := &all[i]
-		if k == objects.Freeze && v.Version != byDefault {
-			return nil, awserr.Unsupported("an older version of a calendar as its default: update the calendar instead")
-		}
-		// A version of a package that hosts can no longer install must not become the default.
-		if err := newExpiry(ctx, c, k, byDefault).check(v); err != nil {
-			return nil, err
-		}
-
-		_, err = objects.Define(ctx, c, k, &all[len(all)-1], func(newest *fleet.DefinitionView, ch *objects.Change) error {
-			if v.Version == byDefault {
-				return nil
-			}
-			move := fleet.LabelMove{Label: fleet.DefaultLabel, From: objects.LabelledVersion(all, fleet.DefaultLabel)}
-			// Without To, the label is removed, which makes the newest version the default.
-			if v.Version != newest.Version {
-				move.To = v.Version
-			}
-			ch.Labels = []fleet.LabelMove{move}
-			return nil
-		})
-		return &model.UpdateDocumentDefaultVersionResult{Description: &model.DocumentDefaultVersionDescription{
-			Name: req.Name, DefaultVersion: req.DocumentVersion, DefaultVersionName: documentInfo(v).Name,
-		}}, err
+		return trySetDefaultVersion(ctx, c, k, req)
 	})
+}
+
+// trySetDefaultVersion makes one attempt to change the default version of a document.
+func trySetDefaultVersion(
+	ctx context.Context, c *call.Call, k *objects.Kind, req *model.UpdateDocumentDefaultVersionRequest,
+) (*model.UpdateDocumentDefaultVersionResult, error) {
+	all, byDefault, err := documentVersions(ctx, c, k, req.Name, metadataOnly)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return objects.VersionText(v.Version) == req.DocumentVersion })
+	if i < 0 {
+		return nil, noDocumentVersion(req.Name, req.DocumentVersion)
+	}
+	wanted := &all[i]
+	newest := &all[len(all)-1]
+
+	if k == objects.Freeze && wanted.Version != byDefault {
+		return nil, awserr.Unsupported("an older version of a calendar as its default: update the calendar instead")
+	}
+	// A version of a package that hosts can no longer install must not become the default.
+	if err := newExpiry(ctx, c, k, byDefault).check(wanted); err != nil {
+		return nil, err
+	}
+
+	// Without To, the label is removed, which makes the newest version the default.
+	move := fleet.LabelMove{Label: fleet.DefaultLabel, From: objects.LabelledVersion(all, fleet.DefaultLabel)}
+	if wanted.Version != newest.Version {
+		move.To = wanted.Version
+	}
+	_, err = objects.Define(ctx, c, k, newest, func(_ *fleet.DefinitionView, ch *objects.Change) error {
+		if wanted.Version != byDefault {
+			ch.Labels = []fleet.LabelMove{move}
+		}
+		return nil
+	})
+
+	description := &model.DocumentDefaultVersionDescription{
+		Name:               req.Name,
+		DefaultVersion:     req.DocumentVersion,
+		DefaultVersionName: documentInfo(wanted).Name,
+	}
+	return &model.UpdateDocumentDefaultVersionResult{Description: description}, err
 }
 
 // deleteDocument needs no Force, just as SSM does not for a Command document.

@@ -101,6 +101,9 @@ func getInventorySchema(
 	return result, nil
 }
 
+// currentInventory, as the day of a query, selects the present state instead of a past one.
+const currentInventory = ""
+
 // hostInventory is one host's entries of one type.
 type hostInventory struct {
 	id string
@@ -128,10 +131,21 @@ func entriesQuery(t *inventoryspec.Type, hosts, rows string) string {
 	}
 
 	// The three lines select the hosts, their rows of the kind 'host', and their entries.
-	return fmt.Sprintf(`WITH chosen AS MATERIALIZED (%s)
-SELECT node_id, 'host' AS kind, (SELECT %s FROM report r WHERE r.node_id = chosen.node_id AND type = %s COLLATE BINARY AND captured > '1971') AS captured%s FROM chosen
-UNION ALL SELECT node_id, 'row', NULL%s FROM %s WHERE node_id IN (SELECT node_id FROM chosen) AND %s ORDER BY 1, 2%s`,
-		hosts, sqlTime("captured"), query.Literal(t.Name), &blanks, &columns, t.Table, rows, &order)
+	const template = `WITH chosen AS MATERIALIZED ({hosts})
+SELECT node_id, 'host' AS kind, (SELECT {time} FROM report r WHERE r.node_id = chosen.node_id AND type = {type} COLLATE BINARY AND captured > '1971') AS captured{blanks} FROM chosen
+UNION ALL SELECT node_id, 'row', NULL{columns} FROM {table} WHERE node_id IN (SELECT node_id FROM chosen) AND {rows} ORDER BY 1, 2{order}`
+
+	// A Replacer makes a single pass, so it does not expand a placeholder within a filter's value.
+	return strings.NewReplacer(
+		"{hosts}", hosts,
+		"{time}", sqlTime("captured"),
+		"{type}", query.Literal(t.Name),
+		"{blanks}", blanks.String(),
+		"{columns}", columns.String(),
+		"{table}", t.Table,
+		"{rows}", rows,
+		"{order}", order.String(),
+	).Replace(template)
 }
 
 // readInventory returns the entries of type t, grouped by host, in one request. The hosts
@@ -141,28 +155,32 @@ func readInventory(
 	ctx context.Context, c *call.Call, t *inventoryspec.Type, hosts, rows string, only ...fleet.NodeID,
 ) (all []hostInventory, _ error) {
 	sql := entriesQuery(t, hosts, rows)
-	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) {
-		startsHost := len(all) == 0 || all[len(all)-1].id != row["node_id"]
-		if startsHost {
-			all = append(all, hostInventory{row["node_id"], model.InventoryResultItem{
-				TypeName:      t.Name,
-				SchemaVersion: inventoryspec.SchemaVersionOf(t.Name),
-				CaptureTime:   row["captured"],
-				Content:       []map[string]string{},
-			}})
-		}
-		if row["kind"] == "host" {
-			return
-		}
-
-		host := &all[len(all)-1]
-		host.Content = append(host.Content, entryOfRow(t, row))
-	}, only...)
+	addRow := func(row patchspec.Row) { all = appendInventoryRow(all, t, row) }
+	answer, err := query.EachRow(ctx, c.API, sql, currentInventory, addRow, only...)
 	if err != nil {
 		return nil, err
 	}
 	warnOfInventory(c, answer)
 	return all, nil
+}
+
+// appendInventoryRow adds the next row of entriesQuery to the hosts that have been read so far.
+func appendInventoryRow(all []hostInventory, t *inventoryspec.Type, row patchspec.Row) []hostInventory {
+	startsHost := len(all) == 0 || all[len(all)-1].id != row["node_id"]
+	if startsHost {
+		all = append(all, hostInventory{row["node_id"], model.InventoryResultItem{
+			TypeName:      t.Name,
+			SchemaVersion: inventoryspec.SchemaVersionOf(t.Name),
+			CaptureTime:   row["captured"],
+			Content:       []map[string]string{},
+		}})
+	}
+
+	if row["kind"] != "host" {
+		host := &all[len(all)-1]
+		host.Content = append(host.Content, entryOfRow(t, row))
+	}
+	return all
 }
 
 // entryOfRow returns the non-empty attributes in a row of entriesQuery, by name.
@@ -267,7 +285,8 @@ func inventoryPage(
 // SurveyHosts returns the sorted IDs of the hosts that meet an SQL condition.
 func SurveyHosts(ctx context.Context, c *call.Call, where string) ([]fleet.NodeID, error) {
 	return call.CacheAcrossPages(c, "hosts", func() (ids []fleet.NodeID, err error) {
-		_, err = query.EachRow(ctx, c.API, "SELECT node_id FROM node WHERE "+where+" ORDER BY 1", "", func(row patchspec.Row) {
+		sql := "SELECT node_id FROM node WHERE " + where + " ORDER BY 1"
+		_, err = query.EachRow(ctx, c.API, sql, currentInventory, func(row patchspec.Row) {
 			ids = append(ids, fleet.NodeID(row["node_id"]))
 		})
 		return ids, err
@@ -309,22 +328,12 @@ func listInventoryEntries(
 		return nil, err
 	}
 
-	var conditions []string
-	for _, filter := range req.Filters {
-		a := findAttribute(t, strings.TrimPrefix(filter.Key, t.Name+"."))
-		if a == nil {
-			return nil, awsjson.Errorf(awserr.InvalidFilter,
-				"%s does not have the attribute %.200q: list the attributes with GetInventorySchema", t.Name, filter.Key)
-		}
-		condition, err := inventoryField{t, *a}.condition("", filter)
-		if err != nil {
-			return nil, err
-		}
-		conditions = append(conditions, condition)
+	selectEntries, err := entryCondition(t, req.Filters)
+	if err != nil {
+		return nil, err
 	}
-
 	selectHost := "SELECT node_id FROM node WHERE " + IDCondition([]fleet.NodeID{id})
-	hosts, err := readInventory(ctx, c, t, selectHost, sqlAnd(conditions), id)
+	hosts, err := readInventory(ctx, c, t, selectHost, selectEntries, id)
 	if err != nil {
 		return nil, err
 	}
@@ -338,6 +347,26 @@ func listInventoryEntries(
 	sortKey := func(entry *map[string]string) string { return entryKey(t, *entry) }
 	result.Entries, result.NextToken, err = listing.PageOfRepeats(c, hosts[0].Content, sortKey)
 	return result, err
+}
+
+// entryCondition returns the SQL condition for the entries of type t that match all filters. A filter's
+// key is an attribute, with or without its type: "Name" or "AWS:Application.Name".
+func entryCondition(t *inventoryspec.Type, filters []model.InventoryFilter) (string, error) {
+	const noTableAlias = ""
+	var conditions []string
+	for _, filter := range filters {
+		a := findAttribute(t, strings.TrimPrefix(filter.Key, t.Name+"."))
+		if a == nil {
+			return "", awsjson.Errorf(awserr.InvalidFilter,
+				"%s does not have the attribute %.200q: list the attributes with GetInventorySchema", t.Name, filter.Key)
+		}
+		condition, err := inventoryField{t, *a}.condition(noTableAlias, filter)
+		if err != nil {
+			return "", err
+		}
+		conditions = append(conditions, condition)
+	}
+	return sqlAnd(conditions), nil
 }
 
 // entryKey orders entries by their first attribute, and then by their digest. Both are shortened,

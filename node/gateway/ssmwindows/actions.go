@@ -1,6 +1,7 @@
 package ssmwindows
 
-// This file translates what a window's task runs, its "action", between SSM's form and fleet's.
+// This file describes what a window's task runs, its "action", in SSM's form. setaction.go translates
+// in the other direction.
 //
 // In SSM, a task names a document in TaskArn, and has options and parameters. A fleet.WindowTask sets
 // one of Script, Patch, Document and Runbook. It either pins its documents to the versions that were
@@ -12,24 +13,14 @@ package ssmwindows
 
 import (
 	"cmp"
-	"context"
-	"maps"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"fleet/node/document"
 	"fleet/node/fleet"
-	"fleet/node/gateway/awserr"
-	"fleet/node/gateway/call"
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/objects"
 	"fleet/node/gateway/runspec"
 	"fleet/node/gateway/shapes"
-	"fleet/node/lib/awsjson"
-	"fleet/node/operator/definitions"
-	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/window"
 )
@@ -46,50 +37,58 @@ type taskAction struct {
 	AddedTimeout bool `json:",omitempty"` // the gateway added SSM's timeout to the parameters
 }
 
-// target returns the document that an action names, and whether it follows that document's changes.
-// selector is a version such as "3" or "$LATEST", or empty for the default version.
-func (a taskAction) target() (name, selector string, follows bool) {
-	run := runCommandOf(a.Invocation)
-	name, selector = fleet.CutSelector(objects.Document.WithoutARN(a.TaskArn))
-	selector = cmp.Or(selector, run.DocumentVersion)
+// A documentChoice is the document that an action runs.
+type documentChoice struct {
+	name     string
+	selector string // a version such as "3" or "$LATEST", or empty for the default version
+	follows  bool   // each run looks the document up again
+}
+
+// document returns the document that an action names, in the same form for all of SSM's spellings.
+func (a taskAction) document() documentChoice {
+	options := runCommandOf(a.Invocation)
+	name, selector := fleet.CutSelector(objects.Document.WithoutARN(a.TaskArn))
+	selector = cmp.Or(selector, options.DocumentVersion)
 	newestBuiltIn := selector == fleet.SelectNewest && definition.BuiltIn(name)
 	if selector == fleet.SelectDefault || newestBuiltIn {
 		selector = ""
 	}
 
-	floating := selector == "" || followsDocument(run.DocumentVersion)
-	return name, selector, floating && run.DocumentHash == ""
+	versionCanChange := selector == "" || followsDocument(options.DocumentVersion)
+	pinnedByHash := options.DocumentHash != ""
+	return documentChoice{name: name, selector: selector, follows: versionCanChange && !pinnedByHash}
 }
 
 // deliverySeconds returns TimeoutSeconds, capped at the maximum window duration. The cap does
 // not change behavior, because a window's cutoff always comes first.
 func (a taskAction) deliverySeconds() int {
-	return min(shapes.ValueOr(runCommandOf(a.Invocation).TimeoutSeconds, 0), int(window.MaxDuration/time.Second))
+	requested := shapes.ValueOr(runCommandOf(a.Invocation).TimeoutSeconds, 0)
+	return min(requested, int(window.MaxDuration/time.Second))
 }
 
 // An actionEffect is a comparison key. Actions with equal effects make a task behave the same.
 type actionEffect struct {
-	name, selector  string
-	follows         bool
+	document        documentChoice
 	deliverySeconds int
 }
 
 // effect returns what an action means for task t.
 func (a taskAction) effect(t *fleet.WindowTask) actionEffect {
-	name, selector, follows := a.target()
+	doc := a.document()
 	if t.Patch != "" {
-		selector = "" // a patch task does not store its document's version
+		doc.selector = "" // a patch task does not store its document's version
 	}
 
 	// An action without a DocumentVersion, or with a built-in document, can describe both a pinned task and
 	// one that follows its documents. In that case, the task's own setting applies.
-	if runCommandOf(a.Invocation).DocumentVersion == "" || definition.BuiltIn(name) {
-		follows = follows && t.FollowDocuments
+	if runCommandOf(a.Invocation).DocumentVersion == "" || definition.BuiltIn(doc.name) {
+		doc.follows = doc.follows && t.FollowDocuments
 	}
-	return actionEffect{name: name, selector: selector, follows: follows, deliverySeconds: a.deliverySeconds()}
+	return actionEffect{document: doc, deliverySeconds: a.deliverySeconds()}
 }
 
-// runCommandOf returns the Run Command options of a task, which are empty if it has none.
+// runCommandOf returns a pointer to the Run Command options within p. If p has none, it returns empty
+// options that are not part of p, so that callers can read and clear fields without checking for nil.
 func runCommandOf(p *model.MaintenanceWindowTaskInvocationParameters) *model.MaintenanceWindowRunCommandParameters {
 	if p == nil || p.RunCommand == nil {
 		return new(model.MaintenanceWindowRunCommandParameters)
@@ -128,6 +127,7 @@ func describeAction(d *ssmTask, t *fleet.WindowTask, sent taskAction) {
 		action = sent
 	}
 
+	// Convert makes a deep copy, so the changes below do not affect the action.
 	d.TaskArn = action.TaskArn
 	d.TaskInvocationParameters = shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](action.Invocation)
 	run := runCommandOf(d.TaskInvocationParameters)
@@ -184,176 +184,4 @@ func plainAction(t *fleet.WindowTask, reference string) taskAction {
 		action.Invocation = &model.MaintenanceWindowTaskInvocationParameters{RunCommand: run}
 	}
 	return action
-}
-
-// splitAction validates a result of asRunCommand, and returns copies of its action and its parameters.
-func splitAction(d *ssmTask) (taskAction, map[string][]string, error) {
-	run := runCommandOf(d.TaskInvocationParameters)
-	if len(run.Parameters) > 0 && len(d.TaskParameters) > 0 {
-		return taskAction{}, nil, awsjson.Invalidf("specify parameters in either TaskInvocationParameters or TaskParameters")
-	}
-	parameters := map[string][]string{}
-	maps.Copy(parameters, run.Parameters)
-	for name, p := range d.TaskParameters {
-		parameters[name] = append([]string{}, p.Values...)
-	}
-
-	action := taskAction{
-		TaskArn:    d.TaskArn,
-		Invocation: shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](d.TaskInvocationParameters),
-		Legacy:     len(d.TaskParameters) > 0,
-	}
-	runCommandOf(action.Invocation).Parameters = nil
-
-	name, _, _ := action.target()
-	twoVersions := strings.Contains(objects.Document.WithoutARN(d.TaskArn), ":") && run.DocumentVersion != ""
-	if name == "" || twoVersions {
-		return taskAction{}, nil, awsjson.Invalidf("TaskArn must name a document, with a version only if there is no DocumentVersion")
-	}
-	return action, parameters, nil
-}
-
-// setAction changes what t runs from the description old to the description to, and pins its
-// documents. It returns the action to store in the task's annotation.
-func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *ssmTask) (taskAction, error) {
-	hadShortTimeout := runspec.HasShortTimeout(runspec.CommandOf(t))
-	action, err := translateAction(t, old, to)
-	if err != nil {
-		return taskAction{}, err
-	}
-
-	// A stored task keeps the timeout that it has been running with.
-	name, _, _ := action.target()
-	if !hadShortTimeout {
-		action.AddedTimeout, err = runspec.ShouldAddTimeout(ctx, c, name, t.Parameters)
-		if err != nil {
-			return taskAction{}, err
-		}
-	}
-	if action.AddedTimeout {
-		t.Parameters = runspec.WithTimeout(t.Parameters)
-	}
-
-	oldPins := t.Pinned
-	if err := commandbuild.Pin(definitions.Store(ctx, c.API), t); err != nil {
-		return taskAction{}, err
-	}
-	runspec.WarnOfPins(c, oldPins, t.Pinned, t.FollowDocuments)
-
-	_, parameters := runspec.CommandOf(t)
-	runspec.WarnOfPatchDefaults(c, name, parameters)
-	return action, checkDocumentHash(t, name, runCommandOf(action.Invocation))
-}
-
-// translateAction is the part of setAction that needs no fleet.
-func translateAction(t *fleet.WindowTask, old, to *ssmTask) (taskAction, error) {
-	// Move a runbook's options to the field RunCommand, so that both task types take the same path.
-	current, err := asRunCommand(old)
-	if err != nil {
-		return taskAction{}, err
-	}
-	wanted, err := asRunCommand(to)
-	if err != nil {
-		return taskAction{}, err
-	}
-
-	action, parameters, err := splitAction(wanted)
-	if err != nil {
-		return taskAction{}, err
-	}
-	name, selector, follows := action.target()
-
-	_, oldParameters := runspec.CommandOf(t)
-	if err := runspec.CheckParameterReferences(name, parameters, oldParameters); err != nil {
-		return taskAction{}, err
-	}
-	t.Parameters = parameters
-
-	// A pinned task stays pinned unless the request selects another document or version.
-	if !sameDocumentVersion(current, wanted) {
-		// Only stored documents can be followed. NestingDocument is built in, but runs stored ones.
-		usesStoredDocuments := name == runspec.NestingDocument || !definition.BuiltIn(name)
-		t.FollowDocuments = follows && usesStoredDocuments
-	}
-
-	if wanted.TaskType == typeAutomation {
-		action.Host, err = setRunbook(t, documentReference(name, selector))
-	} else {
-		err = setDocument(t, name, selector)
-	}
-	if err != nil {
-		return taskAction{}, err
-	}
-
-	// An unchanged timeout keeps its stored spelling, such as "1h".
-	oldSeconds := shapes.ValueOr(runCommandOf(current.TaskInvocationParameters).TimeoutSeconds, 0)
-	if seconds := action.deliverySeconds(); seconds == 0 {
-		t.DeliverWithin = ""
-	} else if seconds != oldSeconds {
-		t.DeliverWithin = strconv.Itoa(seconds) + "s"
-	}
-	return action, nil
-}
-
-// sameDocumentVersion reports whether two results of asRunCommand have the same document, by name or
-// ARN, and the same DocumentVersion and DocumentHash.
-func sameDocumentVersion(a, b *ssmTask) bool {
-	if objects.Document.WithoutARN(a.TaskArn) != objects.Document.WithoutARN(b.TaskArn) {
-		return false
-	}
-	optionsA := runCommandOf(a.TaskInvocationParameters)
-	optionsB := runCommandOf(b.TaskInvocationParameters)
-	return optionsA.DocumentVersion == optionsB.DocumentVersion && optionsA.DocumentHash == optionsB.DocumentHash
-}
-
-// documentReference returns NAME:SELECTOR, or NAME if the selector is empty.
-func documentReference(name, selector string) string {
-	return strings.TrimSuffix(name+":"+selector, ":")
-}
-
-// setDocument makes t run a document; it is the inverse of runspec.CommandOf. t.Parameters
-// must already be set. The script document is stored as t.Script only if t was a script task
-// before.
-func setDocument(t *fleet.WindowTask, name, selector string) error {
-	reference := documentReference(name, selector)
-	wasScript := t.Script != ""
-	t.Script, t.Patch, t.Document = "", "", ""
-
-	commands := t.Parameters["commands"]
-	hasOneCommand := len(commands) == 1 && strings.TrimSpace(commands[0]) != ""
-	operation := t.Parameters["Operation"]
-	scansOrInstalls := len(operation) == 1 && slices.Contains([]string{fleet.PatchScan, fleet.PatchInstall}, operation[0])
-
-	switch {
-	case wasScript && reference == runspec.ScriptDocument && hasOneCommand:
-		t.Script = commands[0]
-		t.FollowDocuments = false
-		delete(t.Parameters, "commands")
-	case name == definition.PatchDocument && scansOrInstalls:
-		t.Patch = operation[0]
-		t.FollowDocuments = false
-		delete(t.Parameters, "Operation")
-		// The version is validated but not stored, because later versions only add parameters.
-		_, err := commandbuild.BuiltInDocument(reference)
-		return err
-	default:
-		t.Document = reference
-	}
-	t.Baseline = "" // only a patch task has one
-	return nil
-}
-
-// checkDocumentHash verifies that a DocumentHash, if any, is that of a built-in version or of t's pin.
-func checkDocumentHash(t *fleet.WindowTask, name string, run *model.MaintenanceWindowRunCommandParameters) error {
-	hash := strings.ToLower(run.DocumentHash)
-	_, _, builtIn := document.BuiltinByDigest(name, hash)
-	switch {
-	case hash == "":
-		return nil
-	case run.DocumentHashType == "Sha1":
-		return awserr.Unsupported("the DocumentHashType Sha1: use Sha256")
-	case !builtIn && t.Pinned[t.Document].SHA256 != hash:
-		return awsjson.Invalidf("DocumentHash does not match document %s", name)
-	}
-	return nil
 }
