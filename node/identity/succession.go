@@ -1,5 +1,12 @@
 package identity
 
+// A fleet's root key signs trust.json, the list of the voters that hosts trust. This file lets a new key
+// replace it. Either the current root key approves the new one, or all voters do.
+//
+// Each change is recorded with its approvals and its "base": the last trust.json that the previous key
+// signed. The base proves who the voters were, and the approvals cover its digest. To verify a history, a
+// host starts at the first root key, and checks each change against the key before it.
+
 import (
 	"bytes"
 	"crypto/x509"
@@ -27,7 +34,7 @@ var successionOID = asn1.ObjectIdentifier{1, 3, 6, 1, 3, 7790, 1}
 //
 // A former key can still sign a Succession of its own. Trust.CheckRoot rejects that.
 //
-// A nil Succession stands for the first root key. Values are constant.
+// A nil Succession represents the first root key. Any other has at least one change, and is immutable.
 type Succession struct {
 	Certificate []byte // newest key's certificate, DER
 
@@ -169,7 +176,7 @@ func verifySuccession(c *x509.Certificate) (*Succession, error) {
 		if slices.Contains(keys, change.Key) {
 			return nil, errRefused("root key %s was used before", change.Key.Fingerprint())
 		}
-		if !change.approved(previous, base) {
+		if !change.isApproved(previous, base) {
 			return nil, errRefused("neither the previous root key nor all voters approved root key %s", change.Key.Fingerprint())
 		}
 		s.bases = append(s.bases, base)
@@ -183,8 +190,8 @@ func verifySuccession(c *x509.Certificate) (*Succession, error) {
 	return s, nil
 }
 
-// approved reports whether the previous root key or every voter of base signed the change.
-func (c rootChange) approved(previous fleet.PublicKey, base *Trust) bool {
+// isApproved reports whether the previous root key or every voter of base signed the change.
+func (c rootChange) isApproved(previous fleet.PublicKey, base *Trust) bool {
 	message := approvalMessage(c.Base, c.Key)
 	if !c.byVoters() {
 		return Verify(previous, UseRootChange, message, c.ByRoot)
@@ -202,6 +209,23 @@ func (s *Succession) Changes() int {
 	return len(s.bases)
 }
 
+// lastChange returns the change to the newest root key. s must not be nil.
+func (s *Succession) lastChange() rootChange { return s.history.Changes[s.Changes()-1] }
+
+// startsWith reports whether s has all root keys of earlier, in the same order. Both must belong to the
+// same fleet, so that their first keys are equal. Either may be nil.
+func (s *Succession) startsWith(earlier *Succession) bool {
+	if s.Changes() < earlier.Changes() {
+		return false
+	}
+	for i := range earlier.Changes() {
+		if s.history.Changes[i].Key != earlier.history.Changes[i].Key {
+			return false
+		}
+	}
+	return true
+}
+
 // Keys returns all root keys, oldest first. first is the fleet's first root key.
 func (s *Succession) Keys(first fleet.PublicKey) []fleet.PublicKey {
 	keys := []fleet.PublicKey{first}
@@ -216,7 +240,7 @@ func (s *Succession) Key(first fleet.PublicKey) fleet.PublicKey {
 	if s == nil {
 		return first
 	}
-	return s.history.Changes[len(s.bases)-1].Key
+	return s.lastChange().Key
 }
 
 // Pin identifies the newest root key in a join token. It is empty for the first key.
@@ -237,7 +261,7 @@ func (s *Succession) CertificateOr(first []byte) []byte {
 
 // ByVoters reports whether the voters made the last change, without the previous key.
 func (s *Succession) ByVoters() bool {
-	return s != nil && s.history.Changes[len(s.bases)-1].byVoters()
+	return s != nil && s.lastChange().byVoters()
 }
 
 // CheckRoot returns an error unless s leads to t's root key or to one of its successors. A
@@ -245,16 +269,15 @@ func (s *Succession) ByVoters() bool {
 // they approved it. This keeps former voters from replacing the root key, and lets the key's
 // holder veto a replacement by signing a newer trust.json.
 func (t *Trust) CheckRoot(s *Succession) error {
-	var first fleet.PublicKey // placeholder: both histories start with the same key
-	known := t.Succession.Changes()
-	extendsKnown := s.Changes() >= known && slices.Equal(s.Keys(first)[:known+1], t.Succession.Keys(first))
-	if !extendsKnown {
-		current := t.Succession.Key(first)
+	if !s.startsWith(t.Succession) {
+		current := t.Succession.lastChange().Key // t.Succession is not nil, because startsWith(nil) is always true
 		return fleet.Errorf(fleet.Denied, "this root key has been replaced: the fleet's root key is now %s", current.Fingerprint()).
 			WithHint("use the file that \"fleet root-key rotate\" or \"fleet root-key replace\" created")
 	}
+
+	known := t.Succession.Changes()
 	if s.Changes() == known {
-		return nil
+		return nil // s ends with t's own root key
 	}
 
 	// This is the change that replaced t's root key.
@@ -268,7 +291,8 @@ func (t *Trust) CheckRoot(s *Succession) error {
 
 // Replaces reports whether t supersedes held.
 func (t *Trust) Replaces(held *Trust) bool {
-	// The order among rivals is arbitrary, but the same on every host.
+	// Of two files from separate restores (see Rivals), the one whose first voter has the greater key wins.
+	// That order is arbitrary, but the same on every host.
 	winsTie := t.Rivals(held) && bytes.Compare(t.Voters[0].Key[:], held.Voters[0].Key[:]) > 0
 	if !winsTie && !t.NewerThan(held.Epoch, held.Version) {
 		return false
