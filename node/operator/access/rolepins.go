@@ -5,28 +5,23 @@ package access
 // therefore does not change what the role's holders can run.
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
-	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
-	"fleet/node/operator/definitions"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
-	"fleet/node/spec/policy"
 )
 
 // Pinner pins and reviews the documents of roles. It reads each document once.
 type Pinner struct {
 	store commandbuild.Store
-	found map[string]*fleet.DefinitionView
+	found map[string]*fleet.DefinitionView // a cache, by NAME or NAME:VERSION
 }
 
 // NewPinner returns a Pinner that reads stored documents from store.
@@ -34,9 +29,10 @@ func NewPinner(store commandbuild.Store) *Pinner {
 	return &Pinner{store, map[string]*fleet.DefinitionView{}}
 }
 
+// find returns a built-in or stored document.
 func (p *Pinner) find(reference string) (v *fleet.DefinitionView, err error) {
-	if v = p.found[reference]; v != nil {
-		return v, nil
+	if cached := p.found[reference]; cached != nil {
+		return cached, nil
 	}
 
 	if definition.BuiltIn(reference) {
@@ -44,10 +40,11 @@ func (p *Pinner) find(reference string) (v *fleet.DefinitionView, err error) {
 	} else {
 		v, err = p.store.Find(folder.Document, reference)
 	}
-	if err == nil {
-		p.found[reference] = v
+	if err != nil {
+		return v, err
 	}
-	return v, err
+	p.found[reference] = v
+	return v, nil
 }
 
 // embeddedText returns the text of a nested document as it is embedded in a command.
@@ -70,9 +67,12 @@ func (p *Pinner) versions(d *fleet.DocumentRule) ([][]byte, error) {
 		}
 		contents = [][]byte{v.Bytes()}
 	}
-	return slices.DeleteFunc(contents, func(content []byte) bool {
-		return len(d.SHA256) > 0 && !slices.Contains(d.SHA256, fleet.Sum(content).String())
-	}), nil
+
+	if len(d.SHA256) == 0 { // not pinned yet
+		return contents, nil
+	}
+	isUnpinned := func(content []byte) bool { return !slices.Contains(d.SHA256, fleet.Sum(content).String()) }
+	return slices.DeleteFunc(contents, isUnpinned), nil
 }
 
 // PinOptions change how a role is pinned.
@@ -132,43 +132,14 @@ func withoutRepeats(warnings []fleet.Warning) []fleet.Warning {
 	})
 }
 
-func parametersHint[V any](parameters map[string]V) string {
-	if len(parameters) == 0 {
-		return "there are no parameters to limit"
-	}
-	return "available parameters: " + strings.Join(slices.Sorted(maps.Keys(parameters)), ", ")
-}
-
-// parseParameters reads PinOptions.Parameters. An empty list, which is never nil, allows any value.
-func parseParameters(list []string) (map[string][]string, error) {
-	chosen := map[string][]string{}
-	for _, word := range list {
-		name, value, restricted := strings.Cut(word, "=")
-		values, repeated := chosen[name]
-		wasRestricted := len(values) > 0
-		if repeated && restricted != wasRestricted {
-			return nil, operator.Usagef("parameter %.64q is specified both with and without a value", name)
-		}
-		if err := operator.CheckText(value); err != nil {
-			return nil, operator.Usagef("parameter %.64q: %s", name, err)
-		}
-
-		if restricted && !slices.Contains(values, value) {
-			values = append(values, value)
-		}
-		chosen[name] = append([]string{}, values...)
-	}
-	return chosen, nil
-}
-
 // pinning holds the state for pinning one document of one rule.
 type pinning struct {
 	*Pinner
 	role    string
 	rule    *fleet.AccessRule
 	doc     *fleet.DocumentRule // modified in place
-	refresh bool
-	chosen  map[string][]string // from parseParameters
+	refresh bool                // see PinOptions
+	chosen  map[string][]string // PinOptions.Parameters, as the allowed values by name
 
 	declared map[string]document.Parameter // the parameters of all allowed versions
 	warnings []fleet.Warning
@@ -178,7 +149,8 @@ func (p *pinning) warn(remedy, format string, args ...any) {
 	p.warnings = append(p.warnings, fleet.Warning{Message: "role " + p.role + ": " + fmt.Sprintf(format, args...), Remedy: remedy})
 }
 
-// run pins the document, unless it is already pinned, and reviews it.
+// run pins the document, unless it is already pinned. It then reviews the document, which means
+// that it warns of anything that the role's author may not expect it to allow or deny.
 func (p *pinning) run() error {
 	p.doc.Parameters = maps.Clone(p.doc.Parameters) // other rules may share the map
 	if p.refresh {
@@ -196,7 +168,7 @@ func (p *pinning) addPin() error {
 	if err != nil {
 		return err
 	}
-	p.doc.Name, _ = fleet.CutSelector(p.doc.Name)
+	p.doc.Name, _ = fleet.CutSelector(p.doc.Name) // the digest replaces the version in NAME:VERSION
 	versions, err := p.loadVersions(contents)
 	if err != nil {
 		return err
@@ -205,8 +177,7 @@ func (p *pinning) addPin() error {
 		p.doc.SHA256 = append(p.doc.SHA256, fleet.Sum(content).String())
 	}
 
-	const pinned = false
-	if err := p.setParameters(pinned); err != nil {
+	if err := p.setParameters(newPin); err != nil {
 		return err
 	}
 	dropUnusedVersions(p.doc)
@@ -245,8 +216,7 @@ func (p *pinning) keepPin() error {
 	if err != nil {
 		return err
 	}
-	const pinned = true
-	if err := p.setParameters(pinned); err != nil {
+	if err := p.setParameters(existingPin); err != nil {
 		return err
 	}
 
@@ -254,7 +224,7 @@ func (p *pinning) keepPin() error {
 	if err != nil {
 		p.warn("", "%s was not fully reviewed: %v", p.doc.Name, err)
 	}
-	p.review(uses)
+	p.review(uses) // after an error, this covers the steps that were inspected
 	return nil
 }
 
@@ -270,175 +240,4 @@ func (p *pinning) loadVersions(contents [][]byte) (versions []*document.Document
 		maps.Copy(p.declared, version.Parameters)
 	}
 	return versions, nil
-}
-
-// byNameOnly lists the parameters that later versions of built-in documents have added. A role
-// allows them only by name, so that its file means the same in every release.
-var byNameOnly = map[string][]string{document.Copy: {"delete", "exclude", "dryRun"}, "Fleet-Package": {"Snapshot"}}
-
-// patcherDocument returns the built-in patcher role's rule for the patch document.
-func patcherDocument() fleet.DocumentRule { return policy.BuiltIn("patcher").Rules[0].Documents[0] }
-
-// dropUnusedVersions unpins the later versions of a built-in document if the rule does not need them.
-//
-// A new rule starts with all versions, oldest first. But an operator can delegate only what their
-// own roles allow, and a role from an earlier release lacks the versions that were added since. Its
-// holder could not delegate the new role, even if both were written the same way.
-func dropUnusedVersions(d *fleet.DocumentRule) {
-	// This is the oldest version that has all the parameters that the rule allows.
-	content, version, _ := document.BuiltinFor(d.Name, d.Parameters)
-	if byNameOnly[d.Name] != nil && version == "1" {
-		d.SHA256 = d.SHA256[:1]
-	}
-
-	// The patcher role pins the first few versions of the patch document. No other document matches.
-	patcher := patcherDocument()
-	patcherSuffices := slices.Contains(patcher.SHA256, fleet.Sum(content).String())
-	if patcherSuffices && len(d.SHA256) > len(patcher.SHA256) {
-		d.SHA256 = d.SHA256[:len(patcher.SHA256)]
-	}
-}
-
-// setParameters decides which parameters and values the rule allows for the document. pinned is
-// set if the rule keeps the digests that it came with.
-func (p *pinning) setParameters(pinned bool) error {
-	d := p.doc
-	if d.Parameters == nil {
-		d.Parameters = map[string][]string{}
-		if !pinned && !p.refresh {
-			p.allowDeclaredParameters()
-		}
-	}
-
-	for name, values := range p.chosen {
-		if _, ok := p.declared[name]; ok {
-			d.Parameters[name] = values
-		}
-	}
-	return p.reconcileParameters(pinned)
-}
-
-// allowDeclaredParameters allows any value for the document's parameters, except those that a role
-// must name. For the patch documents without hooks, it allows only those of the built-in patcher role.
-func (p *pinning) allowDeclaredParameters() {
-	d := p.doc
-	patcher := patcherDocument()
-	likePatcher := d.Name == patcher.Name || d.Name == document.PatchAssociation
-	for name := range p.declared {
-		if slices.Contains(byNameOnly[d.Name], name) {
-			continue
-		}
-		if _, safe := patcher.Parameters[name]; safe || !likePatcher {
-			d.Parameters[name] = []string{}
-		}
-	}
-}
-
-// reconcileParameters rejects parameters and values that the document does not accept. A refresh drops
-// the unrestricted parameters that the document no longer has.
-func (p *pinning) reconcileParameters(pinned bool) error {
-	d := p.doc
-	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
-		parameter, declared := p.declared[name]
-		values := d.Parameters[name]
-		switch {
-		case declared:
-			for _, value := range values {
-				if allowed := parameter.AllowedValues; len(allowed) > 0 && !slices.Contains(allowed, value) {
-					return operator.Usagef("parameter %s of %s cannot be %.80q: the document allows %s",
-						name, d.Name, value, strings.Join(allowed, ", "))
-				}
-			}
-		case pinned: // another pinned version may declare it
-		case p.refresh && len(values) == 0:
-			delete(d.Parameters, name)
-		case p.refresh:
-			return fleet.Errorf(fleet.Conflict, "%s no longer has the parameter %s, which the role restricts", d.Name, name).
-				WithHint("review the document, and put the role again without --refresh")
-		default:
-			return operator.Usagef("document %s has no parameter %.64q", d.Name, name).WithHint("%s", parametersHint(p.declared))
-		}
-	}
-	return nil
-}
-
-func refreshAdvice(role string) string {
-	return "to allow the current version, review it and run: fleet role put " + role + " --refresh"
-}
-
-// StaleRoles warns about each role that uses one of the documents but does not allow its
-// current version. It skips anything that the caller cannot read. files maps the roles that
-// are managed in a folder to their files: refreshing such a role directly would be undone by
-// the next apply.
-func StaleRoles(ctx context.Context, api *client.Client, documents []string, files map[string]string) (warnings []fleet.Warning) {
-	if len(documents) == 0 {
-		return nil
-	}
-
-	ctx, omissions := operator.WithOmissions(ctx)
-	roles, err := Roles(ctx, api)
-	if err != nil {
-		return nil
-	}
-	warnings = omissions.Warnings() // these roles may be stale too
-
-	p := NewPinner(definitions.Store(ctx, api))
-	for _, role := range roles {
-		stale := p.staleDocuments(role, documents)
-		if len(stale) == 0 {
-			continue
-		}
-
-		remedy := refreshAdvice(role.Name)
-		if file := files[role.Name]; file != "" {
-			remedy = "to allow the current version, review it, update or remove SHA256 (and Includes, if any) in " +
-				file + ", and apply again"
-		}
-		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf("role %s does not allow the current version of %s", role.Name, strings.Join(stale, ", ")),
-			Remedy:  remedy,
-		})
-	}
-	return warnings
-}
-
-// staleDocuments returns the named documents that a role uses, but whose current version none of its
-// rules allows. The result is sorted.
-func (p *Pinner) staleDocuments(role *Role, names []string) (stale []string) {
-	current := map[string]bool{}
-	for _, r := range role.Rules {
-		for _, d := range r.Documents {
-			p.markCurrent(&d, names, current)
-		}
-	}
-
-	for name, allowed := range current {
-		if !allowed {
-			stale = append(stale, name)
-		}
-	}
-	slices.Sort(stale)
-	return stale
-}
-
-// markCurrent adds to current each of the named documents that d pins, directly or as a nested one.
-// The value is whether the pin is the current version. One such rule is enough, so a value that is
-// already true stays true. Documents that cannot be read are left out.
-func (p *Pinner) markCurrent(d *fleet.DocumentRule, names []string, current map[string]bool) {
-	if slices.Contains(names, d.Name) {
-		if v, err := p.find(d.Name); err == nil {
-			current[d.Name] = current[d.Name] || slices.Contains(d.SHA256, v.SHA256)
-		}
-	}
-
-	for reference, digest := range d.Includes {
-		name, _ := fleet.CutSelector(document.NameOf(reference))
-		if !slices.Contains(names, name) {
-			continue
-		}
-		if content, err := p.embeddedText(reference); err == nil {
-			key := name + " (used by " + d.Name + ")"
-			current[key] = current[key] || fleet.Sum(content).String() == digest
-		}
-	}
 }

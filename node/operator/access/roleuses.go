@@ -1,8 +1,9 @@
 package access
 
-// This file finds what a document can use with the parameter values that a rule allows.
-// Only the warnings depend on its completeness: a nested document that it misses is not
-// pinned, and so is denied.
+// A role can limit its holders to certain documents and parameter values. This file finds what such
+// a document can then run, download or read, so that the role can pin the nested documents by
+// their digests, and its author can be warned of the rest. Security does not depend on finding
+// everything: a nested document that is missed is not pinned, and so is denied.
 //
 // The method is taint tracking. Each parameter has a list of possible values. If the rule allows
 // any value for the parameter url, its list has the marker "fleetunknown_free_url_". The values are
@@ -11,7 +12,6 @@ package access
 
 import (
 	"fmt"
-	"iter"
 	"maps"
 	"regexp"
 	"slices"
@@ -30,27 +30,11 @@ const (
 	freeMark    = unknownMark + "free_" // followed by the name of the unrestricted parameter
 )
 
+// freeName captures the name of the parameter after a freeMark.
+var freeName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(freeMark + `([a-zA-Z0-9]+)_`) })
+
 // maxVariants limits the combinations of parameter values that are tried for one document.
 const maxVariants = 1000
-
-// maxExhaustive is the most combinations of one step that are all tried.
-const maxExhaustive = 64
-
-// The groups of placeholder. A match fills exactly one of them.
-const (
-	parameterGroup = 1 // NAME in {{ NAME }}
-	storedGroup    = 2 // NAME in {{ssm:NAME}} or {{ssm-secure:NAME}}, without a version or label
-)
-
-var (
-	// placeholder matches a reference to a document's parameter, or to a stored one.
-	placeholder = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`\{\{\s*(?:([a-zA-Z0-9]+)|ssm(?:-secure)?:([a-zA-Z0-9_./-]+)[a-zA-Z0-9_.:-]*)\s*\}\}`)
-	})
-
-	// freeName captures the name of the parameter after a freeMark.
-	freeName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(freeMark + `([a-zA-Z0-9]+)_`) })
-)
 
 // uses records the documents, parameters and external content that a document and its nested
 // documents depend on.
@@ -146,7 +130,9 @@ func rejectsShellSyntax(pattern string) bool {
 	return pattern != "" && !matches
 }
 
-// walk records what the steps of a document use, given the possible values of its parameters.
+// walk records what the steps of a document use, given the possible values of its parameters. depth
+// is the number of documents that enclose it. For a nested document, walk calls itself through
+// followVariants and follow.
 func (u *uses) walk(d *document.Document, given map[string][]string, depth int) error {
 	if depth > document.MaxNesting {
 		return fleet.Errorf(fleet.Invalid, "documents are nested more than %d levels deep", document.MaxNesting)
@@ -167,20 +153,35 @@ func (u *uses) walk(d *document.Document, given map[string][]string, depth int) 
 				return err
 			}
 		case definition.PatchAction, definition.PatchActionV2, definition.PatchActionV3:
-			// A patch step runs its hooks as scripts. The other inputs choose what it installs.
-			collectUnrestricted(u.scripts, values, s.Inputs["before"], s.Inputs["after"], s.Inputs["health"])
-			collectUnrestricted(u.sources, values,
-				s.Inputs["installOverrideList"], s.Inputs["baselineOverride"], s.Inputs["like"], s.Inputs["via"], s.Inputs["undo"])
+			u.recordPatchStep(&s, values)
 		case document.ActionApplications, document.ActionPowerShellModule:
 			u.recordInstaller(&s, values)
 		default:
-			if s.Inputs["runCommand"] != nil && s.Action != "fleet:runScript" {
-				u.canReboot = true
-			}
-			collectUnrestricted(u.scripts, values, s.Inputs["runCommand"], s.Inputs["environment"], s.Inputs["workingDirectory"])
+			u.recordScript(&s, values)
 		}
 	}
 	return nil
+}
+
+// recordPatchStep records the unrestricted parameters that reach the hook scripts of a patch step,
+// or that choose what it installs.
+func (u *uses) recordPatchStep(s *document.Step, values map[string][]string) {
+	for _, hook := range []string{"before", "after", "health"} {
+		collectUnrestricted(u.scripts, values, s.Inputs[hook])
+	}
+	for _, source := range []string{"installOverrideList", "baselineOverride", "like", "via", "undo"} {
+		collectUnrestricted(u.sources, values, s.Inputs[source])
+	}
+}
+
+// recordScript records what the script of a step uses, if the step has one.
+func (u *uses) recordScript(s *document.Step, values map[string][]string) {
+	script := s.Inputs["runCommand"]
+	honorsRebootRequest := s.Action != "fleet:runScript"
+	if script != nil && honorsRebootRequest {
+		u.canReboot = true
+	}
+	collectUnrestricted(u.scripts, values, script, s.Inputs["environment"], s.Inputs["workingDirectory"])
 }
 
 // recordInstaller records what a step that installs an MSI file or a PowerShell module uses.
@@ -189,6 +190,7 @@ func (u *uses) recordInstaller(s *document.Step, values map[string][]string) {
 	collectUnrestricted(u.sources, values, s.Inputs["source"], s.Inputs["sourceHash"], s.Inputs["parameters"])
 	collectUnrestricted(u.scripts, values, s.Inputs["runCommand"], s.Inputs["workingDirectory"])
 
+	// The content is unverified if any choice of values results in a source without a hash.
 	source, _ := s.Inputs["source"].(string)
 	hash, _ := s.Inputs["sourceHash"].(string)
 	names := referencedParameters([]any{source, hash}, values)
@@ -197,47 +199,6 @@ func (u *uses) recordInstaller(s *document.Step, values map[string][]string) {
 			u.outside = true
 		}
 	}
-}
-
-// mapStrings returns a copy of an input with f applied to each string.
-func mapStrings(input any, f func(string) string) any {
-	switch input := input.(type) {
-	case string:
-		return f(input)
-	case []any:
-		out := make([]any, len(input))
-		for i, item := range input {
-			out[i] = mapStrings(item, f)
-		}
-		return out
-	case map[string]any:
-		out := make(map[string]any, len(input))
-		for key, item := range input {
-			out[key] = mapStrings(item, f)
-		}
-		return out
-	}
-	return input
-}
-
-// referencedParameters returns the parameters that an input reads, as {{ NAME }} or from the environment.
-func referencedParameters(input any, values map[string][]string) []string {
-	names := map[string]bool{}
-	mapStrings(input, func(text string) string { // only to visit the strings
-		for _, match := range placeholder().FindAllStringSubmatch(text, -1) {
-			name := match[parameterGroup]
-			if _, declared := values[name]; declared {
-				names[name] = true
-			}
-		}
-		for name := range values {
-			if strings.Contains(text, document.EnvPrefix+name) {
-				names[name] = true
-			}
-		}
-		return text
-	})
-	return slices.Sorted(maps.Keys(names))
 }
 
 // collectUnrestricted adds to a set the unrestricted parameters that reach the inputs.
@@ -251,41 +212,6 @@ func collectUnrestricted(set map[string]bool, values map[string][]string, inputs
 func collectMarkers(set map[string]bool, text string) {
 	for _, match := range freeName().FindAllStringSubmatch(text, -1) {
 		set[match[1]] = true
-	}
-}
-
-// combinations returns the ways to choose one value for each of the named parameters.
-//
-// For the values [a b] and [x y z], those are ax, bx, ay, by, az and bz. If there are more than
-// maxExhaustive, it advances all parameters together instead, which still tries each value: ax, by, az.
-func combinations(values map[string][]string, names []string) iter.Seq[map[string]string] {
-	total, longest := 1, 1
-	for _, name := range names {
-		total = min(total*len(values[name]), maxVariants) // the cap prevents an overflow
-		longest = max(longest, len(values[name]))
-	}
-
-	exhaustive := total <= maxExhaustive
-	if !exhaustive {
-		total = longest
-	}
-
-	return func(yield func(map[string]string) bool) {
-		for n := range total {
-			// To try all combinations, read n as a mixed-radix number with one digit per parameter.
-			chosen := map[string]string{}
-			rest := n
-			for _, name := range names {
-				options := values[name]
-				chosen[name] = options[rest%len(options)]
-				if exhaustive {
-					rest /= len(options)
-				}
-			}
-			if !yield(chosen) {
-				return
-			}
-		}
 	}
 }
 
@@ -310,54 +236,50 @@ func (u *uses) followVariants(s document.Step, values map[string][]string, depth
 	return nil
 }
 
-// substitute replaces each {{ NAME }} in text that has a value.
-func substitute(text string, values map[string]string) string {
-	return placeholder().ReplaceAllStringFunc(text, func(match string) string {
-		name := placeholder().FindStringSubmatch(match)[parameterGroup]
-		if value, ok := values[name]; ok {
-			return value
-		}
-		return match
-	})
-}
-
 // follow records what a step downloads or runs.
 func (u *uses) follow(s *document.Step, depth int) error {
 	for _, input := range []string{"sourceType", "sourceInfo", "documentType", "documentPath"} {
 		collectMarkers(u.sources, fmt.Sprint(s.Inputs[input]))
 	}
 
-	name, parameters := u.locate(s)
-	if name == "" {
+	nested := u.inspectSource(s)
+	if nested.name == "" {
 		return nil
 	}
-	if strings.Contains(name, unknownMark) {
+	if strings.Contains(nested.name, unknownMark) {
 		u.unnamed = true
 		return nil
 	}
 
-	content, err := u.pinner.embeddedText(name)
+	content, err := u.pinner.embeddedText(nested.name)
 	if err != nil {
 		return fmt.Errorf("step %s: %w", s.Name, err)
 	}
-	u.includes[name] = fleet.Sum(content).String()
-	if parameters == nil {
-		return nil // the document is downloaded, but not run
+	u.includes[nested.name] = fleet.Sum(content).String()
+	if nested.isOnlyDownloaded() {
+		return nil
 	}
 
 	inner, err := document.Parse(content)
 	if err != nil {
 		return fmt.Errorf("step %s: %w", s.Name, err)
 	}
-	return u.walk(inner, parameters, depth+1)
+	return u.walk(inner, nested.parameters, depth+1)
 }
 
-// locate returns the name of the stored document that a step uses, if any, and the parameters
-// that the step passes to it. parameters is nil if the step only downloads the document. For content
-// from any other source, it records the risks in u.
-func (u *uses) locate(s *document.Step) (name string, parameters map[string][]string) {
+// A nestedDocument is a document in the fleet that a step downloads or runs.
+type nestedDocument struct {
+	name       string              // empty if the step uses no such document
+	parameters map[string][]string // what the step passes to it; nil if it is not run
+}
+
+func (n nestedDocument) isOnlyDownloaded() bool { return n.parameters == nil }
+
+// inspectSource returns the document in the fleet that a step uses. For content from any other
+// source, it records the risks in u, and returns the zero value.
+func (u *uses) inspectSource(s *document.Step) nestedDocument {
 	if s.Action == document.ActionDocument {
-		return u.locateNested(s)
+		return u.inspectDocumentStep(s)
 	}
 
 	source, err := s.Download(u.recordCredential)
@@ -366,7 +288,7 @@ func (u *uses) locate(s *document.Step) (name string, parameters map[string][]st
 		if !strings.EqualFold(source.Type, "SSMDocument") {
 			u.outside = true
 		}
-		return "", nil
+		return nestedDocument{}
 	}
 	if !source.Carried() { // the host fetches the content itself
 		// A digest or a commit ID fixes the content, although it is not stored in the fleet.
@@ -374,13 +296,13 @@ func (u *uses) locate(s *document.Step) (name string, parameters map[string][]st
 		if source.Info["sha256"] == "" && !hasCommit {
 			u.outside = true
 		}
-		return "", nil
+		return nestedDocument{}
 	}
 
 	if s.Action == document.ActionRemoteDocument {
-		return u.locateNested(s)
+		return u.inspectDocumentStep(s)
 	}
-	return source.Info["name"], nil
+	return nestedDocument{name: source.Info["name"]}
 }
 
 // recordCredential records a step's credential as a stored parameter instead of reading it.
@@ -388,8 +310,8 @@ func (u *uses) recordCredential(_, name string) ([]byte, error) {
 	return []byte(u.extractStoredReferences("{{ssm:" + name + "}}")), nil
 }
 
-// locateNested is locate for a step that runs a document.
-func (u *uses) locateNested(s *document.Step) (name string, parameters map[string][]string) {
+// inspectDocumentStep is inspectSource for a step that runs a document.
+func (u *uses) inspectDocumentStep(s *document.Step) nestedDocument {
 	// Parameters that cannot be parsed, such as a placeholder instead of the map, may have any value.
 	// The document's location is still set after that error, so continue with it.
 	inner, err := s.Document(u.recordCredential)
@@ -401,7 +323,7 @@ func (u *uses) locateNested(s *document.Step) (name string, parameters map[strin
 		collectMarkers(u.scripts, fmt.Sprint(inner.Parameters))
 		absolute := strings.HasPrefix(inner.Path, "/") || strings.Contains(inner.Path, `:\`)
 		u.outside = u.outside || absolute
-		return "", nil
+		return nestedDocument{}
 	}
-	return inner.Path, inner.Parameters
+	return nestedDocument{name: inner.Path, parameters: inner.Parameters}
 }

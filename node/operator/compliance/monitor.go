@@ -3,6 +3,10 @@ package compliance
 // The leader keeps evaluating all compliance rules. For each rule and host, it compares the result,
 // called a finding, with the one in the replicated state, and commits only the differences. Those
 // become lines in the audit trail. See transitions.go for how findings are stored.
+//
+// A Standing holds the results of one rule for all hosts. Besides the stored rules, the patch state
+// and each association count as rules. To archive a finding is to end it, because its rule or host
+// is gone.
 
 import (
 	"context"
@@ -121,12 +125,8 @@ func (m *Monitor) Lead(ctx context.Context) {
 		err := m.evaluate(ctx)
 		rest := max(minRest, restFactor*time.Since(began))
 		if err != nil && ctx.Err() == nil {
-			m.last.Store(nil)
 			failures++
-			if failures == warnAfterFailures {
-				m.Log.Warn("cannot evaluate compliance", "err", err)
-				m.warning.Store(new(warning.FindingsIncomplete.With(err)))
-			}
+			m.recordFailure(err, failures)
 
 			// Back off with each failure, and retry without waiting for a change.
 			backoff := min(time.Duration(failures)*m.Settle, maxInterval)
@@ -148,31 +148,31 @@ func (m *Monitor) Lead(ctx context.Context) {
 	}
 }
 
+// recordFailure discards the last evaluation, and raises a warning once enough have failed in a row.
+func (m *Monitor) recordFailure(err error, consecutive int) {
+	m.last.Store(nil)
+	if consecutive == warnAfterFailures {
+		m.Log.Warn("cannot evaluate compliance", "err", err)
+		m.warning.Store(new(warning.FindingsIncomplete.With(err)))
+	}
+}
+
+// currentState is passed instead of a past day, to evaluate the latest data.
+const currentState = ""
+
 // forEachStanding passes the standing of each rule to take, one at a time to bound memory. It runs no
 // query in a fleet without rules, associations, advisories and scans.
 //
 // hadPatches is set if patch findings are recorded. The patch rule is then evaluated even without
 // scans, because the findings of a rule that is left out are archived.
 func (m *Monitor) forEachStanding(ctx context.Context, v View, hadPatches bool, take func(*Standing) error) error {
-	defined := func(typ string) bool {
-		return slices.ContainsFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return !d.Newest().Removed })
-	}
-	takeAll := func(list []*Standing) error {
-		for _, s := range list {
-			if err := take(s); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-
 	scanned, err := m.Reports.HasPatchScans(ctx)
 	if err != nil {
 		return err
 	}
 	if scanned || hadPatches {
 		const keepRows = false // findings need only the summary of a scan
-		s, err := evaluatePatches(ctx, m.API, "", m.Now(), patching.MaxAge{}, keepRows)
+		s, err := evaluatePatches(ctx, m.API, currentState, m.Now(), patching.MaxAge{}, keepRows)
 		if err != nil {
 			return err
 		}
@@ -181,33 +181,56 @@ func (m *Monitor) forEachStanding(ctx context.Context, v View, hadPatches bool, 
 		}
 	}
 
-	if defined(fleet.AssociationType) {
-		list, err := Associations(ctx, m.API, "")
+	if hasDefinitions(v, fleet.AssociationType) {
+		list, err := Associations(ctx, m.API, currentState)
 		if err != nil {
 			return err
 		}
-		if err := takeAll(list); err != nil {
+		if err := takeEach(list, take); err != nil {
 			return err
 		}
 	}
+	return m.forEachQueryStanding(ctx, v, take)
+}
 
-	hardened, err := m.Reports.HasHardeningScans(ctx)
+// forEachQueryStanding is forEachStanding for the rules that are SQL queries: the stored ones, and
+// the built-in ones for advisories and hardening scans.
+func (m *Monitor) forEachQueryStanding(ctx context.Context, v View, take func(*Standing) error) error {
+	hasHardeningScans, err := m.Reports.HasHardeningScans(ctx)
 	if err != nil {
 		return err
 	}
-	if !hardened && !defined(definition.RuleType) && !defined(fleet.AdvisoriesType) {
+	hasRules := hasHardeningScans || hasDefinitions(v, definition.RuleType) || hasDefinitions(v, fleet.AdvisoriesType)
+	if !hasRules {
 		return nil
 	}
-	rules, err := allRules(ctx, m.API, "", hardened)
+
+	rules, err := allRules(ctx, m.API, currentState, hasHardeningScans)
 	if err != nil {
 		return err
 	}
-	for i := range rules {
-		list, err := Rules(ctx, m.API, "", rules[i:i+1])
+	for _, rule := range rules {
+		list, err := Rules(ctx, m.API, currentState, []fleet.DefinitionView{rule})
 		if err != nil {
 			return err
 		}
-		if err := takeAll(list); err != nil {
+		if err := takeEach(list, take); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasDefinitions reports whether a definition of the type exists and has not been deleted.
+func hasDefinitions(v View, typ string) bool {
+	const anyPrefix, fromStart, noLimit = "", "", 0
+	all := v.Definitions(typ, anyPrefix, fromStart, noLimit)
+	return slices.ContainsFunc(all, func(d *fleet.Definition) bool { return !d.Newest().Removed })
+}
+
+func takeEach(list []*Standing, take func(*Standing) error) error {
+	for _, s := range list {
+		if err := take(s); err != nil {
 			return err
 		}
 	}
@@ -234,6 +257,15 @@ func (m *Monitor) newRound() *round {
 	return r
 }
 
+// reserveFinding reports whether another finding fits within maxFindings, and counts it either way.
+func (r *round) reserveFinding() bool {
+	r.room--
+	return !r.hasDroppedFindings()
+}
+
+func (r *round) hasDroppedFindings() bool { return r.room < 0 }
+
+// evaluate runs all rules once, commits the changed findings, and updates Last and Warnings.
 func (m *Monitor) evaluate(ctx context.Context) error {
 	r := m.newRound()
 	result := &findingspec.Evaluation{Time: m.Now()}
@@ -250,14 +282,15 @@ func (m *Monitor) evaluate(ctx context.Context) error {
 	// compare deletes each rule from r.recorded, so the remaining rules no longer exist.
 	var removed transitions
 	for _, rule := range slices.Sorted(maps.Keys(r.recorded)) {
-		removed.archive(r.view, rule, "", r.recorded[rule])
+		const unknownTitle = ""
+		removed.archive(r.view, rule, unknownTitle, r.recorded[rule])
 	}
 	if err := m.commit(ctx, &removed); err != nil {
 		return err
 	}
 
 	m.last.Store(result)
-	if r.room < 0 {
+	if r.hasDroppedFindings() {
 		m.warning.Store(new(warning.TooManyFindings.With(maxFindings)))
 	} else {
 		m.warning.Store(nil)
@@ -307,6 +340,9 @@ func (r *round) compare(s *Standing) (findingspec.RuleCount, *transitions) {
 			count.NonCompliant++
 		default:
 			count.Unknown++
+
+			// A host with incomplete data becomes unknown when its exploited CVEs are fixed. Forget
+			// which ones it had, so that they are reported again if they return.
 			if s.Rule == ExploitedRule && verdict.Status == patching.Unknown {
 				changes.forgetCVEs(verdict.ID, old)
 			}
@@ -316,11 +352,8 @@ func (r *round) compare(s *Standing) (findingspec.RuleCount, *transitions) {
 		if !r.needsRecord(verdict, finding, old) {
 			continue
 		}
-		if !hasRecord {
-			r.room--
-			if r.room < 0 {
-				continue // evaluate warns that findings were dropped
-			}
+		if !hasRecord && !r.reserveFinding() {
+			continue // evaluate warns that findings were dropped
 		}
 		host := fleet.AuditHost{ID: verdict.ID, Name: verdict.Name}
 		changes.add(host, finding, old.status, r.newRecord(host.ID, finding).String())

@@ -1,5 +1,10 @@
 package credentials
 
+// An operator logs in with a private key. The client first verifies which fleet it has reached, by
+// its ID, which is a hash of the fleet's root key. It then generates a key, and waits until an
+// administrator has added the public half. Finally, it stores the credential under a name, which
+// is called a context.
+
 import (
 	"cmp"
 	"context"
@@ -36,11 +41,12 @@ type Login struct {
 	Dial    transport.DialFunc // nil selects the default dialer
 	Now     func() time.Time
 
-	// TrustFloor, or else the trust.json of the Agent, is the oldest one to accept. Both are optional.
+	// trust.json is the fleet's signed list of voters. An old version could name a removed voter, so
+	// the login accepts none older than TrustFloor, or else than that of the local Agent. Both are optional.
 	TrustFloor identity.TrustFloor
 	Agent      *client.Local
 
-	// OnWeakTrust is as in client.Options.
+	// OnWeakTrust is passed to the API client; see client.Options.
 	OnWeakTrust func(weakness string)
 
 	// Prepare lets Begin unlock or encrypt a key before it is stored. It may be nil.
@@ -88,7 +94,7 @@ type LoginResult struct {
 // nor the agent identifies the fleet, Find calls confirm to have the root key accepted.
 func (l Login) Find(ctx context.Context, local *client.Local, host string, pinned fleet.ID,
 	confirm func(address string, seen transport.Seen) error) (*Target, error) {
-	t, reason, err := l.locate(ctx, local, host, pinned)
+	t, idSource, err := l.locate(ctx, local, host, pinned)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +106,7 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 	id := fleet.IDOf(seen.Root)
 	if !pinAllows(t.Fleet, id) {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "%s belongs to the fleet with root key %s, but expected %s (from %s)",
-			address, seen.Root.Fingerprint(), fingerprintOf(t.Fleet), reason).
+			address, seen.Root.Fingerprint(), fingerprintOf(t.Fleet), idSource).
 			WithHint("the host is in another fleet, or the connection is being intercepted; nothing was sent")
 	}
 	if t.Fleet == "" {
@@ -114,16 +120,14 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 	return t, l.checkFree(t.Name, t.Fleet, nil)
 }
 
-// locate returns the addresses to contact, and the fleet to expect there if that is known. reason
-// names the source of the fleet ID.
-func (l Login) locate(ctx context.Context, local *client.Local, host string, pinned fleet.ID) (_ *Target, reason string, _ error) {
+// locate returns the addresses to contact, and the fleet to expect there if that is known. idSource
+// describes where the fleet ID comes from.
+func (l Login) locate(ctx context.Context, local *client.Local, host string, pinned fleet.ID) (_ *Target, idSource string, _ error) {
 	// The local agent can supply the fleet ID and resolve host names.
 	status, statusErr := local.Status(ctx)
 	if statusErr == nil {
-		if id, err := fleet.ParseID(string(status.FleetId)); err == nil && pinAllows(pinned, id) {
-			if addresses := LocalVoters(ctx, local, host); len(addresses) > 0 {
-				return &Target{Fleet: id, Addresses: addresses}, "this host's agent", nil
-			}
+		if t := targetFromAgent(ctx, local, status, host, pinned); t != nil {
+			return t, "this host's agent", nil
 		}
 	}
 
@@ -135,6 +139,20 @@ func (l Login) locate(ctx context.Context, local *client.Local, host string, pin
 		return nil, "", err
 	}
 	return &Target{Fleet: pinned, Addresses: addresses}, "--fleet", nil
+}
+
+// targetFromAgent returns the local agent's fleet. It returns nil if the user expects another fleet,
+// or if the agent has no address to contact.
+func targetFromAgent(ctx context.Context, local *client.Local, status *fleet.LocalStatus, host string, pinned fleet.ID) *Target {
+	id, err := fleet.ParseID(string(status.FleetId))
+	if err != nil || !pinAllows(pinned, id) {
+		return nil
+	}
+	addresses := LocalVoters(ctx, local, host)
+	if len(addresses) == 0 {
+		return nil
+	}
+	return &Target{Fleet: id, Addresses: addresses}
 }
 
 // pinAllows reports whether id is the pinned fleet, or no fleet is pinned.
@@ -202,7 +220,7 @@ func (l Login) checkFree(fleetName string, id fleet.ID, own *identity.Credential
 		return fleet.Errorf(fleet.Conflict, "context %s belongs to another fleet, with ID %s", name, old.Fleet).
 			WithHint("save this one under another name with --context NAME")
 	case l.SSO != nil && l.Dir.IsLogin(name):
-		return nil
+		return nil // single sign-on replaces its own earlier login
 	case l.SSO != nil:
 		return fleet.Errorf(fleet.Conflict, "context %s holds the key of operator %s, which a login does not replace", name, old.Operator).
 			WithHint("save the login under another name with --context NAME")
@@ -223,17 +241,14 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 	}
 
 	hasEarlierAttempt := err == nil
-	if hasEarlierAttempt {
-		sameName := name == "" || name == string(cred.Operator)
-		sameKey := own == nil || own.Public() == cred.Key.Public()
-		if sameName && sameKey {
-			// The same key can come in two forms. Never replace the stored one with an unprotected one.
-			if own != nil && own.Protection() != identity.Unprotected {
-				cred.Key = *own
-			}
-			err = l.savePending(path, &cred)
-			return cred, path, err
+	if hasEarlierAttempt && canReuse(cred, name, own) {
+		// The same key can be unprotected, encrypted or in ssh-agent. Never replace the stored form
+		// with an unprotected one.
+		if own != nil && own.Protection() != identity.Unprotected {
+			cred.Key = *own
 		}
+		err = l.savePending(path, &cred)
+		return cred, path, err
 	}
 
 	who, err := fleet.ParseOperatorName(cmp.Or(name, fallback))
@@ -248,7 +263,7 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 		own = &key
 	}
 
-	if hasEarlierAttempt {
+	if hasEarlierAttempt { // SaveCredential does not overwrite a different key
 		if err := os.Remove(path); err != nil {
 			return cred, "", fmt.Errorf("replace the key of an earlier login attempt: %w", err)
 		}
@@ -260,6 +275,13 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 	}
 	err = l.savePending(path, &cred)
 	return cred, path, err
+}
+
+// canReuse reports whether a pending credential has the requested name and key, which are optional.
+func canReuse(pending identity.Credential, name string, key *identity.PrivateKey) bool {
+	sameName := name == "" || name == string(pending.Operator)
+	sameKey := key == nil || key.Public() == pending.Key.Public()
+	return sameName && sameKey
 }
 
 func (l Login) savePending(path string, cred *identity.Credential) error {
@@ -299,7 +321,7 @@ func (l Login) Adopt(ctx context.Context, cred *identity.Credential, host string
 	}
 
 	addresses, err := client.Resolve(ctx, host)
-	cred.Addresses = MergeAddresses(addresses, cred.Addresses)
+	cred.Addresses = MergeAddresses(addresses, cred.Addresses) // cred keeps its own if host does not resolve
 	return addresses, err
 }
 
@@ -307,13 +329,14 @@ func (l Login) Adopt(ctx context.Context, cred *identity.Credential, host string
 type Admission struct {
 	cred   identity.Credential
 	who    fleet.GetCallerIdentityResult
-	quorum []string
-	floor  identity.TrustFloor
+	quorum []string            // the voters' addresses
+	floor  identity.TrustFloor // the oldest trust.json to accept from now on
 }
 
 func (l Login) options(addresses []string) client.Options {
 	opts := client.Options{Dial: l.Dial, Now: l.Now, Addresses: addresses, TrustFloor: l.TrustFloor, Agent: l.Agent}
-	PinTrust(&opts, l.trusted, func(string) {}) // the next command reports a failure to save
+	ignoreWarning := func(string) {} // if trust.json cannot be saved, the next command reports that
+	PinTrust(&opts, l.trusted, ignoreWarning)
 	opts.OnWeakTrust = l.OnWeakTrust
 	return opts
 }
@@ -345,17 +368,19 @@ func (l Login) Wait(ctx context.Context, cred identity.Credential, addresses []s
 			return admitted, nil
 		}
 
+		if ctx.Err() != nil {
+			return nil, ctx.Err() // instead of the failure that it caused
+		}
 		kind := fleet.KindOf(err)
-		answered := kind == fleet.Unauthenticated
-		switch {
-		case ctx.Err() != nil:
-			// Return the context's error below, not the failure that it caused.
-		case !slices.Contains(retryable, kind):
+		if !slices.Contains(retryable, kind) {
 			return nil, err
-		case attempt == 0 || answered != lastAnswered:
-			lastAnswered = answered
+		}
+
+		answered := kind == fleet.Unauthenticated
+		if attempt == 0 || answered != lastAnswered {
 			waiting(answered)
 		}
+		lastAnswered = answered
 
 		if !sleep.For(ctx, loginPollInterval) {
 			return nil, ctx.Err()
@@ -396,7 +421,11 @@ func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
 			return nil, fmt.Errorf("delete %s: %w", pending, err)
 		}
 	}
+	return newLoginResult(cred, who, name, path), nil
+}
 
+// newLoginResult describes an accepted credential that is stored at path, as the context name.
+func newLoginResult(cred identity.Credential, who fleet.GetCallerIdentityResult, name, path string) *LoginResult {
 	r := &LoginResult{
 		FleetId:   cred.Fleet,
 		FleetName: cred.Name,
@@ -412,10 +441,10 @@ func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
 	for _, role := range who.Roles {
 		r.Roles = append(r.Roles, role.Name)
 	}
-	if who.Parent != "" {
+	if who.Parent != "" { // a lease, which is a temporary key that Parent has issued
 		r.Until = who.Until
 	}
-	return r, nil
+	return r
 }
 
 // ParseFleetID accepts a fleet's ID or its root key's fingerprint. Empty text returns an empty ID.
