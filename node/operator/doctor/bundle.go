@@ -16,16 +16,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
-	"fleet/node/lib/lazyregexp"
-	"fleet/node/operator"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
 )
@@ -38,7 +34,7 @@ import (
 const (
 	bundleLines  = 2000     // log lines to include
 	maxMember    = 32 << 20 // bytes per file in the archive
-	maxSecret    = 64 << 10 // bytes to read from a key file
+	maxSmallFile = 64 << 10 // bytes to read from a key, certificate or system file
 	bundleHeader = 64       // bytes to dump from the start of each database file
 )
 
@@ -63,8 +59,8 @@ type bundleFile struct{ name, content string }
 // Collect gathers a bundle. It works without an agent and with a broken configuration.
 func Collect(ctx context.Context, o BundleOptions) *Bundle {
 	b := &Bundle{}
-	cfg, err := config.Load(o.Sources)
-	if err != nil {
+	cfg, configErr := config.Load(o.Sources)
+	if configErr != nil {
 		cfg = config.Default()
 		cfg.DataDir = cmp.Or(o.Sources.Flags["data-dir"], cfg.DataDir)
 	}
@@ -72,7 +68,7 @@ func Collect(ctx context.Context, o BundleOptions) *Bundle {
 	// Files are redacted as they are added, so the secrets must be known first.
 	b.redactor.loadSecrets(cfg.DataDir, o.Credentials)
 
-	b.addJSON("config.json", cfg.Values(), err)
+	b.addJSON("config.json", cfg.Values(), configErr)
 	b.addJSON("version.json", o.Version, nil)
 	collectAgent(ctx, b, client.OpenLocal(cmp.Or(o.Socket, cfg.Socket, config.DefaultSocket)))
 	collectData(b, cfg.DataDir)
@@ -91,6 +87,7 @@ func (b *Bundle) add(name string, content []byte, err error) {
 	b.files = append(b.files, bundleFile{name, b.redactor.redactText(string(content))})
 }
 
+// addJSON is add for a value. Callers pass the error of obtaining v, instead of checking it.
 func (b *Bundle) addJSON(name string, v any, err error) {
 	var content []byte
 	if err == nil {
@@ -103,7 +100,7 @@ func (b *Bundle) addJSON(name string, v any, err error) {
 func (b *Bundle) Write(w io.Writer, now time.Time) error {
 	z := gzip.NewWriter(w)
 	t := tar.NewWriter(z)
-	missing := bundleFile{"missing.txt", strings.Join(append(b.Missing, ""), "\n")}
+	missing := bundleFile{name: "missing.txt", content: joinLines(b.Missing)}
 	for _, f := range append(b.files, missing) {
 		header := &tar.Header{Name: "fleet/" + f.name, Mode: 0o600, Size: int64(len(f.content)), ModTime: now, Format: tar.FormatPAX}
 		if err := t.WriteHeader(header); err != nil {
@@ -115,6 +112,9 @@ func (b *Bundle) Write(w io.Writer, now time.Time) error {
 	}
 	return errors.Join(t.Close(), z.Close())
 }
+
+// joinLines ends each line with a newline, including the last.
+func joinLines(lines []string) string { return strings.Join(append(lines, ""), "\n") }
 
 // collectAgent adds the status and runtime data of the running agent.
 func collectAgent(ctx context.Context, b *Bundle, local *client.Local) {
@@ -137,7 +137,7 @@ func collectAgent(ctx context.Context, b *Bundle, local *client.Local) {
 		return
 	}
 	for _, name := range []string{"limits", "cgroup", "status"} {
-		content, err := bounded.ReadFile(fmt.Sprintf("/proc/%d/%s", facts.PID, name), maxSecret)
+		content, err := bounded.ReadFile(fmt.Sprintf("/proc/%d/%s", facts.PID, name), maxSmallFile)
 		if !errors.Is(err, fs.ErrNotExist) {
 			b.add("process/"+name, content, err)
 		}
@@ -182,7 +182,7 @@ func collectTrust(b *Bundle, dir string) {
 	b.add("trust.json", trust, err)
 
 	for _, name := range []string{"agent", "quorum", "issuer"} {
-		content, err := bounded.ReadFile(filepath.Join(dir, "keys", name+".crt"), maxSecret)
+		content, err := bounded.ReadFile(filepath.Join(dir, "keys", name+".crt"), maxSmallFile)
 		if !errors.Is(err, fs.ErrNotExist) {
 			b.add("certificates/"+name+".txt", describeCertificates(content), err)
 		}
@@ -193,31 +193,46 @@ func collectHeaders(b *Bundle, dir string) {
 	var headers strings.Builder
 	for _, name := range []string{"journal", "quorum"} {
 		_ = filepath.WalkDir(filepath.Join(dir, name), func(path string, d fs.DirEntry, err error) error { // errors are written to headers
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil // only quorum members have a quorum directory
-			}
-			if err != nil {
+			switch {
+			case errors.Is(err, fs.ErrNotExist):
+				// Only quorum members have a quorum directory.
+			case err != nil:
 				fmt.Fprintf(&headers, "%s: %v\n", path, err)
-				return nil
+			case d.Type().IsRegular():
+				headers.WriteString(describeHeader(path))
 			}
-
-			isJournal := filepath.Base(path) == "journal"
-			isDatabase := isJournal || filepath.Ext(path) == ".db"
-			if !d.Type().IsRegular() || !isDatabase {
-				return nil
-			}
-
-			// The first bytes hold a version or a page header, and no user data.
-			head, err := readStart(path, bundleHeader)
-			if isJournal {
-				head, _, _ = bytes.Cut(head, []byte("\n"))
-			}
-			fmt.Fprintf(&headers, "%s: %v\n%s\n", filepath.Base(path), err, hex.Dump(head))
 			return nil
 		})
 	}
 	b.add("headers.txt", []byte(headers.String()), nil)
 }
+
+// describeHeader returns a hex dump of the start of a journal or database, with any read error. Those
+// bytes hold a version or a page header, and no user data. For other files, it returns "".
+func describeHeader(path string) string {
+	isJournal := filepath.Base(path) == "journal"
+	if !isJournal && filepath.Ext(path) != ".db" {
+		return ""
+	}
+
+	head, err := readStart(path, bundleHeader)
+	if isJournal { // its header is only the first line
+		head, _, _ = bytes.Cut(head, []byte("\n"))
+	}
+	return fmt.Sprintf("%s: %v\n%s\n", filepath.Base(path), err, hex.Dump(head))
+}
+
+const certificateFormat = `subject    %s
+names      %v
+issuer     %s
+serial     %s
+from       %s
+to         %s
+key        %s
+authority  %t
+SHA-256    %s
+
+`
 
 // describeCertificates summarizes the certificates in PEM data, and omits other block types.
 func describeCertificates(b []byte) []byte {
@@ -238,7 +253,7 @@ func describeCertificates(b []byte) []byte {
 			fmt.Fprintf(&text, "invalid certificate: %v\n\n", err)
 			continue
 		}
-		fmt.Fprintf(&text, "subject    %s\nnames      %v\nissuer     %s\nserial     %s\nfrom       %s\nto         %s\nkey        %s\nauthority  %t\nSHA-256    %s\n\n",
+		fmt.Fprintf(&text, certificateFormat,
 			cert.Subject, cert.URIs, cert.Issuer, cert.SerialNumber,
 			cert.NotBefore.UTC().Format(time.RFC3339), cert.NotAfter.UTC().Format(time.RFC3339),
 			cert.PublicKeyAlgorithm, cert.IsCA, fleet.Sum(block.Bytes))
@@ -255,12 +270,12 @@ func collectService(ctx context.Context, b *Bundle, manager func() (service.Mana
 	status, err := m.Status(ctx)
 	b.addJSON("service.json", status, err)
 	if status.File != "" {
-		unit, err := bounded.ReadFile(status.File, maxSecret)
+		unit, err := bounded.ReadFile(status.File, maxSmallFile)
 		b.add("service.txt", unit, err)
 	}
 
 	lines, err := m.Logs(ctx, bundleLines)
-	b.add("log.txt", []byte(strings.Join(append(lines, ""), "\n")), err)
+	b.add("log.txt", []byte(joinLines(lines)), err)
 }
 
 // collectSystem adds non-sensitive information about the operating system.
@@ -269,95 +284,13 @@ func collectSystem(b *Bundle) {
 		"/etc/os-release", "/proc/version", "/proc/uptime", "/proc/loadavg", "/proc/meminfo", "/proc/self/mountinfo", "/proc/cgroups",
 		"/proc/sys/kernel/random/boot_id", "/proc/net/dev", "/sys/fs/selinux/enforce",
 	} {
-		content, err := bounded.ReadFile(path, maxSecret)
-		if err == nil {
-			b.add("system/"+strings.ReplaceAll(strings.TrimPrefix(path, "/"), "/", "-"), content, nil)
-		}
-	}
-}
-
-// redactor removes secrets from text.
-type redactor struct{ words []string }
-
-// Redacted replaces a secret in text.
-const Redacted = operator.Redacted
-
-// secretWord matches key material in a key file. Shorter strings are part of the file format.
-var secretWord = lazyregexp.New(`[A-Za-z0-9+/_=-]{16,}`)
-
-// publicWords matches the non-secret strings in key files: node IDs and PEM delimiters.
-var publicWords = lazyregexp.New(`^(mi-[0-9a-f]{17}|-+(BEGIN|END)|[A-Z]+-----)`)
-
-// loadSecrets reads the strings to redact from the key files. In a credential, only the key is secret.
-func (r *redactor) loadSecrets(dataDir, credentials string) {
-	var files []string
-	for _, pattern := range []string{
-		filepath.Join(dataDir, "keys", "*.key"), filepath.Join(dataDir, "gossip.keys"), filepath.Join(credentials, "*"),
-	} {
-		found, _ := filepath.Glob(pattern) // the patterns are valid
-		files = append(files, found...)
-	}
-
-	for _, path := range files {
-		b, err := readStart(path, maxSecret)
+		content, err := bounded.ReadFile(path, maxSmallFile)
 		if err != nil {
-			continue // this user cannot read the file
+			continue // not every system has these files
 		}
-
-		var cred struct {
-			Key   string `json:"key"`
-			Fleet string `json:"fleet"`
-		}
-		if json.Unmarshal(b, &cred) == nil && cred.Fleet != "" {
-			b = []byte(cred.Key)
-		}
-
-		for _, word := range secretWord.FindAllString(string(b), -1) {
-			if !publicWords.MatchString(word) {
-				r.words = append(r.words, word)
-			}
-		}
+		name := strings.ReplaceAll(strings.TrimPrefix(path, "/"), "/", "-") // such as proc-net-dev
+		b.add("system/"+name, content, nil)
 	}
-
-	// Redact longer strings first, because one may contain another.
-	slices.SortFunc(r.words, func(a, b string) int { return len(b) - len(a) })
-}
-
-// secretForms matches common secret formats, including secrets of other hosts.
-var secretForms = []*regexp.Regexp{
-	regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*(PRIVATE|SECRET) KEY-----.*?(-----END [A-Z ]*KEY-----|$)`),
-	regexp.MustCompile(`fleet1_[A-Za-z0-9_.=-]+`), // join tokens
-	regexp.MustCompile(`AGE-SECRET-KEY-1[A-Z0-9]+`),
-}
-
-// These are the parts of NAME=VALUE or NAME: VALUE.
-const (
-	nameStart     = `(?:\b|_)`               // also inside a name such as AWS_SESSION_TOKEN
-	nameEnd       = `(?:\\*["'])?\s*[=:]\s*` // logs escape the quote after a name
-	assignedValue = `(?:"(?:\\.|[^"])*"|'[^'\n]*'|[^\s,;]+)`
-)
-
-// secretAssignments matches assignments to names that suggest a secret. The group is the text
-// before the value.
-var secretAssignments = []*regexp.Regexp{
-	regexp.MustCompile(`(?i)(` + nameStart + `(?:password|passphrase|passwd|secret|token|seed)` + nameEnd + `)` + assignedValue),
-
-	// This header can contain spaces, commas and quotes, so it takes the rest of the line.
-	regexp.MustCompile(`(?i)(` + nameStart + `authorization` + nameEnd + `).+`),
-}
-
-func (r *redactor) redactText(s string) string {
-	for _, word := range r.words {
-		s = strings.ReplaceAll(s, word, Redacted)
-	}
-
-	for _, form := range secretForms {
-		s = form.ReplaceAllString(s, Redacted)
-	}
-	for _, assignment := range secretAssignments {
-		s = assignment.ReplaceAllString(s, "${1}"+Redacted)
-	}
-	return s
 }
 
 func readStart(path string, n int64) ([]byte, error) {

@@ -4,16 +4,18 @@
 // A definition is a versioned object in the fleet, such as a document, role or window. An item is
 // its counterpart in a folder. Pruning removes the definitions that have no item, but only of the
 // types that the folder "manages", which means that it has at least one item of that type.
+//
+// "Work" means the definitions that run commands, such as windows and associations. Their types are
+// called "owned", because they run with the permissions of an owner. A definition is "unreadable" if
+// it has fields that only a newer release knows.
 package folders
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -73,7 +75,7 @@ func (f *Change) String() string {
 // Read reads a folder and checks every definition in it.
 func Read(dir string) ([]*folder.Item, error) {
 	items, err := folder.Read(dir)
-	problems := []error{err}
+	problems := []error{err} // check the items that were read anyway, to report all problems at once
 	for _, item := range items {
 		if err := check(item); err != nil {
 			problems = append(problems, fmt.Errorf("%s: %s: %w", filepath.Join(dir, item.File), item.Name, invalidItem{err}))
@@ -91,12 +93,12 @@ func Read(dir string) ([]*folder.Item, error) {
 // Plan is how a folder differs from the fleet.
 type Plan struct {
 	Changes []Change            `json:"Changes"`
-	Pinned  []definitions.Pin   `json:"Pinned,omitempty"`
-	Extra   int                 `json:"-"` // number of unpruned definitions of the folder's types that exist only in the fleet
+	Pinned  []definitions.Pin   `json:"Pinned,omitempty"` // versions that the label "default" keeps in use instead of the folder's
+	Extra   int                 `json:"-"`                // number of unpruned definitions of the folder's types that exist only in the fleet
 	spared  map[string][]string // names by type that are not pruned because the folder has nothing of that type
 
 	Deferred []DeferredRemoval `json:"Deferred,omitempty"` // see DeferRemovals
-	basis    fleet.ChangeBasis // see Commit
+	basis    fleet.ChangeBasis // what the plan assumes to stay unchanged until Commit
 
 	// Skipped are the definitions that the plan would compare or prune if this release could
 	// read them. Unreadable are the others of the folder's types, which the plan does not need.
@@ -113,7 +115,7 @@ type Plan struct {
 	Mistakes  []fleet.Warning   `json:"-"` // what is valid but unlikely to work, also in unchanged files; can have duplicates
 	warnings  []fleet.Warning
 	counts    map[string]int  // stored definitions by type
-	pauses    map[string]bool // by Item.Key
+	pauses    map[string]bool // whether to pause a definition, by Item.Key
 
 	pausedInFile []string             // the associations whose files ask for that
 	linter       *associations.Linter // has the associations as they will be
@@ -184,19 +186,10 @@ func (r *Plan) planType(ctx context.Context, api *client.Client, t definition.Ty
 		return err
 	}
 
-	var items []*folder.Item
 	if managed {
 		local.all = r.skipUnreadable(t, have, local.all, prune)
-		items = itemsOfType(local.all, t.Name)
 	}
-
-	// Some types are not stored as the text of their files, so convert those before comparing.
-	switch {
-	case t.Name == fleet.RoleType:
-		items, err = r.pinRoles(ctx, api, items, local.byType[folder.Document], have)
-	case isConverted(t.Name):
-		items, err = r.planConversions(ctx, api, t.Name, local.all, have)
-	}
+	items, err := r.convertItems(ctx, api, t.Name, local, have)
 	if err != nil {
 		return err
 	}
@@ -211,11 +204,24 @@ func (r *Plan) planType(ctx context.Context, api *client.Client, t definition.Ty
 	// A window or other owned work that someone adds before the commit would escape pruning, and run
 	// with this folder's values. The voters detect that from the count, which only a caller who may
 	// read everything can supply.
-	prunesAllWork := managed && isOwned(t.Name) && prune.on && len(prune.paths) == 0
+	prunesAllWork := managed && isOwned(t.Name) && prune.coversAll()
 	if prunesAllWork && !api.Limited() {
 		r.basis.Totals = append(r.basis.Totals, fleet.DefinitionTotal{Type: t.Name, Count: len(have.inUse)})
 	}
 	return nil
+}
+
+// convertItems returns the items of one type as they would be stored. For some types, that is not
+// the text of their files.
+func (r *Plan) convertItems(ctx context.Context, api *client.Client, typ string, local *folderItems, have *stored) ([]*folder.Item, error) {
+	items := itemsOfType(local.all, typ)
+	switch {
+	case typ == fleet.RoleType:
+		return r.pinRoles(ctx, api, items, local.byType[folder.Document], have)
+	case isConverted(typ):
+		return r.planConversions(ctx, api, typ, local.all, have)
+	}
+	return items, nil
 }
 
 func itemsOfType(items []*folder.Item, typ string) []*folder.Item {
@@ -229,7 +235,9 @@ func (r *Plan) planItems(items []*folder.Item, have *stored) error {
 		v, exists := have.newest[item.Name]
 		delete(have.newest, item.Name)
 
-		item = keepLineEnds(keepOwner(item, &v), &v)
+		// Adopt the details of the stored version that do not count as a difference. v is zero for a new item.
+		item = keepOwner(item, &v)
+		item = keepLineEnds(item, &v)
 		r.Pinned = append(r.Pinned, have.pinOf(item)...)
 
 		change := Change{Type: item.Type, Name: item.Name, Pause: r.pauses[item.Key()], Item: item}
@@ -297,109 +305,10 @@ func keepLineEnds(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
 	return &kept
 }
 
-// compareChanges orders changes so that what others refer to comes first: parameters before
-// documents, documents before roles and runbooks, and freezes before the windows that they hold back.
-// Removals come last, starting with associations and windows.
-func compareChanges(a, b Change) int {
-	bothRunbooks := a.Type == fleet.RunbookType && b.Type == fleet.RunbookType
-	if bothRunbooks && a.Change != Remove && b.Change != Remove {
-		return 0 // child runbooks already come first
-	}
-	return cmp.Or(cmp.Compare(stageOf(a), stageOf(b)), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name))
-}
-
-// The stages of removals follow those of all definition types.
-const (
-	stageRemoveWork   = math.MaxInt - 1 // such as windows and associations
-	stageRemoveInputs = math.MaxInt     // what those can refer to, including runbooks
-)
-
-func stageOf(c Change) int {
-	switch {
-	case c.Change != Remove:
-		return definition.Of(c.Type).Stage
-	case isOwned(c.Type) && c.Type != fleet.RunbookType:
-		return stageRemoveWork
-	}
-	return stageRemoveInputs
-}
-
-// Apply makes the changes in several requests, and records the new versions in them. A failure
-// does not undo the earlier requests; see Commit.
-func (r *Plan) Apply(ctx context.Context, api *client.Client) error {
-	for rest := r.Changes; len(rest) > 0; {
-		batch := firstBatch(rest)
-		rest = rest[len(batch):]
-
-		var err error
-		switch typ := batch[0].Type; {
-		case typ == folder.Labels:
-			err = sendLabels(ctx, api, batch)
-		case batch[0].Change == Remove:
-			_, err = api.Define(ctx, typ, removalRequests(batch))
-		case isOwned(typ):
-			err = putOwned(ctx, api, typ, batch)
-		default:
-			err = putBatch(ctx, api, typ, batch)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// firstBatch returns the leading changes that one request can take. They have the same type, and
-// are either all new versions or all removals.
-func firstBatch(changes []Change) []Change {
-	typ := changes[0].Type
-	remove := changes[0].Change == Remove
-	for i, c := range changes {
-		if c.Type != typ || (c.Change == Remove) != remove {
-			return changes[:i]
-		}
-	}
-	return changes
-}
-
-func removalRequests(changes []Change) (removals []client.Change) {
-	for _, c := range changes {
-		removals = append(removals, client.Change{DefineItem: fleet.DefineItem{Name: c.Name, Expect: c.From, Remove: true}})
-	}
-	return removals
-}
-
-// putBatch stores new versions, and records their numbers in changes.
-func putBatch(ctx context.Context, api *client.Client, typ string, changes []Change) error {
-	var versions []client.Change
-	for _, c := range changes {
-		versions = append(versions, definitions.NewVersion(c.Name, c.Item.Content, c.Item.Attributes))
-	}
-	done, err := definitions.Put(ctx, api, typ, versions, nil)
-	if err != nil {
-		return err
-	}
-
-	for i := range done {
-		changes[i].To = done[i].Version
-	}
-	return nil
-}
-
-// Rehearsal returns a function for client.Client.Review, which leaves the plan as it is.
-func (r *Plan) Rehearsal(api *client.Client) func(context.Context) error {
-	return func(ctx context.Context) error {
-		trial := Plan{Changes: slices.Clone(r.Changes)}
-		return trial.Apply(ctx, api)
-	}
-}
-
 // Warnings returns the plan's warnings. They include pinned versions, and definitions that are
 // not pruned because the folder has none of their type, as happens when the last such file is
 // deleted.
 func (r *Plan) Warnings() []fleet.Warning {
-	const maxNamesInRemedy = 10
-
 	warnings := append(definitions.Warnings(r.Pinned), r.warnings...)
 	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {
 		names := r.spared[typ]
@@ -409,21 +318,26 @@ func (r *Plan) Warnings() []fleet.Warning {
 			remain += " and still grant access"
 		}
 
-		remedy := fmt.Sprintf("to remove them: %s rm %s", definitions.Command(typ), strings.Join(names, " "))
-		switch {
-		case typ == fleet.SnapshotLabelType:
-			remedy = "to remove one: fleet snapshot label SNAPSHOT LABEL --remove"
-		case typ == fleet.SnapshotDefaultType:
-			remedy = "to remove it: fleet snapshot default none"
-		case len(names) > maxNamesInRemedy:
-			remedy = fmt.Sprintf("list them with \"%[1]s ls\" and remove them with \"%[1]s rm NAME...\"", definitions.Command(typ))
-		}
 		warnings = append(warnings, fleet.Warning{
 			Message: fmt.Sprintf("%s, because a folder without any %s does not prune them: %s", remain, noun, folder.Sample(names)),
-			Remedy:  remedy,
+			Remedy:  removalAdvice(typ, names),
 		})
 	}
 	return warnings
+}
+
+// removalAdvice explains how to remove definitions by hand.
+func removalAdvice(typ string, names []string) string {
+	const maxListed = 10
+	switch {
+	case typ == fleet.SnapshotLabelType:
+		return "to remove one: fleet snapshot label SNAPSHOT LABEL --remove"
+	case typ == fleet.SnapshotDefaultType:
+		return "to remove it: fleet snapshot default none"
+	case len(names) > maxListed:
+		return fmt.Sprintf("list them with \"%[1]s ls\" and remove them with \"%[1]s rm NAME...\"", definitions.Command(typ))
+	}
+	return fmt.Sprintf("to remove them: %s rm %s", definitions.Command(typ), strings.Join(names, " "))
 }
 
 // Scope limits what may be pruned. The zero value allows nothing.
@@ -445,6 +359,9 @@ func NewScope(all bool, paths []string) (Scope, error) {
 	return p, nil
 }
 
+// coversAll reports whether pruning is on, and not limited to some paths.
+func (p Scope) coversAll() bool { return p.on && len(p.paths) == 0 }
+
 // covers reports whether a definition is in the scope. Only the names of parameters
 // and grants start with a slash.
 func (p Scope) covers(name string) bool {
@@ -452,48 +369,4 @@ func (p Scope) covers(name string) bool {
 		return false
 	}
 	return len(p.paths) == 0 || slices.ContainsFunc(p.paths, func(path string) bool { return fleet.Covers(path, name) })
-}
-
-// stored holds the fleet's definitions of one type, by name.
-type stored struct {
-	newest     map[string]fleet.DefinitionView
-	inUse      map[string]fleet.DefinitionView  // the newest version, unless the label "default" pins another
-	unreadable map[string]definition.Unreadable // these are not in newest
-}
-
-func loadStored(ctx context.Context, api *client.Client, typ string, contents bool) (*stored, error) {
-	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
-	if err != nil {
-		return nil, err
-	}
-	s := &stored{inUse: map[string]fleet.DefinitionView{}}
-	for _, v := range all.Definitions {
-		s.inUse[v.Name] = v
-	}
-
-	s.newest, err = definitions.Newest(ctx, api, typ, contents, definitions.Names(all.Definitions)...)
-	if err != nil {
-		return nil, err
-	}
-	maps.DeleteFunc(s.newest, func(_ string, v fleet.DefinitionView) bool { return v.Removed })
-	s.setAsideUnreadable(typ)
-	return s, nil
-}
-
-// keepFromPruning hides the definitions that the caller may not change from planRemovals. Those in
-// compared stay, because planItems needs their stored versions.
-func (s *stored) keepFromPruning(typ string, compared []*folder.Item, mayDefine func(name string) bool) {
-	maps.DeleteFunc(s.newest, func(name string, _ fleet.DefinitionView) bool {
-		return !mayDefine(name) && find(compared, typ, name) == nil
-	})
-}
-
-// pinOf returns the pin that overrides an item, if there is one.
-func (s *stored) pinOf(item *folder.Item) []definitions.Pin {
-	v := s.inUse[item.Name]
-	pinned := slices.Contains(v.Labels, fleet.DefaultLabel)
-	if pinned && !definitions.Matches(&v, item.Content, item.Attributes) {
-		return []definitions.Pin{{Type: item.Type, Name: item.Name, Version: v.Version}}
-	}
-	return nil
 }

@@ -1,28 +1,24 @@
 package folders
 
-// A window's item holds the text of its file. This file converts between that and the stored
-// form, in which host names are resolved and documents are pinned.
+// A folder has a file, or "item", for each maintenance window. This file converts between its text
+// and the stored form, in which host names are resolved and documents are pinned to a version.
 //
 // For example, a file names the hosts web[1-3] and the document deploy, while the stored form has
 // three node IDs and one version of deploy. An unchanged file can therefore need a new version.
 //
 // Windows and associations are called "owned", because they run with the permissions of an owner.
 // They share this code: an association's "rollout" is a window with a single task.
+//
+// Most functions take a pair, d, which has both sides of one definition: d.item is its file, d.stored
+// its version in the fleet (zero if it is new), and d.state its current owner and whether it is paused.
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"maps"
-	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
@@ -32,111 +28,50 @@ import (
 	"fleet/node/spec/window"
 )
 
-// planConversions returns the folder's items of one type as they would be stored, and adds their
-// warnings and pauses to the plan. Definitions that the caller may not change are skipped if they
-// cannot be compared. It deletes those that must not be pruned from have.newest.
-func (r *Plan) planConversions(ctx context.Context, api *client.Client, typ string, items []*folder.Item,
-	have *stored) (converted []*folder.Item, _ error) {
-	ofType := itemsOfType(items, typ)
-	if len(ofType) == 0 && len(have.newest) == 0 {
-		return nil, nil
-	}
-
-	mayDefine, err := loadDefinePermission(ctx, api, typ)
-	if err != nil {
-		return nil, err
-	}
-	var states map[string]definitions.Status
-	if len(ofType) > 0 {
-		if states, err = statusesOf(ctx, api, typ); err != nil {
-			return nil, err
-		}
-	}
-
-	if typ == fleet.RunbookType {
-		ofType = childrenFirst(ofType)
-	}
-
-	// convertRunbook adds provisional changes to this copy. planItems later adds the final ones to r.
-	planned := slices.Clone(r.Changes)
-
-	var skipped []string
-	var problems []error
-	for _, item := range ofType {
-		old, visible := have.newest[item.Name]
-		d := pair{api: api, item: item, stored: &old, state: states[item.Name], planned: &planned, items: items}
-		result, err := forms[typ].convert(ctx, r, d)
-
-		// A caller with limited roles cannot tell what is missing from what they may not read.
-		hidden := api.Limited() && (!visible || err != nil)
-		denied := fleet.KindOf(err) == fleet.Denied
-		switch {
-		case !mayDefine(item.Name) && (hidden || denied):
-			skipped = append(skipped, item.Name)
-		case fleet.NewerObject.In(err):
-			r.skipDependent(item, have, err)
-		case err != nil:
-			problems = append(problems, fmt.Errorf("%s: %w", item.File, err))
-		default:
-			converted = append(converted, result)
-		}
-	}
-
-	have.keepFromPruning(typ, converted, mayDefine)
-	if len(skipped) > 0 {
-		r.warnf("to apply them, use an operator with "+permissionFor(typ),
-			"skipped %s that you cannot read, or that refer to what you cannot read: %s", definitions.Plural(typ), folder.Sample(skipped))
-	}
-	return converted, errors.Join(problems...)
-}
-
-func (r *Plan) warnf(remedy, format string, args ...any) {
-	r.warnings = append(r.warnings, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
-}
-
-// mistakef is warnf for a warning that --strict makes an error.
-func (r *Plan) mistakef(remedy, format string, args ...any) {
-	r.Mistakes = append(r.Mistakes, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
-}
-
-// asStored returns a copy of an item with the content and attributes of a stored version.
-func asStored(item *folder.Item, v *fleet.DefinitionView) *folder.Item {
-	same := *item
-	same.Content, same.Attributes = v.Bytes(), v.Attributes
-	return &same
-}
-
 // resolved is the file of a window or association, with its names resolved.
 type resolved struct {
 	owner       string
 	paused      bool
 	window      *fleet.Window // for an association, its rollout
-	content     []byte
+	content     []byte        // the stored form
 	attributes  map[string]string
-	notes       []string
-	badSchedule error // reported only if a new version is stored
+	notes       []string // warnings from resolving the names
+	badSchedule error    // reported only if a new version is stored
 }
 
+// resolveWindow converts the text of a window's file. old is the version that it would replace.
 func resolveWindow(ctx context.Context, api *client.Client, store commandbuild.Store, text []byte, old *fleet.DefinitionView) (*resolved, error) {
-	f, err := folder.ParseWindowFile(text)
+	file, err := folder.ParseWindowFile(text)
 	if err != nil {
 		return nil, err
 	}
 
+	// The next two steps modify w.
 	now := time.Now()
-	x := &resolved{owner: f.Owner, paused: f.Paused, window: &f.Window}
-	x.notes, err = windows.ResolveWith(ctx, api, store, x.window)
+	w := &file.Window
+	notes, err := windows.ResolveWith(ctx, api, store, w)
 	if err != nil {
 		return nil, err
 	}
-	if err := windows.ChooseShells(ctx, api, x.window, old.Bytes()); err != nil {
+	if err := windows.ChooseShells(ctx, api, w, old.Bytes()); err != nil {
 		return nil, err
 	}
 
-	x.attributes = windows.Attributes(old, x.window, f.Owner, now)
-	_, x.badSchedule = window.CalendarOf(x.window, window.Since(x.attributes, now.UnixNano()))
-	x.content, err = window.Encode(x.window)
-	return x, err
+	// The calendar is built only to validate the schedule.
+	attributes := windows.Attributes(old, w, file.Owner, now)
+	scheduledSince := window.Since(attributes, now.UnixNano())
+	_, scheduleErr := window.CalendarOf(w, scheduledSince)
+
+	content, err := window.Encode(w)
+	return &resolved{
+		owner:       file.Owner,
+		paused:      file.Paused,
+		window:      w,
+		content:     content,
+		attributes:  attributes,
+		notes:       notes,
+		badSchedule: scheduleErr,
+	}, err
 }
 
 // storedWindow returns a stored window, or the rollout of a stored association.
@@ -158,6 +93,8 @@ func checkBaselinesExist(store commandbuild.Store, typ string, tasks []fleet.Win
 		if t.Baseline == "" {
 			continue
 		}
+
+		// Building the task's command looks up its baseline. Other failures are not this check's concern.
 		_, err := commandbuild.Task(store, t, nil)
 		if fleet.KindOf(err) != fleet.NotFound {
 			continue
@@ -257,141 +194,6 @@ func (r *Plan) warnOfNewVersion(d pair, file *resolved, newOwner fleet.OperatorN
 	if was, err := storedWindow(d.item.Type, d.stored.Bytes()); err == nil {
 		r.warnOfOutsideChanges(d.title(), was, file.window, d.items)
 	}
-}
-
-// Kinds of names that a window resolves.
-const (
-	documentName = "document"
-	runbookName  = "runbook"
-	hostNames    = "hosts"
-)
-
-// A resolvedName is a name in a window, with its kind.
-type resolvedName struct{ kind, name string }
-
-// resolutions maps each name in a window to the values that it resolves to.
-func resolutions(w *fleet.Window) map[resolvedName][]string {
-	all := map[resolvedName][]string{}
-	add := func(kind, name string, values ...string) {
-		if name == "" {
-			return
-		}
-		key := resolvedName{kind, name}
-		merged := slices.Concat(all[key], values)
-		slices.Sort(merged)
-		all[key] = slices.Compact(merged)
-	}
-
-	targets := slices.Clone(w.Targets)
-	for _, t := range w.Tasks {
-		targets = append(targets, t.Targets...)
-		for _, hosts := range window.OtherHosts(&t) {
-			targets = append(targets, *hosts)
-		}
-		kind := documentName
-		if t.Runbook != "" {
-			kind = runbookName
-		}
-		for reference, pin := range t.Pinned {
-			add(kind, reference, fmt.Sprintf("version %d, SHA256 %.12s", pin.Version, pin.SHA256))
-		}
-	}
-
-	text := func(id fleet.NodeID) string { return string(id) }
-	for _, t := range targets {
-		add(hostNames, strings.Join(t.Nodes, ","), operator.Map(t.InstanceIds, text)...)
-		add(hostNames, strings.Join(t.Exclude, ","), operator.Map(t.ExcludeIds, text)...)
-	}
-	return all
-}
-
-func compareKeys(a, b resolvedName) int {
-	return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.name, b.name))
-}
-
-// warnOfOutsideChanges warns if a window's names resolve differently because of changes
-// outside the folder, which were not reviewed with it.
-func (r *Plan) warnOfOutsideChanges(what string, was, w *fleet.Window, items []*folder.Item) {
-	before, after := resolutions(was), resolutions(w)
-	for _, key := range slices.SortedFunc(maps.Keys(after), compareKeys) {
-		if before[key] == nil || slices.Equal(before[key], after[key]) {
-			continue
-		}
-
-		name, _ := fleet.CutSelector(key.name)
-		outsideDocument := key.kind == documentName && find(items, folder.Document, name) == nil
-		outsideRunbook := key.kind == runbookName && find(items, fleet.RunbookType, name) == nil
-		switch {
-		case key.kind == hostNames:
-			r.warnf("review them with: fleet node ls", "%s: %s now resolves to different hosts", what, key.name)
-		case outsideDocument, outsideRunbook:
-			r.warnf("review it with: fleet "+key.kind+" diff "+name,
-				"%s: this change runs another version of %s, which is not in the folder", what, name)
-		}
-	}
-}
-
-// windowText returns the stored form of a window as a file, followed by comments that show
-// what its names resolve to.
-func windowText(content []byte) ([]byte, error) {
-	w, err := window.Parse(content)
-	if err != nil {
-		return nil, err
-	}
-	return withResolutions(folder.WriteWindow("", w), w), nil
-}
-
-func withResolutions(text []byte, w *fleet.Window) []byte {
-	all := resolutions(w)
-	for _, key := range slices.SortedFunc(maps.Keys(all), compareKeys) {
-		for _, value := range all[key] {
-			text = fmt.Appendf(text, "# %s %s: %s\n", key.kind, key.name, value)
-		}
-	}
-	return text
-}
-
-// putOwned stores windows or associations and records their new versions. Each is paused by the request
-// that stores it, so it cannot start in between. Pausing alone creates no version.
-func putOwned(ctx context.Context, api *client.Client, typ string, changes []Change) error {
-	batch, err := versionRequests(ctx, api, typ, changes)
-	if err != nil {
-		return err
-	}
-	_, err = api.Define(ctx, typ, batch)
-	return err
-}
-
-// versionRequests returns the requests for creations and updates, and records their new versions.
-// Each request fails if its definition has changed since the comparison.
-func versionRequests(ctx context.Context, api *client.Client, typ string, changes []Change) ([]client.Change, error) {
-	names := operator.Map(changes, func(c Change) string { return c.Name })
-	const withContents = false
-	newest, err := definitions.Newest(ctx, api, typ, withContents, names...)
-	if err != nil {
-		return nil, err
-	}
-
-	var batch []client.Change
-	for i := range changes {
-		change := &changes[i]
-		request := client.Change{DefineItem: fleet.DefineItem{Name: change.Name, Expect: change.From}}
-		if v := newest[change.Name]; change.Change == Create && v.Removed {
-			request.Expect = v.Version // version numbers continue after a removal
-		}
-
-		// A change that only pauses sends no content and leaves change.To at zero, so the label goes
-		// on the existing version.
-		if change.Have == nil || !definitions.Matches(change.Have, change.Item.Content, change.Item.Attributes) {
-			request.Content, request.Attributes = change.Item.Content, change.Item.Attributes
-			change.To = request.Expect + 1
-		}
-		if change.Pause {
-			request.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: cmp.Or(change.To, change.From)}}
-		}
-		batch = append(batch, request)
-	}
-	return batch, nil
 }
 
 // exportWindow returns the file content for a stored window. An existing file that is equivalent

@@ -1,18 +1,14 @@
 package patching
 
-// This file loads the reports of earlier scans, and decides whether they still hold.
-//
-// A scan compares a host with a baseline, which defines the approved patches. A host uses the
-// baseline of its patch group, or else the default one for its operating system, or else a
-// predefined one. If another baseline applies now, the report is stale and the host is unknown.
+// This file loads the reports of earlier patch scans into a Set of hosts. They come from the
+// inventory, an SQL index on the voters: the table patch_summary has a row for each scanned host,
+// and the table patch lists its patches. Set.At selects a past day instead of the current state.
 
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -21,14 +17,9 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
-	"fleet/node/operator/definitions"
 	"fleet/node/operator/query"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
-	"fleet/node/spec/verdict"
 )
-
-const baselineType = "Baseline"
 
 // patchListHosts is how many hosts' patches one query reads. With hundreds of patches on each
 // host, more would approach a query's limits of time and memory.
@@ -63,14 +54,14 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 
 	// Read both tables at once. loadSummaries creates the reports, so the patches are added afterward.
 	var patches map[fleet.NodeID][]patchspec.Patch
-	reads, reading := errgroup.WithContext(ctx)
+	reads, readCtx := errgroup.WithContext(ctx)
 	if !p.Brief {
 		reads.Go(func() (err error) {
-			patches, err = p.PatchLists(reading, api, ids)
+			patches, err = p.PatchLists(readCtx, api, ids)
 			return err
 		})
 	}
-	reads.Go(func() error { return p.loadSummaries(reading, api, ids, maxAge, past) })
+	reads.Go(func() error { return p.loadSummaries(readCtx, api, ids, maxAge, past) })
 	if err := reads.Wait(); err != nil {
 		return err
 	}
@@ -96,7 +87,9 @@ func (p *Set) loadSummaries(ctx context.Context, api *client.Client, ids []fleet
 	summaries := query.HostRows{
 		Table: "patch_summary",
 		At:    p.At,
-		Own:   []string{"OperationStartTime", "OperationEndTime", "LastNoRebootInstallOperationTime", "ExecutionId"},
+
+		// These columns tend to differ between hosts. The voter can send the rest once for similar hosts.
+		Own: []string{"OperationStartTime", "OperationEndTime", "LastNoRebootInstallOperationTime", "ExecutionId"},
 	}
 	result, err := summaries.Each(ctx, api, ids, func(id fleet.NodeID, row patchspec.Row) {
 		h := p.Hosts[id]
@@ -163,113 +156,6 @@ func (p *Set) PatchLists(ctx context.Context, api *client.Client, hosts []fleet.
 	return lists, nil
 }
 
-// Values for the stored argument of checkBaselines.
-const (
-	storedReports = true  // from the inventory
-	freshReports  = false // from the command that just ran
-)
-
-// checkBaselines compares the baseline of each report with the one that its host has now. It adds
-// warnings to the hosts, and marks a stored report as stale if its baseline has changed.
-func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored bool) error {
-	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: baselineType, Contents: true})
-	if err != nil {
-		return err
-	}
-	definitions.NoteUnreadable(ctx, baselineType, all.Definitions...)
-
-	index := indexBaselines(all.Definitions)
-	if stored {
-		// A new version of a baseline that approves the same patches does not make reports stale. The
-		// old version counts as unassigned only if its successor is too.
-		index.equivalent, err = p.equivalentBaselines(ctx, api, index.current)
-		if err != nil {
-			return err
-		}
-		for reference, old := range index.equivalent {
-			index.unassigned[reference] = old.unassigned && index.unassigned[old.successor]
-		}
-	}
-
-	chosen, _ := fleet.CutSelector(p.baseline)
-	for _, h := range p.Hosts {
-		if h.Report != nil && h.Report.System() != "" {
-			index.annotate(h, chosen, stored)
-		}
-	}
-	return nil
-}
-
-// A baselineScope is the hosts that a baseline is assigned to. An empty group is the system's default.
-type baselineScope struct{ system, group string }
-
-// baselineIndex describes the stored baselines. A reference has the form NAME:VERSION.
-type baselineIndex struct {
-	assigned   map[baselineScope]string   // the reference for each scope
-	unassigned map[string]bool            // the references that apply only if a command names them
-	current    map[string]currentBaseline // by name
-	equivalent map[string]earlierBaseline // by reference; only for stored reports
-}
-
-func indexBaselines(all []fleet.DefinitionView) *baselineIndex {
-	index := &baselineIndex{
-		assigned:   map[baselineScope]string{},
-		unassigned: map[string]bool{"BaselineOverride": true},
-		current:    map[string]currentBaseline{},
-	}
-	for _, v := range all {
-		b, err := definition.ParseBaseline(v.Bytes())
-		if err != nil {
-			continue // a baseline from a newer release; patch commands report the error
-		}
-
-		reference := fmt.Sprintf("%s:%d", v.Name, v.Version)
-		for _, group := range b.PatchGroups {
-			index.assigned[baselineScope{system: b.OperatingSystem, group: group}] = reference
-		}
-		if b.Default {
-			index.assigned[baselineScope{system: b.OperatingSystem}] = reference
-		}
-		index.unassigned[reference] = !b.Default && len(b.PatchGroups) == 0
-		index.current[v.Name] = currentBaseline{reference: reference, approvals: approvals(*b)}
-	}
-	return index
-}
-
-// annotate is checkBaselines for one host. chosen is the baseline that the operator named, if any.
-func (index *baselineIndex) annotate(h *Host, chosen string, stored bool) {
-	warn := func(format string, args ...any) { h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...)) }
-	r := h.Report
-	used, _ := fleet.CutSelector(r.Baseline)
-
-	ofGroup := index.assigned[baselineScope{system: r.System(), group: h.PatchGroup}]
-	if ofGroup == "" && h.PatchGroup != "" && chosen == "" {
-		warn("no %s baseline names the patch group %q (letter case matters); %s was used", r.System(), h.PatchGroup, r.Baseline)
-	}
-
-	assigned := cmp.Or(ofGroup, index.assigned[baselineScope{system: r.System()}])
-	switch {
-	case assigned != "" && r.System() == patchspec.MacSystem:
-		// Commands never carry a stored baseline for macOS, so another scan would not help.
-		r.Unknown = cmp.Or(r.Unknown, "the baseline "+assigned+" applies, but custom baselines are not supported on macOS")
-	case chosen != "" && !strings.EqualFold(chosen, used):
-		warn("the baseline %s is not for %s; %s was used", chosen, r.System(), r.Baseline)
-	case !stored:
-		// The report comes from the command that just ran.
-	case assigned == "" && definition.BuiltIn(used):
-		// The host still uses a predefined baseline.
-	case assigned != "" && assigned == index.equivalent[r.Baseline].successor:
-		// The new version approves the same patches.
-	case index.unassigned[r.Baseline] && assigned == "":
-		warn("scanned with %s instead of the default baseline", r.Baseline)
-	default:
-		baseline := verdict.Input{Name: "the baseline", Used: r.Baseline, Current: cmp.Or(assigned, "the default")}
-		if change := verdict.Stale(baseline); change != "" {
-			r.Stale = cmp.Or(r.Stale, fmt.Sprintf("scanned with %s, but %s; run fleet patch scan", r.Baseline, change))
-		}
-	}
-}
-
 // indexWait is how long a command waits for its results to reach the inventory.
 const indexWait = 10 * time.Second
 
@@ -283,32 +169,42 @@ func (p *Set) awaitIndex(ctx context.Context, api *client.Client) {
 		}
 	}
 
-	const sql = "SELECT node_id, ExecutionId, OperationEndTime FROM patch_summary ORDER BY 1"
+	const pollInterval = 250 * time.Millisecond
 	deadline := time.Now().Add(indexWait)
 	for len(waiting) > 0 {
-		_, err := query.EachRow(ctx, api, sql, p.At, func(row patchspec.Row) {
-			id := row["node_id"]
-			ended, ok := waiting[id]
-			if !ok {
-				return
-			}
-
-			// A later scan may already have replaced this command's result.
-			indexed := row.Report()
-			if indexed.Command == p.Hosts[fleet.NodeID(id)].CommandId || indexed.Ended.After(ended) {
-				delete(waiting, id)
-			}
-		})
+		err := p.removeIndexed(ctx, api, waiting)
 		if len(waiting) == 0 {
 			return
 		}
 
 		// The command itself is done, so a failure to confirm its results is only a note.
-		if err != nil || time.Now().After(deadline) || !sleep.For(ctx, 250*time.Millisecond) {
+		giveUp := err != nil || time.Now().After(deadline)
+		if giveUp || !sleep.For(ctx, pollInterval) {
 			p.Notes = append(p.Notes, "fleet patch status does not have the results of "+operator.Count(len(waiting), "host")+" yet")
 			return
 		}
 	}
+}
+
+// removeIndexed deletes from waiting the hosts whose results have reached the inventory. It may have
+// deleted some even if it fails.
+func (p *Set) removeIndexed(ctx context.Context, api *client.Client, waiting map[string]time.Time) error {
+	const sql = "SELECT node_id, ExecutionId, OperationEndTime FROM patch_summary ORDER BY 1"
+	_, err := query.EachRow(ctx, api, sql, p.At, func(row patchspec.Row) {
+		id := row["node_id"]
+		ended, ok := waiting[id]
+		if !ok {
+			return
+		}
+
+		indexed := row.Report()
+		fromThisCommand := indexed.Command == p.Hosts[fleet.NodeID(id)].CommandId
+		fromLaterScan := indexed.Ended.After(ended)
+		if fromThisCommand || fromLaterScan {
+			delete(waiting, id)
+		}
+	})
+	return err
 }
 
 // HostsOfTheDay replaces p.Hosts with the hosts that were in the fleet on the day p.At. Unless

@@ -1,0 +1,193 @@
+package hardening
+
+// A hardening scan checks hosts against one profile of an SCAP file, which is called its content. The
+// scan is a command. Hosts send their results to the inventory, so after the command has ended, the
+// client waits until the voters have indexed them.
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/operator/stores"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/scap"
+)
+
+// Scan is a request to scan hosts, or to remove their results.
+type Scan struct {
+	Content, Profile      string // Content is a stored name or a local file
+	MemoryMiB, MaxAgeDays int    // 0 is the document's default
+	Timeout               time.Duration
+	Concurrency           string
+	Remove                bool
+
+	// Prepare sets these.
+	Notes  []string // warnings from storing a local file
+	sha256 string   // of the content
+}
+
+// Prepare checks the content and profile, and stores a local file that the fleet does not have.
+// It replaces s.Content and s.Profile with the names that hosts are sent.
+func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfer) error {
+	name := filepath.Base(s.Content)
+	stored, err := findContent(ctx, api, name)
+	if err != nil {
+		return err
+	}
+
+	// A bare name refers to stored content, unless a local file has that name.
+	_, statErr := os.Stat(s.Content)
+	hasDirectory := s.Content != name
+	local := statErr == nil || hasDirectory
+	content := stored
+	if local {
+		content, err = ReadContent(s.Content)
+		if err != nil {
+			return err
+		}
+	} else if stored == nil {
+		return fleet.Errorf(fleet.NotFound, "%.120q is neither a file nor stored content", s.Content).
+			WithHint("list the stored content with: fleet hardening content ls")
+	}
+
+	s.Profile, err = scap.FindProfile(content.Profiles, s.Profile)
+	if err != nil {
+		return err
+	}
+
+	// Do not replace stored content as a side effect, because scheduled scans use it too.
+	if stored != nil && stored.SHA256 != content.SHA256 {
+		return fleet.Errorf(fleet.Conflict, "the fleet has other content with the name %s", content.Name).
+			WithHint("replace it for all scans with: fleet hardening content put %s; or rename the file", s.Content)
+	}
+
+	// Upload the file if it is new, or if the fleet has its definition but has lost the file itself.
+	lost, _ := stores.Lost(ctx, api, fleet.HardeningContentType) //nolint:errcheck // hosts report a lost file too
+	restoresLostFile := local && lost[content.Name]
+	if stored == nil || restoresLostFile {
+		_, s.Notes, err = content.Put(ctx, api, s.Content, t)
+	}
+	s.Content, s.sha256 = content.Name, content.SHA256
+	return err
+}
+
+func (s *Scan) parameters() map[string][]string {
+	parameters := map[string][]string{"profile": {s.Profile}}
+	if s.Content != "" {
+		parameters["content"] = []string{s.Content}
+	}
+	if s.sha256 != "" {
+		parameters["sha256"] = []string{s.sha256}
+	}
+	if s.Remove {
+		parameters["operation"] = []string{"Remove"}
+	}
+
+	limits := map[string]int{
+		"memoryMiB":        s.MemoryMiB,
+		"maxAgeDays":       s.MaxAgeDays,
+		"executionTimeout": int(s.Timeout.Seconds()),
+	}
+	for name, limit := range limits {
+		if limit != 0 {
+			parameters[name] = []string{strconv.Itoa(limit)}
+		}
+	}
+	return parameters
+}
+
+// Permission is what Run needs on each host.
+func (s *Scan) Permission() (policy.Request, error) {
+	command, err := run.BuiltIn(document.HardeningScan, s.parameters(), run.Options{})
+	if err != nil {
+		return policy.Request{}, err
+	}
+	return command.Permission(), nil
+}
+
+// indexTime is how long Run waits for the results to reach the inventory.
+const indexTime = 30 * time.Second
+
+// Run returns the results of the profile, and describes the hosts on which the command failed.
+func (s *Scan) Run(ctx context.Context, api *client.Client, hosts []fleet.NodeView) (results []Summary, failures []string, _ error) {
+	able, failures, err := run.Able(ctx, api, hosts, "hardening scans")
+	if err != nil {
+		return []Summary{}, failures, err
+	}
+	if len(able) == 0 {
+		return []Summary{}, failures, nil
+	}
+
+	succeeded := map[fleet.NodeID]bool{}
+	recordSuccess := func(_ fleet.CommandID, i *fleet.InvocationEvent) error {
+		succeeded[i.InstanceId] = true
+		return nil
+	}
+	options := run.Options{Comment: "hardening profile " + s.Profile, Concurrency: s.Concurrency, MaxErrors: fleet.Unlimited}
+	id, failed, err := run.Each(ctx, api, able, document.HardeningScan, s.parameters(), options, recordSuccess)
+	failures = append(failures, failed...)
+	if err != nil {
+		return nil, failures, err
+	}
+
+	// A host whose scan failed usually reports the reason to the inventory within a second. It may
+	// report none, so polling could not tell when to stop.
+	if len(failed) > 0 {
+		sleep.For(ctx, time.Second)
+	}
+	results, late, err := s.awaitIndexed(ctx, api, id, able, succeeded)
+	if err != nil {
+		return nil, failures, err
+	}
+	if len(late) > 0 {
+		failures = append(failures, fleet.FewOf(late)+": the result has not reached the inventory yet")
+	}
+
+	// A host on which the command failed can still have the result of an earlier scan.
+	results = slices.DeleteFunc(results, func(r Summary) bool { return r.command != id })
+	return results, failures, nil
+}
+
+// awaitIndexed polls the summaries of hosts until they show the command's effect wherever it
+// succeeded, for at most indexTime. late names the hosts that it was still waiting for.
+func (s *Scan) awaitIndexed(ctx context.Context, api *client.Client, command fleet.CommandID, hosts []fleet.NodeView,
+	succeeded map[fleet.NodeID]bool) (results []Summary, late []string, err error) {
+	const pollInterval = 200 * time.Millisecond
+	ids := operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
+	deadline := time.Now().Add(indexTime)
+	for {
+		results, err = Summaries(ctx, api, s.Profile, ids)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		late = nil
+		for _, r := range results {
+			if succeeded[r.InstanceId] && !s.isIndexed(r, command) {
+				late = append(late, r.Name)
+			}
+		}
+		retry := len(late) > 0 && time.Now().Before(deadline)
+		if !retry || !sleep.For(ctx, pollInterval) {
+			return results, late, nil
+		}
+	}
+}
+
+// isIndexed reports whether a host's summary shows the effect of the scan's command.
+func (s *Scan) isIndexed(summary Summary, command fleet.CommandID) bool {
+	if s.Remove {
+		return summary.Profile == "" // the summary of a host without scans
+	}
+	return summary.command == command
+}

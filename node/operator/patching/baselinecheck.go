@@ -1,0 +1,140 @@
+package patching
+
+// A scan compares a host with a baseline, which defines the approved patches. A host uses the
+// baseline of its patch group, or else the default one for its operating system, or else a
+// predefined one. This file checks whether another baseline applies now than at the time of the scan.
+// If so, the report is stale and the host's compliance is unknown.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
+	"fleet/node/spec/verdict"
+)
+
+const baselineType = "Baseline"
+
+// Values for the stored argument of checkBaselines.
+const (
+	storedReports = true  // from the inventory
+	freshReports  = false // from the command that just ran
+)
+
+// checkBaselines compares the baseline of each report with the one that its host has now. It adds
+// warnings to the hosts, and marks a stored report as stale if its baseline has changed.
+func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored bool) error {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: baselineType, Contents: true})
+	if err != nil {
+		return err
+	}
+	definitions.NoteUnreadable(ctx, baselineType, all.Definitions...)
+
+	index := indexBaselines(all.Definitions)
+	if stored {
+		// A new version of a baseline that approves the same patches does not make reports stale. The
+		// old version counts as unassigned only if its successor is too.
+		index.equivalent, err = p.equivalentBaselines(ctx, api, index.current)
+		if err != nil {
+			return err
+		}
+		for reference, old := range index.equivalent {
+			index.unassigned[reference] = old.unassigned && index.unassigned[old.successor]
+		}
+	}
+
+	chosen, _ := fleet.CutSelector(p.baseline)
+	for _, h := range p.Hosts {
+		if h.Report != nil && h.Report.System() != "" {
+			index.annotate(h, chosen, stored)
+		}
+	}
+	return nil
+}
+
+// A baselineScope is the hosts that a baseline is assigned to. An empty group is the system's default.
+type baselineScope struct{ system, group string }
+
+// baselineIndex describes the stored baselines. A reference has the form NAME:VERSION.
+type baselineIndex struct {
+	assigned   map[baselineScope]string   // the reference for each scope
+	unassigned map[string]bool            // the references that apply only if a command names them
+	current    map[string]currentBaseline // by name
+	equivalent map[string]earlierBaseline // by reference; only for stored reports
+}
+
+func indexBaselines(all []fleet.DefinitionView) *baselineIndex {
+	index := &baselineIndex{
+		assigned:   map[baselineScope]string{},
+		unassigned: map[string]bool{"BaselineOverride": true}, // a baseline that was passed as a parameter
+		current:    map[string]currentBaseline{},
+	}
+	for _, v := range all {
+		b, err := definition.ParseBaseline(v.Bytes())
+		if err != nil {
+			continue // a baseline from a newer release; patch commands report the error
+		}
+
+		reference := fmt.Sprintf("%s:%d", v.Name, v.Version)
+		for _, group := range b.PatchGroups {
+			index.assigned[baselineScope{system: b.OperatingSystem, group: group}] = reference
+		}
+		if b.Default {
+			index.assigned[baselineScope{system: b.OperatingSystem}] = reference
+		}
+		index.unassigned[reference] = !b.Default && len(b.PatchGroups) == 0
+		index.current[v.Name] = currentBaseline{reference: reference, approvals: approvals(*b)}
+	}
+	return index
+}
+
+// annotate compares the baseline of a host's report with the one that applies now. It adds a warning,
+// or marks the report as unknown or stale. chosen is the baseline that the operator named, if any.
+func (index *baselineIndex) annotate(h *Host, chosen string, stored bool) {
+	warn := func(format string, args ...any) { h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...)) }
+	r := h.Report
+	used, _ := fleet.CutSelector(r.Baseline)
+
+	ofGroup := index.assigned[baselineScope{system: r.System(), group: h.PatchGroup}]
+	if ofGroup == "" && h.PatchGroup != "" && chosen == "" {
+		warn("no %s baseline names the patch group %q (letter case matters); %s was used", r.System(), h.PatchGroup, r.Baseline)
+	}
+
+	assigned := cmp.Or(ofGroup, index.assigned[baselineScope{system: r.System()}])
+	switch {
+	case assigned != "" && r.System() == patchspec.MacSystem:
+		// Commands never carry a stored baseline for macOS, so another scan would not help.
+		r.Unknown = cmp.Or(r.Unknown, "the baseline "+assigned+" applies, but custom baselines are not supported on macOS")
+	case chosen != "" && !strings.EqualFold(chosen, used):
+		warn("the baseline %s is not for %s; %s was used", chosen, r.System(), r.Baseline)
+	case stored: // the report of a command that just ran cannot be stale
+		index.markIfStale(h, assigned)
+	}
+}
+
+// markIfStale marks a host's stored report as stale if another baseline applies now. assigned is the
+// reference of that baseline, or empty if it is a predefined one.
+func (index *baselineIndex) markIfStale(h *Host, assigned string) {
+	r := h.Report
+	used, _ := fleet.CutSelector(r.Baseline)
+	switch {
+	case assigned == "" && definition.BuiltIn(used):
+		// The host still uses a predefined baseline.
+	case assigned != "" && assigned == index.equivalent[r.Baseline].successor:
+		// The new version approves the same patches.
+	case index.unassigned[r.Baseline] && assigned == "":
+		// The scan named this baseline, and no stored one is assigned to the host, so only warn.
+		h.Warnings = append(h.Warnings, fmt.Sprintf("scanned with %s instead of the default baseline", r.Baseline))
+	default:
+		baseline := verdict.Input{Name: "the baseline", Used: r.Baseline, Current: cmp.Or(assigned, "the default")}
+		if change := verdict.Stale(baseline); change != "" {
+			r.Stale = cmp.Or(r.Stale, fmt.Sprintf("scanned with %s, but %s; run fleet patch scan", r.Baseline, change))
+		}
+	}
+}
