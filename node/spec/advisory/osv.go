@@ -6,7 +6,11 @@ package advisory
 //	{"package": {"ecosystem": "Debian:12", "name": "openssh"},
 //	 "ranges": [{"type": "ECOSYSTEM", "events": [{"introduced": "0"}, {"fixed": "1:9.2p1-2"}]}]}
 //
-// This file reduces an OSV record to one Record per release, in which the events have become Spans.
+// This file reduces an OSV record to one Record per release. osv_ranges.go converts the events, and
+// osv_severity.go chooses the rating.
+//
+// The same reader accepts the catalog of known exploited vulnerabilities (KEV) from the US agency
+// CISA. The records of that catalog are stored as if KEV were a release.
 
 import (
 	"cmp"
@@ -19,20 +23,17 @@ import (
 	"strings"
 	"time"
 
-	cvss30 "github.com/pandatix/go-cvss/30"
-	cvss31 "github.com/pandatix/go-cvss/31"
-	cvss40 "github.com/pandatix/go-cvss/40"
-
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
-	"fleet/node/lib/textlist"
 )
 
 // maxRecord limits one OSV record or catalog, in bytes of JSON.
 const maxRecord = 32 << 20
 
-// document has the fields of an OSV record and of CISA's catalog.
+// document is either an OSV record or CISA's catalog. The input does not declare its format, so
+// both are decoded into this type, and the fields of the other format stay empty.
 type document struct {
+	// The fields of an OSV record.
 	ID, Summary, Details           string
 	Published, Modified, Withdrawn string
 	Upstream, Aliases, Related     []string
@@ -40,6 +41,7 @@ type document struct {
 	Affected                       []osvAffected
 	References                     []struct{ Type, URL string }
 
+	// The fields of the catalog.
 	DateReleased    string
 	Vulnerabilities []struct{ CVEID, VulnerabilityName string }
 }
@@ -90,8 +92,8 @@ func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) erro
 
 		// After a field of the wrong type, the decoder still reads the rest of the record. Only that
 		// record is then invalid.
-		wrongType, isWellFormed := errors.AsType[*json.UnmarshalTypeError](decodeErr)
-		if decodeErr != nil && !isWellFormed {
+		wrongType, isTypeError := errors.AsType[*json.UnmarshalTypeError](decodeErr)
+		if decodeErr != nil && !isTypeError {
 			return fmt.Errorf("invalid or incomplete JSON in the record at byte %d: %w", in.InputOffset(), decodeErr)
 		}
 
@@ -226,14 +228,17 @@ func (d *document) reduceOSV(take func(Release, *Record) error) error {
 		Severity:  d.severity(),
 		Streams:   streamsIn(d.Summary),
 	}
+	if len(common.CVEs) == 0 {
+		return nil // not a security advisory
+	}
 
-	var releases []Release
+	var releases []Release // the keys of records, in the order of the input
 	records := map[Release]*Record{}
 	for i := range d.Affected {
 		a := &d.Affected[i]
 		release, channel := parseEcosystem(a.Package.Ecosystem, a.Package.Name)
-		if release == "" || len(common.CVEs) == 0 {
-			continue
+		if release == "" {
+			continue // not a supported distribution
 		}
 
 		record := records[release]
@@ -246,8 +251,7 @@ func (d *document) reduceOSV(take func(Release, *Record) error) error {
 		// A record has the highest severity of its packages.
 		severity := cmp.Or(normalizeSeverity(a.Ecosystem.Urgency), common.Severity)
 		isFirstPackage := record.Affected == nil
-		moreSevere := slices.Index(Severities, severity) < slices.Index(Severities, record.Severity)
-		if isFirstPackage || moreSevere {
+		if isFirstPackage || isMoreSevere(severity, record.Severity) {
 			record.Severity = severity
 		}
 		record.add(release, channel, a)
@@ -261,7 +265,9 @@ func (d *document) reduceOSV(take func(Release, *Record) error) error {
 	return nil
 }
 
-// cves returns the vulnerabilities that a record is about. A tracker's record can list others as related.
+// cves returns the vulnerabilities that a record is about. If its ID names a CVE, only that one
+// counts, although the record can list others as related. A security notice without any CVE is
+// reported under its own ID.
 func (d *document) cves() []string {
 	if m := trackerID.FindStringSubmatch(d.ID); m != nil {
 		return []string{m[1]}
@@ -298,218 +304,4 @@ func summary(text string) string {
 		return string(runes[:limit-3]) + "..."
 	}
 	return string(runes)
-}
-
-// Severities lists the ratings in descending order.
-var Severities = []string{"critical", "high", "medium", "low", "", "negligible"}
-
-// ByUrgency has Severities in the order of a listing. An unrated CVE may be critical, so it comes
-// before those that are known to matter less.
-var ByUrgency = []string{"critical", "high", "", "medium", "low", "negligible"}
-
-// normalizeSeverity converts a vendor's word to one of Severities.
-func normalizeSeverity(word string) string {
-	word = strings.ToLower(word)
-	switch word {
-	case "important":
-		return "high"
-	case "moderate":
-		return "medium"
-	case "unimportant":
-		return "negligible"
-	}
-	if slices.Contains(Severities, word) {
-		return word
-	}
-	return ""
-}
-
-// severity prefers the vendor's rating to the CVSS score.
-func (d *document) severity() string {
-	return cmp.Or(d.vendorSeverity(), d.cvss3Severity(), d.cvss4Severity())
-}
-
-// vendorSeverity returns the first rating in words, or "". Vendors put it in place of a score, in
-// the summary, or in a link.
-func (d *document) vendorSeverity() string {
-	for _, s := range d.Severity {
-		if severity := normalizeSeverity(s.Score); severity != "" {
-			return severity
-		}
-	}
-
-	texts := []string{d.Summary}
-	for _, r := range d.References {
-		texts = append(texts, r.URL)
-	}
-	for _, text := range texts {
-		m := vendorRating.FindStringSubmatch(text)
-		if m == nil {
-			continue
-		}
-		inSummary, inURL := m[1], m[2]
-		if severity := normalizeSeverity(cmp.Or(inSummary, inURL)); severity != "" {
-			return severity
-		}
-	}
-	return ""
-}
-
-// cvss3Severity returns the rating of the first CVSS 3 vector that has one, or "".
-func (d *document) cvss3Severity() string {
-	for _, s := range d.Severity {
-		var score float64
-		if v, err := cvss31.ParseVector(s.Score); err == nil {
-			score = v.BaseScore()
-		} else if v, err := cvss30.ParseVector(s.Score); err == nil {
-			score = v.BaseScore()
-		}
-
-		word, _ := cvss31.Rating(score) //nolint:errcheck // a base score is in range
-		if severity := normalizeSeverity(word); severity != "" {
-			return severity
-		}
-	}
-	return ""
-}
-
-// cvss4Severity returns the rating of the first CVSS 4 vector, or "".
-func (d *document) cvss4Severity() string {
-	for _, s := range d.Severity {
-		if v, err := cvss40.ParseVector(s.Score); err == nil {
-			word, _ := cvss40.Rating(v.Score()) //nolint:errcheck // a computed score is in range
-			return normalizeSeverity(word)
-		}
-	}
-	return ""
-}
-
-var (
-	validVersion = lazyregexp.New(`^([0-9]+:[0-9A-Za-z.+~^_:-]+|[0-9A-Za-z][0-9A-Za-z.+~^_-]*)$`)
-	rpmFileName  = lazyregexp.New(`^(.+?)(-[0-9]+:|-)[^-]+-[^-]+\.rpm$`)
-)
-
-// add adds a package to a record. Packages with equal versions share an entry.
-func (r *Record) add(release Release, channel string, a *osvAffected) {
-	name := a.Package.Name
-	var cves []string
-	for _, cve := range a.Database.CVEs.CVEs {
-		cves = append(cves, cve.ID)
-	}
-	cves = onlyCVEs(cves)
-	if slices.Equal(cves, r.CVEs) {
-		cves = nil // the entry inherits those of the record
-	}
-
-	spans := a.spans(release)
-
-	// Some of Red Hat's records have the fields shifted, and give a file such as NAME-0:1-2.el9.src.rpm
-	// as the package. Only the name can be recovered from them.
-	if m := rpmFileName.FindStringSubmatch(name); m != nil {
-		name = m[1]
-		spans = []Span{{Unreadable: true}}
-	}
-
-	for _, span := range spans {
-		span.Channel = channel
-		i := slices.IndexFunc(r.Affected, func(e Affected) bool { return e.Span == span && slices.Equal(e.CVEs, cves) })
-		if i < 0 {
-			i = len(r.Affected)
-			r.Affected = append(r.Affected, Affected{Span: span, CVEs: cves})
-		}
-
-		e := &r.Affected[i]
-		if !slices.Contains(e.Names, name) {
-			e.Names = append(e.Names, name)
-		}
-		if release.ListsBinaries() {
-			e.Binaries = textlist.Union(e.Binaries, a.binaries())
-		}
-	}
-}
-
-const (
-	maxVersionLength  = 200
-	maxListedVersions = 1000 // read from a package that has no ranges
-)
-
-// spans converts the events of each range, which can be in any order.
-func (a *osvAffected) spans(release Release) (all []Span) {
-	for _, r := range a.Ranges {
-		if r.Type != "ECOSYSTEM" {
-			continue
-		}
-		events, ok := sortedEvents(release, r.Events)
-		if !ok {
-			return []Span{{Unreadable: true}}
-		}
-		all = append(all, spansBetween(events)...)
-	}
-
-	// Without ranges, each listed version is a span of its own.
-	var versions []string
-	if len(all) == 0 && json.Unmarshal(a.Versions, &versions) == nil {
-		for _, version := range versions[:min(len(versions), maxListedVersions)] {
-			all = append(all, Span{Introduced: version, Last: version})
-		}
-	}
-	if len(all) == 0 {
-		return []Span{{Unreadable: true}}
-	}
-	return all
-}
-
-// rangeEvent is a version at which an OSV range starts or ends.
-type rangeEvent struct{ kind, version string }
-
-// sortedEvents returns the events of a range by ascending version. ok is false if a version is malformed.
-func sortedEvents(release Release, raw []map[string]string) (events []rangeEvent, ok bool) {
-	for _, e := range raw {
-		for _, kind := range []string{"introduced", "fixed", "last_affected"} {
-			switch version := e[kind]; {
-			case version == "", version == "<unfixed>", version == "<end-of-life>":
-				continue
-			case len(version) > maxVersionLength || !validVersion.MatchString(version):
-				return nil, false
-			case kind == "introduced" && version == "0": // lower than any version, even 0~1
-				events = append(events, rangeEvent{kind, ""})
-			default:
-				events = append(events, rangeEvent{kind, version})
-			}
-		}
-	}
-
-	slices.SortStableFunc(events, func(a, b rangeEvent) int {
-		if a.version == "" || b.version == "" {
-			return len(a.version) - len(b.version) // the open lower bound sorts first
-		}
-		return release.compare(a.version, b.version)
-	})
-	return events, true
-}
-
-// spansBetween pairs the sorted events of a range. For example, "introduced 1, fixed 2,
-// introduced 3" gives a span from 1 to 2, and one from 3 without an end. It ignores a start inside
-// a span, and an end between spans.
-func spansBetween(events []rangeEvent) (spans []Span) {
-	open := false // the last span has no end yet
-	if len(events) > 0 && events[0].kind != "introduced" {
-		spans = append(spans, Span{}) // the range has no lower bound
-		open = true
-	}
-
-	for _, e := range events {
-		switch {
-		case e.kind == "introduced" && !open:
-			spans = append(spans, Span{Introduced: e.version})
-			open = true
-		case e.kind == "fixed" && open:
-			spans[len(spans)-1].Fixed = e.version
-			open = false
-		case e.kind == "last_affected" && open:
-			spans[len(spans)-1].Last = e.version
-			open = false
-		}
-	}
-	return spans
 }

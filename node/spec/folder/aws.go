@@ -184,7 +184,7 @@ func awsParameter(name string, p *value) *imported {
 		version: field(p, "Version"),
 		region:  regionOf(field(p, "ARN")),
 		fromAWS: true,
-		typed:   typ != "",
+		hasType: typ != "",
 		secret:  strings.EqualFold(typ, secureString),
 	}
 	if typ == stringList {
@@ -198,12 +198,12 @@ func awsParameter(name string, p *value) *imported {
 	const unknownVersion = "0" // older than any real version
 	metadata := []string{"Description", "AllowedPattern", "Tier", "LastModifiedUser"}
 	if slices.ContainsFunc(metadata, func(key string) bool { return get(p, key) != nil }) {
-		n.described = cmp.Or(n.version, unknownVersion)
+		n.metadataVersion = cmp.Or(n.version, unknownVersion)
 	}
 
 	if v := get(p, "Value"); v != nil && isText(v) {
 		n.Content = []byte(textOf(v))
-		n.known = true // the export includes the value
+		n.hasContent = true // the export includes the value
 		if typ == "" && isCiphertext(n.Content) {
 			n.secret = true
 		}
@@ -258,10 +258,10 @@ func (im *Import) importAWSDocument(source string, d *value) {
 	}
 	content := []byte(field(d, "Content"))
 	im.add(source, &imported{
-		Item:    Item{Type: DocumentType(content), Name: name, Content: content},
-		known:   true,
-		fromAWS: true,
-		version: field(d, "DocumentVersion"),
+		Item:       Item{Type: DocumentType(content), Name: name, Content: content},
+		hasContent: true,
+		fromAWS:    true,
+		version:    field(d, "DocumentVersion"),
 	})
 }
 
@@ -281,7 +281,7 @@ func (im *Import) importAWSWindow(source string, text []byte) error {
 		im.warn("add Targets and Tasks to its file, or "+nextAccount,
 			"%s: the export has no targets or tasks for the window %.140s", source, name)
 	}
-	im.add(source, &imported{Item: Item{Type: fleet.WindowType, Name: name, Content: f.Format()}, known: true, fromAWS: true})
+	im.add(source, &imported{Item: Item{Type: fleet.WindowType, Name: name, Content: f.Format()}, hasContent: true, fromAWS: true})
 	return nil
 }
 
@@ -304,7 +304,7 @@ func (im *Import) reportAWSSummary() {
 	var hasParameters, hasMetadata bool
 	for _, key := range slices.Sorted(maps.Keys(im.items)) {
 		n := im.items[key]
-		if n.known && newer(n.version, "1") {
+		if n.hasContent && newer(n.version, "1") {
 			renumbered = append(renumbered, fmt.Sprintf("%.140s (version %.20s)", n.Name, n.version))
 		}
 		if !n.fromAWS || n.Type != Parameter {
@@ -313,10 +313,10 @@ func (im *Import) reportAWSSummary() {
 
 		hasParameters = true
 		// A parameter without a value counts too, because that is how describe-parameters prints it.
-		if n.described != "" || !n.known {
+		if n.metadataVersion != "" || !n.hasContent {
 			hasMetadata = true
 		}
-		if !n.typed && !n.secret {
+		if !n.hasType && !n.secret {
 			untyped = append(untyped, fmt.Sprintf("%.140s", n.Name))
 		}
 	}

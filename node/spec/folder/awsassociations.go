@@ -92,6 +92,6 @@ func (im *Import) importAWSAssociation(source string, text []byte, v *value) err
 	im.warn(nextAccount, "%s: the association %.140s gets fleet's canaries and rollbacks, instead of SSM's behavior", source, name)
 
 	f.Name = ""
-	im.add(source, &imported{Item: Item{Type: fleet.AssociationType, Name: name, Content: f.Format()}, known: true, fromAWS: true})
+	im.add(source, &imported{Item: Item{Type: fleet.AssociationType, Name: name, Content: f.Format()}, hasContent: true, fromAWS: true})
 	return nil
 }

@@ -128,7 +128,7 @@ func Check(w *fleet.Window) error {
 	case len(w.Tasks) > MaxTasks:
 		return invalid("Tasks", "%d tasks exceed the limit of %d", len(w.Tasks), MaxTasks)
 	}
-	if err := checkTargets(w.Targets, nil); err != nil {
+	if err := checkWindowTargets(w.Targets); err != nil {
 		return In("Targets", err)
 	}
 
@@ -173,11 +173,9 @@ func Delivery(t *fleet.WindowTask) time.Duration { return validDuration(t.Delive
 
 // checkTaskKind checks that a task runs exactly one thing, and has only the fields that apply to it.
 func checkTaskKind(t *fleet.WindowTask) error {
-	kinds := []string{strings.TrimSpace(t.Script), t.Document, t.Patch, t.Runbook}
-	kinds = slices.DeleteFunc(kinds, func(s string) bool { return s == "" })
-	name, _ := fleet.CutSelector(document.NameOf(t.Document))
+	name, _ := fleet.CutSelector(document.NameOf(t.Document)) // without a version
 	switch {
-	case len(kinds) != 1:
+	case countNonEmpty(strings.TrimSpace(t.Script), t.Document, t.Patch, t.Runbook) != 1:
 		return fleet.Errorf(fleet.Invalid, "specify exactly one of Script, Document, Patch and Runbook")
 	case t.Patch != "" && t.Patch != fleet.PatchScan && t.Patch != fleet.PatchInstall:
 		return invalid("Patch", "invalid value %.40q: expected Scan or Install", t.Patch)
@@ -185,6 +183,7 @@ func checkTaskKind(t *fleet.WindowTask) error {
 		return invalid("Document", "%s cannot run unattended", name)
 	}
 
+	// A runbook's own steps send its commands. It receives hosts only through its TargetParameter.
 	hasCommandOptions := t.RunAs != "" || t.DeliverWithin != "" || t.Canary != 0 || t.CanaryHosts != nil
 	switch {
 	case t.Runbook == "" && t.TargetParameter != "":
@@ -195,18 +194,35 @@ func checkTaskKind(t *fleet.WindowTask) error {
 		return invalid("Targets", "a Runbook with targets requires a TargetParameter")
 	}
 
-	// A task either pins the versions of its documents or follows their current ones.
-	hasVersions := t.Document != "" || t.Runbook != ""
-	pinned := len(t.Pinned) > 0
-	choosesVersions := pinned || t.FollowDocuments
-	choosesBoth := pinned && t.FollowDocuments
-	if (choosesVersions && !hasVersions) || choosesBoth {
+	if !hasValidVersionChoice(t) {
 		return invalid("FollowDocuments", "it and Pinned require a Document or Runbook, and exclude each other")
 	}
 	return checkShorthands(t)
 }
 
-// checkShorthands checks the fields that stand for parameters of the script or patch document. Like
+func countNonEmpty(texts ...string) (count int) {
+	for _, text := range texts {
+		if text != "" {
+			count++
+		}
+	}
+	return count
+}
+
+// hasValidVersionChoice reports whether Pinned and FollowDocuments fit a task. It can either pin
+// the versions of its documents or follow their current ones, and only if it names a document or runbook.
+func hasValidVersionChoice(t *fleet.WindowTask) bool {
+	pinned := len(t.Pinned) > 0
+	switch {
+	case pinned && t.FollowDocuments:
+		return false
+	case pinned || t.FollowDocuments:
+		return t.Document != "" || t.Runbook != ""
+	}
+	return true
+}
+
+// checkShorthands checks the fields that set parameters of the script or patch document. Like
 // names the hosts whose package versions to match, and Via the peers that supply the packages.
 func checkShorthands(t *fleet.WindowTask) error {
 	setsCommandsTwice := t.Script != "" && t.Parameters["commands"] != nil
@@ -263,107 +279,5 @@ func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
 			return In("MaxErrors", err)
 		}
 	}
-	return In("Targets", checkTargets(t.Targets, w))
-}
-
-// checkTargets validates the targets of a task in window w or, if w is nil, a window's own targets.
-func checkTargets(targets []fleet.WindowTarget, w *fleet.Window) error {
-	if len(targets) > MaxTargets {
-		return fleet.Errorf(fleet.Invalid, "%d targets exceed the limit of %d", len(targets), MaxTargets)
-	}
-
-	ofTask := w != nil
-	for i := range targets {
-		t := &targets[i]
-		switch {
-		case ofTask && IsReference(t):
-			if findTarget(w.Targets, t.Name) == nil {
-				return fleet.Errorf(fleet.Invalid, "the window has no target named %.140q", t.Name)
-			}
-		case ofTask && t.Name != "" && findTarget(w.Targets, t.Name) != nil:
-			// The task's conditions would replace the window's instead of narrowing them.
-			return fleet.Errorf(fleet.Invalid, "the window's target %.140q cannot be narrowed: remove the Name, and state all conditions", t.Name)
-		case t.Name != "" && findTarget(targets[:i], t.Name) != nil:
-			return fleet.Errorf(fleet.Invalid, "two targets are named %.140q", t.Name)
-		default:
-			if t.Name != "" {
-				if err := CheckName(t.Name); err != nil {
-					return err
-				}
-			}
-			if err := checkTarget(t); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func checkTarget(t *fleet.WindowTarget) error {
-	switch {
-	case len(t.Nodes) > 0 && len(t.InstanceIds) == 0:
-		return fleet.Errorf(fleet.Invalid, "Nodes requires the InstanceIds that it resolves to")
-	case len(t.Exclude) > 0 && len(t.ExcludeIds) == 0:
-		return fleet.Errorf(fleet.Invalid, "Exclude requires the ExcludeIds that it resolves to")
-	case !selectsHosts(t):
-		return fleet.Errorf(fleet.Invalid, "a target requires All, Labels or Nodes; those of a task replace the window's")
-	}
-
-	for _, id := range slices.Concat(t.InstanceIds, t.ExcludeIds) {
-		if _, err := fleet.ParseNodeID(string(id)); err != nil {
-			return err
-		}
-	}
-	for _, filter := range slices.Concat(t.Labels, t.Without) {
-		// The empty value ensures that the key is checked even if the filter has no values.
-		for _, value := range append(slices.Clip(filter.Values), "") {
-			if err := fleet.CheckLabel(filter.Key, value); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func selectsHosts(t *fleet.WindowTarget) bool {
-	return t.All || len(t.Labels)+len(t.Without)+len(t.Nodes)+len(t.InstanceIds) > 0
-}
-
-// IsReference reports whether a task's target only names a target of its window.
-func IsReference(t *fleet.WindowTarget) bool {
-	return t.Name != "" && !selectsHosts(t) && len(t.Exclude)+len(t.ExcludeIds) == 0
-}
-
-func findTarget(targets []fleet.WindowTarget, name string) *fleet.WindowTarget {
-	if i := slices.IndexFunc(targets, func(t fleet.WindowTarget) bool { return t.Name == name }); i >= 0 {
-		return &targets[i]
-	}
-	return nil
-}
-
-// TargetsOf returns the targets of a task in a valid window, with references resolved.
-func TargetsOf(w *fleet.Window, task *fleet.WindowTask) []fleet.WindowTarget {
-	if len(task.Targets) == 0 {
-		return w.Targets
-	}
-	targets := slices.Clone(task.Targets)
-	for i := range targets {
-		if IsReference(&targets[i]) {
-			targets[i] = *findTarget(w.Targets, targets[i].Name)
-		}
-	}
-	return targets
-}
-
-// OtherHosts yields the name and value of each of the task's CanaryHosts, Like and Via fields
-// that is set.
-func OtherHosts(t *fleet.WindowTask) iter.Seq2[string, *fleet.WindowTarget] {
-	return func(yield func(string, *fleet.WindowTarget) bool) {
-		fields := []string{"CanaryHosts", "Like", "Via"}
-		for i, hosts := range []*fleet.WindowTarget{t.CanaryHosts, t.Like, t.Via} {
-			if hosts != nil && !yield(fields[i], hosts) {
-				return
-			}
-		}
-	}
+	return In("Targets", checkTaskTargets(t.Targets, w))
 }
