@@ -1,10 +1,6 @@
 package process
 
 import (
-	"bufio"
-	"bytes"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"io/fs"
 	"os"
@@ -15,8 +11,6 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
-
-	"fleet/node/system/sysfile"
 )
 
 // This file discovers where this process can create cgroups. group_linux.go manages each
@@ -37,8 +31,6 @@ const (
 	// in a group that enables controllers for its children.
 	agentLeaf = "agent"
 
-	groupPrefix = "run-"
-
 	maxSweep    = 64      // stale groups to retry removing per new group
 	maxStale    = 10_000  // stale groups to track
 	maxFile     = 1 << 20 // bytes read from one cgroup file
@@ -52,82 +44,6 @@ var controllers = []struct{ name, label string }{
 	{"pids", "processes"},
 	{"memory", "memory"},
 	{"cpu", "CPU"},
-}
-
-// files abstracts the cgroup file system for tests.
-type files interface {
-	read(name string) ([]byte, error)
-	write(name, text string) error
-	mkdir(name string) error
-	rmdir(name string) error
-	list(name string) ([]string, error) // returns the subdirectories
-	delegated(name string) bool         // the service manager delegated this group
-	managed() bool                      // systemd manages all groups that are not delegated
-
-	// lock takes a shared or exclusive lock on a directory without blocking. The lock is released
-	// when this process exits.
-	lock(name string, exclusive bool) (release func(), err error)
-}
-
-// osFiles is the real cgroup file system.
-type osFiles struct{}
-
-func (osFiles) read(name string) ([]byte, error) { return readKernelFile(name) }
-
-func (osFiles) write(name, text string) error { return writeKernelFile(name, text) }
-
-// mkdir creates a group with mode 0711. Programs must be able to read their limits, but a user
-// who could open the directory could lock it and block its use and removal.
-func (osFiles) mkdir(name string) error { return os.Mkdir(name, 0o711) }
-
-func (osFiles) rmdir(name string) error { return unix.Rmdir(name) }
-
-func (osFiles) list(name string) ([]string, error) {
-	entries, err := os.ReadDir(name)
-	var dirs []string
-	for _, e := range entries {
-		if e.IsDir() {
-			dirs = append(dirs, e.Name())
-		}
-	}
-	return dirs, err
-}
-
-// delegated checks for the extended attribute that systemd sets for Delegate=yes.
-func (osFiles) delegated(name string) bool {
-	for _, attr := range []string{"trusted.delegate", "user.delegate"} {
-		var b [8]byte
-		if n, err := unix.Getxattr(name, attr, b[:]); err == nil && string(b[:n]) == "1" {
-			return true
-		}
-	}
-	return false
-}
-
-func (osFiles) managed() bool {
-	_, err := os.Stat("/run/systemd/system") // as sd_booted(3)
-	return err == nil
-}
-
-func (osFiles) lock(name string, exclusive bool) (func(), error) {
-	fd, err := openKernelFile(name, unix.O_RDONLY)
-	if err != nil {
-		return nil, err
-	}
-
-	how := unix.LOCK_SH
-	if exclusive {
-		how = unix.LOCK_EX
-	}
-	if err := unix.Flock(fd, how|unix.LOCK_NB); err != nil {
-		return nil, errors.Join(err, unix.Close(fd))
-	}
-	return func() {
-		// Unlock explicitly, because a child between fork and exec shares the descriptor and would
-		// keep the lock. If this fails, the lock is released once all copies are closed.
-		_ = unix.Flock(fd, unix.LOCK_UN)
-		_ = unix.Close(fd) // opened only for locking
-	}, nil
 }
 
 // hierarchy is a cgroup hierarchy in which fleet creates groups.
@@ -172,13 +88,13 @@ func OpenCgroups() *Cgroups {
 
 func openCgroups(f files, own, mounts []byte) *Cgroups {
 	c := &Cgroups{files: f, users: map[string]int{}}
-	ours := parseOwnGroups(own)
+	ownGroups := parseOwnGroups(own)
 	all := parseMounts(mounts)
-	delegated := delegatedGroup(f, all, ours)
+	delegated := delegatedGroup(f, all, ownGroups)
 
 	for _, m := range all {
 		if m.wanted() {
-			ownDir := m.dirOf(ours[m.key()])
+			ownDir := m.dirOf(ownGroups[m.key()])
 			c.addHierarchy(m, ownDir, delegated)
 		}
 	}
@@ -211,7 +127,8 @@ func (c *Cgroups) addHierarchy(m mount, ownDir, delegated string) {
 		return
 	}
 
-	// If this process is the systemd service, its children get a scope; see scope_linux.go.
+	// If this process is the systemd service, its children get a scope: a separate systemd unit, which
+	// keeps running when the service stops. See scope_linux.go.
 	if slice := sliceOf(ownDir); slice != "" && m.isTrackedBySystemd() && c.files.managed() {
 		h.slice = slice
 		c.scope = &scope{start: c.startScope}
@@ -220,14 +137,14 @@ func (c *Cgroups) addHierarchy(m mount, ownDir, delegated string) {
 }
 
 // delegatedGroup returns the group that the service manager delegated to this process, relative
-// to the mount point, or "". ours is the result of parseOwnGroups.
-func delegatedGroup(f files, mounts []mount, ours map[string]string) string {
+// to the mount point, or "". ownGroups has this process's group in each hierarchy.
+func delegatedGroup(f files, mounts []mount, ownGroups map[string]string) string {
 	for _, m := range mounts {
 		// The delegation attribute is set only in the hierarchy that systemd uses for tracking.
 		if !m.isTrackedBySystemd() {
 			continue
 		}
-		dir := m.dirOf(ours[m.key()])
+		dir := m.dirOf(ownGroups[m.key()])
 		if path.Base(dir) == agentLeaf && f.delegated(path.Dir(dir)) {
 			dir = path.Dir(dir) // moved there by the service manager or an earlier run of the agent
 		}
@@ -358,14 +275,6 @@ func (c *Cgroups) String() string {
 		return "process group only: " + why
 	}
 
-	version := "cgroup v1"
-	if slices.ContainsFunc(c.hierarchies, func(h *hierarchy) bool { return h.v2 }) {
-		version = "cgroup v2"
-		if len(c.hierarchies) > 1 {
-			version = "cgroup v1 and v2"
-		}
-	}
-
 	var has, lacks []string
 	for _, k := range controllers {
 		if c.hasController(k.name) {
@@ -375,17 +284,31 @@ func (c *Cgroups) String() string {
 		}
 	}
 
-	s := version + " (limits: " + strings.Join(has, ", ") + ")"
+	text := c.versionName()
 	if len(has) == 0 {
-		s = version + " (no limits)"
+		text += " (no limits)"
+	} else {
+		text += " (limits: " + strings.Join(has, ", ") + ")"
 	}
 	if len(lacks) > 0 {
-		s += ", no limit of " + strings.Join(lacks, " and ")
+		text += ", no limit of " + strings.Join(lacks, " and ")
 		if len(c.problems) > 0 {
-			s += ": " + strings.Join(c.problems, "; ")
+			text += ": " + strings.Join(c.problems, "; ")
 		}
 	}
-	return s + c.scope.problem()
+	return text + c.scope.problem()
+}
+
+// versionName names the cgroup versions in use. Only one hierarchy can be v2.
+func (c *Cgroups) versionName() string {
+	hasV2 := slices.ContainsFunc(c.hierarchies, func(h *hierarchy) bool { return h.v2 })
+	switch {
+	case !hasV2:
+		return "cgroup v1"
+	case len(c.hierarchies) == 1:
+		return "cgroup v2"
+	}
+	return "cgroup v1 and v2"
 }
 
 // Outlive reports whether processes in the groups can outlive this process. They cannot if it is a
@@ -397,206 +320,6 @@ func (c *Cgroups) hasHierarchies() bool { return c != nil && len(c.hierarchies) 
 // hasController reports whether any hierarchy provides the controller.
 func (c *Cgroups) hasController(controller string) bool {
 	return slices.ContainsFunc(c.hierarchies, func(h *hierarchy) bool { return h.has(controller) })
-}
-
-// sweepAll removes empty groups left by earlier runs, and tracks the others for later sweeps.
-func (c *Cgroups) sweepAll() {
-	found := map[string]bool{}
-	for _, h := range c.hierarchies {
-		names, err := c.files.list(h.base)
-		if err != nil {
-			continue // best effort
-		}
-		for _, name := range names {
-			if len(found) < maxStale && isFleetGroupName(name) {
-				found[name] = true
-			}
-		}
-	}
-
-	for name := range found {
-		if !c.remove(name) {
-			c.stale = append(c.stale, name)
-		}
-	}
-}
-
-// sweepLocked tries again to remove some of the groups that were not empty.
-func (c *Cgroups) sweepLocked() {
-	for range min(maxSweep, len(c.stale)) {
-		name := c.stale[0]
-		c.stale = c.stale[1:]
-		if c.users[name] == 0 && !c.remove(name) {
-			c.stale = append(c.stale, name)
-		}
-	}
-}
-
-// remove removes the named group and its subgroups from every hierarchy. It returns false if
-// the group still has processes, or is locked by an agent whose child is starting or has just
-// exited.
-func (c *Cgroups) remove(name string) bool {
-	gone := true
-	for _, h := range c.hierarchies {
-		if !c.removeTree(path.Join(h.base, name)) {
-			gone = false
-		}
-	}
-	return gone
-}
-
-// removeTree removes a group's directory and those below it, and reports whether they are gone.
-func (c *Cgroups) removeTree(top string) bool {
-	const exclusive = true // fails while an agent that uses the group holds a shared lock
-	release, err := c.files.lock(top, exclusive)
-	if err != nil {
-		return errors.Is(err, fs.ErrNotExist)
-	}
-	defer release()
-
-	if c.files.rmdir(top) == nil { // usually it has no subgroups
-		return true
-	}
-
-	gone := true
-	dirs := c.subtree(top)
-	slices.Reverse(dirs) // the deepest first
-	for _, dir := range dirs {
-		if err := c.files.rmdir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			gone = false
-		}
-	}
-	return gone
-}
-
-// subtree lists a group and those below it, parents first.
-func (c *Cgroups) subtree(dir string) []string {
-	all := []string{dir}
-	for i := 0; i < len(all) && len(all) < maxSubtree; i++ {
-		names, err := c.files.list(all[i])
-		if err != nil {
-			continue // removed
-		}
-		for _, name := range names {
-			all = append(all, path.Join(all[i], name))
-		}
-	}
-	return all
-}
-
-// groupName returns the cgroup name for a mark. It is a hash, so that untrusted text never
-// becomes a path.
-func groupName(mark string) string {
-	sum := sha256.Sum256([]byte(mark))
-	return groupPrefix + hex.EncodeToString(sum[:16])
-}
-
-// isFleetGroupName reports whether name has the form that groupName returns.
-func isFleetGroupName(name string) bool {
-	rest, ok := strings.CutPrefix(name, groupPrefix)
-	_, err := hex.DecodeString(rest)
-	return ok && len(rest) == 32 && err == nil
-}
-
-// mount is a mounted hierarchy of control groups.
-type mount struct {
-	v2          bool
-	root        string   // the group that is mounted
-	point       string   // mount point
-	controllers []string // v1 only; "name=…" for a named hierarchy
-}
-
-// key returns the hierarchy's name in /proc/self/cgroup.
-func (m mount) key() string {
-	if m.v2 {
-		return ""
-	}
-	return m.controllers[0]
-}
-
-// dirOf returns a group's directory, or the mount point if the group is outside the mount.
-func (m mount) dirOf(group string) string {
-	rest, ok := strings.CutPrefix(group, strings.TrimSuffix(m.root, "/"))
-	wholeElements := rest == "" || rest[0] == '/' // /ab is not inside /a
-	if !ok || !wholeElements {
-		return m.point
-	}
-	if slices.Contains(strings.Split(rest, "/"), "..") { // outside our namespace
-		return m.point
-	}
-	return path.Join(m.point, rest)
-}
-
-// isTrackedBySystemd reports whether systemd uses this hierarchy to track a service's processes.
-func (m mount) isTrackedBySystemd() bool {
-	return m.v2 || slices.Contains(m.controllers, "name=systemd")
-}
-
-// wanted reports whether fleet needs a group in this hierarchy.
-func (m mount) wanted() bool {
-	return m.isTrackedBySystemd() || slices.ContainsFunc(m.controllers, func(s string) bool {
-		return s == "pids" || s == "memory" || s == "cpu" || s == "freezer"
-	})
-}
-
-// parseOwnGroups parses /proc/self/cgroup into a map from controller to group. The key "" is
-// cgroup v2.
-func parseOwnGroups(b []byte) map[string]string {
-	own := map[string]string{}
-	for s := bufio.NewScanner(bytes.NewReader(b)); s.Scan(); {
-		parts := strings.SplitN(s.Text(), ":", 3) // ID:CONTROLLERS:GROUP
-		if len(parts) != 3 || !path.IsAbs(parts[2]) {
-			continue
-		}
-		for _, k := range strings.Split(parts[1], ",") {
-			own[k] = parts[2]
-		}
-	}
-	return own
-}
-
-// mountFlags are the v1 mount options that are not controllers.
-var mountFlags = []string{"rw", "ro", "none", "noprefix", "clone_children", "xattr", "cpuset_v2_mode", "favordynmods", "seclabel"}
-
-// parseMounts returns the cgroup hierarchies in /proc/self/mountinfo, using the first mount of each.
-func parseMounts(b []byte) (all []mount) {
-	seen := map[string]bool{}
-	for line := range strings.Lines(string(b)) {
-		info, ok := sysfile.ParseMount(line)
-		isCgroup := info.Type == "cgroup" || info.Type == "cgroup2"
-		if !ok || !isCgroup || info.SuperOptions == "" {
-			continue
-		}
-
-		m := mount{v2: info.Type == "cgroup2", root: info.Root, point: path.Clean(info.Path)}
-		if !m.v2 {
-			m.controllers = parseControllers(info.SuperOptions)
-			if len(m.controllers) == 0 {
-				continue
-			}
-		}
-
-		if !path.IsAbs(m.root) || !path.IsAbs(m.point) || seen[m.key()] {
-			continue
-		}
-		seen[m.key()] = true
-		all = append(all, m)
-	}
-	return all
-}
-
-// parseControllers returns the v1 mount options that name a controller or the hierarchy. For
-// example, "rw,cpu,cpuacct" gives cpu and cpuacct, and "rw,xattr,name=systemd" gives name=systemd.
-func parseControllers(options string) (names []string) {
-	for _, opt := range strings.Split(options, ",") {
-		name, value, _ := strings.Cut(opt, "=")
-		isSetting := value != "" && name != "name"
-		if isSetting || name == "release_agent" || slices.Contains(mountFlags, name) {
-			continue
-		}
-		names = append(names, opt)
-	}
-	return names
 }
 
 // TotalMemory returns the host's memory in bytes, or 0 if it is unknown.
