@@ -21,9 +21,6 @@ const freezeTimeout = 100 * time.Millisecond
 // removeTimeout bounds the wait for the kernel to release an empty group.
 const removeTimeout = 100 * time.Millisecond
 
-// cpuPeriod is the CPU quota period, in microseconds.
-const cpuPeriod = 100_000
-
 // group is the cgroup for one Spec.Mark. A nil group means no cgroup.
 //
 // It has one directory in each hierarchy. Children with the same mark, such as the steps of a
@@ -38,9 +35,6 @@ type group struct {
 	before  pressure // the counters at the time of join
 	reused  bool     // one of its directories existed already
 }
-
-// pressure counts a group's OOM kills and rejected forks.
-type pressure struct{ kills, refusals uint64 }
 
 // join creates or reuses the group for a mark, and sets its limits. The caller must call
 // leave. It returns nil if cgroups are unavailable.
@@ -177,71 +171,6 @@ func (g *group) failedLimits() string {
 	return strings.ReplaceAll(errors.Join(g.refused...).Error(), "\n", "; ")
 }
 
-// setting is a value to write to one of a group's files.
-type setting struct {
-	file, value string
-	wanted      bool // a requested limit, whose failure is reported
-}
-
-// isDefault reports whether a new group has this value already.
-func (s setting) isDefault() bool {
-	if s.file == "cpu.cfs_period_us" && !s.wanted {
-		return true
-	}
-	return s.value == "-1" || strings.HasPrefix(s.value, "max")
-}
-
-// settings returns the control group files and values that apply l. Unset limits are included,
-// to reset any values that an earlier child left in the group.
-func settings(h *hierarchy, l Limits) (all []setting) {
-	const bestEffort = false // a value of wanted
-	add := func(controller, file, value string, wanted bool) {
-		if h.has(controller) {
-			all = append(all, setting{file: file, value: value, wanted: wanted})
-		}
-	}
-
-	tasks, memory, swap, quota := "max", "max", "max", "max"
-	if l.Tasks > 0 {
-		tasks = strconv.FormatUint(l.Tasks, 10)
-	}
-	if l.Memory > 0 {
-		memory = strconv.FormatUint(l.Memory, 10)
-		swap = "0" // disable swap, which would bypass the limit
-	}
-	if l.CPU > 0 {
-		const minQuota = 1000 // in microseconds; the kernel rejects less
-		quota = strconv.FormatUint(uint64(max(minQuota, l.CPU*cpuPeriod)), 10)
-	}
-
-	add("pids", "pids.max", tasks, l.Tasks > 0)
-	if h.v2 {
-		add("memory", "memory.max", memory, l.Memory > 0)
-		add("memory", "memory.swap.max", swap, bestEffort) // missing without swap accounting
-		add("cpu", "cpu.max", quota+" "+strconv.Itoa(cpuPeriod), l.CPU > 0)
-		return all
-	}
-
-	// In cgroup v1, these controllers use -1 for no limit.
-	if memory == "max" {
-		memory = "-1"
-	}
-	if quota == "max" {
-		quota = "-1"
-	}
-
-	// The memory+swap limit must never be below the memory limit, so lift it first and set it
-	// last. Its file is missing without swap accounting, which is not an error.
-	add("memory", "memory.memsw.limit_in_bytes", "-1", bestEffort)
-	add("memory", "memory.limit_in_bytes", memory, l.Memory > 0)
-	if l.Memory > 0 {
-		add("memory", "memory.memsw.limit_in_bytes", memory, bestEffort)
-	}
-	add("cpu", "cpu.cfs_period_us", strconv.Itoa(cpuPeriod), l.CPU > 0)
-	add("cpu", "cpu.cfs_quota_us", quota, l.CPU > 0)
-	return all
-}
-
 // directory opens the group's v2 directory, so that the kernel can create a child inside it.
 // It returns nil if there is none.
 func (g *group) directory() *os.File {
@@ -376,6 +305,9 @@ func (f *freezer) freeze(fsys files, dir string) {
 func (f *freezer) thaw(fsys files, dir string) {
 	_ = fsys.write(path.Join(dir, f.control), f.thawed) // retried by the next kill
 }
+
+// pressure counts a group's OOM kills and rejected forks.
+type pressure struct{ kills, refusals uint64 }
 
 // pressure reads the group's counters of OOM kills and rejected forks.
 func (g *group) pressure() (p pressure) {

@@ -2,19 +2,15 @@ package process
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
-	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/wire"
 )
@@ -25,7 +21,8 @@ import (
 //
 //  1. The agent starts the keeper, and writes the keeper's identity to the file "record".
 //  2. It sends the keeper an order on stdin, which describes the child.
-//  3. The keeper runs the child, writes the files "stdout" and "stderr", and completes the record.
+//  3. The keeper runs the child, writes the files "stdout" and "stderr", and completes the record;
+//     see keeper_linux.go.
 //  4. Meanwhile, the agent or its successor polls those three files; see follow.
 
 const (
@@ -60,9 +57,10 @@ func (r keptRecord) result() (Exit, error) {
 // keeperOrder is the request sent to a keeper, which runs the same binary as the sender.
 type keeperOrder struct {
 	Spec   keptSpec
-	Groups []keptGroups
+	Groups []keptHierarchy
 }
 
+// keptSpec holds the fields of a Spec that a keeper needs.
 type keptSpec struct {
 	Args, Env             []string
 	Dir, User, Mark       string
@@ -73,10 +71,33 @@ type keptSpec struct {
 	StopsItself           bool
 }
 
-type keptGroups struct {
+// keptHierarchy describes a cgroup hierarchy in which the keeper creates the child's group.
+type keptHierarchy struct {
 	V2          bool
 	Base        string
 	Controllers []string
+}
+
+// newKeeperOrder returns the order that makes a keeper run spec.
+func newKeeperOrder(spec Spec) keeperOrder {
+	order := keeperOrder{Spec: keptSpec{
+		Args:        spec.Args,
+		Env:         spec.Env,
+		Dir:         spec.Dir,
+		User:        spec.User,
+		Mark:        spec.Mark,
+		Timeout:     spec.Timeout,
+		Grace:       spec.Grace,
+		Drain:       spec.Drain,
+		DrainLimit:  spec.DrainLimit,
+		Limits:      spec.Limits,
+		KeptOutput:  spec.KeptOutput,
+		StopsItself: spec.StopsItself,
+	}}
+	for _, h := range spec.Cgroups.hierarchies {
+		order.Groups = append(order.Groups, keptHierarchy{V2: h.v2, Base: h.base, Controllers: h.controllers})
+	}
+	return order
 }
 
 // kept is the directory of a child that has a keeper.
@@ -115,14 +136,17 @@ func runKept(ctx context.Context, spec Spec) (Exit, error) {
 
 	k := kept(spec.Kept)
 	exited := make(exitNotifier, 1)
-	switch err := os.Mkdir(spec.Kept, 0o700); {
-	case errors.Is(err, fs.ErrExist): // started by an earlier agent process
-	case err != nil:
+	err := os.Mkdir(spec.Kept, 0o700)
+	if errors.Is(err, fs.ErrExist) {
+		// An earlier agent process started the child, so only reattach to it.
+		return k.follow(ctx, spec, exited)
+	}
+	if err != nil {
 		return Exit{}, fmt.Errorf("start: %w", err)
-	default:
-		if err := k.start(spec, exited); err != nil {
-			return Exit{}, errors.Join(err, rmtree.All(spec.Kept))
-		}
+	}
+
+	if err := k.start(spec, exited); err != nil {
+		return Exit{}, errors.Join(err, rmtree.All(spec.Kept))
 	}
 	return k.follow(ctx, spec, exited)
 }
@@ -147,24 +171,8 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 		return err
 	}
 
-	order := keeperOrder{Spec: keptSpec{
-		Args:        spec.Args,
-		Env:         spec.Env,
-		Dir:         spec.Dir,
-		User:        spec.User,
-		Mark:        spec.Mark,
-		Timeout:     spec.Timeout,
-		Grace:       spec.Grace,
-		Drain:       spec.Drain,
-		DrainLimit:  spec.DrainLimit,
-		Limits:      spec.Limits,
-		KeptOutput:  spec.KeptOutput,
-		StopsItself: spec.StopsItself,
-	}}
-	spec.Cgroups = spec.Cgroups.current()
-	for _, h := range spec.Cgroups.hierarchies {
-		order.Groups = append(order.Groups, keptGroups{V2: h.v2, Base: h.base, Controllers: h.controllers})
-	}
+	spec.Cgroups = spec.Cgroups.current() // under systemd, new groups go into a scope unit
+	order := newKeeperOrder(spec)
 
 	// Send the keeper its instructions through a pipe instead of a file, because the environment
 	// may contain secrets.
@@ -181,16 +189,7 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 		Stdin:       stdin,
 		Stdout:      exited,
 		awaitsOrder: true,
-		Spawned: func(id Identity) error {
-			id.Mark = spec.Mark // the child's mark, which identifies its descendants
-			if err := k.write(keptRecord{Keeper: id}); err != nil {
-				return err
-			}
-			if spec.Spawned == nil {
-				return nil
-			}
-			return spec.Spawned(id)
-		},
+		Spawned:     func(id Identity) error { return k.recordKeeper(id, spec) },
 	})
 	if err != nil {
 		return err
@@ -201,6 +200,18 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 	_ = w.SetWriteDeadline(time.Now().Add(keeperStopTimeout))
 	_, _ = w.Write(wire.MustMarshal(&order))
 	return nil
+}
+
+// recordKeeper writes the initial record, and passes the keeper's identity to spec.Spawned.
+func (k kept) recordKeeper(id Identity, spec Spec) error {
+	id.Mark = spec.Mark // the child's mark, which identifies its descendants
+	if err := k.write(keptRecord{Keeper: id}); err != nil {
+		return err
+	}
+	if spec.Spawned == nil {
+		return nil
+	}
+	return spec.Spawned(id)
 }
 
 // ownBinary returns a path to the running binary, even if the file has been replaced.
@@ -361,117 +372,4 @@ func (t *tail) close() {
 	if t.f != nil {
 		_ = t.f.Close() // opened read-only
 	}
-}
-
-// Keep is the main function of KeeperCommand. It runs the keeper for the state directory dir,
-// unless dir names one of the other two helper processes: a scope's anchor or the forker.
-func Keep(ctx context.Context, dir string) error {
-	_ = os.WriteFile("/proc/self/comm", []byte("fleet-keeper"), 0) // name shown by ps
-	if dir == anchorArgument {
-		runScopeAnchor(ctx)
-		return nil
-	}
-	if dir == forkerArgument {
-		return serveForks()
-	}
-	return kept(dir).runKeeper(ctx)
-}
-
-// runKeeper reads an order from stdin, runs the child and records how it exited. It stops the
-// child when ctx is done.
-func (k kept) runKeeper(ctx context.Context) error {
-	b, err := io.ReadAll(os.Stdin)
-	if err != nil {
-		return err
-	}
-	var order keeperOrder
-	if err := wire.Unmarshal(b, &order); err != nil {
-		return err
-	}
-	r, err := k.record()
-	if err != nil {
-		return err
-	}
-
-	c := &Cgroups{files: osFiles{}, users: map[string]int{}}
-	for _, g := range order.Groups {
-		c.hierarchies = append(c.hierarchies, &hierarchy{v2: g.V2, base: g.Base, controllers: g.Controllers})
-	}
-
-	s := order.Spec
-	stdout := k.createOutput("stdout", s.KeptOutput)
-	stderr := k.createOutput("stderr", s.KeptOutput)
-	r.Exit, err = Run(ctx, Spec{
-		Args:        s.Args,
-		Env:         s.Env,
-		Dir:         s.Dir,
-		User:        s.User,
-		Mark:        s.Mark,
-		Timeout:     s.Timeout,
-		Grace:       s.Grace,
-		Drain:       s.Drain,
-		DrainLimit:  s.DrainLimit,
-		Limits:      s.Limits,
-		Cgroups:     c,
-		Stdout:      stdout,
-		Stderr:      stderr,
-		StopsItself: s.StopsItself,
-	})
-	if err != nil {
-		r.Failed = err.Error()
-	}
-
-	r.Over = true
-	r.Exit.Stdout = stdout.printed()
-	r.Exit.Stderr = stderr.printed()
-	if err := errors.Join(stdout.err, stderr.err); err != nil {
-		r.Lost = strings.ReplaceAll(err.Error(), "\n", "; ")
-	}
-	return k.finish(r)
-}
-
-// finish writes the final record and notifies the agent. It retries while the disk is full.
-func (k kept) finish(r keptRecord) error {
-	for {
-		err := k.write(r)
-		diskFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-		if !diskFull {
-			_, _ = os.Stdout.WriteString("\n") // the agent may have exited
-			return err
-		}
-		<-time.After(time.Second)
-	}
-}
-
-// outputFile counts and hashes an output stream, and saves its first bytes to a file.
-type outputFile struct {
-	f     *os.File
-	left  int64
-	total uint64
-	hash  hash.Hash
-	tail  Buffer
-	err   error // first file error; nothing is saved after it
-}
-
-func (k kept) createOutput(name string, limit int64) *outputFile {
-	f, err := os.OpenFile(k.path(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	return &outputFile{f: f, left: limit, hash: sha256.New(), tail: Buffer{Limit: MaxTail, Tail: true}, err: err}
-}
-
-func (s *outputFile) Write(b []byte) (int, error) {
-	_, _ = s.hash.Write(b) // a hash never fails
-	s.total += uint64(len(b))
-
-	// The first n bytes fit in the file. Of the rest, only the end is kept.
-	n := min(int64(len(b)), s.left)
-	s.left -= n
-	if n > 0 && s.err == nil {
-		_, s.err = s.f.Write(b[:n])
-	}
-	_, _ = s.tail.Write(b[n:]) // it never fails
-	return len(b), nil
-}
-
-func (s *outputFile) printed() Printed {
-	return Printed{Total: s.total, Digest: fleet.Digest(s.hash.Sum(nil)), Tail: s.tail.String()}
 }

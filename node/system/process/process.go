@@ -42,14 +42,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"sync"
-	"syscall"
 	"time"
 
 	"fleet/node/fleet"
 )
 
-// Spec defaults, and timeouts and buffer sizes for supervision.
+// Spec defaults, and the timeout for killing a child.
 const (
 	DefaultGrace = 10 * time.Second
 	DefaultDrain = 2 * time.Second
@@ -57,18 +55,6 @@ const (
 	// killTimeout is the wait after SIGKILL before a process is reported as a survivor (in
 	// uninterruptible sleep).
 	killTimeout = 5 * time.Second
-
-	// pumpSize is the buffer of each output, the capacity of a pipe.
-	pumpSize = 64 << 10
-
-	// firstPumpSize is the buffer until one read fills it. Most commands print little.
-	firstPumpSize = 1 << 10
-
-	// lastOutput is how long late output is still read after a cancel or the timeout.
-	lastOutput = 200 * time.Millisecond
-
-	// finalReadTimeout bounds the last reads from a pipe that descendants hold open.
-	finalReadTimeout = 10 * time.Millisecond
 )
 
 // MarkVariable is the environment variable that carries Spec.Mark. Descendants inherit it even
@@ -290,7 +276,7 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 		p.exit.Uncontained = err.Error()
 	}
 
-	g, err := p.spawn()
+	childGate, err := p.spawn()
 	if err != nil {
 		p.closePipes()
 		p.group.leave()
@@ -301,12 +287,12 @@ func Start(ctx context.Context, spec Spec) (*Process, error) {
 	// Record the child before its gate opens, so that nothing runs that a later agent cannot find.
 	if spec.Spawned != nil {
 		if err := spec.Spawned(p.id); err != nil {
-			g.shut()
+			childGate.shut()
 			p.abandon()
 			return nil, err
 		}
 	}
-	if err := g.open(); err != nil {
+	if err := childGate.open(); err != nil {
 		p.abandon()
 		return nil, fmt.Errorf("start %s: %w", spec.Args[0], err)
 	}
@@ -389,259 +375,12 @@ func (s Spec) environment() []string {
 	return env
 }
 
-// supervise manages the child from the opening of the gate until its output is drained.
-func (p *Process) supervise(ctx context.Context) {
-	defer close(p.done)
-	w := p.watch()
-	var deadline <-chan time.Time
-	if p.spec.Timeout > 0 {
-		deadline = time.After(p.spec.Timeout)
-	}
-
-	select {
-	case <-w.ended:
-	case <-deadline:
-		p.exit.TimedOut = true
-	case <-ctx.Done():
-		p.exit.Cancelled = true
-		p.interrupted = errors.Is(context.Cause(ctx), ErrDetached)
-	}
-
-	var beforeKill pressure
-	if isClosed(w.ended) {
-		// The child has already exited, so its own status takes precedence.
-		p.exit.TimedOut, p.exit.Cancelled = false, false
-	} else {
-		// Read the cgroup's counters of limit violations before the kill too. Once the group is empty,
-		// an older agent on this host could remove it, and the counters with it.
-		beforeKill = p.group.since()
-		p.exit.Survivors = p.stop(w.ended)
-	}
-
-	// A killed child is reaped only after its tree is gone, so that its PID cannot be reused.
-	p.exit.Code, p.exit.Signal = p.reap(w)
-
-	p.drain(ctx, deadline)
-	after := p.group.since()
-	p.exit.MemoryKills = max(after.kills, beforeKill.kills)
-	p.exit.TasksRefused = max(after.refusals, beforeKill.refusals)
-
-	// A fork bomb's first process exits at once, so a child that reached the task limit may not
-	// leave daemons behind.
-	exitedByItself := !p.exit.TimedOut && !p.exit.Cancelled
-	if after.refusals > 0 && exitedByItself && !p.spec.SpareDaemons {
-		p.exit.Overrun, p.exit.Survivors = p.killLeft()
-	} else if p.spec.Attached != nil {
-		// Nothing that a session started may outlive it.
-		_, p.exit.Survivors = p.killLeft()
-	}
-	p.group.leave()
-}
-
-// stop ends a child that has timed out or was canceled. ended is closed when it has exited.
-func (p *Process) stop(ended <-chan struct{}) (survivors int) {
-	if p.spec.StopsItself {
-		if err := p.cmd.Process.Signal(syscall.SIGTERM); err == nil {
-			<-ended
-			return 0
-		}
-	}
-	return p.killTree(ended)
-}
-
-// reap lets the watcher reap the child, and returns the values of Exit.Code and Exit.Signal.
-func (p *Process) reap(w *watcher) (code, signal int) {
-	close(w.reap)
-	if !isClosed(w.ended) {
-		// The child is in uninterruptible sleep. The watcher reaps it later.
-		return -1, 0
-	}
-	<-w.reaped
-	return exitCode(p.cmd.ProcessState)
-}
-
-// isClosed reports, without blocking, whether a channel that carries no values is closed.
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
-// awaitOutput waits, after the child's exit, for its descendants to close both outputs. A daemon may
-// never do that, so it gives up:
-//
-//   - when nothing has been written for Spec.Drain
-//   - after Spec.DrainLimit in total
-//   - lastOutput after a cancellation or the child's deadline, if one occurs during the wait
-func (p *Process) awaitOutput(ctx context.Context, deadline <-chan time.Time) {
-	idle := patienceOf(p.spec)
-	limit := max(idle, p.spec.DrainLimit)
-	canceled := ctx.Done()
-	extendable := limit > idle
-	if !extendable || p.exit.TimedOut || p.exit.Cancelled {
-		// Wait for one drain period, which is neither extended nor cut short.
-		limit = idle
-		canceled = nil
-		deadline = nil
-	}
-
-	end := time.After(limit)
-	for open := p.pumps; len(open) > 0; {
-		select {
-		case <-open[0].done:
-			open = open[1:]
-		case <-p.wrote: // restarts the idle timer
-		case <-canceled:
-			canceled = nil // it stays closed, and would keep postponing the end
-			end = time.After(lastOutput)
-		case <-deadline:
-			end = time.After(lastOutput)
-		case <-time.After(idle):
-			return
-		case <-end:
-			return
-		}
-	}
-}
-
-// drain waits for the pumps, and interrupts any whose pipe descendants still hold open.
-func (p *Process) drain(ctx context.Context, deadline <-chan time.Time) {
-	p.awaitOutput(ctx, deadline)
-	for _, pump := range p.pumps {
-		select {
-		case <-pump.done:
-		default:
-			p.exit.Held = true
-			pump.interrupt()
-		}
-		<-pump.done
-		if p.exit.Held && p.spec.KeepReading {
-			discardRest(pump.r)
-		}
-		p.exit.Output = cmp.Or(p.exit.Output, pump.err)
-	}
-	p.closePipes()
-}
-
 // abandon kills a child whose gate was never opened.
 func (p *Process) abandon() {
 	_ = p.cmd.Process.Kill() // it may have ended already
 	_ = p.cmd.Wait()
 	p.closePipes()
 	p.group.leave()
-}
-
-// watcher reports the child's exit before reaping it. Until then its PID, which is also its
-// process group ID, cannot be reused.
-type watcher struct {
-	ended  chan struct{} // closed by the watcher when the child has ended
-	reap   chan struct{} // closed by supervise when it may be reaped
-	reaped chan struct{} // closed by the watcher after reaping
-}
-
-// watch starts the goroutine that reaps the child. The goroutine outlives Wait only if the
-// child is in uninterruptible sleep.
-func (p *Process) watch() *watcher {
-	w := &watcher{ended: make(chan struct{}), reap: make(chan struct{}), reaped: make(chan struct{})}
-	go func() {
-		awaitExit(p.cmd.Process.Pid)
-		close(w.ended)
-		<-w.reap
-		_ = p.cmd.Wait() // the error only reports a nonzero exit code
-		close(w.reaped)
-	}()
-	return w
-}
-
-// pump copies one output of the child to its writer.
-type pump struct {
-	r    *os.File
-	w    io.Writer
-	done chan struct{} // closed by run
-	err  error         // first error from w; read it after done
-	once sync.Once
-}
-
-// run copies the output until the pipe is closed or interrupt is called.
-func (p *pump) run(wrote chan<- struct{}) {
-	defer close(p.done)
-
-	buf := make([]byte, firstPumpSize)
-	for {
-		n, err := p.copyOnce(buf, wrote)
-		if errors.Is(err, os.ErrDeadlineExceeded) { // interrupt was called
-			p.copyBuffered(wrote)
-			return
-		}
-		if err != nil {
-			return
-		}
-		if n == len(buf) && len(buf) < pumpSize {
-			buf = make([]byte, pumpSize)
-		}
-	}
-}
-
-// copyBuffered copies the data that is still in the pipe, even if a slow writer used up the drain
-// period. It stops after the capacity of one pipe, because a descendant may never stop writing.
-func (p *pump) copyBuffered(wrote chan<- struct{}) {
-	buf := make([]byte, pumpSize)
-	for len(buf) > 0 {
-		_ = p.r.SetReadDeadline(time.Now().Add(finalReadTimeout)) // deadlines already worked on this pipe
-		n, err := p.copyOnce(buf, wrote)
-		if err != nil {
-			return
-		}
-		buf = buf[n:]
-	}
-}
-
-// copyOnce reads into buf, passes the data to the writer and signals wrote. It returns the result
-// of the read. A write error is only recorded, so that the pipe is still drained.
-func (p *pump) copyOnce(buf []byte, wrote chan<- struct{}) (int, error) {
-	n, err := p.r.Read(buf)
-	if n == 0 {
-		return 0, err
-	}
-
-	if p.w != nil && p.err == nil {
-		_, p.err = p.w.Write(buf[:n])
-	}
-	select {
-	case wrote <- struct{}{}:
-	default: // a signal is already pending
-	}
-	return n, err
-}
-
-// interrupt makes run return after reading the buffered data, even though the pipe is still open.
-func (p *pump) interrupt() {
-	if err := p.r.SetReadDeadline(time.Unix(1, 0)); err != nil {
-		p.close()
-	}
-}
-
-func (p *pump) close() {
-	p.once.Do(func() { _ = p.r.Close() })
-}
-
-func (p *Process) closePipes() {
-	for _, pump := range p.pumps {
-		pump.close()
-	}
-}
-
-// pipe creates an output pipe and its pump, and returns the child's end.
-func (p *Process) pipe(w io.Writer) (*os.File, error) {
-	r, f, err := outputPipe()
-	if err != nil {
-		return nil, fmt.Errorf("pipe for the output of %s: %w", p.spec.Args[0], err)
-	}
-	p.pumps = append(p.pumps, &pump{r: r, w: w, done: make(chan struct{})})
-	return f, nil
 }
 
 // startError wraps a start failure with the matching error kind.

@@ -2,8 +2,6 @@ package process
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -11,20 +9,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
-	"time"
 
 	"fleet/node/lib/bounded"
 
 	"golang.org/x/sys/unix"
 )
-
-// settle is how long a tree must stay empty before it is considered gone. During exec, a
-// process briefly has no environment and therefore no mark.
-const settle = 20 * time.Millisecond
-
-// maxEnviron is how much of a process's environment is searched for a mark.
-const maxEnviron = 4 << 20
 
 // stat holds fields of /proc/PID/stat.
 type stat struct {
@@ -36,8 +25,11 @@ type stat struct {
 	start   uint64
 }
 
-// parseStat parses /proc/PID/stat. The parenthesized command name can itself contain spaces
-// and parentheses.
+// parseStat parses /proc/PID/stat, which starts like this:
+//
+//	4321 (tmux: server) S 1 4321 4321 ...
+//
+// The parenthesized command name can itself contain spaces and parentheses.
 func parseStat(line string) (stat, error) {
 	open, end := strings.IndexByte(line, '('), strings.LastIndexByte(line, ')')
 	if open < 1 || end < open {
@@ -86,6 +78,7 @@ var bootID = sync.OnceValues(func() (string, error) {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return "", fmt.Errorf("boot ID of this machine: %w", err)
+		// identify returns the identity of a running process. It omits the parts that cannot be read.
 	}
 	return strings.TrimSpace(string(b)), nil
 })
@@ -259,6 +252,9 @@ func (t tree) ownsPID() bool {
 	return false
 }
 
+// maxEnviron is how much of a process's environment is searched for a mark.
+const maxEnviron = 4 << 20
+
 // hasEnvironmentMark reports whether a process carries the mark in its environment.
 func hasEnvironmentMark(pid int, mark string) bool {
 	if mark == "" {
@@ -279,153 +275,11 @@ func hasEnvironmentMark(pid int, mark string) bool {
 	return false
 }
 
-// signalOne signals a process unless its PID has been reused.
-func signalOne(s stat, sig syscall.Signal) {
-	p, err := os.FindProcess(s.pid) // opens a pidfd
-	if err != nil {
-		return
-	}
-	defer func() { _ = p.Release() }()
-	if now, err := readStat(s.pid); err != nil || now.start != s.start {
-		return
-	}
-	_ = p.Signal(sig) // the process may have exited already
-}
-
-// killTree kills the child's tree and returns the number of survivors. ended is closed when
-// the child has exited but is not yet reaped.
-func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
-	t := tree{id: p.id, group: p.group, ours: true, spareOlder: p.interrupted, seen: map[int]uint64{}}
-	signalGroup(p.id.PID, syscall.SIGTERM)
-	for _, s := range t.members() {
-		signalOne(s, syscall.SIGTERM)
-	}
-	if t.waitGone(ended, p.spec.Grace) {
-		return 0
-	}
-	_, survivors = t.kill(ended)
-	return survivors
-}
-
-// killLeft kills the processes that a reaped child left in its cgroup. It returns whether
-// there were any, and how many survived.
-func (p *Process) killLeft() (found bool, survivors int) {
-	if p.group == nil || !p.group.alive() {
-		return false, 0
-	}
-	t := tree{id: p.id, group: p.group, seen: map[int]uint64{}}
-	_, survivors = t.kill(closed)
-	return true, survivors
-}
-
-// kill sends SIGKILL until the tree is empty or killTimeout passes. It repeats because the
-// tree can grow during the walk.
-func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
-	deadline := time.Now().Add(killTimeout)
-	for {
-		members, spared := t.walk() // walk before killing, since descendants are found through their parents
-		if !spared {
-			// This kills the whole cgroup, so it cannot be used if any process must be spared.
-			t.group.kill()
-		}
-		if t.ownsPID() {
-			signalGroup(t.id.PID, syscall.SIGKILL) // all of the group at once
-		}
-		for _, s := range members {
-			signalOne(s, syscall.SIGKILL)
-		}
-
-		if t.waitGone(ended, 50*time.Millisecond) {
-			return len(t.seen), 0
-		}
-		if time.Now().After(deadline) {
-			// waitGone failed, so count the child itself even if /proc shows no members.
-			survivors = max(1, len(t.members()))
-			return max(0, len(t.seen)-survivors), survivors
-		}
-	}
-}
-
-// waitGone waits up to timeout until the tree is empty and ended is closed, and reports
-// whether both happened. Checking ended keeps a live child from being considered gone when
-// /proc is missing.
-func (t tree) waitGone(ended <-chan struct{}, timeout time.Duration) bool {
-	deadline := time.Now().Add(timeout)
-	var emptySince time.Time // zero while the tree has members
-	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
-		// The deadline applies only while processes remain. An empty tree always gets its time to settle.
-		gone := len(t.members()) == 0 && isClosed(ended)
-		switch {
-		case !gone && time.Now().After(deadline):
-			return false
-		case !gone:
-			emptySince = time.Time{}
-		case emptySince.IsZero():
-			emptySince = time.Now()
-		case time.Since(emptySince) >= settle:
-			return true
-		}
-		<-time.After(wait)
-	}
-}
-
-// closed is an already closed channel, for a child that this process does not wait for.
-var closed = func() <-chan struct{} {
-	c := make(chan struct{})
-	close(c)
-	return c
-}()
-
-// KillLeftover kills the remaining processes of a child that an earlier agent started, and
-// returns their number. It does nothing after a reboot, and spares processes that only reuse
-// the child's PID. It returns an error if any survive.
-func (c *Cgroups) KillLeftover(ctx context.Context, id Identity) (killed int, err error) {
-	const spareOlder = false
-	return c.killLeftover(ctx, id, spareOlder)
-}
-
-// KillInterrupted is like KillLeftover, but spares the daemons of earlier children with
-// the same mark.
-func (c *Cgroups) KillInterrupted(ctx context.Context, id Identity) (killed int, err error) {
-	const spareOlder = true
-	return c.killLeftover(ctx, id, spareOlder)
-}
-
-func (c *Cgroups) killLeftover(ctx context.Context, id Identity, spareOlder bool) (killed int, err error) {
-	boot, err := BootID()
-	if err != nil {
-		return 0, err
-	}
-	if id.PID <= 1 || id.Boot == "" || id.Boot != boot {
-		return 0, nil
-	}
-
-	// If the child is gone, a process group or session with its ID may belong to a later process.
-	// Only the cgroup and the mark are reliable then.
-	s, err := readStat(id.PID)
-	childGone := errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH)
-	if err != nil && !childGone {
-		return 0, fmt.Errorf("leftover process %d: %w", id.PID, err)
-	}
-	ours := !childGone && s.start == id.Start
-
-	if err := ctx.Err(); err != nil {
-		return 0, err
-	}
-
-	t := tree{id: id, group: c.find(id.Mark), ours: ours, reaped: true, spareOlder: spareOlder, seen: map[int]uint64{}}
-	defer t.group.leave()
-	killed, survivors := t.kill(closed)
-	if survivors > 0 {
-		return killed, fmt.Errorf("leftover process %d: %d processes in its tree could not be killed", id.PID, survivors)
-	}
-	return killed, nil
-}
-
 // closeOnExec sets FD_CLOEXEC on descriptors that this process inherited, so that children do
 // not get them. Go already sets it on those that it opens.
 var closeOnExec = sync.OnceFunc(func() {
-	if unix.CloseRange(3, 1<<31-1, unix.CLOSE_RANGE_CLOEXEC) == nil {
+	const firstFD, lastFD = 3, 1<<31 - 1 // all but stdin, stdout and stderr
+	if unix.CloseRange(firstFD, lastFD, unix.CLOSE_RANGE_CLOEXEC) == nil {
 		return
 	}
 	names, err := os.ReadDir("/proc/self/fd") // a kernel before 5.11
@@ -433,7 +287,7 @@ var closeOnExec = sync.OnceFunc(func() {
 		return
 	}
 	for _, e := range names {
-		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 {
+		if fd, err := strconv.Atoi(e.Name()); err == nil && fd >= firstFD {
 			unix.CloseOnExec(fd)
 		}
 	}
