@@ -45,7 +45,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/errno"
 	"fleet/raftfsm"
-	"fleet/raftfsm/entry"
 )
 
 // FSM is the state machine: *raftfsm.FSM outside tests. Apply returns a
@@ -117,13 +116,6 @@ const (
 	maxAppendEntries  = 64
 )
 
-// Limits on uncommitted proposals. Beyond them, Propose returns Throttled instead of queueing.
-const (
-	maxProposals     = 1024
-	maxProposalBytes = 64 << 20
-	enqueueTimeout   = 5 * time.Second // maximum wait for Raft's main loop to accept a proposal
-)
-
 // Config configures a Quorum. All fields without a default are required.
 type Config struct {
 	// Dir is the quorum directory (store.uuid, raft.db, snapshots/), made by
@@ -168,34 +160,34 @@ type Config struct {
 
 // Quorum is this host's Raft node. It is safe for concurrent use.
 type Quorum struct {
-	cfg     Config
-	log     *slog.Logger
-	raft    *raft.Raft
-	trans   *raft.NetworkTransport
-	stream  *streamLayer
-	stores  *stores
-	doubt   doubt
-	reads   readBatches
-	ctx     context.Context // canceled when Close starts to shut Raft down
-	cancel  context.CancelFunc
-	workers sync.WaitGroup // background goroutines
-	calls   gate           // pending Raft calls, which must finish before shutdown
-	dead    chan struct{}  // closed when a store failed
-	ending  sync.Once      // handles only the first store failure
+	cfg      Config
+	log      *slog.Logger
+	raft     *raft.Raft
+	trans    *raft.NetworkTransport
+	stream   *streamLayer
+	stores   *stores
+	doubt    doubt           // when heartbeats cannot prove leadership; see proof.go
+	reads    readBatches     // linearizable reads; see read.go
+	ctx      context.Context // canceled when Close starts to shut Raft down
+	cancel   context.CancelFunc
+	workers  sync.WaitGroup // background goroutines
+	calls    gate           // pending Raft calls, which must finish before shutdown
+	dead     chan struct{}  // closed when a store failed
+	failOnce sync.Once      // handles only the first store failure
 
-	admission admission
-	marks     marks
+	admission admission // whether this host has passed the rollback check
+	marks     marks     // the peers' known progress, for their rollback checks
 
-	commitSignal  chan struct{} // wakes notifyCommits
-	proposals     atomic.Int64
-	proposalBytes atomic.Int64
+	commitSignal  chan struct{}       // wakes notifyCommits
+	proposals     atomic.Int64        // the number of uncommitted proposals
+	proposalBytes atomic.Int64        // their total size
 	proposalSlots *semaphore.Weighted // see awaitTurn
 
-	mu      sync.Mutex      // guards the fields below
-	term    uint64          // the term in which this host is leader and has passed the barrier, or 0
-	changed chan struct{}   // closed and replaced when term changes
-	ended   raft.Future     // set when Raft's Shutdown is first called
-	writes  []time.Duration // latencies of the last three disk probes
+	mu             sync.Mutex      // guards the fields below
+	term           uint64          // the term in which this host is leader and has passed the barrier, or 0
+	changed        chan struct{}   // closed and replaced when term changes
+	shutdownFuture raft.Future     // set when Raft's Shutdown is first called
+	writes         []time.Duration // latencies of the last three disk probes
 
 	closeOnce sync.Once
 	closeErr  error
@@ -251,7 +243,10 @@ func open(cfg Config, s *stores, rc *raft.Config) (*Quorum, error) {
 	}
 	q.ctx, q.cancel = context.WithCancel(context.Background())
 	q.admission.open = make(chan struct{})
-	q.doubt = doubt{limit: cmp.Or(cfg.Timing.maxProofAge, cfg.Timing.Lease), hold: 2 * cfg.Timing.RPC}
+	q.doubt = doubt{
+		limit: cmp.Or(cfg.Timing.maxProofAge, cfg.Timing.Lease),
+		hold:  2 * cfg.Timing.RPC,
+	}
 	q.reads.verify = q.verify
 
 	q.stream = newStreamLayer(q.ctx, cfg)
@@ -304,14 +299,10 @@ func (q *Quorum) start(rc *raft.Config) (err error) {
 		q:                q,
 		rpc:              make(chan raft.RPC),
 	}
-	staged := &staging{snapshotStore: snaps, fsm: cfg.FSM, replayed: make(chan struct{})}
-	var applied position
-	if cfg.onDisk() {
-		applied = recordedPosition(cfg.Dir)
-	}
-	staged.applied.Store(&applied)
 
-	// staged is both the state machine and the snapshot store; see received.go.
+	// One value is both the state machine and the snapshot store, so that it can verify a snapshot
+	// from another voter before storing it; see received.go.
+	staged := q.newStaging(snaps)
 	q.raft, err = raft.NewRaft(rc, staged, logs, stable, staged, transport)
 	if err != nil {
 		if newer, ok := errors.AsType[*raftfsm.NewerError](staged.startErr); ok {
@@ -331,6 +322,19 @@ func (q *Quorum) start(rc *raft.Config) (err error) {
 	})
 	q.startMonitors(progress, storeGuard, &staged.applied)
 	return nil
+}
+
+// newStaging wraps the state machine and the snapshot store. It loads the log position that this host
+// had applied before it restarted, up to which the log is replayed.
+func (q *Quorum) newStaging(snaps *snapshotStore) *staging {
+	var applied position
+	if q.cfg.onDisk() {
+		applied = recordedPosition(q.cfg.Dir)
+	}
+
+	staged := &staging{snapshotStore: snaps, fsm: q.cfg.FSM, replayed: make(chan struct{})}
+	staged.applied.Store(&applied)
+	return staged
 }
 
 // startMonitors starts the rollback check, and the goroutines that follow leadership, process
@@ -374,7 +378,7 @@ func (q *Quorum) stopOnStoreError(err error) { q.stopWithFatalError(storeError(q
 
 // stopWithFatalError stops this Raft node because its store is unusable, and calls Fatal.
 func (q *Quorum) stopWithFatalError(err error) {
-	q.ending.Do(func() {
+	q.failOnce.Do(func() {
 		close(q.dead)
 		q.stepDown()
 		q.shutdown()        // stop voting
@@ -388,10 +392,10 @@ func (q *Quorum) stopWithFatalError(err error) {
 func (q *Quorum) shutdown() raft.Future {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.ended == nil {
-		q.ended = q.raft.Shutdown()
+	if q.shutdownFuture == nil {
+		q.shutdownFuture = q.raft.Shutdown()
 	}
-	return q.ended
+	return q.shutdownFuture
 }
 
 // Close transfers leadership, drains pending calls and stops Raft. If ctx is done first, it
@@ -446,161 +450,6 @@ func (q *Quorum) drainAndStop(ctx context.Context) error {
 		return errors.Join(err, q.stores.close())
 	case <-ctx.Done():
 		return fmt.Errorf("close quorum: %w", context.Cause(ctx))
-	}
-}
-
-// Propose appends an entry to the log and returns the state machine's Answer. If the state
-// machine rejects the entry, as every replica then does, Answer.Err is set. A non-nil error
-// means that there is no Answer:
-//
-//	NotLeader    another host is the leader (see NotLeaderError); nothing was proposed
-//	NoQuorum     there is no known leader; nothing was proposed
-//	Unavailable  Raft is stopping or busy; nothing was proposed
-//	Throttled    too many proposals are pending; nothing was proposed
-//	TooLarge, Invalid  not a valid entry for this release; nothing was proposed
-//	Unknown      the entry may be committed now, later or never
-func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) {
-	return q.ProposeIf(ctx, b, nil)
-}
-
-// ProposeIf is like Propose, but first calls check, and returns its error. No other proposal is in
-// progress from the check until the entry is applied, so both see the same state. check must not
-// propose anything. If it is nil, other proposals are not held back.
-func (q *Quorum) ProposeIf(ctx context.Context, b []byte, check func() error) (raftfsm.Answer, error) {
-	if len(b) > entry.MaxSize {
-		return raftfsm.Answer{}, fleet.Errorf(fleet.TooLarge, "log entry of %d bytes exceeds the limit of %d", len(b), entry.MaxSize)
-	}
-	// An entry that no voter can read would stop them all.
-	if _, err := entry.Decode(b); err != nil {
-		return raftfsm.Answer{}, fleet.Errorf(fleet.Invalid, "%w", err)
-	}
-
-	if err := ctx.Err(); err != nil {
-		return raftfsm.Answer{}, fleet.Errorf(fleet.Unavailable, "not proposed: %w", err)
-	}
-	if !q.reserve(len(b)) {
-		return raftfsm.Answer{}, fleet.Errorf(fleet.Throttled, "too many proposals are in progress").
-			WithHint("try again in a moment").RetryIn(time.Second)
-	}
-	endTurn, err := q.awaitTurn(ctx, check)
-	if err != nil {
-		q.unreserve(len(b))
-		return raftfsm.Answer{}, err
-	}
-	if !q.calls.enter() {
-		endTurn()
-		q.unreserve(len(b))
-		return raftfsm.Answer{}, errStopping()
-	}
-
-	type outcome struct {
-		answer raftfsm.Answer
-		err    error
-	}
-	done := make(chan outcome, 1)
-	go func() { // Close waits for it
-		defer q.calls.leave()
-		answer, err := q.apply(b)
-		endTurn() // only now, because the entry can still commit after ctx ends
-		q.unreserve(len(b))
-		q.signalCommit()
-		done <- outcome{answer, err}
-	}()
-
-	select {
-	case o := <-done:
-		return o.answer, o.err
-	case <-ctx.Done():
-		return raftfsm.Answer{}, fleet.Errorf(fleet.Unknown, "proposed, but not committed in time: %w", context.Cause(ctx))
-	case <-q.dead:
-		return raftfsm.Answer{}, fleet.Errorf(fleet.Unknown, "proposed, then the store of %s failed", q.cfg.Self)
-	}
-}
-
-// awaitTurn waits until a proposal may proceed. One with a check takes all slots, and so runs alone.
-func (q *Quorum) awaitTurn(ctx context.Context, check func() error) (endTurn func(), _ error) {
-	slots := int64(1)
-	if check != nil {
-		slots = maxProposals
-	}
-	if err := q.proposalSlots.Acquire(ctx, slots); err != nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "not proposed: %w", err)
-	}
-	endTurn = func() { q.proposalSlots.Release(slots) }
-
-	if check != nil {
-		if err := check(); err != nil {
-			endTurn()
-			return nil, err
-		}
-	}
-	return endTurn, nil
-}
-
-func (q *Quorum) apply(b []byte) (raftfsm.Answer, error) {
-	f := q.raft.ApplyLog(raft.Log{Data: b}, enqueueTimeout)
-	if err := f.Error(); err != nil {
-		return raftfsm.Answer{}, q.translateRaftError(err, f.Index() != 0)
-	}
-	answer, ok := f.Response().(raftfsm.Answer)
-	if !ok {
-		return raftfsm.Answer{}, fmt.Errorf("the state machine's response to entry %d has unexpected type %T", f.Index(), f.Response())
-	}
-	return answer, nil
-}
-
-// reserve counts a proposal against the limits on uncommitted proposals, or returns false.
-func (q *Quorum) reserve(size int) bool {
-	n := q.proposals.Add(1)
-	bytes := q.proposalBytes.Add(int64(size))
-	if n > maxProposals || bytes > maxProposalBytes {
-		q.unreserve(size)
-		return false
-	}
-	return true
-}
-
-func (q *Quorum) unreserve(size int) {
-	q.proposals.Add(-1)
-	q.proposalBytes.Add(-int64(size))
-}
-
-// translateRaftError translates a Raft error to a fleet error. inLog is true if the call's entry may
-// already be in the log.
-func (q *Quorum) translateRaftError(err error, inLog bool) error {
-	switch {
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return q.errNotLeader()
-	case inLog:
-		return fleet.Errorf(fleet.Unknown, "outcome unknown: %w", err)
-	case errors.Is(err, raft.ErrRaftShutdown):
-		return errStopping()
-	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fleet.Errorf(fleet.Unavailable, "raft did not accept the call within %s: %w", enqueueTimeout, err)
-	}
-	return fleet.Errorf(fleet.Unknown, "outcome unknown: %w", err)
-}
-
-func errStopping() error { return fleet.Errorf(fleet.Unavailable, "this host is stopping") }
-
-// NotLeaderError is in the chain of every error of Kind NotLeader.
-type NotLeaderError struct {
-	Leader fleet.NodeID // the leader, as known to this host
-}
-
-// Error names the leader.
-func (e *NotLeaderError) Error() string { return "the leader is " + string(e.Leader) }
-
-func (q *Quorum) errNotLeader() error {
-	leader := q.Leader()
-	if leader == "" || leader == q.cfg.Self {
-		return fleet.Errorf(fleet.NoQuorum, "no leader is elected").
-			WithHint("try again in a moment; if this persists, a majority of the voters cannot reach each other")
-	}
-	return &fleet.Error{
-		Kind:    fleet.NotLeader,
-		Message: fmt.Sprintf("%s is not the leader", q.cfg.Self),
-		Err:     &NotLeaderError{Leader: leader},
 	}
 }
 

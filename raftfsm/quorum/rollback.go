@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,7 +14,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
-	"fleet/raftfsm/entry"
 )
 
 // This file detects a store that was rolled back to an older copy, which passes all integrity
@@ -27,22 +24,22 @@ import (
 //   - It is admitted once every peer has responded, or once askPatience has
 //     passed and enough voters have responded to form a majority with it.
 //   - If any peer reports that acknowledged data is missing, the store is
-//     permanently fenced.
+//     permanently marked as unusable ("fenced").
 //
 // The check has no false positives. A host acknowledges entries and votes in its store's
 // current term, so a store is stale if it has an older term, or the same term without the
 // entry or vote. A store with a later term is newer. (A new leader truncates entries only in
 // its own term.) Peers learn a host's progress from its Raft RPCs, and from the Marks entries
-// that leaders periodically log.
+// that leaders periodically log; see marks.go and gatedtransport.go.
 //
 // A host responds to checks before it is admitted itself, so a whole fleet, or a bare
 // majority, can start at once. The trade-off is that a rollback goes undetected if the only
 // peer that knew has also failed, and did not log it. That means losing two of three stores at
 // once, which no quorum survives.
 const (
-	askEvery    = 250 * time.Millisecond
-	askTime     = 2 * time.Second
-	askPatience = 3 * time.Second // how long to wait for all peers before a majority is enough
+	askEvery    = 250 * time.Millisecond // the pause between rounds of the check
+	askTime     = 2 * time.Second        // the timeout of one round
+	askPatience = 3 * time.Second        // how long to wait for all peers before a majority is enough
 )
 
 // Standing is a store's Raft progress at the time that it was opened.
@@ -50,88 +47,6 @@ type Standing struct {
 	Term  uint64 // current term
 	Index uint64 // last index in the log or snapshot
 	Vote  uint64 // last term in which the host voted
-}
-
-// mark is a peer's known progress, which is the minimum that its store must hold.
-type mark struct {
-	term       uint64 // highest term that the peer was seen in
-	ackTerm    uint64 // term in which the peer stored the entry at index ack
-	ack        uint64
-	voteTerm   uint64 // last term in which the peer voted for this host
-	rolledBack bool   // the peer's response to this leader showed that it lost acknowledged entries
-}
-
-func (m *mark) recordTerm(term uint64) { m.term = max(m.term, term) }
-
-// recordAck records that the peer held the log up to index in a term. Index 0 proves only the term.
-func (m *mark) recordAck(term, index uint64) {
-	m.recordTerm(term)
-	if index != 0 && m.behind(term, index) {
-		m.ackTerm = term
-		m.ack = index
-	}
-}
-
-// behind reports whether the peer's last acknowledgment precedes the given one.
-func (m *mark) behind(term, index uint64) bool {
-	if m.ackTerm != term {
-		return m.ackTerm < term
-	}
-	return m.ack < index
-}
-
-func (m *mark) recordVote(term uint64) {
-	m.recordTerm(term)
-	m.voteTerm = max(m.voteTerm, term)
-}
-
-// describeShortfall describes how s falls short of the mark, or returns "".
-func (m *mark) describeShortfall(s Standing) string {
-	switch {
-	case s.Term < m.term:
-		return fmt.Sprintf("it had reached Raft term %d, but its store is at term %d", m.term, s.Term)
-	case s.Term == m.ackTerm && s.Index < m.ack:
-		return fmt.Sprintf("it had acknowledged log entry %d in term %d, but its store ends at entry %d", m.ack, m.ackTerm, s.Index)
-	case s.Term == m.voteTerm && s.Vote < m.voteTerm:
-		return fmt.Sprintf("it had voted in term %d, but its store has no record of the vote", m.voteTerm)
-	}
-	return ""
-}
-
-// marks tracks the known progress of each peer.
-type marks struct {
-	mu   sync.Mutex // guards rows
-	rows map[fleet.NodeID]*mark
-}
-
-// update calls change with a peer's mark, under the lock. It creates the mark if necessary.
-func (m *marks) update(id fleet.NodeID, change func(*mark)) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.rows == nil {
-		m.rows = map[fleet.NodeID]*mark{}
-	}
-	if m.rows[id] == nil {
-		m.rows[id] = &mark{}
-	}
-	change(m.rows[id])
-}
-
-// of returns a copy of a peer's mark, which is zero if nothing is known.
-func (m *marks) of(id fleet.NodeID) mark {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if row := m.rows[id]; row != nil {
-		return *row
-	}
-	return mark{}
-}
-
-// keep deletes the marks of all hosts except ids.
-func (m *marks) keep(ids []fleet.NodeID) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	maps.DeleteFunc(m.rows, func(id fleet.NodeID, _ *mark) bool { return !slices.Contains(ids, id) })
 }
 
 // readStanding reads the stores' progress. Call it before Raft starts using them.
@@ -155,54 +70,6 @@ func readStanding(logs raft.LogStore, stable raft.StableStore, snaps raft.Snapsh
 	}
 	s.Index = max(last, covered)
 	return s, nil
-}
-
-// readMarksFromLog returns the marks from the newest Marks entry in the log.
-func readMarksFromLog(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
-	newest, err := newestMarks(logs)
-	if err != nil {
-		return nil, err
-	}
-
-	rows := map[fleet.NodeID]*mark{}
-	for _, m := range newest {
-		row := &mark{}
-		row.recordAck(m.Term, m.Index)
-		rows[m.Node] = row
-	}
-	return rows, nil
-}
-
-// newestMarks searches the log backward for a Marks entry. It returns nil if there is none.
-func newestMarks(logs raft.LogStore) ([]fleet.VoterMark, error) {
-	first, err := logs.FirstIndex()
-	if err != nil {
-		return nil, err
-	}
-	last, err := logs.LastIndex()
-	if err != nil {
-		return nil, err
-	}
-
-	for i := last; i >= max(first, 1); i-- {
-		var l raft.Log
-		if err := logs.GetLog(i, &l); err != nil {
-			if isNotFound(err) {
-				break // superseded by a snapshot from the leader
-			}
-			return nil, err
-		}
-
-		// Check the kind, which is the second byte, to avoid decoding the whole log.
-		isMarks := l.Type == raft.LogCommand && len(l.Data) > 2 && l.Data[1] == byte(entry.KindMarks)
-		if !isMarks {
-			continue
-		}
-		if body, err := entry.Decode(l.Data); err == nil {
-			return body.(*entry.Marks).Marks, nil
-		}
-	}
-	return nil, nil
 }
 
 // Verdict is a peer's response to a rollback check.
@@ -242,44 +109,6 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (Verdict, error) {
 	return verdict, nil
 }
 
-// RolledBack returns the voters whose responses to this leader showed that they lost
-// acknowledged entries. They do not count toward the quorum.
-func (q *Quorum) RolledBack() []fleet.NodeID {
-	q.marks.mu.Lock()
-	defer q.marks.mu.Unlock()
-	var ids []fleet.NodeID
-	for id, m := range q.marks.rows {
-		if m.rolledBack {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-// Marks returns the log progress of all voters, including this host, which must be the leader.
-func (q *Quorum) Marks() ([]fleet.VoterMark, error) {
-	voters, _, err := q.voters()
-	if err != nil {
-		return nil, err
-	}
-
-	var all []fleet.VoterMark
-	for _, id := range voters {
-		m := q.marks.of(id)
-		row := fleet.VoterMark{Node: id, Term: m.ackTerm, Index: m.ack}
-		if id == q.cfg.Self {
-			row.Term = q.raft.CurrentTerm()
-			row.Index = q.raft.LastIndex()
-		}
-		if row.Index == 0 { // nothing is known to be stored
-			row.Term = 0
-		}
-		all = append(all, row)
-	}
-	return all, nil
-}
-
 // Voters returns the voters in this host's latest Raft configuration.
 func (q *Quorum) Voters() ([]fleet.NodeID, error) {
 	voters, _, err := q.voters()
@@ -302,9 +131,6 @@ func (q *Quorum) voters() (voters, others []fleet.NodeID, err error) {
 	}
 	return voters, others, nil
 }
-
-// errNotAdmitted fails all incoming and outgoing Raft RPCs until this host passes the rollback check.
-var errNotAdmitted = errors.New("this host is waiting for the other voters to confirm that its data was not rolled back")
 
 // admission tracks whether this host has passed the rollback check and may participate in Raft.
 type admission struct {
@@ -375,14 +201,14 @@ func (q *Quorum) tryAdmission(s Standing, began time.Time) (done bool) {
 	emptyStore := s.Index == 0
 
 	got := q.askOthers(others, voters, s)
-	if got.behind != "" {
-		q.admission.setPendingReason(got.behind)
+	if got.missing != "" {
+		q.admission.setPendingReason(got.missing)
 		if emptyStore {
 			// Keep waiting. Either a voter's store was wiped, or this host was removed and is being added
 			// again, and the peer has not seen the removal yet.
 			return false
 		}
-		q.fence(got.behind)
+		q.fence(got.missing)
 		return true
 	}
 	if got.failure != nil {
@@ -418,7 +244,7 @@ func (q *Quorum) peersToAsk(voters, nonvoters []fleet.NodeID) []fleet.NodeID {
 type responses struct {
 	members int    // how many peers responded
 	voters  int    // how many of those are voters
-	behind  string // the first report of missing data, in ID order
+	missing string // the first report of missing data, in ID order
 	failure error  // from a peer that did not respond
 }
 
@@ -436,12 +262,12 @@ func (q *Quorum) askOthers(others, voters []fleet.NodeID, s Standing) (got respo
 	wg.Wait()
 
 	for i, id := range others {
-		switch {
-		case errs[i] != nil:
+		if errs[i] != nil {
 			got.failure = fmt.Errorf("%s: %w", id, errs[i])
 			continue
-		case verdicts[i].Missing != "" && got.behind == "":
-			got.behind = fmt.Sprintf("according to %s, %s", id, verdicts[i].Missing)
+		}
+		if verdicts[i].Missing != "" && got.missing == "" {
+			got.missing = fmt.Sprintf("according to %s, %s", id, verdicts[i].Missing)
 		}
 		got.members++
 
@@ -459,176 +285,15 @@ const fencedFile = "older-copy"
 
 // fence stops this Raft node and permanently marks its store, so that Open rejects it even if
 // no peer is reachable.
-func (q *Quorum) fence(behind string) {
-	err := errCorruptStore(q.cfg.Dir, "this voter's data was rolled back to an older copy: %s", behind)
+func (q *Quorum) fence(evidence string) {
+	err := errCorruptStore(q.cfg.Dir, "this voter's data was rolled back to an older copy: %s", evidence)
 	if q.cfg.onDisk() {
 		path := filepath.Join(q.cfg.Dir, fencedFile)
-		writeErr := writeSynced(path, []byte(behind+"\n"))
+		writeErr := writeSynced(path, []byte(evidence+"\n"))
 		syncErr := private.SyncDir(q.cfg.Dir)
 		if markErr := errors.Join(writeErr, syncErr); markErr != nil && !errors.Is(markErr, os.ErrExist) {
 			err = errors.Join(err, markErr)
 		}
 	}
 	q.stopWithFatalError(err)
-}
-
-// gatedTransport blocks Raft RPCs in both directions until this host is admitted, and records
-// the peers' progress from the RPCs.
-type gatedTransport struct {
-	provingTransport
-	q   *Quorum
-	rpc chan raft.RPC
-}
-
-// Consumer returns the channel of incoming RPCs.
-func (t gatedTransport) Consumer() <-chan raft.RPC { return t.rpc }
-
-// forward passes incoming RPCs to Raft, or rejects them if this host is not admitted yet.
-func (t gatedTransport) forward() {
-	for {
-		select {
-		case r := <-t.provingTransport.Consumer():
-			if !t.q.admission.opened() {
-				r.Respond(nil, errNotAdmitted)
-				continue
-			}
-			t.recordSender(r.Command)
-			select {
-			case t.rpc <- r:
-			case <-t.q.ctx.Done():
-				r.Respond(nil, raft.ErrRaftShutdown)
-			case <-t.q.dead:
-				r.Respond(nil, raft.ErrRaftShutdown)
-			}
-		case <-t.q.ctx.Done():
-			return
-		case <-t.q.dead:
-			return
-		}
-	}
-}
-
-// SetHeartbeatHandler sets the fast-path heartbeat handler, which bypasses Raft's main loop.
-func (t gatedTransport) SetHeartbeatHandler(answer func(raft.RPC)) {
-	t.provingTransport.SetHeartbeatHandler(func(r raft.RPC) {
-		if !t.q.admission.opened() {
-			r.Respond(nil, errNotAdmitted)
-			return
-		}
-		answer(r)
-	})
-}
-
-// recordSender records the sender's progress from a request. A leader persists entries before sending
-// them, and a candidate persists its term. A pre-vote proves nothing, because its term is
-// tentative.
-func (t gatedTransport) recordSender(request any) {
-	switch r := request.(type) {
-	case *raft.AppendEntriesRequest:
-		t.q.marks.update(fleet.NodeID(r.ID), func(m *mark) { m.recordAck(r.Term, r.PrevLogEntry+uint64(len(r.Entries))) })
-	case *raft.InstallSnapshotRequest:
-		t.q.marks.update(fleet.NodeID(r.ID), func(m *mark) { m.recordAck(r.Term, r.LastLogIndex) })
-	case *raft.RequestVoteRequest:
-		t.q.marks.update(fleet.NodeID(r.ID), func(m *mark) { m.recordTerm(r.Term) }) // the candidate's own vote may not be persisted yet
-	}
-}
-
-// RequestVote asks for a vote.
-func (t gatedTransport) RequestVote(id raft.ServerID, target raft.ServerAddress,
-	req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	if !t.q.admission.opened() {
-		return errNotAdmitted
-	}
-	if err := t.provingTransport.RequestVote(id, target, req, resp); err != nil {
-		return err
-	}
-
-	t.q.marks.update(fleet.NodeID(id), func(m *mark) {
-		m.recordTerm(resp.Term)
-		if resp.Granted {
-			m.recordVote(req.Term)
-		}
-	})
-	return nil
-}
-
-// RequestPreVote asks whether a vote would be given.
-func (t gatedTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
-	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if !t.q.admission.opened() {
-		return errNotAdmitted
-	}
-	return t.provingTransport.RequestPreVote(id, target, req, resp)
-}
-
-// errRolledBack replaces the response of a voter that lost acknowledged entries, so that Raft
-// does not count it.
-var errRolledBack = errors.New("the store of this voter is older than what it acknowledged")
-
-// AppendEntries sends entries and heartbeats.
-func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
-	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	// A sole voter elects itself before it is admitted. If its peers saw that new term, they would take
-	// the progress that it read at startup for a rollback.
-	if !t.q.admission.opened() {
-		return errNotAdmitted
-	}
-	if err := t.provingTransport.AppendEntries(id, target, req, resp); err != nil {
-		return err
-	}
-
-	if isHeartbeat(req) {
-		return nil // heartbeat responses can arrive out of order with replication responses
-	}
-
-	peer := fleet.NodeID(id)
-	var lostEntries bool
-	t.q.marks.update(peer, func(m *mark) { lostEntries = m.recordAppend(req, resp) })
-
-	// The follower has new entries, so it may now be told that they are committed; see commits.go.
-	if resp.Success && len(req.Entries) > 0 {
-		t.q.signalCommit()
-	}
-	if !lostEntries {
-		return nil
-	}
-
-	if voters, _, err := t.q.voters(); err == nil && !slices.Contains(voters, peer) {
-		t.q.marks.keep(voters) // the host is no longer a voter, and is rejoining with a new store
-		return nil
-	}
-	t.q.log.Warn("a voter has lost log entries that it had acknowledged", "peer", string(id))
-	return errRolledBack
-}
-
-// recordAppend records a peer's response to AppendEntries. It reports whether the peer's log ends
-// before an entry that it acknowledged in this very term.
-func (m *mark) recordAppend(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (lostEntries bool) {
-	sameTerm := resp.Term == req.Term
-	switch {
-	case sameTerm && resp.Success:
-		m.recordAck(req.Term, req.PrevLogEntry+uint64(len(req.Entries)))
-	case sameTerm && m.ackTerm == req.Term && resp.LastLog < m.ack:
-		m.rolledBack = true
-		return true
-	default:
-		m.recordTerm(resp.Term)
-	}
-	return false
-}
-
-// InstallSnapshot sends a snapshot.
-func (t gatedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
-	req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if !t.q.admission.opened() {
-		return errNotAdmitted
-	}
-	if err := t.provingTransport.InstallSnapshot(id, target, req, resp, data); err != nil {
-		return err
-	}
-
-	if resp.Success && resp.Term == req.Term {
-		t.q.marks.update(fleet.NodeID(id), func(m *mark) { m.recordAck(req.Term, req.LastLogIndex) })
-	}
-	return nil
 }
