@@ -3,9 +3,11 @@ package raftfsm
 // The audit trail is a function of the log: every voter derives the same lines from an
 // entry, and the state holds the hash of the last one. What a line contains is therefore
 // part of the feature level, like any other decision in this package.
+//
+// The audit functions run after an entry's handler. They read what it left in the step: s.by is the
+// operator who signed the entry, and s.object is the name of what it created or changed.
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -50,10 +52,13 @@ func (s *step) audit(body entry.Body, answer any, trail Trail) {
 	s.auditEntry(body, answer)
 	s.addAuditOrigins(body)
 	s.addCommandApprovals()
-	if len(s.records) == 0 {
-		return
+	if len(s.records) > 0 {
+		s.appendAuditLines(head, trail)
 	}
+}
 
+// appendAuditLines numbers s.records, and chains them to head: each line holds the hash of the one before.
+func (s *step) appendAuditLines(head state.Audit, trail Trail) {
 	now := auditTime(s.LastStamp())
 	for i := range s.records {
 		r := &s.records[i]
@@ -106,21 +111,21 @@ func AuditHosts(v state.View, ids ...fleet.NodeID) []fleet.AuditHost {
 func (s *step) auditEntry(body entry.Body, answer any) {
 	changes := s.Changes()
 
-	// asked has the requester, and is the template for this entry's lines. s.by is nil if the entry
+	// base has the requester, and is the template for this entry's lines. s.by is nil if the entry
 	// is unsigned, or repeats a request that was already applied.
-	asked := fleet.Activity{Kind: fleet.AuditChange, Outcome: fleet.OutcomeSuccess}
+	base := fleet.Activity{Kind: fleet.AuditChange, Outcome: fleet.OutcomeSuccess}
 	if s.by != nil {
-		asked.Operator = s.by.Name
-		asked.Parent = s.by.Parent
+		base.Operator = s.by.Name
+		base.Parent = s.by.Parent
 	}
 
 	if e, ok := body.(authority); ok && s.by != nil {
-		asked.Address = e.Signed().Source
-		s.auditSignedEntry(body, answer, asked)
+		base.Address = e.Signed().Source
+		s.auditSignedEntry(body, answer, base)
 	} else {
-		s.auditUnsignedEntry(body, answer, asked)
+		s.auditUnsignedEntry(body, answer, base)
 	}
-	s.auditChanges(changes, asked)
+	s.auditChanges(changes, base)
 }
 
 // auditSignedEntry records an entry that an operator signed.
@@ -150,6 +155,8 @@ func (s *step) auditSignedEntry(body entry.Body, answer any, a fleet.Activity) {
 	if signal, ok := body.(*entry.Signal); ok {
 		s.addApprovalRequest(&a, signal)
 	}
+
+	// If the object is a current or removed host, the line also gets its name.
 	if id := fleet.NodeID(s.object); s.Node(id) != nil || s.Removal(id) != nil {
 		a.Hosts = AuditHosts(s.View, id)
 	}
@@ -196,17 +203,7 @@ func (s *step) defineDetail(typ string, item *entry.DefineItemV1) detail {
 		"Type":        newest.Attributes["Type"],
 		"Description": newest.Attributes["Description"],
 		"Owner":       newest.Attributes[fleet.OwnerAttribute],
-	}
-	hasContent := item.SHA256 != ""
-	switch {
-	case !hasContent && len(item.Labels) == 0:
-		d["Operation"] = "Annotate"
-	case !hasContent:
-		d["Operation"] = "Label"
-	case len(definition.Versions) == 1:
-		d["Operation"] = "Create"
-	default:
-		d["Operation"] = "Update"
+		"Operation":   auditedDefineOperation(item, definition),
 	}
 
 	if typ != "Parameter" { // a digest would reveal a short value
@@ -232,6 +229,21 @@ func (s *step) defineDetail(typ string, item *entry.DefineItemV1) detail {
 	annotations = append(annotations, item.DropAnnotations...)
 	d["Annotations"] = strings.Join(annotations, ",")
 	return d
+}
+
+// auditedDefineOperation names the kind of change that item made. definition is its result.
+func auditedDefineOperation(item *entry.DefineItemV1, definition *fleet.Definition) string {
+	hasContent := item.SHA256 != ""
+	switch {
+	case !hasContent && len(item.Labels) == 0:
+		return "Annotate"
+	case !hasContent:
+		return "Label"
+	case len(definition.Versions) == 1:
+		return "Create"
+	default:
+		return "Update"
+	}
 }
 
 // auditUnsignedEntry records an entry that came from the root key, a host or the leader.
@@ -293,62 +305,4 @@ func (s *step) auditUnsignedEntry(body entry.Body, answer any, a fleet.Activity)
 		return
 	}
 	s.record(a)
-}
-
-// emitAuditRows writes the head of the trail, and the tables that depend on it, to a snapshot.
-func emitAuditRows(v state.View, emit func(table string, row any) error) error {
-	head := v.Audit()
-	if head.Seq == 0 {
-		return nil
-	}
-	if err := emit(tableAudit, &head); err != nil {
-		return err
-	}
-
-	if err := emitAll(emit, tableConditions, v.Conditions("")); err != nil {
-		return err
-	}
-	return emitAll(emit, tableDeliveries, v.Deliveries())
-}
-
-func (r *restorer) loadAudit(row *state.Audit) error {
-	switch {
-	case r.step.Audit().Seq != 0:
-		return errDuplicateRow
-	case row.Seq == 0:
-		return errors.New("the snapshot has an audit trail that has not started")
-	}
-	r.step.PutAudit(*row)
-	return nil
-}
-
-// checkAudit rejects a snapshot that shortens or replaces the known audit trail, or omits the
-// delivery state of a notification.
-func (r *restorer) checkAudit() error {
-	head, known := r.step.Audit(), r.old.Audit()
-	if head.Seq != 0 && r.step.Features() < entry.AuditLevel {
-		return fmt.Errorf("the snapshot has an audit trail at feature level %d", r.step.Features())
-	}
-
-	shortened := head.Seq < known.Seq
-	replaced := head.Seq == known.Seq && head.Hash != known.Hash
-	if shortened || replaced {
-		return fmt.Errorf("the snapshot's audit trail does not continue line %d", known.Seq)
-	}
-
-	if r.step.Features() < entry.AuditLevel {
-		return nil
-	}
-
-	// A delivery is a notification's position in the trail. A notification that was stored before the
-	// fleet supported them has none.
-	const anyPrefix, fromStart, noLimit = "", "", 0
-	for _, d := range r.step.Definitions(fleet.NotificationType, anyPrefix, fromStart, noLimit) {
-		newest := d.Newest()
-		tracked := newest.Stamp > r.step.RolesSince() && !newest.Removed
-		if tracked && r.step.Delivery(d.Name) == nil {
-			return fmt.Errorf("notification %s has no delivery", d.Name)
-		}
-	}
-	return nil
 }

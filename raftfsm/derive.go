@@ -7,12 +7,14 @@ package raftfsm
 //
 // Apply does not repeat the derivation. It checks the signatures, the order of the steps, that
 // what the voters read has not changed since, and the owner's permissions.
+//
+// A record's Index is the log index of the state that the voters read. An execution's Sequence counts
+// its records, and its Source is the log index of the definition's version that it runs.
 
 import (
 	"slices"
 
 	"fleet/node/fleet"
-	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -36,14 +38,8 @@ func applyDerive(s *step, e *entry.Derive) (any, error) {
 		Record:     e.Record,
 		Signatures: e.Signatures,
 	}
-	trust := s.Trust()
-	currentTrust := d.Fleet == s.fleet && d.Epoch == trust.Epoch && d.TrustVersion == trust.Version
-	if !currentTrust || !row.SignedBy(trust) {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "execution %s is not signed by %d of the present voters", row.ID, trust.K)
-	}
-	if !withinDerivedLife(s.stamp, d.Stamp) {
-		return nil, fleet.Errorf(fleet.Expired, "execution %s was signed at %s; fleet time is %s",
-			row.ID, formatTime(d.Stamp), formatTime(s.stamp))
+	if err := s.checkRecordSignatures(row, d); err != nil {
+		return nil, err
 	}
 
 	var before fleet.Execution
@@ -60,22 +56,36 @@ func applyDerive(s *step, e *entry.Derive) (any, error) {
 
 	// checkOrder has verified that the record starts with the earlier steps.
 	added := row.Steps[len(before.Steps):]
-	if err := s.sendAdded(d, added, e.Command); err != nil {
+	if err := s.sendNewStepCommand(d, added, e.Command); err != nil {
 		return nil, err
 	}
 	if err := s.applyEffect(d, e.Effect); err != nil {
 		return nil, err
 	}
 
-	s.PutSigningTrust(trust)
+	s.PutSigningTrust(s.Trust()) // Restore needs this list of voters to verify the record
 	s.PutExecution(row)
 	s.cancelSteps(row)
 	return row, s.releaseLabels(&row.Execution)
 }
 
-// sendAdded creates the command of a record's new steps, if any. The voters signed only the
+// checkRecordSignatures checks that enough current voters signed d, the record of row, and did so recently.
+func (s *step) checkRecordSignatures(row *state.Execution, d *entry.Derived) error {
+	trust := s.Trust()
+	currentTrust := d.Fleet == s.fleet && d.Epoch == trust.Epoch && d.TrustVersion == trust.Version
+	if !currentTrust || !row.SignedBy(trust) {
+		return fleet.Errorf(fleet.Unauthenticated, "execution %s is not signed by %d of the present voters", row.ID, trust.K)
+	}
+	if !withinDerivedLife(s.stamp, d.Stamp) {
+		return fleet.Errorf(fleet.Expired, "execution %s was signed at %s; fleet time is %s",
+			row.ID, formatTime(d.Stamp), formatTime(s.stamp))
+	}
+	return nil
+}
+
+// sendNewStepCommand creates the command of a record's new steps, if any. The voters signed only the
 // digest in the step, so the entry's command must match it.
-func (s *step) sendAdded(d *entry.Derived, added []fleet.ExecutionStep, sent *entry.DerivedCommand) error {
+func (s *step) sendNewStepCommand(d *entry.Derived, added []fleet.ExecutionStep, sent *entry.DerivedCommand) error {
 	var sending []fleet.ExecutionStep
 	for _, step := range added {
 		if step.Command != "" {
@@ -187,9 +197,9 @@ func (s *step) scheduledID(e *fleet.Execution) string {
 		return fleet.ScheduledID(s.fleet, e.Name, e.Due)
 	case e.Type == fleet.AssociationType:
 		return s.Rollouts(e.Name).NextID(s.fleet, e.Name, e.Revision)
-	case e.Parent() != "":
+	case e.Parent() != "": // started by a step of another execution
 		return fleet.ChildID(e.Run.Parent, e.Run.Step, e.Run.Child)
-	case e.Run != nil:
+	case e.Run != nil: // a runbook that an event triggered
 		return fleet.TriggeredID(s.fleet, e.Name, e.Run.Event)
 	}
 	return ""
@@ -256,121 +266,4 @@ func ChangedSince(v state.View, typ string, index uint64) bool {
 		}
 	}
 	return false
-}
-
-// reservedID returns the error for an operator's command whose ID is in the range reserved for
-// derived commands. The leader chooses command IDs, so a compromised leader could otherwise
-// use the ID of a future canary command, and replay the signed success as the canary's result.
-func reservedID(id string) error {
-	return fleet.Errorf(fleet.Invalid, "command ID %s is reserved for maintenance windows", id)
-}
-
-// MaySend checks that a principal may send a command to the hosts that it names.
-func MaySend(v state.View, by *fleet.Operator, req *entry.SendCommandV1, stamp int64) error {
-	if by.Limited() {
-		_, err := newConfinement(v, by, stamp).commandTargets(req)
-		return err
-	}
-	return policy.Of(by).Check(policy.Request{Operation: policy.SendCommand})
-}
-
-// sendDerived creates the command of a step.
-func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *entry.DerivedCommand) error {
-	e := &d.Execution
-	owner, err := s.ExecutionOwner(e, s.stamp)
-	if err != nil {
-		return err
-	}
-
-	// Partial asks only whether the owner may send commands at all. commandOf checks the hosts.
-	if err := policy.Of(owner).Check(policy.Request{Operation: policy.SendCommand, Partial: true}); err != nil {
-		return err
-	}
-	c, err := s.commandOf(sent.Send(step.Command), owner)
-	if err != nil {
-		return err
-	}
-
-	// The voters chose the targets from the state at d.Index. Their choice is void if its inputs changed.
-	changed := func(id fleet.NodeID) bool { return s.Node(id).Index > d.Index }
-	switch {
-	case owner.Name != e.Owner || !e.Open() || e.Halted || s.StepStopped(e.ID, step):
-		return fleet.Errorf(fleet.Conflict, "execution %s was stopped", e.ID)
-	case s.stamp >= step.NotAfter:
-		return fleet.Errorf(fleet.Expired, "the cutoff of execution %s has passed", e.ID)
-	case slices.ContainsFunc(c.Targets, changed) || ChangedSince(s.View, "Baseline", d.Index):
-		return fleet.Errorf(fleet.Conflict, "a host or baseline changed after execution %s was signed", e.ID)
-	}
-
-	limitToStep(c, e, step)
-	s.PutContent(sent.Document)
-	s.PutCommand(c)
-	s.PutRequest(&state.Request{Kind: entry.KindDerive, Object: string(c.ID), Stamp: s.stamp, Request: sent.Request})
-
-	// Do not wait for the targets that the record lists as offline.
-	s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
-		if _, offline := slices.BinarySearch(d.Offline, row.Index); offline {
-			row.State = fleet.Undeliverable
-			row.Reason = fleet.ReasonOffline
-		}
-		return row
-	})
-	return nil
-}
-
-// limitToStep makes a command part of an execution: no host starts it after the cutoff, step.NotAfter.
-func limitToStep(c *fleet.Command, e *fleet.Execution, step *fleet.ExecutionStep) {
-	c.Execution = e.ID
-	c.Turns = step.Turns
-
-	// An earlier cutoff always shortens the deadlines. A later one extends them only with Turns, where
-	// each host waits until the cutoff for the leader to release it.
-	shift := step.NotAfter - c.NotAfter
-	if shift < 0 || c.Turns {
-		c.NotAfter += shift
-		c.Expires += shift
-	}
-}
-
-// cancelledStates returns the states in which invocations of c must be cancelled, given the
-// current state of its execution e.
-func cancelledStates(v state.View, e *state.Execution, c *fleet.Command) []fleet.InvocationState {
-	step := e.Step(c.ID)
-	if step.Cancelled {
-		return []fleet.InvocationState{fleet.Pending, fleet.Staged, fleet.Released, fleet.InProgress}
-	}
-	if !e.Halted && !v.StepStopped(e.ID, step) {
-		return nil
-	}
-
-	// The execution was stopped, so hosts that have not started should not. With rate control (Staged),
-	// a pending host is certain not to have started. Without it, its report may be on the way, and a
-	// cancel would kill the running command. That is worth the risk only for an interrupted run or a
-	// wait for offline hosts, and never for an installation.
-	interrupted := !e.Open()
-	waitsForOffline := c.DeliverySeconds > entry.PromptDelivery
-	worthRisk := !step.Installs && (interrupted || waitsForOffline)
-	if !c.Staged() && !worthRisk {
-		return nil
-	}
-	return []fleet.InvocationState{fleet.Pending, fleet.Staged}
-}
-
-// cancelSteps cancels the invocations of an execution's open commands that should no longer run.
-func (s *step) cancelSteps(e *state.Execution) {
-	for i := range e.Steps {
-		c := s.Command(e.Steps[i].Command)
-		if c == nil || !c.Open() || c.Execution != e.ID {
-			continue
-		}
-
-		if states := cancelledStates(s.View, e, c); c.Count(states...) > 0 {
-			s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
-				if slices.Contains(states, row.State) {
-					row.State = row.State.Cancel()
-				}
-				return row
-			})
-		}
-	}
 }

@@ -20,7 +20,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -41,157 +40,6 @@ const (
 	envelopeRing = "age-encryption.org/v1\nThis backup is intact, but this release cannot restore it. Upgrade fleet on this machine, then try again.\n"
 )
 
-// viewTables lists tables by the lowest feature level whose view includes them. Unlisted
-// tables are never included.
-var viewTables = map[uint32][]string{
-	entry.BaseLevel: {tableApplied, tableFleet, tableTrust, tableClock, tableOperators},
-	EnvelopeLevel: {
-		tableAppoint, tableRequests, tableActivations, tableNodes, tableRemovals,
-		tableContents, tableCommands, tableShards, tableTargets,
-	},
-	entry.RoleLevel: {
-		tableLeases, tableSigning, tableExecutions, tableAudit,
-		tableDeliveries, tableDefines, tableDefined, tableDefinitions,
-	},
-}
-
-// rowLevel returns the lowest feature level whose view can include row. Older releases reject
-// unknown fields, so TestViewFields fails when a row type gains one.
-func rowLevel(row any) uint32 {
-	switch row := row.(type) {
-	case *state.Appointment:
-		return appointmentLevel(row)
-	case *state.Lease:
-		return leaseLevel(row)
-	case *state.Request:
-		return requestLevel(row)
-	case *state.Execution:
-		return executionLevel(row)
-	case *fleet.Command:
-		return commandLevel(row)
-	case *state.DefineRequest:
-		if row.Attestation != nil {
-			return entry.RunbookCallsLevel
-		}
-	}
-	return entry.BaseLevel
-}
-
-// In the functions below, the first case that matches decides, so a new level goes on top.
-
-func appointmentLevel(row *state.Appointment) uint32 {
-	switch {
-	case slices.ContainsFunc(row.Contents, entry.NeedsPersonalAccountLevel):
-		return entry.PersonalAccountLevel
-	case slices.ContainsFunc(row.Contents, entry.NeedsAccessLevel):
-		return entry.AccessLevel
-	case row.Kind == entry.KindDefine, entry.NeedsRoleLevel(row.Request):
-		return max(row.Kind.Level(), entry.RoleLevel)
-	}
-	return row.Kind.Level()
-}
-
-func leaseLevel(row *state.Lease) uint32 {
-	withdrawn := row.Withdrawn != 0 && row.Login == nil // at lower levels, only logins are withdrawn
-	if row.Creator != "" || withdrawn || entry.NeedsAccessLevel(row.Request) {
-		return entry.AccessLevel
-	}
-	return entry.BaseLevel
-}
-
-func requestLevel(row *state.Request) uint32 {
-	isCommand := row.Kind == entry.KindSendCommand
-	isSignal := row.Kind == entry.KindSignal
-	_, action, _ := strings.Cut(row.Object, "/")
-
-	switch {
-	case isCommand && entry.NeedsPersonalAccountLevel(row.Request):
-		return entry.PersonalAccountLevel
-	case isCommand && entry.NeedsPackageCheckLevel(row.Request):
-		return entry.PackageCheckLevel
-	case isCommand && entry.NeedsPatchRunLevel(row.Request):
-		return entry.PatchRunLevel
-	case row.Kind == entry.KindScheduleBackup && entry.NeedsBackupKeysLevel(row.Request):
-		return entry.BackupKeysLevel
-	case isSignal && entry.NeedsRoundLevel(row.Request):
-		return entry.RoundLevel
-	case isSignal && action == fleet.SignalForceStop:
-		return entry.RunbookLevel
-	case isCommand && entry.NeedsDestinationLevel(row.Request):
-		return entry.DestinationLevel
-	case isCommand && entry.NeedsAccessLevel(row.Request):
-		return entry.AccessLevel
-	case row.Kind == entry.KindScheduleBackup && entry.NamesAudit(row.Request):
-		return entry.RecoveryLevel
-	case row.Kind == entry.KindAddTags, row.Kind == entry.KindCancelCommand, entry.NeedsRoleLevel(row.Request):
-		// A cancellation is invalid without its command, which the view may lack.
-		return max(row.Kind.Level(), entry.RoleLevel)
-	}
-	return row.Kind.Level()
-}
-
-func executionLevel(row *state.Execution) uint32 {
-	switch {
-	case row.LeftOut != nil:
-		return entry.CoverageLevel
-	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Round > 0 }):
-		return entry.RoundLevel
-	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Asked != "" }):
-		return entry.GuardLevel
-	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Turns }):
-		return entry.PatchLevel
-	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Protected || s.Lock != nil }):
-		return entry.RunbookLevel
-	}
-	return entry.BaseLevel
-}
-
-func commandLevel(row *fleet.Command) uint32 {
-	switch {
-	case row.ExtendedTo != 0:
-		return entry.ExtendLevel
-	case row.Personal != nil:
-		return entry.PersonalAccountLevel
-	case row.PatchRun != nil:
-		return entry.PatchRunLevel
-	case row.Destinations != "":
-		return entry.DestinationLevel
-	case row.Turns:
-		return entry.PatchLevel
-	case row.Open(): // an open command may depend on a cancel request
-		return entry.RoleLevel
-	}
-	return entry.BaseLevel
-}
-
-// cancelsNewerCommand reports whether row cancels a command that the view for a level omits. Such a
-// row would make the whole view invalid.
-func (s *snapshot) cancelsNewerCommand(row any, level uint32) bool {
-	request, ok := row.(*state.Request)
-	if !ok || request.Kind != entry.KindCancelCommand {
-		return false
-	}
-	cancel, err := entry.ParseCancelCommand(request.Request)
-	if err != nil {
-		return false // loading the row rejects it
-	}
-	if c := s.store.Command(fleet.CommandID(cancel.CommandId)); c != nil && commandLevel(c) > level {
-		return true
-	}
-	sent := s.store.Request(entry.KindSendCommand, cancel.CommandId)
-	return sent != nil && rowLevel(sent) > level
-}
-
-// derivesNewerCommand is like cancelsNewerCommand, for the request with which a run sent a command.
-func (s *snapshot) derivesNewerCommand(row any, level uint32) bool {
-	request, ok := row.(*state.Request)
-	if !ok || request.Kind != entry.KindDerive {
-		return false
-	}
-	c := s.store.Command(fleet.CommandID(request.Object))
-	return c != nil && commandLevel(c) > level
-}
-
 // view returns the subset of the snapshot that a release at the given feature level can
 // verify. It omits rows of higher levels. Rows that depend on omitted ones then fail
 // verification, and are omitted too.
@@ -201,28 +49,11 @@ func (s *snapshot) view(level uint32) (*snapshot, error) {
 		included = append(included, viewTables[l]...)
 	}
 
+	// Load the rows as Restore would, so that the view holds only rows that pass verification.
 	r := newRestorer(s.store.Fleet().ID, state.New())
 	defer r.step.Abort()
 	err := s.emit(func(table string, row any) error {
-		row, err := s.downgrade(table, row, level)
-		if err != nil {
-			return err
-		}
-
-		if table == tableFeatures {
-			r.step.SetFeatures(max(level, EnvelopeLevel), s.store.RolesSince())
-			return nil
-		}
-		if !slices.Contains(included, table) || rowLevel(row) > level {
-			return nil
-		}
-		if s.cancelsNewerCommand(row, level) || s.derivesNewerCommand(row, level) {
-			return nil
-		}
-
-		load := tables[tableIndex(table)].load
-		_ = load(r, wire.MustMarshal(row)) // a rejected row is left out
-		return nil
+		return s.addToView(r, level, included, table, row)
 	})
 	if err != nil {
 		return nil, err
@@ -237,6 +68,30 @@ func (s *snapshot) view(level uint32) (*snapshot, error) {
 	return &snapshot{store: r.store, applied: s.applied}, nil
 }
 
+// addToView loads a row into r, unless the view for a level omits it. included lists that view's tables.
+func (s *snapshot) addToView(r *restorer, level uint32, included []string, table string, row any) error {
+	row, err := s.downgrade(table, row, level)
+	if err != nil {
+		return err
+	}
+
+	// The view declares a level that the client supports, instead of the fleet's.
+	if table == tableFeatures {
+		r.step.SetFeatures(max(level, EnvelopeLevel), s.store.RolesSince())
+		return nil
+	}
+	if !slices.Contains(included, table) || rowLevel(row) > level {
+		return nil
+	}
+	if s.cancelsNewerCommand(row, level) || s.derivesNewerCommand(row, level) {
+		return nil
+	}
+
+	load := tables[tableIndex(table)].load
+	_ = load(r, wire.MustMarshal(row)) // a rejected row is left out
+	return nil
+}
+
 // downgrade returns a row without the parts that a lower feature level cannot read, if the view
 // cannot do without the row. It returns other rows unchanged.
 func (s *snapshot) downgrade(table string, row any, level uint32) (any, error) {
@@ -246,14 +101,18 @@ func (s *snapshot) downgrade(table string, row any, level uint32) (any, error) {
 			return nil, err
 		}
 		if level < entry.RecoveryLevel {
+			// These releases read only a trust.json that the fleet's first root key signed.
 			return &bytesRow{t.Legacy().Raw()}, nil
 		}
 	}
 
+	// Older releases store only one request for each log entry.
 	if request, ok := row.(*state.DefineRequest); ok && level < entry.ChangeLevel {
 		return s.singleRequest(request), nil
 	}
-	if d, ok := row.(*fleet.Definition); ok && level < entry.GuardLevel { // omitting the row would orphan its requests
+
+	// Older releases reject the field Unpinned. Omitting the whole row would orphan its requests.
+	if d, ok := row.(*fleet.Definition); ok && level < entry.GuardLevel {
 		legacy := *d
 		legacy.Unpinned = 0
 		return &legacy, nil
@@ -285,17 +144,23 @@ func (s *snapshot) writeEnvelope(to io.Writer, level uint32, complete *snapshot)
 	}
 
 	return writeSnapshot(to, func(emit func(string, any) error) error {
-		enclosed := false
-		return view.emit(func(table string, row any) error {
-			// Tables must be in order, so the chunks go directly after the view's own contents.
-			if !enclosed && tableIndex(table) > tableIndex(tableContents) {
-				enclosed = true
-				if err := complete.emitChunks(emit); err != nil {
-					return err
-				}
+		return view.emitWithEnclosure(emit, complete)
+	})
+}
+
+// emitWithEnclosure emits the rows of s, and all of enclosure as additional rows of the contents table.
+func (s *snapshot) emitWithEnclosure(emit func(table string, row any) error, enclosure *snapshot) error {
+	enclosed := false
+	return s.emit(func(table string, row any) error {
+		// Tables must be in order, so the chunks go before the first row of a later table. A view always
+		// has such a row: its secret key.
+		if !enclosed && tableIndex(table) > tableIndex(tableContents) {
+			enclosed = true
+			if err := enclosure.emitChunks(emit); err != nil {
+				return err
 			}
-			return emit(table, row)
-		})
+		}
+		return emit(table, row)
 	})
 }
 

@@ -11,11 +11,11 @@ package raftfsm
 //
 // A lease ends when it expires or is revoked. Its row is kept beyond that, because Restore needs it
 // to verify the stored requests that it signed.
+//
+// In this file, "by" is the signer of the request that is being applied, and s.stamp is its time.
 
 import (
-	"bytes"
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -27,10 +27,6 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// leaseReview is how often pruning rechecks an ended lease that is kept because it signed a
-// stored request.
-const leaseReview = 24 * time.Hour
-
 // populateLease fills in the fields of a lease that follow from its request, and its proof or attestation.
 func populateLease(l *state.Lease) error {
 	if err := readLeaseRequest(l); err != nil {
@@ -40,6 +36,27 @@ func populateLease(l *state.Lease) error {
 		return readLeaseProof(l)
 	}
 	return readLeaseAttestation(l)
+}
+
+func readLeaseRequest(l *state.Lease) error {
+	req, err := entry.ParseCreateLease(l.Request)
+	if err != nil {
+		return err
+	}
+
+	l.Name = fleet.OperatorName(req.Name)
+	l.Key = req.Key()
+	l.May = mayOf(req.May, req.Roles)
+	l.Roles = req.Roles
+	l.Until = req.Until * int64(time.Second)
+	l.Login = req.Login
+	l.Parent = fleet.OperatorName(req.Parent)
+
+	if l.Until > l.Stamp+int64(entry.MaxLeaseLife) {
+		return fleet.Errorf(fleet.Invalid, "a lease can last at most %d days", entry.MaxLeaseLife/(24*time.Hour)).
+			WithHint("for longer access, use: fleet operator add NAME --until DATE")
+	}
+	return nil
 }
 
 // readLeaseProof sets the parent of a lease that an operator signed: the service account that
@@ -93,27 +110,6 @@ func readLeaseAttestation(l *state.Lease) error {
 	return nil
 }
 
-func readLeaseRequest(l *state.Lease) error {
-	req, err := entry.ParseCreateLease(l.Request)
-	if err != nil {
-		return err
-	}
-
-	l.Name = fleet.OperatorName(req.Name)
-	l.Key = req.Key()
-	l.May = mayOf(req.May, req.Roles)
-	l.Roles = req.Roles
-	l.Until = req.Until * int64(time.Second)
-	l.Login = req.Login
-	l.Parent = fleet.OperatorName(req.Parent)
-
-	if l.Until > l.Stamp+int64(entry.MaxLeaseLife) {
-		return fleet.Errorf(fleet.Invalid, "a lease can last at most %d days", entry.MaxLeaseLife/(24*time.Hour)).
-			WithHint("for longer access, use: fleet operator add NAME --until DATE")
-	}
-	return nil
-}
-
 // createLease creates a lease, or changes the expiry of an active one with the same key.
 func createLease(s *step, e *entry.CreateLease, by *fleet.Operator) (string, error) {
 	if err := s.requireRoles(); err != nil {
@@ -149,8 +145,8 @@ func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
 		return s.admitLogin(l)
 	}
 
-	sameKey := s.Lease(l.Key.ID())
 	sameName := s.LeaseNamed(l.Name, s.stamp)
+	// Names that end in an identity provider's name are reserved, unless an active lease has one already.
 	looksLikePerson := sameName == nil && s.EndsInProvider(string(l.Name))
 	if s.IsPerson(l.Name) || looksLikePerson {
 		return fleet.Errorf(fleet.Conflict, "%q is reserved for a person who logs in", l.Name).
@@ -159,6 +155,7 @@ func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
 
 	// The name of an active lease can be used only to renew that lease.
 	if sameName != nil {
+		sameKey := s.Lease(l.Key.ID())
 		isSameLease := sameName == sameKey
 		if !isSameLease || !isRenewalOf(l, sameKey) {
 			return fleet.Errorf(fleet.Conflict,
@@ -170,6 +167,12 @@ func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
 		return nil
 	}
 
+	return s.checkNewLease(l, by)
+}
+
+// checkNewLease checks the key, the name and the parent's quota for a lease that renews no other.
+func (s *step) checkNewLease(l *state.Lease, by *fleet.Operator) error {
+	sameKey := s.Lease(l.Key.ID())
 	switch {
 	case sameKey != nil:
 		return fleet.Errorf(fleet.Conflict, "the key was already used for lease %q", sameKey.Name).WithHint("generate a new key")
@@ -240,11 +243,12 @@ func (s *step) hadOperator(name fleet.OperatorName, stamp int64) bool {
 
 // putLease stores a lease and returns the object that answerLease reads.
 func (s *step) putLease(l *state.Lease) string {
-	l.Review = l.End() + int64(entry.KeptLease)
+	l.Review = l.End() + int64(entry.KeptLease) // when pruneLeases first considers deleting it
 	s.PutLease(l)
 	return l.Key.Text()
 }
 
+// answerLease returns the lease whose public key is object, as the response to a request.
 func answerLease(s *step, object string) any {
 	key, err := fleet.ParsePublicKey(object)
 	if err != nil {
@@ -273,24 +277,32 @@ func revokeLease(s *step, e *entry.RevokeLease, by *fleet.Operator) (string, err
 		leases = s.LeasesNamed(named.Name)
 	}
 	for _, l := range leases {
-		active := l.Revoked == 0 && s.stamp < l.Until
 		if err := s.checkCanRevoke(by, l); err != nil {
-			if active || l == named {
+			if l == named || s.isLeaseOpen(l) {
 				return "", err
 			}
 			continue // another login of the same person, which has already ended
 		}
-
-		ended := *l
-		if active {
-			ended.Revoked = s.stamp
-		}
-		if ended.Withdrawn == 0 && s.shouldMarkWithdrawn(by, &ended, req.Person) {
-			ended.Withdrawn = s.stamp
-		}
-		s.putLease(&ended)
+		s.storeRevocation(by, l, req.Person)
 	}
 	return named.Key.Text(), nil
+}
+
+// isLeaseOpen reports whether a lease has neither been revoked nor reached its expiry.
+func (s *step) isLeaseOpen(l *state.Lease) bool {
+	return l.Revoked == 0 && s.stamp < l.Until
+}
+
+// storeRevocation stores a revoked copy of l. A lease that has already ended keeps its end time.
+func (s *step) storeRevocation(by *fleet.Operator, l *state.Lease, wholePerson bool) {
+	ended := *l
+	if s.isLeaseOpen(l) {
+		ended.Revoked = s.stamp
+	}
+	if ended.Withdrawn == 0 && s.shouldMarkWithdrawn(by, &ended, wholePerson) {
+		ended.Withdrawn = s.stamp
+	}
+	s.putLease(&ended)
 }
 
 // shouldMarkWithdrawn reports whether a revocation also sets the Withdrawn time of l, which has ended.
@@ -335,6 +347,10 @@ func (s *step) checkCanRevoke(by *fleet.Operator, l *state.Lease) error {
 	return nil
 }
 
+// leaseReview is how often pruning rechecks an ended lease that is kept because it signed a
+// stored request.
+const leaseReview = 24 * time.Hour
+
 // pruneLeases deletes ended leases that no stored request needs for its verification.
 func (s *step) pruneLeases() {
 	for _, l := range s.LeasesToReview(s.stamp, pruneLimit) {
@@ -348,112 +364,4 @@ func (s *step) pruneLeases() {
 		kept.Review = s.stamp + int64(leaseReview)
 		s.PutLease(&kept)
 	}
-}
-
-// loadLease verifies a lease's signature. The parent's permissions are checked later, whenever
-// the lease is used.
-func (r *restorer) loadLease(l *state.Lease) error {
-	if r.genesis == nil {
-		return errNoGenesis
-	}
-	if err := entry.CheckStamp(l.Stamp); err != nil {
-		return err
-	}
-	if err := populateLease(l); err != nil {
-		return err
-	}
-	if r.step.Lease(l.Key.ID()) != nil {
-		return errDuplicateRow
-	}
-
-	if l.Attestation == nil { // checkEffects verifies attestations, once the whole snapshot is loaded
-		operation := entry.KindCreateLease.Operation()
-		_, _, err := authorize(r.step.View, r.operatorAt(l.Stamp), entry.MaxLevel, operation, l.Stamp, l.Request, l.Proof)
-		if err != nil {
-			return err
-		}
-	}
-	if !leaseTimesValid(l, r.step.LastStamp()) {
-		return fmt.Errorf("lease %s has invalid times", l.Name)
-	}
-
-	if err := r.step.checkNewKey(l.Key); err != nil {
-		return err
-	}
-	if r.step.hadOperator(l.Name, l.Stamp) {
-		return fmt.Errorf("lease %s has the name of an operator", l.Name)
-	}
-	if r.hasPersonNameConflict(l) {
-		return fmt.Errorf("the login name %s is not unique to one person", l.Name)
-	}
-
-	// Stamps never decrease, so a lease from before this replica's last entry must be in its state.
-	known := r.old.Lease(l.Key.ID())
-	seen := known != nil && known.Stamp == l.Stamp && bytes.Equal(known.Proof, l.Proof) && bytes.Equal(known.Request, l.Request)
-	if !seen && l.Stamp < r.old.LastStamp() {
-		return fmt.Errorf("lease %s is dated %s, but this replica never applied it", l.Name, formatTime(l.Stamp))
-	}
-
-	r.step.PutLease(l)
-	return nil
-}
-
-// leaseTimesValid reports whether the times of a lease are in a possible order, given the time of
-// the snapshot's last entry.
-func leaseTimesValid(l *state.Lease, last int64) bool {
-	if l.Created <= 0 || l.Created > l.Stamp || l.Stamp > last {
-		return false
-	}
-
-	revokedWhileActive := l.Stamp <= l.Revoked && l.Revoked < l.Until
-	if l.Revoked != 0 && !revokedWhileActive {
-		return false
-	}
-	withdrawnAfterEnd := l.End() <= l.Withdrawn && l.Withdrawn <= last
-	if l.Withdrawn != 0 && !withdrawnAfterEnd {
-		return false
-	}
-	return l.Review >= l.End()+int64(entry.KeptLease)
-}
-
-// hasPersonNameConflict reports whether loading l would give a person two names, or make them share one.
-func (r *restorer) hasPersonNameConflict(l *state.Lease) bool {
-	nameOfPerson := r.step.IsPerson(l.Name)
-	if l.Login == nil {
-		return nameOfPerson
-	}
-	if nameOfPerson {
-		return r.step.PersonName(l.Login) != l.Name
-	}
-
-	// This is the first login with its name, so both the person and the name must be new.
-	return r.step.PersonName(l.Login) != "" || len(r.step.LeasesNamed(l.Name)) > 0
-}
-
-// checkLeases rejects a snapshot that undoes a revocation.
-func (r *restorer) checkLeases() error {
-	for _, known := range r.old.Leases() {
-		if r.omitsRevocation(known) {
-			return fmt.Errorf("lease %s was revoked, but the snapshot omits the revocation", known.Name)
-		}
-	}
-	return nil
-}
-
-// omitsRevocation reports whether the snapshot undoes the revocation of a lease that this replica has.
-func (r *restorer) omitsRevocation(known *state.Lease) bool {
-	// An ended lease is pruned after a while. From then on, its absence from a snapshot is legitimate.
-	deletableAt := known.End() + int64(entry.KeptLease)
-	l := r.step.Lease(known.Key.ID())
-	if l == nil {
-		return known.Revoked != 0 && r.step.LastStamp() <= deletableAt
-	}
-	if l.Stamp > deletableAt {
-		return false // once the lease is deleted, its key can be used for a new one
-	}
-
-	if known.Revoked != 0 && l.Revoked != known.Revoked {
-		return true
-	}
-	return known.Withdrawn != 0 && l.Withdrawn != known.Withdrawn
 }

@@ -3,18 +3,14 @@ package raftfsm
 // This file creates, changes and revokes operators. Each handler gets the signer as "by", who can
 // neither grant nor take away a permission that they lack themselves.
 //
-// Every change is also stored with its signature, as an "appointment". A snapshot may come from a
-// compromised voter, so Restore rebuilds the operators by replaying the appointments. There, r.step
-// is the state being restored, and r.old is this replica's own.
+// Every change is also stored with its signature, as an "appointment", so that a snapshot can be
+// verified; see restoreoperators.go.
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -49,7 +45,8 @@ func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Auth
 	}
 
 	if old := s.Operator(o.Name); old != nil {
-		if s.Features() >= idempotentOperatorLevel && slices.Equal(old.Keys, o.Keys) && samePermissions(old, o) {
+		isRepeat := slices.Equal(old.Keys, o.Keys) && samePermissions(old, o)
+		if isRepeat && s.Features() >= idempotentOperatorLevel {
 			return string(o.Name), nil
 		}
 		return "", fleet.Errorf(fleet.Conflict, "operator %q already exists with a different key or permissions", o.Name).
@@ -161,33 +158,42 @@ func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, err
 		return s.newOperator(next, by, e.Kind(), &e.Authority)
 	}
 
+	if err := s.changePermissions(next, by, e); err != nil {
+		return "", err
+	}
+	return req.Name, nil
+}
+
+// changePermissions replaces an existing operator with next, which inherits their keys and history.
+func (s *step) changePermissions(next, by *fleet.Operator, e *entry.PutOperator) error {
 	o := s.Operator(next.Name)
 	if o == nil {
-		return "", errNoOperator(s.View, next.Name)
+		return errNoOperator(s.View, next.Name)
 	}
 	if err := s.checkCanChangeOperator(by, o); err != nil {
-		return "", err
+		return err
 	}
 	if err := s.checkCanGrant(by, next); err != nil {
-		return "", err
+		return err
 	}
 	if samePermissions(o, next) {
-		return req.Name, nil
+		return nil
 	}
 
 	next.Keys = o.Keys
 	next.Created = o.Created
 	// Restore needs the earlier permissions to verify the requests that were signed with them.
-	next.Past = append(slices.Clip(o.Past), fleet.Grant{May: o.May, Roles: o.Roles, Until: o.Until, Changed: s.stamp})
+	earlier := fleet.Grant{May: o.May, Roles: o.Roles, Until: o.Until, Changed: s.stamp}
+	next.Past = append(slices.Clip(o.Past), earlier) // Clip forces a copy, because stored rows must not change
 	if !isPermanentAdmin(next) {
 		if err := s.checkNotLastAdmin(o); err != nil {
-			return "", err
+			return err
 		}
 	}
 
 	s.PutOperator(next)
 	s.storeAppointment(e.Kind(), &e.Authority)
-	return req.Name, nil
+	return nil
 }
 
 func samePermissions(a, b *fleet.Operator) bool {
@@ -279,7 +285,7 @@ func firstMissingPermission(o *fleet.Operator, may []string) (permission string,
 
 	for _, permission := range may {
 		if o.Limited() && policy.Of(o).Unlimited(permission) {
-			continue
+			continue // one of the operator's roles grants it without restrictions
 		}
 		// Unrestricted StartSession covers every per-account session permission.
 		covered := entry.IsSessionPermission(permission) && slices.Contains(o.May, entry.StartSession)
@@ -293,119 +299,4 @@ func firstMissingPermission(o *fleet.Operator, may []string) (permission string,
 // storeAppointment stores a signed operator or role change as an appointment.
 func (s *step) storeAppointment(kind entry.Kind, a *entry.Authority) {
 	s.PutAppointment(&state.Appointment{Index: s.index, Kind: kind, Stamp: s.stamp, Request: a.Request, Proof: a.Proof})
-}
-
-// loadAppointment replays an operator or role change through its Apply handler. Changes are
-// replayed in log order, so each is authorized against the operators that existed just before
-// it.
-func (r *restorer) loadAppointment(row *state.Appointment) error {
-	if r.genesis == nil {
-		return errNoGenesis
-	}
-	if r.step.Trust() == nil {
-		return errors.New("the row precedes trust.json")
-	}
-
-	if err := entry.CheckStamp(row.Stamp); err != nil {
-		return err
-	}
-	if all := r.step.Appointments(); len(all) > 0 {
-		if last := all[len(all)-1]; row.Index <= last.Index || row.Stamp < last.Stamp {
-			return fmt.Errorf("the row is out of order: it follows the later entry %d", last.Index)
-		}
-	}
-	if row.Stamp > r.step.LastStamp() {
-		return fmt.Errorf("the request is newer than the snapshot's last entry")
-	}
-
-	body, operation, err := appointmentEntry(row)
-	if err != nil {
-		return err
-	}
-	if err := body.Check(); err != nil {
-		return err
-	}
-
-	// An appointment that is new to this replica must not be signed by a root key that the replica
-	// knows was replaced. checkAppointments verifies the appointments that the replica already
-	// has.
-	var oldestAccepted *identity.Trust // nil accepts every root key that the fleet has had
-	if row.Kind == entry.KindAppointOperator && r.hasReplayedKnownAppointments() {
-		oldestAccepted = r.old.Trust()
-	}
-	p, by, err := authorizeSince(r.step.View, oldestAccepted, operation, row.Stamp, row.Request, row.Proof)
-	if err != nil {
-		return err
-	}
-	if err := r.useProof(proofID{p.Key, p.Nonce}, entryID(row.Kind, row.Index)); err != nil {
-		return err
-	}
-
-	s := &step{Txn: r.step.Txn, fleet: r.step.fleet, index: row.Index, stamp: row.Stamp, replay: true}
-	switch body := body.(type) {
-	case *entry.CreateOperator:
-		_, err = createOperator(s, body, by)
-	case *entry.DeleteOperator:
-		_, err = deleteOperator(s, body, by)
-	case *entry.AppointOperator:
-		_, err = appointOperator(s, body, by)
-	case *entry.PutOperator:
-		_, err = putOperator(s, body, by)
-	case *entry.Define:
-		err = s.defineRoles(body, by)
-	}
-	return err
-}
-
-// hasReplayedKnownAppointments reports whether the snapshot's next appointment is new to this
-// replica. Appointments are only ever appended, so the known ones come first.
-func (r *restorer) hasReplayedKnownAppointments() bool {
-	return len(r.step.Appointments()) >= len(r.old.Appointments())
-}
-
-// appointmentEntry rebuilds the log entry of an appointment, and returns the operation that its proof must name.
-func appointmentEntry(row *state.Appointment) (body authority, operation string, _ error) {
-	a := entry.Authority{Stamp: row.Stamp, Request: row.Request, Proof: row.Proof}
-	switch row.Kind {
-	case entry.KindCreateOperator:
-		body = &entry.CreateOperator{Authority: a}
-	case entry.KindDeleteOperator:
-		body = &entry.DeleteOperator{Authority: a}
-	case entry.KindAppointOperator:
-		body = &entry.AppointOperator{Authority: a}
-	case entry.KindPutOperator:
-		body = &entry.PutOperator{Authority: a}
-	case entry.KindDefine:
-		e := &entry.Define{Authority: a, Type: fleet.RoleType, Contents: row.Contents}
-		return e, e.Operation(), nil
-	default:
-		return nil, "", fmt.Errorf("%s is not an operator or role change", row.Kind)
-	}
-	return body, row.Kind.Operation(), nil
-}
-
-// checkAppointments rejects a snapshot that omits an appointment this replica has applied, or
-// backdates a new one. Otherwise a signed request that was never committed could take effect
-// after it expired.
-func (r *restorer) checkAppointments() error {
-	now := r.step.Appointments()
-	for i, known := range r.old.Appointments() {
-		if i >= len(now) || checkRowMatches("appointment", fmt.Sprint(known.Index), now[i], known) != nil {
-			return fmt.Errorf("the snapshot omits or alters the operator or role change in entry %d", known.Index)
-		}
-	}
-
-	for _, row := range now[len(r.old.Appointments()):] {
-		if row.Stamp < r.old.LastStamp() { // as for other requests, see loadRequest
-			return fmt.Errorf("%s in entry %d is dated %s, but this replica never applied it", row.Kind, row.Index, formatTime(row.Stamp))
-		}
-	}
-	return nil
-}
-
-// operatorAt finds principals as they were at a time, because stored requests outlive their signers.
-func (r *restorer) operatorAt(stamp int64) principalLookup {
-	return func(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
-		return r.step.PrincipalAt(name, key, stamp)
-	}
 }
