@@ -163,7 +163,7 @@ func (r *run) tallyApprovals(step int, approvers *fleet.Approvers) (approved *pl
 			return nil, counted, errFinal{errors.New(reason)}
 		}
 	}
-	if len(counted) < approvers.Required {
+	if len(counted) == 0 || len(counted) < approvers.Required {
 		return nil, counted, nil
 	}
 	approved = subject()
