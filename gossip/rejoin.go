@@ -44,13 +44,13 @@ type rejoinBackoff struct {
 // nextDelay returns the delay before the next round: the steady interval if no host is missing,
 // and otherwise an exponential backoff. Jitter of ±25% keeps hosts that failed together from
 // retrying together.
-func (p *rejoinBackoff) nextDelay(complete bool, roll float64) time.Duration {
-	pause := p.steady
+func (b *rejoinBackoff) nextDelay(complete bool, roll float64) time.Duration {
+	pause := b.steady
 	if complete {
-		p.next = p.first
+		b.next = b.first
 	} else {
-		pause = p.next
-		p.next = min(2*p.next, p.steady)
+		pause = b.next
+		b.next = min(2*b.next, b.steady)
 	}
 	return time.Duration(float64(pause) * (0.75 + roll/2))
 }

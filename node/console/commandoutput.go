@@ -96,13 +96,13 @@ type limitedDownload struct {
 	left int
 }
 
-func (w *limitedDownload) Write(b []byte) (int, error) {
-	w.left -= len(b)
-	if w.left < 0 {
+func (d *limitedDownload) Write(b []byte) (int, error) {
+	d.left -= len(b)
+	if d.left < 0 {
 		return 0, fleet.Errorf(fleet.TooLarge, "the output of all hosts is larger than %s", operator.Size(commandMaxDownload)).
 			WithHint("download single hosts")
 	}
-	return w.to.Write(b)
+	return d.to.Write(b)
 }
 
 type commandMatch struct {

@@ -96,7 +96,7 @@ func ParseSession(content []byte) (*Session, error) {
 
 // Resolve validates a caller's parameters and substitutes them. As in SSM, values are inserted
 // as text: the caller could run any command in a session anyway.
-func (d *Session) Resolve(given map[string][]string) (*SessionSettings, error) {
+func (s *Session) Resolve(given map[string][]string) (*SessionSettings, error) {
 	for name := range given {
 		if IsCarried(name) { // Document.resolveValues would ignore it
 			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the document has no parameter %q", name)
@@ -104,16 +104,16 @@ func (d *Session) Resolve(given map[string][]string) (*SessionSettings, error) {
 	}
 
 	// Validate as for a Command document. No Find is needed: ParseSession rejects stored parameters.
-	declared := &Document{Parameters: d.Parameters}
+	declared := &Document{Parameters: s.Parameters}
 	values, err := declared.resolveValues(given, nil)
 	if err != nil {
 		return nil, err
 	}
 	substitution := &resolver{values: values}
-	tree := substitution.replace(d.tree).(map[string]any)
+	tree := substitution.replace(s.tree).(map[string]any)
 
 	r := new(sessionReader)
-	settings := r.settings(spot{}, d.Type, tree)
+	settings := r.settings(spot{}, s.Type, tree)
 	if i := slices.IndexFunc(r.problems, func(p Problem) bool { return !p.Warning }); i >= 0 {
 		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "%s", r.problems[i])
 	}

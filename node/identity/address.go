@@ -95,12 +95,12 @@ func (s *SignedAddressChange) Verify(agent fleet.PublicKey) error {
 	return nil
 }
 
-func (p *AddressChange) check() error {
-	if _, err := fleet.ParseID(string(p.Fleet)); err != nil {
+func (c *AddressChange) check() error {
+	if _, err := fleet.ParseID(string(c.Fleet)); err != nil {
 		return err
 	}
-	if _, err := fleet.ParseNodeID(string(p.Node)); err != nil {
+	if _, err := fleet.ParseNodeID(string(c.Node)); err != nil {
 		return err
 	}
-	return CheckAddress(p.Address)
+	return CheckAddress(c.Address)
 }

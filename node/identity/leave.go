@@ -58,10 +58,10 @@ func (s *SignedLeave) Verify(agent fleet.PublicKey) error {
 	return nil
 }
 
-func (p *Leave) check() error {
-	if _, err := fleet.ParseID(string(p.Fleet)); err != nil {
+func (l *Leave) check() error {
+	if _, err := fleet.ParseID(string(l.Fleet)); err != nil {
 		return err
 	}
-	_, err := fleet.ParseNodeID(string(p.Node))
+	_, err := fleet.ParseNodeID(string(l.Node))
 	return err
 }

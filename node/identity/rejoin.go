@@ -50,11 +50,11 @@ func ParseRejoin(b []byte) (*Rejoin, error) {
 	return &p.Rejoin, nil
 }
 
-func (p *Rejoin) check() error {
-	if _, err := fleet.ParseID(string(p.Fleet)); err != nil {
+func (r *Rejoin) check() error {
+	if _, err := fleet.ParseID(string(r.Fleet)); err != nil {
 		return err
 	}
-	if p.Key.IsZero() {
+	if r.Key.IsZero() {
 		return fleet.Errorf(fleet.Invalid, "rejoin request: there is no agent key")
 	}
 	return nil

@@ -35,20 +35,20 @@ type batch struct {
 	held []byte // crypto/tls serializes writes
 }
 
-func (t *batch) write(to net.Conn, record []byte) (int, error) {
-	due := int(t.due.Load())
-	if due == 0 && len(t.held) == 0 {
+func (b *batch) write(to net.Conn, record []byte) (int, error) {
+	due := int(b.due.Load())
+	if due == 0 && len(b.held) == 0 {
 		return to.Write(record)
 	}
 
-	t.held = append(t.held, record...)
-	if len(t.held) < due {
+	b.held = append(b.held, record...)
+	if len(b.held) < due {
 		return len(record), nil
 	}
 
-	t.due.Store(0)
-	_, err := to.Write(t.held)
-	t.held = t.held[:0]
+	b.due.Store(0)
+	_, err := to.Write(b.held)
+	b.held = b.held[:0]
 	if err != nil {
 		return 0, err
 	}

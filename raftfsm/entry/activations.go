@@ -18,7 +18,7 @@ type CreateActivation struct{ Authority }
 func (*CreateActivation) Kind() Kind { return KindCreateActivation }
 
 // Check validates the fields.
-func (e *CreateActivation) Check() error { return e.check(withID) }
+func (a *CreateActivation) Check() error { return a.check(withID) }
 
 // DeleteActivation revokes an activation. Its request is a DeleteActivationV1.
 type DeleteActivation struct{ Authority }
@@ -27,7 +27,7 @@ type DeleteActivation struct{ Authority }
 func (*DeleteActivation) Kind() Kind { return KindDeleteActivation }
 
 // Check validates the fields.
-func (e *DeleteActivation) Check() error { return e.check(withoutID) }
+func (a *DeleteActivation) Check() error { return a.check(withoutID) }
 
 // Limits of an activation.
 const (

@@ -15,7 +15,7 @@ type ScheduleBackup struct{ Authority }
 func (*ScheduleBackup) Kind() Kind { return KindScheduleBackup }
 
 // Check validates the fields.
-func (e *ScheduleBackup) Check() error { return e.check(withoutID) }
+func (b *ScheduleBackup) Check() error { return b.check(withoutID) }
 
 // Backup schedule limits.
 const (

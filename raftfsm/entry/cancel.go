@@ -14,7 +14,7 @@ type CancelCommand struct {
 func (*CancelCommand) Kind() Kind { return KindCancelCommand }
 
 // Check validates the fields.
-func (e *CancelCommand) Check() error { return e.check(withoutID) }
+func (c *CancelCommand) Check() error { return c.check(withoutID) }
 
 // CancelCommandV1 is the signed request to cancel a command.
 type CancelCommandV1 struct {

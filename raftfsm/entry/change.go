@@ -39,24 +39,24 @@ func NewChange(stamp int64, change *ChangeV1) *Change {
 func (*Change) Kind() Kind { return KindChange }
 
 // Check validates the fields.
-func (e *Change) Check() error {
-	if err := checkBytes("change", e.Data, MaxChange); err != nil {
+func (c *Change) Check() error {
+	if err := checkBytes("change", c.Data, MaxChange); err != nil {
 		return err
 	}
-	if e.Size <= 0 || e.Size > MaxChange {
-		return fleet.Errorf(fleet.Invalid, "a change must have 1 to %d bytes, not %d", MaxChange, e.Size)
+	if c.Size <= 0 || c.Size > MaxChange {
+		return fleet.Errorf(fleet.Invalid, "a change must have 1 to %d bytes, not %d", MaxChange, c.Size)
 	}
-	if e.Offset < 0 || e.Offset > e.Size-len(e.Data) {
+	if c.Offset < 0 || c.Offset > c.Size-len(c.Data) {
 		return fleet.Errorf(fleet.Invalid, "the fragment is outside its change")
 	}
-	return CheckStamp(e.Stamp)
+	return CheckStamp(c.Stamp)
 }
 
-// Fragments splits e into entries that fit in the log.
-func (e *Change) Fragments() (fragments []*Change) {
-	offset := e.Offset
-	for data := range slices.Chunk(e.Data, fragmentSize) {
-		fragments = append(fragments, &Change{Stamp: e.Stamp, Digest: e.Digest, Size: e.Size, Offset: offset, Data: data})
+// Fragments splits c into entries that fit in the log.
+func (c *Change) Fragments() (fragments []*Change) {
+	offset := c.Offset
+	for data := range slices.Chunk(c.Data, fragmentSize) {
+		fragments = append(fragments, &Change{Stamp: c.Stamp, Digest: c.Digest, Size: c.Size, Offset: offset, Data: data})
 		offset += len(data)
 	}
 	return fragments

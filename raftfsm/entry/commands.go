@@ -48,22 +48,22 @@ const MaxExecutionSeconds = 30 * 24 * 3600
 var documentVersionPattern = lazyregexp.New(`^[1-9][0-9]{0,9}$`)
 
 // Check validates the fields.
-func (e *SendCommand) Check() error {
-	if err := e.check(withID); err != nil {
+func (c *SendCommand) Check() error {
+	if err := c.check(withID); err != nil {
 		return err
 	}
-	return e.checkDocument()
+	return c.checkDocument()
 }
 
-func (e *SendCommand) checkDocument() error {
-	if err := checkBytes("document", e.Document, MaxDocument); err != nil {
+func (c *SendCommand) checkDocument() error {
+	if err := checkBytes("document", c.Document, MaxDocument); err != nil {
 		return err
 	}
-	if !documentVersionPattern.MatchString(e.Version) {
-		return fleet.Errorf(fleet.Invalid, "invalid document version %.32q: expected a number", e.Version)
+	if !documentVersionPattern.MatchString(c.Version) {
+		return fleet.Errorf(fleet.Invalid, "invalid document version %.32q: expected a number", c.Version)
 	}
-	if e.ExecutionSeconds < 1 || e.ExecutionSeconds > MaxExecutionSeconds {
-		return fleet.Errorf(fleet.Invalid, "invalid execution timeout of %d s: expected 1 s to 30 days", e.ExecutionSeconds)
+	if c.ExecutionSeconds < 1 || c.ExecutionSeconds > MaxExecutionSeconds {
+		return fleet.Errorf(fleet.Invalid, "invalid execution timeout of %d s: expected 1 s to 30 days", c.ExecutionSeconds)
 	}
 	return nil
 }
@@ -84,14 +84,14 @@ type Mint struct {
 func (*Mint) Kind() Kind { return KindMint }
 
 // Check validates the fields.
-func (e *Mint) Check() error {
-	if err := CheckStamp(e.Stamp); err != nil {
+func (m *Mint) Check() error {
+	if err := CheckStamp(m.Stamp); err != nil {
 		return err
 	}
-	if err := CheckStamp(e.NotBefore); err != nil {
+	if err := CheckStamp(m.NotBefore); err != nil {
 		return err
 	}
-	_, err := fleet.ParseCommandID(string(e.Command))
+	_, err := fleet.ParseCommandID(string(m.Command))
 	return err
 }
 

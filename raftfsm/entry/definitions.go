@@ -43,21 +43,21 @@ const (
 )
 
 // Operation returns the operation name that the proof must carry.
-func (e *Define) Operation() string { return DefineOperation + e.Type }
+func (d *Define) Operation() string { return DefineOperation + d.Type }
 
 var definitionTypePattern = lazyregexp.New(`^[A-Z][a-zA-Z0-9]{1,31}$`)
 
 // Check validates the fields.
-func (e *Define) Check() error {
-	if !definitionTypePattern.MatchString(e.Type) {
-		return fleet.Errorf(fleet.Invalid, "unknown definition type %.40q", e.Type)
+func (d *Define) Check() error {
+	if !definitionTypePattern.MatchString(d.Type) {
+		return fleet.Errorf(fleet.Invalid, "unknown definition type %.40q", d.Type)
 	}
-	for _, b := range e.Contents {
+	for _, b := range d.Contents {
 		if err := checkBytes("content", b, MaxDocument); err != nil {
 			return err
 		}
 	}
-	return e.check(withoutID)
+	return d.check(withoutID)
 }
 
 // Limits of definitions.

@@ -139,16 +139,16 @@ func (c *DerivedCommand) Send(id fleet.CommandID) *SendCommand {
 func (*Derive) Kind() Kind { return KindDerive }
 
 // Check validates the fields.
-func (e *Derive) Check() error {
-	if err := checkSignatures(e.Signatures); err != nil {
+func (d *Derive) Check() error {
+	if err := checkSignatures(d.Signatures); err != nil {
 		return err
 	}
-	if e.Command != nil {
-		if err := e.Command.Check(); err != nil {
+	if d.Command != nil {
+		if err := d.Command.Check(); err != nil {
 			return err
 		}
 	}
-	return CheckStamp(e.Stamp)
+	return CheckStamp(d.Stamp)
 }
 
 func checkSignatures(signatures []identity.KeySignature) error {
@@ -170,7 +170,7 @@ type Signal struct{ Authority }
 func (*Signal) Kind() Kind { return KindSignal }
 
 // Check validates the fields.
-func (e *Signal) Check() error { return e.check(withoutID) }
+func (s *Signal) Check() error { return s.check(withoutID) }
 
 // SignalV1 is the signed form of a fleet.SignalExecutionRequest.
 type SignalV1 struct {

@@ -103,11 +103,11 @@ type Features struct {
 func (*Features) Kind() Kind { return KindFeatures }
 
 // Check validates the fields.
-func (e *Features) Check() error {
-	if e.Level <= BaseLevel {
-		return fleet.Errorf(fleet.Invalid, "feature level %d is not above the base level", e.Level)
+func (f *Features) Check() error {
+	if f.Level <= BaseLevel {
+		return fleet.Errorf(fleet.Invalid, "feature level %d is not above the base level", f.Level)
 	}
-	return CheckStamp(e.Stamp)
+	return CheckStamp(f.Stamp)
 }
 
 // decodeFeatures fails on a level that this release does not support, because it could not

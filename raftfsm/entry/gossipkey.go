@@ -35,31 +35,31 @@ type GossipKey struct {
 func (*GossipKey) Kind() Kind { return KindGossipKey }
 
 // Check validates the fields.
-func (e *GossipKey) Check() error {
-	if err := CheckStamp(e.Stamp); err != nil {
+func (k *GossipKey) Check() error {
+	if err := CheckStamp(k.Stamp); err != nil {
 		return err
 	}
-	if e.Step < GossipKeyMade || e.Step > GossipKeyDropped {
-		return fleet.Errorf(fleet.Invalid, "unknown gossip key rotation step %d", e.Step)
+	if k.Step < GossipKeyMade || k.Step > GossipKeyDropped {
+		return fleet.Errorf(fleet.Invalid, "unknown gossip key rotation step %d", k.Step)
 	}
 
-	if e.Step != GossipKeyMade {
-		if len(e.Key)+len(e.Request)+len(e.Proof) > 0 {
+	if k.Step != GossipKeyMade {
+		if len(k.Key)+len(k.Request)+len(k.Proof) > 0 {
 			return fleet.Errorf(fleet.Invalid, "only the first step of a rotation has a key and a request")
 		}
 		return nil
 	}
 
-	if len(e.Key) != GossipKeySize {
-		return fleet.Errorf(fleet.Invalid, "the gossip key has %d bytes, expected %d", len(e.Key), GossipKeySize)
+	if len(k.Key) != GossipKeySize {
+		return fleet.Errorf(fleet.Invalid, "the gossip key has %d bytes, expected %d", len(k.Key), GossipKeySize)
 	}
-	if len(e.Request) == 0 && len(e.Proof) == 0 {
+	if len(k.Request) == 0 && len(k.Proof) == 0 {
 		return nil // no operator requested this rotation
 	}
-	if err := checkBytes("request", e.Request, MaxRequest); err != nil {
+	if err := checkBytes("request", k.Request, MaxRequest); err != nil {
 		return err
 	}
-	return checkBytes("proof", e.Proof, MaxProof)
+	return checkBytes("proof", k.Proof, MaxProof)
 }
 
 // RotateGossipKeyV1 is the signed request for a rotation. It has no fields.

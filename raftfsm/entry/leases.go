@@ -15,7 +15,7 @@ type CreateLease struct{ Authority }
 func (*CreateLease) Kind() Kind { return KindCreateLease }
 
 // Check validates the fields.
-func (e *CreateLease) Check() error { return e.check(withoutID) }
+func (l *CreateLease) Check() error { return l.check(withoutID) }
 
 // RevokeLease revokes a lease. Its request is a RevokeLeaseV1.
 type RevokeLease struct{ Authority }
@@ -24,7 +24,7 @@ type RevokeLease struct{ Authority }
 func (*RevokeLease) Kind() Kind { return KindRevokeLease }
 
 // Check validates the fields.
-func (e *RevokeLease) Check() error { return e.check(withoutID) }
+func (l *RevokeLease) Check() error { return l.check(withoutID) }
 
 // Limits of leases.
 const (

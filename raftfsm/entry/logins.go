@@ -25,14 +25,14 @@ type Login struct {
 func (*Login) Kind() Kind { return KindLogin }
 
 // Check validates the fields.
-func (e *Login) Check() error {
-	if max(len(e.Source), len(e.Claimed)) > MaxSource {
+func (l *Login) Check() error {
+	if max(len(l.Source), len(l.Claimed)) > MaxSource {
 		return fleet.Errorf(fleet.Invalid, "the source address exceeds %d bytes", MaxSource)
 	}
-	if _, err := e.Attestation.Parse(e.Request); err != nil {
+	if _, err := l.Attestation.Parse(l.Request); err != nil {
 		return err
 	}
-	return CheckStamp(e.Stamp)
+	return CheckStamp(l.Stamp)
 }
 
 // CheckLogin validates a login's fields.

@@ -18,21 +18,21 @@ type Marks struct {
 func (*Marks) Kind() Kind { return KindMarks }
 
 // Check validates the fields.
-func (e *Marks) Check() error {
-	if len(e.Marks) == 0 || len(e.Marks) > MaxMarks {
-		return fleet.Errorf(fleet.Invalid, "got log positions for %d voters, expected 1 to %d", len(e.Marks), MaxMarks)
+func (marks *Marks) Check() error {
+	if len(marks.Marks) == 0 || len(marks.Marks) > MaxMarks {
+		return fleet.Errorf(fleet.Invalid, "got log positions for %d voters, expected 1 to %d", len(marks.Marks), MaxMarks)
 	}
 
-	for i, m := range e.Marks {
+	for i, m := range marks.Marks {
 		if _, err := fleet.ParseNodeID(string(m.Node)); err != nil {
 			return err
 		}
-		if i > 0 && m.Node <= e.Marks[i-1].Node {
+		if i > 0 && m.Node <= marks.Marks[i-1].Node {
 			return fleet.Errorf(fleet.Invalid, "log positions are not sorted by node ID at %s", m.Node)
 		}
 		if (m.Term == 0) != (m.Index == 0) {
 			return fleet.Errorf(fleet.Invalid, "the log position of %s must have both a term and an index, or neither", m.Node)
 		}
 	}
-	return CheckStamp(e.Stamp)
+	return CheckStamp(marks.Stamp)
 }

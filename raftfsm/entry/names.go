@@ -11,7 +11,7 @@ type RenameNode struct{ Authority }
 func (*RenameNode) Kind() Kind { return KindRenameNode }
 
 // Check validates the fields.
-func (e *RenameNode) Check() error { return e.check(withoutID) }
+func (n *RenameNode) Check() error { return n.check(withoutID) }
 
 // RenameNodeV1 is the signed request to rename a node.
 type RenameNodeV1 struct {

@@ -34,11 +34,11 @@ type Address struct {
 func (*Address) Kind() Kind { return KindAddress }
 
 // Check validates the fields.
-func (e *Address) Check() error {
-	if err := CheckStamp(e.Stamp); err != nil {
+func (a *Address) Check() error {
+	if err := CheckStamp(a.Stamp); err != nil {
 		return err
 	}
-	return checkBytes("change of address", e.Request, maxNodeRequest)
+	return checkBytes("change of address", a.Request, maxNodeRequest)
 }
 
 // AddTags sets labels of a node. Its request is an AddTagsToResourceV1.
@@ -48,7 +48,7 @@ type AddTags struct{ Authority }
 func (*AddTags) Kind() Kind { return KindAddTags }
 
 // Check validates the fields.
-func (e *AddTags) Check() error { return e.check(withoutID) }
+func (t *AddTags) Check() error { return t.check(withoutID) }
 
 // RemoveTags removes labels from a node. Its request is a RemoveTagsFromResourceV1.
 type RemoveTags struct{ Authority }
@@ -57,7 +57,7 @@ type RemoveTags struct{ Authority }
 func (*RemoveTags) Kind() Kind { return KindRemoveTags }
 
 // Check validates the fields.
-func (e *RemoveTags) Check() error { return e.check(withoutID) }
+func (t *RemoveTags) Check() error { return t.check(withoutID) }
 
 // AddTagsToResourceV1 is the signed request to set labels of a node.
 type AddTagsToResourceV1 struct {

@@ -44,22 +44,22 @@ type Note struct {
 func (*Notes) Kind() Kind { return KindNotes }
 
 // Check validates the fields. Long text is allowed, because audit lines truncate it.
-func (e *Notes) Check() error {
-	if len(e.Notes) == 0 || len(e.Notes) > MaxNotes {
-		return fleet.Errorf(fleet.Invalid, "expected 1 to %d notes, got %d", MaxNotes, len(e.Notes))
+func (notes *Notes) Check() error {
+	if len(notes.Notes) == 0 || len(notes.Notes) > MaxNotes {
+		return fleet.Errorf(fleet.Invalid, "expected 1 to %d notes, got %d", MaxNotes, len(notes.Notes))
 	}
-	for i := range e.Notes {
-		n := &e.Notes[i]
+	for i := range notes.Notes {
+		n := &notes.Notes[i]
 		tooLong := len(n.Condition) > MaxConditionKey || len(n.Value) > MaxConditionValue
 		if tooLong || n.At < 0 || n.At > MaxStamp {
 			return fleet.Errorf(fleet.Invalid, "note %d has an invalid condition or time", i)
 		}
 	}
 
-	if _, err := fleet.ParseNodeID(string(e.Voter)); err != nil {
+	if _, err := fleet.ParseNodeID(string(notes.Voter)); err != nil {
 		return err
 	}
-	return CheckStamp(e.Stamp)
+	return CheckStamp(notes.Stamp)
 }
 
 // Delivered records the progress of a notification.
@@ -72,11 +72,11 @@ type Delivered struct {
 func (*Delivered) Kind() Kind { return KindDelivered }
 
 // Check validates the fields.
-func (e *Delivered) Check() error {
-	if err := CheckDelivery(&e.Delivery); err != nil {
+func (d *Delivered) Check() error {
+	if err := CheckDelivery(&d.Delivery); err != nil {
 		return err
 	}
-	return CheckStamp(e.Stamp)
+	return CheckStamp(d.Stamp)
 }
 
 // CheckDelivery checks the limits of a delivery row.

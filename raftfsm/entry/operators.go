@@ -17,7 +17,7 @@ type CreateOperator struct{ Authority }
 func (*CreateOperator) Kind() Kind { return KindCreateOperator }
 
 // Check validates the fields.
-func (e *CreateOperator) Check() error { return e.check(withoutID) }
+func (o *CreateOperator) Check() error { return o.check(withoutID) }
 
 // AppointOperator is like CreateOperator, but is signed by the root key under the new
 // operator's name. It restores access when all operator keys are lost.
@@ -27,7 +27,7 @@ type AppointOperator struct{ Authority }
 func (*AppointOperator) Kind() Kind { return KindAppointOperator }
 
 // Check validates the fields.
-func (e *AppointOperator) Check() error { return e.check(withoutID) }
+func (o *AppointOperator) Check() error { return o.check(withoutID) }
 
 // PutOperator changes an operator's permissions and expiry, or creates an operator that
 // CreateOperator cannot express. Its request is a PutOperatorV1.
@@ -37,7 +37,7 @@ type PutOperator struct{ Authority }
 func (*PutOperator) Kind() Kind { return KindPutOperator }
 
 // Check validates the fields.
-func (e *PutOperator) Check() error { return e.check(withoutID) }
+func (o *PutOperator) Check() error { return o.check(withoutID) }
 
 // DeleteOperator revokes an operator. Its request is a DeleteOperatorV1.
 type DeleteOperator struct{ Authority }
@@ -46,7 +46,7 @@ type DeleteOperator struct{ Authority }
 func (*DeleteOperator) Kind() Kind { return KindDeleteOperator }
 
 // Check validates the fields.
-func (e *DeleteOperator) Check() error { return e.check(withoutID) }
+func (o *DeleteOperator) Check() error { return o.check(withoutID) }
 
 // Limits of operators.
 const (

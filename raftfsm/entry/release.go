@@ -24,20 +24,20 @@ type Release struct {
 func (*Release) Kind() Kind { return KindRelease }
 
 // Check validates the fields.
-func (e *Release) Check() error {
-	if err := CheckStamp(e.Stamp); err != nil {
+func (r *Release) Check() error {
+	if err := CheckStamp(r.Stamp); err != nil {
 		return err
 	}
 
-	if len(e.Indexes) == 0 || len(e.Indexes) > MaxReleased {
-		return fleet.Errorf(fleet.Invalid, "got %d targets to release, expected 1 to %d", len(e.Indexes), MaxReleased)
+	if len(r.Indexes) == 0 || len(r.Indexes) > MaxReleased {
+		return fleet.Errorf(fleet.Invalid, "got %d targets to release, expected 1 to %d", len(r.Indexes), MaxReleased)
 	}
-	for i, index := range e.Indexes {
-		if i > 0 && index <= e.Indexes[i-1] {
+	for i, index := range r.Indexes {
+		if i > 0 && index <= r.Indexes[i-1] {
 			return fleet.Errorf(fleet.Invalid, "targets to release are not in ascending order at index %d", index)
 		}
 	}
 
-	_, err := fleet.ParseCommandID(string(e.Command))
+	_, err := fleet.ParseCommandID(string(r.Command))
 	return err
 }

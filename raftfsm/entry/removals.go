@@ -11,7 +11,7 @@ type RemoveNode struct{ Authority }
 func (*RemoveNode) Kind() Kind { return KindRemoveNode }
 
 // Check validates the fields.
-func (e *RemoveNode) Check() error { return e.check(withoutID) }
+func (n *RemoveNode) Check() error { return n.check(withoutID) }
 
 // DeregisterManagedInstanceV1 is the signed request to remove a node.
 type DeregisterManagedInstanceV1 struct {
@@ -43,9 +43,9 @@ type Leave struct {
 func (*Leave) Kind() Kind { return KindLeave }
 
 // Check validates the fields.
-func (e *Leave) Check() error {
-	if err := CheckStamp(e.Stamp); err != nil {
+func (l *Leave) Check() error {
+	if err := CheckStamp(l.Stamp); err != nil {
 		return err
 	}
-	return checkBytes("farewell", e.Request, maxNodeRequest)
+	return checkBytes("farewell", l.Request, maxNodeRequest)
 }

@@ -22,4 +22,4 @@ type Retire struct {
 func (*Retire) Kind() Kind { return KindRetire }
 
 // Check validates the fields.
-func (e *Retire) Check() error { return CheckStamp(e.Stamp) }
+func (r *Retire) Check() error { return CheckStamp(r.Stamp) }

@@ -25,14 +25,14 @@ type Seal struct {
 func (*Seal) Kind() Kind { return KindSeal }
 
 // Check validates the fields.
-func (e *Seal) Check() error {
-	if err := CheckStamp(e.Stamp); err != nil {
+func (s *Seal) Check() error {
+	if err := CheckStamp(s.Stamp); err != nil {
 		return err
 	}
-	if e.Digest.IsZero() {
+	if s.Digest.IsZero() {
 		return fleet.Errorf(fleet.Invalid, "the Seal entry has no digest")
 	}
-	_, err := fleet.ParseCommandID(string(e.Command))
+	_, err := fleet.ParseCommandID(string(s.Command))
 	return err
 }
 

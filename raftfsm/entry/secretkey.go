@@ -17,9 +17,9 @@ type SecretKey struct {
 func (*SecretKey) Kind() Kind { return KindSecretKey }
 
 // Check validates the fields.
-func (e *SecretKey) Check() error {
-	if err := CheckStamp(e.Stamp); err != nil {
+func (k *SecretKey) Check() error {
+	if err := CheckStamp(k.Stamp); err != nil {
 		return err
 	}
-	return checkBytes("secret key", e.Key, MaxSecretKey)
+	return checkBytes("secret key", k.Key, MaxSecretKey)
 }

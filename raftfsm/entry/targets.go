@@ -14,7 +14,7 @@ type PutTarget struct{ Authority }
 func (*PutTarget) Kind() Kind { return KindPutTarget }
 
 // Check validates the fields.
-func (e *PutTarget) Check() error { return e.check(withoutID) }
+func (t *PutTarget) Check() error { return t.check(withoutID) }
 
 // DeleteTarget deletes a saved target. Its request is a DeleteTargetV1.
 type DeleteTarget struct{ Authority }
@@ -23,7 +23,7 @@ type DeleteTarget struct{ Authority }
 func (*DeleteTarget) Kind() Kind { return KindDeleteTarget }
 
 // Check validates the fields.
-func (e *DeleteTarget) Check() error { return e.check(withoutID) }
+func (t *DeleteTarget) Check() error { return t.check(withoutID) }
 
 // Limits of a saved target.
 const (

@@ -12,7 +12,7 @@ type Genesis struct {
 func (*Genesis) Kind() Kind { return KindGenesis }
 
 // Check validates the fields.
-func (e *Genesis) Check() error { return checkBytes("genesis", e.Payload, MaxSize) }
+func (g *Genesis) Check() error { return checkBytes("genesis", g.Payload, MaxSize) }
 
 // Trust carries the next version of trust.json, signed by the root key.
 type Trust struct {
@@ -40,14 +40,14 @@ type Recovery struct {
 func (*Trust) Kind() Kind { return KindTrust }
 
 // Check validates the fields.
-func (e *Trust) Check() error {
-	if err := CheckStamp(e.Stamp); err != nil {
+func (t *Trust) Check() error {
+	if err := CheckStamp(t.Stamp); err != nil {
 		return err
 	}
-	if len(e.Secrets) > 0 {
-		if err := checkBytes("secret key", e.Secrets, MaxSecretKey); err != nil {
+	if len(t.Secrets) > 0 {
+		if err := checkBytes("secret key", t.Secrets, MaxSecretKey); err != nil {
 			return err
 		}
 	}
-	return checkBytes("trust.json", e.Trust, MaxTrust)
+	return checkBytes("trust.json", t.Trust, MaxTrust)
 }

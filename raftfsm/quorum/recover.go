@@ -146,14 +146,14 @@ type extendedLog struct {
 	last raft.Log
 }
 
-func (s extendedLog) LastIndex() (uint64, error) { return s.last.Index, nil }
+func (e extendedLog) LastIndex() (uint64, error) { return e.last.Index, nil }
 
-func (s extendedLog) GetLog(index uint64, l *raft.Log) error {
-	if index == s.last.Index {
-		*l = s.last
+func (e extendedLog) GetLog(index uint64, l *raft.Log) error {
+	if index == e.last.Index {
+		*l = e.last
 		return nil
 	}
-	return s.LogStore.GetLog(index, l)
+	return e.LogStore.GetLog(index, l)
 }
 
 // Close releases the store.

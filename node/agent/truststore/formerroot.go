@@ -16,11 +16,11 @@ func hasLaterRoot(held, other *identity.Trust) bool {
 }
 
 // Warnings reports that another host has shown a successor of this host's root key.
-func (t *Store) Warnings() []fleet.Warning {
-	other := t.laterRoot.Load()
-	if other == nil || !hasLaterRoot(t.cfg.Self.Trust(), other) {
+func (s *Store) Warnings() []fleet.Warning {
+	other := s.laterRoot.Load()
+	if other == nil || !hasLaterRoot(s.cfg.Self.Trust(), other) {
 		return nil
 	}
-	key := other.Succession.Key(t.cfg.Self.Info().Root())
+	key := other.Succession.Key(s.cfg.Self.Info().Root())
 	return []fleet.Warning{warning.RootKeyReplaced.With(key.Fingerprint())}
 }

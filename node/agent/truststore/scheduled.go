@@ -31,22 +31,22 @@ func (w *removalWatch) observe(channel <-chan struct{}) {
 }
 
 // recheckOnSchedule has the effect of Recheck.
-func (t *Store) recheckOnSchedule(removals *removalWatch) {
-	member := t.cfg.Member()
+func (s *Store) recheckOnSchedule(removals *removalWatch) {
+	member := s.cfg.Member()
 	if member == nil {
-		t.Recheck()
+		s.Recheck()
 		return
 	}
 
 	removals.observe(member.Store().WatchRemovals())
 	if time.Since(removals.changed) < settleTime {
-		t.Recheck()
+		s.Recheck()
 		return
 	}
 
-	trust := t.cfg.Self.Trust()
-	t.cfg.Transport.RecheckExcept(func(c *transport.Conn, now time.Time) bool { return isCertifiedDuplex(c, trust, now) })
-	t.recheckGossip()
+	trust := s.cfg.Self.Trust()
+	s.cfg.Transport.RecheckExcept(func(c *transport.Conn, now time.Time) bool { return isCertifiedDuplex(c, trust, now) })
+	s.recheckGossip()
 }
 
 // isCertifiedDuplex reports whether c is a duplex connection from a host whose certificate is valid.

@@ -48,68 +48,68 @@ func New(cfg Config) *Store {
 
 // Adopt adopts raw if it is a newer trust.json. The input is untrusted; the root key's
 // signature authenticates it.
-func (t *Store) Adopt(raw []byte) error {
-	t.trustMu.Lock()
-	defer t.trustMu.Unlock()
+func (s *Store) Adopt(raw []byte) error {
+	s.trustMu.Lock()
+	defer s.trustMu.Unlock()
 
-	next, err := identity.ParseTrust(raw, t.cfg.Self.Info().Root())
+	next, err := identity.ParseTrust(raw, s.cfg.Self.Info().Root())
 	if err != nil {
 		return err
 	}
 
-	held := t.cfg.Self.Trust()
+	held := s.cfg.Self.Trust()
 	if !next.Replaces(held) {
 		if hasLaterRoot(held, next) {
-			t.laterRoot.Store(next)
+			s.laterRoot.Store(next)
 		}
 		return nil
 	}
 	firstRootChange := held.Succession == nil && next.Succession != nil
-	if firstRootChange && t.cfg.Self.UpgradeUnconfirmed() {
+	if firstRootChange && s.cfg.Self.UpgradeUnconfirmed() {
 		return nil // after a rollback the previous binary could not read it; a later heartbeat delivers it again
 	}
 
-	if err := t.cfg.Self.Dir().SaveTrust(next); err != nil {
+	if err := s.cfg.Self.Dir().SaveTrust(next); err != nil {
 		return err
 	}
-	t.cfg.Self.SetTrust(next)
-	close(t.trustUpdated)
-	t.trustUpdated = make(chan struct{})
-	t.cfg.Logger.Info("trust changed", "trust", next.Version, "epoch", next.Epoch, "voters", len(next.Voters), "k", next.K)
+	s.cfg.Self.SetTrust(next)
+	close(s.trustUpdated)
+	s.trustUpdated = make(chan struct{})
+	s.cfg.Logger.Info("trust changed", "trust", next.Version, "epoch", next.Epoch, "voters", len(next.Voters), "k", next.K)
 
-	if t.cfg.Member() == nil {
-		t.Recheck() // quorum members do this after a delay; see Run
+	if s.cfg.Member() == nil {
+		s.Recheck() // quorum members do this after a delay; see Run
 	}
-	t.cfg.Role.FollowTrust(held, next)
+	s.cfg.Role.FollowTrust(held, next)
 	return nil
 }
 
 // Offer is like Adopt, but only logs a failure.
-func (t *Store) Offer(raw []byte) {
-	if bytes.Equal(raw, t.cfg.Self.Trust().Raw()) {
+func (s *Store) Offer(raw []byte) {
+	if bytes.Equal(raw, s.cfg.Self.Trust().Raw()) {
 		return
 	}
-	if err := t.Adopt(raw); err != nil {
-		t.cfg.Logger.Debug("trust.json not adopted", "err", err)
+	if err := s.Adopt(raw); err != nil {
+		s.cfg.Logger.Debug("trust.json not adopted", "err", err)
 	}
 }
 
 // TrustChanged returns a channel that is closed at the next update of trust.json.
-func (t *Store) TrustChanged() <-chan struct{} {
-	t.trustMu.Lock()
-	defer t.trustMu.Unlock()
-	return t.trustUpdated
+func (s *Store) TrustChanged() <-chan struct{} {
+	s.trustMu.Lock()
+	defer s.trustMu.Unlock()
+	return s.trustUpdated
 }
 
 // Recheck closes the connections of peers that are no longer trusted, and drops those peers
 // from gossip.
-func (t *Store) Recheck() {
-	t.cfg.Transport.Recheck()
-	t.recheckGossip()
+func (s *Store) Recheck() {
+	s.cfg.Transport.Recheck()
+	s.recheckGossip()
 }
 
-func (t *Store) recheckGossip() {
-	if ring := t.cfg.Ring(); ring != nil {
+func (s *Store) recheckGossip() {
+	if ring := s.cfg.Ring(); ring != nil {
 		ring.Recheck()
 	}
 }
@@ -126,14 +126,14 @@ const (
 
 // Run periodically reauthorizes open connections, because there is no notification when
 // certificates or issuing keys expire or the Raft configuration changes.
-func (t *Store) Run(ctx context.Context) error {
+func (s *Store) Run(ctx context.Context) error {
 	ticker := time.NewTicker(recheckEvery)
 	defer ticker.Stop()
 
 	var removals removalWatch
 	var soon <-chan time.Time // non-nil during Grace
 	for {
-		changed := t.TrustChanged()
+		changed := s.TrustChanged()
 		select {
 		case <-ctx.Done():
 			return nil
@@ -142,23 +142,23 @@ func (t *Store) Run(ctx context.Context) error {
 			ticker.Reset(recheckEvery)
 		case <-soon:
 			soon = nil
-			t.Recheck()
+			s.Recheck()
 		case <-ticker.C:
-			t.recheckOnSchedule(&removals)
+			s.recheckOnSchedule(&removals)
 		}
 	}
 }
 
 // SyncTrust adopts the trust.json that came with an order, and triggers a heartbeat if fleet
 // time is unknown.
-func (t *Store) SyncTrust(trust []byte) error {
+func (s *Store) SyncTrust(trust []byte) error {
 	if len(trust) > 0 {
-		if err := t.Adopt(trust); err != nil {
+		if err := s.Adopt(trust); err != nil {
 			return err
 		}
 	}
-	if _, ok := t.cfg.Clock.FleetTime(); !ok {
-		t.cfg.Beats.Kick()
+	if _, ok := s.cfg.Clock.FleetTime(); !ok {
+		s.cfg.Beats.Kick()
 	}
 	return nil
 }

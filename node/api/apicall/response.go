@@ -20,29 +20,29 @@ type Writer struct {
 }
 
 // Began reports whether the HTTP status has been sent.
-func (t *Writer) Began() bool { return t.began.Load() }
+func (w *Writer) Began() bool { return w.began.Load() }
 
-func (t *Writer) begin() {
-	if !t.began.Load() && t.before != nil {
-		t.before()
+func (w *Writer) begin() {
+	if !w.began.Load() && w.before != nil {
+		w.before()
 	}
-	t.began.Store(true)
+	w.began.Store(true)
 }
 
 // WriteHeader starts the response.
-func (t *Writer) WriteHeader(status int) {
-	t.begin()
-	t.ResponseWriter.WriteHeader(status)
+func (w *Writer) WriteHeader(status int) {
+	w.begin()
+	w.ResponseWriter.WriteHeader(status)
 }
 
 // Write starts or continues the response.
-func (t *Writer) Write(b []byte) (int, error) {
-	t.begin()
-	return t.ResponseWriter.Write(b)
+func (w *Writer) Write(b []byte) (int, error) {
+	w.begin()
+	return w.ResponseWriter.Write(b)
 }
 
 // Unwrap lets http.ResponseController find the connection.
-func (t *Writer) Unwrap() http.ResponseWriter { return t.ResponseWriter }
+func (w *Writer) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // WriteJSON responds with v.
 func (c *Call) WriteJSON(v any) error {
@@ -92,11 +92,11 @@ func (c *Call) StreamWriter() io.Writer { return deadlineWriter{c} }
 type deadlineWriter struct{ call *Call }
 
 // Write starts or continues the response.
-func (p deadlineWriter) Write(b []byte) (int, error) {
-	if err := p.call.Controller.SetWriteDeadline(time.Now().Add(outputWrite)); err != nil {
+func (w deadlineWriter) Write(b []byte) (int, error) {
+	if err := w.call.Controller.SetWriteDeadline(time.Now().Add(outputWrite)); err != nil {
 		return 0, fmt.Errorf("set write deadline: %w", err)
 	}
-	n, err := p.call.Writer.Write(b)
+	n, err := w.call.Writer.Write(b)
 	if err != nil {
 		return n, fleet.Errorf(fleet.Unavailable, "write output: %w", err)
 	}

@@ -25,7 +25,7 @@ var errHungUp = errors.New("connection closed without a response; the host may b
 type hiddenError struct{ error }
 
 func (hiddenError) Error() string   { return "" }
-func (s hiddenError) Unwrap() error { return s.error }
+func (e hiddenError) Unwrap() error { return e.error }
 
 type dialFailure struct {
 	addr string

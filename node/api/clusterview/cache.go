@@ -29,27 +29,27 @@ type cache struct {
 type fetchFunc func(context.Context) (*View, error)
 
 // forPage always fetches a fresh view for the first page, so a list is never older than its request.
-func (l *cache) forPage(ctx context.Context, token string, now time.Time, fetch fetchFunc) (*View, error) {
+func (c *cache) forPage(ctx context.Context, token string, now time.Time, fetch fetchFunc) (*View, error) {
 	isLaterPage := token != ""
-	return l.get(ctx, now, fetch, func(*View) bool { return isLaterPage })
+	return c.get(ctx, now, fetch, func(*View) bool { return isLaterPage })
 }
 
 // forInventory serves inventory requests, which arrive in series or together. It uses
 // the cache only if the fleet has more than one page of hosts, where a fetch costs more than
 // the request itself.
-func (l *cache) forInventory(ctx context.Context, now time.Time, fetch fetchFunc) (*View, error) {
-	return l.get(ctx, now, fetch, func(s *View) bool { return len(s.Seen) > MaxNodesPage })
+func (c *cache) forInventory(ctx context.Context, now time.Time, fetch fetchFunc) (*View, error) {
+	return c.get(ctx, now, fetch, func(s *View) bool { return len(s.Seen) > MaxNodesPage })
 }
 
 // get returns the cached view if it is recent and reuse accepts it, and otherwise fetches one.
-func (l *cache) get(ctx context.Context, now time.Time, fetch fetchFunc,
+func (c *cache) get(ctx context.Context, now time.Time, fetch fetchFunc,
 	reuse func(*View) bool) (*View, error) {
-	cached, announced := l.lookup(ctx, now, reuse)
+	cached, announced := c.lookup(ctx, now, reuse)
 	if cached != nil {
 		return cached, nil
 	}
 	if announced {
-		defer l.endFetch()
+		defer c.endFetch()
 	}
 
 	view, err := fetch(ctx)
@@ -57,64 +57,64 @@ func (l *cache) get(ctx context.Context, now time.Time, fetch fetchFunc,
 		return view, err
 	}
 	if ctx.Err() == nil { // a canceled fetch lacks the other voters' heartbeats
-		l.store(view)
+		c.store(view)
 	}
 	return view, nil
 }
 
 // lookup returns the cached view, or nil if the caller must fetch one. If announced is true, later
 // requests wait for that fetch, so the caller must call endFetch after it.
-func (l *cache) lookup(ctx context.Context, now time.Time, reuse func(*View) bool) (cached *View, announced bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.newest == nil || !reuse(l.newest) {
+func (c *cache) lookup(ctx context.Context, now time.Time, reuse func(*View) bool) (cached *View, announced bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.newest == nil || !reuse(c.newest) {
 		return nil, false
 	}
 
-	if l.fetching != nil && !l.recentLocked(now) {
-		l.awaitFetchLocked(ctx)
+	if c.fetching != nil && !c.recentLocked(now) {
+		c.awaitFetchLocked(ctx)
 	}
 
-	if l.recentLocked(now) {
-		return l.newest, false
+	if c.recentLocked(now) {
+		return c.newest, false
 	}
 
 	// If the awaited fetch failed, another waiter may have announced the next one already. Do not
 	// wait again, or the delays of several failures would add up.
-	if l.fetching != nil {
+	if c.fetching != nil {
 		return nil, false
 	}
-	l.fetching = make(chan struct{})
+	c.fetching = make(chan struct{})
 	return nil, true
 }
 
 // awaitFetchLocked waits until the announced fetch has ended or ctx is done. Like sync.Cond.Wait,
-// it releases l.mu meanwhile.
-func (l *cache) awaitFetchLocked(ctx context.Context) {
-	done := l.fetching
-	l.mu.Unlock()
+// it releases c.mu meanwhile.
+func (c *cache) awaitFetchLocked(ctx context.Context) {
+	done := c.fetching
+	c.mu.Unlock()
 	select {
 	case <-done:
 	case <-ctx.Done():
 	}
-	l.mu.Lock()
+	c.mu.Lock()
 }
 
-func (l *cache) recentLocked(now time.Time) bool { return now.Sub(l.newest.Now).Abs() <= maxListingAge }
+func (c *cache) recentLocked(now time.Time) bool { return now.Sub(c.newest.Now).Abs() <= maxListingAge }
 
 // endFetch wakes the requests that wait for the announced fetch.
-func (l *cache) endFetch() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	close(l.fetching)
-	l.fetching = nil
+func (c *cache) endFetch() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	close(c.fetching)
+	c.fetching = nil
 }
 
 // store caches a view. Fetches can overlap, so it keeps the one that started last.
-func (l *cache) store(view *View) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.newest == nil || !view.Now.Before(l.newest.Now) {
-		l.newest = view
+func (c *cache) store(view *View) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.newest == nil || !view.Now.Before(c.newest.Now) {
+		c.newest = view
 	}
 }

@@ -22,20 +22,20 @@ type View struct {
 }
 
 // Ping returns a host's ping status.
-func (s *View) Ping(id fleet.NodeID) string {
-	seen, ok := s.Seen[id]
+func (v *View) Ping(id fleet.NodeID) string {
+	seen, ok := v.Seen[id]
 	switch {
 	case !ok || seen.LastSeen.IsZero():
 		return fleet.PingUnknown
-	case !seen.Online(s.Now, s.lost):
+	case !seen.Online(v.Now, v.lost):
 		return fleet.PingConnectionLost
 	}
 	return fleet.PingOnline
 }
 
 // Role returns whether a host is a voter, eligible or only an agent.
-func (s *View) Role(id fleet.NodeID) string {
-	for _, server := range s.Quorum.Servers {
+func (v *View) Role(id fleet.NodeID) string {
+	for _, server := range v.Quorum.Servers {
 		if server.ID == id {
 			if server.Voter {
 				return fleet.RoleNameVoter
@@ -47,23 +47,23 @@ func (s *View) Role(id fleet.NodeID) string {
 }
 
 // Reach returns the leader's route to a host, based on the voters' reports.
-func (s *View) Reach(id fleet.NodeID) (how string, via fleet.NodeID) {
-	byVoter := s.Seen[id].Reach
-	leader := byVoter[s.Quorum.Leader]
+func (v *View) Reach(id fleet.NodeID) (how string, via fleet.NodeID) {
+	byVoter := v.Seen[id].Reach
+	leader := byVoter[v.Quorum.Leader]
 
 	// Any other voter to which the host has a reverse connection can relay.
 	var others []fleet.NodeID
 	for voter, r := range byVoter {
-		if r.Reverse && voter != s.Quorum.Leader {
+		if r.Reverse && voter != v.Quorum.Leader {
 			others = append(others, voter)
 		}
 	}
 	slices.Sort(others)
 
-	hasLeader := s.Quorum.Leader != ""
+	hasLeader := v.Quorum.Leader != ""
 	anyReverse := leader.Reverse || len(others) > 0
 	switch {
-	case hasLeader && !anyReverse && s.Ping(id) == fleet.PingConnectionLost:
+	case hasLeader && !anyReverse && v.Ping(id) == fleet.PingConnectionLost:
 		return fleet.ReachUnreachable, "" // regardless of earlier dial results
 	case leader.Dial == presence.DialOK:
 		return fleet.ReachDirect, ""
@@ -80,8 +80,8 @@ func (s *View) Reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 }
 
 // Voters returns the total and reachable number of voters.
-func (s *View) Voters() (all, reachable int) {
-	for _, server := range s.Quorum.Servers {
+func (v *View) Voters() (all, reachable int) {
+	for _, server := range v.Quorum.Servers {
 		if server.Voter {
 			all++
 		}

@@ -60,9 +60,9 @@ type deadlineReader struct {
 	rc *http.ResponseController
 }
 
-func (p *deadlineReader) Read(b []byte) (int, error) {
-	if err := p.rc.SetReadDeadline(time.Now().Add(uploadPart)); err != nil {
+func (r *deadlineReader) Read(b []byte) (int, error) {
+	if err := r.rc.SetReadDeadline(time.Now().Add(uploadPart)); err != nil {
 		return 0, fmt.Errorf("set read deadline: %w", err)
 	}
-	return p.r.Read(b)
+	return r.r.Read(b)
 }

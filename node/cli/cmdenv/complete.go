@@ -81,12 +81,12 @@ func (e *Env) OfferCommon() {
 // valuesOf calls the completion function of the first registered key. If a key is registered
 // for several commands in path, the most specific command wins: for NAME in "fleet target rm",
 // valuesOf tries "target rm NAME", then "target NAME", and then "NAME".
-func (e *Completer) valuesOf(path []*cli.Command, typed string, keys ...string) Completion {
+func (comp *Completer) valuesOf(path []*cli.Command, typed string, keys ...string) Completion {
 	for _, key := range keys {
 		for n := len(path); n >= 0; n-- {
 			scoped := strings.Join(append(Names(path[:n]), key), " ")
-			if f := e.offers[scoped]; f != nil {
-				return f(e, typed)
+			if f := comp.offers[scoped]; f != nil {
+				return f(comp, typed)
 			}
 		}
 	}
@@ -110,11 +110,11 @@ func CommaList(item CompleteFunc) CompleteFunc {
 }
 
 // After puts a prefix before each candidate.
-func (r Completion) After(prefix string) Completion {
-	for i := range r.Values {
-		r.Values[i].Value = prefix + r.Values[i].Value
+func (c Completion) After(prefix string) Completion {
+	for i := range c.Values {
+		c.Values[i].Value = prefix + c.Values[i].Value
 	}
-	return r
+	return c
 }
 
 // NewCompleter returns a Completer for one command line.
@@ -158,23 +158,23 @@ type cursor struct {
 // inRun reports whether the command is "fleet run".
 func (at cursor) inRun() bool { return at.path[0].Name == "run" }
 
-// scan reads the words before the cursor, and records their flags and arguments in e. It returns
+// scan reads the words before the cursor, and records their flags and arguments in comp. It returns
 // false if they name an unknown command.
-func (e *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok bool) {
+func (comp *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok bool) {
 	at.below = tree
-	e.arguments = nil
+	comp.arguments = nil
 
 	for _, word := range words {
 		switch {
 		case at.waiting != nil:
-			e.Given[at.waiting.Names()[0]] = word
+			comp.Given[at.waiting.Names()[0]] = word
 			at.waiting = nil
 
 		case !at.onlyArguments && word == "--":
 			at.onlyArguments = true
 
 		case !at.onlyArguments && len(word) > 1 && word[0] == '-':
-			at.waiting = e.scanFlag(at, word)
+			at.waiting = comp.scanFlag(at, word)
 
 		case len(at.below) > 0:
 			if word == "help" && len(at.path) == 0 {
@@ -187,12 +187,12 @@ func (e *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok boo
 			at.path = append(at.path, command)
 			at.below = command.Subcommands
 
-		case e.expectsHosts(at):
-			e.Given["node"] = word // "fleet run SET" is short for "fleet run --node SET"
+		case comp.expectsHosts(at):
+			comp.Given["node"] = word // "fleet run SET" is short for "fleet run --node SET"
 
 		default:
-			e.recordArgument(at, word)
-			if at.inRun() && e.Given["document"] == "" {
+			comp.recordArgument(at, word)
+			if at.inRun() && comp.Given["document"] == "" {
 				at.onlyArguments = true // the rest is the remote command
 			}
 		}
@@ -202,24 +202,24 @@ func (e *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok boo
 
 // recordArgument records a positional argument. The NAME of "runbook run NAME" also counts as the
 // value of --runbook, so that the runbook's parameters are completed.
-func (e *Completer) recordArgument(at cursor, word string) {
+func (comp *Completer) recordArgument(at cursor, word string) {
 	startsRunbook := at.path[0].Name == "runbook" && at.path[len(at.path)-1].Name == "run"
-	if startsRunbook && len(e.arguments) == 0 {
-		e.Given["runbook"] = word
+	if startsRunbook && len(comp.arguments) == 0 {
+		comp.Given["runbook"] = word
 	}
-	e.arguments = append(e.arguments, word)
+	comp.arguments = append(comp.arguments, word)
 }
 
-// scanFlag records a known flag in e.Given. It returns the flag if the next word is its value,
+// scanFlag records a known flag in comp.Given. It returns the flag if the next word is its value,
 // and otherwise nil.
-func (e *Completer) scanFlag(at cursor, word string) (waiting cli.Flag) {
+func (comp *Completer) scanFlag(at cursor, word string) (waiting cli.Flag) {
 	name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	flag := FindFlag(at.path, at.below, name)
 	if flag == nil {
 		return nil
 	}
 
-	e.Given[flag.Names()[0]] = value
+	comp.Given[flag.Names()[0]] = value
 	if _, isBool := flag.(*cli.BoolFlag); isBool || hasValue {
 		return nil
 	}
@@ -227,8 +227,8 @@ func (e *Completer) scanFlag(at cursor, word string) (waiting cli.Flag) {
 }
 
 // Completions returns the candidates for the last word.
-func (e *Completer) Completions(tree []*cli.Command, words []string) Completion {
-	at, ok := e.scan(tree, words[:len(words)-1])
+func (comp *Completer) Completions(tree []*cli.Command, words []string) Completion {
+	at, ok := comp.scan(tree, words[:len(words)-1])
 	if !ok {
 		return Completion{}
 	}
@@ -236,41 +236,41 @@ func (e *Completer) Completions(tree []*cli.Command, words []string) Completion 
 	last := words[len(words)-1]
 	switch {
 	case at.waiting != nil:
-		return e.FlagValues(at.path, at.waiting, "", last)
+		return comp.FlagValues(at.path, at.waiting, "", last)
 	case !at.onlyArguments && strings.HasPrefix(last, "-"):
-		return e.completeFlag(at, last)
+		return comp.completeFlag(at, last)
 	case len(at.below) > 0:
 		return commandNames(at.below)
 	case len(at.path) == 0:
 		return Completion{}
-	case e.expectsHosts(at) && e.Given["document"] == "":
-		return e.valuesOf(at.path, last, "SET")
+	case comp.expectsHosts(at) && comp.Given["document"] == "":
+		return comp.valuesOf(at.path, last, "SET")
 	}
-	return e.ArgumentValues(at.path, len(e.arguments), last)
+	return comp.ArgumentValues(at.path, len(comp.arguments), last)
 }
 
 // completeFlag completes the name of a flag, or the value in --name=value.
-func (e *Completer) completeFlag(at cursor, typed string) Completion {
+func (comp *Completer) completeFlag(at cursor, typed string) Completion {
 	name, value, hasValue := strings.Cut(typed, "=")
 	if !hasValue {
-		return e.flagNames(at.path)
+		return comp.flagNames(at.path)
 	}
 
 	flag := FindFlag(at.path, at.below, strings.TrimLeft(name, "-"))
 	if flag == nil {
 		return Completion{}
 	}
-	return e.FlagValues(at.path, flag, name+"=", value)
+	return comp.FlagValues(at.path, flag, name+"=", value)
 }
 
 // expectsHosts reports whether the next argument is the SET of "fleet run SET".
-func (e *Completer) expectsHosts(at cursor) bool {
-	return at.inRun() && !at.onlyArguments && !e.hasHostSelection()
+func (comp *Completer) expectsHosts(at cursor) bool {
+	return at.inRun() && !at.onlyArguments && !comp.hasHostSelection()
 }
 
 // hasHostSelection reports whether the "fleet run" command line already selects hosts.
-func (e *Completer) hasHostSelection() bool {
-	for name := range e.Given {
+func (comp *Completer) hasHostSelection() bool {
+	for name := range comp.Given {
 		if IsSelectionFlag("--" + name) {
 			return true
 		}
@@ -289,7 +289,7 @@ func commandNames(commands []*cli.Command) Completion {
 }
 
 // flagNames returns the command's flags that have not been given yet.
-func (e *Completer) flagNames(path []*cli.Command) Completion {
+func (comp *Completer) flagNames(path []*cli.Command) Completion {
 	r := Completion{Values: []candidate{{"--help", "show help"}}}
 	if len(path) == 0 {
 		r.Values = append(r.Values, candidate{"--version", "print the version"})
@@ -299,7 +299,7 @@ func (e *Completer) flagNames(path []*cli.Command) Completion {
 	for _, f := range path[len(path)-1].Flags {
 		name := f.Names()[0]
 		_, repeated := f.(*cli.StringSliceFlag)
-		_, given := e.Given[name]
+		_, given := comp.Given[name]
 		if given && !repeated {
 			continue
 		}
@@ -313,13 +313,13 @@ func (e *Completer) flagNames(path []*cli.Command) Completion {
 }
 
 // FlagValues returns the candidate values of a flag, each preceded by prefix.
-func (e *Completer) FlagValues(path []*cli.Command, f cli.Flag, prefix, typed string) Completion {
+func (comp *Completer) FlagValues(path []*cli.Command, f cli.Flag, prefix, typed string) Completion {
 	name := f.Names()[0]
 	kind := Placeholder(f)
 	if kind == "NAME" {
 		kind = "" // NAME refers to the command's resource type only as a positional argument
 	}
-	return e.valuesOf(path, typed, "--"+name, kind).After(prefix)
+	return comp.valuesOf(path, typed, "--"+name, kind).After(prefix)
 }
 
 // ArgumentWord matches one placeholder in ArgsUsage, or a choice such as "bash|zsh". For "[NODE...]"
@@ -343,19 +343,19 @@ func ArgumentPlaceholder(c *cli.Command, n int) string {
 }
 
 // ArgumentValues returns the candidates for the nth argument, based on the placeholders in the
-// command's ArgsUsage. It passes n to the completion function by setting e.Argument.
-func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Completion {
+// command's ArgsUsage. It passes n to the completion function by setting comp.Argument.
+func (comp *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Completion {
 	c := path[len(path)-1]
 	if n == 0 && strings.HasPrefix(c.ArgsUsage, OptionalUser) {
-		return e.completeLogin(typed)
+		return comp.completeLogin(typed)
 	}
 
 	// Once a document or runbook is named, the arguments of "run" and "put" are its parameters.
 	// The exception is the first argument of "put", which is the name to store.
 	takesParameters := c.Name == "run" || (c.Name == "put" && n > 0)
-	hasParameters := e.Given["document"] != "" || e.Given["runbook"] != ""
+	hasParameters := comp.Given["document"] != "" || comp.Given["runbook"] != ""
 	if takesParameters && hasParameters {
-		return e.valuesOf(path, typed, "--param")
+		return comp.valuesOf(path, typed, "--param")
 	}
 
 	kind := ArgumentPlaceholder(c, n)
@@ -365,8 +365,8 @@ func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Com
 
 	const everyArgument = "*"            // see Offer
 	kind = strings.TrimSuffix(kind, "-") // complete KEY- (the syntax for removing a label) like KEY
-	e.Argument = n
-	return e.valuesOf(path, typed, everyArgument, kind)
+	comp.Argument = n
+	return comp.valuesOf(path, typed, everyArgument, kind)
 }
 
 // Choices returns candidates without descriptions.
@@ -375,8 +375,8 @@ func Choices(values ...string) Completion {
 }
 
 // labelValues completes label keys and, after "KEY=", their values.
-func (e *Completer) labelValues(typed string) Completion {
-	all := labelSource.Complete(e, "").Values
+func (comp *Completer) labelValues(typed string) Completion {
+	all := labelSource.Complete(comp, "").Values
 	if strings.Contains(typed, "=") {
 		return Completion{Values: all}
 	}

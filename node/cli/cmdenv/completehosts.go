@@ -10,12 +10,12 @@ import (
 const OptionalUser = "[USER@]"
 
 // completeLogin completes the host in [USER@]HOST.
-func (e *Completer) completeLogin(typed string) Completion {
+func (comp *Completer) completeLogin(typed string) Completion {
 	user := typed[:strings.LastIndexByte(typed, '@')+1]
 	if user != "" && !safeWord().MatchString(user) {
 		return Completion{}
 	}
-	return HostSource.Complete(e, typed[len(user):]).After(user)
+	return HostSource.Complete(comp, typed[len(user):]).After(user)
 }
 
 // CompleteCopyPath completes a local path, or the hosts in SET:PATH. The shells complete either

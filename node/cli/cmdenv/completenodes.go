@@ -41,11 +41,11 @@ func validLabel(value string) bool {
 
 // localValues returns the hosts or labels that the local agent knows. It returns nil for any other
 // kind, or if no agent responds.
-func (e *Completer) localValues(ctx context.Context, c *cli.Context, kind string) []string {
+func (comp *Completer) localValues(ctx context.Context, c *cli.Context, kind string) []string {
 	if kind != dynamicNodes && kind != dynamicLabels {
 		return nil
 	}
-	nodes, err := e.Local(c).Nodes(ctx)
+	nodes, err := comp.Local(c).Nodes(ctx)
 	if err != nil {
 		return nil
 	}

@@ -115,23 +115,23 @@ func (s Source) Filter(all []string, typed string) Completion {
 // The local agent lists all hosts, including those that the caller's roles hide. Only a voter knows
 // whether the caller has such roles, so lookup connects even if the agent has responded, and caches
 // what it learns. Completion cannot print errors, so after one it uses the values that it has.
-func (e *Completer) lookup(ctx context.Context, s Source) []string {
-	c, err := e.lineContext(ctx)
+func (comp *Completer) lookup(ctx context.Context, s Source) []string {
+	c, err := comp.lineContext(ctx)
 	if err != nil {
 		return nil
 	}
-	local := e.localValues(ctx, c, s.Key)
+	local := comp.localValues(ctx, c, s.Key)
 
-	cred, path, err := e.Credential(c)
+	cred, path, err := comp.Credential(c)
 	if err != nil {
 		return local
 	}
-	file := e.completionCachePath(cred)
-	cache := e.readCompletionCache(file)
+	file := comp.completionCachePath(cred)
+	cache := comp.readCompletionCache(file)
 
 	// A key in ssh-agent stays locked, unless the user lets completion sign with it.
-	if cred.Key.Protection() == identity.BySSHAgent && e.Getenv("FLEET_COMPLETE_WITH_AGENT") == "1" {
-		cred.Key = identity.AgentKey(cred.Key.Public(), sshagent.Agent{Socket: e.Getenv(sshagent.SocketVariable)})
+	if cred.Key.Protection() == identity.BySSHAgent && comp.Getenv("FLEET_COMPLETE_WITH_AGENT") == "1" {
+		cred.Key = identity.AgentKey(cred.Key.Public(), sshagent.Agent{Socket: comp.Getenv(sshagent.SocketVariable)})
 	}
 
 	// A locked key would prompt: for its passphrase, or in ssh-agent for a confirmation.
@@ -140,7 +140,7 @@ func (e *Completer) lookup(ctx context.Context, s Source) []string {
 		return cache.choose(s.Key, local)
 	}
 
-	api, err := e.openStale(ctx, c, cred, path)
+	api, err := comp.openStale(ctx, c, cred, path)
 	if k := fleet.KindOf(err); k == fleet.Denied || k == fleet.Unauthenticated {
 		return nil // a rejected credential gets nothing, not even the local values
 	}
@@ -150,7 +150,7 @@ func (e *Completer) lookup(ctx context.Context, s Source) []string {
 	defer api.Close()
 
 	updated := s.askIfNeeded(ctx, api, local)
-	e.writeCompletionCache(file, updated)
+	comp.writeCompletionCache(file, updated)
 	return updated.choose(s.Key, local)
 }
 
@@ -178,7 +178,7 @@ func (c completionCache) choose(kind string, local []string) []string {
 }
 
 // lineContext returns a context with the connection flags typed so far.
-func (e *Completer) lineContext(ctx context.Context) (*cli.Context, error) {
+func (comp *Completer) lineContext(ctx context.Context) (*cli.Context, error) {
 	set := flag.NewFlagSet(CompleteCommand, flag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	for _, f := range Flags(ClientFlags(), SocketFlag()) {
@@ -186,7 +186,7 @@ func (e *Completer) lineContext(ctx context.Context) (*cli.Context, error) {
 			return nil, err
 		}
 		name := f.Names()[0]
-		if value := e.Given[name]; value != "" {
+		if value := comp.Given[name]; value != "" {
 			if err := set.Set(name, value); err != nil {
 				return nil, err
 			}

@@ -289,12 +289,12 @@ func (p *patchView) countHosts(plan rollout.Plan) hostCounts {
 }
 
 // summary returns a line such as "8 hosts patched, 1 failed".
-func (n hostCounts) summary(verb string) string {
-	return display.Count(n.complete, "host") + " " + verb +
-		remoterun.CountIfAny(n.partial, "not fully "+verb) +
-		remoterun.CountIfAny(n.failed, "failed") +
-		remoterun.CountIfAny(n.notStarted, "not started") +
-		remoterun.CountIfAny(n.offline, "offline")
+func (c hostCounts) summary(verb string) string {
+	return display.Count(c.complete, "host") + " " + verb +
+		remoterun.CountIfAny(c.partial, "not fully "+verb) +
+		remoterun.CountIfAny(c.failed, "failed") +
+		remoterun.CountIfAny(c.notStarted, "not started") +
+		remoterun.CountIfAny(c.offline, "offline")
 }
 
 // finish prints the result of an installation or undo that ended with runErr, and returns the

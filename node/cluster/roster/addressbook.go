@@ -38,18 +38,18 @@ func NewAddressBook() *AddressBook {
 }
 
 // Put makes an address the first to try, and reports whether it is new.
-func (p *AddressBook) Put(node fleet.NodeID, addr string) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.putLocked(node, addr)
+func (b *AddressBook) Put(node fleet.NodeID, addr string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.putLocked(node, addr)
 }
 
-func (p *AddressBook) putLocked(node fleet.NodeID, addr string) bool {
-	known := p.at[node]
+func (b *AddressBook) putLocked(node fleet.NodeID, addr string) bool {
+	known := b.at[node]
 	if len(known) > 0 && known[0] == addr {
 		return false
 	}
-	if known == nil && len(p.at) >= maxRows {
+	if known == nil && len(b.at) >= maxRows {
 		return false
 	}
 
@@ -60,72 +60,72 @@ func (p *AddressBook) putLocked(node fleet.NodeID, addr string) bool {
 	isNew := !slices.Contains(known, addr)
 	others := slices.DeleteFunc(slices.Clone(known), func(a string) bool { return a == addr })
 	kept := others[:min(len(others), limit-1)] // the oldest makes room if necessary
-	p.at[node] = append([]string{addr}, kept...)
+	b.at[node] = append([]string{addr}, kept...)
 
 	// The address's host is now known.
 	if node != UnknownHost {
-		p.at[UnknownHost] = slices.DeleteFunc(p.at[UnknownHost], func(a string) bool { return a == addr })
+		b.at[UnknownHost] = slices.DeleteFunc(b.at[UnknownHost], func(a string) bool { return a == addr })
 	}
 	return isNew
 }
 
 // Merge adds the saved peers that are not already known.
-func (p *AddressBook) Merge(peers []enrollment.Peer) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (b *AddressBook) Merge(peers []enrollment.Peer) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	for _, peer := range slices.Backward(peers) { // each goes to the front, so this keeps their order
-		if !slices.Contains(p.at[peer.Node], peer.Address) && identity.CheckAddress(peer.Address) == nil {
-			p.putLocked(peer.Node, peer.Address)
+		if !slices.Contains(b.at[peer.Node], peer.Address) && identity.CheckAddress(peer.Address) == nil {
+			b.putLocked(peer.Node, peer.Address)
 		}
 	}
 }
 
 // IDs returns the hosts that have a known address.
-func (p *AddressBook) IDs() []fleet.NodeID {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Keys(p.at)), func(id fleet.NodeID) bool { return id == UnknownHost })
+func (b *AddressBook) IDs() []fleet.NodeID {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Keys(b.at)), func(id fleet.NodeID) bool { return id == UnknownHost })
 }
 
 // Of returns a host's addresses, most recent first.
-func (p *AddressBook) Of(node fleet.NodeID) []string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.Clone(p.at[node])
+func (b *AddressBook) Of(node fleet.NodeID) []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Clone(b.at[node])
 }
 
 // Missed records a failed attempt on an UnknownHost address, and drops the address after maxMisses.
-func (p *AddressBook) Missed(addr string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !slices.Contains(p.at[UnknownHost], addr) {
+func (b *AddressBook) Missed(addr string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !slices.Contains(b.at[UnknownHost], addr) {
 		return
 	}
 
-	p.misses[addr]++
-	if p.misses[addr] >= maxMisses {
-		p.at[UnknownHost] = slices.DeleteFunc(p.at[UnknownHost], func(a string) bool { return a == addr })
-		delete(p.misses, addr)
+	b.misses[addr]++
+	if b.misses[addr] >= maxMisses {
+		b.at[UnknownHost] = slices.DeleteFunc(b.at[UnknownHost], func(a string) bool { return a == addr })
+		delete(b.misses, addr)
 	}
 }
 
 // Newer reports whether epoch is the highest seen for a voter, and records it if so.
-func (p *AddressBook) Newer(node fleet.NodeID, epoch uint32) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if epoch <= p.epochs[node] {
+func (b *AddressBook) Newer(node fleet.NodeID, epoch uint32) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if epoch <= b.epochs[node] {
 		return false
 	}
-	p.epochs[node] = epoch
+	b.epochs[node] = epoch
 	return true
 }
 
 // Changed reports whether peers differ from the saved ones. Of their order, only each
 // host's first address matters: "fleet doctor" checks that one.
-func (p *AddressBook) Changed(peers []enrollment.Peer) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return !maps.Equal(markFirst(p.saved), markFirst(peers))
+func (b *AddressBook) Changed(peers []enrollment.Peer) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !maps.Equal(markFirst(b.saved), markFirst(peers))
 }
 
 // markFirst maps each peer to whether it is its host's first address.
@@ -140,8 +140,8 @@ func markFirst(peers []enrollment.Peer) map[enrollment.Peer]bool {
 }
 
 // MarkSaved records the peers that were saved to disk.
-func (p *AddressBook) MarkSaved(peers []enrollment.Peer) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.saved = peers
+func (b *AddressBook) MarkSaved(peers []enrollment.Peer) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.saved = peers
 }

@@ -27,20 +27,20 @@ type voterStatus struct {
 	versionAt    time.Time // when it last reported its version
 }
 
-func (t *Voters) change(voter fleet.NodeID, f func(*voterStatus)) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.rows == nil {
-		t.rows = map[fleet.NodeID]voterStatus{}
+func (v *Voters) change(voter fleet.NodeID, f func(*voterStatus)) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.rows == nil {
+		v.rows = map[fleet.NodeID]voterStatus{}
 	}
-	row := t.rows[voter]
+	row := v.rows[voter]
 	f(&row)
-	t.rows[voter] = row
+	v.rows[voter] = row
 }
 
 // Note records the result of a heartbeat.
-func (t *Voters) Note(voter fleet.NodeID, now time.Time, err error) {
-	t.change(voter, func(r *voterStatus) {
+func (v *Voters) Note(voter fleet.NodeID, now time.Time, err error) {
+	v.change(voter, func(r *voterStatus) {
 		r.lastAttempt = now
 		switch {
 		case err == nil:
@@ -52,9 +52,9 @@ func (t *Voters) Note(voter fleet.NodeID, now time.Time, err error) {
 }
 
 // RecordVersion records the version that a voter reported at now.
-func (t *Voters) RecordVersion(voter fleet.NodeID, version string, now time.Time) {
+func (v *Voters) RecordVersion(voter fleet.NodeID, version string, now time.Time) {
 	if version != "" {
-		t.change(voter, func(r *voterStatus) {
+		v.change(voter, func(r *voterStatus) {
 			r.version = version
 			r.versionAt = now
 		})
@@ -62,16 +62,16 @@ func (t *Voters) RecordVersion(voter fleet.NodeID, version string, now time.Time
 }
 
 // pruneAndCopy drops former voters and returns a copy of the remaining rows.
-func (t *Voters) pruneAndCopy(voters []fleet.NodeID) map[fleet.NodeID]voterStatus {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	maps.DeleteFunc(t.rows, func(id fleet.NodeID, _ voterStatus) bool { return !slices.Contains(voters, id) })
-	return maps.Clone(t.rows)
+func (v *Voters) pruneAndCopy(voters []fleet.NodeID) map[fleet.NodeID]voterStatus {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	maps.DeleteFunc(v.rows, func(id fleet.NodeID, _ voterStatus) bool { return !slices.Contains(voters, id) })
+	return maps.Clone(v.rows)
 }
 
 // Answering returns how many of the voters responded to their last heartbeat.
-func (t *Voters) Answering(voters []fleet.NodeID) (n int) {
-	for _, row := range t.pruneAndCopy(voters) {
+func (v *Voters) Answering(voters []fleet.NodeID) (n int) {
+	for _, row := range v.pruneAndCopy(voters) {
 		if !row.lastAttempt.IsZero() && row.failingSince.IsZero() {
 			n++
 		}
@@ -81,14 +81,14 @@ func (t *Voters) Answering(voters []fleet.NodeID) (n int) {
 
 // unreached reports whether the voter counts as unreachable. A single failed heartbeat is not
 // enough, because the voter or this host may be starting up.
-func (r voterStatus) unreached(now time.Time, interval time.Duration) bool {
-	if r.failingSince.IsZero() {
+func (s voterStatus) unreached(now time.Time, interval time.Duration) bool {
+	if s.failingSince.IsZero() {
 		return false
 	}
 
 	// Heartbeats are about one interval apart, so attempts within half of that count as one round.
-	repeated := r.lastAttempt.Sub(r.failingSince) >= interval/2
-	recent := now.Sub(r.lastAttempt) < failureTTLBeats*interval
+	repeated := s.lastAttempt.Sub(s.failingSince) >= interval/2
+	recent := now.Sub(s.lastAttempt) < failureTTLBeats*interval
 	return repeated && recent
 }
 
@@ -99,9 +99,9 @@ const failureTTLBeats = 4
 // Warnings reports unreachable voters and version skew. name and addressOf resolve a voter's
 // name and address. mine is this host's version, and interval is the time between heartbeats.
 // restored means that the fleet has been restored or recovered.
-func (t *Voters) Warnings(voters []fleet.NodeID, restored bool, name, addressOf func(fleet.NodeID) string,
+func (v *Voters) Warnings(voters []fleet.NodeID, restored bool, name, addressOf func(fleet.NodeID) string,
 	mine string, now time.Time, interval time.Duration) []fleet.Warning {
-	rows := t.pruneAndCopy(voters)
+	rows := v.pruneAndCopy(voters)
 
 	// Only versions from the latest round of heartbeats count. A round asks two voters,
 	// so the others may have been upgraded since they last answered.

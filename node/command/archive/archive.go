@@ -232,9 +232,9 @@ type historySyncer struct {
 }
 
 // syncOnce obtains the histories that this voter lacks, and removes those that are no longer needed.
-func (k *historySyncer) syncOnce(ctx context.Context) {
-	store := k.a.host.FSM().Store().Snapshot()
-	now := k.a.host.Now()
+func (s *historySyncer) syncOnce(ctx context.Context) {
+	store := s.a.host.FSM().Store().Snapshot()
+	now := s.a.host.Now()
 
 	referenced := map[fleet.Digest]bool{}
 	for _, c := range store.Commands(0, "") {
@@ -243,54 +243,54 @@ func (k *historySyncer) syncOnce(ctx context.Context) {
 		}
 		d := c.History.Digest
 		referenced[d] = true
-		if k.a.host.Histories().Has(d) || now.Sub(k.missing[d]) < fetchRetry {
+		if s.a.host.Histories().Has(d) || now.Sub(s.missing[d]) < fetchRetry {
 			continue
 		}
-		if err := k.rebuildOrFetch(ctx, c); err != nil {
+		if err := s.rebuildOrFetch(ctx, c); err != nil {
 			if ctx.Err() != nil {
 				return
 			}
-			k.missing[d] = now
-			k.a.host.Log("archive").Warn("failed to fetch archived command results", "command", c.ID, "err", err)
+			s.missing[d] = now
+			s.a.host.Log("archive").Warn("failed to fetch archived command results", "command", c.ID, "err", err)
 			continue
 		}
-		delete(k.missing, d)
+		delete(s.missing, d)
 	}
 
-	k.before = store
-	k.removeOrphans(referenced, now)
+	s.before = store
+	s.removeOrphans(referenced, now)
 }
 
 // removeOrphans removes the histories that have been unreferenced for orphanGrace.
-func (k *historySyncer) removeOrphans(referenced map[fleet.Digest]bool, now time.Time) {
-	for _, ref := range k.a.host.Histories().List() {
-		since, known := k.orphaned[ref.Digest]
+func (s *historySyncer) removeOrphans(referenced map[fleet.Digest]bool, now time.Time) {
+	for _, ref := range s.a.host.Histories().List() {
+		since, known := s.orphaned[ref.Digest]
 		switch {
 		case referenced[ref.Digest]:
-			delete(k.orphaned, ref.Digest)
+			delete(s.orphaned, ref.Digest)
 		case !known:
-			k.orphaned[ref.Digest] = now
+			s.orphaned[ref.Digest] = now
 		case now.Sub(since) >= orphanGrace:
-			if err := k.a.host.Histories().Remove(ref.Digest); err != nil {
-				k.a.host.Log("archive").Warn("failed to remove archived results of a deleted command", "err", err)
+			if err := s.a.host.Histories().Remove(ref.Digest); err != nil {
+				s.a.host.Log("archive").Warn("failed to remove archived results of a deleted command", "err", err)
 				continue
 			}
-			delete(k.orphaned, ref.Digest)
+			delete(s.orphaned, ref.Digest)
 		}
 	}
 }
 
 // rebuildOrFetch rebuilds a missing history from the previous snapshot, or fetches it from another voter.
-func (k *historySyncer) rebuildOrFetch(ctx context.Context, c *fleet.Command) error {
-	earlier := k.before.Command(c.ID)
+func (s *historySyncer) rebuildOrFetch(ctx context.Context, c *fleet.Command) error {
+	earlier := s.before.Command(c.ID)
 	hasFinalRows := earlier != nil && !earlier.Open() && earlier.History == nil
 	if hasFinalRows {
-		if d, err := k.a.makeHistory(k.before, earlier); err == nil && d == c.History.Digest {
+		if d, err := s.a.makeHistory(s.before, earlier); err == nil && d == c.History.Digest {
 			return nil
 		}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, sealTime)
 	defer cancel()
-	return k.a.host.FetchHistory(ctx, c)
+	return s.a.host.FetchHistory(ctx, c)
 }

@@ -13,12 +13,12 @@ import (
 )
 
 // Keep stores details on this voter. Their hosts keep their own copies.
-func (k *Replicator) Keep(details [][]byte) error {
-	if len(details) > 1 && k.host.Store().Features() >= entry.PackLevel {
-		return k.host.Blobs().CacheAll(details)
+func (r *Replicator) Keep(details [][]byte) error {
+	if len(details) > 1 && r.host.Store().Features() >= entry.PackLevel {
+		return r.host.Blobs().CacheAll(details)
 	}
 	for _, d := range details {
-		if _, err := k.host.Blobs().Cache(d); err != nil {
+		if _, err := r.host.Blobs().Cache(d); err != nil {
 			return err
 		}
 	}
@@ -26,7 +26,7 @@ func (k *Replicator) Keep(details [][]byte) error {
 }
 
 // CopyDetails copies details that Keep stored to a second voter.
-func (k *Replicator) CopyDetails(ctx context.Context, details [][]byte) {
+func (r *Replicator) CopyDetails(ctx context.Context, details [][]byte) {
 	ctx, cancel := context.WithTimeout(ctx, 2*detailsTimeout)
 	defer cancel()
 
@@ -35,7 +35,7 @@ func (k *Replicator) CopyDetails(ctx context.Context, details [][]byte) {
 		for i, detail := range batch {
 			digests[i] = fleet.Sum(detail)
 		}
-		k.copy(ctx, &k.details, digests, k.detailsSender(batch))
+		r.copy(ctx, &r.details, digests, r.detailsSender(batch))
 	}
 }
 
@@ -54,34 +54,34 @@ func detailBatches(details [][]byte) (batches [][][]byte) {
 	return batches
 }
 
-func (k *Replicator) detailsSender(batch [][]byte) sendFunc {
+func (r *Replicator) detailsSender(batch [][]byte) sendFunc {
 	req := &rpc.CopyDetailsRequest{Details: batch}
 	return func(ctx context.Context, voter fleet.NodeID) error {
-		_, err := rpc.MethodCopyDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
+		_, err := rpc.MethodCopyDetails.Call(ctx, r.host.QuorumRPC(), rpc.QuorumHost(voter), req)
 		return err
 	}
 }
 
 // Prefetch asks the leader for up to rpc.MaxAskedBlobs result details that are about to be
 // read. Readers fetch any that are still missing one at a time.
-func (k *Replicator) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fleet.Digest) {
-	req := &rpc.MissingBlobs{Digests: slices.DeleteFunc(slices.Clone(digests), k.host.Blobs().Has)}
-	if len(req.Digests) < 2 || leader == "" || leader == k.host.ID() {
+func (r *Replicator) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fleet.Digest) {
+	req := &rpc.MissingBlobs{Digests: slices.DeleteFunc(slices.Clone(digests), r.host.Blobs().Has)}
+	if len(req.Digests) < 2 || leader == "" || leader == r.host.ID() {
 		return
 	}
 
-	resp, err := rpc.MethodGetDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(leader), req)
+	resp, err := rpc.MethodGetDetails.Call(ctx, r.host.QuorumRPC(), rpc.QuorumHost(leader), req)
 	if err == nil {
-		err = k.Keep(resp.Details)
+		err = r.Keep(resp.Details)
 	}
 	if err != nil {
-		k.host.Log("copies").Debug("failed to prefetch result details", "err", err)
+		r.host.Log("copies").Debug("failed to prefetch result details", "err", err)
 	}
 }
 
-func (k *Replicator) registerDetailHandlers(s *rpc.Server) {
+func (r *Replicator) registerDetailHandlers(s *rpc.Server) {
 	rpc.MethodCopyDetails.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
-		return &rpc.Empty{}, k.Keep(req.Details)
+		return &rpc.Empty{}, r.Keep(req.Details)
 	}))
 
 	rpc.MethodGetDetails.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.MissingBlobs) (*rpc.CopyDetailsRequest, error) {
@@ -89,7 +89,7 @@ func (k *Replicator) registerDetailHandlers(s *rpc.Server) {
 		room := rpc.MaxDetails
 		for _, digest := range req.Digests {
 			limit := int64(min(room, runcmd.MaxDetail))
-			if detail, err := k.host.Blobs().Bytes(digest, limit); err == nil {
+			if detail, err := r.host.Blobs().Bytes(digest, limit); err == nil {
 				resp.Details = append(resp.Details, detail)
 				room -= len(detail)
 			}

@@ -90,32 +90,32 @@ func New(host Host) *Replicator {
 }
 
 // Answer registers the RPC handlers for output uploaded by hosts and for copies from other voters.
-func (k *Replicator) Answer(s *rpc.Server) {
+func (r *Replicator) Answer(s *rpc.Server) {
 	rpc.MethodPutBlob.Handle(s, func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
-		d, err := k.receive(head, body, rpc.MaxBlob)
+		d, err := r.receive(head, body, rpc.MaxBlob)
 		if err != nil {
 			return err
 		}
 
 		// A blob uploaded by another voter already has two copies.
-		fromOtherVoter := peer.Node != k.host.ID() && slices.Contains(k.host.Voters(), peer.Node)
+		fromOtherVoter := peer.Node != r.host.ID() && slices.Contains(r.host.Voters(), peer.Node)
 		if !fromOtherVoter {
-			k.CopyBlob(ctx, d)
+			r.CopyBlob(ctx, d)
 		}
 		return nil
 	})
 	rpc.MethodCopyBlob.Handle(s, func(_ context.Context, _ identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
-		_, err := k.receive(head, body, fleet.MaxBinary)
+		_, err := r.receive(head, body, fleet.MaxBinary)
 		return err
 	})
-	k.registerDetailHandlers(s)
+	r.registerDetailHandlers(s)
 	rpc.MethodMissingBlobs.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.MissingBlobs) (*rpc.MissingBlobs, error) {
-		return &rpc.MissingBlobs{Digests: slices.DeleteFunc(req.Digests, k.host.Blobs().Has)}, nil
+		return &rpc.MissingBlobs{Digests: slices.DeleteFunc(req.Digests, r.host.Blobs().Has)}, nil
 	})
 }
 
 // receive stores an uploaded blob after verifying its size and digest.
-func (k *Replicator) receive(head []byte, body io.Reader, limit int64) (fleet.Digest, error) {
+func (r *Replicator) receive(head []byte, body io.Reader, limit int64) (fleet.Digest, error) {
 	h, err := rpc.ParseBlobHead(head)
 	if err != nil {
 		return h.Digest, err
@@ -123,14 +123,14 @@ func (k *Replicator) receive(head []byte, body io.Reader, limit int64) (fleet.Di
 	if h.Size > limit {
 		return h.Digest, fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", h.Size, limit)
 	}
-	if k.host.Blobs().Has(h.Digest) {
+	if r.host.Blobs().Has(h.Digest) {
 		return h.Digest, nil
 	}
-	if !k.host.Blobs().Fits(h.Size, h.Spare) { // check before evicting other blobs to make room
-		return h.Digest, fleet.Errorf(fleet.TooLarge, "%s does not have space to store %d bytes", k.host.Name(), h.Size)
+	if !r.host.Blobs().Fits(h.Size, h.Spare) { // check before evicting other blobs to make room
+		return h.Digest, fleet.Errorf(fleet.TooLarge, "%s does not have space to store %d bytes", r.host.Name(), h.Size)
 	}
 
-	w, err := k.host.Blobs().Create(h.Size)
+	w, err := r.host.Blobs().Create(h.Size)
 	if err != nil {
 		return h.Digest, err
 	}
@@ -145,18 +145,18 @@ func (k *Replicator) receive(head []byte, body io.Reader, limit int64) (fleet.Di
 }
 
 // CopyBlob copies a locally stored blob to a second voter.
-func (k *Replicator) CopyBlob(ctx context.Context, d fleet.Digest) {
+func (r *Replicator) CopyBlob(ctx context.Context, d fleet.Digest) {
 	ctx, cancel := context.WithTimeout(ctx, 2*blobTimeout)
 	defer cancel()
-	k.copy(ctx, &k.blobs, []fleet.Digest{d}, k.sender(rpc.BlobHead{Digest: d}))
+	r.copy(ctx, &r.blobs, []fleet.Digest{d}, r.sender(rpc.BlobHead{Digest: d}))
 }
 
 // sendFunc sends a copy to one voter.
 type sendFunc func(ctx context.Context, voter fleet.NodeID) error
 
-func (k *Replicator) sender(head rpc.BlobHead) sendFunc {
+func (r *Replicator) sender(head rpc.BlobHead) sendFunc {
 	return func(ctx context.Context, voter fleet.NodeID) error {
-		return Send(ctx, k.host.QuorumRPC(), k.host.Blobs(), voter, rpc.MethodCopyBlob, head)
+		return Send(ctx, r.host.QuorumRPC(), r.host.Blobs(), voter, rpc.MethodCopyBlob, head)
 	}
 }
 
@@ -186,38 +186,38 @@ func Send(
 // lane's copies become pending without an attempt for copyBackoff. Other failures do not have that
 // effect: a rejection is fast, and a host that disconnects or uploads an oversized blob must not
 // delay other hosts' copies.
-func (k *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, send sendFunc) {
+func (r *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, send sendFunc) {
 	select {
 	case l.slots <- struct{}{}:
 		defer func() { <-l.slots }()
 	case <-ctx.Done():
-		k.addPending(l, digests, nil)
+		r.addPending(l, digests, nil)
 		return
 	}
-	if k.host.Now().UnixNano() < l.backoffUntil.Load() {
-		k.addPending(l, digests, nil)
+	if r.host.Now().UnixNano() < l.backoffUntil.Load() {
+		r.addPending(l, digests, nil)
 		return
 	}
 
-	timedOut, err := k.sendToAny(ctx, l.timeout, send)
+	timedOut, err := r.sendToAny(ctx, l.timeout, send)
 	switch {
 	case err == nil:
 		return
 	case timedOut:
-		l.backoffUntil.Store(k.host.Now().Add(copyBackoff).UnixNano())
+		l.backoffUntil.Store(r.host.Now().Add(copyBackoff).UnixNano())
 	case ctx.Err() != nil:
 		err = nil // the caller's context ended, which is not the voters' fault
 	}
-	k.addPending(l, digests, err)
+	r.addPending(l, digests, err)
 }
 
 // sendToAny tries the other voters until one accepts the copy. It succeeds if there are no
 // other voters. timedOut reports whether an attempt hit the timeout.
-func (k *Replicator) sendToAny(ctx context.Context, timeout time.Duration, send sendFunc) (timedOut bool, err error) {
-	order := k.host.OtherVoters()
-	k.mu.Lock()
-	rpc.AskFirst(order, k.first)
-	k.mu.Unlock()
+func (r *Replicator) sendToAny(ctx context.Context, timeout time.Duration, send sendFunc) (timedOut bool, err error) {
+	order := r.host.OtherVoters()
+	r.mu.Lock()
+	rpc.AskFirst(order, r.first)
+	r.mu.Unlock()
 
 	var failures []error
 	for _, voter := range order {
@@ -226,60 +226,60 @@ func (k *Replicator) sendToAny(ctx context.Context, timeout time.Duration, send 
 		attemptExpired := attemptCtx.Err() != nil && ctx.Err() == nil
 		cancel()
 		if err == nil {
-			k.mu.Lock()
-			k.first = voter
-			k.mu.Unlock()
+			r.mu.Lock()
+			r.first = voter
+			r.mu.Unlock()
 			return false, nil
 		}
 
 		timedOut = timedOut || attemptExpired
-		failures = append(failures, fmt.Errorf("%s: %w", k.host.NameOf(voter), err))
+		failures = append(failures, fmt.Errorf("%s: %w", r.host.NameOf(voter), err))
 	}
 	return timedOut, errors.Join(failures...)
 }
 
 // addPending records blobs that only this voter has, and the error if the other voters rejected them.
-func (k *Replicator) addPending(l *lane, digests []fleet.Digest, cause error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (r *Replicator) addPending(l *lane, digests []fleet.Digest, cause error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if cause != nil {
-		k.setLastErrLocked(cause)
+		r.setLastErrLocked(cause)
 	}
 	for _, d := range digests {
-		if len(k.pending) < maxPending { // copyUnreplicated finds any beyond the limit
-			k.pending[d] = l
+		if len(r.pending) < maxPending { // copyUnreplicated finds any beyond the limit
+			r.pending[d] = l
 		}
 	}
 }
 
 // setLastErrLocked sets or clears lastErr, and logs the first error of a series.
-func (k *Replicator) setLastErrLocked(err error) {
-	if err != nil && k.lastErr == nil {
-		k.host.Log("copies").Warn("output is stored only on this voter: no other voter accepted a copy", "err", err)
+func (r *Replicator) setLastErrLocked(err error) {
+	if err != nil && r.lastErr == nil {
+		r.host.Log("copies").Warn("output is stored only on this voter: no other voter accepted a copy", "err", err)
 	}
-	k.lastErr = err
+	r.lastErr = err
 }
 
 // Run retries pending copies and replaces copies that were held by former voters.
-func (k *Replicator) Run(ctx context.Context) error {
+func (r *Replicator) Run(ctx context.Context) error {
 	ticker := time.NewTicker(copyBackoff)
 	defer ticker.Stop()
 
-	nextSweep := k.host.Now().Add(sweepFirst)
-	changed := k.host.TrustChanged()
+	nextSweep := r.host.Now().Add(sweepFirst)
+	changed := r.host.TrustChanged()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-			changed = k.host.TrustChanged()
-			nextSweep = k.host.Now().Add(sweepFirst)
+			changed = r.host.TrustChanged()
+			nextSweep = r.host.Now().Add(sweepFirst)
 		case <-ticker.C:
-			k.retryPending(ctx)
-			k.packSmallBlobs()
-			if now := k.host.Now(); !now.Before(nextSweep) {
-				if err := k.copyUnreplicated(ctx); err != nil {
-					k.host.Log("copies").Debug("failed to compare stored output with other voters", "err", err)
+			r.retryPending(ctx)
+			r.packSmallBlobs()
+			if now := r.host.Now(); !now.Before(nextSweep) {
+				if err := r.copyUnreplicated(ctx); err != nil {
+					r.host.Log("copies").Debug("failed to compare stored output with other voters", "err", err)
 				}
 				nextSweep = now.Add(sweepEvery)
 			}
@@ -289,27 +289,27 @@ func (k *Replicator) Run(ctx context.Context) error {
 
 // packSmallBlobs combines small blobs into larger files. Older releases treat such blobs as
 // missing, so it does nothing until the fleet's feature level excludes those releases.
-func (k *Replicator) packSmallBlobs() {
-	if k.host.Store().Features() < entry.PackLevel {
+func (r *Replicator) packSmallBlobs() {
+	if r.host.Store().Features() < entry.PackLevel {
 		return
 	}
-	if err := k.host.Blobs().Pack(); err != nil {
-		k.host.Log("copies").Warn("failed to pack small outputs", "err", err)
+	if err := r.host.Blobs().Pack(); err != nil {
+		r.host.Log("copies").Warn("failed to pack small outputs", "err", err)
 	}
 }
 
 // copyUnreplicated copies blobs that no other voter has. It uses only spare capacity: full voters evict
 // their oldest output and must not keep copying it back to each other. An unreachable voter
 // aborts the sweep, because it may have every blob.
-func (k *Replicator) copyUnreplicated(ctx context.Context) error {
-	others := k.host.OtherVoters()
-	if len(others) == 0 || !slices.Contains(k.host.Voters(), k.host.ID()) {
+func (r *Replicator) copyUnreplicated(ctx context.Context) error {
+	others := r.host.OtherVoters()
+	if len(others) == 0 || !slices.Contains(r.host.Voters(), r.host.ID()) {
 		return nil
 	}
 
 	tooLarge := int64(math.MaxInt64) // smallest blob size that no voter had space for
-	for batch := range slices.Chunk(k.host.Blobs().List(), rpc.MaxAskedBlobs) {
-		missing, err := k.missingOnAll(ctx, others, batch)
+	for batch := range slices.Chunk(r.host.Blobs().List(), rpc.MaxAskedBlobs) {
+		missing, err := r.missingOnAll(ctx, others, batch)
 		if err != nil {
 			return err
 		}
@@ -318,17 +318,17 @@ func (k *Replicator) copyUnreplicated(ctx context.Context) error {
 			if ref.Size >= tooLarge || !slices.Contains(missing, ref.Digest) {
 				continue
 			}
-			if !k.host.Blobs().Has(ref.Digest) {
+			if !r.host.Blobs().Has(ref.Digest) {
 				continue // evicted since it was listed
 			}
 
 			timeout := retryTimeout + fleet.BinaryTime(ref.Size)
-			_, err := k.sendToAny(ctx, timeout, k.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
+			_, err := r.sendToAny(ctx, timeout, r.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
 			if err == nil {
 				continue
 			}
 			switch {
-			case !k.host.Blobs().Has(ref.Digest):
+			case !r.host.Blobs().Has(ref.Digest):
 				// It was evicted or found corrupt during the copy, so the other voters did not fail.
 			case fleet.KindOf(err) == fleet.TooLarge:
 				tooLarge = ref.Size
@@ -341,7 +341,7 @@ func (k *Replicator) copyUnreplicated(ctx context.Context) error {
 }
 
 // missingOnAll returns the digests of the blobs that none of voters has.
-func (k *Replicator) missingOnAll(ctx context.Context, voters []fleet.NodeID, blobs []blob.Ref) ([]fleet.Digest, error) {
+func (r *Replicator) missingOnAll(ctx context.Context, voters []fleet.NodeID, blobs []blob.Ref) ([]fleet.Digest, error) {
 	ask := &rpc.MissingBlobs{}
 	for _, ref := range blobs {
 		ask.Digests = append(ask.Digests, ref.Digest)
@@ -349,9 +349,9 @@ func (k *Replicator) missingOnAll(ctx context.Context, voters []fleet.NodeID, bl
 
 	// Each voter is asked only about the blobs that all earlier ones lack.
 	for _, voter := range voters {
-		answer, err := rpc.MethodMissingBlobs.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), ask)
+		answer, err := rpc.MethodMissingBlobs.Call(ctx, r.host.QuorumRPC(), rpc.QuorumHost(voter), ask)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", k.host.NameOf(voter), err)
+			return nil, fmt.Errorf("%s: %w", r.host.NameOf(voter), err)
 		}
 		ask = answer
 	}
@@ -359,11 +359,11 @@ func (k *Replicator) missingOnAll(ctx context.Context, voters []fleet.NodeID, bl
 }
 
 // Warnings reports output that is stored only on this voter.
-func (k *Replicator) Warnings() []fleet.Warning {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if len(k.pending) == 0 || k.lastErr == nil {
+func (r *Replicator) Warnings() []fleet.Warning {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.pending) == 0 || r.lastErr == nil {
 		return nil
 	}
-	return []fleet.Warning{warning.OutputOnOneVoter.With(len(k.pending), k.lastErr)}
+	return []fleet.Warning{warning.OutputOnOneVoter.With(len(r.pending), r.lastErr)}
 }

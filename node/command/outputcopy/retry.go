@@ -10,40 +10,40 @@ import (
 )
 
 // retryPending sends the pending copies, stopping at the first failure.
-func (k *Replicator) retryPending(ctx context.Context) {
-	err := k.retryDetails(ctx)
+func (r *Replicator) retryPending(ctx context.Context) {
+	err := r.retryDetails(ctx)
 	if err == nil {
-		err = k.retryBlobs(ctx)
+		err = r.retryBlobs(ctx)
 	}
 
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.setLastErrLocked(err)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.setLastErrLocked(err)
 }
 
 // retryDetails sends the pending details in batches. One timeout during a large command leaves
 // thousands of them.
-func (k *Replicator) retryDetails(ctx context.Context) error {
-	for digests := range slices.Chunk(k.pendingIn(&k.details), fleet.ShardSize) {
-		details, err := k.readDetails(digests)
+func (r *Replicator) retryDetails(ctx context.Context) error {
+	for digests := range slices.Chunk(r.pendingIn(&r.details), fleet.ShardSize) {
+		details, err := r.readDetails(digests)
 		if err != nil {
 			return err
 		}
 		for _, batch := range detailBatches(details) {
-			if _, err := k.sendToAny(ctx, retryTimeout, k.detailsSender(batch)); err != nil {
+			if _, err := r.sendToAny(ctx, retryTimeout, r.detailsSender(batch)); err != nil {
 				return err
 			}
 		}
-		k.removePending(digests...)
+		r.removePending(digests...)
 	}
 	return nil
 }
 
 // readDetails returns those of the details that this voter still has.
-func (k *Replicator) readDetails(digests []fleet.Digest) (details [][]byte, _ error) {
+func (r *Replicator) readDetails(digests []fleet.Digest) (details [][]byte, _ error) {
 	for _, d := range digests {
-		detail, err := k.host.Blobs().Bytes(d, runcmd.MaxDetail)
-		if err != nil && !k.host.Blobs().Has(d) {
+		detail, err := r.host.Blobs().Bytes(d, runcmd.MaxDetail)
+		if err != nil && !r.host.Blobs().Has(d) {
 			continue // it was evicted or found corrupt, so there is nothing left to copy
 		}
 		if err != nil {
@@ -54,23 +54,23 @@ func (k *Replicator) readDetails(digests []fleet.Digest) (details [][]byte, _ er
 	return details, nil
 }
 
-func (k *Replicator) retryBlobs(ctx context.Context) error {
-	for _, d := range k.pendingIn(&k.blobs) {
-		if k.host.Blobs().Has(d) { // otherwise it was evicted, and there is nothing left to copy
-			if _, err := k.sendToAny(ctx, retryTimeout, k.sender(rpc.BlobHead{Digest: d})); err != nil {
+func (r *Replicator) retryBlobs(ctx context.Context) error {
+	for _, d := range r.pendingIn(&r.blobs) {
+		if r.host.Blobs().Has(d) { // otherwise it was evicted, and there is nothing left to copy
+			if _, err := r.sendToAny(ctx, retryTimeout, r.sender(rpc.BlobHead{Digest: d})); err != nil {
 				return err
 			}
 		}
-		k.removePending(d)
+		r.removePending(d)
 	}
 	return nil
 }
 
 // pendingIn returns the pending copies of one lane.
-func (k *Replicator) pendingIn(l *lane) (digests []fleet.Digest) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for d, owner := range k.pending {
+func (r *Replicator) pendingIn(l *lane) (digests []fleet.Digest) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for d, owner := range r.pending {
 		if owner == l {
 			digests = append(digests, d)
 		}
@@ -78,10 +78,10 @@ func (k *Replicator) pendingIn(l *lane) (digests []fleet.Digest) {
 	return digests
 }
 
-func (k *Replicator) removePending(digests ...fleet.Digest) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (r *Replicator) removePending(digests ...fleet.Digest) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for _, d := range digests {
-		delete(k.pending, d)
+		delete(r.pending, d)
 	}
 }

@@ -33,20 +33,20 @@ func parseMessage(m *rpc.CarryDown) (w *voterMessage, err error) {
 
 // verify checks that a voter signed the message and that it is for the ticket's command. The
 // target host does the remaining checks (node/command/runcmd).
-func (w *voterMessage) verify(verifier *ticket.Verifier, trust *identity.Trust, t *ticket.Ticket) error {
+func (m *voterMessage) verify(verifier *ticket.Verifier, trust *identity.Trust, t *ticket.Ticket) error {
 	switch {
-	case w.ack != nil:
-		return w.ack.Verify(trust) // an acknowledgement names results, not a command
-	case w.cancel != nil:
-		if err := w.cancel.Verify(trust); err != nil {
+	case m.ack != nil:
+		return m.ack.Verify(trust) // an acknowledgement names results, not a command
+	case m.cancel != nil:
+		if err := m.cancel.Verify(trust); err != nil {
 			return err
 		}
-		return checkCommand(t, w.cancel.Command, w.cancel.Attempt)
+		return checkCommand(t, m.cancel.Command, m.cancel.Attempt)
 	default:
-		if err := verifier.VerifyRelease(w.release, trust); err != nil {
+		if err := verifier.VerifyRelease(m.release, trust); err != nil {
 			return err
 		}
-		return checkCommand(t, w.release.Command, w.release.Attempt)
+		return checkCommand(t, m.release.Command, m.release.Attempt)
 	}
 }
 
@@ -60,12 +60,12 @@ func checkCommand(t *ticket.Ticket, command fleet.CommandID, attempt uint32) err
 }
 
 // covers reports whether a cancel or a release is for the target at an index.
-func (w *voterMessage) covers(index uint32) bool {
+func (m *voterMessage) covers(index uint32) bool {
 	switch {
-	case w.cancel != nil:
-		return w.cancel.Covers(index)
-	case w.release != nil:
-		return w.release.Covers(index)
+	case m.cancel != nil:
+		return m.cancel.Covers(index)
+	case m.release != nil:
+		return m.release.Covers(index)
 	}
 	return false
 }

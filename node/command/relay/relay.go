@@ -341,22 +341,22 @@ type localTarget struct {
 
 // run delivers the command locally and reports its result, preceded by a receipt if the result
 // is not ready quickly.
-func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
+func (t *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	defer job.Close() // unsubscribe promptly, so that a later result goes straight to a voter
 	resp, err := job.Deliver(ctx, &rpc.DeliverRequest{
 		Ticket:       order.Ticket,
-		Index:        o.item.Index,
-		Path:         o.item.Path,
+		Index:        t.item.Index,
+		Path:         t.item.Path,
 		Document:     order.Document,
 		DocumentName: order.DocumentName,
 		Parameters:   order.Parameters,
 		Operator:     order.Operator,
 	})
 	if err != nil {
-		o.decline(ctx, rpc.DeliverNotReady, err.Error())
+		t.decline(ctx, rpc.DeliverNotReady, err.Error())
 		return
 	}
-	if sent := o.sendResponse(ctx, resp); sent {
+	if sent := t.sendResponse(ctx, resp); sent {
 		return
 	}
 
@@ -364,7 +364,7 @@ func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	switch {
 	case resp.State == rpc.DeliverStaged:
 		delay = 0 // a staged command has no result until it is released
-	case o.t.Targets > Crowd:
+	case t.t.Targets > Crowd:
 		delay = crowdedReceiptDelay
 	}
 	timer := time.NewTimer(delay)
@@ -372,10 +372,10 @@ func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 	for {
 		select {
 		case s := <-job.Result():
-			o.sendResult(ctx, s.Result, s.Detail)
+			t.sendResult(ctx, s.Result, s.Detail)
 			return
 		case <-timer.C:
-			o.sendReceipt(ctx, resp.State)
+			t.sendReceipt(ctx, resp.State)
 		case <-ctx.Done():
 			return
 		}
@@ -383,26 +383,26 @@ func (o *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
 }
 
 // sendReceipt sends a signed receipt for the command to the parent.
-func (o *localTarget) sendReceipt(ctx context.Context, state rpc.DeliverState) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.sent.Load() != nil || rank(state) <= rank(o.lastState) {
+func (t *localTarget) sendReceipt(ctx context.Context, state rpc.DeliverState) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.sent.Load() != nil || rank(state) <= rank(t.lastState) {
 		return
 	}
-	o.lastState = state
+	t.lastState = state
 
-	receipt := ticket.SignReceipt(o.r.cfg.Key, ticket.Receipt{
-		Fleet:   o.t.Fleet,
-		Command: o.t.Command,
-		Attempt: o.t.Attempt,
-		Index:   o.item.Index,
+	receipt := ticket.SignReceipt(t.r.cfg.Key, ticket.Receipt{
+		Fleet:   t.t.Fleet,
+		Command: t.t.Command,
+		Attempt: t.t.Attempt,
+		Index:   t.item.Index,
 		Staged:  state == rpc.DeliverStaged,
 	})
-	o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: state, Receipt: receipt})
+	t.up.add(ctx, rpc.CarrySaid{Index: t.item.Index, State: state, Receipt: receipt})
 }
 
 // sendResponse sends resp to the parent and returns true, unless resp only means that a result will follow.
-func (o *localTarget) sendResponse(ctx context.Context, resp *rpc.DeliverResponse) (sent bool) {
+func (t *localTarget) sendResponse(ctx context.Context, resp *rpc.DeliverResponse) (sent bool) {
 	switch {
 	case resp.State == rpc.DeliverAccepted || resp.State == rpc.DeliverStaged:
 		return false
@@ -411,57 +411,57 @@ func (o *localTarget) sendResponse(ctx context.Context, resp *rpc.DeliverRespons
 		if len(detail) > rpc.MaxCarriedDetail {
 			detail = nil // the host sends large details directly to a voter
 		}
-		o.sendResult(ctx, resp.Result, detail)
+		t.sendResult(ctx, resp.Result, detail)
 	default:
-		o.decline(ctx, resp.State, resp.Reason)
+		t.decline(ctx, resp.State, resp.Reason)
 	}
 	return true
 }
 
 // decline reports that this host did not accept the command. This is its last report through
 // the tree; the leader retries directly.
-func (o *localTarget) decline(ctx context.Context, state rpc.DeliverState, reason string) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if rank(state) > rank(o.lastState) && o.sent.Load() == nil {
-		o.lastState = state
-		o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: state, Reason: truncateReason(reason)})
+func (t *localTarget) decline(ctx context.Context, state rpc.DeliverState, reason string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if rank(state) > rank(t.lastState) && t.sent.Load() == nil {
+		t.lastState = state
+		t.up.add(ctx, rpc.CarrySaid{Index: t.item.Index, State: state, Reason: truncateReason(reason)})
 	}
 }
 
-func (o *localTarget) sendResult(ctx context.Context, result, detail []byte) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.sent.Load() != nil || rank(o.lastState) == rankLast {
+func (t *localTarget) sendResult(ctx context.Context, result, detail []byte) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.sent.Load() != nil || rank(t.lastState) == rankLast {
 		return
 	}
 
 	id := ticket.ResultIDOf(result)
-	o.sent.Store(&id)
-	o.up.add(ctx, rpc.CarrySaid{Index: o.item.Index, State: rpc.DeliverDone, Result: result, Detail: detail})
+	t.sent.Store(&id)
+	t.up.add(ctx, rpc.CarrySaid{Index: t.item.Index, State: rpc.DeliverDone, Result: result, Detail: detail})
 }
 
 // enqueue queues a message if it is for this host. If the queue is full, it drops the message,
 // and the direct retry takes over.
-func (o *localTarget) enqueue(w *voterMessage) {
-	sent := o.sent.Load()
+func (t *localTarget) enqueue(w *voterMessage) {
+	sent := t.sent.Load()
 	acksResult := w.ack != nil && sent != nil && w.ack.Contains(*sent)
-	if !acksResult && !w.covers(o.item.Index) {
+	if !acksResult && !w.covers(t.item.Index) {
 		return
 	}
 	select {
-	case o.down <- w:
+	case t.down <- w:
 	default:
 	}
 }
 
 // listen handles this host's messages in a separate goroutine, so that journal writes and
 // command starts do not delay forwarding.
-func (o *localTarget) listen(ctx context.Context, job Job) {
+func (t *localTarget) listen(ctx context.Context, job Job) {
 	for {
 		select {
-		case w := <-o.down:
-			o.handle(ctx, job, w)
+		case w := <-t.down:
+			t.handle(ctx, job, w)
 			if w.ack != nil {
 				return // this host is done
 			}
@@ -471,26 +471,26 @@ func (o *localTarget) listen(ctx context.Context, job Job) {
 	}
 }
 
-func (o *localTarget) handle(ctx context.Context, job Job, w *voterMessage) {
+func (t *localTarget) handle(ctx context.Context, job Job, w *voterMessage) {
 	var resp *rpc.DeliverResponse
 	var err error
 	switch {
 	case w.ack != nil:
-		job.Acknowledged(*o.sent.Load(), w.ack.Index) // enqueue passes an acknowledgement only once sent is set
+		job.Acknowledged(*t.sent.Load(), w.ack.Index) // enqueue passes an acknowledgement only once sent is set
 		return
 	case w.cancel != nil:
-		resp, err = o.r.cfg.Cancel(ctx, &rpc.CancelRequest{Cancel: w.message.Cancel, Index: o.item.Index, Path: o.item.Path})
+		resp, err = t.r.cfg.Cancel(ctx, &rpc.CancelRequest{Cancel: w.message.Cancel, Index: t.item.Index, Path: t.item.Path})
 	default:
-		resp, err = o.r.cfg.Release(ctx, &rpc.ReleaseRequest{Release: w.message.Release})
+		resp, err = t.r.cfg.Release(ctx, &rpc.ReleaseRequest{Release: w.message.Release})
 	}
 
 	switch {
 	case err != nil:
-		o.r.cfg.Logger.Warn("failed to apply relayed cancel or start order", "command", o.t.Command, "err", err)
+		t.r.cfg.Logger.Warn("failed to apply relayed cancel or start order", "command", t.t.Command, "err", err)
 	case len(resp.Result) > 0:
-		o.sendResponse(ctx, resp)
+		t.sendResponse(ctx, resp)
 	case w.release != nil && resp.State == rpc.DeliverAccepted:
-		o.sendReceipt(ctx, rpc.DeliverAccepted)
+		t.sendReceipt(ctx, rpc.DeliverAccepted)
 	}
 }
 

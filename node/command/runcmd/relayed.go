@@ -52,24 +52,24 @@ func (r *Runner) WatchResult(command fleet.CommandID, attempt uint32) *ResultWat
 }
 
 // Result yields the result when the command finishes, if it can be relayed.
-func (c *ResultWatcher) Result() <-chan Answer { return c.result }
+func (w *ResultWatcher) Result() <-chan Answer { return w.result }
 
 // Acknowledged records that a result was committed at index.
-func (c *ResultWatcher) Acknowledged(result ticket.ResultID, index uint64) {
-	c.r.mu.Lock()
-	c.r.acked = append(c.r.acked, acked{c.key, result, index})
-	c.r.mu.Unlock()
-	signal(c.r.wakeReporter)
+func (w *ResultWatcher) Acknowledged(result ticket.ResultID, index uint64) {
+	w.r.mu.Lock()
+	w.r.acked = append(w.r.acked, acked{w.key, result, index})
+	w.r.mu.Unlock()
+	signal(w.r.wakeReporter)
 }
 
 // Close ends the subscription.
-func (c *ResultWatcher) Close() {
-	c.r.mu.Lock()
-	defer c.r.mu.Unlock()
-	left := slices.DeleteFunc(c.r.watchers[c.key], func(other *ResultWatcher) bool { return other == c })
-	c.r.watchers[c.key] = left
+func (w *ResultWatcher) Close() {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	left := slices.DeleteFunc(w.r.watchers[w.key], func(other *ResultWatcher) bool { return other == w })
+	w.r.watchers[w.key] = left
 	if len(left) == 0 {
-		delete(c.r.watchers, c.key)
+		delete(w.r.watchers, w.key)
 	}
 }
 

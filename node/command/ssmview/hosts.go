@@ -20,12 +20,12 @@ type Activations struct {
 }
 
 // Request returns an empty request if there is none, as for the first host.
-func (r *Activations) Request(id fleet.ActivationID) entry.CreateActivationV1 {
-	if req, known := r.parsed[id]; known || id == "" {
+func (a *Activations) Request(id fleet.ActivationID) entry.CreateActivationV1 {
+	if req, known := a.parsed[id]; known || id == "" {
 		return req
 	}
 
-	row := r.View.Request(entry.KindCreateActivation, string(id))
+	row := a.View.Request(entry.KindCreateActivation, string(id))
 	if row == nil {
 		return entry.CreateActivationV1{}
 	}
@@ -34,10 +34,10 @@ func (r *Activations) Request(id fleet.ActivationID) entry.CreateActivationV1 {
 		return entry.CreateActivationV1{}
 	}
 
-	if r.parsed == nil {
-		r.parsed = map[fleet.ActivationID]entry.CreateActivationV1{}
+	if a.parsed == nil {
+		a.parsed = map[fleet.ActivationID]entry.CreateActivationV1{}
 	}
-	r.parsed[id] = *req
+	a.parsed[id] = *req
 	return *req
 }
 

@@ -33,23 +33,23 @@ type AssociationState struct {
 }
 
 // usesAssociationRows reports whether a table's rows come from Question.Associations.
-func (a *queryRun) usesAssociationRows(t *table) bool {
-	historical := a.at != nil || a.q.Rewind != 0
-	return t.Table == AssociationTable && a.q.Associations != nil && !historical
+func (q *queryRun) usesAssociationRows(t *table) bool {
+	historical := q.at != nil || q.q.Rewind != 0
+	return t.Table == AssociationTable && q.q.Associations != nil && !historical
 }
 
 // createAssessed creates the view of the current state, and fills it from Question.Associations.
-func (a *queryRun) createAssessed(t *table) error {
-	if err := a.db.Exec(assessedSchema(t)); err != nil {
+func (q *queryRun) createAssessed(t *table) error {
+	if err := q.db.Exec(assessedSchema(t)); err != nil {
 		return err
 	}
 
 	// The callback cannot stop the iteration, so it skips the rows after a failure.
-	a.unassessed = map[fleet.NodeID]string{}
+	q.unassessed = map[fleet.NodeID]string{}
 	var insertErr error
-	listErr := a.q.Associations(func(h *AssociationState) {
+	listErr := q.q.Associations(func(h *AssociationState) {
 		if insertErr == nil {
-			insertErr = a.insertAssessed(h)
+			insertErr = q.insertAssessed(h)
 		}
 	})
 	if insertErr != nil {
@@ -78,21 +78,21 @@ CREATE TEMP VIEW association AS SELECT n.node%[3]s, n.node_id, n.labels FROM "%[
 }
 
 // insertAssessed adds a row to assessedTable. For a host's first unknown status, it also records
-// the reason in a.unassessed, so that the query can report it as a problem of that host.
-func (a *queryRun) insertAssessed(h *AssociationState) error {
+// the reason in q.unassessed, so that the query can report it as a problem of that host.
+func (q *queryRun) insertAssessed(h *AssociationState) error {
 	since := h.Since.Nanos() / int64(time.Second)
 	lastCorrected := h.LastCorrected.Nanos() / int64(time.Second)
 	if h.Status == fleet.SyncUnknown {
 		since = 0
-		if a.unassessed[h.InstanceId] == "" {
-			a.unassessed[h.InstanceId] = "association " + h.Name + ": " + h.Reason
+		if q.unassessed[h.InstanceId] == "" {
+			q.unassessed[h.InstanceId] = "association " + h.Name + ": " + h.Reason
 		}
 	}
 
 	// nullif stores a zero value as NULL.
 	const insert = `INSERT INTO "` + assessedTable + `"(node_id, Name, Version, Revision, Status, Severity, Since, Reason, Changes, LastCorrected, Corrections, RecurringDrift)
 VALUES(?, ?, nullif(?, 0), nullif(?, ''), ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, 0), ?, ?)`
-	return a.db.run(insert, nil,
+	return q.db.run(insert, nil,
 		string(h.InstanceId), h.Name, int64(h.Version), h.Revision,
 		string(h.Status), h.Severity, since, h.Reason,
 		h.Changes, lastCorrected, int64(h.Corrections), int64(oneIf(h.RecurringDrift)),

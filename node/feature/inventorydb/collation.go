@@ -158,24 +158,24 @@ func (o *packageOrder) noteMissingEpoch(v, other string) string {
 }
 
 // addCollations registers the version orders on the query's connection.
-func (a *queryRun) addCollations() error {
+func (q *queryRun) addCollations() error {
 	o := &packageOrder{
 		ofHost:    map[string]string{},
 		literals:  map[string]bool{},
 		cache:     map[[2]string]int{},
 		epochless: map[string]bool{},
 	}
-	a.order = o
+	q.order = o
 
 	// A quoted string that starts with a digit, such as '3.0.7', is taken for a version.
-	for _, t := range a.tokens {
+	for _, t := range q.tokens {
 		if len(t.text) > 2 && t.text[0] == '\'' && isDigit(t.text[1]) {
-			unquoted := a.q.Query[t.start+1 : t.end-1]
+			unquoted := q.q.Query[t.start+1 : t.end-1]
 			o.literals[unquoted] = true
 		}
 	}
 
-	err := a.db.CreateFunction("kernel_flavour", 1, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, func(ctx sqlite3.Context, args ...sqlite3.Value) {
+	err := q.db.CreateFunction("kernel_flavour", 1, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, func(ctx sqlite3.Context, args ...sqlite3.Value) {
 		flavour, _ := pkgversion.Kernel(boundedText(args[0].RawText()))
 		ctx.ResultText(flavour)
 	})
@@ -187,12 +187,12 @@ func (a *queryRun) addCollations() error {
 	}
 	for name, compare := range collations {
 		collate := func(x, y []byte) int { return compare(boundedText(x), boundedText(y)) }
-		err = errors.Join(err, a.db.CreateCollation(name, collate))
+		err = errors.Join(err, q.db.CreateCollation(name, collate))
 	}
 	if err != nil {
 		return err
 	}
-	return a.readManagers(o)
+	return q.readManagers(o)
 }
 
 // boundedText truncates a value before it is parsed as a version. A query can build a huge one, the
@@ -202,14 +202,14 @@ func boundedText(value []byte) string {
 }
 
 // readManagers finds the package formats in the fleet, if the query can compare package versions.
-func (a *queryRun) readManagers(o *packageOrder) error {
-	query := strings.ToLower(a.q.Query)
+func (q *queryRun) readManagers(o *packageOrder) error {
+	query := strings.ToLower(q.q.Query)
 	patches := strings.Contains(query, "patch")
 	if !patches && !strings.Contains(query, "application") {
 		return nil
 	}
 
-	err := a.db.run("SELECT DISTINCT Manager FROM row_application LIMIT 8", func(s *sqlite3.Stmt) error {
+	err := q.db.run("SELECT DISTINCT Manager FROM row_application LIMIT 8", func(s *sqlite3.Stmt) error {
 		o.managers = append(o.managers, s.ColumnText(0))
 		return nil
 	})
@@ -222,23 +222,23 @@ func (a *queryRun) readManagers(o *packageOrder) error {
 	}
 
 	// A host can have a few packages of a foreign format, so take the majority of a sample.
-	return a.db.run(`SELECT node, (SELECT Manager FROM
+	return q.db.run(`SELECT node, (SELECT Manager FROM
 	(SELECT Manager FROM has_application JOIN row_application USING ("row id") WHERE "host id" = id LIMIT 31)
-GROUP BY 1 ORDER BY count(*) DESC) FROM host WHERE `+a.onlyHostsCondition(), func(s *sqlite3.Stmt) error {
+GROUP BY 1 ORDER BY count(*) DESC) FROM host WHERE `+q.onlyHostsCondition(), func(s *sqlite3.Stmt) error {
 		o.ofHost[s.ColumnText(0)] = s.ColumnText(1)
 		return nil
 	})
 }
 
 // versionWarnings describes the version comparisons that can silently miss hosts.
-func (a *queryRun) versionWarnings(r *fleet.QueryInventoryResult) (warnings []string) {
-	if n := a.tokens.unquotedVersion(); n != "" {
+func (q *queryRun) versionWarnings(r *fleet.QueryInventoryResult) (warnings []string) {
+	if n := q.tokens.unquotedVersion(); n != "" {
 		warnings = append(warnings, fmt.Sprintf("the version %.40s is not quoted, so SQL reads it as a number (9.10 becomes 9.1): write '%.40[1]s'", n))
 	}
-	if v := a.order.ambiguous; v != "" {
+	if v := q.order.ambiguous; v != "" {
 		warnings = append(warnings, fmt.Sprintf("the comparison with '%.60s' depends on the package format: compare the table's column directly, or add COLLATE DEB or COLLATE RPM", v))
 	}
-	if literals := slices.Sorted(maps.Keys(a.order.epochless)); len(literals) > 0 && a.epochMatters(r) {
+	if literals := slices.Sorted(maps.Keys(q.order.epochless)); len(literals) > 0 && q.epochMatters(r) {
 		warnings = append(warnings, fmt.Sprintf("'%.200s' has no epoch, but the package has one and always compares as newer: write EPOCH:VERSION, as FullVersion shows it",
 			strings.Join(literals, "' or '")))
 	}
@@ -248,14 +248,14 @@ func (a *queryRun) versionWarnings(r *fleet.QueryInventoryResult) (warnings []st
 // epochMatters reruns the query with an epoch added to the version literals that lack one, and
 // reports whether the result changes. It tries a higher and an equal epoch. This avoids
 // warnings about rows that SQLite compared but another condition filtered out.
-func (a *queryRun) epochMatters(r *fleet.QueryInventoryResult) bool {
+func (q *queryRun) epochMatters(r *fleet.QueryInventoryResult) bool {
 	higherEpoch := func(epoch string) string { return "1" + epoch } // "2:" becomes "12:"
 	sameEpoch := func(epoch string) string { return epoch }
 
 	for _, assume := range []func(string) string{higherEpoch, sameEpoch} {
-		clear(a.order.cache)
-		a.order.assume = assume
-		if again, err := a.run(); err != nil || !reflect.DeepEqual(again.Rows, r.Rows) {
+		clear(q.order.cache)
+		q.order.assume = assume
+		if again, err := q.run(); err != nil || !reflect.DeepEqual(again.Rows, r.Rows) {
 			return true
 		}
 	}

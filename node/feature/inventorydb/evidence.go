@@ -38,44 +38,44 @@ type hostState struct {
 }
 
 // addHostCoverage adds to a result which hosts it covers and which of them are unknown.
-func (a *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time) error {
-	nodes := a.nodes()
+func (q *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time) error {
+	nodes := q.nodes()
 	slices.SortStableFunc(nodes, func(a, b *fleet.Node) int { return strings.Compare(a.Name, b.Name) })
 	r.Hosts = len(nodes)
 	r.Unknown = []fleet.UnknownFacts{}
 
-	// These steps add the types that the query depends on indirectly to a.asked.
-	if a.asked[patchType] {
-		a.asked[summaryType] = true
+	// These steps add the types that the query depends on indirectly to q.asked.
+	if q.asked[patchType] {
+		q.asked[summaryType] = true
 	}
-	a.assessExposure(r)
-	if err := a.assessHardening(nodes); err != nil {
+	q.assessExposure(r)
+	if err := q.assessHardening(nodes); err != nil {
 		return err
 	}
 
-	types := slices.Sorted(maps.Keys(a.asked))
-	needsReports := len(types) > 0 || a.readsReportView()
-	tracked, err := a.assessPastDay(r, needsReports)
+	types := slices.Sorted(maps.Keys(q.asked))
+	needsReports := len(types) > 0 || q.readsReportView()
+	tracked, err := q.assessPastDay(r, needsReports)
 	if err != nil {
 		return err
 	}
 
-	hosts, err := a.hostStates(types, now, tracked)
+	hosts, err := q.hostStates(types, now, tracked)
 	if err != nil {
 		return err
 	}
-	scans, err := a.scans()
+	scans, err := q.scans()
 	if err != nil {
 		return err
 	}
 
 	for _, n := range nodes {
 		host := hosts[n.ID]
-		verdict, captured := a.assessHost(n, host, types, scans)
+		verdict, captured := q.assessHost(n, host, types, scans)
 		if needsReports && (!host.current || verdict.Problem != "") {
 			r.Unknown = append(r.Unknown, verdict)
 		}
-		if a.q.ListNodes {
+		if q.q.ListNodes {
 			r.Nodes = append(r.Nodes, fleet.QueriedNode{InstanceId: n.ID, Name: n.Name, Captured: fleet.InstantOf(captured)})
 		}
 	}
@@ -83,20 +83,20 @@ func (a *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time)
 }
 
 // readsReportView reports whether the query read the view "report", which joins on part.host.
-func (a *queryRun) readsReportView() bool { return a.reads["part.host"] > 0 }
+func (q *queryRun) readsReportView() bool { return q.reads["part.host"] > 0 }
 
 // assessHost checks a host's data of the queried types. verdict.Problem is "" if it finds no problem.
 // captured is when the oldest of that data was collected, in Unix nanoseconds.
-func (a *queryRun) assessHost(
+func (q *queryRun) assessHost(
 	n *fleet.Node, host hostState, types []string, scans map[fleet.NodeID]partState,
 ) (verdict fleet.UnknownFacts, captured int64) {
 	state := host.combine(types)
-	if a.readsReportView() && a.at != nil {
+	if q.readsReportView() && q.at != nil {
 		state.Problem = "the report table has no history"
 	}
 	verdict = fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name, Reported: fleet.InstantOf(host.made), Problem: state.Problem}
 
-	if a.asked[summaryType] {
+	if q.asked[summaryType] {
 		scan, ok := scans[n.ID]
 		if !ok {
 			scan.Problem = "never scanned: run fleet patch scan"
@@ -105,36 +105,36 @@ func (a *queryRun) assessHost(
 		if state.Captured == 0 || scan.Captured < state.Captured {
 			state.Captured = scan.Captured
 		}
-		a.applyPatchProblems(&verdict, host, scan)
+		q.applyPatchProblems(&verdict, host, scan)
 	}
 
 	if host.current {
-		a.applyDoubts(&verdict)
+		q.applyDoubts(&verdict)
 	}
 	return verdict, state.Captured
 }
 
 // assessPastDay sets r.NoData and warns about the limits of the history, if the query is about
 // a past day. It then returns the first day in the table "seen".
-func (a *queryRun) assessPastDay(r *fleet.QueryInventoryResult, needsReports bool) (day, error) {
-	if a.at == nil {
+func (q *queryRun) assessPastDay(r *fleet.QueryInventoryResult, needsReports bool) (day, error) {
+	if q.at == nil {
 		return 0, nil
 	}
-	first, tracked, err := a.historyStart()
+	first, tracked, err := q.historyStart()
 	if err != nil {
 		return 0, err
 	}
 
-	beforeHistory := needsReports && *a.at < first
-	r.NoData = a.hostsOfDay == 0 || beforeHistory
+	beforeHistory := needsReports && *q.at < first
+	r.NoData = q.hostsOfDay == 0 || beforeHistory
 	if r.NoData {
 		return tracked, nil
 	}
 
-	if needsReports && *a.at < tracked {
+	if needsReports && *q.at < tracked {
 		r.Warnings = append(r.Warnings, "an older release recorded this day: hosts that were offline or had a failed collector count with their previous data")
 	}
-	if a.asked[inventoryspec.AssociationType] {
+	if q.asked[inventoryspec.AssociationType] {
 		r.Warnings = append(r.Warnings, pastAssociations)
 	}
 	return tracked, nil
@@ -142,13 +142,13 @@ func (a *queryRun) assessPastDay(r *fleet.QueryInventoryResult, needsReports boo
 
 // applyPatchProblems marks a host as unknown if its patch scan is unusable, or if patching left
 // it out of service. The latter replaces any other problem.
-func (a *queryRun) applyPatchProblems(u *fleet.UnknownFacts, h hostState, scan partState) {
+func (q *queryRun) applyPatchProblems(u *fleet.UnknownFacts, h hostState, scan partState) {
 	hasReported := h.parts != nil
 	if hasReported && u.Problem == "" {
 		u.Problem = scan.Problem
 		u.Current = h.current
 	}
-	if why := outOfService(a.q.Store, u.InstanceId, h.current); why != "" && a.at == nil {
+	if why := outOfService(q.q.Store, u.InstanceId, h.current); why != "" && q.at == nil {
 		u.Problem = why
 		u.Current = false
 	}
@@ -156,15 +156,15 @@ func (a *queryRun) applyPatchProblems(u *fleet.UnknownFacts, h hostState, scan p
 
 // applyDoubts marks a host with a current report as unknown if its associations, exposure or
 // hardening could not be assessed.
-func (a *queryRun) applyDoubts(u *fleet.UnknownFacts) {
-	if why := a.unassessed[u.InstanceId]; why != "" && a.asked[inventoryspec.AssociationType] && u.Problem == "" {
+func (q *queryRun) applyDoubts(u *fleet.UnknownFacts) {
+	if why := q.unassessed[u.InstanceId]; why != "" && q.asked[inventoryspec.AssociationType] && u.Problem == "" {
 		u.Problem = why
 		u.Current = true
 	}
 
 	// A doubt about exposure or hardening also replaces the general problem of an unsupported collector.
 	replaceable := u.Problem == "" || strings.HasPrefix(u.Problem, inventoryspec.ErrUnsupported.Error())
-	if why := a.doubts[u.InstanceId]; why != "" && replaceable {
+	if why := q.doubts[u.InstanceId]; why != "" && replaceable {
 		u.Problem = why
 		u.Current = true
 	}
@@ -201,9 +201,9 @@ func whyNotReported(typ string) string {
 }
 
 // hostStates returns the hosts that had reported by the queried day.
-func (a *queryRun) hostStates(types []string, now time.Time, tracked day) (map[fleet.NodeID]hostState, error) {
-	if a.at != nil {
-		return a.pastStates(types, tracked)
+func (q *queryRun) hostStates(types []string, now time.Time, tracked day) (map[fleet.NodeID]hostState, error) {
+	if q.at != nil {
+		return q.pastStates(types, tracked)
 	}
 
 	quoted := []string{"NULL"} // with an empty list, SQLite scans all of part for each host
@@ -211,12 +211,12 @@ func (a *queryRun) hostStates(types []string, now time.Time, tracked day) (map[f
 		quoted = append(quoted, sqlite3.Quote(typ))
 	}
 	hosts := map[fleet.NodeID]hostState{}
-	err := a.db.run(`SELECT node_id, made, type, captured, problem FROM "all hosts" n JOIN host ON id = n.host
+	err := q.db.run(`SELECT node_id, made, type, captured, problem FROM "all hosts" n JOIN host ON id = n.host
 LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", func(s *sqlite3.Stmt) error {
 		id, made := fleet.NodeID(s.ColumnText(0)), s.ColumnInt64(1)
 		if _, ok := hosts[id]; !ok {
 			fresh := now.Sub(time.Unix(0, made)) <= maxReportAge
-			hosts[id] = hostState{made: made, current: fresh && a.q.Online(id), parts: map[string]partState{}}
+			hosts[id] = hostState{made: made, current: fresh && q.q.Online(id), parts: map[string]partState{}}
 		}
 		typ := s.ColumnText(2)
 		hosts[id].parts[typ] = partState{Captured: s.ColumnInt64(3), Problem: s.ColumnText(4)}
@@ -227,9 +227,9 @@ LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", 
 
 // scans returns the end time of each host's patch scan and, if the scan is failed or stale,
 // the reason. The result is empty unless the query reads patch data.
-func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
+func (q *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	scans := map[fleet.NodeID]partState{}
-	if !a.asked[summaryType] {
+	if !q.asked[summaryType] {
 		return scans, nil
 	}
 
@@ -239,9 +239,9 @@ func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
 	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount,
 	Snapshot, SnapshotTime, SnapshotRequested
-FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE ` + a.dayCondition() + " AND " + a.onlyHostsCondition()
-	snapshots := newCurrentSnapshots(a.q.Store)
-	err := a.db.run(query, func(s *sqlite3.Stmt) error {
+FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE ` + q.dayCondition() + " AND " + q.onlyHostsCondition()
+	snapshots := newCurrentSnapshots(q.q.Store)
+	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		var (
 			id                = fleet.NodeID(s.ColumnText(0))
 			endSeconds        = s.ColumnInt64(1)
@@ -254,10 +254,10 @@ FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id
 		scan := partState{Captured: endSeconds * int64(time.Second), Problem: problem}
 
 		// The fleet's state can show that a scan is out of date, but only for the present.
-		if scan.Problem == "" && a.at == nil && compliant {
-			scan.Problem = whyScanSuperseded(a.q.Store, id, command, scan.Captured)
+		if scan.Problem == "" && q.at == nil && compliant {
+			scan.Problem = whyScanSuperseded(q.q.Store, id, command, scan.Captured)
 		}
-		if scan.Problem == "" && a.at == nil {
+		if scan.Problem == "" && q.at == nil {
 			scan.Problem = snapshots.whyStale(id, usedSnapshot, requestedSnapshot)
 		}
 		scans[id] = scan

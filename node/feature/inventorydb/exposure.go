@@ -113,17 +113,17 @@ type acceptance struct {
 func (x *exposure) newSet() hostSet { return make(hostSet, (len(x.hosts)+63)/64) }
 
 // computeExposure finds the affected packages, and the hosts that cannot be assessed. cve is "" for all CVEs.
-func (a *queryRun) computeExposure(cve string, onlyExploited bool, now time.Time) (*exposure, error) {
-	if a.q.Advisories == nil || a.q.Rewind != 0 {
+func (q *queryRun) computeExposure(cve string, onlyExploited bool, now time.Time) (*exposure, error) {
+	if q.q.Advisories == nil || q.q.Rewind != 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the table cve is not available for a past time of day")
 	}
 
-	x := &exposure{queryRun: a, cve: cve, index: map[int64]int{}}
-	x.asks = a.comparedLiterals("cve")
+	x := &exposure{queryRun: q, cve: cve, index: map[int64]int{}}
+	x.asks = q.comparedLiterals("cve")
 	if cve != "" {
 		x.asks = []string{cve}
 	}
-	x.exploited, x.kevProblem = a.q.Advisories(advisory.KEV)
+	x.exploited, x.kevProblem = q.q.Advisories(advisory.KEV)
 	x.only = func(id string) bool {
 		if cve != "" && id != cve {
 			return false

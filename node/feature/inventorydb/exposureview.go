@@ -47,12 +47,12 @@ CREATE TEMP VIEW cve AS SELECT n.node, f.CVE, Package, Source, Version, Status, 
 FROM "cve packages" p CROSS JOIN `
 
 // createCVEView creates and fills the view "cve", if the query mentions it.
-func (a *queryRun) createCVEView(now time.Time) (err error) {
-	if !namesCVETable.MatchString(a.q.Query) {
+func (q *queryRun) createCVEView(now time.Time) (err error) {
+	if !namesCVETable.MatchString(q.q.Query) {
 		return nil
 	}
 	const anyCVE, onlyExploited = "", false
-	a.exposure, err = a.computeExposure(anyCVE, onlyExploited, now)
+	q.exposure, err = q.computeExposure(anyCVE, onlyExploited, now)
 	if err != nil {
 		return err
 	}
@@ -62,15 +62,15 @@ func (a *queryRun) createCVEView(now time.Time) (err error) {
 	const findings = `"cve findings" f ON f.id = p.id`
 	const hosts = `json_each(p.hosts) j CROSS JOIN "all hosts" n ON n.host = j.value`
 	joins := findings + " CROSS JOIN " + hosts
-	if namesHost.MatchString(a.q.Query) {
+	if namesHost.MatchString(q.q.Query) {
 		joins = hosts + " CROSS JOIN " + findings
 	}
-	if err := a.db.Exec(cveSchema + joins); err != nil {
+	if err := q.db.Exec(cveSchema + joins); err != nil {
 		return err
 	}
 
-	for id := range a.exposure.packages {
-		if err := a.exposure.insertPackage(id); err != nil {
+	for id := range q.exposure.packages {
+		if err := q.exposure.insertPackage(id); err != nil {
 			return err
 		}
 	}
@@ -119,14 +119,14 @@ func (x *exposure) keys(hosts hostSet) string {
 
 // assessExposure marks the hosts that could not be checked for CVEs as unknown, if the query has read
 // the table "cve". Every use of that view reads the column hosts.
-func (a *queryRun) assessExposure(r *fleet.QueryInventoryResult) {
-	if a.exposure != nil && a.reads["cve packages.hosts"] > 0 {
-		needsCatalog := strings.Contains(strings.ToLower(a.q.Query), "exploited")
-		a.exposure.reportDoubts(needsCatalog)
-		if a.at != nil {
+func (q *queryRun) assessExposure(r *fleet.QueryInventoryResult) {
+	if q.exposure != nil && q.reads["cve packages.hosts"] > 0 {
+		needsCatalog := strings.Contains(strings.ToLower(q.q.Query), "exploited")
+		q.exposure.reportDoubts(needsCatalog)
+		if q.at != nil {
 			r.Warnings = append(r.Warnings, pastExposure)
 		}
-		if skipsUnrated(a.q.Query) && a.exposure.hasUnrated() {
+		if skipsUnrated(q.q.Query) && q.exposure.hasUnrated() {
 			r.Warnings = append(r.Warnings, "some CVEs have no rating, and may be critical; to include them, add: OR Severity IS NULL")
 		}
 	}

@@ -23,24 +23,24 @@ import (
 
 // assessHardening records doubts about the hosts, if the query reads hardening scans. It completes
 // all checks even if a read fails, and returns the first error.
-func (a *queryRun) assessHardening(nodes []*fleet.Node) error {
-	if !a.asked[inventoryspec.ScapSummaryType] && !a.asked[inventoryspec.ScapResultType] {
+func (q *queryRun) assessHardening(nodes []*fleet.Node) error {
+	if !q.asked[inventoryspec.ScapSummaryType] && !q.asked[inventoryspec.ScapResultType] {
 		return nil
 	}
-	a.asked[inventoryspec.ScapSummaryType] = true
+	q.asked[inventoryspec.ScapSummaryType] = true
 
 	// These are the values in conditions such as Profile = 'cis'.
-	profiles := a.comparedLiterals("profile")
+	profiles := q.comparedLiterals("profile")
 	for i := range profiles {
 		profiles[i] = strings.ToLower(profiles[i])
 	}
 
-	firstErr := a.requireScans(nodes, profiles)
-	if a.asked[inventoryspec.ScapResultType] {
-		a.requireValidResults(nodes)
+	firstErr := q.requireScans(nodes, profiles)
+	if q.asked[inventoryspec.ScapResultType] {
+		q.requireValidResults(nodes)
 	}
-	for _, rule := range a.comparedLiterals("rule") {
-		err := a.requireRule(nodes, rule, profiles)
+	for _, rule := range q.comparedLiterals("rule") {
+		err := q.requireRule(nodes, rule, profiles)
 		firstErr = cmp.Or(firstErr, err)
 	}
 	return firstErr
@@ -50,15 +50,15 @@ func (a *queryRun) assessHardening(nodes []*fleet.Node) error {
 type scanProblems map[string]string
 
 // requireScans records a doubt about each host that lacks a usable scan.
-func (a *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
+func (q *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
 	byHost := map[fleet.NodeID]scanProblems{}
 	query := `SELECT node_id, lower(Profile), coalesce("Unknown", Stale, ''), Content, ContentSHA256
 FROM "all hosts" n CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
-JOIN main.row_scap_summary USING ("row id") WHERE ` + a.dayCondition()
-	err := a.db.run(query, func(s *sqlite3.Stmt) error {
+JOIN main.row_scap_summary USING ("row id") WHERE ` + q.dayCondition()
+	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		id, profile, problem := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1), s.ColumnText(2)
-		if problem == "" && a.at == nil {
-			problem = whyContentReplaced(a.q.Store, s.ColumnText(3), s.ColumnText(4))
+		if problem == "" && q.at == nil {
+			problem = whyContentReplaced(q.q.Store, s.ColumnText(3), s.ColumnText(4))
 		}
 		if byHost[id] == nil {
 			byHost[id] = scanProblems{}
@@ -69,7 +69,7 @@ JOIN main.row_scap_summary USING ("row id") WHERE ` + a.dayCondition()
 
 	// After an error, the hosts that were not read count as never scanned.
 	for _, n := range nodes {
-		a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], byHost[n.ID].doubt(profiles))
+		q.doubts[n.ID] = cmp.Or(q.doubts[n.ID], byHost[n.ID].doubt(profiles))
 	}
 	return err
 }
@@ -118,24 +118,24 @@ var scapResults = []string{"pass", "fail", "manual", "notapplicable", "informati
 
 // requireValidResults records a doubt about every host if the query has a misspelled result, such
 // as Result = 'failed'. That matches no rows, which would look like a pass.
-func (a *queryRun) requireValidResults(nodes []*fleet.Node) {
-	for _, result := range a.comparedLiterals("result") {
+func (q *queryRun) requireValidResults(nodes []*fleet.Node) {
+	for _, result := range q.comparedLiterals("result") {
 		if slices.Contains(scapResults, strings.ToLower(result)) {
 			continue
 		}
 		for _, n := range nodes {
-			a.doubts[n.ID] = fmt.Sprintf("no rule can have the result %.40q: use one of %s", result, strings.Join(scapResults, ", "))
+			q.doubts[n.ID] = fmt.Sprintf("no rule can have the result %.40q: use one of %s", result, strings.Join(scapResults, ", "))
 		}
 	}
 }
 
 // requireRule records a doubt about each host on which no scan has evaluated a rule. If profiles
 // is not nil, only the scans with those profiles count.
-func (a *queryRun) requireRule(nodes []*fleet.Node, rule string, profiles []string) error {
+func (q *queryRun) requireRule(nodes []*fleet.Node, rule string, profiles []string) error {
 	checked := map[fleet.NodeID]bool{}
 	query := `SELECT node_id, lower(Profile) FROM main.row_scap_result CROSS JOIN main.has_scap_result h USING ("row id") CROSS JOIN "all hosts" n ON n.host = h."host id"
-WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND ` + a.dayCondition()
-	err := a.db.run(query, func(s *sqlite3.Stmt) error {
+WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND ` + q.dayCondition()
+	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		id, profile := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1)
 		if profiles == nil || slices.Contains(profiles, profile) {
 			checked[id] = true
@@ -146,7 +146,7 @@ WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND ` + a.dayCon
 	// After an error, the hosts that were not read count as unchecked.
 	for _, n := range nodes {
 		if !checked[n.ID] {
-			a.doubts[n.ID] = cmp.Or(a.doubts[n.ID], fmt.Sprintf("no scan has checked the rule %.100s", rule))
+			q.doubts[n.ID] = cmp.Or(q.doubts[n.ID], fmt.Sprintf("no scan has checked the rule %.100s", rule))
 		}
 	}
 	return err

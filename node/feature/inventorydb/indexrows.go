@@ -28,15 +28,15 @@ type rowRef struct {
 
 // replace replaces the host's rows of one type with those in c. It keeps the history: a new row is
 // linked to the host from today, and the link to a row that is no longer reported ends today.
-func (x intake) replace(typ string, c inventoryspec.Content) error {
-	host := x.hostID
-	today := dayOf(x.now)
-	t := x.tables[typ]
+func (in intake) replace(typ string, c inventoryspec.Content) error {
+	host := in.hostID
+	today := dayOf(in.now)
+	t := in.tables[typ]
 	if t == nil {
 		return nil // a type from a newer release, or beyond maxCustom
 	}
 
-	had, err := x.rowsOf(t, host, today)
+	had, err := in.rowsOf(t, host, today)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 
 	for _, r := range c.Rows {
 		shared, own := t.split(c.Attributes, r)
-		id, err := x.findOrInsertRow(t, shared)
+		id, err := in.findOrInsertRow(t, shared)
 		if err != nil {
 			return err
 		}
@@ -62,10 +62,10 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 		delete(had, key)
 		switch {
 		case link.ended: // removed and added again today: undo the removal
-			err = x.reopenLink(t, link)
+			err = in.reopenLink(t, link)
 		case !linked:
 			inserted[id] = true
-			err = x.addLink(t, id, own, today)
+			err = in.addLink(t, id, own, today)
 		}
 		if err != nil {
 			return err
@@ -78,35 +78,35 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 		if link.ended || replacedAbove {
 			continue
 		}
-		if err := x.endLink(t, link, today); err != nil {
+		if err := in.endLink(t, link, today); err != nil {
 			return err
 		}
 	}
-	return x.recordUndo(t, before, after)
+	return in.recordUndo(t, before, after)
 }
 
 // addLink records that the host has a row from today, with these values for the timestamp columns.
-func (x intake) addLink(t *table, row int64, timestamps []any, today day) error {
+func (in intake) addLink(t *table, row int64, timestamps []any, today day) error {
 	sql := fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`,
 		t.Table, formatColumns(t.own), placeholders(len(timestamps)))
-	values := append([]any{x.hostID, row, today}, timestamps...)
-	return x.db.run(sql, nil, values...)
+	values := append([]any{in.hostID, row, today}, timestamps...)
+	return in.db.run(sql, nil, values...)
 }
 
 // reopenLink makes a link that has ended current again.
-func (x intake) reopenLink(t *table, link rowRef) error {
+func (in intake) reopenLink(t *table, link rowRef) error {
 	sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = NULL WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, t.Table)
-	return x.db.run(sql, nil, x.hostID, link.row, link.since)
+	return in.db.run(sql, nil, in.hostID, link.row, link.since)
 }
 
 // endLink records that the host no longer has a row. One that was added today leaves no history.
-func (x intake) endLink(t *table, link rowRef, today day) error {
+func (in intake) endLink(t *table, link rowRef, today day) error {
 	if link.since == today {
 		sql := fmt.Sprintf(`DELETE FROM "has_%s" WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
-		return x.db.run(sql, nil, x.hostID, link.row, link.since)
+		return in.db.run(sql, nil, in.hostID, link.row, link.since)
 	}
 	sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ?4 WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
-	return x.db.run(sql, nil, x.hostID, link.row, link.since, today)
+	return in.db.run(sql, nil, in.hostID, link.row, link.since, today)
 }
 
 // rowsOf returns a host's current rows, and those that were removed today, by rowKey.

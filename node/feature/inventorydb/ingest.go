@@ -114,35 +114,35 @@ type intake struct {
 }
 
 // storePart records one part of the report, and stores c unless old has the same digest.
-func (x intake) storePart(p inventoryspec.Part, c inventoryspec.Content, old map[string]fleet.Digest) error {
+func (in intake) storePart(p inventoryspec.Part, c inventoryspec.Content, old map[string]fleet.Digest) error {
 	before, known := old[p.Type]
 	failed := p.Digest.IsZero() && p.Problem != "" && !p.Unsupported()
 	if known && failed {
 		// The collector has failed since the agent started: keep the last good rows.
-		return x.db.run("UPDATE part SET problem = ? WHERE host = ? AND type = ?", nil, p.Problem, x.hostID, p.Type)
+		return in.db.run("UPDATE part SET problem = ? WHERE host = ? AND type = ?", nil, p.Problem, in.hostID, p.Type)
 	}
 
-	err := x.db.run("INSERT OR REPLACE INTO part VALUES(?, ?, ?, ?, ?)", nil, x.hostID, p.Type, p.Digest[:], p.Captured, p.Problem)
+	err := in.db.run("INSERT OR REPLACE INTO part VALUES(?, ?, ?, ?, ?)", nil, in.hostID, p.Type, p.Digest[:], p.Captured, p.Problem)
 	if err != nil {
 		return err
 	}
 	if known && before == p.Digest {
 		return nil
 	}
-	return x.update(p.Type, c)
+	return in.update(p.Type, c)
 }
 
 // update stores the new content of one type.
-func (x intake) update(typ string, c inventoryspec.Content) (err error) {
+func (in intake) update(typ string, c inventoryspec.Content) (err error) {
 	switch typ {
 	case changeType:
-		return x.appendChanges(c)
+		return in.appendChanges(c)
 	case summaryType:
-		if c, err = x.withPatchGroup(c); err != nil {
+		if c, err = in.withPatchGroup(c); err != nil {
 			return err
 		}
 	}
-	return x.replace(typ, c)
+	return in.replace(typ, c)
 }
 
 func (x *index) upsertHost(list *inventory.Signed, today day) (id int64, err error) {

@@ -12,11 +12,11 @@ import (
 // their rows. This file therefore rewrites a query, so that each compared version carries a tag with
 // its package format, which the collation PACKAGE (packageOrder) removes again. In essence,
 //
-//	WHERE a.Version < '3.0'
+//	WHERE q.Version < '3.0'
 //
 // becomes
 //
-//	WHERE (a.manager || tagEnd || a.version) COLLATE PACKAGE < '3.0'
+//	WHERE (q.manager || tagEnd || q.version) COLLATE PACKAGE < '3.0'
 //
 // There is no SQL parser. The query is split into tokens, and a comparison is recognized by the
 // tokens next to the column. SQLite then confirms which table the column belongs to.
@@ -60,7 +60,7 @@ const (
 	tighter  = "| & + - * / % ~ << >> -> ->> ." // operators with higher precedence than comparisons
 )
 
-// operand is a reference to a version column, as token positions. In "HAVING max(a.Version) < '3'",
+// operand is a reference to a version column, as token positions. In "HAVING max(q.Version) < '3'",
 // first is at "a", last at "Version", before at "HAVING", and after at "<".
 type operand struct {
 	column        string
@@ -178,51 +178,51 @@ const maxSpellings = 32
 
 // tagVersions returns the query with a tag before each compared package version, as shown at the top
 // of this file. If the rewritten query does not compile, the original is returned.
-func (a *queryRun) tagVersions() string {
-	spellings := a.operandsToTag()
+func (q *queryRun) tagVersions() string {
+	spellings := q.operandsToTag()
 	if len(spellings) == 0 {
-		return a.q.Query
+		return q.q.Query
 	}
 
-	tags := a.taggedExpressions(spellings)
+	tags := q.taggedExpressions(spellings)
 	inOrder := slices.SortedFunc(maps.Keys(tags), func(x, y operand) int { return x.first - y.first })
-	tagged := a.substitute(inOrder, func(o operand) string { return tags[o] })
-	if compiles := a.references(tagged) != nil; !compiles {
-		return a.q.Query // for example, the ORDER BY of a UNION takes no expressions
+	tagged := q.substitute(inOrder, func(o operand) string { return tags[o] })
+	if compiles := q.references(tagged) != nil; !compiles {
+		return q.q.Query // for example, the ORDER BY of a UNION takes no expressions
 	}
 	return tagged
 }
 
 // qualifier returns the text before the operand's column name, such as "a.", or "".
-func (a *queryRun) qualifier(o operand) string {
-	return a.q.Query[a.tokens[o.first].start:a.tokens[o.last].start]
+func (q *queryRun) qualifier(o operand) string {
+	return q.q.Query[q.tokens[o.first].start:q.tokens[o.last].start]
 }
 
 // substitute returns the query with other text in place of the operands, which must be in order.
-func (a *queryRun) substitute(operands []operand, with func(operand) string) string {
+func (q *queryRun) substitute(operands []operand, with func(operand) string) string {
 	var b strings.Builder
 	end := 0
 	for _, o := range operands {
-		b.WriteString(a.q.Query[end:a.tokens[o.first].start] + " " + with(o) + " ")
-		end = a.tokens[o.last].end
+		b.WriteString(q.q.Query[end:q.tokens[o.first].start] + " " + with(o) + " ")
+		end = q.tokens[o.last].end
 	}
-	return b.String() + a.q.Query[end:]
+	return b.String() + q.q.Query[end:]
 }
 
 // operandsToTag returns the operands that may need a tag. Operands with the same spelling, such as
 // "a.Version", form a group, whose table is looked up only once. ORDER BY terms are grouped separately.
-func (a *queryRun) operandsToTag() map[string][]operand {
-	t := a.tokens
+func (q *queryRun) operandsToTag() map[string][]operand {
+	t := q.tokens
 	spellings := map[string][]operand{}
 	for _, o := range t.operands() {
 		// With only one package manager, the collation needs no tag to choose the order. The result
 		// of min() or max() is always rewritten, because SQLite would compare it as plain text.
-		needsTag := o.aggregate || len(a.order.managers) > 1
+		needsTag := o.aggregate || len(q.order.managers) > 1
 		if !needsTag || len(spellings) >= maxSpellings {
 			continue
 		}
 		if t.isOnlyCompared(o) || t.isOrderByTerm(o) {
-			key := fmt.Sprint(a.qualifier(o), o.column, t.isOrderByTerm(o))
+			key := fmt.Sprint(q.qualifier(o), o.column, t.isOrderByTerm(o))
 			spellings[key] = append(spellings[key], o)
 		}
 	}
@@ -230,8 +230,8 @@ func (a *queryRun) operandsToTag() map[string][]operand {
 }
 
 // taggedExpressions returns the SQL that replaces each operand that can be tagged.
-func (a *queryRun) taggedExpressions(spellings map[string][]operand) map[operand]string {
-	original := a.references(a.q.Query)
+func (q *queryRun) taggedExpressions(spellings map[string][]operand) map[operand]string {
+	original := q.references(q.q.Query)
 	tags := map[operand]string{}
 	for _, operands := range spellings {
 		for name, formatColumn := range packageColumns {
@@ -240,12 +240,12 @@ func (a *queryRun) taggedExpressions(spellings map[string][]operand) map[operand
 				continue
 			}
 
-			if !a.belongToTable(operands, table, formatColumn, original) {
+			if !q.belongToTable(operands, table, formatColumn, original) {
 				continue
 			}
 			for _, o := range operands {
-				format := a.qualifier(o) + formatColumn
-				version := a.qualifier(o) + column
+				format := q.qualifier(o) + formatColumn
+				version := q.qualifier(o) + column
 				tags[o] = fmt.Sprintf("CAST(coalesce(%s, '') || '%s' || %s AS TEXT) COLLATE PACKAGE", format, tagEnd, version)
 			}
 		}
@@ -259,9 +259,9 @@ func (a *queryRun) taggedExpressions(spellings map[string][]operand) map[operand
 // The text "a.Version" does not show which table "a" is. To find out, the query is compiled with
 // "a.manager" instead. In the right table, the format column gains exactly the references that the
 // version column loses.
-func (a *queryRun) belongToTable(operands []operand, table, formatColumn string, original map[string]int) bool {
-	withFormat := a.substitute(operands, func(o operand) string { return a.qualifier(o) + formatColumn })
-	probe := a.references(withFormat)
+func (q *queryRun) belongToTable(operands []operand, table, formatColumn string, original map[string]int) bool {
+	withFormat := q.substitute(operands, func(o operand) string { return q.qualifier(o) + formatColumn })
+	probe := q.references(withFormat)
 
 	version := table + "." + operands[0].column
 	format := table + "." + formatColumn
@@ -272,12 +272,12 @@ func (a *queryRun) belongToTable(operands []operand, table, formatColumn string,
 
 // references counts the references of a query by "table.column". It returns nil if the query does
 // not compile.
-func (a *queryRun) references(sql string) map[string]int {
-	clear(a.reads) // the authorizer fills it while the statement is compiled
-	s, _, err := a.db.Prepare(sql)
+func (q *queryRun) references(sql string) map[string]int {
+	clear(q.reads) // the authorizer fills it while the statement is compiled
+	s, _, err := q.db.Prepare(sql)
 	if err != nil {
 		return nil
 	}
 	_ = s.Close() // it never ran
-	return maps.Clone(a.reads)
+	return maps.Clone(q.reads)
 }

@@ -39,8 +39,8 @@ var newTypes = []string{
 }
 
 // recordDay notes that the host reported today.
-func (x intake) recordDay(list *inventory.Signed) error {
-	if dayOf(time.Unix(0, list.Made)) < dayOf(x.now) {
+func (in intake) recordDay(list *inventory.Signed) error {
+	if dayOf(time.Unix(0, list.Made)) < dayOf(in.now) {
 		return nil // an old report, copied from the leader or indexed again
 	}
 
@@ -49,7 +49,7 @@ func (x intake) recordDay(list *inventory.Signed) error {
 	for _, t := range inventoryspec.Types {
 		gaps[t.Name] = partState{}
 	}
-	err := x.db.run("SELECT type, captured, problem FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
+	err := in.db.run("SELECT type, captured, problem FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
 		typ := s.ColumnText(0)
 		part := partState{Captured: s.ColumnInt64(1), Problem: s.ColumnText(2)}
 		if part.Problem != "" || strings.HasPrefix(typ, customPrefix) {
@@ -58,7 +58,7 @@ func (x intake) recordDay(list *inventory.Signed) error {
 			delete(gaps, typ)
 		}
 		return nil
-	}, x.hostID)
+	}, in.hostID)
 	if err != nil {
 		return err
 	}
@@ -68,13 +68,13 @@ func (x intake) recordDay(list *inventory.Signed) error {
 	if err != nil {
 		return err
 	}
-	return x.db.run("INSERT OR REPLACE INTO seen VALUES(?, ?, ?, ?)", nil, dayOf(x.now), x.hostID, list.Made, string(text))
+	return in.db.run("INSERT OR REPLACE INTO seen VALUES(?, ?, ?, ?)", nil, dayOf(in.now), in.hostID, list.Made, string(text))
 }
 
 // historyStart returns the first day with rows and the first day in seen. The days
 // between them were recorded by an older release.
-func (a *queryRun) historyStart() (rows, seen day, err error) {
-	err = a.db.run("SELECT coalesce((SELECT min(first) FROM host), ?1), coalesce((SELECT min(day) FROM seen), ?1)", func(s *sqlite3.Stmt) error {
+func (q *queryRun) historyStart() (rows, seen day, err error) {
+	err = q.db.run("SELECT coalesce((SELECT min(first) FROM host), ?1), coalesce((SELECT min(day) FROM seen), ?1)", func(s *sqlite3.Stmt) error {
 		rows, seen = day(s.ColumnInt64(0)), day(s.ColumnInt64(1))
 		return nil
 	}, int64(math.MaxInt64))
@@ -86,14 +86,14 @@ type hostType struct{ node, typ string }
 
 // customRows returns which hosts had rows of the queried custom types on the queried day. Older
 // releases did not record those types in the table "seen".
-func (a *queryRun) customRows() (map[hostType]bool, error) {
+func (q *queryRun) customRows() (map[hostType]bool, error) {
 	hadRows := map[hostType]bool{}
-	for table, typ := range a.types {
-		if !a.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
+	for table, typ := range q.types {
+		if !q.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
 			continue
 		}
-		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + a.dayCondition() + ")"
-		if err := a.db.run(query, func(s *sqlite3.Stmt) error {
+		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + q.dayCondition() + ")"
+		if err := q.db.run(query, func(s *sqlite3.Stmt) error {
 			hadRows[hostType{node: s.ColumnText(0), typ: typ}] = true
 			return nil
 		}); err != nil {
@@ -104,8 +104,8 @@ func (a *queryRun) customRows() (map[hostType]bool, error) {
 }
 
 // pastStates is hostStates for a past day. tracked is the first day in the table "seen".
-func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
-	hadRows, err := a.customRows()
+func (q *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
+	hadRows, err := q.customRows()
 	if err != nil {
 		return nil, err
 	}
@@ -116,8 +116,8 @@ func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hos
 	query := `SELECT node, host.made, seen.made, day, gaps,
 	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
 FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1)
-WHERE first <= ?1 AND ` + a.onlyHostsCondition()
-	err = a.db.run(query, func(s *sqlite3.Stmt) error {
+WHERE first <= ?1 AND ` + q.onlyHostsCondition()
+	err = q.db.run(query, func(s *sqlite3.Stmt) error {
 		var (
 			node        = s.ColumnText(0)
 			lastMade    = s.ColumnInt64(1)
@@ -127,9 +127,9 @@ WHERE first <= ?1 AND ` + a.onlyHostsCondition()
 			presentGaps = s.ColumnText(5)
 		)
 
-		h := hostState{made: seenMade, current: seenDay == *a.at, parts: map[string]partState{}}
+		h := hostState{made: seenMade, current: seenDay == *q.at, parts: map[string]partState{}}
 		if seenGaps == "" { // the host has no row in seen
-			h.estimateReport(lastMade, *a.at, tracked)
+			h.estimateReport(lastMade, *q.at, tracked)
 		}
 
 		gaps, err := parseGaps(seenGaps, presentGaps)
@@ -142,7 +142,7 @@ WHERE first <= ?1 AND ` + a.onlyHostsCondition()
 		}
 		hosts[fleet.NodeID(node)] = h
 		return nil
-	}, *a.at)
+	}, *q.at)
 	return hosts, err
 }
 

@@ -62,7 +62,7 @@ func overwrite(c inventoryspec.Content, attribute string, value func(row []strin
 
 // withPatchGroup fills in the host's label. A scan that is reported again, for example
 // because it became stale, keeps its group.
-func (x intake) withPatchGroup(c inventoryspec.Content) (inventoryspec.Content, error) {
+func (in intake) withPatchGroup(c inventoryspec.Content) (inventoryspec.Content, error) {
 	type scanID struct{ command, started string }
 	storedGroups := map[scanID]string{}
 	const query = `SELECT ExecutionId, strftime('%Y-%m-%dT%H:%M:%SZ', OperationStartTime, 'unixepoch'), PatchGroup
@@ -72,7 +72,7 @@ FROM has_patch_summary JOIN row_patch_summary USING ("row id") WHERE "host id" =
 		storedGroups[scan] = s.ColumnText(2)
 		return nil
 	}
-	if err := x.db.run(query, readGroup, x.hostID); err != nil {
+	if err := in.db.run(query, readGroup, in.hostID); err != nil {
 		return inventoryspec.Content{}, err
 	}
 
@@ -81,7 +81,7 @@ FROM has_patch_summary JOIN row_patch_summary USING ("row id") WHERE "host id" =
 		if group, ok := storedGroups[scan]; ok {
 			return group
 		}
-		if n := x.store.Node(x.node); n != nil {
+		if n := in.store.Node(in.node); n != nil {
 			return n.Labels[definition.PatchGroup]
 		}
 		return ""
@@ -135,7 +135,7 @@ type changeKey struct {
 }
 
 // loggedChanges returns a host's change log, and the operators in it by command ID.
-func (x intake) loggedChanges() (logged map[changeKey]rowRef, operators map[string]string, err error) {
+func (in intake) loggedChanges() (logged map[changeKey]rowRef, operators map[string]string, err error) {
 	query := `SELECT "row id", "from day", Time, Operator` + formatColumns(changeIdentity[:]) + `
 FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?`
 	const (
@@ -162,15 +162,15 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 		return nil
 	}
 
-	err = x.db.run(query, readChange, x.hostID)
+	err = in.db.run(query, readChange, in.hostID)
 	return logged, operators, err
 }
 
 // appendChanges merges a host's newest patch changes into its change log. Each entry in
 // has_patch_change starts on the day of the change and has no end day; pruneHistory deletes it
 // after a year.
-func (x intake) appendChanges(c inventoryspec.Content) error {
-	logged, operators, err := x.loggedChanges()
+func (in intake) appendChanges(c inventoryspec.Content) error {
+	logged, operators, err := in.loggedChanges()
 	if err != nil {
 		return err
 	}
@@ -178,12 +178,12 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 	// If the command is no longer in the store, its changes keep the operator that was logged.
 	withOperators := overwrite(c, "Operator", func(row []string) string {
 		command := cell(c, row, "ExecutionId")
-		return cmp.Or(operatorOf(x.store, x.node, command), operators[command])
+		return cmp.Or(operatorOf(in.store, in.node, command), operators[command])
 	})
 
-	t := x.tables[changeType]
+	t := in.tables[changeType]
 	timeIndex := t.columns["time"].at // among the timestamps of a row
-	today := dayOf(x.now)
+	today := dayOf(in.now)
 	for _, row := range withOperators.Rows {
 		shared, timestamps := t.split(withOperators.Attributes, row)
 
@@ -201,7 +201,7 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 			key.values[i] = cell(c, row, name)
 		}
 
-		rowID, err := x.findOrInsertRow(t, shared)
+		rowID, err := in.findOrInsertRow(t, shared)
 		if err != nil {
 			return err
 		}
@@ -210,9 +210,9 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 		ref := rowRef{row: rowID, since: since}
 		if old, ok := logged[key]; ok {
 			ref.since = old.since
-			err = x.relinkChange(old, rowID)
+			err = in.relinkChange(old, rowID)
 		} else {
-			err = x.insertChange(t, ref, timestamps)
+			err = in.insertChange(t, ref, timestamps)
 		}
 		if err != nil {
 			return err
@@ -220,32 +220,32 @@ func (x intake) appendChanges(c inventoryspec.Content) error {
 		logged[key] = ref
 	}
 
-	return x.trimChanges()
+	return in.trimChanges()
 }
 
 // trimChanges keeps only the newest maxChanges entries of the host's change log.
-func (x intake) trimChanges() error {
+func (in intake) trimChanges() error {
 	// "LIMIT -1" means no limit.
 	const deleteOldest = `DELETE FROM has_patch_change WHERE "host id" = ?1 AND ("row id", "from day") IN
 (SELECT "row id", "from day" FROM has_patch_change WHERE "host id" = ?1 ORDER BY Time DESC LIMIT -1 OFFSET ?2)`
-	return x.db.run(deleteOldest, nil, x.hostID, int64(maxChanges))
+	return in.db.run(deleteOldest, nil, in.hostID, int64(maxChanges))
 }
 
 // insertChange adds an entry to the host's change log.
-func (x intake) insertChange(t *table, ref rowRef, timestamps []any) error {
+func (in intake) insertChange(t *table, ref rowRef, timestamps []any) error {
 	insert := `INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"` + formatColumns(t.own) +
 		") VALUES(?, ?, ?" + placeholders(len(timestamps)) + ")"
-	args := append([]any{x.hostID, ref.row, ref.since}, timestamps...)
-	return x.db.run(insert, nil, args...)
+	args := append([]any{in.hostID, ref.row, ref.since}, timestamps...)
+	return in.db.run(insert, nil, args...)
 }
 
 // relinkChange points an entry of the host's change log to the row with its new values.
-func (x intake) relinkChange(old rowRef, rowID int64) error {
+func (in intake) relinkChange(old rowRef, rowID int64) error {
 	if old.row == rowID {
 		return nil
 	}
 	const update = `UPDATE OR REPLACE has_patch_change SET "row id" = ? WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`
-	return x.db.run(update, nil, rowID, x.hostID, old.row, old.since)
+	return in.db.run(update, nil, rowID, in.hostID, old.row, old.since)
 }
 
 // whyScanSuperseded returns why a scan is out of date if a later patch run did not succeed on its

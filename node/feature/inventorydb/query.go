@@ -212,63 +212,63 @@ type queryRun struct {
 }
 
 // prepareSchema creates the collations and views that the query uses.
-func (a *queryRun) prepareSchema(tables []*table, now func() time.Time) error {
-	if err := a.checkRewind(now()); err != nil {
+func (q *queryRun) prepareSchema(tables []*table, now func() time.Time) error {
+	if err := q.checkRewind(now()); err != nil {
 		return err
 	}
-	if err := a.addCollations(); err != nil {
+	if err := q.addCollations(); err != nil {
 		return err
 	}
-	if err := a.createViews(tables); err != nil {
+	if err := q.createViews(tables); err != nil {
 		return err
 	}
-	if err := a.createCVEView(now()); err != nil {
+	if err := q.createCVEView(now()); err != nil {
 		return err
 	}
-	if a.q.before != nil {
-		return a.q.before(a)
+	if q.q.before != nil {
+		return q.q.before(q)
 	}
 	return nil
 }
 
 // restrictAndTag checks the query against the scope, makes the connection read-only, and sets
-// a.tagged. Tagging comes last because it needs the authorizer to count column references.
-func (a *queryRun) restrictAndTag(ctx context.Context, tables []*table) error {
-	if a.q.Scope != nil {
-		if err := a.prepareStubViews(tables); err != nil {
+// q.tagged. Tagging comes last because it needs the authorizer to count column references.
+func (q *queryRun) restrictAndTag(ctx context.Context, tables []*table) error {
+	if q.q.Scope != nil {
+		if err := q.prepareStubViews(tables); err != nil {
 			return err
 		}
-		if err := a.checkNames(ctx, a.q.Query); err != nil {
+		if err := q.checkNames(ctx, q.q.Query); err != nil {
 			return err
 		}
-		a.db.SetLastInsertRowID(0) // last_insert_rowid() would leak the number of hidden hosts
+		q.db.SetLastInsertRowID(0) // last_insert_rowid() would leak the number of hidden hosts
 	}
 
 	// The authorizer also records which types the query reads, for addHostCoverage.
-	a.types = map[string]string{assessedTable: inventoryspec.AssociationType}
+	q.types = map[string]string{assessedTable: inventoryspec.AssociationType}
 	for _, t := range tables {
-		a.types["has_"+t.Table] = t.Name
+		q.types["has_"+t.Table] = t.Name
 	}
-	if err := a.db.SetAuthorizer(a.readOnlyAuthorizer(a.types)); err != nil {
+	if err := q.db.SetAuthorizer(q.readOnlyAuthorizer(q.types)); err != nil {
 		return err
 	}
 
-	a.tagged = a.tagVersions()
-	if a.q.Scope != nil && a.tagged != a.q.Query {
-		return a.checkNames(ctx, a.tagged)
+	q.tagged = q.tagVersions()
+	if q.q.Scope != nil && q.tagged != q.q.Query {
+		return q.checkNames(ctx, q.tagged)
 	}
 	return nil
 }
 
 // readOnlyAuthorizer returns an authorizer that permits only reads and function calls. It records the reads
-// in a.reads and a.asked.
-func (a *queryRun) readOnlyAuthorizer(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
+// in q.reads and q.asked.
+func (q *queryRun) readOnlyAuthorizer(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
 	return func(action sqlite3.AuthorizerActionCode, tableName, columnName, _, _ string) sqlite3.AuthorizerReturnCode {
 		switch action {
 		case sqlite3.AUTH_READ:
-			a.reads[strings.ToLower(tableName+"."+columnName)]++
+			q.reads[strings.ToLower(tableName+"."+columnName)]++
 			if typ, ok := tables[tableName]; ok {
-				a.asked[typ] = true
+				q.asked[typ] = true
 			}
 			return sqlite3.AUTH_OK
 		case sqlite3.AUTH_SELECT, sqlite3.AUTH_FUNCTION, sqlite3.AUTH_RECURSIVE:
@@ -279,8 +279,8 @@ func (a *queryRun) readOnlyAuthorizer(tables map[string]string) func(sqlite3.Aut
 }
 
 // run executes the user's query, which must be a single statement.
-func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
-	s, tail, err := a.db.Prepare(a.q.Query)
+func (q *queryRun) run() (*fleet.QueryInventoryResult, error) {
+	s, tail, err := q.db.Prepare(q.q.Query)
 	if err != nil {
 		return nil, explain(err)
 	}
@@ -289,7 +289,7 @@ func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 	}
 
 	// Only comments may follow the statement. They compile to nil without an error.
-	if next, _, err := a.db.Prepare(tail); next != nil || err != nil {
+	if next, _, err := q.db.Prepare(tail); next != nil || err != nil {
 		_, _ = s.Close(), next.Close() // they never ran
 		return nil, fleet.Errorf(fleet.Invalid, "unexpected text after the end of the query: %.60q", strings.TrimSpace(tail)).
 			WithHint("run one statement at a time")
@@ -308,13 +308,13 @@ func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 
 	// The column names and errors above come from the query as the user wrote it. The rows come from
 	// the rewritten one, which compares each package version by the rules of its package manager.
-	if a.tagged != a.q.Query {
+	if q.tagged != q.q.Query {
 		_ = s.Close() // it never ran
-		if s, _, err = a.db.Prepare(a.tagged); err != nil {
+		if s, _, err = q.db.Prepare(q.tagged); err != nil {
 			return nil, explain(err)
 		}
 	}
-	err = a.collect(s, result)
+	err = q.collect(s, result)
 	_ = s.Close() // not deferred: see runAndClose. It repeats the error of Step
 	if err != nil {
 		return nil, explain(err)
@@ -323,11 +323,11 @@ func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
 }
 
 // collect adds rows to the result until it is full.
-func (a *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) error {
+func (q *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) error {
 	const bytesPerValue = 8 // an estimate for a number, or for the punctuation around text
 	size, escapes := 0, 0
 	for s.Step() {
-		if len(result.Rows) == a.q.MaxRows || size > maxAnswer {
+		if len(result.Rows) == q.q.MaxRows || size > maxAnswer {
 			result.More = true
 			return nil
 		}

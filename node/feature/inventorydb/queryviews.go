@@ -22,8 +22,8 @@ import (
 )
 
 // createViews creates the tables and views that users query.
-func (a *queryRun) createViews(tables []*table) error {
-	if err := a.db.Exec(`CREATE TEMP TABLE "all hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
+func (q *queryRun) createViews(tables []*table) error {
+	if err := q.db.Exec(`CREATE TEMP TABLE "all hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
 CREATE TEMP TABLE "log hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
 CREATE TEMP VIEW node AS SELECT node, node_id, labels, datetime(reported, 'unixepoch') AS reported FROM "all hosts";
 CREATE TEMP VIEW report AS SELECT n.node, p.type COLLATE NOCASE AS type, t."table", t.attributes AS columns,
@@ -34,10 +34,10 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 
 	// Labels and the two indexes take most of the time in a large fleet, so they are made only if the
 	// query can use them. SELECT * and NATURAL JOIN use columns without naming them.
-	query := strings.ToLower(a.q.Query)
-	wholeRows := a.q.before != nil || strings.Contains(query, "*") || strings.Contains(query, "natural")
+	query := strings.ToLower(q.q.Query)
+	wholeRows := q.q.before != nil || strings.Contains(query, "*") || strings.Contains(query, "natural")
 	usesLabels := wholeRows || strings.Contains(query, "labels")
-	if err := a.insertHosts(query, usesLabels); err != nil {
+	if err := q.insertHosts(query, usesLabels); err != nil {
 		return err
 	}
 
@@ -52,22 +52,22 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 	for _, t := range tables {
 		switch {
 		case !strings.Contains(query, t.Table): // skip unused views, which are slow to create
-		case a.usesAssociationRows(t):
-			if err := a.createAssessed(t); err != nil {
+		case q.usesAssociationRows(t):
+			if err := q.createAssessed(t); err != nil {
 				return err
 			}
 		default:
-			views.WriteString(a.createViewSQL(t))
+			views.WriteString(q.createViewSQL(t))
 		}
 	}
-	return a.db.Exec(views.String())
+	return q.db.Exec(views.String())
 }
 
 // insertHosts fills the table "all hosts" with the hosts of the queried day. If the query reads the log
 // of patch changes, it also fills "log hosts" with all current and removed hosts. query is in lower case.
-func (a *queryRun) insertHosts(query string, usesLabels bool) error {
+func (q *queryRun) insertHosts(query string, usesLabels bool) error {
 	indexed := map[fleet.NodeID]indexedHost{}
-	err := a.db.run("SELECT id, node, made FROM host WHERE "+a.onlyHostsCondition(), func(s *sqlite3.Stmt) error {
+	err := q.db.run("SELECT id, node, made FROM host WHERE "+q.onlyHostsCondition(), func(s *sqlite3.Stmt) error {
 		id := fleet.NodeID(s.ColumnText(1))
 		indexed[id] = indexedHost{key: s.ColumnInt64(0), reported: s.ColumnInt64(2) / int64(time.Second)}
 		return nil
@@ -77,16 +77,16 @@ func (a *queryRun) insertHosts(query string, usesLabels bool) error {
 	}
 
 	// The hosts of the queried day come first. Those that follow are for "log hosts".
-	nodes := a.nodes()
+	nodes := q.nodes()
 	members := len(nodes)
 	if strings.Contains(query, changeTable) { // a removed host's patch changes are kept
-		nodes = append(nodes, a.q.Store.Nodes()...)
-		for _, r := range a.q.Store.Removals() {
+		nodes = append(nodes, q.q.Store.Nodes()...)
+		for _, r := range q.q.Store.Removals() {
 			nodes = append(nodes, &r.Node)
 		}
 	}
 
-	for i, n := range a.filterVisible(a.filterByOnly(nodes)) {
+	for i, n := range q.filterVisible(q.filterByOnly(nodes)) {
 		into := `"all hosts"`
 		if i >= members {
 			into = `"log hosts"`
@@ -96,7 +96,7 @@ func (a *queryRun) insertHosts(query string, usesLabels bool) error {
 		if !hasReported {
 			host.key = -1 - int64(i) // unique, and negative so that it matches no inventory rows
 		}
-		if err := a.insertHost(into, n, host, usesLabels); err != nil {
+		if err := q.insertHost(into, n, host, usesLabels); err != nil {
 			return err
 		}
 	}
@@ -110,7 +110,7 @@ type indexedHost struct {
 }
 
 // insertHost adds a host to the table into. Its labels are left empty unless usesLabels is set.
-func (a *queryRun) insertHost(into string, n *fleet.Node, host indexedHost, usesLabels bool) error {
+func (q *queryRun) insertHost(into string, n *fleet.Node, host indexedHost, usesLabels bool) error {
 	labels := "{}"
 	if usesLabels && len(n.Labels) > 0 {
 		encoded, err := json.Marshal(n.Labels)
@@ -119,117 +119,117 @@ func (a *queryRun) insertHost(into string, n *fleet.Node, host indexedHost, uses
 		}
 		labels = string(encoded)
 	}
-	return a.db.run("INSERT OR IGNORE INTO "+into+" VALUES(?, ?, ?, ?, ?)", nil,
+	return q.db.run("INSERT OR IGNORE INTO "+into+" VALUES(?, ?, ?, ?, ?)", nil,
 		host.key, n.Name, string(n.ID), labels, host.reported)
 }
 
 // dayCondition returns the SQL condition that selects the rows of a has_ table, aliased as h, that
 // were current on the queried day.
-func (a *queryRun) dayCondition() string {
-	if a.at == nil {
+func (q *queryRun) dayCondition() string {
+	if q.at == nil {
 		return `h."end day" IS NULL`
 	}
-	return fmt.Sprintf(`h."from day" <= %[1]d AND (h."end day" IS NULL OR h."end day" > %[1]d)`, *a.at)
+	return fmt.Sprintf(`h."from day" <= %[1]d AND (h."end day" IS NULL OR h."end day" > %[1]d)`, *q.at)
 }
 
 // createViewSQL returns the statement that creates the user's view of a table. In essence:
 //
 //	CREATE TEMP VIEW application AS SELECT n.node, r.Name, ..., n.node_id, n.labels
 //	FROM has_application h JOIN row_application r JOIN "all hosts" n WHERE h."end day" IS NULL
-func (a *queryRun) createViewSQL(t *table) string {
+func (q *queryRun) createViewSQL(t *table) string {
 	var leading, trailing strings.Builder
 	for _, attribute := range t.Attributes {
 		if attribute.Trailing {
-			trailing.WriteString(", " + a.viewColumnSQL(t, attribute))
+			trailing.WriteString(", " + q.viewColumnSQL(t, attribute))
 		} else {
-			leading.WriteString(", " + a.viewColumnSQL(t, attribute))
+			leading.WriteString(", " + q.viewColumnSQL(t, attribute))
 		}
 	}
 
 	has, hosts := `"has_`+t.Table+`"`, "all hosts"
 	if t.Table == changeTable {
 		hosts = "log hosts"
-	} else if a.q.Rewind != 0 { // the query is about an earlier time of day
-		has = rewindSubquery(t, time.Unix(0, a.q.Rewind.Nanos()))
+	} else if q.q.Rewind != 0 { // the query is about an earlier time of day
+		has = rewindSubquery(t, time.Unix(0, q.q.Rewind.Nanos()))
 	}
 
 	columns := "n.node" + leading.String() + ", n.node_id, n.labels" + trailing.String()
 	return fmt.Sprintf(`CREATE TEMP VIEW "%s" AS SELECT %s
 FROM %s h JOIN "row_%s" r ON r."row id" = h."row id" JOIN "%s" n ON n.host = h."host id" WHERE %s;
-`, t.Table, columns, has, t.Table, hosts, a.dayCondition())
+`, t.Table, columns, has, t.Table, hosts, q.dayCondition())
 }
 
 // viewColumnSQL returns one column of a view, such as r."Name" AS "Name". Timestamps (kind Moment)
 // differ by host, so they come from the has_ table, which stores them as Unix seconds.
-func (a *queryRun) viewColumnSQL(t *table, attribute inventoryspec.Attribute) string {
+func (q *queryRun) viewColumnSQL(t *table, attribute inventoryspec.Attribute) string {
 	name := sqlite3.QuoteIdentifier(attribute.Name)
 	if attribute.Kind == inventoryspec.Moment {
-		value := a.maskedColumnSQL(t, attribute, "datetime(h."+name+", 'unixepoch')")
+		value := q.maskedColumnSQL(t, attribute, "datetime(h."+name+", 'unixepoch')")
 		return value + " AS " + name
 	}
 
-	value := a.maskedColumnSQL(t, attribute, "r."+name)
+	value := q.maskedColumnSQL(t, attribute, "r."+name)
 	alias := sqlite3.QuoteIdentifier(inventoryspec.ColumnName(attribute.Name))
 	return value + collation(t.Table, attribute.Name) + " AS " + alias
 }
 
-// nodes returns the fleet's hosts on the queried day. For a past day, it also sets a.hostsOfDay.
-func (a *queryRun) nodes() []*fleet.Node {
-	if a.at == nil && len(a.q.Only) > 0 {
+// nodes returns the fleet's hosts on the queried day. For a past day, it also sets q.hostsOfDay.
+func (q *queryRun) nodes() []*fleet.Node {
+	if q.at == nil && len(q.q.Only) > 0 {
 		var some []*fleet.Node
-		for _, id := range slices.Compact(slices.Sorted(slices.Values(a.q.Only))) {
-			if n := a.q.Store.Node(id); n != nil {
+		for _, id := range slices.Compact(slices.Sorted(slices.Values(q.q.Only))) {
+			if n := q.q.Store.Node(id); n != nil {
 				some = append(some, n)
 			}
 		}
-		return a.filterVisible(some)
+		return q.filterVisible(some)
 	}
 
-	all := a.q.Store.Nodes()
-	if a.at == nil {
-		return a.filterVisible(all)
+	all := q.q.Store.Nodes()
+	if q.at == nil {
+		return q.filterVisible(all)
 	}
 
 	// For a past day, add the hosts that were removed since, and drop those that joined since.
-	for _, r := range a.q.Store.Removals() {
-		if dayOf(time.Unix(0, r.At)) > *a.at {
+	for _, r := range q.q.Store.Removals() {
+		if dayOf(time.Unix(0, r.At)) > *q.at {
 			all = append(all, &r.Node)
 		}
 	}
-	joinedLater := func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at }
-	all = slices.DeleteFunc(a.filterVisible(all), joinedLater)
-	a.hostsOfDay = len(all)
-	return a.filterByOnly(all)
+	joinedLater := func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *q.at }
+	all = slices.DeleteFunc(q.filterVisible(all), joinedLater)
+	q.hostsOfDay = len(all)
+	return q.filterByOnly(all)
 }
 
 // filterByOnly drops the hosts that Only leaves out.
-func (a *queryRun) filterByOnly(nodes []*fleet.Node) []*fleet.Node {
+func (q *queryRun) filterByOnly(nodes []*fleet.Node) []*fleet.Node {
 	only := map[fleet.NodeID]bool{}
-	for _, id := range a.q.Only {
+	for _, id := range q.q.Only {
 		only[id] = true
 	}
 	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return len(only) > 0 && !only[n.ID] })
 }
 
 // filterVisible drops the hosts that the request excludes or the scope hides.
-func (a *queryRun) filterVisible(nodes []*fleet.Node) []*fleet.Node {
+func (q *queryRun) filterVisible(nodes []*fleet.Node) []*fleet.Node {
 	excluded := map[fleet.NodeID]bool{}
-	for _, id := range a.q.Exclude {
+	for _, id := range q.q.Exclude {
 		excluded[id] = true
 	}
 	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool {
 		if excluded[n.ID] {
 			return true
 		}
-		return a.q.Scope != nil && !a.q.Scope.Host(n.ID)
+		return q.q.Scope != nil && !q.q.Scope.Host(n.ID)
 	})
 }
 
 // onlyHostsCondition is the SQL condition that selects the rows of the table "host" that Only names.
-func (a *queryRun) onlyHostsCondition() string {
-	if len(a.q.Only) == 0 {
+func (q *queryRun) onlyHostsCondition() string {
+	if len(q.q.Only) == 0 {
 		return allRows
 	}
-	list, _ := json.Marshal(a.q.Only) // strings cannot fail
+	list, _ := json.Marshal(q.q.Only) // strings cannot fail
 	return "host.node IN (SELECT value FROM json_each(" + sqlite3.Quote(string(list)) + "))"
 }

@@ -28,24 +28,24 @@ CREATE TABLE IF NOT EXISTS undo(type TEXT NOT NULL, host INTEGER NOT NULL, row I
 	PRIMARY KEY(type, host, row, at)) WITHOUT ROWID;`
 
 // recordUndo logs the rows that the host has gained or lost, except in its first report.
-func (x intake) recordUndo(t *table, before, after map[int64]bool) error {
-	if x.first {
+func (in intake) recordUndo(t *table, before, after map[int64]bool) error {
+	if in.first {
 		return nil
 	}
 	const gained, lost = 0, 1 // values of the column "had"
-	if err := x.insertUndo(t, after, before, gained); err != nil {
+	if err := in.insertUndo(t, after, before, gained); err != nil {
 		return err
 	}
-	return x.insertUndo(t, before, after, lost)
+	return in.insertUndo(t, before, after, lost)
 }
 
 // insertUndo logs the IDs that are in rows, but not in except.
-func (x intake) insertUndo(t *table, rows, except map[int64]bool, had int64) error {
+func (in intake) insertUndo(t *table, rows, except map[int64]bool, had int64) error {
 	for id, present := range rows {
 		if !present || except[id] {
 			continue
 		}
-		if err := x.db.run("INSERT OR IGNORE INTO undo VALUES(?, ?, ?, ?, ?)", nil, t.Name, x.hostID, id, x.now.UnixNano(), had); err != nil {
+		if err := in.db.run("INSERT OR IGNORE INTO undo VALUES(?, ?, ?, ?, ?)", nil, t.Name, in.hostID, id, in.now.UnixNano(), had); err != nil {
 			return err
 		}
 	}
@@ -53,16 +53,16 @@ func (x intake) insertUndo(t *table, rows, except map[int64]bool, had int64) err
 }
 
 // checkRewind rejects a time that the undo log does not cover.
-func (a *queryRun) checkRewind(now time.Time) error {
-	if a.q.Rewind == 0 {
+func (q *queryRun) checkRewind(now time.Time) error {
+	if q.q.Rewind == 0 {
 		return nil
 	}
-	if a.q.At != "" {
+	if q.q.At != "" {
 		return fleet.Errorf(fleet.Invalid, "specify At or Rewind, not both")
 	}
 
-	to := time.Unix(0, a.q.Rewind.Nanos())
-	firstDay, firstTrackedDay, err := a.historyStart()
+	to := time.Unix(0, q.q.Rewind.Nanos())
+	firstDay, firstTrackedDay, err := q.historyStart()
 	if err != nil {
 		return err
 	}

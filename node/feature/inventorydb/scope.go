@@ -52,11 +52,11 @@ const visibleHosts = "(SELECT id FROM temp.host)"
 
 // shadowHosts shadows the table "host" with the visible hosts, and "type" with an empty table
 // for confine to fill. It returns the number of visible hosts and of all hosts.
-func (a *queryRun) shadowHosts() (visible, total int, err error) {
+func (q *queryRun) shadowHosts() (visible, total int, err error) {
 	ids := []int64{}
-	err = a.db.run("SELECT id, node FROM main.host", func(s *sqlite3.Stmt) error {
+	err = q.db.run("SELECT id, node FROM main.host", func(s *sqlite3.Stmt) error {
 		total++
-		if a.q.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
+		if q.q.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
 			ids = append(ids, s.ColumnInt64(0))
 		}
 		return nil
@@ -69,21 +69,21 @@ func (a *queryRun) shadowHosts() (visible, total int, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
-	hostErr := a.shadow("host", "id IN (SELECT value FROM json_each(?))", string(list))
-	typeErr := a.shadow("type", "false")
+	hostErr := q.shadow("host", "id IN (SELECT value FROM json_each(?))", string(list))
+	typeErr := q.shadow("type", "false")
 	return len(ids), total, errors.Join(hostErr, typeErr)
 }
 
 // confine shadows the tables that the query needs, and returns the inventory tables that
 // it may use.
-func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
-	visibleCount, total, err := a.shadowHosts()
+func (q *queryRun) confine(tables []*table) (visible []*table, err error) {
+	visibleCount, total, err := q.shadowHosts()
 	if err != nil {
 		return nil, err
 	}
 
 	// Copying is expensive, so only the tables that the query may read are shadowed.
-	query := strings.ToLower(a.q.Query)
+	query := strings.ToLower(q.q.Query)
 	readsReport := strings.Contains(query, "report")
 	for _, t := range tables {
 		custom := strings.HasPrefix(t.Name, customPrefix)
@@ -93,16 +93,16 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 		}
 
 		if needed {
-			hosts, count := a.hostsToCopy(t, visibleCount)
+			hosts, count := q.hostsToCopy(t, visibleCount)
 			few := count < total/fewHostsRatio
-			if err := a.shadowRows(t, hosts, few); err != nil {
+			if err := q.shadowRows(t, hosts, few); err != nil {
 				return nil, err
 			}
 		}
 
 		// Hosts choose the names and columns of custom types, so those can be hidden too.
 		if custom {
-			if t, err = a.visiblePart(t); err != nil {
+			if t, err = q.visiblePart(t); err != nil {
 				return nil, err
 			}
 			if t == nil {
@@ -110,38 +110,38 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 			}
 		}
 		visible = append(visible, t)
-		if err := a.db.run("INSERT INTO temp.type VALUES(?, ?, ?)", nil, t.Name, t.Table, attributesOf(t.Type)); err != nil {
+		if err := q.db.run("INSERT INTO temp.type VALUES(?, ?, ?)", nil, t.Name, t.Table, attributesOf(t.Type)); err != nil {
 			return nil, err
 		}
 	}
 
 	if readsReport {
-		if err := a.shadow("part", "host IN "+a.requestedHosts()); err != nil {
+		if err := q.shadow("part", "host IN "+q.requestedHosts()); err != nil {
 			return nil, err
 		}
 	}
 
 	mayReadCommand := func(ctx sqlite3.Context, args ...sqlite3.Value) {
-		ctx.ResultBool(a.q.Scope.Command(fleet.NodeID(args[0].Text()), fleet.CommandID(args[1].Text())))
+		ctx.ResultBool(q.q.Scope.Command(fleet.NodeID(args[0].Text()), fleet.CommandID(args[1].Text())))
 	}
-	return visible, a.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, mayReadCommand)
+	return visible, q.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, mayReadCommand)
 }
 
 // requestedHosts is like visibleHosts, but leaves out the hosts that the request does not ask about.
-func (a *queryRun) requestedHosts() string {
-	return "(SELECT id FROM temp.host WHERE " + a.onlyHostsCondition() + ")"
+func (q *queryRun) requestedHosts() string {
+	return "(SELECT id FROM temp.host WHERE " + q.onlyHostsCondition() + ")"
 }
 
 // hostsToCopy returns a subquery for the hosts whose rows the copy of t needs, and at most how many
 // they are.
-func (a *queryRun) hostsToCopy(t *table, visibleCount int) (subquery string, count int) {
+func (q *queryRun) hostsToCopy(t *table, visibleCount int) (subquery string, count int) {
 	// If the query is limited to some hosts, their rows are enough. The exceptions are the
 	// tables from which custom columns and package formats are derived for all visible hosts.
 	needsAllVisible := strings.HasPrefix(t.Name, customPrefix) || t.Table == "application"
-	if needsAllVisible || len(a.q.Only) == 0 {
+	if needsAllVisible || len(q.q.Only) == 0 {
 		return visibleHosts, visibleCount
 	}
-	return a.requestedHosts(), min(visibleCount, len(a.q.Only))
+	return q.requestedHosts(), min(visibleCount, len(q.q.Only))
 }
 
 // mayReadTable reports whether a query, in lowercase, can depend on the rows of a table.
@@ -155,12 +155,12 @@ func mayReadTable(query string, t *table) bool {
 
 // shadow copies the selected rows of a table, with its indexes, to a temporary table of
 // the same name. Unqualified names then refer to the copy.
-func (a *queryRun) shadow(name, where string, args ...any) error {
+func (q *queryRun) shadow(name, where string, args ...any) error {
 	// Repeat the original statements, the table's first: "CREATE TABLE host(...)" becomes
 	// "CREATE TABLE temp.host(...)".
 	const statements = "SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? AND sql IS NOT NULL ORDER BY type = 'index'"
 	var schema strings.Builder
-	err := a.db.run(statements, func(s *sqlite3.Stmt) error {
+	err := q.db.run(statements, func(s *sqlite3.Stmt) error {
 		kind, rest, _ := strings.Cut(strings.TrimPrefix(s.ColumnText(0), "CREATE "), " ")
 		fmt.Fprintf(&schema, "CREATE %s temp.%s;", kind, rest)
 		return nil
@@ -168,16 +168,16 @@ func (a *queryRun) shadow(name, where string, args ...any) error {
 	if err != nil {
 		return err
 	}
-	if err := a.db.Exec(schema.String()); err != nil {
+	if err := q.db.Exec(schema.String()); err != nil {
 		return err
 	}
 
-	return a.db.run(fmt.Sprintf(`INSERT INTO temp."%[1]s" SELECT * FROM main."%[1]s" r WHERE %[2]s`, name, where), nil, args...)
+	return q.db.run(fmt.Sprintf(`INSERT INTO temp."%[1]s" SELECT * FROM main."%[1]s" r WHERE %[2]s`, name, where), nil, args...)
 }
 
 // shadowRows shadows the shared rows of a type with those that one of the hosts has or had.
 // If the hosts are few, it is faster to start from them than from the rows.
-func (a *queryRun) shadowRows(t *table, hosts string, few bool) error {
+func (q *queryRun) shadowRows(t *table, hosts string, few bool) error {
 	// A unary plus keeps SQLite from using an index for that term.
 	where := `EXISTS (SELECT 1 FROM "has_%s" h WHERE h."row id" = r."row id" AND +h."host id" IN %s LIMIT 1 OFFSET 0)`
 	if few {
@@ -186,25 +186,25 @@ func (a *queryRun) shadowRows(t *table, hosts string, few bool) error {
 	where = fmt.Sprintf(where, t.Table, hosts)
 
 	// A query of an earlier state also needs the rows that the undo log refers to.
-	if a.q.Rewind != 0 {
+	if q.q.Rewind != 0 {
 		where += ` OR "row id" IN (SELECT row FROM undo WHERE type = ` + sqlite3.Quote(t.Name) + " AND host IN " + hosts + ")"
 	}
 
 	if t.Table == AssociationTable {
-		err := a.db.CreateFunction("may_read_association", 1, sqlite3.DETERMINISTIC, func(ctx sqlite3.Context, args ...sqlite3.Value) {
-			ctx.ResultBool(a.q.Scope.Association(args[0].Text()))
+		err := q.db.CreateFunction("may_read_association", 1, sqlite3.DETERMINISTIC, func(ctx sqlite3.Context, args ...sqlite3.Value) {
+			ctx.ResultBool(q.q.Scope.Association(args[0].Text()))
 		})
 		if err != nil {
 			return err
 		}
 		where = "(" + where + ") AND may_read_association(Name)"
 	}
-	return a.shadow("row_"+t.Table, where)
+	return q.shadow("row_"+t.Table, where)
 }
 
 // visiblePart returns a custom table with only the columns in which a visible host has a
 // value, or nil if no visible host has reported the type. Its rows must be shadowed.
-func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
+func (q *queryRun) visiblePart(t *table) (visible *table, err error) {
 	var counts strings.Builder
 	for _, attribute := range t.Attributes {
 		fmt.Fprintf(&counts, ", count(%s)", sqlite3.QuoteIdentifier(attribute.Name))
@@ -214,7 +214,7 @@ func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
 	// further column counts the values of one attribute.
 	query := fmt.Sprintf(`SELECT count(*) OR EXISTS (SELECT 1 FROM main.part WHERE type = ? AND host IN %s)%s FROM temp."row_%s"`,
 		visibleHosts, counts.String(), t.Table)
-	err = a.db.run(query, func(s *sqlite3.Stmt) error {
+	err = q.db.run(query, func(s *sqlite3.Stmt) error {
 		if reported := s.ColumnBool(0); !reported {
 			return nil
 		}
@@ -232,9 +232,9 @@ func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
 // maskedColumnSQL returns the expression for a view's column, which is NULL where the scope hides it.
 // In the view, h is the has_ table, r the row_ table and n the host. Timestamps (kind Moment) need a
 // mask because they come from h, which is not shadowed.
-func (a *queryRun) maskedColumnSQL(t *table, attribute inventoryspec.Attribute, value string) string {
+func (q *queryRun) maskedColumnSQL(t *table, attribute inventoryspec.Attribute, value string) string {
 	switch {
-	case a.q.Scope == nil:
+	case q.q.Scope == nil:
 		return value
 	case attribute.Kind == inventoryspec.Moment && t.Table == AssociationTable:
 		return `CASE WHEN +h."host id" IN ` + visibleHosts + ` AND +h."row id" IN (SELECT "row id" FROM temp.row_association) THEN ` + value + " END"
@@ -249,21 +249,21 @@ func (a *queryRun) maskedColumnSQL(t *table, attribute inventoryspec.Attribute, 
 }
 
 // prepareStubViews prepares empty stand-ins for the views that a scoped query may name.
-func (a *queryRun) prepareStubViews(tables []*table) error {
+func (q *queryRun) prepareStubViews(tables []*table) error {
 	views := []string{"node", "report"}
-	query := strings.ToLower(a.q.Query)
+	query := strings.ToLower(q.q.Query)
 	for _, t := range tables {
 		if strings.Contains(query, t.Table) {
 			views = append(views, t.Table)
 		}
 	}
-	if a.exposure != nil {
+	if q.exposure != nil {
 		views = append(views, cveTable)
 	}
 
 	var schema strings.Builder
 	for _, view := range views {
-		s, _, err := a.db.Prepare(`SELECT * FROM temp."` + view + `"`)
+		s, _, err := q.db.Prepare(`SELECT * FROM temp."` + view + `"`)
 		if err != nil {
 			return err
 		}
@@ -274,7 +274,7 @@ func (a *queryRun) prepareStubViews(tables []*table) error {
 		_ = s.Close() // it never ran
 		fmt.Fprintf(&schema, `CREATE TEMP VIEW "%s" AS SELECT %s;`, view, strings.Join(columns, ", "))
 	}
-	a.emptyViews = schema.String()
+	q.emptyViews = schema.String()
 	return nil
 }
 
@@ -284,7 +284,7 @@ var systemTables = lazyregexp.New(`(?i)sqlite_(temp_)?(master|schema)|pragma_`)
 
 // checkNames returns an error unless sql is a SELECT that names only the documented views.
 // The error does not depend on what else the index contains.
-func (a *queryRun) checkNames(ctx context.Context, sql string) error {
+func (q *queryRun) checkNames(ctx context.Context, sql string) error {
 	if name := systemTables.FindString(sql); name != "" {
 		return fleet.Errorf(fleet.Invalid, "the query contains %q: SQLite's system tables require permission to read all hosts", name).
 			WithHint("list the tables and columns with: fleet query --schema")
@@ -297,7 +297,7 @@ func (a *queryRun) checkNames(ctx context.Context, sql string) error {
 	return db.runAndClose(ctx, func() error {
 		empty := &queryRun{db: db, reads: map[string]int{}}
 		collationsErr := empty.addCollations()
-		viewsErr := db.Exec(a.emptyViews)
+		viewsErr := db.Exec(q.emptyViews)
 		authorizerErr := db.SetAuthorizer(empty.readOnlyAuthorizer(nil))
 		if err := errors.Join(collationsErr, viewsErr, authorizerErr); err != nil {
 			return err

@@ -103,7 +103,7 @@ func (r request) errUnreachable(err error) error {
 // clientRejected marks an error with which the provider refused the client's credentials.
 type clientRejected struct{ error }
 
-func (e clientRejected) Unwrap() error { return e.error }
+func (r clientRejected) Unwrap() error { return r.error }
 
 // responseError returns the error that a response reports, or nil.
 func (r request) responseError(status int, body []byte) error {

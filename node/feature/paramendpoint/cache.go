@@ -289,11 +289,11 @@ func (c *paramCache) askVoters(ctx context.Context, req *rpc.GrantedRequest, wai
 
 // allows reports whether a grant lets the caller read a parameter. isCaller reports whether an
 // account name is the caller's.
-func (k *cacheEntry) allows(name string, isCaller func(user string) bool) bool {
-	if k == nil {
+func (e *cacheEntry) allows(name string, isCaller func(user string) bool) bool {
+	if e == nil {
 		return false
 	}
-	for _, grant := range k.Granted.Grants {
+	for _, grant := range e.Granted.Grants {
 		if !fleet.Covers(grant.Path, name) {
 			continue
 		}
@@ -305,8 +305,8 @@ func (k *cacheEntry) allows(name string, isCaller func(user string) bool) bool {
 }
 
 // find returns the named parameter, or nil.
-func (k *cacheEntry) find(name string) *rpc.GrantedParameter {
-	all := k.Granted.Parameters
+func (e *cacheEntry) find(name string) *rpc.GrantedParameter {
+	all := e.Granted.Parameters
 	i, found := slices.BinarySearchFunc(all, name, func(p rpc.GrantedParameter, name string) int {
 		return strings.Compare(p.Name, name)
 	})
@@ -324,8 +324,8 @@ func (c *paramCache) hasGrants() bool {
 }
 
 // Secret returns a version of a parameter for use in a command.
-func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string, error) {
-	v, err := d.Parameter(ctx, name, fmt.Sprint(version))
+func (apps *Apps) Secret(ctx context.Context, name string, version uint32) (string, error) {
+	v, err := apps.Parameter(ctx, name, fmt.Sprint(version))
 	if err != nil {
 		return "", err
 	}
@@ -334,27 +334,27 @@ func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string,
 
 // Parameter returns a parameter for use in a command, which reads with root's permissions.
 // selector is a version, a label, or "" for the default.
-func (d *Apps) Parameter(ctx context.Context, name, selector string) (*paramstore.Version, error) {
+func (apps *Apps) Parameter(ctx context.Context, name, selector string) (*paramstore.Version, error) {
 	const allowCached, forceFetch = false, true
-	v, err := d.parameter(ctx, name, selector, allowCached)
+	v, err := apps.parameter(ctx, name, selector, allowCached)
 	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // the grant or version may be newer than the cache
-		return d.parameter(ctx, name, selector, forceFetch)
+		return apps.parameter(ctx, name, selector, forceFetch)
 	}
 	return v, err
 }
 
-func (d *Apps) parameter(ctx context.Context, name, selector string, force bool) (*paramstore.Version, error) {
-	entry, age, err := d.cache.get(ctx, force)
+func (apps *Apps) parameter(ctx context.Context, name, selector string, force bool) (*paramstore.Version, error) {
+	entry, age, err := apps.cache.get(ctx, force)
 	if err != nil {
 		return nil, err
 	}
-	entry, err = d.cache.refetchIfPaused(ctx, entry)
+	entry, err = apps.cache.refetchIfPaused(ctx, entry)
 	if err != nil {
 		return nil, err
 	}
 
 	if !entry.allows(name, func(user string) bool { return user == "root" }) {
-		return nil, fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, d.noteDenial(age)).
+		return nil, fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, apps.noteDenial(age)).
 			WithHint("to create a grant: fleet param grant put %s --label KEY=VALUE", name)
 	}
 

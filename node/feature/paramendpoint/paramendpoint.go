@@ -95,24 +95,24 @@ func New(host Host, socket, address string) *Apps {
 }
 
 // Run serves until ctx is done.
-func (d *Apps) Run(ctx context.Context) error {
-	if err := d.cache.load(); err != nil {
-		d.log().Warn("failed to load the parameter cache", "err", err)
+func (apps *Apps) Run(ctx context.Context) error {
+	if err := apps.cache.load(); err != nil {
+		apps.log().Warn("failed to load the parameter cache", "err", err)
 	}
 
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	if d.socket != "" {
-		wg.Go(func() { d.serveWithRetry(ctx, "unix", d.socket+SocketSuffix) })
+	if apps.socket != "" {
+		wg.Go(func() { apps.serveWithRetry(ctx, "unix", apps.socket+SocketSuffix) })
 	}
-	if d.address != "" {
-		wg.Go(func() { d.serveWithRetry(ctx, "tcp", d.address) })
+	if apps.address != "" {
+		wg.Go(func() { apps.serveWithRetry(ctx, "tcp", apps.address) })
 	}
 
 	for waited := time.Duration(0); ; waited += retryEvery {
-		if d.refreshDue(waited) {
-			if _, _, err := d.cache.get(ctx, false); err != nil && ctx.Err() == nil {
-				d.log().Debug("failed to refresh parameters", "err", err)
+		if apps.refreshDue(waited) {
+			if _, _, err := apps.cache.get(ctx, false); err != nil && ctx.Err() == nil {
+				apps.log().Debug("failed to refresh parameters", "err", err)
 			}
 		}
 		if !sleep.For(ctx, retryEvery) {
@@ -123,20 +123,20 @@ func (d *Apps) Run(ctx context.Context) error {
 
 // refreshDue reports whether Run should refresh the cache. waited is the sum of its pauses, and so
 // a multiple of retryEvery, as refreshEvery is.
-func (d *Apps) refreshDue(waited time.Duration) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (apps *Apps) refreshDue(waited time.Duration) bool {
+	apps.mu.Lock()
+	defer apps.mu.Unlock()
 	scheduled := waited%refreshEvery == 0
-	recentlyDenied := d.host.Now().Sub(d.denied) < retryFor
+	recentlyDenied := apps.host.Now().Sub(apps.denied) < retryFor
 	return scheduled || recentlyDenied
 }
 
 // noteDenial records the time of a denied read, and returns a hint to append to the error
 // message. age is the age of the cache if no voter responded, and otherwise 0.
-func (d *Apps) noteDenial(age time.Duration) string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.denied = d.host.Now()
+func (apps *Apps) noteDenial(age time.Duration) string {
+	apps.mu.Lock()
+	defer apps.mu.Unlock()
+	apps.denied = apps.host.Now()
 	if age > 0 {
 		return fmt.Sprintf("; this is a cached answer from %s ago, because no voter is reachable or the fleet has no quorum",
 			age.Round(time.Second))
@@ -144,32 +144,32 @@ func (d *Apps) noteDenial(age time.Duration) string {
 	return "; if a grant exists, its owner may have lost access (see: fleet param grant ls)"
 }
 
-func (d *Apps) log() *slog.Logger { return d.host.Log("apps") }
+func (apps *Apps) log() *slog.Logger { return apps.host.Log("apps") }
 
 // Warnings reports a failure to listen on the address, if this host has any grants.
-func (d *Apps) Warnings() []fleet.Warning {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.listenErr == nil || !d.cache.hasGrants() {
+func (apps *Apps) Warnings() []fleet.Warning {
+	apps.mu.Lock()
+	defer apps.mu.Unlock()
+	if apps.listenErr == nil || !apps.cache.hasGrants() {
 		return nil
 	}
-	return []fleet.Warning{warning.ParametersNotServed.With(d.address, d.listenErr)}
+	return []fleet.Warning{warning.ParametersNotServed.With(apps.address, apps.listenErr)}
 }
 
 // serveWithRetry serves on address, and retries whenever listening fails.
-func (d *Apps) serveWithRetry(ctx context.Context, network, address string) {
+func (apps *Apps) serveWithRetry(ctx context.Context, network, address string) {
 	for ctx.Err() == nil {
 		l, err := listen(network, address)
 		if network == "tcp" {
-			d.mu.Lock()
-			d.listenErr = err
-			d.mu.Unlock()
+			apps.mu.Lock()
+			apps.listenErr = err
+			apps.mu.Unlock()
 		}
 		if err == nil {
-			err = d.serve(ctx, l)
+			err = apps.serve(ctx, l)
 		}
 		if err != nil {
-			d.log().Debug("failed to serve parameters", "addr", address, "err", err)
+			apps.log().Debug("failed to serve parameters", "addr", address, "err", err)
 		}
 		sleep.For(ctx, openEvery)
 	}
@@ -203,15 +203,15 @@ type caller struct {
 	err   error
 }
 
-func (d *Apps) serve(ctx context.Context, l net.Listener) error {
+func (apps *Apps) serve(ctx context.Context, l net.Listener) error {
 	server := &http.Server{
-		Handler:           d,
+		Handler:           apps,
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      20 * time.Second,
 		IdleTimeout:       idle,
 		MaxHeaderBytes:    32 << 10, // leaves room for a session token
-		ErrorLog:          slog.NewLogLogger(d.log().Handler(), slog.LevelDebug),
+		ErrorLog:          slog.NewLogLogger(apps.log().Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			if limited, ok := c.(*listeners.LimitedConn); ok {
 				c = limited.Conn
@@ -232,8 +232,8 @@ func (d *Apps) serve(ctx context.Context, l net.Listener) error {
 }
 
 // ServeHTTP answers one request.
-func (d *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	answer, age, err := d.answer(r)
+func (apps *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	answer, age, err := apps.answer(r)
 	if age > 0 {
 		w.Header().Set(AgeHeader, strconv.Itoa(int(age.Seconds())))
 	}
@@ -254,9 +254,9 @@ func (d *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // answer runs the operation that a request names. age is that of the cached values if no voter is
 // reachable. It can be set together with an error, because a denial can come from the cache too.
-func (d *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
+func (apps *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 	who, _ := r.Context().Value(callerKey{}).(caller)
-	if err := d.checkRequest(r, who); err != nil {
+	if err := apps.checkRequest(r, who); err != nil {
 		return nil, 0, err
 	}
 
@@ -271,7 +271,7 @@ func (d *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 		return nil, 0, err
 	}
 
-	entry, age, err := d.cache.get(r.Context(), false)
+	entry, age, err := apps.cache.get(r.Context(), false)
 	if err != nil {
 		return nil, 0, awsjson.Errorf("ServiceUnavailable", "%v", err)
 	}
@@ -285,18 +285,18 @@ func (d *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 		cacheEntry: entry,
 		operation:  operation,
 		account:    name,
-		isCaller:   func(user string) bool { return d.isAccount(user, number, name) },
+		isCaller:   func(user string) bool { return apps.isAccount(user, number, name) },
 	}
 
 	result, err := serve(v, body)
 	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code == awsjson.AccessDenied {
-		apiErr.Message += d.noteDenial(age)
+		apiErr.Message += apps.noteDenial(age)
 	}
 	return result, age, err
 }
 
 // checkRequest rejects requests that an SDK on this host would not send.
-func (d *Apps) checkRequest(r *http.Request, who caller) error {
+func (apps *Apps) checkRequest(r *http.Request, who caller) error {
 	denied := func(format string, args ...any) error {
 		return awsjson.Errorf("AccessDeniedException", format, args...)
 	}
@@ -320,16 +320,16 @@ func (d *Apps) checkRequest(r *http.Request, who caller) error {
 		return denied("the request is not signed: any key works, for example AWS_ACCESS_KEY_ID=fleet AWS_SECRET_ACCESS_KEY=fleet")
 	}
 
-	_, port, _ := net.SplitHostPort(d.address)
-	if r.Host != d.address && r.Host != "localhost:"+port {
-		return denied("invalid Host header %.100q: expected %s", r.Host, d.address)
+	_, port, _ := net.SplitHostPort(apps.address)
+	if r.Host != apps.address && r.Host != "localhost:"+port {
+		return denied("invalid Host header %.100q: expected %s", r.Host, apps.address)
 	}
 	return nil
 }
 
 // isAccount reports whether an account name in a grant resolves to uid. callerName is that
 // UID's current name. Lookups are cached for accountTTL.
-func (d *Apps) isAccount(name, uid, callerName string) bool {
+func (apps *Apps) isAccount(name, uid, callerName string) bool {
 	if name == "root" {
 		return uid == "0" || uid == strconv.Itoa(os.Geteuid()) // the account of an unprivileged agent can read the host's keys anyway
 	}
@@ -337,13 +337,13 @@ func (d *Apps) isAccount(name, uid, callerName string) bool {
 		return true
 	}
 
-	d.mu.Lock()
-	known, found := d.accounts[name]
-	d.mu.Unlock()
+	apps.mu.Lock()
+	known, found := apps.accounts[name]
+	apps.mu.Unlock()
 
 	// If the caller has this name but not the cached UID, the account is new or was renumbered. That
 	// causes an early lookup, but only one: claimed remembers the UID for which it was made.
-	now := d.host.Now()
+	now := apps.host.Now()
 	contradicted := name == callerName && known.uid != uid && known.claimed != uid
 	expired := now.Sub(known.at).Abs() > accountTTL
 	if found && !contradicted && !expired {
@@ -358,8 +358,8 @@ func (d *Apps) isAccount(name, uid, callerName string) bool {
 		current.claimed = uid
 	}
 
-	d.mu.Lock()
-	d.accounts[name] = current // bounded by the number of accounts in grants
-	d.mu.Unlock()
+	apps.mu.Lock()
+	apps.accounts[name] = current // bounded by the number of accounts in grants
+	apps.mu.Unlock()
 	return current.uid == uid
 }

@@ -127,8 +127,8 @@ func countNonCompliant(r *patchspec.Report, row *inventoryspec.PatchSummary) {
 	row.OtherNonCompliantCount = inventoryspec.N(other)
 }
 
-func (p compliance) Collect(context.Context) (inventoryspec.Content, error) {
-	s, err := p.loadSaved()
+func (c compliance) Collect(context.Context) (inventoryspec.Content, error) {
+	s, err := c.loadSaved()
 	if err != nil || s == nil {
 		return inventoryspec.Rows([]inventoryspec.Patch{}), err
 	}

@@ -213,13 +213,13 @@ const (
 )
 
 // priority decides which entries are reported first and evicted last.
-func (e *spooled) priority() int {
+func (s *spooled) priority() int {
 	switch {
-	case e.Reported != 0:
+	case s.Reported != 0:
 		return priorityReported
-	case e.Report.Summary.Ending == "":
+	case s.Report.Summary.Ending == "":
 		return priorityOpen
-	case e.Report.Summary.Emergency:
+	case s.Report.Summary.Emergency:
 		return priorityEmergency
 	}
 	return priorityEnded
@@ -432,8 +432,8 @@ func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 	}
 }
 
-func (e *spooled) needsWarning(now time.Time) bool {
-	return e.Report.Summary.Emergency && (e.Reported == 0 || now.Sub(time.Unix(e.Reported, 0)) < warnFor)
+func (s *spooled) needsWarning(now time.Time) bool {
+	return s.Report.Summary.Emergency && (s.Reported == 0 || now.Sub(time.Unix(s.Reported, 0)) < warnFor)
 }
 
 // Warnings reports recent and undelivered emergency sessions.

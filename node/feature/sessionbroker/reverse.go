@@ -52,16 +52,16 @@ func NewReverseDialer(h QuorumHost) *ReverseDialer {
 }
 
 // Run accepts the requested reverse connections until ctx is done.
-func (w *ReverseDialer) Run(ctx context.Context) error {
-	return Accept(ctx, w.host.Listener(transport.Return), func(conn *transport.Conn) {
-		if err := w.receive(conn); err != nil {
-			w.host.Log("sessions").Debug("rejected a reverse connection", "peer", conn.Peer.Node, "err", err)
+func (d *ReverseDialer) Run(ctx context.Context) error {
+	return Accept(ctx, d.host.Listener(transport.Return), func(conn *transport.Conn) {
+		if err := d.receive(conn); err != nil {
+			d.host.Log("sessions").Debug("rejected a reverse connection", "peer", conn.Peer.Node, "err", err)
 			_ = conn.Close() // closing tells the host
 		}
 	})
 }
 
-func (w *ReverseDialer) receive(conn *transport.Conn) error {
+func (d *ReverseDialer) receive(conn *transport.Conn) error {
 	if err := conn.SetDeadline(time.Now().Add(sessionwire.HelloTimeout)); err != nil {
 		return err
 	}
@@ -73,20 +73,20 @@ func (w *ReverseDialer) receive(conn *transport.Conn) error {
 		return err
 	}
 
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	arrived := w.awaited[want]
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	arrived := d.awaited[want]
 	if arrived == nil {
 		return fleet.Errorf(fleet.NotFound, "no pending request matches the connection's token")
 	}
-	delete(w.awaited, want)
+	delete(d.awaited, want)
 	arrived <- conn // buffered, so this does not block
 	return nil
 }
 
 // Reach asks a host to connect back, and returns that connection. It behaves like one to the
 // host's port. source is the client's address.
-func (w *ReverseDialer) Reach(ctx context.Context, node fleet.NodeID, source string) (net.Conn, error) {
+func (d *ReverseDialer) Reach(ctx context.Context, node fleet.NodeID, source string) (net.Conn, error) {
 	want := dialKey{node: node}
 	if _, err := rand.Read(want.token[:]); err != nil {
 		return nil, fmt.Errorf("generate a token: %w", err)
@@ -94,15 +94,15 @@ func (w *ReverseDialer) Reach(ctx context.Context, node fleet.NodeID, source str
 
 	// Register first: the host dials before it answers the call.
 	arrived := make(chan net.Conn, 1)
-	w.mu.Lock()
-	w.awaited[want] = arrived
-	w.mu.Unlock()
+	d.mu.Lock()
+	d.awaited[want] = arrived
+	d.mu.Unlock()
 
 	ctx, cancel := context.WithCancel(ctx)
 	refused := make(chan error, 1)
 	go func() { // ends with ctx
-		req := &rpc.MeetRequest{At: w.host.ID(), Token: want.token, Source: source}
-		_, err := rpc.MethodMeet.Call(ctx, w.host.QuorumRPC(), rpc.Agent(node), req)
+		req := &rpc.MeetRequest{At: d.host.ID(), Token: want.token, Source: source}
+		_, err := rpc.MethodMeet.Call(ctx, d.host.QuorumRPC(), rpc.Agent(node), req)
 		refused <- err
 	}()
 	defer cancel()
@@ -116,20 +116,20 @@ func (w *ReverseDialer) Reach(ctx context.Context, node fleet.NodeID, source str
 				refused = nil // the host has dialed; wait for the connection
 				continue
 			}
-			w.forget(want, arrived)
+			d.forget(want, arrived)
 			return nil, err
 		case <-ctx.Done():
-			w.forget(want, arrived)
+			d.forget(want, arrived)
 			return nil, fleet.Errorf(fleet.Unavailable, "%s did not connect back: %w", node, context.Cause(ctx))
 		}
 	}
 }
 
 // forget cancels a pending request, and closes its connection if one has just arrived.
-func (w *ReverseDialer) forget(want dialKey, arrived chan net.Conn) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	delete(w.awaited, want)
+func (d *ReverseDialer) forget(want dialKey, arrived chan net.Conn) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.awaited, want)
 	select {
 	case conn := <-arrived:
 		_ = conn.Close() // never used
@@ -171,10 +171,10 @@ type relayed struct {
 // voterAddr replaces the client's address when a voter of an earlier release omits it.
 type voterAddr struct{ net.Addr }
 
-func (c relayed) RemoteAddr() net.Addr {
-	source, err := netip.ParseAddrPort(c.source)
+func (r relayed) RemoteAddr() net.Addr {
+	source, err := netip.ParseAddrPort(r.source)
 	if err != nil {
-		return voterAddr{c.Conn.RemoteAddr()}
+		return voterAddr{r.Conn.RemoteAddr()}
 	}
 	return &net.TCPAddr{IP: source.Addr().AsSlice(), Port: int(source.Port())} // a zone is local to the voter
 }

@@ -40,39 +40,39 @@ var (
 )
 
 // follow updates the list whenever a voter reports a different one.
-func (k *Reconciler) follow(ctx context.Context) {
+func (rec *Reconciler) follow(ctx context.Context) {
 	// Each host starts at its own offset, so that the audits are spread over the interval.
-	audit := time.NewTimer(association.Share(k.host.ID(), "", auditEvery))
+	audit := time.NewTimer(association.Share(rec.host.ID(), "", auditEvery))
 	defer audit.Stop()
 	for {
 		var retry <-chan time.Time
-		if k.unstored {
+		if rec.unstored {
 			retry = time.After(retryAfter)
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-retry: // the adopted list is not on disk yet
-			err := k.files.writeList(k.list)
-			k.unstored = err != nil
+			err := rec.files.writeList(rec.list)
+			rec.unstored = err != nil
 			continue
 		case <-audit.C:
 			audit.Reset(auditEvery)
-			if found := k.prioritizeUnpolledVoters(); !found {
+			if found := rec.prioritizeUnpolledVoters(); !found {
 				continue
 			}
-		case <-k.fetch:
+		case <-rec.fetch:
 		}
 
-		before := *k.Digest()
-		err := k.update(ctx)
-		k.recordDispute(ctx, err)
+		before := *rec.Digest()
+		err := rec.update(ctx)
+		rec.recordDispute(ctx, err)
 		if errors.Is(err, errDelayed) { // ask again before the dispute becomes a warning
 			audit.Reset(warnAfter / 2)
 		}
 
 		pause := pauseAfterChange
-		if *k.Digest() == before {
+		if *rec.Digest() == before {
 			pause = pauseAfterNone
 		}
 		sleep.For(ctx, pause)
@@ -81,32 +81,32 @@ func (k *Reconciler) follow(ctx context.Context) {
 
 // update adopts the list that enough voters return, with its jobs. If another voter returned a different
 // list, update still adopts the agreed one, but returns errDelayed.
-func (k *Reconciler) update(ctx context.Context) error {
-	k.mu.Lock()
-	held := k.list // only this goroutine replaces it
-	k.mu.Unlock()
+func (rec *Reconciler) update(ctx context.Context) error {
+	rec.mu.Lock()
+	held := rec.list // only this goroutine replaces it
+	rec.mu.Unlock()
 
-	agreed, err := k.fetchAgreed(ctx, held)
+	agreed, err := rec.fetchAgreed(ctx, held)
 	if err != nil {
 		return err
 	}
-	if err := k.fetchJobs(ctx, agreed.list, agreed.voters); err != nil {
+	if err := rec.fetchJobs(ctx, agreed.list, agreed.voters); err != nil {
 		return err
 	}
 	changed := agreed.list.Digest() != held.Digest()
 	if changed {
-		k.adopt(agreed.list, held)
+		rec.adopt(agreed.list, held)
 	}
 
-	k.mu.Lock()
+	rec.mu.Lock()
 	for _, voter := range agreed.voters {
-		k.confirmed[voter] = k.host.Now()
+		rec.confirmed[voter] = rec.host.Now()
 	}
-	signal(k.wake)
-	k.mu.Unlock()
+	signal(rec.wake)
+	rec.mu.Unlock()
 
 	if changed { // this can wait for the voters, so it comes after the scheduler is woken
-		k.refreshOwnRecord(ctx)
+		rec.refreshOwnRecord(ctx)
 	}
 	if agreed.contested {
 		return errDelayed
@@ -115,83 +115,83 @@ func (k *Reconciler) update(ctx context.Context) error {
 }
 
 // adopt replaces the list. It does so even on a full disk, so that a pause or removal takes effect.
-func (k *Reconciler) adopt(list, held *association.List) {
-	k.disk.Lock()
-	defer k.disk.Unlock()
+func (rec *Reconciler) adopt(list, held *association.List) {
+	rec.disk.Lock()
+	defer rec.disk.Unlock()
 
 	// Restoring the fleet from a backup can discard associations or bring them back. Compare the two lists
 	// first, so that a job that must run only once does not run again (see lost.go).
-	k.markLost(list)
-	k.trackDropped(list)
+	rec.markLost(list)
+	rec.trackDropped(list)
 
-	writeErr := k.files.writeList(list)
-	k.unstored = writeErr != nil
-	if k.unstored { // delete the old list, so that it is not run after an agent restart
-		writeErr = errors.Join(writeErr, os.Remove(filepath.Join(k.files.dir, listFile)))
+	writeErr := rec.files.writeList(list)
+	rec.unstored = writeErr != nil
+	if rec.unstored { // delete the old list, so that it is not run after an agent restart
+		writeErr = errors.Join(writeErr, os.Remove(filepath.Join(rec.files.dir, listFile)))
 	}
 
-	groups := k.files.fingerprints(list)
-	k.mu.Lock()
-	clear(k.confirmed)
-	k.setListLocked(list)
-	k.groups = groups
-	keep := k.forgetLocked(held)
-	k.mu.Unlock()
+	groups := rec.files.fingerprints(list)
+	rec.mu.Lock()
+	clear(rec.confirmed)
+	rec.setListLocked(list)
+	rec.groups = groups
+	keep := rec.forgetLocked(held)
+	rec.mu.Unlock()
 
-	pruneErr := k.files.prune(keep)
+	pruneErr := rec.files.prune(keep)
 	if err := errors.Join(writeErr, pruneErr); err != nil {
-		k.log.Warn("failed to store the association list", "err", err)
+		rec.log.Warn("failed to store the association list", "err", err)
 	}
 	if !sameRecordings(list.Recordings, held.Recordings) {
-		k.log.Info("recording policies updated", "policies", fmt.Sprint(list.Recordings))
-		k.inventory.Refresh(inventoryspec.SessionPolicyType)
+		rec.log.Info("recording policies updated", "policies", fmt.Sprint(list.Recordings))
+		rec.inventory.Refresh(inventoryspec.SessionPolicyType)
 	}
 	if !slices.Equal(list.Assignments, held.Assignments) {
-		k.log.Info("associations updated", "count", len(list.Assignments))
+		rec.log.Info("associations updated", "count", len(list.Assignments))
 	}
 }
 
 // setListLocked makes list the current list.
-func (k *Reconciler) setListLocked(list *association.List) {
-	known := k.timetables
-	now := k.host.Now()
+func (rec *Reconciler) setListLocked(list *association.List) {
+	known := rec.timetables
+	now := rec.host.Now()
 
-	k.list = list
-	k.digest = list.Digest()
+	rec.list = list
+	rec.digest = list.Digest()
 
 	// An association keeps its parsed schedule, and the time since which it applies, until it is revised.
-	k.timetables = map[string]timetable{}
+	rec.timetables = map[string]timetable{}
 	for _, a := range list.Assignments {
 		t, found := known[a.Name]
 		if !found || t.revision != a.Revision {
 			t = timetable{revision: a.Revision, since: now}
 			t.Timetable, t.err = association.TimetableOf(a.Schedule, scheduleOrigin)
 		}
-		k.timetables[a.Name] = t
+		rec.timetables[a.Name] = t
 	}
-	k.updateForgottenLocked()
+	rec.updateForgottenLocked()
 }
 
 // forgetLocked drops the run records that the current list no longer needs, and returns the files to keep.
-func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
-	keep = slices.Collect(maps.Keys(k.lostRecords))
-	for _, a := range k.list.Assignments {
+func (rec *Reconciler) forgetLocked(previous *association.List) (keep []string) {
+	keep = slices.Collect(maps.Keys(rec.lostRecords))
+	for _, a := range rec.list.Assignments {
 		keep = append(keep, jobFile(a.Job))
 	}
 
-	for name, r := range k.records {
+	for name, r := range rec.records {
 		last := r.last()
 		switch {
 		case last != nil && last.isOpen(): // the run is in progress
 			keep = append(keep, recordFile(name), jobFile(last.Job))
-		case r.Lost != nil && k.mayBeRecent(r.Lost.At): // the association may come back; see lost.go
+		case r.Lost != nil && rec.mayBeRecent(r.Lost.At): // the association may come back; see lost.go
 			keep = append(keep, recordFile(name), jobFile(r.Lost.Job))
-		case k.list.Find(name) != nil, k.mayEnterList(name, last, previous):
+		case rec.list.Find(name) != nil, rec.mayEnterList(name, last, previous):
 			keep = append(keep, recordFile(name))
 		case r.Drain.inProgress(): // only the record shows that a hook may have taken the host out of service
 			keep = append(keep, recordFile(name))
 		default:
-			delete(k.records, name)
+			delete(rec.records, name)
 		}
 	}
 	return keep
@@ -200,27 +200,27 @@ func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 // mayEnterList reports whether an association that is not in the list may still be added to it. A new
 // association first runs through its rollout, and enters the list only once that has passed. The record
 // of that run, last, must be kept until then, which can take long if the voters have an outage.
-func (k *Reconciler) mayEnterList(name string, last *run, previous *association.List) bool {
+func (rec *Reconciler) mayEnterList(name string, last *run, previous *association.List) bool {
 	if last == nil || previous.Find(name) != nil {
 		return false
 	}
 
 	// After a restore, an earlier run of the same job can take the place of the rollout.
 	countsAsRollout := last.Rollout || last.Inherited != 0
-	return countsAsRollout && k.mayBeRecent(last.Sent, last.Inherited)
+	return countsAsRollout && rec.mayBeRecent(last.Sent, last.Inherited)
 }
 
 // mayBeRecent reports whether one of the stamps is less than keepLost from fleet time, or fleet time is
 // unknown. It avoids the host's clock: setting that could drop a record, and so repeat its run.
-func (k *Reconciler) mayBeRecent(stamps ...int64) bool {
-	now, known := k.host.FleetTime()
+func (rec *Reconciler) mayBeRecent(stamps ...int64) bool {
+	now, known := rec.host.FleetTime()
 	return !known || slices.ContainsFunc(stamps, func(at int64) bool { return now.Sub(time.Unix(0, at)).Abs() < keepLost })
 }
 
 // stamp returns the time for mayBeRecent: fleet time if it is known, or else the host's.
-func (k *Reconciler) stamp() int64 {
-	if now, known := k.host.FleetTime(); known {
+func (rec *Reconciler) stamp() int64 {
+	if now, known := rec.host.FleetTime(); known {
 		return now.UnixNano()
 	}
-	return k.host.Now().UnixNano()
+	return rec.host.Now().UnixNano()
 }

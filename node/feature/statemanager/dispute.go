@@ -6,7 +6,7 @@ package statemanager
 // A voter "confirms" the host's list if it reports the same one. Otherwise it "dissents", which prompts an
 // update (see adopt.go). One voter could be compromised, so a list needs Trust().K confirmations. An update
 // that fails or finds the voters divided starts a "dispute", which becomes a warning if it lasts.
-// k.disputed is the time at which it started, and k.dispute is its latest error.
+// rec.disputed is the time at which it started, and rec.dispute is its latest error.
 
 import (
 	"context"
@@ -27,87 +27,87 @@ const (
 )
 
 // Digest identifies the list that this host has.
-func (k *Reconciler) Digest() *fleet.Digest {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return new(k.digest)
+func (rec *Reconciler) Digest() *fleet.Digest {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return new(rec.digest)
 }
 
 // ObserveDigest records the list digest from a voter's heartbeat reply. digest may be nil.
-func (k *Reconciler) ObserveDigest(voter fleet.NodeID, digest *fleet.Digest) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rec *Reconciler) ObserveDigest(voter fleet.NodeID, digest *fleet.Digest) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 
-	k.answered[voter] = k.host.Now()
+	rec.answered[voter] = rec.host.Now()
 	if digest == nil {
 		return
 	}
-	if *digest != k.digest {
-		k.dissent[voter] = k.host.Now()
-		delete(k.confirmed, voter)
-		signal(k.fetch)
+	if *digest != rec.digest {
+		rec.dissent[voter] = rec.host.Now()
+		delete(rec.confirmed, voter)
+		signal(rec.fetch)
 		return
 	}
 
-	_, confirmedBefore := k.confirmed[voter]
-	k.confirmed[voter] = k.host.Now()
-	delete(k.dissent, voter)
-	k.settleDisputeLocked()
+	_, confirmedBefore := rec.confirmed[voter]
+	rec.confirmed[voter] = rec.host.Now()
+	delete(rec.dissent, voter)
+	rec.settleDisputeLocked()
 
 	if !confirmedBefore { // at startup, runs wait for the list to be confirmed
-		signal(k.wake)
+		signal(rec.wake)
 	}
 }
 
 // recordDispute keeps the result of an update for Warnings. An error starts a dispute, and nil ends it.
-func (k *Reconciler) recordDispute(ctx context.Context, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rec *Reconciler) recordDispute(ctx context.Context, err error) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 
-	k.dispute = err
+	rec.dispute = err
 	if err == nil {
-		k.disputed = time.Time{}
-	} else if k.disputed.IsZero() && ctx.Err() == nil {
-		k.disputed = k.host.Now()
-		k.log.Info("failed to update the association list", "err", err)
+		rec.disputed = time.Time{}
+	} else if rec.disputed.IsZero() && ctx.Err() == nil {
+		rec.disputed = rec.host.Now()
+		rec.log.Info("failed to update the association list", "err", err)
 	}
 }
 
 // settleDisputeLocked ends a dispute once no voter has reported another list for warnAfter, and
 // enough voters have confirmed this one since the dispute began.
-func (k *Reconciler) settleDisputeLocked() {
-	maps.DeleteFunc(k.dissent, func(_ fleet.NodeID, at time.Time) bool { return k.host.Now().Sub(at) > warnAfter })
-	if k.disputed.IsZero() || len(k.dissent) > 0 {
+func (rec *Reconciler) settleDisputeLocked() {
+	maps.DeleteFunc(rec.dissent, func(_ fleet.NodeID, at time.Time) bool { return rec.host.Now().Sub(at) > warnAfter })
+	if rec.disputed.IsZero() || len(rec.dissent) > 0 {
 		return
 	}
-	if k.confirmedAtLocked().After(k.disputed) {
-		k.disputed, k.dispute = time.Time{}, nil
+	if rec.confirmedAtLocked().After(rec.disputed) {
+		rec.disputed, rec.dispute = time.Time{}, nil
 	}
 }
 
 // confirmedAtLocked returns the latest time since which enough voters have confirmed the list, or zero.
-func (k *Reconciler) confirmedAtLocked() time.Time {
+func (rec *Reconciler) confirmedAtLocked() time.Time {
 	var times []time.Time
-	for _, voter := range k.host.Voters() {
-		times = append(times, k.confirmed[voter])
+	for _, voter := range rec.host.Voters() {
+		times = append(times, rec.confirmed[voter])
 	}
 
 	// With the newest first, the time at the threshold is the oldest confirmation that is needed.
 	slices.SortFunc(times, func(a, b time.Time) int { return b.Compare(a) })
-	if need := k.host.Trust().K; need > 0 && need <= len(times) {
+	if need := rec.host.Trust().K; need > 0 && need <= len(times) {
 		return times[need-1]
 	}
 	return time.Time{}
 }
 
 // Warnings reports a list that this host has been unable to update.
-func (k *Reconciler) Warnings() []fleet.Warning {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.disputed.IsZero() || k.host.Now().Sub(k.disputed) < warnAfter {
+func (rec *Reconciler) Warnings() []fleet.Warning {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	if rec.disputed.IsZero() || rec.host.Now().Sub(rec.disputed) < warnAfter {
 		return nil
 	}
-	return []fleet.Warning{warning.AssociationsStale.With(k.dispute)}
+	return []fleet.Warning{warning.AssociationsStale.With(rec.dispute)}
 }
 
 // prioritizeUnpolledVoters makes the next update query a voter that this host sends no heartbeats
@@ -115,13 +115,13 @@ func (k *Reconciler) Warnings() []fleet.Warning {
 //
 // The two voters that get heartbeats could be a compromised leader and a voter that it keeps out of
 // date. Both would confirm an old list, and only a third voter can reveal that.
-func (k *Reconciler) prioritizeUnpolledVoters() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rec *Reconciler) prioritizeUnpolledVoters() bool {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 
-	now := k.host.Now()
-	confirmed := k.confirmedAtLocked()
-	if k.digest == association.Unused { // the fleet does not use associations
+	now := rec.host.Now()
+	confirmed := rec.confirmedAtLocked()
+	if rec.digest == association.Unused { // the fleet does not use associations
 		return false
 	}
 	if now.Sub(confirmed) > warnAfter { // there is no recent confirmation to cross-check
@@ -129,9 +129,9 @@ func (k *Reconciler) prioritizeUnpolledVoters() bool {
 	}
 
 	found := false
-	for _, voter := range k.host.Voters() {
-		if confirmed.Sub(k.answered[voter]) >= unpolledAfter {
-			k.dissent[voter] = now // puts it first in rankedVoters
+	for _, voter := range rec.host.Voters() {
+		if confirmed.Sub(rec.answered[voter]) >= unpolledAfter {
+			rec.dissent[voter] = now // puts it first in rankedVoters
 			found = true
 		}
 	}

@@ -59,13 +59,13 @@ type hookedRun struct {
 }
 
 // hooksFor returns the hooks of a run, or nil if its association has none.
-func (k *Reconciler) hooksFor(name string, r run, parameters map[string][]string, out *output) runcmd.Hooks {
+func (rec *Reconciler) hooksFor(name string, r run, parameters map[string][]string, out *output) runcmd.Hooks {
 	hooks := association.HooksIn(parameters)
 	if !hooks.Any() {
 		return nil
 	}
-	k.assumeDrain(name, hooks) // if the host has lost its record, it may still be out of service
-	return &hookedRun{reconciler: k, name: name, run: r, hooks: hooks, scripts: k.hookRunner(writerFunc(out.keep))}
+	rec.assumeDrain(name, hooks) // if the host has lost its record, it may still be out of service
+	return &hookedRun{reconciler: rec, name: name, run: r, hooks: hooks, scripts: rec.hookRunner(writerFunc(out.keep))}
 }
 
 // Before takes the host out of service.
@@ -160,10 +160,10 @@ func (h *hookedRun) undrain(ctx context.Context, problem string) error {
 }
 
 // hasSucceeded reports whether any recorded run of an association has succeeded on this host.
-func (k *Reconciler) hasSucceeded(name string) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, r := range k.records[name].Runs {
+func (rec *Reconciler) hasSucceeded(name string) bool {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	for _, r := range rec.records[name].Runs {
 		if r.Applied {
 			return true
 		}

@@ -38,45 +38,45 @@ type drain struct {
 
 func (d *drain) inProgress() bool { return d != nil && d.Run != "" }
 
-func (k *Reconciler) drainOf(name string) drain {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if r := k.records[name]; r != nil && r.Drain != nil {
+func (rec *Reconciler) drainOf(name string) drain {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	if r := rec.records[name]; r != nil && r.Drain != nil {
 		return *r.Drain
 	}
 	return drain{}
 }
 
 // storeDrain replaces the drain of an association, in memory and on disk. The association must have
-// a run or drain in progress, because otherwise its entry in k.records could have been deleted.
-func (k *Reconciler) storeDrain(name string, d drain) error {
+// a run or drain in progress, because otherwise its entry in rec.records could have been deleted.
+func (rec *Reconciler) storeDrain(name string, d drain) error {
 	d.Failure = clean(d.Failure, maxReason)
-	k.disk.RLock()
-	defer k.disk.RUnlock()
+	rec.disk.RLock()
+	defer rec.disk.RUnlock()
 
-	k.mu.Lock()
-	r := k.records[name]
+	rec.mu.Lock()
+	r := rec.records[name]
 	r.Drain = nil
 	if d != (drain{}) {
 		r.Drain = &d
 	}
 	encoded := wire.MustMarshal(r)
-	k.mu.Unlock()
+	rec.mu.Unlock()
 
-	if err := k.files.write(recordFile(name), encoded); err != nil {
+	if err := rec.files.write(recordFile(name), encoded); err != nil {
 		return fmt.Errorf("cannot record whether the host is in service: %w", err)
 	}
 	return nil
 }
 
 // drainState tells the leader whether associations keep this host out of service.
-func (k *Reconciler) drainState(context.Context, *rpc.Empty) (*rpc.DrainStateResponse, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rec *Reconciler) drainState(context.Context, *rpc.Empty) (*rpc.DrainStateResponse, error) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 
-	resp := &rpc.DrainStateResponse{Changing: k.turnHolderLocked() != ""}
-	for _, name := range slices.Sorted(maps.Keys(k.records)) {
-		if d := k.records[name].Drain; d != nil && d.Failure != "" {
+	resp := &rpc.DrainStateResponse{Changing: rec.turnHolderLocked() != ""}
+	for _, name := range slices.Sorted(maps.Keys(rec.records)) {
+		if d := rec.records[name].Drain; d != nil && d.Failure != "" {
 			resp.Failures = append(resp.Failures, rpc.DrainFailure{Association: name, Reason: d.Failure, Drained: d.Drained})
 		}
 	}
@@ -88,8 +88,8 @@ func (k *Reconciler) drainState(context.Context, *rpc.Empty) (*rpc.DrainStateRes
 //
 // If the host is in service, a successful run clears the drain here. If it is not, the run fails,
 // because no after script is left to return the host to service.
-func (k *Reconciler) settleWithoutHooks(name string, o runcmd.Outcome) runcmd.Outcome {
-	d := k.drainOf(name)
+func (rec *Reconciler) settleWithoutHooks(name string, o runcmd.Outcome) runcmd.Outcome {
+	d := rec.drainOf(name)
 	if o.State != fleet.Success || d.Failure == "" {
 		return o
 	}
@@ -97,8 +97,8 @@ func (k *Reconciler) settleWithoutHooks(name string, o runcmd.Outcome) runcmd.Ou
 		return runcmd.Outcome{State: fleet.Failed, Reason: fleet.ReasonDrained + errNoAfterScript.Error()}
 	}
 
-	if err := k.storeDrain(name, drain{}); err != nil {
-		k.log.Warn("failed to record association run", "association", name, "err", err)
+	if err := rec.storeDrain(name, drain{}); err != nil {
+		rec.log.Warn("failed to record association run", "association", name, "err", err)
 	}
 	return o
 }
@@ -108,47 +108,47 @@ func (k *Reconciler) settleWithoutHooks(name string, o runcmd.Outcome) runcmd.Ou
 //
 // The change's run may resume, as after a reboot, and then runs the after script itself. If the run
 // is gone and its drain is unchanged, finishAbandoned runs that script instead.
-func (k *Reconciler) finishAbandoned(ctx context.Context) {
-	k.mu.Lock()
-	name := k.turnHolderLocked()
-	k.mu.Unlock()
-	interrupted := k.drainOf(name)
+func (rec *Reconciler) finishAbandoned(ctx context.Context) {
+	rec.mu.Lock()
+	name := rec.turnHolderLocked()
+	rec.mu.Unlock()
+	interrupted := rec.drainOf(name)
 	if !interrupted.inProgress() {
 		return
 	}
 
-	for k.drainOf(name) == interrupted {
+	for rec.drainOf(name) == interrupted {
 		// The first pause also gives the host's services time to start.
 		if !sleep.For(ctx, abandonedPoll) {
 			return
 		}
-		if _, runIsPending := k.host.Runner().Pending(interrupted.Run); runIsPending {
+		if _, runIsPending := rec.host.Runner().Pending(interrupted.Run); runIsPending {
 			continue
 		}
 
 		// Wait for any other run of the association, and keep new ones from starting.
-		if _, ok := k.acquire(ctx, name); !ok {
+		if _, ok := rec.acquire(ctx, name); !ok {
 			return
 		}
-		if k.drainOf(name) == interrupted { // the run that acquire waited for may have finished it
-			k.finishInterrupted(ctx, name, interrupted)
+		if rec.drainOf(name) == interrupted { // the run that acquire waited for may have finished it
+			rec.finishInterrupted(ctx, name, interrupted)
 		}
-		k.release(name)
+		rec.release(name)
 	}
 }
 
 // finishInterrupted runs the after script of d, and records the change as failed.
-func (k *Reconciler) finishInterrupted(ctx context.Context, name string, d drain) {
+func (rec *Reconciler) finishInterrupted(ctx context.Context, name string, d drain) {
 	failed := drain{Failure: "the change was interrupted"}
-	if err := k.hookRunner(io.Discard).RunAfter(ctx, d.After, failed.Failure); err != nil {
-		k.log.Warn("the --after script of an interrupted change failed", "association", name, "err", err)
+	if err := rec.hookRunner(io.Discard).RunAfter(ctx, d.After, failed.Failure); err != nil {
+		rec.log.Warn("the --after script of an interrupted change failed", "association", name, "err", err)
 		failed.Drained = true
 	}
 	if ctx.Err() != nil {
 		return // the next agent tries again
 	}
 
-	if err := k.storeDrain(name, failed); err != nil {
-		k.log.Warn("failed to record association run", "association", name, "err", err)
+	if err := rec.storeDrain(name, failed); err != nil {
+		rec.log.Warn("failed to record association run", "association", name, "err", err)
 	}
 }

@@ -28,18 +28,18 @@ const (
 
 // awaitTurn waits until a run has both turns. An error of the kind Unavailable means that the run
 // can be tried again later. In any case, the caller must call releaseTurn.
-func (k *Reconciler) awaitTurn(ctx context.Context, name string, r run) error {
+func (rec *Reconciler) awaitTurn(ctx context.Context, name string, r run) error {
 	began := time.Now()
 	lastIntact := began // when the cluster was last only busy
 	for {
-		resp := k.requestTurn(ctx, name)
-		if reason := k.whyObsolete(ctx, name, r); reason != "" {
+		resp := rec.requestTurn(ctx, name)
+		if reason := rec.whyObsolete(ctx, name, r); reason != "" {
 			return fleet.Errorf(fleet.Unavailable, "%s", reason)
 		}
 		if resp.Wait == "" {
 			return nil
 		}
-		k.releaseTurn(name)
+		rec.releaseTurn(name)
 
 		if !resp.Broken {
 			lastIntact = time.Now()
@@ -56,30 +56,30 @@ func (k *Reconciler) awaitTurn(ctx context.Context, name string, r run) error {
 }
 
 // requestTurn makes one attempt to get both turns.
-func (k *Reconciler) requestTurn(ctx context.Context, name string) rpc.DrainBeginResponse {
-	if other := k.reserveHost(name); other != "" {
+func (rec *Reconciler) requestTurn(ctx context.Context, name string) rpc.DrainBeginResponse {
+	if other := rec.reserveHost(name); other != "" {
 		return rpc.DrainBeginResponse{Wait: "association " + other + ", which is changing this host"}
 	}
-	certainlyDrained := k.drainOf(name).Drained && !k.hasForgotten(name)
+	certainlyDrained := rec.drainOf(name).Drained && !rec.hasForgotten(name)
 	if certainlyDrained {
 		return rpc.DrainBeginResponse{} // the change takes nothing more from the cluster
 	}
 
-	resp, err := k.askLeader(ctx, name)
+	resp, err := rec.askLeader(ctx, name)
 	if err != nil {
 		return rpc.DrainBeginResponse{Wait: "the leader: " + err.Error(), Broken: true}
 	}
 	return *resp
 }
 
-func (k *Reconciler) askLeader(ctx context.Context, name string) (*rpc.DrainBeginResponse, error) {
+func (rec *Reconciler) askLeader(ctx context.Context, name string) (*rpc.DrainBeginResponse, error) {
 	req := &rpc.DrainBeginRequest{Association: name}
-	resp, askErr := rpc.CallAnyVoter(ctx, rpc.MethodDrainBegin, k.host.RPC(), k.host.Voters(), turnHedgeTime, req)
+	resp, askErr := rpc.CallAnyVoter(ctx, rpc.MethodDrainBegin, rec.host.RPC(), rec.host.Voters(), turnHedgeTime, req)
 
 	// A host outside any cluster keeps correcting drift without a quorum. Reading its labels even
 	// when the leader has answered stores the copy that it then needs.
 	const scheduled = true
-	own, err := k.OwnRecord(ctx, scheduled)
+	own, err := rec.OwnRecord(ctx, scheduled)
 	standsAlone := err == nil && own.Labels[fleet.ClusterLabel] == ""
 	if askErr != nil && standsAlone {
 		return new(rpc.DrainBeginResponse), nil
@@ -88,14 +88,14 @@ func (k *Reconciler) askLeader(ctx context.Context, name string) (*rpc.DrainBegi
 }
 
 // whyObsolete returns why a run that has been waiting must no longer start, or "".
-func (k *Reconciler) whyObsolete(ctx context.Context, name string, r run) string {
+func (rec *Reconciler) whyObsolete(ctx context.Context, name string, r run) string {
 	if r.Rollout {
-		return k.fetchWithdrawalReason(ctx, r.CommandId)
+		return rec.fetchWithdrawalReason(ctx, r.CommandId)
 	}
 
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	a := k.list.Find(name)
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	a := rec.list.Find(name)
 	if a == nil || a.Paused || a.Job != r.Job {
 		return "the association was changed, paused or removed"
 	}
@@ -103,20 +103,20 @@ func (k *Reconciler) whyObsolete(ctx context.Context, name string, r run) string
 }
 
 // reserveHost gives an association the turn on this host, or returns the one that has it.
-func (k *Reconciler) reserveHost(name string) (other string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if holder := k.turnHolderLocked(); holder != "" && holder != name {
+func (rec *Reconciler) reserveHost(name string) (other string) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	if holder := rec.turnHolderLocked(); holder != "" && holder != name {
 		return holder
 	}
-	k.turn = name
+	rec.turn = name
 	return ""
 }
 
 // awaitHost waits until an association has the turn on this host.
-func (k *Reconciler) awaitHost(ctx context.Context, name string) error {
+func (rec *Reconciler) awaitHost(ctx context.Context, name string) error {
 	for {
-		if other := k.reserveHost(name); other == "" {
+		if other := rec.reserveHost(name); other == "" {
 			return nil
 		}
 		if !sleep.For(ctx, turnRetry) {
@@ -125,21 +125,21 @@ func (k *Reconciler) awaitHost(ctx context.Context, name string) error {
 	}
 }
 
-func (k *Reconciler) releaseTurn(name string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.turn == name {
-		k.turn = ""
+func (rec *Reconciler) releaseTurn(name string) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	if rec.turn == name {
+		rec.turn = ""
 	}
 }
 
 // turnHolderLocked returns the association that has the turn on this host, or "". A stored drain
 // keeps the turn across agent restarts and reboots.
-func (k *Reconciler) turnHolderLocked() string {
-	for name, r := range k.records {
+func (rec *Reconciler) turnHolderLocked() string {
+	for name, r := range rec.records {
 		if r.Drain.inProgress() {
 			return name
 		}
 	}
-	return k.turn
+	return rec.turn
 }

@@ -213,16 +213,16 @@ func (s *situation) planNextScheduled(own *run) (next time.Time, unknown string)
 	return s.timetable.Next(s.host, s.Name, from), unknown
 }
 
-func (k *Reconciler) situationLocked(a *association.Assignment) *situation {
+func (rec *Reconciler) situationLocked(a *association.Assignment) *situation {
 	return &situation{
 		Assignment: a,
-		host:       k.host.ID(),
-		epoch:      k.list.Epoch,
-		timetable:  k.timetables[a.Name],
-		record:     k.records[a.Name],
-		boot:       k.boot,
-		groups:     k.groups[a.Name],
-		now:        k.host.Now().Round(0), // compare by the wall clock only
-		confirmed:  k.confirmedAtLocked(),
+		host:       rec.host.ID(),
+		epoch:      rec.list.Epoch,
+		timetable:  rec.timetables[a.Name],
+		record:     rec.records[a.Name],
+		boot:       rec.boot,
+		groups:     rec.groups[a.Name],
+		now:        rec.host.Now().Round(0), // compare by the wall clock only
+		confirmed:  rec.confirmedAtLocked(),
 	}
 }

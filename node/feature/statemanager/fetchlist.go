@@ -26,13 +26,13 @@ type agreedList struct {
 }
 
 // fetchAgreed queries the voters in turn, until enough have returned the same list.
-func (k *Reconciler) fetchAgreed(ctx context.Context, held *association.List) (*agreedList, error) {
-	voters := k.rankedVoters()
-	need := k.host.Trust().K
+func (rec *Reconciler) fetchAgreed(ctx context.Context, held *association.List) (*agreedList, error) {
+	voters := rec.rankedVoters()
+	need := rec.host.Trust().K
 	votes := map[fleet.Digest][]fleet.NodeID{}
 	var firstFailure error
 	for _, voter := range voters {
-		offered, err := k.fetchList(ctx, voter, held)
+		offered, err := rec.fetchList(ctx, voter, held)
 		if err != nil {
 			firstFailure = cmp.Or(firstFailure, fmt.Errorf("voter %s: %w", voter, err))
 			continue
@@ -52,21 +52,21 @@ func (k *Reconciler) fetchAgreed(ctx context.Context, held *association.List) (*
 }
 
 // rankedVoters returns the voters in the order in which to ask them.
-func (k *Reconciler) rankedVoters() []fleet.NodeID {
-	voters := slices.Clone(k.host.Voters())
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rec *Reconciler) rankedVoters() []fleet.NodeID {
+	voters := slices.Clone(rec.host.Voters())
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 	// Prefer voters that answer heartbeats, since a connection is already open. A voter that
 	// reported a different list comes first.
 	slices.SortStableFunc(voters, func(a, b fleet.NodeID) int {
-		return cmp.Or(k.dissent[b].Compare(k.dissent[a]), k.answered[b].Compare(k.answered[a]))
+		return cmp.Or(rec.dissent[b].Compare(rec.dissent[a]), rec.answered[b].Compare(rec.answered[a]))
 	})
 	return voters
 }
 
 // fetchList returns one voter's list, or an error if it is older than held.
-func (k *Reconciler) fetchList(ctx context.Context, voter fleet.NodeID, held *association.List) (*association.List, error) {
-	resp, err := rpc.MethodAssignments.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
+func (rec *Reconciler) fetchList(ctx context.Context, voter fleet.NodeID, held *association.List) (*association.List, error) {
+	resp, err := rpc.MethodAssignments.Call(ctx, rec.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
 	if err != nil {
 		return nil, err
 	}
@@ -76,9 +76,9 @@ func (k *Reconciler) fetchList(ctx context.Context, voter fleet.NodeID, held *as
 		return nil, err
 	}
 
-	now, _ := k.host.FleetTime() // Older accepts an unknown time
+	now, _ := rec.host.FleetTime() // Older accepts an unknown time
 	switch {
-	case list.Fleet != k.host.Fleet() || list.Node != k.host.ID():
+	case list.Fleet != rec.host.Fleet() || list.Node != rec.host.ID():
 		return nil, errors.New("received the association list of another host")
 	case list.Older(held, now) || list.Unpauses(held, resp.Applied):
 		return nil, errors.New("received an association list older than the current one")
@@ -89,13 +89,13 @@ func (k *Reconciler) fetchList(ctx context.Context, voter fleet.NodeID, held *as
 // fetchJobs downloads and stores the list's jobs that are missing or corrupt on disk. A job
 // that does not fit on the disk does not block adoption of the list. Instead, the job's run
 // reports the problem and fetches the job again.
-func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, voters []fleet.NodeID) error {
+func (rec *Reconciler) fetchJobs(ctx context.Context, list *association.List, voters []fleet.NodeID) error {
 	var missing []fleet.Digest
 	for _, a := range list.Assignments {
 		if a.Job.IsZero() || slices.Contains(missing, a.Job) {
 			continue
 		}
-		if _, err := k.files.job(a.Job); err != nil {
+		if _, err := rec.files.job(a.Job); err != nil {
 			missing = append(missing, a.Job)
 		}
 	}
@@ -106,7 +106,7 @@ func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, vote
 			return failure
 		}
 
-		resp, err := rpc.MethodJobs.Call(ctx, k.host.RPC(), rpc.QuorumHost(voters[0]), &rpc.JobsRequest{Digests: missing})
+		resp, err := rpc.MethodJobs.Call(ctx, rec.host.RPC(), rpc.QuorumHost(voters[0]), &rpc.JobsRequest{Digests: missing})
 		if err != nil {
 			failure = err
 			voters = voters[1:]
@@ -115,7 +115,7 @@ func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, vote
 
 		// A response has a size limit, so a voter is asked again as long as it sends something.
 		before := len(missing)
-		missing = k.storeJobs(resp.Jobs, missing)
+		missing = rec.storeJobs(resp.Jobs, missing)
 		if len(missing) == before {
 			voters = voters[1:]
 		}
@@ -124,14 +124,14 @@ func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, vote
 }
 
 // storeJobs writes the jobs whose digests are in missing, and returns missing without those digests.
-func (k *Reconciler) storeJobs(jobs [][]byte, missing []fleet.Digest) []fleet.Digest {
+func (rec *Reconciler) storeJobs(jobs [][]byte, missing []fleet.Digest) []fleet.Digest {
 	for _, job := range jobs {
 		i := slices.Index(missing, fleet.Sum(job))
 		if i < 0 {
 			continue
 		}
-		if err := k.files.write(jobFile(missing[i]), job); err != nil {
-			k.log.Warn("failed to store an association's document", "err", err)
+		if err := rec.files.write(jobFile(missing[i]), job); err != nil {
+			rec.log.Warn("failed to store an association's document", "err", err)
 		}
 		missing = slices.Delete(missing, i, i+1)
 	}

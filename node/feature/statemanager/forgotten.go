@@ -69,23 +69,23 @@ func (f files) lostRecords(loaded map[string]*record) (map[string]bool, error) {
 
 // recordLocked returns the record of an association, which it creates if necessary. A record that
 // replaces a lost one is marked as forgotten.
-func (k *Reconciler) recordLocked(name string) *record {
-	if k.records[name] == nil {
+func (rec *Reconciler) recordLocked(name string) *record {
+	if rec.records[name] == nil {
 		file := recordFile(name)
-		k.records[name] = &record{Format: recordFormat, Name: name, Forgotten: k.lostRecords[file]}
-		delete(k.lostRecords, file)
+		rec.records[name] = &record{Format: recordFormat, Name: name, Forgotten: rec.lostRecords[file]}
+		delete(rec.lostRecords, file)
 	}
-	return k.records[name]
+	return rec.records[name]
 }
 
 // updateForgottenLocked sets or clears record.Forgotten for the assigned associations.
-func (k *Reconciler) updateForgottenLocked() {
-	for _, a := range k.list.Assignments {
-		if k.lostRecords[recordFile(a.Name)] {
-			k.recordLocked(a.Name) // creates the replacement, with Forgotten set
+func (rec *Reconciler) updateForgottenLocked() {
+	for _, a := range rec.list.Assignments {
+		if rec.lostRecords[recordFile(a.Name)] {
+			rec.recordLocked(a.Name) // creates the replacement, with Forgotten set
 		}
 
-		r := k.records[a.Name] // may be nil, in which case lastOf returns nil
+		r := rec.records[a.Name] // may be nil, in which case lastOf returns nil
 		if lastRun := r.lastOf(a.Revision); lastRun != nil && lastRun.succeeded() {
 			r.Forgotten = false
 		}
@@ -94,18 +94,18 @@ func (k *Reconciler) updateForgottenLocked() {
 
 func (r *record) forgotten() bool { return r != nil && r.Forgotten }
 
-func (k *Reconciler) hasForgotten(name string) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.records[name].forgotten()
+func (rec *Reconciler) hasForgotten(name string) bool {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return rec.records[name].forgotten()
 }
 
 // assumeDrain assumes the worst for a forgotten association: that its last change failed, and left
 // the host out of service if the hooks can do that. It keeps a state that was recorded since the loss.
-func (k *Reconciler) assumeDrain(name string, hooks association.Hooks) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if r := k.records[name]; r.forgotten() && r.Drain == nil {
+func (rec *Reconciler) assumeDrain(name string, hooks association.Hooks) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	if r := rec.records[name]; r.forgotten() && r.Drain == nil {
 		r.Drain = &drain{Drained: hooks.Drains(), Failure: "the host lost its record of whether it is in service"}
 	}
 }
@@ -114,16 +114,16 @@ func (k *Reconciler) assumeDrain(name string, hooks association.Hooks) {
 //
 // It cannot if the job has hooks, because a run after the one in the receipt may have left the host
 // out of service. In that case, checkForgottenJob also updates the record with assumeDrain.
-func (k *Reconciler) checkForgottenJob(a *association.Assignment) (receiptSuffices bool) {
-	job, err := k.files.job(a.Job)
+func (rec *Reconciler) checkForgottenJob(a *association.Assignment) (receiptSuffices bool) {
+	job, err := rec.files.job(a.Job)
 	if err != nil {
-		signal(k.fetch) // ask for the job to be fetched; the scheduler repeats this check later
+		signal(rec.fetch) // ask for the job to be fetched; the scheduler repeats this check later
 		return false
 	}
 
 	hooks := association.HooksIn(job.Parameters)
 	if hooks.Any() {
-		k.assumeDrain(a.Name, hooks)
+		rec.assumeDrain(a.Name, hooks)
 		return false
 	}
 	return true

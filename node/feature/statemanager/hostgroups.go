@@ -64,36 +64,36 @@ func (a *Assigner) hostGroups(ctx context.Context, peer identity.Peer, req *rpc.
 }
 
 // HostGroups returns the hosts that the templates of a command or local run list.
-func (k *Reconciler) HostGroups(ctx context.Context, id fleet.CommandID) ([]hosttemplate.Group, error) {
-	name, r := k.findRun(id)
+func (rec *Reconciler) HostGroups(ctx context.Context, id fleet.CommandID) ([]hosttemplate.Group, error) {
+	name, r := rec.findRun(id)
 	if isLocal := !r.Job.IsZero(); isLocal {
-		job, err := k.files.job(r.Job)
+		job, err := rec.files.job(r.Job)
 		if err != nil {
 			return nil, err
 		}
 		return job.Groups, nil
 	}
 
-	groups, err := k.fetchHostGroups(ctx, id)
+	groups, err := rec.fetchHostGroups(ctx, id)
 	if err != nil {
 		return nil, fmt.Errorf("cannot get the list of hosts from the voters: %w", err)
 	}
 
 	// Remember what a rollout has seen first. If that is still current when its revision becomes
 	// active, the host need not run the association again.
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if rollout := k.busy[name]; rollout != nil && rollout.groups == "" {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	if rollout := rec.busy[name]; rollout != nil && rollout.groups == "" {
 		rollout.groups = fingerprint(groups)
 	}
 	return groups, nil
 }
 
 // findRun returns a run in progress and the name of its association, or zero values.
-func (k *Reconciler) findRun(id fleet.CommandID) (name string, _ run) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for name, r := range k.records {
+func (rec *Reconciler) findRun(id fleet.CommandID) (name string, _ run) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	for name, r := range rec.records {
 		if last := r.last(); last != nil && last.isOpen() && last.CommandId == id {
 			return name, *last
 		}
@@ -102,16 +102,16 @@ func (k *Reconciler) findRun(id fleet.CommandID) (name string, _ run) {
 }
 
 // rolloutFingerprint returns the fingerprint of the hosts that the running rollout of an association has listed.
-func (k *Reconciler) rolloutFingerprint(name string) string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.busy[name].groups
+func (rec *Reconciler) rolloutFingerprint(name string) string {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return rec.busy[name].groups
 }
 
-func (k *Reconciler) fetchHostGroups(ctx context.Context, id fleet.CommandID) ([]hosttemplate.Group, error) {
+func (rec *Reconciler) fetchHostGroups(ctx context.Context, id fleet.CommandID) ([]hosttemplate.Group, error) {
 	req := &rpc.HostGroupsRequest{Command: id}
 	for attempt := 1; ; attempt++ {
-		resp, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodHostGroups, k.host.RPC(), k.host.Voters(), k.host.Trust().K, req)
+		resp, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodHostGroups, rec.host.RPC(), rec.host.Voters(), rec.host.Trust().K, req)
 		switch {
 		case err == nil:
 			return resp.Groups, nil

@@ -2,7 +2,7 @@ package statemanager
 
 // This file performs the runs that a host starts itself when an association is due. A run can reboot the
 // host or outlast the agent, so its progress is stored, and the next agent resumes it. While it lasts, the
-// association's name is reserved in k.busy, which keeps runs from overlapping.
+// association's name is reserved in rec.busy, which keeps runs from overlapping.
 
 import (
 	"context"
@@ -26,33 +26,33 @@ const (
 )
 
 // startLocked starts a local run in wg, or resumes one that an earlier agent left open.
-func (k *Reconciler) startLocked(ctx context.Context, wg *sync.WaitGroup, name string, r run, resume bool) {
-	if k.busy[name] == nil { // New reserves the name for a run that will be resumed
+func (rec *Reconciler) startLocked(ctx context.Context, wg *sync.WaitGroup, name string, r run, resume bool) {
+	if rec.busy[name] == nil { // New reserves the name for a run that will be resumed
 		const local = true
-		k.busy[name] = newActivity(local)
+		rec.busy[name] = newActivity(local)
 	}
 
-	list := k.list
+	list := rec.list
 	wg.Go(func() {
-		defer k.release(name)
+		defer rec.release(name)
 		// For a job that must run only once, mayStart asks the voters whether the host has already run it.
-		if resume || k.mayStart(ctx, list, name) {
-			k.runOrRecordFailure(ctx, name, r, resume)
+		if resume || rec.mayStart(ctx, list, name) {
+			rec.runOrRecordFailure(ctx, name, r, resume)
 		}
 	})
 }
 
 // runOrRecordFailure calls runLocal, and handles the errors that keep the job from running.
-func (k *Reconciler) runOrRecordFailure(ctx context.Context, name string, r run, resume bool) {
+func (rec *Reconciler) runOrRecordFailure(ctx context.Context, name string, r run, resume bool) {
 	// If the runner is busy, a new run stays due and is scheduled again. A resumed run is not
 	// scheduled, so it keeps trying here.
 	const resumeRetry = busyRetry / 10
-	err := k.runLocal(ctx, name, r, resume)
+	err := rec.runLocal(ctx, name, r, resume)
 	for resume && errors.Is(err, runcmd.ErrBusy) {
 		if !sleep.For(ctx, resumeRetry) {
 			break
 		}
-		err = k.runLocal(ctx, name, r, resume)
+		err = rec.runLocal(ctx, name, r, resume)
 	}
 
 	switch {
@@ -60,33 +60,33 @@ func (k *Reconciler) runOrRecordFailure(ctx context.Context, name string, r run,
 		sleep.For(ctx, busyRetry) // release wakes the scheduler, which would retry at once
 	case err != nil:
 		r.Retry = !resume // a resumed run may already have changed the host
-		k.finish(name, r, fleet.SyncUnknown, err.Error())
+		rec.finish(name, r, fleet.SyncUnknown, err.Error())
 	}
 }
 
 // runLocal runs the job of r, and stores its progress and its result.
-func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bool) error {
-	job, err := k.files.job(r.Job)
+func (rec *Reconciler) runLocal(ctx context.Context, name string, r run, resume bool) error {
+	job, err := rec.files.job(r.Job)
 	if err != nil {
-		signal(k.fetch) // an update of the list downloads the job again
+		signal(rec.fetch) // an update of the list downloads the job again
 		return fmt.Errorf("cannot read the stored document: %w", err)
 	}
 
 	if !resume {
-		r.Started = fleet.InstantOf(k.host.Now().UnixNano())
-		r.Boot = k.boot
+		r.Started = fleet.InstantOf(rec.host.Now().UnixNano())
+		r.Boot = rec.boot
 	}
 	out := newOutput(job.Parameters)
 	if r.Report != nil {
 		out.report = *r.Report
 	}
 
-	recorder := &runRecorder{reconciler: k, name: name, document: job.Document, run: r, output: out}
+	recorder := &runRecorder{reconciler: rec, name: name, document: job.Document, run: r, output: out}
 	observer := out.observer(recorder.saveOutcome)
-	observer.Hooks = k.hooksFor(name, r, job.Parameters, out)
+	observer.Hooks = rec.hooksFor(name, r, job.Parameters, out)
 	observer.StepEnded = recorder.saveChanges
 
-	return k.host.Runner().RunLocal(ctx, runcmd.Local{
+	return rec.host.Runner().RunLocal(ctx, runcmd.Local{
 		Association: name,
 		ID:          r.CommandId,
 		Document:    job.Document,

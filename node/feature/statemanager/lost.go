@@ -40,14 +40,14 @@ func (r *run) succeeded() bool {
 }
 
 // markLost marks each successful "once" run whose revision was lost in a restore: the new list
-// has a later epoch and lacks that revision. The caller must hold k.disk.
-func (k *Reconciler) markLost(next *association.List) {
-	k.rewrite(func() (changed []*record) {
-		if next.Epoch <= k.list.Epoch {
+// has a later epoch and lacks that revision. The caller must hold rec.disk.
+func (rec *Reconciler) markLost(next *association.List) {
+	rec.rewrite(func() (changed []*record) {
+		if next.Epoch <= rec.list.Epoch {
 			return nil
 		}
-		for _, a := range k.list.Assignments {
-			r := k.records[a.Name]
+		for _, a := range rec.list.Assignments {
+			r := rec.records[a.Name]
 			last := r.last()
 			succeeded := last != nil && last.Revision == a.Revision && last.succeeded()
 			if a.Schedule.Expression != fleet.ScheduleOnce || !succeeded {
@@ -55,7 +55,7 @@ func (k *Reconciler) markLost(next *association.List) {
 			}
 
 			if successor := next.Find(a.Name); successor == nil || successor.Revision != a.Revision {
-				r.Lost = &lostRun{Job: a.Job, At: k.stamp()}
+				r.Lost = &lostRun{Job: a.Job, At: rec.stamp()}
 				changed = append(changed, r)
 			}
 		}
@@ -65,28 +65,28 @@ func (k *Reconciler) markLost(next *association.List) {
 
 // inheritLost credits a run that markLost marked to a new revision with the same job, so that
 // the job does not run again. It reports whether it found such a run.
-func (k *Reconciler) inheritLost(name, revision string, version uint32, sameJob func(fleet.Digest) bool) bool {
-	last, job, found := k.findLostRun(name, revision)
+func (rec *Reconciler) inheritLost(name, revision string, version uint32, sameJob func(fleet.Digest) bool) bool {
+	last, job, found := rec.findLostRun(name, revision)
 	if !found || !sameJob(job) {
 		return false
 	}
 
 	last.Revision = revision
 	last.Version = version
-	last.Inherited = k.stamp()
-	if err := k.store(name, last); err != nil {
-		k.log.Warn("failed to record association run", "association", name, "err", err)
+	last.Inherited = rec.stamp()
+	if err := rec.store(name, last); err != nil {
+		rec.log.Warn("failed to record association run", "association", name, "err", err)
 	}
 	return true
 }
 
 // findLostRun returns a copy of an association's last run and its job, if markLost has marked it.
 // It finds nothing if the revision has an earlier run of its own.
-func (k *Reconciler) findLostRun(name, revision string) (_ run, job fleet.Digest, found bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rec *Reconciler) findLostRun(name, revision string) (_ run, job fleet.Digest, found bool) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 
-	r := k.records[name]
+	r := rec.records[name]
 	last := r.last()
 	if last == nil || r.Lost == nil {
 		return run{}, fleet.Digest{}, false
@@ -99,37 +99,37 @@ func (k *Reconciler) findLostRun(name, revision string) (_ run, job fleet.Digest
 
 // ranBeforeRestore reports whether the host already ran the job of a rollout's command before a
 // restore, and if so credits that run to the rollout.
-func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, rollout association.Mark, parameters map[string][]string) bool {
-	k.mu.Lock()
-	repeated := k.repeatedRolloutLocked(rollout, t.Epoch)
-	next := k.expectedListLocked(rollout, t.Epoch)
-	k.mu.Unlock()
+func (rec *Reconciler) ranBeforeRestore(t *ticket.Ticket, rollout association.Mark, parameters map[string][]string) bool {
+	rec.mu.Lock()
+	repeated := rec.repeatedRolloutLocked(rollout, t.Epoch)
+	next := rec.expectedListLocked(rollout, t.Epoch)
+	rec.mu.Unlock()
 
 	// First case: the same revision is rolled out again. Only a run of an earlier epoch is
 	// credited, so moving it to this epoch means that a later rollout does run the job.
 	if repeated != nil {
 		repeated.Epoch = t.Epoch
 		repeated.Sent = t.Created
-		if err := k.store(rollout.Name, *repeated); err != nil {
-			k.log.Warn("failed to record association run", "association", rollout.Name, "err", err)
+		if err := rec.store(rollout.Name, *repeated); err != nil {
+			rec.log.Warn("failed to record association run", "association", rollout.Name, "err", err)
 		}
 		return true
 	}
 
 	// Second case: a new revision has the job of a lost one. The command can arrive before the
 	// first list of its epoch, so markLost may not have seen the restore yet.
-	k.disk.RLock()
-	k.markLost(next)
-	k.disk.RUnlock()
+	rec.disk.RLock()
+	rec.markLost(next)
+	rec.disk.RUnlock()
 
-	sameJob := func(job fleet.Digest) bool { return k.commandRunsJob(t, parameters, job) }
-	return k.inheritLost(rollout.Name, rollout.Revision, rollout.Version, sameJob)
+	sameJob := func(job fleet.Digest) bool { return rec.commandRunsJob(t, parameters, job) }
+	return rec.inheritLost(rollout.Name, rollout.Revision, rollout.Version, sameJob)
 }
 
 // commandRunsJob reports whether a rollout's command has the document, account and parameters of
 // a stored job.
-func (k *Reconciler) commandRunsJob(t *ticket.Ticket, parameters map[string][]string, digest fleet.Digest) bool {
-	job, err := k.files.job(digest)
+func (rec *Reconciler) commandRunsJob(t *ticket.Ticket, parameters map[string][]string, digest fleet.Digest) bool {
+	job, err := rec.files.job(digest)
 	if err != nil {
 		return false
 	}
@@ -145,15 +145,15 @@ func (k *Reconciler) commandRunsJob(t *ticket.Ticket, parameters map[string][]st
 
 // repeatedRolloutLocked returns a copy of the last run if it successfully rolled out the same
 // revision in an earlier epoch, and that revision is not active. Otherwise it returns nil.
-func (k *Reconciler) repeatedRolloutLocked(rollout association.Mark, epoch uint32) *run {
-	last := k.records[rollout.Name].last()
+func (rec *Reconciler) repeatedRolloutLocked(rollout association.Mark, epoch uint32) *run {
+	last := rec.records[rollout.Name].last()
 	if last == nil || !last.Rollout || !last.succeeded() {
 		return nil
 	}
 	if last.Epoch >= epoch || last.Revision != rollout.Revision {
 		return nil
 	}
-	if active := k.list.Find(rollout.Name); active != nil && active.Revision == rollout.Revision {
+	if active := rec.list.Find(rollout.Name); active != nil && active.Revision == rollout.Revision {
 		return nil
 	}
 	return new(*last)
@@ -161,11 +161,11 @@ func (k *Reconciler) repeatedRolloutLocked(rollout association.Mark, epoch uint3
 
 // expectedListLocked returns a stand-in for the list of a rollout's epoch: the current one,
 // without the revision that the rollout replaces.
-func (k *Reconciler) expectedListLocked(rollout association.Mark, epoch uint32) *association.List {
+func (rec *Reconciler) expectedListLocked(rollout association.Mark, epoch uint32) *association.List {
 	isReplaced := func(a association.Assignment) bool {
 		return a.Name == rollout.Name && a.Revision != rollout.Revision
 	}
-	remaining := slices.DeleteFunc(slices.Clone(k.list.Assignments), isReplaced)
+	remaining := slices.DeleteFunc(slices.Clone(rec.list.Assignments), isReplaced)
 	return &association.List{Epoch: epoch, Assignments: remaining}
 }
 
@@ -175,12 +175,12 @@ func (k *Reconciler) expectedListLocked(rollout association.Mark, epoch uint32) 
 const droppedPrefix = "dropped/"
 
 // trackDropped saves the runs of associations that the new list drops, and reinstates those that
-// a restore brings back. The caller must hold k.disk.
-func (k *Reconciler) trackDropped(next *association.List) {
-	k.rewrite(func() []*record {
-		changed := k.copyDroppedLocked(next)
-		if restored := next.Epoch > k.list.Epoch; restored {
-			changed = append(changed, k.reinstateDroppedLocked(next)...)
+// a restore brings back. The caller must hold rec.disk.
+func (rec *Reconciler) trackDropped(next *association.List) {
+	rec.rewrite(func() []*record {
+		changed := rec.copyDroppedLocked(next)
+		if restored := next.Epoch > rec.list.Epoch; restored {
+			changed = append(changed, rec.reinstateDroppedLocked(next)...)
 		}
 		return changed
 	})
@@ -188,12 +188,12 @@ func (k *Reconciler) trackDropped(next *association.List) {
 
 // copyDroppedLocked returns a new record for the last run of each "once" association that the
 // new list lacks.
-func (k *Reconciler) copyDroppedLocked(next *association.List) (copies []*record) {
-	for _, a := range k.list.Assignments {
+func (rec *Reconciler) copyDroppedLocked(next *association.List) (copies []*record) {
+	for _, a := range rec.list.Assignments {
 		if a.Schedule.Expression != fleet.ScheduleOnce || next.Find(a.Name) != nil {
 			continue
 		}
-		last := k.records[a.Name].lastOf(a.Revision)
+		last := rec.records[a.Name].lastOf(a.Revision)
 		if last == nil {
 			continue // it has not run here
 		}
@@ -206,7 +206,7 @@ func (k *Reconciler) copyDroppedLocked(next *association.List) (copies []*record
 			Runs:   []run{saved},
 
 			// The host deletes records that have no assignment, but keeps lost ones for keepLost.
-			Lost: &lostRun{At: k.stamp()},
+			Lost: &lostRun{At: rec.stamp()},
 		})
 	}
 	return copies
@@ -214,14 +214,14 @@ func (k *Reconciler) copyDroppedLocked(next *association.List) (copies []*record
 
 // reinstateDroppedLocked puts saved runs back into the records of the new list's associations,
 // and returns those records.
-func (k *Reconciler) reinstateDroppedLocked(next *association.List) (changed []*record) {
+func (rec *Reconciler) reinstateDroppedLocked(next *association.List) (changed []*record) {
 	for _, a := range next.Assignments {
-		saved := k.records[droppedPrefix+a.Name].lastOf(a.Revision)
+		saved := rec.records[droppedPrefix+a.Name].lastOf(a.Revision)
 		if saved == nil {
 			continue
 		}
 
-		r := k.recordLocked(a.Name)
+		r := rec.recordLocked(a.Name)
 		if r.lastOf(a.Revision) != nil {
 			continue // the record already shows that this revision has run
 		}
@@ -231,19 +231,19 @@ func (k *Reconciler) reinstateDroppedLocked(next *association.List) (changed []*
 	return changed
 }
 
-// rewrite calls change with k.mu held, and stores the records that it returns.
-func (k *Reconciler) rewrite(change func() []*record) {
+// rewrite calls change with rec.mu held, and stores the records that it returns.
+func (rec *Reconciler) rewrite(change func() []*record) {
 	encoded := map[string][]byte{}
-	k.mu.Lock()
+	rec.mu.Lock()
 	for _, r := range change() {
-		k.records[r.Name] = r
+		rec.records[r.Name] = r
 		encoded[r.Name] = wire.MustMarshal(r)
 	}
-	k.mu.Unlock()
+	rec.mu.Unlock()
 
 	for name, b := range encoded {
-		if err := k.files.write(recordFile(name), b); err != nil {
-			k.log.Warn("failed to record association run", "association", name, "err", err)
+		if err := rec.files.write(recordFile(name), b); err != nil {
+			rec.log.Warn("failed to record association run", "association", name, "err", err)
 		}
 	}
 }

@@ -59,25 +59,25 @@ func parseReceipt(b []byte, key fleet.PublicKey) (r receipt, err error) {
 
 // receipts returns the runs that the voters should store.
 //
-// A new association first reaches the host as a rollout's command, and only later enters k.list. The
+// A new association first reaches the host as a rollout's command, and only later enters rec.list. The
 // command does not include the schedule, so until then the association is assumed to be "once".
-func (k *Reconciler) receipts() (all []receipt) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rec *Reconciler) receipts() (all []receipt) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 
-	for _, name := range slices.Sorted(maps.Keys(k.records)) {
+	for _, name := range slices.Sorted(maps.Keys(rec.records)) {
 		if strings.HasPrefix(name, droppedPrefix) { // a saved copy, for an association that is no longer assigned
 			continue
 		}
 
 		// Two runs can need a receipt: the newest, whose revision may become active, and the last of
 		// the assigned revision. They are usually the same run, which Compact then lists once.
-		runs := []*run{k.records[name].last()}
-		if a := k.list.Find(name); a != nil {
+		runs := []*run{rec.records[name].last()}
+		if a := rec.list.Find(name); a != nil {
 			if a.Schedule.Expression != fleet.ScheduleOnce {
 				continue
 			}
-			runs = append(runs, k.records[name].lastOf(a.Revision))
+			runs = append(runs, rec.records[name].lastOf(a.Revision))
 		}
 
 		for _, r := range slices.Compact(runs) {
@@ -93,9 +93,9 @@ func (k *Reconciler) receipts() (all []receipt) {
 }
 
 // sendReceipts keeps the voters' receipts up to date. Each request has all current receipts, and
-// names the associations whose receipts the voter should drop. The scheduler signals k.send on each
+// names the associations whose receipts the voter should drop. The scheduler signals rec.send on each
 // of its passes, so retries need no timer of their own.
-func (k *Reconciler) sendReceipts(ctx context.Context) {
+func (rec *Reconciler) sendReceipts(ctx context.Context) {
 	var version string         // identifies the receipts and the trust bundle
 	var pending []fleet.NodeID // voters that have not acknowledged this version
 	var retryAt time.Time
@@ -104,16 +104,16 @@ func (k *Reconciler) sendReceipts(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-k.send:
+		case <-rec.send:
 		}
 
 		// Send to all voters again whenever the receipts change, or the trust bundle, which lists the voters.
-		all := k.receipts()
-		trust := k.host.Trust()
+		all := rec.receipts()
+		trust := rec.host.Trust()
 		current := fmt.Sprint(trust.Epoch, trust.Version, fleet.Sum(wire.MustMarshal(all)))
 		if current != version {
 			version = current
-			pending = slices.Clone(k.host.Voters())
+			pending = slices.Clone(rec.host.Voters())
 			retryAt = time.Time{}
 		}
 
@@ -124,12 +124,12 @@ func (k *Reconciler) sendReceipts(ctx context.Context) {
 
 		req := &rpc.OnceRunsRequest{}
 		for _, r := range all {
-			req.Receipts = append(req.Receipts, r.sign(k.host.Key()))
+			req.Receipts = append(req.Receipts, r.sign(rec.host.Key()))
 			sent[r.Name] = true
 		}
-		req.Drop = k.unassigned(sent)
+		req.Drop = rec.unassigned(sent)
 
-		replies := k.exchangeReceipts(ctx, pending, req)
+		replies := rec.exchangeReceipts(ctx, pending, req)
 		pending = slices.DeleteFunc(pending, func(voter fleet.NodeID) bool { return replies[voter] != nil })
 		retryAt = time.Now().Add(resendAfter)
 		if len(pending) == 0 { // every voter has dropped these
@@ -143,23 +143,23 @@ func (k *Reconciler) sendReceipts(ctx context.Context) {
 // unassigned returns the associations in names for which the host no longer has a record, for
 // example because it lost a label. If the host regains the label, those associations run
 // again.
-func (k *Reconciler) unassigned(names map[string]bool) []string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool { return k.records[name] != nil })
+func (rec *Reconciler) unassigned(names map[string]bool) []string {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool { return rec.records[name] != nil })
 }
 
 // exchangeReceipts sends a request to the voters concurrently, and returns their replies. A voter that
 // fails has no entry. One whose release lacks the method, and so has no receipts, has a nil entry.
-func (k *Reconciler) exchangeReceipts(ctx context.Context, voters []fleet.NodeID, req *rpc.OnceRunsRequest) map[fleet.NodeID]*rpc.OnceRunsResponse {
+func (rec *Reconciler) exchangeReceipts(ctx context.Context, voters []fleet.NodeID, req *rpc.OnceRunsRequest) map[fleet.NodeID]*rpc.OnceRunsResponse {
 	var mu sync.Mutex // guards replies
 	replies := map[fleet.NodeID]*rpc.OnceRunsResponse{}
 	var wg sync.WaitGroup
 	for _, voter := range voters {
 		wg.Go(func() {
-			resp, err := rpc.MethodOnceRuns.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), req)
+			resp, err := rpc.MethodOnceRuns.Call(ctx, rec.host.RPC(), rpc.QuorumHost(voter), req)
 			if err != nil && fleet.KindOf(err) != fleet.NotFound {
-				k.log.Debug("cannot exchange run receipts", "peer", voter, "err", err)
+				rec.log.Debug("cannot exchange run receipts", "peer", voter, "err", err)
 				return
 			}
 			mu.Lock()
@@ -173,7 +173,7 @@ func (k *Reconciler) exchangeReceipts(ctx context.Context, voters []fleet.NodeID
 
 // mayStart reports whether a due run can start. For "once", a majority of the voters must respond
 // without a receipt. If there is a receipt, mayStart restores the host's record from it.
-func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name string) bool {
+func (rec *Reconciler) mayStart(ctx context.Context, list *association.List, name string) bool {
 	a := list.Find(name)
 	if a.Schedule.Expression != fleet.ScheduleOnce {
 		return true
@@ -182,11 +182,11 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 	// Restoring the fleet from a backup can discard a revision that this host has run. If that
 	// revision had the same job, its run counts for this one.
 	sameJob := func(job fleet.Digest) bool { return job == a.Job }
-	if k.inheritLost(name, a.Revision, a.Version, sameJob) {
+	if rec.inheritLost(name, a.Revision, a.Version, sameJob) {
 		return false
 	}
 
-	voters := k.host.Voters()
+	voters := rec.host.Voters()
 
 	// An association is "forgotten" if the host knows that it has lost the record. It must not start
 	// even if no receipt is found, because the receipt may never have reached the voters.
@@ -194,54 +194,54 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 	// A receipt can usually replace the lost record. The exception is a job with hooks that take the host
 	// out of service: only the record shows whether the host has returned. checkForgottenJob detects
 	// such a job, and then marks the host as possibly out of service.
-	forgotten := k.hasForgotten(name)
+	forgotten := rec.hasForgotten(name)
 	receiptSuffices := true
 	if forgotten {
-		receiptSuffices = k.checkForgottenJob(a)
+		receiptSuffices = rec.checkForgottenJob(a)
 	}
 
 	var found bool
 	var responded int
 	if receiptSuffices {
-		found, responded = k.restoreFromReceipt(ctx, voters, name, a.Revision)
+		found, responded = rec.restoreFromReceipt(ctx, voters, name, a.Revision)
 	}
 
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.list != list || ctx.Err() != nil { // a newer list may have paused or removed the association
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	if rec.list != list || ctx.Err() != nil { // a newer list may have paused or removed the association
 		return false
 	}
 
 	majority := responded > len(voters)/2
 	neverRan := !found && majority && !forgotten
 
-	t := k.timetables[name]
+	t := rec.timetables[name]
 	if found || neverRan {
 		t.checkFailed = time.Time{}
 	} else {
-		t.checkFailed = k.host.Now() // the scheduler tries again after recheckAfter
+		t.checkFailed = rec.host.Now() // the scheduler tries again after recheckAfter
 	}
-	k.timetables[name] = t
+	rec.timetables[name] = t
 	return neverRan
 }
 
 // restoreFromReceipt asks the voters for the receipt of a revision, and stores the run in the first
 // valid one. If there is none, responded is how many voters answered without a receipt.
-func (k *Reconciler) restoreFromReceipt(ctx context.Context, voters []fleet.NodeID, name, revision string) (found bool, responded int) {
-	replies := k.exchangeReceipts(ctx, voters, &rpc.OnceRunsRequest{Name: name, Revision: revision})
+func (rec *Reconciler) restoreFromReceipt(ctx context.Context, voters []fleet.NodeID, name, revision string) (found bool, responded int) {
+	replies := rec.exchangeReceipts(ctx, voters, &rpc.OnceRunsRequest{Name: name, Revision: revision})
 	for voter, resp := range replies {
 		if resp == nil || len(resp.Receipt) == 0 {
 			responded++
 			continue
 		}
 
-		r, err := parseReceipt(resp.Receipt, k.host.Key().Public())
+		r, err := parseReceipt(resp.Receipt, rec.host.Key().Public())
 		if err != nil || r.Name != name || r.Revision != revision {
-			k.log.Warn("voter returned an invalid run receipt", "peer", voter, "err", err)
+			rec.log.Warn("voter returned an invalid run receipt", "peer", voter, "err", err)
 			continue
 		}
-		if err := k.store(name, run{AssociationRun: r.Run, Revision: r.Revision}); err != nil {
-			k.log.Warn("failed to record association run", "association", name, "err", err)
+		if err := rec.store(name, run{AssociationRun: r.Run, Revision: r.Revision}); err != nil {
+			rec.log.Warn("failed to record association run", "association", name, "err", err)
 		}
 		return true, responded
 	}

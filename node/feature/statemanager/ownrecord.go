@@ -45,37 +45,37 @@ func (a *Assigner) ownRecord(ctx context.Context, peer identity.Peer, _ *rpc.Emp
 
 // OwnRecord returns this host's name and labels. For a scheduled run, a copy is enough if it is
 // as new as the list of associations.
-func (k *Reconciler) OwnRecord(ctx context.Context, scheduled bool) (*rpc.OwnRecord, error) {
-	k.asking.Lock()
-	defer k.asking.Unlock()
-	k.mu.Lock()
-	list := k.list
-	k.mu.Unlock()
+func (rec *Reconciler) OwnRecord(ctx context.Context, scheduled bool) (*rpc.OwnRecord, error) {
+	rec.asking.Lock()
+	defer rec.asking.Unlock()
+	rec.mu.Lock()
+	list := rec.list
+	rec.mu.Unlock()
 
-	stored, readErr := k.files.read(ownFile) // a missing or unreadable copy is replaced below
+	stored, readErr := rec.files.read(ownFile) // a missing or unreadable copy is replaced below
 	if scheduled && readErr == nil {
-		if r := k.parseCurrentCopy(stored, list); r != nil {
+		if r := rec.parseCurrentCopy(stored, list); r != nil {
 			return r, nil
 		}
 	}
 
-	r, err := k.fetchOwnRecord(ctx)
+	r, err := rec.fetchOwnRecord(ctx)
 	for attempt := 1; err != nil && attempt < ownRecordAttempts; attempt++ {
 		if !sleep.For(ctx, pauseAfterNone) {
 			break
 		}
-		r, err = k.fetchOwnRecord(ctx)
+		r, err = rec.fetchOwnRecord(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot get this host's name and labels from the voters: %w", err)
 	}
 
-	encoded := wire.MustMarshal(&storedRecord{Format: recordFormat, Node: k.host.ID(), Record: *r})
+	encoded := wire.MustMarshal(&storedRecord{Format: recordFormat, Node: rec.host.ID(), Record: *r})
 	if !bytes.Equal(encoded, stored) {
-		k.disk.RLock()
-		defer k.disk.RUnlock()
-		if err := k.files.write(ownFile, encoded); err != nil {
-			k.log.Warn("failed to store this host's labels", "err", err)
+		rec.disk.RLock()
+		defer rec.disk.RUnlock()
+		if err := rec.files.write(ownFile, encoded); err != nil {
+			rec.log.Warn("failed to store this host's labels", "err", err)
 		}
 	}
 	return r, nil
@@ -83,12 +83,12 @@ func (k *Reconciler) OwnRecord(ctx context.Context, scheduled bool) (*rpc.OwnRec
 
 // parseCurrentCopy parses the content of ownFile. It returns nil if that is damaged, belongs to
 // another host, or is older than the list.
-func (k *Reconciler) parseCurrentCopy(content []byte, list *association.List) *rpc.OwnRecord {
+func (rec *Reconciler) parseCurrentCopy(content []byte, list *association.List) *rpc.OwnRecord {
 	var stored storedRecord
 	if err := wire.Unmarshal(content, &stored); err != nil {
 		return nil
 	}
-	if stored.Format != recordFormat || stored.Node != k.host.ID() {
+	if stored.Format != recordFormat || stored.Node != rec.host.ID() {
 		return nil
 	}
 
@@ -101,22 +101,22 @@ func (k *Reconciler) parseCurrentCopy(content []byte, list *association.List) *r
 }
 
 // refreshOwnRecord keeps the copy current, if a template has ever needed one.
-func (k *Reconciler) refreshOwnRecord(ctx context.Context) {
-	if _, err := k.files.read(ownFile); err != nil {
+func (rec *Reconciler) refreshOwnRecord(ctx context.Context) {
+	if _, err := rec.files.read(ownFile); err != nil {
 		return
 	}
 	const scheduled = true // a current copy needs no request
-	if _, err := k.OwnRecord(ctx, scheduled); err != nil {
-		k.log.Info("failed to update this host's labels", "err", err)
+	if _, err := rec.OwnRecord(ctx, scheduled); err != nil {
+		rec.log.Info("failed to update this host's labels", "err", err)
 	}
 }
 
 // fetchOwnRecord asks the voters in turn, until k have returned the same record.
-func (k *Reconciler) fetchOwnRecord(ctx context.Context) (*rpc.OwnRecord, error) {
+func (rec *Reconciler) fetchOwnRecord(ctx context.Context) (*rpc.OwnRecord, error) {
 	var failure error
 	votes := map[string]int{}
-	for _, voter := range k.rankedVoters() {
-		r, err := rpc.MethodOwnRecord.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
+	for _, voter := range rec.rankedVoters() {
+		r, err := rpc.MethodOwnRecord.Call(ctx, rec.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
 		if fleet.KindOf(err) == fleet.NotFound { // the voter's release lacks the method
 			err = errors.New("a voter needs an upgrade")
 		}
@@ -127,7 +127,7 @@ func (k *Reconciler) fetchOwnRecord(ctx context.Context) (*rpc.OwnRecord, error)
 
 		key := fmt.Sprintf("%#v", *r) // the record contains a map, so it cannot be a key itself
 		votes[key]++
-		if votes[key] >= k.host.Trust().K {
+		if votes[key] >= rec.host.Trust().K {
 			return r, nil
 		}
 	}

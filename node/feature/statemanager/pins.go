@@ -9,13 +9,13 @@ import (
 
 // Pins returns the packages that this host's associations keep at one version. A paused association
 // counts, because it would restore its version when it is resumed.
-func (k *Reconciler) Pins() (pins []patchspec.Pin) {
-	k.disk.RLock() // keeps the list's jobs on disk
-	defer k.disk.RUnlock()
+func (rec *Reconciler) Pins() (pins []patchspec.Pin) {
+	rec.disk.RLock() // keeps the list's jobs on disk
+	defer rec.disk.RUnlock()
 
-	k.mu.Lock()
-	list := k.list
-	k.mu.Unlock()
+	rec.mu.Lock()
+	list := rec.list
+	rec.mu.Unlock()
 
 	for _, a := range list.Assignments {
 		runsAgain := !a.Job.IsZero() && a.Schedule.Expression != fleet.ScheduleOnce
@@ -23,10 +23,10 @@ func (k *Reconciler) Pins() (pins []patchspec.Pin) {
 			continue
 		}
 
-		packages, err := k.pinnedBy(a.Job)
+		packages, err := rec.pinnedBy(a.Job)
 		if err != nil {
 			// The association cannot run either, and reports that. It must not block security fixes.
-			k.log.Warn("failed to read the packages that an association pins", "association", a.Name, "err", err)
+			rec.log.Warn("failed to read the packages that an association pins", "association", a.Name, "err", err)
 		}
 		for _, p := range packages {
 			pins = append(pins, patchspec.Pin{Package: p, Association: a.Name})
@@ -36,8 +36,8 @@ func (k *Reconciler) Pins() (pins []patchspec.Pin) {
 }
 
 // pinnedBy returns the packages that a job installs in a fixed version.
-func (k *Reconciler) pinnedBy(digest fleet.Digest) ([]patchspec.Named, error) {
-	job, err := k.files.job(digest)
+func (rec *Reconciler) pinnedBy(digest fleet.Digest) ([]patchspec.Named, error) {
+	job, err := rec.files.job(digest)
 	if err != nil {
 		return nil, err
 	}

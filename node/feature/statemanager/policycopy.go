@@ -45,12 +45,12 @@ func (f files) copyPolicies(list *association.List) error {
 
 // recoverPolicies runs at startup. If the list was lost, it adds the policies from the copy.
 // Otherwise it updates the copy, which may be damaged, or outdated after an earlier release ran.
-func (k *Reconciler) recoverPolicies(list *association.List) error {
+func (rec *Reconciler) recoverPolicies(list *association.List) error {
 	if intact := list.Node != ""; intact {
-		return k.files.copyPolicies(list)
+		return rec.files.copyPolicies(list)
 	}
 
-	content, err := k.files.read(policyFile)
+	content, err := rec.files.read(policyFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -62,7 +62,7 @@ func (k *Reconciler) recoverPolicies(list *association.List) error {
 		return err
 	}
 
-	if stored.Fleet == k.host.Fleet() && stored.Node == k.host.ID() {
+	if stored.Fleet == rec.host.Fleet() && stored.Node == rec.host.ID() {
 		list.Recordings = stored.Recordings
 	}
 	return nil

@@ -35,38 +35,38 @@ type confirmation struct {
 }
 
 // RecordingPolicies returns the policies in the list that this host has.
-func (k *Reconciler) RecordingPolicies() []association.Recording {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.list.Recordings
+func (rec *Reconciler) RecordingPolicies() []association.Recording {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return rec.list.Recordings
 }
 
 // ConfirmRecordingPolicies asks the voters for the current recording policies, which this host
 // may not have adopted yet. If k voters agree, it returns their answer. Otherwise it falls
 // back to the stored policies, or fails if any voter returned a policy that is not among them.
-func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
+func (rec *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
 	// Join the next round. One that is in progress may have missed a policy that was just stored.
-	k.mu.Lock()
-	if k.nextRound == nil {
-		k.nextRound = &confirmation{}
+	rec.mu.Lock()
+	if rec.nextRound == nil {
+		rec.nextRound = &confirmation{}
 	}
-	round := k.nextRound
-	k.mu.Unlock()
+	round := rec.nextRound
+	rec.mu.Unlock()
 
-	// Rounds run one at a time, because voters limit the concurrent calls of a host. k.confirming is
+	// Rounds run one at a time, because voters limit the concurrent calls of a host. rec.confirming is
 	// their lock, and also guards the fields of round. The first session to get it asks for the others.
-	k.confirming <- struct{}{}
-	defer func() { <-k.confirming }()
+	rec.confirming <- struct{}{}
+	defer func() { <-rec.confirming }()
 	if !round.done {
-		k.mu.Lock()
-		k.nextRound = nil // later sessions need a new round
-		held := k.list
-		k.mu.Unlock()
+		rec.mu.Lock()
+		rec.nextRound = nil // later sessions need a new round
+		held := rec.list
+		rec.mu.Unlock()
 
 		// Other sessions share this round, so it must not end with this caller's context.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), confirmTimeout)
 		defer cancel()
-		round.policies, round.err = k.confirm(ctx, held)
+		round.policies, round.err = rec.confirm(ctx, held)
 		round.done = true
 	}
 	return round.policies, round.err
@@ -97,10 +97,10 @@ func (p *listPoll) ask(ctx context.Context, n int) {
 
 // confirm is one round of ConfirmRecordingPolicies. It asks k voters, and others only if those
 // fail, disagree or are slow.
-func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]association.Recording, error) {
-	voters := k.rankedVoters()
-	need := k.host.Trust().K
-	poll := &listPoll{reconciler: k, held: held, unasked: voters, replies: make(chan *association.List, len(voters))}
+func (rec *Reconciler) confirm(ctx context.Context, held *association.List) ([]association.Recording, error) {
+	voters := rec.rankedVoters()
+	need := rec.host.Trust().K
+	poll := &listPoll{reconciler: rec, held: held, unasked: voters, replies: make(chan *association.List, len(voters))}
 
 	var answers [][]association.Recording
 	sawNewPolicy := false // a voter has returned a policy that this host lacks
@@ -124,7 +124,7 @@ func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]ass
 				continue
 			}
 			if !sameRecordings(list.Recordings, held.Recordings) {
-				signal(k.fetch) // update the stored list in the background
+				signal(rec.fetch) // update the stored list in the background
 			}
 
 			answers = append(answers, list.Recordings)

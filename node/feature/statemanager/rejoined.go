@@ -94,9 +94,9 @@ func keepNewest(hosts map[string]*fleet.Node, key string, n *fleet.Node) {
 }
 
 // rejoinsOf pairs a host that has left with the newcomers that took its name or address.
-func (c newcomers) rejoinsOf(before *fleet.Node, leftAt int64) (rejoins []rejoin) {
-	sameName := c.byName[strings.ToLower(before.Name)]
-	sameAddress := c.byAddress[before.Address]
+func (n newcomers) rejoinsOf(before *fleet.Node, leftAt int64) (rejoins []rejoin) {
+	sameName := n.byName[strings.ToLower(before.Name)]
+	sameAddress := n.byAddress[before.Address]
 	for _, after := range []*fleet.Node{sameName, sameAddress} {
 		isNewer := after != nil && after.Enrolled > before.Enrolled
 		if isNewer && after.Enrolled-leftAt < rejoinPeriod {

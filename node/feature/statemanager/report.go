@@ -25,24 +25,24 @@ func (c collector) Collect(context.Context) (inventoryspec.Content, error) {
 }
 
 // Status returns a row for each association of this host.
-func (k *Reconciler) Status() []inventoryspec.Association {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.statusLocked()
+func (rec *Reconciler) Status() []inventoryspec.Association {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	return rec.statusLocked()
 }
 
-func (k *Reconciler) statusLocked() (rows []inventoryspec.Association) {
-	for i := range k.list.Assignments {
-		rows = append(rows, k.situationLocked(&k.list.Assignments[i]).row())
+func (rec *Reconciler) statusLocked() (rows []inventoryspec.Association) {
+	for i := range rec.list.Assignments {
+		rows = append(rows, rec.situationLocked(&rec.list.Assignments[i]).row())
 	}
 	return rows
 }
 
 // reportLocked asks for a new inventory report if a status has changed.
-func (k *Reconciler) reportLocked() {
-	if rows := k.statusLocked(); !slices.Equal(rows, k.reported) {
-		k.reported = rows
-		k.inventory.Refresh(inventoryspec.AssociationType)
+func (rec *Reconciler) reportLocked() {
+	if rows := rec.statusLocked(); !slices.Equal(rows, rec.reported) {
+		rec.reported = rows
+		rec.inventory.Refresh(inventoryspec.AssociationType)
 	}
 }
 
@@ -111,18 +111,18 @@ func describeChanges(row *inventoryspec.Association, result *run, now time.Time)
 }
 
 // Runs returns the recent runs of an association, and the time of the next.
-func (k *Reconciler) Runs(name string) *rpc.RunsResponse {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rec *Reconciler) Runs(name string) *rpc.RunsResponse {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 
 	resp := &rpc.RunsResponse{}
-	if r := k.records[name]; r != nil {
+	if r := rec.records[name]; r != nil {
 		for _, old := range slices.Backward(r.Runs) {
 			resp.Runs = append(resp.Runs, old.AssociationRun)
 		}
 	}
-	if a := k.list.Find(name); a != nil {
-		if next, _ := k.situationLocked(a).plan(); !next.IsZero() {
+	if a := rec.list.Find(name); a != nil {
+		if next, _ := rec.situationLocked(a).plan(); !next.IsZero() {
 			resp.Next = next.UnixNano()
 		}
 	}

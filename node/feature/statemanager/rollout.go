@@ -16,26 +16,26 @@ import (
 // Rollout implements runcmd.Config.Rollout. It waits until no other run of the association is open.
 // The returned observer records the command as a run, and then releases the association. It is nil
 // if values do not mark the command as a rollout, or if ctx ends first.
-func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []string, parameters map[string][]string) *runcmd.Observer {
+func (rec *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []string, parameters map[string][]string) *runcmd.Observer {
 	mark, ok := association.MarkOf(values)
 	if !ok {
 		return nil
 	}
 
-	waited, ok := k.acquire(ctx, mark.Name)
+	waited, ok := rec.acquire(ctx, mark.Name)
 	if !ok {
 		return nil
 	}
 	if waited { // the voters may have withdrawn the command in the meantime
-		if reason := k.fetchWithdrawalReason(ctx, t.Command); reason != "" {
-			k.release(mark.Name)
+		if reason := rec.fetchWithdrawalReason(ctx, t.Command); reason != "" {
+			rec.release(mark.Name)
 			return &runcmd.Observer{Skip: runcmd.Outcome{State: fleet.Cancelled, Reason: "not started: " + reason}}
 		}
 	}
 
 	// A fleet that was restored from a backup may roll out a job that this host has already run.
-	if k.ranBeforeRestore(t, mark, parameters) {
-		k.release(mark.Name)
+	if rec.ranBeforeRestore(t, mark, parameters) {
+		rec.release(mark.Name)
 		return &runcmd.Observer{Skip: runcmd.Outcome{State: fleet.Success, Reason: "the host ran this job before the restore"}}
 	}
 
@@ -44,38 +44,38 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 			CommandId: t.Command,
 			Rollout:   true,
 			Version:   mark.Version,
-			Started:   fleet.InstantOf(k.host.Now().UnixNano()),
+			Started:   fleet.InstantOf(rec.host.Now().UnixNano()),
 		},
 		Revision: mark.Revision,
 		Sent:     t.Created,
 		Epoch:    t.Epoch,
-		Boot:     k.boot,
+		Boot:     rec.boot,
 	}
-	if err := k.begin(mark.Name, r); err != nil {
-		k.log.Warn("failed to record association run", "association", mark.Name, "err", err)
+	if err := rec.begin(mark.Name, r); err != nil {
+		rec.log.Warn("failed to record association run", "association", mark.Name, "err", err)
 	}
 
 	out := newOutput(parameters)
 	observer := out.observer(func(o runcmd.Outcome) {
-		r.Groups = k.rolloutFingerprint(mark.Name)
-		k.storeOutcome(mark.Name, r, o, out)
-		k.release(mark.Name)
+		r.Groups = rec.rolloutFingerprint(mark.Name)
+		rec.storeOutcome(mark.Name, r, o, out)
+		rec.release(mark.Name)
 	})
-	observer.Hooks = k.hooksFor(mark.Name, r, parameters, out)
+	observer.Hooks = rec.hooksFor(mark.Name, r, parameters, out)
 	return &observer
 }
 
 // acquire reserves an association for a rollout until release is called. waited reports that
 // another run had to end first, and ok is false if ctx ended.
-func (k *Reconciler) acquire(ctx context.Context, name string) (waited, ok bool) {
+func (rec *Reconciler) acquire(ctx context.Context, name string) (waited, ok bool) {
 	for {
-		k.mu.Lock()
-		other := k.busy[name]
+		rec.mu.Lock()
+		other := rec.busy[name]
 		if other == nil {
 			const local = false
-			k.busy[name] = newActivity(local)
+			rec.busy[name] = newActivity(local)
 		}
-		k.mu.Unlock()
+		rec.mu.Unlock()
 		if other == nil {
 			return waited, true
 		}

@@ -5,7 +5,7 @@ package statemanager
 // the host only observes that command, and records its result (rollout.go). This file schedules the
 // local runs, and stores the results of both kinds.
 //
-// Runs of one association must not overlap, so both kinds reserve its name in k.busy.
+// Runs of one association must not overlap, so both kinds reserve its name in rec.busy.
 
 import (
 	"context"
@@ -34,12 +34,12 @@ const (
 )
 
 // schedule starts the runs that are due, in wg, until stop is closed. Only ctx ends those in progress.
-func (k *Reconciler) schedule(ctx context.Context, stop <-chan struct{}, wg *sync.WaitGroup) {
+func (rec *Reconciler) schedule(ctx context.Context, stop <-chan struct{}, wg *sync.WaitGroup) {
 	began := time.Now()
-	k.resume(ctx, wg)
+	rec.resume(ctx, wg)
 	for {
-		wait := k.startDue(ctx, wg, began)
-		signal(k.send) // wake sendReceipts, in case a run has ended
+		wait := rec.startDue(ctx, wg, began)
+		signal(rec.send) // wake sendReceipts, in case a run has ended
 
 		var timeout <-chan time.Time
 		if wait > 0 {
@@ -48,7 +48,7 @@ func (k *Reconciler) schedule(ctx context.Context, stop <-chan struct{}, wg *syn
 		select {
 		case <-stop:
 			return
-		case <-k.wake:
+		case <-rec.wake:
 		case <-timeout:
 		}
 	}
@@ -59,26 +59,26 @@ const untilWoken time.Duration = 0
 
 // startDue starts at most one run, and returns how long to wait before the next call. began is
 // when the scheduler started.
-func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Time) (wait time.Duration) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.reportLocked()
+func (rec *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began time.Time) (wait time.Duration) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.reportLocked()
 
-	if len(k.list.Assignments) == 0 {
+	if len(rec.list.Assignments) == 0 {
 		return untilWoken
 	}
-	if left := startWait - time.Since(began); left > 0 && k.confirmedAtLocked().IsZero() {
+	if left := startWait - time.Since(began); left > 0 && rec.confirmedAtLocked().IsZero() {
 		return left // the voters have not confirmed the stored list yet
 	}
-	if k.host.Halted() {
+	if rec.host.Halted() {
 		return busyRetry
 	}
 
-	wait = k.queueLocked()
+	wait = rec.queueLocked()
 
 	// Start nothing while another local run is younger than overlapAfter.
 	locals := 0
-	for _, b := range k.busy {
+	for _, b := range rec.busy {
 		if !b.local {
 			continue
 		}
@@ -88,28 +88,28 @@ func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began tim
 		locals++
 	}
 
-	if len(k.waiting) > 0 && locals < maxParallel {
-		a := k.list.Find(k.waiting[0])
-		k.waiting = k.waiting[1:]
+	if len(rec.waiting) > 0 && locals < maxParallel {
+		a := rec.list.Find(rec.waiting[0])
+		rec.waiting = rec.waiting[1:]
 		r := run{
 			AssociationRun: fleet.AssociationRun{CommandId: fleet.CommandID(fleet.RandomID()), Version: a.Version},
 			Revision:       a.Revision,
 			Job:            a.Job,
-			Groups:         k.groups[a.Name],
+			Groups:         rec.groups[a.Name],
 		}
-		k.startLocked(ctx, wg, a.Name, r, newRun)
+		rec.startLocked(ctx, wg, a.Name, r, newRun)
 	}
 	return min(wait, overlapAfter)
 }
 
-// queueLocked puts the due associations in k.waiting. It returns the time until the next one is due.
-func (k *Reconciler) queueLocked() time.Duration {
+// queueLocked puts the due associations in rec.waiting. It returns the time until the next one is due.
+func (rec *Reconciler) queueLocked() time.Duration {
 	var due []string
 	wait := clockCheck
-	for i := range k.list.Assignments {
-		s := k.situationLocked(&k.list.Assignments[i])
+	for i := range rec.list.Assignments {
+		s := rec.situationLocked(&rec.list.Assignments[i])
 		switch next, _ := s.plan(); {
-		case next.IsZero() || k.busy[s.Name] != nil: // not scheduled, or already running
+		case next.IsZero() || rec.busy[s.Name] != nil: // not scheduled, or already running
 		case next.After(s.now):
 			wait = min(wait, next.Sub(s.now))
 		default:
@@ -118,29 +118,29 @@ func (k *Reconciler) queueLocked() time.Duration {
 	}
 
 	// Associations that are already waiting keep their positions, so that none is starved.
-	k.waiting = slices.DeleteFunc(k.waiting, func(name string) bool { return !slices.Contains(due, name) })
-	added := slices.DeleteFunc(due, func(name string) bool { return slices.Contains(k.waiting, name) })
-	k.waiting = append(k.waiting, added...)
+	rec.waiting = slices.DeleteFunc(rec.waiting, func(name string) bool { return !slices.Contains(due, name) })
+	added := slices.DeleteFunc(due, func(name string) bool { return slices.Contains(rec.waiting, name) })
+	rec.waiting = append(rec.waiting, added...)
 	return wait
 }
 
 // resume continues the local runs that were in progress when the agent last stopped.
-func (k *Reconciler) resume(ctx context.Context, wg *sync.WaitGroup) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rec *Reconciler) resume(ctx context.Context, wg *sync.WaitGroup) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
 
 	open := map[string]run{}
 	var ids []fleet.CommandID
-	for name, r := range k.records {
+	for name, r := range rec.records {
 		if last := r.last(); last != nil && last.isOpen() && !last.Rollout {
 			open[name] = *last
 			ids = append(ids, last.CommandId)
 		}
 	}
 
-	k.host.Runner().SweepLocal(ids)
+	rec.host.Runner().SweepLocal(ids)
 	for name, r := range open {
-		k.startLocked(ctx, wg, name, r, resumedRun)
+		rec.startLocked(ctx, wg, name, r, resumedRun)
 	}
 }
 
@@ -158,33 +158,33 @@ func newActivity(local bool) *activity {
 }
 
 // release ends the reservation of an association's name, so that its next run can start.
-func (k *Reconciler) release(name string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	close(k.busy[name].ended)
-	delete(k.busy, name)
-	signal(k.wake)
+func (rec *Reconciler) release(name string) {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	close(rec.busy[name].ended)
+	delete(rec.busy, name)
+	signal(rec.wake)
 }
 
 // begin stores a run that has not ended. It is called again whenever the run has progress to save.
-func (k *Reconciler) begin(name string, r run) error {
+func (rec *Reconciler) begin(name string, r run) error {
 	r.Status, r.Reason = fleet.SyncUnknown, "it is running"
-	if err := k.store(name, r); err != nil {
+	if err := rec.store(name, r); err != nil {
 		return fmt.Errorf("cannot record the run: %w", err)
 	}
 	return nil
 }
 
 // storeOutcome stores the result of a run.
-func (k *Reconciler) storeOutcome(name string, r run, o runcmd.Outcome, out *output) {
-	o = k.settleWithoutHooks(name, o)
+func (rec *Reconciler) storeOutcome(name string, r run, o runcmd.Outcome, out *output) {
+	o = rec.settleWithoutHooks(name, o)
 	r.Changes, r.Output = out.result()
 	status, reason := out.status(o)
-	k.finish(name, r, status, reason)
+	rec.finish(name, r, status, reason)
 }
 
-func (k *Reconciler) finish(name string, r run, status fleet.SyncStatus, reason string) {
-	r.Ended = fleet.InstantOf(k.host.Now().UnixNano())
+func (rec *Reconciler) finish(name string, r run, status fleet.SyncStatus, reason string) {
+	r.Ended = fleet.InstantOf(rec.host.Now().UnixNano())
 	r.Status = status
 	r.Reason = clean(reason, maxReason)
 	r.Spawned = nil
@@ -194,31 +194,31 @@ func (k *Reconciler) finish(name string, r run, status fleet.SyncStatus, reason 
 	}
 
 	if status != fleet.SyncInSync {
-		k.log.Info("association ran", "association", name, "version", r.Version, "status", status, "reason", r.Reason, "changes", r.Changes)
+		rec.log.Info("association ran", "association", name, "version", r.Version, "status", status, "reason", r.Reason, "changes", r.Changes)
 	}
-	if err := k.store(name, r); err != nil {
-		k.log.Warn("failed to record association run", "association", name, "err", err)
+	if err := rec.store(name, r); err != nil {
+		rec.log.Warn("failed to record association run", "association", name, "err", err)
 	}
 }
 
 // store adds r to its association's record, or updates it there, and writes the record to disk.
-func (k *Reconciler) store(name string, r run) error {
-	k.disk.RLock()
-	defer k.disk.RUnlock()
+func (rec *Reconciler) store(name string, r run) error {
+	rec.disk.RLock()
+	defer rec.disk.RUnlock()
 
-	k.mu.Lock()
+	rec.mu.Lock()
 	assigned := ""
-	if a := k.list.Find(name); a != nil {
+	if a := rec.list.Find(name); a != nil {
 		assigned = a.Revision
 	}
-	k.recordLocked(name).put(r, assigned)
-	k.updateForgottenLocked()
-	b := wire.MustMarshal(k.records[name])
-	k.mu.Unlock()
+	rec.recordLocked(name).put(r, assigned)
+	rec.updateForgottenLocked()
+	b := wire.MustMarshal(rec.records[name])
+	rec.mu.Unlock()
 
-	// Heartbeats need k.mu, and must not wait for the disk. Runs of one name do not overlap.
-	if err := k.files.write(recordFile(name), b); err != nil {
+	// Heartbeats need rec.mu, and must not wait for the disk. Runs of one name do not overlap.
+	if err := rec.files.write(recordFile(name), b); err != nil {
 		return err
 	}
-	return k.files.mark(recordFile(name)) // the marker reveals if the record is lost later
+	return rec.files.mark(recordFile(name)) // the marker reveals if the record is lost later
 }

@@ -154,24 +154,24 @@ func New(host Host, i Inventory) *Reconciler {
 }
 
 // Run fetches lists and runs associations until ctx is done, or the host leaves its fleet.
-func (k *Reconciler) Run(ctx context.Context) error {
+func (rec *Reconciler) Run(ctx context.Context) error {
 	working, stop := context.WithCancel(ctx)
 	defer stop()
-	unregister := context.AfterFunc(k.host.InFleet(), stop)
+	unregister := context.AfterFunc(rec.host.InFleet(), stop)
 	defer unregister()
 
 	var wg sync.WaitGroup
-	if !k.host.Left() {
-		wg.Go(func() { k.follow(working) })
-		wg.Go(func() { k.sendReceipts(working) })
-		wg.Go(func() { k.finishAbandoned(working) })
-		k.schedule(ctx, working.Done(), &wg)
+	if !rec.host.Left() {
+		wg.Go(func() { rec.follow(working) })
+		wg.Go(func() { rec.sendReceipts(working) })
+		wg.Go(func() { rec.finishAbandoned(working) })
+		rec.schedule(ctx, working.Done(), &wg)
 	}
 	wg.Wait()
 
-	if k.host.Left() {
-		if err := k.files.remove(); err != nil {
-			k.log.Warn("failed to remove stored associations", "err", err)
+	if rec.host.Left() {
+		if err := rec.files.remove(); err != nil {
+			rec.log.Warn("failed to remove stored associations", "err", err)
 		}
 	}
 	<-ctx.Done()
@@ -179,14 +179,14 @@ func (k *Reconciler) Run(ctx context.Context) error {
 }
 
 // Answer registers the RPC handlers that voters call.
-func (k *Reconciler) Answer(s *rpc.Server) {
+func (rec *Reconciler) Answer(s *rpc.Server) {
 	rpc.MethodReassign.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.Empty, error) {
-		signal(k.fetch)
+		signal(rec.fetch)
 		return &rpc.Empty{}, nil
 	})
-	rpc.MethodDrainState.Handle(s, rpc.IgnorePeer(k.drainState))
+	rpc.MethodDrainState.Handle(s, rpc.IgnorePeer(rec.drainState))
 	rpc.MethodRuns.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RunsRequest) (*rpc.RunsResponse, error) {
-		return k.Runs(req.Name), nil
+		return rec.Runs(req.Name), nil
 	})
 }
 

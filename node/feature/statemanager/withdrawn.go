@@ -48,9 +48,9 @@ func (a *Assigner) serveWithdrawn(ctx context.Context, peer identity.Peer, req *
 
 // fetchWithdrawalReason runs on the host. It returns why a rollout's command must not start, or "".
 // If no voter responds, the command starts.
-func (r *Reconciler) fetchWithdrawalReason(ctx context.Context, command fleet.CommandID) string {
-	for _, voter := range r.host.Voters() {
-		resp, err := rpc.MethodWithdrawn.Call(ctx, r.host.RPC(), rpc.QuorumHost(voter), &rpc.WithdrawnRequest{Command: command})
+func (rec *Reconciler) fetchWithdrawalReason(ctx context.Context, command fleet.CommandID) string {
+	for _, voter := range rec.host.Voters() {
+		resp, err := rpc.MethodWithdrawn.Call(ctx, rec.host.RPC(), rpc.QuorumHost(voter), &rpc.WithdrawnRequest{Command: command})
 		if err == nil {
 			return clean(resp.Reason, maxReason)
 		}

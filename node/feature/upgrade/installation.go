@@ -28,8 +28,8 @@ const (
 // installation manages the files at the path of the service's binary.
 type installation struct{ program string }
 
-func (p installation) previousPath() string { return p.program + service.PreviousSuffix }
-func (p installation) downloadPath() string { return p.program + newSuffix }
+func (inst installation) previousPath() string { return inst.program + service.PreviousSuffix }
+func (inst installation) downloadPath() string { return inst.program + newSuffix }
 
 // diskError is a local failure, which downloading from another source cannot fix.
 type diskError struct{ error }
@@ -44,15 +44,15 @@ func IsDiskError(err error) bool {
 }
 
 // wrapDiskError converts a non-nil err to a diskError with a user-facing message.
-func (p installation) wrapDiskError(what string, err error) error {
+func (inst installation) wrapDiskError(what string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return diskError{p.explain(what, err)}
+	return diskError{inst.explain(what, err)}
 }
 
-func (p installation) explain(what string, err error) error {
-	dir := filepath.Dir(p.program)
+func (inst installation) explain(what string, err error) error {
+	dir := filepath.Dir(inst.program)
 	switch {
 	case errno.Is(err, syscall.ENOSPC, syscall.EDQUOT):
 		return fleet.Errorf(fleet.TooLarge, "no disk space left in %s: %s: %w", dir, what, err).
@@ -67,21 +67,21 @@ func (p installation) explain(what string, err error) error {
 }
 
 // write stores the new binary next to the old one, and removes it if its size or digest is wrong.
-func (p installation) write(want upgradeorder.Program, from io.Reader) (err error) {
-	f, err := os.OpenFile(p.downloadPath(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+func (inst installation) write(want upgradeorder.Program, from io.Reader) (err error) {
+	f, err := os.OpenFile(inst.downloadPath(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return p.wrapDiskError("create the new binary", err)
+		return inst.wrapDiskError("create the new binary", err)
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, p.discard())
+			err = errors.Join(err, inst.discard())
 		}
 	}()
 
 	w := &hashed{w: f, left: want.Size, sum: sha256.New()}
 	_, err = io.Copy(w, from)
 	if w.err != nil {
-		err = p.wrapDiskError("write the new binary", w.err)
+		err = inst.wrapDiskError("write the new binary", w.err)
 	}
 
 	got := fleet.Digest(w.sum.Sum(nil))
@@ -95,7 +95,7 @@ func (p installation) write(want upgradeorder.Program, from io.Reader) (err erro
 	}
 
 	// The file becomes executable only after it has been verified.
-	return p.wrapDiskError("write the new binary", errors.Join(f.Chmod(0o755), f.Sync(), f.Close()))
+	return inst.wrapDiskError("write the new binary", errors.Join(f.Chmod(0o755), f.Sync(), f.Close()))
 }
 
 // hashed hashes the data written to a file, and rejects data beyond the expected size.
@@ -118,50 +118,50 @@ func (h *hashed) Write(b []byte) (int, error) {
 }
 
 // discard removes the downloaded binary.
-func (p installation) discard() error {
-	if err := os.Remove(p.downloadPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return p.wrapDiskError("remove the new binary", err)
+func (inst installation) discard() error {
+	if err := os.Remove(inst.downloadPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return inst.wrapDiskError("remove the new binary", err)
 	}
 	return nil
 }
 
 // backUp saves the installed binary as the previous one.
-func (p installation) backUp() error { return p.linkOrCopy(p.program, p.previousPath()) }
+func (inst installation) backUp() error { return inst.linkOrCopy(inst.program, inst.previousPath()) }
 
 // replaceBinary renames the new binary over the installed one.
-func (p installation) replaceBinary() error {
-	if err := service.Swap(p.downloadPath(), p.program); err != nil {
-		return p.wrapDiskError("install the new binary", err)
+func (inst installation) replaceBinary() error {
+	if err := service.Swap(inst.downloadPath(), inst.program); err != nil {
+		return inst.wrapDiskError("install the new binary", err)
 	}
-	return p.wrapDiskError("fsync the directory", private.SyncDir(filepath.Dir(p.program)))
+	return inst.wrapDiskError("fsync the directory", private.SyncDir(filepath.Dir(inst.program)))
 }
 
 // rollBack reinstalls the previous binary.
-func (p installation) rollBack() error { return p.linkOrCopy(p.previousPath(), p.program) }
+func (inst installation) rollBack() error { return inst.linkOrCopy(inst.previousPath(), inst.program) }
 
 // linkOrCopy replaces to with a hard link to from, or with a copy if linking fails.
-func (p installation) linkOrCopy(from, to string) error {
-	service.RemoveReplaced(p.program) // makes room for a copy
+func (inst installation) linkOrCopy(from, to string) error {
+	service.RemoveReplaced(inst.program) // makes room for a copy
 
 	tmp := to + backSuffix
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return p.wrapDiskError("remove "+tmp, err)
+		return inst.wrapDiskError("remove "+tmp, err)
 	}
 
 	if err := link(from, tmp); err != nil {
 		if err := copyFile(from, tmp); err != nil {
-			return p.wrapDiskError("copy "+from, errors.Join(err, os.Remove(tmp)))
+			return inst.wrapDiskError("copy "+from, errors.Join(err, os.Remove(tmp)))
 		}
 	}
 	if err := service.Swap(tmp, to); err != nil {
-		return p.wrapDiskError("move "+to+" into place", err)
+		return inst.wrapDiskError("move "+to+" into place", err)
 	}
 
 	// Renaming is a no-op if both names are links to the same file.
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return p.wrapDiskError("remove "+tmp, err)
+		return inst.wrapDiskError("remove "+tmp, err)
 	}
-	return p.wrapDiskError("fsync the directory", private.SyncDir(filepath.Dir(to)))
+	return inst.wrapDiskError("fsync the directory", private.SyncDir(filepath.Dir(to)))
 }
 
 // link creates a hard link to a binary, except on Windows. There, the agent and the guard need

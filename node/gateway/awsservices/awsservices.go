@@ -105,29 +105,29 @@ func Parse(values, env []string, ownKeys bool) (Endpoints, error) {
 }
 
 // URL returns the endpoint of a service, or nil. name is as in AWS_ENDPOINT_URL_NAME.
-func (s Endpoints) URL(name string) *url.URL { return s.byName[name] }
+func (e Endpoints) URL(name string) *url.URL { return e.byName[name] }
 
 // OwnKey returns the user's access key for the endpoints. It is empty without --service-keys.
-func (s Endpoints) OwnKey() (id, secret string) { return s.keyID, s.secret }
+func (e Endpoints) OwnKey() (id, secret string) { return e.keyID, e.secret }
 
 // Environment returns the variables that send a program's requests to the endpoints.
-func (s Endpoints) Environment(inherited []string) (env []string) {
-	for _, variable := range slices.Sorted(maps.Keys(s.byName)) {
-		env = append(env, "AWS_ENDPOINT_URL_"+variable+"="+s.byName[variable].String())
+func (e Endpoints) Environment(inherited []string) (env []string) {
+	for _, variable := range slices.Sorted(maps.Keys(e.byName)) {
+		env = append(env, "AWS_ENDPOINT_URL_"+variable+"="+e.byName[variable].String())
 	}
 	if bundle := FirstVariable(inherited, "AWS_CA_BUNDLE"); bundle != "" && env != nil {
 		env = append(env, "AWS_CA_BUNDLE="+bundle)
 	}
-	if s.token != "" {
-		env = append(env, "AWS_SESSION_TOKEN="+s.token)
+	if e.token != "" {
+		env = append(env, "AWS_SESSION_TOKEN="+e.token)
 	}
 	return env
 }
 
 // Covers reports whether a host is that of an endpoint, or a bucket at it.
-func (s Endpoints) Covers(host string) bool {
+func (e Endpoints) Covers(host string) bool {
 	host = strings.ToLower(host)
-	for variable, endpoint := range s.byName {
+	for variable, endpoint := range e.byName {
 		own := strings.ToLower(endpoint.Hostname())
 		isBucket := variable == "S3" && strings.HasSuffix(host, "."+own)
 		if host == own || isBucket {
@@ -138,9 +138,9 @@ func (s Endpoints) Covers(host string) bool {
 }
 
 // ForBotocore returns the endpoints in the form of botocore's endpoints.json.
-func (s Endpoints) ForBotocore() map[string]any {
+func (e Endpoints) ForBotocore() map[string]any {
 	all := map[string]any{}
-	for variable, endpoint := range s.byName {
+	for variable, endpoint := range e.byName {
 		name := strings.ToLower(strings.ReplaceAll(variable, "_", "-"))
 		if names := serviceNames[variable]; names != nil {
 			name = names[len(names)-1]
@@ -157,8 +157,8 @@ func (s Endpoints) ForBotocore() map[string]any {
 }
 
 // GetObject writes an object of at most limit bytes from the S3 endpoint to w, and returns its size.
-func (s Endpoints) GetObject(ctx context.Context, signer *accesskey.Key, bucket, key string, limit int64, w io.Writer) (int64, error) {
-	endpoint := s.byName["S3"]
+func (e Endpoints) GetObject(ctx context.Context, signer *accesskey.Key, bucket, key string, limit int64, w io.Writer) (int64, error) {
+	endpoint := e.byName["S3"]
 	if endpoint == nil {
 		return 0, awsjson.Invalidf("cannot read s3://%.100s/%.200s, because fleet has no S3 endpoint", bucket, key).
 			WithHint("name one with: fleet aws --service s3=URL")
@@ -167,10 +167,10 @@ func (s Endpoints) GetObject(ctx context.Context, signer *accesskey.Key, bucket,
 	s3, err := outbound.NewS3(outbound.S3Config{
 		Location:     "s3://" + bucket,
 		Endpoint:     endpoint.String(),
-		Region:       s.region,
+		Region:       e.region,
 		AccessKey:    signer.ID,
 		SecretKey:    signer.Secret,
-		SessionToken: s.token,
+		SessionToken: e.token,
 	}, &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone()})
 	if err != nil {
 		return 0, awsjson.Invalidf("%v", err)

@@ -94,14 +94,14 @@ func descriptionOf(v *fleet.DefinitionView) (*model.AssociationDescription, erro
 
 // task returns the document and parameters that SSM would need for the same effect.
 // The version is empty if the association follows a version label.
-func (a *storedVersion) task() (name, version string, parameters map[string][]string) {
-	task := &fleet.WindowTask{Script: a.Script, Patch: a.Patch, Document: a.Document, Runbook: a.Runbook, Parameters: a.Parameters}
+func (v *storedVersion) task() (name, version string, parameters map[string][]string) {
+	task := &fleet.WindowTask{Script: v.Script, Patch: v.Patch, Document: v.Document, Runbook: v.Runbook, Parameters: v.Parameters}
 	reference, parameters := runspec.CommandOf(task)
 	name, version = fleet.CutSelector(reference)
-	switch pin, pinned := a.Pinned[reference]; {
+	switch pin, pinned := v.Pinned[reference]; {
 	case pinned: // report the number: a client would send $DEFAULT back in an update, which would unpin the document
 		version = fmt.Sprint(pin.Version)
-	case version == "" && a.extras.LatestBuiltIn && definition.BuiltIn(name):
+	case version == "" && v.extras.LatestBuiltIn && definition.BuiltIn(name):
 		version = fleet.SelectNewest
 	case version == "":
 		version = fleet.SelectDefault
@@ -115,8 +115,8 @@ func (a *storedVersion) task() (name, version string, parameters map[string][]st
 // selections, so the keys of each selection after the first get the prefix "fleet:orN:".
 // targeting.SelectorOf rejects those keys on purpose, so that a client that sends them back gets an
 // error instead of different hosts.
-func (a *storedVersion) targets() (all []ssm.Target) {
-	for i, alternative := range a.Targets {
+func (v *storedVersion) targets() (all []ssm.Target) {
+	for i, alternative := range v.Targets {
 		for _, t := range targeting.ToSSM(alternative) {
 			if i > 0 {
 				t.Key = fmt.Sprintf("fleet:or%d:%s", i, t.Key)
@@ -129,7 +129,7 @@ func (a *storedVersion) targets() (all []ssm.Target) {
 
 // describe converts the version to SSM's format. It omits defaults that the client did not
 // set, because Terraform would report them as drift.
-func (a *storedVersion) describe() *model.AssociationDescription {
+func (v *storedVersion) describe() *model.AssociationDescription {
 	unless := func(omit bool, value string) string {
 		if omit {
 			return ""
@@ -137,35 +137,35 @@ func (a *storedVersion) describe() *model.AssociationDescription {
 		return value
 	}
 
-	x := &a.extras
+	x := &v.extras
 	d := &model.AssociationDescription{
-		AssociationId:                 association.ID(a.view.Name),
-		AssociationName:               unless(x.Unnamed, objects.SSMName(a.view)),
-		AssociationVersion:            fmt.Sprint(a.view.Version),
-		Date:                          objects.CreatedAt(a.view),
-		LastUpdateAssociationDate:     shapes.TimeOf(a.view.Modified),
-		Targets:                       x.Targets.Or(a.targets()),
-		ScheduleExpression:            unless(a.Schedule == fleet.ScheduleOnce, a.Schedule),
-		ApplyOnlyAtCronInterval:       a.ApplyOnlyAtCronInterval,
-		MaxConcurrency:                unless(x.DefaultConcurrency && a.MaxConcurrency == noLimit, a.MaxConcurrency),
-		MaxErrors:                     unless(x.DefaultErrors && a.MaxErrors == noLimit, a.MaxErrors),
-		ComplianceSeverity:            unless(a.ComplianceSeverity == ownSeverity, a.ComplianceSeverity),
+		AssociationId:                 association.ID(v.view.Name),
+		AssociationName:               unless(x.Unnamed, objects.SSMName(v.view)),
+		AssociationVersion:            fmt.Sprint(v.view.Version),
+		Date:                          objects.CreatedAt(v.view),
+		LastUpdateAssociationDate:     shapes.TimeOf(v.view.Modified),
+		Targets:                       x.Targets.Or(v.targets()),
+		ScheduleExpression:            unless(v.Schedule == fleet.ScheduleOnce, v.Schedule),
+		ApplyOnlyAtCronInterval:       v.ApplyOnlyAtCronInterval,
+		MaxConcurrency:                unless(x.DefaultConcurrency && v.MaxConcurrency == noLimit, v.MaxConcurrency),
+		MaxErrors:                     unless(x.DefaultErrors && v.MaxErrors == noLimit, v.MaxErrors),
+		ComplianceSeverity:            unless(v.ComplianceSeverity == ownSeverity, v.ComplianceSeverity),
 		SyncCompliance:                x.SyncCompliance,
 		AssociationDispatchAssumeRole: x.Role,
 		OutputLocation:                x.Output,
-		AutomationTargetParameterName: a.TargetParameter,
+		AutomationTargetParameterName: v.TargetParameter,
 	}
 
 	// Where several forms of a request are stored alike, restore the one that the client used.
-	d.Name, d.DocumentVersion, d.Parameters = a.task()
+	d.Name, d.DocumentVersion, d.Parameters = v.task()
 	if x.AddedTimeout {
 		runspec.HideTimeout(d.Parameters)
 	}
 	if documentToRun(x.DocumentARN) == d.Name {
 		d.Name = x.DocumentARN
 	}
-	if a.ScheduleOffset != 0 {
-		d.ScheduleOffset = &a.ScheduleOffset
+	if v.ScheduleOffset != 0 {
+		d.ScheduleOffset = &v.ScheduleOffset
 	}
 	onlyInstance := []ssm.Target{{Key: targeting.IDsKey, Values: []string{x.InstanceId}}}
 	if reflect.DeepEqual(d.Targets, onlyInstance) {

@@ -10,9 +10,9 @@ import (
 )
 
 // setMode makes a new association follow SSM. A stored one keeps its mode.
-func (a *storedVersion) setMode(ctx context.Context, c *call.Call, old *storedVersion) error {
-	if a.Schedule == fleet.ScheduleBoot { // SSM has no such schedule
-		a.Mode = ""
+func (v *storedVersion) setMode(ctx context.Context, c *call.Call, old *storedVersion) error {
+	if v.Schedule == fleet.ScheduleBoot { // SSM has no such schedule
+		v.Mode = ""
 		return nil
 	}
 	if isStored := old.view.Version != 0; isStored {
@@ -29,6 +29,6 @@ func (a *storedVersion) setMode(ctx context.Context, c *call.Call, old *storedVe
 		return nil
 	}
 
-	a.Mode = fleet.ModeSSM
+	v.Mode = fleet.ModeSSM
 	return nil
 }

@@ -21,41 +21,41 @@ import (
 	"fleet/node/ssm"
 )
 
-// setRunbook moves the reference that setTask has put in a.Document to a.Runbook, if it names one.
-func (a *storedVersion) setRunbook(ctx context.Context, c *call.Call, req *model.AssociationDescription) error {
-	isRunbook, err := a.namesRunbook(ctx, c)
+// setRunbook moves the reference that setTask has put in v.Document to v.Runbook, if it names one.
+func (v *storedVersion) setRunbook(ctx context.Context, c *call.Call, req *model.AssociationDescription) error {
+	isRunbook, err := v.namesRunbook(ctx, c)
 	if err != nil {
 		return err
 	}
 
-	a.Runbook = ""
-	a.TargetParameter = req.AutomationTargetParameterName
+	v.Runbook = ""
+	v.TargetParameter = req.AutomationTargetParameterName
 	switch {
-	case !isRunbook && a.TargetParameter != "":
+	case !isRunbook && v.TargetParameter != "":
 		return awsjson.Errorf(objects.Document.Missing, "AutomationTargetParameterName requires a runbook, and there is none named %s", req.Name)
 	case !isRunbook:
 		return nil
-	case a.TargetParameter == "" && len(req.Targets) > 0 && !targeting.IsPlaceholder(req.Targets):
+	case v.TargetParameter == "" && len(req.Targets) > 0 && !targeting.IsPlaceholder(req.Targets):
 		return awsjson.Errorf(invalidTarget, "a runbook with Targets requires AutomationTargetParameterName")
 	}
 
 	if req.OutputLocation != nil {
 		c.Warn("OutputLocation has no effect on a runbook: set OutputS3BucketName in its aws:runCommand steps")
 	}
-	a.Runbook = a.Document
-	a.Document = ""
-	c.Warn(runbooks.ValueNotes(ctx, c.API, a.Runbook, a.Parameters)...)
+	v.Runbook = v.Document
+	v.Document = ""
+	c.Warn(runbooks.ValueNotes(ctx, c.API, v.Runbook, v.Parameters)...)
 	return nil
 }
 
-// namesRunbook reports whether a.Document is the name of a runbook. fleet allows a document of the same
+// namesRunbook reports whether v.Document is the name of a runbook. fleet allows a document of the same
 // name, which takes precedence unless the association already runs the runbook.
-func (a *storedVersion) namesRunbook(ctx context.Context, c *call.Call) (bool, error) {
-	name, _ := fleet.CutSelector(a.Document)
+func (v *storedVersion) namesRunbook(ctx context.Context, c *call.Call) (bool, error) {
+	name, _ := fleet.CutSelector(v.Document)
 	if name == "" || definition.BuiltIn(name) {
 		return false, nil
 	}
-	if current, _ := fleet.CutSelector(a.Runbook); current == name {
+	if current, _ := fleet.CutSelector(v.Runbook); current == name {
 		return true, nil
 	}
 

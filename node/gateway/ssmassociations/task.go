@@ -26,7 +26,7 @@ import (
 )
 
 // setTask replaces the document and its parameters, and returns the pins that remain valid.
-func (a *storedVersion) setTask(old *storedVersion, req *model.AssociationDescription) (pins map[string]fleet.DocumentPin, _ error) {
+func (v *storedVersion) setTask(old *storedVersion, req *model.AssociationDescription) (pins map[string]fleet.DocumentPin, _ error) {
 	oldName, oldVersion, oldParameters := old.task()
 	name, version := documentToRun(req.Name), req.DocumentVersion
 	if err := checkParameters(name, req.Parameters, oldParameters); err != nil {
@@ -38,70 +38,70 @@ func (a *storedVersion) setTask(old *storedVersion, req *model.AssociationDescri
 	newestStored := version == fleet.SelectNewest && !builtIn
 
 	// Start from a plain document task. The switch below handles the exceptions.
-	a.Script = ""
-	a.Patch = ""
-	a.Parameters = maps.Clone(req.Parameters)
-	a.Document = name
+	v.Script = ""
+	v.Patch = ""
+	v.Parameters = maps.Clone(req.Parameters)
+	v.Document = name
 	if numbered || newestStored {
-		a.Document += ":" + version
+		v.Document += ":" + version
 	}
 
 	if builtIn && name == oldName {
 		// Keep the pins: a built-in's version does not determine the versions of the stored documents that it runs.
-		a.FollowDocuments = old.FollowDocuments
+		v.FollowDocuments = old.FollowDocuments
 		pins = old.Pinned
 	} else {
 		// NestingDocument, AWS-RunDocument, runs stored documents. It follows their updates by default.
-		a.FollowDocuments = name == runspec.NestingDocument
+		v.FollowDocuments = name == runspec.NestingDocument
 	}
 
 	selectsBuiltInVersion := builtIn && numbered && document.BuiltinVersions(name) != nil
-	operation := strings.Join(a.Parameters["Operation"], " ")
+	operation := strings.Join(v.Parameters["Operation"], " ")
 	scansOrInstalls := operation == fleet.PatchScan || operation == fleet.PatchInstall
-	remainsScript := name == oldName && old.Script != "" && len(a.Parameters["commands"]) == 1
+	remainsScript := name == oldName && old.Script != "" && len(v.Parameters["commands"]) == 1
 
 	switch {
 	case selectsBuiltInVersion:
-		if _, _, found := document.Builtin(a.Document); !found {
+		if _, _, found := document.Builtin(v.Document); !found {
 			return nil, awsjson.Errorf("InvalidDocumentVersion", "document %s has no version %s", name, version)
 		}
 	case name == definition.PatchDocument && scansOrInstalls:
-		a.convertToPatchTask(operation)
+		v.convertToPatchTask(operation)
 	case remainsScript:
-		a.convertToScript()
+		v.convertToScript()
 	case builtIn:
 		// Any other built-in document is complete as it is.
 	case name == oldName && version == oldVersion:
 		// The client sent back what it was shown. That omits a version label and shows a pin as a
 		// number, so keep the stored reference.
-		a.Document = cmp.Or(old.Document, old.Runbook) // setRunbook tells them apart
-		a.FollowDocuments = old.FollowDocuments
+		v.Document = cmp.Or(old.Document, old.Runbook) // setRunbook tells them apart
+		v.FollowDocuments = old.FollowDocuments
 		pins = old.Pinned
 	default:
 		// As in SSM, a document without a version number follows its updates.
-		a.FollowDocuments = !numbered
+		v.FollowDocuments = !numbered
 	}
 
-	if a.Patch == "" {
-		a.Baseline = ""
+	if v.Patch == "" {
+		v.Baseline = ""
 	}
 	return pins, nil
 }
 
 // convertToPatchTask replaces the patch document and its parameter Operation with the field Patch.
-func (a *storedVersion) convertToPatchTask(operation string) {
-	a.Patch = operation
-	a.Document = ""
-	a.FollowDocuments = false
-	delete(a.Parameters, "Operation")
+func (v *storedVersion) convertToPatchTask(operation string) {
+	v.Patch = operation
+	v.Document = ""
+	v.FollowDocuments = false
+	delete(v.Parameters, "Operation")
 }
 
 // convertToScript replaces a document that has exactly one command with the field Script.
-func (a *storedVersion) convertToScript() {
-	a.Script = a.Parameters["commands"][0]
-	a.Document = ""
-	a.FollowDocuments = false
-	delete(a.Parameters, "commands")
+func (v *storedVersion) convertToScript() {
+	v.Script = v.Parameters["commands"][0]
+	v.Document = ""
+	v.FollowDocuments = false
+	delete(v.Parameters, "commands")
 }
 
 // documentToRun returns the name of the document that runs for a name or ARN. SSM has a separate patch

@@ -119,89 +119,89 @@ func extrasOfRequest(req, shown *model.AssociationDescription, requestID string)
 
 // setOptions replaces the schedule, rate control and severity with those in req. It preserves
 // fleet-specific values that SSM clients cannot see.
-func (a *storedVersion) setOptions(req *model.AssociationDescription) {
-	a.Schedule = cmp.Or(strings.TrimSpace(req.ScheduleExpression), fleet.ScheduleOnce)
-	a.ScheduleOffset = shapes.ValueOr(req.ScheduleOffset, 0)
-	a.ApplyOnlyAtCronInterval = req.ApplyOnlyAtCronInterval
-	if !strings.HasPrefix(strings.ToLower(a.Schedule), "cron") {
-		a.ScheduleTimezone = ""
+func (v *storedVersion) setOptions(req *model.AssociationDescription) {
+	v.Schedule = cmp.Or(strings.TrimSpace(req.ScheduleExpression), fleet.ScheduleOnce)
+	v.ScheduleOffset = shapes.ValueOr(req.ScheduleOffset, 0)
+	v.ApplyOnlyAtCronInterval = req.ApplyOnlyAtCronInterval
+	if !strings.HasPrefix(strings.ToLower(v.Schedule), "cron") {
+		v.ScheduleTimezone = ""
 	}
 
 	// An empty limit means fleet's own default, which stays unless the client sets a limit. Any
 	// other limit that the client omits returns to SSM's default.
-	if req.MaxConcurrency != "" || a.MaxConcurrency != "" {
-		a.MaxConcurrency = cmp.Or(req.MaxConcurrency, noLimit)
+	if req.MaxConcurrency != "" || v.MaxConcurrency != "" {
+		v.MaxConcurrency = cmp.Or(req.MaxConcurrency, noLimit)
 	}
-	if req.MaxErrors != "" || a.MaxErrors != "" {
-		a.MaxErrors = cmp.Or(req.MaxErrors, noLimit)
+	if req.MaxErrors != "" || v.MaxErrors != "" {
+		v.MaxErrors = cmp.Or(req.MaxErrors, noLimit)
 	}
 
 	// describe hides ownSeverity from clients, so omitting the severity must not clear that value.
-	if req.ComplianceSeverity != "" || a.ComplianceSeverity != ownSeverity {
-		a.ComplianceSeverity = req.ComplianceSeverity
+	if req.ComplianceSeverity != "" || v.ComplianceSeverity != ownSeverity {
+		v.ComplianceSeverity = req.ComplianceSeverity
 	}
 }
 
 // resolve sets the targets that a client sent, and pins the documents. pins are those of old that remain valid.
-func (a *storedVersion) resolve(
+func (v *storedVersion) resolve(
 	ctx context.Context, c *call.Call, old *storedVersion, sent []ssm.Target, pins map[string]fleet.DocumentPin,
 ) (err error) {
 	// For a runbook, a client can list the hosts as the values of a parameter. Store them as host IDs,
 	// and note the original key for describe.
 	if len(sent) == 0 {
-		a.extras.ParameterValues = old.extras.ParameterValues
-	} else if a.Runbook != "" && hasOnlyKey(sent, parameterValuesKey) {
-		a.extras.ParameterValues = true
+		v.extras.ParameterValues = old.extras.ParameterValues
+	} else if v.Runbook != "" && hasOnlyKey(sent, parameterValuesKey) {
+		v.extras.ParameterValues = true
 		sent = []ssm.Target{{Key: targeting.IDsKey, Values: sent[0].Values}}
 	}
 
 	// associations.Resolve both pins documents and resolves host names. Hosts that the request does not
 	// change must be hidden from it, because a name may refer to another host by now. Those are the
 	// canary hosts and, if keepTargets is set, the targets. Both are restored after the call.
-	targetless := association.IsTargetless(&a.Association)
+	targetless := association.IsTargetless(&v.Association)
 	keepTargets := !targetless && old.canKeepTargets(sent)
 	switch {
 	case targetless:
-		a.Targets = nil
+		v.Targets = nil
 	case keepTargets:
-		a.Targets = []fleet.WindowTarget{{All: true}} // a placeholder, because Resolve requires a target
+		v.Targets = []fleet.WindowTarget{{All: true}} // a placeholder, because Resolve requires a target
 	default:
 		target, err := targeting.FromSSM(sent)
 		if err != nil {
 			return awserr.Recode(err, fleet.Invalid, invalidTarget)
 		}
-		a.Targets = []fleet.WindowTarget{target}
+		v.Targets = []fleet.WindowTarget{target}
 	}
 
-	a.CanaryHosts = nil
-	notes, err := associations.Resolve(ctx, c.API, pinnedStore(ctx, c, pins), &a.Association, c.API.Time())
+	v.CanaryHosts = nil
+	notes, err := associations.Resolve(ctx, c.API, pinnedStore(ctx, c, pins), &v.Association, c.API.Time())
 	if err != nil {
 		return err
 	}
 
 	// Restore the hosts that were hidden from Resolve.
-	a.CanaryHosts = old.CanaryHosts
+	v.CanaryHosts = old.CanaryHosts
 	if keepTargets {
-		a.Targets = old.Targets
-		a.extras.Targets = old.extras.Targets
+		v.Targets = old.Targets
+		v.extras.Targets = old.extras.Targets
 	} else {
-		a.extras.Targets = targeting.NewSpelling(sent, a.targets())
+		v.extras.Targets = targeting.NewSpelling(sent, v.targets())
 	}
 	c.Warn(notes...)
-	runspec.WarnOfPins(c, old.Pinned, a.Pinned, a.FollowDocuments)
+	runspec.WarnOfPins(c, old.Pinned, v.Pinned, v.FollowDocuments)
 	return nil
 }
 
 // canKeepTargets reports whether a has targets that remain valid for an update with the targets in
 // sent. That is the case if the client omits them, or sends back what it was shown.
-func (a *storedVersion) canKeepTargets(sent []ssm.Target) bool {
-	if len(a.Targets) == 0 {
+func (v *storedVersion) canKeepTargets(sent []ssm.Target) bool {
+	if len(v.Targets) == 0 {
 		return false
 	}
 	if targeting.UsesResourceGroup(sent) {
 		return false // the same group name may select other hosts by now
 	}
-	shown := a.extras.Targets.Or(a.targets())
+	shown := v.extras.Targets.Or(v.targets())
 	return len(sent) == 0 || reflect.DeepEqual(sent, shown)
 }
 

@@ -152,14 +152,14 @@ func newComplianceCounts() *complianceCounts {
 	}
 }
 
-func (n *complianceCounts) add(status, severity string) {
+func (c *complianceCounts) add(status, severity string) {
 	var s *model.SeveritySummary
 	if status == patching.Compliant {
-		n.good.CompliantCount++
-		s = n.good.SeveritySummary
+		c.good.CompliantCount++
+		s = c.good.SeveritySummary
 	} else {
-		n.bad.NonCompliantCount++
-		s = n.bad.SeveritySummary
+		c.bad.NonCompliantCount++
+		s = c.bad.SeveritySummary
 	}
 
 	switch severity {

@@ -25,8 +25,8 @@ type listedDocument struct {
 	kind *objects.Kind
 }
 
-func (v listedDocument) describe() *documentDescription {
-	return describeDocumentVersion(v.kind, v.DefinitionView, v.Version)
+func (d listedDocument) describe() *documentDescription {
+	return describeDocumentVersion(d.kind, d.DefinitionView, d.Version)
 }
 
 // documentFilters has the keys of ListDocuments, except for tags.

@@ -92,14 +92,14 @@ type sessionCursor struct {
 const sessionCursorFormat = "%d/%s"
 
 // atStart reports whether the cursor precedes all sessions, as it does without a NextToken.
-func (a sessionCursor) atStart() bool { return a.id == "" }
+func (c sessionCursor) atStart() bool { return c.id == "" }
 
 // compare orders the newest first.
-func (a sessionCursor) compare(b sessionCursor) int {
-	return cmp.Or(cmp.Compare(b.began, a.began), strings.Compare(a.id, b.id))
+func (c sessionCursor) compare(b sessionCursor) int {
+	return cmp.Or(cmp.Compare(b.began, c.began), strings.Compare(c.id, b.id))
 }
 
-func (a sessionCursor) String() string { return fmt.Sprintf(sessionCursorFormat, a.began, a.id) }
+func (c sessionCursor) String() string { return fmt.Sprintf(sessionCursorFormat, c.began, c.id) }
 
 func sessionCursorOf(v sessions.View) sessionCursor {
 	return sessionCursor{v.Began.Nanos(), v.CommandId}

@@ -17,30 +17,30 @@ type shutdownHandler struct {
 	stopping func() bool
 }
 
-func (c *shutdownHandler) level(l slog.Level) slog.Level {
-	if l >= slog.LevelWarn && c.stopping() {
+func (h *shutdownHandler) level(l slog.Level) slog.Level {
+	if l >= slog.LevelWarn && h.stopping() {
 		return slog.LevelDebug
 	}
 	return l
 }
 
-func (c *shutdownHandler) Enabled(ctx context.Context, l slog.Level) bool {
-	return c.Handler.Enabled(ctx, c.level(l))
+func (h *shutdownHandler) Enabled(ctx context.Context, l slog.Level) bool {
+	return h.Handler.Enabled(ctx, h.level(l))
 }
 
-func (c *shutdownHandler) Handle(ctx context.Context, r slog.Record) error {
-	level := c.level(r.Level)
-	if level != r.Level && !c.Handler.Enabled(ctx, level) {
+func (h *shutdownHandler) Handle(ctx context.Context, r slog.Record) error {
+	level := h.level(r.Level)
+	if level != r.Level && !h.Handler.Enabled(ctx, level) {
 		return nil // shutdown started after Enabled was called
 	}
 	r.Level = level
-	return c.Handler.Handle(ctx, r)
+	return h.Handler.Handle(ctx, r)
 }
 
-func (c *shutdownHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &shutdownHandler{Handler: c.Handler.WithAttrs(attrs), stopping: c.stopping}
+func (h *shutdownHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return &shutdownHandler{Handler: h.Handler.WithAttrs(attrs), stopping: h.stopping}
 }
 
-func (c *shutdownHandler) WithGroup(name string) slog.Handler {
-	return &shutdownHandler{Handler: c.Handler.WithGroup(name), stopping: c.stopping}
+func (h *shutdownHandler) WithGroup(name string) slog.Handler {
+	return &shutdownHandler{Handler: h.Handler.WithGroup(name), stopping: h.stopping}
 }

@@ -18,31 +18,31 @@ func NewSlots[K comparable](all, share int) *Slots[K] {
 }
 
 // Acquire takes a slot without blocking, and reports whether one was available to this identity.
-func (p *Slots[K]) Acquire(id K) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.taken >= p.all || p.by[id] >= p.share {
+func (s *Slots[K]) Acquire(id K) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.taken >= s.all || s.by[id] >= s.share {
 		return false
 	}
-	p.taken++
-	p.by[id]++
+	s.taken++
+	s.by[id]++
 	return true
 }
 
 // Release frees a slot taken by Acquire.
-func (p *Slots[K]) Release(id K) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.taken--
-	p.by[id]--
-	if p.by[id] <= 0 {
-		delete(p.by, id)
+func (s *Slots[K]) Release(id K) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.taken--
+	s.by[id]--
+	if s.by[id] <= 0 {
+		delete(s.by, id)
 	}
 }
 
 // Taken returns the number of slots in use.
-func (p *Slots[K]) Taken() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.taken
+func (s *Slots[K]) Taken() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.taken
 }

@@ -35,23 +35,23 @@ type Request struct {
 type Requests map[string]Request
 
 // Question describes a waiting request without its reason, as in "kim wants root on role=web, for 2 hours, with role dba".
-func (q Request) Question() string {
-	return word(q.Requester) + " wants " + q.what() + q.terms()
+func (r Request) Question() string {
+	return word(r.Requester) + " wants " + r.what() + r.terms()
 }
 
-func (q Request) what() string {
-	access := shorten.Printable(q.Access, fleet.MaxApprovalText)
-	switch q.Type {
+func (r Request) what() string {
+	access := shorten.Printable(r.Access, fleet.MaxApprovalText)
+	switch r.Type {
 	case fleet.RunbookType:
-		return "a run of runbook " + word(q.Runbook) + optional(" that may use ", access)
+		return "a run of runbook " + word(r.Runbook) + optional(" that may use ", access)
 	case fleet.RolloutType:
 		return "a command" + optional(" that may use ", access)
 	}
 	return cmp.Or(access, "temporary access")
 }
 
-func (q Request) terms() string {
-	return optional(", for ", exactDuration(q.Seconds)) + optional(", with role ", word(q.Role))
+func (r Request) terms() string {
+	return optional(", for ", exactDuration(r.Seconds)) + optional(", with role ", word(r.Role))
 }
 
 // signalOf returns the signal of a line. Its Action is empty if it cannot be read.

@@ -104,7 +104,7 @@ func (c *conn) findPerson(n name, find accountFinder) (*fleet.Person, error) {
 
 type knownUser struct{ error }
 
-func (e knownUser) Unwrap() error { return e.error }
+func (u knownUser) Unwrap() error { return u.error }
 
 // UserExists reports whether err concerns a user name that exists in the directory. Only such
 // names may be logged.
@@ -112,7 +112,7 @@ func UserExists(err error) bool { return errors.As(err, new(knownUser)) }
 
 type untried struct{ error }
 
-func (e untried) Unwrap() error { return e.error }
+func (u untried) Unwrap() error { return u.error }
 
 // Untried reports whether a login failed before the user was rejected or any server was sent the password.
 func Untried(err error) bool { return errors.As(err, new(untried)) }

@@ -47,8 +47,8 @@ func stageOf(c Change) int {
 
 // Apply makes the changes in several requests, and records the new versions in them. A failure
 // does not undo the earlier requests; see Commit.
-func (r *Plan) Apply(ctx context.Context, api *client.Client) error {
-	for rest := r.Changes; len(rest) > 0; {
+func (p *Plan) Apply(ctx context.Context, api *client.Client) error {
+	for rest := p.Changes; len(rest) > 0; {
 		batch := firstBatch(rest)
 		rest = rest[len(batch):]
 
@@ -152,9 +152,9 @@ func versionRequests(ctx context.Context, api *client.Client, typ string, change
 }
 
 // Rehearsal returns a function for client.Client.Review, which leaves the plan as it is.
-func (r *Plan) Rehearsal(api *client.Client) func(context.Context) error {
+func (p *Plan) Rehearsal(api *client.Client) func(context.Context) error {
 	return func(ctx context.Context) error {
-		trial := Plan{Changes: slices.Clone(r.Changes)}
+		trial := Plan{Changes: slices.Clone(p.Changes)}
 		return trial.Apply(ctx, api)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 // checkBaselines rejects a new or changed baseline with parts that hosts would ignore. For an
 // unchanged one it only warns, so that a folder that matches the fleet can still be applied.
-func (r *Plan) checkBaselines(dir string, baselines []*folder.Item) error {
+func (p *Plan) checkBaselines(dir string, baselines []*folder.Item) error {
 	for _, item := range baselines {
 		_, err := definition.ParseNewBaseline(item.Content)
 		if err == nil {
@@ -19,12 +19,12 @@ func (r *Plan) checkBaselines(dir string, baselines []*folder.Item) error {
 		}
 
 		path := filepath.Join(dir, item.File)
-		changed := slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Type == item.Type && c.Name == item.Name })
+		changed := slices.ContainsFunc(p.Changes, func(c Change) bool { return c.Type == item.Type && c.Name == item.Name })
 		if changed {
 			return fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
 		}
 
-		r.warnings = append(r.warnings, fleet.Warning{
+		p.warnings = append(p.warnings, fleet.Warning{
 			Message: path + ": " + err.Error(),
 			Remedy:  "hosts ignore part of the stored baseline: correct the file, and apply again",
 		})

@@ -14,10 +14,10 @@ import (
 
 // BrokenWork asks the voters for the standing work that could not run, would fail or would match
 // no host after the plan. It covers all work in the folder, and other work that the plan affects.
-func (r *Plan) BrokenWork(ctx context.Context, api *client.Client) (mistakes []fleet.Warning, _ error) {
-	preview, err := r.preview(ctx, api)
+func (p *Plan) BrokenWork(ctx context.Context, api *client.Client) (mistakes []fleet.Warning, _ error) {
+	preview, err := p.preview(ctx, api)
 	if errors.Is(err, errNoPreview) {
-		r.warnf("after applying, check with: fleet status", "--strict cannot check whether all work can run: %v", err)
+		p.warnf("after applying, check with: fleet status", "--strict cannot check whether all work can run: %v", err)
 		return nil, nil
 	}
 	if err != nil {
@@ -26,7 +26,7 @@ func (r *Plan) BrokenWork(ctx context.Context, api *client.Client) (mistakes []f
 
 	type work struct{ noun, name string }
 	inFolder := map[work]bool{}
-	for _, v := range r.committedVersions() {
+	for _, v := range p.committedVersions() {
 		inFolder[work{definition.Of(v.Type).Noun, v.Name}] = true
 	}
 	stopped := map[work]bool{}
@@ -43,7 +43,7 @@ func (r *Plan) BrokenWork(ctx context.Context, api *client.Client) (mistakes []f
 			mistakes = append(mistakes, fleet.Warning{Message: broken.Message, Remedy: broken.Remedy})
 		}
 	}
-	return append(mistakes, r.brokenRollbacks(preview.InUse)...), nil
+	return append(mistakes, p.brokenRollbacks(preview.InUse)...), nil
 }
 
 var (
@@ -53,7 +53,7 @@ var (
 
 // preview asks a voter about the state after the plan. The error wraps errNoPreview if the voters
 // are too old or the plan too large for that.
-func (r *Plan) preview(ctx context.Context, api *client.Client) (*fleet.PreviewChangesResult, error) {
+func (p *Plan) preview(ctx context.Context, api *client.Client) (*fleet.PreviewChangesResult, error) {
 	supported, err := supportsChanges(ctx, api)
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func (r *Plan) preview(ctx context.Context, api *client.Client) (*fleet.PreviewC
 
 	// Review makes a dry run of the plan, which collects its changes instead of sending them. It then
 	// calls askVoter once, with all of them.
-	_, err = api.Review(client.WithReviewer(ctx, askVoter), r.Rehearsal(api))
+	_, err = api.Review(client.WithReviewer(ctx, askVoter), p.Rehearsal(api))
 	if fleet.KindOf(err) == fleet.TooLarge { // proposedBytes counts only part of the request
 		return nil, errPreviewTooLarge
 	}

@@ -25,8 +25,8 @@ var ErrOutdated = errors.New("the fleet changed during the apply")
 
 // Commit makes all changes at once, and records the new versions in them. If the voters cannot do
 // that, it calls warn and then Apply. Call DeferRemovals first.
-func (r *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet.Warning)) error {
-	if len(r.Changes) == 0 {
+func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet.Warning)) error {
+	if len(p.Changes) == 0 {
 		return nil
 	}
 
@@ -36,19 +36,19 @@ func (r *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 	}
 	if !supported {
 		warn(nonAtomicWarnings("a voter runs a release before 0.5.0", "upgrade the voters: fleet upgrade --help"))
-		return r.Apply(ctx, api)
+		return p.Apply(ctx, api)
 	}
 
-	groups, err := r.changeGroups(ctx, api)
+	groups, err := p.changeGroups(ctx, api)
 	if err != nil {
 		return err
 	}
-	err = api.ApplyChange(ctx, groups, r.basis)
+	err = api.ApplyChange(ctx, groups, p.basis)
 	if errors.Is(err, client.ErrChangeTooLarge) {
 		warn(nonAtomicWarnings(err.Error(), "change at most 4 MiB, 100 roles and the labels of 200 hosts in one commit"))
-		return r.Apply(ctx, api)
+		return p.Apply(ctx, api)
 	}
-	if err != nil && r.causedByRival(ctx, api, err) {
+	if err != nil && p.causedByRival(ctx, api, err) {
 		return fmt.Errorf("%w: %w", ErrOutdated, err)
 	}
 	return err
@@ -68,10 +68,10 @@ func nonAtomicWarnings(cause, remedy string) []fleet.Warning {
 }
 
 // changeGroups returns the requests for the plan's changes, in their order.
-func (r *Plan) changeGroups(ctx context.Context, api *client.Client) (groups []client.ChangeGroup, _ error) {
+func (p *Plan) changeGroups(ctx context.Context, api *client.Client) (groups []client.ChangeGroup, _ error) {
 	isRoles := func(g client.ChangeGroup) bool { return g.Type == fleet.RoleType }
 
-	for rest := r.Changes; len(rest) > 0; {
+	for rest := p.Changes; len(rest) > 0; {
 		batch := firstBatch(rest)
 		rest = rest[len(batch):]
 
@@ -105,7 +105,7 @@ func groupOf(ctx context.Context, api *client.Client, batch []Change) (client.Ch
 }
 
 // causedByRival reports whether the voters rejected the plan because the fleet has changed since Compare.
-func (r *Plan) causedByRival(ctx context.Context, api *client.Client, rejection error) bool {
+func (p *Plan) causedByRival(ctx context.Context, api *client.Client, rejection error) bool {
 	e, ok := errors.AsType[*fleet.Error](rejection)
 	if !ok || e.Kind != fleet.Conflict {
 		return false
@@ -116,7 +116,7 @@ func (r *Plan) causedByRival(ctx context.Context, api *client.Client, rejection 
 
 	// The conflict of a single definition has no code.
 	var compared []fleet.NewestVersion
-	for _, c := range r.Changes {
+	for _, c := range p.Changes {
 		if c.Type != folder.Labels {
 			compared = append(compared, fleet.NewestVersion{Type: c.Type, Name: c.Name, Version: c.From})
 		}
@@ -128,13 +128,13 @@ func (r *Plan) causedByRival(ctx context.Context, api *client.Client, rejection 
 // CheckCurrent fails if someone has changed one of the folder's definitions since Commit. Versions
 // only increase, so its success also vouches for everything that the caller has read in between.
 // Labels have no versions, so only their present values are checked.
-func (r *Plan) CheckCurrent(ctx context.Context, api *client.Client) error {
-	replaced, err := firstReplaced(ctx, api, r.committedVersions())
+func (p *Plan) CheckCurrent(ctx context.Context, api *client.Client) error {
+	replaced, err := firstReplaced(ctx, api, p.committedVersions())
 	if err != nil {
 		return err
 	}
 	if replaced == nil {
-		return r.checkLabelsCurrent(ctx, api)
+		return p.checkLabelsCurrent(ctx, api)
 	}
 	return fleet.Errorf(fleet.Conflict, "this folder is no longer in effect: another change replaced version %d of %s %s",
 		replaced.Version, definitions.TypeName(replaced.Type), replaced.Name).
@@ -142,9 +142,9 @@ func (r *Plan) CheckCurrent(ctx context.Context, api *client.Client) error {
 }
 
 // committedVersions returns the version of each of the folder's definitions after Commit.
-func (r *Plan) committedVersions() []fleet.NewestVersion {
-	versions := slices.Clone(r.basis.Unchanged)
-	for _, c := range r.Changes {
+func (p *Plan) committedVersions() []fleet.NewestVersion {
+	versions := slices.Clone(p.basis.Unchanged)
+	for _, c := range p.Changes {
 		if c.Change != Remove && c.Type != folder.Labels {
 			version := cmp.Or(c.To, c.From) // a pause creates no version
 			versions = append(versions, fleet.NewestVersion{Type: c.Type, Name: c.Name, Version: version})

@@ -83,13 +83,13 @@ func permissionFor(typ string) string {
 }
 
 // Texts returns the contents before and after an update, in a form for comparing lines.
-func (f *Change) Texts() (before, after string) {
-	old, updated := f.Have.Bytes(), f.Item.Content
-	format := forms[f.Type].text
+func (c *Change) Texts() (before, after string) {
+	old, updated := c.Have.Bytes(), c.Item.Content
+	format := forms[c.Type].text
 	switch {
-	case f.Type == fleet.RoleType:
-		format = func(content []byte) ([]byte, error) { return roleFile(f.Name, content) }
-	case f.Type == folder.Document:
+	case c.Type == fleet.RoleType:
+		format = func(content []byte) ([]byte, error) { return roleFile(c.Name, content) }
+	case c.Type == folder.Document:
 		return document.Readable(string(old)), document.Readable(string(updated))
 	case format == nil:
 		return string(old), string(updated)
@@ -105,9 +105,9 @@ func (f *Change) Texts() (before, after string) {
 }
 
 // AttributeLines returns the attributes that an update removes and adds, as lines of a diff.
-func (f *Change) AttributeLines() []string {
-	removed := differingAttributes("-", f.Have.Attributes, f.Item.Attributes)
-	added := differingAttributes("+", f.Item.Attributes, f.Have.Attributes)
+func (c *Change) AttributeLines() []string {
+	removed := differingAttributes("-", c.Have.Attributes, c.Item.Attributes)
+	added := differingAttributes("+", c.Item.Attributes, c.Have.Attributes)
 	return append(removed, added...)
 }
 
@@ -126,7 +126,7 @@ func differingAttributes(sign string, attributes, other map[string]string) (line
 
 // exportConverted adds stored definitions to an export. A file that already yields the stored
 // one is kept as it is. New files are written only for a caller who could apply them.
-func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ string, all map[string]fleet.DefinitionView) error {
+func (e *Edit) exportConverted(ctx context.Context, api *client.Client, typ string, all map[string]fleet.DefinitionView) error {
 	if len(all) == 0 {
 		return nil
 	}
@@ -142,22 +142,22 @@ func (x *Edit) exportConverted(ctx context.Context, api *client.Client, typ stri
 	pinner := access.NewPinner(definitions.Store(ctx, api))
 	var omitted []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		old := find(x.Folder.Items, typ, name)
+		old := find(e.Folder.Items, typ, name)
 		if old == nil && !mayDefine(name) {
 			omitted = append(omitted, name)
 			continue
 		}
 
 		v := all[name]
-		content, err := forms[typ].export(ctx, x, pair{api: api, item: old, stored: &v, state: states[name], pinner: pinner})
+		content, err := forms[typ].export(ctx, e, pair{api: api, item: old, stored: &v, state: states[name], pinner: pinner})
 		if err != nil {
 			return fmt.Errorf("%s %s: %w", definitions.TypeName(typ), name, err)
 		}
-		x.Items = append(x.Items, &folder.Item{Type: typ, Name: name, Content: content})
+		e.Items = append(e.Items, &folder.Item{Type: typ, Name: name, Content: content})
 	}
 
 	if len(omitted) > 0 {
-		x.Notes = append(x.Notes, fmt.Sprintf("%s are exported only with %s; omitted: %s",
+		e.Notes = append(e.Notes, fmt.Sprintf("%s are exported only with %s; omitted: %s",
 			definitions.Plural(typ), permissionFor(typ), folder.Sample(omitted)))
 	}
 	return nil

@@ -33,38 +33,38 @@ func (d *DeferredRemoval) String() string {
 		definitions.TypeName(d.Type), d.Name, d.Association)
 }
 
-// DeferRemovals moves the removals that must wait from r.Changes to r.Deferred. It adds those that
-// cannot wait to r.Mistakes.
-func (r *Plan) DeferRemovals(ctx context.Context, api *client.Client) error {
+// DeferRemovals moves the removals that must wait from p.Changes to p.Deferred. It adds those that
+// cannot wait to p.Mistakes.
+func (p *Plan) DeferRemovals(ctx context.Context, api *client.Client) error {
 	isRemoval := func(c Change) bool { return c.Change == Remove }
-	if !slices.ContainsFunc(r.Changes, isRemoval) {
+	if !slices.ContainsFunc(p.Changes, isRemoval) {
 		return nil
 	}
-	inUse, err := r.removalsInUse(ctx, api)
+	inUse, err := p.removalsInUse(ctx, api)
 	if err != nil {
 		return err
 	}
 
-	r.Mistakes = append(r.Mistakes, r.brokenRollbacks(inUse)...)
+	p.Mistakes = append(p.Mistakes, p.brokenRollbacks(inUse)...)
 	for _, used := range inUse {
-		i := slices.IndexFunc(r.Changes, func(c Change) bool { return c.Type == used.Type && c.Name == used.Name })
-		if i < 0 || !r.waitsFor(used) {
+		i := slices.IndexFunc(p.Changes, func(c Change) bool { return c.Type == used.Type && c.Name == used.Name })
+		if i < 0 || !p.waitsFor(used) {
 			continue
 		}
-		r.Deferred = append(r.Deferred, DeferredRemoval{Change: r.Changes[i], Association: used.Association})
-		r.Changes = slices.Delete(r.Changes, i, i+1)
+		p.Deferred = append(p.Deferred, DeferredRemoval{Change: p.Changes[i], Association: used.Association})
+		p.Changes = slices.Delete(p.Changes, i, i+1)
 	}
 	return nil
 }
 
-func (r *Plan) waitsFor(used fleet.DefinitionInUse) bool {
-	return used.Type != fleet.GrantType && slices.Contains(r.Associations, used.Association)
+func (p *Plan) waitsFor(used fleet.DefinitionInUse) bool {
+	return used.Type != fleet.GrantType && slices.Contains(p.Associations, used.Association)
 }
 
 // brokenRollbacks warns about each use for which its removal does not wait.
-func (r *Plan) brokenRollbacks(inUse []fleet.DefinitionInUse) (mistakes []fleet.Warning) {
+func (p *Plan) brokenRollbacks(inUse []fleet.DefinitionInUse) (mistakes []fleet.Warning) {
 	for _, used := range inUse {
-		if r.waitsFor(used) {
+		if p.waitsFor(used) {
 			continue
 		}
 		mistakes = append(mistakes, fleet.Warning{
@@ -77,10 +77,10 @@ func (r *Plan) brokenRollbacks(inUse []fleet.DefinitionInUse) (mistakes []fleet.
 }
 
 // removalsInUse returns the definitions that the plan removes although hosts may need them.
-func (r *Plan) removalsInUse(ctx context.Context, api *client.Client) ([]fleet.DefinitionInUse, error) {
-	preview, err := r.preview(ctx, api)
+func (p *Plan) removalsInUse(ctx context.Context, api *client.Client) ([]fleet.DefinitionInUse, error) {
+	preview, err := p.preview(ctx, api)
 	if errors.Is(err, errNoPreview) {
-		return r.presumedInUse(ctx, api)
+		return p.presumedInUse(ctx, api)
 	}
 	if err != nil {
 		return nil, err
@@ -90,8 +90,8 @@ func (r *Plan) removalsInUse(ctx context.Context, api *client.Client) ([]fleet.D
 
 // presumedInUse replaces the voters' preview. It presumes that each of the folder's associations
 // needs all documents and parameters, as long as it might go back to its active version.
-func (r *Plan) presumedInUse(ctx context.Context, api *client.Client) (inUse []fleet.DefinitionInUse, _ error) {
-	if len(r.Associations) == 0 {
+func (p *Plan) presumedInUse(ctx context.Context, api *client.Client) (inUse []fleet.DefinitionInUse, _ error) {
+	if len(p.Associations) == 0 {
 		return nil, nil
 	}
 	states, err := api.Associations(ctx, "")
@@ -99,14 +99,14 @@ func (r *Plan) presumedInUse(ctx context.Context, api *client.Client) (inUse []f
 		return nil, err
 	}
 
-	mayRollOut := slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Change != Remove })
+	mayRollOut := slices.ContainsFunc(p.Changes, func(c Change) bool { return c.Change != Remove })
 	for _, v := range states {
-		activeInFolder := v.ActiveVersion != 0 && slices.Contains(r.Associations, v.Name)
+		activeInFolder := v.ActiveVersion != 0 && slices.Contains(p.Associations, v.Name)
 		settled := associations.Passed(&v) && !mayRollOut
 		if !activeInFolder || settled {
 			continue
 		}
-		for _, c := range r.Changes {
+		for _, c := range p.Changes {
 			isInput := c.Type == folder.Document || c.Type == definition.Parameter
 			if isInput && c.Change == Remove {
 				inUse = append(inUse, fleet.DefinitionInUse{Type: c.Type, Name: c.Name, Association: v.Name})
@@ -119,9 +119,9 @@ func (r *Plan) presumedInUse(ctx context.Context, api *client.Client) (inUse []f
 
 // Remainder returns a plan with the deferred removals of a committed one. It is outdated if one of
 // the folder's definitions has changed since, because that change may need them again.
-func (r *Plan) Remainder() *Plan {
-	rest := &Plan{Associations: r.Associations, basis: fleet.ChangeBasis{Unchanged: r.committedVersions()}}
-	for _, d := range r.Deferred {
+func (p *Plan) Remainder() *Plan {
+	rest := &Plan{Associations: p.Associations, basis: fleet.ChangeBasis{Unchanged: p.committedVersions()}}
+	for _, d := range p.Deferred {
 		rest.Changes = append(rest.Changes, d.Change)
 	}
 	slices.SortStableFunc(rest.Changes, compareChanges)

@@ -44,14 +44,14 @@ func Place(item *folder.Item) string {
 }
 
 // remove plans the removal of an item, or warns if other folders may depend on it.
-func (x *Edit) remove(item *folder.Item) {
-	if !x.Folder.Shared(item) {
-		x.Remove = append(x.Remove, item)
+func (e *Edit) remove(item *folder.Item) {
+	if !e.Folder.Shared(item) {
+		e.Remove = append(e.Remove, item)
 		return
 	}
-	x.Warnings = append(x.Warnings, fleet.Warning{
+	e.Warnings = append(e.Warnings, fleet.Warning{
 		Message: Place(item) + " was not removed: it is reached through a symbolic link, and other folders may use it",
-		Remedy:  "if none does, remove it from " + x.Folder.Path(item.File),
+		Remedy:  "if none does, remove it from " + e.Folder.Path(item.File),
 	})
 }
 
@@ -95,9 +95,9 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 	return x, nil
 }
 
-// exportType adds the stored definitions of a type to x.Items. It adds the keys of unreadable ones
+// exportType adds the stored definitions of a type to e.Items. It adds the keys of unreadable ones
 // to inFleet, so that their files are not pruned.
-func (x *Edit) exportType(ctx context.Context, api *client.Client, typ string, inFleet map[string]bool) error {
+func (e *Edit) exportType(ctx context.Context, api *client.Client, typ string, inFleet map[string]bool) error {
 	const withContents = true
 	have, err := loadStored(ctx, api, typ, withContents)
 	if isUnsupportedType(typ, err) {
@@ -107,9 +107,9 @@ func (x *Edit) exportType(ctx context.Context, api *client.Client, typ string, i
 		return err
 	}
 
-	x.skipUnreadable(typ, have, inFleet)
+	e.skipUnreadable(typ, have, inFleet)
 	if isConverted(typ) { // its stored form is not the text of its file
-		return x.exportConverted(ctx, api, typ, have.newest)
+		return e.exportConverted(ctx, api, typ, have.newest)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(have.newest)) {
@@ -118,17 +118,17 @@ func (x *Edit) exportType(ctx context.Context, api *client.Client, typ string, i
 			continue
 		}
 		item := &folder.Item{Type: typ, Name: name, Content: v.Bytes(), Attributes: v.Attributes}
-		x.Items = append(x.Items, item)
+		e.Items = append(e.Items, item)
 
 		// The export has the newest version. Warn if the label "default" pins hosts to another one.
-		x.PinWarnings = append(x.PinWarnings, definitions.Warnings(have.pinOf(item))...)
+		e.PinWarnings = append(e.PinWarnings, definitions.Warnings(have.pinOf(item))...)
 	}
 	return nil
 }
 
-// planLeftovers prunes the items that exist only in the folder, or lists them in x.Extra.
-func (x *Edit) planLeftovers(ctx context.Context, api *client.Client, inFleet map[string]bool, prune Scope) error {
-	for _, item := range x.Folder.Items {
+// planLeftovers prunes the items that exist only in the folder, or lists them in e.Extra.
+func (e *Edit) planLeftovers(ctx context.Context, api *client.Client, inFleet map[string]bool, prune Scope) error {
+	for _, item := range e.Folder.Items {
 		if inFleet[item.Key()] {
 			continue
 		}
@@ -141,9 +141,9 @@ func (x *Edit) planLeftovers(ctx context.Context, api *client.Client, inFleet ma
 		}
 
 		if prune.covers(item.Name) {
-			x.remove(item)
+			e.remove(item)
 		} else {
-			x.Extra = append(x.Extra, item)
+			e.Extra = append(e.Extra, item)
 		}
 	}
 	return nil
@@ -211,20 +211,20 @@ func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 }
 
 // removePlaintextSecrets plans to remove the folder's copies of the imported secrets.
-func (x *Edit) removePlaintextSecrets(im *folder.Import) {
+func (e *Edit) removePlaintextSecrets(im *folder.Import) {
 	secret := map[string]bool{}
 	for _, item := range im.Secrets {
 		secret[item.Key()] = true
 	}
 	for _, item := range im.Existing {
-		if x.Folder != nil && secret[item.Key()] {
-			x.remove(item)
+		if e.Folder != nil && secret[item.Key()] {
+			e.remove(item)
 		}
 	}
 
-	for _, item := range x.Remove {
-		x.Warnings = append(x.Warnings, fleet.Warning{
-			Message: fmt.Sprintf("removing the plaintext of %s from %s", item.Name, x.Folder.Path(item.File)),
+	for _, item := range e.Remove {
+		e.Warnings = append(e.Warnings, fleet.Warning{
+			Message: fmt.Sprintf("removing the plaintext of %s from %s", item.Name, e.Folder.Path(item.File)),
 			Remedy:  "if that file was ever committed, change the secret: git keeps the old contents",
 		})
 	}

@@ -56,17 +56,17 @@ const (
 var changeSigns = map[string]string{Create: "+", Update: "~", Remove: "-"}
 
 // String describes the change in one line.
-func (f *Change) String() string {
-	text := fmt.Sprintf("%s %-9s  %s", changeSigns[f.Change], definitions.TypeName(f.Type), f.Name)
+func (c *Change) String() string {
+	text := fmt.Sprintf("%s %-9s  %s", changeSigns[c.Change], definitions.TypeName(c.Type), c.Name)
 	switch {
-	case f.Type == folder.Labels:
-		text += "  " + f.Labels.String()
-	case f.From > 0 && f.To > 0:
-		text += fmt.Sprintf("  version %d -> %d", f.From, f.To)
-	case f.To > 0:
-		text += fmt.Sprintf("  version %d", f.To)
+	case c.Type == folder.Labels:
+		text += "  " + c.Labels.String()
+	case c.From > 0 && c.To > 0:
+		text += fmt.Sprintf("  version %d -> %d", c.From, c.To)
+	case c.To > 0:
+		text += fmt.Sprintf("  version %d", c.To)
 	}
-	if f.Pause {
+	if c.Pause {
 		text += "  paused"
 	}
 	return text
@@ -124,8 +124,8 @@ type Plan struct {
 }
 
 // PausedInFile reports whether the file of an association pauses it.
-func (r *Plan) PausedInFile(association string) bool {
-	return slices.Contains(r.pausedInFile, association)
+func (p *Plan) PausedInFile(association string) bool {
+	return slices.Contains(p.pausedInFile, association)
 }
 
 // Compare plans the changes that make the fleet match the items of dir. With contents,
@@ -166,7 +166,7 @@ type folderItems struct {
 
 // planType plans the changes for one type. It also updates local: it drops the items whose stored
 // version this release cannot read, and converts the others in local.byType.
-func (r *Plan) planType(ctx context.Context, api *client.Client, t definition.Type, local *folderItems, prune Scope, contents bool) error {
+func (p *Plan) planType(ctx context.Context, api *client.Client, t definition.Type, local *folderItems, prune Scope, contents bool) error {
 	managed := len(local.byType[t.Name]) > 0
 	if !managed && !prune.on {
 		return nil
@@ -187,39 +187,39 @@ func (r *Plan) planType(ctx context.Context, api *client.Client, t definition.Ty
 	}
 
 	if managed {
-		local.all = r.skipUnreadable(t, have, local.all, prune)
+		local.all = p.skipUnreadable(t, have, local.all, prune)
 	}
-	items, err := r.convertItems(ctx, api, t.Name, local, have)
+	items, err := p.convertItems(ctx, api, t.Name, local, have)
 	if err != nil {
 		return err
 	}
 	local.byType[t.Name] = items
 
-	r.counts[t.Name] = len(have.inUse)
-	if err := r.planItems(items, have); err != nil {
+	p.counts[t.Name] = len(have.inUse)
+	if err := p.planItems(items, have); err != nil {
 		return err
 	}
-	r.planRemovals(t, have, prune, managed)
+	p.planRemovals(t, have, prune, managed)
 
 	// A window or other owned work that someone adds before the commit would escape pruning, and run
 	// with this folder's values. The voters detect that from the count, which only a caller who may
 	// read everything can supply.
 	prunesAllWork := managed && isOwned(t.Name) && prune.coversAll()
 	if prunesAllWork && !api.Limited() {
-		r.basis.Totals = append(r.basis.Totals, fleet.DefinitionTotal{Type: t.Name, Count: len(have.inUse)})
+		p.basis.Totals = append(p.basis.Totals, fleet.DefinitionTotal{Type: t.Name, Count: len(have.inUse)})
 	}
 	return nil
 }
 
 // convertItems returns the items of one type as they would be stored. For some types, that is not
 // the text of their files.
-func (r *Plan) convertItems(ctx context.Context, api *client.Client, typ string, local *folderItems, have *stored) ([]*folder.Item, error) {
+func (p *Plan) convertItems(ctx context.Context, api *client.Client, typ string, local *folderItems, have *stored) ([]*folder.Item, error) {
 	items := itemsOfType(local.all, typ)
 	switch {
 	case typ == fleet.RoleType:
-		return r.pinRoles(ctx, api, items, local.byType[folder.Document], have)
+		return p.pinRoles(ctx, api, items, local.byType[folder.Document], have)
 	case isConverted(typ):
-		return r.planConversions(ctx, api, typ, local.all, have)
+		return p.planConversions(ctx, api, typ, local.all, have)
 	}
 	return items, nil
 }
@@ -230,7 +230,7 @@ func itemsOfType(items []*folder.Item, typ string) []*folder.Item {
 
 // planItems plans to create or update the items of one type. It deletes them from have.newest,
 // which leaves the definitions that exist only in the fleet.
-func (r *Plan) planItems(items []*folder.Item, have *stored) error {
+func (p *Plan) planItems(items []*folder.Item, have *stored) error {
 	for _, item := range items {
 		v, exists := have.newest[item.Name]
 		delete(have.newest, item.Name)
@@ -238,9 +238,9 @@ func (r *Plan) planItems(items []*folder.Item, have *stored) error {
 		// Adopt the details of the stored version that do not count as a difference. v is zero for a new item.
 		item = keepOwner(item, &v)
 		item = keepLineEnds(item, &v)
-		r.Pinned = append(r.Pinned, have.pinOf(item)...)
+		p.Pinned = append(p.Pinned, have.pinOf(item)...)
 
-		change := Change{Type: item.Type, Name: item.Name, Pause: r.pauses[item.Key()], Item: item}
+		change := Change{Type: item.Type, Name: item.Name, Pause: p.pauses[item.Key()], Item: item}
 		switch {
 		case !exists:
 			change.Change = Create
@@ -252,17 +252,17 @@ func (r *Plan) planItems(items []*folder.Item, have *stored) error {
 			change.From = v.Version
 			change.Have = &v
 		default:
-			r.basis.Unchanged = append(r.basis.Unchanged, fleet.NewestVersion{Type: item.Type, Name: item.Name, Version: v.Version})
+			p.basis.Unchanged = append(p.basis.Unchanged, fleet.NewestVersion{Type: item.Type, Name: item.Name, Version: v.Version})
 			continue
 		}
-		r.Changes = append(r.Changes, change)
+		p.Changes = append(p.Changes, change)
 	}
 	return nil
 }
 
 // planRemovals handles the definitions that planItems left in have.newest. managed is whether
 // the folder has any definition of their type.
-func (r *Plan) planRemovals(t definition.Type, have *stored, prune Scope, managed bool) {
+func (p *Plan) planRemovals(t definition.Type, have *stored, prune Scope, managed bool) {
 	for _, name := range slices.Sorted(maps.Keys(have.newest)) {
 		v := have.newest[name]
 		covered := prune.covers(name)
@@ -270,11 +270,11 @@ func (r *Plan) planRemovals(t definition.Type, have *stored, prune Scope, manage
 		case definitions.IsSecret(v.Attributes), t.HasFiles:
 		// Never pruned, because a folder cannot bring them back.
 		case covered && managed:
-			r.Changes = append(r.Changes, Change{Change: Remove, Type: t.Name, Name: name, From: v.Version, Have: &v})
+			p.Changes = append(p.Changes, Change{Change: Remove, Type: t.Name, Name: name, From: v.Version, Have: &v})
 		case covered:
-			r.spared[t.Name] = append(r.spared[t.Name], name)
+			p.spared[t.Name] = append(p.spared[t.Name], name)
 		case managed:
-			r.Extra++
+			p.Extra++
 		}
 	}
 }
@@ -308,10 +308,10 @@ func keepLineEnds(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
 // Warnings returns the plan's warnings. They include pinned versions, and definitions that are
 // not pruned because the folder has none of their type, as happens when the last such file is
 // deleted.
-func (r *Plan) Warnings() []fleet.Warning {
-	warnings := append(definitions.Warnings(r.Pinned), r.warnings...)
-	for _, typ := range slices.Sorted(maps.Keys(r.spared)) {
-		names := r.spared[typ]
+func (p *Plan) Warnings() []fleet.Warning {
+	warnings := append(definitions.Warnings(p.Pinned), p.warnings...)
+	for _, typ := range slices.Sorted(maps.Keys(p.spared)) {
+		names := p.spared[typ]
 		noun := definitions.TypeName(typ)
 		remain := definitions.Plural(typ) + " remain in the fleet"
 		if definition.Of(typ).GrantsAccess {
@@ -360,13 +360,13 @@ func NewScope(all bool, paths []string) (Scope, error) {
 }
 
 // coversAll reports whether pruning is on, and not limited to some paths.
-func (p Scope) coversAll() bool { return p.on && len(p.paths) == 0 }
+func (s Scope) coversAll() bool { return s.on && len(s.paths) == 0 }
 
 // covers reports whether a definition is in the scope. Only the names of parameters
 // and grants start with a slash.
-func (p Scope) covers(name string) bool {
-	if !p.on {
+func (s Scope) covers(name string) bool {
+	if !s.on {
 		return false
 	}
-	return len(p.paths) == 0 || slices.ContainsFunc(p.paths, func(path string) bool { return fleet.Covers(path, name) })
+	return len(s.paths) == 0 || slices.ContainsFunc(s.paths, func(path string) bool { return fleet.Covers(path, name) })
 }

@@ -70,8 +70,8 @@ func resolveLabeledHosts(labels folder.HostLabels, visible []fleet.NodeView) (ma
 
 // exportLabels updates the folder's file of labels. It never creates one, because earlier releases
 // could not read the folder, and applying it would need more permissions than before.
-func (x *Edit) exportLabels(ctx context.Context, api *client.Client, prune Scope) error {
-	file, err := loadLabelFile(ctx, api, x.Folder.Items)
+func (e *Edit) exportLabels(ctx context.Context, api *client.Client, prune Scope) error {
+	file, err := loadLabelFile(ctx, api, e.Folder.Items)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (x *Edit) exportLabels(ctx context.Context, api *client.Client, prune Scope
 	if exported := file.exported(prune); !maps.EqualFunc(exported, file.labels, maps.Equal) {
 		item.Content = folder.FormatLabels(exported)
 	}
-	x.Items = append(x.Items, &item)
+	e.Items = append(e.Items, &item)
 	return nil
 }
 

@@ -61,7 +61,7 @@ func (l *LabelChange) request() client.LabelRequest {
 }
 
 // planLabels plans the changes for the folder's file of labels, if it has one.
-func (r *Plan) planLabels(ctx context.Context, api *client.Client, dir string, items []*folder.Item, prune Scope) error {
+func (p *Plan) planLabels(ctx context.Context, api *client.Client, dir string, items []*folder.Item, prune Scope) error {
 	file, err := loadLabelFile(ctx, api, items)
 	if err != nil {
 		return err
@@ -71,20 +71,20 @@ func (r *Plan) planLabels(ctx context.Context, api *client.Client, dir string, i
 	}
 
 	var missing []string
-	r.labels = map[fleet.NodeID]map[string]string{}
+	p.labels = map[fleet.NodeID]map[string]string{}
 	for _, name := range file.labels.Hosts() {
 		host, found := file.hosts[name]
 		if !found {
 			missing = append(missing, name)
 			continue
 		}
-		r.labels[host.InstanceId] = file.labels[name]
-		r.Changes = append(r.Changes, labelChanges(host, file.labels[name], prune)...)
+		p.labels[host.InstanceId] = file.labels[name]
+		p.Changes = append(p.Changes, labelChanges(host, file.labels[name], prune)...)
 	}
 
 	if len(missing) > 0 {
 		path := filepath.Join(dir, file.item.File)
-		r.Mistakes = append(r.Mistakes, fleet.Warning{
+		p.Mistakes = append(p.Mistakes, fleet.Warning{
 			Message: fmt.Sprintf("%s: cannot label %s: not in the fleet, or outside your roles", path, nodeset.Fold(missing)),
 			Remedy:  "apply again after they have joined, or remove them from the file",
 		})
@@ -113,7 +113,7 @@ func labelChanges(host fleet.NodeView, wanted map[string]string, prune Scope) (c
 }
 
 // coversLabels reports whether labels may be pruned. They have no path.
-func (p Scope) coversLabels() bool { return p.on && len(p.paths) == 0 }
+func (s Scope) coversLabels() bool { return s.on && len(s.paths) == 0 }
 
 // labelsToSet returns the wanted labels that a host lacks, or has with another value.
 func labelsToSet(host fleet.NodeView, wanted map[string]string) map[string]string {
@@ -127,9 +127,9 @@ func labelsToSet(host fleet.NodeView, wanted map[string]string) map[string]strin
 }
 
 // relabeledHosts returns all labels that each changed host has after the plan.
-func (r *Plan) relabeledHosts() map[fleet.NodeID]map[string]string {
+func (p *Plan) relabeledHosts() map[fleet.NodeID]map[string]string {
 	after := map[fleet.NodeID]map[string]string{}
-	for _, change := range r.Changes {
+	for _, change := range p.Changes {
 		if change.Type != folder.Labels {
 			continue
 		}
@@ -158,8 +158,8 @@ func sendLabels(ctx context.Context, api *client.Client, changes []Change) error
 }
 
 // checkLabelsCurrent fails if a host no longer has a label that the folder gives it.
-func (r *Plan) checkLabelsCurrent(ctx context.Context, api *client.Client) error {
-	if len(r.labels) == 0 {
+func (p *Plan) checkLabelsCurrent(ctx context.Context, api *client.Client) error {
+	if len(p.labels) == 0 {
 		return nil
 	}
 	hosts, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
@@ -168,7 +168,7 @@ func (r *Plan) checkLabelsCurrent(ctx context.Context, api *client.Client) error
 	}
 
 	for _, host := range hosts {
-		if len(labelsToSet(host, r.labels[host.InstanceId])) > 0 {
+		if len(labelsToSet(host, p.labels[host.InstanceId])) > 0 {
 			return fleet.Errorf(fleet.Conflict, "this folder is no longer in effect: another change replaced labels of %s", host.Name).
 				WithHint("see the differences with: fleet diff DIR")
 		}

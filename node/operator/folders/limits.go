@@ -10,15 +10,15 @@ import (
 )
 
 // CheckLimits returns the limit or invalid definition at which Apply would stop partway, if any.
-func (r *Plan) CheckLimits(ctx context.Context, api *client.Client) error {
-	if err := r.checkCounts(); err != nil {
+func (p *Plan) CheckLimits(ctx context.Context, api *client.Client) error {
+	if err := p.checkCounts(); err != nil {
 		return err
 	}
 
 	// Rehearse Apply. The client collects its requests instead of sending them, and passes them to
 	// previewRejection.
 	ctx = client.WithReviewer(ctx, previewRejection)
-	_, err := api.Review(ctx, r.Rehearsal(api))
+	_, err := api.Review(ctx, p.Rehearsal(api))
 	if kind := fleet.KindOf(err); kind == fleet.TooLarge || kind == fleet.Invalid {
 		return err
 	}
@@ -27,18 +27,18 @@ func (r *Plan) CheckLimits(ctx context.Context, api *client.Client) error {
 
 // checkCounts fails if the plan would exceed the maximum number of definitions of a type. The client
 // checks this itself, because older voters cannot preview changes.
-func (r *Plan) checkCounts() error {
+func (p *Plan) checkCounts() error {
 	added := map[string]int{}
-	for _, change := range r.Changes {
+	for _, change := range p.Changes {
 		if change.Change == Create {
 			added[change.Type]++
 		}
 	}
 
 	for _, t := range definition.InFolders() {
-		if n := added[t.Name]; n > 0 && t.Max > 0 && r.counts[t.Name]+n > t.Max {
+		if n := added[t.Name]; n > 0 && t.Max > 0 && p.counts[t.Name]+n > t.Max {
 			return fleet.Errorf(fleet.TooLarge, "the limit is %d %s: the fleet has %d, and the folder adds %d",
-				t.Max, t.Plural(), r.counts[t.Name], n).
+				t.Max, t.Plural(), p.counts[t.Name], n).
 				WithHint("combine some, or remove some first: apply prunes only after it has stored everything")
 		}
 	}

@@ -22,11 +22,11 @@ import (
 
 // lint adds the folder's mistakes to the plan. It can also plan to pause an association; see
 // pauseUnsafeChecks. items are the files in dir, and converted has them by type as they would be stored.
-func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items []*folder.Item, converted map[string][]*folder.Item) {
+func (p *Plan) lint(ctx context.Context, api *client.Client, dir string, items []*folder.Item, converted map[string][]*folder.Item) {
 	// The linter must see the definitions and labels as they will be after the plan is applied.
-	linter := associations.NewLinter(ctx, api, newPlannedStore(ctx, api, r.Changes))
-	linter.AssumeLabels(r.relabeledHosts())
-	r.linter = linter
+	linter := associations.NewLinter(ctx, api, newPlannedStore(ctx, api, p.Changes))
+	linter.AssumeLabels(p.relabeledHosts())
+	p.linter = linter
 
 	files := map[string]definitions.File{}
 	for _, item := range items {
@@ -34,7 +34,7 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 		files[item.Key()] = f
 		if item.Type == folder.Document {
 			linter.Documents = append(linter.Documents, f)
-			r.Mistakes = append(r.Mistakes, definitions.DocumentMistakes(f.Path, f.Content)...)
+			p.Mistakes = append(p.Mistakes, definitions.DocumentMistakes(f.Path, f.Content)...)
 		}
 	}
 
@@ -42,10 +42,10 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 	for _, item := range converted[fleet.WindowType] {
 		if w, err := window.Parse(item.Content); err == nil {
 			labelMistakes := linter.Labels("window "+item.Name, w, files[item.Key()])
-			r.Mistakes = slices.Concat(r.Mistakes, labelMistakes, linter.UnsafeTasks(w))
+			p.Mistakes = slices.Concat(p.Mistakes, labelMistakes, linter.UnsafeTasks(w))
 		}
 	}
-	r.warnOfOpenRuns(ctx, api)
+	p.warnOfOpenRuns(ctx, api)
 
 	drafts := map[string]*associations.Draft{}
 	for _, item := range converted[fleet.AssociationType] {
@@ -56,36 +56,36 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 	if len(drafts) == 0 {
 		return
 	}
-	for _, c := range r.Changes {
+	for _, c := range p.Changes {
 		if c.Type == fleet.AssociationType && c.Change == Remove {
 			linter.Remove(c.Name)
 		}
 	}
 
-	r.Associations = slices.Sorted(maps.Keys(drafts))
-	r.pauseUnsafeChecks(drafts)
-	r.addAssociationMistakes(drafts)
-	r.findFailedRollouts(ctx, api, files)
+	p.Associations = slices.Sorted(maps.Keys(drafts))
+	p.pauseUnsafeChecks(drafts)
+	p.addAssociationMistakes(drafts)
+	p.findFailedRollouts(ctx, api, files)
 }
 
-func (r *Plan) addAssociationMistakes(drafts map[string]*associations.Draft) {
-	grantsChange := slices.ContainsFunc(r.Changes, func(f Change) bool { return f.Type == fleet.GrantType })
-	for _, name := range r.Associations {
-		r.Mistakes = append(r.Mistakes, drafts[name].Mistakes()...)
+func (p *Plan) addAssociationMistakes(drafts map[string]*associations.Draft) {
+	grantsChange := slices.ContainsFunc(p.Changes, func(f Change) bool { return f.Type == fleet.GrantType })
+	for _, name := range p.Associations {
+		p.Mistakes = append(p.Mistakes, drafts[name].Mistakes()...)
 		if !grantsChange { // otherwise the plan may add the missing grants
-			r.Mistakes = append(r.Mistakes, drafts[name].MissingGrants()...)
+			p.Mistakes = append(p.Mistakes, drafts[name].MissingGrants()...)
 		}
 		for _, note := range drafts[name].ClusterNotes() {
-			r.warnings = append(r.warnings, fleet.Warning{Message: "association " + name + ": " + note})
+			p.warnings = append(p.warnings, fleet.Warning{Message: "association " + name + ": " + note})
 		}
 	}
 }
 
 // findFailedRollouts reports the folder's unchanged associations whose last rollout failed, because
 // Apply starts no new one for them. files has their source, by Item.Key.
-func (r *Plan) findFailedRollouts(ctx context.Context, api *client.Client, files map[string]definitions.File) {
+func (p *Plan) findFailedRollouts(ctx context.Context, api *client.Client, files map[string]definitions.File) {
 	changed := map[string]bool{}
-	for _, c := range r.Changes {
+	for _, c := range p.Changes {
 		if c.Type == fleet.AssociationType {
 			changed[c.Name] = true
 		}
@@ -93,13 +93,13 @@ func (r *Plan) findFailedRollouts(ctx context.Context, api *client.Client, files
 
 	states, err := api.Associations(ctx, "")
 	if err != nil {
-		r.Failed = append(r.Failed, fleet.Warning{Message: "cannot check for failed rollouts: " + err.Error()})
+		p.Failed = append(p.Failed, fleet.Warning{Message: "cannot check for failed rollouts: " + err.Error()})
 		return
 	}
-	r.States = states
+	p.States = states
 
-	for _, v := range r.States {
-		inFolder := slices.Contains(r.Associations, v.Name)
+	for _, v := range p.States {
+		inFolder := slices.Contains(p.Associations, v.Name)
 		if !inFolder || changed[v.Name] || !rolloutFailed(&v) {
 			continue
 		}
@@ -109,19 +109,19 @@ func (r *Plan) findFailedRollouts(ctx context.Context, api *client.Client, files
 				files[item.Key()].Path, v.Name, v.Version, associations.RolloutEnding(v.Rollout)),
 			Remedy: fmt.Sprintf("see why with: fleet state show %s; try again with: fleet state run %[1]s", v.Name),
 		}
-		r.Failed = append(r.Failed, w)
+		p.Failed = append(p.Failed, w)
 	}
 }
 
 // pauseUnsafeChecks plans to pause each new or changed association that could modify hosts despite
 // Check=True. That parameter asks for a dry run, but not every step or agent release honors it.
-func (r *Plan) pauseUnsafeChecks(drafts map[string]*associations.Draft) {
-	for i, c := range r.Changes {
+func (p *Plan) pauseUnsafeChecks(drafts map[string]*associations.Draft) {
+	for i, c := range p.Changes {
 		if c.Type != fleet.AssociationType || c.Change == Remove {
 			continue
 		}
 		if draft := drafts[c.Name]; draft != nil && len(draft.UnsafeCheck()) > 0 {
-			r.Changes[i].Pause = true
+			p.Changes[i].Pause = true
 		}
 	}
 }
@@ -136,13 +136,13 @@ func rolloutFailed(v *fleet.AssociationView) bool {
 }
 
 // warnOfOpenRuns names the runs that pruning their runbook would end.
-func (r *Plan) warnOfOpenRuns(ctx context.Context, api *client.Client) {
-	for _, f := range r.Changes {
+func (p *Plan) warnOfOpenRuns(ctx context.Context, api *client.Client) {
+	for _, f := range p.Changes {
 		if f.Type != fleet.RunbookType || f.Change != Remove {
 			continue
 		}
 		if runs, _ := runbooks.Unfinished(ctx, api, f.Name); len(runs) > 0 { // the caller may not be able to read them
-			r.Mistakes = append(r.Mistakes, fleet.Warning{
+			p.Mistakes = append(p.Mistakes, fleet.Warning{
 				Message: fmt.Sprintf("pruning runbook %s ends its unfinished run %.8s without onCancel", f.Name, runs[0].ExecutionId),
 				Remedy:  "remove it first with: fleet runbook rm --stop " + f.Name,
 			})

@@ -11,9 +11,9 @@ import (
 
 // CheckOwners fails if the plan would make a lease the owner of an association or window. The voters
 // deny that too, but cannot name the files to edit.
-func (r *Plan) CheckOwners(ctx context.Context, api *client.Client) error {
+func (p *Plan) CheckOwners(ctx context.Context, api *client.Client) error {
 	var files []string
-	for _, c := range r.Changes {
+	for _, c := range p.Changes {
 		takesOwner := c.Type == fleet.AssociationType || c.Type == fleet.WindowType
 		if !takesOwner || c.Change == Remove || c.Pause { // a pause may need no new version
 			continue

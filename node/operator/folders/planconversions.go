@@ -19,7 +19,7 @@ import (
 // planConversions returns the folder's items of one type as they would be stored, and adds their
 // warnings and pauses to the plan. Definitions that the caller may not change are skipped if they
 // cannot be compared. It deletes those that must not be pruned from have.newest.
-func (r *Plan) planConversions(ctx context.Context, api *client.Client, typ string, items []*folder.Item,
+func (p *Plan) planConversions(ctx context.Context, api *client.Client, typ string, items []*folder.Item,
 	have *stored) (converted []*folder.Item, _ error) {
 	ofType := itemsOfType(items, typ)
 	if len(ofType) == 0 && len(have.newest) == 0 {
@@ -41,15 +41,15 @@ func (r *Plan) planConversions(ctx context.Context, api *client.Client, typ stri
 		ofType = childrenFirst(ofType)
 	}
 
-	// convertRunbook adds provisional changes to this copy. planItems later adds the final ones to r.
-	planned := slices.Clone(r.Changes)
+	// convertRunbook adds provisional changes to this copy. planItems later adds the final ones to p.
+	planned := slices.Clone(p.Changes)
 
 	var skipped []string
 	var problems []error
 	for _, item := range ofType {
 		old, visible := have.newest[item.Name]
 		d := pair{api: api, item: item, stored: &old, state: states[item.Name], planned: &planned, items: items}
-		result, err := forms[typ].convert(ctx, r, d)
+		result, err := forms[typ].convert(ctx, p, d)
 
 		// A caller with limited roles cannot tell what is missing from what they may not read.
 		hidden := api.Limited() && (!visible || err != nil)
@@ -58,7 +58,7 @@ func (r *Plan) planConversions(ctx context.Context, api *client.Client, typ stri
 		case !mayDefine(item.Name) && (hidden || denied):
 			skipped = append(skipped, item.Name)
 		case fleet.NewerObject.In(err):
-			r.skipDependent(item, have, err)
+			p.skipDependent(item, have, err)
 		case err != nil:
 			problems = append(problems, fmt.Errorf("%s: %w", item.File, err))
 		default:
@@ -68,19 +68,19 @@ func (r *Plan) planConversions(ctx context.Context, api *client.Client, typ stri
 
 	have.keepFromPruning(typ, converted, mayDefine)
 	if len(skipped) > 0 {
-		r.warnf("to apply them, use an operator with "+permissionFor(typ),
+		p.warnf("to apply them, use an operator with "+permissionFor(typ),
 			"skipped %s that you cannot read, or that refer to what you cannot read: %s", definitions.Plural(typ), folder.Sample(skipped))
 	}
 	return converted, errors.Join(problems...)
 }
 
-func (r *Plan) warnf(remedy, format string, args ...any) {
-	r.warnings = append(r.warnings, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
+func (p *Plan) warnf(remedy, format string, args ...any) {
+	p.warnings = append(p.warnings, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
 }
 
 // mistakef is warnf for a warning that --strict makes an error.
-func (r *Plan) mistakef(remedy, format string, args ...any) {
-	r.Mistakes = append(r.Mistakes, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
+func (p *Plan) mistakef(remedy, format string, args ...any) {
+	p.Mistakes = append(p.Mistakes, fleet.Warning{Message: fmt.Sprintf(format, args...), Remedy: remedy})
 }
 
 // asStored returns a copy of an item with the content and attributes of a stored version.

@@ -11,9 +11,9 @@ import (
 
 // PreviewHosts asks hosts what applying the plan would change on them. It stores no definition.
 // starting is called before the hosts of each association are asked.
-func (r *Plan) PreviewHosts(ctx context.Context, starting func(association string, hosts int)) ([]associations.Preview, error) {
-	planned := associations.Planned{Unstored: r.wouldStore, Relabels: len(r.relabeledHosts()) > 0}
-	for _, change := range r.Changes {
+func (p *Plan) PreviewHosts(ctx context.Context, starting func(association string, hosts int)) ([]associations.Preview, error) {
+	planned := associations.Planned{Unstored: p.wouldStore, Relabels: len(p.relabeledHosts()) > 0}
+	for _, change := range p.Changes {
 		if change.Type == definition.Parameter {
 			planned.Parameters = append(planned.Parameters, change.Name)
 		}
@@ -21,11 +21,11 @@ func (r *Plan) PreviewHosts(ctx context.Context, starting func(association strin
 			planned.Grants = append(planned.Grants, change.Name)
 		}
 	}
-	return r.linter.Preview(ctx, planned, starting)
+	return p.linter.Preview(ctx, planned, starting)
 }
 
 // wouldStore reports whether a version exists only after the plan is applied.
-func (r *Plan) wouldStore(u ssm.Use) bool {
-	change := findChange(r.Changes, u.Type, u.Name)
+func (p *Plan) wouldStore(u ssm.Use) bool {
+	change := findChange(p.Changes, u.Type, u.Name)
 	return change != nil && u.Version > change.From
 }

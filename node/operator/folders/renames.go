@@ -9,9 +9,9 @@ import (
 
 // RenameWarnings warns if the plan may rename an association. To the fleet, that is a new
 // association, which has no active version for hosts to go back to.
-func (r *Plan) RenameWarnings() []fleet.Warning {
+func (p *Plan) RenameWarnings() []fleet.Warning {
 	names := map[string][]string{} // by kind of change
-	for _, c := range r.Changes {
+	for _, c := range p.Changes {
 		if c.Type == fleet.AssociationType {
 			names[c.Change] = append(names[c.Change], c.Name)
 		}

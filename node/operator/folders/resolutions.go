@@ -69,7 +69,7 @@ func compareKeys(a, b resolvedName) int {
 
 // warnOfOutsideChanges warns if a window's names resolve differently because of changes
 // outside the folder, which were not reviewed with it.
-func (r *Plan) warnOfOutsideChanges(what string, current, planned *fleet.Window, items []*folder.Item) {
+func (p *Plan) warnOfOutsideChanges(what string, current, planned *fleet.Window, items []*folder.Item) {
 	before, after := resolutions(current), resolutions(planned)
 	for _, key := range slices.SortedFunc(maps.Keys(after), compareKeys) {
 		if before[key] == nil || slices.Equal(before[key], after[key]) {
@@ -81,9 +81,9 @@ func (r *Plan) warnOfOutsideChanges(what string, current, planned *fleet.Window,
 		outsideRunbook := key.kind == runbookName && find(items, fleet.RunbookType, name) == nil
 		switch {
 		case key.kind == hostNames:
-			r.warnf("review them with: fleet node ls", "%s: %s now resolves to different hosts", what, key.name)
+			p.warnf("review them with: fleet node ls", "%s: %s now resolves to different hosts", what, key.name)
 		case outsideDocument, outsideRunbook:
-			r.warnf("review it with: fleet "+key.kind+" diff "+name,
+			p.warnf("review it with: fleet "+key.kind+" diff "+name,
 				"%s: this change runs another version of %s, which is not in the folder", what, name)
 		}
 	}

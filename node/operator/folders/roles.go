@@ -50,7 +50,7 @@ func roleFile(name string, content []byte) ([]byte, error) {
 // pinRoles returns the folder's roles as they would be stored after the planned document
 // changes. For a caller who may not change roles, it skips those that cannot be compared, and
 // keeps all stored roles from being pruned.
-func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, documents []*folder.Item, have *stored) (pinned []*folder.Item, _ error) {
+func (p *Plan) pinRoles(ctx context.Context, api *client.Client, items, documents []*folder.Item, have *stored) (pinned []*folder.Item, _ error) {
 	if len(items)+len(have.newest)+len(have.unreadable) == 0 {
 		return nil, nil
 	}
@@ -59,11 +59,11 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		return nil, err
 	}
 
-	pinner := access.NewPinner(newPlannedStore(ctx, api, r.Changes))
+	pinner := access.NewPinner(newPlannedStore(ctx, api, p.Changes))
 	var skipped []string
-	r.RoleFiles = map[string]string{}
+	p.RoleFiles = map[string]string{}
 	for _, item := range items {
-		r.RoleFiles[item.Name] = item.File
+		p.RoleFiles[item.Name] = item.File
 		old, visible := have.newest[item.Name]
 		role, warnings, err := pinRole(pinner, item)
 
@@ -75,7 +75,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 			skipped = append(skipped, item.Name)
 			continue
 		case fleet.NewerObject.In(err): // the role names a document that this release cannot read
-			r.skipDependent(item, have, err)
+			p.skipDependent(item, have, err)
 			continue
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", item.File, err)
@@ -83,8 +83,8 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 
 		if !definitions.Matches(&old, role.Content, nil) {
 			before, after := roleOf(old.Bytes()), roleOf(role.Content)
-			r.warnings = slices.Concat(
-				r.warnings,
+			p.warnings = slices.Concat(
+				p.warnings,
 				warnings,
 				outsideEditWarnings(&old, role, documents),
 				access.ReviewRoleApprovers(ctx, api, item.Name, before.Approvers, after.Approvers),
@@ -96,7 +96,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 
 	have.keepFromPruning(fleet.RoleType, pinned, func(string) bool { return mayDefine })
 	if len(skipped) > 0 {
-		r.warnings = append(r.warnings, fleet.Warning{
+		p.warnings = append(p.warnings, fleet.Warning{
 			Message: "skipped roles that you cannot read, or whose documents you cannot read: " + folder.Sample(skipped),
 			Remedy:  "to apply them, use an operator with the permission " + defineRole,
 		})

@@ -106,7 +106,7 @@ func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err e
 
 // warnOfOutsidePins warns if a runbook would pin a different version of a definition that is
 // outside the folder, and so was not reviewed with it.
-func (r *Plan) warnOfOutsidePins(old *fleet.DefinitionView, item *folder.Item, items []*folder.Item) {
+func (p *Plan) warnOfOutsidePins(old *fleet.DefinitionView, item *folder.Item, items []*folder.Item) {
 	before, _ := runbooks.PinsOf(old) // unreadable pins are replaced
 	after, _ := runbooks.PinsOf(&fleet.DefinitionView{Attributes: item.Attributes})
 	for _, key := range slices.Sorted(maps.Keys(before)) {
@@ -119,18 +119,18 @@ func (r *Plan) warnOfOutsidePins(old *fleet.DefinitionView, item *folder.Item, i
 		typ, reference, _ := strings.Cut(key, "/")
 		name, _ := fleet.CutSelector(document.NameOf(reference))
 		if find(items, typ, name) == nil {
-			r.warnf("review it with: "+definitions.Command(typ)+" diff "+name,
+			p.warnf("review it with: "+definitions.Command(typ)+" diff "+name,
 				"runbook %s: this change runs another version of %s, which is not in the folder", item.Name, name)
 		}
 	}
 }
 
 // checkPrunedChildren returns an error if the plan removes a runbook that one of the items starts.
-func (r *Plan) checkPrunedChildren(items []*folder.Item) error {
+func (p *Plan) checkPrunedChildren(items []*folder.Item) error {
 	for _, item := range items {
 		for _, name := range childrenOf(item) {
 			removesChild := func(c Change) bool { return c.Change == Remove && c.Type == fleet.RunbookType && c.Name == name }
-			if slices.ContainsFunc(r.Changes, removesChild) {
+			if slices.ContainsFunc(p.Changes, removesChild) {
 				return fleet.Errorf(fleet.NotFound, "%s: runbook %s is not in the folder, and would be pruned", item.File, name)
 			}
 		}

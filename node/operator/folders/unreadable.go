@@ -19,7 +19,7 @@ import (
 // invalidItem is the error for a definition in a folder that fails validation.
 type invalidItem struct{ error }
 
-func (e invalidItem) Unwrap() error { return e.error }
+func (ii invalidItem) Unwrap() error { return ii.error }
 
 // MayBeNewer reports whether an error from Read could come from files that a newer release
 // exported. Only the fleet can tell those from mistakes; see ReadAgainst.
@@ -86,14 +86,14 @@ func (s *stored) setAsideUnreadable(typ string) {
 
 // skipUnreadable records the unreadable definitions of a type, and returns the folder's items
 // without them.
-func (r *Plan) skipUnreadable(t definition.Type, have *stored, items []*folder.Item, prune Scope) []*folder.Item {
+func (p *Plan) skipUnreadable(t definition.Type, have *stored, items []*folder.Item, prune Scope) []*folder.Item {
 	for _, name := range slices.Sorted(maps.Keys(have.unreadable)) {
 		inFolder := find(items, t.Name, name) != nil
 		wouldPrune := prune.covers(name) && !t.HasFiles
 		if inFolder || wouldPrune {
-			r.skip(t.Name, have.unreadable[name])
+			p.skip(t.Name, have.unreadable[name])
 		} else {
-			r.Unreadable = append(r.Unreadable, have.unreadable[name])
+			p.Unreadable = append(p.Unreadable, have.unreadable[name])
 		}
 	}
 
@@ -105,18 +105,18 @@ func (r *Plan) skipUnreadable(t definition.Type, have *stored, items []*folder.I
 
 // skipDependent leaves an item as it is in the fleet, because it refers to an unreadable
 // definition. cause is the error of its conversion.
-func (r *Plan) skipDependent(item *folder.Item, have *stored, cause error) {
+func (p *Plan) skipDependent(item *folder.Item, have *stored, cause error) {
 	delete(have.newest, item.Name) // or it would be pruned
-	r.skip(item.Type, definition.Unreadable{Noun: definitions.TypeName(item.Type), Name: item.Name, Reason: cause.Error()})
+	p.skip(item.Type, definition.Unreadable{Noun: definitions.TypeName(item.Type), Name: item.Name, Reason: cause.Error()})
 }
 
 // skip records that the plan leaves a definition as it is in the fleet.
-func (r *Plan) skip(typ string, u definition.Unreadable) {
-	r.Skipped = append(r.Skipped, u)
+func (p *Plan) skip(typ string, u definition.Unreadable) {
+	p.Skipped = append(p.Skipped, u)
 
 	usesOthers := isOwned(typ) || typ == folder.Document
 	if usesOthers {
-		r.skippedWork = append(r.skippedWork, u.Noun+" "+u.Name)
+		p.skippedWork = append(p.skippedWork, u.Noun+" "+u.Name)
 	}
 }
 
@@ -126,48 +126,48 @@ var inputTypes = []string{folder.Document, folder.Parameter, folder.Baseline, fl
 
 // keepInputsOfSkippedWork drops the removals that could break a skipped definition. Its stored
 // version stays in effect, and can need what the folder no longer has.
-func (r *Plan) keepInputsOfSkippedWork() {
-	if len(r.skippedWork) == 0 {
+func (p *Plan) keepInputsOfSkippedWork() {
+	if len(p.skippedWork) == 0 {
 		return
 	}
 
 	changes := []Change{}
 	var kept []string
-	for _, change := range r.Changes {
+	for _, change := range p.Changes {
 		if change.Change == Remove && slices.Contains(inputTypes, change.Type) {
 			kept = append(kept, definitions.TypeName(change.Type)+" "+change.Name)
 		} else {
 			changes = append(changes, change)
 		}
 	}
-	r.Changes = changes
+	p.Changes = changes
 
 	if len(kept) > 0 {
-		r.warnings = append(r.warnings, fleet.Warning{
-			Message: fmt.Sprintf("not pruning %s, which the skipped %s may use", folder.Sample(kept), folder.Sample(r.skippedWork)),
+		p.warnings = append(p.warnings, fleet.Warning{
+			Message: fmt.Sprintf("not pruning %s, which the skipped %s may use", folder.Sample(kept), folder.Sample(p.skippedWork)),
 			Remedy:  "upgrade fleet on this machine, and apply again",
 		})
 	}
 }
 
 // skipUnreadable records the unreadable definitions of a type, and adds their keys to kept.
-func (x *Edit) skipUnreadable(typ string, have *stored, kept map[string]bool) {
+func (e *Edit) skipUnreadable(typ string, have *stored, kept map[string]bool) {
 	for _, name := range slices.Sorted(maps.Keys(have.unreadable)) {
 		item := folder.Item{Type: typ, Name: name}
 		kept[item.Key()] = true
-		x.Skipped = append(x.Skipped, have.unreadable[name])
+		e.Skipped = append(e.Skipped, have.unreadable[name])
 	}
 }
 
 // unreadableFile returns the folder's version of an item and its problem, if this release cannot
 // read it. Nothing shows whether the cause is a newer field or a mistake.
-func (x *Edit) unreadableFile(item *folder.Item) (*folder.Item, error) {
+func (e *Edit) unreadableFile(item *folder.Item) (*folder.Item, error) {
 	// folder.Open rejects unknown keys in a file of parameters. An invalid value may be replaced.
 	if item.Type == folder.Parameter {
 		return nil, nil
 	}
 
-	old := find(x.Folder.Items, item.Type, item.Name)
+	old := find(e.Folder.Items, item.Type, item.Name)
 	if old == nil {
 		return nil, nil
 	}
@@ -175,22 +175,22 @@ func (x *Edit) unreadableFile(item *folder.Item) (*folder.Item, error) {
 }
 
 // skipUnreadableFile reports whether an export must leave an item's file as it is, and records that.
-func (x *Edit) skipUnreadableFile(item *folder.Item) bool {
-	old, problem := x.unreadableFile(item)
+func (e *Edit) skipUnreadableFile(item *folder.Item) bool {
+	old, problem := e.unreadableFile(item)
 	if problem == nil {
 		return false
 	}
 
 	reason := problem.Error() + " (if that is a mistake, correct or delete the file)"
-	x.Skipped = append(x.Skipped, definition.Unreadable{Noun: "file", Name: x.Folder.Path(old.File), Reason: reason})
+	e.Skipped = append(e.Skipped, definition.Unreadable{Noun: "file", Name: e.Folder.Path(old.File), Reason: reason})
 	return true
 }
 
 // checkReplacedFiles fails if an import would replace a file that this release cannot read.
-func (x *Edit) checkReplacedFiles() error {
-	for _, item := range x.Items {
-		if old, problem := x.unreadableFile(item); problem != nil {
-			return fleet.Errorf(fleet.Invalid, "not replacing %s, which this release cannot read: %v", x.Folder.Path(old.File), problem).
+func (e *Edit) checkReplacedFiles() error {
+	for _, item := range e.Items {
+		if old, problem := e.unreadableFile(item); problem != nil {
+			return fleet.Errorf(fleet.Invalid, "not replacing %s, which this release cannot read: %v", e.Folder.Path(old.File), problem).
 				WithHint("if a newer release wrote the file, upgrade fleet on this machine; otherwise correct or delete the file").
 				Because(fleet.NewerObject)
 		}

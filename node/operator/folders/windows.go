@@ -9,8 +9,8 @@ package folders
 // Windows and associations are called "owned", because they run with the permissions of an owner.
 // They share this code: an association's "rollout" is a window with a single task.
 //
-// Most functions take a pair, d, which has both sides of one definition: d.item is its file, d.stored
-// its version in the fleet (zero if it is new), and d.state its current owner and whether it is paused.
+// Most functions take a pair, d, which has both sides of one definition: p.item is its file, p.stored
+// its version in the fleet (zero if it is new), and p.state its current owner and whether it is paused.
 
 import (
 	"bytes"
@@ -139,7 +139,7 @@ func planOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
 }
 
 // title names the definition in messages, as in "window nightly".
-func (d pair) title() string { return definitions.TypeName(d.item.Type) + " " + d.item.Name }
+func (p pair) title() string { return definitions.TypeName(p.item.Type) + " " + p.item.Name }
 
 // resolveOwned resolves the file of a window or association as if the planned changes were made.
 func resolveOwned(ctx context.Context, d pair) (*resolved, error) {
@@ -160,39 +160,39 @@ func resolveOwned(ctx context.Context, d pair) (*resolved, error) {
 }
 
 // planPause plans to pause a definition if its file asks for that. A file never resumes one.
-func (r *Plan) planPause(d pair, pausedInFile bool) {
-	r.pauses[d.item.Key()] = pausedInFile && !d.state.Paused
+func (p *Plan) planPause(d pair, pausedInFile bool) {
+	p.pauses[d.item.Key()] = pausedInFile && !d.state.Paused
 	if pausedInFile && d.item.Type == fleet.AssociationType {
-		r.pausedInFile = append(r.pausedInFile, d.item.Name)
+		p.pausedInFile = append(p.pausedInFile, d.item.Name)
 	}
 
 	if d.state.Paused && !pausedInFile {
 		remedy := "to resume it: " + definitions.Command(d.item.Type) + " resume " + d.item.Name
-		r.warnf(remedy, "%s is paused, and apply does not resume it", d.title())
+		p.warnf(remedy, "%s is paused, and apply does not resume it", d.title())
 	}
 }
 
 // warnIfCannotRun reports the problem of an unchanged definition, unless a planned change might fix it.
-func (r *Plan) warnIfCannotRun(d pair) {
+func (p *Plan) warnIfCannotRun(d pair) {
 	if d.state.Problem != "" && len(*d.planned) == 0 {
 		remedy := "for details: " + definitions.Command(d.item.Type) + " show " + d.item.Name
-		r.mistakef(remedy, "%s cannot run: %s", d.title(), d.state.Problem)
+		p.mistakef(remedy, "%s cannot run: %s", d.title(), d.state.Problem)
 	}
 }
 
 // warnOfNewVersion reports the effects of a new version that its file does not show.
-func (r *Plan) warnOfNewVersion(d pair, file *resolved, newOwner fleet.OperatorName) {
+func (p *Plan) warnOfNewVersion(d pair, file *resolved, newOwner fleet.OperatorName) {
 	for _, note := range file.notes {
-		r.warnf("", "%s: %s", d.title(), note)
+		p.warnf("", "%s: %s", d.title(), note)
 	}
 	if file.owner == "" && d.state.Owner != "" && d.state.Owner != newOwner {
-		r.warnf("to keep one owner, name a service account as Owner in "+d.item.File,
+		p.warnf("to keep one owner, name a service account as Owner in "+d.item.File,
 			"%s: with this change it runs as %s instead of %s", d.title(), newOwner, d.state.Owner)
 	}
 
 	// A new definition has no stored content, which fails to parse.
 	if was, err := storedWindow(d.item.Type, d.stored.Bytes()); err == nil {
-		r.warnOfOutsideChanges(d.title(), was, file.window, d.items)
+		p.warnOfOutsideChanges(d.title(), was, file.window, d.items)
 	}
 }
 

@@ -31,12 +31,12 @@ func (h *Host) Reviewable() bool {
 
 // Propose plans an installation on the hosts that are Reviewable after Scan. It returns the plan to
 // show to the operator, and the Approval to start if they agree.
-func (p *Set) Propose(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, Approval, error) {
+func (set *Set) Propose(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, Approval, error) {
 	// Use the same options as Set.Plan, with which Start plans the installation again.
-	o.For = p.need // the permissions that the caller needs on each host
+	o.For = set.need // the permissions that the caller needs on each host
 	o.VoterCanary = true
 
-	nodes := slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool { return !p.Hosts[n.InstanceId].Reviewable() })
+	nodes := slices.DeleteFunc(slices.Clone(set.nodes), func(n fleet.NodeView) bool { return !set.Hosts[n.InstanceId].Reviewable() })
 	if len(nodes) == 0 {
 		return rollout.Plan{}, Approval{}, nil
 	}

@@ -29,7 +29,7 @@ const (
 
 // checkBaselines compares the baseline of each report with the one that its host has now. It adds
 // warnings to the hosts, and marks a stored report as stale if its baseline has changed.
-func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored bool) error {
+func (set *Set) checkBaselines(ctx context.Context, api *client.Client, stored bool) error {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: baselineType, Contents: true})
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 	if stored {
 		// A new version of a baseline that approves the same patches does not make reports stale. The
 		// old version counts as unassigned only if its successor is too.
-		index.equivalent, err = p.equivalentBaselines(ctx, api, index.current)
+		index.equivalent, err = set.equivalentBaselines(ctx, api, index.current)
 		if err != nil {
 			return err
 		}
@@ -49,8 +49,8 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 		}
 	}
 
-	chosen, _ := fleet.CutSelector(p.baseline)
-	for _, h := range p.Hosts {
+	chosen, _ := fleet.CutSelector(set.baseline)
+	for _, h := range set.Hosts {
 		if h.Report != nil && h.Report.System() != "" {
 			index.annotate(h, chosen, stored)
 		}

@@ -77,28 +77,28 @@ func (o Options) literalParameters(operation string) map[string][]string {
 }
 
 // prepareParameters converts options to parameters of the patch document. It also records o.Baseline
-// in p, so that checkBaselines can later report the hosts that used another one.
-func (p *Set) prepareParameters(ctx context.Context, api *client.Client, operation string, o Options) (map[string][]string, error) {
+// in set, so that checkBaselines can later report the hosts that used another one.
+func (set *Set) prepareParameters(ctx context.Context, api *client.Client, operation string, o Options) (map[string][]string, error) {
 	params := o.literalParameters(operation)
 
-	err := p.checkSnapshot(ctx, api, operation, o)
+	err := set.checkSnapshot(ctx, api, operation, o)
 	if err != nil {
 		return nil, err
 	}
 	if len(o.Like) > 0 {
-		params["Like"], err = p.buildLikeParameter(ctx, api, o.Like)
+		params["Like"], err = set.buildLikeParameter(ctx, api, o.Like)
 		if err != nil {
 			return nil, fmt.Errorf("--like: %w", err)
 		}
 	}
 	if len(o.Via) > 0 {
-		params["Via"], err = p.buildViaParameter(ctx, api, o.Via)
+		params["Via"], err = set.buildViaParameter(ctx, api, o.Via)
 		if err != nil {
 			return nil, fmt.Errorf("--via: %w", err)
 		}
 	}
 
-	p.baseline = o.Baseline
+	set.baseline = o.Baseline
 	if o.Baseline == "" {
 		return params, nil
 	}
@@ -120,10 +120,10 @@ func findBaseline(ctx context.Context, api *client.Client, name string) (*fleet.
 	return definitions.Find(ctx, api, baselineType, name)
 }
 
-// restrict removes from p the hosts on which the caller's roles deny a command with these
-// parameters. It also adds the required permission to p.need, with which Plan checks named canaries.
-func (p *Set) restrict(ctx context.Context, api *client.Client, params map[string][]string) error {
-	s := p.Selection
+// restrict removes from set the hosts on which the caller's roles deny a command with these
+// parameters. It also adds the required permission to set.need, with which Plan checks named canaries.
+func (set *Set) restrict(ctx context.Context, api *client.Client, params map[string][]string) error {
+	s := set.Selection
 	if s == nil || !api.Limited() {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 		return err
 	}
 
-	// Restrict appends notes to the selection. Only those new ones are copied to p below.
+	// Restrict appends notes to the selection. Only those new ones are copied to set below.
 	earlierNotes := len(s.Notes)
 	if err := s.Restrict(ctx, api, command.Permission()); err != nil {
 		// If a role denies one parameter, name the flag with which the user has set it.
@@ -144,35 +144,35 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 		return err
 	}
 
-	p.nodes = s.Nodes
-	p.need = append(p.need, command.Permission())
-	p.Notes = append(p.Notes, s.Notes[earlierNotes:]...)
-	p.Hosts = NewSet(p.nodes, p.Now).Hosts
+	set.nodes = s.Nodes
+	set.need = append(set.need, command.Permission())
+	set.Notes = append(set.Notes, s.Notes[earlierNotes:]...)
+	set.Hosts = NewSet(set.nodes, set.Now).Hosts
 	return nil
 }
 
 // Scan scans the online hosts. A preview leaves their stored status as it is. started
 // receives the number of hosts.
-func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview bool, started func(hosts int)) error {
-	params, err := p.prepareParameters(ctx, api, patchspec.Scan, o)
+func (set *Set) Scan(ctx context.Context, api *client.Client, o Options, preview bool, started func(hosts int)) error {
+	params, err := set.prepareParameters(ctx, api, patchspec.Scan, o)
 	if err != nil {
 		return err
 	}
 	if preview {
 		params["Preview"] = []string{"true"}
 	}
-	if err := p.restrict(ctx, api, params); err != nil {
+	if err := set.restrict(ctx, api, params); err != nil {
 		return err
 	}
 
-	online, err := p.markOfflineHosts(ctx, api)
+	online, err := set.markOfflineHosts(ctx, api)
 	if err != nil {
 		return err
 	}
 
 	started(len(online))
 	if len(online) > 0 {
-		if err := p.sendScan(ctx, api, online, params, o); err != nil {
+		if err := set.sendScan(ctx, api, online, params, o); err != nil {
 			return err
 		}
 	}
@@ -180,23 +180,23 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 	// A scan stores its results in the inventory, and a preview does not. Test the parameter instead
 	// of the argument, because sendScan may have turned a preview into a plain scan.
 	if params["Preview"] == nil {
-		p.awaitIndex(ctx, api)
+		set.awaitIndex(ctx, api)
 	}
-	return p.checkBaselines(ctx, api, freshReports)
+	return set.checkBaselines(ctx, api, freshReports)
 }
 
 // markOfflineHosts sets the Reason of each offline host, and returns the other hosts.
-func (p *Set) markOfflineHosts(ctx context.Context, api *client.Client) (online []fleet.NodeView, _ error) {
+func (set *Set) markOfflineHosts(ctx context.Context, api *client.Client) (online []fleet.NodeView, _ error) {
 	const strict = false // one missed heartbeat does not make a host offline
-	offline, err := targets.Offline(ctx, api, targets.NamesByID(p.nodes), strict)
+	offline, err := targets.Offline(ctx, api, targets.NamesByID(set.nodes), strict)
 	if err != nil {
 		return nil, err
 	}
 
 	for id := range offline {
-		p.Hosts[id].Reason = "the host is offline"
+		set.Hosts[id].Reason = "the host is offline"
 	}
-	return slices.DeleteFunc(slices.Clone(p.nodes), func(n fleet.NodeView) bool {
+	return slices.DeleteFunc(slices.Clone(set.nodes), func(n fleet.NodeView) bool {
 		_, isOffline := offline[n.InstanceId]
 		return isOffline
 	}), nil
@@ -204,19 +204,19 @@ func (p *Set) markOfflineHosts(ctx context.Context, api *client.Client) (online 
 
 // sendScan scans nodes and waits for their reports. If it has to fall back to a plain scan for
 // older voters, it deletes Preview from params.
-func (p *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o Options) error {
-	scan := patchCommand{params: params, onSent: func(string, []fleet.NodeView) {}, onHostDone: p.Scanned}
+func (set *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o Options) error {
+	scan := patchCommand{params: params, onSent: func(string, []fleet.NodeView) {}, onHostDone: set.Scanned}
 	if scan.onHostDone == nil {
 		scan.onHostDone = func(*Host) {}
 	}
 
 	// Scan 50 hosts at a time to limit the load on mirrors. One host's failure does not stop the others.
 	options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited}
-	if p.reportActiveInstalls(ctx, api) {
+	if set.reportActiveInstalls(ctx, api) {
 		options.DeliverWithin = run.PatchDelivery // a scan must wait for the host's installation to end
 	}
 
-	err := p.sendAndWait(ctx, api, scan, nodes, options)
+	err := set.sendAndWait(ctx, api, scan, nodes, options)
 	if !errors.Is(err, client.ErrOldVoters) {
 		return err
 	}
@@ -227,7 +227,7 @@ func (p *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.No
 		return err
 	}
 
-	p.Notes = append(p.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
+	set.Notes = append(set.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
 	delete(scan.params, "Preview")
-	return p.sendAndWait(ctx, api, scan, nodes, options)
+	return set.sendAndWait(ctx, api, scan, nodes, options)
 }

@@ -35,11 +35,11 @@ func approvals(b definition.Baseline) string {
 
 // equivalentBaselines returns, by NAME:VERSION, the versions in the hosts' reports that were
 // replaced without a change to their approvals. A version that is no longer stored is left out.
-func (p *Set) equivalentBaselines(ctx context.Context, api *client.Client,
+func (set *Set) equivalentBaselines(ctx context.Context, api *client.Client,
 	current map[string]currentBaseline) (map[string]earlierBaseline, error) {
 	replaced := map[string]bool{}
 	equivalent := map[string]earlierBaseline{}
-	for _, h := range p.Hosts {
+	for _, h := range set.Hosts {
 		if h.Report == nil {
 			continue
 		}

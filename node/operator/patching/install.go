@@ -24,10 +24,10 @@ import (
 )
 
 // Plan returns the order in which Install would patch the hosts.
-func (p *Set) Plan(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, error) {
-	o.For = p.need
+func (set *Set) Plan(ctx context.Context, api *client.Client, o rollout.Options) (rollout.Plan, error) {
+	o.For = set.need
 	o.VoterCanary = true
-	return rollout.New(ctx, api, p.nodes, o)
+	return rollout.New(ctx, api, set.nodes, o)
 }
 
 // Installation is a planned installation.
@@ -46,8 +46,8 @@ type Installation struct {
 }
 
 // Prepare resolves the options of an installation.
-func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Installation) (*Installation, error) {
-	params, err := p.prepareParameters(ctx, api, patchspec.Install, o)
+func (set *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Installation) (*Installation, error) {
+	params, err := set.prepareParameters(ctx, api, patchspec.Install, o)
 	if err != nil {
 		return nil, err
 	}
@@ -65,16 +65,16 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 			return nil, err
 		}
 		params[name] = script
-		p.Notes = append(p.Notes, notes...)
+		set.Notes = append(set.Notes, notes...)
 	}
 
 	params["WatchServices"] = run.Seconds(i.Watch)
-	i.set = p
+	i.set = set
 	i.params = params
 
 	// The notes are about the hosts that remain, and are added even after an error.
-	err = p.restrict(ctx, api, params)
-	p.Notes = append(p.Notes, platforms.OfAction(p.nodes, patchspec.Action)...)
+	err = set.restrict(ctx, api, params)
+	set.Notes = append(set.Notes, platforms.OfAction(set.nodes, patchspec.Action)...)
 	return &i, err
 }
 
@@ -210,9 +210,9 @@ func (d phaseDriver) commandOptions(phase rollout.Phase, undo bool) run.Options 
 }
 
 // checkCanaries returns *rollout.Stopped unless all canaries have succeeded.
-func (p *Set) checkCanaries(canaries []rollout.Host) error {
+func (set *Set) checkCanaries(canaries []rollout.Host) error {
 	for _, canary := range canaries {
-		if h := p.Hosts[canary.ID]; h.Status != "Success" {
+		if h := set.Hosts[canary.ID]; h.Status != "Success" {
 			return &rollout.Stopped{Phase: rollout.Canaries, Reason: h.Name + ": " + cmp.Or(h.Reason, h.Status)}
 		}
 	}

@@ -29,36 +29,36 @@ type referenceHost struct {
 	versions      map[string]string
 }
 
-func (p *Set) resolve(ctx context.Context, api *client.Client, sets []string) ([]fleet.NodeView, error) {
+func (set *Set) resolve(ctx context.Context, api *client.Client, sets []string) ([]fleet.NodeView, error) {
 	s, err := targets.Resolve(ctx, api, targets.Selector{Sets: sets})
 	if err != nil {
 		return nil, err
 	}
-	p.Notes = append(p.Notes, s.Notes...)
+	set.Notes = append(set.Notes, s.Notes...)
 	return s.Nodes, s.Require()
 }
 
 // buildLikeParameter returns the value of the patch document's Like parameter for the reference hosts in sets.
-func (p *Set) buildLikeParameter(ctx context.Context, api *client.Client, sets []string) ([]string, error) {
-	nodes, err := p.resolve(ctx, api, sets)
+func (set *Set) buildLikeParameter(ctx context.Context, api *client.Client, sets []string) ([]string, error) {
+	nodes, err := set.resolve(ctx, api, sets)
 	if err != nil {
 		return nil, err
 	}
-	references := NewSet(nodes, p.Now)
+	references := NewSet(nodes, set.Now)
 	entries, err := references.Versions(ctx, api)
-	p.Notes = append(p.Notes, references.Notes...)
+	set.Notes = append(set.Notes, references.Notes...)
 	return entries, err
 }
 
 // Versions returns the parameter Like that selects the package versions of these hosts.
-func (p *Set) Versions(ctx context.Context, api *client.Client) ([]string, error) {
-	p.Brief = true
-	if err := p.Load(ctx, api, MaxAge{}); err != nil {
+func (set *Set) Versions(ctx context.Context, api *client.Client) ([]string, error) {
+	set.Brief = true
+	if err := set.Load(ctx, api, MaxAge{}); err != nil {
 		return nil, err
 	}
 
 	var hosts []referenceHost
-	for _, h := range p.Sorted() {
+	for _, h := range set.Sorted() {
 		ignoreChangedApprovals(h.Report)
 		if err := checkReferenceHost(h); err != nil {
 			return nil, err
@@ -69,7 +69,7 @@ func (p *Set) Versions(ctx context.Context, api *client.Client) ([]string, error
 		}
 
 		if len(h.Report.Reboot)+len(h.Report.Restart) > 0 {
-			p.Notes = append(p.Notes, "reference host "+h.Name+" needs a reboot or restart, so it does not run all of its versions yet")
+			set.Notes = append(set.Notes, "reference host "+h.Name+" needs a reboot or restart, so it does not run all of its versions yet")
 		}
 		hosts = append(hosts, referenceHost{h.Name, h.Report.Product, versions})
 	}

@@ -54,8 +54,8 @@ func NewSet(nodes []fleet.NodeView, now time.Time) *Set {
 }
 
 // Sorted returns the hosts sorted by name.
-func (p *Set) Sorted() []*Host {
-	return slices.SortedFunc(maps.Values(p.Hosts), func(a, b *Host) int {
+func (set *Set) Sorted() []*Host {
+	return slices.SortedFunc(maps.Values(set.Hosts), func(a, b *Host) int {
 		return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.InstanceId, b.InstanceId))
 	})
 }
@@ -67,9 +67,9 @@ type Missing struct {
 }
 
 // Patches groups hosts by missing patch. Critical patches come first, then those missing the longest.
-func (p *Set) Patches(states ...patchspec.State) []*Missing {
+func (set *Set) Patches(states ...patchspec.State) []*Missing {
 	by := map[string]*Missing{}
-	for _, h := range p.Sorted() {
+	for _, h := range set.Sorted() {
 		if h.Report == nil {
 			continue
 		}
@@ -130,8 +130,8 @@ func (s Sums) String() string {
 }
 
 // Sums counts the hosts by verdict.
-func (p *Set) Sums() (s Sums) {
-	for _, h := range p.Hosts {
+func (set *Set) Sums() (s Sums) {
+	for _, h := range set.Hosts {
 		switch h.Verdict() {
 		case Unknown:
 			s.Unknown++
@@ -154,10 +154,10 @@ func (p *Set) Sums() (s Sums) {
 
 // Unmatched returns the patterns of Options.Only that match on no host. Matching on only
 // some hosts is normal: not every host has every package.
-func (p *Set) Unmatched() (patterns []string) {
+func (set *Set) Unmatched() (patterns []string) {
 	hosts := 0
 	misses := map[string]int{}
-	for _, h := range p.Hosts {
+	for _, h := range set.Hosts {
 		if h.Report != nil && h.Report.Product != "" {
 			hosts++
 			for _, pattern := range h.Report.Unmatched {

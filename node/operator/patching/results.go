@@ -51,13 +51,13 @@ func isPlanned(r *patchspec.Report, one patchspec.Patch) bool {
 }
 
 // Wanted returns the patches that an installation would install.
-func (p *Set) Wanted() []*Missing {
+func (set *Set) Wanted() []*Missing {
 	hasObstacle := func(m *Missing) bool { return m.Reason != "" }
-	wanted := slices.DeleteFunc(p.Patches(patchspec.Missing), hasObstacle)
+	wanted := slices.DeleteFunc(set.Patches(patchspec.Missing), hasObstacle)
 
 	// Include a partly installed package if the plan upgrades it to a newer version.
-	hosts := p.Sorted()
-	for _, m := range p.Patches(patchspec.Failed) {
+	hosts := set.Sorted()
+	for _, m := range set.Patches(patchspec.Failed) {
 		// The hosts of m share the patch's state and reason, so the first one's plan stands for all.
 		firstHostPlansIt := func(h *Host) bool { return h.Name == m.Hosts[0] && isPlanned(h.Report, m.Patch) }
 		if slices.ContainsFunc(hosts, firstHostPlansIt) {
@@ -68,13 +68,13 @@ func (p *Set) Wanted() []*Missing {
 }
 
 // Outstanding returns the patches that are shown in the patch status.
-func (p *Set) Outstanding() []*Missing {
-	return p.Patches(patchspec.Failed, patchspec.Missing, patchspec.InstalledRejects)
+func (set *Set) Outstanding() []*Missing {
+	return set.Patches(patchspec.Failed, patchspec.Missing, patchspec.InstalledRejects)
 }
 
 // Listed returns every patch that the reports name, also those that are not approved.
-func (p *Set) Listed() []*Missing {
-	return p.Patches(patchspec.Failed, patchspec.Missing, patchspec.InstalledRejects, patchspec.PendingReboot, patchspec.InstalledOther, patchspec.NotApplicable)
+func (set *Set) Listed() []*Missing {
+	return set.Patches(patchspec.Failed, patchspec.Missing, patchspec.InstalledRejects, patchspec.PendingReboot, patchspec.InstalledOther, patchspec.NotApplicable)
 }
 
 // CountCritical counts the critical patches that make a host non-compliant.

@@ -55,9 +55,9 @@ func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 }
 
 // followDelays reports what a command's hosts are waiting for, until the returned function is called.
-func (p *Set) followDelays(ctx context.Context, api *client.Client, command string) (stop func()) {
+func (set *Set) followDelays(ctx context.Context, api *client.Client, command string) (stop func()) {
 	const pollInterval = 5 * time.Second
-	if p.Delayed == nil {
+	if set.Delayed == nil {
 		return func() {}
 	}
 
@@ -66,7 +66,7 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 	following.Go(func() {
 		reported := map[string]string{}
 		for sleep.For(ctx, pollInterval) {
-			p.reportNewDelays(ctx, api, command, reported)
+			set.reportNewDelays(ctx, api, command, reported)
 		}
 	})
 	return func() {
@@ -75,9 +75,9 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 	}
 }
 
-// reportNewDelays calls p.Delayed for each unfinished host that has a new reason to wait. reported
+// reportNewDelays calls set.Delayed for each unfinished host that has a new reason to wait. reported
 // keeps the last reason of each host, by name.
-func (p *Set) reportNewDelays(ctx context.Context, api *client.Client, command string, reported map[string]string) {
+func (set *Set) reportNewDelays(ctx context.Context, api *client.Client, command string, reported map[string]string) {
 	const oneRun = 1
 	runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{RunId: command}, oneRun) //nolint:errcheck // the wait for results reports failures
 	for _, run := range runs {
@@ -85,7 +85,7 @@ func (p *Set) reportNewDelays(ctx context.Context, api *client.Client, command s
 			unfinished := h.Outcome == fleet.PatchWaiting || h.Outcome == fleet.PatchRunning
 			if unfinished && h.Cause != "" && h.Cause != reported[h.Name] {
 				reported[h.Name] = h.Cause
-				p.Delayed(h.Name, h.Cause)
+				set.Delayed(h.Name, h.Cause)
 			}
 		}
 	}
@@ -121,25 +121,25 @@ func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan 
 	return others, params
 }
 
-// permittedOnAll reports whether the caller's roles allow these parameters on every host of p.
-func (p *Set) permittedOnAll(ctx context.Context, api *client.Client, params map[string][]string) bool {
+// permittedOnAll reports whether the caller's roles allow these parameters on every host of set.
+func (set *Set) permittedOnAll(ctx context.Context, api *client.Client, params map[string][]string) bool {
 	// restrict drops hosts from its set and selection, so try it on a copy.
-	trial := Set{nodes: p.nodes}
-	if p.Selection != nil {
-		trial.Selection = new(*p.Selection)
+	trial := Set{nodes: set.nodes}
+	if set.Selection != nil {
+		trial.Selection = new(*set.Selection)
 		trial.Selection.Nodes = slices.Clone(trial.Selection.Nodes)
 	}
 	err := trial.restrict(ctx, api, params)
-	return err == nil && len(trial.nodes) == len(p.nodes)
+	return err == nil && len(trial.nodes) == len(set.nodes)
 }
 
 // ClusterWarnings names the offline members of the hosts' clusters, and invalid limits.
 //
 // A cluster is a group of redundant hosts with the same fleet.ClusterLabel, which are patched one
 // at a time. Their fleet.MaxDownLabel limits how many of them may be down at once.
-func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings []string, _ error) {
+func (set *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings []string, _ error) {
 	clusters := map[string]bool{}
-	for _, n := range p.nodes {
+	for _, n := range set.nodes {
 		if cluster := n.Labels[fleet.ClusterLabel]; cluster != "" {
 			clusters[cluster] = true
 		}
@@ -172,17 +172,17 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 }
 
 // reportActiveInstalls reports whether a scan will have to wait for an installation on one of the hosts.
-// It also passes each such host to p.Delayed.
-func (p *Set) reportActiveInstalls(ctx context.Context, api *client.Client) (waits bool) {
+// It also passes each such host to set.Delayed.
+func (set *Set) reportActiveInstalls(ctx context.Context, api *client.Client) (waits bool) {
 	// Since selects the runs that had not ended by that time, so these are the active ones.
-	req := fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(p.Now.UnixNano())}
+	req := fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(set.Now.UnixNano())}
 	runs, _ := api.PatchRuns(ctx, req, allRuns) //nolint:errcheck // older voters lack this operation
 	for _, run := range runs {
 		for _, h := range run.Hosts {
-			if h.Outcome == fleet.PatchRunning && p.Hosts[h.InstanceId] != nil {
+			if h.Outcome == fleet.PatchRunning && set.Hosts[h.InstanceId] != nil {
 				waits = true
-				if p.Delayed != nil {
-					p.Delayed(h.Name, "waiting up to 10 minutes for its installation to end")
+				if set.Delayed != nil {
+					set.Delayed(h.Name, "waiting up to 10 minutes for its installation to end")
 				}
 			}
 		}

@@ -52,19 +52,19 @@ func (c patchCommand) withPosition(o run.Options, runID string) run.Options {
 
 // sendAndWait sends c to nodes, and records their reports as they arrive. If one command would be
 // too large, it sends several, in the order of nodes.
-func (p *Set) sendAndWait(ctx context.Context, api *client.Client, c patchCommand, nodes []fleet.NodeView, o run.Options) error {
-	command, err := run.BuiltIn(patchspec.Document, c.params, c.withPosition(o, p.RunID))
+func (set *Set) sendAndWait(ctx context.Context, api *client.Client, c patchCommand, nodes []fleet.NodeView, o run.Options) error {
+	command, err := run.BuiltIn(patchspec.Document, c.params, c.withPosition(o, set.RunID))
 	if err != nil {
 		return err
 	}
 	notes, err := command.Bind(ctx, api, targets.Named(nodes))
 	if fleet.KindOf(err) == fleet.TooLarge && len(nodes) >= minSplit {
 		// The request lists host IDs, so it may fit with fewer hosts. Each half can be split again.
-		return p.sendInHalves(nodes, o, c.onHostDone, func(half []fleet.NodeView, halfOptions run.Options) error {
-			return p.sendAndWait(ctx, api, c, half, halfOptions)
+		return set.sendInHalves(nodes, o, c.onHostDone, func(half []fleet.NodeView, halfOptions run.Options) error {
+			return set.sendAndWait(ctx, api, c, half, halfOptions)
 		})
 	}
-	p.Notes = append(p.Notes, notes...) // also after an error
+	set.Notes = append(set.Notes, notes...) // also after an error
 	if err != nil {
 		return err
 	}
@@ -74,19 +74,19 @@ func (p *Set) sendAndWait(ctx context.Context, api *client.Client, c patchComman
 		return err
 	}
 	id := result.CommandId
-	c.onSent(id, nodes) // sets p.RunID, unless this is a scan
-	if p.RunID != "" {
-		stop := p.followDelays(ctx, api, id)
+	c.onSent(id, nodes) // sets set.RunID, unless this is a scan
+	if set.RunID != "" {
+		stop := set.followDelays(ctx, api, id)
 		defer stop()
 	}
-	return p.awaitReports(ctx, api, id, c.onHostDone)
+	return set.awaitReports(ctx, api, id, c.onHostDone)
 }
 
 // awaitReports records each host's result of a command, and then passes the host to done.
-func (p *Set) awaitReports(ctx context.Context, api *client.Client, id string, done func(*Host)) error {
+func (set *Set) awaitReports(ctx context.Context, api *client.Client, id string, done func(*Host)) error {
 	watch := fleet.WatchCommandRequest{CommandId: fleet.CommandID(id), Output: true}
 	err := run.Wait(ctx, api, watch, maxRollout, func(i *fleet.InvocationEvent) error {
-		h := p.Hosts[i.InstanceId]
+		h := set.Hosts[i.InstanceId]
 		if h == nil {
 			return nil
 		}

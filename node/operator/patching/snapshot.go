@@ -16,7 +16,7 @@ import (
 // A snapshot that the user names must exist, or the run would leave the hosts' patch state unknown.
 // Without a name, a host uses the default from its labels or from the fleet. Older agents ignore that
 // default, and would install versions that the snapshot does not have, so that is an error too.
-func (s *Set) checkSnapshot(ctx context.Context, api *client.Client, operation string, o Options) error {
+func (set *Set) checkSnapshot(ctx context.Context, api *client.Client, operation string, o Options) error {
 	if o.Snapshot != "" {
 		return definitions.CheckSnapshot(ctx, api, o.Snapshot)
 	}
@@ -31,7 +31,7 @@ func (s *Set) checkSnapshot(ctx context.Context, api *client.Client, operation s
 	}
 
 	var tooOld []string
-	for _, n := range s.nodes {
+	for _, n := range set.nodes {
 		hasDefault := snapshot.DefaultOf(n.Labels, fleetDefault) != ""
 		if hasDefault && snapshot.Ignores(n.AgentVersion) {
 			tooOld = append(tooOld, n.Name)

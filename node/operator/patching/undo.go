@@ -227,8 +227,8 @@ func (u *Undo) HoldOthers(ctx context.Context, api *client.Client, o Options, pl
 }
 
 // Release ends the holds on the packages that match o.Only, or on all, and scans the hosts.
-func (p *Set) Release(ctx context.Context, api *client.Client, o Options) error {
+func (set *Set) Release(ctx context.Context, api *client.Client, o Options) error {
 	o.extra = map[string][]string{"Release": {cmp.Or(o.Only, "*")}}
 	o.Only = ""
-	return p.Scan(ctx, api, o, storeStatus, ignoreStart)
+	return set.Scan(ctx, api, o, storeStatus, ignoreStart)
 }

@@ -35,9 +35,9 @@ type HostRows struct {
 
 // Each passes the rows of hosts to take, and returns the last page of the result. hosts must be
 // sorted and not empty. For many hosts, the voter sends rows that differ only in Own once.
-func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.NodeID,
+func (r HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.NodeID,
 	take func(fleet.NodeID, patchspec.Row)) (*fleet.QueryInventoryResult, error) {
-	req := fleet.QueryInventoryRequest{At: q.At, RowsOnly: q.RowsOnly}
+	req := fleet.QueryInventoryRequest{At: r.At, RowsOnly: r.RowsOnly}
 	if len(hosts) <= maxOnly {
 		req.Only = hosts
 	}
@@ -51,24 +51,24 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 
 	if len(hosts) <= maxListed {
 		listed := strings.Join(operator.Map(hosts, idLiteral), ", ")
-		req.Query = fmt.Sprintf("SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %s", q.Table, listed, q.orderThen("node_id"))
+		req.Query = fmt.Sprintf("SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %s", r.Table, listed, r.orderThen("node_id"))
 		return eachRow(ctx, api, req, withNilError(takeWanted))
 	}
 
-	own, shared, err := q.splitColumns(ctx, api, hosts[0])
+	own, shared, err := r.splitColumns(ctx, api, hosts[0])
 	if err != nil {
 		return nil, err
 	}
-	req.Query = q.groupedSQL(own, shared, hosts[0], hosts[len(hosts)-1])
-	return eachRow(ctx, api, req, func(group patchspec.Row) error { return q.ungroup(group, own, takeWanted) })
+	req.Query = r.groupedSQL(own, shared, hosts[0], hosts[len(hosts)-1])
+	return eachRow(ctx, api, req, func(group patchspec.Row) error { return r.ungroup(group, own, takeWanted) })
 }
 
-// orderThen returns the terms of ORDER BY: q.OrderBy, if any, and then tieBreaker.
-func (q HostRows) orderThen(tieBreaker string) string {
-	if q.OrderBy == "" {
+// orderThen returns the terms of ORDER BY: r.OrderBy, if any, and then tieBreaker.
+func (r HostRows) orderThen(tieBreaker string) string {
+	if r.OrderBy == "" {
 		return tieBreaker
 	}
-	return q.OrderBy + ", " + tieBreaker
+	return r.OrderBy + ", " + tieBreaker
 }
 
 // groupedSQL returns a query for all hosts whose IDs are from first to last. Its result has one row
@@ -77,20 +77,20 @@ func (q HostRows) orderThen(tieBreaker string) string {
 //
 //	hosts                                          Title    State
 //	[["mi-1","2026-11-02"],["mi-2","2026-11-03"]]  openssl  Missing
-func (q HostRows) groupedSQL(own, shared []string, first, last fleet.NodeID) string {
+func (r HostRows) groupedSQL(own, shared []string, first, last fleet.NodeID) string {
 	// Grouping by JSON text ignores the columns' collations, under which different values are equal.
 	groupKey := "json_array(" + identifiers(shared) + ")"
 
 	// The unary + keeps SQLite from using an index on node_id.
 	const sql = "SELECT json_group_array(json_array(%s)) AS hosts, %s FROM %s WHERE +node_id BETWEEN %s AND %s GROUP BY %s ORDER BY %s"
-	return fmt.Sprintf(sql, identifiers(own), identifiers(shared), q.Table, idLiteral(first), idLiteral(last), groupKey, q.orderThen(groupKey))
+	return fmt.Sprintf(sql, identifiers(own), identifiers(shared), r.Table, idLiteral(first), idLiteral(last), groupKey, r.orderThen(groupKey))
 }
 
 // ungroup converts a row of groupedSQL back to one row for each host, and passes those to take.
-func (q HostRows) ungroup(group patchspec.Row, own []string, take func(patchspec.Row)) error {
+func (r HostRows) ungroup(group patchspec.Row, own []string, take func(patchspec.Row)) error {
 	var members [][]string
 	if err := json.Unmarshal([]byte(group["hosts"]), &members); err != nil {
-		return fmt.Errorf("read the hosts of a row of %s: %w", q.Table, err)
+		return fmt.Errorf("read the hosts of a row of %s: %w", r.Table, err)
 	}
 	delete(group, "hosts")
 
@@ -106,8 +106,8 @@ func (q HostRows) ungroup(group patchspec.Row, own []string, take func(patchspec
 
 // splitColumns divides the table's columns into those of each host and those that hosts tend to
 // share. It reads them with an empty query about one host, because they depend on the voter's release.
-func (q HostRows) splitColumns(ctx context.Context, api *client.Client, host fleet.NodeID) (own, shared []string, _ error) {
-	noRows := fleet.QueryInventoryRequest{Query: "SELECT * FROM " + q.Table + " LIMIT 0", Only: []fleet.NodeID{host}, RowsOnly: true}
+func (r HostRows) splitColumns(ctx context.Context, api *client.Client, host fleet.NodeID) (own, shared []string, _ error) {
+	noRows := fleet.QueryInventoryRequest{Query: "SELECT * FROM " + r.Table + " LIMIT 0", Only: []fleet.NodeID{host}, RowsOnly: true}
 	shape, err := Ask(ctx, api, noRows)
 	if err != nil {
 		return nil, nil, err
@@ -115,7 +115,7 @@ func (q HostRows) splitColumns(ctx context.Context, api *client.Client, host fle
 
 	own = []string{"node_id"}
 	for _, column := range shape.Columns {
-		if slices.Contains(q.Own, column) {
+		if slices.Contains(r.Own, column) {
 			own = append(own, column)
 		} else if column != "node" && column != "node_id" && column != "labels" {
 			shared = append(shared, column)

@@ -9,19 +9,19 @@ import (
 
 // EndingText is Ending, or "not-started" while no host has accepted the session. A request
 // to a host that is off stays pending for minutes, even if it is cancelled.
-func (s *View) EndingText() string {
+func (v *View) EndingText() string {
 	// The host's summary, which sets Recorded, can arrive before the status changes.
-	if s.Ending == EndingOpen && s.Status == "Pending" && s.Recorded == Unknown {
+	if v.Ending == EndingOpen && v.Status == "Pending" && v.Recorded == Unknown {
 		return "not-started"
 	}
-	return s.Ending
+	return v.Ending
 }
 
 // Took formats the duration of a session, or its age while it is open.
-func (s *View) Took(now time.Time) string {
-	d := time.Duration(s.Seconds * float64(time.Second))
-	if s.EndingText() == EndingOpen {
-		d = now.Sub(time.Unix(0, s.Began.Nanos()))
+func (v *View) Took(now time.Time) string {
+	d := time.Duration(v.Seconds * float64(time.Second))
+	if v.EndingText() == EndingOpen {
+		d = now.Sub(time.Unix(0, v.Began.Nanos()))
 	}
 	switch {
 	case d <= 0:
@@ -33,21 +33,21 @@ func (s *View) Took(now time.Time) string {
 }
 
 // Exit formats the exit code and signal. It is empty while the session is open.
-func (s *View) Exit() string {
+func (v *View) Exit() string {
 	switch {
-	case s.Ending == EndingOpen:
+	case v.Ending == EndingOpen:
 		return ""
-	case s.ExitCode == nil:
+	case v.ExitCode == nil:
 		return Unknown
-	case s.Signal != "":
-		return fmt.Sprintf("%d/%s", *s.ExitCode, s.Signal)
+	case v.Signal != "":
+		return fmt.Sprintf("%d/%s", *v.ExitCode, v.Signal)
 	}
-	return strconv.Itoa(*s.ExitCode)
+	return strconv.Itoa(*v.ExitCode)
 }
 
 // FirstEvent returns the first event without its time, and the number of later ones.
-func (s *View) FirstEvent() (event string, more int) {
-	lines := s.Did
+func (v *View) FirstEvent() (event string, more int) {
+	lines := v.Did
 	if len(lines) > 1 && strings.HasSuffix(lines[0], " sftp") {
 		lines = lines[1:] // the file operations are more informative
 	}

@@ -57,14 +57,14 @@ type View struct {
 
 // Failed reports whether a session never started, or ended because of a fault. The exit
 // codes of its programs do not matter.
-func (s *View) Failed() bool {
-	switch sessionwire.Ending(s.Ending) {
+func (v *View) Failed() bool {
+	switch sessionwire.Ending(v.Ending) {
 	case sessionwire.Denied, sessionwire.RecordingFailed, sessionwire.LoginLost:
 		return true
 	case Unknown, "":
 		// The host has not reported how the session ended, so go by the status of its command.
 		harmless := []string{"Success", "Cancelled", sessionArchived, sessionEmergency}
-		return s.Ended != 0 && !slices.Contains(harmless, s.Status)
+		return v.Ended != 0 && !slices.Contains(harmless, v.Status)
 	}
 	return false
 }
@@ -117,32 +117,32 @@ func viewOfCommand(cmd *ssm.Command) View {
 }
 
 // addSummary adds what the host reported; m is zero if it reported nothing.
-func (s *View) addSummary(m fleet.SessionSummary) {
-	s.Seconds = cmp.Or(m.Seconds, s.Seconds)
-	s.ExitCode = m.ExitCode
-	s.Signal = m.Signal
-	s.Approval = m.Approval
-	s.Source = cmp.Or(m.Source, Unknown)
-	s.Recorded = cmp.Or(m.Recorded, Unknown)
+func (v *View) addSummary(m fleet.SessionSummary) {
+	v.Seconds = cmp.Or(m.Seconds, v.Seconds)
+	v.ExitCode = m.ExitCode
+	v.Signal = m.Signal
+	v.Approval = m.Approval
+	v.Source = cmp.Or(m.Source, Unknown)
+	v.Recorded = cmp.Or(m.Recorded, Unknown)
 
-	s.Ending = cmp.Or(m.Ending, Unknown)
-	if m.Ending == "" && s.Ended == 0 {
-		s.Ending = EndingOpen
+	v.Ending = cmp.Or(m.Ending, Unknown)
+	if m.Ending == "" && v.Ended == 0 {
+		v.Ending = EndingOpen
 	}
 }
 
 // addInvocation adds what the result of the session's command shows.
-func (s *View) addInvocation(inv *ssm.CommandInvocation) {
-	s.InstanceId = inv.InstanceId
-	s.Name = cmp.Or(inv.InstanceName, inv.InstanceId)
-	s.Why = inv.TraceOutput
+func (v *View) addInvocation(inv *ssm.CommandInvocation) {
+	v.InstanceId = inv.InstanceId
+	v.Name = cmp.Or(inv.InstanceName, inv.InstanceId)
+	v.Why = inv.TraceOutput
 
 	for _, step := range inv.CommandPlugins {
 		started := step.ResponseStartDateTime.Nanos()
 		finished := step.ResponseFinishDateTime.Nanos() // 0 while the session is open
-		s.Ended = max(s.Ended, fleet.InstantOf(finished))
-		s.Seconds = max(0, time.Duration(finished-started).Seconds())
-		s.Did = splitEvents(step.Output)
+		v.Ended = max(v.Ended, fleet.InstantOf(finished))
+		v.Seconds = max(0, time.Duration(finished-started).Seconds())
+		v.Did = splitEvents(step.Output)
 	}
 }
 

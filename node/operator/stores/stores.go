@@ -232,13 +232,13 @@ func splitByReadiness(stores []fleet.StoreView) (ready, absent []string) {
 }
 
 // Store uploads manifests and files that are named by their digest, and has each voter verify the sets.
-func (s *OnVoters) Store(ctx context.Context, manifests [][]byte, paths []string) error {
-	what := definition.Of(s.typ).Plural()
-	if err := s.Upload(ctx, s.api, s.voters, what, manifests, paths); err != nil {
+func (o *OnVoters) Store(ctx context.Context, manifests [][]byte, paths []string) error {
+	what := definition.Of(o.typ).Plural()
+	if err := o.Upload(ctx, o.api, o.voters, what, manifests, paths); err != nil {
 		return err
 	}
 	for _, manifest := range manifests {
-		if err := Keep(ctx, s.api, s.voters, what, fleet.Sum(manifest).String()); err != nil {
+		if err := Keep(ctx, o.api, o.voters, what, fleet.Sum(manifest).String()); err != nil {
 			return err
 		}
 	}
@@ -254,7 +254,7 @@ type Item struct {
 
 // Put uploads the files, and then writes the definitions. It reports for each whether it was new or
 // had lost its file. It fails for one that someone else has changed since Begin.
-func (s *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ error) {
+func (o *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ error) {
 	var manifests [][]byte
 	var paths []string
 	var changes []client.Change
@@ -265,7 +265,7 @@ func (s *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ err
 		}
 		manifest := fileset.NewManifest([]fileset.Entry{{Name: item.Name, File: file}}).Encode()
 		content := item.Content(fleet.FileSet{Manifest: fleet.Sum(manifest).String()}, file)
-		if err := definitions.Check(s.typ, item.Name, content, nil); err != nil {
+		if err := definitions.Check(o.typ, item.Name, content, nil); err != nil {
 			return nil, err
 		}
 
@@ -280,31 +280,31 @@ func (s *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ err
 		changes = append(changes, definitions.NewVersion(item.Name, content, nil))
 	}
 
-	if err := s.Store(ctx, manifests, paths); err != nil {
+	if err := o.Store(ctx, manifests, paths); err != nil {
 		return nil, err
 	}
-	return s.define(ctx, changes)
+	return o.define(ctx, changes)
 }
 
 // define writes definitions whose files are stored. Its results are those of Put.
-func (s *OnVoters) define(ctx context.Context, changes []client.Change) (changed []bool, _ error) {
+func (o *OnVoters) define(ctx context.Context, changes []client.Change) (changed []bool, _ error) {
 	const withoutContents = false
 	for _, change := range changes {
-		newest, err := definitions.Newest(ctx, s.api, s.typ, withoutContents, change.Name)
+		newest, err := definitions.Newest(ctx, o.api, o.typ, withoutContents, change.Name)
 		if err != nil {
 			return nil, err
 		}
 		v := newest[change.Name]
-		if !v.Removed && v.Version != s.versions[change.Name] {
+		if !v.Removed && v.Version != o.versions[change.Name] {
 			return nil, fleet.Errorf(fleet.Conflict, "another command has replaced %s meanwhile", change.Name).WithHint("repeat this one")
 		}
 
-		done, err := definitions.Put(ctx, s.api, s.typ, []client.Change{change}, &v.Version)
+		done, err := definitions.Put(ctx, o.api, o.typ, []client.Change{change}, &v.Version)
 		if err != nil {
 			return nil, err
 		}
 		isNewVersion := !done[0].Unchanged
-		restoredFile := s.lost[change.Name]
+		restoredFile := o.lost[change.Name]
 		changed = append(changed, isNewVersion || restoredFile)
 	}
 	return changed, nil

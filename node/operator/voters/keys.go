@@ -56,12 +56,12 @@ func issuersOf(trust *identity.Trust, names map[fleet.NodeID]string) []Issuer {
 
 // RotateIssuers gives every voter a new issuing key, if confirm returns nil, and
 // returns all issuing keys.
-func (r *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Issuer, error) {
-	candidates, err := r.fetchCandidates(ctx, r.voters(), newIssuingKey)
+func (c *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Issuer, error) {
+	candidates, err := c.fetchCandidates(ctx, c.voters(), newIssuingKey)
 	if err != nil {
 		return nil, err
 	}
-	plan, err := voterplan.PlanRotation(r.Trust, candidates, r.keys(r.voters()), r.Now())
+	plan, err := voterplan.PlanRotation(c.Trust, candidates, c.keys(c.voters()), c.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -69,15 +69,15 @@ func (r *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Iss
 	if err := confirm(); err != nil {
 		return nil, err
 	}
-	if _, err := r.Commit(ctx, plan, false); err != nil {
+	if _, err := c.Commit(ctx, plan, false); err != nil {
 		return nil, err
 	}
 
-	trust, _, err := r.readTrust(ctx)
+	trust, _, err := c.readTrust(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return issuersOf(trust, r.Names), nil
+	return issuersOf(trust, c.Names), nil
 }
 
 // GossipKey returns the state of the gossip key.

@@ -47,48 +47,48 @@ type Change struct {
 // Load reads the current quorum. It verifies trust.json with the root key, and rejects a
 // version older than the one recorded in the root key file. Otherwise a compromised leader
 // could serve an old version to get a removed voter reinstated.
-func (r *Change) Load(ctx context.Context) (err error) {
-	if r.File.Fleet != r.API.Fleet() {
-		return fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, not %s", r.File.Path, r.File.Name, r.API.FleetName())
+func (c *Change) Load(ctx context.Context) (err error) {
+	if c.File.Fleet != c.API.Fleet() {
+		return fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, not %s", c.File.Path, c.File.Name, c.API.FleetName())
 	}
 
-	r.Trust, r.eligible, err = r.readTrust(ctx)
+	c.Trust, c.eligible, err = c.readTrust(ctx)
 	if err != nil {
 		return err
 	}
-	if err := r.File.Check(r.Trust); err != nil {
+	if err := c.File.Check(c.Trust); err != nil {
 		return err
 	}
-	if r.File.Succession.Changes() > r.Trust.Succession.Changes() {
-		return fleet.Errorf(fleet.Conflict, "the fleet has not changed to the root key in %s", r.File.Path).
+	if c.File.Succession.Changes() > c.Trust.Succession.Changes() {
+		return fleet.Errorf(fleet.Conflict, "the fleet has not changed to the root key in %s", c.File.Path).
 			WithHint("repeat the \"fleet root-key\" command that created it")
 	}
-	if err := r.File.CheckShown(r.Trust.Version); err != nil {
+	if err := c.File.CheckShown(c.Trust.Version); err != nil {
 		return err
 	}
 
 	// Once the root key has changed, Commit needs the hosts' warnings, which a brief list omits.
-	hasOriginalRootKey := r.Trust.Succession == nil
-	r.nodes, err = targets.Describe(ctx, r.API, fleet.DescribeNodesRequest{Brief: hasOriginalRootKey})
-	r.Names = targets.NamesByID(r.nodes)
+	hasOriginalRootKey := c.Trust.Succession == nil
+	c.nodes, err = targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Brief: hasOriginalRootKey})
+	c.Names = targets.NamesByID(c.nodes)
 	return err
 }
 
-func (r *Change) readTrust(ctx context.Context) (_ *identity.Trust, eligible []fleet.NodeID, _ error) {
+func (c *Change) readTrust(ctx context.Context) (_ *identity.Trust, eligible []fleet.NodeID, _ error) {
 	var current fleet.GetTrustResult
-	if err := ops.GetTrust.Call(ctx, r.API, fleet.GetTrustRequest{}, &current); err != nil {
+	if err := ops.GetTrust.Call(ctx, c.API, fleet.GetTrustRequest{}, &current); err != nil {
 		return nil, nil, err
 	}
-	trust, err := identity.ParseTrust(current.Trust, r.File.First)
+	trust, err := identity.ParseTrust(current.Trust, c.File.First)
 	return trust, current.Eligible, err
 }
 
-func (r *Change) voters() []fleet.NodeID {
-	return operator.Map(r.Trust.Voters, func(v identity.TrustVoter) fleet.NodeID { return v.Node })
+func (c *Change) voters() []fleet.NodeID {
+	return operator.Map(c.Trust.Voters, func(v identity.TrustVoter) fleet.NodeID { return v.Node })
 }
 
-func (r *Change) isVoter(id fleet.NodeID) bool {
-	return slices.Contains(r.voters(), id)
+func (c *Change) isVoter(id fleet.NodeID) bool {
+	return slices.Contains(c.voters(), id)
 }
 
 // Values of the argument brief of targets.One and targets.OneOrRemoved.
@@ -104,19 +104,19 @@ const (
 )
 
 // fetchCandidates fetches the hosts' certificate requests, and reports each host's warnings once.
-func (r *Change) fetchCandidates(ctx context.Context, ids []fleet.NodeID, newIssuer bool) ([][]byte, error) {
+func (c *Change) fetchCandidates(ctx context.Context, ids []fleet.NodeID, newIssuer bool) ([][]byte, error) {
 	var all [][]byte
 	for _, id := range ids {
 		var candidate fleet.GetCandidateResult
 		req := fleet.GetCandidateRequest{InstanceId: id, NewIssuer: newIssuer}
-		if err := ops.GetCandidate.Call(ctx, r.API, req, &candidate); err != nil {
+		if err := ops.GetCandidate.Call(ctx, c.API, req, &candidate); err != nil {
 			return nil, err
 		}
 
-		warnings := r.withPlatformWarning(id, candidate.Warnings)
-		if len(warnings) > 0 && !slices.Contains(r.warned, id) {
-			r.warned = append(r.warned, id)
-			r.Warn(warnings)
+		warnings := c.withPlatformWarning(id, candidate.Warnings)
+		if len(warnings) > 0 && !slices.Contains(c.warned, id) {
+			c.warned = append(c.warned, id)
+			c.Warn(warnings)
 		}
 		all = append(all, candidate.Candidate)
 	}
@@ -125,13 +125,13 @@ func (r *Change) fetchCandidates(ctx context.Context, ids []fleet.NodeID, newIss
 
 // withPlatformWarning completes the voters' warnings about a candidate. They warn of a Windows or macOS
 // host only if both they and the host run 0.5.0 or later, so this also consults the host's inventory.
-func (r *Change) withPlatformWarning(id fleet.NodeID, warnings []fleet.Warning) []fleet.Warning {
+func (c *Change) withPlatformWarning(id fleet.NodeID, warnings []fleet.Warning) []fleet.Warning {
 	for _, w := range warnings {
 		if w.Code == warning.VoterNotLinux.Code {
 			return warnings
 		}
 	}
-	for _, n := range r.nodes {
+	for _, n := range c.nodes {
 		if n.InstanceId == id && n.Platform != "" { // set only for Windows and macOS
 			return append(warnings, platforms.OfVoter(n.Name))
 		}
@@ -141,9 +141,9 @@ func (r *Change) withPlatformWarning(id fleet.NodeID, warnings []fleet.Warning) 
 
 // keys returns a lookup for the agent keys of the requested hosts. A node ID is a hash of its
 // key, so the fleet cannot substitute another host's key.
-func (r *Change) keys(asked []fleet.NodeID) voterplan.KeyOf {
+func (c *Change) keys(asked []fleet.NodeID) voterplan.KeyOf {
 	return func(id fleet.NodeID) (fleet.PublicKey, error) {
-		for _, n := range r.nodes {
+		for _, n := range c.nodes {
 			if n.InstanceId != id || !slices.Contains(asked, id) {
 				continue
 			}
@@ -159,13 +159,13 @@ func (r *Change) keys(asked []fleet.NodeID) voterplan.KeyOf {
 }
 
 // PlanAdd plans to make hosts voters. The plan is nil if all of them vote already.
-func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, error) {
+func (c *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, error) {
 	// Hosts that an earlier call left eligible are part of the plan too. Ask each one separately,
 	// so that the error can name an unreachable one. Other errors recur when all are asked below.
-	ids := slices.Clone(r.eligible)
+	ids := slices.Clone(c.eligible)
 	for _, id := range ids {
-		if _, err := r.fetchCandidates(ctx, []fleet.NodeID{id}, keepIssuingKey); fleet.KindOf(err) == fleet.Unavailable {
-			name := cmp.Or(r.Names[id], string(id))
+		if _, err := c.fetchCandidates(ctx, []fleet.NodeID{id}, keepIssuingKey); fleet.KindOf(err) == fleet.Unavailable {
+			name := cmp.Or(c.Names[id], string(id))
 			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible and would also become a voter, but is unreachable", name).
 				WithHint("start its agent, or if the host is gone, remove it first: fleet quorum remove %s", name)
 		}
@@ -173,12 +173,12 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, 
 
 	alreadyVoting := 0
 	for _, name := range names {
-		n, err := targets.One(ctx, r.API, name, briefView)
+		n, err := targets.One(ctx, c.API, name, briefView)
 		if err != nil {
 			return nil, err
 		}
-		if r.isVoter(n.InstanceId) {
-			r.Note(name + " is already a voter")
+		if c.isVoter(n.InstanceId) {
+			c.Note(name + " is already a voter")
 			alreadyVoting++
 		} else if !slices.Contains(ids, n.InstanceId) {
 			ids = append(ids, n.InstanceId)
@@ -188,33 +188,33 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, 
 		return nil, nil
 	}
 
-	candidates, err := r.fetchCandidates(ctx, ids, keepIssuingKey)
+	candidates, err := c.fetchCandidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
 	}
-	return voterplan.PlanAddition(r.Trust, candidates, r.keys(ids))
+	return voterplan.PlanAddition(c.Trust, candidates, c.keys(ids))
 }
 
 // PlanRemove plans to remove voters and, if they are compromised, to revoke what
 // they certified. The plan is nil if there is nothing to do.
-func (r *Change) PlanRemove(ctx context.Context, names []string, compromised bool) (*voterplan.Plan, error) {
+func (c *Change) PlanRemove(ctx context.Context, names []string, compromised bool) (*voterplan.Plan, error) {
 	var ids []fleet.NodeID
 	for _, name := range names {
-		n, err := targets.OneOrRemoved(ctx, r.API, name, briefView)
+		n, err := targets.OneOrRemoved(ctx, c.API, name, briefView)
 		if err != nil {
 			return nil, err
 		}
 
 		id := n.InstanceId
-		if slices.Contains(r.eligible, id) {
+		if slices.Contains(c.eligible, id) {
 			return nil, fleet.Errorf(fleet.Invalid, "%s is eligible, not a voter", name).
 				WithHint("remove it separately: fleet quorum remove %s", name)
 		}
-		if !r.isVoter(id) {
-			r.Note(name + " is not in the quorum")
+		if !c.isVoter(id) {
+			c.Note(name + " is not in the quorum")
 
 			// A former voter stays in the plan if its certificates must be revoked.
-			if !compromised || !voterplan.HasIssuerKey(r.Trust, id) {
+			if !compromised || !voterplan.HasIssuerKey(c.Trust, id) {
 				continue
 			}
 		}
@@ -224,38 +224,38 @@ func (r *Change) PlanRemove(ctx context.Context, names []string, compromised boo
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	return voterplan.PlanRemoval(r.Trust, ids, compromised, r.Now())
+	return voterplan.PlanRemoval(c.Trust, ids, compromised, c.Now())
 }
 
 // PlanReplace plans to replace one voter with another host. The plan is nil if that
 // has happened already; call PlanRemove then, in case the old one is compromised.
-func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compromised bool) (*voterplan.Plan, error) {
-	old, err := targets.OneOrRemoved(ctx, r.API, oldName, briefView)
+func (c *Change) PlanReplace(ctx context.Context, oldName, newName string, compromised bool) (*voterplan.Plan, error) {
+	old, err := targets.OneOrRemoved(ctx, c.API, oldName, briefView)
 	if err != nil {
 		return nil, err
 	}
-	successor, err := targets.One(ctx, r.API, newName, briefView)
+	successor, err := targets.One(ctx, c.API, newName, briefView)
 	if err != nil {
 		return nil, err
 	}
-	if r.isVoter(successor.InstanceId) && !r.isVoter(old.InstanceId) {
-		r.Note(newName + " is already a voter")
+	if c.isVoter(successor.InstanceId) && !c.isVoter(old.InstanceId) {
+		c.Note(newName + " is already a voter")
 		return nil, nil
 	}
 
 	ids := []fleet.NodeID{successor.InstanceId}
-	candidates, err := r.fetchCandidates(ctx, ids, keepIssuingKey)
+	candidates, err := c.fetchCandidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
 	}
-	return voterplan.PlanReplacement(r.Trust, old.InstanceId, candidates[0], r.keys(ids), compromised, r.Now())
+	return voterplan.PlanReplacement(c.Trust, old.InstanceId, candidates[0], c.keys(ids), compromised, c.Now())
 }
 
 // Commit signs a plan with the root key and submits it. force allows a change
 // after which fewer than a majority of the voters would be reachable.
-func (r *Change) Commit(ctx context.Context, plan *voterplan.Plan, force bool) (*fleet.ChangeQuorumResult, error) {
+func (c *Change) Commit(ctx context.Context, plan *voterplan.Plan, force bool) (*fleet.ChangeQuorumResult, error) {
 	var outdated []string
-	for _, n := range r.nodes {
+	for _, n := range c.nodes {
 		if slices.Contains(n.Warnings, fleet.WarnRootKeyOutdated) {
 			outdated = append(outdated, n.Name)
 		}
@@ -267,18 +267,18 @@ func (r *Change) Commit(ctx context.Context, plan *voterplan.Plan, force bool) (
 			WithHint("upgrade them first (fleet upgrade --help), or remove them with fleet node rm")
 	}
 
-	req, err := plan.Sign(r.Root, r.File, r.Now())
+	req, err := plan.Sign(c.Root, c.File, c.Now())
 	if err != nil {
 		return nil, err
 	}
 	req.Force = force
 
 	var done fleet.ChangeQuorumResult
-	if err := ops.ChangeQuorum.Call(ctx, r.API, *req, &done); err != nil {
+	if err := ops.ChangeQuorum.Call(ctx, c.API, *req, &done); err != nil {
 		return nil, err
 	}
 	if plan.Changes() {
-		r.Warn(NoteTrust(r.File, done.TrustVersion))
+		c.Warn(NoteTrust(c.File, done.TrustVersion))
 	}
 	return &done, nil
 }
@@ -296,32 +296,32 @@ func NoteTrust(file *identity.RootKeyFile, version uint32) []fleet.Warning {
 }
 
 // Renew signs new certificates for the named voters, or for all if none is named.
-func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorumResult, error) {
+func (c *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorumResult, error) {
 	var ids []fleet.NodeID
 	for _, name := range names {
-		n, err := targets.One(ctx, r.API, name, briefView)
+		n, err := targets.One(ctx, c.API, name, briefView)
 		if err != nil {
 			return nil, err
 		}
-		if !r.isVoter(n.InstanceId) {
+		if !c.isVoter(n.InstanceId) {
 			return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", name)
 		}
 		ids = append(ids, n.InstanceId)
 	}
 	if len(ids) == 0 {
-		ids = r.voters()
+		ids = c.voters()
 	}
 
-	candidates, err := r.fetchCandidates(ctx, ids, keepIssuingKey)
+	candidates, err := c.fetchCandidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
 	}
-	plan, err := voterplan.PlanRenewal(r.Trust, candidates, r.keys(ids))
+	plan, err := voterplan.PlanRenewal(c.Trust, candidates, c.keys(ids))
 	if err != nil {
 		return nil, err
 	}
 	const withoutForce = false
-	return r.Commit(ctx, plan, withoutForce)
+	return c.Commit(ctx, plan, withoutForce)
 }
 
 // ErrNeedsRootKey reports that RemoveEligible was given a voter.

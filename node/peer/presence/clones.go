@@ -45,54 +45,54 @@ const (
 
 // recordStart counts a new instance as an agent start. The first instance that this voter sees after
 // its own start is not counted.
-func (t *instanceHistory) recordStart(boot string, now time.Time) {
-	if boot == t.boot || slices.ContainsFunc(t.known, func(i instance) bool { return i.boot == boot }) {
+func (h *instanceHistory) recordStart(boot string, now time.Time) {
+	if boot == h.boot || slices.ContainsFunc(h.known, func(i instance) bool { return i.boot == boot }) {
 		return
 	}
-	if t.boot != "" {
-		t.forgetStarts(now)
-		if len(t.starts) == maxStarts {
-			t.starts = slices.Delete(t.starts, 0, 1)
+	if h.boot != "" {
+		h.forgetStarts(now)
+		if len(h.starts) == maxStarts {
+			h.starts = slices.Delete(h.starts, 0, 1)
 		}
-		t.starts = append(t.starts, now)
+		h.starts = append(h.starts, now)
 	}
-	t.boot = boot
+	h.boot = boot
 }
 
-func (t *instanceHistory) forgetStarts(now time.Time) {
-	t.starts = slices.DeleteFunc(t.starts, func(at time.Time) bool { return now.Sub(at) > startsSpan })
+func (h *instanceHistory) forgetStarts(now time.Time) {
+	h.starts = slices.DeleteFunc(h.starts, func(at time.Time) bool { return now.Sub(at) > startsSpan })
 }
 
 // observe records a heartbeat, and forgets observations older than window.
-func (t *instanceHistory) observe(boot, source string, now time.Time, window time.Duration) {
-	if now.Sub(t.last) > window {
-		t.count = 0
+func (h *instanceHistory) observe(boot, source string, now time.Time, window time.Duration) {
+	if now.Sub(h.last) > window {
+		h.count = 0
 	}
-	t.known = slices.DeleteFunc(t.known, func(i instance) bool { return now.Sub(i.lastSeen) > window })
+	h.known = slices.DeleteFunc(h.known, func(i instance) bool { return now.Sub(i.lastSeen) > window })
 
-	at := slices.IndexFunc(t.known, func(i instance) bool { return i.boot == boot })
-	if at >= 0 && at < len(t.known)-1 {
+	at := slices.IndexFunc(h.known, func(i instance) bool { return i.boot == boot })
+	if at >= 0 && at < len(h.known)-1 {
 		// Another instance has sent a heartbeat since this one last did.
-		t.count++
-		t.last = now
+		h.count++
+		h.last = now
 	}
 
 	if at >= 0 {
-		t.known = slices.Delete(t.known, at, at+1)
-	} else if len(t.known) == maxInstances {
-		t.known = slices.Delete(t.known, 0, 1)
+		h.known = slices.Delete(h.known, at, at+1)
+	} else if len(h.known) == maxInstances {
+		h.known = slices.Delete(h.known, 0, 1)
 	}
-	t.known = append(t.known, instance{boot, source, now})
+	h.known = append(h.known, instance{boot, source, now})
 }
 
 // clones returns the sorted source addresses of the alternating instances, or nil if no clone
 // was detected.
-func (t *instanceHistory) clones(now time.Time, window time.Duration) []string {
-	if t.count < cloneAlternations || now.Sub(t.last) > window {
+func (h *instanceHistory) clones(now time.Time, window time.Duration) []string {
+	if h.count < cloneAlternations || now.Sub(h.last) > window {
 		return nil
 	}
 	var sources []string
-	for _, i := range t.known {
+	for _, i := range h.known {
 		sources = append(sources, i.source)
 	}
 	slices.Sort(sources)

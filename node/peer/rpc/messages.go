@@ -285,9 +285,9 @@ type MissingBlobs struct {
 }
 
 // Validate checks the number of digests.
-func (r *MissingBlobs) Validate() error {
-	if len(r.Digests) > MaxAskedBlobs {
-		return fleet.Errorf(fleet.TooLarge, "%d blobs requested, at most %d are allowed", len(r.Digests), MaxAskedBlobs)
+func (b *MissingBlobs) Validate() error {
+	if len(b.Digests) > MaxAskedBlobs {
+		return fleet.Errorf(fleet.TooLarge, "%d blobs requested, at most %d are allowed", len(b.Digests), MaxAskedBlobs)
 	}
 	return nil
 }

@@ -55,69 +55,69 @@ func (c *Client) callHost(ctx context.Context, to Target, m Method, frame []byte
 }
 
 // tryRoutes tries each route in turn, and reports whether the host responded on one.
-func (t *hostCall) tryRoutes(history routeState) bool {
-	if t.tryReverse(unlessSuspect) {
+func (c *hostCall) tryRoutes(history routeState) bool {
+	if c.tryReverse(unlessSuspect) {
 		return true
 	}
 
 	// If a dial is likely to hang, try the other voters first; they respond immediately if they
 	// cannot reach the host either.
-	dialLast := t.triedReverse || history.dialFailedRecently()
-	if !dialLast && t.tryDial() {
+	dialLast := c.triedReverse || history.dialFailedRecently()
+	if !dialLast && c.tryDial() {
 		return true
 	}
-	if t.tryRelay(history.via) {
+	if c.tryRelay(history.via) {
 		return true
 	}
 
 	// A suspect connection was skipped above, but may still work.
-	if t.tryReverse(evenIfSuspect) {
+	if c.tryReverse(evenIfSuspect) {
 		return true
 	}
-	return dialLast && t.tryDial()
+	return dialLast && c.tryDial()
 }
 
 // record stores the outcome of one route and reports whether the host responded.
-func (t *hostCall) record(answer []byte, answered bool, err error) bool {
+func (c *hostCall) record(answer []byte, answered bool, err error) bool {
 	switch {
 	case answered:
-		t.answer, t.hostErr = answer, err
+		c.answer, c.hostErr = answer, err
 	case fleet.KindOf(err) == fleet.Unknown:
-		t.errAfterSend = err
+		c.errAfterSend = err
 	default:
-		t.errBeforeSend = err
+		c.errBeforeSend = err
 	}
 	return answered
 }
 
-func (t *hostCall) tryDial() bool {
-	if t.ctx.Err() != nil {
+func (c *hostCall) tryDial() bool {
+	if c.ctx.Err() != nil {
 		return false
 	}
-	answer, answered, err := t.client.callDirect(t.ctx, t.to, t.method, t.frame)
-	return t.record(answer, answered, err)
+	answer, answered, err := c.client.callDirect(c.ctx, c.to, c.method, c.frame)
+	return c.record(answer, answered, err)
 }
 
 // tryReverse tries the connection that the host opened, for half of the time
 // that is left.
-func (t *hostCall) tryReverse(allowSuspect bool) bool {
-	if t.triedReverse || t.ctx.Err() != nil {
+func (c *hostCall) tryReverse(allowSuspect bool) bool {
+	if c.triedReverse || c.ctx.Err() != nil {
 		return false
 	}
-	pc := t.client.acquireReverseConn(t.to.Node, allowSuspect)
+	pc := c.client.acquireReverseConn(c.to.Node, allowSuspect)
 	if pc == nil {
 		return false
 	}
 
-	t.triedReverse = true
-	ctx, cancel := partOfTime(t.ctx, 2)
+	c.triedReverse = true
+	ctx, cancel := partOfTime(c.ctx, 2)
 	defer cancel()
-	answer, answered, err := t.client.attempt(ctx, pc, t.method, t.frame)
-	t.client.noteOutcome(t.ctx, pc, answered)
+	answer, answered, err := c.client.attempt(ctx, pc, c.method, c.frame)
+	c.client.noteOutcome(c.ctx, pc, answered)
 	if !answered {
-		err = errNoResponse(t.to, t.method.Name, err)
+		err = errNoResponse(c.to, c.method.Name, err)
 	}
-	return t.record(answer, answered, err)
+	return c.record(answer, answered, err)
 }
 
 // partOfTime returns a context with 1/n of ctx's remaining time.
@@ -131,31 +131,31 @@ func partOfTime(ctx context.Context, n int) (context.Context, context.CancelFunc
 
 // tryRelay asks the other quorum members to call the host, starting with the one that last
 // succeeded. A member with no connection to the host responds immediately.
-func (t *hostCall) tryRelay(first fleet.NodeID) bool {
-	if t.client.relays == nil || !relayable(t.method) {
+func (c *hostCall) tryRelay(first fleet.NodeID) bool {
+	if c.client.relays == nil || !relayable(c.method) {
 		return false
 	}
 
-	relays := slices.Clone(t.client.relays())
+	relays := slices.Clone(c.client.relays())
 	AskFirst(relays, first)
 	for i, by := range relays {
-		if t.ctx.Err() != nil || by == t.to.Node {
+		if c.ctx.Err() != nil || by == c.to.Node {
 			continue
 		}
 
 		// Divide the time among the relays that are left, with one more share for the routes after them.
 		relaysLeft := len(relays) - i
-		ctx, cancel := partOfTime(t.ctx, relaysLeft+1)
-		answer, answered, err := t.client.relayThrough(ctx, by, t.to.Node, t.method, t.frame)
+		ctx, cancel := partOfTime(c.ctx, relaysLeft+1)
+		answer, answered, err := c.client.relayThrough(ctx, by, c.to.Node, c.method, c.frame)
 		cancel()
 		if answered {
-			t.client.mu.Lock()
-			t.client.updateRouteLocked(t.to.Node, func(w *routeState) { w.via = by })
-			t.client.mu.Unlock()
-			return t.record(answer, answered, err)
+			c.client.mu.Lock()
+			c.client.updateRouteLocked(c.to.Node, func(w *routeState) { w.via = by })
+			c.client.mu.Unlock()
+			return c.record(answer, answered, err)
 		}
 		if fleet.KindOf(err) == fleet.Unknown {
-			t.errAfterSend = err // other errors, such as a missing connection, are not worth reporting
+			c.errAfterSend = err // other errors, such as a missing connection, are not worth reporting
 		}
 	}
 	return false
@@ -189,8 +189,8 @@ type routeState struct {
 }
 
 // dialFailedRecently reports whether the last dial failed within the redial period.
-func (w routeState) dialFailedRecently() bool {
-	return w.fails > 0 && time.Since(w.dialled) < redial
+func (s routeState) dialFailedRecently() bool {
+	return s.fails > 0 && time.Since(s.dialled) < redial
 }
 
 func (c *Client) routeTo(node fleet.NodeID) routeState {

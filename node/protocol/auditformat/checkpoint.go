@@ -37,8 +37,8 @@ type Checkpoint struct {
 }
 
 // Encode returns the bytes that voters sign.
-func (p *Checkpoint) Encode() []byte {
-	text, err := json.Marshal(p)
+func (c *Checkpoint) Encode() []byte {
+	text, err := json.Marshal(c)
 	if err != nil {
 		panic(err) // it has only strings and numbers
 	}
@@ -46,15 +46,15 @@ func (p *Checkpoint) Encode() []byte {
 }
 
 // Spans returns the ranges between the gaps, or nil if the checkpoint is invalid or has no lines.
-func (p *Checkpoint) Spans() (all []Span) {
-	validRange := p.Seq.First != 0 && p.Seq.First <= p.Seq.Last && p.Seq.Last < 1<<63
-	if !validRange || len(p.Gaps) > MaxGaps {
+func (c *Checkpoint) Spans() (all []Span) {
+	validRange := c.Seq.First != 0 && c.Seq.First <= c.Seq.Last && c.Seq.Last < 1<<63
+	if !validRange || len(c.Gaps) > MaxGaps {
 		return nil
 	}
 
-	next := p.Seq.First
-	for _, gap := range p.Gaps {
-		if gap.First < next || gap.Last < gap.First || gap.Last > p.Seq.Last {
+	next := c.Seq.First
+	for _, gap := range c.Gaps {
+		if gap.First < next || gap.Last < gap.First || gap.Last > c.Seq.Last {
 			return nil
 		}
 		if gap.First > next {
@@ -62,20 +62,20 @@ func (p *Checkpoint) Spans() (all []Span) {
 		}
 		next = gap.Last + 1
 	}
-	if next <= p.Seq.Last {
-		all = append(all, Span{AuditRange: fleet.AuditRange{First: next, Last: p.Seq.Last}})
+	if next <= c.Seq.Last {
+		all = append(all, Span{AuditRange: fleet.AuditRange{First: next, Last: c.Seq.Last}})
 	}
 	return all
 }
 
 // Mark returns the position of a line's digits in Marks, or -1 if the line has no mark.
-func (p *Checkpoint) Mark(seq uint64) int {
-	if seq < p.Seq.First || seq > p.Seq.Last {
+func (c *Checkpoint) Mark(seq uint64) int {
+	if seq < c.Seq.First || seq > c.Seq.Last {
 		return -1
 	}
 
-	linesPerMark := (p.Seq.Last-p.Seq.First)/maxMarks + 1
-	offset := seq - p.Seq.First
+	linesPerMark := (c.Seq.Last-c.Seq.First)/maxMarks + 1
+	offset := seq - c.Seq.First
 	if offset%linesPerMark != 0 {
 		return -1
 	}

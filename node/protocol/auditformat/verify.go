@@ -169,15 +169,15 @@ func (report *ExportReport) readCheckpoint(chain *Chain, line []byte) bool {
 
 // matchesMark compares a line's hash with its mark: the first digits of its original hash. A
 // checkpoint has marks for only a sample of the lines, and known is false for the others.
-func (p *Checkpoint) matchesMark(seq uint64, hash fleet.Digest) (same, known bool) {
-	at := p.Mark(seq)
-	if at < 0 || at >= len(p.Marks) {
+func (c *Checkpoint) matchesMark(seq uint64, hash fleet.Digest) (same, known bool) {
+	at := c.Mark(seq)
+	if at < 0 || at >= len(c.Marks) {
 		return false, false
 	}
-	if p.Marks[at] == '-' { // the line is in a declared gap
+	if c.Marks[at] == '-' { // the line is in a declared gap
 		return false, false
 	}
-	return strings.HasPrefix(p.Marks[at:], MarkOf(hash)), true
+	return strings.HasPrefix(c.Marks[at:], MarkOf(hash)), true
 }
 
 // decodeExport returns the text of an export as uncompressed UTF-8. It sets report.UTF16 if it converts it.

@@ -21,26 +21,26 @@ type deletion struct {
 
 // run deletes from the folders that were copied into base. As in rsync, copying "site/" deletes
 // extra files from base itself, but copying "site" deletes them only from base/site.
-func (x deletion) run(ctx context.Context, m *Manifest, base *os.Root) error {
+func (d deletion) run(ctx context.Context, m *Manifest, base *os.Root) error {
 	children := map[string][]*entry{}
 	for i := range m.entries {
 		e := &m.entries[i]
 		children[path.Dir(e.Path)] = append(children[path.Dir(e.Path)], e)
 	}
-	return x.walk(ctx, base, ".", children, m.hasContents())
+	return d.walk(ctx, base, ".", children, m.hasContents())
 }
 
 // walk descends from dir, whose path in the manifest is at. children has the manifest's entries by
 // folder. prune is false only for a base that merely contains the copied folders: nothing is
 // deleted from it, and those folders may be mount points.
-func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children map[string][]*entry, prune bool) error {
+func (d deletion) walk(ctx context.Context, dir *os.Root, at string, children map[string][]*entry, prune bool) error {
 	if prune {
 		names, err := extraNames(dir, children[at])
 		if err != nil {
 			return err
 		}
 		for _, name := range names {
-			if _, err := x.remove(ctx, dir, name, path.Join(at, name)); err != nil {
+			if _, err := d.remove(ctx, dir, name, path.Join(at, name)); err != nil {
 				return err
 			}
 		}
@@ -51,7 +51,7 @@ func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children ma
 		if e.Kind != kindFolder {
 			continue
 		}
-		if x.dryRun && !isFolder(dir, name) { // a dry run has not created it
+		if d.dryRun && !isFolder(dir, name) { // a dry run has not created it
 			continue
 		}
 
@@ -59,9 +59,9 @@ func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children ma
 		if err != nil {
 			return pathError(dir, name, err)
 		}
-		if !prune || !x.skipMountPoint(dir, child, e.Path) {
+		if !prune || !d.skipMountPoint(dir, child, e.Path) {
 			const pruneChild = true // every folder of the manifest was copied
-			err = x.walk(ctx, child, e.Path, children, pruneChild)
+			err = d.walk(ctx, child, e.Path, children, pruneChild)
 		}
 		closeErr := child.Close()
 		if err := cmp.Or(err, closeErr); err != nil {
@@ -112,7 +112,7 @@ func otherSpellings(dir *os.Root, name string, listed []string) (spellings []str
 }
 
 // remove deletes a file or tree. Excluded files and mounts stay, with the folders above them.
-func (x deletion) remove(ctx context.Context, dir *os.Root, name, at string) (gone bool, _ error) {
+func (d deletion) remove(ctx context.Context, dir *os.Root, name, at string) (gone bool, _ error) {
 	info, err := dir.Lstat(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -121,10 +121,10 @@ func (x deletion) remove(ctx context.Context, dir *os.Root, name, at string) (go
 		return false, pathError(dir, name, err)
 	case ctx.Err() != nil:
 		return false, ctx.Err()
-	case x.exclude.match(at, info.IsDir()):
+	case d.exclude.match(at, info.IsDir()):
 		return false, nil
 	case info.IsDir():
-		emptied, err := x.removeContents(ctx, dir, name, at)
+		emptied, err := d.removeContents(ctx, dir, name, at)
 		if err != nil {
 			return false, err
 		}
@@ -133,24 +133,24 @@ func (x deletion) remove(ctx context.Context, dir *os.Root, name, at string) (go
 		}
 	}
 
-	if !x.dryRun {
+	if !d.dryRun {
 		if err := dir.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, fmt.Errorf("cannot delete %w", pathError(dir, name, err))
 		}
 	}
-	x.report.Deleted++
-	x.report.add("delete", at, info.IsDir())
+	d.report.Deleted++
+	d.report.add("delete", at, info.IsDir())
 	return true, nil
 }
 
 // removeContents removes the contents of a folder, and reports whether nothing is left.
-func (x deletion) removeContents(ctx context.Context, parent *os.Root, name, at string) (emptied bool, _ error) {
+func (d deletion) removeContents(ctx context.Context, parent *os.Root, name, at string) (emptied bool, _ error) {
 	dir, err := openChild(parent, name)
 	if err != nil {
 		return false, pathError(parent, name, err)
 	}
 	defer dir.Close()
-	if x.skipMountPoint(parent, dir, at) {
+	if d.skipMountPoint(parent, dir, at) {
 		return false, nil
 	}
 
@@ -158,7 +158,7 @@ func (x deletion) removeContents(ctx context.Context, parent *os.Root, name, at 
 	names, listErr := readNames(dir)
 	emptied = listErr == nil
 	for _, name := range names {
-		gone, err := x.remove(ctx, dir, name, at+"/"+name)
+		gone, err := d.remove(ctx, dir, name, at+"/"+name)
 		if err != nil {
 			return false, err
 		}
@@ -169,14 +169,14 @@ func (x deletion) removeContents(ctx context.Context, parent *os.Root, name, at 
 
 // skipMountPoint reports whether dir must be skipped because it may be on another mount than its
 // parent. If so, it adds dir to the report.
-func (x deletion) skipMountPoint(parent, dir *os.Root, at string) bool {
+func (d deletion) skipMountPoint(parent, dir *os.Root, at string) bool {
 	mount := mountOf(dir)
 	if mount != "" && mount == mountOf(parent) {
 		return false
 	}
 
-	if len(x.report.Mounts) < maxNotes {
-		x.report.Mounts = append(x.report.Mounts, fmt.Sprintf("%.200s", at))
+	if len(d.report.Mounts) < maxNotes {
+		d.report.Mounts = append(d.report.Mounts, fmt.Sprintf("%.200s", at))
 	}
 	return true
 }

@@ -22,16 +22,16 @@ type names []string
 // maxNames keeps the search linear. Further variables count as unassigned.
 const maxNames = 32
 
-func (s names) with(name string) names {
+func (n names) with(name string) names {
 	assignable := bashVariable.MatchString(name) && name != "_" // every command sets $_ again
-	if !assignable || slices.Contains(s, name) || len(s) == maxNames {
-		return s
+	if !assignable || slices.Contains(n, name) || len(n) == maxNames {
+		return n
 	}
-	return append(slices.Clip(s), name)
+	return append(slices.Clip(n), name)
 }
 
-func (s names) intersect(other names) names {
-	return slices.DeleteFunc(slices.Clone(s), func(name string) bool { return !slices.Contains(other, name) })
+func (n names) intersect(other names) names {
+	return slices.DeleteFunc(slices.Clone(n), func(name string) bool { return !slices.Contains(other, name) })
 }
 
 // assignments holds the variables that are certainly assigned when the shell reaches each node.

@@ -45,15 +45,15 @@ func (h Host) hasAll(labels map[string]string) bool {
 	return true
 }
 
-func (one *permission) coversHost(h Host) bool {
-	if len(one.labels) == 0 {
+func (p *permission) coversHost(h Host) bool {
+	if len(p.labels) == 0 {
 		return true
 	}
 	// A rule with labels leaves out the voters, unless it sets Voters. Grants are exempt.
-	if h.Voter && !one.voters && one.operation != DefineGrant {
+	if h.Voter && !p.voters && p.operation != DefineGrant {
 		return false
 	}
-	return h.hasAll(one.labels)
+	return h.hasAll(p.labels)
 }
 
 // Request is one thing that an operator wants to do. A permission with a limit does
@@ -133,11 +133,11 @@ const (
 )
 
 // decision returns a Decision whose reason is the source of the permission, followed by predicate.
-func (one *permission) decision(allowed bool, predicate string) Decision {
-	if one.role == "" {
+func (p *permission) decision(allowed bool, predicate string) Decision {
+	if p.role == "" {
 		return Decision{Allowed: allowed, Reason: "the operator's --may list " + predicate}
 	}
-	return Decision{Allowed: allowed, Reason: "role " + one.role + " " + predicate, Role: one.role, Rule: one.rule}
+	return Decision{Allowed: allowed, Reason: "role " + p.role + " " + predicate, Role: p.role, Rule: p.rule}
 }
 
 // Allows reports whether a request is allowed.
@@ -272,21 +272,21 @@ const (
 
 // check returns the reason that the permission does not allow r, or "". rank is that of
 // the limit at which r failed.
-func (one *permission) check(r *Request) (rank int, problem string) {
+func (p *permission) check(r *Request) (rank int, problem string) {
 	switch {
-	case len(one.labels) == 0:
+	case len(p.labels) == 0:
 	// The permission covers all hosts.
 	case r.Host == nil && r.Partial:
 	// The request does not ask about a host.
-	case r.Host == nil && one.operation == DefineGrant:
+	case r.Host == nil && p.operation == DefineGrant:
 	// A grant selects its hosts in its content. The state machine does not parse that, so the leader
 	// checks those labels instead.
-	case r.Host == nil || !r.Host.hasAll(one.labels):
-		return rankLabels, "allows it only on " + one.hosts()
-	case !one.coversHost(*r.Host):
+	case r.Host == nil || !r.Host.hasAll(p.labels):
+		return rankLabels, "allows it only on " + p.hosts()
+	case !p.coversHost(*r.Host):
 		return rankVoter, "excludes voters"
 	}
-	return one.checkContent(r)
+	return p.checkContent(r)
 }
 
 // limitsApplyTo reports whether limits apply to a field of r, given its value.
@@ -295,40 +295,40 @@ func (r *Request) limitsApplyTo(field string) bool {
 }
 
 // checkContent is like check, but ignores the host.
-func (one *permission) checkContent(r *Request) (rank int, problem string) {
+func (p *permission) checkContent(r *Request) (rank int, problem string) {
 	switch {
-	case len(one.names) > 0 && r.limitsApplyTo(r.Name) && !one.coversName(r.Name):
-		return rankName, "allows it only for " + one.nameLimit()
-	case len(one.accounts) > 0 && r.limitsApplyTo(r.Account) && !slices.Contains(one.accounts, r.Account):
-		return rankAccount, "allows it only as " + strings.Join(one.accounts, " or ")
-	case !one.coversTunnels(r.Tunnels):
-		return rankDetails, "allows only tunnels to " + strings.Join(one.tunnels, " or ")
-	case len(one.documents) > 0 && r.limitsApplyTo(r.Document):
-		return one.checkDocuments(r)
+	case len(p.names) > 0 && r.limitsApplyTo(r.Name) && !p.coversName(r.Name):
+		return rankName, "allows it only for " + p.nameLimit()
+	case len(p.accounts) > 0 && r.limitsApplyTo(r.Account) && !slices.Contains(p.accounts, r.Account):
+		return rankAccount, "allows it only as " + strings.Join(p.accounts, " or ")
+	case !p.coversTunnels(r.Tunnels):
+		return rankDetails, "allows only tunnels to " + strings.Join(p.tunnels, " or ")
+	case len(p.documents) > 0 && r.limitsApplyTo(r.Document):
+		return p.checkDocuments(r)
 	}
 	return 0, ""
 }
 
 // checkDocuments is like check, for the document of r. One matching document rule is enough.
-func (one *permission) checkDocuments(r *Request) (rank int, problem string) {
+func (p *permission) checkDocuments(r *Request) (rank int, problem string) {
 	// This is the result if no rule names the document. A rule that does gives a more precise one.
 	rank = rankName
-	problem = "allows only " + one.documentNames()
+	problem = "allows only " + p.documentNames()
 
-	for i := range one.documents {
-		d := &one.documents[i]
-		if one.operation == ReadDocuments && includes(d, r.Document) {
+	for i := range p.documents {
+		d := &p.documents[i]
+		if p.operation == ReadDocuments && includes(d, r.Document) {
 			return 0, ""
 		}
 		if d.Name != r.Document {
 			continue
 		}
-		if one.operation != SendCommand {
+		if p.operation != SendCommand {
 			return 0, "" // only running a document depends on its version and parameters
 		}
 
 		rank = rankDetails
-		problem = checkDocument(d, r, cmp.Or(one.role, "ROLE"))
+		problem = checkDocument(d, r, cmp.Or(p.role, "ROLE"))
 		if problem == "" {
 			return 0, ""
 		}

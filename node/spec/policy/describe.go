@@ -22,71 +22,71 @@ var readObjects = map[string]string{
 const toRead = "permission to read "
 
 // String describes a permission, such as "SendCommand on hosts with role=web as deploy".
-func (one *permission) String() string {
-	text := one.operation
+func (p *permission) String() string {
+	text := p.operation
 	if object := readObjects[text]; object != "" {
 		text = toRead + object
 	}
 
-	switch scope := ScopeOf(one.operation); {
-	case one.operation == ReadHosts:
-		return toRead + one.hosts()
-	case one.operation == ReadParameters:
-		return toRead + one.nameLimit()
-	case one.operation == ReadDocuments && len(one.documents) > 0:
-		return toRead + one.documentNames()
-	case one.operation == DefineGrant:
-		text += " for " + one.nameLimit() + " to " + one.hosts()
+	switch scope := ScopeOf(p.operation); {
+	case p.operation == ReadHosts:
+		return toRead + p.hosts()
+	case p.operation == ReadParameters:
+		return toRead + p.nameLimit()
+	case p.operation == ReadDocuments && len(p.documents) > 0:
+		return toRead + p.documentNames()
+	case p.operation == DefineGrant:
+		text += " for " + p.nameLimit() + " to " + p.hosts()
 	case scope == OnHosts:
-		text += " on " + one.hosts()
+		text += " on " + p.hosts()
 	case scope == OnPaths, scope == OnNames:
-		text += " for " + one.nameLimit()
+		text += " for " + p.nameLimit()
 	}
 
-	if len(one.documents) > 0 {
-		text += " with " + one.documentNames()
+	if len(p.documents) > 0 {
+		text += " with " + p.documentNames()
 	}
-	if len(one.accounts) > 0 {
-		text += " as " + strings.Join(one.accounts, " or ")
+	if len(p.accounts) > 0 {
+		text += " as " + strings.Join(p.accounts, " or ")
 	}
-	if len(one.groups) > 0 {
-		text += " in the groups " + strings.Join(one.groups, " and ")
+	if len(p.groups) > 0 {
+		text += " in the groups " + strings.Join(p.groups, " and ")
 	}
-	if len(one.tunnels) > 0 {
-		text += " for tunnels to " + strings.Join(one.tunnels, " or ")
+	if len(p.tunnels) > 0 {
+		text += " for tunnels to " + strings.Join(p.tunnels, " or ")
 	}
 	return text
 }
 
-func (one *permission) nameLimit() string {
+func (p *permission) nameLimit() string {
 	all, some := "all names", "names that start with "
-	if ScopeOf(one.operation) == OnPaths {
+	if ScopeOf(p.operation) == OnPaths {
 		all, some = "all parameters", "parameters below "
 	}
-	if len(one.names) == 0 {
+	if len(p.names) == 0 {
 		return all
 	}
-	return some + strings.Join(one.names, " or ")
+	return some + strings.Join(p.names, " or ")
 }
 
-func (one *permission) hosts() string {
-	if len(one.labels) == 0 {
+func (p *permission) hosts() string {
+	if len(p.labels) == 0 {
 		return "all hosts"
 	}
 
 	var pairs []string
-	for _, key := range slices.Sorted(maps.Keys(one.labels)) {
-		pairs = append(pairs, key+"="+one.labels[key])
+	for _, key := range slices.Sorted(maps.Keys(p.labels)) {
+		pairs = append(pairs, key+"="+p.labels[key])
 	}
-	if one.voters {
+	if p.voters {
 		return "hosts and voters with " + strings.Join(pairs, " ")
 	}
 	return "hosts with " + strings.Join(pairs, " ")
 }
 
-func (one *permission) documentNames() string {
+func (p *permission) documentNames() string {
 	var names []string
-	for _, d := range one.documents {
+	for _, d := range p.documents {
 		names = append(names, d.Name)
 	}
 	return "document " + strings.Join(names, " or ")

@@ -190,15 +190,15 @@ func (x *ruleExpander) put(one permission) {
 
 // duplicates reports whether two permissions of one rule are equal. Within a rule, the limits that
 // it does not compare follow from the operation.
-func (one *permission) duplicates(other *permission) bool {
-	if one.operation != other.operation || !slices.Equal(one.accounts, other.accounts) {
+func (p *permission) duplicates(other *permission) bool {
+	if p.operation != other.operation || !slices.Equal(p.accounts, other.accounts) {
 		return false
 	}
-	if len(one.documents) != len(other.documents) {
+	if len(p.documents) != len(other.documents) {
 		return false
 	}
 	// A list is either the rule's own or onlySessions, so comparing addresses is enough.
-	return len(one.documents) == 0 || &one.documents[0] == &other.documents[0]
+	return len(p.documents) == 0 || &p.documents[0] == &other.documents[0]
 }
 
 func hasLimits(r *fleet.AccessRule) bool {

@@ -34,14 +34,14 @@ func checkGroups(r *fleet.AccessRule) error {
 }
 
 // isPersonal reports whether a permission names the personal account for sessions.
-func (one *permission) isPersonal() bool {
-	return one.operation == StartSession && slices.Contains(one.accounts, fleet.Personal)
+func (p *permission) isPersonal() bool {
+	return p.operation == StartSession && slices.Contains(p.accounts, fleet.Personal)
 }
 
 // coversGroups reports whether the holder of a permission may pass on these groups.
-func (one *permission) coversGroups(want []string) bool {
-	allowsRoot := len(one.accounts) == 0 || slices.Contains(one.accounts, "root")
-	return allowsRoot || firstMissing(want, one.groups) == ""
+func (p *permission) coversGroups(want []string) bool {
+	allowsRoot := len(p.accounts) == 0 || slices.Contains(p.accounts, "root")
+	return allowsRoot || firstMissing(want, p.groups) == ""
 }
 
 // PrefersPersonal reports whether a rule for a host names the personal account, which is then the

@@ -87,19 +87,19 @@ func (p *Permissions) covers(want *permission) bool {
 }
 
 // coversLimits reports whether every limit of want is at least as strict as the permission's own.
-func (one *permission) coversLimits(want *permission) bool {
-	if want.voters && !one.voters && ScopeOf(want.operation) == OnHosts {
+func (p *permission) coversLimits(want *permission) bool {
+	if want.voters && !p.voters && ScopeOf(want.operation) == OnHosts {
 		return false
 	}
 
 	// Every host that want selects has at least the labels of this one.
 	selected := Host{Labels: want.labels}
-	return withinValues(want.accounts, one.accounts) &&
-		one.coversTunnels(want.tunnels) &&
-		one.coversGroups(want.groups) &&
-		selected.hasAll(one.labels) &&
-		isAllowlistSubset(want.names, one.names, one.coversName) &&
-		isAllowlistSubset(want.documents, one.documents, one.coversDocument)
+	return withinValues(want.accounts, p.accounts) &&
+		p.coversTunnels(want.tunnels) &&
+		p.coversGroups(want.groups) &&
+		selected.hasAll(p.labels) &&
+		isAllowlistSubset(want.names, p.names, p.coversName) &&
+		isAllowlistSubset(want.documents, p.documents, p.coversDocument)
 }
 
 // isAllowlistSubset reports whether the allowlist want is a subset of the allowlist have. An empty list
@@ -125,9 +125,9 @@ func withinValues(want, have []string) bool {
 	return isAllowlistSubset(want, have, func(value string) bool { return slices.Contains(have, value) })
 }
 
-func (one *permission) coversName(name string) bool {
-	return slices.ContainsFunc(one.names, func(limit string) bool {
-		if ScopeOf(one.operation) == OnPaths {
+func (p *permission) coversName(name string) bool {
+	return slices.ContainsFunc(p.names, func(limit string) bool {
+		if ScopeOf(p.operation) == OnPaths {
 			return fleet.Covers(limit, name)
 		}
 		return strings.HasPrefix(name, limit)
@@ -135,8 +135,8 @@ func (one *permission) coversName(name string) bool {
 }
 
 // coversDocument reports whether one of the permission's document rules allows all that want does.
-func (one *permission) coversDocument(want fleet.DocumentRule) bool {
-	return slices.ContainsFunc(one.documents, func(have fleet.DocumentRule) bool { return documentRuleCovers(&have, &want) })
+func (p *permission) coversDocument(want fleet.DocumentRule) bool {
+	return slices.ContainsFunc(p.documents, func(have fleet.DocumentRule) bool { return documentRuleCovers(&have, &want) })
 }
 
 // documentRuleCovers reports whether two rules name the same document, and have allows all of the

@@ -52,8 +52,8 @@ func CanonicalTunnel(to string) string {
 }
 
 // coversTunnels reports whether a session with these destinations is allowed. None means a shell.
-func (one *permission) coversTunnels(want []string) bool {
-	return withinValues(want, one.tunnels)
+func (p *permission) coversTunnels(want []string) bool {
+	return withinValues(want, p.tunnels)
 }
 
 // decideTunnels lets a different rule allow each destination.

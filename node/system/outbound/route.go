@@ -134,9 +134,9 @@ type routed struct {
 	unchecked *http.Transport // for the proxy in the environment, which the host's administrator chose
 }
 
-func (t *routed) proxyFor(request *http.Request) (*url.URL, error) {
-	if t.route.Proxy != "" {
-		return t.proxy, nil
+func (r *routed) proxyFor(request *http.Request) (*url.URL, error) {
+	if r.route.Proxy != "" {
+		return r.proxy, nil
 	}
 	proxy, err := proxyFor(request)
 	if err != nil {
@@ -147,21 +147,21 @@ func (t *routed) proxyFor(request *http.Request) (*url.URL, error) {
 
 // checkedProxyFor is like proxyFor, but also checks the destination of a proxied request, because
 // the dialer sees only the proxy's address.
-func (t *routed) checkedProxyFor(request *http.Request) (*url.URL, error) {
-	proxy, err := t.proxyFor(request)
+func (r *routed) checkedProxyFor(request *http.Request) (*url.URL, error) {
+	proxy, err := r.proxyFor(request)
 	if err != nil {
 		return nil, err
 	}
 	if proxy != nil {
-		if err := t.route.checkProxied(request.Context(), request.URL.Hostname()); err != nil {
+		if err := r.route.checkProxied(request.Context(), request.URL.Hostname()); err != nil {
 			return nil, err
 		}
 	}
 	return proxy, nil
 }
 
-func (t *routed) RoundTrip(request *http.Request) (*http.Response, error) {
-	proxy, err := t.checkedProxyFor(request)
+func (r *routed) RoundTrip(request *http.Request) (*http.Response, error) {
+	proxy, err := r.checkedProxyFor(request)
 	if err != nil {
 		if request.Body != nil { // an http.RoundTripper must close it, even on errors
 			_ = request.Body.Close()
@@ -169,10 +169,10 @@ func (t *routed) RoundTrip(request *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	transport := t.checked
-	proxyFromEnvironment := proxy != nil && t.proxy == nil
+	transport := r.checked
+	proxyFromEnvironment := proxy != nil && r.proxy == nil
 	if proxyFromEnvironment {
-		transport = t.unchecked
+		transport = r.unchecked
 	}
 	response, err := transport.RoundTrip(request)
 	if err != nil {
@@ -182,9 +182,9 @@ func (t *routed) RoundTrip(request *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-func (t *routed) CloseIdleConnections() {
-	t.checked.CloseIdleConnections()
-	t.unchecked.CloseIdleConnections()
+func (r *routed) CloseIdleConnections() {
+	r.checked.CloseIdleConnections()
+	r.unchecked.CloseIdleConnections()
 }
 
 // checkTunnel reports a refused CONNECT without the proxy's own text, which could echo a password.

@@ -17,7 +17,7 @@ type FirstSeen map[string]time.Time
 
 // Learn merges earlier first-seen times from other hosts. seen holds rows of the AskFirstSeen query,
 // such as "openssl.amd64 3.0.17-1 2026-12-01T09:00:00Z".
-func (t FirstSeen) Learn(seen []string) {
+func (s FirstSeen) Learn(seen []string) {
 	for _, line := range seen {
 		lastSpace := strings.LastIndexByte(line, ' ')
 		if lastSpace < 0 {
@@ -29,8 +29,8 @@ func (t FirstSeen) Learn(seen []string) {
 			continue // malformed: keep this host's own time
 		}
 
-		if own, ok := t[key]; !ok || at.Before(own) {
-			t[key] = at
+		if own, ok := s[key]; !ok || at.Before(own) {
+			s[key] = at
 		}
 	}
 }

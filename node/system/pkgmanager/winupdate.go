@@ -52,47 +52,47 @@ func OpenWindowsUpdate(h *pkgtool.WindowsHost, dir string) (*WindowsUpdate, erro
 }
 
 // Close releases the connection to the Windows Update Agent.
-func (m *WindowsUpdate) Close() { m.com.Close() }
+func (w *WindowsUpdate) Close() { w.com.Close() }
 
 // RebootRequired returns the Windows Update Agent's own flag.
-func (m *WindowsUpdate) RebootRequired() (bool, error) { return wua.RebootRequired(m.com) }
+func (w *WindowsUpdate) RebootRequired() (bool, error) { return wua.RebootRequired(w.com) }
 
 // UpdateLists has nothing to do: every search contacts the source. That includes the search
 // after an installation, which can make further updates applicable.
-func (m *WindowsUpdate) UpdateLists(context.Context) error { return nil }
+func (w *WindowsUpdate) UpdateLists(context.Context) error { return nil }
 
-// search updates m.Last, unless nothing was installed since the last search.
-func (m *WindowsUpdate) search() error {
-	if m.searched {
-		return m.failure
+// search updates w.Last, unless nothing was installed since the last search.
+func (w *WindowsUpdate) search() error {
+	if w.searched {
+		return w.failure
 	}
 
-	m.searched = true
-	m.failure = nil
-	if err := m.searchAgain(); err != nil {
-		m.failure = fmt.Errorf("cannot search %s: %w", m.Source.Name(), err)
+	w.searched = true
+	w.failure = nil
+	if err := w.searchAgain(); err != nil {
+		w.failure = fmt.Errorf("cannot search %s: %w", w.Source.Name(), err)
 	}
-	return m.failure
+	return w.failure
 }
 
-func (m *WindowsUpdate) searchAgain() error {
-	if m.agent == nil {
-		agent, err := wua.New(m.com, wua.Source(m.Source))
+func (w *WindowsUpdate) searchAgain() error {
+	if w.agent == nil {
+		agent, err := wua.New(w.com, wua.Source(w.Source))
 		if err != nil {
 			return err
 		}
-		m.agent = agent
+		w.agent = agent
 	}
 
-	result, err := m.agent.Search()
+	result, err := w.agent.Search()
 	if err != nil {
 		return err
 	}
-	m.Last = result
+	w.Last = result
 
 	// A source may stop listing an update once it is installed, or list it as missing until the reboot.
-	for _, added := range m.added {
-		if u := m.Find(patchscan.UpdateTarget(added)); u == nil {
+	for _, added := range w.added {
+		if u := w.Find(patchscan.UpdateTarget(added)); u == nil {
 			result.Updates = append(result.Updates, added)
 		} else if added.PendingReboot {
 			u.PendingReboot = true
@@ -102,21 +102,21 @@ func (m *WindowsUpdate) searchAgain() error {
 }
 
 // Find returns an update of the last search, or nil.
-func (m *WindowsUpdate) Find(t patchspec.Target) *wua.Update {
-	if i := slices.IndexFunc(m.Last.Updates, func(u *wua.Update) bool { return patchscan.UpdateTarget(u) == t }); i >= 0 {
-		return m.Last.Updates[i]
+func (w *WindowsUpdate) Find(t patchspec.Target) *wua.Update {
+	if i := slices.IndexFunc(w.Last.Updates, func(u *wua.Update) bool { return patchscan.UpdateTarget(u) == t }); i >= 0 {
+		return w.Last.Updates[i]
 	}
 	return nil
 }
 
 // Installed falls back on the agent's results if the search after an installation fails,
 // so that the changes are still recorded. The host is unknown then.
-func (m *WindowsUpdate) Installed(context.Context) (all []patchspec.Package, err error) {
-	err = m.search()
-	if m.Last == nil {
+func (w *WindowsUpdate) Installed(context.Context) (all []patchspec.Package, err error) {
+	err = w.search()
+	if w.Last == nil {
 		return nil, err
 	}
-	for _, u := range m.Last.Updates {
+	for _, u := range w.Last.Updates {
 		if patchscan.UpdatePresent(u) {
 			all = append(all, patchspec.Package{Target: patchscan.UpdateTarget(u)})
 		}
@@ -125,23 +125,23 @@ func (m *WindowsUpdate) Installed(context.Context) (all []patchspec.Package, err
 }
 
 // Inspect returns only the installed updates. The available ones are in Last.
-func (m *WindowsUpdate) Inspect(ctx context.Context) (*patchscan.Found, error) {
-	if err := m.search(); err != nil {
+func (w *WindowsUpdate) Inspect(ctx context.Context) (*patchscan.Found, error) {
+	if err := w.search(); err != nil {
 		return nil, err
 	}
-	packages, err := m.Installed(ctx)
+	packages, err := w.Installed(ctx)
 	return &patchscan.Found{Packages: packages}, err
 }
 
 // each calls f for the updates of a request, until one fails.
-func (m *WindowsUpdate) each(req InstallRequest, f func(*wua.Update) error) error {
-	if m.Source.Offline() {
+func (w *WindowsUpdate) each(req InstallRequest, f func(*wua.Update) error) error {
+	if w.Source.Offline() {
 		return ErrScanOnly
 	}
 	for _, t := range req.Install {
-		u := m.Find(t)
+		u := w.Find(t)
 		if u == nil {
-			return fmt.Errorf("%s no longer offers it", m.Source.Name())
+			return fmt.Errorf("%s no longer offers it", w.Source.Name())
 		}
 		if err := f(u); err != nil {
 			return err
@@ -151,8 +151,8 @@ func (m *WindowsUpdate) each(req InstallRequest, f func(*wua.Update) error) erro
 }
 
 // Resolve returns one step for each requested update.
-func (m *WindowsUpdate) Resolve(_ context.Context, req InstallRequest) (steps []patchspec.Step, err error) {
-	err = m.each(req, func(u *wua.Update) error {
+func (w *WindowsUpdate) Resolve(_ context.Context, req InstallRequest) (steps []patchspec.Step, err error) {
+	err = w.each(req, func(u *wua.Update) error {
 		t := patchscan.UpdateTarget(u)
 		steps = append(steps, patchspec.Step{Action: patchspec.Add, Name: t.ID(), To: t.Version})
 		return nil
@@ -161,45 +161,45 @@ func (m *WindowsUpdate) Resolve(_ context.Context, req InstallRequest) (steps []
 }
 
 // Fetch downloads each requested update, at most once.
-func (m *WindowsUpdate) Fetch(_ context.Context, req InstallRequest) error {
-	return m.each(req, func(u *wua.Update) error {
+func (w *WindowsUpdate) Fetch(_ context.Context, req InstallRequest) error {
+	return w.each(req, func(u *wua.Update) error {
 		// After a failure, the worker calls Fetch again with subsets of the request.
-		if _, tried := m.downloads[u.ID]; !tried {
-			m.downloads[u.ID] = m.agent.Download(u)
+		if _, tried := w.downloads[u.ID]; !tried {
+			w.downloads[u.ID] = w.agent.Download(u)
 		}
-		return m.downloads[u.ID]
+		return w.downloads[u.ID]
 	})
 }
 
 // Install installs the requested updates one at a time, until one fails.
-func (m *WindowsUpdate) Install(_ context.Context, req InstallRequest) error {
-	return m.each(req, func(u *wua.Update) error {
-		m.searched = false
-		reboot, err := m.agent.Install(u)
+func (w *WindowsUpdate) Install(_ context.Context, req InstallRequest) error {
+	return w.each(req, func(u *wua.Update) error {
+		w.searched = false
+		reboot, err := w.agent.Install(u)
 		if err != nil {
 			return err
 		}
 
 		u.Installed = true
 		u.PendingReboot = reboot
-		m.added = append(m.added, u)
+		w.added = append(w.added, u)
 		return nil
 	})
 }
 
 // Files lists nothing, because Windows tracks files in use by itself.
-func (m *WindowsUpdate) Files(context.Context, []patchspec.Target) ([]string, error) { return nil, nil }
+func (w *WindowsUpdate) Files(context.Context, []patchspec.Target) ([]string, error) { return nil, nil }
 
 // RepairDatabase does nothing, because Windows completes or rolls back interrupted updates by itself.
-func (m *WindowsUpdate) RepairDatabase(context.Context, func([]patchspec.Step) error) error {
+func (w *WindowsUpdate) RepairDatabase(context.Context, func([]patchspec.Step) error) error {
 	return nil
 }
 
 // RebootReasons names the updates that wait for a reboot. required is the agent's own flag.
-func (m *WindowsUpdate) RebootReasons(required bool) []string {
+func (w *WindowsUpdate) RebootReasons(required bool) []string {
 	var pending []string
-	if m.Last != nil {
-		for _, u := range m.Last.Updates {
+	if w.Last != nil {
+		for _, u := range w.Last.Updates {
 			if u.PendingReboot {
 				pending = append(pending, patchscan.UpdateTarget(u).Name)
 			}
@@ -212,10 +212,10 @@ func (m *WindowsUpdate) RebootReasons(required bool) []string {
 }
 
 // ExpectReboot predicts a reboot from the updates' metadata.
-func (m *WindowsUpdate) ExpectReboot(steps []patchspec.Step) []string {
+func (w *WindowsUpdate) ExpectReboot(steps []patchspec.Step) []string {
 	var names []string
 	for _, s := range steps {
-		if m.Find(s.Target()).MayReboot {
+		if w.Find(s.Target()).MayReboot {
 			names = append(names, s.Name)
 		}
 	}

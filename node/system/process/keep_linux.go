@@ -154,9 +154,9 @@ func runKept(ctx context.Context, spec Spec) (Exit, error) {
 // exitNotifier is a keeper's stdout. The keeper writes one byte when the child has exited.
 type exitNotifier chan struct{}
 
-func (b exitNotifier) Write(p []byte) (int, error) {
+func (n exitNotifier) Write(p []byte) (int, error) {
 	select {
-	case b <- struct{}{}:
+	case n <- struct{}{}:
 	default: // already notified
 	}
 	return len(p), nil

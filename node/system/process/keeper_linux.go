@@ -115,20 +115,20 @@ func (k kept) createOutput(name string, limit int64) *outputFile {
 	return &outputFile{f: f, left: limit, hash: sha256.New(), tail: Buffer{Limit: MaxTail, Tail: true}, err: err}
 }
 
-func (s *outputFile) Write(b []byte) (int, error) {
-	_, _ = s.hash.Write(b) // a hash never fails
-	s.total += uint64(len(b))
+func (f *outputFile) Write(b []byte) (int, error) {
+	_, _ = f.hash.Write(b) // a hash never fails
+	f.total += uint64(len(b))
 
 	// The first n bytes fit in the file. Of the rest, only the end is kept.
-	n := min(int64(len(b)), s.left)
-	s.left -= n
-	if n > 0 && s.err == nil {
-		_, s.err = s.f.Write(b[:n])
+	n := min(int64(len(b)), f.left)
+	f.left -= n
+	if n > 0 && f.err == nil {
+		_, f.err = f.f.Write(b[:n])
 	}
-	_, _ = s.tail.Write(b[n:]) // it never fails
+	_, _ = f.tail.Write(b[n:]) // it never fails
 	return len(b), nil
 }
 
-func (s *outputFile) printed() Printed {
-	return Printed{Total: s.total, Digest: fleet.Digest(s.hash.Sum(nil)), Tail: s.tail.String()}
+func (f *outputFile) printed() Printed {
+	return Printed{Total: f.total, Digest: fleet.Digest(f.hash.Sum(nil)), Tail: f.tail.String()}
 }

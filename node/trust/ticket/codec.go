@@ -21,76 +21,76 @@ type codec struct {
 }
 
 // errMalformed returns the error for a malformed message.
-func (w codec) errMalformed(format string, args ...any) error {
-	return fleet.Errorf(fleet.Invalid, w.name+": "+format, args...)
+func (c codec) errMalformed(format string, args ...any) error {
+	return fleet.Errorf(fleet.Invalid, c.name+": "+format, args...)
 }
 
 // checkHeader validates the version and IDs of a message about a command.
-func (w codec) checkHeader(version byte, id fleet.ID, command fleet.CommandID) error {
-	if err := w.checkVersion(version); err != nil {
+func (c codec) checkHeader(version byte, id fleet.ID, command fleet.CommandID) error {
+	if err := c.checkVersion(version); err != nil {
 		return err
 	}
-	return w.checkIDs(id, command)
+	return c.checkIDs(id, command)
 }
 
 // checkIDs validates the format of a fleet ID and a command ID.
-func (w codec) checkIDs(id fleet.ID, command fleet.CommandID) error {
+func (c codec) checkIDs(id fleet.ID, command fleet.CommandID) error {
 	if _, err := fleet.ParseID(string(id)); err != nil {
-		return w.errMalformed("%w", err)
+		return c.errMalformed("%w", err)
 	}
 	if _, err := fleet.ParseCommandID(string(command)); err != nil {
-		return w.errMalformed("%w", err)
+		return c.errMalformed("%w", err)
 	}
 	return nil
 }
 
-func (w codec) checkVersion(version byte) error {
-	if version != w.version {
-		return w.errMalformed("unsupported version %d: this release supports version %d", version, w.version)
+func (c codec) checkVersion(version byte) error {
+	if version != c.version {
+		return c.errMalformed("unsupported version %d: this release supports version %d", version, c.version)
 	}
 	return nil
 }
 
-func (w codec) signature(quorum identity.PrivateKey, payload []byte) Signature {
+func (c codec) signature(quorum identity.PrivateKey, payload []byte) Signature {
 	id := quorum.Public().ID()
-	return Signature(slices.Concat(id[:], quorum.Sign(w.use, payload)))
+	return Signature(slices.Concat(id[:], quorum.Sign(c.use, payload)))
 }
 
 // sign returns payload followed by one signature, or nil if payload is nil.
-func (w codec) sign(quorum identity.PrivateKey, payload []byte) []byte {
+func (c codec) sign(quorum identity.PrivateKey, payload []byte) []byte {
 	if payload == nil {
 		return nil
 	}
-	s := w.signature(quorum, payload)
+	s := c.signature(quorum, payload)
 	return slices.Concat(payload, s[:])
 }
 
 // read checks the version that b begins with, calls fields to read what follows it,
 // and returns the remaining bytes. Errors are of kind Invalid.
-func (w codec) read(b []byte, fields func(r *reader)) (rest []byte, err error) {
+func (c codec) read(b []byte, fields func(r *reader)) (rest []byte, err error) {
 	r := &reader{b: b}
 
 	// An empty message is reported as truncated, not as version 0.
 	version := r.u8()
-	if err := w.checkVersion(version); err != nil && !r.short {
+	if err := c.checkVersion(version); err != nil && !r.short {
 		return nil, err
 	}
 
 	fields(r)
 	if r.short {
-		return nil, w.errMalformed("message is truncated")
+		return nil, c.errMalformed("message is truncated")
 	}
 	return r.b, nil
 }
 
 // parse parses the output of sign, rejecting trailing bytes, and then calls check. It does not
 // verify the signature. Errors are of kind Invalid.
-func (w codec) parse(b []byte, fields func(r *reader), check func() error) (payload []byte, s Signature, err error) {
-	if len(b) > w.maxSize {
-		return nil, s, w.errMalformed("%d bytes are over the limit of %d", len(b), w.maxSize)
+func (c codec) parse(b []byte, fields func(r *reader), check func() error) (payload []byte, s Signature, err error) {
+	if len(b) > c.maxSize {
+		return nil, s, c.errMalformed("%d bytes are over the limit of %d", len(b), c.maxSize)
 	}
 
-	rest, err := w.read(b, func(r *reader) {
+	rest, err := c.read(b, func(r *reader) {
 		fields(r)
 		s = Signature(r.take(signatureSize))
 	})
@@ -98,23 +98,23 @@ func (w codec) parse(b []byte, fields func(r *reader), check func() error) (payl
 		return nil, s, err
 	}
 	if len(rest) != 0 {
-		return nil, s, w.errMalformed("%d trailing bytes", len(rest))
+		return nil, s, c.errMalformed("%d trailing bytes", len(rest))
 	}
 	return slices.Clone(b[:len(b)-signatureSize]), s, check()
 }
 
 // countSigners counts the distinct voters of t that signed payload. A message for another fleet or
 // epoch is an error of kind Denied.
-func (w codec) countSigners(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, signatures ...Signature) (int, error) {
+func (c codec) countSigners(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, signatures ...Signature) (int, error) {
 	if t == nil {
-		return 0, fleet.Errorf(fleet.Denied, "%s refused: this host knows no voters", w.name)
+		return 0, fleet.Errorf(fleet.Denied, "%s refused: this host knows no voters", c.name)
 	}
 	if id != t.Fleet || epoch != t.Epoch {
 		return 0, fleet.Errorf(fleet.Denied, "%s refused: it is for fleet %s epoch %d, but this host is in fleet %s epoch %d",
-			w.name, id, epoch, t.Fleet, t.Epoch)
+			c.name, id, epoch, t.Fleet, t.Epoch)
 	}
 	if len(signatures) > maxSignatures {
-		return 0, w.errMalformed("%d signatures are over the limit of %d", len(signatures), maxSignatures)
+		return 0, c.errMalformed("%d signatures are over the limit of %d", len(signatures), maxSignatures)
 	}
 
 	// Count voters instead of signatures, so that repeating a signature gains nothing.
@@ -124,7 +124,7 @@ func (w codec) countSigners(t *identity.Trust, id fleet.ID, epoch uint32, payloa
 		if !ok || valid[voter.Node] {
 			continue
 		}
-		if identity.Verify(voter.Key, w.use, payload, s[keyIDSize:]) {
+		if identity.Verify(voter.Key, c.use, payload, s[keyIDSize:]) {
 			valid[voter.Node] = true
 		}
 	}
@@ -133,10 +133,10 @@ func (w codec) countSigners(t *identity.Trust, id fleet.ID, epoch uint32, payloa
 
 // verify checks that a message matches the fleet and epoch of t and is signed by one of its
 // voters. Errors are of kind Denied.
-func (w codec) verify(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, s Signature) error {
-	n, err := w.countSigners(t, id, epoch, payload, s)
+func (c codec) verify(t *identity.Trust, id fleet.ID, epoch uint32, payload []byte, s Signature) error {
+	n, err := c.countSigners(t, id, epoch, payload, s)
 	if err == nil && n == 0 {
-		return fleet.Errorf(fleet.Denied, "%s refused: no voter signed it (trust version %d)", w.name, t.Version)
+		return fleet.Errorf(fleet.Denied, "%s refused: no voter signed it (trust version %d)", c.name, t.Version)
 	}
 	return err
 }

@@ -58,22 +58,22 @@ func newFileService(reload, restart string) (v fileService, err error) {
 	return v, nil
 }
 
-func (v fileService) String() string { return v.verb + " " + strings.TrimSuffix(v.unit, ".service") }
+func (f fileService) String() string { return f.verb + " " + strings.TrimSuffix(f.unit, ".service") }
 
 // command returns the verb of systemctl.
-func (v fileService) command() string {
-	return strings.Replace(v.verb, "reload", "reload-or-restart", 1)
+func (f fileService) command() string {
+	return strings.Replace(f.verb, "reload", "reload-or-restart", 1)
 }
 
-func (v fileService) marker(s *fileStep, path string) string {
-	return filepath.Join(s.step.Host.File(reloadsDir), fleet.Sum([]byte(v.unit+" "+path)).String())
+func (f fileService) marker(s *fileStep, path string) string {
+	return filepath.Join(s.step.Host.File(reloadsDir), fleet.Sum([]byte(f.unit+" "+path)).String())
 }
 
-func (v fileService) markPending(s *fileStep, path string) error {
-	if v.unit == "" {
+func (f fileService) markPending(s *fileStep, path string) error {
+	if f.unit == "" {
 		return nil
 	}
-	marker := v.marker(s, path)
+	marker := f.marker(s, path)
 	dir := filepath.Dir(marker)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -83,11 +83,11 @@ func (v fileService) markPending(s *fileStep, path string) error {
 	return errors.Join(writeErr, syncErr)
 }
 
-func (v fileService) isPending(s *fileStep, path string) (bool, error) {
-	if v.unit == "" {
+func (f fileService) isPending(s *fileStep, path string) (bool, error) {
+	if f.unit == "" {
 		return false, nil
 	}
-	_, err := os.Stat(v.marker(s, path))
+	_, err := os.Stat(f.marker(s, path))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -103,25 +103,25 @@ func (v fileService) isPending(s *fileStep, path string) (bool, error) {
 //
 // For the transaction's later steps, it also records whether the unit is a job (tx.job), and whether
 // it still runs although its unit file was removed (tx.orphaned).
-func (v fileService) isReloadDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
+func (f fileService) isReloadDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
 	if runtime.GOOS != "linux" {
-		return v.isDaemonReloadDue(ctx, s)
+		return f.isDaemonReloadDue(ctx, s)
 	}
 
-	u, err := services.ShowUnit(ctx, s.step, v.unit)
+	u, err := services.ShowUnit(ctx, s.step, f.unit)
 	tx := s.tx
 	tx.job = services.IsJob(u) // also after an error, so that no earlier value remains
 	if err != nil {
-		return false, false, v.wrap(s, err)
+		return false, false, f.wrap(s, err)
 	}
 
-	runsJob := v.verb == "restart" && tx.job && !tx.newUnit
+	runsJob := f.verb == "restart" && tx.job && !tx.newUnit
 	due = u["ActiveState"] != "inactive" || runsJob
 	if s.step.Check { // the unit need not be usable yet, because an earlier step may install it
 		return due, u.Running(), nil
 	}
 
-	isUnitFile := func(path string) bool { return tx.isUnitPath(path) && filepath.Base(path) == v.unit }
+	isUnitFile := func(path string) bool { return tx.isUnitPath(path) && filepath.Base(path) == f.unit }
 	removed := u["LoadState"] == "not-found" && slices.ContainsFunc(tx.changed, isUnitFile)
 	if removed {
 		tx.orphaned = u.Running()
@@ -131,43 +131,43 @@ func (v fileService) isReloadDue(ctx context.Context, s *fileStep) (due, running
 	// A masked unit is an error only if it has to be reloaded or restarted.
 	if due || u["LoadState"] != "masked" {
 		if err := u.Usable(); err != nil {
-			return false, false, v.wrap(s, err)
+			return false, false, f.wrap(s, err)
 		}
 	}
 	return due, u.Running(), nil
 }
 
-func (v fileService) wrap(s *fileStep, err error) error {
-	return fmt.Errorf("%s: %s: %w", s.step.Subject, v, err)
+func (f fileService) wrap(s *fileStep, err error) error {
+	return fmt.Errorf("%s: %s: %w", s.step.Subject, f, err)
 }
 
 // apply reloads or restarts the service, and reports whether that interrupted it. It starts no
 // process that outlives the agent: a restarted agent rolls the change back, and would then
 // mistake the earlier reload for that of its own attempt.
-func (v fileService) apply(ctx context.Context, s *fileStep) (interrupted bool, err error) {
+func (f fileService) apply(ctx context.Context, s *fileStep) (interrupted bool, err error) {
 	if runtime.GOOS != "linux" {
-		if err := s.tx.actions.Services.RestartDaemon(ctx, s.step, v.unit); err != nil {
-			return true, fmt.Errorf("%s: %w", v, err)
+		if err := s.tx.actions.Services.RestartDaemon(ctx, s.step, f.unit); err != nil {
+			return true, fmt.Errorf("%s: %w", f, err)
 		}
 		return true, nil
 	}
 
 	began := time.Now()
-	before, err := services.ShowUnit(ctx, s.step, v.unit)
+	before, err := services.ShowUnit(ctx, s.step, f.unit)
 	if err != nil {
-		return false, fmt.Errorf("%s: %w", v, err)
+		return false, fmt.Errorf("%s: %w", f, err)
 	}
-	checkReloaded := watchNginx(ctx, s, v.unit)
-	reloadErr := v.reloadUnit(ctx, s, before)
+	checkReloaded := watchNginx(ctx, s, f.unit)
+	reloadErr := f.reloadUnit(ctx, s, before)
 
 	// Even after a failure, the caller must know whether the service was interrupted. systemd gives
 	// a unit a new InvocationID at each start.
-	after, showErr := services.ShowUnit(ctx, s.step, v.unit)
+	after, showErr := services.ShowUnit(ctx, s.step, f.unit)
 	interrupted = !after.Running() || after["InvocationID"] != before["InvocationID"]
 
 	switch {
 	case converge.ExitCode(reloadErr) > 0:
-		err = fmt.Errorf("it failed (see journalctl -u %s)", v.unit)
+		err = fmt.Errorf("it failed (see journalctl -u %s)", f.unit)
 	case reloadErr != nil:
 		err = reloadErr
 	case showErr != nil:
@@ -179,72 +179,72 @@ func (v fileService) apply(ctx context.Context, s *fileStep) (interrupted bool, 
 	}
 	if err != nil {
 		cause := s.tx.journalCause(ctx, s, began)
-		return interrupted, fmt.Errorf("%s: %s", v, cmp.Or(cause, err.Error()))
+		return interrupted, fmt.Errorf("%s: %s", f, cmp.Or(cause, err.Error()))
 	}
 	return interrupted, nil
 }
 
 // reloadUnit reloads or restarts a systemd unit whose current state is u.
-func (v fileService) reloadUnit(ctx context.Context, s *fileStep, u service.Unit) error {
+func (f fileService) reloadUnit(ctx context.Context, s *fileStep, u service.Unit) error {
 	if u["NeedDaemonReload"] == "yes" {
 		if err := s.step.Host.RunDetached(ctx, daemonReload); err != nil {
 			return err
 		}
 	}
 	if u["ActiveState"] == "failed" { // clears the start limit
-		if err := s.step.Host.RunDetached(ctx, []string{"systemctl", "reset-failed", "--", v.unit}); err != nil {
+		if err := s.step.Host.RunDetached(ctx, []string{"systemctl", "reset-failed", "--", f.unit}); err != nil {
 			return err
 		}
 	}
 
-	if _, err := s.step.Read(ctx, "systemctl", "--no-ask-password", v.command(), "--", v.unit); err != nil {
+	if _, err := s.step.Read(ctx, "systemctl", "--no-ask-password", f.command(), "--", f.unit); err != nil {
 		return err
 	}
-	if v.verb == "reload" { // it can be a mere signal, so the service may fail only afterward
+	if f.verb == "reload" { // it can be a mere signal, so the service may fail only afterward
 		sleep.For(ctx, s.tx.actions.Waits.Reload)
 	}
 	return nil
 }
 
 // addUndo makes a rollback reload or restart the service.
-func (v fileService) addUndo(u *guard.Undo) {
+func (f fileService) addUndo(u *guard.Undo) {
 	if runtime.GOOS != "linux" {
-		u.Restart = v.unit
+		u.Restart = f.unit
 		return
 	}
 
 	// reset-failed clears systemd's start limit. It fails if the unit is not loaded, which is harmless.
-	reset := []string{"sh", "-c", `systemctl reset-failed -- "$1" || true`, "sh", v.unit}
-	u.Commands = append(u.Commands, reset, []string{"systemctl", v.command(), "--", v.unit})
+	reset := []string{"sh", "-c", `systemctl reset-failed -- "$1" || true`, "sh", f.unit}
+	u.Commands = append(u.Commands, reset, []string{"systemctl", f.command(), "--", f.unit})
 }
 
 // stopCommand returns the service to the stopped state, even if the rollback removed its unit.
-func (v fileService) stopCommand() []string {
+func (f fileService) stopCommand() []string {
 	// The first two commands fail for a removed unit, so only the last one sets the exit code.
-	return []string{"sh", "-c", `systemctl stop -- "$1"; systemctl reset-failed -- "$1"; ! systemctl is-active -- "$1"`, "sh", v.unit}
+	return []string{"sh", "-c", `systemctl stop -- "$1"; systemctl reset-failed -- "$1"; ! systemctl is-active -- "$1"`, "sh", f.unit}
 }
 
 // undoAfterCrash covers a crash before the reload: after a reboot, the service has started, or
 // failed, with only some of the new files.
-func (v fileService) undoAfterCrash() guard.Undo {
-	if runtime.GOOS != "linux" || v.unit == "" {
+func (f fileService) undoAfterCrash() guard.Undo {
+	if runtime.GOOS != "linux" || f.unit == "" {
 		return guard.Undo{}
 	}
 
 	// $1 is the verb, and $2 the unit. An inactive unit is left alone.
 	const script = `[ "$(systemctl is-active -- "$2")" = inactive ] || { systemctl reset-failed -- "$2"; systemctl "$1" -- "$2"; }`
-	return guard.Undo{Commands: [][]string{daemonReload, {"sh", "-c", script, "sh", v.command(), v.unit}}}
+	return guard.Undo{Commands: [][]string{daemonReload, {"sh", "-c", script, "sh", f.command(), f.unit}}}
 }
 
 // isDaemonReloadDue is isReloadDue for Windows and macOS. With a pending reload, the daemon may be one that
 // fleet stopped but failed to start.
-func (v fileService) isDaemonReloadDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
-	st, err := s.tx.actions.Services.DaemonStatus(ctx, s.step, v.unit)
+func (f fileService) isDaemonReloadDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
+	st, err := s.tx.actions.Services.DaemonStatus(ctx, s.step, f.unit)
 	if err != nil {
-		return false, false, v.wrap(s, err)
+		return false, false, f.wrap(s, err)
 	}
 	if st.Missing && !s.step.Check {
-		return false, false, v.wrap(s, services.ErrMissing)
+		return false, false, f.wrap(s, services.ErrMissing)
 	}
 
 	if st.State == services.DaemonRunning {

@@ -91,81 +91,81 @@ func (m *Manager) ensureUnit(ctx context.Context, s *converge.Step, name string,
 // isMissingInCheckMode reports whether, in check mode, the unit to enable or start does not exist. That
 // counts as drift rather than an error, because an earlier step might install the unit in a
 // real run.
-func (v *unitStep) isMissingInCheckMode(enable, start bool) bool {
-	if !v.step.Check || v.unit["LoadState"] != "not-found" {
+func (s *unitStep) isMissingInCheckMode(enable, start bool) bool {
+	if !s.step.Check || s.unit["LoadState"] != "not-found" {
 		return false
 	}
-	return enable || (start && !v.unit.Running())
+	return enable || (start && !s.unit.Running())
 }
 
-func (v *unitStep) wrap(err error) error {
+func (s *unitStep) wrap(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%s: %w", v.step.Subject, err)
+	return fmt.Errorf("%s: %w", s.step.Subject, err)
 }
 
-func (v *unitStep) load(ctx context.Context, name string) (err error) {
-	v.unit, err = ShowUnit(ctx, v.step, name)
+func (s *unitStep) load(ctx context.Context, name string) (err error) {
+	s.unit, err = ShowUnit(ctx, s.step, name)
 	return err
 }
 
-func (v *unitStep) systemctl(ctx context.Context, args ...string) error {
-	return v.step.Run(ctx, process.Spec{Args: append([]string{"systemctl", "--no-ask-password"}, args...)})
+func (s *unitStep) systemctl(ctx context.Context, args ...string) error {
+	return s.step.Run(ctx, process.Spec{Args: append([]string{"systemctl", "--no-ask-password"}, args...)})
 }
 
 // prepare reloads the unit files, and checks that the unit can be started or enabled. It always
 // reloads, because NeedDaemonReload misses a new drop-in directory or overriding unit file.
 // A changed file alone is not drift: reloading would not affect the running service.
-func (v *unitStep) prepare(ctx context.Context) error {
-	dryRun := v.step.Check || v.step.Verifying
+func (s *unitStep) prepare(ctx context.Context) error {
+	dryRun := s.step.Check || s.step.Verifying
 	if dryRun {
-		if v.unit["NeedDaemonReload"] == "yes" {
+		if s.unit["NeedDaemonReload"] == "yes" {
 			return nil // a dry run cannot reload, and systemd's data is too stale to check
 		}
-		return v.unit.Usable()
+		return s.unit.Usable()
 	}
 
-	if _, err := v.step.Read(ctx, "systemctl", "--no-ask-password", "daemon-reload"); err != nil {
+	if _, err := s.step.Read(ctx, "systemctl", "--no-ask-password", "daemon-reload"); err != nil {
 		return err
 	}
-	if err := v.load(ctx, v.unit["Id"]); err != nil {
+	if err := s.load(ctx, s.unit["Id"]); err != nil {
 		return err
 	}
-	return v.unit.Usable()
+	return s.unit.Usable()
 }
 
 // setEnabled sets whether the unit starts at boot. systemd records that as symbolic links to the unit,
 // which it creates as the unit's [Install] section specifies.
-func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
-	id := v.unit["Id"]
-	if v.unit["LoadState"] == "not-found" && !want {
+func (s *unitStep) setEnabled(ctx context.Context, want bool) error {
+	id := s.unit["Id"]
+	if s.unit["LoadState"] == "not-found" && !want {
 		return nil
 	}
 
 	// systemctl also fails for states such as "disabled", so err matters only if there is no state.
-	state, err := Systemd(v.step).EnabledState(ctx, id)
+	state, err := Systemd(s.step).EnabledState(ctx, id)
 	switch state {
 	case "":
-		if unusable := v.unit.Usable(); unusable != nil {
+		if unusable := s.unit.Usable(); unusable != nil {
 			err = unusable
 		}
-		return v.wrap(errors.Join(errors.New("cannot determine whether the unit is enabled"), err))
+		return s.wrap(errors.Join(errors.New("cannot determine whether the unit is enabled"), err))
 	case "static", "indirect", "generated", "transient": // the unit has no links of its own to change
 		if also := readInstall(id)["Also"]; state == "indirect" && len(also) > 0 {
-			return v.setOthersEnabled(ctx, also, want)
+			return s.setOthersEnabled(ctx, also, want)
 		}
-		return v.checkStarters(ctx, state, want)
+		return s.checkStarters(ctx, state, want)
 	}
 
 	if want {
-		return v.enable(ctx, id, state)
+		return s.enable(ctx, id, state)
 	}
-	return v.disable(ctx, id, state)
+	return s.disable(ctx, id, state)
 }
 
 // enable creates the unit's links, unless it has all of them. state is from systemctl is-enabled.
-func (v *unitStep) enable(ctx context.Context, id, state string) error {
+func (s *unitStep) enable(ctx context.Context, id, state string) error {
 	if state == "enabled" { // systemd reports this if any one link exists
 		missing := missingLinks(id)
 		if len(missing) == 0 {
@@ -174,31 +174,31 @@ func (v *unitStep) enable(ctx context.Context, id, state string) error {
 		state = "missing " + strings.Join(missing, ", ")
 	}
 
-	if err := v.prepare(ctx); err != nil {
-		return v.wrap(err)
+	if err := s.prepare(ctx); err != nil {
+		return s.wrap(err)
 	}
 	what := fmt.Sprintf("enable (was %s)", state)
-	return v.step.Change(what, func() error { return v.systemctl(ctx, "enable", "--", id) })
+	return s.step.Change(what, func() error { return s.systemctl(ctx, "enable", "--", id) })
 }
 
 // disable removes the unit's links, if it has any. state is from systemctl is-enabled.
-func (v *unitStep) disable(ctx context.Context, id, state string) error {
+func (s *unitStep) disable(ctx context.Context, id, state string) error {
 	what := fmt.Sprintf("disable (was %s)", state)
 	switch state {
 	case "enabled":
-		return v.step.Change(what, func() error { return v.systemctl(ctx, "disable", "--", id) })
+		return s.step.Change(what, func() error { return s.systemctl(ctx, "disable", "--", id) })
 	case "enabled-runtime":
-		return v.step.Change(what, func() error { return v.systemctl(ctx, "disable", "--runtime", "--", id) })
+		return s.step.Change(what, func() error { return s.systemctl(ctx, "disable", "--runtime", "--", id) })
 	}
 	return nil
 }
 
 // checkStarters handles a unit that cannot be enabled directly. It counts as enabled if another
 // unit starts it.
-func (v *unitStep) checkStarters(ctx context.Context, state string, want bool) error {
-	starters := strings.Fields(v.unit["WantedBy"] + " " + v.unit["RequiredBy"] + " " + v.unit["TriggeredBy"])
+func (s *unitStep) checkStarters(ctx context.Context, state string, want bool) error {
+	starters := strings.Fields(s.unit["WantedBy"] + " " + s.unit["RequiredBy"] + " " + s.unit["TriggeredBy"])
 	starters = slices.DeleteFunc(starters, func(name string) bool {
-		state, _ := Systemd(v.step).EnabledState(ctx, name) //nolint:errcheck // systemctl exits with 1 for these states
+		state, _ := Systemd(s.step).EnabledState(ctx, name) //nolint:errcheck // systemctl exits with 1 for these states
 		return state == "disabled" || state == "masked"
 	})
 
@@ -207,33 +207,33 @@ func (v *unitStep) checkStarters(ctx context.Context, state string, want bool) e
 	case want == enabled:
 		return nil
 	case want:
-		return v.wrap(fmt.Errorf("the unit is %s and cannot be enabled; enable a unit that starts it", state))
+		return s.wrap(fmt.Errorf("the unit is %s and cannot be enabled; enable a unit that starts it", state))
 	}
-	return v.wrap(fmt.Errorf("the unit is %s and cannot be disabled; it is started by %s", state, strings.Join(starters, ", ")))
+	return s.wrap(fmt.Errorf("the unit is %s and cannot be disabled; it is started by %s", state, strings.Join(starters, ", ")))
 }
 
 // setOthersEnabled changes the units that an indirect unit lists in Also, as systemctl does.
-func (v *unitStep) setOthersEnabled(ctx context.Context, names []string, want bool) error {
+func (s *unitStep) setOthersEnabled(ctx context.Context, names []string, want bool) error {
 	verb, unwantedState := "disable", "enabled"
 	if want {
 		verb, unwantedState = "enable", "disabled"
 	}
 
 	for _, name := range names {
-		state, err := Systemd(v.step).EnabledState(ctx, name) // as in setEnabled, the state decides, not err
+		state, err := Systemd(s.step).EnabledState(ctx, name) // as in setEnabled, the state decides, not err
 		if want && (state == "" || state == "masked" || state == "not-found") {
 			unusable := fmt.Errorf("cannot enable %s, which starts this unit: it is %s", name, cmp.Or(state, "missing"))
-			return v.wrap(errors.Join(unusable, err))
+			return s.wrap(errors.Join(unusable, err))
 		}
 		if state != unwantedState {
 			continue
 		}
 		if name == agentUnit && !want {
-			return v.wrap(errOwnService)
+			return s.wrap(errOwnService)
 		}
 
 		what := fmt.Sprintf("%s %s (was %s)", verb, name, state)
-		if err := v.step.Change(what, func() error { return v.systemctl(ctx, verb, "--", name) }); err != nil {
+		if err := s.step.Change(what, func() error { return s.systemctl(ctx, verb, "--", name) }); err != nil {
 			return err
 		}
 	}
@@ -241,115 +241,115 @@ func (v *unitStep) setOthersEnabled(ctx context.Context, names []string, want bo
 }
 
 // stop also stops the unit's sockets, since the next connection would start it again.
-func (v *unitStep) stop(ctx context.Context) error {
-	for _, name := range strings.Fields(v.unit["TriggeredBy"]) {
+func (s *unitStep) stop(ctx context.Context) error {
+	for _, name := range strings.Fields(s.unit["TriggeredBy"]) {
 		if path.Ext(name) != ".socket" {
 			continue
 		}
-		socket, err := ShowUnit(ctx, v.step, name)
+		socket, err := ShowUnit(ctx, s.step, name)
 		if err != nil {
-			return v.wrap(err)
+			return s.wrap(err)
 		}
 		if !socket.Stopped() {
-			if err := v.step.Change("stop "+name, func() error { return v.systemctl(ctx, "stop", "--", name) }); err != nil {
+			if err := s.step.Change("stop "+name, func() error { return s.systemctl(ctx, "stop", "--", name) }); err != nil {
 				return err
 			}
 		}
 	}
 
-	was := v.unit.String()
-	if v.unit.Stopped() {
-		if !v.hasQueuedJob(ctx, "start") {
+	was := s.unit.String()
+	if s.unit.Stopped() {
+		if !s.hasQueuedJob(ctx, "start") {
 			return nil
 		}
 		was = "waiting to start"
 	}
-	return v.step.Change(fmt.Sprintf("stop (was %s)", was), func() error { return v.systemctl(ctx, "stop", "--", v.unit["Id"]) })
+	return s.step.Change(fmt.Sprintf("stop (was %s)", was), func() error { return s.systemctl(ctx, "stop", "--", s.unit["Id"]) })
 }
 
 // hasQueuedJob reports whether systemd has a job of a type for the unit, which waits for other units.
 // If the jobs cannot be listed, it assumes that the unit's job is of that type.
-func (v *unitStep) hasQueuedJob(ctx context.Context, typ string) bool {
-	if v.unit["Job"] == "" {
+func (s *unitStep) hasQueuedJob(ctx context.Context, typ string) bool {
+	if s.unit["Job"] == "" {
 		return false
 	}
-	jobs, err := v.step.Read(ctx, "systemctl", "list-jobs", "--no-legend", "--", v.unit["Id"])
+	jobs, err := s.step.Read(ctx, "systemctl", "list-jobs", "--no-legend", "--", s.unit["Id"])
 	return err != nil || slices.Contains(strings.Fields(jobs), typ)
 }
 
 // starting reports whether the unit is starting, and not just waiting for an automatic restart.
-func (v *unitStep) starting() bool {
-	return v.unit["ActiveState"] == "activating" && !strings.HasPrefix(v.unit["SubState"], "auto-restart")
+func (s *unitStep) starting() bool {
+	return s.unit["ActiveState"] == "activating" && !strings.HasPrefix(s.unit["SubState"], "auto-restart")
 }
 
-func (v *unitStep) start(ctx context.Context) error {
-	id := v.unit["Id"]
+func (s *unitStep) start(ctx context.Context) error {
+	id := s.unit["Id"]
 
 	// A unit that is still starting, as at boot, has not drifted.
 	began := time.Now()
-	for v.starting() && time.Since(began) < serviceWait {
-		if err := v.loadAfter(ctx, time.Second); err != nil {
-			return v.wrap(err)
+	for s.starting() && time.Since(began) < serviceWait {
+		if err := s.loadAfter(ctx, time.Second); err != nil {
+			return s.wrap(err)
 		}
 	}
 
-	if v.unit.Running() && !v.hasQueuedJob(ctx, "stop") {
-		if n := v.unit["NRestarts"]; n != "" && n != "0" { // it may be between two crashes
-			return v.wrap(v.checkStaysUp(ctx))
+	if s.unit.Running() && !s.hasQueuedJob(ctx, "stop") {
+		if n := s.unit["NRestarts"]; n != "" && n != "0" { // it may be between two crashes
+			return s.wrap(s.checkStaysUp(ctx))
 		}
 		return nil
 	}
 
-	if err := v.prepare(ctx); err != nil {
-		return v.wrap(err)
+	if err := s.prepare(ctx); err != nil {
+		return s.wrap(err)
 	}
-	if IsJob(v.unit) {
-		return v.wrap(errors.New("a oneshot unit without RemainAfterExit cannot be kept running; set only Enabled, or name its timer"))
+	if IsJob(s.unit) {
+		return s.wrap(errors.New("a oneshot unit without RemainAfterExit cannot be kept running; set only Enabled, or name its timer"))
 	}
 
-	return v.step.Change(fmt.Sprintf("start (was %s)", v.unit), func() error {
+	return s.step.Change(fmt.Sprintf("start (was %s)", s.unit), func() error {
 		// systemd refuses to start a unit that has failed too often, until it is reset.
-		if v.unit["ActiveState"] == "failed" {
-			if err := v.systemctl(ctx, "reset-failed", "--", id); err != nil {
+		if s.unit["ActiveState"] == "failed" {
+			if err := s.systemctl(ctx, "reset-failed", "--", id); err != nil {
 				return err
 			}
 		}
-		if err := v.systemctl(ctx, "start", "--", id); converge.ExitCode(err) > 0 {
+		if err := s.systemctl(ctx, "start", "--", id); converge.ExitCode(err) > 0 {
 			return fmt.Errorf("the service failed to start (see journalctl -u %s)", id)
 		} else if err != nil {
 			return err
 		}
-		if err := v.load(ctx, id); err != nil {
+		if err := s.load(ctx, id); err != nil {
 			return err
 		}
-		return v.checkStaysUp(ctx)
+		return s.checkStaysUp(ctx)
 	})
 }
 
-func (v *unitStep) loadAfter(ctx context.Context, delay time.Duration) error {
+func (s *unitStep) loadAfter(ctx context.Context, delay time.Duration) error {
 	if !sleep.For(ctx, delay) {
 		return context.Cause(ctx)
 	}
-	return v.load(ctx, v.unit["Id"])
+	return s.load(ctx, s.unit["Id"])
 }
 
 // checkStaysUp fails unless the unit runs now, and still does without a restart after serviceSettle.
-func (v *unitStep) checkStaysUp(ctx context.Context) error {
-	first := v.unit
+func (s *unitStep) checkStaysUp(ctx context.Context) error {
+	first := s.unit
 	if first.Running() {
-		if err := v.loadAfter(ctx, serviceSettle); err != nil {
+		if err := s.loadAfter(ctx, serviceSettle); err != nil {
 			return err
 		}
 	}
 
 	// Each start gets a new InvocationID, so an unchanged one rules out a restart in between.
-	problem := "the service did not stay running: " + v.unit.String()
+	problem := "the service did not stay running: " + s.unit.String()
 	switch {
-	case v.unit.Running() && v.unit["InvocationID"] == first["InvocationID"]:
+	case s.unit.Running() && s.unit["InvocationID"] == first["InvocationID"]:
 		return nil
-	case !v.unit.Stopped():
+	case !s.unit.Stopped():
 		problem = "the service did not stay running: it keeps restarting"
-	case !first.Running() && v.unit["ConditionResult"] == "no":
+	case !first.Running() && s.unit["ConditionResult"] == "no":
 		problem = "it exited at once, or a start condition is not met"
 	}
 	return fmt.Errorf("%s (see journalctl -u %s)", problem, first["Id"])

@@ -154,49 +154,49 @@ func sysctlPath(name string) string {
 // sameFields compares two values without regard to spacing. The kernel prints a list with tabs.
 func sameFields(a, b string) bool { return slices.Equal(strings.Fields(a), strings.Fields(b)) }
 
-func (c parameter) kernelFile() string { return filepath.Join(c.paths.Kernel, sysctlPath(c.name)) }
+func (p parameter) kernelFile() string { return filepath.Join(p.paths.Kernel, sysctlPath(p.name)) }
 
-func (c parameter) readRunningValue() (string, error) {
-	b, err := os.ReadFile(c.kernelFile())
+func (p parameter) readRunningValue() (string, error) {
+	b, err := os.ReadFile(p.kernelFile())
 	return strings.TrimSpace(string(b)), err
 }
 
 // set changes the running value. The kernel can accept part of a list before it rejects the rest.
-func (c parameter) set() error {
-	if err := os.WriteFile(c.kernelFile(), []byte(c.value+"\n"), 0o600); err != nil {
-		return fmt.Errorf("the kernel rejected %q: %w", c.value, err)
+func (p parameter) set() error {
+	if err := os.WriteFile(p.kernelFile(), []byte(p.value+"\n"), 0o600); err != nil {
+		return fmt.Errorf("the kernel rejected %q: %w", p.value, err)
 	}
-	now, err := c.readRunningValue()
-	if err == nil && !sameFields(now, c.value) {
-		return fmt.Errorf("the kernel reports %q instead of %q; specify the value as the kernel reports it", now, c.value)
+	now, err := p.readRunningValue()
+	if err == nil && !sameFields(now, p.value) {
+		return fmt.Errorf("the kernel reports %q instead of %q; specify the value as the kernel reports it", now, p.value)
 	}
 	return err
 }
 
 // parseAssignment reports whether a line of a file sets the parameter, and to what.
-func (c parameter) parseAssignment(line string) (value string, ok bool) {
+func (p parameter) parseAssignment(line string) (value string, ok bool) {
 	name, value, ok := strings.Cut(line, "=")
 	name = strings.TrimPrefix(strings.TrimSpace(name), "-") // the prefix only suppresses errors
-	return value, ok && sysctlPath(name) == sysctlPath(c.name)
+	return value, ok && sysctlPath(name) == sysctlPath(p.name)
 }
 
 // edit returns a file's content with the parameter set or removed. It keeps lines in place,
 // because setting one parameter can reset others.
-func (c parameter) edit(old string) string {
+func (p parameter) edit(old string) string {
 	var b strings.Builder
-	wanted := c.name + " = " + c.value + "\n"
+	wanted := p.name + " = " + p.value + "\n"
 	found := false // a line has set the parameter
 	for line := range strings.Lines(old) {
-		value, ok := c.parseAssignment(line)
+		value, ok := p.parseAssignment(line)
 		if !ok {
 			b.WriteString(line)
 			continue
 		}
 
 		switch {
-		case c.absent:
+		case p.absent:
 			// Drop the line.
-		case sameFields(value, c.value):
+		case sameFields(value, p.value):
 			b.WriteString(line)
 		case !found:
 			b.WriteString(wanted)
@@ -206,7 +206,7 @@ func (c parameter) edit(old string) string {
 		found = true
 	}
 
-	if found || c.absent {
+	if found || p.absent {
 		return b.String()
 	}
 	if old != "" && !strings.HasSuffix(old, "\n") {
@@ -252,12 +252,12 @@ func (a *Action) checkOverrides(c parameter) error {
 }
 
 // isContradictedBy reports whether the last line of a file that sets the parameter has another value.
-func (c parameter) isContradictedBy(file string) bool {
+func (p parameter) isContradictedBy(file string) bool {
 	text, _ := os.ReadFile(file) // an unreadable file sets nothing
 	differs := false
 	for line := range strings.Lines(string(text)) {
-		if value, ok := c.parseAssignment(line); ok {
-			differs = !sameFields(value, c.value)
+		if value, ok := p.parseAssignment(line); ok {
+			differs = !sameFields(value, p.value)
 		}
 	}
 	return differs
