@@ -258,11 +258,11 @@ func TestSnapshotsOutliveWindowsOwnersAndVoters(t *testing.T) {
 			w.mustRestore(before)
 			w.must(w.derived(id, ""))
 			w.mustRestore(during)
-			if e := w.complete(id); e.Status != tc.want || len(w.fsm.Store().Commands(0, "")) != 3 {
+			if e := w.complete(id); e.Status != tc.want || len(w.fsm.Store().AllCommands()) != 3 {
 				t.Errorf("got %+v, want %s without the second task", e.Execution, tc.want)
 			}
 			w.endSteps(id)
-			if w.wait(entry.KeptFor + time.Second); len(w.fsm.Store().Commands(0, "")) > 0 {
+			if w.wait(entry.KeptFor + time.Second); len(w.fsm.Store().AllCommands()) > 0 {
 				t.Error("commands were not retired")
 			}
 			w.mustRestore(before, during)
@@ -379,8 +379,8 @@ func TestRetentionOfExecutions(t *testing.T) {
 		t.Helper()
 		store := w.fsm.Store()
 		derived := slices.DeleteFunc(store.Requests(), func(r *state.Request) bool { return r.Kind != entry.KindDerive })
-		if len(store.Executions()) != executions || len(derived) != commands || len(store.Commands(0, "")) != commands+1 {
-			t.Fatalf("%d executions, %d requests and %d commands, want %d, %d and one more", len(store.Executions()), len(derived), len(store.Commands(0, "")), executions, commands)
+		if len(store.Executions()) != executions || len(derived) != commands || len(store.AllCommands()) != commands+1 {
+			t.Fatalf("%d executions, %d requests and %d commands, want %d, %d and one more", len(store.Executions()), len(derived), len(store.AllCommands()), executions, commands)
 		}
 	}
 	w.wait(0)
@@ -415,7 +415,7 @@ func TestScheduledCommandsDisplaceNoOthers(t *testing.T) {
 		s.PutCommand(&large)
 	})
 	w.wait(entry.KeptAtLeast)
-	if left := w.fsm.Store().Commands(0, ""); len(left) != 1 || left[0].Execution != "" {
+	if left := w.fsm.Store().AllCommands(); len(left) != 1 || left[0].Execution != "" {
 		t.Errorf("%d commands are left, want only the operator's", len(left))
 	}
 }

@@ -46,7 +46,7 @@ func TestEnvelopeView(t *testing.T) {
 	summary := func(f *FSM) string {
 		s := f.Store()
 		return fmt.Sprintf("%d hosts, %d operators, %d targets, %d roles, %d leases, %d windows", len(s.Nodes()), len(s.Operators()),
-			len(s.SavedTargets()), len(s.Roles()), len(s.Leases()), len(s.Definitions(fleet.WindowType, "", "", 0)))
+			len(s.SavedTargets()), len(s.Roles()), len(s.Leases()), len(s.DefinitionsOfType(fleet.WindowType)))
 	}
 	full := fullWorld(t).fsm
 	for level, same := range map[uint32]*FSM{4: levelFourWorld(t).fsm, 5: full} {
@@ -54,7 +54,7 @@ func TestEnvelopeView(t *testing.T) {
 		if got, want := summary(view), summary(same); got != want {
 			t.Errorf("level %d: got %s, want %s", level, got, want)
 		}
-		for _, c := range same.Store().Commands(0, "") {
+		for _, c := range same.Store().AllCommands() {
 			if !c.Open() && view.Store().Command(c.ID) == nil {
 				t.Errorf("level %d: the view lacks the finished command %s", level, c.ID)
 			}
@@ -89,7 +89,7 @@ func TestEnvelopeForLevelSix(t *testing.T) {
 	w.level()
 
 	view, all := checkEnvelope(t, w.fsm, 6).Store(), w.fsm.Store()
-	if len(view.Nodes()) != len(all.Nodes()) || len(view.Commands(0, "")) != len(all.Commands(0, "")) {
+	if len(view.Nodes()) != len(all.Nodes()) || len(view.AllCommands()) != len(all.AllCommands()) {
 		t.Error("the view for release 0.4.0 lacks hosts or commands that it can verify")
 	}
 }

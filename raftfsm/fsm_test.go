@@ -251,7 +251,7 @@ func TestRetriedRequestIsAppliedOnce(t *testing.T) {
 	if c := w.must(&again).(*fleet.Command); c.ID != made.ID {
 		t.Errorf("the retry made command %s; want %s", c.ID, made.ID)
 	}
-	if n := len(w.fsm.Store().Commands(0, "")); n != 1 {
+	if n := len(w.fsm.Store().AllCommands()); n != 1 {
 		t.Errorf("%d commands; want 1", n)
 	}
 
@@ -530,7 +530,7 @@ func TestDeterminism(t *testing.T) {
 		}
 	}
 	several := 0
-	for _, c := range w.fsm.Store().Commands(0, "") {
+	for _, c := range w.fsm.Store().AllCommands() {
 		if len(c.Targets) > 1 {
 			several++
 		}

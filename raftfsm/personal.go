@@ -132,8 +132,7 @@ func (r *restorer) checkPersonalAccounts() error {
 		}
 	}
 
-	const noLimit, fromNewest = 0, ""
-	for _, known := range r.old.Commands(noLimit, fromNewest) {
+	for _, known := range r.old.AllCommands() {
 		row := r.step.Command(known.ID)
 		if row == nil || row.Personal == nil {
 			continue

@@ -71,7 +71,7 @@ func TestPersonalGroupsFollowTheHost(t *testing.T) {
 	w.mustRestore()
 
 	view := checkEnvelope(t, w.fsm, entry.AccessLevel).Store()
-	if len(view.PersonalAccounts()) > 0 || len(view.Commands(0, "")) > 0 || view.Role("sam") != nil {
+	if len(view.PersonalAccounts()) > 0 || len(view.AllCommands()) > 0 || view.Role("sam") != nil {
 		t.Error("a backup for an older client has rows that it cannot read")
 	}
 }

@@ -30,7 +30,7 @@ func checkStillRecorded(v state.View, by *fleet.Operator, id string, set []entry
 	}
 
 	const operation = entry.DefineOperation + fleet.RecordingPolicyType
-	for _, d := range v.Definitions(fleet.RecordingPolicyType, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(fleet.RecordingPolicyType) {
 		if d.Newest().Removed {
 			continue
 		}

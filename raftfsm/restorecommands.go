@@ -198,8 +198,7 @@ func (r *restorer) loadShard(row *state.Shard) error {
 
 // checkCommands compares each command with its invocations or its archived history.
 func (r *restorer) checkCommands() error {
-	const noLimit, fromNewest = 0, ""
-	for _, c := range r.step.Commands(noLimit, fromNewest) {
+	for _, c := range r.step.AllCommands() {
 		if err := r.checkHistory(c); err != nil {
 			return err
 		}

@@ -18,7 +18,7 @@ func applyRetire(s *step, e *entry.Retire) (any, error) {
 	// Commands of executions have separate retention limits, so that they do not evict operators'
 	// commands. Those of an open execution are always kept.
 	var ofOperators, ofFinishedExecutions []*fleet.Command
-	for _, c := range s.Commands(0, "") { // all, newest first
+	for _, c := range s.AllCommands() { // all, newest first
 		if c.Execution == "" {
 			ofOperators = append(ofOperators, c)
 		} else if execution := s.Execution(c.Execution); execution != nil && !execution.Open() {
@@ -52,7 +52,7 @@ func (s *step) deleteCommands(gone []*fleet.Command) {
 
 	// Commands share documents, so delete only those that no remaining command uses.
 	kept := map[fleet.Digest]bool{}
-	for _, c := range s.Commands(0, "") {
+	for _, c := range s.AllCommands() {
 		kept[c.Document] = true
 	}
 	for _, c := range gone {

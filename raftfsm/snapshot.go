@@ -125,7 +125,7 @@ func emitStateRows(v state.View, emit func(table string, row any) error) error {
 		out.add(tableSigning, &bytesRow{t.Raw()})
 	}
 	addRows(out, tableExecutions, v.Executions())
-	addRows(out, tableCommands, v.Commands(0, ""))
+	addRows(out, tableCommands, v.AllCommands())
 	addRows(out, tableShards, v.Shards())
 	addRows(out, tableNonces, v.Nonces())
 	addRows(out, tableTargets, v.SavedTargets())
@@ -280,7 +280,7 @@ func (f *FSM) WriteBackup(to io.Writer, level uint32, rows func(*fleet.Command) 
 func (s *snapshot) unarchived(load func(*fleet.Command) []fleet.Invocation) *snapshot {
 	store := s.store.Snapshot()
 	txn := store.Write() // writes to a private snapshot, not the live state
-	for _, c := range store.Commands(0, "") {
+	for _, c := range store.AllCommands() {
 		if c.History == nil {
 			continue
 		}

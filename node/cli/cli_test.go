@@ -590,7 +590,7 @@ func TestStaleIsOffered(t *testing.T) {
 		{nil, nil, "start it"},
 	} {
 		app := &cli.App{ExitErrHandler: func(*cli.Context, error) {}, Commands: []*cli.Command{
-			new(cmdenv.Env).Leaf(&cli.Command{Name: "c", Flags: tt.flags}, 0, 0, func(*cmdenv.Env, *cli.Context) error {
+			new(cmdenv.Env).Leaf(&cli.Command{Name: "c", Flags: tt.flags}, cmdenv.NoArgs, func(*cmdenv.Env, *cli.Context) error {
 				return fleet.Errorf(fleet.NoQuorum, "no quorum").WithHint("start it")
 			}),
 		}}

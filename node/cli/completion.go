@@ -48,7 +48,7 @@ Examples:
   fleet completion fish > ~/.config/fish/completions/fleet.fish
 
 Exit codes: 0 success, 64 usage error`,
-	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.OneArg, func(env *cmdenv.Env, c *cli.Context) error {
 		shell := c.Args().First()
 		script, ok := scripts[shell]
 		if !ok {

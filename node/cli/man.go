@@ -41,7 +41,7 @@ Example:
   fleet man /usr/share/man/man1
 
 Exit codes: 0 success, 1 failure, 64 usage error`,
-	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.OneArg, func(env *cmdenv.Env, c *cli.Context) error {
 		dir := c.Args().First()
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fleet.Errorf(fleet.Invalid, "cannot create the directory for the manual pages: %w", err)

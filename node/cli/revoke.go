@@ -43,7 +43,7 @@ Examples:
   fleet revoke ci
   fleet revoke alice@corp` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, revoke)
+	}, cmdenv.MinArgs(1), revoke)
 }
 
 func revoke(env *cmdenv.Env, c *cli.Context) error {

@@ -46,6 +46,12 @@ func CommandNotFound(id fleet.CommandID) error {
 		WithHint("list them with: fleet command ls; commands are deleted 30 days after they finish")
 }
 
+// AllCommands returns every command, in the order of Commands.
+func (v View) AllCommands() []*fleet.Command {
+	const noLimit, fromNewest = 0, ""
+	return v.Commands(noLimit, fromNewest)
+}
+
 // Commands returns up to limit commands, newest first; 0 means no limit. If before is set, it
 // returns only older commands, or none if before does not exist.
 func (v View) Commands(limit int, before fleet.CommandID) []*fleet.Command {

@@ -118,6 +118,12 @@ func DefinitionNoun(typ string) string {
 	return string(b)
 }
 
+// DefinitionsOfType is like Definitions, but returns them all.
+func (v View) DefinitionsOfType(typ string) []*fleet.Definition {
+	const anyPrefix, fromFirst, noLimit = "", "", 0
+	return v.Definitions(typ, anyPrefix, fromFirst, noLimit)
+}
+
 // Definitions returns up to limit definitions of a type in name order; 0 means no limit. It
 // includes only names that start with prefix and sort later than after.
 func (v View) Definitions(typ, prefix, after string, limit int) []*fleet.Definition {

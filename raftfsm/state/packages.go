@@ -19,7 +19,7 @@ func (v View) PackageVersionsInUse(d *fleet.Definition) (numbers []uint32) {
 		return nil // no version can expire, so save the search
 	}
 
-	for _, a := range v.Definitions(fleet.AssociationType, "", "", 0) {
+	for _, a := range v.DefinitionsOfType(fleet.AssociationType) {
 		rollouts := v.Rollouts(a.Name)
 		numbers = append(numbers, versionsUsed(rollouts.Active, d)...)
 		numbers = append(numbers, versionsUsed(rollouts.Open, d)...)

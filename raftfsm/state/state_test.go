@@ -44,7 +44,7 @@ func TestEmpty(t *testing.T) {
 	if s.Fleet().Genesis || s.Trust() != nil || s.LastStamp() != 0 || s.Node("x") != nil || s.Operator("x") != nil ||
 		s.Activation("x") != nil || s.Command("x") != nil || s.Shard("x", 0) != nil || s.Invocation("x", 0) != nil ||
 		s.Invocations("x") != nil || s.Content(fleet.Digest{}) != nil || s.Nonce(fleet.KeyID{}, [16]byte{}) != nil ||
-		s.Request(entry.KindEnrol, "x") != nil || len(s.Nodes())+len(s.Commands(0, ""))+len(s.OpenCommands()) != 0 {
+		s.Request(entry.KindEnrol, "x") != nil || len(s.Nodes())+len(s.AllCommands())+len(s.OpenCommands()) != 0 {
 		t.Error("an empty store is not empty")
 	}
 	for name, err := range map[string]error{

@@ -43,8 +43,7 @@ func (v *Voter) CopyFiles(ctx context.Context, from []fleet.NodeID) error {
 		return err
 	}
 
-	const noLimit, fromNewest = 0, ""
-	for _, c := range store.Commands(noLimit, fromNewest) {
+	for _, c := range store.AllCommands() {
 		if c.History == nil {
 			continue // not archived
 		}

@@ -170,7 +170,7 @@ func unsupportedDefinitions(store *state.Store, s *scope.Scope, level uint32) (a
 		}
 
 		listed := 0
-		for _, d := range store.Definitions(t.Name, "", "", 0) {
+		for _, d := range store.DefinitionsOfType(t.Name) {
 			if d.Newest().Removed || !s.SeesDefinition(d.Type, d.Name) {
 				continue
 			}

@@ -51,7 +51,7 @@ Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
 					opt.Account.Define("check the account `USER` on the host"),
 					opt.Tunnel.Define("for StartSession, check a tunnel to `HOST:PORT` instead of a shell"),
 				}, cmdenv.ReadFlags()),
-			}, 2, 3, accessCheck),
+			}, cmdenv.ArgsBetween(2, 3), accessCheck),
 		),
 	}
 }

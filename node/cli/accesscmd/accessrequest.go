@@ -54,7 +54,7 @@ Exit codes: 0 approved or detached, 1 denied, expired, failed or wait interrupte
 				opt.New.Define("write the credential to `FILE` instead of a context"),
 				remoterun.Opt.Detach.Define("print the ID of the request and do not wait"),
 			}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-		}, 1, 1, accessRequest),
+		}, cmdenv.OneArg, accessRequest),
 		env.Leaf(&cli.Command{
 			Name: "ls", Aliases: []string{"list"}, Usage: "list your requests for roles",
 			Description: `Lists your requests for leases, commands and runbooks, newest first. TIME is that of the
@@ -64,7 +64,7 @@ approval, or else of the request. "fleet approve" lists the requests of others, 
 Example:
   fleet access ls` + cmdenv.RequestExits,
 			Flags: cmdenv.ReadFlags(),
-		}, 0, 0, cmdenv.Connected(accessLs)),
+		}, cmdenv.NoArgs, cmdenv.Connected(accessLs)),
 		env.Leaf(&cli.Command{
 			Name: "withdraw", Aliases: []string{"rm"}, ArgsUsage: "REQUEST", Usage: "withdraw a request that is waiting",
 			Description: `A request that has ended without its approval is not an error. To give up a lease that
@@ -73,7 +73,7 @@ was approved, use "fleet lease rm".
 Example:
   fleet access withdraw 3f2a91c4` + cmdenv.RequestExits,
 			Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-		}, 1, 1, cmdenv.Connected(accessWithdraw)),
+		}, cmdenv.OneArg, cmdenv.Connected(accessWithdraw)),
 	}
 }
 

@@ -49,7 +49,7 @@ Examples:
 			opt.Digest.Define("approve without a prompt if the digest starts with `TEXT`, at least 16 hexadecimal digits"),
 			opt.Comment.Define("`TEXT` to store with your answer"),
 		}, cmdenv.YesFlag("approve without a prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, 1, approve))
+	}, cmdenv.OptionalArg, approve))
 }
 
 // DenyCommand returns "fleet deny".
@@ -62,7 +62,7 @@ denied, withdrawn or has expired is not an error. "fleet approve" lists the requ
 Example:
   fleet deny 3f2a91c4 --comment 'not during the sale'` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags([]cli.Flag{opt.Comment.Define("`TEXT` to show to the requester")}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, 1, cmdenv.Connected(deny))
+	}, cmdenv.OneArg, cmdenv.Connected(deny))
 }
 
 func typedDigest(c *cli.Context) string {

@@ -56,7 +56,7 @@ Examples:
 					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\", or an OpenSSH Ed25519 public key or .pub file"),
 					opt.New.Define("generate a key and write the credential to `FILE`, or to stdout for -"),
 				}, accessterms.LeaseFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, 1, leaseCreate),
+			}, cmdenv.OneArg, leaseCreate),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list leases",
 				Description: `List active and suspended leases. A lease is suspended while its parent lacks one of
@@ -68,7 +68,7 @@ Examples:
   fleet lease ls
   fleet lease ls --all` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{cmdenv.Opt.All.Define("include expired and revoked leases", "a")}, cmdenv.ReadFlags()),
-			}, 0, 0, cmdenv.Connected(leaseLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(leaseLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a lease",
 				Description: `Show the lease that has the name, or else the last one that had it.
@@ -76,7 +76,7 @@ Examples:
 Example:
   fleet lease show ci` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 1, 1, cmdenv.Connected(leaseShow)),
+			}, cmdenv.OneArg, cmdenv.Connected(leaseShow)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "revoke leases",
 				Description: `Revoke leases. Their connections close immediately and their sessions within 30
@@ -92,7 +92,7 @@ unless you disable their account at the identity provider.
 Example:
   fleet lease rm ci` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, cmdenv.Connected(LeaseRm)),
+			}, cmdenv.MinArgs(1), cmdenv.Connected(LeaseRm)),
 		},
 	}
 }

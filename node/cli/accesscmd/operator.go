@@ -46,7 +46,7 @@ Examples:
   fleet operator ls --former` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags([]cli.Flag{opt.Former.Define("list former operators instead")},
 			cmdenv.ReadFlags()),
-	}, 0, 0, cmdenv.Connected(operatorLs))
+	}, cmdenv.NoArgs, cmdenv.Connected(operatorLs))
 }
 
 func operatorLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -125,7 +125,7 @@ Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: cmdenv.Flags(accessterms.PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
 			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, 1, cmdenv.WithFormatCheck(operatorPut))
+	}, cmdenv.OneArg, cmdenv.WithFormatCheck(operatorPut))
 }
 
 func operatorPut(env *cmdenv.Env, c *cli.Context) error {

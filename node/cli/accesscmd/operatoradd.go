@@ -87,7 +87,7 @@ Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: cmdenv.Flags(keyFlags, permissionFlags, []cli.Flag{cmdenv.RootKeyFlag()},
 			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag(), cmdenv.SocketFlag()),
-	}, 1, 1, cmdenv.WithFormatCheck(operatorAdd))
+	}, cmdenv.OneArg, cmdenv.WithFormatCheck(operatorAdd))
 }
 
 // keyOption reads --key. The result is nil if --new was given instead.

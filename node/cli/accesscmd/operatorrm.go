@@ -39,7 +39,7 @@ Examples:
 		Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt when removing yourself"),
 			[]cli.Flag{cmdenv.Opt.DryRun.Define("only list what would stop working")},
 			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, OperatorRm)
+	}, cmdenv.MinArgs(1), OperatorRm)
 }
 
 // OperatorRm removes the operators in the arguments, after warning about what depends on them.

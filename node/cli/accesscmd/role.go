@@ -30,7 +30,7 @@ func RoleCommand(env *cmdenv.Env) *cli.Command {
 	ls := env.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the built-in and stored roles",
 		Description: "Examples:\n  fleet role ls\n  fleet role ls -o name" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-	}, 0, 0, cmdenv.Connected(roleLs))
+	}, cmdenv.NoArgs, cmdenv.Connected(roleLs))
 
 	show := env.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME[:VERSION]", Usage: "show what a role allows and who holds it",
@@ -39,13 +39,13 @@ func RoleCommand(env *cmdenv.Env) *cli.Command {
 Examples:
   fleet role show web-ops
   fleet role show web-ops -o yaml > web-ops.yaml` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-	}, 1, 1, cmdenv.Connected(roleShow))
+	}, cmdenv.OneArg, cmdenv.Connected(roleShow))
 
 	rm := env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete roles",
 		Description: "A role cannot be deleted while an operator or lease holds it.\n\nExample:\n  fleet role rm web-ops" + cmdenv.RequestExits,
 		Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.MinArgs(1), func(env *cmdenv.Env, c *cli.Context) error {
 		for _, name := range c.Args().Slice() {
 			if policy.BuiltIn(strings.ToLower(name)) != nil {
 				return cmdenv.Usagef("%s is a built-in role and cannot be deleted", name)

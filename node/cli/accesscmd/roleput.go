@@ -64,7 +64,7 @@ Examples:
   fleet role put web-lead -f web-lead.yaml
   fleet role put helpdesk --refresh` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(rolePutFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, 1, rolePut)
+	}, cmdenv.OneArg, rolePut)
 }
 
 func rolePut(env *cmdenv.Env, c *cli.Context) error {

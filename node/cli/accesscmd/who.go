@@ -34,7 +34,7 @@ Examples:
 			opt.Account.Define("only access as the account `USER`"),
 			cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, json, yaml, name or csv (default table)", "o"),
 		}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, -1, accessWho)
+	}, cmdenv.AnyArgs, accessWho)
 }
 
 func accessWho(env *cmdenv.Env, c *cli.Context) error {

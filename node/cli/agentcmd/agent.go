@@ -68,7 +68,7 @@ Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
 			hostconfig.Opt.Force.Define("with --service: " + replaceUsage),
 			opt.OpenFirewall.Define("with --service: " + openFirewallUsage),
 		}, hostconfig.Flags()),
-	}, 0, 0, agent)
+	}, cmdenv.NoArgs, agent)
 }
 
 func agent(env *cmdenv.Env, c *cli.Context) error {

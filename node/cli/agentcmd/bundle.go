@@ -33,7 +33,7 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 			hostconfig.Opt.Config.Define("host configuration `FILE`"),
 			hostconfig.Opt.DataDir.Define("data directory `DIR` (default: from the configuration)"),
 		},
-	}, 0, 0, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.NoArgs, func(env *cmdenv.Env, c *cli.Context) error {
 		b := doctor.Collect(c.Context, bundleOptions(env, c))
 
 		host, err := env.Hostname()

@@ -35,7 +35,7 @@ Examples:
 
 Exit codes: 0 success, 1 invalid value or unreadable file, 64 usage error`,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), hostconfig.Flags()),
-			}, 0, 0, cmdenv.WithFormatCheck(configShow)),
+			}, cmdenv.NoArgs, cmdenv.WithFormatCheck(configShow)),
 		},
 	}
 }

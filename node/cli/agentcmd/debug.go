@@ -46,7 +46,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 			opt.For.Define("restore the configured level after `DURATION`, such as 10m; at most 24h"),
 			opt.Component.Define("change only the component `NAME`, such as gossip, quorum, transport or runcmd"),
 		}, cmdenv.OutputFlag(), cmdenv.SocketFlag()),
-	}, 0, 1, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.OptionalArg, func(env *cmdenv.Env, c *cli.Context) error {
 		if err := cmdenv.CheckForm(c); err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 			opt.For.Define("`DURATION` of a cpu profile or trace (default 10s)"),
 			opt.File.Define("write the profile to a new `FILE` (default: named after the profile, such as cpu.pprof)"),
 		}, cmdenv.SocketFlag()),
-	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) (err error) {
+	}, cmdenv.OneArg, func(env *cmdenv.Env, c *cli.Context) (err error) {
 		kind := c.Args().First()
 		name, ok := profiles[kind]
 		if !ok {

@@ -48,7 +48,7 @@ Exit codes: 0 stopped, 1 failed, 64 usage error`,
 			opt.Dir.Define("new `DIR` for all files (default: a temporary directory)"),
 			hostconfig.Opt.LogLevel.Default("error").Define("debug, info, warn or error (default error)"),
 		},
-	}, 0, 0, dev)
+	}, cmdenv.NoArgs, dev)
 }
 
 func dev(env *cmdenv.Env, c *cli.Context) (err error) {

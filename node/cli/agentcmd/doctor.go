@@ -52,7 +52,7 @@ Exit codes: 0 no problems, 1 problem found, 64 usage error`,
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Repair.Define("repair damaged files in this host's data directory"),
 		}, cmdenv.OutputFlag(), hostconfig.Flags(), cmdenv.ContextFlags()),
-	}, 0, -1, cmdenv.WithFormatCheck(runDoctor))
+	}, cmdenv.AnyArgs, cmdenv.WithFormatCheck(runDoctor))
 }
 
 func runDoctor(env *cmdenv.Env, c *cli.Context) error {

@@ -44,7 +44,7 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 64 usage error`,
 			opt.Operator.Define("`NAME` of the first operator (default: user@host)"),
 			cmdenv.Opt.Credential.Define("write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"),
 		}, enrolFlags(), hostconfig.Flags()),
-	}, 0, 0, initFleet)
+	}, cmdenv.NoArgs, initFleet)
 }
 
 func initFleet(env *cmdenv.Env, c *cli.Context) error {

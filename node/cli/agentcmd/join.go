@@ -72,7 +72,7 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage erro
 			hostconfig.Opt.NodeName.Define("`NAME` of this host (default: from the activation, or the system's host name)"),
 			opt.OpenFirewall.Define(openFirewallUsage),
 		}, enrolFlags(), hostconfig.Flags()),
-	}, 0, -1, join)
+	}, cmdenv.AnyArgs, join)
 }
 
 // join enrolls this machine. It is safe to repeat: what it does depends on whether the data directory

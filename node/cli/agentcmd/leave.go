@@ -43,7 +43,7 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 not root, 64 usage error
 			opt.Force.Define("cancel fleet commands that are running on this host"),
 			cmdenv.Opt.Yes.Define("skip the confirmation prompt", "y"),
 		}, cmdenv.OutputFlag(), cmdenv.SocketFlag()),
-	}, 0, 0, cmdenv.WithFormatCheck(leave))
+	}, cmdenv.NoArgs, cmdenv.WithFormatCheck(leave))
 }
 
 func leave(env *cmdenv.Env, c *cli.Context) error {

@@ -30,7 +30,7 @@ Exit codes: 0 success, 1 signing failed, 64 usage error`,
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Signature.Define("write the signature to `FILE` (default: the signed file's name plus .sig)"),
 		}, cmdenv.ClientFlags()),
-	}, 1, 1, sign)
+	}, cmdenv.OneArg, sign)
 }
 
 func verifyCommand(env *cmdenv.Env) *cli.Command {
@@ -47,7 +47,7 @@ Exit codes: 0 valid signature, 1 verification failed, 64 usage error`,
 			opt.Signature.Define("read the signature from `FILE` (default: the signed file's name plus .sig)"),
 			opt.Key.Define("public `KEY` of the signer, as shown by \"fleet operator ls\" and \"fleet whoami\", or an OpenSSH public key or .pub file"),
 		}, cmdenv.ClientFlags()),
-	}, 1, 1, verify)
+	}, cmdenv.OneArg, verify)
 }
 
 func sign(env *cmdenv.Env, c *cli.Context) error {

@@ -34,7 +34,7 @@ Examples:
 			opt.Check.Define("print one line and use monitoring exit codes"),
 			opt.Strict.Define("with --check, fail on any warning"),
 		}, cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.SocketFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, 0, cmdenv.WithFormatCheck(status))
+	}, cmdenv.NoArgs, cmdenv.WithFormatCheck(status))
 }
 
 // statusResult is the JSON output of status. Unavailable parts are null.

@@ -40,7 +40,7 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 			opt.Force.Define("uninstall even if this host is a voter, leaving one fewer reachable voter"),
 			hostconfig.Opt.Config.Define("host configuration `FILE` (default: the one the service uses)"),
 		},
-	}, 0, 0, uninstall)
+	}, cmdenv.NoArgs, uninstall)
 }
 
 func uninstall(env *cmdenv.Env, c *cli.Context) error {

@@ -70,7 +70,7 @@ Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no qu
 4 permission denied, 64 usage error`,
 		Flags: cmdenv.Flags(targetFlags, remoterun.PhaseFlags("upgrade"), installFlags,
 			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, 1, upgradeOrList)
+	}, cmdenv.OptionalArg, upgradeOrList)
 }
 
 func upgradeOrList(env *cmdenv.Env, c *cli.Context) error {

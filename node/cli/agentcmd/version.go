@@ -33,7 +33,7 @@ func VersionCommand(env *cmdenv.Env) *cli.Command {
 
 Exit codes: 0 success, 64 usage error`,
 		Flags: cmdenv.OutputFlag(),
-	}, 0, 0, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.NoArgs, func(env *cmdenv.Env, c *cli.Context) error {
 		v := versionResult{
 			Version:  env.Version,
 			Go:       runtime.Version(),

@@ -48,7 +48,7 @@ func bundleKeyCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "key", ArgsUsage: "FILE", Usage: "create a signing key if needed, and print its public key",
 		Description: "FILE contains the private key. Do not store it on the same disk as a bundle.\n\nExample:\n  fleet bundle key carrier.key" + localExits,
-	}, 1, 1, bundleKey)
+	}, cmdenv.OneArg, bundleKey)
 }
 
 func bundleKey(env *cmdenv.Env, c *cli.Context) error {
@@ -91,7 +91,7 @@ default, it covers all hosts.
 Example:
   fleet bundle request --all > room.req` + someExits,
 		Flags: cmdenv.Flags(cmdenv.SelectFlags(), cmdenv.ClientFlags()),
-	}, 0, 0, cmdenv.Connected(bundleRequest))
+	}, cmdenv.NoArgs, cmdenv.Connected(bundleRequest))
 }
 
 func bundleRequest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -154,7 +154,7 @@ Examples:
 Exit codes: 0 success, 1 failure, 2 created, but some repositories, packages, keys or
 advisories need attention, 64 usage error`,
 		Flags: cmdenv.Flags(flags, exportFlags(), cmdenv.OutputFlag()),
-	}, 1, 1, cmdenv.WithFormatCheck(bundleCreate))
+	}, cmdenv.OneArg, cmdenv.WithFormatCheck(bundleCreate))
 }
 
 func bundleCreate(env *cmdenv.Env, c *cli.Context) (err error) {
@@ -258,7 +258,7 @@ Example:
   fleet bundle extract /media/disk dec
   fleet diff dec/definitions` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 2, 2, cmdenv.Connected(bundleExtract))
+	}, cmdenv.ExactArgs(2), cmdenv.Connected(bundleExtract))
 }
 
 func bundleExtract(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

@@ -43,7 +43,7 @@ and --max-age are those of the newest snapshot, or else the voters and 35d.
 Example:
   fleet bundle import /media/disk --label staging` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(flags, storeFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 1, 1, cmdenv.Connected(bundleImport))
+	}, cmdenv.OneArg, cmdenv.Connected(bundleImport))
 }
 
 func bundleImport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

@@ -29,7 +29,7 @@ Examples:
   fleet snapshot default production
   fleet snapshot default` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, 1, cmdenv.Connected(snapshotDefault))
+	}, cmdenv.OptionalArg, cmdenv.Connected(snapshotDefault))
 }
 
 func snapshotDefault(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

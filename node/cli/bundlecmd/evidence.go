@@ -40,12 +40,12 @@ Example:
 				opt.MaxAge.Define("treat a patch scan that is older than `DURATION` as unknown"),
 				opt.NoRequest.Define("do not write the next request, which runs a command on every host"),
 			}, cmdenv.ClientFlags()),
-		}, 1, 1, cmdenv.Connected(bundleEvidence)),
+		}, cmdenv.OneArg, cmdenv.Connected(bundleEvidence)),
 		env.Leaf(&cli.Command{
 			Name: "verify", ArgsUsage: "DIR", Usage: "verify a bundle or evidence, without a fleet",
 			Description: "Checks the signature and every file of the bundle and of any evidence in DIR.\n\nExample:\n  fleet bundle verify /media/disk --signer \"$(cat carrier.pub)\"" + localExits,
 			Flags:       []cli.Flag{signer()},
-		}, 1, 1, bundleVerify),
+		}, cmdenv.OneArg, bundleVerify),
 		env.Leaf(&cli.Command{
 			Name: "report", ArgsUsage: "DIR...", Usage: "verify and summarize the evidence of one or more fleets",
 			Description: `Uses the newest evidence of each air-gapped fleet, or "room". A host is compliant if it is
@@ -61,7 +61,7 @@ not compliant or unknown, 64 usage error`,
 				signer(), opt.Strict.Define("exit with 2 unless all hosts are compliant"),
 				cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o"),
 			},
-		}, 1, -1, cmdenv.WithFormatCheck(bundleReport)),
+		}, cmdenv.MinArgs(1), cmdenv.WithFormatCheck(bundleReport)),
 	}
 }
 

@@ -29,16 +29,16 @@ separately from the bundle, so that someone who alters the disk cannot also repl
 Example:
   fleet bundle signer put carrier "$(cat carrier.pub)"` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 2, 2, signerPut),
+			}, cmdenv.ExactArgs(2), signerPut),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the trusted keys",
 				Description: "Example:\n  fleet bundle signer ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(signerLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(signerLs)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "stop trusting keys",
 				Description: "Snapshots that are already imported are kept.\n\nExample:\n  fleet bundle signer rm carrier" + cmdenv.RequestExits,
 				Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+			}, cmdenv.MinArgs(1), cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.BundleSignerType})
 			})),
 		},

@@ -46,12 +46,12 @@ func SnapshotCommand(env *cmdenv.Env) *cli.Command {
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list snapshots with their labels, age and copies",
 				Description: "Example:\n  fleet snapshot ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(snapshotLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(snapshotLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SNAPSHOT", Usage: "show a snapshot, or its packages",
 				Description: "SNAPSHOT can also be a label.\n\nExamples:\n  fleet snapshot show production\n  fleet snapshot show dec --packages" + cmdenv.RequestExits,
 				Flags:       cmdenv.Flags([]cli.Flag{opt.Packages.Define("list the packages")}, cmdenv.ReadFlags()),
-			}, 1, 1, cmdenv.Connected(snapshotShow)),
+			}, cmdenv.OneArg, cmdenv.Connected(snapshotShow)),
 			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "NAME", Usage: "create a snapshot on a host that can reach the repositories",
 				Description: `The --from host downloads the repository indexes and updates for the selected hosts, or
@@ -68,7 +68,7 @@ or keys need attention, 3 no quorum, 4 permission denied, 64 usage error`,
 				Flags: cmdenv.Flags([]cli.Flag{
 					opt.From.Define("download on `HOST`"),
 				}, cmdenv.SelectFlags(), exportFlags(), storeFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-			}, 1, 1, cmdenv.Connected(snapshotCreate)),
+			}, cmdenv.OneArg, cmdenv.Connected(snapshotCreate)),
 			env.Leaf(&cli.Command{
 				Name: "label", ArgsUsage: "SNAPSHOT LABEL...", Usage: "add, move or remove snapshot labels",
 				Description: `SNAPSHOT is a name or a label. A label that is on another snapshot is moved, which does
@@ -79,7 +79,7 @@ Examples:
   fleet snapshot label dec staging
   fleet snapshot label staging production` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{opt.Remove.Define("remove the labels")}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 2, -1, cmdenv.Connected(snapshotLabel)),
+			}, cmdenv.MinArgs(2), cmdenv.Connected(snapshotLabel)),
 			defaultCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "set", ArgsUsage: "SNAPSHOT", Usage: "change the store hosts or the age limit of a snapshot",
@@ -90,7 +90,7 @@ Examples:
   fleet snapshot set dec --store 'files[1-2]'
   fleet snapshot set dec --max-age 60d` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(storeFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-			}, 1, 1, cmdenv.Connected(snapshotSet)),
+			}, cmdenv.OneArg, cmdenv.Connected(snapshotSet)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete snapshots",
 				Description: `Within a few minutes, the store hosts delete the files that no other snapshot uses. You
@@ -100,7 +100,7 @@ Keep a snapshot for as long as "fleet patch undo" may need its package versions.
 Example:
   fleet snapshot rm oct` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+			}, cmdenv.MinArgs(1), cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.SnapshotType})
 			})),
 		},

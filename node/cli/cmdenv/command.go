@@ -76,9 +76,8 @@ var UnknownValue = operator.UnknownValue
 type Action func(env *Env, c *cli.Context) error
 
 // Leaf completes the definition of a command without subcommands. Flag errors become usage
-// errors, and the command accepts minArgs to maxArgs arguments. A negative maxArgs means no
-// limit. The action runs in this environment.
-func (e *Env) Leaf(c *cli.Command, minArgs, maxArgs int, action Action) *cli.Command {
+// errors, as does a wrong number of arguments. The action runs in this environment.
+func (e *Env) Leaf(c *cli.Command, args ArgCount, action Action) *cli.Command {
 	c.OnUsageError = func(_ *cli.Context, err error, _ bool) error {
 		// The flag package reports: invalid boolean value "VALUE" for -NAME: parse error.
 		text := err.Error()
@@ -93,10 +92,10 @@ func (e *Env) Leaf(c *cli.Command, minArgs, maxArgs int, action Action) *cli.Com
 	c.Action = func(ctx *cli.Context) error {
 		n := ctx.Args().Len()
 		switch {
-		case n < minArgs:
+		case n < args.min:
 			return Usagef("fleet %s requires %s", CommandName(ctx), c.ArgsUsage).WithHint("fleet %s --help", CommandName(ctx))
-		case maxArgs >= 0 && n > maxArgs:
-			return Usagef("fleet %s does not take the argument %q", CommandName(ctx), ctx.Args().Get(maxArgs)).
+		case n > args.max:
+			return Usagef("fleet %s does not take the argument %q", CommandName(ctx), ctx.Args().Get(args.max)).
 				WithHint("fleet %s --help", CommandName(ctx))
 		}
 

@@ -49,7 +49,7 @@ Exit codes: 0 finished on all hosts, 1 request failed,
 			cmdenv.Opt.Node.Define("cancel only on the hosts in `SET`: names, IDs, web[01-20], web*; comma-separated or repeated (default: all)", "w"),
 			remoterun.Opt.Detach.Define("do not wait for the hosts to confirm"),
 		}, cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-	}, 1, 1, commandCancel)
+	}, cmdenv.OneArg, commandCancel)
 }
 
 // commandCancel requests a cancellation, waits for the hosts to confirm it, and prints their states.

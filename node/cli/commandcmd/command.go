@@ -56,7 +56,7 @@ Examples:
 					cmdenv.Opt.Until.Define("only commands sent before `WHEN`, a duration or a time; a date includes that day"),
 					remoterun.Opt.Document.Define("only commands that ran the document `NAME`"),
 				}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, 0, commandLs),
+			}, cmdenv.NoArgs, commandLs),
 			env.Leaf(&cli.Command{
 				Name:      "show",
 				Aliases:   []string{"get"},
@@ -70,7 +70,7 @@ Examples:
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
 					cmdenv.Opt.Node.Define("show only the hosts in `SET`", "w"),
 				}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, 1, commandShow),
+			}, cmdenv.OneArg, commandShow),
 			env.Leaf(&cli.Command{
 				Name:      "attach",
 				ArgsUsage: "COMMAND",
@@ -86,7 +86,7 @@ Examples:
 Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
 3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
 				Flags: cmdenv.Flags(remoterun.AnswerFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-			}, 1, 1, commandOutput),
+			}, cmdenv.OneArg, commandOutput),
 			env.Leaf(&cli.Command{
 				Name:      "output",
 				ArgsUsage: "COMMAND [NODE...]",
@@ -111,7 +111,7 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 					opt.Stderr.Define("show stderr instead of stdout; requires a NODE"),
 					opt.Step.Define("show the step `NAME` of a multi-step document; requires a NODE"),
 				}, remoterun.AnswerFlags(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-			}, 1, -1, commandOutput),
+			}, cmdenv.MinArgs(1), commandOutput),
 			grepCommand(env),
 			exportCommand(env),
 			commandCancelCommand(env),

@@ -46,7 +46,7 @@ Examples:
 Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: cmdenv.Flags(copySelectFlags(), copyOptionFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 2, -1, cp)
+	}, cmdenv.MinArgs(2), cp)
 }
 
 func copyOptionFlags() []cli.Flag {

@@ -47,7 +47,7 @@ Exit codes: 0 success, 1 request failed, 2 output unreadable, or binary and alte
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Format.Define("output `FORM`: json, csv or dir (default: from the extension of FILE, otherwise dir)", "o"),
 		}, cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-	}, 2, 2, export)
+	}, cmdenv.ExactArgs(2), export)
 }
 
 // formOfPath returns the export format that a path's extension implies.

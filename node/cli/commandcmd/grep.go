@@ -46,7 +46,7 @@ Exit codes: 0 a line matched, 1 no match or request failed,
 			opt.Count.Define("print only the number of matching lines per host", "c"),
 			opt.Last.Default(1).Define("search the newest `N` commands if no COMMAND is given (default 1)"),
 		}, cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-	}, 1, -1, grep)
+	}, cmdenv.MinArgs(1), grep)
 }
 
 func grep(env *cmdenv.Env, c *cli.Context) error {

@@ -53,7 +53,7 @@ Exit codes: 0 all hosts are back, 1 request failed or wait interrupted,
 			cmdenv.Opt.DryRun.Define("list the target hosts without rebooting them"),
 			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 0, -1, reboot)
+	}, cmdenv.AnyArgs, reboot)
 }
 
 func reboot(env *cmdenv.Env, c *cli.Context) error {

@@ -38,7 +38,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			cmdenv.Opt.Node.Define("run only on the original hosts that are in `SET`", "w"),
 			cmdenv.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default: as before)"),
 		}, remoterun.RateControlFlags("as before"), sendFlags(), remoterun.AnswerFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 1, 1, rerun)
+	}, cmdenv.OneArg, rerun)
 }
 
 func rerun(env *cmdenv.Env, c *cli.Context) error {

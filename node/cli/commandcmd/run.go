@@ -103,7 +103,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			cmdenv.OutputFlag(),
 			cmdenv.ClientFlags(),
 		),
-	}, 0, -1, runOnHosts)
+	}, cmdenv.AnyArgs, runOnHosts)
 }
 
 // sendFlags returns the flags that control how a command is sent.

@@ -77,7 +77,7 @@ func DefinitionVerbs(env *cmdenv.Env, n *Noun) []*cli.Command {
 	}
 
 	return []*cli.Command{
-		env.Leaf(ls, 0, maxLsArgs, func(env *cmdenv.Env, c *cli.Context) error {
+		env.Leaf(ls, cmdenv.ArgsBetween(0, maxLsArgs), func(env *cmdenv.Env, c *cli.Context) error {
 			if Opt.BuiltIn.Get(c) {
 				return builtInLs(env, c, n)
 			}
@@ -95,7 +95,7 @@ Examples:
   fleet NOUN show EXAMPLE
   fleet NOUN show EXAMPLE:2 --content > old`),
 			Flags: append(cmdenv.ReadFlags(), Opt.Content.Define("print only the content, byte for byte")),
-		}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error { return definitionShow(env, c, n) }),
+		}, cmdenv.OneArg, func(env *cmdenv.Env, c *cli.Context) error { return definitionShow(env, c, n) }),
 		env.Leaf(&cli.Command{
 			Name:        "versions",
 			Aliases:     []string{"history"},
@@ -103,7 +103,7 @@ Examples:
 			Usage:       "list the versions of a " + n.Name + " and their authors",
 			Description: help("Lists the stored versions: the newest 100, and any that have a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"),
 			Flags:       cmdenv.ReadFlags(),
-		}, 1, 1, ofNoun(definitionVersions)),
+		}, cmdenv.OneArg, ofNoun(definitionVersions)),
 		env.Leaf(&cli.Command{
 			Name:      "diff",
 			ArgsUsage: "NAME [VERSION [VERSION]]",
@@ -115,7 +115,7 @@ Examples:
   fleet NOUN diff EXAMPLE
   fleet NOUN diff EXAMPLE prod`),
 			Flags: cmdenv.ReadFlags(),
-		}, 1, 3, ofNoun(definitionDiff)),
+		}, cmdenv.ArgsBetween(1, 3), ofNoun(definitionDiff)),
 		env.Leaf(&cli.Command{
 			Name:      "label",
 			ArgsUsage: "NAME[:VERSION] LABEL...",
@@ -128,7 +128,7 @@ Examples:
   fleet NOUN label EXAMPLE prod
   fleet NOUN label EXAMPLE prod --remove`),
 			Flags: cmdenv.Flags([]cli.Flag{Opt.Remove.Define("remove the labels")}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-		}, 2, -1, ofNoun(definitionLabel)),
+		}, cmdenv.MinArgs(2), ofNoun(definitionLabel)),
 		env.Leaf(&cli.Command{
 			Name:        "rm",
 			Aliases:     []string{"delete"},
@@ -136,7 +136,7 @@ Examples:
 			Usage:       "delete " + n.Name + "s and all their versions",
 			Description: help("Example:\n  fleet NOUN rm EXAMPLE"),
 			Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-		}, 1, -1, ofNoun(DefinitionRm)),
+		}, cmdenv.MinArgs(1), ofNoun(DefinitionRm)),
 	}
 }
 

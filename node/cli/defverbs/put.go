@@ -44,7 +44,7 @@ func ByFieldFlag(flagOf map[string]string, err error) error {
 	case fleet.KindOf(err) == fleet.Invalid:
 		return cmdenv.Usagef("--%s: %s", flagOf[field.Field], field.Err).WithHint("%s", cmdenv.HintOf(err))
 	}
-	return window.In("--"+flagOf[field.Field], field.Err)
+	return window.InField("--"+flagOf[field.Field], field.Err)
 }
 
 // PutLine holds the arguments of a "put" command.

@@ -66,7 +66,7 @@ or (with --wait) an association is paused or another change replaced this one,
 			confirmFlag(), strictFlag(),
 			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
 			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, 1, applyFolder)
+	}, cmdenv.OneArg, applyFolder)
 }
 
 func applyFolder(env *cmdenv.Env, c *cli.Context) error {

@@ -36,7 +36,7 @@ release, or hosts or steps were not checked, 64 usage error`,
 		Flags: cmdenv.Flags(pruneFlags("include what apply --prune would delete"),
 			[]cli.Flag{opt.Hosts.Define("show what would change on each host")},
 			strictFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.OneArg, func(env *cmdenv.Env, c *cli.Context) error {
 		if opt.Hosts.Get(c) {
 			return diffError(env, withPlan(env, c, forDiff, diffHosts))
 		}

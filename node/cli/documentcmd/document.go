@@ -55,7 +55,7 @@ Examples:
 		Flags: cmdenv.Flags([]cli.Flag{
 			defverbs.Opt.Name.Define("document `NAME`, instead of the file name (one file only)"),
 		}, strictFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.MinArgs(1), func(env *cmdenv.Env, c *cli.Context) error {
 		return defverbs.PutFiles(env, c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
 			return checkDocument(env, c, path, content)
 		})
@@ -69,7 +69,7 @@ Examples:
 Exit codes: 0 all documents are valid, 1 some are invalid or --strict found a mistake,
 64 usage error`,
 		Flags: strictFlag(),
-	}, 1, -1, documentValidate)
+	}, cmdenv.MinArgs(1), documentValidate)
 
 	return &cli.Command{
 		Name: "document", Aliases: []string{"documents", "doc"}, Category: cmdenv.CategoryNouns, Usage: "manage SSM documents",

@@ -38,7 +38,7 @@ Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
 4 permission denied, 5 skipped definitions of a newer release, 64 usage error`,
 		Flags: cmdenv.Flags(pruneFlags("delete definitions from the folder that are not in the fleet"),
 			confirmFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, 1, cmdenv.Connected(exportFolder))
+	}, cmdenv.OneArg, cmdenv.Connected(exportFolder))
 }
 
 func exportFolder(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

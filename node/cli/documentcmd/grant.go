@@ -50,7 +50,7 @@ Examples:
 					cmdenv.Opt.All.Define("select all hosts", "a"),
 					opt.User.Define("allow the account `NAME` in addition to root; may be repeated"),
 				}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, 1, grantPut),
+			}, cmdenv.OneArg, grantPut),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list grants",
 				Description: `Lists grants. The GIVES column shows how many parameters and hosts each grant
@@ -58,7 +58,7 @@ currently covers, or why it has no effect. OWNER appears if a service account ow
 
 Example:
   fleet param grant ls` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(grantLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(grantLs)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH|NAME...", Usage: "revoke grants",
 				Description: `Revokes grants. Hosts drop cached values when they next reach a voter, within
@@ -74,7 +74,7 @@ Examples:
 					cmdenv.Opt.Label.Define("remove only the entry for the label `KEY=VALUE`; repeat for each of its labels", "l"),
 					cmdenv.Opt.All.Define("remove only the entry for all hosts", "a"),
 				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, grantRm),
+			}, cmdenv.MinArgs(1), grantRm),
 		},
 	}
 }

@@ -50,7 +50,7 @@ Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
 			opt.Secrets.Define("encrypt SecureStrings and store them in the fleet"),
 			opt.AsSecret.Define("treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"),
 		}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, importFiles)
+	}, cmdenv.MinArgs(1), importFiles)
 }
 
 func importFiles(env *cmdenv.Env, c *cli.Context) error {

@@ -78,7 +78,7 @@ Examples:
 				opt.Pattern.Define("require values to match the regular expression `PATTERN`"),
 				opt.IfVersion.Define("set the parameter only if its newest version is `N`; 0 means that it must not exist"),
 			}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-		}, 1, -1, paramPut),
+		}, cmdenv.MinArgs(1), paramPut),
 		env.Leaf(&cli.Command{
 			Name: "get", ArgsUsage: "NAME[:VERSION]...", Usage: "print parameter values",
 			Description: `Prints parameter values. VERSION is a number or a label. Without an operator
@@ -91,12 +91,12 @@ Examples:
   fleet param get /app/db/url:prod
   fleet param get /app/license --raw > license.txt` + cmdenv.RequestExits,
 			Flags: append(cmdenv.ReadFlags(), remoterun.Opt.Raw.Define("print the exact bytes of one value, without adding a newline")),
-		}, 1, -1, paramGet),
+		}, cmdenv.MinArgs(1), paramGet),
 		env.Leaf(&cli.Command{
 			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree",
 			Description: "Example:\n  fleet param tree /app" + cmdenv.RequestExits,
 			Flags:       cmdenv.ReadFlags(),
-		}, 0, 1, paramTree),
+		}, cmdenv.OptionalArg, paramTree),
 		env.Leaf(&cli.Command{
 			Name: "env", ArgsUsage: "PATH...", Usage: "print parameters as shell variables",
 			Description: `Prints an export statement for each parameter, named after its relative path:
@@ -107,7 +107,7 @@ Examples:
   fleet param env /app
   eval "$(fleet param env /app)"` + cmdenv.RequestExits,
 			Flags: cmdenv.Flags(cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-		}, 1, -1, paramEnv),
+		}, cmdenv.MinArgs(1), paramEnv),
 		env.Leaf(&cli.Command{
 			Name: "exec", ArgsUsage: "PATH... -- COMMAND...", Usage: "run a local command with parameters as environment variables",
 			Description: `Runs COMMAND on this machine and exits with its exit code. Without an operator
@@ -121,7 +121,7 @@ Examples:
   fleet param exec /app -- ./server
   fleet param exec /common /app -- ./server` + cmdenv.RequestExits,
 			Flags: cmdenv.Flags(cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-		}, 2, -1, paramExec),
+		}, cmdenv.MinArgs(2), paramExec),
 	}
 	own = append(own, grantCommand(env))
 	return &cli.Command{

@@ -63,7 +63,7 @@ Exit codes: 0 success, 1 failed, 2 some hosts failed, 3 no quorum, 4 permission 
 			opt.Concurrency.Default(enroll.DefaultConcurrency).Define(fmt.Sprintf("work on `N` hosts at once (default %d)", enroll.DefaultConcurrency)),
 			cmdenv.Opt.DryRun.Define("stop after the checks"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, -1, cmdenv.WithFormatCheck(enrollHosts))
+	}, cmdenv.AnyArgs, cmdenv.WithFormatCheck(enrollHosts))
 }
 
 func enrollHosts(env *cmdenv.Env, c *cli.Context) error {

@@ -39,7 +39,7 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 the voter has missing or damaged lines in this period, 64 usage error`,
 				Flags: cmdenv.Flags(auditPeriodFlags(), auditFilterFlags(), cmdenv.OutputFlag(),
 					cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-			}, 0, 0, cmdenv.WithFormatCheck(auditLs)),
+			}, cmdenv.NoArgs, cmdenv.WithFormatCheck(auditLs)),
 			env.Leaf(&cli.Command{
 				Name: "export", ArgsUsage: "[FILE]", Usage: "write a signed copy of the audit trail",
 				Description: `Write every line of a period to FILE, which must not exist, or to stdout. The first
@@ -56,7 +56,7 @@ Examples:
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 exported, but with gaps that the checkpoint declares, 64 usage error`,
 				Flags: cmdenv.Flags(auditPeriodFlags(), auditRejectedFlags(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-			}, 0, 1, auditExport),
+			}, cmdenv.OptionalArg, auditExport),
 			env.Leaf(&cli.Command{
 				Name: "verify", ArgsUsage: "[FILE]", Usage: "check the voters' audit trails, or an export",
 				Description: `Name every edited, removed, inserted, reordered or truncated line.
@@ -80,7 +80,7 @@ Exit codes: 0 intact, 1 damaged or request failed, 2 a voter could not be checke
 					opt.FleetID.Define("`ID` or root key fingerprint of the fleet that must have signed FILE"),
 					cmdenv.TrustFloorFlag(),
 				}, cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-			}, 0, 1, cmdenv.WithFormatCheck(auditVerify)),
+			}, cmdenv.OptionalArg, cmdenv.WithFormatCheck(auditVerify)),
 		},
 	}
 }

@@ -28,7 +28,7 @@ Examples:
   fleet coverage
   fleet coverage nightly -o json` + cmdenv.RequestExits,
 		Flags: cmdenv.ReadFlags(),
-	}, 0, 1, cmdenv.Connected(coverage))
+	}, cmdenv.OptionalArg, cmdenv.Connected(coverage))
 }
 
 func coverage(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

@@ -52,7 +52,7 @@ Examples:
 					cmdenv.Opt.Until.Define("only events before `WHEN`"),
 					opt.Limit.Default(50).Define("list at most `N` events; 0 lists all (default 50)"),
 				),
-			}, 0, 0, eventLs)),
+			}, cmdenv.NoArgs, eventLs)),
 			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "watch", Aliases: []string{"follow"}, Usage: "print events as they happen",
 				Description: `Runs until you interrupt it. If its voter fails, it continues on another without losing
@@ -65,7 +65,7 @@ Examples:
 					opt.Since.Define("start with the events since `WHEN`, such as 10m or today"),
 					opt.Limit.Define("exit after `N` events"),
 				),
-			}, 0, 0, eventWatch)),
+			}, cmdenv.NoArgs, eventWatch)),
 		},
 	}
 }

@@ -52,7 +52,7 @@ func NotifyCommand(env *cmdenv.Env) *cli.Command {
 
 Example:
   fleet notify ls` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(notifyLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(notifyLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a notification with its recent failures",
 				Description: `Lists the periods in which the sink failed, and the messages that were dropped, with the
@@ -62,7 +62,7 @@ Examples:
   fleet notify show oncall
   fleet notify show oncall --content > oncall.yaml` + cmdenv.RequestExits,
 				Flags: append(cmdenv.ReadFlags(), defverbs.Opt.Content.Define(`print the notification as a file for "fleet notify put"`)),
-			}, 1, 1, defverbs.ForNames(notifyShow)),
+			}, cmdenv.OneArg, defverbs.ForNames(notifyShow)),
 			env.Leaf(&cli.Command{
 				Name: "test", ArgsUsage: "NAME", Usage: "send a test event to a notification's sink",
 				Description: `The leader sends one test event, whatever the notification selects, and does not retry.
@@ -75,12 +75,12 @@ Example:
 Exit codes: 0 the sink accepted the event, 1 the sink or the request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-			}, 1, 1, defverbs.ForNames(notifyTest)),
+			}, cmdenv.OneArg, defverbs.ForNames(notifyTest)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete notifications",
 				Description: "Events that are waiting are not sent.\n\nExample:\n  fleet notify rm oncall" + cmdenv.RequestExits,
 				Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, defverbs.ForNames(notifyRm)),
+			}, cmdenv.MinArgs(1), defverbs.ForNames(notifyRm)),
 		},
 	}
 }

@@ -57,7 +57,7 @@ Examples:
 		Flags: cmdenv.Flags(notificationFlags(), []cli.Flag{
 			opt.File.Define("read the notification from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 		}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 0, -1, notifyPut)
+	}, cmdenv.AnyArgs, notifyPut)
 }
 
 // notificationFlags define the content of a notification.
@@ -289,7 +289,7 @@ func notificationOfFlags(env *cmdenv.Env, c *cli.Context) (*fleet.Notification, 
 		return nil, cmdenv.Usagef("--on is empty")
 	}
 	if patternErr != nil {
-		return n, byNotificationFlag(window.In("Pattern", patternErr))
+		return n, byNotificationFlag(window.InField("Pattern", patternErr))
 	}
 	return n, byNotificationFlag(notification.Check(n))
 }

@@ -28,7 +28,7 @@ func WarningCommand(env *cmdenv.Env) *cli.Command {
 				Name: "ls", Aliases: []string{"list"}, Usage: "list warnings and silences",
 				Description: "\"fleet status\" shows the remedies.\n\nExample:\n  fleet warning ls" + cmdenv.RequestExits,
 				Flags:       cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(warningLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(warningLs)),
 			env.Leaf(&cli.Command{
 				Name: "silence", ArgsUsage: "CODE [SUBJECT]", Usage: "hide a warning for some time",
 				Description: `Hides a warning from "fleet status", strict checks, metrics and events, even if it gets
@@ -41,7 +41,7 @@ Example:
 					cmdenv.Opt.Until.Define("end the silence at `DATE`, or after a duration such as 7d; at most a year"),
 					opt.Reason.Define("`TEXT` that says why, up to 110 bytes"),
 				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, 2, func(env *cmdenv.Env, c *cli.Context) error {
+			}, cmdenv.ArgsBetween(1, 2), func(env *cmdenv.Env, c *cli.Context) error {
 				if !cmdenv.Opt.Until.IsSet(c) || !opt.Reason.IsSet(c) {
 					return cmdenv.Usagef("fleet warning silence requires --until and --reason").WithHint(`for example: --until 7d --reason "ticket 4711"`)
 				}
@@ -51,7 +51,7 @@ Example:
 				Name: "unsilence", ArgsUsage: "CODE [SUBJECT]", Usage: "end a silence early",
 				Description: "Example:\n  fleet warning unsilence PausedLong nightly" + cmdenv.RequestExits,
 				Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, 2, silence),
+			}, cmdenv.ArgsBetween(1, 2), silence),
 		},
 	}
 }

@@ -33,7 +33,7 @@ Example:
 
 Exit codes: 0 success, 1 failed, 64 usage error`,
 				Flags: cmdenv.OutputFlag(),
-			}, 0, 0, cmdenv.WithFormatCheck(contextLs)),
+			}, cmdenv.NoArgs, cmdenv.WithFormatCheck(contextLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "[NAME]", Usage: "show a context, or the current one and why it is selected",
 				Description: `Show a context. The current one is selected by --credential or --context, then
@@ -45,14 +45,14 @@ Example:
 
 Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ContextFlags()),
-			}, 0, 1, cmdenv.WithFormatCheck(contextShow)),
+			}, cmdenv.OptionalArg, cmdenv.WithFormatCheck(contextShow)),
 			env.Leaf(&cli.Command{
 				Name: "use", ArgsUsage: "NAME", Usage: "set the current context",
 				Description: `Example:
   fleet context use acme
 
 Exit codes: 0 success, 1 context not found, 64 usage error`,
-			}, 1, 1, contextUse),
+			}, cmdenv.OneArg, contextUse),
 			passphraseCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete contexts and their credentials",
@@ -64,7 +64,7 @@ Example:
 
 Exit codes: 0 success, 1 failed, 64 usage error`,
 				Flags: cmdenv.YesFlag("skip the confirmation prompt"),
-			}, 1, -1, contextRm),
+			}, cmdenv.MinArgs(1), contextRm),
 		},
 	}
 }

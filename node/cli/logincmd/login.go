@@ -89,7 +89,7 @@ Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission deni
 			cmdenv.Opt.Until.Define("end the login at `DATE`, such as 1h or 18:00, if that is before the provider's limit"),
 			opt.User.Define("LDAP: log in as `USER`, USER@DOMAIN or DOMAIN\\USER"),
 		}, signOnFlags(), cmdenv.SocketFlag()),
-	}, 0, 1, cmdenv.WithFormatCheck(login))
+	}, cmdenv.OptionalArg, cmdenv.WithFormatCheck(login))
 }
 
 func login(env *cmdenv.Env, c *cli.Context) error {
@@ -353,7 +353,7 @@ Example:
 
 Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
 		Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), contextFlag),
-	}, 0, 1, logout)
+	}, cmdenv.OptionalArg, logout)
 }
 
 func logout(env *cmdenv.Env, c *cli.Context) error {
@@ -395,7 +395,7 @@ sign-on, provider and subject identify you.
 Example:
   fleet whoami` + cmdenv.RequestExits,
 		Flags: cmdenv.ReadFlags(),
-	}, 0, 0, cmdenv.Connected(whoami))
+	}, cmdenv.NoArgs, cmdenv.Connected(whoami))
 }
 
 func whoami(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

@@ -30,7 +30,7 @@ Examples:
 
 Exit codes: 0 success, 1 failed, 4 wrong passphrase or no credential, 64 usage error`,
 		Flags: cmdenv.Flags([]cli.Flag{opt.Remove.Define("store the key unencrypted")}, cmdenv.ContextFlags()),
-	}, 0, 1, changePassphrase)
+	}, cmdenv.OptionalArg, changePassphrase)
 }
 
 func changePassphrase(env *cmdenv.Env, c *cli.Context) error {

@@ -34,12 +34,12 @@ func SSOCommand(env *cmdenv.Env) *cli.Command {
 				Name: "ls", Aliases: []string{"list"}, Usage: "list identity providers",
 				Description: "LOGINS counts the active logins; \"fleet lease ls\" lists them.\n\nExample:\n  fleet sso ls" + cmdenv.RequestExits,
 				Flags:       cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(ssoLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(ssoLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an identity provider and the roles of its groups",
 				Description: "Examples:\n  fleet sso show corp\n  fleet sso show corp --content > corp.yaml" + cmdenv.RequestExits,
 				Flags:       append(cmdenv.ReadFlags(), defverbs.Opt.Content.Define(`print the provider as a file for "fleet sso put"`)),
-			}, 1, 1, forProvider(ssoShow)),
+			}, cmdenv.OneArg, forProvider(ssoShow)),
 			ssoTestCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete identity providers",
@@ -48,7 +48,7 @@ func SSOCommand(env *cmdenv.Env) *cli.Command {
 Example:
   fleet sso rm corp` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, ssoRm),
+			}, cmdenv.MinArgs(1), ssoRm),
 		},
 	}
 }

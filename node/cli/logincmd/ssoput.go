@@ -46,7 +46,7 @@ Examples:
 		Flags: cmdenv.Flags(providerFlags(), []cli.Flag{
 			opt.File.Define("read the provider from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 0, -1, ssoPut)
+	}, cmdenv.AnyArgs, ssoPut)
 }
 
 // providerFlags define the content of a provider.
@@ -79,7 +79,7 @@ func providerFlags() []cli.Flag {
 }
 
 // flagOfProviderField names the flag that sets each field. It also lets errors name the flag that the
-// user typed: window.In tags an error with a field, and defverbs.ByFieldFlag looks that field up here.
+// user typed: window.InField tags an error with a field, and defverbs.ByFieldFlag looks that field up here.
 var flagOfProviderField = map[string]string{
 	"Groups":      "group",
 	"CA":          "ca",
@@ -208,14 +208,14 @@ func providerOfFlags(env *cmdenv.Env, c *cli.Context) (p *fleet.IdentityProvider
 	for _, text := range opt.Group.Get(c) {
 		g, err := sso.ParseGroup(text)
 		if err != nil {
-			return nil, window.In("Groups", err)
+			return nil, window.InField("Groups", err)
 		}
 		p.Groups = append(p.Groups, g)
 	}
 	if opt.Lifetime.IsSet(c) {
 		p.LifetimeSeconds, err = sso.ParseLifetime(opt.Lifetime.Get(c))
 		if err != nil {
-			return nil, window.In("Lifetime", err)
+			return nil, window.InField("Lifetime", err)
 		}
 	}
 	sso.Normalize(p)
@@ -241,7 +241,7 @@ func setProviderField(env *cmdenv.Env, c *cli.Context, f sso.Field) error {
 			return cmdenv.Usagef("--%s: %s", name, err)
 		}
 		if *f.Text, err = sso.DecodeCA(file); err != nil {
-			return window.In(f.Name, err)
+			return window.InField(f.Name, err)
 		}
 	default:
 		*f.Text = c.String(name)

@@ -40,7 +40,7 @@ Exit codes: 0 no problem found, 1 the login would fail or the request failed, 3 
 			opt.AskPassword.Define("LDAP: ask for the user's password, and check it"),
 			cmdenv.Opt.Timeout.Define("wait at most `DURATION` for the login (default 10m)"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.MinArgs(1), func(env *cmdenv.Env, c *cli.Context) error {
 		if c.NArg() > 2 { // do not print the extra argument: it may be a password
 			return cmdenv.Usagef("fleet sso test takes only NAME and USER").WithHint("--ask-password takes no value")
 		}

@@ -64,26 +64,26 @@ Examples:
 					opt.Script.Define("print a script that installs fleet and joins, for example for cloud-init"),
 					opt.Binary.Define("let the script install this `FILE` on its architecture; a host must already run it; may be repeated"),
 				}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, 0, cmdenv.WithFormatCheck(activationCreate)),
+			}, cmdenv.NoArgs, cmdenv.WithFormatCheck(activationCreate)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list activations",
 				Description: `Example:
   fleet activation ls` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(activationLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(activationLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "ACTIVATION", Usage: "show an activation",
 				Description: `Example:
   fleet activation show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 1, 1, activationShow),
+			}, cmdenv.OneArg, activationShow),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "ACTIVATION...",
 				Usage: "revoke activations; hosts that already joined stay",
 				Description: `Example:
   fleet activation rm 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, ActivationRm),
+			}, cmdenv.MinArgs(1), ActivationRm),
 		},
 	}
 }

@@ -44,7 +44,7 @@ Examples:
 					opt.Search.Define("only hosts that match every word of `TEXT`: a node set, KEY=VALUE, or part of a name, address or label value"),
 					opt.Removed.Define("list hosts that were removed or left the fleet"),
 				}, cmdenv.StaleFlag(), cmdenv.SocketFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, -1, nodeLs),
+			}, cmdenv.AnyArgs, nodeLs),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show one host",
 				Description: `Shows a host. "hostname" is the machine's own name, as of its last inventory. Its name
@@ -56,7 +56,7 @@ older agent. For all hosts, query the table session_policy.
 Example:
   fleet node show web1` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 1, 1, cmdenv.Connected(nodeShow)),
+			}, cmdenv.OneArg, cmdenv.Connected(nodeShow)),
 			env.Leaf(&cli.Command{
 				Name: "label", ArgsUsage: "NODE KEY=VALUE... [KEY-...]", Usage: "set or remove host labels",
 				Description: `Sets a label with KEY=VALUE, or removes it with KEY-. Only operators can set labels,
@@ -67,7 +67,7 @@ Examples:
   fleet node label 'web[02-04]' role=web
   fleet node label web1 rack-` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 2, -1, nodeLabel),
+			}, cmdenv.MinArgs(2), nodeLabel),
 			env.Leaf(&cli.Command{
 				Name: "rename", ArgsUsage: "NODE NAME", Usage: "rename a host",
 				Description: `Changes a host's name in the fleet, not its system hostname. Names need not be
@@ -76,7 +76,7 @@ unique; IDs are.
 Example:
   fleet node rename mi-0123456789abcdef0 web1` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 2, 2, nodeRename),
+			}, cmdenv.ExactArgs(2), nodeRename),
 			nodeRmCommand(env),
 		},
 	}

@@ -32,7 +32,7 @@ Examples:
   fleet node rm web7
   fleet node rm mi-0123456789abcdef0 'web[08-12]' --yes` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, cmdenv.Connected(NodeRm))
+	}, cmdenv.MinArgs(1), cmdenv.Connected(NodeRm))
 }
 
 // NodeRm removes the hosts that the arguments select, after confirmation.

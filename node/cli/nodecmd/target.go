@@ -32,13 +32,13 @@ func TargetCommand(env *cmdenv.Env) *cli.Command {
   fleet target ls
   fleet target ls -o name` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(targetLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(targetLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a saved target and the hosts it currently selects",
 				Description: `Example:
   fleet target show web` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 1, 1, cmdenv.Connected(targetShow)),
+			}, cmdenv.OneArg, cmdenv.Connected(targetShow)),
 			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME [SET...]", Usage: "create or replace a saved target",
 				Description: `Saves a selection for use as --target NAME, or as @NAME in a node set. SET is a node
@@ -55,7 +55,7 @@ Examples:
 					cmdenv.Opt.Label.Define("select hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
 					opt.Description.Define("`TEXT` that describes the target"),
 				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, targetPut),
+			}, cmdenv.MinArgs(1), targetPut),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete saved targets",
 				Description: `Deletes saved targets. Hosts and command history are not affected.
@@ -63,7 +63,7 @@ Examples:
 Example:
   fleet target rm web` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, cmdenv.RemoveEach(fleet.ParseTargetName, ops.DeleteTarget, func(name fleet.TargetName) fleet.DeleteTargetRequest {
+			}, cmdenv.MinArgs(1), cmdenv.RemoveEach(fleet.ParseTargetName, ops.DeleteTarget, func(name fleet.TargetName) fleet.DeleteTargetRequest {
 				return fleet.DeleteTargetRequest{Name: name}
 			})),
 		},

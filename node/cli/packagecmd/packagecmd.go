@@ -50,7 +50,7 @@ Examples:
 					defverbs.Opt.Name.Define("the package's `NAME` (default: the name of DIR)"),
 					opt.Version.Define("the `VERSION` of a folder without a manifest (default: a checksum of its content)"),
 				}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-			}, 1, 1, cmdenv.Connected(put))),
+			}, cmdenv.OneArg, cmdenv.Connected(put))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored packages",
 				Description: `Shows the default version of each package.
@@ -59,11 +59,11 @@ Examples:
   fleet package ls
   fleet query 'SELECT node, Name, Version, Status FROM component'    what hosts have installed` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(ls)),
+			}, cmdenv.NoArgs, cmdenv.Connected(ls)),
 			env.Leaf(&cli.Command{
 				Name: "show", ArgsUsage: "NAME", Usage: "list the versions of a package, and the platforms of each",
 				Description: "Example:\n  fleet package show my-agent" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-			}, 1, 1, cmdenv.Connected(show)),
+			}, cmdenv.OneArg, cmdenv.Connected(show)),
 			env.Leaf(&cli.Command{
 				Name: "default", ArgsUsage: "NAME VERSION", Usage: "choose the version that hosts install if none is specified",
 				Description: `VERSION is the version in a manifest, or "latest" to always use the one stored last.
@@ -71,7 +71,7 @@ Examples:
 Examples:
   fleet package default my-agent 1.0.1
   fleet package default my-agent latest` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 2, 2, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+			}, cmdenv.ExactArgs(2), cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				changed, err := packages.SetDefault(c.Context, api, c.Args().Get(0), c.Args().Get(1))
 				return defverbs.NoteIfUnchanged(env, changed, err)
 			})),
@@ -82,7 +82,7 @@ that install the package fail from now on.
 
 Example:
   fleet package rm my-agent` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+			}, cmdenv.MinArgs(1), cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.PackageType})
 			})),
 		},

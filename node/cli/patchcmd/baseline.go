@@ -57,7 +57,7 @@ Examples:
 		Flags: cmdenv.Flags([]cli.Flag{
 			defverbs.Opt.Name.Define("baseline `NAME`, instead of the file name (one file only)"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.MinArgs(1), func(env *cmdenv.Env, c *cli.Context) error {
 		return defverbs.PutFiles(env, c, baselines, definition.CheckBaselineName, func(path string, content []byte) (string, error) {
 			return defverbs.CheckBaseline(env, path, content)
 		})

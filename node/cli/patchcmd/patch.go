@@ -78,7 +78,7 @@ Examples:
 					cmdenv.AtFlag(env),
 					cmdenv.MaxAgeFlag(),
 				}, cmdenv.RowsFlag(), cmdenv.ClientFlags()),
-			}, 0, 1, patchStatus),
+			}, cmdenv.OptionalArg, patchStatus),
 			env.Leaf(&cli.Command{
 				Name: "scan", ArgsUsage: "[SET]", Usage: "scan hosts for missing patches",
 				Description: `Compares the package lists of each host's own mirrors with its baseline (see "fleet
@@ -90,7 +90,7 @@ Examples:
   fleet patch scan 'web[01-20]'
   fleet patch scan --label zone=isolated --via gateway1` + patchExits,
 				Flags: withCommonFlags(patchSourceFlags()),
-			}, 0, 1, patchScan),
+			}, cmdenv.OptionalArg, patchScan),
 			env.Leaf(&cli.Command{
 				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
 				Description: `Scans the hosts and lists every upgrade, new package, removal and expected reboot.
@@ -100,7 +100,7 @@ Examples:
   fleet patch plan --label env=prod
   fleet patch plan --all --only openssl` + patchExits,
 				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), patchSourceFlags(), strictFlag),
-			}, 0, 1, patchPlan),
+			}, cmdenv.OptionalArg, patchPlan),
 			env.Leaf(&cli.Command{
 				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, starting with canaries",
 				Description: `Patches the canaries, then the other hosts --concurrency at a time, then the voters
@@ -133,13 +133,13 @@ Examples:
   fleet patch install --label env=prod --detach` + patchExits,
 				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), installFlags(), startFlags,
 					remoterun.RequestRoleFlags(), patchSourceFlags()),
-			}, 0, 1, patchInstall),
+			}, cmdenv.OptionalArg, patchInstall),
 			patchReportCommand(env), patchUndoCommand(env), patchReleaseCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "HOST", Usage: "show the patches of one host",
 				Description: "Example:\n  fleet patch show web1" + cmdenv.RequestExits,
 				Flags:       cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-			}, 1, 1, cmdenv.Connected(patchShow)),
+			}, cmdenv.OneArg, cmdenv.Connected(patchShow)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[SET]", Usage: "list installations and scans, newest first",
 				Description: `With --packages, lists the packages that installations changed in the last year.
@@ -153,7 +153,7 @@ Examples:
 					opt.Packages.Define("list changed packages, with versions, operator and reboot"),
 					opt.Since.Define("with --packages, list only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"),
 				}, cmdenv.RowsFlag(), cmdenv.ClientFlags()),
-			}, 0, 1, cmdenv.Connected(patchHistory)),
+			}, cmdenv.OptionalArg, cmdenv.Connected(patchHistory)),
 		},
 	}
 }

@@ -37,7 +37,7 @@ Examples:
 			opt.Since.Define("all runs since `WHEN`: 2026-11-30, 12h or 7d (UTC)"),
 			cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, html, csv, json, yaml or name (default table)", "o"),
 		}, cmdenv.ClientFlags()),
-	}, 0, 1, cmdenv.Connected(patchReport))
+	}, cmdenv.OptionalArg, cmdenv.Connected(patchReport))
 }
 
 // patchRunArgument returns the ID of a run, or the start of one, in lower case. It is "" without an argument.

@@ -47,7 +47,7 @@ Examples:
 			cmdenv.Opt.DryRun.Define("only show the plan"),
 			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, patchSourceFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 1, 2, cmdenv.Connected(patchUndo))
+	}, cmdenv.ArgsBetween(1, 2), cmdenv.Connected(patchUndo))
 }
 
 // findUndo looks up the patch run to undo, limited to the hosts selected on the command line, if any.
@@ -307,7 +307,7 @@ Examples:
 		Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
 			patchflags.Opt.Only.Define("release only packages that match `PATTERN`; comma-separated"),
 		}, patchSourceFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 0, 1, patchRelease)
+	}, cmdenv.OptionalArg, patchRelease)
 }
 
 func patchRelease(env *cmdenv.Env, c *cli.Context) error {

@@ -54,7 +54,7 @@ Examples:
 		Flags: cmdenv.Flags([]cli.Flag{
 			defverbs.Opt.Name.Define("rule `NAME`, instead of the file name (one file only)"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, rulePut)
+	}, cmdenv.MinArgs(1), rulePut)
 
 	return &cli.Command{
 		Name: "rule", Aliases: []string{"rules"}, Category: cmdenv.CategoryNouns, Usage: "manage compliance rules",
@@ -138,7 +138,7 @@ non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 			cmdenv.MaxAgeFlag(),
 			opt.Strict.Define("exit with code 2 if any host is unknown"),
 		}, asffFlags(), cmdenv.RowsFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, 0, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.NoArgs, func(env *cmdenv.Env, c *cli.Context) error {
 		account, err := asffAccount(c)
 		if err != nil {
 			return err

@@ -39,7 +39,7 @@ Examples:
   fleet inventory package openssl
   fleet inventory package 'linux-image-*' -o csv` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{cmdenv.AtFlag(env)}, read()),
-			}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
+			}, cmdenv.MinArgs(1), func(env *cmdenv.Env, c *cli.Context) error {
 				return askAndPrint(env, c, query.PackageSQL(c.Args().Slice()))
 			}),
 			env.Leaf(&cli.Command{
@@ -51,7 +51,7 @@ Examples:
   fleet inventory show web1
   fleet inventory show web1 --type network --type port` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{typeFlag(), cmdenv.AtFlag(env)}, cmdenv.ReadFlags()),
-			}, 1, 1, cmdenv.Connected(inventoryShow)),
+			}, cmdenv.OneArg, cmdenv.Connected(inventoryShow)),
 			env.Leaf(&cli.Command{
 				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "compare two hosts, or a host with its earlier state",
 				Description: `Compares inventories, ignoring values that always differ, such as times and sizes.
@@ -64,7 +64,7 @@ Examples:
 					typeFlag(),
 					opt.Since.Define("compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)"),
 				}, read()),
-			}, 1, 2, inventoryDiff),
+			}, cmdenv.ArgsBetween(1, 2), inventoryDiff),
 			env.Leaf(&cli.Command{
 				Name: "outliers", Usage: "show packages that differ from the majority of hosts",
 				Description: `Compares hosts that should be identical. Lists the packages and versions that only a
@@ -75,7 +75,7 @@ Example:
 				Flags: cmdenv.Flags([]cli.Flag{
 					cmdenv.Opt.Label.Define("compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
 				}, read()),
-			}, 0, 0, inventoryOutliers),
+			}, cmdenv.NoArgs, inventoryOutliers),
 			env.Leaf(&cli.Command{
 				Name: "collect", ArgsUsage: "[HOST...]", Usage: "collect inventory now",
 				Description: `Collects inventory from the given hosts, or from all, and waits for the results.
@@ -88,7 +88,7 @@ Examples:
 Exit codes: 0 success, 1 request failed, 2 some hosts reported incomplete inventory,
 3 no quorum, 4 permission denied, 64 usage error`,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, -1, cmdenv.Connected(inventoryCollect)),
+			}, cmdenv.AnyArgs, cmdenv.Connected(inventoryCollect)),
 			env.Leaf(&cli.Command{
 				Name: "ansible", Usage: "act as a dynamic inventory for Ansible",
 				Description: `Prints hosts as an Ansible dynamic inventory. Labels become groups: role=web is
@@ -104,7 +104,7 @@ Example:
 					opt.List.Define("print all groups and hosts"),
 					opt.Host.Define("print the variables of the host `NAME`"),
 				}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, 0, inventoryAnsible),
+			}, cmdenv.NoArgs, inventoryAnsible),
 		},
 	}
 }

@@ -38,7 +38,7 @@ Examples:
 			cmdenv.AtFlag(env),
 			opt.Limit.Define("print at most `N` rows (default 10000)"),
 		}, cmdenv.RowsFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, -1, cmdenv.WithFormatCheck(runQuery))
+	}, cmdenv.AnyArgs, cmdenv.WithFormatCheck(runQuery))
 }
 
 func runQuery(env *cmdenv.Env, c *cli.Context) error {

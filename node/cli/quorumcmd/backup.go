@@ -54,7 +54,7 @@ Examples:
 					opt.WithKeys.Define("include this voter's private keys; requires a recipient"),
 					withAuditFlag(),
 				}, dataDirFlags(), cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
-			}, 1, 1, cmdenv.WithFormatCheck(backupCreate)),
+			}, cmdenv.OneArg, cmdenv.WithFormatCheck(backupCreate)),
 			env.Leaf(&cli.Command{
 				Name: "keygen", ArgsUsage: "FILE", Usage: "generate a key for backups or recordings and print its public key",
 				Description: `Write an age private key to FILE, in "age-keygen" format, and print its public key
@@ -68,7 +68,7 @@ Examples:
   fleet backup create acme.backup --recipient "$(fleet backup keygen /media/usb/backup.key)"
 
 Exit codes: 0 success or key already exists, 1 failed, 64 usage error`,
-			}, 1, 1, backupKeygen),
+			}, cmdenv.OneArg, backupKeygen),
 			env.Leaf(&cli.Command{
 				Name: "inspect", Aliases: []string{"show"}, ArgsUsage: "FILE", Usage: "verify a backup and show its contents",
 				Description: `Read the whole backup and verify its signatures, as a restore does: the state must
@@ -85,7 +85,7 @@ Examples:
 Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
 4 wrong key or passphrase, 64 usage error`,
 				Flags: cmdenv.Flags(identityFlag(), cmdenv.OutputFlag()),
-			}, 1, 1, cmdenv.WithFormatCheck(backupInspect)),
+			}, cmdenv.OneArg, cmdenv.WithFormatCheck(backupInspect)),
 			backupRestoreCommand(env),
 			backupResumeCommand(env),
 			backupScheduleCommand(env),

@@ -29,13 +29,13 @@ func backupScheduleCommand(env *cmdenv.Env) *cli.Command {
   fleet backup schedule ls
   fleet backup schedule ls -o json` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 0, 0, backupScheduleLs),
+			}, cmdenv.NoArgs, backupScheduleLs),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a schedule and each voter's last successful backup",
 				Description: `Example:
   fleet backup schedule show nightly` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 1, 1, backupScheduleShow),
+			}, cmdenv.OneArg, backupScheduleShow),
 			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME", Usage: "create or replace a backup schedule",
 				Description: `Make every voter write backups to an existing directory on its own disk. The first
@@ -69,7 +69,7 @@ Examples:
 					opt.WithKeys.Define("include each voter's host key, to restore on an empty machine"),
 					withAuditFlag(),
 				}, recipientFlags(), cmdenv.OwnerFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, 1, backupSchedulePut),
+			}, cmdenv.OneArg, backupSchedulePut),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete backup schedules",
 				Description: `Existing backups are kept.
@@ -77,7 +77,7 @@ Examples:
 Example:
   fleet backup schedule rm nightly` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, cmdenv.RemoveEach(fleet.ParseScheduleName, ops.ScheduleBackup, func(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
+			}, cmdenv.MinArgs(1), cmdenv.RemoveEach(fleet.ParseScheduleName, ops.ScheduleBackup, func(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
 				return fleet.ScheduleBackupRequest{Name: name, Remove: true}
 			})),
 		},

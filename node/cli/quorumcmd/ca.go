@@ -25,7 +25,7 @@ key stay valid until the date shown, so that hosts have time to renew.
 Example:
   fleet ca status` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(caStatus)),
+			}, cmdenv.NoArgs, cmdenv.Connected(caStatus)),
 			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the voters' issuing keys",
 				Description: `Make each voter generate a new issuing key, which the root key certifies. No private
@@ -39,7 +39,7 @@ Example:
 ` + rootKeyHelp,
 				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag()}, cmdenv.YesFlag("skip the confirmation prompt"),
 					cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, 0, withRootKey(caRotate)),
+			}, cmdenv.NoArgs, withRootKey(caRotate)),
 		},
 	}
 }

@@ -28,7 +28,7 @@ old key is then retired. Offline hosts receive the new key when they return.
 Example:
   fleet gossip-key status` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(gossipKeyStatus)),
+			}, cmdenv.NoArgs, cmdenv.Connected(gossipKeyStatus)),
 			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the gossip key now",
 				Description: `Start a rotation. It takes a minute or two, or ten minutes per stage if an online
@@ -42,7 +42,7 @@ Examples:
   fleet gossip-key rotate --wait` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{opt.Wait.Define("wait until the old key is retired")},
 					cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, 0, cmdenv.Connected(gossipKeyRotate)),
+			}, cmdenv.NoArgs, cmdenv.Connected(gossipKeyRotate)),
 		},
 	}
 }

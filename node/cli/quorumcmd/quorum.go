@@ -34,7 +34,7 @@ func QuorumCommand(env *cmdenv.Env) *cli.Command {
 				Description: `Example:
   fleet quorum ls --stale` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 0, 0, quorumLs),
+			}, cmdenv.NoArgs, quorumLs),
 			env.Leaf(&cli.Command{
 				Name: "add", ArgsUsage: "NODE...", Usage: "make hosts voters",
 				Description: `Make hosts voters, using the root key. Compare each fingerprint shown with the one in
@@ -50,7 +50,7 @@ Example:
 ` + rootKeyHelp,
 				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag()}, cmdenv.YesFlag("skip the fingerprint confirmation"),
 					cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, withRootKey(quorumAdd)),
+			}, cmdenv.MinArgs(1), withRootKey(quorumAdd)),
 			env.Leaf(&cli.Command{
 				Name: "remove", Aliases: []string{"rm", "delete"}, ArgsUsage: "NODE...", Usage: "remove hosts from the quorum",
 				Description: `Demote voters to ordinary hosts and revoke their quorum certificates. A leader
@@ -73,7 +73,7 @@ Examples:
 ` + rootKeyHelp,
 				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag(), compromisedFlag(), forceFlag()},
 					cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, -1, quorumRemove),
+			}, cmdenv.MinArgs(1), quorumRemove),
 			env.Leaf(&cli.Command{
 				Name: "replace", ArgsUsage: "NODE NODE", Usage: "replace a voter with another host",
 				Description: `Replace the first host with the second in a single update of trust.json, keeping the
@@ -88,7 +88,7 @@ Example:
 ` + rootKeyHelp,
 				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag(), compromisedFlag(), forceFlag()},
 					cmdenv.YesFlag("skip the fingerprint confirmation"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 2, 2, withRootKey(quorumReplace)),
+			}, cmdenv.ExactArgs(2), withRootKey(quorumReplace)),
 			env.Leaf(&cli.Command{
 				Name: "renew", ArgsUsage: "[NODE...]", Usage: "renew voter certificates",
 				Description: `Renew the certificates of the named voters, or of all. Keys and trust.json do not
@@ -110,7 +110,7 @@ Examples:
 					hostconfig.Opt.Config.Define("configuration `FILE` to use instead of " + config.DefaultFile + ", for --here"),
 					hostconfig.Opt.DataDir.Define("data directory `DIR`, for --here (default: from the configuration)"),
 				}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, -1, quorumRenew),
+			}, cmdenv.AnyArgs, quorumRenew),
 			quorumRecoverCommand(env),
 		},
 	}

@@ -51,7 +51,7 @@ file named by FLEET_ROOT_PASSPHRASE_FILE.
 
 Exit codes: 0 success, 1 failed and nothing changed, 64 usage error`,
 		Flags: recoveryFlags("recover even if other voters are reachable or this host is behind"),
-	}, 0, 0, cmdenv.WithFormatCheck(quorumRecover))
+	}, cmdenv.NoArgs, cmdenv.WithFormatCheck(quorumRecover))
 }
 
 func recoveryFlags(force string) []cli.Flag {

@@ -63,7 +63,7 @@ Example:
 Exit codes: 0 success, 1 failed and the fleet is unchanged,
 4 wrong key or passphrase, 64 usage error`,
 		Flags: cmdenv.Flags(identityFlag(), recoveryFlags("restore even if voters are reachable, the clock is implausible, or an unknown key signed the backup")),
-	}, 1, 1, cmdenv.WithFormatCheck(backupRestore))
+	}, cmdenv.OneArg, cmdenv.WithFormatCheck(backupRestore))
 }
 
 func backupRestore(env *cmdenv.Env, c *cli.Context) error {
@@ -230,7 +230,7 @@ Examples:
   fleet backup resume` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags([]cli.Flag{cmdenv.Opt.DryRun.Define("only show what would change")},
 			cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, 0, cmdenv.Connected(backupResume))
+	}, cmdenv.NoArgs, cmdenv.Connected(backupResume))
 }
 
 func backupResume(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

@@ -43,7 +43,7 @@ confirmed the replacement of a lost key.
 Example:
   fleet root-key status` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(rootKeyStatus)),
+			}, cmdenv.NoArgs, cmdenv.Connected(rootKeyStatus)),
 			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "replace the root key with a new one, without downtime",
 				Description: `Generate a new root key, and have the current one appoint it. Online hosts follow
@@ -61,7 +61,7 @@ Examples:
 
 ` + rootKeyHelp,
 				Flags: changeFlags(cmdenv.RootKeyFlag(), cmdenv.Opt.DryRun.Define("only show what the rotation affects")),
-			}, 0, 0, withNewRootKey(rootKeyRotate)),
+			}, cmdenv.NoArgs, withNewRootKey(rootKeyRotate)),
 			env.Leaf(&cli.Command{
 				Name: "replace", Usage: "replace a lost root key, with the approval of all voters",
 				Description: `Replace a lost root key in three steps:
@@ -76,7 +76,7 @@ with "fleet root-key veto".
 Example:
   fleet root-key replace --new-root-key /media/usb/acme-2.key` + cmdenv.RequestExits,
 				Flags: changeFlags(),
-			}, 0, 0, withNewRootKey(rootKeyReplace)),
+			}, cmdenv.NoArgs, withNewRootKey(rootKeyReplace)),
 			env.Leaf(&cli.Command{
 				Name: "confirm", ArgsUsage: "[PUBLICKEY]", Usage: "confirm the replacement of a lost root key on this voter",
 				Description: `Start this voter's waiting period of 72 hours for the public key that
@@ -90,7 +90,7 @@ Examples:
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 				Flags: cmdenv.Flags([]cli.Flag{opt.Withdraw.Define("withdraw this voter's confirmation")},
 					cmdenv.SocketFlag(), cmdenv.OutputFlag()),
-			}, 0, 1, cmdenv.WithFormatCheck(rootKeyConfirm)),
+			}, cmdenv.OptionalArg, cmdenv.WithFormatCheck(rootKeyConfirm)),
 			env.Leaf(&cli.Command{
 				Name: "veto", Usage: "stop the replacement of a root key that is not lost",
 				Description: `Cancel the confirmations of all voters. Someone had root on the voters that confirmed:
@@ -101,7 +101,7 @@ Example:
 
 ` + rootKeyHelp,
 				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag()}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, 0, withRootKey(rootKeyVeto)),
+			}, cmdenv.NoArgs, withRootKey(rootKeyVeto)),
 			rootKeyExportCommand(env),
 		},
 	}

@@ -30,7 +30,7 @@ file named by ` + cmdenv.PassphraseFile + `.
 
 Exit codes: 0 success, 1 failed, 4 wrong passphrase, 64 usage error`,
 		Flags: []cli.Flag{cmdenv.RootKeyFlag(), opt.AgentFile.Define("write the agent file to `FILE`")},
-	}, 1, 1, rootKeyExport)
+	}, cmdenv.OneArg, rootKeyExport)
 }
 
 func rootKeyExport(env *cmdenv.Env, c *cli.Context) error {

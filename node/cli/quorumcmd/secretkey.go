@@ -30,7 +30,7 @@ have read older secrets: change them where they are used, then store the new val
 Example:
   fleet secret-key status` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(secretKeyStatus)),
+			}, cmdenv.NoArgs, cmdenv.Connected(secretKeyStatus)),
 			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the secret key now",
 				Description: `Creates a new key, which encrypts all secrets stored from now on. The voters keep the
@@ -39,7 +39,7 @@ old keys, so existing secrets remain readable.
 Example:
   fleet secret-key rotate` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 0, 0, cmdenv.Connected(secretKeyRotate)),
+			}, cmdenv.NoArgs, cmdenv.Connected(secretKeyRotate)),
 		},
 	}
 }

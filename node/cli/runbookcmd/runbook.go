@@ -47,12 +47,12 @@ Example:
   fleet runbook validate rolling-restart.yaml
 
 Exit codes: 0 all runbooks are valid, 1 some are invalid, 64 usage error`,
-			}, 1, -1, runbookValidate)),
+			}, cmdenv.MinArgs(1), runbookValidate)),
 			runbookRunCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list runbooks with their last runs",
 				Description: "Example:\n  fleet runbook ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(runbookLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(runbookLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME[:VERSION]|ID", Usage: "show a runbook, or one run with its steps",
 				Description: `For a runbook, shows its parameters, steps, triggers, owner and pinned versions. For a
@@ -67,7 +67,7 @@ Examples:
 				Flags: append(cmdenv.ReadFlags(),
 					defverbs.Opt.Content.Define("print only the runbook's text, byte for byte"),
 					opt.Follow.Define("follow the run until it ends", "f")),
-			}, 1, 1, cmdenv.Connected(runbookShow)),
+			}, cmdenv.OneArg, cmdenv.Connected(runbookShow)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
 				Description: `Without a NAME, lists the runs of all runbooks, except for child runs.
@@ -82,7 +82,7 @@ Examples:
   fleet runbook history rolling-restart
   fleet runbook history --limit 0 -o json` + cmdenv.RequestExits,
 				Flags: append(cmdenv.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
-			}, 0, 1, defverbs.ForNames(runbookHistory)),
+			}, cmdenv.OptionalArg, defverbs.ForNames(runbookHistory)),
 			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "ID|NAME", Usage: "stop a run",
 				Description: `Cancels the current step's command or child runs, and then runs its onCancel step. Steps
@@ -92,11 +92,11 @@ The command returns at once, and succeeds if nothing is running.
 Example:
   fleet runbook stop 5f0c1a2e` + cmdenv.RequestExits,
 				Flags: append(changeFlags(), opt.Force.Define("also cancel or skip onCancel and cleanup steps")),
-			}, 1, 1, defverbs.ForNames(runbookStop)),
+			}, cmdenv.OneArg, defverbs.ForNames(runbookStop)),
 			env.Leaf(&cli.Command{
 				Name: "continue", ArgsUsage: "ID", Usage: "continue a run that waits at an aws:pause step",
 				Description: "The command returns at once.\n\nExample:\n  fleet runbook continue 5f0c1a2e" + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, 1, defverbs.ForNames(runbookContinue)),
+			}, cmdenv.OneArg, defverbs.ForNames(runbookContinue)),
 			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "stop events from starting runbooks",
 				Description: `The triggers of a paused runbook start nothing. Runs in progress continue, and you can
@@ -104,14 +104,14 @@ still start it by hand. The runbook stays paused if you put it again.
 
 Example:
   fleet runbook pause clean-disk` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(runbookPause)),
+			}, cmdenv.MinArgs(1), defverbs.ForNames(runbookPause)),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume the triggers of paused runbooks",
 				Description: `To end an aws:pause step, use "fleet runbook continue" instead.
 
 Example:
   fleet runbook resume clean-disk` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(runbookResume)),
+			}, cmdenv.MinArgs(1), defverbs.ForNames(runbookResume)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete runbooks and all their versions",
 				Description: `Without --stop, a run in progress finishes its current command and then fails, without its
@@ -121,7 +121,7 @@ onCancel step; if it has steps with isCleanup, the runbook is not deleted.
 Example:
   fleet runbook rm --stop rolling-restart` + cmdenv.RequestExits,
 				Flags: append(changeFlags(), opt.Stop.Define("first stop unfinished runs, and wait for their onCancel and cleanup steps")),
-			}, 1, -1, cmdenv.Connected(runbookRm)),
+			}, cmdenv.MinArgs(1), cmdenv.Connected(runbookRm)),
 		}, versionCommands(env)...),
 	}
 }

@@ -45,7 +45,7 @@ Examples:
 			opt.Host.Define("run scripts and webhooks on `HOST`, unless their step has an InstanceId"),
 			opt.Force.Define("create a version even if nothing has changed, to accept changes to documents that cannot be pinned"),
 		}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, 1, runbookPut)
+	}, cmdenv.OneArg, runbookPut)
 }
 
 func runbookPut(env *cmdenv.Env, c *cli.Context) error {

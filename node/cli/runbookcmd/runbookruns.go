@@ -51,7 +51,7 @@ Examples:
 			remoterun.Opt.Request.Define("wait for the approvers of `ROLE`, and then run with its permissions"),
 			remoterun.Opt.Reason.Define("`TEXT` that tells the approvers why you need the role"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 1, -1, runbookRun)
+	}, cmdenv.MinArgs(1), runbookRun)
 }
 
 // checkRunFlags rejects flags that lack another one. Each Require names what is needed, whether

@@ -49,7 +49,7 @@ cannot be run, 127 it was not found, 1 failed, 3 no quorum, 4 permission denied,
 			opt.Service.Define("send requests for other AWS services to an endpoint, as `NAME[,NAME...]=URL`; repeatable"),
 			opt.ServiceKeys.Define("give PROGRAM the keys in your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for those endpoints"),
 		}, cmdenv.ClientFlags()),
-	}, 1, -1, aws)
+	}, cmdenv.MinArgs(1), aws)
 }
 
 func gatewayOwnerFlag() []cli.Flag {

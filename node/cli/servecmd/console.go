@@ -56,7 +56,7 @@ Exit codes: 0 stopped, 1 failed, 4 permission denied, 64 usage error`,
 			opt.IdleTimeout.Define("log out after `DURATION` without keyboard or mouse input; a personal console also stops (default 30m)"),
 			cmdenv.Opt.Identity.Define("`FILE` with an auditor's private key, to replay sessions", "i"),
 		}, sharedConsoleFlags(), cmdenv.SocketFlag(), cmdenv.ClientFlags()),
-	}, 0, 0, serveConsole)
+	}, cmdenv.NoArgs, serveConsole)
 }
 
 func serveConsole(env *cmdenv.Env, c *cli.Context) error {

@@ -54,7 +54,7 @@ Exit codes: 0 stopped, 1 failed, 64 usage error`,
 					requireDigestFlag(),
 					cmdenv.FlagOf(&cli.Command{Flags: cmdenv.ClientFlags()}, "connect"),
 				}, gatewayDirFlag()),
-			}, 0, 0, gatewayServe),
+			}, cmdenv.NoArgs, gatewayServe),
 			{Name: "key", Aliases: []string{"keys"}, Usage: "manage the gateway's access keys", Subcommands: gatewayKeyCommands(env)},
 		},
 	}
@@ -82,7 +82,7 @@ Examples:
 			Flags: cmdenv.Flags(accessterms.LeaseFlags(), gatewayOwnerFlag(), gatewayDirFlag(), []cli.Flag{
 				cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, json or yaml (default table)", "o"),
 			}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-		}, 1, 1, gatewayKeyCreate),
+		}, cmdenv.OneArg, gatewayKeyCreate),
 		env.Leaf(&cli.Command{
 			Name: "ls", Aliases: []string{"list"}, Usage: "list access keys",
 			Description: `List the keys in the gateway's folder with the status of their leases. The status is
@@ -92,7 +92,7 @@ unknown if the lease ended and was deleted, or if you cannot see it. It is incom
 Example:
   fleet gateway key ls` + cmdenv.RequestExits,
 			Flags: cmdenv.Flags(gatewayDirFlag(), cmdenv.ReadFlags()),
-		}, 0, 0, cmdenv.Connected(gatewayKeyLs)),
+		}, cmdenv.NoArgs, cmdenv.Connected(gatewayKeyLs)),
 		env.Leaf(&cli.Command{
 			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove access keys and revoke their leases",
 			Description: `Remove keys from the gateway's folder and revoke their leases. The gateway rejects them
@@ -104,7 +104,7 @@ From any other machine, "fleet revoke NAME" ends a key's access too.
 Example:
   fleet gateway key rm ci` + cmdenv.RequestExits,
 			Flags: cmdenv.Flags(gatewayDirFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-		}, 1, -1, gatewayKeyRm),
+		}, cmdenv.MinArgs(1), gatewayKeyRm),
 	}
 }
 

@@ -27,7 +27,7 @@ Examples:
 Exit codes: 0 success, otherwise the shell's exit code;
 255 connection failed or lost, 64 usage error`,
 		Flags: shellFlags(),
-	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
+	}, cmdenv.OneArg, func(env *cmdenv.Env, c *cli.Context) error {
 		return runInSession(env, c, remoteProgram{terminal: env.InTTY && env.OutTTY})
 	})
 }
@@ -65,7 +65,7 @@ Exit codes: 0 success, otherwise the program's exit code;
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Tty.Define("run the program in a terminal, even if stdin is not one (like ssh -tt)", "t"),
 		}, cmdenv.ArgsFlag(), shellFlags()),
-	}, 2, -1, exec)
+	}, cmdenv.MinArgs(2), exec)
 }
 
 func exec(env *cmdenv.Env, c *cli.Context) error {

@@ -43,17 +43,17 @@ Examples:
 			opt.NewKey.Define("add an auditor and write their private key to `FILE`; a key that is already there is reused"),
 			opt.Syslog.Define("also send unencrypted transcripts to each host's syslog"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, 1, recordingPut)
+	}, cmdenv.OneArg, recordingPut)
 
 	ls := env.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list recording policies",
 		Description: "Examples:\n  fleet session recording ls\n  fleet session recording ls -o json" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-	}, 0, 0, cmdenv.Connected(recordingLs))
+	}, cmdenv.NoArgs, cmdenv.Connected(recordingLs))
 
 	show := env.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a recording policy and how many hosts apply it",
 		Description: "Example:\n  fleet session recording show prod" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-	}, 1, 1, cmdenv.Connected(recordingShow))
+	}, cmdenv.OneArg, cmdenv.Connected(recordingShow))
 
 	status := env.Leaf(&cli.Command{
 		Name: "status", ArgsUsage: "[NODE...]", Usage: "show which hosts record sessions, and why",
@@ -70,7 +70,7 @@ if the host's own fleet.yaml has auditors.
 Examples:
   fleet session recording status
   fleet session recording status web1 -o json` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-	}, 0, -1, cmdenv.Connected(recordingStatus))
+	}, cmdenv.AnyArgs, cmdenv.Connected(recordingStatus))
 
 	rm := env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete recording policies",
@@ -79,7 +79,7 @@ recordings and open sessions are not affected.
 
 Example:
   fleet session recording rm prod` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	}, cmdenv.MinArgs(1), cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.RecordingPolicyType})
 	}))
 

@@ -46,7 +46,7 @@ Examples:
 					cmdenv.Opt.Until.Define("only sessions opened before `WHEN`; a date includes that day"),
 					opt.Emergency.Define("only sessions opened with the root key"),
 				}, cmdenv.ReadFlags()),
-			}, 0, 0, sessionLs),
+			}, cmdenv.NoArgs, sessionLs),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SESSION", Usage: "show a session's commands, files and forwarded addresses",
 				Description: `SESSION is an ID, a prefix of one, or "last" for your own most recent session.
@@ -55,7 +55,7 @@ Examples:
   fleet session show 6d5f
   fleet session show last` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
-			}, 1, 1, sessionShow),
+			}, cmdenv.OneArg, sessionShow),
 			env.Leaf(&cli.Command{
 				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "replay the recording of a session",
 				Description: `Replays a recording, even of an open session. Requires the ReplaySession permission
@@ -72,7 +72,7 @@ Examples:
 					opt.Pause.Define("limit pauses to `DURATION`, such as 2s"),
 					opt.Cast.Define("write the decrypted recording in asciinema format"),
 				}, cmdenv.ClientFlags()),
-			}, 1, 1, sessionReplay),
+			}, cmdenv.OneArg, sessionReplay),
 			env.Leaf(&cli.Command{
 				Name: "kill", ArgsUsage: "SESSION", Usage: "kill a session and all its processes",
 				Description: `Stops the session's input and kills its processes, including detached ones.
@@ -85,7 +85,7 @@ Examples:
 Exit codes: 0 killed or already ended, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, 1, sessionKill),
+			}, cmdenv.OneArg, sessionKill),
 			recordingCommand(env),
 		},
 	}

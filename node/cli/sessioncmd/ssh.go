@@ -34,7 +34,7 @@ Examples:
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.User.Default("root").Define("log in as the user `NAME` unless another is given (default: your personal account if a role gives one, or root)", "u"),
 		}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 0, 0, sshConfig)
+	}, cmdenv.NoArgs, sshConfig)
 }
 
 // SSHProxyCommand returns "fleet ssh-proxy".
@@ -50,7 +50,7 @@ Examples:
 
 Exit codes: 0 session ended, 255 connection failed, 64 usage error`,
 		Flags: cmdenv.Flags(sessionFlags(), cmdenv.ClientFlags()),
-	}, 1, 1, sshProxy)
+	}, cmdenv.OneArg, sshProxy)
 }
 
 // KnownHosts returns the path of fleet's known_hosts file. The leading dot keeps it from being

@@ -68,7 +68,7 @@ Examples:
   fleet state ls --host web1
   fleet state ls --strict -o json` + strictExits,
 				Flags: append(cmdenv.ReadFlags(), opt.Host.Define("list the associations of `HOST`, with its status for each"), strict()),
-			}, 0, 0, cmdenv.Connected(stateLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(stateLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an association and the status of its hosts",
 				Description: `Hosts are grouped by status, reason and changes. A host that needed three corrections
@@ -78,7 +78,7 @@ Examples:
   fleet state show no-telnet
   fleet state show no-telnet --content > no-telnet.yaml` + strictExits,
 				Flags: append(cmdenv.ReadFlags(), defverbs.Opt.Content.Define(`print the association as a file for "fleet state put"`), strict()),
-			}, 1, 1, defverbs.ForNames(stateShow)),
+			}, cmdenv.OneArg, defverbs.ForNames(stateShow)),
 			env.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "roll out an association now and wait for the result",
 				Description: `Applies the newest version on the canaries, then on the other online hosts. If a rollout
@@ -88,7 +88,7 @@ you press Ctrl-C. To stop it, pause the association.
 Example:
   fleet state run no-telnet` + rolloutExits,
 				Flags: cmdenv.Flags(followFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-			}, 1, 1, defverbs.ForNames(stateRun)),
+			}, cmdenv.OneArg, defverbs.ForNames(stateRun)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME [HOST]]", Usage: "list rollouts, or the recent runs on one host",
 				Description: `Without a HOST, lists the rollouts of one association or of all, newest first.
@@ -100,7 +100,7 @@ Examples:
   fleet state history no-telnet
   fleet state history no-telnet web1` + cmdenv.RequestExits,
 				Flags: append(cmdenv.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` rollouts or runs; 0 lists all (default 20)")),
-			}, 0, 2, cmdenv.Connected(stateHistory)),
+			}, cmdenv.ArgsBetween(0, 2), cmdenv.Connected(stateHistory)),
 			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "stop applying associations",
 				Description: `Hosts stop applying the association, and a rollout in progress is stopped. Offline hosts
@@ -108,14 +108,14 @@ continue until they reconnect. The association stays paused if you put it again.
 
 Example:
   fleet state pause no-telnet` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(statePause)),
+			}, cmdenv.MinArgs(1), defverbs.ForNames(statePause)),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused associations",
 				Description: `Changes that were made during the pause are rolled out now.
 
 Example:
   fleet state resume no-telnet` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(stateResume)),
+			}, cmdenv.MinArgs(1), defverbs.ForNames(stateResume)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete associations",
 				Description: `Hosts stop applying the association, but keep what it has applied. Offline hosts continue
@@ -123,7 +123,7 @@ until they reconnect. To undo its effect, first put it with the opposite state.
 
 Example:
   fleet state rm no-telnet` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(stateRm)),
+			}, cmdenv.MinArgs(1), defverbs.ForNames(stateRm)),
 		},
 	}
 }

@@ -70,7 +70,7 @@ Examples:
   fleet state put rotate --label role=db --schedule 'rate(7 days)' --runbook rotate-keys --each InstanceId
   fleet state put --file no-telnet.yaml` + rolloutExits,
 		Flags: cmdenv.Flags(stateFlags(), putFlags, cmdenv.OwnerFlag(), followFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 0, -1, statePut)
+	}, cmdenv.AnyArgs, statePut)
 }
 
 // readAssociation reads an association from a file or from flags.

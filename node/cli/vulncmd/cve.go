@@ -43,7 +43,7 @@ Examples:
 					opt.Fixable.Define("list only those that an update, restart or reboot fixes"),
 					opt.Severity.Define("list only those rated `LEVEL` or higher, and unrated ones: critical, high, medium or low"),
 					opt.Accepted.Define("include those whose risk is accepted on all affected hosts"), strict),
-			}, 0, 0, cmdenv.Connected(cveLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(cveLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "CVE", Usage: "show the affected hosts and packages, and the fix",
 				Description: `A host whose advisory data does not list the CVE is unknown. -o name prints the affected hosts.
@@ -51,7 +51,7 @@ Examples:
 Example:
   fleet cve show CVE-2024-6387` + strictExits,
 				Flags: readFlags(strict),
-			}, 1, 1, cmdenv.Connected(cveShow)),
+			}, cmdenv.OneArg, cmdenv.Connected(cveShow)),
 			importCommand(env), dataCommand(env), riskCommand(env),
 		},
 	}

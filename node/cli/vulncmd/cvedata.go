@@ -43,7 +43,7 @@ Examples:
 			opt.Force.Define("replace data even with older or fewer records"),
 			cmdenv.Opt.DryRun.Define("read and check the data, but store nothing"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 1, -1, cmdenv.Connected(cveImport)))
+	}, cmdenv.MinArgs(1), cmdenv.Connected(cveImport)))
 }
 
 func cveImport(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
@@ -109,7 +109,7 @@ func dataCommand(env *cmdenv.Env) *cli.Command {
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the releases of the hosts, and the age of their data",
 				Description: "Example:\n  fleet cve data ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+			}, cmdenv.NoArgs, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				all, err := cves.List(c.Context, api, env.Now())
 				if err != nil {
 					return err
@@ -139,12 +139,12 @@ Example:
 					cmdenv.Opt.Until.Define("end the acceptance after `DATE`, or a duration such as 30d"),
 					cmdenv.Opt.Label.Define("accept it only on hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
 				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, 1, 1, cmdenv.Connected(riskAccept)),
+			}, cmdenv.OneArg, cmdenv.Connected(riskAccept)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the accepted risks",
 				Description: "Example:\n  fleet cve risk ls" + cmdenv.RequestExits,
 				Flags:       cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(riskLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(riskLs)),
 			rmCommand(env, fleet.RiskAcceptanceType, "CVE...", "end acceptances now", "Example:\n  fleet cve risk rm CVE-2024-6387"),
 		},
 	}

@@ -65,23 +65,23 @@ Example:
 					opt.Concurrency.Default("20").Define("scan at most `N` hosts, or N%, at a time (default 20)"),
 					cmdenv.Opt.Timeout.Define("stop a scan after `DURATION` (default 1h)"),
 				}, cmdenv.SelectFlags(), cmdenv.RowsFlag(), cmdenv.ClientFlags()),
-			}, 0, 0, cmdenv.Connected(hardeningScan))),
+			}, cmdenv.NoArgs, cmdenv.Connected(hardeningScan))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "status"}, Usage: "list the last scan of each host and profile",
 				Description: "Example:\n  fleet hardening ls --label env=prod" + hardeningLsExits,
 				Flags:       readFlags(profile, opt.Strict.Define("exit with code 2 if any host fails a rule or is unknown")),
-			}, 0, 0, cmdenv.Connected(hardeningLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(hardeningLs)),
 			env.Leaf(&cli.Command{
 				Name: "rules", Usage: "list the rules that did not pass, and on how many hosts",
 				Description: "The table scap_result of \"fleet query\" has a row for each rule and host.\n\nExamples:\n  fleet hardening rules\n  fleet hardening rules --node web1 --passed" + cmdenv.RequestExits,
 				Flags:       readFlags(profile, opt.Passed.Define("include the rules that passed or do not apply")),
-			}, 0, 0, cmdenv.Connected(hardeningRules)),
+			}, cmdenv.NoArgs, cmdenv.Connected(hardeningRules)),
 			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, Usage: "delete the results of a profile from hosts",
 				Description: "The results of past days remain in the inventory.\n\nExample:\n  fleet hardening rm --all --profile standard" + hardeningRmExits,
 				Flags: cmdenv.Flags([]cli.Flag{opt.Profile.Define("delete the results of `PROFILE`")},
 					cmdenv.SelectFlags(), cmdenv.ClientFlags()),
-			}, 0, 0, cmdenv.Connected(hardeningRm))),
+			}, cmdenv.NoArgs, cmdenv.Connected(hardeningRm))),
 			contentCommand(env),
 		},
 	}
@@ -272,12 +272,12 @@ from now on. Content can run scripts as root, so store only files that you trust
 Example:
   fleet hardening content put ssg-debian12-ds.xml` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-			}, 1, 1, cmdenv.Connected(contentPut))),
+			}, cmdenv.OneArg, cmdenv.Connected(contentPut))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored content and its profiles",
 				Description: "Example:\n  fleet hardening content ls" + cmdenv.RequestExits,
 				Flags:       cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(contentLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(contentLs)),
 			rmCommand(env, fleet.HardeningContentType, "NAME...", "delete stored content",
 				"You cannot delete content that a window or association uses.\n\nExample:\n  fleet hardening content rm ssg-debian11-ds.xml"),
 		},

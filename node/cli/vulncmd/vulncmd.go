@@ -68,7 +68,7 @@ func rmCommand(env *cmdenv.Env, typ, args, usage, description string) *cli.Comma
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: args, Usage: usage,
 		Description: description + cmdenv.RequestExits,
 		Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	}, cmdenv.MinArgs(1), cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		names := c.Args().Slice()
 		if typ == fleet.RiskAcceptanceType {
 			for i, name := range names {

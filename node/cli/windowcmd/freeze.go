@@ -58,7 +58,7 @@ Examples:
 			opt.Window.Define("freeze only the windows and associations that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"),
 			opt.Description.Define("describe the freeze with `TEXT`"),
 		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, 1, 1, freezePut)
+	}, cmdenv.OneArg, freezePut)
 
 	ls := env.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list change freezes",
@@ -68,13 +68,13 @@ A period ends just before the time in ENDS.
 Examples:
   fleet freeze ls
   fleet freeze ls -o name` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-	}, 0, 0, cmdenv.Connected(freezeLs))
+	}, cmdenv.NoArgs, cmdenv.Connected(freezeLs))
 
 	show := env.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a freeze's periods and the runs that it skips",
 		Description: "Examples:\n  fleet freeze show year-end\n  fleet freeze show year-end -o json" + cmdenv.RequestExits,
 		Flags:       cmdenv.ReadFlags(),
-	}, 1, 1, cmdenv.Connected(freezeShow))
+	}, cmdenv.OneArg, cmdenv.Connected(freezeShow))
 
 	rm := cmdenv.Find(defverbs.DefinitionVerbs(env, freezeNoun), "rm")
 	rm.Usage = "delete change freezes"
@@ -160,7 +160,7 @@ func importCalendar(env *cmdenv.Env, c *cli.Context, f *fleet.Freeze, zone *time
 	horizon := cmdenv.FirstOf(opt.Horizon.Get(c), fmt.Sprintf("%d-12-31", now.Year()+2))
 	span, err := window.ParsePeriod("1970-01-01", horizon, zone) // only its end matters
 	if err != nil {
-		return nil, window.In("Horizon", errors.Unwrap(err))
+		return nil, window.InField("Horizon", errors.Unwrap(err))
 	}
 	if !span.Until.After(now) {
 		return nil, cmdenv.Usagef("--horizon: %s is in the past", horizon)

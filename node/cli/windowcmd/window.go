@@ -39,7 +39,7 @@ func WindowCommand(env *cmdenv.Env) *cli.Command {
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list maintenance windows with their next and last runs",
 				Description: "Example:\n  fleet window ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
-			}, 0, 0, cmdenv.Connected(windowLs)),
+			}, cmdenv.NoArgs, cmdenv.Connected(windowLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME|ID", Usage: "show a window, or one run with its steps",
 				Description: `For a window, shows its tasks, how many hosts match now, and its next runs. For a run,
@@ -51,7 +51,7 @@ Examples:
   fleet window show sunday --content > sunday.yaml
   fleet window show 5f0c1a2e` + cmdenv.RequestExits,
 				Flags: append(cmdenv.ReadFlags(), defverbs.Opt.Content.Define(`print the window as a file for "fleet window put"`)),
-			}, 1, 1, defverbs.ForNames(windowShow)),
+			}, cmdenv.OneArg, defverbs.ForNames(windowShow)),
 			env.Leaf(&cli.Command{
 				Name: "next", ArgsUsage: "[NAME]", Usage: "list the upcoming runs of one window or of all",
 				Description: `Times are in each window's time zone. Runs that a pause or a change freeze would skip
@@ -61,7 +61,7 @@ Examples:
   fleet window next
   fleet window next sunday --limit 52` + cmdenv.RequestExits,
 				Flags: append(cmdenv.ReadFlags(), opt.Limit.Default(10).Define("list `N` runs, up to 1000 (default 10)")),
-			}, 0, 1, defverbs.ForNames(windowNext)),
+			}, cmdenv.OptionalArg, defverbs.ForNames(windowNext)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
 				Description: `Without a NAME, lists the runs of all windows, and the rollouts of "fleet patch install
@@ -80,7 +80,7 @@ Examples:
   fleet window history sunday
   fleet window history --limit 0 -o json` + cmdenv.RequestExits,
 				Flags: append(cmdenv.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
-			}, 0, 1, defverbs.ForNames(windowHistory)),
+			}, cmdenv.OptionalArg, defverbs.ForNames(windowHistory)),
 			env.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "start a window now and wait for its result",
 				Description: `Runs the window's tasks with its owner's permissions, even if it is paused. Its duration
@@ -95,7 +95,7 @@ Examples:
 					remoterun.Opt.Detach.Define("print the ID of the run and do not wait"),
 					opt.IgnoreFreeze.Define("start even during a change freeze; requires DefineFreeze"),
 				}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-			}, 1, 1, defverbs.ForNames(windowRun)),
+			}, cmdenv.OneArg, defverbs.ForNames(windowRun)),
 			env.Leaf(&cli.Command{
 				Name: "attach", Aliases: []string{"wait"}, ArgsUsage: "NAME|ID", Usage: "wait for a run and show its result",
 				Description: `With a NAME, waits for the window's current run, or shows its latest one.
@@ -104,7 +104,7 @@ Examples:
   fleet window attach sunday
   fleet window attach 5f0c1a2e -o json` + runExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-			}, 1, 1, defverbs.ForNames(windowAttach)),
+			}, cmdenv.OneArg, defverbs.ForNames(windowAttach)),
 			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "NAME|ID", Usage: "stop a run of a window, or a rollout",
 				Description: `Hosts that have started finish their current task, and no others start. A task without
@@ -115,7 +115,7 @@ scheduled; to prevent that, pause the window.
 
 Example:
   fleet window stop sunday` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, 1, defverbs.ForNames(windowStop)),
+			}, cmdenv.OneArg, defverbs.ForNames(windowStop)),
 			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "skip the scheduled runs of windows",
 				Description: `Runs that are due while a window is paused are recorded as Skipped. A run in progress
@@ -123,13 +123,13 @@ continues. The window stays paused if you put it again.
 
 Example:
   fleet window pause sunday` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+			}, cmdenv.MinArgs(1), defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return windowPause(env, c, api, true)
 			})),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused windows",
 				Description: "Skipped runs are not repeated.\n\nExample:\n  fleet window resume sunday" + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+			}, cmdenv.MinArgs(1), defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return windowPause(env, c, api, false)
 			})),
 			env.Leaf(&cli.Command{
@@ -139,7 +139,7 @@ others start. "fleet window history NAME" still lists the runs of a deleted wind
 
 Example:
   fleet window rm sunday` + cmdenv.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(windowRm)),
+			}, cmdenv.MinArgs(1), defverbs.ForNames(windowRm)),
 		},
 	}
 }

@@ -53,7 +53,7 @@ Examples:
 			taskflags.Opt.File.Define("read the window from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 			opt.Paused.Define("also pause the window"),
 		}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
-	}, 0, -1, windowPut)
+	}, cmdenv.AnyArgs, windowPut)
 }
 
 // windowFlags define the content of a window.

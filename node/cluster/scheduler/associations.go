@@ -37,7 +37,7 @@ func (o *outdatedAssociations) refresh(store *state.Store, now time.Time) {
 	o.from = now
 	o.until = now.Add(maxCacheAge)
 
-	for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
+	for _, d := range store.DefinitionsOfType(fleet.AssociationType) {
 		due := engine.NextRollout(store.View, d.Name, now)
 		scheduled := !due.IsZero()
 		dueNow := scheduled && !due.After(now)
@@ -52,7 +52,7 @@ func (o *outdatedAssociations) refresh(store *state.Store, now time.Time) {
 
 // associationWarnings reports the rollouts that did not pass.
 func associationWarnings(v state.View, stamp int64) (all warnings) {
-	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(fleet.AssociationType) {
 		rollouts := v.Rollouts(d.Name)
 		last := rollouts.Last
 		if last == nil || rollouts.Open != nil {

@@ -78,7 +78,7 @@ func (d *dueTimes) refresh(store *state.Store, now time.Time) (jobs []job) {
 
 	v := store.View
 	wait := maxCacheAge
-	for _, definition := range v.Definitions(fleet.WindowType, "", "", 0) {
+	for _, definition := range v.DefinitionsOfType(fleet.WindowType) {
 		name, version := definition.Name, definition.Newest()
 		if version.Removed {
 			continue

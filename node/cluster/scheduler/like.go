@@ -63,8 +63,7 @@ func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.Deriv
 
 // justPatched reports whether an installation on any of the hosts ended within engine.ReportDelay.
 func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
-	const noLimit, fromNewest = 0, ""
-	for _, c := range v.Commands(noLimit, fromNewest) {
+	for _, c := range v.AllCommands() {
 		endedRecently := c.Ended > stamp-int64(engine.ReportDelay)
 		if !endedRecently || !engine.IsPatchInstall(v, c) {
 			continue

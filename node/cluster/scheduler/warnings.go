@@ -76,7 +76,7 @@ func (c *checkedWindows) current(fsm *raftfsm.FSM, now time.Time, stamp int64) (
 
 // windowWarnings returns the warnings that follow from past runs. Package coverage has those about future runs.
 func windowWarnings(v state.View, now time.Time) (all warnings) {
-	for _, d := range v.Definitions(fleet.WindowType, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(fleet.WindowType) {
 		name, version := d.Name, d.Newest()
 		if version.Removed {
 			continue

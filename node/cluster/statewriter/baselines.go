@@ -69,7 +69,7 @@ func checkBaseline(v state.View, content []byte) error {
 		return err
 	}
 	if !definition.Patchable(b.OperatingSystem) && v.Features() < entry.PatchLevel {
-		return window.In("OperatingSystem", entry.ErrPatchLevel)
+		return window.InField("OperatingSystem", entry.ErrPatchLevel)
 	}
 	return nil
 }

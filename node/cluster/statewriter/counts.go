@@ -14,7 +14,7 @@ func checkCount(v state.View, t definition.Type, items []entry.DefineItemV1) err
 	}
 
 	names := map[string]bool{}
-	for _, d := range v.Definitions(t.Name, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(t.Name) {
 		if !d.Newest().Removed {
 			names[d.Name] = true
 		}

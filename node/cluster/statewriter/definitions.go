@@ -108,7 +108,7 @@ func (c *Control) checkAgainstState(ctx context.Context, t definition.Type, item
 		levelErr := c.requireAccessLevel(ctx, content)
 		return cmp.Or(roleErr, levelErr)
 	case "Baseline":
-		return window.In(item.Name, checkBaseline(v, content))
+		return window.InField(item.Name, checkBaseline(v, content))
 	case fleet.ProviderType:
 		return checkProvider(v, content, c.cfg.Now().UnixNano())
 	case fleet.SnapshotType:
@@ -118,13 +118,13 @@ func (c *Control) checkAgainstState(ctx context.Context, t definition.Type, item
 	case fleet.SnapshotDefaultType:
 		return checkSnapshotDefault(v, content)
 	case fleet.RunbookType:
-		return window.In(item.Name, c.checkRunbook(ctx, content))
+		return window.InField(item.Name, c.checkRunbook(ctx, content))
 	case fleet.WindowType:
-		return window.In(item.Name, c.checkWindow(item, content, proof))
+		return window.InField(item.Name, c.checkWindow(item, content, proof))
 	case fleet.AssociationType:
-		return window.In(item.Name, c.checkAssociation(item, content, proof))
+		return window.InField(item.Name, c.checkAssociation(item, content, proof))
 	case fleet.NotificationType:
-		return window.In(item.Name, c.checkNotification(item, content, proof))
+		return window.InField(item.Name, c.checkNotification(item, content, proof))
 	}
 	return nil
 }

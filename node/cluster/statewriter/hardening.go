@@ -74,7 +74,7 @@ func checkScans(v state.View, typ, name string, content []byte) error {
 // checkContentRemoval protects hardening content that a scheduled scan uses.
 func checkContentRemoval(v state.View, name string) error {
 	for _, typ := range []string{fleet.WindowType, fleet.AssociationType} {
-		for _, d := range v.Definitions(typ, "", "", 0) {
+		for _, d := range v.DefinitionsOfType(typ) {
 			for _, scan := range scansOf(typ, currentContent(v, typ, d.Name)) {
 				if scan.content == name {
 					return fleet.Errorf(fleet.Conflict, "%s %s uses the hardening content %s", state.DefinitionNoun(typ), d.Name, name).

@@ -92,10 +92,10 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 func checkNotificationLevel(level uint32, n *fleet.Notification, content []byte) error {
 	patchEvents := slices.Contains(n.On, notification.PatchReport) || slices.Contains(n.On, notification.WindowUpcoming)
 	if level < entry.PatchLevel && patchEvents {
-		return window.In("On", entry.ErrPatchLevel)
+		return window.InField("On", entry.ErrPatchLevel)
 	}
 	if level < entry.CoverageLevel && slices.Contains(n.On, notification.Heartbeat) {
-		return window.In("On", entry.ErrPatchLevel)
+		return window.InField("On", entry.ErrPatchLevel)
 	}
 	if level < entry.DataSyncLevel && entry.NeedsDataSyncLevel(content) {
 		return fleet.Errorf(fleet.Conflict, "copying the inventory requires release 0.5.0 on all voters").

@@ -68,7 +68,7 @@ func (c *Control) authorizeLabels(proof []byte, tags []entry.Tag, joins bool) er
 
 	store := c.cfg.FSM.Store()
 	may := policy.Of(operator)
-	for _, d := range store.Definitions(fleet.GrantType, "", "", 0) {
+	for _, d := range store.DefinitionsOfType(fleet.GrantType) {
 		if d.Newest().Removed || may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: d.Name}) {
 			continue
 		}

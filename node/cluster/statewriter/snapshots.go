@@ -69,7 +69,7 @@ func checkSnapshotDefault(v state.View, content []byte) error {
 
 // checkSnapshotRemoval protects a snapshot that has a label, or that a host, window or association uses.
 func checkSnapshotRemoval(v state.View, name string) error {
-	for _, d := range v.Definitions(fleet.SnapshotLabelType, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(fleet.SnapshotLabelType) {
 		if l, err := snapshot.ParseLabel(currentContent(v, d.Type, d.Name)); err == nil && l.Snapshot == name {
 			return fleet.Errorf(fleet.Conflict, "snapshot %s has the label %s", name, d.Name).
 				WithHint("move the label to another snapshot, or remove it: fleet snapshot label %s %s --remove", name, d.Name)
@@ -90,7 +90,7 @@ func checkUnused(v state.View, noun, name string) error {
 	}
 
 	for _, typ := range []string{fleet.WindowType, fleet.AssociationType} {
-		for _, d := range v.Definitions(typ, "", "", 0) {
+		for _, d := range v.DefinitionsOfType(typ) {
 			if slices.Contains(snapshotsOf(typ, currentContent(v, typ, d.Name)), name) {
 				return fleet.Errorf(fleet.Conflict, "%s %s uses the %s %s", state.DefinitionNoun(typ), d.Name, noun, name).
 					WithHint("change or remove it first")

@@ -82,7 +82,7 @@ func (a *Archivist) archiveLoop(ctx context.Context) {
 			continue // some voters cannot read Seal entries yet
 		}
 
-		newestFirst := store.Commands(0, "")
+		newestFirst := store.AllCommands()
 		for _, c := range slices.Backward(newestFirst) {
 			if tooLarge[c.ID] || !a.isReadyToArchive(store, c) {
 				continue
@@ -237,7 +237,7 @@ func (s *historySyncer) syncOnce(ctx context.Context) {
 	now := s.a.host.Now()
 
 	referenced := map[fleet.Digest]bool{}
-	for _, c := range store.Commands(0, "") {
+	for _, c := range store.AllCommands() {
 		if c.History == nil {
 			continue
 		}

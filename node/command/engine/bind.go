@@ -73,7 +73,7 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 		return nil, err
 	}
 	if err := document.RefuseHostMarkers(b.document, task.Parameters); err != nil {
-		return nil, window.In("Parameters", err)
+		return nil, window.InField("Parameters", err)
 	}
 
 	if err := r.checkTemplateReads(b); err != nil {
@@ -108,21 +108,21 @@ func (r *run) bindDocument(b *bound) (err error) {
 	}
 
 	if _, err := document.ExecutionSeconds(b.document, req.Parameters); err != nil {
-		return window.In("Parameters", err)
+		return window.InField("Parameters", err)
 	}
 	if r.Features() < entry.QuoteLevel {
 		if err := document.RefuseRequoted(b.document, req.Parameters); err != nil {
-			return window.In("Document", err)
+			return window.InField("Document", err)
 		}
 	}
 
 	b.installs, err = commandbuild.Installs(b.document, req.Parameters)
 	if err != nil {
-		return window.In("Parameters", err)
+		return window.InField("Parameters", err)
 	}
 	if b.installs && r.association != nil {
 		if err := r.checkInstalls(); err != nil {
-			return window.In("Parameters", err)
+			return window.InField("Parameters", err)
 		}
 	}
 
@@ -179,7 +179,7 @@ func viewOf(v state.View, name string, version *fleet.DefinitionVersion) *fleet.
 
 // Baselines returns the stored patch baselines.
 func Baselines(v state.View) (stored []fleet.DefinitionView) {
-	for _, d := range v.Definitions("Baseline", "", "", 0) {
+	for _, d := range v.DefinitionsOfType("Baseline") {
 		if version := d.Select(""); version != nil {
 			stored = append(stored, *viewOf(v, d.Name, version))
 		}

@@ -61,10 +61,10 @@ type Active struct {
 // NewCatalog binds the associations. eligible is as in Input.
 func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 	c := &Catalog{Expires: math.MaxInt64, PausedSince: v.PausedSince()}
-	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(fleet.AssociationType) {
 		c.addAssociation(v, d, eligible)
 	}
-	for _, d := range v.Definitions(fleet.RecordingPolicyType, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(fleet.RecordingPolicyType) {
 		c.addRecordingPolicy(v, d)
 	}
 

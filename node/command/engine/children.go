@@ -162,16 +162,16 @@ func (r *run) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo m
 		c.Runbook = fmt.Sprintf("%s:%d", name, pin.Version)
 		_, version, err := r.childRunbook(c.Runbook)
 		if err != nil {
-			return nil, window.In("Runbook", err)
+			return nil, window.InField("Runbook", err)
 		}
 		if !isPinned(fleet.RunbookType, version, pin, r.SourceOf(&r.e)) {
 			unpinned := fleet.Errorf(fleet.Conflict, "this content of runbook %s is not pinned", name)
-			return nil, window.In("Runbook", unpinned.WithHint("put the window again"))
+			return nil, window.InField("Runbook", unpinned.WithHint("put the window again"))
 		}
 	}
 
 	all, err := r.describeChildRuns(c, hosts)
-	return all, window.In("Runbook", err)
+	return all, window.InField("Runbook", err)
 }
 
 // checkRunbookTask reports why a task could not start its runbook, by trying it with a made-up host.

@@ -34,7 +34,7 @@ func TestChildrenAndTheirParents(t *testing.T) {
 			w.run = fleet.ChildID(w.run, 0, 0)
 			w.must(w.result(w.command(), "a", "a", fleet.Success))
 			w.step(Input{Execution: w.run})
-			if n := len(w.view().Commands(0, "")); n != 1 {
+			if n := len(w.view().AllCommands()); n != 1 {
 				w.t.Errorf("%d commands", n)
 			}
 		},

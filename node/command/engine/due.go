@@ -59,7 +59,7 @@ func hasRunRecord(v state.View, name string, due time.Time) bool {
 // BlockingFreeze returns the name of a freeze that keeps a window from starting at t, or "". A
 // freeze that this release cannot read covers everything.
 func BlockingFreeze(v state.View, name string, t time.Time) string {
-	for _, d := range v.Definitions(fleet.FreezeType, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(fleet.FreezeType) {
 		if d.Newest().Removed {
 			continue
 		}

@@ -91,13 +91,13 @@ func (r *run) sources(field string, t *fleet.WindowTarget) ([]*fleet.Node, error
 
 	switch {
 	case r.Features() < entry.PatchLevel:
-		return nil, window.In(field, entry.ErrPatchLevel)
+		return nil, window.InField(field, entry.ErrPatchLevel)
 	case r.e.Type == fleet.RolloutType: // a rollout's approvers would not see these hosts
-		return nil, window.In(field, fleet.Errorf(fleet.Invalid, "it requires a maintenance window"))
+		return nil, window.InField(field, fleet.Errorf(fleet.Invalid, "it requires a maintenance window"))
 	case len(hosts) == 0:
-		return nil, window.In(field, errNoHosts)
+		return nil, window.InField(field, errNoHosts)
 	case slices.ContainsFunc(hosts, func(n *fleet.Node) bool { return !readable(n) }):
-		return nil, window.In(field, policy.Denied("operator %q may not read all of these hosts", r.owner.Name))
+		return nil, window.InField(field, policy.Denied("operator %q may not read all of these hosts", r.owner.Name))
 	}
 
 	slices.SortStableFunc(hosts, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
@@ -116,7 +116,7 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 			return nil, err
 		}
 		if len(peers) > maxPeers {
-			return nil, window.In("Via", fleet.Errorf(fleet.Invalid, "%d peers are selected; the limit is %d", len(peers), maxPeers))
+			return nil, window.InField("Via", fleet.Errorf(fleet.Invalid, "%d peers are selected; the limit is %d", len(peers), maxPeers))
 		}
 		for _, n := range peers {
 			resolved.Parameters["Via"] = append(resolved.Parameters["Via"], n.Name+"="+string(n.ID))
@@ -131,7 +131,7 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 		return nil, err
 	}
 	resolved.Parameters["Like"], err = r.likeVersions(task.Name, references)
-	return &resolved, window.In("Like", err)
+	return &resolved, window.InField("Like", err)
 }
 
 // likeVersions returns the value of the Like parameter for the next step of a task.
@@ -210,7 +210,7 @@ func checkPatchInputs(task *fleet.WindowTask, resolved map[string][]string) erro
 }
 
 func errInvalidField(field, format string, args ...any) error {
-	return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
+	return window.InField(field, fleet.Errorf(fleet.Invalid, format, args...))
 }
 
 // noteIncompletePatching updates the last step of a patch installation with any work that its successful

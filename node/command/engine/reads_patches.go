@@ -64,7 +64,7 @@ func (r *run) describePatchStates(req *patchStatesRequest) (any, error) {
 
 // reportsMayLag reports whether a scan or installation on any of the hosts ended within ReportDelay.
 func (r *run) reportsMayLag(hosts []*fleet.Node) bool {
-	for _, c := range r.Commands(0, "") {
+	for _, c := range r.AllCommands() {
 		if c.Ended <= r.in.Stamp-int64(ReportDelay) {
 			continue
 		}

@@ -258,7 +258,7 @@ func (r *run) rolloutSkipped(task *fleet.WindowTask, b *bound) (_ fleet.Executio
 	case slices.ContainsFunc(canaries, isOffline): // an offline voter is not replaced by another canary
 		return "", "", ErrWaiting
 	case canaryErr != nil:
-		return "", "", window.In("CanaryHosts", canaryErr)
+		return "", "", window.InField("CanaryHosts", canaryErr)
 	}
 	return "", "", nil
 }
@@ -354,7 +354,7 @@ func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator)
 		in:          Input{Offline: func(fleet.NodeID) bool { return false }},
 	}
 	if r.isAssociationInstall() && v.Features() < entry.PatchLevel {
-		return window.In("Patch", entry.ErrPatchLevel)
+		return window.InField("Patch", entry.ErrPatchLevel)
 	}
 	if err := r.check(); err != nil {
 		return association.WithoutTask(err)
@@ -363,7 +363,7 @@ func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator)
 	task := &r.window.Tasks[0]
 	if hosts := r.untargetedHosts(task, partialPermission(task)); len(hosts) > 0 {
 		if _, err := r.canaries(task, hosts, r.isAssociationInstall()); err != nil {
-			return window.In("CanaryHosts", err)
+			return window.InField("CanaryHosts", err)
 		}
 	}
 	return checkUses(wire.MustMarshal(r.uses))

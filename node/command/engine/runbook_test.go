@@ -237,7 +237,7 @@ func TestChildRuns(t *testing.T) {
 			w.output = string(nodeID("c"))
 			w.succeed()
 			w.want("Failed: ask[] Success, use[] Failed", "host")
-			if n := len(w.view().Commands(0, "")); n != 1 {
+			if n := len(w.view().AllCommands()); n != 1 {
 				w.t.Errorf("%d commands", n)
 			}
 		},

@@ -290,7 +290,7 @@ func RunbookProblem(v state.View, name string, version *fleet.DefinitionVersion,
 // OwnedRunbooks yields the default versions that can run with their owner's permissions, by name.
 func OwnedRunbooks(v state.View) iter.Seq2[string, *fleet.DefinitionVersion] {
 	return func(yield func(string, *fleet.DefinitionVersion) bool) {
-		for _, d := range v.Definitions(fleet.RunbookType, "", "", 0) {
+		for _, d := range v.DefinitionsOfType(fleet.RunbookType) {
 			version := d.Select("")
 			if version == nil {
 				continue

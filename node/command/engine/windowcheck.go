@@ -1,7 +1,7 @@
 package engine
 
 // This file validates the tasks of a maintenance window without running them. It builds (binds) each
-// task's request with the code of a real run, and discards the result. window.In adds the name of a
+// task's request with the code of a real run, and discards the result. window.InField adds the name of a
 // field to an error, and returns nil for nil.
 
 import (
@@ -23,7 +23,7 @@ func (r *run) check() error {
 	for i := range r.window.Tasks {
 		task := &r.window.Tasks[i]
 		if err := r.checkTask(task); err != nil {
-			return window.In("task "+task.Name, err)
+			return window.InField("task "+task.Name, err)
 		}
 	}
 	return nil
@@ -39,13 +39,13 @@ func (r *run) checkTask(task *fleet.WindowTask) error {
 		return err
 	}
 	if b.installs && task.CutoffBehavior == fleet.CancelTask {
-		return window.In("CutoffBehavior", fleet.Errorf(fleet.Invalid,
+		return window.InField("CutoffBehavior", fleet.Errorf(fleet.Invalid,
 			"an installation cannot be cancelled at the cutoff: it could break the package database"))
 	}
 
 	if r.owner.Limited() {
 		if err := r.checkHosts(b, r.untargetedHosts(task, b.need)); err != nil {
-			return window.In("Targets", err)
+			return window.InField("Targets", err)
 		}
 	}
 
@@ -58,7 +58,7 @@ func (r *run) checkTask(task *fleet.WindowTask) error {
 			return err
 		}
 	}
-	return window.In("RunAs", entry.CheckRunAs(task.RunAs))
+	return window.InField("RunAs", entry.CheckRunAs(task.RunAs))
 }
 
 // WindowProblem is Check for a stored window. It also reports an owner who no longer exists.

@@ -54,7 +54,7 @@ func New(v Voter, files *filestore.Store) *Library {
 // importedSets returns the current import of each release. It skips definitions that it cannot parse.
 func importedSets(store *state.Store) map[advisory.Release]*advisory.Set {
 	all := map[advisory.Release]*advisory.Set{}
-	for _, d := range store.Definitions(fleet.AdvisoriesType, "", "", 0) {
+	for _, d := range store.DefinitionsOfType(fleet.AdvisoriesType) {
 		if d.Newest().Removed {
 			continue
 		}

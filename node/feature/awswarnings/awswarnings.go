@@ -133,7 +133,7 @@ func destinationUses(store *state.Store, now time.Time) (uses []destinationUse) 
 func definitionsWithDestinations(store *state.Store, definitionType string) (found []*fleet.Definition) {
 	prefix := notification.DestinationsKey("")
 	isDestinations := func(a fleet.DefinitionAnnotation) bool { return strings.HasPrefix(a.Key, prefix) }
-	for _, d := range store.Definitions(definitionType, "", "", 0) {
+	for _, d := range store.DefinitionsOfType(definitionType) {
 		if slices.ContainsFunc(d.Annotations, isDestinations) {
 			found = append(found, d)
 		}
@@ -144,7 +144,7 @@ func definitionsWithDestinations(store *state.Store, definitionType string) (fou
 // workingNotifications returns those that are permitted to send the results of commands.
 func workingNotifications(store *state.Store, now time.Time) map[string]*fleet.Notification {
 	all := map[string]*fleet.Notification{}
-	for _, d := range store.Definitions(fleet.NotificationType, "", "", 0) {
+	for _, d := range store.DefinitionsOfType(fleet.NotificationType) {
 		if d.Newest().Removed {
 			continue
 		}
@@ -160,7 +160,7 @@ func workingNotifications(store *state.Store, now time.Time) map[string]*fleet.N
 // that never have an effect do not expire.
 func storedWarnings(store *state.Store, now time.Time) (all []fleet.Warning) {
 	for _, t := range definition.Types {
-		for _, d := range store.Definitions(t.Name, "", "", 0) {
+		for _, d := range store.DefinitionsOfType(t.Name) {
 			if d.Annotation(fleet.PoliciesAnnotation) != "" && len(parampolicy.Of(d)) == 0 {
 				all = append(all, warning.StoredWithWarning.With(t.Noun, d.Name, "its policies have no effect, so it does not expire"))
 			}

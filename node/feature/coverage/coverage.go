@@ -96,7 +96,7 @@ func New(ctx context.Context, store *state.Store, in engine.Input, noun, name st
 		if describe == nil {
 			continue
 		}
-		for _, d := range store.Definitions(t.Name, "", "", 0) {
+		for _, d := range store.DefinitionsOfType(t.Name) {
 			if err := ctx.Err(); err != nil {
 				return nil, err
 			}

@@ -179,7 +179,7 @@ type freeze struct {
 }
 
 func (s *Survey) readFreezes() (all []freeze) {
-	for _, d := range s.store.Definitions(fleet.FreezeType, "", "", 0) {
+	for _, d := range s.store.DefinitionsOfType(fleet.FreezeType) {
 		if f, err := window.ParseFreeze(s.store.DefinedContent(d.Newest().Content)); err == nil { // a removal has no content
 			all = append(all, freeze{d.Name, f})
 		}

@@ -32,7 +32,7 @@ func Sets(store *state.Store) (all []rpc.StoredSet) {
 		if !t.HasFiles {
 			continue
 		}
-		for _, d := range store.Definitions(t.Name, "", "", 0) {
+		for _, d := range store.DefinitionsOfType(t.Name) {
 			if d.Type == fleet.PackageType {
 				all = append(all, packageSets(store, d)...)
 			} else if !d.Newest().Removed {

@@ -342,7 +342,7 @@ func (x *exposure) readAcceptances(now time.Time) {
 
 	store := x.q.Store
 	byLabels := map[string]hostSet{}
-	for _, d := range store.Definitions(fleet.RiskAcceptanceType, "", "", 0) {
+	for _, d := range store.DefinitionsOfType(fleet.RiskAcceptanceType) {
 		a, err := advisory.ParseAcceptance(store.DefinedContent(d.Newest().Content))
 		if d.Newest().Removed || err != nil || !now.Before(a.End()) {
 			continue

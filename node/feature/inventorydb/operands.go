@@ -12,11 +12,11 @@ import (
 // their rows. This file therefore rewrites a query, so that each compared version carries a tag with
 // its package format, which the collation PACKAGE (packageOrder) removes again. In essence,
 //
-//	WHERE q.Version < '3.0'
+//	WHERE a.Version < '3.0'
 //
 // becomes
 //
-//	WHERE (q.manager || tagEnd || q.version) COLLATE PACKAGE < '3.0'
+//	WHERE (a.manager || tagEnd || a.version) COLLATE PACKAGE < '3.0'
 //
 // There is no SQL parser. The query is split into tokens, and a comparison is recognized by the
 // tokens next to the column. SQLite then confirms which table the column belongs to.
@@ -60,7 +60,7 @@ const (
 	tighter  = "| & + - * / % ~ << >> -> ->> ." // operators with higher precedence than comparisons
 )
 
-// operand is a reference to a version column, as token positions. In "HAVING max(q.Version) < '3'",
+// operand is a reference to a version column, as token positions. In "HAVING max(a.Version) < '3'",
 // first is at "a", last at "Version", before at "HAVING", and after at "<".
 type operand struct {
 	column        string

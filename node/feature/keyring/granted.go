@@ -208,7 +208,7 @@ func (k *Keyring) decryptParameter(store *state.Store, d *fleet.Definition, hist
 
 // allGrants returns every grant, including removed ones, sorted by name. A grant's name is its path.
 func allGrants(store *state.Store) []*fleet.Definition {
-	return store.Definitions(fleet.GrantType, "", "", 0)
+	return store.DefinitionsOfType(fleet.GrantType)
 }
 
 // GrantsFor returns the paths that a host with these labels may read, sorted. A grant applies only

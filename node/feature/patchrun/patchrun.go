@@ -117,7 +117,7 @@ func Since(v state.View, stamp int64) []*Run {
 	}
 
 	// Oldest first, so that a client's rollout starts with its first command and ends with its last.
-	for _, c := range slices.Backward(v.Commands(0, "")) {
+	for _, c := range slices.Backward(v.AllCommands()) {
 		if c.Execution != "" || !engine.IsPatchInstall(v, c) {
 			continue
 		}

@@ -122,13 +122,12 @@ func (a accessChange) remainingLeases(person fleet.OperatorName) (all []fleet.Co
 
 // remainingDefinitions returns, by type, the definitions whose newest version a person wrote.
 func (a accessChange) remainingDefinitions(person fleet.OperatorName) (all []fleet.Consequence) {
-	const anyPrefix, fromFirst, unlimited = "", "", 0
 	for _, typ := range definition.Types {
 		// A definition of such a type has no effect once its owner is revoked.
 		needsOwner := (typ.Owned && typ.Name != fleet.RunbookType) || typ.Name == fleet.GrantType
 
 		var names []string
-		for _, d := range a.after.Definitions(typ.Name, anyPrefix, fromFirst, unlimited) {
+		for _, d := range a.after.DefinitionsOfType(typ.Name) {
 			newest := d.Newest()
 			losesOwner := needsOwner && state.OwnerName(newest) == person
 			if newest.Removed || losesOwner {
@@ -161,9 +160,8 @@ func visitedHosts(v state.View, person fleet.OperatorName) []string {
 		since = o.Created
 	}
 
-	const unlimited, fromNewest = 0, ""
 	hosts := map[string]bool{}
-	for _, c := range v.Commands(unlimited, fromNewest) {
+	for _, c := range v.AllCommands() {
 		endedSession := c.DocumentName == entry.SessionDocument && !open[c.ID]
 		if !endedSession || c.Created < since {
 			continue

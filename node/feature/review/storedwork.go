@@ -19,8 +19,8 @@ import (
 )
 
 func (a *Access) addStoredWork(holders []*holder) {
-	windows := a.view.Definitions(fleet.WindowType, "", "", 0)
-	associations := a.view.Definitions(fleet.AssociationType, "", "", 0)
+	windows := a.view.DefinitionsOfType(fleet.WindowType)
+	associations := a.view.DefinitionsOfType(fleet.AssociationType)
 	for _, d := range slices.Concat(windows, associations) {
 		if !d.Newest().Removed {
 			a.addWork(holders, d, d.Newest())

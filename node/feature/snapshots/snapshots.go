@@ -160,7 +160,7 @@ const noticeDays = 3
 // labels that no host uses, with nil.
 func namesInUse(store *state.Store) map[string][]string {
 	users := map[string][]string{}
-	for _, d := range store.Definitions(fleet.SnapshotLabelType, "", "", 0) {
+	for _, d := range store.DefinitionsOfType(fleet.SnapshotLabelType) {
 		if !d.Newest().Removed {
 			users[d.Name] = nil
 		}

@@ -75,7 +75,7 @@ func (s *Service) wrapWithVoterName(store *state.Store, err error) error {
 
 func offersOf(ctx context.Context, v state.View, discover string) ([]byte, error) {
 	offers := []fleet.ProviderOffer{}
-	for _, d := range v.Definitions(fleet.ProviderType, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(fleet.ProviderType) {
 		p, version, err := v.Provider(d.Name)
 		if err != nil {
 			continue // it was removed

@@ -166,7 +166,7 @@ func sameRecordings(a, b []association.Recording) bool {
 // and those that have left a policy by enrolling again.
 func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 	store := a.host.Store()
-	policies := store.Definitions(fleet.RecordingPolicyType, "", "", 0)
+	policies := store.DefinitionsOfType(fleet.RecordingPolicyType)
 	if !slices.ContainsFunc(policies, func(d *fleet.Definition) bool { return !d.Newest().Removed }) {
 		return nil
 	}

@@ -95,7 +95,7 @@ func (t *Triggers) armedRunbooks(v state.View) (all []*armed) {
 	// The cache is rebuilt, so that it forgets deleted and paused runbooks.
 	known := t.parsed
 	t.parsed = make(map[string]*armed, len(known))
-	for _, d := range v.Definitions(fleet.RunbookType, "", "", 0) {
+	for _, d := range v.DefinitionsOfType(fleet.RunbookType) {
 		version := d.Select("")
 		if version == nil || d.Labelled(fleet.PausedLabel) != 0 {
 			continue

@@ -120,7 +120,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 		Hosts:             len(s.Nodes()),
 		Operators:         len(s.Operators()),
 		Targets:           len(s.SavedTargets()),
-		Commands:          len(s.Commands(0, "")),
+		Commands:          len(s.AllCommands()),
 		Leases:            len(s.Leases()),
 		AuditTrail:        b.HasAudit,
 		NeedsNewerRelease: b.FSM.IsEnvelope(),

@@ -102,7 +102,7 @@ func hostItems(s *state.Store, current []fleet.LocalNode) (all []Item) {
 
 func definitionItems(s *state.Store) (all []Item) {
 	for _, t := range definition.Types {
-		for _, d := range s.Definitions(t.Name, "", "", 0) {
+		for _, d := range s.DefinitionsOfType(t.Name) {
 			v := d.Newest()
 			if v.Removed {
 				continue

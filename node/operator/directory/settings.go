@@ -208,5 +208,5 @@ func isFilter(text string) bool {
 }
 
 func errInvalidField(field, format string, args ...any) error {
-	return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
+	return window.InField(field, fleet.Errorf(fleet.Invalid, format, args...))
 }

@@ -9,8 +9,8 @@ package folders
 // Windows and associations are called "owned", because they run with the permissions of an owner.
 // They share this code: an association's "rollout" is a window with a single task.
 //
-// Most functions take a pair, d, which has both sides of one definition: p.item is its file, p.stored
-// its version in the fleet (zero if it is new), and p.state its current owner and whether it is paused.
+// Most functions take a pair, d, which has both sides of one definition: d.item is its file, d.stored
+// its version in the fleet (zero if it is new), and d.state its current owner and whether it is paused.
 
 import (
 	"bytes"
@@ -100,7 +100,7 @@ func checkBaselinesExist(store commandbuild.Store, typ string, tasks []fleet.Win
 			continue
 		}
 		if typ == fleet.WindowType {
-			return window.In("task "+t.Name, err)
+			return window.InField("task "+t.Name, err)
 		}
 		return err
 	}

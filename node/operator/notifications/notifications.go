@@ -50,7 +50,7 @@ func CheckSecrets(ctx context.Context, api *client.Client, n *fleet.Notification
 			err = nil
 		}
 		if err != nil {
-			return window.In(field, err)
+			return window.InField(field, err)
 		}
 	}
 	return nil

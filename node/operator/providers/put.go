@@ -49,7 +49,7 @@ func CheckSecret(ctx context.Context, api *client.Client, p *fleet.IdentityProvi
 	if name == "" {
 		return nil
 	}
-	return window.In(field, definitions.CheckSecret(ctx, api, name))
+	return window.InField(field, definitions.CheckSecret(ctx, api, name))
 }
 
 // MayDefine reports whether the caller may put and remove providers. That cannot be granted: it

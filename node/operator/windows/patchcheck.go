@@ -70,7 +70,7 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 	if len(references) == 0 { // the voters reject a Like that matches no host
 		return nil
 	}
-	return window.In("Like", r.checkReferences(ctx, t, hosts, references))
+	return window.InField("Like", r.checkReferences(ctx, t, hosts, references))
 }
 
 // warnOfPatchedPeer warns if a task can reboot the one host from which the others get their packages.

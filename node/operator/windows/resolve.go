@@ -28,12 +28,12 @@ func Resolve(ctx context.Context, api *client.Client, w *fleet.Window) (notes []
 func ResolveWith(ctx context.Context, api *client.Client, store commandbuild.Store, w *fleet.Window) (notes []string, err error) {
 	r := resolver{api: api}
 	if err := r.resolveAll(ctx, w.Targets); err != nil {
-		return nil, window.In("Targets", err)
+		return nil, window.InField("Targets", err)
 	}
 	for i := range w.Tasks {
 		t := &w.Tasks[i]
 		if err := r.resolveTask(ctx, t); err != nil {
-			return nil, window.In("task "+t.Name, err)
+			return nil, window.InField("task "+t.Name, err)
 		}
 		t.Pinned = nil // old pins need no validation, because Pin replaces them below
 	}
@@ -47,7 +47,7 @@ func ResolveWith(ctx context.Context, api *client.Client, store commandbuild.Sto
 		pinErr := commandbuild.Pin(store, t)
 		patchErr := r.checkPatching(ctx, w, t)
 		if err := cmp.Or(pinErr, patchErr); err != nil {
-			return nil, window.In("task "+t.Name, err)
+			return nil, window.InField("task "+t.Name, err)
 		}
 	}
 	return r.notes, nil
@@ -75,11 +75,11 @@ func (r *resolver) notef(format string, args ...any) {
 // resolveTask resolves every field of a task that selects hosts, and returns the first error.
 func (r *resolver) resolveTask(ctx context.Context, t *fleet.WindowTask) error {
 	targetsErr := r.resolveAll(ctx, t.Targets)
-	firstErr := window.In("Targets", targetsErr) // nil stays nil
+	firstErr := window.InField("Targets", targetsErr) // nil stays nil
 
 	for field, hosts := range window.OtherHosts(t) {
 		if err := r.resolve(ctx, hosts); err != nil && firstErr == nil {
-			firstErr = window.In(field, err)
+			firstErr = window.InField(field, err)
 		}
 	}
 	return firstErr
@@ -99,25 +99,25 @@ func (r *resolver) resolve(ctx context.Context, t *fleet.WindowTarget) (err erro
 	// A typo in an exclusion would select the hosts that it was meant to leave out.
 	notes, err := targets.CheckLabels(ctx, r.api, nil, t.Without)
 	if err != nil {
-		return window.In("Labels", err)
+		return window.InField("Labels", err)
 	}
 	for _, note := range notes {
 		r.notef("%s", note)
 	}
 
 	if err := r.useLabels(ctx, t); err != nil {
-		return window.In("Nodes", err)
+		return window.InField("Nodes", err)
 	}
 	if len(t.Nodes) > 0 {
 		t.InstanceIds, err = r.expand(ctx, t.Nodes)
 		if err != nil {
-			return window.In("Nodes", err)
+			return window.InField("Nodes", err)
 		}
 	}
 	if len(t.Exclude) > 0 {
 		t.ExcludeIds, err = r.expand(ctx, t.Exclude)
 		if err != nil {
-			return window.In("Exclude", err)
+			return window.InField("Exclude", err)
 		}
 	}
 	return nil

@@ -50,7 +50,7 @@ func Parse(content []byte) (*fleet.Association, error) {
 }
 
 func invalid(field, format string, args ...any) error {
-	return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
+	return window.InField(field, fleet.Errorf(fleet.Invalid, format, args...))
 }
 
 // Check validates an association, except for its schedule.

@@ -50,7 +50,7 @@ func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
 	mayBeCrontab := strings.Count(strings.TrimSpace(s.Expression), " ") >= 4
 	switch {
 	case kind == "at":
-		return nil, window.In("Schedule", fleet.Errorf(fleet.Invalid, "an association cannot use at(...)").
+		return nil, window.InField("Schedule", fleet.Errorf(fleet.Invalid, "an association cannot use at(...)").
 			WithHint("for one run at a set time, use: fleet window put"))
 	case s.Recurs() && kind != "cron" && kind != "rate" && !mayBeCrontab:
 		return nil, invalid("Schedule", "invalid schedule %.80q: expected rate(...), cron(...), boot or once", s.Expression)

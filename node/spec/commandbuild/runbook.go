@@ -14,11 +14,11 @@ import (
 func pinRunbook(store Store, t *fleet.WindowTask) error {
 	v, err := store.Find(fleet.RunbookType, t.Runbook)
 	if err != nil {
-		return window.In("Runbook", err)
+		return window.InField("Runbook", err)
 	}
 	rb, err := runbook.Parse(v.Bytes())
 	if err != nil {
-		return window.In("Runbook", err)
+		return window.InField("Runbook", err)
 	}
 
 	given := slices.Sorted(maps.Keys(t.Parameters))
@@ -28,7 +28,7 @@ func pinRunbook(store Store, t *fleet.WindowTask) error {
 	invalid := func(format, parameter string) error {
 		err := fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", format, v.Name, parameter).
 			WithHint("list its parameters with: fleet runbook show %s", t.Runbook)
-		return window.In("Runbook", err)
+		return window.InField("Runbook", err)
 	}
 
 	for _, name := range given {

@@ -59,7 +59,7 @@ func WithPseudoParameters(parameters map[string][]string, pseudo map[string]stri
 }
 
 // Task binds the document and parameters of a window's task. The caller adds the hosts,
-// their baselines and the rate control. Errors name the task's field, which window.In adds to them.
+// their baselines and the rate control. Errors name the task's field, which window.InField adds to them.
 func Task(store Store, t *fleet.WindowTask, pseudo map[string]string) (*ssm.SendCommandRequest, error) {
 	req := &ssm.SendCommandRequest{RunAs: t.RunAs, Parameters: map[string][]string{}}
 	maps.Copy(req.Parameters, t.Parameters)
@@ -75,10 +75,10 @@ func Task(store Store, t *fleet.WindowTask, pseudo map[string]string) (*ssm.Send
 		req.DocumentName = definition.PatchDocument
 		req.Parameters["Operation"] = []string{t.Patch}
 		if err := chooseBaseline(store, t.Baseline, req); err != nil {
-			return nil, window.In("Baseline", err)
+			return nil, window.InField("Baseline", err)
 		}
 	default:
-		return req, window.In("Document", bindPinnedDocument(store, t, req))
+		return req, window.InField("Document", bindPinnedDocument(store, t, req))
 	}
 	return req, BuiltIn(req)
 }
@@ -164,10 +164,10 @@ func bindPinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandRe
 func Pin(store Store, t *fleet.WindowTask) error {
 	// Validation ignores a blank script, but Task would run it in place of the document or patch.
 	if t.Script != "" && strings.TrimSpace(t.Script) == "" {
-		return window.In("Script", fleet.Errorf(fleet.Invalid, "the script is blank; remove it"))
+		return window.InField("Script", fleet.Errorf(fleet.Invalid, "the script is blank; remove it"))
 	}
 	if err := checkTaskOverrides(t); err != nil {
-		return window.In("Parameters", err)
+		return window.InField("Parameters", err)
 	}
 
 	t.Pinned = nil

@@ -3,7 +3,7 @@ package notification
 // This file validates a notification, which sends events to one destination, called its sink. The
 // events are selected by an EventBridge pattern, or by the named presets in the field On.
 //
-// window.In(field, err) attaches the name of a field to an error, and keeps nil as nil. cmp.Or
+// window.InField(field, err) attaches the name of a field to an error, and keeps nil as nil. cmp.Or
 // around several such checks therefore returns the error of the first invalid field.
 //
 // Errors in this file must never quote a field that can hold a credential.
@@ -50,7 +50,7 @@ func problem(format string, args ...any) *fleet.Error {
 }
 
 func invalid(field, format string, args ...any) error {
-	return window.In(field, problem(format, args...))
+	return window.InField(field, problem(format, args...))
 }
 
 // checkSinks returns one result for each sink that is set, so the length of the list is the number
@@ -58,15 +58,15 @@ func invalid(field, format string, args ...any) error {
 func checkSinks(n *fleet.Notification) (sinks []error) {
 	if s := n.Webhook; s != nil {
 		sinks = append(sinks, cmp.Or(
-			window.In("Webhook.URL", checkWebURL(s.URL)),
-			window.In("Webhook.SigningKey", CheckSecret(s.SigningKey)),
-			window.In("Webhook.Authorization", CheckSecret(s.Authorization))))
+			window.InField("Webhook.URL", checkWebURL(s.URL)),
+			window.InField("Webhook.SigningKey", CheckSecret(s.SigningKey)),
+			window.InField("Webhook.Authorization", CheckSecret(s.Authorization))))
 	}
 	if n.Slack != nil {
-		sinks = append(sinks, window.In("Slack.URL", checkWebURL(n.Slack.URL)))
+		sinks = append(sinks, window.InField("Slack.URL", checkWebURL(n.Slack.URL)))
 	}
 	if n.Teams != nil {
-		sinks = append(sinks, window.In("Teams.URL", checkWebURL(n.Teams.URL)))
+		sinks = append(sinks, window.InField("Teams.URL", checkWebURL(n.Teams.URL)))
 	}
 	if n.Mail != nil {
 		sinks = append(sinks, checkMail(n.Mail))
@@ -116,9 +116,9 @@ func Check(n *fleet.Notification) error {
 	}
 	return cmp.Or(
 		checkClientCert(n),
-		window.In("Description", CheckText(n.Description, maxDescription)),
-		window.In("CA", CheckCA(n.CA)),
-		window.In("Proxy", CheckProxy(n.Proxy)))
+		window.InField("Description", CheckText(n.Description, maxDescription)),
+		window.InField("CA", CheckCA(n.CA)),
+		window.InField("Proxy", CheckProxy(n.Proxy)))
 }
 
 // CheckText accepts one line of text.
@@ -219,10 +219,10 @@ func checkOptional(text string, check func(string) error) error {
 
 func checkMail(s *fleet.MailSink) error {
 	err := cmp.Or(
-		window.In("Mail.Server", checkServer(s.Server, "smtp", "smtps", "smtp+insecure")),
-		window.In("Mail.From", checkAddress(s.From)),
-		window.In("Mail.User", checkOptional(s.User, checkPlain)),
-		window.In("Mail.Password", CheckSecret(s.Password)))
+		window.InField("Mail.Server", checkServer(s.Server, "smtp", "smtps", "smtp+insecure")),
+		window.InField("Mail.From", checkAddress(s.From)),
+		window.InField("Mail.User", checkOptional(s.User, checkPlain)),
+		window.InField("Mail.Password", CheckSecret(s.Password)))
 	switch {
 	case err != nil:
 		return err
@@ -238,7 +238,7 @@ func checkMail(s *fleet.MailSink) error {
 
 	for _, to := range s.To {
 		if err := checkAddress(to); err != nil {
-			return window.In("Mail.To", err)
+			return window.InField("Mail.To", err)
 		}
 	}
 	return nil
@@ -261,7 +261,7 @@ func checkSyslog(s *fleet.SyslogSink) error {
 	case s.Framing != "" && hasScheme(s.Server, "udp"):
 		return invalid("Syslog.Framing", "requires tcp:// or tls://")
 	}
-	return window.In("Syslog.Server", checkServer(s.Server, "tls", "tcp", "udp"))
+	return window.InField("Syslog.Server", checkServer(s.Server, "tls", "tcp", "udp"))
 }
 
 func checkClientCert(n *fleet.Notification) error {
@@ -281,7 +281,7 @@ func checkClientCert(n *fleet.Notification) error {
 	case len(n.ClientCert) > maxCA:
 		return invalid("ClientCert", "%d bytes exceed the limit of %d", len(n.ClientCert), maxCA)
 	}
-	return cmp.Or(window.In("ClientCert", CheckCA(n.ClientCert)), window.In("ClientKey", CheckSecret(n.ClientKey)))
+	return cmp.Or(window.InField("ClientCert", CheckCA(n.ClientCert)), window.InField("ClientKey", CheckSecret(n.ClientKey)))
 }
 
 func checkS3(s *fleet.S3Sink) error {
@@ -308,10 +308,10 @@ func checkS3(s *fleet.S3Sink) error {
 		checkAccessKey = CheckSecret
 	}
 	return cmp.Or(
-		window.In("S3.Location", cmp.Or(checkPlain(s.Location), CheckText(prefix, maxPrefix))),
-		window.In("S3.Endpoint", checkOptional(s.Endpoint, checkEndpoint)),
-		window.In("S3.AccessKey", checkAccessKey(s.AccessKey)),
-		window.In("S3.SecretKey", CheckSecret(s.SecretKey)))
+		window.InField("S3.Location", cmp.Or(checkPlain(s.Location), CheckText(prefix, maxPrefix))),
+		window.InField("S3.Endpoint", checkOptional(s.Endpoint, checkEndpoint)),
+		window.InField("S3.AccessKey", checkAccessKey(s.AccessKey)),
+		window.InField("S3.SecretKey", CheckSecret(s.SecretKey)))
 }
 
 // CheckCA accepts certificates, and the comments that bundles have between them.

@@ -91,7 +91,7 @@ func NewFilter(n *fleet.Notification) (*Filter, error) {
 			if near := nodeset.Nearest(names, name[:min(len(name), 40)]); near != "" {
 				hint = "did you mean " + near + "? " + hint
 			}
-			return nil, window.In("On", fleet.Errorf(fleet.Invalid, "unknown preset %.40q", name).WithHint("%s", hint))
+			return nil, window.InField("On", fleet.Errorf(fleet.Invalid, "unknown preset %.40q", name).WithHint("%s", hint))
 		case slices.Contains(n.On[:i], name):
 			return nil, invalid("On", "%s occurs twice", name)
 		default:
@@ -106,7 +106,7 @@ func NewFilter(n *fleet.Notification) (*Filter, error) {
 	for _, text := range texts {
 		p, err := eventpattern.Parse([]byte(text))
 		if err != nil {
-			return nil, window.In("Pattern", err)
+			return nil, window.InField("Pattern", err)
 		}
 		f.patterns = append(f.patterns, p)
 	}

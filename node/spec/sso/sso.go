@@ -86,12 +86,12 @@ func Parse(content []byte) (*fleet.IdentityProvider, error) {
 		err = checkLDAP(p.LDAP)
 	}
 
-	// cmp.Or picks the first error. window.In attaches a field name to an error, and keeps nil as nil.
+	// cmp.Or picks the first error. window.InField attaches a field name to an error, and keeps nil as nil.
 	return p, cmp.Or(
 		err,
 		checkGroups(p.Groups),
 		checkLine("Description", p.Description),
-		window.In("CA", notification.CheckCA(p.CA)))
+		window.InField("CA", notification.CheckCA(p.CA)))
 }
 
 // Lifetime returns how long a login lasts at most.
@@ -100,11 +100,11 @@ func Lifetime(p *fleet.IdentityProvider) time.Duration {
 }
 
 func invalid(field, format string, args ...any) error {
-	return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
+	return window.InField(field, fleet.Errorf(fleet.Invalid, format, args...))
 }
 
 func checkLine(field, text string) error {
-	return window.In(field, notification.CheckText(text, MaxField))
+	return window.InField(field, notification.CheckText(text, MaxField))
 }
 
 func checkGroups(groups []fleet.GroupRoles) error {
@@ -125,7 +125,7 @@ func checkGroups(groups []fleet.GroupRoles) error {
 		}
 		for _, role := range g.Roles {
 			if err := policy.CheckName(role); err != nil {
-				return window.In("Groups", err)
+				return window.InField("Groups", err)
 			}
 		}
 	}
@@ -145,7 +145,7 @@ func checkURL(field, text string, rule pathRule, schemes ...string) error {
 	u, err := notification.ParseURL(text, schemes...)
 	switch {
 	case err != nil:
-		return window.In(field, err)
+		return window.InField(field, err)
 	case strings.ContainsAny(text, "?#"):
 		return invalid(field, "the URL cannot contain ? or #")
 	case rule == pathForbidden && u.Path != "":
@@ -178,8 +178,8 @@ func checkOIDC(p *fleet.OIDCProvider) error {
 		checkLine("ClientID", p.ClientID),
 		checkLine("UserClaim", p.UserClaim),
 		checkLine("GroupsClaim", p.GroupsClaim),
-		window.In("ClientSecret", notification.CheckSecret(p.ClientSecret)),
-		window.In("Proxy", notification.CheckProxy(p.Proxy)))
+		window.InField("ClientSecret", notification.CheckSecret(p.ClientSecret)),
+		window.InField("Proxy", notification.CheckProxy(p.Proxy)))
 }
 
 func isLoopback(host string) bool {
@@ -208,8 +208,8 @@ func checkLDAP(p *fleet.LDAPProvider) error {
 
 	problems := []error{
 		checkURL("ConsoleURL", p.ConsoleURL, pathForbidden, "https"),
-		window.In("ConsoleCA", notification.CheckCA(p.ConsoleCA)),
-		window.In("BindPassword", notification.CheckSecret(p.BindPassword)),
+		window.InField("ConsoleCA", notification.CheckCA(p.ConsoleCA)),
+		window.InField("BindPassword", notification.CheckSecret(p.BindPassword)),
 		checkLine("Domain", p.Domain),
 		checkLine("BaseDN", p.BaseDN),
 		checkLine("BindDN", p.BindDN),
@@ -221,7 +221,7 @@ func checkLDAP(p *fleet.LDAPProvider) error {
 	}
 	for _, name := range p.Consoles {
 		_, err := fleet.ParseOperatorName(name)
-		problems = append(problems, window.In("Consoles", err))
+		problems = append(problems, window.InField("Consoles", err))
 	}
 	return cmp.Or(problems...)
 }

@@ -48,14 +48,14 @@ var (
 func CalendarOf(w *fleet.Window, since time.Time) (*Calendar, error) {
 	zone, err := schedule.Zone(strings.TrimSpace(w.ScheduleTimezone))
 	if err != nil {
-		return nil, In("ScheduleTimezone", err)
+		return nil, InField("ScheduleTimezone", err)
 	}
 
 	c := &Calendar{zone: zone, after: since, end: endOfTime}
 	start := since
 	if w.StartDate != "" {
 		if start, err = parseStart(w.StartDate, zone); err != nil {
-			return nil, In("StartDate", err)
+			return nil, InField("StartDate", err)
 		}
 		if start.After(since) {
 			c.after = start.Add(-time.Nanosecond) // the start itself can be due
@@ -64,7 +64,7 @@ func CalendarOf(w *fleet.Window, since time.Time) (*Calendar, error) {
 	if w.EndDate != "" {
 		c.end, err = parseEnd(w.EndDate, zone)
 		if err != nil {
-			return nil, In("EndDate", err)
+			return nil, InField("EndDate", err)
 		}
 		if w.StartDate != "" && !c.end.After(start) {
 			return nil, invalid("EndDate", "%s must be after the start date, %s", w.EndDate, w.StartDate)
@@ -106,7 +106,7 @@ func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
 	} else if w.Schedule != "" {
 		err := fleet.Errorf(fleet.Invalid, "invalid schedule %.80q: expected cron(...), rate(...) or at(...)", w.Schedule).
 			WithHint("for example: cron(0 2 ? * SUN *), rate(12 hours) or at(2027-03-01T02:00:00)")
-		return In("Schedule", errWithCronSuggestion(text, err))
+		return InField("Schedule", errWithCronSuggestion(text, err))
 	}
 
 	switch {
@@ -120,20 +120,20 @@ func (c *Calendar) parseSchedule(w *fleet.Window, start time.Time) error {
 	case "cron":
 		s, err := schedule.Cron(strings.ToUpper(body), c.zone, w.ScheduleOffset)
 		if err != nil {
-			return In("Schedule", errWithCronSuggestion(body, err))
+			return InField("Schedule", errWithCronSuggestion(body, err))
 		}
 		c.next = s.Next
 	case "rate":
 		const noZone = ""
 		s, err := schedule.Parse("rate("+normalizeRate(body)+")", noZone, start)
 		if err != nil {
-			return In("Schedule", err)
+			return InField("Schedule", err)
 		}
 		c.next = s.Next
 	case "at":
 		at, err := parseInstant(body, c.zone)
 		if err != nil {
-			return In("Schedule", err)
+			return InField("Schedule", err)
 		}
 		c.next = func(t time.Time) time.Time {
 			if at.After(t) {

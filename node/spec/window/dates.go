@@ -34,11 +34,11 @@ var (
 func ParsePeriod(from, until string, zone *time.Location) (p fleet.FreezePeriod, err error) {
 	p.From, err = parseStart(from, zone)
 	if err != nil {
-		return fleet.FreezePeriod{}, In("From", err)
+		return fleet.FreezePeriod{}, InField("From", err)
 	}
 	p.Until, err = parseEnd(until, zone)
 	if err != nil {
-		return fleet.FreezePeriod{}, In("Until", err)
+		return fleet.FreezePeriod{}, InField("Until", err)
 	}
 	if !p.From.Before(p.Until) {
 		return fleet.FreezePeriod{}, invalid("Until", "%s must be after the start, %s", until, from)

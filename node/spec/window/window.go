@@ -96,8 +96,8 @@ func Fields(err error) iter.Seq2[string, string] {
 	}
 }
 
-// In returns err as a problem with a field, or nil if err is nil.
-func In(field string, err error) error {
+// InField returns err as a problem with a field, or nil if err is nil.
+func InField(field string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -105,7 +105,7 @@ func In(field string, err error) error {
 }
 
 func invalid(field, format string, args ...any) error {
-	return In(field, fleet.Errorf(fleet.Invalid, format, args...))
+	return InField(field, fleet.Errorf(fleet.Invalid, format, args...))
 }
 
 // Check validates a window, except for its schedule.
@@ -129,19 +129,19 @@ func Check(w *fleet.Window) error {
 		return invalid("Tasks", "%d tasks exceed the limit of %d", len(w.Tasks), MaxTasks)
 	}
 	if err := checkWindowTargets(w.Targets); err != nil {
-		return In("Targets", err)
+		return InField("Targets", err)
 	}
 
 	for i := range w.Tasks {
 		t := &w.Tasks[i]
 		if err := CheckName(t.Name); err != nil {
-			return In(fmt.Sprintf("task %d: Name", i+1), err)
+			return InField(fmt.Sprintf("task %d: Name", i+1), err)
 		}
 		if slices.ContainsFunc(w.Tasks[:i], func(other fleet.WindowTask) bool { return other.Name == t.Name }) {
 			return invalid("Tasks", "two tasks are named %s", t.Name)
 		}
 		if err := checkTask(w, t); err != nil {
-			return In("task "+t.Name, err)
+			return InField("task "+t.Name, err)
 		}
 	}
 	return nil
@@ -265,19 +265,19 @@ func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
 	}
 	for field, hosts := range OtherHosts(t) {
 		if err := checkTarget(hosts); err != nil {
-			return In(field, err)
+			return InField(field, err)
 		}
 	}
 
 	if t.MaxConcurrency != "" {
 		if err := fleet.CheckConcurrency(t.MaxConcurrency); err != nil {
-			return In("MaxConcurrency", err)
+			return InField("MaxConcurrency", err)
 		}
 	}
 	if t.MaxErrors != "" {
 		if err := fleet.CheckMaxErrors(t.MaxErrors); err != nil {
-			return In("MaxErrors", err)
+			return InField("MaxErrors", err)
 		}
 	}
-	return In("Targets", checkTaskTargets(t.Targets, w))
+	return InField("Targets", checkTaskTargets(t.Targets, w))
 }
