@@ -1,5 +1,9 @@
 // Package delivery sets up how the leader delivers commands, directly or as the root of the relay
 // tree, and collects their results.
+//
+// The leader sends a command with few targets to each of them. With many targets, it sends the
+// command to a few hosts, the relays, which pass it on. Package dispatch implements both methods.
+// This package supplies it with RPC calls, signatures and the state of each host.
 package delivery
 
 import (
@@ -34,13 +38,13 @@ type Config struct {
 	Seen     *presence.Table     // the heartbeats that this host has received
 	Orders   *receiver.Orders
 	Version  string      // of the binary
-	Direct   int         // see dispatch.TreeConfig
+	Direct   int         // the largest number of targets for which no relays are used; 0 selects the default
 	NoRelays func() bool // disables relays, for comparisons in tests
 	Control  *statewriter.Control
 	Signer   *cosign.Signer
 	Copies   *outputcopy.Replicator
 	Reach    *inboundprobe.Prober
-	Apart    func(*fleet.Command) func(fleet.NodeID) bool // see dispatch.Config
+	Apart    func(*fleet.Command) func(fleet.NodeID) bool // reports whether a target must wait for other hosts to finish
 	Now      func() time.Time
 }
 
@@ -65,14 +69,7 @@ func (d *Delivery) newDispatcher() *dispatch.Dispatcher {
 		Propose:   d.cfg.Control.Propose,
 		Collect:   d.cfg.Signer.Collect,
 		StaleMint: cosign.ErrStaleMint,
-		Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-			d.cfg.Orders.AtTicket(failpoint.Dispatch, req.Ticket)
-			resp, err := rpc.MethodDeliver.Call(ctx, d.cfg.Member.RPC, rpc.Agent(node), req)
-			if err == nil {
-				d.cfg.Orders.AtTicket(failpoint.Heard, req.Ticket)
-			}
-			return resp, err
-		},
+		Deliver:   d.deliver,
 		Query: func(ctx context.Context, node fleet.NodeID, req *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error) {
 			return rpc.MethodQueryCommand.Call(ctx, d.cfg.Member.RPC, rpc.Agent(node), req)
 		},
@@ -84,7 +81,7 @@ func (d *Delivery) newDispatcher() *dispatch.Dispatcher {
 		Release: func(ctx context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 			return rpc.MethodRelease.Call(ctx, d.cfg.Member.RPC, rpc.Agent(node), req)
 		},
-		Hold:      func(node fleet.NodeID) bool { return d.cfg.Seen.Clones(node, d.cfg.Now()) != nil },
+		Hold:      d.isCloned,
 		Connected: d.connectionAge,
 		Apart:     d.cfg.Apart,
 		Tree:      d.tree(),
@@ -95,7 +92,23 @@ func (d *Delivery) newDispatcher() *dispatch.Dispatcher {
 	})
 }
 
-// connectionAge implements dispatch.Config.Connected.
+// deliver sends a command directly to a host. Tests can crash the leader at the two failpoints.
+func (d *Delivery) deliver(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
+	d.cfg.Orders.AtTicket(failpoint.Dispatch, req.Ticket)
+	resp, err := rpc.MethodDeliver.Call(ctx, d.cfg.Member.RPC, rpc.Agent(node), req)
+	if err == nil {
+		d.cfg.Orders.AtTicket(failpoint.Heard, req.Ticket)
+	}
+	return resp, err
+}
+
+// isCloned reports whether several machines use a host's identity, which suspends its deliveries.
+func (d *Delivery) isCloned(node fleet.NodeID) bool {
+	return d.cfg.Seen.Clones(node, d.cfg.Now()) != nil
+}
+
+// connectionAge returns the age of the reverse connection, which a host keeps open to this voter.
+// It returns false if the host has none.
 func (d *Delivery) connectionAge(node fleet.NodeID) (age time.Duration, ok bool) {
 	if node == d.cfg.Self.ID() { // a voter keeps no connection to itself
 		return time.Since(d.started), true
@@ -144,12 +157,14 @@ func (d *Delivery) FitForTree() func(fleet.NodeID) bool {
 			return false
 		}
 
-		seen, heard := d.cfg.Seen.Get(id)
-		upToDate := seen.Version == d.cfg.Version && seen.Trust == trustVersion
-		if reach.Reverse {
-			return upToDate || !heard
+		seen, hasHeartbeat := d.cfg.Seen.Get(id)
+		if reach.Reverse && !hasHeartbeat {
+			return true // a new leader knows only that the host is connected
 		}
-		return upToDate && now.Sub(seen.LastSeen) <= lostAfter
+
+		upToDate := seen.Version == d.cfg.Version && seen.Trust == trustVersion
+		online := reach.Reverse || now.Sub(seen.LastSeen) <= lostAfter
+		return upToDate && online
 	}
 }
 
@@ -157,19 +172,19 @@ func (d *Delivery) FitForTree() func(fleet.NodeID) bool {
 // delay, and is only logged.
 func (d *Delivery) RelayWarnings() []fleet.Warning {
 	var names []string
-	refused := 0
-	for _, b := range d.Dispatcher.Blamed() {
-		if b.NeedsAttention() {
-			names = append(names, d.cfg.View.NameOf(b.Relay))
-			refused += b.Invalid
+	invalidReports := 0
+	for _, failures := range d.Dispatcher.Blamed() {
+		if failures.NeedsAttention() {
+			names = append(names, d.cfg.View.NameOf(failures.Relay))
+			invalidReports += failures.Invalid
 		}
 	}
 
 	if len(names) == 0 {
 		return nil
 	}
-	if refused > 0 {
-		return []fleet.Warning{warning.RelayRefused.With(fleet.FewOf(names), refused)}
+	if invalidReports > 0 {
+		return []fleet.Warning{warning.RelayRefused.With(fleet.FewOf(names), invalidReports)}
 	}
 	return []fleet.Warning{warning.RelayFailed.With(fleet.FewOf(names))}
 }

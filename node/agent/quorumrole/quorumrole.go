@@ -1,5 +1,14 @@
 // Package quorumrole decides when this host must leave the quorum, remembers why it does not vote,
 // and builds its request to become a voter. Package membership acts on these decisions.
+//
+// trust.json is the signed list of voters. A host leaves the quorum only once that list omits it,
+// and one of these has happened:
+//
+//   - An operator removed it from the quorum (HandleRaftRemoval).
+//   - The fleet was recovered without it, which starts a new epoch of trust.json (FollowTrust).
+//   - Its Raft store is unusable (Fence).
+//
+// In the last two cases the host is called fenced, because it must not vote with its Raft log.
 package quorumrole
 
 import (
@@ -52,15 +61,15 @@ func New(cfg Config) *Role {
 // it.
 func (r *Role) Fence(err error) {
 	r.cfg.Self.SetQuorumCert(nil)
-	next := r.cfg.Self.Dir().ReplaceStoreHint(r.cfg.Self.Name(), r.cfg.Self.Trust())
-	r.Fenced.Store(new(warning.QuorumStoreRefused.With(err, next)))
-	r.cfg.Logger.Error("this host does not vote: its Raft store is unusable", "err", err, "next", next)
+	remedy := r.cfg.Self.Dir().ReplaceStoreHint(r.cfg.Self.Name(), r.cfg.Self.Trust())
+	r.Fenced.Store(new(warning.QuorumStoreRefused.With(err, remedy)))
+	r.cfg.Logger.Error("this host does not vote: its Raft store is unusable", "err", err, "next", remedy)
 	r.retireFencedStore(r.cfg.Self.Trust())
 }
 
-// FollowTrust updates the quorum membership after trust.json changes; held is nil at startup.
+// FollowTrust updates the quorum membership after trust.json changes; previous is nil at startup.
 // It must not wait for the member's components, because one of them calls it.
-func (r *Role) FollowTrust(held, next *identity.Trust) {
+func (r *Role) FollowTrust(previous, next *identity.Trust) {
 	r.cfg.Beats.Kick() // contact any new voters, and find out if this host was removed from the quorum
 
 	m := r.cfg.Member()
@@ -69,18 +78,28 @@ func (r *Role) FollowTrust(held, next *identity.Trust) {
 		return
 	}
 
-	recovered := held != nil && (next.Epoch > held.Epoch || next.Rivals(held))
-	if recovered && !next.IsVoter(r.cfg.Self.ID(), m.Key.Public()) {
+	isVoter := next.IsVoter(r.cfg.Self.ID(), m.Key.Public())
+	if followsRecovery(previous, next) && !isVoter {
 		r.EndMember(m, FencedText(next))
 		return
 	}
 
-	if next.IsVoter(r.cfg.Self.ID(), m.Key.Public()) {
+	if isVoter {
 		m.MarkSettled()
 	}
 	if err := m.FollowIssuer(next); err != nil {
 		r.cfg.Logger.Error("cannot switch to the new issuing key", "err", err)
 	}
+}
+
+// followsRecovery reports whether the fleet was recovered between two versions of trust.json.
+// A recovery raises the epoch. Two independent recoveries can reach the same epoch with different
+// voters, and their files are then rivals.
+func followsRecovery(previous, next *identity.Trust) bool {
+	if previous == nil {
+		return false
+	}
+	return next.Epoch > previous.Epoch || next.Rivals(previous)
 }
 
 // FirstEpoch is the epoch of a fleet that was never recovered.
@@ -143,7 +162,11 @@ func (r *Role) askEnd(why string) {
 
 // Retire sets this host's Raft log aside, deletes its quorum keys and records why.
 func (r *Role) Retire(why string) error {
-	retired := enrollment.Retired{Message: why, Fenced: fleet.VoterFenced.In(why), At: fleet.InstantOf(r.cfg.Now().UnixNano())}
+	retired := enrollment.Retired{
+		Message: why,
+		Fenced:  fleet.VoterFenced.In(why), // true for a reason from FencedText
+		At:      fleet.InstantOf(r.cfg.Now().UnixNano()),
+	}
 	if err := r.cfg.Self.Dir().Retire(retired); err != nil {
 		return fmt.Errorf("leave the quorum: %w", err)
 	}
@@ -183,7 +206,8 @@ func (r *Role) Candidate(newIssuer bool) ([]byte, error) {
 // Fingerprint returns the value that an operator verifies before signing this host's keys with
 // the root key.
 func (r *Role) Fingerprint() (string, error) {
-	b, err := r.Candidate(false)
+	const newIssuer = false
+	b, err := r.Candidate(newIssuer)
 	if err != nil {
 		return "", err
 	}
