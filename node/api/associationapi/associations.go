@@ -1,5 +1,9 @@
 package associationapi
 
+// An association is a configuration that hosts keep applying. A new version is pending until its
+// rollout starts, and becomes the active version if that succeeds. The status of each host is
+// computed per request, from its reports and heartbeats. The type evidence holds that data.
+
 import (
 	"cmp"
 	"context"
@@ -87,13 +91,11 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 		view.RunByVoters = association.RunByVoters(a)
 	}
 
-	rollouts := v.Rollouts(d.Name)
-	if rollout := cmp.Or(rollouts.Open, rollouts.Last); rollout != nil {
-		if rollout.Open() || v.SourceOf(&rollout.Execution) != nil {
-			view.Rollout = new(executionapi.View(e.scope, rollout))
-		}
+	if rollout := rolloutToShow(v, d.Name); rollout != nil {
+		view.Rollout = new(executionapi.View(e.scope, rollout))
 	}
 
+	// Hosts apply the active version, so its problem takes precedence over that of the newest one.
 	problem := e.newestProblem(d, view.Pending)
 	if active := e.active[d.Name]; active != nil {
 		view.ActiveVersion = active.Version
@@ -104,6 +106,20 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 		view.AutomationPaused = errors.Is(problem, engine.ErrPaused)
 	}
 	return view
+}
+
+// rolloutToShow returns an association's running rollout, or else its last one. It returns nil if
+// there is none, or if the rollout has ended and its version no longer exists.
+func rolloutToShow(v state.View, name string) *state.Execution {
+	rollouts := v.Rollouts(name)
+	rollout := cmp.Or(rollouts.Open, rollouts.Last)
+	if rollout == nil {
+		return nil
+	}
+	if !rollout.Open() && v.SourceOf(&rollout.Execution) == nil {
+		return nil
+	}
+	return rollout
 }
 
 // newestProblem returns why the newest version of an association cannot run or, if it is pending,
@@ -235,10 +251,11 @@ func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call,
 	if err != nil {
 		return nil, err
 	}
-	known := &evidence{liveness: liveness}
+	e := &evidence{liveness: liveness} // unavailableReason needs no other field
 
-	// Clients retry an Unavailable error on other voters, which would not help.
-	if why := known.unavailableReason(n.ID); why != "" {
+	// These errors are of kind Conflict, because clients would retry Unavailable on other voters,
+	// which would not help.
+	if why := e.unavailableReason(n.ID); why != "" {
 		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, why)
 	}
 	resp, err := h.Runs(ctx, n.ID, req.Name)
@@ -249,6 +266,8 @@ func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call,
 	result := &fleet.DescribeAssociationRunsResult{Runs: []fleet.AssociationRun{}, Next: fleet.InstantOf(max(resp.Next, 0))}
 	for _, run := range resp.Runs[:min(len(resp.Runs), maxRuns)] {
 		sanitizeRun(&run)
+
+		// The permission check above covered only the newest version, and this run may be of another.
 		if !c.Scope.ReadsRuns(req.Name, run.Version, n.ID) {
 			run.Reason = scope.HiddenName
 			run.Changes = nil

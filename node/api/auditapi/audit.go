@@ -1,5 +1,13 @@
 package auditapi
 
+// Each voter keeps a copy of the audit trail. Its lines are numbered (Seq), and each has the hash of
+// the line before it. The replicated state has the head: the number and hash of the newest line.
+// A voter's copy can have gaps.
+//
+// An export starts with a checkpoint, which lists its range of lines, its gaps and some hashes. Each
+// voter derives the checkpoint from its own copy and signs that, so a signature is valid only if the
+// copies agree. An export needs the signatures of Trust.K voters.
+
 import (
 	"cmp"
 	"context"
@@ -85,11 +93,12 @@ func (h *Handlers) export(ctx context.Context, c *apicall.Call, store *state.Sto
 	if err != nil {
 		return nil, err
 	}
-	first, err := json.Marshal(signed)
+	checkpointLine, err := json.Marshal(signed)
 	if err != nil {
 		return nil, fmt.Errorf("encode checkpoint: %w", err)
 	}
 
+	// Record the export before any of it is sent.
 	c.AddNote(fleet.Activity{
 		Kind:     fleet.AuditRead,
 		Action:   c.Op.Name,
@@ -100,7 +109,7 @@ func (h *Handlers) export(ctx context.Context, c *apicall.Call, store *state.Sto
 		Target:   lines.String(),
 	})
 
-	if err := send(first); err != nil {
+	if err := send(checkpointLine); err != nil {
 		return nil, err
 	}
 	err = trail.Read(ctx, lines.First, lines.Last, func(seq uint64, line []byte) error {
@@ -117,8 +126,8 @@ func (h *Handlers) export(ctx context.Context, c *apicall.Call, store *state.Sto
 // no delay.
 func (h *Handlers) signCheckpoint(ctx context.Context, store *state.Store, point []byte,
 	req *rpc.CheckAuditRequest) (map[fleet.NodeID][]byte, error) {
-	ctx, enough := context.WithCancel(ctx)
-	defer enough()
+	ctx, stopAsking := context.WithCancel(ctx)
+	defer stopAsking()
 
 	trust := store.Trust()
 	signatures := map[fleet.NodeID][]byte{}
@@ -134,7 +143,7 @@ func (h *Handlers) signCheckpoint(ctx context.Context, store *state.Store, point
 
 		signatures[v.Node] = resp.Signature
 		if len(signatures) == trust.K {
-			enough()
+			stopAsking()
 		}
 	})
 
@@ -147,7 +156,7 @@ func (h *Handlers) signCheckpoint(ctx context.Context, store *state.Store, point
 	return signatures, nil
 }
 
-// checkOnVoters asks all voters at once, and calls each for one answer at a time.
+// checkOnVoters asks all voters at once. It serializes the calls of each, which therefore needs no lock.
 func (h *Handlers) checkOnVoters(ctx context.Context, trust *identity.Trust, req *rpc.CheckAuditRequest,
 	each func(identity.TrustVoter, *rpc.CheckAuditResponse, error)) {
 	var all sync.WaitGroup
@@ -170,26 +179,15 @@ func (h *Handlers) verify(ctx context.Context, store *state.Store) (*fleet.Verif
 
 	check := &rpc.CheckAuditRequest{Head: head.Seq}
 	h.checkOnVoters(ctx, store.Trust(), check, func(voter identity.TrustVoter, resp *rpc.CheckAuditResponse, err error) {
-		v := fleet.VoterAudit{InstanceId: voter.Node, Name: clusterview.HostName(store, voter.Node), Status: fleet.AuditIntact}
-		if err == nil {
+		v := fleet.VoterAudit{InstanceId: voter.Node, Name: clusterview.HostName(store, voter.Node)}
+		if err != nil {
+			v.Status = fleet.AuditUnknown
+			v.Reason = fmt.Sprintf("%.500s", err)
+		} else {
 			v.First = resp.First
 			v.Problems = resp.Problems
 			v.MoreProblems = resp.More
-		}
-
-		switch {
-		case err != nil:
-			v.Status = fleet.AuditUnknown
-			v.Reason = fmt.Sprintf("%.500s", err)
-		case !resp.Hash.IsZero() && resp.Hash != head.Hash:
-			v.Status = fleet.AuditDiffers
-			v.Reason = fmt.Sprintf("its audit trail up to Seq %d differs from that of %s",
-				head.Seq, clusterview.HostName(store, h.Self))
-		case len(resp.Problems) > 0:
-			v.Status = fleet.AuditDamaged
-		case resp.Hash.IsZero():
-			v.Status = fleet.AuditUnknown
-			v.Reason = fmt.Sprintf("it no longer has Seq %d", head.Seq)
+			v.Status, v.Reason = h.trailStatus(store, head, resp)
 		}
 		result.Voters = append(result.Voters, v)
 	})
@@ -198,4 +196,19 @@ func (h *Handlers) verify(ctx context.Context, store *state.Store) (*fleet.Verif
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.InstanceId, b.InstanceId))
 	})
 	return result, nil
+}
+
+// trailStatus compares a voter's check of its own trail with this voter's head.
+func (h *Handlers) trailStatus(store *state.Store, head state.Audit, resp *rpc.CheckAuditResponse) (status, reason string) {
+	hasHead := !resp.Hash.IsZero()
+	switch {
+	case hasHead && resp.Hash != head.Hash:
+		return fleet.AuditDiffers, fmt.Sprintf("its audit trail up to Seq %d differs from that of %s",
+			head.Seq, clusterview.HostName(store, h.Self))
+	case len(resp.Problems) > 0:
+		return fleet.AuditDamaged, ""
+	case !hasHead:
+		return fleet.AuditUnknown, fmt.Sprintf("it no longer has Seq %d", head.Seq)
+	}
+	return fleet.AuditIntact, ""
 }

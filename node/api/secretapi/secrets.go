@@ -1,5 +1,10 @@
 package secretapi
 
+// Clients encrypt secrets to a public key, whose private key the voters can decrypt. The keys are
+// numbered, and a change of voters creates the next one. A former voter may have kept the earlier
+// keys, so those are called exposed, as are the secret versions that were encrypted to them.
+// state.SecretKey.Exposed is the number of the newest exposed key.
+
 import (
 	"bytes"
 	"context"
@@ -23,17 +28,16 @@ import (
 // the time that voters wait for each other.
 const keyTime = 6 * time.Second
 
-// DescribeSecretKey returns the signed key with which clients encrypt secrets.
-func (h *Handlers) DescribeSecretKey(ctx context.Context, c *apicall.Call, store *state.Store,
-	_ *fleet.DescribeSecretKeyRequest) (*fleet.DescribeSecretKeyResult, error) {
-	// After a voter change, wait for the new key. If it does not arrive in time, return the current one.
+// awaitSecretKey returns a state whose secret key matches the current voters. If no such key arrives
+// within keyTime, it returns the latest state, which has the old key or none.
+func (h *Handlers) awaitSecretKey(ctx context.Context, c *apicall.Call, store *state.Store) (*state.Store, error) {
 	waitCtx, cancel := context.WithTimeout(ctx, keyTime)
 	defer cancel()
 	for store.SecretKeyDue() && waitCtx.Err() == nil {
 		select {
 		case <-waitCtx.Done():
 		case <-store.WatchSecretKey():
-		case <-store.Abandoned():
+		case <-store.Abandoned(): // a Raft snapshot has replaced the store
 		}
 
 		live, err := h.Control.Read(ctx, c.Stale)
@@ -41,6 +45,16 @@ func (h *Handlers) DescribeSecretKey(ctx context.Context, c *apicall.Call, store
 			return nil, err
 		}
 		store = live.Snapshot()
+	}
+	return store, nil
+}
+
+// DescribeSecretKey returns the signed key with which clients encrypt secrets.
+func (h *Handlers) DescribeSecretKey(ctx context.Context, c *apicall.Call, store *state.Store,
+	_ *fleet.DescribeSecretKeyRequest) (*fleet.DescribeSecretKeyResult, error) {
+	store, err := h.awaitSecretKey(ctx, c, store)
+	if err != nil {
+		return nil, err
 	}
 
 	key := store.SecretKey()
@@ -98,7 +112,8 @@ func (h *Handlers) GetSecrets(_ context.Context, c *apicall.Call, store *state.S
 		read = append(read, fmt.Sprintf("%s (v%d)", name, v.N))
 	}
 
-	// These notes name each version that was read. Setting the outcome suppresses the call's general note.
+	// These audit records name each version that was read. Setting the outcome marks the call as
+	// recorded, so that it gets no general record as well.
 	c.Outcome = fleet.OutcomeSuccess
 	for _, a := range audit.SecretReads(c.Activity(fleet.OutcomeSuccess), read) {
 		c.AddNote(a)
@@ -119,7 +134,7 @@ func (h *Handlers) CompareSecret(_ context.Context, c *apicall.Call, store *stat
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "SHA256 is not a digest")
 	}
-	if !c.Scope.May.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
+	if !mayReadSecret(c, req.Name) {
 		return &fleet.CompareSecretResult{}, nil
 	}
 
@@ -136,11 +151,19 @@ func (h *Handlers) CompareSecret(_ context.Context, c *apicall.Call, store *stat
 	} else {
 		a.Detail["Reason"] = "different value"
 	}
-	if !c.Scope.May.Allows(policy.Request{Operation: entry.DefineOperation + definition.Parameter, Name: req.Name}) {
-		a.Kind = fleet.AuditRead // it cannot be part of a write
+
+	// A comparison usually precedes a write, and is recorded as a change. From a caller who may not
+	// write the secret, it can only be a read.
+	write := policy.Request{Operation: entry.DefineOperation + definition.Parameter, Name: req.Name}
+	if !c.Scope.May.Allows(write) {
+		a.Kind = fleet.AuditRead
 	}
 	c.AddNote(a)
 	return &fleet.CompareSecretResult{Equal: equal}, nil
+}
+
+func mayReadSecret(c *apicall.Call, name string) bool {
+	return c.Scope.May.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: name})
 }
 
 // compareWithExposed reports whether a version repeats the value of one that a former voter could
@@ -148,7 +171,7 @@ func (h *Handlers) CompareSecret(_ context.Context, c *apicall.Call, store *stat
 func (h *Handlers) compareWithExposed(c *apicall.Call, store *state.Store,
 	req *fleet.CompareSecretRequest) (*fleet.CompareSecretResult, error) {
 	key := store.SecretKey()
-	if key == nil || !c.Scope.May.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
+	if key == nil || !mayReadSecret(c, req.Name) {
 		return &fleet.CompareSecretResult{}, nil
 	}
 
@@ -158,8 +181,7 @@ func (h *Handlers) compareWithExposed(c *apicall.Call, store *state.Store,
 	}
 
 	for _, earlier := range store.Definition(definition.Parameter, req.Name).Versions {
-		number, err := strconv.ParseUint(earlier.Attributes[definition.ParameterKey], 10, 32)
-		if err != nil || uint32(number) > key.Exposed { // only secrets have a key
+		if !isExposed(&earlier, key) {
 			continue
 		}
 
@@ -168,7 +190,8 @@ func (h *Handlers) compareWithExposed(c *apicall.Call, store *state.Store,
 			return nil, err
 		}
 		if bytes.Equal(value, exposed) {
-			// Only a match is recorded. A wrong guess is already in the trail as a write.
+			// Only a match is recorded. To test a guess here, the caller must first store it as a
+			// version, so a wrong guess is already in the audit trail as a write.
 			a := c.Activity(fleet.OutcomeSuccess)
 			a.Kind = fleet.AuditRead
 			a.Target = fmt.Sprintf("%s (v%d)", req.Name, v.N)
@@ -178,6 +201,15 @@ func (h *Handlers) compareWithExposed(c *apicall.Call, store *state.Store,
 		}
 	}
 	return &fleet.CompareSecretResult{Compared: true}, nil
+}
+
+// isExposed reports whether a version is a secret that was encrypted to an exposed key.
+func isExposed(v *fleet.DefinitionVersion, current *state.SecretKey) bool {
+	keyNumber, err := strconv.ParseUint(v.Attributes[definition.ParameterKey], 10, 32)
+	if err != nil {
+		return false // the version is not a secret, so it has no key
+	}
+	return uint32(keyNumber) <= current.Exposed
 }
 
 // versionToCompare returns the version that a request names, and its value.
