@@ -45,17 +45,9 @@ Examples:
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete roles",
 		Description: "A role cannot be deleted while an operator or lease holds it.\n\nExample:\n  fleet role rm web-ops" + cmdenv.RequestExits,
 		Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, cmdenv.MinArgs(1), func(env *cmdenv.Env, c *cli.Context) error {
-		for _, name := range c.Args().Slice() {
-			if policy.BuiltIn(strings.ToLower(name)) != nil {
-				return cmdenv.Usagef("%s is a built-in role and cannot be deleted", name)
-			}
-		}
-		return env.WithClient(c, func(api *client.Client) error {
-			return defverbs.DefinitionRm(env, c, api, roleNoun)
-		})
-	})
+	}, cmdenv.MinArgs(1), roleRm)
 
+	// Of the subcommands that all stored definitions share, roles use only "versions".
 	versions := cmdenv.Find(defverbs.DefinitionVerbs(env, roleNoun), "versions")
 	versions.Description = "Lists the newest 100 versions. To read one: fleet role show NAME:VERSION.\n\nExample:\n  fleet role versions web-ops" + cmdenv.RequestExits
 
@@ -63,6 +55,17 @@ Examples:
 		Name: "role", Aliases: []string{"roles"}, Category: cmdenv.CategoryNouns, Usage: "manage roles, which limit what operators can do",
 		Subcommands: []*cli.Command{rolePutCommand(env), ls, show, versions, rm},
 	}
+}
+
+func roleRm(env *cmdenv.Env, c *cli.Context) error {
+	for _, name := range c.Args().Slice() {
+		if policy.BuiltIn(strings.ToLower(name)) != nil {
+			return cmdenv.Usagef("%s is a built-in role and cannot be deleted", name)
+		}
+	}
+	return env.WithClient(c, func(api *client.Client) error {
+		return defverbs.DefinitionRm(env, c, api, roleNoun)
+	})
 }
 
 func roleLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -76,22 +79,25 @@ func roleLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		holders, holdersErr := access.RoleHolders(c.Context, api) // the roles are listed even if this fails
 		t := display.NewTable("NAME", "VERSION", "HOLDERS", "OPERATIONS", "APPROVERS", "DESCRIPTION")
 		for _, role := range all {
-			var operations []string
-			for _, r := range role.Rules {
-				operations = append(operations, r.Operations...)
-			}
-			slices.Sort(operations)
-			operations = slices.Compact(operations)
-
 			held := fmt.Sprint(len(holders[role.Name]))
 			if holdersErr != nil {
 				held = "unknown"
 			}
-			t.Add(role.Name, roleVersion(role), held, strings.Join(operations, ","),
+			t.Add(role.Name, roleVersion(role), held, operationsText(role.Rules),
 				approversText(role.Approvers), display.FirstLine(role.Description))
 		}
 		t.Write(w)
 	}})
+}
+
+// operationsText lists the operations of all rules, sorted and without duplicates.
+func operationsText(rules []fleet.AccessRule) string {
+	var operations []string
+	for _, r := range rules {
+		operations = append(operations, r.Operations...)
+	}
+	slices.Sort(operations)
+	return strings.Join(slices.Compact(operations), ",")
 }
 
 func roleVersion(role *access.Role) string {
@@ -140,12 +146,17 @@ func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, 
 	}
 
 	fmt.Fprintln(w)
-	display.WriteProperties(w, append([]string{"approvers", approversText(role.Approvers)}, termPairs(role.RoleTerms)...)...)
-	if holders, err := access.RoleHolders(c.Context, api); err != nil {
+	pairs := []string{"approvers", approversText(role.Approvers)}
+	pairs = append(pairs, termPairs(role.RoleTerms)...)
+	display.WriteProperties(w, pairs...)
+
+	holders, err := access.RoleHolders(c.Context, api)
+	if err != nil {
 		display.WriteProperties(w, "held by", "unknown: "+err.Error())
-	} else {
-		display.WriteProperties(w, "held by", cmdenv.FirstOf(strings.Join(holders[name], ", "), "nobody"+qualifier))
+		return
 	}
+	heldBy := strings.Join(holders[name], ", ")
+	display.WriteProperties(w, "held by", cmdenv.FirstOf(heldBy, "nobody"+qualifier))
 }
 
 func termPairs(t fleet.RoleTerms) []string {
@@ -158,6 +169,7 @@ func termPairs(t fleet.RoleTerms) []string {
 
 // rulePairs returns alternating labels and values that describe rule i. The text in matches is
 // appended to the "hosts" value, and excluded lists the voters that the rule does not cover.
+// Values can be empty, because display.WriteProperties omits those pairs.
 func rulePairs(i int, r *fleet.AccessRule, matches, excluded string) []string {
 	pairs := []string{fmt.Sprintf("rule %d", i+1), strings.Join(r.Operations, ", ")}
 	if access.ActsOnHosts(r) {
@@ -181,6 +193,7 @@ func rulePairs(i int, r *fleet.AccessRule, matches, excluded string) []string {
 	return pairs
 }
 
+// ruleHosts describes the hosts of a rule. A rule with labels excludes voters unless it sets Voters.
 func ruleHosts(r *fleet.AccessRule) string {
 	text := cmdenv.FirstOf(display.LabelText(r.Labels), "all")
 	if r.Voters || len(r.Labels) == 0 {
@@ -193,15 +206,15 @@ func documentRulePairs(d *fleet.DocumentRule) []string {
 	digests := operator.Map(d.SHA256, func(digest string) string { return fmt.Sprintf("%.12s", digest) })
 	pairs := []string{"  document", d.Name + " (sha256 " + strings.Join(digests, ", ") + ")"}
 
-	var free []string
+	var unrestricted []string
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		if values := d.Parameters[name]; len(values) > 0 {
 			pairs = append(pairs, "    requires", name+"="+strings.Join(values, " or "))
 		} else {
-			free = append(free, name)
+			unrestricted = append(unrestricted, name)
 		}
 	}
-	pairs = append(pairs, "    any value of", strings.Join(free, ", "))
+	pairs = append(pairs, "    any value of", strings.Join(unrestricted, ", "))
 
 	for _, name := range slices.Sorted(maps.Keys(d.Includes)) {
 		pairs = append(pairs, "    includes", fmt.Sprintf("%s (sha256 %.12s)", name, d.Includes[name]))
@@ -211,7 +224,8 @@ func documentRulePairs(d *fleet.DocumentRule) []string {
 
 // roleNames completes the built-in and stored roles, for any flag or argument called ROLE.
 func roleNames(c *cmdenv.Completer, typed string) cmdenv.Completion {
-	r := cmdenv.Choices(policy.BuiltInNames()...)
-	r.Values = append(r.Values, cmdenv.StoredNames(fleet.RoleType)(c, typed).Values...)
-	return r
+	completeStored := cmdenv.StoredNames(fleet.RoleType)
+	completion := cmdenv.Choices(policy.BuiltInNames()...)
+	completion.Values = append(completion.Values, completeStored(c, typed).Values...)
+	return completion
 }

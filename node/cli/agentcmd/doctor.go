@@ -171,7 +171,7 @@ func hostOptions(env *cmdenv.Env, cfg *config.Config, addresses []string) doctor
 
 func examineHost(ctx context.Context, env *cmdenv.Env, o doctor.Options) []doctor.Finding {
 	o.ReadHost(ctx)
-	agent, _ := client.OpenLocal(o.Config.Socket).Status(ctx) // nil if the agent is not running
+	agent, _ := client.OpenLocal(o.Config.Socket).Status(ctx) // empty if the agent is not running
 	o.Binaries = binaryWarnings(ctx, env, agent)
 	return doctor.Examine(ctx, o)
 }

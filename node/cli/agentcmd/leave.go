@@ -50,38 +50,27 @@ func leave(env *cmdenv.Env, c *cli.Context) error {
 	local := env.Local(c)
 	status, err := local.Status(c.Context)
 	if err != nil {
-		dir, left := checkNotLeft(env)
-		if left == nil {
-			return err
-		}
-		fmt.Fprintf(env.Err, "nothing to do: %s\n", left)
-		_, serviceErr := disableService(env, c, dir) // an earlier run may have been interrupted before this step
-		return serviceErr
+		return leaveWithoutAgent(env, c, err)
 	}
 
-	// For a cloned voter, let the agent return its own error.
-	if status.Role != fleet.RoleNameAgent && !enrollment.Moved(status.DataDir, env.Now()) {
+	// A quorum member cannot leave, so fail before the prompt. If its data came from another machine,
+	// it may be only a clone of that member, and the agent has a more specific error for that.
+	isQuorumMember := status.Role != fleet.RoleNameAgent
+	if isQuorumMember && !enrollment.Moved(status.DataDir, env.Now()) {
 		return raftfsm.VoterRemovalError(&fleet.Node{ID: status.InstanceId, Name: status.Name})
 	}
 
-	if !cmdenv.Opt.Yes.Get(c) {
-		running := ""
-		if n := status.OpenInvocations; n > 0 && opt.Force.Get(c) {
-			running = fmt.Sprintf(", cancelling %s running here", display.Count(n, "command"))
-		}
-		question := fmt.Sprintf("%s (%s) will permanently leave fleet %s%s, and its agent will stop. %s stays until fleet uninstall --purge, and the fleet keeps the host's history. Leave the fleet?",
-			status.Name, status.InstanceId, status.FleetName, running, status.DataDir)
-		if err := env.Confirm(question); err != nil {
-			return err
-		}
+	if err := env.ConfirmUnlessYes(c, leaveQuestion(status, opt.Force.Get(c))); err != nil {
+		return err
 	}
 
-	// Leaving hangs up a session that runs this command, and the service must still be disabled.
+	// This command may be running in a fleet session, which leaving hangs up. Catch SIGHUP and discard
+	// it, so that the process survives to disable the service.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
 
-	env.Sent = true
+	env.Sent = true // later errors are not usage errors
 	finished := env.WhileWaiting("waiting for the voters; they first finish any change of the quorum")
 	left, err := local.Leave(c.Context, fleet.LeaveRequest{Force: opt.Force.Get(c)})
 	finished()
@@ -91,12 +80,35 @@ func leave(env *cmdenv.Env, c *cli.Context) error {
 	return finishLeave(env, c, left)
 }
 
+// leaveWithoutAgent handles an agent that does not respond. Leaving stops the agent, so that is
+// expected if the host has already left. Otherwise, it returns agentErr.
+func leaveWithoutAgent(env *cmdenv.Env, c *cli.Context, agentErr error) error {
+	dir, notMemberErr := checkNotLeft(env)
+	if notMemberErr == nil {
+		return agentErr
+	}
+
+	fmt.Fprintf(env.Err, "nothing to do: %s\n", notMemberErr)
+	_, err := disableService(env, c, dir) // an earlier run may have been interrupted before this step
+	return err
+}
+
+func leaveQuestion(status *fleet.LocalStatus, force bool) string {
+	running := ""
+	if force && status.OpenInvocations > 0 {
+		running = fmt.Sprintf(", cancelling %s running here", display.Count(status.OpenInvocations, "command"))
+	}
+	return fmt.Sprintf("%s (%s) will permanently leave fleet %s%s, and its agent will stop. %s stays until fleet uninstall --purge, and the fleet keeps the host's history. Leave the fleet?",
+		status.Name, status.InstanceId, status.FleetName, running, status.DataDir)
+}
+
 // finishLeave disables the service of a host that has left. It prints the result even if that fails.
 func finishLeave(env *cmdenv.Env, c *cli.Context, left *fleet.LeaveResult) error {
 	disabled, serviceErr := disableService(env, c, left.DataDir)
 	printErr := env.Print(c, cmdenv.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
 		service := ""
 		if disabled && serviceErr == nil {
+			// Scripts get the first text, as in earlier releases, and a terminal gets the second.
 			service = env.Wording("stopped, and not started at boot any more", "stopped and disabled")
 		}
 		cancelled := ""
@@ -131,11 +143,11 @@ func disableService(env *cmdenv.Env, c *cli.Context, dataDir string) (bool, erro
 	return setup.DisableService(c.Context, manager, dataDir)
 }
 
-// checkNotLeft returns this host's data directory and, if the host has left its fleet, an error
-// that describes that. The error is nil if the host has not left or the directory is
-// unreadable.
-func checkNotLeft(env *cmdenv.Env) (dir string, left error) {
-	cfg, err := config.Load(config.Sources{File: cmdenv.FirstOf(env.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: env.Getenv})
+// checkNotLeft returns an error if this host has left its fleet, together with its data directory.
+// It returns "" and nil if the host has not left, or if its configuration or directory is unreadable.
+func checkNotLeft(env *cmdenv.Env) (dir string, notMemberErr error) {
+	file := cmdenv.FirstOf(env.Getenv("FLEET_CONFIG"), config.DefaultFile)
+	cfg, err := config.Load(config.Sources{File: file, Getenv: env.Getenv})
 	if err != nil {
 		return "", nil
 	}

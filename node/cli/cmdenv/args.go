@@ -89,7 +89,8 @@ func exactScript(words []string, shell string) (line, useShell string, err error
 	}
 
 	exact := ExactLine(words)
-	if exact != joined && shell == run.Auto {
+	addedPOSIXQuotes := exact != joined
+	if addedPOSIXQuotes && shell == run.Auto {
 		line, useShell = requirePOSIXShell(exact)
 		return line, useShell, nil
 	}
@@ -106,7 +107,8 @@ func requirePOSIXShell(script string) (line, shell string) {
 // guessedScript is CommandLine for ArgsAuto. If the words are ambiguous, it prints its guess.
 func (e *Env) guessedScript(words []string, shell string) (line, useShell string, err error) {
 	joined := strings.Join(words, " ")
-	posix := shell != run.PowerShell && !strings.HasPrefix(joined, "#!")
+	namesInterpreter := strings.HasPrefix(joined, "#!")
+	posix := shell != run.PowerShell && !namesInterpreter
 	guess := guessLine(quoteCode(words, shell), posix)
 	line, err = run.ScriptText([]byte(guess), "the command")
 	if err != nil {
@@ -120,6 +122,7 @@ func (e *Env) guessedScript(words []string, shell string) (line, useShell string
 		})
 	}
 
+	// PowerShell also accepts plain 'quotes', so only an escapedQuote that the guess added rules it out.
 	addedPOSIXQuotes := strings.Count(guess, escapedQuote) > strings.Count(joined, escapedQuote)
 	if addedPOSIXQuotes && shell == run.Auto {
 		line, useShell = requirePOSIXShell(line)
@@ -131,10 +134,15 @@ func (e *Env) guessedScript(words []string, shell string) (line, useShell string
 // escapedQuote is how run.Quote writes a single quote. PowerShell would end the string there.
 const escapedQuote = `'\''`
 
-// shellSpecial matches a word that sh or bash would split, drop, expand or interpret. Its
-// alternatives are: an empty word, a leading # or ~, a ~ in an assignment, whitespace or a
-// metacharacter, a [class], and a brace expansion such as {a,b} or {1..3}.
-var shellSpecial = OnFirstUse("^$|^[#~]|=(.*:)?~|[ \t\n|&;<>()$`\\\\\"'*?]|\\[.+\\]|\\{.*(,|\\.\\.).*\\}")
+// shellSpecial matches a word that sh or bash would split, drop, expand or interpret.
+var shellSpecial = OnFirstUse(strings.Join([]string{
+	`^$`,                        // an empty word
+	`^[#~]`,                     // a comment, or a home directory
+	`=(.*:)?~`,                  // a home directory in an assignment, as in PATH=/bin:~/bin
+	"[ \t\n|&;<>()$`\\\\\"'*?]", // whitespace or a metacharacter
+	`\[.+\]`,                    // a character class, such as [a-z]
+	`\{.*(,|\.\.).*\}`,          // a brace expansion, such as {a,b} or {1..3}
+}, "|"))
 
 // Ambiguous reports whether the exact and the joined form of words differ in meaning.
 // A single word is always a script.
@@ -199,7 +207,7 @@ func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) 
 		if part != words[i] {
 			quotedAt[uint(offset)] = i
 		}
-		offset += len(part) + 1
+		offset += len(part) + len(" ")
 	}
 
 	syntax.Walk(script, func(node syntax.Node) bool {
@@ -218,18 +226,21 @@ func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) 
 // cannot be the name of a program. The program is the first word that is not a wrapper.
 func quotedCommandLine(call *syntax.CallExpr, quotedAt map[uint]int, words []string) (index int, found bool) {
 	for position, arg := range call.Args {
-		if i, quoted := quotedAt[arg.Pos().Offset()]; quoted {
-			// After a wrapper, the word may be the wrapper's own argument, as in: env 'A=b c'.
-			afterWrapper := position > 0
-			isOptionOrVariable := strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")
-			if afterWrapper && isOptionOrVariable {
-				return i, false
+		i, quoted := quotedAt[arg.Pos().Offset()]
+		if !quoted {
+			if slices.Contains(wrappers, path.Base(arg.Lit())) {
+				continue
 			}
-			return i, !mayBeProgram(words[i])
+			return 0, false // this is the program, and it has no added quotes
 		}
-		if !slices.Contains(wrappers, path.Base(arg.Lit())) {
-			break
+
+		// After a wrapper, the word may be the wrapper's own argument, as in: env 'A=b c'.
+		afterWrapper := position > 0
+		isOptionOrVariable := strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")
+		if afterWrapper && isOptionOrVariable {
+			return i, false
 		}
+		return i, !mayBeProgram(words[i])
 	}
 	return 0, false
 }

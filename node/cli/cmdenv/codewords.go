@@ -20,9 +20,16 @@ import (
 	"fleet/node/operator/run"
 )
 
+// Patterns for the names of programs.
+const (
+	shellNames        = `(a|ba|c|da|fi|k|mk|pw|rba|tc|z)?sh|\$SHELL`
+	shellLaunchers    = `su|sg|runuser|flock|script` // they pass the code to a shell
+	otherInterpreters = `psql|python[0-9.]*`
+)
+
 var (
 	// interpreter matches the programs whose -c always takes code.
-	interpreter = OnFirstUse(`^((a|ba|c|da|fi|k|mk|pw|rba|tc|z)?sh|\$SHELL|su|sg|runuser|flock|script|psql|python[0-9.]*)$`)
+	interpreter = OnFirstUse(`^(` + shellNames + `|` + shellLaunchers + `|` + otherInterpreters + `)$`)
 
 	// codeOption matches an interpreter's -c, also among other letters as in bash -lc.
 	codeOption = OnFirstUse(`^(-[a-zA-Z]*c[a-zA-Z]*|--(session-)?command)$`)

@@ -21,17 +21,24 @@ func EscapeCell(s string) string {
 }
 
 // keyForms matches secrets that users pass in place of a file name, and that a "no such file"
-// error would then print. Its alternatives are, in order:
-//
-//   - a join token
-//   - an age key
-//   - a PEM key, whose end may be cut off
-//   - the JSON field "key": "...", also with backslashes before its quotes
-//   - any of those in base64. The prefixes encode the start of compact JSON, indented JSON, a token,
-//     an age key, the comment in an age key file, and PEM.
+// error would then print.
 var keyForms = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`(?s)fleet1_[\w-]+|AGE-SECRET-KEY-[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)|\\?"key\\?"\s*:\s*\\?"[^"]*"` +
-		`|\b(eyJ|ewo|ZmxlZXQx|QUdFLV|IyB|LS0tLS)[\w+/=\r\n\\-]{40,}`)
+	const (
+		joinToken = `fleet1_[\w-]+`
+		ageKey    = `AGE-SECRET-KEY-[\w-]+`
+
+		// The end of a PEM key may be cut off.
+		pemKey = `-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)`
+
+		// The JSON field "key": "..." may have backslashes before its quotes.
+		jsonKey = `\\?"key\\?"\s*:\s*\\?"[^"]*"`
+
+		// Any of those may be in base64. The prefixes encode the start of compact JSON, indented JSON,
+		// a token, an age key, the comment in an age key file, and PEM.
+		base64Prefix = `\b(eyJ|ewo|ZmxlZXQx|QUdFLV|IyB|LS0tLS)`
+		base64Key    = base64Prefix + `[\w+/=\r\n\\-]{40,}`
+	)
+	return regexp.MustCompile(`(?s)` + joinToken + `|` + ageKey + `|` + pemKey + `|` + jsonKey + `|` + base64Key)
 })
 
 // WithoutSecrets redacts keys and tokens from text that may end up in logs.

@@ -156,7 +156,8 @@ func providerFieldText(field sso.Field) string {
 }
 
 func ssoRm(env *cmdenv.Env, c *cli.Context) error {
-	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
+	sorted := slices.Sorted(slices.Values(c.Args().Slice()))
+	names := slices.Compact(sorted)
 	for _, name := range names {
 		if err := sso.CheckName(name); err != nil {
 			return err
