@@ -40,18 +40,19 @@ func (r *run) setEffect(kind entry.Kind, request any) error {
 		Kind:      kind,
 		Body:      fleet.Sum(b),
 	}
-	if kind == entry.KindDefine {
+	switch kind {
+	case entry.KindDefine: // the owner becomes the author of the parameter's new version
 		effect.Operator = r.owner.Name
-	}
-	if kind == entry.KindCreateLease {
+	case entry.KindCreateLease: // the owner becomes the parent of the lease
 		effect.Operator = r.owner.Name
 		effect.Key = r.owner.Keys[0].ID()
 	}
+
 	r.effect = &entry.DerivedEffect{Request: b, Attestation: entry.Attestation{Statement: effect.Encode()}}
 	return nil
 }
 
-// labelChange is the request of a step that adds or removes labels.
+// labelChange is the request of a step that adds or removes labels. SSM calls labels tags.
 type labelChange struct {
 	ResourceType string      `json:"ResourceType"`
 	ResourceID   string      `json:"ResourceId"`
@@ -97,7 +98,8 @@ func (r *run) labelChange(request any) (req labelChange, hosts []fleet.NodeID, _
 	return req, hosts, nil
 }
 
-// createTags labels the next host of step i, because a record has only one effect.
+// createTags labels the next host of step i. A record has only one effect, so it is called once for
+// each host, and the step's count of successes is the index of the next one.
 func (r *run) createTags(i int, s *runbook.Step) {
 	api, request, err := s.Call(r.scope)
 	if err != nil {
@@ -140,38 +142,55 @@ func (r *run) relabel(api string, request any, hostIndex int) (last bool, _ erro
 	})
 
 	if api == runbook.RemoveTags {
-		remove := entry.RemoveTagsFromResourceV1{ResourceType: req.ResourceType, ResourceId: string(n.ID), TagKeys: req.TagKeys}
-		err = r.setEffect(entry.KindRemoveTags, remove)
+		err = r.removeLabels(n, &req, held)
 	} else {
-		held, err = r.holdLabels(held, n, req.Tags, req.Temporary)
-		if err != nil {
-			return false, err
-		}
-		add := entry.AddTagsToResourceV1{ResourceType: req.ResourceType, ResourceId: string(n.ID), Tags: req.Tags}
-		err = r.setEffect(entry.KindAddTags, add)
+		err = r.addLabels(n, &req, held)
 	}
 	if err != nil {
 		return false, err
 	}
-
-	r.e.Run.Labels = held
 	return hostIndex == len(hosts)-1, nil
 }
 
-// holdLabels checks that n has room for tags and, if they are temporary, appends them to held. A label
-// that the host already has permanently is not held, so that it stays after the run.
-func (r *run) holdLabels(held []fleet.HeldLabel, n *fleet.Node, tags []entry.Tag, temporary bool) ([]fleet.HeldLabel, error) {
-	count := len(n.Labels)
+// removeLabels sets the effect that removes labels from n. held lists the temporary labels that the
+// run keeps.
+func (r *run) removeLabels(n *fleet.Node, req *labelChange, held []fleet.HeldLabel) error {
+	remove := entry.RemoveTagsFromResourceV1{ResourceType: req.ResourceType, ResourceId: string(n.ID), TagKeys: req.TagKeys}
+	if err := r.setEffect(entry.KindRemoveTags, remove); err != nil {
+		return err
+	}
+	r.e.Run.Labels = held
+	return nil
+}
+
+// addLabels sets the effect that adds labels to n. held lists the temporary labels that the run keeps,
+// without the new ones.
+func (r *run) addLabels(n *fleet.Node, req *labelChange, held []fleet.HeldLabel) error {
+	if req.Temporary {
+		added, err := r.labelsToHold(n, req.Tags)
+		if err != nil {
+			return err
+		}
+		held = append(held, added...)
+	}
+	if labelCountWith(n, req.Tags) > entry.MaxLabels || len(held) > maxHeld {
+		return fleet.Errorf(fleet.TooLarge, "a host can have %d labels, and a run %d temporary ones", entry.MaxLabels, maxHeld)
+	}
+
+	add := entry.AddTagsToResourceV1{ResourceType: req.ResourceType, ResourceId: string(n.ID), Tags: req.Tags}
+	if err := r.setEffect(entry.KindAddTags, add); err != nil {
+		return err
+	}
+	r.e.Run.Labels = held
+	return nil
+}
+
+// labelsToHold returns those of the temporary tags that the run must remove from n when it ends. A
+// label that the host already has permanently is not among them, so that it stays after the run.
+func (r *run) labelsToHold(n *fleet.Node, tags []entry.Tag) (held []fleet.HeldLabel, _ error) {
 	for _, t := range tags {
 		l := fleet.HeldLabel{Host: n.ID, Key: t.Key, Value: t.Value}
 		value, has := n.Labels[t.Key]
-		if !has {
-			count++
-		}
-		if !temporary {
-			continue
-		}
-
 		if has && value != t.Value {
 			return nil, fleet.Errorf(fleet.Conflict, "%s already has the label %s=%s, which a temporary label would lose",
 				n.Name, t.Key, value)
@@ -181,11 +200,18 @@ func (r *run) holdLabels(held []fleet.HeldLabel, n *fleet.Node, tags []entry.Tag
 			held = append(held, l)
 		}
 	}
-
-	if count > entry.MaxLabels || len(held) > maxHeld {
-		return nil, fleet.Errorf(fleet.TooLarge, "a host can have %d labels, and a run %d temporary ones", entry.MaxLabels, maxHeld)
-	}
 	return held, nil
+}
+
+// labelCountWith returns how many labels n has once tags are added.
+func labelCountWith(n *fleet.Node, tags []entry.Tag) int {
+	count := len(n.Labels)
+	for _, t := range tags {
+		if _, has := n.Labels[t.Key]; !has {
+			count++
+		}
+	}
+	return count
 }
 
 // ParseAccessRequest parses and validates the access request in a signal.
@@ -194,8 +220,11 @@ func ParseAccessRequest(req *entry.SignalV1) (*fleet.AccessRequest, error) {
 	if err := wire.StrictJSON([]byte(req.Content), access); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "invalid request for access: %v", err)
 	}
-	if most := int64(entry.MaxLeaseLife / time.Second); access.Seconds < 1 || access.Seconds > most {
-		return nil, fleet.Errorf(fleet.Invalid, "a lease must last from 1 second to %d days", most/(24*3600))
+
+	const secondsPerDay = 24 * 60 * 60
+	maxSeconds := int64(entry.MaxLeaseLife / time.Second)
+	if access.Seconds < 1 || access.Seconds > maxSeconds {
+		return nil, fleet.Errorf(fleet.Invalid, "a lease must last from 1 second to %d days", maxSeconds/secondsPerDay)
 	}
 	return access, nil
 }
@@ -207,8 +236,9 @@ func (r *run) issueLease(req *entry.SignalV1) error {
 		return err
 	}
 
+	// The state has times in Unix nanoseconds, but the request takes seconds.
 	until := r.in.Stamp/int64(time.Second) + access.Seconds
-	if r.owner.Until != 0 {
+	if ownerExpires := r.owner.Until != 0; ownerExpires {
 		until = min(until, r.owner.Until/int64(time.Second))
 	}
 	return r.setEffect(entry.KindCreateLease, entry.CreateLeaseV1{

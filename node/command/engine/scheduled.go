@@ -47,17 +47,11 @@ func (r *run) startScheduled() (bool, error) {
 	r.bindVersion(version)
 	r.load()
 
-	// A freeze excuses a missed run only if it already applied when the run was due.
 	frozen := r.freezeReason()
-	skippedByFreeze := frozen != "" && runs == 1
-	if skippedByFreeze && missed {
-		skippedByFreeze = BlockingFreeze(r.View, r.e.Name, due) != ""
-	}
-
 	switch {
 	case r.Paused(fleet.WindowType, r.e.Name):
 		r.setFinalStatus(fleet.ExecutionSkipped, "the window is paused"+earlierRunsSuffix(runs))
-	case skippedByFreeze:
+	case frozen != "" && r.freezeCausedSkip(due, missed, runs):
 		r.setFinalStatus(fleet.ExecutionSkipped, frozen)
 	case missed:
 		r.endAsMissed(runs)
@@ -65,6 +59,21 @@ func (r *run) startScheduled() (bool, error) {
 		r.begin()
 	}
 	return true, nil
+}
+
+// freezeCausedSkip reports whether a change freeze, which applies now or applied at due, is the reason
+// to record. runs is how many scheduled runs the record covers, and due is the time of the last one.
+// A missed run raises a warning, which an unrelated freeze must not hide.
+func (r *run) freezeCausedSkip(due time.Time, missed bool, runs int) bool {
+	if !missed {
+		return true
+	}
+	if runs > 1 {
+		return false // the earlier runs may have been due before the freeze began
+	}
+
+	// A freeze explains a missed run only if it already applied when the run was due.
+	return BlockingFreeze(r.View, r.e.Name, due) != ""
 }
 
 // tooLate reports whether the run that was scheduled for due can no longer start: its cutoff has

@@ -42,8 +42,9 @@ var ErrLeftFleet = errors.New("this host is no longer in the fleet")
 // backoff returns the delay before attempt tries+1 of a report. chance (0 to 1) scales it from
 // half to the full delay, so that hosts that lost contact together do not retry together.
 func backoff(tries int, kind fleet.Kind, chance float64) time.Duration {
+	const maxDoubledTries = 7 // later attempts are at the maximum anyway, and the shift would eventually overflow
 	d := maxBackoff
-	if tries < 8 { // later attempts are at the maximum anyway, and the shift would eventually overflow
+	if tries <= maxDoubledTries {
 		d = min(maxBackoff, firstBackoff<<(tries-1))
 	}
 	switch kind {
@@ -91,19 +92,15 @@ func (r *Runner) report(ctx context.Context) {
 		}
 		r.takeAcked(waiting)
 
-		// Start the attempts that are due, and find out when the next one is.
-		untilNext := time.Hour // if none is scheduled; a new result ends the wait
-		for k, p := range waiting {
-			wait := time.Until(p.due)
-			switch {
-			case p.busy: // its report is in flight
-			case wait > 0:
-				untilNext = min(untilNext, wait)
-			case inFlight < maxReports && !stopping:
-				p.busy = true
-				inFlight++
-				go func() { answers <- r.send(ctx, k) }() // awaited below
-			}
+		freeSlots := maxReports - inFlight
+		if stopping {
+			freeSlots = 0
+		}
+		due, untilNext := dueReports(waiting, freeSlots)
+		for _, k := range due {
+			waiting[k].busy = true
+			inFlight++
+			go func() { answers <- r.send(ctx, k) }() // awaited below
 		}
 		if stopping && inFlight == 0 {
 			return
@@ -120,6 +117,23 @@ func (r *Runner) report(ctx context.Context) {
 	}
 }
 
+// dueReports returns up to limit results to send now, and the time until another one becomes due.
+func dueReports(waiting map[journal.Key]*pending, limit int) (due []journal.Key, untilNext time.Duration) {
+	untilNext = time.Hour // if none is scheduled; a new result ends the wait
+	for k, p := range waiting {
+		if p.busy {
+			continue
+		}
+		if wait := time.Until(p.due); wait > 0 {
+			untilNext = min(untilNext, wait)
+		} else if len(due) < limit {
+			due = append(due, k)
+		}
+	}
+	return due, untilNext
+}
+
+// takeFresh returns the results that were queued for reporting since the last call.
 func (r *Runner) takeFresh() []journal.Key {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -181,17 +195,20 @@ func (r *Runner) isReportAbandoned(e *journal.Entry, failure error) bool {
 func (r *Runner) handleAnswer(waiting map[journal.Key]*pending, a reportAnswer) {
 	p := waiting[a.key]
 	p.busy = false
-	if a.err == nil && !a.gone {
-		a.err = r.cfg.Journal.Acknowledge(a.key, a.index)
-		if r.stopIfJournalFailed(a.err) {
+	if a.err != nil {
+		r.scheduleReportRetry(a.key, p, a.err)
+		return
+	}
+
+	if !a.gone {
+		err := r.cfg.Journal.Acknowledge(a.key, a.index)
+		if r.stopIfJournalFailed(err) {
 			return
 		}
-	}
-	if a.err != nil {
-		p.tries++
-		p.due = time.Now().Add(backoff(p.tries, fleet.KindOf(a.err), rand.Float64()))
-		r.cfg.Logger.Warn("failed to report result", "command", a.key.Command, "tries", p.tries, "err", a.err)
-		return
+		if err != nil {
+			r.scheduleReportRetry(a.key, p, err)
+			return
+		}
 	}
 
 	delete(waiting, a.key)
@@ -207,6 +224,13 @@ func (r *Runner) handleAnswer(waiting map[journal.Key]*pending, a reportAnswer) 
 	r.cfg.Logger.Debug("result acknowledged", "command", a.key.Command, "index", a.index)
 }
 
+func (r *Runner) scheduleReportRetry(k journal.Key, p *pending, cause error) {
+	p.tries++
+	delay := backoff(p.tries, fleet.KindOf(cause), rand.Float64())
+	p.due = time.Now().Add(delay)
+	r.cfg.Logger.Warn("failed to report result", "command", k.Command, "tries", p.tries, "err", cause)
+}
+
 // maintainJournal sets the start time of a re-created journal once fleet time is known, and
 // compacts the journal periodically.
 func (r *Runner) maintainJournal(ctx context.Context) {
@@ -214,29 +238,42 @@ func (r *Runner) maintainJournal(ctx context.Context) {
 	var compactedSize int64
 	for {
 		wait := compactCheck
-		now, known := r.cfg.Clock.FleetTime()
-		if r.cfg.Journal.Origin() == 0 {
+		now, timeKnown := r.cfg.Clock.FleetTime()
+		if needsStartTime := r.cfg.Journal.Origin() == 0; needsStartTime {
 			wait = retryDelay // retry soon: the host accepts no commands until this succeeds
-			if known {
-				if err := r.cfg.Journal.Begin(now.UnixNano()); err != nil && !r.stopIfJournalFailed(err) {
-					r.cfg.Logger.Warn("failed to start new journal", "err", err)
-				}
+			if timeKnown {
+				r.beginJournal(now)
 			}
 		}
 
+		// A journal can still be large after a compaction, so it must double before another early one.
 		size := r.cfg.Journal.Size()
 		outgrown := size > compactAbove && size > 2*compactedSize
 		due := outgrown || time.Since(compactedAt) >= compactEvery
-		if known && due {
-			if err := r.cfg.Journal.Compact(now.UnixNano()); err != nil && !r.stopIfJournalFailed(err) {
-				r.cfg.Logger.Warn("failed to compact journal", "err", err)
-			}
+		if timeKnown && due {
+			r.compactJournal(now)
 			compactedAt = time.Now()
 			compactedSize = r.cfg.Journal.Size()
 		}
 
 		if !sleep.For(ctx, wait) {
 			return
+		}
+	}
+}
+
+func (r *Runner) beginJournal(now time.Time) {
+	if err := r.cfg.Journal.Begin(now.UnixNano()); err != nil {
+		if stopped := r.stopIfJournalFailed(err); !stopped {
+			r.cfg.Logger.Warn("failed to start new journal", "err", err)
+		}
+	}
+}
+
+func (r *Runner) compactJournal(now time.Time) {
+	if err := r.cfg.Journal.Compact(now.UnixNano()); err != nil {
+		if stopped := r.stopIfJournalFailed(err); !stopped {
+			r.cfg.Logger.Warn("failed to compact journal", "err", err)
 		}
 	}
 }

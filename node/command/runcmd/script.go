@@ -70,7 +70,7 @@ type scriptInputs struct {
 	env     []string
 	shell   string // defaults to shellAuto
 	desktop bool   // on Windows, use PowerShell 5.1 even if 7 is installed
-	keeper  string // see Task.RunScript
+	keeper  string // the name by which a restarted agent finds the process; see Task.RunScript
 }
 
 func parseScriptInputs(s *document.Step) (scriptInputs, error) {
@@ -122,20 +122,22 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 
 // mergeEnv merges a command's own variables into the base environment. The command's take precedence.
 func mergeEnv(base, own []string, system string) []string {
-	same := func(name string) string { return name }
-	if system == "windows" { // variable names are case-insensitive
-		same = strings.ToUpper
+	nameOf := func(variable string) string {
+		name, _, _ := strings.Cut(variable, "=")
+		if system == "windows" { // variable names are case-insensitive
+			return strings.ToUpper(name)
+		}
+		return name
 	}
 
-	names := make(map[string]bool, len(own))
+	overridden := make(map[string]bool, len(own))
 	for _, s := range own {
-		name, _, _ := strings.Cut(s, "=")
-		names[same(name)] = true
+		overridden[nameOf(s)] = true
 	}
 
 	all := make([]string, 0, len(base)+len(own))
 	for _, s := range base {
-		if name, _, _ := strings.Cut(s, "="); !names[same(name)] {
+		if !overridden[nameOf(s)] {
 			all = append(all, s)
 		}
 	}
@@ -191,7 +193,9 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 func (t *Task) processSpec(args, ownEnv []string, timeout time.Duration) process.Spec {
 	env := t.Env
 	windows := runtime.GOOS == "windows"
-	if windows { // installers add their programs to the machine's search path
+	if windows {
+		// Installers add their programs to the machine's search path. AccountEnv supplies that path
+		// only if Env has none, so remove the step's.
 		env = slices.DeleteFunc(slices.Clone(env), func(v string) bool {
 			return strings.HasPrefix(v, "PATH=") || strings.HasPrefix(v, "PATHEXT=")
 		})
@@ -227,9 +231,9 @@ func (t *Task) runProcess(ctx context.Context, spec process.Spec) Outcome {
 func startFailureOutcome(ctx context.Context, err error) Outcome {
 	switch {
 	case ctx.Err() != nil:
-		return StoppedOutcome(ctx, -1)
+		return StoppedOutcome(ctx, noExitCode)
 	case errors.Is(err, process.ErrLost):
-		return Outcome{State: fleet.Interrupted, Code: -1, Reason: err.Error()}
+		return Outcome{State: fleet.Interrupted, Code: noExitCode, Reason: err.Error()}
 	}
 	return failed("%v", err)
 }
@@ -248,14 +252,19 @@ var (
 	powerShellPaths = []string{"/usr/bin/pwsh", "/usr/local/bin/pwsh", "/opt/microsoft/powershell/7/pwsh", "/snap/bin/pwsh"}
 )
 
-// interpreter returns the command line that runs the script at path.
+// interpreter returns the command line that runs the script at path. If PowerShell or bash is not
+// installed, it returns the arguments along with the error, so that tests can check them on any system.
 func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 	switch {
 	case in.powerShell(goos) && goos == "windows":
 		shell, err := in.findWindowsPowerShell()
-		// Set the encoding on the command line. It cannot be prepended to the script, because
-		// PowerShell requires "param" and "using" statements to come first.
-		return process.PowerShellArgs(shell, "& "+process.PowerShellQuote(path), false), err
+
+		// Call the script with the & operator instead of -File, so that PowerShellArgs can first set
+		// the output encoding. That cannot be prepended to the script, because PowerShell requires
+		// "param" and "using" statements to come first.
+		const withTerminal = false
+		call := "& " + process.PowerShellQuote(path)
+		return process.PowerShellArgs(shell, call, withTerminal), err
 	case in.powerShell(goos):
 		shell, err := firstFile("PowerShell", powerShellPaths)
 		return []string{shell, "-NoLogo", "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass", "-File", path}, err
