@@ -6,14 +6,24 @@ package enrollment
 
 import "context"
 
+// Parts of the patterns in featureRules.
 const (
-	digestName = `[0-9a-f]{64}`
-	uuidName   = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
-	storeName  = `quorum(\.new|\.damaged|\.retired(-[A-Z2-7]{8})?)?`
+	digestName     = `[0-9a-f]{64}`
+	uuidName       = `[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`
+	hostIDName     = `mi-[0-9a-f]{17}`
+	dateName       = `\d{4}-\d\d-\d\d`
+	hookScriptName = `(before|after|health)\.(sh|ps1)`
+
+	// storeName matches a voter's Raft directory, and variants such as quorum.retired-ABCD2345.
+	storeName = `quorum(\.new|\.damaged|\.retired(-[A-Z2-7]{8})?)?`
+
+	softwarePackageDir = `packages/[0-9a-f]{16}/`
+	hardeningScanPath  = `hardening/[\w.-]+`
+	fetchedContentPath = `(stored/(set-)?|hardening/)` + digestName
 )
 
 // A startupRule covers a file that the agent checks before it starts. A damaged file is replaced
-// with its spare, or else rebuilt. If neither works, the user gets the remedy.
+// with its spare (a second copy), or else rebuilt. If neither works, the user gets the remedy.
 type startupRule struct {
 	name string
 
@@ -24,8 +34,8 @@ type startupRule struct {
 	required func(in *inspection) bool
 
 	rebuild func(ctx context.Context, in *inspection, name string) error // nil if that is impossible
-	remedy  func(in *inspection) string
-	stops   Impact
+	remedy  func(in *inspection) string                                  // what the user should do if the file is not repaired
+	stops   Impact                                                       // what does not work until then; by default, only a feature
 }
 
 // startupRules are applied in order, because later files are checked against earlier ones.
@@ -33,8 +43,9 @@ var startupRules = []startupRule{
 	{name: "FORMAT", check: checkFormat, required: always, rebuild: rewriteFormat, remedy: retryRepairHint, stops: StopsAgent},
 	{name: "fleet.json", check: checkFleet, required: always, rebuild: deriveFleet, remedy: joinAgainHint, stops: StopsAgent},
 
-	// Only a join token can vouch for a new trust.json. Without its floor, a former voter could
-	// supply an old version that still lists it.
+	// trust.json lists the voters, and its old versions stay validly signed. It is not fetched again
+	// automatically, because a former voter could supply an old version that still lists it. The user
+	// must provide a join token, which names the oldest version to accept.
 	{name: "trust.json", check: checkTrust, required: always, remedy: joinAgainHint, stops: StopsAgent},
 	{name: "keys/agent.key", check: checkAgentKey, required: always, remedy: replaceHostHint, stops: StopsAgent},
 	{name: "peers.json", check: checkJSON, required: always, rebuild: forgetPeers, remedy: retryRepairHint},
@@ -80,6 +91,7 @@ type featureRule struct {
 	loss string
 }
 
+// Common values of featureRule.outcome.
 const (
 	fetchedAgain = "fleet fetches it again when it is needed"
 	otherCopies  = "fleet uses the copies on other hosts"
@@ -92,40 +104,74 @@ var featureRules = []featureRule{
 	{pattern: `ports\.nft`, check: validPortRules, loss: "its port rules until their associations run again"},
 	{pattern: `patch/state\.json`, check: validJSON, loss: "its patch history, its holds and any unfinished installation"},
 	{pattern: `patch/published\.json`, check: validJSON, loss: "the dates of the package indexes from its peers"},
-	{pattern: `packages/[0-9a-f]{16}/state\.json`, check: validJSON, loss: "that it installed this software package"},
+	{pattern: softwarePackageDir + `state\.json`, check: validJSON, loss: "that it installed this software package"},
 	{pattern: `account-notes/` + digestName, check: checkNotBlank, loss: "an account's earlier expiry date or group"},
 
 	{pattern: `parameters\.sealed|associations/record`, check: checkNotBlank, outcome: fetchedAgain},
 	{pattern: `associations/(list|recording-policies)`, check: checkMsgpack, outcome: fetchedAgain},
 	{pattern: `associations/job-[0-9a-f]{32,64}`, check: checkDigestName, outcome: fetchedAgain},
-	{pattern: `(stored/(set-)?|hardening/)` + digestName, check: checkNotZeroed, outcome: fetchedAgain},
+	{pattern: fetchedContentPath, check: checkNotZeroed, outcome: fetchedAgain},
 	{pattern: `(blob|quorum/history)/` + digestName, check: checkDigestName, outcome: otherCopies},
 	{pattern: `(blob|quorum/history)/pack-` + digestName, check: checkNotBlank, outcome: otherCopies},
-	{pattern: `once-runs/mi-[0-9a-f]{17}`, check: checkMsgpack, outcome: otherCopies},
-	{pattern: `session-index/\d{4}-\d\d-\d\d\..+`, check: checkNotZeroed, outcome: "this voter no longer lists the sessions in it"},
-	{pattern: `(recordings|session-spool)/` + uuidName + `(\.summary)?`, check: checkNotZeroed, outcome: "this copy of the session is lost"},
-	{pattern: `associations/runs-[0-9a-f]{32,64}`, check: checkMsgpack, outcome: `the association runs again; a "once" association uses its receipt, or waits for fleet state run`},
-	{pattern: `facts/(reports|index|index-\d{6})\.db`, check: checkNotZeroed, outcome: "the voter rebuilds it from the hosts' reports, but may lose inventory history"},
-	{pattern: `hardening/[\w.-]+\.json`, check: validJSON, outcome: "the host is unknown until the next scan"},
-	{pattern: `hardening/[\w.-]+\.xml`, check: checkNotBlank, outcome: "the next scan replaces it"},
-	{pattern: `secret-files/` + digestName, check: checkNotZeroed, outcome: "checks of other files may print its secrets until its file step runs again"},
-	{pattern: `loaded-files/` + digestName, check: checkNotBlank, outcome: "its file step reloads or restarts the service once more"},
+	{pattern: `once-runs/` + hostIDName, check: checkMsgpack, outcome: otherCopies},
+	{
+		pattern: `session-index/` + dateName + `\..+`,
+		check:   checkNotZeroed,
+		outcome: "this voter no longer lists the sessions in it",
+	},
+	{
+		pattern: `(recordings|session-spool)/` + uuidName + `(\.summary)?`,
+		check:   checkNotZeroed,
+		outcome: "this copy of the session is lost",
+	},
+	{
+		pattern: `associations/runs-[0-9a-f]{32,64}`,
+		check:   checkMsgpack,
+		outcome: `the association runs again; a "once" association uses its receipt, or waits for fleet state run`,
+	},
+	{
+		pattern: `facts/(reports|index|index-\d{6})\.db`,
+		check:   checkNotZeroed,
+		outcome: "the voter rebuilds it from the hosts' reports, but may lose inventory history",
+	},
+	{pattern: hardeningScanPath + `\.json`, check: validJSON, outcome: "the host is unknown until the next scan"},
+	{pattern: hardeningScanPath + `\.xml`, check: checkNotBlank, outcome: "the next scan replaces it"},
+	{
+		pattern: `secret-files/` + digestName,
+		check:   checkNotZeroed,
+		outcome: "checks of other files may print its secrets until its file step runs again",
+	},
+	{
+		pattern: `loaded-files/` + digestName,
+		check:   checkNotBlank,
+		outcome: "its file step reloads or restarts the service once more",
+	},
 	{pattern: spareDir + `/` + floorPrefix + `.+|associations/ran-[0-9a-f]{32}`, outcome: "only its name matters"},
 	{pattern: spareDir + `/`, check: checkNotBlank, outcome: "the agent copies the original again when it starts"},
 	{pattern: `quorum/audit/`, check: checkNotZeroed, outcome: "the voter repairs its audit trail from the other voters"},
-	{pattern: `quorum/snapshots/`, check: checkNotZeroed, outcome: "the voter uses an earlier snapshot, or reports that it cannot vote"},
+	{
+		pattern: `quorum/snapshots/`,
+		check:   checkNotZeroed,
+		outcome: "the voter uses an earlier snapshot, or reports that it cannot vote",
+	},
 
 	// See inspection.checkStore. A voter with a repaired log could forget what it acknowledged.
-	{pattern: storeName + `/(raft\.db|store\.uuid|probe|fenced|older-copy|(audit|history|snapshots)/)`, outcome: "it is never repaired"},
+	{
+		pattern: storeName + `/(raft\.db|store\.uuid|probe|fenced|older-copy|(audit|history|snapshots)/)`,
+		outcome: "it is never repaired",
+	},
 
-	{pattern: `unconfirmed|patch/has-snapshot|hardening/[\w.-]+\.running|reloads/` + digestName, outcome: "only its existence matters"},
-	{pattern: `packages/[0-9a-f]{16}/`, outcome: "an install step replaces a package whose scripts are damaged"},
+	{
+		pattern: `unconfirmed|patch/has-snapshot|` + hardeningScanPath + `\.running|reloads/` + digestName,
+		outcome: "only its existence matters",
+	},
+	{pattern: softwarePackageDir, outcome: "an install step replaces a package whose scripts are damaged"},
 
 	{pattern: `journal\.(new|size)|reserve(\.probe)?|fleet\.sock(\.apps)?|upgrade\.json\.(tmp|lock)`, outcome: scratch},
-	{pattern: `reserve\.inodes/|associations/(before|after|health)\.(sh|ps1)`, outcome: scratch},
+	{pattern: `reserve\.inodes/|associations/` + hookScriptName, outcome: scratch},
 	{pattern: `blob/tmp-\d+-\d+|partials/` + digestName, outcome: scratch},
 	{pattern: `facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`, outcome: scratch},
-	{pattern: `(stored/(set-)?|hardening/)` + digestName + `\.partial|stored/\.fleet-partial-[0-9a-f]{24}~`, outcome: scratch},
-	{pattern: `patch/((before|after|health)\.(sh|ps1)|finish\.json|lock|holder|progress|patch\.reason)`, outcome: scratch},
+	{pattern: fetchedContentPath + `\.partial|stored/\.fleet-partial-[0-9a-f]{24}~`, outcome: scratch},
+	{pattern: `patch/(` + hookScriptName + `|finish\.json|lock|holder|progress|patch\.reason)`, outcome: scratch},
 	{pattern: `work/(local-)?[0-9a-f]{32}(/|\.restart.*|\..+/)`, outcome: scratch},
 }

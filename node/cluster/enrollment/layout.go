@@ -31,13 +31,22 @@ func ownPattern() string {
 	for _, rule := range featureRules {
 		patterns = append(patterns, rule.pattern)
 	}
+	return exactlyOneOf(patterns...)
+}
+
+// exactlyOneOf returns a regular expression for the names that match one of the patterns in full.
+func exactlyOneOf(patterns ...string) string {
 	return `^(` + strings.Join(patterns, "|") + `)$`
 }
 
 // sharedDir matches the subdirectories that may predate fleet, and so can contain the user's
 // files next to fleet's. Ownership is checked for each entry inside them.
-var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|hardening|once-runs|packages|partials|reloads|` +
-	`secret-files|loaded-files|account-notes|patch|recordings|session-spool|session-index|stored|work|` + storeName + `)$`)
+var sharedDir = lazyregexp.New(exactlyOneOf(
+	"keys", "associations", "blob", "facts", "hardening", "once-runs",
+	"packages", "partials", "reloads", "secret-files", "loaded-files", "account-notes",
+	"patch", "recordings", "session-spool", "session-index", "stored", "work",
+	storeName,
+))
 
 // temporary matches DIR/.NAME-DIGITS, which private.Beside leaves if a crash interrupts the
 // replacement of DIR/NAME.
@@ -63,18 +72,23 @@ func ownsEntry(dir string, entry fs.DirEntry) bool {
 // directory has neither.
 func Contents(dataDir string) (own, others []string, err error) {
 	err = fs.WalkDir(os.DirFS(dataDir), ".", func(name string, entry fs.DirEntry, err error) error {
-		switch {
-		case errors.Is(err, fs.ErrNotExist):
+		if errors.Is(err, fs.ErrNotExist) {
 			return nil
-		case err != nil:
+		}
+		if err != nil {
 			return err
-		case name == ".", entry.IsDir() && sharedDir.MatchString(name):
+		}
+		if name == "." || (entry.IsDir() && sharedDir.MatchString(name)) {
 			return nil // its entries are sorted one by one
-		case ownsEntry(path.Dir(name), entry):
+		}
+
+		if ownsEntry(path.Dir(name), entry) {
 			own = append(own, name)
-		case name != "lost+found":
+		} else if name != "lost+found" { // that belongs to the file system, not to the user
 			others = append(others, name)
 		}
+
+		// Any other directory counts as a single entry.
 		if entry.IsDir() {
 			return fs.SkipDir
 		}
@@ -122,6 +136,8 @@ func removeEntry(parent *os.Root, parentName string, entry fs.DirEntry) error {
 		return nil
 	}
 
+	// Enter first tries to remove the directory, and opens it only if it is not empty. So dir is
+	// also nil if that removal succeeded.
 	dir, err := rmtree.Enter(parent, name)
 	if dir == nil {
 		return ignoreKept(err)
@@ -190,7 +206,8 @@ func refuseCollisions(dataDir string) error {
 
 	for _, name := range slices.Concat(own, others) {
 		reserved := ownPath.MatchString(name) || ownPath.MatchString(name+"/")
-		if reserved && !strings.HasPrefix(name, "fleet.sock") {
+		isAgentSocket := strings.HasPrefix(name, "fleet.sock")
+		if reserved && !isAgentSocket {
 			taken := filepath.Join(dataDir, name)
 			return fleet.Errorf(fleet.Conflict, "%s already exists, and fleet needs that name for its own data", taken).
 				WithHint("give fleet its own directory: --data-dir %s", filepath.Join(dataDir, "fleet"))

@@ -1,5 +1,11 @@
 package scheduler
 
+// This file computes the warnings about scheduled work that "fleet status" shows. Most follow from
+// the replicated state, such as the past runs of a maintenance window, so every voter can report them.
+//
+// The others concern jobs. A job is one thing that the leader has to do, such as starting a window or
+// continuing a run. While a job keeps failing, the leader holds its error in memory as an obstacle.
+
 import (
 	"cmp"
 	"context"
@@ -17,9 +23,9 @@ import (
 )
 
 const (
-	stuckAfter   = 30 * time.Second
-	overdueAfter = 2 * time.Minute
-	maxWarnings  = 10 // per warning code
+	stuckAfter   = 30 * time.Second // how long a job can keep failing without a warning
+	overdueAfter = 2 * time.Minute  // how late a window can be without a warning
+	maxWarnings  = 10               // per warning code
 )
 
 // checkedWindows caches expensive checks, because every status request, metrics scrape and
@@ -48,9 +54,9 @@ func (all *warnings) add(next fleet.Warning) {
 	}
 }
 
-// current returns the warnings that follow from the state, and the jobs that were due well before now.
-// It refreshes the cache if necessary.
-func (c *checkedWindows) current(fsm *raftfsm.FSM, now time.Time, stamp int64) (warnings, []job) {
+// refresh updates the cache if necessary. It returns the warnings that follow from the state, and the
+// jobs that are overdue. now is the wall clock time, and stamp is fleet time in Unix nanoseconds.
+func (c *checkedWindows) refresh(fsm *raftfsm.FSM, now time.Time, stamp int64) (warnings, []job) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -120,10 +126,11 @@ func newestFirst(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Cr
 // repeatedSkipReason returns why a window skipped its last two scheduled runs, unless that has ended.
 func repeatedSkipReason(v state.View, d *fleet.Definition, now time.Time) string {
 	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool {
-		return !e.Scheduled() || v.SourceOf(&e.Execution) == nil
+		return !e.Scheduled() || v.SourceOf(&e.Execution) == nil // started manually, or its version of the window is gone
 	})
 	slices.SortFunc(runs, newestFirst)
-	if len(runs) < 2 || runs[0].Status != fleet.ExecutionSkipped || runs[1].Status != fleet.ExecutionSkipped {
+	skippedTwice := len(runs) >= 2 && runs[0].Status == fleet.ExecutionSkipped && runs[1].Status == fleet.ExecutionSkipped
+	if !skippedTwice {
 		return ""
 	}
 	if !blocksNextRun(v, d, now) {
@@ -136,7 +143,7 @@ func repeatedSkipReason(v state.View, d *fleet.Definition, now time.Time) string
 func blocksNextRun(v state.View, d *fleet.Definition, now time.Time) bool {
 	window, calendar, err := engine.Calendar(v, d.Newest())
 	if err != nil {
-		return true
+		return true // a window that cannot be read cannot run either
 	}
 	if v.Paused(d.Type, d.Name) || len(window.Tasks) == 0 {
 		return true
@@ -155,7 +162,7 @@ func (s *Scheduler) approvalWarnings() (all warnings) {
 	in := engine.Input{Time: s.host.Now().UnixNano(), Stamp: s.host.Stamp().UnixNano()}
 	for _, e := range v.OpenExecutions() {
 		if _, approvers := raftfsm.Awaited(v, &e.Execution); approvers == nil {
-			continue
+			continue // the run is not waiting for an approval
 		}
 		if err := engine.RequestProblem(v, e, in); err != nil {
 			all.add(warning.ApprovalBlocked.With(e.ID[:8], err))
@@ -175,12 +182,10 @@ func (s *Scheduler) approvalWarnings() (all warnings) {
 
 // FleetWarnings reports runs that were missed, were skipped or cannot continue.
 func (s *Scheduler) FleetWarnings() []fleet.Warning {
-	all, overdue := s.checked.current(s.host.FSM(), s.host.Now(), s.host.Stamp().UnixNano())
+	all, overdue := s.checked.refresh(s.host.FSM(), s.host.Now(), s.host.Stamp().UnixNano())
 	stuck := s.stuckJobs(overdue)
 
-	// A job sets at most one of these fields, depending on its kind.
-	name := func(j job) string { return j.window + j.execution + j.association + j.parent }
-	byName := func(a, b job) int { return cmp.Compare(name(a), name(b)) }
+	byName := func(a, b job) int { return cmp.Compare(a.name(), b.name()) }
 	for _, j := range slices.SortedFunc(maps.Keys(stuck), byName) {
 		if j.association == "" {
 			all.add(stuckWarning(j, stuck[j]))
@@ -196,6 +201,10 @@ func (s *Scheduler) FleetWarnings() []fleet.Warning {
 	return append(all, s.approvalWarnings()...)
 }
 
+// name returns the name of the job's window or association, or the ID of its run. A job has at most
+// one of them.
+func (j job) name() string { return cmp.Or(j.window, j.execution, j.association, j.parent) }
+
 // stuckJobs returns the jobs to warn about, each with its reason.
 func (s *Scheduler) stuckJobs(overdue []job) map[job]error {
 	s.mu.Lock()
@@ -203,7 +212,9 @@ func (s *Scheduler) stuckJobs(overdue []job) map[job]error {
 
 	stuck := map[job]error{}
 	for j, o := range s.obstacles {
-		if time.Since(o.since) >= stuckAfter && !errors.Is(o.err, errSettling) {
+		// A new leader first gives the hosts time to report, which is not a failure.
+		waitsForHosts := errors.Is(o.err, errSettling)
+		if time.Since(o.since) >= stuckAfter && !waitsForHosts {
 			stuck[j] = o.err
 		}
 	}
@@ -222,7 +233,7 @@ func (s *Scheduler) stuckJobs(overdue []job) map[job]error {
 func stuckWarning(j job, reason error) fleet.Warning {
 	what := "window " + j.window + " cannot start"
 	if j.window == "" {
-		what = "run " + j.execution + j.parent + " cannot continue"
+		what = "run " + j.name() + " cannot continue"
 	}
 	if errors.Is(reason, engine.ErrPostponed) {
 		return warning.WindowPostponed.With(what, reason)
