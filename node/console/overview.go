@@ -24,28 +24,25 @@ var overviewRoutes = []Route{
 	read("overview.hosts", overviewReadHosts),
 	read("overview.patches", overviewReadPatches),
 	read("overview.compliance", overviewReadCompliance),
-	read("overview.patchesOn", func(ctx context.Context, c *caller, req overviewDay) (*overviewTally, error) {
-		return overviewCount(patching.VerdictsOn(ctx, c.api, req.Day))
-	}),
-	read("overview.complianceOn", func(ctx context.Context, c *caller, req overviewDay) (*overviewTally, error) {
-		return overviewCount(compliance.ByHostOn(ctx, c.api, req.Day))
-	}),
+	read("overview.patchesOn", overviewReadPatchesOn),
+	read("overview.complianceOn", overviewReadComplianceOn),
 	read("overview.associations", overviewReadAssociations),
 	read("overview.runs", overviewReadRuns),
 	read("overview.runbooks", overviewReadRunbooks),
 	read("overview.commands", overviewReadCommands),
 	read("overview.upcoming", func(ctx context.Context, c *caller, _ none) ([]windows.Occurrence, error) {
-		return windows.Next(ctx, c.api, "", time.Now(), overviewUpcoming)
+		const allWindows = ""
+		return windows.Next(ctx, c.api, allWindows, time.Now(), overviewUpcoming)
 	}),
 }
 
 const (
-	overviewUpcoming  = 3
-	overviewMaxLabels = 200
-	overviewMaxSet    = 500
+	overviewUpcoming  = 3   // upcoming runs of maintenance windows
+	overviewMaxLabels = 200 // label keys, and also warning codes
+	overviewMaxSet    = 500 // length of a node set's text
 )
 
-// overviewSetsOf converts each list of host names to a node set.
+// overviewSetsOf converts each list of host names to a node set, such as "web[1-3]".
 func overviewSetsOf(names map[string][]string) map[string]hostSet {
 	sets := map[string]hostSet{}
 	for key, list := range names {
@@ -76,9 +73,13 @@ func overviewReadHosts(ctx context.Context, c *caller, req struct{ Label string 
 		return overviewHosts{}, err
 	}
 
-	h := overviewHosts{States: map[string][]int{}, ReadsAll: access.ReadsAll()}
+	h := overviewHosts{
+		Values:   overviewLabelValues(all, req.Label),
+		States:   map[string][]int{},
+		Labels:   first(overviewLabelKeys(all), overviewMaxLabels),
+		ReadsAll: access.ReadsAll(),
+	}
 	names := map[string][]string{} // by state
-	keys := map[string]bool{}
 	for i, n := range all {
 		name := cmp.Or(n.Name, string(n.InstanceId))
 		h.IDs = append(h.IDs, n.InstanceId)
@@ -91,22 +92,36 @@ func overviewReadHosts(ctx context.Context, c *caller, req struct{ Label string 
 		}
 		h.States[state] = append(h.States[state], i)
 		names[state] = append(names[state], name)
-
-		for key := range n.Labels {
-			keys[key] = true
-		}
-		if value, ok := n.Labels[req.Label]; ok {
-			h.Values = append(h.Values, req.Label+"="+value)
-		} else if req.Label != "" {
-			h.Values = append(h.Values, "")
-		}
 	}
 
 	slices.Sort(h.Warnings)
 	h.Warnings = first(slices.Compact(h.Warnings), overviewMaxLabels)
-	h.Labels = first(slices.Sorted(maps.Keys(keys)), overviewMaxLabels)
 	h.Sets = overviewSetsOf(names)
 	return h, nil
+}
+
+// overviewLabelKeys returns the sorted keys of all labels that the hosts have.
+func overviewLabelKeys(hosts []fleet.NodeView) []string {
+	keys := map[string]bool{}
+	for _, n := range hosts {
+		for key := range n.Labels {
+			keys[key] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(keys))
+}
+
+// overviewLabelValues returns KEY=VALUE for each host, or "" for a host without that label. An empty
+// key requests no label, and gives no values.
+func overviewLabelValues(hosts []fleet.NodeView, key string) (values []string) {
+	for _, n := range hosts {
+		if value, ok := n.Labels[key]; ok {
+			values = append(values, key+"="+value)
+		} else if key != "" {
+			values = append(values, "")
+		}
+	}
+	return values
 }
 
 // overviewTally counts hosts by verdict.
@@ -178,7 +193,7 @@ func overviewReadCompliance(ctx context.Context, c *caller, _ none) (overviewCom
 		return overviewCompliance{}, err
 	}
 
-	r := overviewCompliance{overviewNewVerdicts(), operator.Map(list, complianceRuleOf)}
+	r := overviewCompliance{overviewVerdicts: overviewNewVerdicts(), Rules: operator.Map(list, complianceRuleOf)}
 	for id, verdict := range compliance.ByHost(list) {
 		r.Tally.add(verdict)
 		r.States[verdict] = append(r.States[verdict], id)
@@ -188,16 +203,32 @@ func overviewReadCompliance(ctx context.Context, c *caller, _ none) (overviewCom
 
 type overviewDay struct{ Day string }
 
-// overviewCount counts the verdicts of a past day. It returns nil for a day without data.
-func overviewCount(verdicts map[fleet.NodeID]string, err error) (*overviewTally, error) {
-	if verdicts == nil {
+func overviewReadPatchesOn(ctx context.Context, c *caller, req overviewDay) (*overviewTally, error) {
+	verdicts, err := patching.VerdictsOn(ctx, c.api, req.Day)
+	if err != nil {
 		return nil, err
+	}
+	return overviewCount(verdicts), nil
+}
+
+func overviewReadComplianceOn(ctx context.Context, c *caller, req overviewDay) (*overviewTally, error) {
+	verdicts, err := compliance.ByHostOn(ctx, c.api, req.Day)
+	if err != nil {
+		return nil, err
+	}
+	return overviewCount(verdicts), nil
+}
+
+// overviewCount counts the verdicts of a past day. It returns nil for a day without data.
+func overviewCount(verdicts map[fleet.NodeID]string) *overviewTally {
+	if verdicts == nil {
+		return nil
 	}
 	t := &overviewTally{}
 	for _, verdict := range verdicts {
 		t.add(verdict)
 	}
-	return t, nil
+	return t
 }
 
 type overviewAssociation struct {
@@ -217,18 +248,24 @@ func overviewReadAssociations(ctx context.Context, c *caller, _ none) (a overvie
 		return a, err
 	}
 	a.Unhealthy = operator.Map(all, func(v fleet.AssociationView) overviewAssociation {
-		return overviewAssociation{v.Name, v.Problem, v.Paused, v.Hosts}
+		return overviewAssociation{Name: v.Name, Problem: v.Problem, Paused: v.Paused, Hosts: v.Hosts}
 	})
 
-	a.FailedOn, err = associations.FailedHosts(ctx, c.api, all)
-	slices.Sort(a.FailedOn)
-	a.FailedOn = slices.Compact(a.FailedOn)
-	return a, err
+	failedOn, err := associations.FailedHosts(ctx, c.api, all)
+	if err != nil {
+		return a, err
+	}
+	slices.Sort(failedOn)
+	a.FailedOn = slices.Compact(failedOn)
+	return a, nil
 }
 
 func overviewReadRunbooks(ctx context.Context, c *caller, _ none) ([]runbookRunRow, error) {
 	all, err := runbooks.Troubled(ctx, c.api)
-	return operator.Map(all, func(v fleet.RunbookView) runbookRunRow { return runbookRunRowOf(*v.Last) }), err
+	if err != nil {
+		return nil, err
+	}
+	return operator.Map(all, func(v fleet.RunbookView) runbookRunRow { return runbookRunRowOf(*v.Last) }), nil
 }
 
 // overviewRun is the newest run of a window.
@@ -241,9 +278,12 @@ type overviewRun struct {
 
 func overviewReadRuns(ctx context.Context, c *caller, _ none) ([]overviewRun, error) {
 	all, err := windows.Troubled(ctx, c.api)
+	if err != nil {
+		return nil, err
+	}
 	return operator.Map(all, func(v fleet.WindowView) overviewRun {
-		return overviewRun{v.Name, v.Last.Reason, v.Last.Status, v.Last.Due, v.Last.Hosts}
-	}), err
+		return overviewRun{Window: v.Name, Reason: v.Last.Reason, Status: v.Last.Status, Due: v.Last.Due, Hosts: v.Last.Hosts}
+	}), nil
 }
 
 type overviewCommand struct {
@@ -258,8 +298,11 @@ type overviewCommands struct {
 
 func overviewReadCommands(ctx context.Context, c *caller, _ none) (overviewCommands, error) {
 	failed, more, err := run.FailedSince(ctx, c.api, time.Now().Add(-24*time.Hour))
+	if err != nil {
+		return overviewCommands{}, err
+	}
 	rows := operator.Map(failed, func(cmd ssm.Command) overviewCommand {
 		return overviewCommand{ID: cmd.CommandId, Title: cmp.Or(cmd.Comment, cmd.DocumentName), Sent: cmd.RequestedDateTime}
 	})
-	return overviewCommands{Failed: rows, More: more}, err
+	return overviewCommands{Failed: rows, More: more}, nil
 }

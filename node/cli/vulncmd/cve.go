@@ -60,6 +60,8 @@ Example:
 // ratings are the values of --severity: critical, high, medium and low.
 var ratings = advisory.Severities[:4]
 
+// fetchExposure returns the vulnerabilities of the selected hosts, and prints notes about the advisory
+// data. If req names a CVE, the result has exactly one vulnerability, even if no host is affected.
 func fetchExposure(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
 	if req.Only, err = selectedHosts(env, c, api); err != nil {
@@ -71,7 +73,8 @@ func fetchExposure(env *cmdenv.Env, c *cli.Context, api *client.Client,
 
 	var dates []string
 	for release, at := range r.DataUntil {
-		dates = append(dates, release+" until "+time.Unix(0, at.Nanos()).UTC().Format(time.DateOnly))
+		newest := time.Unix(0, at.Nanos()).UTC()
+		dates = append(dates, release+" until "+newest.Format(time.DateOnly))
 	}
 	slices.Sort(dates)
 	if env.ErrTTY && len(dates) > 0 {
@@ -81,10 +84,12 @@ func fetchExposure(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	return r, nil
 }
 
-// noteUnknown groups the hosts by their reason.
+// noteUnknown lists the hosts that cannot be assessed, with one line for each reason.
 func noteUnknown(env *cmdenv.Env, unknown []fleet.UnknownFacts) {
 	const maxReasons = 10
-	var reasons []string
+	const hostListWidth = 200
+
+	var reasons []string // in order of first appearance
 	hosts := map[string][]string{}
 	for _, u := range unknown {
 		why := cmp.Or(u.Problem, "offline or not reporting; the last report is used")
@@ -98,7 +103,8 @@ func noteUnknown(env *cmdenv.Env, unknown []fleet.UnknownFacts) {
 	}
 
 	for _, why := range reasons[:min(len(reasons), maxReasons)] {
-		env.Say("unknown: " + display.Truncate(nodeset.Fold(hosts[why]), 200) + ": " + why)
+		hostList := display.Truncate(nodeset.Fold(hosts[why]), hostListWidth)
+		env.Say("unknown: " + hostList + ": " + why)
 	}
 	if len(reasons) > maxReasons {
 		env.Say(fmt.Sprintf("%d hosts are unknown; -o json lists all", len(unknown)))
@@ -113,16 +119,26 @@ func exitIfStrict(c *cli.Context, r *fleet.DescribeExposureResult) error {
 	return nil
 }
 
-func yes(is bool) string {
+func yesOrBlank(is bool) string {
 	if is {
 		return "yes"
 	}
 	return ""
 }
 
+// isRatedBelow reports whether a severity is lower than minimum. It is false if either is empty, so
+// --severity never hides an unrated vulnerability.
+func isRatedBelow(severity, minimum string) bool {
+	if severity == "" || minimum == "" {
+		return false
+	}
+	// Severities are ordered from the highest down.
+	return slices.Index(advisory.Severities, severity) > slices.Index(advisory.Severities, minimum)
+}
+
 func cveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	level := slices.Index(ratings, strings.ToLower(opt.Severity.Get(c)))
-	if opt.Severity.IsSet(c) && level < 0 {
+	minSeverity := strings.ToLower(opt.Severity.Get(c))
+	if opt.Severity.IsSet(c) && !slices.Contains(ratings, minSeverity) {
 		return operator.UnknownValue("severity", opt.Severity.Get(c), ratings...)
 	}
 
@@ -132,12 +148,12 @@ func cveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	r.Vulnerabilities = slices.DeleteFunc(r.Vulnerabilities, func(v fleet.Vulnerability) bool {
-		// Severities are ordered from the highest down. Unrated vulnerabilities pass this filter.
-		belowLevel := level >= 0 && v.Severity != "" && slices.Index(advisory.Severities, v.Severity) > level
-		return belowLevel || (opt.Fixable.Get(c) && !cves.Fixable(&v))
+		return isRatedBelow(v.Severity, minSeverity) || (opt.Fixable.Get(c) && !cves.Fixable(&v))
 	})
+
 	matching := len(r.Vulnerabilities)
 	if !opt.Accepted.Get(c) {
+		// Hosts counts only the affected hosts on which the risk is not accepted.
 		acceptedEverywhere := func(v fleet.Vulnerability) bool { return v.Hosts == 0 }
 		r.Vulnerabilities = slices.DeleteFunc(r.Vulnerabilities, acceptedEverywhere)
 	}
@@ -151,32 +167,36 @@ func cveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 }
 
 func printVulnerabilities(env *cmdenv.Env, c *cli.Context, r *fleet.DescribeExposureResult) error {
-	t := newTable("CVE", "EXPLOITED", "SEVERITY", "HOSTS", "STATUS", "PACKAGES", "SUMMARY")
-	for _, v := range r.Vulnerabilities {
-		status := fleet.ExposureCounts(v.ByStatus)
-		if v.Accepted > 0 {
-			status = display.JoinNonEmpty(", ", status, fmt.Sprint(v.Accepted, " accepted"))
-		}
-		packages := strings.Join(v.Packages, " ")
-		t = append(t, []string{v.CVE, yes(v.Exploited), v.Severity, strconv.Itoa(v.Hosts), status, packages, v.Summary})
-	}
+	const packagesWidth, summaryWidth = 30, 60
+	headings := []string{"CVE", "EXPLOITED", "SEVERITY", "HOSTS", "STATUS", "PACKAGES", "SUMMARY"}
 
 	// Unlike the table, CSV has a row for each unknown host, and no shortened cells.
-	withUnknown := slices.Clone(t)
+	shortened := newTable(headings...)
+	csv := newTable(headings...)
+	for _, v := range r.Vulnerabilities {
+		packages := strings.Join(v.Packages, " ")
+		csv = append(csv, vulnerabilityRow(&v, packages, v.Summary))
+
+		shortPackages := display.Truncate(packages, packagesWidth)
+		shortSummary := display.Truncate(v.Summary, summaryWidth)
+		shortened = append(shortened, vulnerabilityRow(&v, shortPackages, shortSummary))
+	}
 	for _, u := range r.Unknown {
+		const hostCount = "1"
 		summary := u.Name + ": " + query.UnknownCause(u)
-		withUnknown = append(withUnknown, []string{"", "", "", "1", string(fleet.ExposureUnknown), "", summary})
+		csv = append(csv, []string{"", "", "", hostCount, string(fleet.ExposureUnknown), "", summary})
 	}
 
 	names := operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE })
-	return printWithCSV(env, c, withUnknown, cmdenv.Result{Value: r, Names: names, Table: func(w io.Writer) {
-		const packagesColumn, summaryColumn = 5, 6
-		for _, row := range t[1:] {
-			row[packagesColumn] = display.Truncate(row[packagesColumn], 30)
-			row[summaryColumn] = display.Truncate(row[summaryColumn], 60)
-		}
-		t.write(w)
-	}})
+	return printWithCSV(env, c, csv, cmdenv.Result{Value: r, Names: names, Table: shortened.write})
+}
+
+func vulnerabilityRow(v *fleet.Vulnerability, packages, summary string) []string {
+	status := fleet.ExposureCounts(v.ByStatus)
+	if v.Accepted > 0 {
+		status = display.JoinNonEmpty(", ", status, fmt.Sprint(v.Accepted, " accepted"))
+	}
+	return []string{v.CVE, yesOrBlank(v.Exploited), v.Severity, strconv.Itoa(v.Hosts), status, packages, summary}
 }
 
 func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -191,20 +211,12 @@ func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	v := r.Vulnerabilities[0]
 
 	folded, perHost := findingTables(v, r.Unknown)
-	var affected []string
-	for _, f := range v.Findings {
-		if !f.Accepted {
-			affected = append(affected, f.Hosts...)
-		}
-	}
-
-	slices.SortFunc(affected, nodeset.Compare)
-	err = printWithCSV(env, c, perHost, cmdenv.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
+	printErr := printWithCSV(env, c, perHost, cmdenv.Result{Value: r, Names: affectedHosts(&v), Table: func(w io.Writer) {
 		display.WriteProperties(w,
 			"cve", v.CVE,
 			"summary", v.Summary,
 			"severity", v.Severity,
-			"exploited", yes(v.Exploited),
+			"exploited", yesOrBlank(v.Exploited),
 			"hosts", tally(r),
 			"accepted", v.Acceptance)
 		if len(v.Findings) > 0 {
@@ -216,7 +228,19 @@ func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		}
 	}})
 	noteUnknown(env, r.Unknown)
-	return cmp.Or(err, exitIfStrict(c, r))
+	return cmp.Or(printErr, exitIfStrict(c, r))
+}
+
+// affectedHosts returns the sorted names of the hosts that have v, unless its risk is accepted there.
+func affectedHosts(v *fleet.Vulnerability) []string {
+	var affected []string
+	for _, f := range v.Findings {
+		if !f.Accepted {
+			affected = append(affected, f.Hosts...)
+		}
+	}
+	slices.SortFunc(affected, nodeset.Compare)
+	return slices.Compact(affected)
 }
 
 // findingTables returns the table with a row for each finding, and the one for CSV, which has a
@@ -264,5 +288,6 @@ func tally(r *fleet.DescribeExposureResult) string {
 	if v.Accepted > 0 {
 		text += fmt.Sprintf(", %d accepted", v.Accepted)
 	}
-	return fmt.Sprintf("%s, %d not affected, %d unknown", text, r.Hosts-v.Hosts-v.Accepted-unknown, unknown)
+	notAffected := r.Hosts - v.Hosts - v.Accepted - unknown
+	return fmt.Sprintf("%s, %d not affected, %d unknown", text, notAffected, unknown)
 }
