@@ -90,8 +90,16 @@ func (q *queryRun) insertAssessed(h *AssociationState) error {
 	}
 
 	// nullif stores a zero value as NULL.
-	const insert = `INSERT INTO "` + assessedTable + `"(node_id, Name, Version, Revision, Status, Severity, Since, Reason, Changes, LastCorrected, Corrections, RecurringDrift)
-VALUES(?, ?, nullif(?, 0), nullif(?, ''), ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, 0), ?, ?)`
+	const insert = `
+		INSERT INTO "` + assessedTable + `"(
+			node_id, Name, Version, Revision,
+			Status, Severity, Since, Reason,
+			Changes, LastCorrected, Corrections, RecurringDrift
+		) VALUES(
+			?, ?, nullif(?, 0), nullif(?, ''),
+			?, ?, nullif(?, 0), nullif(?, ''),
+			nullif(?, ''), nullif(?, 0), ?, ?
+		)`
 	return q.db.run(insert, nil,
 		string(h.InstanceId), h.Name, int64(h.Version), h.Revision,
 		string(h.Status), h.Severity, since, h.Reason,

@@ -222,9 +222,14 @@ func (q *queryRun) readManagers(o *packageOrder) error {
 	}
 
 	// A host can have a few packages of a foreign format, so take the majority of a sample.
-	return q.db.run(`SELECT node, (SELECT Manager FROM
-	(SELECT Manager FROM has_application JOIN row_application USING ("row id") WHERE "host id" = id LIMIT 31)
-GROUP BY 1 ORDER BY count(*) DESC) FROM host WHERE `+q.onlyHostsCondition(), func(s *sqlite3.Stmt) error {
+	const sampleOfHost = `
+		SELECT Manager
+		FROM has_application JOIN row_application USING ("row id")
+		WHERE "host id" = id
+		LIMIT 31`
+	const mostCommon = `SELECT Manager FROM (` + sampleOfHost + `) GROUP BY 1 ORDER BY count(*) DESC`
+	managerByHost := `SELECT node, (` + mostCommon + `) FROM host WHERE ` + q.onlyHostsCondition()
+	return q.db.run(managerByHost, func(s *sqlite3.Stmt) error {
 		o.ofHost[s.ColumnText(0)] = s.ColumnText(1)
 		return nil
 	})

@@ -54,7 +54,7 @@ func (q *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time)
 	}
 
 	types := slices.Sorted(maps.Keys(q.asked))
-	needsReports := len(types) > 0 || q.readsReportView()
+	needsReports := len(types) > 0 || q.readsReportView() // if not, no host can be unknown
 	tracked, err := q.assessPastDay(r, needsReports)
 	if err != nil {
 		return err
@@ -157,8 +157,10 @@ func (q *queryRun) applyPatchProblems(u *fleet.UnknownFacts, h hostState, scan p
 // applyDoubts marks a host with a current report as unknown if its associations, exposure or
 // hardening could not be assessed.
 func (q *queryRun) applyDoubts(u *fleet.UnknownFacts) {
-	if why := q.unassessed[u.InstanceId]; why != "" && q.asked[inventoryspec.AssociationType] && u.Problem == "" {
-		u.Problem = why
+	readsAssociations := q.asked[inventoryspec.AssociationType]
+	associationProblem := q.unassessed[u.InstanceId]
+	if readsAssociations && associationProblem != "" && u.Problem == "" {
+		u.Problem = associationProblem
 		u.Current = true
 	}
 
@@ -173,12 +175,13 @@ func (q *queryRun) applyDoubts(u *fleet.UnknownFacts) {
 // combine returns the oldest capture time and the first problem among the types.
 func (h hostState) combine(types []string) partState {
 	all := partState{Captured: h.made}
+	if h.parts == nil {
+		return all // the host has never reported, so it is unknown anyway
+	}
+
 	for _, typ := range types {
 		p, ok := h.parts[typ]
 		if !ok {
-			if h.parts == nil {
-				continue // the host is unknown anyway
-			}
 			p.Problem = whyNotReported(typ)
 		}
 		all.Captured = min(all.Captured, p.Captured)
@@ -210,9 +213,16 @@ func (q *queryRun) hostStates(types []string, now time.Time, tracked day) (map[f
 	for _, typ := range types {
 		quoted = append(quoted, sqlite3.Quote(typ))
 	}
+
+	// The result has a row for each host and type. A host that has none of the types still has one row.
+	query := `
+		SELECT node_id, made, type, captured, problem
+		FROM "all hosts" n
+		JOIN host ON id = n.host
+		LEFT JOIN part ON part.host = id AND type IN (` + strings.Join(quoted, ", ") + `)`
+
 	hosts := map[fleet.NodeID]hostState{}
-	err := q.db.run(`SELECT node_id, made, type, captured, problem FROM "all hosts" n JOIN host ON id = n.host
-LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", func(s *sqlite3.Stmt) error {
+	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		id, made := fleet.NodeID(s.ColumnText(0)), s.ColumnInt64(1)
 		if _, ok := hosts[id]; !ok {
 			fresh := now.Sub(time.Unix(0, made)) <= maxReportAge
@@ -233,13 +243,20 @@ func (q *queryRun) scans() (map[fleet.NodeID]partState, error) {
 		return scans, nil
 	}
 
-	// The third column is why the scan is unusable. An older agent, which sends no ScanFormat,
-	// mentions a failed refresh only in its notes.
-	query := `SELECT node, OperationEndTime, coalesce("Unknown", Stale, CASE
-	WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
-	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount,
-	Snapshot, SnapshotTime, SnapshotRequested
-FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE ` + q.dayCondition() + " AND " + q.onlyHostsCondition()
+	// This expression gives the reason why a scan is unusable, or NULL. An older agent, which sends no
+	// ScanFormat, mentions a failed refresh only in its notes.
+	const whyUnusable = `coalesce("Unknown", Stale, CASE
+		WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
+		WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes
+	END)`
+	query := `
+		SELECT node, OperationEndTime, ` + whyUnusable + `, ExecutionId,
+			MissingCount + FailedCount, Snapshot, SnapshotTime, SnapshotRequested
+		FROM has_patch_summary h
+		JOIN row_patch_summary USING ("row id")
+		JOIN host ON id = "host id"
+		WHERE ` + q.dayCondition() + ` AND ` + q.onlyHostsCondition()
+
 	snapshots := newCurrentSnapshots(q.q.Store)
 	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		var (

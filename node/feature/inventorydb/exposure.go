@@ -35,6 +35,7 @@ var containers = []string{
 	"rkt", "wsl", "proot", "pouch", "oci", "container-other",
 }
 
+// exposedHost has the facts about one host that matching needs.
 type exposedHost struct {
 	key  int64 // in the table "all hosts"
 	id   fleet.NodeID
@@ -42,7 +43,7 @@ type exposedHost struct {
 
 	platform, version string
 	container         bool
-	uname, build      string
+	uname, build      string      // the release and the build of the running kernel
 	repositories      [][2]string // the name and the file of each
 	images            []int       // indexes of exposure.images
 	class             *hostClass  // nil if there is no data for the host
@@ -73,14 +74,17 @@ type exposed struct {
 	advisory.Package
 	upstream string // the name of the source package
 	release  advisory.Release
-	running  string // installedCode, runningKernel, or the programs that run a replaced package
 	findings []advisory.Finding
 	hosts    hostSet
+
+	// running names what executes this version, as shown to users in the column Running. For a
+	// replaced package, that is the list of programs to restart.
+	running string
 }
 
-// Values of exposed.running.
+// The text of the column Running for packages that were not replaced.
 const (
-	installedCode = ""
+	installedCode = "" // the findings are in the files on disk, whether or not they run
 	runningKernel = "kernel"
 )
 
@@ -146,7 +150,7 @@ func (q *queryRun) computeExposure(cve string, onlyExploited bool, now time.Time
 // query needs CISA's catalog, a problem with it applies to all hosts.
 func (x *exposure) reportDoubts(needsCatalog bool) {
 	for _, typ := range exposureTypes {
-		x.asked[typ] = true
+		x.queryRun.asked[typ] = true // a host that does not report this type is unknown too
 	}
 	for _, h := range x.hosts {
 		if needsCatalog {
@@ -159,40 +163,74 @@ func (x *exposure) reportDoubts(needsCatalog bool) {
 // allRows is an SQL condition that is always true.
 const allRows = "1"
 
-// eachRow calls take for each row of a table that meets the SQL condition where. The requested
-// columns start at index 1.
+// eachRow calls take for each row of an inventory table that meets the SQL condition where, with
+// the host that reported it. The requested columns start at index 1.
 func (x *exposure) eachRow(table, columns, where string, take func(*exposedHost, *sqlite3.Stmt)) error {
-	sql := fmt.Sprintf(`SELECT n.host, %s FROM "all hosts" n CROSS JOIN main.has_%s h ON h."host id" = n.host JOIN main.row_%[2]s USING ("row id") WHERE %s AND %s`,
-		columns, table, x.dayCondition(), where)
+	// row_TABLE stores each distinct row once, and has_TABLE links it to its hosts.
+	sql := `
+		SELECT n.host, ` + columns + `
+		FROM "all hosts" n
+		CROSS JOIN main.has_` + table + ` h ON h."host id" = n.host
+		JOIN main.row_` + table + ` USING ("row id")
+		WHERE ` + x.dayCondition() + ` AND ` + where
+
 	return x.db.run(sql, func(s *sqlite3.Stmt) error {
-		take(x.hosts[x.index[s.ColumnInt64(0)]], s)
+		hostKey := s.ColumnInt64(0)
+		take(x.hosts[x.index[hostKey]], s)
 		return nil
 	})
 }
 
 // readHosts fills in x.hosts. It attempts every read, and returns the first error.
 func (x *exposure) readHosts() error {
+	listErr := x.listHosts()
+	platformErr := x.readPlatforms()
+	containerErr := x.findContainers()
+	kernelErr := x.readRunningKernels()
+	repositoryErr := x.readRepositories()
+	return cmp.Or(listErr, platformErr, containerErr, kernelErr, repositoryErr)
+}
+
+// listHosts adds an entry to x.hosts for each host that has reported its inventory.
+func (x *exposure) listHosts() error {
 	// A host that has never reported has a negative key.
-	err := x.db.run(`SELECT host, node_id, node FROM "all hosts" WHERE host > 0 ORDER BY host`, func(s *sqlite3.Stmt) error {
+	const sql = `SELECT host, node_id, node FROM "all hosts" WHERE host > 0 ORDER BY host`
+	return x.db.run(sql, func(s *sqlite3.Stmt) error {
 		h := &exposedHost{key: s.ColumnInt64(0), id: fleet.NodeID(s.ColumnText(1)), name: s.ColumnText(2)}
 		x.index[h.key] = len(x.hosts)
 		x.hosts = append(x.hosts, h)
 		return nil
 	})
+}
 
-	platformErr := x.eachRow("instance", "coalesce(PlatformId, PlatformName), PlatformVersion", allRows, func(h *exposedHost, s *sqlite3.Stmt) {
+func (x *exposure) readPlatforms() error {
+	const columns = "coalesce(PlatformId, PlatformName), PlatformVersion"
+	return x.eachRow("instance", columns, allRows, func(h *exposedHost, s *sqlite3.Stmt) {
 		h.platform, h.version = s.ColumnText(1), s.ColumnText(2)
 	})
-	systemErr := x.eachRow("system", "Virtualization", allRows, func(h *exposedHost, s *sqlite3.Stmt) {
+}
+
+func (x *exposure) findContainers() error {
+	const columns = "Virtualization"
+	return x.eachRow("system", columns, allRows, func(h *exposedHost, s *sqlite3.Stmt) {
 		h.container = slices.Contains(containers, s.ColumnText(1))
 	})
-	kernelErr := x.eachRow("kernel", "Release, Build", "Running", func(h *exposedHost, s *sqlite3.Stmt) {
+}
+
+func (x *exposure) readRunningKernels() error {
+	const columns = "Release, Build"
+	const onlyRunning = "Running" // a boolean column
+	return x.eachRow("kernel", columns, onlyRunning, func(h *exposedHost, s *sqlite3.Stmt) {
 		h.uname, h.build = s.ColumnText(1), s.ColumnText(2)
 	})
-	repositoryErr := x.eachRow("repository", "Name, File", allRows, func(h *exposedHost, s *sqlite3.Stmt) {
-		h.repositories = append(h.repositories, [2]string{s.ColumnText(1), s.ColumnText(2)})
+}
+
+func (x *exposure) readRepositories() error {
+	const columns = "Name, File"
+	return x.eachRow("repository", columns, allRows, func(h *exposedHost, s *sqlite3.Stmt) {
+		name, file := s.ColumnText(1), s.ColumnText(2)
+		h.repositories = append(h.repositories, [2]string{name, file})
 	})
-	return cmp.Or(err, platformErr, systemErr, kernelErr, repositoryErr)
 }
 
 // classify puts hosts with the same release and update channels in one class. A host without
@@ -202,7 +240,8 @@ func (x *exposure) classify() error {
 	bySettings := map[string]placement{} // a cache, because many hosts have the same settings
 
 	for i, h := range x.hosts {
-		// The keys of both maps are quoted, or a host could imitate the key of others and choose their class.
+		// Hosts report these values themselves. Without quotes, a host could craft values that give
+		// the same key as those of other hosts, and so choose their class. placeHost quotes its key too.
 		settings := fmt.Sprintf("%q %q %q", h.platform, h.version, h.repositories)
 		placed, ok := bySettings[settings]
 		if !ok {
@@ -279,7 +318,13 @@ func (x *exposure) markUnknown(hosts hostSet, why string) {
 
 // requirePackages marks a host as unknown if it lists no package in its release's format.
 func (x *exposure) requirePackages() error {
-	sql := `SELECT 1 FROM main.has_application h CROSS JOIN main.row_application USING ("row id") WHERE "host id" = ? AND Manager = ? AND ` + x.dayCondition() + " LIMIT 1"
+	sql := `
+		SELECT 1
+		FROM main.has_application h
+		CROSS JOIN main.row_application USING ("row id")
+		WHERE "host id" = ? AND Manager = ? AND ` + x.dayCondition() + `
+		LIMIT 1`
+
 	for _, h := range x.hosts {
 		if h.class == nil {
 			continue
@@ -318,6 +363,7 @@ func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
 	return findings
 }
 
+// add records the findings of a package on some hosts of a class, unless either list is empty.
 func (x *exposure) add(c *hostClass, p advisory.Package, running string, findings []advisory.Finding, hosts hostSet) {
 	if len(findings) > 0 && hosts.count() > 0 {
 		upstream, _ := p.Upstream()
@@ -336,16 +382,19 @@ func (x *exposure) add(c *hostClass, p advisory.Package, running string, finding
 // readAcceptances finds the CVEs whose risk an operator has accepted, and on which hosts.
 func (x *exposure) readAcceptances(now time.Time) {
 	x.acceptances = map[string]*acceptance{}
-	if x.at != nil { // today's decisions do not excuse a past day
-		return
+	if x.at != nil {
+		return // the query is about a past day, to which today's acceptances do not apply
 	}
 
 	store := x.q.Store
-	byLabels := map[string]hostSet{}
+	byLabels := map[string]hostSet{} // acceptances with the same labels share one set
 	for _, d := range store.DefinitionsOfType(fleet.RiskAcceptanceType) {
-		a, err := advisory.ParseAcceptance(store.DefinedContent(d.Newest().Content))
-		if d.Newest().Removed || err != nil || !now.Before(a.End()) {
+		if d.Newest().Removed {
 			continue
+		}
+		a, err := advisory.ParseAcceptance(store.DefinedContent(d.Newest().Content))
+		if err != nil || !now.Before(a.End()) {
+			continue // an unreadable or expired acceptance leaves the risk open
 		}
 
 		key := strings.Join(a.Labels, "\n")

@@ -38,13 +38,36 @@ var namesHost = lazyregexp.New(`(?i)\bnode(_id)?"?\s*(==?|in\s*\()\s*'`)
 //
 // hosts is a JSON array of host keys. until is when an acceptance ends, and accepted lists its hosts,
 // as in ",3,17,". accepted is NULL if the acceptance covers all hosts.
-const cveSchema = `CREATE TEMP TABLE "cve packages"(id INTEGER PRIMARY KEY, Package TEXT COLLATE NOCASE, Source TEXT COLLATE NOCASE, Version TEXT COLLATE VERSION,
-	Running TEXT COLLATE NOCASE, hosts TEXT);
-CREATE TEMP TABLE "cve findings"(id INTEGER, CVE TEXT COLLATE NOCASE, Status TEXT COLLATE NOCASE, FixedVersion TEXT COLLATE VERSION, Severity TEXT COLLATE NOCASE,
-	Exploited INTEGER, Advisory TEXT COLLATE NOCASE, until INTEGER, accepted TEXT, PRIMARY KEY(id, CVE)) WITHOUT ROWID;
-CREATE TEMP VIEW cve AS SELECT n.node, f.CVE, Package, Source, Version, Status, FixedVersion, Severity, Exploited, Advisory, Running,
-	CASE WHEN until IS NOT NULL AND (accepted IS NULL OR instr(accepted, ',' || n.host || ',')) THEN datetime(until, 'unixepoch') END AS AcceptedUntil, n.node_id, n.labels
-FROM "cve packages" p CROSS JOIN `
+const cveSchema = cvePackagesSchema + ";\n" + cveFindingsSchema + ";\n" + cveViewSchema
+
+const cvePackagesSchema = `CREATE TEMP TABLE "cve packages"(` +
+	"id INTEGER PRIMARY KEY, " +
+	"Package TEXT COLLATE NOCASE, " +
+	"Source TEXT COLLATE NOCASE, " +
+	"Version TEXT COLLATE VERSION,\n\t" +
+	"Running TEXT COLLATE NOCASE, " +
+	"hosts TEXT)"
+
+const cveFindingsSchema = `CREATE TEMP TABLE "cve findings"(` +
+	"id INTEGER, " +
+	"CVE TEXT COLLATE NOCASE, " +
+	"Status TEXT COLLATE NOCASE, " +
+	"FixedVersion TEXT COLLATE VERSION, " +
+	"Severity TEXT COLLATE NOCASE,\n\t" +
+	"Exploited INTEGER, " +
+	"Advisory TEXT COLLATE NOCASE, " +
+	"until INTEGER, " +
+	"accepted TEXT, " +
+	"PRIMARY KEY(id, CVE)) WITHOUT ROWID"
+
+// riskAcceptedOnHost is the SQL condition that a finding has an acceptance that covers the host n.
+const riskAcceptedOnHost = "until IS NOT NULL AND (accepted IS NULL OR instr(accepted, ',' || n.host || ','))"
+
+const cveViewSchema = "CREATE TEMP VIEW cve AS " +
+	"SELECT n.node, f.CVE, Package, Source, Version, Status, FixedVersion, Severity, Exploited, Advisory, Running,\n\t" +
+	"CASE WHEN " + riskAcceptedOnHost + " THEN datetime(until, 'unixepoch') END AS AcceptedUntil, " +
+	"n.node_id, n.labels\n" +
+	`FROM "cve packages" p CROSS JOIN `
 
 // createCVEView creates and fills the view "cve", if the query mentions it.
 func (q *queryRun) createCVEView(now time.Time) (err error) {
@@ -120,15 +143,19 @@ func (x *exposure) keys(hosts hostSet) string {
 // assessExposure marks the hosts that could not be checked for CVEs as unknown, if the query has read
 // the table "cve". Every use of that view reads the column hosts.
 func (q *queryRun) assessExposure(r *fleet.QueryInventoryResult) {
-	if q.exposure != nil && q.reads["cve packages.hosts"] > 0 {
-		needsCatalog := strings.Contains(strings.ToLower(q.q.Query), "exploited")
-		q.exposure.reportDoubts(needsCatalog)
-		if q.at != nil {
-			r.Warnings = append(r.Warnings, pastExposure)
-		}
-		if skipsUnrated(q.q.Query) && q.exposure.hasUnrated() {
-			r.Warnings = append(r.Warnings, "some CVEs have no rating, and may be critical; to include them, add: OR Severity IS NULL")
-		}
+	if q.exposure == nil || q.reads["cve packages.hosts"] == 0 {
+		return
+	}
+
+	// The column Exploited comes from CISA's catalog of known exploited vulnerabilities (KEV).
+	needsCatalog := strings.Contains(strings.ToLower(q.q.Query), "exploited")
+	q.exposure.reportDoubts(needsCatalog)
+
+	if q.at != nil {
+		r.Warnings = append(r.Warnings, pastExposure)
+	}
+	if skipsUnrated(q.q.Query) && q.exposure.hasUnrated() {
+		r.Warnings = append(r.Warnings, "some CVEs have no rating, and may be critical; to include them, add: OR Severity IS NULL")
 	}
 }
 
@@ -156,23 +183,13 @@ func (x *exposure) hasUnrated() bool {
 func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
 	var result *fleet.DescribeExposureResult
 
-	// A trivial query provides the scope, the limits and the list of unknown hosts.
+	// Query applies the caller's permissions and limits, and lists the unknown hosts. To reuse that,
+	// run a trivial query, and compute the summary in the hook that runs before it.
 	q.Query = "SELECT 1"
 	q.Only = req.Only
-	q.before = func(a *queryRun) error {
-		x, err := a.computeExposure(req.CVE, req.Exploited, f.host.Stamp())
-		if err != nil {
-			return err
-		}
-		if req.Exploited && x.exploited == nil {
-			return fleet.Errorf(fleet.Conflict, "%s", x.kevProblem)
-		}
-		x.reportDoubts(req.Exploited)
-		result = x.summarize(req.ByHost)
-		if x.kevProblem != "" && !req.Exploited {
-			result.Warnings = []string{x.kevProblem}
-		}
-		return nil
+	q.before = func(run *queryRun) (err error) {
+		result, err = run.summarizeExposure(req, f.host.Stamp())
+		return err
 	}
 
 	answer, err := f.Query(ctx, q)
@@ -180,6 +197,26 @@ func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExp
 		return nil, err
 	}
 	result.Hosts, result.Unknown = answer.Hosts, answer.Unknown
+	return result, nil
+}
+
+// summarizeExposure returns the result of req without Hosts and Unknown, which the query provides.
+func (q *queryRun) summarizeExposure(req *fleet.DescribeExposureRequest, now time.Time) (*fleet.DescribeExposureResult, error) {
+	x, err := q.computeExposure(req.CVE, req.Exploited, now)
+	if err != nil {
+		return nil, err
+	}
+
+	needsCatalog := req.Exploited
+	if needsCatalog && x.exploited == nil {
+		return nil, fleet.Errorf(fleet.Conflict, "%s", x.kevProblem)
+	}
+	x.reportDoubts(needsCatalog)
+
+	result := x.summarize(req.ByHost)
+	if x.kevProblem != "" && !needsCatalog {
+		result.Warnings = []string{x.kevProblem}
+	}
 	return result, nil
 }
 
@@ -200,7 +237,7 @@ type hit struct {
 func (x *exposure) summarize(byHost bool) *fleet.DescribeExposureResult {
 	hits := map[string][]hit{}
 	if x.cve != "" {
-		hits[x.cve] = nil
+		hits[x.cve] = nil // a requested CVE is listed even if it affects no host
 	}
 	for i := range x.packages {
 		e := &x.packages[i]
@@ -295,6 +332,9 @@ func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vu
 	if record := x.mostSpecificRecord(cve); record != nil {
 		v.Summary, v.Severity = record.Summary, record.Severity
 	}
+	if len(hits) > 0 {
+		v.Severity = worstSeverity(hits) // even if it is lower than that of the record
+	}
 	if v.Exploited {
 		v.Summary = x.exploited.Describe(cve).Summary
 	}
@@ -309,15 +349,10 @@ func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vu
 	for _, hosts := range byStatus {
 		clear(hosts)
 	}
-	for i, h := range hits {
+	for _, h := range hits {
 		status := slices.Index(fleet.ExposureStatuses, h.Status)
 		byStatus[status].include(h.hosts)
 		v.Packages = append(v.Packages, h.upstream)
-
-		// The worst severity among the findings replaces that of the record, even if it is lower.
-		if i == 0 || slices.Index(advisory.Severities, h.Severity) < slices.Index(advisory.Severities, v.Severity) {
-			v.Severity = h.Severity
-		}
 		if x.cve != "" { // only a request for one CVE gets the details
 			v.Findings = append(v.Findings, x.findingsOf(h)...)
 		}
@@ -326,10 +361,24 @@ func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vu
 
 	slices.Sort(v.Packages)
 	v.Packages = slices.Compact(v.Packages)
-	slices.SortStableFunc(v.Findings, func(a, b fleet.ExposureFinding) int {
-		return cmp.Or(strings.Compare(a.Release, b.Release), strings.Compare(a.Package, b.Package), compareVersions(a.Version, b.Version))
-	})
+	slices.SortStableFunc(v.Findings, compareFindings)
 	return v
+}
+
+// worstSeverity returns the highest severity among hits, which must not be empty.
+func worstSeverity(hits []hit) string {
+	worstFirst := func(a, b hit) int {
+		return slices.Index(advisory.Severities, a.Severity) - slices.Index(advisory.Severities, b.Severity)
+	}
+	return slices.MinFunc(hits, worstFirst).Severity
+}
+
+func compareFindings(a, b fleet.ExposureFinding) int {
+	return cmp.Or(
+		strings.Compare(a.Release, b.Release),
+		strings.Compare(a.Package, b.Package),
+		compareVersions(a.Version, b.Version),
+	)
 }
 
 // mostSpecificRecord returns the advisory about a CVE that covers the fewest other CVEs, or nil.

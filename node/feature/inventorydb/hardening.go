@@ -52,9 +52,12 @@ type scanProblems map[string]string
 // requireScans records a doubt about each host that lacks a usable scan.
 func (q *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
 	byHost := map[fleet.NodeID]scanProblems{}
-	query := `SELECT node_id, lower(Profile), coalesce("Unknown", Stale, ''), Content, ContentSHA256
-FROM "all hosts" n CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
-JOIN main.row_scap_summary USING ("row id") WHERE ` + q.dayCondition()
+	query := `
+		SELECT node_id, lower(Profile), coalesce("Unknown", Stale, ''), Content, ContentSHA256
+		FROM "all hosts" n
+		CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
+		JOIN main.row_scap_summary USING ("row id")
+		WHERE ` + q.dayCondition()
 	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		id, profile, problem := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1), s.ColumnText(2)
 		if problem == "" && q.at == nil {
@@ -133,8 +136,12 @@ func (q *queryRun) requireValidResults(nodes []*fleet.Node) {
 // is not nil, only the scans with those profiles count.
 func (q *queryRun) requireRule(nodes []*fleet.Node, rule string, profiles []string) error {
 	checked := map[fleet.NodeID]bool{}
-	query := `SELECT node_id, lower(Profile) FROM main.row_scap_result CROSS JOIN main.has_scap_result h USING ("row id") CROSS JOIN "all hosts" n ON n.host = h."host id"
-WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND ` + q.dayCondition()
+	query := `
+		SELECT node_id, lower(Profile)
+		FROM main.row_scap_result
+		CROSS JOIN main.has_scap_result h USING ("row id")
+		CROSS JOIN "all hosts" n ON n.host = h."host id"
+		WHERE Rule = ? AND Result NOT IN ('manual', 'error', 'unknown') AND ` + q.dayCondition()
 	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		id, profile := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1)
 		if profiles == nil || slices.Contains(profiles, profile) {
