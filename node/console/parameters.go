@@ -103,16 +103,10 @@ func listParameters(ctx context.Context, c *caller, req parameterSearch) (parame
 	}
 	found := params.Search(all, req.Text)
 
-	parent := cmp.Or(req.Path, "/")
-	counts := map[string]int{} // matches by child path
-	for _, v := range found {
-		rest, below := strings.CutPrefix(v.Name, parent)
-		if level, _, deeper := strings.Cut(rest, "/"); below && deeper {
-			counts[parent+level+"/"]++
-		}
-	}
-	p := parameterPage{TotalPaths: len(counts)}
-	for _, path := range first(slices.Sorted(maps.Keys(counts)), maxParameterPaths) {
+	counts := countByChildPath(found, cmp.Or(req.Path, "/"))
+	paths := slices.Sorted(maps.Keys(counts))
+	p := parameterPage{TotalPaths: len(paths)}
+	for _, path := range first(paths, maxParameterPaths) {
 		p.Paths = append(p.Paths, parameterPath{path, counts[path]})
 	}
 
@@ -120,6 +114,20 @@ func listParameters(ctx context.Context, c *caller, req parameterSearch) (parame
 	shown, err := params.WithValues(ctx, c.api, found)
 	p.Parameters = operator.Map(shown, briefParameterOf)
 	return p, err
+}
+
+// countByChildPath counts the parameters below each child path of parent. With the parent "/app/",
+// "/app/db/user" counts for "/app/db/", and "/app/port" is not counted.
+func countByChildPath(parameters []fleet.DefinitionView, parent string) map[string]int {
+	counts := map[string]int{}
+	for _, v := range parameters {
+		rest, isBelowParent := strings.CutPrefix(v.Name, parent)
+		child, _, isInChildPath := strings.Cut(rest, "/")
+		if isBelowParent && isInChildPath {
+			counts[parent+child+"/"]++
+		}
+	}
+	return counts
 }
 
 type parameterDetail struct {
@@ -146,7 +154,9 @@ type parameterValue struct{ Value string }
 
 // revealParameter is the only route that returns a secret. The voters record the read.
 func revealParameter(ctx context.Context, c *caller, req definitionVersion) (parameterValue, error) {
-	found, err := params.Get(ctx, c.api, "", []string{fmt.Sprintf("%s:%d", req.Name, req.Version)}, true)
+	const noPath, decrypt = "", true
+	reference := fmt.Sprintf("%s:%d", req.Name, req.Version)
+	found, err := params.Get(ctx, c.api, noPath, []string{reference}, decrypt)
 	if err != nil {
 		return parameterValue{}, err
 	}
@@ -208,12 +218,12 @@ func putParameter(ctx context.Context, c *caller, req parameterChange) (paramete
 // deleteParameter deletes a parameter, and returns a warning for each association or
 // notification that stops working as a result.
 func deleteParameter(ctx context.Context, c *caller, req definitionVersion) (result struct{ Warnings []fleet.Warning }, _ error) {
-	stopped := definitions.WatchProblems(ctx, c.api, func(ctx context.Context, api *client.Client) []fleet.Warning {
+	newProblems := definitions.WatchProblems(ctx, c.api, func(ctx context.Context, api *client.Client) []fleet.Warning {
 		return append(associations.Problems(ctx, api), notifications.Problems(ctx, api)...)
 	})
 	if err := params.Remove(ctx, c.api, req.Name, req.Version); err != nil {
 		return result, err
 	}
-	result.Warnings = stopped()
+	result.Warnings = newProblems()
 	return result, nil
 }

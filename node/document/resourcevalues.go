@@ -67,7 +67,12 @@ var daemonName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompil
 func IsDaemonName(name string) bool { return len(name) <= 256 && daemonName().MatchString(name) }
 
 var windowsPath = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^[A-Za-z]:([\\/]+[^\\/:*?"<>|]*[^\\/:*?"<>|. ])+[\\/]*$`)
+	const (
+		drive     = `[A-Za-z]:`
+		separator = `[\\/]`
+		name      = `[^\\/:*?"<>|]*[^\\/:*?"<>|. ]`
+	)
+	return regexp.MustCompile(`^` + drive + `(` + separator + `+` + name + `)+` + separator + `*$`)
 })
 
 // IsWindowsPath reports whether a path names something below the root of a drive. It excludes

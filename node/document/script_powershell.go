@@ -10,19 +10,36 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
+// Parts of the patterns below.
+const (
+	psCommandStart = `(?:^|[;|&({=])\s*` // the start of a line, or an operator or bracket
+
+	psEvalCommand = `\b(iex|Invoke-Expression|Add-Type|ExpandString|InvokeScript|NewScriptBlock)\b`
+	psCreateBlock = `scriptblock\]::Create`
+	psOtherShell  = psCommandStart + `(?:powershell|pwsh|cmd|sh|bash|ssh|wsl)(?:\.exe)?\s`
+
+	psStartProcess = `\bStart-Process\b`
+	psCallOperator = psCommandStart + `[&.]\s*["($]` // as in: & $program
+
+	psOptionalAssignment = `(\$\w+\s*=\s*)?`     // as in: $result =
+	psCmdlet             = `[A-Za-z]+-[A-Za-z]+` // as in: Get-Service
+	psPlainArguments     = `[^;|&(){}=]*`        // text that starts no other command
+)
+
 var (
 	// powerShellInterpreter matches constructs that evaluate a string as code.
-	powerShellInterpreter = regexp.MustCompile(`(?im)\b(iex|Invoke-Expression|Add-Type|ExpandString|InvokeScript|NewScriptBlock)\b|scriptblock\]::Create|` +
-		`(?:^|[;|&({=])\s*(?:powershell|pwsh|cmd|sh|bash|ssh|wsl)(?:\.exe)?\s`)
+	powerShellInterpreter = regexp.MustCompile(`(?im)` + psEvalCommand + `|` + psCreateBlock + `|` + psOtherShell)
 
 	// powerShellEvaluator also matches constructs that run a program named by a string, such as
 	// the call operators.
-	powerShellEvaluator = lazyregexp.New(powerShellInterpreter.String() + `|\bStart-Process\b|(?:^|[;|&({=])\s*[&.]\s*["($]`)
+	powerShellEvaluator = lazyregexp.New(powerShellInterpreter.String() + `|` + psStartProcess + `|` + psCallOperator)
 
 	// powerShellArgument matches the start of a line up to an argument of its command.
-	powerShellArgument = lazyregexp.New(`^\s*(\$\w+\s*=\s*)?[A-Za-z]+-[A-Za-z]+\s[^;|&(){}=]*$`)
+	powerShellArgument = lazyregexp.New(`^\s*` + psOptionalAssignment + psCmdlet + `\s` + psPlainArguments + `$`)
 )
 
+// usedInPowerShell describes a match of powerShellEvaluator for an error message. It drops the
+// punctuation before the command, so "; bash " is shown as "bash".
 func usedInPowerShell(evaluator string) string {
 	return "in a PowerShell script that uses " + strings.TrimLeft(strings.TrimSpace(evaluator), ";|({= \t\n")
 }
@@ -31,19 +48,22 @@ func usedInPowerShell(evaluator string) string {
 // PowerShell parser, so it conservatively rejects a script that has such a value and evaluates
 // text anywhere.
 func (d *scriptData) checkPowerShell(script string) error {
-	what := d.firstPowerShellValue(script)
-	if found := powerShellEvaluator.FindString(script); what != "" && found != "" {
-		return errUntrustedValue(what, usedInPowerShell(found))
+	value := d.firstPowerShellValue(script)
+	evaluator := powerShellEvaluator.FindString(script)
+	if value != "" && evaluator != "" {
+		return errUntrustedValue(value, usedInPowerShell(evaluator))
 	}
 
+	// Even without an evaluator, a value is executed if it is in the position of a command.
 	for line := range strings.SplitSeq(script, "\n") {
 		if !strings.Contains(line, d.marks.prefix) {
 			continue
 		}
 		for _, i := range d.untrusted {
-			before, _, found := strings.Cut(line, d.marks.mark(i))
+			placeholder := d.marks.mark(i)
+			before, _, found := strings.Cut(line, placeholder)
 			if found && d.mayRunInPowerShell(i, before) {
-				return errUntrustedValue(d.firstReference(d.marks.mark(i)), asCommand)
+				return errUntrustedValue(d.firstReference(placeholder), asCommand)
 			}
 		}
 	}

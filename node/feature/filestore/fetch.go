@@ -25,7 +25,8 @@ const stallTime = 20 * time.Second
 // maxWaits is how often one file waits for a store's rate limit before the next store is tried.
 const maxWaits = 20
 
-// AskVoters returns the answer that k voters give. A host that runs a stored file must get its digest this way.
+// AskVoters returns the answer on which the required number of voters (Trust.K) agree. A host that
+// runs a stored file must get its digest this way.
 func AskVoters[Req, Resp any](ctx context.Context, h Host, op rpc.Op[Req, Resp], req *Req) (*Resp, error) {
 	// Together, the attempts outlast a leader election.
 	const maxAttempts, pause = 10, 2 * time.Second
@@ -44,7 +45,7 @@ func AskVoters[Req, Resp any](ctx context.Context, h Host, op rpc.Op[Req, Resp],
 // delays only one file. It is not safe for concurrent use.
 type Fetcher struct {
 	store *Store
-	from  []fleet.NodeID
+	from  []fleet.NodeID // the hosts to ask, in order; the first is always this host
 }
 
 // From returns a Fetcher that asks this host, and then the hosts of each list in random order.
@@ -65,22 +66,26 @@ func (s *Store) From(lists ...[]fleet.NodeID) *Fetcher {
 func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.Reader) error) error {
 	failures := map[fleet.NodeID]error{}
 	for i, id := range f.from {
-		remote, local := f.tryThrottled(ctx, id, digest, read)
-		switch {
-		case remote == nil && local == nil:
-			// Move the host to second place, right after this host.
-			if i > 0 {
-				copy(f.from[2:], f.from[1:i])
-				f.from[1] = id
-			}
+		remoteErr, localErr := f.tryThrottled(ctx, id, digest, read)
+		if remoteErr == nil && localErr == nil {
+			f.preferHost(i)
 			return nil
-		case ctx.Err() != nil:
+		}
+		if ctx.Err() != nil {
 			return context.Cause(ctx)
-		case remote == nil && !errors.Is(local, digestfile.ErrAltered):
+		}
+
+		switch {
+		case remoteErr != nil:
+			// A host that merely lacks the file is not unavailable.
+			if fleet.KindOf(remoteErr) != fleet.NotFound {
+				failures[id] = remoteErr
+			}
+		case errors.Is(localErr, digestfile.ErrAltered):
+			// That host's copy is damaged, so try the next one.
+		default:
 			// The failure is on this host, so another store would not help.
-			return fleet.Errorf(fleet.Conflict, "%v", local)
-		case remote != nil && fleet.KindOf(remote) != fleet.NotFound:
-			failures[id] = remote
+			return fleet.Errorf(fleet.Conflict, "%v", localErr)
 		}
 	}
 
@@ -89,6 +94,16 @@ func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.R
 	}
 	return fleet.Errorf(fleet.NotFound,
 		"the file is missing or damaged on every store host; import the bundle that carried it again, or a new one with --full")
+}
+
+// preferHost moves f.from[i] to second place, right after this host.
+func (f *Fetcher) preferHost(i int) {
+	if i == 0 {
+		return
+	}
+	id := f.from[i]
+	f.from = slices.Delete(f.from, i, i+1)
+	f.from = slices.Insert(f.from, 1, id)
 }
 
 // unavailableError names the store hosts that failed. It quotes only one cause, because they are
@@ -122,11 +137,12 @@ func (f *Fetcher) tryThrottled(
 	}
 }
 
-// try returns the errors of the sender and of read separately.
+// try passes one host's copy of a file to read. It returns the error of that host or of the
+// connection as remote, and the error of read as local.
 func (f *Fetcher) try(ctx context.Context, id fleet.NodeID, digest fleet.Digest, read func(io.Reader) error) (remote, local error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w := &watched{stall: time.AfterFunc(stallTime, cancel)}
+	w := &stallReader{stall: time.AfterFunc(stallTime, cancel)}
 	defer w.stall.Stop()
 
 	if id == f.store.host.ID() {
@@ -145,14 +161,15 @@ func (f *Fetcher) try(ctx context.Context, id fleet.NodeID, digest fleet.Digest,
 	return w.err, local
 }
 
-// watched postpones a timer with each read, and remembers a read error.
-type watched struct {
+// stallReader runs the timer stall during each read, so that it fires if the sender stops sending.
+// It keeps a read error, so that try can tell it from the errors of the consumer.
+type stallReader struct {
 	io.ReadCloser
 	stall *time.Timer
 	err   error
 }
 
-func (w *watched) Read(b []byte) (int, error) {
+func (w *stallReader) Read(b []byte) (int, error) {
 	w.stall.Reset(stallTime)
 	n, err := w.ReadCloser.Read(b)
 	w.stall.Stop() // time between reads is not the sender's fault

@@ -44,7 +44,8 @@ func parseOrder(inputs map[string]any) (o order, _ error) {
 		if inputs[name] == nil {
 			return fallback
 		}
-		return cmp.Or(strings.TrimSpace(fmt.Sprint(inputs[name])), fallback)
+		value := strings.TrimSpace(fmt.Sprint(inputs[name]))
+		return cmp.Or(value, fallback)
 	}
 
 	o = order{
@@ -104,7 +105,8 @@ func (p *Part) scanProfile(ctx context.Context, t *runcmd.Task, o order) error {
 		return fmt.Errorf("a host keeps the results of %d profiles: remove one with fleet hardening rm", maxProfiles)
 	}
 	if known && earlier[i].Summary.Unknown == interrupted {
-		// The marker is ignored during this scan, so the results from before the interruption would reappear.
+		// So far, only the old marker records the interruption, and a marker is ignored while a scan
+		// runs. Save the interruption in PROFILE.json, or the results from before it would reappear.
 		stateErr = p.save(&earlier[i])
 	}
 
@@ -128,10 +130,16 @@ func (p *Part) scanProfile(ctx context.Context, t *runcmd.Task, o order) error {
 	if !known && fleet.KindOf(scanErr) == fleet.NotFound { // a misspelled name must not leave a profile behind
 		return errors.Join(scanErr, rmtree.All(marker), p.prune())
 	}
+	return p.finishScan(t, s, marker, scanErr)
+}
 
+// finishScan saves the outcome of a scan, prints its totals and removes its marker file. It fails
+// if the scan failed with scanErr, or if its results cannot be relied on.
+func (p *Part) finishScan(t *runcmd.Task, s *state, marker string, scanErr error) error {
 	s.Summary.EndTime = time.Now()
 	if scanErr != nil {
-		s.Summary.Unknown = "the scan failed: " + scanErr.Error() // the earlier XML stays, as evidence of its own date
+		// PROFILE.xml is not removed, because it remains valid evidence of the earlier scan.
+		s.Summary.Unknown = "the scan failed: " + scanErr.Error()
 	}
 	if err := p.save(s); err != nil {
 		return err
@@ -140,7 +148,7 @@ func (p *Part) scanProfile(ctx context.Context, t *runcmd.Task, o order) error {
 	if s.Results != nil {
 		sum := &s.Summary
 		fmt.Fprintf(t.Stdout, "%s: %s passed, %s failed, %s manual, %s not applicable\n",
-			o.profile, sum.PassedCount, sum.FailedCount, sum.ManualCount, sum.NotApplicableCount)
+			sum.Profile, sum.PassedCount, sum.FailedCount, sum.ManualCount, sum.NotApplicableCount)
 	}
 
 	// The marker goes only after the results are saved, so that a crash cannot leave an earlier pass.
@@ -151,13 +159,14 @@ func (p *Part) scanProfile(ctx context.Context, t *runcmd.Task, o order) error {
 	return cleanupErr
 }
 
-// scan fills in s. dir is for temporary files.
+// scan fetches the content, runs oscap on it, and puts the results in s. dir is for temporary files.
 func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err error) {
 	program, err := findOscap()
 	if err != nil {
 		return err
 	}
-	if s.Summary.ContentSHA256, err = p.fetch(ctx, o); err != nil {
+	s.Summary.ContentSHA256, err = p.fetch(ctx, o)
+	if err != nil {
 		return err
 	}
 
@@ -167,10 +176,13 @@ func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err err
 	if err != nil {
 		return err
 	}
-	profiles, err := scap.Profiles(f)
-	if err := errors.Join(err, f.Close(), rmtree.All(results)); err != nil {
+	profiles, parseErr := scap.Profiles(f)
+	closeErr := f.Close()
+	removeErr := rmtree.All(results) // an existing file must not be taken for this scan's results
+	if err := errors.Join(parseErr, closeErr, removeErr); err != nil {
 		return err
 	}
+
 	profile, err := scap.FindProfile(profiles, o.profile)
 	if err != nil {
 		return err
@@ -240,15 +252,17 @@ func (s *state) recordResults(rules []scap.Result) {
 	sum.ErrorCount = inventoryspec.N(broken)
 
 	// A scan that checked little or nothing must not look like a pass.
+	mostlyManual := 2*counts[scap.Manual] > len(rules)
+	mostlySkipped := 2*skipped > len(rules)
 	switch {
 	case broken > 0:
 		sum.Unknown = fmt.Sprintf("%d of %d rules could not be evaluated", broken, len(rules))
 	case checked == 0:
 		sum.Unknown = "no rule of the profile was checked: the content may be for another operating system or release"
-	case 2*counts[scap.Manual] > len(rules):
+	case mostlyManual:
 		sum.Unknown = fmt.Sprintf("%d of %d rules were not checked: oscap may lack a check engine that the content needs",
 			counts[scap.Manual], len(rules))
-	case 2*skipped > len(rules):
+	case mostlySkipped:
 		sum.Unknown = fmt.Sprintf("%d of %d rules do not apply: the content may treat this host as a container, for example if it has no kernel package", skipped, len(rules))
 	}
 }
@@ -269,6 +283,7 @@ func (p *Part) fetch(ctx context.Context, o order) (_ string, err error) {
 
 	sha256, err := p.download(ctx, o, all.Sets[i])
 	if fleet.KindOf(err) == fleet.NotFound {
+		// Drop the kind NotFound, which scanProfile would take for a misspelled name.
 		return "", fmt.Errorf("no voter has the file %s: store it again with fleet hardening content put", o.content)
 	}
 	return sha256, err

@@ -82,11 +82,16 @@ func (m mac) describe(ctx context.Context, i *inventoryspec.Instance) error {
 	i.PlatformVersion = version["ProductVersion"]
 
 	kernel, err := m.fields(ctx, "kern.boottime", "/usr/sbin/sysctl", "kern.boottime")
+	if err != nil {
+		return err
+	}
+
+	// The value starts like "{ sec = 1700000000,". In any other format, the boot time stays unknown.
 	var seconds int64
 	if _, err := fmt.Sscanf(kernel["kern.boottime"], "{ sec = %d,", &seconds); err == nil {
 		i.StartTime = time.Unix(seconds, 0).Round(time.Minute)
 	}
-	return err
+	return nil
 }
 
 func (m mac) system(ctx context.Context) ([]inventoryspec.System, error) {

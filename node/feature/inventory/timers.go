@@ -229,14 +229,23 @@ func parseTimer(name string, lines []string) inventoryspec.Timer {
 	return t
 }
 
-// secrets matches credentials in command lines. It has three forms, in the first two of which a name
-// contains a word such as "password" or "token", and the value X can be in quotes:
-//
-//	form                   groups, which hideSecrets keeps
-//	DB_TOKEN=X, token: X   1 is the text before X
-//	--password X           1 is the text before X
-//	https://name:X@host    2 is "://name:", and 3 is "@"
-var secrets = lazyregexp.New(`(?i)([\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*["']?[=:]\s*|--?[\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*\s+)(?:"[^"]*"|'[^']*'|[^\s"']+)|(://[^\s/:@]*:)[^\s/@]+(@)`)
+// The parts of the pattern secrets. In the examples, X is the credential.
+const (
+	secretName  = `[\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*`
+	secretValue = `(?:"[^"]*"|'[^']*'|[^\s"']+)` // "X", 'X' or X
+
+	secretAssignment = secretName + `["']?[=:]\s*` // the start of DB_TOKEN=X or "token": X
+	secretOption     = `--?` + secretName + `\s+`  // the start of --password X
+
+	// Group 1 is the text before X.
+	namedSecret = `(` + secretAssignment + `|` + secretOption + `)` + secretValue
+
+	// In https://name:X@host, group 2 is "://name:", and group 3 is "@".
+	passwordInURL = `(://[^\s/:@]*:)[^\s/@]+(@)`
+)
+
+// secrets matches credentials in command lines. Its groups have the text that hideSecrets keeps.
+var secrets = lazyregexp.New(`(?i)` + namedSecret + `|` + passwordInURL)
 
 // hideSecrets redacts apparent credentials, because anyone who can query the inventory sees the text.
 func hideSecrets(s string) string {
