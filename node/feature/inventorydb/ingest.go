@@ -146,17 +146,22 @@ func (in intake) update(typ string, c inventoryspec.Content) (err error) {
 }
 
 func (x *index) upsertHost(list *inventory.Signed, today day) (id int64, err error) {
-	err = x.db.run(`INSERT INTO host(node, made, first) VALUES(?, ?, ?) ON CONFLICT(node) DO UPDATE SET made = excluded.made RETURNING id`,
-		func(s *sqlite3.Stmt) error {
-			id = s.ColumnInt64(0)
-			return nil
-		}, string(list.Node), list.Made, today)
+	const upsert = `INSERT INTO host(node, made, first) VALUES(?, ?, ?)
+		ON CONFLICT(node) DO UPDATE SET made = excluded.made
+		RETURNING id`
+	readID := func(s *sqlite3.Stmt) error {
+		id = s.ColumnInt64(0)
+		return nil
+	}
+	err = x.db.run(upsert, readID, string(list.Node), list.Made, today)
 	return id, err
 }
 
 // hasPart reports whether this version of a report part is already indexed.
 func (x *index) hasPart(node fleet.NodeID, p inventoryspec.Part) (same bool, err error) {
-	err = x.db.run("SELECT 1 FROM part JOIN host ON id = host WHERE node = ? AND type = ? AND digest = ?", func(*sqlite3.Stmt) error {
+	const query = `SELECT 1 FROM part JOIN host ON id = host
+		WHERE node = ? AND type = ? AND digest = ?`
+	err = x.db.run(query, func(*sqlite3.Stmt) error {
 		same = true
 		return nil
 	}, string(node), p.Type, p.Digest[:])

@@ -4,7 +4,11 @@ package inventorydb
 // not report them. The table "seen" therefore records on which days each host reported, and which
 // inventory types were missing or failed. This file writes and reads that table.
 //
-// Older releases did not keep it. Its first day is called tracked, and earlier days are estimated.
+// The record of a day is a map called gaps. Most built-in types succeed, so it lists only those that
+// did not: a missing type has an empty partState, and a failed one has a Problem. Custom types are
+// not known in advance, so it lists each one that the host reported.
+//
+// Older releases did not keep the table, so the days before its first one are estimated.
 
 import (
 	"encoding/json"
@@ -19,9 +23,8 @@ import (
 	"fleet/node/spec/inventoryspec"
 )
 
-// seen has a row for each day on which a host reported. gaps is a JSON map from type
-// to partState, for the types that were missing or failed in the day's last report, and
-// for the custom types that it had.
+// seenSchema defines a row for each day on which a host reported. made is the time of the day's
+// last report, and gaps is the JSON of its map.
 const seenSchema = `
 CREATE TABLE IF NOT EXISTS seen(day INTEGER NOT NULL, host INTEGER NOT NULL, made INTEGER NOT NULL, gaps TEXT NOT NULL, PRIMARY KEY(host, day)) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
@@ -73,12 +76,18 @@ func (in intake) recordDay(list *inventory.Signed) error {
 
 // historyStart returns the first day with rows and the first day in seen. The days
 // between them were recorded by an older release.
-func (q *queryRun) historyStart() (rows, seen day, err error) {
-	err = q.db.run("SELECT coalesce((SELECT min(first) FROM host), ?1), coalesce((SELECT min(day) FROM seen), ?1)", func(s *sqlite3.Stmt) error {
-		rows, seen = day(s.ColumnInt64(0)), day(s.ColumnInt64(1))
+func (q *queryRun) historyStart() (firstRowDay, firstSeenDay day, err error) {
+	const never int64 = math.MaxInt64 // the result for an empty table
+	const query = `SELECT
+		coalesce((SELECT min(first) FROM host), ?1),
+		coalesce((SELECT min(day) FROM seen), ?1)`
+	readDays := func(s *sqlite3.Stmt) error {
+		firstRowDay = day(s.ColumnInt64(0))
+		firstSeenDay = day(s.ColumnInt64(1))
 		return nil
-	}, int64(math.MaxInt64))
-	return rows, seen, err
+	}
+	err = q.db.run(query, readDays, never)
+	return firstRowDay, firstSeenDay, err
 }
 
 // hostType identifies one inventory type of one host.
@@ -92,31 +101,41 @@ func (q *queryRun) customRows() (map[hostType]bool, error) {
 		if !q.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
 			continue
 		}
-		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + q.dayCondition() + ")"
-		if err := q.db.run(query, func(s *sqlite3.Stmt) error {
+
+		linkedHosts := `SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + q.dayCondition()
+		query := "SELECT node FROM host WHERE id IN (" + linkedHosts + ")"
+		addHost := func(s *sqlite3.Stmt) error {
 			hadRows[hostType{node: s.ColumnText(0), typ: typ}] = true
 			return nil
-		}); err != nil {
+		}
+		if err := q.db.run(query, addHost); err != nil {
 			return nil, err
 		}
 	}
 	return hadRows, nil
 }
 
-// pastStates is hostStates for a past day. tracked is the first day in the table "seen".
-func (q *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
+// pastStates returns whether each host reported on the queried day, and which of these types it had.
+// firstSeenDay is the first day in the table "seen".
+func (q *queryRun) pastStates(types []string, firstSeenDay day) (map[fleet.NodeID]hostState, error) {
 	hadRows, err := q.customRows()
 	if err != nil {
 		return nil, err
 	}
 
-	// For each host, select its last row of seen up to the queried day, if any. The subquery lists
-	// the collectors that have no data at present, in the format of gaps.
+	// These are the collectors of a host that have no data at present, in the format of gaps.
+	const selectPresentGaps = `SELECT json_group_object(type, json_object('p', problem))
+		FROM part
+		WHERE part.host = id AND captured = 0`
+
+	// For each host that was known on the queried day (?1), select its last row of seen until then, if any.
+	query := `SELECT node, host.made, seen.made, day, gaps, (` + selectPresentGaps + `)
+		FROM host
+		LEFT JOIN seen ON seen.host = id
+			AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1)
+		WHERE first <= ?1 AND ` + q.onlyHostsCondition()
+
 	hosts := map[fleet.NodeID]hostState{}
-	query := `SELECT node, host.made, seen.made, day, gaps,
-	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
-FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1)
-WHERE first <= ?1 AND ` + q.onlyHostsCondition()
 	err = q.db.run(query, func(s *sqlite3.Stmt) error {
 		var (
 			node        = s.ColumnText(0)
@@ -129,7 +148,7 @@ WHERE first <= ?1 AND ` + q.onlyHostsCondition()
 
 		h := hostState{made: seenMade, current: seenDay == *q.at, parts: map[string]partState{}}
 		if seenGaps == "" { // the host has no row in seen
-			h.estimateReport(lastMade, *q.at, tracked)
+			h.estimateReport(lastMade, *q.at, firstSeenDay)
 		}
 
 		gaps, err := parseGaps(seenGaps, presentGaps)
@@ -148,14 +167,14 @@ WHERE first <= ?1 AND ` + q.onlyHostsCondition()
 
 // estimateReport decides whether a host without a row in seen reported on the queried day. Only the
 // time of its newest report, lastMade, is known.
-func (h *hostState) estimateReport(lastMade int64, queried, tracked day) {
+func (h *hostState) estimateReport(lastMade int64, queried, firstSeenDay day) {
 	if dayOf(time.Unix(0, lastMade)) < queried {
 		h.made = lastMade // the host had stopped reporting
 		return
 	}
 
 	// Assume that it reported, unless seen already existed and would show it.
-	h.current = queried < tracked
+	h.current = queried < firstSeenDay
 }
 
 // addPastPart adds a type to h.parts, if the host reported it on the day that gaps describes.

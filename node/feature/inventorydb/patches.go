@@ -66,7 +66,9 @@ func (in intake) withPatchGroup(c inventoryspec.Content) (inventoryspec.Content,
 	type scanID struct{ command, started string }
 	storedGroups := map[scanID]string{}
 	const query = `SELECT ExecutionId, strftime('%Y-%m-%dT%H:%M:%SZ', OperationStartTime, 'unixepoch'), PatchGroup
-FROM has_patch_summary JOIN row_patch_summary USING ("row id") WHERE "host id" = ? AND "end day" IS NULL`
+		FROM has_patch_summary
+		JOIN row_patch_summary USING ("row id")
+		WHERE "host id" = ? AND "end day" IS NULL`
 	readGroup := func(s *sqlite3.Stmt) error {
 		scan := scanID{command: s.ColumnText(0), started: s.ColumnText(1)}
 		storedGroups[scan] = s.ColumnText(2)
@@ -103,8 +105,10 @@ func operatorOf(store *state.Store, node fleet.NodeID, command string) string {
 // logged without an operator. Once the command is known, it has the host's changes indexed again.
 func (x *index) retryOperators(store *state.Store, node fleet.NodeID) error {
 	const withoutOperator = `SELECT DISTINCT id, ExecutionId
-FROM host JOIN has_patch_change ON "host id" = id JOIN row_patch_change USING ("row id")
-WHERE node = ? AND Operator IS NULL`
+		FROM host
+		JOIN has_patch_change ON "host id" = id
+		JOIN row_patch_change USING ("row id")
+		WHERE node = ? AND Operator IS NULL`
 
 	var host int64 // the host's ID in the index; stays 0 if no operator can be filled in
 	checkCommand := func(s *sqlite3.Stmt) error {
@@ -121,7 +125,8 @@ WHERE node = ? AND Operator IS NULL`
 		return nil
 	}
 
-	// No part has this digest, so ingest treats the part as changed.
+	// ingest skips each part of a report whose digest it has stored. No part has the digest x'ff', so
+	// ingest will process the host's changes again.
 	return x.db.run("UPDATE part SET digest = x'ff' WHERE host = ? AND type = ?", nil, host, changeType)
 }
 
@@ -134,10 +139,20 @@ type changeKey struct {
 	values [len(changeIdentity)]string
 }
 
+func changeKeyOf(c inventoryspec.Content, row []string, unixTime int64) changeKey {
+	key := changeKey{time: unixTime}
+	for i, name := range changeIdentity {
+		key.values[i] = cell(c, row, name)
+	}
+	return key
+}
+
 // loggedChanges returns a host's change log, and the operators in it by command ID.
 func (in intake) loggedChanges() (logged map[changeKey]rowRef, operators map[string]string, err error) {
 	query := `SELECT "row id", "from day", Time, Operator` + formatColumns(changeIdentity[:]) + `
-FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?`
+		FROM has_patch_change
+		JOIN row_patch_change USING ("row id")
+		WHERE "host id" = ?`
 	const (
 		rowColumn = iota
 		dayColumn
@@ -185,21 +200,13 @@ func (in intake) appendChanges(c inventoryspec.Content) error {
 	timeIndex := t.columns["time"].at // among the timestamps of a row
 	today := dayOf(in.now)
 	for _, row := range withOperators.Rows {
+		// The timestamps belong in the host's has_ entry, and the other values in the shared row.
 		shared, timestamps := t.split(withOperators.Attributes, row)
-
-		// A change without a valid time, or with one in the future, is logged under today.
-		var key changeKey
-		since := today
-		if at, valid := timestamps[timeIndex].(int64); valid {
-			key.time = at
-			since = min(today, dayOf(time.Unix(at, 0)))
-		}
+		unixTime, since := changeTime(timestamps[timeIndex], today)
 		if since < today-keepDays {
-			continue
+			continue // the change is older than the history that is kept
 		}
-		for i, name := range changeIdentity {
-			key.values[i] = cell(c, row, name)
-		}
+		key := changeKeyOf(c, row, unixTime)
 
 		rowID, err := in.findOrInsertRow(t, shared)
 		if err != nil {
@@ -223,18 +230,35 @@ func (in intake) appendChanges(c inventoryspec.Content) error {
 	return in.trimChanges()
 }
 
+// changeTime returns the time of a change, and the day under which it is logged. timestamp is nil
+// if the host sent no valid time. Such a change is logged under today, as is one in the future.
+func changeTime(timestamp any, today day) (unixTime int64, logDay day) {
+	unixTime, valid := timestamp.(int64)
+	if !valid {
+		return 0, today
+	}
+	reportedDay := dayOf(time.Unix(unixTime, 0))
+	return unixTime, min(today, reportedDay)
+}
+
 // trimChanges keeps only the newest maxChanges entries of the host's change log.
 func (in intake) trimChanges() error {
 	// "LIMIT -1" means no limit.
-	const deleteOldest = `DELETE FROM has_patch_change WHERE "host id" = ?1 AND ("row id", "from day") IN
-(SELECT "row id", "from day" FROM has_patch_change WHERE "host id" = ?1 ORDER BY Time DESC LIMIT -1 OFFSET ?2)`
+	const deleteOldest = `DELETE FROM has_patch_change
+		WHERE "host id" = ?1 AND ("row id", "from day") IN (
+			SELECT "row id", "from day" FROM has_patch_change
+			WHERE "host id" = ?1
+			ORDER BY Time DESC
+			LIMIT -1 OFFSET ?2
+		)`
 	return in.db.run(deleteOldest, nil, in.hostID, int64(maxChanges))
 }
 
 // insertChange adds an entry to the host's change log.
 func (in intake) insertChange(t *table, ref rowRef, timestamps []any) error {
-	insert := `INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"` + formatColumns(t.own) +
-		") VALUES(?, ?, ?" + placeholders(len(timestamps)) + ")"
+	columns := `"host id", "row id", "from day"` + formatColumns(t.own) // t.own names the timestamps
+	values := "?, ?, ?" + placeholders(len(timestamps))
+	insert := "INSERT OR REPLACE INTO has_patch_change(" + columns + ") VALUES(" + values + ")"
 	args := append([]any{in.hostID, ref.row, ref.since}, timestamps...)
 	return in.db.run(insert, nil, args...)
 }
@@ -244,7 +268,9 @@ func (in intake) relinkChange(old rowRef, rowID int64) error {
 	if old.row == rowID {
 		return nil
 	}
-	const update = `UPDATE OR REPLACE has_patch_change SET "row id" = ? WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`
+	const update = `UPDATE OR REPLACE has_patch_change
+		SET "row id" = ?
+		WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`
 	return in.db.run(update, nil, rowID, in.hostID, old.row, old.since)
 }
 

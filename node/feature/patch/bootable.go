@@ -17,9 +17,16 @@ import (
 
 // This file checks for conditions that delay or prevent a reboot.
 
+// The alternatives of bootSupport.
+const (
+	bootSupportPrefixes = `^(grub|shim|initramfs-tools|dracut|linux-(base|modules)|cryptsetup)`
+	bootSupportNames    = `^(systemd(-boot|-sysv|-udev)?|udev|kmod|libc6|glibc|lvm2|mdadm)$`
+	bootSupportSuffixes = `dkms$|-initramfs$`
+)
+
 // bootSupport matches what a host needs to boot besides its kernel and firmware: the boot loader,
 // the initramfs, kernel modules, storage tools, the init system and libc.
-var bootSupport = lazyregexp.New(`^(grub|shim|initramfs-tools|dracut|linux-(base|modules)|cryptsetup)|^(systemd(-boot|-sysv|-udev)?|udev|kmod|libc6|glibc|lvm2|mdadm)$|dkms$|-initramfs$`)
+var bootSupport = lazyregexp.New(bootSupportPrefixes + "|" + bootSupportNames + "|" + bootSupportSuffixes)
 
 // bootCritical reports whether a host may fail to boot without a package.
 func bootCritical(name string) bool {
@@ -80,8 +87,20 @@ func Inhibitors(ctx context.Context) string {
 	return textlist.Abbreviate(parseInhibitors(out))
 }
 
-// inhibitor matches what, who, why, mode, user and process.
-var inhibitor = lazyregexp.New(`"([a-z:-]+)" "((?:[^"\\]|\\.)*)" "(?:[^"\\]|\\.)*" "([a-z-]+)" \d+ (\d+)`)
+// busctlString matches the content of a quoted string, which can have backslash escapes.
+const busctlString = `(?:[^"\\]|\\.)*`
+
+// inhibitor matches one lock in the output of busctl, such as:
+//
+//	"shutdown:sleep" "backup" "A backup is running" "block" 0 1234
+var inhibitor = lazyregexp.New(strings.Join([]string{
+	`"([a-z:-]+)"`,             // what it inhibits
+	`"(` + busctlString + `)"`, // who holds it
+	`"` + busctlString + `"`,   // why
+	`"([a-z-]+)"`,              // mode
+	`\d+`,                      // user ID
+	`(\d+)`,                    // process ID
+}, " "))
 
 func parseInhibitors(out string) (holders []string) {
 	for _, m := range inhibitor.FindAllStringSubmatch(out, -1) {

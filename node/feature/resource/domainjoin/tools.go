@@ -20,30 +20,41 @@ type realm struct {
 	packages []string // that realmd requires
 }
 
+// parseRealms reads a listing in which each realm has a heading and indented properties:
+//
+//	corp.example.com
+//	  domain-name: corp.example.com
+//	  client-software: sssd
+//	  required-package: adcli
 func parseRealms(output string) (realms []realm) {
 	for line := range strings.Lines(output) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		if key == "" {
 			continue
 		}
-		if line[0] != ' ' {
+		if isHeading := line[0] != ' '; isHeading {
 			realms = append(realms, realm{domain: key})
-		} else if len(realms) > 0 {
-			switch r := &realms[len(realms)-1]; key {
-			case "domain-name":
-				r.domain = value
-			case "client-software":
-				r.client = value
-			case "required-package":
-				r.packages = append(r.packages, value)
-			}
+			continue
+		}
+		if len(realms) == 0 {
+			continue
+		}
+
+		current := &realms[len(realms)-1]
+		switch key {
+		case "domain-name":
+			current.domain = value
+		case "client-software":
+			current.client = value
+		case "required-package":
+			current.packages = append(current.packages, value)
 		}
 	}
 	return realms
 }
 
-// realms runs realm list or realm discover. SSSD's entries come first: a file server can have
-// one for Winbind too.
+// realms runs realm list or realm discover. A file server can have entries for both SSSD and
+// Winbind. Sorting them by client puts "sssd" first.
 func (d *domain) realms(ctx context.Context, args ...string) ([]realm, error) {
 	output, err := d.step.Read(ctx, "realm", args...)
 	if err != nil {
@@ -73,11 +84,14 @@ func (d *domain) principal(ctx context.Context) (string, error) {
 		return d.user, nil
 	}
 
+	// The prefix can be dropped only if it names this domain, in full or by its short name. adcli
+	// prints the latter as "domain-short = CORP".
 	info, err := d.step.Read(ctx, "adcli", d.adcliArgs("info")...)
 	if err != nil {
 		return "", d.explain(err)
 	}
-	isShortName := strings.Contains(strings.ToLower(info), "\ndomain-short = "+strings.ToLower(prefix)+"\n")
+	shortNameLine := "\ndomain-short = " + strings.ToLower(prefix) + "\n"
+	isShortName := strings.Contains(strings.ToLower(info), shortNameLine)
 	if !strings.EqualFold(prefix, d.name) && !isShortName {
 		return "", fmt.Errorf("input user: %.64q is not this domain; write an account of another domain as NAME@DNS-DOMAIN", prefix)
 	}
@@ -101,6 +115,7 @@ func (d *domain) openPassword(ctx context.Context) (string, error) {
 
 // runWithPassword runs a program that reads the password from stdin.
 func (d *domain) runWithPassword(ctx context.Context, program string, args []string) error {
+	// This only validates the password. The process gets it through the reference below.
 	if _, err := d.openPassword(ctx); err != nil {
 		return err
 	}
@@ -110,7 +125,7 @@ func (d *domain) runWithPassword(ctx context.Context, program string, args []str
 		Env:  []string{"JOIN_PASSWORD=" + d.password}, // a secret reference, which Task.Start resolves
 	})
 	if exit, ok := errors.AsType[*converge.ExitError](err); ok {
-		exit.Program = program
+		exit.Program = program // instead of the shell that started it
 	}
 	return d.explain(err)
 }
@@ -127,7 +142,8 @@ func (d *domain) needPrograms(programs ...string) error {
 	var missing []string
 	for _, program := range programs {
 		if d.step.Host.LookPath(program) == "" {
-			missing = append(missing, strings.Replace(program, "realm", "realmd", 1))
+			packageName := strings.Replace(program, "realm", "realmd", 1) // other packages are named like their program
+			missing = append(missing, packageName)
 		}
 	}
 	return errMissingPackages(missing)
@@ -140,16 +156,21 @@ func (d *domain) needPackages(ctx context.Context, required []string) error {
 		if strings.HasPrefix(name, "samba-common") { // always listed, but not used with adcli
 			continue
 		}
-
-		status, _ := d.step.Read(ctx, "dpkg-query", "--show", "--showformat=${db:Status-Status}", "--", name) //nolint:errcheck // then rpm is asked
-		if strings.HasPrefix(status, "installed") {
-			continue
-		}
-		if _, err := d.step.Read(ctx, "rpm", "--query", "--whatprovides", "--", name); err != nil {
+		if !d.hasPackage(ctx, name) {
 			missing = append(missing, name)
 		}
 	}
 	return errMissingPackages(missing)
+}
+
+// hasPackage asks dpkg and then rpm. A host normally has only one of them, so an error means "no".
+func (d *domain) hasPackage(ctx context.Context, name string) bool {
+	status, _ := d.step.Read(ctx, "dpkg-query", "--show", "--showformat=${db:Status-Status}", "--", name) //nolint:errcheck // see above
+	if strings.HasPrefix(status, "installed") {
+		return true
+	}
+	_, err := d.step.Read(ctx, "rpm", "--query", "--whatprovides", "--", name)
+	return err == nil
 }
 
 const noController = "cannot find or reach a domain controller: check that it is up and that the host's DNS servers resolve the domain"

@@ -27,9 +27,17 @@ const (
 	maxDiffLines = 200
 )
 
-// credential matches a line that seems to contain a password, token or key: a setting with such a
-// name, a bearer token, a URL with a password, a crypt hash such as $6$, or a long run of base64.
-var credential = lazyregexp.New(`(?i)(pass(word|wd|phrase)?|pwd|secret|token|key|credentials?|community)["']?[\s:=,>]|bearer |://[^/\s]*:[^/\s]*@|\$\w+\$|[a-z0-9+=]{24}`)
+// credentialName matches the end of the name of a setting that holds a credential.
+const credentialName = `(pass(word|wd|phrase)?|pwd|secret|token|key|credentials?|community)`
+
+// credential matches a line that seems to contain a password, token or key.
+var credential = lazyregexp.New(`(?i)` + strings.Join([]string{
+	credentialName + `["']?[\s:=,>]`, // a setting, such as password=
+	`bearer `,                        // a bearer token
+	`://[^/\s]*:[^/\s]*@`,            // a URL with a password
+	`\$\w+\$`,                        // a crypt hash, such as $6$
+	`[a-z0-9+=]{24}`,                 // a long run of base64
+}, "|"))
 
 var privateKey = lazyregexp.New(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY.*?(-----END [A-Z ]*-----|$)`)
 

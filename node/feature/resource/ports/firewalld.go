@@ -69,8 +69,16 @@ func richRule(r portRule) string {
 	return fmt.Sprintf(`rule priority="%d"%s port port="%s" protocol="%s" %s`, priority, source, r.ports("-"), r.protocol, r.verdict())
 }
 
+// The parts of richRulePattern.
+const (
+	richRulePriority = `rule priority="\S+"`
+	richRuleSource   = `(?: family="\S+" source address="(\S+)")?`
+	richRulePorts    = ` port port="(\S+)" protocol="(\S+)"`
+	richRuleVerdict  = ` (accept|drop)`
+)
+
 // richRulePattern captures the source, ports, protocol and verdict of a result of richRule.
-var richRulePattern = lazyregexp.New(`^rule priority="\S+"(?: family="\S+" source address="(\S+)")? port port="(\S+)" protocol="(\S+)" (accept|drop)$`)
+var richRulePattern = lazyregexp.New("^" + richRulePriority + richRuleSource + richRulePorts + richRuleVerdict + "$")
 
 type zone struct {
 	name          string
