@@ -33,25 +33,37 @@ const maxKinds = 100
 
 // add queues an item. If the queue is for a digest and is full, it may only count the item.
 func (q *queue) add(it item, digest bool) {
-	firstOfKind := false
-	if digest && it.Failure() && len(q.kinds) < maxKinds {
-		kind := sinks.KindName(&it.Event.Event)
-		if q.kinds == nil {
-			q.kinds = map[string]bool{}
-		}
-		firstOfKind = !q.kinds[kind]
-		q.kinds[kind] = true
+	if !digest {
+		q.items = append(q.items, it)
+		return
 	}
 
-	switch {
-	case !digest || firstOfKind || len(q.items) < sinks.MaxBatch:
+	firstOfKind := q.recordFailureKind(it)
+	if firstOfKind || len(q.items) < sinks.MaxBatch {
 		q.items = append(q.items, it)
-	case it.Failure():
-		q.omitted++
-		q.omittedFailures++
-	default:
-		q.omitted++
+		return
 	}
+
+	q.omitted++
+	if it.Failure() {
+		q.omittedFailures++
+	}
+}
+
+// recordFailureKind adds the kind of a failure to q.kinds, and reports whether it is new there. It
+// returns false for other events, and once there are maxKinds.
+func (q *queue) recordFailureKind(it item) (isNew bool) {
+	if !it.Failure() || len(q.kinds) >= maxKinds {
+		return false
+	}
+	if q.kinds == nil {
+		q.kinds = map[string]bool{}
+	}
+
+	kind := sinks.KindName(&it.Event.Event)
+	isNew = !q.kinds[kind]
+	q.kinds[kind] = true
+	return isNew
 }
 
 func (q *queue) size() int { return len(q.items) + q.omitted }
@@ -110,30 +122,41 @@ func (w *worker) fillQueue(ctx context.Context) error {
 // next returns the items of the next attempt: events for one message, or uploads.
 func (w *worker) next() []item {
 	items := w.queue.items
-	most := sinks.MaxBatch
-	switch {
-	case w.route.batchesEvents():
-		return items
-	case w.route.config.Webhook != nil:
-		most = 1
-	case w.route.uploader != nil: // uploads first, so that an event never points to missing output
-		var uploads []item
-		for _, it := range items {
-			if it.upload && len(uploads) < parallelUploads {
-				uploads = append(uploads, it)
-			}
-		}
-		if len(uploads) > 0 && w.attempts > 0 {
-			return uploads[:1] // retry one upload at a time, so that only the failing one is dropped
-		}
-		if len(uploads) > 0 {
-			return uploads
-		}
+	if w.route.batchesEvents() {
+		return items // a digest has the whole queue
 	}
-	return items[:min(len(items), most)]
+	if w.route.config.Webhook != nil {
+		return firstItems(items, 1) // a webhook gets one event in each request
+	}
+
+	// Uploads go first, so that an event never points to missing output.
+	if uploads := w.nextUploads(); len(uploads) > 0 {
+		return uploads
+	}
+	return firstItems(items, sinks.MaxBatch)
 }
 
+func firstItems(items []item, limit int) []item { return items[:min(len(items), limit)] }
+
 const parallelUploads = 8
+
+// nextUploads returns the queued uploads for the next attempt, if the sink is a bucket.
+func (w *worker) nextUploads() (uploads []item) {
+	if w.route.uploader == nil {
+		return nil
+	}
+
+	limit := parallelUploads
+	if w.attempts > 0 {
+		limit = 1 // retry one upload at a time, so that only the failing one is dropped
+	}
+	for _, it := range w.queue.items {
+		if it.upload && len(uploads) < limit {
+			uploads = append(uploads, it)
+		}
+	}
+	return uploads
+}
 
 // send makes one attempt. A mail can succeed although some recipients were refused.
 func (w *worker) send(ctx context.Context, items []item) (refused string, err error) {
@@ -195,6 +218,9 @@ func (w *worker) addReports(ctx context.Context, all []fleet.Event) {
 // first one that is left.
 func (w *worker) remove(items []item) {
 	q := &w.queue
+
+	// The position cannot pass a line until all its items are done. If such a line is read again,
+	// w.handled keeps fillQueue from queuing the finished items a second time.
 	for _, it := range items {
 		w.handled[it.id()] = true
 	}

@@ -21,6 +21,8 @@ import (
 //
 // The leader cannot verify which versions a host installs, or how they fared. If the error limit
 // allows it, a second host therefore tests a version whose canary fails or stalls.
+//
+// A target is one host of one command. Its invocation (row) records its progress and result.
 
 const (
 	canaryWatch = 60 // default for canaryRun.watchSeconds
@@ -58,29 +60,48 @@ type canaryRun struct {
 // readCanaryRun finds the run that c belongs to. A run is either a task of an execution, such as a
 // maintenance window, or a series of commands from a client, of which the first targets the canaries.
 func readCanaryRun(v state.View, c *fleet.Command) canaryRun {
-	run := canaryRun{watchSeconds: canaryWatch}
-	var watchParameter []string // has one value, if it is set
 	if e := v.Execution(c.Execution); e != nil {
-		tasks, _ := engine.InstallTasks(v, e)
-		step := e.Step(c.ID)
-		for _, t := range tasks {
-			hasCanaries := t.Canary > 0 || t.CanaryHosts != nil
-			if hasCanaries && step != nil && t.Name == step.Task {
-				run.key = e.ID + t.Name
-				run.initial = step.Canaries
-				watchParameter = t.Parameters["WatchServices"]
-			}
-		}
-	} else if first := patchrun.FirstCommand(v, c); patchwire.PositionOf(first).Canaries {
-		run.key = string(first.ID)
-		run.initial = first.ID == c.ID
-		watchParameter = engine.Parameter(first, "WatchServices")
+		return canaryRunOfTask(v, e, c.ID)
 	}
 
-	if seconds, err := strconv.Atoi(strings.Join(watchParameter, "")); err == nil {
-		run.watchSeconds = seconds
+	first := patchrun.FirstCommand(v, c)
+	if !patchwire.PositionOf(first).Canaries {
+		return canaryRun{watchSeconds: canaryWatch}
+	}
+	return canaryRun{
+		key:          string(first.ID),
+		initial:      first.ID == c.ID,
+		watchSeconds: parseWatchSeconds(engine.Parameter(first, "WatchServices")),
+	}
+}
+
+// canaryRunOfTask is readCanaryRun for a command that a task of an execution has sent.
+func canaryRunOfTask(v state.View, e *state.Execution, command fleet.CommandID) canaryRun {
+	run := canaryRun{watchSeconds: canaryWatch}
+	step := e.Step(command)
+	if step == nil {
+		return run
+	}
+
+	tasks, _ := engine.InstallTasks(v, e)
+	for _, task := range tasks {
+		hasCanaries := task.Canary > 0 || task.CanaryHosts != nil
+		if hasCanaries && task.Name == step.Task {
+			run.key = e.ID + task.Name
+			run.initial = step.Canaries
+			run.watchSeconds = parseWatchSeconds(task.Parameters["WatchServices"])
+		}
 	}
 	return run
+}
+
+// parseWatchSeconds reads the parameter WatchServices, which has one value if it is set.
+func parseWatchSeconds(values []string) int {
+	seconds, err := strconv.Atoi(strings.Join(values, ""))
+	if err != nil {
+		return canaryWatch
+	}
+	return seconds
 }
 
 // canaryRunOf caches readCanaryRun, which parses all host IDs of a rollout and is needed for each host.
@@ -129,8 +150,6 @@ func (g *Gate) decideCanary(v state.View, t target, req *rpc.PatchBeginRequest) 
 		}
 
 		row := canary.row(v) // nil if the canary's command is archived
-		waitedBeforeCanary := time.Duration(req.Waited) - time.Since(canary.began)
-		startedLate := waitedBeforeCanary >= chainTime
 		switch {
 		case run.initial: // the initial canaries do not wait for each other
 			extraCanary = true
@@ -138,9 +157,11 @@ func (g *Gate) decideCanary(v state.View, t target, req *rpc.PatchBeginRequest) 
 			// The version has passed. An archived command has passed too, or the run would have ended.
 		case canary.replaceable(c, row):
 			untested = append(untested, name)
-		case row.State.Final():
+		case row.State.Final(): // the canary has failed, and no other host may take over
 			return &rpc.PatchBeginResponse{Stop: fmt.Sprintf("%s, the canary for %.100s, did not succeed", canary.node, name)}
-		case startedLate && !canary.second: // a version that is in doubt gets no further canaries
+		case canary.startedTooLateFor(req) && !canary.second:
+			// The host stops waiting and tests the version too. That is not allowed with a second
+			// canary, because the first has already failed or stalled on this version.
 			extraCanary = true
 		default:
 			resp.Wait = fmt.Sprintf("%s, the canary for %.100s", canary.node, name)
@@ -176,6 +197,13 @@ func (all *trials) assignCanary(t target, versions []string) {
 	}
 }
 
+// startedTooLateFor reports whether the requesting host had already waited for chainTime, because
+// of other canaries, when this one began.
+func (canary *trial) startedTooLateFor(req *rpc.PatchBeginRequest) bool {
+	waitedBeforeCanary := time.Duration(req.Waited) - time.Since(canary.began)
+	return waitedBeforeCanary >= chainTime
+}
+
 // replaceable reports whether a host of c may take over from a canary that has not succeeded.
 // The version may really be broken, so c's error limit must tolerate the failure of both hosts.
 func (canary *trial) replaceable(c *fleet.Command, row *fleet.Invocation) bool {
@@ -184,12 +212,15 @@ func (canary *trial) replaceable(c *fleet.Command, row *fleet.Invocation) bool {
 	}
 	_, tolerated := c.Limits()
 	if row.State.Final() {
-		failures := max(c.Failures(), 1) // the canary's, even if c does not count it
-		return failures+1 <= tolerated
+		// The canary may belong to an earlier command of the run, and then c does not count its failure.
+		failures := max(c.Failures(), 1)
+		const secondCanary = 1
+		return failures+secondCanary <= tolerated
 	}
 
 	// Hosts wait for half of their timeout, and each of the two canaries gets half of that.
-	stalled := time.Since(canary.began) > time.Duration(c.ExecutionSeconds)*time.Second/4
+	timeout := time.Duration(c.ExecutionSeconds) * time.Second
+	stalled := time.Since(canary.began) > timeout/4
 	const bothCanaries = 2 // neither has a result yet, so both can still fail
 	return stalled && c.Failures()+bothCanaries <= tolerated
 }

@@ -1,8 +1,12 @@
 package patchgate
 
-// An association with hooks takes a host out of service for each change. Only the host knows whether
-// it needs one, and it also changes without any command: to correct drift, or to go back after a
-// failed rollout. So it asks for its turn when it is about to drain:
+// An association is a job that hosts apply repeatedly. It can have scripts (hooks) that take a host
+// out of service for each change, which is called draining. The members of a cluster must drain one
+// at a time. The permission to do so is a turn. The leader records it as a condition, which is a
+// key-value pair in the replicated state.
+//
+// Only the host knows whether it needs a change, and it also changes without any command: to correct
+// drift, or to go back after a failed rollout. So it asks for its turn when it is about to drain:
 //
 //  1. The host starts to report that it is changing, and then calls beginDrain.
 //  2. The leader applies the rules of cluster.go and turn.go. If they allow the change, it commits a
@@ -27,6 +31,17 @@ import (
 
 // drainPrefix, followed by a host's ID, is the key of its condition.
 const drainPrefix = "drain-host/"
+
+// The values of a host's condition.
+const (
+	drainConditionSet     = "true"
+	drainConditionRemoved = ""
+)
+
+func (g *Gate) setDrainCondition(ctx context.Context, id fleet.NodeID, value string) error {
+	note := conditionNote(drainPrefix+string(id), value)
+	return g.host.SetConditions(ctx, []entry.Note{note})
+}
 
 func hasDrainTurn(v state.View, id fleet.NodeID) bool {
 	return v.Condition(drainPrefix+string(id)) != nil
@@ -61,8 +76,12 @@ func (g *Gate) beginDrain(ctx context.Context, peer identity.Peer, req *rpc.Drai
 
 // judgeDrain applies the rules for a patch installation to a change by an association.
 func (g *Gate) judgeDrain(ctx context.Context, v state.View, id fleet.NodeID) verdict {
-	d := g.newDecision(v, &fleet.Command{Turns: true}) // the change waits like the target of a staged command
-	clusters := []string{clusterOf(v, id)}             // not the voters': draining an application does not affect the quorum
+	// The rules are written for commands, so describe the change as a command whose hosts take turns.
+	d := g.newDecision(v, &fleet.Command{Turns: true})
+
+	// For patching, the voters form a cluster too. Draining an application does not affect the quorum,
+	// so only the host's labeled cluster counts here.
+	clusters := []string{clusterOf(v, id)}
 	if held, blocker := d.isBlockedByMember(id, clusters); held {
 		return verdict{wait: blocker, inProgress: true}
 	}
@@ -79,23 +98,18 @@ func (g *Gate) giveDrainTurn(ctx context.Context, id fleet.NodeID) (wait string,
 
 	v := g.host.Store().Snapshot().View
 	cluster := clusterOf(v, id)
-	for _, c := range v.Conditions(drainPrefix) {
-		member := targetOf(c).node
-		if member == id || clusterOf(v, member) != cluster {
-			continue
-		}
-		if reported, err := g.drainState(ctx, v, member); err != nil || reported.Changing {
-			return changingText(member), nil
-		}
+	if member, found := g.findChangingMember(ctx, v, cluster, id); found {
+		return changingText(member), nil
 	}
 
-	if err := g.host.SetConditions(ctx, []entry.Note{conditionNote(drainPrefix+string(id), "true")}); err != nil {
+	if err := g.setDrainCondition(ctx, id, drainConditionSet); err != nil {
 		return "", err
 	}
 	g.wakeMonitor()
 
-	// A command's turn may be decided at this moment. Either it is in g.given already, or giveTurn
-	// notices the new count and has the command wait.
+	// A patch or reboot command may be getting a turn in this cluster at the same moment. If it was
+	// first, its turn is in g.given, and this host waits. Otherwise giveTurn notices that g.drainTurns
+	// has changed, and the command waits.
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.drainTurns++
@@ -103,6 +117,21 @@ func (g *Gate) giveDrainTurn(ctx context.Context, id fleet.NodeID) (wait string,
 		return fmt.Sprintf("%s: it is about to be patched or rebooted", holder), nil
 	}
 	return "", nil
+}
+
+// findChangingMember returns a member of a cluster, other than requester, that is using its turn.
+// A member that has a turn and does not respond counts as using it.
+func (g *Gate) findChangingMember(ctx context.Context, v state.View, cluster string, requester fleet.NodeID) (fleet.NodeID, bool) {
+	for _, c := range v.Conditions(drainPrefix) {
+		member := targetOf(c).node
+		if member == requester || clusterOf(v, member) != cluster {
+			continue
+		}
+		if reported, err := g.drainState(ctx, v, member); err != nil || reported.Changing {
+			return member, true
+		}
+	}
+	return "", false
 }
 
 func changingText(member fleet.NodeID) string {
@@ -170,9 +199,11 @@ func hasAssociations(v state.View) bool {
 func (g *Gate) endDrainTurns(ctx context.Context, v state.View) (again bool) {
 	for _, c := range v.Conditions(drainPrefix) {
 		id := targetOf(c).node
-		over, changing := g.drainProgress(ctx, v, id)
-		again = again || changing
-		if !over {
+		progress := g.askDrainProgress(ctx, v, id)
+		if progress == drainChanging {
+			again = true
+		}
+		if progress != drainFinished {
 			continue
 		}
 
@@ -191,20 +222,34 @@ func (g *Gate) endDrainTurn(ctx context.Context, id fleet.NodeID) error {
 	defer g.unlockDrains()
 
 	// Ask again under the lock, because the host may have just got its next turn.
-	if over, _ := g.drainProgress(ctx, g.host.Store().View, id); !over {
+	if g.askDrainProgress(ctx, g.host.Store().View, id) != drainFinished {
 		return nil
 	}
-	return g.host.SetConditions(ctx, []entry.Note{conditionNote(drainPrefix+string(id), "")})
+	return g.setDrainCondition(ctx, id, drainConditionRemoved)
 }
 
-// drainProgress queries a host that has the condition. Both results are false if it has failed or is down.
-func (g *Gate) drainProgress(ctx context.Context, v state.View, id fleet.NodeID) (over, changing bool) {
+// drainProgress is the state of a host that has a turn.
+type drainProgress int
+
+const (
+	drainChanging drainProgress = iota
+	drainStuck                  // the change has failed or the host is down, so it keeps its turn
+	drainFinished               // the host is back in service, or no longer in a cluster
+)
+
+func (g *Gate) askDrainProgress(ctx context.Context, v state.View, id fleet.NodeID) drainProgress {
 	if clusterOf(v, id) == "" {
-		return true, false
+		return drainFinished
 	}
+
 	reported, err := g.drainState(ctx, v, id)
-	if err != nil {
-		return false, false
+	switch {
+	case err != nil:
+		return drainStuck
+	case reported.Changing:
+		return drainChanging
+	case len(reported.Failures) > 0:
+		return drainStuck
 	}
-	return !reported.Changing && len(reported.Failures) == 0, reported.Changing
+	return drainFinished
 }

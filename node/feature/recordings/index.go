@@ -93,9 +93,13 @@ func (x *index) add(s *fleet.SessionSummary) error {
 	if s.Recorded == fleet.RecordedNo && !s.Emergency {
 		suffix = shortTerm
 	}
+	path := filepath.Join(x.dir(), dayOf(s.Began)+suffix)
+
 	// The newline comes first, to separate this line from one that a crash cut short.
-	n, err := appendFile(filepath.Join(x.dir(), dayOf(s.Began)+suffix), append([]byte{'\n'}, line...), s.Emergency)
-	x.used.Add(int64(n))
+	line = append([]byte{'\n'}, line...)
+	durable := s.Emergency // such a session has no command that also records it
+	n, err := appendFile(path, line, durable)
+	x.used.Add(int64(n)) // a failed write can use space too
 	if err != nil {
 		return fmt.Errorf("store session summary: %w", err)
 	}
@@ -134,7 +138,7 @@ func ignoreMissing(err error) error {
 	return err
 }
 
-// sweep removes expired files and measures the rest.
+// sweep removes expired files and measures the rest. It continues after an error.
 func (x *index) sweep() error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -143,20 +147,32 @@ func (x *index) sweep() error {
 	var used int64
 	for _, e := range entries {
 		if !enrollment.Owns("session-index/" + e.Name()) {
+			continue // fleet did not create this file
+		}
+		if x.isExpired(e.Name()) {
+			removeErr := os.Remove(filepath.Join(x.dir(), e.Name()))
+			err = errors.Join(err, removeErr)
 			continue
 		}
-		date, suffix, _ := strings.Cut(e.Name(), ".")
-		keep, known := retention["."+suffix]
-		expired := known && date < x.host.Now().Add(-keep).UTC().Format(time.DateOnly)
-		if expired {
-			err = errors.Join(err, os.Remove(filepath.Join(x.dir(), e.Name())))
-		} else if info, err := e.Info(); err == nil {
+		if info, infoErr := e.Info(); infoErr == nil {
 			used += info.Size()
 		}
 	}
 
 	x.used.Store(used)
 	return ignoreMissing(err)
+}
+
+// isExpired reports whether a file such as "2026-01-02.month.v1" is past its retention. A file with
+// an unknown suffix never expires.
+func (x *index) isExpired(name string) bool {
+	date, suffix, _ := strings.Cut(name, ".")
+	keep, known := retention["."+suffix]
+	if !known {
+		return false
+	}
+	oldestKept := x.host.Now().Add(-keep)
+	return date < oldestKept.UTC().Format(time.DateOnly)
 }
 
 // days returns the days that have files, newest first.
@@ -219,6 +235,8 @@ func (x *index) list(ctx context.Context, q *fleet.ListSessionSummariesRequest) 
 		if len(p.found) >= p.size || date < dayOf(q.Since) {
 			break
 		}
+
+		// NextToken starts with the date of the previous page's last summary, so it compares with dates.
 		tooNew := q.Until != 0 && date > dayOf(q.Until)
 		onEarlierPage := q.NextToken != "" && date > q.NextToken
 		if tooNew || onEarlierPage {
@@ -259,16 +277,23 @@ func (p *page) matches(s *fleet.SessionSummary) bool {
 	}
 
 	switch {
-	case !strings.HasPrefix(string(s.CommandId), q.Prefix),
-		q.Host != "" && !onHost,
-		q.User != "" && q.User != s.User,
-		q.Operator != "" && !byOperator,
-		s.Began <= q.Since,
-		q.Until != 0 && s.Began >= q.Until,
-		q.NextToken != "" && s.Position() >= q.NextToken:
+	case !strings.HasPrefix(string(s.CommandId), q.Prefix):
+		return false
+	case q.Host != "" && !onHost:
+		return false
+	case q.User != "" && q.User != s.User:
+		return false
+	case q.Operator != "" && !byOperator:
 		return false
 	}
-	return true
+
+	tooOld := s.Began <= q.Since
+	tooNew := q.Until != 0 && s.Began >= q.Until
+	if tooOld || tooNew {
+		return false
+	}
+	onEarlierPage := q.NextToken != "" && s.Position() >= q.NextToken
+	return !onEarlierPage
 }
 
 func (p *page) add(s *fleet.SessionSummary) {
@@ -278,6 +303,8 @@ func (p *page) add(s *fleet.SessionSummary) {
 	if have, ok := p.found[s.CommandId]; !ok || stage(s) > stage(&have) {
 		p.found[s.CommandId] = *s
 	}
+
+	// Trimming sorts all summaries, so wait until there is a whole page to drop.
 	if len(p.found) > 2*p.size {
 		p.trim()
 	}

@@ -95,7 +95,8 @@ func (m *mail) Send(ctx context.Context, msg *Message) error {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
 
-	client, err := m.greet(limitedConn{conn, bounded.Reader(conn, 1<<20)})
+	const maxServerBytes = 1 << 20
+	client, err := m.greet(limitedConn{Conn: conn, reader: bounded.Reader(conn, maxServerBytes)})
 	if err != nil {
 		return err
 	}
@@ -187,27 +188,37 @@ func (m *mail) greet(conn net.Conn) (*smtp.Client, error) {
 
 // authenticate logs in with a mechanism that the server offers.
 func (m *mail) authenticate(client *smtp.Client) error {
-	var err error
+	const noIdentity, allowUnencrypted = "", false
+	user := m.cfg.Mail.User
+
+	var auth smtp.Auth
 	_, offered := client.Extension("AUTH")
 	switch mechanisms := strings.Fields(strings.ToUpper(offered)); {
 	case slices.Contains(mechanisms, "PLAIN"):
-		err = client.Auth(smtp.PlainAuth("", m.cfg.Mail.User, m.password, m.host, false))
+		auth = smtp.PlainAuth(noIdentity, user, m.password, m.host, allowUnencrypted)
 	case slices.Contains(mechanisms, "LOGIN"):
-		err = client.Auth(smtp.LoginAuth(m.cfg.Mail.User, m.password, m.host, false))
+		auth = smtp.LoginAuth(user, m.password, m.host, allowUnencrypted)
 	default:
 		return fmt.Errorf("%s offers neither PLAIN nor LOGIN authentication", m.address)
 	}
 
-	if err != nil {
-		// Report only the codes: the server's text could echo the password in any encoding.
-		if reply, ok := errors.AsType[*textproto.Error](err); ok {
-			status := enhancedStatus.FindString(reply.Msg)
-			return fmt.Errorf("%s refused the login of %s with code %s%s",
-				m.address, m.cfg.Mail.User, strings.TrimSpace(fmt.Sprint(reply.Code, " ", status)), loginHints[status])
-		}
-		return fmt.Errorf("%s did not complete the login of %s", m.address, m.cfg.Mail.User)
+	if err := client.Auth(auth); err != nil {
+		return m.loginFailure(err)
 	}
 	return nil
+}
+
+// loginFailure reports only the codes of a reply, because the server's text could echo the password
+// in any encoding.
+func (m *mail) loginFailure(err error) error {
+	reply, ok := errors.AsType[*textproto.Error](err)
+	if !ok {
+		return fmt.Errorf("%s did not complete the login of %s", m.address, m.cfg.Mail.User)
+	}
+
+	status := enhancedStatus.FindString(reply.Msg)
+	codes := strings.TrimSpace(fmt.Sprint(reply.Code, " ", status))
+	return fmt.Errorf("%s refused the login of %s with code %s%s", m.address, m.cfg.Mail.User, codes, loginHints[status])
 }
 
 // enhancedStatus matches the RFC 3463 code at the start of a reply's text.
@@ -221,11 +232,16 @@ var loginHints = map[string]string{
 
 // failure describes a step that failed.
 func (m *mail) failure(step string, err error) error {
+	// An error about a malformed reply quotes it. Drop that excerpt, which could echo a secret.
 	text := quoted.ReplaceAllString(err.Error(), "")
 	if reply, ok := errors.AsType[*textproto.Error](err); ok {
 		text = fmt.Sprint(reply.Code, " ", reply.Msg)
 	}
-	return fmt.Errorf("%s: %s: %s", m.address, step, clip(oneLine(newRedactor(m.cfg).Replace(text)), 200))
+
+	const maxReason = 200
+	redacted := newRedactor(m.cfg).Replace(text)
+	reason := clip(oneLine(redacted), maxReason)
+	return fmt.Errorf("%s: %s: %s", m.address, step, reason)
 }
 
 // messageID depends only on the notification and the events, so a retry has the same ID.
@@ -241,7 +257,8 @@ func (m *mail) messageID(msg *Message) string {
 // compose returns the message, with its headers.
 func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 	d := digestOf(msg)
-	body := d.list(maxMailText, func(s string) string { return s }) + "\n\n"
+	noEscaping := func(s string) string { return s } // the body is plain text
+	body := d.list(maxMailText, noEscaping) + "\n\n"
 	for _, e := range msg.Events {
 		report := e.Text(fleet.EventReport)
 		if strings.Contains(body, report) {

@@ -2,7 +2,8 @@ package statemanager
 
 // This file computes when an association runs next on this host.
 //
-// The voters assign the host one revision of each association, which it runs on its own schedule.
+// An association is a job that hosts apply once, at each boot, or on a schedule. The voters (the
+// servers that hold the fleet's state) send the host a list that assigns it one revision of each.
 // A new revision first arrives as the command of a rollout, and is assigned only if that rollout
 // passes. So the host's most recent run ("last") can differ from its last finished run of the
 // assigned revision ("own").
@@ -55,51 +56,77 @@ type situation struct {
 	confirmed time.Time // when k voters last confirmed the list; may be zero
 }
 
+// noNextRun is the planned time of an association that this host will not start.
+var noNextRun time.Time
+
 // plan returns the time of the next run, or zero if none is scheduled. If the host's current
 // status cannot be inferred from its last result, unknown gives the reason.
 func (s *situation) plan() (next time.Time, unknown string) {
 	last := s.record.last()            // of any revision, and perhaps still in progress
 	own := s.record.lastOf(s.Revision) // the last finished run of the assigned revision
 
-	// These two problems are not faults: they mark an association whose runs the voters start.
+	// A Problem keeps a host from running an assignment. The voters therefore also use that field to mark
+	// the associations whose runs they start. FirstRunAllowed lets the host make up for a missed first run.
 	runByVoters := s.Problem == association.VotersInstall || s.Problem == association.FirstRunAllowed
 	catchesUp := s.Problem == association.FirstRunAllowed && own == nil
 
 	// In these cases, the host starts no run itself.
 	switch {
 	case s.Problem != "" && !runByVoters:
-		return time.Time{}, s.Problem
+		return noNextRun, s.Problem
 	case s.timetable.err != nil:
-		return time.Time{}, "this agent cannot read the schedule: " + s.timetable.err.Error()
+		return noNextRun, "this agent cannot read the schedule: " + s.timetable.err.Error()
 	case s.Paused:
-		return time.Time{}, "the association is paused"
+		return noNextRun, "the association is paused"
 	case runByVoters && !catchesUp:
-		return time.Time{}, s.missedRollout(own)
+		return noNextRun, s.missedRollout(own)
 	}
 
 	if until := s.suspendedUntil(last); until.After(s.now) {
 		return until, "the host applied a change whose rollout is still in progress"
 	}
 
-	needsResult := own == nil || own.Retry
-	checkFailed := !s.timetable.checkFailed.IsZero() && !s.timetable.checkFailed.After(s.now)
-	ranOtherRevision := last != nil && last.Revision != s.Revision
-	switch {
-	case s.Schedule.OnlyAtCron:
+	if s.Schedule.OnlyAtCron {
 		return s.planNextScheduled(own)
-	case needsResult && checkFailed && s.record.forgotten():
-		return s.timetable.checkFailed.Add(recheckAfter), reasonForgotten
-	case needsResult && checkFailed:
-		return s.timetable.checkFailed.Add(recheckAfter), "waiting for the voters to confirm that it has not run before"
-	case own == nil:
+	}
+
+	needsResult := own == nil || own.Retry
+	if needsResult && s.awaitsRecheck() {
+		recheck := s.timetable.checkFailed.Add(recheckAfter)
+		if s.record.forgotten() { // the host knows that it has lost its record of earlier runs
+			return recheck, reasonForgotten
+		}
+		return recheck, "waiting for the voters to confirm that it has not run before"
+	}
+	if own == nil {
 		return s.now, "it has not run yet"
-	case s.Schedule.Expression == fleet.ScheduleBoot && own.Boot != s.boot:
+	}
+	return s.planRepeat(last, own)
+}
+
+// awaitsRecheck reports whether the host must ask the voters again before it runs. A "once" association
+// starts only after they confirm that it has never run here, and the last such check has failed.
+// A failure in the future is ignored, because the clock was set back since.
+func (s *situation) awaitsRecheck() bool {
+	failedAt := s.timetable.checkFailed
+	return !failedAt.IsZero() && !failedAt.After(s.now)
+}
+
+// planRepeat is plan for a revision that has already run. It first looks for events that make the
+// result of that run obsolete.
+func (s *situation) planRepeat(last, own *run) (next time.Time, unknown string) {
+	rebooted := own.Boot != s.boot
+	ranOtherRevision := last != nil && last.Revision != s.Revision
+	listedHostsChanged := s.groups != "" && s.groups != own.Groups
+
+	switch {
+	case s.Schedule.Expression == fleet.ScheduleBoot && rebooted:
 		return s.now, "it has not run since the host booted"
 	case s.Schedule.Expression == fleet.ScheduleOnce && s.record.Lost != nil && ranOtherRevision:
-		return time.Time{}, "the version that the host last ran was lost in a restore; store it again, or apply this version with fleet state run"
+		return noNextRun, "the version that the host last ran was lost in a restore; store it again, or apply this version with fleet state run"
 	case s.Schedule.Recurs() && ranOtherRevision:
 		return s.now, "the host is undoing a change that was not activated"
-	case s.Schedule.Recurs() && s.groups != "" && s.groups != own.Groups:
+	case s.Schedule.Recurs() && listedHostsChanged:
 		return s.now, "the hosts that its templates list have changed"
 	case s.inFuture(own) && (own.Retry || s.Schedule.Recurs()):
 		return s.afterClockChange(own), ""
@@ -204,13 +231,14 @@ func (s *situation) planNextScheduled(own *run) (next time.Time, unknown string)
 
 	lastEnd := own.endTime()
 	due := s.timetable.Next(s.host, s.Name, lastEnd)
-	switch {
-	case !due.IsZero() && !due.After(from):
-		unknown = "the host missed the last scheduled run"
-	case lastEnd.After(from) && !lastEnd.After(latest):
+	if missed := !due.IsZero() && !due.After(from); missed {
+		return s.timetable.Next(s.host, s.Name, from), "the host missed the last scheduled run"
+	}
+
+	if lastEnd.After(from) && !s.inFuture(own) {
 		from = lastEnd // do not repeat the run that has just ended
 	}
-	return s.timetable.Next(s.host, s.Name, from), unknown
+	return s.timetable.Next(s.host, s.Name, from), ""
 }
 
 func (rec *Reconciler) situationLocked(a *association.Assignment) *situation {
