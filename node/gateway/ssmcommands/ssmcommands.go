@@ -1,4 +1,8 @@
 // Package ssmcommands serves SSM's Run Command: it sends and cancels commands, and reports their results.
+//
+// A command is "bound" before it is sent: the names in it are resolved to the documents, parameters and
+// patch baselines that the fleet has now. The document is bound first, so that a mistake in it is
+// reported before any host is looked up.
 package ssmcommands
 
 import (
@@ -54,6 +58,7 @@ func Operations() []call.Operation {
 }
 
 func sendCommand(ctx context.Context, c *call.Call, req *model.SendCommandRequest) (_ *model.SendCommandResult, err error) {
+	// Any step can fail with an error code that SSM's SendCommand does not have. Replace such a code.
 	defer func() { err = c.ForwardedError(err) }()
 
 	cmd, err := commandOf(ctx, c, req)
@@ -66,42 +71,34 @@ func sendCommand(ctx context.Context, c *call.Call, req *model.SendCommandReques
 	}
 
 	notes, err := cmd.Bind(ctx, c.API, hosts)
-	c.Warn(slices.Concat(hosts.Notes, notes)...)
+	c.Warn(slices.Concat(hosts.Notes, notes)...) // Bind also returns its warnings when it fails
 	if err != nil {
 		return nil, err
 	}
 
-	sent, err := cmd.Send(c.Once(ctx), c.API)
-	return &model.SendCommandResult{Command: new(commandView(sent))}, err
+	sent, err := cmd.Send(c.Once(ctx), c.API) // Once keeps a retry from running the command twice
+	if err != nil {
+		return nil, err
+	}
+	return &model.SendCommandResult{Command: new(commandView(sent))}, nil
 }
 
 // commandOf returns the request's command with its document bound.
 func commandOf(ctx context.Context, c *call.Call, req *model.SendCommandRequest) (*run.Command, error) {
 	name := document.NameOf(req.DocumentName)
 	hash := strings.ToLower(req.DocumentHash)
-	if strings.Contains(name, ":") || document.NeedsClient(name) {
-		return nil, awsjson.Errorf(objects.Document.Missing, "%s is not a document that SendCommand can run", name)
+	if err := checkSupported(name, req); err != nil {
+		return nil, err
 	}
-	if req.DocumentHashType == "Sha1" {
-		return nil, awserr.Unsupported("the DocumentHashType Sha1: use Sha256")
-	}
-	if document.Patches(name) {
-		if err := commandbuild.CheckPatchOverrides(req.Parameters); err != nil {
-			return nil, awserr.Recode(err, fleet.Invalid, "InvalidParameters")
-		}
-	}
+	reference := documentReference(name, req.DocumentVersion, hash)
 
-	version := req.DocumentVersion
-	if document.BuiltinVersions(name) != nil && (version == "" || version[0] == '$') {
-		_, version, _ = document.BuiltinByDigest(name, hash) // if no version has this hash, one is chosen when the document is bound
-	}
-	reference := strings.TrimSuffix(name+":"+version, ":")
-
-	destinations, err := runspec.DestinationsOf(ctx, c, req, false)
+	const recurs = false // unlike an association, a command runs only once
+	destinations, err := runspec.DestinationsOf(ctx, c, req, recurs)
 	if err != nil {
 		return nil, err
 	}
 
+	// By default, patching times out sooner than in SSM. Extend the timeout if the caller's roles allow it.
 	parameters := req.Parameters
 	addTimeout, err := runspec.ShouldAddTimeout(ctx, c, name, parameters)
 	if err != nil {
@@ -138,7 +135,37 @@ func commandOf(ctx context.Context, c *call.Call, req *model.SendCommandRequest)
 	return cmd, nil
 }
 
+// checkSupported rejects a request that fleet cannot serve. name is the name of its document.
+func checkSupported(name string, req *model.SendCommandRequest) error {
+	hasVersionSuffix := strings.Contains(name, ":") // fleet would read it as NAME:VERSION
+	worksOnlyInCLI := document.NeedsClient(name)
+	if hasVersionSuffix || worksOnlyInCLI {
+		return awsjson.Errorf(objects.Document.Missing, "%s is not a document that SendCommand can run", name)
+	}
+	if req.DocumentHashType == "Sha1" {
+		return awserr.Unsupported("the DocumentHashType Sha1: use Sha256")
+	}
+	if document.Patches(name) {
+		if err := commandbuild.CheckPatchOverrides(req.Parameters); err != nil {
+			return awserr.Recode(err, fleet.Invalid, "InvalidParameters")
+		}
+	}
+	return nil
+}
+
+// documentReference returns NAME:VERSION, or only NAME to let binding choose the version.
+// Unless the request has an exact version, its hash selects the version of a built-in document.
+func documentReference(name, version, hash string) string {
+	isBuiltIn := document.BuiltinVersions(name) != nil
+	isExact := version != "" && !strings.HasPrefix(version, "$") // not $LATEST or $DEFAULT
+	if isBuiltIn && !isExact {
+		_, version, _ = document.BuiltinByDigest(name, hash) // empty if no version has this hash
+	}
+	return strings.TrimSuffix(name+":"+version, ":")
+}
+
 // missingFromCommand returns the error code for a document that cannot be bound because something does not exist.
+// SSM has separate codes for a missing document, version and parameter, so it looks for the first two again.
 func missingFromCommand(ctx context.Context, c *call.Call, name, reference string) string {
 	if _, _, err := run.FindDocument(ctx, c.API, name); awserr.KindOf(err) == fleet.NotFound {
 		return objects.Document.Missing
@@ -163,7 +190,10 @@ func selectCommandHosts(ctx context.Context, c *call.Call, req *model.SendComman
 	if err != nil {
 		return nil, err
 	}
-	if len(sel.Sets) > 0 && targeting.InstanceID.MatchString(sel.Sets[0]) {
+
+	// Sets has either instance IDs or one resource group. IDs can be looked up without listing all hosts.
+	selectsByID := len(sel.Sets) > 0 && targeting.InstanceID.MatchString(sel.Sets[0])
+	if selectsByID {
 		if err := checkNodeIDs(sel.Sets); err != nil {
 			return nil, err
 		}

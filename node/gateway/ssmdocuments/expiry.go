@@ -1,5 +1,9 @@
 package ssmdocuments
 
+// A package is a document with archives, which the voters store. They keep the archives of the default
+// version, of the newest few, and of any version that an association installs. Every other version has
+// "expired": it is still listed, but hosts can no longer install it.
+
 import (
 	"context"
 	"fmt"
@@ -10,20 +14,38 @@ import (
 	"fleet/node/gateway/call"
 	"fleet/node/gateway/objects"
 	"fleet/node/lib/awsjson"
-	"fleet/node/operator/stores"
 	"fleet/node/spec/distributor"
+	"fleet/node/trust/ops"
 )
 
 // expiry finds the versions of one document that hosts can no longer install. Only packages have any.
 type expiry struct {
 	kind      *objects.Kind
-	byDefault uint32
-	onVoters  func() (map[string]bool, error) // has a key NAME:VERSION for each version that the voters keep
+	byDefault uint32                          // the number of the default version
+	onVoters  func() (map[string]bool, error) // versionsOnVoters, called at most once
 }
 
 func newExpiry(ctx context.Context, c *call.Call, k *objects.Kind, byDefault uint32) *expiry {
-	askVoters := func() (map[string]bool, error) { return stores.Lost(ctx, c.API, fleet.PackageType) }
+	askVoters := func() (map[string]bool, error) { return versionsOnVoters(ctx, c) }
 	return &expiry{kind: k, byDefault: byDefault, onVoters: sync.OnceValues(askVoters)}
+}
+
+// versionsOnVoters returns the set of package versions, as NAME:VERSION, that any voter keeps.
+func versionsOnVoters(ctx context.Context, c *call.Call) (map[string]bool, error) {
+	var found fleet.DescribeStoresResult
+	if err := ops.DescribeStores.Call(ctx, c.API, fleet.DescribeStoresRequest{Type: fleet.PackageType}, &found); err != nil {
+		return nil, err
+	}
+
+	// A voter reports a count of missing files for every version that it keeps, even if that is zero.
+	// The count does not matter here, because a version with an incomplete copy has not expired.
+	kept := map[string]bool{}
+	for _, voter := range found.Stores {
+		for version := range voter.Missing {
+			kept[version] = true
+		}
+	}
+	return kept, nil
 }
 
 // check fails unless a version is known to be kept.

@@ -130,10 +130,16 @@ func entriesQuery(t *inventoryspec.Type, hosts, rows string) string {
 		fmt.Fprintf(&order, ", %d", firstAttributeColumn+i)
 	}
 
-	// The three lines select the hosts, their rows of the kind 'host', and their entries.
-	const template = `WITH chosen AS MATERIALIZED ({hosts})
-SELECT node_id, 'host' AS kind, (SELECT {time} FROM report r WHERE r.node_id = chosen.node_id AND type = {type} COLLATE BINARY AND captured > '1971') AS captured{blanks} FROM chosen
-UNION ALL SELECT node_id, 'row', NULL{columns} FROM {table} WHERE node_id IN (SELECT node_id FROM chosen) AND {rows} ORDER BY 1, 2{order}`
+	const (
+		chosenHosts = "WITH chosen AS MATERIALIZED ({hosts})"
+		captureTime = "SELECT {time} FROM report r" +
+			" WHERE r.node_id = chosen.node_id AND type = {type} COLLATE BINARY AND captured > '1971'"
+		hostRows  = "SELECT node_id, 'host' AS kind, (" + captureTime + ") AS captured{blanks} FROM chosen"
+		entryRows = "SELECT node_id, 'row', NULL{columns} FROM {table}" +
+			" WHERE node_id IN (SELECT node_id FROM chosen) AND {rows}"
+
+		template = chosenHosts + "\n" + hostRows + "\nUNION ALL " + entryRows + " ORDER BY 1, 2{order}"
+	)
 
 	// A Replacer makes a single pass, so it does not expand a placeholder within a filter's value.
 	return strings.NewReplacer(

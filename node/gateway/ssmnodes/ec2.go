@@ -1,6 +1,7 @@
 package ssmnodes
 
-// The EC2 operations with which clients find hosts.
+// Some SSM clients find their hosts through the EC2 API. This file serves the three operations that they
+// need, and presents all hosts as instances in one zone of whichever region the client asks for.
 
 import (
 	"cmp"
@@ -46,6 +47,8 @@ type zonesResponse struct {
 // ServeEC2 answers an EC2 request, whose form no longer has Action and Version. The response is for
 // encoding as XML.
 func ServeEC2(ctx context.Context, c *call.Call, region string, form url.Values) (response any, err error) {
+	// The operations reject fields that they do not know, so each field is removed once it is handled.
+	// An invalid value of DryRun stays in the form, to be rejected in that way.
 	dryRun := form.Get("DryRun") == "true"
 	if dryRun || form.Get("DryRun") == "false" {
 		form.Del("DryRun")
@@ -55,28 +58,39 @@ func ServeEC2(ctx context.Context, c *call.Call, region string, form url.Values)
 	case "DescribeInstances":
 		response, err = describeInstances(ctx, c, region, form)
 	case "DescribeRegions":
-		form.Del("AllRegions")
-		if len(form) > 0 {
-			return nil, awserr.Unsupported("filters or names in DescribeRegions")
-		}
-		response = regionsResponse{Name: region, OptIn: "opt-in-not-required"}
-		err = c.Key.Check(ctx)
+		response, err = describeRegions(ctx, c, region, form)
 	case "DescribeAvailabilityZones":
-		form.Del("AllAvailabilityZones")
-		if len(form) > 0 {
-			return nil, awserr.Unsupported("filters or names in DescribeAvailabilityZones")
-		}
-		response = zonesResponse{Name: ec2.Zone(region), ID: region + "-az1", State: "available", Region: region}
-		err = c.Key.Check(ctx)
+		response, err = describeZones(ctx, c, region, form)
 	default:
 		return nil, awsjson.Errorf("InvalidAction",
 			"fleet does not support the EC2 operation %.64q, only DescribeInstances, DescribeRegions and DescribeAvailabilityZones", c.Op.Name)
 	}
 
+	// EC2 reports a successful dry run as an error.
 	if err == nil && dryRun {
 		err = awsjson.Errorf(awserr.DryRunPassed, "Request would have succeeded, but DryRun flag is set.")
 	}
 	return response, err
+}
+
+func describeRegions(ctx context.Context, c *call.Call, region string, form url.Values) (any, error) {
+	form.Del("AllRegions") // there is only one
+	if len(form) > 0 {
+		return nil, awserr.Unsupported("filters or names in DescribeRegions")
+	}
+
+	// The response needs no request to the fleet, so nothing else would notice a revoked access key.
+	return regionsResponse{Name: region, OptIn: "opt-in-not-required"}, c.Key.Check(ctx)
+}
+
+func describeZones(ctx context.Context, c *call.Call, region string, form url.Values) (any, error) {
+	form.Del("AllAvailabilityZones") // there is only one
+	if len(form) > 0 {
+		return nil, awserr.Unsupported("filters or names in DescribeAvailabilityZones")
+	}
+
+	zone := zonesResponse{Name: ec2.Zone(region), ID: region + "-az1", State: "available", Region: region}
+	return zone, c.Key.Check(ctx) // as in describeRegions
 }
 
 func describeInstances(ctx context.Context, c *call.Call, region string, form url.Values) (*instancesResponse, error) {
@@ -93,10 +107,13 @@ func describeInstances(ctx context.Context, c *call.Call, region string, form ur
 	if err != nil {
 		return nil, err
 	}
+
+	// Platforms come from the inventory. Unless a filter needs them, the hosts can be listed without.
 	platforms, err := Platforms(ctx, c, req.InstanceIds)
-	if err != nil && q.Uses(ec2.Inventory) {
-		return nil, err
-	} else if err != nil {
+	if err != nil {
+		if q.Uses(ec2.Inventory) {
+			return nil, err
+		}
 		c.Warn("cannot read the platforms: " + err.Error())
 	}
 
@@ -120,19 +137,23 @@ func describeInstances(ctx context.Context, c *call.Call, region string, form ur
 
 	slices.SortFunc(all, func(a, b ec2.Reservation) int { return cmp.Compare(a.ReservationId, b.ReservationId) })
 	sortKey := func(r *ec2.Reservation) string { return r.ReservationId }
-	request := shapes.Encode([]any{req.InstanceIds, req.Filters})
-	reservations, next, err := awsjson.Page(all, sortKey, request, req.NextToken, req.MaxResults, math.MaxInt)
+	tokenScope := shapes.Encode([]any{req.InstanceIds, req.Filters}) // a NextToken is valid only for the same request
+	const maxPageSize = math.MaxInt
+	reservations, next, err := awsjson.Page(all, sortKey, tokenScope, req.NextToken, req.MaxResults, maxPageSize)
 	return &instancesResponse{Reservations: reservations, NextToken: next}, err
 }
 
 // findInstances returns the hosts with these IDs, or all that the caller may read if there are none.
 func findInstances(ctx context.Context, c *call.Call, ids []string) ([]fleet.NodeView, error) {
-	if i := slices.IndexFunc(ids, func(id string) bool { return !targeting.InstanceID.MatchString(id) }); i >= 0 {
-		return nil, awsjson.Errorf("InvalidInstanceID.Malformed", "Invalid id: %.100q", ids[i])
+	for _, id := range ids {
+		if !targeting.InstanceID.MatchString(id) {
+			return nil, awsjson.Errorf("InvalidInstanceID.Malformed", "Invalid id: %.100q", id)
+		}
 	}
 
 	nodes, err := targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Nodes: ids})
-	if awserr.KindOf(err) == fleet.NotFound { // find out which is missing
+	if awserr.KindOf(err) == fleet.NotFound {
+		// EC2's error must name the missing ID. List all hosts, so that the loop below finds it.
 		nodes, err = targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{})
 	}
 	if err != nil || len(ids) == 0 {
@@ -145,5 +166,8 @@ func findInstances(ctx context.Context, c *call.Call, ids []string) ([]fleet.Nod
 			return nil, awsjson.Errorf("InvalidInstanceID.NotFound", "The instance ID '%.100s' does not exist", id)
 		}
 	}
-	return slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return !slices.Contains(ids, string(n.InstanceId)) }), nil
+
+	// nodes can have all hosts, if the missing one joined between the two requests.
+	notRequested := func(n fleet.NodeView) bool { return !slices.Contains(ids, string(n.InstanceId)) }
+	return slices.DeleteFunc(nodes, notRequested), nil
 }

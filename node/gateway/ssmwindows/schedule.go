@@ -1,6 +1,6 @@
 package ssmwindows
 
-// When windows run, and which of them run on some hosts.
+// This file lists the upcoming runs of maintenance windows, and finds the windows that apply to some hosts.
 
 import (
 	"context"
@@ -42,13 +42,19 @@ func scheduleOperations() []call.Operation {
 
 // timeRange reads the filters named prefix+"After" and prefix+"Before". An absent one is zero.
 func timeRange(filters []model.MaintenanceWindowFilter, prefix string) (after, before time.Time, err error) {
-	bounds := map[string]*time.Time{prefix + "After": &after, prefix + "Before": &before}
 	for _, f := range filters {
-		bound := bounds[f.Key]
-		switch {
-		case bound == nil:
+		var bound *time.Time
+		switch f.Key {
+		case prefix + "After":
+			bound = &after
+		case prefix + "Before":
+			bound = &before
+		default:
 			return after, before, awserr.Unsupported("the filter key %.200q: expected %sAfter or %sBefore", f.Key, prefix, prefix)
-		case len(f.Values) != 1 || !bound.IsZero():
+		}
+
+		repeated := !bound.IsZero()
+		if len(f.Values) != 1 || repeated {
 			return after, before, awsjson.Invalidf("the filter %s takes one value", f.Key)
 		}
 		if *bound, err = listing.ParseFilterTime(f.Key, f.Values[0], awsjson.Validation); err != nil {
@@ -64,6 +70,8 @@ func windowHosts(ctx context.Context, c *call.Call, sent []ssm.Target) ([]fleet.
 	if err != nil {
 		return nil, err
 	}
+
+	// A resource group is the name of a saved selection of hosts. Expand it before the lookup.
 	if targeting.UsesResourceGroup(sent) {
 		if _, err := windows.ResolveTarget(ctx, c.API, &t); err != nil {
 			return nil, err
@@ -82,15 +90,29 @@ func windowsForTargets(ctx context.Context, c *call.Call, all []*storedWindow, s
 	}
 
 	unrelated := func(w *storedWindow) bool {
-		registered := slices.ContainsFunc(w.Targets, func(t fleet.WindowTarget) bool {
-			d, _ := w.describeTarget(t)
-			return shapes.Encode(d.Targets) == shapes.Encode(sent)
-		})
-		// The extra empty task covers targets that no real task uses.
-		everything := fleet.Window{Targets: w.Targets, Tasks: append(slices.Clip(w.Tasks), fleet.WindowTask{})}
-		return !registered && len(windows.Matching(hosts, &everything)) == 0
+		return !w.hasRegisteredTargets(sent) && !w.selectsAnyOf(hosts)
 	}
 	return slices.DeleteFunc(all, unrelated), nil
+}
+
+// hasRegisteredTargets reports whether one of the window's targets, as SSM clients see it, equals wanted.
+func (w *storedWindow) hasRegisteredTargets(wanted []ssm.Target) bool {
+	for _, target := range w.Targets {
+		described, _ := w.describeTarget(target) // the second result is the target's annotation
+		if shapes.Encode(described.Targets) == shapes.Encode(wanted) {
+			return true
+		}
+	}
+	return false
+}
+
+// selectsAnyOf reports whether a target of the window, or of one of its tasks, selects any of the hosts.
+func (w *storedWindow) selectsAnyOf(hosts []fleet.NodeView) bool {
+	// Matching considers only the targets that some task uses. A task without its own targets uses
+	// all targets of the window, so add an empty task to a copy of the window.
+	tasks := append(slices.Clip(w.Tasks), fleet.WindowTask{})
+	selected := windows.Matching(hosts, &fleet.Window{Targets: w.Targets, Tasks: tasks})
+	return len(selected) > 0
 }
 
 func describeWindowsForTarget(
@@ -108,8 +130,9 @@ func describeWindowsForTarget(
 	all := operator.Map(found, func(w *storedWindow) model.MaintenanceWindowIdentityForTarget {
 		return model.MaintenanceWindowIdentityForTarget{WindowId: w.id(), Name: objects.SSMName(w.stored)}
 	})
-	all, next, err := listing.Page(c, all, func(w *model.MaintenanceWindowIdentityForTarget) string { return w.Name + " " + w.WindowId })
-	return &model.DescribeMaintenanceWindowsForTargetResult{WindowIdentities: all, NextToken: next}, err
+	sortKey := func(w *model.MaintenanceWindowIdentityForTarget) string { return w.Name + " " + w.WindowId }
+	page, next, err := listing.Page(c, all, sortKey)
+	return &model.DescribeMaintenanceWindowsForTargetResult{WindowIdentities: page, NextToken: next}, err
 }
 
 // scheduledWindows returns the windows that a request is about.
@@ -162,10 +185,15 @@ func describeWindowSchedule(
 		return o.Paused || o.Frozen != "" || tooLate
 	})
 
-	runs, next, err := listing.Page(c, runs, func(o *windows.Occurrence) string { return o.Start.UTC().Format(time.RFC3339) + o.Window })
-	scheduled := operator.Map(runs, func(o windows.Occurrence) model.ScheduledWindowExecution {
-		w := found[slices.Index(names, o.Window)]
+	sortKey := func(o *windows.Occurrence) string { return o.Start.UTC().Format(time.RFC3339) + o.Window }
+	page, next, err := listing.Page(c, runs, sortKey)
+	if err != nil {
+		return nil, err
+	}
+
+	scheduled := operator.Map(page, func(o windows.Occurrence) model.ScheduledWindowExecution {
+		w := found[slices.Index(names, o.Window)] // names is in the same order as found
 		return model.ScheduledWindowExecution{WindowId: w.id(), Name: objects.SSMName(w.stored), ExecutionTime: windowTime(o.Start)}
 	})
-	return &model.DescribeMaintenanceWindowScheduleResult{NextToken: next, ScheduledWindowExecutions: scheduled}, err
+	return &model.DescribeMaintenanceWindowScheduleResult{NextToken: next, ScheduledWindowExecutions: scheduled}, nil
 }

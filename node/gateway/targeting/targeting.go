@@ -1,5 +1,13 @@
 // Package targeting converts between SSM's targets and fleet's selections of hosts, and finds a host by
 // its ID.
+//
+// An SSM target is a key with values. It corresponds to these fields of a targets.Selector:
+//
+//	InstanceIds=*              All
+//	InstanceIds=mi-1,mi-2      Sets: mi-1, mi-2
+//	resource-groups:Name=web   Sets: @web, a "saved target", which is a stored selection of hosts
+//	tag:role=db                Labels: role has the value db
+//	tag-key=role               Labels: role has any value
 package targeting
 
 import (
@@ -28,6 +36,9 @@ const (
 	IDsKey           = "InstanceIds"
 	GroupKey         = "resource-groups:Name"
 	groupTypeKey     = "resource-groups:ResourceTypeFilters"
+
+	// exclusionPrefix starts the key of a target whose hosts are left out. See ToSSM.
+	exclusionPrefix = "fleet:not:"
 )
 
 // InstanceID matches text that has the form of an instance ID in SSM or EC2.
@@ -87,7 +98,9 @@ func addTarget(sel *targets.Selector, t ssm.Target) error {
 	case t.Key == IDsKey, t.Key == GroupKey:
 		return setHosts(sel, t)
 	case t.Key == groupTypeKey:
-		if !slices.ContainsFunc(t.Values, func(v string) bool { return slices.Contains(runbook.HostResourceTypes, v) }) {
+		// This filter cannot narrow the selection, because all of fleet's resources are hosts.
+		isHostType := func(v string) bool { return slices.Contains(runbook.HostResourceTypes, v) }
+		if !slices.ContainsFunc(t.Values, isHostType) {
 			return awsjson.Invalidf("%s must include %s: fleet has no other resources", t.Key, runbook.HostResourceTypes[0])
 		}
 	default:
@@ -130,31 +143,41 @@ func FromSSM(all []ssm.Target) (fleet.WindowTarget, error) {
 // ToSSM converts a resolved target back. Exclusions have no equivalent in SSM. They are shown
 // under keys that SelectorOf rejects, so that a client cannot drop them unnoticed.
 func ToSSM(t fleet.WindowTarget) (all []ssm.Target) {
-	add := func(key string, values ...string) {
-		if len(values) > 0 {
-			all = append(all, ssm.Target{Key: key, Values: values})
-		}
-	}
-	text := func(id fleet.NodeID) string { return string(id) }
-
 	if t.All {
-		add(IDsKey, "*")
+		all = append(all, ssm.Target{Key: IDsKey, Values: []string{"*"}})
 	}
-	add(IDsKey, operator.Map(t.InstanceIds, text)...)
-	add("fleet:not:"+IDsKey, operator.Map(t.ExcludeIds, text)...)
+	if len(t.InstanceIds) > 0 {
+		all = append(all, idsTarget(t.InstanceIds))
+	}
+	if len(t.ExcludeIds) > 0 {
+		all = append(all, asExclusion(idsTarget(t.ExcludeIds)))
+	}
 
-	for i, l := range slices.Concat(t.Labels, t.Without) {
-		prefix := ""
-		if i >= len(t.Labels) {
-			prefix = "fleet:not:"
-		}
-		if len(l.Values) > 0 {
-			add(prefix+shapes.TagPrefix+tagkey.Tag(l.Key), l.Values...)
-		} else {
-			add(prefix+"tag-key", tagkey.Tag(l.Key))
-		}
+	for _, label := range t.Labels {
+		all = append(all, labelTarget(label))
+	}
+	for _, label := range t.Without {
+		all = append(all, asExclusion(labelTarget(label)))
 	}
 	return all
+}
+
+func idsTarget(ids []fleet.NodeID) ssm.Target {
+	values := operator.Map(ids, func(id fleet.NodeID) string { return string(id) })
+	return ssm.Target{Key: IDsKey, Values: values}
+}
+
+func labelTarget(label fleet.LabelFilter) ssm.Target {
+	tag := tagkey.Tag(label.Key)
+	if len(label.Values) == 0 {
+		return ssm.Target{Key: "tag-key", Values: []string{tag}}
+	}
+	return ssm.Target{Key: shapes.TagPrefix + tag, Values: label.Values}
+}
+
+func asExclusion(t ssm.Target) ssm.Target {
+	t.Key = exclusionPrefix + t.Key
+	return t
 }
 
 // UsesResourceGroup reports whether the targets name a saved target.
@@ -168,9 +191,9 @@ func IsPlaceholder(all []ssm.Target) bool {
 	return len(all) == 1 && all[0].Key == "aws:NoOpAutomationTag"
 }
 
-// A Spelling records targets exactly as a client sent them, if that differs from the
-// plain form derived from the stored content. Terraform reports drift unless it reads back
-// what it sent.
+// A Spelling records targets exactly as a client sent them, if that differs from the "plain form"
+// that ToSSM derives from the stored content. For example, the client may list tags before instance
+// IDs, which ToSSM puts first. Terraform reports drift unless it reads back what it sent.
 type Spelling struct {
 	Sent []ssm.Target
 	For  string // the digest of the plain form
@@ -189,7 +212,7 @@ func NewSpelling(sent, plain []ssm.Target) Spelling {
 // checked this way, so an update that names one always resolves it again.
 func (s Spelling) Or(plain []ssm.Target) []ssm.Target {
 	if s.For != shapes.ShortDigest(plain) {
-		return plain
+		return plain // s is empty, or the stored targets have changed since it was recorded
 	}
 	if len(plain) == 0 && IsPlaceholder(s.Sent) {
 		return s.Sent
@@ -233,7 +256,9 @@ func Resolve(ctx context.Context, c *call.Call, sent []ssm.Target) (fleet.Window
 		return t, err
 	}
 
-	_, err = targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Nodes: t.Nodes, Brief: true}) // it rejects unknown IDs
+	// The remaining case is a list of instance IDs. They need no resolving, so the lookup is only
+	// for its error, which reports an unknown ID.
+	_, err = targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Nodes: t.Nodes, Brief: true})
 	t.InstanceIds = operator.Map(t.Nodes, func(id string) fleet.NodeID { return fleet.NodeID(id) })
 	t.Nodes = nil
 	return t, err
