@@ -22,7 +22,9 @@ type Credential struct {
 	Key       PrivateKey
 	Addresses []string // "host:port" of quorum hosts, at least one
 
-	TrustFloor TrustFloor // zero if an earlier release wrote the credential
+	// TrustFloor names the oldest version of the fleet's list of voters that the operator accepts.
+	// It is zero if an earlier release wrote the credential.
+	TrustFloor TrustFloor
 }
 
 // maxCredentialAddresses limits the addresses stored in a credential.
@@ -40,8 +42,8 @@ type credentialFile struct {
 	Fleet     string   `json:"fleet"`
 	Name      string   `json:"name"`
 	Operator  string   `json:"operator"`
-	Key       []byte   `json:"key"` // version 1: the seed; version 2: a protectedKey
-	Addresses []string `json:"addresses"`
+	Key       []byte   `json:"key"`       // version 1: the seed; version 2: a protectedKey
+	Addresses []string `json:"addresses"` // the last one may encode the trust floor
 }
 
 // SaveCredential writes c with mode 0600. A file that exists is replaced only
@@ -126,12 +128,16 @@ func (c Credential) file() (*credentialFile, error) {
 		return nil, errors.New("missing key")
 	}
 
+	// Earlier releases reject a file with an unknown field, so the trust floor cannot have its own.
+	// It is encoded as an extra, invalid address, to which those releases simply fail to connect.
+	addresses := withFloorAddress(c.Addresses, c.TrustFloor)
+
 	file := &credentialFile{
 		Version:   1,
 		Fleet:     string(c.Fleet),
 		Name:      c.Name,
 		Operator:  string(c.Operator),
-		Addresses: withFloorAddress(c.Addresses, c.TrustFloor),
+		Addresses: addresses,
 	}
 	if c.Key.protected == nil {
 		file.Key = c.Key.seed()
@@ -149,7 +155,8 @@ func (c Credential) file() (*credentialFile, error) {
 // users can read the file, and Corrupt if it is malformed. For a missing file it wraps
 // os.ErrNotExist. A protected key is returned locked.
 func LoadCredential(path string) (Credential, error) {
-	b, err := readPrivate(path, false)
+	const allowReadableByOthers = false
+	b, err := readPrivate(path, allowReadableByOthers)
 	if err != nil {
 		return Credential{}, err
 	}
@@ -203,6 +210,7 @@ func (f *credentialFile) credential() (Credential, error) {
 		return Credential{}, err
 	}
 
+	// The address that encodes the trust floor counts toward the maximum, but not the minimum.
 	if c.Addresses, c.TrustFloor, err = splitFloorAddress(f.Addresses); err != nil {
 		return Credential{}, err
 	}

@@ -1,9 +1,10 @@
 // Package statemanager keeps hosts in the state that their associations describe.
 //
-// Each voter builds a host's list of associations from its own state (Assigner). The host
-// adopts a list that k voters return, never an older one, and stores it (Reconciler). It then
-// runs the associations by its own clock, even without a quorum, and reports changed results
-// in its inventory. None of this is written to the log.
+// An association is a document that hosts apply on a schedule. Each voter builds a host's list of
+// associations from its own state (Assigner). One voter may be compromised, so the host adopts a list
+// only if k voters return it, where k is the fleet's signature threshold, and never adopts an older
+// one (Reconciler). The host stores the list, runs the associations by its own clock, even without a
+// quorum, and reports changed results in its inventory. None of this is written to the Raft log.
 //
 // A change reaches the lists only after its rollout has passed. The rollout's command counts
 // as a run, and the host suspends the previous revision until the rollout has ended.
@@ -65,13 +66,13 @@ type Reconciler struct {
 	inventory Inventory
 	files     files
 	log       *slog.Logger
-	boot      string
+	boot      string // the operating system's ID of the current boot
 
 	hookRunner func(output io.Writer) hookRunner
 
 	fetch chan struct{} // signals that a voter has a different list
 	wake  chan struct{} // signals that a run may be due
-	send  chan struct{} // the receipts or the voters may have changed
+	send  chan struct{} // wakes sendReceipts, because a run may have ended or the voters changed
 
 	confirming chan struct{} // semaphore that serializes ConfirmRecordingPolicies
 
@@ -84,11 +85,11 @@ type Reconciler struct {
 	list       *association.List
 	digest     fleet.Digest // digest of list
 	timetables map[string]timetable
-	records    map[string]*record
-	busy       map[string]*activity
-	groups     map[string]string // by association, the fingerprint of the hosts that its job lists
-	turn       string            // the association that may run its hooks; see drainturn.go
-	waiting    []string          // due associations, in the order in which they start
+	records    map[string]*record   // by association, its recent runs
+	busy       map[string]*activity // by association, its run in progress
+	groups     map[string]string    // by association, the fingerprint of the hosts that its job lists
+	turn       string               // the association that may run its hooks; see drainturn.go
+	waiting    []string             // due associations, in the order in which they start
 	reported   []inventoryspec.Association
 	nextRound  *confirmation // the next check of the recording policies; nil if no session is waiting
 
@@ -102,10 +103,10 @@ type Reconciler struct {
 }
 
 // New returns a host's Reconciler, with its stored state loaded.
-func New(host Host, i Inventory) *Reconciler {
-	k := &Reconciler{
+func New(host Host, inv Inventory) *Reconciler {
+	rec := &Reconciler{
 		host:      host,
-		inventory: i,
+		inventory: inv,
 		files:     files{host.File(dirName)},
 		log:       host.Log("associations"),
 
@@ -119,42 +120,60 @@ func New(host Host, i Inventory) *Reconciler {
 		confirmed: map[fleet.NodeID]time.Time{},
 		dissent:   map[fleet.NodeID]time.Time{},
 	}
-	k.hookRunner = k.files.hookRunner
-	k.boot, _ = process.BootID() // without a boot ID, an association scheduled at boot runs only once
+	rec.hookRunner = rec.files.hookRunner
+	rec.boot, _ = process.BootID() // without a boot ID, an association scheduled at boot runs only once
 
-	list, records, err := k.files.load(host.Fleet(), host.ID())
+	rec.loadStoredState()
+	inv.Add(collector{rec})
+	return rec
+}
+
+// loadStoredState restores the list and the records of runs from disk. A damaged file must not keep
+// the agent from starting, so each step logs its error and continues with what it could read.
+// No other goroutine uses rec yet, so it takes no locks.
+func (rec *Reconciler) loadStoredState() {
+	list, records, err := rec.files.load(rec.host.Fleet(), rec.host.ID())
 	if err != nil {
-		k.log.Warn("failed to read stored associations", "err", err)
+		rec.log.Warn("failed to read stored associations", "err", err)
 	}
-	k.lostRecords, err = k.files.lostRecords(records)
+	rec.lostRecords, err = rec.files.lostRecords(records)
 	if err != nil {
-		k.log.Warn("failed to check for lost run records", "err", err)
+		rec.log.Warn("failed to check for lost run records", "err", err)
 	}
 
-	if err := k.recoverPolicies(list); err != nil {
-		k.log.Warn("cannot use the copy of the recording policies", "err", err)
+	if err := rec.recoverPolicies(list); err != nil {
+		rec.log.Warn("cannot use the copy of the recording policies", "err", err)
 	}
-	k.records = records
+	rec.records = records
 	for name, r := range records {
-		switch last := r.last(); {
-		case last == nil || !last.isOpen():
-		case last.Rollout: // if the command resumes, Reconciler.Rollout overwrites this result
-			last.Ended = last.Started
-			last.Since = last.Started
-			last.Reason = "the run was interrupted"
-		default: // reserve the name until resume continues the run
-			k.busy[name] = newActivity(true)
+		if last := r.last(); last != nil && last.isOpen() {
+			rec.handleInterruptedRun(name, last)
 		}
 	}
 
-	k.setListLocked(list)
-	k.groups = k.files.fingerprints(list)
-	i.Add(collector{k})
-	return k
+	rec.setListLocked(list)
+	rec.groups = rec.files.fingerprints(list)
 }
 
-// Run fetches lists and runs associations until ctx is done, or the host leaves its fleet.
+// handleInterruptedRun handles a run that was in progress when the agent last stopped.
+func (rec *Reconciler) handleInterruptedRun(name string, interrupted *run) {
+	if startedByHost := !interrupted.Rollout; startedByHost {
+		// The method resume continues this run later. Until then, no other run may start.
+		rec.busy[name] = newActivity(startedByHost)
+		return
+	}
+
+	// A rollout is a command from the voters, which the Reconciler only observes and cannot continue.
+	// If the command does resume, Reconciler.Rollout overwrites this result.
+	interrupted.Ended = interrupted.Started
+	interrupted.Since = interrupted.Started
+	interrupted.Reason = "the run was interrupted"
+}
+
+// Run fetches lists and runs associations. If the host leaves its fleet, Run stops that work and
+// deletes the stored associations. In either case, it returns only when ctx is done.
 func (rec *Reconciler) Run(ctx context.Context) error {
+	// working ends with ctx, or earlier if the host leaves the fleet.
 	working, stop := context.WithCancel(ctx)
 	defer stop()
 	unregister := context.AfterFunc(rec.host.InFleet(), stop)
@@ -165,6 +184,8 @@ func (rec *Reconciler) Run(ctx context.Context) error {
 		wg.Go(func() { rec.follow(working) })
 		wg.Go(func() { rec.sendReceipts(working) })
 		wg.Go(func() { rec.finishAbandoned(working) })
+
+		// Leaving the fleet only prevents new runs. Those in progress use ctx.
 		rec.schedule(ctx, working.Done(), &wg)
 	}
 	wg.Wait()

@@ -28,9 +28,18 @@ const (
 	sentinel = "fleet0end0of0window"
 )
 
-// entryStart matches an indented list item ("- "), or a key and its colon. The key is in double
-// quotes, in single quotes, or plain text that does not start with one of YAML's indicators.
-var entryStart = lazyregexp.New(`^ *(?:-[ \n]|(?:"[^"\\\t\n]*"|'[^'\t\n]*'|[^\s"'#&*!|>%@?:,<\[\]{}-][^#\t\n]*?):[ \n])`)
+// The forms of a key. A plain key does not start with one of YAML's indicators, such as # or [.
+const (
+	doubleQuotedKey = `"[^"\\\t\n]*"`
+	singleQuotedKey = `'[^'\t\n]*'`
+	plainKeyStart   = `[^\s"'#&*!|>%@?:,<\[\]{}-]`
+	plainKey        = plainKeyStart + `[^#\t\n]*?`
+
+	anyKey = `(?:` + doubleQuotedKey + `|` + singleQuotedKey + `|` + plainKey + `)`
+)
+
+// entryStart matches an indented list item ("- "), or a key and its colon ("name: ").
+var entryStart = lazyregexp.New(`^ *(?:-[ \n]|` + anyKey + `:[ \n])`)
 
 // scan passes the tokens of text to emit, without comments.
 func scan(text []byte, emit func(*token.Token) error) error {

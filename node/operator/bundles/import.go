@@ -1,6 +1,8 @@
 package bundles
 
-// Importing a bundle stores its packages as a snapshot in the air-gapped fleet, called the room.
+// A bundle is a signed folder that carries packages into an air-gapped fleet, called the room. Importing
+// it stores the packages as a snapshot, which is a fixed copy of package repositories. A bundle can also
+// have "extra" files, which are not part of the snapshot: definitions, binaries and security advisories.
 //
 // A bundle can be incremental. Its manifest lists the whole snapshot, but the folder omits the files
 // that the room should already have from earlier imports. For such a file, Item.In names that source.
@@ -87,12 +89,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 		return nil, err
 	}
 
-	var entries []fileset.Entry
-	for _, item := range f.Files {
-		if !item.isExtra() {
-			entries = append(entries, item.Entry)
-		}
-	}
+	entries := f.snapshotEntries()
 	if len(entries) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "%s has no packages", f.Dir).
 			WithHint("get its definitions and binaries with: fleet bundle extract %s DIR", f.Dir)
@@ -103,21 +100,26 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	}
 
 	im := &Import{Bundle: f, manifest: fileset.NewManifest(entries), New: []string{}}
-	im.Storing, err = snapshots.Begin(ctx, api, cmp.Or(name, f.Created.Format(time.DateOnly)), o)
+	name = cmp.Or(name, f.Created.Format(time.DateOnly))
+	im.Storing, err = snapshots.Begin(ctx, api, name, o)
 	if err != nil {
 		return nil, err
 	}
 	if err := im.MayUpload(); err != nil {
 		return nil, err
 	}
+
+	// Describe records the new snapshot's attributes in im. It fails if other files have that name.
 	digest := fleet.Sum(im.manifest.Encode()).String()
-	if err := im.Describe(digest, im.manifest.Size(), f.Created, f.Skip, "bundle signed by "+f.Signer.Text()); err != nil {
+	origin := "bundle signed by " + f.Signer.Text()
+	if err := im.Describe(digest, im.manifest.Size(), f.Created, f.Skip, origin); err != nil {
 		return nil, err
 	}
 
 	// The fleet must already have the files that the bundle omits, and space for the others.
-	inFleet := &exportspec.Request{Have: im.Held(ctx)} // a Request can index them by content
-	im.compareFiles(inFleet.Held())
+	// A fleet that was restored from a backup may still have the files of snapshots that it no longer
+	// lists, so it gets only a warning.
+	im.compareFiles(im.indexEarlierFiles(ctx))
 	if err := im.checkUnlisted(wasRestored(api)); err != nil {
 		return im, err
 	}
@@ -134,10 +136,30 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	return im, f.Verify(ctx, o.Progress) // last, because it reads every file
 }
 
+// snapshotEntries returns the files of the bundle's snapshot, including those that the folder omits.
+func (f *Folder) snapshotEntries() (entries []fileset.Entry) {
+	for _, item := range f.Files {
+		if !item.isExtra() {
+			entries = append(entries, item.Entry)
+		}
+	}
+	return entries
+}
+
+// indexEarlierFiles maps each file of the fleet's snapshots to the first snapshot that has it.
+func (im *Import) indexEarlierFiles(ctx context.Context) map[fileset.File]string {
+	filesBySnapshot := im.Held(ctx)
+	request := &exportspec.Request{Have: filesBySnapshot} // never sent; it only builds the index
+	return request.Held()
+}
+
 // noteIncompleteSnapshots warns if an incremental bundle may rely on files that the fleet has lost.
 func (im *Import) noteIncompleteSnapshots() {
 	for _, v := range im.Earlier {
-		if len(v.Complete()) == 0 && len(im.Bundle.Summary().Needs) > 0 {
+		if len(v.Complete()) > 0 {
+			continue // some host has all of its files
+		}
+		if isIncremental := len(im.Bundle.Summary().Needs) > 0; isIncremental {
 			im.Notes = append(im.Notes, "no host is known to have a complete copy of snapshot "+v.Name+
 				"; if this bundle omits a lost file, first import the earlier bundles again")
 		}
@@ -150,10 +172,10 @@ func (im *Import) compareFiles(held map[fileset.File]string) {
 		if held[item.File] != "" {
 			continue
 		}
-		if item.In != "" {
+		if omitted := item.In != ""; omitted {
 			im.unlisted = append(im.unlisted, item)
-		} else if line, ok := strings.CutPrefix(item.Name, exportspec.PackagePrefix); ok {
-			im.New = append(im.New, line)
+		} else if name, isPackage := strings.CutPrefix(item.Name, exportspec.PackagePrefix); isPackage {
+			im.New = append(im.New, name)
 		}
 	}
 }
@@ -180,7 +202,9 @@ func (im *Import) noteOldDisk() {
 func (im *Import) Run(ctx context.Context) (changed bool, _ error) {
 	var paths []string
 	for i := range im.Bundle.Files {
-		if item := &im.Bundle.Files[i]; item.In == "" && !item.isExtra() {
+		item := &im.Bundle.Files[i]
+		inFolder := item.In == ""
+		if inFolder && !item.isExtra() {
 			paths = append(paths, im.Bundle.path(&item.Entry))
 		}
 	}
@@ -242,17 +266,7 @@ func checkNoOtherFiles(dir string, wanted map[string]*fileset.Entry) error {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() {
-			return nil
-		}
-
-		// An interrupted copy leaves NAME.partial behind.
-		entry := wanted[path]
-		partial := entry == nil && wanted[strings.TrimSuffix(path, ".partial")] != nil
-		if partial && d.Type().IsRegular() {
-			return nil
-		}
-		if found, err := digestfile.Identify(path); err != nil || entry == nil || found != entry.File {
+		if !d.IsDir() && !isFromExtraction(path, d, wanted) {
 			return fleet.Errorf(fleet.Conflict, "%s is not from this bundle", path).WithHint("extract to a new folder")
 		}
 		return nil
@@ -261,4 +275,16 @@ func checkNoOtherFiles(dir string, wanted map[string]*fileset.Entry) error {
 		return nil
 	}
 	return err
+}
+
+// isFromExtraction reports whether a file is an intact copy of a wanted one, or the NAME.partial that
+// an interrupted copy leaves behind.
+func isFromExtraction(path string, d fs.DirEntry, wanted map[string]*fileset.Entry) bool {
+	if entry := wanted[path]; entry != nil {
+		found, err := digestfile.Identify(path)
+		return err == nil && found == entry.File
+	}
+
+	finalPath := strings.TrimSuffix(path, ".partial")
+	return wanted[finalPath] != nil && d.Type().IsRegular()
 }
