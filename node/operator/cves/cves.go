@@ -1,4 +1,8 @@
 // Package cves imports vulnerability data, reads the exposure of hosts, and records accepted risks.
+//
+// A "release" here is one version of a Linux distribution, and the fleet stores one set of security
+// advisories for each. CISA's catalog of known exploited vulnerabilities, advisory.KEV, applies to
+// all hosts, but is stored as if it were another release.
 package cves
 
 import (
@@ -32,51 +36,66 @@ type Data struct {
 	Result     string           `json:"Result,omitempty"` // of an import
 }
 
-// List returns the imported releases and those of the hosts.
+// notImported is the Problem of a release for which the fleet has no advisories.
+const notImported = "not imported"
+
+// List returns the imported releases and those of the hosts. If only the hosts cannot be counted,
+// it returns the imported releases together with the error.
 func List(ctx context.Context, api *client.Client, now time.Time) (map[advisory.Release]*Data, error) {
 	stored, err := definitions.AllReadable(ctx, api, fleet.AdvisoriesType)
 	if err != nil {
 		return nil, err
 	}
-	lost, err := stores.Lost(ctx, api, fleet.AdvisoriesType)
+	unconfirmed, err := stores.Lost(ctx, api, fleet.AdvisoriesType)
 	if err != nil {
 		return nil, err
 	}
 
-	const absent = "not imported"
-	all := map[advisory.Release]*Data{advisory.KEV: {Release: advisory.KEV, Problem: absent}}
+	// No host has KEV as its release, so list it here in case it has not been imported.
+	all := map[advisory.Release]*Data{advisory.KEV: {Release: advisory.KEV, Problem: notImported}}
 	for i := range stored {
 		set, err := advisory.ParseSet(stored[i].Bytes())
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", stored[i].Name, err)
 		}
-		release := advisory.Release(stored[i].Name)
-		all[release] = &Data{Release: release}
-		all[release].describe(set, now)
-		if lost[stored[i].Name] {
-			all[release].Problem = "no voter has confirmed its copy"
+
+		data := &Data{Release: advisory.Release(stored[i].Name)}
+		data.updateFrom(set, now)
+		if unconfirmed[stored[i].Name] {
+			data.Problem = "no voter has confirmed its copy"
 		}
+		all[data.Release] = data
 	}
 
+	err = addHostCounts(ctx, api, all)
+	return all, err
+}
+
+// addHostCounts sets the number of hosts of each release, and adds the releases that all lacks.
+func addHostCounts(ctx context.Context, api *client.Client, all map[advisory.Release]*Data) error {
 	const sql = "SELECT PlatformId, PlatformVersion, count(*) FROM instance GROUP BY 1, 2"
+
+	// Ask returns a result even with an error, so count any rows that it has.
 	systems, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: sql})
 	for _, row := range query.Texts(systems) {
-		release := advisory.ReleaseOf(row[0], row[1])
+		platform, version, count := row[0], row[1], row[2]
+		release := advisory.ReleaseOf(platform, version)
 		if release == "" {
 			continue
 		}
 		if all[release] == nil {
-			all[release] = &Data{Release: release, Problem: absent}
+			all[release] = &Data{Release: release, Problem: notImported}
 		}
 
 		var hosts int
-		_, _ = fmt.Sscan(row[2], &hosts) //nolint:errcheck // it is a count
+		_, _ = fmt.Sscan(count, &hosts) //nolint:errcheck // it is a count
 		all[release].Hosts += hosts
 	}
-	return all, err
+	return err
 }
 
-func (d *Data) describe(set *advisory.Set, now time.Time) {
+// updateFrom makes d describe a set of advisories.
+func (d *Data) updateFrom(set *advisory.Set, now time.Time) {
 	d.Records = set.Records
 	d.Newest = set.Time()
 	d.MaxAgeDays = set.MaxAgeDays
@@ -105,8 +124,10 @@ type Import struct {
 // ErrOlder is the cause of an import that would replace newer data.
 var ErrOlder = errors.New("it is older")
 
-// Run imports from files, folders and URLs, and returns the releases that it has imported. If a release or
-// record is rejected, it imports the others and also returns an error: that one must not let all data age.
+// Run imports from files, folders and URLs, and returns the releases that it has imported.
+//
+// If a release or record is rejected, Run imports the others and also returns an error. Otherwise,
+// a single bad record would keep the data of every release from being updated.
 func (im *Import) Run(ctx context.Context, api *client.Client, sources []string) (imported []*Data, _ error) {
 	if len(sources) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "no advisories to import")
@@ -126,6 +147,7 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 		}
 	}
 
+	// The sources can cover many releases. Reduce them to one file for each release in all.
 	reducer := &Reducer{
 		Now:      im.Now(),
 		Progress: im.Progress,
@@ -142,15 +164,15 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 	im.Notes = append(im.Notes, reducer.Notes...)
 
 	var items []stores.Item // in the same order as imported
-	rejected := reducer.LeftOut()
-	for _, one := range reduced {
-		d := all[one.Release]
-		if err := im.check(d, one); err != nil {
-			rejected = im.chooseRejection(rejected, err)
+	rejectionErr := reducer.LeftOut()
+	for _, next := range reduced {
+		data := all[next.Release]
+		if err := im.check(data, next); err != nil {
+			rejectionErr = im.chooseRejection(rejectionErr, err)
 			continue
 		}
-		items = append(items, im.stage(d, one))
-		imported = append(imported, d)
+		items = append(items, im.stage(data, next))
+		imported = append(imported, data)
 	}
 
 	for _, d := range Sorted(all) {
@@ -160,7 +182,7 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 	}
 	im.Notes = append(im.Notes, voters.Notes...)
 	if im.DryRun || len(items) == 0 {
-		return imported, rejected
+		return imported, rejectionErr
 	}
 
 	done, err := voters.Put(ctx, items)
@@ -173,7 +195,7 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 			imported[i].Result = "imported"
 		}
 	}
-	return imported, rejected
+	return imported, rejectionErr
 }
 
 // allSkippedError explains that the sources have only releases that the fleet does not need.
@@ -195,7 +217,7 @@ func (im *Import) stage(d *Data, next *Reduced) stores.Item {
 		MaxAgeDays: cmp.Or(im.MaxAgeDays, d.MaxAgeDays, advisory.DefaultMaxAgeDays),
 	}
 
-	d.describe(set, im.Now())
+	d.updateFrom(set, im.Now())
 	if d.Problem != "" {
 		im.Notes = append(im.Notes, set.TooOld(d.Release, im.Now())+", so hosts are unknown: import newer data, or raise --max-age")
 	}
@@ -223,7 +245,8 @@ func (im *Import) chooseRejection(earlier, next error) error {
 	}
 }
 
-// check protects against an old disk or a partial download, after which hosts would look clean.
+// check rejects data that is older or much smaller than the fleet's, such as an outdated copy or a
+// partial download. Importing it would drop advisories, and make vulnerable hosts look safe.
 func (im *Import) check(have *Data, next *Reduced) error {
 	const hint = "an import replaces all data of a release, so include the vendor's complete data; to replace it anyway, use: fleet cve import --force"
 	switch {
@@ -239,7 +262,8 @@ func (im *Import) check(have *Data, next *Reduced) error {
 	return nil
 }
 
-// ParseID accepts an ID as people type and paste it.
+// ParseID returns the canonical form of a CVE or advisory ID. For example, "cve-2024-3094",
+// "2024-3094" and "DEBIAN-CVE-2024-3094" all become "CVE-2024-3094".
 func ParseID(text string) (string, error) {
 	// Pasted text can have typographic hyphens.
 	text = strings.NewReplacer("\u2010", "-", "\u2011", "-", "\u2013", "-").Replace(strings.TrimSpace(text))
@@ -251,6 +275,8 @@ func ParseID(text string) (string, error) {
 			return id, nil
 		}
 	}
+
+	// Otherwise it can be a vendor's advisory. Those of openSUSE are not all in upper case.
 	if advisory.CheckID(upper) == nil {
 		return strings.Replace(upper, "OPENSUSE", "openSUSE", 1), nil
 	}
@@ -262,8 +288,8 @@ func Exposure(ctx context.Context, api *client.Client, req fleet.DescribeExposur
 	result, err := api.Exposure(ctx, req)
 	if err != nil {
 		// If the voters are too old to know advisories, report that as the cause.
-		if _, old := definitions.All(ctx, api, fleet.AdvisoriesType); errors.Is(old, definitions.ErrOldVoters) {
-			return nil, old
+		if _, listErr := definitions.All(ctx, api, fleet.AdvisoriesType); errors.Is(listErr, definitions.ErrOldVoters) {
+			return nil, listErr
 		}
 		return result, err
 	}

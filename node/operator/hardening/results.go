@@ -93,7 +93,10 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 	const currentState = "" // instead of a past day
 	all := []Summary{}
 	addRow := func(row patchspec.Row) { all = append(all, summaryOf(row)) }
-	sql := "SELECT *, unixepoch(EndTime) AS ended FROM scap_summary WHERE " + profileCondition(profile) + " ORDER BY node_id, Profile"
+	sql := `SELECT *, unixepoch(EndTime) AS ended
+		FROM scap_summary
+		WHERE ` + profileCondition(profile) + `
+		ORDER BY node_id, Profile`
 	result, err := query.EachRow(ctx, api, sql, currentState, addRow, hosts...)
 	if err != nil {
 		return nil, err
@@ -161,7 +164,15 @@ func Rules(ctx context.Context, api *client.Client, profile string, all bool, ho
 	}
 
 	// instr gives a value's position in each list, which sorts the worst results and severities first.
-	sql := `SELECT Rule, Result, Severity, count(*) AS Hosts, Profile, Title FROM scap_result WHERE ` + condition + `
-GROUP BY Profile, Rule, Result ORDER BY Profile, instr('fail error unknown manual pass notapplicable', Result), instr('high medium low info unknown', Severity), Hosts DESC, Rule`
+	sql := `SELECT Rule, Result, Severity, count(*) AS Hosts, Profile, Title
+		FROM scap_result
+		WHERE ` + condition + `
+		GROUP BY Profile, Rule, Result
+		ORDER BY
+			Profile,
+			instr('fail error unknown manual pass notapplicable', Result),
+			instr('high medium low info unknown', Severity),
+			Hosts DESC,
+			Rule`
 	return query.Ask(ctx, api, fleet.QueryInventoryRequest{Only: hosts, Query: sql})
 }

@@ -1,6 +1,7 @@
 package patching
 
-// The patch state of a whole fleet, without keeping its patch lists.
+// This file summarizes the patch state of a whole fleet from the inventory, without loading each
+// host's list of patches. A "digest" here is the summary of one host, not a hash.
 
 import (
 	"context"
@@ -29,14 +30,26 @@ type HostDigest struct {
 // a large fleet has few rows. node_id becomes a comma-separated list. A digest depends only on
 // whether a list or count is empty, so lists are cut to one character and counts to 0 or 1, which
 // lets more hosts share a row.
-const digestQuery = `SELECT group_concat(node_id) AS node_id, Product, BaselineId, Problem, ScanFormat, Unknown, Stale, Notes,
-substr(NeedsReboot, 1, 1) AS NeedsReboot, substr(NeedsRestart, 1, 1) AS NeedsRestart, MissingCount > 0 AS MissingCount, FailedCount > 0 AS FailedCount,
-InstalledRejectedCount > 0 AS InstalledRejectedCount, InstalledPendingRebootCount > 0 AS InstalledPendingRebootCount
-FROM patch_summary GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14 ORDER BY 1`
+//
+// GROUP BY lists every column but the first.
+const digestQuery = `SELECT
+		group_concat(node_id) AS node_id,
+		Product, BaselineId, Problem, ScanFormat, Unknown, Stale, Notes,
+		substr(NeedsReboot, 1, 1) AS NeedsReboot,
+		substr(NeedsRestart, 1, 1) AS NeedsRestart,
+		MissingCount > 0 AS MissingCount,
+		FailedCount > 0 AS FailedCount,
+		InstalledRejectedCount > 0 AS InstalledRejectedCount,
+		InstalledPendingRebootCount > 0 AS InstalledPendingRebootCount
+	FROM patch_summary
+	GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14
+	ORDER BY 1`
 
-// criticalQuery matches patchspec.Patch.Critical.
-const criticalQuery = `SELECT DISTINCT node_id FROM patch WHERE State IN ('Missing', 'Failed')
-AND (Level = 'CRITICAL' OR lower(Severity) = 'critical')`
+// criticalQuery selects the hosts that lack a critical patch. It must agree with patchspec.Patch.Critical.
+const criticalQuery = `SELECT DISTINCT node_id
+	FROM patch
+	WHERE State IN ('Missing', 'Failed')
+		AND (Level = 'CRITICAL' OR lower(Severity) = 'critical')`
 
 // Digests returns the current patch state of the hosts that the function hosts lists, in the same
 // order. That function runs concurrently with the inventory queries. If only the comparison with
@@ -123,27 +136,35 @@ func readCriticalHosts(ctx context.Context, api *client.Client) (map[fleet.NodeI
 // not have that day. Unlike Load, it reads no patch lists, which verdicts do not depend on.
 func VerdictsOn(ctx context.Context, api *client.Client, day string) (map[fleet.NodeID]string, error) {
 	const allHosts = true
-	p := &Set{At: day}
-	if err := p.HostsOfTheDay(ctx, api, allHosts); err != nil || len(p.Hosts) == 0 {
+	set := &Set{At: day}
+	if err := set.HostsOfTheDay(ctx, api, allHosts); err != nil {
 		return nil, err
 	}
+	if len(set.Hosts) == 0 {
+		return nil, nil
+	}
 
-	a, err := query.EachRow(ctx, api, "SELECT * FROM patch_summary ORDER BY node_id", day, func(row patchspec.Row) {
-		if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil {
+	lastPage, err := query.EachRow(ctx, api, "SELECT * FROM patch_summary ORDER BY node_id", day, func(row patchspec.Row) {
+		if h := set.Hosts[fleet.NodeID(row["node_id"])]; h != nil {
 			h.Report = row.Report()
 		}
 	})
-	if err != nil || a.NoData {
+	if err != nil {
 		return nil, err
 	}
-	for _, u := range a.Unknown {
-		if h := p.Hosts[u.InstanceId]; h != nil {
+	if lastPage.NoData {
+		return nil, nil
+	}
+
+	// A verdict also depends on whether the host was still reporting on that day.
+	for _, u := range lastPage.Unknown {
+		if h := set.Hosts[u.InstanceId]; h != nil {
 			h.Silent = !u.Current
 		}
 	}
 
 	verdicts := map[fleet.NodeID]string{}
-	for id, h := range p.Hosts {
+	for id, h := range set.Hosts {
 		verdicts[id] = h.Verdict()
 	}
 	return verdicts, nil

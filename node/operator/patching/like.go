@@ -118,8 +118,11 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 
 	// rpm lists its signing keys as packages named gpg-pubkey, which the query leaves out.
 	versions := map[string]string{}
-	sql := fmt.Sprintf("SELECT Name, Architecture, FullVersion FROM application WHERE node_id = %s AND Manager = '%s' AND Name != 'gpg-pubkey' ORDER BY 1, 2, 3",
-		query.Literal(string(h.InstanceId)), manager)
+	const format = `SELECT Name, Architecture, FullVersion
+		FROM application
+		WHERE node_id = %s AND Manager = '%s' AND Name != 'gpg-pubkey'
+		ORDER BY 1, 2, 3`
+	sql := fmt.Sprintf(format, query.Literal(string(h.InstanceId)), manager)
 	result, err := query.EachRow(ctx, api, sql, "", func(row patchspec.Row) {
 		id := row["Name"] + "." + row["Architecture"]
 		version := strings.TrimPrefix(row["FullVersion"], "0:") // 0 is the default epoch

@@ -18,17 +18,20 @@ import (
 )
 
 // Ask runs one query. The result is not nil, even with an error.
-// Older voters reject Only and RowsOnly and are asked without them, so the SQL must select the same hosts.
+//
+// Older voters reject the fields Only and RowsOnly, so Ask repeats a rejected query without them.
+// Do not rely on Only to filter the rows: the SQL itself must select the same hosts.
 func Ask(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
-	var a fleet.QueryInventoryResult
-	err := ops.QueryInventory.Call(ctx, api, req, &a)
+	var result fleet.QueryInventoryResult
+	err := ops.QueryInventory.Call(ctx, api, req, &result)
+
 	usesNewFields := len(req.Only) > 0 || req.RowsOnly
 	if usesNewFields && Rejected(err) {
 		req.Only = nil
 		req.RowsOnly = false
 		return Ask(ctx, api, req)
 	}
-	return &a, err
+	return &result, err
 }
 
 // Texts returns the rows of a result as text.
@@ -55,22 +58,26 @@ func withNilError(take func(patchspec.Row)) func(patchspec.Row) error {
 	}
 }
 
+// pageRows is the number of rows that eachRow requests at a time.
+const pageRows = 10_000
+
+// eachRow is like EachRow, but takes a whole request, and stops at the first error of take.
 func eachRow(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest,
 	take func(patchspec.Row) error) (*fleet.QueryInventoryResult, error) {
-	req.MaxRows = 10_000
+	req.MaxRows = pageRows
 	sql := req.Query
 	offset := 0
 	for {
 		// SQLite accepts OFFSET only after LIMIT, where -1 means no limit.
 		req.Query = fmt.Sprintf("%s LIMIT -1 OFFSET %d", sql, offset)
-		a, err := Ask(ctx, api, req)
+		page, err := Ask(ctx, api, req)
 		if err != nil {
 			return nil, err
 		}
 
-		for _, cells := range a.Rows {
-			row := make(patchspec.Row, len(a.Columns))
-			for i, column := range a.Columns {
+		for _, cells := range page.Rows {
+			row := make(patchspec.Row, len(page.Columns))
+			for i, column := range page.Columns {
 				row[column] = operator.CellText(cells[i])
 			}
 			if err := take(row); err != nil {
@@ -78,10 +85,10 @@ func eachRow(ctx context.Context, api *client.Client, req fleet.QueryInventoryRe
 			}
 		}
 
-		if !a.More {
-			return a, nil
+		if !page.More {
+			return page, nil
 		}
-		offset += len(a.Rows)
+		offset += len(page.Rows)
 	}
 }
 
@@ -104,51 +111,89 @@ func UnknownCause(u fleet.UnknownFacts) string {
 
 // PackageSQL returns the query for the hosts that have these packages. A * matches any text.
 func PackageSQL(packages []string) string {
-	var names []string
-	for _, name := range packages {
-		if strings.Contains(name, "*") {
-			like := strings.NewReplacer(`\`, `\\`, "%", `\%`, "_", `\_`, "*", "%").Replace(name)
-			names = append(names, "name LIKE "+Literal(like)+` ESCAPE '\'`)
-		} else {
-			names = append(names, "name = "+Literal(name))
-		}
+	conditions := operator.Map(packages, packageCondition)
+	return `SELECT node, name AS package, FullVersion AS version, Architecture AS architecture
+		FROM application
+		WHERE ` + strings.Join(conditions, " OR ") + `
+		ORDER BY name, FullVersion, node`
+}
+
+// packageCondition returns the SQL condition for a package name or pattern.
+func packageCondition(name string) string {
+	if !strings.Contains(name, "*") {
+		return "name = " + Literal(name)
 	}
-	return "SELECT node, name AS package, FullVersion AS version, Architecture AS architecture FROM application WHERE " +
-		strings.Join(names, " OR ") + " ORDER BY name, FullVersion, node"
+
+	// Escape the wildcards of LIKE, and translate the user's: mod_* becomes mod\_%.
+	toLike := strings.NewReplacer(
+		`\`, `\\`,
+		"%", `\%`,
+		"_", `\_`,
+		"*", "%",
+	)
+	return "name LIKE " + Literal(toLike.Replace(name)) + ` ESCAPE '\'`
 }
 
 // OutliersSQL returns the query for the packages in which a minority of the selected hosts differs.
+// It selects the hosts that match all of labels, and none of without.
 func OutliersSQL(labels, without []fleet.LabelFilter) string {
-	chosen := "1"
+	hostCondition := "1" // true in SQLite
 	for _, l := range labels {
-		chosen += " AND " + labelSQL(l)
+		hostCondition += " AND " + labelSQL(l)
 	}
 	for _, l := range without {
-		chosen += " AND NOT coalesce(" + labelSQL(l) + ", 0)"
+		// Comparing a missing label gives NULL. Treat that as false, so that NOT keeps the host.
+		hostCondition += " AND NOT coalesce(" + labelSQL(l) + ", 0)"
 	}
 
 	// The query builds these tables:
+	//   - chosen: the selected hosts
 	//   - has: the package versions on each chosen host
 	//   - told: the chosen hosts that have reported any package
 	//   - most: the number of hosts with each version
 	//   - usual: the versions that more than half of the reporting hosts have
-	// It returns the versions that fewer than half have, and the usual packages that a host lacks.
-	return `WITH chosen AS MATERIALIZED (SELECT node, node_id FROM node WHERE ` + chosen + `),
-has AS MATERIALIZED (SELECT DISTINCT node, node_id, Name AS name, FullVersion AS version FROM application WHERE node_id IN (SELECT node_id FROM chosen)),
-told AS MATERIALIZED (SELECT DISTINCT node, node_id FROM has),
-most AS (SELECT name, version, count(*) AS hosts FROM has GROUP BY 1, 2),
-usual AS MATERIALIZED (SELECT name, group_concat(version, ', ') AS version FROM most WHERE hosts * 2 > (SELECT count(*) FROM told) GROUP BY 1)
-SELECT h.node AS node, h.name AS package, h.version AS version, coalesce(u.version, '') AS "most have"
-FROM has h JOIN most m ON m.name = h.name AND m.version = h.version LEFT JOIN usual u ON u.name = h.name
-WHERE m.hosts * 2 < (SELECT count(*) FROM told)
-UNION ALL
-SELECT t.node, u.name, '', u.version FROM usual u CROSS JOIN told t WHERE NOT EXISTS (SELECT 1 FROM has h WHERE h.node_id = t.node_id AND h.name = u.name)
-ORDER BY 1, 2, 3`
+	tables := `WITH
+		chosen AS MATERIALIZED (
+			SELECT node, node_id FROM node WHERE ` + hostCondition + `),
+		has AS MATERIALIZED (
+			SELECT DISTINCT node, node_id, Name AS name, FullVersion AS version
+			FROM application
+			WHERE node_id IN (SELECT node_id FROM chosen)),
+		told AS MATERIALIZED (
+			SELECT DISTINCT node, node_id FROM has),
+		most AS (
+			SELECT name, version, count(*) AS hosts FROM has GROUP BY 1, 2),
+		usual AS MATERIALIZED (
+			SELECT name, group_concat(version, ', ') AS version
+			FROM most
+			WHERE hosts * 2 > (SELECT count(*) FROM told)
+			GROUP BY 1)`
+
+	// A host is an outlier if it has a version that fewer than half of the hosts have.
+	const rareVersions = `
+		SELECT h.node AS node, h.name AS package, h.version AS version,
+			coalesce(u.version, '') AS "most have"
+		FROM has h
+		JOIN most m ON m.name = h.name AND m.version = h.version
+		LEFT JOIN usual u ON u.name = h.name
+		WHERE m.hosts * 2 < (SELECT count(*) FROM told)`
+
+	// It is also an outlier if it lacks one of the usual packages.
+	const missingPackages = `
+		SELECT t.node, u.name, '', u.version
+		FROM usual u CROSS JOIN told t
+		WHERE NOT EXISTS (SELECT 1 FROM has h WHERE h.node_id = t.node_id AND h.name = u.name)`
+
+	return tables + rareVersions + " UNION ALL" + missingPackages + " ORDER BY 1, 2, 3"
 }
 
-// labelSQL converts a label filter to an SQL condition.
+// labelSQL converts a label filter to an SQL condition. The column labels is a JSON object, so
+// role=web,db becomes:
+//
+//	(labels->>'$."role"') IN ('web', 'db')
 func labelSQL(l fleet.LabelFilter) string {
-	value := `(labels->>` + Literal(`$."`+l.Key+`"`) + `)`
+	jsonPath := `$."` + l.Key + `"`
+	value := "(labels->>" + Literal(jsonPath) + ")"
 	if len(l.Values) == 0 {
 		return value + " IS NOT NULL"
 	}
