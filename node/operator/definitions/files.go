@@ -27,22 +27,31 @@ func DecodeFile(path string, b []byte) (name string, content []byte, err error) 
 		name = filepath.Base(path)
 		ext := filepath.Ext(name)
 		known := slices.Contains([]string{".json", ".yaml", ".yml"}, strings.ToLower(ext))
-		if known && ext != name {
+		if known && ext != name { // a file named ".json" would be left without a name
 			name = strings.TrimSuffix(name, ext)
 		}
 	}
 
-	content, err = savedtext.Decode(b)
-	if err == nil && len(strings.TrimSpace(string(content))) == 0 {
-		err = errors.New("file is empty")
-	}
-	if err == nil {
-		content, _, err = folder.EmbedSources(path, content)
-	}
+	content, err = decodeContent(path, b)
 	if err != nil {
 		return "", nil, fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
 	}
 	return name, content, nil
+}
+
+// decodeContent returns the text of a file. If it is a document whose steps name local files as
+// their source, the text includes those files.
+func decodeContent(path string, b []byte) ([]byte, error) {
+	text, err := savedtext.Decode(b)
+	if err != nil {
+		return nil, err
+	}
+	if strings.TrimSpace(string(text)) == "" {
+		return nil, errors.New("file is empty")
+	}
+
+	withSources, _, err := folder.EmbedSources(path, text)
+	return withSources, err
 }
 
 // CheckDocument validates a document. It returns a one-line summary, and notes about
@@ -69,13 +78,7 @@ func CheckDocument(path string, content []byte) (summary string, notes []string,
 func Report(path string, problems []document.Problem) (warnings []string, err error) {
 	var wrong []string
 	for _, p := range problems {
-		text := path + ":" + p.String()
-		if p.Line == 0 {
-			text = path + ": " + p.String()
-		} else if p.Column == 0 {
-			text = strings.Replace(text, fmt.Sprintf("%s:%d:0:", path, p.Line), fmt.Sprintf("%s:%d:", path, p.Line), 1)
-		}
-
+		text := formatProblem(path, p)
 		if p.Warning {
 			warnings = append(warnings, text)
 		} else {
@@ -87,6 +90,19 @@ func Report(path string, problems []document.Problem) (warnings []string, err er
 		err = fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent", "%s", strings.Join(wrong, "\n"))
 	}
 	return warnings, err
+}
+
+// formatProblem returns a line such as "deploy.yaml:12:5: TEXT". It omits a line or column
+// number of 0, which means that it is unknown.
+func formatProblem(path string, p document.Problem) string {
+	text := p.String() // starts with "LINE:COLUMN:" if the line is known
+	if p.Line == 0 {
+		return path + ": " + text
+	}
+	if rest, noColumn := strings.CutPrefix(text, fmt.Sprintf("%d:0:", p.Line)); noColumn {
+		return fmt.Sprintf("%s:%d:%s", path, p.Line, rest)
+	}
+	return path + ":" + text
 }
 
 // CheckBaseline validates a baseline. It returns a one-line summary, and a warning for
@@ -124,7 +140,7 @@ func DocumentParameters(path string, words []string) (map[string][]string, error
 		}
 	}
 
-	fromFile := maps.Clone(all)
+	inWords := map[string]bool{}
 	for _, word := range words {
 		key, value, ok := strings.Cut(word, "=")
 		if !ok {
@@ -134,8 +150,9 @@ func DocumentParameters(path string, words []string) (map[string][]string, error
 			return nil, operator.Usagef("parameter %.64q: %s", key, err)
 		}
 
-		if _, replaced := fromFile[key]; replaced { // the command line overrides the file
-			delete(fromFile, key)
+		// The first word with a key replaces the file's values. Later ones add to the list.
+		if !inWords[key] {
+			inWords[key] = true
 			all[key] = nil
 		}
 		all[key] = append(all[key], value)

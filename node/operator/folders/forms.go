@@ -1,5 +1,10 @@
 package folders
 
+// A folder has files that describe a fleet's definitions, such as roles and maintenance windows.
+// For some types, the fleet does not store the text of the file. For example, a window's file names
+// its hosts, but the stored window has their IDs. This file lists the functions that convert each
+// such type: to the stored content when a folder is applied, and back when it is exported.
+
 import (
 	"bytes"
 	"cmp"
@@ -31,7 +36,8 @@ type form struct {
 	// text formats stored content for a diff. If it is nil, the stored content is compared.
 	text func(stored []byte) ([]byte, error)
 
-	// statuses is set only for an owned type.
+	// statuses reads the owner and state of each stored definition. It is set only for the types
+	// that run with the permissions of an owner; see isOwned.
 	statuses func(context.Context, *client.Client) (statuses, error)
 }
 
@@ -63,57 +69,73 @@ var forms = map[string]form{
 	fleet.RunbookType: {
 		convert:  convertRunbook,
 		export:   exportRunbook,
-		statuses: statusesFuncFor((*client.Client).Runbooks, runbooks.StatusOf, func(v *fleet.RunbookView) string { return v.Name }),
+		statuses: runbookStatuses,
 	},
 	fleet.WindowType: {
 		check:    checkFuncFor(folder.ParseWindowFile),
 		convert:  planOwned,
 		export:   exportWindow,
 		text:     windowText,
-		statuses: statusesFuncFor((*client.Client).Windows, windows.StatusOf, func(v *fleet.WindowView) string { return v.Name }),
+		statuses: windowStatuses,
 	},
 	fleet.AssociationType: {
 		check:    checkFuncFor(folder.ParseAssociationFile),
 		convert:  planOwned,
 		export:   exportAssociation,
 		text:     associationText,
-		statuses: statusesFuncFor((*client.Client).Associations, associations.StatusOf, func(v *fleet.AssociationView) string { return v.Name }),
+		statuses: associationStatuses,
 	},
 	fleet.NotificationType: {
 		check:    checkFuncFor(folder.ParseNotificationFile),
 		convert:  convertNotification,
 		export:   exportNotification,
 		text:     notificationText,
-		statuses: statusesFuncFor((*client.Client).Notifications, notifications.StatusOf, func(v *fleet.NotificationView) string { return v.Name }),
+		statuses: notificationStatuses,
 	},
 }
 
 // plainForm is the form of a type whose conversion does not depend on the fleet.
 func plainForm(parse, format func([]byte) ([]byte, error)) form {
-	convert := func(item folder.Item) (_ *folder.Item, err error) {
-		item.Content, err = parse(item.Content)
-		if err != nil {
-			return nil, err
-		}
-		return &item, definitions.Check(item.Type, item.Name, item.Content, nil)
+	c := plainConverter{parse: parse, format: format}
+	return form{check: c.check, convert: c.convert, export: c.export, text: format}
+}
+
+// A plainConverter implements the functions of a plainForm.
+type plainConverter struct {
+	parse  func(file []byte) (stored []byte, err error)
+	format func(stored []byte) (file []byte, err error)
+}
+
+// toStored returns a copy of item with the content that would be stored, and validates that content.
+func (c plainConverter) toStored(item *folder.Item) (*folder.Item, error) {
+	content, err := c.parse(item.Content)
+	if err != nil {
+		return nil, err
 	}
 
-	return form{
-		text: format,
-		check: func(item *folder.Item) error {
-			_, err := convert(*item)
-			return err
-		},
-		convert: func(_ context.Context, _ *Plan, d pair) (*folder.Item, error) { return convert(*d.item) },
-		export: func(_ context.Context, _ *Edit, d pair) ([]byte, error) {
-			if d.item != nil {
-				if stored, err := parse(d.item.Content); err == nil && bytes.Equal(stored, d.stored.Bytes()) {
-					return d.item.Content, nil
-				}
-			}
-			return format(d.stored.Bytes())
-		},
+	converted := *item
+	converted.Content = content
+	return &converted, definitions.Check(item.Type, item.Name, content, nil)
+}
+
+func (c plainConverter) check(item *folder.Item) error {
+	_, err := c.toStored(item)
+	return err
+}
+
+func (c plainConverter) convert(_ context.Context, _ *Plan, d pair) (*folder.Item, error) {
+	return c.toStored(d.item)
+}
+
+func (c plainConverter) export(_ context.Context, _ *Edit, d pair) ([]byte, error) {
+	// Keep an equivalent file, so that it does not lose its comments and layout.
+	if d.item != nil {
+		fromFile, err := c.parse(d.item.Content)
+		if err == nil && bytes.Equal(fromFile, d.stored.Bytes()) {
+			return d.item.Content, nil
+		}
 	}
+	return c.format(d.stored.Bytes())
 }
 
 // checkFuncFor returns a form's check function for a file parser.
@@ -124,22 +146,52 @@ func checkFuncFor[File any](parse func([]byte) (File, error)) func(*folder.Item)
 	}
 }
 
-// statusesFuncFor returns a form's statuses function for an API call that lists definitions.
-func statusesFuncFor[View any](list func(*client.Client, context.Context, string) ([]View, error), status func(*View) definitions.Status,
-	name func(*View) string) func(context.Context, *client.Client) (statuses, error) {
-	return func(ctx context.Context, api *client.Client) (statuses, error) {
-		all, err := list(api, ctx, "")
-		states := statuses{}
-		for i := range all {
-			states[name(&all[i])] = status(&all[i])
-		}
-		return states, err
-	}
-}
-
+// statusesOf returns the status of each stored definition of a type, or none if the type has no owners.
 func statusesOf(ctx context.Context, api *client.Client, typ string) (statuses, error) {
 	if !isOwned(typ) {
 		return statuses{}, nil
 	}
 	return forms[typ].statuses(ctx, api)
+}
+
+// allNames makes the calls below list every definition of their type.
+const allNames = ""
+
+// The following functions implement form.statuses. After an error, they also return the statuses
+// of any definitions that were listed.
+
+func runbookStatuses(ctx context.Context, api *client.Client) (statuses, error) {
+	views, err := api.Runbooks(ctx, allNames)
+	byName := statuses{}
+	for _, v := range views {
+		byName[v.Name] = runbooks.StatusOf(&v)
+	}
+	return byName, err
+}
+
+func windowStatuses(ctx context.Context, api *client.Client) (statuses, error) {
+	views, err := api.Windows(ctx, allNames)
+	byName := statuses{}
+	for _, v := range views {
+		byName[v.Name] = windows.StatusOf(&v)
+	}
+	return byName, err
+}
+
+func associationStatuses(ctx context.Context, api *client.Client) (statuses, error) {
+	views, err := api.Associations(ctx, allNames)
+	byName := statuses{}
+	for _, v := range views {
+		byName[v.Name] = associations.StatusOf(&v)
+	}
+	return byName, err
+}
+
+func notificationStatuses(ctx context.Context, api *client.Client) (statuses, error) {
+	views, err := api.Notifications(ctx, allNames)
+	byName := statuses{}
+	for _, v := range views {
+		byName[v.Name] = notifications.StatusOf(&v)
+	}
+	return byName, err
 }

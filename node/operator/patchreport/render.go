@@ -67,22 +67,36 @@ var participles = map[string]string{
 	patchspec.Repair:    "repaired",
 }
 
+// orderedGroups collects values by key, and keeps the keys in the order of their first use.
+type orderedGroups struct {
+	keys   []string
+	values map[string][]string
+}
+
+func (g *orderedGroups) add(key, value string) {
+	if g.values == nil {
+		g.values = map[string][]string{}
+	}
+	if g.values[key] == nil {
+		g.keys = append(g.keys, key)
+	}
+	g.values[key] = append(g.values[key], value)
+}
+
+// changeText lists the package changes by action, such as "1 upgraded (bash 5.1 -> 5.2); 1 removed (ed 1.19)".
 func (h *Host) changeText(limit int) string {
-	var order, parts []string
-	groups := map[string][]string{}
+	var byAction orderedGroups
 	for _, c := range h.Changes {
-		what := cmp.Or(participles[c.Action], c.Action)
+		action := cmp.Or(participles[c.Action], c.Action)
 		if c.Result == fleet.PatchFailed {
-			what = "failed"
+			action = "failed"
 		}
-		if groups[what] == nil {
-			order = append(order, what)
-		}
-		groups[what] = append(groups[what], c.String())
+		byAction.add(action, c.String())
 	}
 
-	for _, what := range order {
-		parts = append(parts, formatCountedList(what, groups[what], limit))
+	var parts []string
+	for _, action := range byAction.keys {
+		parts = append(parts, formatCountedList(action, byAction.values[action], limit))
 	}
 	return join("; ", parts...)
 }
@@ -97,6 +111,7 @@ func (h *Host) Cells(limit int) []string {
 }
 
 func (h *Host) outcomeText() string {
+	// A drained host is out of service. That is expected only while it is being patched.
 	drained := "still drained"
 	if h.Outcome == fleet.PatchRunning {
 		drained = "drained"
@@ -130,9 +145,10 @@ func (h *Host) exposureText(limit int) string {
 	return textIf(text != "", "CVEs: "+text)
 }
 
+// Limits of Report.Text.
 const (
-	maxText      = 128 << 10
-	maxTextItems = 50
+	maxText      = 128 << 10 // bytes, after which no more hosts are added
+	maxTextItems = 50        // in each list of packages or CVEs
 )
 
 // Text renders the report for mail. Hosts with the same result share a paragraph.
@@ -143,24 +159,21 @@ func (r *Report) Text() string {
 	}
 
 	for _, run := range r.Runs {
-		fmt.Fprintln(&b, operator.Escape(oneLine(run.Title())))
+		title := oneLine(run.Title())
+		fmt.Fprintln(&b, operator.Escape(title))
 
-		var order []string
-		hosts := map[string][]string{}
+		var hostsByText orderedGroups
 		for _, h := range run.Hosts {
-			text := h.paragraph()
-			if hosts[text] == nil {
-				order = append(order, text)
-			}
-			hosts[text] = append(hosts[text], h.Name)
+			hostsByText.add(h.paragraph(), h.Name)
 		}
 
-		for _, text := range order {
+		for _, text := range hostsByText.keys {
 			if b.Len() > maxText {
 				b.WriteString("\nThe other hosts do not fit into this message.\n")
 				break
 			}
-			b.WriteString(operator.Escape("\n" + nodeset.Fold(hosts[text]) + ": " + text))
+			hosts := nodeset.Fold(hostsByText.values[text])
+			b.WriteString(operator.Escape("\n" + hosts + ": " + text))
 		}
 		fmt.Fprintf(&b, "\nFull report: fleet patch report %.8s -o html\n", run.RunId)
 	}
@@ -185,7 +198,15 @@ func oneLine(text string) string { return strings.Join(strings.Fields(text), " "
 
 // Records returns a heading and one record for each host of each run.
 func (r *Report) Records() [][]string {
-	rows := [][]string{strings.Fields("run window started host outcome cause warning canary rebooted drained changes missing needs_reboot to_merge unknown command_id host_id run_reason cves")}
+	heading := []string{
+		"run", "window", "started",
+		"host", "outcome", "cause", "warning",
+		"canary", "rebooted", "drained",
+		"changes", "missing", "needs_reboot", "to_merge", "unknown",
+		"command_id", "host_id", "run_reason", "cves",
+	}
+
+	rows := [][]string{heading}
 	for _, run := range r.Runs {
 		hosts := run.Hosts
 		if len(hosts) == 0 {
@@ -237,26 +258,34 @@ th, td { border-bottom: 1px solid #ccc; padding: .4em .6em; text-align: left; ve
 // HTML renders the report as a page that loads nothing.
 func (r *Report) HTML() string {
 	var b strings.Builder
-	element := func(tag string, texts ...string) {
-		for _, text := range texts {
-			fmt.Fprintf(&b, "<%s>%s</%[1]s>\n", tag, html.EscapeString(operator.Escape(text)))
-		}
-	}
-
 	b.WriteString(htmlHead)
 	made := r.Made.Format("2006-01-02 15:04 UTC")
-	element("p", fmt.Sprintf("%s. What is left to do is as of %s.", operator.Count(len(r.Runs), "run"), made))
-	element("p", r.Notes...)
+	introduction := fmt.Sprintf("%s. What is left to do is as of %s.", operator.Count(len(r.Runs), "run"), made)
+	writeElements(&b, "p", introduction)
+	writeElements(&b, "p", r.Notes...)
 
 	for _, run := range r.Runs {
-		element("h2", run.Title())
+		writeElements(&b, "h2", run.Title())
 		b.WriteString("<table>\n<tr>\n")
-		element("th", Columns...)
+		writeElements(&b, "th", Columns...)
+		b.WriteString("</tr>\n")
+
 		for _, h := range run.Hosts {
-			b.WriteString("</tr>\n<tr" + textIf(h.Problem(), ` class="problem"`) + ">\n")
-			element("td", h.Cells(math.MaxInt)...)
+			class := textIf(h.Problem(), ` class="problem"`)
+			b.WriteString("<tr" + class + ">\n")
+			writeElements(&b, "td", h.Cells(math.MaxInt)...)
+			b.WriteString("</tr>\n")
 		}
-		b.WriteString("</tr>\n</table>\n")
+		b.WriteString("</table>\n")
 	}
 	return b.String() + "</html>\n"
+}
+
+// writeElements writes one HTML element for each text. A text can come from a host, so both its
+// control characters and its markup are escaped.
+func writeElements(b *strings.Builder, tag string, texts ...string) {
+	for _, text := range texts {
+		printable := operator.Escape(text)
+		fmt.Fprintf(b, "<%s>%s</%s>\n", tag, html.EscapeString(printable), tag)
+	}
 }

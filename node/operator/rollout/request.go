@@ -12,7 +12,10 @@ import (
 
 // Request asks the approvers of a role to run a task with its permissions, and returns the ID of the rollout.
 func Request(ctx context.Context, api *client.Client, task fleet.WindowTask, role, reason string) (string, error) {
-	content, err := window.Encode(&fleet.Window{Duration: window.MaxDuration.String(), Tasks: []fleet.WindowTask{task}})
+	// The voters run a rollout as a maintenance window that has no schedule and starts once. A window
+	// must have a duration, but the caller has set no time limit, so use the longest that is allowed.
+	oneTimeWindow := &fleet.Window{Duration: window.MaxDuration.String(), Tasks: []fleet.WindowTask{task}}
+	content, err := window.Encode(oneTimeWindow)
 	if err != nil {
 		return "", err
 	}

@@ -1,5 +1,9 @@
 package run
 
+// This file summarizes a command that ran on many hosts. An "answer" is one host's result: its
+// status, exit code and output. Hosts with the same answer or the same failure are shown together,
+// and each failure comes with a remedy, which is advice on what to do next.
+
 import (
 	"cmp"
 	"fmt"
@@ -22,17 +26,21 @@ type Group struct {
 func (a *Answers) Groups(skip map[fleet.NodeID]bool, exact bool) []Group {
 	labels := a.Labels()
 	byAnswer := map[string]Group{}
-	for id, i := range a.Final {
+	for id, answer := range a.Final {
 		if skip[id] {
 			continue
 		}
 
-		key := fmt.Sprintf("%s\x00%d\x00%s\x00%q\x00%q",
-			i.StatusDetails, i.ResponseCode, i.OutputError, streamKey(i.Stdout), streamKey(i.Stderr))
-		if exact && (lacksDigest(i.Stdout) || lacksDigest(i.Stderr)) {
-			key = string(id) // older voters send no digest, so truncated outputs cannot be compared
+		key := answerKey(answer)
+		if exact && (lacksDigest(answer.Stdout) || lacksDigest(answer.Stderr)) {
+			// Older voters send no digest, so this output cannot be compared. Give the host its own group.
+			key = string(id)
 		}
-		byAnswer[key] = Group{i, append(byAnswer[key].Hosts, labels[id])}
+
+		group := byAnswer[key]
+		group.Example = answer
+		group.Hosts = append(group.Hosts, labels[id])
+		byAnswer[key] = group
 	}
 
 	for _, g := range byAnswer {
@@ -50,32 +58,37 @@ func largestFirst(x, y Group) int {
 	return cmp.Or(cmp.Compare(len(y.Hosts), len(x.Hosts)), nodeset.Compare(x.Hosts[0], y.Hosts[0]))
 }
 
+// answerKey returns a map key that is the same for equal answers. Zero bytes separate its fields.
+func answerKey(i fleet.InvocationEvent) string {
+	return fmt.Sprintf("%s\x00%d\x00%s\x00%q\x00%q",
+		i.StatusDetails, i.ResponseCode, i.OutputError, streamKey(i.Stdout), streamKey(i.Stderr))
+}
+
 func streamKey(o fleet.OutputText) string {
 	return fmt.Sprintf("%d\x00%s\x00%s\x00%s", o.Total, o.Digest, o.Text, o.Bytes)
 }
 
 // Outcome returns the state of an invocation, with the exit code if it has a meaning.
 func Outcome(i fleet.InvocationEvent) string {
-	if i.StatusDetails == "Failed" && (i.ResponseCode > 0 || i.ResponseCode < -1) { // Windows has negative codes; -1 is none
+	const noExitCode = -1 // other negative codes are real ones from Windows
+	if i.StatusDetails == "Failed" && i.ResponseCode != 0 && i.ResponseCode != noExitCode {
 		return fmt.Sprintf("Failed, exit code %d", i.ResponseCode)
 	}
 	return i.StatusDetails
 }
 
-// lostContact is a pseudo-state used only as a key of remedies. It marks a host that may have
-// run the command, which ends as DeliveryTimedOut just like a host that never started it.
-const lostContact = "FellSilent"
-
-// Further pseudo-states, for example for a host that was removed during or before a command,
-// or a failure without an exit code or output.
+// A host's state does not always determine the advice. For example, DeliveryTimedOut covers both a
+// host that never started the command and one that may have run it. These pseudo-states tell such
+// cases apart. They only select a remedy, and are never shown.
 const (
-	removedWithin  = "Removed"
-	removedBefore  = "RemovedBefore"
-	withoutExit    = "WithoutExit"
-	tooOld         = "TooOld"
-	waited         = "Waited"
-	skippedOffline = "SkippedOffline"
-	notAttempted   = "NotAttempted"
+	lostContact    = "FellSilent"     // the host may have run the command, but its result is unknown
+	removedDuring  = "Removed"        // the host was removed from the fleet during the command
+	removedBefore  = "RemovedBefore"  // the host was removed earlier
+	withoutExit    = "WithoutExit"    // the command failed without an exit code, or without output
+	tooOld         = "TooOld"         // the host's release cannot run the document
+	hostBusy       = "Waited"         // the command waited behind others on the host
+	skippedOffline = "SkippedOffline" // the host was offline
+	notAttempted   = "NotAttempted"   // the current leader did not try to deliver the command
 )
 
 // remedies holds the advice for each unsuccessful state. %s is replaced with the command ID,
@@ -84,9 +97,9 @@ var remedies = map[string]string{
 	"Failed":            "see the output above, or run: fleet command output %s NODE --stderr",
 	"ExecutionTimedOut": "the command was killed at its timeout: raise --timeout or the document's timeout, or find out why it hangs",
 	"DeliveryTimedOut":  "the host did not accept the command in time and will not start it: fleet node show NODE, then fleet command rerun %s --failed",
-	waited:              "see what is running there: fleet command ls --node NODE --status InProgress; to bypass the queue: fleet exec NODE -- COMMAND",
+	hostBusy:            "see what is running there: fleet command ls --node NODE --status InProgress; to bypass the queue: fleet exec NODE -- COMMAND",
 	lostContact:         "the command may have run, fully or partly: check the host (fleet node show NODE) before you retry: fleet command rerun %s --node NODE",
-	removedWithin:       "the command may still be running: a removed host is not told to stop it",
+	removedDuring:       "the command may still be running: a removed host is not told to stop it",
 	removedBefore:       "the host is no longer in the fleet, so whether the command ran there is unknown",
 	withoutExit:         "fix the cause, then run: fleet command rerun %s --failed",
 	skippedOffline:      "the host was skipped; when it is back, run: fleet command rerun %s --node NODE",
@@ -111,7 +124,8 @@ func (a *Answers) Failures() []*Failure {
 	labels := a.Labels()
 	byLabel := func(x, y fleet.NodeID) int { return nodeset.Compare(labels[x], labels[y]) }
 
-	groups := map[[2]string]*Failure{} // by outcome and reason
+	type failureKey struct{ outcome, reason string }
+	groups := map[failureKey]*Failure{}
 	for _, id := range slices.SortedFunc(maps.Keys(labels), byLabel) {
 		i := a.Final[id]
 		if i.Status == "Success" {
@@ -123,7 +137,7 @@ func (a *Answers) Failures() []*Failure {
 			reason = withoutCode(reason, code)
 		}
 
-		key := [2]string{outcome, reason}
+		key := failureKey{outcome, reason}
 		if groups[key] == nil {
 			groups[key] = &Failure{State: i.StatusDetails, Outcome: outcome, Reason: reason, Remedy: a.remedy(i)}
 		}
@@ -135,31 +149,41 @@ func (a *Answers) Failures() []*Failure {
 	})
 }
 
+// remedy returns the advice for a host that did not succeed, with its placeholders filled in.
 func (a *Answers) remedy(i fleet.InvocationEvent) string {
-	failedSilently := i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0
+	state := remedyState(i)
 
-	state := i.StatusDetails
-	switch code := i.Code(); {
-	case code == fleet.HostOffline:
-		state = skippedOffline
-	case code == fleet.HostNotAttempted:
-		state = notAttempted
-	case code == fleet.HostSilent, code == fleet.HostForgot:
-		state = lostContact
-	case code == fleet.HostRemoved:
-		state = removedWithin
-	case code == fleet.HostRemovedBefore:
-		state = removedBefore
-	case code == fleet.HostTooOld:
-		state = tooOld
-	case code == fleet.HostBusy:
-		state = waited
-	case state == "Failed" && (i.ResponseCode < 0 || failedSilently):
-		state = withoutExit
+	// A command that reboots has its own advice, because rerunning it would reboot the host again.
+	advice := cmp.Or(a.Reboot.remedy(state, i.ResponseCode), remedies[state])
+	placeholders := strings.NewReplacer("%s", string(a.Command), "NODE", a.Argument(i))
+	return placeholders.Replace(advice)
+}
+
+// remedyState returns an answer's key in remedies: a pseudo-state if one applies, or else its state.
+func remedyState(i fleet.InvocationEvent) string {
+	switch i.Code() {
+	case fleet.HostOffline:
+		return skippedOffline
+	case fleet.HostNotAttempted:
+		return notAttempted
+	case fleet.HostSilent, fleet.HostForgot:
+		return lostContact
+	case fleet.HostRemoved:
+		return removedDuring
+	case fleet.HostRemovedBefore:
+		return removedBefore
+	case fleet.HostTooOld:
+		return tooOld
+	case fleet.HostBusy:
+		return hostBusy
 	}
 
-	advice := cmp.Or(a.Reboot.remedy(state, i.ResponseCode), remedies[state])
-	return strings.NewReplacer("%s", string(a.Command), "NODE", a.Argument(i)).Replace(advice)
+	// The advice for Failed is to read the output, which helps only if the command ran and wrote some.
+	failedSilently := i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0
+	if i.StatusDetails == "Failed" && (i.ResponseCode < 0 || failedSilently) {
+		return withoutExit
+	}
+	return i.StatusDetails
 }
 
 // Remarks groups the hosts that succeeded with a remark by that remark. Skipped steps count as

@@ -241,7 +241,8 @@ func SuggestLabelAmong(nodes []fleet.NodeView, filters ...fleet.LabelFilter) str
 		case value != "":
 			return fmt.Sprintf("did you mean %s=%s?", key, value)
 		default:
-			return fmt.Sprintf("the values of %s are: %s", key, operator.Some(slices.Sorted(maps.Keys(known[key]))))
+			values := slices.Sorted(maps.Keys(known[key]))
+			return fmt.Sprintf("the values of %s are: %s", key, operator.Some(values))
 		}
 	}
 	return ""

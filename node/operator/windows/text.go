@@ -39,28 +39,44 @@ func Summary(r *fleet.ExecutionView) string {
 
 // HostSummary is Summary without the reason.
 func HostSummary(r *fleet.ExecutionView) string {
-	n := r.Hosts
-	var parts []string
-	add := func(count int, outcome string, names []string) {
-		list := Abbreviate(nodeset.Fold(names))
-		if len(names) == count && count > 0 {
-			outcome += " (" + list + ")"
-		} else if len(names) > 0 {
-			outcome += " (including " + list + ")"
-		}
-		if count > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", count, outcome))
-		}
+	groups := []hostOutcome{
+		{outcome: "succeeded", count: r.Hosts.Succeeded},
+		{outcome: "failed", count: r.Hosts.Failed, names: r.Failed},
+		{outcome: "offline", count: r.Hosts.Offline, names: r.Offline},
+		{outcome: "partly done", count: r.Hosts.Partial, names: r.Partial},
+		{outcome: "not started", count: r.Hosts.NotStarted, names: r.NotStarted},
+		{outcome: "left out", count: r.LeftOutCount, names: r.LeftOut},
+		{outcome: "running or waiting", count: r.Hosts.Running},
 	}
 
-	add(n.Succeeded, "succeeded", nil)
-	add(n.Failed, "failed", r.Failed)
-	add(n.Offline, "offline", r.Offline)
-	add(n.Partial, "partly done", r.Partial)
-	add(n.NotStarted, "not started", r.NotStarted)
-	add(r.LeftOutCount, "left out", r.LeftOut)
-	add(n.Running, "running or waiting", nil)
+	var parts []string
+	for _, group := range groups {
+		if group.count > 0 {
+			parts = append(parts, group.text())
+		}
+	}
 	return strings.Join(parts, ", ")
+}
+
+// A hostOutcome describes the hosts of a run that have the same outcome.
+type hostOutcome struct {
+	outcome string
+	count   int
+	names   []string // of all, some or none of those hosts
+}
+
+// text returns a phrase such as "1 failed (db2)" or "90 offline (including web[1-20])".
+func (o hostOutcome) text() string {
+	counted := fmt.Sprintf("%d %s", o.count, o.outcome)
+	if len(o.names) == 0 {
+		return counted
+	}
+
+	list := Abbreviate(nodeset.Fold(o.names))
+	if len(o.names) == o.count {
+		return counted + " (" + list + ")"
+	}
+	return counted + " (including " + list + ")"
 }
 
 // StepName names a step after its task.
@@ -82,22 +98,29 @@ func StepSummary(s *fleet.StepView) string {
 // Running reports whether a window has an open run.
 func Running(w *fleet.WindowView) bool { return w.Last != nil && !w.Last.Status.Final() }
 
-// TargetText describes the hosts that a target selects.
+// TargetText describes the hosts that a target selects, such as "role=web env!=test except web3".
+// It shows node sets as the user wrote them. If the target has only host IDs, it counts those.
 func TargetText(t fleet.WindowTarget) string {
 	var parts []string
 	if len(t.InstanceIds) > 0 {
-		parts = append(parts, cmp.Or(strings.Join(t.Nodes, ","), operator.Count(len(t.InstanceIds), "host")+" by ID"))
+		nodeSets := strings.Join(t.Nodes, ",")
+		count := operator.Count(len(t.InstanceIds), "host")
+		parts = append(parts, cmp.Or(nodeSets, count+" by ID"))
 	}
 	for _, l := range t.Labels {
-		parts = append(parts, strings.TrimSuffix(l.Key+"="+strings.Join(l.Values, ","), "="))
+		label := l.Key + "=" + strings.Join(l.Values, ",")
+		parts = append(parts, strings.TrimSuffix(label, "=")) // a filter without values is only its key
 	}
 	for _, l := range t.Without {
-		parts = append(parts, l.Key+"!="+cmp.Or(strings.Join(l.Values, ","), "*"))
+		values := cmp.Or(strings.Join(l.Values, ","), "*")
+		parts = append(parts, l.Key+"!="+values)
 	}
 
 	text := cmp.Or(strings.Join(parts, " "), "all")
 	if len(t.ExcludeIds) > 0 {
-		text += " except " + cmp.Or(strings.Join(t.Exclude, ","), operator.Count(len(t.ExcludeIds), "host"))
+		nodeSets := strings.Join(t.Exclude, ",")
+		count := operator.Count(len(t.ExcludeIds), "host")
+		text += " except " + cmp.Or(nodeSets, count)
 	}
 	return text
 }
@@ -113,6 +136,7 @@ func TaskLimits(t *fleet.WindowTask) string {
 
 	concurrency, maxErrors := t.MaxConcurrency, t.MaxErrors
 	if t.Patch == fleet.PatchInstall {
+		// Show the defaults that the voters apply to an installation.
 		concurrency = cmp.Or(concurrency, "10%")
 		maxErrors = cmp.Or(maxErrors, "0")
 	}
@@ -127,31 +151,40 @@ func TaskLimits(t *fleet.WindowTask) string {
 
 // TaskAction describes what a task does. oneLine formats a script that has only one line.
 func TaskAction(t *fleet.WindowTask, oneLine func(script string) string) string {
-	script := strings.TrimSpace(bashism.Typed(t.Script))
+	return actionText(t, oneLine) + optionsText(t)
+}
 
-	var text string
+// actionText names the patch operation, runbook, document or script of a task. A document or
+// runbook is "pinned" if the task keeps using the version that was current when it was stored.
+func actionText(t *fleet.WindowTask, oneLine func(script string) string) string {
 	switch {
 	case t.Patch == fleet.PatchScan:
-		text = "scan for patches"
+		return "scan for patches"
 	case t.Patch != "" && slices.Contains(t.Parameters["RebootOption"], "NoReboot"):
-		text = "install patches, never reboot"
+		return "install patches, never reboot"
 	case t.Patch != "":
-		text = "install patches, reboot if needed"
+		return "install patches, reboot if needed"
 	case t.Runbook != "":
-		text = runbookAction(t)
+		return runbookAction(t)
 	case t.FollowDocuments:
-		text = "document " + t.Document + ", not pinned"
+		return "document " + t.Document + ", not pinned"
 	case t.Pinned[t.Document].Version > 0:
 		name, _ := fleet.CutSelector(t.Document)
-		text = fmt.Sprintf("document %s:%d", name, t.Pinned[t.Document].Version)
+		return fmt.Sprintf("document %s:%d", name, t.Pinned[t.Document].Version)
 	case t.Document != "":
-		text = "document " + t.Document
-	case strings.Contains(script, "\n"):
-		text = "script of " + operator.Count(strings.Count(script, "\n")+1, "line")
-	default:
-		text = oneLine(script)
+		return "document " + t.Document
 	}
 
+	script := strings.TrimSpace(bashism.Typed(t.Script))
+	if lines := strings.Count(script, "\n") + 1; lines > 1 {
+		return "script of " + operator.Count(lines, "line")
+	}
+	return oneLine(script)
+}
+
+// optionsText returns what follows a task's action, such as ", baseline prod, health check".
+func optionsText(t *fleet.WindowTask) string {
+	var text string
 	if t.Baseline != "" {
 		text += ", baseline " + t.Baseline
 	}
