@@ -16,7 +16,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -107,6 +106,8 @@ func (r *receiver) attach(ctx context.Context, ticket []byte) {
 	}
 }
 
+// run fetches the manifest, compares the destination with it, and installs the files unless this
+// is a dry run.
 func (r *receiver) run(ctx context.Context) (err error) {
 	want, err := lookUpPermissions(r.Owner, r.Mode)
 	if err != nil {
@@ -134,8 +135,9 @@ func (r *receiver) run(ctx context.Context) (err error) {
 		return nil // a dry run into a missing folder, which openDestination has reported
 	}
 
-	// Two copies of the same file use the same partial file, so a copy must claim its partial files.
-	// Until then they may belong to another copy, and close(nil) keeps them.
+	// Data is first written to temporary "partial" files. Two copies of the same file use the same
+	// partial file, so a copy must claim them. Until then they may belong to another copy. d.close
+	// can delete them if it is given an error, so the early returns pass nil.
 	if err := r.inspect(ctx, d); err != nil {
 		d.close(nil)
 		return err
@@ -261,9 +263,14 @@ func (r *receiver) openDestination(m *Manifest, want permissions) (*destination,
 	return d, nil
 }
 
+// A fetchFunc requests the manifest or chunks over a connection to one sender. It returns a
+// sourceError if the sender or the connection is at fault.
+type fetchFunc func(conn net.Conn, from fleet.NodeID) error
+
 // fromAnySource calls fetch with each sender in turn, until it succeeds or returns a local error.
 // A peer that fails is removed from r.sources, so that later calls skip it.
-func (r *receiver) fromAnySource(ctx context.Context, fetch func(conn net.Conn, from fleet.NodeID) error) error {
+func (r *receiver) fromAnySource(ctx context.Context, fetch fetchFunc) error {
+	const peerFailed = "cannot get the data from any peer; the last was %s: %w"
 	last := errors.New("no peer is reachable")
 	for len(r.sources) > 0 && ctx.Err() == nil {
 		peer := r.sources[0]
@@ -271,25 +278,24 @@ func (r *receiver) fromAnySource(ctx context.Context, fetch func(conn net.Conn, 
 		if err != nil {
 			r.report.Unreachable = append(r.report.Unreachable, peer)
 			r.sources = r.filterReachable(ctx, r.sources[1:])
-		} else {
-			stop := context.AfterFunc(ctx, func() { conn.Close() })
-			err = fetch(conn, peer)
-			stop()
-			conn.Close()
-			if err == nil {
-				return nil
-			}
-			if !errors.As(err, new(sourceError)) {
-				return err // a local problem, which another sender would not solve
-			}
-			r.sources = r.sources[1:]
+			last = fmt.Errorf(peerFailed, peer, err)
+			continue
+		}
+
+		err = fetchAndClose(ctx, conn, peer, fetch)
+		if err == nil {
+			return nil
+		}
+		if !errors.As(err, new(sourceError)) {
+			return err // a local problem, which another sender would not solve
 		}
 
 		if errors.Is(err, errMismatch) {
 			r.report.Corrupt = append(r.report.Corrupt, peer)
 			r.host.Log("copy").Warn("a peer's data does not match its checksum", "peer", peer, "command", r.command)
 		}
-		last = fmt.Errorf("cannot get the data from any peer; the last was %s: %w", peer, err)
+		r.sources = r.sources[1:]
+		last = fmt.Errorf(peerFailed, peer, err)
 	}
 
 	// The client is the sender of last resort.
@@ -306,23 +312,38 @@ func (r *receiver) fromAnySource(ctx context.Context, fetch func(conn net.Conn, 
 	return err
 }
 
+// fetchAndClose calls fetch, and then closes conn. If ctx ends first, it closes conn to interrupt fetch.
+func fetchAndClose(ctx context.Context, conn net.Conn, peer fleet.NodeID, fetch fetchFunc) error {
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	err := fetch(conn, peer)
+	stop()
+	conn.Close()
+	return err
+}
+
 func (r *receiver) dial(ctx context.Context, peer fleet.NodeID) (net.Conn, error) {
 	return r.host.Dial(ctx, transport.Copy, fleet.RoleAgent, peer, fleet.RoleAgent)
 }
 
-// filterReachable tests all peers at once, because a firewall that drops packets costs a timeout for each.
-// It filters peers in place.
-func (r *receiver) filterReachable(ctx context.Context, peers []fleet.NodeID) []fleet.NodeID {
-	var dialling sync.WaitGroup
+// filterReachable returns the peers that accept a connection, in their original order. It dials
+// them all at once, because a firewall that drops packets costs a timeout for each.
+func (r *receiver) filterReachable(ctx context.Context, peers []fleet.NodeID) (reachable []fleet.NodeID) {
+	connected := make([]bool, len(peers))
+	var dials sync.WaitGroup
 	for i, peer := range peers {
-		dialling.Go(func() {
-			if conn, err := r.dial(ctx, peer); err != nil {
-				peers[i] = ""
-			} else {
+		dials.Go(func() {
+			if conn, err := r.dial(ctx, peer); err == nil {
+				connected[i] = true
 				conn.Close()
 			}
 		})
 	}
-	dialling.Wait()
-	return slices.DeleteFunc(peers, func(peer fleet.NodeID) bool { return peer == "" })
+	dials.Wait()
+
+	for i, peer := range peers {
+		if connected[i] {
+			reachable = append(reachable, peer)
+		}
+	}
+	return reachable
 }
