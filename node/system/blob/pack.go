@@ -120,26 +120,35 @@ func (s *Store) CacheAll(all [][]byte) error {
 
 	var entries []packed
 	var content []byte
-	for i, b := range all {
+	for _, b := range all {
 		if len(all) < minBatch || len(b) > packBelow {
 			if _, err := s.Cache(b); err != nil {
 				return err
 			}
-		} else if d := fleet.Sum(b); !s.touch(d) {
-			entries = append(entries, packed{d, uint32(len(b))})
-			content = append(content, b...)
+			continue
 		}
 
+		// A blob that is already stored only moves to the end of the eviction order.
+		digest := fleet.Sum(b)
+		if exists := s.touch(digest); exists {
+			continue
+		}
+		entries = append(entries, packed{digest: digest, size: uint32(len(b))})
+		content = append(content, b...)
+
 		full := len(entries) == maxPackBlobs || len(content) >= packSize
-		remainder := i == len(all)-1 && len(entries) > 0
-		if full || remainder {
+		if full {
 			if err := s.writePack(entries, content); err != nil {
 				return err
 			}
 			entries, content = nil, nil
 		}
 	}
-	return nil
+
+	if len(entries) == 0 {
+		return nil
+	}
+	return s.writePack(entries, content)
 }
 
 // writePack stores and indexes a pack. It always syncs, because a pack may replace files that were
@@ -156,11 +165,10 @@ func (s *Store) writePack(entries []packed, content []byte) error {
 	_, _ = w.Write(head)
 	_, _ = w.Write(content)
 	name := packPrefix + w.Digest().String()
-	err = errors.Join(w.err, w.f.Sync())
-	if err == nil {
-		err = s.root.Rename(w.name, name)
+	if err := errors.Join(w.err, w.f.Sync()); err != nil {
+		return errors.Join(s.diskError("pack blobs", err), w.Abort())
 	}
-	if err != nil {
+	if err := s.root.Rename(w.name, name); err != nil {
 		return errors.Join(s.diskError("pack blobs", err), w.Abort())
 	}
 	finishErr := errors.Join(w.f.Close(), private.SyncRoot(s.root))

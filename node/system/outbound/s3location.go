@@ -18,13 +18,21 @@ import (
 
 const defaultS3Region = "us-east-1"
 
+// The parts of awsHost, in their order.
+const (
+	awsHostBucket  = `(?:(.+)\.)?`
+	awsHostService = `s3(?:-fips|-accelerate|-external-1)?(?:\.dualstack)?`
+	awsHostRegion  = `(?:[.-]([a-z]+(?:-[a-z]+)+-\d+))?` // .eu-west-1 or -eu-west-1
+	awsHostDomain  = `\.amazonaws\.com(?:\.cn)?`
+)
+
 var (
 	bucketName = lazyregexp.New(`^[a-zA-Z0-9][a-zA-Z0-9._-]{0,254}$`)
 	dnsBucket  = lazyregexp.New(`^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$`) // AWS's certificates do not cover names with dots
 	regionName = lazyregexp.New(`^[a-zA-Z0-9_-]{1,64}$`)
 
 	// awsHost captures the bucket of a virtual-hosted URL, and the region. Both are optional.
-	awsHost = lazyregexp.New(`^(?:(.+)\.)?s3(?:-fips|-accelerate|-external-1)?(?:\.dualstack)?(?:[.-]([a-z]+(?:-[a-z]+)+-\d+))?\.amazonaws\.com(?:\.cn)?$`)
+	awsHost = lazyregexp.New(`^` + awsHostBucket + awsHostService + awsHostRegion + awsHostDomain + `$`)
 )
 
 // bucket is where requests go.
