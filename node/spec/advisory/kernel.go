@@ -1,7 +1,11 @@
 package advisory
 
-// A host can have several kernels, and only the running one exposes it. The other packages that
-// are built with a kernel, such as its headers, do not contain the vulnerable code.
+// A host can have several kernels installed, but is vulnerable only through the one that it runs.
+// The other packages that are built with a kernel, such as its headers, do not contain the
+// vulnerable code. This file recognizes kernel packages, and finds the one that is running.
+//
+// An image is a package with a bootable kernel. A flavor is a variant of a kernel: cloud-amd64 in
+// the uname 6.1.0-9-cloud-amd64, or rt in the package kernel-rt.
 
 import (
 	"cmp"
@@ -12,16 +16,27 @@ import (
 	"fleet/node/lib/pkgversion"
 )
 
+// Words that can follow "kernel" in the name of an rpm, as in kernel-rt-modules-extra.
+const (
+	rpmFlavors        = `rt|64k|debug|default|azure|kvmsmall|preempt`
+	rpmSpecialFlavors = `zfcpdump|uki-virt`
+	rpmSubpackages    = `core|modules|extra|base|optional|internal|devel|source|syms`
+)
+
 var (
 	debKernelSource = lazyregexp.New(`^linux($|-)`)
 	debOtherSource  = lazyregexp.New(`^linux-(firmware|base$|atm|ftpd|show)`)
-	debImage        = lazyregexp.New(`^linux-image-(?:unsigned-)?([0-9].*?)(?:-unsigned)?$`)
-	debianBuild     = lazyregexp.New(` Debian (\S+) \(`)
+
+	// debImage captures the uname -r in a name such as linux-image-6.1.0-9-amd64.
+	debImage = lazyregexp.New(`^linux-image-(?:unsigned-)?([0-9].*?)(?:-unsigned)?$`)
+
+	// debianBuild captures the package version in a uname -v such as "#1 SMP Debian 6.1.27-1 (2023-05-08)".
+	debianBuild = lazyregexp.New(` Debian (\S+) \(`)
 
 	// rpm keeps several versions of these packages. It has only one of kernel-headers and the like,
 	// which vendors list and update like any package.
-	rpmKernel = lazyregexp.New(`^kernel(-(rt|64k|debug|default|azure|kvmsmall|preempt|zfcpdump|uki-virt|core|modules|extra|base|optional|internal|devel|source|syms))*$`)
-	rpmImage  = lazyregexp.New(`^kernel(-(rt|64k|debug|default|azure|kvmsmall|preempt|core|base))*$`)
+	rpmKernel = lazyregexp.New(`^kernel(-(` + rpmFlavors + `|` + rpmSpecialFlavors + `|` + rpmSubpackages + `))*$`)
+	rpmImage  = lazyregexp.New(`^kernel(-(` + rpmFlavors + `|core|base))*$`)
 )
 
 // IsDebKernel reports whether a source package of Debian or Ubuntu is a kernel.
@@ -37,7 +52,8 @@ func (r Release) namesKernel(name string) bool {
 	return rpmKernel.MatchString(name)
 }
 
-// IsKernel reports whether a package counts only through RunningKernel.
+// IsKernel reports whether a package belongs to a kernel. Such packages are not assessed one by
+// one; the result of RunningKernel is assessed instead.
 func (r Release) IsKernel(p Package) bool {
 	if r.distribution().deb {
 		source, _ := p.Upstream()
@@ -54,7 +70,7 @@ func IsImage(name string) bool {
 
 // RunningKernel finds the package of the kernel with the given uname -r and uname -v among a host's
 // images. newest is the newest installed version of that package, or else running. If the kernel
-// cannot be assessed, problem says why.
+// cannot be assessed, problem is the reason.
 func (r Release) RunningKernel(uname, build string, images []Package) (running, newest Package, problem string) {
 	// Several packages can match one uname. The shortest name wins.
 	images = slices.SortedFunc(slices.Values(images), func(a, b Package) int {
@@ -85,19 +101,25 @@ func (r Release) RunningKernel(uname, build string, images []Package) (running, 
 // newestKernel returns the newest image of the same kind as running, or running itself.
 func (r Release) newestKernel(running Package, uname string, images []Package) Package {
 	newest := running
-	flavour, _ := pkgversion.Kernel(uname)
-	for _, p := range images {
-		// The name of a deb includes the kernel's version, so only its flavor can be compared.
-		same := p.Name == running.Name
-		if m := debImage.FindStringSubmatch(p.Name); m != nil {
-			other, _ := pkgversion.Kernel(m[1])
-			same = other == flavour
-		}
-		if same && r.compare(p.Version, newest.Version) > 0 {
-			newest = p
+	for _, image := range images {
+		if sameKindOfKernel(image, running, uname) && r.compare(image.Version, newest.Version) > 0 {
+			newest = image
 		}
 	}
 	return newest
+}
+
+// sameKindOfKernel reports whether image differs from the running kernel at most in its version.
+func sameKindOfKernel(image, running Package, uname string) bool {
+	deb := debImage.FindStringSubmatch(image.Name)
+	if deb == nil {
+		return image.Name == running.Name // all versions of an rpm have the same name
+	}
+
+	// The name of a deb includes the kernel's version, so only its flavor can be compared.
+	imageFlavor, _ := pkgversion.Kernel(deb[1])
+	runningFlavor, _ := pkgversion.Kernel(uname)
+	return imageFlavor == runningFlavor
 }
 
 // imageMatchesUname reports whether an image has a kernel with this uname -r.
@@ -106,10 +128,12 @@ func imageMatchesUname(p Package, uname string) bool {
 		return m[1] == uname
 	}
 
+	// Red Hat: 5.14.0-427.el9.x86_64+rt is from kernel-rt, version 5.14.0-427.el9. The standard
+	// kernel has no "+FLAVOR", and then matches an image of any name.
 	version := withoutEpoch(p.Version)
-	if architecture, ok := strings.CutPrefix(uname, version+"."); ok { // 5.14.0-427.13.1.el9_4.x86_64+rt
-		_, flavour, _ := strings.Cut(architecture, "+")
-		return strings.Contains(p.Name, flavour)
+	if archAndFlavor, ok := strings.CutPrefix(uname, version+"."); ok {
+		_, flavor, _ := strings.Cut(archAndFlavor, "+")
+		return strings.Contains(p.Name, flavor)
 	}
 
 	// SUSE: 5.14.21-150500.55.7-default is from kernel-default, version 5.14.21-150500.55.7.1.

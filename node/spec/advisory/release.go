@@ -98,8 +98,9 @@ func (r Release) compare(a, b string) int {
 	return pkgversion.RPM(a, b)
 }
 
-// A channel is a set of repositories whose fixes differ from the release's. Hosts that have a
-// channel follow its records. Other hosts ignore them, except those of subscription.
+// A channel is a set of repositories whose fixes differ from the release's, such as those for
+// extended support. A channel's records apply only to the hosts that have enabled it. The exception
+// is the channel subscription, whose records are considered for every host.
 const (
 	subscription = "subscription" // Ubuntu Pro, Red Hat's ELS and SUSE's LTSS
 	sap          = "sap"
@@ -107,6 +108,15 @@ const (
 
 	// FIPS is the channel of Ubuntu's certified packages, whose records are not imported.
 	FIPS = "fips"
+)
+
+// Regular expressions for the products whose records are imported.
+const (
+	redHatProducts = `enterprise_linux|rhel_els|enterprise_linux_eus|rhel_(?:eus|e4s|aus|tus)`
+
+	suseAddOns   = `Module for .+|[A-Za-z ]+ Extension|Software Development Kit`
+	suseEditions = `Server LTSS[^0-9]*|Server for SAP [Aa]pplications`
+	suseProducts = `Server|` + suseAddOns + `|` + suseEditions
 )
 
 // OSV names the product that a package belongs to in its "ecosystem". Each vendor has its own form:
@@ -120,9 +130,9 @@ var (
 	// Groups: Pro, a variant before the version, the version, and a variant after it.
 	ubuntuEcosystem = lazyregexp.New(`^Ubuntu:(Pro:)?([^:]+:)?([0-9]{2}\.[0-9]{2})(?::LTS)?(:.+)?$`)
 	// Groups: the product and its version.
-	redHatEcosystem = lazyregexp.New(`^Red Hat:(enterprise_linux|rhel_els|enterprise_linux_eus|rhel_(?:eus|e4s|aus|tus)):([0-9.]+)(:|$)`)
+	redHatEcosystem = lazyregexp.New(`^Red Hat:(` + redHatProducts + `):([0-9.]+)(:|$)`)
 	// Groups: the product, its version and its service pack.
-	suseEcosystem = lazyregexp.New(`^SUSE:Linux Enterprise (Server|Module for .+|[A-Za-z ]+ Extension|Software Development Kit|Server LTSS[^0-9]*|Server for SAP [Aa]pplications) ([0-9.]+)(?: SP([0-9]+))?(-LTSS)?$`)
+	suseEcosystem = lazyregexp.New(`^SUSE:Linux Enterprise (` + suseProducts + `) ([0-9.]+)(?: SP([0-9]+))?(-LTSS)?$`)
 
 	plainEcosystems = map[string]string{
 		"Debian:":        "debian",

@@ -16,9 +16,14 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
+const (
+	powerShellSpaceOrComment = `(\s|#.*\n|<#(?s:.*?)#>)`
+	powerShellFirstStatement = `(using\s|param\s*\(|(begin|process|end)\s*\{)`
+)
+
 // powerShellHeader matches a script that starts with a statement that PowerShell only accepts in
 // first place, such as param(...), after any comments. The line that Switch prepends would break it.
-var powerShellHeader = lazyregexp.New(`(?i)^(\s|#.*\n|<#(?s:.*?)#>)*(using\s|param\s*\(|(begin|process|end)\s*\{)`)
+var powerShellHeader = lazyregexp.New(`(?i)^` + powerShellSpaceOrComment + `*` + powerShellFirstStatement)
 
 // Find returns the start of the first construct that /bin/sh may read differently from bash. It
 // returns "" if there is none, or if the script selects its own interpreter.

@@ -53,7 +53,8 @@ const (
 // Violated reports whether the host is known to violate the rule.
 func (s Status) Violated() bool { return s == NonCompliant || s == Drifted || s == Failed }
 
-// Finding is the result of a rule, without the host. It holds no rows and no output of a host.
+// Finding is the result of a rule on one host. It does not identify the host, and includes neither
+// the rows of the rule's query nor any command output.
 type Finding struct {
 	Rule     string
 	Version  uint32
@@ -74,7 +75,7 @@ type PatchSummary struct {
 	Installed, Missing, Failed, InstalledOther, InstalledRejected, PendingReboot int
 }
 
-// Account is the AWS account that findings are for. Empty fields default to those of events.
+// Account is the AWS account that findings are for. Empty fields default to ssm.Account and ssm.Region.
 type Account struct{ ID, Region string }
 
 func (a Account) productARN() string {
@@ -118,28 +119,53 @@ func (f *Finding) Summary(host string) string {
 	return fmt.Sprintf("Host %s does not comply with %s.", host, subject)
 }
 
+// Limits of the values in an ASFF finding.
+const (
+	maxASFFText  = 256
+	maxASFFCount = 100_000
+)
+
 // object is a JSON object.
 type object = map[string]any
+
+// asffText trims and shortens text. ASFF rejects blank strings, so fallback replaces a blank text.
+func asffText(text, fallback string) string {
+	trimmed := strings.TrimSpace(text)
+	return shorten.Text(cmp.Or(trimmed, fallback), maxASFFText)
+}
+
+// asff returns the ASFF compliance status.
+func (s Status) asff() string {
+	switch {
+	case s == Compliant:
+		return "PASSED"
+	case s.Violated():
+		return "FAILED"
+	}
+	return "WARNING" // in ASFF, WARNING means "some information is missing"
+}
+
+// asffSeverity returns the ASFF severity label.
+func (f *Finding) asffSeverity() string {
+	switch {
+	case f.Status == Compliant:
+		return "INFORMATIONAL"
+	case f.Severity == "" || f.Severity == "UNSPECIFIED": // ASFF has no such label
+		return "MEDIUM"
+	}
+	return f.Severity
+}
 
 // ASFF returns a host's finding in ASFF, using the types that encoding/json decodes into. The
 // finding's Id depends only on the host and the rule. h.ID is empty if the rule's query
 // returned a name that is not a known host.
 func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]any {
-	a = Account{cmp.Or(a.ID, ssm.Account), cmp.Or(a.Region, ssm.Region)}
-	host := cmp.Or(string(h.ID), "name:"+h.Name)
-	name := shorten.Text(cmp.Or(strings.TrimSpace(h.Name), host), 256)
-	host = shorten.Text(host, 256)
+	a.ID = cmp.Or(a.ID, ssm.Account)
+	a.Region = cmp.Or(a.Region, ssm.Region)
 
-	status := "WARNING" // in ASFF, WARNING means "some information is missing"
-	severity := f.Severity
-	if f.Status == Compliant {
-		status, severity = "PASSED", "INFORMATIONAL"
-	} else if f.Status.Violated() {
-		status = "FAILED"
-	}
-	if severity == "" || severity == "UNSPECIFIED" { // ASFF has no such label
-		severity = "MEDIUM"
-	}
+	fullHostID := cmp.Or(string(h.ID), "name:"+h.Name)
+	host := shorten.Text(fullHostID, maxASFFText)
+	name := asffText(h.Name, fullHostID)
 
 	recordState := "ACTIVE"
 	if f.Archived {
@@ -161,10 +187,10 @@ func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]a
 		"Types":         []any{"Software and Configuration Checks/" + category},
 		"CreatedAt":     stamp,
 		"UpdatedAt":     stamp,
-		"Title":         shorten.Text(cmp.Or(strings.TrimSpace(f.Title), f.Rule), 256),
+		"Title":         asffText(f.Title, f.Rule),
 		"Description":   f.Summary(name),
-		"Severity":      object{"Label": severity},
-		"Compliance":    object{"Status": status},
+		"Severity":      object{"Label": f.asffSeverity()},
+		"Compliance":    object{"Status": f.Status.asff()},
 		"RecordState":   recordState,
 		"ProductFields": object{"fleet/Rule": f.Rule, "fleet/RuleType": RuleType(f.Rule), "fleet/Status": string(f.Status)},
 		"Resources": []any{object{
@@ -180,9 +206,9 @@ func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]a
 }
 
 func (p *PatchSummary) asff() object {
-	count := func(n int) float64 { return float64(min(max(n, 0), 100_000)) }
+	count := func(n int) float64 { return float64(min(max(n, 0), maxASFFCount)) }
 	summary := object{
-		"Id":                     "unknown",
+		"Id":                     asffText(p.Baseline, "unknown"),
 		"InstalledCount":         count(p.Installed),
 		"MissingCount":           count(p.Missing),
 		"FailedCount":            count(p.Failed),
@@ -191,15 +217,18 @@ func (p *PatchSummary) asff() object {
 		"InstalledPendingReboot": count(p.PendingReboot),
 	}
 
-	for key, text := range map[string]string{"Id": p.Baseline, "Operation": p.Operation, "RebootOption": p.RebootOption} {
-		if text = strings.TrimSpace(text); text != "" { // ASFF rejects blank strings
-			summary[key] = shorten.Text(text, 256)
-		}
+	// The remaining fields are optional, and are omitted if they have no value.
+	if operation := strings.TrimSpace(p.Operation); operation != "" {
+		summary["Operation"] = shorten.Text(operation, maxASFFText)
 	}
-	for key, t := range map[string]time.Time{"OperationStartTime": p.Started, "OperationEndTime": p.Ended} {
-		if !t.IsZero() {
-			summary[key] = t.UTC().Format(time.RFC3339)
-		}
+	if option := strings.TrimSpace(p.RebootOption); option != "" {
+		summary["RebootOption"] = shorten.Text(option, maxASFFText)
+	}
+	if !p.Started.IsZero() {
+		summary["OperationStartTime"] = p.Started.UTC().Format(time.RFC3339)
+	}
+	if !p.Ended.IsZero() {
+		summary["OperationEndTime"] = p.Ended.UTC().Format(time.RFC3339)
 	}
 	return summary
 }

@@ -42,10 +42,10 @@ const maxHeader, maxSeparators = 64 << 10, 2_000_000
 // header is the row of a table that names its columns.
 type header struct {
 	at    map[string]int // index of each known column
-	width int
-	line  int
-	comma rune
-	rest  []byte // the rows after the header
+	width int            // number of cells, including unknown columns
+	line  int            // line number in the file, from 1
+	comma rune           // the separator
+	rest  []byte         // the rows after the header
 
 	spaced   bool     // a space follows every separator
 	repeated []string // known columns that occur more than once
@@ -82,15 +82,14 @@ func parseHeader(line []byte, comma rune) *header {
 
 	h := &header{at: map[string]int{}, width: len(row), comma: comma}
 	for i, cell := range row {
-		for column, names := range columns {
-			if !slices.Contains(names, strings.ToLower(strings.TrimSpace(cell))) {
-				continue
-			}
-			if _, seen := h.at[column]; seen && !slices.Contains(h.repeated, column) {
-				h.repeated = append(h.repeated, column)
-			}
-			h.at[column] = i
+		column := columnNamed(cell)
+		if column == "" {
+			continue
 		}
+		if _, seen := h.at[column]; seen && !slices.Contains(h.repeated, column) {
+			h.repeated = append(h.repeated, column)
+		}
+		h.at[column] = i
 	}
 
 	_, hasName := h.at["name"]
@@ -99,12 +98,49 @@ func parseHeader(line []byte, comma rune) *header {
 		return nil
 	}
 
+	// If the header is written as "name, value", the space belongs to the separator in the rows too.
 	lacksSpace := func(cell string) bool { return cell != "" && cell == strings.TrimLeft(cell, " \t") }
 	h.spaced = !slices.ContainsFunc(row[1:], lacksSpace)
 	return h
 }
 
+// columnNamed returns the key in columns that a header cell names, or "".
+func columnNamed(cell string) string {
+	name := strings.ToLower(strings.TrimSpace(cell))
+	for column, names := range columns {
+		if slices.Contains(names, name) {
+			return column
+		}
+	}
+	return ""
+}
+
 func looksLikeTable(text []byte) bool { return csvHeader(text) != nil }
+
+// csvTable reads the rows below a header.
+type csvTable struct {
+	source   string // the file's name, for messages
+	header   *header
+	reader   *csv.Reader
+	original *lineCursor // the unparsed text, with the same line numbers as reader
+}
+
+// newCSVTable prepares to read the rows below h. exact is the whole file, with its original line endings.
+func newCSVTable(source string, h *header, exact []byte) *csvTable {
+	reader := csv.NewReader(bytes.NewReader(h.rest))
+	reader.Comma = h.comma
+	reader.FieldsPerRecord = -1                           // rows can differ in length
+	reader.TrimLeadingSpace = h.comma != '\t' || h.spaced // trimming would swallow the empty cells of a TSV file
+
+	// The CSV reader starts below the header, and calls that line 1. In the same numbering, the
+	// header is line 0, and the title lines above it are negative.
+	const headerLine = 0
+	titleLines := h.line - 1
+	original := &lineCursor{rest: exact, number: headerLine - titleLines}
+	original.crlf = bytes.HasSuffix(original.line(headerLine), []byte("\r"))
+
+	return &csvTable{source: source, header: h, reader: reader, original: original}
+}
 
 // importCSV imports a table that has at least the columns "name" and "value". It ignores empty rows
 // and title rows above the header. exact is the same content as text, with its original line
@@ -122,19 +158,9 @@ func (im *Import) importCSV(source string, text, exact []byte) error {
 			"%s: line %d: several columns give the %s; the last, column %d, is used", source, h.line, column, h.at[column]+1)
 	}
 
-	// The CSV reader starts below the header, and calls that line 1. Number the original lines alike.
-	const headerLine = 0
-	titleLines := h.line - 1
-	lines := &lineCursor{rest: exact, number: headerLine - titleLines}
-	lines.crlf = bytes.HasSuffix(lines.line(headerLine), []byte("\r"))
-
-	r := csv.NewReader(bytes.NewReader(h.rest))
-	r.Comma = h.comma
-	r.FieldsPerRecord = -1                           // rows can differ in length
-	r.TrimLeadingSpace = h.comma != '\t' || h.spaced // trimming would swallow the empty cells of a TSV file
-
+	table := newCSVTable(source, h, exact)
 	for rows := 0; ; rows++ {
-		row, err := r.Read()
+		row, err := table.reader.Read()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -148,53 +174,65 @@ func (im *Import) importCSV(source string, text, exact []byte) error {
 		if rows == maxEntries {
 			return fmt.Errorf("more than %d rows", maxEntries)
 		}
-		im.importCSVRow(source, h, r, lines, row)
+		im.importCSVRow(table, row)
 	}
 }
 
-// rowValue converts the row that r has just returned to a map of its nonempty cells, by column name.
-func (im *Import) rowValue(source string, h *header, r *csv.Reader, lines *lineCursor, row []string) *value {
-	line, _ := r.FieldPos(0)
-	v := &value{Kind: datafile.Map, Position: datafile.Position{Line: int32(line + h.line)}}
-	for column, i := range h.at {
+// rowValue converts the row that was just read to a map of its nonempty cells, by column name.
+func (im *Import) rowValue(table *csvTable, row []string) *value {
+	linesBelowHeader, _ := table.reader.FieldPos(0)
+	position := datafile.Position{Line: int32(table.header.line + linesBelowHeader)}
+	v := &value{Kind: datafile.Map, Position: position}
+
+	for column, i := range table.header.at {
 		if i >= len(row) || strings.TrimSpace(row[i]) == "" {
 			continue
 		}
-		text, warning := strings.TrimSpace(row[i]), ""
+
+		// White space is significant only in the parameter's value.
+		cell := &value{Kind: datafile.String, Text: strings.TrimSpace(row[i])}
 		if column == "value" {
-			text, warning = h.restore(r, lines, row[i])
+			text, warning := table.restoreValue(row[i])
+			if warning != "" {
+				im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`,
+					"%s: %s%s", table.source, linePrefix(v), warning)
+			}
+			cell.Text = text
 		}
-		if warning != "" {
-			im.warn(`check the value; double quotes keep its spaces, and "fleet param put --raw" keeps every byte`,
-				"%s: %s%s", source, linePrefix(v), warning)
-		}
-		v.Pairs = append(v.Pairs, datafile.Pair{Key: column, Value: &value{Kind: datafile.String, Text: text}})
+		v.Pairs = append(v.Pairs, datafile.Pair{Key: column, Value: cell})
 	}
 	return v
 }
 
-// importCSVRow imports the row that r has just returned.
-func (im *Import) importCSVRow(source string, h *header, r *csv.Reader, lines *lineCursor, row []string) {
-	v := im.rowValue(source, h, r, lines, row)
-	name, typ := get(v, "name"), get(v, "type")
-	hasExtraCells := len(row) > h.width && strings.TrimSpace(strings.Join(row[h.width:], "")) != ""
-
-	switch {
-	case len(v.Pairs) == 0: // an empty row
-	case name == nil:
-		im.skip(nextFixInput, "%s: %sthe row has no name", source, linePrefix(v))
-	case hasExtraCells:
-		im.skip("put double quotes around values that contain the separator, and import again",
-			"%s: %s%.100s: the row has more cells than the header", source, linePrefix(v), textOf(name))
-	default:
-		// importParameter reads the syntax of a parameter file, which has neither a name key nor SecureString.
-		secret := typ != nil && strings.EqualFold(textOf(typ), secureString)
-		v.Pairs = slices.DeleteFunc(v.Pairs, func(p datafile.Pair) bool {
-			marksSecret := p.Key == "type" && secret
-			return p.Key == "name" || marksSecret
-		})
-		im.importParameter(source, textOf(name), v, secret)
+// importCSVRow imports the row that was just read.
+func (im *Import) importCSVRow(table *csvTable, row []string) {
+	v := im.rowValue(table, row)
+	if len(v.Pairs) == 0 { // an empty row
+		return
 	}
+
+	name := get(v, "name")
+	if name == nil {
+		im.skip(nextFixInput, "%s: %sthe row has no name", table.source, linePrefix(v))
+		return
+	}
+
+	extraCells := row[min(table.header.width, len(row)):]
+	if strings.TrimSpace(strings.Join(extraCells, "")) != "" {
+		im.skip("put double quotes around values that contain the separator, and import again",
+			"%s: %s%.100s: the row has more cells than the header", table.source, linePrefix(v), textOf(name))
+		return
+	}
+
+	// importParameter reads the syntax of a parameter file, which has neither a name key nor the
+	// type SecureString. Remove those from the map, and pass them as arguments.
+	typ := textOf(get(v, "type"))
+	secret := strings.EqualFold(typ, secureString)
+	v.Pairs = slices.DeleteFunc(v.Pairs, func(p datafile.Pair) bool {
+		marksSecret := p.Key == "type" && secret
+		return p.Key == "name" || marksSecret
+	})
+	im.importParameter(table.source, textOf(name), v, secret)
 }
 
 // lineCursor looks up lines by number. It only moves forward.
@@ -213,16 +251,16 @@ func (c *lineCursor) line(number int) []byte {
 	return line
 }
 
-// restore adds back what the CSV reader drops from the current row's value: leading spaces and
+// restoreValue adds back what the CSV reader drops from the current row's value: leading spaces and
 // the CR of a CRLF. warning is set if the result may not be what the author intended.
-func (h *header) restore(r *csv.Reader, lines *lineCursor, cell string) (text, warning string) {
-	number, column := r.FieldPos(h.at["value"])
-	line := lines.line(number)
+func (t *csvTable) restoreValue(cell string) (text, warning string) {
+	number, column := t.reader.FieldPos(t.header.at["value"])
+	line := t.original.line(number)
 	start := min(column-1, len(line)) // columns count from 1
 	if bytes.HasPrefix(line[start:], []byte(`"`)) {
-		return restoreLineEndings(lines, number, cell)
+		return restoreLineEndings(t.original, number, cell)
 	}
-	return h.restoreLeadingSpace(line[:start], cell)
+	return t.header.restoreLeadingSpace(line[:start], cell)
 }
 
 // restoreLeadingSpace handles a cell without quotes. before is the part of its line that precedes it.

@@ -9,8 +9,9 @@ import (
 	"fleet/node/spec/notification"
 )
 
-// A notification file has the keys of fleet.Notification. Pattern can be a map, a secret can be
-// its path, and a sink can be its URL.
+// A notification sends matching events to a destination, called a sink. Its file has the keys of
+// fleet.Notification, and allows some shorter forms: Pattern can be a map instead of JSON text, a
+// secret can be just the path of its parameter, and a sink can be just its URL.
 //
 //	kind: notification
 //	On: [failure, host]
@@ -30,14 +31,11 @@ type NotificationFile struct {
 func ParseNotificationFile(content []byte) (*NotificationFile, error) {
 	f := new(NotificationFile)
 	n := &f.Notification
-	err := parseKind(content, kindNotification, fieldTable{
+
+	// Each entry has a key, with any aliases after "|", and the function that parses its value.
+	fields := fieldTable{
 		{"On", skipEmpty(parseInto(&n.On, textsOf))},
-		{"Pattern|EventPattern", parseInto(&n.Pattern, func(_ string, v *value) (string, error) {
-			if isText(v) {
-				return ParsePattern([]byte(v.Text))
-			}
-			return patternOf(v)
-		})},
+		{"Pattern|EventPattern", parseInto(&n.Pattern, patternFieldOf)},
 		{"Webhook", parseInto(&n.Webhook, webhookOf)},
 		{"Slack", parseInto(&n.Slack, slackOf)},
 		{"Teams", parseInto(&n.Teams, teamsOf)},
@@ -53,10 +51,11 @@ func ParseNotificationFile(content []byte) (*NotificationFile, error) {
 		{"ClientKey", parseInto(&n.ClientKey, stringOf)},
 		{"Proxy", parseInto(&n.Proxy, stringOf)},
 		{"Lead", parseInto(&n.Lead, stringOf)},
-	}.read)
-	if err != nil {
+	}
+	if err := parseKind(content, kindNotification, fields.read); err != nil {
 		return nil, err
 	}
+
 	notification.Normalize(n)
 	if err := notification.Check(n); err != nil {
 		return nil, err
@@ -96,7 +95,10 @@ func mailOf(_ string, v *value) (*fleet.MailSink, error) {
 
 func syslogOf(_ string, v *value) (*fleet.SyslogSink, error) {
 	s := new(fleet.SyslogSink)
-	return s, readSink(v, &s.Server, fieldTable{{"Framing", parseInto(&s.Framing, stringOf)}, {"Server", parseInto(&s.Server, stringOf)}})
+	return s, readSink(v, &s.Server, fieldTable{
+		{"Framing", parseInto(&s.Framing, stringOf)},
+		{"Server", parseInto(&s.Server, stringOf)},
+	})
 }
 
 func s3Of(_ string, v *value) (*fleet.S3Sink, error) {
@@ -122,6 +124,14 @@ func readSink(v *value, address *string, fields fieldTable) error {
 	return fields.read(v)
 }
 
+// patternFieldOf reads the key Pattern, whose value is a map, or a string that contains one.
+func patternFieldOf(_ string, v *value) (string, error) {
+	if isText(v) {
+		return ParsePattern([]byte(v.Text))
+	}
+	return patternOf(v)
+}
+
 // ParsePattern converts an event pattern in YAML or JSON to compact JSON. It does not check the operators.
 func ParsePattern(text []byte) (string, error) {
 	if !json.Valid(text) && bytes.ContainsAny(text, "“”‘") { // YAML would take them as part of a value
@@ -143,17 +153,25 @@ func patternOf(v *value) (string, error) {
 
 // Format returns the file as YAML. Patterns that differ only in spacing give the same file.
 func (f *NotificationFile) Format() []byte {
+	// The pattern is stored as JSON text. Write it as a nested map if it is valid.
 	var pattern any
 	if text := f.Notification.Pattern; json.Valid([]byte(text)) {
 		pattern = json.RawMessage(text)
 	} else if text != "" {
 		pattern = text
 	}
+
 	return toYAML(struct {
 		Kind  string `json:"kind"`
 		Name  string `json:"Name,omitempty"`
 		Owner string `json:"Owner,omitempty"`
 		fleet.Notification
-		Pattern any `json:"Pattern,omitempty"`
-	}{kindNotification, f.Name, f.Owner, f.Notification, pattern})
+		Pattern any `json:"Pattern,omitempty"` // hides Notification.Pattern
+	}{
+		Kind:         kindNotification,
+		Name:         f.Name,
+		Owner:        f.Owner,
+		Notification: f.Notification,
+		Pattern:      pattern,
+	})
 }

@@ -23,12 +23,18 @@ const (
 	maxInterval = 10000
 )
 
+// The two halves of durationForm. Every unit is optional.
+const (
+	weeksAndDaysForm = `(?:(\d{1,4})W)?(?:(\d{1,5})D)?`
+	clockUnitsForm   = `(?:(\d{1,6})H)?(?:(\d{1,7})M)?(?:(\d{1,9})S)?`
+)
+
 var (
 	endOfRules = time.Date(2201, time.January, 1, 0, 0, 0, 0, time.UTC) // time zone rules are expanded up to this time
 	endOfTime  = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 	// durationForm captures the weeks, days, hours, minutes and seconds of a duration such as P1DT12H.
-	durationForm = lazyregexp.New(`^\+?P(?:(\d{1,4})W)?(?:(\d{1,5})D)?(?:T(?:(\d{1,6})H)?(?:(\d{1,7})M)?(?:(\d{1,9})S)?)?$`)
+	durationForm = lazyregexp.New(`^\+?P` + weeksAndDaysForm + `(?:T` + clockUnitsForm + `)?$`)
 )
 
 // moment is a date or a time in a zone.

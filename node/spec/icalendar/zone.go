@@ -1,6 +1,15 @@
 package icalendar
 
-// Time zones: IANA names, Windows names and VTIMEZONE definitions.
+// A time in an iCalendar file names its zone with a TZID. That is a well-known name (IANA, Windows
+// or Exchange), or refers to a VTIMEZONE component in the same file. A VTIMEZONE consists of
+// STANDARD and DAYLIGHT components, called observances, each of which defines when the offset changes:
+//
+//	BEGIN:DAYLIGHT
+//	DTSTART:19810329T020000
+//	RRULE:FREQ=YEARLY;BYMONTH=3;BYDAY=-1SU
+//	TZOFFSETFROM:+0100
+//	TZOFFSETTO:+0200
+//	END:DAYLIGHT
 
 import (
 	"cmp"
@@ -17,7 +26,8 @@ import (
 	"fleet/node/spec/schedule"
 )
 
-// zone gives the offset from UTC at each instant.
+// zone gives the offset from UTC at each instant. It is not a time.Location, because package time
+// has no constructor that takes a list of transitions.
 type zone struct {
 	offset func(time.Time) time.Duration
 }
@@ -46,7 +56,9 @@ func (z *zone) instant(wall time.Time) time.Time {
 
 // local returns t with the zone's offset, in the whole minutes that RFC 3339 can store.
 func (z *zone) local(t time.Time) time.Time {
-	return t.In(time.FixedZone("", int(z.offset(t).Truncate(time.Minute).Seconds())))
+	offset := z.offset(t).Truncate(time.Minute)
+	location := time.FixedZone("", int(offset.Seconds()))
+	return t.In(location)
 }
 
 // namedZone returns the zone with an IANA or Windows name, or nil. Thunderbird and Evolution
@@ -59,18 +71,22 @@ func namedZone(name string) *time.Location {
 		return time.UTC
 	}
 
+	// The length of the prefix is unknown, so try the last parts of the name, longest suffix first.
 	const maxParts = 3 // as in America/Argentina/Salta
 	parts := strings.Split(name, "/")
 	for i := max(0, len(parts)-maxParts); i < len(parts); i++ {
-		if suffix := strings.Join(parts[i:], "/"); suffix != "" {
-			if location, err := schedule.Zone(suffix); err == nil {
-				return location
-			}
+		suffix := strings.Join(parts[i:], "/")
+		if suffix == "" {
+			continue
+		}
+		if location, err := schedule.Zone(suffix); err == nil {
+			return location
 		}
 	}
 	return nil
 }
 
+// displayName captures the hours and minutes of the optional offset, and the list of places.
 var displayName = lazyregexp.New(`^\((?:GMT|UTC)(?:([+-]\d\d)[:.](\d\d))?\) (.{1,100})$`)
 
 // displayedZone returns the zone for one of Exchange's display names, such as "(GMT+10:00)
@@ -161,12 +177,17 @@ func (r *reader) parseTimezone(c *component) (*zone, error) {
 	}
 
 	slices.SortStableFunc(all, func(a, b transition) int { return a.at.Compare(b.at) })
-	return &zone{func(t time.Time) time.Duration {
-		if i := sort.Search(len(all), func(i int) bool { return all[i].at.After(t) }); i > 0 {
-			return all[i-1].to
-		}
-		return all[0].from
-	}}, nil
+	offset := func(t time.Time) time.Duration { return offsetAt(all, t) }
+	return &zone{offset: offset}, nil
+}
+
+// offsetAt returns the offset that applies at t. transitions must be sorted, and must not be empty.
+func offsetAt(transitions []transition, t time.Time) time.Duration {
+	next := sort.Search(len(transitions), func(i int) bool { return transitions[i].at.After(t) })
+	if next == 0 { // t precedes all transitions
+		return transitions[0].from
+	}
+	return transitions[next-1].to
 }
 
 // transitions returns the changes of offset that a STANDARD or DAYLIGHT component describes.
@@ -187,34 +208,46 @@ func (r *reader) transitions(c *component) (all []transition, _ error) {
 		return nil, fmt.Errorf("DTSTART: %w", err)
 	}
 
-	add := func(m moment) error {
-		all = append(all, transition{m.instant(), from, to})
-		return nil
-	}
-	all = append(all, transition{start.instant(), from, to})
+	// The offset changes at DTSTART, at each RDATE, and at each repetition of an RRULE.
+	changes := []moment{start}
 	for _, p := range c.properties["RDATE"] {
 		for text := range strings.SplitSeq(p.value, ",") {
 			m, err := parseMoment(text, before)
 			if err != nil {
 				return nil, fmt.Errorf("RDATE: %w", err)
 			}
-			all = append(all, transition{m.instant(), from, to})
+			changes = append(changes, m)
 		}
 	}
+
+	addRepetition := func(m moment) error {
+		changes = append(changes, m)
+		return nil
+	}
 	for _, p := range c.properties["RRULE"] {
-		if _, err := r.forEachOccurrence(p.value, start, endOfRules, add); err != nil {
+		if _, err := r.forEachOccurrence(p.value, start, endOfRules, addRepetition); err != nil {
 			return nil, err
 		}
+	}
+
+	for _, change := range changes {
+		all = append(all, transition{at: change.instant(), from: from, to: to})
 	}
 	return all, nil
 }
 
+// parseOffset reads a property with an offset from UTC, such as +0100, which must be less than a day.
 func parseOffset(c *component, name string) (time.Duration, error) {
 	for _, layout := range []string{"-0700", "-070000", "-07:00"} {
-		if t, err := time.ParseInLocation(layout, c.text(name), time.UTC); err == nil {
-			if _, seconds := t.Zone(); max(seconds, -seconds) < int(day.Seconds()) {
-				return time.Duration(seconds) * time.Second, nil
-			}
+		t, err := time.ParseInLocation(layout, c.text(name), time.UTC)
+		if err != nil {
+			continue
+		}
+
+		_, seconds := t.Zone()
+		offset := time.Duration(seconds) * time.Second
+		if offset.Abs() < day {
+			return offset, nil
 		}
 	}
 	return 0, fmt.Errorf("invalid %s %.40q", name, c.text(name))

@@ -10,7 +10,8 @@ import (
 const ListSeparator = "; "
 
 // AskFirstSeen is a query about the packages that await their approval date on some host. For
-// each version, it returns when any host was first offered it or installed it.
+// each version, it returns when any host was first offered it or installed it. If a version has no
+// published date, a baseline's approval delay counts from that time.
 //
 // The query has three parts:
 //
@@ -19,11 +20,28 @@ const ListSeparator = "; "
 //  2. The union lists when hosts were offered each version (table patch, whose KBId is
 //     "Title:version"), and when they installed it (table application).
 //  3. The outer SELECT formats the earliest time: "libc6.amd64 2.36-9 2026-12-01T09:00:00Z".
-const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + ApprovedFromPrefix + `%')
-SELECT Title || ' ' || Version || ' ' || strftime('%Y-%m-%dT%H:%M:%SZ', min(Seen)) FROM (
-SELECT Title, substr(KBId, length(Title) + 2) AS Version, Since AS Seen FROM patch WHERE Title IN (SELECT Title FROM waits) AND Since IS NOT NULL
-UNION ALL SELECT Title, FullVersion, InstalledTime FROM waits JOIN application USING (Name) WHERE Title = Name || '.' || Architecture AND InstalledTime IS NOT NULL
-) GROUP BY Title, Version ORDER BY min(Seen) DESC LIMIT 1000`
+const AskFirstSeen = `WITH waits AS (
+	SELECT DISTINCT
+		Title,
+		rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name
+	FROM patch
+	WHERE Reason LIKE '` + ApprovedFromPrefix + `%'
+)
+SELECT Title || ' ' || Version || ' ' || strftime('%Y-%m-%dT%H:%M:%SZ', min(Seen))
+FROM (
+	SELECT Title, substr(KBId, length(Title) + 2) AS Version, Since AS Seen
+	FROM patch
+	WHERE Title IN (SELECT Title FROM waits) AND Since IS NOT NULL
+
+	UNION ALL
+
+	SELECT Title, FullVersion, InstalledTime
+	FROM waits JOIN application USING (Name)
+	WHERE Title = Name || '.' || Architecture AND InstalledTime IS NOT NULL
+)
+GROUP BY Title, Version
+ORDER BY min(Seen) DESC
+LIMIT 1000`
 
 // Row is a row of an inventory table by column name. Columns that the host or the voter
 // does not know are absent.

@@ -1,9 +1,15 @@
 package runbook
 
-// Steps that call an SSM operation.
+// This file validates the runbook steps that call an AWS API operation, such as:
+//
+//	action: aws:executeAwsApi
+//	inputs: {Service: ssm, Api: GetParameter, Name: "{{ Path }}"}
+//
+// fleet serves these calls itself, so only a few operations are available. AWS tags are mapped to
+// host labels. A {{ reference }} has no value before a run, so only literal values can be checked.
+// r.Fail records a problem at a position in the file (a Spot), and validation continues.
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -12,7 +18,7 @@ import (
 	"fleet/node/spec/tagkey"
 )
 
-// requestFields has the fields of the requests of Reads, AddTags, RemoveTags and PutParameter.
+// requestFields lists the inputs of each operation that a runbook can call, separated by spaces.
 var requestFields = map[string]struct{ required, optional string }{
 	"DescribeInstanceInformation": {"", "Filters InstanceInformationFilterList MaxResults NextToken"},
 	DescribePatchStates:           {"InstanceIds", "MaxResults NextToken"},
@@ -84,22 +90,27 @@ func (r *reader) ec2Operation(at document.Spot, api string) string {
 // ssmOperation is like ec2Operation, for the service ssm.
 func (r *reader) ssmOperation(at document.Spot, s *Step, api string) string {
 	known := slices.Concat(Reads, []string{AddTags, RemoveTags, PutParameter})
-	known = slices.DeleteFunc(known, func(name string) bool { return name == DescribeEC2 })
-	i := slices.IndexFunc(known, func(name string) bool { return spellsOperation(api, name) })
+	known = slices.DeleteFunc(known, func(name string) bool { return name == DescribeEC2 }) // not in ssm
+
+	var operation string
+	if i := slices.IndexFunc(known, func(name string) bool { return spellsOperation(api, name) }); i >= 0 {
+		operation = known[i]
+	}
+	mayWrite := s.Action == ActionAPI // the actions that assert or wait for a property may only read
 
 	switch {
 	case spellsOperation(api, "SendCommand"):
 		r.Fail(at, "runbooks cannot call SendCommand: use %s", ActionCommand)
 	case spellsOperation(api, "StartAutomationExecution"):
 		r.Fail(at, "runbooks cannot call StartAutomationExecution: use %s", ActionRunbook)
-	case i < 0:
+	case operation == "":
 		r.Fail(at, "runbooks cannot call %.64q: the operations are %s", api, strings.Join(known, ", "))
-	case known[i] == PutParameter && s.Action != ActionAPI:
+	case mayWrite || slices.Contains(Reads, operation):
+		return operation
+	case operation == PutParameter:
 		r.Fail(at, "%s changes a parameter: call it with %s", PutParameter, ActionAPI)
-	case !slices.Contains(Reads, known[i]) && s.Action != ActionAPI:
-		r.Fail(at, "%s changes labels: call it with %s", known[i], ActionAPI)
-	default:
-		return known[i]
+	default: // AddTags or RemoveTags
+		r.Fail(at, "%s changes labels: call it with %s", operation, ActionAPI)
 	}
 	return ""
 }
@@ -136,23 +147,31 @@ func (r *reader) checkLabelChange(at document.Spot, s *Step) {
 		r.Fail(at.Key("ResourceType"), "expected ManagedInstance: runbooks change only the labels of hosts")
 	}
 	if v := s.Inputs["Temporary"]; v != nil && !isReference(v) {
-		s.Inputs["Temporary"] = r.readBool(at, s.Inputs, "Temporary", false)
+		const ifInvalid = false
+		s.Inputs["Temporary"] = r.readBool(at, s.Inputs, "Temporary", ifInvalid)
 	}
 
-	for i, item := range r.literalItems(at.Key("TagKeys"), s.Inputs["TagKeys"]) {
-		r.checkLabel(at.Key("TagKeys").Item(i), item, "")
+	// TagKeys lists the labels to remove, and Tags those to add.
+	const noValue = ""
+	for i, key := range r.literalItems(at.Key("TagKeys"), s.Inputs["TagKeys"]) {
+		r.checkLabel(at.Key("TagKeys").Item(i), key, noValue)
 	}
-	for i, item := range r.literalItems(at.Key("Tags"), s.Inputs["Tags"]) {
-		if isReference(item) {
-			continue
-		}
-		at := at.Key("Tags").Item(i)
-		if m := r.Object(at, item); m != nil {
-			r.rejectUnknownKeys(at, m, []string{"Key", "Value"})
-			r.require(at, m, "Key", "Value")
-			r.checkLabel(at, m["Key"], m["Value"])
+	for i, tag := range r.literalItems(at.Key("Tags"), s.Inputs["Tags"]) {
+		if !isReference(tag) {
+			r.checkTag(at.Key("Tags").Item(i), tag)
 		}
 	}
+}
+
+// checkTag checks one item of Tags, such as {Key: role, Value: web}.
+func (r *reader) checkTag(at document.Spot, tag any) {
+	fields := r.Object(at, tag)
+	if fields == nil {
+		return
+	}
+	r.rejectUnknownKeys(at, fields, []string{"Key", "Value"})
+	r.require(at, fields, "Key", "Value")
+	r.checkLabel(at, fields["Key"], fields["Value"])
 }
 
 // literalItems returns the items of a list that must not be empty, or nil if a reference supplies it.
@@ -164,21 +183,29 @@ func (r *reader) literalItems(at document.Spot, v any) []any {
 	return items
 }
 
+// checkLabel checks that a tag can be stored as a host label. If its key must be translated, as
+// "Patch Group" is to PatchGroup, it also marks the runbook as too new for release 0.3.0.
 func (r *reader) checkLabel(at document.Spot, key, value any) {
-	// A reference has no value yet, so a valid placeholder is checked instead.
-	written := func(v any) string {
-		if v == nil || len(referencesIn(v)) > 0 {
-			return "x"
-		}
-		return toText(v)
-	}
-
-	label := tagkey.Either(written(key))
-	if label != written(key) {
-		// The key is a tag key that has to be translated, which release 0.3.0 cannot do.
+	tagKey := textOrPlaceholder(key)
+	labelKey := tagkey.Either(tagKey)
+	if labelKey != tagKey {
 		r.rb.Extended = true
 	}
-	if err := cmp.Or(tagkey.CheckSettable(written(key)), fleet.CheckLabel(label, written(value))); err != nil {
+
+	if err := tagkey.CheckSettable(tagKey); err != nil {
+		r.Fail(at, "%v", err)
+		return
+	}
+	if err := fleet.CheckLabel(labelKey, textOrPlaceholder(value)); err != nil {
 		r.Fail(at, "%v", err)
 	}
+}
+
+// textOrPlaceholder returns the text of a tag's key or value. If that is missing or is not known
+// before a run, it returns a valid placeholder, so that the other half can still be checked.
+func textOrPlaceholder(v any) string {
+	if v == nil || len(referencesIn(v)) > 0 {
+		return "x"
+	}
+	return toText(v)
 }

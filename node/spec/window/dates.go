@@ -20,12 +20,20 @@ const (
 	lastYear  = 2199
 )
 
+// The parts of dateForm.
+const (
+	datePart        = `([0-9]{4}-[0-9]{1,2}-[0-9]{1,2})`       // 2027-12-20
+	clockPart       = `([0-9]{1,2}:[0-9]{2})`                  // 18:00
+	optionalSeconds = `(?:(:[0-9]{2})(?:\.[0-9]+)?)?`          // :30 or :30.125
+	optionalOffset  = ` ?(Z|UTC|[+-][0-9]{2}(?::?[0-9]{2})?)?` // Z, UTC, +01, +0100 or +01:00
+)
+
 var (
 	endOfTime = time.Date(lastYear+1, time.January, 2, 0, 0, 0, 0, time.UTC)
 
 	// dateForm captures the date, the time without seconds, the seconds with their colon, and the
 	// offset. Only the date is required. Fractions of a second are dropped.
-	dateForm = lazyregexp.New(`^([0-9]{4}-[0-9]{1,2}-[0-9]{1,2})(?:[T ]([0-9]{1,2}:[0-9]{2})(?:(:[0-9]{2})(?:\.[0-9]+)?)? ?(Z|UTC|[+-][0-9]{2}(?::?[0-9]{2})?)?)?$`)
+	dateForm = lazyregexp.New(`^` + datePart + `(?:[T ]` + clockPart + optionalSeconds + optionalOffset + `)?$`)
 )
 
 // ParsePeriod reads the bounds of a freeze. Each is a date, a time in zone, or a time with
@@ -111,7 +119,7 @@ func parseDate(text string, zone *time.Location, defaultTime int) (t time.Time, 
 		return time.Time{}, false, fleet.Errorf(fleet.Invalid, "invalid date %.40q: there is no such day or time", text)
 	case t.Year() < firstYear || t.Year() > lastYear:
 		return time.Time{}, false, fleet.Errorf(fleet.Invalid, "invalid date %.40q: expected a year from %d to %d", text, firstYear, lastYear)
-	case offset == "":
+	case offset == "": // t was parsed as UTC, but is a wall-clock time in zone
 		return schedule.FirstOccurrence(t.AddDate(0, 0, days), zone), timed, nil
 	}
 	return t.AddDate(0, 0, days).In(zone), timed, nil
