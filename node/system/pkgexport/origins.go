@@ -1,8 +1,9 @@
 package pkgexport
 
-// Hosts choose the URLs in a request, and one of them may be compromised. This file compares
-// those URLs with the configuration of the machine that downloads, so that a host can neither have
-// it read an arbitrary location unnoticed, nor send its repository credentials to another server.
+// An export downloads packages on this machine, for hosts that cannot reach their repositories.
+// The hosts choose the URLs in its request, and one of them may be compromised. This file compares
+// those URLs with this machine's own configuration, so that a host can neither have it read an
+// arbitrary location unnoticed, nor send its repository credentials to another server.
 //
 // With dnf, a host also supplies the variables in its URLs, such as $releasever, so those are checked too.
 
@@ -50,10 +51,17 @@ func readOwnRepositories(ctx context.Context, root string) *ownRepositories {
 	return own
 }
 
+// The ranges of printable ASCII between the three characters that singleURL excludes.
+const (
+	spaceToComma     = `!-+`
+	commaToBackslash = `\--\[`
+	afterBackslash   = `\]-~`
+)
+
 var (
 	// singleURL matches printable ASCII without a space or comma, which separate dnf's lists, and
 	// without a backslash, which parsers read differently.
-	singleURL = lazyregexp.New(`^[!-+\--\[\]-~]*$`)
+	singleURL = lazyregexp.New(`^[` + spaceToComma + commaToBackslash + afterBackslash + `]*$`)
 
 	// parentDirectory matches "..", and any percent-encoded dot.
 	parentDirectory = lazyregexp.New(`(?i)\.\.|%2e`)
@@ -62,10 +70,16 @@ var (
 	serverOfURL = lazyregexp.New(`^[a-z]+://[^/$]+/`)
 )
 
+// isSafeURLText reports whether text, as part of a URL, neither adds a second URL nor leaves a directory.
+func isSafeURLText(text string) bool {
+	return singleURL.MatchString(text) && !parentDirectory.MatchString(text)
+}
+
 // harmlessVariables reports whether no variable can add a second URL or leave a directory.
 func harmlessVariables(variables map[string]string) bool {
 	for _, value := range variables {
-		if !singleURL.MatchString(value) || parentDirectory.MatchString(value) || strings.Contains(value, "$") {
+		refersToVariable := strings.Contains(value, "$")
+		if refersToVariable || !isSafeURLText(value) {
 			return false
 		}
 	}
@@ -82,12 +96,13 @@ func (o *ownRepositories) onOwnServer(id, urls string, variables map[string]stri
 	servers := o.servers(id)
 	for url := range strings.SplitSeq(urls, " ") {
 		expanded := exportspec.ExpandVariables(strings.TrimSuffix(url, ","), variables)
-		if !singleURL.MatchString(expanded) || parentDirectory.MatchString(expanded) {
+		if !isSafeURLText(expanded) {
 			return false
 		}
 
 		// The server must be spelled out in full. Any variable that remains is then in the path.
-		if !slices.Contains(servers, serverOfURL.FindString(expanded+"/")) {
+		server := serverOfURL.FindString(expanded + "/") // the URL may have no path
+		if !slices.Contains(servers, server) {
 			return false
 		}
 	}
@@ -97,7 +112,8 @@ func (o *ownRepositories) onOwnServer(id, urls string, variables map[string]stri
 // servers returns the "https://host:port/" of each URL of one of this machine's repositories.
 func (o *ownRepositories) servers(id string) (all []string) {
 	local := exportspec.RPMRepository{Settings: pkgtool.Section(o.dnf, id, exportspec.RPMURLKeys)}
-	for _, url := range exportspec.SplitURLs(exportspec.ExpandVariables(local.Locations(), o.variables)) {
+	locations := exportspec.ExpandVariables(local.Locations(), o.variables)
+	for _, url := range exportspec.SplitURLs(locations) {
 		if server := serverOfURL.FindString(url + "/"); server != "" {
 			all = append(all, server)
 		}
@@ -117,9 +133,11 @@ func (o *ownRepositories) mayUseCredentials(repo exportspec.RPMRepository, varia
 		return true
 	}
 
-	// dnf sends the credentials to every mirror in a list, so the host must not choose the list.
-	own := pkgtool.Section(o.dnf, repo.ID, slices.Collect(maps.Keys(locations)))
-	return maps.Equal(locations, own)
+	// The location is a metalink or a mirrorlist. dnf sends the credentials to every mirror in such a
+	// list, so it must be exactly the list that this machine uses.
+	settingNames := slices.Collect(maps.Keys(locations))
+	ownLocations := pkgtool.Section(o.dnf, repo.ID, settingNames)
+	return maps.Equal(locations, ownLocations)
 }
 
 // mayFetchKey reports whether a key's URL may be in a repository that has this machine's credentials.
@@ -133,9 +151,12 @@ func (o *ownRepositories) mayFetchKey(id, url string, variables map[string]strin
 func (o *ownRepositories) hasRPMRepository(url string, variables map[string]string) bool {
 	for key, configured := range o.dnf {
 		id, setting := key[0], key[1]
-		if !slices.Contains(exportspec.RPMURLKeys, setting) || !sameURL(pkgtool.OneLine(configured), url) {
+		isLocation := slices.Contains(exportspec.RPMURLKeys, setting)
+		if !isLocation || !sameURL(pkgtool.OneLine(configured), url) {
 			continue
 		}
+
+		// Equal text is not enough, because the host's variables could expand it to another location.
 		isLocalPath := strings.HasPrefix(url, "file:") && singleURL.MatchString(url) && harmlessVariables(variables)
 		if isLocalPath || o.onOwnServer(id, url, variables) {
 			return true
@@ -159,9 +180,14 @@ func (x *Export) unfamiliarURLs() (urls []string) {
 	return slices.Compact(urls)
 }
 
-// isAllowedURL reports whether url is below one of the allowed prefixes, which match as those of --skip do.
+// isAllowedURL reports whether url is below one of the allowed prefixes. They match as the entries
+// of --skip do, so this uses the function for that flag.
 func isAllowedURL(allowed []string, url string) bool {
-	return !parentDirectory.MatchString(url) && snapshot.Skips(allowed, "", url)
+	if parentDirectory.MatchString(url) {
+		return false
+	}
+	const noRepositoryID = ""
+	return snapshot.Skips(allowed, noRepositoryID, url)
 }
 
 func (x *Export) unfamiliarAptURLs(s *exportspec.Sources, allowed []string) (urls []string) {
@@ -184,7 +210,9 @@ func (x *Export) unfamiliarRPMURLs(s *exportspec.Sources, allowed []string) (url
 			if x.own.hasRPMRepository(location, s.Variables) {
 				continue
 			}
-			for _, url := range exportspec.SplitURLs(exportspec.ExpandVariables(location, s.Variables)) {
+
+			expanded := exportspec.ExpandVariables(location, s.Variables)
+			for _, url := range exportspec.SplitURLs(expanded) {
 				if !isAllowedURL(allowed, url) || !harmlessVariables(s.Variables) {
 					urls = append(urls, url)
 				}

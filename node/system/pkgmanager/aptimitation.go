@@ -42,15 +42,27 @@ var aptImitationPaths = map[string]string{
 
 // aptConfig returns the apt.conf of an imitation.
 func aptConfig(s *exportspec.Sources, root, listsDir string) string {
-	// With delayed retries, apt 2.6 can hang if one of two ports of a server refuses connections.
-	config := fmt.Sprintf(`#clear APT::Architectures;
-#clear APT::Update;
-#clear APT::Default-Release;
-APT { Architecture %q; Architectures { "%s"; }; Install-Recommends "true"; Install-Suggests "false"; Get::Always-Include-Phased-Updates "true"; };
-Acquire { GzipIndexes "false"; IndexTargets::deb::Packages::KeepCompressed "false"; Retries "3"; Retries::Delay "false"; Check-Valid-Until "true"; };
-Acquire { AllowInsecureRepositories "false"; AllowWeakRepositories "false"; };
-APT::Sandbox::User "root"; Debug::NoLocking "true"; APT::Get::List-Cleanup "false";
-`, s.Architectures[0], strings.Join(s.Architectures, `"; "`))
+	// Drop this machine's own architectures, update hooks and preferred release.
+	config := "#clear APT::Architectures;\n" +
+		"#clear APT::Update;\n" +
+		"#clear APT::Default-Release;\n"
+
+	// Choose packages for the hosts. A phased update may have reached any of them.
+	native := s.Architectures[0]
+	architectures := strings.Join(s.Architectures, `"; "`)
+	config += fmt.Sprintf(`APT { Architecture %q; Architectures { "%s"; }; `, native, architectures) +
+		`Install-Recommends "true"; Install-Suggests "false"; ` +
+		`Get::Always-Include-Phased-Updates "true"; };` + "\n"
+
+	// Store the lists uncompressed, because Locate reads them. Retry without a delay: with one,
+	// apt 2.6 can hang if one of two ports of a server refuses connections.
+	config += `Acquire { GzipIndexes "false"; IndexTargets::deb::Packages::KeepCompressed "false"; ` +
+		`Retries "3"; Retries::Delay "false"; Check-Valid-Until "true"; };` + "\n"
+	config += `Acquire { AllowInsecureRepositories "false"; AllowWeakRepositories "false"; };` + "\n"
+
+	// apt's unprivileged user cannot enter the private root. List-Cleanup would delete the lists of
+	// the other imitations.
+	config += `APT::Sandbox::User "root"; Debug::NoLocking "true"; APT::Get::List-Cleanup "false";` + "\n"
 
 	for key, path := range aptImitationPaths {
 		config += fmt.Sprintf("Dir::%s %q;\n", key, root+path)
@@ -105,7 +117,8 @@ func NewAptImitation(s *exportspec.Sources, root, listsDir, sources string) (*Ap
 	return &AptImitation{a}, os.MkdirAll(listsDir+"/partial", 0o755)
 }
 
-// Become takes on the installed packages of one host.
+// Become returns a manager that reports one host's packages as installed. Each element of packages
+// is a stanza of that host's dpkg status file.
 func (im *AptImitation) Become(packages []string) (Manager, error) {
 	if err := os.WriteFile(im.Path(dpkgStatus), []byte(strings.Join(packages, "\n")), 0o600); err != nil {
 		return nil, err
@@ -126,11 +139,12 @@ func (im *AptImitation) Closure(
 
 	// Resolve takes only exact versions. For names, do the dry run of the fleet:package action, in
 	// which apt chooses the versions.
-	e := &Ensurer{Tools: im.Tools, m: im.apt, apt: im.apt}
-	tx := &transaction{Ensurer: e, action: patchspec.Add, removes: true}
+	ensurer := &Ensurer{Tools: im.Tools, m: im.apt, apt: im.apt}
+	tx := &transaction{Ensurer: ensurer, action: patchspec.Add, removes: true}
+	var noneInstalled []patchspec.Package
 	for _, n := range names {
 		lowerCase := patchspec.Named{Name: strings.ToLower(n.Name), Version: n.Version}
-		specs, err := tx.aptPackageSpecs(ctx, lowerCase, nil)
+		specs, err := tx.aptPackageSpecs(ctx, lowerCase, noneInstalled)
 		if err != nil {
 			return nil, err
 		}
@@ -141,13 +155,17 @@ func (im *AptImitation) Closure(
 
 // Locate finds versions in the lists of this imitation's sources, ignoring the rest of the shared
 // directory. It continues after an error, and returns the first one with what it found.
-func (im *AptImitation) Locate(ctx context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
-	out, err := im.Read(ctx, "apt-get", "indextargets", "--format", "$(FILENAME)", "Created-By: Packages")
-	for _, path := range slices.Compact(slices.Sorted(strings.Lines(out))) {
-		readErr := readPackages(strings.TrimSpace(path), wanted, func(l Location, _ string) { all = append(all, l) })
-		err = cmp.Or(err, readErr)
+func (im *AptImitation) Locate(ctx context.Context, wanted map[patchspec.Target]bool) ([]Location, error) {
+	out, firstErr := im.Read(ctx, "apt-get", "indextargets", "--format", "$(FILENAME)", "Created-By: Packages")
+	listPaths := slices.Sorted(strings.Lines(out))
+
+	var found []Location
+	collect := func(l Location, _ string) { found = append(found, l) }
+	for _, path := range slices.Compact(listPaths) {
+		err := readPackages(strings.TrimSpace(path), wanted, collect)
+		firstErr = cmp.Or(firstErr, err)
 	}
-	return all, err
+	return found, firstErr
 }
 
 // Download stores the files of some versions in dir.
@@ -162,9 +180,10 @@ func (im *AptImitation) Download(ctx context.Context, versions []patchspec.Targe
 		args = append(args, aptName(t)+"="+t.Version)
 	}
 
-	t := *im.Tools
-	t.WorkDir = dir
-	return t.Do(ctx, args...)
+	// "apt-get download" writes to its working directory.
+	tools := *im.Tools
+	tools.WorkDir = dir
+	return tools.Do(ctx, args...)
 }
 
 // ImitatedLists is the package lists of an AptImitation.

@@ -113,8 +113,16 @@ func (a *apt) simulate(ctx context.Context, req InstallRequest, options ...strin
 	return parseSimulation(out, native, packages)
 }
 
+// The parts of aptStep.
+const (
+	aptStepAction     = `^(?:Inst|Remv|Purg) `
+	aptStepPackage    = `([^ :]+)(?::(\S+))?`          // "name" or "name:arch"
+	aptStepOldVersion = `(?: \[(\S+)\])?`              // " [old]", if the package is installed
+	aptStepNewVersion = `(?: \((\S+) .*?\[(\S+)\]\))?` // " (new sources [arch])", unless it is removed
+)
+
 // aptStep matches "Inst name:arch [old] (new sources [arch])" and "Remv name:arch [old]".
-var aptStep = lazyregexp.New(`^(?:Inst|Remv|Purg) ([^ :]+)(?::(\S+))?(?: \[(\S+)\])?(?: \((\S+) .*?\[(\S+)\]\))?`)
+var aptStep = lazyregexp.New(aptStepAction + aptStepPackage + aptStepOldVersion + aptStepNewVersion)
 
 // parseSimulation reads the output of "apt-get -s", with lines such as:
 //

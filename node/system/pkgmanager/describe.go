@@ -193,7 +193,8 @@ func (t aptTarget) list() exportspec.AptList {
 
 // ReadMirrorList returns the words of apt's list of mirrors, without credentials. An unreadable file has none.
 func ReadMirrorList(path string) []string {
-	return strings.Fields(exportspec.WithoutUser(readWithoutComments(filepath.Clean(path))))
+	text := readWithoutComments(filepath.Clean(path))
+	return strings.Fields(exportspec.WithoutUser(text))
 }
 
 func readWithoutComments(path string) string {

@@ -18,6 +18,12 @@ import (
 	"fleet/node/lib/sleep"
 )
 
+// A scope is a systemd unit around processes that systemd did not start. If it is "delegated", its
+// creator may make control groups inside it. A slice is the parent directory of such units:
+//
+//	system.slice/fleet.service                   the agent
+//	system.slice/fleet-commands-ID.scope/GROUP   a command or session
+//
 // When the agent runs as a systemd service, its children's control groups are in a
 // delegated transient scope. The scope survives a restart of the service, and at shutdown
 // systemd stops it after the agent and before the network.
@@ -42,17 +48,18 @@ type scope struct {
 	// start creates the unit. The channel is closed when its anchor has exited.
 	start func(unit string) (<-chan struct{}, error)
 
-	mu     sync.Mutex // guards what follows
-	groups *Cgroups   // inside the scope; nil if there is none
-	ended  <-chan struct{}
-	err    error // error from the last attempt
-	retry  time.Time
+	mu           sync.Mutex // guards what follows
+	groups       *Cgroups   // inside the scope; nil if there is none
+	anchorExited <-chan struct{}
+	err          error     // error from the last attempt
+	retry        time.Time // after a failure, the earliest time for the next attempt
 }
 
-// sliceOf returns the directory of the service's slice, or "" if the control group own
-// does not belong to the service.
-func sliceOf(own string) string {
-	slice, ok := strings.CutSuffix(strings.TrimSuffix(own, "/"+agentLeaf), "/"+serviceUnit)
+// sliceOf returns the directory of the service's slice, or "" if the control group ownDir does not
+// belong to the service. For ".../system.slice/fleet.service/agent", it returns ".../system.slice".
+func sliceOf(ownDir string) string {
+	serviceDir := strings.TrimSuffix(ownDir, "/"+agentLeaf)
+	slice, ok := strings.CutSuffix(serviceDir, "/"+serviceUnit)
 	if !ok || !strings.HasSuffix(slice, ".slice") {
 		return ""
 	}
@@ -69,41 +76,53 @@ func (c *Cgroups) current() *Cgroups {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if isClosed(s.ended) { // without its anchor, the scope can disappear at any time
+	if isClosed(s.anchorExited) { // without its anchor, the scope can disappear at any time
 		s.groups = nil
 	}
-	if s.groups == nil && !time.Now().Before(s.retry) {
-		unit := scopePrefix + strings.ToLower(rand.Text()[:8]) + ".scope"
-		s.ended, s.err = s.start(unit)
-		if s.err == nil {
-			s.groups = c.inScope(unit)
-		} else {
-			s.retry = time.Now().Add(scopeRetry)
-		}
+	if s.groups != nil {
+		return s.groups
 	}
-
-	if s.groups == nil {
+	if time.Now().Before(s.retry) {
 		return c
 	}
+
+	unit := scopePrefix + strings.ToLower(rand.Text()[:8]) + ".scope"
+	s.anchorExited, s.err = s.start(unit)
+	if s.err != nil {
+		s.retry = time.Now().Add(scopeRetry)
+		return c
+	}
+	s.groups = c.inScope(unit)
 	return s.groups
 }
 
 // inScope returns a Cgroups that creates its groups inside the given scope unit. Hierarchies
 // that systemd does not use to track processes keep their base directory.
 func (c *Cgroups) inScope(unit string) *Cgroups {
-	in := &Cgroups{files: c.files, users: map[string]int{}}
+	groups := &Cgroups{files: c.files, users: map[string]int{}}
 	for _, h := range c.hierarchies {
-		if h.slice != "" {
-			h = &hierarchy{v2: h.v2, base: path.Join(h.slice, unit), controllers: h.controllers}
-			if h.v2 {
-				// The empty mount makes this treat the scope as a delegated subtree.
-				// A controller that could not be enabled is reported in Exit.Unbound.
-				in.enableControllers(h, mount{})
-			}
+		if !h.hasScopes() {
+			groups.hierarchies = append(groups.hierarchies, h)
+			continue
 		}
-		in.hierarchies = append(in.hierarchies, h)
+
+		scoped := h.belowScope(unit)
+		if scoped.v2 {
+			// The empty mount makes this treat the scope as a delegated subtree.
+			// A controller that could not be enabled is reported in Exit.Unbound.
+			groups.enableControllers(scoped, mount{})
+		}
+		groups.hierarchies = append(groups.hierarchies, scoped)
 	}
-	return in
+	return groups
+}
+
+// hasScopes reports whether systemd creates a directory for each scope in this hierarchy.
+func (h *hierarchy) hasScopes() bool { return h.slice != "" }
+
+// belowScope returns a hierarchy like h whose groups are in the directory of a scope unit.
+func (h *hierarchy) belowScope(unit string) *hierarchy {
+	return &hierarchy{v2: h.v2, base: path.Join(h.slice, unit), controllers: h.controllers}
 }
 
 // withScopes returns c extended with every systemd scope that contains the named group,
@@ -119,16 +138,16 @@ func (c *Cgroups) withScopes(group string) *Cgroups {
 			if !strings.HasPrefix(unit, scopePrefix) {
 				continue
 			}
-			base := path.Join(h.slice, unit)
-			if _, err := c.files.list(path.Join(base, group)); err == nil {
-				all.hierarchies = append(all.hierarchies, &hierarchy{v2: h.v2, base: base, controllers: h.controllers})
+			scoped := h.belowScope(unit)
+			if _, err := c.files.list(path.Join(scoped.base, group)); err == nil {
+				all.hierarchies = append(all.hierarchies, scoped)
 			}
 		}
 	}
 	return all
 }
 
-// problem is appended to the description of the containment.
+// problem returns why the scope could not be started, as a suffix for Cgroups.String, or "".
 func (s *scope) problem() string {
 	if s == nil {
 		return ""
@@ -176,7 +195,8 @@ func (c *Cgroups) startScope(unit string) (<-chan struct{}, error) {
 
 // moveToScope creates the unit and waits until the process is in it.
 func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
-	tracked := slices.DeleteFunc(slices.Clone(c.hierarchies), func(h *hierarchy) bool { return h.slice == "" })
+	// There is at least one, because c.scope is set only when a hierarchy has a slice.
+	tracked := slices.DeleteFunc(slices.Clone(c.hierarchies), func(h *hierarchy) bool { return !h.hasScopes() })
 
 	// systemd's own socket works without a D-Bus daemon.
 	bus, err := dbus.Dial("unix:path=/run/systemd/private", dbus.WithContext(ctx))
@@ -211,7 +231,9 @@ func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
 
 	manager := bus.Object("org.freedesktop.systemd1", "/org/freedesktop/systemd1")
 	const method = "org.freedesktop.systemd1.Manager.StartTransientUnit"
-	if err := manager.CallWithContext(ctx, method, 0, unit, "fail", properties, auxiliary).Err; err != nil {
+	const noFlags = 0
+	const jobMode = "fail" // do not replace a conflicting job that systemd has queued
+	if err := manager.CallWithContext(ctx, method, noFlags, unit, jobMode, properties, auxiliary).Err; err != nil {
 		return err
 	}
 

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -74,8 +75,9 @@ func (p program) installedVersion(ctx context.Context) string {
 	if err != nil {
 		return ""
 	}
+	const maxVersionLen = 64
 	var v struct{ Version string }
-	if json.Unmarshal(out, &v) != nil || len(v.Version) > 64 {
+	if json.Unmarshal(out, &v) != nil || len(v.Version) > maxVersionLen {
 		return ""
 	}
 	return v.Version
@@ -89,55 +91,63 @@ func NewerVersion(a, b string) (newer, known bool) {
 	if !okA || !okB {
 		return false, false
 	}
-	for i := range x {
-		if x[i] != y[i] {
-			return x[i] > y[i], true
-		}
-	}
-	return false, true
+	return x.newerThan(y), true
 }
 
-// described matches the suffix that "git describe" adds to a tag: the commit count and hash.
-var described = lazyregexp.New(`-([0-9]{1,9})-g[0-9a-f]+$`)
+// parsedVersion has the parts of a version that determine its order.
+type parsedVersion struct {
+	numbers    [3]int // major, minor and patch
+	prerelease bool   // the tag has a suffix such as "-rc.1", whose text is not compared
+	commits    int    // the number of commits since the tag
+}
+
+func (v parsedVersion) newerThan(other parsedVersion) bool {
+	if v.numbers != other.numbers {
+		return slices.Compare(v.numbers[:], other.numbers[:]) > 0
+	}
+	if v.prerelease != other.prerelease {
+		return other.prerelease // a release is newer than its prereleases
+	}
+	return v.commits > other.commits
+}
+
+// gitDescribeSuffix matches what "git describe" adds to a tag: the commit count and hash.
+var gitDescribeSuffix = lazyregexp.New(`-([0-9]{1,9})-g[0-9a-f]+$`)
 
 // earlyReleases report their commit instead of their number.
 var earlyReleases = map[string]string{"98d06d4": "0.1.0", "143d6b2": "0.2.0", "4abf8fc": "0.3.0"}
 
-// parseVersion parses a version into numbers that are compared in order: major, minor, patch, a flag
-// that is 0 for a prerelease, and the number of commits since the tag.
-func parseVersion(v string) (r [5]int, ok bool) {
-	const finalAt, commitsAt = 3, 4 // indexes in r
+// parseVersion parses the version that a fleet binary reports.
+func parseVersion(text string) (v parsedVersion, ok bool) {
 	const shortCommitLen = 7
-
-	commit := v[:min(shortCommitLen, len(v))]
-	v = cmp.Or(earlyReleases[commit], v)
+	commit := text[:min(shortCommitLen, len(text))]
+	if release, isEarly := earlyReleases[commit]; isEarly {
+		text = release
+	}
 
 	// The longest form is v1.2.3-rc.1-5-gabcdef0-dirty+build. Remove its suffixes from the right.
-	v = strings.TrimPrefix(v, "v")
-	v, _, _ = strings.Cut(v, "+")
-	v = strings.TrimSuffix(v, "-dirty")
-	if match := described.FindStringSubmatch(v); match != nil {
+	text = strings.TrimPrefix(text, "v")
+	text, _, _ = strings.Cut(text, "+")
+	text = strings.TrimSuffix(text, "-dirty")
+	if match := gitDescribeSuffix.FindStringSubmatch(text); match != nil {
 		suffix, commits := match[0], match[1]
-		r[commitsAt], _ = strconv.Atoi(commits) // the pattern matches only digits
-		v = strings.TrimSuffix(v, suffix)
+		v.commits, _ = strconv.Atoi(commits) // the pattern matches only digits
+		text = strings.TrimSuffix(text, suffix)
 	}
-	v, _, prerelease := strings.Cut(v, "-")
+	text, _, v.prerelease = strings.Cut(text, "-")
 
-	parts := strings.Split(v, ".")
-	if len(parts) != 3 {
-		return r, false
+	parts := strings.Split(text, ".")
+	if len(parts) != len(v.numbers) {
+		return v, false
 	}
 	for i, p := range parts {
-		n, err := strconv.ParseUint(p, 10, 31)
+		n, err := strconv.ParseUint(p, 10, 31) // 31 bits fit into an int on every platform
 		if err != nil {
-			return r, false
+			return v, false
 		}
-		r[i] = int(n)
+		v.numbers[i] = int(n)
 	}
-	if !prerelease {
-		r[finalAt] = 1
-	}
-	return r, true
+	return v, true
 }
 
 func sameContent(a, b string) (bool, error) {

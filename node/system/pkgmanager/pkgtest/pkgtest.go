@@ -55,10 +55,26 @@ Upgrade  1 Package
 Total download size: 3.0 k
 Exiting on user command
 `
-	SampleDatabase  = "app\tx86_64\t1-1\t1\tV\nold\tnoarch\t1-1\t1\tV\nheld\tnoarch\t1-1\t1\tV\n"
-	SampleQuery     = "|app x86_64 1:2-1 updates\n\n|held noarch 0:2-1 updates\n\n|new noarch 0:2-1 updates\nolder\nold < 2\n\n"
-	SampleListing   = "Available Packages\napp.x86_64\n             1:2-1  updates\nnew.noarch   2-1    updates\n"
-	SampleObsoletes = "new.noarch      2-1  updates\n    old.noarch  1-1  @base\n"
+
+	// SampleDatabase is the output of "rpm -qa": name, architecture, version, installation time and vendor.
+	SampleDatabase = "app\tx86_64\t1-1\t1\tV\n" +
+		"old\tnoarch\t1-1\t1\tV\n" +
+		"held\tnoarch\t1-1\t1\tV\n"
+
+	// SampleQuery is the output of repoquery. Each package is followed by those that it obsoletes.
+	SampleQuery = "|app x86_64 1:2-1 updates\n\n" +
+		"|held noarch 0:2-1 updates\n\n" +
+		"|new noarch 0:2-1 updates\nolder\nold < 2\n\n"
+
+	// SampleListing is the output of "yum list available", with its first row wrapped.
+	SampleListing = "Available Packages\n" +
+		"app.x86_64\n" +
+		"             1:2-1  updates\n" +
+		"new.noarch   2-1    updates\n"
+
+	// SampleObsoletes is the output of "yum list obsoletes", without its heading.
+	SampleObsoletes = "new.noarch      2-1  updates\n" +
+		"    old.noarch  1-1  @base\n"
 )
 
 // SplitEVR splits an rpm version of the form [epoch:]version-release.
@@ -70,12 +86,19 @@ func SplitEVR(text string) (epoch, version, release string) {
 	return epoch, version, release
 }
 
-// AdvisoryXML returns the entry of updateinfo.xml for a security fix in p.
+// AdvisoryXML returns the entry of updateinfo.xml for a security fix in p. module is the XML element
+// that names the package's module, or "".
 func AdvisoryXML(p patchspec.Target, severity, cve, module string) string {
 	epoch, version, release := SplitEVR(p.Version)
-	return fmt.Sprintf(`<update type="security" status="stable" version="1"><id>SA-%s</id><title>t</title><severity>%s</severity><issued date="1600000000"/>
-<references><reference type="cve" id=%[1]q href=""/></references><pkglist><collection>%[3]s
-<package name=%q arch=%q epoch=%q version=%q release=%q/></collection></pkglist></update>`, cve, severity, module, p.Name, p.Arch, cmp.Or(epoch, "0"), version, release)
+	pkg := fmt.Sprintf(`<package name=%q arch=%q epoch=%q version=%q release=%q/>`,
+		p.Name, p.Arch, cmp.Or(epoch, "0"), version, release)
+
+	return `<update type="security" status="stable" version="1">` +
+		fmt.Sprintf(`<id>SA-%s</id><title>t</title><severity>%s</severity>`, cve, severity) +
+		`<issued date="1600000000"/>` + "\n" +
+		fmt.Sprintf(`<references><reference type="cve" id=%q href=""/></references>`, cve) +
+		fmt.Sprintf("<pkglist><collection>%s\n%s</collection></pkglist>", module, pkg) +
+		`</update>`
 }
 
 // NeedPrograms skips the test if a program is missing, unless FLEET_REQUIRE_TOOLS is set.

@@ -4,6 +4,7 @@
 package wuatest
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -73,13 +74,20 @@ func (h *Host) Reboot() {
 	}
 }
 
-// members maps "Name" to a property's value, and "Name=(types)", "Name(types)" and
-// "Name[types]" to the method for an assignment, a call and an indexed property.
-type (
-	members map[string]any
-	method  = func(args []any) any
-)
+// members has the properties and methods of an object, by signature:
+//
+//	"Count"                reads a property
+//	"Item[int32]"          reads an indexed property
+//	"ServiceID=(string)"   assigns a property
+//	"Search(string)"       calls a method
+//
+// A value is either the result itself, or a method that computes it. With nil, the invocation is
+// accepted and has no result.
+type members map[string]any
 
+type method = func(args []any) any
+
+// object is a simulated COM object. It implements com.Object.
 type object struct {
 	host    *Host
 	members members
@@ -102,19 +110,12 @@ var memberForms = map[com.Kind]string{com.Get: "%s[%s]", com.Put: "%s=(%s)", com
 // Invoke finds a member by its name, the kind of invocation and the types of the arguments. It
 // calls a member that is a function, and returns any other as it is.
 func (o *object) Invoke(kind com.Kind, name string, args ...any) (any, error) {
-	var types []string
-	for _, arg := range args {
-		types = append(types, strings.TrimPrefix(fmt.Sprintf("%T", arg), "*wuatest."))
-	}
-	form := memberForms[kind]
 	if kind != com.Get {
 		values := strings.TrimSpace(fmt.Sprintln(args...)) // unlike Sprint, it also separates strings
-		o.host.Calls = append(o.host.Calls, fmt.Sprintf(form, name, values))
+		o.host.Calls = append(o.host.Calls, fmt.Sprintf(memberForms[kind], name, values))
 	}
 
-	signature := fmt.Sprintf(form, name, strings.Join(types, ","))
-	signature = strings.TrimSuffix(signature, "[]") // a plain property has no brackets
-	v, ok := o.members[signature]
+	v, ok := o.members[signatureOf(kind, name, args)]
 	if !ok {
 		return nil, com.HRESULT(0x80020006) // DISP_E_UNKNOWNNAME
 	}
@@ -125,6 +126,17 @@ func (o *object) Invoke(kind com.Kind, name string, args ...any) (any, error) {
 		v = f(args)
 	}
 	return v, nil
+}
+
+// signatureOf returns the key in members for an invocation, such as "Add(object)".
+func signatureOf(kind com.Kind, name string, args []any) string {
+	var types []string
+	for _, arg := range args {
+		goType := fmt.Sprintf("%T", arg)
+		types = append(types, strings.TrimPrefix(goType, "*wuatest."))
+	}
+	signature := fmt.Sprintf(memberForms[kind], name, strings.Join(types, ","))
+	return strings.TrimSuffix(signature, "[]") // a plain property has no brackets
 }
 
 func collection[T any](h *Host, items ...T) *object {
@@ -139,42 +151,57 @@ func (h *Host) Close() { h.Calls = append(h.Calls, "Close") }
 
 // Create creates one of the agent's classes.
 func (h *Host) Create(progID string) (com.Object, error) {
-	o := h.object(nil)
 	switch progID {
 	case "Microsoft.Update.Session":
-		o.members = members{
-			"ClientApplicationID=(string)": nil,
-			"CreateUpdateSearcher()": h.object(members{
-				"ServerSelection=(int32)":                    nil,
-				"ServiceID=(string)":                         nil,
-				"IncludePotentiallySupersededUpdates=(bool)": nil,
-				"Search(string)":                             h.search,
-			}),
-			"CreateUpdateDownloader()": func([]any) any { return h.operation("Download()", download, members{}) },
-			"CreateUpdateInstaller()": func([]any) any {
-				return h.operation("Install()", h.install, members{"IsBusy": h.Busy, "AllowSourcePrompts=(bool)": nil, "ForceQuiet=(bool)": nil})
-			},
-		}
+		return h.newSession(), nil
 	case "Microsoft.Update.ServiceManager":
-		o.members = members{"AddScanPackageService(string,string,int32)": h.object(members{"ServiceID": "scan-service"})}
+		service := h.object(members{"ServiceID": "scan-service"})
+		return h.object(members{"AddScanPackageService(string,string,int32)": service}), nil
 	case "Microsoft.Update.SystemInfo":
-		o.members = members{"RebootRequired": h.PendingReboot}
+		return h.object(members{"RebootRequired": h.PendingReboot}), nil
 	case "Microsoft.Update.UpdateColl":
-		o.members = members{"Add(object)": func(args []any) any {
-			o.updates = append(o.updates, args[0].(*object).updates...)
-			return int32(len(o.updates) - 1)
-		}}
+		return h.newUpdateCollection(), nil
 	default:
 		return nil, com.HRESULT(0x800401F3) // CO_E_CLASSSTRING
 	}
-	return o, nil
 }
 
-func choose[T any](condition bool, yes, no T) T {
-	if condition {
-		return yes
+func (h *Host) newSession() *object {
+	searcher := h.object(members{
+		"ServerSelection=(int32)":                    nil,
+		"ServiceID=(string)":                         nil,
+		"IncludePotentiallySupersededUpdates=(bool)": nil,
+		"Search(string)":                             h.search,
+	})
+	return h.object(members{
+		"ClientApplicationID=(string)": nil,
+		"CreateUpdateSearcher()":       searcher,
+		"CreateUpdateDownloader()":     h.createDownloader,
+		"CreateUpdateInstaller()":      h.createInstaller,
+	})
+}
+
+func (h *Host) createDownloader([]any) any {
+	return h.operation("Download()", download, members{})
+}
+
+func (h *Host) createInstaller([]any) any {
+	return h.operation("Install()", h.install, members{
+		"IsBusy":                    h.Busy,
+		"AllowSourcePrompts=(bool)": nil,
+		"ForceQuiet=(bool)":         nil,
+	})
+}
+
+// newUpdateCollection returns an empty collection, whose Add returns the index of the new update.
+func (h *Host) newUpdateCollection() *object {
+	o := h.object(members{})
+	o.members["Add(object)"] = func(args []any) any {
+		added := args[0].(*object)
+		o.updates = append(o.updates, added.updates...)
+		return int32(len(o.updates) - 1)
 	}
-	return no
+	return o
 }
 
 func (h *Host) search([]any) any {
@@ -191,13 +218,14 @@ func (h *Host) search([]any) any {
 	}
 
 	return h.object(members{
-		"ResultCode": choose(h.SearchCode == 0, orcSucceeded, h.SearchCode),
+		"ResultCode": cmp.Or(h.SearchCode, orcSucceeded),
 		"Updates":    collection(h, updates...),
 		"Warnings":   collection(h, warnings...),
 	})
 }
 
-func (h *Host) update(u *Update) *object {
+// categories returns the collection of an update's product and classification.
+func (h *Host) categories(u *Update) *object {
 	category := func(kind, id, name string, parent any) *object {
 		return h.object(members{"Type": kind, "CategoryID": id, "Name": name, "Parent": parent})
 	}
@@ -210,17 +238,38 @@ func (h *Host) update(u *Update) *object {
 		categories = append(categories, category("Product", "server", "Microsoft Server operating system-21H2", family))
 	}
 	if u.Class != "" {
+		// Windows translates these names, so a German one shows whether the caller relies on the ID.
 		categories = append(categories, category("UpdateClassification", u.Class, "übersetzt", nil))
 	}
+	return collection(h, categories...)
+}
 
-	behavior := h.object(members{
-		"RebootBehavior":      choose(u.Reboots, irbCanRequestReboot, irbNeverReboots),
-		"Impact":              choose(u.Exclusive, iiRequiresExclusiveHandling, iiNormal),
-		"CanRequestUserInput": u.Interactive,
-	})
+// installationBehavior returns the object for that property, or nil for an installed update.
+func (h *Host) installationBehavior(u *Update) any {
+	if u.Installed {
+		return nil
+	}
+
+	behavior := members{"RebootBehavior": irbNeverReboots, "Impact": iiNormal, "CanRequestUserInput": u.Interactive}
+	if u.Reboots {
+		behavior["RebootBehavior"] = irbCanRequestReboot
+	}
+	if u.Exclusive {
+		behavior["Impact"] = iiRequiresExclusiveHandling
+	}
+	return h.object(behavior)
+}
+
+// update returns the object that represents u in a search result.
+func (h *Host) update(u *Update) *object {
+	title := "Update"
+	if u.KB != "" {
+		title += " (KB" + u.KB + ")"
+	}
+
 	return h.object(members{
 		"Identity":                 h.object(members{"UpdateID": u.ID}),
-		"Title":                    "Update" + choose(u.KB == "", "", " (KB"+u.KB+")"),
+		"Title":                    title,
 		"KBArticleIDs":             collection(h, strings.Fields(u.KB)...),
 		"SecurityBulletinIDs":      collection[string](h),
 		"CveIDs":                   nil,
@@ -231,8 +280,8 @@ func (h *Host) update(u *Update) *object {
 		"RebootRequired":           u.pending,
 		"IsHidden":                 u.Hidden,
 		"EulaAccepted":             !u.EULA,
-		"Categories":               collection(h, categories...),
-		"InstallationBehavior":     choose[any](u.Installed, nil, behavior),
+		"Categories":               h.categories(u),
+		"InstallationBehavior":     h.installationBehavior(u),
 		"AcceptEula()": func([]any) any {
 			u.EULA = false
 			return nil
@@ -268,7 +317,10 @@ func (h *Host) operation(name string, do func(*Update) wua.HRESULT, m members) *
 }
 
 func download(u *Update) wua.HRESULT {
-	hr := choose(u.EULA, 0x80240023, u.DownloadError) // WU_E_EULAS_DECLINED
+	hr := u.DownloadError
+	if u.EULA {
+		hr = 0x80240023 // WU_E_EULAS_DECLINED
+	}
 	u.downloaded = hr == 0
 	return hr
 }
