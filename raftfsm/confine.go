@@ -1,8 +1,11 @@
 package raftfsm
 
 // Authorize only checks that a principal is permitted an operation in general. A confinement
-// checks the content of a request against the limits of roles, leases and owners. Apply and
-// Restore run the same checks.
+// checks the content of a request, such as the host that it names. A principal is an operator or a
+// lease, which is a temporary key. It is "limited" if its permissions come only from roles, which can
+// restrict it to certain hosts and names.
+//
+// Apply runs these checks for each log entry, and Restore repeats them for the requests in a snapshot.
 
 import (
 	"maps"
@@ -18,8 +21,8 @@ import (
 // confinement checks the requests of one principal at one time.
 type confinement struct {
 	state.View
-	by    *fleet.Operator
-	may   *policy.Permissions
+	by    *fleet.Operator     // the principal that signed the requests
+	may   *policy.Permissions // its permissions
 	stamp int64
 
 	// past is nil in Apply. In Restore, it returns a host with the labels that it may have had at stamp.
@@ -30,8 +33,7 @@ func newConfinement(v state.View, by *fleet.Operator, stamp int64) *confinement 
 	return &confinement{View: v, by: by, may: policy.Of(by), stamp: stamp}
 }
 
-// check accepts a request that is within the principal's limits. An operation that is
-// not listed here requires a permission without limits.
+// check accepts a request that is within the principal's limits.
 func (c *confinement) check(operation string, request []byte) error {
 	if operation == entry.DefineOperation+fleet.ProviderType {
 		if err := c.mayDefineProvider(); err != nil {
@@ -48,36 +50,31 @@ func (c *confinement) check(operation string, request []byte) error {
 	case !c.by.Limited():
 		return nil
 	}
+	return c.checkRoleLimits(operation, request)
+}
 
+// checkRoleLimits checks that a limited principal's roles cover the object of a request. An operation
+// that is not listed here requires a permission without limits.
+func (c *confinement) checkRoleLimits(operation string, request []byte) error {
 	switch operation {
 	case policy.SendCommand, policy.CancelCommand: // checked by commandTargets and cancelCommand
 		return nil
 	case policy.AddTags:
-		return parseAndCheck(entry.ParseAddTags, request, func(req *entry.AddTagsToResourceV1) error {
-			return c.checkRelabel(operation, req.ResourceId, slices.Sorted(maps.Keys(entry.Labels(req.Tags))))
-		})
+		return parseAndCheck(entry.ParseAddTags, request, c.checkAddTags)
 	case policy.RemoveTags:
-		return parseAndCheck(entry.ParseRemoveTags, request, func(req *entry.RemoveTagsFromResourceV1) error {
-			return c.checkRelabel(operation, req.ResourceId, req.TagKeys)
-		})
+		return parseAndCheck(entry.ParseRemoveTags, request, c.checkRemoveTags)
 	case entry.KindRenameNode.Operation():
 		return parseAndCheck(entry.ParseRenameNode, request, c.checkRename)
 	case entry.KindRemoveNode.Operation():
-		return parseAndCheck(entry.ParseRemoveNode, request, func(req *entry.DeregisterManagedInstanceV1) error {
-			return c.checkOnHost(policy.Request{Operation: operation}, fleet.NodeID(req.InstanceId))
-		})
+		return parseAndCheck(entry.ParseRemoveNode, request, c.checkRemoveNode)
 	case entry.KindCreateActivation.Operation():
 		return parseAndCheck(entry.ParseCreateActivation, request, c.checkCreateActivation)
 	case entry.KindDeleteActivation.Operation():
 		return parseAndCheck(entry.ParseDeleteActivation, request, c.checkDeleteActivation)
 	case entry.KindPutTarget.Operation():
-		return parseAndCheck(entry.ParsePutTarget, request, func(req *entry.PutTargetV1) error {
-			return c.may.Check(policy.Request{Operation: operation, Name: req.Name})
-		})
+		return parseAndCheck(entry.ParsePutTarget, request, c.checkPutTarget)
 	case entry.KindDeleteTarget.Operation():
-		return parseAndCheck(entry.ParseDeleteTarget, request, func(req *entry.DeleteTargetV1) error {
-			return c.may.Check(policy.Request{Operation: operation, Name: req.Name})
-		})
+		return parseAndCheck(entry.ParseDeleteTarget, request, c.checkDeleteTarget)
 	case entry.KindRevokeLease.Operation(), policy.SignalExecution: // checked by revokeLease and applySignal
 		return nil
 	}
@@ -91,6 +88,28 @@ func parseAndCheck[Req any](parse func([]byte) (*Req, error), request []byte, ch
 		return err
 	}
 	return check(req)
+}
+
+func (c *confinement) checkAddTags(req *entry.AddTagsToResourceV1) error {
+	labels := entry.Labels(req.Tags)
+	keys := slices.Sorted(maps.Keys(labels))
+	return c.checkRelabel(policy.AddTags, req.ResourceId, keys)
+}
+
+func (c *confinement) checkRemoveTags(req *entry.RemoveTagsFromResourceV1) error {
+	return c.checkRelabel(policy.RemoveTags, req.ResourceId, req.TagKeys)
+}
+
+func (c *confinement) checkRemoveNode(req *entry.DeregisterManagedInstanceV1) error {
+	return c.checkOnHost(policy.Request{Operation: entry.KindRemoveNode.Operation()}, fleet.NodeID(req.InstanceId))
+}
+
+func (c *confinement) checkPutTarget(req *entry.PutTargetV1) error {
+	return c.may.Check(policy.Request{Operation: entry.KindPutTarget.Operation(), Name: req.Name})
+}
+
+func (c *confinement) checkDeleteTarget(req *entry.DeleteTargetV1) error {
+	return c.may.Check(policy.Request{Operation: entry.KindDeleteTarget.Operation(), Name: req.Name})
 }
 
 // host returns a host for a permission check. An unreadable host is named by its ID, and a
@@ -115,6 +134,7 @@ func (c *confinement) checkOnHost(r policy.Request, id fleet.NodeID) error {
 	return c.may.Check(r)
 }
 
+// checkDefine checks the name and the owner of each definition that a request changes.
 func (c *confinement) checkDefine(operation string, req *entry.DefineV1) error {
 	for _, item := range req.Items {
 		if c.by.Limited() {
@@ -123,18 +143,19 @@ func (c *confinement) checkDefine(operation string, req *entry.DefineV1) error {
 			}
 		}
 
-		name := item.Attributes[fleet.OwnerAttribute]
-		needsOwner := definesOwnedType(operation) && item.SHA256 != ""
-		if needsOwner || name != "" {
-			if _, err := c.owner(name); err != nil {
+		ownerName := item.Attributes[fleet.OwnerAttribute]
+		storesVersion := item.SHA256 != "" // a removal or a change of metadata has no content
+		needsOwner := definesOwnedType(operation) && storesVersion
+		if needsOwner || ownerName != "" {
+			if _, err := c.owner(ownerName); err != nil {
 				return err
 			}
 		}
 
-		// Other objects could leak what the account may read: a notification would keep sending host
-		// events to its author's webhook.
-		if fleet.OperatorName(name) == policy.PatchOwner && operation != policy.DefineWindow {
-			return fleet.Errorf(fleet.Invalid, "%s can own only maintenance windows", name)
+		// PatchOwner is a built-in service account for scheduled patching. Other objects could leak what
+		// it may read: a notification would keep sending host events to its author's webhook.
+		if fleet.OperatorName(ownerName) == policy.PatchOwner && operation != policy.DefineWindow {
+			return fleet.Errorf(fleet.Invalid, "%s can own only maintenance windows", ownerName)
 		}
 	}
 	return nil
@@ -168,12 +189,13 @@ func (c *confinement) checkScheduleBackup(req *entry.ScheduleBackupV1) error {
 }
 
 // owner returns the owner of a long-lived object, such as a schedule: the named service
-// account, or else the signer.
+// account, or else the signer. It fails if the signer may not give the object that owner.
 func (c *confinement) owner(name string) (*fleet.Operator, error) {
+	signerIsLease := c.by.Parent != ""
 	switch {
 	case name != "":
 		return CheckOwner(c.View, c.by, name, c.stamp)
-	case c.by.Parent != "":
+	case signerIsLease:
 		return nil, fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
 			"lease %q cannot own an object that outlives it", c.by.Name).
 			WithHint("name a service account with --owner")
