@@ -59,9 +59,8 @@ const maxActivations = 20 // per client
 // parameter until ctx is done. It counts those with a known outcome in done.
 func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand.Rand, done *atomic.Int64) {
 	p := r.Process()
-	activationAttempts := 0
-	seen := ""                        // last value read from the parameter
-	var activation fleet.ActivationID // this client's current activation, or ""
+	var activation activationState
+	var parameter parameterState
 
 	for ctx.Err() == nil {
 		value := fmt.Sprintf("v%d", r.next.Add(1)) // unique value for each write
@@ -77,37 +76,60 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 			res = useTarget(ctx, p, c, name, verb, value)
 		case onName:
 			res = useName(ctx, p, c, keys.Node, verb, value)
-
 		case onActivation:
-			// The server chooses an activation's ID, so a client creates one and uses it until it deletes it.
-			if activation != "" {
-				res = useActivation(ctx, p, c, activation, verb)
-				if verb == Delete {
-					activation = "" // regardless of the outcome
-				}
-			} else if activationAttempts < maxActivations {
-				activationAttempts++
-				activation = createActivation(ctx, p, c, value)
-				res.Unknown = activation == ""
-			} else {
+			if activation.exhausted() {
 				continue // no operation ran
 			}
-
+			res = activation.use(ctx, p, c, verb, value)
 		case onParameter:
-			if verb == Read {
-				res = readParameter(ctx, p, c)
-				if !res.Unknown {
-					seen = res.Value
-				}
-			} else {
-				res = setParameter(ctx, p, c, seen, value)
-			}
+			res = parameter.use(ctx, p, c, verb, value)
 		}
 
 		if !res.Unknown {
 			done.Add(1)
 		}
 	}
+}
+
+// activationState tracks one client's activation. The server chooses an activation's ID, so a client
+// creates one and uses it until it deletes it.
+type activationState struct {
+	current  fleet.ActivationID // "" if the client has none
+	attempts int                // how often the client has tried to create one
+}
+
+// exhausted reports whether the client has no activation, and may not create another.
+func (a *activationState) exhausted() bool { return a.current == "" && a.attempts >= maxActivations }
+
+// use applies verb to the current activation. If there is none, it creates one instead.
+func (a *activationState) use(ctx context.Context, p *Process, c Caller, verb Verb, value string) Result {
+	if a.current == "" {
+		a.attempts++
+		a.current = createActivation(ctx, p, c, value)
+		return Result{Unknown: a.current == ""}
+	}
+
+	res := useActivation(ctx, p, c, a.current, verb)
+	if verb == Delete {
+		a.current = "" // regardless of the outcome
+	}
+	return res
+}
+
+// parameterState has the value that one client last read from the parameter.
+type parameterState struct{ seen string }
+
+// use reads the parameter. For any other verb, it tries to replace the value that it last read.
+func (s *parameterState) use(ctx context.Context, p *Process, c Caller, verb Verb, value string) Result {
+	if verb != Read {
+		return setParameter(ctx, p, c, s.seen, value)
+	}
+
+	res := readParameter(ctx, p, c)
+	if !res.Unknown {
+		s.seen = res.Value
+	}
+	return res
 }
 
 // call performs one operation. NotFound is a definite result; after any other error the
@@ -215,6 +237,8 @@ func setParameter(ctx context.Context, p *Process, c Caller, seen, value string)
 	return p.Do(op, func() Result {
 		change := client.Change{DefineItem: fleet.DefineItem{Name: parameterName, Expect: version}, Content: []byte(value)}
 		_, err := c.Define(ctx, "Parameter", []client.Change{change})
+
+		// For a swap, Absent means that the expected value was not found.
 		conflict := fleet.KindOf(err) == fleet.Conflict
 		return Result{Absent: conflict, Unknown: err != nil && !conflict}
 	})
