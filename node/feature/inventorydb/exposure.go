@@ -69,8 +69,8 @@ type matchKey struct {
 	binary                string // the package's own name, if the release tells the binaries of a source apart
 }
 
-// exposed is a version of a package that has findings on some hosts.
-type exposed struct {
+// affectedPackage is a version of a package that has findings on some hosts.
+type affectedPackage struct {
 	advisory.Package
 	upstream string // the name of the source package
 	release  advisory.Release
@@ -91,15 +91,15 @@ const (
 // exposure is the state of matching the hosts of one query against the advisories.
 type exposure struct {
 	*queryRun
-	cve  string                // if set, the question is about this CVE alone
-	asks []string              // the CVEs that the question names: cve, or those in the text of the query
-	only func(cve string) bool // selects the CVEs to match
+	cve       string                // if set, the question is about this CVE alone
+	namedCVEs []string              // the CVEs that the question names: cve, or those in the text of the query
+	only      func(cve string) bool // selects the CVEs to match
 
 	hosts    []*exposedHost
 	index    map[int64]int // of hosts, by exposedHost.key
 	classes  []*hostClass
 	images   []advisory.Package // installed kernels
-	packages []exposed
+	packages []affectedPackage
 
 	heldFindings int // in packages, and in the caches of classes
 
@@ -123,9 +123,9 @@ func (q *queryRun) computeExposure(cve string, onlyExploited bool, now time.Time
 	}
 
 	x := &exposure{queryRun: q, cve: cve, index: map[int64]int{}}
-	x.asks = q.comparedLiterals("cve")
+	x.namedCVEs = q.comparedLiterals("cve")
 	if cve != "" {
-		x.asks = []string{cve}
+		x.namedCVEs = []string{cve}
 	}
 	x.exploited, x.kevProblem = q.q.Advisories(advisory.KEV)
 	x.only = func(id string) bool {
@@ -293,7 +293,7 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 	}
 
 	// A CVE that the data does not list has no findings, which would look like a pass.
-	for _, id := range x.asks {
+	for _, id := range x.namedCVEs {
 		if data.Describe(id) != nil || data.Describe(strings.ToUpper(id)) != nil {
 			continue
 		}
@@ -367,7 +367,7 @@ func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
 func (x *exposure) add(c *hostClass, p advisory.Package, running string, findings []advisory.Finding, hosts hostSet) {
 	if len(findings) > 0 && hosts.count() > 0 {
 		upstream, _ := p.Upstream()
-		x.packages = append(x.packages, exposed{
+		x.packages = append(x.packages, affectedPackage{
 			Package:  p,
 			upstream: upstream,
 			release:  c.data.Release,

@@ -117,7 +117,7 @@ func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
 	exempt := p.common && tooLongReason(p.Package) == ""
 	if exempt {
 		findings = x.match(c, p.Package)
-		if len(findings) == 0 && !slices.ContainsFunc(x.asks, onlyOtherStreams) {
+		if len(findings) == 0 && !slices.ContainsFunc(x.namedCVEs, onlyOtherStreams) {
 			return nil
 		}
 	}
@@ -133,8 +133,8 @@ func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
 		return nil
 	}
 
-	if i := slices.IndexFunc(x.asks, onlyOtherStreams); i >= 0 {
-		x.markUnknown(hosts, fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", x.asks[i], p.Name))
+	if i := slices.IndexFunc(x.namedCVEs, onlyOtherStreams); i >= 0 {
+		x.markUnknown(hosts, fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", x.namedCVEs[i], p.Name))
 	}
 	x.add(c, p.Package, installedCode, findings, hosts)
 	return nil

@@ -102,7 +102,7 @@ func (x *exposure) kernelFindings(c *hostClass, running, newest advisory.Package
 // addKernel records the findings of a running kernel. Hosts that differ only in their older kernels
 // share an entry of x.packages.
 func (x *exposure) addKernel(c *hostClass, running advisory.Package, findings []advisory.Finding, hosts hostSet) {
-	i := slices.IndexFunc(x.packages, func(e exposed) bool {
+	i := slices.IndexFunc(x.packages, func(e affectedPackage) bool {
 		sameKernel := e.running == runningKernel && e.Package == running && e.release == c.data.Release
 		return sameKernel && slices.Equal(e.findings, findings)
 	})
@@ -146,7 +146,7 @@ func (x *exposure) matchReplaced() error {
 		return err
 	}
 
-	installed := map[string][]exposed{}
+	installed := map[string][]affectedPackage{}
 	for _, e := range x.packages {
 		installed[e.Name] = append(installed[e.Name], e)
 	}
@@ -191,7 +191,7 @@ func (x *exposure) doubtUnknownVersion(h *exposedHost, p advisory.Package, progr
 }
 
 // hostsByCVE returns the hosts on which each CVE affects one of the packages.
-func (x *exposure) hostsByCVE(packages []exposed) map[string]hostSet {
+func (x *exposure) hostsByCVE(packages []affectedPackage) map[string]hostSet {
 	hosts := map[string]hostSet{}
 	for _, e := range packages {
 		for _, f := range e.findings {
@@ -205,13 +205,13 @@ func (x *exposure) hostsByCVE(packages []exposed) map[string]hostSet {
 }
 
 // groupByFixedHosts groups the findings of a replaced package by the hosts that have installed their fix.
-func groupByFixedHosts(findings []advisory.Finding, hosts hostSet, unfixed map[string]hostSet) (parts []exposed) {
+func groupByFixedHosts(findings []advisory.Finding, hosts hostSet, unfixed map[string]hostSet) (parts []affectedPackage) {
 	for _, f := range findings {
 		_, fixed := hosts.split(unfixed[f.CVE])
-		i := slices.IndexFunc(parts, func(e exposed) bool { return slices.Equal(e.hosts, fixed) })
+		i := slices.IndexFunc(parts, func(e affectedPackage) bool { return slices.Equal(e.hosts, fixed) })
 		if i < 0 {
 			i = len(parts)
-			parts = append(parts, exposed{hosts: fixed})
+			parts = append(parts, affectedPackage{hosts: fixed})
 		}
 		f.Status = fleet.StillRunning
 		parts[i].findings = append(parts[i].findings, f)

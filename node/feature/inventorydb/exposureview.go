@@ -229,7 +229,7 @@ func oneIf(is bool) int {
 
 // hit is one finding of a package.
 type hit struct {
-	*exposed
+	*affectedPackage
 	*advisory.Finding
 }
 
