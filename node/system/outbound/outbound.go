@@ -250,9 +250,15 @@ func unwrapIPv4(a netip.Addr) netip.Addr {
 	return netip.AddrFrom4([4]byte(b[12:]))
 }
 
+// ec2MetadataV6 serves the host's AWS credentials. Unlike its IPv4 twin, it is not in a link-local
+// range, but it must be treated as if it were.
+var ec2MetadataV6 = netip.MustParseAddr("fd00:ec2::254")
+
 // isLocal reports whether an address is loopback, link-local, unspecified or multicast,
 // including IPv4-mapped and NAT64 forms.
 func isLocal(a netip.Addr) bool {
 	a = unwrapIPv4(a)
-	return a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsUnspecified() || a.IsMulticast()
+	return a.IsLoopback() || isLinkLocal(a) || a.IsUnspecified() || a.IsMulticast()
 }
+
+func isLinkLocal(a netip.Addr) bool { return a.IsLinkLocalUnicast() || a == ec2MetadataV6 }

@@ -68,7 +68,7 @@ func TestFetch(t *testing.T) {
 func TestIsLocal(t *testing.T) {
 	for address, want := range map[string]bool{
 		"127.0.0.1": true, "127.9.9.9": true, "::1": true, "::ffff:127.0.0.1": true, "169.254.169.254": true, "fe80::1": true, "0.0.0.0": true, "::": true,
-		"::%lo": true, "64:ff9b::7f00:1%eth0": true,
+		"::%lo": true, "64:ff9b::7f00:1%eth0": true, "fd00:ec2::254": true, "fd00:ec2::254%eth0": true,
 		"64:ff9b::a9fe:a9fe": true, "10.0.0.1": false, "192.168.1.1": false, "fd00::1": false, "203.0.113.7": false, "64:ff9b::cb00:7107": false,
 	} {
 		if got := isLocal(netip.MustParseAddr(address)); got != want {

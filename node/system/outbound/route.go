@@ -247,7 +247,7 @@ func (r Route) check(host string, a netip.Addr) error {
 	if !r.Confined {
 		_, err := netip.ParseAddr(host)
 		isLiteral := err == nil
-		if !isLiteral && a.IsLinkLocalUnicast() {
+		if !isLiteral && isLinkLocal(a) {
 			return fmt.Errorf("%s resolves to the link-local address %s; if you intend that, specify the address", host, a)
 		}
 		return nil
