@@ -188,7 +188,10 @@ func (f *Fetcher) Bytes(ctx context.Context, digest fleet.Digest, limit int64) (
 		}
 		return nil
 	})
-	return b, err
+	if err != nil {
+		return nil, err // b may hold an altered copy
+	}
+	return b, nil
 }
 
 // Manifest returns a list of files.

@@ -181,14 +181,21 @@ func (x *exposure) eachRow(table, columns, where string, take func(*exposedHost,
 	})
 }
 
-// readHosts fills in x.hosts. It attempts every read, and returns the first error.
+// readHosts fills in x.hosts.
 func (x *exposure) readHosts() error {
-	listErr := x.listHosts()
-	platformErr := x.readPlatforms()
-	containerErr := x.findContainers()
-	kernelErr := x.readRunningKernels()
-	repositoryErr := x.readRepositories()
-	return cmp.Or(listErr, platformErr, containerErr, kernelErr, repositoryErr)
+	if err := x.listHosts(); err != nil {
+		return err
+	}
+	if err := x.readPlatforms(); err != nil {
+		return err
+	}
+	if err := x.findContainers(); err != nil {
+		return err
+	}
+	if err := x.readRunningKernels(); err != nil {
+		return err
+	}
+	return x.readRepositories()
 }
 
 // listHosts adds an entry to x.hosts for each host that has reported its inventory.
