@@ -1,5 +1,11 @@
 package statusapi
 
+// The leader regularly observes the fleet's status, and turns each change into an event, such as a
+// new warning or a lost host. This file makes one such observation.
+//
+// Two warnings have similar names. VoterUnreachable comes from the quorum, which has lost one of its
+// members. VotersUnreachable comes from the heartbeats of hosts that cannot reach some voters.
+
 import (
 	"context"
 	"slices"
@@ -40,21 +46,16 @@ func (h *Handlers) Observe(ctx context.Context, store *state.Store) (events.Obse
 	o := events.Observation{Time: view.Now, Offline: map[fleet.NodeID]time.Time{}}
 	var affected []*fleet.Node // the online hosts that have a warning
 	for _, n := range store.Nodes() {
-		switch seen := view.Seen[n.ID]; {
-		case view.Ping(n.ID) != fleet.PingOnline:
+		seen := view.Seen[n.ID]
+		hasWarning := len(seen.Warnings) > 0 || seen.Clones != nil || seen.Starts >= fleet.UnstableStarts
+		if view.Ping(n.ID) != fleet.PingOnline {
 			o.Offline[n.ID] = seen.LastSeen
-		case len(seen.Warnings) > 0 || seen.Clones != nil || seen.Starts >= fleet.UnstableStarts:
+		} else if hasWarning {
 			affected = append(affected, n)
-			own := heartbeatWarnings(view, n)
-			own = slices.DeleteFunc(own, sharedWarning)
-			addWarnings(&o, n.ID, own)
 		}
 	}
 
-	// A warning with a shared cause is listed once, for the fleet.
-	merged := heartbeatWarnings(view, affected...)
-	shared := slices.DeleteFunc(merged, func(w fleet.Warning) bool { return !sharedWarning(w) })
-	addWarnings(&o, wholeFleet, shared)
+	addHeartbeatWarnings(&o, view, affected)
 	addWarnings(&o, wholeFleet, quorumWarnings(view, sc))
 
 	// Standing work is what runs without an operator, such as windows and associations.
@@ -63,17 +64,42 @@ func (h *Handlers) Observe(ctx context.Context, store *state.Store) (events.Obse
 		return o, err
 	}
 	o.Warnings = append(o.Warnings, standing...)
+
+	// These are the problems that this voter has detected in the quorum, such as clock skew.
 	if h.OwnWarnings != nil {
 		addWarnings(&o, wholeFleet, h.OwnWarnings())
 	}
 
 	markSecondary(view, o)
+
+	// The event for a fleet-wide warning lists the hosts that it is about, in the field Others.
 	for i := range o.Warnings {
-		if w := &o.Warnings[i]; w.Host == wholeFleet {
-			w.Others = hostsOf(view, w.Warning, affected, store)
+		w := &o.Warnings[i]
+		if w.Host != wholeFleet {
+			continue
+		}
+		if sharedWarning(w.Warning) {
+			w.Others = hostsReporting(view, w.Warning, affected)
+		} else if w.Code == warning.VoterUnreachable.Code {
+			w.Others = unreachableVotersIn(w.Message, view, store)
 		}
 	}
 	return o, nil
+}
+
+// addHeartbeatWarnings adds the warnings that hosts have reported. Each is listed for its host,
+// except that one with a shared cause is listed once, for the fleet.
+func addHeartbeatWarnings(o *events.Observation, cluster *clusterview.View, hosts []*fleet.Node) {
+	for _, n := range hosts {
+		ofHost := heartbeatWarnings(cluster, n)
+		addWarnings(o, n.ID, slices.DeleteFunc(ofHost, sharedWarning))
+	}
+
+	for _, w := range heartbeatWarnings(cluster, hosts...) {
+		if sharedWarning(w) {
+			o.Warnings = append(o.Warnings, events.Warning{Warning: w, Host: wholeFleet})
+		}
+	}
 }
 
 func addWarnings(o *events.Observation, host fleet.NodeID, warnings []fleet.Warning) {
@@ -82,19 +108,20 @@ func addWarnings(o *events.Observation, host fleet.NodeID, warnings []fleet.Warn
 	}
 }
 
-// hostsOf returns the hosts that a warning about the fleet names.
-func hostsOf(cluster *clusterview.View, w fleet.Warning, affected []*fleet.Node, store *state.Store) (hosts []fleet.NodeID) {
-	for _, n := range affected {
-		if sharedWarning(w) && slices.Contains(cluster.Seen[n.ID].Warnings, w.Code) {
+// hostsReporting returns those of the candidates whose last heartbeat had a warning.
+func hostsReporting(cluster *clusterview.View, w fleet.Warning, candidates []*fleet.Node) (hosts []fleet.NodeID) {
+	for _, n := range candidates {
+		if slices.Contains(cluster.Seen[n.ID].Warnings, w.Code) {
 			hosts = append(hosts, n.ID)
 		}
 	}
-	if w.Code != warning.VoterUnreachable.Code {
-		return hosts
-	}
+	return hosts
+}
 
-	// This warning identifies its voter only by the name in its message.
-	words := strings.Fields(w.Message)
+// unreachableVotersIn returns the unreachable voters that a message names. The warning
+// VoterUnreachable identifies its voter in no other way.
+func unreachableVotersIn(message string, cluster *clusterview.View, store *state.Store) (hosts []fleet.NodeID) {
+	words := strings.Fields(message)
 	for _, server := range cluster.Quorum.Servers {
 		if !server.Reachable && slices.Contains(words, store.NodeName(server.ID)) {
 			hosts = append(hosts, server.ID)

@@ -75,7 +75,8 @@ func readObstacles(ctx context.Context, api *client.Client, order upgradeorder.O
 	}
 
 	for _, host := range result.Unknown {
-		// A container cannot list its services, which is itself the evidence.
+		// Draw no conclusion from missing or stale data. The exception is a host that cannot list
+		// services at all, such as a container: its agent is certainly not a service.
 		noServiceManager := inventoryspec.Part{Problem: host.Problem}.Unsupported()
 		if !noServiceManager {
 			delete(obstacles, host.InstanceId)

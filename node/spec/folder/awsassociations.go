@@ -14,12 +14,15 @@ import (
 
 // awsAssociation returns SSM's description of an association, or nil if tree is not one.
 func awsAssociation(tree *value) *value {
-	switch v := get(tree, "AssociationDescription"); {
-	case get(tree, "kind") != nil:
+	if isFleetFile := get(tree, "kind") != nil; isFleetFile {
 		return nil
-	case v != nil && v.Kind == datafile.Map:
-		return v
-	case field(tree, "AssociationId") != "" && get(tree, "Name") != nil:
+	}
+
+	// The AWS CLI wraps the description in this key, unless the user has removed it with --query.
+	if wrapped := get(tree, "AssociationDescription"); wrapped != nil && wrapped.Kind == datafile.Map {
+		return wrapped
+	}
+	if field(tree, "AssociationId") != "" && get(tree, "Name") != nil {
 		return tree
 	}
 	return nil
@@ -45,6 +48,7 @@ var (
 
 func hasValue(v *value, key string) bool { return get(v, key) != nil && !isEmpty(get(v, key)) }
 
+// readAWS fills in f from SSM's description of an association.
 func (f *AssociationFile) readAWS(v *value) error {
 	if !hasValue(v, "Name") {
 		return v.Errorf("the association has no Name, which names its document")
@@ -55,7 +59,20 @@ func (f *AssociationFile) readAWS(v *value) error {
 		}
 	}
 
-	tree := &value{Kind: datafile.Map, Pairs: []datafile.Pair{{Key: "Document", Value: get(v, "Name")}}}
+	// Like f.read, leave as much as possible in f even if there is an error.
+	err := f.read(withFleetKeys(v))
+	f.Name = awsAssociationName(v)
+	if f.Association.Schedule == "" {
+		f.Association.Schedule = fleet.ScheduleOnce // SSM's default, which differs from fleet's
+	}
+	return err
+}
+
+// withFleetKeys rewrites SSM's description as an association file, so that the same reader can
+// validate both. The values are shared, so errors still have their line numbers in the original.
+func withFleetKeys(v *value) *value {
+	tree := &value{Kind: datafile.Map}
+	tree.Pairs = append(tree.Pairs, datafile.Pair{Key: "Document", Value: get(v, "Name")})
 	if hasValue(v, "InstanceId") && !hasValue(v, "Targets") {
 		tree.Pairs = append(tree.Pairs, datafile.Pair{Key: "Nodes", Value: get(v, "InstanceId")})
 	}
@@ -64,20 +81,20 @@ func (f *AssociationFile) readAWS(v *value) error {
 			tree.Pairs = append(tree.Pairs, p)
 		}
 	}
-
-	err := f.read(tree)
-	f.Name = awsAssociationName(v)
-	f.Association.Schedule = cmp.Or(f.Association.Schedule, fleet.ScheduleOnce)
-	return err
+	return tree
 }
 
+// importAWSAssociation converts the file source to fleet's format, and warns of what will behave
+// differently. text is the file's content, and v is the description in it.
 func (im *Import) importAWSAssociation(source string, text []byte, v *value) error {
 	f, err := ParseAssociationFile(text)
 	if err != nil {
 		return err
 	}
 
-	name := cmp.Or(f.Name, strings.TrimSuffix(filepath.Base(source), filepath.Ext(source)))
+	fileName := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
+	name := cmp.Or(f.Name, fileName)
+
 	for _, key := range awsAssociationOptions {
 		if hasValue(v, key) {
 			im.warn("", "%s: %s of the association %.140s is not supported, and was omitted", source, key, name)
@@ -91,7 +108,8 @@ func (im *Import) importAWSAssociation(source string, text []byte, v *value) err
 
 	im.warn(nextAccount, "%s: the association %.140s gets fleet's canaries and rollbacks, instead of SSM's behavior", source, name)
 
-	f.Name = ""
-	im.add(source, &imported{Item: Item{Type: fleet.AssociationType, Name: name, Content: f.Format()}, hasContent: true, fromAWS: true})
+	f.Name = "" // in a folder, the file's path gives the name
+	item := Item{Type: fleet.AssociationType, Name: name, Content: f.Format()}
+	im.add(source, &imported{Item: item, hasContent: true, fromAWS: true})
 	return nil
 }
