@@ -36,6 +36,10 @@ const (
 	// multiple of the time that the evaluation took.
 	restFactor = 10
 
+	// restPerHost lengthens that pause in a large fleet, to 200 seconds for 10,000 hosts. Some host
+	// always has a new report there, so evaluations would otherwise use a tenth of a core forever.
+	restPerHost = 20 * time.Millisecond
+
 	// warnAfterFailures is the number of consecutive failed evaluations that raises a warning.
 	warnAfterFailures = 3
 
@@ -123,7 +127,7 @@ func (m *Monitor) Lead(ctx context.Context) {
 		nodes := store.WatchNodes()
 
 		err := m.evaluate(ctx)
-		rest := max(minRest, restFactor*time.Since(began))
+		rest := restAfter(time.Since(began), minRest, len(m.View().Nodes()))
 		if err != nil && ctx.Err() == nil {
 			failures++
 			m.recordFailure(err, failures)
@@ -146,6 +150,11 @@ func (m *Monitor) Lead(ctx context.Context) {
 		}
 		pause = max(debounce, rest-time.Since(ended)) // the wait for a change counts as rest
 	}
+}
+
+// restAfter returns the shortest pause after an evaluation that took some time.
+func restAfter(took, minRest time.Duration, hosts int) time.Duration {
+	return max(minRest, restFactor*took, time.Duration(hosts)*restPerHost)
 }
 
 // recordFailure discards the last evaluation, and raises a warning once enough have failed in a row.

@@ -148,15 +148,17 @@ func TestEvaluationRate(t *testing.T) {
 	constant := make(chan struct{})
 	close(constant)
 	for name, c := range map[string]struct {
+		hosts       int
 		x           index
 		least, most int // evaluations in an hour
 	}{
-		"idle":             {index{}, 11, 13},
-		"constant reports": {index{changed: constant}, 200, 240},
-		"failing":          {index{changed: constant, err: fleet.Errorf(fleet.Unavailable, "damaged")}, 11, 20},
+		"idle":             {1, index{}, 11, 13},
+		"constant reports": {1, index{changed: constant}, 200, 240},
+		"large fleet":      {3000, index{changed: constant}, 55, 60},
+		"failing":          {1, index{changed: constant, err: fleet.Errorf(fleet.Unavailable, "damaged")}, 11, 20},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			m := newMonitor(1, &c.x)
+			m := newMonitor(c.hosts, &c.x)
 			ctx, cancel := context.WithCancel(t.Context())
 			go m.Lead(ctx)
 			time.Sleep(time.Hour + time.Second)
