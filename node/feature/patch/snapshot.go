@@ -95,30 +95,22 @@ func (p *Part) chooseSnapshot(ctx context.Context, command fleet.CommandID, name
 
 	req := &rpc.SnapshotRequest{Command: command, Name: name}
 	for attempt := 1; ; attempt++ {
-		agreed, unconfirmed, err := rpc.CallAgreeingVoters(ctx, rpc.MethodSnapshot, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
-		if err == nil && name == "" {
-			err = p.markDefaultSnapshot(requiresSnapshot(agreed))
-		}
-		if err == nil {
-			return snapshotOf(agreed)
+		outcome := p.askVotersForSnapshot(ctx, req)
+		if outcome.err == nil {
+			return snapshotOf(outcome.agreed)
 		}
 
-		// Either the voters did not agree, or their answer could not be recorded. One answer that
-		// requires a snapshot still rules out the repositories, for all later attempts too.
-		if agreed != nil && requiresSnapshot(agreed) {
-			needsSnapshot = true
-		}
-		if slices.ContainsFunc(unconfirmed, requiresSnapshot) {
+		// One answer that requires a snapshot rules out the repositories, for all later attempts too.
+		if outcome.anyRequiresSnapshot() {
 			needsSnapshot = true
 		}
 
 		// Without any sign of a snapshot, retry only once, and only if no voter has answered.
-		voterAnswered := len(unconfirmed) > 0 || fleet.UnknownMethod.In(err)
-		if !needsSnapshot && (voterAnswered || attempt > 1) {
+		if !needsSnapshot && (outcome.anyAnswered() || attempt > 1) {
 			return nil
 		}
 
-		failure := &Snapshot{Problem: "cannot ask the voters which snapshot to use: " + err.Error()}
+		failure := &Snapshot{Problem: "cannot ask the voters which snapshot to use: " + outcome.err.Error()}
 		if attempt == voterAttempts {
 			return failure
 		}
@@ -126,6 +118,36 @@ func (p *Part) chooseSnapshot(ctx context.Context, command fleet.CommandID, name
 			return failure
 		}
 	}
+}
+
+// snapshotPoll is the outcome of asking the voters once which snapshot to use.
+type snapshotPoll struct {
+	agreed      *rpc.SnapshotResponse   // what enough voters have answered, or nil
+	unconfirmed []*rpc.SnapshotResponse // answers from too few voters
+	err         error                   // they did not agree, or their answer could not be recorded
+}
+
+// askVotersForSnapshot polls the voters. If the request is for the host's default snapshot, it also
+// records whether there is one, for a later step that cannot reach them.
+func (p *Part) askVotersForSnapshot(ctx context.Context, req *rpc.SnapshotRequest) snapshotPoll {
+	agreed, unconfirmed, err := rpc.CallAgreeingVoters(ctx, rpc.MethodSnapshot, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
+	poll := snapshotPoll{agreed: agreed, unconfirmed: unconfirmed, err: err}
+	if err == nil && req.Name == "" {
+		poll.err = p.markDefaultSnapshot(requiresSnapshot(agreed))
+	}
+	return poll
+}
+
+func (p snapshotPoll) anyRequiresSnapshot() bool {
+	if p.agreed != nil && requiresSnapshot(p.agreed) {
+		return true
+	}
+	return slices.ContainsFunc(p.unconfirmed, requiresSnapshot)
+}
+
+// anyAnswered reports whether a failed poll reached a voter, even one that is too old for snapshots.
+func (p snapshotPoll) anyAnswered() bool {
+	return len(p.unconfirmed) > 0 || fleet.UnknownMethod.In(p.err)
 }
 
 // requiresSnapshot reports whether a voter's answer rules out the host's repositories: it selects a
@@ -177,31 +199,41 @@ type loadedSet struct {
 	entries  map[string]fileset.Entry // by the digest of their content
 }
 
-// find returns the first set that matches, or nil. It fails if the selected snapshot cannot be
-// read. Any other unreadable snapshot counts as empty.
+// find returns the first set that matches, or nil. It loads only as many sets as it has to test.
 func (s *snapshotServer) find(ctx context.Context, match func(*loadedSet) bool) (*loadedSet, error) {
-	for i, set := range s.sets {
-		if i == len(s.loaded) { // manifests are loaded on first use
-			l := &loadedSet{
-				from:     s.files.From(set.Stores, set.Former),
-				index:    map[string]fileset.File{},
-				packages: map[string]bool{},
-				entries:  map[string]fileset.Entry{},
-			}
-			isSelected := i == 0
-			manifest, err := l.from.Manifest(ctx, set.Manifest)
-			if err == nil {
-				l.add(manifest.Files)
-			} else if isSelected || ctx.Err() != nil {
+	for i := range s.sets {
+		if i == len(s.loaded) {
+			if err := s.loadNextSet(ctx); err != nil {
 				return nil, err
 			}
-			s.loaded = append(s.loaded, l)
 		}
 		if match(s.loaded[i]) {
 			return s.loaded[i], nil
 		}
 	}
 	return nil, nil
+}
+
+// loadNextSet downloads one more manifest. It fails if the selected snapshot cannot be read. Any
+// other unreadable snapshot counts as empty.
+func (s *snapshotServer) loadNextSet(ctx context.Context) error {
+	isSelected := len(s.loaded) == 0
+	set := s.sets[len(s.loaded)]
+	next := &loadedSet{
+		from:     s.files.From(set.Stores, set.Former),
+		index:    map[string]fileset.File{},
+		packages: map[string]bool{},
+		entries:  map[string]fileset.Entry{},
+	}
+
+	manifest, err := next.from.Manifest(ctx, set.Manifest)
+	if err == nil {
+		next.add(manifest.Files)
+	} else if isSelected || ctx.Err() != nil {
+		return err
+	}
+	s.loaded = append(s.loaded, next)
+	return nil
 }
 
 func (l *loadedSet) add(entries []fileset.Entry) {
@@ -292,7 +324,7 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []patchspec.Step, dow
 			continue
 		}
 		if downgrade && pkgmanager.CachedFile(v.w.tools, t) != "" {
-			continue
+			continue // an undo can take the old version from the package manager's cache
 		}
 
 		index, err := v.index(ctx, v.peers[0], t.Line())
@@ -327,6 +359,7 @@ func (w *worker) failsOnlyForSnapshot() bool {
 		}
 	}
 
+	// A repository that the snapshot lacks makes the host's state unknown, which fails some orders.
 	failsAsUnknown := r.Unknown != "" && w.needsEvidence()
 	return failsAsUnknown || len(failed) > 0
 }

@@ -1,8 +1,11 @@
 package associations
 
+// This file warns of settings that are valid, but probably not what their author intends. A Draft is
+// an association (d.a) that is about to be stored. In d.warning(word, remedy, message), the word
+// locates the setting in the author's file.
+
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"fleet/node/document"
@@ -15,19 +18,27 @@ import (
 
 func (d *Draft) settingWarnings() (warnings []fleet.Warning) {
 	if strings.Contains(d.a.Script, "{{ssm") {
-		warnings = append(warnings, d.warning("Script", "use a document instead: fleet document put --help",
-			"a script does not resolve {{ssm:NAME}}"))
+		const remedy = "use a document instead: fleet document put --help"
+		warnings = append(warnings, d.warning("Script", remedy, "a script does not resolve {{ssm:NAME}}"))
 	}
-	if d.a.ScheduleTimezone == "" && strings.HasPrefix(strings.ToLower(d.a.Schedule), "cron") {
-		warnings = append(warnings, d.warning("cron", "set one with --timezone, or ScheduleTimezone in a file",
-			"the schedule has no time zone, so it is in UTC"))
+
+	isCron := strings.HasPrefix(strings.ToLower(d.a.Schedule), "cron")
+	if isCron && d.a.ScheduleTimezone == "" {
+		const remedy = "set one with --timezone, or ScheduleTimezone in a file"
+		warnings = append(warnings, d.warning("cron", remedy, "the schedule has no time zone, so it is in UTC"))
 	}
-	warnings = append(warnings, d.upgradeWarnings(d.steps.Recent, "0.4.0", targets.Before040)...)
-	warnings = append(warnings, d.upgradeWarnings(d.steps.Late, "0.5.0", targets.Before050)...)
+
+	// Some hosts may run a release that lacks a feature of the association.
+	stepsNeeding040, stepsNeeding050 := d.steps.Recent, d.steps.Late
+	warnings = append(warnings, d.upgradeWarnings(stepsNeeding040, "0.4.0", targets.Before040)...)
+	warnings = append(warnings, d.upgradeWarnings(stepsNeeding050, "0.5.0", targets.Before050)...)
 	warnings = append(warnings, d.hookWarnings()...)
+
+	// A check is a dry run, which only the document's current version is known to honor.
 	if d.a.FollowDocuments && document.AsksForCheck(d.a.Parameters) {
-		warnings = append(warnings, d.warning("FollowDocuments", "remove --follow-documents, or FollowDocuments in a file",
-			"this check also runs later versions of its document, whose steps may ignore Check"))
+		const remedy = "remove --follow-documents, or FollowDocuments in a file"
+		const problem = "this check also runs later versions of its document, whose steps may ignore Check"
+		warnings = append(warnings, d.warning("FollowDocuments", remedy, problem))
 	}
 	return warnings
 }
@@ -81,15 +92,27 @@ func (d *Draft) MissingGrants() (warnings []fleet.Warning) {
 	}
 
 	for _, secret := range d.secrets {
-		denied := slices.DeleteFunc(slices.Clone(d.hosts()), func(n fleet.NodeView) bool {
-			return slices.ContainsFunc(grants, func(g params.Access) bool {
-				return g.Grant.GrantStatus != fleet.GrantDormant && fleet.Covers(g.Grant.Name, secret) && g.Reader.Is(n.Labels)
-			})
-		})
-		if len(denied) > 0 {
-			warnings = append(warnings, d.warning("Document", fmt.Sprintf("add one with: fleet param grant put %s --label KEY=VALUE", secret),
-				"no grant gives the secret %s to %s", secret, nodeset.Fold(targets.Names(denied))))
+		denied := d.hostsWhere(func(n fleet.NodeView) bool { return !isGranted(grants, secret, n) })
+		if len(denied) == 0 {
+			continue
 		}
+
+		hosts := nodeset.Fold(targets.Names(denied))
+		remedy := fmt.Sprintf("add one with: fleet param grant put %s --label KEY=VALUE", secret)
+		warnings = append(warnings, d.warning("Document", remedy, "no grant gives the secret %s to %s", secret, hosts))
 	}
 	return warnings
+}
+
+// isGranted reports whether an active grant lets a host read a secret.
+func isGranted(grants []params.Access, secret string, host fleet.NodeView) bool {
+	for _, g := range grants {
+		if g.Grant.GrantStatus == fleet.GrantDormant {
+			continue
+		}
+		if fleet.Covers(g.Grant.Name, secret) && g.Reader.Is(host.Labels) {
+			return true
+		}
+	}
+	return false
 }
