@@ -34,8 +34,8 @@ type AssociationState struct {
 
 // usesAssociationRows reports whether a table's rows come from Question.Associations.
 func (q *queryRun) usesAssociationRows(t *table) bool {
-	historical := q.at != nil || q.q.Rewind != 0
-	return t.Table == AssociationTable && q.q.Associations != nil && !historical
+	historical := q.at != nil || q.request.Rewind != 0
+	return t.Table == AssociationTable && q.request.Associations != nil && !historical
 }
 
 // createAssessed creates the view of the current state, and fills it from Question.Associations.
@@ -47,7 +47,7 @@ func (q *queryRun) createAssessed(t *table) error {
 	// The callback cannot stop the iteration, so it skips the rows after a failure.
 	q.unassessed = map[fleet.NodeID]string{}
 	var insertErr error
-	listErr := q.q.Associations(func(h *AssociationState) {
+	listErr := q.request.Associations(func(h *AssociationState) {
 		if insertErr == nil {
 			insertErr = q.insertAssessed(h)
 		}

@@ -170,7 +170,7 @@ func (q *queryRun) addCollations() error {
 	// A quoted string that starts with a digit, such as '3.0.7', is taken for a version.
 	for _, t := range q.tokens {
 		if len(t.text) > 2 && t.text[0] == '\'' && isDigit(t.text[1]) {
-			unquoted := q.q.Query[t.start+1 : t.end-1]
+			unquoted := q.request.Query[t.start+1 : t.end-1]
 			o.literals[unquoted] = true
 		}
 	}
@@ -203,7 +203,7 @@ func boundedText(value []byte) string {
 
 // readManagers finds the package formats in the fleet, if the query can compare package versions.
 func (q *queryRun) readManagers(o *packageOrder) error {
-	query := strings.ToLower(q.q.Query)
+	query := strings.ToLower(q.request.Query)
 	patches := strings.Contains(query, "patch")
 	if !patches && !strings.Contains(query, "application") {
 		return nil

@@ -75,7 +75,7 @@ func (q *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time)
 		if needsReports && (!host.current || verdict.Problem != "") {
 			r.Unknown = append(r.Unknown, verdict)
 		}
-		if q.q.ListNodes {
+		if q.request.ListNodes {
 			r.Nodes = append(r.Nodes, fleet.QueriedNode{InstanceId: n.ID, Name: n.Name, Captured: fleet.InstantOf(captured)})
 		}
 	}
@@ -148,7 +148,7 @@ func (q *queryRun) applyPatchProblems(u *fleet.UnknownFacts, h hostState, scan p
 		u.Problem = scan.Problem
 		u.Current = h.current
 	}
-	if why := outOfService(q.q.Store, u.InstanceId, h.current); why != "" && q.at == nil {
+	if why := outOfService(q.request.Store, u.InstanceId, h.current); why != "" && q.at == nil {
 		u.Problem = why
 		u.Current = false
 	}
@@ -226,7 +226,7 @@ func (q *queryRun) hostStates(types []string, now time.Time, tracked day) (map[f
 		id, made := fleet.NodeID(s.ColumnText(0)), s.ColumnInt64(1)
 		if _, ok := hosts[id]; !ok {
 			fresh := now.Sub(time.Unix(0, made)) <= maxReportAge
-			hosts[id] = hostState{made: made, current: fresh && q.q.Online(id), parts: map[string]partState{}}
+			hosts[id] = hostState{made: made, current: fresh && q.request.Online(id), parts: map[string]partState{}}
 		}
 		typ := s.ColumnText(2)
 		hosts[id].parts[typ] = partState{Captured: s.ColumnInt64(3), Problem: s.ColumnText(4)}
@@ -257,7 +257,7 @@ func (q *queryRun) scans() (map[fleet.NodeID]partState, error) {
 		JOIN host ON id = "host id"
 		WHERE ` + q.dayCondition() + ` AND ` + q.onlyHostsCondition()
 
-	snapshots := newCurrentSnapshots(q.q.Store)
+	snapshots := newCurrentSnapshots(q.request.Store)
 	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		var (
 			id                = fleet.NodeID(s.ColumnText(0))
@@ -272,7 +272,7 @@ func (q *queryRun) scans() (map[fleet.NodeID]partState, error) {
 
 		// The fleet's state can show that a scan is out of date, but only for the present.
 		if scan.Problem == "" && q.at == nil && compliant {
-			scan.Problem = whyScanSuperseded(q.q.Store, id, command, scan.Captured)
+			scan.Problem = whyScanSuperseded(q.request.Store, id, command, scan.Captured)
 		}
 		if scan.Problem == "" && q.at == nil {
 			scan.Problem = snapshots.whyStale(id, usedSnapshot, requestedSnapshot)

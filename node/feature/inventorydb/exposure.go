@@ -118,7 +118,7 @@ func (x *exposure) newSet() hostSet { return make(hostSet, (len(x.hosts)+63)/64)
 
 // computeExposure finds the affected packages, and the hosts that cannot be assessed. cve is "" for all CVEs.
 func (q *queryRun) computeExposure(cve string, onlyExploited bool, now time.Time) (*exposure, error) {
-	if q.q.Advisories == nil || q.q.Rewind != 0 {
+	if q.request.Advisories == nil || q.request.Rewind != 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the table cve is not available for a past time of day")
 	}
 
@@ -127,7 +127,7 @@ func (q *queryRun) computeExposure(cve string, onlyExploited bool, now time.Time
 	if cve != "" {
 		x.namedCVEs = []string{cve}
 	}
-	x.exploited, x.kevProblem = q.q.Advisories(advisory.KEV)
+	x.exploited, x.kevProblem = q.request.Advisories(advisory.KEV)
 	x.only = func(id string) bool {
 		if cve != "" && id != cve {
 			return false
@@ -294,7 +294,7 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 		return nil, "fleet does not read the advisories for Ubuntu's FIPS packages"
 	}
 
-	data, doubt := x.q.Advisories(release)
+	data, doubt := x.request.Advisories(release)
 	if doubt != "" {
 		return data, doubt
 	}
@@ -393,7 +393,7 @@ func (x *exposure) readAcceptances(now time.Time) {
 		return // the query is about a past day, to which today's acceptances do not apply
 	}
 
-	store := x.q.Store
+	store := x.request.Store
 	byLabels := map[string]hostSet{} // acceptances with the same labels share one set
 	for _, d := range store.DefinitionsOfType(fleet.RiskAcceptanceType) {
 		if d.Newest().Removed {
@@ -416,7 +416,7 @@ func (x *exposure) readAcceptances(now time.Time) {
 func (x *exposure) hostsCoveredBy(a *advisory.Acceptance) hostSet {
 	hosts := x.newSet()
 	for i, h := range x.hosts {
-		if n := x.q.Store.Node(h.id); n != nil && a.Covers(n.Labels) {
+		if n := x.request.Store.Node(h.id); n != nil && a.Covers(n.Labels) {
 			hosts.add(i)
 		}
 	}

@@ -75,7 +75,7 @@ func TestHostCannotChooseTheClassOfAnother(t *testing.T) {
 	h.advisories.load(t, "ubuntu-24.04", sshCVE+" openssh 2")
 	liar := &exposedHost{platform: "ubuntu", version: "24.04", repositories: [][2]string{{"noble ubuntu-fips.list] [noble", "ubuntu.list"}}}
 	fips := &exposedHost{platform: "ubuntu", version: "24.04", repositories: [][2]string{{"noble", "ubuntu-fips.list"}, {"noble", "ubuntu.list"}}}
-	x := &exposure{queryRun: &queryRun{q: h.question("", "")}, hosts: []*exposedHost{liar, fips}}
+	x := &exposure{queryRun: &queryRun{request: h.question("", "")}, hosts: []*exposedHost{liar, fips}}
 
 	testcheck.NoError(t, x.classify())
 	if !strings.Contains(fips.doubt, "FIPS") {

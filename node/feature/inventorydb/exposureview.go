@@ -71,7 +71,7 @@ const cveViewSchema = "CREATE TEMP VIEW cve AS " +
 
 // createCVEView creates and fills the view "cve", if the query mentions it.
 func (q *queryRun) createCVEView(now time.Time) (err error) {
-	if !namesCVETable.MatchString(q.q.Query) {
+	if !namesCVETable.MatchString(q.request.Query) {
 		return nil
 	}
 	const anyCVE, onlyExploited = "", false
@@ -85,7 +85,7 @@ func (q *queryRun) createCVEView(now time.Time) (err error) {
 	const findings = `"cve findings" f ON f.id = p.id`
 	const hosts = `json_each(p.hosts) j CROSS JOIN "all hosts" n ON n.host = j.value`
 	joins := findings + " CROSS JOIN " + hosts
-	if namesHost.MatchString(q.q.Query) {
+	if namesHost.MatchString(q.request.Query) {
 		joins = hosts + " CROSS JOIN " + findings
 	}
 	if err := q.db.Exec(cveSchema + joins); err != nil {
@@ -148,13 +148,13 @@ func (q *queryRun) assessExposure(r *fleet.QueryInventoryResult) {
 	}
 
 	// The column Exploited comes from CISA's catalog of known exploited vulnerabilities (KEV).
-	needsCatalog := strings.Contains(strings.ToLower(q.q.Query), "exploited")
+	needsCatalog := strings.Contains(strings.ToLower(q.request.Query), "exploited")
 	q.exposure.reportDoubts(needsCatalog)
 
 	if q.at != nil {
 		r.Warnings = append(r.Warnings, pastExposure)
 	}
-	if skipsUnrated(q.q.Query) && q.exposure.hasUnrated() {
+	if skipsUnrated(q.request.Query) && q.exposure.hasUnrated() {
 		r.Warnings = append(r.Warnings, "some CVEs have no rating, and may be critical; to include them, add: OR Severity IS NULL")
 	}
 }

@@ -61,7 +61,7 @@ func (q *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
 	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		id, profile, problem := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1), s.ColumnText(2)
 		if problem == "" && q.at == nil {
-			problem = whyContentReplaced(q.q.Store, s.ColumnText(3), s.ColumnText(4))
+			problem = whyContentReplaced(q.request.Store, s.ColumnText(3), s.ColumnText(4))
 		}
 		if byHost[id] == nil {
 			byHost[id] = scanProblems{}

@@ -21,7 +21,7 @@ var (
 // A query for failed checks returns no rows for a host that was never scanned with that profile,
 // which looks like a pass. Callers use these strings to find such hosts and report them.
 func (q *queryRun) comparedLiterals(column string) (values []string) {
-	for _, match := range equalsText.FindAllStringSubmatch(q.q.Query, -1) {
+	for _, match := range equalsText.FindAllStringSubmatch(q.request.Query, -1) {
 		name, single, list := match[1], match[2], match[3]
 		if !strings.EqualFold(name, column) {
 			continue

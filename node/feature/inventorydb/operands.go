@@ -181,21 +181,21 @@ const maxSpellings = 32
 func (q *queryRun) tagVersions() string {
 	spellings := q.operandsToTag()
 	if len(spellings) == 0 {
-		return q.q.Query
+		return q.request.Query
 	}
 
 	tags := q.taggedExpressions(spellings)
 	inOrder := slices.SortedFunc(maps.Keys(tags), func(x, y operand) int { return x.first - y.first })
 	tagged := q.substitute(inOrder, func(o operand) string { return tags[o] })
 	if compiles := q.references(tagged) != nil; !compiles {
-		return q.q.Query // for example, the ORDER BY of a UNION takes no expressions
+		return q.request.Query // for example, the ORDER BY of a UNION takes no expressions
 	}
 	return tagged
 }
 
 // qualifier returns the text before the operand's column name, such as "a.", or "".
 func (q *queryRun) qualifier(o operand) string {
-	return q.q.Query[q.tokens[o.first].start:q.tokens[o.last].start]
+	return q.request.Query[q.tokens[o.first].start:q.tokens[o.last].start]
 }
 
 // substitute returns the query with other text in place of the operands, which must be in order.
@@ -203,10 +203,10 @@ func (q *queryRun) substitute(operands []operand, with func(operand) string) str
 	var b strings.Builder
 	end := 0
 	for _, o := range operands {
-		b.WriteString(q.q.Query[end:q.tokens[o.first].start] + " " + with(o) + " ")
+		b.WriteString(q.request.Query[end:q.tokens[o.first].start] + " " + with(o) + " ")
 		end = q.tokens[o.last].end
 	}
-	return b.String() + q.q.Query[end:]
+	return b.String() + q.request.Query[end:]
 }
 
 // operandsToTag returns the operands that may need a tag. Operands with the same spelling, such as
@@ -231,7 +231,7 @@ func (q *queryRun) operandsToTag() map[string][]operand {
 
 // taggedExpressions returns the SQL that replaces each operand that can be tagged.
 func (q *queryRun) taggedExpressions(spellings map[string][]operand) map[operand]string {
-	original := q.references(q.q.Query)
+	original := q.references(q.request.Query)
 	tags := map[operand]string{}
 	for _, operands := range spellings {
 		for name, formatColumn := range packageColumns {

@@ -147,13 +147,13 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
 	a := &queryRun{
-		db:     db,
-		q:      q,
-		at:     at,
-		tokens: tokenize(q.Query),
-		asked:  map[string]bool{},
-		reads:  map[string]int{},
-		doubts: map[fleet.NodeID]string{},
+		db:      db,
+		request: q,
+		at:      at,
+		tokens:  tokenize(q.Query),
+		asked:   map[string]bool{},
+		reads:   map[string]int{},
+		doubts:  map[fleet.NodeID]string{},
 	}
 
 	db.Begin() // all reads below see one snapshot; closing db ends the transaction
@@ -192,11 +192,11 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 // queryRun is one query with its own connection, which holds the temporary tables and views
 // that the query needs.
 type queryRun struct {
-	db    *database
-	q     Question
-	at    *day              // the queried day; nil for the present
-	asked map[string]bool   // the types that the query reads
-	types map[string]string // type names, by the table that references their rows
+	db      *database
+	request Question
+	at      *day              // the queried day; nil for the present
+	asked   map[string]bool   // the types that the query reads
+	types   map[string]string // type names, by the table that references their rows
 
 	reads  map[string]int // references to each "table.column", in lower case
 	tokens tokens         // the tokenized query
@@ -225,8 +225,8 @@ func (q *queryRun) prepareSchema(tables []*table, now func() time.Time) error {
 	if err := q.createCVEView(now()); err != nil {
 		return err
 	}
-	if q.q.before != nil {
-		return q.q.before(q)
+	if q.request.before != nil {
+		return q.request.before(q)
 	}
 	return nil
 }
@@ -234,11 +234,11 @@ func (q *queryRun) prepareSchema(tables []*table, now func() time.Time) error {
 // restrictAndTag checks the query against the scope, makes the connection read-only, and sets
 // q.tagged. Tagging comes last because it needs the authorizer to count column references.
 func (q *queryRun) restrictAndTag(ctx context.Context, tables []*table) error {
-	if q.q.Scope != nil {
+	if q.request.Scope != nil {
 		if err := q.prepareStubViews(tables); err != nil {
 			return err
 		}
-		if err := q.checkNames(ctx, q.q.Query); err != nil {
+		if err := q.checkNames(ctx, q.request.Query); err != nil {
 			return err
 		}
 		q.db.SetLastInsertRowID(0) // last_insert_rowid() would leak the number of hidden hosts
@@ -254,7 +254,7 @@ func (q *queryRun) restrictAndTag(ctx context.Context, tables []*table) error {
 	}
 
 	q.tagged = q.tagVersions()
-	if q.q.Scope != nil && q.tagged != q.q.Query {
+	if q.request.Scope != nil && q.tagged != q.request.Query {
 		return q.checkNames(ctx, q.tagged)
 	}
 	return nil
@@ -280,7 +280,7 @@ func (q *queryRun) readOnlyAuthorizer(tables map[string]string) func(sqlite3.Aut
 
 // run executes the user's query, which must be a single statement.
 func (q *queryRun) run() (*fleet.QueryInventoryResult, error) {
-	s, tail, err := q.db.Prepare(q.q.Query)
+	s, tail, err := q.db.Prepare(q.request.Query)
 	if err != nil {
 		return nil, explain(err)
 	}
@@ -308,7 +308,7 @@ func (q *queryRun) run() (*fleet.QueryInventoryResult, error) {
 
 	// The column names and errors above come from the query as the user wrote it. The rows come from
 	// the rewritten one, which compares each package version by the rules of its package manager.
-	if q.tagged != q.q.Query {
+	if q.tagged != q.request.Query {
 		_ = s.Close() // it never ran
 		if s, _, err = q.db.Prepare(q.tagged); err != nil {
 			return nil, explain(err)
@@ -327,7 +327,7 @@ func (q *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) 
 	const bytesPerValue = 8 // an estimate for a number, or for the punctuation around text
 	size, escapes := 0, 0
 	for s.Step() {
-		if len(result.Rows) == q.q.MaxRows || size > maxAnswer {
+		if len(result.Rows) == q.request.MaxRows || size > maxAnswer {
 			result.More = true
 			return nil
 		}

@@ -34,8 +34,8 @@ FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p
 
 	// Labels and the two indexes take most of the time in a large fleet, so they are made only if the
 	// query can use them. SELECT * and NATURAL JOIN use columns without naming them.
-	query := strings.ToLower(q.q.Query)
-	wholeRows := q.q.before != nil || strings.Contains(query, "*") || strings.Contains(query, "natural")
+	query := strings.ToLower(q.request.Query)
+	wholeRows := q.request.before != nil || strings.Contains(query, "*") || strings.Contains(query, "natural")
 	usesLabels := wholeRows || strings.Contains(query, "labels")
 	if err := q.insertHosts(query, usesLabels); err != nil {
 		return err
@@ -80,8 +80,8 @@ func (q *queryRun) insertHosts(query string, usesLabels bool) error {
 	nodes := q.nodes()
 	members := len(nodes)
 	if strings.Contains(query, changeTable) { // a removed host's patch changes are kept
-		nodes = append(nodes, q.q.Store.Nodes()...)
-		for _, r := range q.q.Store.Removals() {
+		nodes = append(nodes, q.request.Store.Nodes()...)
+		for _, r := range q.request.Store.Removals() {
 			nodes = append(nodes, &r.Node)
 		}
 	}
@@ -149,8 +149,8 @@ func (q *queryRun) createViewSQL(t *table) string {
 	has, hosts := `"has_`+t.Table+`"`, "all hosts"
 	if t.Table == changeTable {
 		hosts = "log hosts"
-	} else if q.q.Rewind != 0 { // the query is about an earlier time of day
-		has = rewindSubquery(t, time.Unix(0, q.q.Rewind.Nanos()))
+	} else if q.request.Rewind != 0 { // the query is about an earlier time of day
+		has = rewindSubquery(t, time.Unix(0, q.request.Rewind.Nanos()))
 	}
 
 	columns := "n.node" + leading.String() + ", n.node_id, n.labels" + trailing.String()
@@ -175,23 +175,23 @@ func (q *queryRun) viewColumnSQL(t *table, attribute inventoryspec.Attribute) st
 
 // nodes returns the fleet's hosts on the queried day. For a past day, it also sets q.hostsOfDay.
 func (q *queryRun) nodes() []*fleet.Node {
-	if q.at == nil && len(q.q.Only) > 0 {
+	if q.at == nil && len(q.request.Only) > 0 {
 		var some []*fleet.Node
-		for _, id := range slices.Compact(slices.Sorted(slices.Values(q.q.Only))) {
-			if n := q.q.Store.Node(id); n != nil {
+		for _, id := range slices.Compact(slices.Sorted(slices.Values(q.request.Only))) {
+			if n := q.request.Store.Node(id); n != nil {
 				some = append(some, n)
 			}
 		}
 		return q.filterVisible(some)
 	}
 
-	all := q.q.Store.Nodes()
+	all := q.request.Store.Nodes()
 	if q.at == nil {
 		return q.filterVisible(all)
 	}
 
 	// For a past day, add the hosts that were removed since, and drop those that joined since.
-	for _, r := range q.q.Store.Removals() {
+	for _, r := range q.request.Store.Removals() {
 		if dayOf(time.Unix(0, r.At)) > *q.at {
 			all = append(all, &r.Node)
 		}
@@ -205,7 +205,7 @@ func (q *queryRun) nodes() []*fleet.Node {
 // filterByOnly drops the hosts that Only leaves out.
 func (q *queryRun) filterByOnly(nodes []*fleet.Node) []*fleet.Node {
 	only := map[fleet.NodeID]bool{}
-	for _, id := range q.q.Only {
+	for _, id := range q.request.Only {
 		only[id] = true
 	}
 	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return len(only) > 0 && !only[n.ID] })
@@ -214,22 +214,22 @@ func (q *queryRun) filterByOnly(nodes []*fleet.Node) []*fleet.Node {
 // filterVisible drops the hosts that the request excludes or the scope hides.
 func (q *queryRun) filterVisible(nodes []*fleet.Node) []*fleet.Node {
 	excluded := map[fleet.NodeID]bool{}
-	for _, id := range q.q.Exclude {
+	for _, id := range q.request.Exclude {
 		excluded[id] = true
 	}
 	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool {
 		if excluded[n.ID] {
 			return true
 		}
-		return q.q.Scope != nil && !q.q.Scope.Host(n.ID)
+		return q.request.Scope != nil && !q.request.Scope.Host(n.ID)
 	})
 }
 
 // onlyHostsCondition is the SQL condition that selects the rows of the table "host" that Only names.
 func (q *queryRun) onlyHostsCondition() string {
-	if len(q.q.Only) == 0 {
+	if len(q.request.Only) == 0 {
 		return allRows
 	}
-	list, _ := json.Marshal(q.q.Only) // strings cannot fail
+	list, _ := json.Marshal(q.request.Only) // strings cannot fail
 	return "host.node IN (SELECT value FROM json_each(" + sqlite3.Quote(string(list)) + "))"
 }

@@ -54,14 +54,14 @@ func (in intake) insertUndo(t *table, rows, except map[int64]bool, had int64) er
 
 // checkRewind rejects a time that the undo log does not cover.
 func (q *queryRun) checkRewind(now time.Time) error {
-	if q.q.Rewind == 0 {
+	if q.request.Rewind == 0 {
 		return nil
 	}
-	if q.q.At != "" {
+	if q.request.At != "" {
 		return fleet.Errorf(fleet.Invalid, "specify At or Rewind, not both")
 	}
 
-	to := time.Unix(0, q.q.Rewind.Nanos())
+	to := time.Unix(0, q.request.Rewind.Nanos())
 	firstDay, firstTrackedDay, err := q.historyStart()
 	if err != nil {
 		return err

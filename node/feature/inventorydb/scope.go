@@ -56,7 +56,7 @@ func (q *queryRun) shadowHosts() (visible, total int, err error) {
 	ids := []int64{}
 	err = q.db.run("SELECT id, node FROM main.host", func(s *sqlite3.Stmt) error {
 		total++
-		if q.q.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
+		if q.request.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
 			ids = append(ids, s.ColumnInt64(0))
 		}
 		return nil
@@ -83,15 +83,11 @@ func (q *queryRun) confine(tables []*table) (visible []*table, err error) {
 	}
 
 	// Copying is expensive, so only the tables that the query may read are shadowed.
-	query := strings.ToLower(q.q.Query)
+	query := strings.ToLower(q.request.Query)
 	readsReport := strings.Contains(query, "report")
 	for _, t := range tables {
-		custom := strings.HasPrefix(t.Name, customPrefix)
-		needed := mayReadTable(query, t) || (custom && readsReport) // the view "report" lists the custom types
-		if custom && !needed {
-			continue
-		}
-
+		isCustom := strings.HasPrefix(t.Name, customPrefix)
+		needed := mayReadTable(query, t) || (isCustom && readsReport) // the view "report" lists the custom types
 		if needed {
 			hosts, count := q.hostsToCopy(t, visibleCount)
 			few := count < total/fewHostsRatio
@@ -100,17 +96,17 @@ func (q *queryRun) confine(tables []*table) (visible []*table, err error) {
 			}
 		}
 
-		// Hosts choose the names and columns of custom types, so those can be hidden too.
-		if custom {
-			if t, err = q.visiblePart(t); err != nil {
-				return nil, err
-			}
-			if t == nil {
-				continue // only hidden hosts have this type
-			}
+		shown, err := q.visibleSchema(t, needed)
+		if err != nil {
+			return nil, err
 		}
-		visible = append(visible, t)
-		if err := q.db.run("INSERT INTO temp.type VALUES(?, ?, ?)", nil, t.Name, t.Table, attributesOf(t.Type)); err != nil {
+		if shown == nil {
+			continue
+		}
+		visible = append(visible, shown)
+
+		const addType = "INSERT INTO temp.type VALUES(?, ?, ?)"
+		if err := q.db.run(addType, nil, shown.Name, shown.Table, attributesOf(shown.Type)); err != nil {
 			return nil, err
 		}
 	}
@@ -122,9 +118,21 @@ func (q *queryRun) confine(tables []*table) (visible []*table, err error) {
 	}
 
 	mayReadCommand := func(ctx sqlite3.Context, args ...sqlite3.Value) {
-		ctx.ResultBool(q.q.Scope.Command(fleet.NodeID(args[0].Text()), fleet.CommandID(args[1].Text())))
+		ctx.ResultBool(q.request.Scope.Command(fleet.NodeID(args[0].Text()), fleet.CommandID(args[1].Text())))
 	}
 	return visible, q.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, mayReadCommand)
+}
+
+// visibleSchema returns t as the query may see it, or nil to hide it. Built-in types are public.
+// But hosts choose the names and columns of custom types, so those could reveal a hidden host's data.
+func (q *queryRun) visibleSchema(t *table, rowsAreShadowed bool) (*table, error) {
+	if !strings.HasPrefix(t.Name, customPrefix) {
+		return t, nil
+	}
+	if !rowsAreShadowed {
+		return nil, nil // the query does not name it
+	}
+	return q.visiblePart(t)
 }
 
 // requestedHosts is like visibleHosts, but leaves out the hosts that the request does not ask about.
@@ -138,10 +146,10 @@ func (q *queryRun) hostsToCopy(t *table, visibleCount int) (subquery string, cou
 	// If the query is limited to some hosts, their rows are enough. The exceptions are the
 	// tables from which custom columns and package formats are derived for all visible hosts.
 	needsAllVisible := strings.HasPrefix(t.Name, customPrefix) || t.Table == "application"
-	if needsAllVisible || len(q.q.Only) == 0 {
+	if needsAllVisible || len(q.request.Only) == 0 {
 		return visibleHosts, visibleCount
 	}
-	return q.requestedHosts(), min(visibleCount, len(q.q.Only))
+	return q.requestedHosts(), min(visibleCount, len(q.request.Only))
 }
 
 // mayReadTable reports whether a query, in lowercase, can depend on the rows of a table.
@@ -176,23 +184,18 @@ func (q *queryRun) shadow(name, where string, args ...any) error {
 }
 
 // shadowRows shadows the shared rows of a type with those that one of the hosts has or had.
-// If the hosts are few, it is faster to start from them than from the rows.
 func (q *queryRun) shadowRows(t *table, hosts string, few bool) error {
-	// A unary plus keeps SQLite from using an index for that term.
-	where := `EXISTS (SELECT 1 FROM "has_%s" h WHERE h."row id" = r."row id" AND +h."host id" IN %s LIMIT 1 OFFSET 0)`
-	if few {
-		where = `"row id" IN (SELECT "row id" FROM "has_%s" WHERE "host id" IN %s)`
-	}
-	where = fmt.Sprintf(where, t.Table, hosts)
+	where := linkedRowsCondition(t, hosts, few)
 
 	// A query of an earlier state also needs the rows that the undo log refers to.
-	if q.q.Rewind != 0 {
-		where += ` OR "row id" IN (SELECT row FROM undo WHERE type = ` + sqlite3.Quote(t.Name) + " AND host IN " + hosts + ")"
+	if q.request.Rewind != 0 {
+		undoneRows := "SELECT row FROM undo WHERE type = " + sqlite3.Quote(t.Name) + " AND host IN " + hosts
+		where += ` OR "row id" IN (` + undoneRows + ")"
 	}
 
 	if t.Table == AssociationTable {
 		err := q.db.CreateFunction("may_read_association", 1, sqlite3.DETERMINISTIC, func(ctx sqlite3.Context, args ...sqlite3.Value) {
-			ctx.ResultBool(q.q.Scope.Association(args[0].Text()))
+			ctx.ResultBool(q.request.Scope.Association(args[0].Text()))
 		})
 		if err != nil {
 			return err
@@ -200,6 +203,23 @@ func (q *queryRun) shadowRows(t *table, hosts string, few bool) error {
 		where = "(" + where + ") AND may_read_association(Name)"
 	}
 	return q.shadow("row_"+t.Table, where)
+}
+
+// linkedRowsCondition returns the SQL condition that a row r of t belongs to one of the hosts.
+func linkedRowsCondition(t *table, hosts string, few bool) string {
+	links := `"has_` + t.Table + `"`
+
+	// If the hosts are few, it is faster to start from them than from the rows.
+	if few {
+		return `"row id" IN (SELECT "row id" FROM ` + links + ` WHERE "host id" IN ` + hosts + ")"
+	}
+
+	// Two hints make SQLite search by row, and stop at its first link. A unary plus keeps it from
+	// using an index for that term, and the OFFSET keeps it from turning the subquery into a join.
+	return `EXISTS (
+		SELECT 1 FROM ` + links + ` h
+		WHERE h."row id" = r."row id" AND +h."host id" IN ` + hosts + `
+		LIMIT 1 OFFSET 0)`
 }
 
 // visiblePart returns a custom table with only the columns in which a visible host has a
@@ -212,8 +232,8 @@ func (q *queryRun) visiblePart(t *table) (visible *table, err error) {
 
 	// The first column is whether a visible host has reported the type, even without rows. Each
 	// further column counts the values of one attribute.
-	query := fmt.Sprintf(`SELECT count(*) OR EXISTS (SELECT 1 FROM main.part WHERE type = ? AND host IN %s)%s FROM temp."row_%s"`,
-		visibleHosts, counts.String(), t.Table)
+	const isReported = "count(*) OR EXISTS (SELECT 1 FROM main.part WHERE type = ? AND host IN " + visibleHosts + ")"
+	query := "SELECT " + isReported + counts.String() + ` FROM temp."row_` + t.Table + `"`
 	err = q.db.run(query, func(s *sqlite3.Stmt) error {
 		if reported := s.ColumnBool(0); !reported {
 			return nil
@@ -233,17 +253,25 @@ func (q *queryRun) visiblePart(t *table) (visible *table, err error) {
 // In the view, h is the has_ table, r the row_ table and n the host. Timestamps (kind Moment) need a
 // mask because they come from h, which is not shadowed.
 func (q *queryRun) maskedColumnSQL(t *table, attribute inventoryspec.Attribute, value string) string {
+	const (
+		hostIsVisible        = `+h."host id" IN ` + visibleHosts
+		associationIsVisible = `+h."row id" IN (SELECT "row id" FROM temp.row_association)`
+
+		// The join conditions are repeated, because SQLite can evaluate a column before it applies them.
+		isJoined         = `r."row id" = h."row id" AND n.host = h."host id"`
+		commandIsVisible = isJoined + " AND may_read_command(n.node_id, r.ExecutionId)"
+	)
+	onlyIf := func(condition string) string { return "CASE WHEN " + condition + " THEN " + value + " END" }
+
 	switch {
-	case q.q.Scope == nil:
+	case q.request.Scope == nil:
 		return value
 	case attribute.Kind == inventoryspec.Moment && t.Table == AssociationTable:
-		return `CASE WHEN +h."host id" IN ` + visibleHosts + ` AND +h."row id" IN (SELECT "row id" FROM temp.row_association) THEN ` + value + " END"
+		return onlyIf(hostIsVisible + " AND " + associationIsVisible)
 	case attribute.Kind == inventoryspec.Moment:
-		return `CASE WHEN +h."host id" IN ` + visibleHosts + " THEN " + value + " END"
+		return onlyIf(hostIsVisible)
 	case t.Table == changeTable && attribute.Name == "Operator":
-		// The join conditions are repeated, because SQLite can evaluate this before it applies them.
-		return `CAST(CASE WHEN r."row id" = h."row id" AND n.host = h."host id" AND may_read_command(n.node_id, r.ExecutionId) THEN ` +
-			value + " END AS TEXT) COLLATE NOCASE"
+		return "CAST(" + onlyIf(commandIsVisible) + " AS TEXT) COLLATE NOCASE"
 	}
 	return value
 }
@@ -251,7 +279,7 @@ func (q *queryRun) maskedColumnSQL(t *table, attribute inventoryspec.Attribute, 
 // prepareStubViews prepares empty stand-ins for the views that a scoped query may name.
 func (q *queryRun) prepareStubViews(tables []*table) error {
 	views := []string{"node", "report"}
-	query := strings.ToLower(q.q.Query)
+	query := strings.ToLower(q.request.Query)
 	for _, t := range tables {
 		if strings.Contains(query, t.Table) {
 			views = append(views, t.Table)
