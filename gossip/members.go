@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
@@ -217,18 +216,23 @@ func (m *members) recheck() {
 	}
 	m.mu.Unlock()
 
-	gone := slices.DeleteFunc(all, func(h held) bool { return m.isValid(h.raw) })
+	var invalid []held
+	for _, h := range all {
+		if !m.isValid(h.raw) {
+			invalid = append(invalid, h)
+		}
+	}
 
 	// The lock was released for verification, so keep a member whose record has changed since.
 	m.mu.Lock()
-	for _, h := range gone {
+	for _, h := range invalid {
 		if r := m.rows[h.id]; r != nil && bytes.Equal(r.raw, h.raw) {
 			m.dropLocked(h.id)
 		}
 	}
 	m.mu.Unlock()
 
-	if len(gone) > 0 {
+	if len(invalid) > 0 {
 		m.notify()
 	}
 }
@@ -299,37 +303,50 @@ func (m *members) store(id fleet.NodeID, raw []byte, record identity.NodeRecord)
 
 	r := m.rows[id]
 	if r == nil {
-		if len(m.rows) >= m.cfg.MaxMembers {
-			if evicted := m.evictLocked(); !evicted {
-				return fleet.Errorf(fleet.Throttled, "gossip has reached its limit of %d members", len(m.rows))
-			}
-		}
-		r = &row{since: time.Now()}
-		m.rows[id] = r
-	} else {
-		// A newer record takes precedence only while it is valid. It may not be if, for example,
-		// the issuer's clock was ahead.
-		if record.Epoch < r.epoch && m.isValid(r.raw) {
-			return fleet.Errorf(fleet.Conflict, "the node record is stale: a newer one is known")
-		}
-		if bytes.Equal(r.raw, raw) {
-			return nil
-		}
-		if m.hosts[r.addr] == id { // another member may have taken over the old address
-			delete(m.hosts, r.addr)
+		return m.addLocked(id, raw, record)
+	}
+
+	// A newer record takes precedence only while it is valid. It may not be if, for example,
+	// the issuer's clock was ahead.
+	if record.Epoch < r.epoch && m.isValid(r.raw) {
+		return fleet.Errorf(fleet.Conflict, "the node record is stale: a newer one is known")
+	}
+	if bytes.Equal(r.raw, raw) {
+		return nil
+	}
+
+	if m.hosts[r.addr] == id { // another member may have taken over the old address
+		delete(m.hosts, r.addr)
+	}
+	m.setRecordLocked(id, raw, record)
+	if r.state != notAdded {
+		m.notify()
+	}
+	return nil
+}
+
+// addLocked adds a row in the state notAdded. If the table is full, it replaces an offline member.
+func (m *members) addLocked(id fleet.NodeID, raw []byte, record identity.NodeRecord) error {
+	if len(m.rows) >= m.cfg.MaxMembers {
+		if evicted := m.evictLocked(); !evicted {
+			return fleet.Errorf(fleet.Throttled, "gossip has reached its limit of %d members", len(m.rows))
 		}
 	}
 
+	m.rows[id] = &row{since: time.Now()}
+	m.setRecordLocked(id, raw, record)
+	return nil
+}
+
+// setRecordLocked copies a record into a member's existing row, and indexes its address.
+func (m *members) setRecordLocked(id fleet.NodeID, raw []byte, record identity.NodeRecord) {
+	r := m.rows[id]
 	r.raw = raw
 	r.addr = record.Addr
 	r.role = record.Role
 	r.epoch = record.Epoch
 	r.expiry = record.Expiry
 	m.hosts[record.Addr] = id
-	if r.state != notAdded {
-		m.notify()
-	}
-	return nil
 }
 
 // evictLocked drops the member that has been offline the longest, and reports whether there was one.

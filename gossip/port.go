@@ -25,10 +25,6 @@ const (
 
 	// readPause is the delay after a read or accept error, so that persistent errors do not spin the CPU.
 	readPause = 20 * time.Millisecond
-
-	// placeholder is the address that Join passes to memberlist in place of the seed's. Otherwise
-	// memberlist would resolve host names itself and dial without the caller's context.
-	placeholder = "0.0.0.0:1"
 )
 
 // port is memberlist's transport. It encrypts and decrypts packets, frames streams, and
@@ -49,53 +45,11 @@ type port struct {
 	ctx     context.Context // canceled by stop
 	cancel  context.CancelFunc
 	readers sync.WaitGroup
-	join    atomic.Pointer[joinTarget]
+	join    atomic.Pointer[joinTarget] // nil except during a join; see seeddial.go
 
 	mu           sync.Mutex // guards the fields below
 	streams      map[*stream]struct{}
 	inboundCount int // number of open inbound streams
-}
-
-// joinTarget is the seed that placeholder refers to during a Join.
-type joinTarget struct {
-	ctx  context.Context // cancels the dial and the state exchange
-	seed Seed
-
-	mu   sync.Mutex // guards the fields below
-	conn net.Conn
-	err  error // the dial error
-}
-
-// bindConn binds the dialed connection to the join's context.
-func (t *joinTarget) bindConn(conn net.Conn, err error) (net.Conn, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if cause := t.ctx.Err(); cause != nil {
-		if err == nil {
-			_ = conn.Close() // the join was canceled
-		}
-		err = cause
-	}
-	t.conn, t.err = conn, err
-	if err != nil {
-		return nil, err
-	}
-	return conn, nil
-}
-
-// end interrupts the state exchange when the join's context is done.
-func (t *joinTarget) end() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.conn != nil && t.err == nil {
-		_ = t.conn.Close() // the pending read or write reports the error
-	}
-}
-
-func (t *joinTarget) dialError() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.err
 }
 
 func newPort(cfg Config, keys *keyring, counts *counters, members *members) *port {
@@ -152,28 +106,7 @@ func (p *port) readPackets() {
 			continue
 		}
 
-		source := sourceOf(from)
-		sender, isMember := p.memberAt(source)
-
-		// Apply the rate limit first, so that excess packets are not decrypted.
-		if !sources.take(source, isMember, time.Now()) {
-			p.counts.packetsOver.Add(1)
-			if isMember {
-				p.offenders.note(sender, time.Now())
-			}
-			continue
-		}
-		plain, err := p.keys.Load().open(buf[:n])
-		if err != nil {
-			p.counts.packetsRefused.Add(1)
-			continue
-		}
-		p.counts.packetsOpened.Add(1)
-
-		plain, refused := p.filterPacket(plain)
-		if refused && isMember {
-			p.offenders.note(sender, time.Now())
-		}
+		plain := p.acceptPacket(&sources, from, buf[:n])
 		if plain == nil {
 			continue
 		}
@@ -184,6 +117,36 @@ func (p *port) readPackets() {
 			p.counts.packetsDropped.Add(1)
 		}
 	}
+}
+
+// acceptPacket rate-limits, decrypts and filters a packet. It returns the messages for memberlist,
+// or nil if none remain. A member that exceeds the limit or sends invalid messages is recorded in
+// p.offenders, from which the agent warns about forged gossip.
+func (p *port) acceptPacket(sources *budget, from net.Addr, packet []byte) []byte {
+	source := sourceOf(from)
+	sender, isMember := p.memberAt(source)
+
+	// Apply the rate limit first, so that excess packets are not decrypted.
+	if !sources.take(source, isMember, time.Now()) {
+		p.counts.packetsOver.Add(1)
+		if isMember {
+			p.offenders.note(sender, time.Now())
+		}
+		return nil
+	}
+
+	plain, err := p.keys.Load().open(packet)
+	if err != nil {
+		p.counts.packetsRefused.Add(1)
+		return nil
+	}
+	p.counts.packetsOpened.Add(1)
+
+	valid, refused := p.filterPacket(plain)
+	if refused && isMember {
+		p.offenders.note(sender, time.Now())
+	}
+	return valid
 }
 
 // filterPacket returns the valid messages of a decrypted packet, or nil if there are none. It also
@@ -250,27 +213,12 @@ const (
 // p.slots, which the stream releases when it is closed.
 func (p *port) track(conn net.Conn, inbound bool) *stream {
 	s := &stream{
-		Conn:  conn,
-		label: label(p.cfg.Fleet, p.cfg.Cell),
-		limit: bytesPerMember * p.cfg.MaxMembers,
-		filter: func(message []byte) ([]byte, error) {
-			message, err := p.filter.sanitizeStream(message)
-			if err != nil {
-				p.counts.streamsRefused.Add(1)
-			}
-			return message, err
-		},
+		Conn:   conn,
+		label:  label(p.cfg.Fleet, p.cfg.Cell),
+		limit:  bytesPerMember * p.cfg.MaxMembers,
+		filter: p.filterStream,
 	}
-	s.onClose = func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		delete(p.streams, s)
-		if inbound {
-			p.inboundCount--
-		} else {
-			<-p.slots
-		}
-	}
+	s.onClose = func() { p.untrack(s, inbound) }
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -284,23 +232,25 @@ func (p *port) track(conn net.Conn, inbound bool) *stream {
 	return s
 }
 
-// joinThrough calls join with the placeholder address and redirects its dial to seed, bound to
-// ctx. Only one call may run at a time.
-func (p *port) joinThrough(ctx context.Context, seed Seed, join func(addr string) error) error {
-	t := &joinTarget{ctx: ctx, seed: seed}
-	p.join.Store(t)
-	defer p.join.Store(nil)
-	stop := context.AfterFunc(ctx, t.end)
-	defer stop()
+// untrack forgets a closed stream, so that it no longer counts toward the limit for its direction.
+func (p *port) untrack(s *stream, inbound bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.streams, s)
+	if inbound {
+		p.inboundCount--
+	} else {
+		<-p.slots
+	}
+}
 
-	err := join(string(seed.Node) + "/" + placeholder)
-	if err == nil {
-		return nil
+// filterStream filters a message that arrived on a stream, and counts it if it is rejected.
+func (p *port) filterStream(message []byte) ([]byte, error) {
+	message, err := p.filter.sanitizeStream(message)
+	if err != nil {
+		p.counts.streamsRefused.Add(1)
 	}
-	if cause := t.dialError(); cause != nil {
-		return cause // memberlist's error would show the placeholder instead of the seed's address
-	}
-	return err
+	return message, err
 }
 
 // FinalAdvertiseAddr returns the address in this host's node record.
@@ -342,24 +292,6 @@ func (p *port) StreamCh() <-chan net.Conn { return p.inbound }
 // DialTimeout always fails, because a node ID is required to authenticate the peer.
 func (p *port) DialTimeout(addr string, _ time.Duration) (net.Conn, error) {
 	return nil, fmt.Errorf("dial %s: missing node ID", addr)
-}
-
-// DialAddressTimeout opens a stream to a member or to the seed of a join.
-func (p *port) DialAddressTimeout(addr memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(p.ctx, timeout)
-	defer cancel()
-
-	// memberlist also dials members during a join. Only the placeholder stands for the seed.
-	node := fleet.NodeID(addr.Name)
-	joining := p.join.Load()
-	forJoin := addr.Addr == placeholder && joining != nil && joining.seed.Node == node
-	if !forJoin {
-		return p.dial(ctx, Seed{Node: node, Address: addr.Addr})
-	}
-
-	stop := context.AfterFunc(joining.ctx, cancel)
-	defer stop()
-	return joining.bindConn(p.dial(ctx, joining.seed))
 }
 
 // dial opens a stream to a node and holds an outbound slot until the stream is closed.

@@ -11,14 +11,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"fleet/gossip"
 	"fleet/node/agent/addressbook"
 	"fleet/node/agent/fleetview"
-	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/agent/truststore"
 	"fleet/node/cluster/enrollment"
@@ -81,28 +79,44 @@ func (c *Credentials) Run(ctx context.Context) error {
 	for {
 		changed := c.cfg.Trust.TrustChanged()
 
-		// A new trust.json restarts the wait. Shorten it if necessary, unless it is short already.
+		// A new trust.json restarts the wait, and may have dropped the certificate's issuer. Voters
+		// then accept the certificate only for a short grace period, so renew it in the first half.
+		// After that period, the host must renew through the join endpoint (package departure).
 		renewsSoon := wait <= renewRetry
-		if !renewsSoon && !c.cfg.Self.Trust().Issuer(c.IssuedBy(), c.cfg.Now()) {
-			// The certificate's issuer is no longer trusted. Voters accept it for a short grace period;
-			// after that the host must renew through the join endpoint (package departure).
+		if !renewsSoon && !c.issuerIsTrusted() {
 			wait = hostJitter(c.cfg.Self.ID(), jitterUntrustedIssuer, truststore.Grace/2)
 		}
 
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(wait):
 		case <-changed:
-			continue
-		}
-
-		wait = renewCheck
-		if err := c.renewCertificate(ctx); err != nil {
-			c.cfg.Logger.Warn("cannot renew the certificate", "err", err)
-			wait = renewRetry
+			// Check the issuer again.
+		case <-time.After(wait):
+			wait = c.renewIfDue(ctx)
 		}
 	}
+}
+
+// issuerIsTrusted reports whether trust.json still accepts the key that issued this host's certificate.
+func (c *Credentials) issuerIsTrusted() bool {
+	return c.cfg.Self.Trust().Issuer(c.IssuedBy(), c.cfg.Now())
+}
+
+// renewIfDue renews the certificate if it or its issuer expires soon. It returns the time until the next check.
+func (c *Credentials) renewIfDue(ctx context.Context) time.Duration {
+	leaf := c.cfg.Self.AgentCert().Leaf
+	now := c.cfg.Now()
+	expiring := RenewalDue(c.cfg.Self.ID(), leaf.NotBefore, leaf.NotAfter, now)
+	if !expiring && !IssuerDue(c.cfg.Self.ID(), c.cfg.Self.Trust(), c.IssuedBy(), now) {
+		return renewCheck
+	}
+
+	if err := c.RenewRecord(ctx); err != nil {
+		c.cfg.Logger.Warn("cannot renew the certificate", "err", err)
+		return renewRetry
+	}
+	return renewCheck
 }
 
 // Each kind of jitter uses its own byte of the host's hash, so that they are independent.
@@ -145,16 +159,6 @@ func IssuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey,
 		return now.After(rotatedAt.Add(day + spread))
 	}
 	return true // trust.json does not list the key at all
-}
-
-func (c *Credentials) renewCertificate(ctx context.Context) error {
-	leaf := c.cfg.Self.AgentCert().Leaf
-	now := c.cfg.Now()
-	expiring := RenewalDue(c.cfg.Self.ID(), leaf.NotBefore, leaf.NotAfter, now)
-	if !expiring && !IssuerDue(c.cfg.Self.ID(), c.cfg.Self.Trust(), c.IssuedBy(), now) {
-		return nil
-	}
-	return c.RenewRecord(ctx)
 }
 
 // IssuedBy returns the key that issued this host's certificate.
@@ -225,35 +229,6 @@ func (c *Credentials) Install(resp *rpc.RenewResponse) error {
 	return nil
 }
 
-// Record returns this host's signed node record, or nil if it has none yet.
-func (c *Credentials) Record() []byte {
-	if record := c.record.Load(); record != nil {
-		return *record
-	}
-	return nil
-}
-
-// SetRecord installs a new node record for this host.
-func (c *Credentials) SetRecord(b []byte) {
-	r, err := c.Verify(b)
-	if err != nil || r.Node != c.cfg.Self.ID() {
-		c.cfg.Logger.Warn("rejected the new node record", "err", err)
-		return
-	}
-
-	if err := c.cfg.Self.Dir().SaveNodeRecord(b); err != nil {
-		c.cfg.Logger.Warn("cannot save the node record", "err", err)
-	}
-	c.record.Store(&b)
-
-	if ring := c.cfg.Ring(); ring != nil {
-		// Conflict means that the address changed and gossip is restarting.
-		if err := ring.UpdateRecord(); err != nil && fleet.KindOf(err) != fleet.Conflict {
-			c.cfg.Logger.Warn("cannot gossip the node record", "err", err)
-		}
-	}
-}
-
 // parseChain parses certificates, leaf first.
 func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
 	chain := make([]*x509.Certificate, len(ders))
@@ -266,82 +241,3 @@ func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
 	}
 	return chain, nil
 }
-
-// SignOwnRecord makes a voter's node record. It needs no quorum.
-func (c *Credentials) SignOwnRecord(m *raftmember.Member) error {
-	at := c.cfg.Now()
-	key := m.Issuer().Key
-	if offset, ok := c.cfg.WallClocks.Offset(); ok {
-		at = at.Add(offset) // peers validate the record against their own clocks
-	}
-	if !c.cfg.Self.Trust().Issuer(key.Public(), at) {
-		return fleet.Errorf(fleet.Unavailable, "the issuing key of this host is not in trust.json")
-	}
-
-	// The signing time in seconds becomes the record's epoch. Peers keep the record with the higher
-	// epoch, so move past the previous one, but by only a second: they reject epochs far in the future.
-	if held := c.record.Load(); held != nil {
-		previous, err := c.records.Verify(*held, c.cfg.Self.Trust(), at)
-		if err == nil && int64(previous.Epoch) >= at.Unix() {
-			at = time.Unix(int64(previous.Epoch)+1, 0)
-		}
-	}
-
-	record, err := enrollment.SignRecord(key, c.cfg.Self.ID(), c.cfg.Addresses.Address(), Cell, at)
-	if err != nil {
-		return err
-	}
-	c.SetRecord(record)
-	return nil
-}
-
-// EnrolledAt returns the address that this host had when it last ran.
-func (c *Credentials) EnrolledAt() string {
-	if record := c.record.Load(); record != nil {
-		if r, err := identity.ParseNodeRecord(*record); err == nil {
-			return r.Addr.String()
-		}
-	}
-	if at := c.cfg.Addresses.Places.Of(c.cfg.Self.ID()); len(at) > 0 {
-		return at[0]
-	}
-	return ""
-}
-
-// RecordCurrent reports whether this host's node record is valid and has its current address.
-func (c *Credentials) RecordCurrent() bool {
-	record := c.record.Load()
-	if record == nil {
-		return false
-	}
-	r, err := c.Verify(*record)
-	return err == nil && r.Addr.String() == c.cfg.Addresses.Address()
-}
-
-// Verify parses a node record and checks that it is currently valid.
-func (c *Credentials) Verify(record []byte) (identity.NodeRecord, error) {
-	return c.records.Verify(record, c.cfg.Self.Trust(), c.cfg.Now())
-}
-
-// SignedRecord reports whether this voter's node record is signed by its own issuing key.
-// Peers accept only such a record from an unauthenticated sender. The record that comes with a
-// new certificate or a committed address is signed by the leader's key.
-//
-// The host must have a record: check RecordCurrent first.
-func (c *Credentials) SignedRecord() bool {
-	r, err := c.Verify(*c.record.Load())
-	return err == nil && SignedItself(c.cfg.Self.Trust(), &r)
-}
-
-// SignedItself reports whether a voter's node record could have been signed by its own issuing key.
-// A record identifies its issuer only by the first four bytes of the key's ID.
-func SignedItself(trust *identity.Trust, r *identity.NodeRecord) bool {
-	return slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool {
-		id := i.Key.ID()
-		return i.Node == r.Node && [4]byte(id[:4]) == r.Issuer
-	})
-}
-
-// Cell is the name of the one cell that a fleet has; gossip's label and every
-// node record carry it.
-const Cell = ""

@@ -170,17 +170,26 @@ func (vs *Search) firstWave(sample hostSample) []string {
 	userSupplied := vs.cfg.Addresses.Places.Of(roster.UnknownHost)
 	addrs = append(addrs, userSupplied...)
 
-	others := slices.DeleteFunc(vs.cfg.Addresses.Others(), func(id fleet.NodeID) bool {
-		if slices.Contains(voters, id) {
-			return true
-		}
-		return sample.strandedOnly && !vs.isStranded(id)
-	})
-	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-	for _, id := range others[:min(sample.size, len(others))] {
+	for _, id := range vs.sampleNonVoters(sample, voters) {
 		addrs = append(addrs, vs.cfg.Addresses.Of(id)...)
 	}
 	return addrs
+}
+
+// sampleNonVoters returns up to sample.size random hosts, other than this one and the voters.
+func (vs *Search) sampleNonVoters(sample hostSample, voters []fleet.NodeID) []fleet.NodeID {
+	var hosts []fleet.NodeID
+	for _, id := range vs.cfg.Addresses.Others() {
+		if slices.Contains(voters, id) {
+			continue
+		}
+		if !sample.strandedOnly || vs.isStranded(id) {
+			hosts = append(hosts, id)
+		}
+	}
+
+	rand.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+	return hosts[:min(sample.size, len(hosts))]
 }
 
 // isStranded reports whether a host has moved and cannot find the voters: it responded at an
@@ -242,53 +251,3 @@ func (vs *Search) visit(ctx context.Context, addr string) []enrollment.Peer {
 
 	return slices.DeleteFunc(peers, func(p enrollment.Peer) bool { return p.Node == responder.Node || p.Node == vs.cfg.Self.ID() })
 }
-
-// HandleAnnouncement processes a voter's node record from an unauthenticated sender. The
-// record is accepted if the voter's own issuing key signed it and it is the newest so far. A
-// wrong address costs at most one dial attempt.
-func (vs *Search) HandleAnnouncement(record []byte) {
-	r, err := vs.cfg.Credentials.Verify(record)
-	if err != nil {
-		vs.cfg.Logger.Debug("rejected a voter's node record", "err", err)
-		return
-	}
-	isOtherVoter := r.Node != vs.cfg.Self.ID() && slices.Contains(vs.cfg.Self.Voters(), r.Node)
-	if !isOtherVoter || !hostcert.SignedItself(vs.cfg.Self.Trust(), &r) {
-		return
-	}
-
-	// Newer also records the epoch, so that a replayed record has no effect.
-	if !vs.cfg.Addresses.Places.Newer(r.Node, r.Epoch) {
-		return
-	}
-
-	addr := r.Addr.String()
-	before := vs.cfg.Addresses.Places.Of(r.Node)
-	vs.cfg.Addresses.Places.Put(r.Node, addr)
-
-	// A dual-stack voter has an address in each family, so only a change within one is a move.
-	inOtherFamily := func(a string) bool { return addressbook.Family(a) != addressbook.Family(addr) }
-	sameFamily := slices.DeleteFunc(before, inOtherFamily)
-	if len(sameFamily) > 0 && sameFamily[0] == addr {
-		return // this was already its most recent address
-	}
-
-	vs.cfg.Logger.Info("voter address changed", "peer", r.Node, "addr", addr)
-
-	// After a recent move, drop the connections to the voter's other addresses, which are probably dead.
-	signedAt := time.Unix(int64(r.Epoch), 0)
-	if vs.cfg.Now().Sub(signedAt) < moveFresh {
-		vs.cfg.Transport.Abandon(func(c *transport.Conn) bool {
-			return c.Peer.Node == r.Node && transport.AddrOf(c.RemoteAddr()) != r.Addr.Addr()
-		})
-	}
-
-	vs.cfg.Beats.Kick()
-	if !vs.reachesQuorum() { // the voter may know the other voters' addresses
-		vs.cfg.Addresses.SeekNow()
-	}
-}
-
-// moveFresh is how long after a voter's address change its existing connections are assumed to
-// be dead. TCP would take minutes to detect that.
-const moveFresh = 30 * time.Second
