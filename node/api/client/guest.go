@@ -141,12 +141,10 @@ func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply)
 	var voterErr error  // the first error in a voter's reply
 	var unreached error // the errors of all addresses that gave no reply
 	for ctx.Err() == nil {
-		// Read the list again each time, because an exchange can add addresses.
-		left := slices.DeleteFunc(g.Addresses(), func(a string) bool { return slices.Contains(tried, a) })
-		if len(left) == 0 {
+		addr, ok := g.nextAddress(tried)
+		if !ok {
 			break
 		}
-		addr := left[0]
 		tried = append(tried, addr)
 
 		reply, err := g.exchange(ctx, addr, body)
@@ -154,16 +152,16 @@ func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply)
 			unreached = errors.Join(unreached, fmt.Errorf("%s: %w", addr, err))
 			continue
 		}
-		err = readGuestReply(reply, read)
-		if err == nil {
+		replyErr := readGuestReply(reply, read)
+		if replyErr == nil {
 			g.preferAddress(addr)
 			return nil
 		}
 
 		// An authorization code works only once. If this voter failed after using it, the next one
 		// reports only that the code was already used, so keep the first error.
-		voterErr = cmp.Or(voterErr, err)
-		if kind := fleet.KindOf(err); kind != fleet.Unavailable && kind != fleet.NoQuorum {
+		voterErr = cmp.Or(voterErr, replyErr)
+		if kind := fleet.KindOf(replyErr); kind != fleet.Unavailable && kind != fleet.NoQuorum {
 			return voterErr // another voter would not help
 		}
 	}
@@ -175,6 +173,17 @@ func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply)
 		return voterErr
 	}
 	return fleet.Errorf(fleet.NoQuorum, "no voter accepts logins: %v", unreached)
+}
+
+// nextAddress returns the first known address that is not in tried. It reads the list again each
+// time, because an exchange can add addresses.
+func (g *Guest) nextAddress(tried []string) (addr string, ok bool) {
+	for _, addr := range g.Addresses() {
+		if !slices.Contains(tried, addr) {
+			return addr, true
+		}
+	}
+	return "", false
 }
 
 // readGuestReply returns the error that a reply carries, or else passes the reply to read.

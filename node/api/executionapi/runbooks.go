@@ -1,10 +1,7 @@
 package executionapi
 
 import (
-	"cmp"
 	"context"
-	"slices"
-	"strings"
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/paging"
@@ -13,10 +10,8 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
-	"fleet/node/spec/rolesummary"
 	"fleet/node/spec/runbook"
 	"fleet/raftfsm"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -72,15 +67,18 @@ func (h *Handlers) runbookView(sc *scope.Scope, v state.View, d *fleet.Definitio
 // lastVisibleRun returns the newest run of a runbook that the caller may read, or nil. A run that
 // was started by another run of the same runbook is only a part of that one, and does not count.
 func lastVisibleRun(sc *scope.Scope, v state.View, d *fleet.Definition) *state.Execution {
-	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool {
+	var last *state.Execution
+	for _, e := range v.ExecutionsOf(d.Type, d.Name) {
 		parent := v.Execution(e.Parent())
 		ownChild := parent != nil && parent.Type == d.Type && parent.Name == d.Name
-		return ownChild || !sc.SeesExecution(e)
-	})
-	if len(runs) == 0 {
-		return nil
+		if ownChild || !sc.SeesExecution(e) {
+			continue
+		}
+		if last == nil || e.Created > last.Created {
+			last = e
+		}
 	}
-	return slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(a.Created, b.Created) })
+	return last
 }
 
 // addRunbookContent fills in the fields that come from the parsed runbook. It returns the first
@@ -131,117 +129,4 @@ func missingReference(v state.View, book *runbook.Runbook) error {
 		}
 	}
 	return nil
-}
-
-func awaitsApproval(v state.View, e *state.Execution) bool {
-	_, approvers := raftfsm.Awaited(v, &e.Execution)
-	return approvers != nil
-}
-
-// StartOf returns the signal that started an execution, or nil if it has none.
-func StartOf(v state.View, e *state.Execution) *entry.SignalV1 {
-	if stored := v.Signal(e.ID, fleet.SignalStart); stored != nil {
-		req, _ := entry.ParseSignal(stored.Request) // cannot fail: Apply or Restore has already parsed the request
-		return req
-	}
-	return nil
-}
-
-// addRequest adds the request that started an execution to its view.
-func addRequest(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
-	view.Role = e.Role
-	unprocessed := e.Sequence == 0 // the engine has not updated the execution yet
-	if unprocessed && awaitsApproval(sc.Store.View, e) {
-		view.Status = fleet.ExecutionWaiting
-	}
-
-	// Only while the request waits: afterwards, the role may no longer be what the approvers saw.
-	if unprocessed && e.Role != "" {
-		view.Access = rolesummary.Of(sc.Store.RulesAt(e.Role, state.Present))
-	}
-
-	switch {
-	case e.Run != nil:
-		view.Run = &fleet.RunView{Parent: e.Run.Parent, Target: e.Run.Target, Event: e.Run.Event}
-	case e.Type == fleet.RunbookType:
-		view.Run = &fleet.RunView{}
-	case e.Type == fleet.AccessType:
-		if access, err := engine.ParseAccessRequest(StartOf(sc.Store.View, e)); err == nil {
-			view.Lease = access.Name
-			view.Seconds = access.Seconds
-		}
-	}
-}
-
-// addValues adds the parameters, variables and outputs of a run.
-func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
-	if req := StartOf(sc.Store.View, e); req != nil {
-		view.Run.Input, _ = engine.ParseRunbookInput(req) // invalid input has already failed the run
-	}
-	if e.Run == nil {
-		return
-	}
-
-	// All values share one namespace: NAME is a parameter, variable:NAME a variable, and STEP.NAME an output.
-	// Each filter reports whether a value is of its kind, and returns the name under which to show it.
-	outputs := engine.OutputNames(sc.Store.View, &e.Execution)
-	asParameter := func(name string) (string, bool) { return name, !strings.ContainsAny(name, ".:") }
-	asVariable := func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") }
-	asOutput := func(name string) (string, bool) { return name, slices.Contains(outputs, name) }
-
-	view.Run.Parameters = engine.FormatRunValues(e.Run, asParameter)
-	view.Run.Variables = engine.FormatRunValues(e.Run, asVariable)
-	view.Run.Outputs = engine.FormatRunValues(e.Run, asOutput)
-
-	// Once formatted, a list with one item looks like a string, so tell the client which are lists.
-	for _, v := range e.Run.Values {
-		if isList := strings.HasPrefix(v.JSON, "["); isList {
-			view.Run.Lists = append(view.Run.Lists, v.Name)
-		}
-	}
-
-	addStepOutputs(view, e)
-}
-
-// addStepOutputs gives each step of a run the values that are stored as STEP.NAME.
-func addStepOutputs(view *fleet.ExecutionView, e *state.Execution) {
-	// A step can run several times. The stored outputs belong to its latest run.
-	seen := map[string]bool{}
-	for i := range slices.Backward(view.Steps) {
-		step := &view.Steps[i]
-		hasOutputs := step.Status.Final() || step.Action == runbook.ActionLoop
-		if !hasOutputs || seen[step.Task] {
-			continue
-		}
-		seen[step.Task] = true
-
-		asStepOutput := func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") }
-		step.Outputs = engine.FormatRunValues(e.Run, asStepOutput)
-	}
-}
-
-// approvalView describes an execution's request for approval, or returns nil if it has none. If
-// the request is waiting and the caller cannot answer it, Obstacle is the reason.
-func approvalView(sc *scope.Scope, e *state.Execution, in engine.Input, detailed bool) *fleet.ApprovalView {
-	view := engine.Approval(sc.Store.View, e, in, detailed)
-	if view == nil || !view.Waiting {
-		return view
-	}
-
-	err := raftfsm.MayAnswer(sc.Store.View, sc.By, &e.Execution, &view.Approvers, state.Present)
-	if err == nil {
-		return view
-	}
-	view.Obstacle = err.Error()
-	if sc.All { // the caller may read everything
-		return view
-	}
-
-	// The subject lists documents and hosts that the run's owner may read, but this caller might
-	// not. Hide it unless the caller may read the run's values.
-	readsValues := e.Personal() && raftfsm.ReadsValues(sc.Store.View, sc.By, &e.Execution)
-	if !readsValues {
-		view.Subject = ""
-	}
-	return view
 }

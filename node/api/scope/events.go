@@ -6,16 +6,11 @@ package scope
 //
 // A line outlives the command or execution that it describes. While that object is in the state, it
 // determines what the caller may read. Once it is pruned, the record's own details have to do.
-//
-// For example, a command succeeds on web1 and fails on db1. Its final record has the outcome Failed,
-// HostCount 2 and Succeeded 1, and names db1. A caller who may read only web1 gets the outcome
-// Success, HostCount 1 and Succeeded 1, and no host name.
+// The records of commands and sessions are redacted in commandevents.go.
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
 	"fleet/node/feature/events"
@@ -27,7 +22,6 @@ import (
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -84,7 +78,7 @@ func (s *Scope) eventsOf(l events.Line) []events.Event {
 }
 
 // redact reports whether the caller may read a record's events, and redacts the parts that
-// they may not read, in place. Each of the redact methods below does both for one subject.
+// they may not read, in place. Each of the other redact methods does both for one subject.
 func (s *Scope) redact(subject events.Subject, r *fleet.AuditRecord) (visible bool) {
 	switch subject {
 	case events.AboutHost:
@@ -154,104 +148,18 @@ func (s *Scope) redactExecution(r *fleet.AuditRecord) (visible bool) {
 	return raftfsm.ReadsExecution(s.Store.View, s.By, e)
 }
 
-// sentRecorded reports whether the caller sent the command of a record. cmd is nil if it was pruned.
-func (s *Scope) sentRecorded(cmd *fleet.Command, r *fleet.AuditRecord) bool {
-	if cmd != nil {
-		return s.Sent(cmd)
-	}
-	requested := cmp.Or(r.Detail["Requested"], r.Time)
-	return s.IsCaller(r.Operator, requested) || s.IsCaller(r.Parent, requested)
-}
-
-// redactCommand reduces a record to the visible targets. Once the command is pruned, only the
-// hosts that the record names are known, and their number is not.
-func (s *Scope) redactCommand(r *fleet.AuditRecord, subject events.Subject) (visible bool) {
-	cmd := s.Store.Command(fleet.CommandID(r.Target))
-	if s.May.Unlimited(policy.ReadCommands) || s.sentRecorded(cmd, r) {
+// redactPatchRun restricts a patch report to the caller's scope, like redact. Only readers of
+// the execution get its counts.
+func (s *Scope) redactPatchRun(r *fleet.AuditRecord) (visible bool) {
+	if s.SeesExecution(s.Store.Execution(r.Target)) {
 		return true
 	}
+	clear(r.Detail)
 
-	session := subject == events.AboutSession
-	kind := commandKind{document: r.Detail["Document"], account: policy.Account(r.Detail["RunAs"])}
-	if session {
-		kind.document = entry.SessionDocument
-	}
-	readableOn := s.commandTest(kind)
-	namedHosts := len(r.Hosts)
-	r.Hosts = slices.DeleteFunc(r.Hosts, func(h fleet.AuditHost) bool { return !readableOn(h.ID) })
-
-	// These records are only about the hosts that they name.
-	if session || r.Action == fleet.ActionHostResult {
-		return len(r.Hosts) > 0
-	}
-
-	// The others describe the whole command, and name only some of its targets.
-	p := s.PortionOf(cmd) // nil if the command is pruned, or has no visible target
-	if p == nil && len(r.Hosts) == 0 {
-		return false
-	}
-	delete(r.Detail, "Selectors") // they can reveal hidden hosts and their labels
-	if p != nil && !p.HidesTargets() {
-		return true
-	}
-	return s.redactCounts(r, p, namedHosts)
-}
-
-// redactCounts replaces or removes the counts of a command's record, which may include hidden
-// targets. p is nil if the visible targets are unknown. namedHosts is the number of hosts that the
-// record named before the hidden ones were removed.
-func (s *Scope) redactCounts(r *fleet.AuditRecord, p *Portion, namedHosts int) (visible bool) {
-	// Not every record has these counts. A missing one is read as 0.
-	total, _ := strconv.Atoi(r.Detail["HostCount"])
-	succeeded, _ := strconv.Atoi(r.Detail["Succeeded"])
-	delete(r.Detail, "HostCount")
-	delete(r.Detail, "Succeeded")
-
-	if r.Action != fleet.ActionEndCommand {
-		if p != nil {
-			r.Detail["HostCount"] = fmt.Sprint(len(p.Targets))
-		}
-		return true
-	}
-
-	// The final record names the hosts that did not succeed, but at most entry.MaxLineHosts of them.
-	namesAllFailures := namedHosts == total-succeeded
-	return s.redactEnd(r, p, namesAllFailures)
-}
-
-// redactEnd recomputes a command's final status from the visible targets. The record lists
-// visible hosts that did not succeed; namesAllFailures means that none of them is missing.
-func (s *Scope) redactEnd(r *fleet.AuditRecord, p *Portion, namesAllFailures bool) (visible bool) {
-	hasInvocations := p != nil && p.Command.History == nil // History is set when they are archived
-	if hasInvocations {
-		rows := p.VisibleRows(s.Store.Invocations(p.Command.ID))
-		shown := p.Counted(rows)
-		r.Outcome, r.Detail["StatusDetails"] = shown.Status()
-		setCounts(r, len(p.Targets), shown.Count(fleet.Success))
-		return true
-	}
-
-	// The invocations are archived or pruned, so infer the result from the record.
-	visibleFailures := len(r.Hosts)
-	if p != nil && namesAllFailures {
-		setCounts(r, len(p.Targets), len(p.Targets)-visibleFailures)
-	}
-	switch {
-	case visibleFailures == 0 && !namesAllFailures:
-		return false // the result on the visible targets is unknown
-	case visibleFailures == 0:
-		r.Outcome = "Success"
-	case r.Outcome != "Success" && r.Outcome != "Cancelled":
-		// A more specific status could reveal what happened on hidden hosts.
-		r.Outcome = "Failed"
-	}
-	r.Detail["StatusDetails"] = r.Outcome
-	return true
-}
-
-func setCounts(r *fleet.AuditRecord, total, succeeded int) {
-	r.Detail["HostCount"] = fmt.Sprint(total)
-	r.Detail["Succeeded"] = fmt.Sprint(succeeded)
+	const anyTime = 0
+	return slices.ContainsFunc(patchrun.Since(s.Store.View, anyTime), func(run *patchrun.Run) bool {
+		return run.ID == r.Target && s.SeesPatchRun(run)
+	})
 }
 
 // UnreadablePresets returns a note for each preset whose events are all hidden from the caller.
@@ -279,20 +187,6 @@ func (s *Scope) UnreadableTriggers(triggers []runbook.Trigger) (notes []string) 
 		}
 	}
 	return notes
-}
-
-// redactPatchRun restricts a patch report to the caller's scope, like redact. Only readers of
-// the execution get its counts.
-func (s *Scope) redactPatchRun(r *fleet.AuditRecord) (visible bool) {
-	if s.SeesExecution(s.Store.Execution(r.Target)) {
-		return true
-	}
-	clear(r.Detail)
-
-	const anyTime = 0
-	return slices.ContainsFunc(patchrun.Since(s.Store.View, anyTime), func(run *patchrun.Run) bool {
-		return run.ID == r.Target && s.SeesPatchRun(run)
-	})
 }
 
 // RequireAudit accepts only a caller who may read everything, because lines name any host,
