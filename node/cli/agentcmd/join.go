@@ -9,28 +9,17 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/sleep"
-	"fleet/node/operator/credentials"
 	"fleet/node/operator/setup"
 	"fleet/node/system/config"
-	"fleet/node/system/service"
-)
-
-// How long and how often join checks that a running agent has detected its removal.
-const (
-	removalTimeout = 2 * time.Minute
-	removalPoll    = 100 * time.Millisecond
 )
 
 // JoinCommand returns "fleet join".
@@ -104,14 +93,9 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	// A clone can join as a new host, unless it has a copy of the fleet's state.
-	if err := checkCopy(c.Context, env, cfg); err != nil {
-		canReadToken := hasToken || env.InTTY
-		canJoinAsNew := enrollment.IsCopy(err) && canReadToken && !enrollment.HasLog(cfg.DataDir)
-		if !canJoinAsNew {
-			return err
-		}
-		env.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
+	canReadToken := hasToken || env.InTTY
+	if err := checkCloneCanJoin(c.Context, env, cfg, canReadToken); err != nil {
+		return err
 	}
 
 	enrolled, err := enrollment.ReadEnrolledFleet(cfg.DataDir)
@@ -133,6 +117,21 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 		}})
 	}
 	return resumeEnrollment(env, c, cfg, enrolled)
+}
+
+// checkCloneCanJoin fails if this machine is a clone of another host and cannot join as a new one.
+// That requires a token, and a data directory without a copy of the fleet's Raft log.
+func checkCloneCanJoin(ctx context.Context, env *cmdenv.Env, cfg *config.Config, canReadToken bool) error {
+	err := checkCopy(ctx, env, cfg)
+	if !enrollment.IsCopy(err) {
+		return err // nil, unless the check itself failed
+	}
+	if !canReadToken || enrollment.HasLog(cfg.DataDir) {
+		return err
+	}
+
+	env.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
+	return nil
 }
 
 // joinArgumentError explains what to use instead of the arguments that were passed to join.
@@ -222,9 +221,7 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 
 	// A name in the activation takes precedence over the system's host name. So send that only in a
 	// second attempt, once the voters have reported that the activation has none.
-	refusal, isRefusal := errors.AsType[*fleet.Error](err)
-	needsName := isRefusal && refusal.Code == fleet.CodeNoNodeName
-	if needsName && opts.NodeName == "" {
+	if isMissingNodeName(err) && opts.NodeName == "" {
 		if opts.NodeName, err = setup.NodeName(cfg, env.Hostname); err != nil {
 			return err
 		}
@@ -240,6 +237,12 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 	return startAfterEnroll(env, c, cfg, plan)
 }
 
+// isMissingNodeName reports whether the voters rejected a join because the host has no name.
+func isMissingNodeName(err error) bool {
+	refusal, ok := errors.AsType[*fleet.Error](err)
+	return ok && refusal.Code == fleet.CodeNoNodeName
+}
+
 // printJoinResult prints the new host's identity, where it keeps its files, and any warnings.
 func printJoinResult(env *cmdenv.Env, cfg *config.Config, opts enrollment.JoinOptions, r *enrollment.JoinResult, plan *setup.Plan) {
 	fmt.Fprintf(env.Out, "fleet       %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
@@ -247,6 +250,7 @@ func printJoinResult(env *cmdenv.Env, cfg *config.Config, opts enrollment.JoinOp
 
 	warnings := slices.Clone(r.Warnings)
 	if r.Replaces != "" {
+		// Scripts get the first wording, which is that of earlier releases. A terminal gets the second.
 		fmt.Fprintf(env.Out, env.Wording("replaces    %s, which is of the fleet no more\n",
 			"replaces    %s, which was removed from the fleet\n"), r.Replaces)
 		if opts.NodeName != "" && opts.NodeName != r.NodeName {
@@ -258,163 +262,6 @@ func printJoinResult(env *cmdenv.Env, cfg *config.Config, opts enrollment.JoinOp
 
 	printLocations(env, cfg, plan)
 	for _, warning := range warnings {
-		env.WarningLines([]fleet.Warning{{Message: warning}})
-	}
-}
-
-// wasRemoved asks the voters whether this enrolled host was removed from its fleet. If
-// so, the data directory records the removal when it returns.
-func wasRemoved(ctx context.Context, env *cmdenv.Env, cfg *config.Config, token identity.JoinToken) (bool, error) {
-	dir, info, err := enrollment.OpenDir(cfg.DataDir)
-	if err != nil {
-		return false, err
-	}
-
-	gone, err := askVotersOfRemoval(ctx, env, dir, info, token)
-	if err != nil {
-		return false, err
-	}
-	if gone == nil {
-		return false, context.Cause(ctx) // nil, unless the question was interrupted
-	}
-	return true, recordRemoval(ctx, env, cfg, dir, info, gone)
-}
-
-// askVotersOfRemoval returns the record of this host's removal, or nil. If it gets no answer, it
-// only warns, unless the hosts in the token do not know this host at all.
-func askVotersOfRemoval(ctx context.Context, env *cmdenv.Env, dir *enrollment.Dir, info *enrollment.Fleet,
-	token identity.JoinToken) (*enrollment.Gone, error) {
-	warnUnconfirmed := func(err error) {
-		message := fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err)
-		env.WarningLines([]fleet.Warning{{Message: message}})
-	}
-
-	id, err := dir.LoadIdentity(enrollment.Agent)
-	if err != nil {
-		warnUnconfirmed(err)
-		return nil, nil
-	}
-
-	host := &enrollment.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: env.Now, Dial: env.Dial}
-	gone, err := host.CheckMembership(ctx)
-	if err != nil {
-		if host.Unknown(ctx, token.Addresses) {
-			return nil, fleet.Errorf(fleet.Conflict,
-				"fleet %s does not know this host, probably because it was restored from an older backup", info.Name).
-				WithHint("run fleet uninstall --purge, then repeat this command")
-		}
-		warnUnconfirmed(err)
-	}
-	return gone, nil
-}
-
-// recordRemoval saves this host's removal in the data directory, or waits for its running agent to do so.
-func recordRemoval(ctx context.Context, env *cmdenv.Env, cfg *config.Config, dir *enrollment.Dir, info *enrollment.Fleet,
-	gone *enrollment.Gone) error {
-	status, err := client.OpenLocal(cfg.Socket).Status(ctx)
-	agentRunning := err == nil && status.InstanceId == info.Node
-	if !agentRunning {
-		return dir.SaveGone(*gone)
-	}
-
-	// A running agent writes to the data directory until it detects the removal itself.
-	fmt.Fprintln(env.Err, "this host was removed from its fleet; waiting for its agent to detect that")
-	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
-	defer cancel()
-	for sleep.For(ctx, removalPoll) {
-		recorded, err := dir.Gone()
-		if err != nil {
-			return err
-		}
-		if recorded != nil {
-			return nil
-		}
-	}
-	return fleet.Errorf(fleet.Conflict, "this host was removed from fleet %s, but its agent has not detected that yet", info.Name).
-		WithHint("stop the agent, then run the same command again")
-}
-
-// rejoin reconnects a host that lost contact with its fleet, because addresses changed or its
-// certificate expired while it was offline.
-func rejoin(env *cmdenv.Env, c *cli.Context) error {
-	if opt.TokenFile.IsSet(c) || hostconfig.Opt.NodeName.IsSet(c) {
-		return cmdenv.Usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
-			WithHint("to join as a new host, use an empty --data-dir and run: fleet join --token-file FILE")
-	}
-	if opt.ActivationID.IsSet(c) {
-		return cmdenv.Usagef("--activation-id cannot be used with --rejoin, which needs no activation")
-	}
-
-	addresses, err := credentials.ParseAddresses("ADDRESS", c.Args().Slice())
-	if err != nil {
-		return err
-	}
-	cfg, err := hostconfig.Load(env, c)
-	if err != nil {
-		return err
-	}
-
-	env.Sent = true
-	opts := enrollment.RejoinOptions{DataDir: cfg.DataDir, Addresses: addresses, Now: env.Now, Dial: env.Dial}
-
-	// Being a copy is not an error here: the machine takes over the identity of the original.
-	if err := checkCopy(c.Context, env, cfg); err != nil && !enrollment.IsCopy(err) {
-		return err
-	}
-	took, err := enrollment.TakeOver(c.Context, opts)
-	if err != nil {
-		return err
-	}
-	if took {
-		env.Say("this machine now has the host's identity; do not start the original again")
-	}
-
-	r, err := enrollment.RejoinHost(c.Context, opts)
-	if err != nil {
-		// The only voter has no other host to contact, so the takeover is all that it needs.
-		onlyTakeover := took && len(addresses) == 0 && !opt.Foreground.Get(c)
-		if onlyTakeover && isOnlyVoter(cfg) {
-			env.Say("this host is the only voter, so it renews its own certificate; if its agent is stopped, run: fleet agent --service")
-			return nil
-		}
-		return err
-	}
-	printRejoinResult(env, r)
-
-	if opt.Foreground.Get(c) {
-		return runAgent(c.Context, env, cfg, service.NewNotifier(env.Getenv))
-	}
-	if _, err := env.Local(c).Status(c.Context); err != nil { // a running agent reconnects automatically
-		fmt.Fprintf(env.Out, "start  %s\n", hostconfig.AgentHint(c, cfg))
-	}
-	return nil
-}
-
-// isOnlyVoter reports whether the data directory shows this host as its fleet's only voter.
-func isOnlyVoter(cfg *config.Config) bool {
-	enrolled, err := enrollment.ReadEnrolledFleet(cfg.DataDir)
-	return err == nil && enrolled != nil && enrolled.Alone(cfg.DataDir)
-}
-
-// printRejoinResult prints the state of the host's certificate, and which addresses responded.
-// env.Wording keeps the text of earlier releases for scripts, and gives a terminal the second one.
-func printRejoinResult(env *cmdenv.Env, r *enrollment.Rejoined) {
-	fmt.Fprintf(env.Out, "fleet  %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
-	state := env.Wording("its certificate is renewed when the voters have found each other",
-		"its certificate will be renewed once there is a quorum")
-	if r.Renewed {
-		state = env.Wording("has a certificate of today", "certificate renewed")
-	}
-	fmt.Fprintf(env.Out, "node        %s  %s  %s\n", display.EscapeCell(r.NodeName), r.Node, state)
-
-	for _, p := range r.Answered {
-		fmt.Fprintf(env.Out, env.Wording("answers     %s  %s\n", "reachable   %s  %s\n"), p.Address, p.Node)
-	}
-	for _, addr := range r.Silent {
-		fmt.Fprintf(env.Out, env.Wording("silent      %s  is asked again until a host of the fleet answers\n",
-			"unreachable %s  will be retried\n"), addr)
-	}
-	for _, warning := range r.Warnings {
 		env.WarningLines([]fleet.Warning{{Message: warning}})
 	}
 }

@@ -11,6 +11,8 @@ package cmdenv
 //	sort >file       sort is a consumer
 //	sort | sh        sort is a consumer, because sh runs its output
 //	sort <a >file    no consumer: sort does not inherit stdin
+//
+// The rules for individual programs are in inputprograms.go.
 
 import (
 	"cmp"
@@ -24,32 +26,11 @@ import (
 )
 
 var (
-	// stdinPath matches an argument that names stdin as a file, also as in if=/dev/stdin or @/dev/stdin.
-	stdinPath = OnFirstUse(`(^|[=@])(/dev/stdin|/dev/fd/0|/proc/self/fd/0)$`)
-
 	// shellEscape matches an escaped quote, dollar sign or backslash, and captures that character.
 	shellEscape = OnFirstUse(`\\(["'$\\])`)
 
 	// shellRunner matches the programs whose -c takes shell code.
 	shellRunner = OnFirstUse(`^((a|ba|da|k|z)?sh|su|runuser)$`)
-
-	// tarFromStdin matches arguments such as "xzf -" and "-C /srv -xz".
-	tarFromStdin = OnFirstUse(`^(-C \S+ )?-?[jJpvz]*x[jJpvz]*(f ?-( |$)| -f -( |$)|( -C \S+)?$)`)
-
-	// stdinInterpreter matches the programs that run their input if they have no operand.
-	stdinInterpreter = OnFirstUse(`^((a|ba|da|k|z)?sh|python[0-9.]*|perl|ruby)$`)
-
-	// shellMode matches shell options that do not affect where the script comes from, such as -eu.
-	shellMode = OnFirstUse(`^-[elux]+$`)
-
-	// shellStdinOption matches a shell's -s, with which it runs stdin even if it has operands.
-	shellStdinOption = OnFirstUse(`^-[elux]*s[elux]*$`)
-
-	// lineLoopOption matches the options with which perl and ruby apply their code to each line.
-	lineLoopOption = OnFirstUse(`^-[alw]*[np][alw]*[eE]$`)
-
-	// connectionOption matches the options of a database client that give it nothing to run.
-	connectionOption = OnFirstUse(`^(-[dDhpPuU]|--(database|dbname|host|password|port|user))`)
 )
 
 // Values for the parameter kept.
@@ -152,17 +133,26 @@ func (s *inputSearch) consumerIn(statement *syntax.Stmt, kept bool) string {
 	switch command := statement.Cmd.(type) {
 	case *syntax.BinaryCmd:
 		if command.Op == syntax.Pipe || command.Op == syntax.PipeAll {
-			// Only the left side inherits stdin. The right side decides what becomes of it.
-			left, right := command.X, command.Y
-			rightKeeps := keepsOutput(right, kept) || s.consumerIn(right, kept) != ""
-			return s.consumerIn(left, rightKeeps)
+			return s.pipeConsumer(command.X, command.Y, kept)
 		}
 	case *syntax.CallExpr:
-		if program := s.callConsumer(operator.Map(command.Args, argumentText), kept); program != "" {
+		words := operator.Map(command.Args, argumentText)
+		if program := s.callConsumer(words, kept); program != "" {
 			return program
 		}
 	}
+
+	// Search the nested commands, such as the body of a loop or a $(...) in an argument.
 	return s.firstConsumer(statement.Cmd, kept)
+}
+
+// pipeConsumer returns the first consumer in "left | right". Only left inherits stdin. Its output
+// is kept if that of right is, as in "cat | sort >file", or if right consumes it, as in "cat | sh".
+func (s *inputSearch) pipeConsumer(left, right *syntax.Stmt, kept bool) string {
+	if keepsOutput(right, kept) || s.consumerIn(right, kept) != "" {
+		return s.consumerIn(left, outputKept)
+	}
+	return s.consumerIn(left, outputPrinted)
 }
 
 // isExec reports whether a statement is "exec" without a program, which redirects the shell itself.
@@ -236,7 +226,7 @@ func (s *inputSearch) callConsumer(words []string, kept bool) string {
 	}
 
 	if program == "eval" {
-		// An empty word stands for an expansion, which must not vanish from the code.
+		// argumentText turns an expansion into an empty word, which must not vanish from the code.
 		code := operator.Map(args, func(arg string) string { return cmp.Or(arg, "$unknown") })
 		return s.scriptConsumer(strings.Join(code, " "), kept)
 	}
@@ -271,61 +261,4 @@ func shellCodeIn(args []string) (string, bool) {
 		afterOption = afterOption || codeOption().MatchString(arg)
 	}
 	return "", false
-}
-
-// consumesInput reports whether a program with these arguments would store or run its stdin.
-func consumesInput(program string, args []string, kept bool) bool {
-	hasPrefix := func(prefix string) bool {
-		return slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, prefix) })
-	}
-
-	// Assume that a program reads /dev/stdin if given that path, unless it only prints or inspects names.
-	if slices.ContainsFunc(args, stdinPath().MatchString) {
-		return !slices.Contains([]string{"echo", "printf", "ls", "readlink", "stat", "test", "["}, program)
-	}
-	if filter, ok := inputFilters[program]; ok {
-		return filter.consumes(args, kept)
-	}
-
-	switch program {
-	case "openssl":
-		return opensslReadsInput(args) && (kept || slices.Contains(args, "-out"))
-	case "tar":
-		return tarFromStdin().MatchString(strings.Join(args, " "))
-	case "read": // -u reads another descriptor, and -t has a timeout
-		return !hasPrefix("-u") && !hasPrefix("-t")
-	case "xargs": // -a reads a file instead
-		return !hasPrefix("-a") && !hasPrefix("--arg-file") && !hasPrefix("--version")
-	case "sponge", "tee":
-		return len(args) > 0 && !hasPrefix("--version") && !hasPrefix("--help")
-	case "dd":
-		readsStdin := !hasPrefix("if=") && !hasPrefix("count=0")
-		storesOutput := kept || hasPrefix("of=")
-		return readsStdin && storesOutput
-	case "crontab":
-		return len(args) == 0 || args[len(args)-1] == "-"
-	case "perl", "ruby":
-		// "perl -pe CODE" is a filter. In any other form, they are judged as interpreters below.
-		if len(args) == 2 && lineLoopOption().MatchString(args[0]) {
-			return kept
-		}
-	case "chpasswd", "iptables-restore":
-		return len(args) == 0
-	case "mysql", "mariadb", "psql":
-		// They run SQL from stdin, unless an option such as -e gives them something else to do.
-		// An empty argument is an expansion, which could be such an option.
-		isOtherOption := func(arg string) bool { return strings.HasPrefix(arg, "-") && !connectionOption().MatchString(arg) }
-		return !slices.ContainsFunc(args, isOtherOption) && !slices.Contains(args, "")
-	}
-
-	return stdinInterpreter().MatchString(program) && runsStdin(program, args)
-}
-
-// runsStdin reports whether an interpreter with these arguments reads its script from stdin.
-func runsStdin(program string, args []string) bool {
-	args = slices.DeleteFunc(slices.Clone(args), shellMode().MatchString)
-	if len(args) == 0 || args[0] == "-" {
-		return true
-	}
-	return strings.HasSuffix(program, "sh") && shellStdinOption().MatchString(args[0])
 }

@@ -162,21 +162,7 @@ func commandLs(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	ids := operator.Map(all.Commands, func(cmd ssm.Command) string { return cmd.CommandId })
-	t := display.NewTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT", "PERSON")
-	for _, cmd := range all.Commands {
-		t.Add(
-			cmd.CommandId,
-			display.Date(fleet.Instant(cmd.RequestedDateTime)),
-			cmd.Operator,
-			display.StatusText(cmd.Status, cmd.StatusDetails),
-			fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount),
-			strconv.Itoa(cmd.ErrorCount),
-			display.Truncate(run.Summary(cmd), 60),
-			cmd.Comment,
-			display.PersonCell(cmd.Person, cmd.Operator),
-		)
-	}
-	t.DropEmpty(1)
+	t := commandTable(all.Commands)
 
 	// Scripts read the comment up to the end of the line, so no column may follow it.
 	if !env.OutTTY && !opt.Operator.IsSet(c) {
@@ -192,6 +178,28 @@ func commandLs(env *cmdenv.Env, c *cli.Context) error {
 		env.Notes([]string{"older commands were not searched; narrow the list with --until, --operator or --document"})
 	}
 	return err
+}
+
+// commandTable lists commands. It omits the last column, PERSON, if no command has a value for it.
+func commandTable(commands []ssm.Command) *display.Table {
+	const summaryWidth = 60
+	const optionalColumns = 1
+
+	t := display.NewTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT", "PERSON")
+	for _, cmd := range commands {
+		t.Add(
+			cmd.CommandId,
+			display.Date(fleet.Instant(cmd.RequestedDateTime)),
+			cmd.Operator,
+			display.StatusText(cmd.Status, cmd.StatusDetails),
+			fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount),
+			strconv.Itoa(cmd.ErrorCount),
+			display.Truncate(run.Summary(cmd), summaryWidth),
+			cmd.Comment,
+			display.PersonCell(cmd.Person, cmd.Operator),
+		)
+	}
+	return t.DropEmpty(optionalColumns)
 }
 
 func commandShow(env *cmdenv.Env, c *cli.Context) error {

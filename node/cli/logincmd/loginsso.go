@@ -6,19 +6,15 @@ package logincmd
 // saved as a context, which is a named credential on this machine.
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
@@ -27,7 +23,6 @@ import (
 	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/bounded"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/logins"
 	"fleet/node/operator/providers"
@@ -188,12 +183,13 @@ func ssoTarget(env *cmdenv.Env, c *cli.Context, l *credentials.Login) (*credenti
 
 // chooseProvider returns the provider of --provider, or else the last one used, or the only one.
 func chooseProvider(c *cli.Context, guest *client.Guest, last string) (*fleet.ProviderOffer, error) {
-	offers, err := guest.Providers(c.Context, "")
+	const skipDiscovery = "" // the voters need not contact any provider to list them
+	offers, err := guest.Providers(c.Context, skipDiscovery)
 	if err != nil {
 		return nil, err
 	}
 	if !slices.ContainsFunc(offers, func(o fleet.ProviderOffer) bool { return o.Name == last }) {
-		last = ""
+		last = "" // the provider may have been removed since
 	}
 	named := strings.ToLower(strings.TrimSpace(opt.Provider.Get(c)))
 	return logins.Choose(offers, cmp.Or(named, last))
@@ -227,108 +223,6 @@ func loginInBrowser(ctx context.Context, env *cmdenv.Env, c *cli.Context, guest 
 		return nil, key, err
 	}
 	return &result.PlanLoginResult, key, nil
-}
-
-// loginWithPassword fills in and sends req. account supplies the default user name, and is
-// updated with the name that was used.
-func loginWithPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, offer *fleet.ProviderOffer, account *credentials.Account,
-	req logins.PasswordRequest) (_ *fleet.PlanLoginResult, key identity.PrivateKey, err error) {
-	req.User = opt.User.Get(c)
-	canPrompt := env.InTTY && !opt.PasswordStdin.Get(c)
-	if req.User == "" && canPrompt {
-		prompt := fmt.Sprintf("User at %s [%s]", offer.Name, account.User)
-		prompt = strings.TrimSuffix(prompt, " []") // there may be no default user
-		fmt.Fprint(env.Err, display.EscapeCell(prompt), ": ")
-		req.User, err = awaitInput(ctx, env, readLine)
-		if err != nil {
-			return nil, key, err
-		}
-	}
-	req.User = cmp.Or(strings.TrimSpace(req.User), account.User)
-	if req.User == "" {
-		return nil, key, cmdenv.Usagef("provider %s requires a user", offer.Name).WithHint("specify it with --user NAME")
-	}
-	account.User = req.User
-
-	// Check the console first, so that the user does not type a password that cannot be sent.
-	if _, err := logins.ProbeConsole(ctx, offer.ConsoleURL, offer.ConsoleCA); err != nil {
-		return nil, key, logins.Unreachable(offer, err)
-	}
-	req.Password, err = readDirectoryPassword(ctx, env, c, fmt.Sprintf("%s (sent to %s)", req.User, offer.ConsoleURL))
-	if err != nil {
-		return nil, key, err
-	}
-
-	if key, err = identity.GenerateKey(); err != nil {
-		return nil, key, err
-	}
-	public := key.Public()
-	req.PublicKey = public[:]
-	lease, err := logins.SendPassword(ctx, offer, &req)
-	return lease, key, err
-}
-
-// readDirectoryPassword reads a password from stdin, or asks for it without echo.
-func readDirectoryPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, whose string) (string, error) {
-	read := readLine
-	switch {
-	case env.InTTY:
-		fmt.Fprintf(env.Err, "Password of %s: ", display.EscapeCell(whose))
-		defer fmt.Fprintln(env.Err) // the user's Enter is not echoed
-		read = func(env *cmdenv.Env) (string, error) {
-			b, err := env.Password()
-			return string(b), err
-		}
-	case !opt.PasswordStdin.Get(c):
-		return "", cmdenv.Usagef("cannot ask for the password: stdin is not a terminal").WithHint("pass it on stdin with --password-stdin")
-	}
-
-	password, err := awaitInput(ctx, env, read)
-	if err != nil {
-		return "", err
-	}
-	if password == "" {
-		return "", cmdenv.Usagef("the password is empty")
-	}
-	return password, nil
-}
-
-// readLine returns the next line of stdin without its line ending.
-func readLine(env *cmdenv.Env) (string, error) {
-	line, err := bufio.NewReader(bounded.Reader(env.In, cmdenv.MaxTypedLine)).ReadString('\n')
-	switch {
-	case fleet.KindOf(err) == fleet.TooLarge:
-		return "", cmdenv.Usagef("the line on stdin exceeds %d bytes", cmdenv.MaxTypedLine)
-	case err != nil && !errors.Is(err, io.EOF):
-		return "", fmt.Errorf("read stdin: %w", err)
-	}
-	return strings.TrimSuffix(strings.TrimSuffix(line, "\n"), "\r"), nil
-}
-
-// awaitInput abandons a read when ctx ends, and then turns the terminal's echo back on.
-func awaitInput(ctx context.Context, env *cmdenv.Env, read func(*cmdenv.Env) (string, error)) (string, error) {
-	if f, ok := env.In.(*os.File); ok {
-		if state, err := term.GetState(int(f.Fd())); err == nil {
-			defer term.Restore(int(f.Fd()), state)
-		}
-	}
-
-	type input struct {
-		text string
-		err  error
-	}
-	done := make(chan input, 1)
-	go func() {
-		text, err := read(env)
-		done <- input{text, err}
-	}()
-
-	select {
-	case in := <-done:
-		return in.text, in.err
-	case <-ctx.Done():
-		return "", context.Cause(ctx)
-	}
 }
 
 // endLogin revokes the logins of a context, if the fleet can be reached, and deletes its key.
