@@ -6,10 +6,12 @@ package engine
 //
 // This file builds the list that each host receives: the active revisions that target it, and for
 // each one a job, which is the document and its parameters.
+//
+// To bind an association is to resolve that document and its parameters, with the permissions of
+// the association's owner. A stamp is the time of an entry in the replicated log.
 
 import (
 	"math"
-	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/hosttemplate"
@@ -26,7 +28,7 @@ type Catalog struct {
 	Active  []*Active // by name
 	Expires int64     // the stamp at which the first owner expires
 
-	PausedSince int64 // the catalog is stale once the state's value differs
+	PausedSince int64 // when all automation was paused, or 0; the catalog is stale once that changes
 	ListsHosts  bool  // a template lists hosts, so the catalog is also stale once any host changes
 
 	changed    int64 // the stamp of the latest change, by which hosts recognize a stale list
@@ -49,7 +51,7 @@ type Active struct {
 
 	bound      *bound                 // the resolved document and parameters; nil if Err is set, and for a runbook
 	groups     []hosttemplate.Group   // the hosts that its templates list
-	listsHosts bool                   // also set if they cannot be listed
+	listsHosts bool                   // its templates list hosts, or failed in the attempt
 	permitted  func(*fleet.Node) bool // nil if the owner has no permission on any host
 	job        []byte                 // nil if it depends on the host
 	votersOnly bool                   // hosts must not start a run themselves
@@ -58,7 +60,7 @@ type Active struct {
 	catchUpWith *state.Execution
 }
 
-// NewCatalog binds the associations. eligible is as in Input.
+// NewCatalog binds the associations. eligible has the hosts that store the log but do not vote.
 func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 	c := &Catalog{Expires: math.MaxInt64, PausedSince: v.PausedSince()}
 	for _, d := range v.DefinitionsOfType(fleet.AssociationType) {
@@ -76,6 +78,7 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 	return c
 }
 
+// addAssociation adds the active revision of d, if it has one. In either case, it advances c.changed.
 func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []fleet.NodeID) {
 	c.changed = max(c.changed, d.Versions[0].Stamp) // when it was removed, or re-created after a removal
 
@@ -94,18 +97,8 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 		return
 	}
 
-	held := holdsHosts(v, rollouts)
-	a.votersOnly = association.RunByVoters(a.Association) || held
-	if association.AllowsFirstRun(a.Association) && !held {
-		a.catchUpWith = rollouts.Active
-	}
-
-	if c.PausedSince != 0 || awaitsRolloutAfterPause(v, d, rollouts) {
-		a.Paused = true
-	}
-	if i := slices.IndexFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == fleet.PausedLabel }); i >= 0 {
-		a.PausedAt = d.Labels[i].Index
-	}
+	a.restrictToVoters(v, rollouts)
+	c.setPauseState(v, a, d, rollouts)
 
 	if r.owner != nil && r.owner.Until != 0 {
 		c.Expires = min(c.Expires, r.owner.Until)
@@ -116,6 +109,34 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 	}
 	c.ListsHosts = c.ListsHosts || a.listsHosts
 	c.Active = append(c.Active, a)
+}
+
+// restrictToVoters decides whether hosts must leave the start of a's runs to the voters. That depends
+// on the kind of association, but an interrupted or stopped rollout can also hold all hosts back.
+func (a *Active) restrictToVoters(v state.View, rollouts state.Rollouts) {
+	if holdsHosts(v, rollouts) {
+		a.votersOnly = true
+		return
+	}
+
+	a.votersOnly = association.RunByVoters(a.Association)
+	if association.AllowsFirstRun(a.Association) {
+		a.catchUpWith = rollouts.Active
+	}
+}
+
+// setPauseState applies a pause of all automation to a. If its definition d is paused itself, it
+// also records the log index of that pause.
+func (c *Catalog) setPauseState(v state.View, a *Active, d *fleet.Definition, rollouts state.Rollouts) {
+	if c.PausedSince != 0 || awaitsRolloutAfterPause(v, d, rollouts) {
+		a.Paused = true
+	}
+	for _, label := range d.Labels {
+		if label.Label == fleet.PausedLabel {
+			a.PausedAt = label.Index
+			break
+		}
+	}
 }
 
 // awaitsRolloutAfterPause reports whether an association was changed while automation was paused
@@ -141,7 +162,8 @@ func (c *Catalog) addRecordingPolicy(v state.View, d *fleet.Definition) {
 	c.recordings = append(c.recordings, recordingPolicy{assigned, content})
 }
 
-// Unused reports whether every host's list has the digest association.Unused.
+// Unused reports whether the fleet has no trace of any association or recording policy. Every host's
+// list then has the digest association.Unused.
 func (c *Catalog) Unused() bool { return c.changed == 0 }
 
 // bindActive binds the revision that r.e rolled out. It returns nil if this release cannot read it.
@@ -176,21 +198,27 @@ func (r *run) bindActive(settled int64) *Active {
 	}
 
 	task := &r.window.Tasks[0]
+	if err := r.bindJob(a, version, task); err != nil {
+		r.setActiveProblem(a, task, err)
+	}
+	return a
+}
+
+// bindJob sets the job of a, and the hosts on which its owner may run it.
+func (r *run) bindJob(a *Active, version *fleet.DefinitionVersion, task *fleet.WindowTask) error {
 	b, err := r.bindAsOwner(version, task)
 	if err != nil {
-		r.setActiveProblem(a, task, err)
-		return a
+		return err
 	}
 	if task.Runbook != "" { // the voters run a runbook, so hosts get no job
 		a.permitted = r.permittedHostFilter(b.need)
-		return a
+		return nil
 	}
 
 	a.groups, err = HostGroups(r.View, r.owner, b.document, b.req.Parameters)
 	if err != nil {
 		a.listsHosts = true // a change to the hosts may resolve the error
-		r.setActiveProblem(a, task, err)
-		return a
+		return err
 	}
 	a.listsHosts = a.groups != nil
 
@@ -199,11 +227,11 @@ func (r *run) bindActive(settled int64) *Active {
 
 	// Patch baselines differ between hosts, so Catalog.assign builds a job that needs them.
 	if !commandbuild.NeedsBaselines(b.req) {
-		job := association.Job{Document: b.content, Parameters: b.req.Parameters, RunAs: content.RunAs, Groups: a.groups}
+		job := association.Job{Document: b.content, Parameters: b.req.Parameters, RunAs: a.Association.RunAs, Groups: a.groups}
 		a.job = job.Encode()
 		a.Job = fleet.Sum(a.job)
 	}
-	return a
+	return nil
 }
 
 // setActiveProblem records why an association cannot run. It stays assigned to the owner's hosts, so
@@ -237,8 +265,12 @@ func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
 	}
 
 	return func(n *fleet.Node) bool {
-		targeted := slices.ContainsFunc(targets, func(matches func(*fleet.Node) bool) bool { return matches(n) })
-		return targeted && (a.permitted == nil || a.permitted(n))
+		for _, matches := range targets {
+			if matches(n) {
+				return a.permitted == nil || a.permitted(n)
+			}
+		}
+		return false
 	}
 }
 

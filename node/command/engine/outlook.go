@@ -19,7 +19,6 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/distributor"
-	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
 	"fleet/raftfsm"
@@ -34,7 +33,9 @@ type Part struct {
 	Secrets  []string  // that its hosts must be able to read
 	Packages []Package // that it installs or uninstalls
 
-	UnsafeCheck bool // it only checks a package, but an older host would change it
+	// UnsafeCheck is set if the command is a dry run for a package, which a host with an older
+	// release would run for real.
+	UnsafeCheck bool
 }
 
 // describeCommand sets the fields that follow from the part's command.
@@ -56,20 +57,8 @@ func (b *bound) packages() (all []Package) {
 		//nolint:errcheck // bind has reported it
 		steps, _ := document.StepsOf(b.document, b.req.Parameters, platform, document.ActionConfigurePackage)
 		for _, s := range steps {
-			input := func(name string) string {
-				text, _ := document.Spelled(s.Inputs[name]).(string)
-				return strings.TrimSpace(text)
-			}
-			p := Package{
-				Name:      document.NameOf(input("name")),
-				Version:   input("version"),
-				Uninstall: input("action") == "Uninstall",
-			}
-			if p.Version == distributor.Latest {
-				p.Version = ""
-			}
-
-			resolved := !strings.Contains(p.Name+p.Version, "{{")
+			p := packageOfInputs(s.Inputs)
+			resolved := !strings.Contains(p.Name+p.Version, "{{") // no placeholder is left
 			if resolved && !slices.Contains(all, p) {
 				all = append(all, p)
 			}
@@ -78,7 +67,26 @@ func (b *bound) packages() (all []Package) {
 	return all
 }
 
-// isUnsafeCheck reports whether a command needs document.PackageCheckNeedsUpgrade, which voters cannot add yet.
+// packageOfInputs returns the package that the inputs of a document's step name.
+func packageOfInputs(inputs map[string]any) Package {
+	input := func(name string) string {
+		text, _ := document.Spelled(inputs[name]).(string)
+		return strings.TrimSpace(text)
+	}
+	p := Package{
+		Name:      document.NameOf(input("name")),
+		Version:   input("version"),
+		Uninstall: input("action") == "Uninstall",
+	}
+	if p.Version == distributor.Latest {
+		p.Version = ""
+	}
+	return p
+}
+
+// isUnsafeCheck reports whether an older host would mistake a package's dry run for a real one. The
+// parameter document.PackageCheckNeedsUpgrade prevents that, but voters add it only once all of them
+// support entry.PackageCheckLevel.
 func (r *run) isUnsafeCheck(b *bound) bool {
 	if r.Features() >= entry.PackageCheckLevel || !b.document.MayRun(document.ActionConfigurePackage) {
 		return false
@@ -108,9 +116,6 @@ type StepError struct{ error }
 
 // Unwrap returns the underlying error.
 func (e StepError) Unwrap() error { return e.error }
-
-// maxOutlookRunbooks limits how many nested runbooks one outlook examines.
-const maxOutlookRunbooks = 100
 
 // outlook collects the parts and the first problem of one definition.
 type outlook struct {
@@ -157,7 +162,7 @@ func (o *outlook) examine(v state.View, version *fleet.DefinitionVersion, in Inp
 		}
 	default: // a runbook, which no task or step starts here
 		o.problem = RunbookProblem(v, d.Name, version, in.Stamp)
-		o.addRunbook(r, d.Name, version, nil, "")
+		o.addRunbook(r, d.Name, version, runbookCaller{})
 	}
 
 	for _, task := range r.tasks() {
@@ -215,204 +220,7 @@ func (o *outlook) addRunbookTask(r *run, task *fleet.WindowTask, partName string
 	}
 
 	start := &runbook.Child{Parameters: runbook.Given(task.Parameters, fleet.FromPerson), TargetParameter: task.TargetParameter}
-	return o.addRunbook(r, name, version, start, " of "+partName)
-}
-
-// addRunbook adds the steps whose inputs are known before the run. If a task or step starts the
-// runbook, start has its inputs, and suffix names it. Otherwise both are empty. It returns the
-// secrets of the steps that run on the host in start.TargetParameter.
-func (o *outlook) addRunbook(
-	parent *run, name string, version *fleet.DefinitionVersion, start *runbook.Child, suffix string,
-) (secrets []string) {
-	book, err := Runbook(parent.View, version)
-	if err != nil || parent.owner == nil {
-		return nil
-	}
-	recursive := slices.Contains(o.callers, version)
-	if recursive || len(o.called) == maxOutlookRunbooks {
-		return nil
-	}
-
-	if start != nil {
-		o.called = append(o.called, Called{name, version})
-	} else if len(book.Triggers) > 0 {
-		o.author = authorOf(parent.View, version)
-	}
-	o.callers = append(o.callers, version)
-	defer func() { o.callers = o.callers[:len(o.callers)-1] }()
-
-	r := &run{
-		View:   parent.View,
-		in:     parent.in,
-		owner:  parent.owner,
-		book:   book,
-		source: version,
-		e:      fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}},
-	}
-	for _, s := range book.Steps {
-		if !s.Unreachable {
-			secrets = append(secrets, o.addStep(r, s, start, suffix)...)
-		}
-	}
-	return secrets
-}
-
-// addStep adds one step of r's runbook. The other arguments and the result are those of addRunbook.
-func (o *outlook) addStep(r *run, s *runbook.Step, start *runbook.Child, suffix string) (secrets []string) {
-	step := &stepOutlook{
-		outlook: o,
-		run:     r,
-		step:    s,
-		inputs:  expectedInputs{book: r.book, start: start, inWindow: o.of.Type == fleet.WindowType},
-	}
-
-	// An approval step has no hosts, but needs enough approvers.
-	approvers := s.Approvers(func(name string) (runbook.Value, error) { return expectedValue(r.book, start, name) })
-	if approvers != nil {
-		step.noteProblem(ApproversProblem(r.View, approvers, o.author, r.in.Stamp))
-		return nil
-	}
-
-	part := Part{Name: "step " + s.Name + suffix}
-	need := anyCommand
-	var command *bound // nil if it depends on the run
-	switch {
-	case s.SendsCommand():
-		command = step.bindCommand()
-		if command != nil {
-			need = command.need
-			part.describeCommand(r, command)
-		}
-	case s.Action == runbook.ActionRunbook:
-		part.Secrets = step.addChildRunbook(part.Name)
-	default:
-		return nil
-	}
-
-	// A step whose hosts come from the target parameter runs on the hosts of its caller, so those
-	// need its secrets. To detect that, watch which names are read to evaluate the hosts.
-	hostScope := func(name string) (runbook.Value, error) {
-		if start != nil && name == start.TargetParameter {
-			secrets = append(secrets, part.Secrets...)
-		}
-		return step.inputs.scope(name)
-	}
-
-	target, err := r.targetOf(s, hostScope)
-	step.noteProblem(err)
-	if err == nil && target != nil {
-		part.Reach = r.reach(o.of, []fleet.WindowTarget{*target}, need)
-		o.parts = append(o.parts, part)
-	}
-
-	o.exposeStep(r, s, command, part.Reach, step.inputs.scope)
-	return secrets
-}
-
-// stepOutlook examines one step of a runbook for an outlook.
-type stepOutlook struct {
-	outlook *outlook
-	run     *run
-	step    *runbook.Step
-	inputs  expectedInputs
-}
-
-// noteProblem keeps err if it is the outlook's first problem and the run would get it too. That
-// depends on the values read since the last call, so call it after each evaluation, even with nil.
-func (s *stepOutlook) noteProblem(err error) {
-	if err != nil && s.outlook.problem == nil && s.inputs.isCertainError(err) {
-		s.outlook.problem = StepError{fmt.Errorf("step %s of runbook %s: %w", s.step.Name, s.run.e.Name, err)}
-	}
-	s.inputs.reset()
-}
-
-// bindCommand returns the step's command, or nil if it cannot be bound before the run.
-func (s *stepOutlook) bindCommand() *bound {
-	s.noteProblem(policy.Of(s.run.owner).Check(anyCommand))
-
-	_, command, err := s.run.bindStep(s.step, s.inputs.scope)
-	s.noteProblem(err)
-	if err != nil {
-		return nil
-	}
-	return command
-}
-
-// addChildRunbook adds the runbook that the step starts, and returns the secrets that the step's hosts need.
-func (s *stepOutlook) addChildRunbook(partName string) (secrets []string) {
-	child, err := s.step.Child(s.inputs.scope)
-	s.noteProblem(err)
-	if err != nil {
-		return nil
-	}
-	s.outlook.exposeRunbook(s.run, child.Runbook, s.run.book.FollowDocuments)
-
-	name, version, err := s.run.childRunbook(child.Runbook)
-	s.noteProblem(err)
-	if err != nil {
-		return nil
-	}
-	return s.outlook.addRunbook(s.run, name, version, child, " of "+partName)
-}
-
-// expectedInputs evaluates the inputs of a step before the run, and tracks what they refer to.
-type expectedInputs struct {
-	book     *runbook.Runbook
-	start    *runbook.Child // not nil if inWindow is set
-	inWindow bool
-
-	referenced bool // a value was read since the last reset
-	guessed    bool // one of those values is not a literal that the window supplies
-}
-
-// scope is a runbook.Scope of the expected values.
-func (in *expectedInputs) scope(name string) (runbook.Value, error) {
-	value, err := expectedValue(in.book, in.start, name)
-	in.referenced = true
-
-	supplied := in.inWindow && in.start.Parameters[name].Data != nil
-	isTemplate := supplied && strings.Contains(fmt.Sprint(value.Data), "{{")
-	if !supplied || isTemplate {
-		in.guessed = true
-	}
-	return value, err
-}
-
-// isCertainError reports whether to expect err in the run too. Other errors may be due to a value that
-// the run gets later. A denial is always reported. A missing host or document is reported unless its
-// name was a guess, and any other error only if the step read no values at all.
-func (in *expectedInputs) isCertainError(err error) bool {
-	switch fleet.KindOf(err) {
-	case fleet.Denied:
-		return true
-	case fleet.NotFound:
-		return !in.guessed
-	}
-	return !in.referenced
-}
-
-func (in *expectedInputs) reset() {
-	in.referenced = false
-	in.guessed = false
-}
-
-// expectedValue returns the value that a parameter has in every unattended run, or errLater if that
-// varies. start has the inputs from the calling task or step, and is nil if there is none.
-func expectedValue(book *runbook.Runbook, start *runbook.Child, name string) (runbook.Value, error) {
-	var varies bool
-	if start == nil {
-		varies = slices.ContainsFunc(book.Triggers, func(t runbook.Trigger) bool { return t.Parameters[name] != nil })
-	} else {
-		if value, given := start.Parameters[name]; given {
-			return value, nil
-		}
-		varies = name == start.TargetParameter || len(start.Each) > 0
-	}
-
-	if value := book.Parameters[name].Default; value != nil && !varies {
-		return runbook.Value{Data: value}, nil
-	}
-	return runbook.Value{}, errLater
+	return o.addRunbook(r, name, version, runbookCaller{inputs: start, nameSuffix: " of " + partName})
 }
 
 // ApproversProblem returns an error if fewer approvers exist than a request requires. The

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -83,8 +82,8 @@ func Parameter(c *fleet.Command, name string) []string {
 	return values[name]
 }
 
-// sources returns the hosts that a task's Like or Via field selects, sorted by name.
-func (r *run) sources(field string, t *fleet.WindowTarget) ([]*fleet.Node, error) {
+// sourceHosts returns the hosts that a task's Like or Via field selects, sorted by name.
+func (r *run) sourceHosts(field string, t *fleet.WindowTarget) ([]*fleet.Node, error) {
 	read := policy.Request{Operation: policy.ReadHosts}
 	readable := r.permittedHostFilter(read)
 	hosts := r.selectHosts([]fleet.WindowTarget{*t}, read)
@@ -111,7 +110,7 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 	maps.Copy(resolved.Parameters, task.Parameters)
 
 	if task.Via != nil {
-		peers, err := r.sources("Via", task.Via)
+		peers, err := r.sourceHosts("Via", task.Via)
 		if err != nil {
 			return nil, err
 		}
@@ -126,7 +125,7 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 	if task.Like == nil {
 		return &resolved, nil
 	}
-	references, err := r.sources("Like", task.Like)
+	references, err := r.sourceHosts("Like", task.Like)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +136,7 @@ func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
 // likeVersions returns the value of the Like parameter for the next step of a task.
 func (r *run) likeVersions(task string, references []*fleet.Node) ([]string, error) {
 	if r.in.Like == nil {
-		return []string{"sample"}, nil // validating only
+		return []string{"sample"}, nil // the task is only being validated, so any value will do
 	}
 
 	// The remaining hosts get the versions that the canaries tested.
@@ -183,7 +182,7 @@ func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
 // checkPatchInputs checks the account and the parameters of a patch task. task.Parameters has those
 // that the user wrote, and resolved has those of the resulting command.
 func checkPatchInputs(task *fleet.WindowTask, resolved map[string][]string) error {
-	only := strings.Join(resolved["InstallOverrideList"], "")
+	only := strings.Join(resolved["InstallOverrideList"], "") // SSM's name for Only
 
 	// An entry of Like has four lines: its format version, platform, hosts and packages.
 	lacksVersions := func(entry string) bool { return strings.Count(entry, "\n") < 3 }
@@ -211,137 +210,4 @@ func checkPatchInputs(task *fleet.WindowTask, resolved map[string][]string) erro
 
 func errInvalidField(field, format string, args ...any) error {
 	return window.InField(field, fleet.Errorf(fleet.Invalid, format, args...))
-}
-
-// noteIncompletePatching updates the last step of a patch installation with any work that its successful
-// hosts left incomplete.
-func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
-	stepsFollow := last.Canaries || last.More
-	if r.Features() < entry.PatchLevel || !last.Installs || stepsFollow {
-		return
-	}
-	gaps := r.patchGapsOf(last.Task)
-
-	reasons := []string{last.Reason}
-	passed := last.Status == fleet.ExecutionSuccess || last.Status == fleet.ExecutionIncomplete
-	if passed && len(gaps.unmatched) > 0 {
-		last.Status = fleet.ExecutionFailed
-		reasons = append(reasons, "--only "+strings.Join(gaps.unmatched, ",")+fleet.ReasonUnmatched)
-	}
-	if n := gaps.incomplete; n > 0 {
-		reasons = append(reasons, fmt.Sprintf("%d not fully patched (fixes are missing, or a reboot or restart is due)", n))
-	}
-	if n := gaps.risks; n > 0 {
-		reasons = append(reasons, fmt.Sprintf("warning: %d patched while another cluster member was down", n))
-	}
-	joined := strings.TrimPrefix(strings.Join(reasons, "; "), "; ") // the first reason may be empty
-	last.Reason = truncateReason(joined)
-}
-
-// patchGaps sums up the caveats of all steps of a patch installation.
-type patchGaps struct {
-	unmatched  []string // patterns that matched nothing on any successful host
-	incomplete int      // successful hosts that are not fully patched
-	risks      int      // hosts that were patched while another cluster member was down
-}
-
-func (r *run) patchGapsOf(task string) (gaps patchGaps) {
-	firstHost := true
-	for _, step := range r.e.Steps {
-		if step.Task != task {
-			continue
-		}
-		gaps.risks += len(r.Conditions(state.InvocationKey(state.PatchRiskPrefix, step.Command, "")))
-
-		for _, row := range r.Invocations(step.Command) {
-			if row.State != fleet.Success {
-				continue
-			}
-			remark := r.remarkOf(row.Reason)
-			if remark.Left != "" {
-				gaps.incomplete++
-			}
-
-			// Keep the intersection of the hosts' lists.
-			if firstHost {
-				gaps.unmatched = slices.Clone(remark.Unmatched)
-				firstHost = false
-			}
-			gaps.unmatched = slices.DeleteFunc(gaps.unmatched, func(pattern string) bool {
-				return !slices.Contains(remark.Unmatched, pattern)
-			})
-		}
-	}
-	return gaps
-}
-
-func (r *run) remarkOf(reason string) fleet.PatchRemark {
-	if r.Features() < entry.RemarkLevel {
-		return fleet.ParseLevel6PatchRemark(reason)
-	}
-	return fleet.ParsePatchRemark(reason)
-}
-
-// mayInstallPatches reports whether an execution can have tasks that install patches.
-func mayInstallPatches(e *state.Execution) bool {
-	switch e.Type {
-	case fleet.WindowType, fleet.RolloutType:
-		return true
-	case fleet.AssociationType:
-		// An association's rollout can pass (be activated) without a command, as when it waits for its
-		// schedule. It then was not meant to install anything.
-		sentInstall := len(e.Steps) > 0 && e.Steps[0].Installs
-		return sentInstall || !e.Activated
-	}
-	return false
-}
-
-// InstallTasks returns the tasks of a window run or rollout that install patches, and a
-// function that lists a task's hosts that were not sent a command. The function uses the
-// current labels.
-func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, unsent func(*fleet.WindowTask) []*fleet.Node) {
-	if !mayInstallPatches(e) {
-		return nil, nil
-	}
-
-	r := &run{View: v, e: e.Execution, in: Input{Stamp: e.Stamp}}
-	r.load()
-	tasks = slices.DeleteFunc(r.tasks(), func(t fleet.WindowTask) bool {
-		last := r.lastStep(t.Name)
-		declared := t.Patch == fleet.PatchInstall || r.isAssociationInstall()
-		recorded := last != nil && last.Installs
-		return !declared && !recorded
-	})
-
-	return tasks, func(t *fleet.WindowTask) []*fleet.Node {
-		last := r.lastStep(t.Name)
-		sentToAll := last != nil && last.Command != "" && !leavesHosts(last)
-		if sentToAll {
-			return nil
-		}
-		joinedAfterRun := func(n *fleet.Node) bool { return !e.Open() && n.Enrolled > e.Stamp }
-		return slices.DeleteFunc(r.untargetedHosts(t, partialPermission(t)), joinedAfterRun)
-	}
-}
-
-// PatchOutcome returns the outcome of a row of an installation, as in fleet.PatchRunHost.
-func PatchOutcome(row *fleet.Invocation) string {
-	switch outcomeOf(row) {
-	case running:
-		if !row.State.Holds() {
-			return fleet.PatchWaiting
-		}
-		return fleet.PatchRunning
-	case succeeded:
-		if fleet.ParsePatchRemark(row.Reason).Left != "" {
-			return fleet.PatchIncomplete
-		}
-		return fleet.PatchSuccess
-	case notStarted:
-		return fleet.PatchNotStarted
-	case offline:
-		return fleet.PatchOffline
-	default:
-		return fleet.PatchFailed
-	}
 }

@@ -4,6 +4,9 @@ package engine
 // definition that it uses changes, the voters first try the new revision in a rollout, which runs
 // like a maintenance window with one task. If the rollout passes, the revision is activated.
 // Otherwise hosts keep applying the previous one. ssmmode.go has the exceptions for fleet.ModeSSM.
+//
+// This file decides when a rollout starts. r.e is its record, and a use (fleet.ExecutionUse) is the
+// version of a document, parameter or package that it read. Canaries are the hosts that run first.
 
 import (
 	"cmp"
@@ -29,9 +32,6 @@ var ErrWaiting error = fleet.Errorf(fleet.Unavailable, fleet.ReasonNoCanary+" or
 var ErrPaused error = fleet.Errorf(fleet.Conflict, `automation is paused after a restore, until "fleet backup resume"`)
 
 var errInterrupted error = fleet.Errorf(fleet.Conflict, "the association was paused, or its owner lost their permissions")
-
-// maxUses keeps a record within entry.MaxRecord.
-const maxUses = 16 << 10 // bytes
 
 // maxAttempts limits the rollouts of one revision whose canaries are unreachable.
 const maxAttempts = 3
@@ -75,49 +75,7 @@ func lostCanaries(v state.View, last *state.Execution) bool {
 	return attempts < maxAttempts
 }
 
-// changedUse returns a reference that now resolves to a different version, or nil.
-func changedUse(v state.View, uses []fleet.ExecutionUse) *fleet.ExecutionUse {
-	for i, u := range uses {
-		if useChanged(v, u) {
-			return &uses[i]
-		}
-	}
-	return nil
-}
-
-func useChanged(v state.View, use fleet.ExecutionUse) bool {
-	if use.Type == fleet.PackageType {
-		return hasNewDefault(v, use)
-	}
-	current, err := v.FindVersion(use.Type, use.Name, use.Selector)
-	return err != nil || !use.Is(current)
-}
-
-// findVersion resolves a reference to a definition version. If r.pins is set, it finds only
-// pinned versions. Otherwise it records the version in r.uses.
-func (r *run) findVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
-	same := func(u fleet.ExecutionUse) bool { return u.Type == typ && u.Name == name && u.Selector == selector }
-	if r.pins == nil {
-		v, err := r.allowedVersion(typ, name, selector)
-		if err == nil && !slices.ContainsFunc(r.uses, same) {
-			r.uses = append(r.uses, fleet.ExecutionUse{Type: typ, Name: name, Selector: selector, Version: v.N, Stamp: v.Stamp})
-		}
-		return v, err
-	}
-
-	if i := slices.IndexFunc(r.pins, same); i >= 0 {
-		// Compare the stamp too, because a version number can be reused after a removal.
-		pin := r.pins[i]
-		v, err := r.FindVersion(typ, name, fmt.Sprint(pin.Version))
-		if err == nil && v.Stamp == pin.Stamp {
-			return v, nil
-		}
-	}
-	return nil, fleet.Errorf(fleet.NotFound, "the version of %s %s that was rolled out no longer exists",
-		state.DefinitionNoun(typ), name)
-}
-
-// loadAssociation reads the task of a rollout, and determines whether it may continue.
+// loadAssociation reads the task of a rollout. If the rollout must not continue, it sets r.broken.
 func (r *run) loadAssociation(content []byte) {
 	a, err := association.Parse(content)
 	if err != nil {
@@ -160,7 +118,7 @@ func (r *run) startRolloutIfDue() (bool, error) {
 	r.bindVersion(r.Newest(r.e.Type, name))
 	r.load()
 
-	// The ID depends on the revision, which beginRollout computes.
+	// The ID depends on the revision, which beginRollout computes. It is set even after an error.
 	err := r.beginRollout()
 	r.e.ID = r.Rollouts(name).NextID(r.Fleet().ID, name, r.e.Revision)
 	return true, err
@@ -178,36 +136,55 @@ func (r *run) beginRollout() error {
 	if err != nil {
 		return err
 	}
-	if task.Runbook == "" {
-		r.usePackages(b)
-	}
-
-	// Changing a recorded use starts a rollout. Editing a baseline must not start a patch
-	// installation, so that records no uses, and reads the current baseline each time.
-	if b.installs {
-		r.uses = nil
-	}
-	slices.SortFunc(r.uses, func(a, b fleet.ExecutionUse) int {
-		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Selector, b.Selector))
-	})
-	uses := wire.MustMarshal(r.uses)
-	if err := checkUses(uses); err != nil {
+	encodedUses := r.finalizeUses(task, b)
+	if err := checkUses(encodedUses); err != nil {
 		return err
 	}
 
-	status, skipReason, err := r.rolloutSkipped(task, b)
+	status, skipReason, err := r.reasonToSkipRollout(task, b)
 	if err != nil {
 		return err
 	}
 
+	r.recordRolloutStart(b, encodedUses)
+	if skipReason != "" {
+		r.noteLeftOut(r.association.Targets, b.need) // the hosts that the owner's roles do not cover
+		r.setFinalStatus(r.withLeftOut(status, skipReason))
+		r.e.Activated = r.passesWithoutRunning(status)
+	}
+	return nil
+}
+
+// finalizeUses makes r.uses the sorted list of the definitions whose change must start another
+// rollout, and returns its encoding.
+func (r *run) finalizeUses(task *fleet.WindowTask, b *bound) []byte {
+	if task.Runbook == "" {
+		r.usePackages(b)
+	}
+
+	// Editing a baseline must not start a patch installation. So an installation records no uses,
+	// and reads the current baseline each time.
+	if b.installs {
+		r.uses = nil
+	}
+
+	slices.SortFunc(r.uses, func(x, y fleet.ExecutionUse) int {
+		return cmp.Or(cmp.Compare(x.Type, y.Type), cmp.Compare(x.Name, y.Name), cmp.Compare(x.Selector, y.Selector))
+	})
+	return wire.MustMarshal(r.uses)
+}
+
+// recordRolloutStart sets the revision, status and times in the record of a new rollout.
+func (r *run) recordRolloutStart(b *bound, encodedUses []byte) {
 	if last := r.Rollouts(r.e.Name).Last; last != nil && last.Source == r.e.Source {
 		r.e.Due = max(r.e.Due, last.Due+1) // Due orders a version's rollouts, even if clocks are set back
 	}
 
 	// The revision identifies the version together with the definitions that it uses.
+	const revisionDigits = 32
 	version := r.SourceOf(&r.e)
-	revision := fleet.Sum(fmt.Appendf(uses, "%d %s", version.Stamp, version.Content))
-	r.e.Revision = revision.String()[:32]
+	revision := fleet.Sum(fmt.Appendf(encodedUses, "%d %s", version.Stamp, version.Content))
+	r.e.Revision = revision.String()[:revisionDigits]
 	r.e.Uses = r.uses
 
 	r.e.Status = fleet.ExecutionInProgress
@@ -216,13 +193,6 @@ func (r *run) beginRollout() error {
 	if b.installs {
 		r.e.StartBy = r.e.Due + int64(association.InstallTime)
 	}
-
-	if skipReason != "" {
-		r.noteLeftOut(r.association.Targets, b.need)
-		r.setFinalStatus(r.withLeftOut(status, skipReason))
-		r.e.Activated = r.passesWithoutRunning(status)
-	}
-	return nil
 }
 
 // passesWithoutRunning reports whether a rollout that ends without a command activates its revision.
@@ -231,28 +201,30 @@ func (r *run) passesWithoutRunning(status fleet.ExecutionStatus) bool {
 		return status == fleet.ExecutionSuccess
 	}
 
-	// A freeze skipped it. Without a schedule nothing makes up for that, so it must not look as if it had passed.
+	// A change freeze skipped the rollout. An association that runs only once has no later run to
+	// make up for that, so it must not look as if it had passed.
 	if r.followsSSM() && r.association.Schedule == fleet.ScheduleOnce {
 		return false
 	}
-	return r.e.Scheduled()
+	return r.e.Scheduled() // false if an operator requested the rollout
 }
 
-// rolloutSkipped returns the status and reason of a rollout that ends without a command. The reason
+// reasonToSkipRollout returns the status and reason of a rollout that ends without a command. The reason
 // is empty if it can start, and an error means that it must not be recorded as started.
-func (r *run) rolloutSkipped(task *fleet.WindowTask, b *bound) (_ fleet.ExecutionStatus, reason string, _ error) {
+func (r *run) reasonToSkipRollout(task *fleet.WindowTask, b *bound) (_ fleet.ExecutionStatus, reason string, _ error) {
 	hosts := r.untargetedHosts(task, b.need)
-	obstacle, why := r.startObstacle()
+	blockedStatus, blockedReason := r.startObstacle()
 	canaries, canaryErr := r.canaries(task, hosts, b.installs) // matters only if the rollout is not skipped
 	isOffline := func(n *fleet.Node) bool { return r.in.Offline(n.ID) }
+	startedByChange := r.e.Scheduled() && !r.onSchedule // by neither an operator nor the schedule
 
 	switch {
 	case len(hosts) == 0 && !association.IsTargetless(r.association):
 		return fleet.ExecutionSuccess, "no hosts match yet", nil
-	case r.association.ApplyOnlyAtCronInterval && r.e.Scheduled() && !r.onSchedule:
+	case r.association.ApplyOnlyAtCronInterval && startedByChange:
 		return fleet.ExecutionSuccess, "hosts apply it at the next scheduled time", nil
-	case obstacle != "":
-		return obstacle, why, nil
+	case blockedStatus != "":
+		return blockedStatus, blockedReason, nil
 	case errors.Is(canaryErr, errNoCanary):
 		return "", "", ErrWaiting
 	case slices.ContainsFunc(canaries, isOffline): // an offline voter is not replaced by another canary
@@ -263,16 +235,9 @@ func (r *run) rolloutSkipped(task *fleet.WindowTask, b *bound) (_ fleet.Executio
 	return "", "", nil
 }
 
-func checkUses(encoded []byte) error {
-	if len(encoded) > maxUses {
-		return fleet.Errorf(fleet.TooLarge,
-			"the names of the documents and parameters that it uses total %d bytes; the limit is %d", len(encoded), maxUses)
-	}
-	return nil
-}
-
-// rolloutHosts limits the hosts of a step to what one command can name below entry.RoundLevel,
-// keeping the canaries. The others apply the revision when it is active.
+// rolloutHosts returns as many of a step's hosts as one command can name. Below entry.RoundLevel, the
+// voters cannot split them over several commands. The first step always keeps its canaries. The hosts
+// that are left out apply the revision once it is active.
 func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node, first bool) []*fleet.Node {
 	var canaries []*fleet.Node
 	if first {
@@ -296,52 +261,6 @@ func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node
 		}
 	}
 	return kept
-}
-
-// activate decides whether a rollout that ran to its end has passed.
-func (r *run) activate() {
-	task := &r.window.Tasks[0]
-	hasCanaries := task.Canary > 0 || task.CanaryHosts != nil
-
-	switch {
-	case r.followsSSM():
-		r.e.Activated = true
-	case r.e.Status == fleet.ExecutionIncomplete && r.e.Steps[0].Counts.Offline > 0 && hasCanaries:
-		// All hosts were canaries, and one is reported unreachable. Only the leader vouches for that
-		// report, so it must not let the revision pass.
-		r.e.Status = fleet.ExecutionFailed
-		r.e.Reason = "a canary was unreachable"
-	case r.e.Status == fleet.ExecutionSuccess, r.e.Status == fleet.ExecutionIncomplete:
-		r.e.Activated = true
-	default:
-		r.activateIfTolerated(hasCanaries)
-	}
-}
-
-// activateIfTolerated passes an unsuccessful rollout if every host was started, no canary failed,
-// and the failures are within MaxErrors.
-func (r *run) activateIfTolerated(hasCanaries bool) {
-	rounds := r.tally(association.TaskName)
-	if rounds.hosts == 0 || rounds.status != fleet.ExecutionFailed {
-		return // it did not get past its canaries, or was canceled or cut off
-	}
-	if rounds.reason != "" {
-		return // more went wrong than ordinary failures, such as a forged result
-	}
-
-	// If no step followed the first, all hosts were canaries.
-	onlyCanaries := hasCanaries && r.lastStep(association.TaskName) == &r.e.Steps[0]
-	switch {
-	case rounds.cancelled > 0:
-		r.e.Reason = "its command was cancelled"
-	case onlyCanaries:
-		r.e.Reason = "a canary did not succeed"
-	case rounds.failed > rounds.allowedFailures(rounds.hosts):
-		r.e.Reason = rounds.exceededReason()
-	case !rounds.unstarted:
-		r.e.Activated = true
-		r.e.Reason = "the failures are within MaxErrors " + rounds.maxErrors
-	}
 }
 
 // CheckAssociation is Check for a valid association.

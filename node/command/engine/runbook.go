@@ -8,14 +8,9 @@ package engine
 // command or makes one change (an effect); all other steps that can end at once are part of the
 // same record.
 //
-// Stopping a run interrupts its current step, and continues at that step's onCancel, if any. Two
-// kinds of step survive a stop, unless it is forced:
-//   - A step that the runbook marks as Cleanup. It is recorded as Protected, and the stop waits for it.
-//   - A step that starts after the stop. It is recorded as Cleanup and, unless it is also
-//     protected, must end within cleanupTime.
-//
-// Run.Stopping is the time at which a stop took effect, or 0. A halted run, such as one whose owner
-// was removed, starts no further step at all.
+// r.e.Run has the run's progress, such as the name of the next step. Run.Stopping is the time at
+// which a stop took effect, or 0. A stopped run still cleans up; see runbookstop.go. A halted run,
+// such as one whose owner was removed, starts no further step at all.
 
 import (
 	"cmp"
@@ -27,8 +22,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/runbook"
-	"fleet/raftfsm/entry"
-	"fleet/raftfsm/state"
 )
 
 const (
@@ -70,109 +63,10 @@ func (r *run) advanceRunbook() {
 // record has its command or effect, or must be derived again later.
 func (r *run) recordHasRoom() bool { return r.command == nil && r.effect == nil && r.retry == nil }
 
-// startsStopping reports whether a stop takes effect now.
-func (r *run) startsStopping() bool {
-	if r.e.Run.Stopping != 0 {
-		return false
-	}
-	mustStop := stopReason(r.View, &r.e) != "" || r.mustStopForStarter()
-	return mustStop && !r.atCleanupStep()
-}
-
 // openStep returns the index of the step that is running, if there is one. Loops do not count.
 func (r *run) openStep() (i int, open bool) {
 	i = len(r.e.Steps) - 1
 	return i, i >= 0 && !r.e.Steps[i].Status.Final() && !isLoop(&r.e.Steps[i])
-}
-
-func isLoop(step *fleet.ExecutionStep) bool { return "aws:"+step.Action == runbook.ActionLoop }
-
-// stopReason describes why an execution was stopped, or returns "" if it was not. A child run
-// does not wait for its parent's record of a stop, which a leader could withhold. Like a host,
-// a child run that has started finishes even if its window is stopped.
-func stopReason(v state.View, e *fleet.Execution) string {
-	by := v.StoppedBy(e.ID)
-	if v.ForceStopped(e.ID) {
-		return "stopped by " + string(by) + " without cleanup"
-	}
-	if by != "" {
-		return "stopped by " + string(by)
-	}
-
-	parent := v.Execution(e.Parent())
-	if parent == nil {
-		return ""
-	}
-	if stopsWithParent(v, e, parent) {
-		return "run " + parent.ID[:8] + ", which started it, was stopped"
-	}
-	if parent.Steps[e.Run.Step].Cancelled {
-		return "the step of run " + parent.ID[:8] + " that started it timed out"
-	}
-	return ""
-}
-
-// stopsWithParent reports whether the parent of a child run was stopped, and the stop extends to the child.
-func stopsWithParent(v state.View, child *fleet.Execution, parent *state.Execution) bool {
-	if child.Run.Step >= len(parent.Steps) {
-		return true // possible only in a forged snapshot
-	}
-	parentIsRunbook := parent.Run != nil
-	if !parentIsRunbook || stopReason(v, &parent.Execution) == "" {
-		return false
-	}
-	return !parent.Steps[child.Run.Step].SurvivesStop() || isForceStopped(v, child)
-}
-
-// mustStopForStarter reports whether a run stops because its starter has expired or logged out. Unlike a
-// stop by an operator, it lets a command or child run finish first.
-func (r *run) mustStopForStarter() bool {
-	if !r.outlivedStarter() {
-		return false
-	}
-	if i, open := r.openStep(); open {
-		return r.e.Steps[i].Command == "" && r.e.Steps[i].Children == nil
-	}
-	return r.e.Run.Next != "" // a run without another step ends normally
-}
-
-// outlivedStarter reports whether the run's operator has expired or logged out, so that it may
-// only clean up (state.CleanupGrace). It is false for a run that an ancestor's cleanup step started.
-func (r *run) outlivedStarter() bool {
-	if r.broken != nil || r.owner == nil || !r.owner.Over(r.in.Stamp) {
-		return false
-	}
-	for e := range r.Lineage(&r.e) {
-		parent := r.Execution(e.Parent())
-		if parent != nil && e.Run.Step < len(parent.Steps) && parent.Steps[e.Run.Step].SurvivesStop() {
-			return false
-		}
-	}
-	return true
-}
-
-// isForceStopped reports whether a run or one of its ancestors was stopped without cleanup.
-func isForceStopped(v state.View, e *fleet.Execution) bool {
-	for run := range v.Lineage(e) {
-		if v.ForceStopped(run.ID) {
-			return true
-		}
-	}
-	return false
-}
-
-// atCleanupStep reports whether a stop must wait for the step that is running or about to start.
-func (r *run) atCleanupStep() bool {
-	if r.book == nil {
-		return false
-	}
-	s := r.book.Step(r.e.Run.Next)
-	return s != nil && s.Cleanup && !isForceStopped(r.View, &r.e)
-}
-
-// survivesStop reports whether a step continues if its execution is stopped.
-func (r *run) survivesStop(step *fleet.ExecutionStep) bool {
-	return step.SurvivesStop() && !isForceStopped(r.View, &r.e)
 }
 
 // haltReason explains why a halted execution fails.
@@ -199,8 +93,9 @@ func (r *run) startNext() bool {
 
 	s := r.book.Step(progress.Next)
 	outOfTime := r.in.Time >= r.runDeadline()
+	cleanupOver := cleaning && (s == nil || outOfTime || isForceStopped(r.View, &r.e))
 	switch {
-	case cleaning && (s == nil || outOfTime || isForceStopped(r.View, &r.e)):
+	case cleanupOver:
 		r.endStoppedRun()
 	case s == nil:
 		r.endRun(cmp.Or(progress.Failure, fleet.ExecutionSuccess), r.e.Reason)
@@ -215,28 +110,6 @@ func (r *run) startNext() bool {
 		r.startStep(s)
 	}
 	return true
-}
-
-// goToOnCancel makes a stopped run continue with the onCancel step of its last step, if there is one.
-func (r *run) goToOnCancel() {
-	r.closeLoops(nil, fleet.ExecutionCancelled)
-
-	var next *runbook.Step
-	if n := len(r.e.Steps); n > 0 {
-		next = r.book.Step(r.e.Steps[n-1].Task).OnCancel
-	}
-	r.goTo(next)
-}
-
-func (r *run) endStoppedRun() {
-	status := fleet.ExecutionCancelled
-	reason := stopReason(r.View, &r.e)
-	stoppedForStarter := reason == "" // no operator or parent stopped it, so mustStopForStarter did
-	if stoppedForStarter && r.Features() >= entry.AccessLevel {
-		status = fleet.ExecutionFailed
-		reason = "it stopped early, because the operator who started it expired or logged out"
-	}
-	r.endRun(status, strings.TrimSuffix(reason+"; "+r.e.Reason, "; "))
 }
 
 // runDeadline returns the time after which no step starts or waits.
@@ -256,8 +129,8 @@ func (r *run) startStep(s *runbook.Step) {
 		Attempt:   progress.Attempt,
 		Status:    fleet.ExecutionInProgress,
 		Started:   r.in.Time,
-		Cleanup:   progress.Stopping != 0,
-		Protected: s.Cleanup,
+		Cleanup:   progress.Stopping != 0, // it starts after a stop
+		Protected: s.Cleanup,              // a stop waits for it
 	}
 	limitedByStop := step.Cleanup && !step.Protected
 	if s.Timeout > 0 || limitedByStop {
@@ -310,8 +183,7 @@ func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
 		step.Lock = nil
 	}
 
-	progress := r.e.Run
-	stopped := progress.Stopping != 0 && !r.survivesStop(step)
+	stopped := r.e.Run.Stopping != 0 && !r.survivesStop(step)
 	if r.e.Halted || stopped {
 		return // startNext decides
 	}
@@ -321,11 +193,17 @@ func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
 		r.proceed(s)
 		return
 	}
+	r.handleFailedAttempt(s, step, err)
+}
 
-	_, final := errors.AsType[errFinal](err)
+// handleFailedAttempt schedules another attempt of s, with exponential backoff. If there can be none,
+// it continues as the step's onFailure specifies.
+func (r *run) handleFailedAttempt(s *runbook.Step, step *fleet.ExecutionStep, cause error) {
+	_, final := errors.AsType[errFinal](cause)
 	attemptsLeft := step.Attempt+1 < s.MaxAttempts
 	if attemptsLeft && !final && !isLoop(step) {
 		backoff := min(time.Second<<step.Attempt, maxBackoff)
+		progress := r.e.Run
 		progress.Next = s.Name
 		progress.Attempt = step.Attempt + 1
 		progress.NotBefore = r.in.Time + int64(backoff)
@@ -404,88 +282,6 @@ func (r *run) proceed(s *runbook.Step) {
 	if err := r.iterate(i, s.Loop); err != nil {
 		r.endStep(i, fleet.ExecutionFailed, err)
 	}
-}
-
-// closeLoops ends the open loops that do not contain a step, which can be nil.
-func (r *run) closeLoops(target *runbook.Step, status fleet.ExecutionStatus) {
-	for i := range r.e.Steps {
-		step := &r.e.Steps[i]
-		if !isLoop(step) || step.Status.Final() {
-			continue
-		}
-		if target == nil || !target.In(r.book.Step(step.Task)) {
-			step.Status = status
-			step.Ended = r.in.Time
-		}
-	}
-}
-
-// Outputs of a loop. A runbook cannot refer to loopItems.
-const (
-	loopItems     = ".Iterators"
-	loopIteration = ".CurrentIteration"
-	loopItem      = ".CurrentIteratorValue"
-)
-
-func (r *run) startLoop(i int, s *runbook.Step) error {
-	// The counter is part of the record even if the items are invalid, so itemsErr is checked last.
-	items, itemsErr := s.Items(r.scope)
-	values := map[string]runbook.Value{s.Name + loopIteration: valueOf(0, fleet.FromPerson)}
-	if items != nil {
-		values[s.Name+loopItems] = *items
-	}
-	setErr := r.set(values)
-	if err := cmp.Or(itemsErr, setErr); err != nil {
-		return err
-	}
-	return r.iterate(i, s)
-}
-
-// iterate starts the next iteration of the loop at step i, or ends it.
-func (r *run) iterate(i int, s *runbook.Step) error {
-	done := r.integer(s.Name + loopIteration)
-	values, more, err := r.nextIteration(s, done)
-	if err != nil {
-		return err
-	}
-
-	if !more {
-		r.dropValues(func(v fleet.RunValue) bool { return v.Name == s.Name+loopItems })
-		var remark error
-		if s.Unfinished(r.scope) {
-			remark = fmt.Errorf("it stopped at MaxIterations %d, although its condition still holds", done)
-		}
-		r.endStep(i, fleet.ExecutionSuccess, remark)
-		return nil
-	}
-	if deadline := r.e.Steps[i].Deadline; deadline != 0 && r.in.Time >= deadline {
-		r.endStep(i, fleet.ExecutionCutOff, errStepTimedOut(&r.e.Steps[i]))
-		return nil
-	}
-
-	r.goTo(s.Body)
-	return r.set(values)
-}
-
-// nextIteration reports whether a loop continues after done iterations, and returns its outputs
-// for the next one.
-func (r *run) nextIteration(s *runbook.Step, done int) (values map[string]runbook.Value, more bool, err error) {
-	values = map[string]runbook.Value{s.Name + loopIteration: valueOf(done+1, fleet.FromPerson)}
-
-	if items, found := r.value(s.Name + loopItems); found {
-		list, _ := items.Data.([]any)
-		if done >= len(list) {
-			return nil, false, nil
-		}
-		values[s.Name+loopItem] = runbook.Value{Data: list[done], Origin: items.Origin}
-		return values, true, nil
-	}
-
-	if done <= 0 { // a loop with a condition runs at least once
-		return values, true, nil
-	}
-	more, err = s.Repeats(r.scope, done)
-	return values, more, err
 }
 
 func errStepTimedOut(step *fleet.ExecutionStep) error {
