@@ -31,8 +31,9 @@ type fillPass struct {
 	head        state.Audit    // the number and hash of the trail's last line
 	voters      []fleet.NodeID // voters that have not failed in this pass
 	unreachable []fleet.NodeID
-	copied      int    // lines
-	start       uint64 // the earliest line that an answering voter keeps; 0 until one answers
+	missed      []fleet.NodeID // unreachable voters that may have lines that are still missing
+	copied      int            // lines
+	start       uint64         // the earliest line that an answering voter keeps; 0 until one answers
 }
 
 // markUnreachable excludes a voter from the rest of the pass.
@@ -77,16 +78,10 @@ func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
 			// The new lines may have the hash that verifies segment n-1, so retry that one at once.
 			delete(m.lacking, n-1)
 		}
-
-		switch {
-		case whole:
-			if n == newest {
-				m.verified = true // later passes need not compare it with the head's hash again
-			}
-		case len(pass.unreachable) > 0:
-			missed = pass.unreachable // they may have the lines that are still missing
-		default:
-			m.lacking[n] = time.Now() // no voter has the lines, so wait for refetchInterval
+		if !whole {
+			m.noteIncomplete(pass, n)
+		} else if n == newest {
+			m.verified = true // later passes need not compare it with the head's hash again
 		}
 
 		// If this copy extended the trail back to the retention limit, make the trail start here.
@@ -99,7 +94,16 @@ func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
 	}
 
 	m.finishFill(ctx, pass)
-	return missed
+	return pass.missed
+}
+
+// noteIncomplete records why segment n still lacks lines, which decides when it is tried again.
+func (m *Maintainer) noteIncomplete(pass *fillPass, n uint64) {
+	if len(pass.unreachable) > 0 {
+		pass.missed = pass.unreachable
+		return
+	}
+	m.lacking[n] = time.Now() // no voter has the lines, so wait for refetchInterval
 }
 
 // shouldFill reports whether to try to complete segment n now. head is the trail's last line.
@@ -121,7 +125,7 @@ func (m *Maintainer) shouldFill(n, head uint64) bool {
 	case n == newest && hasFile && m.verified:
 		// An earlier pass verified the newest segment, so only missing lines matter here. Repairing
 		// damaged lines is left to the watch method.
-		return !m.has(n, last)
+		return !m.hasLinesUpTo(n, last)
 	}
 	return true
 }
@@ -176,8 +180,8 @@ func (s *Store) firstHeld(ctx context.Context) (first uint64) {
 	return first
 }
 
-// has reports whether this voter has the lines of a segment up to a position.
-func (s *Store) has(k uint64, last int) bool {
+// hasLinesUpTo reports whether this voter has the retained lines of segment k, up to position last.
+func (s *Store) hasLinesUpTo(k uint64, last int) bool {
 	first := min(s.firstKept(k), last)
 	if s.fromMemory(k, first, last) != nil {
 		return true
@@ -208,27 +212,29 @@ func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) 
 	if err != nil {
 		return false, err
 	}
+	if whole {
+		return true, nil
+	}
 
 	for _, voter := range slices.Clone(pass.voters) { // markUnreachable modifies pass.voters
-		if whole {
-			break
-		}
-
-		resp, callErr := rpc.MethodAuditLines.Call(ctx, m.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.AuditLinesRequest{Segment: n})
-		if callErr != nil {
+		req := &rpc.AuditLinesRequest{Segment: n}
+		resp, err := rpc.MethodAuditLines.Call(ctx, m.host.QuorumRPC(), rpc.QuorumHost(voter), req)
+		if err != nil {
 			pass.markUnreachable(voter)
 			continue
 		}
 		pass.recordStart(resp.Start)
 
-		var taken int
-		taken, whole, err = m.merge(n, parseSegment(n, resp.Lines), last, want)
+		taken, completed, err := m.merge(n, parseSegment(n, resp.Lines), last, want)
 		pass.copied += taken
 		if err != nil {
 			return false, err
 		}
+		if completed {
+			return true, nil
+		}
 	}
-	return whole, nil
+	return false, nil
 }
 
 // merge adds the verifiable lines of another copy to a segment. want is the hash of the line at
@@ -250,18 +256,19 @@ func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (t
 	endMatches := !hashKnown || fleet.Sum(lines[last]) == want
 	whole = endMatches && lines.chained(first, last+1)
 
-	// Without new lines, there are only two reasons to save a whole segment: it has no file yet, or
-	// every position in it is filled, in which case save compresses it.
-	if taken == 0 {
-		isFull := last >= auditformat.SegmentLines-1 && lines[0] != nil
-		needsSave := isFull || s.file(k).size == 0
-		if !whole || !needsSave {
-			return 0, whole, nil
-		}
+	mustSave := taken > 0 || (whole && s.needsNewFile(k, lines, last))
+	if !mustSave {
+		return 0, whole, nil
 	}
-
 	s.stopAppending(k)
 	return taken, whole, s.save(k, lines)
+}
+
+// needsNewFile reports whether to save a whole segment although it gained no lines. There are two
+// reasons: every position in it is filled, so that it can be compressed, or it has no file yet.
+func (s *Store) needsNewFile(k uint64, lines *segment, last int) bool {
+	isFull := last >= auditformat.SegmentLines-1 && lines[0] != nil
+	return isFull || s.file(k).size == 0
 }
 
 // stopAppending keeps the next flush from appending to the file of segment k. Call it before a
@@ -270,7 +277,7 @@ func (s *Store) stopAppending(k uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.recent[k]; r != nil {
-		r.next = 0 // the position at which the file ends is now unknown
+		r.fileEnd = unknownFileEnd
 	}
 }
 

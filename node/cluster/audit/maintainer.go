@@ -98,13 +98,18 @@ func (m *Maintainer) flushLoop(ctx context.Context) {
 
 		if err := m.Flush(); err != nil {
 			m.log.Error("cannot write the audit trail", "err", err)
-			for sleep.For(ctx, writeRetry) {
-				if m.Flush() == nil {
-					break
-				}
-			}
+			m.retryFlush(ctx)
 		}
 		sleep.For(ctx, writePause)
+	}
+}
+
+// retryFlush repeats a failed flush until it succeeds or ctx is done.
+func (m *Maintainer) retryFlush(ctx context.Context) {
+	for sleep.For(ctx, writeRetry) {
+		if m.Flush() == nil {
+			return
+		}
 	}
 }
 
@@ -134,7 +139,6 @@ func (m *Maintainer) maintain(ctx context.Context) {
 		}
 		if request != nil {
 			request <- missed
-			request = nil
 		}
 
 		m.noteRepairs()
@@ -142,16 +146,25 @@ func (m *Maintainer) maintain(ctx context.Context) {
 			m.log.Warn("cannot delete old audit lines", "err", err)
 		}
 
-		timer := time.NewTimer(pause)
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		case <-store.Abandoned():
-		case request = <-m.requests:
-			clear(m.lacking) // also ask for the lines that no voter had last time
-		}
-		timer.Stop()
+		request = m.awaitNextPass(ctx, store, pause)
 	}
+}
+
+// awaitNextPass waits until pause has passed, a snapshot replaces store, or Complete asks for a pass.
+// In the last case, it returns the channel for the result. Otherwise it returns nil.
+func (m *Maintainer) awaitNextPass(ctx context.Context, store *state.Store, pause time.Duration) chan []fleet.NodeID {
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+
+	select {
+	case <-ctx.Done():
+	case <-timer.C:
+	case <-store.Abandoned():
+	case request := <-m.requests:
+		clear(m.lacking) // also ask for the lines that no voter had last time
+		return request
+	}
+	return nil
 }
 
 // Complete copies the missing lines from the other voters now. It returns the unreachable

@@ -32,6 +32,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 const (
@@ -39,8 +40,8 @@ const (
 	maxWaiting = 8 << 20   // bytes of notes that wait for a quorum
 	maxBatch   = 200 << 10 // bytes of notes in one entry
 
-	notePause = 100 * time.Millisecond
-	noteRetry = time.Second
+	notePause = 100 * time.Millisecond // after each batch
+	noteRetry = time.Second            // in addition, after a failed batch
 
 	// Above noteRate, identical activities of one operator are counted and written as one line,
 	// every countEvery.
@@ -353,15 +354,10 @@ func (n *Notes) run(ctx context.Context) {
 
 		var again <-chan time.Time
 		if len(batch) > 0 {
-			if err := n.send(ctx, batch); err != nil {
-				n.log.Debug("cannot commit audit notes yet", "err", err)
-				sleep.For(ctx, noteRetry)
-			} else {
-				n.dropCommitted(len(batch))
-			}
-			// Continue through the select, so that a busy queue does not starve the ticker.
+			n.commitAndPause(ctx, batch)
+
+			// More notes may be waiting. Continue through the select, so that they do not starve the ticker.
 			again = time.After(0)
-			sleep.For(ctx, notePause)
 		}
 
 		select {
@@ -372,6 +368,18 @@ func (n *Notes) run(ctx context.Context) {
 		case <-again:
 		}
 	}
+}
+
+// commitAndPause tries once to commit the batch at the front of the queue, and then waits until the
+// next attempt is due. A failed batch stays in the queue.
+func (n *Notes) commitAndPause(ctx context.Context, batch []entry.Note) {
+	if err := n.send(ctx, batch); err != nil {
+		n.log.Debug("cannot commit audit notes yet", "err", err)
+		sleep.For(ctx, noteRetry)
+	} else {
+		n.dropCommitted(len(batch))
+	}
+	sleep.For(ctx, notePause)
 }
 
 // dropCommitted removes the first count notes from the queue, once they are committed.
@@ -412,7 +420,10 @@ func (n *Notes) send(ctx context.Context, notes []entry.Note) error {
 
 func (n *Notes) propose(ctx context.Context, voter fleet.NodeID, notes []entry.Note) error {
 	a, err := n.host.Propose(ctx, &entry.Notes{Stamp: n.host.Stamp().UnixNano(), Voter: voter, Notes: notes})
-	return cmp.Or(err, a.Err)
+	if err != nil {
+		return err
+	}
+	return a.Err
 }
 
 // SetConditions commits notes with conditions, on the leader. A condition is a named value in the
@@ -424,9 +435,26 @@ func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
 		return nil
 	}
 
+	changes, omitted := conditionChanges(store, notes)
+	for len(changes) > 0 {
+		batch := firstBatch(changes)
+		if err := n.propose(ctx, n.host.ID(), batch); err != nil {
+			return err
+		}
+		changes = changes[len(batch):]
+	}
+
+	if omitted > 0 {
+		return fleet.Errorf(fleet.TooLarge, "%d conditions exceed the limit of %d and are not reported", omitted, entry.MaxConditions)
+	}
+	return nil
+}
+
+// conditionChanges returns the notes that add, change or clear a condition. It omits the new
+// conditions that would exceed entry.MaxConditions, and returns their number.
+func conditionChanges(store *state.Store, notes []entry.Note) (changes []entry.Note, omitted int) {
 	room := entry.MaxConditions - store.Audit().Conditions
 	added := 0 // new conditions, including those that do not fit
-	var changes []entry.Note
 	for _, note := range notes {
 		old := store.Condition(note.Condition)
 		switch {
@@ -439,17 +467,5 @@ func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
 			changes = append(changes, truncateNote(note))
 		}
 	}
-
-	for len(changes) > 0 {
-		batch := firstBatch(changes)
-		if err := n.propose(ctx, n.host.ID(), batch); err != nil {
-			return err
-		}
-		changes = changes[len(batch):]
-	}
-
-	if added > room {
-		return fleet.Errorf(fleet.TooLarge, "%d conditions exceed the limit of %d and are not reported", added-room, entry.MaxConditions)
-	}
-	return nil
+	return changes, max(0, added-room)
 }
