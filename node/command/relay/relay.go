@@ -57,7 +57,8 @@ const (
 	// receipt: a short command then costs one message, not two.
 	receiptDelay = 250 * time.Millisecond
 
-	// crowdedReceiptDelay replaces it above Crowd targets, where the next relays wait for the answers.
+	// crowdedReceiptDelay replaces receiptDelay for a command with more than Crowd targets. It is
+	// shorter, because the next relays of such a command wait for the answers of the earlier ones.
 	crowdedReceiptDelay = 100 * time.Millisecond
 )
 
@@ -210,19 +211,22 @@ func (r *Relay) serveAccepted(
 	// host stops.
 	ctx, expire := context.WithTimeout(ctx, r.timeUntilExpiry(t))
 	defer expire()
+
+	// Deferred calls run in reverse order, so the goroutines are canceled before they are awaited.
 	ctx, cancel := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel(nil)
+
 	unwatch := context.AfterFunc(r.cfg.Life, func() { cancel(context.Cause(r.cfg.Life)) })
 	defer unwatch()
 
 	local := &localTarget{
-		r:    r,
-		t:    t,
-		item: order.Items[0],
-		up:   newUpward(t, len(order.Items)),
-		down: make(chan *voterMessage, maxDown),
+		relay:  r,
+		ticket: t,
+		item:   order.Items[0],
+		up:     newUpward(t, len(order.Items)),
+		down:   make(chan *voterMessage, maxDown),
 	}
 	job := r.cfg.Job(t.Command, t.Attempt)
 
@@ -232,7 +236,10 @@ func (r *Relay) serveAccepted(
 		parent = NewParent(r.parentConfig(ctx, t, local.up), order)
 		children.Go(func() { parent.Carry(ctx, order.Ticket, Children(order.Items)) })
 	}
+
 	wg.Go(func() { local.run(ctx, job, order) })
+
+	// The subtree is complete once this host's result is acknowledged and all children are done.
 	wg.Go(func() {
 		local.listen(ctx, job)
 		if parent == nil {
@@ -241,7 +248,9 @@ func (r *Relay) serveAccepted(
 		children.Wait()
 		local.up.complete.Store(true)
 	})
-	go func() { // exits when the stream closes, after Serve returns
+
+	// recv blocks until the stream closes, which happens after Serve returns. So wg must not wait for it.
+	go func() {
 		err := r.receive(peer, recv, parent, local)
 		cancel(err)
 	}()
@@ -285,14 +294,11 @@ func (r *Relay) receive(peer fleet.NodeID, recv func() (*rpc.CarryDown, error), 
 			return err // the peer closed the stream
 		}
 
-		message, err := parseMessage(down)
-		if err == nil {
-			err = message.verify(r.cfg.Tickets, r.cfg.Trust(), local.t)
-		}
+		message, err := r.verifyMessage(down, local.ticket)
 		if err != nil {
 			r.refusals.Log(time.Now(), func(suppressed int) {
 				r.cfg.Logger.Warn("dropped invalid message from parent relay",
-					"peer", peer, "command", local.t.Command, "err", err, "suppressed", suppressed)
+					"peer", peer, "command", local.ticket.Command, "err", err, "suppressed", suppressed)
 			})
 			refused++
 			if refused == maxRefused {
@@ -303,12 +309,24 @@ func (r *Relay) receive(peer fleet.NodeID, recv func() (*rpc.CarryDown, error), 
 
 		if parent != nil {
 			recipients := parent.forward(message)
-			if message.release != nil {
+			if message.release != nil { // these hosts now start, so their reports are expected
 				local.up.released.Add(int64(recipients))
 			}
 		}
 		local.enqueue(message)
 	}
+}
+
+// verifyMessage parses a message from the parent, and checks that a voter signed it.
+func (r *Relay) verifyMessage(down *rpc.CarryDown, t *ticket.Ticket) (*voterMessage, error) {
+	message, err := parseMessage(down)
+	if err != nil {
+		return nil, err
+	}
+	if err := message.verify(r.cfg.Tickets, r.cfg.Trust(), t); err != nil {
+		return nil, err
+	}
+	return message, nil
 }
 
 // Children returns the subtrees directly below items[0]. items lists a tree depth first, and Below
@@ -320,178 +338,6 @@ func Children(items []rpc.CarryItem) (branches [][]rpc.CarryItem) {
 		i = end
 	}
 	return branches
-}
-
-// localTarget handles the order for this host itself, on relays and leaves alike.
-//
-// Its reports must advance in rank: staged, accepted, and then either a result or a refusal. They
-// come from two goroutines, run and listen, so a report that has been overtaken is dropped.
-type localTarget struct {
-	r    *Relay
-	t    *ticket.Ticket
-	item rpc.CarryItem
-	up   *upward
-	down chan *voterMessage // voter messages for this host
-
-	sent atomic.Pointer[ticket.ResultID] // ID of the result sent, or nil; written with mu held
-
-	mu        sync.Mutex       // guards lastState, and is locked while queueing a report to preserve ordering
-	lastState rpc.DeliverState // last state reported before the result
-}
-
-// run delivers the command locally and reports its result, preceded by a receipt if the result
-// is not ready quickly.
-func (t *localTarget) run(ctx context.Context, job Job, order *rpc.CarryOrder) {
-	defer job.Close() // unsubscribe promptly, so that a later result goes straight to a voter
-	resp, err := job.Deliver(ctx, &rpc.DeliverRequest{
-		Ticket:       order.Ticket,
-		Index:        t.item.Index,
-		Path:         t.item.Path,
-		Document:     order.Document,
-		DocumentName: order.DocumentName,
-		Parameters:   order.Parameters,
-		Operator:     order.Operator,
-	})
-	if err != nil {
-		t.decline(ctx, rpc.DeliverNotReady, err.Error())
-		return
-	}
-	if sent := t.sendResponse(ctx, resp); sent {
-		return
-	}
-
-	delay := receiptDelay
-	switch {
-	case resp.State == rpc.DeliverStaged:
-		delay = 0 // a staged command has no result until it is released
-	case t.t.Targets > Crowd:
-		delay = crowdedReceiptDelay
-	}
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	for {
-		select {
-		case s := <-job.Result():
-			t.sendResult(ctx, s.Result, s.Detail)
-			return
-		case <-timer.C:
-			t.sendReceipt(ctx, resp.State)
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// sendReceipt sends a signed receipt for the command to the parent.
-func (t *localTarget) sendReceipt(ctx context.Context, state rpc.DeliverState) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.sent.Load() != nil || rank(state) <= rank(t.lastState) {
-		return
-	}
-	t.lastState = state
-
-	receipt := ticket.SignReceipt(t.r.cfg.Key, ticket.Receipt{
-		Fleet:   t.t.Fleet,
-		Command: t.t.Command,
-		Attempt: t.t.Attempt,
-		Index:   t.item.Index,
-		Staged:  state == rpc.DeliverStaged,
-	})
-	t.up.add(ctx, rpc.CarrySaid{Index: t.item.Index, State: state, Receipt: receipt})
-}
-
-// sendResponse sends resp to the parent and returns true, unless resp only means that a result will follow.
-func (t *localTarget) sendResponse(ctx context.Context, resp *rpc.DeliverResponse) (sent bool) {
-	switch {
-	case resp.State == rpc.DeliverAccepted || resp.State == rpc.DeliverStaged:
-		return false
-	case len(resp.Result) > 0:
-		detail := resp.Detail
-		if len(detail) > rpc.MaxCarriedDetail {
-			detail = nil // the host sends large details directly to a voter
-		}
-		t.sendResult(ctx, resp.Result, detail)
-	default:
-		t.decline(ctx, resp.State, resp.Reason)
-	}
-	return true
-}
-
-// decline reports that this host did not accept the command. This is its last report through
-// the tree; the leader retries directly.
-func (t *localTarget) decline(ctx context.Context, state rpc.DeliverState, reason string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if rank(state) > rank(t.lastState) && t.sent.Load() == nil {
-		t.lastState = state
-		t.up.add(ctx, rpc.CarrySaid{Index: t.item.Index, State: state, Reason: truncateReason(reason)})
-	}
-}
-
-func (t *localTarget) sendResult(ctx context.Context, result, detail []byte) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.sent.Load() != nil || rank(t.lastState) == rankLast {
-		return
-	}
-
-	id := ticket.ResultIDOf(result)
-	t.sent.Store(&id)
-	t.up.add(ctx, rpc.CarrySaid{Index: t.item.Index, State: rpc.DeliverDone, Result: result, Detail: detail})
-}
-
-// enqueue queues a message if it is for this host. If the queue is full, it drops the message,
-// and the direct retry takes over.
-func (t *localTarget) enqueue(w *voterMessage) {
-	sent := t.sent.Load()
-	acksResult := w.ack != nil && sent != nil && w.ack.Contains(*sent)
-	if !acksResult && !w.covers(t.item.Index) {
-		return
-	}
-	select {
-	case t.down <- w:
-	default:
-	}
-}
-
-// listen handles this host's messages in a separate goroutine, so that journal writes and
-// command starts do not delay forwarding.
-func (t *localTarget) listen(ctx context.Context, job Job) {
-	for {
-		select {
-		case w := <-t.down:
-			t.handle(ctx, job, w)
-			if w.ack != nil {
-				return // this host is done
-			}
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-func (t *localTarget) handle(ctx context.Context, job Job, w *voterMessage) {
-	var resp *rpc.DeliverResponse
-	var err error
-	switch {
-	case w.ack != nil:
-		job.Acknowledged(*t.sent.Load(), w.ack.Index) // enqueue passes an acknowledgement only once sent is set
-		return
-	case w.cancel != nil:
-		resp, err = t.r.cfg.Cancel(ctx, &rpc.CancelRequest{Cancel: w.message.Cancel, Index: t.item.Index, Path: t.item.Path})
-	default:
-		resp, err = t.r.cfg.Release(ctx, &rpc.ReleaseRequest{Release: w.message.Release})
-	}
-
-	switch {
-	case err != nil:
-		t.r.cfg.Logger.Warn("failed to apply relayed cancel or start order", "command", t.t.Command, "err", err)
-	case len(resp.Result) > 0:
-		t.sendResponse(ctx, resp)
-	case w.release != nil && resp.State == rpc.DeliverAccepted:
-		t.sendReceipt(ctx, rpc.DeliverAccepted)
-	}
 }
 
 // maxReason is the maximum length in bytes of a relayed error.
