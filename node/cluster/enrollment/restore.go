@@ -76,7 +76,7 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 			WithHint("use --force if you trust its source; everything else in the backup was verified")
 	}
 
-	target, err := o.target()
+	target, err := o.findTarget()
 	if err != nil {
 		return nil, err
 	}
@@ -164,7 +164,7 @@ func (o *RestoreOptions) checkRestorable(ctx context.Context, target *restoreTar
 	if err != nil {
 		return nil, nil, err
 	}
-	if target.emptyMachine && !o.Force {
+	if target.isEmptyMachine() && !o.Force {
 		if err := o.refuseRunningOriginal(ctx, target.info, node); err != nil {
 			return nil, nil, err
 		}
@@ -190,7 +190,7 @@ func (o *RestoreOptions) refuseRunningOriginal(ctx context.Context, info *Fleet,
 func (o *RestoreOptions) restore(target *restoreTarget, node *fleet.Node, trust *identity.Trust,
 	confirmed *Recoverable) (*identity.Trust, error) {
 	info := target.info
-	dir, markEnrolled, err := target.open()
+	dir, markEnrolled, err := o.openTarget(target)
 	if err != nil {
 		return nil, err
 	}
@@ -279,8 +279,8 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 	}
 
 	trail := audit.Open(filepath.Join(staged, filepath.Base(audit.Dir)))
-	after := raftfsm.New(next.Fleet)
-	after.SetTrail(trail) // the recovery snapshot syncs the trail
+	after := raftfsm.New(next.Fleet) // receives the backup's state, and then the new trust.json
+	after.SetTrail(trail)            // the recovery snapshot syncs the trail
 
 	// The import runs even without lines, because it also records where the trail starts.
 	writeAuditLines := o.Audit
@@ -294,18 +294,7 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 		return b.FSM.WriteState(to)
 	}
 
-	recovery := &entry.Recovery{
-		Backup:    cmp.Or(o.Path, "-"),
-		Pause:     pause,
-		LostTrail: !b.HasAudit,
-		Detail: map[string]string{
-			"Account":  o.By,
-			"SignedBy": b.Signer(),
-			"Digest":   b.Signature.Digest.String(),
-			"Made":     time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339),
-		},
-	}
-	change := &entry.Trust{Stamp: o.Now().UnixNano(), Trust: next.Raw(), Secrets: secretKey, Recovery: recovery}
+	change := &entry.Trust{Stamp: o.Now().UnixNano(), Trust: next.Raw(), Secrets: secretKey, Recovery: o.describeRecovery(pause)}
 
 	// The state machine changes the state before it advances its applied index, so a backup that
 	// was taken in between includes one more entry.
@@ -325,6 +314,22 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 	return nil
 }
 
+// describeRecovery returns the log's record of this restore. If pause is set, it pauses automation.
+func (o *RestoreOptions) describeRecovery(pause bool) *entry.Recovery {
+	b := o.Backup
+	return &entry.Recovery{
+		Backup:    cmp.Or(o.Path, "-"),
+		Pause:     pause,
+		LostTrail: !b.HasAudit,
+		Detail: map[string]string{
+			"Account":  o.By,
+			"SignedBy": b.Signer(),
+			"Digest":   b.Signature.Digest.String(),
+			"Made":     time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339),
+		},
+	}
+}
+
 // certifyAgent issues an agent certificate from the new issuing key, but only if the current
 // one has expired. Hosts that do not know the new voter yet still trust the old certificate,
 // and then learn of the voter through gossip.
@@ -342,93 +347,4 @@ func (o *RestoreOptions) certifyAgent(dir *Dir, info *Fleet, keys map[string]ide
 		return err
 	}
 	return dir.SaveChain(Agent, agent, issuer, o.File.Certificate)
-}
-
-// restoreTarget is the host that a backup is restored on.
-type restoreTarget struct {
-	info  *Fleet
-	held  *identity.Trust // the host's newest trust.json
-	peers []Peer
-
-	emptyMachine bool // it takes its identity from the backup
-
-	// open returns the data directory, creating it if necessary. Call markEnrolled after all other
-	// files are written, so that an interrupted restore does not leave a partly enrolled host.
-	open func() (d *Dir, markEnrolled func() error, err error)
-}
-
-// target finds the host of the data directory, or the one whose keys are in the
-// backup. It changes nothing.
-func (o *RestoreOptions) target() (*restoreTarget, error) {
-	fleetName := o.Backup.State().Fleet().Name
-	dir, info, err := OpenDir(o.DataDir)
-	if errors.Is(err, ErrNotEnrolled) {
-		return o.targetFromBackup()
-	}
-	if err != nil {
-		return nil, o.explainDamage(err)
-	}
-
-	if info.Fleet != o.File.Fleet {
-		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to fleet %s, but the backup belongs to %s",
-			o.DataDir, info.Name, fleetName)
-	}
-	if entries, err := os.ReadDir(dir.File("quorum")); err == nil && len(entries) > 0 {
-		return nil, fleet.Errorf(fleet.Conflict, "this host already has a quorum log in %s", dir.File("quorum")).
-			WithHint("recover from that log to lose less data: fleet quorum recover --root-key FILE; " +
-				"if the log is unreadable or you want to discard its changes, stop the agent, then move it away and restore again")
-	}
-
-	held, err := dir.Trust(info.Root())
-	if err != nil {
-		return nil, o.explainDamage(err)
-	}
-	if _, err := dir.loadKey(Agent); err != nil { // checked here so that a dry run fails too
-		return nil, o.explainDamage(err)
-	}
-
-	peers, _ := dir.Peers() // the backup has addresses too
-	open := func() (*Dir, func() error, error) {
-		markEnrolled := func() error { return nil } // the host is already enrolled
-		return dir, markEnrolled, nil
-	}
-	return &restoreTarget{info: info, held: held, peers: peers, open: open}, nil
-}
-
-// explainDamage adds a remedy to the error for a damaged file. The usual last resort is a join
-// token, but no voter is left to create one.
-func (o *RestoreOptions) explainDamage(err error) error {
-	unparsable := fleet.KindOf(err) == fleet.Invalid
-	if !isDamage(err) && !unparsable {
-		return err
-	}
-	return fleet.Errorf(fleet.Corrupt, "%w", err).
-		WithHint("%s; if that does not help, restore on another host, or move everything out of %s and restore a backup created with --with-keys",
-			cmp.Or(fleet.HintOf(err), repairHint), o.DataDir)
-}
-
-func (o *RestoreOptions) targetFromBackup() (*restoreTarget, error) {
-	info, err := BackupHost(o.Backup.Parts)
-	if err != nil {
-		return nil, err
-	}
-	if info == nil {
-		return nil, fleet.Errorf(fleet.Conflict, "no host found in %s, and the backup contains no host keys", o.DataDir).
-			WithHint("run this on a surviving host of the fleet; restoring to an empty machine requires a backup created with --with-keys")
-	}
-	if info.Fleet != o.File.Fleet {
-		return nil, fleet.Errorf(fleet.Corrupt, "the host data and the state in the backup belong to different fleets")
-	}
-
-	held, err := identity.ParseTrust(o.Backup.Parts[hostPartPrefix+"trust.json"], info.Root())
-	if err != nil {
-		return nil, err
-	}
-	open := func() (*Dir, func() error, error) {
-		// A host records its commands in a journal, so that it runs none twice. That journal was lost
-		// with the machine, so the new one must start after every command committed so far.
-		origin := max(o.Now().UnixNano(), o.Backup.State().LastStamp())
-		return restoreHost(o.DataDir, info, o.Backup.Parts, origin)
-	}
-	return &restoreTarget{info: info, held: held, emptyMachine: true, open: open}, nil
 }
