@@ -5,7 +5,6 @@ package document
 // them. Hosts read the copies through CarriedBy, so they run exactly what was signed.
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -14,40 +13,11 @@ import (
 	"fleet/node/lib/savedtext"
 )
 
-// Actions that bring other documents or files to a host.
-const (
-	ActionDownload = "aws:downloadContent"
-	ActionDocument = "aws:runDocument"
-
-	// ActionDownloadScripts is like ActionDownload, but downloads into a directory and makes the
-	// files executable.
-	ActionDownloadScripts = "fleet:downloadScripts"
-
-	// ActionDownloadedScript is an alias of aws:runShellScript that release 0.2.0 deliberately
-	// does not recognize. A 0.2.0 host fails the preceding ActionDownloadScripts step as unknown
-	// and continues despite onFailure, so it would otherwise run the script without the download.
-	ActionDownloadedScript = "fleet:runDownloadedScript"
-
-	// ActionRemoteDocument runs the document that sourceType and sourceInfo locate.
-	ActionRemoteDocument = "fleet:runRemoteDocument"
-)
-
 // ActionInventory collects the host's inventory.
 const ActionInventory = "aws:softwareInventory"
 
 // ActionCustomInventory stores or removes custom inventory types.
 const ActionCustomInventory = "fleet:customInventory"
-
-func (s *Step) runsDocument() bool {
-	return s.Action == ActionDocument || s.Action == ActionRemoteDocument
-}
-
-func (s *Step) downloads() bool {
-	return s.Action == ActionDownload || s.Action == ActionDownloadScripts
-}
-
-// sourceDocument is the sourceType and documentType of a document stored in the fleet.
-const sourceDocument = "SSMDocument"
 
 // Reserved parameters that embed a document's references in a command, so that they are signed
 // and delivered with it. Each value is the name as written in the document, a line feed, and
@@ -198,8 +168,7 @@ func (b *binder) lookUp(kind, name string) ([]byte, error) {
 
 // embed returns parameters with the collected content added. It does not change its argument.
 func (b *binder) embed(parameters map[string][]string) (map[string][]string, error) {
-	needsUpgrade := b.needsUpgrade
-	if len(b.carried) == 0 && !needsUpgrade {
+	if len(b.carried) == 0 && !b.needsUpgrade {
 		return parameters, nil
 	}
 	all := maps.Clone(parameters)
@@ -209,16 +178,11 @@ func (b *binder) embed(parameters map[string][]string) (map[string][]string, err
 
 	size := 0
 	for key, content := range b.carried {
-		all[key.kind] = append(all[key.kind], key.name+"\n"+string(content))
-		size += len(key.name) + 1 + len(content)
-
-		// Release 0.2.0 neither splits stored lists nor opens secrets whose names lack a leading slash.
-		flatSecret := key.kind == Stored && isFlatSecret(content)
-		if key.kind == StoredTypes || flatSecret {
-			needsUpgrade = true
-		}
+		value := key.name + "\n" + string(content)
+		all[key.kind] = append(all[key.kind], value)
+		size += len(value)
 	}
-	if needsUpgrade {
+	if b.needsUpgrade || b.carriesNewerContent() {
 		all[NeedsUpgrade] = []string{"true"}
 	}
 
@@ -235,6 +199,19 @@ func (b *binder) embed(parameters map[string][]string) (map[string][]string, err
 	return all, nil
 }
 
+// carriesNewerContent reports whether release 0.2.0 would misread some of the collected content. That
+// release neither splits stored lists nor opens secrets whose names lack a leading slash.
+func (b *binder) carriesNewerContent() bool {
+	for key, content := range b.carried {
+		isList := key.kind == StoredTypes
+		flatSecret := key.kind == Stored && isFlatSecret(content)
+		if isList || flatSecret {
+			return true
+		}
+	}
+	return false
+}
+
 // CarriedBy returns a Find for the content embedded in a command's parameters.
 func CarriedBy(parameters map[string][]string) Find {
 	return func(kind, name string) ([]byte, error) {
@@ -248,207 +225,4 @@ func CarriedBy(parameters map[string][]string) Find {
 		}
 		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidDocument", "the command does not include %.140q, which its document references", name)
 	}
-}
-
-// ExecutionSeconds returns the sum of the step timeouts for these parameters. It performs the
-// same validation as Resolve, including on embedded documents.
-func ExecutionSeconds(d *Document, parameters map[string][]string) (int, error) {
-	return validateSteps(d, parameters, CarriedBy(parameters), topLevel)
-}
-
-// topLevel is the nesting depth of a command's own document.
-const topLevel = 0
-
-// validateSteps resolves and validates a document at a nesting depth, and returns the sum of its timeouts.
-func validateSteps(d *Document, parameters map[string][]string, find Find, depth int) (totalSeconds int, err error) {
-	steps, _, err := Resolve(d, parameters, find)
-	if err != nil {
-		return 0, err
-	}
-
-	for i := range steps {
-		s := &steps[i]
-		if !slices.ContainsFunc(platforms, s.appliesTo) {
-			continue // the precondition is false on every platform
-		}
-		seconds, err := s.validate(find, depth)
-		if err != nil {
-			return 0, err
-		}
-		totalSeconds += seconds
-	}
-	return totalSeconds, nil
-}
-
-// appliesTo reports whether the step's precondition is met on a platform.
-func (s *Step) appliesTo(platform string) bool {
-	met, _ := s.Precondition.Met(platform)
-	return met
-}
-
-// validate checks a resolved step, and returns its timeout, or that of the document that it runs.
-func (s *Step) validate(find Find, depth int) (seconds int, _ error) {
-	if s.needsUpgrade {
-		_, _ = find(NeedsUpgrade, "") // not a lookup: this makes Bind add the NeedsUpgrade marker
-	}
-	if err := s.checkResource(); err != nil {
-		return 0, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %v", s.Name, err)
-	}
-	ownTimeout, err := s.Timeout()
-	if err != nil {
-		return 0, err
-	}
-
-	switch {
-	case s.downloads():
-		in, err := s.Download(find)
-		if err != nil {
-			return 0, err
-		}
-		if in.Carried() {
-			if _, err := find(Documents, in.Info["name"]); err != nil {
-				return 0, fmt.Errorf("step %s: %w", s.Name, err)
-			}
-		}
-	case s.runsDocument():
-		in, err := s.Document(find)
-		if err != nil {
-			return 0, err
-		}
-		if in.Local {
-			break // a local file can only be read at run time
-		}
-
-		content, err := find(Documents, in.Path)
-		if err != nil {
-			return 0, fmt.Errorf("step %s: %w", s.Name, err)
-		}
-		innerSeconds, err := validateNested(content, in.Parameters, find, depth+1)
-		if err != nil {
-			return 0, fmt.Errorf("step %s runs document %s: %w", s.Name, clip(in.Path), err)
-		}
-		return innerSeconds, nil
-	}
-	return int(ownTimeout.Seconds()), nil
-}
-
-// validateNested is validateSteps for the text of a document that a step runs.
-func validateNested(content []byte, parameters map[string][]string, find Find, depth int) (int, error) {
-	if depth > MaxNesting {
-		return 0, fleet.CodeErrorf(fleet.Invalid, codeContent, "documents are nested more than %d levels deep", MaxNesting)
-	}
-	d, err := Parse(content)
-	if err != nil {
-		return 0, err
-	}
-	if err := RefuseHostMarkers(d, parameters); err != nil {
-		return 0, err
-	}
-	return validateSteps(d, parameters, find, depth)
-}
-
-// NameOf returns NAME or NAME:VERSION from the ARN of a document. Any other text is
-// returned unchanged.
-func NameOf(reference string) string {
-	if arn, name, ok := strings.Cut(reference, ":document/"); ok && strings.HasPrefix(arn, "arn:") {
-		return name
-	}
-	return reference
-}
-
-// Inner describes the nested document that an ActionDocument or ActionRemoteDocument step runs.
-type Inner struct {
-	Source     *Source // to download first, if not nil
-	Local      bool    // Path is a file in the command's directory, not a stored document
-	Path       string  // file path or document name
-	Parameters map[string][]string
-}
-
-func (s *Step) inputError(name, format string, args ...any) error {
-	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %s: %w", s.Name, name, fmt.Errorf(format, args...))
-}
-
-// Document reads the inputs of a resolved step of ActionDocument or ActionRemoteDocument.
-func (s *Step) Document(find Find) (Inner, error) {
-	in := Inner{Parameters: map[string][]string{}}
-	in.Path, _ = s.Inputs["documentPath"].(string)
-	kind, _ := s.Inputs["documentType"].(string)
-
-	switch {
-	case s.Action == ActionRemoteDocument:
-		source, err := s.Download(find)
-		if err != nil {
-			return in, err
-		}
-		if source.Git != nil && source.Git.Path == "" {
-			return in, s.inputError("sourceInfo", "path is required: the document's file in the repository")
-		}
-		in.Path = source.Info["name"]
-		if !source.Carried() {
-			in.Source = &source
-			in.Local = true
-		}
-	case strings.EqualFold(kind, "LocalPath"):
-		in.Local = true
-	case !strings.EqualFold(kind, sourceDocument):
-		return in, s.inputError("documentType", "expected %s or LocalPath", sourceDocument)
-	}
-	if in.Path == "" && in.Source == nil {
-		return in, s.inputError("documentPath", "a document name or path is required")
-	}
-
-	parameters, err := mapInput(s.Inputs["documentParameters"])
-	if err != nil {
-		return in, s.inputError("documentParameters", "%w", err)
-	}
-	for name, v := range parameters {
-		in.Parameters[name] = parameterTexts(v)
-	}
-
-	// The step is resolved, so the nested document must not expand what still looks like a reference.
-	if len(storeReferences(parameters)) > 0 {
-		in.Parameters[fromStep] = []string{}
-	}
-	return in, nil
-}
-
-// parameterTexts converts a value to the list of strings that a caller would pass for it.
-func parameterTexts(v any) []string {
-	list, isList := v.([]any)
-	if !isList {
-		return []string{asText(v)}
-	}
-
-	texts := make([]string, len(list))
-	for i, element := range list {
-		texts[i] = asText(element)
-	}
-	return texts
-}
-
-// mapInput parses an input given as a map or as text. Authors often write JSON in a YAML
-// block, with unquoted {{ name }} references.
-func mapInput(v any) (map[string]any, error) {
-	if text, ok := v.(string); ok {
-		if strings.TrimSpace(text) == "" {
-			return nil, nil //nolint:nilnil // an empty map
-		}
-		tree, _, err := parseTree([]byte(text))
-		if err != nil { // {"id": {{ Id }}} is invalid JSON but valid YAML
-			tree, _, err = parseYAML([]byte(text))
-		}
-		if err != nil {
-			return nil, err
-		}
-		v = tree
-	}
-
-	if v == nil {
-		return nil, nil //nolint:nilnil // an empty map
-	}
-	m, ok := v.(map[string]any)
-	if !ok {
-		return nil, fmt.Errorf("expected a map, got %s", kindOf(v))
-	}
-	return m, nil
 }

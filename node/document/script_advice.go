@@ -31,7 +31,7 @@ func errSpecialCharacters(what, where string) error {
 const defaultAdvice = "pass it as an argument to a fixed command"
 
 // withAdvice adds a suggested fix to the description of a position in a script. The descriptions
-// come from shell.go and script_*.go. Each names a place, and may go on with an explanation that
+// come from shell*.go and script_*.go. Each names a place, and may go on with an explanation that
 // starts with ", where" or ", which". To save space, the fix replaces the explanation:
 //
 //	before: in single quotes, where the shell does not expand variables
