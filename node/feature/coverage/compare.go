@@ -1,7 +1,8 @@
 package coverage
 
-// This file previews a change to the fleet, such as removing a role. It compares the standing work
-// (windows, associations, leases and so on) before and after it, and describes what would be lost:
+// This file previews a change to the fleet, such as removing a role. A Survey lists the standing work:
+// everything that acts or grants access unattended, such as maintenance windows and leases. Compare
+// takes the surveys before and after the change, and describes what would be lost:
 //
 //	this change takes web1 out of window nightly: no longer among its targets
 //
@@ -14,7 +15,6 @@ import (
 	"maps"
 	"slices"
 
-	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
 )
@@ -89,14 +89,23 @@ type comparison struct {
 	found         func(*Work, fleet.Consequence)
 }
 
+// noRemedy is the remedy of a consequence that has no advice on how to avoid it.
+const noRemedy = ""
+
 // report passes a consequence to c.found. The first operand of format is the work's noun and
 // name, such as "window nightly", and args follow it.
 func (c *comparison) report(effect, remedy, format string, args ...any) {
 	if remedy != "" {
 		remedy = "to keep it working, " + remedy
 	}
-	message := fmt.Sprintf(format, append([]any{c.old.Noun + " " + c.old.Name}, args...)...)
-	c.found(c.old, fleet.Consequence{Type: c.old.Noun, Name: c.old.Name, Effect: effect, Message: "this change " + message, Remedy: remedy})
+	operands := append([]any{c.old.Noun + " " + c.old.Name}, args...)
+	c.found(c.old, fleet.Consequence{
+		Type:    c.old.Noun,
+		Name:    c.old.Name,
+		Effect:  effect,
+		Message: "this change " + fmt.Sprintf(format, operands...),
+		Remedy:  remedy,
+	})
 }
 
 func (c *comparison) compare() {
@@ -106,11 +115,11 @@ func (c *comparison) compare() {
 	case w.Stopped == old.Stopped && w.Stopped != "":
 		// It was already stopped for the same reason.
 	case w.Stopped == paused:
-		c.report(fleet.EffectPauses, "", "pauses %s")
+		c.report(fleet.EffectPauses, noRemedy, "pauses %s")
 	case w.Stopped != "" && old.Stopped == "":
 		remedy := w.remedy
 		if w.missing {
-			remedy = "" // another owner would not help
+			remedy = noRemedy // something that it uses is gone, so another owner would not help
 		}
 		c.report(fleet.EffectStops, remedy, "stops %s: %s", w.Stopped)
 	default:
@@ -127,9 +136,9 @@ func (c *comparison) reportNoLongerStanding() {
 
 	stillDefined := c.after.store.Newest(old.Type.Name, old.Name) != nil
 	if !stillDefined {
-		c.report(fleet.EffectRemoves, "", "removes %s")
+		c.report(fleet.EffectRemoves, noRemedy, "removes %s")
 	} else if old.Type.Name == fleet.RunbookType {
-		c.report(fleet.EffectStops, "", "makes %s run only on request, with the permissions of whoever starts it")
+		c.report(fleet.EffectStops, noRemedy, "makes %s run only on request, with the permissions of whoever starts it")
 	}
 }
 
@@ -143,120 +152,36 @@ func (c *comparison) compareRunning() {
 	// patching is the version of an association while it installs patches, and otherwise 0.
 	editedWhilePatching := old.patching != 0 && w.patching > old.patching
 	if editedWhilePatching {
-		c.report(fleet.EffectWarns, "", "stops the current run of %s: hosts that have not started are not patched in it")
+		c.report(fleet.EffectWarns, noRemedy, "stops the current run of %s: hosts that have not started are not patched in it")
 	}
 	c.compareEdits()
 
-	// Warnings with these codes are left out below. They would repeat a consequence, or the change itself.
-	reported := []string{warning.Expiring.Code}
+	// Collect the codes of the warnings that would only repeat a consequence, or the change itself.
+	redundant := []string{warning.Expiring.Code}
 	lostToRoles := c.compareHosts()
-	if lostToRoles || maps.EqualFunc(old.leftOut, w.leftOut, sameHosts) {
-		reported = append(reported, warning.HostsDropped.Code, warning.HostsLeftOut.Code)
+	leavesOutSameHosts := maps.EqualFunc(old.leftOut, w.leftOut, sameHosts)
+	if lostToRoles || leavesOutSameHosts {
+		redundant = append(redundant, warning.HostsDropped.Code, warning.HostsLeftOut.Code)
 	}
 
 	expiresEarlier := w.Until != 0 && (old.Until == 0 || w.Until < old.Until)
 	if expiresEarlier && w.Owner != "" && old.Stopped == "" {
-		reported = append(reported, warning.OwnerExpiring.Code)
+		redundant = append(redundant, warning.OwnerExpiring.Code)
 		c.report(fleet.EffectEnds, w.remedy, "stops %s at %s", timeText(w.Until))
 	}
 	if added := without(w.Frozen, old.Frozen); len(added) > 0 {
-		c.report(fleet.EffectSkips, "", "makes %s skip its runs %s", fleet.FewOf(added))
+		c.report(fleet.EffectSkips, noRemedy, "makes %s skip its runs %s", fleet.FewOf(added))
 	}
 
-	known := c.before.Warnings(old, c.sees)
-	for _, one := range c.after.Warnings(w, c.sees) {
-		if !slices.Contains(known, one) && !slices.Contains(reported, one.Code) {
-			c.found(w, warningConsequence(w, one))
-		}
-	}
+	c.reportNewWarnings(redundant)
 }
 
-// compareHosts reports the hosts that work loses, and whether its owner's roles are a cause.
-func (c *comparison) compareHosts() bool {
-	if c.old.Parts == nil || c.old.Stopped != "" || c.changed.Parts == nil {
-		return false
-	}
-	c.compareParts()
-
-	hosts := c.hostChanges()
-	notifies := c.old.Type.Name == fleet.NotificationType
-	c.reportLost(hosts.outside, c.changed.remedy, c.after.outsideRolesReason(c.changed, hosts.outside))
-	c.reportLost(hosts.unmatched, "", "no longer among its targets")
-	if !notifies {
-		c.reportLost(hosts.removed, "", "removed from the fleet")
-	}
-	if hosts.gained != nil && !notifies {
-		c.report(fleet.EffectWarns, "", "gives %s to %s, and extends it to %s", c.changed.Owner, c.sees.describe(hosts.gained, maxNames))
-	}
-	return hosts.outside != nil
-}
-
-func (c *comparison) reportLost(hosts []*fleet.Node, remedy, reason string) {
-	if hosts != nil {
-		c.report(fleet.EffectNarrows, remedy, "takes %[2]s out of %[1]s: %[3]s", c.sees.describe(hosts, maxNames), reason)
-	}
-}
-
-// hostChanges groups the hosts that a change takes from work, or adds to it.
-type hostChanges struct {
-	outside   []*fleet.Node // outside the roles of the owner
-	unmatched []*fleet.Node // no longer among the targets
-	removed   []*fleet.Node // removed from the fleet
-	gained    []*fleet.Node // newly covered under a new owner
-}
-
-func (c *comparison) hostChanges() (hosts hostChanges) {
-	hasTargets := c.old.Type.Name != fleet.NotificationType
-	newOwner := c.changed.Owner != c.old.Owner
-
-	for _, n := range c.before.nodes {
-		was := c.old.Parts.Reach(n)
-		current := c.after.store.Node(n.ID)
-		switch {
-		case was == engine.Covered && current == nil:
-			hosts.removed = append(hosts.removed, n)
-
-		case was == engine.Covered:
-			standing := c.changed.Parts.Reach(current)
-			if standing == engine.Unmatched && hasTargets {
-				hosts.unmatched = append(hosts.unmatched, n)
-			} else if standing != engine.Covered {
-				hosts.outside = append(hosts.outside, n)
-			}
-
-		case newOwner && current != nil:
-			// Dropped means that the work once covered the host, until the owner's roles lost it.
-			covered := c.changed.Parts.Reach(current) == engine.Covered
-			if was == engine.Dropped && !covered { // the new owner does not restore it
-				hosts.outside = append(hosts.outside, n)
-			} else if was != engine.Dropped && covered {
-				hosts.gained = append(hosts.gained, n)
-			}
-		}
-	}
-	return hosts
-}
-
-// compareParts reports the hosts that one part loses, although the work as a whole still covers them.
-func (c *comparison) compareParts() {
-	for _, old := range c.old.Parts {
-		i := slices.IndexFunc(c.changed.Parts, func(p engine.Part) bool { return p.Name == old.Name })
-		if i < 0 || len(c.changed.Parts) == 1 {
-			continue
-		}
-
-		var lost []*fleet.Node
-		for _, n := range c.before.nodes {
-			now := c.after.store.Node(n.ID)
-			if now == nil || old.Reach(n) != engine.Covered {
-				continue
-			}
-			if c.changed.Parts[i].Reach(now) == engine.Unmatched && c.changed.Parts.Reach(now) == engine.Covered {
-				lost = append(lost, n)
-			}
-		}
-		if lost != nil {
-			c.report(fleet.EffectNarrows, "", "takes %[2]s out of %[3]s of %[1]s: no longer among its targets", c.sees.describe(lost, maxNames), old.Name)
+// reportNewWarnings reports the status warnings that the work has only after the change.
+func (c *comparison) reportNewWarnings(exceptCodes []string) {
+	known := c.before.Warnings(c.old, c.sees)
+	for _, one := range c.after.Warnings(c.changed, c.sees) {
+		if !slices.Contains(known, one) && !slices.Contains(exceptCodes, one.Code) {
+			c.found(c.changed, warningConsequence(c.changed, one))
 		}
 	}
 }
@@ -265,26 +190,26 @@ func (c *comparison) compareParts() {
 func (c *comparison) compareEdits() {
 	old, w := c.old, c.changed
 	if gone := without(old.elements, w.elements); len(gone) > 0 && w.Stopped == "" {
-		c.report(fleet.EffectNarrows, "", "removes or replaces part of %s: %s", fleet.FewOf(gone))
+		c.report(fleet.EffectNarrows, noRemedy, "removes or replaces part of %s: %s", fleet.FewOf(gone))
 	}
 
 	// A window's start and end dates begin with the year, so they compare as text. "" means none.
 	endsEarlier := w.end != "" && (old.end == "" || w.end < old.end)
 	if endsEarlier {
-		c.report(fleet.EffectEnds, "", "stops %s after %s", w.end)
+		c.report(fleet.EffectEnds, noRemedy, "stops %s after %s", w.end)
 	}
 
 	startsLater := w.start > old.start
 	nextRunIsMuchLater := !old.next.IsZero() && w.next.Sub(old.next) > lead
 	if startsLater {
-		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", w.start)
+		c.report(fleet.EffectSkips, noRemedy, "makes %s skip its runs until %s", w.start)
 	} else if nextRunIsMuchLater {
-		c.report(fleet.EffectSkips, "", "makes %s skip its runs until %s", timeText(w.next.UnixNano()))
+		c.report(fleet.EffectSkips, noRemedy, "makes %s skip its runs until %s", timeText(w.next.UnixNano()))
 	}
 
 	becomesOneTime := old.recurs && !w.recurs
 	if becomesOneTime && !w.next.IsZero() {
-		c.report(fleet.EffectEnds, "", "stops %s after %s", timeText(w.next.UnixNano()))
+		c.report(fleet.EffectEnds, noRemedy, "stops %s after %s", timeText(w.next.UnixNano()))
 	}
 }
 
@@ -295,13 +220,13 @@ func (c *comparison) comparePermissions() {
 		// Permissions are recorded only for leases, and for work that reads events.
 	case w.Lease != nil:
 		if what, lacks := w.may.Lacks(old.may); lacks {
-			c.report(fleet.EffectNarrows, "", "narrows %s: it loses %s", what)
+			c.report(fleet.EffectNarrows, noRemedy, "narrows %s: it loses %s", what)
 		}
 	case w.Owner != old.Owner && !w.named:
 		// This is an estimate. If the work's triggers name the parameters that they watch, the
 		// warning EventsUnreadable is exact, and is used instead.
 		if what, lacks := w.may.LacksRead(old.may, w.reads); lacks {
-			c.report(fleet.EffectNarrows, "", "can hide events from %s: its new owner %s lacks %s", w.Owner, what)
+			c.report(fleet.EffectNarrows, noRemedy, "can hide events from %s: its new owner %s lacks %s", w.Owner, what)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -179,12 +180,19 @@ func (r *Registry) FleetWarnings() []fleet.Warning {
 
 // Describe asks the voters, the stores of one definition type and some more hosts for their state.
 func (r *Registry) Describe(ctx context.Context, store *state.Store, typ string, more []fleet.NodeID) []fleet.StoreView {
-	sets := slices.DeleteFunc(Sets(store), func(set rpc.StoredSet) bool { return set.Type != typ })
+	var sets []rpc.StoredSet
+	for _, set := range Sets(store) {
+		if set.Type == typ {
+			sets = append(sets, set)
+		}
+	}
+
 	views, _ := r.poll(ctx, store, sets, slices.Concat(more, store.Trust().VoterIDs()))
 	for i := range views {
 		byName := map[string]int{}
 		for key, n := range views[i].Missing {
-			byName[key[len(typ)+1:]] = n // drop "TYPE "
+			name := strings.TrimPrefix(key, typ+" ") // see setKey
+			byName[name] = n
 		}
 		views[i].Missing = byName
 	}

@@ -148,19 +148,9 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 
 	contents := map[fleet.Digest][]byte{}
 	for round := 0; ; round++ {
-		missing := Missing(list, contents, p.index.Has)
+		missing, err := p.storeIfComplete(ctx, list, contents)
 		if len(missing) == 0 {
-			err := p.index.Take(ctx, list, contents)
-			if err == nil {
-				return list, nil
-			}
-
-			// The index deletes a content once no report uses it. If another host's new report has just
-			// caused that, the content is missing after all, and can be fetched. Other errors are final.
-			missing = Missing(list, contents, p.index.Has)
-			if len(missing) == 0 {
-				return list, err
-			}
+			return list, err
 		}
 
 		// An honest host sends at least one part in each round, unless its report has just changed.
@@ -173,6 +163,25 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 			return nil, err
 		}
 	}
+}
+
+// storeIfComplete stores a report, unless some of its contents are neither in contents nor in the
+// index. In that case it returns their digests, and no error.
+func (p *Puller) storeIfComplete(ctx context.Context, list *Signed, contents map[fleet.Digest][]byte) ([]fleet.Digest, error) {
+	if missing := Missing(list, contents, p.index.Has); len(missing) > 0 {
+		return missing, nil
+	}
+	err := p.index.Take(ctx, list, contents)
+	if err == nil {
+		return nil, nil
+	}
+
+	// The index deletes a content once no report uses it. If another host's new report has just
+	// caused that, the content is missing after all, and can be fetched. Other errors are final.
+	if missing := Missing(list, contents, p.index.Has); len(missing) > 0 {
+		return missing, nil
+	}
+	return nil, err
 }
 
 // fetchContents requests the missing contents of list once, and adds those that arrive to contents.

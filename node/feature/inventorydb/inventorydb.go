@@ -141,6 +141,7 @@ func (f *Facts) close() {
 	f.index, f.reports = nil, nil
 }
 
+// open opens both databases. The caller holds mu.
 func (f *Facts) open(ctx context.Context) error {
 	f.close() // the reports database is still open after a failed rebuild
 	f.dir = f.host.File("facts")
@@ -148,26 +149,36 @@ func (f *Facts) open(ctx context.Context) error {
 		return err
 	}
 
+	if err := f.loadOrReplaceReports(ctx); err != nil {
+		return err
+	}
+	return f.openOrRebuildIndex(ctx)
+}
+
+// loadOrReplaceReports opens the reports database, or starts an empty one if it is damaged.
+func (f *Facts) loadOrReplaceReports(ctx context.Context) error {
 	name := filepath.Join(f.dir, reportsFile)
 	err := f.loadReports(ctx, name)
 
 	// Only a damaged file is replaced: after a failure such as a full disk, the reports are still
 	// intact. SQLite returns its generic error for a file whose format or schema it cannot use.
 	invalidFormat := f.reports == nil && errors.Is(err, sqlite3.ERROR)
-	if invalidFormat || isCorrupt(err) {
-		// Hosts will resend their reports.
-		f.close()
-		f.held.Clear()
-		f.host.Log("facts").Warn("inventory reports database is corrupt; requesting the reports again", "err", err)
-		if err := remove(name); err != nil {
-			return err
-		}
-		err = f.loadReports(ctx, name)
-	}
-	if err != nil {
+	if !invalidFormat && !isCorrupt(err) {
 		return err
 	}
 
+	// Hosts will resend their reports.
+	f.close()
+	f.held.Clear()
+	f.host.Log("facts").Warn("inventory reports database is corrupt; requesting the reports again", "err", err)
+	if err := remove(name); err != nil {
+		return err
+	}
+	return f.loadReports(ctx, name)
+}
+
+// openOrRebuildIndex opens the index, or rebuilds it from the reports if it is missing or unusable.
+func (f *Facts) openOrRebuildIndex(ctx context.Context) (err error) {
 	f.index, err = openIndex(f.indexFile())
 	if err == nil {
 		return nil
@@ -283,12 +294,12 @@ func (f *Facts) Holds(node fleet.NodeID) fleet.Digest {
 
 // Has reports whether the content with this digest is stored.
 func (f *Facts) Has(content fleet.Digest) bool {
-	return f.withOpenIndex(context.Background(), func() error {
-		if !f.reports.has(content) {
-			return fleet.Errorf(fleet.NotFound, "inventory content %s not found", content)
-		}
+	stored := false
+	err := f.withOpenIndex(context.Background(), func() error {
+		stored = f.reports.has(content)
 		return nil
-	}) == nil
+	})
+	return err == nil && stored
 }
 
 // Take stores a verified report. contents supplies the parts that are not stored yet.

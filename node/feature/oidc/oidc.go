@@ -124,14 +124,24 @@ func isHTTPS(text string) bool {
 	return err == nil && u.Scheme == "https" && u.Hostname() != "" && u.User == nil
 }
 
-// scopes omits the default scopes that a provider does not list, because some reject unknown ones.
+// defaultScopes omits the scopes that a provider does not list, because some reject unknown ones.
+func defaultScopes(supported []string) (wanted []string) {
+	if len(supported) == 0 {
+		return []string{"profile", "email"} // unlike "groups", these are in the standard
+	}
+	for _, scope := range []string{"profile", "email", "groups"} {
+		if slices.Contains(supported, scope) {
+			wanted = append(wanted, scope)
+		}
+	}
+	return wanted
+}
+
+// scopes returns "openid" followed by the configured or default scopes, each once.
 func scopes(configured, supported []string) []string {
 	wanted := configured
 	if len(wanted) == 0 {
-		wanted = []string{"profile", "email"}
-		if len(supported) > 0 {
-			wanted = slices.DeleteFunc(append(wanted, "groups"), func(s string) bool { return !slices.Contains(supported, s) })
-		}
+		wanted = defaultScopes(supported)
 	}
 
 	all := []string{"openid"}

@@ -1,5 +1,10 @@
 package paramendpoint
 
+// A grant lets a host read the parameters below a path. This file caches all parameters that the
+// host's grants cover. Nearly every read first asks a voter whether the cache is current, by sending
+// its digest. If no voter answers, the read gets the cached values, so that applications keep
+// working during an outage.
+
 import (
 	"context"
 	"errors"
@@ -137,40 +142,48 @@ func (c *paramCache) get(ctx context.Context, force bool) (_ *cacheEntry, age ti
 	}
 
 	asked := c.host.Now()
-	answeredSince := asked.Add(-cacheTTL)
-	failedSince := asked.Add(-failureBackoff)
-	if force {
-		answeredSince, failedSince = asked, asked
-	}
-
 	for {
 		c.mu.Lock()
-		fresh := !c.began.Before(answeredSince)
-		if fresh {
-			defer c.mu.Unlock()
-			return c.current, 0, nil
-		}
-		if c.inFlight == nil {
-			c.inFlight = make(chan struct{})
-			go c.fetch(c.inFlight) // has its own timeout
-		}
-
-		// During the backoff, the fetch still starts, but a read with cached values does not wait for it.
-		justFailed := !c.failed.Before(asked)
-		backingOff := c.current != nil && !c.failed.Before(failedSince)
-		if justFailed || backingOff {
-			defer c.mu.Unlock()
-			return c.staleLocked()
-		}
-		inFlight := c.inFlight
+		entry, age, fetchDone, err := c.readOrFetchLocked(asked, force)
 		c.mu.Unlock()
+		if fetchDone == nil {
+			return entry, age, err
+		}
 
 		select {
-		case <-inFlight:
+		case <-fetchDone:
 		case <-ctx.Done():
 			return nil, 0, context.Cause(ctx)
 		}
 	}
+}
+
+// readOrFetchLocked makes one attempt at a read that began at asked, and starts a fetch unless the
+// cache is fresh. It returns either the results of get, or a channel to wait on before the next attempt.
+func (c *paramCache) readOrFetchLocked(
+	asked time.Time, force bool,
+) (entry *cacheEntry, age time.Duration, fetchDone <-chan struct{}, err error) {
+	ttl, backoff := cacheTTL, failureBackoff
+	if force {
+		ttl, backoff = 0, 0
+	}
+
+	if fresh := asked.Sub(c.began) <= ttl; fresh {
+		return c.current, 0, nil, nil
+	}
+	if c.inFlight == nil {
+		c.inFlight = make(chan struct{})
+		go c.fetch(c.inFlight) // has its own timeout
+	}
+
+	// During the backoff, the fetch still starts, but a read with cached values does not wait for it.
+	failedDuringRead := !c.failed.Before(asked)
+	backingOff := c.current != nil && asked.Sub(c.failed) <= backoff
+	if failedDuringRead || backingOff {
+		entry, age, err = c.staleLocked()
+		return entry, age, nil, err
+	}
+	return nil, 0, c.inFlight, nil
 }
 
 func (c *paramCache) forget() error {
@@ -225,33 +238,37 @@ func (c *paramCache) fetch(done chan struct{}) {
 // requestUpdate asks the voters for the granted parameters. While the cache is empty, there is
 // nothing to fall back on, so it waits longer and retries.
 func (c *paramCache) requestUpdate() (*rpc.GrantedResponse, error) {
-	req := &rpc.GrantedRequest{}
-	wait := firstFetchTimeout
 	c.mu.Lock()
-	empty := c.current == nil
-	if !empty {
-		req.Held = c.current.Granted.Digest
-		req.Since = c.current.At
-		wait = fetchTimeout
+	if c.current == nil {
+		c.mu.Unlock()
+		return c.requestWithRetries()
 	}
+	req := &rpc.GrantedRequest{Held: c.current.Granted.Digest, Since: c.current.At}
 	c.mu.Unlock()
 
-	ctx, cancel := context.WithTimeout(context.Background(), wait)
+	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
 	defer cancel()
-	resp, err := c.askVoters(ctx, req, wait)
-	if !empty {
-		return resp, err
-	}
+	return c.askVoters(ctx, req, fetchTimeout)
+}
 
-	for pause := firstPause; fleet.KindOf(err) == fleet.Unavailable && ctx.Err() == nil; pause *= 2 {
+// requestWithRetries asks for all granted parameters until a voter answers, for up to firstFetchTimeout.
+func (c *paramCache) requestWithRetries() (*rpc.GrantedResponse, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), firstFetchTimeout)
+	defer cancel()
+
+	for pause := firstPause; ; pause *= 2 {
+		resp, err := c.askVoters(ctx, &rpc.GrantedRequest{}, firstFetchTimeout)
+		if fleet.KindOf(err) != fleet.Unavailable || ctx.Err() != nil {
+			return resp, err
+		}
+
 		withJitter := pause/2 + rand.N(pause)
 		select {
 		case <-ctx.Done():
+			return resp, err
 		case <-time.After(withJitter):
-			resp, err = c.askVoters(ctx, req, wait)
 		}
 	}
-	return resp, err
 }
 
 // updateLocked stores the response to a fetch that started at began.
@@ -280,7 +297,8 @@ func (c *paramCache) updateLocked(resp *rpc.GrantedResponse, began time.Time) er
 }
 
 func (c *paramCache) askVoters(ctx context.Context, req *rpc.GrantedRequest, wait time.Duration) (*rpc.GrantedResponse, error) {
-	resp, err := rpc.CallAnyVoter(ctx, rpc.MethodGranted, c.host.RPC(), c.host.Voters(), wait/2, req)
+	nextVoterAfter := wait / 2
+	resp, err := rpc.CallAnyVoter(ctx, rpc.MethodGranted, c.host.RPC(), c.host.Voters(), nextVoterAfter, req)
 	if err != nil && fleet.KindOf(err) != fleet.Denied {
 		err = fleet.Errorf(fleet.Unavailable, "no voter is reachable: %w", err)
 	}

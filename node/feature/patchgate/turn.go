@@ -78,23 +78,28 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 	g.wakeMonitor()
 
 	d := g.newDecision(v, c)
-	return func(id fleet.NodeID) (held bool) {
-		blocker := ""
-		other := d.runningOn(id)
-		switch {
-		case other != noCommand && other != c.ID: // another command has started on this host
-			activity := "installing patches"
-			if isRebootCommand(v.Command(other)) {
-				activity = "rebooting this host"
-			}
-			held = true
-			blocker = fmt.Sprintf("command %s, which is %s", other, activity)
-		case disrupts:
+	return func(id fleet.NodeID) bool {
+		blocker := d.otherCommandOn(id)
+		held := blocker != ""
+		if !held && disrupts {
 			held, blocker = d.requestTurn(ctx, id)
 		}
 		g.setWait(target{c.ID, id}, blocker)
 		return held
 	}
+}
+
+// otherCommandOn describes another command that is patching or rebooting a host, or returns "".
+func (d *decision) otherCommandOn(id fleet.NodeID) string {
+	other := d.runningOn(id)
+	if other == noCommand || other == d.c.ID {
+		return ""
+	}
+	activity := "installing patches"
+	if isRebootCommand(d.v.Command(other)) {
+		activity = "rebooting this host"
+	}
+	return fmt.Sprintf("command %s, which is %s", other, activity)
 }
 
 func (g *Gate) newDecision(v state.View, c *fleet.Command) *decision {
@@ -133,7 +138,7 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 		return true, blocker
 	}
 	if d.free <= 0 {
-		return true, ""
+		return true, "" // the command has reached its concurrency limit
 	}
 
 	isVoter := slices.Contains(d.voters, id)
@@ -145,36 +150,51 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 	}
 
 	// These checks query other hosts, so they come last, and run without the lock.
-	blocker = d.judge(ctx, id).wait
-	if !isRebootCommand(d.c) && d.ignoresSnapshot(ctx, id) {
-		blocker = "an upgrade of its agent, which would ignore its default snapshot"
-	}
-
-	// Other hosts may overtake one that waits for those reasons, but not one that waits for a voter.
-	mayBeOvertaken := blocker != ""
-	if blocker == "" && isVoter {
-		if absent := d.host.AbsentVoter(ctx); absent != "" {
-			blocker = fmt.Sprintf("%s: that voter is down", absent)
-		}
-	}
+	blocker, mayBeOvertaken := d.queryBlocker(ctx, id, isVoter)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t := target{d.c.ID, id}
-	if mayBeOvertaken {
-		if !d.blocked[t] {
-			d.justBlocked[t] = true
-		}
-		d.blocked[t] = true
-	} else {
-		delete(d.blocked, t)
-	}
+	d.setBlockedLocked(t, mayBeOvertaken)
 	if blocker != "" {
 		return true, blocker
 	}
 
 	given := d.giveTurn(t)
 	return !given, ""
+}
+
+// queryBlocker checks the cluster of a host, its agent and the voters for a reason why the host
+// must wait, and returns it or "". Other hosts may overtake it, unless it waits for a voter.
+func (d *decision) queryBlocker(ctx context.Context, id fleet.NodeID, isVoter bool) (blocker string, mayBeOvertaken bool) {
+	memberProblem := d.judge(ctx, id).wait
+
+	// An agent that ignores its repository snapshot would install other versions than intended.
+	if !isRebootCommand(d.c) && d.ignoresSnapshot(ctx, id) {
+		return "an upgrade of its agent, which would ignore its default snapshot", true
+	}
+	if memberProblem != "" {
+		return memberProblem, true
+	}
+
+	if isVoter {
+		if absent := d.host.AbsentVoter(ctx); absent != "" {
+			return fmt.Sprintf("%s: that voter is down", absent), false
+		}
+	}
+	return "", false
+}
+
+// setBlockedLocked records whether the hosts behind a target may go ahead of it.
+func (d *decision) setBlockedLocked(t target, blocked bool) {
+	if !blocked {
+		delete(d.blocked, t)
+		return
+	}
+	if !d.blocked[t] {
+		d.blocked[t] = true
+		d.justBlocked[t] = true
+	}
 }
 
 // isBlockedByMember reports whether another member of one of these clusters has started, or may

@@ -2,7 +2,7 @@ package recordings
 
 // A host sends the recording of a session as encrypted chunks, numbered from 0. Any voter accepts a
 // chunk, appends it to its file for that session, and copies it to one other voter. So a voter may
-// have only some of the chunks, and reading a recording merges the files of all voters.
+// have only some of the chunks, and reading a recording merges the files of all voters (merge.go).
 
 import (
 	"cmp"
@@ -12,7 +12,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -115,6 +114,7 @@ func (k *Store) sweep() error {
 		return nil
 	}
 
+	// After any other error, ReadDir returns the entries that it could read, and those are still swept.
 	var used int64
 	for _, e := range entries {
 		info, statErr := e.Info()
@@ -140,19 +140,22 @@ func (k *Store) Answer(s *rpc.Server) {
 	rpc.MethodCopyRecord.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.appendChunk(req)
 	})
-	rpc.MethodReadRecord.Handle(s, func(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
-		var h rpc.RecordHead
-		if err := wire.Unmarshal(head, &h); err != nil {
-			return err
-		}
-		f, err := k.open(h.Command)
-		if err != nil {
-			return err
-		}
-		defer f.Close() //nolint:errcheck // only read
-		_, err = io.Copy(w, f)
+	rpc.MethodReadRecord.Handle(s, k.handleReadRecord)
+}
+
+// handleReadRecord sends this voter's chunks of a recording to the voter that merges them.
+func (k *Store) handleReadRecord(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
+	var h rpc.RecordHead
+	if err := wire.Unmarshal(head, &h); err != nil {
 		return err
-	})
+	}
+	f, err := k.open(h.Command)
+	if err != nil {
+		return err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	_, err = io.Copy(w, f)
+	return err
 }
 
 // handleRecord stores a chunk from a host, and answers whether the session may continue.
@@ -365,142 +368,3 @@ func (k *Store) open(id fleet.CommandID) (*os.File, error) {
 	}
 	return f, err
 }
-
-// Read writes the encrypted recording, merged from all voters. Open decrypts it.
-func (k *Store) Read(ctx context.Context, id fleet.CommandID, to io.Writer) error {
-	m, err := k.merge(ctx, id, to)
-	if fleet.KindOf(err) == fleet.NotFound {
-		return k.explainMissing(ctx, id, m.unreachable, err)
-	}
-	if err != nil {
-		return err
-	}
-
-	// A recording can be replayed while voters are unreachable. But if a transfer breaks, the output
-	// would look like a shorter session. One failure is harmless, because two voters have each chunk.
-	transferBroke := len(m.failures) > len(m.unreachable)
-	if transferBroke && len(m.failures) > 1 {
-		return fleet.Errorf(fleet.Unavailable, "cannot read the whole recording of session %s: %w", id, errors.Join(m.failures...))
-	}
-	return nil
-}
-
-// ReadComplete is like Read, but fails if unreachable voters may have more chunks. After an
-// error, the caller must discard the output.
-func (k *Store) ReadComplete(ctx context.Context, id fleet.CommandID, to io.Writer) error {
-	m, err := k.merge(ctx, id, to)
-	if err != nil && fleet.KindOf(err) != fleet.NotFound {
-		return err
-	}
-
-	// Two voters have each chunk, so one can be unreachable, unless a chunk is known to be missing.
-	tolerated := 1
-	if m.gap {
-		tolerated = 0
-	}
-	if len(m.failures) > tolerated {
-		return fleet.Errorf(fleet.Unavailable, "cannot read the whole recording of session %s: %w", id, m.failures[0])
-	}
-	return err
-}
-
-// merged describes what a merged recording may lack.
-type merged struct {
-	failures    []error        // errors from voters whose chunks were not all read
-	unreachable []fleet.NodeID // the other voters that sent nothing; their errors are in failures too
-	gap         bool           // a chunk number was skipped
-}
-
-// merge writes the chunks of all voters in order, each once.
-func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (merged, error) {
-	parts, m, err := k.openParts(ctx, id)
-	if err != nil {
-		return m, err
-	}
-	defer func() {
-		for _, p := range parts {
-			_ = p.r.Close() // read-only
-		}
-	}()
-
-	m.gap, err = writeInOrder(parts, to)
-	for _, p := range parts {
-		if p.err != nil && p.err != io.EOF {
-			m.failures = append(m.failures, p.err)
-		}
-	}
-	return m, err
-}
-
-// openParts opens a recording on every voter that has it, and lists in m those that failed. If
-// none can supply it, the error is that of this voter.
-func (k *Store) openParts(ctx context.Context, id fleet.CommandID) (parts []*part, m merged, _ error) {
-	local, localErr := k.open(id)
-	if localErr == nil {
-		parts = append(parts, newPart(local))
-	} else if fleet.KindOf(localErr) != fleet.NotFound {
-		m.failures = append(m.failures, localErr)
-	}
-
-	for _, voter := range k.host.OtherVoters() {
-		r, err := rpc.MethodReadRecord.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.RecordHead{Command: id}, nil)
-		if err == nil {
-			parts = append(parts, newPart(r))
-		} else if fleet.KindOf(err) != fleet.NotFound {
-			m.failures = append(m.failures, err)
-			m.unreachable = append(m.unreachable, voter)
-		}
-	}
-
-	if len(parts) == 0 {
-		return nil, m, localErr
-	}
-	return parts, m, nil
-}
-
-// writeInOrder writes each chunk of the parts once. gap reports whether it had to skip a number.
-func writeInOrder(parts []*part, to io.Writer) (gap bool, _ error) {
-	var next uint32 // all lower chunk numbers have been written or skipped
-	for {
-		var first *part // has the lowest chunk that has not been written
-		for _, p := range parts {
-			for p.err == nil && p.n < next {
-				p.advance()
-			}
-			if p.err == nil && (first == nil || p.n < first.n) {
-				first = p
-			}
-		}
-		if first == nil {
-			return gap, nil
-		}
-
-		if first.n > next {
-			gap = true
-		}
-		if err := wire.WriteFrame(to, sessioncast.Frame(first.n, first.sealed)); err != nil {
-			return gap, err
-		}
-		if first.n == math.MaxUint32 {
-			return gap, nil // next would wrap around, and repeat this chunk forever
-		}
-		next = first.n + 1
-	}
-}
-
-// part reads one voter's chunks of a recording.
-type part struct {
-	r      io.ReadCloser
-	n      uint32 // the number of the current chunk
-	sealed []byte // its encrypted content
-	err    error  // why there is no current chunk; io.EOF at the end
-}
-
-// newPart returns a part that is positioned at its first chunk.
-func newPart(r io.ReadCloser) *part {
-	p := &part{r: r}
-	p.advance()
-	return p
-}
-
-func (p *part) advance() { p.n, p.sealed, p.err = sessioncast.ReadFrame(p.r) }

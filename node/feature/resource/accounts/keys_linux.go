@@ -45,6 +45,19 @@ func isComment(line string) bool {
 // options is replaced. If exclusive is set, all other keys are removed. The added keys come last,
 // one on each line.
 func mergeKeys(old string, keys []string, exclusive bool) (content string, added, removed int) {
+	kept, missing, removed := filterKeys(old, keys, exclusive)
+
+	var b strings.Builder
+	b.WriteString(kept)
+	for _, key := range missing {
+		b.WriteString(key + "\n")
+	}
+	return b.String(), len(missing), removed
+}
+
+// filterKeys returns old without the lines that mergeKeys removes or replaces, and the wanted keys
+// that are not among the remaining lines.
+func filterKeys(old string, keys []string, exclusive bool) (kept string, missing []string, removed int) {
 	wanted := map[string]bool{} // by fingerprint
 	for _, key := range keys {
 		wanted[keyOf(key)] = true
@@ -65,17 +78,17 @@ func mergeKeys(old string, keys []string, exclusive bool) (content string, added
 
 	for _, key := range keys {
 		if !found[key] {
-			added++
-			b.WriteString(key + "\n")
+			missing = append(missing, key)
 		}
 	}
-	return b.String(), added, removed
+	return b.String(), missing, removed
 }
 
 // openUserEntry opens a user's file or directory of a kind. It must be theirs or readable by
 // everyone, because sshd reads it as the user.
 func openUserEntry(path string, kind uint32, uid int) (*safefile.Entry, error) {
-	e, err := safefile.Open(path, false)
+	const createParents = false
+	e, err := safefile.Open(path, createParents)
 	if err != nil {
 		return e, err
 	}
@@ -98,6 +111,8 @@ func openUserEntry(path string, kind uint32, uid int) (*safefile.Entry, error) {
 	return e, nil
 }
 
+// ensureKeys updates all of the user's key files, and checks that sshd will accept the primary one.
+// account has the fields of the user's line in /etc/passwd.
 func (u *userSpec) ensureKeys(ctx context.Context, s *converge.Step, account []string) error {
 	if len(u.keys) == 0 && !u.exclusive {
 		return nil
@@ -203,7 +218,8 @@ func ensureKeyDir(s *converge.Step, path string, uid, gid int) (exists bool, err
 		})
 	} else if mode != safeMode {
 		err = s.Change("correct the mode of "+path, func() error {
-			return safefile.Permissions{UID: -1, GID: -1, Mode: safeMode}.Apply(dir.File)
+			const unchanged = -1
+			return safefile.Permissions{UID: unchanged, GID: unchanged, Mode: safeMode}.Apply(dir.File)
 		})
 	}
 
@@ -229,21 +245,27 @@ func ensureKeyDirs(s *converge.Step, home, file string, uid, gid int) (exist boo
 	return true, nil
 }
 
-// addKeys merges the wanted keys into the file at path.
+// addKeys merges the wanted keys into the file at path, and creates its directories in the user's home.
 func (u *userSpec) addKeys(s *converge.Step, path, home string, uid, gid int) error {
-	perms := safefile.Permissions{UID: 0, GID: 0, Mode: 0o644} // keys outside the home directory are not for the user to edit
-	relative, inHome := strings.CutPrefix(path, home+"/")
-	if inHome || filepath.Dir(path) == "/.ssh" { // the prefix does not match if home is "/"
-		perms = safefile.Permissions{UID: uid, GID: gid, Mode: 0o600}
-		exist, err := ensureKeyDirs(s, home, relative, uid, gid)
-		if err != nil {
-			return err
-		}
-		if !exist {
-			return nil // check mode reports a missing directory without creating it
-		}
+	relative, belowHome := strings.CutPrefix(path, home+"/")
+	inHome := belowHome || filepath.Dir(path) == "/.ssh" // the prefix does not match if home is "/"
+	if !inHome {
+		// Keys outside the home directory are not for the user to edit.
+		return u.updateKeyFile(s, path, uid, safefile.Permissions{UID: 0, GID: 0, Mode: 0o644})
 	}
 
+	exist, err := ensureKeyDirs(s, home, relative, uid, gid)
+	if err != nil {
+		return err
+	}
+	if !exist {
+		return nil // check mode reports a missing directory without creating it
+	}
+	return u.updateKeyFile(s, path, uid, safefile.Permissions{UID: uid, GID: gid, Mode: 0o600})
+}
+
+// updateKeyFile writes the file at path if its keys or its mode are wrong. A new file gets newPerms.
+func (u *userSpec) updateKeyFile(s *converge.Step, path string, uid int, newPerms safefile.Permissions) error {
 	e, old, err := readKeys(path, uid)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s.Change("add SSH keys", func() error { return fmt.Errorf("sshd reads %s; create its directory first", path) })
@@ -253,6 +275,7 @@ func (u *userSpec) addKeys(s *converge.Step, path, home string, uid, gid int) er
 	}
 	defer e.Close()
 
+	perms := newPerms
 	if e.Kind() != kindAbsent {
 		perms = e.Permissions()
 		perms.Mode = (perms.Mode & 0o644) | 0o400 // sshd ignores a file that others can write to
@@ -290,17 +313,13 @@ func (u *userSpec) removeKeys(s *converge.Step, path string, uid int, shared boo
 	}
 	defer e.Close()
 
-	content, added, removed := mergeKeys(old, u.keys, u.exclusive)
+	content, _, removed := filterKeys(old, u.keys, u.exclusive)
 	if removed == 0 {
 		return nil
 	}
 	if shared {
 		return fmt.Errorf("%s: sshd also accepts other keys from %s, which fleet does not edit because accounts share it", s.Subject, path)
 	}
-
-	// Drop the missing keys, which mergeKeys has appended.
-	lines := slices.Collect(strings.Lines(content))
-	content = strings.Join(lines[:len(lines)-added], "")
 
 	what := fmt.Sprintf("SSH keys: add 0, remove %d", removed)
 	if !strings.HasSuffix(path, "/.ssh/authorized_keys") {
