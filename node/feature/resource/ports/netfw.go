@@ -2,6 +2,9 @@ package ports
 
 // The Windows Firewall backend. It changes only its own rules, whose names state the port rule
 // that they implement, such as "fleet: closed 23/tcp #1a2b3c4d".
+//
+// A port rule (portRule, r) is what a step asks for: to open or close some ports for a source network.
+// It can take several rules of Windows Firewall (guard.FirewallRule, f) to implement one.
 
 import (
 	"cmp"
@@ -33,14 +36,25 @@ type FirewallPolicy struct {
 	Rules       []guard.FirewallRule // at least fleet's own, and those that block
 }
 
-const (
-	ownRulePrefix = "fleet: "
+const ownRulePrefix = "fleet: "
 
-	fwBlock, fwAllow               = 0, 1      // NET_FW_ACTION
-	fwInbound                      = 1         // NET_FW_RULE_DIRECTION
-	fwEveryProfile                 = 1 | 2 | 4 // NET_FW_PROFILE_TYPE2: domain, private and public
-	fwTCP, fwUDP, fwAnyProtocol    = 6, 17, 256
-	fwModifiable, fwInboundBlocked = 0, 2 // NET_FW_MODIFY_STATE
+// Constants of the Windows Firewall API.
+const (
+	// NET_FW_ACTION
+	fwBlock = 0
+	fwAllow = 1
+
+	fwInbound      = 1         // NET_FW_RULE_DIRECTION
+	fwEveryProfile = 1 | 2 | 4 // NET_FW_PROFILE_TYPE2: domain, private and public
+
+	// NET_FW_IP_PROTOCOL
+	fwTCP         = 6
+	fwUDP         = 17
+	fwAnyProtocol = 256
+
+	// NET_FW_MODIFY_STATE
+	fwModifiable     = 0
+	fwInboundBlocked = 2
 )
 
 func (r portRule) protocolNumber() int32 {
@@ -112,32 +126,37 @@ func firewallRules(rules []portRule) (translated []guard.FirewallRule) {
 	for _, r := range rules {
 		exceptions := r.exceptionsIn(rules)
 		for _, part := range r.splitAt(exceptions) {
-			remote := addressesOf(r.source)
-			for _, o := range exceptions {
-				if o.sharesPorts(part) {
-					remote = remote.minus(addressesOf(o.source))
-				}
-			}
-
-			f := guard.FirewallRule{
-				Enabled:   len(remote) > 0, // with no addresses left, the rule is kept only as a record of r
-				Direction: fwInbound,
-				Profiles:  fwEveryProfile,
-				Protocol:  r.protocolNumber(),
-				Ports:     part.ports("-"),
-				Remote:    cmp.Or(remote.String(), addressesOf(r.source).String()),
-			}
-			if r.open {
-				f.Action = fwAllow
-			}
-
-			// Rules are removed by name, so a checksum gives each part its own.
-			checksum := crc32.ChecksumIEEE([]byte(f.Ports + " " + remote.String()))
-			f.Name = fmt.Sprintf("%s%s #%08x", ownRulePrefix, r, checksum)
-			translated = append(translated, f)
+			translated = append(translated, r.firewallRuleFor(part, exceptions))
 		}
 	}
 	return translated
+}
+
+// firewallRuleFor translates r for the ports of part, which is a result of splitAt.
+func (r portRule) firewallRuleFor(part portRule, exceptions []portRule) guard.FirewallRule {
+	remote := addressesOf(r.source)
+	for _, o := range exceptions {
+		if o.sharesPorts(part) {
+			remote = remote.minus(addressesOf(o.source))
+		}
+	}
+
+	f := guard.FirewallRule{
+		Enabled:   len(remote) > 0, // with no addresses left, the rule is kept only as a record of r
+		Direction: fwInbound,
+		Profiles:  fwEveryProfile,
+		Protocol:  r.protocolNumber(),
+		Ports:     part.ports("-"),
+		Remote:    cmp.Or(remote.String(), addressesOf(r.source).String()),
+	}
+	if r.open {
+		f.Action = fwAllow
+	}
+
+	// Rules are removed by name, so a checksum gives each part its own.
+	checksum := crc32.ChecksumIEEE([]byte(f.Ports + " " + remote.String()))
+	f.Name = fmt.Sprintf("%s%s #%08x", ownRulePrefix, r, checksum)
+	return f
 }
 
 // exceptionsIn returns the rules that open a port that r closes, for a narrower source.
@@ -200,10 +219,14 @@ func (p FirewallPolicy) checkRuleEffective(r portRule) error {
 }
 
 // rulesNotIn returns the rules that are not in other.
-func rulesNotIn(rules, other []guard.FirewallRule) []guard.FirewallRule {
-	return slices.DeleteFunc(slices.Clone(rules), func(f guard.FirewallRule) bool {
-		return slices.ContainsFunc(other, func(o guard.FirewallRule) bool { return sameRule(f, o) })
-	})
+func rulesNotIn(rules, other []guard.FirewallRule) (missing []guard.FirewallRule) {
+	for _, f := range rules {
+		isSame := func(o guard.FirewallRule) bool { return sameRule(f, o) }
+		if !slices.ContainsFunc(other, isSame) {
+			missing = append(missing, f)
+		}
+	}
+	return missing
 }
 
 func (a *Action) ensureWindowsFirewall(ctx context.Context, s *converge.Step, r portRule) error {
@@ -218,7 +241,8 @@ func (a *Action) ensureWindowsFirewall(ctx context.Context, s *converge.Step, r 
 	// One port rule can affect the translation of others, so recover all of them from the names of
 	// fleet's rules, merge r into them, and translate them again.
 	has, origins := p.fleetRules()
-	merged := sortRules(append(r.subtractFromOpposing(origins), r))
+	remaining := r.subtractFromOpposing(origins)
+	merged := sortRules(append(remaining, r))
 	wanted := firewallRules(merged)
 
 	missing := rulesNotIn(wanted, has)
@@ -244,25 +268,36 @@ func (a *Action) SetWindowsRules(saved guard.SavedFirewall) error {
 		return err
 	}
 
-	// Remove the modified rules, whose name is still wanted but with other settings.
-	has, _ := p.fleetRules()
-	stale := rulesNotIn(has, saved.Rules)
-	var kept []guard.FirewallRule
-	for _, f := range has {
+	current, _ := p.fleetRules()
+	modified, others := splitModifiedRules(current, saved.Rules)
+	missing := rulesNotIn(saved.Rules, others)
+	obsolete := rulesNotIn(others, saved.Rules)
+
+	// Continue after an error, because a rollback must still remove the rule that blocks access.
+	var failures error
+	for _, f := range modified {
+		failures = errors.Join(failures, a.Windows.Remove(f.Name))
+	}
+	for _, f := range missing {
+		failures = errors.Join(failures, a.Windows.Add(f))
+	}
+	for _, f := range obsolete {
+		failures = errors.Join(failures, a.Windows.Remove(f.Name))
+	}
+	return failures
+}
+
+// splitModifiedRules separates the current rules whose name is still wanted, but with other settings.
+// Remove cannot choose among rules that share a name, so if one of those differs, all count as modified.
+func splitModifiedRules(current, wanted []guard.FirewallRule) (modified, others []guard.FirewallRule) {
+	stale := rulesNotIn(current, wanted)
+	for _, f := range current {
 		sameName := func(o guard.FirewallRule) bool { return o.Name == f.Name }
-		modified := slices.ContainsFunc(stale, sameName) && slices.ContainsFunc(saved.Rules, sameName)
-		if modified {
-			err = errors.Join(err, a.Windows.Remove(f.Name))
+		if slices.ContainsFunc(stale, sameName) && slices.ContainsFunc(wanted, sameName) {
+			modified = append(modified, f)
 		} else {
-			kept = append(kept, f)
+			others = append(others, f)
 		}
 	}
-
-	for _, f := range rulesNotIn(saved.Rules, kept) {
-		err = errors.Join(err, a.Windows.Add(f))
-	}
-	for _, f := range rulesNotIn(kept, saved.Rules) { // even after an error, because a rollback must remove the blocking rule
-		err = errors.Join(err, a.Windows.Remove(f.Name))
-	}
-	return err
+	return modified, others
 }

@@ -38,6 +38,9 @@ const (
 	profileTupleLen = 9 // with two application profiles before the direction
 )
 
+// tupleDirection returns the last field of a tuple, such as "in", "out" or "in_eth0".
+func tupleDirection(tuple []string) string { return tuple[len(tuple)-1] }
+
 // ufwRule is one numbered rule. An application profile can have several tuples.
 type ufwRule struct {
 	tuples   [][]string
@@ -49,43 +52,59 @@ type ufwRule struct {
 //
 //	### tuple ### allow tcp 22 0.0.0.0/0 any 0.0.0.0/0 in
 //	-A ufw-user-input -p tcp --dport 22 -j ACCEPT
-func parseUFW(content string) (rules []ufwRule) {
+func parseUFW(content string) []ufwRule {
 	content, _, _ = strings.Cut(content, "### END RULES ###")
-	ruleOfProfile := map[string]int{} // indexes in rules
-	current := -1                     // index of the rule that has the latest tuple
+	p := ufwParser{ruleOfProfile: map[string]int{}}
 	for line := range strings.Lines(content) {
-		if args, ok := strings.CutPrefix(line, "-A "); ok && current >= 0 {
-			rules[current].iptables = append(rules[current].iptables, strings.Fields(args))
+		if text, ok := strings.CutPrefix(line, "### tuple ### "); ok {
+			p.addTuple(strings.Fields(text))
+		} else if args, ok := strings.CutPrefix(line, "-A "); ok {
+			p.addIPTablesRule(strings.Fields(args))
 		}
-
-		text, ok := strings.CutPrefix(line, "### tuple ### ")
-		if !ok {
-			continue
-		}
-		fields := strings.Fields(text)
-		own := slices.Contains(fields, ufwCommentHex)
-		tuple := slices.DeleteFunc(fields, func(f string) bool { return strings.HasPrefix(f, "comment=") })
-		if len(tuple) != plainTupleLen && len(tuple) != profileTupleLen {
-			continue
-		}
-
-		// A tuple starts a new rule, unless an earlier one has the same addresses, application
-		// profiles and direction. ufw gives such tuples one number.
-		newRule := len(rules)
-		current = newRule
-		if len(tuple) == profileTupleLen {
-			key := tuple[tupleDestination] + " " + strings.Join(tuple[tupleSource:], " ")
-			if earlier, seen := ruleOfProfile[key]; seen {
-				current = earlier
-			}
-			ruleOfProfile[key] = current
-		}
-		if current == newRule {
-			rules = append(rules, ufwRule{own: own})
-		}
-		rules[current].tuples = append(rules[current].tuples, tuple)
 	}
-	return rules
+	return p.rules
+}
+
+// ufwParser groups the lines of a rule file into numbered rules.
+type ufwParser struct {
+	rules         []ufwRule
+	current       int            // index of the rule that has the latest tuple
+	ruleOfProfile map[string]int // indexes in rules; see findOrAddRule
+}
+
+func (p *ufwParser) addTuple(fields []string) {
+	own := slices.Contains(fields, ufwCommentHex)
+	tuple := slices.DeleteFunc(fields, func(f string) bool { return strings.HasPrefix(f, "comment=") })
+	if len(tuple) != plainTupleLen && len(tuple) != profileTupleLen {
+		return
+	}
+
+	p.current = p.findOrAddRule(tuple, own)
+	rule := &p.rules[p.current]
+	rule.tuples = append(rule.tuples, tuple)
+}
+
+// findOrAddRule returns the index of a tuple's rule. A tuple starts a new rule, unless an earlier one
+// has the same addresses, application profiles and direction. ufw gives such tuples one number.
+func (p *ufwParser) findOrAddRule(tuple []string, own bool) int {
+	newIndex := len(p.rules)
+	if len(tuple) == profileTupleLen {
+		key := tuple[tupleDestination] + " " + strings.Join(tuple[tupleSource:], " ")
+		if earlier, seen := p.ruleOfProfile[key]; seen {
+			return earlier
+		}
+		p.ruleOfProfile[key] = newIndex
+	}
+	p.rules = append(p.rules, ufwRule{own: own})
+	return newIndex
+}
+
+func (p *ufwParser) addIPTablesRule(args []string) {
+	if len(p.rules) == 0 {
+		return // no tuple precedes it
+	}
+	rule := &p.rules[p.current]
+	rule.iptables = append(rule.iptables, args)
 }
 
 func (u ufwRule) allows() bool {
@@ -98,7 +117,7 @@ func (u ufwRule) routes() bool { return strings.HasPrefix(u.tuples[0][tupleActio
 // sameMatch reports whether ufw considers u and r the same rule, ignoring their actions.
 func (u ufwRule) sameMatch(r portRule) bool {
 	t := u.tuples[0]
-	if len(t) != plainTupleLen || u.routes() || t[len(t)-1] != "in" {
+	if len(t) != plainTupleLen || u.routes() || tupleDirection(t) != "in" {
 		return false
 	}
 
@@ -116,7 +135,7 @@ func (u ufwRule) contradicts(r portRule) bool {
 		return false
 	}
 	return slices.ContainsFunc(u.tuples, func(t []string) bool {
-		inbound := strings.HasPrefix(t[len(t)-1], "in")
+		inbound := strings.HasPrefix(tupleDirection(t), "in")
 		sameProtocol := t[tupleProtocol] == "any" || t[tupleProtocol] == r.protocol
 		if !inbound || !sameProtocol {
 			return false
@@ -184,25 +203,79 @@ func (u ufwRule) isLoaded(ctx context.Context, s *converge.Step, program string)
 	return err == nil
 }
 
-// ufwFamilies are the address families, in the order in which ufw numbers their rules.
-var ufwFamilies = []struct {
+// A ufwFamily is IPv4 or IPv6. Each has its own rule file and iptables program.
+type ufwFamily struct {
 	path, program string
 	all           netip.Addr
-}{
+}
+
+// ufwFamilies are the address families, in the order in which ufw numbers their rules.
+var ufwFamilies = []ufwFamily{
 	{"/etc/ufw/user.rules", "iptables", netip.IPv4Unspecified()},
 	{"/etc/ufw/user6.rules", "ip6tables", netip.IPv6Unspecified()},
+}
+
+// ruleFor returns r with an explicit source, and reports whether the family needs that rule. A rule
+// without a source is needed once in each family.
+func (f ufwFamily) ruleFor(r portRule) (_ portRule, needed bool) {
+	if !r.source.IsValid() {
+		r.source = netip.PrefixFrom(f.all, 0)
+	}
+	return r, r.source.Addr().Is4() == f.all.Is4()
+}
+
+// ufwChange collects what one port rule requires in each address family.
+type ufwChange struct {
+	commands     [][]string
+	needsReload  bool              // the rule is in ufw's files, but not in the kernel
+	oldFiles     []guard.SavedFile // for a rollback
+	rulesCounted int               // how many rules the families so far have
+}
+
+// addFamily plans r for one family. It must be called in the order of ufwFamilies.
+func (c *ufwChange) addFamily(ctx context.Context, s *converge.Step, family ufwFamily, r portRule) error {
+	content, err := os.ReadFile(family.path)
+	if err != nil {
+		return err
+	}
+	const mode = 0o640 // as ufw writes its files
+	c.oldFiles = append(c.oldFiles, guard.SavedFile{Path: family.path, Content: content, Mode: mode})
+
+	rules := parseUFW(string(content))
+	offset := c.rulesCounted
+	c.rulesCounted += len(rules)
+
+	familyRule, needed := family.ruleFor(r)
+	if !needed {
+		return nil
+	}
+	commands, existing := planUFW(rules, offset, familyRule)
+
+	// Adding or deleting an IPv4 rule renumbers all IPv6 rules, so the IPv6 commands must run first.
+	c.commands = slices.Concat(commands, c.commands)
+	if existing != nil && !existing.isLoaded(ctx, s, family.program) {
+		c.needsReload = true
+	}
+	return nil
+}
+
+// checkUFWActive returns errInactive unless ufw is installed, enabled and loaded.
+func checkUFWActive(ctx context.Context, s *converge.Step) error {
+	if s.Host.LookPath("ufw") == "" || !strings.EqualFold(readConfigValue("/etc/ufw/ufw.conf", "ENABLED"), "yes") {
+		return errInactive
+	}
+	// ufw itself counts as active if its chain is loaded. iptables exits with 1 if the chain is missing.
+	_, err := s.Read(ctx, "iptables", "-w", "-S", "ufw-user-input")
+	if converge.ExitCode(err) == 1 {
+		return errInactive
+	}
+	return err
 }
 
 // ensureUFW puts r into effect for IPv4, IPv6 or both, depending on r's source. It returns
 // errInactive if ufw is not the active firewall.
 func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) error {
-	if s.Host.LookPath("ufw") == "" || !strings.EqualFold(readConfigValue("/etc/ufw/ufw.conf", "ENABLED"), "yes") {
-		return errInactive
-	}
-	// ufw itself counts as active if its chain is loaded. iptables exits with 1 if the chain is missing.
-	if _, err := s.Read(ctx, "iptables", "-w", "-S", "ufw-user-input"); converge.ExitCode(err) == 1 {
-		return errInactive
-	} else if err != nil {
+	if err := checkUFWActive(ctx, s); err != nil {
 		return err
 	}
 
@@ -211,46 +284,26 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 		return fmt.Errorf("%s: IPv6 is disabled in /etc/default/ufw", s.Subject)
 	}
 
-	// To undo the change, the guard restores the rule files that the loop saves, and reloads them.
-	reload := []string{"ufw", "reload"}
-	undo := guard.Undo{Commands: [][]string{reload}}
-
-	var commands [][]string
-	offset := 0    // how many rules the previous family has
-	stale := false // a rule is in ufw's files, but not in the kernel
+	var change ufwChange
 	for _, family := range ufwFamilies {
 		if family.all.Is6() && !ipv6 {
 			break
 		}
-		content, err := os.ReadFile(family.path)
-		if err != nil {
+		if err := change.addFamily(ctx, s, family, r); err != nil {
 			return err
 		}
-		undo.Files = append(undo.Files, guard.SavedFile{Path: family.path, Content: content, Mode: 0o640}) // as ufw writes them
-		rules := parseUFW(string(content))
-
-		// A rule without a source is needed once in each family.
-		familyRule := r
-		if !r.source.IsValid() {
-			familyRule.source = netip.PrefixFrom(family.all, 0)
-		}
-		if familyRule.source.Addr().Is4() == family.all.Is4() {
-			plan, existing := planUFW(rules, offset, familyRule)
-
-			// Adding or deleting an IPv4 rule renumbers all IPv6 rules, so the IPv6 commands must run first.
-			commands = append(plan, commands...)
-			if existing != nil && !existing.isLoaded(ctx, s, family.program) {
-				stale = true
-			}
-		}
-		offset = len(rules)
 	}
 
-	if stale {
+	reload := []string{"ufw", "reload"}
+	commands := change.commands
+	if change.needsReload {
 		commands = append([][]string{reload}, commands...)
 	}
 	if len(commands) == 0 {
 		return nil
 	}
+
+	// To undo the change, the guard restores the rule files, and reloads them.
+	undo := guard.Undo{Files: change.oldFiles, Commands: [][]string{reload}}
 	return a.changePort(ctx, s, r, "ufw", undo, nil, commands)
 }
