@@ -38,8 +38,8 @@ type way struct {
 // holder is a key that works now, or any member of a provider's group.
 type holder struct {
 	*fleet.Operator
-	may *policy.Permissions
-	row fleet.HostAccess // with the fields that all of its ways share
+	may *policy.Permissions // what its roles and permissions allow
+	row fleet.HostAccess    // with the fields that all of its ways share
 }
 
 // NewAccess collects the ways at the time in.Stamp. in.Eligible lists the standby hosts for voters.
@@ -123,13 +123,14 @@ func (a *Access) holders() (all []*holder) {
 	add := func(o *fleet.Operator, row fleet.HostAccess) {
 		if expired := o.Over(a.in.Stamp); !expired {
 			row.Until = fleet.InstantOf(o.Until)
-			all = append(all, &holder{o, policy.Of(o), row})
+			all = append(all, &holder{Operator: o, may: policy.Of(o), row: row})
 		}
 	}
 
 	for _, o := range a.view.Operators() {
 		if !o.Service() {
-			add(a.view.WithRules(o, state.Present), fleet.HostAccess{Who: string(o.Name), Kind: fleet.WhoOperator, Via: fleet.ViaKey})
+			row := fleet.HostAccess{Who: string(o.Name), Kind: fleet.WhoOperator, Via: fleet.ViaKey}
+			add(a.view.WithRules(o, state.Present), row)
 		}
 	}
 	for _, l := range a.view.Leases() {
@@ -200,47 +201,66 @@ func (a *Access) host(n *fleet.Node) policy.Host {
 // addGrants adds the ways that a holder's own permissions provide.
 func (a *Access) addGrants(h *holder) {
 	for _, g := range h.may.Grants() {
-		row := h.row
-		row.Role = g.Role
-		row.Accounts = g.Accounts
-		row.Groups = g.Groups
-		row.Allows = describeAllowed(&g)
-
-		source := "role " + g.Role
-		switch {
-		case slices.Contains(h.Roles, policy.Admin):
-			row.Role = policy.Admin
-			source = "role " + policy.Admin
-		case slices.Contains(h.May, policy.All):
-			source = "all permissions"
-		case g.Role == "":
-			source = "permission " + g.Operation
+		needsApproval := g.Locked
+		if needsApproval && !canRequestApproval(h, &g) {
+			continue
 		}
-		row.How = join(source, row.How)
 
-		if g.Locked { // the grant requires an approval
-			if !canRequestApproval(h, &g) {
-				continue
-			}
-			approvers := a.view.ApproversAt(g.Role, state.Present)
+		row := h.grantRow(&g)
+		if needsApproval {
 			row.Via = fleet.ViaApproval
-			row.How = join(row.How, "after approval by "+strings.Join(approvers.From, ", "))
-			if engine.ApproversProblem(a.view, approvers, h.Person(), a.in.Stamp) != nil {
-				row.How += ", too few of whom can answer now"
-			}
+			row.How = join(row.How, a.describeApproval(h, g.Role))
 		}
 
-		covered := func(n *fleet.Node) bool { return g.Covers(a.host(n)) }
-		a.ways = append(a.ways, way{row: row, holder: h, reaches: covered})
+		isCovered := func(n *fleet.Node) bool { return g.Covers(a.host(n)) }
+		a.ways = append(a.ways, way{row: row, holder: h, reaches: isCovered})
 
 		// A grant that is limited to some labels reaches further if its holder may set those labels.
 		if len(g.Labels) > 0 && h.may.Has(policy.ChangeAccessLabels) {
-			row.Via = fleet.ViaLabels
-			row.How = join(row.How, "after changing the host's labels")
-			reaches := func(n *fleet.Node) bool { return a.reachesByRelabeling(h, &g, n) }
-			a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: reaches})
+			a.addRelabeling(h, &g, row)
 		}
 	}
+}
+
+// grantRow describes what a grant allows, and which role or permission it comes from.
+func (h *holder) grantRow(g *policy.Grant) fleet.HostAccess {
+	row := h.row
+	row.Role = g.Role
+	row.Accounts = g.Accounts
+	row.Groups = g.Groups
+	row.Allows = describeAllowed(g)
+
+	source := "role " + g.Role
+	switch {
+	case slices.Contains(h.Roles, policy.Admin):
+		row.Role = policy.Admin
+		source = "role " + policy.Admin
+	case slices.Contains(h.May, policy.All):
+		source = "all permissions"
+	case g.Role == "":
+		source = "permission " + g.Operation
+	}
+	row.How = join(source, row.How)
+	return row
+}
+
+// describeApproval names those who must approve before a holder can use a role.
+func (a *Access) describeApproval(h *holder, role string) string {
+	approvers := a.view.ApproversAt(role, state.Present)
+	text := "after approval by " + strings.Join(approvers.From, ", ")
+	if engine.ApproversProblem(a.view, approvers, h.Person(), a.in.Stamp) != nil {
+		text += ", too few of whom can answer now"
+	}
+	return text
+}
+
+// addRelabeling adds the indirect way to the hosts that a grant would cover if they had its labels.
+// row describes the grant's direct way.
+func (a *Access) addRelabeling(h *holder, g *policy.Grant, row fleet.HostAccess) {
+	row.Via = fleet.ViaLabels
+	row.How = join(row.How, "after changing the host's labels")
+	reaches := func(n *fleet.Node) bool { return a.reachesByRelabeling(h, g, n) }
+	a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: reaches})
 }
 
 // reachesByRelabeling reports whether a holder can give a host the labels that it lacks for a grant.

@@ -2,6 +2,13 @@
 
 package session
 
+// This file is the SFTP server, which runs as the session's user and talks over stdin and stdout. It
+// implements version 3 (draft-ietf-secsh-filexfer-02) with OpenSSH's extensions. A packet has this layout:
+//
+//	length (4 bytes) | kind (1 byte) | request ID (4 bytes) | fields
+//
+// Each request gets one reply. If the request fails or has no data to return, that is a status packet.
+
 import (
 	"bufio"
 	"cmp"
@@ -15,6 +22,8 @@ import (
 
 	"fleet/node/system/process"
 )
+
+const sftpProtocolVersion = 3
 
 // Sizes that limits@openssh.com announces.
 const (
@@ -89,6 +98,51 @@ type sftpReply struct {
 
 func replyOf(kind byte, fields ...any) sftpReply { return sftpReply{kind, fields} }
 
+// statusOnly is the result of a request that returns no data. err is nil if it succeeded.
+func statusOnly(err error) (sftpReply, error) { return sftpReply{}, err }
+
+func (r sftpReply) isStatusOnly() bool { return r.kind == 0 }
+
+// statusReply reports an error, or success if err is nil.
+func statusReply(err error) sftpReply {
+	code := sftpCodeOf(err)
+	message := code.String()
+	if errors.Is(err, errNoUser) { // scp prints this message
+		message = err.Error()
+	}
+	const languageTag = ""
+	return replyOf(sftpStatus, uint32(code), message, languageTag)
+}
+
+// versionReply lists each supported extension and its version.
+func versionReply() sftpReply {
+	return replyOf(sftpVersion,
+		extRename, "1",
+		extStatvfs, "2",
+		extFstatvfs, "2",
+		extHardlink, "1",
+		extFsync, "1",
+		extLsetstat, "1",
+		extLimits, "1",
+		extExpand, "1",
+		extCopy, "1",
+		extHome, "1",
+		extNames, "1",
+	)
+}
+
+// limitsReply announces the largest packet, read and write, and how many handles can be open.
+func limitsReply() (sftpReply, error) {
+	var openFiles unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &openFiles); err != nil {
+		return statusOnly(err)
+	}
+
+	const reserved = 16                                     // for the standard streams, the runtime and user lookups
+	maxHandles := max(openFiles.Cur, reserved+1) - reserved // at least 1
+	return replyOf(sftpExtendReply, int64(maxSFTPPacket), int64(maxSFTPData), int64(maxSFTPData), maxHandles), nil
+}
+
 // nameReply lists one name, which is also its own long name.
 func nameReply(name string, err error) (sftpReply, error) {
 	const count, noAttributes = 1, 0
@@ -102,17 +156,12 @@ func (s *sftpServer) respond(r sftpRequest, data []byte) []byte {
 		reply, err = s.execute(r, data)
 	}
 
-	if err != nil || reply.kind == 0 {
-		code := sftpCodeOf(err)
-		message := code.String()
-		if errors.Is(err, errNoUser) { // scp prints this message
-			message = err.Error()
-		}
-		reply = replyOf(sftpStatus, uint32(code), message, "")
+	if err != nil || reply.isStatusOnly() {
+		reply = statusReply(err)
 	}
 
 	if r.kind == sftpInit {
-		r.id = 3 // the protocol version takes the place of the ID
+		r.id = sftpProtocolVersion // in the first reply, the version takes the place of the ID
 	}
 	s.out = append(s.out[:0], 0, 0, 0, 0, reply.kind) // the length is filled in below
 	s.out = appendFields(s.out, r.id, reply.fields)
@@ -169,14 +218,12 @@ func sftpCodeOf(err error) sftpCode {
 	return cmp.Or(errnoCodes[errno], sftpFailure)
 }
 
-// execute performs a request. Here and in its helpers, status is always the zero reply, for which
-// respond sends a status packet. It does the same for any reply that comes with an error.
-func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err error) {
+// execute performs a request. If it returns an error, respond ignores the reply and sends a status packet.
+func (s *sftpServer) execute(r sftpRequest, data []byte) (sftpReply, error) {
 	var st unix.Stat_t
 	switch r.kind {
-	case sftpInit: // the reply lists each extension and its version
-		return replyOf(sftpVersion, extRename, "1", extStatvfs, "2", extFstatvfs, "2", extHardlink, "1", extFsync, "1",
-			extLsetstat, "1", extLimits, "1", extExpand, "1", extCopy, "1", extHome, "1", extNames, "1"), nil
+	case sftpInit:
+		return versionReply(), nil
 
 	// Requests that work with handles.
 	case sftpOpen:
@@ -184,7 +231,7 @@ func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err 
 	case sftpOpendir:
 		return s.openDir(r.name)
 	case sftpClose:
-		return status, s.close(r.name)
+		return statusOnly(s.close(r.name))
 	case sftpRead, sftpWrite, sftpFstat, sftpFsetstat:
 		return s.executeOnFile(r, data)
 	case sftpReaddir:
@@ -198,41 +245,42 @@ func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err 
 		err := unix.Lstat(r.name, &st)
 		return replyOf(sftpAttrs, &st), err
 	case sftpSetstat:
-		return status, r.attrs.setPath(r.name, 0)
+		const followLinks = 0
+		return statusOnly(r.attrs.setPath(r.name, followLinks))
 	case sftpRemove:
-		return status, unix.Unlink(r.name)
+		return statusOnly(unix.Unlink(r.name))
 	case sftpMkdir:
-		return status, unix.Mkdir(r.name, r.attrs.modeOr(0o777))
+		return statusOnly(unix.Mkdir(r.name, r.attrs.modeOr(0o777)))
 	case sftpRmdir:
-		return status, unix.Rmdir(r.name)
+		return statusOnly(unix.Rmdir(r.name))
 	case sftpRealpath:
 		return nameReply(realPath(r.name))
 	case sftpRename:
-		return status, renameNoReplace(r.name, r.to)
+		return statusOnly(renameNoReplace(r.name, r.to))
 	case sftpReadlink:
 		return nameReply(os.Readlink(r.name))
 	case sftpSymlink:
-		return status, unix.Symlink(r.name, r.to)
+		return statusOnly(unix.Symlink(r.name, r.to))
 	}
 	return s.executeExtension(r)
 }
 
-func (s *sftpServer) executeExtension(r sftpRequest) (status sftpReply, err error) {
+func (s *sftpServer) executeExtension(r sftpRequest) (sftpReply, error) {
 	switch r.extension {
 	case extRename:
-		return status, unix.Rename(r.name, r.to)
+		return statusOnly(unix.Rename(r.name, r.to))
 	case extHardlink:
-		return status, unix.Link(r.name, r.to)
+		return statusOnly(unix.Link(r.name, r.to))
 	case extLsetstat:
 		if r.attrs.flags&attrSize != 0 {
-			return status, unix.EINVAL
+			return statusOnly(unix.EINVAL)
 		}
-		return status, r.attrs.setPath(r.name, unix.AT_SYMLINK_NOFOLLOW)
+		return statusOnly(r.attrs.setPath(r.name, unix.AT_SYMLINK_NOFOLLOW))
 	case extFsync:
 		if f := s.files[r.name]; f != nil {
-			return status, f.Sync()
+			return statusOnly(f.Sync())
 		}
-		return status, unix.EBADF
+		return statusOnly(unix.EBADF)
 	case extFstatvfs, extCopy:
 		return s.executeOnFile(r, nil)
 	case extStatvfs:
@@ -240,17 +288,14 @@ func (s *sftpServer) executeExtension(r sftpRequest) (status sftpReply, err erro
 		err := unix.Statfs(r.name, &fs)
 		return statvfsReply(&fs), err
 	case extLimits:
-		const reserved = 16 // for the standard streams, the runtime and user lookups
-		var limit unix.Rlimit
-		err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)
-		maxHandles := max(limit.Cur, reserved+1) - reserved
-		return replyOf(sftpExtendReply, int64(maxSFTPPacket), int64(maxSFTPData), int64(maxSFTPData), maxHandles), err
+		return limitsReply()
 	case extExpand:
 		return nameReply(expandPath(r.name))
 	case extHome:
 		return nameReply(process.HomeOf(r.name))
 	case extNames:
-		return replyOf(sftpExtendReply, s.names.list("passwd", r.name), s.names.list("group", r.to)), nil
+		userIDs, groupIDs := r.name, r.to // this request has two encoded lists instead of paths
+		return replyOf(sftpExtendReply, s.names.list("passwd", userIDs), s.names.list("group", groupIDs)), nil
 	}
-	return status, unix.ENOSYS
+	return statusOnly(unix.ENOSYS)
 }

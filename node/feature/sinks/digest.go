@@ -1,17 +1,14 @@
 package sinks
 
 // A message can have a thousand events, but a mail or chat post has room for only a few. This file
-// merges similar events into items, ranks those with failures first, and lists as many as fit:
-//
-//	- Jan 2 15:04:05 UTC FAILURE: 3 hosts are offline: web[1-3]
-//	Not shown: 12 more events (command: 12). See: fleet event ls
+// merges similar events into items, such as "3 hosts are offline: web[1-3]", and ranks those with
+// failures first. digesttext.go then lists as many as fit.
 
 import (
 	"cmp"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/spec/nodeset"
@@ -35,7 +32,7 @@ type digest struct {
 	total, failures int    // events, including omitted ones
 }
 
-// An item stands for one or more events.
+// An item is one line of a digest, which summarizes one or more events.
 type item struct {
 	text    string
 	kind    string // see KindName
@@ -88,12 +85,14 @@ func rankItems(items []item) []item {
 
 	// Each kind of failure gets a line at the top, so that a frequent kind cannot crowd out a rare one.
 	var leaders, others []item
-	for _, i := range items {
-		i.leads = i.failure && !slices.ContainsFunc(leaders, func(l item) bool { return l.kind == i.kind })
-		if i.leads {
-			leaders = append(leaders, i)
+	hasLeader := map[string]bool{} // by kind
+	for _, entry := range items {
+		entry.leads = entry.failure && !hasLeader[entry.kind]
+		if entry.leads {
+			hasLeader[entry.kind] = true
+			leaders = append(leaders, entry)
 		} else {
-			others = append(others, i)
+			others = append(others, entry)
 		}
 	}
 	return slices.Concat(leaders, others)
@@ -211,130 +210,4 @@ func describe(group []fleet.Event) string {
 		text += fmt.Sprintf(" (%d events)", len(group))
 	}
 	return text
-}
-
-// title returns a subject: the fleet, the most important item, and how much else there is.
-func (d digest) title(cfg Config) string {
-	first := d.items[0]
-	fleetName := clip(oneLine(cmp.Or(cfg.Fleet, "fleet")), maxFleetName)
-	title := "[" + fleetName + "] " + clip(first.text, maxTitle)
-	if rest := d.total - first.count; rest > 0 {
-		title += " (and " + countEvents(rest, d.failures-first.failures()) + ")"
-	}
-	return title
-}
-
-func (i item) failures() int {
-	if i.failure {
-		return i.count
-	}
-	return 0
-}
-
-func countEvents(events, failures int) string {
-	plural := func(n int, noun string) string {
-		if n != 1 {
-			noun += "s"
-		}
-		return fmt.Sprint(n, " ", noun)
-	}
-	if failures == 0 {
-		return plural(events, "more event")
-	}
-	return plural(events, "more event") + ", including " + plural(failures, "failure")
-}
-
-// list returns a line for each item that fits in limit bytes, and counts the other events by
-// kind. The first lines are shortened until each kind of failure has one. No line starts with an
-// event's text.
-func (d digest) list(limit int, escape func(string) string) string {
-	const reserve = 300 // bytes for the last line
-	const minLine = 56  // bytes; a chat post must fit one such line for each of typeNames
-
-	leaders := 0
-	for _, i := range d.items {
-		if i.leads {
-			leaders++
-		}
-	}
-
-	var b strings.Builder
-	events, failures := d.total, d.failures // not listed so far
-	hidden := map[string]int{}              // events by kind
-	var kinds []string                      // the keys of hidden, in order
-	for position, entry := range d.items {
-		room := limit - reserve - b.Len()
-		line := entry.line(escape)
-		if entry.leads {
-			// The leaders come first, and those that remain share the room equally.
-			share := room / (leaders - position)
-			line = entry.lineWithin(max(share, minLine), escape)
-		}
-
-		if len(line) > room {
-			if hidden[entry.kind] == 0 {
-				kinds = append(kinds, entry.kind)
-			}
-			hidden[entry.kind] += entry.count
-			continue
-		}
-		b.WriteString(line)
-		events -= entry.count
-		failures -= entry.failures()
-	}
-
-	if events > 0 {
-		counts := countKinds(kinds, hidden, events, escape)
-		fmt.Fprintf(&b, "Not shown: %s%s. See: fleet event ls\n", countEvents(events, failures), counts)
-	}
-	return strings.TrimSuffix(b.String(), "\n")
-}
-
-func (i item) line(escape func(string) string) string { return i.linePrefix() + escape(i.text) + "\n" }
-
-// lineWithin returns the item's line, shortened to at most limit bytes. Escaping changes the
-// length, so it shortens the text in steps of 5% until the line fits.
-func (i item) lineWithin(limit int, escape func(string) string) string {
-	const minText = len("x...")
-	short := i
-	for size := len(i.text); len(short.line(escape)) > limit; {
-		size -= 1 + size/20
-		short.text = clip(i.text, max(size, minText))
-	}
-	return short.line(escape)
-}
-
-// linePrefix returns what precedes the item's text in a list.
-func (i item) linePrefix() string {
-	prefix := "- "
-	if at, err := time.Parse(time.RFC3339, i.time); err == nil {
-		prefix += at.UTC().Format("Jan 2 15:04:05 UTC ")
-	}
-	if i.failure {
-		prefix += "FAILURE: "
-	}
-	return prefix
-}
-
-// countKinds breaks a total down as " (host: 3, other: 9)". It returns "" if it names no kind.
-func countKinds(kinds []string, counts map[string]int, total int, escape func(string) string) string {
-	const maxNamed = 180 // bytes
-
-	text := ""
-	other := total
-	for _, kind := range kinds {
-		part := fmt.Sprintf("%s: %d, ", escape(kind), counts[kind])
-		if len(text)+len(part) <= maxNamed {
-			text += part
-			other -= counts[kind]
-		}
-	}
-	if text == "" {
-		return ""
-	}
-
-	if other > 0 {
-		text += fmt.Sprint("other: ", other)
-	}
-	return " (" + strings.TrimSuffix(text, ", ") + ")"
 }

@@ -25,8 +25,8 @@ const (
 	receiptFormat = 1
 	maxReceipt    = 1 << 10
 
-	recheckAfter = 30 * time.Second
-	resendAfter  = time.Minute
+	recheckAfter = 30 * time.Second // before mayStart is retried, if it could not tell whether a job has run
+	resendAfter  = time.Minute      // before receipts are resent to a voter that has not acknowledged them
 )
 
 // receipt describes a finished run. The host signs it, so that a voter cannot forge a receipt
@@ -70,17 +70,7 @@ func (rec *Reconciler) receipts() (all []receipt) {
 			continue
 		}
 
-		// Two runs can need a receipt: the newest, whose revision may become active, and the last of
-		// the assigned revision. They are usually the same run, which Compact then lists once.
-		runs := []*run{rec.records[name].last()}
-		if a := rec.list.Find(name); a != nil {
-			if a.Schedule.Expression != fleet.ScheduleOnce {
-				continue
-			}
-			runs = append(runs, rec.records[name].lastOf(a.Revision))
-		}
-
-		for _, r := range slices.Compact(runs) {
+		for _, r := range rec.onceRunsLocked(name) {
 			if r == nil || r.isOpen() || r.Retry {
 				continue // there is no final result yet
 			}
@@ -92,14 +82,38 @@ func (rec *Reconciler) receipts() (all []receipt) {
 	return all
 }
 
+// onceRunsLocked returns the runs of an association that can need a receipt: the newest, whose
+// revision may become active, and the last of the assigned revision. Either can be nil.
+func (rec *Reconciler) onceRunsLocked(name string) []*run {
+	newest := rec.records[name].last()
+	assigned := rec.list.Find(name)
+	if assigned == nil {
+		return []*run{newest}
+	}
+	if assigned.Schedule.Expression != fleet.ScheduleOnce {
+		return nil
+	}
+
+	lastOfAssigned := rec.records[name].lastOf(assigned.Revision)
+	if lastOfAssigned == newest {
+		return []*run{newest}
+	}
+	return []*run{newest, lastOfAssigned}
+}
+
+// receiptDelivery tracks which voters still need the host's current receipts.
+type receiptDelivery struct {
+	version string          // identifies the receipts and the trust bundle, which lists the voters
+	pending []fleet.NodeID  // voters that have not acknowledged this version
+	retryAt time.Time       // the earliest time of the next attempt
+	sent    map[string]bool // associations for which voters may have a receipt
+}
+
 // sendReceipts keeps the voters' receipts up to date. Each request has all current receipts, and
 // names the associations whose receipts the voter should drop. The scheduler signals rec.send on each
 // of its passes, so retries need no timer of their own.
 func (rec *Reconciler) sendReceipts(ctx context.Context) {
-	var version string         // identifies the receipts and the trust bundle
-	var pending []fleet.NodeID // voters that have not acknowledged this version
-	var retryAt time.Time
-	sent := map[string]bool{} // names for which voters may have a receipt
+	delivery := &receiptDelivery{sent: map[string]bool{}}
 	for {
 		select {
 		case <-ctx.Done():
@@ -107,35 +121,51 @@ func (rec *Reconciler) sendReceipts(ctx context.Context) {
 		case <-rec.send:
 		}
 
-		// Send to all voters again whenever the receipts change, or the trust bundle, which lists the voters.
 		all := rec.receipts()
-		trust := rec.host.Trust()
-		current := fmt.Sprint(trust.Epoch, trust.Version, fleet.Sum(wire.MustMarshal(all)))
-		if current != version {
-			version = current
-			pending = slices.Clone(rec.host.Voters())
-			retryAt = time.Time{}
+		rec.restartDeliveryIfChanged(delivery, all)
+		if delivery.isDue(all) {
+			rec.deliverReceipts(ctx, delivery, all)
 		}
+	}
+}
 
-		nothingToSend := len(all) == 0 && len(sent) == 0
-		if nothingToSend || len(pending) == 0 || time.Now().Before(retryAt) {
-			continue
-		}
+// restartDeliveryIfChanged makes all voters pending again if the receipts or the trust bundle have changed.
+func (rec *Reconciler) restartDeliveryIfChanged(d *receiptDelivery, all []receipt) {
+	trust := rec.host.Trust()
+	version := fmt.Sprint(trust.Epoch, trust.Version, fleet.Sum(wire.MustMarshal(all)))
+	if version == d.version {
+		return
+	}
+	d.version = version
+	d.pending = slices.Clone(rec.host.Voters())
+	d.retryAt = time.Time{}
+}
 
-		req := &rpc.OnceRunsRequest{}
-		for _, r := range all {
-			req.Receipts = append(req.Receipts, r.sign(rec.host.Key()))
-			sent[r.Name] = true
-		}
-		req.Drop = rec.unassigned(sent)
+func (d *receiptDelivery) isDue(all []receipt) bool {
+	if len(all) == 0 && len(d.sent) == 0 {
+		return false // there is nothing to store or to drop
+	}
+	return len(d.pending) > 0 && !time.Now().Before(d.retryAt)
+}
 
-		replies := rec.exchangeReceipts(ctx, pending, req)
-		pending = slices.DeleteFunc(pending, func(voter fleet.NodeID) bool { return replies[voter] != nil })
-		retryAt = time.Now().Add(resendAfter)
-		if len(pending) == 0 { // every voter has dropped these
-			for _, name := range req.Drop {
-				delete(sent, name)
-			}
+// deliverReceipts makes one attempt to update the pending voters, and records the outcome in d.
+func (rec *Reconciler) deliverReceipts(ctx context.Context, d *receiptDelivery, all []receipt) {
+	req := &rpc.OnceRunsRequest{}
+	for _, r := range all {
+		req.Receipts = append(req.Receipts, r.sign(rec.host.Key()))
+		d.sent[r.Name] = true
+	}
+	req.Drop = rec.unassigned(d.sent)
+
+	replies := rec.exchangeReceipts(ctx, d.pending, req)
+	hasAcknowledged := func(voter fleet.NodeID) bool { return replies[voter] != nil }
+	d.pending = slices.DeleteFunc(d.pending, hasAcknowledged)
+	d.retryAt = time.Now().Add(resendAfter)
+
+	// A name stays in d.sent, and so in each request, until every voter has dropped its receipt.
+	if len(d.pending) == 0 {
+		for _, name := range req.Drop {
+			delete(d.sent, name)
 		}
 	}
 }
@@ -146,7 +176,9 @@ func (rec *Reconciler) sendReceipts(ctx context.Context) {
 func (rec *Reconciler) unassigned(names map[string]bool) []string {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool { return rec.records[name] != nil })
+	sorted := slices.Sorted(maps.Keys(names))
+	hasRecord := func(name string) bool { return rec.records[name] != nil }
+	return slices.DeleteFunc(sorted, hasRecord)
 }
 
 // exchangeReceipts sends a request to the voters concurrently, and returns their replies. A voter that
@@ -186,25 +218,7 @@ func (rec *Reconciler) mayStart(ctx context.Context, list *association.List, nam
 		return false
 	}
 
-	voters := rec.host.Voters()
-
-	// An association is "forgotten" if the host knows that it has lost the record. It must not start
-	// even if no receipt is found, because the receipt may never have reached the voters.
-	//
-	// A receipt can usually replace the lost record. The exception is a job with hooks that take the host
-	// out of service: only the record shows whether the host has returned. checkForgottenJob detects
-	// such a job, and then marks the host as possibly out of service.
-	forgotten := rec.hasForgotten(name)
-	receiptSuffices := true
-	if forgotten {
-		receiptSuffices = rec.checkForgottenJob(a)
-	}
-
-	var found bool
-	var responded int
-	if receiptSuffices {
-		found, responded = rec.restoreFromReceipt(ctx, voters, name, a.Revision)
-	}
+	history := rec.recoverOnceHistory(ctx, a)
 
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
@@ -212,17 +226,50 @@ func (rec *Reconciler) mayStart(ctx context.Context, list *association.List, nam
 		return false
 	}
 
-	majority := responded > len(voters)/2
-	neverRan := !found && majority && !forgotten
-
 	t := rec.timetables[name]
-	if found || neverRan {
-		t.checkFailed = time.Time{}
-	} else {
+	if history == mayHaveRun {
 		t.checkFailed = rec.host.Now() // the scheduler tries again after recheckAfter
+	} else {
+		t.checkFailed = time.Time{}
 	}
 	rec.timetables[name] = t
-	return neverRan
+	return history == hasNeverRun
+}
+
+// onceHistory is what the voters' receipts show about a revision on this host.
+type onceHistory int
+
+const (
+	mayHaveRun onceHistory = iota
+	hasAlreadyRun
+	hasNeverRun
+)
+
+// recoverOnceHistory asks the voters whether the assigned revision has run on this host. If it has,
+// the host's record is restored from the receipt.
+func (rec *Reconciler) recoverOnceHistory(ctx context.Context, a *association.Assignment) onceHistory {
+	voters := rec.host.Voters()
+
+	// If the host knows that it has lost its record, a receipt can usually replace it. The exception is a
+	// job with hooks that take the host out of service: only the record shows whether the host has
+	// returned. checkForgottenJob detects such a job, and then marks the host as possibly out of service.
+	recordIsLost := rec.hasForgotten(a.Name)
+	if recordIsLost {
+		if receiptSuffices := rec.checkForgottenJob(a); !receiptSuffices {
+			return mayHaveRun
+		}
+	}
+
+	found, responded := rec.restoreFromReceipt(ctx, voters, a.Name, a.Revision)
+	switch {
+	case found:
+		return hasAlreadyRun
+	case recordIsLost:
+		return mayHaveRun // the receipt may never have reached the voters
+	case responded <= len(voters)/2:
+		return mayHaveRun // a voter that did not respond may have the receipt
+	}
+	return hasNeverRun
 }
 
 // restoreFromReceipt asks the voters for the receipt of a revision, and stores the run in the first

@@ -5,6 +5,8 @@ package triggers
 // It reads each new line once. An event that matches a trigger becomes a candidate, whose run needs
 // the signatures of other voters. Those may not have seen the change yet, so a candidate that cannot
 // start waits and is retried. When it is older than maxAge, it is abandoned with a warning.
+//
+// A runbook is "armed" if it has triggers and is not paused.
 
 import (
 	"context"
@@ -95,20 +97,24 @@ func (f *follower) follow(ctx context.Context) {
 
 // retryWaiting makes another attempt at each event whose pause is over, and removes those that are done.
 func (f *follower) retryWaiting(ctx context.Context) {
-	f.waiting = slices.DeleteFunc(f.waiting, func(c *candidate) (done bool) {
+	var remaining []*candidate
+	for _, c := range f.waiting {
 		if time.Now().Before(c.retry) {
-			return false
+			remaining = append(remaining, c)
+			continue
 		}
-		return f.attempt(ctx, c)
-	})
+		if done := f.attempt(ctx, c); !done {
+			remaining = append(remaining, c)
+		}
+	}
+	f.waiting = remaining
 }
 
 // readNew handles the lines that are not read yet. It skips those that this voter did not derive
 // from the log itself, because it would refuse to sign their runs.
 func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 	head := store.Audit()
-	cutoff := max(f.host.Stamp().Add(-maxAge).UnixNano(), store.ResumedAt())
-	oldest := time.Unix(0, cutoff).UTC().Format(fleet.AuditTimeLayout) // these times sort as text
+	oldest := f.oldestUsableTime(store)
 	first := max(f.next, f.host.Trail().DerivedFrom(head.Seq))
 
 	// Each line gets one attempt. ReadConfirmed fails only when ctx ends: it omits the lines that
@@ -120,7 +126,9 @@ func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 		return nil
 	}
 
-	// An incomplete result is safe to use, because each voter repeats this check before it signs.
+	// Pausing a runbook or choosing its default version moves a label. changedAt has the line of each
+	// runbook's last such change. After an error it is incomplete, but safe to use, because each voter
+	// repeats this check before it signs.
 	changedAt, labelsErr := f.lastLabelChanges(ctx, head, first)
 	readers := f.readers(store)
 	readErr := f.host.Trail().ReadConfirmed(ctx, first, head.Seq, head, func(seq uint64, line []byte) error {
@@ -128,25 +136,40 @@ func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 			return nil
 		}
 		for _, r := range readers {
-			found, err := r.candidates(line) // those found before an error still count
-			if err != nil {
-				f.log.Warn("cannot read an event for triggers", "line", seq, "err", err)
-			}
-			for _, c := range found {
-				if seq <= changedAt[c.key.Runbook] {
-					continue // the runbook was resumed, or got its default version, after the event
-				}
-				if done := f.attempt(ctx, c); !done {
-					f.retryLater(c)
-				}
-			}
+			f.attemptLine(ctx, r, seq, line, changedAt)
 		}
 		return ctx.Err()
 	})
 	return errors.Join(labelsErr, readErr)
 }
 
-// A reader renders each line once for all runbooks of an owner.
+// oldestUsableTime returns the time before which events cannot start runs, because they are older than
+// maxAge or precede the end of a fleet-wide pause. It has the format of audit lines, which sorts as text.
+func (f *follower) oldestUsableTime(store *state.Store) string {
+	ageLimit := f.host.Stamp().Add(-maxAge).UnixNano()
+	cutoff := max(ageLimit, store.ResumedAt())
+	return time.Unix(0, cutoff).UTC().Format(fleet.AuditTimeLayout)
+}
+
+// attemptLine makes the first attempt at each of r's runbooks that the line with the number seq triggers.
+func (f *follower) attemptLine(ctx context.Context, r *reader, seq uint64, line []byte, changedAt map[string]uint64) {
+	found, err := r.candidates(line) // those found before an error still count
+	if err != nil {
+		f.log.Warn("cannot read an event for triggers", "line", seq, "err", err)
+	}
+
+	for _, c := range found {
+		if seq <= changedAt[c.key.Runbook] {
+			continue // the runbook was resumed, or got its default version, after the event
+		}
+		if done := f.attempt(ctx, c); !done {
+			f.retryLater(c)
+		}
+	}
+}
+
+// A reader matches audit lines against the runbooks of one owner. Triggers see only the events that
+// their owner may read, so each line is converted to events once for each owner.
 type reader struct {
 	owner    fleet.OperatorName
 	visible  func(line []byte) ([]events.Event, error)
@@ -205,30 +228,24 @@ func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 	input := engine.Input{Trigger: c.run, Time: f.host.Now().UnixNano(), Stamp: stamp.UnixNano()}
 	due, queued, coveredBy := engine.TriggerDue(v, input)
 
-	// If another run already covers the event, record that in the audit trail. That line is an event
-	// too, and must not cause another such line.
-	if coveredBy != "" && c.event.Record.Action != fleet.ActionEventCovered {
-		f.cfg.Note(fleet.Activity{
-			Kind:   fleet.AuditEvent,
-			Action: fleet.ActionEventCovered,
-			Target: c.key.Runbook,
-			Detail: map[string]string{"Event": c.event.ID, "Execution": coveredBy},
-		})
+	if coveredBy != "" {
+		f.noteCovered(c, coveredBy)
 	}
 	if ctx.Err() != nil || !due {
 		return true
 	}
 
 	expired := stamp.Sub(timeOf(c.event.Record)) > maxAge
-	if queued { // the event must wait for an earlier run to end
+	failedBefore := c.err != nil
+	switch {
+	case queued && expired:
+		c.err = engine.ErrQueued
+		f.abandon(c)
+		return true
+	case queued: // the event must wait for an earlier run to end
 		c.backOff()
-		if expired {
-			c.err = engine.ErrQueued
-			f.abandon(c)
-		}
-		return expired
-	}
-	if failedBefore := c.err != nil; failedBefore && expired {
+		return false
+	case failedBefore && expired:
 		f.abandon(c)
 		return true
 	}
@@ -241,6 +258,20 @@ func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 	f.log.Debug("an event has not started its runbook", "name", c.key.Runbook, "event", c.event.ID, "err", c.err)
 	c.backOff()
 	return errors.Is(c.err, errNever)
+}
+
+// noteCovered records in the audit trail that another run already covers an event.
+func (f *follower) noteCovered(c *candidate, executionID string) {
+	// That line is an event too, and must not cause another such line.
+	if c.event.Record.Action == fleet.ActionEventCovered {
+		return
+	}
+	f.cfg.Note(fleet.Activity{
+		Kind:   fleet.AuditEvent,
+		Action: fleet.ActionEventCovered,
+		Target: c.key.Runbook,
+		Detail: map[string]string{"Event": c.event.ID, "Execution": executionID},
+	})
 }
 
 // confirmAndStart starts the run of an event, if this voter can confirm the event.

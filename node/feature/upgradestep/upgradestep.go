@@ -12,12 +12,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"math/rand/v2"
 	"os"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,9 +24,7 @@ import (
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
-	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/warning"
@@ -86,12 +81,6 @@ type Program struct {
 	// Unconfirmed is set while a new binary awaits confirmation. The host starts no commands until then.
 	Unconfirmed atomic.Bool
 }
-
-// Limits on concurrent uploads. Voters allow more, because at first only they have a new binary.
-const (
-	maxHostUploads  = 4
-	maxVoterUploads = 12
-)
 
 // ownBinaryDigest returns the digest of the running executable. It is computed once, because
 // one process can run many nodes.
@@ -175,7 +164,7 @@ func (p *Program) Restart() <-chan struct{} { return p.restart }
 // confirmPoll is the interval between health checks of an unconfirmed binary.
 const confirmPoll = 500 * time.Millisecond
 
-// Run confirms a new binary once the quorum has responded, k voters agree on the time, and, on
+// Run confirms a new binary once the quorum has responded, enough voters agree on the time, and, on
 // a voter, the log has caught up.
 func (p *Program) Run(ctx context.Context) error {
 	if !p.Unconfirmed.Load() {
@@ -191,21 +180,9 @@ func (p *Program) Run(ctx context.Context) error {
 		return err
 	}
 
-	var confirmed bool
-	lastError := ""
-	for {
-		confirmed, err = p.confirmIfHealthy(ctx, self)
-		if err == nil {
-			break
-		}
-
-		if msg := err.Error(); msg != lastError {
-			p.log.Info("the new binary is not confirmed yet", "err", err)
-			lastError = msg
-		}
-		if !sleep.For(ctx, confirmPoll) {
-			return nil
-		}
+	confirmed, stopped := p.confirmOnceHealthy(ctx, self)
+	if stopped {
+		return nil
 	}
 	if !confirmed {
 		p.log.Error("the new binary became healthy too late: the upgrade was already rolled back")
@@ -219,6 +196,25 @@ func (p *Program) Run(ctx context.Context) error {
 	p.Unconfirmed.Store(false)
 	p.host.Beat() // a root key change may be waiting for the upgrade to be confirmed
 	return nil
+}
+
+// confirmOnceHealthy repeats confirmIfHealthy until it has a result. stopped is true if ctx ends first.
+func (p *Program) confirmOnceHealthy(ctx context.Context, self fleet.Digest) (confirmed, stopped bool) {
+	lastError := ""
+	for {
+		inTime, err := p.confirmIfHealthy(ctx, self)
+		if err == nil {
+			return inTime, false
+		}
+
+		if msg := err.Error(); msg != lastError {
+			p.log.Info("the new binary is not confirmed yet", "err", err)
+			lastError = msg
+		}
+		if !sleep.For(ctx, confirmPoll) {
+			return false, true
+		}
+	}
 }
 
 // confirmIfHealthy makes one attempt to confirm the running binary. It returns false and no
@@ -294,198 +290,6 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	default:
 		return fail(err)
 	}
-}
-
-// Limits of a download. Each is extended by fleet.BinaryTime, the time that the transfer takes at
-// the lowest supported rate.
-const (
-	fetchRounds = 40               // passes over the sources
-	fetchTime   = 15 * time.Minute // for all rounds together
-	hostGrace   = 20 * time.Second // for one attempt with an ordinary host
-	voterGrace  = 10 * time.Minute // for one attempt with a voter
-)
-
-// maxPause is the longest wait between two rounds of a download.
-const maxPause = 20 * time.Second
-
-// fetch downloads a binary from hosts that may already run it, or else from the voters. It
-// retries with backoff: in a large fleet all sources are busy at first, but each upgraded host
-// becomes a source.
-func (p *Program) fetch(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program, consume func(io.Reader) error) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchTime+fleet.BinaryTime(want.Size))
-	defer cancel()
-
-	last := map[fleet.NodeID]error{}
-	rounds := fetchRounds + int(fleet.BinaryTime(want.Size)/maxPause)
-	for round := range rounds {
-		for _, target := range p.sources(o) {
-			err := p.fetchFrom(ctx, target, want, consume)
-			if err == nil {
-				p.log.Info("downloaded the new binary", "peer", target.Node, "sha256", want.Digest)
-				return nil
-			}
-			if upgrade.IsDiskError(err) {
-				return err
-			}
-			last[target.Node] = err
-			p.log.Debug("failed to download the new binary", "peer", target.Node, "err", err)
-		}
-
-		// Add jitter, so that hosts do not retry together.
-		pause := min(time.Duration(round+1)*time.Second, maxPause)
-		if !sleep.For(ctx, pause/2+rand.N(pause/2)) {
-			break
-		}
-	}
-
-	// Report only the voters' errors. Other hosts are expected to fail until they have upgraded.
-	var failures []error
-	for _, v := range p.host.Voters() {
-		if err := last[v]; err != nil {
-			failures = append(failures, err)
-		}
-	}
-	return fleet.Errorf(fleet.Unavailable, "cannot download the binary from any host: %w", errors.Join(failures...))
-}
-
-// candidateHosts picks a few other hosts that may already run the new binary: up to two of those
-// that the order names, and one from the whole fleet. The choice is random, to spread the load.
-func (p *Program) candidateHosts(o upgradeorder.Order, voters []fleet.NodeID) []fleet.NodeID {
-	const maxNamed = 2
-	hosts := p.shuffleOthers(slices.Clone(o.Sources))
-	hosts = hosts[:min(len(hosts), maxNamed)]
-
-	extra := p.host.AnyHost()
-	if extra == "" || extra == p.host.ID() {
-		return hosts
-	}
-	if slices.Contains(hosts, extra) || slices.Contains(voters, extra) {
-		return hosts
-	}
-	return append(hosts, extra)
-}
-
-// shuffleOthers returns ids without this host, in random order. It modifies ids.
-func (p *Program) shuffleOthers(ids []fleet.NodeID) []fleet.NodeID {
-	ids = slices.DeleteFunc(ids, func(id fleet.NodeID) bool { return id == p.host.ID() })
-	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
-	return ids
-}
-
-// sources returns the hosts to try in one round, in order. The voters come last, so that they need
-// not serve the whole fleet.
-func (p *Program) sources(o upgradeorder.Order) []rpc.Target {
-	voters := p.shuffleOthers(p.host.Voters())
-
-	var all []rpc.Target
-	for _, id := range p.candidateHosts(o, voters) {
-		if !slices.Contains(voters, id) {
-			all = append(all, rpc.Agent(id))
-		}
-	}
-	if p.host.CommittedState() != nil { // a quorum member may have the binary in its own blob store
-		all = append(all, rpc.QuorumHost(p.host.ID()))
-	}
-	for _, id := range voters {
-		all = append(all, rpc.QuorumHost(id))
-	}
-	return all
-}
-
-func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgradeorder.Program, consume func(io.Reader) error) (err error) {
-	if from.Node == p.host.ID() {
-		r, err := p.host.Blobs().Get(want.Digest)
-		if err != nil {
-			return err
-		}
-		return errors.Join(consume(r), r.Close())
-	}
-
-	grace := voterGrace
-	if from.Role == fleet.RoleAgent {
-		grace = hostGrace
-	}
-	ctx, cancel := context.WithTimeout(ctx, grace+fleet.BinaryTime(want.Size))
-	defer cancel()
-	r, err := rpc.MethodFetchProgram.Call(ctx, p.host.RPC(), from, rpc.BlobHead{Digest: want.Digest, Size: want.Size}, nil)
-	if err != nil {
-		return err
-	}
-	return errors.Join(consume(r), r.Close())
-}
-
-// Answer serves binaries to other hosts.
-func (p *Program) Answer(s *rpc.Server) { rpc.MethodFetchProgram.Handle(s, p.send) }
-
-// send serves the running binary to another host. A quorum member also serves a binary that an
-// open command tells the caller to fetch. Binaries are not secret, since every host has one.
-// The RPC method table allows one call per host at a time, and p.serving limits the total.
-func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
-	h, err := rpc.ParseBlobHead(head)
-	if err != nil {
-		return err
-	}
-
-	limit := maxHostUploads
-	store := p.host.CommittedState()
-	if store != nil {
-		limit = maxVoterUploads
-	}
-
-	if err := p.host.CheckPeer(peer); err != nil {
-		return err
-	}
-	binary, err := p.open(store, peer.Node, h.Digest)
-	if err != nil {
-		return err
-	}
-	defer binary.Close() //nolint:errcheck // read only
-
-	// The semaphore has room for a voter's limit, so the lower limit of other hosts needs its own check.
-	if len(p.serving) >= limit {
-		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", limit, p.host.ID())
-	}
-	select {
-	case p.serving <- struct{}{}:
-	default:
-		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", maxVoterUploads, p.host.ID())
-	}
-	defer func() { <-p.serving }()
-
-	_, err = io.Copy(w, bounded.Reader(binary, fleet.MaxBinary))
-	return err
-}
-
-func (p *Program) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
-	if d == p.Digest() {
-		return p.openRunning()
-	}
-
-	if store == nil || !hasFetchOrder(store, peer, d) {
-		return nil, fleet.Errorf(fleet.NotFound, "%s has no binary %s for %s", p.host.ID(), d, peer)
-	}
-	r, err := p.host.Blobs().Get(d)
-	if err != nil {
-		return nil, fleet.Errorf(fleet.NotFound, "binary %s not found on %s", d, p.host.ID())
-	}
-	return r, nil
-}
-
-// hasFetchOrder reports whether an open command tells host to fetch the binary with digest d.
-func hasFetchOrder(store *state.Store, host fleet.NodeID, d fleet.Digest) bool {
-	for _, c := range store.OpenCommands() {
-		if c.DocumentName != upgradeorder.Document || !slices.Contains(c.Targets, host) {
-			continue
-		}
-		var params wire.StringMap
-		if err := wire.Unmarshal(c.Parameters, &params); err != nil {
-			continue
-		}
-		if _, named := upgradeorder.FindProgramSize(params, d); named {
-			return true
-		}
-	}
-	return false
 }
 
 // Warnings reports that this host's last upgrade was rolled back. The record is read only at
