@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -22,12 +21,10 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/objects"
 	"fleet/node/gateway/shapes"
-	"fleet/node/gateway/targeting"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
 	"fleet/node/ssm"
-	"fleet/node/trust/ops"
 )
 
 const (
@@ -41,8 +38,10 @@ const (
 func startAssociations(
 	ctx context.Context, c *call.Call, req *model.StartAssociationsOnceRequest,
 ) (*model.StartAssociationsOnceResult, error) {
+	// Check all associations before any of them starts.
 	var all []*fleet.AssociationView
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(req.AssociationIds))) { // check all before any starts
+	distinctIDs := slices.Compact(slices.Sorted(slices.Values(req.AssociationIds)))
+	for _, id := range distinctIDs {
 		name, err := objects.NameOf(ctx, c, objects.Association, id)
 		if err != nil {
 			return nil, err
@@ -178,9 +177,11 @@ func describeAssociationExecutions(
 	})
 
 	for _, f := range req.Filters {
-		if all, err = filterExecutions(all, f); err != nil {
+		matches, err := executionMatcher(f)
+		if err != nil {
 			return nil, err
 		}
+		all = slices.DeleteFunc(all, func(e model.AssociationExecution) bool { return !matches(e) })
 	}
 
 	sortKey := func(e *model.AssociationExecution) string {
@@ -190,153 +191,38 @@ func describeAssociationExecutions(
 	return &model.DescribeAssociationExecutionsResult{AssociationExecutions: all, NextToken: next}, err
 }
 
-// filterExecutions removes the executions that do not match a filter.
-func filterExecutions(all []model.AssociationExecution, f model.AssociationExecutionFilter) ([]model.AssociationExecution, error) {
+// executionMatcher validates a filter, and returns a function that tests an execution against it.
+func executionMatcher(f model.AssociationExecutionFilter) (func(model.AssociationExecution) bool, error) {
 	if f.Key == "CreatedTime" {
 		at, err := parseFilterTime(f.Key, f.Value)
 		if err != nil {
 			return nil, err
 		}
-		comparisons := map[string]int{"LESS_THAN": -1, "EQUAL": 0, "GREATER_THAN": 1}
-		return slices.DeleteFunc(all, func(e model.AssociationExecution) bool {
-			return cmp.Compare(e.CreatedTime, at) != comparisons[f.Type]
-		}), nil
+		return func(e model.AssociationExecution) bool { return timeMatches(e.CreatedTime, f.Type, at) }, nil
 	}
 
 	if f.Type != "EQUAL" {
 		return nil, awsjson.Invalidf("the filter %s requires the type EQUAL", f.Key)
 	}
-	return slices.DeleteFunc(all, func(e model.AssociationExecution) bool {
-		fields := map[string]string{"ExecutionId": e.ExecutionId, "Status": e.Status}
-		return f.Value != fields[f.Key]
-	}), nil
+	return func(e model.AssociationExecution) bool { return executionField(e, f.Key) == f.Value }, nil
 }
 
-// describeAssociationTargets lists the hosts of a rollout, by paging through the results of each
-// step's command in turn. Its token is STEP:TOKEN. For example, "1:abc" continues the second
-// command at the voters' token "abc", and "1:" starts it.
-func describeAssociationTargets(
-	ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionTargetsRequest,
-) (*model.DescribeAssociationExecutionTargetsResult, error) {
-	rollouts, err := listRollouts(ctx, c, req.AssociationId, req.ExecutionId)
-	if err != nil {
-		return nil, err
+func timeMatches(at ssm.Time, filterType string, bound ssm.Time) bool {
+	switch filterType {
+	case "LESS_THAN":
+		return at < bound
+	case "GREATER_THAN":
+		return at > bound
 	}
-	if len(rollouts) == 0 {
-		return nil, awsjson.Errorf(noExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)
-	}
-	rollout := &rollouts[0]
-	if len(rollout.Steps) > 0 && rollout.Steps[0].Runbook != "" {
-		return describeRunbookTargets(ctx, c, req, rollout)
-	}
-	steps := slices.DeleteFunc(rollout.Steps, func(s fleet.StepView) bool { return s.CommandId == "" })
-
-	step, token, err := parseTargetsToken(req.NextToken, len(steps))
-	if err != nil {
-		return nil, err
-	}
-
-	// If a filter names a host, ask the voters only for that host. All filters are still applied below.
-	instance := ""
-	for _, f := range req.Filters {
-		if f.Key == "ResourceId" && targeting.InstanceID.MatchString(f.Value) {
-			instance = f.Value
-		}
-	}
-
-	result := new(model.DescribeAssociationExecutionTargetsResult)
-	for step < len(steps) {
-		room := c.PageSize() - len(result.AssociationExecutionTargets)
-
-		// SSM allows a short page, so stop where the voters' page ended, unless the filters have left
-		// nothing to return. At the end of a step, fill the page from the next one.
-		midStepWithResults := token != "" && room < c.PageSize()
-		if room == 0 || midStepWithResults {
-			result.NextToken = fmt.Sprintf("%d:%s", step, token)
-			break
-		}
-
-		var got ssm.ListCommandInvocationsResult
-		ask := ssm.ListCommandInvocationsRequest{
-			CommandId:  string(steps[step].CommandId),
-			InstanceId: instance,
-			MaxResults: room,
-			NextToken:  token,
-		}
-		err := ops.ListCommandInvocations.Call(ctx, c.API, ask, &got)
-		if awserr.KindOf(err) == fleet.NotFound && instance != "" {
-			instance = "" // the host may have been removed since, so search the results of all hosts
-			continue
-		}
-		if err != nil {
-			return nil, awserr.Recode(err, fleet.NotFound, noExecution)
-		}
-
-		for _, invocation := range got.CommandInvocations {
-			t := executionTargetOf(req.AssociationId, rollout, &steps[step], &invocation)
-			if targetMatches(&t, req.Filters) {
-				result.AssociationExecutionTargets = append(result.AssociationExecutionTargets, t)
-			}
-		}
-		token = got.NextToken
-		if token == "" {
-			step++
-		}
-	}
-	return result, nil
+	return at == bound
 }
 
-// parseTargetsToken returns the index of the step at which a page starts, and the voters' token
-// within that step's command.
-func parseTargetsToken(text string, stepCount int) (step int, token string, _ error) {
-	number, token, _ := strings.Cut(cmp.Or(text, "0"), ":")
-	step, err := strconv.Atoi(number)
-	lastStep := max(stepCount-1, 0) // a rollout without commands still has a first page
-	if err != nil || step < 0 || step > lastStep {
-		return 0, "", awsjson.Errorf("InvalidNextToken", "the token does not belong to this execution")
+func executionField(e model.AssociationExecution, filterKey string) string {
+	switch filterKey {
+	case "ExecutionId":
+		return e.ExecutionId
+	case "Status":
+		return e.Status
 	}
-	return step, token, nil
-}
-
-func targetMatches(t *model.AssociationExecutionTarget, filters []model.AssociationExecutionTargetsFilter) bool {
-	fields := map[string]string{"Status": t.Status, "ResourceId": t.ResourceId, "ResourceType": t.ResourceType}
-	for _, f := range filters {
-		if fields[f.Key] != f.Value {
-			return false
-		}
-	}
-	return true
-}
-
-func executionTargetOf(
-	id string, r *fleet.ExecutionView, step *fleet.StepView, i *ssm.CommandInvocation,
-) model.AssociationExecutionTarget {
-	t := model.AssociationExecutionTarget{
-		AssociationId:      id,
-		AssociationVersion: fmt.Sprint(r.Version),
-		ExecutionId:        r.ExecutionId,
-		ResourceId:         i.InstanceId,
-		ResourceType:       ssm.ResourceManagedInstance,
-		Status:             i.Status,
-		DetailedStatus:     i.StatusDetails,
-		LastExecutionDate:  shapes.TimeOf(step.Started),
-		OutputSource:       &model.OutputSource{OutputSourceId: string(step.CommandId), OutputSourceType: "RunCommand"},
-	}
-
-	// A rollout counts a success that it cannot verify as a failure, but names only some failed hosts.
-	// If that list is incomplete, any success in an affected step may be one of them.
-	unlistedFailures := len(r.Failed) < r.Hosts.Failed
-	unverified := strings.Contains(step.Reason, fleet.ReasonForged) || strings.Contains(step.Reason, fleet.ReasonDoubtful)
-	switch {
-	case fleet.HostOffline.In(i.TraceOutput), i.StatusDetails == "Terminated": // it did not run
-		t.Status = Pending
-		t.LastExecutionDate = 0
-	case i.Status == Success && slices.Contains(r.Failed, i.InstanceName):
-		t.Status = Failed
-		t.DetailedStatus = "the host reported success, but its result could not be verified"
-	case i.Status == Success && unlistedFailures && unverified:
-		t.Status = Failed
-		t.DetailedStatus = "unknown: the host reported success, but some results could not be verified"
-	}
-	return t
+	return ""
 }

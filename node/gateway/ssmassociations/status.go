@@ -1,6 +1,11 @@
 package ssmassociations
 
-// The results of associations, in SSM's terms.
+// This file reports the results of associations in SSM's terms, overall and for one host.
+//
+// A new version of an association first runs in a rollout. Once that has passed, the version is
+// active: hosts enforce it by themselves, and report their results. So the overall status comes first
+// from the rollout, and later from the hosts. A host's "row" (fleet.AssociationHost) is its result for
+// one association.
 
 import (
 	"cmp"
@@ -216,21 +221,10 @@ func describeEffectiveAssociations(
 		return nil, err
 	}
 
-	// Set each row to the version that the host should enforce, or to 0 if there is none.
-	for i := range all {
-		if h := &all[i]; h.Status == fleet.SyncUnknown { // with any other status, the row already has the active version
-			found, err := c.API.Associations(ctx, h.Name)
-			if err != nil {
-				return nil, err
-			}
-			h.Version = 0
-			if len(found) > 0 && !found[0].Paused {
-				h.Version = found[0].ActiveVersion
-			}
-		}
+	active, err := withActiveVersions(ctx, c, all)
+	if err != nil {
+		return nil, err
 	}
-
-	active := slices.DeleteFunc(all, func(h fleet.AssociationHost) bool { return h.Version == 0 })
 	page, versions, next, err := associationPage(ctx, c, active)
 	if err != nil {
 		return nil, err
@@ -251,6 +245,40 @@ func describeEffectiveAssociations(
 		})
 	}
 	return result, nil
+}
+
+// noActiveVersion means that hosts do not enforce any version of an association.
+const noActiveVersion = 0
+
+// withActiveVersions returns the rows of the associations that the host should enforce, each with
+// the version to enforce.
+func withActiveVersions(ctx context.Context, c *call.Call, rows []fleet.AssociationHost) ([]fleet.AssociationHost, error) {
+	var active []fleet.AssociationHost
+	for _, row := range rows {
+		// With any other status, the row already has the active version.
+		if row.Status == fleet.SyncUnknown {
+			version, err := fetchActiveVersion(ctx, c, row.Name)
+			if err != nil {
+				return nil, err
+			}
+			row.Version = version
+		}
+		if row.Version != noActiveVersion {
+			active = append(active, row)
+		}
+	}
+	return active, nil
+}
+
+func fetchActiveVersion(ctx context.Context, c *call.Call, name string) (uint32, error) {
+	found, err := c.API.Associations(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	if len(found) == 0 || found[0].Paused {
+		return noActiveVersion, nil
+	}
+	return found[0].ActiveVersion, nil
 }
 
 // documentContent returns the content of the document that a version runs.

@@ -131,26 +131,7 @@ func newParameterVersion(
 ) error {
 	ch.Content = []byte(req.Value)
 	objects.MarkWrite(c, ch)
-
-	ch.Attributes = map[string]string{}
-	maps.Copy(ch.Attributes, old.Attributes)
-	requested := map[string]string{
-		definition.ParameterType:        req.Type,
-		definition.ParameterDescription: req.Description,
-		definition.ParameterPattern:     req.AllowedPattern,
-	}
-	for key, value := range requested {
-		if c.Has(key) { // each attribute has the same name as its request field
-			ch.Attributes[key] = value
-		}
-	}
-
-	// Defaults are not stored. ParameterKey identifies the key that the old value was encrypted to, so it
-	// is not inherited; params.Encrypt sets it again.
-	maps.DeleteFunc(ch.Attributes, func(key, value string) bool {
-		isDefaultType := key == definition.ParameterType && value == definition.TypeString
-		return value == "" || key == definition.ParameterKey || isDefaultType
-	})
+	ch.Attributes = nextAttributes(c, req, old.Attributes)
 
 	if err := checkParameterValue(ch); err != nil {
 		return err
@@ -168,6 +149,33 @@ func newParameterVersion(
 		return params.Encrypt(ctx, c.API, &ch.Change)
 	}
 	return nil
+}
+
+// nextAttributes returns the attributes of a new version: the old ones, overridden by the request.
+func nextAttributes(c *call.Call, req *model.PutParameterRequest, old map[string]string) map[string]string {
+	attributes := map[string]string{}
+	maps.Copy(attributes, old)
+
+	// ParameterKey identifies the key that the old value was encrypted to. params.Encrypt sets it again.
+	delete(attributes, definition.ParameterKey)
+
+	requested := map[string]string{
+		definition.ParameterType:        req.Type,
+		definition.ParameterDescription: req.Description,
+		definition.ParameterPattern:     req.AllowedPattern,
+	}
+	for key, value := range requested {
+		if c.Has(key) { // each attribute has the same name as its request field
+			attributes[key] = value
+		}
+	}
+
+	// Defaults are not stored.
+	if attributes[definition.ParameterType] == definition.TypeString {
+		delete(attributes, definition.ParameterType)
+	}
+	maps.DeleteFunc(attributes, func(_, value string) bool { return value == "" })
+	return attributes
 }
 
 // checkParameterValue validates a version before it is encrypted. The pattern is checked
@@ -262,37 +270,48 @@ func deleteParameters(ctx context.Context, c *call.Call, req *model.DeleteParame
 		}
 	}
 
+	distinctNames := slices.Compact(slices.Sorted(slices.Values(req.Names)))
 	return objects.RetryOnConflict(ctx, func() (*model.DeleteParametersResult, error) {
-		names := slices.Concat(slices.Collect(maps.Values(spellings))...)
-		found, err := findParameterMetadata(ctx, c, names)
-		if err != nil {
-			return nil, err
-		}
-
-		result := new(model.DeleteParametersResult)
-		removals := map[string]client.Change{} // by name, because two spellings can mean one parameter
-		for _, asked := range slices.Compact(slices.Sorted(slices.Values(req.Names))) {
-			name := storedSpelling(found, spellings[asked])
-			if name == "" { // the name is malformed, or the parameter does not exist
-				result.InvalidParameters = append(result.InvalidParameters, asked)
-				continue
-			}
-			v := found[name]
-			removals[v.Name] = client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Newest, Remove: true}}
-			result.DeletedParameters = append(result.DeletedParameters, spellings[asked][0])
-		}
-
-		_, err = c.API.Define(ctx, definition.Parameter, slices.Collect(maps.Values(removals)))
-		if fleet.KindOf(err) == fleet.Conflict {
-			return nil, fmt.Errorf("%w: %w", objects.ErrEditConflict, err)
-		}
-		if err != nil {
-			return nil, err
-		}
-
-		for name := range removals {
-			objects.WarnOfOtherRegion(c, found[name])
-		}
-		return result, nil
+		return tryDeleteParameters(ctx, c, distinctNames, spellings)
 	})
+}
+
+// tryDeleteParameters makes one attempt. spellings has an entry for each requested name that is well formed.
+func tryDeleteParameters(
+	ctx context.Context, c *call.Call, requested []string, spellings map[string][]string,
+) (*model.DeleteParametersResult, error) {
+	var names []string
+	for _, ofParameter := range spellings {
+		names = append(names, ofParameter...)
+	}
+	found, err := findParameterMetadata(ctx, c, names)
+	if err != nil {
+		return nil, err
+	}
+
+	result := new(model.DeleteParametersResult)
+	removals := map[string]client.Change{} // by name, because two spellings can mean one parameter
+	for _, asked := range requested {
+		name := storedSpelling(found, spellings[asked])
+		if name == "" { // the name is malformed, or the parameter does not exist
+			result.InvalidParameters = append(result.InvalidParameters, asked)
+			continue
+		}
+		v := found[name]
+		removals[v.Name] = client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Newest, Remove: true}}
+		result.DeletedParameters = append(result.DeletedParameters, spellings[asked][0])
+	}
+
+	_, err = c.API.Define(ctx, definition.Parameter, slices.Collect(maps.Values(removals)))
+	if fleet.KindOf(err) == fleet.Conflict {
+		return nil, fmt.Errorf("%w: %w", objects.ErrEditConflict, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	for name := range removals {
+		objects.WarnOfOtherRegion(c, found[name])
+	}
+	return result, nil
 }

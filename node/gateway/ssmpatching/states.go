@@ -1,6 +1,6 @@
 package ssmpatching
 
-// This file reports the results of patch scans, for single hosts and for patch groups.
+// This file reports the results of patch scans for single hosts. groupstates.go does so for patch groups.
 //
 // SSM's patch state has only counts, so a host with a failed or stale scan would look
 // compliant. Such a host is reported with the counts of its last scan. If those show no
@@ -9,9 +9,7 @@ package ssmpatching
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"fleet/node/fleet"
@@ -19,16 +17,13 @@ import (
 	"fleet/node/gateway/call"
 	"fleet/node/gateway/listing"
 	"fleet/node/gateway/model"
-	"fleet/node/gateway/shapes"
 	"fleet/node/gateway/targeting"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
-	"fleet/node/trust/ops"
 )
 
 var patchStateNames = map[patchspec.State]string{
@@ -39,18 +34,6 @@ var patchStateNames = map[patchspec.State]string{
 	patchspec.Missing:          "MISSING",
 	patchspec.Failed:           "FAILED",
 	patchspec.NotApplicable:    "NOT_APPLICABLE",
-}
-
-// patchCounts are the keys of an InstancePatchStateFilter.
-var patchCounts = map[string]func(*model.InstancePatchState) int{
-	"InstalledCount":               func(s *model.InstancePatchState) int { return s.InstalledCount },
-	"InstalledOtherCount":          func(s *model.InstancePatchState) int { return s.InstalledOtherCount },
-	"InstalledPendingRebootCount":  func(s *model.InstancePatchState) int { return *s.InstalledPendingRebootCount },
-	"InstalledRejectedCount":       func(s *model.InstancePatchState) int { return *s.InstalledRejectedCount },
-	"MissingCount":                 func(s *model.InstancePatchState) int { return s.MissingCount },
-	"FailedCount":                  func(s *model.InstancePatchState) int { return s.FailedCount },
-	"NotApplicableCount":           func(s *model.InstancePatchState) int { return s.NotApplicableCount },
-	"UnreportedNotApplicableCount": func(s *model.InstancePatchState) int { return *s.UnreportedNotApplicableCount },
 }
 
 // patchStates returns the states of the hosts that have a report, in the order of nodes.
@@ -94,11 +77,13 @@ func patchHosts(ctx context.Context, c *call.Call, ids []string) ([]fleet.NodeVi
 	if len(ids) == 1 {
 		return nil, nil
 	}
-	if nodes, err = patchHosts(ctx, c, ids[:len(ids)/2]); err != nil {
+	middle := len(ids) / 2
+	firstHalf, err := patchHosts(ctx, c, ids[:middle])
+	if err != nil {
 		return nil, err
 	}
-	rest, err := patchHosts(ctx, c, ids[len(ids)/2:])
-	return append(nodes, rest...), err
+	secondHalf, err := patchHosts(ctx, c, ids[middle:])
+	return append(firstHalf, secondHalf...), err
 }
 
 func describePatchStates(
@@ -115,138 +100,6 @@ func describePatchStates(
 	}
 	states, next, err := listing.Page(c, states, func(s *model.InstancePatchState) string { return s.InstanceId })
 	return &model.DescribeInstancePatchStatesResult{InstancePatchStates: states, NextToken: next}, err
-}
-
-// eachPatchGroupPage calls take for each page of a patch group's hosts until take returns
-// false. take receives the patch states and the number of hosts without one. token and the
-// result are DescribeNodes pagination tokens.
-func eachPatchGroupPage(
-	ctx context.Context, c *call.Call, group, token string, size int, take func(states []model.InstancePatchState, unscanned int) bool,
-) (string, error) {
-	ask := fleet.DescribeNodesRequest{
-		Labels:     []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{group}}},
-		Brief:      true,
-		MaxResults: size,
-		NextToken:  token,
-	}
-	for {
-		var found fleet.DescribeNodesResult
-		if err := ops.DescribeNodes.Call(ctx, c.API, ask, &found); err != nil {
-			return "", err
-		}
-		states, err := patchStates(ctx, c, found.Nodes)
-		if err != nil {
-			return "", err
-		}
-
-		wantsMore := take(states, len(found.Nodes)-len(states))
-		if !wantsMore || found.NextToken == "" {
-			return found.NextToken, nil
-		}
-		ask.NextToken = found.NextToken
-	}
-}
-
-// patchStateFilter returns a function that reports whether a filter excludes a state.
-func patchStateFilter(f model.InstancePatchStateFilter) (func(model.InstancePatchState) bool, error) {
-	count := patchCounts[f.Key]
-	if count == nil {
-		supported := strings.Join(slices.Sorted(maps.Keys(patchCounts)), ", ")
-		return nil, awsjson.Errorf(awserr.InvalidFilter, "invalid filter key %q: expected one of %s", f.Key, supported)
-	}
-	limit, err := strconv.Atoi(f.Values[0])
-	if err != nil || limit < 0 {
-		return nil, awsjson.Errorf(awserr.InvalidFilter, "the value of the filter %s must be an integer of at least 0", f.Key)
-	}
-
-	return func(s model.InstancePatchState) bool {
-		n := count(&s)
-		matches := false
-		switch f.Type {
-		case "Equal":
-			matches = n == limit
-		case "NotEqual":
-			matches = n != limit
-		case "LessThan":
-			matches = n < limit
-		case "GreaterThan":
-			matches = n > limit
-		}
-		return !matches
-	}, nil
-}
-
-func describeGroupPatchStates(
-	ctx context.Context, c *call.Call, req *model.DescribeInstancePatchStatesForPatchGroupRequest,
-) (_ *model.DescribeInstancePatchStatesForPatchGroupResult, err error) {
-	filters := make([]func(model.InstancePatchState) bool, len(req.Filters))
-	for i, f := range req.Filters {
-		if filters[i], err = patchStateFilter(f); err != nil {
-			return nil, err
-		}
-	}
-
-	result := new(model.DescribeInstancePatchStatesForPatchGroupResult)
-	// Return the first page of hosts in which any state passes the filters.
-	take := func(states []model.InstancePatchState, _ int) (wantsMore bool) {
-		for _, excludes := range filters {
-			states = slices.DeleteFunc(states, excludes)
-		}
-		result.InstancePatchStates = states
-		return len(states) == 0 // continue instead of returning an empty page
-	}
-	result.NextToken, err = eachPatchGroupPage(ctx, c, req.PatchGroup, req.NextToken, c.PageSize(), take)
-	return result, err
-}
-
-func describePatchGroupState(
-	ctx context.Context, c *call.Call, req *model.DescribePatchGroupStateRequest,
-) (*model.DescribePatchGroupStateResult, error) {
-	g := &model.DescribePatchGroupStateResult{
-		InstancesWithInstalledPendingRebootPatches:  new(0),
-		InstancesWithInstalledRejectedPatches:       new(0),
-		InstancesWithUnreportedNotApplicablePatches: new(0),
-		InstancesWithCriticalNonCompliantPatches:    new(0),
-		InstancesWithSecurityNonCompliantPatches:    new(0),
-		InstancesWithOtherNonCompliantPatches:       new(0),
-	}
-
-	const firstPage, defaultPageSize = "", 0
-	take := func(states []model.InstancePatchState, unscanned int) (wantsMore bool) {
-		addToGroupState(g, states, unscanned)
-		return true
-	}
-	_, err := eachPatchGroupPage(ctx, c, req.PatchGroup, firstPage, defaultPageSize, take)
-	return g, err
-}
-
-// addToGroupState adds hosts to the totals of their patch group. A host's state counts patches, whereas
-// each total counts the hosts that have at least one such patch.
-func addToGroupState(g *model.DescribePatchGroupStateResult, states []model.InstancePatchState, unscanned int) {
-	count := func(hosts, patches *int) {
-		if shapes.ValueOr(patches, 0) > 0 {
-			*hosts++
-		}
-	}
-
-	// A host without a scan counts as failed, or it would look compliant.
-	g.Instances += unscanned
-	g.InstancesWithFailedPatches += unscanned
-	*g.InstancesWithOtherNonCompliantPatches += unscanned
-
-	for _, s := range states {
-		g.Instances++
-		count(&g.InstancesWithInstalledPatches, &s.InstalledCount)
-		count(&g.InstancesWithInstalledOtherPatches, &s.InstalledOtherCount)
-		count(&g.InstancesWithMissingPatches, &s.MissingCount)
-		count(&g.InstancesWithFailedPatches, &s.FailedCount)
-		count(&g.InstancesWithNotApplicablePatches, &s.NotApplicableCount)
-		count(g.InstancesWithInstalledPendingRebootPatches, s.InstalledPendingRebootCount)
-		count(g.InstancesWithInstalledRejectedPatches, s.InstalledRejectedCount)
-		count(g.InstancesWithCriticalNonCompliantPatches, s.CriticalNonCompliantCount)
-		count(g.InstancesWithSecurityNonCompliantPatches, s.SecurityNonCompliantCount)
-		count(g.InstancesWithOtherNonCompliantPatches, s.OtherNonCompliantCount)
-	}
 }
 
 // CVEs returns the CVE IDs of a patch, separated by commas.
