@@ -27,7 +27,6 @@ import (
 	"fleet/node/operator"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/window"
-	"fleet/node/ssm"
 )
 
 const (
@@ -75,71 +74,6 @@ func (w *storedWindow) taskIndex(id string) int {
 	return slices.IndexFunc(w.Tasks, func(t fleet.WindowTask) bool { return window.TaskID(w.stored.Name, t.Name) == id })
 }
 
-// taskTargets converts a task's targets to SSM's format. SSM cannot express a union of
-// selections, so they are separated by the key "fleet:or". targeting.SelectorOf rejects that key on
-// purpose, so that the union is never read back as an intersection.
-func (w *storedWindow) taskTargets(task *fleet.WindowTask) (all []ssm.Target) {
-	var ids []string
-	var union [][]ssm.Target
-	for _, t := range w.explicitTargets(task) {
-		if window.IsReference(&t) {
-			ids = append(ids, window.TargetID(w.stored.Name, t.Name))
-		} else if name := deregisteredName(t); name != "" && !slices.Contains(w.targetNames(), name) {
-			// The target was deregistered, but the task still reports its ID.
-			ids = append(ids, window.TargetID(w.stored.Name, name))
-		} else {
-			union = append(union, targeting.ToSSM(t))
-		}
-	}
-
-	if ids != nil {
-		all = []ssm.Target{{Key: targeting.WindowTargetsKey, Values: ids}}
-	}
-	for _, selection := range union {
-		if all != nil {
-			all = append(all, ssm.Target{Key: "fleet:or", Values: []string{"*"}})
-		}
-		all = append(all, selection...)
-	}
-	return all
-}
-
-// resolveTaskTargets is the reverse of taskTargets.
-func resolveTaskTargets(ctx context.Context, c *call.Call, w *storedWindow, sent []ssm.Target) ([]fleet.WindowTarget, error) {
-	// A task either refers to the window's targets, or selects its own hosts.
-	own := slices.DeleteFunc(slices.Clone(sent), func(t ssm.Target) bool { return t.Key == targeting.WindowTargetsKey })
-	switch {
-	case len(own) == 0:
-		return w.targetReferences(sent)
-	case len(own) < len(sent):
-		return nil, awsjson.Invalidf("%s cannot be combined with other target keys", targeting.WindowTargetsKey)
-	case objects.Annotation[bool](w.stored, windowRegisteredOnly):
-		return nil, awsjson.Invalidf(
-			"the window does not allow unassociated targets: register a target and use %s, or set AllowUnassociatedTargets",
-			targeting.WindowTargetsKey)
-	default:
-		t, err := targeting.Resolve(ctx, c, own)
-		return []fleet.WindowTarget{t}, err
-	}
-}
-
-// targetReferences converts the IDs of registered targets to references by name.
-func (w *storedWindow) targetReferences(sent []ssm.Target) (all []fleet.WindowTarget, _ error) {
-	for _, t := range sent {
-		for _, id := range t.Values {
-			i := w.targetIndex(id)
-			if i < 0 { // avoid DoesNotExistException, which clients would read as a missing task
-				return nil, awsjson.Invalidf("window %s has no target %.100q", w.id(), id)
-			}
-			all = append(all, fleet.WindowTarget{Name: w.Targets[i].Name})
-		}
-	}
-	if len(all) == 0 {
-		return nil, awsjson.Invalidf("a task that runs a command, or passes %s to a runbook, requires Targets", runspec.ResourcePlaceholder)
-	}
-	return all, nil
-}
-
 func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmTask, taskNote) {
 	bare := taskNote{windowPart: windowPart{Name: t.Name}} // for a task that the gateway did not write
 	note := shapes.ValueOr(objects.Annotation[*taskNote](w.stored, taskPrefix+t.Name), bare)
@@ -175,14 +109,16 @@ func setWindowTask(
 	isNew := old.WindowTaskId == ""
 	hadNoTargets := isNew || isTargetless(t)
 
-	if c.Has("TaskArn") || c.Has("TaskParameters") || c.Has("TaskInvocationParameters") {
+	// The action is what the task runs: a document or runbook, and its parameters.
+	requestSetsAction := c.Has("TaskArn") || c.Has("TaskParameters") || c.Has("TaskInvocationParameters")
+	if requestSetsAction {
 		note.Action, err = setAction(ctx, c, t, old, to)
 		if err != nil {
 			return err
 		}
 	}
 
-	if isTargetless(t) {
+	if isTargetless(t) { // it runs a runbook once, instead of once for each host
 		t.Targets = nil
 		err = dropRateControl(c, to)
 	} else {
@@ -263,26 +199,37 @@ func registerWindowTask(
 
 	result := new(model.RegisterTaskWithMaintenanceWindowResult)
 	from := objects.OriginOf(c, req.ClientToken)
-	err := editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
-		names := operator.Map(w.Tasks, func(t fleet.WindowTask) string { return t.Name })
-		existing, err := w.findEarlierRegistration(taskPrefix, names, from, window.MaxTasks)
-		if err != nil {
-			return err
-		}
-		if existing != "" { // an earlier attempt at this request has registered the task
-			result.WindowTaskId = window.TaskID(w.stored.Name, existing)
-			return nil
-		}
-
-		name := objects.FreeName(cmp.Or(req.Name, defaultTaskName(req.TaskArn)), names)
-		result.WindowTaskId = window.TaskID(w.stored.Name, name)
-		w.Tasks = append(w.Tasks, fleet.WindowTask{Name: name})
-
-		task := &w.Tasks[len(w.Tasks)-1]
-		note := taskNote{windowPart: windowPart{Origin: from}}
-		return setWindowTask(ctx, c, w, ch, task, new(ssmTask), shapes.Convert[*ssmTask](req), note)
+	err := editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) (err error) {
+		result.WindowTaskId, err = w.addTask(ctx, c, ch, req, from)
+		return err
 	})
 	return result, err
+}
+
+// addTask adds the task of req to the window and returns its ID. from identifies the request. For a
+// retry, addTask changes nothing, and returns the ID from the first attempt.
+func (w *storedWindow) addTask(
+	ctx context.Context, c *call.Call, ch *objects.Change, req *model.RegisterTaskWithMaintenanceWindowRequest, from objects.Origin,
+) (string, error) {
+	names := operator.Map(w.Tasks, func(t fleet.WindowTask) string { return t.Name })
+	existing, err := w.findEarlierRegistration(taskPrefix, names, from, window.MaxTasks)
+	if err != nil {
+		return "", err
+	}
+	if existing != "" {
+		return window.TaskID(w.stored.Name, existing), nil
+	}
+
+	name := objects.FreeName(cmp.Or(req.Name, defaultTaskName(req.TaskArn)), names)
+	w.Tasks = append(w.Tasks, fleet.WindowTask{Name: name})
+	task := &w.Tasks[len(w.Tasks)-1]
+
+	// A new task is filled in like an update, starting from an empty description.
+	empty := new(ssmTask)
+	requested := shapes.Convert[*ssmTask](req)
+	note := taskNote{windowPart: windowPart{Origin: from}}
+	err = setWindowTask(ctx, c, w, ch, task, empty, requested, note)
+	return window.TaskID(w.stored.Name, name), err
 }
 
 // defaultTaskName names a task after its document, if that is a valid name for a task.
@@ -305,25 +252,10 @@ func updateWindowTask(
 		}
 
 		old, note := w.describeTask(&w.Tasks[i])
-		required := "TaskArn Targets"
-		if old.TaskType == typeAutomation {
-			required = "TaskArn"
-		}
-		to, err := updatedWindowFields[*ssmTask](c, old, required)
+		to, err := taskAfterUpdate(c, req, old)
 		if err != nil {
 			return err
 		}
-		to.TaskType = old.TaskType
-
-		// Parameters can be in TaskParameters or TaskInvocationParameters. If the request sets only
-		// one of the two, clear the old parameters in the other.
-		parameters := parametersOf(to.TaskInvocationParameters)
-		if len(req.TaskParameters) > 0 && req.TaskInvocationParameters == nil {
-			*parameters = nil
-		} else if len(*parameters) > 0 && req.TaskParameters == nil {
-			to.TaskParameters = nil
-		}
-
 		if err := setWindowTask(ctx, c, w, ch, &w.Tasks[i], old, to, note); err != nil {
 			return err
 		}
@@ -331,6 +263,33 @@ func updateWindowTask(
 		return nil
 	})
 	return result, err
+}
+
+// taskAfterUpdate returns the description that results from applying req to old.
+func taskAfterUpdate(c *call.Call, req *model.UpdateMaintenanceWindowTaskRequest, old *ssmTask) (*ssmTask, error) {
+	// A request with Replace set clears the fields that it omits, so it must include these.
+	requiredForReplace := "TaskArn Targets"
+	if old.TaskType == typeAutomation {
+		requiredForReplace = "TaskArn" // a runbook can run without targets
+	}
+	to, err := updatedWindowFields[*ssmTask](c, old, requiredForReplace)
+	if err != nil {
+		return nil, err
+	}
+	to.TaskType = old.TaskType
+
+	// Parameters can be in TaskParameters or TaskInvocationParameters. If the request sets only
+	// one of the two, clear the old parameters in the other.
+	invocationParameters := parametersOf(to.TaskInvocationParameters) // points into to
+	onlyTaskParameters := len(req.TaskParameters) > 0 && req.TaskInvocationParameters == nil
+	onlyInvocationParameters := len(*invocationParameters) > 0 && req.TaskParameters == nil
+	switch {
+	case onlyTaskParameters:
+		*invocationParameters = nil
+	case onlyInvocationParameters:
+		to.TaskParameters = nil
+	}
+	return to, nil
 }
 
 func deregisterWindowTask(
