@@ -1,5 +1,12 @@
 package identity
 
+// trust.json lists the voters, which are the hosts that store the fleet's state, and the keys with
+// which they issue certificates. Hosts use it to verify "tickets": the voters' signed proofs that a
+// command was committed.
+//
+// The fleet's root key signs the file. The fleet's ID is derived from its first root key. If that
+// key has been replaced, the file also has a Succession, which leads from it to the signing key.
+
 import (
 	"bytes"
 	"cmp"
@@ -324,37 +331,54 @@ func parseTrustPayload(payload, signature []byte, first, root fleet.PublicKey) (
 	return t, t.check(first, root)
 }
 
+// trust is the reverse of Trust.payload. It checks only the format; see Trust.Validate for the rest.
 func (p *trustPayload) trust() (*Trust, error) {
 	if p.Format != 1 {
 		return nil, fleet.Errorf(fleet.Invalid, "trust.json has format %d; this release supports format 1", p.Format)
 	}
-
-	var err error // set by key
-	key := func(b []byte) (k fleet.PublicKey) {
-		if len(b) != len(k) {
-			err = fleet.Errorf(fleet.Invalid, "trust.json: a key has %d bytes instead of %d", len(b), len(k))
-			return k
-		}
-		return fleet.PublicKey(b)
-	}
-
-	t := &Trust{Fleet: fleet.ID(p.Fleet), Epoch: p.Epoch, Version: p.Version, K: p.K}
 	for _, m := range p.Voters {
 		if m.Until != 0 {
 			return nil, fleet.Errorf(fleet.Invalid, "trust.json: a voter must not have an \"until\" field")
 		}
-		t.Voters = append(t.Voters, TrustVoter{Node: fleet.NodeID(m.Node), Key: key(m.Key)})
+	}
+	if err := p.checkKeySizes(); err != nil {
+		return nil, err
+	}
+
+	t := &Trust{Fleet: fleet.ID(p.Fleet), Epoch: p.Epoch, Version: p.Version, K: p.K}
+	for _, m := range p.Voters {
+		t.Voters = append(t.Voters, TrustVoter{Node: fleet.NodeID(m.Node), Key: fleet.PublicKey(m.Key)})
 	}
 	for _, m := range p.Issuers {
-		t.Issuers = append(t.Issuers, TrustIssuer{Node: fleet.NodeID(m.Node), Key: key(m.Key), Until: m.Until})
+		t.Issuers = append(t.Issuers, TrustIssuer{Node: fleet.NodeID(m.Node), Key: fleet.PublicKey(m.Key), Until: m.Until})
 	}
 	if o := p.FirstOperator; o != nil {
-		t.FirstOperator = &TrustOperator{Name: fleet.OperatorName(o.Name), Key: key(o.Key)}
+		t.FirstOperator = &TrustOperator{Name: fleet.OperatorName(o.Name), Key: fleet.PublicKey(o.Key)}
 	}
-	return t, err
+	return t, nil
 }
 
-// check runs Validate and the checks that involve the root key.
+// checkKeySizes reports the last key that does not have the size of a fleet.PublicKey.
+func (p *trustPayload) checkKeySizes() error {
+	var keys [][]byte
+	for _, m := range slices.Concat(p.Voters, p.Issuers) {
+		keys = append(keys, m.Key)
+	}
+	if p.FirstOperator != nil {
+		keys = append(keys, p.FirstOperator.Key)
+	}
+
+	const keySize = len(fleet.PublicKey{})
+	for _, key := range slices.Backward(keys) {
+		if len(key) != keySize {
+			return fleet.Errorf(fleet.Invalid, "trust.json: a key has %d bytes instead of %d", len(key), keySize)
+		}
+	}
+	return nil
+}
+
+// check runs Validate and the checks that involve the root key. first is the fleet's first root
+// key, and root is the one that signs t.
 func (t *Trust) check(first, root fleet.PublicKey) error {
 	if err := t.Validate(); err != nil {
 		return err
