@@ -1,7 +1,7 @@
 package access
 
-// This file builds rules from user input. NormalizeRole corrects the spelling of a role, and Limits
-// restricts a role with the flags of the command line, as when the user copies it for only some hosts.
+// A role is a list of rules, each of which permits some operations. This file corrects the spelling
+// of a role that a user has written, such as "ssm:sendcommand" for "SendCommand", and validates it.
 
 import (
 	"cmp"
@@ -12,7 +12,6 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/spec/folder"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 )
@@ -84,7 +83,9 @@ func normalizeRule(r *fleet.AccessRule) error {
 		return operator.Usagef("the account %s is only for sessions: use StartSession instead of SendCommand", fleet.Personal)
 	}
 
-	if len(r.Accounts) > 0 && len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {
+	// Other documents can act outside the permitted accounts; see scriptDocuments.
+	limitsOnlyAccounts := len(r.Accounts) > 0 && len(r.Documents) == 0
+	if limitsOnlyAccounts && slices.Contains(r.Operations, policy.SendCommand) {
 		r.Documents = documentRules(scriptDocuments[:1])
 		// SendCommand no longer implies StartSession once Documents is set, so grant it explicitly.
 		if !namesStartSession(r) {
@@ -142,7 +143,9 @@ func canonicalList(lists []string, canonical func(string) string) (all []string)
 
 // canonicalApprover accepts "Role: NAME" for role:NAME.
 func canonicalApprover(word string) string {
-	if kind, name, ok := strings.Cut(word, ":"); ok && strings.EqualFold(strings.TrimSpace(kind)+":", fleet.RolePrefix) {
+	kind, name, hasKind := strings.Cut(word, ":")
+	prefix := strings.TrimSpace(kind) + ":"
+	if hasKind && strings.EqualFold(prefix, fleet.RolePrefix) {
 		return fleet.RolePrefix + strings.TrimSpace(name)
 	}
 	return word
@@ -188,156 +191,4 @@ func canonicalDocument(reference string) string {
 
 func documentRules(names []string) []fleet.DocumentRule {
 	return operator.Map(names, func(name string) fleet.DocumentRule { return fleet.DocumentRule{Name: name} })
-}
-
-// Limits are restrictions to add to a role's rules. Each list may contain comma-separated items.
-type Limits struct {
-	Labels    []string // KEY=VALUE or KEY=A,B
-	Voters    bool
-	Documents []string // NAME or NAME:VERSION
-	Accounts  []string
-	Paths     []string
-	Prefixes  []string
-	Tunnels   []string
-}
-
-// Apply adds the limits to a role. Each limit goes to the rules with an operation that
-// it applies to. A limit that a rule already has can only become narrower.
-func (l Limits) Apply(role *fleet.AccessRole) error {
-	var all []fleet.AccessRule
-	unused := l // the limits that have fit no rule so far
-	for _, r := range role.Rules {
-		r.Operations = canonicalList(r.Operations, canonicalOperation)
-		own := l.takeForRule(&r, &unused)
-		rules, err := own.narrow(r)
-		if err != nil {
-			return operator.Usagef("%v", err)
-		}
-		all = append(all, rules...)
-	}
-
-	// A limit that fits no rule is a mistake. Put it on the first rule, where it is reported.
-	// Without such limits, the rule stays as it is.
-	if len(all) > 0 {
-		replacements, err := unused.forceOnto(all[0])
-		if err != nil {
-			return err
-		}
-		all = append(replacements, all[1:]...)
-	}
-
-	role.Rules = all
-	return nil
-}
-
-// forceOnto adds limits that fit none of a role's rules to r anyway. NormalizeRole then rejects
-// them with its usual message, so they are not silently ignored.
-func (l Limits) forceOnto(r fleet.AccessRule) ([]fleet.AccessRule, error) {
-	rules, err := l.narrow(r)
-	if err != nil {
-		return nil, operator.Usagef("%v", err)
-	}
-
-	// A limit can also add access. Read with only Paths covers no hosts, but with Labels it does.
-	if ActsOnHosts(&rules[0]) && !ActsOnHosts(&r) {
-		return nil, operator.Usagef("the copied role covers no hosts: a limit on hosts or commands would widen it")
-	}
-	return rules, nil
-}
-
-// takeForRule returns the limits that apply to a rule's operations, and clears them in unused. They
-// stay in l, because one limit can apply to several rules.
-func (l Limits) takeForRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
-	has := func(operations ...string) bool {
-		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })
-	}
-	coversCommands := ActsOnHosts(r) && has(policy.SendCommand, policy.CancelCommand, policy.Read)
-
-	if ActsOnHosts(r) {
-		own.Labels = l.Labels
-		own.Voters = l.Voters
-		unused.Labels = nil
-		unused.Voters = false
-	}
-	if has(policy.DefineGrant) { // a grant selects the hosts that may read parameters by their labels
-		own.Labels = l.Labels
-		unused.Labels = nil
-	}
-	if coversCommands {
-		own.Documents = l.Documents
-		unused.Documents = nil
-	}
-	if coversCommands || has(policy.StartSession, policy.ReplaySession) {
-		own.Accounts = l.Accounts
-		unused.Accounts = nil
-	}
-	// Paths limit stored parameters, which a command can also refer to.
-	if has(policy.SendCommand, policy.Read) || hasScope(r, policy.OnPaths) || len(r.Paths) > 0 {
-		own.Paths = l.Paths
-		unused.Paths = nil
-	}
-	if namesStartSession(r) || has(policy.SendCommand) {
-		own.Tunnels = l.Tunnels // a rule that also has other operations is rejected
-		unused.Tunnels = nil
-	}
-	if hasScope(r, policy.OnNames) {
-		own.Prefixes = l.Prefixes
-		unused.Prefixes = nil
-	}
-	return own
-}
-
-// narrow adds all limits to r. It fails if a limit lists something that r does not allow. A label
-// with several values, such as env=dev,test, results in one rule for each.
-func (l Limits) narrow(r fleet.AccessRule) ([]fleet.AccessRule, error) {
-	equal := func(have, want string) bool { return have == want }
-	coversPath := func(have, want string) bool { return have == "/" || fleet.Covers(have, want) }
-	coversPrefix := func(have, want string) bool { return strings.HasPrefix(want, have) }
-
-	// Documents are not plain strings, so narrow their names first, and select the documents below.
-	documentNames := operator.Map(r.Documents, func(d fleet.DocumentRule) string { return d.Name })
-	lists := []listLimit{
-		{field: "Documents", have: &documentNames, want: canonicalList(l.Documents, canonicalDocument), covers: equal},
-		{field: "Tunnels", have: &r.Tunnels, want: canonicalList(l.Tunnels, policy.CanonicalTunnel), covers: equal},
-		{field: "Prefixes", have: &r.Prefixes, want: canonicalList(l.Prefixes, canonicalPrefix), covers: coversPrefix},
-		{field: "Paths", have: &r.Paths, want: canonicalList(l.Paths, canonicalPath), covers: coversPath},
-		{field: "Accounts", have: &r.Accounts, want: canonicalList(l.Accounts, strings.TrimSpace), covers: equal},
-	}
-	for _, list := range lists {
-		if err := list.apply(); err != nil {
-			return nil, err
-		}
-	}
-
-	if len(r.Documents) > 0 { // keep their pins and parameters
-		unwanted := func(d fleet.DocumentRule) bool { return !slices.Contains(documentNames, d.Name) }
-		r.Documents = slices.DeleteFunc(slices.Clone(r.Documents), unwanted)
-	} else {
-		r.Documents = documentRules(documentNames)
-	}
-	r.Voters = r.Voters || l.Voters
-	return folder.WithLabels(r, l.Labels)
-}
-
-// A listLimit narrows one of a rule's lists.
-type listLimit struct {
-	field  string
-	have   *[]string // the rule's list; if it is empty, any item may be added
-	want   []string  // if it is empty, the rule's list stays
-	covers func(have, want string) bool
-}
-
-// apply replaces the rule's list. It fails if that list does not cover a wanted item.
-func (l listLimit) apply() error {
-	have := *l.have
-	for _, item := range l.want {
-		covered := slices.ContainsFunc(have, func(limit string) bool { return l.covers(limit, item) })
-		if len(have) > 0 && !covered {
-			return fmt.Errorf("%s %.140q is outside the copied role, which allows only %s", l.field, item, strings.Join(have, ", "))
-		}
-	}
-	if len(l.want) > 0 {
-		*l.have = l.want
-	}
-	return nil
 }

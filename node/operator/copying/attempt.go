@@ -173,30 +173,44 @@ func (a *attempt) send(ctx context.Context) (handshake sessionwire.Handshake, er
 // start the command late. h.dialErr keeps the last failure, for the host's error message.
 func (a *attempt) connect(ctx context.Context, handshake sessionwire.Handshake, h *Host) net.Conn {
 	handshake.Node = h.InstanceId
-	dialer := &sessions.Options{Dial: a.Dial, Now: a.Now}
 	for {
-		conn, err := dialer.Connect(ctx, a.api, &h.node)
+		conn, err := a.connectOnce(ctx, handshake, h)
 		if err == nil {
-			// The handshake takes no context, so closing the connection is what interrupts it.
-			stopWatching := context.AfterFunc(ctx, func() { _ = conn.Close() })
-			if err = handshake.SendHello(conn); err == nil {
-				_, err = handshake.AwaitWelcome(conn)
-			}
-			stillOpen := stopWatching()
-			if stillOpen && err == nil {
-				a.withLock(func() { h.dialErr = nil })
-				return conn
-			}
-			_ = conn.Close() // nothing was sent
+			a.withLock(func() { h.dialErr = nil })
+			return conn
 		}
 
-		if ctx.Err() == nil {
+		if ctx.Err() == nil { // a cancellation would hide the real failure
 			a.withLock(func() { h.dialErr = err })
 		}
 		if !sleep.For(ctx, time.Second) {
 			return nil
 		}
 	}
+}
+
+// connectOnce dials h and completes the handshake.
+func (a *attempt) connectOnce(ctx context.Context, handshake sessionwire.Handshake, h *Host) (net.Conn, error) {
+	dialer := &sessions.Options{Dial: a.Dial, Now: a.Now}
+	conn, err := dialer.Connect(ctx, a.api, &h.node)
+	if err != nil {
+		return nil, err
+	}
+
+	// The handshake takes no context, so closing the connection is what interrupts it.
+	stopWatching := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	err = handshake.SendHello(conn)
+	if err == nil {
+		_, err = handshake.AwaitWelcome(conn)
+	}
+	if stillOpen := stopWatching(); !stillOpen {
+		err = ctx.Err()
+	}
+	if err != nil {
+		_ = conn.Close() // no files were sent
+		return nil, err
+	}
+	return conn, nil
 }
 
 var errAllFinished = errors.New("all hosts have finished")
@@ -250,12 +264,7 @@ func (a *attempt) abandonLostHosts(ctx context.Context, end context.CancelCauseF
 	began := time.Now()
 	answered := began
 	for sleep.For(ctx, offlineEvery) {
-		names := map[fleet.NodeID]string{}
-		a.withLock(func() {
-			for id := range a.running {
-				names[id] = a.byID[id].Name
-			}
-		})
+		names := a.runningHostNames()
 
 		const strict = false // one missed heartbeat does not make a host offline
 		offline, err := targets.Offline(ctx, a.api, names, strict)
@@ -281,6 +290,18 @@ func (a *attempt) abandonLostHosts(ctx context.Context, end context.CancelCauseF
 		}
 	}
 	return abandoned
+}
+
+// runningHostNames returns the names of the hosts that have no result yet.
+func (a *attempt) runningHostNames() map[fleet.NodeID]string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	names := map[fleet.NodeID]string{}
+	for id := range a.running {
+		names[id] = a.byID[id].Name
+	}
+	return names
 }
 
 // failure returns why a host's step failed, and whether another attempt may resume it.

@@ -11,7 +11,6 @@ package credentials
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -27,7 +26,6 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
-	"fleet/node/trust/ops"
 )
 
 const (
@@ -284,20 +282,31 @@ func (l Login) save(name string, cred identity.Credential, until fleet.Instant) 
 	}
 
 	// Write the record first. Without it, the new credential would not be recognized as a login.
+	if err := l.Dir.saveLoginRecord(name, r); err != nil {
+		return err
+	}
+	if replace {
+		return overwriteCredential(path, cred)
+	}
+	return identity.SaveCredential(path, cred)
+}
+
+func (d Dir) saveLoginRecord(name string, r loginRecord) error {
 	b, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
-	if err := private.Replace(l.Dir.recordPath(name), append(b, '\n'), 0o600); err != nil {
+	if err := private.Replace(d.recordPath(name), append(b, '\n'), 0o600); err != nil {
 		return fmt.Errorf("save the login: %w", err)
 	}
+	return nil
+}
 
-	if !replace {
-		return identity.SaveCredential(path, cred)
-	}
-
-	// SaveCredential refuses to overwrite a different key.
-	if b, err = identity.EncodeCredential(cred); err != nil {
+// overwriteCredential replaces a credential that has a different key, which identity.SaveCredential
+// refuses to do.
+func overwriteCredential(path string, cred identity.Credential) error {
+	b, err := identity.EncodeCredential(cred)
+	if err != nil {
 		return err
 	}
 	return private.Replace(path, append(b, '\n'), 0o600)
@@ -310,62 +319,4 @@ func (d Dir) unexpiredLogins(name string, now time.Time) []recordedLogin {
 		return nil
 	}
 	return slices.DeleteFunc(r.Logins, func(l recordedLogin) bool { return int64(l.Until) <= now.Unix() })
-}
-
-// Revoke ends the login that a context holds and those that it replaced, but no other login of
-// that person. It warns about each name whose logins may still work.
-func (d Dir) Revoke(ctx context.Context, name string, opts client.Options) (warnings []fleet.Warning, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
-	defer cancel()
-
-	cred, err := identity.LoadCredential(d.Path(name))
-	if err != nil {
-		return nil, err
-	}
-
-	// Continue without a connection, to warn about each login that is left.
-	api, openErr := Open(ctx, cred, d.Path(name), opts, func(string) {})
-	if openErr == nil {
-		defer api.Close()
-	}
-
-	revoke := func(who fleet.OperatorName, publicKey string) error {
-		if openErr != nil {
-			return openErr
-		}
-		key, err := fleet.ParsePublicKey(publicKey)
-		if err != nil {
-			return err
-		}
-		return ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: string(who), PublicKey: key[:]}, nil)
-	}
-
-	own := cred.Key.Public().Text()
-	failed := map[fleet.OperatorName]bool{}
-	for _, l := range d.unexpiredLogins(name, opts.Now()) {
-		if l.Key == own || failed[l.Name] {
-			continue
-		}
-		if err := revoke(l.Name, l.Key); err != nil && fleet.KindOf(err) != fleet.NotFound {
-			failed[l.Name] = true
-			reason := strings.Join(strings.Fields(err.Error()), " ") // on one line
-			warnings = append(warnings, fleet.Warning{
-				Message: fmt.Sprintf("an earlier login of %s and its approved leases may still work: %s", l.Name, reason),
-				Remedy:  "that person or an administrator can end them with: fleet revoke " + string(l.Name),
-			})
-		}
-	}
-
-	// The current login goes last, because its key signs the other requests.
-	return warnings, revoke(cred.Operator, own)
-}
-
-// Forget deletes what remains of a login after Delete: the fleet's addresses and pinned trust.
-func (d Dir) Forget(name string) error {
-	for _, path := range []string{d.recordPath(name), trustFile(d.Path(name))} {
-		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("delete context %s: %w", name, err)
-		}
-	}
-	return nil
 }

@@ -1,5 +1,11 @@
 package directory
 
+// This file connects to an LDAP server, and sends it searches and "binds". A bind checks a password,
+// and makes the connection act as that user. The optional bind account is a user just for searching.
+//
+// A provider can list several servers. After a plain error, the caller may try the next one. An error
+// with a fleet error kind, such as a rejected password, is "final" and ends the login; see isFinal.
+
 import (
 	"cmp"
 	"context"
@@ -101,7 +107,12 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 	raw.SetDeadline(deadline)
 
 	c := &conn{settings: s, socket: &socket{Conn: raw}}
-	if err = c.startTLS(ctx, config, u.Scheme == "ldaps"); err == nil {
+	if u.Scheme == "ldaps" {
+		err = c.handshakeTLS(ctx, config)
+	} else {
+		err = c.startTLS(config)
+	}
+	if err == nil { // nothing else may be sent until the connection is encrypted
 		err = use(c)
 	}
 
@@ -123,18 +134,25 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// startTLS sets up TLS and creates the LDAP client. Nothing else may be sent until it succeeds.
-func (c *conn) startTLS(ctx context.Context, config *tls.Config, implicit bool) error {
-	if !implicit {
-		c.client = ldap.NewConn(c.socket, false)
-		c.client.Start()
-		err := c.client.StartTLS(config)
-		if err != nil && strings.Contains(err.Error(), "unable to read LDAP response") { // the client does not wrap errors
-			return fmt.Errorf("StartTLS: %w; if the port expects TLS at once, try ldaps://HOST:PORT", err)
-		}
-		return wrapStepError("StartTLS", err)
-	}
+// Values of the argument isTLS of ldap.NewConn.
+const (
+	plainConnection = false
+	tlsConnection   = true
+)
 
+// startTLS creates the client for an ldap:// server, and asks the server to switch to TLS.
+func (c *conn) startTLS(config *tls.Config) error {
+	c.client = ldap.NewConn(c.socket, plainConnection)
+	c.client.Start()
+	err := c.client.StartTLS(config)
+	if err != nil && strings.Contains(err.Error(), "unable to read LDAP response") { // the client does not wrap errors
+		return fmt.Errorf("StartTLS: %w; if the port expects TLS at once, try ldaps://HOST:PORT", err)
+	}
+	return wrapStepError("StartTLS", err)
+}
+
+// handshakeTLS creates the client for an ldaps:// server, which expects TLS from the first byte.
+func (c *conn) handshakeTLS(ctx context.Context, config *tls.Config) error {
 	secure := tls.Client(c.socket, config)
 	switch err := secure.HandshakeContext(ctx); {
 	case errors.Is(err, io.EOF), errno.Is(err, syscall.ECONNRESET), errors.As(err, new(tls.RecordHeaderError)):
@@ -142,7 +160,7 @@ func (c *conn) startTLS(ctx context.Context, config *tls.Config, implicit bool) 
 	case err != nil:
 		return wrapStepError("TLS", err)
 	}
-	c.client = ldap.NewConn(secure, true)
+	c.client = ldap.NewConn(secure, tlsConnection)
 	c.client.Start()
 	return nil
 }
@@ -168,7 +186,9 @@ func (c *conn) search(base string, scope int, filter string, limit int, attribut
 // searchTwo returns at most two matching entries, which is enough to detect an ambiguous name.
 // It skips FreeIPA's copies.
 func (c *conn) searchTwo(base *ldap.DN, scope int, filter string, attributes ...string) ([]*ldap.Entry, error) {
-	entries, err := c.search(base.String(), scope, filter, 3, attributes...) // one may be a copy
+	// A search that exceeds its limit returns entries as well as an error, so count those first.
+	const limit = 3 // two entries, and one that may be a copy
+	entries, err := c.search(base.String(), scope, filter, limit, attributes...)
 	entries = slices.DeleteFunc(entries, func(e *ldap.Entry) bool { return isCompatCopy(base, e) })
 	if len(entries) >= 2 {
 		return entries[:2], nil // the name is ambiguous, even if the search then exceeded its limit
@@ -204,25 +224,36 @@ func (c *conn) isOwnDomain(domain string) (bool, error) {
 	}
 
 	if c.netBIOS == "" {
-		contexts, err := c.rootValues("configurationNamingContext")
+		name, err := c.readNetBIOSName()
 		if err != nil {
 			return false, err
 		}
-		if len(contexts) == 0 {
-			return false, errors.New("the server is not a domain controller")
-		}
-
-		filter := "(&(nETBIOSName=*)" + equalityFilter("dnsRoot", c.domain) + ")"
-		entries, err := c.search("CN=Partitions,"+contexts[0], ldap.ScopeSingleLevel, filter, 1, "nETBIOSName")
-		if err != nil {
-			return false, err
-		}
-		if len(entries) == 0 {
-			return false, fmt.Errorf("cannot find the NetBIOS name of %s", c.domain)
-		}
-		c.netBIOS = entries[0].GetEqualFoldAttributeValue("nETBIOSName")
+		c.netBIOS = name
 	}
 	return strings.EqualFold(domain, c.netBIOS), nil
+}
+
+// readNetBIOSName returns the domain's short name, such as CORP for corp.example.com. Active
+// Directory lists it in the Partitions container of its configuration.
+func (c *conn) readNetBIOSName() (string, error) {
+	contexts, err := c.rootValues("configurationNamingContext")
+	if err != nil {
+		return "", err
+	}
+	if len(contexts) == 0 {
+		return "", errors.New("the server is not a domain controller")
+	}
+
+	const limit = 1
+	filter := "(&(nETBIOSName=*)" + equalityFilter("dnsRoot", c.domain) + ")"
+	entries, err := c.search("CN=Partitions,"+contexts[0], ldap.ScopeSingleLevel, filter, limit, "nETBIOSName")
+	if err != nil {
+		return "", err
+	}
+	if len(entries) == 0 {
+		return "", fmt.Errorf("cannot find the NetBIOS name of %s", c.domain)
+	}
+	return entries[0].GetEqualFoldAttributeValue("nETBIOSName"), nil
 }
 
 // Active Directory gives the reason for a failed bind as a Windows error code.
@@ -261,22 +292,31 @@ func (c *conn) bind(who, password string) (reason string, _ error) {
 		return "", wrapStepError("bind", err)
 	}
 
-	// A bind may succeed even though the user is only allowed to change the password.
-	for _, control := range result.Controls {
+	// Check the controls whether or not the bind failed. It may succeed even though the user is only
+	// allowed to change the password.
+	if reason := policyRejection(result.Controls); reason != "" {
+		return reason, nil
+	}
+	if err != nil {
+		return classifyBindError(err)
+	}
+	return "", nil
+}
+
+// policyRejection returns why the server's password policy forbids a login, or "". The server reports
+// that in "controls", which are extensions of its response to a bind.
+func policyRejection(controls []ldap.Control) string {
+	for _, control := range controls {
 		switch control := control.(type) {
 		case *ldap.ControlBeheraPasswordPolicy:
-			if control.Error >= 0 {
-				return cmp.Or(policyReasons[control.Error], "the password policy rejects the login"), nil
+			if control.Error >= 0 { // negative if there is no error
+				return cmp.Or(policyReasons[control.Error], "the password policy rejects the login")
 			}
 		case *ldap.ControlVChuPasswordMustChange:
-			return passwordReset, nil
+			return passwordReset
 		}
 	}
-
-	if err == nil {
-		return "", nil
-	}
-	return classifyBindError(err)
+	return ""
 }
 
 // classifyBindError turns a failed bind into the reason for a rejection, or else an error.

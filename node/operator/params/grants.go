@@ -13,16 +13,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
-	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
-	"fleet/node/trust/authz"
-	"fleet/node/trust/ops"
 )
 
 // GrantName returns the name of the grant for a path or a flat parameter name.
@@ -86,45 +82,68 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 	}
 	warn(warnings)
 
-	const withContents = true
 	for try := 1; ; try++ {
-		newest, err := definitions.Newest(ctx, api, fleet.GrantType, withContents, name)
+		change, needed, err := planGrantChange(ctx, api, name, reader, owner)
 		if err != nil {
 			return definitions.PutResult{}, err
 		}
-		stored := newest[name]
-		before, after, err := withReader(name, &stored, reader)
-		if err != nil {
-			return definitions.PutResult{}, err
-		}
-		nextOwner := cmp.Or(owner, ServiceOwner(&stored), api.Operator())
-
-		// Storing a dormant grant again can restore it, even without a change.
-		unchanged := bytes.Equal(before, after) && nextOwner == ownerOf(&stored)
-		if unchanged && stored.GrantStatus != fleet.GrantDormant {
-			return definitions.PutResult{Name: name, Version: stored.Version, Unchanged: true}, nil
+		if !needed {
+			return definitions.PutResult{Name: name, Version: change.Expect, Unchanged: true}, nil
 		}
 
-		item := fleet.DefineItem{Name: name, Expect: stored.Version}
-		if nextOwner != api.Operator() {
-			item.Attributes = map[string]string{fleet.OwnerAttribute: string(nextOwner)}
-		}
-		done, err := api.Define(ctx, fleet.GrantType, []client.Change{{DefineItem: item, Content: after}})
-		switch {
-		case err == nil:
+		done, err := api.Define(ctx, fleet.GrantType, []client.Change{change})
+		if err == nil {
 			return definitions.PutResult{Name: name, Version: done[0].Version}, nil
-		case fleet.GrantNeedsPath.In(err):
-			return definitions.PutResult{}, fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
-				WithHint("upgrade the voters, then repeat the command")
-		case item.Attributes != nil && fleet.OwnersUnsupported.In(err):
-			return definitions.PutResult{}, fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").
-				WithHint("upgrade the voters, then repeat the command")
-		case fleet.KindOf(err) == fleet.Conflict && try < definitions.MaxTries:
-			continue // someone else has changed the grant, so read it again
-		default:
+		}
+		if tooOld := oldLeaderError(change, err); tooOld != nil {
+			return definitions.PutResult{}, tooOld
+		}
+		changedConcurrently := fleet.KindOf(err) == fleet.Conflict
+		if !changedConcurrently || try >= definitions.MaxTries {
 			return definitions.PutResult{}, err
 		}
 	}
+}
+
+// planGrantChange reads a grant, and returns the change for PutGrant. change.Expect is the version
+// that it read. needed is false if storing the change would have no effect.
+func planGrantChange(ctx context.Context, api *client.Client, name string, reader *fleet.Reader,
+	owner fleet.OperatorName) (change client.Change, needed bool, _ error) {
+	const withContents = true
+	newest, err := definitions.Newest(ctx, api, fleet.GrantType, withContents, name)
+	if err != nil {
+		return client.Change{}, false, err
+	}
+	stored := newest[name] // zero for a new grant
+	before, after, err := withReader(name, &stored, reader)
+	if err != nil {
+		return client.Change{}, false, err
+	}
+
+	change = client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: stored.Version}, Content: after}
+	nextOwner := cmp.Or(owner, ServiceOwner(&stored), api.Operator())
+	if nextOwner != api.Operator() {
+		change.Attributes = map[string]string{fleet.OwnerAttribute: string(nextOwner)}
+	}
+
+	// Storing a dormant grant again can restore it, even without a change.
+	differs := !bytes.Equal(before, after) || nextOwner != ownerOf(&stored)
+	needed = differs || stored.GrantStatus == fleet.GrantDormant
+	return change, needed, nil
+}
+
+// oldLeaderError explains a rejection that is due to the leader's release. It returns nil for any other.
+func oldLeaderError(change client.Change, rejection error) error {
+	setsOwner := change.Attributes != nil
+	switch {
+	case fleet.GrantNeedsPath.In(rejection):
+		return fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
+			WithHint("upgrade the voters, then repeat the command")
+	case setsOwner && fleet.OwnersUnsupported.In(rejection):
+		return fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").
+			WithHint("upgrade the voters, then repeat the command")
+	}
+	return nil
 }
 
 // withReader returns the encoded grant before and after reader replaces any other for the same
@@ -270,107 +289,4 @@ func coversParameters(ctx context.Context, api *client.Client, grant string) (bo
 
 	below, err := List(ctx, api, grant+"/")
 	return len(below) > 0, err
-}
-
-// Access is the current effect of a grant for one of its readers.
-type Access struct {
-	Grant  *fleet.DefinitionView
-	Reader fleet.Reader
-	Gives  string // the number of parameters and hosts, or why there is no access
-}
-
-// Grants returns all grants and their effect at the given time.
-func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.DescribeDefinitionsResult, []Access, error) {
-	all, err := describeGrants(ctx, api, now)
-	if err != nil {
-		return nil, nil, err
-	}
-	all.Definitions, err = definitions.Readable(ctx, fleet.GrantType, all.Definitions)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
-	if err != nil {
-		return nil, nil, err
-	}
-	params, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter})
-	if err != nil {
-		return nil, nil, err
-	}
-
-	var access []Access
-	for i := range all.Definitions {
-		v := &all.Definitions[i]
-		g, err := definition.ParseGrant(v.Bytes())
-		if err != nil {
-			return nil, nil, err
-		}
-		for _, r := range g.Readers {
-			what := describeAccess(v.Name, &r, params.Definitions, nodes, !api.Limited())
-			if v.GrantStatus == fleet.GrantDormant {
-				what = fmt.Sprintf("nothing: %s may not read secrets", ownerOf(v))
-			}
-			access = append(access, Access{Grant: v, Reader: r, Gives: what})
-		}
-	}
-	return all, access, nil
-}
-
-// describeGrants returns all grants with their status. For older voters that do not report the
-// status, it is derived from the signer's permissions, which suffices because those voters
-// support neither roles nor service accounts.
-func describeGrants(ctx context.Context, api *client.Client, now time.Time) (*fleet.DescribeDefinitionsResult, error) {
-	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
-	if err != nil {
-		return all, err
-	}
-	lacksStatus := func(v fleet.DefinitionView) bool { return v.GrantStatus == "" }
-	if !slices.ContainsFunc(all.Definitions, lacksStatus) {
-		return all, nil
-	}
-
-	var operators fleet.DescribeOperatorsResult
-	if err := ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, &operators); err != nil {
-		return nil, err
-	}
-	status := map[fleet.OperatorName]string{}
-	for _, o := range operators.Operators {
-		current := o.Until == 0 || o.Until.Nanos() > now.UnixNano()
-		if current && authz.Allowed(fleet.Operator{Name: o.Name, May: o.May}, "GetSecrets") == nil {
-			status[o.Name] = fleet.GrantActive
-		}
-	}
-
-	for i := range all.Definitions {
-		v := &all.Definitions[i]
-		v.GrantStatus = cmp.Or(v.GrantStatus, status[v.Operator], fleet.GrantDormant)
-	}
-	return all, nil
-}
-
-// describeAccess describes what a grant for a path currently lets one reader read. allHosts is
-// false if the caller's roles may hide some hosts.
-func describeAccess(path string, r *fleet.Reader, params []fleet.DefinitionView, nodes []fleet.NodeView, allHosts bool) string {
-	hosts, below := 0, 0
-	for i := range nodes {
-		if r.Is(nodes[i].Labels) {
-			hosts++
-		}
-	}
-	for i := range params {
-		if fleet.Covers(path, params[i].Name) {
-			below++
-		}
-	}
-
-	switch {
-	case below == 0:
-		return "nothing: no parameter is there"
-	case !allHosts:
-		return operator.Count(below, "parameter") + ", " + operator.Count(hosts, "host") + " visible to you"
-	case hosts == 0:
-		return "nothing: no host has the label"
-	}
-	return operator.Count(below, "parameter") + ", " + operator.Count(hosts, "host")
 }

@@ -54,24 +54,18 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 		return nodes != nil && !ok
 	}
 
-	if len(o.CanarySets) > 0 {
-		named, err := targets.Expand(ctx, api, "canary", o.CanarySets, o.For...)
-
-		// Other flags take percentages, so explain --canary 10% instead of calling it a bad node set.
-		if fleet.KindOf(err) == fleet.Invalid && strings.HasSuffix(o.CanarySets[0], "%") {
-			err = operator.InOption("canary", fleet.Errorf(fleet.Invalid, "takes a number or host names, not a percentage: %s", o.CanarySets[0]))
+	canaries, err := findNamedCanaries(ctx, api, o)
+	if err != nil {
+		return Plan{}, err
+	}
+	for _, n := range canaries {
+		// An ordinary command needs every named canary. For other rollouts, see requireCanary.
+		if o.Plain && excluded(n.InstanceId) {
+			name := cmp.Or(n.Name, string(n.InstanceId))
+			err := operator.Usagef("%s: %s is not one of the target hosts", strings.Join(o.CanarySets, ","), name)
+			return Plan{}, operator.InOption("canary", err)
 		}
-		if err != nil {
-			return Plan{}, err
-		}
-
-		for _, n := range named.Nodes {
-			if o.Plain && excluded(n.InstanceId) {
-				return Plan{}, operator.InOption("canary", operator.Usagef("%s: %s is not one of the target hosts",
-					strings.Join(o.CanarySets, ","), cmp.Or(n.Name, string(n.InstanceId))))
-			}
-			o.named = append(o.named, n.InstanceId)
-		}
+		o.named = append(o.named, n.InstanceId)
 	}
 
 	hosts, err := Hosts(ctx, api)
@@ -81,6 +75,24 @@ func New(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o Opti
 	hosts = slices.DeleteFunc(hosts, func(h Host) bool { return excluded(h.ID) })
 	plan := makePlan(hosts, o)
 	return plan, plan.requireCanary(o)
+}
+
+// findNamedCanaries returns the hosts in o.CanarySets, which has names or ranges such as web[1-3].
+func findNamedCanaries(ctx context.Context, api *client.Client, o Options) ([]fleet.NodeView, error) {
+	if len(o.CanarySets) == 0 {
+		return nil, nil
+	}
+
+	named, err := targets.Expand(ctx, api, "canary", o.CanarySets, o.For...)
+	if fleet.KindOf(err) == fleet.Invalid && strings.HasSuffix(o.CanarySets[0], "%") {
+		// Other flags take percentages, so explain --canary 10% instead of calling it a bad node set.
+		explanation := fleet.Errorf(fleet.Invalid, "takes a number or host names, not a percentage: %s", o.CanarySets[0])
+		return nil, operator.InOption("canary", explanation)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return named.Nodes, nil
 }
 
 // requireCanary rejects a plan that would start without the requested canaries.
@@ -161,35 +173,43 @@ func (s *Stopped) Error() string { return fmt.Sprintf("stopped at the %s: %s", s
 // It ends with step's first error, or with *Stopped if too many hosts of a phase failed.
 func (p Plan) Run(ctx context.Context, api *client.Client, step func(Phase, []Host) (failed int, err error)) error {
 	for _, phase := range p.Phases {
-		done, failed := 0, 0
-		for {
-			next := phase.Next(done, failed)
-			if next == nil {
-				break
-			}
-			if next[0].Voter {
-				if err := awaitVoters(ctx, api, next[0]); err != nil {
-					return &Stopped{Phase: phase.Name, Reason: err.Error()}
-				}
-			}
-			if p.round > 0 { // the most hosts in one step
-				next = next[:min(len(next), p.round)]
-			}
+		if err := p.runPhase(ctx, api, phase, step); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
-			// The error limit applies to the whole phase, so each step gets what is left of it.
-			rest := phase
-			rest.MaxErrors -= failed
-			n, err := step(rest, next)
-			if err != nil {
-				return err
+// runPhase calls step until all hosts of a phase have finished, or too many have failed.
+func (p Plan) runPhase(ctx context.Context, api *client.Client, phase Phase, step func(Phase, []Host) (failed int, err error)) error {
+	done, failed := 0, 0
+	for {
+		next := phase.Next(done, failed)
+		if next == nil {
+			break
+		}
+		if next[0].Voter { // Next returns a voter on its own
+			if err := awaitVoters(ctx, api, next[0]); err != nil {
+				return &Stopped{Phase: phase.Name, Reason: err.Error()}
 			}
-			done += len(next)
-			failed += n
+		}
+		if p.round > 0 { // the most hosts in one step
+			next = next[:min(len(next), p.round)]
 		}
 
-		if failed > phase.MaxErrors {
-			return &Stopped{phase.Name, failed, operator.Count(failed, "host") + " failed"}
+		// The error limit applies to the whole phase, so each step gets what is left of it.
+		rest := phase
+		rest.MaxErrors -= failed
+		failedInStep, err := step(rest, next)
+		if err != nil {
+			return err
 		}
+		done += len(next)
+		failed += failedInStep
+	}
+
+	if failed > phase.MaxErrors {
+		return &Stopped{Phase: phase.Name, Failed: failed, Reason: operator.Count(failed, "host") + " failed"}
 	}
 	return nil
 }

@@ -2,20 +2,14 @@ package run
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/sleep"
 	"fleet/node/spec/nodeset"
-	"fleet/raftfsm/entry"
 )
 
 // Answers collects the state of one command from its watch events. A host's "answer" is its final
@@ -227,107 +221,4 @@ func lastNonBlankLine(output []byte) string {
 		}
 	}
 	return ""
-}
-
-// Present returns a command's results so far, without waiting for more.
-func Present(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answers, error) {
-	return fetchResultsSoFar(ctx, api, id, func(*fleet.InvocationEvent) {})
-}
-
-// fetchResultsSoFar is Present with a function that reduces each result before it is kept.
-func fetchResultsSoFar(ctx context.Context, api *client.Client, id fleet.CommandID, reduce func(*fleet.InvocationEvent)) (*Answers, error) {
-	a := NewAnswers(id)
-
-	// A watch first sends the current state of each host, and then the counters in ev.Command. If the
-	// command is still running, the watch would then wait for changes, so stop it there.
-	err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id, Output: true}, func(ev fleet.WatchEvent) error {
-		if ev.Invocation != nil {
-			reduce(ev.Invocation)
-		}
-		a.Add(ev)
-		if ev.Command != nil && !ev.Command.Ended {
-			return errSeenEnough
-		}
-		return nil
-	})
-	if errors.Is(err, errSeenEnough) {
-		err = nil
-	}
-	return a, err
-}
-
-// errSeenEnough stops a watch. Its kind prevents a retry.
-var errSeenEnough = fleet.Errorf(fleet.Invalid, "watch stopped after reading the current state")
-
-// Watch follows a command. If the voter is too old to support live output, Watch invokes the
-// older callback and falls back to the output of finished hosts.
-func Watch(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest, older func(), f func(fleet.WatchEvent) error) error {
-	err := api.Watch(ctx, req, f)
-	var fleetErr *fleet.Error
-	if req.Live == nil || !errors.As(err, &fleetErr) || fleetErr.Code != "ValidationException" {
-		return err
-	}
-
-	older()
-	req.Live = nil
-	req.Output = true
-	return api.Watch(ctx, req, f)
-}
-
-// ReachBy returns the time until which a host can still accept a command. c.GivenUp is later than
-// that, because it allows for clock skew between hosts.
-func ReachBy(c fleet.CommandEvent) time.Time { return time.Unix(0, c.GivenUp.Nanos()).Add(-entry.Skew) }
-
-// cancelNotice is how long a cancel may take before the wait is explained.
-const cancelNotice = 3 * time.Second
-
-// AwaitCancelled waits until a command has ended on these hosts, or on all. If that takes
-// long, it calls slow once with the hosts that it is waiting for.
-func AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID, slow func(missing []string)) error {
-	errAllEnded := errors.New("over") // stops the watch while the command continues on other hosts
-	awaitsAllHosts := len(nodes) == 0
-	waiting := map[fleet.NodeID]bool{}
-	for _, n := range nodes {
-		waiting[n] = true
-	}
-
-	var mu sync.Mutex // guards a
-	a := NewAnswers(id)
-
-	// The deferred stop runs before Wait, so a quick cancellation does not wait for the timer.
-	var notice sync.WaitGroup
-	defer notice.Wait()
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	notice.Go(func() {
-		if sleep.For(ctx, cancelNotice) {
-			mu.Lock()
-			defer mu.Unlock()
-			slow(a.Missing())
-		}
-	})
-
-	err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id}, func(ev fleet.WatchEvent) error {
-		mu.Lock()
-		defer mu.Unlock()
-
-		if i := ev.Invocation; i != nil {
-			if awaitsAllHosts || waiting[i.InstanceId] {
-				a.Add(ev)
-			}
-			if i.Final {
-				delete(waiting, i.InstanceId)
-			}
-		}
-
-		// The watch ends by itself only when the command has ended on all hosts.
-		if !awaitsAllHosts && len(waiting) == 0 {
-			return errAllEnded
-		}
-		return nil
-	})
-	if errors.Is(err, errAllEnded) {
-		return nil
-	}
-	return err
 }
