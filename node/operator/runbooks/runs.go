@@ -1,21 +1,21 @@
 package runbooks
 
+// This file starts, finds and resumes runs. A run is one execution of a runbook. A step can start
+// another runbook, once or for each host, and those runs are the children of the step's run.
+
 import (
 	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
-	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/sleep"
 	"fleet/node/operator"
 	"fleet/node/operator/executions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/runbook"
-	"fleet/node/spec/window"
 )
 
 // allRuns is the limit that makes a listing return every run.
@@ -81,24 +81,6 @@ func Children(ctx context.Context, api *client.Client, id string) ([]fleet.Execu
 	return runs, err
 }
 
-// Stop stops a run, and returns its state from before. It does nothing if the run has ended.
-func Stop(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
-	run, err := Find(ctx, api, id)
-	if err == nil {
-		_, err = executions.Stop(ctx, api, run)
-	}
-	return run, err
-}
-
-// ForceStop is like Stop, but also cancels or skips onCancel and cleanup steps.
-func ForceStop(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
-	run, err := Find(ctx, api, id)
-	if err == nil && !run.Status.Final() {
-		_, err = api.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalForceStop, ExecutionId: run.ExecutionId})
-	}
-	return run, err
-}
-
 // Resume ends the aws:pause step at which a run waits, and returns the run's state from before.
 func Resume(ctx context.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
 	run, err := Find(ctx, api, id)
@@ -124,10 +106,13 @@ func WaitingChildren(ctx context.Context, api *client.Client, run *fleet.Executi
 	const maxRequests = 20
 	var commands []string
 
-	// The search is breadth-first: the loop appends the children that have unfinished runs of their own.
-	parents := []string{run.ExecutionId}
-	for i := 0; i < min(len(parents), maxRequests); i++ {
-		children, _ := Children(ctx, api, parents[i]) // the result is only a hint
+	// The search is breadth-first.
+	queue := []string{run.ExecutionId}
+	for requests := 0; requests < maxRequests && len(queue) > 0; requests++ {
+		parent := queue[0]
+		queue = queue[1:]
+
+		children, _ := Children(ctx, api, parent) // the result is only a hint
 		for _, child := range children {
 			switch {
 			case child.Status.Final():
@@ -137,7 +122,7 @@ func WaitingChildren(ctx context.Context, api *client.Client, run *fleet.Executi
 			case PausedAt(&child) > 0:
 				commands = append(commands, fmt.Sprintf("fleet runbook continue %.8s", child.ExecutionId))
 			case slices.ContainsFunc(child.Steps, waitsForChildRuns):
-				parents = append(parents, child.ExecutionId)
+				queue = append(queue, child.ExecutionId)
 			}
 		}
 	}
@@ -213,81 +198,9 @@ func Current(ctx context.Context, api *client.Client, nameOrID string) (*fleet.E
 // withoutChildren omits the runs that another of them started. Under rate control, a child run
 // has the same name as its parent.
 func withoutChildren(runs []fleet.ExecutionView) []fleet.ExecutionView {
-	all := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	return slices.DeleteFunc(runs, func(r fleet.ExecutionView) bool { return r.Run != nil && slices.Contains(all, r.Run.Parent) })
-}
-
-// StopAll stops the runs of some runbooks, including those that start meanwhile, and waits until
-// they have ended. It fails if their cleanup does. report receives each run when it is stopped
-// and when it has ended.
-func StopAll(ctx context.Context, api *client.Client, names []string, report func(*fleet.ExecutionView)) error {
-	stopped, err := stopAndWait(ctx, api, names, report)
-	if err != nil {
-		return err
-	}
-
-	var failure error // does not end the loop, so that every run is reported
-	for _, id := range stopped {
-		ended, err := Find(ctx, api, id)
-		if err != nil {
-			return err
-		}
-		report(ended)
-		if len(ended.Steps) == 0 {
-			continue
-		}
-
-		last := &ended.Steps[len(ended.Steps)-1]
-		if last.Cleanup && last.Status != fleet.ExecutionSuccess && last.Status != fleet.ExecutionCancelled {
-			failure = fleet.Errorf(fleet.Conflict, "step %s of run %.8s failed to clean up, so nothing was deleted", last.Task, id).
-				WithHint("check its hosts, and then repeat the command")
-		}
-	}
-	return failure
-}
-
-// stopAndWait stops the runs of some runbooks until none is unfinished, and returns their IDs.
-func stopAndWait(ctx context.Context, api *client.Client, names []string, report func(*fleet.ExecutionView)) (stopped []string, _ error) {
-	for {
-		open, err := listUnfinishedRuns(ctx, api, names)
-		switch {
-		case err != nil && len(stopped) > 0 && executions.Transient(err):
-			// Once a run has been stopped, wait out an outage to learn how it ended.
-		case err != nil:
-			return nil, err
-		case len(open) == 0:
-			return stopped, nil
-		}
-
-		for i := range open {
-			if slices.Contains(stopped, open[i].ExecutionId) {
-				continue
-			}
-			if _, err := executions.Stop(ctx, api, &open[i]); err != nil {
-				return nil, err
-			}
-			stopped = append(stopped, open[i].ExecutionId)
-			report(&open[i])
-		}
-
-		if !sleep.For(ctx, time.Second/4) {
-			return nil, context.Cause(ctx)
-		}
-	}
-}
-
-func listUnfinishedRuns(ctx context.Context, api *client.Client, names []string) (open []fleet.ExecutionView, _ error) {
-	for _, name := range names {
-		if err := window.CheckName(name); err != nil { // an empty name would match all
-			return nil, err
-		}
-		runs, err := Unfinished(ctx, api, name)
-		if err != nil && fleet.KindOf(err) != fleet.NotFound {
-			return nil, err
-		}
-		open = append(open, runs...)
-	}
-	return withoutChildren(open), nil
+	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
+	hasListedParent := func(r fleet.ExecutionView) bool { return r.Run != nil && slices.Contains(ids, r.Run.Parent) }
+	return slices.DeleteFunc(runs, hasListedParent)
 }
 
 // HostTargets returns the rate control targets for the hosts that a selector matches now.

@@ -6,7 +6,6 @@ package sessions
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"strconv"
@@ -20,7 +19,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
-	"fleet/node/lib/hedge"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/operator"
@@ -38,10 +36,6 @@ const (
 	// sessionDelivery is how long the quorum tries to reach the host. It is short because a user
 	// is waiting.
 	sessionDelivery = 30 * time.Second
-
-	// directHeadStart is how long to try a direct connection before also trying through the
-	// quorum. A firewall may drop the packets silently.
-	directHeadStart = 200 * time.Millisecond
 
 	// statusInterval is how long to wait for a session to start before querying its status. It is
 	// also the interval for checking that the host is online.
@@ -125,21 +119,38 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 
 // findHost resolves the host of Open. For qualified, see Options.
 func findHost(ctx context.Context, api *client.Client, host string, qualified bool) (*fleet.NodeView, error) {
-	name := withoutFleet(host, api.FleetName())
-	if qualified {
-		host = name
+	shortName := withoutFleet(host, api.FleetName())
+	if qualified || shortName == host {
+		return hostNamed(ctx, api, shortName)
 	}
+
+	// The suffix may be part of the host's own name, so try the full name first.
 	node, err := hostNamed(ctx, api, host)
-	if name != host && targets.IsMissing(err) {
-		return hostNamed(ctx, api, name)
+	if targets.IsMissing(err) {
+		return hostNamed(ctx, api, shortName)
 	}
 	return node, err
 }
 
+func nodeLookupRequest(name string) fleet.DescribeNodesRequest {
+	return fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}
+}
+
+// hostNamed finds one host by name or ID, using a stale read.
+func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.NodeView, error) {
+	var found fleet.DescribeNodesResult
+	if err := ops.DescribeNodes.CallStale(ctx, api, nodeLookupRequest(name), &found); err != nil {
+		return nil, err
+	}
+	return targets.Only(found.Nodes, name)
+}
+
 // withoutFleet removes the suffix .FLEET from a host name.
 func withoutFleet(host, fleetName string) string {
-	if i := len(host) - len(fleetName) - 1; i > 0 && strings.EqualFold(host[i:], "."+fleetName) {
-		return host[:i]
+	suffix := "." + fleetName
+	nameLength := len(host) - len(suffix)
+	if nameLength > 0 && strings.EqualFold(host[nameLength:], suffix) {
+		return host[:nameLength]
 	}
 	return host
 }
@@ -303,73 +314,6 @@ func (o *Options) watchHost(ctx context.Context, api *client.Client, node *fleet
 
 		if checks == slowAfterChecks && o.Waiting != nil {
 			o.Waiting(node.Name, sessionDelivery)
-		}
-	}
-}
-
-func nodeLookupRequest(name string) fleet.DescribeNodesRequest {
-	return fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true}
-}
-
-// hostNamed finds one host by name or ID, using a stale read.
-func hostNamed(ctx context.Context, api *client.Client, name string) (*fleet.NodeView, error) {
-	var found fleet.DescribeNodesResult
-	if err := ops.DescribeNodes.CallStale(ctx, api, nodeLookupRequest(name), &found); err != nil {
-		return nil, err
-	}
-	return targets.Only(found.Nodes, name)
-}
-
-// Connect opens a connection to the host. It dials directly and, after a short delay, also
-// through the quorum.
-func (o *Options) Connect(ctx context.Context, api *client.Client, node *fleet.NodeView) (*transport.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, sessionDelivery)
-	defer cancel()
-
-	throughQuorum := func(ctx context.Context, _, _ string) (net.Conn, error) { return api.Reach(ctx, node.InstanceId) }
-	const directRoute = 0 // index in routes
-	routes := []transport.DialFunc{o.Dial, throughQuorum}
-	dial := func(ctx context.Context, i int) (*transport.Conn, error) {
-		// Prepare may already have dialed the direct route.
-		if i == directRoute {
-			if conn := o.early.take(ctx, node); conn != nil {
-				return conn, nil
-			}
-		}
-		return transport.DialSession(ctx, routes[i], node.Address, api.Fleet(), node.InstanceId, o.Now)
-	}
-	isOnline := func(ctx context.Context) bool {
-		var now fleet.DescribeNodesResult
-		err := ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{string(node.InstanceId)}}, &now)
-		return err == nil && len(now.Nodes) == 1 && now.Nodes[0].PingStatus == fleet.PingOnline
-	}
-
-	conn, err := dialAnyRoute(ctx, len(routes), dial, isOnline)
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "cannot connect to %s: %w", node.Name, err).
-			WithHint("check its address and connectivity: fleet node show %s", node.Name)
-	}
-	return conn, nil
-}
-
-// dialAnyRoute tries all routes until one connects, and retries while the host is online.
-// After a firewall closes the host's port, it takes a few seconds for the quorum to notice and
-// for the host to connect outbound instead.
-func dialAnyRoute[T any](ctx context.Context, routes int, dial func(ctx context.Context, i int) (T, error),
-	isOnline func(context.Context) bool) (T, error) {
-	try := func(ctx context.Context, i int, _ func()) (T, error) { return dial(ctx, i) }
-	for {
-		conn, failures := hedge.First(ctx, routes, directHeadStart, try)
-		if failures == nil {
-			return conn, nil
-		}
-
-		err := errors.Join(failures...)
-		if err == nil {
-			err = context.Cause(ctx) // canceled before any route was tried
-		}
-		if ctx.Err() != nil || !isOnline(ctx) || !sleep.For(ctx, time.Second) {
-			return conn, err
 		}
 	}
 }

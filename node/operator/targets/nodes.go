@@ -14,7 +14,6 @@ import (
 	"fleet/node/spec/liveness"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
-	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
 
@@ -74,13 +73,15 @@ func One(ctx context.Context, api *client.Client, name string, brief bool) (*fle
 // host has Removed set.
 func OneOrRemoved(ctx context.Context, api *client.Client, name string, brief bool) (*fleet.NodeView, error) {
 	n, err := One(ctx, api, name, brief)
-	if IsMissing(err) {
-		req := fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true}
-		if removed, failed := Describe(ctx, api, req); failed == nil {
-			return Only(removed, name)
-		}
+	if !IsMissing(err) {
+		return n, err
 	}
-	return n, err
+
+	removed, removedErr := Describe(ctx, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Removed: true})
+	if removedErr != nil {
+		return nil, err // report that the host is missing, not that the fallback failed
+	}
+	return Only(removed, name)
 }
 
 // Only returns the single node that matched name. If several did, the error lists their IDs.
@@ -90,100 +91,6 @@ func Only(nodes []fleet.NodeView, name string) (*fleet.NodeView, error) {
 	}
 	return nil, fleet.Errorf(fleet.Conflict, "%d hosts are named %s", len(nodes), name).
 		WithHint("specify an ID (%s), or rename one host: fleet node rename ID NAME", strings.Join(IDs(nodes), ", "))
-}
-
-// ProposeLabels sends only the labels that would change, and reads nothing. It is the rehearsal of ChangeLabels.
-func ProposeLabels(ctx context.Context, api *client.Client, nodes []fleet.NodeView, set []ssm.Tag, remove []string) (err error) {
-	const kind = ssm.ResourceManagedInstance
-
-	// Every request is sent, even after an error. The first error is returned.
-	for _, n := range nodes {
-		id := string(n.InstanceId)
-		if tags := slices.DeleteFunc(slices.Clone(set), alreadySet(n)); len(tags) > 0 {
-			req := ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: tags}
-			addErr := ops.AddTagsToResource.Call(ctx, api, req, nil)
-			err = cmp.Or(err, addErr)
-		}
-		if keys := slices.DeleteFunc(slices.Clone(remove), alreadyAbsent(n)); len(keys) > 0 {
-			req := ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}
-			removeErr := ops.RemoveTagsFromResource.Call(ctx, api, req, nil)
-			err = cmp.Or(err, removeErr)
-		}
-	}
-	return err
-}
-
-// alreadySet returns a test for the labels that n has with the same value.
-func alreadySet(n fleet.NodeView) func(ssm.Tag) bool {
-	return func(t ssm.Tag) bool {
-		value, has := n.Labels[t.Key]
-		return has && value == t.Value
-	}
-}
-
-// alreadyAbsent returns a test for the label keys that n does not have.
-func alreadyAbsent(n fleet.NodeView) func(string) bool {
-	return func(key string) bool {
-		_, has := n.Labels[key]
-		return !has
-	}
-}
-
-// ChangeLabels sets and removes labels on a host, and returns the resulting labels. Unchanged
-// labels are sent too, so that labels set by an earlier release get a signature. They are
-// omitted only if the caller may not change a label that roles use.
-func ChangeLabels(ctx context.Context, api *client.Client, n fleet.NodeView, set []ssm.Tag,
-	remove []string) (tags ssm.ListTagsForResourceResult, err error) {
-	const kind = ssm.ResourceManagedInstance
-	id := string(n.InstanceId)
-
-	err = sendChanges(set, alreadySet(n), func(set []ssm.Tag) error {
-		req := ssm.AddTagsToResourceRequest{ResourceType: kind, ResourceId: id, Tags: set}
-		return ops.AddTagsToResource.Call(ctx, api, req, nil)
-	})
-	if err != nil {
-		return tags, err
-	}
-
-	err = sendChanges(remove, alreadyAbsent(n), func(keys []string) error {
-		req := ssm.RemoveTagsFromResourceRequest{ResourceType: kind, ResourceId: id, TagKeys: keys}
-		return ops.RemoveTagsFromResource.Call(ctx, api, req, nil)
-	})
-	if err != nil {
-		return tags, err
-	}
-
-	err = ops.ListTagsForResource.Call(ctx, api, ssm.ListTagsForResourceRequest{ResourceType: kind, ResourceId: id}, &tags)
-	if fleet.KindOf(err) != fleet.Denied {
-		return tags, err
-	}
-
-	// The new labels put the host outside the caller's roles, so they cannot be read back. Compute
-	// them locally.
-	labels := map[string]string{}
-	maps.Copy(labels, n.Labels)
-	for _, t := range set {
-		labels[t.Key] = t.Value
-	}
-	maps.DeleteFunc(labels, func(key, _ string) bool { return slices.Contains(remove, key) })
-	tags.TagList = operator.Map(slices.Sorted(maps.Keys(labels)), func(key string) ssm.Tag {
-		return ssm.Tag{Key: key, Value: labels[key]}
-	})
-	return tags, nil
-}
-
-// sendChanges sends label changes. If a label is reserved, it retries without the unchanged ones.
-func sendChanges[T any](changes []T, unchanged func(T) bool, send func([]T) error) error {
-	if len(changes) == 0 {
-		return nil
-	}
-
-	err := send(changes)
-	reserved := fleet.KindOf(err) == fleet.Denied && fleet.ReservedLabel.In(err)
-	if !reserved || !slices.ContainsFunc(changes, unchanged) {
-		return err
-	}
-	return sendChanges(slices.DeleteFunc(slices.Clone(changes), unchanged), unchanged, send)
 }
 
 // HasAny reports whether a node matches any of the filters.
@@ -214,6 +121,7 @@ func Offline(ctx context.Context, api *client.Client, hosts map[fleet.NodeID]str
 	case len(hosts) <= maxLookups:
 		req.Nodes = operator.Map(slices.Sorted(maps.Keys(hosts)), func(id fleet.NodeID) string { return string(id) })
 	case !strict:
+		// A strict check cannot use this filter: a host that has missed one heartbeat is still online.
 		req.PingStatus = []string{fleet.PingConnectionLost, fleet.PingUnknown}
 	}
 
