@@ -1,5 +1,12 @@
 package rpc
 
+// This file is the calling side of RPC. A call is one HTTP/2 request, whose body and response are
+// frames: encoded messages with a length prefix. A connection is one of three kinds:
+//
+//   - dialed: this client opened it, and keeps it in a pool (client_pool.go).
+//   - reverse: a host opened it, so that this client can call the host without dialing (reverse.go).
+//   - duplex: a host opened it to a voter, and it carries calls in both directions (duplex.go).
+
 import (
 	"bytes"
 	"context"
@@ -79,33 +86,6 @@ type Client struct {
 	lastVoter fleet.NodeID       // the voter that last answered CallAnyVoter
 }
 
-// httpConn has the methods of http.ClientConn that calls need. sessionCaller also implements it.
-type httpConn interface {
-	http.RoundTripper
-	io.Closer
-	Available() int
-	InFlight() int
-	Err() error
-}
-
-// peerConn is a pooled connection, or a dial in progress.
-type peerConn struct {
-	target Target
-	ready  chan struct{} // closed when conn or err is set
-	conn   httpConn      // set before ready is closed; unusable unless err is nil
-	err    error
-	duplex *duplex // nil unless the host opened a duplex connection
-
-	// Guarded by Client.mu:
-	opened  time.Time // when a connection that the host opened became its route
-	used    uint64    // Client.clock at the last use
-	calls   int       // calls that are using or waiting for the connection
-	uses    int       // calls so far
-	retired bool      // not in Client.conns or reverse: closed when the last call is done
-	suspect bool      // a call on this reverse connection got no response, so it may be half open
-	closed  bool
-}
-
 // NewClient returns a client. dial opens an authenticated HTTP/2 connection to the given
 // identity of a node. It also determines which local identity is presented, so a quorum member
 // has one client for each of its two.
@@ -125,15 +105,17 @@ func newClient(methods []Method, dial func(context.Context, fleet.NodeID, fleet.
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 
+	// A transport's dial function gets only a context and an address, so its input is in the context.
 	c.transport = newTransport(connIdle, func(ctx context.Context) (net.Conn, error) {
 		t := ctx.Value(targetKey{}).(Target)
 		return dial(ctx, t.Node, t.Role)
 	})
-	c.back = newTransport(0, func(ctx context.Context) (net.Conn, error) {
+	const neverIdle = 0
+	c.back = newTransport(neverIdle, func(ctx context.Context) (net.Conn, error) {
 		return ctx.Value(connKey{}).(net.Conn), nil
 	})
 	c.backDuplex = c.back.Clone()
-	c.backDuplex.HTTP2.SendPingTimeout = 0
+	c.backDuplex.HTTP2.SendPingTimeout = noPings
 	return c
 }
 
@@ -172,10 +154,11 @@ type (
 
 // Close closes every connection, aborting its calls, and waits for the client's goroutines.
 func (c *Client) Close() error {
+	const abortRunningCalls = true
 	c.cancel()
 	c.mu.Lock()
 	for pc := range c.all {
-		c.retireLocked(pc, true)
+		c.retireLocked(pc, abortRunningCalls)
 	}
 	c.mu.Unlock()
 	c.work.Wait()
@@ -230,8 +213,9 @@ func (c *Client) call(ctx context.Context, to Target, name string, req, resp any
 // have died unnoticed, so a call that gets no response on one is retried once on another.
 // answered is true if the result or error came from the peer.
 func (c *Client) callDirect(ctx context.Context, to Target, m Method, frame []byte) (answer []byte, answered bool, err error) {
-	for again := true; ; again = false {
-		pc, kept, err := c.acquireConn(ctx, to)
+	const maxAttempts = 2
+	for attempt := 1; ; attempt++ {
+		pc, reused, err := c.acquireConn(ctx, to)
 		if err != nil {
 			return nil, false, err
 		}
@@ -239,8 +223,9 @@ func (c *Client) callDirect(ctx context.Context, to Target, m Method, frame []by
 		if answered {
 			return answer, true, err
 		}
-		stale := kept && !pc.takesCalls()
-		if !again || !stale || ctx.Err() != nil {
+
+		stale := reused && !pc.takesCalls()
+		if attempt == maxAttempts || !stale || ctx.Err() != nil {
 			return nil, false, errNoResponse(to, m.Name, err)
 		}
 	}
@@ -253,8 +238,10 @@ func (c *Client) attempt(ctx context.Context, pc *peerConn, m Method, frame []by
 		c.retire(pc)
 	}
 	c.release(pc)
+
 	var peerErr *fleet.Error
-	return answer, err == nil || errors.As(err, &peerErr), err
+	answered = err == nil || errors.As(err, &peerErr)
+	return answer, answered, err
 }
 
 // exchange makes one round trip. Any error other than a *fleet.Error means that there was no response.
@@ -302,14 +289,19 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 		cancel()
 		return nil, err
 	}
+
+	// The stream outlives this function. After a success, closing the response calls end.
 	end := sync.OnceFunc(func() {
 		cancel() // cancel first, or closing the response would wait for a pending Read of body
 		c.release(pc)
 	})
 
-	content, length := io.Reader(bytes.NewReader(frame)), int64(len(frame))
+	const unknownLength = -1
+	var content io.Reader = bytes.NewReader(frame)
+	length := int64(len(frame))
 	if body != nil {
-		content, length = io.MultiReader(content, body), -1
+		content = io.MultiReader(content, body)
+		length = unknownLength
 	}
 	resp, err := roundTrip(ctx, pc, m, length, content)
 	if err != nil {
@@ -334,9 +326,9 @@ func (c *Client) callStream(ctx context.Context, to Target, name string, head an
 // answerReader is the response body of a stream.
 type answerReader struct {
 	body  io.Closer
-	limit bodyReader
-	end   func()
-	fail  func(error) error
+	limit bodyReader        // reads body, up to the method's size limit
+	end   func()            // cancels the call and releases its connection
+	fail  func(error) error // wraps an error of the connection
 }
 
 func (a *answerReader) Read(p []byte) (int, error) {
@@ -384,180 +376,4 @@ func readError(status int, r io.Reader) error {
 
 func errNoResponse(to Target, name string, err error) error {
 	return fleet.Errorf(fleet.Unknown, "no response from %s to %s: %w", to, name, err)
-}
-
-// acquireConn returns a connection to a target, and whether it was already in the pool. The caller must
-// call release.
-func (c *Client) acquireConn(ctx context.Context, to Target) (pc *peerConn, kept bool, err error) {
-	c.mu.Lock()
-	if c.ctx.Err() != nil {
-		c.mu.Unlock()
-		return nil, false, fleet.Errorf(fleet.Unavailable, "call to %s: the client is closed", to)
-	}
-
-	pc = c.conns[to]
-	kept = pc != nil
-	if kept && pc.isReady() && !pc.takesCalls() {
-		c.retireLocked(pc, false)
-		kept = false
-	}
-	if !kept {
-		if !c.makeRoomLocked() {
-			c.mu.Unlock()
-			return nil, false, fleet.Errorf(fleet.Throttled, "call to %s: all %d connections to peers are in use", to, maxConns)
-		}
-		pc = &peerConn{target: to, ready: make(chan struct{})}
-		c.conns[to] = pc
-		c.all[pc] = struct{}{}
-		c.work.Add(1)
-		go c.open(pc)
-	}
-
-	c.clock++
-	pc.used = c.clock
-	pc.calls++
-	pc.uses++
-	c.mu.Unlock()
-
-	select {
-	case <-pc.ready:
-		err = pc.err
-	case <-ctx.Done():
-		err = fmt.Errorf("connection not ready: %w", context.Cause(ctx))
-	}
-	if err != nil {
-		c.release(pc)
-		return nil, false, fleet.Errorf(fleet.Unavailable, "reach %s: %w", to, err)
-	}
-	return pc, kept, nil
-}
-
-// open dials on behalf of all callers waiting for pc, so it outlives the call that started it.
-func (c *Client) open(pc *peerConn) {
-	defer c.work.Done()
-	ctx, cancel := context.WithTimeout(context.WithValue(c.ctx, targetKey{}, pc.target), dialTimeout)
-	defer cancel()
-	conn, err := c.transport.NewClientConn(ctx, "http", "peer:1") // the dial looks at the target in ctx
-
-	c.mu.Lock()
-	pc.conn, pc.err = conn, err
-	close(pc.ready)
-	if err != nil {
-		delete(c.all, pc)
-		c.retireLocked(pc, false)
-	}
-	c.noteDialLocked(pc.target, err)
-	c.closeIfDoneLocked(pc, c.ctx.Err() != nil)
-	c.mu.Unlock()
-
-	if err == nil {
-		c.watch(pc, conn)
-	}
-}
-
-// watch retires a connection when it breaks.
-func (c *Client) watch(pc *peerConn, conn *http.ClientConn) {
-	conn.SetStateHook(func(cc *http.ClientConn) {
-		if cc.Err() != nil {
-			c.retire(pc)
-		}
-	})
-}
-
-// release releases a connection obtained from acquireConn or acquireReverseConn.
-func (c *Client) release(pc *peerConn) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	pc.calls--
-	c.closeIfDoneLocked(pc, false)
-}
-
-// Forget closes the connection to a target that is unlikely to be called again soon.
-func (c *Client) Forget(to Target) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if pc := c.conns[to]; pc != nil && pc.calls == 0 && pc.uses == 1 {
-		c.retireLocked(pc, false)
-	}
-}
-
-// retire removes a connection from the pool, and lets its running calls finish.
-func (c *Client) retire(pc *peerConn) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.retireLocked(pc, false)
-}
-
-func (c *Client) retireLocked(pc *peerConn, now bool) {
-	if c.conns[pc.target] == pc {
-		delete(c.conns, pc.target)
-	}
-	if c.reverse[pc.target.Node] == pc {
-		delete(c.reverse, pc.target.Node)
-	}
-	pc.retired = true
-	c.closeIfDoneLocked(pc, now)
-}
-
-// closeIfDoneLocked closes a retired connection that has no calls, or any connection if now is
-// set. It does so in the background, because closing TLS writes to the peer and can take
-// seconds.
-func (c *Client) closeIfDoneLocked(pc *peerConn, now bool) {
-	if pc.closed || !pc.isReady() || pc.err != nil {
-		return
-	}
-	drained := pc.retired && pc.calls <= 0
-	if !now && !drained {
-		return
-	}
-
-	pc.closed = true
-	delete(c.all, pc)
-	c.work.Go(func() { _ = pc.conn.Close() }) // the connection is broken or unused, so the error is irrelevant
-}
-
-// makeRoomLocked evicts the least recently used idle connection if the pool is full. It
-// returns false if all connections are busy.
-func (c *Client) makeRoomLocked() bool {
-	if len(c.conns) < maxConns {
-		return true
-	}
-	var oldest *peerConn
-	for _, pc := range c.conns {
-		if pc.calls == 0 && (oldest == nil || pc.used < oldest.used) {
-			oldest = pc
-		}
-	}
-	if oldest == nil {
-		return false
-	}
-	c.retireLocked(oldest, false)
-	return true
-}
-
-func (pc *peerConn) isReady() bool {
-	select {
-	case <-pc.ready:
-		return true
-	default:
-		return false
-	}
-}
-
-// takesCalls reports whether an established connection can accept another call: it is not
-// full, and the peer is not draining it.
-func (pc *peerConn) takesCalls() bool {
-	return pc.isReady() && pc.err == nil && pc.conn.Err() == nil && pc.conn.Available() > 0
-}
-
-// broken reports whether a connection is unusable. A full connection also has no streams
-// available, but has calls in flight.
-func (pc *peerConn) broken() bool {
-	if !pc.isReady() {
-		return false
-	}
-	if pc.err != nil || pc.conn.Err() != nil {
-		return true
-	}
-	return pc.conn.Available() == 0 && pc.conn.InFlight() == 0
 }

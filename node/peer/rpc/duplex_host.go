@@ -69,7 +69,7 @@ func (c *Client) UseDuplex(voter fleet.NodeID, conn net.Conn, serve func(session
 	defer c.mu.Unlock()
 	c.uplinks[to] = u
 	if pc := c.conns[to]; pc != nil {
-		c.retireLocked(pc, false) // close the dialed connection once its calls have finished
+		c.retireLocked(pc, afterRunningCalls) // the duplex connection replaces the dialed one
 	}
 	go u.keepReading()
 	return u.duplex
@@ -123,7 +123,7 @@ func (c *Client) uplinkFor(to Target, m Method, size int) *uplink {
 	}
 
 	if pc := c.conns[to]; pc != nil && pc.calls == 0 && m.Name == MethodHeartbeat.Name {
-		c.retireLocked(pc, false)
+		c.retireLocked(pc, afterRunningCalls)
 	}
 	return u
 }

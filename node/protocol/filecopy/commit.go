@@ -65,9 +65,13 @@ func (d *destination) syncPartials(ctx context.Context) error {
 		}
 
 		// The background task also closes f, so it starts even if finishPartial fails.
-		err = d.finishPartial(ctx, e, dir, name, f)
-		syncs.Go(func() error { return pathError(dir, name, errors.Join(f.Sync(), f.Close())) })
-		return err
+		finishErr := d.finishPartial(ctx, e, dir, name, f)
+		syncs.Go(func() error {
+			syncErr := f.Sync()
+			closeErr := f.Close()
+			return pathError(dir, name, errors.Join(syncErr, closeErr))
+		})
+		return finishErr
 	})
 	return errors.Join(err, syncs.Wait(), ctx.Err())
 }
@@ -171,36 +175,53 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 func (d *destination) replace(ctx context.Context, e *entry, dir *os.Root, name string) (changed bool, err error) {
 	// A file or link cannot be renamed over a folder.
 	if e.Kind != kindFolder && isFolder(dir, name) {
-		if d.deletion != nil {
-			_, err = d.deletion.removeContents(ctx, dir, name, e.Path)
-		}
-		removeErr := dir.Remove(name)
-		if err := cmp.Or(err, removeErr); err != nil {
+		if err := d.removeReplacedFolder(ctx, e, dir, name); err != nil {
 			return false, err
 		}
 	}
 
 	partial := d.partialName(name)
-	if _, changes := d.partials[e]; changes {
-		if err = dir.Rename(partial, name); errors.Is(err, syscall.EBUSY) {
-			err = errors.New("it is a mount point, which cannot be replaced atomically")
-		}
-		return true, err
+	_, hasNewContent := d.partials[e]
+	switch {
+	case hasNewContent:
+		return true, renamePartial(dir, partial, name)
+	case e.Kind == kindLink:
+		return replaceLink(dir, partial, name, e.Target)
+	default:
+		return d.updatePermissions(e, dir, name)
+	}
+}
+
+// removeReplacedFolder removes the folder in an entry's place. Without --delete, it must be empty.
+func (d *destination) removeReplacedFolder(ctx context.Context, e *entry, dir *os.Root, name string) error {
+	var contentsErr error
+	if d.deletion != nil {
+		_, contentsErr = d.deletion.removeContents(ctx, dir, name, e.Path)
+	}
+	removeErr := dir.Remove(name)
+	return cmp.Or(contentsErr, removeErr) // the first explains why the folder is not empty
+}
+
+func renamePartial(dir *os.Root, partial, name string) error {
+	err := dir.Rename(partial, name)
+	if errors.Is(err, syscall.EBUSY) {
+		return errors.New("it is a mount point, which cannot be replaced atomically")
+	}
+	return err
+}
+
+// replaceLink makes name a symbolic link to target, unless it already is one.
+func replaceLink(dir *os.Root, partial, name, target string) (changed bool, _ error) {
+	if current, err := dir.Readlink(name); err == nil && current == target {
+		return false, nil
 	}
 
-	if e.Kind == kindLink {
-		if target, err := dir.Readlink(name); err == nil && target == e.Target {
-			return false, nil
-		}
-
-		// A link cannot be edited, so create a new one and rename it over the old.
-		_ = dir.Remove(partial) // left by a crash, if any
-		if err := dir.Symlink(e.Target, partial); err != nil {
-			return false, err
-		}
-		return true, dir.Rename(partial, name)
+	// A link cannot be edited, so create a new one and rename it over the old.
+	_ = dir.Remove(partial) // left by a crash, if any
+	if err := dir.Symlink(target, partial); err != nil {
+		return false, err
 	}
-	return d.updatePermissions(e, dir, name)
+	return true, dir.Rename(partial, name)
 }
 
 // updatePermissions sets the owner and mode of a folder, or of a file whose content is already right.

@@ -3,8 +3,8 @@ package filecopy
 // A destination receives a copy in four steps:
 //
 //  1. planReplacements (survey.go) looks for conflicts, without writing.
-//  2. prepare creates a partial file beside each file that changes. It fills in the chunks that the
-//     old file or an interrupted attempt already has.
+//  2. prepare (prepare.go) creates a partial file beside each file that changes. It fills in the
+//     chunks that the old file or an interrupted attempt already has.
 //  3. fetch (fetch.go) gets the remaining chunks from a sender.
 //  4. commit (commit.go) renames the partial files into place.
 //
@@ -14,7 +14,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -22,10 +21,7 @@ import (
 	"sync/atomic"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/private"
 	"fleet/node/lib/rmtree"
-	"fleet/node/system/disk"
-	"fleet/node/system/selinux"
 )
 
 // partialPrefix is the name prefix of a file that is being received. The file is created next
@@ -94,19 +90,15 @@ func (d *destination) close(err error) {
 func (d *destination) cleanUp(keepFiles bool) {
 	for i := range d.m.entries {
 		e := &d.m.entries[i]
-		removesFile := e.Kind == kindFile && !keepFiles
-		if !d.replacesNonFolder(e) && !removesFile {
-			continue
-		}
-
-		dir, name, err := d.folders.openParent(d.pathOf(e))
-		if err != nil {
-			continue
-		}
-		if d.replacesNonFolder(e) {
-			_ = rmtree.In(dir, name) // on failure, the next attempt or sweep removes it
-		} else {
-			_ = dir.Remove(d.partialName(name)) // it may not exist
+		switch {
+		case d.replacesNonFolder(e):
+			if dir, name, err := d.folders.openParent(d.pathOf(e)); err == nil {
+				_ = rmtree.In(dir, name) // on failure, the next attempt or sweep removes it
+			}
+		case e.Kind == kindFile && !keepFiles:
+			if dir, name, err := d.folders.openParent(d.pathOf(e)); err == nil {
+				_ = dir.Remove(d.partialName(name)) // it may not exist
+			}
 		}
 	}
 }
@@ -141,7 +133,8 @@ func (d *destination) paths(e *entry) (final, partial string) {
 	return final, filepath.Join(filepath.Dir(final), d.partialName(filepath.Base(final)))
 }
 
-// each calls do for the entries in order.
+// each calls do for the entries in order, with the open folder that contains the entry and its name
+// in that folder. It stops at the first error, and adds the entry's path to it.
 func (d *destination) each(ctx context.Context, do func(e *entry, dir *os.Root, name string) error) error {
 	for i := range d.m.entries {
 		e := &d.m.entries[i]
@@ -167,211 +160,23 @@ func (d *destination) each(ctx context.Context, do func(e *entry, dir *os.Root, 
 	return nil
 }
 
-// prepare creates the folders and partial files, and finds the chunks that are already there.
-func (d *destination) prepare(ctx context.Context) error {
-	labeled := selinux.Enabled()
-	return d.each(ctx, func(e *entry, dir *os.Root, name string) error {
-		if labeled {
-			if _, err := dir.Lstat(name); errors.Is(err, fs.ErrNotExist) {
-				d.created = append(d.created, filepath.Join(d.base, cmp.Or(d.rename, e.Path)))
-			}
-		}
-
-		// A staged folder that a crash left behind may have the files of another copy, so start over.
-		if d.replacesNonFolder(e) {
-			if err := rmtree.In(dir, name); err != nil {
-				return err
-			}
-		}
-
-		switch {
-		case e.Kind == kindFolder && !isFolder(dir, name):
-			d.changed++
-			return d.want.mkdir(dir, name, e.Mode)
-		case e.Kind == kindFile:
-			return d.prepareFile(ctx, e, dir, name)
-		}
-		return nil
-	})
-}
-
-// prepareFile gives a file a partial file, unless it already has the right content.
-func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, name string) error {
-	old, info, err := d.openOld(dir, name)
-	if err != nil {
-		return err
-	}
-	replaces := old != nil
-	if replaces {
-		defer old.Close()
-		if d.canKeep(ctx, e, old, info) {
-			_ = dir.Remove(d.partialName(name)) // an abandoned copy may have left one
-			for c := range d.m.chunksOf(e) {
-				d.markPresent(c)
-			}
-			return nil
-		}
-	}
-
-	f, err := d.createPartial(e, dir, d.partialName(name), replaces)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if replaces && !hasPermissions { // Windows has no mode 0600 to protect the partial file, so copy the ACL now
-		if err := private.CopyAttributes(old, f); err != nil {
-			return err
-		}
-	}
-
-	if err := d.reuseChunks(ctx, e, dir, f, old); err != nil {
-		return err
-	}
-	return f.Close()
-}
-
-// canKeep reports whether an existing file has the right content, and can stay in place.
-func (d *destination) canKeep(ctx context.Context, e *entry, old *os.File, info fs.FileInfo) bool {
-	// Changing the permissions of a file in place would also change those of its other hard links.
-	hasOtherLinks := idOf(info).links != 1
-	if hasOtherLinks && d.want.withDefaultsFrom(e, info) != permissionsOf(info) {
-		return false
-	}
-	return info.Size() == e.Size && d.verify(ctx, e, old) == nil
-}
-
-// loadChunk reads a chunk from f into d.buffer, and reports whether it has the right checksum. Once
-// ctx is canceled, it reads nothing and returns false.
-func (d *destination) loadChunk(ctx context.Context, f *os.File, c chunk) bool {
-	return ctx.Err() == nil && c.read(f, d.buffer) == nil
-}
-
-// reuseChunks finds the chunks of a file that are already on this host, and checks that the rest
-// fits on the disk. old is the file that is being replaced, or nil.
-func (d *destination) reuseChunks(ctx context.Context, e *entry, dir *os.Root, partial, old *os.File) error {
-	// An earlier attempt may have left some chunks in the partial file.
-	var missing []chunk
-	device := d.partials[e].device
-	for c := range d.m.chunksOf(e) {
-		if d.loadChunk(ctx, partial, c) {
-			d.markPresent(c)
-		} else {
-			missing = append(missing, c)
-			d.needed[device] += c.size
-		}
-	}
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if err := d.checkSpace(dir, d.needed[device]); err != nil {
-		return err
-	}
-
-	// Chunks that are unchanged in the old file need not be transferred.
-	for _, c := range missing {
-		if old != nil && d.loadChunk(ctx, old, c) {
-			if err := d.write(partial, c); err != nil {
-				return err
-			}
-			d.needed[device] -= c.size
-		}
-	}
-	return nil
-}
-
-// checkSpace fails if a folder's file system has no room for the needed bytes.
-func (d *destination) checkSpace(dir *os.Root, needed int64) error {
-	space, err := disk.Free(dir.Name())
-	known := err == nil && space.Total > 0
-	if !known { // a write will report a full disk
-		return nil
-	}
-
-	// A user's copy can fill the disk up to a small reserve. The file store must stop earlier,
-	// before free space counts as low.
-	reserve := min(disk.Floor, space.Total/100)
-	free := max(0, space.Free-reserve)
-	if d.store {
-		free = space.Spare()
-	}
-	if needed > free {
-		const mib = 1 << 20
-		return fmt.Errorf("not enough disk space: at least %.1f MiB are needed, and %.1f MiB are available",
-			float64(needed)/mib, float64(free)/mib)
-	}
-	return nil
-}
-
-// openOld opens the file that a copy replaces; nil if there is none, or it is a link or folder.
-func (d *destination) openOld(dir *os.Root, name string) (*os.File, fs.FileInfo, error) {
-	info, err := dir.Lstat(name)
-	isLinkOrFolder := err == nil && info.Mode()&(fs.ModeSymlink|fs.ModeDir) != 0
-	if isLinkOrFolder || errors.Is(err, fs.ErrNotExist) {
-		return nil, nil, nil
-	}
-
-	f, info, err := openRegular(dir, name, os.O_RDONLY)
-	if err != nil {
-		return nil, nil, err
-	}
-	if trusted(info) || idOf(info).uid == d.want.uid {
-		return f, info, nil
-	}
-
-	// Ignore another user's file in a sticky directory such as /tmp. Otherwise anyone could create
-	// the file in advance and become the owner of the new content.
-	parent, err := dir.Stat(".")
-	if err != nil {
-		return nil, nil, errors.Join(err, f.Close())
-	}
-	if parent.Mode()&fs.ModeSticky != 0 {
-		return nil, nil, f.Close()
-	}
-	return f, info, nil
-}
-
-// createPartial creates a partial file. It reuses one from an earlier attempt if no other user
-// could have opened it. On Windows, it inherits the folder's ACL unless it replaces a file, which
-// may be more private than the folder.
-func (d *destination) createPartial(e *entry, dir *os.Root, name string, replaces bool) (*os.File, error) {
-	f, info, err := openRegular(dir, name, os.O_RDWR)
-	if err == nil {
-		isPrivate := trusted(info) && info.Mode() == 0o600 && idOf(info).links == 1
-		if isPrivate && info.Size() <= e.Size {
-			d.partials[e] = idOf(info)
-			return f, nil
-		}
-		_ = f.Close() // unused
-	}
-
-	_ = dir.Remove(name) // if the removal fails, creating the file reports an error
-	if replaces {
-		f, err = private.CreateIn(dir, name)
-	} else {
-		f, err = dir.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+// openPartial reopens an entry's partial file, which must still be the one that prepare recorded.
+func (d *destination) openPartial(e *entry, dir *os.Root, name string) (*os.File, error) {
+	f, info, err := openRegular(dir, d.partialName(name), os.O_RDWR)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, errPartialLost
 	}
 	if err != nil {
 		return nil, err
 	}
-
-	info, err = f.Stat()
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
+	if idOf(info) != d.partials[e] {
+		_ = f.Close() // unused
+		return nil, errPartialLost
 	}
-	d.partials[e] = idOf(info)
 	return f, nil
 }
 
-// openPartial reopens an entry's partial file, which must still be the one that prepare recorded.
-func (d *destination) openPartial(e *entry, dir *os.Root, name string) (*os.File, error) {
-	f, info, err := openRegular(dir, d.partialName(name), os.O_RDWR)
-	replaced := err == nil && idOf(info) != d.partials[e]
-	if replaced || errors.Is(err, fs.ErrNotExist) {
-		_ = f.Close() // unused, or nil
-		return nil, errors.New("its partial file was removed or replaced during the copy")
-	}
-	return f, err
-}
+var errPartialLost = errors.New("its partial file was removed or replaced during the copy")
 
 func (d *destination) verify(ctx context.Context, e *entry, f *os.File) error {
 	for c := range d.m.chunksOf(e) {
@@ -401,7 +206,8 @@ func (d *destination) has(chunk int) bool { return d.have[chunk].Load() }
 
 // open opens a file for a peer, before or after it gets its final name.
 func (d *destination) open(i int) (*os.File, error) {
-	final, partial := d.paths(&d.m.entries[i])
+	e := &d.m.entries[i]
+	final, partial := d.paths(e)
 	if !d.closed.Load() { // after close, a partial file with this name belongs to a later copy
 		if f, _, err := openUnchecked(partial); err == nil {
 			return f, nil
@@ -409,9 +215,9 @@ func (d *destination) open(i int) (*os.File, error) {
 	}
 
 	f, _, err := openUnchecked(final)
-	if at := d.m.entries[i].Path; err != nil && d.staged[at] != "" {
+	if err != nil && d.staged[e.Path] != "" {
 		// The staged folder may have been swapped into place.
-		f, _, err = openUnchecked(filepath.Join(d.base, at))
+		f, _, err = openUnchecked(filepath.Join(d.base, e.Path))
 	}
 	return f, err
 }
