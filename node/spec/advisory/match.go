@@ -83,24 +83,31 @@ func (d *Data) Effort(p Package) int {
 // Lists reports whether any record names the package, for a CVE for which wanted returns true.
 func (d *Data) Lists(p Package, wanted func(cve string) bool) bool {
 	name, _ := d.Release.Key(p)
-	return slices.ContainsFunc(d.byName[name], func(a *Affected) bool { return slices.ContainsFunc(a.CVEs, wanted) })
+	for _, a := range d.byName[name] {
+		if slices.ContainsFunc(a.CVEs, wanted) {
+			return true
+		}
+	}
+	return false
 }
 
 // OnlyOtherStreams reports whether a CVE is fixed in a package of this name, but not in its module
 // stream. The stream may be unaffected, or no longer maintained.
 func (d *Data) OnlyOtherStreams(p Package, cve string) (other bool) {
 	if d.Release.distribution().deb {
-		return false
+		return false // only rpm distributions have streams
 	}
 
 	name, version := d.Release.Key(p)
+	isCVE := func(id string) bool { return strings.EqualFold(id, cve) }
 	for _, a := range d.byName[name] {
-		if slices.ContainsFunc(a.CVEs, func(id string) bool { return strings.EqualFold(id, cve) }) {
-			if a.fitsModule(p, version) {
-				return false
-			}
-			other = true
+		if !slices.ContainsFunc(a.CVEs, isCVE) {
+			continue
 		}
+		if a.fitsModule(p, version) {
+			return false
+		}
+		other = true
 	}
 	return other
 }
@@ -130,9 +137,10 @@ func (d *Data) Match(p Package, channels []string, wanted func(cve string) bool)
 			continue
 		}
 
+		ratedBy := cmp.Or(d.byCVE[cve], a.record) // prefer the CVE's own record to that of an update
 		finding := Finding{
 			CVE:      cve,
-			Severity: cmp.Or(d.byCVE[cve], a.record).Severity,
+			Severity: ratedBy.Severity,
 			Status:   status,
 			Fixed:    a.Fixed,
 			Advisory: a.record.ID,
@@ -169,52 +177,6 @@ func (r Release) comparer(version string, noEpoch bool) func(bound string) int {
 		return order
 	}
 }
-
-var numberedStream = lazyregexp.New(`:[0-9]`)
-
-func isModular(version string) bool {
-	return strings.Contains(version, ".module_el") || strings.Contains(version, ".module+el")
-}
-
-// fitsModule reports whether an entry is for the module stream of a package. Only a record's
-// summary names the stream, and some summaries do not. A version such as
-// "7.4.19-1.module+el8.5.0" still shows that it belongs to some module.
-func (a *Affected) fitsModule(p Package, version string) bool {
-	// Some records for a stream omit its main package. Load adds an entry for that package, and
-	// stores the stream in a.omitted.
-	if a.omitted != nil {
-		return p.Module == a.omitted.stream
-	}
-	if a.Fixed == "" {
-		return true // there is no fixed version that could belong to another stream
-	}
-
-	installed, fixed := upstreamVersion(version), upstreamVersion(a.Fixed)
-	packageIsModular := p.Module != "" || isModular(version)
-	switch {
-	case !isModular(a.Fixed):
-		return !packageIsModular
-	case !packageIsModular:
-		// The package is not in a module, but its fix is. That fix applies if the same version was
-		// moved into a module such as virt:rhel. A numbered stream such as nodejs:12 is an
-		// alternative to the package, not its successor.
-		return installed == fixed && !slices.ContainsFunc(a.record.Streams, numberedStream.MatchString)
-	case p.Module != "" && len(a.record.Streams) > 0:
-		return slices.Contains(a.record.Streams, p.Module)
-	}
-
-	// One side does not name its stream, so infer it from the versions. The series is the stream's
-	// name if the installed version starts with that, as 7.4.19 does in php:7.4. Otherwise it is
-	// the major version.
-	_, series, _ := strings.Cut(p.Module, ":")
-	if !inSeries(installed, series) {
-		series, _, _ = strings.Cut(installed, ".")
-	}
-	return inSeries(fixed, series)
-}
-
-// inSeries reports whether a version starts with a series: 7.4 includes 7.4.19, but not 7.40.
-func inSeries(version, series string) bool { return strings.HasPrefix(version+".", series+".") }
 
 // matcher decides for one version of a package.
 type matcher struct {
@@ -281,7 +243,8 @@ func (m *matcher) findAffectingEntry(entries []*Affected) (*Affected, fleet.Expo
 
 	entry := m.entryWithHighestFix(applying)
 
-	// Look at a subscription's entries only if the host's own offer no fix.
+	// Look at a subscription's entries only if the host's own offer no fix. If the host has entries and
+	// none contains its version, it is not affected, and needs no subscription.
 	unfixed := entry != nil && entry.Fixed == ""
 	noFreeFix := len(applying) == 0 || unfixed
 	if len(paid) > 0 && noFreeFix {
@@ -364,20 +327,7 @@ type Fix struct{ ID, Source, Fixed string }
 func (d *Data) Fixes(wanted func(id string) bool, limit int) (all []Fix) {
 	anyVersion := matcher{release: d.Release}
 	for _, name := range slices.Sorted(maps.Keys(d.byName)) {
-		// List each entry under the IDs by which a user can ask for it: its CVEs and, for a notice,
-		// the notice's own ID, such as DSA-5724-1.
-		entries := map[string][]*Affected{}
-		for _, a := range d.byName[name] {
-			for _, id := range a.CVEs {
-				if wanted(id) {
-					entries[id] = append(entries[id], a)
-				}
-			}
-			if !a.tracker && wanted(a.record.ID) {
-				entries[a.record.ID] = append(entries[a.record.ID], a)
-			}
-		}
-
+		entries := groupByID(d.byName[name], wanted)
 		for _, id := range slices.Sorted(maps.Keys(entries)) {
 			if a, _ := anyVersion.findAffectingEntry(entries[id]); a != nil {
 				all = append(all, Fix{ID: id, Source: name, Fixed: a.Fixed})
@@ -388,4 +338,21 @@ func (d *Data) Fixes(wanted func(id string) bool, limit int) (all []Fix) {
 		}
 	}
 	return all
+}
+
+// groupByID lists each entry under the wanted IDs by which a user can ask for it: its CVEs and, for a
+// notice, the notice's own ID, such as DSA-5724-1.
+func groupByID(entries []*Affected, wanted func(id string) bool) map[string][]*Affected {
+	byID := map[string][]*Affected{}
+	for _, a := range entries {
+		for _, id := range a.CVEs {
+			if wanted(id) {
+				byID[id] = append(byID[id], a)
+			}
+		}
+		if !a.tracker && wanted(a.record.ID) {
+			byID[a.record.ID] = append(byID[a.record.ID], a)
+		}
+	}
+	return byID
 }

@@ -2,7 +2,7 @@
 //
 //   - osv.go reduces OSV records and CISA's catalog to a Record for each release.
 //   - data.go stores and loads the records of one release.
-//   - match.go and kernel.go decide whether a package is affected.
+//   - match.go, streams.go and kernel.go decide whether a package is affected.
 //   - modules.go and builds.go handle records that omit a package, or are for another build of it.
 //   - definitions.go validates what the log holds: imported sets and accepted risks.
 package advisory

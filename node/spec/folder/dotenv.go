@@ -47,8 +47,8 @@ var (
 )
 
 type envParser struct {
-	rest     string
-	values   map[string]string
+	rest     string            // the text that has not been read yet
+	values   map[string]string // the variables that earlier lines define
 	warnings []string          // warnings for the current assignment
 	uses     map[string]string // variables referenced by the current assignment
 	expanded int               // bytes that references have added
@@ -66,7 +66,7 @@ func parseEnv(text string) ([]envEntry, error) {
 			return entries, nil
 		}
 		if p.rest[0] == '#' {
-			p.restOfLine()
+			p.readRestOfLine()
 			continue
 		}
 
@@ -77,24 +77,35 @@ func parseEnv(text string) ([]envEntry, error) {
 			return nil, fmt.Errorf("line %d: the file has more than %d variables", line, maxEntries)
 		}
 
-		m := envAssignment.FindStringSubmatch(p.rest)
-		if m == nil {
-			return nil, fmt.Errorf("line %d: expected NAME=VALUE", line)
-		}
-		p.rest = p.rest[len(m[0]):]
-
-		p.warnings = nil
-		p.uses = map[string]string{}
-		value, err := p.readValue()
+		entry, err := p.readAssignment(line)
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", line, err)
 		}
-		p.values[m[1]] = value
-		entries = append(entries, envEntry{name: m[1], value: value, line: line, warnings: p.warnings, uses: p.uses})
+		entries = append(entries, entry)
 	}
 }
 
-func (p *envParser) restOfLine() (line string) {
+// readAssignment reads NAME=VALUE, and defines that variable for later lines.
+func (p *envParser) readAssignment(line int) (envEntry, error) {
+	m := envAssignment.FindStringSubmatch(p.rest)
+	if m == nil {
+		return envEntry{}, errors.New("expected NAME=VALUE")
+	}
+	name := m[1]
+	p.rest = p.rest[len(m[0]):]
+
+	p.warnings = nil
+	p.uses = map[string]string{}
+	value, err := p.readValue()
+	if err != nil {
+		return envEntry{}, err
+	}
+	p.values[name] = value
+	return envEntry{name: name, value: value, line: line, warnings: p.warnings, uses: p.uses}, nil
+}
+
+// readRestOfLine consumes the text before the next line break.
+func (p *envParser) readRestOfLine() (line string) {
 	end := strings.IndexAny(p.rest, "\r\n")
 	if end < 0 {
 		end = len(p.rest)
@@ -110,12 +121,13 @@ func (p *envParser) warn(text string) {
 }
 
 func (p *envParser) readValue() (string, error) {
-	if trimmed := strings.TrimLeft(p.rest, envBlanks); strings.HasPrefix(trimmed, `'`) || strings.HasPrefix(trimmed, `"`) {
+	trimmed := strings.TrimLeft(p.rest, envBlanks)
+	if strings.HasPrefix(trimmed, `'`) || strings.HasPrefix(trimmed, `"`) {
 		p.rest = trimmed
 		return p.readQuoted()
 	}
 
-	text := p.restOfLine()
+	text := p.readRestOfLine()
 	if match := envComment.FindStringIndex(text); match != nil {
 		start, end := match[0], match[1]
 		comment := text[end:]
@@ -149,7 +161,7 @@ func (p *envParser) readQuoted() (string, error) {
 		}
 		return value, nil
 	}
-	p.restOfLine()
+	p.readRestOfLine()
 
 	// A CRLF is part of the value only if the file does not use CRLF line endings. The end of this
 	// assignment shows which it uses. readQuotedParts has already converted the parts in double quotes.
@@ -160,45 +172,57 @@ func (p *envParser) readQuoted() (string, error) {
 	return value, nil
 }
 
-// readQuotedParts joins adjacent quoted parts as a shell does, which is how "fleet param env" writes a
-// single quote. last is the quote character of the last part, or 0 if that part is \'.
-func (p *envParser) readQuotedParts() (value string, last byte, err error) {
+// readQuotedParts joins adjacent quoted parts as a shell does. "fleet param env" relies on that to
+// write a single quote. For example, these three parts give "it's":
+//
+//	'it'\''s'
+//
+// lastQuote is the quote character of the last part, or 0 if that part is \'.
+func (p *envParser) readQuotedParts() (value string, lastQuote byte, err error) {
 	var b strings.Builder
 	for p.rest != "" {
 		if strings.HasPrefix(p.rest, `\'`) {
 			b.WriteByte('\'')
 			p.rest = p.rest[2:]
-			last = 0
+			lastQuote = 0
 			continue
 		}
 
 		// A doubled quote may be meant as an escape, so stop there and let the caller reject it.
 		quote := p.rest[0]
 		isQuote := quote == '\'' || quote == '"'
-		if !isQuote || quote == last {
+		if !isQuote || quote == lastQuote {
 			break
 		}
-		end := closingQuote(p.rest)
-		if end < 0 {
-			return "", 0, errors.New("the closing quote is missing")
-		}
-		part := p.rest[1:end]
-		p.rest = p.rest[end+1:]
-		last = quote
 
-		if quote == '"' {
-			part = strings.ReplaceAll(part, "\r\n", "\n")
-			if windowsPath.MatchString(part) {
-				p.warn(`it looks like a Windows path, but \n, \r and \t are escapes in double quotes`)
-			}
-			part, err = p.expand(part, envEscapes)
-			if err != nil {
-				return "", 0, err
-			}
+		part, err := p.readQuotedPart()
+		if err != nil {
+			return "", 0, err
 		}
 		b.WriteString(part)
+		lastQuote = quote
 	}
-	return b.String(), last, nil
+	return b.String(), lastQuote, nil
+}
+
+// readQuotedPart reads from an opening quote to its closing quote. Text in single quotes is literal.
+func (p *envParser) readQuotedPart() (string, error) {
+	quote := p.rest[0]
+	end := closingQuote(p.rest)
+	if end < 0 {
+		return "", errors.New("the closing quote is missing")
+	}
+	part := p.rest[1:end]
+	p.rest = p.rest[end+1:]
+	if quote == '\'' {
+		return part, nil
+	}
+
+	part = strings.ReplaceAll(part, "\r\n", "\n")
+	if windowsPath.MatchString(part) {
+		p.warn(`it looks like a Windows path, but \n, \r and \t are escapes in double quotes`)
+	}
+	return p.expand(part, envEscapes)
 }
 
 // closingQuote returns the index of the quote that closes the one at the start of text, or -1.

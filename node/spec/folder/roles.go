@@ -1,5 +1,9 @@
 package folder
 
+// This file reads and writes role files. A *value is a node of the parsed YAML or JSON. A fieldTable
+// lists the keys that a map can have, and parseInto(&field, parse) stores the value of one key. The
+// parsers have names such as stringOf, and receive the key only to name it in errors.
+
 import (
 	"encoding/json"
 	"errors"
@@ -204,25 +208,32 @@ func WithLabels(r fleet.AccessRule, labels []string) ([]fleet.AccessRule, error)
 			return nil, err
 		}
 
-		var next []fleet.AccessRule
-		for _, rule := range rules {
-			for _, value := range values {
-				if old, set := rule.Labels[key]; set && old != value {
-					return nil, fmt.Errorf("label %s cannot be both %q and %q: to allow either, write %s=%s,%s", key, old, value, key, old, value)
-				}
-
-				one := rule
-				one.Labels = map[string]string{key: value}
-				maps.Copy(one.Labels, rule.Labels)
-				next = append(next, one)
-				if len(next) > policy.MaxRules || len(one.Labels) > policy.MaxItems {
-					return nil, fmt.Errorf("the labels exceed the limit of %d keys or %d combinations of values", policy.MaxItems, policy.MaxRules)
-				}
-			}
+		rules, err = combineWithValues(rules, key, values)
+		if err != nil {
+			return nil, err
 		}
-		rules = next
 	}
 	return rules, nil
+}
+
+// combineWithValues returns a copy of each rule for each value of a label.
+func combineWithValues(rules []fleet.AccessRule, key string, values []string) (combined []fleet.AccessRule, _ error) {
+	for _, rule := range rules {
+		for _, value := range values {
+			if old, set := rule.Labels[key]; set && old != value {
+				return nil, fmt.Errorf("label %s cannot be both %q and %q: to allow either, write %s=%s,%s", key, old, value, key, old, value)
+			}
+
+			narrowed := rule
+			narrowed.Labels = map[string]string{key: value} // the copies must not share a map
+			maps.Copy(narrowed.Labels, rule.Labels)
+			combined = append(combined, narrowed)
+			if len(combined) > policy.MaxRules || len(narrowed.Labels) > policy.MaxItems {
+				return nil, fmt.Errorf("the labels exceed the limit of %d keys or %d combinations of values", policy.MaxItems, policy.MaxRules)
+			}
+		}
+	}
+	return combined, nil
 }
 
 // splitLabel splits "role=web,db" into its key and its sorted, distinct values. It ignores spaces

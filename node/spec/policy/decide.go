@@ -49,7 +49,8 @@ func (p *permission) coversHost(h Host) bool {
 	if len(p.labels) == 0 {
 		return true
 	}
-	// A rule with labels leaves out the voters, unless it sets Voters. Grants are exempt.
+	// A rule with labels leaves out the voters, unless it sets Voters. DefineGrant is exempt: it does not
+	// act on hosts, and its labels only limit which hosts may be given access to parameters.
 	if h.Voter && !p.voters && p.operation != DefineGrant {
 		return false
 	}
@@ -241,17 +242,23 @@ func (p *Permissions) NewHost(labels map[string]string, reserved func(key string
 		if one.operation != r.Operation || !one.coversHost(*r.Host) {
 			continue
 		}
-		isReservedAndUnlisted := func(key string) bool {
-			_, listed := one.labels[key]
-			return !listed && reserved(key)
-		}
-		i := slices.IndexFunc(keys, isReservedAndUnlisted)
-		if i < 0 {
+		key, found := one.firstUnlistedKey(keys, reserved)
+		if !found {
 			return nil // one permission that lists them all is enough
 		}
-		deniedKey = keys[i]
+		deniedKey = key
 	}
 	return p.ReservedLabel(deniedKey)
+}
+
+// firstUnlistedKey returns the first reserved key that is not among the permission's labels.
+func (p *permission) firstUnlistedKey(keys []string, reserved func(key string) bool) (key string, found bool) {
+	for _, key := range keys {
+		if _, listed := p.labels[key]; !listed && reserved(key) {
+			return key, true
+		}
+	}
+	return "", false
 }
 
 // ReservedLabel is the denial for a label key that roles use.
@@ -273,20 +280,30 @@ const (
 // check returns the reason that the permission does not allow r, or "". rank is that of
 // the limit at which r failed.
 func (p *permission) check(r *Request) (rank int, problem string) {
-	switch {
-	case len(p.labels) == 0:
-	// The permission covers all hosts.
-	case r.Host == nil && r.Partial:
-	// The request does not ask about a host.
-	case r.Host == nil && p.operation == DefineGrant:
-	// A grant selects its hosts in its content. The state machine does not parse that, so the leader
-	// checks those labels instead.
-	case r.Host == nil || !r.Host.hasAll(p.labels):
-		return rankLabels, "allows it only on " + p.hosts()
-	case !p.coversHost(*r.Host):
-		return rankVoter, "excludes voters"
+	if p.hostLimitAppliesTo(r) {
+		if r.Host == nil || !r.Host.hasAll(p.labels) {
+			return rankLabels, "allows it only on " + p.hosts()
+		}
+		if !p.coversHost(*r.Host) {
+			return rankVoter, "excludes voters"
+		}
 	}
 	return p.checkContent(r)
+}
+
+// hostLimitAppliesTo reports whether r must name a host that matches the permission's labels.
+func (p *permission) hostLimitAppliesTo(r *Request) bool {
+	switch {
+	case len(p.labels) == 0:
+		return false // the permission covers all hosts
+	case r.Host == nil && r.Partial:
+		return false // the request does not ask about a host
+	case r.Host == nil && p.operation == DefineGrant:
+		// A grant selects its hosts in its content. The state machine does not parse that, so the leader
+		// checks those labels instead.
+		return false
+	}
+	return true
 }
 
 // limitsApplyTo reports whether limits apply to a field of r, given its value.
