@@ -11,9 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"fleet/node/lib/pkgversion"
 	"fleet/node/lib/rmtree"
-	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/patchscan"
 	"fleet/node/system/pkgtool"
@@ -197,6 +195,7 @@ func (d *dnf) removeAmbiguousCaches() (removed bool, err error) {
 	return removed, err
 }
 
+// catalog lists the enabled repositories and their packages, from the metadata in the cache.
 func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 	c = &catalog{repos: map[string]*rpmRepo{}}
 	if err := d.listRepos(ctx); err != nil {
@@ -224,80 +223,6 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 
 	c.builds, err = d.repoquery(ctx, ignoreExcludes)
 	return c, err
-}
-
-// holds returns a function that reports why the host's configuration forbids an update: an exclude,
-// a repository with a higher priority, or a version lock. The function returns "" if nothing does.
-//
-// No single query of dnf shows that, so it combines two. repoquery applies excludes to every
-// version, but ignores version locks and priorities. check-update applies all three, but lists
-// only the newest version.
-func (d *dnf) holds(ctx context.Context, c *catalog) (func(*patchspec.Package, *build) string, error) {
-	builds, err := d.repoquery(ctx, applyExcludes)
-	if err != nil {
-		return nil, err
-	}
-	included := buildSet(builds)
-
-	newest, err := d.proposedUpdates(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	return func(_ *patchspec.Package, b *build) string {
-		if !included(b) {
-			return patchspec.HeldReason
-		}
-		if c.outranked(b, included) && !slices.Contains(newest[b.Name], b.Target) {
-			return patchspec.PinnedReason
-		}
-
-		// Unless a version lock applies, dnf proposes this version or a later one. When it imitates
-		// another host (Foreign), there are no proposals to compare with.
-		reaches := func(t patchspec.Target) bool {
-			return t.SamePackage(b.Target) && pkgversion.RPM(t.Version, b.Version) >= 0
-		}
-		if d.Foreign || slices.ContainsFunc(newest[b.Name], reaches) {
-			return ""
-		}
-		return patchspec.HeldReason
-	}, nil
-}
-
-// proposedUpdates returns the versions that dnf itself would upgrade to, by name.
-func (d *dnf) proposedUpdates(ctx context.Context) (map[string][]patchspec.Target, error) {
-	if d.Foreign {
-		return nil, nil // dnf imitates another host, with an empty package database
-	}
-	queries := [][]string{{"check-update"}}
-	if d.five {
-		queries = [][]string{{"check-upgrade"}, {"list", "--obsoletes"}}
-	}
-
-	newest := map[string][]patchspec.Target{}
-	for _, args := range queries {
-		out, err := d.query(ctx, args...)
-		if err != nil && !pkgtool.ExitedWith(err, dnfExitUpdates) {
-			return nil, err
-		}
-		builds, err := parseListing(out)
-		if err != nil {
-			return nil, err
-		}
-		for _, b := range builds {
-			newest[b.Name] = append(newest[b.Name], b.Target)
-		}
-	}
-	return newest, nil
-}
-
-// buildSet returns a test for membership in builds.
-func buildSet(builds []build) func(*build) bool {
-	set := map[patchspec.Target][]string{}
-	for _, b := range builds {
-		set[b.Target] = append(set[b.Target], b.repo)
-	}
-	return func(b *build) bool { return slices.Contains(set[b.Target], b.repo) }
 }
 
 // upgradeCommand returns the dnf command line for req. "dnf upgrade" also installs kernels and
@@ -351,69 +276,4 @@ func (d *dnf) apply(ctx context.Context, req InstallRequest, downloadOnly bool) 
 		args = append(args, "--downloadonly")
 	}
 	return d.Once(ctx, args...)
-}
-
-// findLeftoverVersions returns the old versions that an interrupted upgrade, or a failed %preun script,
-// left beside the new ones.
-func (d *dnf) findLeftoverVersions(ctx context.Context, installed []patchspec.Package) (old []patchspec.Target, _ error) {
-	for _, p := range installed {
-		supersedes := func(q patchspec.Package) bool {
-			if q.Name != p.Name || q.Arch != p.Arch {
-				return false
-			}
-			return pkgversion.RPM(q.Version, p.Version) > 0 && !q.InstalledTime.Before(p.InstalledTime)
-		}
-		if slices.ContainsFunc(installed, supersedes) {
-			old = append(old, p.Target)
-		}
-	}
-	if len(old) == 0 {
-		return nil, nil
-	}
-
-	// Some packages, such as kernels, are meant to have several versions. dnf's list omits those.
-	duplicates, err := d.repoquery(ctx, ignoreExcludes, "--duplicates", "--disablerepo=*")
-	if err != nil {
-		return nil, err
-	}
-	old = slices.DeleteFunc(old, func(t patchspec.Target) bool {
-		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.Target == t })
-	})
-	return old, nil
-}
-
-// markDuplicates marks the packages whose upgrade has left the old version installed.
-func (d *dnf) markDuplicates(ctx context.Context, installed []patchspec.Package) error {
-	old, err := d.findLeftoverVersions(ctx, installed)
-	if err != nil {
-		return err
-	}
-
-	for _, t := range old {
-		for i, p := range installed {
-			if p.SamePackage(t) {
-				installed[i].Broken = "its earlier version is still installed; " +
-					"if an installation cannot remove it, run: rpm -e --nopreun " + RPMLabel(t)
-			}
-		}
-	}
-	return nil
-}
-
-// repair removes what findLeftoverVersions returns. rpm does it, because "dnf remove --duplicates" may
-// also change other packages.
-func (d *dnf) repair(ctx context.Context, installed []patchspec.Package) error {
-	old, err := d.findLeftoverVersions(ctx, installed)
-	if err != nil {
-		return err
-	}
-	if len(old) == 0 {
-		return nil
-	}
-
-	labels := rpmLabels(old)
-	if err := d.Do(ctx, append([]string{"rpm", "-e", "--"}, labels...)...); err != nil {
-		return fmt.Errorf("cannot remove the duplicates %s: %w", textlist.Abbreviate(labels), err)
-	}
-	return nil
 }

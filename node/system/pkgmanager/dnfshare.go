@@ -3,7 +3,6 @@ package pkgmanager
 import (
 	"cmp"
 	"context"
-	"encoding/xml"
 	"errors"
 	"fmt"
 	"maps"
@@ -55,27 +54,41 @@ func (s *dnfSharer) rebuildOptions() {
 		options = append(options, "--setopt="+id+".enabled=0")
 	}
 
-	// Redirect each repository to its copy, and define a new one for each earlier copy.
 	copies := s.copies()
 	for _, dir := range copies {
-		id := filepath.Base(dir)
-		settings := []string{"baseurl=file://" + copyBase(dir), "metalink=", "mirrorlist="}
-		if original, _, old := strings.Cut(id, oldRepo); old {
-			options = append(options, "--repofrompath="+id+","+copyBase(dir))
-			settings = s.inheritedSettings(original)
-		}
-		for _, setting := range append(settings, "gpgcheck=1") {
-			options = append(options, "--setopt="+id+"."+setting)
-		}
+		options = append(options, s.optionsForCopy(dir)...)
 	}
 
-	// Red Hat's plugin would make dnf fail. It only records which products are installed.
+	// Red Hat's plugin makes dnf fail if a copy lists a product certificate but lacks the file. It is
+	// safe to disable, because it only records which products are installed.
 	if !s.five && slices.ContainsFunc(copies, lacksProductID) {
 		options = append(options, "--disableplugin=product-id")
 	}
 
 	s.Options = map[string][]string{"dnf": options, "dnf5": options}
 	s.ids = nil // the options change which repositories are enabled
+}
+
+// optionsForCopy returns the options that make dnf read the metadata in dir.
+func (s *dnfSharer) optionsForCopy(dir string) (options []string) {
+	id := filepath.Base(dir)
+	originalID, _, isEarlierCopy := strings.Cut(id, oldRepo)
+
+	var settings []string
+	if isEarlierCopy {
+		// The host's configuration has no repository with this ID, so define one.
+		options = append(options, "--repofrompath="+id+","+copyBase(dir))
+		settings = s.inheritedSettings(originalID)
+	} else {
+		// Redirect the host's repository, and clear the other settings that can give it a URL.
+		settings = []string{"baseurl=file://" + copyBase(dir), "metalink=", "mirrorlist="}
+	}
+	settings = append(settings, "gpgcheck=1")
+
+	for _, setting := range settings {
+		options = append(options, "--setopt="+id+"."+setting)
+	}
+	return options
 }
 
 // idsSkippedBySnapshot returns the host's repositories that the snapshot deliberately omits.
@@ -156,6 +169,8 @@ func (s *dnfSharer) names(ctx context.Context) (map[string]string, error) {
 	return names, nil
 }
 
+// Refresh runs on the peer. It downloads the metadata, and returns the path of each file by the name
+// under which other hosts ask for it.
 func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
 	if err := s.UpdateLists(ctx); err != nil {
 		return nil, err
@@ -177,6 +192,7 @@ func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
 	return paths, nil
 }
 
+// Download runs on the peer. It stores the package "name.arch version" in dir.
 func (s *dnfSharer) Download(ctx context.Context, pkg, dir string) error {
 	t, err := patchspec.ParseTarget(pkg)
 	if err != nil {
@@ -190,87 +206,9 @@ func (s *dnfSharer) Download(ctx context.Context, pkg, dir string) error {
 	return err
 }
 
-// rpmLocation is where metadata says that a file is.
-type rpmLocation struct {
-	Href string
-	Base string
-
-	read bool // UnmarshalXML has been called
-}
-
-// UnmarshalXML rejects a location that is stated twice, because dnf might use the other one.
-func (l *rpmLocation) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {
-	if l.read {
-		return errors.New("an entry of the metadata has two locations")
-	}
-	l.read = true
-
-	seen := map[string]bool{}
-	for _, attribute := range start.Attr {
-		// Namespaces are ignored, so that href and x:href count as the same.
-		name := attribute.Name.Local
-		if seen[name] {
-			return fmt.Errorf("a location in the metadata has the attribute %.40q twice", name)
-		}
-		seen[name] = true
-
-		switch name {
-		case "href":
-			l.Href = attribute.Value
-		case "base":
-			l.Base = attribute.Value
-		}
-	}
-	return d.Skip()
-}
-
-// pathUnderRoot returns the file's path in the repository at root/base, and rejects a location that could
-// lead out of root.
-func (l rpmLocation) pathUnderRoot(root, base string) (string, error) {
-	if l.Base != "" {
-		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q, with the xml:base %.100q",
-			l.Href, exportspec.WithoutUser(l.Base))
-	}
-
-	path := filepath.Join(base, l.Href)
-	isRelativePath := l.Href != "" && !filepath.IsAbs(l.Href) && !strings.ContainsAny(l.Href, ":%")
-	if !isRelativePath || !filepath.IsLocal(path) {
-		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q", l.Href)
-	}
-	return filepath.Join(root, path), nil
-}
-
-// placeRepo copies a repository's repomd.xml from the peer into dir, with its signature and the
-// files that it lists. date is that of the newest file. found is false if the peer lacks the repository.
-func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date time.Time, found bool, err error) {
-	found, err = get(name+"repomd.xml", dir+repomdPath)
-	if err != nil {
-		return date, false, err
-	}
-	if !found {
-		return date, false, nil
-	}
-	if _, err := get(name+"repomd.xml.asc", dir+repomdPath+".asc"); err != nil {
-		return date, false, err
-	}
-
-	type data struct {
-		Location  rpmLocation `xml:"location"`
-		Timestamp float64     `xml:"timestamp"`
-	}
-	newest := 0.0
-	err = readElements(ctx, dir+repomdPath, "data", func(d *data) error {
-		newest = max(newest, d.Timestamp)
-		path, err := d.Location.pathUnderRoot(dir, ".")
-		if err != nil {
-			return err
-		}
-		_, err = get(name+filepath.Base(path), path) // leave it to dnf to decide whether a missing file is an error
-		return err
-	})
-	return time.Unix(int64(newest), 0), true, err
-}
-
+// ImportCurrent copies and verifies the current metadata of each repository, and returns when it was
+// published. If a snapshot has unusable repositories, they are left out of the view. The result is
+// then a LeftOutError, without dates.
 func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
 	// Start with no repository left out. This rebuilds dnf's options, which drops those of the previous import.
 	if err := s.setLeftOut(nil); err != nil {
@@ -367,54 +305,6 @@ func (s *dnfSharer) Locate(ctx context.Context, wanted map[patchspec.Target]bool
 		}
 	}
 	return all, nil
-}
-
-// locateRPMs finds the wanted versions in a repository's primary metadata. Their paths are below dir.
-func locateRPMs(ctx context.Context, dir, repomd string, wanted map[patchspec.Target]bool) (all []Location, err error) {
-	type entry struct {
-		Name    string `xml:"name"`
-		Arch    string `xml:"arch"`
-		Version struct {
-			Epoch   string `xml:"epoch,attr"`
-			Version string `xml:"ver,attr"`
-			Release string `xml:"rel,attr"`
-		} `xml:"version"`
-		Checksum string `xml:"checksum"`
-		Size     struct {
-			Package int64 `xml:"package,attr"`
-		} `xml:"size"`
-		Time struct {
-			Build float64 `xml:"build,attr"`
-		} `xml:"time"`
-		Location rpmLocation `xml:"location"`
-	}
-	if len(wanted) == 0 {
-		return nil, nil
-	}
-
-	err = readMetadata(ctx, repomd, "primary", "package", func(e *entry) error {
-		t := patchspec.Target{Name: e.Name, Arch: e.Arch, Version: joinEVR(e.Version.Epoch, e.Version.Version, e.Version.Release)}
-		if !wanted[t] {
-			return nil
-		}
-		path, err := e.Location.pathInCopy(dir)
-		if err != nil {
-			return err
-		}
-
-		// Untrusted metadata must not give two packages one path, or make the list grow without limit.
-		const maxEntries = 4 // for each wanted version, on average
-		pathTaken := slices.ContainsFunc(all, func(l Location) bool { return l.Path == path && l.Target != t })
-		if pathTaken || len(all) > maxEntries*len(wanted) {
-			return fmt.Errorf("the metadata has conflicting entries for %s", t.Line())
-		}
-
-		location := newLocation(t, e.Checksum, e.Size.Package, path)
-		location.built = int64(e.Time.Build)
-		all = append(all, location)
-		return nil
-	})
-	return all, err
 }
 
 // Check verifies that the file contains the requested package, so that a peer cannot

@@ -9,8 +9,8 @@ import (
 
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
-	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
 	"fleet/node/system/pkgtool"
 )
 
@@ -37,7 +37,10 @@ type Supplier interface {
 	RepairDatabase(ctx context.Context, allow func([]patchspec.Step) error) error
 }
 
-// Ensurer brings a host to a desired state.
+// Ensurer brings some of a host's packages to the state that a Goal describes. Query reads what is
+// installed, Unmet compares that with the goal, and Change or Upgrade runs the package manager.
+//
+// Packages come from the host's repositories, or from a snapshot, which is a frozen copy of them.
 type Ensurer struct {
 	*pkgtool.Tools
 	Goal
@@ -88,9 +91,10 @@ func Differences(ctx context.Context, t *pkgtool.Tools, goal Goal) ([]string, er
 		return nil, err
 	}
 
-	_, texts := e.Unmet(packages)
-	_, marks, err := e.findAutoInstalled(ctx, packages)
-	return append(texts, marks...), err
+	// A named package also needs a change if it is installed, but marked as a mere dependency.
+	_, packageChanges := e.Unmet(packages)
+	_, markChanges, err := e.findAutoInstalled(ctx, packages)
+	return append(packageChanges, markChanges...), err
 }
 
 // Query lists at least the named packages. Listing all is slow with rpm.
@@ -223,8 +227,13 @@ func (e *Ensurer) compare(a, b string) int {
 
 // Upgrade upgrades those of the named packages that are among packages.
 func (e *Ensurer) Upgrade(ctx context.Context, packages []patchspec.Package) (changes []string, err error) {
-	notInstalled := func(n patchspec.Named) bool { return len(e.matching(n, packages)) == 0 }
-	names := slices.DeleteFunc(slices.Clone(e.Packages), notInstalled)
+	var names []patchspec.Named
+	for _, n := range e.Packages {
+		if len(e.matching(n, packages)) > 0 {
+			names = append(names, n)
+		}
+	}
+
 	if e.apt == nil && len(names) > 0 {
 		names, err = e.outdated(ctx, names)
 		if err != nil {
@@ -246,18 +255,7 @@ func (e *Ensurer) outdated(ctx context.Context, names []patchspec.Named) (outdat
 	}
 
 	for _, n := range names {
-		var hasInstallable, hasHeld bool
-		for _, p := range e.matching(n, f.Packages) {
-			for _, u := range f.Updates[p.ID()] {
-				switch u.Hold {
-				case "":
-					hasInstallable = true
-				case patchspec.HeldReason:
-					hasHeld = true
-				}
-			}
-		}
-
+		hasInstallable, hasHeld := e.findUpdates(n, f)
 		if hasInstallable {
 			outdated = append(outdated, n)
 		} else if hasHeld {
@@ -267,116 +265,18 @@ func (e *Ensurer) outdated(ctx context.Context, names []patchspec.Named) (outdat
 	return outdated, nil
 }
 
-// Change plans, runs and verifies one transaction.
-func (e *Ensurer) Change(ctx context.Context, action string, names []patchspec.Named) (changes []string, err error) {
-	if len(names) == 0 {
-		return nil, nil
-	}
-
-	c := &packageChange{ensurer: e, action: action, names: names}
-	err = pkgtool.RetryWhileLocked(ctx, func() error { return c.attempt(ctx) })
-	if c.started {
-		return c.outcome(ctx, err)
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	if e.Check {
-		for _, s := range c.plan {
-			changes = append(changes, s.String())
+// findUpdates reports which kinds of updates a scan has found for a named package. An update that is
+// ruled out for another reason than a hold, such as its repository's priority, counts as neither.
+func (e *Ensurer) findUpdates(n patchspec.Named, scan *patchscan.Found) (hasInstallable, hasHeld bool) {
+	for _, p := range e.matching(n, scan.Packages) {
+		for _, update := range scan.Updates[p.ID()] {
+			switch update.Hold {
+			case "":
+				hasInstallable = true
+			case patchspec.HeldReason:
+				hasHeld = true
+			}
 		}
 	}
-	return changes, nil
-}
-
-// packageChange is one call of Change. It takes several attempts if the package database is locked.
-type packageChange struct {
-	ensurer *Ensurer
-	action  string
-	names   []patchspec.Named
-
-	before  []patchspec.Package // installed at the start of the last attempt
-	plan    []patchspec.Step    // of the last attempt
-	started bool                // some attempt began to commit
-}
-
-// attempt plans the transaction and, unless the goal is only a check, commits it. Every attempt
-// plans again, because the previous lock holder may have changed the packages.
-func (c *packageChange) attempt(ctx context.Context) (err error) {
-	e := c.ensurer
-	installed, err := e.m.Installed(ctx)
-	if err != nil {
-		return err // outcome still needs c.before from the previous attempt
-	}
-	c.before = installed
-
-	tx := &transaction{Ensurer: e, action: c.action, named: c.names, installed: c.before}
-	c.plan, err = tx.plan(ctx)
-	if err != nil {
-		return err
-	}
-
-	if e.Check {
-		return nil
-	}
-	if len(c.plan) == 0 && !tx.needsDpkgRepair(c.plan) {
-		return nil
-	}
-	c.started = true
-	return tx.commit(ctx, c.plan)
-}
-
-// outcome returns what actually changed. It does so even with a failure, because a failed or
-// canceled transaction may have changed packages too.
-func (c *packageChange) outcome(ctx context.Context, failure error) ([]string, error) {
-	e := c.ensurer
-	after, err := e.m.Installed(context.WithoutCancel(ctx))
-	if err != nil {
-		return nil, errors.Join(failure, err)
-	}
-
-	changes := e.changes(c.before, after)
-	if failure != nil {
-		return changes, failure
-	}
-	return changes, e.verify(c.plan, after)
-}
-
-// verify checks the installed packages against the desired state and the plan.
-func (e *Ensurer) verify(plan []patchspec.Step, installed []patchspec.Package) error {
-	if unmet, texts := e.Unmet(installed); len(unmet) > 0 {
-		return fmt.Errorf("the package manager reported success but did not %s", textlist.Abbreviate(texts))
-	}
-	for _, s := range plan {
-		shouldHave := s.To != ""
-		if patchspec.HasInstalled(installed, s.Target()) != shouldHave {
-			return fmt.Errorf("the package manager reported success but did not %s", s)
-		}
-	}
-	return nil
-}
-
-// changes describes the difference between two states of the package database.
-func (e *Ensurer) changes(before, after []patchspec.Package) (texts []string) {
-	var gone, added []patchspec.Target
-	for _, p := range before {
-		if !slices.ContainsFunc(after, func(q patchspec.Package) bool { return q.Target == p.Target }) {
-			gone = append(gone, p.Target)
-		}
-	}
-	for _, p := range after {
-		i := slices.IndexFunc(before, func(q patchspec.Package) bool { return q.Target == p.Target })
-		if i < 0 {
-			added = append(added, p.Target)
-		} else if before[i].Broken != "" && p.Broken == "" {
-			texts = append(texts, fmt.Sprintf("configure %s %s", p.ID(), p.Version))
-		}
-	}
-
-	for _, s := range patchspec.StepsBetween(gone, added, e.compare) {
-		texts = append(texts, s.String())
-	}
-	slices.Sort(texts)
-	return texts
+	return hasInstallable, hasHeld
 }

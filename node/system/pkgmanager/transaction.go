@@ -1,6 +1,7 @@
 package pkgmanager
 
-// One transaction of the fleet:package action, for each package manager.
+// This file plans and runs one transaction of the fleet:package action, which brings the packages that
+// a user names to a desired state. The command lines are built in transactionargs.go.
 
 import (
 	"context"
@@ -134,33 +135,22 @@ func (tx *transaction) checkSteps(steps []patchspec.Step) error {
 
 	var unrequested []string // packages that would be removed as a side effect
 	for _, s := range steps {
-		t := s.Target()
-		switch {
-		case patchspec.IsHeld(tx.installed, t):
+		if patchspec.IsHeld(tx.installed, s.Target()) {
 			return fmt.Errorf("cannot %s: the package is held (see apt-mark unhold)", s)
-		case s.Action == patchspec.Upgrade && undone[s.Name] == s.To:
+		}
+		if s.Action == patchspec.Upgrade && undone[s.Name] == s.To {
 			return fmt.Errorf("cannot %s: that was %s", s, patchspec.UndoneReason)
-		case s.Action != patchspec.Remove:
-			continue
-		case t.Name == patchspec.OwnPackage:
-			return patchspec.ErrOwnPackage
 		}
-
-		// The step is a removal. It is either requested, or a side effect of a conflict or dependency,
-		// or part of an upgrade. Only the last kind has a reason, such as "replaced by NAME".
-		named := slices.ContainsFunc(tx.Packages, func(n patchspec.Named) bool { return tx.matchesName(n, t) })
-		if named && tx.action == patchspec.Remove {
-			continue
-		}
-		if s.Reason == "" {
-			unrequested = append(unrequested, t.Name)
+		if s.Action != patchspec.Remove {
 			continue
 		}
 
-		// The removal is part of an upgrade. That is acceptable unless a named package disappears.
-		stays := slices.ContainsFunc(steps, func(other patchspec.Step) bool { return other.To != "" && other.Target().Name == t.Name })
-		if named && !stays {
-			return fmt.Errorf("%s would be %s; name that package instead", t.Name, s.Reason)
+		isSideEffect, err := tx.classifyRemoval(s, steps)
+		if err != nil {
+			return err
+		}
+		if isSideEffect {
+			unrequested = append(unrequested, s.Target().Name)
 		}
 	}
 
@@ -170,187 +160,34 @@ func (tx *transaction) checkSteps(steps []patchspec.Step) error {
 	return nil
 }
 
-// packageSpecs returns the manager's arguments for a package, or none if it needs no change. A
-// version is written as NAME=VERSION for apt and zypper, and as NAME-VERSION for dnf and yum.
-func (tx *transaction) packageSpecs(ctx context.Context, n patchspec.Named) (specs []string, err error) {
-	have := tx.matching(n, tx.installed)
-	_, zypp := tx.frontend().(*zypper)
-	switch {
-	case tx.action == patchspec.Remove:
-		for _, p := range have {
-			if tx.apt != nil {
-				specs = append(specs, aptName(p.Target))
-			} else {
-				specs = append(specs, p.ID())
-			}
-		}
-		return specs, nil
-	case tx.apt != nil:
-		return tx.aptPackageSpecs(ctx, n, have)
-	case zypp || n.Version == "":
-		return []string{n.String()}, nil
+// classifyRemoval reports whether a removal is a side effect of a conflict or dependency, and so needs
+// AllowRemovals. It returns an error for a removal that is unacceptable even with that setting.
+func (tx *transaction) classifyRemoval(removal patchspec.Step, plan []patchspec.Step) (isSideEffect bool, _ error) {
+	removed := removal.Target()
+	if removed.Name == patchspec.OwnPackage {
+		return false, patchspec.ErrOwnPackage
 	}
-	return []string{n.Name + "-" + n.Version}, nil
+
+	namedByUser := slices.ContainsFunc(tx.Packages, func(n patchspec.Named) bool { return tx.matchesName(n, removed) })
+	if namedByUser && tx.action == patchspec.Remove {
+		return false, nil
+	}
+
+	// Only a removal that is part of an upgrade has a reason, such as "replaced by NAME".
+	partOfUpgrade := removal.Reason != ""
+	if !partOfUpgrade {
+		return true, nil
+	}
+
+	// An upgrade may replace packages, but one that the user asked for must not disappear.
+	if namedByUser && !installsAnyVersion(plan, removed.Name) {
+		return false, fmt.Errorf("%s would be %s; name that package instead", removed.Name, removal.Reason)
+	}
+	return false, nil
 }
 
-// aptPackageSpecs is packageSpecs for an installation or upgrade with apt. It first checks that the
-// exact name exists, because apt-get would read an unknown one as a regular expression, or a final
-// "+" or "-" as "install" or "remove". have lists the installed packages that n names.
-func (tx *transaction) aptPackageSpecs(ctx context.Context, n patchspec.Named, have []patchspec.Package) ([]string, error) {
-	out, err := tx.Read(ctx, "apt-cache", "-o", "APT::Cmd::Pattern-Only=true", "policy", "--", n.Name)
-	if err != nil {
-		return nil, err
-	}
-
-	name, _, _ := strings.Cut(n.Name, ":")
-	answers := parsePolicy(out)
-	i := slices.IndexFunc(answers, func(p policy) bool { return p.name == name })
-	if i < 0 {
-		return nil, fmt.Errorf("no source has a package %s", n.Name)
-	}
-
-	version := n.Version
-	switch {
-	case version != "": // the goal names the version
-	case tx.State == patchspec.Present && len(have) > 0: // it only needs a repair
-		return nil, nil
-	case answers[i].candidate == "(none)":
-		return nil, tx.errNoCandidate(ctx, n.Name)
-	default:
-		version = answers[i].candidate
-	}
-
-	if len(have) > 0 && have[0].Version == version {
-		return nil, nil
-	}
-	return []string{n.Name + "=" + version}, nil
-}
-
-// errNoCandidate explains why apt knows a package name but cannot install it.
-func (tx *transaction) errNoCandidate(ctx context.Context, name string) error {
-	out, _ := tx.Read(ctx, "apt-cache", "showpkg", "--", name) //nolint:errcheck // only for the hint
-
-	// The last section has a line such as "postfix 3.7.6-0 (= )" for each provider.
-	_, list, _ := strings.Cut(out, "\nReverse Provides: \n")
-	var providers []string
-	for line := range strings.Lines(list) {
-		provider, _, _ := strings.Cut(line, " ")
-		providers = append(providers, provider)
-	}
-	if len(providers) == 0 {
-		return fmt.Errorf("no source has an installable version of %s", name)
-	}
-
-	slices.Sort(providers)
-	return fmt.Errorf("%s is a virtual package; name its provider: %s", name, textlist.Abbreviate(slices.Compact(providers)))
-}
-
-// frontend returns the rpm frontend, or nil on an apt host.
-func (e *Ensurer) frontend() frontend {
-	if m, ok := e.m.(*rpm); ok {
-		return m.frontend
-	}
-	return nil
-}
-
-// command is the command line. Unused dependencies stay installed.
-func (tx *transaction) command(m mode) []string {
-	switch f := tx.frontend().(type) {
-	case *dnf:
-		return f.command(tx.dnfArgs(f, m)...)
-	case *yum:
-		return f.command(tx.yumArgs(m)...)
-	case *zypper:
-		return tx.zypperArgs(m) // the caller adds the global options
-	}
-	return tx.aptCommand(m)
-}
-
-// rpmOptions returns the options that dnf and yum share.
-func (tx *transaction) rpmOptions(m mode) []string {
-	args := []string{"-y"}
-	if m == dryRun {
-		args = []string{"--assumeno"}
-	}
-	if tx.action == patchspec.Remove {
-		args = append(args, "--disablerepo=*")
-	}
-	return append(args, "--setopt=clean_requirements_on_remove=0")
-}
-
-func (tx *transaction) dnfArgs(d *dnf, m mode) []string {
-	args := tx.rpmOptions(m)
-	if d.five {
-		args = append(args, "--setopt=cacheonly=metadata")
-	} else {
-		args = append(args, "--setopt=debuglevel=2", "--setopt=strict=1")
-	}
-
-	args = append(args, "--best", tx.action)
-	if tx.removes && tx.action != patchspec.Remove {
-		args = append(args, "--allowerasing")
-	}
-	if m == downloadOnly {
-		args = append(args, "--downloadonly")
-	}
-	return append(args, tx.specs...)
-}
-
-func (tx *transaction) yumArgs(m mode) []string {
-	args := tx.rpmOptions(m)
-	if m == downloadOnly {
-		args = append(args, "--downloadonly")
-	}
-	args = append(args, "--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0", tx.action)
-	return append(args, tx.specs...)
-}
-
-func (tx *transaction) zypperArgs(m mode) (args []string) {
-	switch tx.action {
-	case patchspec.Remove:
-		args = []string{"--disable-repositories", "remove", "--no-clean-deps"}
-	case patchspec.Add:
-		args = []string{"install", "--oldpackage"}
-	case patchspec.Upgrade:
-		args = []string{"update"}
-	}
-
-	if tx.removes || tx.action == patchspec.Remove {
-		args = append(args, "--force-resolution")
-	} else {
-		args = append(args, "--no-force-resolution")
-	}
-
-	if m == dryRun {
-		args = append(args, "--dry-run")
-		if tx.action != patchspec.Remove {
-			args = append(args, "--download", "as-needed")
-		}
-	}
-	if m == downloadOnly {
-		args = append(args, "--download-only")
-	}
-	return slices.Concat(args, []string{"--"}, tx.specs)
-}
-
-func (tx *transaction) aptCommand(m mode) []string {
-	args := slices.Concat(aptInstall, []string{"-o", "APT::Get::Mark-Auto=false", "--allow-downgrades"})
-	if m == dryRun {
-		// Held packages must appear in the steps, so that checkSteps can name them.
-		args = append(args, "-s", "--allow-change-held-packages")
-	}
-	if m == downloadOnly {
-		args = append(args, "-d")
-	}
-	if !tx.removes {
-		args = append(args, "--no-remove")
-	}
-
-	verb := "install"
-	if tx.action == patchspec.Remove {
-		verb = "remove"
-	}
-	return slices.Concat(args, []string{verb, "--"}, tx.specs)
+func installsAnyVersion(plan []patchspec.Step, name string) bool {
+	return slices.ContainsFunc(plan, func(s patchspec.Step) bool { return s.To != "" && s.Target().Name == name })
 }
 
 // simulate does a dry run, and returns the steps that the package manager proposes.
@@ -467,16 +304,7 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 		args = z.command(args...)
 	}
 
-	output, err := tx.Capture(func() error {
-		err := tx.Once(ctx, args...)
-		if pkgtool.FailedWith(err, "dpkg was interrupted") {
-			// apt refuses to work until dpkg has configured what an earlier run left unpacked.
-			_ = tx.apt.configure(context.WithoutCancel(ctx)) //nolint:errcheck // apt reports what is still wrong
-			err = tx.Once(ctx, args...)
-		}
-		return err
-	})
-
+	output, err := tx.Capture(func() error { return tx.runWithDpkgRecovery(ctx, args) })
 	if zypp {
 		err = zypperError(err)
 	}
@@ -486,4 +314,16 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 		return fmt.Errorf("the installation script of %s failed; reinstall the package", failed[0])
 	}
 	return err
+}
+
+// runWithDpkgRecovery runs a command. apt refuses to work until dpkg has configured the packages that
+// an interrupted run left unpacked. In that case, this configures them and tries once more.
+func (tx *transaction) runWithDpkgRecovery(ctx context.Context, args []string) error {
+	err := tx.Once(ctx, args...)
+	if !pkgtool.FailedWith(err, "dpkg was interrupted") {
+		return err
+	}
+
+	_ = tx.apt.configure(context.WithoutCancel(ctx)) //nolint:errcheck // apt reports what is still wrong
+	return tx.Once(ctx, args...)
 }

@@ -139,8 +139,6 @@ func (z *zypper) loadPackages(ctx context.Context, alias, path, index string) (z
 }
 
 // holds returns a function that reports why the host forbids updating a package to a build, or "".
-// It applies locks, repository priorities, and the rule that an update must come from the installed
-// package's vendor. zypper itself ignores the last two when it is asked for an exact version.
 func (z *zypper) holds(ctx context.Context, c *catalog) (func(*patchspec.Package, *build) string, error) {
 	// Read the table, because the XML output omits locks.
 	search := z.command("--quiet", "--no-abbrev", "--table-style", "0", "search", "--details", "--type", "package")
@@ -163,28 +161,49 @@ func (z *zypper) holds(ctx context.Context, c *catalog) (func(*patchspec.Package
 		proposed[u.target()] = true
 	}
 
-	return func(p *patchspec.Package, b *build) string {
-		vendorAllowed := func(update *build) bool {
-			if sameVendor(c.vendors[p.Target], update.vendor) {
-				return true
-			}
-			// If zypper proposes an update from a vendor, the host permits that vendor.
-			return slices.ContainsFunc(c.byName[update.Name], func(other *build) bool {
-				return proposed[other.Target] && other.vendor == update.vendor
-			})
-		}
+	rules := &zypperUpdateRules{catalog: c, locked: locks, proposed: proposed}
+	return rules.holdReason, nil
+}
 
-		switch {
-		case locks[p.Target] || locks[b.Target]:
-			return patchspec.HeldReason
-		case !vendorAllowed(b):
-			return patchspec.PinnedReason
-		case !proposed[b.Target] && c.outranked(b, vendorAllowed):
-			// A repository with a higher priority has the package from a permitted vendor.
-			return patchspec.PinnedReason
-		}
+// zypperUpdateRules decides which updates the host permits. It applies locks, repository priorities,
+// and the rule that an update must come from the installed package's vendor. zypper itself ignores
+// the last two when it is asked for an exact version.
+type zypperUpdateRules struct {
+	catalog  *catalog
+	locked   map[patchspec.Target]bool
+	proposed map[patchspec.Target]bool // the result of "zypper list-updates"
+}
+
+// holdReason returns why the host forbids an update, or "" if it does not.
+func (r *zypperUpdateRules) holdReason(installed *patchspec.Package, update *build) string {
+	if r.locked[installed.Target] || r.locked[update.Target] {
+		return patchspec.HeldReason
+	}
+	if !r.allowsVendor(installed, update) {
+		return patchspec.PinnedReason
+	}
+	if r.proposed[update.Target] {
 		return ""
-	}, nil
+	}
+
+	// A repository with a higher priority wins if it has the package from a permitted vendor.
+	hasAllowedVendor := func(other *build) bool { return r.allowsVendor(installed, other) }
+	if r.catalog.outranked(update, hasAllowedVendor) {
+		return patchspec.PinnedReason
+	}
+	return ""
+}
+
+// allowsVendor reports whether the vendor of an update may replace an installed package.
+func (r *zypperUpdateRules) allowsVendor(installed *patchspec.Package, update *build) bool {
+	if sameVendor(r.catalog.vendors[installed.Target], update.vendor) {
+		return true
+	}
+
+	// If zypper proposes an update from a vendor, the host permits that vendor.
+	return slices.ContainsFunc(r.catalog.byName[update.Name], func(other *build) bool {
+		return r.proposed[other.Target] && other.vendor == update.vendor
+	})
 }
 
 // sameVendor is libzypp's built-in rule.
