@@ -18,10 +18,6 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// MaxNonces limits the unexpired proofs per operator key. It allows about 200 requests per
-// second over a proof's maximum lifetime.
-const MaxNonces = 1 << 17
-
 // Authorize checks that an operator signed exactly this request and is permitted to perform
 // the operation at stamp. It verifies the proof's format, fleet, operation, request digest,
 // key, signature and expiry, but does not check for replay. Apply calls it for every signed
@@ -78,50 +74,63 @@ type principalLookup = func(fleet.OperatorName, fleet.KeyID) (*fleet.Operator, e
 // authorize implements Authorize, given an operator lookup function and the feature level to apply.
 func authorize(v state.View, find principalLookup, level uint32, operation string, stamp int64,
 	request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
-	refuse := func(format string, args ...any) (*identity.SignedProof, *fleet.Operator, error) {
-		return nil, nil, fleet.Errorf(fleet.Unauthenticated, format, args...)
-	}
-
-	p, err := identity.ParseProof(proof)
+	p, err := parseProofFor(v, operation, request, proof)
 	if err != nil {
-		return refuse("cannot parse the proof: %w", err)
+		return nil, nil, err
 	}
-	if id := v.Fleet().ID; p.Fleet != id {
-		return refuse("the proof is for fleet %s, this is fleet %s", p.Fleet, id)
-	}
-	if p.Operation != operation {
-		return refuse("the proof is for %s, not for %s", p.Operation, operation)
-	}
-	if p.Body != fleet.Sum(request) {
-		return refuse("the request does not match its signature")
-	}
-
 	op, err := find(p.Operator, p.Key)
 	if err != nil {
 		return nil, nil, err
 	}
-	i := slices.IndexFunc(op.Keys, func(k fleet.PublicKey) bool { return k.ID() == p.Key })
-	if i < 0 {
-		return refuse("key %s does not belong to operator %q", p.Key, p.Operator)
-	}
-	if err := p.Verify(op.Keys[i]); err != nil {
+	if err := checkProofSigner(p, op, stamp); err != nil {
 		return nil, nil, err
-	}
-
-	if err := checkLifetime(p.NotAfter, stamp); err != nil {
-		return nil, nil, err
-	}
-	if op.Over(stamp) && op.Parent != "" {
-		return refuse("%s", op.Expiry())
-	}
-	if op.Over(stamp) {
-		return refuse("the permissions of operator %q expired at %s", op.Name, formatTime(op.Until))
 	}
 
 	if err := checkOperation(op, operation, level, request); err != nil {
 		return nil, nil, err
 	}
 	return p, op, nil
+}
+
+// parseProofFor parses a proof, and checks that it names this fleet, the operation and the request.
+// It does not verify the signature.
+func parseProofFor(v state.View, operation string, request, proof []byte) (*identity.SignedProof, error) {
+	p, err := identity.ParseProof(proof)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "cannot parse the proof: %w", err)
+	}
+	if id := v.Fleet().ID; p.Fleet != id {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the proof is for fleet %s, this is fleet %s", p.Fleet, id)
+	}
+	if p.Operation != operation {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the proof is for %s, not for %s", p.Operation, operation)
+	}
+	if p.Body != fleet.Sum(request) {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the request does not match its signature")
+	}
+	return p, nil
+}
+
+// checkProofSigner checks that op signed a proof, and that neither of them has expired at stamp.
+func checkProofSigner(p *identity.SignedProof, op *fleet.Operator, stamp int64) error {
+	i := slices.IndexFunc(op.Keys, func(k fleet.PublicKey) bool { return k.ID() == p.Key })
+	if i < 0 {
+		return fleet.Errorf(fleet.Unauthenticated, "key %s does not belong to operator %q", p.Key, p.Operator)
+	}
+	if err := p.Verify(op.Keys[i]); err != nil {
+		return err
+	}
+
+	if err := checkLifetime(p.NotAfter, stamp); err != nil {
+		return err
+	}
+	if expired := op.Over(stamp); !expired {
+		return nil
+	}
+	if isLease := op.Parent != ""; isLease {
+		return fleet.Errorf(fleet.Unauthenticated, "%s", op.Expiry())
+	}
+	return fleet.Errorf(fleet.Unauthenticated, "the permissions of operator %q expired at %s", op.Name, formatTime(op.Until))
 }
 
 // checkOperation denies an operation that a principal may not perform anywhere.
@@ -142,7 +151,7 @@ func checkOperation(op *fleet.Operator, operation string, level uint32, request 
 // isOperationAllowed reports whether an operator's permissions allow an operation. Operators who can send
 // commands or open sessions can also cancel; checkCanCancel restricts that to their own commands.
 func isOperationAllowed(op *fleet.Operator, operation string, level uint32, request []byte) bool {
-	if _, missing := firstMissingPermission(op, []string{operation}); !missing {
+	if hasUnrestricted(op, operation) {
 		return true
 	}
 
@@ -163,8 +172,7 @@ func isOperationAllowed(op *fleet.Operator, operation string, level uint32, requ
 		return false
 
 	case operation == entry.KindCancelCommand.Operation() && level >= ownCancelLevel:
-		_, cannotSend := firstMissingPermission(op, []string{entry.KindSendCommand.Operation()})
-		return !cannotSend || slices.ContainsFunc(op.May, entry.IsSessionPermission)
+		return hasUnrestricted(op, entry.KindSendCommand.Operation()) || slices.ContainsFunc(op.May, entry.IsSessionPermission)
 
 	case operation == entry.KindSendCommand.Operation() && level >= sessionLevel:
 		return mayOpenSession(op, request)
@@ -172,7 +180,13 @@ func isOperationAllowed(op *fleet.Operator, operation string, level uint32, requ
 	return false
 }
 
-// changesAccess reports whether an operation is stored as an appointment.
+// hasUnrestricted reports whether an operator has the unrestricted permission for an operation.
+func hasUnrestricted(op *fleet.Operator, operation string) bool {
+	_, missing := firstMissingPermission(op, []string{operation})
+	return !missing
+}
+
+// changesAccess reports whether an operation changes operators or roles.
 func changesAccess(operation string) bool {
 	switch operation {
 	case "CreateOperator", "PutOperator", "DeleteOperator", "AppointOperator", entry.DefineOperation + fleet.RoleType:
@@ -194,72 +208,6 @@ func checkLifetime(notAfter, stamp int64) error {
 			formatTime(notAfter), identity.ProofLifetime, formatTime(stamp)).WithHint(clock)
 	}
 	return nil
-}
-
-// authority is the body of an entry that an operator signed.
-type authority interface {
-	entry.Body
-	Signed() *entry.Authority
-}
-
-// signedHandler returns a handler for an operator-signed entry kind. do applies the change and
-// returns the object's name, and answer builds the response from that name. Each proof is
-// applied once; a retry only gets the response.
-func signedHandler[B authority](do func(*step, B, *fleet.Operator) (object string, err error),
-	answer func(*step, string) any) handler {
-	return func(s *step, body entry.Body) (any, error) {
-		kind := body.Kind()
-		a := body.(B).Signed()
-		operation := kind.Operation()
-		if e, ok := body.(*entry.Define); ok {
-			operation = e.Operation()
-		}
-
-		stamp := a.Stamp
-		if s.Features() >= entry.RoleLevel && changesAccess(operation) {
-			// Restore checks each stored request against the permissions at its stamp. If a change of
-			// permissions shared that stamp, Restore could not tell which came first.
-			stamp = max(stamp, s.LastStamp()+1)
-		}
-		s.setTime(stamp)
-
-		p, op, err := s.authorize(operation, a)
-		if err != nil {
-			return nil, err
-		}
-
-		// A retry stores no nonce, so it is answered even if the key has reached its limit.
-		if used := s.usedBy(p); used != nil {
-			if used.Kind != kind || used.Body != p.Body {
-				return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused,
-					"the nonce of this request was used for another request")
-			}
-			return answer(s, used.Object), nil
-		}
-		if s.NonceCount(p.Key) >= MaxNonces {
-			return nil, fleet.Errorf(fleet.Throttled, "operator %q made more than %d requests in %s",
-				op.Name, MaxNonces, identity.ProofLifetime).WithHint("wait a few minutes")
-		}
-
-		// So far, only the operation was checked. Roles can also limit the hosts and names in the request.
-		if err := newConfinement(s.View, op, s.stamp).check(operation, a.Request); err != nil {
-			return nil, err
-		}
-		object, err := do(s, body.(B), op)
-		if err != nil {
-			return nil, err
-		}
-
-		s.by = op // for the audit trail
-		s.object = object
-		s.PutNonce(&state.Nonce{Key: p.Key, Nonce: p.Nonce, NotAfter: p.NotAfter, Kind: kind, Body: p.Body, Object: object})
-		return answer(s, object), nil
-	}
-}
-
-// storeRequest stores the signed request for an object.
-func (s *step) storeRequest(kind entry.Kind, object string, a *entry.Authority) {
-	s.PutRequest(&state.Request{Kind: kind, Object: object, Stamp: s.stamp, Request: a.Request, Proof: a.Proof})
 }
 
 func formatTime(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }

@@ -8,8 +8,6 @@ package raftfsm
 // is stored with the result, so that Restore can verify it after the execution has been deleted.
 
 import (
-	"bytes"
-	"fmt"
 	"slices"
 
 	"fleet/node/fleet"
@@ -20,10 +18,22 @@ import (
 
 // CheckEffect returns an error if owner cannot make the requested change at stamp.
 func CheckEffect(v state.View, owner *fleet.Operator, kind entry.Kind, request []byte, stamp int64) error {
+	switch kind { //nolint:exhaustive // storeEffect rejects the kinds that are not effects
+	case entry.KindCreateLease:
+		return checkLeaseEffect(v, owner, request, stamp)
+	case entry.KindDefine:
+		return checkParameterEffect(v, owner, request, stamp)
+	default:
+		return checkLabelEffect(v, owner, kind, request, stamp)
+	}
+}
+
+// checkLabelEffect returns an error if owner cannot set or remove the requested labels at stamp.
+func checkLabelEffect(v state.View, owner *fleet.Operator, kind entry.Kind, request []byte, stamp int64) error {
 	var host string
 	var set []entry.Tag
 	var removed []string
-	switch kind { //nolint:exhaustive // applyEffect rejects the others
+	switch kind { //nolint:exhaustive // only these change labels
 	case entry.KindAddTags:
 		req, err := entry.ParseAddTags(request)
 		if err != nil {
@@ -38,10 +48,6 @@ func CheckEffect(v state.View, owner *fleet.Operator, kind entry.Kind, request [
 		}
 		host = req.ResourceId
 		removed = req.TagKeys
-	case entry.KindCreateLease:
-		return checkLeaseEffect(v, owner, request, stamp)
-	case entry.KindDefine:
-		return checkParameterEffect(v, owner, request, stamp)
 	}
 
 	// A label change must pass the same checks as an operator's: the owner has the operation at all,
@@ -82,8 +88,7 @@ func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 		return nil
 	}
 
-	matchesRecord := sent != nil && d.Effect != nil && *d.Effect == fleet.Sum(sent.Attestation.Statement)
-	if !matchesRecord || !sent.Attestation.SignedBy(s.Trust()) {
+	if !s.isSignedEffect(d, sent) {
 		return fleet.Errorf(fleet.Unauthenticated,
 			"the label or lease change does not match what the voters signed for execution %s", e.ID)
 	}
@@ -114,6 +119,14 @@ func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 	}
 	s.recordEffect(e, effect.Kind, target, string(sent.Request))
 	return nil
+}
+
+// isSignedEffect reports whether sent is the change that the record d names, and has the voters' signatures.
+func (s *step) isSignedEffect(d *entry.Derived, sent *entry.DerivedEffect) bool {
+	if sent == nil || d.Effect == nil {
+		return false
+	}
+	return *d.Effect == fleet.Sum(sent.Attestation.Statement) && sent.Attestation.SignedBy(s.Trust())
 }
 
 // storeEffect makes a permitted change, and returns the name of the lease or the ID of the host.
@@ -164,7 +177,7 @@ func (s *step) recordEffect(e *fleet.Execution, kind entry.Kind, target, request
 	s.record(a)
 }
 
-// HeldByRun reports whether an open run holds a label.
+// HeldByRun reports whether an unfinished run of a runbook has set l as a temporary label.
 func HeldByRun(v state.View, l fleet.HeldLabel) bool {
 	return slices.ContainsFunc(v.OpenExecutions(), func(e *state.Execution) bool {
 		return e.Run != nil && slices.Contains(e.Run.Labels, l)
@@ -197,63 +210,4 @@ func (s *step) releaseLabels(e *fleet.Execution) error {
 		s.recordEffect(e, entry.KindRemoveTags, string(host), `{"TagKeys":["`+l.Key+`"]}`) // label keys need no escapes
 	}
 	return nil
-}
-
-// checkEffects verifies the labels and leases in a snapshot that voters signed for.
-func (r *restorer) checkEffects() error {
-	for _, row := range r.step.Requests() {
-		if row.Attestation == nil {
-			continue
-		}
-		known := r.old.Request(row.Kind, row.Object)
-		seen := known != nil && sameStatement(known.Attestation, row.Attestation)
-		if err := r.checkAttestation(row.Attestation, row.Kind, row.Request, row.Stamp, seen); err != nil {
-			return err
-		}
-	}
-
-	for _, l := range r.step.Leases() {
-		if l.Attestation == nil {
-			continue
-		}
-		known := r.old.Lease(l.Key.ID())
-		seen := known != nil && sameStatement(known.Attestation, l.Attestation)
-		if err := r.checkAttestation(l.Attestation, entry.KindCreateLease, l.Request, l.Stamp, seen); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// sameStatement reports whether known, which may be nil, attests the same change as a.
-func sameStatement(known, a *entry.Attestation) bool {
-	return known != nil && bytes.Equal(known.Statement, a.Statement)
-}
-
-// checkAttestation verifies the voters' signatures on a request that was applied at stamp. seen
-// reports whether this replica already has the attestation.
-func (r *restorer) checkAttestation(a *entry.Attestation, kind entry.Kind, request []byte, stamp int64, seen bool) error {
-	e, err := a.Parse(request)
-	if err != nil {
-		return err
-	}
-
-	signers := r.step.SigningTrust(&entry.Derived{Epoch: e.Epoch, TrustVersion: e.TrustVersion})
-	signed := signers != nil && a.SignedBy(signers.Trust)
-	matches := e.Fleet == r.step.fleet && e.Kind == kind && withinDerivedLife(stamp, e.Stamp)
-
-	// Former voters can still sign under their old trust.json, so a new attestation must not name one.
-	known := r.old.Trust()
-	backdated := !seen && known != nil && known.NewerThan(e.Epoch, e.TrustVersion)
-
-	if !signed || !matches || backdated {
-		return fmt.Errorf("%s of execution %.40s does not match the voters' signatures", kind.Operation(), e.Execution)
-	}
-	return nil
-}
-
-// withinDerivedLife reports whether what the voters signed at one time can be applied at another.
-func withinDerivedLife(applied, signed int64) bool {
-	age := applied - signed
-	return max(age, -age) <= int64(entry.DerivedLife)
 }

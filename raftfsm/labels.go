@@ -50,7 +50,9 @@ func (s *step) updateLabelProofs(id fleet.NodeID, added *entry.Authority) error 
 // host's AddTags requests in log order, and labels are its current labels.
 //
 // A current label needs the newest request that set it. An access label needs both its oldest and
-// its newest request, even if the host no longer has it.
+// its newest request, even if the host no longer has it, because Restore must be able to verify what
+// a role allowed while the host had it. That can include the newer requests for the label itself,
+// which only the oldest one can justify.
 func (s *step) neededLabelRequests(rows []*state.Request, labels map[string]string) ([]int, error) {
 	oldest, newest := map[state.Label]int{}, map[state.Label]int{}
 	for i, row := range rows {
@@ -60,17 +62,12 @@ func (s *step) neededLabelRequests(rows []*state.Request, labels map[string]stri
 		}
 		for _, tag := range req.Tags {
 			label := state.Label(tag)
-			if value, has := labels[label.Key]; has && value == label.Value {
+			isAccessLabel := s.IsAccessLabel(label)
+			if isAccessLabel || containsLabel(labels, label) {
 				newest[label] = i
 			}
-
-			// Restore must be able to verify what a role allowed while the host had this label. That can
-			// include the newer requests for the label itself, which is why the oldest one is kept.
-			if s.IsAccessLabel(label) {
-				newest[label] = i
-				if _, seen := oldest[label]; !seen {
-					oldest[label] = i
-				}
+			if _, seen := oldest[label]; isAccessLabel && !seen {
+				oldest[label] = i
 			}
 		}
 	}
@@ -79,7 +76,13 @@ func (s *step) neededLabelRequests(rows []*state.Request, labels map[string]stri
 	return slices.AppendSeq(needed, maps.Values(newest)), nil
 }
 
-// labelObject returns the object name of a label request. A host's names sort in log order.
+func containsLabel(labels map[string]string, label state.Label) bool {
+	value, has := labels[label.Key]
+	return has && value == label.Value
+}
+
+// labelObject returns the key under which a label request is stored: the host's ID and the log
+// index, as in "ID/00000000000004d2". The width is fixed, so a host's keys sort in log order.
 func labelObject(id fleet.NodeID, index uint64) string { return fmt.Sprintf("%s/%016x", id, index) }
 
 // labelSet maps each label to the labelObject of the first request that set it, or to initialLabel.
@@ -115,7 +118,7 @@ type labelProofs struct {
 	// and later requests count as proof, so that an old request cannot bring back a removed label.
 	known *state.Store
 
-	// Caches for the methods of and enrolledWith.
+	// These cache the results of labelProofs.of and labelProofs.enrolledWith.
 	hosts       map[fleet.NodeID]labelSet
 	activations map[fleet.ActivationID]map[string]string
 }
@@ -135,26 +138,16 @@ func (p *labelProofs) of(id fleet.NodeID) labelSet {
 		return set
 	}
 	set := labelSet{}
-	p.hosts[id] = set // cached before the recursion below, which therefore always ends
+	p.hosts[id] = set // cached first, so that the recursion through addInitialLabels always ends
 
-	// Start with the host's initial labels: those in the trusted state, or else those that it
-	// inherited from the host that it replaced, or else those that it enrolled with.
 	n := p.Node(id)
 	if r := p.Removal(id); r != nil {
 		n = &r.Node
 	}
-	switch {
-	case n == nil:
+	if n == nil {
 		return set
-	case p.known != nil && p.known.Host(id) != nil:
-		set.add(p.known.Host(id).Labels, initialLabel)
-	case n.Replaces != "":
-		for l := range p.of(n.Replaces) {
-			set[l] = initialLabel
-		}
-	default:
-		set.add(p.enrolledWith(n.Activation), initialLabel)
 	}
+	p.addInitialLabels(set, n)
 
 	for _, row := range p.RequestsBelow(entry.KindAddTags, string(id)+"/") {
 		if p.known != nil && p.known.Request(row.Kind, row.Object) != nil {
@@ -168,25 +161,51 @@ func (p *labelProofs) of(id fleet.NodeID) labelSet {
 	return set
 }
 
+// addInitialLabels adds the labels that need no AddTags request: those in the trusted state, or else
+// those of the host that n replaced, or else those that it enrolled with.
+func (p *labelProofs) addInitialLabels(set labelSet, n *fleet.Node) {
+	switch {
+	case p.known != nil && p.known.Host(n.ID) != nil:
+		set.add(p.known.Host(n.ID).Labels, initialLabel)
+	case n.Replaces != "":
+		for label := range p.of(n.Replaces) {
+			set[label] = initialLabel
+		}
+	default:
+		set.add(p.enrolledWith(n.Activation), initialLabel)
+	}
+}
+
 // enrolledWith returns the labels that an activation gives, or nil if its request is missing or
 // invalid. The first host has no activation: its labels are in the fleet's signed genesis record.
 func (p *labelProofs) enrolledWith(id fleet.ActivationID) map[string]string {
 	labels, ok := p.activations[id]
-	if ok {
-		return labels
+	if !ok {
+		labels = p.readEnrollmentLabels(id)
+		p.activations[id] = labels
+	}
+	return labels
+}
+
+// readEnrollmentLabels is enrolledWith without the cache. What cannot be parsed proves no labels.
+func (p *labelProofs) readEnrollmentLabels(id fleet.ActivationID) map[string]string {
+	if isFirstHost := id == ""; isFirstHost {
+		genesis, _, err := identity.ParseGenesis(p.Fleet().Signed, p.Fleet().ID)
+		if err != nil {
+			return nil
+		}
+		return genesis.Node.Labels
 	}
 
-	if id == "" {
-		if genesis, _, err := identity.ParseGenesis(p.Fleet().Signed, p.Fleet().ID); err == nil {
-			labels = genesis.Node.Labels
-		}
-	} else if row := p.Request(entry.KindCreateActivation, string(id)); row != nil {
-		if req, err := entry.ParseCreateActivation(row.Request); err == nil {
-			labels = entry.Labels(req.Tags)
-		}
+	row := p.Request(entry.KindCreateActivation, string(id))
+	if row == nil {
+		return nil
 	}
-	p.activations[id] = labels
-	return labels
+	req, err := entry.ParseCreateActivation(row.Request)
+	if err != nil {
+		return nil
+	}
+	return entry.Labels(req.Tags)
 }
 
 // requireSignedLabels rejects rules that select a host by a label with no stored signed
@@ -215,16 +234,16 @@ func (s *step) requireSignedLabels(rules []fleet.AccessRule) error {
 // hostsWithoutProof returns the names of the hosts that have a label, but no proof for it.
 func (p *labelProofs) hostsWithoutProof(label state.Label) (names []string) {
 	for _, n := range p.Nodes() {
-		value, has := n.Labels[label.Key]
-		if has && value == label.Value && !p.of(n.ID).has(label) {
+		if containsLabel(n.Labels, label) && !p.of(n.ID).has(label) {
 			names = append(names, n.Name)
 		}
 	}
 	return names
 }
 
-// checkLabels requires a proof for each label that differs from this replica's state. If the
-// replica has not reached entry.RoleLevel, it requires one for each label that a role uses.
+// checkLabels verifies the labels in a snapshot. If this replica has reached entry.RoleLevel, its own
+// state is the trusted one (proofs.known), and every label needs a proof. Otherwise only access labels
+// do, because the requests for other labels may date from before requests were stored.
 func (r *restorer) checkLabels(proofs *labelProofs) error {
 	nodes := r.step.Nodes()
 	if proofs.known != nil {

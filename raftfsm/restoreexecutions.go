@@ -1,5 +1,8 @@
 package raftfsm
 
+// An execution is work that advances without an operator, such as a run of a maintenance window.
+// Operators start, stop and approve it with signed requests called signals.
+//
 // This file verifies the executions in a snapshot, and their commands. The snapshot may come from
 // a compromised voter, so each row is checked in two ways:
 //
@@ -132,25 +135,35 @@ func (r *restorer) verifyRecord(row, known *state.Execution) (*entry.Derived, er
 		return nil, fmt.Errorf("execution %s does not match the voters' signatures", row.Key)
 	}
 
-	// Apply accepts a record only within this period around its signing.
-	validFrom := d.Stamp - int64(entry.DerivedLife)
-	validUntil := d.Stamp + int64(entry.DerivedLife)
-
-	// Reject backdating: this replica would already have a record that predates its trust.json or
-	// last entry.
-	seen := known != nil && known.Sequence == d.Execution.Sequence && bytes.Equal(known.Record, row.Record)
-	if trust := r.old.Trust(); trust != nil && !seen {
-		if trust.NewerThan(d.Epoch, d.TrustVersion) || validUntil < r.old.LastStamp() {
-			return nil, fmt.Errorf("execution %s was signed at %s, but this replica never applied it", row.Key, formatTime(d.Stamp))
-		}
+	alreadyApplied := known != nil && known.Sequence == d.Execution.Sequence && bytes.Equal(known.Record, row.Record)
+	if !alreadyApplied && r.isBackdated(d) {
+		return nil, fmt.Errorf("execution %s was signed at %s, but this replica never applied it", row.Key, formatTime(d.Stamp))
 	}
 
-	// The end time matters, because hosts use it to order versions of their association lists.
+	// row.Stamp is not signed. It matters if it is the end of an association's rollout, because hosts
+	// use that time to order versions of their association lists.
 	endsRollout := d.Execution.Type == fleet.AssociationType && !d.Execution.Open()
+	validFrom, validUntil := recordValidity(d)
 	if endsRollout && (row.Stamp < validFrom || row.Stamp > validUntil) {
 		return nil, fmt.Errorf("the end time of execution %s does not match its signed record", row.Key)
 	}
 	return d, nil
+}
+
+// recordValidity returns the period around a record's signing in which the voters can apply it.
+func recordValidity(d *entry.Derived) (from, until int64) {
+	return d.Stamp - int64(entry.DerivedLife), d.Stamp + int64(entry.DerivedLife)
+}
+
+// isBackdated reports whether a record that is new to this replica predates its trust.json or its last
+// log entry. If such a record had really been in the log, this replica would have applied it.
+func (r *restorer) isBackdated(d *entry.Derived) bool {
+	trust := r.old.Trust()
+	if trust == nil {
+		return false // this replica is empty
+	}
+	_, validUntil := recordValidity(d)
+	return trust.NewerThan(d.Epoch, d.TrustVersion) || validUntil < r.old.LastStamp()
 }
 
 // checkProgressKept rejects an execution that lacks a record, stop or denial that this replica has applied.
@@ -180,13 +193,17 @@ func (r *restorer) knownExecution(row *state.Execution) *state.Execution {
 	}
 
 	d, err := entry.ParseDerived(row.Record)
-	if err == nil && d.Stamp > known.Stamp+int64(entry.DerivedLife) {
+	if err != nil {
+		return known // the row has no record yet, or one that verifyRecord rejects
+	}
+	if reusesID := d.Stamp > known.Stamp+int64(entry.DerivedLife); reusesID {
 		return nil
 	}
 	return known
 }
 
-// derivedCommand returns the row that a derived command had when it was created.
+// derivedCommand verifies a command that an execution sent, and returns its row as it was when it was
+// created. No operator signed it, so it must match the digest in a step of the execution's record.
 func (r *restorer) derivedCommand(row *fleet.Command) (*fleet.Command, *entry.SendCommandV1, error) {
 	e := r.step.Execution(row.Execution)
 	stored := r.step.Request(entry.KindDerive, string(row.ID))
@@ -234,8 +251,13 @@ func (r *restorer) checkExecutions() error {
 		}
 	}
 
+	// Stopping an execution cancels its commands on hosts in certain states, so none can remain in those.
 	for _, c := range s.OpenCommands() {
-		if e := s.Execution(c.Execution); e != nil && c.Count(cancelledStates(s.View, e, c)...) > 0 {
+		e := s.Execution(c.Execution)
+		if e == nil {
+			continue
+		}
+		if uncanceled := c.Count(cancelledStates(s.View, e, c)...); uncanceled > 0 {
 			return fmt.Errorf("command %s was cancelled, but the snapshot omits the cancellation", c.ID)
 		}
 	}
@@ -244,54 +266,4 @@ func (r *restorer) checkExecutions() error {
 		return err
 	}
 	return r.checkRollouts()
-}
-
-// checkScheduledRuns requires that each window keeps its newest scheduled run. Without it, the
-// window would run again.
-func (r *restorer) checkScheduledRuns() error {
-	for _, known := range r.old.Executions() {
-		if known.Type != fleet.WindowType || !known.Scheduled() || r.step.Execution(known.ID) != nil {
-			continue
-		}
-		if version := r.step.Window(known.Name); version == nil || version.Index > known.Created {
-			continue // the window was removed or changed after this run
-		}
-
-		newest := newestScheduled(r.step.ExecutionsOf(known.Type, known.Name))
-		if newest == nil || newest.Created < known.Created || r.wasOlder(newest, known) {
-			return fmt.Errorf("run %s of window %s would be lost", known.ID, known.Name)
-		}
-	}
-	return nil
-}
-
-// checkRollouts requires that no association goes back to an earlier revision, or repeats a rollout.
-func (r *restorer) checkRollouts() error {
-	const anyPrefix, fromStart, noLimit = "", "", 0
-	for _, d := range r.old.Definitions(fleet.AssociationType, anyPrefix, fromStart, noLimit) {
-		known, restored := r.old.Rollouts(d.Name), r.step.Rollouts(d.Name)
-
-		// A rollout that was open may have finished since, and is then the last one.
-		losesOpen := r.losesRollout(known.Open, restored.Open) && r.losesRollout(known.Open, restored.Last)
-		if r.losesRollout(known.Last, restored.Last) || r.losesRollout(known.Active, restored.Active) || losesOpen {
-			return fmt.Errorf("a rollout of association %s would be lost", d.Name)
-		}
-	}
-	return nil
-}
-
-// losesRollout reports whether a rollout that this replica knows is later than its counterpart in
-// the snapshot. That matters only while the snapshot has the version that was rolled out.
-func (r *restorer) losesRollout(known, restored *state.Execution) bool {
-	if known == nil || known.Revision == "" { // a rollout that never started has no revision
-		return false
-	}
-	return r.step.SourceOf(&known.Execution) != nil && known.Follows(restored)
-}
-
-// wasOlder reports whether e precedes other in this replica's own state. The snapshot's row
-// indexes are not signed, so they cannot be trusted.
-func (r *restorer) wasOlder(e, other *state.Execution) bool {
-	known := r.knownExecution(e)
-	return known != nil && known.Created < other.Created
 }

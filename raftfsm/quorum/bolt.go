@@ -16,6 +16,14 @@ import (
 // crashes on a corrupt page or a truncated file, and silently falls back to the older meta
 // page if the newer one is invalid. checkBolt therefore validates the file before bbolt opens
 // it.
+//
+// The file is an array of pages. The first two are meta pages, and the newer of them points to the
+// root bucket, whose values are the other buckets. Each bucket is a B+tree: branch pages point to
+// further pages, and leaf pages hold the values. Both kinds have this layout:
+//
+//	header | element 0 | element 1 | ... | key 0 | value 0 | key 1 | value 1 | ...
+//
+// An element has a fixed size, and gives the position and size of its key and value.
 
 // Layout of a bbolt file, version 2. Numbers are in the host's byte order.
 const (
@@ -222,6 +230,13 @@ type subtree struct {
 	low, high []byte // all keys must be in [low, high); a nil bound is unlimited
 }
 
+// inRange reports whether a key belongs in the subtree.
+func (t subtree) inRange(key []byte) bool {
+	tooLow := t.low != nil && bytes.Compare(key, t.low) < 0
+	tooHigh := t.high != nil && bytes.Compare(key, t.high) >= 0
+	return !tooLow && !tooHigh
+}
+
 // walk reads and validates a subtree, and calls leaf for each leaf element.
 func (r *boltFileReader) walk(tree subtree, leaf onElement) error {
 	id := tree.id
@@ -285,6 +300,15 @@ func readElement(b []byte, isLeaf bool) boltElement {
 	return boltElement{position: order.Uint32(b), keySize: order.Uint32(b[4:]), page: order.Uint64(b[8:])}
 }
 
+// cutKeyAndValue returns the element's key and value from the start of data, or false if they do not fit.
+func (e boltElement) cutKeyAndValue(data []byte) (key, value []byte, ok bool) {
+	size := uint64(e.keySize) + uint64(e.valueSize)
+	if size > uint64(len(data)) {
+		return nil, nil, false
+	}
+	return data[:e.keySize], data[e.keySize:size], true
+}
+
 // readPageHeader validates the header of a leaf or branch page, and returns its type and the
 // number of its elements.
 func readPageHeader(b []byte, id uint64, inline bool) (isLeaf bool, count int, _ error) {
@@ -308,54 +332,13 @@ func readPageHeader(b []byte, id uint64, inline bool) (isLeaf bool, count int, _
 	return isLeaf, count, nil
 }
 
-// checkPage validates a page and its children. bbolt packs keys and values after the elements
-// without gaps, which exposes a wrong count or position.
+// checkPage validates a page and its children.
 func (r *boltFileReader) checkPage(b []byte, tree subtree, leaf onElement) error {
-	isLeaf, count, err := readPageHeader(b, tree.id, tree.inline)
+	children, used, err := checkElements(b, tree, leaf)
 	if err != nil {
 		return err
 	}
-
-	end := pageHeader + count*elementSize // offset of the first byte not yet accounted for
-	if end > len(b) {
-		return fmt.Errorf("%d elements do not fit in the page", count)
-	}
-
-	var children []subtree
-	var previous []byte
-	for i := range count {
-		at := pageHeader + i*elementSize
-		e := readElement(b[at:at+elementSize], isLeaf)
-		if at+int(e.position) != end {
-			return fmt.Errorf("element %d points to byte %d, not %d", i, at+int(e.position), end)
-		}
-		if uint64(end)+uint64(e.keySize)+uint64(e.valueSize) > uint64(len(b)) {
-			return fmt.Errorf("element %d is longer than the page", i)
-		}
-
-		key := b[end : end+int(e.keySize)]
-		end += int(e.keySize)
-		value := b[end : end+int(e.valueSize)]
-		end += int(e.valueSize)
-
-		ascending := i == 0 || bytes.Compare(key, previous) > 0
-		tooLow := i == 0 && tree.low != nil && bytes.Compare(key, tree.low) < 0
-		tooHigh := tree.high != nil && bytes.Compare(key, tree.high) >= 0
-		if !ascending || tooLow || tooHigh {
-			return fmt.Errorf("key %d is out of order", i)
-		}
-		previous = key
-
-		if isLeaf {
-			if err := leaf(e.flags, key, value); err != nil {
-				return err
-			}
-			continue
-		}
-		children = append(children, subtree{id: e.page, depth: tree.depth + 1, low: slices.Clone(key), high: tree.high})
-	}
-
-	if err := r.checkPageLength(len(b), end, tree.inline); err != nil {
+	if err := r.checkPageLength(len(b), used, tree.inline); err != nil {
 		return err
 	}
 
@@ -369,6 +352,51 @@ func (r *boltFileReader) checkPage(b []byte, tree subtree, leaf onElement) error
 		}
 	}
 	return nil
+}
+
+// checkElements validates the elements of a page. It passes those of a leaf page to leaf, and returns
+// those of a branch page as children. used is the size of the page without its padding.
+//
+// bbolt packs keys and values after the elements without gaps, which exposes a wrong count or position.
+func checkElements(b []byte, tree subtree, leaf onElement) (children []subtree, used int, _ error) {
+	isLeaf, count, err := readPageHeader(b, tree.id, tree.inline)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	used = pageHeader + count*elementSize
+	if used > len(b) {
+		return nil, 0, fmt.Errorf("%d elements do not fit in the page", count)
+	}
+
+	var previous []byte
+	for i := range count {
+		at := pageHeader + i*elementSize
+		e := readElement(b[at:at+elementSize], isLeaf)
+		if keyAt := at + int(e.position); keyAt != used {
+			return nil, 0, fmt.Errorf("element %d points to byte %d, not %d", i, keyAt, used)
+		}
+		key, value, ok := e.cutKeyAndValue(b[used:])
+		if !ok {
+			return nil, 0, fmt.Errorf("element %d is longer than the page", i)
+		}
+		used += len(key) + len(value)
+
+		ascending := i == 0 || bytes.Compare(key, previous) > 0
+		if !ascending || !tree.inRange(key) {
+			return nil, 0, fmt.Errorf("key %d is out of order", i)
+		}
+		previous = key
+
+		if isLeaf {
+			if err := leaf(e.flags, key, value); err != nil {
+				return nil, 0, err
+			}
+			continue
+		}
+		children = append(children, subtree{id: e.page, depth: tree.depth + 1, low: slices.Clone(key), high: tree.high})
+	}
+	return children, used, nil
 }
 
 // checkPageLength compares the length of a page with the bytes that it uses. An inline page has no

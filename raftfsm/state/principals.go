@@ -15,7 +15,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 )
 
@@ -81,6 +80,10 @@ func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) 
 
 // withPermissionsAt returns an operator with the permissions that they had at stamp. Each element of o.Past
 // holds the permissions from before one change, so withPermissionsAt undoes the later changes, newest first.
+//
+// Since roles were introduced (entry.RoleLevel), a change is always stamped later than the requests
+// before it. Earlier changes were not, so a request with the same stamp may have come before or after
+// one. It then gets both the old and the new permissions.
 func withPermissionsAt(o *fleet.Operator, stamp int64) *fleet.Operator {
 	was := *o
 	for _, old := range slices.Backward(o.Past) {
@@ -93,8 +96,6 @@ func withPermissionsAt(o *fleet.Operator, stamp int64) *fleet.Operator {
 			was.Roles = old.Roles
 			was.Until = old.Until
 		case old.Changed == stamp && mayPredateRoles:
-			// Below that level, several entries can share a stamp. A request with this one may have come
-			// before or after the change, so both the old and the new permissions apply.
 			was.May = slices.Concat(was.May, old.May)
 			was.Until = laterExpiry(was.Until, old.Until)
 		}
@@ -127,141 +128,6 @@ func (v View) HeldRole(name string, stamp int64) fleet.HeldRole {
 	return fleet.HeldRole{Name: name, Rules: v.RulesAt(name, stamp), Approvers: version.Approvers, RoleTerms: version.Terms}
 }
 
-// leaseHolder returns a lease as a principal, or an error if it is revoked or suspended at stamp.
-// A lease works only while its parent, who issued it, has all of its permissions. Its expiry is
-// brought forward to that of the parent, and to the maximum duration of its roles.
-func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
-	if l.Revoked != 0 && l.Revoked < stamp {
-		return nil, errUnauthenticated("lease %q was revoked at %s", l.Name, formatTime(l.Revoked))
-	}
-
-	o := v.WithRules(l.Holder(), stamp)
-	if !l.isOIDCLogin() { // an OIDC login has no parent
-		if err := v.limitToParent(l, o, stamp); err != nil {
-			return nil, err
-		}
-	}
-	if stamp == Present {
-		if err := v.checkProviderAndVoters(l); err != nil {
-			return nil, err
-		}
-	}
-
-	// A role that has approvers is locked until they approve a request for it. The approval covers
-	// that one role, as it was at the time.
-	if l.isApprovedRequest() {
-		role := l.Roles[0]
-		if v.Role(role).VersionAt(stamp).Stamp > l.Stamp {
-			return nil, errOutdatedLease("lease %q is suspended: role %s changed after it was approved", l.Name, role)
-		}
-		o = policy.Unlock(o, role)
-	}
-
-	if limit := v.leaseLimit(l, o, stamp); limit != 0 && l.Stamp+limit < o.Until {
-		o.Until = l.Stamp + limit
-		o.EndsWithParent = false
-	}
-	return o, nil
-}
-
-// checkProviderAndVoters returns an error if a lease's identity provider no longer allows it, or if
-// its signers are no longer the voters. (Earlier voters may have needed only one signature, so theirs
-// prove too little.) It cannot check a past time, because earlier versions of providers are not kept.
-func (v View) checkProviderAndVoters(l *Lease) error {
-	if l.Login != nil {
-		if problem := v.LoginProblem(l); problem != "" {
-			return errUnauthenticated("lease %q is suspended: %s", l.Name, problem)
-		}
-	}
-	if l.Attestation != nil {
-		if l.Epoch != v.Trust().Epoch || !l.Attestation.Names(v.Trust()) {
-			return errOutdatedLease("lease %q is suspended: the voters that issued it were replaced, or the fleet was restored", l.Name)
-		}
-	}
-	return nil
-}
-
-// leaseLimit returns how many nanoseconds the roles of o let a lease last, or 0 if there is no limit.
-// A limit also applies to leases that were issued before it was set.
-//
-// Raising a limit must not revive a lease that has reached it. If a lease was issued at 9:00 under a
-// limit of one hour, and the limit is raised at 11:00, the result is still one hour.
-func (v View) leaseLimit(l *Lease, o *fleet.Operator, stamp int64) int64 {
-	limit, _ := policy.Cap(o)
-	for _, held := range o.Held {
-		role := v.Role(held.Name)
-		if role == nil { // a built-in role has no history
-			continue
-		}
-
-		// Look for a replaced version whose limit ended the lease before the replacement.
-		for i := 1; i < len(role.Versions); i++ {
-			old := &role.Versions[i-1]
-			replacedAt := role.Versions[i].Stamp
-			if replacedAt > stamp {
-				break
-			}
-
-			oldLimit := policy.MaxDuration(old.Terms)
-			applied := old.Approvers == nil || l.Execution != "" // a role with approvers limits only approved leases
-			reached := oldLimit != 0 && l.Stamp+int64(oldLimit) < replacedAt
-			shorter := limit == 0 || oldLimit < limit
-			if applied && reached && shorter {
-				limit = oldLimit
-			}
-		}
-	}
-	return int64(limit)
-}
-
-// errOutdatedLease returns the error for a lease whose role or signers have changed since it was issued.
-func errOutdatedLease(format string, args ...any) error {
-	return fleet.Errorf(fleet.Unauthenticated, format, args...).Because(fleet.LeaseOutdated)
-}
-
-// limitToParent caps o's expiry at that of the lease's parent, or returns an error if the
-// parent no longer authorizes the lease.
-func (v View) limitToParent(l *Lease, o *fleet.Operator, stamp int64) error {
-	parent, err := v.parentOf(l, stamp)
-	if err != nil {
-		return err
-	}
-
-	if parent.Until != 0 && parent.Until < o.Until {
-		o.Until = parent.Until
-		o.EndsWithParent = true
-	}
-	if what, lacks := policy.Of(parent).Lacks(policy.Of(o)); lacks {
-		return errUnauthenticated("lease %q is suspended: operator %q, who issued it, no longer has %s", l.Name, l.Parent, what)
-	}
-	return nil
-}
-
-// parentOf returns the login, service account or operator that a lease depends on, as it was at a time.
-func (v View) parentOf(l *Lease, stamp int64) (*fleet.Operator, error) {
-	if login := v.loginOf(l); login != nil {
-		person, err := v.leaseHolder(login, stamp)
-		if err != nil {
-			return nil, errUnauthenticated("lease %q is suspended: %w", l.Name, err)
-		}
-		return person, nil
-	}
-
-	if l.hasServiceParent() {
-		account := v.serviceOf(l, stamp)
-		if account == nil {
-			return nil, errUnauthenticated("lease %q ended when its service account %q was removed", l.Name, l.Parent)
-		}
-		return account, nil
-	}
-
-	issuer, err := v.operatorAt(l.Parent, l.ParentKey, stamp)
-	if err != nil {
-		return nil, errUnauthenticated("lease %q ended when operator %q, who issued it, was removed", l.Name, l.Parent)
-	}
-	return issuer, nil
-}
-
 // PersonOf returns who signed a stored proof: an operator, a person who logged in, or the issuer of another lease.
 func (v View) PersonOf(proof []byte) fleet.OperatorName {
 	p, err := identity.ParseProof(proof)
@@ -272,21 +138,6 @@ func (v View) PersonOf(proof []byte) fleet.OperatorName {
 		return l.Parent
 	}
 	return p.Operator
-}
-
-// Holder returns a lease in the form of an operator row.
-func (l *Lease) Holder() *fleet.Operator {
-	return &fleet.Operator{
-		Name:    l.Name,
-		Keys:    []fleet.PublicKey{l.Key},
-		May:     l.May,
-		Roles:   l.Roles,
-		Created: l.Created,
-		Until:   l.Until,
-		Parent:  l.Parent,
-		Login:   l.Login,
-		Creator: l.Creator,
-	}
 }
 
 // Signer returns the principal that signed for an object, as it is now. A later operator
@@ -339,75 +190,6 @@ func (v View) holdsOrIssued(o *fleet.Operator, key fleet.KeyID) bool {
 	}
 	l := v.Lease(key)
 	return l != nil && v.Holds(o, l.ParentKey)
-}
-
-// ServiceAccountAt returns the service account that had a name at a time, or nil.
-func (v View) ServiceAccountAt(name fleet.OperatorName, stamp int64) *fleet.Operator {
-	if name == policy.PatchOwner {
-		return v.patchOwner()
-	}
-
-	// A removed account that had the name at that time takes precedence over the current one.
-	o := v.Operator(name)
-	for _, f := range v.FormerOperators() {
-		if f.Name == name && f.Created <= stamp && stamp < f.Ended {
-			o = &f.Operator
-		}
-	}
-
-	if o == nil || !o.Service() || o.Created > stamp {
-		return nil
-	}
-	return v.WithRules(withPermissionsAt(o, stamp), stamp)
-}
-
-// patchOwner returns the built-in service account, or nil until all voters know it. It never
-// changes, so it has no row.
-func (v View) patchOwner() *fleet.Operator {
-	if v.Features() < entry.PatchOwnerLevel {
-		return nil
-	}
-	account := &fleet.Operator{Name: policy.PatchOwner, Roles: []string{policy.Patcher}}
-	return v.WithRules(account, Present)
-}
-
-// Owner returns the operator or service account that owns an object stored at stamp, or nil if
-// the owner was removed. An operator re-created under the same name does not inherit the
-// object, unless the operator was re-created before the fleet reached entry.RoleLevel.
-func (v View) Owner(name fleet.OperatorName, stamp int64) *fleet.Operator {
-	if name == policy.PatchOwner {
-		return v.patchOwner()
-	}
-
-	o := v.Operator(name)
-	if o == nil {
-		return nil
-	}
-
-	rolesSince := v.RolesSince() // 0 until the fleet reaches that level
-	recreated := rolesSince != 0 && o.Created > max(stamp, rolesSince)
-	if recreated {
-		return nil
-	}
-	return v.WithRules(o, Present)
-}
-
-// OriginalOwner returns the owner of a version with the permissions that they had when it was
-// stored, or nil if they were removed.
-func (v View) OriginalOwner(version *fleet.DefinitionVersion) *fleet.Operator {
-	o := v.Owner(OwnerName(version), version.Stamp)
-	if o == nil {
-		return nil
-	}
-	return v.WithRules(withPermissionsAt(o, version.Stamp), version.Stamp)
-}
-
-// OwnerName returns the name of the owner of a definition's version.
-func OwnerName(version *fleet.DefinitionVersion) fleet.OperatorName {
-	if name := version.Attributes[fleet.OwnerAttribute]; name != "" {
-		return fleet.OperatorName(name)
-	}
-	return version.Operator
 }
 
 func formatTime(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }
