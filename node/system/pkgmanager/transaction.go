@@ -320,7 +320,7 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 // an interrupted run left unpacked. In that case, this configures them and tries once more.
 func (tx *transaction) runWithDpkgRecovery(ctx context.Context, args []string) error {
 	err := tx.Once(ctx, args...)
-	if !pkgtool.FailedWith(err, "dpkg was interrupted") {
+	if tx.apt == nil || !pkgtool.FailedWith(err, "dpkg was interrupted") {
 		return err
 	}
 
