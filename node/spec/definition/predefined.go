@@ -9,7 +9,7 @@ import (
 
 // predefined holds SSM's default baselines by operating system. They apply to hosts that have
 // no other baseline.
-var predefined = map[string]struct{ name, content string }{
+var predefined = map[string]struct{ name, rules string }{
 	"DEBIAN":                  {"AWS-DebianDefaultPatchBaseline", securityOnly},
 	"UBUNTU":                  {"AWS-UbuntuDefaultPatchBaseline", securityOnly},
 	"RASPBIAN":                {"AWS-DefaultRaspbianPatchBaseline", securityOnly},
@@ -31,20 +31,58 @@ var predefined = map[string]struct{ name, content string }{
 // optional are the predefined Windows baselines that apply only where they are chosen.
 var optional = map[string]string{
 	"AWS-WindowsPredefinedPatchBaseline-OS":              windowsOS,
-	"AWS-WindowsPredefinedPatchBaseline-OS-Applications": windowsOS + "  - PatchSet: APPLICATION\n    ApproveAfterDays: 7\n",
+	"AWS-WindowsPredefinedPatchBaseline-OS-Applications": windowsOSAndApplications,
 }
 
 // OptionalBaseline reports whether a baseline is predefined, but not its system's default.
 func OptionalBaseline(name string) bool { return optional[name] != "" }
 
+// These are the approval rules of the predefined baselines, as YAML.
 const (
-	securityOnly      = "ApprovalRules:\n  - Priority: [Required, Important, Standard, Optional, Extra]\n    ApproveAfterDays: 0\n"
-	important         = "ApprovalRules:\n  - Classification: Security\n    Severity: [Critical, Important]\n    ApproveAfterDays: 7\n"
-	importantOrBugfix = important + "  - Classification: Bugfix\n    ApproveAfterDays: 7\n"
-	moderateOrBugfix  = "ApprovalRules:\n  - Classification: Security\n    Severity: [Critical, Important, Moderate]\n    ApproveAfterDays: 7\n  - Classification: Bugfix\n    ApproveAfterDays: 7\n"
-	windowsOS         = "ApprovalRules:\n  - Classification: [CriticalUpdates, SecurityUpdates]\n    MsrcSeverity: [Critical, Important]\n    ApproveAfterDays: 7\n"
-	securityOrCurrent = "ApprovalRules:\n  - Classification: Security\n  - Product: \"*\"\n    EnableNonSecurity: true\n"
-	everything        = "ApprovalRules:\n  - EnableNonSecurity: true\n    ApproveAfterDays: 7\n"
+	securityOnly = `ApprovalRules:
+  - Priority: [Required, Important, Standard, Optional, Extra]
+    ApproveAfterDays: 0
+`
+	important = `ApprovalRules:
+  - Classification: Security
+    Severity: [Critical, Important]
+    ApproveAfterDays: 7
+`
+	importantOrBugfix = `ApprovalRules:
+  - Classification: Security
+    Severity: [Critical, Important]
+    ApproveAfterDays: 7
+  - Classification: Bugfix
+    ApproveAfterDays: 7
+`
+	moderateOrBugfix = `ApprovalRules:
+  - Classification: Security
+    Severity: [Critical, Important, Moderate]
+    ApproveAfterDays: 7
+  - Classification: Bugfix
+    ApproveAfterDays: 7
+`
+	windowsOS = `ApprovalRules:
+  - Classification: [CriticalUpdates, SecurityUpdates]
+    MsrcSeverity: [Critical, Important]
+    ApproveAfterDays: 7
+`
+	windowsOSAndApplications = `ApprovalRules:
+  - Classification: [CriticalUpdates, SecurityUpdates]
+    MsrcSeverity: [Critical, Important]
+    ApproveAfterDays: 7
+  - PatchSet: APPLICATION
+    ApproveAfterDays: 7
+`
+	securityOrCurrent = `ApprovalRules:
+  - Classification: Security
+  - Product: "*"
+    EnableNonSecurity: true
+`
+	everything = `ApprovalRules:
+  - EnableNonSecurity: true
+    ApproveAfterDays: 7
+`
 )
 
 // PredefinedBaselines returns the names of the built-in baselines.
@@ -60,14 +98,18 @@ func PredefinedBaselines() (names []string) {
 // PredefinedBaseline returns the content of a built-in baseline.
 func PredefinedBaseline(name string) ([]byte, bool) {
 	if OptionalBaseline(name) {
-		return []byte("kind: baseline\nOperatingSystem: " + Windows + "\n" + optional[name]), true
+		return baselineYAML(Windows, optional[name]), true
 	}
-	for system, p := range maps.All(predefined) {
+	for system, p := range predefined {
 		if p.name == name {
-			return []byte("kind: baseline\nOperatingSystem: " + system + "\n" + p.content), true
+			return baselineYAML(system, p.rules), true
 		}
 	}
 	return nil, false
+}
+
+func baselineYAML(system, rules string) []byte {
+	return []byte("kind: baseline\nOperatingSystem: " + system + "\n" + rules)
 }
 
 // DefaultBaseline returns the predefined default baseline for an operating system.
