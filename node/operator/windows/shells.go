@@ -30,11 +30,23 @@ func ChooseShells(ctx context.Context, api *client.Client, w *fleet.Window, stor
 
 // ChooseShell is ChooseShells for one task.
 func ChooseShell(ctx context.Context, api *client.Client, task fleet.WindowTask, stored []fleet.WindowTask) (fleet.WindowTask, error) {
-	var failure error
-	task = bashism.MapScripts(bashism.SwitchTask(task, stored), func(lines []string) []string {
-		kept, _, err := run.KeepListed(ctx, api, lines) // bashism.Warnings replaces the note
-		failure = cmp.Or(failure, err)
-		return kept
-	})
-	return task, failure
+	// A script is switched to bash by lines that are added at its start.
+	switched := bashism.SwitchTask(task, stored)
+	return restoreListedScripts(ctx, api, switched)
+}
+
+// restoreListedScripts removes the added lines from each script whose exact text one of the user's
+// roles lists, because that role would deny the changed text.
+func restoreListedScripts(ctx context.Context, api *client.Client, task fleet.WindowTask) (fleet.WindowTask, error) {
+	var firstErr error // MapScripts cannot return an error
+	restore := func(script []string) []string {
+		// The second result warns that the script runs with /bin/sh. For a window, the user gets
+		// such a warning from bashism.Warnings instead.
+		restored, _, err := run.KeepListed(ctx, api, script)
+		firstErr = cmp.Or(firstErr, err)
+		return restored
+	}
+
+	task = bashism.MapScripts(task, restore)
+	return task, firstErr
 }
