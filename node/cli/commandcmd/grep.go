@@ -49,17 +49,24 @@ Exit codes: 0 a line matched, 1 no match or request failed,
 	}, cmdenv.MinArgs(1), grep)
 }
 
-func grep(env *cmdenv.Env, c *cli.Context) error {
+// maxGrepCommands is the largest value of --last.
+const maxGrepCommands = 1000
+
+func readGrepPattern(c *cli.Context) (*regexp.Regexp, error) {
 	text := c.Args().First()
 	if opt.IgnoreCase.Get(c) {
 		text = "(?i)" + text
 	}
 	pattern, err := regexp.Compile(text)
 	if err != nil {
-		return cmdenv.Usagef("invalid PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
+		return nil, cmdenv.Usagef("invalid PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
 			WithHint("the syntax is RE2; escape special characters with a backslash: '\\[error\\]'")
 	}
+	return pattern, nil
+}
 
+// checkGrepArgs validates the flags and the COMMAND arguments.
+func checkGrepArgs(c *cli.Context) error {
 	if opt.Hosts.Get(c) && opt.Count.Get(c) {
 		return cmdenv.Usagef("--hosts cannot be used with --count")
 	}
@@ -68,12 +75,24 @@ func grep(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 	}
+
 	last := opt.Last.Get(c)
 	switch {
-	case last < 1 || last > 1000:
-		return cmdenv.Usagef("invalid --last %d: expected 1 to 1000", last)
+	case last < 1 || last > maxGrepCommands:
+		return cmdenv.Usagef("invalid --last %d: expected 1 to %d", last, maxGrepCommands)
 	case c.Args().Len() > 1 && opt.Last.IsSet(c):
 		return cmdenv.Usagef("--last cannot be used with a COMMAND")
+	}
+	return nil
+}
+
+func grep(env *cmdenv.Env, c *cli.Context) error {
+	pattern, err := readGrepPattern(c)
+	if err != nil {
+		return err
+	}
+	if err := checkGrepArgs(c); err != nil {
+		return err
 	}
 
 	api, end, err := env.ConnectWithin(c)
@@ -82,11 +101,15 @@ func grep(env *cmdenv.Env, c *cli.Context) error {
 	}
 	defer end()
 
-	ids, err := commandsToSearch(env, c, api, last)
+	ids, err := commandsToSearch(env, c, api, opt.Last.Get(c))
 	if err != nil {
 		return err
 	}
-	return search(env, c, api, ids, &run.Search{Pattern: pattern, Invert: opt.InvertMatch.Get(c), Matches: []run.Match{}})
+	return search(env, c, api, ids, &run.Search{
+		Pattern: pattern,
+		Invert:  opt.InvertMatch.Get(c),
+		Matches: []run.Match{}, // JSON shows [] instead of null if nothing matches
+	})
 }
 
 // commandsToSearch returns the commands in the arguments, or else up to last of the newest ones.
@@ -199,10 +222,11 @@ func (g *grepper) searchHost(ctx context.Context, id fleet.CommandID, result fle
 		g.search.Each = func(m run.Match) error { return g.printMatch(prefix, m) }
 	}
 
-	matches, err := g.search.Host(ctx, g.api, id, result, func(err error) {
+	noteUnsearched := func(err error) {
 		g.incomplete = true
 		fmt.Fprintf(g.env.Err, "%s: not searched: %s\n", name, display.EscapeCell(err.Error()))
-	})
+	}
+	matches, err := g.search.Host(ctx, g.api, id, result, noteUnsearched)
 	if err != nil {
 		return err
 	}

@@ -176,18 +176,23 @@ func builtInLs(env *cmdenv.Env, c *cli.Context, n *Noun) error {
 }
 
 func printDefinitions(env *cmdenv.Env, c *cli.Context, n *Noun, all *fleet.DescribeDefinitionsResult) error {
-	return env.Print(c, cmdenv.Result{Value: all, Names: definitions.Names(all.Definitions), Table: func(w io.Writer) {
-		t := display.NewTable(slices.Concat([]string{"NAME", "VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY"})...)
-		for i := range all.Definitions {
-			v := &all.Definitions[i]
-			row := []string{v.Name, VersionText(v), strings.Join(v.Labels, " ")}
-			if n.Cells != nil {
-				row = append(row, n.Cells(v)...)
-			}
-			t.Add(append(row, display.Date(v.Modified), string(v.Operator))...)
+	table := func(w io.Writer) { writeDefinitions(w, n, all.Definitions) }
+	return env.Print(c, cmdenv.Result{Value: all, Names: definitions.Names(all.Definitions), Table: table})
+}
+
+func writeDefinitions(w io.Writer, n *Noun, all []fleet.DefinitionView) {
+	headings := slices.Concat([]string{"NAME", "VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY"})
+	t := display.NewTable(headings...)
+	for i := range all {
+		v := &all[i]
+		row := []string{v.Name, VersionText(v), strings.Join(v.Labels, " ")}
+		if n.Cells != nil {
+			row = append(row, n.Cells(v)...)
 		}
-		t.Write(w)
-	}})
+		row = append(row, display.Date(v.Modified), string(v.Operator))
+		t.Add(row...)
+	}
+	t.Write(w)
 }
 
 // VersionText formats the selected version, and also the newest if that differs.
@@ -252,23 +257,29 @@ func definitionVersions(env *cmdenv.Env, c *cli.Context, api *client.Client, n *
 
 	slices.Reverse(all)
 	names := operator.Map(all, func(v fleet.DefinitionView) string { return fmt.Sprintf("%s:%d", v.Name, v.Version) })
-	return env.Print(c, cmdenv.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: func(w io.Writer) {
-		t := display.NewTable(slices.Concat([]string{"VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY", "SHA256"})...)
-		for i := range all {
-			v := &all[i]
-			row := []string{fmt.Sprint(v.Version), strings.Join(v.Labels, " ")}
-			switch {
-			case v.Removed:
-				row = append(row, slices.Repeat([]string{"removed"}, len(n.Columns))...)
-			case n.Cells != nil:
-				row = append(row, n.Cells(v)...)
-			}
-			shortDigest := v.SHA256[:min(12, len(v.SHA256))]
-			row = append(row, display.Date(v.Modified), string(v.Operator), shortDigest)
-			t.Add(row...)
+	table := func(w io.Writer) { writeVersions(w, n, all) }
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: table})
+}
+
+func writeVersions(w io.Writer, n *Noun, all []fleet.DefinitionView) {
+	const digestWidth = 12
+
+	headings := slices.Concat([]string{"VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY", "SHA256"})
+	t := display.NewTable(headings...)
+	for i := range all {
+		v := &all[i]
+		row := []string{fmt.Sprint(v.Version), strings.Join(v.Labels, " ")}
+		switch {
+		case v.Removed:
+			row = append(row, slices.Repeat([]string{"removed"}, len(n.Columns))...)
+		case n.Cells != nil:
+			row = append(row, n.Cells(v)...)
 		}
-		t.Write(w)
-	}})
+		shortDigest := v.SHA256[:min(digestWidth, len(v.SHA256))]
+		row = append(row, display.Date(v.Modified), string(v.Operator), shortDigest)
+		t.Add(row...)
+	}
+	t.Write(w)
 }
 
 func definitionDiff(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
@@ -338,56 +349,6 @@ func DefinitionRm(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) 
 	return nil
 }
 
-// PutFiles stores the files named in the arguments as definitions of one type. check validates
-// a file and returns a one-line summary.
-func PutFiles(env *cmdenv.Env, c *cli.Context, n *Noun, checkName func(string) error,
-	check func(path string, content []byte) (string, error)) error {
-	if Opt.Name.IsSet(c) && c.NArg() > 1 {
-		return cmdenv.Usagef("--name requires a single file, got %d", c.NArg())
-	}
-
-	var items []client.Change
-	summaries := map[string]string{}
-	for _, path := range c.Args().Slice() {
-		name, content, err := env.ReadDocument(path)
-		if err != nil {
-			return err
-		}
-
-		name = cmdenv.FirstOf(Opt.Name.Get(c), name)
-		if name == "" {
-			return cmdenv.Usagef("--name is required to read a %s from stdin", n.Name).WithHint("fleet %s put --name NAME -", n.Name)
-		}
-		if err := checkName(name); err != nil {
-			return err
-		}
-		if _, twice := summaries[name]; twice {
-			return cmdenv.Usagef("two files define the %s %s", n.Name, name)
-		}
-
-		summaries[name], err = check(path, content)
-		if err != nil {
-			return err
-		}
-		items = append(items, definitions.NewVersion(name, content, nil))
-	}
-
-	return env.WithClient(c, func(api *client.Client) error {
-		done, err := definitions.Put(c.Context, api, n.Type, items, nil)
-		if err != nil {
-			return err
-		}
-
-		// The versions are stored, so the warnings about them apply even if printing fails.
-		WarnOfPinnedPuts(env, c, api, n.Type, done)
-		printErr := PrintPut(env, c, done, func(name string) string { return summaries[name] })
-		if n.Type == folder.Document {
-			NoteStaleRoles(env, c, api, definitions.ChangedNames(items), nil)
-		}
-		return printErr
-	})
-}
-
 // NoteIfUnchanged reports that a successful request had nothing to change. It returns err, which is
 // the error of that request.
 func NoteIfUnchanged(env *cmdenv.Env, changed bool, err error) error {
@@ -395,9 +356,4 @@ func NoteIfUnchanged(env *cmdenv.Env, changed bool, err error) error {
 		fmt.Fprintln(env.Err, "nothing to do: no change is needed")
 	}
 	return err
-}
-
-// WarnOfPinnedPuts warns about each new version that is not used, because an earlier one is pinned.
-func WarnOfPinnedPuts(env *cmdenv.Env, c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {
-	env.WarningLines(definitions.PinWarnings(c.Context, api, typ, done))
 }

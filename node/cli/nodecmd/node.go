@@ -1,7 +1,6 @@
 package nodecmd
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -15,13 +14,10 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/access"
 	"fleet/node/operator/query"
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
-	"fleet/node/spec/policy"
-	"fleet/node/ssm"
 )
 
 // NodeCommand returns "fleet node".
@@ -186,22 +182,27 @@ func writeNodeTable(env *cmdenv.Env, w io.Writer, nodes []fleet.NodeView) {
 			display.ReachText(n.Reach, byID[n.ReachVia]), n.Address, n.AgentVersion, display.LabelText(n.Labels))
 	}
 	t.Write(w)
+	warnOfHostProblems(env, nodes)
+}
 
-	warn := map[string][]string{}
+// warnOfHostProblems prints each warning code once, with the hosts that have it.
+func warnOfHostProblems(env *cmdenv.Env, nodes []fleet.NodeView) {
+	hostsByCode := map[string][]string{}
 	for _, n := range nodes {
 		for _, code := range n.Warnings {
-			warn[code] = append(warn[code], n.Name)
+			hostsByCode[code] = append(hostsByCode[code], n.Name)
 		}
 	}
-	for _, code := range slices.Sorted(maps.Keys(warn)) {
+	for _, code := range slices.Sorted(maps.Keys(hostsByCode)) {
 		env.WarningLines([]fleet.Warning{{
-			Message: nodeset.Fold(warn[code]) + ": " + code,
+			Message: nodeset.Fold(hostsByCode[code]) + ": " + code,
 			Remedy:  "for details, run fleet status on the host",
 		}})
 	}
 }
 
 // printLocalNodes lists the local agent's copy of the hosts, which needs no credential.
+// If the agent cannot provide it, the original error, noCredential, is returned.
 func printLocalNodes(env *cmdenv.Env, c *cli.Context, noCredential error) error {
 	if err := cmdenv.CheckForm(c); err != nil {
 		return err
@@ -223,6 +224,13 @@ func printLocalNodes(env *cmdenv.Env, c *cli.Context, noCredential error) error 
 	}})
 }
 
+// nodeDetail is the result of "fleet node show".
+type nodeDetail struct {
+	*fleet.NodeView
+	SessionPolicy *sessions.Policy `json:"SessionPolicy"`      // null if unknown
+	Hostname      string           `json:"Hostname,omitempty"` // absent if unknown
+}
+
 func nodeShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	const brief = false
 	n, err := targets.OneOrRemoved(c.Context, api, c.Args().First(), brief)
@@ -233,148 +241,36 @@ func nodeShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return showRemoved(env, c, n)
 	}
 
-	shown := struct {
-		*fleet.NodeView
-		SessionPolicy *sessions.Policy `json:"SessionPolicy"`      // null if unknown
-		Hostname      string           `json:"Hostname,omitempty"` // absent if unknown
-	}{
+	shown := nodeDetail{
 		NodeView:      n,
 		SessionPolicy: sessions.PolicyOf(c.Context, api, n.InstanceId),
 		Hostname:      query.Hostname(c.Context, api, n.InstanceId),
 	}
 
-	return env.Print(c, cmdenv.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
-		display.WriteProperties(w,
-			"name", n.Name,
-			"ID", string(n.InstanceId),
-			"role", display.RoleText(n.Role, n.Leader),
-			"status", n.PingStatus,
-			"heard", display.Ago(env.Now(), n.LastPing),
-			"reach", display.ReachText(n.Reach, string(n.ReachVia)),
-			"address", n.Address,
-			"version", n.AgentVersion,
-			"labels", display.LabelText(n.Labels),
-			"enrolled", display.Date(n.Enrolled),
-			"activation", string(n.ActivationId),
-			"replaces", string(n.Replaces),
-			"warnings", strings.Join(n.Warnings, " "),
-			"sessions", shown.SessionPolicy.String(),
-			"hostname", shown.Hostname)
-
-		differs := shown.Hostname != "" && !strings.EqualFold(shown.Hostname, n.Name)
-		if differs && env.OutTTY {
-			env.Notes([]string{"the name in the fleet does not follow the hostname; to change it: fleet node rename " + string(n.InstanceId) + " NAME"})
-		}
-	}})
+	table := func(w io.Writer) { writeNodeDetail(env, w, shown) }
+	return env.Print(c, cmdenv.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: table})
 }
 
-// parseLabelChanges separates the labels to set (KEY=VALUE) from the keys to remove (KEY-).
-func parseLabelChanges(args []string) (set []ssm.Tag, remove []string, _ error) {
-	set = []ssm.Tag{}
-	for _, arg := range args {
-		key, value, isSet := strings.Cut(arg, "=")
-		removed, isRemove := strings.CutSuffix(arg, "-")
-		switch {
-		case isSet:
-			if err := fleet.CheckLabel(key, value); err != nil {
-				return nil, nil, err
-			}
-			set = append(set, ssm.Tag{Key: key, Value: value})
-		case isRemove:
-			if err := fleet.CheckLabel(removed, ""); err != nil {
-				return nil, nil, err
-			}
-			remove = append(remove, removed)
-		default:
-			return nil, nil, cmdenv.Usagef("invalid label %q: expected KEY=VALUE or KEY-", arg)
-		}
-	}
-	return set, remove, nil
-}
+func writeNodeDetail(env *cmdenv.Env, w io.Writer, n nodeDetail) {
+	display.WriteProperties(w,
+		"name", n.Name,
+		"ID", string(n.InstanceId),
+		"role", display.RoleText(n.Role, n.Leader),
+		"status", n.PingStatus,
+		"heard", display.Ago(env.Now(), n.LastPing),
+		"reach", display.ReachText(n.Reach, string(n.ReachVia)),
+		"address", n.Address,
+		"version", n.AgentVersion,
+		"labels", display.LabelText(n.Labels),
+		"enrolled", display.Date(n.Enrolled),
+		"activation", string(n.ActivationId),
+		"replaces", string(n.Replaces),
+		"warnings", strings.Join(n.Warnings, " "),
+		"sessions", n.SessionPolicy.String(),
+		"hostname", n.Hostname)
 
-func nodeLabel(env *cmdenv.Env, c *cli.Context) error {
-	set, remove, err := parseLabelChanges(c.Args().Tail())
-	if err != nil {
-		return err
+	differs := n.Hostname != "" && !strings.EqualFold(n.Hostname, n.Name)
+	if differs && env.OutTTY {
+		env.Notes([]string{"the name in the fleet does not follow the hostname; to change it: fleet node rename " + string(n.InstanceId) + " NAME"})
 	}
-	api, err := env.Connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-
-	var need []policy.Request
-	if len(set) > 0 {
-		need = append(need, policy.Request{Operation: policy.AddTags})
-	}
-	if len(remove) > 0 {
-		need = append(need, policy.Request{Operation: policy.RemoveTags})
-	}
-	nodes, err := env.NodesFor(c, api, c.Args().Slice()[:1], need...)
-	if err != nil {
-		return err
-	}
-
-	// Each host is changed separately below, so preview the effect of all changes together first.
-	propose := func(ctx context.Context) error { return targets.ProposeLabels(ctx, api, nodes, set, remove) }
-	if err := cmdenv.Rehearse(c, api, propose); err != nil {
-		return err
-	}
-
-	var lastResponse ssm.ListTagsForResourceResult
-	for i := range nodes {
-		lastResponse, err = targets.ChangeLabels(c.Context, api, nodes[i], set, remove)
-		if err != nil {
-			if i > 0 { // report partial progress
-				fmt.Fprintf(env.Err, "%s labeled before the error\n", display.Count(i, "host"))
-			}
-			return err
-		}
-		nodes[i].Labels = labelsOf(lastResponse.TagList)
-	}
-
-	// The JSON output is SSM's response for a single host, and a list of hosts for a node set.
-	var value any = lastResponse
-	if nodeset.IsExpression(c.Args().First()) {
-		value = fleet.DescribeNodesResult{Nodes: nodes}
-	}
-	return env.Print(c, cmdenv.Result{Value: value, Names: targets.IDs(nodes), Table: func(w io.Writer) {
-		for _, n := range nodes {
-			labels := display.EscapeCell(display.LabelText(n.Labels))
-			fmt.Fprintf(w, "%s  %s\n", display.EscapeCell(n.Name), cmdenv.FirstOf(labels, "no labels"))
-		}
-	}})
-}
-
-func nodeRename(env *cmdenv.Env, c *cli.Context) error {
-	name := c.Args().Get(1)
-	if err := fleet.CheckNodeName(name); err != nil {
-		return cmdenv.Usagef("%s", err)
-	}
-	if _, err := fleet.ParseNodeID(name); err == nil {
-		return cmdenv.Usagef("invalid name %s: it looks like a node ID", name)
-	}
-
-	api, err := env.Connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	n, was, err := access.RenameNode(c.Context, api, c.Args().First(), name)
-	if err != nil {
-		return err
-	}
-	if was == name {
-		fmt.Fprintf(env.Err, "nothing to do: %s is already named %s\n", n.InstanceId, display.EscapeCell(name))
-		return env.Print(c, cmdenv.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(io.Writer) {}})
-	}
-
-	// The rename succeeded, so ignore errors from this check for duplicate names.
-	same, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true})
-	if err == nil && len(same) > 1 {
-		env.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are now named %s: refer to them by ID", len(same), name)}})
-	}
-	return env.Print(c, cmdenv.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "%s  %s  was %s\n", n.InstanceId, display.EscapeCell(name), display.EscapeCell(was))
-	}})
 }

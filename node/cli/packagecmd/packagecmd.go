@@ -71,10 +71,7 @@ Examples:
 Examples:
   fleet package default my-agent 1.0.1
   fleet package default my-agent latest` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, cmdenv.ExactArgs(2), cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-				changed, err := packages.SetDefault(c.Context, api, c.Args().Get(0), c.Args().Get(1))
-				return defverbs.NoteIfUnchanged(env, changed, err)
-			})),
+			}, cmdenv.ExactArgs(2), cmdenv.Connected(setDefault)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete packages and all their versions",
 				Description: `Hosts keep what they have installed, and can still uninstall it. Windows and associations
@@ -82,14 +79,22 @@ that install the package fail from now on.
 
 Example:
   fleet package rm my-agent` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, cmdenv.MinArgs(1), cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.PackageType})
-			})),
+			}, cmdenv.MinArgs(1), cmdenv.Connected(rm)),
 		},
 	}
 }
 
-// readFolder returns the package in a folder, which may be a plain one.
+func setDefault(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	changed, err := packages.SetDefault(c.Context, api, c.Args().Get(0), c.Args().Get(1))
+	return defverbs.NoteIfUnchanged(env, changed, err)
+}
+
+func rm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.PackageType})
+}
+
+// readFolder returns the package in a folder. A plain folder has an install script instead of a
+// manifest, so only it can take its version from --version.
 func readFolder(dir, version string) (packages.Source, error) {
 	if packages.IsPlain(dir) {
 		return packages.PlainFolder(dir, version)
@@ -120,6 +125,23 @@ func put(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	noteOtherVersions(env, all, stored, upload)
+
+	isOtherVersion := func(v packages.Version) bool { return v.Number != stored.Version }
+	if err := printVersions(env, c, slices.DeleteFunc(all, isOtherVersion)); err != nil {
+		return err
+	}
+
+	// Uploading archives that the voters lacked is a change, even if the version already existed.
+	changed := !stored.Unchanged || upload.Restored
+	return defverbs.NoteIfUnchanged(env, changed, nil)
+}
+
+// noteOtherVersions reports if another version remains the default after a put, or has expired.
+//
+// A version has a name, such as 1.0.1 (v.Version and upload.Version), and a sequence number that
+// the fleet assigns (v.Number and stored.Version).
+func noteOtherVersions(env *cmdenv.Env, all []packages.Version, stored definitions.PutResult, upload *packages.Uploaded) {
 	for _, v := range all {
 		// A package keeps MaxVersions versions, so each new one displaces one old one.
 		displacedNow := !stored.Unchanged && v.Number+distributor.MaxVersions == stored.Version
@@ -130,13 +152,6 @@ func put(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			env.Say(fmt.Sprintf("version %s has expired: a package keeps its newest %d versions", v.Version, distributor.MaxVersions))
 		}
 	}
-
-	onlyStored := slices.DeleteFunc(all, func(v packages.Version) bool { return v.Number != stored.Version })
-	printErr := printVersions(env, c, onlyStored)
-
-	// Uploading archives that the voters lacked is a change, even if the version already existed.
-	changed := !stored.Unchanged || upload.Restored
-	return defverbs.NoteIfUnchanged(env, changed, printErr)
 }
 
 // putWithProgress calls packages.Put, and shows the progress of the upload.
@@ -179,17 +194,20 @@ func show(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	slices.Reverse(all)
 
 	names := operator.Map(all, func(v packages.Version) string { return v.Version })
-	return env.Print(c, cmdenv.Result{Value: map[string]any{"Versions": all}, Names: names, Table: func(w io.Writer) {
-		t := display.NewTable("VERSION", "DEFAULT", "SIZE", "STATUS", "CHANGED", "BY", "PLATFORMS")
-		for _, v := range all {
-			var isDefault string
-			if v.Default {
-				isDefault = "yes"
-			}
-			size := operator.Size(uint64(v.Size))
-			platforms := operator.Map(v.Manifest.Platforms(), distributor.Platform.String)
-			t.Add(v.Version, isDefault, size, v.Status, display.Date(v.Modified), string(v.Operator), display.JoinNonEmpty(" ", platforms...))
+	table := func(w io.Writer) { writeVersionDetails(w, all) }
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Versions": all}, Names: names, Table: table})
+}
+
+func writeVersionDetails(w io.Writer, all []packages.Version) {
+	t := display.NewTable("VERSION", "DEFAULT", "SIZE", "STATUS", "CHANGED", "BY", "PLATFORMS")
+	for _, v := range all {
+		var isDefault string
+		if v.Default {
+			isDefault = "yes"
 		}
-		t.Write(w)
-	}})
+		size := operator.Size(uint64(v.Size))
+		platforms := operator.Map(v.Manifest.Platforms(), distributor.Platform.String)
+		t.Add(v.Version, isDefault, size, v.Status, display.Date(v.Modified), string(v.Operator), display.JoinNonEmpty(" ", platforms...))
+	}
+	t.Write(w)
 }

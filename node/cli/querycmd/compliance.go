@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -15,100 +14,14 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/fleet"
 	"fleet/node/operator/compliance"
-	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/findingspec"
 	"fleet/node/spec/nodeset"
-	"fleet/raftfsm/entry"
 )
 
-var rules = &defverbs.Noun{
-	Type: definition.RuleType, Name: "rule", Example: "old-openssl",
-	Columns: []string{"SEVERITY", "TITLE"},
-	Cells: func(v *fleet.DefinitionView) []string {
-		r, _ := definition.ParseRule(v.Bytes()) // on error, show the fields that parsed
-		return []string{strings.ToLower(r.Severity), r.Title}
-	},
-	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintln(w, "\n"+display.Escape(v.Content)) },
-}
-
-// RuleCommand returns "fleet rule".
-func RuleCommand(env *cmdenv.Env) *cli.Command {
-	put := env.Leaf(&cli.Command{
-		Name: "put", ArgsUsage: "FILE...", Usage: "create or update rules from SQL files",
-		Description: `Runs each rule once, then stores it under the name of its file. The query must return
-the non-compliant hosts in the column "node". Comments set the title and severity:
-
-  -- title: OpenSSL has the fixed version
-  -- severity: high
-  SELECT node FROM application WHERE name = 'openssl' AND version < '3.0.17'
-
-Severities are critical, high, medium, low, informational and unspecified.
-
-Examples:
-  fleet rule put old-openssl.sql
-  fleet rule put - --name old-openssl < question.sql` + cmdenv.RequestExits,
-		Flags: cmdenv.Flags([]cli.Flag{
-			defverbs.Opt.Name.Define("rule `NAME`, instead of the file name (one file only)"),
-		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, cmdenv.MinArgs(1), rulePut)
-
-	return &cli.Command{
-		Name: "rule", Aliases: []string{"rules"}, Category: cmdenv.CategoryNouns, Usage: "manage compliance rules",
-		Subcommands: append([]*cli.Command{put}, defverbs.DefinitionVerbs(env, rules)...),
-	}
-}
-
-func rulePut(env *cmdenv.Env, c *cli.Context) error {
-	var items []client.Change
-	for _, path := range c.Args().Slice() {
-		name := defverbs.Opt.Name.Get(c)
-		switch {
-		case name != "" && c.Args().Len() > 1:
-			return cmdenv.Usagef("--name requires a single file")
-		case name == "" && path == "-":
-			return cmdenv.Usagef("--name is required to read a rule from stdin")
-		case name == "":
-			name = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
-		}
-
-		b, err := env.ReadInput(path, entry.MaxDocument)
-		if err != nil {
-			return err
-		}
-		if err := definitions.Check(rules.Type, name, b, nil); err != nil {
-			return fmt.Errorf("%s: %w", path, err)
-		}
-		items = append(items, definitions.NewVersion(name, b, nil))
-	}
-
-	api, err := env.Connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-
-	// Run all queries first, so that no rule is stored if one of them fails.
-	found := map[string]string{}
-	for _, i := range items {
-		s, err := compliance.Judge(c.Context, api, "", i.Name, i.Content)
-		if err != nil {
-			return fmt.Errorf("%s: %w", i.Name, err)
-		}
-		defverbs.PrintRuleWarnings(env, s)
-		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", display.Count(len(s.NonCompliant), "host"), len(s.Unknown))
-	}
-
-	done, err := definitions.Put(c.Context, api, rules.Type, items, nil)
-	if err != nil {
-		return err
-	}
-	defverbs.WarnOfPinnedPuts(env, c, api, rules.Type, done)
-	return defverbs.PrintPut(env, c, done, func(name string) string { return found[name] })
-}
+// This file implements "fleet compliance", which evaluates the rules on all hosts. It prints a
+// summary, or evidence for auditors, or findings in the AWS Security Finding Format (ASFF).
 
 // ComplianceCommand returns "fleet compliance".
 func ComplianceCommand(env *cmdenv.Env) *cli.Command {
@@ -183,26 +96,13 @@ func showCompliance(env *cmdenv.Env, c *cli.Context, api *client.Client, account
 }
 
 // printCompliance prints each rule's results and returns the exit status.
-func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standing, account findingspec.Account) (err error) {
+func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standing, account findingspec.Account) error {
 	for _, s := range list {
 		defverbs.PrintRuleWarnings(env, s)
 	}
 
 	r := compliance.NewReport(list)
-	switch asCSV := cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV; {
-	case opt.ASFF.Get(c):
-		err = printASFF(env, r, account)
-	case opt.Evidence.Get(c) && asCSV:
-		err = evidenceCSV(env.Out, r.Evidence(cmdenv.Opt.At.Get(c), env.Now()))
-	case opt.Evidence.Get(c):
-		x := r.Evidence(cmdenv.Opt.At.Get(c), env.Now())
-		err = env.Print(c, cmdenv.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { writeEvidenceTable(w, x) }})
-	case asCSV:
-		err = complianceCSV(env.Out, r)
-	default:
-		err = env.Print(c, cmdenv.Result{Value: r, Names: r.Hosts, Table: func(w io.Writer) { writeComplianceTable(w, r) }})
-	}
-	if err != nil {
+	if err := printComplianceReport(env, c, r, account); err != nil {
 		return err
 	}
 
@@ -217,6 +117,29 @@ func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standin
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
+}
+
+// printComplianceReport prints a report in the format that the flags select.
+func printComplianceReport(env *cmdenv.Env, c *cli.Context, r *compliance.Report, account findingspec.Account) error {
+	if opt.ASFF.Get(c) {
+		return printASFF(env, r, account)
+	}
+
+	asCSV := cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV
+	if opt.Evidence.Get(c) {
+		evidence := r.Evidence(cmdenv.Opt.At.Get(c), env.Now())
+		if asCSV {
+			return evidenceCSV(env.Out, evidence)
+		}
+		table := func(w io.Writer) { writeEvidenceTable(w, evidence) }
+		return env.Print(c, cmdenv.Result{Value: evidence, Names: r.Hosts, Table: table})
+	}
+
+	if asCSV {
+		return complianceCSV(env.Out, r)
+	}
+	table := func(w io.Writer) { writeComplianceTable(w, r) }
+	return env.Print(c, cmdenv.Result{Value: r, Names: r.Hosts, Table: table})
 }
 
 // complianceCSV writes a record per rule and host, except for hosts that comply.

@@ -77,11 +77,13 @@ Examples:
 Example:
   fleet backup schedule rm nightly` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, cmdenv.MinArgs(1), cmdenv.RemoveEach(fleet.ParseScheduleName, ops.ScheduleBackup, func(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
-				return fleet.ScheduleBackupRequest{Name: name, Remove: true}
-			})),
+			}, cmdenv.MinArgs(1), cmdenv.RemoveEach(fleet.ParseScheduleName, ops.ScheduleBackup, removeScheduleRequest)),
 		},
 	}
+}
+
+func removeScheduleRequest(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
+	return fleet.ScheduleBackupRequest{Name: name, Remove: true}
 }
 
 // backupSchedules returns all schedules, or only the named ones.
@@ -101,28 +103,33 @@ func backupScheduleLs(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	names := operator.Map(all.Schedules, func(s fleet.BackupScheduleView) string { return string(s.Name) })
-	return env.Print(c, cmdenv.Result{Value: all, Names: names, Table: func(w io.Writer) {
-		head := []string{"NAME", "SCHEDULE", "LAST", "NEXT", "KEEP", "DIRECTORY", "WELL"}
-		showOwner := slices.ContainsFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Owner != "" })
-		if showOwner {
-			head = append(head, "OWNER")
-		}
-
-		t := display.NewTable(head...)
-		for _, s := range all.Schedules {
-			last, healthy := display.LastBackup(s)
-			row := []string{string(s.Name), scheduleText(s), display.Date(last), display.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, healthy}
-			if showOwner {
-				row = append(row, string(s.Owner))
-			}
-			t.Add(row...)
-		}
-		t.Write(w)
-
+	table := func(w io.Writer) {
+		writeBackupSchedules(w, all.Schedules)
 		for _, s := range all.Schedules {
 			warnBackupProblems(env, s)
 		}
-	}})
+	}
+	return env.Print(c, cmdenv.Result{Value: all, Names: names, Table: table})
+}
+
+// writeBackupSchedules writes the table of schedules. OWNER appears only if some schedule has one.
+func writeBackupSchedules(w io.Writer, schedules []fleet.BackupScheduleView) {
+	head := []string{"NAME", "SCHEDULE", "LAST", "NEXT", "KEEP", "DIRECTORY", "WELL"}
+	showOwner := slices.ContainsFunc(schedules, func(s fleet.BackupScheduleView) bool { return s.Owner != "" })
+	if showOwner {
+		head = append(head, "OWNER")
+	}
+
+	t := display.NewTable(head...)
+	for _, s := range schedules {
+		last, healthy := display.LastBackup(s)
+		row := []string{string(s.Name), scheduleText(s), display.Date(last), display.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, healthy}
+		if showOwner {
+			row = append(row, string(s.Owner))
+		}
+		t.Add(row...)
+	}
+	t.Write(w)
 }
 
 func scheduleText(s fleet.BackupScheduleView) string {
@@ -152,40 +159,49 @@ func backupScheduleShow(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	s := found.Schedules[0]
-	return env.Print(c, cmdenv.Result{Value: s, Names: []string{string(s.Name)}, Table: func(w io.Writer) {
-		audit := ""
-		if s.Audit {
-			audit = "included"
-		}
-		keys := ""
-		if s.Keys {
-			keys = "included"
-		}
-		display.WriteProperties(w,
-			"name", string(s.Name),
-			"schedule", scheduleText(s),
-			"next", display.Date(s.Next),
-			"directory", s.Directory,
-			"keep", fmt.Sprintf("%d on each voter", s.Keep),
-			"recipients", strings.Join(s.Recipients, " "),
-			"changed", display.Date(s.Modified),
-			"by", string(s.Operator),
-			"owner", string(s.Owner),
-			"audit", audit,
-			"keys", keys)
+	table := func(w io.Writer) {
+		writeScheduleSettings(w, s)
 		fmt.Fprintln(w)
-
-		t := display.NewTable("VOTER", "LAST", "SIZE", "FILE")
-		for _, v := range s.Voters {
-			bytes := ""
-			if v.Size > 0 {
-				bytes = display.Size(uint64(v.Size))
-			}
-			t.Add(v.Name, display.Date(v.Last), bytes, v.File)
-		}
-		t.Write(w)
+		writeLastBackups(w, s)
 		warnBackupProblems(env, s)
-	}})
+	}
+	return env.Print(c, cmdenv.Result{Value: s, Names: []string{string(s.Name)}, Table: table})
+}
+
+func writeScheduleSettings(w io.Writer, s fleet.BackupScheduleView) {
+	audit := ""
+	if s.Audit {
+		audit = "included"
+	}
+	keys := ""
+	if s.Keys {
+		keys = "included"
+	}
+	display.WriteProperties(w,
+		"name", string(s.Name),
+		"schedule", scheduleText(s),
+		"next", display.Date(s.Next),
+		"directory", s.Directory,
+		"keep", fmt.Sprintf("%d on each voter", s.Keep),
+		"recipients", strings.Join(s.Recipients, " "),
+		"changed", display.Date(s.Modified),
+		"by", string(s.Operator),
+		"owner", string(s.Owner),
+		"audit", audit,
+		"keys", keys)
+}
+
+// writeLastBackups writes each voter's last successful backup.
+func writeLastBackups(w io.Writer, s fleet.BackupScheduleView) {
+	t := display.NewTable("VOTER", "LAST", "SIZE", "FILE")
+	for _, v := range s.Voters {
+		bytes := ""
+		if v.Size > 0 {
+			bytes = display.Size(uint64(v.Size))
+		}
+		t.Add(v.Name, display.Date(v.Last), bytes, v.File)
+	}
+	t.Write(w)
 }
 
 // scheduleSettings reads the flags that describe a backup schedule.
@@ -253,11 +269,14 @@ func backupSchedulePut(env *cmdenv.Env, c *cli.Context) error {
 	if settings == nil {
 		env.Notes([]string{"the backups are still encrypted to " + strings.Join(saved.Recipients, " ")})
 	}
-	return env.Print(c, cmdenv.Result{Value: saved, Names: []string{string(saved.Name)}, Table: func(w io.Writer) {
-		what := env.Wording("the first is being made; how it went", "the first backup has started; check it with")
-		if saved.Unchanged {
-			what = env.Wording("is so already; how it goes", "unchanged; check it with")
-		}
-		fmt.Fprintf(w, "%s  %s: fleet backup schedule show %s\n", saved.Name, what, saved.Name)
-	}})
+
+	// Scripts may match the text of earlier releases, so only a terminal gets the second wording.
+	outcome := env.Wording("the first is being made; how it went", "the first backup has started; check it with")
+	if saved.Unchanged {
+		outcome = env.Wording("is so already; how it goes", "unchanged; check it with")
+	}
+	table := func(w io.Writer) {
+		fmt.Fprintf(w, "%s  %s: fleet backup schedule show %s\n", saved.Name, outcome, saved.Name)
+	}
+	return env.Print(c, cmdenv.Result{Value: saved, Names: []string{string(saved.Name)}, Table: table})
 }

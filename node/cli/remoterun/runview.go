@@ -20,6 +20,9 @@ import (
 	"fleet/node/spec/window"
 )
 
+// This file prints a run: one execution of a runbook, maintenance window, rollout or association.
+// A run consists of steps. A step can send a command to hosts, or start runbooks as child runs.
+
 func tookText(started, ended fleet.Instant) string {
 	if started == 0 || ended == 0 {
 		return ""
@@ -56,36 +59,41 @@ func valuePairs(run *fleet.RunView, label, qualifier string, values map[string][
 
 // PrintRunbookRun prints a run of a runbook, with its steps, outputs, child runs and approvals.
 func PrintRunbookRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
-	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
-		details := r.Run
-		if details == nil {
-			details = new(fleet.RunView)
-		}
+	table := func(w io.Writer) { writeRunbookRun(env, c, api, w, r) }
+	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: table})
+}
 
-		hostName := HostNamer(c, api)
-		pairs := []string{
-			"run", r.ExecutionId,
-			"runbook", fmt.Sprintf("%s version %d", r.Name, r.Version),
-			"target", hostName(details.Target),
-			"started by", runbooks.Starter(r),
-			"runs as", string(r.Owner),
-			"role", r.Role,
-			"stopped by", string(r.StoppedBy),
-			"time", display.Date(r.Due),
-			"took", tookText(r.Started, r.Ended),
-			"status", string(r.Status),
-			"reason", cmdenv.FirstOf(runbooks.Stopping(r), r.Reason, roleWaitText(r)),
-			"person", string(r.Person),
-		}
-		pairs = append(pairs, valuePairs(details, "parameter ", "", details.Parameters)...)
-		pairs = append(pairs, valuePairs(details, "variable ", "variable:", details.Variables)...)
-		pairs = append(pairs, valuePairs(details, "output ", "", details.Outputs)...)
-		display.WriteProperties(w, pairs...)
+func writeRunbookRun(env *cmdenv.Env, c *cli.Context, api *client.Client, w io.Writer, r *fleet.ExecutionView) {
+	details := r.Run
+	if details == nil {
+		details = new(fleet.RunView)
+	}
 
-		display.WriteTables(w, stepsTable(r), stepOutputsTable(r, details), childRuns(env, c, api, r), answersTable(r.Approval))
-		noteOutput(env, r)
-		env.Notes(nextActions(r))
-	}})
+	hostName := HostNamer(c, api)
+	pairs := []string{
+		"run", r.ExecutionId,
+		"runbook", fmt.Sprintf("%s version %d", r.Name, r.Version),
+		"target", hostName(details.Target),
+		"started by", runbooks.Starter(r),
+		"runs as", string(r.Owner),
+		"role", r.Role,
+		"stopped by", string(r.StoppedBy),
+		"time", display.Date(r.Due),
+		"took", tookText(r.Started, r.Ended),
+		"status", string(r.Status),
+		"reason", cmdenv.FirstOf(runbooks.Stopping(r), r.Reason, roleWaitText(r)),
+		"person", string(r.Person),
+	}
+
+	const unqualified = ""
+	pairs = append(pairs, valuePairs(details, "parameter ", unqualified, details.Parameters)...)
+	pairs = append(pairs, valuePairs(details, "variable ", "variable:", details.Variables)...)
+	pairs = append(pairs, valuePairs(details, "output ", unqualified, details.Outputs)...)
+	display.WriteProperties(w, pairs...)
+
+	display.WriteTables(w, stepsTable(r), stepOutputsTable(r, details), childRuns(env, c, api, r), answersTable(r.Approval))
+	noteOutput(env, r)
+	env.Notes(nextActions(r))
 }
 
 func stepsTable(r *fleet.ExecutionView) *display.Table {
@@ -129,6 +137,7 @@ func childRuns(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.Exe
 
 	all, err := runbooks.Children(c.Context, api, r.ExecutionId)
 	if err != nil {
+		// The parent run is still worth printing.
 		env.Notes([]string{"cannot list the child runs: " + err.Error()})
 	}
 
@@ -196,42 +205,50 @@ func PrintRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.Exec
 		return PrintRunbookRun(env, c, api, r)
 	}
 
-	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+	table := func(w io.Writer) {
 		zoneOf := RunZones(c, api, r.Name)
-		zone := zoneOf(r)
-		kind, source := sourceProperty(r)
-		trigger := "the schedule"
-		if r.Type == fleet.AssociationType {
-			trigger = "a change"
-		}
-
-		display.WriteProperties(w,
-			"run", r.ExecutionId,
-			kind, source,
-			"owner", string(r.Owner),
-			"started by", cmdenv.FirstOf(string(r.StartedBy), trigger),
-			"stopped by", string(r.StoppedBy),
-			"time", RunTime(r.Due, zone),
-			"cutoff", RunTime(r.StartBy, zone),
-			"took", tookText(r.Started, r.Ended),
-			"role", r.Role,
-			"status", string(r.Status),
-			"reason", cmdenv.FirstOf(r.Reason, roleWaitText(r)),
-			"hosts", windows.HostSummary(r),
-			"person", string(r.Person),
-		)
-
-		t := display.NewTable("STEP", "STATUS", "COMMAND", "RESULT")
-		for i := range r.Steps {
-			s := &r.Steps[i]
-			t.Add(windows.StepName(s), string(s.Status), string(s.CommandId), windows.StepSummary(s))
-		}
-		display.WriteTables(w, t, childRuns(env, c, api, r), answersTable(r.Approval))
+		writeRunProperties(w, r, zoneOf(r))
+		display.WriteTables(w, taskStepsTable(r), childRuns(env, c, api, r), answersTable(r.Approval))
 		noteOutput(env, r)
-	}})
+	}
+	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: table})
 }
 
-// noteOutput says how to see the output of the first step that failed, or else of the last.
+func writeRunProperties(w io.Writer, r *fleet.ExecutionView, zone *time.Location) {
+	kind, source := sourceProperty(r)
+	trigger := "the schedule"
+	if r.Type == fleet.AssociationType {
+		trigger = "a change"
+	}
+
+	display.WriteProperties(w,
+		"run", r.ExecutionId,
+		kind, source,
+		"owner", string(r.Owner),
+		"started by", cmdenv.FirstOf(string(r.StartedBy), trigger),
+		"stopped by", string(r.StoppedBy),
+		"time", RunTime(r.Due, zone),
+		"cutoff", RunTime(r.StartBy, zone),
+		"took", tookText(r.Started, r.Ended),
+		"role", r.Role,
+		"status", string(r.Status),
+		"reason", cmdenv.FirstOf(r.Reason, roleWaitText(r)),
+		"hosts", windows.HostSummary(r),
+		"person", string(r.Person),
+	)
+}
+
+// taskStepsTable lists the steps of a window, rollout or association.
+func taskStepsTable(r *fleet.ExecutionView) *display.Table {
+	t := display.NewTable("STEP", "STATUS", "COMMAND", "RESULT")
+	for i := range r.Steps {
+		s := &r.Steps[i]
+		t.Add(windows.StepName(s), string(s.Status), string(s.CommandId), windows.StepSummary(s))
+	}
+	return t
+}
+
+// noteOutput prints how to see the output of the first command that failed, or else of the last.
 func noteOutput(env *cmdenv.Env, r *fleet.ExecutionView) {
 	var example *fleet.StepView
 	for i := range r.Steps {

@@ -103,13 +103,12 @@ func readRunRequest(env *cmdenv.Env, c *cli.Context) (req runbooks.Request, host
 		return req, nil, err
 	}
 
-	switch values := operator.SplitCommas(opt.Values.Get(c)); {
-	case opt.Values.IsSet(c) && cmdenv.SelectsHosts(c):
-		return req, nil, cmdenv.Usagef("--values cannot be used with flags that select hosts")
-	case opt.Values.IsSet(c) && len(values) == 0:
-		return req, nil, cmdenv.Usagef("--values is empty")
+	switch {
 	case opt.Values.IsSet(c):
-		req.Input.Targets = []fleet.RunbookTarget{{Key: "ParameterValues", Values: withoutRepeats(env, values)}}
+		req.Input.Targets, err = readValueTargets(env, c)
+		if err != nil {
+			return req, nil, err
+		}
 	case defverbs.Opt.Each.IsSet(c):
 		selector, err := cmdenv.ReadSelection(c)
 		if err != nil {
@@ -118,6 +117,18 @@ func readRunRequest(env *cmdenv.Env, c *cli.Context) (req runbooks.Request, host
 		hosts = &selector
 	}
 	return req, hosts, remoterun.CheckRateControl(c)
+}
+
+// readValueTargets converts --values to SSM's target that starts one child run for each value.
+func readValueTargets(env *cmdenv.Env, c *cli.Context) ([]fleet.RunbookTarget, error) {
+	if cmdenv.SelectsHosts(c) {
+		return nil, cmdenv.Usagef("--values cannot be used with flags that select hosts")
+	}
+	values := operator.SplitCommas(opt.Values.Get(c))
+	if len(values) == 0 {
+		return nil, cmdenv.Usagef("--values is empty")
+	}
+	return []fleet.RunbookTarget{{Key: "ParameterValues", Values: withoutRepeats(env, values)}}, nil
 }
 
 // withoutRepeats removes duplicates, and prints one note for each value that has any.
@@ -142,32 +153,39 @@ func runbookRun(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
-		if hosts != nil {
-			hostTargets, notes, err := runbooks.HostTargets(c.Context, api, *hosts)
-			env.Notes(notes) // they also apply if no host matches, which is an error
-			if err != nil {
-				return err
-			}
-			req.Input.Targets = hostTargets
-		}
-		env.Notes(platforms.OfFleet(c.Context, api))
-		env.Notes(runbooks.ValueNotes(c.Context, api, req.Runbook, req.Input.Parameters))
-		warnIfOutlived(env, c, api, req.Runbook)
+		return startRunbook(env, c, api, req, hosts)
+	})
+}
 
-		id, err := runbooks.Start(c.Context, api, req)
+// startRunbook starts a run, and follows it unless --detach is set. If hosts is not nil, each
+// selected host gets a child run.
+func startRunbook(env *cmdenv.Env, c *cli.Context, api *client.Client, req runbooks.Request, hosts *targets.Selector) error {
+	if hosts != nil {
+		hostTargets, notes, err := runbooks.HostTargets(c.Context, api, *hosts)
+		env.Notes(notes) // they also apply if no host matches, which is an error
 		if err != nil {
-			if hosts != nil {
-				explainRejectedHostID(env, req.Input, err)
-			}
 			return err
 		}
+		req.Input.Targets = hostTargets
+	}
 
-		if remoterun.Opt.Detach.Get(c) {
-			return remoterun.PrintStarted(env, c, id)
+	env.Notes(platforms.OfFleet(c.Context, api))
+	env.Notes(runbooks.ValueNotes(c.Context, api, req.Runbook, req.Input.Parameters))
+	warnIfOutlived(env, c, api, req.Runbook)
+
+	id, err := runbooks.Start(c.Context, api, req)
+	if err != nil {
+		if hosts != nil {
+			explainRejectedHostID(env, req.Input, err)
 		}
-		fmt.Fprintf(env.Err, "started run %.8s\n", display.EscapeCell(id))
-		return remoterun.FollowRunbook(env, c, api, id)
-	})
+		return err
+	}
+
+	if remoterun.Opt.Detach.Get(c) {
+		return remoterun.PrintStarted(env, c, id)
+	}
+	fmt.Fprintf(env.Err, "started run %.8s\n", display.EscapeCell(id))
+	return remoterun.FollowRunbook(env, c, api, id)
 }
 
 // explainRejectedHostID prints a note if a run did not start because the parameter of --each
@@ -215,15 +233,18 @@ func runbookHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
-		t := display.NewTable("RUN", "RUNBOOK", "TIME", "STARTED BY", "STATUS", "RESULT", "PERSON")
-		for i := range runs {
-			r := &runs[i]
-			t.Add(display.ShortRunID(r), fmt.Sprintf("%s:%d", r.Name, r.Version), display.Date(r.Due), runbooks.Starter(r),
-				string(r.Status), runbooks.Summary(r), display.PersonCell(r.Person, r.StartedBy))
-		}
-		t.DropEmpty(1).Write(w) // the last column, PERSON, is shown only if a run has one
-	}})
+	table := func(w io.Writer) { writeRunHistory(w, runs) }
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: table})
+}
+
+func writeRunHistory(w io.Writer, runs []fleet.ExecutionView) {
+	t := display.NewTable("RUN", "RUNBOOK", "TIME", "STARTED BY", "STATUS", "RESULT", "PERSON")
+	for i := range runs {
+		r := &runs[i]
+		t.Add(display.ShortRunID(r), fmt.Sprintf("%s:%d", r.Name, r.Version), display.Date(r.Due), runbooks.Starter(r),
+			string(r.Status), runbooks.Summary(r), display.PersonCell(r.Person, r.StartedBy))
+	}
+	t.DropEmpty(1).Write(w) // the last column, PERSON, is shown only if a run has one
 }
 
 // stopCurrentRun stops the run that the argument names, and returns it. It returns nil if there is none.

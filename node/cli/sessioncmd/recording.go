@@ -20,6 +20,10 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
+// A recording policy selects the hosts that record their sessions, and lists the public keys of the
+// auditors, who can decrypt the recordings. Each host reports which policies it applies, so a
+// policy is stored before it is confirmed to be in effect.
+
 // recordingWait is how long put waits for hosts to confirm a policy.
 const recordingWait = 5 * time.Second
 
@@ -101,7 +105,8 @@ func recordingPut(env *cmdenv.Env, c *cli.Context) (err error) {
 	}
 
 	keyFile := opt.NewKey.Get(c)
-	if p.All == cmdenv.Opt.Label.IsSet(c) {
+	hasLabels := cmdenv.Opt.Label.IsSet(c)
+	if (p.All && hasLabels) || (!p.All && !hasLabels) {
 		return cmdenv.Usagef("specify either --all or --label KEY=VALUE")
 	}
 	if keyFile == "" && len(p.Auditors) == 0 {
@@ -114,21 +119,28 @@ func recordingPut(env *cmdenv.Env, c *cli.Context) (err error) {
 		if err != nil {
 			return err
 		}
-
-		hosts, statusErr := sessions.AwaitRecording(c.Context, api, done.Name, recordingWait)
-		result := struct {
-			definitions.PutResult
-			Hosts []sessions.HostRecording `json:"Hosts"` // null if unknown
-		}{done, hosts}
-
-		return env.Print(c, cmdenv.Result{Value: result, Names: []string{done.Name}, Table: func(w io.Writer) {
-			unchanged := ""
-			if done.Unchanged {
-				unchanged = ", unchanged"
-			}
-			fmt.Fprintf(w, "%s version %d%s\n%s\n", done.Name, done.Version, unchanged, display.EscapeCell(recordingSummary(hosts, statusErr)))
-		}})
+		return awaitAndPrintPolicy(env, c, api, done)
 	})
+}
+
+// awaitAndPrintPolicy waits for hosts to confirm a policy, and prints its version and their status.
+// The policy is already stored, so a failure to read the status does not fail the command.
+func awaitAndPrintPolicy(env *cmdenv.Env, c *cli.Context, api *client.Client, done definitions.PutResult) error {
+	hosts, statusErr := sessions.AwaitRecording(c.Context, api, done.Name, recordingWait)
+	result := struct {
+		definitions.PutResult
+		Hosts []sessions.HostRecording `json:"Hosts"` // null if unknown
+	}{done, hosts}
+
+	table := func(w io.Writer) {
+		unchanged := ""
+		if done.Unchanged {
+			unchanged = ", unchanged"
+		}
+		summary := display.EscapeCell(recordingSummary(hosts, statusErr))
+		fmt.Fprintf(w, "%s version %d%s\n%s\n", done.Name, done.Version, unchanged, summary)
+	}
+	return env.Print(c, cmdenv.Result{Value: result, Names: []string{done.Name}, Table: table})
 }
 
 // auditorKeyMaker returns the function that creates an auditor's key in path and returns its
@@ -165,23 +177,29 @@ func recordingSummary(hosts []sessions.HostRecording, statusErr error) string {
 
 	var parts []string
 	for _, status := range sessions.RecordingStatuses {
-		count := len(names[status])
-		if count == 0 {
-			continue
+		if len(names[status]) > 0 {
+			parts = append(parts, recordingCountText(status, names[status]))
 		}
-
-		part := fmt.Sprintf("%d %s", count, status)
-		if count > 1 {
-			part = strings.Replace(part, "needs", "need", 1)
-		}
-		if status != sessions.RecordingOn && status != sessions.RecordingOff {
-			part += " (" + display.CutWidth(nodeset.Fold(names[status]), 60) + ")"
-		}
-		parts = append(parts, part)
 	}
 	return display.Count(len(hosts), "host") + ": " + strings.Join(parts, ", ")
 }
 
+// recordingCountText describes the hosts with one status, as in "5 recording" or "1 pending (web1)".
+func recordingCountText(status string, names []string) string {
+	const hostListWidth = 60
+
+	text := fmt.Sprintf("%d %s", len(names), status)
+	if len(names) > 1 {
+		text = strings.Replace(text, "needs", "need", 1) // "2 need an upgrade"
+	}
+	needsAttention := status != sessions.RecordingOn && status != sessions.RecordingOff
+	if needsAttention {
+		text += " (" + display.CutWidth(nodeset.Fold(names), hostListWidth) + ")"
+	}
+	return text
+}
+
+// recordedHosts describes the hosts that a policy selects, as in "env=prod,test role!=db" or "all".
 func recordedHosts(p *fleet.RecordingPolicy) string {
 	var words []string
 	for _, f := range p.Labels {
@@ -240,7 +258,8 @@ func recordingShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 }
 
 func recordingStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	hosts, err := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{Nodes: c.Args().Slice()}, "")
+	const anyPolicy = ""
+	hosts, err := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{Nodes: c.Args().Slice()}, anyPolicy)
 	if err != nil {
 		return err
 	}
@@ -249,18 +268,24 @@ func recordingStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error 
 	return env.Print(c, cmdenv.Result{Value: map[string]any{"Hosts": hosts}, Names: names, Table: func(w io.Writer) {
 		t := display.NewTable("HOST", "STATUS", "SOURCE", "SYSLOG", "REASON")
 		for _, h := range hosts {
-			var sources []string
-			if h.HostAuditors {
-				sources = []string{"(host)"}
-			}
-			source := strings.Join(append(sources, h.Policies...), ",")
-			syslog := onOrOff(h.Syslog)
-			if h.Status == sessions.RecordingUnknown || h.Status == sessions.RecordingNeedsUpgrade {
-				source, syslog = "", ""
-			}
+			source, syslog := recordingSettingCells(h)
 			t.Add(h.Name, h.Status, source, syslog, h.Reason)
 		}
 		t.Write(w)
 		env.Say(display.EscapeCell(recordingSummary(hosts, nil)))
 	}})
+}
+
+// recordingSettingCells returns a host's SOURCE and SYSLOG, which are empty if they are not known.
+func recordingSettingCells(h sessions.HostRecording) (source, syslog string) {
+	if h.Status == sessions.RecordingUnknown || h.Status == sessions.RecordingNeedsUpgrade {
+		return "", ""
+	}
+
+	var sources []string
+	if h.HostAuditors {
+		sources = []string{"(host)"}
+	}
+	sources = append(sources, h.Policies...)
+	return strings.Join(sources, ","), onOrOff(h.Syslog)
 }

@@ -18,7 +18,6 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/freezes"
-	"fleet/node/spec/icalendar"
 	"fleet/node/spec/schedule"
 	"fleet/node/spec/window"
 )
@@ -86,17 +85,26 @@ Examples:
 	}
 }
 
-// freezeFromFlags returns the freeze that the flags describe, and notes about it.
-func freezeFromFlags(env *cmdenv.Env, c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
-	switch imported := opt.Calendar.IsSet(c); {
+// checkFreezeFlags requires the periods to come from either a calendar or --from and --until.
+func checkFreezeFlags(c *cli.Context) error {
+	imported := opt.Calendar.IsSet(c)
+	switch {
 	case imported && (opt.From.IsSet(c) || cmdenv.Opt.Until.IsSet(c)):
-		return nil, nil, cmdenv.Usagef("--calendar cannot be used with --from or --until").
+		return cmdenv.Usagef("--calendar cannot be used with --from or --until").
 			WithHint("to limit recurring events, use --horizon")
 	case !imported && opt.Horizon.IsSet(c):
-		return nil, nil, cmdenv.Usagef("--horizon requires --calendar")
+		return cmdenv.Usagef("--horizon requires --calendar")
 	case !imported && !cmdenv.Opt.Until.IsSet(c):
-		return nil, nil, cmdenv.Usagef("specify the period with --until, or use --calendar").
+		return cmdenv.Usagef("specify the period with --until, or use --calendar").
 			WithHint("for example: --from 2027-12-20 --until 2028-01-03")
+	}
+	return nil
+}
+
+// freezeFromFlags returns the freeze that the flags describe, and notes about it.
+func freezeFromFlags(env *cmdenv.Env, c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
+	if err := checkFreezeFlags(c); err != nil {
+		return nil, nil, err
 	}
 	zone, err := schedule.Zone(strings.TrimSpace(opt.Timezone.Get(c)))
 	if err != nil {
@@ -153,64 +161,20 @@ func explainFreezeError(c *cli.Context, err error) error {
 	return err
 }
 
-// importCalendar sets the periods of f from the --calendar file. It returns notes for the user,
-// such as which events were left out.
-func importCalendar(env *cmdenv.Env, c *cli.Context, f *fleet.Freeze, zone *time.Location) (notes []string, _ error) {
-	now := env.Now().In(zone)
-	horizon := cmdenv.FirstOf(opt.Horizon.Get(c), fmt.Sprintf("%d-12-31", now.Year()+2))
-	span, err := window.ParsePeriod("1970-01-01", horizon, zone) // only its end matters
-	if err != nil {
-		return nil, window.InField("Horizon", errors.Unwrap(err))
-	}
-	if !span.Until.After(now) {
-		return nil, cmdenv.Usagef("--horizon: %s is in the past", horizon)
+// periodNotes points out likely mistakes: a freeze that is already over, or one in UTC although
+// the user is in another time zone.
+func periodNotes(c *cli.Context, f *fleet.Freeze, now time.Time) []string {
+	remaining := freezes.Remaining(f, now)
+	if len(remaining) == 0 {
+		return []string{"the freeze has no effect, because it has no current or future period"}
 	}
 
-	path := opt.Calendar.Get(c)
-	if strings.Contains(path, "://") {
-		return nil, cmdenv.Usagef("--calendar takes a file, not a URL").
-			WithHint("curl -fsS URL | fleet freeze put %s --calendar -", c.Args().First())
+	_, localOffset := now.Zone()
+	mayExpectLocalTime := localOffset != 0 && !opt.Timezone.IsSet(c)
+	if mayExpectLocalTime && strings.HasSuffix(periodTime(remaining[0].From), "UTC") {
+		return []string{"times are in UTC; for local time, use --timezone"}
 	}
-	b, err := env.ReadBytes(path, icalendar.MaxFile)
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
-	}
-
-	options := icalendar.Options{Now: now, Horizon: span.Until}
-	if opt.Timezone.Get(c) != "" {
-		options.Zone = zone
-	}
-	calendar, err := icalendar.Read(b, options)
-	if err != nil {
-		if path == "-" {
-			path = "stdin"
-		}
-		return nil, fleet.Errorf(fleet.KindOf(err), "%s: %w", path, err)
-	}
-
-	var omitted []string
-	count := func(n int, noun string) {
-		if n > 0 {
-			omitted = append(omitted, display.Count(n, noun))
-		}
-	}
-	count(calendar.Past, "past event")
-	count(calendar.Cancelled, "cancelled event")
-	count(calendar.Superseded, "superseded event")
-	count(calendar.Others, "non-event item")
-
-	if len(omitted) > 0 {
-		notes = append(notes, "not imported: "+strings.Join(omitted, ", "))
-	}
-	for _, why := range calendar.Skipped {
-		notes = append(notes, "skipped "+why)
-	}
-	if calendar.Continues {
-		notes = append(notes, fmt.Sprintf("recurring events are imported up to %s; run this command again before then", horizon))
-	}
-
-	f.Periods = calendar.Periods
-	return append(notes, freezes.Fit(f, span.Until)...), nil
+	return nil
 }
 
 func freezePut(env *cmdenv.Env, c *cli.Context) error {
@@ -220,13 +184,7 @@ func freezePut(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	now := env.Now()
-	_, localOffset := now.Zone()
-	mayExpectLocalTime := localOffset != 0 && !opt.Timezone.IsSet(c)
-	if remaining := freezes.Remaining(f, now); len(remaining) == 0 {
-		notes = append(notes, "the freeze has no effect, because it has no current or future period")
-	} else if mayExpectLocalTime && strings.HasSuffix(periodTime(remaining[0].From), "UTC") {
-		notes = append(notes, "times are in UTC; for local time, use --timezone")
-	}
+	notes = append(notes, periodNotes(c, f, now)...)
 
 	return env.WithClient(c, func(api *client.Client) error {
 		done, err := freezes.Put(c.Context, api, c.Args().First(), f, now)
