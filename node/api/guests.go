@@ -1,6 +1,8 @@
 package api
 
-// This file serves the login requests of unauthenticated clients. See client.Guest.
+// This file serves guests: clients that have no credential yet, because they are logging in through
+// single sign-on. See client.Guest. A guest does not use HTTP. The voter sends a welcome and the signed
+// list of voters, and then answers one call, which lists the identity providers or finishes a login.
 
 import (
 	"context"
@@ -35,7 +37,8 @@ var guestRate = quota.Rate{PerSecond: 10, Burst: 50} // per source address
 
 // serveGuest answers the one call of a connection that sent client.GuestPreamble.
 func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
-	store, err := s.cfg.Control.Read(ctx, true)
+	const allowStale = true
+	store, err := s.cfg.Control.Read(ctx, allowStale)
 	if err != nil {
 		return err
 	}
@@ -56,15 +59,7 @@ func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 	if err != nil {
 		return err
 	}
-	var reply client.GuestReply
-	reply.Body, reply.Signatures, err = s.answerGuest(ctx, conn, body)
-	if err != nil {
-		e := respond.Public(err)
-		reply = client.GuestReply{Kind: e.Kind, Message: e.Message, Hint: e.Hint}
-		if fleet.KindOf(err) == fleet.Other && ctx.Err() == nil {
-			s.cfg.Logger.Error("login failed", "addr", conn.RemoteAddr(), "err", err)
-		}
-	}
+	reply := s.guestReply(ctx, conn, body)
 
 	// The identity provider may have taken longer than the preamble's deadline.
 	if err := conn.SetDeadline(time.Now().Add(preambleTimeout)); err != nil {
@@ -73,6 +68,21 @@ func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 	return wire.WriteFrame(conn, wire.MustMarshal(reply))
 }
 
+// guestReply returns the result of a call, or the public part of its error. Internal errors are
+// logged, because their text is not sent to the client.
+func (s *Server) guestReply(ctx context.Context, conn *authConn, body []byte) client.GuestReply {
+	answer, signatures, err := s.answerGuest(ctx, conn, body)
+	if err != nil {
+		if fleet.KindOf(err) == fleet.Other && ctx.Err() == nil {
+			s.cfg.Logger.Error("login failed", "addr", conn.RemoteAddr(), "err", err)
+		}
+		public := respond.Public(err)
+		return client.GuestReply{Kind: public.Kind, Message: public.Message, Hint: public.Hint}
+	}
+	return client.GuestReply{Body: answer, Signatures: signatures}
+}
+
+// answerGuest runs a call within the limits for guests. Only the list of providers comes with signatures.
 func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) ([]byte, []identity.KeySignature, error) {
 	call, err := apicall.Decode[client.GuestCall](body)
 	if err != nil {
@@ -81,8 +91,8 @@ func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) (
 	}
 
 	source := transport.SourceOf(conn.RemoteAddr())
-	tooFast := s.guestRates.Take(source, time.Now()) > 0
-	if tooFast || !s.guests.Acquire(source) {
+	retryAfter := s.guestRates.Take(source, time.Now())
+	if retryAfter > 0 || !s.guests.Acquire(source) {
 		return nil, nil, fleet.Errorf(fleet.Unavailable, "too many logins at once").WithHint("try again in a moment")
 	}
 	defer s.guests.Release(source)

@@ -208,20 +208,11 @@ func Open(cfg Config, fresh bool) (*Voter, error) {
 
 // Start starts the services. They stop with the host, or at Abandon.
 func (v *Voter) Start() {
-	v.run("quorum", func(ctx context.Context) error {
-		<-ctx.Done()
-		closing, cancel := context.WithTimeout(context.Background(), v.cfg.StopTimeout)
-		defer cancel()
-		end := v.Member.Raft.Close
-		if v.abandon.Load() {
-			end = v.Member.Raft.Abandon
-		}
-		return errors.Join(end(closing), v.Member.RPC.Close(), v.histories.Close())
-	})
-
+	v.run("quorum", v.closeWhenDone)
 	v.run("leader", func(ctx context.Context) error { return v.Member.Raft.Lead(ctx, v.lead) })
 	v.run("cancels", func(ctx context.Context) error {
-		return v.Delivery.Dispatcher.DeliverCancels(ctx, func() bool { return v.Member.Raft.Leader() == v.ID() })
+		isLeader := func() bool { return v.Member.Raft.Leader() == v.ID() }
+		return v.Delivery.Dispatcher.DeliverCancels(ctx, isLeader)
 	})
 	v.run("trust", v.trust.FollowTrust)
 
@@ -235,6 +226,21 @@ func (v *Voter) Start() {
 	v.run("removals", v.trust.FollowRemovals)
 	v.run("parts", func(ctx context.Context) error { return part.Run(ctx, v.Parts) })
 	v.run("api", func(ctx context.Context) error { return v.API.Serve(ctx, v.cfg.Transport.Listener(transport.API)) })
+}
+
+// closeWhenDone waits until ctx is done, and then closes Raft, the RPC client and the command archive.
+func (v *Voter) closeWhenDone(ctx context.Context) error {
+	<-ctx.Done()
+	closing, cancel := context.WithTimeout(context.Background(), v.cfg.StopTimeout)
+	defer cancel()
+
+	var raftErr error
+	if v.abandon.Load() {
+		raftErr = v.Member.Raft.Abandon(closing)
+	} else {
+		raftErr = v.Member.Raft.Close(closing)
+	}
+	return errors.Join(raftErr, v.Member.RPC.Close(), v.histories.Close())
 }
 
 // Abandon stops the services without a handover, because this host has left the quorum, and waits for them.
@@ -285,8 +291,9 @@ func (v *Voter) ensureFleetExists(ctx context.Context) error {
 			return fleet.Errorf(fleet.Corrupt,
 				"this host is the leader, but its Raft log contains no fleet and there is no genesis file to create one")
 		}
-		a, err := v.Control.Propose(ctx, &entry.Genesis{Payload: v.genesis})
-		if err = errors.Join(err, a.Err); err != nil {
+		// The proposal can fail to commit, or the state machine can reject the committed entry.
+		applied, proposeErr := v.Control.Propose(ctx, &entry.Genesis{Payload: v.genesis})
+		if err := errors.Join(proposeErr, applied.Err); err != nil {
 			return fmt.Errorf("create the fleet: %w", err)
 		}
 		v.cfg.Logger.Info("fleet created", "fleet", v.cfg.Self.Info().Name)

@@ -12,6 +12,10 @@ import (
 	"fleet/node/protocol/auditformat"
 )
 
+// This file selects the lines of the audit trail that match a search. Each line is a JSON record,
+// which must meet every condition of the search. To avoid decoding every line, most conditions also
+// supply needles: substrings of which a matching line must contain at least one.
+
 // maxFilterValues bounds the work for each line.
 const maxFilterValues = 1000
 
@@ -43,9 +47,9 @@ func newFilter(req *fleet.ListAuditRequest, hostIDs func(name string) []fleet.No
 
 	f := new(filter)
 	f.requireAnyOf(req.Operators, matchesOperator)
-	f.requireAnyOf(req.Actions, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(r.Action, v) })
-	f.requireAnyOf(req.Kinds, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(string(r.Kind), v) })
-	f.requireAnyOf(req.Outcomes, func(r *fleet.AuditRecord, v string) bool { return strings.EqualFold(r.Outcome, v) })
+	f.requireAnyOf(req.Actions, matchesAction)
+	f.requireAnyOf(req.Kinds, matchesKind)
+	f.requireAnyOf(req.Outcomes, matchesOutcome)
 	f.requireAnyOf(req.Targets, matchesTarget)
 	f.requireAnyOf(hosts, matchesHost)
 	f.requireAccount(req.Accounts)
@@ -53,17 +57,33 @@ func newFilter(req *fleet.ListAuditRequest, hostIDs func(name string) []fleet.No
 		f.requireAnyOf([]string{strings.ToLower(req.Text)}, hasText)
 	}
 	if req.Brief {
-		f.tests = append(f.tests, func(r *fleet.AuditRecord) bool {
-			return r.Kind != fleet.AuditEvent || r.Action == fleet.ActionEndCommand || r.Action == fleet.ActionExecution
-		})
+		f.tests = append(f.tests, inBriefListing)
 	}
-	return f, f.addAddresses(req.Addresses)
+	return f, f.requireAddress(req.Addresses)
+}
+
+// inBriefListing omits events, except for those about executions and the ends of commands.
+func inBriefListing(r *fleet.AuditRecord) bool {
+	return r.Kind != fleet.AuditEvent || r.Action == fleet.ActionEndCommand || r.Action == fleet.ActionExecution
+}
+
+func matchesAction(r *fleet.AuditRecord, action string) bool {
+	return strings.EqualFold(r.Action, action)
+}
+
+func matchesKind(r *fleet.AuditRecord, kind string) bool {
+	return strings.EqualFold(string(r.Kind), kind)
+}
+
+func matchesOutcome(r *fleet.AuditRecord, outcome string) bool {
+	return strings.EqualFold(r.Outcome, outcome)
 }
 
 func matchesOperator(r *fleet.AuditRecord, typed string) bool {
 	names := []string{string(r.Operator), string(r.Parent), r.Detail[fleet.DetailPerson], r.Detail[fleet.DetailLease]}
 
-	// A login also has the person's name at their provider. A refused one has no other.
+	// A login records the person's name at their identity provider. For a refused login, that is
+	// the only name in the record.
 	if user := r.Detail["User"]; r.Action == fleet.ActionLogin && user != "" {
 		names = append(names, user+"@"+r.Detail["Provider"])
 	}
@@ -122,7 +142,8 @@ func (f *filter) requireAccount(accounts []string) {
 }
 
 func matchesAccount(r *fleet.AuditRecord, accounts []string) bool {
-	// Voters do not know which groups, such as sudo, lead to root on a host. So any of them may.
+	// Voters do not know which groups, such as sudo, grant root on a host. A search for root
+	// therefore includes every record of an account with groups.
 	mayBecomeRoot := r.Detail["Groups"] != "" && r.Detail["Account"] != ""
 
 	for _, account := range accounts {
@@ -150,8 +171,8 @@ func needleOf(value string) (needle []byte) {
 	return needle
 }
 
-// addAddresses adds the condition that a line's address is in one of the ranges in texts.
-func (f *filter) addAddresses(texts []string) (err error) {
+// requireAddress adds the condition that a line's address is in one of the ranges in texts.
+func (f *filter) requireAddress(texts []string) (err error) {
 	ranges := make([]netip.Prefix, len(texts))
 	for i, text := range texts {
 		ranges[i], err = auditformat.ParseAddress(text)

@@ -15,6 +15,10 @@ import (
 	"fleet/node/transport"
 )
 
+// A host that was off for a long time may have an expired certificate, and outdated addresses for
+// the voters. To rejoin, it signs a request with the key that it enrolled with. If the host is still
+// a member, a voter returns a new certificate and trust.json, the signed list of voters.
+
 // Rejoiner asks the quorum whether a previously enrolled host is still a member. It needs no
 // certificate, because that may have expired while the host was off, and a removed host's
 // certificate is rejected everywhere.
@@ -124,7 +128,7 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 	}
 
 	r := &Rejoined{JoinResult: JoinResult{Fleet: info.Fleet, Name: info.Name, Node: info.Node, NodeName: info.NodeName}}
-	r.visit(ctx, &o, dir, info)
+	r.Answered, r.Silent = o.visitAddresses(ctx, dir, info)
 	if len(r.Answered) > 0 {
 		peers = r.mergePeers(peers)
 		if err := dir.SavePeers(peers); err != nil {
@@ -178,32 +182,37 @@ func (r *Rejoined) addressesToAsk(given []string) []string {
 	return addrs
 }
 
-// visit contacts the given addresses, and sorts them into r.Answered and r.Silent, in the given order.
-func (r *Rejoined) visit(ctx context.Context, o *RejoinOptions, dir *Dir, info *Fleet) {
+// visitAddresses contacts all of o.Addresses at once. It returns the other hosts that responded and
+// the addresses that did not, both in the given order.
+func (o *RejoinOptions) visitAddresses(ctx context.Context, dir *Dir, info *Fleet) (answered []Peer, silent []string) {
 	record, _ := os.ReadFile(dir.File("keys/node.record")) // without a record, there is no address to announce
 
-	var mu sync.Mutex // guards r
+	var mu sync.Mutex // guards answered and silent
 	var wg sync.WaitGroup
 	for _, addr := range o.Addresses {
 		wg.Go(func() {
-			who, _, err := Visit(ctx, VisitOptions{Address: addr, Root: info.Root(), Record: record, Now: o.Now, Dial: o.Dial})
+			options := VisitOptions{Address: addr, Root: info.Root(), Record: record, Now: o.Now, Dial: o.Dial}
+			who, _, err := Visit(ctx, options)
+
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				r.Silent = append(r.Silent, addr)
+				silent = append(silent, addr)
 			} else if who.Node != info.Node {
-				r.Answered = append(r.Answered, Peer{Node: who.Node, Address: addr})
+				answered = append(answered, Peer{Node: who.Node, Address: addr})
 			}
 		})
 	}
 	wg.Wait()
 
 	order := func(a, b string) int { return cmp.Compare(slices.Index(o.Addresses, a), slices.Index(o.Addresses, b)) }
-	slices.SortFunc(r.Silent, order)
-	slices.SortFunc(r.Answered, func(a, b Peer) int { return order(a.Address, b.Address) })
+	slices.SortFunc(silent, order)
+	slices.SortFunc(answered, func(a, b Peer) int { return order(a.Address, b.Address) })
+	return answered, silent
 }
 
-// renew saves the renewed certificate.
+// renew saves the new certificates and node record, and trust.json if it is newer. It then records
+// the renewal in r.
 func (r *Rejoined) renew(dir *Dir, info *Fleet, renewal *Renewal) error {
 	held, err := dir.Trust(info.Root())
 	if err != nil {
