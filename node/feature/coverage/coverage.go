@@ -1,9 +1,9 @@
-// Package coverage describes standing work: everything that acts or grants access while nobody
-// watches, such as a maintenance window, a notification or a lease. For each piece, a survey has the
+// Package coverage describes standing work: everything that acts or grants access unattended,
+// such as a maintenance window, a notification or a lease. For each piece, a survey has the
 // hosts that it covers, those that it leaves out, and whether it has stopped or will stop.
 //
 // Work acts with the permissions of its owner. A host that its targets match is covered if the
-// owner's roles include it. Otherwise its standing is engine.LeftOut, or engine.Dropped if it was
+// owner's roles include it. Otherwise the host is engine.LeftOut, or engine.Dropped if it was
 // covered earlier.
 //
 // A survey is a pure function of the state and the time. Listings and warnings come from one
@@ -11,20 +11,15 @@
 package coverage
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
-	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
@@ -130,9 +125,14 @@ func (w *Work) markStopped(err error) {
 	}
 	w.inStep = errors.As(err, &engine.StepError{})
 	w.Stopped = err.Error()
-	brokenStep := w.inStep && fleet.KindOf(err) != fleet.Denied
-	w.missing = brokenStep || fleet.KindOf(err) == fleet.NotFound
+	kind := fleet.KindOf(err)
+	brokenStep := w.inStep && kind != fleet.Denied
+	w.missing = brokenStep || kind == fleet.NotFound
+	w.warnStopped(err)
+}
 
+// warnStopped adds the warning, if any, with which this type of work reports that err stopped it.
+func (w *Work) warnStopped(err error) {
 	switch w.Type.Name {
 	case fleet.WindowType:
 		w.warn(warning.WindowCannotRun.With(w.Name, err))
@@ -159,18 +159,29 @@ func (s *Survey) setParts(w *Work, parts ...engine.Part) {
 		return
 	}
 	s.checkPackages(w)
+	s.recordLeftOutHosts(w)
+	s.warnOfUnmatchedParts(w)
+}
 
-	if owner := s.store.Owner(w.Owner, state.Present); owner != nil && owner.Limited() { // only roles leave hosts out
-		w.leftOut = map[engine.Standing][]*fleet.Node{}
-		for _, n := range s.nodes {
-			if standing := w.Parts.Reach(n); isOutsideRoles(standing) {
-				w.leftOut[standing] = append(w.leftOut[standing], n)
-			}
-		}
+// recordLeftOutHosts sets w.leftOut to the hosts that w targets, but that its owner's roles exclude.
+func (s *Survey) recordLeftOutHosts(w *Work) {
+	owner := s.store.Owner(w.Owner, state.Present)
+	if owner == nil || !owner.Limited() {
+		return // only roles leave hosts out
 	}
 
+	w.leftOut = map[engine.Standing][]*fleet.Node{}
+	for _, n := range s.nodes {
+		if standing := w.Parts.Reach(n); isOutsideRoles(standing) {
+			w.leftOut[standing] = append(w.leftOut[standing], n)
+		}
+	}
+}
+
+// warnOfUnmatchedParts adds a warning if the targets of some or all parts of w match no host.
+func (s *Survey) warnOfUnmatchedParts(w *Work) {
 	var idle []string // names of the parts that match no host
-	for _, p := range parts {
+	for _, p := range w.Parts {
 		matches := func(n *fleet.Node) bool { return p.Reach(n) != engine.Unmatched }
 		if !slices.ContainsFunc(s.nodes, matches) {
 			idle = append(idle, p.Name)
@@ -178,7 +189,7 @@ func (s *Survey) setParts(w *Work, parts ...engine.Part) {
 	}
 	switch {
 	case idle == nil || w.Type.Name == fleet.NotificationType: // a notification has no targets
-	case len(idle) == len(parts):
+	case len(idle) == len(w.Parts):
 		w.warn(warning.NoHosts.With(w.Noun, w.Name))
 	default:
 		w.warn(warning.PartHasNoHosts.With(w.Noun, w.Name, fleet.FewOf(idle)))
@@ -187,124 +198,6 @@ func (s *Survey) setParts(w *Work, parts ...engine.Part) {
 
 func isOutsideRoles(standing engine.Standing) bool {
 	return standing == engine.LeftOut || standing == engine.Dropped
-}
-
-// Sees reports whether a reader may know of a host.
-type Sees func(fleet.NodeID) bool
-
-// Limits of node sets, in bytes.
-const (
-	maxNames  = 200     // in a message
-	maxListed = 2 << 20 // in all views of a survey together
-)
-
-// describe names hosts within about limit bytes. It only counts those that the reader may not see.
-func (sees Sees) describe(hosts []*fleet.Node, limit int) string {
-	var names, parts []string
-	for _, n := range hosts {
-		if sees(n.ID) {
-			names = append(names, n.Name)
-		}
-	}
-	slices.Sort(names)
-
-	if text := nodeset.Fold(names); len(text) > limit {
-		parts = append(parts, fleet.FewOf(names))
-	} else if text != "" {
-		parts = append(parts, text)
-	}
-	if hidden := len(hosts) - len(names); hidden == 1 {
-		parts = append(parts, "1 host that you cannot see")
-	} else if hidden > 1 {
-		parts = append(parts, fmt.Sprintf("%d hosts that you cannot see", hidden))
-	}
-	return strings.Join(parts, " and ")
-}
-
-// OutsideRoles is why a host that matches is left out.
-func OutsideRoles(owner fleet.OperatorName) string {
-	return "outside the roles of its owner " + string(owner)
-}
-
-// outsideRolesReason is OutsideRoles, with a hint if all hosts are voters.
-func (s *Survey) outsideRolesReason(w *Work, hosts []*fleet.Node) string {
-	if slices.ContainsFunc(hosts, func(n *fleet.Node) bool { return !s.store.Trust().HasVoter(n.ID) }) {
-		return OutsideRoles(w.Owner)
-	}
-	return OutsideRoles(w.Owner) + " (a role covers voters only with --voters)"
-}
-
-// Warnings returns the status warnings of one piece of work.
-func (s *Survey) Warnings(w *Work, sees Sees) []fleet.Warning {
-	all := slices.Clip(w.warnings)
-	if w.Type.Name == fleet.NotificationType { // it has EventsHidden instead
-		return all
-	}
-	if hosts := w.leftOut[engine.Dropped]; hosts != nil {
-		all = append(all, warning.HostsDropped.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outsideRolesReason(w, hosts)))
-	}
-	if hosts := w.leftOut[engine.LeftOut]; hosts != nil {
-		all = append(all, warning.HostsLeftOut.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outsideRolesReason(w, hosts)))
-	}
-	if secrets := slices.Sorted(maps.Keys(w.ungranted)); secrets != nil {
-		all = append(all, warning.SecretNotGranted.With(w.Noun, w.Name, secrets[0], sees.describe(w.ungranted[secrets[0]], maxNames)))
-	}
-	return all
-}
-
-// View returns work as the API shows it. unable returns why the agent of a covered host cannot do it, or "".
-func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) fleet.Coverage {
-	view := fleet.Coverage{
-		Type:     w.Noun,
-		Name:     w.Name,
-		Owner:    w.Owner,
-		Stopped:  w.Stopped,
-		InStep:   w.inStep,
-		Frozen:   w.Frozen,
-		Until:    fleet.InstantOf(w.Until),
-		Warnings: s.Warnings(w, sees),
-	}
-	if w.Parts == nil {
-		return view
-	}
-
-	byReason := s.hostsByReason(w, sees, unable)
-	view.Hosts = new(len(byReason[notLeftOut]))
-	delete(byReason, notLeftOut)
-	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
-		hosts := byReason[reason]
-		names := sees.describe(hosts, maxListed/len(s.Work))
-		view.LeftOut = append(view.LeftOut, fleet.HostGroup{Count: len(hosts), Hosts: names, Reason: reason})
-	}
-	return view
-}
-
-// notLeftOut is the key under which hostsByReason lists the covered hosts.
-const notLeftOut = ""
-
-// hostsByReason groups the hosts that work matches by why it leaves them out.
-func (s *Survey) hostsByReason(w *Work, sees Sees, unable func(fleet.NodeID) string) map[string][]*fleet.Node {
-	lacking := map[fleet.NodeID]string{}
-	for _, secret := range slices.Sorted(maps.Keys(w.ungranted)) {
-		for _, n := range w.ungranted[secret] {
-			lacking[n.ID] = "no grant for the secret " + secret
-		}
-	}
-
-	byReason := map[string][]*fleet.Node{}
-	for _, n := range s.nodes {
-		var reason string
-		switch standing := w.Parts.Reach(n); {
-		case isOutsideRoles(standing) && w.Stopped == "":
-			reason = OutsideRoles(w.Owner)
-		case standing == engine.Unmatched || !sees(n.ID):
-			continue
-		default:
-			reason = cmp.Or(w.Stopped, unable(n.ID), lacking[n.ID])
-		}
-		byReason[reason] = append(byReason[reason], n)
-	}
-	return byReason
 }
 
 func timeText(ns int64) string { return time.Unix(0, ns).UTC().Format("2006-01-02 15:04 UTC") }

@@ -47,8 +47,9 @@ func Sets(store *state.Store) (all []rpc.StoredSet) {
 // packageSets returns a set named NAME:VERSION for each version that hosts can install.
 func packageSets(store *state.Store, d *fleet.Definition) (all []rpc.StoredSet) {
 	for _, v := range distributor.KeptVersions(d, store.PackageVersionsInUse(d)) {
-		version := &fleet.Definition{Type: d.Type, Name: fmt.Sprint(d.Name, ":", v.N), Versions: []fleet.DefinitionVersion{v}}
-		all = append(all, setOf(store, version))
+		name := fmt.Sprint(d.Name, ":", v.N)
+		onlyThisVersion := &fleet.Definition{Type: d.Type, Name: name, Versions: []fleet.DefinitionVersion{v}}
+		all = append(all, setOf(store, onlyThisVersion))
 	}
 	return all
 }
@@ -70,12 +71,19 @@ func setOf(store *state.Store, d *fleet.Definition) rpc.StoredSet {
 		}
 	}
 
-	former := slices.Compact(slices.Sorted(slices.Values(set.Former)))
+	set.Former = pruneFormerStores(store, set)
+	return set
+}
+
+// pruneFormerStores returns at most maxFormer of set.Former, sorted and without duplicates. It drops
+// the hosts that are still stores of the set, and those that have left the fleet.
+func pruneFormerStores(store *state.Store, set rpc.StoredSet) []fleet.NodeID {
+	former := slices.Sorted(slices.Values(set.Former))
+	former = slices.Compact(former)
 	former = slices.DeleteFunc(former, func(id fleet.NodeID) bool {
 		return slices.Contains(set.Stores, id) || store.Node(id) == nil
 	})
-	set.Former = former[:min(len(former), maxFormer)]
-	return set
+	return former[:min(len(former), maxFormer)]
 }
 
 // Voter is the interface to the quorum member that a Registry runs on.
@@ -168,7 +176,8 @@ func (r *Registry) FleetWarnings() []fleet.Warning {
 	store := r.voter.Store()
 	var single []string
 	for _, set := range Sets(store) {
-		if len(set.Stores) == 1 && set.Type == fleet.SnapshotType { // only the voters can store the others
+		// Only a snapshot can be given more stores. Other sets are always on the voters.
+		if len(set.Stores) == 1 && set.Type == fleet.SnapshotType {
 			single = append(single, definition.Of(set.Type).Noun+" "+set.Name)
 		}
 	}
@@ -230,10 +239,17 @@ func (r *Registry) poll(
 	return views, problems
 }
 
+// ask asks one host how many files of each set it lacks. Without a valid answer, v.Error has the
+// reason, and the counts are fleet.UnknownFiles. problem is an error that the host itself reports.
 func (r *Registry) ask(
 	ctx context.Context, store *state.Store, id fleet.NodeID, sets []rpc.StoredSet,
 ) (v fleet.StoreView, problem string) {
-	v = fleet.StoreView{InstanceId: id, Name: store.NodeName(id), Voter: store.Trust().HasVoter(id), Missing: map[string]int{}}
+	v = fleet.StoreView{
+		InstanceId: id,
+		Name:       store.NodeName(id),
+		Voter:      store.Trust().HasVoter(id),
+		Missing:    map[string]int{},
+	}
 	var req rpc.StoreStateRequest
 	for _, set := range sets {
 		req.Manifests = append(req.Manifests, set.Manifest)
@@ -244,7 +260,8 @@ func (r *Registry) ask(
 		return v, ""
 	}
 
-	switch resp, err := rpc.MethodStoreState.Call(ctx, r.voter.RPC(), rpc.Agent(id), &req); {
+	resp, err := rpc.MethodStoreState.Call(ctx, r.voter.RPC(), rpc.Agent(id), &req)
+	switch {
 	case fleet.UnknownMethod.In(err):
 		v.Error = "its agent needs an upgrade"
 	case err != nil:

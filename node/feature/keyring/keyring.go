@@ -192,14 +192,14 @@ func (k *Keyring) handleSecretKey(ctx context.Context, _ identity.Peer, req *rpc
 	if _, err := k.host.Read(ctx); err != nil { // the voters may have changed just now
 		return nil, err
 	}
-	signed, err := k.answer(req.Key)
+	signed, err := k.generateOrCosign(req.Key)
 	if err != nil {
 		return nil, err
 	}
 	return &rpc.SecretKeyMessage{Key: signed.Encode()}, nil
 }
 
-func (k *Keyring) answer(made []byte) (*identity.SignedSecretKey, error) {
+func (k *Keyring) generateOrCosign(made []byte) (*identity.SignedSecretKey, error) {
 	if len(made) == 0 {
 		return k.generate()
 	}
@@ -215,7 +215,8 @@ func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 	asking, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 
-	root := k.host.Store().Trust().Succession.Changes()
+	// The new key is also encrypted to the root key, which the entry identifies by this count.
+	rootChanges := k.host.Store().Trust().Succession.Changes()
 	made, err := k.generate()
 	if err != nil { // a new voter lacks the older keys
 		made, err = k.generateOnPeer(asking, err)
@@ -225,7 +226,8 @@ func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 	}
 
 	k.collectSignatures(asking, made)
-	answer, err := k.host.Propose(ctx, &entry.SecretKey{Stamp: k.host.Stamp().UnixNano(), Key: made.Encode(), Root: root})
+	body := &entry.SecretKey{Stamp: k.host.Stamp().UnixNano(), Key: made.Encode(), Root: rootChanges}
+	answer, err := k.host.Propose(ctx, body)
 	if err = errors.Join(err, answer.Err); err != nil {
 		return nil, err
 	}
@@ -237,18 +239,28 @@ func (k *Keyring) Next(ctx context.Context) (*state.SecretKey, error) {
 func (k *Keyring) generateOnPeer(ctx context.Context, why error) (*identity.SignedSecretKey, error) {
 	failures := []error{why}
 	for _, voter := range k.host.OtherVoters() {
-		made, err := k.ask(ctx, voter, nil)
+		made, err := k.requestNewKey(ctx, voter)
 		if err == nil {
-			// This only validates the key. Sign, below, adds our signature beside the peer's.
-			_, err = k.cosignKey(made)
-		}
-		if err == nil {
-			made.Sign(k.host.QuorumKey())
 			return made, nil
 		}
 		failures = append(failures, fmt.Errorf("%s: %w", voter, err))
 	}
 	return nil, fleet.Errorf(fleet.Unavailable, "no voter provided the older secret keys: %w", errors.Join(failures...))
+}
+
+// requestNewKey has a voter generate the next key, and adds this voter's signature if it is valid.
+func (k *Keyring) requestNewKey(ctx context.Context, voter fleet.NodeID) (*identity.SignedSecretKey, error) {
+	made, err := k.ask(ctx, voter, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	// Use cosignKey only for validation, because its result lacks the other voter's signature.
+	if _, err := k.cosignKey(made); err != nil {
+		return nil, err
+	}
+	made.Sign(k.host.QuorumKey())
+	return made, nil
 }
 
 // collectSignatures adds the signatures of the voters that answer in time.
@@ -298,13 +310,7 @@ func (k *Keyring) Lead(ctx context.Context) {
 
 		var again <-chan time.Time
 		if store.Features() >= entry.KindSecretKey.Level() && store.SecretKeyDue() {
-			_, err := k.Next(ctx)
-			if err != nil && ctx.Err() == nil {
-				if err.Error() != lastError {
-					k.log().Warn("failed to rotate the secret key", "err", err)
-				}
-				lastError = err.Error()
-			}
+			lastError = k.rotateOrWarn(ctx, lastError)
 			again = time.After(tryEvery)
 		} else if store.SecretKey() == nil {
 			// The feature level is too low for the first key. Poll until the level is raised.
@@ -319,4 +325,17 @@ func (k *Keyring) Lead(ctx context.Context) {
 		case <-again:
 		}
 	}
+}
+
+// rotateOrWarn makes one attempt to rotate the key. Attempts are frequent, so it logs a failure only
+// if the message differs from lastError. It returns the message that was logged last.
+func (k *Keyring) rotateOrWarn(ctx context.Context, lastError string) string {
+	_, err := k.Next(ctx)
+	if err == nil || ctx.Err() != nil {
+		return lastError
+	}
+	if err.Error() != lastError {
+		k.log().Warn("failed to rotate the secret key", "err", err)
+	}
+	return err.Error()
 }

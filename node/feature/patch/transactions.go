@@ -130,9 +130,18 @@ func (w *worker) installTogether(ctx context.Context, patches []patchspec.Patch)
 // One that failed during configuration is not retried.
 func patchesLeftToInstall(patches []patchspec.Patch, packages []patchspec.Package) []patchspec.Patch {
 	return slices.DeleteFunc(slices.Clone(patches), func(p patchspec.Patch) bool {
-		unpacked := func(q patchspec.Package) bool { return q.SameVersion(p.Target()) && q.Broken != patchspec.CutOff }
-		return slices.ContainsFunc(packages, unpacked)
+		return isFullyUnpacked(p, packages)
 	})
+}
+
+// isFullyUnpacked reports whether packages has the version that p installs, configured or not.
+func isFullyUnpacked(p patchspec.Patch, packages []patchspec.Package) bool {
+	for _, pkg := range packages {
+		if pkg.SameVersion(p.Target()) && pkg.Broken != patchspec.CutOff {
+			return true
+		}
+	}
+	return false
 }
 
 // applyFailures marks patches that were attempted but are still missing as Failed, as SSM does.
@@ -160,11 +169,13 @@ func (w *worker) applyFailures() {
 // and "cannot unpack curl; cannot configure nginx", that is "cannot configure nginx".
 func packageError(name string, errs ...error) string {
 	name, _ = patchspec.SplitID(name)
+	isSeparator := func(r rune) bool { return r == ';' || r == '\n' }
 	for _, err := range errs {
 		if err == nil {
 			continue
 		}
-		for part := range strings.FieldsFuncSeq(err.Error(), func(r rune) bool { return r == ';' || r == '\n' }) {
+		for part := range strings.FieldsFuncSeq(err.Error(), isSeparator) {
+			// The spaces keep "nginx" from matching "nginx-common".
 			if strings.Contains(part+" ", " "+name+" ") {
 				return pkgtool.MentionFullDisk(strings.TrimSpace(part), err.Error())
 			}

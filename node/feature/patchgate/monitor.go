@@ -13,7 +13,6 @@ import (
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
-	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -37,8 +36,6 @@ const (
 	// overdueAfter is how long a host may be unreachable during an installation, unless its
 	// timeout is shorter.
 	overdueAfter = 5 * time.Minute
-
-	maxWarnings = 20
 )
 
 // monitor holds the leader's in-memory state for one term.
@@ -325,35 +322,4 @@ func endObsoleteConditions(v state.View) (notes []entry.Note) {
 // alone, only the node is meaningful.
 func targetOf(c *state.Condition) target {
 	return target{fleet.CommandID(path.Base(path.Dir(c.Key))), fleet.NodeID(path.Base(c.Key))}
-}
-
-// FleetWarnings reports the hosts that patching has left out of service.
-func (g *Gate) FleetWarnings() (all []fleet.Warning) {
-	v := g.host.Store().View
-	hosts := map[string][]fleet.NodeID{}
-	for _, c := range v.Conditions(state.PatchHostPrefix) {
-		id := targetOf(c).node
-		kind := v.PatchHost(id).Kind
-		hosts[kind] = append(hosts[kind], id)
-	}
-
-	for _, kind := range []warning.Kind{warning.PatchFailed, warning.PatchRebootOverdue, warning.PatchStalled} {
-		for i, id := range hosts[kind.Code] {
-			if i == maxWarnings {
-				all = append(all, warning.MorePatchedHosts(kind, len(hosts[kind.Code])-i))
-				break
-			}
-			all = append(all, kind.With(v.NodeName(id), v.PatchHost(id).Problem()))
-		}
-	}
-
-	// Of the risks that open commands have taken, only the first is reported.
-	for _, c := range v.Conditions(state.PatchRiskPrefix) {
-		t := targetOf(c)
-		if command := v.Command(t.command); command != nil && command.Open() {
-			risk := withNames(v, string(t.node)+" was "+c.Value)
-			return append(all, warning.PatchClusterIncomplete.With(risk, string(t.command)))
-		}
-	}
-	return all
 }

@@ -9,8 +9,6 @@ package recordings
 
 import (
 	"context"
-	"errors"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -19,7 +17,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
-	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm"
@@ -33,20 +30,27 @@ const listTimeout = 2 * time.Second
 func (k *Store) IndexUsed() int64 { return k.index.used.Load() }
 
 func (k *Store) registerSummaryHandlers(s *rpc.Server) {
-	rpc.MethodReportSession.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.SessionReport) (*rpc.Empty, error) {
-		req.Summary.InstanceId = peer.Node
-		if err := k.acceptFromHost(ctx, req); err != nil {
-			return nil, err
-		}
-		return &rpc.Empty{}, replicate(ctx, k.host, rpc.MethodCopySession, req)
-	})
-	rpc.MethodCopySession.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.SessionReport) (*rpc.Empty, error) {
-		return &rpc.Empty{}, k.accept(req)
-	}))
-	rpc.MethodListSessions.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.SessionsRequest) (*rpc.SessionsResponse, error) {
-		found, err := k.index.list(ctx, &req.Query)
-		return &rpc.SessionsResponse{Sessions: found}, err
-	}))
+	rpc.MethodReportSession.Handle(s, k.handleReportSession)
+	rpc.MethodCopySession.Handle(s, rpc.IgnorePeer(k.handleCopySession))
+	rpc.MethodListSessions.Handle(s, rpc.IgnorePeer(k.handleListSessions))
+}
+
+// handleReportSession stores a host's report, and copies it to another voter.
+func (k *Store) handleReportSession(ctx context.Context, peer identity.Peer, req *rpc.SessionReport) (*rpc.Empty, error) {
+	req.Summary.InstanceId = peer.Node // a host can report only its own sessions
+	if err := k.acceptFromHost(ctx, req); err != nil {
+		return nil, err
+	}
+	return &rpc.Empty{}, replicate(ctx, k.host, rpc.MethodCopySession, req)
+}
+
+func (k *Store) handleCopySession(_ context.Context, req *rpc.SessionReport) (*rpc.Empty, error) {
+	return &rpc.Empty{}, k.accept(req)
+}
+
+func (k *Store) handleListSessions(ctx context.Context, req *rpc.SessionsRequest) (*rpc.SessionsResponse, error) {
+	found, err := k.index.list(ctx, &req.Query)
+	return &rpc.SessionsResponse{Sessions: found}, err
 }
 
 // sessionOf returns the command of a session on the given host.
@@ -69,6 +73,7 @@ func (k *Store) accept(req *rpc.SessionReport) error {
 	return k.store(req)
 }
 
+// store saves an authorized report: either an encrypted chunk of a recording, or a summary.
 func (k *Store) store(req *rpc.SessionReport) error {
 	if req.Summary.Emergency && len(req.Sealed) > 0 {
 		return k.appendChunk(&rpc.RecordRequest{Command: req.Summary.CommandId, N: req.N, Sealed: req.Sealed})
@@ -79,17 +84,25 @@ func (k *Store) store(req *rpc.SessionReport) error {
 // authorize verifies a report, and overwrites the fields that the host is not trusted to set.
 func (k *Store) authorize(req *rpc.SessionReport) error {
 	s := &req.Summary
-	if !s.Emergency {
-		c, err := k.sessionOf(s.InstanceId, s.CommandId)
-		if err != nil {
-			return err
-		}
-		return k.fillFromCommand(s, c)
+	if s.Emergency {
+		return k.authorizeEmergency(req)
 	}
+	c, err := k.sessionOf(s.InstanceId, s.CommandId)
+	if err != nil {
+		return err
+	}
+	return k.fillFromCommand(s, c)
+}
 
+// authorizeEmergency is authorize for a session that the root key signed.
+func (k *Store) authorizeEmergency(req *rpc.SessionReport) error {
+	s := &req.Summary
 	grant := identity.Emergency{Binding: req.Binding, Node: s.InstanceId, Account: s.User}
-	// The host may have been offline while the root key changed.
-	signed := slices.ContainsFunc(k.host.RootKeys(), func(root fleet.PublicKey) bool { return grant.Verify(root, req.Signature) })
+
+	// Accept former root keys too, because the host may have been offline while the key changed.
+	signed := slices.ContainsFunc(k.host.RootKeys(), func(root fleet.PublicKey) bool {
+		return grant.Verify(root, req.Signature)
+	})
 	if grant.ID() != s.CommandId || !signed {
 		return fleet.Errorf(fleet.Denied, "the root key did not authorize session %s on %s", s.CommandId, s.InstanceId)
 	}
@@ -137,78 +150,6 @@ func (k *Store) fillFromCommand(s *fleet.SessionSummary, c *fleet.Command) error
 	return nil
 }
 
-// backfill adds summaries for recordings that have none, such as those that earlier
-// releases stored. Without the command, only the time of the last write is known.
-func (k *Store) backfill(ctx context.Context) error {
-	entries, err := os.ReadDir(k.dir())
-	if err != nil {
-		return ignoreMissing(err)
-	}
-
-	// Wait until this voter has caught up. Commands that it has not applied yet would be mistaken
-	// for pruned ones.
-	for {
-		_, err := k.host.Read(ctx)
-		if err == nil {
-			break
-		}
-		if !sleep.For(ctx, reportRetry) {
-			return err
-		}
-	}
-
-	stages, err := k.index.longTermStages()
-	if err != nil {
-		return err
-	}
-
-	for _, e := range entries {
-		if err := k.backfillRecording(e, stages[fleet.CommandID(e.Name())]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// backfillRecording adds a summary for the file of a recording, if that improves on the stored one.
-// storedStage is how complete that one is, or 0 if there is none.
-func (k *Store) backfillRecording(file os.DirEntry, storedStage int) error {
-	if storedStage > stageOrphan {
-		return nil
-	}
-	s := &fleet.SessionSummary{CommandId: fleet.CommandID(file.Name()), Recorded: fleet.RecordedYes}
-	if namedAfterSession := s.Validate() == nil; !namedAfterSession {
-		return nil
-	}
-	if c := k.host.Store().Command(s.CommandId); c != nil && c.DocumentName == entry.SessionDocument {
-		return k.addFromCommand(s, c)
-	}
-
-	// The command is gone, so the recording is an orphan, whose summary has only an ID and a time.
-	if storedStage == stageOrphan {
-		return nil
-	}
-	info, err := file.Info()
-	if err != nil {
-		return nil //nolint:nilerr // the next backfill tries again
-	}
-	s.Began = fleet.InstantOf(info.ModTime().UnixNano())
-	return k.index.add(s)
-}
-
-// longTermStages returns the highest stage of each recorded or emergency session.
-func (x *index) longTermStages() (map[fleet.CommandID]int, error) {
-	stages := map[fleet.CommandID]int{}
-	days, err := x.days()
-	for _, date := range days {
-		scanErr := x.scan(date+longTerm, "", func(s *fleet.SessionSummary) {
-			stages[s.CommandId] = max(stages[s.CommandId], stage(s))
-		})
-		err = errors.Join(err, scanErr)
-	}
-	return stages, err
-}
-
 // List merges one page of summaries from all voters.
 func (k *Store) List(ctx context.Context, q *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
 	remote, cancel := context.WithTimeout(ctx, listTimeout)
@@ -218,14 +159,7 @@ func (k *Store) List(ctx context.Context, q *fleet.ListSessionSummariesRequest) 
 	answers := make([]*rpc.SessionsResponse, len(others))
 	var wg sync.WaitGroup
 	for i, voter := range others {
-		wg.Go(func() {
-			answer, err := rpc.MethodListSessions.Call(remote, k.host.QuorumRPC(), rpc.QuorumHost(voter), &rpc.SessionsRequest{Query: *q})
-			if err != nil {
-				k.host.Log("recordings").Debug("cannot list a voter's sessions", "peer", voter, "err", err)
-				return
-			}
-			answers[i] = answer
-		})
+		wg.Go(func() { answers[i] = k.listOnVoter(remote, voter, q) })
 	}
 
 	all, err := k.index.list(ctx, q)
@@ -252,4 +186,15 @@ func (k *Store) List(ctx context.Context, q *fleet.ListSessionSummariesRequest) 
 		result.NextToken = result.Sessions[p.size-1].Position()
 	}
 	return &result, nil
+}
+
+// listOnVoter returns another voter's page of summaries, or nil if the request fails.
+func (k *Store) listOnVoter(ctx context.Context, voter fleet.NodeID, q *fleet.ListSessionSummariesRequest) *rpc.SessionsResponse {
+	req := &rpc.SessionsRequest{Query: *q}
+	answer, err := rpc.MethodListSessions.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
+	if err != nil {
+		k.host.Log("recordings").Debug("cannot list a voter's sessions", "peer", voter, "err", err)
+		return nil
+	}
+	return answer
 }

@@ -1,9 +1,11 @@
 // Package ssologin serves people who have no key yet. It lists the identity providers, and turns an
-// OIDC authorization code into a lease.
+// OIDC authorization code into a lease, which is a temporary key with roles.
 //
 // The voter that a client reaches redeems the code. Then k voters each verify the ID token with the
 // provider, derive the lease from their own state, and sign it. The token's nonce names the key of
 // the lease, so a voter that sees a token cannot use it for a key of its own.
+//
+// k is the fleet's trust threshold: the number of voters that must sign.
 package ssologin
 
 import (
@@ -65,15 +67,21 @@ func (s *Service) Providers(ctx context.Context, challenge []byte, discover stri
 
 // wrapWithVoterName adds this voter's name to an error about reaching the provider.
 func (s *Service) wrapWithVoterName(store *state.Store, err error) error {
+	if fleet.KindOf(err) != fleet.Unavailable {
+		return err
+	}
 	for _, voter := range store.Trust().Voters {
-		if fleet.KindOf(err) == fleet.Unavailable && voter.Key == s.QuorumKey().Public() {
-			return fleet.Errorf(fleet.Unavailable, "voter %s: %v", store.NodeName(voter.Node), err).WithHint("%s", fleet.HintOf(err))
+		if voter.Key == s.QuorumKey().Public() {
+			name := store.NodeName(voter.Node)
+			return fleet.Errorf(fleet.Unavailable, "voter %s: %v", name, err).WithHint("%s", fleet.HintOf(err))
 		}
 	}
 	return err
 }
 
-func offersOf(ctx context.Context, v state.View, discover string) ([]byte, error) {
+// offersOf returns, as JSON, an offer for each provider: what a client needs to log in with it.
+// Only the provider named nameToDiscover is contacted, to add its login URL and scopes.
+func offersOf(ctx context.Context, v state.View, nameToDiscover string) ([]byte, error) {
 	offers := []fleet.ProviderOffer{}
 	for _, d := range v.DefinitionsOfType(fleet.ProviderType) {
 		p, version, err := v.Provider(d.Name)
@@ -81,7 +89,7 @@ func offersOf(ctx context.Context, v state.View, discover string) ([]byte, error
 			continue // it was removed
 		}
 		offer := sso.Offer(d.Name, p, version.Content)
-		if d.Name == discover && p.OIDC != nil {
+		if d.Name == nameToDiscover && p.OIDC != nil {
 			found, err := oidc.Discover(ctx, p)
 			if err != nil {
 				return nil, err
@@ -95,7 +103,8 @@ func offersOf(ctx context.Context, v state.View, discover string) ([]byte, error
 	return json.Marshal(offers)
 }
 
-// Finish redeems an authorization code. source is the client's address.
+// Finish redeems an authorization code, and commits the lease. source is the client's address.
+// With req.Test, it only reports whether the login would succeed.
 func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, source string) (_ *fleet.FinishLoginResult, err error) {
 	store, err := s.Read(ctx)
 	if err != nil {
@@ -108,7 +117,7 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	ask.Key = fleet.PublicKey(req.PublicKey)
 
 	v := store.Snapshot().View
-	p, provider, err := discover(ctx, v, req.Provider)
+	config, provider, err := discover(ctx, v, req.Provider)
 	if err != nil {
 		return nil, s.wrapWithVoterName(store, err)
 	}
@@ -118,7 +127,7 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	// person once buildLeaseEntry has verified them and filled in result.
 	result := new(fleet.FinishLoginResult)
 	defer func() { s.noteRefusal(ctx, req, &result.Person, source, err) }()
-	tokens, err := s.redeem(ctx, v, p, provider, req)
+	tokens, err := s.redeem(ctx, v, config, provider, req)
 	if err != nil {
 		return nil, s.wrapWithVoterName(store, err)
 	}
@@ -126,7 +135,7 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	ask.IDToken = tokens.ID
 	ask.AccessToken = tokens.Access
 	ask.Stamp = s.Stamp().UnixNano()
-	e, err := s.buildLeaseEntry(ctx, v, p, provider, ask, result)
+	login, err := s.buildLeaseEntry(ctx, v, config, provider, ask, result)
 	if err != nil {
 		// For a verified person, a test reports the refusal as its result.
 		if req.Test && result.Person.Subject != "" {
@@ -136,26 +145,38 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 		return nil, s.wrapWithVoterName(store, err)
 	}
 
-	// A test waits for every voter, to report each one that cannot verify the login.
-	signatures, declined, err := collectSignatures(ctx, s, v.Trust(), identity.UseEffect, e.Attestation.Statement,
-		rpc.MethodLogin, ask, req.Test)
 	if req.Test {
-		result.Warnings = declined
-		if err != nil {
-			result.Denied = "too few voters can verify the login"
-		}
+		s.testSigning(ctx, v.Trust(), login, ask, result)
 		return result, nil
 	}
+
+	const waitForAll = false
+	signatures, _, err := collectSignatures(ctx, s, v.Trust(), identity.UseEffect, login.Attestation.Statement,
+		rpc.MethodLogin, ask, waitForAll)
 	if err != nil {
 		return nil, err
 	}
 
-	e.Attestation.Signatures = signatures
-	e.Stamp = ask.Stamp
-	e.Source = source[:min(len(source), entry.MaxSource)]
-	return result, s.Commit(ctx, e)
+	login.Attestation.Signatures = signatures
+	login.Stamp = ask.Stamp
+	login.Source = source[:min(len(source), entry.MaxSource)]
+	return result, s.Commit(ctx, login)
 }
 
+// testSigning asks every voter to sign a login, and reports in result each one that cannot verify it.
+func (s *Service) testSigning(
+	ctx context.Context, trust *identity.Trust, login *entry.Login, ask *rpc.LoginRequest, result *fleet.FinishLoginResult,
+) {
+	const waitForAll = true
+	_, declined, err := collectSignatures(ctx, s, trust, identity.UseEffect, login.Attestation.Statement,
+		rpc.MethodLogin, ask, waitForAll)
+	if err != nil {
+		result.Denied = "too few voters can verify the login"
+	}
+	result.Warnings = declined
+}
+
+// discover returns a provider's stored configuration, and a client for it, which the caller must close.
 func discover(ctx context.Context, v state.View, name string) (*fleet.IdentityProvider, *oidc.Provider, error) {
 	p, _, err := v.Provider(name)
 	if err != nil {
@@ -168,18 +189,27 @@ func discover(ctx context.Context, v state.View, name string) (*fleet.IdentityPr
 	return p, found, err
 }
 
+// redeem exchanges the authorization code in req for the provider's tokens.
 func (s *Service) redeem(
 	ctx context.Context, v state.View, p *fleet.IdentityProvider, provider *oidc.Provider, req *fleet.FinishLoginRequest,
 ) (oidc.Tokens, error) {
-	var value []byte
-	secret, err := statewriter.FindSecret(v, p.OIDC.ClientSecret)
-	if secret != nil {
-		value, err = s.OpenSecret(secret.Name, v.DefinedContent(secret.Version.Content))
-	}
+	clientSecret, err := s.readClientSecret(v, p)
 	if err != nil {
 		return oidc.Tokens{}, fleet.Errorf(fleet.Unavailable, "cannot read the client secret of identity provider %s: %v", req.Provider, err)
 	}
-	return provider.Exchange(ctx, req, string(value))
+	return provider.Exchange(ctx, req, string(clientSecret))
+}
+
+// readClientSecret decrypts the secret with which fleet authenticates to a provider.
+func (s *Service) readClientSecret(v state.View, p *fleet.IdentityProvider) ([]byte, error) {
+	secret, err := statewriter.FindSecret(v, p.OIDC.ClientSecret)
+	if err != nil {
+		return nil, err
+	}
+	if secret == nil {
+		return nil, nil // none is configured
+	}
+	return s.OpenSecret(secret.Name, v.DefinedContent(secret.Version.Content))
 }
 
 // noteRefusal records a refused login in the audit trail. person is empty unless a token was verified.

@@ -1,6 +1,8 @@
 package safefile
 
-// Reading and setting the owner and ACL of a file.
+// This file reads and sets the owner and access control list (ACL) of a file. Windows keeps both in
+// a security descriptor, whose text form is called SDDL. For example, "O:SYD:P(A;;FA;;;SY)" has the
+// owner SYSTEM (O:SY), and a protected ACL (D:P) with one entry, which gives SYSTEM full access.
 
 import (
 	"errors"
@@ -13,6 +15,13 @@ import (
 )
 
 const ownerAndACL = windows.OWNER_SECURITY_INFORMATION | windows.DACL_SECURITY_INFORMATION
+
+// Fragments of SDDL.
+const (
+	sddlLocalSystem      = "SY"
+	sddlProtectedACL     = "D:P"  // the ACL inherits nothing from the directory
+	sddlAutoInheritedACL = "D:AI" // the ACL follows changes to that of the directory
+)
 
 // ReadSDDL returns a file's owner, group and ACL.
 func ReadSDDL(f *os.File) (string, error) {
@@ -45,19 +54,24 @@ func (e *Entry) SecurityAfter(private bool, kind Kind) (sddl string, loose bool,
 	}
 	agent := user.User.Sid.String()
 	if user.User.Sid.IsWellKnown(windows.WinLocalSystemSid) {
-		agent = "SY"
+		agent = sddlLocalSystem
 	}
-	sddl, already := privateSDDL(sddl, agent, kind == KindDirectory)
-	return sddl, !already, nil
+	sddl, wasPrivate := privateSDDL(sddl, agent, kind == KindDirectory)
+	return sddl, !wasPrivate, nil
 }
 
 // checkPrivate fails on a file system that ignores ACLs, such as FAT.
 func checkPrivate(f *os.File) error {
-	_, loose, err := (&Entry{File: f}).SecurityAfter(true, KindFile)
+	const private = true
+	entry := &Entry{File: f}
+	_, loose, err := entry.SecurityAfter(private, KindFile)
+	if err != nil {
+		return err
+	}
 	if loose {
 		return errors.New("the file system cannot keep a file private")
 	}
-	return err
+	return nil
 }
 
 // create creates a file or directory with a descriptor; "" inherits one.
@@ -78,21 +92,27 @@ func (e *Entry) create(name string, o opening, sddl string) (f *os.File, err err
 	if err != nil {
 		return nil, err
 	}
-	if strings.Contains(sddl, "D:P") { // a protected ACL inherits nothing, so it is already exact
+	if strings.Contains(sddl, sddlProtectedACL) { // nothing was inherited, so the ACL is already exact
 		return f, nil
 	}
 
-	// Creating a file can merge the directory's entries into an unprotected ACL, and so can
-	// SetSecurityInfo. SetKernelObjectSecurity sets the ACL exactly; SE_DACL_AUTO_INHERIT_REQ
-	// keeps automatic inheritance enabled.
-	if strings.Contains(sddl, "D:AI") {
-		err = o.security.SetControl(windows.SE_DACL_AUTO_INHERIT_REQ, windows.SE_DACL_AUTO_INHERIT_REQ)
-	}
-	setErr := windows.SetKernelObjectSecurity(handle(f), windows.DACL_SECURITY_INFORMATION, o.security)
-	if err = errors.Join(err, setErr); err != nil {
+	// Creating a file can merge the directory's entries into an unprotected ACL, so set it again.
+	autoInherit := strings.Contains(sddl, sddlAutoInheritedACL)
+	if err := setExactACL(f, o.security, autoInherit); err != nil {
 		return nil, errors.Join(fmt.Errorf("copy the ACL: %w", err), deleteOnClose(f), f.Close())
 	}
 	return f, nil
+}
+
+// setExactACL gives f the ACL of sd. It avoids SetSecurityInfo, which can merge in the directory's
+// entries. autoInherit keeps automatic inheritance enabled.
+func setExactACL(f *os.File, sd *windows.SECURITY_DESCRIPTOR, autoInherit bool) error {
+	var controlErr error
+	if autoInherit {
+		controlErr = sd.SetControl(windows.SE_DACL_AUTO_INHERIT_REQ, windows.SE_DACL_AUTO_INHERIT_REQ)
+	}
+	setErr := windows.SetKernelObjectSecurity(handle(f), windows.DACL_SECURITY_INFORMATION, sd)
+	return errors.Join(controlErr, setErr)
 }
 
 // Restrict sets a protected descriptor. The contents of a directory inherit it.
@@ -130,6 +150,7 @@ func withAnyOwner(do func() error) error {
 		}
 	}()
 
+	// Give this thread its own copy of the process's token, so that no other thread gains the privilege.
 	if err := windows.ImpersonateSelf(windows.SecurityImpersonation); err != nil {
 		return err
 	}

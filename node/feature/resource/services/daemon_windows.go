@@ -1,6 +1,6 @@
 package services
 
-// Services of the service control manager.
+// This file queries, starts, stops and enables Windows services, through the service control manager.
 
 import (
 	"context"
@@ -16,7 +16,10 @@ import (
 	"fleet/node/feature/resource/converge"
 )
 
-// windowsService is a service's name, not its display name.
+// windowsServicePaused is the state of a paused service, which must be continued rather than started.
+const windowsServicePaused = "paused"
+
+// windowsService is a service's name, such as "Spooler", not its display name ("Print Spooler").
 type windowsService string
 
 func (*Manager) daemon(_ *converge.Step, name string) daemon { return windowsService(name) }
@@ -38,12 +41,8 @@ func (w windowsService) withHandle(access uint32, use func(*mgr.Service) error) 
 	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
 		// Detect a display name given by mistake. Otherwise the service would be treated as missing,
 		// and so as stopped, while it may be running.
-		var key [257]uint16
-		size := uint32(len(key))
-		ok, _, _ := getServiceKeyName.Call(uintptr(manager), uintptr(unsafe.Pointer(name)),
-			uintptr(unsafe.Pointer(&key)), uintptr(unsafe.Pointer(&size)))
-		if uint32(ok) != 0 {
-			return fmt.Errorf("this is a display name; use the service name %q", windows.UTF16ToString(key[:]))
+		if serviceName, ok := resolveDisplayName(manager, name); ok {
+			return fmt.Errorf("this is a display name; use the service name %q", serviceName)
 		}
 	}
 	if err != nil {
@@ -55,6 +54,19 @@ func (w windowsService) withHandle(access uint32, use func(*mgr.Service) error) 
 
 var getServiceKeyName = windows.NewLazySystemDLL("advapi32.dll").NewProc("GetServiceKeyNameW")
 
+// resolveDisplayName returns the name of the service that has a display name, if there is one.
+func resolveDisplayName(manager windows.Handle, displayName *uint16) (string, bool) {
+	const maxServiceName = 256
+	var name [maxServiceName + 1]uint16 // with the terminating NUL
+	size := uint32(len(name))
+	found, _, _ := getServiceKeyName.Call(uintptr(manager), uintptr(unsafe.Pointer(displayName)),
+		uintptr(unsafe.Pointer(&name)), uintptr(unsafe.Pointer(&size)))
+	if uint32(found) == 0 {
+		return "", false
+	}
+	return windows.UTF16ToString(name[:]), true
+}
+
 var startTypeNames = map[uint32]string{
 	mgr.StartAutomatic: "automatic",
 	mgr.StartManual:    "manual",
@@ -62,46 +74,62 @@ var startTypeNames = map[uint32]string{
 }
 
 func (w windowsService) status(context.Context) (st DaemonStatus, err error) {
-	err = w.withHandle(windows.SERVICE_QUERY_STATUS|windows.SERVICE_QUERY_CONFIG, func(s *mgr.Service) error {
-		// Avoid Service.Config, which also reads the description and fails if the description's
-		// resource file is missing.
-		var c struct {
-			windows.QUERY_SERVICE_CONFIG
-			_ [8 << 10]byte
-		}
-		if err := windows.QueryServiceConfig(s.Handle, &c.QUERY_SERVICE_CONFIG, 8<<10, new(uint32)); err != nil {
-			return err
-		}
-		if c.ServiceType&windows.SERVICE_WIN32 == 0 {
-			return errors.New("it is a driver, not a service")
-		}
-
-		now, err := s.Query()
-		st = DaemonStatus{
-			State:   daemonPending,
-			active:  now.State != svc.Stopped,
-			pid:     int(now.ProcessId),
-			startup: startTypeNames[c.StartType],
-			enabled: c.StartType == mgr.StartAutomatic,
-			Barred:  c.StartType == mgr.StartDisabled,
-		}
-		switch now.State {
-		case svc.Running:
-			st.State = DaemonRunning
-		case svc.Paused:
-			st.State = "paused"
-		case svc.Stopped:
-			st.State = daemonStopped
-			if code := windows.Errno(now.Win32ExitCode); code != 0 && code != windows.ERROR_SERVICE_NEVER_STARTED {
-				st.State = DaemonFailed
-			}
-		}
+	const access = windows.SERVICE_QUERY_STATUS | windows.SERVICE_QUERY_CONFIG
+	err = w.withHandle(access, func(s *mgr.Service) (err error) {
+		st, err = queryServiceStatus(s)
 		return err
 	})
 	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
 		return DaemonStatus{Missing: true, State: daemonStopped}, nil
 	}
 	return st, err
+}
+
+// queryServiceStatus reads a service's configuration, and then its state. If only the second step
+// fails, the configuration is returned along with the error.
+func queryServiceStatus(s *mgr.Service) (DaemonStatus, error) {
+	// Avoid Service.Config, which also reads the description and fails if the description's
+	// resource file is missing.
+	const maxConfigSize = 8 << 10
+	var config struct {
+		windows.QUERY_SERVICE_CONFIG
+		_ [maxConfigSize]byte // Windows appends the strings that the fields point to
+	}
+	var sizeNeeded uint32
+	if err := windows.QueryServiceConfig(s.Handle, &config.QUERY_SERVICE_CONFIG, maxConfigSize, &sizeNeeded); err != nil {
+		return DaemonStatus{}, err
+	}
+	if config.ServiceType&windows.SERVICE_WIN32 == 0 {
+		return DaemonStatus{}, errors.New("it is a driver, not a service")
+	}
+
+	current, err := s.Query()
+	return DaemonStatus{
+		State:   daemonStateOf(current),
+		active:  current.State != svc.Stopped,
+		pid:     int(current.ProcessId),
+		startup: startTypeNames[config.StartType],
+		enabled: config.StartType == mgr.StartAutomatic,
+		Barred:  config.StartType == mgr.StartDisabled,
+	}, err
+}
+
+// daemonStateOf translates a service's state. Windows has no state for a failed service, so that
+// is inferred from the exit code.
+func daemonStateOf(status svc.Status) string {
+	switch status.State {
+	case svc.Running:
+		return DaemonRunning
+	case svc.Paused:
+		return windowsServicePaused
+	case svc.Stopped:
+		code := windows.Errno(status.Win32ExitCode)
+		if code != 0 && code != windows.ERROR_SERVICE_NEVER_STARTED {
+			return DaemonFailed
+		}
+		return daemonStopped
+	}
+	return daemonPending
 }
 
 func (w windowsService) setEnabled(_ context.Context, on bool) error {
@@ -116,7 +144,7 @@ func (w windowsService) setEnabled(_ context.Context, on bool) error {
 }
 
 func (w windowsService) start(ctx context.Context) error {
-	if st, err := w.status(ctx); err == nil && st.State == "paused" {
+	if st, err := w.status(ctx); err == nil && st.State == windowsServicePaused {
 		return w.withHandle(windows.SERVICE_PAUSE_CONTINUE, func(s *mgr.Service) error {
 			_, err := s.Control(svc.Continue)
 			return err

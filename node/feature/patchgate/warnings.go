@@ -1,0 +1,57 @@
+package patchgate
+
+// The leader records the problems of patched hosts as conditions, which are keys and values in the
+// replicated state (see monitor.go). This file turns them into status warnings.
+
+import (
+	"fleet/node/fleet"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/state"
+)
+
+const maxWarnings = 20
+
+// FleetWarnings reports the hosts that patching has left out of service.
+func (g *Gate) FleetWarnings() []fleet.Warning {
+	v := g.host.Store().View
+	all := patchedHostWarnings(v)
+	if risk, ok := firstRiskWarning(v); ok {
+		all = append(all, risk)
+	}
+	return all
+}
+
+// patchedHostWarnings names up to maxWarnings hosts for each kind of problem, and counts the rest.
+func patchedHostWarnings(v state.View) (all []fleet.Warning) {
+	// The kind of a host's problem is also the code of its warning.
+	hosts := map[string][]fleet.NodeID{}
+	for _, c := range v.Conditions(state.PatchHostPrefix) {
+		id := targetOf(c).node
+		kind := v.PatchHost(id).Kind
+		hosts[kind] = append(hosts[kind], id)
+	}
+
+	for _, kind := range []warning.Kind{warning.PatchFailed, warning.PatchRebootOverdue, warning.PatchStalled} {
+		for i, id := range hosts[kind.Code] {
+			if i == maxWarnings {
+				all = append(all, warning.MorePatchedHosts(kind, len(hosts[kind.Code])-i))
+				break
+			}
+			all = append(all, kind.With(v.NodeName(id), v.PatchHost(id).Problem()))
+		}
+	}
+	return all
+}
+
+// firstRiskWarning reports the first host that an open command patched while a member of the host's
+// cluster was down.
+func firstRiskWarning(v state.View) (fleet.Warning, bool) {
+	for _, c := range v.Conditions(state.PatchRiskPrefix) {
+		t := targetOf(c)
+		if command := v.Command(t.command); command != nil && command.Open() {
+			risk := withNames(v, string(t.node)+" was "+c.Value)
+			return warning.PatchClusterIncomplete.With(risk, string(t.command)), true
+		}
+	}
+	return fleet.Warning{}, false
+}
