@@ -1,6 +1,7 @@
 package console
 
-// Vulnerabilities and hardening results.
+// The routes of two security reports: the known vulnerabilities (CVEs) in the hosts' packages, and
+// the results of hardening scans, which check a host's configuration against the rules of a profile.
 
 import (
 	"context"
@@ -22,15 +23,16 @@ var securityRoutes = []Route{
 	read("hardening.rules", listHardeningRules),
 }
 
-// exposureBasis is what a list of vulnerabilities rests on.
+// exposureBasis describes how complete and how current a list of vulnerabilities is.
 type exposureBasis struct {
 	Hosts     int
-	DataUntil map[string]fleet.Instant
-	Unknown   []patchRemark // hosts that may have other vulnerabilities, by reason
-	Unknowns  int
+	DataUntil map[string]fleet.Instant // the time of the newest advisory, by OS release
+	Unknown   []patchRemark            // hosts that may have other vulnerabilities, by reason
+	Unknowns  int                      // the number of those hosts
 	Warnings  []string
 }
 
+// exposure returns the vulnerabilities that req selects.
 func (c *caller) exposure(ctx context.Context, req fleet.DescribeExposureRequest) ([]fleet.Vulnerability, exposureBasis, error) {
 	if err := c.predictDenial(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
 		return nil, exposureBasis{}, err
@@ -48,7 +50,8 @@ func (c *caller) exposure(ctx context.Context, req fleet.DescribeExposureRequest
 
 	b := exposureBasis{Hosts: r.Hosts, DataUntil: r.DataUntil, Unknowns: len(r.Unknown), Warnings: r.Warnings}
 	for _, cause := range first(slices.Sorted(maps.Keys(byCause)), maxPatchRows) {
-		b.Unknown = append(b.Unknown, patchRemark{cause, foldPatchHosts(byCause[cause])})
+		hosts := foldPatchHosts(byCause[cause])
+		b.Unknown = append(b.Unknown, patchRemark{Text: cause, Hosts: hosts})
 	}
 	return r.Vulnerabilities, b, nil
 }
@@ -57,6 +60,15 @@ type vulnerabilitySearch struct {
 	textSearch
 	Exploited, Fixable bool
 	Only               []fleet.NodeID // empty is all hosts
+}
+
+// excludes reports whether v fails the filters that the console applies itself: Fixable and the text.
+func (s vulnerabilitySearch) excludes(v fleet.Vulnerability) bool {
+	if s.Fixable && !cves.Fixable(&v) {
+		return true
+	}
+	texts := append([]string{v.CVE, v.Summary}, v.Packages...)
+	return !s.matches(texts...)
 }
 
 type vulnerabilityPage struct {
@@ -72,13 +84,7 @@ func listVulnerabilities(ctx context.Context, c *caller, req vulnerabilitySearch
 	}
 	p.exposureBasis = basis
 
-	found := slices.DeleteFunc(all, func(v fleet.Vulnerability) bool {
-		if req.Fixable && !cves.Fixable(&v) {
-			return true
-		}
-		texts := append([]string{v.CVE, v.Summary}, v.Packages...)
-		return !req.matches(texts...)
-	})
+	found := slices.DeleteFunc(all, req.excludes)
 	p.Vulnerabilities, p.Paging = pageOf(found, req.Page, pageSize)
 	return p, nil
 }
@@ -86,6 +92,13 @@ func listVulnerabilities(ctx context.Context, c *caller, req vulnerabilitySearch
 type vulnerabilityFinding struct {
 	fleet.ExposureFinding // without its hosts
 	Set                   hostSet
+}
+
+// newVulnerabilityFinding replaces the list of hosts with a shorter node set, such as "web[1-3]".
+func newVulnerabilityFinding(f fleet.ExposureFinding) vulnerabilityFinding {
+	hosts := foldPatchHosts(f.Hosts)
+	f.Hosts = nil
+	return vulnerabilityFinding{ExposureFinding: f, Set: hosts}
 }
 
 type vulnerabilityDetail struct {
@@ -113,7 +126,15 @@ func showVulnerability(ctx context.Context, c *caller, req struct{ ID string }) 
 	findings := all[0].Findings
 	d.Vulnerability = all[0]
 	d.Vulnerability.Findings = nil
+	d.Fixable = fixableHosts(findings)
+	d.Total = len(findings)
+	shown := first(findings, maxDefinitions)
+	d.Findings = operator.Map(shown, newVulnerabilityFinding)
+	return d, nil
+}
 
+// fixableHosts returns the hosts that have an update available, unless their risk was accepted.
+func fixableHosts(findings []fleet.ExposureFinding) hostSet {
 	var fixable []string
 	for _, f := range findings {
 		if f.Status == fleet.FixAvailable && !f.Accepted {
@@ -121,15 +142,7 @@ func showVulnerability(ctx context.Context, c *caller, req struct{ ID string }) 
 		}
 	}
 	slices.Sort(fixable)
-	d.Fixable = foldPatchHosts(slices.Compact(fixable))
-
-	d.Total = len(findings)
-	d.Findings = operator.Map(first(findings, maxDefinitions), func(f fleet.ExposureFinding) vulnerabilityFinding {
-		hosts := foldPatchHosts(f.Hosts)
-		f.Hosts = nil
-		return vulnerabilityFinding{f, hosts}
-	})
-	return d, nil
+	return foldPatchHosts(slices.Compact(fixable))
 }
 
 type hardeningPage struct {
@@ -143,7 +156,8 @@ func listHardeningScans(ctx context.Context, c *caller, req textSearch) (p harde
 		return p, err
 	}
 
-	all, err := hardening.Summaries(ctx, c.api, "", nil)
+	const anyProfile = ""
+	all, err := hardening.Summaries(ctx, c.api, anyProfile, nil)
 	if err != nil {
 		return p, err
 	}
@@ -174,7 +188,8 @@ func listHardeningRules(ctx context.Context, c *caller, req hardeningRuleSearch)
 	if req.Host != "" {
 		only = append(only, req.Host)
 	}
-	found, err := hardening.Rules(ctx, c.api, req.Profile, false, only)
+	const includePassed = false
+	found, err := hardening.Rules(ctx, c.api, req.Profile, includePassed, only)
 	if err != nil {
 		return r, err
 	}

@@ -1,5 +1,8 @@
 package document
 
+// A document defines the steps of a command. Built-in documents are embedded in the binary, with one
+// file for each version. This file names those that the code refers to, and looks up their versions.
+
 import (
 	"embed"
 	"maps"
@@ -52,7 +55,11 @@ const (
 
 // NeedsClient reports whether a built-in document works only through its own CLI command.
 func NeedsClient(name string) bool {
-	return slices.Contains([]string{"Fleet-Session", "Fleet-Upgrade", Copy, Collect, StoreFiles, KeepFiles, DescribePackages, CreateSnapshot}, name)
+	switch name {
+	case "Fleet-Session", "Fleet-Upgrade", Copy, Collect, StoreFiles, KeepFiles, DescribePackages, CreateSnapshot:
+		return true
+	}
+	return false
 }
 
 // PatchAssociation has the same step as AWS-RunPatchBaseline, with fewer parameters.
@@ -71,21 +78,27 @@ var builtinFiles embed.FS
 // builtins lists the files of each built-in document, starting with version 1.
 // Clients sign a document's digest, so a released file is never changed or
 // removed: after NAME.json, add NAME.2.json and so on.
-var builtins = func() map[string][]string {
+var builtins = listBuiltinFiles()
+
+// listBuiltinFiles returns the file names of each document in version order. The directory has
+// another order (NAME.2.json before NAME.json), so it is used only to count the versions.
+func listBuiltinFiles() map[string][]string {
 	all := map[string][]string{}
 	files, _ := builtinFiles.ReadDir("builtin") //nolint:errcheck // the directory is embedded
 	for _, file := range files {
-		// The directory does not list versions in order, so each file only counts as one more version.
 		name, _, _ := strings.Cut(file.Name(), ".")
-		version := len(all[name]) + 1
-		suffix := ".json"
-		if version > 1 {
-			suffix = "." + strconv.Itoa(version) + ".json"
-		}
-		all[name] = append(all[name], name+suffix)
+		nextVersion := len(all[name]) + 1
+		all[name] = append(all[name], builtinFileName(name, nextVersion))
 	}
 	return all
-}()
+}
+
+func builtinFileName(name string, version int) string {
+	if version == 1 {
+		return name + ".json"
+	}
+	return name + "." + strconv.Itoa(version) + ".json"
+}
 
 // BuiltinNames returns the sorted names of the built-in documents.
 func BuiltinNames() []string { return slices.Sorted(maps.Keys(builtins)) }
@@ -120,11 +133,14 @@ func BuiltinByDigest(name, digest string) (content []byte, version string, ok bo
 // of the parameters, so that a request needs newer voters only if it uses a newer
 // feature. If no version does, it returns the newest.
 func BuiltinFor(name string, parameters map[string][]string) (content []byte, version string, ok bool) {
+	newest := strconv.Itoa(len(builtins[name]))
 	return oldestBuiltin(name, func(content []byte, version string) bool {
-		return version == strconv.Itoa(len(builtins[name])) || declares(content, parameters)
+		return version == newest || declares(content, parameters)
 	})
 }
 
+// declares reports whether a document declares all of the parameters. Reserved parameters
+// (IsCarried) are exempt, because fleet sets them itself.
 func declares(content []byte, parameters map[string][]string) bool {
 	d, err := Parse(content)
 	if err != nil {
@@ -138,6 +154,7 @@ func declares(content []byte, parameters map[string][]string) bool {
 	return true
 }
 
+// oldestBuiltin returns the first version of a built-in document that satisfies match.
 func oldestBuiltin(name string, match func(content []byte, version string) bool) (content []byte, version string, ok bool) {
 	for i, content := range BuiltinVersions(name) {
 		if version := strconv.Itoa(i + 1); match(content, version) {

@@ -1,5 +1,9 @@
 package statewriter
 
+// A notification sends the fleet's events to a sink, such as a webhook or an S3 bucket. It acts with
+// the permissions of its owner, which can change after it is stored. This file checks those
+// permissions, for both new and stored notifications, and finds the secrets that the sink needs.
+
 import (
 	"slices"
 
@@ -65,21 +69,19 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 		return nil, policy.Denied("its owner %s may not read anything that has events", owner.Name)
 	}
 
-	readable := func(name string) bool { return may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: name}) }
 	p := &PermittedNotification{Notification: n, Owner: owner, Secrets: map[string]Secret{}}
 	for _, field := range notification.SecretFields(n) {
+		// For "{{ssm-secure:token:3}}", the name is "token", and the selector chooses version 3.
 		name, selector := fleet.CutSelector(notification.SecretName(*field))
 		if name == "" {
-			continue
+			continue // the field has a plain value
 		}
-		if stored := storedSpelling(v, name); readable(stored) {
-			name = stored
-		}
-		if !readable(name) {
+		readableName, ok := readableSpelling(v, may, name)
+		if !ok {
 			return nil, policy.Denied("its owner %s may not read the secret %s: that requires GetSecrets", owner.Name, name)
 		}
 
-		secret, err := secretVersion(v, name, selector)
+		secret, err := secretVersion(v, readableName, selector)
 		if err != nil {
 			return nil, err
 		}
@@ -88,7 +90,19 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 	return p, nil
 }
 
-// checkNotificationLevel rejects events and sinks that require a higher feature level.
+// readableSpelling returns the name under which may permits reading a secret, or false if there is
+// none. "token" and "/token" refer to the same parameter, and the stored spelling is tried first.
+func readableSpelling(v state.View, may *policy.Permissions, name string) (string, bool) {
+	for _, spelling := range []string{storedSpelling(v, name), name} {
+		if may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: spelling}) {
+			return spelling, true
+		}
+	}
+	return "", false
+}
+
+// checkNotificationLevel rejects events and sinks that require a higher feature level, because
+// older voters could not read them. ErrPatchLevel names only a release, so several levels share it.
 func checkNotificationLevel(level uint32, n *fleet.Notification, content []byte) error {
 	patchEvents := slices.Contains(n.On, notification.PatchReport) || slices.Contains(n.On, notification.WindowUpcoming)
 	if level < entry.PatchLevel && patchEvents {

@@ -1,5 +1,9 @@
 package accesskey
 
+// AWS clients authenticate to the gateway with an access key, which is an ID and a secret. The gateway
+// then acts for them with that key's lease: a temporary credential for the fleet. This file creates,
+// lists and removes the access keys that are stored on disk.
+
 import (
 	"cmp"
 	"context"
@@ -97,17 +101,20 @@ func (d Dir) Prepare() error {
 		return err
 	}
 	defer f.Close()
+	// Reading an entry fails if the path is not a readable directory.
 	if _, err := f.ReadDir(1); err != nil && err != io.EOF {
 		return err
 	}
 
 	why, err := private.Exposed(f)
-	if why != "" {
-		repair := strings.Replace(private.RepairCommand(string(d)), "chmod 600", "chmod 700", 1)
-		return fleet.Errorf(fleet.Conflict, "the folder %s is for secrets, but %s", d, why).
-			WithHint("use a folder of its own, and run: %s", repair)
+	if why == "" {
+		return err // nil if the folder is private
 	}
-	return err
+
+	// RepairCommand is meant for files. A directory also needs the execute bit.
+	repair := strings.Replace(private.RepairCommand(string(d)), "chmod 600", "chmod 700", 1)
+	return fleet.Errorf(fleet.Conflict, "the folder %s is for secrets, but %s", d, why).
+		WithHint("use a folder of its own, and run: %s", repair)
 }
 
 // Names returns the names of the access keys, sorted.
@@ -118,7 +125,10 @@ func (d Dir) Names() (names []string, _ error) {
 	}
 	for _, entry := range entries {
 		name, ok := strings.CutSuffix(entry.Name(), leaseFileSuffix)
-		if _, err := fleet.ParseOperatorName(name); ok && err == nil {
+		if !ok {
+			continue
+		}
+		if _, err := fleet.ParseOperatorName(name); err == nil {
 			names = append(names, name)
 		}
 	}
@@ -195,16 +205,7 @@ func (d Dir) Create(ctx context.Context, api *client.Client, req fleet.CreateLea
 		}
 	}
 
-	file, err := d.readSecret(key.AccessKeyId)
-	if errors.Is(err, fs.ErrNotExist) {
-		key.SecretAccessKey = NewSecret()
-		file = &secretFile{Version: 1, Name: req.Name, Secret: key.SecretAccessKey}
-	} else if err != nil {
-		return nil, err
-	}
-	file.Owner = cmp.Or(owner, file.Owner)
-	key.Owner = file.Owner
-	if err := private.Replace(d.secretPath(key.AccessKeyId), []byte(shapes.Encode(file)+"\n"), 0o600); err != nil {
+	if err := d.saveSecret(key, owner); err != nil {
 		return nil, err
 	}
 
@@ -212,6 +213,23 @@ func (d Dir) Create(ctx context.Context, api *client.Client, req fleet.CreateLea
 	leaseErr := private.GiveToDirOwner(d.leasePath(req.Name))
 	secretErr := private.GiveToDirOwner(d.secretPath(key.AccessKeyId))
 	return key, errors.Join(leaseErr, secretErr)
+}
+
+// saveSecret writes the secret file of key, and sets key.Owner. An empty owner keeps the stored one.
+// If the key has no secret yet, saveSecret generates one, and sets key.SecretAccessKey.
+func (d Dir) saveSecret(key *Description, owner string) error {
+	file, err := d.readSecret(key.AccessKeyId)
+	if errors.Is(err, fs.ErrNotExist) {
+		key.SecretAccessKey = NewSecret()
+		file = &secretFile{Version: 1, Name: key.Name, Secret: key.SecretAccessKey}
+	} else if err != nil {
+		return err
+	}
+	file.Owner = cmp.Or(owner, file.Owner)
+	key.Owner = file.Owner
+
+	content := []byte(shapes.Encode(file) + "\n")
+	return private.Replace(d.secretPath(key.AccessKeyId), content, 0o600)
 }
 
 // existingID returns the ID of the access key with a name, or "" if there is none. It loads
@@ -242,31 +260,45 @@ func (d Dir) List(ctx context.Context, api *client.Client) ([]Description, error
 
 	keys := []Description{}
 	for _, name := range names {
-		lease, err := d.loadLease(api, name)
+		key, err := d.describeKey(ctx, api, name)
 		if err != nil {
 			return nil, err
 		}
-		leases, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{Name: name, Ended: true})
-		if err != nil {
-			return nil, err
-		}
-
-		key := Description{Name: name, AccessKeyId: accessKeyID(lease), Status: keyLeaseUnknown}
-		if i := slices.IndexFunc(leases, func(l fleet.LeaseView) bool { return l.Key == lease.Key.Public().Text() }); i >= 0 {
-			key.Lease = &leases[i]
-			key.Status = leases[i].Status
-		}
-		switch file, err := d.readSecret(key.AccessKeyId); {
-		case errors.Is(err, fs.ErrNotExist):
-			key.Status = keyIncomplete
-		case err != nil:
-			return nil, err
-		default:
-			key.Owner = file.Owner
-		}
-		keys = append(keys, key)
+		keys = append(keys, *key)
 	}
 	return keys, nil
+}
+
+// describeKey combines the files of one access key with the fleet's status of its lease.
+func (d Dir) describeKey(ctx context.Context, api *client.Client, name string) (*Description, error) {
+	lease, err := d.loadLease(api, name)
+	if err != nil {
+		return nil, err
+	}
+	leases, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{Name: name, Ended: true})
+	if err != nil {
+		return nil, err
+	}
+
+	// The name of a lease can be reused, so identify this one by its public key.
+	key := &Description{Name: name, AccessKeyId: accessKeyID(lease), Status: keyLeaseUnknown}
+	publicKey := lease.Key.Public().Text()
+	i := slices.IndexFunc(leases, func(l fleet.LeaseView) bool { return l.Key == publicKey })
+	if i >= 0 {
+		key.Lease = &leases[i]
+		key.Status = leases[i].Status
+	}
+
+	file, err := d.readSecret(key.AccessKeyId)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		key.Status = keyIncomplete
+	case err != nil:
+		return nil, err
+	default:
+		key.Owner = file.Owner
+	}
+	return key, nil
 }
 
 // Disable deletes the secret of an access key, so that the gateway rejects it. It needs no quorum.
