@@ -6,14 +6,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/gateway/awserr"
 	"fleet/node/gateway/call"
-	"fleet/node/gateway/listing"
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/objects"
 	"fleet/node/gateway/runspec"
@@ -156,28 +154,38 @@ func updateAssociation(
 		return nil, err
 	}
 
-	v, err := objects.Edit(ctx, c, objects.Association, req.AssociationId, func(newest *fleet.DefinitionView, ch *objects.Change) error {
-		old, err := parseVersion(newest)
-		if err != nil {
-			return err
-		}
-		// On a retry, store no new version, which would run the association again.
-		if old.extras.Request == shapes.ShortDigest(c.RequestID) {
-			return nil
-		}
-		if !selectsNewest(req.AssociationVersion, newest) {
-			return awsjson.Errorf(invalidVersion, "the latest version is %d, not %.20s", newest.Version, req.AssociationVersion)
-		}
-		warnOfInstallation(ctx, c, newest)
-		wanted := shapes.Convert[model.AssociationDescription](req)
-		return writeAssociation(ctx, c, ch, old, &wanted)
-	})
+	update := func(newest *fleet.DefinitionView, ch *objects.Change) error {
+		return prepareUpdate(ctx, c, req, newest, ch)
+	}
+	v, err := objects.Edit(ctx, c, objects.Association, req.AssociationId, update)
 	if err != nil {
 		return nil, associationError(err)
 	}
 
 	d, err := describeNewVersion(v, "Updating")
 	return &model.UpdateAssociationResult{AssociationDescription: d}, err
+}
+
+// prepareUpdate records in ch the version that results from applying req to the newest one.
+func prepareUpdate(
+	ctx context.Context, c *call.Call, req *model.UpdateAssociationRequest, newest *fleet.DefinitionView, ch *objects.Change,
+) error {
+	old, err := parseVersion(newest)
+	if err != nil {
+		return err
+	}
+
+	isRetry := old.extras.Request == shapes.ShortDigest(c.RequestID)
+	if isRetry {
+		return nil // another version would run the association again
+	}
+	if !selectsNewest(req.AssociationVersion, newest) {
+		return awsjson.Errorf(invalidVersion, "the latest version is %d, not %.20s", newest.Version, req.AssociationVersion)
+	}
+
+	warnOfInstallation(ctx, c, newest)
+	wanted := shapes.Convert[model.AssociationDescription](req)
+	return writeAssociation(ctx, c, ch, old, &wanted)
 }
 
 // warnOfInstallation warns if an update replaces a version that is installing patches.
@@ -261,150 +269,4 @@ func describeAssociation(
 		addResults(d, state, c.API.Time())
 	}
 	return &model.DescribeAssociationResult{AssociationDescription: d}, nil
-}
-
-// associationVersions returns the kept versions of an association, oldest first.
-func associationVersions(ctx context.Context, c *call.Call, id string, contents bool) ([]fleet.DefinitionView, error) {
-	name, err := objects.NameOf(ctx, c, objects.Association, id)
-	if err != nil {
-		return nil, err
-	}
-
-	found, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{
-		Type:     fleet.AssociationType,
-		Names:    []string{name},
-		Versions: true,
-		Contents: contents,
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	all := slices.DeleteFunc(found.Definitions, func(v fleet.DefinitionView) bool { return v.Removed })
-	if len(all) == 0 {
-		return nil, objects.Association.NotFound(id)
-	}
-	return all, nil
-}
-
-func listAssociationVersions(
-	ctx context.Context, c *call.Call, req *model.ListAssociationVersionsRequest,
-) (*model.ListAssociationVersionsResult, error) {
-	const withContents = true
-	all, err := associationVersions(ctx, c, req.AssociationId, withContents)
-	if err != nil {
-		return nil, err
-	}
-
-	// All versions are shown with the annotations of the newest, such as its name.
-	annotations := all[len(all)-1].Annotations
-	sortKey := func(v *fleet.DefinitionView) string { return fmt.Sprintf("%010d", v.Version) } // keys sort as text
-	all, next, err := listing.Page(c, all, sortKey)
-	if err != nil {
-		return nil, err
-	}
-
-	result := &model.ListAssociationVersionsResult{NextToken: next}
-	for _, v := range all {
-		v.Annotations = annotations
-		d, err := descriptionOf(&v)
-		if err != nil {
-			return nil, err
-		}
-		info := shapes.Convert[model.AssociationVersionInfo](d)
-		info.CreatedDate = shapes.TimeOf(v.Modified)
-		result.AssociationVersions = append(result.AssociationVersions, info)
-	}
-	return result, nil
-}
-
-// describeAll returns the description of each association, with its results. It reads the
-// definitions and their states concurrently.
-func describeAll(ctx context.Context, c *call.Call) ([]*model.AssociationDescription, error) {
-	var states []fleet.AssociationView
-	statesRead := make(chan error, 1)
-	go func() {
-		var err error
-		states, err = associations.List(ctx, c.API)
-		statesRead <- err
-	}()
-	all, err := objects.ListParsed(ctx, c, objects.Association, descriptionOf)
-	if statesErr := <-statesRead; statesErr != nil {
-		return nil, statesErr
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	byID := map[string]fleet.AssociationView{}
-	for _, state := range states {
-		byID[association.ID(state.Name)] = state
-	}
-	for _, d := range all {
-		state := byID[d.AssociationId] // zero if the association was created or deleted between the two reads
-		addResults(d, &state, c.API.Time())
-	}
-	return all, nil
-}
-
-func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociationsRequest) (*model.ListAssociationsResult, error) {
-	all, err := describeAll(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-
-	for _, f := range req.AssociationFilterList {
-		matches, err := associationFilter(ctx, c, f)
-		if err != nil {
-			return nil, err
-		}
-		all = slices.DeleteFunc(all, func(d *model.AssociationDescription) bool { return !matches(d) })
-	}
-
-	all, next, err := listing.Page(c, all, func(d **model.AssociationDescription) string { return (*d).AssociationId })
-	return &model.ListAssociationsResult{Associations: shapes.Convert[[]model.Association](all), NextToken: next}, err
-}
-
-// associationFilter returns a function that reports whether an association matches f.
-func associationFilter(
-	ctx context.Context, c *call.Call, f model.AssociationFilter,
-) (matches func(*model.AssociationDescription) bool, err error) {
-	switch f.Key {
-	case "LastExecutedBefore", "LastExecutedAfter":
-		at, err := parseFilterTime(f.Key, f.Value)
-		if err != nil {
-			return nil, err
-		}
-		return func(d *model.AssociationDescription) bool {
-			if f.Key == "LastExecutedAfter" {
-				return d.LastExecutionDate > at
-			}
-			return d.LastExecutionDate != 0 && d.LastExecutionDate < at
-		}, nil
-
-	case "InstanceId":
-		ofHost, err := associationsOfHost(ctx, c, f.Value)
-		if err != nil && awserr.KindOf(err) != fleet.NotFound { // an unknown host matches nothing
-			return nil, err
-		}
-		appliesToHost := map[string]bool{}
-		for _, a := range ofHost {
-			appliesToHost[association.ID(a.Name)] = true
-		}
-		return func(d *model.AssociationDescription) bool { return appliesToHost[d.AssociationId] }, nil
-
-	case "ResourceGroupName":
-		namesGroup := func(t ssm.Target) bool { return t.Key == targeting.GroupKey && slices.Contains(t.Values, f.Value) }
-		return func(d *model.AssociationDescription) bool { return slices.ContainsFunc(d.Targets, namesGroup) }, nil
-	}
-
-	return func(d *model.AssociationDescription) bool {
-		fields := map[string]string{
-			"Name":                  d.Name,
-			"AssociationId":         d.AssociationId,
-			"AssociationName":       d.AssociationName,
-			"AssociationStatusName": d.Overview.Status,
-		}
-		return f.Value == fields[f.Key]
-	}, nil
 }

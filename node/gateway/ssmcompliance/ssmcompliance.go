@@ -58,9 +58,10 @@ func checkComplianceResource(types ...string) error {
 func putComplianceItems(
 	ctx context.Context, c *call.Call, req *model.PutComplianceItemsRequest,
 ) (*model.PutComplianceItemsResult, error) {
-	switch err := checkComplianceResource(req.ResourceType); {
-	case err != nil:
+	if err := checkComplianceResource(req.ResourceType); err != nil {
 		return nil, err
+	}
+	switch {
 	case !isCustomCompliance(req.ComplianceType):
 		return nil, awserr.Unsupported("storing items of the type %s: it evaluates %s, %s and %s itself; use another Custom: type",
 			req.ComplianceType, typePatch, typeAssociation, typeRule)
@@ -178,6 +179,18 @@ func (c *complianceCounts) add(status, severity string) {
 	}
 }
 
+// compareWorstFirst orders non-compliant items before compliant ones, and then by falling severity.
+func compareWorstFirst(a, b model.ComplianceItem) int { return itemRank(a) - itemRank(b) }
+
+// itemRank is lower for a worse item.
+func itemRank(item model.ComplianceItem) int {
+	rank := slices.Index(definition.Severities, item.Severity)
+	if item.Status == patching.Compliant {
+		rank += len(definition.Severities)
+	}
+	return rank
+}
+
 // summaries summarizes one host's items by compliance type, and returns the summaries that match the
 // filters. Each has the status and severity of its worst item, so the filters are applied to that.
 func (f *complianceFilters) summaries(items []model.ComplianceItem) (all []model.ResourceComplianceSummaryItem) {
@@ -186,22 +199,14 @@ func (f *complianceFilters) summaries(items []model.ComplianceItem) (all []model
 		byType[item.ComplianceType] = append(byType[item.ComplianceType], item)
 	}
 
-	// A lower rank is worse. Any non-compliant item is worse than every compliant one.
-	rank := func(item model.ComplianceItem) int {
-		if item.Status == patching.Compliant {
-			return len(definition.Severities) + slices.Index(definition.Severities, item.Severity)
-		}
-		return slices.Index(definition.Severities, item.Severity)
-	}
-
-	for _, items := range byType {
-		worst := slices.MinFunc(items, func(a, b model.ComplianceItem) int { return rank(a) - rank(b) })
+	for _, ofType := range byType {
+		worst := slices.MinFunc(ofType, compareWorstFirst)
 		if !f.match(&worst) {
 			continue
 		}
 
 		counts := newComplianceCounts()
-		for _, item := range items {
+		for _, item := range ofType {
 			counts.add(item.Status, item.Severity)
 		}
 		all = append(all, model.ResourceComplianceSummaryItem{
@@ -240,7 +245,8 @@ func listComplianceSummaries(
 	}
 
 	byType := map[string]*complianceCounts{}
-	err = eachCompliance(ctx, c, f, "", func(items []model.ComplianceItem) bool {
+	const fromFirstHost = ""
+	err = eachCompliance(ctx, c, f, fromFirstHost, func(items []model.ComplianceItem) (wantsMore bool) {
 		for _, s := range f.summaries(items) {
 			if byType[s.ComplianceType] == nil {
 				byType[s.ComplianceType] = newComplianceCounts()
@@ -253,15 +259,19 @@ func listComplianceSummaries(
 		return nil, err
 	}
 
-	types, token, err := listing.Page(c, slices.Collect(maps.Keys(byType)), func(typ *string) string { return *typ })
+	types := slices.Collect(maps.Keys(byType))
+	page, token, err := listing.Page(c, types, func(typ *string) string { return *typ })
 	if err != nil {
 		return nil, err
 	}
 
 	result := &model.ListComplianceSummariesResult{NextToken: token}
-	for _, typ := range types {
-		result.ComplianceSummaryItems = append(result.ComplianceSummaryItems,
-			model.ComplianceSummaryItem{ComplianceType: typ, CompliantSummary: &byType[typ].good, NonCompliantSummary: &byType[typ].bad})
+	for _, typ := range page {
+		result.ComplianceSummaryItems = append(result.ComplianceSummaryItems, model.ComplianceSummaryItem{
+			ComplianceType:      typ,
+			CompliantSummary:    &byType[typ].good,
+			NonCompliantSummary: &byType[typ].bad,
+		})
 	}
 	return result, nil
 }

@@ -9,6 +9,7 @@ package ssminventory
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -52,11 +53,13 @@ func flattenAggregators(types inventoryTypes, outer []inventoryField, aggregator
 		if err != nil {
 			return nil, err
 		}
-		if f.Name == "Count" || slices.ContainsFunc(outer, func(o inventoryField) bool { return o.Name == f.Name }) {
+		// Each entry of the result has the attribute Count, and one for each field.
+		hasSameName := func(other inventoryField) bool { return other.Name == f.Name }
+		if f.Name == "Count" || slices.ContainsFunc(outer, hasSameName) {
 			return nil, awsjson.Errorf(badAggregator, "the result would have two attributes named %s", f.Name)
 		}
 
-		fields := append(slices.Clip(outer), f)
+		fields := append(slices.Clip(outer), f) // Clip keeps sibling aggregators from sharing an array
 		if len(a.Aggregators) == 0 {
 			counts = append(counts, inventoryCount{fields: fields})
 		} else {
@@ -178,28 +181,43 @@ func countInventoryValues(
 	return map[string]model.InventoryResultItem{first.Name: item}, nil
 }
 
+// groupCountsQuery returns the SQL for countInventoryGroups. It selects the hosts once, into the table
+// "chosen", and then gives one row for each group: its name, and the numbers of hosts outside and inside it.
+func groupCountsQuery(s *inventorySelection, groups []model.InventoryGroup) (string, error) {
+	const (
+		withChosen = "WITH chosen AS MATERIALIZED (SELECT node_id FROM node WHERE %s) %s"
+		countGroup = "SELECT %s, count(*) FILTER (WHERE NOT member), count(*) FILTER (WHERE member) FROM (%s)"
+	)
+
+	var queries []string
+	seen := map[string]bool{}
+	for _, g := range groups {
+		if seen[g.Name] {
+			return "", awsjson.Errorf(badGroup, "more than one group is named %q", g.Name)
+		}
+		seen[g.Name] = true
+
+		members, err := s.types.selection(g.Filters)
+		if err != nil {
+			return "", err
+		}
+		membership := "SELECT " + members.hostConditionSQL() + " AS member FROM chosen"
+		queries = append(queries, fmt.Sprintf(countGroup, query.Literal(g.Name), membership))
+	}
+
+	allGroups := strings.Join(queries, " UNION ALL ")
+	return fmt.Sprintf(withChosen, s.hostConditionSQL(), allGroups), nil
+}
+
 // countInventoryGroups counts, for each group, how many of the selected hosts match its filters and how many do not.
 func countInventoryGroups(
 	ctx context.Context, c *call.Call, s *inventorySelection, groups []model.InventoryGroup,
 ) (map[string]model.InventoryResultItem, error) {
-	// Each group's query gives one row: its name and the two counts. All of them read the selected hosts
-	// from the table "chosen", which is defined below.
-	var queries []string
-	for i, g := range groups {
-		if slices.ContainsFunc(groups[:i], func(other model.InventoryGroup) bool { return other.Name == g.Name }) {
-			return nil, awsjson.Errorf(badGroup, "more than one group is named %q", g.Name)
-		}
-		members, err := s.types.selection(g.Filters)
-		if err != nil {
-			return nil, err
-		}
-		queries = append(queries, "SELECT "+query.Literal(g.Name)+
-			", count(*) FILTER (WHERE NOT member), count(*) FILTER (WHERE member) FROM (SELECT "+
-			members.hostConditionSQL()+" AS member FROM chosen)")
+	sql, err := groupCountsQuery(s, groups)
+	if err != nil {
+		return nil, err
 	}
-
-	chosen := "WITH chosen AS MATERIALIZED (SELECT node_id FROM node WHERE " + s.hostConditionSQL() + ") "
-	rows, err := countInventory(ctx, c, chosen+strings.Join(queries, " UNION ALL "))
+	rows, err := countInventory(ctx, c, sql)
 	if err != nil {
 		return nil, err
 	}

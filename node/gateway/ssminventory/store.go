@@ -1,6 +1,8 @@
 package ssminventory
 
-// Only a host can report its own inventory, so a change is made by running a command on it.
+// This file stores and deletes custom inventory. Hosts report their inventory to the voters, the servers
+// that answer queries. Only a host can report its own, so a change takes two steps: a command makes the
+// change on the host, and the host is then asked to report again.
 
 import (
 	"cmp"
@@ -28,11 +30,11 @@ import (
 )
 
 const (
-	maxInventoryPut   = 128 << 10 // bytes, as encoded in the signed request
-	inventoryPatience = time.Minute
-	badContent        = "InvalidItemContentException"
-	tooLarge          = "ItemSizeLimitExceededException"
-	badDelete         = "InvalidInventoryRequestException"
+	maxInventoryPut  = 128 << 10   // bytes, as encoded in the signed request
+	inventoryTimeout = time.Minute // for the results of the command
+	badContent       = "InvalidItemContentException"
+	tooLarge         = "ItemSizeLimitExceededException"
+	badDelete        = "InvalidInventoryRequestException"
 )
 
 // collectorProblem matches an error in collecting a single inventory type. Such an
@@ -44,7 +46,8 @@ var collectorProblem = lazyregexp.New(`^(AWS|Fleet|Custom):`)
 func changeInventory(
 	ctx context.Context, c *call.Call, requestID string, ids []string, parameters map[string][]string,
 ) (command string, failed []fleet.InvocationEvent, _ error) {
-	cmd, err := run.BuiltIn(inventoryspec.StoreDocument, parameters, run.Options{Comment: c.Op.Name, DeliverWithin: run.MinDelivery})
+	options := run.Options{Comment: c.Op.Name, DeliverWithin: run.MinDelivery}
+	cmd, err := run.BuiltIn(inventoryspec.StoreDocument, parameters, options)
 	if err != nil {
 		return "", nil, err
 	}
@@ -63,7 +66,7 @@ func changeInventory(
 
 	var changed []fleet.NodeView
 	watch := fleet.WatchCommandRequest{CommandId: fleet.CommandID(sent.CommandId)}
-	err = run.Wait(ctx, c.API, watch, inventoryPatience, func(i *fleet.InvocationEvent) error {
+	err = run.Wait(ctx, c.API, watch, inventoryTimeout, func(i *fleet.InvocationEvent) error {
 		if i.Status == "Success" {
 			changed = append(changed, fleet.NodeView{InstanceId: i.InstanceId})
 		} else {
@@ -75,32 +78,39 @@ func changeInventory(
 		return "", nil, err
 	}
 
-	// Queries see the change only after the hosts have reported again.
-	collected, err := query.Collect(ctx, c.API, changed)
-	if err != nil {
+	if err := collectChanges(ctx, c, changed); err != nil {
 		return "", nil, err
+	}
+	return sent.CommandId, failed, nil
+}
+
+// collectChanges makes hosts report their inventory again, so that queries see their changes.
+func collectChanges(ctx context.Context, c *call.Call, hosts []fleet.NodeView) error {
+	collected, err := query.Collect(ctx, c.API, hosts)
+	if err != nil {
+		return err
 	}
 	for _, n := range collected.Nodes {
 		if n.Problem != "" && !collectorProblem.MatchString(n.Problem) {
-			return "", nil, fleet.Errorf(fleet.Unavailable, "%s has made the change, but has not reported it yet: %s", n.Name, n.Problem)
+			return fleet.Errorf(fleet.Unavailable, "%s has made the change, but has not reported it yet: %s", n.Name, n.Problem)
 		}
 	}
-	return sent.CommandId, failed, nil
+	return nil
 }
 
 func inventoryFailure(command string, i fleet.InvocationEvent) string {
 	return i.Name + ": " + cmp.Or(i.Reason, i.StatusDetails) + " (command " + command + ")"
 }
 
-// Store stores items on the host with an ID. If where is a condition such as "ComplianceType=Custom:X",
-// they replace only the entries that match it. SSM's error codes differ between operations, so the
-// caller passes those for an unusable host (badHost) and for too many custom types (tooMany).
-func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.Item, where, badHost, tooMany string) error {
+// encodeItemsParameter validates items, and returns them as the value of a command's parameter.
+func encodeItemsParameter(items []inventoryspec.Item) (string, error) {
 	for _, item := range items {
-		if _, err := item.Encode(); fleet.KindOf(err) == fleet.TooLarge {
-			return awsjson.Errorf(tooLarge, "%v", err)
-		} else if err != nil {
-			return awsjson.Errorf(badContent, "%v", err)
+		_, err := item.Encode()
+		if fleet.KindOf(err) == fleet.TooLarge {
+			return "", awsjson.Errorf(tooLarge, "%v", err)
+		}
+		if err != nil {
+			return "", awsjson.Errorf(badContent, "%v", err)
 		}
 	}
 
@@ -108,8 +118,19 @@ func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.I
 	// The text travels as a JSON string, so measure it after encoding it again.
 	text := strings.ReplaceAll(shapes.Encode(items), "{{", `{\u007b`)
 	if size := len(shapes.Encode(text)); size > maxInventoryPut {
-		return awsjson.Errorf("TotalSizeLimitExceededException",
+		return "", awsjson.Errorf("TotalSizeLimitExceededException",
 			"the items take %d bytes in a command; the limit is %d", size, maxInventoryPut)
+	}
+	return text, nil
+}
+
+// Store stores items on the host with an ID. If where is a condition such as "ComplianceType=Custom:X",
+// they replace only the entries that match it. SSM's error codes differ between operations, so the
+// caller passes those for an unusable host (badHost) and for too many custom types (tooMany).
+func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.Item, where, badHost, tooMany string) error {
+	text, err := encodeItemsParameter(items)
+	if err != nil {
+		return err
 	}
 
 	const brief = false // the ping status is needed
@@ -220,7 +241,10 @@ func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInvento
 
 	var ids []string
 	sql := hostsWithType(req.TypeName)
-	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) { ids = append(ids, row["node_id"]) })
+	const now = "" // instead of a past day
+	answer, err := query.EachRow(ctx, c.API, sql, now, func(row patchspec.Row) {
+		ids = append(ids, row["node_id"])
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -257,10 +281,12 @@ func hostsWithType(name string) string {
 func deleteFromHosts(
 	ctx context.Context, c *call.Call, req *model.DeleteInventoryRequest, ids []string, unknown []fleet.UnknownFacts,
 ) (string, error) {
-	offline := slices.DeleteFunc(unknown, func(u fleet.UnknownFacts) bool {
-		_, has := slices.BinarySearch(ids, string(u.InstanceId))
-		return !has
-	})
+	var offline []fleet.UnknownFacts
+	for _, host := range unknown {
+		if _, hasType := slices.BinarySearch(ids, string(host.InstanceId)); hasType {
+			offline = append(offline, host)
+		}
+	}
 	if len(offline) > 0 {
 		return "", awsjson.Errorf(badDelete, "nothing was deleted: %s with this type cannot be reached, such as %s",
 			operator.Count(len(offline), "host"), offline[0].Name)

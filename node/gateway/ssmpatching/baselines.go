@@ -84,23 +84,25 @@ func annotateInert(c *call.Call, ch *objects.Change, sources []model.PatchSource
 	}
 }
 
-// describe returns empty lists and groups too, because Terraform requires them.
-func (b *baseline) describe() *model.GetPatchBaselineResult {
-	group := func(filters []definition.Filter) model.PatchFilterGroup {
-		g := model.PatchFilterGroup{PatchFilters: []model.PatchFilter{}}
-		for _, f := range filters {
-			g.PatchFilters = append(g.PatchFilters, model.PatchFilter{Key: f.Key, Values: append([]string{}, f.Values...)})
-		}
-		return g
+// describeFilterGroup converts filters to SSM's form, in which no list is nil.
+func describeFilterGroup(filters []definition.Filter) model.PatchFilterGroup {
+	described := []model.PatchFilter{}
+	for _, f := range filters {
+		values := append([]string{}, f.Values...)
+		described = append(described, model.PatchFilter{Key: f.Key, Values: values})
 	}
+	return model.PatchFilterGroup{PatchFilters: described}
+}
 
+// describe returns the baseline in SSM's form. It includes empty lists and groups, because Terraform requires them.
+func (b *baseline) describe() *model.GetPatchBaselineResult {
 	d := &model.GetPatchBaselineResult{
 		BaselineId:      b.id(),
 		Name:            b.ssmName(),
 		Description:     b.Description,
 		OperatingSystem: b.OperatingSystem,
 		PatchGroups:     b.PatchGroups,
-		GlobalFilters:   new(group(b.Global)),
+		GlobalFilters:   new(describeFilterGroup(b.Global)),
 		ApprovalRules:   &model.PatchRuleGroup{PatchRules: []model.PatchRule{}},
 
 		ApprovedPatches:                  b.Approved,
@@ -125,7 +127,7 @@ func (b *baseline) describe() *model.GetPatchBaselineResult {
 
 	for _, r := range b.Rules {
 		rule := model.PatchRule{
-			PatchFilterGroup:  group(r.Filters),
+			PatchFilterGroup:  describeFilterGroup(r.Filters),
 			ComplianceLevel:   cmp.Or(r.Level, unspecifiedPatchLevel),
 			EnableNonSecurity: new(r.NonSecurity),
 			ApproveUntilDate:  r.UntilDate(),
@@ -224,36 +226,45 @@ func updateBaseline(
 
 	var result model.UpdatePatchBaselineResult
 	err := withBaseline(ctx, c, req.BaselineId, func(_ baselineList, b *baseline) error {
-		if b.predefined() {
-			return awsjson.Invalidf("the predefined baseline %s cannot be changed", b.name)
-		}
-
-		// Replace resets the fields that the request omits, except those that it cannot set.
-		kept := b.Baseline
-		if replace {
-			kept = definition.Baseline{OperatingSystem: b.OperatingSystem, PatchGroups: b.PatchGroups, Default: b.Default}
-		}
-		next, err := overlayBaseline(c, kept)
+		updated, err := b.applyUpdate(ctx, c, req)
 		if err != nil {
 			return err
 		}
-
-		keptNonSecurity := !replace && b.approvesNonSecurity()
-		nonSecurity := shapes.ValueOr(req.ApprovedPatchesEnableNonSecurity, keptNonSecurity)
-		v, err := defineBaseline(ctx, c, b, func(ch *objects.Change) {
-			b.rewrite(ch, *next)
-			ch.Rename(cmp.Or(req.Name, b.ssmName()))
-			annotateNonSecurity(c, ch, next, nonSecurity)
-			annotateInert(c, ch, req.Sources, req.AvailableSecurityUpdatesComplianceStatus, replace)
-		})
-		if err != nil {
-			return err
-		}
-		updated := &baseline{Baseline: *next, name: b.name, stored: *v}
 		result = shapes.Convert[model.UpdatePatchBaselineResult](updated.describe())
 		return nil
 	})
 	return &result, err
+}
+
+// applyUpdate stores the baseline that results from applying req to b, and returns it.
+func (b *baseline) applyUpdate(ctx context.Context, c *call.Call, req *model.UpdatePatchBaselineRequest) (*baseline, error) {
+	if b.predefined() {
+		return nil, awsjson.Invalidf("the predefined baseline %s cannot be changed", b.name)
+	}
+
+	// Replace resets the fields that the request omits, except those that it cannot set.
+	replace := shapes.ValueOr(req.Replace, false)
+	kept := b.Baseline
+	if replace {
+		kept = definition.Baseline{OperatingSystem: b.OperatingSystem, PatchGroups: b.PatchGroups, Default: b.Default}
+	}
+	next, err := overlayBaseline(c, kept)
+	if err != nil {
+		return nil, err
+	}
+
+	keptNonSecurity := !replace && b.approvesNonSecurity()
+	nonSecurity := shapes.ValueOr(req.ApprovedPatchesEnableNonSecurity, keptNonSecurity)
+	v, err := defineBaseline(ctx, c, b, func(ch *objects.Change) {
+		b.rewrite(ch, *next)
+		ch.Rename(cmp.Or(req.Name, b.ssmName()))
+		annotateNonSecurity(c, ch, next, nonSecurity)
+		annotateInert(c, ch, req.Sources, req.AvailableSecurityUpdatesComplianceStatus, replace)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &baseline{Baseline: *next, name: b.name, stored: *v}, nil
 }
 
 func deleteBaseline(
@@ -309,6 +320,18 @@ func patchNamePrefixes(name string) (all []string) {
 	return all
 }
 
+// baselineFilters gives, for each filter key, the values that match a baseline.
+var baselineFilters = listing.Filters[baseline]{
+	"NAME_PREFIX":      func(b *baseline) []string { return patchNamePrefixes(b.ssmName()) },
+	"OPERATING_SYSTEM": func(b *baseline) []string { return []string{b.OperatingSystem} },
+	"OWNER": func(b *baseline) []string {
+		if b.predefined() {
+			return []string{"All", "AWS"}
+		}
+		return []string{"All", "Self"}
+	},
+}
+
 func describeBaselines(
 	ctx context.Context, c *call.Call, req *model.DescribePatchBaselinesRequest,
 ) (*model.DescribePatchBaselinesResult, error) {
@@ -328,18 +351,8 @@ func describeBaselines(
 	isFleetOnly := func(b baseline) bool { return b.predefined() && !strings.HasPrefix(b.name, "AWS-") }
 	listed := slices.DeleteFunc(slices.Clone(all), isFleetOnly)
 
-	fields := listing.Filters[baseline]{
-		"NAME_PREFIX":      func(b *baseline) []string { return patchNamePrefixes(b.ssmName()) },
-		"OPERATING_SYSTEM": func(b *baseline) []string { return []string{b.OperatingSystem} },
-		"OWNER": func(b *baseline) []string {
-			if b.predefined() {
-				return []string{"All", "AWS"}
-			}
-			return []string{"All", "Self"}
-		},
-	}
 	sortKey := func(b *baseline) string { return b.name }
-	page, next, err := listing.FilteredPage(c, listed, fields, req.Filters, awsjson.Validation, sortKey) // empty on error
+	page, next, err := listing.FilteredPage(c, listed, baselineFilters, req.Filters, awsjson.Validation, sortKey) // empty on error
 	identities := operator.Map(page, func(b baseline) model.PatchBaselineIdentity { return all.identity(&b) })
 	return &model.DescribePatchBaselinesResult{BaselineIdentities: identities, NextToken: next}, err
 }

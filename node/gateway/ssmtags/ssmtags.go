@@ -67,28 +67,43 @@ func MapKeys(tags []ssm.Tag, f func(string) string) []ssm.Tag {
 	return operator.Map(tags, func(t ssm.Tag) ssm.Tag { return ssm.Tag{Key: f(t.Key), Value: t.Value} })
 }
 
+// taggedKind returns the kind of object under which fleet stores a resource other than a node.
 func taggedKind(ctx context.Context, c *call.Call, resourceType, id string) (*objects.Kind, error) {
-	switch k := taggedKinds[resourceType]; k {
-	case nil:
+	kind := taggedKinds[resourceType]
+	if kind == nil {
 		return nil, awsjson.Errorf(ssm.InvalidResourceType, "fleet does not support the resource type %s", resourceType)
-	case objects.Document: // SSM has one resource type for all kinds of documents
-		k, _, err := ssmdocuments.KindOf(ctx, c, id)
-		return k, err
-	default:
-		return k, nil
 	}
+	if kind == objects.Document { // SSM has one resource type for all kinds of documents
+		documentKind, _, err := ssmdocuments.KindOf(ctx, c, id)
+		return documentKind, err
+	}
+	return kind, nil
+}
+
+func findTaggedNode(ctx context.Context, c *call.Call, id string) (*fleet.NodeView, error) {
+	const brief = true // without the ping status
+	n, err := targeting.FindNode(ctx, c, id, brief)
+	return n, awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
+}
+
+func changeNodeTags(ctx context.Context, c *call.Call, id string, set []ssm.Tag, remove []string) error {
+	if _, err := LabelsOf(set); err != nil { // only to validate them
+		return err
+	}
+	n, err := findTaggedNode(ctx, c, id)
+	if err != nil {
+		return err
+	}
+
+	setLabels := MapKeys(set, tagkey.Label)
+	removeLabels := operator.Map(remove, tagkey.Label)
+	_, err = targets.ChangeLabels(ctx, c.API, *n, setLabels, removeLabels)
+	return awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
 }
 
 func changeTags(ctx context.Context, c *call.Call, resourceType, id string, set []ssm.Tag, remove []string) error {
 	if resourceType == ssm.ResourceManagedInstance {
-		if _, err := LabelsOf(set); err != nil {
-			return err
-		}
-		n, err := targeting.FindNode(ctx, c, id, true)
-		if err == nil {
-			_, err = targets.ChangeLabels(ctx, c.API, *n, MapKeys(set, tagkey.Label), operator.Map(remove, tagkey.Label))
-		}
-		return awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
+		return changeNodeTags(ctx, c, id, set, remove)
 	}
 
 	k, err := taggedKind(ctx, c, resourceType, id)
@@ -97,7 +112,7 @@ func changeTags(ctx context.Context, c *call.Call, resourceType, id string, set 
 	}
 	_, err = objects.Edit(ctx, c, k, id, func(old *fleet.DefinitionView, ch *objects.Change) error {
 		for _, key := range remove {
-			ch.Annotate(shapes.TagPrefix+key, "")
+			ch.Annotate(shapes.TagPrefix+key, "") // an empty value removes the annotation
 		}
 		return ch.Tag(objects.TagsOf(old), set)
 	})
@@ -117,9 +132,9 @@ func removeTags(
 func listTags(ctx context.Context, c *call.Call, req *model.ListTagsForResourceRequest) (*model.ListTagsForResourceResult, error) {
 	result := new(model.ListTagsForResourceResult)
 	if req.ResourceType == ssm.ResourceManagedInstance {
-		n, err := targeting.FindNode(ctx, c, req.ResourceId, true)
+		n, err := findTaggedNode(ctx, c, req.ResourceId)
 		if err != nil {
-			return nil, awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
+			return nil, err
 		}
 		for _, key := range slices.Sorted(maps.Keys(n.Labels)) {
 			result.TagList = append(result.TagList, ssm.Tag{Key: tagkey.Tag(key), Value: n.Labels[key]})

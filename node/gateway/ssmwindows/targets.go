@@ -228,28 +228,35 @@ func updateWindowTarget(
 func deregisterWindowTarget(
 	ctx context.Context, c *call.Call, req *model.DeregisterTargetFromMaintenanceWindowRequest,
 ) (*model.DeregisterTargetFromMaintenanceWindowResult, error) {
-	result := &model.DeregisterTargetFromMaintenanceWindowResult{WindowId: req.WindowId, WindowTargetId: req.WindowTargetId}
-	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, _ *objects.Change) error {
-		i := w.targetIndex(req.WindowTargetId)
-		if i < 0 {
-			return w.errNoSuch("target", req.WindowTargetId)
-		}
-
-		w.makeTaskTargetsExplicit()
-		for _, task := range w.Tasks {
-			for j, t := range task.Targets {
-				if t.Name != w.Targets[i].Name {
-					continue
-				}
-				if shapes.ValueOr(req.Safe, false) {
-					return awsjson.Errorf(targetInUse, "task %s uses the target", window.TaskID(w.stored.Name, task.Name))
-				}
-				task.Targets[j] = deregisteredTarget(t.Name)
-			}
-		}
-		w.Targets = slices.Delete(w.Targets, i, i+1)
-		return nil
+	failIfUsed := shapes.ValueOr(req.Safe, false)
+	err := editWindow(ctx, c, req.WindowId, func(w *storedWindow, _ *objects.Change) error {
+		return w.removeTarget(req.WindowTargetId, failIfUsed)
 	})
+	return &model.DeregisterTargetFromMaintenanceWindowResult{WindowId: req.WindowId, WindowTargetId: req.WindowTargetId}, err
+}
+
+// removeTarget removes a target from the window, and makes the tasks' references to it select no hosts.
+func (w *storedWindow) removeTarget(id string, failIfUsed bool) error {
+	i := w.targetIndex(id)
+	if i < 0 {
+		return w.errNoSuch("target", id)
+	}
+	name := w.Targets[i].Name
+
+	w.makeTaskTargetsExplicit()
+	for _, task := range w.Tasks {
+		for j, reference := range task.Targets {
+			if reference.Name != name {
+				continue
+			}
+			if failIfUsed {
+				return awsjson.Errorf(targetInUse, "task %s uses the target", window.TaskID(w.stored.Name, task.Name))
+			}
+			task.Targets[j] = deregisteredTarget(name)
+		}
+	}
+	w.Targets = slices.Delete(w.Targets, i, i+1)
+	return nil
 }
 
 var windowTargetFilters = listing.Filters[model.MaintenanceWindowTarget]{
