@@ -1,5 +1,9 @@
 package access
 
+// This file reads and stores roles, and finds who holds them and which hosts they cover. A role is a list
+// of rules, each of which permits some operations. Roles that are not built in are stored on the voters,
+// the servers that hold the fleet's state.
+
 import (
 	"context"
 	"fmt"
@@ -38,10 +42,11 @@ func builtInRole(name string) (*Role, error) {
 	// Encode and decode the role to get a deep copy.
 	content := policy.Encode(policy.BuiltIn(name))
 	role, err := DecodeRole(&fleet.DefinitionView{Name: name, Content: string(content)})
-	if err == nil {
-		role.BuiltIn = true
+	if err != nil {
+		return nil, err
 	}
-	return role, err
+	role.BuiltIn = true
+	return role, nil
 }
 
 // RolesUnsupported explains the NotFound error with which older voters answer a
@@ -55,7 +60,8 @@ func RolesUnsupported(err error) error {
 
 // requireRoles fails if the voters do not support roles. A missing role is not an error here.
 func requireRoles(ctx context.Context, api *client.Client, name string) error {
-	_, err := definitions.Newest(ctx, api, fleet.RoleType, false, name)
+	const withContents = false
+	_, err := definitions.Newest(ctx, api, fleet.RoleType, withContents, name)
 	return RolesUnsupported(err)
 }
 
@@ -124,8 +130,8 @@ func ReadRole(name string, content []byte) (*fleet.AccessRole, error) {
 	return role, NormalizeRole(name, role)
 }
 
-// PutRole stores a pinned role, unless it is unchanged. If ifVersion is set, it must be
-// the newest version.
+// PutRole stores a role, unless it is unchanged. Its documents must already be pinned to digests.
+// If ifVersion is set, it must be the newest version.
 func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.AccessRole,
 	ifVersion *uint32) (none definitions.PutResult, _ error) {
 	content := policy.Encode(role)
@@ -179,8 +185,9 @@ func RoleHolders(ctx context.Context, api *client.Client) (map[string][]string, 
 		}
 	}
 	for _, l := range leases {
+		name := string(l.Name) + " (lease)"
 		for _, role := range l.Roles {
-			if name := string(l.Name) + " (lease)"; !slices.Contains(holders[role], name) { // a person can have several logins
+			if !slices.Contains(holders[role], name) { // a person can have several logins
 				holders[role] = append(holders[role], name)
 			}
 		}
@@ -217,20 +224,22 @@ func Reaches(ctx context.Context, api *client.Client, rules []fleet.AccessRule) 
 		return nil, err
 	}
 
-	return operator.Map(rules, func(r fleet.AccessRule) (reach Reach) {
-		selector := fleet.Reader{Labels: r.Labels}
-		excludesVoters := len(r.Labels) > 0 && !r.Voters
-		for i := range nodes {
-			n := &nodes[i]
-			if !selector.Is(n.Labels) {
-				continue
-			}
-			if excludesVoters && n.Role == fleet.RoleNameVoter {
-				reach.ExcludedVoters = append(reach.ExcludedVoters, n.Name)
-			} else {
-				reach.Hosts++
-			}
+	return operator.Map(rules, func(r fleet.AccessRule) Reach { return reachOfRule(r, nodes) }), nil
+}
+
+func reachOfRule(r fleet.AccessRule, nodes []fleet.NodeView) (reach Reach) {
+	selector := fleet.Reader{Labels: r.Labels}
+	excludesVoters := len(r.Labels) > 0 && !r.Voters // a rule without labels covers every host
+	for i := range nodes {
+		n := &nodes[i]
+		if !selector.Is(n.Labels) {
+			continue
 		}
-		return reach
-	}), nil
+		if excludesVoters && n.Role == fleet.RoleNameVoter {
+			reach.ExcludedVoters = append(reach.ExcludedVoters, n.Name)
+		} else {
+			reach.Hosts++
+		}
+	}
+	return reach
 }

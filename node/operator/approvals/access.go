@@ -1,5 +1,9 @@
 package approvals
 
+// This file requests temporary access. The requester generates a key and asks the approvers of a role
+// for a lease, which lets that key use the role for a limited time. The key is saved before the request
+// is sent, so that repeating an interrupted command finds the request instead of making a second one.
+
 import (
 	"cmp"
 	"context"
@@ -19,6 +23,9 @@ import (
 	"fleet/node/operator/credentials"
 	"fleet/raftfsm/entry"
 )
+
+// allExecutions is the limit with which client.Executions reads every page.
+const allExecutions = 0
 
 // RequestAccess asks the approvers of a role for a lease, and returns the ID of the request.
 func RequestAccess(ctx context.Context, api *client.Client, role, reason string, lease fleet.AccessRequest) (string, error) {
@@ -53,7 +60,7 @@ func Own(ctx context.Context, api *client.Client) ([]fleet.ExecutionView, error)
 
 	all := []fleet.ExecutionView{}
 	for _, req := range queries {
-		found, err := api.Executions(ctx, req, 0)
+		found, err := api.Executions(ctx, req, allExecutions)
 		if err != nil {
 			return nil, err
 		}
@@ -89,7 +96,8 @@ func leaseName(requester fleet.OperatorName, role string, key fleet.PublicKey) f
 
 // requestedBy reports whether a lease's name starts as leaseName would start it for requester.
 func requestedBy(requester, lease fleet.OperatorName) bool {
-	return strings.HasPrefix(string(lease), fmt.Sprintf("%.*s", maxLeasePrefix, requester+"-"))
+	prefix := fmt.Sprintf("%.*s", maxLeasePrefix, requester+"-")
+	return strings.HasPrefix(string(lease), prefix)
 }
 
 // newCredential returns a new key for a lease with a role.
@@ -168,48 +176,63 @@ func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path st
 	return id, cred.Operator, err
 }
 
-// existingRequest returns the ID of the earlier request for a lease. It returns "" if the
-// lease is suspended, or if there is neither a lease nor a pending request. It fails if the
-// earlier request's terms differ from t.
-func existingRequest(ctx context.Context, api *client.Client, lease fleet.OperatorName, t Terms, path string) (string, error) {
+// An activeRequest is an access request that is pending, or whose lease can be used.
+type activeRequest struct {
+	id         string
+	lease      *fleet.LeaseView // nil while the request is pending
+	endCommand string           // how the user can withdraw the request or end the lease
+}
+
+// findActiveRequest returns the caller's request for a lease. It returns nil if the lease is
+// suspended, or if there is neither a lease nor a pending request.
+func findActiveRequest(ctx context.Context, api *client.Client, name string) (*activeRequest, error) {
 	// Read requests before leases. In the opposite order, both reads would miss a request that is
 	// approved between them.
-	own, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AccessType, Name: string(api.Operator())}, 0)
+	byCaller := fleet.DescribeExecutionsRequest{Type: fleet.AccessType, Name: string(api.Operator())}
+	requests, err := api.Executions(ctx, byCaller, allExecutions)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	leases, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{Name: string(lease)})
+	leases, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{Name: name})
 	if err != nil {
-		return "", err
-	}
-	pending := slices.IndexFunc(own, func(v fleet.ExecutionView) bool { return v.Lease == string(lease) && !v.Status.Final() })
-
-	var id, remedy string
-	var granted *fleet.LeaseView
-	switch {
-	case len(leases) > 0 && leases[0].Status == fleet.LeaseSuspended:
-		return "", nil
-	case len(leases) > 0:
-		granted = &leases[0]
-		id = granted.Request
-		remedy = "fleet lease rm " + string(lease)
-	case pending >= 0:
-		id = own[pending].ExecutionId
-		remedy = fmt.Sprintf("fleet access withdraw %.8s", id)
-	default:
-		return "", nil
+		return nil, err
 	}
 
-	request, err := Get(ctx, api, id)
+	if len(leases) > 0 {
+		lease := &leases[0]
+		if lease.Status == fleet.LeaseSuspended {
+			return nil, nil
+		}
+		return &activeRequest{id: lease.Request, lease: lease, endCommand: "fleet lease rm " + name}, nil
+	}
+
+	for _, r := range requests {
+		if r.Lease == name && !r.Status.Final() {
+			withdraw := fmt.Sprintf("fleet access withdraw %.8s", r.ExecutionId)
+			return &activeRequest{id: r.ExecutionId, endCommand: withdraw}, nil
+		}
+	}
+	return nil, nil
+}
+
+// existingRequest returns the ID of the active request for a lease, or "" if there is none. It fails
+// if that request's terms differ from t.
+func existingRequest(ctx context.Context, api *client.Client, lease fleet.OperatorName, t Terms, path string) (string, error) {
+	active, err := findActiveRequest(ctx, api, string(lease))
+	if err != nil || active == nil {
+		return "", err
+	}
+
+	request, err := Get(ctx, api, active.id)
 	gone := fleet.KindOf(err) == fleet.NotFound // its terms can no longer be compared
 	if err != nil && !gone {
 		return "", err
 	}
-	if gone || !t.match(request, granted) {
-		return "", fleet.Errorf(fleet.Conflict, "%s has the key of request %.8s, which has another reason or duration", path, id).
-			WithHint("use --new FILE for a second lease, or end the first with: %s", remedy)
+	if gone || !t.match(request, active.lease) {
+		return "", fleet.Errorf(fleet.Conflict, "%s has the key of request %.8s, which has another reason or duration", path, active.id).
+			WithHint("use --new FILE for a second lease, or end the first with: %s", active.endCommand)
 	}
-	return id, nil
+	return active.id, nil
 }
 
 // match reports whether a request has t's reason and duration. granted is its lease, or nil.

@@ -115,6 +115,18 @@ func (l *Linter) Add(name string, a *fleet.Association, file definitions.File) *
 // Remove leaves out a stored association.
 func (l *Linter) Remove(name string) { l.all[name] = nil }
 
+// documentContent returns the document that a command names, which is either built in or stored.
+func (l *Linter) documentContent(name, version, digest string) ([]byte, error) {
+	if content, _, builtIn := document.BuiltinByDigest(name, digest); builtIn {
+		return content, nil
+	}
+	v, err := l.store.Find(folder.Document, name+":"+version)
+	if err != nil {
+		return nil, err
+	}
+	return v.Bytes(), nil
+}
+
 // inspect builds the command that a rollout would send, and describes it in d.
 func (d *Draft) inspect() error {
 	task := &association.Rollout(d.a).Tasks[0]
@@ -123,13 +135,9 @@ func (d *Draft) inspect() error {
 		return err
 	}
 
-	content, _, builtIn := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
-	if !builtIn {
-		v, err := d.linter.store.Find(folder.Document, req.DocumentName+":"+req.DocumentVersion)
-		if err != nil {
-			return err
-		}
-		content = v.Bytes()
+	content, err := d.linter.documentContent(req.DocumentName, req.DocumentVersion, req.DocumentHash)
+	if err != nil {
+		return err
 	}
 	parsed, err := document.Parse(content)
 	if err != nil {
@@ -160,7 +168,11 @@ func (d *Draft) inspect() error {
 
 // warning returns a warning about the line of the association's file that has a key.
 func (d *Draft) warning(key, remedy, format string, args ...any) fleet.Warning {
-	return fleet.Warning{Message: d.file.At(key) + "association " + d.name + ": " + fmt.Sprintf(format, args...), Remedy: remedy}
+	problem := fmt.Sprintf(format, args...)
+	return fleet.Warning{
+		Message: d.file.At(key) + "association " + d.name + ": " + problem,
+		Remedy:  remedy,
+	}
 }
 
 // pathOf returns the file of one of the association's documents, or else its name.
@@ -177,8 +189,10 @@ func (d *Draft) pathOf(name string) string {
 // edited, so its findings point to the association's Parameters.
 func (d *Draft) report(findings []document.Finding) (warnings []fleet.Warning) {
 	for _, f := range findings {
-		if name := cmp.Or(f.Document, d.a.Document); definition.BuiltIn(name) {
-			warnings = append(warnings, d.warning("Parameters", "", "%s: %s: %s", name, f.Where, f.Text))
+		name := cmp.Or(f.Document, d.a.Document)
+		if definition.BuiltIn(name) {
+			const noRemedy = ""
+			warnings = append(warnings, d.warning("Parameters", noRemedy, "%s: %s: %s", name, f.Where, f.Text))
 		} else {
 			warnings = append(warnings, fleet.Warning{Message: d.pathOf(name) + ":" + f.String()})
 		}
@@ -266,63 +280,4 @@ func (l *Linter) UnsafeTasks(w *fleet.Window) (warnings []fleet.Warning) {
 		}
 	}
 	return warnings
-}
-
-// Labels warns about the targets of a window or rollout whose labels match no host.
-func (l *Linter) Labels(what string, w *fleet.Window, file definitions.File) (warnings []fleet.Warning) {
-	nodes, err := l.nodes()
-	if err != nil {
-		return nil
-	}
-
-	all := slices.Clone(w.Targets)
-	for _, t := range w.Tasks {
-		all = append(all, t.Targets...)
-		if t.CanaryHosts != nil {
-			all = append(all, *t.CanaryHosts)
-		}
-	}
-
-	for _, t := range all {
-		warnings = append(warnings, unmatchedLabelWarnings(what, t.Labels, nodes, file)...)
-	}
-	return warnings
-}
-
-// unmatchedLabelWarnings warns about each label of a target that no host has. If each one exists, it warns
-// if no host has them all.
-func unmatchedLabelWarnings(what string, labels []fleet.LabelFilter, nodes []fleet.NodeView, file definitions.File) (warnings []fleet.Warning) {
-	const list = "list hosts and their labels with: fleet node ls"
-	matches := func(filters ...fleet.LabelFilter) bool {
-		return slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, filters) })
-	}
-
-	for _, f := range labels {
-		for _, one := range filterPerValue(f) { // one mistyped value of several leaves hosts out too
-			if matches(one) {
-				continue
-			}
-			words := append([]string{f.Key}, one.Values...)
-			warnings = append(warnings, fleet.Warning{
-				Message: fmt.Sprintf("%s%s: no host has the label %s", file.At(words...), what, strings.Join(words, "=")),
-				Remedy:  cmp.Or(targets.SuggestLabelAmong(nodes, one), list),
-			})
-		}
-	}
-
-	if len(warnings) == 0 && len(labels) > 1 && !matches(labels...) {
-		return []fleet.Warning{{Message: file.At(labels[0].Key) + what + ": no host has all of these labels", Remedy: list}}
-	}
-	return warnings
-}
-
-// filterPerValue splits a filter into one for each value. A filter without values stays as it is.
-func filterPerValue(f fleet.LabelFilter) (filters []fleet.LabelFilter) {
-	if len(f.Values) == 0 {
-		return []fleet.LabelFilter{f}
-	}
-	for _, value := range f.Values {
-		filters = append(filters, fleet.LabelFilter{Key: f.Key, Values: []string{value}})
-	}
-	return filters
 }

@@ -6,19 +6,14 @@ package associations
 // failed rollout activates its version.
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/executions"
-	"fleet/node/operator/run"
 	"fleet/node/spec/association"
 )
 
@@ -108,15 +103,14 @@ func awaitRollout(ctx context.Context, api *client.Client, name string, version 
 	since := time.Now()
 	for {
 		v, err := State(ctx, api, name)
-		switch waited := time.Since(since); {
+		waited := time.Since(since)
+		switch {
 		case err != nil:
 			if !executions.Transient(err) || waited > maxPending {
 				return nil, err
 			}
 			p.Rollout(nil, err)
-		case v.Version > version, Rolling(v), !v.Pending:
-			return v, nil
-		case waited > maxPending, v.Problem != "" && waited > maxBlocked:
+		case !isRolloutPending(v, version), waitedTooLong(v, waited):
 			return v, nil
 		case v.Problem != "" || waited > time.Second: // a short wait is not worth reporting
 			p.Pending(v)
@@ -126,6 +120,19 @@ func awaitRollout(ctx context.Context, api *client.Client, name string, version 
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// isRolloutPending reports whether the rollout of a version has yet to start.
+func isRolloutPending(v *fleet.AssociationView, version uint32) bool {
+	replaced := v.Version > version
+	return v.Pending && !replaced && !Rolling(v)
+}
+
+func waitedTooLong(v *fleet.AssociationView, waited time.Duration) bool {
+	if v.Problem != "" {
+		return waited > maxBlocked
+	}
+	return waited > maxPending
 }
 
 // AwaitReports waits briefly until the voters have the results of a rollout that passed.
@@ -142,8 +149,12 @@ func AwaitReports(ctx context.Context, api *client.Client, r *fleet.ExecutionVie
 // ReportsMayLag reports whether hosts failed in a rollout so recently that their status may
 // still be that of an earlier run.
 func ReportsMayLag(v *fleet.AssociationView, now time.Time) bool {
-	r := v.Rollout
-	return r != nil && r.Hosts.Failed > v.Hosts.Failed && now.Sub(time.Unix(0, r.Ended.Nanos())) < maxReportDelay
+	if v.Rollout == nil {
+		return false
+	}
+	hasUnreportedFailures := v.Rollout.Hosts.Failed > v.Hosts.Failed
+	endedAt := time.Unix(0, v.Rollout.Ended.Nanos())
+	return hasUnreportedFailures && now.Sub(endedAt) < maxReportDelay
 }
 
 // statusesReflectRollout reports whether the hosts' statuses reflect a rollout. The wait is only a convenience,
@@ -179,97 +190,9 @@ func statusesReflectRollout(ctx context.Context, api *client.Client, r *fleet.Ex
 // Reapplies reports whether hosts run the active version again after a rollout that failed.
 func Reapplies(ctx context.Context, api *client.Client, v *fleet.AssociationView) bool {
 	a, err := Active(ctx, api, v)
-	return err == nil && association.ScheduleOf(a).Recurs() && !association.RunByVoters(a) && v.Mode != fleet.ModeSSM
-}
-
-// Failure is why some hosts failed in a rollout.
-type Failure struct {
-	Hosts     []string        `json:"Hosts"`
-	Reason    string          `json:"Reason"`
-	CommandId fleet.CommandID `json:"CommandId"`
-}
-
-// Failures groups the failed hosts of a rollout by reason.
-func Failures(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (all []Failure, _ error) {
-	for _, step := range r.Steps {
-		if step.Hosts.Failed == 0 || step.CommandId == "" {
-			continue
-		}
-		answers, err := run.Present(ctx, api, step.CommandId)
-		if err != nil {
-			return all, err
-		}
-
-		for _, host := range answers.Sorted() {
-			var reason string
-			switch {
-			case countsAsFailed(&host):
-				reason = reasonOf(&host)
-			case host.Status == "Success" && slices.Contains(r.Failed, host.Name):
-				reason = "the host reported success, but its result could not be verified"
-			default:
-				continue
-			}
-
-			i := slices.IndexFunc(all, func(f Failure) bool { return f.Reason == reason })
-			if i < 0 {
-				i = len(all)
-				all = append(all, Failure{Reason: reason, CommandId: step.CommandId})
-			}
-			all[i].Hosts = append(all[i].Hosts, host.Name)
-		}
-	}
-	return all, nil
-}
-
-// countsAsFailed reports whether a rollout counts a final result as failed, rather than as offline
-// or not started.
-func countsAsFailed(host *fleet.InvocationEvent) bool {
-	switch host.StatusDetails {
-	case "Success", "Terminated":
+	if err != nil {
 		return false
-	case "Undeliverable":
-		return !fleet.HostOffline.In(host.Reason)
-	case "Cancelled":
-		return host.Started != 0
-	case "DeliveryTimedOut":
-		if fleet.HostNotReached.In(host.Reason) {
-			return false
-		}
-		return host.Started != 0 || fleet.HostSilent.In(host.Reason) || fleet.HostDeclined.In(host.Reason)
 	}
-	return true
-}
-
-// explainOldHost rewords an older host's rejection of hooks, which names only a reserved parameter.
-func explainOldHost(reason string) string {
-	if strings.Contains(reason, document.Hooks) {
-		return "the host needs release 0.5.0 for the scripts Before, After and Health"
-	}
-	return reason
-}
-
-// reasonOf returns why a host failed, with the last line of its stderr if that adds anything, as in
-// "exit code 1: nginx: configuration test failed".
-func reasonOf(host *fleet.InvocationEvent) string {
-	outcome := host.StatusDetails
-	if outcome == "Failed" {
-		outcome = fmt.Sprint("exit code ", host.ResponseCode)
-	}
-	reason := cmp.Or(explainOldHost(host.Reason), outcome)
-
-	// Steps also print diffs of files on stderr, which are not error messages.
-	stderr := strings.TrimSpace(fileDiff.ReplaceAllString(run.Text(host.Stderr), ""))
-	lastLine := stderr[strings.LastIndexByte(stderr, '\n')+1:]
-	if host.Stderr.Truncated || strings.Contains(reason, lastLine) {
-		return reason
-	}
-
-	// The reason may end with a shortened copy of that line. Complete it instead of repeating it.
-	const comparedBytes = 100
-	start := lastLine[:min(len(lastLine), comparedBytes)]
-	if before, _, found := strings.Cut(reason, start); found {
-		return before + lastLine
-	}
-	return reason + ": " + lastLine
+	runByHosts := association.ScheduleOf(a).Recurs() && !association.RunByVoters(a)
+	return runByHosts && v.Mode != fleet.ModeSSM
 }

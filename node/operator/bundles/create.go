@@ -61,6 +61,9 @@ type Summary struct {
 	Advisories []string `json:"Advisories"` // releases
 }
 
+// isCarried reports whether the file is in the bundle's folder, rather than already in the room.
+func (i *Item) isCarried() bool { return i.In == "" }
+
 // HasSnapshot reports whether a bundle has package indexes.
 func (f *Folder) HasSnapshot() bool {
 	return slices.ContainsFunc(f.Files, func(i Item) bool { return !i.isExtra() })
@@ -73,11 +76,11 @@ func (f *Folder) Summary() Summary {
 	for _, item := range f.Files {
 		if strings.HasPrefix(item.Name, exportspec.PackagePrefix) {
 			s.Packages++
-			if item.In == "" {
+			if item.isCarried() {
 				s.Carried++
 			}
 		}
-		if item.In != "" && !slices.Contains(s.Needs, item.In) {
+		if !item.isCarried() && !slices.Contains(s.Needs, item.In) {
 			s.Needs = append(s.Needs, item.In)
 		}
 		if name, ok := strings.CutPrefix(item.Name, advisoryPrefix); ok {
@@ -93,7 +96,6 @@ func (f *Folder) Summary() Summary {
 // there, and at the end removes those that it does not need. notes are warnings for the user, and
 // are valid even after an error.
 func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes []string, err error) {
-	f = &Folder{Dir: dir, Manifest: Manifest{Kind: KindBundle, Created: o.Now, Skip: o.Skip, Files: []Item{}}}
 	extras, err := o.extras()
 	if err != nil {
 		return nil, nil, err
@@ -120,12 +122,12 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 		extras[advisoryPrefix+string(r.Release)+advisory.FileSuffix] = r.Path
 	}
 
-	// Do not use MkdirAll: a missing parent is a disk that is not mounted.
-	for _, path := range []string{dir, filepath.Join(dir, filesDir)} {
-		if err := os.Mkdir(path, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-			return nil, nil, err
-		}
+	if err := makeBundleDirs(dir); err != nil {
+		return nil, nil, err
 	}
+
+	manifest := Manifest{Kind: KindBundle, Created: o.Now, Skip: o.Skip, Files: []Item{}}
+	f = &Folder{Dir: dir, Manifest: manifest}
 	if request != nil {
 		if notes, err = f.addPackages(ctx, request, &o); err != nil {
 			return nil, notes, err
@@ -154,6 +156,17 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 		notes = append(notes, "this replaces the bundle of "+earlier.Created.Format(time.RFC3339))
 	}
 	return f, notes, f.prune()
+}
+
+// makeBundleDirs creates a bundle's directories. It does not create the parents of dir, because a
+// missing parent may be a disk that is not mounted.
+func makeBundleDirs(dir string) error {
+	for _, path := range []string{dir, filepath.Join(dir, filesDir)} {
+		if err := os.Mkdir(path, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // addExtra lists a file that is not part of the snapshot, and copies it unless the folder has it.
@@ -219,7 +232,7 @@ func isSameDir(a, b string) bool {
 func (f *Folder) heldAfterImport() exportspec.Held {
 	held := exportspec.Held{In: "the bundle of " + f.Created.Format("2006-01-02 15:04 MST")}
 	for _, item := range f.Files {
-		if item.In == "" && !item.isExtra() {
+		if item.isCarried() && !item.isExtra() {
 			held.Files = append(held.Files, item.Entry)
 		}
 	}
@@ -338,6 +351,7 @@ func (f *Folder) prune() error {
 		if err != nil || d.IsDir() {
 			return err
 		}
+		// A bundle's files are named after their digests. Leave any others alone.
 		ours := fileset.IsDigest(strings.TrimSuffix(d.Name(), ".partial"))
 		if ours && !needed[path] {
 			return os.Remove(path)

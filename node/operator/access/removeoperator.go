@@ -1,0 +1,118 @@
+package access
+
+// This file revokes operators, and handles what they leave behind: their activations, which are tokens
+// with which new hosts can join, and their running commands.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/protocol/sessionwire"
+	"fleet/node/ssm"
+	"fleet/node/trust/ops"
+)
+
+// explainLease improves the error for an unknown operator whose name is that of a lease or person.
+func explainLease(ctx context.Context, api *client.Client, name fleet.OperatorName, err error) error {
+	if fleet.KindOf(err) != fleet.NotFound {
+		return err
+	}
+	if _, findErr := FindLease(ctx, api, string(name)); findErr != nil {
+		return err
+	}
+	return fleet.Errorf(fleet.NotFound, "%s is a lease or a person who logs in, not an operator", name).
+		WithHint("use: fleet revoke %s", name)
+}
+
+// Remove revokes operators and their usable activations, and reports each step to
+// note. It calls removed after revoking each operator other than the caller.
+func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName, note func(string), removed func(fleet.OperatorName)) error {
+	// Remove the caller last, because later requests would be denied.
+	if i := slices.Index(names, api.Operator()); i >= 0 {
+		caller := names[i : i+1]
+		names = slices.Concat(names[:i], names[i+1:], caller)
+	}
+
+	for _, name := range names {
+		if err := ops.DeleteOperator.Call(ctx, api, fleet.DeleteOperatorRequest{Name: string(name)}, nil); err != nil {
+			return explainLease(ctx, api, name, err)
+		}
+		note(fmt.Sprintf("revoked operator %s", name))
+		if name != api.Operator() {
+			removed(name)
+			if err := revokeActivations(ctx, api, name, note); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// revokeActivations revokes the activations created by an operator that hosts could still use to join.
+func revokeActivations(ctx context.Context, api *client.Client, name fleet.OperatorName, note func(string)) error {
+	all, err := usableActivations(ctx, api, name)
+	if err != nil {
+		return err
+	}
+
+	for _, a := range all {
+		left := a.RegistrationLimit - a.RegistrationsCount
+		err := RevokeActivation(ctx, api, a.ActivationId)
+		if fleet.KindOf(err) == fleet.Denied && api.Limited() {
+			note(fmt.Sprintf("you may not revoke activation %s: it has stopped working if %s created it with a role; otherwise ask an administrator to run: fleet activation rm %[1]s",
+				a.ActivationId, name))
+			continue
+		}
+		if err != nil && fleet.KindOf(err) != fleet.NotFound {
+			return fmt.Errorf("%s can still join with a token created by %s: %w", operator.Count(left, "host"), name, err)
+		}
+		note(fmt.Sprintf("revoked activation %s, which was still valid for %s", a.ActivationId, operator.Count(left, "host")))
+	}
+	return nil
+}
+
+// usableActivations returns an operator's activations with which hosts can still join.
+func usableActivations(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]ssm.Activation, error) {
+	all, err := Activations(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(all, func(a ssm.Activation) bool {
+		return a.Operator != string(name) || !Usable(a)
+	}), nil
+}
+
+// OpenCommands warns about a removed operator's recent commands that are still running.
+func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorName) (warnings []fleet.Warning) {
+	var newest ssm.ListCommandsResult
+	const recentCommands = 50
+	req := ssm.ListCommandsRequest{
+		MaxResults: recentCommands,
+		Filters:    []ssm.CommandFilter{{Key: ssm.PersonFilter, Value: string(name)}},
+	}
+	err := ops.ListCommands.Call(ctx, api, req, &newest)
+	if run.UseOperatorFilter(&req, err) { // an older voter rejected the filter, and req now has another
+		err = ops.ListCommands.Call(ctx, api, req, &newest)
+	}
+	if err != nil {
+		return nil // best effort: the removal itself succeeded
+	}
+
+	for _, cmd := range newest.Commands {
+		if cmd.DocumentName == sessionwire.Document {
+			continue // the host closes the session of a revoked operator
+		}
+		if cmd.Status == "Pending" || cmd.Status == "InProgress" {
+			warnings = append(warnings, fleet.Warning{
+				Message: "a command from this operator is still running: " + run.Summary(cmd),
+				Remedy:  "fleet command cancel " + cmd.CommandId,
+			})
+		}
+	}
+	return warnings
+}
