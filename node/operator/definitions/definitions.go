@@ -129,7 +129,7 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 // errRemoved is wrapped by errors about a definition that has been deleted.
 var errRemoved = errors.New("") // no text, so that it adds nothing to the message
 
-// Store returns the fleet's definitions as the binder reads them.
+// Store lets package commandbuild look up the definitions that a command refers to.
 func Store(ctx context.Context, api *client.Client) commandbuild.Store { return store{ctx, api} }
 
 type store struct {
@@ -241,34 +241,19 @@ func DiffTexts(v *fleet.DefinitionView) [2]string {
 // Label moves labels to the version NAME[:VERSION], by default the newest, or removes them.
 func Label(ctx context.Context, api *client.Client, typ, reference string, labels []string, remove bool) (changed bool, err error) {
 	name, selector := fleet.CutSelector(reference)
-	all, err := Versions(ctx, api, typ, name)
+	versions, err := Versions(ctx, api, typ, name)
 	if err != nil {
 		return false, err
 	}
-	versionOf := map[string]uint32{} // by label
-	for _, v := range all {
-		for _, label := range v.Labels {
-			versionOf[label] = v.Version
-		}
-	}
+	newest := versions[len(versions)-1].Version
+	versionOf := versionsByLabel(versions)
 
-	// The selector is empty, a label or a version number.
-	newest := all[len(all)-1].Version
-	var to uint32
-	switch {
-	case selector == "":
-		to = newest
-	case versionOf[selector] != 0:
-		to = versionOf[selector]
-	default:
-		number, err := strconv.ParseUint(selector, 10, 32)
-		if err != nil {
-			return false, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, selector).Because(fleet.NoSuchVersion)
-		}
-		to = uint32(number)
+	to, ok := selectVersion(selector, newest, versionOf)
+	if !ok {
+		return false, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, selector).Because(fleet.NoSuchVersion)
 	}
 	if remove {
-		to = 0 // a move to version 0 removes the label
+		to = noVersion
 	}
 
 	item := fleet.DefineItem{Name: name, Expect: newest}
@@ -282,6 +267,35 @@ func Label(ctx context.Context, api *client.Client, typ, reference string, label
 	}
 	_, err = api.Define(ctx, typ, []client.Change{{DefineItem: item}})
 	return true, err
+}
+
+// noVersion is the version of a label that is not set. Moving a label there removes it.
+const noVersion = 0
+
+func versionsByLabel(versions []fleet.DefinitionView) map[string]uint32 {
+	versionOf := map[string]uint32{}
+	for _, v := range versions {
+		for _, label := range v.Labels {
+			versionOf[label] = v.Version
+		}
+	}
+	return versionOf
+}
+
+// selectVersion resolves a selector that is empty, a label or a number. It accepts any number,
+// because the voters reject a label on a version that does not exist.
+func selectVersion(selector string, newest uint32, versionOf map[string]uint32) (_ uint32, ok bool) {
+	if selector == "" {
+		return newest, true
+	}
+	if labeled := versionOf[selector]; labeled != noVersion {
+		return labeled, true
+	}
+	number, err := strconv.ParseUint(selector, 10, 32)
+	if err != nil {
+		return noVersion, false
+	}
+	return uint32(number), true
 }
 
 // Remove deletes definitions with all their versions. gone has a NotFound error for

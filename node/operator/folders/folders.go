@@ -11,8 +11,6 @@
 package folders
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,9 +18,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
@@ -126,183 +122,6 @@ type Plan struct {
 // PausedInFile reports whether the file of an association pauses it.
 func (p *Plan) PausedInFile(association string) bool {
 	return slices.Contains(p.pausedInFile, association)
-}
-
-// Compare plans the changes that make the fleet match the items of dir. With contents,
-// Change.Have includes the content of a parameter too. The plan leaves unreadable definitions
-// as they are, so the caller must report Plan.Skipped.
-func Compare(ctx context.Context, api *client.Client, dir string, items []*folder.Item, prune Scope, contents bool) (*Plan, error) {
-	local := &folderItems{all: items, byType: map[string][]*folder.Item{}}
-	for _, item := range items {
-		local.byType[item.Type] = append(local.byType[item.Type], item)
-	}
-
-	// The types are in dependency order, so whatever an item refers to is planned before it.
-	r := &Plan{Changes: []Change{}, spared: map[string][]string{}, pauses: map[string]bool{}, counts: map[string]int{}}
-	for _, t := range definition.InFolders() {
-		if err := r.planType(ctx, api, t, local, prune, contents); err != nil {
-			return nil, err
-		}
-	}
-
-	if err := r.checkBaselines(dir, local.byType[folder.Baseline]); err != nil {
-		return nil, err
-	}
-	if err := r.planLabels(ctx, api, dir, local.all, prune); err != nil {
-		return nil, err
-	}
-
-	r.keepInputsOfSkippedWork()
-	slices.SortStableFunc(r.Changes, compareChanges)
-	r.lint(ctx, api, dir, local.all, local.byType)
-	return r, r.checkPrunedChildren(local.byType[fleet.RunbookType])
-}
-
-// folderItems holds the items that Compare works on.
-type folderItems struct {
-	all    []*folder.Item            // as they are in their files
-	byType map[string][]*folder.Item // as they would be stored, once their type is planned
-}
-
-// planType plans the changes for one type. It also updates local: it drops the items whose stored
-// version this release cannot read, and converts the others in local.byType.
-func (p *Plan) planType(ctx context.Context, api *client.Client, t definition.Type, local *folderItems, prune Scope, contents bool) error {
-	managed := len(local.byType[t.Name]) > 0
-	if !managed && !prune.on {
-		return nil
-	}
-
-	// The content shows whether a definition has fields of a newer release, which make it
-	// unreadable. A parameter's content is only a value, so it is fetched only on request.
-	needsContents := contents || t.Name != definition.Parameter
-	have, err := loadStored(ctx, api, t.Name, needsContents && managed)
-	switch {
-	case isUnsupportedType(t.Name, err) && !managed:
-		return nil
-	case isUnsupportedType(t.Name, err):
-		return fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).
-			WithHint("upgrade them: fleet upgrade --help")
-	case err != nil:
-		return err
-	}
-
-	if managed {
-		local.all = p.skipUnreadable(t, have, local.all, prune)
-	}
-	items, err := p.convertItems(ctx, api, t.Name, local, have)
-	if err != nil {
-		return err
-	}
-	local.byType[t.Name] = items
-
-	p.counts[t.Name] = len(have.inUse)
-	if err := p.planItems(items, have); err != nil {
-		return err
-	}
-	p.planRemovals(t, have, prune, managed)
-
-	// A window or other owned work that someone adds before the commit would escape pruning, and run
-	// with this folder's values. The voters detect that from the count, which only a caller who may
-	// read everything can supply.
-	prunesAllWork := managed && isOwned(t.Name) && prune.coversAll()
-	if prunesAllWork && !api.Limited() {
-		p.basis.Totals = append(p.basis.Totals, fleet.DefinitionTotal{Type: t.Name, Count: len(have.inUse)})
-	}
-	return nil
-}
-
-// convertItems returns the items of one type as they would be stored. For some types, that is not
-// the text of their files.
-func (p *Plan) convertItems(ctx context.Context, api *client.Client, typ string, local *folderItems, have *stored) ([]*folder.Item, error) {
-	items := itemsOfType(local.all, typ)
-	switch {
-	case typ == fleet.RoleType:
-		return p.pinRoles(ctx, api, items, local.byType[folder.Document], have)
-	case isConverted(typ):
-		return p.planConversions(ctx, api, typ, local.all, have)
-	}
-	return items, nil
-}
-
-func itemsOfType(items []*folder.Item, typ string) []*folder.Item {
-	return slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != typ })
-}
-
-// planItems plans to create or update the items of one type. It deletes them from have.newest,
-// which leaves the definitions that exist only in the fleet.
-func (p *Plan) planItems(items []*folder.Item, have *stored) error {
-	for _, item := range items {
-		v, exists := have.newest[item.Name]
-		delete(have.newest, item.Name)
-
-		// Adopt the details of the stored version that do not count as a difference. v is zero for a new item.
-		item = keepOwner(item, &v)
-		item = keepLineEnds(item, &v)
-		p.Pinned = append(p.Pinned, have.pinOf(item)...)
-
-		change := Change{Type: item.Type, Name: item.Name, Pause: p.pauses[item.Key()], Item: item}
-		switch {
-		case !exists:
-			change.Change = Create
-		case definitions.IsSecret(v.Attributes):
-			return fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, but the folder has a plaintext value for it", v.Name).
-				WithHint("remove it from the folder, and set it with: fleet param put %s --secret", v.Name)
-		case change.Pause || !definitions.Matches(&v, item.Content, item.Attributes):
-			change.Change = Update
-			change.From = v.Version
-			change.Have = &v
-		default:
-			p.basis.Unchanged = append(p.basis.Unchanged, fleet.NewestVersion{Type: item.Type, Name: item.Name, Version: v.Version})
-			continue
-		}
-		p.Changes = append(p.Changes, change)
-	}
-	return nil
-}
-
-// planRemovals handles the definitions that planItems left in have.newest. managed is whether
-// the folder has any definition of their type.
-func (p *Plan) planRemovals(t definition.Type, have *stored, prune Scope, managed bool) {
-	for _, name := range slices.Sorted(maps.Keys(have.newest)) {
-		v := have.newest[name]
-		covered := prune.covers(name)
-		switch {
-		case definitions.IsSecret(v.Attributes), t.HasFiles:
-		// Never pruned, because a folder cannot bring them back.
-		case covered && managed:
-			p.Changes = append(p.Changes, Change{Change: Remove, Type: t.Name, Name: name, From: v.Version, Have: &v})
-		case covered:
-			p.spared[t.Name] = append(p.spared[t.Name], name)
-		case managed:
-			p.Extra++
-		}
-	}
-}
-
-// keepOwner returns a grant with the stored version's owner, unless it names its own. It returns
-// items of other types unchanged.
-func keepOwner(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
-	owner := have.Attributes[fleet.OwnerAttribute]
-	if item.Type != fleet.GrantType || owner == "" || len(item.Attributes) > 0 {
-		return item
-	}
-	owned := *item
-	owned.Attributes = map[string]string{fleet.OwnerAttribute: owner}
-	return &owned
-}
-
-// keepLineEnds returns a document or runbook with the stored content, if that differs only in its line
-// ends or byte-order mark. Reading a folder normalizes those, but the SSM API stores them.
-func keepLineEnds(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
-	if item.Type != folder.Document && item.Type != fleet.RunbookType {
-		return item
-	}
-	if text, err := savedtext.Decode(have.Bytes()); err != nil || !bytes.Equal(text, item.Content) {
-		return item
-	}
-	kept := *item
-	kept.Content = have.Bytes()
-	return &kept
 }
 
 // Warnings returns the plan's warnings. They include pinned versions, and definitions that are

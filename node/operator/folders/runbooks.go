@@ -58,50 +58,74 @@ func childrenFirst(items []*folder.Item) (ordered []*folder.Item) {
 	return ordered
 }
 
-// convertRunbook returns a runbook's item as it would be stored. It adds a new version to
-// d.planned, so that runbooks converted later pin that version.
-func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err error) {
-	converted := *keepLineEnds(d.item, d.stored)
-	draft := runbooks.Draft{Name: d.item.Name, Content: converted.Content, Path: d.item.File}
-	store := newPlannedStore(ctx, d.api, *d.planned)
-	converted.Attributes, err = runbooks.AttributesWith(ctx, d.api, store, draft, d.stored)
+// convertRunbook returns a runbook's item as it would be stored. def holds its file and its stored
+// version. A new version is added to def.planned, so that runbooks converted later pin that version.
+func convertRunbook(ctx context.Context, plan *Plan, def pair) (_ *folder.Item, err error) {
+	name := def.item.Name
+	converted := *keepLineEnds(def.item, def.stored)
+	draft := runbooks.Draft{Name: name, Content: converted.Content, Path: def.item.File}
+	store := newPlannedStore(ctx, def.api, *def.planned)
+	converted.Attributes, err = runbooks.AttributesWith(ctx, def.api, store, draft, def.stored)
 	if err != nil {
 		return nil, err
 	}
 
-	if definitions.Matches(d.stored, converted.Content, converted.Attributes) {
-		if d.state.Problem != "" && len(*d.planned) == 0 { // a planned change might fix the problem
-			r.mistakef("for details: fleet runbook show "+d.item.Name,
-				"runbook %s cannot run as %s: %s", d.item.Name, d.state.Owner, d.state.Problem)
+	if definitions.Matches(def.stored, converted.Content, converted.Attributes) {
+		// The runbook is unchanged. Report why it cannot run, unless another change might fix that.
+		if def.state.Problem != "" && len(*def.planned) == 0 {
+			plan.mistakef("for details: fleet runbook show "+name,
+				"runbook %s cannot run as %s: %s", name, def.state.Owner, def.state.Problem)
 		}
 		return &converted, nil
 	}
 
-	rb, warnings, err := runbooks.Check(d.item.File, d.item.Content)
+	parsed, err := plan.reviewRunbookFile(ctx, def)
 	if err != nil {
 		return nil, err
 	}
-	r.warnings = append(r.warnings, access.ReviewRunbookApprovers(ctx, d.api, d.item.Name, d.item.Content)...)
-	for _, text := range warnings {
-		r.warnf("", "%s", text)
+	plan.settleRunbookOwner(def, parsed, converted.Attributes)
+	plan.warnOfOutsidePins(def.stored, &converted, def.items)
+
+	change := Change{Change: Update, Type: def.item.Type, Name: name, Item: &converted}
+	*def.planned = append(*def.planned, change)
+	return &converted, nil
+}
+
+// reviewRunbookFile parses a runbook's file, and adds warnings about its approvers and text to the plan.
+func (p *Plan) reviewRunbookFile(ctx context.Context, def pair) (*runbook.Runbook, error) {
+	parsed, textWarnings, err := runbooks.Check(def.item.File, def.item.Content)
+	if err != nil {
+		return nil, err
 	}
 
-	// SettleOwner also deletes the owner attribute if it names the caller.
-	newOwner := definitions.SettleOwner(d.api, converted.Attributes)
-	ownerChanges := d.state.Owner != "" && d.state.Owner != newOwner
-	if len(rb.Triggers) > 0 && ownerChanges {
-		r.warnf("to keep one owner: fleet runbook put "+d.item.Name+" --owner SERVICE",
-			"runbook %s: with this change its triggers run as %s instead of %s", d.item.Name, newOwner, d.state.Owner)
+	approverWarnings := access.ReviewRunbookApprovers(ctx, def.api, def.item.Name, def.item.Content)
+	p.warnings = append(p.warnings, approverWarnings...)
+
+	const noRemedy = ""
+	for _, text := range textWarnings {
+		p.warnf(noRemedy, "%s", text)
 	}
-	if serviceAccount := converted.Attributes[fleet.OwnerAttribute]; serviceAccount != "" {
-		for _, w := range runbooks.Unrestricted(d.item.Name, fleet.OperatorName(serviceAccount), rb) {
-			r.warnf(w.Remedy, "%s", w.Message)
+	return parsed, nil
+}
+
+// settleRunbookOwner determines the owner of a new version, and adds warnings about that owner to the
+// plan. The caller is the default owner, so an owner attribute that names them is deleted from attributes.
+func (p *Plan) settleRunbookOwner(def pair, parsed *runbook.Runbook, attributes map[string]string) {
+	name := def.item.Name
+	oldOwner := def.state.Owner
+	newOwner := definitions.SettleOwner(def.api, attributes)
+
+	ownerChanges := oldOwner != "" && oldOwner != newOwner
+	if len(parsed.Triggers) > 0 && ownerChanges {
+		p.warnf("to keep one owner: fleet runbook put "+name+" --owner SERVICE",
+			"runbook %s: with this change its triggers run as %s instead of %s", name, newOwner, oldOwner)
+	}
+
+	if serviceAccount := attributes[fleet.OwnerAttribute]; serviceAccount != "" {
+		for _, w := range runbooks.Unrestricted(name, fleet.OperatorName(serviceAccount), parsed) {
+			p.warnf(w.Remedy, "%s", w.Message)
 		}
 	}
-	r.warnOfOutsidePins(d.stored, &converted, d.items)
-
-	*d.planned = append(*d.planned, Change{Change: Update, Type: d.item.Type, Name: d.item.Name, Item: &converted})
-	return &converted, nil
 }
 
 // warnOfOutsidePins warns if a runbook would pin a different version of a definition that is

@@ -1,5 +1,8 @@
 package freezes
 
+// This file predicts which scheduled runs a freeze will skip. A freeze has periods of time, and name
+// patterns that select maintenance windows. Each selected window's calendar is compared with the periods.
+
 import (
 	"context"
 	"fmt"
@@ -107,27 +110,37 @@ func (e *Effect) addInstallations(ctx context.Context, api *client.Client, f *fl
 			continue
 		}
 
-		// An interval such as rate(7 days) counts from this version's last run, or else from when
-		// the version was stored.
-		last := v.Modified
-		const onlyNewest = 1
-		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: v.Name}, onlyNewest)
+		start, err := intervalStart(ctx, api, &v)
 		if err != nil {
 			return err
 		}
-		if len(runs) > 0 && runs[0].Version == v.Version {
-			last = runs[0].Due
-		}
-
-		calendar := association.InstallCalendar(a, time.Unix(0, last.Nanos()))
+		calendar := association.InstallCalendar(a, start)
 		e.markMatched(v.Name)
 		e.addSkippedRuns(v.Name, calendar, f, now)
 	}
 	return nil
 }
 
+// intervalStart returns the time from which an association's interval, such as rate(7 days), counts.
+// That is when this version's last run was due, or else when the version was stored.
+func intervalStart(ctx context.Context, api *client.Client, v *fleet.DefinitionView) (time.Time, error) {
+	const onlyNewest = 1
+	req := fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: v.Name}
+	runs, err := api.Executions(ctx, req, onlyNewest)
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	start := v.Modified
+	if len(runs) > 0 && runs[0].Version == v.Version {
+		start = runs[0].Due
+	}
+	return time.Unix(0, start.Nanos()), nil
+}
+
 // runsIn returns the due times after now in periods, which are sorted by start and can overlap.
 func runsIn(calendar *window.Calendar, periods []fleet.FreezePeriod, now time.Time) (runs []time.Time) {
+	// due only moves forward, so a run in two periods is listed once. It is zero when no runs remain.
 	due := calendar.Next(now)
 	for _, p := range periods {
 		if !due.IsZero() && due.Before(p.From) {

@@ -80,29 +80,40 @@ func Check(name string, f *fleet.Freeze) ([]byte, error) {
 
 // Put stores a freeze. It creates no version if the only difference is that the stored one
 // still lists periods that have ended, so an unchanged calendar can be imported regularly.
-func Put(ctx context.Context, api *client.Client, name string, f *fleet.Freeze, now time.Time) (none definitions.PutResult, _ error) {
+func Put(ctx context.Context, api *client.Client, name string, f *fleet.Freeze, now time.Time) (definitions.PutResult, error) {
 	content, err := Check(name, f)
 	if err != nil {
-		return none, err
+		return definitions.PutResult{}, err
 	}
 
-	newest, err := definitions.Newest(ctx, api, fleet.FreezeType, true, name)
+	const withContents = true
+	newest, err := definitions.Newest(ctx, api, fleet.FreezeType, withContents, name)
 	if err != nil {
-		return none, err
+		return definitions.PutResult{}, err
 	}
-	old := newest[name]
-	if was, err := window.ParseFreeze(old.Bytes()); err == nil && !old.Removed {
-		was.Periods = Remaining(was, now)
-		if pruned, err := window.Encode(was); err == nil && bytes.Equal(pruned, content) {
-			return definitions.PutResult{Name: name, Version: old.Version, Unchanged: true}, nil
-		}
+	if old := newest[name]; matchesRemaining(&old, content, now) {
+		return definitions.PutResult{Name: name, Version: old.Version, Unchanged: true}, nil
 	}
 
-	done, err := definitions.Put(ctx, api, fleet.FreezeType, []client.Change{definitions.NewVersion(name, content, nil)}, nil)
+	version := definitions.NewVersion(name, content, nil)
+	done, err := definitions.Put(ctx, api, fleet.FreezeType, []client.Change{version}, nil)
 	if err != nil {
-		return none, err
+		return definitions.PutResult{}, err
 	}
 	return done[0], nil
+}
+
+// matchesRemaining reports whether content equals a stored freeze without the periods that have
+// ended. A freeze that was removed or cannot be parsed matches nothing.
+func matchesRemaining(stored *fleet.DefinitionView, content []byte, now time.Time) bool {
+	freeze, err := window.ParseFreeze(stored.Bytes())
+	if err != nil || stored.Removed {
+		return false
+	}
+
+	freeze.Periods = Remaining(freeze, now)
+	remaining, err := window.Encode(freeze)
+	return err == nil && bytes.Equal(remaining, content)
 }
 
 // State returns "upcoming", "active" or "ended".

@@ -24,10 +24,19 @@ func List(ctx context.Context, api *client.Client, prefix string) ([]fleet.Defin
 // Search returns the parameters whose name or description contains each word of text, in any letter case.
 func Search(all []fleet.DefinitionView, text string) []fleet.DefinitionView {
 	words := strings.Fields(strings.ToLower(text))
-	return slices.DeleteFunc(slices.Clone(all), func(v fleet.DefinitionView) bool {
-		known := strings.ToLower(v.Name + " " + v.Attributes[definition.ParameterDescription])
-		return slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(known, word) })
-	})
+	lacksAWord := func(v fleet.DefinitionView) bool { return !hasAllWords(v, words) }
+	return slices.DeleteFunc(slices.Clone(all), lacksAWord)
+}
+
+// hasAllWords reports whether each of the lowercase words is in a parameter's name or description.
+func hasAllWords(v fleet.DefinitionView, words []string) bool {
+	text := strings.ToLower(v.Name + " " + v.Attributes[definition.ParameterDescription])
+	for _, word := range words {
+		if !strings.Contains(text, word) {
+			return false
+		}
+	}
+	return true
 }
 
 // WithValues reads up to fleet.MaxNames versions again with their content. Secrets stay

@@ -63,7 +63,8 @@ type PutOptions struct {
 // rotated meanwhile. An attribute that an item lacks is inherited from the newest version, and
 // an empty one is removed. Put leaves the resulting attributes in items.
 func Put(ctx context.Context, api *client.Client, items []client.Change, opts PutOptions) ([]definitions.PutResult, error) {
-	newest, err := definitions.Newest(ctx, api, definition.Parameter, false, definitions.ChangedNames(items)...)
+	const withContents = false
+	newest, err := definitions.Newest(ctx, api, definition.Parameter, withContents, definitions.ChangedNames(items)...)
 	if err != nil {
 		return nil, err
 	}
@@ -77,13 +78,21 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 		items[n].Attributes = merged
 	}
 
-	// Version 0 means "must not exist", but a deleted parameter's tombstone has a version.
-	if opts.IfVersion != nil && *opts.IfVersion == 0 && len(items) == 1 {
+	// Version 0 means "must not exist". A deleted parameter meets that condition, but its deletion is
+	// stored as a version, so the request must expect that version instead.
+	mustNotExist := opts.IfVersion != nil && *opts.IfVersion == 0
+	if mustNotExist && len(items) == 1 {
 		if v := newest[items[0].Name]; v.Removed {
 			opts.IfVersion = &v.Version
 		}
 	}
 
+	return encryptAndStore(ctx, api, items, opts.IfVersion)
+}
+
+// encryptAndStore stores items with their secrets encrypted. If the fleet rejects them because its
+// secret key was rotated in between, it encrypts them again.
+func encryptAndStore(ctx context.Context, api *client.Client, items []client.Change, ifVersion *uint32) ([]definitions.PutResult, error) {
 	for try := 1; ; try++ {
 		sealed := slices.Clone(items) // items keeps the plaintext
 		for n := range sealed {
@@ -92,7 +101,7 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 			}
 		}
 
-		done, err := definitions.Put(ctx, api, definition.Parameter, sealed, opts.IfVersion)
+		done, err := definitions.Put(ctx, api, definition.Parameter, sealed, ifVersion)
 		if !isOldKey(err) || try == definitions.MaxTries {
 			return done, err
 		}
@@ -148,7 +157,9 @@ func TextValue(b []byte) ([]byte, error) {
 	if err != nil || IsKeyFile(string(b)) {
 		return b, err
 	}
-	return []byte(strings.TrimSuffix(strings.TrimSuffix(string(b), "\n"), "\r")), nil
+	text := strings.TrimSuffix(string(b), "\n")
+	text = strings.TrimSuffix(text, "\r")
+	return []byte(text), nil
 }
 
 // FromHost converts what a host has read through its grants into what Get returns.

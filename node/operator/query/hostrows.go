@@ -1,5 +1,11 @@
 package query
 
+// This file reads the rows of given hosts from an inventory table, by sending SQL to a voter.
+//
+// For a few hosts, the query lists their IDs. Many hosts have nearly the same rows, such as the same
+// missing patch, so the query then groups those rows to shorten the response, and the client expands
+// them again. "Own" columns are sent for each host, and "shared" columns once for each group.
+
 import (
 	"context"
 	"encoding/json"
@@ -42,6 +48,7 @@ func (r HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 		req.Only = hosts
 	}
 
+	// The grouped query selects a range of IDs, which can include other hosts.
 	takeWanted := func(row patchspec.Row) {
 		id := fleet.NodeID(row["node_id"])
 		if _, wanted := slices.BinarySearch(hosts, id); wanted {
@@ -50,8 +57,7 @@ func (r HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 	}
 
 	if len(hosts) <= maxListed {
-		listed := strings.Join(operator.Map(hosts, idLiteral), ", ")
-		req.Query = fmt.Sprintf("SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %s", r.Table, listed, r.orderThen("node_id"))
+		req.Query = r.listedSQL(hosts)
 		return eachRow(ctx, api, req, withNilError(takeWanted))
 	}
 
@@ -60,7 +66,15 @@ func (r HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 		return nil, err
 	}
 	req.Query = r.groupedSQL(own, shared, hosts[0], hosts[len(hosts)-1])
-	return eachRow(ctx, api, req, func(group patchspec.Row) error { return r.ungroup(group, own, takeWanted) })
+	takeGroup := func(group patchspec.Row) error { return r.ungroup(group, own, takeWanted) }
+	return eachRow(ctx, api, req, takeGroup)
+}
+
+// listedSQL returns a query for the rows of exactly these hosts.
+func (r HostRows) listedSQL(hosts []fleet.NodeID) string {
+	const sql = "SELECT * FROM %s WHERE node_id IN (%s) ORDER BY %s"
+	ids := strings.Join(operator.Map(hosts, idLiteral), ", ")
+	return fmt.Sprintf(sql, r.Table, ids, r.orderThen("node_id"))
 }
 
 // orderThen returns the terms of ORDER BY: r.OrderBy, if any, and then tieBreaker.
@@ -83,7 +97,13 @@ func (r HostRows) groupedSQL(own, shared []string, first, last fleet.NodeID) str
 
 	// The unary + keeps SQLite from using an index on node_id.
 	const sql = "SELECT json_group_array(json_array(%s)) AS hosts, %s FROM %s WHERE +node_id BETWEEN %s AND %s GROUP BY %s ORDER BY %s"
-	return fmt.Sprintf(sql, identifiers(own), identifiers(shared), r.Table, idLiteral(first), idLiteral(last), groupKey, r.orderThen(groupKey))
+	return fmt.Sprintf(sql,
+		identifiers(own), identifiers(shared), // SELECT
+		r.Table,                           // FROM
+		idLiteral(first), idLiteral(last), // BETWEEN
+		groupKey,              // GROUP BY
+		r.orderThen(groupKey), // ORDER BY
+	)
 }
 
 // ungroup converts a row of groupedSQL back to one row for each host, and passes those to take.
@@ -107,7 +127,11 @@ func (r HostRows) ungroup(group patchspec.Row, own []string, take func(patchspec
 // splitColumns divides the table's columns into those of each host and those that hosts tend to
 // share. It reads them with an empty query about one host, because they depend on the voter's release.
 func (r HostRows) splitColumns(ctx context.Context, api *client.Client, host fleet.NodeID) (own, shared []string, _ error) {
-	noRows := fleet.QueryInventoryRequest{Query: "SELECT * FROM " + r.Table + " LIMIT 0", Only: []fleet.NodeID{host}, RowsOnly: true}
+	noRows := fleet.QueryInventoryRequest{
+		Query:    "SELECT * FROM " + r.Table + " LIMIT 0",
+		Only:     []fleet.NodeID{host},
+		RowsOnly: true,
+	}
 	shape, err := Ask(ctx, api, noRows)
 	if err != nil {
 		return nil, nil, err
@@ -115,9 +139,12 @@ func (r HostRows) splitColumns(ctx context.Context, api *client.Client, host fle
 
 	own = []string{"node_id"}
 	for _, column := range shape.Columns {
-		if slices.Contains(r.Own, column) {
+		switch {
+		case slices.Contains(r.Own, column):
 			own = append(own, column)
-		} else if column != "node" && column != "node_id" && column != "labels" {
+		case column == "node_id", column == "node", column == "labels":
+			// The ID is already in own, and HostRows omits the host's name and labels.
+		default:
 			shared = append(shared, column)
 		}
 	}
