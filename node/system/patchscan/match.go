@@ -1,5 +1,9 @@
 package patchscan
 
+// This file matches updates against the filters of a patch baseline, and against patterns that a user
+// lists. A filter has a key and patterns, such as SEVERITY with Critical and Important. The key selects
+// a property of the host, the installed package, its update, or the fix that the update contains.
+
 import (
 	"cmp"
 	"slices"
@@ -8,48 +12,50 @@ import (
 	"fleet/node/spec/patchspec"
 )
 
-// values returns the values that a baseline filter with the given key is matched against.
-func (f *Found) values(p *patchspec.Package, u *Update, x *Fix, key string) []string {
-	if x != nil && x.properties != nil {
-		return x.properties[key]
+// filterValues returns the values that a baseline filter with the given key is matched against.
+func (f *Found) filterValues(pkg *patchspec.Package, update *Update, fix *Fix, key string) []string {
+	// A Windows update belongs to no package, and has its own values for the keys.
+	if fix != nil && fix.properties != nil {
+		return fix.properties[key]
 	}
 
 	switch key {
 	case "PRODUCT":
 		return []string{f.Product}
 	case "CLASSIFICATION":
-		return []string{x.Classification}
+		return []string{fix.Classification}
 	case "SEVERITY":
-		if SeverityRank(x.Severity) == SeverityRank("Moderate") {
-			return []string{"Moderate", "Medium"}
+		if SeverityRank(fix.Severity) == SeverityRank("Moderate") {
+			return []string{"Moderate", "Medium"} // two names for the same severity
 		}
-		return []string{cmp.Or(x.Severity, "None")}
+		return []string{cmp.Or(fix.Severity, "None")}
 	case "PRIORITY":
-		return []string{p.Priority}
+		return []string{pkg.Priority}
 	case "SECTION":
-		return []string{p.Section}
+		return []string{pkg.Section}
 	case "NAME":
-		return []string{p.Name, u.Name}
+		return []string{pkg.Name, update.Name}
 	case "ARCH":
-		return []string{p.Arch}
+		return []string{pkg.Arch}
 	case "VERSION":
-		return []string{u.Version}
+		return []string{update.Version}
 	case "REPOSITORY":
 		var names []string
-		for _, s := range u.Sources {
+		for _, s := range update.Sources {
 			names = append(names, s.Names...)
 		}
 		return names
 	case "ADVISORY_ID", "CVE_ID":
-		return x.IDs
+		return fix.IDs
 	}
 	return nil
 }
 
-// matches reports whether an update and its fix pass all of the filters.
-func (f *Found) matches(filters []definition.Filter, p *patchspec.Package, u *Update, x *Fix) bool {
+// matches reports whether an update and its fix pass all of the filters. Each of pkg, update and fix
+// may be nil if no filter reads it; callers ensure that with withKeys.
+func (f *Found) matches(filters []definition.Filter, pkg *patchspec.Package, update *Update, fix *Fix) bool {
 	for _, filter := range filters {
-		values := f.values(p, u, x, filter.Key)
+		values := f.filterValues(pkg, update, fix, filter.Key)
 		if !slices.ContainsFunc(filter.Values, func(pattern string) bool { return definition.Fits(pattern, values) }) {
 			return false
 		}
@@ -70,8 +76,8 @@ func (f *Found) Unmatched(patterns []string) []string {
 
 func (f *Found) hasMatch(pattern string) bool {
 	list := []string{pattern}
-	for _, o := range f.standalone {
-		if patchspec.MatchesList(list, o.Target, o.sum.IDs) {
+	for _, windowsUpdate := range f.standalone {
+		if patchspec.MatchesList(list, windowsUpdate.Target, windowsUpdate.sum.IDs) {
 			return true
 		}
 	}
@@ -80,11 +86,15 @@ func (f *Found) hasMatch(pattern string) bool {
 		if patchspec.MatchesList(list, p.Target, nil) {
 			return true
 		}
-		if slices.ContainsFunc(f.Updates[p.ID()], func(u Update) bool { return patchspec.MatchesList(list, u.Target, nil) }) {
-			return true
+		for _, update := range f.Updates[p.ID()] {
+			if patchspec.MatchesList(list, update.Target, nil) {
+				return true
+			}
 		}
-		if slices.ContainsFunc(f.Fixes[p.ID()], func(x Fix) bool { return definition.Fits(pattern, x.IDs) }) {
-			return true
+		for _, fix := range f.Fixes[p.ID()] {
+			if definition.Fits(pattern, fix.IDs) {
+				return true
+			}
 		}
 	}
 	return false

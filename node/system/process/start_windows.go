@@ -1,5 +1,9 @@
 package process
 
+// This file starts a child process on Windows. The child must not run before it has been recorded and
+// put into a job object, through which Windows limits and kills a tree of processes. So spawn creates
+// it suspended and returns a "gate". The caller opens the gate to let the child run, or shuts it to give up.
+
 import (
 	"crypto/rand"
 	"errors"
@@ -67,13 +71,7 @@ func (p *Process) spawn() (gate, error) {
 	}
 
 	p.id = identify(p.cmd.Process.Pid, p.spec.Mark)
-	if p.group != nil {
-		if err := p.group.place(p.cmd.Process.Pid); err != nil {
-			p.exit.Uncontained = err.Error()
-			p.group.leave()
-			p.group = nil
-		}
-	}
+	p.assignToJob()
 
 	g, err := p.findGate()
 	if err != nil {
@@ -82,6 +80,19 @@ func (p *Process) spawn() (gate, error) {
 		return gate{}, fmt.Errorf("start %s: %w", p.spec.Args[0], err)
 	}
 	return g, nil
+}
+
+// assignToJob puts the child into its job object, p.group. If that fails, it closes the job and records
+// the reason in p.exit.Uncontained. findGate then decides whether the child may run without a job.
+func (p *Process) assignToJob() {
+	if p.group == nil {
+		return
+	}
+	if err := p.group.place(p.cmd.Process.Pid); err != nil {
+		p.exit.Uncontained = err.Error()
+		p.group.leave()
+		p.group = nil
+	}
 }
 
 // findGate returns the gate of the suspended child, or an error if the child must not run.
@@ -129,7 +140,9 @@ func accountEnvironment() ([]string, error) {
 		return nil, err
 	}
 	defer token.Close()
-	return token.Environ(false)
+
+	const inheritVariables = false
+	return token.Environ(inheritVariables)
 }
 
 // threadOf opens the first thread of a process. exec.Cmd has closed the handle
@@ -142,16 +155,20 @@ func threadOf(pid int) (windows.Handle, error) {
 	defer func() { _ = windows.CloseHandle(threads) }()
 
 	entry := windows.ThreadEntry32{Size: uint32(unsafe.Sizeof(windows.ThreadEntry32{}))}
-	for err = windows.Thread32First(threads, &entry); err == nil; err = windows.Thread32Next(threads, &entry) {
-		if entry.OwnerProcessID == uint32(pid) {
-			h, err := windows.OpenThread(windows.THREAD_SUSPEND_RESUME, false, entry.ThreadID)
-			if err != nil {
-				return 0, fmt.Errorf("open the thread of process %d: %w", pid, err)
-			}
-			return h, nil
-		}
+	err = windows.Thread32First(threads, &entry)
+	for err == nil && entry.OwnerProcessID != uint32(pid) {
+		err = windows.Thread32Next(threads, &entry)
 	}
-	return 0, fmt.Errorf("find the thread of process %d: %w", pid, err)
+	if err != nil { // the end of the list is also an error
+		return 0, fmt.Errorf("find the thread of process %d: %w", pid, err)
+	}
+
+	const inheritHandle = false
+	thread, err := windows.OpenThread(windows.THREAD_SUSPEND_RESUME, inheritHandle, entry.ThreadID)
+	if err != nil {
+		return 0, fmt.Errorf("open the thread of process %d: %w", pid, err)
+	}
+	return thread, nil
 }
 
 // killTree ends the job. There is no SIGTERM here: a service has no console
@@ -202,8 +219,9 @@ func outputPipe() (r, w *os.File, err error) {
 	}
 
 	// A child needs FILE_READ_ATTRIBUTES to query the pipe.
-	writing, err := windows.CreateFile(name, windows.GENERIC_WRITE|windows.FILE_READ_ATTRIBUTES, 0, nil,
-		windows.OPEN_EXISTING, windows.FILE_ATTRIBUTE_NORMAL, 0)
+	const access = windows.GENERIC_WRITE | windows.FILE_READ_ATTRIBUTES
+	const noSharing, noTemplate = 0, 0
+	writing, err := windows.CreateFile(name, access, noSharing, nil, windows.OPEN_EXISTING, windows.FILE_ATTRIBUTE_NORMAL, noTemplate)
 	if err != nil {
 		_ = windows.CloseHandle(reading) // report the original error
 		return nil, nil, err

@@ -1,25 +1,22 @@
 package service
 
+// This file starts, stops and inspects the agent's service through the Windows service control
+// manager (SCM). See also scm_install_windows.go and scm_uninstall_windows.go.
+
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
-	"strings"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/registry"
 	"golang.org/x/sys/windows/svc"
-	"golang.org/x/sys/windows/svc/eventlog"
 	"golang.org/x/sys/windows/svc/mgr"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/inuse"
 	"fleet/node/system/config"
 )
 
@@ -144,157 +141,6 @@ func writeFacts(f unitFacts) (err error) {
 	return errors.Join(k.SetStringValue(configValue, f.config), k.SetDWordValue(copiedValue, copied))
 }
 
-// Check returns an error if Install would fail.
-func (s scm) Check(ctx context.Context, spec Spec) error {
-	if !windows.GetCurrentProcessToken().IsElevated() {
-		return fleet.Errorf(fleet.Denied, "installing the service requires administrator privileges").
-			WithHint("run the command in an elevated terminal, or use --foreground to run the agent as the current user")
-	}
-	exists, facts, err := s.state()
-	if err != nil {
-		return err
-	}
-	if exists && !facts.ours && !spec.Force {
-		return fleet.Errorf(fleet.Conflict, "a service %q exists that was not installed by fleet", scmName).
-			WithHint("remove it with sc.exe delete %s, or use --force to replace it", scmName)
-	}
-	if strings.ContainsFunc(spec.Config, func(r rune) bool { return r < ' ' || r == '"' }) {
-		return fleet.Errorf(fleet.Invalid, "the path %.200q cannot be used in a command line: it contains a control character or a quote", spec.Config)
-	}
-	_, err = s.program().mustCopy(ctx, spec)
-	return err
-}
-
-// state returns whether the service exists, and its installation metadata.
-func (s scm) state() (exists bool, facts unitFacts, err error) {
-	exists, err = s.withService(windows.SERVICE_QUERY_STATUS, func(*mgr.Service) error { return nil })
-	if err != nil {
-		return false, unitFacts{}, err
-	}
-	if !exists {
-		return false, unitFacts{}, nil
-	}
-	facts, err = s.facts()
-	return true, facts, err
-}
-
-// Install copies the binary and registers the service.
-func (s scm) Install(ctx context.Context, spec Spec) error {
-	if err := s.Check(ctx, spec); err != nil {
-		return err
-	}
-	exists, before, err := s.state()
-	if err != nil {
-		return err
-	}
-
-	copied, err := s.program().install(ctx, spec)
-	if err != nil {
-		return err
-	}
-
-	// Register the event source first, or the service's events would be unreadable.
-	if err := addEventSource(); err != nil {
-		return fmt.Errorf("register the event log source: %w", err)
-	}
-	if !exists {
-		if err := create(spec); err != nil {
-			return scmError("create the service", err)
-		}
-	}
-	_, err = s.withService(windows.SERVICE_ALL_ACCESS, func(service *mgr.Service) error {
-		if exists { // a new service already has these settings
-			if err := update(service, spec); err != nil {
-				return err
-			}
-		}
-		return configure(service)
-	})
-	if err != nil {
-		return scmError("configure the service", err)
-	}
-
-	// A binary copied by an earlier installation still counts as copied.
-	if before.ours && before.copied {
-		copied = true
-	}
-	if err := writeFacts(unitFacts{config: spec.Config, copied: copied}); err != nil {
-		return fmt.Errorf("write the service's parameters: %w", err)
-	}
-
-	openFirewall(spec)
-	return nil
-}
-
-func scmConfig() mgr.Config {
-	return mgr.Config{
-		ServiceType:      windows.SERVICE_WIN32_OWN_PROCESS,
-		StartType:        mgr.StartAutomatic,
-		ErrorControl:     mgr.ErrorNormal,
-		DisplayName:      scmDisplayName,
-		Description:      scmDescription,
-		Dependencies:     []string{"Tcpip"},
-		ServiceStartName: "LocalSystem",
-	}
-}
-
-func create(spec Spec) (err error) {
-	m, err := connect(windows.SC_MANAGER_CONNECT | windows.SC_MANAGER_CREATE_SERVICE)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, m.Disconnect()) }()
-	s, err := m.CreateService(scmName, InstallPath, scmConfig(), scmArgs(spec, config.DefaultFile)...)
-	if err != nil {
-		return err
-	}
-	return s.Close()
-}
-
-// update applies create's settings to an existing service.
-func update(s *mgr.Service, spec Spec) error {
-	c := scmConfig()
-	c.BinaryPathName = windows.ComposeCommandLine(append([]string{InstallPath}, scmArgs(spec, config.DefaultFile)...))
-	return ignoreUnsupported(s.UpdateConfig(c))
-}
-
-// configure sets the recovery actions and the preshutdown timeout.
-func configure(s *mgr.Service) error {
-	// The last action repeats for all later failures.
-	again := []mgr.RecoveryAction{{Type: mgr.ServiceRestart, Delay: scmRestart}}
-	if err := ignoreUnsupported(s.SetRecoveryActions(again, uint32(scmResetPeriod.Seconds()))); err != nil {
-		return fmt.Errorf("set recovery actions: %w", err)
-	}
-	// Also restart after a nonzero exit code.
-	if err := ignoreUnsupported(s.SetRecoveryActionsOnNonCrashFailures(true)); err != nil {
-		return fmt.Errorf("set recovery actions: %w", err)
-	}
-
-	wait := struct{ milliseconds uint32 }{uint32(scmPreShutdown.Milliseconds())}
-	err := windows.ChangeServiceConfig2(s.Handle, windows.SERVICE_CONFIG_PRESHUTDOWN_INFO, (*byte)(unsafe.Pointer(&wait)))
-	if ignoreUnsupported(err) != nil {
-		return fmt.Errorf("set the preshutdown timeout: %w", err)
-	}
-	return nil
-}
-
-// ignoreUnsupported drops the error for an optional setting that the service control manager
-// does not support, as under Wine.
-func ignoreUnsupported(err error) error {
-	if errors.Is(err, windows.ERROR_INVALID_LEVEL) {
-		return nil
-	}
-	return err
-}
-
-// addEventSource registers fleet as an event log source, with EventCreate's generic message file.
-func addEventSource() error {
-	if err := eventlog.Remove(scmName); err != nil && !errors.Is(err, registry.ErrNotExist) {
-		return err
-	}
-	return eventlog.InstallAsEventCreate(scmName, eventlog.Info|eventlog.Warning|eventlog.Error)
-}
-
 var errNotInstalled = fleet.Errorf(fleet.NotFound, "the service is not installed").WithHint("install it with: fleet agent --service")
 
 // Start starts the service and does not wait until it is ready.
@@ -333,23 +179,16 @@ func stopService(ctx context.Context, s *mgr.Service) error {
 	defer ticker.Stop()
 
 	for {
-		now, err := s.Query()
+		status, err := s.Query()
 		if err != nil {
 			return scmError("query the service status", err)
 		}
-		switch now.State {
-		case svc.Stopped:
+		if status.State == svc.Stopped {
 			return nil
-		case svc.StopPending:
-			// The service is already stopping, so only wait.
-		default:
-			// A starting service rejects the request, which is retried on the next poll.
-			_, err := s.Control(svc.Stop)
-			pollAgain := errors.Is(err, windows.ERROR_SERVICE_CANNOT_ACCEPT_CTRL) ||
-				errors.Is(err, windows.ERROR_SERVICE_NOT_ACTIVE) ||
-				errors.Is(err, windows.ERROR_INVALID_SERVICE_CONTROL)
-			if err != nil && !pollAgain {
-				return scmError("stop the service", err)
+		}
+		if status.State != svc.StopPending {
+			if err := requestServiceStop(s); err != nil {
+				return err
 			}
 		}
 
@@ -360,6 +199,19 @@ func stopService(ctx context.Context, s *mgr.Service) error {
 		case <-ticker.C:
 		}
 	}
+}
+
+// requestServiceStop asks a service to stop. A service that is still starting, or has just stopped,
+// rejects the request. That is not an error, because the caller polls and asks again if necessary.
+func requestServiceStop(s *mgr.Service) error {
+	_, err := s.Control(svc.Stop)
+	pollAgain := errors.Is(err, windows.ERROR_SERVICE_CANNOT_ACCEPT_CTRL) ||
+		errors.Is(err, windows.ERROR_SERVICE_NOT_ACTIVE) ||
+		errors.Is(err, windows.ERROR_INVALID_SERVICE_CONTROL)
+	if err != nil && !pollAgain {
+		return scmError("stop the service", err)
+	}
+	return nil
 }
 
 // Restart restarts the service and does not wait until it is ready. Like systemd and launchd, it
@@ -444,141 +296,6 @@ func (s scm) Status(context.Context) (Status, error) {
 		st.Program = InstallPath
 	}
 	return st, nil
-}
-
-// Removes lists what Uninstall removes.
-func (s scm) Removes(ctx context.Context) ([]string, error) {
-	st, err := s.Status(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if st.Foreign || !st.Installed {
-		return nil, nil
-	}
-
-	paths := []string{st.File, `HKLM\` + eventsKey}
-	if st.Copied && st.Program != "" {
-		paths = append(paths, st.Program)
-	}
-	for _, path := range upgradeFiles(InstallPath) {
-		if _, err := os.Lstat(path); err == nil && st.Copied {
-			paths = append(paths, path)
-		}
-	}
-	if hasFirewallRules() {
-		for _, rule := range agentRules {
-			paths = append(paths, "the firewall rule "+rule.name)
-		}
-	}
-	return paths, nil
-}
-
-// Uninstall stops the service and removes what Install wrote. The events stay.
-func (s scm) Uninstall(ctx context.Context) error {
-	st, err := s.Status(ctx)
-	if err != nil {
-		return err
-	}
-	if !st.Installed {
-		return nil
-	}
-	if st.Foreign {
-		return fleet.Errorf(fleet.Conflict, "the service %q was not installed by fleet", scmName).
-			WithHint("remove it with: sc.exe delete %s", scmName)
-	}
-
-	if err := closeFirewall(); err != nil {
-		return err
-	}
-
-	// The guard goes before the agent, or it could restore the binary and start the agent again.
-	if err := s.removeGuard(ctx); err != nil {
-		return err
-	}
-	_, err = s.withService(windows.SERVICE_STOP|windows.SERVICE_QUERY_STATUS|windows.DELETE, func(service *mgr.Service) error {
-		if err := stopService(ctx, service); err != nil {
-			return err
-		}
-		if err := service.Delete(); err != nil {
-			return scmError("remove the service", err)
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-
-	// The key is deleted with the service, but an open handle can delay that.
-	if err := registry.DeleteKey(registry.LOCAL_MACHINE, scmParameters); err != nil && !errors.Is(err, registry.ErrNotExist) {
-		return fmt.Errorf("remove the service's parameters: %w", err)
-	}
-	if err := eventlog.Remove(scmName); err != nil && !errors.Is(err, registry.ErrNotExist) {
-		return fmt.Errorf("remove the event log source: %w", err)
-	}
-
-	if !st.Copied {
-		return nil
-	}
-	if err := removeProgram(InstallPath); err != nil {
-		return fmt.Errorf("remove: %w", err)
-	}
-	return nil
-}
-
-// removeProgram removes a binary, the files of its upgrades, and its directory. Running binaries are
-// deleted at the next boot.
-func removeProgram(path string) error {
-	var running []string
-	for _, binary := range append(upgradeFiles(path), path) {
-		left, err := removeBinary(binary)
-		if err != nil {
-			return err
-		}
-		running = append(running, left...)
-	}
-
-	dir := filepath.Dir(path)
-	if len(running) == 0 {
-		_ = os.Remove(dir) // fails if the directory has other files
-		return nil
-	}
-	for _, binary := range running {
-		if err := removeAtBoot(binary); err != nil {
-			return err
-		}
-	}
-	return removeAtBoot(dir)
-}
-
-// removeBinary removes a binary and those that it replaced. It returns the ones that are still running.
-// They are moved aside, so that deleting them later cannot affect a new installation.
-func removeBinary(path string) (running []string, err error) {
-	err = os.Remove(path)
-	if inuse.Is(err) {
-		_, err = moveAside(path)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-
-	RemoveReplaced(path)
-	for _, aside := range asidePaths(path) {
-		if _, err := os.Lstat(aside); err == nil {
-			running = append(running, aside)
-		}
-	}
-	return running, nil
-}
-
-func removeAtBoot(path string) error {
-	p, err := windows.UTF16PtrFromString(path)
-	if err != nil {
-		return err
-	}
-	if err := windows.MoveFileEx(p, nil, windows.MOVEFILE_DELAY_UNTIL_REBOOT); err != nil {
-		return fmt.Errorf("schedule removal of %s at the next reboot: %w", path, err)
-	}
-	return nil
 }
 
 // Commands returns the commands that restart the service and show its log.
