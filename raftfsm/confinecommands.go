@@ -1,6 +1,8 @@
 package raftfsm
 
-// This file enforces role limits on commands and sessions.
+// This file enforces role limits on commands and sessions. A confinement holds the principal that signed
+// a request (c.by) and its permissions (c.may). The checks run when a request is applied, and again when
+// Restore verifies the requests in a snapshot.
 //
 // A command can refer to stored parameters. The client looks them up, and the request then
 // "carries" their values and types, as "REFERENCE\nVALUE" and "REFERENCE\nTYPE". It also lists the
@@ -37,24 +39,31 @@ func (c *confinement) requiredCommandPermission(req *entry.SendCommandV1) (polic
 			return r, err
 		}
 	}
+	return r, c.checkCarriedParameters(req)
+}
+
+// checkCarriedParameters checks that each value and type in a request is that of a stored parameter in Uses.
+func (c *confinement) checkCarriedParameters(req *entry.SendCommandV1) error {
 	for _, carried := range req.Parameters[policy.CarriedParameters] {
 		reference, value, _ := strings.Cut(carried, "\n")
-		if !slices.ContainsFunc(req.Uses, func(u entry.UseV1) bool { return c.isValueOf(&u, reference, value) }) {
-			return r, policy.Denied("operator %q may not replace the stored value of parameter %.140q", c.by.Name, reference)
+		hasValue := func(u entry.UseV1) bool { return c.isValueOf(&u, reference, value) }
+		if !slices.ContainsFunc(req.Uses, hasValue) {
+			return policy.Denied("operator %q may not replace the stored value of parameter %.140q", c.by.Name, reference)
 		}
 	}
 
-	// c.past is set during Restore, which skips the types: the parameter version may have been deleted.
-	if c.past != nil {
-		return r, nil
+	// Restore skips the types, because the parameter version may have been deleted since.
+	if restoring := c.past != nil; restoring {
+		return nil
 	}
 	for _, carried := range req.Parameters[policy.CarriedTypes] {
 		reference, typ, _ := strings.Cut(carried, "\n")
-		if !slices.ContainsFunc(req.Uses, func(u entry.UseV1) bool { return c.isTypeOf(&u, reference, typ) }) {
-			return r, policy.Denied("operator %q may not replace the stored type of parameter %.140q", c.by.Name, reference)
+		hasType := func(u entry.UseV1) bool { return c.isTypeOf(&u, reference, typ) }
+		if !slices.ContainsFunc(req.Uses, hasType) {
+			return policy.Denied("operator %q may not replace the stored type of parameter %.140q", c.by.Name, reference)
 		}
 	}
-	return r, nil
+	return nil
 }
 
 // ReadOf returns the read permission required to use a definition, because checkUses' errors
@@ -109,14 +118,10 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 		return nil, err
 	}
 
-	named := slices.Clone(req.InstanceIds)
-	for _, selector := range req.Targets {
-		if selector.Key == "InstanceIds" && !slices.Contains(selector.Values, "*") {
-			named = append(named, selector.Values...)
-		}
-	}
+	// A named host may not exist. Unlike c.Host, c.host then returns a host without labels, so that
+	// a denial does not reveal whether it exists.
 	permitted := c.may.Hosts(r)
-	for _, id := range named {
+	for _, id := range explicitHostIDs(req) {
 		if !permitted(*c.host(fleet.NodeID(id))) {
 			return nil, c.checkOnHost(r, fleet.NodeID(id)) // repeats the check to get its error
 		}
@@ -126,7 +131,12 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 	if err != nil {
 		return nil, err
 	}
-	targets := slices.DeleteFunc(slices.Clone(selected), func(id fleet.NodeID) bool { return !permitted(*c.Host(id)) })
+	targets := make([]fleet.NodeID, 0, len(selected))
+	for _, id := range selected {
+		if permitted(*c.Host(id)) {
+			targets = append(targets, id)
+		}
+	}
 	if len(targets) > 0 {
 		return targets, nil
 	}
@@ -134,10 +144,23 @@ func (c *confinement) commandTargets(req *entry.SendCommandV1) ([]fleet.NodeID, 
 	// No selected host is permitted. Deny the command only if the principal can see one of them:
 	// otherwise the error would reveal that hidden hosts match.
 	readable := c.may.Hosts(policy.Request{Operation: policy.ReadHosts})
-	if i := slices.IndexFunc(selected, func(id fleet.NodeID) bool { return readable(*c.Host(id)) }); i >= 0 {
-		return nil, c.checkOnHost(r, selected[i])
+	for _, id := range selected {
+		if readable(*c.Host(id)) {
+			return nil, c.checkOnHost(r, id)
+		}
 	}
 	return nil, nil
+}
+
+// explicitHostIDs returns the hosts that a request names by ID, rather than by a label or a wildcard.
+func explicitHostIDs(req *entry.SendCommandV1) []string {
+	ids := slices.Clone(req.InstanceIds)
+	for _, selector := range req.Targets {
+		if selector.Key == "InstanceIds" && !slices.Contains(selector.Values, "*") {
+			ids = append(ids, selector.Values...)
+		}
+	}
+	return ids
 }
 
 // canReadCommand reports whether another operator's command is visible on any of its targets.
