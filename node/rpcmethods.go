@@ -22,23 +22,10 @@ func (n *Node) buildRPC() {
 	n.orders.Answer(s)
 	rpc.MethodListed.Handle(s, n.gossipRing.AnswerListed)
 	rpc.MethodDialBack.Handle(s, n.linkProbe.DialBack)
-	rpc.MethodTrust.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
-		err := n.trustStore.Adopt(req.Trust)
-		return &rpc.TrustResponse{Trust: n.self.Trust().Raw()}, err
-	}))
-	rpc.MethodCandidate.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.CandidateRequest) (*rpc.CandidateResponse, error) {
-		if err := n.membership.CheckRoomForLog(); err != nil {
-			return nil, err
-		}
-		c, err := n.quorumRole.Candidate(req.NewIssuer)
-		return &rpc.CandidateResponse{Candidate: c, Level: n.quorumRole.Level(), System: runtime.GOOS}, err
-	})
-	rpc.MethodInstallQuorum.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InstallQuorumRequest) (*rpc.Empty, error) {
-		return &rpc.Empty{}, n.membership.InstallQuorum(ctx, req)
-	})
-	rpc.MethodHeld.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.HeldResponse, error) {
-		return &rpc.HeldResponse{Associations: n.assignments.Held(), Parameters: n.apps.Held()}, nil
-	})
+	rpc.MethodTrust.Handle(s, rpc.IgnorePeer(n.handleTrust))
+	rpc.MethodCandidate.Handle(s, n.handleCandidate)
+	rpc.MethodInstallQuorum.Handle(s, n.handleInstallQuorum)
+	rpc.MethodHeld.Handle(s, n.handleHeld)
 	rpc.MethodGetBlob.Handle(s, n.getBlob)
 
 	part.RegisterHandlers(s, n.parts)
@@ -63,6 +50,32 @@ func (n *Node) memberFor(peer identity.Peer) (*voter.Voter, error) {
 		return nil, err
 	}
 	return m, nil
+}
+
+// handleTrust exchanges trust.json, the list of voters, with another host. The caller's identity does
+// not matter, because the fleet's root key signs that file.
+func (n *Node) handleTrust(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
+	err := n.trustStore.Adopt(req.Trust)
+	return &rpc.TrustResponse{Trust: n.self.Trust().Raw()}, err
+}
+
+// handleCandidate returns this host's request to become a voter, or to rotate its issuing key.
+func (n *Node) handleCandidate(_ context.Context, _ identity.Peer, req *rpc.CandidateRequest) (*rpc.CandidateResponse, error) {
+	if err := n.membership.CheckRoomForLog(); err != nil {
+		return nil, err
+	}
+	c, err := n.quorumRole.Candidate(req.NewIssuer)
+	return &rpc.CandidateResponse{Candidate: c, Level: n.quorumRole.Level(), System: runtime.GOOS}, err
+}
+
+func (n *Node) handleInstallQuorum(ctx context.Context, _ identity.Peer, req *rpc.InstallQuorumRequest) (*rpc.Empty, error) {
+	return &rpc.Empty{}, n.membership.InstallQuorum(ctx, req)
+}
+
+// handleHeld reports the versions of associations and parameters that this host has kept from before
+// the fleet was restored from a backup.
+func (n *Node) handleHeld(context.Context, identity.Peer, *rpc.Empty) (*rpc.HeldResponse, error) {
+	return &rpc.HeldResponse{Associations: n.assignments.Held(), Parameters: n.apps.Held()}, nil
 }
 
 // getBlob streams a locally stored blob.
