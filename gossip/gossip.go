@@ -38,10 +38,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log"
-	"log/slog"
-	"math/rand/v2"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -51,81 +47,13 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 )
-
-// DefaultMaxMembers is the default member limit: a full fleet, plus removed hosts that are
-// still listed. It also bounds the state exchange, at 256 bytes per member and 3 MiB in total.
-const DefaultMaxMembers = fleet.MaxHosts + 2000
 
 const (
 	leaveTimeout  = 5 * time.Second // maximum wait for the leave message to be broadcast
 	updateTimeout = 5 * time.Second
 	seedsPerJoin  = 3
 )
-
-// Config configures a Ring. It must not be modified after New.
-type Config struct {
-	Fleet fleet.ID
-	Cell  string // part of a ring's label; may be empty
-	Self  fleet.NodeID
-
-	// Keys are the gossip keys, 32 bytes each. The first encrypts; all can decrypt.
-	Keys [][]byte
-
-	// Record returns this host's current signed node record.
-	Record func() []byte
-
-	// Verify checks a node record: signature, issuer, expiry. It may be called
-	// with memberlist's lock held, and must not block or call the ring.
-	Verify func([]byte) (identity.NodeRecord, error)
-
-	// Blocked reports whether a node was removed from the fleet. Nothing is sent to a blocked
-	// node, so probes fail and the ring drops it. Blocked may be nil. It must not block or call
-	// the ring.
-	Blocked func(fleet.NodeID) bool
-
-	// Packet is the shared UDP socket; the ring reads it and does not close it.
-	Packet net.PacketConn
-
-	// Listener yields the ring's streams, from peers whose certificate was
-	// checked. Once started, the ring closes it.
-	Listener net.Listener
-
-	// Dial opens a stream to a node and verifies the node's identity.
-	Dial func(ctx context.Context, node fleet.NodeID, addr string) (net.Conn, error)
-
-	// Advertise is the address at which other members reach this host. It must match the node record.
-	Advertise netip.AddrPort
-
-	// Seeds returns the hosts that should be members, for the rejoin loop. If it is nil, the loop
-	// does not run and the caller must call Join.
-	Seeds func() []Seed
-
-	// Listed asks a member over mutual TLS whether it lists this host as alive. Nil disables the
-	// self-check.
-	Listed func(ctx context.Context, node fleet.NodeID) (bool, error)
-
-	// Renew fetches a newer node record for this host, which Record then returns. It is nil if
-	// renewal is unavailable.
-	Renew func(ctx context.Context) error
-
-	// MaxMembers limits the number of members; 0 means DefaultMaxMembers.
-	MaxMembers int
-
-	// Fast shortens the intervals, for development and tests on one machine. Crowded lengthens
-	// them, for running hundreds of members on one machine.
-	Fast, Crowded bool
-
-	// Logger is required.
-	Logger *slog.Logger
-}
-
-// Seed is a host to ask for the ring's state.
-type Seed struct {
-	Node    fleet.NodeID
-	Address string // host:port
-}
 
 // Stats holds counters that accumulate from New, and the current health score.
 type Stats struct {
@@ -280,96 +208,6 @@ func (r *Ring) loadRecordLocked() error {
 	return nil
 }
 
-// settings returns the memberlist configuration, based on its LAN defaults.
-func (r *Ring) settings() *memberlist.Config {
-	c := memberlist.DefaultLANConfig()
-	if r.cfg.Crowded {
-		c = memberlist.DefaultWANConfig()
-	}
-	c.Name = string(r.cfg.Self)
-	c.Transport = r.port
-	c.ProtocolVersion = protocolVersion
-	c.DelegateProtocolMin, c.DelegateProtocolVersion, c.DelegateProtocolMax = 1, 1, 1
-
-	// The outbox builds packets and retransmits.
-	c.UDPBufferSize = batchSize
-	c.RetransmitMult = 0
-
-	c.EnableCompression = false         // records are mostly signatures, which LZW makes larger
-	c.DeadNodeReclaimTime = time.Second // safe because members.admit prevents impersonation
-	c.HandoffQueueDepth = 4096
-	c.Delegate = delegate{r.members, r.port.outbox}
-	c.Alive, c.Events, c.Conflict = r.members, r.members, r.members
-	c.Logger = log.New(newLogBridge(r.cfg.Logger), "", 0)
-
-	if r.cfg.Fast {
-		c.ProbeInterval = 500 * time.Millisecond
-		c.ProbeTimeout = 200 * time.Millisecond
-		c.GossipInterval = 100 * time.Millisecond
-		c.PushPullInterval = 10 * time.Second
-		c.GossipToTheDeadTime = 10 * time.Second
-		c.SuspicionMult = 3
-		c.TCPTimeout = 5 * time.Second
-	}
-	return c
-}
-
-// Join tries up to three seeds in random order and stops after the first successful state
-// exchange, since more would only add load. It returns 1 on success, or 0 and an error.
-func (r *Ring) Join(ctx context.Context, seeds []Seed) (int, error) {
-	select {
-	case r.joining <- struct{}{}:
-		defer func() { <-r.joining }()
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	}
-
-	candidates := make([]Seed, 0, len(seeds))
-	for _, s := range seeds {
-		if s.Node != r.cfg.Self {
-			candidates = append(candidates, s)
-		}
-	}
-	rand.Shuffle(len(candidates), func(i, j int) { candidates[i], candidates[j] = candidates[j], candidates[i] })
-	candidates = candidates[:min(seedsPerJoin, len(candidates))]
-
-	var failures []error
-	for i, s := range candidates {
-		list := r.runningMemberlist()
-		if list == nil {
-			return 0, errNotRunning
-		}
-		if ctx.Err() != nil {
-			failures = append(failures, ctx.Err())
-			break
-		}
-		err := r.joinOne(ctx, list, s, i == len(candidates)-1)
-		if err == nil {
-			return 1, nil
-		}
-		failures = append(failures, fmt.Errorf("join through %s at %s: %w", s.Node, s.Address, err))
-	}
-
-	if len(failures) == 0 {
-		return 0, errors.New("join gossip: no other hosts to contact")
-	}
-	return 0, errors.Join(failures...)
-}
-
-// joinOne joins through one seed. Every seed but the last gets a short timeout, so that an
-// offline host does not use up the deadline.
-func (r *Ring) joinOne(ctx context.Context, list *memberlist.Memberlist, s Seed, last bool) error {
-	if !last {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, seedTimeout)
-		defer cancel()
-	}
-	return r.port.joinThrough(ctx, s, func(placeholder string) error {
-		_, err := list.Join([]string{placeholder})
-		return err
-	})
-}
-
 var errNotRunning = errors.New("gossip is not running")
 
 // runningMemberlist returns the memberlist, or nil before Start and after Leave or Close.
@@ -448,76 +286,6 @@ func (r *Ring) Stats() Stats {
 		s.Health = list.GetHealthScore()
 	}
 	return s
-}
-
-// Leave broadcasts that this host is leaving. It returns when the message has been sent, when
-// ctx expires, or after five seconds. Other members treat the host as suspect until it times
-// out; see the package comment.
-func (r *Ring) Leave(ctx context.Context) error {
-	timeout := leaveTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, time.Until(deadline))
-	}
-	if timeout <= 0 || ctx.Err() != nil {
-		return ctx.Err()
-	}
-
-	r.cancel() // stop the rejoin loop first
-	r.loop.Wait()
-	r.ending.Lock()
-	defer r.ending.Unlock()
-	list := r.markEnded()
-	if list == nil {
-		return nil
-	}
-	r.left = list
-
-	expired := time.After(timeout)
-	if err := list.Leave(timeout); err != nil {
-		return fmt.Errorf("leave gossip: %w", err)
-	}
-	if r.Alive() == 0 {
-		return nil // there is no member to notify
-	}
-
-	// memberlist has only passed the message to the outbox, which still has to retransmit it.
-	select {
-	case <-r.port.outbox.left:
-		return nil
-	case <-expired:
-		return errors.New("leave gossip: timed out broadcasting the leave message")
-	}
-}
-
-// markEnded marks the ring as ended and returns its memberlist, if that was running.
-func (r *Ring) markEnded() *memberlist.Memberlist {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.ended {
-		return nil
-	}
-	r.ended = true
-	return r.list
-}
-
-// Close stops gossip and releases the packet socket for reuse. It does not notify other
-// members; call Leave first for that. It may be called more than once.
-func (r *Ring) Close() error {
-	r.cancel()
-	r.loop.Wait()
-
-	r.ending.Lock()
-	defer r.ending.Unlock()
-	list := r.markEnded()
-	if list == nil {
-		// Leave ends the ring but keeps memberlist running, for Close to shut it down.
-		list, r.left = r.left, nil
-	}
-	if list == nil {
-		return nil
-	}
-	defer r.exchanging.Wait()
-	return list.Shutdown() // closes the port through its Shutdown
 }
 
 // label separates rings: a packet or stream of another fleet or cell is refused.

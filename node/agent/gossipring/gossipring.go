@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -67,45 +66,6 @@ const recordWait = time.Second
 
 // ringWait is the delay before gossip restarts after an error.
 const ringWait = 10 * time.Second
-
-// Inbound tracks whether the leader reports that it can dial this host.
-type Inbound struct {
-	mu      sync.Mutex // guards the rest
-	dial    presence.Dial
-	changed chan struct{} // closed and replaced when dial changes
-}
-
-// Set stores dial and reports whether it changed. It ignores the unknown state, which every
-// new leader starts with.
-func (i *Inbound) Set(dial presence.Dial) bool {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-
-	known := dial == presence.DialOK || dial == presence.DialFailed
-	if !known || dial == i.dial {
-		return false
-	}
-
-	i.dial = dial
-	close(i.changed)
-	i.changed = make(chan struct{})
-	return true
-}
-
-// Wake wakes all goroutines that are waiting for a change.
-func (i *Inbound) Wake() {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	close(i.changed)
-	i.changed = make(chan struct{})
-}
-
-// Get returns the leader's last result, and a channel that is closed at the next Wake or change.
-func (i *Inbound) Get() (presence.Dial, <-chan struct{}) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	return i.dial, i.changed
-}
 
 // Current returns the gossip membership, or nil while the host is not gossiping.
 func (r *Ring) Current() *gossip.Ring { return r.ringRef.Load() }
@@ -276,39 +236,6 @@ func (r *Ring) whileInRing(ctx context.Context, ring *gossip.Ring, addr string) 
 		case <-changed:
 		}
 	}
-}
-
-// isListedBy asks another host whether this host is in its member list, and accepts a newer
-// trust.json from it.
-func (r *Ring) isListedBy(ctx context.Context, node fleet.NodeID) (bool, error) {
-	held := r.cfg.Self.Trust()
-	to := rpc.Agent(node)
-	defer r.cfg.RPC.Forget(to) // the next check will probably pick other hosts
-
-	resp, err := rpc.MethodListed.Call(ctx, r.cfg.RPC, to, &rpc.ListedRequest{Epoch: held.Epoch, Version: held.Version})
-	if err != nil {
-		return false, err
-	}
-	if len(resp.Trust) > 0 {
-		if err := r.cfg.Trust.Adopt(resp.Trust); err != nil {
-			r.cfg.Logger.Warn("rejected trust.json from another host", "peer", node, "err", err)
-		}
-	}
-	return resp.Listed, nil
-}
-
-// AnswerListed handles another host's isListedBy request.
-func (r *Ring) AnswerListed(_ context.Context, peer identity.Peer, req *rpc.ListedRequest) (*rpc.ListedResponse, error) {
-	ring := r.ringRef.Load()
-	if ring == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is not a gossip member", r.cfg.Self.Name())
-	}
-
-	resp := &rpc.ListedResponse{Listed: ring.Lists(peer.Node)}
-	if held := r.cfg.Self.Trust(); held.NewerThan(req.Epoch, req.Version) {
-		resp.Trust = held.Raw()
-	}
-	return resp, nil
 }
 
 // Warnings warns about members that send forged gossip.

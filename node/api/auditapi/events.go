@@ -5,14 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
 	"fleet/node/cluster/audit"
-	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/protocol/auditformat"
 	"fleet/node/spec/notification"
@@ -236,120 +234,6 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 			return err
 		}
 	}
-}
-
-// scanOrder is the direction in which a stream moves through the audit trail.
-type scanOrder int
-
-const (
-	oldestFirst scanOrder = iota
-	newestFirst
-)
-
-// scan sends the events of some lines of one segment, and moves past them.
-func (s *eventStream) scan(ctx context.Context, first, last uint64, order scanOrder) error {
-	// Lines that this voter does not have stay nil.
-	lines := make([][]byte, last+1-first)
-	err := s.trail.ReadConfirmed(ctx, first, last, s.call.Scope.Store.Audit(), func(seq uint64, line []byte) error {
-		lines[seq-first] = line
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if order == newestFirst {
-		slices.Reverse(lines)
-	}
-
-	for len(lines) > 0 {
-		batch, taken := s.nextBatch(lines)
-		lines = lines[taken:]
-
-		// Send the position before a gap, so that the client can resume from it on another voter.
-		if batch.Missing > 0 {
-			if err := s.sendPosition(); err != nil {
-				return err
-			}
-		}
-
-		if order == newestFirst {
-			s.next -= uint64(taken)
-		} else {
-			s.next += uint64(taken)
-		}
-		if batch.Missing > 0 || len(batch.Events) > 0 {
-			if err := s.send(batch); err != nil {
-				return err
-			}
-		}
-
-		if time.Since(s.lastBeat) >= s.heartbeat { // the client or the filter is slow
-			if err := s.keepCurrent(ctx); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// nextBatch returns the batch for the first line, or for the gap that starts there, and the number
-// of lines that it covers.
-func (s *eventStream) nextBatch(lines [][]byte) (_ client.EventBatch, taken int) {
-	missing := 0
-	for missing < len(lines) && lines[missing] == nil {
-		missing++
-	}
-	if missing > 0 {
-		return client.EventBatch{Missing: uint64(missing)}, missing
-	}
-
-	matching, err := s.matching(lines[0])
-	if err != nil {
-		// The line is corrupt. Another voter may have an intact copy.
-		return client.EventBatch{Missing: 1}, 1
-	}
-	return client.EventBatch{Events: matching}, 1
-}
-
-// matching returns the events of an audit line that the caller asked for and may read.
-func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
-	if at := auditformat.TimeOf(line); at != "" && !s.inPeriod(at) {
-		return nil, nil
-	}
-
-	all, err := s.call.Scope.Events(line)
-	if err != nil {
-		return nil, err
-	}
-
-	wantsHost := func(h fleet.AuditHost) bool { return s.hosts[h.ID] }
-	for i := range all {
-		e := &all[i]
-		concerned := len(s.hosts) == 0 || s.hosts[e.Host]
-		if !concerned && e.Host == "" {
-			// The event is not about a single host, so any host of its audit line counts.
-			concerned = slices.ContainsFunc(e.Record.Hosts, wantsHost)
-		}
-		if concerned && s.passesFilter(&e.Event) {
-			matching = append(matching, e.Event)
-		}
-	}
-	return matching, nil
-}
-
-// inPeriod reports whether the time of an audit line is in the requested period. Such times sort as text.
-func (s *eventStream) inPeriod(at string) bool {
-	if at < s.since {
-		return false
-	}
-	return s.until == "" || at < s.until
-}
-
-func (s *eventStream) passesFilter(e *fleet.Event) bool {
-	if s.filter == nil {
-		return e.DetailType != events.TypeAudit
-	}
-	return s.filter.Matches(e)
 }
 
 // sendPosition sends a batch without events, which tells the client where it can resume.

@@ -1,7 +1,6 @@
 package accesscmd
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -12,9 +11,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
-	"fleet/node/operator"
 	"fleet/node/operator/approvals"
 )
 
@@ -52,19 +49,6 @@ Examples:
 	}, cmdenv.OptionalArg, approve))
 }
 
-// DenyCommand returns "fleet deny".
-func DenyCommand(env *cmdenv.Env) *cli.Command {
-	return env.Leaf(&cli.Command{
-		Name: "deny", Category: cmdenv.CategoryDaily, ArgsUsage: "REQUEST", Usage: "deny a request for approval",
-		Description: `One denial is final, even if others have approved. Denying a request that was already
-denied, withdrawn or has expired is not an error. "fleet approve" lists the requests.
-
-Example:
-  fleet deny 3f2a91c4 --comment 'not during the sale'` + cmdenv.RequestExits,
-		Flags: cmdenv.Flags([]cli.Flag{opt.Comment.Define("`TEXT` to show to the requester")}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, cmdenv.OneArg, cmdenv.Connected(deny))
-}
-
 func typedDigest(c *cli.Context) string {
 	return strings.ToLower(strings.TrimSpace(opt.Digest.Get(c)))
 }
@@ -90,118 +74,6 @@ func approve(env *cmdenv.Env, c *cli.Context) error {
 		return cmdenv.Connected(approveLs)(env, c)
 	}
 	return cmdenv.Connected(approveOne)(env, c)
-}
-
-func approveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	all, err := approvals.Pending(c.Context, api)
-	if err != nil {
-		return err
-	}
-	if len(all) == 0 {
-		env.Notes([]string{"no requests are waiting for approval"})
-	}
-
-	t := display.NewTable("ID", "REQUESTER", "REQUEST", "APPROVALS", "EXPIRES", "YOU CAN ANSWER", "MESSAGE")
-	hostName := remoterun.HostNamer(c, api)
-	for i := range all {
-		v := &all[i]
-		a := v.Approval
-		if a == nil {
-			continue
-		}
-
-		can := "yes"
-		if a.Obstacle != "" {
-			can = "no: " + a.Obstacle
-		}
-		request := requestText(v) + targetText(v, hostName)
-		t.Add(display.ShortRunID(v), string(a.Requester), request, approvalCount(a), display.Date(a.Expires), can, escapeInvisible(a.Message))
-	}
-	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
-}
-
-func requestIDs(all []fleet.ExecutionView) []string {
-	return operator.Map(all, func(v fleet.ExecutionView) string { return v.ExecutionId })
-}
-
-// requestText names what an execution asks for.
-func requestText(v *fleet.ExecutionView) string {
-	var text string
-	switch v.Type {
-	case fleet.AccessType:
-		text = "lease"
-	case fleet.RolloutType:
-		text = "command"
-	default:
-		text = "runbook " + v.Name
-	}
-
-	forStep := v.Approval != nil && v.Approval.Step > 0 && v.Approval.Step <= len(v.Steps)
-	if forStep {
-		return text + ", step " + v.Steps[v.Approval.Step-1].Task
-	}
-	return text + " with role " + v.Role
-}
-
-// targetText returns " for TARGET", which distinguishes the child runs of one step, or "" if
-// the run has no target.
-func targetText(v *fleet.ExecutionView, hostName func(string) string) string {
-	if v.Run == nil || v.Run.Target == "" {
-		return ""
-	}
-	return " for " + escapeInvisible(hostName(v.Run.Target))
-}
-
-// waitingChildren lists the child runs that await approval under the run named on the command
-// line. It returns "" if there are none.
-func waitingChildren(c *cli.Context, api *client.Client) string {
-	all, _ := approvals.WaitingBelow(c.Context, api, c.Args().First()) // best effort: only adds detail to another message
-	if len(all) == 0 {
-		return ""
-	}
-	hostName := remoterun.HostNamer(c, api)
-	names := operator.Map(all, func(v fleet.ExecutionView) string {
-		return display.ShortRunID(&v) + targetText(&v, hostName)
-	})
-	return fleet.FewOf(names)
-}
-
-func approvalCount(a *fleet.ApprovalView) string {
-	if a == nil {
-		return ""
-	}
-	return fmt.Sprintf("%d of %d", a.Approvers.Required-approvals.Missing(a), a.Approvers.Required)
-}
-
-// findRequest returns the request named on the command line. On success, its
-// Execution.Approval is not nil.
-func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error) {
-	r, err := approvals.Get(c.Context, api, c.Args().First())
-	if fleet.KindOf(err) == fleet.NotFound {
-		return nil, explainMissingApproval(c, api, err)
-	}
-	if err != nil {
-		return r, err
-	}
-	if r.Execution.Approval != nil {
-		return r, nil
-	}
-
-	v := &r.Execution
-	notAsked := fleet.Errorf(fleet.Conflict, "%s has not asked for an approval; its status is %s", display.ShortRunID(v), v.Status).
-		WithHint("list pending requests with: fleet approve")
-	return nil, explainMissingApproval(c, api, notAsked)
-}
-
-// explainMissingApproval returns an error that names the child runs that wait for approval, since
-// the user may have given the ID of their parent. If there are none, it returns cause.
-func explainMissingApproval(c *cli.Context, api *client.Client, cause error) error {
-	children := waitingChildren(c, api)
-	if children == "" {
-		return cause
-	}
-	return fleet.Errorf(fleet.Conflict, "the pending approvals belong to the child runs of %.8s: %s", c.Args().First(), children).
-		WithHint("answer each by its own ID; list them with: fleet approve")
 }
 
 func approveOne(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -338,51 +210,4 @@ func missingText(missing int) string {
 		return "it has all its approvals"
 	}
 	return "it needs " + display.Count(missing, "more approval")
-}
-
-func deny(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	r, err := findRequest(c, api)
-	if err != nil {
-		return err
-	}
-
-	v := &r.Execution
-	a := v.Approval
-	if refusal := approvals.Refusal(v); refusal != nil {
-		env.Say("nothing to do: " + refusal.Error())
-		return nil
-	}
-	if approvals.Approved(v) {
-		return errAlreadyApproved(v)
-	}
-
-	if err := approvals.Deny(c.Context, api, v.ExecutionId, a.Step, opt.Comment.Get(c)); err != nil {
-		return err
-	}
-	env.Say(fmt.Sprintf("denied %s, which had %s approvals", display.ShortRunID(v), approvalCount(a)))
-	return nil
-}
-
-// errAlreadyApproved returns the error for denying or withdrawing a request that is already approved.
-func errAlreadyApproved(v *fleet.ExecutionView) error {
-	late := fleet.Errorf(fleet.Conflict, "request %s is already approved; its status is %s", display.ShortRunID(v), v.Status)
-	switch {
-	case v.Type == fleet.AccessType:
-		return late.WithHint("revoke its lease with: fleet lease rm %s", v.Lease)
-	case v.Status.Final():
-		return late
-	case v.Type == fleet.RunbookType:
-		return late.WithHint("stop it with: fleet runbook stop %s", display.ShortRunID(v))
-	}
-	return late.WithHint("stop it with: fleet window stop %s", display.ShortRunID(v))
-}
-
-var requestSource = cmdenv.Source{Key: "requests", Valid: cmdenv.ValidatorFor(fleet.ParseCommandID), Ask: requestCompletions}
-
-func requestCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
-	waiting, err := approvals.Pending(ctx, api)
-	for i := range waiting {
-		all = append(all, cmdenv.WithDescription(waiting[i].ExecutionId, requestText(&waiting[i])))
-	}
-	return all, err
 }

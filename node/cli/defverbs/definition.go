@@ -3,22 +3,15 @@ package defverbs
 import (
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
-	"fleet/node/cli/display"
-	"fleet/node/document"
 	"fleet/node/fleet"
-	"fleet/node/lib/textdiff"
-	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/runbooks"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 )
 
@@ -138,184 +131,6 @@ Examples:
 			Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, cmdenv.MinArgs(1), ofNoun(DefinitionRm)),
 	}
-}
-
-func definitionLs(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
-	// Only the table's extra columns need the content of each definition.
-	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{
-		Type:     n.Type,
-		Path:     c.Args().First(),
-		Contents: n.Cells != nil && cmdenv.Opt.Output.Get(c) == cmdenv.FormTable,
-	})
-	if err != nil {
-		return err
-	}
-	if n.Only != nil {
-		all.Definitions, err = n.Only(env, c, api, all.Definitions)
-		if err != nil {
-			return err
-		}
-	}
-
-	// A definition that this client cannot read, such as one from a newer release, is listed with a warning.
-	definitions.NoteUnreadable(c.Context, n.Type, all.Definitions...)
-	return printDefinitions(env, c, n, all)
-}
-
-// builtInLs lists the built-ins of this binary. It needs no connection.
-func builtInLs(env *cmdenv.Env, c *cli.Context, n *Noun) error {
-	var all fleet.DescribeDefinitionsResult
-	for _, name := range n.BuiltInNames() {
-		v, err := n.BuiltIn(name)
-		if err != nil {
-			return err
-		}
-		all.Definitions = append(all.Definitions, *v)
-	}
-	return printDefinitions(env, c, n, &all)
-}
-
-func printDefinitions(env *cmdenv.Env, c *cli.Context, n *Noun, all *fleet.DescribeDefinitionsResult) error {
-	table := func(w io.Writer) { writeDefinitions(w, n, all.Definitions) }
-	return env.Print(c, cmdenv.Result{Value: all, Names: definitions.Names(all.Definitions), Table: table})
-}
-
-func writeDefinitions(w io.Writer, n *Noun, all []fleet.DefinitionView) {
-	headings := slices.Concat([]string{"NAME", "VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY"})
-	t := display.NewTable(headings...)
-	for i := range all {
-		v := &all[i]
-		row := []string{v.Name, VersionText(v), strings.Join(v.Labels, " ")}
-		if n.Cells != nil {
-			row = append(row, n.Cells(v)...)
-		}
-		row = append(row, display.Date(v.Modified), string(v.Operator))
-		t.Add(row...)
-	}
-	t.Write(w)
-}
-
-// VersionText formats the selected version, and also the newest if that differs.
-func VersionText(v *fleet.DefinitionView) string {
-	if v.Version == v.Newest {
-		return fmt.Sprint(v.Version)
-	}
-	return fmt.Sprintf("%d of %d", v.Version, v.Newest)
-}
-
-// findDefinition returns the version that the first argument names. A built-in needs no connection.
-func findDefinition(env *cmdenv.Env, c *cli.Context, n *Noun) (*fleet.DefinitionView, error) {
-	name := c.Args().First()
-	if n.BuiltIn != nil && definition.BuiltIn(name) {
-		return n.BuiltIn(name)
-	}
-
-	var v *fleet.DefinitionView
-	err := env.WithClient(c, func(api *client.Client) (err error) {
-		v, err = definitions.FindVerbatim(c.Context, api, n.Type, name)
-		if err != nil {
-			return err
-		}
-		definitions.NoteUnreadable(c.Context, n.Type, *v)
-		return nil
-	})
-	return v, err
-}
-
-func definitionShow(env *cmdenv.Env, c *cli.Context, n *Noun) error {
-	v, err := findDefinition(env, c, n)
-	if err != nil {
-		return err
-	}
-
-	if Opt.Content.Get(c) {
-		_, err := env.Out.Write(v.Bytes())
-		return err
-	}
-
-	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
-		display.WriteProperties(w,
-			"name", v.Name,
-			"version", VersionText(v),
-			"labels", strings.Join(v.Labels, " "),
-			"changed", display.Date(v.Modified),
-			"by", string(v.Operator),
-			"sha256", v.SHA256,
-		)
-		for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
-			display.WriteProperties(w, k, v.Attributes[k])
-		}
-		n.Show(w, v)
-	}})
-}
-
-func definitionVersions(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
-	all, err := definitions.Versions(c.Context, api, n.Type, c.Args().First())
-	if err != nil {
-		return err
-	}
-
-	slices.Reverse(all)
-	names := operator.Map(all, func(v fleet.DefinitionView) string { return fmt.Sprintf("%s:%d", v.Name, v.Version) })
-	table := func(w io.Writer) { writeVersions(w, n, all) }
-	return env.Print(c, cmdenv.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: table})
-}
-
-func writeVersions(w io.Writer, n *Noun, all []fleet.DefinitionView) {
-	const digestWidth = 12
-
-	headings := slices.Concat([]string{"VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY", "SHA256"})
-	t := display.NewTable(headings...)
-	for i := range all {
-		v := &all[i]
-		row := []string{fmt.Sprint(v.Version), strings.Join(v.Labels, " ")}
-		switch {
-		case v.Removed:
-			row = append(row, slices.Repeat([]string{"removed"}, len(n.Columns))...)
-		case n.Cells != nil:
-			row = append(row, n.Cells(v)...)
-		}
-		shortDigest := v.SHA256[:min(digestWidth, len(v.SHA256))]
-		row = append(row, display.Date(v.Modified), string(v.Operator), shortDigest)
-		t.Add(row...)
-	}
-	t.Write(w)
-}
-
-func definitionDiff(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
-	from, to, err := definitions.Pair(c.Context, api, n.Type, c.Args().First(), c.Args().Tail())
-	if err != nil {
-		return err
-	}
-
-	lines := diffVersions(env, from, to)
-	return env.Print(c, cmdenv.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
-		if len(lines) == 0 {
-			fmt.Fprintf(env.Err, "versions %d and %d are identical\n", from.Version, to.Version)
-			return
-		}
-		fmt.Fprintf(w, "--- %s:%d\n+++ %s:%d\n", from.Name, from.Version, to.Name, to.Version)
-		for _, line := range lines {
-			fmt.Fprintln(w, display.Escape(strings.TrimSuffix(line, "\n")))
-		}
-	}})
-}
-
-// diffVersions returns the differences in the attributes, followed by those in the content. A terminal
-// gets a document's embedded files as plain lines, and a pipe gets them as they are stored.
-func diffVersions(env *cmdenv.Env, from, to *fleet.DefinitionView) []string {
-	const attributes, content = 0, 1 // indexes in the result of DiffTexts
-	before := definitions.DiffTexts(from)
-	after := definitions.DiffTexts(to)
-	if env.OutTTY {
-		before[content] = document.Readable(before[content])
-		after[content] = document.Readable(after[content])
-	}
-
-	return slices.Concat(
-		textdiff.Unified(before[attributes], after[attributes]),
-		textdiff.Unified(before[content], after[content]),
-	)
 }
 
 func definitionLabel(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {

@@ -1,13 +1,6 @@
 package querycmd
 
 import (
-	"cmp"
-	"encoding/json"
-	"fmt"
-	"io"
-	"maps"
-	"slices"
-
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
@@ -15,9 +8,6 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
-	"fleet/node/operator/targets"
-	"fleet/node/spec/nodeset"
-	"fleet/node/spec/policy"
 )
 
 // Each host reports its inventory, such as packages, ports and network interfaces, as tables that
@@ -125,79 +115,6 @@ func findHost(c *cli.Context, api *client.Client, word string) (*fleet.NodeView,
 	return &nodes[0], nil
 }
 
-func inventoryShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	host, err := findHost(c, api, c.Args().First())
-	if err != nil {
-		return err
-	}
-	inventory, err := query.OfHost(c.Context, api, host.InstanceId, opt.Type.Get(c), cmdenv.Opt.At.Get(c))
-	if err != nil {
-		return err
-	}
-
-	table := func(w io.Writer) { writeInventory(env, w, inventory) }
-	if err := env.Print(c, cmdenv.Result{Value: inventory.Parts, Names: []string{host.Name}, Table: table}); err != nil {
-		return err
-	}
-
-	if !cmdenv.Opt.At.IsSet(c) { // current problems do not apply to a past date
-		notes, err := inventory.Problems(c.Context, api, host.Name)
-		env.Notes(notes)
-		if err != nil {
-			return err
-		}
-	}
-	env.UnknownHosts(&fleet.QueryInventoryResult{Unknown: inventory.Unknown, Hosts: 1})
-	return nil
-}
-
-// writeInventory writes each table of a host that has rows, under a heading.
-func writeInventory(env *cmdenv.Env, w io.Writer, inventory *query.Host) {
-	for _, p := range inventory.Parts {
-		if len(p.Rows) == 0 {
-			continue
-		}
-
-		fmt.Fprintln(w, env.Paint(env.OutTTY, cmdenv.Bold, p.Schema.Table))
-		var attributes []string
-		for _, a := range p.Schema.Attributes {
-			attributes = append(attributes, a.Name)
-		}
-		writeInventoryRows(w, attributes, p.Rows)
-		fmt.Fprintln(w)
-	}
-}
-
-// writeInventoryRows writes one row as properties, and several as a table without empty columns.
-func writeInventoryRows(w io.Writer, attributes []string, rows []map[string]string) {
-	if len(rows) == 1 {
-		var pairs []string
-		for _, name := range attributes {
-			pairs = append(pairs, "  "+name, rows[0][name])
-		}
-		display.WriteProperties(w, pairs...)
-		return
-	}
-
-	var used []string
-	for _, name := range attributes {
-		if slices.ContainsFunc(rows, func(r map[string]string) bool { return r[name] != "" }) {
-			used = append(used, name)
-		}
-	}
-
-	// The blank first column indents the table under its heading.
-	t := display.NewTable(append([]string{" "}, used...)...)
-	for _, row := range rows {
-		cells := []string{" "}
-		for _, name := range used {
-			cells = append(cells, row[name])
-		}
-		t.Add(cells...)
-	}
-	t.Write(w)
-}
-
 func inventoryDiff(env *cmdenv.Env, c *cli.Context) error {
 	// Validate --since before connecting. query.Since later finds that point in the stored history.
 	since, err := query.ParseDay("since", opt.Since.Get(c), env.Now())
@@ -250,106 +167,4 @@ func inventoryOutliers(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	return askAndPrint(env, c, query.OutliersSQL(labels, without))
-}
-
-// hostsToCollect returns the hosts that the arguments name, or else all. If the operator's
-// permissions come only from roles, it omits the hosts on which they allow no commands.
-func hostsToCollect(env *cmdenv.Env, c *cli.Context, api *client.Client) ([]fleet.NodeView, error) {
-	anyCommand := policy.Request{Operation: policy.SendCommand, Partial: true}
-	if c.Args().Present() {
-		return env.NodesFor(c, api, c.Args().Slice(), anyCommand)
-	}
-	if api.Limited() {
-		const allHosts = "@*"
-		return env.NodesFor(c, api, []string{allHosts}, anyCommand)
-	}
-	return targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
-}
-
-func inventoryCollect(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	nodes, err := hostsToCollect(env, c, api)
-	if err != nil {
-		return err
-	}
-
-	all, err := query.Collect(c.Context, api, nodes)
-	if err != nil {
-		return err
-	}
-
-	var collected []string
-	hosts := map[string][]string{} // host names by outcome
-	for _, n := range all.Nodes {
-		if n.Problem == "" {
-			collected = append(collected, n.Name)
-		}
-		outcome := cmp.Or(n.Problem, "collected")
-		hosts[outcome] = append(hosts[outcome], n.Name)
-	}
-
-	err = env.Print(c, cmdenv.Result{Value: all, Names: collected, Table: func(w io.Writer) {
-		t := display.NewTable("HOSTS", "INVENTORY")
-		for _, outcome := range slices.Sorted(maps.Keys(hosts)) {
-			t.Add(nodeset.Fold(hosts[outcome]), outcome)
-		}
-		t.Write(w)
-	}})
-	if err != nil {
-		return err
-	}
-	if len(collected) < len(all.Nodes) {
-		return cmdenv.ExitError(cmdenv.ExitSome)
-	}
-	return nil
-}
-
-// inventoryAnsible implements Ansible's protocol for inventory scripts, which answers in JSON:
-// --list asks for all groups and hosts, and --host NAME for the variables of one host.
-func inventoryAnsible(env *cmdenv.Env, c *cli.Context) error {
-	host := opt.Host.Get(c)
-	wantsHost := host != ""
-	wantsList := opt.List.Get(c)
-	if wantsHost == wantsList {
-		return cmdenv.Usagef("specify either --list or --host NAME").WithHint("Ansible passes these flags itself: ansible -i FILE all -m ping")
-	}
-
-	api, err := env.Connect(c)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-
-	nodes, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
-	if err != nil {
-		return err
-	}
-	cred, _, err := env.Credential(c)
-	if err != nil {
-		return err
-	}
-
-	list, byHost, warnings := query.Ansible(nodes, cred.Name)
-	if wantsList {
-		env.WarningLines(warnings)
-		return printAnsibleJSON(env, list)
-	}
-	if variables := byHost[host]; variables != nil {
-		return printAnsibleJSON(env, variables)
-	}
-
-	// The list omits hosts that the operator may not read. Report a denial instead of "not found".
-	const brief = true
-	if _, err := targets.One(c.Context, api, host, brief); fleet.KindOf(err) == fleet.Denied {
-		return err
-	}
-	return fleet.Errorf(fleet.NotFound, "host %q not found", host)
-}
-
-func printAnsibleJSON(env *cmdenv.Env, answer any) error {
-	b, err := json.MarshalIndent(answer, "", "  ")
-	if err != nil {
-		return err
-	}
-	_, err = fmt.Fprintln(env.Out, display.EscapeJSON(string(b)))
-	return err
 }

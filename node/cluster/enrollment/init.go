@@ -2,19 +2,14 @@ package enrollment
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/rmtree"
 	"fleet/node/protocol/bootstrap"
 )
 
@@ -149,47 +144,6 @@ func (o *InitOptions) createFleet(created *rollback) (*InitResult, error) {
 	}, nil
 }
 
-// A rollback lists the paths to remove if Init fails. It has only those that did not exist
-// before. An existing agent key, for example, may belong to an interrupted enrollment.
-type rollback struct {
-	paths []string
-}
-
-// add lists a path that was just created.
-func (r *rollback) add(path string) { r.paths = append(r.paths, path) }
-
-// addIfMissing lists a path that is about to be created.
-func (r *rollback) addIfMissing(path string) {
-	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-		r.add(path)
-	}
-}
-
-// addDataDir lists everything that Init is about to create in a data directory.
-func (r *rollback) addDataDir(path string) {
-	r.addIfMissing(path)
-
-	dir := &Dir{path: path}
-	names := []string{
-		"keys", "blob", "gossip.keys", "trust.json", "peers.json", "fleet.json", "FORMAT", "journal", GenesisFile, MachineFile,
-	}
-	for _, name := range names {
-		r.addIfMissing(dir.File(name))
-	}
-	for _, name := range []string{Agent, Quorum, Issuer} {
-		r.addIfMissing(dir.File("keys/" + name + ".key"))
-		r.addIfMissing(dir.File("keys/" + name + ".crt"))
-	}
-}
-
-// undo removes the paths, newest first. It returns err, joined with any errors from that.
-func (r *rollback) undo(err error) error {
-	for _, path := range slices.Backward(r.paths) {
-		err = errors.Join(err, rmtree.All(path))
-	}
-	return err
-}
-
 // initKeys holds the keys of a new fleet that are stored outside the data directory.
 type initKeys struct {
 	root     identity.PrivateKey
@@ -271,94 +225,6 @@ func (o *InitOptions) refuseExisting(what, path string) error {
 	}
 	return fleet.Errorf(fleet.Conflict, "%s %s already exists", what, path).
 		WithHint("specify another path, or move the existing file")
-}
-
-// removeUnfinishedInit removes the root key and credential left by an interrupted Init. That is
-// safe because the fleet never had a member.
-func removeUnfinishedInit(o *InitOptions) error {
-	dir := &Dir{path: o.DataDir}
-	if _, err := os.Lstat(dir.File("FORMAT")); !errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if _, err := os.Lstat(dir.File(GenesisFile)); err != nil {
-		return nil // a join or restore was interrupted, or the host has run: the fleet exists
-	}
-
-	key, err := identity.ReadRootKeyFile(o.RootKeyPath)
-	if err != nil {
-		return nil // missing, or not a root key file
-	}
-	root, err := identity.VerifyRoot(key.Certificate, key.Fleet)
-	if err != nil {
-		return nil
-	}
-	if _, err := dir.Trust(root); err != nil {
-		return nil // the key belongs to another fleet
-	}
-
-	if c, err := identity.LoadCredential(o.CredentialPath); err == nil && c.Fleet == key.Fleet {
-		if err := os.Remove(o.CredentialPath); err != nil {
-			return fmt.Errorf("remove the credential left by an interrupted init: %w", err)
-		}
-	}
-	if err := os.Remove(o.RootKeyPath); err != nil {
-		return fmt.Errorf("remove the root key left by an interrupted init: %w", err)
-	}
-	return nil
-}
-
-// maxLinks ends a loop of symbolic links.
-const maxLinks = 40
-
-// resolve follows the symbolic links in an absolute path, including dangling ones, which may
-// point into the data directory that Init is about to create.
-func resolve(path string) string { return resolveLinks(path, maxLinks) }
-
-func resolveLinks(path string, links int) string {
-	if real, err := filepath.EvalSymlinks(path); err == nil {
-		return real
-	}
-
-	// Part of the path is missing. Resolve the parent, then follow the last element if it is a link.
-	parent := filepath.Dir(path)
-	if parent == path {
-		return path
-	}
-	parent = resolveLinks(parent, links)
-	path = filepath.Join(parent, filepath.Base(path))
-
-	to, err := os.Readlink(path)
-	if err != nil || links == 0 {
-		return path
-	}
-	if !filepath.IsAbs(to) {
-		to = filepath.Join(parent, to)
-	}
-	return resolveLinks(to, links-1)
-}
-
-func within(dir, path string) bool {
-	rel, err := filepath.Rel(dir, path)
-	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator))
-}
-
-// CheckRootKeyPath rejects a path inside the data directory.
-func CheckRootKeyPath(dataDir, path string) error {
-	data, err := filepath.Abs(dataDir)
-	if err != nil {
-		return fmt.Errorf("data directory: %w", err)
-	}
-	key, err := filepath.Abs(path)
-	if err != nil {
-		return fmt.Errorf("root key file: %w", err)
-	}
-
-	if within(resolve(data), resolve(key)) {
-		return fleet.Errorf(fleet.Invalid,
-			"the root key must not be in the data directory %s: anyone who stole this host would control the fleet", data).
-			WithHint("specify a file outside it, preferably on removable media")
-	}
-	return nil
 }
 
 func checkAdvertise(addr string) error {

@@ -23,12 +23,7 @@ import (
 	"fleet/node/lib/quota"
 	"fleet/node/lib/wire"
 	"fleet/node/transport"
-	"fleet/raftfsm/entry"
 )
-
-// codeActivation is SSM's error code for a rejected activation. It is final even if the kind
-// looks transient, as Throttled does for a used-up activation.
-const codeActivation = "InvalidActivation"
 
 const (
 	serverDeadline = 20 * time.Second // timeout for a whole enrollment
@@ -79,45 +74,6 @@ type ServerConfig struct {
 	Now       func() time.Time // this host's clock
 	FleetTime func() time.Time // clock to compare log timestamps with; defaults to Now
 	Logger    *slog.Logger
-}
-
-// Issuing is an issuing key, plus the fleet data included in a join response.
-type Issuing struct {
-	FleetName   string
-	Key         identity.PrivateKey
-	Issuer      []byte // DER
-	Root        []byte // DER
-	Trust       []byte
-	LegacyTrust []byte // identity.Trust.Legacy
-	RootPin     string
-	GossipKeys  [][]byte
-	Cell        string
-}
-
-// Certify signs an agent certificate and a node record for a committed row.
-func (i *Issuing) Certify(n *fleet.Node, now time.Time) (certificate, record []byte, err error) {
-	certificate, err = identity.IssueAgent(i.Key, i.Issuer, n.ID, n.Key, now)
-	if err != nil {
-		return nil, nil, err
-	}
-	record, err = SignRecord(i.Key, n.ID, n.Address, i.Cell, now)
-	return certificate, record, err
-}
-
-// SignRecord signs a node record with an issuing key.
-func SignRecord(issuer identity.PrivateKey, node fleet.NodeID, address, cell string, now time.Time) ([]byte, error) {
-	addr, err := netip.ParseAddrPort(address)
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "invalid address %.100q for host %s: expected IP:PORT", address, node)
-	}
-	return identity.SignNodeRecord(issuer, identity.NodeRecord{
-		Role:   fleet.RoleAgent,
-		Node:   node,
-		Addr:   addr,
-		Cell:   cell,
-		Epoch:  uint32(now.Unix()),
-		Expiry: uint32(now.Add(RecordValidity).Unix()),
-	})
 }
 
 // Server handles join requests.
@@ -229,93 +185,6 @@ func (s *Server) buildAnswer(ctx context.Context, client net.Addr, h *hello) *an
 	return a
 }
 
-// handle serves a join or rejoin request. The response always lists the quorum members, so one
-// without a certificate acts as a redirect.
-func (s *Server) handle(ctx context.Context, h *hello) (*answer, error) {
-	if h.Version != 1 {
-		return nil, fleet.Errorf(fleet.Invalid, "unsupported join protocol version %d; this host supports version 1", h.Version).
-			WithHint("join with the same fleet release as the voters")
-	}
-
-	a := &answer{}
-	for _, p := range s.cfg.Peers() {
-		a.Peers = append(a.Peers, wirePeer(p))
-	}
-
-	var err error
-	switch {
-	case len(h.Request) > 0:
-		err = s.join(ctx, a, h)
-	case len(h.Rejoin) > 0:
-		err = s.rejoin(ctx, a, h)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return a, nil
-}
-
-// join enrolls a host, and adds its certificate to the response.
-func (s *Server) join(ctx context.Context, a *answer, h *hello) error {
-	if s.cfg.Enrol == nil {
-		return nil // not a quorum member, so only redirect
-	}
-
-	// Do not enroll a host without being able to issue its certificate, which would waste a use of
-	// the activation.
-	issuing, err := s.cfg.Issuing()
-	if fleet.KindOf(err) == fleet.Unavailable {
-		return nil // this host is not a voter yet, so redirect to the voters
-	}
-	if err != nil {
-		return err
-	}
-	if h.RootPin != issuing.RootPin {
-		return fleet.CodeErrorf(fleet.Expired, codeActivation, "the join token is not for the fleet's current root key").
-			WithHint("create a new one with release 0.4.0 or later: fleet activation create")
-	}
-
-	payload, _, err := identity.ParseJoinRequest(h.Request)
-	if err != nil {
-		return err
-	}
-	if err := checkAdvertise(payload.Address); err != nil {
-		return err
-	}
-	if err := refuseForeignID(payload.Name, fleet.NodeIDOf(payload.Key)); err != nil {
-		return err
-	}
-
-	began := s.cfg.FleetTime()
-	node, err := s.cfg.Enrol(ctx, h.Request)
-	if err != nil {
-		return err
-	}
-
-	// A host records its commands in a journal, so that it runs none twice. Origin is the time from
-	// which its new journal is complete. A host that was enrolled before this request has lost its
-	// data, so commands sent to it until now may already have run.
-	a.Origin = node.Enrolled
-	enrolledEarlier := node.Enrolled < began.Add(-maxSkew).UnixNano()
-	if enrolledEarlier {
-		a.Origin = began.UnixNano()
-	}
-	if err := s.certify(a, h, node); err != nil {
-		return err
-	}
-
-	a.Replaces = string(node.Replaces)
-	if s.cfg.Twins != nil {
-		for _, id := range s.cfg.Twins(node) {
-			if len(a.Twins) < maxTwins {
-				a.Twins = append(a.Twins, string(id))
-			}
-		}
-	}
-	s.cfg.Logger.Info("node enrolled", "enrolled", node.ID, "addr", node.Address)
-	return nil
-}
-
 // trust returns the fleet's trust.json, or nil if it is unavailable. A removed host needs it
 // to learn that it is no longer a voter.
 func (s *Server) trust() []byte {
@@ -327,51 +196,6 @@ func (s *Server) trust() []byte {
 		return nil
 	}
 	return issuing.Trust
-}
-
-// rejoin issues a new certificate to an enrolled host.
-func (s *Server) rejoin(ctx context.Context, a *answer, h *hello) error {
-	if s.cfg.Rejoin == nil {
-		return nil // not a quorum member, so only redirect
-	}
-	node, err := s.cfg.Rejoin(ctx, h.Rejoin)
-	if fleet.KindOf(err) == fleet.Unavailable {
-		return nil // redirect to the other quorum members
-	}
-	if err != nil {
-		return err
-	}
-
-	if err := s.certify(a, h, node); err != nil {
-		return err
-	}
-	s.cfg.Logger.Info("node rejoined", "enrolled", node.ID, "addr", node.Address)
-	return nil
-}
-
-// certify adds the host's certificate, node record and fleet data to a response.
-func (s *Server) certify(a *answer, h *hello, node *fleet.Node) error {
-	issuing, err := s.cfg.Issuing()
-	if err != nil {
-		return err
-	}
-	a.Certificate, a.NodeRecord, err = issuing.Certify(node, s.cfg.Now())
-	if err != nil {
-		return err
-	}
-
-	a.FleetName = issuing.FleetName
-	a.NodeName = node.Name
-	a.Issuer = issuing.Issuer
-	a.Root = issuing.Root
-	a.GossipKeys = issuing.GossipKeys
-
-	// An older release cannot verify a trust.json that a replacement root key signed.
-	a.Trust = issuing.Trust
-	if issuing.RootPin != "" && h.Level < entry.RecoveryLevel {
-		a.Trust = issuing.LegacyTrust
-	}
-	return nil
 }
 
 // refusal converts an error to a response. It exposes the message of a fleet.Error, but hides
