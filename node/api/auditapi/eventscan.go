@@ -99,19 +99,26 @@ func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
 		return nil, err
 	}
 
-	wantsHost := func(h fleet.AuditHost) bool { return s.hosts[h.ID] }
 	for i := range all {
 		e := &all[i]
-		concerned := len(s.hosts) == 0 || s.hosts[e.Host]
-		if !concerned && e.Host == "" {
-			// The event is not about a single host, so any host of its audit line counts.
-			concerned = slices.ContainsFunc(e.Record.Hosts, wantsHost)
-		}
-		if concerned && s.passesFilter(&e.Event) {
+		if s.concernsRequestedHost(e.Host, e.Record) && s.passesFilter(&e.Event) {
 			matching = append(matching, e.Event)
 		}
 	}
 	return matching, nil
+}
+
+// concernsRequestedHost reports whether an event passes the request's host filter, if there is one.
+func (s *eventStream) concernsRequestedHost(host fleet.NodeID, record *fleet.AuditRecord) bool {
+	if len(s.hosts) == 0 || s.hosts[host] {
+		return true
+	}
+	if host != "" {
+		return false
+	}
+
+	// The event is not about a single host, so any host of its audit line counts.
+	return slices.ContainsFunc(record.Hosts, func(h fleet.AuditHost) bool { return s.hosts[h.ID] })
 }
 
 // inPeriod reports whether the time of an audit line is in the requested period. Such times sort as text.

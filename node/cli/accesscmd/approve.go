@@ -54,6 +54,17 @@ func typedDigest(c *cli.Context) string {
 }
 
 func approve(env *cmdenv.Env, c *cli.Context) error {
+	if err := checkApproveFlags(c); err != nil {
+		return err
+	}
+	if c.NArg() == 0 {
+		return cmdenv.Connected(approveLs)(env, c)
+	}
+	return cmdenv.Connected(approveOne)(env, c)
+}
+
+// checkApproveFlags reports usage errors before the client connects.
+func checkApproveFlags(c *cli.Context) error {
 	for _, flag := range flagdef.Names(opt.Show, opt.Digest, opt.Comment, cmdenv.Opt.Yes) {
 		if !c.IsSet(flag) {
 			continue
@@ -66,14 +77,11 @@ func approve(env *cmdenv.Env, c *cli.Context) error {
 		}
 	}
 
-	switch {
-	case opt.Digest.IsSet(c) && !digestPrefix().MatchString(typedDigest(c)):
+	if opt.Digest.IsSet(c) && !digestPrefix().MatchString(typedDigest(c)) {
 		return cmdenv.Usagef("invalid --digest %.80q: expected 16 to 64 hexadecimal digits", opt.Digest.Get(c)).
 			WithHint("--show prints the digest")
-	case c.NArg() == 0:
-		return cmdenv.Connected(approveLs)(env, c)
 	}
-	return cmdenv.Connected(approveOne)(env, c)
+	return nil
 }
 
 func approveOne(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

@@ -52,20 +52,24 @@ func definitionShow(env *cmdenv.Env, c *cli.Context, n *Noun) error {
 		return err
 	}
 
-	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
-		display.WriteProperties(w,
-			"name", v.Name,
-			"version", VersionText(v),
-			"labels", strings.Join(v.Labels, " "),
-			"changed", display.Date(v.Modified),
-			"by", string(v.Operator),
-			"sha256", v.SHA256,
-		)
-		for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
-			display.WriteProperties(w, k, v.Attributes[k])
-		}
-		n.Show(w, v)
-	}})
+	table := func(w io.Writer) { writeDefinition(w, n, v) }
+	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: table})
+}
+
+// writeDefinition writes the properties that all definitions have, and then those of v's type.
+func writeDefinition(w io.Writer, n *Noun, v *fleet.DefinitionView) {
+	display.WriteProperties(w,
+		"name", v.Name,
+		"version", VersionText(v),
+		"labels", strings.Join(v.Labels, " "),
+		"changed", display.Date(v.Modified),
+		"by", string(v.Operator),
+		"sha256", v.SHA256,
+	)
+	for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
+		display.WriteProperties(w, k, v.Attributes[k])
+	}
+	n.Show(w, v)
 }
 
 func definitionDiff(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {

@@ -84,9 +84,7 @@ func quorumAdd(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 }
 
 func quorumRemove(env *cmdenv.Env, c *cli.Context) error {
-	removeWithRootKey := withRootKey(func(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
-		return demote(env, c, r, c.Args().Slice())
-	})
+	removeWithRootKey := withRootKey(demoteArgs)
 	if cmdenv.Opt.RootKey.Get(c) != "" {
 		return removeWithRootKey(env, c)
 	}
@@ -104,6 +102,11 @@ func quorumRemove(env *cmdenv.Env, c *cli.Context) error {
 		}
 		return printCommitted(env, c, api, done)
 	})
+}
+
+// demoteArgs demotes the hosts that the command line names.
+func demoteArgs(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
+	return demote(env, c, r, c.Args().Slice())
 }
 
 // demote removes the named hosts from the quorum if they are still in it. With --compromised,

@@ -72,7 +72,9 @@ func showQuorum(env *cmdenv.Env, c *cli.Context, q *fleet.DescribeQuorumResult) 
 }
 
 // writeMembers writes the table of quorum members. A brief one omits their logs and keys.
-// env.Wording keeps the text of earlier releases for scripts, and gives a terminal the second one.
+//
+// env.Wording(a, b) returns a for scripts, which may rely on the text of earlier releases, and b
+// for a terminal.
 func writeMembers(env *cmdenv.Env, w io.Writer, members []fleet.QuorumMember, brief bool) {
 	var newest uint64
 	for _, m := range members {

@@ -22,14 +22,16 @@ func quorumRenew(env *cmdenv.Env, c *cli.Context) error {
 		return cmdenv.Usagef("--data-dir and --config require --here")
 	}
 
-	renew := withRootKey(func(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
-		done, err := r.Renew(c.Context, c.Args().Slice())
-		if err != nil {
-			return err
-		}
-		return printCommitted(env, c, r.API, done)
-	})
-	return renew(env, c)
+	return withRootKey(renewThroughAPI)(env, c)
+}
+
+// renewThroughAPI renews the certificates of running voters.
+func renewThroughAPI(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
+	done, err := r.Renew(c.Context, c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	return printCommitted(env, c, r.API, done)
 }
 
 // renewHere renews the certificates in a data directory.

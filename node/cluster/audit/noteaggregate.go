@@ -96,10 +96,11 @@ func (n *Notes) enqueueAggregated() {
 	}
 	clear(n.counted)
 
-	if lost := n.lost; lost > 0 && n.size <= maxWaiting {
-		n.lost = 0
-		n.enqueue(entry.Note{At: n.host.Stamp().UnixNano(), Activity: fleet.Activity{
-			Kind: fleet.AuditEvent, Action: fleet.ActionLoseAudit, Outcome: fleet.OutcomeFailed, Count: lost,
-		}})
+	// If the queue is full, the report would be dropped too, so keep the count for the next call.
+	if n.lost == 0 || n.size > maxWaiting {
+		return
 	}
+	report := fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionLoseAudit, Outcome: fleet.OutcomeFailed, Count: n.lost}
+	n.lost = 0
+	n.enqueue(entry.Note{At: n.host.Stamp().UnixNano(), Activity: report})
 }

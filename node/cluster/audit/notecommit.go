@@ -23,6 +23,7 @@ func (n *Notes) Wait(ctx context.Context) {
 		return
 	}
 
+	// Queued notes have strictly increasing times, so a time identifies a position in the queue.
 	n.mu.Lock()
 	upTo := n.last
 	for len(n.waiting) > 0 && n.waiting[0].At <= upTo && ctx.Err() == nil {

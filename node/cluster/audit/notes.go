@@ -77,8 +77,14 @@ func openNotes(h Host, dir string, log *slog.Logger) *Notes {
 		changed: make(chan struct{}),
 	}
 
-	// Load the notes that were still queued when the agent stopped. Usually there is no file.
-	text, _ := os.ReadFile(n.path)
+	n.loadQueue()
+	return n
+}
+
+// loadQueue reads the notes that were still queued when the agent stopped. Corrupt lines count as
+// lost, and are removed from the file.
+func (n *Notes) loadQueue() {
+	text, _ := os.ReadFile(n.path) // usually there is no file
 	for line := range bytes.Lines(text) {
 		note, ok := parseQueuedNote(line)
 		if !ok {
@@ -93,7 +99,6 @@ func openNotes(h Host, dir string, log *slog.Logger) *Notes {
 	if n.lost > 0 {
 		n.rewrite()
 	}
-	return n
 }
 
 // parseQueuedNote decodes a line of the queue's file, and reports whether it is valid.

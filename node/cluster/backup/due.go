@@ -18,22 +18,24 @@ import (
 )
 
 // backUpIfDue lists a schedule's files, creates a backup if one is due, and prunes old ones.
-// writeAttempted reports whether it started writing.
+// writeAttempted reports whether it started writing. The status is valid even with an error: it is
+// the previous one (before) if the files could not be listed.
 func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
 	before Status) (status Status, writeAttempted bool, err error) {
-	status = before
 	signed := signedAt(spec)
 	when, err := schedule.Parse(spec.Schedule, spec.Timezone, signed)
 	if err != nil {
-		return status, false, err
+		return before, false, err
 	}
+
+	// The schedule's owner or signer may have lost the permission to receive backups.
 	if err := raftfsm.StillMayBackUp(s.cfg.Store().View, spec); err != nil {
-		return status, false, err
+		return before, false, err
 	}
 
 	dir, err := openDirectory(s.cfg.DataDir, spec.Directory)
 	if err != nil {
-		return status, false, err
+		return before, false, err
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
 
@@ -43,7 +45,7 @@ func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
 	}
 	all, err := s.listBackupFiles(dir, spec.Name, now)
 	if err != nil {
-		return status, false, err
+		return before, false, err
 	}
 
 	status = newestStatus(spec, all)

@@ -63,6 +63,7 @@ type reader struct {
 	size int64
 }
 
+// take reads exactly n bytes, without hashing them. It returns io.ErrUnexpectedEOF if fewer are left.
 func (r *reader) take(n int) ([]byte, error) {
 	var b bytes.Buffer // grows with the actual data, since n is untrusted
 	if _, err := io.CopyN(&b, r.r, int64(n)); err != nil {
@@ -160,15 +161,24 @@ func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
 			if err := parts.finish(); err != nil {
 				return nil, err
 			}
-			// The signature covers only the bytes before it, so nothing may follow.
-			if _, err := r.take(1); !errors.Is(err, io.ErrUnexpectedEOF) {
-				return nil, errors.Join(errors.New("trailing data"), err)
+			if err := r.expectEnd(); err != nil {
+				return nil, err
 			}
 			return b, b.verify(body, signed, size)
 		default:
 			return nil, fmt.Errorf("unknown frame type %d", kind)
 		}
 	}
+}
+
+// expectEnd fails if any data is left. The signature covers only the bytes before it, so nothing
+// may follow it.
+func (r *reader) expectEnd() error {
+	_, err := r.take(1)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return nil
+	}
+	return errors.Join(errors.New("trailing data"), err)
 }
 
 // verify checks the signature, and that it names the same fleet as the state. It then sets b.Signature.

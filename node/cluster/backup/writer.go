@@ -103,7 +103,9 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 
 // Part writes an additional part with the contents of from.
 func (w *Writer) Part(name string, from io.Reader) error {
-	if !validPartName(name) || name == StatePart || w.parts == 0 || w.parts == maxParts {
+	nameAllowed := validPartName(name) && name != StatePart
+	stateWritten := w.parts > 0
+	if !nameAllowed || !stateWritten || w.parts == maxParts {
 		return fmt.Errorf("a backup cannot have the part %q here", name)
 	}
 	return w.part(name, from)

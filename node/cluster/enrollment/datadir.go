@@ -59,23 +59,8 @@ func (errLeft) Error() string { return "" }
 // OpenDir opens the data directory of an enrolled host and checks its layout.
 func OpenDir(path string) (*Dir, *Fleet, error) {
 	d := &Dir{path: path}
-	format, err := os.ReadFile(d.File("FORMAT"))
-	if errors.Is(err, fs.ErrNotExist) {
-		if d.inspectable() {
-			return nil, nil, fleet.Errorf(fleet.Corrupt, "%s is missing", d.File("FORMAT")).WithHint(repairHint)
-		}
-		e := fleet.Errorf(fleet.NotFound, "no fleet in %s: %w", path, ErrNotEnrolled)
-		return nil, nil, e.WithHint(`create a fleet with "fleet init", join one with "fleet join", or specify another --data-dir`)
-	}
-	if err != nil {
-		return nil, nil, fmt.Errorf("open data directory: %w", err)
-	}
-	if got := strings.TrimSpace(string(format)); got != Format {
-		e := fleet.Errorf(fleet.Corrupt, "the data directory %s has format %.20q; this release supports format %s", path, got, Format)
-		if isDamage(checkNotBlank(d.File("FORMAT"))) {
-			return nil, nil, e.WithHint(repairHint)
-		}
-		return nil, nil, e.WithHint("run the release of fleet that wrote it")
+	if err := d.checkFormat(); err != nil {
+		return nil, nil, err
 	}
 	if err := refuseInsecure(path); err != nil {
 		return nil, nil, err
@@ -87,6 +72,7 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 	}
 	d.node = info.Node
 
+	// A host that has left the fleet, or is a clone of another, gets its directory with the error.
 	gone, err := d.Gone()
 	if err != nil {
 		return nil, nil, err
@@ -100,6 +86,30 @@ func OpenDir(path string) (*Dir, *Fleet, error) {
 		return d, info, e.WithHint(`to enrol it as a new host, run "fleet join" with a new activation`)
 	}
 	return d, info, nil
+}
+
+// checkFormat checks that the directory is enrolled, and has the layout that this release supports.
+func (d *Dir) checkFormat() error {
+	format, err := os.ReadFile(d.File("FORMAT"))
+	if errors.Is(err, fs.ErrNotExist) {
+		if d.inspectable() {
+			return fleet.Errorf(fleet.Corrupt, "%s is missing", d.File("FORMAT")).WithHint(repairHint)
+		}
+		e := fleet.Errorf(fleet.NotFound, "no fleet in %s: %w", d.path, ErrNotEnrolled)
+		return e.WithHint(`create a fleet with "fleet init", join one with "fleet join", or specify another --data-dir`)
+	}
+	if err != nil {
+		return fmt.Errorf("open data directory: %w", err)
+	}
+
+	if got := strings.TrimSpace(string(format)); got != Format {
+		e := fleet.Errorf(fleet.Corrupt, "the data directory %s has format %.20q; this release supports format %s", d.path, got, Format)
+		if isDamage(checkNotBlank(d.File("FORMAT"))) {
+			return e.WithHint(repairHint)
+		}
+		return e.WithHint("run the release of fleet that wrote it")
+	}
+	return nil
 }
 
 // refuseInsecure rejects a directory in which another local user could plant files that fleet

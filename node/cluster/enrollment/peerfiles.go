@@ -34,7 +34,10 @@ func (d *Dir) SaveTrust(t *identity.Trust) error {
 	if err := d.write("trust.json", t.Raw(), 0o644); err != nil {
 		return err
 	}
-	_ = d.saveFloor(t.Floor()) // a host without spares must still follow the change
+
+	// The floor records this version among the spare copies of the host's files. Saving it is best
+	// effort, because a host without spares must still follow the change.
+	_ = d.saveFloor(t.Floor())
 	return nil
 }
 
@@ -56,10 +59,13 @@ func (d *Dir) Peers() ([]Peer, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	if err == nil && p.Version != 1 {
-		err = fleet.Errorf(fleet.Corrupt, "%s has version %d; this release supports version 1", d.File("peers.json"), p.Version)
+	if err != nil {
+		return p.Peers, err
 	}
-	return p.Peers, err
+	if p.Version != 1 {
+		return p.Peers, fleet.Errorf(fleet.Corrupt, "%s has version %d; this release supports version 1", d.File("peers.json"), p.Version)
+	}
+	return p.Peers, nil
 }
 
 // SavePeers replaces peers.json.

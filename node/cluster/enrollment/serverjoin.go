@@ -6,6 +6,7 @@ package enrollment
 
 import (
 	"context"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -62,14 +63,7 @@ func (s *Server) join(ctx context.Context, a *answer, h *hello) error {
 			WithHint("create a new one with release 0.4.0 or later: fleet activation create")
 	}
 
-	payload, _, err := identity.ParseJoinRequest(h.Request)
-	if err != nil {
-		return err
-	}
-	if err := checkAdvertise(payload.Address); err != nil {
-		return err
-	}
-	if err := refuseForeignID(payload.Name, fleet.NodeIDOf(payload.Key)); err != nil {
+	if err := checkJoinPayload(h.Request); err != nil {
 		return err
 	}
 
@@ -79,20 +73,13 @@ func (s *Server) join(ctx context.Context, a *answer, h *hello) error {
 		return err
 	}
 
-	// A host records its commands in a journal, so that it runs none twice. Origin is the time from
-	// which its new journal is complete. A host that was enrolled before this request has lost its
-	// data, so commands sent to it until now may already have run.
-	a.Origin = node.Enrolled
-	enrolledEarlier := node.Enrolled < began.Add(-maxSkew).UnixNano()
-	if enrolledEarlier {
-		a.Origin = began.UnixNano()
-	}
+	a.Origin = journalOrigin(node, began)
 	if err := s.certify(a, h, node); err != nil {
 		return err
 	}
 
 	a.Replaces = string(node.Replaces)
-	if s.cfg.Twins != nil {
+	if s.cfg.Twins != nil { // twins are other hosts with the same name
 		for _, id := range s.cfg.Twins(node) {
 			if len(a.Twins) < maxTwins {
 				a.Twins = append(a.Twins, string(id))
@@ -101,6 +88,29 @@ func (s *Server) join(ctx context.Context, a *answer, h *hello) error {
 	}
 	s.cfg.Logger.Info("node enrolled", "enrolled", node.ID, "addr", node.Address)
 	return nil
+}
+
+// checkJoinPayload validates the address and the name that a joining host asks for.
+func checkJoinPayload(request []byte) error {
+	payload, _, err := identity.ParseJoinRequest(request)
+	if err != nil {
+		return err
+	}
+	if err := checkAdvertise(payload.Address); err != nil {
+		return err
+	}
+	return refuseForeignID(payload.Name, fleet.NodeIDOf(payload.Key))
+}
+
+// journalOrigin returns the time from which a joining host's journal is complete. A host records its
+// commands there, so that it runs none twice. A host that was enrolled before the request began has
+// lost its data, so commands sent to it until then may already have run.
+func journalOrigin(node *fleet.Node, began time.Time) int64 {
+	enrolledEarlier := node.Enrolled < began.Add(-maxSkew).UnixNano()
+	if enrolledEarlier {
+		return began.UnixNano()
+	}
+	return node.Enrolled
 }
 
 // rejoin issues a new certificate to an enrolled host.
