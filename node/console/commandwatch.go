@@ -150,16 +150,12 @@ func commandWatch(ctx context.Context, c *caller, req commandWatchRequest, send 
 func (w *commandWatcher) followOutput(ctx context.Context, c *caller, host string) {
 	defer w.live.Stop()
 
-	unwanted := func(i fleet.InvocationEvent) bool {
-		selected := host == "" || host == i.Name || host == string(i.InstanceId)
-		return !isRunning(i) || !selected
-	}
 	markChanged := func() { w.update(func() {}) }
 
 	pause := commandInterval
 	for sleep.For(ctx, pause) {
 		w.mu.Lock()
-		running := slices.DeleteFunc(slices.Collect(maps.Values(w.answers.Open)), unwanted)
+		running := w.runningHostsLocked(host)
 		// Wait longer for a large command, because each new watch lists all targets.
 		pause = 2*commandInterval + time.Duration(w.answers.Counts.TargetCount)*time.Millisecond
 		w.mu.Unlock()
@@ -167,6 +163,18 @@ func (w *commandWatcher) followOutput(ctx context.Context, c *caller, host strin
 		slices.SortFunc(running, func(x, y fleet.InvocationEvent) int { return nodeset.Compare(x.Name, y.Name) })
 		w.live.Follow(ctx, c.api, running, markChanged)
 	}
+}
+
+// runningHostsLocked returns the invocations that are running. If host is not empty, it returns
+// only those on a host with that name or ID.
+func (w *commandWatcher) runningHostsLocked(host string) (running []fleet.InvocationEvent) {
+	for _, invocation := range w.answers.Open {
+		selected := host == "" || host == invocation.Name || host == string(invocation.InstanceId)
+		if selected && isRunning(invocation) {
+			running = append(running, invocation)
+		}
+	}
+	return running
 }
 
 func isRunning(i fleet.InvocationEvent) bool {

@@ -104,6 +104,19 @@ type runForm struct {
 	Fingerprint string // from the preview; required to send
 }
 
+// partialPermission returns what is known of the permission that command needs before its document
+// is bound. A partial request ignores a role's limits on the fields that it leaves empty.
+func (f runForm) partialPermission(command *run.Command) policy.Request {
+	reference := cmp.Or(f.Document, command.Permission().Document)
+	documentName, _ := fleet.CutSelector(reference) // "deploy:3" becomes "deploy"
+	return policy.Request{
+		Operation: policy.SendCommand,
+		Account:   policy.Account(f.User),
+		Document:  documentName,
+		Partial:   true,
+	}
+}
+
 // A runPlan is the preview of a form. It has a Fingerprint if the form can be sent.
 type runPlan struct {
 	Fields      map[string]*problem // validation errors, keyed by runForm field name or "Parameters.KEY"
@@ -192,17 +205,9 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, purpose runPur
 		return nil, nil, err
 	}
 
-	// A form with invalid fields still gets a preview of its hosts. Its exact permission is not known
-	// yet, so it uses a partial request, which ignores a role's limits on the fields left empty.
+	// A form with invalid fields still gets a preview of its hosts.
 	complete := len(p.Fields) == 0
-	reference := cmp.Or(f.Document, command.Permission().Document)
-	documentName, _ := fleet.CutSelector(reference) // "deploy:3" becomes "deploy"
-	need := policy.Request{
-		Operation: policy.SendCommand,
-		Account:   policy.Account(f.User),
-		Document:  documentName,
-		Partial:   true,
-	}
+	need := f.partialPermission(command)
 	if complete {
 		notes, err = command.BindDocument(ctx, c.api)
 		if err != nil {

@@ -92,8 +92,8 @@ type Fleet struct {
 	cred identity.Credential
 	root string // root-key file
 
-	cgroups *process.Cgroups // shared by all nodes; each command gets its own cgroup
-	undo    func()           // restores the GC percent
+	cgroups   *process.Cgroups // shared by all nodes; each command gets its own cgroup
+	restoreGC func()           // restores the GC percent
 
 	mu    sync.Mutex // guards nodes
 	nodes []*node.Node
@@ -113,7 +113,7 @@ func Start(ctx context.Context, o Options) (*Fleet, error) {
 		return nil, fmt.Errorf("create %s: %w", o.Dir, err)
 	}
 
-	f := &Fleet{opts: o, root: filepath.Join(o.Dir, "root.key"), cgroups: process.OpenCgroups(), undo: func() {}}
+	f := &Fleet{opts: o, root: filepath.Join(o.Dir, "root.key"), cgroups: process.OpenCgroups(), restoreGC: func() {}}
 	if err := f.startNodes(ctx); err != nil {
 		stopErr := f.Stop(context.WithoutCancel(ctx))
 		return nil, errors.Join(err, stopErr)
@@ -124,7 +124,7 @@ func Start(ctx context.Context, o Options) (*Fleet, error) {
 // startNodes starts the first node, joins the others to it, and promotes the voters.
 func (f *Fleet) startNodes(ctx context.Context) error {
 	if f.opts.Nodes > fastNodes {
-		f.undo = reduceGC()
+		f.restoreGC = reduceGC()
 		if err := f.raiseFileLimit(); err != nil {
 			return err
 		}
@@ -534,7 +534,7 @@ func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + 
 
 // Stop stops all nodes concurrently.
 func (f *Fleet) Stop(ctx context.Context) error {
-	defer f.undo()
+	defer f.restoreGC()
 	nodes := f.Nodes()
 	failures := make([]error, len(nodes))
 	var wg sync.WaitGroup

@@ -1,5 +1,8 @@
 package document
 
+// This file reads the declarations in a document's parameters section: the type, default and limits
+// of each parameter.
+
 import (
 	"encoding/json"
 	"errors"
@@ -194,9 +197,10 @@ func (r *reader) readCount(s spot, m map[string]any, key string, absent int) int
 		return absent
 	}
 
-	text, _ := scalarText(v)
+	const maxCount = 1 << 30
+	text, _ := scalarText(v) // any other value yields "", which does not parse
 	n, err := strconv.ParseInt(text, 10, 32)
-	if err != nil || n < 0 || n > 1<<30 {
+	if err != nil || n < 0 || n > maxCount {
 		r.fail(s.key(key), "expected a non-negative integer")
 	}
 	return int(n)

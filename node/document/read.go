@@ -1,5 +1,9 @@
 package document
 
+// This file parses a Command document and reads its top-level keys. The text is first decoded into a
+// tree of maps and lists. A reader then builds the Document from that tree, and collects all problems
+// instead of stopping at the first. A spot is the path and position of a value in the text.
+
 import (
 	"cmp"
 	"errors"
@@ -416,36 +420,44 @@ func (r *reader) readRuntimeConfig(s spot, d *Document, v any) {
 	})
 
 	for _, action := range names {
-		pluginAt := s.key(action)
-		if len(action) > maxName || !actionName.MatchString(action) {
-			r.fail(pluginAt, "expected a plugin name such as aws:runShellScript")
-		}
-		plugin := r.object(pluginAt, plugins[action])
-		r.checkKeys(pluginAt, plugin, []string{"properties"}, ignoredKeys)
-
-		listAt := pluginAt.key("properties")
-		list, isList := plugin["properties"].([]any)
-		if !isList {
-			list = []any{plugin["properties"]}
-		}
-		if len(list) == 0 || len(d.Steps)+len(list) > MaxSteps {
-			r.fail(listAt, "expected a list of 1 to %d items", MaxSteps)
+		if ok := r.readPlugin(s.key(action), d, action, plugins[action]); !ok {
 			return
 		}
-
-		nameByID := len(list) > 1
-		for i, properties := range list {
-			at := listAt
-			if isList {
-				at = listAt.item(i)
-			}
-			step := r.pluginStep(at, action, properties, nameByID)
-			if slices.ContainsFunc(d.Steps, func(other Step) bool { return other.Name == step.Name }) {
-				step.Name = fmt.Sprintf("%s-%d", action, len(d.Steps)) // IDs have no effect, and documents often repeat them
-			}
-			r.add(at, d, step)
-		}
 	}
+}
+
+// readPlugin adds a step to d for each element of a plugin's properties. It returns false if the
+// list is empty or would exceed MaxSteps.
+func (r *reader) readPlugin(pluginAt spot, d *Document, action string, v any) (ok bool) {
+	if len(action) > maxName || !actionName.MatchString(action) {
+		r.fail(pluginAt, "expected a plugin name such as aws:runShellScript")
+	}
+	plugin := r.object(pluginAt, v)
+	r.checkKeys(pluginAt, plugin, []string{"properties"}, ignoredKeys)
+
+	listAt := pluginAt.key("properties")
+	list, isList := plugin["properties"].([]any)
+	if !isList {
+		list = []any{plugin["properties"]}
+	}
+	if len(list) == 0 || len(d.Steps)+len(list) > MaxSteps {
+		r.fail(listAt, "expected a list of 1 to %d items", MaxSteps)
+		return false
+	}
+
+	nameByID := len(list) > 1
+	for i, properties := range list {
+		at := listAt
+		if isList {
+			at = listAt.item(i)
+		}
+		step := r.pluginStep(at, action, properties, nameByID)
+		if slices.ContainsFunc(d.Steps, func(other Step) bool { return other.Name == step.Name }) {
+			step.Name = fmt.Sprintf("%s-%d", action, len(d.Steps)) // IDs have no effect, and documents often repeat them
+		}
+		r.add(at, d, step)
+	}
+	return true
 }
 
 // pluginStep converts one element of a plugin's properties to a step. The step is named after

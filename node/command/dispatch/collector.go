@@ -91,6 +91,7 @@ func (c *collector) queueStateUpdate(cmd *fleet.Command, index uint32, reported 
 	}
 }
 
+// shard identifies the rows that can share a log entry.
 type shard struct {
 	command fleet.CommandID
 	attempt uint32
@@ -177,6 +178,9 @@ func (b *backlog) addToTotals(w *waiting) {
 	b.urgent = b.urgent || w.urgent
 }
 
+// anyGroup makes take select all groups.
+func anyGroup(group) bool { return true }
+
 // take removes up to maxGroups of the selected groups.
 func (b *backlog) take(which func(group) bool) map[shard]group {
 	batch := map[shard]group{}
@@ -229,7 +233,6 @@ func (c *collector) run(ctx context.Context) {
 		case <-urgentDone:
 			urgentDone = nil
 		case <-timer:
-			anyGroup := func(group) bool { return true }
 			queued := b.rows
 			normalDone = c.flush(ctx, &wg, b.take(anyGroup))
 			b.proposed = queued - b.rows

@@ -1,6 +1,6 @@
 package engine
 
-// This file builds the command that a step sends.
+// This file builds the next step of a task. taskcommand.go encodes the command that the step sends.
 //
 // A task of a window or rollout runs in steps, each with at most one command. If it has canaries, they
 // get the first step. The other hosts follow in one step, or in several ("rounds") if they do not fit
@@ -269,12 +269,14 @@ func (r *run) repeatable(b *bound) bool {
 }
 
 func (r *run) comment(step *fleet.ExecutionStep) string {
-	text := "window " + r.e.Name + ": " + step.Task
-	if r.e.Type == fleet.RolloutType {
-		text = "rollout " + r.e.ID[:8] + ": " + step.Task
-	}
-	if r.association != nil {
+	var text string
+	switch {
+	case r.association != nil:
 		text = fmt.Sprintf("association %s: version %d", r.e.Name, r.e.Version)
+	case r.e.Type == fleet.RolloutType:
+		text = "rollout " + r.e.ID[:8] + ": " + step.Task
+	default:
+		text = "window " + r.e.Name + ": " + step.Task
 	}
 	if step.Canaries {
 		text += " (canaries)"

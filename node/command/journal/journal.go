@@ -142,7 +142,7 @@ func Create(path string, origin int64) error {
 	if origin <= 0 {
 		return fmt.Errorf("journal: invalid start time %d", origin)
 	}
-	f, err := createFile(path, encode(record{Kind: kindMarks, Origin: origin}), false)
+	f, err := createFile(path, encode(record{Kind: kindMarks, Origin: origin}), keepExisting)
 	if err != nil {
 		return fmt.Errorf("journal: %w", err)
 	}
@@ -174,7 +174,7 @@ func open(path string, hooks Hooks) (*Journal, error) {
 
 	f, err := openFile(path, false)
 	if errors.Is(err, fs.ErrNotExist) {
-		f, err = createFile(path, encode(record{Kind: kindMarks}), false)
+		f, err = createFile(path, encode(record{Kind: kindMarks}), keepExisting)
 	}
 	if err != nil {
 		return nil, err
@@ -468,7 +468,7 @@ func (j *Journal) Compact(now int64) error {
 	if err := j.resetSizeNoteLocked(); err != nil {
 		return fmt.Errorf("compact journal: %w", err)
 	}
-	f, err := createFile(j.path, frames, true)
+	f, err := createFile(j.path, frames, replaceExisting)
 	if err != nil {
 		j.noteSizeLocked() // the old journal stays
 		return fmt.Errorf("compact journal: %w", err)
@@ -503,6 +503,12 @@ func droppable(e *Entry, now int64) bool {
 }
 
 func tempPath(path string) string { return path + ".new" }
+
+// Values for the replace argument of createFile.
+const (
+	keepExisting    = false
+	replaceExisting = true
+)
 
 // createFile atomically writes a journal's header and frames, and returns the file open and
 // locked. It replaces an existing file only if replace is set. The caller must sync the

@@ -182,10 +182,7 @@ func (j *Journal) replay(b []byte) (good int, err error) {
 			return good, j.checkTornWrite(b, good, err)
 		}
 
-		err = j.check(r)
-		if err == nil && r.Durable > int64(good) {
-			err = fmt.Errorf("its durable size %d exceeds its offset", r.Durable)
-		}
+		err = j.checkAt(r, good)
 		if err != nil {
 			return good, errCorrupt("the record at byte %d contradicts earlier records: %w", good, err)
 		}
@@ -198,6 +195,18 @@ func (j *Journal) replay(b []byte) (good int, err error) {
 		return good, errCorrupt("the file is empty")
 	}
 	return good, nil
+}
+
+// checkAt is check for a record that was read at offset. Only the bytes before a record can have
+// been synced when it was written.
+func (j *Journal) checkAt(r record, offset int) error {
+	if err := j.check(r); err != nil {
+		return err
+	}
+	if r.Durable > int64(offset) {
+		return fmt.Errorf("its durable size %d exceeds its offset", r.Durable)
+	}
+	return nil
 }
 
 func errCorrupt(format string, args ...any) error {

@@ -13,7 +13,7 @@ import (
 	"fleet/node/trust/ticket"
 )
 
-// This file takes a command from the queue to its result; steps.go runs the document itself.
+// This file decides whether a dequeued command starts, resumes or ends; complete.go then runs it.
 //
 // A command can outlive the agent process, for example during an upgrade or a reboot that it
 // requested. "An earlier agent" and "the next agent" are the processes before and after this one.
@@ -250,16 +250,26 @@ func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j
 			r.cfg.Logger.Warn("failed to start command", "command", e.Command, "err", err)
 		}
 
-		// Wait for fleet time, the ticket's NotBefore or disk space. A cancellation also ends the wait.
-		stopped := !sleep.For(running, retryDelay)
-		e.Cancel = r.cancelOf(e.Key)
-		if stopped && e.Cancel == nil {
-			if commandCancelled(running) { // without a signed Cancel, so the host is leaving the fleet
-				r.finish(ctx, e, cancelledOutcome(interruption), nil)
-			}
+		if retry := r.waitToRetryStart(ctx, running, e, interruption); !retry {
 			return
 		}
 	}
+}
+
+// waitToRetryStart pauses a command that is waiting for fleet time, its ticket's NotBefore or disk
+// space, and refreshes e.Cancel. It returns false if the agent is stopping, or if it has finished
+// the command because the host is leaving the fleet.
+func (r *Runner) waitToRetryStart(ctx, running context.Context, e *journal.Entry, interruption string) (retry bool) {
+	stopped := !sleep.For(running, retryDelay)
+	e.Cancel = r.cancelOf(e.Key)
+	if !stopped || e.Cancel != nil {
+		return true // the next attempt also handles a signed cancellation
+	}
+
+	if commandCancelled(running) { // without a signed Cancel, so the host is leaving the fleet
+		r.finish(ctx, e, cancelledOutcome(interruption), nil)
+	}
+	return false
 }
 
 // journalStart records that a command starts now. The start must be durable before anything runs,
