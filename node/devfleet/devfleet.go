@@ -10,13 +10,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -25,16 +23,10 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrollment"
-	"fleet/node/feature/sessionbroker"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
-	"fleet/node/protocol/voterplan"
-	"fleet/node/ssm"
 	"fleet/node/system/process"
-	"fleet/node/transport"
-	"fleet/node/trust/ops"
 )
 
 // Options configures the fleet.
@@ -177,9 +169,6 @@ func (f *Fleet) raiseFileLimit() error {
 	return nil
 }
 
-// maxTasks bounds the processes of each command of a node.
-const maxTasks = 4096
-
 func (o *Options) setDefaults() {
 	o.Name = cmp.Or(o.Name, "dev")
 	if !o.Address.IsValid() {
@@ -209,272 +198,6 @@ func (o *Options) check() error {
 		return fleet.Errorf(fleet.Conflict, "%s is not empty", o.Dir).WithHint("specify a new directory with --dir DIR")
 	}
 	return nil
-}
-
-func nodeName(i int) string { return fmt.Sprintf("node%02d", i) }
-
-func (f *Fleet) dataDir(i int) string { return filepath.Join(f.opts.Dir, nodeName(i)) }
-
-// bootstrap initializes and starts node 1.
-func (f *Fleet) bootstrap(ctx context.Context) error {
-	port, err := f.bindPort()
-	if err != nil {
-		return err
-	}
-	result, err := enrollment.Init(ctx, enrollment.InitOptions{
-		DataDir:        f.dataDir(1),
-		Name:           f.opts.Name,
-		RootKeyPath:    f.root,
-		NodeName:       nodeName(1),
-		Advertise:      port.addr(),
-		Operator:       "dev",
-		CredentialPath: filepath.Join(f.opts.Dir, "credential"),
-		Now:            time.Now,
-	})
-	if err != nil {
-		return errors.Join(err, port.close())
-	}
-	f.cred = result.Credential
-
-	n, err := f.start(ctx, 1, port)
-	if err != nil {
-		return err
-	}
-	if err := f.waitReady(ctx, n); err != nil {
-		return err
-	}
-	f.opts.Progress("founded by " + n.Name())
-	return nil
-}
-
-// start starts an enrolled node.
-func (f *Fleet) start(ctx context.Context, i int, port *port) (*node.Node, error) {
-	inventory := ""
-	if f.opts.Inventory {
-		inventory = filepath.Join(f.dataDir(i), "inventory")
-	}
-	parameters := ""
-	if i == 1 {
-		parameters = f.opts.Parameters
-	}
-
-	n, err := node.New(node.Config{
-		Parameters:     parameters,
-		DataDir:        f.dataDir(i),
-		Inventory:      inventory,
-		Advertise:      port.addr(),
-		Listener:       port.tcp,
-		Packet:         port.udp,
-		Socket:         filepath.Join(f.dataDir(i), "fleet.sock"),
-		Version:        f.opts.Version,
-		Starter:        f.opts.Starter,
-		Logger:         f.opts.Logger.With("host", nodeName(i)),
-		Timing:         *f.opts.Timing,
-		AskFrom:        f.opts.AskFrom,
-		Cgroups:        f.cgroups,
-		Limits:         process.Limits{Tasks: maxTasks},
-		Sessions:       sessionbroker.Policy{Auditors: f.opts.Auditors},
-		InventoryTypes: f.opts.InventoryTypes,
-		PatchRoot:      f.opts.PatchRoot,
-		Program:        f.opts.Program,
-	})
-	if err != nil {
-		return nil, errors.Join(err, port.close())
-	}
-
-	// Register the node first, so that Stop also covers one that fails to start.
-	f.mu.Lock()
-	f.nodes = append(f.nodes, n)
-	f.mu.Unlock()
-	return n, n.Start(ctx)
-}
-
-func (f *Fleet) waitReady(ctx context.Context, n *node.Node) error {
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout+time.Duration(f.opts.Nodes)*time.Second)
-	defer cancel()
-	select {
-	case <-n.Ready():
-		return nil
-	case <-n.Done():
-		return fmt.Errorf("%s stopped: %w", n.Name(), n.Err())
-	case <-ctx.Done():
-		return fmt.Errorf("%s has not reached the quorum: %w", n.Name(), context.Cause(ctx))
-	}
-}
-
-// joinAll enrolls and starts nodes 2 to N, a few at a time.
-func (f *Fleet) joinAll(ctx context.Context, c *client.Client) error {
-	token, err := f.Token(ctx, c, f.opts.Nodes-1)
-	if err != nil {
-		return fmt.Errorf("activation: %w", err)
-	}
-
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, joinsAtOnce)
-	failures := make([]error, f.opts.Nodes+1)
-	for i := 2; i <= f.opts.Nodes; i++ {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			if err := f.join(ctx, i, token); err != nil {
-				failures[i] = fmt.Errorf("%s: %w", nodeName(i), err)
-				cancel()
-			}
-		})
-	}
-	wg.Wait()
-
-	if err := errors.Join(failures...); err != nil {
-		return err
-	}
-	f.opts.Progress(fmt.Sprintf("%d nodes joined", f.opts.Nodes-1))
-	return nil
-}
-
-// Token creates an activation for limit hosts (at most 1,000) and returns its join token.
-func (f *Fleet) Token(ctx context.Context, c *client.Client, limit int) (identity.JoinToken, error) {
-	code, err := identity.NewCode()
-	if err != nil {
-		return identity.JoinToken{}, err
-	}
-	file, err := identity.ReadRootKeyFile(f.root)
-	if err != nil {
-		return identity.JoinToken{}, err
-	}
-	root, err := identity.VerifyRoot(file.Certificate, file.Fleet)
-	if err != nil {
-		return identity.JoinToken{}, err
-	}
-
-	key := code.Key().Public()
-	var result ssm.CreateActivationResult
-	err = ops.CreateActivation.Call(ctx, c, ssm.CreateActivationRequest{
-		RegistrationLimit: limit, PublicKey: key[:], Tags: []ssm.Tag{{Key: "env", Value: "dev"}},
-	}, &result)
-	if err != nil {
-		return identity.JoinToken{}, err
-	}
-
-	id, err := fleet.ParseActivationID(result.ActivationId)
-	return identity.JoinToken{Root: fleet.Sum(root[:]), Activation: id, Code: code, Addresses: f.cred.Addresses}, err
-}
-
-func (f *Fleet) join(ctx context.Context, i int, token identity.JoinToken) error {
-	port, err := f.bindPort()
-	if err != nil {
-		return err
-	}
-	err = retry(ctx, func() error {
-		_, err := enrollment.Join(ctx, enrollment.JoinOptions{
-			DataDir: f.dataDir(i), Token: token, NodeName: nodeName(i), Advertise: port.addr(), Now: time.Now,
-		})
-		return err
-	})
-	if err != nil {
-		return errors.Join(err, port.close())
-	}
-
-	n, err := f.start(ctx, i, port)
-	if err != nil {
-		return err
-	}
-	return f.waitReady(ctx, n)
-}
-
-// retry repeats an idempotent call while the quorum is unavailable, which is common when
-// hundreds of nodes share one machine.
-func retry(ctx context.Context, try func() error) error {
-	for tries := 1; ; tries++ {
-		err := try()
-		if err == nil {
-			return nil
-		}
-		kind := fleet.KindOf(err)
-		temporary := kind == fleet.Unavailable || kind == fleet.NoQuorum
-		if !temporary || tries == maxTries || ctx.Err() != nil {
-			return err
-		}
-	}
-}
-
-// addVoters promotes nodes 2 to Quorum to voters, as "fleet quorum add" does.
-func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
-	file, root, err := identity.OpenRootKeyFile(f.root, nil)
-	if err != nil {
-		return err
-	}
-	var trusted fleet.GetTrustResult
-	if err := ops.GetTrust.Call(ctx, c, fleet.GetTrustRequest{}, &trusted); err != nil {
-		return err
-	}
-	trust, err := identity.ParseTrust(trusted.Trust, root.Public())
-	if err != nil {
-		return err
-	}
-
-	candidates, keys, err := f.voterCandidates(ctx, c)
-	if err != nil {
-		return err
-	}
-	plan, err := voterplan.PlanAddition(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
-	if err != nil {
-		return err
-	}
-	req, err := plan.Sign(root, file, time.Now())
-	if err != nil {
-		return err
-	}
-
-	var result fleet.ChangeQuorumResult
-	err = retry(ctx, func() error { return ops.ChangeQuorum.Call(ctx, c, *req, &result) })
-	if err != nil {
-		return err
-	}
-	f.opts.Progress(fmt.Sprintf("%d voters", len(result.Voters)))
-	return nil
-}
-
-// voterCandidates returns the candidate records and the public keys of nodes 2 to Quorum.
-func (f *Fleet) voterCandidates(ctx context.Context, c *client.Client) ([][]byte, map[fleet.NodeID]fleet.PublicKey, error) {
-	keys := map[fleet.NodeID]fleet.PublicKey{}
-	var candidates [][]byte
-	for i := 2; i <= f.opts.Quorum; i++ {
-		var described fleet.DescribeNodesResult
-		if err := ops.DescribeNodes.Call(ctx, c, fleet.DescribeNodesRequest{Nodes: []string{nodeName(i)}}, &described); err != nil {
-			return nil, nil, err
-		}
-		n := described.Nodes[0]
-		var key fleet.PublicKey
-		copy(key[:], n.PublicKey)
-		keys[n.InstanceId] = key
-
-		var cand fleet.GetCandidateResult
-		if err := ops.GetCandidate.Call(ctx, c, fleet.GetCandidateRequest{InstanceId: n.InstanceId}, &cand); err != nil {
-			return nil, nil, err
-		}
-		candidates = append(candidates, cand.Candidate)
-	}
-	return candidates, keys, nil
-}
-
-func (f *Fleet) voterAddresses() (addresses []string) {
-	for _, n := range f.Nodes() {
-		if parseNodeIndex(n.Name()) <= f.opts.Quorum {
-			addresses = append(addresses, n.Address())
-		}
-	}
-	return addresses
-}
-
-// parseNodeIndex is the inverse of nodeName. It returns 0 for any other name.
-func parseNodeIndex(name string) int {
-	i, err := strconv.Atoi(strings.TrimPrefix(name, "node"))
-	if err != nil {
-		return 0
-	}
-	return i
 }
 
 // Credential returns the operator's credential.
@@ -544,18 +267,3 @@ func (f *Fleet) Stop(ctx context.Context) error {
 	wg.Wait()
 	return errors.Join(failures...)
 }
-
-// port is a TCP listener and a UDP socket bound to the same address.
-type port struct {
-	tcp net.Listener
-	udp net.PacketConn
-}
-
-func (f *Fleet) bindPort() (*port, error) {
-	tcp, udp, err := transport.Listen(net.JoinHostPort(f.opts.Address.String(), "0"))
-	return &port{tcp, udp}, err
-}
-
-func (p *port) addr() string { return p.tcp.Addr().String() }
-
-func (p *port) close() error { return errors.Join(p.tcp.Close(), p.udp.Close()) }

@@ -91,113 +91,6 @@ func (c *collector) queueStateUpdate(cmd *fleet.Command, index uint32, reported 
 	}
 }
 
-// shard identifies the rows that can share a log entry.
-type shard struct {
-	command fleet.CommandID
-	attempt uint32
-	number  uint32
-}
-
-// group holds the queued rows of one shard, by target index.
-type group map[uint32]*waiting
-
-// waiting is the merged form of all items that are queued for one target.
-type waiting struct {
-	row     fleet.Invocation
-	due     time.Time
-	urgent  bool
-	detail  []byte
-	replies []chan<- commitResult
-}
-
-// supersedes reports whether a newly reported state replaces the one that is queued for a target.
-func supersedes(reported, queued fleet.InvocationState) bool {
-	finished := !queued.Final() && reported.Final()
-	started := queued == fleet.Staged && reported == fleet.InProgress
-	return finished || started
-}
-
-// put merges an item into the queued row of its target. A target can report several times before a
-// flush. Only its most advanced state is committed, but every sender gets a reply.
-func (g group) put(it item) {
-	w := g[it.row.Index]
-	if w == nil {
-		w = &waiting{row: it.row, due: it.due}
-		g[it.row.Index] = w
-	} else if supersedes(it.row.State, w.row.State) {
-		w.row = it.row
-		w.due = it.due
-	}
-
-	w.urgent = w.urgent || it.urgent
-	if len(it.detail) > 0 && it.row.Detail == w.row.Detail {
-		w.detail = it.detail
-	}
-	if it.reply != nil {
-		w.replies = append(w.replies, it.reply)
-	}
-}
-
-// backlog holds the queued rows and running totals.
-type backlog struct {
-	groups      map[shard]group
-	rows, bytes int
-	due         time.Time // earliest flush time; zero means immediately
-	urgent      bool
-
-	proposed int // rows in the normal batch that is in flight
-}
-
-func (b *backlog) put(it item) {
-	key := shard{it.command, it.attempt, it.row.Index / fleet.ShardSize}
-	if b.groups[key] == nil {
-		b.groups[key] = group{}
-	}
-	g := b.groups[key]
-
-	// A row that is already queued is counted again below, after the merge.
-	if old := g[it.row.Index]; old != nil {
-		b.rows--
-		b.bytes -= len(old.detail)
-	}
-
-	isLastExpected := it.expected > 0 && b.proposed+b.rows+1 >= it.expected
-	if isLastExpected {
-		it.due = time.Time{} // there is nothing left to wait for
-	}
-	g.put(it)
-	b.addToTotals(g[it.row.Index])
-}
-
-func (b *backlog) addToTotals(w *waiting) {
-	if b.rows == 0 || w.due.Before(b.due) {
-		b.due = w.due
-	}
-	b.rows++
-	b.bytes += len(w.detail)
-	b.urgent = b.urgent || w.urgent
-}
-
-// anyGroup makes take select all groups.
-func anyGroup(group) bool { return true }
-
-// take removes up to maxGroups of the selected groups.
-func (b *backlog) take(which func(group) bool) map[shard]group {
-	batch := map[shard]group{}
-	*b = backlog{groups: b.groups, proposed: b.proposed} // the totals are rebuilt from the groups that stay
-	for key, g := range b.groups {
-		if len(batch) < maxGroups && which(g) {
-			batch[key] = g
-			delete(b.groups, key)
-			continue
-		}
-		for _, w := range g {
-			b.addToTotals(w)
-		}
-	}
-	return batch
-}
-
 // run batches and proposes the queued rows until ctx is done. At most one normal and one urgent
 // batch are in flight. Rows that are still in the backlog at the end fail with NotLeader.
 func (c *collector) run(ctx context.Context) {
@@ -248,15 +141,6 @@ func (c *collector) flush(ctx context.Context, wg *sync.WaitGroup, batch map[sha
 		c.propose(ctx, wg, batch)
 	})
 	return done
-}
-
-func (g group) urgent() bool {
-	for _, w := range g {
-		if w.urgent {
-			return true
-		}
-	}
-	return false
 }
 
 // propose commits one entry per shard, and replies to the waiters once a second voter has the
@@ -342,16 +226,4 @@ func (c *collector) storeBatchDetails(batch map[shard]group) (details [][]byte) 
 		}
 	}
 	return nil
-}
-
-func (g group) answer(result commitResult) {
-	for _, w := range g {
-		w.answer(result)
-	}
-}
-
-func (w *waiting) answer(result commitResult) {
-	for _, reply := range w.replies {
-		reply <- result
-	}
 }

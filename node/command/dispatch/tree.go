@@ -13,13 +13,10 @@ package dispatch
 import (
 	"cmp"
 	"context"
-	"slices"
-	"sync"
 	"time"
 
 	"fleet/node/command/relay"
 	"fleet/node/fleet"
-	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/state"
@@ -69,49 +66,6 @@ type TreeConfig struct {
 }
 
 func (cfg *TreeConfig) directLimit() int { return cmp.Or(cfg.Direct, MaxDirect) }
-
-// A fanout sends one command to the relays, and tracks what they report about each target. It
-// outlives the command by lastAcks.
-type fanout struct {
-	d        *Dispatcher
-	cmd      *fleet.Command
-	parent   *relay.Parent
-	ticket   branchTicket  // used only by startBranches
-	deliver  func(outcome) // passes an outcome to the follower
-	ended    chan struct{} // closed when the command has ended
-	answered chan struct{} // signaled when unanswered decreases
-
-	mu    sync.Mutex // guards the fields below
-	items map[uint32]*relayedTarget
-	late  map[fleet.NodeID]int // releases that each relay failed to deliver
-	acks  sync.WaitGroup
-
-	unanswered int         // targets in started branches with no first answer yet
-	answers    []time.Time // times of recent first answers
-
-	startDelay time.Duration // average time from a relayed release to the report of the start
-}
-
-// relayedTarget is what a fanout knows about one target. Its fields answer four separate questions.
-type relayedTarget struct {
-	// Is the delivery still under way? The target counts in fanout.unanswered between these two steps.
-	sentToRelay     bool // set by fanout.start
-	deliverySettled bool // set by settleDelivery: the target answered, or delivery failed or was superseded
-
-	// What did the target's latest receipt show? updateTarget sets both fields.
-	via            fleet.NodeID // the relay that forwarded the receipt and routes to the target, or noRelay
-	commandRunning bool         // the target has started the command, and not just staged it
-
-	// How did the result arrive? See updateTarget and reportedDirectly.
-	resultArrived  bool // by any route
-	resultWithheld bool // only directly, although the relay should have forwarded it
-
-	// When did its release go down the tree? Zero if it has not, or was resent directly.
-	releasedAt time.Time
-}
-
-// noRelay is relayedTarget.via before the first receipt, and after the route is lost.
-const noRelay fleet.NodeID = ""
 
 // stagedTargets returns the targets that were staged under a previous leader, if there are enough to
 // justify sending their releases through a tree. Building the tree redelivers the command,
@@ -249,32 +203,6 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 	return fan
 }
 
-// run operates the tree until lastAcks after the command ends, or until leadership is lost.
-func (fan *fanout) run(lead context.Context, plan [][]rpc.CarryItem) {
-	ctx, cancel := context.WithCancel(lead)
-	defer cancel()
-
-	linger := lastAcks
-	if len(fan.cmd.Targets) > relay.Crowd {
-		linger = crowdedLastAcks
-	}
-
-	var wg sync.WaitGroup
-	wg.Go(func() { fan.startBranches(ctx, &wg, plan) })
-	select {
-	case <-fan.ended:
-		sleep.For(lead, linger)
-	case <-lead.Done():
-	}
-
-	cancel()
-	wg.Wait()
-	fan.acks.Wait()
-	if lead.Err() == nil {
-		fan.blameWithholders()
-	}
-}
-
 // endFanout shuts down a command's relay tree, if it has one.
 func (f *follower) endFanout(id fleet.CommandID) {
 	if f.fanout == nil {
@@ -284,86 +212,4 @@ func (f *follower) endFanout(id fleet.CommandID) {
 	delete(f.d.fanouts, id)
 	f.d.fanoutsMu.Unlock()
 	close(f.fanout.ended)
-}
-
-// detach records that the tree no longer reaches the target.
-func (target *relayedTarget) detach() {
-	target.via = noRelay
-	target.resultWithheld = false
-}
-
-// detachAll handles targets that lost their route through a child of the leader.
-func (fan *fanout) detachAll(items []rpc.CarryItem) {
-	fan.mu.Lock()
-	defer fan.mu.Unlock()
-	for _, item := range items {
-		fan.items[item.Index].detach()
-	}
-}
-
-// sendViaTree sends signed orders down the tree, each covering at most limit targets. It
-// returns the targets to contact directly: those not in the tree, and those that did not act
-// on a relayed order.
-func (f *follower) sendViaTree(indexes []uint32, limit int, sign func(some []uint32) (*rpc.CarryDown, error)) (direct []uint32, err error) {
-	if f.fanout == nil {
-		return indexes, nil
-	}
-
-	now := f.d.cfg.Now()
-	var relayed []uint32
-	for _, index := range indexes {
-		h := f.host(index)
-		switch {
-		case !h.relayed && f.fanout.reaches(index):
-			relayed = append(relayed, index)
-		case h.relayed && h.kind == orderRelease && !f.fanout.releaseOverdue(index):
-			// The relayed release may still arrive, so send nothing yet.
-			h.next = now.Add(releaseRecheck)
-		default:
-			// The tree has no route to the target, or the relayed order had no effect.
-			f.fanout.forgetRelease(index)
-			direct = append(direct, index)
-		}
-	}
-
-	for some := range slices.Chunk(relayed, limit) {
-		m, err := sign(some)
-		if err != nil {
-			return direct, err
-		}
-		for _, index := range some {
-			h := f.host(index)
-			h.relayed = true
-			h.next = now.Add(relayedRetry)
-			if h.kind == orderRelease {
-				f.fanout.noteRelease(index)
-			}
-		}
-		f.fanout.parent.Forward(m)
-	}
-	return direct, nil
-}
-
-// cancelViaRelays sends cancellations through the relay tree and returns the targets to contact directly.
-func (f *follower) cancelViaRelays(c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
-	limit := ticket.MaxCancelled
-	if c.Cancelled() {
-		limit = len(c.Targets) // one cancellation covers every target
-	}
-	return f.sendViaTree(indexes, limit, func(some []uint32) (*rpc.CarryDown, error) {
-		if c.Cancelled() {
-			some = nil // a cancellation of the whole command lists no targets
-		}
-		signed, err := f.d.cfg.SignCancel(c, some)
-		return &rpc.CarryDown{Cancel: signed}, err
-	})
-}
-
-// reaches reports whether the tree has a route to a target: its receipt came through the tree,
-// and no connection has closed since.
-func (fan *fanout) reaches(index uint32) bool {
-	fan.mu.Lock()
-	defer fan.mu.Unlock()
-	target := fan.items[index]
-	return target != nil && target.via != noRelay
 }

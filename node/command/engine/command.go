@@ -11,10 +11,7 @@ package engine
 // the feature level that all of them support.
 
 import (
-	"cmp"
 	"fmt"
-	"strings"
-	"time"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -22,16 +19,7 @@ import (
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
-	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
-)
-
-// Defaults, as in "fleet run" and "fleet patch".
-const (
-	delivery        = entry.PromptDelivery * time.Second
-	installDelivery = 10 * time.Minute // a host that crashes resumes the installation within this time
-	canaryWatch     = "60"             // seconds
-	maxComment      = 100
 )
 
 // startTaskStep adds the next step of a task. If it cannot be sent, the step has failed.
@@ -198,65 +186,6 @@ func (r *run) startRunbookTask(task *fleet.WindowTask, step *fleet.ExecutionStep
 	return err
 }
 
-// nextCommand returns the command of a step and its hosts, which are the canaries, the next round
-// or all remaining hosts. It marks the step if others must follow.
-func (r *run) nextCommand(
-	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, remaining []*fleet.Node,
-) (command *entry.DerivedCommand, hosts []*fleet.Node, err error) {
-	if first := r.lastStep(task.Name) == nil; first {
-		canaries, err := r.canaries(task, remaining, b.installs)
-		if err != nil {
-			return nil, nil, err
-		}
-		if canaries != nil {
-			command, err := r.canaryCommand(task, step, b, canaries, remaining)
-			return command, canaries, err
-		}
-	}
-
-	const forCanaries = false
-	earlier := r.tally(task.Name)
-	b.req.Comment = r.comment(step)
-	setRateControl(task, b, forCanaries, earlier.hosts+len(remaining))
-
-	if r.Features() < entry.RoundLevel {
-		command, err = r.commandFor(b, remaining)
-		return command, remaining, err
-	}
-
-	hosts, command, err = r.nextRound(b, remaining, earlier)
-	if err != nil {
-		return nil, nil, err
-	}
-	if len(hosts) < len(remaining) {
-		step.Round = earlier.rounds + 1
-		step.More = true
-	}
-	return command, hosts, nil
-}
-
-// canaryCommand returns the command for the canaries among a task's hosts. Canaries are never split
-// into rounds.
-func (r *run) canaryCommand(
-	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, canaries, hosts []*fleet.Node,
-) (*entry.DerivedCommand, error) {
-	step.Canaries = len(canaries) < len(hosts) // if all hosts are canaries, no step follows
-
-	limits := *task
-	if r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
-		limits.MaxConcurrency = fleet.Unlimited
-	}
-	if r.areStandIns(task, canaries, hosts) { // a bad change must not reach two voters at once
-		limits.MaxConcurrency = "1"
-	}
-
-	const forCanaries = true
-	earlier := r.tally(task.Name)
-	b.req.Comment = r.comment(step)
-	setRateControl(&limits, b, forCanaries, earlier.hosts+len(canaries))
-	return r.commandFor(b, canaries)
-}
-
 // errMayRepeat fails a task of several commands after a restore. Its hosts can be divided
 // differently than in the lost run, and would not recognize the task under another ID.
 var errMayRepeat = fleet.Errorf(fleet.Conflict,
@@ -268,55 +197,6 @@ func (r *run) repeatable(b *bound) bool {
 	return b.installs || recurs
 }
 
-func (r *run) comment(step *fleet.ExecutionStep) string {
-	var text string
-	switch {
-	case r.association != nil:
-		text = fmt.Sprintf("association %s: version %d", r.e.Name, r.e.Version)
-	case r.e.Type == fleet.RolloutType:
-		text = "rollout " + r.e.ID[:8] + ": " + step.Task
-	default:
-		text = "window " + r.e.Name + ": " + step.Task
-	}
-	if step.Canaries {
-		text += " (canaries)"
-	}
-	return text[:min(len(text), maxComment)] // names are ASCII
-}
-
-// setRateControl sets the rate control and the delivery time in b's request, from task or the defaults.
-// Canaries tolerate no failure.
-func setRateControl(task *fleet.WindowTask, b *bound, canaries bool, hosts int) {
-	concurrency := fleet.Unlimited
-	maxErrors := fleet.Unlimited
-	within := delivery
-	if b.installs {
-		concurrency = "10%"
-		maxErrors = "0"
-		within = installDelivery
-	} else if task.Patch != "" { // a scan
-		concurrency = "50"
-	}
-
-	req := b.req
-	req.MaxConcurrency = cmp.Or(task.MaxConcurrency, concurrency)
-	req.MaxErrors = cmp.Or(task.MaxErrors, maxErrors)
-	req.TimeoutSeconds = int(cmp.Or(window.Delivery(task), within) / time.Second)
-
-	if canaries {
-		req.MaxErrors = "0"
-		if strings.HasSuffix(req.MaxConcurrency, "%") {
-			req.MaxConcurrency = fleet.Unlimited
-		}
-		if task.Patch == fleet.PatchInstall && req.Parameters["WatchServices"] == nil {
-			req.Parameters["WatchServices"] = []string{canaryWatch}
-		}
-	}
-	if b.installs {
-		commandbuild.TakeTurns(req, hosts)
-	}
-}
-
 // checkHosts denies a named host on which the owner may not run a command.
 func (r *run) checkHosts(b *bound, hosts []*fleet.Node) error {
 	permitted := r.permittedHostFilter(b.need)
@@ -326,52 +206,4 @@ func (r *run) checkHosts(b *bound, hosts []*fleet.Node) error {
 		}
 	}
 	return nil
-}
-
-// commandFor completes a copy of a request for its hosts.
-func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, error) {
-	if err := r.checkCount(hosts); err != nil {
-		return nil, err
-	}
-
-	ids := make([]string, len(hosts))
-	views := make([]fleet.NodeView, len(hosts))
-	for i, n := range hosts {
-		ids[i] = string(n.ID)
-		views[i] = fleet.NodeView{InstanceId: n.ID, Labels: n.Labels}
-	}
-
-	req := new(*b.req)
-	if commandbuild.NeedsBaselines(req) {
-		if r.e.Approved != nil && raftfsm.ChangedSince(r.View, "Baseline", r.e.Approved.Index) {
-			return nil, errFinal{fleet.Errorf(fleet.Conflict, "a patch baseline changed after the approval")}
-		}
-		if err := commandbuild.Baselines(req, Baselines(r.View), views); err != nil {
-			return nil, err
-		}
-	}
-
-	seconds, err := document.ExecutionSeconds(b.document, req.Parameters)
-	if err != nil {
-		return nil, err
-	}
-	seconds = r.withHookTime(seconds)
-	request, err := r.encode(*req, ids)
-	if err != nil {
-		return nil, err
-	}
-	if size := len(request) + len(b.content); size > entry.MaxDerivedCommand {
-		return nil, fleet.Errorf(fleet.TooLarge, "the command and the IDs of its %d hosts total %d bytes; the limit is %d",
-			len(hosts), size, entry.MaxDerivedCommand)
-	}
-
-	parsed, err := entry.ParseSendCommand(request)
-	if err != nil {
-		return nil, err
-	}
-	command := &entry.DerivedCommand{Request: request, Document: b.content, Version: b.version, ExecutionSeconds: uint32(seconds)}
-	if err := command.Check(); err != nil {
-		return command, err
-	}
-	return command, raftfsm.MaySend(r.View, r.owner, parsed, r.in.Stamp)
 }

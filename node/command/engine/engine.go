@@ -15,14 +15,12 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/patchspec"
-	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
 	"fleet/raftfsm"
@@ -176,35 +174,6 @@ func (r *run) needsSpareSignature(row *state.Execution) bool {
 	return byCurrentVoters <= trust.K && len(trust.Voters) > trust.K
 }
 
-const (
-	// sizeMargin is left free for the parts of a record or entry that the size checks do not count.
-	sizeMargin = 8 << 10
-
-	// offlineIndexSize is how many bytes the size checks count for each host in run.offline.
-	offlineIndexSize = 4
-
-	// maxOpenRecord leaves room in a record for the outputs of a step and for the end of the execution.
-	maxOpenRecord = entry.MaxRecord - runbook.MaxValues - 2*maxUses - sizeMargin
-)
-
-// checkSize rejects a step that has just been added, if the entry would be too large.
-func (r *run) checkSize() error {
-	if r.command == nil {
-		return r.checkRoom(0)
-	}
-	return r.checkRoom(len(r.command.Request) + len(r.command.Document) + offlineIndexSize*len(r.offline))
-}
-
-// checkRoom checks that an entry can hold the record and a command of this many bytes.
-func (r *run) checkRoom(command int) error {
-	record := len(wire.MustMarshal(&r.e))
-	limit := min(maxOpenRecord, entry.MaxSize-sizeMargin-command)
-	if record > limit {
-		return fleet.Errorf(fleet.TooLarge, "the record of its steps and targets has %d bytes; the limit is %d", record, limit)
-	}
-	return nil
-}
-
 // run is one derivation. Its methods read the state and modify e, which becomes the next record.
 type run struct {
 	state.View
@@ -236,89 +205,6 @@ type run struct {
 	retry   error                 // why nothing can be derived yet
 
 	coveredBy string // see TriggerDue
-}
-
-const notEndorsed = "the voters that signed it were replaced, or the fleet was restored, during the run"
-
-// resume continues from the stored execution.
-func (r *run) resume(row *state.Execution) {
-	// The row belongs to the store, so copy the parts that are modified in place.
-	r.e = row.Execution
-	r.e.Steps = slices.Clone(row.Steps)
-	if row.Run != nil {
-		r.e.Run = new(*row.Run)
-	}
-
-	switch {
-	case row.Sequence == 0: // requested by an operator, and not yet signed by the voters
-		r.startRequested()
-	case r.Endorsed(row):
-		r.load()
-	case row.Run != nil: // a runbook's run, whose signatures no longer count
-		r.e.Halted = true
-		r.endRun(fleet.ExecutionFailed, notEndorsed)
-	default: // the same for an execution with tasks
-		r.load()
-		r.e.Halted = true
-		r.recordEndedSteps(abandonRunning)
-		r.finish(fleet.ExecutionFailed, notEndorsed)
-	}
-}
-
-// load reads the tasks and the owner of an execution. It stores any error in r.broken instead of
-// returning it, because the execution must still get a record that ends it.
-func (r *run) load() {
-	content, hosts := r.storedTasks()
-
-	switch {
-	case r.owner != nil: // inherited from the parent run
-	case r.starter != nil && r.e.Personal(): // a request is being validated, and would run as its signer
-		r.owner = policy.Unlock(r.starter, r.e.Role)
-	default:
-		r.owner, r.broken = r.ExecutionOwner(&r.e, r.in.Stamp)
-	}
-
-	switch r.e.Type {
-	case fleet.AssociationType:
-		r.loadAssociation(content)
-	case fleet.RunbookType:
-		if err := r.loadRunbook(); err != nil {
-			r.broken = err
-		}
-	case fleet.AccessType:
-		// An access request has no tasks.
-	default:
-		w, err := window.ParseFor(content, hosts)
-		if err != nil {
-			r.broken = cmp.Or(r.broken, err)
-			return
-		}
-		r.window = w
-	}
-}
-
-// storedTasks returns the text that defines an execution. It is in a stored definition, or else in
-// the operator's request, which can also list the hosts. It is nil if neither exists.
-func (r *run) storedTasks() (content []byte, hosts []string) {
-	if version := r.SourceOf(&r.e); version != nil {
-		return r.DefinedContent(version.Content), nil
-	}
-	req := r.startSignal()
-	if req == nil {
-		return nil, nil
-	}
-	hosts, _ = req.Hosts() // cannot fail: ParseSignal has checked them
-	return []byte(req.Content), hosts
-}
-
-// startSignal returns the signed request with which an operator started the execution, or nil.
-func (r *run) startSignal() *entry.SignalV1 {
-	stored := r.Signal(r.e.ID, fleet.SignalStart)
-	if stored == nil {
-		return r.signal
-	}
-	req, _ := entry.ParseSignal(stored.Request) // cannot fail: Apply or Restore has already parsed the request
-	return req
 }
 
 // bindVersion binds an execution to the newest version of its window or association.
@@ -387,15 +273,4 @@ func (r *run) freezeReason() string {
 		return fleet.ReasonFreeze + name
 	}
 	return ""
-}
-
-// maxReason is SSM's limit for StatusDetails.
-const maxReason = 250
-
-// truncateReason truncates a reason to maxReason bytes of valid UTF-8.
-func truncateReason(reason string) string {
-	if len(reason) > maxReason {
-		reason = reason[:maxReason-3] + "..."
-	}
-	return strings.ToValidUTF8(reason, "")
 }

@@ -3,8 +3,6 @@ package runcmd
 import (
 	"context"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"fleet/node/command/journal"
@@ -30,65 +28,6 @@ const retryDelay = 500 * time.Millisecond
 
 // lookupRetryDelay is how long a worker waits before asking an unreachable user directory again.
 const lookupRetryDelay = 5 * time.Second
-
-// work runs each command from the queue in its own goroutine until ctx ends, and waits
-// for them. nextLocked decides which may start.
-func (r *Runner) work(ctx context.Context) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-
-	var workers atomic.Int32
-	for ctx.Err() == nil {
-		if workers.Load() < maxParallelLimit+maxAttended {
-			if k, running, ok := r.dequeue(ctx); ok {
-				workers.Add(1)
-				wg.Go(func() {
-					r.execute(ctx, running, k)
-					r.removeRunning(k)
-					workers.Add(-1)
-					signal(r.wake)
-				})
-				continue
-			}
-		}
-
-		select {
-		case <-ctx.Done():
-		case <-r.wake:
-		}
-	}
-}
-
-// dequeue takes a command from the queue and returns the context to run it in, which stop can cancel
-// from now on. The caller must call removeRunning.
-func (r *Runner) dequeue(ctx context.Context) (journal.Key, context.Context, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	i := r.nextLocked()
-	if i < 0 {
-		return journal.Key{}, nil, false
-	}
-	k := r.queue[i]
-	r.queue = slices.Delete(r.queue, i, i+1)
-
-	ctx, stop := context.WithCancelCause(ctx)
-	r.running[k] = stop
-	return k, ctx, true
-}
-
-// removeRunning removes a command from the running ones, and wakes a step that is waiting to run alone.
-func (r *Runner) removeRunning(k journal.Key) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	cancel := r.running[k]
-	cancel(nil)
-	delete(r.running, k)
-	delete(r.writing, k)
-	if r.exclusiveWake != nil {
-		signal(r.exclusiveWake)
-	}
-}
 
 // execute runs one accepted command to completion, or leaves it unfinished if ctx is done
 // first. running is derived from ctx and is also canceled when the command is canceled.
@@ -291,87 +230,4 @@ func (r *Runner) loadJob(e *journal.Entry) (*job, error) {
 		return nil, err
 	}
 	return r.prepare(e.Document, e.Parameters, t)
-}
-
-// run runs a started command, resuming from past if it is not nil, and journals the result.
-func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, past *progress) {
-	// Only the command of an association's rollout has an observer, which can decide to skip it.
-	observer := r.observerOf(running, e.Key, j)
-	if observer != nil && observer.Skip.Reason != "" {
-		r.finish(ctx, e, observer.Skip, &Detail{})
-		r.removeDirs(e.Key)
-		return
-	}
-
-	var hooks Hooks
-	if observer != nil {
-		hooks = observer.Hooks
-	}
-	result := r.runDocument(ctx, running, e, j, past, hooks)
-	if result.detached {
-		r.cfg.Logger.Info("leaving command running for the next agent process", "command", e.Command)
-		return
-	}
-
-	whole := result.whole
-	r.notifyObserver(observer, result.steps, whole)
-
-	if whole.State == fleet.Cancelled || whole.State == fleet.Interrupted {
-		resumed := past != nil
-		r.killMissedProcesses(ctx, running, e.Key, resumed)
-	}
-
-	if whole.State == fleet.Interrupted && r.cancelOf(e.Key) != nil {
-		// The agent was stopped at the same time. The journaled cancellation wins, as it would after a crash.
-		whole.State = fleet.Cancelled
-		whole.Reason = "cancelled; " + whole.Reason
-	}
-	if whole.State == fleet.Interrupted && j.doc.Idempotent && running.Err() != nil {
-		// The agent is stopping, and the document is safe to repeat, so the next agent starts it over.
-		r.cfg.Logger.Info("command will be run again", "command", e.Command)
-		return
-	}
-
-	r.finish(ctx, e, whole, &Detail{Steps: result.steps})
-
-	// An unfinished command needs its directories after an agent restart.
-	if current, ok := r.cfg.Journal.Lookup(e.Key); !ok || current.Finished != nil {
-		r.removeDirs(e.Key)
-	}
-}
-
-// finish journals a command's result and hands it to the reporter. If the disk is full, it
-// retries until ctx is done.
-func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Detail) {
-	f := journal.Finished{At: r.cfg.Now().UnixNano()}
-	if d != nil {
-		f.Detail = d.Encode()
-		f.Blobs = d.Blobs()
-		if _, err := r.cfg.Blobs.Cache(f.Detail); err != nil {
-			r.cfg.Logger.Warn("failed to cache result details", "command", e.Command, "err", err)
-		}
-	}
-	f.Result = r.sign(e.Key, e.Index, o, f.Detail, e.Started, time.Unix(0, f.At))
-
-	for {
-		err := r.cfg.Journal.Finish(e.Key, f)
-		if err == nil {
-			break
-		}
-		if r.stopIfJournalFailed(err) {
-			return
-		}
-		r.cfg.Logger.Warn("failed to write result to journal", "command", e.Command, "err", err)
-		if !sleep.For(ctx, retryDelay) {
-			return
-		}
-	}
-
-	took := time.Duration(0)
-	if e.Started != 0 {
-		took = time.Duration(f.At - e.Started)
-	}
-	r.cfg.Logger.Info("command finished", "command", e.Command, "state", o.State.Details(), "code", o.Code, "dur", took,
-		"reason", truncateText(o.Reason, maxReason))
-	r.queueReport(e.Key)
 }
