@@ -292,10 +292,13 @@ func (i *Inventory) publish(results []found, all bool, now time.Time, force bool
 	defer i.mu.Unlock()
 
 	parts := maps.Clone(i.parts)
-	if all { // a custom type may have been removed
-		maps.DeleteFunc(parts, func(typ string, _ storedPart) bool {
-			return !slices.ContainsFunc(results, func(f found) bool { return f.typ == typ })
-		})
+	if all { // start empty, because a custom type may have been removed
+		clear(parts)
+		for _, f := range results {
+			if old, ok := i.parts[f.typ]; ok {
+				parts[f.typ] = old
+			}
+		}
 	}
 
 	changed := len(parts) != len(i.parts)

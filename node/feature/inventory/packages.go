@@ -1,5 +1,8 @@
 package inventory
 
+// This file lists the installed packages on Linux. dpkg and apk keep them in text files, with one
+// stanza (a paragraph of "Name: value" lines) for each package. RPM is handled in rpm.go.
+
 import (
 	"bytes"
 	"cmp"

@@ -131,6 +131,12 @@ func (c *paramCache) saveLocked() error {
 	return nil
 }
 
+// Values for the force argument of get.
+const (
+	allowCached = false
+	forceFetch  = true
+)
+
 // get returns the current parameters or, if no voter is reachable, the cached ones and their
 // age. With force, it ignores the outcome of earlier fetches.
 //
@@ -353,7 +359,6 @@ func (apps *Apps) Secret(ctx context.Context, name string, version uint32) (stri
 // Parameter returns a parameter for use in a command, which reads with root's permissions.
 // selector is a version, a label, or "" for the default.
 func (apps *Apps) Parameter(ctx context.Context, name, selector string) (*paramstore.Version, error) {
-	const allowCached, forceFetch = false, true
 	v, err := apps.parameter(ctx, name, selector, allowCached)
 	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // the grant or version may be newer than the cache
 		return apps.parameter(ctx, name, selector, forceFetch)

@@ -111,7 +111,7 @@ func (apps *Apps) Run(ctx context.Context) error {
 
 	for waited := time.Duration(0); ; waited += retryEvery {
 		if apps.refreshDue(waited) {
-			if _, _, err := apps.cache.get(ctx, false); err != nil && ctx.Err() == nil {
+			if _, _, err := apps.cache.get(ctx, allowCached); err != nil && ctx.Err() == nil {
 				apps.log().Debug("failed to refresh parameters", "err", err)
 			}
 		}
@@ -203,6 +203,16 @@ type caller struct {
 	err   error
 }
 
+// contextWithCaller identifies the account that opened c, for all requests on that connection.
+func contextWithCaller(ctx context.Context, c net.Conn) context.Context {
+	if limited, ok := c.(*listeners.LimitedConn); ok {
+		c = limited.Conn
+	}
+	uid, err := uidOf(c)
+	_, local := c.(*net.UnixConn)
+	return context.WithValue(ctx, callerKey{}, caller{uid, local, err})
+}
+
 func (apps *Apps) serve(ctx context.Context, l net.Listener) error {
 	server := &http.Server{
 		Handler:           apps,
@@ -212,14 +222,7 @@ func (apps *Apps) serve(ctx context.Context, l net.Listener) error {
 		IdleTimeout:       idle,
 		MaxHeaderBytes:    32 << 10, // leaves room for a session token
 		ErrorLog:          slog.NewLogLogger(apps.log().Handler(), slog.LevelDebug),
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			if limited, ok := c.(*listeners.LimitedConn); ok {
-				c = limited.Conn
-			}
-			uid, err := uidOf(c)
-			_, local := c.(*net.UnixConn)
-			return context.WithValue(ctx, callerKey{}, caller{uid, local, err})
-		},
+		ConnContext:       contextWithCaller,
 	}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
@@ -271,7 +274,7 @@ func (apps *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 		return nil, 0, err
 	}
 
-	entry, age, err := apps.cache.get(r.Context(), false)
+	entry, age, err := apps.cache.get(r.Context(), allowCached)
 	if err != nil {
 		return nil, 0, awsjson.Errorf("ServiceUnavailable", "%v", err)
 	}

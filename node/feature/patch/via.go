@@ -85,13 +85,16 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 	}
 	w.manager = v
 
-	return func() {
-		for _, paths := range v.stored {
-			for _, path := range paths {
-				_ = os.Remove(path) //nolint:errcheck // the next refresh removes the whole view
-			}
+	return v.removePackages, nil
+}
+
+// removePackages deletes the packages that were received.
+func (v *viaPeers) removePackages() {
+	for _, paths := range v.stored {
+		for _, path := range paths {
+			_ = os.Remove(path) //nolint:errcheck // the next refresh removes the whole view
 		}
-	}, nil
+	}
 }
 
 // origin returns the words with which a message names a peer, or the snapshot.
@@ -166,7 +169,7 @@ func (v *viaPeers) removeView() error { return rmtree.All(v.w.tools.Path(pkgmana
 // importFrom replaces the view with a peer's current indexes. A failure leaves no view, so that
 // a scan cannot use outdated or rejected indexes.
 func (v *viaPeers) importFrom(ctx context.Context, peer patchwire.Peer) error {
-	index, err := v.index(ctx, peer, "")
+	index, err := v.index(ctx, peer, noPackage)
 	if err := errors.Join(err, v.removeView()); err != nil {
 		return err
 	}
@@ -280,6 +283,9 @@ func (v *viaPeers) dropLocated(ctx context.Context, missing map[patchspec.Target
 	return err
 }
 
+// noPackage is the pkg argument of a request that is not about one package.
+const noPackage = ""
+
 // index asks a peer for the index files that list a version, or for its current ones if pkg is empty.
 func (v *viaPeers) index(ctx context.Context, peer patchwire.Peer, pkg string) (*pkgshare.Index, error) {
 	r, err := v.w.agent.peers(ctx, peer, pkgshare.Request{Package: pkg})
@@ -301,7 +307,7 @@ func (v *viaPeers) getter(ctx context.Context, peer patchwire.Peer, index *pkgsh
 
 		kept := v.w.tools.Path(peerIndexes + "/" + file.SHA256)
 		v.used[file.SHA256] = true
-		if err := v.receive(ctx, peer, "", file, kept); err != nil {
+		if err := v.receive(ctx, peer, noPackage, file, kept); err != nil {
 			return false, err
 		}
 		return true, pkgtool.Link(kept, path)
@@ -415,7 +421,12 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade
 		}
 	}
 
-	// Every missing package is logged and remembered, but only the last is returned.
+	return v.recordAbsent(steps, wanted, failures)
+}
+
+// recordAbsent logs each wanted package that was not received, and adds it to v.failed. It returns
+// the error of the last one, or nil if all were received.
+func (v *viaPeers) recordAbsent(steps []patchspec.Step, wanted map[patchspec.Target]bool, failures map[patchspec.Target]error) error {
 	var absent error
 	for _, s := range steps {
 		if t := s.Target(); wanted[t] && v.stored[t] == nil {

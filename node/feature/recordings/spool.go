@@ -188,12 +188,15 @@ func (s *Spool) saveLocked(e spooled) {
 
 func (s *Spool) removeRecording(id fleet.CommandID) {
 	info, err := os.Stat(s.path(id))
-	if err == nil {
-		if err = os.Remove(s.path(id)); err == nil {
-			s.used.Add(-info.Size())
-		}
+	if err != nil {
+		s.logDiskError(err)
+		return
 	}
-	s.logDiskError(err)
+	if err := os.Remove(s.path(id)); err != nil {
+		s.logDiskError(err)
+		return
+	}
+	s.used.Add(-info.Size())
 }
 
 func (s *Spool) removeLocked(id fleet.CommandID) {

@@ -3,18 +3,8 @@ package files
 // File steps that name the same service change together: write all, verify, reload once and
 // check the service. If any of that fails, the guard restores the files and reloads again.
 //
-// The guard (package guard) keeps an undo record on disk, which it also applies after a crash. Each
-// file is added to the record before it changes. What the record does to the service depends on
-// how far the transaction has come:
-//
-//  1. While files are written, it reloads the service. If the host reboots now, the service starts
-//     with only some of the new files (undoAfterCrash).
-//  2. Once writing and verifying have ended without a crash, it leaves the service alone, because
-//     that has not read the new files (dropServiceUndo).
-//  3. From the reload on, it reloads the service again (reload), or stops it if the transaction
-//     started it (start).
-//
-// Only flush and reload write the amended record to disk. undo.go adds the files to it.
+// The guard (package guard) keeps the undo record for that. This file finds out whether there is
+// work to do, and commit.go does it.
 
 import (
 	"cmp"

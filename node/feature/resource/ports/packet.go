@@ -7,7 +7,7 @@ package ports
 //	[{"match": {"op": "==", "left": {"payload": {"protocol": "tcp", "field": "dport"}}, "right": 22}},
 //	 {"accept": null}]
 //
-// The packet stands for a typical client. A condition on the source address matches only if it
+// The packet represents a typical client. A condition on the source address matches only if it
 // covers the whole source network, so a ban of some addresses does not make a port closed.
 //
 // Only common conditions are understood. A rule with any other condition is skipped, with the
@@ -286,11 +286,7 @@ func (p *packet) fieldIsIn(chain nftName, key string, values any) (listed, known
 	var matches func(any) bool
 	switch key {
 	case "tcp dport", "udp dport", "th dport":
-		matches = func(v any) bool {
-			first, last := portRange(v)
-			p.lowerNextPort(first, last)
-			return first <= p.port && p.port <= last
-		}
+		matches = p.visitPortRange
 	case "ip saddr", "ip6 saddr":
 		matches = p.hasSource
 	case "ip daddr", "ip6 daddr":
@@ -320,6 +316,13 @@ func (p *packet) fieldIsIn(chain nftName, key string, values any) (listed, known
 		}
 	}
 	return false, true
+}
+
+// visitPortRange reports whether a port or range includes the packet's port, and updates p.nextPort.
+func (p *packet) visitPortRange(v any) bool {
+	first, last := portRange(v)
+	p.lowerNextPort(first, last)
+	return first <= p.port && p.port <= last
 }
 
 func (p *packet) hasSource(v any) bool {

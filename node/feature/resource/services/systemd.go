@@ -1,6 +1,8 @@
 package services
 
-// The fleet:service action, for systemd.
+// This file implements the fleet:service action for systemd: it reads a unit's properties, enables or
+// disables it (systemdenable.go), and starts or stops it (systemdstart.go). Drift is a difference
+// from the wanted state. Check mode is a dry run, which only reports drift.
 
 import (
 	"cmp"
@@ -196,11 +198,13 @@ func (s *unitStep) disable(ctx context.Context, id, state string) error {
 // checkStarters handles a unit that cannot be enabled directly. It counts as enabled if another
 // unit starts it.
 func (s *unitStep) checkStarters(ctx context.Context, state string, want bool) error {
-	starters := strings.Fields(s.unit["WantedBy"] + " " + s.unit["RequiredBy"] + " " + s.unit["TriggeredBy"])
-	starters = slices.DeleteFunc(starters, func(name string) bool {
-		state, _ := Systemd(s.step).EnabledState(ctx, name) //nolint:errcheck // systemctl exits with 1 for these states
-		return state == "disabled" || state == "masked"
-	})
+	var starters []string
+	for name := range strings.FieldsSeq(s.unit["WantedBy"] + " " + s.unit["RequiredBy"] + " " + s.unit["TriggeredBy"]) {
+		starterState, _ := Systemd(s.step).EnabledState(ctx, name) //nolint:errcheck // systemctl exits with 1 for these states
+		if starterState != "disabled" && starterState != "masked" {
+			starters = append(starters, name)
+		}
+	}
 
 	enabled := len(starters) > 0
 	switch {
@@ -277,8 +281,8 @@ func (s *unitStep) hasQueuedJob(ctx context.Context, typ string) bool {
 	return err != nil || slices.Contains(strings.Fields(jobs), typ)
 }
 
-// starting reports whether the unit is starting, and not just waiting for an automatic restart.
-func (s *unitStep) starting() bool {
+// isStarting reports whether the unit is starting, and not just waiting for an automatic restart.
+func (s *unitStep) isStarting() bool {
 	return s.unit["ActiveState"] == "activating" && !strings.HasPrefix(s.unit["SubState"], "auto-restart")
 }
 
@@ -287,7 +291,7 @@ func (s *unitStep) start(ctx context.Context) error {
 
 	// A unit that is still starting, as at boot, has not drifted.
 	began := time.Now()
-	for s.starting() && time.Since(began) < serviceWait {
+	for s.isStarting() && time.Since(began) < serviceWait {
 		if err := s.loadAfter(ctx, time.Second); err != nil {
 			return s.wrap(err)
 		}
@@ -307,23 +311,29 @@ func (s *unitStep) start(ctx context.Context) error {
 		return s.wrap(errors.New("a oneshot unit without RemainAfterExit cannot be kept running; set only Enabled, or name its timer"))
 	}
 
-	return s.step.Change(fmt.Sprintf("start (was %s)", s.unit), func() error {
-		// systemd refuses to start a unit that has failed too often, until it is reset.
-		if s.unit["ActiveState"] == "failed" {
-			if err := s.systemctl(ctx, "reset-failed", "--", id); err != nil {
-				return err
-			}
-		}
-		if err := s.systemctl(ctx, "start", "--", id); converge.ExitCode(err) > 0 {
-			return fmt.Errorf("the service failed to start (see journalctl -u %s)", id)
-		} else if err != nil {
+	what := fmt.Sprintf("start (was %s)", s.unit)
+	return s.step.Change(what, func() error { return s.startAndWatch(ctx, id) })
+}
+
+// startAndWatch starts the unit, and fails unless it keeps running.
+func (s *unitStep) startAndWatch(ctx context.Context, id string) error {
+	// systemd refuses to start a unit that has failed too often, until it is reset.
+	if s.unit["ActiveState"] == "failed" {
+		if err := s.systemctl(ctx, "reset-failed", "--", id); err != nil {
 			return err
 		}
-		if err := s.load(ctx, id); err != nil {
-			return err
-		}
-		return s.checkStaysUp(ctx)
-	})
+	}
+
+	if err := s.systemctl(ctx, "start", "--", id); converge.ExitCode(err) > 0 {
+		return fmt.Errorf("the service failed to start (see journalctl -u %s)", id)
+	} else if err != nil {
+		return err
+	}
+
+	if err := s.load(ctx, id); err != nil {
+		return err
+	}
+	return s.checkStaysUp(ctx)
 }
 
 func (s *unitStep) loadAfter(ctx context.Context, delay time.Duration) error {
