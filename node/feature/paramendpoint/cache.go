@@ -8,21 +8,12 @@ package paramendpoint
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
 	"math/rand/v2"
-	"os"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/private"
-	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
-	"fleet/node/secrets"
-	"fleet/node/spec/paramstore"
 )
 
 const (
@@ -48,13 +39,6 @@ const (
 	maxCacheSize = 64 << 20
 )
 
-// cacheEntry is the stored form of the parameters granted to a host.
-type cacheEntry struct {
-	Version uint8               `msgpack:"v"`
-	At      int64               `msgpack:"a"` // when a voter last confirmed the values, by this host's clock
-	Granted rpc.GrantedResponse `msgpack:"g"`
-}
-
 // paramCache holds the last voter response in memory and on disk. The file is encrypted to
 // this host's key, so a copy of the file alone is useless.
 type paramCache struct {
@@ -67,68 +51,6 @@ type paramCache struct {
 	inFlight chan struct{} // closed when the current fetch ends; nil if there is none
 	began    time.Time     // start time of the last successful fetch
 	paused   bool          // see rpc.GrantedResponse
-}
-
-func (c *paramCache) file() string { return c.host.File("parameters.sealed") }
-
-// load reads the cache file, and deletes it if it is unreadable.
-func (c *paramCache) load() error {
-	entry, err := c.readFile()
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("parameter cache %s: %w", c.file(), err), os.Remove(c.file()))
-	}
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.current = entry
-	return nil
-}
-
-// readFile decrypts and decodes the cache file.
-func (c *paramCache) readFile() (*cacheEntry, error) {
-	encrypted, err := os.ReadFile(c.file())
-	if err != nil {
-		return nil, err
-	}
-	if len(encrypted) > maxCacheSize {
-		return nil, errors.New("file is too large")
-	}
-	plain, err := secrets.OpenFile(encrypted, c.host.Key())
-	if err != nil {
-		return nil, err
-	}
-
-	var entry cacheEntry
-	if err := wire.UnmarshalStrict(plain, &entry); err != nil {
-		return nil, err
-	}
-	if entry.Version != 1 {
-		return nil, fmt.Errorf("unsupported version %d", entry.Version)
-	}
-	return &entry, nil
-}
-
-// saveLocked writes the cache file, or removes it if there are no grants.
-func (c *paramCache) saveLocked() error {
-	if c.current == nil || len(c.current.Granted.Grants) == 0 {
-		if err := os.Remove(c.file()); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
-	}
-
-	b, err := secrets.SealFile(wire.MustMarshal(c.current), c.host.Key().Public())
-	if err != nil {
-		return err
-	}
-	if err := private.Replace(c.file(), b, 0o600); err != nil {
-		return err
-	}
-	c.saved = c.host.Now()
-	return nil
 }
 
 // Values for the force argument of get.
@@ -311,81 +233,9 @@ func (c *paramCache) askVoters(ctx context.Context, req *rpc.GrantedRequest, wai
 	return resp, err
 }
 
-// allows reports whether a grant lets the caller read a parameter. isCaller reports whether an
-// account name is the caller's.
-func (e *cacheEntry) allows(name string, isCaller func(user string) bool) bool {
-	if e == nil {
-		return false
-	}
-	for _, grant := range e.Granted.Grants {
-		if !fleet.Covers(grant.Path, name) {
-			continue
-		}
-		if isCaller("root") || slices.ContainsFunc(grant.Users, isCaller) { // every grant includes root
-			return true
-		}
-	}
-	return false
-}
-
-// find returns the named parameter, or nil.
-func (e *cacheEntry) find(name string) *rpc.GrantedParameter {
-	all := e.Granted.Parameters
-	i, found := slices.BinarySearchFunc(all, name, func(p rpc.GrantedParameter, name string) int {
-		return strings.Compare(p.Name, name)
-	})
-	if !found {
-		return nil
-	}
-	return &all[i]
-}
-
 // hasGrants reports whether any grant applies to this host.
 func (c *paramCache) hasGrants() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.current != nil && len(c.current.Granted.Grants) > 0
-}
-
-// Secret returns a version of a parameter for use in a command.
-func (apps *Apps) Secret(ctx context.Context, name string, version uint32) (string, error) {
-	v, err := apps.Parameter(ctx, name, fmt.Sprint(version))
-	if err != nil {
-		return "", err
-	}
-	return v.Content, nil
-}
-
-// Parameter returns a parameter for use in a command, which reads with root's permissions.
-// selector is a version, a label, or "" for the default.
-func (apps *Apps) Parameter(ctx context.Context, name, selector string) (*paramstore.Version, error) {
-	v, err := apps.parameter(ctx, name, selector, allowCached)
-	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // the grant or version may be newer than the cache
-		return apps.parameter(ctx, name, selector, forceFetch)
-	}
-	return v, err
-}
-
-func (apps *Apps) parameter(ctx context.Context, name, selector string, force bool) (*paramstore.Version, error) {
-	entry, age, err := apps.cache.get(ctx, force)
-	if err != nil {
-		return nil, err
-	}
-	entry, err = apps.cache.refetchIfPaused(ctx, entry)
-	if err != nil {
-		return nil, err
-	}
-
-	if !entry.allows(name, func(user string) bool { return user == "root" }) {
-		return nil, fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, apps.noteDenial(age)).
-			WithHint("to create a grant: fleet param grant put %s --label KEY=VALUE", name)
-	}
-
-	if v := selectVersion(entry.find(name), selector); v != nil {
-		return v, nil
-	}
-	if selector == "" {
-		return nil, fleet.Errorf(fleet.NotFound, "the parameter %s does not exist", name)
-	}
-	return nil, fleet.Errorf(fleet.NotFound, "version %s of %s is not available on this host", selector, name)
 }

@@ -13,9 +13,7 @@
 package paramendpoint
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,9 +21,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/user"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -36,7 +31,6 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
-	"fleet/node/system/process"
 )
 
 const (
@@ -79,13 +73,6 @@ type Apps struct {
 	denied    time.Time  // when a read was last denied
 	listenErr error      // why listening on address failed
 	accounts  map[string]account
-}
-
-// account is a cached account lookup.
-type account struct {
-	uid     string // "" if the account does not exist
-	at      time.Time
-	claimed string // if a caller with this account name triggered the lookup, that caller's UID
 }
 
 // New returns a server that listens on a loopback address and on a socket next to the agent's.
@@ -194,25 +181,6 @@ func listen(network, address string) (net.Listener, error) {
 	return l, nil
 }
 
-type callerKey struct{}
-
-// caller is the account at the other end of a connection.
-type caller struct {
-	uid   uint32
-	local bool // connected over the Unix socket
-	err   error
-}
-
-// contextWithCaller identifies the account that opened c, for all requests on that connection.
-func contextWithCaller(ctx context.Context, c net.Conn) context.Context {
-	if limited, ok := c.(*listeners.LimitedConn); ok {
-		c = limited.Conn
-	}
-	uid, err := uidOf(c)
-	_, local := c.(*net.UnixConn)
-	return context.WithValue(ctx, callerKey{}, caller{uid, local, err})
-}
-
 func (apps *Apps) serve(ctx context.Context, l net.Listener) error {
 	server := &http.Server{
 		Handler:           apps,
@@ -232,137 +200,4 @@ func (apps *Apps) serve(ctx context.Context, l net.Listener) error {
 		return nil
 	}
 	return err
-}
-
-// ServeHTTP answers one request.
-func (apps *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	answer, age, err := apps.answer(r)
-	if age > 0 {
-		w.Header().Set(AgeHeader, strconv.Itoa(int(age.Seconds())))
-	}
-
-	var body []byte
-	if err == nil {
-		body, err = json.Marshal(answer)
-	}
-
-	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code != "" {
-		awsjson.WriteError(w, apiErr.Code, apiErr.Message)
-	} else if err != nil {
-		awsjson.WriteError(w, awsjson.Internal, err.Error())
-	} else {
-		awsjson.Write(w, http.StatusOK, body)
-	}
-}
-
-// answer runs the operation that a request names. age is that of the cached values if no voter is
-// reachable. It can be set together with an error, because a denial can come from the cache too.
-func (apps *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
-	who, _ := r.Context().Value(callerKey{}).(caller)
-	if err := apps.checkRequest(r, who); err != nil {
-		return nil, 0, err
-	}
-
-	operation, _ := strings.CutPrefix(r.Header.Get("X-Amz-Target"), target)
-	serve, known := operations[operation]
-	if !known {
-		return nil, 0, awsjson.Errorf("UnknownOperationException",
-			"unsupported operation %.80q: this endpoint only reads parameters; set them with fleet param put", operation)
-	}
-	body, err := readBody(r.Body)
-	if err != nil {
-		return nil, 0, err
-	}
-
-	entry, age, err := apps.cache.get(r.Context(), allowCached)
-	if err != nil {
-		return nil, 0, awsjson.Errorf("ServiceUnavailable", "%v", err)
-	}
-
-	number := strconv.FormatUint(uint64(who.uid), 10)
-	name := number
-	if u, err := user.LookupId(number); err == nil {
-		name = u.Username
-	}
-	v := &view{
-		cacheEntry: entry,
-		operation:  operation,
-		account:    name,
-		isCaller:   func(user string) bool { return apps.isAccount(user, number, name) },
-	}
-
-	result, err := serve(v, body)
-	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code == awsjson.AccessDenied {
-		apiErr.Message += apps.noteDenial(age)
-	}
-	return result, age, err
-}
-
-// checkRequest rejects requests that an SDK on this host would not send.
-func (apps *Apps) checkRequest(r *http.Request, who caller) error {
-	denied := func(format string, args ...any) error {
-		return awsjson.Errorf("AccessDeniedException", format, args...)
-	}
-	if who.err != nil {
-		return denied("cannot identify the calling account: %v", who.err)
-	}
-	for _, header := range []string{"Origin", "Referer", "Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"} {
-		if r.Header.Get(header) != "" {
-			return denied("requests from browsers and proxies are not allowed (%s)", header)
-		}
-	}
-
-	switch {
-	case r.Method != http.MethodPost || r.URL.Path != "/":
-		return denied("only POST / is supported, as sent by the AWS SDKs")
-	case !strings.HasPrefix(r.Header.Get("X-Amz-Target"), target):
-		return denied("the request has no X-Amz-Target header for SSM")
-	case who.local:
-		return nil
-	case !strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-"):
-		return denied("the request is not signed: any key works, for example AWS_ACCESS_KEY_ID=fleet AWS_SECRET_ACCESS_KEY=fleet")
-	}
-
-	_, port, _ := net.SplitHostPort(apps.address)
-	if r.Host != apps.address && r.Host != "localhost:"+port {
-		return denied("invalid Host header %.100q: expected %s", r.Host, apps.address)
-	}
-	return nil
-}
-
-// isAccount reports whether an account name in a grant resolves to uid. callerName is that
-// UID's current name. Lookups are cached for accountTTL.
-func (apps *Apps) isAccount(name, uid, callerName string) bool {
-	if name == "root" {
-		return uid == "0" || uid == strconv.Itoa(os.Geteuid()) // the account of an unprivileged agent can read the host's keys anyway
-	}
-	if name == uid {
-		return true
-	}
-
-	apps.mu.Lock()
-	known, found := apps.accounts[name]
-	apps.mu.Unlock()
-
-	// If the caller has this name but not the cached UID, the account is new or was renumbered. That
-	// causes an early lookup, but only one: claimed remembers the UID for which it was made.
-	now := apps.host.Now()
-	contradicted := name == callerName && known.uid != uid && known.claimed != uid
-	expired := now.Sub(known.at).Abs() > accountTTL
-	if found && !contradicted && !expired {
-		return known.uid == uid
-	}
-
-	current := account{at: now} // if the lookup fails, the empty UID matches no caller
-	if a, err := process.LookupUser(cmp.Or(name, "nobody")); err == nil {
-		current.uid = a.UID
-	}
-	if name == callerName {
-		current.claimed = uid
-	}
-
-	apps.mu.Lock()
-	apps.accounts[name] = current // bounded by the number of accounts in grants
-	apps.mu.Unlock()
-	return current.uid == uid
 }

@@ -13,7 +13,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"maps"
 	"os"
@@ -26,9 +25,7 @@ import (
 
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
-	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
-	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/sessioncast"
@@ -68,32 +65,6 @@ type Spool struct {
 	disk    sync.Mutex // also guards the files; taken before mu
 	mu      sync.Mutex
 	entries map[fleet.CommandID]spooled
-}
-
-// spooled is the entry of one session. Its summary is sent again whenever the session reaches a
-// later stage, such as stageOpen or stageEnded. Only the exported fields survive a restart.
-type spooled struct {
-	Version  int               `msgpack:"v"`
-	Report   rpc.SessionReport `msgpack:"r"`
-	Reported int64             `msgpack:"t,omitempty"` // Unix seconds at which the last report was delivered
-
-	sent    int   // the stage of the summary that voters have, or 0 if they have none
-	offset  int64 // how much of the recording voters have
-	unsaved bool  // the last write failed
-}
-
-func parseSpooled(r io.Reader) (e spooled, err error) {
-	b, err := bounded.Read(r, maxSpoolEntry)
-	if err != nil {
-		return e, err
-	}
-	if err := wire.Unmarshal(b, &e); err != nil {
-		return e, err
-	}
-	if e.Version != spoolVersion {
-		return e, fleet.Errorf(fleet.Invalid, "unsupported session summary version %d", e.Version)
-	}
-	return e, e.Report.Validate()
 }
 
 // OpenSpool loads the entries that were spooled in dir before the agent restarted. send
@@ -207,27 +178,6 @@ func (s *Spool) removeLocked(id fleet.CommandID) {
 	delete(s.entries, id)
 }
 
-// Priorities of spooled entries, in ascending order.
-const (
-	priorityReported = iota
-	priorityEnded
-	priorityEmergency
-	priorityOpen
-)
-
-// priority decides which entries are reported first and evicted last.
-func (s *spooled) priority() int {
-	switch {
-	case s.Reported != 0:
-		return priorityReported
-	case s.Report.Summary.Ending == "":
-		return priorityOpen
-	case s.Report.Summary.Emergency:
-		return priorityEmergency
-	}
-	return priorityEnded
-}
-
 // Put stores the current state of a session. A full spool evicts its oldest entry of
 // the lowest priority.
 func (s *Spool) Put(report rpc.SessionReport) {
@@ -279,164 +229,6 @@ func (s *Spool) notify() {
 	case s.wake <- struct{}{}:
 	default:
 	}
-}
-
-// Run reports to the voters until ctx is done.
-func (s *Spool) Run(ctx context.Context) {
-	for sleep.For(ctx, reportDelay) {
-		if !s.flushAll(ctx) {
-			sleep.For(ctx, reportRetry)
-			continue
-		}
-		select {
-		case <-ctx.Done():
-		case <-s.wake:
-		}
-	}
-}
-
-// flushAll flushes the entries, highest priority first, and reports whether all succeeded.
-//
-// It gives up on a priority after maxFailures. Entries of equal priority stay in random map order,
-// so that a few that the voters always reject cannot block the rest in every round.
-func (s *Spool) flushAll(ctx context.Context) bool {
-	entries := s.snapshot()
-	slices.SortStableFunc(entries, func(a, b spooled) int { return b.priority() - a.priority() })
-
-	failures := map[int]int{} // by priority
-	for _, e := range entries {
-		if failures[e.priority()] >= maxFailures {
-			continue
-		}
-		if !s.Flush(ctx, e.Report.Summary.CommandId) {
-			failures[e.priority()]++
-		}
-	}
-	return len(failures) == 0
-}
-
-// Flush makes one attempt to send a session's undelivered data to the voters, and reports
-// whether it succeeded. Run retries after a failure.
-func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
-	s.mu.Lock()
-	e, ok := s.entries[id]
-	s.mu.Unlock()
-	if !ok {
-		return true
-	}
-
-	err := s.deliver(ctx, &e)
-	if err != nil {
-		s.log.Debug("cannot report a session yet", "session", id, "err", err)
-	}
-	s.recordDelivery(id, &e, err)
-	return err == nil
-}
-
-// recordDelivery updates or removes a session's entry after an attempt to deliver it. attempt is the
-// copy of the entry in which deliver noted its progress, and err is the result of deliver.
-func (s *Spool) recordDelivery(id fleet.CommandID, attempt *spooled, err error) {
-	s.disk.Lock()
-	defer s.disk.Unlock()
-
-	// No lock was held during the delivery, so the entry may have been updated or removed.
-	current, ok := s.entries[id]
-	if !ok {
-		return
-	}
-
-	summary := &attempt.Report.Summary
-	began := time.Unix(0, summary.Began.Nanos())
-	done := err == nil && attempt.sent == stageEnded
-	switch {
-	case current.Reported != 0:
-		// This emergency session was delivered earlier, and is kept only for its warning.
-		if !current.needsWarning(s.now()) {
-			s.removeLocked(id)
-		}
-	case done && summary.Emergency:
-		// The entry stays for Warnings.
-		s.removeRecording(id)
-		current.Reported = s.now().Unix()
-		s.saveLocked(current)
-	case done:
-		s.removeLocked(id)
-	case !summary.Emergency && s.now().Sub(began) > retention[shortTerm]:
-		s.log.Warn("session summary expired before a voter accepted it", "session", id, "err", err)
-		s.removeLocked(id)
-	default:
-		// Keep the progress for the next attempt, and retry a write that failed.
-		current.sent = attempt.sent
-		current.offset = attempt.offset
-		s.setLocked(current)
-		if current.unsaved {
-			s.saveLocked(current)
-		}
-	}
-}
-
-// deliver sends the summary and the recording, and notes its progress in e. The summary of
-// an ended session goes last, because it starts the upload of the recording to S3. It is
-// sent even if the recording is refused.
-func (s *Spool) deliver(ctx context.Context, e *spooled) error {
-	if e.Reported != 0 {
-		return nil
-	}
-
-	if stage(&e.Report.Summary) == stageEnded {
-		recordingErr := s.deliverRecording(ctx, e)
-		summaryErr := s.deliverSummary(ctx, e)
-		return cmp.Or(recordingErr, summaryErr)
-	}
-	if err := s.deliverSummary(ctx, e); err != nil {
-		return err
-	}
-	return s.deliverRecording(ctx, e)
-}
-
-// deliverSummary sends the summary, unless the voters already have it at its present stage.
-func (s *Spool) deliverSummary(ctx context.Context, e *spooled) error {
-	report := e.Report
-	if e.sent >= stage(&report.Summary) {
-		return nil
-	}
-	if err := s.send(ctx, &report); err != nil {
-		return err
-	}
-	e.sent = stage(&report.Summary)
-	return nil
-}
-
-// deliverRecording sends the chunks after e.offset, each in a copy of the session's report, and
-// advances e.offset. Only emergency sessions have a recording here, so a missing file is normal.
-func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
-	f, err := os.Open(s.path(e.Report.Summary.CommandId))
-	if err != nil {
-		return ignoreMissing(err)
-	}
-	defer f.Close() //nolint:errcheck // read only
-
-	rest := io.NewSectionReader(f, e.offset, maxSpoolBytes)
-	for {
-		piece := e.Report
-		piece.Summary.Events = "" // voters do not index the summary that accompanies a chunk
-		piece.N, piece.Sealed, err = sessioncast.ReadFrame(rest)
-		if errors.As(err, new(*os.PathError)) {
-			return err // a disk error
-		}
-		if err != nil {
-			return nil //nolint:nilerr // EOF, possibly after a partial chunk
-		}
-
-		if err := s.send(ctx, &piece); err != nil {
-			return err
-		}
-		e.offset += sessioncast.FrameHead + int64(len(piece.Sealed))
-	}
-}
-
-func (s *spooled) needsWarning(now time.Time) bool {
-	return s.Report.Summary.Emergency && (s.Reported == 0 || now.Sub(time.Unix(s.Reported, 0)) < warnFor)
 }
 
 // Warnings reports recent and undelivered emergency sessions.

@@ -14,113 +14,15 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"unicode"
 
 	"fleet/node/document"
 	"fleet/node/feature/resource/converge"
 	"fleet/node/spec/actions"
 	"fleet/node/system/process"
 )
-
-// userSpec is the wanted state of a local account. Empty fields are left as they are.
-type userSpec struct {
-	db Database
-
-	name, uid, group, shell, home, comment, hash string
-	groups, removeGroups, keys                   []string
-	absent, system, exclusive, lock, unlock      bool
-}
-
-// userName matches a name of up to 32 characters. It cannot start with "." or "-", and only its
-// last character can be "$".
-var userName = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
-})
-
-// readUserSpec reads and validates a step's inputs.
-func (db Database) readUserSpec(ctx context.Context, s *converge.Step) (*userSpec, error) {
-	in := s.InputReader()
-	in.Note(s.CheckInputs())
-	u := &userSpec{
-		db:        db,
-		name:      in.Line("name"),
-		uid:       in.Line("uid"),
-		group:     in.Line("group"),
-		comment:   in.Line("comment"),
-		shell:     in.Path("shell"),
-		home:      in.Path("home"),
-		absent:    in.Choice("state", "present") == "absent",
-		system:    in.Flag("system", false),
-		exclusive: in.Flag("exclusiveKeys", false),
-
-		// Both are false if the input is not set.
-		lock:   in.Flag("locked", false),
-		unlock: !in.Flag("locked", true),
-
-		groups:       groupNames(in, "groups"),
-		removeGroups: groupNames(in, "removeGroups"),
-	}
-	keyTexts := in.Texts("authorizedKeys")
-	hashInput := strings.Join(in.Texts("passwordHash"), " ")
-	if err := in.Err(); err != nil {
-		return nil, err
-	}
-
-	keys, err := document.AuthorizedKeys(keyTexts)
-	if err != nil {
-		return nil, err
-	}
-	u.keys = keys
-
-	if !u.absent {
-		hash, _, err := s.OpenSecrets(ctx, hashInput)
-		if err != nil {
-			return nil, err
-		}
-		u.hash = strings.TrimSpace(hash)
-	}
-
-	if err := u.validate(); err != nil {
-		return nil, err
-	}
-
-	// IDs are compared as text, so "007" must become "7".
-	if uid, ok := parseID(u.uid); ok {
-		u.uid = strconv.Itoa(uid)
-	}
-	return u, nil
-}
-
-func (u *userSpec) validate() error {
-	_, numericName := parseID(u.name)
-	_, numericUID := parseID(u.uid)
-	switch {
-	case !userName().MatchString(u.name) || numericName:
-		return fmt.Errorf("input name: invalid user name %.64q", u.name)
-	case u.uid != "" && !numericUID:
-		return fmt.Errorf("input uid: invalid value %.40q: expected a number", u.uid)
-	case strings.Contains(u.comment+u.home+u.shell, ":"): // the field separator of /etc/passwd
-		return errors.New("the inputs comment, home and shell cannot contain a colon")
-	}
-	return document.CheckPasswordHash(u.hash)
-}
-
-func groupNames(in *converge.InputReader, input string) (names []string) {
-	for name := range strings.SplitSeq(strings.Join(in.Texts(input), ","), ",") {
-		name = strings.TrimSpace(name)
-		if strings.ContainsFunc(name, unicode.IsControl) {
-			in.Note(fmt.Errorf("input %s: a name contains a control character", input))
-		} else if name != "" && !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	return names
-}
 
 // EnsureUser makes one pass of fleet:user.
 func (db Database) EnsureUser(ctx context.Context, s *converge.Step) error {
@@ -288,65 +190,6 @@ func (u *userSpec) differences(ctx context.Context, s *converge.Step, account []
 	return what, args, nil
 }
 
-// groupsToJoin returns the wanted groups that the user is not a member of. In check mode, a group
-// need not exist, because an earlier step may be about to create it.
-func (u *userSpec) groupsToJoin(s *converge.Step) (missing []string, _ error) {
-	for _, name := range u.groups {
-		group, err := u.db.localGroup(name)
-		if err != nil {
-			return nil, err
-		}
-		if group == nil && !s.Check {
-			return nil, fmt.Errorf("local group %.64q does not exist", name)
-		}
-		if group == nil || !u.isMemberOf(group) {
-			missing = append(missing, name)
-		}
-	}
-	return missing, nil
-}
-
-func (u *userSpec) isMemberOf(group []string) bool {
-	return slices.Contains(strings.Split(group[fieldMembers], ","), u.name)
-}
-
-// leaveGroups applies removeGroups to an account, which may be nil.
-func (u *userSpec) leaveGroups(ctx context.Context, s *converge.Step, account []string) error {
-	primary := u.group
-	if account != nil {
-		primary = cmp.Or(primary, account[fieldGID])
-	}
-
-	for _, name := range u.removeGroups {
-		group, err := u.db.localGroup(name)
-		if err != nil {
-			return err
-		}
-		if group == nil {
-			fmt.Fprintf(s.Stderr, "%s: input removeGroups: there is no local group %.64q\n", s.Subject, name)
-			continue
-		}
-
-		isGroup := func(nameOrID string) bool { return nameOrID == group[fieldName] || nameOrID == group[fieldID] }
-		switch {
-		case isGroup(primary):
-			return fmt.Errorf("input removeGroups: %s is the primary group of %s; set the input group to another one", name, u.name)
-		case slices.ContainsFunc(u.groups, isGroup):
-			return fmt.Errorf("the group %s is in both groups and removeGroups", name)
-		case !u.isMemberOf(group):
-			continue
-		}
-
-		err = s.Change("remove from group "+name, func() error {
-			return s.Run(ctx, process.Spec{Args: []string{"gpasswd", "-d", u.name, "--", group[fieldName]}})
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // creationOptions adds the options that only useradd takes to args. Except in check mode, it also
 // writes the note earlierGroup.
 func (u *userSpec) creationOptions(s *converge.Step, args []string) ([]string, error) {
@@ -409,115 +252,6 @@ func (u *userSpec) restoreEarlierGroup(ctx context.Context, s *converge.Step) er
 
 	_, err = s.Read(ctx, "groupadd", "-o", "-g", earlierGID, "--", u.name)
 	return err
-}
-
-// lockedSince is the expiry day of a locked account, in days since 1970-01-01.
-const lockedSince = "1"
-
-// loginState is an account's password and lock, from /etc/shadow.
-//
-// A lock has two parts. A "!" mark before the hash disables the password. That alone still allows
-// SSH keys, so the account also gets an expiry day in the past, lockedSince.
-type loginState struct {
-	hash   string // without the mark
-	marked bool
-	expiry string
-}
-
-func parseLoginState(shadow []string) loginState {
-	return loginState{
-		hash:   strings.TrimLeft(shadow[fieldPassword], "!"),
-		marked: strings.HasPrefix(shadow[fieldPassword], "!"),
-		expiry: shadow[fieldExpires],
-	}
-}
-
-// ensurePassword sets the password hash and the lock.
-func (u *userSpec) ensurePassword(ctx context.Context, s *converge.Step) error {
-	if u.hash == "" && !u.lock && !u.unlock {
-		return nil
-	}
-
-	shadow, err := u.db.localRecord("shadow", fieldName, u.name)
-	if shadow == nil {
-		return cmp.Or(err, fmt.Errorf("%s has no entry in /etc/shadow", s.Subject))
-	}
-
-	login := parseLoginState(shadow)
-	if u.hash != "" && u.hash != login.hash {
-		mark := u.newHashNeedsMark(login)
-		if err := u.setPassword(ctx, s, mark); err != nil {
-			return err
-		}
-		login.marked = mark
-	}
-
-	switch {
-	case u.unlock:
-		return u.unlockAccount(ctx, s, login)
-	case u.lock:
-		return u.lockAccount(ctx, s, login)
-	}
-	return nil
-}
-
-// newHashNeedsMark reports whether a new password must be stored with the "!" mark. chpasswd
-// replaces the mark along with the hash, so it would otherwise unlock a locked account.
-func (u *userSpec) newHashNeedsMark(old loginState) bool {
-	if u.lock {
-		return true
-	}
-	if u.unlock || !old.marked {
-		return false
-	}
-
-	// A new account also has the mark, but only because it has no password yet. That is not a lock.
-	hadPassword := old.hash != "" && old.hash != "*"
-	return hadPassword || old.expiry == lockedSince
-}
-
-// unlockAccount removes the parts of a lock that the account has, if any.
-func (u *userSpec) unlockAccount(ctx context.Context, s *converge.Step, login loginState) error {
-	var args []string
-	if login.marked && login.hash != "" { // without a hash, the password would become empty
-		args = append(args, "-U")
-	}
-	if login.expiry == lockedSince {
-		args = append(args, "-e", accountNote(s, earlierExpiry, u.name))
-	}
-	if len(args) == 0 {
-		return nil
-	}
-	return u.change(ctx, s, "unlock", "usermod", args...)
-}
-
-// lockAccount sets both parts of a lock, after saving the current expiry day for unlockAccount.
-func (u *userSpec) lockAccount(ctx context.Context, s *converge.Step, login loginState) error {
-	if login.marked && login.expiry == lockedSince {
-		return nil // already locked
-	}
-
-	if login.expiry != lockedSince && !s.Check {
-		if err := noteAccount(s, earlierExpiry, u.name, login.expiry); err != nil {
-			return fmt.Errorf("%s: record the expiry date: %w", s.Subject, err)
-		}
-	}
-	return u.change(ctx, s, "lock", "usermod", "-L", "-e", "1970-01-02") // lockedSince as a date
-}
-
-// setPassword stores u.hash. It is passed on stdin, because every user can read a command line.
-func (u *userSpec) setPassword(ctx context.Context, s *converge.Step, locked bool) error {
-	line := u.name + ":" + u.hash + "\n"
-	if locked {
-		line = u.name + ":!" + u.hash + "\n"
-	}
-	return s.Change("set the password", func() error {
-		_, err := s.Feed(ctx, line, "chpasswd", "-e")
-		if e, ok := errors.AsType[*converge.ExitError](err); ok {
-			e.Stderr = strings.ReplaceAll(e.Stderr, u.hash, "***")
-		}
-		return err
-	})
 }
 
 // mayInstallLater reports whether a later step of the document could install the shell.

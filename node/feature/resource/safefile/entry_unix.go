@@ -8,22 +8,14 @@ package safefile
 // directory that was opened.
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
-	"strings"
 
 	"golang.org/x/sys/unix"
-
-	"fleet/node/lib/private"
-	"fleet/node/system/selinux"
 )
-
-const maxLinks = 40 // in one path, as in the kernel
 
 // noEntry is the result of Entry.Kind for a name that does not exist.
 const noEntry = 0
@@ -49,102 +41,6 @@ func openAt(dir int, name string, flags int) (*os.File, error) {
 		return nil, err
 	}
 	return os.NewFile(uintptr(n), name), nil
-}
-
-// Open opens a clean absolute path. It returns fs.ErrNotExist if a parent directory is
-// missing, unless parents says to create it.
-func Open(path string, parents bool) (*Entry, error) {
-	root, err := openAt(unix.AT_FDCWD, "/", unix.O_DIRECTORY)
-	if err != nil {
-		return nil, err
-	}
-
-	e, err := walk(root, path, parents)
-	if err != nil {
-		e.Close()
-		return nil, fmt.Errorf("%s: %w", e.Path, err)
-	}
-	return e, nil
-}
-
-// walk resolves a path one name at a time. Even if it fails, it returns the entry at which it
-// stopped, which the caller must close instead of root.
-func walk(root *os.File, path string, parents bool) (e *Entry, err error) {
-	e = &Entry{Path: "/", File: root}
-	rest := strings.Split(path, "/")
-	links := 0
-	for len(rest) > 0 {
-		name := rest[0]
-		rest = rest[1:]
-		if name == "" {
-			continue
-		}
-
-		parent := e.Path
-		e, err = e.descend(name)
-		if err != nil {
-			return e, err
-		}
-		if len(rest) == 0 { // the last name is not followed, and may be missing
-			break
-		}
-		if parents && e.Kind() == noEntry {
-			if err := e.Mkdir(Permissions{UID: -1, GID: -1, Mode: e.DirectoryMode()}); err != nil {
-				return e, err
-			}
-		}
-
-		switch {
-		case e.Kind() == unix.S_IFDIR:
-			continue
-		case e.Kind() == noEntry:
-			return e, fs.ErrNotExist
-		case e.Kind() != unix.S_IFLNK:
-			return e, unix.ENOTDIR
-		case !Trusted(e.Stat.Uid) || e.replaceable():
-			return e, errors.New("refusing to follow a symbolic link that another user controls")
-		case links == maxLinks:
-			return e, unix.ELOOP
-		}
-
-		// Resolve the link name by name, so that its target gets the same checks.
-		links++
-		rest = append(strings.Split(e.Target, "/"), rest...)
-		if err := e.moveToLinkBase(parent); err != nil {
-			return e, err
-		}
-	}
-	return e, nil
-}
-
-// moveToLinkBase points the entry of a link at the directory where its target starts: the root for
-// an absolute target, and otherwise parent, which contains the link.
-func (e *Entry) moveToLinkBase(parent string) (err error) {
-	e.Path = parent
-	start := "."
-	if filepath.IsAbs(e.Target) {
-		e.Path, start = "/", "/"
-	}
-	e.File, err = openAt(fd(e.dir), start, unix.O_DIRECTORY)
-	return err
-}
-
-// descend returns the entry for a name in the directory e, even if it fails. The caller must close
-// that entry instead of e.
-func (e *Entry) descend(name string) (*Entry, error) {
-	// e.File becomes the child's directory, so only e.dir is left to close. The root has none.
-	hasParent := e.dir != nil
-	_ = e.dir.Close() // read-only, or nil
-	child := &Entry{
-		Path:    filepath.Join(e.Path, name),
-		name:    name,
-		dir:     e.File,
-		Movable: e.Movable || (hasParent && e.replaceable()),
-	}
-	err := child.Load()
-	othersCanEnter := child.DirStat.Mode&unix.S_IXOTH != 0
-	child.Hidden = e.Hidden || !othersCanEnter
-	return child, err
 }
 
 // Load reads what the name refers to. Devices and pipes are not opened.
@@ -250,112 +146,4 @@ func (e *Entry) DirectoryMode() int { return 0o755 | int(e.DirStat.Mode&unix.S_I
 func (e *Entry) InheritsACL() bool {
 	_, err := unix.Fgetxattr(fd(e.dir), "system.posix_acl_default", nil)
 	return err == nil
-}
-
-// Mkdir creates the entry as a directory, and opens it.
-func (e *Entry) Mkdir(p Permissions) error {
-	if err := unix.Mkdirat(fd(e.dir), e.name, 0o700); err != nil {
-		return err
-	}
-	if err := e.Load(); err != nil {
-		return err
-	}
-	if e.Kind() != unix.S_IFDIR {
-		return unix.ENOTDIR
-	}
-
-	applyErr := p.Apply(e.File)
-	labelErr := selinux.LabelNew(e.Path)
-	return cmp.Or(applyErr, labelErr)
-}
-
-// Remove removes the entry. A directory must be empty.
-func (e *Entry) Remove() error {
-	flags := 0
-	if e.Kind() == unix.S_IFDIR {
-		flags = unix.AT_REMOVEDIR
-	}
-	if err := unix.Unlinkat(fd(e.dir), e.name, flags); err != nil {
-		return err
-	}
-	return e.dir.Sync()
-}
-
-// withTemporary calls use with a free name in the directory, and a function that renames it to the
-// entry's name.
-func (e *Entry) withTemporary(use func(temporary string, commit func() error) error) error {
-	temporary := temporaryName(e.name)
-	_ = unix.Unlinkat(fd(e.dir), temporary, 0) // remove a leftover; if this fails, creating the file reports an error
-	defer unix.Unlinkat(fd(e.dir), temporary, 0)
-
-	return use(temporary, func() error {
-		if err := unix.Renameat(fd(e.dir), temporary, fd(e.dir), e.name); err != nil {
-			return fmt.Errorf("replace the file: %w", err)
-		}
-		syncErr := e.dir.Sync()
-
-		// e still describes the old entry. A regular file has passed its SELinux label on with its
-		// extended attributes. Anything else needs the default label for the path.
-		if e.Kind() == unix.S_IFREG {
-			return syncErr
-		}
-		labelErr := selinux.LabelNew(e.Path)
-		return cmp.Or(syncErr, labelErr)
-	})
-}
-
-// Symlink replaces the entry with a symbolic link, atomically.
-func (e *Entry) Symlink(target string, p Permissions) error {
-	return e.withTemporary(func(temporary string, commit func() error) error {
-		if err := unix.Symlinkat(target, fd(e.dir), temporary); err != nil {
-			return err
-		}
-		if err := p.applyToLink(e.dir, temporary); err != nil {
-			return err
-		}
-		return commit()
-	})
-}
-
-// Write replaces the file atomically, and keeps its extended attributes. If install is not nil, it
-// gets the path of the finished copy, and decides whether to commit it.
-func (e *Entry) Write(content []byte, p Permissions, install func(path string, commit func() error) error) error {
-	if e.Kind() == unix.S_IFREG {
-		return e.WriteLike(e.File, content, p, install)
-	}
-	return e.WriteLike(nil, content, p, install)
-}
-
-// WriteLike is Write, but takes the extended attributes from model, which may be nil.
-func (e *Entry) WriteLike(model *os.File, content []byte, p Permissions, install func(path string, commit func() error) error) error {
-	return e.withTemporary(func(temporary string, commit func() error) error {
-		f, err := openAt(fd(e.dir), temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
-		if err != nil {
-			return fmt.Errorf("create a temporary file: %w", err)
-		}
-
-		fillErr := fill(f, model, content, p)
-		if err := errors.Join(fillErr, f.Sync(), f.Close()); err != nil {
-			return err
-		}
-
-		if install == nil {
-			return commit()
-		}
-		return install(filepath.Join(filepath.Dir(e.Path), temporary), commit)
-	})
-}
-
-// fill gives a new file the extended attributes of model, if there is one, and then its content
-// and permissions.
-func fill(f, model *os.File, content []byte, p Permissions) error {
-	if model != nil {
-		if err := private.CopyAttributes(model, f); err != nil {
-			return err
-		}
-	}
-	if _, err := f.Write(content); err != nil {
-		return err
-	}
-	return p.Apply(f)
 }
