@@ -15,9 +15,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -292,83 +290,4 @@ func (s *Step) undo(p installation, why error) error {
 		return r, true, nil
 	})
 	return errors.Join(why, rollBackErr, discardErr, recordErr)
-}
-
-// ErrRolledBack is returned by Begin when the agent must exit so that the previous binary can start.
-var ErrRolledBack = errors.New("the upgrade was rolled back")
-
-// Begin must be called first at agent startup. It counts the start, and reports whether this
-// binary needs confirmation. Errors other than ErrRolledBack concern the upgrade's files,
-// which may be on a full disk.
-func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err error) {
-	// update saves nothing if its callback fails. A successful rollback must be saved, so its
-	// ErrRolledBack is kept here instead.
-	var exitReason error
-	err = update(dir, func(r *Record) (_ *Record, write bool, _ error) {
-		action, why := DecideStartup(r, self)
-		switch action {
-		case AwaitConfirm:
-			needsConfirm = true
-			r.Tries++
-			return r, true, nil
-		case RollBack:
-			if err := (installation{r.Program}).rollBack(); err != nil {
-				needsConfirm = true // the rollback failed, so continue with this binary
-				return r, false, err
-			}
-			r.end(RolledBack, now, why)
-			exitReason = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrRolledBack, r.To.Version, why, r.From.Version)
-			return r, true, nil
-		case RecordRollback: // this is not the new binary, so there is nothing to restore
-			r.end(RolledBack, now, why)
-			return r, true, nil
-		}
-		return r, false, nil
-	})
-	return needsConfirm, errors.Join(err, exitReason)
-}
-
-// Exists reports whether there is an upgrade record. It avoids creating the lock file on a
-// host that was never upgraded.
-func Exists(dir string) bool {
-	_, err := os.Lstat(filepath.Join(dir, RecordFile))
-	return err == nil
-}
-
-// shadowPaths come before the service's binary in a shell's PATH.
-var shadowPaths = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
-
-// RelinkCopies puts the confirmed binary on PATH. It replaces copies of the previous
-// binary in shadowPaths with symlinks to it, and leaves other files alone.
-func RelinkCopies(dir string) error {
-	if runtime.GOOS != "linux" {
-		return nil // on other systems, ordinary users may control those directories
-	}
-
-	r, err := Load(dir)
-	if err != nil {
-		return err
-	}
-	if r == nil || r.Stage != Done {
-		return nil
-	}
-
-	for _, path := range shadowPaths {
-		if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
-			continue
-		}
-		d, err := DigestOf(path)
-		if err != nil || d.String() != r.From.Digest || path == r.Program {
-			continue
-		}
-
-		tmp := path + newSuffix
-		if err := os.Symlink(r.Program, tmp); err != nil {
-			return fmt.Errorf("create a symlink to the new binary: %w", err)
-		}
-		if err := os.Rename(tmp, path); err != nil {
-			return errors.Join(fmt.Errorf("create a symlink to the new binary: %w", err), os.Remove(tmp))
-		}
-	}
-	return nil
 }

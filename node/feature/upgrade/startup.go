@@ -1,0 +1,55 @@
+package upgrade
+
+// This file continues an upgrade after the restart. Before the old agent exits, it saves a record of
+// the upgrade. The next agent reads that record to decide whether it must still prove to be healthy,
+// which confirms the upgrade, or restore the previous binary.
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet/node/fleet"
+)
+
+// ErrRolledBack is returned by Begin when the agent must exit so that the previous binary can start.
+var ErrRolledBack = errors.New("the upgrade was rolled back")
+
+// Begin must be called first at agent startup. It counts the start, and reports whether this
+// binary needs confirmation. Errors other than ErrRolledBack concern the upgrade's files,
+// which may be on a full disk.
+func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err error) {
+	// update saves nothing if its callback fails. A successful rollback must be saved, so its
+	// ErrRolledBack is kept here instead.
+	var exitReason error
+	err = update(dir, func(r *Record) (_ *Record, write bool, _ error) {
+		action, why := DecideStartup(r, self)
+		switch action {
+		case AwaitConfirm:
+			needsConfirm = true
+			r.Tries++
+			return r, true, nil
+		case RollBack:
+			if err := (installation{r.Program}).rollBack(); err != nil {
+				needsConfirm = true // the rollback failed, so continue with this binary
+				return r, false, err
+			}
+			r.end(RolledBack, now, why)
+			exitReason = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrRolledBack, r.To.Version, why, r.From.Version)
+			return r, true, nil
+		case RecordRollback: // this is not the new binary, so there is nothing to restore
+			r.end(RolledBack, now, why)
+			return r, true, nil
+		}
+		return r, false, nil
+	})
+	return needsConfirm, errors.Join(err, exitReason)
+}
+
+// Exists reports whether there is an upgrade record. It avoids creating the lock file on a
+// host that was never upgraded.
+func Exists(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, RecordFile))
+	return err == nil
+}
