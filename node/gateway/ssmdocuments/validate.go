@@ -1,0 +1,82 @@
+package ssmdocuments
+
+// This file validates the name and content of a document before it is stored. The rules depend on k,
+// the kind of document. SSM's change calendars have the kind objects.Freeze.
+
+import (
+	"cmp"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/objects"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/runbooks"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/distributor"
+)
+
+// checkOwnDocument rejects a name that is reserved for built-in documents.
+func checkOwnDocument(name string) error {
+	if definition.BuiltIn(name) {
+		return awsjson.Invalidf(
+			"%s: names that begin with AWS-, Amazon- or Fleet- are reserved for built-in documents, which cannot be changed",
+			name)
+	}
+	return nil
+}
+
+// checkDocument validates a new version, logs its warnings and returns what to store about it.
+func checkDocument(c *call.Call, k *objects.Kind, name, content, format, versionName string) (info documentVersionInfo, _ error) {
+	if k == objects.Freeze { // calendarContent validates the text while converting it
+		return documentVersionInfo{Name: versionName}, checkCalendarFormat(name, format)
+	}
+
+	format = cmp.Or(format, documentJSON)
+	if format != documentJSON && format != documentYAML {
+		return info, unsupportedDocumentFormat(format)
+	}
+
+	if err := checkOwnDocument(name); err != nil {
+		return info, err
+	}
+	notes, err := checkContent(k, name, []byte(content))
+	if err != nil {
+		return info, err
+	}
+
+	isJSON := document.IsJSON([]byte(content))
+	if format == documentJSON && !isJSON {
+		return info, awsjson.Errorf(badDocumentContent, "the content is not JSON: set DocumentFormat to YAML")
+	}
+	c.Warn(notes...)
+	return documentVersionInfo{Name: versionName, YAML: isJSON && format == documentYAML}, nil
+}
+
+// checkContent validates content by the rules of its kind, and returns its warnings.
+func checkContent(k *objects.Kind, name string, content []byte) ([]string, error) {
+	switch k {
+	case objects.Runbook:
+		_, notes, err := runbooks.Check(name, content)
+		err = awserr.Recode(err, fleet.Invalid, badDocumentContent)
+		return notes, awserr.Recode(err, fleet.TooLarge, "MaxDocumentSizeExceeded")
+	case objects.Package:
+		_, err := distributor.ParseManifest(content)
+		return nil, err
+	case objects.SessionDocument:
+		d, err := document.ParseSession(content)
+		if err != nil {
+			return nil, err
+		}
+		return operator.Map(d.Warnings, func(warning string) string { return name + ":" + warning }), nil
+	}
+
+	if _, err := document.Parse(content); err != nil {
+		return nil, err
+	}
+	_, notes, err := definitions.CheckDocument(name, content)
+	return notes, err
+}
