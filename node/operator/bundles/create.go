@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -23,8 +22,6 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
 	"fleet/node/operator/cves"
-	"fleet/node/operator/folders"
-	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/advisory"
 	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
@@ -46,50 +43,6 @@ type CreateOptions struct {
 	Key      identity.PrivateKey
 	Now      time.Time
 	Progress func(text string)
-}
-
-// Summary is the content of a bundle.
-type Summary struct {
-	Created  time.Time `json:"Created"`
-	Signer   string    `json:"Signer"`
-	Packages int       `json:"Packages"` // in the snapshot
-	Carried  int       `json:"Carried"`  // the packages that are in the folder
-	Size     int64     `json:"Size"`     // bytes in the folder
-	Needs    []string  `json:"Needs"`    // where the room has the other files
-	Extras   []string  `json:"Extras"`   // definitions and binaries
-
-	Advisories []string `json:"Advisories"` // releases
-}
-
-// isCarried reports whether the file is in the bundle's folder, rather than already in the room.
-func (i *Item) isCarried() bool { return i.In == "" }
-
-// HasSnapshot reports whether a bundle has package indexes.
-func (f *Folder) HasSnapshot() bool {
-	return slices.ContainsFunc(f.Files, func(i Item) bool { return !i.isExtra() })
-}
-
-// Summary describes a bundle.
-func (f *Folder) Summary() Summary {
-	s := Summary{Created: f.Created, Signer: f.Signer.Text(), Needs: []string{}, Extras: []string{}, Advisories: []string{}}
-	_, s.Size = f.includedFiles()
-	for _, item := range f.Files {
-		if strings.HasPrefix(item.Name, exportspec.PackagePrefix) {
-			s.Packages++
-			if item.isCarried() {
-				s.Carried++
-			}
-		}
-		if !item.isCarried() && !slices.Contains(s.Needs, item.In) {
-			s.Needs = append(s.Needs, item.In)
-		}
-		if name, ok := strings.CutPrefix(item.Name, advisoryPrefix); ok {
-			s.Advisories = append(s.Advisories, strings.TrimSuffix(name, advisory.FileSuffix))
-		} else if item.isExtra() {
-			s.Extras = append(s.Extras, item.Name)
-		}
-	}
-	return s
 }
 
 // Create writes a bundle to dir. It keeps the intact files of an earlier attempt or bundle
@@ -169,21 +122,6 @@ func makeBundleDirs(dir string) error {
 	return nil
 }
 
-// addExtra lists a file that is not part of the snapshot, and copies it unless the folder has it.
-func (f *Folder) addExtra(name, source string) error {
-	file, err := digestfile.Identify(source)
-	if err != nil {
-		return err
-	}
-	if !f.has(file) {
-		if err := f.save(file, source); err != nil {
-			return err
-		}
-	}
-	f.Files = append(f.Files, Item{Entry: fileset.Entry{Name: name, File: file}})
-	return nil
-}
-
 // readRequest reads the room's request, if there is one, and applies o.After and o.Full to it.
 func (o *CreateOptions) readRequest(dir string) (*exportspec.Request, error) {
 	if o.Request == "" {
@@ -237,64 +175,6 @@ func (f *Folder) heldAfterImport() exportspec.Held {
 		}
 	}
 	return held
-}
-
-// extras returns the paths of the definitions and binaries, by their names in the bundle.
-func (o *CreateOptions) extras() (map[string]string, error) {
-	paths := map[string]string{}
-	for _, binary := range o.Binaries {
-		name := binaryPrefix + filepath.Base(binary)
-		if _, err := upgradeorder.Inspect(binary); err != nil { // only to validate it
-			return nil, err
-		}
-		if paths[name] != "" {
-			return nil, fleet.Errorf(fleet.Invalid, "two binaries are named %s", filepath.Base(binary))
-		}
-		paths[name] = binary
-	}
-
-	if o.Folder == "" {
-		return paths, nil
-	}
-	if _, err := folders.Read(o.Folder); err != nil { // only to validate it
-		return nil, err
-	}
-	return paths, listFolder(o.Folder, folderPrefix, paths)
-}
-
-// listFolder adds the files below dir, except hidden ones. It follows links, as "fleet apply" does.
-func listFolder(dir, prefix string, paths map[string]string) error {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-
-	// This check only bounds the walk. Signing the bundle enforces the exact limit on files.
-	const maxDepth = 32
-	if strings.Count(prefix, "/") > maxDepth || len(paths) > fileset.MaxFiles {
-		return fleet.Errorf(fleet.TooLarge, "%s has too many files or levels; check for a loop of links", dir)
-	}
-
-	for _, entry := range entries {
-		if strings.HasPrefix(entry.Name(), ".") {
-			continue
-		}
-		source := filepath.Join(dir, entry.Name())
-		info, err := os.Stat(source)
-		if err != nil {
-			return err
-		}
-
-		switch {
-		case info.IsDir():
-			if err := listFolder(source, prefix+entry.Name()+"/", paths); err != nil {
-				return err
-			}
-		case info.Mode().IsRegular():
-			paths[path.Join(prefix, entry.Name())] = source
-		}
-	}
-	return nil
 }
 
 // has reports whether the folder has an intact copy of a file.

@@ -12,21 +12,13 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/sleep"
-	"fleet/node/operator"
 	"fleet/node/transport"
-	"fleet/node/trust/ops"
 )
-
-// loginPollInterval is the time between checks of whether the fleet accepts the key.
-const loginPollInterval = 2 * time.Second
 
 // pendingPrefix, followed by the fleet ID, names the file that holds a key which has not been
 // added to the fleet yet. A repeated login reuses that key, so that the command already sent
@@ -56,146 +48,6 @@ type Login struct {
 	// Find; Guest; Wait, once the lease is issued; and Finish.
 	SSO     *Account
 	trusted string // path of the credential whose pinned trust is used to verify the fleet
-}
-
-// Target is a verified fleet and the addresses of its voters.
-type Target struct {
-	Fleet     fleet.ID
-	Name      string
-	Addresses []string
-
-	TrustFloor identity.TrustFloor // of an earlier credential for the fleet, if any
-}
-
-// targetOf returns the fleet of a credential.
-func targetOf(cred identity.Credential) *Target {
-	return &Target{Fleet: cred.Fleet, Name: cred.Name, Addresses: cred.Addresses, TrustFloor: cred.TrustFloor}
-}
-
-// LoginResult describes a finished or pending login.
-type LoginResult struct {
-	FleetId   fleet.ID           `json:"FleetId"`
-	FleetName string             `json:"FleetName"`
-	Operator  fleet.OperatorName `json:"Operator"`
-	PublicKey string             `json:"PublicKey"`
-	Known     bool               `json:"Known"`             // the fleet accepts the key
-	Command   string             `json:"Command,omitempty"` // the command that adds the key
-	Context   string             `json:"Context,omitempty"`
-	File      string             `json:"File,omitempty"`
-	May       []string           `json:"May,omitempty"`
-	Roles     []string           `json:"Roles,omitempty"`
-	Parent    fleet.OperatorName `json:"Parent,omitempty"` // set for a lease
-	Until     fleet.Instant      `json:"Until,omitempty"`  // set for a lease
-	Login     *fleet.Login       `json:"Login,omitempty"`  // after single sign-on
-}
-
-// Find identifies the fleet that host, or else the local agent, belongs to, and checks that
-// the context name is unused. pinned is the expected fleet ID, if known. If neither that ID
-// nor the agent identifies the fleet, Find calls confirm to have the root key accepted.
-func (l Login) Find(ctx context.Context, local *client.Local, host string, pinned fleet.ID,
-	confirm func(address string, seen transport.Seen) error) (*Target, error) {
-	t, idSource, err := l.locate(ctx, local, host, pinned)
-	if err != nil {
-		return nil, err
-	}
-
-	seen, address, err := l.probeFleetIdentity(ctx, t.Addresses)
-	if err != nil {
-		return nil, err
-	}
-	id := fleet.IDOf(seen.Root)
-	if !pinAllows(t.Fleet, id) {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "%s belongs to the fleet with root key %s, but expected %s (from %s)",
-			address, seen.Root.Fingerprint(), fingerprintOf(t.Fleet), idSource).
-			WithHint("the host is in another fleet, or the connection is being intercepted; nothing was sent")
-	}
-	if t.Fleet == "" {
-		if err := confirm(address, seen); err != nil {
-			return nil, err
-		}
-		t.Fleet = id
-	}
-
-	t.Name = cmp.Or(seen.Name, "fleet-"+string(id)[:8])
-	return t, l.checkFree(t.Name, t.Fleet, nil)
-}
-
-// locate returns the addresses to contact, and the fleet to expect there if that is known. idSource
-// describes where the fleet ID comes from.
-func (l Login) locate(ctx context.Context, local *client.Local, host string, pinned fleet.ID) (_ *Target, idSource string, _ error) {
-	// The local agent can supply the fleet ID and resolve host names.
-	status, statusErr := local.Status(ctx)
-	if statusErr == nil {
-		if t := targetFromAgent(ctx, local, status, host, pinned); t != nil {
-			return t, "this host's agent", nil
-		}
-	}
-
-	if host == "" {
-		return nil, "", l.noFleetError(statusErr)
-	}
-	addresses, err := client.Resolve(ctx, host)
-	if err != nil {
-		return nil, "", err
-	}
-	return &Target{Fleet: pinned, Addresses: addresses}, "--fleet", nil
-}
-
-// targetFromAgent returns the local agent's fleet. It returns nil if the user expects another fleet,
-// or if the agent has no address to contact.
-func targetFromAgent(ctx context.Context, local *client.Local, status *fleet.LocalStatus, host string, pinned fleet.ID) *Target {
-	id, err := fleet.ParseID(string(status.FleetId))
-	if err != nil || !pinAllows(pinned, id) {
-		return nil
-	}
-	addresses := LocalVoters(ctx, local, host)
-	if len(addresses) == 0 {
-		return nil
-	}
-	return &Target{Fleet: id, Addresses: addresses}
-}
-
-// pinAllows reports whether id is the pinned fleet, or no fleet is pinned.
-func pinAllows(pinned, id fleet.ID) bool { return pinned == "" || pinned == id }
-
-// noFleetError explains that a login needs a host. agentErr is the result of asking the local agent.
-func (l Login) noFleetError(agentErr error) error {
-	command := "fleet login"
-	if l.SSO != nil {
-		command += " --sso"
-	}
-
-	problem := "no fleet specified"
-	if fleet.KindOf(agentErr) == fleet.Denied {
-		problem += ", and only root and the group fleet can ask this host's agent"
-	}
-	return operator.Usagef("%s", problem).WithHint("run %s HOST, where HOST is a voter's name or IP[:PORT]", command)
-}
-
-// fingerprintOf formats a fleet ID as the fingerprint of its root key. Both are the first 16
-// bytes of the same hash.
-func fingerprintOf(id fleet.ID) string {
-	var groups []string
-	for chunk := range slices.Chunk([]byte(id), 4) {
-		groups = append(groups, string(chunk))
-	}
-	return strings.Join(groups, "-")
-}
-
-// probeFleetIdentity returns the fleet identity presented by the first address that responds.
-func (l Login) probeFleetIdentity(ctx context.Context, addresses []string) (seen transport.Seen, address string, _ error) {
-	var failures []error
-	for _, addr := range addresses {
-		seen, err := transport.Peek(ctx, l.Dial, addr, l.Now)
-		if err == nil {
-			return seen, addr, nil
-		}
-		failures = append(failures, err)
-	}
-	if len(failures) == 1 {
-		return seen, "", failures[0]
-	}
-	return seen, "", errors.Join(failures...)
 }
 
 // checkFree fails if the context name is in use by a different key. own is the credential that
@@ -255,12 +107,9 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 	if err != nil {
 		return cred, "", err
 	}
-	if own == nil {
-		key, err := identity.GenerateKey()
-		if err != nil {
-			return cred, "", err
-		}
-		own = &key
+	key, err := ownOrNewKey(own)
+	if err != nil {
+		return cred, "", err
 	}
 
 	if hasEarlierAttempt { // SaveCredential does not overwrite a different key
@@ -269,12 +118,19 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 		}
 	}
 
-	cred = identity.Credential{Fleet: t.Fleet, Name: t.Name, Operator: who, Key: *own, Addresses: t.Addresses}
+	cred = identity.Credential{Fleet: t.Fleet, Name: t.Name, Operator: who, Key: key, Addresses: t.Addresses}
 	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {
 		return cred, "", fmt.Errorf("create the credential directory: %w", err)
 	}
 	err = l.savePending(path, &cred)
 	return cred, path, err
+}
+
+func ownOrNewKey(own *identity.PrivateKey) (identity.PrivateKey, error) {
+	if own != nil {
+		return *own, nil
+	}
+	return identity.GenerateKey()
 }
 
 // canReuse reports whether a pending credential has the requested name and key, which are optional.
@@ -323,139 +179,4 @@ func (l Login) Adopt(ctx context.Context, cred *identity.Credential, host string
 	addresses, err := client.Resolve(ctx, host)
 	cred.Addresses = MergeAddresses(addresses, cred.Addresses) // cred keeps its own if host does not resolve
 	return addresses, err
-}
-
-// Admission is a credential that the fleet has accepted.
-type Admission struct {
-	cred   identity.Credential
-	who    fleet.GetCallerIdentityResult
-	quorum []string            // the voters' addresses
-	floor  identity.TrustFloor // the oldest trust.json to accept from now on
-}
-
-func (l Login) options(addresses []string) client.Options {
-	opts := client.Options{Dial: l.Dial, Now: l.Now, Addresses: addresses, TrustFloor: l.TrustFloor, Agent: l.Agent}
-	ignoreWarning := func(string) {} // if trust.json cannot be saved, the next command reports that
-	PinTrust(&opts, l.trusted, ignoreWarning)
-	opts.OnWeakTrust = l.OnWeakTrust
-	return opts
-}
-
-// Try asks the fleet once whether it accepts a credential.
-func (l Login) Try(ctx context.Context, cred identity.Credential, addresses []string) (*Admission, error) {
-	api, err := client.Open(ctx, cred, l.options(addresses))
-	if err != nil {
-		return nil, err
-	}
-	defer api.Close()
-
-	var who fleet.GetCallerIdentityResult
-	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
-		return nil, err
-	}
-	return &Admission{cred: cred, who: who, quorum: api.Quorum(), floor: api.TrustFloor()}, nil
-}
-
-// Wait repeats Try until it succeeds or ctx ends. It calls waiting whenever the
-// reason changes: the fleet answered and rejected the key, or did not answer.
-func (l Login) Wait(ctx context.Context, cred identity.Credential, addresses []string, waiting func(answered bool)) (*Admission, error) {
-	retryable := []fleet.Kind{fleet.Unauthenticated, fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader}
-
-	lastAnswered := false
-	for attempt := 0; ; attempt++ {
-		admitted, err := l.Try(ctx, cred, addresses)
-		if err == nil {
-			return admitted, nil
-		}
-
-		if ctx.Err() != nil {
-			return nil, ctx.Err() // instead of the failure that it caused
-		}
-		kind := fleet.KindOf(err)
-		if !slices.Contains(retryable, kind) {
-			return nil, err
-		}
-
-		answered := kind == fleet.Unauthenticated
-		if attempt == 0 || answered != lastAnswered {
-			waiting(answered)
-		}
-		lastAnswered = answered
-
-		if !sleep.For(ctx, loginPollInterval) {
-			return nil, ctx.Err()
-		}
-	}
-}
-
-// Finish stores an accepted credential as the current context and deletes the file
-// that Begin returned, unless pending is empty.
-func (l Login) Finish(a *Admission, pending string) (*LoginResult, error) {
-	cred := a.cred
-	who := a.who
-
-	// The fleet's name becomes a file name, so validate it, and check again that it is free.
-	if fleet.CheckName(who.FleetName) == nil {
-		cred.Name = who.FleetName
-	}
-	if err := l.checkFree(cred.Name, cred.Fleet, &cred); err != nil {
-		return nil, err
-	}
-
-	cred.Addresses = MergeAddresses(a.quorum, cred.Addresses)
-	cred.TrustFloor = a.floor
-	name := cmp.Or(l.Context, cred.Name)
-	path := l.Dir.Path(name)
-	if err := os.MkdirAll(string(l.Dir), 0o700); err != nil {
-		return nil, fmt.Errorf("create the credential directory: %w", err)
-	}
-	if err := l.save(name, cred, who.Until); err != nil {
-		return nil, err
-	}
-	if err := l.Dir.setCurrent(name); err != nil {
-		return nil, err
-	}
-
-	if pending != "" {
-		if err := os.Remove(pending); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("delete %s: %w", pending, err)
-		}
-	}
-	return newLoginResult(cred, who, name, path), nil
-}
-
-// newLoginResult describes an accepted credential that is stored at path, as the context name.
-func newLoginResult(cred identity.Credential, who fleet.GetCallerIdentityResult, name, path string) *LoginResult {
-	r := &LoginResult{
-		FleetId:   cred.Fleet,
-		FleetName: cred.Name,
-		Operator:  cred.Operator,
-		PublicKey: cred.Key.Public().Text(),
-		Known:     true,
-		Context:   name,
-		File:      path,
-		May:       who.May,
-		Parent:    who.Parent,
-		Login:     who.Login,
-	}
-	for _, role := range who.Roles {
-		r.Roles = append(r.Roles, role.Name)
-	}
-	if who.Parent != "" { // a lease, which is a temporary key that Parent has issued
-		r.Until = who.Until
-	}
-	return r
-}
-
-// ParseFleetID accepts a fleet's ID or its root key's fingerprint. Empty text returns an empty ID.
-func ParseFleetID(text string) (fleet.ID, error) {
-	if text == "" {
-		return "", nil
-	}
-	id, err := fleet.ParseID(strings.ToLower(strings.ReplaceAll(text, "-", "")))
-	if err != nil {
-		return "", operator.Usagef("invalid --fleet %.80q: expected a fleet ID of 32 hex digits, with or without hyphens", text).
-			WithHint("run fleet status on one of its hosts; the ID follows the fleet's name")
-	}
-	return id, nil
 }

@@ -1,6 +1,6 @@
 package directory
 
-// This file connects to an LDAP server, and sends it searches and "binds". A bind checks a password,
+// This file connects to an LDAP server, and sends it "binds". A bind checks a password,
 // and makes the connection act as that user. The optional bind account is a user just for searching.
 //
 // A provider can list several servers. After a plain error, the caller may try the next one. An error
@@ -16,7 +16,6 @@ import (
 	"net"
 	"net/url"
 	"os"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -88,15 +87,11 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 	if err != nil {
 		return err
 	}
-	port := "389"
-	if u.Scheme == "ldaps" {
-		port = "636"
-	}
 
 	deadline := time.Now().Add(connectTimeout)
 	dialing, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	raw, err := dial(dialing, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port)))
+	raw, err := dial(dialing, "tcp", dialAddress(u))
 	if err != nil {
 		return err
 	}
@@ -107,15 +102,9 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 	raw.SetDeadline(deadline)
 
 	c := &conn{settings: s, socket: &socket{Conn: raw}}
-	if u.Scheme == "ldaps" {
-		err = c.handshakeTLS(ctx, config)
-	} else {
-		err = c.startTLS(config)
-	}
-	if err == nil { // nothing else may be sent until the connection is encrypted
-		err = use(c)
-	}
+	err = c.encryptAndUse(ctx, u.Scheme, config, use)
 
+	// Close the connection whether or not that failed.
 	exceeded := c.socket.exceeded.Load()
 	raw.Close() // close the socket first, so that shutdown does not block on the server
 	if c.client != nil {
@@ -132,6 +121,29 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 		return *exceeded
 	}
 	return cmp.Or(context.Cause(ctx), err)
+}
+
+// dialAddress returns the "host:port" of a server, with its scheme's standard port by default.
+func dialAddress(server *url.URL) string {
+	defaultPort := "389"
+	if server.Scheme == "ldaps" {
+		defaultPort = "636"
+	}
+	return net.JoinHostPort(server.Hostname(), cmp.Or(server.Port(), defaultPort))
+}
+
+// encryptAndUse calls use only once TLS is set up, so that no password is sent in the clear.
+func (c *conn) encryptAndUse(ctx context.Context, scheme string, config *tls.Config, use func(*conn) error) error {
+	var err error
+	if scheme == "ldaps" {
+		err = c.handshakeTLS(ctx, config)
+	} else {
+		err = c.startTLS(config)
+	}
+	if err != nil {
+		return err
+	}
+	return use(c)
 }
 
 // Values of the argument isTLS of ldap.NewConn.
@@ -163,97 +175,6 @@ func (c *conn) handshakeTLS(ctx context.Context, config *tls.Config) error {
 	c.client = ldap.NewConn(secure, tlsConnection)
 	c.client.Start()
 	return nil
-}
-
-// search returns at most limit entries; more are an error. Referrals are never followed,
-// because they would take a password to a server that the provider does not list.
-func (c *conn) search(base string, scope int, filter string, limit int, attributes ...string) ([]*ldap.Entry, error) {
-	c.socket.SetDeadline(time.Now().Add(requestTimeout))
-	result, err := c.client.Search(&ldap.SearchRequest{
-		BaseDN:           base,
-		Scope:            scope,
-		Filter:           filter,
-		Attributes:       attributes,
-		SizeLimit:        limit,
-		EnforceSizeLimit: true,
-	})
-	if result == nil {
-		result = new(ldap.SearchResult)
-	}
-	return result.Entries, wrapStepError(fmt.Sprintf("search %q", base), err)
-}
-
-// searchTwo returns at most two matching entries, which is enough to detect an ambiguous name.
-// It skips FreeIPA's copies.
-func (c *conn) searchTwo(base *ldap.DN, scope int, filter string, attributes ...string) ([]*ldap.Entry, error) {
-	// A search that exceeds its limit returns entries as well as an error, so count those first.
-	const limit = 3 // two entries, and one that may be a copy
-	entries, err := c.search(base.String(), scope, filter, limit, attributes...)
-	entries = slices.DeleteFunc(entries, func(e *ldap.Entry) bool { return isCompatCopy(base, e) })
-	if len(entries) >= 2 {
-		return entries[:2], nil // the name is ambiguous, even if the search then exceeded its limit
-	}
-	return entries, err
-}
-
-// isCompatCopy reports whether an entry is in cn=users or cn=groups of a cn=compat tree directly
-// below base. FreeIPA copies its users and groups there, without the attributes that disable an account.
-func isCompatCopy(base *ldap.DN, e *ldap.Entry) bool {
-	// Such a DN has the form NAME,cn=users,cn=compat,BASE.
-	dn, err := ldap.ParseDN(e.DN)
-	if err != nil || len(dn.RDNs) != len(base.RDNs)+3 {
-		return false
-	}
-	container := strings.ToLower(dn.RDNs[1].String() + "," + dn.RDNs[2].String())
-	return container == "cn=users,cn=compat" || container == "cn=groups,cn=compat"
-}
-
-// rootValues reads an attribute of the root DSE.
-func (c *conn) rootValues(attribute string) ([]string, error) {
-	entries, err := c.search("", ldap.ScopeBaseObject, "(objectClass=*)", 1, attribute)
-	if err != nil || len(entries) == 0 {
-		return nil, err
-	}
-	return entries[0].GetEqualFoldAttributeValues(attribute), nil
-}
-
-// isOwnDomain reports whether the DOMAIN of DOMAIN\NAME is absent or the provider's.
-func (c *conn) isOwnDomain(domain string) (bool, error) {
-	if domain == "" || strings.EqualFold(domain, c.domain) {
-		return true, nil
-	}
-
-	if c.netBIOS == "" {
-		name, err := c.readNetBIOSName()
-		if err != nil {
-			return false, err
-		}
-		c.netBIOS = name
-	}
-	return strings.EqualFold(domain, c.netBIOS), nil
-}
-
-// readNetBIOSName returns the domain's short name, such as CORP for corp.example.com. Active
-// Directory lists it in the Partitions container of its configuration.
-func (c *conn) readNetBIOSName() (string, error) {
-	contexts, err := c.rootValues("configurationNamingContext")
-	if err != nil {
-		return "", err
-	}
-	if len(contexts) == 0 {
-		return "", errors.New("the server is not a domain controller")
-	}
-
-	const limit = 1
-	filter := "(&(nETBIOSName=*)" + equalityFilter("dnsRoot", c.domain) + ")"
-	entries, err := c.search("CN=Partitions,"+contexts[0], ldap.ScopeSingleLevel, filter, limit, "nETBIOSName")
-	if err != nil {
-		return "", err
-	}
-	if len(entries) == 0 {
-		return "", fmt.Errorf("cannot find the NetBIOS name of %s", c.domain)
-	}
-	return entries[0].GetEqualFoldAttributeValue("nETBIOSName"), nil
 }
 
 // Active Directory gives the reason for a failed bind as a Windows error code.
