@@ -2,23 +2,16 @@ package rpc
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
-	"runtime/debug"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
-	"fleet/node/lib/shorten"
-	"fleet/node/lib/wire"
 )
 
 // Server limits that apply to all methods.
@@ -39,10 +32,6 @@ const (
 	noPings       time.Duration = 0
 )
 
-// statusError is the HTTP status of every answer whose frame is an error; the
-// kind is in the frame.
-const statusError = http.StatusInternalServerError
-
 // Server serves the methods of a table.
 type Server struct {
 	log      *slog.Logger
@@ -59,26 +48,12 @@ type Server struct {
 	inFlight map[callerKey]int // running calls by peer and method, across all listeners; no zero entries
 }
 
-// service tracks the running calls of one Serve invocation.
-type service struct {
-	*Server
-
-	mu      sync.Mutex    // guards what follows
-	running int           // number of running calls
-	ending  bool          // no new calls are accepted
-	ended   chan struct{} // closed when ending is set and the last call has returned
-}
-
 // callerKey is the key for counting a peer's running calls of one method.
 type callerKey struct {
 	role   fleet.Role
 	node   fleet.NodeID
 	method string
 }
-
-// streamHandler serves one call. head is the checked request frame, body is the data after it,
-// and w receives the response.
-type streamHandler func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error
 
 // NewServer returns a server for a method table (Methods, except in tests). peer identifies
 // the peer of a connection; unidentified connections are closed. It panics if the table is
@@ -92,101 +67,6 @@ func NewServer(log *slog.Logger, methods []Method, peer func(net.Conn) (identity
 		quotas:   newQuotas(methods),
 		inFlight: map[callerKey]int{},
 	}
-}
-
-// IgnorePeer adapts a handler that does not need the caller's identity.
-func IgnorePeer[Req, Resp any](f func(context.Context, *Req) (*Resp, error)) func(context.Context, identity.Peer, *Req) (*Resp, error) {
-	return func(ctx context.Context, _ identity.Peer, req *Req) (*Resp, error) { return f(ctx, req) }
-}
-
-// Handle sets the handler of one method. It panics if the method is not in the table or
-// already has a handler. A method without a handler returns NotFound.
-func (op Op[Req, Resp]) Handle(s *Server, f func(ctx context.Context, peer identity.Peer, req *Req) (*Resp, error)) {
-	s.handle(op.Name, func(ctx context.Context, peer identity.Peer, head []byte) (any, error) {
-		req := new(Req)
-		if err := decodeBody(head, req); err != nil {
-			return nil, err
-		}
-		return f(ctx, peer, req)
-	})
-}
-
-func (s *Server) handle(name string, f func(ctx context.Context, peer identity.Peer, head []byte) (any, error)) {
-	m := s.register(name, false)
-	s.handlers[name] = func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error {
-		if _, err := io.Copy(io.Discard, body); err != nil { // fails if any data follows the frame
-			return err
-		}
-		resp, err := f(ctx, peer, head)
-		if err != nil {
-			return err
-		}
-
-		// Reuse a buffer, because every host of a fleet downloads the same long responses.
-		buf := segmentBuffers.Get().(*[]byte)
-		defer segmentBuffers.Put(buf)
-		frame, err := encodeFrameIn(*buf, resp)
-		if err != nil {
-			return err
-		}
-		if cap(frame) <= maxSegment {
-			*buf = frame // a larger one is left to the garbage collector
-		}
-
-		if len(frame)-frameHeader > m.MaxResponse {
-			return fmt.Errorf("%s response: %d bytes exceed the limit of %d", name, len(frame)-frameHeader, m.MaxResponse)
-		}
-		_, err = w.Write(frame)
-		return err
-	}
-}
-
-// Handle sets the handler of a stream. head is msgpack with a checked structure, body is the
-// request data and fails beyond the method's limit, and w receives the response. After the
-// first write, an error can only abort the stream, which the caller detects.
-func (op StreamOp[Head]) Handle(s *Server, f func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error) {
-	s.register(op.Name, true)
-	s.handlers[op.Name] = f
-}
-
-// SetFallback sets a function that picks, for each call, the server for methods that have no
-// handler here.
-func (s *Server) SetFallback(fallback func(peer identity.Peer) (*Server, error)) {
-	s.fallback = fallback
-}
-
-// handler returns the handler of a method, or nil.
-func (s *Server) handler(name string) streamHandler {
-	if h := s.handlers[name]; h != nil || s.fallback == nil {
-		return h
-	}
-	return func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, w io.Writer) error {
-		o, err := s.fallback(peer)
-		if err != nil {
-			return err
-		}
-		if o.handlers[name] == nil {
-			return errNotServed(name)
-		}
-		return o.handlers[name](ctx, peer, head, body, w)
-	}
-}
-
-func errNotServed(name string) error {
-	return fleet.Errorf(fleet.NotFound, "this host does not serve %s", name)
-}
-
-func (s *Server) register(name string, stream bool) Method {
-	m, ok := s.table[name]
-	switch {
-	case !ok:
-		panic("rpc: a handler for " + name + ", which is not in the table")
-	case m.Stream != stream:
-		panic("rpc: the handler of " + name + " does not match the method's type (unary or stream)")
-	case s.handlers[name] != nil:
-		panic("rpc: two handlers for " + name)
-	}
-	return m
 }
 
 // Serve serves calls on l until ctx is done. It then closes l, gives running calls a short
@@ -264,6 +144,16 @@ func (s *Server) serve(ctx context.Context, l net.Listener, idle, ping time.Dura
 	return err
 }
 
+// service tracks the running calls of one Serve invocation.
+type service struct {
+	*Server
+
+	mu      sync.Mutex    // guards what follows
+	running int           // number of running calls
+	ending  bool          // no new calls are accepted
+	ended   chan struct{} // closed when ending is set and the last call has returned
+}
+
 // begin registers a call. It returns false if the server is shutting down.
 func (s *service) begin() bool {
 	s.mu.Lock()
@@ -327,197 +217,4 @@ func (l *peerListener) Accept() (net.Conn, error) {
 		l.server.log.Warn("closed an unauthenticated connection", "addr", c.RemoteAddr())
 		_ = c.Close() // nothing was sent on it
 	}
-}
-
-// serveHTTP answers one call, and turns its error into a frame.
-func (s *service) serveHTTP(w http.ResponseWriter, r *http.Request) {
-	if !s.begin() {
-		panic(http.ErrAbortHandler)
-	}
-	defer s.end()
-
-	peer, _ := r.Context().Value(peerKey{}).(identity.Peer) // the zero value has RoleNone, which no method allows
-	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
-	answer := &answerWriter{w: w}
-	var err error
-	if r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, pathPrefix) {
-		err = s.call(r.Context(), peer, name, r.Body, answer.open)
-	} else {
-		err = errNoMethod(name)
-	}
-	if err == nil {
-		if !answer.begun {
-			w.WriteHeader(http.StatusOK)
-		}
-		return
-	}
-
-	if r.Context().Err() == nil { // do not log if the caller has disconnected
-		s.logError(name, peer, err)
-	}
-	if answer.begun {
-		panic(http.ErrAbortHandler) // reset the stream, so that a partial response does not look complete
-	}
-	w.WriteHeader(statusError)
-	_, _ = w.Write(errorFrame(err)) // fails only if the caller has gone
-}
-
-func errorFrame(err error) []byte { return frameBytes(wire.MustMarshal(toBody(err))) }
-
-func errNoMethod(name string) error {
-	return fleet.Errorf(fleet.NotFound, "no method %.64q", name).Because(fleet.UnknownMethod)
-}
-
-// call is the only path to a handler: it looks up the method, checks the role and applies the
-// limits. open returns the response writer.
-func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body io.Reader, open func(Method) (io.Writer, error)) (err error) {
-	m, ok := s.table[name]
-	if !ok {
-		return errNoMethod(name)
-	}
-	countCall("served", m)
-	if !allowed(m, peer.Role) {
-		return fleet.Errorf(fleet.Denied, "%s cannot be called by a peer with the role %s", name, peer.Role)
-	}
-	handler := s.handler(name)
-	if handler == nil {
-		return errNotServed(name)
-	}
-
-	if err := s.quotas.take(m, peer, time.Now()); err != nil {
-		return err
-	}
-	leave, err := s.acquireCallSlot(m, peer)
-	if err != nil {
-		return err
-	}
-	defer leave()
-
-	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
-	defer cancel()
-	w, err := open(m)
-	if err != nil {
-		return err
-	}
-
-	maxHeadSize, maxBody := m.MaxRequest, 0
-	if m.Stream {
-		maxHeadSize, maxBody = maxHead, m.MaxRequest
-	}
-	head, err := readFrame(body, maxHeadSize)
-	if err != nil {
-		return err
-	}
-
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
-		}
-	}()
-	return handler(ctx, peer, head, &bodyReader{r: body, left: maxBody}, w)
-}
-
-// logError logs an error returned to a caller. Errors that a caller can trigger at will are
-// logged at debug level or rate limited; internal errors are logged as errors.
-func (s *Server) logError(name string, peer identity.Peer, err error) {
-	attrs := []any{"method", shorten.Printable(name, maxErrorCode), "peer", peer.Node, "role", peer.Role.String(), "err", err}
-	level := slog.LevelDebug
-	switch fleet.Kind(toBody(err).Kind) {
-	case fleet.Denied, fleet.Throttled:
-		s.refusals.Log(time.Now(), func(suppressed int) {
-			level = slog.LevelWarn
-			attrs = append(attrs, "suppressed", suppressed)
-		})
-	case fleet.Other:
-		level = slog.LevelError
-	}
-	s.log.Log(context.Background(), level, "RPC call failed", attrs...)
-}
-
-func allowed(m Method, role fleet.Role) bool {
-	return slices.Contains(m.Roles, role)
-}
-
-// acquireCallSlot counts a call against the peer's in-flight limit, or rejects it.
-func (s *Server) acquireCallSlot(m Method, peer identity.Peer) (leave func(), err error) {
-	key := callerKey{peer.Role, peer.Node, m.Name}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.inFlight[key] >= m.InFlightPerPeer {
-		return nil, fleet.Errorf(fleet.Throttled, "this peer has reached the limit of %d concurrent %s calls", m.InFlightPerPeer, m.Name).
-			WithHint("wait for one of them to finish").RetryIn(time.Second)
-	}
-
-	s.inFlight[key]++
-	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.inFlight[key]--
-		if s.inFlight[key] == 0 {
-			delete(s.inFlight, key)
-		}
-	}, nil
-}
-
-// answerWriter enforces the method's response limit, and records whether the response has
-// started, after which no error frame can be sent.
-type answerWriter struct {
-	w     http.ResponseWriter
-	begun bool
-	left  int // bytes that may still be written
-}
-
-// open sets the method's deadlines and limit.
-func (a *answerWriter) open(m Method) (io.Writer, error) {
-	a.left = m.MaxResponse
-	if !m.Stream {
-		a.left += frameHeader
-	}
-
-	deadline := time.Now().Add(m.Timeout)
-	control := http.NewResponseController(a.w)
-	readErr := control.SetReadDeadline(deadline)
-	writeErr := control.SetWriteDeadline(deadline.Add(errorGrace))
-	if err := errors.Join(readErr, writeErr); err != nil {
-		return nil, fmt.Errorf("set deadlines of %s: %w", m.Name, err)
-	}
-	return a, nil
-}
-
-func (a *answerWriter) Write(p []byte) (int, error) {
-	if len(p) > a.left {
-		return 0, fleet.Errorf(fleet.TooLarge, "the response exceeds the method's size limit")
-	}
-	a.begun = true
-	n, err := a.w.Write(p)
-	a.left -= n
-	return n, err
-}
-
-// flush sends what was written, without waiting for more.
-func (a *answerWriter) flush() error { return http.NewResponseController(a.w).Flush() }
-
-// bodyReader reads at most left bytes and fails at the next one, where an
-// io.LimitedReader would pretend that the body ended.
-type bodyReader struct {
-	r    io.Reader
-	left int
-}
-
-func (b *bodyReader) Read(p []byte) (int, error) {
-	if len(p) == 0 {
-		return 0, nil
-	}
-	// Read at most one byte past the limit, which shows whether the body exceeds it.
-	if len(p) > b.left+1 {
-		p = p[:b.left+1]
-	}
-	n, err := b.r.Read(p)
-	if n > b.left {
-		n = b.left
-		b.left = 0
-		return n, fleet.Errorf(fleet.TooLarge, "the body exceeds the method's size limit")
-	}
-	b.left -= n
-	return n, err
 }
