@@ -3,8 +3,6 @@ package snapshots
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -13,9 +11,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/stores"
-	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
-	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/snapshot"
@@ -37,15 +33,19 @@ const Voters = "voters"
 // few hosts, the "stores". Its definition is written to the replicated log last, so that no host
 // uses a snapshot whose files are missing.
 //
-// Begin returns a Storing. An import then calls Describe, Held and CheckSpace to validate the
-// snapshot, Upload to send the files that the fleet lacks, and Finish to commit it.
+// Begin returns a Storing. An import then calls these methods, in this order:
 //
-// Options and View both have Stores and MaxAgeDays. Options holds what the user asked for, and
-// View what is written.
+//  1. Describe sets the snapshot's contents.
+//  2. Held loads the lists of files that the fleet already has.
+//  3. CheckSpace uses those lists to check that the other files fit.
+//  4. Upload sends those other files.
+//  5. Finish verifies the copies and commits the definition.
 type Storing struct {
-	Options
-	View           // the caller sets Manifest, Created, Size, Skip and Origin of a new snapshot
-	Notes []string // warnings for the user
+	View            // the snapshot as it will be written
+	stores.Transfer // uploads files and reports progress; copied from Options
+
+	Options Options  // what the user asked for
+	Notes   []string // warnings for the user
 
 	Incomplete bool // Create has found bad repositories, packages or keys, which Notes name
 
@@ -54,17 +54,21 @@ type Storing struct {
 	api       *client.Client
 	may       *policy.Permissions         // the caller's permissions
 	existing  *View                       // the stored snapshot with this name, or nil
-	stores    []fleet.StoreView           // the snapshot's store hosts that respond
+	available []fleet.StoreView           // the snapshot's store hosts that respond
 	manifests map[*View]*fileset.Manifest // the list of files of each earlier snapshot; set by Held
 }
 
 // Begin checks that the caller may store a snapshot, and that enough store hosts answer.
 func Begin(ctx context.Context, api *client.Client, name string, o Options) (*Storing, error) {
-	s := &Storing{Options: o, api: api}
-	named, err := s.namedStores(ctx)
-	if err := cmp.Or(snapshot.CheckName(name), err); err != nil { // an invalid name is reported first
+	s := &Storing{Options: o, Transfer: o.Transfer, api: api}
+	named, lookupErr := s.namedStores(ctx)
+	if err := snapshot.CheckName(name); err != nil { // an invalid name takes precedence over lookupErr
 		return nil, err
 	}
+	if lookupErr != nil {
+		return nil, lookupErr
+	}
+
 	all, states, err := WithCopies(ctx, api, named...)
 	if err != nil {
 		return nil, err
@@ -83,7 +87,10 @@ func Begin(ctx context.Context, api *client.Client, name string, o Options) (*St
 	// s is returned even if one of these fails. A missing permission is reported first.
 	permissionErr := s.loadPermissions(ctx)
 	storesErr := s.chooseStores(states)
-	return s, cmp.Or(permissionErr, storesErr)
+	if permissionErr != nil {
+		return s, permissionErr
+	}
+	return s, storesErr
 }
 
 // initView sets s.existing, and fills s.View from that snapshot or with the defaults for a new one.
@@ -124,107 +131,6 @@ func (s *Storing) loadPermissions(ctx context.Context) (err error) {
 // MayUpload fails if the caller cannot store files on any host.
 func (s *Storing) MayUpload() error { return stores.MayUpload(s.may) }
 
-// CheckLabels fails if the caller could not move some labels to the snapshot once it is stored.
-func (s *Storing) CheckLabels(labels []string) error {
-	operation := definition.Of(fleet.SnapshotLabelType).Operation()
-	for _, label := range labels {
-		if label == s.Name {
-			return fleet.Errorf(fleet.Invalid, "%s cannot be both the snapshot's name and its label", label)
-		}
-		if _, err := labelHolder(s.Earlier, label); err != nil {
-			return err
-		}
-		if err := s.may.Check(policy.Request{Operation: operation, Name: label}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// MoveLabels moves labels to the snapshot after Finish. It returns a line for each change, and adds
-// the warnings to s.Notes.
-func (s *Storing) MoveLabels(ctx context.Context, labels []string) ([]string, error) {
-	if len(labels) == 0 {
-		return nil, nil
-	}
-
-	const remove = false
-	lines, warnings, err := Label(ctx, s.api, s.Name, labels, remove, s.Now())
-	if err != nil {
-		return nil, fmt.Errorf("snapshot %s is stored, but cannot be labeled: %w", s.Name, err)
-	}
-	s.Notes = append(s.Notes, warnings...)
-
-	s.Labels = append(s.Labels, labels...)
-	slices.Sort(s.Labels)
-	s.Labels = slices.Compact(s.Labels)
-	return lines, nil
-}
-
-// namedStores resolves Options.Stores to sorted IDs. It returns nil for the voters.
-func (s *Storing) namedStores(ctx context.Context) ([]fleet.NodeID, error) {
-	if len(s.Options.Stores) == 0 || slices.Equal(s.Options.Stores, []string{Voters}) {
-		return nil, nil
-	}
-
-	hosts, err := targets.Resolve(ctx, s.api, targets.Selector{Sets: s.Options.Stores})
-	if err == nil {
-		err = hosts.Require()
-	}
-	if err != nil {
-		return nil, fmt.Errorf("--store: %w", err)
-	}
-
-	for _, n := range hosts.Nodes {
-		if n.Platform != "" { // empty means Linux
-			return nil, fleet.Errorf(fleet.Invalid, "--store: %s runs %s, and a store requires Linux", n.Name, n.Platform)
-		}
-	}
-	if len(hosts.Nodes) > snapshot.MaxStores {
-		return nil, fleet.Errorf(fleet.Invalid, "--store selects %d hosts; the limit is %d", len(hosts.Nodes), snapshot.MaxStores)
-	}
-
-	ids := operator.Map(hosts.Nodes, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
-	slices.Sort(ids)
-	return ids, nil
-}
-
-// chooseStores sets s.stores to the snapshot's store hosts that respond. Those are the voters,
-// unless the snapshot names others. It can go ahead without some of them, but not if that would
-// leave a single copy.
-func (s *Storing) chooseStores(states []fleet.StoreView) error {
-	var absent []string
-	for _, store := range states {
-		selected := store.Voter
-		if len(s.View.Stores) > 0 {
-			selected = slices.Contains(s.View.Stores, store.InstanceId)
-		}
-		if !selected {
-			continue
-		}
-
-		if store.Error != "" {
-			absent = append(absent, store.Name+": "+store.Error)
-		} else {
-			s.stores = append(s.stores, store)
-		}
-	}
-
-	const minCopies = 2
-	changesOnlyMaxAge := s.existing != nil && len(s.Options.Stores) == 0 && s.Options.MaxAgeDays != 0
-	switch {
-	case changesOnlyMaxAge: // the limit can change while stores are offline
-	case len(absent) > 0 && len(s.stores) < minCopies:
-		return fleet.Errorf(fleet.Conflict, "fewer than two store hosts are available; %s", strings.Join(absent, "; ")).
-			WithHint("repair them, or name others with --store")
-	case len(absent) > 0:
-		s.Notes = append(s.Notes, "these stores get their copy later: "+strings.Join(absent, "; "))
-	case len(s.stores) == 1:
-		s.Notes = append(s.Notes, "only "+s.stores[0].Name+" stores the snapshot; name two or more hosts with --store")
-	}
-	return nil
-}
-
 // Exists reports whether a snapshot has the name already.
 func (s *Storing) Exists() bool { return s.existing != nil }
 
@@ -244,92 +150,6 @@ func (s *Storing) Describe(manifest string, size int64, created time.Time, skip 
 	// Parsing validates the fields.
 	_, err := snapshot.Parse(snapshot.Encode(&s.Snapshot))
 	return err
-}
-
-// Held returns the files of the earlier snapshots. It keeps their manifests for CheckSpace, and
-// adds a note for each one that it cannot read.
-func (s *Storing) Held(ctx context.Context) []exportspec.Held {
-	index := indexStoredFiles(ctx, s.api, s.Earlier)
-	s.manifests = index.manifests
-	s.Notes = append(s.Notes, index.warnings...)
-	return index.held
-}
-
-// A fileIndex describes the files of some stored snapshots.
-type fileIndex struct {
-	held      []exportspec.Held // each file, under the first snapshot that has it
-	manifests map[*View]*fileset.Manifest
-	warnings  []string // one for each manifest that cannot be read
-}
-
-func indexStoredFiles(ctx context.Context, api *client.Client, all []*View) fileIndex {
-	// A file can have several names, and an export looks for each of them.
-	type namedFile struct {
-		name string
-		file fileset.File
-	}
-	seen := map[namedFile]bool{}
-
-	index := fileIndex{manifests: map[*View]*fileset.Manifest{}}
-	for _, v := range all {
-		m, err := v.ReadManifest(ctx, api)
-		if err != nil {
-			index.warnings = append(index.warnings, err.Error())
-			continue
-		}
-		index.manifests[v] = m
-
-		h := exportspec.Held{In: "snapshot " + v.Name}
-		for _, e := range m.Files {
-			if key := (namedFile{e.Name, e.File}); !seen[key] {
-				seen[key] = true
-				h.Files = append(h.Files, e)
-			}
-		}
-		if h.Files != nil {
-			index.held = append(index.held, h)
-		}
-	}
-	return index
-}
-
-// CheckSpace fails if a store cannot take the files that it lacks. Call Held first.
-func (s *Storing) CheckSpace(m *fileset.Manifest) error {
-	for _, store := range s.stores {
-		has := s.filesOn(store)
-		var needed int64
-		for _, f := range m.Distinct() {
-			if !has[f] {
-				needed += f.Size
-			}
-		}
-		if needed > store.Spare {
-			return fleet.Errorf(fleet.TooLarge, "not enough disk space on %s: the snapshot needs %s, and it can spare %s",
-				store.Name, operator.Size(uint64(needed)), operator.Size(uint64(store.Spare))).
-				WithHint("remove old snapshots (fleet snapshot rm), free some space, or name other hosts with --store")
-		}
-	}
-	return nil
-}
-
-// filesOn returns the files of the earlier snapshots that a host stores.
-func (s *Storing) filesOn(store fleet.StoreView) map[fileset.File]bool {
-	files := map[fileset.File]bool{}
-	for earlier, manifest := range s.manifests {
-		// Missing has an entry, possibly zero, for each snapshot that the host stores.
-		if _, isStore := store.Missing[earlier.Name]; !isStore {
-			continue
-		}
-		for _, entry := range manifest.Files {
-			files[entry.File] = true
-		}
-	}
-	return files
-}
-
-func (s *Storing) storeHosts(ctx context.Context) ([]fleet.NodeView, error) {
-	ids := operator.Map(s.stores, func(v fleet.StoreView) string { return string(v.InstanceId) })
-	return targets.Describe(ctx, s.api, fleet.DescribeNodesRequest{Nodes: ids})
 }
 
 // Upload sends a manifest, and files that are named by their digest, to the stores.
@@ -353,15 +173,16 @@ func (s *Storing) Finish(ctx context.Context, more ...fleet.NodeID) (changed boo
 		return false, err
 	}
 
-	names := operator.Map(s.stores, func(v fleet.StoreView) string { return v.Name })
+	names := operator.Map(s.available, func(v fleet.StoreView) string { return v.Name })
 	s.Progress("verifying the copies on " + strings.Join(names, ", "))
 	if err := stores.Keep(ctx, s.api, hosts, "snapshot "+s.Name, s.Manifest, more...); err != nil {
 		return false, err
 	}
-	s.Copies = operator.Map(s.stores, func(v fleet.StoreView) Copy { return Copy{InstanceId: v.InstanceId, Name: v.Name} })
+	s.Copies = operator.Map(s.available, func(v fleet.StoreView) Copy { return Copy{InstanceId: v.InstanceId, Name: v.Name} })
 	return s.define(ctx)
 }
 
+// define writes the snapshot's definition to the replicated log.
 func (s *Storing) define(ctx context.Context) (changed bool, _ error) {
 	content := snapshot.Encode(&s.Snapshot)
 	if err := definitions.Check(fleet.SnapshotType, s.Name, content, nil); err != nil {

@@ -3,12 +3,10 @@ package targets
 // A node set is an expression for hosts, such as "web[01-20],db*,@canaries". It can contain names,
 // IDs, ranges, glob patterns and saved targets. A saved target is a named node set or label filter
 // that is stored in the fleet, and can include other saved targets. Package nodeset parses the
-// expression, and this file looks up its parts.
+// expression, and a Directory looks up its parts.
 
 import (
 	"context"
-	"fmt"
-	"path"
 	"slices"
 	"strings"
 
@@ -100,203 +98,6 @@ func isID(name string) bool {
 	return err == nil
 }
 
-// Expand returns the nodes in the node sets. An unknown or ambiguous name is an error even in
-// an exclusion, where it is probably a typo for a host that should be excluded.
-func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, error) {
-	var nodes []fleet.NodeView
-	seen := map[fleet.NodeID]bool{}
-	for _, text := range sets {
-		ids, missing, err := d.resolveNodeSet(text, nil)
-		switch {
-		case err != nil:
-			return nil, err
-		case len(missing) > 0:
-			return nil, d.errUnknownHosts(missing)
-		case len(ids) == 0:
-			// An empty set must not fall back to other selectors.
-			empty := fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.rolesSuffix())
-			return nil, operator.InOption(option, empty.WithHint("list them with: fleet node ls"))
-		}
-
-		for _, id := range ids {
-			if n := d.byNameOrID[id][0]; !seen[n.InstanceId] {
-				seen[n.InstanceId] = true
-				nodes = append(nodes, *n)
-			}
-		}
-	}
-	return nodes, nil
-}
-
-// members returns the node IDs of a saved target. within lists the enclosing targets, to
-// detect cycles. An unknown host produces only a note, because saved targets outlive hosts.
-func (d *Directory) members(name string, within []string) ([]string, error) {
-	if ids, ok := d.memberCache[name]; ok {
-		return slices.Clone(ids), nil
-	}
-	chain := append(slices.Clone(within), name)
-	if slices.Contains(within, name) {
-		return nil, fleet.Errorf(fleet.Invalid, "saved target %s refers to itself: @%s", name, strings.Join(chain, " includes @")).
-			WithHint("redefine one of them with: fleet target put NAME SET")
-	}
-
-	t, err := d.target(name)
-	if err != nil {
-		return nil, err
-	}
-	d.targets = append(d.targets, *t)
-	labels, ok := targetLabels(*t)
-	if !ok && len(t.Targets) > 0 {
-		return nil, fleet.Errorf(fleet.Invalid, "saved target %s has label selectors that this release does not support", name).
-			WithHint("upgrade the client")
-	}
-
-	// Start from the target's node set, or from all hosts, and then keep those with its labels.
-	ids := IDs(d.all)
-	if t.NodeSet != "" {
-		var missing []string
-		if ids, missing, err = d.resolveNodeSet(t.NodeSet, chain); err != nil {
-			return nil, err
-		}
-		if len(missing) > 0 {
-			note := fmt.Sprintf("target %s names hosts that are not in the fleet%s: %s", name, d.rolesSuffix(), nodeset.Fold(missing))
-			d.notes = append(d.notes, note)
-		}
-	}
-
-	ids = slices.DeleteFunc(ids, func(id string) bool { return !fleet.HasLabels(d.byNameOrID[id][0].Labels, labels) })
-	d.memberCache[name] = ids
-	return slices.Clone(ids), nil
-}
-
-// resolveNodeSet returns the node IDs in a node set, and all names in it that match no node, including
-// those in exclusions. within lists the saved targets that enclose the set.
-func (d *Directory) resolveNodeSet(text string, within []string) (ids, missing []string, err error) {
-	e := &expansion{dir: d, text: text, within: within}
-	lookups := nodeset.Fleet{Group: e.group, Match: d.idsMatchingGlob, Name: e.resolve}
-	words, err := nodeset.Expand(text, max(maxNamed, d.limit), lookups)
-	if err != nil {
-		return nil, nil, err
-	}
-	if e.ambiguous != nil {
-		return nil, nil, e.ambiguous
-	}
-
-	// Each word is now an ID, or a name that matches no node.
-	slices.Sort(e.missing)
-	missing = slices.Compact(e.missing)
-	for _, word := range words {
-		if _, isMissing := slices.BinarySearch(missing, word); !isMissing {
-			ids = append(ids, word)
-		}
-	}
-	return ids, missing, nil
-}
-
-// idsMatchingGlob returns the IDs of the nodes whose names match a glob pattern, ignoring case.
-func (d *Directory) idsMatchingGlob(pattern string) (ids []string) {
-	for _, n := range d.all {
-		if ok, err := path.Match(strings.ToLower(pattern), strings.ToLower(n.Name)); ok && err == nil {
-			ids = append(ids, string(n.InstanceId))
-		}
-	}
-	return ids
-}
-
-// An expansion looks up the names in one node set, and collects those that it cannot resolve.
-type expansion struct {
-	dir    *Directory
-	text   string   // the node set
-	within []string // the saved targets that enclose it
-
-	missing   []string // names that match no node
-	ambiguous error    // for the first name that matches several
-}
-
-// group returns the node IDs of @name.
-func (e *expansion) group(name string) ([]string, error) {
-	if name == everyNode {
-		return IDs(e.dir.all), nil
-	}
-	return e.dir.members(name, e.within)
-}
-
-// resolve returns the ID of the one node that word names, or else word itself. It also fills
-// Directory.explicit.
-func (e *expansion) resolve(word string) string {
-	nodes := e.dir.nodesNamed(word)
-	if len(nodes) == 0 {
-		e.missing = append(e.missing, word)
-		return word
-	}
-	if len(nodes) > 1 {
-		if e.ambiguous == nil {
-			e.ambiguous = errAmbiguousName(nodes, word)
-		}
-		return word
-	}
-
-	// Mark only hosts that the user named. For "web1,@db", this function gets web1, but also the ID
-	// of each member of db. Those IDs can be recognized because they do not appear in the text.
-	id := nodes[0].InstanceId
-	if e.dir.access != nil && len(e.within) == 0 {
-		isGroupMember := word == string(id) && !strings.Contains(e.text, word)
-		if !isGroupMember {
-			e.dir.explicit[id] = true
-		}
-	}
-	return string(id)
-}
-
-func errAmbiguousName(nodes []*fleet.NodeView, name string) error {
-	views := operator.Map(nodes, func(n *fleet.NodeView) fleet.NodeView { return *n })
-	_, err := Only(views, name)
-	return err
-}
-
-// rolesSuffix returns a suffix for "not found" messages if the caller's roles may hide hosts.
-func (d *Directory) rolesSuffix() string {
-	if !d.access.HidesHosts() {
-		return ""
-	}
-	return " " + d.access.Extent(d.operation)
-}
-
-// errUnknownHosts returns one error for all names that match no host. If the caller's roles hide
-// hosts, those names may exist, so the error is a denial, which is also reported to a voter.
-func (d *Directory) errUnknownHosts(missing []string) error {
-	const hint = "list them with: fleet node ls"
-	mayBeHidden := d.access.HidesHosts()
-	if mayBeHidden {
-		d.reportDenial(missing)
-	}
-
-	if len(missing) > 1 {
-		if mayBeHidden {
-			return fleet.Errorf(fleet.Denied, "hosts %s are not%s", nodeset.Fold(missing), d.rolesSuffix()).WithHint(hint)
-		}
-		return fleet.Errorf(fleet.NotFound, "hosts not found: %s", nodeset.Fold(missing)).WithHint(hint)
-	}
-
-	name := missing[0]
-	e := fleet.Errorf(fleet.NotFound, "host %q not found", name)
-	if mayBeHidden {
-		e = fleet.Errorf(fleet.Denied, "host %q is not%s", name, d.rolesSuffix())
-	}
-
-	if name == "all" {
-		return e.WithHint("to select all hosts, use --all or '@*'")
-	}
-	if _, err := d.target(name); err == nil {
-		return e.WithHint("for the saved target, use @%s", name)
-	}
-	known := operator.Map(d.all, func(n fleet.NodeView) string { return n.Name })
-	if similar := nodeset.NearestHost(known, name, mayBeHidden); similar != "" {
-		return e.WithHint("did you mean %s? "+hint, similar)
-	}
-	return e.WithHint(hint)
-}
-
 // nodesNamed returns the nodes with the given name or ID. An exact match takes precedence over a
 // case-insensitive one.
 func (d *Directory) nodesNamed(word string) []*fleet.NodeView {
@@ -359,15 +160,17 @@ func CheckSet(set string) error {
 		return operator.Usagef("the node set is empty")
 	}
 	_, err := nodeset.Expand(set, maxNamed, nodeset.Fleet{
-		Group: func(name string) ([]string, error) {
-			if name != everyNode {
-				if _, err := fleet.ParseTargetName(name); err != nil {
-					return nil, err
-				}
-			}
-			return nil, nil
-		},
+		Group: checkGroupName,
 		Match: func(string) []string { return nil },
 	})
 	return err
+}
+
+// checkGroupName is a lookup for @name that only validates the name, and returns no members.
+func checkGroupName(name string) ([]string, error) {
+	if name == everyNode {
+		return nil, nil
+	}
+	_, err := fleet.ParseTargetName(name)
+	return nil, err
 }

@@ -7,7 +7,6 @@
 package voters
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,13 +16,10 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/sleep"
 	"fleet/node/operator"
-	"fleet/node/operator/platforms"
 	"fleet/node/operator/targets"
 	"fleet/node/protocol/voterplan"
 	"fleet/node/spec/nodeset"
-	"fleet/node/spec/warning"
 	"fleet/node/trust/ops"
 )
 
@@ -96,160 +92,6 @@ const (
 	briefView = true
 	fullView  = false
 )
-
-// Values of the argument newIssuer of fetchCandidates.
-const (
-	keepIssuingKey = false
-	newIssuingKey  = true
-)
-
-// fetchCandidates fetches the hosts' certificate requests, and reports each host's warnings once.
-func (c *Change) fetchCandidates(ctx context.Context, ids []fleet.NodeID, newIssuer bool) ([][]byte, error) {
-	var all [][]byte
-	for _, id := range ids {
-		var candidate fleet.GetCandidateResult
-		req := fleet.GetCandidateRequest{InstanceId: id, NewIssuer: newIssuer}
-		if err := ops.GetCandidate.Call(ctx, c.API, req, &candidate); err != nil {
-			return nil, err
-		}
-
-		warnings := c.withPlatformWarning(id, candidate.Warnings)
-		if len(warnings) > 0 && !slices.Contains(c.warned, id) {
-			c.warned = append(c.warned, id)
-			c.Warn(warnings)
-		}
-		all = append(all, candidate.Candidate)
-	}
-	return all, nil
-}
-
-// withPlatformWarning completes the voters' warnings about a candidate. They warn of a Windows or macOS
-// host only if both they and the host run 0.5.0 or later, so this also consults the host's inventory.
-func (c *Change) withPlatformWarning(id fleet.NodeID, warnings []fleet.Warning) []fleet.Warning {
-	for _, w := range warnings {
-		if w.Code == warning.VoterNotLinux.Code {
-			return warnings
-		}
-	}
-	for _, n := range c.nodes {
-		if n.InstanceId == id && n.Platform != "" { // set only for Windows and macOS
-			return append(warnings, platforms.OfVoter(n.Name))
-		}
-	}
-	return warnings
-}
-
-// keys returns a lookup for the agent keys of the requested hosts. A node ID is a hash of its
-// key, so the fleet cannot substitute another host's key.
-func (c *Change) keys(asked []fleet.NodeID) voterplan.KeyOf {
-	return func(id fleet.NodeID) (fleet.PublicKey, error) {
-		for _, n := range c.nodes {
-			if n.InstanceId != id || !slices.Contains(asked, id) {
-				continue
-			}
-			if len(n.PublicKey) != len(fleet.PublicKey{}) {
-				continue
-			}
-			if key := fleet.PublicKey(n.PublicKey); fleet.NodeIDOf(key) == id {
-				return key, nil
-			}
-		}
-		return fleet.PublicKey{}, fleet.Errorf(fleet.Unauthenticated, "the fleet sent an unexpected certificate request for %s", id)
-	}
-}
-
-// PlanAdd plans to make hosts voters. The plan is nil if all of them vote already.
-func (c *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, error) {
-	// Hosts that an earlier call left eligible are part of the plan too. Ask each one separately,
-	// so that the error can name an unreachable one. Other errors recur when all are asked below.
-	ids := slices.Clone(c.eligible)
-	for _, id := range ids {
-		if _, err := c.fetchCandidates(ctx, []fleet.NodeID{id}, keepIssuingKey); fleet.KindOf(err) == fleet.Unavailable {
-			name := cmp.Or(c.Names[id], string(id))
-			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible and would also become a voter, but is unreachable", name).
-				WithHint("start its agent, or if the host is gone, remove it first: fleet quorum remove %s", name)
-		}
-	}
-
-	alreadyVoting := 0
-	for _, name := range names {
-		n, err := targets.One(ctx, c.API, name, briefView)
-		if err != nil {
-			return nil, err
-		}
-		if c.isVoter(n.InstanceId) {
-			c.Note(name + " is already a voter")
-			alreadyVoting++
-		} else if !slices.Contains(ids, n.InstanceId) {
-			ids = append(ids, n.InstanceId)
-		}
-	}
-	if alreadyVoting == len(names) {
-		return nil, nil
-	}
-
-	candidates, err := c.fetchCandidates(ctx, ids, keepIssuingKey)
-	if err != nil {
-		return nil, err
-	}
-	return voterplan.PlanAddition(c.Trust, candidates, c.keys(ids))
-}
-
-// PlanRemove plans to remove voters and, if they are compromised, to revoke what
-// they certified. The plan is nil if there is nothing to do.
-func (c *Change) PlanRemove(ctx context.Context, names []string, compromised bool) (*voterplan.Plan, error) {
-	var ids []fleet.NodeID
-	for _, name := range names {
-		n, err := targets.OneOrRemoved(ctx, c.API, name, briefView)
-		if err != nil {
-			return nil, err
-		}
-
-		id := n.InstanceId
-		if slices.Contains(c.eligible, id) {
-			return nil, fleet.Errorf(fleet.Invalid, "%s is eligible, not a voter", name).
-				WithHint("remove it separately: fleet quorum remove %s", name)
-		}
-		if !c.isVoter(id) {
-			c.Note(name + " is not in the quorum")
-
-			// A former voter stays in the plan if its certificates must be revoked.
-			if !compromised || !voterplan.HasIssuerKey(c.Trust, id) {
-				continue
-			}
-		}
-		ids = append(ids, id)
-	}
-
-	if len(ids) == 0 {
-		return nil, nil
-	}
-	return voterplan.PlanRemoval(c.Trust, ids, compromised, c.Now())
-}
-
-// PlanReplace plans to replace one voter with another host. The plan is nil if that
-// has happened already; call PlanRemove then, in case the old one is compromised.
-func (c *Change) PlanReplace(ctx context.Context, oldName, newName string, compromised bool) (*voterplan.Plan, error) {
-	old, err := targets.OneOrRemoved(ctx, c.API, oldName, briefView)
-	if err != nil {
-		return nil, err
-	}
-	successor, err := targets.One(ctx, c.API, newName, briefView)
-	if err != nil {
-		return nil, err
-	}
-	if c.isVoter(successor.InstanceId) && !c.isVoter(old.InstanceId) {
-		c.Note(newName + " is already a voter")
-		return nil, nil
-	}
-
-	ids := []fleet.NodeID{successor.InstanceId}
-	candidates, err := c.fetchCandidates(ctx, ids, keepIssuingKey)
-	if err != nil {
-		return nil, err
-	}
-	return voterplan.PlanReplacement(c.Trust, old.InstanceId, candidates[0], c.keys(ids), compromised, c.Now())
-}
 
 // Commit signs a plan with the root key and submits it. force allows a change
 // after which fewer than a majority of the voters would be reachable.
@@ -337,9 +179,11 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 
 	var req fleet.ChangeQuorumRequest
 	for _, name := range names {
-		switch n, err := targets.OneOrRemoved(ctx, api, name, fullView); {
-		case err != nil:
+		n, err := targets.OneOrRemoved(ctx, api, name, fullView)
+		if err != nil {
 			return nil, err
+		}
+		switch {
 		case slices.Contains(current.Eligible, n.InstanceId):
 			req.Remove = append(req.Remove, n.InstanceId)
 		case n.Role == fleet.RoleNameVoter:
@@ -354,40 +198,4 @@ func RemoveEligible(ctx context.Context, api *client.Client, names []string, not
 
 	done := new(fleet.ChangeQuorumResult)
 	return done, ops.ChangeQuorum.Call(ctx, api, req, done)
-}
-
-// commitWait is how long to wait for a voter to apply a committed change.
-const commitWait = 5 * time.Second
-
-// Await returns the quorum once it shows a committed change, or nil on an error or
-// timeout. Reads do not wait for Raft's configuration, so a voter may lag behind.
-func Await(ctx context.Context, api *client.Client, done *fleet.ChangeQuorumResult) *fleet.DescribeQuorumResult {
-	const pollInterval = 100 * time.Millisecond
-
-	deadline := time.Now().Add(commitWait)
-	for time.Now().Before(deadline) && ctx.Err() == nil {
-		var quorum fleet.DescribeQuorumResult
-		if err := ops.DescribeQuorum.Call(ctx, api, fleet.DescribeQuorumRequest{}, &quorum); err != nil {
-			return nil
-		}
-		if showsChange(quorum.Members, done) {
-			return &quorum
-		}
-		sleep.For(ctx, pollInterval)
-	}
-	return nil
-}
-
-// showsChange reports whether the number of members and their roles match a committed change.
-func showsChange(members []fleet.QuorumMember, done *fleet.ChangeQuorumResult) bool {
-	if len(members) != len(done.Voters)+len(done.Eligible) {
-		return false
-	}
-	for _, m := range members {
-		votes := m.Role == fleet.RoleNameVoter
-		if votes != slices.Contains(done.Voters, m.InstanceId) {
-			return false
-		}
-	}
-	return true
 }
