@@ -13,21 +13,11 @@ package advisory
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/lazyregexp"
 )
-
-// Package is an installed package, as the inventory describes it.
-type Package struct {
-	Name, Version         string // the version includes the epoch and release
-	Source, SourceVersion string
-	Module                string // nodejs:20
-	BuiltUsing            string // "linux (= 6.1.76-1)", for a package that only adds a signature
-}
 
 // Finding is a CVE that affects a package.
 type Finding struct {
@@ -35,43 +25,6 @@ type Finding struct {
 	Status        fleet.ExposureStatus
 	Fixed         string // the version of the source package, unless the vendor lists binary packages
 	Advisory      string
-}
-
-var (
-	// builtUsing captures the name and version in "linux (= 6.1.76-1)".
-	builtUsing = lazyregexp.New(`^(\S+) \(= ([^)]+)\)`)
-
-	// kernelWrapper matches the sources that only sign or select a kernel. It captures the variant
-	// without the architecture: "-aws" in linux-signed-aws, and "" in linux-signed-amd64.
-	kernelWrapper = lazyregexp.New(`^linux-(?:signed|meta)(.*?)(?:-(?:amd64|arm64|i386))?$`)
-)
-
-// Upstream returns the source package that a package's code comes from, and its version.
-func (p Package) Upstream() (source, version string) {
-	if m := builtUsing.FindStringSubmatch(p.BuiltUsing); m != nil {
-		return m[1], m[2]
-	}
-	if m := kernelWrapper.FindStringSubmatch(p.Source); m != nil {
-		return "linux" + m[1], p.Version
-	}
-	return p.Source, p.SourceVersion
-}
-
-// Key returns the name and version by which a release's records refer to a package.
-func (r Release) Key(p Package) (name, version string) {
-	if r.distribution().byBinary {
-		return p.Name, p.Version
-	}
-	return p.Upstream()
-}
-
-// withoutEpoch turns "1:3.0-2.el9" into "3.0-2.el9". The epoch is optional.
-func withoutEpoch(version string) string { return version[strings.IndexByte(version, ':')+1:] }
-
-// upstreamVersion turns "1:3.0-2.el9" into "3.0".
-func upstreamVersion(version string) string {
-	upstream, _, _ := strings.Cut(withoutEpoch(version), "-")
-	return upstream
 }
 
 // Effort returns the number of pairs of a CVE and a version range that Match examines for a package.
@@ -317,42 +270,4 @@ func (m *matcher) outranks(a, other *Affected) bool {
 		return true
 	}
 	return a.Fixed != "" && m.release.compare(a.Fixed, other.Fixed) > 0
-}
-
-// Fix is the version of a source package that fixes a CVE. Fixed is empty if there is none yet.
-type Fix struct{ ID, Source, Fixed string }
-
-// Fixes returns the fixes for the CVEs and advisories that wanted accepts, including those that
-// need a subscription. It stops once it has limit fixes.
-func (d *Data) Fixes(wanted func(id string) bool, limit int) (all []Fix) {
-	anyVersion := matcher{release: d.Release}
-	for _, name := range slices.Sorted(maps.Keys(d.byName)) {
-		entries := groupByID(d.byName[name], wanted)
-		for _, id := range slices.Sorted(maps.Keys(entries)) {
-			if a, _ := anyVersion.findAffectingEntry(entries[id]); a != nil {
-				all = append(all, Fix{ID: id, Source: name, Fixed: a.Fixed})
-			}
-			if len(all) == limit {
-				return all
-			}
-		}
-	}
-	return all
-}
-
-// groupByID lists each entry under the wanted IDs by which a user can ask for it: its CVEs and, for a
-// notice, the notice's own ID, such as DSA-5724-1.
-func groupByID(entries []*Affected, wanted func(id string) bool) map[string][]*Affected {
-	byID := map[string][]*Affected{}
-	for _, a := range entries {
-		for _, id := range a.CVEs {
-			if wanted(id) {
-				byID[id] = append(byID[id], a)
-			}
-		}
-		if !a.tracker && wanted(a.record.ID) {
-			byID[a.record.ID] = append(byID[a.record.ID], a)
-		}
-	}
-	return byID
 }

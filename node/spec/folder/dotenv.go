@@ -3,12 +3,10 @@ package folder
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
 
-	"fleet/node/lib/datafile"
 	"fleet/node/lib/lazyregexp"
 )
 
@@ -27,17 +25,11 @@ type envEntry struct {
 	uses        map[string]string // referenced variables, with their values at this line
 }
 
-const envUnsupported = "a $ was kept as written, because this form of ${...} is not supported"
-
 const envBlanks = " \t\v\f\u0085\u00a0"
 
 var (
 	// envAssignment matches "NAME=", "NAME:" or "export NAME=", and captures the name.
 	envAssignment = lazyregexp.New(`^(?:export[` + envBlanks + `]+)?([\pL\pN_.][\pL\pN_. -]*?)[` + envBlanks + `]*[=:]`)
-
-	// envReference matches $NAME, ${NAME} or ${NAME:-word}. It captures a bare name, a name in
-	// braces, the operator (-, +, :- or :+) and the word.
-	envReference = lazyregexp.New(`^\$(?:(\w+)|\{([\w.]+)(?:(:?[-+])([^${}]*))?\})`)
 
 	// envCommands matches what starts another command or assignment in a shell.
 	envCommands = lazyregexp.New(`;|\s(&&|\|\||[A-Za-z_]\w*=)`)
@@ -237,121 +229,4 @@ func closingQuote(text string) int {
 		}
 	}
 	return -1
-}
-
-// envEscapes are the backslash escapes in double quotes.
-var envEscapes = map[byte]string{'n': "\n", 'r': "\r", 't': "\t", '"': `"`, '\'': `'`, '\\': `\`, '`': "`", '\n': ""}
-
-// readEscape reads the escape at the start of text, and returns its value and length in bytes.
-func (p *envParser) readEscape(text string, escapes map[byte]string) (string, int) {
-	if len(text) > 1 {
-		if escaped, ok := escapes[text[1]]; ok {
-			return escaped, 2
-		}
-	}
-	p.warn("a backslash was kept as written")
-	return `\`, 1
-}
-
-// expand replaces \$, the given escapes, and references to variables that earlier lines define.
-func (p *envParser) expand(text string, escapes map[byte]string) (string, error) {
-	var b strings.Builder
-	for text != "" {
-		part, size := text[:1], 1 // what to write, and how many bytes of text it replaces
-		switch {
-		case strings.HasPrefix(text, `\$`):
-			part, size = "$", 2
-		case text[0] == '\\':
-			part, size = p.readEscape(text, escapes)
-		case text[0] == '`' || strings.HasPrefix(text, "$("):
-			p.warn("a command substitution was kept as written")
-		case strings.HasPrefix(text, "$$"):
-			part, size = "$$", 2
-			p.warn("$$ was kept as written")
-		case text[0] == '$' && len(text) > 1:
-			part, size = p.expandReference(text)
-			p.expanded += len(part)
-			if p.expanded > maxExpansion {
-				return "", fmt.Errorf("variables expand to more than %d MiB", maxExpansion>>20)
-			}
-		}
-		b.WriteString(part)
-		text = text[size:]
-	}
-	return b.String(), nil
-}
-
-// maxExpansion limits the bytes that variable expansion can add to a file.
-const maxExpansion = 16 << 20
-
-// expandReference expands the $ reference at the start of text, and returns its value and length in bytes.
-// If it cannot expand the reference, it consumes only the $, so the text stays as written.
-//
-// The operators are those of a shell. For a variable that is defined, they give:
-//
-//	                 if A has text    if A is empty
-//	$A, ${A-word}    that text        nothing
-//	${A:-word}       that text        word
-//	${A+word}        word             word
-//	${A:+word}       word             nothing
-func (p *envParser) expandReference(text string) (string, int) {
-	m := envReference.FindStringSubmatch(text)
-	if m == nil {
-		if text[1] == '{' {
-			p.warn(envUnsupported)
-		}
-		return "$", 1
-	}
-
-	length := len(m[0])
-	name := m[1] + m[2] // bare or in braces; the other group is empty
-	operator, word := m[3], m[4]
-	value, defined := p.values[name]
-	if !defined {
-		p.warn("a $ was kept as written, because it names no variable that an earlier line defines")
-		return "$", 1
-	}
-
-	switch {
-	case operator == "", operator == "-", operator == ":-" && value != "":
-		p.uses[name] = value
-		return value, length
-	case operator == ":+" && value == "":
-		return "", length
-	case strings.ContainsAny(word, "\\'\"`"): // a shell would interpret these
-		p.warn(envUnsupported)
-		return "$", 1
-	}
-	return word, length
-}
-
-// importEnv imports the assignments of a .env file. The last one of a name wins.
-func (im *Import) importEnv(source string, entries []envEntry) {
-	last := map[string]envEntry{}
-	for _, e := range entries {
-		last[e.name] = e
-	}
-
-	for _, e := range entries {
-		// URL=db://app:$PASSWORD@db contains a copy of PASSWORD, so it is a secret if that is one.
-		for _, name := range slices.Sorted(maps.Keys(e.uses)) {
-			if used := e.uses[name]; used != "" {
-				equal := used == e.value
-				im.recordCopy(im.prefixed(name), im.prefixed(e.name), equal)
-			}
-		}
-		for _, doubt := range e.warnings {
-			im.warn("check the value; single quotes keep it exactly as written", "%s: line %d: %.100s: %s", source, e.line, e.name, doubt)
-		}
-
-		// One line can assign a name twice, so the line number alone does not identify the winner.
-		// An earlier assignment of the same value needs no warning.
-		switch winner := last[e.name]; {
-		case winner.line == e.line && winner.value == e.value:
-			v := &value{Kind: datafile.String, Text: e.value, Position: datafile.Position{Line: int32(e.line)}}
-			im.importParameter(source, e.name, v, notSecret)
-		case winner.value != e.value:
-			im.warn("remove the line that you do not want", "%s: line %d: %.100s is overridden on line %d", source, e.line, e.name, winner.line)
-		}
-	}
 }

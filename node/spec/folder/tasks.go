@@ -1,6 +1,6 @@
 package folder
 
-// This file reads and writes the tasks of a maintenance window, such as:
+// This file reads the tasks of a maintenance window, such as:
 //
 //	Tasks:
 //	  - {Patch: Install, Reboot: never, Canary: 2}
@@ -19,47 +19,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
-	"fleet/node/spec/bashism"
 	"fleet/node/spec/window"
 )
-
-// taskOption is a key of a task that sets a parameter of its built-in document.
-type taskOption struct {
-	parameter string
-	requires  taskKinds
-	read      func(key string, v *value) ([]string, error)
-
-	// The option as it appears in the file.
-	key   string
-	value *value
-}
-
-// taskKinds names the kinds of task that accept an option, in the words of an error message.
-type taskKinds string
-
-const (
-	forScript        taskKinds = "Script"
-	forPatch         taskKinds = "Patch"
-	forScriptOrPatch taskKinds = "Script or Patch"
-)
-
-func (k taskKinds) includes(t *fleet.WindowTask) bool {
-	switch k {
-	case forScript:
-		return t.Script != ""
-	case forPatch:
-		return t.Patch != ""
-	default:
-		return t.Script != "" || t.Patch != ""
-	}
-}
 
 // taskReader parses one task. It defers the options that can be applied only after all keys are read.
 type taskReader struct {
@@ -227,139 +193,4 @@ func otherHostsOf(key string, v *value) (_ *fleet.WindowTarget, err error) {
 		hosts.Nodes, err = textsOf(key, v)
 	}
 	return &hosts, err
-}
-
-// set stores the option in the task's parameters.
-func (o taskOption) set(t *fleet.WindowTask) error {
-	key, v := o.key, o.value
-	if !o.requires.includes(t) {
-		return v.Errorf("%s requires %s; a document takes its values under Parameters", key, o.requires)
-	}
-	if _, set := t.Parameters[o.parameter]; set {
-		return v.Errorf("%s and the parameter %s set the same value: remove one", key, o.parameter)
-	}
-	if isEmpty(v) { // an empty Only would install everything
-		return errEmptySelector(key, v)
-	}
-
-	if t.Parameters == nil {
-		t.Parameters = map[string][]string{}
-	}
-	var err error
-	t.Parameters[o.parameter], err = o.read(key, v)
-	return err
-}
-
-// oneOf reads one of several words. A word can be followed by aliases: "NoReboot|never".
-func oneOf(choices ...string) func(string, *value) (string, error) {
-	return func(key string, v *value) (string, error) {
-		var names []string
-		for _, choice := range choices {
-			words := strings.Split(choice, "|")
-			if slices.ContainsFunc(words, func(word string) bool { return sameWord(word, textOf(v)) }) {
-				return words[0], nil
-			}
-			names = append(names, words[0])
-		}
-		return "", v.Errorf("invalid %s %.40q: expected %s", key, textOf(v), strings.Join(names, " or "))
-	}
-}
-
-func scriptOf(key string, v *value) (string, error) {
-	lines, err := textsOf(key, v)
-	return strings.Join(lines, "\n"), err
-}
-
-func rebootOf(key string, v *value) ([]string, error) {
-	readChoice := oneOf("if-needed|RebootIfNeeded|true|yes", "never|NoReboot|false|no")
-	when, err := readChoice(key, v)
-	if when == "never" {
-		return []string{"NoReboot"}, nil
-	}
-	return []string{"RebootIfNeeded"}, err
-}
-
-func secondsOf(key string, v *value) ([]string, error) {
-	d, err := time.ParseDuration(textOf(v))
-	if err != nil || d < 0 || d%time.Second != 0 {
-		return nil, v.Errorf("invalid %s %.40q: expected a duration with a unit, such as 90s or 30m", key, textOf(v))
-	}
-	return []string{strconv.Itoa(int(d / time.Second))}, nil
-}
-
-func commaListOf(key string, v *value) ([]string, error) {
-	texts, err := textsOf(key, v)
-	return []string{strings.Join(texts, ",")}, err
-}
-
-// variablesOf reads a map of variables, or a list of NAME=VALUE.
-func variablesOf(key string, v *value) (variables []string, err error) {
-	if v.Kind != datafile.Map {
-		return textsOf(key, v)
-	}
-	err = collectErrors(v.Pairs, func(p datafile.Pair) error {
-		text, err := stringOf(fmt.Sprintf("variable %.140s", p.Key), p.Value)
-		variables = append(variables, p.Key+"="+text)
-		return err
-	})
-	return variables, err
-}
-
-// writtenTask is the file representation of a task.
-type writtenTask struct {
-	fleet.WindowTask
-	Priority    *int            `json:"Priority,omitempty"`
-	Parameters  map[string]any  `json:"Parameters,omitempty"`
-	Targets     []writtenTarget `json:"Targets,omitempty"`
-	Canary      *int            `json:"Canary,omitempty"`
-	CanaryHosts *writtenTarget  `json:"CanaryHosts,omitempty"`
-	Like        *writtenTarget  `json:"Like,omitempty"`
-	Via         *writtenTarget  `json:"Via,omitempty"`
-}
-
-func writtenTasks(tasks []fleet.WindowTask) []writtenTask {
-	inOrder := true
-	for i := range tasks {
-		inOrder = inOrder && tasks[i].Priority == i+1
-	}
-
-	written := make([]writtenTask, len(tasks))
-	for i := range tasks {
-		// A script with bash syntax may have been switched to bash. Write it as its author typed it.
-		t := bashism.TypedTask(tasks[i])
-		written[i] = writtenTaskOf(&t)
-		if !inOrder { // otherwise tasksOf derives the same priorities from the order
-			written[i].Priority = &t.Priority
-		}
-	}
-	return written
-}
-
-// writtenTaskOf converts everything except the task's priority and pins.
-func writtenTaskOf(t *fleet.WindowTask) writtenTask {
-	w := writtenTask{WindowTask: *t, Targets: writtenTargets(t.Targets...), Parameters: map[string]any{}}
-	w.Pinned = nil
-
-	others := map[string]*writtenTarget{}
-	for field, hosts := range window.OtherHosts(t) {
-		others[field] = &writtenTargets(*hosts)[0]
-	}
-	w.CanaryHosts = others["CanaryHosts"]
-	w.Like = others["Like"]
-	w.Via = others["Via"]
-
-	// Write even a zero if readTask would otherwise default to one canary.
-	canaryByDefault := isPatchInstall(t) && t.CanaryHosts == nil
-	if t.Canary != 0 || canaryByDefault {
-		w.Canary = &t.Canary
-	}
-
-	for name, values := range t.Parameters {
-		if len(values) == 1 {
-			w.Parameters[name] = values[0]
-		} else {
-			w.Parameters[name] = append([]string{}, values...) // an empty list must not become null
-		}
-	}
-	return w
 }

@@ -10,19 +10,12 @@ package notification
 
 import (
 	"cmp"
-	"crypto/x509"
-	"encoding/pem"
 	"net/mail"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
-	"fleet/node/spec/eventpattern"
 	"fleet/node/spec/window"
 )
 
@@ -121,102 +114,6 @@ func Check(n *fleet.Notification) error {
 		window.InField("Proxy", CheckProxy(n.Proxy)))
 }
 
-// CheckText accepts one line of text.
-func CheckText(text string, limit int) error {
-	isControl := func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control) }
-	switch {
-	case len(text) > limit:
-		return problem("%d bytes exceed the limit of %d", len(text), limit)
-	case !utf8.ValidString(text):
-		return problem("expected UTF-8 text")
-	case strings.ContainsFunc(text, isControl):
-		return problem("line breaks and control characters are not allowed")
-	}
-	return nil
-}
-
-// checkPlain validates a required literal field. It rejects "{{", because a malformed secret
-// reference would be sent as literal text.
-func checkPlain(text string) error {
-	switch {
-	case text == "":
-		return problem("a value is required")
-	case strings.Contains(text, "{{"):
-		return problem("only credentials, webhook URLs and the proxy can refer to a secret, and only as the whole value: {{ssm-secure:NAME}}")
-	}
-	return CheckText(text, maxField)
-}
-
-// CheckSecret returns an error unless text is empty or a reference to a secret parameter.
-func CheckSecret(text string) error {
-	if text != "" && SecretName(text) == "" {
-		return problem("expected a secret parameter, as /PATH or {{ssm-secure:/PATH}}, not the value itself").
-			WithHint(`store the value with "fleet param put /PATH --secret", and specify that path`)
-	}
-	return CheckText(text, maxField)
-}
-
-// ParseURL accepts a URL that has one of the schemes, and no credentials.
-func ParseURL(text string, schemes ...string) (*url.URL, error) {
-	if err := checkPlain(text); err != nil {
-		return nil, err
-	}
-
-	u, err := url.Parse(text)
-	wellFormed := err == nil && u.Hostname() != "" && !strings.ContainsFunc(text, unicode.IsSpace)
-	switch {
-	case !wellFormed || !slices.Contains(schemes, u.Scheme):
-		return nil, problem("expected a URL that starts with %s://", strings.Join(schemes, ":// or "))
-	case u.User != nil:
-		return nil, problem("a URL cannot contain a user or password").
-			WithHint("store credentials in a secret parameter: fleet param put NAME --secret")
-	}
-	if u.Port() != "" {
-		if port, err := strconv.ParseUint(u.Port(), 10, 16); err != nil || port == 0 {
-			return nil, problem("the port must be from 1 to 65535")
-		}
-	}
-	return u, nil
-}
-
-func checkWebURL(text string) error {
-	if SecretName(text) != "" {
-		return CheckSecret(text)
-	}
-	_, err := ParseURL(text, "https", "http")
-	return err
-}
-
-// checkServer accepts SCHEME://HOST[:PORT].
-func checkServer(text string, schemes ...string) error {
-	u, err := ParseURL(text, schemes...)
-	if err != nil {
-		return err
-	}
-
-	hasPath := u.Path != "" && u.Path != "/"
-	if hasPath || u.RawQuery != "" || u.Fragment != "" {
-		return problem("expected only a host and port after %s://", u.Scheme)
-	}
-	return nil
-}
-
-// CheckProxy accepts the URL of a proxy, a reference to one, NoProxy or nothing.
-func CheckProxy(text string) error {
-	if text == "" || text == NoProxy || SecretName(text) != "" {
-		return CheckText(text, maxField)
-	}
-	return checkServer(text, "http", "https")
-}
-
-// checkOptional applies check to a field unless it is empty.
-func checkOptional(text string, check func(string) error) error {
-	if text == "" {
-		return nil
-	}
-	return check(text)
-}
-
 func checkMail(s *fleet.MailSink) error {
 	err := cmp.Or(
 		window.InField("Mail.Server", checkServer(s.Server, "smtp", "smtps", "smtp+insecure")),
@@ -312,122 +209,4 @@ func checkS3(s *fleet.S3Sink) error {
 		window.InField("S3.Endpoint", checkOptional(s.Endpoint, checkEndpoint)),
 		window.InField("S3.AccessKey", checkAccessKey(s.AccessKey)),
 		window.InField("S3.SecretKey", CheckSecret(s.SecretKey)))
-}
-
-// CheckCA accepts certificates, and the comments that bundles have between them.
-func CheckCA(text string) error {
-	if len(text) > maxCA {
-		return problem("%d bytes exceed the limit of %d", len(text), maxCA).WithHint("include only the CA of this server")
-	}
-	if strings.Contains(text, "PRIVATE KEY") {
-		return problem("it contains a private key; include only certificates")
-	}
-	oneLine := strings.NewReplacer("\r", "", "\n", "", "\t", "").Replace(text)
-	if err := CheckText(oneLine, maxCA); err != nil {
-		return err
-	}
-
-	count := 0
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		count++
-		if !isCertificate(block) {
-			return problem("PEM block %d is not a valid certificate", count)
-		}
-	}
-
-	// pem.Decode silently skips a damaged block, so compare the count with the BEGIN lines.
-	complete := count > 0 && count == strings.Count(text, "-----BEGIN")
-	if text != "" && !complete {
-		return problem("expected complete certificates in PEM format")
-	}
-	return nil
-}
-
-func isCertificate(block *pem.Block) bool {
-	if block.Type != "CERTIFICATE" || len(block.Headers) > 0 {
-		return false
-	}
-	_, err := x509.ParseCertificate(block.Bytes)
-	return err == nil
-}
-
-func hasScheme(text, scheme string) bool {
-	return strings.HasPrefix(strings.ToLower(text), scheme+"://")
-}
-
-// Notes returns warnings about settings that are valid but may not do what the author expects.
-func Notes(n *fleet.Notification) (notes []string) {
-	if len(n.On) == 0 && n.Pattern == "" {
-		notes = append(notes, noEventsNote(n))
-	}
-	if p, err := eventpattern.Parse([]byte(n.Pattern)); err == nil {
-		notes = append(notes, patternNotes(p)...)
-	}
-	return append(notes, sinkNotes(n)...)
-}
-
-func noEventsNote(n *fleet.Notification) string {
-	switch {
-	case n.S3 == nil:
-		return `it selects no events, so it reports only the results of "fleet run --notify"`
-	case n.S3.Inventory:
-		return `it selects no events, so it stores the inventory, but no events other than the results of "fleet run --notify"`
-	case n.S3.Output || n.S3.Recordings:
-		return `it selects no events, so it stores only output, recordings and the results of "fleet run --notify"`
-	}
-	return `it selects no events, so it stores only the results and output of "fleet run --notify"`
-}
-
-func sinkNotes(n *fleet.Notification) (notes []string) {
-	const unencrypted = "http:// is not encrypted"
-	if hasScheme(WebURL(n), "http") {
-		notes = append(notes, unencrypted)
-	}
-
-	switch {
-	case n.Webhook != nil:
-		if n.Webhook.SigningKey == "" && n.Webhook.Authorization == "" {
-			notes = append(notes, "requests are not signed")
-		}
-	case n.Slack != nil, n.Teams != nil:
-		if SecretName(WebURL(n)) == "" {
-			notes = append(notes, "anyone who can read the notification can post to its URL; store the URL as a secret parameter instead")
-		}
-	case n.S3 != nil:
-		if hasScheme(n.S3.Endpoint, "http") {
-			notes = append(notes, unencrypted)
-		}
-	}
-
-	if looksLikeTeams(n) {
-		notes = append(notes, teamsNote)
-	}
-	return notes
-}
-
-// teamsHost matches the hosts of Teams workflows, and of the connectors that preceded them.
-var teamsHost = lazyregexp.New(`(?i)(^|\.)(api\.powerplatform\.com|logic\.azure\.(com|us)|(webhook|outlook)\.office\.com)\.?$`)
-
-const teamsNote = "the URL looks like a Microsoft Teams workflow, which accepts any request but shows only Adaptive Cards; if it is one, use --teams (Teams in a file)"
-
-func looksLikeTeams(n *fleet.Notification) bool {
-	u, err := url.Parse(strings.TrimSpace(WebURL(n)))
-	return err == nil && n.Teams == nil && teamsHost.MatchString(u.Hostname())
-}
-
-// TestNotes returns what the user must still check after a test event was sent successfully. The
-// references to secrets in n must have been replaced with their values.
-func TestNotes(n *fleet.Notification) []string {
-	const unacknowledged = "syslog has no acknowledgements: check that the server logged the event"
-	switch {
-	case looksLikeTeams(n):
-		return []string{teamsNote}
-	case n.Teams != nil:
-		return []string{"Teams accepts a request before its workflow runs: check that the card appears, and otherwise see the workflow's run history"}
-	case n.Syslog == nil:
-		return nil
-	case n.Syslog.Framing == fleet.FramingNewline || hasScheme(n.Syslog.Server, "udp"):
-		return []string{unacknowledged}
-	}
-	return []string{unacknowledged, "a server that splits at newlines, such as syslog-ng's network() source, merges events unless you use --syslog-framing newline"}
 }
