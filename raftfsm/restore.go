@@ -1,15 +1,12 @@
 package raftfsm
 
-// This file reads a snapshot, whose format is described in snapshot.go. A snapshot can come from a
+// This file reads a snapshot, whose format is described in snapshotframes.go. A snapshot can come from a
 // compromised voter, so it is verified in two passes:
 //
 //  1. Each row goes to the loader of its table, which verifies it and adds it to a new state.
 //  2. checkWhole verifies the rules that span tables.
 //
 // Both passes also compare the new state with this replica's own, which must not be rolled back.
-//
-// The first tables are loaded here, because the others depend on them. They hold the genesis record,
-// which founded the fleet, and trust.json, which lists the voters.
 
 import (
 	"bufio"

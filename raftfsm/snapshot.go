@@ -97,9 +97,12 @@ type trailer struct {
 	Digest fleet.Digest `msgpack:"d"`
 }
 
+// emitFunc receives one row of a table. An error ends the sequence.
+type emitFunc = func(table string, row any) error
+
 // emitStateRows emits the whole state except definitions, in canonical order, so that equal states
 // produce equal output.
-func emitStateRows(v state.View, emit func(table string, row any) error) error {
+func emitStateRows(v state.View, emit emitFunc) error {
 	f := v.Fleet()
 	if !f.Genesis {
 		return nil
@@ -154,7 +157,7 @@ func emitStateRows(v state.View, emit func(table string, row any) error) error {
 
 // rowEmitter passes rows to emit until that fails.
 type rowEmitter struct {
-	emit func(table string, row any) error
+	emit emitFunc
 	err  error
 }
 
@@ -171,7 +174,7 @@ func addRows[T any](e *rowEmitter, table string, rows []*T) {
 }
 
 // emitDefinitionRows emits the definitions with their signed requests and contents.
-func emitDefinitionRows(v state.View, emit func(table string, row any) error) error {
+func emitDefinitionRows(v state.View, emit emitFunc) error {
 	if err := emitAll(emit, tableDefines, v.DefineRequests()); err != nil {
 		return err
 	}
@@ -193,7 +196,7 @@ func firstOperator(v state.View) *fleet.Operator {
 	return &p.Operator
 }
 
-func emitAll[T any](emit func(string, any) error, table string, rows []*T) error {
+func emitAll[T any](emit emitFunc, table string, rows []*T) error {
 	for _, row := range rows {
 		if err := emit(table, row); err != nil {
 			return err
@@ -319,7 +322,7 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 func (s *snapshot) write(to io.Writer) error { return writeSnapshot(to, s.emit) }
 
 // emit passes every row to emit, in order.
-func (s *snapshot) emit(emit func(table string, row any) error) error {
+func (s *snapshot) emit(emit emitFunc) error {
 	if err := emit(tableApplied, &appliedRow{s.applied}); err != nil {
 		return err
 	}
@@ -329,17 +332,19 @@ func (s *snapshot) emit(emit func(table string, row any) error) error {
 	return emitDefinitionRows(s.store.View, emit)
 }
 
-// writeSnapshot writes the header, the rows that all emits, and the trailer.
-func writeSnapshot(to io.Writer, all func(emit func(table string, row any) error) error) error {
+// writeSnapshot writes the header, the rows from emitRows, and the trailer.
+func writeSnapshot(to io.Writer, emitRows func(emitFunc) error) error {
 	buffered := bufio.NewWriterSize(to, 1<<16)
 	w := &frameWriter{w: buffered, sum: sha256.New()}
 	if err := w.write(append([]byte(magic), snapshotVersion)); err != nil {
 		return err
 	}
-	if err := all(w.writeFrame); err != nil {
+	if err := emitRows(w.writeFrame); err != nil {
 		return err
 	}
-	if err := w.writeFrame(tableEnd, &trailer{w.frames, fleet.Digest(w.sum.Sum(nil))}); err != nil {
+
+	end := &trailer{Frames: w.frames, Digest: fleet.Digest(w.sum.Sum(nil))}
+	if err := w.writeFrame(tableEnd, end); err != nil {
 		return err
 	}
 	return buffered.Flush()

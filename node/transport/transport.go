@@ -177,7 +177,9 @@ func Listen(addr string) (net.Listener, net.PacketConn, error) {
 			return l, p, nil
 		}
 		_ = l.Close() // return the UDP error instead
-		if port != "0" || attempt == attempts || !errno.Is(err, syscall.EADDRINUSE) {
+
+		canTryAnotherPort := port == "0" && errno.Is(err, syscall.EADDRINUSE)
+		if !canTryAnotherPort || attempt == attempts {
 			return nil, nil, listenError(addr, err)
 		}
 	}
@@ -197,12 +199,12 @@ func listenError(addr string, err error) error {
 func (t *Transport) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var handshakes sync.WaitGroup
-	stopped := context.AfterFunc(ctx, func() { _ = t.Close() })
+	cancelAutoClose := context.AfterFunc(ctx, func() { _ = t.Close() })
 	err := t.acceptLoop(ctx, &handshakes)
 
 	cancel() // ends the handshakes
 	handshakes.Wait()
-	stopped()
+	cancelAutoClose()
 	return errors.Join(err, t.Close())
 }
 

@@ -34,6 +34,11 @@ const (
 	elementSize = 16 // leaf: flags, position, key size, value size, u32 each; branch: position, key size u32, page u64
 	metaSize    = 64 // magic, version, page size, flags u32; root page, sequence, free list, pages, commit, checksum u64
 
+	// Offsets in a page header, which starts with the page's ID.
+	pageFlagsAt    = 8
+	pageCountAt    = 10
+	pageOverflowAt = 12
+
 	branchPage = 0x01
 	leafPage   = 0x02
 	metaPage   = 0x04
@@ -172,7 +177,7 @@ func readMeta(f io.ReaderAt, at int64, id uint64) (boltMeta, error) {
 		commit:   order.Uint64(m[48:]),
 	}
 
-	pageID, pageFlags := order.Uint64(b), order.Uint16(b[8:])
+	pageID, pageFlags := order.Uint64(b), order.Uint16(b[pageFlagsAt:])
 	magic, version := order.Uint32(m), order.Uint32(m[4:])
 	const checksumAt = metaSize - 8
 	powerOfTwo := bits.OnesCount32(meta.pageSize) == 1
@@ -201,21 +206,22 @@ func (r *boltFileReader) checkBucket(value []byte) error {
 		return errors.New("the header is truncated")
 	}
 
-	plain := func(flags uint32, _, _ []byte) error {
-		if flags != 0 {
-			return errors.New("an element has unexpected flags")
-		}
-		return nil
-	}
-
 	root := order.Uint64(value)
 	if root != 0 {
 		if len(value) != bucketHeader {
 			return errors.New("the header is too long")
 		}
-		return r.walk(subtree{id: root}, plain)
+		return r.walk(subtree{id: root}, checkPlainElement)
 	}
-	return r.checkPage(value[bucketHeader:], subtree{inline: true}, plain) // small buckets are stored inline
+	return r.checkPage(value[bucketHeader:], subtree{inline: true}, checkPlainElement) // small buckets are stored inline
+}
+
+// checkPlainElement rejects an element with flags. Only the root bucket may contain other buckets.
+func checkPlainElement(flags uint32, _, _ []byte) error {
+	if flags != 0 {
+		return errors.New("an element has unexpected flags")
+	}
+	return nil
 }
 
 // onElement is called for each leaf element. It must not retain key or value.
@@ -256,7 +262,7 @@ func (r *boltFileReader) walk(tree subtree, leaf onElement) error {
 	}
 
 	// A large page continues in the overflow pages that follow it.
-	more := uint64(order.Uint32(head[12:]))
+	more := uint64(order.Uint32(head[pageOverflowAt:]))
 	if more >= r.meta.pages-id {
 		return fmt.Errorf("page %d: %d overflow pages extend past the file's %d pages", id, more, r.meta.pages)
 	}
@@ -315,9 +321,9 @@ func readPageHeader(b []byte, id uint64, inline bool) (isLeaf bool, count int, _
 	if len(b) < pageHeader {
 		return false, 0, errors.New("the header is truncated")
 	}
-	flags := order.Uint16(b[8:])
-	count = int(order.Uint16(b[10:]))
-	overflow := order.Uint32(b[12:])
+	flags := order.Uint16(b[pageFlagsAt:])
+	count = int(order.Uint16(b[pageCountAt:]))
+	overflow := order.Uint32(b[pageOverflowAt:])
 
 	isLeaf = flags == leafPage
 	isBranch := flags == branchPage && !inline // an inline page is always a leaf

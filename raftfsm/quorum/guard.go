@@ -1,7 +1,7 @@
 package quorum
 
-// This file wraps Raft's three stores: the log, the term and vote, and the snapshots. The wrappers add
-// checksums where a store has none, and run its operations through one guard. Without that, a voter
+// Raft has three stores: the log, the term and vote, and the snapshots. Their wrappers (logStore,
+// stableStore and snapshotStore) run operations through the guard in this file. Without that, a voter
 // would continue on a bad disk: bbolt's next commit reports success after a failed fsync, and a leader
 // whose disk hangs keeps leading, because heartbeats need no disk.
 

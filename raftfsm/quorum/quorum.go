@@ -218,7 +218,8 @@ func raftConfig(cfg Config) *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(cfg.Self)
 	c.HeartbeatTimeout = cfg.Timing.Heartbeat
-	c.ElectionTimeout = electionTimeout(cfg.Timing, 0) // watchDisk changes it
+	const diskLatency = 0 // not measured yet; watchDisk adjusts the timeout later
+	c.ElectionTimeout = electionTimeout(cfg.Timing, diskLatency)
 	c.LeaderLeaseTimeout = cfg.Timing.Lease
 	c.CommitTimeout = cfg.Timing.Commit
 	c.MaxAppendEntries = maxAppendEntries

@@ -167,9 +167,10 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 		return nil, err
 	}
 
-	how, err := os.ReadFile(filepath.Join(dir, fencedFile))
+	// The rollback check leaves this file behind, so that a restart cannot bring the store back into use.
+	reason, err := os.ReadFile(filepath.Join(dir, fencedFile))
 	if err == nil {
-		return nil, errCorruptStore(dir, "this voter's data was rolled back to an older copy: %.300s", strings.TrimSpace(string(how)))
+		return nil, errCorruptStore(dir, "this voter's data was rolled back to an older copy: %.300s", strings.TrimSpace(string(reason)))
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open quorum store: %w", err)
@@ -271,15 +272,35 @@ func checkStoreID(dir string, self fleet.NodeID) ([]byte, error) {
 		return nil, fmt.Errorf("open quorum store: %w", err)
 	}
 
-	// See storeIDContent: a format line, the store's ID in hexadecimal, the host, and a final newline.
-	lines := strings.Split(string(mark), "\n")
-	if len(lines) != 4 || len(lines[1]) != 32 || lines[3] != "" || lines[0] != "fleet quorum store v2" {
+	owner, ok := parseStoreOwner(mark)
+	if !ok {
 		return nil, errCorruptStore(dir, "%s is corrupt or has an unsupported format", uuidFile)
 	}
-	if owner := lines[2]; owner != string(self) {
+	if owner != string(self) {
 		return nil, errCorruptStore(dir, "it belongs to host %.40q, but this host is %s", owner, self)
 	}
 	return mark, nil
+}
+
+// parseStoreOwner returns the host ID from the content of store.uuid, which has three lines:
+//
+//	fleet quorum store v2
+//	<store ID in hexadecimal>
+//	<host ID>
+func parseStoreOwner(content []byte) (owner string, ok bool) {
+	const storeIDDigits = 32
+
+	text, endsInNewline := strings.CutSuffix(string(content), "\n")
+	lines := strings.Split(text, "\n")
+	if !endsInNewline || len(lines) != 3 {
+		return "", false
+	}
+
+	format, storeID, owner := lines[0], lines[1], lines[2]
+	if format != "fleet quorum store v2" || len(storeID) != storeIDDigits {
+		return "", false
+	}
+	return owner, true
 }
 
 // checkContent verifies that an opened store matches store.uuid, and that every entry after
@@ -321,12 +342,15 @@ func checkLog(dir string, s *stores, logs raft.LogStore) error {
 	if err != nil {
 		return errCorruptStore(dir, "%w", err)
 	}
-	named, err := highestSnapshotDirIndex(s.dir)
+	newestOnDisk, err := highestSnapshotDirIndex(s.dir)
 	if err != nil {
 		return errCorruptStore(dir, "%w", err)
 	}
-	if named > max(covered, last) { // the unreadable snapshot came from the leader, and is ahead of the local log
-		return errCorruptStore(dir, "the snapshot up to entry %d cannot be read, and the log ends at entry %d", named, last)
+
+	// An unreadable snapshot is harmless if the log still has its entries. A snapshot from the leader
+	// can be ahead of the local log, however, and was then this host's only copy of them.
+	if newestOnDisk > max(covered, last) {
+		return errCorruptStore(dir, "the snapshot up to entry %d cannot be read, and the log ends at entry %d", newestOnDisk, last)
 	}
 
 	if first == 0 {

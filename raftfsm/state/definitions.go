@@ -90,16 +90,12 @@ func (v View) Definition(typ, name string) *fleet.Definition {
 
 // FindVersion returns the version that selector resolves to, or a NotFound error.
 func (v View) FindVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
-	notFound := func(format string, args ...any) (*fleet.DefinitionVersion, error) {
-		return nil, fleet.Errorf(fleet.NotFound, format, args...)
-	}
-
 	d := v.Definition(typ, name)
 	if d == nil {
-		return notFound("there is no %s %.140q", DefinitionNoun(typ), name)
+		return nil, fleet.Errorf(fleet.NotFound, "there is no %s %.140q", DefinitionNoun(typ), name)
 	}
 	if n := d.Newest(); n.Removed {
-		return notFound("%s %s was removed by %s", DefinitionNoun(typ), name, n.Operator)
+		return nil, fleet.Errorf(fleet.NotFound, "%s %s was removed by %s", DefinitionNoun(typ), name, n.Operator)
 	}
 	if found := d.Select(selector); found != nil {
 		return found, nil

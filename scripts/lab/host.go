@@ -53,17 +53,21 @@ func (h *Host) Move() {
 		return
 	}
 
-	line := "ip addr flush dev eth0 scope global"
+	steps := []string{"ip addr flush dev eth0 scope global"}
 	for _, addr := range h.Addresses() {
-		length := "/24"
-		gateway := "10.77.0.254"
-		if strings.Contains(addr, ":") {
-			length = "/64 nodad"
-			gateway = "fd77::fe"
-		}
-		line += " && ip addr add " + addr + length + " dev eth0 && ip route replace default via " + gateway
+		steps = append(steps, addAddressCommands(addr)...)
 	}
-	h.Sh(line).OK()
+	h.Sh(strings.Join(steps, " && ")).OK()
+}
+
+// addAddressCommands returns the shell commands that add an address and a default route through
+// the lab's bridge.
+func addAddressCommands(addr string) []string {
+	if isIPv6 := strings.Contains(addr, ":"); isIPv6 {
+		// nodad skips duplicate address detection, so that the address is usable at once.
+		return []string{"ip addr add " + addr + "/64 nodad dev eth0", "ip route replace default via fd77::fe"}
+	}
+	return []string{"ip addr add " + addr + "/24 dev eth0", "ip route replace default via 10.77.0.254"}
 }
 
 // Address is the first of Addresses.

@@ -332,15 +332,21 @@ func ownGroups() (map[string]string, error) {
 var usedControllers = []string{"name=systemd", "pids", "memory", "cpu", "cpuacct", "freezer"}
 
 // parseHierarchy parses a line of /proc/self/mounts, and also returns the hierarchy's key in
-// ownGroups. It returns false for a mount that the lab does not use.
+// ownGroups. It returns false for a mount that the lab does not use. For example, this line has
+// the key "pids":
+//
+//	cgroup /sys/fs/cgroup/pids cgroup rw,nosuid,pids 0 0
 func parseHierarchy(line string) (h hierarchy, controller string, ok bool) {
 	fields := strings.Fields(line) // device, mount point, type and options
 	if len(fields) < 4 || !strings.HasPrefix(fields[1], "/sys/fs/cgroup") {
 		return h, "", false
 	}
 	h = hierarchy{kind: fields[2], at: fields[1]}
+	if h.kind == "cgroup2" {
+		return h, "", true
+	}
 	if h.kind != "cgroup" {
-		return h, "", h.kind == "cgroup2"
+		return h, "", false
 	}
 
 	// In version 1, the mount options name the controllers.
@@ -354,10 +360,11 @@ func parseHierarchy(line string) (h hierarchy, controller string, ok bool) {
 		return h, "", false
 	}
 
+	// Controllers that are mounted together share their groups, so any of them works as the key.
 	controller = controllers[len(controllers)-1]
 	h.options = strings.Join(controllers, ",")
 	if controller == "name=systemd" {
-		h.options = "none," + h.options
+		h.options = "none," + h.options // this hierarchy has a name, but no real controller
 	}
 	return h, controller, true
 }
@@ -389,7 +396,9 @@ func (l *Lab) startOuterNamespaces() {
 
 // commandInCgroups is a command that runs in the given control groups.
 func (l *Lab) commandInCgroups(groups []string, args ...string) *exec.Cmd {
-	// When a host's systemd reloads, it removes empty groups, including the one for logins.
+	// The shell moves itself into each group in $1, and then executes the remaining arguments. When a
+	// host's systemd reloads, it removes empty groups, including the "login" group in which commands
+	// run. The script therefore recreates that group, up to ten times.
 	const join = `for g in $1; do
 	tries=0
 	until { echo $$ >"$g/cgroup.procs"; } 2>/dev/null; do
@@ -530,7 +539,9 @@ func poll(limit time.Duration, holds func() bool) bool {
 		if ctx.Err() != nil {
 			return false
 		}
-		sleep.For(ctx, min(50*time.Millisecond+time.Since(began)/10, 500*time.Millisecond))
+		const minPause, maxPause = 50 * time.Millisecond, 500 * time.Millisecond
+		pause := minPause + time.Since(began)/10
+		sleep.For(ctx, min(pause, maxPause))
 	}
 	return true
 }

@@ -23,7 +23,7 @@ import (
 //  2. It sends the keeper an order on stdin, which describes the child.
 //  3. The keeper runs the child, writes the files "stdout" and "stderr", and completes the record;
 //     see keeper_linux.go.
-//  4. Meanwhile, the agent or its successor polls those three files; see follow.
+//  4. Meanwhile, the agent or its successor polls those three files; see keepfollow_linux.go.
 
 const (
 	keptVersion = 1

@@ -88,7 +88,8 @@ func (l *launchd) Check(ctx context.Context, spec Spec) error {
 		return fleet.Errorf(fleet.Conflict, "a service file exists that was not created by fleet: %s", launchdPlist).
 			WithHint("remove it, or use --force to replace it")
 	}
-	if _, err := renderPlist(spec, config.DefaultFile, false); err != nil {
+	const copied = false // the text is discarded, so either value works
+	if _, err := renderPlist(spec, config.DefaultFile, copied); err != nil {
 		return err
 	}
 	_, err = l.program().mustCopy(ctx, spec)
@@ -273,7 +274,8 @@ func (l *launchd) Uninstall(ctx context.Context) error {
 			WithHint("run launchctl bootout %s, then remove the file", launchdTarget)
 	}
 
-	// The guard goes first, or it could restore the binary and start the agent again.
+	// Remove the upgrade guard first. It rolls back failed upgrades, so it could restore the binary
+	// and start the agent again.
 	if err := l.removeGuard(ctx); err != nil {
 		return err
 	}
@@ -343,6 +345,11 @@ type job struct {
 	result  string // reason for the last exit; "" on success
 }
 
+// parseJob reads the top-level properties of a service, which look like this:
+//
+//	state = running
+//	runs = 3
+//	last exit code = 1
 func parseJob(text string) job {
 	var j job
 	for line := range strings.Lines(text) {

@@ -292,7 +292,8 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 			WithHint("run systemctl disable --now fleet, then remove the file")
 	}
 
-	// The guard goes first, or it could restore the binary and start the agent again.
+	// Remove the upgrade guard first. It rolls back failed upgrades, so it could restore the binary
+	// and start the agent again.
 	if err := s.removeGuard(ctx); err != nil {
 		return err
 	}
