@@ -23,21 +23,17 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/errno"
 	"fleet/node/lib/quota"
 )
 
@@ -158,41 +154,6 @@ func New(cfg Config) (*Transport, error) {
 	}, nil
 }
 
-// Listen opens TCP and UDP on the same port.
-func Listen(addr string) (net.Listener, net.PacketConn, error) {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return nil, nil, fleet.Errorf(fleet.Invalid, "invalid listen address %q: expected host:port", addr)
-	}
-
-	const attempts = 16 // a free TCP port may be taken on UDP
-	for attempt := 1; ; attempt++ {
-		l, err := net.Listen("tcp", addr)
-		if err != nil {
-			return nil, nil, listenError(addr, err)
-		}
-		taken := strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
-		p, err := net.ListenPacket("udp", net.JoinHostPort(host, taken))
-		if err == nil {
-			return l, p, nil
-		}
-		_ = l.Close() // return the UDP error instead
-
-		canTryAnotherPort := port == "0" && errno.Is(err, syscall.EADDRINUSE)
-		if !canTryAnotherPort || attempt == attempts {
-			return nil, nil, listenError(addr, err)
-		}
-	}
-}
-
-func listenError(addr string, err error) error {
-	if errno.Is(err, syscall.EADDRINUSE) {
-		return fleet.Errorf(fleet.Conflict, "listen on %s: the port is in use: %w", addr, err).
-			WithHint("stop the fleet agent or other process that uses it, or choose another address with --listen")
-	}
-	return fmt.Errorf("listen on %s: %w", addr, err)
-}
-
 // Run accepts connections until ctx is done or Close is called. It then closes the port and
 // any connections that are still handshaking or queued, and waits for its goroutines. It may
 // be called only once.
@@ -231,57 +192,6 @@ func (t *Transport) Addr() net.Addr { return t.cfg.Listener.Addr() }
 // transport closes it.
 func (t *Transport) Packet() net.PacketConn { return t.packet }
 
-// Recheck closes every open connection whose peer's agent certificate has expired or that Admit
-// now refuses. Call it after a revocation or a change to trust.json.
-func (t *Transport) Recheck() {
-	t.RecheckExcept(func(*Conn, time.Time) bool { return false })
-}
-
-// RecheckExcept is like Recheck, but skips the connections that the caller knows to be valid.
-func (t *Transport) RecheckExcept(valid func(c *Conn, now time.Time) bool) {
-	now := t.cfg.Now()
-	for _, c := range t.Open() {
-		if c.Peer.Role == fleet.RoleNone || valid(c, now) {
-			continue
-		}
-		if err := t.recheckPeer(c); err != nil {
-			t.cfg.Logger.Info("connection closed: peer no longer admitted",
-				"peer", c.Peer.Node, "role", c.Peer.Role.String(), "proto", string(c.Proto), "err", err)
-			c.abort()
-		}
-	}
-}
-
-// recheckPeer returns an error if the peer of an open connection may no longer use it.
-func (t *Transport) recheckPeer(c *Conn) error {
-	if err := t.admit(c.Proto, c.Peer); err != nil {
-		return err
-	}
-
-	expires := c.Peer.Role != fleet.RoleQuorum // see identity.QuorumValidity
-	if expires && t.cfg.Now().After(c.Peer.NotAfter) {
-		return fleet.Errorf(fleet.Expired, "the certificate expired at %s", c.Peer.NotAfter.UTC().Format(time.RFC3339))
-	}
-	return nil
-}
-
-// Abandon aborts every open connection for which dead returns true, such as those using an
-// address that their host no longer has.
-func (t *Transport) Abandon(dead func(*Conn) bool) {
-	for _, c := range t.Open() {
-		if dead(c) {
-			c.abort()
-		}
-	}
-}
-
-// Open returns all open connections, accepted or dialed.
-func (t *Transport) Open() []*Conn {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.AppendSeq(make([]*Conn, 0, len(t.open)), maps.Keys(t.open))
-}
-
 // Stats returns the connection counters.
 func (t *Transport) Stats() Stats {
 	open, handshaking := t.limits.counts()
@@ -314,64 +224,4 @@ func (t *Transport) certificate(role fleet.Role) *tls.Certificate {
 		return nil
 	}
 	return held()
-}
-
-// track registers a connection until it is closed.
-func (t *Transport) track(c *Conn) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.open[c] = struct{}{}
-}
-
-func (t *Transport) untrack(c *Conn) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.open, c)
-}
-
-// Conn is a connection whose handshake is done.
-type Conn struct {
-	*tls.Conn
-
-	// Peer is the identity of the other side. Its role is RoleNone for a client of a protocol
-	// without client certificates.
-	Peer identity.Peer
-
-	// Proto is the protocol that both sides agreed on.
-	Proto Proto
-
-	once    sync.Once
-	release func()        // nil for stand-alone dials
-	done    chan struct{} // closed once this side has closed the connection
-}
-
-func newConn(conn *tls.Conn, peer identity.Peer, p Proto) *Conn {
-	return &Conn{Conn: conn, Peer: peer, Proto: p, done: make(chan struct{})}
-}
-
-// Done is closed when this side has closed the connection, for whatever reason.
-func (c *Conn) Done() <-chan struct{} { return c.done }
-
-// Close closes the connection and releases its slot. It may block for up to five seconds to
-// notify the peer.
-func (c *Conn) Close() error {
-	err := c.Conn.Close()
-	c.free()
-	return err
-}
-
-// abort closes the connection without a TLS close notification, so it cannot block on a peer
-// that is not reading.
-func (c *Conn) abort() {
-	_ = c.NetConn().Close() // the connection is being discarded
-	c.free()
-}
-
-func (c *Conn) free() {
-	c.once.Do(func() {
-		close(c.done)
-		if c.release != nil {
-			c.release()
-		}
-	})
 }

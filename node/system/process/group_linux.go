@@ -1,5 +1,7 @@
 package process
 
+// This file manages the life of one cgroup: creating it, moving a child into it, and removing it.
+
 import (
 	"crypto/rand"
 	"encoding/hex"
@@ -14,9 +16,6 @@ import (
 	"syscall"
 	"time"
 )
-
-// freezeTimeout bounds the wait for a group to freeze. Freezing prevents forks during a kill.
-const freezeTimeout = 100 * time.Millisecond
 
 // removeTimeout bounds the wait for the kernel to release an empty group.
 const removeTimeout = 100 * time.Millisecond
@@ -214,144 +213,6 @@ func (g *group) placeOnce(pid int, createdInGroup bool) error {
 		}
 	}
 	return nil
-}
-
-// processes returns the PIDs in the group and its subgroups. Some may have exited already.
-func (g *group) processes() map[int]bool {
-	if g == nil {
-		return nil
-	}
-	all := map[int]bool{}
-	for _, h := range g.c.hierarchies {
-		for _, dir := range g.c.subtree(path.Join(h.base, g.name)) {
-			for _, pid := range g.c.procs(dir) {
-				all[pid] = true
-			}
-		}
-	}
-	return all
-}
-
-// kill sends SIGKILL to the whole group without letting a process escape by forking. It uses
-// cgroup.kill (Linux 5.14) or freezes the group first. Callers repeat it until the group is
-// empty.
-func (g *group) kill() {
-	if g == nil {
-		return
-	}
-	for _, h := range g.c.hierarchies {
-		dir := path.Join(h.base, g.name)
-		if h.has("pids") {
-			_ = g.c.files.write(path.Join(dir, "pids.max"), "0") // best effort: a fork bomb stops growing
-		}
-		if h.v2 {
-			if err := g.c.files.write(path.Join(dir, "cgroup.kill"), "1"); err == nil {
-				continue
-			}
-		}
-		g.killEach(h, dir)
-	}
-}
-
-// killEach kills the processes in and below dir one by one, while they are frozen if h supports that.
-func (g *group) killEach(h *hierarchy, dir string) {
-	if f := freezerOf(h); f != nil {
-		f.freeze(g.c.files, dir)
-		defer f.thaw(g.c.files, dir) // cgroup v1 delivers signals only after the thaw
-	}
-	for _, d := range g.c.subtree(dir) {
-		for _, pid := range g.c.procs(d) {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // the process may have exited already
-		}
-	}
-}
-
-// freezer describes the files with which one version of cgroups suspends a group's processes.
-type freezer struct {
-	control, frozen, thawed string // the control file and its two values
-	status, done            string // the status file, and its line once the group is frozen
-}
-
-// freezerOf returns the hierarchy's freezer, or nil if it has none.
-func freezerOf(h *hierarchy) *freezer {
-	switch {
-	case h.v2:
-		return &freezer{control: "cgroup.freeze", frozen: "1", thawed: "0", status: "cgroup.events", done: "frozen 1"}
-	case h.has("freezer"):
-		return &freezer{control: "freezer.state", frozen: "FROZEN", thawed: "THAWED", status: "freezer.state", done: "FROZEN"}
-	}
-	return nil
-}
-
-// freeze suspends a group, and waits up to freezeTimeout for that to take effect.
-func (f *freezer) freeze(fsys files, dir string) {
-	if fsys.write(path.Join(dir, f.control), f.frozen) != nil {
-		return // kill without freezing
-	}
-
-	deadline := time.Now().Add(freezeTimeout)
-	for time.Now().Before(deadline) {
-		status, err := fsys.read(path.Join(dir, f.status))
-		if err != nil {
-			return
-		}
-		if strings.Contains("\n"+string(status), "\n"+f.done) { // at the start of a line
-			return
-		}
-		<-time.After(time.Millisecond)
-	}
-}
-
-func (f *freezer) thaw(fsys files, dir string) {
-	_ = fsys.write(path.Join(dir, f.control), f.thawed) // retried by the next kill
-}
-
-// pressure counts a group's OOM kills and rejected forks.
-type pressure struct{ kills, refusals uint64 }
-
-// pressure reads the group's counters of OOM kills and rejected forks.
-func (g *group) pressure() (p pressure) {
-	for _, h := range g.c.hierarchies {
-		dir := path.Join(h.base, g.name)
-		if h.has("pids") {
-			p.refusals += g.counter(path.Join(dir, "pids.events"), "max")
-		}
-		if h.has("memory") {
-			file := "memory.oom_control"
-			if h.v2 {
-				file = "memory.events"
-			}
-			p.kills += g.counter(path.Join(dir, file), "oom_kill")
-		}
-	}
-	return p
-}
-
-// counter returns the named value from a file of "name number" lines.
-func (g *group) counter(file, name string) uint64 {
-	b, err := g.c.files.read(file)
-	if err != nil {
-		return 0 // an older kernel
-	}
-	for line := range strings.Lines(string(b)) {
-		if value, ok := strings.CutPrefix(line, name+" "); ok {
-			n, _ := strconv.ParseUint(strings.TrimSpace(value), 10, 64)
-			return n
-		}
-	}
-	return 0
-}
-
-// since returns the OOM kills and rejected forks since join.
-func (g *group) since() pressure {
-	if g == nil {
-		return pressure{}
-	}
-	now := g.pressure()
-	if now.kills < g.before.kills || now.refusals < g.before.refusals { // the group was recreated
-		return now
-	}
-	return pressure{now.kills - g.before.kills, now.refusals - g.before.refusals}
 }
 
 // leave releases the caller's reference. The last user removes the group, or leaves it to a

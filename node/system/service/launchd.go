@@ -1,20 +1,18 @@
 package service
 
+// This file starts, stops and inspects the agent's service on macOS, by running launchctl. A service
+// is "loaded" once launchd has read its service file, whether or not its process is running.
+
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"strconv"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 	"fleet/node/system/config"
 )
@@ -56,82 +54,6 @@ func (l *launchd) ctl(ctx context.Context, args ...string) ([]byte, error) {
 		return out, fmt.Errorf("launchd: %w", err)
 	}
 	return out, nil
-}
-
-// readPlist reads the service file; content is nil if there is none.
-func (l *launchd) readPlist() (facts unitFacts, content []byte, err error) {
-	f, err := os.Open(l.path(launchdPlist))
-	if errors.Is(err, fs.ErrNotExist) {
-		return facts, nil, nil
-	}
-	if err != nil {
-		return facts, nil, fmt.Errorf("read service file: %w", err)
-	}
-	content, err = bounded.Read(f, maxPlist)
-	if err = errors.Join(err, f.Close()); err != nil {
-		return facts, nil, fmt.Errorf("read service file: %w", err)
-	}
-	return parsePlist(content), content, nil
-}
-
-// Check returns an error if Install would fail.
-func (l *launchd) Check(ctx context.Context, spec Spec) error {
-	if os.Geteuid() != 0 && l.root == "" {
-		return fleet.Errorf(fleet.Denied, "installing the service requires root").
-			WithHint("run the command with sudo, or use --foreground to run the agent as the current user")
-	}
-	facts, content, err := l.readPlist()
-	if err != nil {
-		return err
-	}
-	if content != nil && !facts.ours && !spec.Force {
-		return fleet.Errorf(fleet.Conflict, "a service file exists that was not created by fleet: %s", launchdPlist).
-			WithHint("remove it, or use --force to replace it")
-	}
-	const copied = false // the text is discarded, so either value works
-	if _, err := renderPlist(spec, config.DefaultFile, copied); err != nil {
-		return err
-	}
-	_, err = l.program().mustCopy(ctx, spec)
-	return err
-}
-
-// Install writes the binary and the service file. launchd reads the file only on load, so a
-// change unloads the service and stops the agent. Start or Restart loads it again.
-func (l *launchd) Install(ctx context.Context, spec Spec) error {
-	if err := l.Check(ctx, spec); err != nil {
-		return err
-	}
-	before, content, err := l.readPlist()
-	if err != nil {
-		return err
-	}
-
-	copied, err := l.program().install(ctx, spec)
-	if err != nil {
-		return err
-	}
-	if before.ours && before.copied { // an earlier installation put it there
-		copied = true
-	}
-
-	text, err := renderPlist(spec, config.DefaultFile, copied)
-	if err != nil {
-		return err
-	}
-	if text != string(content) {
-		if err := l.unload(ctx, launchdTarget); err != nil {
-			return err
-		}
-		// launchd rejects a file that is writable by anyone but root.
-		if err := replaceFile(l.path(launchdPlist), strings.NewReader(text), 0o644, nil); err != nil {
-			return fmt.Errorf("write service file: %w", err)
-		}
-	}
-
-	// An earlier "disable" persists across reboots.
-	_, err = l.ctl(ctx, "enable", launchdTarget)
-	return err
 }
 
 // job returns launchd's status for the service, and whether it is loaded.
@@ -238,102 +160,9 @@ func (l *launchd) Status(ctx context.Context) (Status, error) {
 	return st, nil
 }
 
-// Removes lists what Uninstall removes.
-func (l *launchd) Removes(ctx context.Context) ([]string, error) {
-	st, err := l.Status(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if st.Foreign || !st.Installed {
-		return nil, nil
-	}
-
-	paths := []string{launchdPlist}
-	if st.Copied && l.exists(launchdProgram) {
-		paths = append(paths, launchdProgram)
-	}
-	for _, path := range upgradeFiles(launchdProgram) {
-		if st.Copied && l.exists(path) {
-			paths = append(paths, path)
-		}
-	}
-	return paths, nil
-}
-
-// Uninstall stops the service and removes what Install wrote. The log stays.
-func (l *launchd) Uninstall(ctx context.Context) error {
-	st, err := l.Status(ctx)
-	if err != nil {
-		return err
-	}
-	if !st.Installed {
-		return nil
-	}
-	if st.Foreign {
-		return fleet.Errorf(fleet.Conflict, "the service file %s was not created by fleet", st.File).
-			WithHint("run launchctl bootout %s, then remove the file", launchdTarget)
-	}
-
-	// Remove the upgrade guard first. It rolls back failed upgrades, so it could restore the binary
-	// and start the agent again.
-	if err := l.removeGuard(ctx); err != nil {
-		return err
-	}
-
-	removes, err := l.Removes(ctx)
-	if err != nil {
-		return err
-	}
-	if err := l.unload(ctx, launchdTarget); err != nil {
-		return err
-	}
-	for _, p := range removes {
-		if err := os.Remove(l.path(p)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("remove: %w", err)
-		}
-	}
-	return nil
-}
-
 // Commands returns the shell commands that restart the service and show its log.
 func (l *launchd) Commands() (restart, logs string) {
 	return "sudo launchctl kickstart -k " + launchdTarget, "less " + launchdLog
-}
-
-// Logs returns the last lines of the agent's log file.
-func (l *launchd) Logs(_ context.Context, lines int) ([]string, error) {
-	b, err := tail(l.path(launchdLog), maxLogTail)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read the service's log: %w", err)
-	}
-	text := strings.TrimRight(string(b), "\n")
-	if text == "" {
-		return nil, nil
-	}
-	all := strings.Split(text, "\n")
-	return all[max(0, len(all)-lines):], nil
-}
-
-// tail returns up to size bytes from the end of a file, starting at a line boundary.
-func tail(path string, size int64) (b []byte, err error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	info, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-	from := max(0, info.Size()-size)
-	b, err = io.ReadAll(io.NewSectionReader(f, from, size))
-	if from > 0 {
-		_, b, _ = bytes.Cut(b, []byte("\n"))
-	}
-	return b, err
 }
 
 // job is the parsed output of "launchctl print". That format is not stable, so any field may
