@@ -28,23 +28,17 @@
 package quorum
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sync/semaphore"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/errno"
-	"fleet/raftfsm"
 )
 
 // FSM is the state machine: *raftfsm.FSM outside tests. Apply returns a
@@ -54,57 +48,6 @@ type FSM interface {
 
 	// Applied returns the index of the last entry that was applied or restored.
 	Applied() uint64
-}
-
-// Timing holds Raft's timeouts. All voters must start from the same values, but can
-// scale them differently with Times.
-type Timing struct {
-	Heartbeat time.Duration // a follower starts an election after 1 to 2 times this without leader contact
-	Lease     time.Duration // a leader steps down after this long without a majority; at most Heartbeat
-	Commit    time.Duration // followers get missed entries and the commit index within 1 to 2 times this
-	RPC       time.Duration // timeout of one RPC, including the peer's disk I/O; scaled up for large snapshots
-	Disk      time.Duration // timeout of one disk operation, after which the store has failed
-
-	// maxProofAge is the age up to which a response proves leadership (see proof.go); Lease when zero.
-	maxProofAge time.Duration
-}
-
-// Timings for production, for a few nodes on one machine, and for hundreds of nodes on one
-// machine, where scheduling delays can reach a second. With CrowdedTiming, requests time out
-// before an election completes.
-var (
-	DefaultTiming = Timing{
-		Heartbeat: time.Second,
-		Lease:     time.Second, // stepping down sooner would only turn a short stall into an election
-		Commit:    100 * time.Millisecond,
-		RPC:       5 * time.Second,
-		Disk:      10 * time.Second,
-
-		maxProofAge: 500 * time.Millisecond,
-	}
-	FastTiming = Timing{
-		Heartbeat: 400 * time.Millisecond,
-		Lease:     200 * time.Millisecond,
-		Commit:    50 * time.Millisecond,
-		RPC:       2 * time.Second,
-		Disk:      10 * time.Second,
-	}
-	CrowdedTiming = Timing{
-		Heartbeat: 5 * time.Second,
-		Lease:     2500 * time.Millisecond,
-		Commit:    50 * time.Millisecond,
-		RPC:       15 * time.Second,
-		Disk:      30 * time.Second,
-	}
-)
-
-// Times returns t for a slower network or busier voters. Commits take no longer than before.
-func (t Timing) Times(multiplier int) Timing {
-	t.maxProofAge = cmp.Or(t.maxProofAge, t.Lease) // not scaled, because another voter may still use t
-	t.Heartbeat *= time.Duration(multiplier)
-	t.Lease *= time.Duration(multiplier)
-	t.RPC *= time.Duration(multiplier)
-	return t
 }
 
 // Log compaction settings. Entries are at most 256 KiB and usually far below 1 KiB, so the log
@@ -193,26 +136,6 @@ type Quorum struct {
 	closeErr  error
 }
 
-// Open starts this host's Raft node from its stores. The error kind is Corrupt if the store
-// fails validation, NotFound if there is none, and Conflict if another process has it open.
-func Open(cfg Config) (*Quorum, error) {
-	if cfg.Timing == (Timing{}) {
-		cfg.Timing = DefaultTiming
-	}
-
-	var s *stores
-	var err error
-	if cfg.Memory {
-		s, err = memoryStores(cfg.Self, cfg.Bootstrap)
-	} else {
-		s, err = openStores(cfg.Dir, cfg.Self, cfg.Logger)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return open(cfg, s, raftConfig(cfg))
-}
-
 // raftConfig returns the Raft settings that all voters use.
 func raftConfig(cfg Config) *raft.Config {
 	c := raft.DefaultConfig()
@@ -231,228 +154,8 @@ func raftConfig(cfg Config) *raft.Config {
 	return c
 }
 
-// open starts Raft and the background goroutines. It closes the stores if it fails.
-func open(cfg Config, s *stores, rc *raft.Config) (*Quorum, error) {
-	q := &Quorum{
-		cfg:           cfg,
-		log:           cfg.Logger,
-		stores:        s,
-		dead:          make(chan struct{}),
-		changed:       make(chan struct{}),
-		commitSignal:  make(chan struct{}, 1),
-		proposalSlots: semaphore.NewWeighted(maxProposals),
-	}
-	q.ctx, q.cancel = context.WithCancel(context.Background())
-	q.admission.open = make(chan struct{})
-	q.doubt = doubt{
-		limit: cmp.Or(cfg.Timing.maxProofAge, cfg.Timing.Lease),
-		hold:  2 * cfg.Timing.RPC,
-	}
-	q.reads.verify = q.verify
-
-	q.stream = newStreamLayer(q.ctx, cfg)
-	logger := newRaftLogger(cfg.Logger)
-	rc.Logger = logger
-	q.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream:                  q.stream,
-		MaxPool:                 keptConns,
-		MaxRPCsInFlight:         1, // no pipelining; see the package comment
-		Timeout:                 cfg.Timing.RPC,
-		Logger:                  logger,
-		MsgpackUseNewTimeFormat: true,
-	})
-
-	if err := q.start(rc); err != nil {
-		q.cancel()
-		err = errors.Join(err, q.trans.Close(), s.close())
-		q.stream.wait()
-		return nil, err
-	}
-	return q, nil
-}
-
 // onDisk reports whether the stores are in a quorum directory.
 func (c *Config) onDisk() bool { return !c.Memory && c.Dir != "" }
-
-// start starts Raft on the guarded stores, and then the background goroutines.
-func (q *Quorum) start(rc *raft.Config) (err error) {
-	cfg := q.cfg
-	defer func() {
-		if p := recover(); p != nil { // Raft panics if its log has a gap
-			err = errCorruptStore(cfg.Dir, "raft failed to start: %v", p)
-		}
-	}()
-
-	// The rollback check needs the store's progress from before Raft can advance it.
-	storeGuard := &guard{limit: cfg.Timing.Disk}
-	logs, stable, snaps := q.stores.guarded(storeGuard)
-	progress, err := readStanding(logs, stable, snaps)
-	if err != nil {
-		return fmt.Errorf("read the store's term and last log index: %w", err)
-	}
-	q.marks.rows, err = readMarksFromLog(logs)
-	if err != nil {
-		return fmt.Errorf("read the voters' log positions: %w", err)
-	}
-
-	transport := gatedTransport{
-		provingTransport: provingTransport{NetworkTransport: q.trans, doubt: &q.doubt, lease: cfg.Timing.Lease},
-		q:                q,
-		rpc:              make(chan raft.RPC),
-	}
-
-	// One value is both the state machine and the snapshot store, so that it can verify a snapshot
-	// from another voter before storing it; see received.go.
-	staged := q.newStaging(snaps)
-	q.raft, err = raft.NewRaft(rc, staged, logs, stable, staged, transport)
-	if err != nil {
-		if newer, ok := errors.AsType[*raftfsm.NewerError](staged.startErr); ok {
-			return fleet.Errorf(fleet.Conflict, "quorum store %s was written by a newer release: %w", cfg.Dir, newer).
-				WithHint("install that release again: a voter cannot be downgraded after the feature level has risen")
-		}
-		return fmt.Errorf("start raft: %w", errors.Join(err, staged.startErr))
-	}
-
-	// Arm the guard only now, because q.stopOnStoreError needs q.raft.
-	storeGuard.setFailureHandler(q.stopOnStoreError)
-	staged.started.Store(true)
-	q.workers.Go(func() {
-		// Replay first, so that a leader cannot replace entries that were already applied.
-		staged.replay(logs, staged.restored+1)
-		transport.forward()
-	})
-	q.startMonitors(progress, storeGuard, &staged.applied)
-	return nil
-}
-
-// newStaging wraps the state machine and the snapshot store. It loads the log position that this host
-// had applied before it restarted, up to which the log is replayed.
-func (q *Quorum) newStaging(snaps *snapshotStore) *staging {
-	var applied position
-	if q.cfg.onDisk() {
-		applied = recordedPosition(q.cfg.Dir)
-	}
-
-	staged := &staging{snapshotStore: snaps, fsm: q.cfg.FSM, replayed: make(chan struct{})}
-	staged.applied.Store(&applied)
-	return staged
-}
-
-// startMonitors starts the rollback check, and the goroutines that follow leadership, process
-// pauses, commits and the disk.
-func (q *Quorum) startMonitors(progress Standing, storeGuard *guard, applied *atomic.Pointer[position]) {
-	if q.cfg.Ask == nil {
-		close(q.admission.open)
-	} else {
-		q.workers.Go(func() { q.seekAdmission(progress) })
-	}
-
-	q.doubt.tick(time.Now())
-	q.workers.Go(q.followLeadership)
-	q.workers.Go(q.watchPauses)
-	q.workers.Go(q.notifyCommits)
-
-	probe := q.cfg.Probe
-	if probe == nil && q.cfg.onDisk() {
-		probe = diskProbe(q.cfg.Dir, applied)
-	}
-	if probe != nil {
-		q.workers.Go(func() { q.watchDisk(storeGuard, probe) })
-	}
-}
-
-// storeError wraps a failure of the store in dir, adding a hint if the user can act on it.
-func storeError(dir string, err error) error {
-	if errors.Is(err, errCorrupt) {
-		return errCorruptStore(dir, "%w", err)
-	}
-	if errno.Is(err, syscall.ENOSPC) {
-		return fleet.Errorf(fleet.Unavailable, "quorum store: %w", err).
-			WithHint("free some space on the disk of the data directory; the service restarts automatically, " +
-				"but a foreground agent must be restarted with: fleet agent")
-	}
-	return fmt.Errorf("quorum store: %w", err)
-}
-
-// stopOnStoreError stops this Raft node after a store failure.
-func (q *Quorum) stopOnStoreError(err error) { q.stopWithFatalError(storeError(q.cfg.Dir, err)) }
-
-// stopWithFatalError stops this Raft node because its store is unusable, and calls Fatal.
-func (q *Quorum) stopWithFatalError(err error) {
-	q.failOnce.Do(func() {
-		close(q.dead)
-		q.stepDown()
-		q.shutdown()        // stop voting
-		_ = q.trans.Close() // stop heartbeats, so that the others elect a leader; never fails
-		q.cfg.Fatal(err)
-	})
-}
-
-// shutdown calls Raft's Shutdown once and caches the future, because the future from a second
-// call would not wait.
-func (q *Quorum) shutdown() raft.Future {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.shutdownFuture == nil {
-		q.shutdownFuture = q.raft.Shutdown()
-	}
-	return q.shutdownFuture
-}
-
-// Close transfers leadership, drains pending calls and stops Raft. If ctx is done first, it
-// returns an error, and the process must exit without reopening the store.
-func (q *Quorum) Close(ctx context.Context) error {
-	q.closeOnce.Do(func() { q.closeErr = q.close(ctx) })
-	return q.closeErr
-}
-
-// Abandon is like Close without the leadership transfer, for a host that is no longer a quorum
-// member. It closes the connections first, so that peers stop counting this host. A leader
-// then steps down, which completes its pending calls.
-func (q *Quorum) Abandon(ctx context.Context) error {
-	q.closeOnce.Do(func() {
-		err := q.trans.Close()
-		q.trans.CloseStreams()
-		q.closeErr = errors.Join(err, q.drainAndStop(ctx))
-	})
-	return q.closeErr
-}
-
-func (q *Quorum) close(ctx context.Context) error {
-	if q.IsLeader() {
-		if err := q.TransferLeadership(ctx); err != nil {
-			q.log.Debug("leadership transfer failed", "err", err)
-		}
-	}
-	return q.drainAndStop(ctx)
-}
-
-// drainAndStop drains pending calls and stops Raft.
-func (q *Quorum) drainAndStop(ctx context.Context) error {
-	// Drain first: Raft drops queued calls on shutdown, and their callers would block forever.
-	if err := q.calls.close(ctx, q.dead); err != nil {
-		return fmt.Errorf("close quorum: wait for pending calls: %w", err)
-	}
-
-	q.cancel()
-	ended := q.shutdown()
-	err := q.trans.Close()
-	q.trans.CloseStreams()
-
-	done := make(chan struct{})
-	go func() { // leaks until the process exits if Raft hangs
-		defer close(done)
-		_ = ended.Error() // waits; always nil
-		q.workers.Wait()
-		q.stream.wait()
-	}()
-	select {
-	case <-done:
-		return errors.Join(err, q.stores.close())
-	case <-ctx.Done():
-		return fmt.Errorf("close quorum: %w", context.Cause(ctx))
-	}
-}
 
 // Stats is Raft's status, for display only.
 type Stats struct {
@@ -473,52 +176,4 @@ func (q *Quorum) LastContact() time.Time {
 		return time.Now()
 	}
 	return q.raft.LastContact()
-}
-
-// gate tracks calls in progress. Closing it rejects new calls and waits for the existing ones.
-type gate struct {
-	mu     sync.Mutex // guards the fields below
-	inside int
-	closed bool
-	empty  chan struct{} // closed when the gate is closed and no calls remain
-}
-
-func (g *gate) enter() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.closed {
-		return false
-	}
-	g.inside++
-	return true
-}
-
-func (g *gate) leave() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.inside--
-	if g.closed && g.inside == 0 {
-		close(g.empty)
-	}
-}
-
-// close waits for all calls to finish. It returns early if dead is closed, since they may then
-// never finish.
-func (g *gate) close(ctx context.Context, dead <-chan struct{}) error {
-	g.mu.Lock()
-	g.closed = true
-	g.empty = make(chan struct{})
-	if g.inside == 0 {
-		close(g.empty)
-	}
-	g.mu.Unlock()
-
-	select {
-	case <-g.empty:
-		return nil
-	case <-dead:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }
