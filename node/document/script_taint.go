@@ -1,8 +1,10 @@
 package document
 
 // This file finds the shell variables that receive an untrusted value, and marks (taints) them, so
-// that script_data.go also checks their uses. For example, both name="{{ Value }}" and echo "{{ Value
-// }}" | read name taint the variable name.
+// that script_data.go also checks their uses. For example, each of these lines taints name:
+//
+//	name="{{ Value }}"
+//	echo "{{ Value }}" | read name
 
 import (
 	"slices"

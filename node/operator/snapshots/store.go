@@ -41,11 +41,11 @@ const Voters = "voters"
 //  4. Upload sends those other files.
 //  5. Finish verifies the copies and commits the definition.
 type Storing struct {
-	View            // the snapshot as it will be written
-	stores.Transfer // uploads files and reports progress; copied from Options
+	// Both of these have Stores and MaxAgeDays. They are embedded in the library's released API.
+	Options // what the user asked for
+	View    // the snapshot as it will be written
 
-	Options Options  // what the user asked for
-	Notes   []string // warnings for the user
+	Notes []string // warnings for the user
 
 	Incomplete bool // Create has found bad repositories, packages or keys, which Notes name
 
@@ -60,7 +60,7 @@ type Storing struct {
 
 // Begin checks that the caller may store a snapshot, and that enough store hosts answer.
 func Begin(ctx context.Context, api *client.Client, name string, o Options) (*Storing, error) {
-	s := &Storing{Options: o, Transfer: o.Transfer, api: api}
+	s := &Storing{Options: o, api: api}
 	named, lookupErr := s.namedStores(ctx)
 	if err := snapshot.CheckName(name); err != nil { // an invalid name takes precedence over lookupErr
 		return nil, err
