@@ -6,7 +6,6 @@ package inventorydb
 
 import (
 	"fmt"
-	"slices"
 	"sync"
 
 	"github.com/ncruces/go-sqlite3"
@@ -17,24 +16,45 @@ import (
 // fewHosts is the limit up to which it is faster to look up each host's packages than to scan all packages.
 const fewHosts = 100
 
-// installedQueries returns the SQL that lists the distinct installed packages, and the SQL that
-// lists the hosts of one of them, given its row ID.
-func (x *exposure) installedQueries() (packages, hostsOf string) {
-	isInstalled := `EXISTS (SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND ` + x.dayCondition() + ")"
-	hostsOf = `SELECT "host id" FROM main.has_application h WHERE "row id" = ? AND ` + x.dayCondition()
-	if len(x.hosts) <= fewHosts {
-		const onQueriedHosts = ` AND "host id" IN (SELECT host FROM "all hosts")`
-		isInstalled = `"row id" IN (SELECT "row id" FROM main.has_application h WHERE ` + x.dayCondition() + onQueriedHosts + ")"
-		hostsOf += onQueriedHosts
-	}
+// onQueriedHosts limits the rows of has_application to the hosts that the user asked about.
+const onQueriedHosts = `"host id" IN (SELECT host FROM "all hosts")`
 
-	// The OFFSET finds out whether there are more than rareHosts, without counting all.
-	isCommon := fmt.Sprintf(`(SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND %s LIMIT 1 OFFSET %d)`, x.dayCondition(), rareHosts)
+// These columns of installedPackagesSQL follow the five that packageAt reads.
+const (
+	builtUsingColumn = 5 + iota
+	managerColumn
+	rowIDColumn
+	commonColumn
+)
 
+// installedPackagesSQL returns the query that lists the distinct installed packages.
+func (x *exposure) installedPackagesSQL() string {
 	// Older agents report no SourceVersion, and the binary's version would give wrong results.
-	packages = `SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, "row id", ` + isCommon + ` FROM main.row_application r
-WHERE SourceVersion IS NOT NULL AND ` + isInstalled
-	return packages, hostsOf
+	const query = `
+		SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, "row id", %s
+		FROM main.row_application r
+		WHERE SourceVersion IS NOT NULL AND %s`
+
+	// This subquery has a row for each host with the package r. The OFFSET finds out whether there
+	// are more than rareHosts, without counting them all.
+	installations := `SELECT 1 FROM main.has_application h WHERE h."row id" = r."row id" AND ` + x.dayCondition()
+	isCommon := fmt.Sprintf("(%s LIMIT 1 OFFSET %d)", installations, rareHosts)
+
+	isInstalled := fmt.Sprintf("EXISTS (%s)", installations)
+	if len(x.hosts) <= fewHosts {
+		const lookUpByHost = `"row id" IN (SELECT "row id" FROM main.has_application h WHERE %s AND %s)`
+		isInstalled = fmt.Sprintf(lookUpByHost, x.dayCondition(), onQueriedHosts)
+	}
+	return fmt.Sprintf(query, isCommon, isInstalled)
+}
+
+// packageHostsSQL returns the query that lists the hosts of one package, given its row ID.
+func (x *exposure) packageHostsSQL() string {
+	query := `SELECT "host id" FROM main.has_application h WHERE "row id" = ? AND ` + x.dayCondition()
+	if len(x.hosts) <= fewHosts {
+		query += " AND " + onQueriedHosts
+	}
+	return query
 }
 
 // matchInstalled matches all packages except kernels, and collects the kernel images.
@@ -43,9 +63,8 @@ func (x *exposure) matchInstalled() error {
 		return nil
 	}
 
-	const builtUsingColumn, managerColumn, rowIDColumn, commonColumn = 5, 6, 7, 8
-	packages, hostsOf := x.installedQueries()
-	return x.db.run(packages, func(s *sqlite3.Stmt) error {
+	hostsOf := x.packageHostsSQL()
+	return x.db.run(x.installedPackagesSQL(), func(s *sqlite3.Stmt) error {
 		p := installedPackage{Package: packageAt(s, 0), common: s.ColumnBool(commonColumn)}
 		p.BuiltUsing = s.ColumnText(builtUsingColumn)
 		p.hosts = sync.OnceValues(func() (hostSet, error) {
@@ -79,8 +98,11 @@ type installedPackage struct {
 
 func (p installedPackage) hostsIn(c *hostClass) (hostSet, error) {
 	all, err := p.hosts()
+	if err != nil {
+		return nil, err
+	}
 	in, _ := all.split(c.hosts)
-	return in, err
+	return in, nil
 }
 
 // collectImage records a kernel image for matchKernels.
@@ -106,38 +128,60 @@ func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
 		return nil // no advisory names the package, or matchKernels covers it
 	}
 
-	// An rpm module has parallel streams, such as nodejs:18 and nodejs:20, with separate fixes.
-	onlyOtherStreams := func(cve string) bool { return c.data.OnlyOtherStreams(p.Package, cve) }
+	if p.common && tooLongReason(p.Package) == "" {
+		return x.matchCommonPackage(c, p)
+	}
 
-	// A compromised host could slow the query down by inventing packages. Matching a rare package is
-	// therefore charged to the quotas of the hosts that report it, which have to be listed first.
-	// Common packages are exempt, and are matched before their hosts are listed: listing is slow,
-	// and most packages have no findings.
-	var findings []advisory.Finding
-	exempt := p.common && tooLongReason(p.Package) == ""
-	if exempt {
-		findings = x.match(c, p.Package)
-		if len(findings) == 0 && !slices.ContainsFunc(x.namedCVEs, onlyOtherStreams) {
-			return nil
-		}
+	// A compromised host could slow the query down by inventing packages. Matching a rare or
+	// oversized package is therefore charged to the quotas of the hosts that report it.
+	hosts, err := p.hostsIn(c)
+	if err != nil {
+		return err
+	}
+	findings := x.matchWithinQuota(c, p.Package, hosts)
+	x.addInstalled(c, p, findings, hosts)
+	return nil
+}
+
+// matchCommonPackage is matchPackage without quotas. It lists the package's hosts only if there is
+// something to report, because that is slow, and most packages have no findings.
+func (x *exposure) matchCommonPackage(c *hostClass, p installedPackage) error {
+	findings := x.match(c, p.Package)
+	_, uncertain := x.cveOfOtherStreams(c, p)
+	if len(findings) == 0 && !uncertain {
+		return nil
 	}
 
 	hosts, err := p.hostsIn(c)
 	if err != nil {
 		return err
 	}
-	if !exempt {
-		findings = x.matchWithinQuota(c, p.Package, hosts)
-	}
+	x.addInstalled(c, p, findings, hosts)
+	return nil
+}
+
+// addInstalled records the findings of a package for the hosts that have it.
+func (x *exposure) addInstalled(c *hostClass, p installedPackage, findings []advisory.Finding, hosts hostSet) {
 	if hosts.count() == 0 {
-		return nil
+		return
 	}
 
-	if i := slices.IndexFunc(x.namedCVEs, onlyOtherStreams); i >= 0 {
-		x.markUnknown(hosts, fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", x.namedCVEs[i], p.Name))
+	if cve, found := x.cveOfOtherStreams(c, p); found {
+		const reason = "%s is fixed only in other streams of %s: this one is not affected, or has no fix"
+		x.markUnknown(hosts, fmt.Sprintf(reason, cve, p.Name))
 	}
 	x.add(c, p.Package, installedCode, findings, hosts)
-	return nil
+}
+
+// cveOfOtherStreams returns a CVE that the user asked about, and that is fixed only in other streams
+// than p's. An rpm module has parallel streams, such as nodejs:18 and nodejs:20, with separate fixes.
+func (x *exposure) cveOfOtherStreams(c *hostClass, p installedPackage) (string, bool) {
+	for _, cve := range x.namedCVEs {
+		if c.data.OnlyOtherStreams(p.Package, cve) {
+			return cve, true
+		}
+	}
+	return "", false
 }
 
 func (x *exposure) collectHosts(hosts hostSet) func(*sqlite3.Stmt) error {

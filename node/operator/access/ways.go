@@ -9,13 +9,14 @@ import (
 	"fleet/node/fleet"
 )
 
-// A Way is a row of Who, with all the hosts that have it.
+// A Way is one kind of access, such as an operator's role, with all the hosts to which it applies.
 type Way struct {
 	Access fleet.HostAccess // without a host
 	Hosts  []string
 }
 
-// wayKey identifies the rows of Who that differ only in their host. How spells out the role and the lease.
+// wayKey groups the access records that differ only in their host. It needs no fields for the role
+// and the lease, because the text in "how" includes them.
 type wayKey struct {
 	who, kind, accounts, allows, how string
 	until                            fleet.Instant

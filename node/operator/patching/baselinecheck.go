@@ -21,7 +21,7 @@ import (
 
 const baselineType = "Baseline"
 
-// Values for the stored argument of checkBaselines.
+// Values for the fromInventory argument of checkBaselines.
 const (
 	storedReports = true  // from the inventory
 	freshReports  = false // from the command that just ran
@@ -29,7 +29,7 @@ const (
 
 // checkBaselines compares the baseline of each report with the one that its host has now. It adds
 // warnings to the hosts, and marks a stored report as stale if its baseline has changed.
-func (set *Set) checkBaselines(ctx context.Context, api *client.Client, stored bool) error {
+func (set *Set) checkBaselines(ctx context.Context, api *client.Client, fromInventory bool) error {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: baselineType, Contents: true})
 	if err != nil {
 		return err
@@ -37,22 +37,19 @@ func (set *Set) checkBaselines(ctx context.Context, api *client.Client, stored b
 	definitions.NoteUnreadable(ctx, baselineType, all.Definitions...)
 
 	index := indexBaselines(all.Definitions)
-	if stored {
-		// A new version of a baseline that approves the same patches does not make reports stale. The
-		// old version counts as unassigned only if its successor is too.
-		index.equivalent, err = set.equivalentBaselines(ctx, api, index.current)
+	if fromInventory {
+		// A new version of a baseline that approves the same patches does not make reports stale.
+		equivalent, err := set.equivalentBaselines(ctx, api, index.current)
 		if err != nil {
 			return err
 		}
-		for reference, old := range index.equivalent {
-			index.unassigned[reference] = old.unassigned && index.unassigned[old.successor]
-		}
+		index.addEquivalent(equivalent)
 	}
 
-	chosen, _ := fleet.CutSelector(set.baseline)
+	requested, _ := fleet.CutSelector(set.baseline)
 	for _, h := range set.Hosts {
 		if h.Report != nil && h.Report.System() != "" {
-			index.annotate(h, chosen, stored)
+			index.annotate(h, requested, fromInventory)
 		}
 	}
 	return nil
@@ -61,19 +58,19 @@ func (set *Set) checkBaselines(ctx context.Context, api *client.Client, stored b
 // A baselineScope is the hosts that a baseline is assigned to. An empty group is the system's default.
 type baselineScope struct{ system, group string }
 
-// baselineIndex describes the stored baselines. A reference has the form NAME:VERSION.
+// baselineIndex describes the custom baselines. A reference has the form NAME:VERSION.
 type baselineIndex struct {
-	assigned   map[baselineScope]string   // the reference for each scope
-	unassigned map[string]bool            // the references that apply only if a command names them
+	byScope    map[baselineScope]string   // the reference for each scope
+	onRequest  map[string]bool            // the references that apply only if a command names them
 	current    map[string]currentBaseline // by name
 	equivalent map[string]earlierBaseline // by reference; only for stored reports
 }
 
 func indexBaselines(all []fleet.DefinitionView) *baselineIndex {
 	index := &baselineIndex{
-		assigned:   map[baselineScope]string{},
-		unassigned: map[string]bool{"BaselineOverride": true}, // a baseline that was passed as a parameter
-		current:    map[string]currentBaseline{},
+		byScope:   map[baselineScope]string{},
+		onRequest: map[string]bool{"BaselineOverride": true}, // a baseline that was passed as a parameter
+		current:   map[string]currentBaseline{},
 	}
 	for _, v := range all {
 		b, err := definition.ParseBaseline(v.Bytes())
@@ -83,37 +80,64 @@ func indexBaselines(all []fleet.DefinitionView) *baselineIndex {
 
 		reference := fmt.Sprintf("%s:%d", v.Name, v.Version)
 		for _, group := range b.PatchGroups {
-			index.assigned[baselineScope{system: b.OperatingSystem, group: group}] = reference
+			index.byScope[baselineScope{system: b.OperatingSystem, group: group}] = reference
 		}
 		if b.Default {
-			index.assigned[baselineScope{system: b.OperatingSystem}] = reference
+			index.byScope[baselineScope{system: b.OperatingSystem}] = reference
 		}
-		index.unassigned[reference] = !b.Default && len(b.PatchGroups) == 0
+		index.onRequest[reference] = !b.Default && len(b.PatchGroups) == 0
 		index.current[v.Name] = currentBaseline{reference: reference, approvals: approvals(*b)}
 	}
 	return index
 }
 
-// annotate compares the baseline of a host's report with the one that applies now. It adds a warning,
-// or marks the report as unknown or stale. chosen is the baseline that the operator named, if any.
-func (index *baselineIndex) annotate(h *Host, chosen string, stored bool) {
+// addEquivalent adds earlier versions that approve the same patches as their current successors.
+func (index *baselineIndex) addEquivalent(versions map[string]earlierBaseline) {
+	index.equivalent = versions
+	for reference, old := range versions {
+		index.onRequest[reference] = old.unassigned && index.onRequest[old.successor]
+	}
+}
+
+// groupBaseline returns the reference of the baseline for a host's patch group, or "".
+func (index *baselineIndex) groupBaseline(h *Host) string {
+	return index.byScope[baselineScope{system: h.Report.System(), group: h.PatchGroup}]
+}
+
+// assignedBaseline returns the reference of the baseline that applies to a host now, or "" if that
+// is a predefined one.
+func (index *baselineIndex) assignedBaseline(h *Host) string {
+	systemDefault := index.byScope[baselineScope{system: h.Report.System()}]
+	return cmp.Or(index.groupBaseline(h), systemDefault)
+}
+
+// annotate adds warnings about a host's baseline, or marks its report as unknown or stale.
+// requested is the baseline that the operator named for the scan, if any.
+func (index *baselineIndex) annotate(h *Host, requested string, fromInventory bool) {
 	warn := func(format string, args ...any) { h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...)) }
 	r := h.Report
-	used, _ := fleet.CutSelector(r.Baseline)
 
-	ofGroup := index.assigned[baselineScope{system: r.System(), group: h.PatchGroup}]
-	if ofGroup == "" && h.PatchGroup != "" && chosen == "" {
+	groupLacksBaseline := h.PatchGroup != "" && index.groupBaseline(h) == ""
+	if groupLacksBaseline && requested == "" {
 		warn("no %s baseline names the patch group %q (letter case matters); %s was used", r.System(), h.PatchGroup, r.Baseline)
 	}
 
-	assigned := cmp.Or(ofGroup, index.assigned[baselineScope{system: r.System()}])
-	switch {
-	case assigned != "" && r.System() == patchspec.MacSystem:
-		// Commands never carry a stored baseline for macOS, so another scan would not help.
+	// Commands never carry a custom baseline for macOS, so another scan would not help.
+	assigned := index.assignedBaseline(h)
+	if assigned != "" && r.System() == patchspec.MacSystem {
 		r.Unknown = cmp.Or(r.Unknown, "the baseline "+assigned+" applies, but custom baselines are not supported on macOS")
-	case chosen != "" && !strings.EqualFold(chosen, used):
-		warn("the baseline %s is not for %s; %s was used", chosen, r.System(), r.Baseline)
-	case stored: // the report of a command that just ran cannot be stale
+		return
+	}
+
+	// A host ignores a requested baseline that is for another operating system.
+	scannedWith, _ := fleet.CutSelector(r.Baseline)
+	if requested != "" && !strings.EqualFold(requested, scannedWith) {
+		warn("the baseline %s is not for %s; %s was used", requested, r.System(), r.Baseline)
+		return
+	}
+
+	// The report of a command that just ran cannot be stale.
+	if fromInventory {
 		index.markIfStale(h, assigned)
 	}
 }
@@ -122,14 +146,14 @@ func (index *baselineIndex) annotate(h *Host, chosen string, stored bool) {
 // reference of that baseline, or empty if it is a predefined one.
 func (index *baselineIndex) markIfStale(h *Host, assigned string) {
 	r := h.Report
-	used, _ := fleet.CutSelector(r.Baseline)
+	scannedWith, _ := fleet.CutSelector(r.Baseline)
 	switch {
-	case assigned == "" && definition.BuiltIn(used):
+	case assigned == "" && definition.BuiltIn(scannedWith):
 		// The host still uses a predefined baseline.
 	case assigned != "" && assigned == index.equivalent[r.Baseline].successor:
 		// The new version approves the same patches.
-	case index.unassigned[r.Baseline] && assigned == "":
-		// The scan named this baseline, and no stored one is assigned to the host, so only warn.
+	case index.onRequest[r.Baseline] && assigned == "":
+		// The scan named this baseline, and no custom one is assigned to the host, so only warn.
 		h.Warnings = append(h.Warnings, fmt.Sprintf("scanned with %s instead of the default baseline", r.Baseline))
 	default:
 		baseline := verdict.Input{Name: "the baseline", Used: r.Baseline, Current: cmp.Or(assigned, "the default")}
