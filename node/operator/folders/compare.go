@@ -3,15 +3,12 @@ package folders
 // This file builds a Plan by comparing the items of a folder with the definitions that the fleet stores,
 // one type at a time. An item without a definition is created, and one that differs is updated.
 //
-// Pruning removes the definitions that have no item, but only of a "managed" type: one of which the
-// folder has at least one item. "Owned work" means the definitions that run commands with the
-// permissions of an owner, such as windows. A definition is "unreadable" if it has fields that only a
-// newer release knows.
+// A type is "managed" if the folder has at least one item of it; only those are pruned (removals.go).
+// A definition is "unreadable" if it has fields that only a newer release knows.
 
 import (
 	"bytes"
 	"context"
-	"maps"
 	"slices"
 
 	"fleet/node/api/client"
@@ -77,7 +74,7 @@ func (p *Plan) planType(ctx context.Context, api *client.Client, t definition.Ty
 	have, err := loadStored(ctx, api, t.Name, needsContents && managed)
 	switch {
 	case isUnsupportedType(t.Name, err) && !managed:
-		return nil
+		return nil // neither the folder nor the fleet has any
 	case isUnsupportedType(t.Name, err):
 		return fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).
 			WithHint("upgrade them: fleet upgrade --help")
@@ -98,14 +95,11 @@ func (p *Plan) planType(ctx context.Context, api *client.Client, t definition.Ty
 	if err := p.planItems(items, have); err != nil {
 		return err
 	}
-	p.planRemovals(t, have, prune, managed)
-
-	// A window or other owned work that someone adds before the commit would escape pruning, and run
-	// with this folder's values. The voters detect that from the count, which only a caller who may
-	// read everything can supply.
-	prunesAllWork := managed && isOwned(t.Name) && prune.coversAll()
-	if prunesAllWork && !api.Limited() {
-		p.basis.Totals = append(p.basis.Totals, fleet.DefinitionTotal{Type: t.Name, Count: len(have.inUse)})
+	if managed {
+		p.planRemovals(t, have.removable(t, items), prune)
+		p.requireUnchangedCount(api, t, have, prune)
+	} else {
+		p.recordSpared(t, have.removable(t, items), prune)
 	}
 	return nil
 }
@@ -127,12 +121,10 @@ func itemsOfType(items []*folder.Item, typ string) []*folder.Item {
 	return slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != typ })
 }
 
-// planItems plans to create or update the items of one type. It deletes them from have.newest,
-// which leaves the definitions that exist only in the fleet.
+// planItems plans to create or update the items of one type.
 func (p *Plan) planItems(items []*folder.Item, have *stored) error {
 	for _, item := range items {
 		v, exists := have.newest[item.Name]
-		delete(have.newest, item.Name)
 
 		// Adopt the details of the stored version that do not count as a difference. v is zero for a new item.
 		item = keepOwner(item, &v)
@@ -157,27 +149,6 @@ func (p *Plan) planItems(items []*folder.Item, have *stored) error {
 		p.Changes = append(p.Changes, change)
 	}
 	return nil
-}
-
-// planRemovals handles the definitions that planItems left in have.newest. managed is whether
-// the folder has any definition of their type.
-func (p *Plan) planRemovals(t definition.Type, have *stored, prune Scope, managed bool) {
-	for _, name := range slices.Sorted(maps.Keys(have.newest)) {
-		v := have.newest[name]
-		if definitions.IsSecret(v.Attributes) || t.HasFiles {
-			continue // never pruned, because a folder cannot bring them back
-		}
-
-		covered := prune.covers(name)
-		switch {
-		case covered && managed:
-			p.Changes = append(p.Changes, Change{Change: Remove, Type: t.Name, Name: name, From: v.Version, Have: &v})
-		case covered:
-			p.spared[t.Name] = append(p.spared[t.Name], name)
-		case managed:
-			p.Extra++
-		}
-	}
 }
 
 // keepOwner returns a grant with the stored version's owner, unless it names its own. It returns

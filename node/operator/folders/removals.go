@@ -1,0 +1,67 @@
+package folders
+
+// This file plans pruning: the removal of the definitions that the fleet stores but the folder lacks.
+// A type of which the folder has no item at all is never pruned.
+
+import (
+	"maps"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/folder"
+)
+
+// removable returns the stored definitions that are not among items, sorted by name. It omits
+// secrets and definitions with files, because a folder cannot bring them back.
+func (s *stored) removable(t definition.Type, items []*folder.Item) (found []fleet.DefinitionView) {
+	if t.HasFiles {
+		return nil
+	}
+
+	onlyInFleet := maps.Clone(s.newest)
+	for _, item := range items {
+		delete(onlyInFleet, item.Name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(onlyInFleet)) {
+		if v := onlyInFleet[name]; !definitions.IsSecret(v.Attributes) {
+			found = append(found, v)
+		}
+	}
+	return found
+}
+
+// planRemovals plans to remove the definitions that prune covers, and counts the others in p.Extra.
+func (p *Plan) planRemovals(t definition.Type, removable []fleet.DefinitionView, prune Scope) {
+	for _, v := range removable {
+		if !prune.covers(v.Name) {
+			p.Extra++
+			continue
+		}
+		p.Changes = append(p.Changes, Change{Change: Remove, Type: t.Name, Name: v.Name, From: v.Version, Have: &v})
+	}
+}
+
+// recordSpared notes the definitions that stay only because the folder has no item of their type.
+func (p *Plan) recordSpared(t definition.Type, removable []fleet.DefinitionView, prune Scope) {
+	for _, v := range removable {
+		if prune.covers(v.Name) {
+			p.spared[t.Name] = append(p.spared[t.Name], v.Name)
+		}
+	}
+}
+
+// requireUnchangedCount makes the voters reject the plan if the number of definitions of a type
+// changes before it is committed. It applies to the types that run commands, such as windows: one
+// that was added in the meantime would escape pruning, and run with this folder's values.
+func (p *Plan) requireUnchangedCount(api *client.Client, t definition.Type, have *stored, prune Scope) {
+	if !isOwned(t.Name) || !prune.coversAll() {
+		return
+	}
+	if api.Limited() {
+		return // the caller's roles may hide some definitions, so its count could be too low
+	}
+	p.basis.Totals = append(p.basis.Totals, fleet.DefinitionTotal{Type: t.Name, Count: len(have.inUse)})
+}
