@@ -116,36 +116,51 @@ func (s *Scope) Definition(typ, name string) (*fleet.Definition, error) {
 		}
 		return nil, s.Outside(what, policy.ReadDocuments)
 	}
-	return nil, s.definitionDenial(typ, name, what)
+
+	if err := s.definitionDenial(typ, name, what); err != nil {
+		return nil, err
+	}
+	return nil, nil // the caller may create a definition with this name
 }
 
 // definitionDenial names the permission that the caller lacks to read a hidden definition. It
 // returns nil if they may define that name, so that the definition is reported as missing.
 func (s *Scope) definitionDenial(typ, name, what string) error {
 	define := policy.Request{Operation: entry.DefineOperation + typ, Name: name}
-	definesSome := s.May.Has(define.Operation)      // for at least one name
-	startsSome := s.May.Has(policy.SignalExecution) // likewise
+	definesSomeNames := s.May.Has(define.Operation)
 
-	// Either permission makes a runbook readable. Name both, unless the caller only defines runbooks.
-	onlyDefines := definesSome && !startsSome
-	if typ == fleet.RunbookType && !onlyDefines {
-		return policy.Denied("operator %q may not read %s: starting it requires %s for this name, and changing it %s",
-			s.By.Name, what, policy.SignalExecution, define.Operation)
+	// Either of two permissions makes a runbook readable, so the error usually names both.
+	if typ == fleet.RunbookType {
+		startsSomeRunbooks := s.May.Has(policy.SignalExecution)
+		if startsSomeRunbooks || !definesSomeNames {
+			return policy.Denied("operator %q may not read %s: starting it requires %s for this name, and changing it %s",
+				s.By.Name, what, policy.SignalExecution, define.Operation)
+		}
 	}
 
-	// The caller has the permission, so explain why it does not cover this name. Both errors give
-	// the same reason, but the one for a window is worded as "may not DefineWindow".
-	if definesSome {
-		if typ == fleet.WindowType {
-			return s.May.Check(define)
-		}
-		if d := s.May.Decide(define); !d.Allowed {
-			return policy.Denied("operator %q may not read %s: %s", s.By.Name, what, d.Reason)
-		}
+	if definesSomeNames {
+		return s.checkDefinesName(typ, what, define)
+	}
+	return s.errLacksDefine(typ, what)
+}
+
+// checkDefinesName explains why the caller's permission to define a type does not cover one name.
+// It returns nil if it does.
+func (s *Scope) checkDefinesName(typ, what string, define policy.Request) error {
+	if typ == fleet.WindowType {
+		return s.May.Check(define) // the same reason, worded as "may not DefineWindow"
+	}
+
+	decision := s.May.Decide(define)
+	if decision.Allowed {
 		return nil
 	}
+	return policy.Denied("operator %q may not read %s: %s", s.By.Name, what, decision.Reason)
+}
 
-	needed := define.Operation
+// errLacksDefine is the denial for a caller who may not define any name of a type.
+func (s *Scope) errLacksDefine(typ, what string) error {
+	needed := entry.DefineOperation + typ
 	if typ == fleet.WindowType || typ == fleet.AssociationType {
 		needed += "; to start it, " + policy.SignalExecution + " for this name is enough"
 	}

@@ -9,15 +9,11 @@ package softwarepkg
 // tested such a run, so it gets extra checks before it replaces working software.
 
 import (
-	"archive/zip"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"path"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -30,7 +26,6 @@ import (
 	"fleet/node/spec/distributor"
 	"fleet/node/spec/fileset"
 	"fleet/node/spec/inventoryspec"
-	"fleet/node/system/disk"
 )
 
 // source is the archive of a version. Its name is empty if the voters did not answer.
@@ -91,9 +86,10 @@ func (s *step) fetch(ctx context.Context, v *version, from source) error {
 	}
 
 	// Remove the leftovers of earlier attempts. If nothing is installed, that includes the package's folder.
-	pruneErr := s.prune()
-	mkdirErr := os.MkdirAll(s.record.dir, 0o700)
-	if err := cmp.Or(pruneErr, mkdirErr); err != nil {
+	if err := s.prune(); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(s.record.dir, 0o700); err != nil {
 		return err
 	}
 	if err := s.download(ctx, v, from.file); err != nil {
@@ -125,11 +121,18 @@ func (s *step) download(ctx context.Context, v *version, file fileset.File) erro
 		return err
 	}
 
-	// All three steps are attempted, so the archive is deleted even after a failure. The first error wins.
-	clearErr := inuse.Retry(ctx, func() error { return rmtree.All(s.folder(v)) })
-	renameErr := inuse.Retry(ctx, func() error { return os.Rename(unpacked, s.folder(v)) })
+	// The archive is no longer needed, even if the folder cannot be replaced.
+	replaceErr := replaceFolder(ctx, s.folder(v), unpacked)
 	removeErr := inuse.Retry(ctx, func() error { return os.Remove(archive) })
-	return cmp.Or(clearErr, renameErr, removeErr)
+	return cmp.Or(replaceErr, removeErr)
+}
+
+// replaceFolder deletes dir, and moves replacement into its place.
+func replaceFolder(ctx context.Context, dir, replacement string) error {
+	if err := inuse.Retry(ctx, func() error { return rmtree.All(dir) }); err != nil {
+		return err
+	}
+	return inuse.Retry(ctx, func() error { return os.Rename(replacement, dir) })
 }
 
 // checkRejected keeps a scheduled run from interrupting working software with a change that has failed before.
@@ -174,76 +177,4 @@ func platformOf(i inventoryspec.Instance, goos, goarch string) distributor.Platf
 		p.Release, _, _ = strings.Cut(p.Release, ".")
 	}
 	return p
-}
-
-// unpack writes the content of an archive to a new folder.
-func unpack(ctx context.Context, archive, dir string) error {
-	z, err := zip.OpenReader(archive)
-	if err != nil {
-		return err
-	}
-	defer z.Close() //nolint:errcheck // only read
-
-	size, err := distributor.CheckArchive(&z.Reader)
-	if err != nil {
-		return err
-	}
-	space, err := disk.Free(filepath.Dir(archive))
-	if err != nil {
-		return err
-	}
-	if size > space.Free-disk.Floor {
-		mebibytes := (size >> 20) + 1 // rounded up
-		return fmt.Errorf("not enough disk space for %d MiB in %s", mebibytes, dir)
-	}
-
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return err
-	}
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return err
-	}
-	defer root.Close() //nolint:errcheck // a directory handle has nothing to flush
-
-	for _, f := range z.File {
-		// If ctx has already ended, its cause takes precedence over the error that it provokes in unpackEntry.
-		stopped := context.Cause(ctx)
-		unpackErr := unpackEntry(ctx, root, f)
-		if err := cmp.Or(stopped, unpackErr); err != nil {
-			return fmt.Errorf("%.200s: %w", f.Name, err)
-		}
-	}
-	return nil
-}
-
-func unpackEntry(ctx context.Context, root *os.Root, f *zip.File) error {
-	name, isDir := distributor.EntryPath(f)
-	if isDir {
-		return root.MkdirAll(name, 0o755)
-	}
-	if err := root.MkdirAll(path.Dir(name), 0o755); err != nil {
-		return err
-	}
-
-	r, err := f.Open()
-	if err != nil {
-		return err
-	}
-	defer r.Close() //nolint:errcheck // only read
-
-	w, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-
-	// io.Copy takes no context, so interrupt it by closing the file.
-	stop := context.AfterFunc(ctx, func() { _ = w.Close() }) //nolint:errcheck // the copy fails
-	defer stop()
-
-	_, copyErr := io.Copy(w, r)
-	chmodErr := w.Chmod((f.Mode().Perm() & 0o755) | 0o600) // only the owner can write
-	syncErr := w.Sync()
-	closeErr := w.Close()
-	return cmp.Or(copyErr, chmodErr, syncErr, closeErr)
 }

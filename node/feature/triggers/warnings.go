@@ -21,22 +21,27 @@ type failure struct {
 	err error
 }
 
+// abandon records that the leader gave up on an event. It logs only a runbook's first recent failure.
 func (t *Triggers) abandon(c *candidate) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.abandoned, func(_ string, f failure) bool { return time.Since(f.at) >= warnFor })
+
+	expired := func(_ string, f failure) bool { return time.Since(f.at) >= warnFor }
+	maps.DeleteFunc(t.abandoned, expired)
+
 	if _, known := t.abandoned[c.key.Runbook]; !known {
 		t.log.Warn("an event did not start its runbook", "name", c.key.Runbook, "event", c.event.ID, "err", c.err)
 	}
 	t.abandoned[c.key.Runbook] = failure{time.Now(), c.err}
 }
 
-// Warnings names the runbooks whose events this host gave up on while it led.
+// Warnings names the runbooks whose events this host gave up on while it was the leader.
 func (t *Triggers) Warnings() (all []fleet.Warning) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(t.abandoned)) {
-		if f := t.abandoned[name]; time.Since(f.at) < warnFor && len(all) < maxWarnings {
+		f := t.abandoned[name]
+		if time.Since(f.at) < warnFor && len(all) < maxWarnings {
 			all = append(all, warning.TriggerUnconfirmed.With(name, f.err))
 		}
 	}
@@ -47,7 +52,8 @@ func (t *Triggers) Warnings() (all []fleet.Warning) {
 func (t *Triggers) FleetWarnings() (all []fleet.Warning) {
 	v := t.host.Store().Snapshot().View
 	for _, a := range t.armedRunbooks(v) {
-		if skipped := engine.LastRateLimitedRun(v, a.name, t.host.Now().UnixNano()); skipped != nil && len(all) < maxWarnings {
+		skipped := engine.LastRateLimitedRun(v, a.name, t.host.Now().UnixNano())
+		if skipped != nil && len(all) < maxWarnings {
 			all = append(all, warning.TriggerRateLimited.With(a.name, skipped.Reason))
 		}
 	}

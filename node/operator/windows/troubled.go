@@ -10,7 +10,17 @@ import (
 
 // Troubled returns the windows whose newest run failed, was missed or left work undone.
 func Troubled(ctx context.Context, api *client.Client) ([]fleet.WindowView, error) {
-	bad := []fleet.ExecutionStatus{fleet.ExecutionFailed, fleet.ExecutionMissed, fleet.ExecutionCutOff, fleet.ExecutionIncomplete}
 	all, err := api.Windows(ctx, "")
-	return slices.DeleteFunc(all, func(v fleet.WindowView) bool { return v.Last == nil || !slices.Contains(bad, v.Last.Status) }), err
+	if err != nil {
+		return nil, err
+	}
+
+	bad := []fleet.ExecutionStatus{fleet.ExecutionFailed, fleet.ExecutionMissed, fleet.ExecutionCutOff, fleet.ExecutionIncomplete}
+	troubled := []fleet.WindowView{}
+	for _, w := range all {
+		if w.Last != nil && slices.Contains(bad, w.Last.Status) {
+			troubled = append(troubled, w)
+		}
+	}
+	return troubled, nil
 }

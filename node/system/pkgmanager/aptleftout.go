@@ -86,8 +86,7 @@ func (s *aptSharer) placeCarriedLists(get IndexGetter, hostTargets, verifierTarg
 			continue
 		}
 
-		storedPaths := map[string]string{} // placeList fills it, but importList finds the files itself
-		found, err := placeList(get, t, local, storedPaths)
+		found, err := placeList(get, t, local)
 		if err != nil {
 			return nil, err
 		}
