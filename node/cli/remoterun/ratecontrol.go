@@ -35,22 +35,24 @@ func RateControlText(concurrency, maxErrors string, hosts int) string {
 	if concurrency == "" || maxErrors == "" {
 		return ""
 	}
+
+	// A command resolves limits such as "10%" from its number of targets, whichever hosts they are.
 	c := fleet.Command{MaxConcurrency: concurrency, MaxErrors: maxErrors, Targets: make([]fleet.NodeID, hosts)}
 	if !c.Staged() {
 		return ""
 	}
 
-	atOnce, errors := c.Limits()
+	atOnce, tolerated := c.Limits()
 	text := fmt.Sprintf("at most %d at once", atOnce)
 	if atOnce == hosts {
 		text = "all at once when the first ones have begun"
 	}
 
 	switch {
-	case errors >= hosts-1:
+	case tolerated >= hosts-1: // no host is left to stop by the time that the limit is exceeded
 		return text + ", whatever fails"
-	case errors == 0:
+	case tolerated == 0:
 		return text + ", until one fails"
 	}
-	return fmt.Sprintf("%s, until %d fail", text, errors+1)
+	return fmt.Sprintf("%s, until %d fail", text, tolerated+1)
 }
