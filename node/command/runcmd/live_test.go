@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet/node/system/process"
@@ -58,6 +59,7 @@ func TestReadWhileItRuns(t *testing.T) {
 			t.Errorf("newest: %q %q", p.Stdout, p.Stderr)
 		}
 		h.reports(t, 1)
+		synctest.Wait() // the result is reported just before the worker removes the live output
 		if p := h.Read(t.Context(), commandID(1), 1, Cursor{}, 4096, false); !p.Over {
 			t.Errorf("after its end: %+v", p)
 		}
