@@ -4,8 +4,6 @@ package rpc
 // its promotion to a voter, and operators that the root key creates. trust.json is the list of voters
 // and their keys, signed by the root key.
 
-import ()
-
 // RenewResponse is a new agent certificate for the key of the caller's
 // connection.
 type RenewResponse struct {
