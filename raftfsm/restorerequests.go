@@ -86,7 +86,7 @@ func (r *restorer) verifyOperatorRequest(row *state.Request) error {
 	if err := checkMayReplace(row, op); err != nil {
 		return err
 	}
-	switch row.Kind { //nolint:exhaustive // the others need no more
+	switch row.Kind { //nolint:exhaustive // other kinds need no further checks
 	case entry.KindScheduleBackup:
 		err = mayBackUp(op)
 	case entry.KindAddTags:

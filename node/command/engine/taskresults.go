@@ -2,7 +2,7 @@ package engine
 
 // Each step of a maintenance window or rollout sends a command or starts child runs. This file
 // settles such a step: once that work has ended, it stores the step's status and host counts in the
-// execution, r.e. The cutoff, r.e.StartBy, is the time after which no more hosts start. Canaries are
+// execution, r.e. The cutoff, r.e.StartBy, is the latest time at which a host may start. Canaries are
 // the hosts that a task tries first, in a step of their own.
 
 import (

@@ -147,7 +147,7 @@ func (h *Host) exposureText(limit int) string {
 
 // Limits of Report.Text.
 const (
-	maxText      = 128 << 10 // bytes, after which no more hosts are added
+	maxText      = 128 << 10 // size in bytes at which the list of hosts is truncated
 	maxTextItems = 50        // in each list of packages or CVEs
 )
 
