@@ -74,7 +74,7 @@ lint-console: $(WEB_MODULES) ## type-check and lint the web console, with its te
 
 .PHONY: test-console
 test-console: $(WEB_MODULES) build ## test the web console in Chromium against a real fleet (SPECS="hosts run"; SCREENSHOTS=DIR)
-	cd $(WEB) && npm test --silent -- $(SPECS)
+	. scripts/tmpdir.sh && cd $(WEB) && npm test --silent -- $(SPECS)
 
 .PHONY: manual
 manual: ## build the manual as a searchable offline site, bin/manual/index.html (needs mdBook, or micromamba to install it)

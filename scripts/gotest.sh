@@ -17,17 +17,7 @@ shift || true
 shard=${SHARD:-}
 unset SHARD # a test may run these scripts too
 
-# Raft and the journal sync every write, so temporary files go into memory if 2 GiB are
-# free there and programs can run from it.
-memory_can_hold_files() {
-	local options
-	options=$(findmnt -no OPTIONS /dev/shm 2>/dev/null) || return 1
-	[[ $options != *noexec* ]] || return 1
-	[ "$(df -k --output=avail /dev/shm | tail -n 1)" -gt 2097152 ]
-}
-if [ -z "${TMPDIR:-}" ] && memory_can_hold_files; then
-	export TMPDIR=/dev/shm
-fi
+. scripts/tmpdir.sh
 export GOGC=${GOGC:-400}
 
 # As in release builds, so that packages are compiled only once.

@@ -11,7 +11,11 @@ if [ ! -x "$tools/bin/moto_server" ]; then
 fi
 [ "${1-}" != --install ] || exit 0
 
+. scripts/tmpdir.sh
+work=$(mktemp -d) # pytest would keep the files of its last three runs
+trap 'rm -rf "$work"' EXIT
+
 as_root=()
 [ "$(id -u)" -eq 0 ] || as_root=(--map-root-user)
 export PATH=$PWD/bin:$tools/bin:$PWD/bin/tools/rclone/bin:$PATH:/usr/sbin:/sbin PYTHONDONTWRITEBYTECODE=1
-exec unshare --net "${as_root[@]}" sh -ec 'ip link set lo up; exec pytest -q -p no:cacheprovider scripts/aws "$@"' - "$@"
+unshare --net "${as_root[@]}" sh -ec 'ip link set lo up; exec pytest -q -p no:cacheprovider scripts/aws "$@"' - --basetemp "$work" "$@"
