@@ -41,12 +41,12 @@ type Ensured struct {
 
 func (d Desired) goal() pkgmanager.Goal {
 	// Undoing a patch puts its version on hold. The patch state lists these versions.
-	undone := func() (map[string]string, error) {
+	undone := func() ([]string, error) {
 		saved, err := Load(d.Dir)
 		if err != nil {
 			return nil, err
 		}
-		return saved.Undone, nil
+		return saved.undoneVersions(), nil
 	}
 	return pkgmanager.Goal{Packages: d.Packages, State: d.State, AllowRemovals: d.AllowRemovals, Check: d.Check, Undone: undone}
 }

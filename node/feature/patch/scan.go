@@ -76,6 +76,7 @@ func (w *worker) scan(ctx context.Context) error {
 
 	// Add what the package manager does not know, from the saved state and the order.
 	w.saved.markUnfinished(f.Packages)
+	w.adoptHolds(f)
 	w.markHolds(f)
 	if err := w.markPins(f); err != nil {
 		return err

@@ -35,6 +35,9 @@ type Saved struct {
 	Health  []string          `json:"Health,omitempty"`  // the health script, until it passes
 	Undone  map[string]string `json:"Undone,omitempty"`  // the newest version on hold, by name.arch
 
+	// PendingHolds are undone versions that this host has not been offered yet, as "name.arch version".
+	PendingHolds []string `json:"PendingHolds,omitempty"`
+
 	// HealthFrom is the command that brought Health. Release 0.4.0 did not record it.
 	HealthFrom string `json:"HealthFrom,omitempty"`
 

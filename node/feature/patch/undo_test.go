@@ -34,6 +34,21 @@ func TestUndoApt(t *testing.T) {
 	same(t, "released", planned(released), "upgrade broken.all 1 -> 3, upgrade cached.all 1:1 -> 1:2")
 }
 
+// The bad versions were removed from the mirror before the undo, and its next sync brings them back.
+func TestHoldOfWithdrawnVersion(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	h := newAptHost(t, "app 1", "lib 1", "tool 1")
+	h.security("tool 2")
+	h.run(Order{Operation: patchspec.Scan, Hold: []string{"absent.all 2", "app.all 2", "lib.all 2", "tool.all 9"}}, "")
+
+	released, _ := h.run(Order{Operation: patchspec.Scan, Release: []string{"absent", "lib"}}, "")
+	same(t, "released", fmt.Sprint(released.Released), "[lib.all 2]")
+
+	h.security("app 2", "lib 2", "tool 2")
+	same(t, "plan", planned(h.scan("")), "upgrade lib.all 1 -> 2, upgrade tool.all 1 -> 2")
+}
+
 func TestUndoRPM(t *testing.T) {
 	testcheck.Long(t)
 	dnfAndZypper(t, func(t *testing.T, osRelease string) {

@@ -21,8 +21,8 @@ type Goal struct {
 	AllowRemovals bool   // allow removing packages that depend on these or conflict with them
 	Check         bool   // only report the changes
 
-	// Undone returns the versions that an undo has put on hold, by name.arch.
-	Undone func() (map[string]string, error)
+	// Undone returns the versions that an undo has put on hold, as "name.arch version".
+	Undone func() ([]string, error)
 }
 
 // Supplier gets packages from a snapshot instead of the host's repositories.

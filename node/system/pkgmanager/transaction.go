@@ -138,7 +138,7 @@ func (tx *transaction) checkSteps(steps []patchspec.Step) error {
 		if patchspec.IsHeld(tx.installed, s.Target()) {
 			return fmt.Errorf("cannot %s: the package is held (see apt-mark unhold)", s)
 		}
-		if s.Action == patchspec.Upgrade && undone[s.Name] == s.To {
+		if s.Action == patchspec.Upgrade && slices.Contains(undone, s.Target().Line()) {
 			return fmt.Errorf("cannot %s: that was %s", s, patchspec.UndoneReason)
 		}
 		if s.Action != patchspec.Remove {
