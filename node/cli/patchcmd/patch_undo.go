@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -111,6 +112,10 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	exitStatus := p.reportUndoProblems()
 	p.warnOfOtherRuns(undo)
 	p.warnOfEarlyStop(undo)
+
+	if len(undo.Changed.Hosts) == 0 && exitStatus == nil {
+		env.Say("nothing to undo; if this run was a retry, find the one that made the changes with: fleet patch history --packages")
+	}
 
 	// If nothing will run, the plan is the command's result, so it goes to stdout.
 	if cmdenv.Opt.DryRun.Get(c) || len(undo.Changed.Hosts) == 0 {
@@ -227,19 +232,60 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 	}
 
 	p.env.IgnoreBrokenPipe() // a closed stdout must not stop the rollout halfway
-	others, err := u.HoldOthers(p.c.Context, p.api, options, p.Set)
+	finishHolds, err := p.startHolds(u, options)
 	if err != nil {
 		return err
 	}
-	holdErr := p.withHosts(others).reportFailedHosts("cannot put the versions on hold")
 
 	// The changed hosts are downgraded even if a hold has failed on another host.
 	downgradeErr := changed.install(prepared, plan, limits)
 	if counts := changed.countHosts(plan); counts.failed > 0 && counts.notStarted > 0 {
 		p.env.Say("to continue after a host fails, add --max-errors 100%")
 	}
+
+	holdErr := finishHolds()
 	p.env.Say("undone versions stay on hold until: fleet patch release SET")
 	return cmp.Or(downgradeErr, holdErr)
+}
+
+// holdPatience is how long the repair of the changed hosts waits for the other hosts' holds. A host
+// that has just gone down would otherwise delay it by minutes.
+const holdPatience = 15 * time.Second
+
+// startHolds puts the undone versions on hold on the hosts that the run did not change. It returns
+// within holdPatience. finish waits for the remaining hosts, and reports those that failed.
+func (p *patchView) startHolds(u *patching.Undo, options patching.Options) (finish func() error, _ error) {
+	var others *patching.Set
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		others, err = u.HoldOthers(p.c.Context, p.api, options, p.Set)
+	}()
+
+	select {
+	case <-done:
+		if err != nil {
+			return nil, err
+		}
+	case <-time.After(holdPatience):
+	}
+
+	return func() error {
+		stopWaiting := p.env.WhileWaiting("waiting for the other hosts to put the versions on hold")
+		<-done
+		stopWaiting()
+		if err != nil {
+			p.env.Say("warning: the other hosts may still install the undone versions")
+			return err
+		}
+
+		exitStatus := p.withHosts(others).reportFailedHosts("cannot put the versions on hold")
+		if exitStatus != nil {
+			p.env.Say("those hosts may still install the undone versions; repeat this command when they are back or fixed")
+		}
+		return exitStatus
+	}, nil
 }
 
 func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {

@@ -198,12 +198,17 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 	}
 	p.Delayed = func(host, why string) { line(host, display.EscapeCell(why)) }
 
+	unsent := plan.Hosts()
 	err := prepared.Run(p.c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
 		Sent: func(phase string, hosts []rollout.Host, _ string) {
+			unsent -= len(hosts)
 			fmt.Fprintf(p.env.Err, "%s: %s\n", phase, display.EscapeCell(remoterun.FoldHosts(hosts)))
 		},
 		Finished: func(h *patching.Host) { line(h.Name, p.outcomeText(h)) },
 	})
+	if _, detached := errors.AsType[*rollout.Detached](err); detached && unsent > 0 {
+		p.env.Say("warning: " + display.Count(unsent, "host") + " will not start; run the command again to resume")
+	}
 	return p.finish(plan, err)
 }
 
