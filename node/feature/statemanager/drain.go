@@ -81,7 +81,7 @@ func (h *hookedRun) Before(ctx context.Context) error {
 	shouldBeHealthy := h.run.Rollout && earlier.Failure == "" && k.hasSucceeded(h.name)
 	if shouldBeHealthy {
 		if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.Before, healthBeforeTime); err != nil {
-			return fmt.Errorf("the health check failed before the change: %w", err)
+			return h.refuseChange(ctx, earlier, err)
 		}
 	}
 
@@ -95,6 +95,21 @@ func (h *hookedRun) Before(ctx context.Context) error {
 		return fmt.Errorf("the --before script failed: %w", err)
 	}
 	return nil
+}
+
+// refuseChange records that the health script failed before a change, and returns the run's error.
+//
+// The change may be meant to repair this host. But the script may also be protecting the rest of its
+// cluster, so only the script's author can allow that.
+func (h *hookedRun) refuseChange(ctx context.Context, d drain, cause error) error {
+	const remedy = "to repair this host, make it pass when FLEET_PATCH_PHASE=before"
+	err := fmt.Errorf("the health check failed before the change (%s): %w", remedy, cause)
+	if ctx.Err() != nil {
+		return err // the script was interrupted, so the host's health is unknown
+	}
+
+	d.Unhealthy = true
+	return errors.Join(err, h.reconciler.storeDrain(h.name, d))
 }
 
 // After returns the host to service, if this run or an earlier one has taken it out.
@@ -130,6 +145,14 @@ func (h *hookedRun) After(ctx context.Context, o runcmd.Outcome) error {
 // restore runs the after and health scripts, and returns what is left of a drain. problem is why the
 // change failed, or "". The error is that of a script.
 func (h *hookedRun) restore(ctx context.Context, d drain, problem string) (left drain, _ error) {
+	if d.Unhealthy && !d.Drained {
+		// Nothing was restarted, and a long wait would delay the rollout of a fix.
+		if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.After, healthBeforeTime); err != nil {
+			return d, fmt.Errorf("the health check still fails: %w", err)
+		}
+		return drain{}, nil
+	}
+
 	if d.Drained {
 		if err := h.undrain(ctx, problem); err != nil {
 			stillDrained := drain{Drained: true, Failure: cmp.Or(problem, err.Error())}

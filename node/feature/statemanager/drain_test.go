@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/command/runcmd"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/hosttemplate"
@@ -14,6 +15,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
+	"fleet/node/trust/ticket"
 )
 
 // fakeScripts lists each script among the world's started documents. The script "fail" fails.
@@ -86,6 +88,40 @@ func TestDrainedHostRecovers(t *testing.T) {
 
 		w.assign(w.hooked("app", "5 in sync", workingHooks))
 		w.expectStarted("nothing to change")
+	})
+}
+
+func TestUnhealthyHostIsNotInSync(t *testing.T) {
+	inWorld(t, func(w *world) {
+		unhealthy := association.Hooks{Before: "ok", After: "ok", Health: "fail"}
+		w.assign(w.hooked("app", "1 in sync", unhealthy))
+		w.expectStarted("nothing to change")
+
+		expectRefusal := func() {
+			mark := association.Mark{Name: "app", Version: 2}
+			command := &ticket.Ticket{Command: fleet.CommandID(fleet.RandomID()), Created: time.Now().UnixNano()}
+			rollout := w.Rollout(w.t.Context(), command, mark.Values(), map[string][]string{document.Hooks: unhealthy.Values()})
+			err := rollout.Hooks.Before(w.t.Context())
+			if err == nil || !strings.Contains(err.Error(), "FLEET_PATCH_PHASE=before") {
+				w.t.Fatalf("got %v, want a refusal that names the remedy", err)
+			}
+
+			refused := runcmd.Outcome{State: fleet.Failed, Reason: err.Error()}
+			testcheck.NoError(w.t, rollout.Hooks.After(w.t.Context(), refused))
+			rollout.Done(refused)
+		}
+
+		// A retry must not get past a script that protects the cluster.
+		for range 2 {
+			expectRefusal()
+			time.Sleep(time.Minute)
+			w.expectStarted("a refused change, and the return to the active version", "health", "health")
+			w.expectDrain(fleet.SyncFailed, "health check still fails", "free")
+		}
+
+		w.assign(w.hooked("app", "3 in sync", workingHooks))
+		w.expectStarted("once the host is healthy", "health")
+		w.expectDrain(fleet.SyncInSync, "", "free")
 	})
 }
 

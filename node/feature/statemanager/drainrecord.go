@@ -34,6 +34,10 @@ type drain struct {
 
 	Drained bool   `msgpack:"d,omitempty"` // the before script has started, and the after script has not succeeded
 	Failure string `msgpack:"f,omitempty"` // why the change or a script failed
+
+	// Unhealthy means that the health script refused a change. The host then cannot be in sync until
+	// the script passes. Unlike Failure, it does not exempt the next change from that script.
+	Unhealthy bool `msgpack:"u,omitempty"`
 }
 
 func (d *drain) inProgress() bool { return d != nil && d.Run != "" }
